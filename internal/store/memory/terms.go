@@ -200,6 +200,14 @@ func (s *shard) insertTerm(x store.TermEntry, r right) bool {
 	}
 	at := s.leafOf(&x)
 	if l := &s.leaves[at]; int(l.used) == leafEntries && len(s.order(l)) == leafEntries {
+		es := s.entriesOf(l)
+		if i, there := find(es, &x); there { // a full store takes what does not grow
+			s.entered++
+			l.sum -= es[i].sum()
+			es[i].version = s.entered
+			l.sum += es[i].sum()
+			return true
+		}
 		if !s.splitLeaf(at, &x, r) {
 			return false
 		}

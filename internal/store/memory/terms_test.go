@@ -137,3 +137,41 @@ func TestTermsAtTheLimit(t *testing.T) {
 		t.Errorf("all is dropped, and %d bytes are used", st.Used)
 	}
 }
+
+// A value that is too long to be compared enters its terms each time. That takes no room.
+func TestKnownTermsAtTheLimit(t *testing.T) {
+	e := open(t, Config{Buckets: 1, Limit: 8 << 20})
+	defer func() { _ = e.Close() }()
+	e.SetTerms(byValue)
+	key, value, at := []byte("k"), make([]byte, store.MostCompared+1), unkai.Ballot(0)
+	put := func(n uint64) error {
+		binary.BigEndian.PutUint64(value, n)
+		w := write(0, key, at, at+1<<16, value)
+		if e.Write(w); w.Err == nil {
+			at += 1 << 16
+		}
+		return w.Err
+	}
+	n := uint64(0)
+	for put(n+1) == nil { // until the last leaf is full, and there is no room for another
+		n++
+	}
+	var seen []store.Candidate
+	term := store.Term{Index: 1}
+	binary.BigEndian.PutUint64(term.Value[:], n)
+	for c, err := range e.Candidates(store.Candidate{Term: term}, term) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen = append(seen, c)
+	}
+	if err := put(n); err != nil {
+		t.Fatalf("the same value again: %v", err)
+	}
+	if left, err := e.RemoveTerms(seen); len(left) != 1 || err != nil {
+		t.Errorf("an entry was removed that was written since it was seen: %v", err)
+	}
+	if found, err := termsIn(e); found != int(n) || err != nil {
+		t.Errorf("%d of %d are found: %v", found, n, err)
+	}
+}
