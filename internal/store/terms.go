@@ -28,7 +28,8 @@ type Terms struct {
 	// index it always gives the same: what else a record is to be found by is another index.
 	Of func(dst []Term, e Entry) []Term
 	// Outdated hears of a key whose record may have had terms that the one lacks which is about to take
-	// its place. It is quick, too: others wait for a lock.
+	// its place, or is purged with them, or was refused after they were entered. It is quick, too: others wait
+	// for a lock.
 	Outdated func(hash uint64, key []byte)
 }
 

@@ -25,7 +25,7 @@ const (
 	tidyAtOnce = 64 << 10
 	partAtOnce = 1024
 	// leftAfter is how long after a change of the topology what it left has gone: buckets that are
-	// held elsewhere, and what was flushed. Nobody notes their hashes.
+	// held elsewhere. Nobody notes their hashes.
 	leftAfter = 10 * time.Minute
 )
 

@@ -43,6 +43,7 @@ func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
 	case f == unknown && !g.damaged():
 		return damaged(key, "cannot tell whether a purge may remove it")
 	case f == unknown:
+		e.outdated(hash, key)
 		return s.purgeDamaged(p, tag, b, hash, key)
 	case f == absent || !g.of(&at.head) && (!g.damaged() || s.whole(&at.head)):
 		return fmt.Errorf("memory: purge of %q: %w", key, store.ErrConflict)
@@ -52,6 +53,9 @@ func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
 	}
 	if at.head.tailLen() == 0 {
 		e.raiseFloor(b, uint64(at.head.promise()))
+	}
+	if at.head.kind() == store.KindItem || at.head.tailLen() > 0 {
+		e.outdated(hash, key)
 	}
 	s.discount(p, &at.head)
 	s.remove(p, at)

@@ -73,8 +73,9 @@ type found struct {
 
 // termsOf gives the terms of a record, for as long as f is used.
 func (e *Engine) termsOf(f *found, hash uint64, key []byte, r *store.Record) {
+	f.list = f.list[:0]
 	if f.by = e.terms.Load(); f.by != nil {
-		f.list = f.by.Of(f.list[:0], store.Entry{Hash: hash, Key: key, Record: *r})
+		f.list = f.by.Of(f.list, store.Entry{Hash: hash, Key: key, Record: *r})
 	}
 }
 
@@ -94,6 +95,13 @@ func (f *found) without(w *store.Write, old *head) {
 	outdated := false
 	if f.list, outdated = store.Added(f.list, f.was); outdated {
 		f.by.Outdated(w.Hash, w.Key)
+	}
+}
+
+// outdated tells of a key whose record is about to go. The lock of its shard is held.
+func (e *Engine) outdated(hash uint64, key []byte) {
+	if by := e.terms.Load(); by != nil {
+		by.Outdated(hash, key)
 	}
 }
 
@@ -177,7 +185,7 @@ func (s *shard) order(l *leaf) []kept {
 var errTerms = errors.New("memory: other terms were set meanwhile")
 
 // enter has a hash be found by terms. The lock of its shard is held until there is the record, too.
-// What was entered when there is no more room does no harm.
+// What was entered stays when there is no more room.
 func (e *Engine) enter(s *shard, f *found, hash uint64, r right) error {
 	if f.by != e.terms.Load() {
 		return errTerms

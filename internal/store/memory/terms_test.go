@@ -175,3 +175,36 @@ func TestKnownTermsAtTheLimit(t *testing.T) {
 		t.Errorf("%d of %d are found: %v", found, n, err)
 	}
 }
+
+// Nobody looks for entries without a record unless their keys are told.
+func TestTermsWithoutRecordAreTold(t *testing.T) {
+	e := open(t, Config{Buckets: 1, Limit: 8 << 20})
+	defer func() { _ = e.Close() }()
+	heard := map[uint64]bool{}
+	e.SetTerms(&store.Terms{Of: byValue.Of, Outdated: func(hash uint64, _ []byte) { heard[hash] = true }})
+	keys := fillUp(t, e, "k", 10_000)
+	if n, err := termsIn(e); n != len(keys)+1 || err != nil {
+		t.Fatalf("%d entries of %d keys and one that was refused: %v", n, len(keys), err)
+	}
+	if len(heard) != 1 || !heard[hashOf(fmt.Append(nil, "k", len(keys)))] {
+		t.Errorf("%d keys are told, want the one that was refused", len(heard))
+	}
+	clear(heard)
+	if purgeAll(t, e, keys, 1<<16); len(heard) != len(keys) {
+		t.Errorf("%d of %d purged keys are told", len(heard), len(keys))
+	}
+}
+
+// A write during which the last index is removed leaves no entry: nobody would ever remove it.
+func TestTermsEndDuringWrite(t *testing.T) {
+	e := open(t, Config{Buckets: 1})
+	defer func() { _ = e.Close() }()
+	e.SetTerms(&store.Terms{Of: func(dst []store.Term, x store.Entry) []store.Term {
+		e.SetTerms(nil)
+		return byValue.Of(dst, x)
+	}})
+	putNew(t, e, 0, []byte("k"), []byte("joe"))
+	if n, err := termsIn(e); n != 0 || err != nil {
+		t.Errorf("%d entries: %v", n, err)
+	}
+}

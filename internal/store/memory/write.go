@@ -28,7 +28,11 @@ func (e *Engine) write(w *store.Write) error {
 	defer founds.Put(f)
 	for {
 		e.termsOf(f, w.Hash, w.Key, &w.Record)
-		if err := e.writeFound(w, f); err != errTerms { //nolint:errorlint // it is ours
+		err := e.writeFound(w, f)
+		if err == errFull && len(f.list) > 0 { //nolint:errorlint // it is ours
+			f.by.Outdated(w.Hash, w.Key) // they may have been entered
+		}
+		if err != errTerms { //nolint:errorlint // it is ours
 			return err
 		}
 	}
