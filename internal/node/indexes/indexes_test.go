@@ -216,6 +216,22 @@ func TestManyOutdatedEntriesGoAtFullSpeed(t *testing.T) {
 	}
 }
 
+// What is many depends on how many keys there are, also before their entries were ever counted.
+func TestFirstTidyOfManyKeysMakesWay(t *testing.T) {
+	o := begin(t)
+	o.index(add)
+	o.build()
+	for n, keys := range []int{80_000, 70_000} {
+		for k := range keys {
+			o.Accept(t, o.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, n), unkai.Ballot(n+1)<<20)
+		}
+	}
+	o.paced = 0
+	if err := o.keeper.Tidy(t.Context()); err != nil || o.paced == 0 {
+		t.Errorf("others were made way for %d times: %v", o.paced, err)
+	}
+}
+
 // An entry that stays because another replica is behind, or because it may have been written again,
 // goes once that is over.
 func TestWhatStaysIsLookedAtAgain(t *testing.T) {

@@ -99,7 +99,8 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 		return nil
 	}
 	written, all := k.touched.take(), !k.tidied
-	k.most = max(k.entries, tidyAtOnce) - written.count.Load()
+	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
+	k.most = max(k.entries, k.Engine.Stats().Items, tidyAtOnce) - written.count.Load()
 	k.tidied, k.entries = false, 0
 	if err := k.settle(ctx); err != nil {
 		return err
