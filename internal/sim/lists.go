@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -50,6 +51,8 @@ func (w *World) lister(ctx context.Context) {
 		found, err := list(ctx, n, gone, q)
 		if err == nil {
 			w.did(what)
+		} else if errors.Is(err, errTwice) {
+			w.fail(fmt.Errorf("a %s: %w", what, err))
 		}
 		for _, key := range keys { // in their order, so that a seed has the same run again
 			it, ok := found[string(key)]
@@ -93,6 +96,8 @@ func (w *World) beginIndex() {
 	w.settle("with an index")
 }
 
+var errTwice = errors.New("a key is listed twice")
+
 // list gives all keys that are asked for with what they hold.
 func list(ctx context.Context, n *node.Node, gone chan struct{}, q unkai.List) (map[string]unkai.Item, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -103,7 +108,11 @@ func list(ctx context.Context, n *node.Node, gone chan struct{}, q unkai.List) (
 		for {
 			p, err := n.Page(ctx, &q)
 			for i := range p.Keys {
-				found[string(p.Keys[i].Key)] = p.Keys[i].Item
+				key := string(p.Keys[i].Key)
+				if _, twice := found[key]; twice {
+					err = fmt.Errorf("%w: %s", errTwice, key)
+				}
+				found[key] = p.Keys[i].Item
 			}
 			if err != nil || p.Done {
 				done <- err
