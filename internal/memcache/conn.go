@@ -69,6 +69,8 @@ type conn struct {
 	sender   *socket.Sender   // and writes
 	sending  sync.Mutex       // held until the last reply is sent
 	gatherer *gatherer        // of it, among others'
+	gathered []byte           // that reply
+	behind   *conn            // the next at the gatherer, under its lock
 	half     bool             // a request has begun
 	last     bool             // the last look at a connection that is leaving
 

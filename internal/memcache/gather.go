@@ -17,69 +17,59 @@ const (
 // being served have theirs: answering and sending then find what they need in the processor's
 // caches, and a client with several connections is woken once for all of them.
 type gatherer struct {
-	mu     sync.Mutex
-	now    *gathered // nil: nothing waits
-	unused sync.Pool // of *gathered
-}
-
-// gathered are replies that wait to be sent. Their connections are locked for sending.
-type gathered struct {
-	conns []*conn
-	ends  []int // of the reply to each, in bytes
-	bytes []byte
+	mu          sync.Mutex
+	first, last *conn // whose replies wait, by their behind; they are locked for sending
+	waiting     int   // how many those are
+	added       int   // since somebody began to send
 }
 
 // newGatherers are as many as keep processors out of each other's way.
 func newGatherers() []gatherer { return make([]gatherer, 1+runtime.GOMAXPROCS(0)/4) }
 
-// add takes the reply that c has. Who brings the first or the last has to see to it that they are sent.
+// add has c's reply wait. Who brings the first or the last has to see to it that they are sent.
 func (g *gatherer) add(c *conn) (first, last bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if first = g.now == nil; first {
-		if g.now, _ = g.unused.Get().(*gathered); g.now == nil {
-			g.now = &gathered{}
-		}
+	if g.first == nil {
+		g.first = c
+	} else {
+		g.last.behind = c
 	}
-	r := g.now
-	r.conns = append(r.conns, c)
-	r.bytes = append(r.bytes, c.out...)
-	r.ends = append(r.ends, len(r.bytes))
-	return first, len(r.conns) >= maxGathered
+	g.last = c
+	g.waiting++
+	g.added++
+	return g.added == 1, g.added >= maxGathered
 }
 
-// send sends what waits.
+// send sends as many replies as wait now. It takes one at a time: the client that it wakes may
+// take its processor for milliseconds, and then who sends next takes the rest.
 func (g *gatherer) send() {
 	g.mu.Lock()
-	r := g.now
-	g.now = nil
-	g.mu.Unlock()
-	if r == nil {
-		return // somebody was faster
-	}
-	from := 0
-	for i, c := range r.conns {
-		reply := r.bytes[from:r.ends[i]]
-		from = r.ends[i]
-		if n := c.sender.Send(reply); n < len(reply) {
-			go c.sendRest(append([]byte(nil), reply[n:]...))
+	g.added = 0
+	for left := g.waiting; left > 0 && g.first != nil; left-- {
+		c := g.first
+		g.first, c.behind = c.behind, nil
+		g.waiting--
+		g.mu.Unlock()
+		if n := c.sender.Send(c.gathered); n < len(c.gathered) {
+			go c.sendRest(c.gathered[n:])
 		} else {
 			c.sending.Unlock()
 		}
+		g.mu.Lock()
 	}
-	clear(r.conns)
-	r.conns, r.ends, r.bytes = r.conns[:0], r.ends[:0], r.bytes[:0]
-	g.unused.Put(r)
+	g.mu.Unlock()
 }
 
 // gather has the reply to a request that came alone sent with those to others. It reports false
 // where it has to be sent by itself.
 func (c *conn) gather() bool {
 	if len(c.requests) != 1 || len(c.out) == 0 || len(c.out) > gatheredSize || len(c.insets) > 0 ||
-		c.receiver == nil || c.sender == nil || c.broken || c.quit || c.failed || c.s.open.Load() < 2 {
+		c.receiver == nil || c.sender == nil || c.broken || c.quit || c.failed || c.leaving.Load() || c.s.open.Load() < 2 {
 		return false
 	}
 	c.sending.Lock()
+	c.gathered = append(c.gathered[:0], c.out...)
 	first, last := c.gatherer.add(c)
 	c.count[bytesWritten] += int64(len(c.out))
 	c.out = c.out[:0]
@@ -102,6 +92,7 @@ func (c *conn) sendRest(b []byte) {
 	}
 	if err != nil {
 		c.refusesReplies(err)
-		c.cut() // its goroutine learns of it by its read
+		c.closeWrite() // at once: the next reply would be taken for the rest of this one
+		c.cut()        // its goroutine learns of it by its read
 	}
 }

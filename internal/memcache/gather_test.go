@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"runtime"
 	"strings"
 	"testing"
@@ -67,6 +68,77 @@ func TestRepliesThatAreGatheredKeepTheirOrder(t *testing.T) {
 		}
 		_ = client.Close()
 		<-done
+	}
+}
+
+// Who stands still while it sends one reply keeps no other from its client.
+func TestWhoSendsNextTakesTheRest(t *testing.T) {
+	s := open(t, nil).Server
+	stuck, _ := gathering(t, s)
+	behind, client := gathering(t, s)
+	g := stuck.gatherer
+	for _, c := range []*conn{stuck, behind} {
+		c.sending.Lock()
+		c.gathered = []byte("1")
+		g.add(c)
+	}
+	begun := func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.first != stuck
+	}
+	raw, err := stuck.nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = raw.Write(func(uintptr) bool { // meanwhile nobody else can write to it
+		go g.send()
+		for !begun() {
+			runtime.Gosched()
+		}
+		g.send()
+		if !behind.sending.TryLock() {
+			t.Error("the reply waits for that to another client")
+			return true
+		}
+		behind.sending.Unlock()
+		return true
+	})
+	if _, failed := client.Read(make([]byte, 1)); err != nil || failed != nil {
+		t.Error(err, failed)
+	}
+}
+
+// A connection that is leaving is closed right after its last reply, and so sends that itself.
+func TestTheLastReplyIsNotGathered(t *testing.T) {
+	s := open(t, nil).Server
+	s.open.Add(2)
+	defer s.open.Add(-2)
+	c, _ := gathering(t, s)
+	c.out = append(c.out, "1"...)
+	if c.interrupt(); c.gather() {
+		t.Error("it is gathered")
+	}
+}
+
+// stalled is a connection whose writes take too long, and whose closing is yet to come.
+type stalled struct{ *net.TCPConn }
+
+func (stalled) Write([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }
+func (stalled) Close() error              { return nil }
+
+// The client would take it for the rest of that one.
+func TestNoReplyFollowsOneThatWasGivenUp(t *testing.T) {
+	c, client := gathering(t, open(t, nil).Server)
+	nc := c.nc.(*net.TCPConn)
+	c.nc = stalled{nc}
+	c.sending.Lock()
+	c.sendRest([]byte("1"))
+	c.out = append(c.out, "2"...)
+	c.flush()
+	_ = nc.Close()
+	if got, err := io.ReadAll(client); err != nil || len(got) > 0 {
+		t.Errorf("%q, %v", got, err)
 	}
 }
 

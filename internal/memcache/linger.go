@@ -69,13 +69,18 @@ func (c *conn) part() {
 	if c.dallies {
 		c.discard(dallyFor)
 	}
-	half, ok := c.nc.(interface{ CloseWrite() error })
 	c.sending.Lock() // the reply before may still wait to be sent
-	ok = ok && half.CloseWrite() == nil
+	ok := c.closeWrite()
 	c.sending.Unlock()
 	if ok {
 		c.discard(lingerFor)
 	}
+}
+
+// closeWrite ends the replies, and reports whether it could.
+func (c *conn) closeWrite() bool {
+	half, ok := c.nc.(interface{ CloseWrite() error })
+	return ok && half.CloseWrite() == nil
 }
 
 // discard reads what comes until the client hangs up, or for so long.
