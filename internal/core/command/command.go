@@ -5,24 +5,32 @@ package command
 
 import (
 	"math"
+	"slices"
 	"strconv"
 
 	"unkai"
 	"unkai/internal/core/terms"
 )
 
-// Outcome is what Apply decided.
-type Outcome struct {
-	// Item that shall stand; the zero Item: the key shall be absent. Its Value
-	// may alias the old value, the operation's, or the scratch buffer.
-	Item unkai.Item
-	// Changed says that Item is not what was there: it must be written, and
-	// Result holds only when it has been.
+// Effect is what an operation has done to an item.
+type Effect struct {
+	// Changed says that the item is not what was there: it must be written, and
+	// the result holds only when it has been.
 	Changed bool
 	// Replaced says that the change put a new item in the place of the old one:
 	// the marks of having been read begin anew.
 	Replaced bool
-	Result   unkai.Result
+}
+
+var replaced = Effect{Changed: true, Replaced: true}
+
+// Outcome is what Apply decided.
+type Outcome struct {
+	// Item that shall stand if it has changed; the zero Item: the key shall be absent. Its
+	// Value may alias the old value, the operation's, or the scratch buffer.
+	Item unkai.Item
+	Effect
+	Result unkai.Result
 }
 
 // Law is what the operations need to know beside the item.
@@ -43,33 +51,61 @@ type Law struct {
 // once anybody was told that it is gone, it must be gone for everybody,
 // whatever their clocks say.
 func (l Law) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
-	before := old.Expiry
-	expired := old.Exists() && old.Expiry != 0 && old.Expiry <= l.Now
-	if expired {
-		old = unkai.Item{}
+	out := Outcome{Item: old}
+	out.Effect, scratch = l.ApplyTo(&out.Item, op, &out.Result, scratch)
+	if out.Result.Status != unkai.OK {
+		out.Item = unkai.Item{}
 	}
-	kept := old.Value
-	given, value := terms.Cut(kept)
-	old.Value = value // an operation sees nothing else
-	out, scratch := l.apply(old, op, scratch)
-	if op.Kept || len(value) < len(kept) || terms.IsMarked(out.Item.Value) {
-		scratch = keep(&out, op, kept, given, scratch)
-	}
-	if expired && !out.Changed {
-		out.Changed, out.Item = true, unkai.Item{}
-	}
-	out.Result.ExpiryBefore = before
 	return out, scratch
+}
+
+// ApplyTo is Apply in place, for where copies of items and results count: it becomes the item
+// that shall stand. The bytes of its value are not written to.
+func (l Law) ApplyTo(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+	*res = unkai.Result{}
+	res.ExpiryBefore = it.Expiry
+	expired := it.Exists() && it.Expiry != 0 && it.Expiry <= l.Now
+	if expired {
+		*it = unkai.Item{}
+	}
+	kept := it.Value
+	given, value := terms.Cut(kept)
+	it.Value = value // an operation sees nothing else
+	// Each changes the item only if it says OK.
+	var effect Effect
+	switch op.Kind {
+	case unkai.Get:
+		res.Status, effect = l.get(it, op, res)
+	case unkai.Touch:
+		res.Status, effect = touch(it, op)
+	case unkai.Set, unkai.Add, unkai.Replace:
+		res.Status, effect = l.store(it, op)
+	case unkai.Append, unkai.Prepend:
+		res.Status, effect = l.extend(it, op, &scratch)
+	case unkai.Increment, unkai.Decrement:
+		res.Status, effect = l.count(it, op, res, &scratch)
+	default:
+		res.Status, effect = l.remove(it, op)
+	}
+	effect.Changed = effect.Changed || expired
+	if res.Status != unkai.OK {
+		it.Value = kept
+		return effect, scratch
+	}
+	res.Item, res.Size = *it, len(it.Value)
+	if op.Kept || len(value) < len(kept) || terms.IsMarked(it.Value) {
+		scratch = keep(it, op, res, kept, given, scratch)
+	}
+	return effect, scratch
 }
 
 // keep makes of the value that shall stand what is kept: behind the terms that the client gave with
 // it. They stay until another value is set, as the flags do.
-func keep(out *Outcome, op *unkai.Op, kept, given, scratch []byte) []byte {
-	it := &out.Item
+func keep(it *unkai.Item, op *unkai.Op, res *unkai.Result, kept, given, scratch []byte) []byte {
 	switch op.Kind {
 	case unkai.Get, unkai.Touch:
 		if it.Value = kept; op.Kept && op.Kind == unkai.Get {
-			out.Result.Item.Value = kept
+			res.Item.Value = kept
 		}
 		return scratch
 	case unkai.Delete:
@@ -80,7 +116,7 @@ func keep(out *Outcome, op *unkai.Op, kept, given, scratch []byte) []byte {
 	case unkai.Set, unkai.Add, unkai.Replace:
 		if op.Kept {
 			_, value := terms.Cut(it.Value)
-			out.Result.Size = len(value)
+			res.Size = len(value)
 			return scratch
 		}
 		given = nil
@@ -95,23 +131,6 @@ func keep(out *Outcome, op *unkai.Op, kept, given, scratch []byte) []byte {
 	return scratch
 }
 
-func (l Law) apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
-	switch op.Kind {
-	case unkai.Get:
-		return l.get(old, op), scratch
-	case unkai.Touch:
-		return touch(old, op), scratch
-	case unkai.Set, unkai.Add, unkai.Replace:
-		return l.store(old, op), scratch
-	case unkai.Append, unkai.Prepend:
-		return l.extend(old, op, scratch)
-	case unkai.Increment, unkai.Decrement:
-		return l.count(old, op, scratch)
-	default:
-		return l.remove(old, op), scratch
-	}
-}
-
 // Blind reports whether op's outcome does not depend on what was there.
 func Blind(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
 
@@ -121,23 +140,7 @@ func ReadsOnly(op *unkai.Op) bool {
 	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
 }
 
-func answer(s unkai.Status) Outcome { return Outcome{Result: unkai.Result{Status: s}} }
-
-func unchanged(it unkai.Item) Outcome {
-	return Outcome{Item: it, Result: unkai.Result{Status: unkai.OK, Item: it, Size: len(it.Value)}}
-}
-
-func changed(it unkai.Item) Outcome {
-	out := unchanged(it)
-	out.Changed = true
-	return out
-}
-
-func replaced(it unkai.Item) Outcome {
-	out := changed(it)
-	out.Replaced = true
-	return out
-}
+func refuse(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
 
 // unique is the cas unique for what op leaves behind.
 func (l Law) unique(op *unkai.Op) uint64 {
@@ -147,144 +150,131 @@ func (l Law) unique(op *unkai.Op) uint64 {
 	return l.CAS
 }
 
-func (l Law) get(old unkai.Item, op *unkai.Op) Outcome {
-	if !old.Exists() {
+func (l Law) get(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
+	if !it.Exists() {
 		if !op.Vivify {
-			return answer(unkai.Miss)
+			return refuse(unkai.Miss)
 		}
-		out := replaced(unkai.Item{CAS: l.unique(op), Expiry: op.VivifyExpiry, Won: true})
-		out.Result.Created, out.Result.Won = true, true
-		return out
+		*it = unkai.Item{CAS: l.unique(op), Expiry: op.VivifyExpiry, Won: true}
+		res.Created, res.Won = true, true
+		return unkai.OK, replaced
 	}
-	it := old
-	expiry := old.Expiry
+	before, expiry := it.Expiry, it.Expiry
 	if op.Retouch && op.RecacheLast {
 		expiry = op.Expiry
 	}
-	wins := op.Meta && !old.Won &&
-		(old.Stale || op.Recache != 0 && expiry != 0 && expiry < op.Recache)
+	wins := op.Meta && !it.Won &&
+		(it.Stale || op.Recache != 0 && expiry != 0 && expiry < op.Recache)
+	res.Won, res.WonBefore = wins, it.Won
 	if wins {
 		it.Won = true
 	}
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}
-	out := unchanged(it)
-	out.Changed = it.Won != old.Won || it.Expiry != old.Expiry
-	out.Result.Won, out.Result.WonBefore = wins, old.Won
-	return out
+	return unkai.OK, Effect{Changed: wins || it.Expiry != before}
 }
 
-func touch(old unkai.Item, op *unkai.Op) Outcome {
-	if !old.Exists() {
-		return answer(unkai.Miss)
+func touch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+	if !it.Exists() {
+		return refuse(unkai.Miss)
 	}
-	it := old
+	before := it.Expiry
 	it.Expiry = op.Expiry
-	out := unchanged(it)
-	out.Changed = it.Expiry != old.Expiry
-	return out
+	return unkai.OK, Effect{Changed: it.Expiry != before}
 }
 
-func (l Law) store(old unkai.Item, op *unkai.Op) Outcome {
-	it := unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, CAS: l.unique(op)}
+func (l Law) store(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+	late := false
 	switch {
 	case op.Kind == unkai.Add:
-		if old.Exists() {
-			return answer(unkai.NotStored)
+		if it.Exists() {
+			return refuse(unkai.NotStored)
 		}
 	case op.Compare:
-		if !old.Exists() {
-			return answer(unkai.Miss)
+		if !it.Exists() {
+			return refuse(unkai.Miss)
 		}
-		if op.CAS != old.CAS {
-			if !op.Invalidate || op.CAS == 0 || op.CAS > old.CAS {
-				return answer(unkai.Exists)
-			}
-			// A late value takes only the place of the value.
-			it.Stale, it.Won, it.Expiry = true, old.Won, old.Expiry
+		if late = op.CAS != it.CAS; late && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
+			return refuse(unkai.Exists)
 		}
 	case op.Kind == unkai.Replace:
-		if !old.Exists() {
-			return answer(unkai.NotStored)
+		if !it.Exists() {
+			return refuse(unkai.NotStored)
 		}
 	}
-	return replaced(it)
+	it.Value, it.Flags, it.CAS, it.Stale = op.Value, op.Flags, l.unique(op), late
+	if !late { // a late value takes only the place of the value
+		it.Won, it.Expiry = false, op.Expiry
+	}
+	return unkai.OK, replaced
 }
 
-func (l Law) extend(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
-	if !old.Exists() {
+func (l Law) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
+	if !it.Exists() {
 		if !op.Vivify {
-			return answer(unkai.NotStored), scratch
+			return refuse(unkai.NotStored)
 		}
-		return replaced(unkai.Item{
-			Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: l.unique(op),
-		}), scratch
+		*it = unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: l.unique(op)}
+		return unkai.OK, replaced
 	}
-	if op.Compare && op.CAS != 0 && op.CAS != old.CAS {
-		return answer(unkai.Exists), scratch
+	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
+		return refuse(unkai.Exists)
 	}
-	if len(old.Value)+len(op.Value) > l.MaxValue {
-		return answer(unkai.NotStored), scratch
+	if len(it.Value)+len(op.Value) > l.MaxValue {
+		return refuse(unkai.NotStored)
 	}
-	first, second := old.Value, op.Value
+	first, second := it.Value, op.Value
 	if op.Kind == unkai.Prepend {
 		first, second = second, first
 	}
-	start := len(scratch)
-	scratch = append(append(scratch, first...), second...)
-	return replaced(unkai.Item{
-		Value: scratch[start:len(scratch):len(scratch)], Flags: old.Flags, Expiry: old.Expiry, CAS: l.unique(op),
-	}), scratch
+	start := len(*scratch)
+	*scratch = append(append(*scratch, first...), second...)
+	*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Flags: it.Flags, Expiry: it.Expiry, CAS: l.unique(op)}
+	return unkai.OK, replaced
 }
 
-func (l Law) count(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
-	start := len(scratch)
-	if !old.Exists() {
+func (l Law) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
+	start := len(*scratch)
+	if !it.Exists() {
 		if !op.Vivify {
-			return answer(unkai.Miss), scratch
+			return refuse(unkai.Miss)
 		}
-		scratch = strconv.AppendUint(scratch, op.Initial, 10)
-		out := replaced(unkai.Item{
-			Value: scratch[start:len(scratch):len(scratch)], Expiry: op.VivifyExpiry, CAS: l.unique(op),
-		})
-		out.Result.Number, out.Result.Created = op.Initial, true
-		return out, scratch
+		*scratch = strconv.AppendUint(*scratch, op.Initial, 10)
+		*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Expiry: op.VivifyExpiry, CAS: l.unique(op)}
+		res.Number, res.Created = op.Initial, true
+		return unkai.OK, replaced
 	}
-	if len(old.Value) == 0 { // memcached looks at this first
-		return answer(unkai.NotNumber), scratch
+	if len(it.Value) == 0 { // memcached looks at this first
+		return refuse(unkai.NotNumber)
 	}
-	if op.Compare && op.CAS != 0 && op.CAS != old.CAS {
-		return answer(unkai.Exists), scratch
+	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
+		return refuse(unkai.Exists)
 	}
-	n, ok := number(old.Value)
+	n, ok := number(it.Value)
 	if !ok {
-		return answer(unkai.NotNumber), scratch
+		return refuse(unkai.NotNumber)
 	}
 	if op.Kind == unkai.Increment {
 		n += op.Delta
 	} else {
 		n -= min(op.Delta, n)
 	}
-	scratch = strconv.AppendUint(scratch, n, 10)
-	it := old
+	*scratch = strconv.AppendUint(*scratch, n, 10)
 	it.CAS = l.unique(op)
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}
-	grown := len(scratch)-start > len(old.Value)
+	grown := len(*scratch)-start > len(it.Value)
 	if grown {
 		it.Stale, it.Won = false, false
 	}
 	// As in memcached a shorter number keeps the length of the older one.
-	for len(scratch)-start < len(old.Value) {
-		scratch = append(scratch, ' ')
+	for len(*scratch)-start < len(it.Value) {
+		*scratch = append(*scratch, ' ')
 	}
-	it.Value = scratch[start:len(scratch):len(scratch)]
-	out := changed(it)
-	out.Replaced = grown
-	out.Result.Number = n
-	return out, scratch
+	it.Value, res.Number = slices.Clip((*scratch)[start:]), n
+	return unkai.OK, Effect{Changed: true, Replaced: grown}
 }
 
 // number reads a value as memcached does, that is as strtoull does: white
@@ -319,28 +309,26 @@ func number(v []byte) (uint64, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-func (l Law) remove(old unkai.Item, op *unkai.Op) Outcome {
-	if !old.Exists() {
-		return answer(unkai.Miss)
+func (l Law) remove(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+	if !it.Exists() {
+		return refuse(unkai.Miss)
 	}
-	if op.Compare && op.CAS != old.CAS {
-		return answer(unkai.Exists)
+	if op.Compare && op.CAS != it.CAS {
+		return refuse(unkai.Exists)
 	}
 	if !op.Invalidate && !op.DropValue {
-		return Outcome{Changed: true, Replaced: true, Result: unkai.Result{Status: unkai.OK}}
+		*it = unkai.Item{}
+		return unkai.OK, replaced
 	}
-	it := old
-	it.CAS = l.unique(op)
 	if op.DropValue {
-		it = unkai.Item{CAS: it.CAS}
+		*it = unkai.Item{}
 	}
+	it.CAS = l.unique(op)
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}
 	if op.Invalidate {
 		it.Stale, it.Won = true, false
 	}
-	out := changed(it)
-	out.Replaced = op.DropValue
-	return out
+	return unkai.OK, Effect{Changed: true, Replaced: op.DropValue}
 }

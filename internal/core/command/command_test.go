@@ -3,6 +3,7 @@ package command_test
 import (
 	"bytes"
 	"math"
+	"reflect"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -179,6 +180,25 @@ func anyOp(t *rapid.T) unkai.Op {
 		Vivify: flag("vivify"), VivifyExpiry: when.Draw(t, "vivify expiry"), Retouch: flag("retouch"),
 		Recache: when.Draw(t, "recache"), Invalidate: flag("invalidate"), DropValue: flag("drop"), Meta: flag("meta"),
 	}
+}
+
+// In place an operation leaves the item that shall stand, also when it is refused, and nothing of an
+// earlier result.
+func TestInPlace(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		want, op := anyItem(t, "old"), anyOp(t)
+		if want.Exists() && rapid.Bool().Draw(t, "terms") {
+			want.Value = append(terms.AppendGiven(nil, []byte("a=b")), want.Value...)
+		}
+		it, res := want, unkai.Result{Number: 7, Won: true, Size: 7}
+		out, _ := law.Apply(want, &op, nil)
+		if law.ApplyTo(&it, &op, &res, nil); out.Changed {
+			want = out.Item
+		}
+		if !same(it, want) || !reflect.DeepEqual(res, out.Result) {
+			t.Fatalf("%+v and %+v, want %+v and %+v", it, res, want, out.Result)
+		}
+	})
 }
 
 // What holds for every operation on every item.

@@ -64,13 +64,13 @@ func (c *Coordinator) apply(w *work, r *round, found *store.Found) (changes bool
 	for t := r.serving; t != nil; t = t.next {
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
 		law := command.Law{Now: r.now, CAS: uint64(unique), MaxValue: c.cfg.MaxValue}
-		var out command.Outcome
-		out, r.scratch[free] = law.Apply(item, t.op, r.scratch[free][:0])
-		*t.result = out.Result
+		was, existed := item.CAS, item.Exists()
+		var out command.Effect
+		out, r.scratch[free] = law.ApplyTo(&item, t.op, t.result, r.scratch[free][:0])
 		t.result.Flushed = flushed
 		t.mutant = out.Changed || doubt && t.mutant
 		switch {
-		case out.Result.Created:
+		case t.result.Created:
 		case t.peeked:
 			t.result.Fetched, t.result.Accessed = t.fetched, t.accessed
 		default:
@@ -78,16 +78,16 @@ func (c *Coordinator) apply(w *work, r *round, found *store.Found) (changes bool
 		}
 		t.keepValue(w)
 		if out.Changed {
-			if item.Exists() && !out.Item.Exists() && t.op.Kind != unkai.Delete {
+			if existed && !item.Exists() && t.op.Kind != unkai.Delete {
 				c.counters.expired.Add(1)
 			}
 			switch {
-			case out.Item.CAS == uint64(unique) || !out.Item.Exists():
+			case item.CAS == uint64(unique) || !item.Exists():
 				p.Unique = uint64(unique)
-			case out.Item.CAS != item.CAS: // the client chose it, perhaps one that was there before
+			case item.CAS != was: // the client chose it, perhaps one that was there before
 				p.Unique = 0
 			}
-			item, changes, flushed = out.Item, true, false
+			changes, flushed = true, false
 			if len(r.scratch[free]) > 0 {
 				free = 1 - free
 			}

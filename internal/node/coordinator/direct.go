@@ -51,13 +51,13 @@ func (c *Coordinator) directed(w *work, t *task, top *topology.Topology, call *r
 		return true
 	}
 	law := command.Law{Now: w.now, MaxValue: c.cfg.MaxValue}
-	out, _ := law.Apply(visible(top, &call.Found.Record), t.op, nil)
-	if out.Changed {
+	item := visible(top, &call.Found.Record)
+	if out, _ := law.ApplyTo(&item, t.op, t.result, nil); out.Changed {
+		*t.result = unkai.Result{}
 		// The round will read again; the key was not read by anybody in between.
 		t.peeked, t.fetched, t.accessed = true, call.Found.Fetched, call.Found.Accessed
 		return false
 	}
-	*t.result = out.Result
 	if t.op.NoValue {
 		t.result.Item.Value = nil // it is memory of the call, which others get next
 	}
