@@ -149,22 +149,40 @@ func (c *Coordinator) sendMore(q *poll, members quorum.Mask) bool {
 	return c.sendReads(q, members, q.task.op.Key, q.task.hash, store.NoAccess)
 }
 
-// nearest are a member and the first others of the present set that are alive:
-// as many as must hold the same version for it to be known as chosen.
+// nearest are a member and others of the present set, the living first: as many as must hold
+// the same version for it to be known as chosen. They are those whose ids follow the member's,
+// round and round. So the reads of a node go to few others, and share messages; and of a set
+// each is asked as often as it asks.
 func (c *Coordinator) nearest(route *topology.Route, from int) quorum.Mask {
-	need := max(route.Read.Present.Need, route.Write.Present.Need)
+	all := quorum.First(len(route.Members))
 	if route.Moving {
-		return quorum.First(len(route.Members))
+		return all
 	}
-	members := quorum.Mask(0).With(from)
-	for _, wanted := range [...]bool{true, false} {
-		for i, id := range route.Members {
-			if members.Count() < need && !members.Has(i) && c.alive(id) == wanted {
-				members = members.With(i)
-			}
+	need := max(route.Read.Present.Need, route.Write.Present.Need)
+	members, dead := quorum.Mask(0).With(from), quorum.Mask(0)
+	for members.Count() < need {
+		rest := all &^ members &^ dead
+		if rest == 0 {
+			return all // some may be there all the same
+		}
+		if i := successor(route.Members, from, rest); c.alive(route.Members[i]) {
+			members = members.With(i)
+		} else {
+			dead = dead.With(i)
 		}
 	}
 	return members
+}
+
+// successor is that of some members whose id comes next after the id of one.
+func successor(ids []unkai.NodeID, of int, among quorum.Mask) int {
+	next := -1
+	for i, id := range ids {
+		if among.Has(i) && (next < 0 || id-ids[of] < ids[next]-ids[of]) {
+			next = i
+		}
+	}
+	return next
 }
 
 // polled goes on with a direct read whose poll is decided, and reports false
