@@ -1,7 +1,13 @@
 #include "textflag.h"
 
-// func PrefetchLine(at unsafe.Pointer)
-TEXT ·PrefetchLine(SB), NOSPLIT, $0-8
+// func PrefetchLines(at unsafe.Pointer, n int)
+TEXT ·PrefetchLines(SB), NOSPLIT, $0-16
 	MOVD at+0(FP), R0
+	MOVD n+8(FP), R1
+
+next:
 	PRFM (R0), PLDL1KEEP
+	ADD  $64, R0
+	SUBS $1, R1
+	BGT  next
 	RET

@@ -4,8 +4,8 @@ package store
 
 import "unsafe"
 
-// PrefetchLine asks the processor for a line of memory, and does not wait for it. Any address will
-// do: it cannot fault.
+// PrefetchLines asks the processor for n lines of memory, one at least, and does not wait for them.
+// Any address will do: it cannot fault.
 //
 //go:noescape
-func PrefetchLine(at unsafe.Pointer)
+func PrefetchLines(at unsafe.Pointer, n int)

@@ -4,4 +4,4 @@ package store
 
 import "unsafe"
 
-func PrefetchLine(unsafe.Pointer) {}
+func PrefetchLines(unsafe.Pointer, int) {}

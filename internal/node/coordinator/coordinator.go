@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -224,13 +225,13 @@ func (c *Coordinator) do(b *unkai.Batch, ensure []unkai.Ballot) {
 	started := 0
 	late := 0 // reads whose values will come, and count when it is too late
 	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && late < maxLate) {
-		if c.cfg.Prefetch != nil && started%prefetched == 0 && n-started >= fewest {
+		if started%prefetched == 0 {
 			c.prefetch(w, b.Ops[first+started:])
 		}
 		t, op := &w.tasks[started], &b.Ops[first+started]
 		result := &b.Results[first+started]
 		*result = unkai.Result{}
-		*t = task{op: op, hash: c.space.Hash(op.Key), work: w, result: result, index: started}
+		t.op, t.hash, t.work, t.result, t.index = op, w.next[started%prefetched].Hash, w, result, started
 		if ensure != nil {
 			t.ensure = &ensure[first+started]
 		}
@@ -259,14 +260,17 @@ const (
 	fewest     = 4  // for which that pays
 )
 
-// prefetch tells the store what it will be asked for next.
+// prefetch finds the places of the next keys, and has what is there fetched from memory.
 func (c *Coordinator) prefetch(w *work, ops []unkai.Op) {
 	ops = ops[:min(len(ops), prefetched)]
 	for i := range ops {
 		hash := c.space.Hash(ops[i].Key)
 		w.next[i] = store.Place{Bucket: c.space.Bucket(hash), Hash: hash}
+		store.PrefetchLine(unsafe.Pointer(c.stripe(hash)))
 	}
-	c.cfg.Prefetch(w.next[:len(ops)])
+	if c.cfg.Prefetch != nil && len(ops) >= fewest {
+		c.cfg.Prefetch(w.next[:len(ops)])
+	}
 }
 
 // maxLate bounds how many reads of a batch with limited room wait at once.

@@ -51,7 +51,7 @@ const (
 type work struct {
 	c      *Coordinator
 	batch  *unkai.Batch
-	tasks  []task
+	tasks  []task        // zero until they are started
 	open   int           // tasks not answered; only its own goroutine counts
 	led    int           // rounds it leads; likewise
 	direct int           // direct reads under way; likewise

@@ -141,12 +141,13 @@ type Engine struct {
 	mark  atomic.Uint64
 	fresh bool
 
-	shards [shardCount]shard
-	floors []atomic.Uint64 // by bucket, as the next three
-	marks  []atomic.Pointer[unkai.Watermark]
-	gens   []atomic.Uint32 // counts drops: what is cached of an older one is void
-	gates  []atomic.Pointer[gate]
-	runs   runs
+	shards  [shardCount]shard
+	indexes [shardCount][]uint64 // where their caches have them: for Prefetch, and never read
+	floors  []atomic.Uint64      // by bucket, as the next three
+	marks   []atomic.Pointer[unkai.Watermark]
+	gens    []atomic.Uint32 // counts drops: what is cached of an older one is void
+	gates   []atomic.Pointer[gate]
+	runs    runs
 
 	terms    atomic.Pointer[store.Terms]        // nil: none
 	versions atomic.Pointer[store.TermVersions] // nil: there never were any

@@ -148,6 +148,7 @@ func (e *Engine) open() error {
 		if e.shards[i].cache, err = newCache(int(e.cfg.Cache / 4 * 3 / shardCount)); err != nil {
 			return err
 		}
+		e.indexes[i] = e.shards[i].cache.index
 	}
 	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(keepBatch))
 	e.space.sample()

@@ -12,30 +12,19 @@ func (e *Engine) Prefetch(keys []store.Place) {
 	for _, k := range keys {
 		mixed := mix(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]
-		s.mu.Lock()
-		if c := &s.cache; len(c.index) > 0 {
-			store.PrefetchLine(unsafe.Pointer(&c.index[uint32(mixed)&uint32(len(c.index)-1)]))
-		}
-		s.mu.Unlock()
+		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.pend)/store.CacheLine)+1)
+		store.PrefetchLine(unsafe.Pointer(&e.indexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.indexes[0])-1)]))
 	}
 	for _, k := range keys {
 		mixed := mix(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]
 		s.mu.Lock()
-		b := s.cache.candidate(uint32(mixed))
-		for at := 0; at < min(len(b), prefetchedBytes); at += cacheLine {
-			store.PrefetchLine(unsafe.Pointer(&b[at]))
+		if b := s.cache.candidate(uint32(mixed)); len(b) > 0 {
+			store.PrefetchLines(unsafe.Pointer(&b[0]), store.RecordLines)
 		}
 		s.mu.Unlock()
 	}
 }
-
-const (
-	// cacheLine is how many bytes are fetched together, and prefetchedBytes as much as most
-	// small records take.
-	cacheLine       = 64
-	prefetchedBytes = 3 * cacheLine
-)
 
 // candidate is the ring from the first entry with a tag on, if that is near where the search for
 // it begins.
@@ -44,7 +33,7 @@ func (c *cache) candidate(tag uint32) []byte {
 		return nil
 	}
 	home := int(tag & uint32(len(c.index)-1))
-	for i, v := range c.index[home:min(home+cacheLine/8, len(c.index))] {
+	for i, v := range c.index[home:min(home+store.CacheLine/8, len(c.index))] {
 		switch {
 		case v == 0:
 			return nil

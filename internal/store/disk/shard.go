@@ -15,14 +15,18 @@ const shardCount = 64
 // shard is an equal part of the keys: what of them is not durable yet, and
 // what of them is in the cache.
 type shard struct {
-	mu     sync.Mutex
+	// What each read touches comes first, and is prefetched.
+	mu   sync.Mutex
+	hits int64
+	// filters have a bit set for each key in pend, by its hash: most reads need not look there.
+	filters [2]uint64
+	cache   cache
+
 	pend   [2]pending
 	turn   int // pend[turn] gathers; the other is of the group under way, or empty
-	cache  cache
 	counts counts
 	taken  counts // what of counts is in a group already
 	writes int64
-	hits   int64
 	miss   int64
 	// versions count what was applied, by some bits of the hash. Who looked a
 	// key up in the pebble without the lock knows by them whether what it found
@@ -41,12 +45,16 @@ func mix(b unkai.Bucket, hash uint64) uint64 {
 
 func shardOf(mixed uint64) int     { return int(mixed >> 58) }
 func versionOf(mixed uint64) uint8 { return uint8(mixed >> 50) }
+func filterOf(mixed uint64) uint64 { return 1 << (mixed >> 44 % 64) }
 
 func (s *shard) gather() *pending { return &s.pend[s.turn] }
 func (s *shard) flight() *pending { return &s.pend[1-s.turn] }
 
 // pending finds the entry of a key that is not durable yet, the latest.
 func (s *shard) pending(n name, key []byte) (*pending, *pendingEntry) {
+	if (s.filters[0]|s.filters[1])&filterOf(n.mixed) == 0 {
+		return nil, nil
+	}
 	if t := s.gather().find(n, key); t != nil {
 		return s.gather(), t
 	}
@@ -89,6 +97,7 @@ func (s *shard) append(n name, w *store.Write, terms []store.TermEntry, old stat
 	s.counts.add(countOf(w.Record.Kind(), len(w.Key)+w.Record.Len()))
 	s.writes++
 	s.versions[versionOf(n.mixed)]++
+	s.filters[s.turn] |= filterOf(n.mixed)
 	s.gather().add(n, w, terms, now)
 }
 
@@ -123,5 +132,6 @@ func (s *shard) settle(gens []atomic.Uint32) (*store.Write, int64) {
 			s.cache.remove(slot)
 		}
 	}
+	s.filters[1-s.turn] = 0
 	return p.reset()
 }

@@ -10,11 +10,16 @@ import (
 // waits for at once.
 const prefetchAtOnce = 16
 
-// Prefetch implements store.Prefetcher: first for the places in the index, then, when those are
-// there, for the records. It finds nothing out: Get looks once more.
+// Prefetch implements store.Prefetcher: first for the locks, then for the places in the index, then, when
+// those are there, for the records. It finds nothing out: Get looks once more.
 func (e *Engine) Prefetch(keys []store.Place) {
 	for len(keys) > 0 {
 		n := min(len(keys), prefetchAtOnce)
+		for _, k := range keys[:n] {
+			p, s, _ := e.locate(k.Bucket, k.Hash)
+			store.PrefetchLine(unsafe.Pointer(p))
+			store.PrefetchLines(unsafe.Pointer(s), 2)
+		}
 		for _, k := range keys[:n] {
 			p, s, tag := e.locate(k.Bucket, k.Hash)
 			s.mu.Lock()
@@ -27,18 +32,13 @@ func (e *Engine) Prefetch(keys []store.Place) {
 			p, s, tag := e.locate(k.Bucket, k.Hash)
 			s.mu.Lock()
 			if m := s.candidate(p, tag); len(m) > 0 {
-				for at := 0; at < min(len(m), 4*cacheLine); at += cacheLine {
-					store.PrefetchLine(unsafe.Pointer(&m[at]))
-				}
+				store.PrefetchLines(unsafe.Pointer(&m[0]), store.RecordLines)
 			}
 			s.mu.Unlock()
 		}
 		keys = keys[n:]
 	}
 }
-
-// cacheLine is how many bytes are fetched together.
-const cacheLine = 64
 
 // candidate is the memory of the first record with a tag, if that is near where the search for
 // it begins.
@@ -48,7 +48,7 @@ func (s *shard) candidate(p *part, tag uint32) []byte {
 		return nil
 	}
 	es := s.entries(t)
-	for _, e := range es[t.home(tag):min(t.home(tag)+cacheLine/8, len(es))] {
+	for _, e := range es[t.home(tag):min(t.home(tag)+store.CacheLine/8, len(es))] {
 		switch {
 		case e == 0:
 			return nil
