@@ -20,7 +20,8 @@ func (c *conn) keys(f format, rest []byte, lineLen int, retouch bool, expiry int
 		c.say(wrong)
 		return
 	}
-	c.list = keyList{lineLen, rest, f, retouch, expiry}
+	l := &c.list
+	l.lineLen, l.rest, l.format, l.retouch, l.expiry = lineLen, rest, f, retouch, expiry
 	c.moreKeys()
 }
 

@@ -106,8 +106,10 @@ func (c *conn) add(key []byte) *unkai.Op {
 
 // begin starts a request whose operations follow.
 func (c *conn) begin(f format, quiet bool) *request {
-	c.requests = append(c.requests, request{format: f, quiet: quiet, first: len(c.batch.Ops)})
-	return &c.requests[len(c.requests)-1]
+	c.requests = append(c.requests, request{})
+	q := &c.requests[len(c.requests)-1]
+	q.format, q.quiet, q.first = f, quiet, len(c.batch.Ops)
+	return q
 }
 
 func isNoreply(token []byte) bool { return string(token) == "noreply" }

@@ -153,25 +153,33 @@ func AppendRecord(dst, key []byte, r *Record) []byte {
 
 // DecodeRecord reads what AppendRecord wrote for the same key. The value and the
 // tail alias b, one behind the other. The error is ErrDamaged, wrapped with what is wrong.
-func DecodeRecord(key, b []byte) (Record, error) {
+func DecodeRecord(key, b []byte) (r Record, err error) {
+	if err := r.Decode(key, b); err != nil {
+		return Record{}, err
+	}
+	return r, nil
+}
+
+// Decode is DecodeRecord in place. After an error r says nothing.
+func (r *Record) Decode(key, b []byte) error {
 	if len(b) < recordFixed+recordSum {
-		return Record{}, fmt.Errorf("%w: %d bytes are too few", ErrDamaged, len(b))
+		return fmt.Errorf("%w: %d bytes are too few", ErrDamaged, len(b))
 	}
 	body := b[:len(b)-recordSum]
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
 	if want := binary.LittleEndian.Uint32(b[len(body):]); sum != want {
-		return Record{}, fmt.Errorf("%w: checksum is %08x, want %08x", ErrDamaged, sum, want)
+		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrDamaged, sum, want)
 	}
 	version, fields := b[0], b[1]
 	if version != versionPlain && version != versionTail {
-		return Record{}, fmt.Errorf("%w: format version %d is not known here", ErrDamaged, version)
+		return fmt.Errorf("%w: format version %d is not known here", ErrDamaged, version)
 	}
-	r, rest := decodeFixed(body)
+	rest := r.decodeFixed(body)
 	if len(rest) < optionalLen(version, fields) {
-		return Record{}, fmt.Errorf("%w: %d bytes are too few for fields %#x", ErrDamaged, len(b), fields)
+		return fmt.Errorf("%w: %d bytes are too few for fields %#x", ErrDamaged, len(b), fields)
 	}
 	if fields&fieldPromise != 0 && fields&fieldNext != 0 || fields&fieldsOfItem != 0 && (r.Tombstone || r.Ballot == 0) {
-		return Record{}, fmt.Errorf("%w: fields %#x contradict each other", ErrDamaged, fields)
+		return fmt.Errorf("%w: fields %#x contradict each other", ErrDamaged, fields)
 	}
 	r.Promise = r.Ballot
 	if fields&fieldNext != 0 {
@@ -197,7 +205,7 @@ func DecodeRecord(key, b []byte) (Record, error) {
 		n := int(binary.LittleEndian.Uint32(rest))
 		value := len(rest) - recordTail - n
 		if n <= 0 || value < 0 {
-			return Record{}, fmt.Errorf("%w: a tail of %d bytes in %d", ErrDamaged, n, len(b))
+			return fmt.Errorf("%w: a tail of %d bytes in %d", ErrDamaged, n, len(b))
 		}
 		rest = rest[recordTail:]
 		r.Tail, rest = rest[value:], rest[:value:value]
@@ -206,18 +214,18 @@ func DecodeRecord(key, b []byte) (Record, error) {
 		r.Item.Value = rest
 	}
 	if err := r.Check(); err != nil {
-		return Record{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	return r, nil
+	return nil
 }
 
 // decodeFixed reads the part that every record has, and leaves the rest.
-func decodeFixed(body []byte) (Record, []byte) {
-	return Record{
-		Epoch:     unkai.Epoch(binary.LittleEndian.Uint32(body[2:])),
-		Ballot:    unkai.Ballot(binary.LittleEndian.Uint64(body[6:])),
-		Tombstone: body[1]&fieldTombstone != 0,
-	}, body[recordFixed:]
+func (r *Record) decodeFixed(body []byte) []byte {
+	*r = Record{}
+	r.Epoch = unkai.Epoch(binary.LittleEndian.Uint32(body[2:]))
+	r.Ballot = unkai.Ballot(binary.LittleEndian.Uint64(body[6:]))
+	r.Tombstone = body[1]&fieldTombstone != 0
+	return body[recordFixed:]
 }
 
 // HasTail reports whether an encoded record, of which nothing is verified, has a tail.

@@ -16,7 +16,8 @@ func MayBe(key, b []byte) (k Kind, length int) {
 	if len(b) < recordFixed+recordSum {
 		return KindItem, 0
 	}
-	r, rest := decodeFixed(b[:len(b)-recordSum])
+	var r Record
+	rest := r.decodeFixed(b[:len(b)-recordSum])
 	r.Promise = max(r.Ballot, 1)
 	return r.Kind(), max(0, len(rest)-optionalLen(b[0], b[1]))
 }

@@ -107,11 +107,11 @@ func (r *Local) Read(c *Call) bool {
 		c.Lineage = r.Lineage(c.Hash)
 	}
 	start := len(c.Buf)
-	f, buf, err := store.Found{}, c.Buf, error(nil)
+	f, buf, err := &c.Found, c.Buf, error(nil)
 	if c.NoValue {
-		f, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
+		*f, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
 	} else {
-		f, buf, err = r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
+		*f, buf, err = r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	}
 	if err != nil {
 		r.counters.failed.Add(1)
@@ -121,10 +121,10 @@ func (r *Local) Read(c *Call) bool {
 		return c.fail(Failed, fmt.Errorf("read: %w", err))
 	}
 	if c.Known == nil && f.TailSize > 0 {
-		f, buf = leftOver(&f), buf[:start]
+		*f, buf = leftOver(f), buf[:start]
 	}
-	c.Found, c.Buf = f, buf
-	c.Seen = state(&f, r.engine.Floor(c.Bucket)).Promised
+	c.Buf = buf
+	c.Seen = state(f, r.engine.Floor(c.Bucket)).Promised
 	if !f.Unsynced {
 		c.Status = OK
 		return true

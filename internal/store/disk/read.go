@@ -11,7 +11,7 @@ import (
 )
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (f store.Found, _ []byte, err error) {
 	mixed := mix(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	start := len(dst)
@@ -25,7 +25,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		// counted before.
 		n := name{mixed, e.gens[b].Load(), b}
 		if p, t := s.pending(n, key); t != nil {
-			f := store.Found{Unsynced: true, Fetched: t.fetched, Accessed: t.accessed}
+			f.Unsynced, f.Fetched, f.Accessed = true, t.fetched, t.accessed
 			if a != store.NoAccess {
 				t.fetched, t.accessed = true, uint32(a)
 			}
@@ -36,17 +36,20 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			}
 			dst = append(dst, p.recordOf(t)...)
 			s.mu.Unlock()
-			return e.found(f, key, dst, start)
+			dst, err = e.found(&f, key, dst, start)
+			return f, dst, err
 		}
 		if rec := e.runs.find(b, hash, key); rec != nil {
 			s.hits++
 			dst = append(dst, rec...)
 			s.mu.Unlock()
-			return e.found(store.Found{Unsynced: true}, key, dst, start)
+			f.Unsynced = true
+			dst, err = e.found(&f, key, dst, start)
+			return f, dst, err
 		}
 		if slot := s.cache.find(n, key); slot >= 0 {
 			t := s.cache.at(slot)
-			f := store.Found{Fetched: t.has(markFetched), Accessed: t.accessed()}
+			f.Fetched, f.Accessed = t.has(markFetched), t.accessed()
 			if a != store.NoAccess {
 				t.mark(markFetched|markRecent, true)
 				t.setAccessed(uint32(a))
@@ -54,8 +57,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			s.hits++
 			dst = append(dst, t.record()...)
 			s.mu.Unlock()
-			f, dst, err := e.found(f, key, dst, start)
-			if err == nil {
+			if dst, err = e.found(&f, key, dst, start); err == nil {
 				return f, dst, nil
 			}
 			// Memory was damaged; the disk may have it still.
@@ -72,7 +74,6 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 
 		var rec store.Record
 		var ok bool
-		var err error
 		rec, dst, ok, err = e.load(b, hash, key, dst, false)
 
 		s.mu.Lock()
@@ -101,13 +102,12 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 }
 
 // Head implements store.Engine. It verifies all of the record.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, error) {
+func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.Found, _ error) {
 	mixed := mix(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	s.mu.Lock()
 	n := name{mixed, e.gens[b].Load(), b}
 	if e.stopped() == nil {
-		var f store.Found
 		var raw []byte
 		known := true
 		if p, t := s.pending(n, key); t != nil {
@@ -125,15 +125,12 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, err
 		} else {
 			known = false
 		}
-		if known {
-			rec, err := store.DecodeRecord(key, raw)
-			if err == nil {
-				f.Record, f.Size, f.TailSize = rec, len(rec.Item.Value), len(rec.Tail)
-				f.Record.Item.Value, f.Record.Tail = nil, nil
-				s.hits++
-				s.mu.Unlock()
-				return f, nil
-			}
+		if known && f.Record.Decode(key, raw) == nil {
+			f.Size, f.TailSize = len(f.Record.Item.Value), len(f.Record.Tail)
+			f.Record.Item.Value, f.Record.Tail = nil, nil
+			s.hits++
+			s.mu.Unlock()
+			return f, nil
 		}
 	}
 	s.mu.Unlock()
@@ -147,15 +144,14 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, err
 	return f, err
 }
 
-// found decodes the record at dst[start:] and leaves only its value and its tail there.
-func (e *Engine) found(f store.Found, key, dst []byte, start int) (store.Found, []byte, error) {
-	rec, err := store.DecodeRecord(key, dst[start:])
-	if err != nil {
-		return store.Found{}, dst[:start], e.damage(key, err)
+// found decodes the record at dst[start:] into f, and leaves only its value and its tail there.
+func (e *Engine) found(f *store.Found, key, dst []byte, start int) ([]byte, error) {
+	if err := f.Record.Decode(key, dst[start:]); err != nil {
+		*f = store.Found{}
+		return dst[:start], e.damage(key, err)
 	}
-	dst = contents(&rec, dst, start)
-	f.Record, f.Size, f.TailSize = rec, len(rec.Item.Value), len(rec.Tail)
-	return f, dst, nil
+	f.Size, f.TailSize = len(f.Record.Item.Value), len(f.Record.Tail)
+	return contents(&f.Record, dst, start), nil
 }
 
 // contents moves value and tail of r, which are in dst[start:], to dst[start].

@@ -9,13 +9,12 @@ import (
 
 // Head implements store.Engine. Of a value in pieces it does not see whether it
 // is as it was written.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, error) {
+func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.Found, _ error) {
 	p, s, tag := e.locate(b, hash)
 	s.mu.Lock()
 	at, f := s.find(p, tag, b, key)
-	var found store.Found
 	if f == present {
-		found = at.head.found()
+		at.head.tell(&found)
 	}
 	s.mu.Unlock()
 	if f == unknown {
@@ -24,16 +23,12 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, err
 	return found, nil
 }
 
-// found is what the head tells.
-func (h *head) found() store.Found {
-	tail := h.tailLen()
-	return store.Found{
-		Record:   h.record(),
-		Size:     h.length - tail,
-		TailSize: tail,
-		Fetched:  h.slot[atFetched] != 0,
-		Accessed: binary.LittleEndian.Uint32(h.slot[atAccessed:]),
-	}
+// tell fills in what the head knows. In place: to copy it would cost as much.
+func (h *head) tell(f *store.Found) {
+	h.decode(&f.Record)
+	f.TailSize = h.tailLen()
+	f.Size = h.length - f.TailSize
+	f.Fetched, f.Accessed = h.slot[atFetched] != 0, binary.LittleEndian.Uint32(h.slot[atAccessed:])
 }
 
 func unreadable(key []byte) error {
@@ -41,7 +36,7 @@ func unreadable(key []byte) error {
 }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (found store.Found, _ []byte, _ error) {
 	p, s, tag := e.locate(b, hash)
 	s.mu.Lock()
 	at, f := s.find(p, tag, b, key)
@@ -53,7 +48,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		return store.Found{}, dst, nil
 	}
 	h := &at.head
-	found := h.found()
+	h.tell(&found)
 	if a != store.NoAccess {
 		h.slot[atFetched] = 1
 		binary.LittleEndian.PutUint32(h.slot[atAccessed:], uint32(a))

@@ -195,8 +195,15 @@ type head struct {
 
 // parse cuts up what is in a slot. It reports false if that cannot be.
 func parse(mem []byte) (h head, ok bool) {
-	if len(mem) < fixedLen {
+	if !h.parse(mem) {
 		return head{}, false
+	}
+	return h, true
+}
+
+func (h *head) parse(mem []byte) bool {
+	if len(mem) < fixedLen {
+		return false
 	}
 	h.fields = binary.LittleEndian.Uint16(mem[atFields:]) % fieldsEnd
 	h.keyLen = int(mem[atKeyLen])
@@ -205,7 +212,7 @@ func parse(mem []byte) (h head, ok bool) {
 	var size int
 	if h.fields&fieldPieces != 0 {
 		if h.length > unkai.MaxValueLen+store.MaxTailLen {
-			return head{}, false
+			return false
 		}
 		h.keyAt += 4 + 4*pieces(h.length)
 		size = h.keyAt + h.keyLen
@@ -213,10 +220,10 @@ func parse(mem []byte) (h head, ok bool) {
 		size = h.keyAt + h.keyLen + h.length
 	}
 	if size > maxSlot || size > len(mem) {
-		return head{}, false
+		return false
 	}
 	h.slot = mem[:size]
-	return h, true
+	return true
 }
 
 // intact reports whether the head is as it was written.
@@ -264,14 +271,10 @@ func (h *head) locs() (locs []byte, sum uint32) {
 	return h.slot[at+4 : h.keyAt], binary.LittleEndian.Uint32(h.slot[at:])
 }
 
-// record is the record without its contents.
-func (h *head) record() store.Record {
+// decode fills in a zero record, but for its contents.
+func (h *head) decode(r *store.Record) {
 	le := binary.LittleEndian
-	r := store.Record{
-		Ballot:    h.ballot(),
-		Epoch:     unkai.Epoch(le.Uint32(h.slot[atEpoch:])),
-		Tombstone: h.tombstone(),
-	}
+	r.Ballot, r.Epoch, r.Tombstone = h.ballot(), unkai.Epoch(le.Uint32(h.slot[atEpoch:])), h.tombstone()
 	r.Promise = h.promise()
 	if !r.Tombstone {
 		r.Item.CAS = uint64(r.Ballot)
@@ -290,7 +293,6 @@ func (h *head) record() store.Record {
 	if h.fields&fieldExpiry != 0 {
 		r.Item.Expiry = int64(le.Uint64(rest))
 	}
-	return r
 }
 
 // separate gives a record its contents, of which the last bytes are the tail.

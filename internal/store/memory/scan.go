@@ -191,7 +191,8 @@ func (sc *scanner) copy(v *view, b unkai.Bucket, en entry) {
 	if !h.intact(b) {
 		c.err = damaged(h.key(), "the record is not as it was written")
 	} else {
-		c.entry.Record = h.record()
+		c.entry.Record = store.Record{}
+		h.decode(&c.entry.Record)
 		c.tail = h.tailLen()
 		c.contents[0] = len(sc.buf)
 		if sc.buf, ok = v.appendContents(sc.buf, &h); !ok {

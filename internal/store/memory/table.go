@@ -119,11 +119,11 @@ func (s *shard) find(p *part, tag uint32, b unkai.Bucket, key []byte) (at place,
 			t.damaged = true
 			f = unknown
 		} else if e.tag() == tag {
-			h, ok := parse(s.at(e.loc()))
-			if !ok || !h.intact(b) {
+			if h := &at.head; !h.parse(s.at(e.loc())) || !h.intact(b) {
 				f = unknown
 			} else if string(h.key()) == string(key) {
-				return place{t, i, e.loc(), h}, present
+				at.t, at.i, at.loc = t, i, e.loc()
+				return at, present
 			}
 		}
 		if i++; i == len(es) {

@@ -89,7 +89,8 @@ func (f *found) without(w *store.Write, old *head) {
 		f.by.Outdated(w.Hash, w.Key)
 		return
 	}
-	r := old.record()
+	var r store.Record
+	old.decode(&r)
 	separate(&r, old.contents(), old.tailLen())
 	f.was = f.by.Of(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
 	outdated := false
