@@ -30,13 +30,15 @@ func BenchmarkAttach(b *testing.B) {
 	for _, of := range []struct{ records, size int }{{1_000_000, 100}, {50_000, 4000}} {
 		b.Run(fmt.Sprintf("%dB", of.size), func(b *testing.B) {
 			for b.Loop() {
-				attachOne(b, of.records, of.size)
+				took := attachIdle(b, of.records, of.size)
+				b.ReportMetric(float64(bareCopy(b, of.records*of.size*3/4))/float64(took), "of-bare")
 			}
 		})
 	}
 }
 
-func attachOne(b *testing.B, records, size int) {
+// attachIdle reports and returns how long an attach takes without clients.
+func attachIdle(b *testing.B, records, size int) time.Duration {
 	var all []*node.Node
 	for range 3 {
 		all = append(all, benchNode(b, all))
@@ -57,9 +59,8 @@ func attachOne(b *testing.B, records, size int) {
 		time.Sleep(25 * time.Millisecond) // to look costs all nodes some work
 	}
 	took := time.Since(began)
-	bare := bareCopy(b, records*size*3/4)
-	b.ReportMetric(float64(bare)/float64(took), "of-bare")
 	b.ReportMetric(took.Seconds(), "s")
+	return took
 }
 
 func benchNode(b *testing.B, others []*node.Node, set ...func(*node.Config)) *node.Node {

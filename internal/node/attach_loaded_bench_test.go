@@ -24,18 +24,30 @@ import (
 // and reports what the slowest hundredth of the clients waited during the attach, by what
 // it waited before, with the limit on that and without; and the same of two times before
 // the attach, which says what the machine does by itself. Times count from when an
-// operation was due. Run it with -benchtime 1x.
+// operation was due. "times-idle" is the duration by that of an attach of the same data
+// without clients. Run it with -benchtime 1x.
 func BenchmarkAttachLoaded(b *testing.B) {
+	const records, size = 20_000, 4000
+	var idle []time.Duration // several with -count
+	b.Run("idle", func(b *testing.B) {
+		manyProcesses(b)
+		for b.Loop() {
+			idle = append(idle, attachIdle(b, records, size))
+		}
+	})
+	slices.Sort(idle)
 	for _, limited := range []bool{false, true} {
 		b.Run(fmt.Sprintf("limited=%v", limited), func(b *testing.B) {
 			for b.Loop() {
-				attachLoaded(b, 20_000, 4000, limited)
+				if took := attachLoaded(b, records, size, limited); len(idle) > 0 {
+					b.ReportMetric(took/idle[len(idle)/2].Seconds(), "times-idle")
+				}
 			}
 		})
 	}
 }
 
-func attachLoaded(b *testing.B, records, size int, limited bool) {
+func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float64) {
 	manyProcesses(b)
 	start := func(others []*node.Node) *node.Node {
 		n := benchNode(b, others)
@@ -86,6 +98,7 @@ func attachLoaded(b *testing.B, records, size int, limited bool) {
 	b.ReportMetric(float64(records*size)*3/4/took/(1<<20), "MiB/s")
 	b.ReportMetric(0.3*capacity, "asked/s")
 	b.ReportMetric(float64(l.failed.Load()), "failed")
+	return took
 }
 
 // manyProcesses gives each node the threads that it would have as a process of its own. One that
