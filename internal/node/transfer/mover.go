@@ -142,7 +142,10 @@ func (m *Mover) Transferred() (buckets []unkai.Bucket, bytes []int64) {
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
 		r := top.Route(bucket)
-		if a, ok := m.transferred.Load(bucket); ok && r.Joining && a.(arrival).since == r.Since {
+		if !r.Joining {
+			continue
+		}
+		if a, ok := m.transferred.Load(bucket); ok && a.(arrival).since == r.Since {
 			buckets, bytes = append(buckets, bucket), append(bytes, a.(arrival).bytes)
 		}
 	}
