@@ -37,7 +37,11 @@ func (n *Node) openParts(ctx context.Context) error {
 	}
 	network, topology := n.members.Network(), n.members.Topology
 	p := &status.Parts{Engine: engine, Replica: replica.New(engine, n.id, topology), Pacer: &pace.Pacer{
-		Now: n.cfg.Now, Moving: func() bool { return topology().Moving() > 0 }, Receivers: n.members.ReceiversWait,
+		Moving: func() bool {
+			top := topology()
+			return top.Moving() > 0 && (top.Job == nil || !top.Job.Paused)
+		},
+		Receivers: n.members.ReceiversWait,
 	}}
 	var prefetch func([]store.Place)
 	if e, ok := engine.(store.Prefetcher); ok {

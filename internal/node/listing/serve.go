@@ -24,9 +24,9 @@ const (
 	// may be many others between them.
 	maxScanned = 8 << 20
 	// maxYield is how long an answer waits for clients; then others have to. What is little waits
-	// as long as it takes at leastRate, bytes a second, after one of the rests that all who copy have.
+	// as long as it takes at leastRate, bytes a second, and minYield for those before it in the queue.
 	maxYield  = time.Second
-	copyRests = 250 * time.Millisecond
+	minYield  = 250 * time.Millisecond
 	leastRate = 1 << 20
 )
 
@@ -104,7 +104,7 @@ func (l *Lister) scan(s *scan, read func() error) error {
 	}
 	s.top, s.covered = l.Topology(), s.hashes.Last
 	err := read()
-	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, copyRests+time.Duration(s.read)*time.Second/leastRate))
+	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/leastRate))
 	defer cancel()
 	_ = l.Yield(ctx, s.read) // who comes next waits the longer
 	if err == nil {

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// kind tells apart what clients wait for: a write takes several times as long as a
-// read, and what comes of mixing them says nothing about either.
+// kind tells reads from writes, whose latencies are shown apart.
 type kind int
 
 const (
@@ -21,7 +20,7 @@ const (
 // is safe for concurrent use.
 type Latencies struct {
 	stripes [8]struct { // cores would fight for one
-		open   [kinds]atomic.Int64
+		open   atomic.Int64
 		counts [kinds][slots]atomic.Uint32
 	}
 }
@@ -48,7 +47,7 @@ func (l *Latencies) Begin(mayWrite bool) Batch {
 	if mayWrite {
 		b.kind = writes
 	}
-	l.stripes[b.stripe].open[b.kind].Add(1)
+	l.stripes[b.stripe].open.Add(1)
 	return b
 }
 
@@ -56,14 +55,14 @@ func (l *Latencies) Begin(mayWrite bool) Batch {
 func (l *Latencies) End(b Batch) time.Duration {
 	s, took := &l.stripes[b.stripe], time.Since(base)-b.began
 	s.counts[b.kind][slot(took)].Add(1)
-	s.open[b.kind].Add(-1)
+	s.open.Add(-1)
 	return took
 }
 
 // open is how many batches have begun and not ended.
-func (l *Latencies) open(k kind) (n int64) {
+func (l *Latencies) open() (n int64) {
 	for s := range l.stripes {
-		n += l.stripes[s].open[k].Load()
+		n += l.stripes[s].open.Load()
 	}
 	return n
 }
@@ -89,12 +88,14 @@ func within(slot int) time.Duration {
 // tally is how many batches took how long.
 type tally [slots]uint32
 
-// all is what was counted since the start. It wraps around, as what is taken from
+// all is what was counted of some kinds since the start. It wraps around, as what is taken from
 // it does.
-func (l *Latencies) all(k kind) (out tally) {
+func (l *Latencies) all(of ...kind) (out tally) {
 	for s := range l.stripes {
-		for i := range out {
-			out[i] += l.stripes[s].counts[k][i].Load()
+		for _, k := range of {
+			for i := range out {
+				out[i] += l.stripes[s].counts[k][i].Load()
+			}
 		}
 	}
 	return out
@@ -108,12 +109,6 @@ func (t *tally) since(before *tally) (out tally) {
 	return out
 }
 
-func (t *tally) add(u *tally) {
-	for i := range t {
-		t[i] += u[i]
-	}
-}
-
 func (t *tally) count() (n int) {
 	for _, c := range t {
 		n += int(c)
@@ -123,13 +118,16 @@ func (t *tally) count() (n int) {
 
 // slowest is how long the hundredth part that took longest took at least; of fewer
 // than a hundred, the longest.
-func (t *tally) slowest() time.Duration {
-	beyond := t.count() / 100
-	for i := slots - 1; i > 0; i-- {
-		if n := int(t[i]); n > beyond {
+func (t *tally) slowest() time.Duration { return p99(t[:]) }
+
+func p99[N uint32 | float64](counts []N) time.Duration {
+	var all, above float64
+	for _, n := range counts {
+		all += float64(n)
+	}
+	for i := len(counts) - 1; i > 0; i-- {
+		if above += float64(counts[i]); above > all/100 {
 			return within(i)
-		} else {
-			beyond -= n
 		}
 	}
 	return within(0)

@@ -3,210 +3,133 @@
 // docs/decisions/0021.
 package pace
 
-import "time"
-
-// Limit is how fast may be copied, found by trying: slowly at first, faster while no
-// client waits much longer than it would without the copy, and at once slower when
-// one does. It knows no clock: it is told what was seen for how long. The zero value
-// is ready.
-type Limit struct {
-	watched [kinds]watched
-	afar    float64       // what a receiver has told last of its clients
-	told    time.Duration // since then
-	rate    float64       // bytes a second; 0: any number
-	step    float64       // by which it rises; 0: it was not too fast yet
-	moved   float64       // bytes since the last decision
-	lasted  time.Duration // since then
-	slow    time.Duration // for how long it still counts for the floor that a receiver was
-}
+import (
+	"slices"
+	"time"
+)
 
 const (
-	// Worst is how many times as long as without the copy the slowest hundredth of
-	// the clients may wait.
-	Worst = 2
-	// falling is from where the copy becomes slower, before it is too late, and rising
-	// up to where it becomes faster.
-	falling = 1.6
-	rising  = 1.3
-	// MinRate is how many bytes a second are copied however long clients wait, and leastRate
-	// how many are if that may be too much for the disk or the network of a receiver.
-	MinRate   = 2 << 20
-	leastRate = MinRate / 8
-	// first is how many are while there are clients and nothing else is known.
-	first = 4 << 20
-	// steps is in how many steps the rate would double after it was too high; before
-	// that it rises by an opening'th at a time.
-	steps   = 24
-	opening = 2
-	// lately is for how long it counts that a receiver was slow, and what clients
-	// waited; and wary for how long a receiver that was slow may be so again.
+	// Clients' p99 may double. The rate falls before it has, since that is seen late.
+	fallAbove = 1.6
+	riseBelow = 1.3
+	// minRate is how many bytes a second are copied however long clients wait, and slowRate
+	// that for slowFor after a receiver was slow. minRate must not be above what a node has in
+	// flight for a second, or a link could be saturated and never count as slow.
+	minRate  = 2 << 20
+	slowRate = 256 << 10
+	slowFor  = 5 * time.Minute
+	// startRate is where slow start begins.
+	startRate = 4 << 20
+	// lately is for how long news of a receiver counts.
 	lately = 3 * time.Second
-	wary   = 5 * time.Minute
+	// memory is over how long the p99 is taken, so that a short stall is forgiven.
+	memory = 4 * time.Second
+	// Fewer than fewBatches in a sample are no load.
+	fewBatches = 20
+	// The baseline is taken from so many samples. Nobody minds less than minBaseline.
+	minSamples, maxSamples = 4, 30
+	minBaseline            = 500 * time.Microsecond
 )
 
-// Phase is what the copy did while something was seen.
-type Phase int
-
-// Phases: nothing is copied anywhere; something is; it pauses, so that can be seen
-// how it is without; or some of each.
-const (
-	Idle Phase = iota
-	Copying
-	Resting
-	Between
-)
-
-// Seen is what was seen for some time.
-type Seen struct {
-	Lasted time.Duration
-	Phase  Phase
-	Moved  int64 // bytes copied
-	// Receivers is the highest latency ratio that a receiver has told since the last
-	// time; 0: none has clients, or none has told anything.
-	Receivers float64
-	// Slow is that a receiver took long for what it was brought, or did not take it:
-	// it waits for its disk.
-	Slow    bool
-	batches [kinds]tally // that have ended
-	waiting [kinds]bool  // some have not
+// sample is what happened in one interval.
+type sample struct {
+	lasted  time.Duration
+	batches tally   // of clients, that have ended
+	waiting bool    // some have not
+	copying bool    // on this node or another
+	speed   float64 // bytes a second that this node copied
+	remote  float64 // the highest latency ratio of a receiver; 0: none told any
+	slow    bool    // a receiver took long for a message, or refused it
 }
 
-// Look learns from what was seen.
-func (l *Limit) Look(s *Seen) {
-	if s.Phase == Copying {
-		l.moved += float64(s.Moved)
-		l.lasted += s.Lasted
-	}
-	l.slow = max(0, l.slow-s.Lasted)
-	if l.told += s.Lasted; s.Receivers > 0 {
-		l.afar, l.told = s.Receivers, 0
-	} else if l.told > lately {
-		l.afar = 0
-	}
-	fresh, last := s.Receivers, s.Receivers
-	for k := range l.watched {
-		w := &l.watched[k]
-		if w.ago += s.Lasted; w.ago > lately {
-			w.ratio, w.pool = 0, pool{}
-		}
-		switch s.Phase {
-		case Idle:
-			w.seen, w.pool = window{}, pool{}
-			w.learn(&s.batches[k], s.Lasted, late, s.waiting[k])
-		case Resting:
-			w.learn(&s.batches[k], s.Lasted, soon, s.waiting[k])
-		case Copying:
-			if w.judge(&s.batches[k], s.Lasted, s.waiting[k]) {
-				fresh = max(fresh, w.ratio)
-				last = max(last, min(w.last, w.ratio))
-			}
-		}
-	}
-	l.decide(s, fresh, last)
+// limit finds the copy rate by slow start, additive increase and multiplicative decrease.
+// It has no clock and no lock. The zero value is ready.
+type limit struct {
+	rate float64 // bytes a second; 0: unlimited
+	step float64 // by which it rises; 0: slow start
+
+	clients bool
+	before  []time.Duration // the p99 of the last samples before the copy
+	recent  [slots]float64  // a tally that decays
+	own     float64         // its p99 by the baseline; 0: unknown
+	remote  float64         // the same of receivers
+
+	remoteAge time.Duration
+	slowLeft  time.Duration // of slowFor
 }
 
-// decide changes the rate by what has just become known: the latency ratio of some time,
-// and where it is that of the last moment too.
-func (l *Limit) decide(s *Seen, fresh, last float64) {
+// update adjusts the rate to a sample.
+func (l *limit) update(s *sample) {
+	l.slowLeft = max(0, l.slowLeft-s.lasted)
+	if l.remoteAge += s.lasted; s.remote > 0 || l.remoteAge > lately {
+		l.remote, l.remoteAge = s.remote, 0
+	}
+	now := max(l.measure(s), s.remote)
 	switch {
-	case s.Slow && l.slow <= wary-late: // not again for what was under way
-		l.slow = wary
-		l.cut(0.5)
-	case !l.Loaded() && !l.Slow():
-		l.rate, l.step = 0, 0
-	case !l.Loaded():
-	case s.Phase == Idle || l.rate == 0:
-		l.rate, l.step = first, 0
-		l.decided()
-	case last > falling && l.moved > 0: // what is over by now needs no answer
-		l.cut(min(max(falling/last, 0.5), 0.85))
-	case fresh > 0 && l.LatencyRatio() < rising && !l.Slow():
-		l.rise()
+	case s.slow && l.slowLeft <= slowFor-patience: // not again for what was in flight
+		l.slowLeft = slowFor
+		l.cut(s.speed, 0.5)
+	case !l.clients && l.remote == 0:
+		if !l.slow() {
+			l.rate = 0
+		}
+	case !s.copying || l.rate == 0:
+		l.rate, l.step = startRate, 0
+	case now > fallAbove && s.speed > 0:
+		l.cut(s.speed, min(max(fallAbove/now, 0.5), 0.85))
+	case now == 0 || l.ratio() >= riseBelow || l.slow():
+	case s.speed < l.rate/2: // something else holds the copy
+	case l.step == 0:
+		l.rate *= 1.5
+	default:
+		l.rate += l.step
 	}
 }
 
-// cut takes the rate down to a part of what is used of it.
-func (l *Limit) cut(to float64) {
-	used := l.used()
+// measure notes what this node's clients waited. It returns their latency ratio, or that of
+// the sample alone if that is lower: a stall that is over needs no answer.
+func (l *limit) measure(s *sample) float64 {
+	keep := max(0, 1-s.lasted.Seconds()/memory.Seconds())
+	if !s.copying {
+		keep = 0
+	}
+	for i, n := range s.batches {
+		l.recent[i] = l.recent[i]*keep + float64(n)
+	}
+	l.own = 0
+	if s.batches.count() < fewBatches {
+		l.clients = l.clients && s.waiting // also if none gets an answer
+		return 0
+	}
+	l.clients = true
+	// A node that had no clients before the copy makes do with its beginning.
+	if !s.copying || len(l.before) < minSamples {
+		if !s.copying || l.rate > 0 {
+			l.before = append(l.before[max(0, len(l.before)+1-maxSamples):], s.batches.slowest())
+		}
+		return 0
+	}
+	// The median, so that a burst before the copy does not count.
+	baseline := float64(max(minBaseline, slices.Sorted(slices.Values(l.before))[len(l.before)/2]))
+	l.own = float64(p99(l.recent[:])) / baseline
+	return min(l.own, float64(s.batches.slowest())/baseline)
+}
+
+// cut lowers the rate to a part of what is used of it.
+func (l *limit) cut(used, part float64) {
 	if l.rate > 0 {
 		used = min(l.rate, max(used, l.rate/2))
 	}
-	least := float64(MinRate)
-	if l.slow > 0 {
-		least = leastRate
+	floor := float64(minRate)
+	if l.slowLeft > 0 {
+		floor = slowRate
 	}
-	rate := max(least, used*to)
-	if rate != l.rate {
-		for k := range l.watched {
-			l.watched[k].seen = window{} // of the time before
-		}
-	}
-	l.rate, l.step = rate, rate/steps
-	l.decided()
+	l.rate = max(floor, used*part)
+	l.step = l.rate / 24
 }
 
-// rise takes it up, unless it is not what holds the copy.
-func (l *Limit) rise() {
-	if l.used() >= l.rate/2 {
-		step := l.step
-		if step == 0 {
-			step = l.rate / opening
-		}
-		l.rate += step
-	}
-	l.decided()
-}
+// ratio is the higher latency ratio of this node's clients and the receivers'; 0: unknown.
+func (l *limit) ratio() float64 { return max(l.own, l.remote) }
 
-// used is how many bytes a second were copied since the last decision.
-func (l *Limit) used() float64 {
-	if l.lasted <= 0 {
-		return 0
-	}
-	return l.moved / l.lasted.Seconds()
-}
-
-func (l *Limit) decided() { l.moved, l.lasted = 0, 0 }
-
-// Rate is how many bytes a second may be copied now; 0: any number.
-func (l *Limit) Rate() int64 { return int64(l.rate) }
-
-// LatencyRatio is how many times as long as without the copy clients waited when it was
-// looked last, this node's and the receivers'; 0: there are none, or nobody knows
-// how it is without.
-func (l *Limit) LatencyRatio() float64 { return max(l.Own(), l.afar) }
-
-// Own is the latency ratio of this node's clients.
-func (l *Limit) Own() (ratio float64) {
-	for k := range l.watched {
-		ratio = max(ratio, l.watched[k].ratio)
-	}
-	return ratio
-}
-
-// Loaded reports whether there are clients.
-func (l *Limit) Loaded() bool {
-	for k := range l.watched {
-		if l.watched[k].loaded {
-			return true
-		}
-	}
-	return l.afar > 0
-}
-
-// ReportedRatio is the latency ratio of this node's clients for who brings it something; 0: there
-// are none. While it is not known that is such that nobody becomes faster.
-func (l *Limit) ReportedRatio() (ratio float64) {
-	for k := range l.watched {
-		switch w := &l.watched[k]; {
-		case !w.loaded:
-		case w.ratio == 0:
-			ratio = max(ratio, rising)
-		default:
-			ratio = max(ratio, w.ratio)
-		}
-	}
-	return ratio
-}
-
-// Slow reports whether a receiver was slow lately.
-func (l *Limit) Slow() bool { return l.slow > wary-lately }
+// slow reports whether a receiver was slow lately.
+func (l *limit) slow() bool { return l.slowLeft > slowFor-lately }

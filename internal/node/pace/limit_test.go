@@ -1,14 +1,20 @@
 package pace
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"testing"
 	"time"
 )
 
+// worst is by how much the p99 may grow.
+const worst = 2
+
 // world is clients and a copy that get in each other's way, in virtual time.
 type world struct {
-	limit   Limit
+	limit   limit
+	sample  sample  // that is being taken
+	moved   float64 // bytes in it
 	rand    *rand.Rand
 	clients int           // batches a second
 	alone   time.Duration // what a batch takes at most, without the copy
@@ -43,26 +49,20 @@ func (w *world) delay() time.Duration {
 
 // run lets time pass, while something is to be copied or not.
 func (w *world) run(d time.Duration, copying bool) {
+	const look = 50 * time.Millisecond
 	for until := w.at + d; w.at < until; w.at += look {
-		s := Seen{Lasted: look, Phase: Idle}
-		speed := 0.0
+		s, speed := &w.sample, 0.0
 		if copying {
-			s.Phase = phase(&view{place: w.at % pauseEvery, active: true}, &view{place: (w.at + look) % pauseEvery, active: true}, w.limit.rate > 0)
-			if w.limit.rate == 0 || w.at%pauseEvery >= pauseFor {
-				speed = w.most
-				if r := w.limit.rate; r > 0 {
-					speed = min(r, w.most)
-				}
-			}
+			speed = min(cmp.Or(w.limit.rate, w.most), w.most)
 		}
 		if w.link > 0 { // each bucket has one message on its way
 			const most = 16 * 256 << 10
 			passes := w.link * look.Seconds()
 			speed = min(speed, (most-w.queued+passes)/look.Seconds())
 			w.queued = max(0, w.queued+speed*look.Seconds()-passes)
-			s.Slow = w.delay() > patience
+			s.slow = s.slow || w.delay() > patience
 		}
-		s.Moved = int64(speed * look.Seconds())
+		w.moved += speed * look.Seconds()
 		w.copied += speed * look.Seconds()
 		n := w.clients * int(look/time.Millisecond) / 1000
 		noise := w.noisy && w.rand.IntN(5) == 0
@@ -71,15 +71,19 @@ func (w *world) run(d time.Duration, copying bool) {
 			if noise && i < n*3/100 {
 				took *= 5
 			}
-			s.batches[reads][slot(took)]++
+			s.batches[slot(took)]++
 			if copying {
 				w.all++
-				if took > Worst*w.alone {
+				if took > worst*w.alone {
 					w.slow++
 				}
 			}
 		}
-		w.limit.Look(&s)
+		if s.lasted += look; s.lasted >= maxInterval || copying && s.batches.count() >= enough {
+			s.copying, s.speed = copying, w.moved/s.lasted.Seconds()
+			w.limit.update(s)
+			w.sample, w.moved = sample{}, 0
+		}
 	}
 }
 
@@ -133,7 +137,7 @@ func TestNoiseIsForgiven(t *testing.T) {
 	}
 }
 
-// Without clients, or with next to none, there is no limit, and no pause.
+// Without clients, or with next to none, there is no limit.
 func TestNobodyWaitsForNobody(t *testing.T) {
 	for _, clients := range []int{0, 19} {
 		w := newWorld(t)
@@ -154,8 +158,8 @@ func TestTheRateIsNotBeyondWhatIsUsed(t *testing.T) {
 	w.room = 100 << 20
 	w.run(5*time.Second, false)
 	w.run(20*time.Second, true)
-	if r := w.limit.Rate(); r < 10<<20 || r > 32<<20 {
-		t.Errorf("10 MiB a second are copied, and %d may be", r)
+	if r := w.limit.rate; r < 10<<20 || r > 32<<20 {
+		t.Errorf("10 MiB a second are copied, and %.0f may be", r)
 	}
 }
 
@@ -166,15 +170,15 @@ func TestClientsComeAndGo(t *testing.T) {
 	w.run(10*time.Second, true)
 	w.clients = 0
 	w.run(3*time.Second, true)
-	if r := w.limit.Rate(); r != 0 {
-		t.Errorf("without clients the limit is %d", r)
+	if r := w.limit.rate; r != 0 {
+		t.Errorf("without clients the limit is %.0f", r)
 	}
 	w.clients = 2000
 	w.run(10*time.Second, true)
 	w.slow, w.all = 0, 0
 	w.run(10*time.Second, true)
-	if r := w.limit.Rate(); r == 0 || w.slow > w.all/100 {
-		t.Errorf("with clients again: limit %d, %d of %d are slow", r, w.slow, w.all)
+	if r := w.limit.rate; r == 0 || w.slow > w.all/100 {
+		t.Errorf("with clients again: limit %.0f, %d of %d are slow", r, w.slow, w.all)
 	}
 }
 
@@ -184,10 +188,10 @@ func TestTheCopyNeverStops(t *testing.T) {
 	w.room = 1 << 10
 	w.run(5*time.Second, false)
 	w.run(20*time.Second, true)
-	if w.limit.Rate() != MinRate {
-		t.Errorf("the rate is %d", w.limit.Rate())
+	if w.limit.rate != minRate {
+		t.Errorf("the rate is %.0f", w.limit.rate)
 	}
-	if w.copied < 20*MinRate*0.94 {
+	if w.copied < 20*minRate*0.999 {
 		t.Errorf("%v bytes in 20 s", w.copied)
 	}
 }
@@ -211,27 +215,40 @@ func TestANarrowLink(t *testing.T) {
 	}
 }
 
-// What is usual is what it is without the copy: when the clients' own load makes them
-// wait longer, the copy need not crawl for it; when it is less, it may not do more harm.
-func TestWhatIsUsualChanges(t *testing.T) {
+// The baseline follows the load whenever nothing is copied, as while a job is paused.
+func TestTheBaselineFollowsTheLoad(t *testing.T) {
 	w := newWorld(t)
 	w.run(5*time.Second, false)
 	w.run(10*time.Second, true)
 	for _, alone := range []time.Duration{16 * time.Millisecond, 2 * time.Millisecond} {
 		w.alone = alone
-		w.run(90*time.Second, true) // some pauses
+		w.run(30*time.Second, false)
+		w.run(10*time.Second, true)
 		w.copied, w.slow, w.all = 0, 0, 0
 		w.run(30*time.Second, true)
 		if used := w.copied / 30 / w.room; used < 0.4 {
 			t.Errorf("%v: only %.2f of the room is used", alone, used)
 		}
 		if part := float64(w.slow) / float64(w.all); part > 0.01 {
-			t.Errorf("%v: %.2f %% of all wait more than twice as long: %v+%v, rate %d", alone, 100*part, w.limit.watched[reads].mean, w.limit.watched[reads].spread, w.limit.Rate())
+			t.Errorf("%v: %.2f %% of all wait more than twice as long", alone, 100*part)
 		}
 	}
 }
 
-// Nothing is known when it begins: it is found out in the first pause.
+// A burst shortly before the copy is no licence to keep clients waiting as long.
+func TestABurstIsNotTheBaseline(t *testing.T) {
+	w := newWorld(t)
+	w.run(10*time.Second, false)
+	w.alone *= 10
+	w.run(time.Second, false)
+	w.alone /= 10
+	w.run(30*time.Second, true)
+	if w.slow > w.all/100 {
+		t.Errorf("%d of %d wait more than twice as long", w.slow, w.all)
+	}
+}
+
+// A node that starts during a job spares its clients, and does not stay at the floor.
 func TestNothingIsKnown(t *testing.T) {
 	w := newWorld(t)
 	w.run(30*time.Second, true)
@@ -240,60 +257,60 @@ func TestNothingIsKnown(t *testing.T) {
 	if part := float64(w.slow) / float64(w.all); part > 0.01 {
 		t.Errorf("%.2f %% of all wait more than twice as long", 100*part)
 	}
+	if used := w.limit.rate / w.room; used < 0.3 {
+		t.Errorf("only %.2f of the room is used", used)
+	}
 }
 
 // A receiver's clients count as this node's do, as long as it is heard of them.
 func TestReceiversClients(t *testing.T) {
-	var l Limit
+	var l limit
 	tell := func(ratio float64) {
-		for range 10 {
-			l.Look(&Seen{Lasted: look, Phase: Copying, Moved: max(1<<20, l.Rate()/20)})
-		}
-		l.Look(&Seen{Lasted: look, Phase: Copying, Receivers: ratio})
+		l.update(&sample{lasted: askEvery, copying: true, speed: l.rate, remote: ratio})
 	}
 	for range 20 {
 		tell(1.1)
 	}
-	high := l.Rate()
-	if high <= first {
-		t.Errorf("its clients do not mind, and the rate is %d", high)
+	high := l.rate
+	if high <= startRate {
+		t.Errorf("its clients do not mind, and the rate is %.0f", high)
 	}
 	tell(1.5)
-	if l.Rate() != high {
-		t.Errorf("%d is %d now", high, l.Rate())
+	if l.rate != high {
+		t.Errorf("%.0f is %.0f now", high, l.rate)
 	}
 	for range 40 {
 		tell(3)
 	}
-	if l.Rate() != MinRate || l.LatencyRatio() != 3 {
-		t.Errorf("rate %d, ratio %v", l.Rate(), l.LatencyRatio())
+	if l.rate != minRate || l.ratio() != 3 {
+		t.Errorf("rate %.0f, ratio %v", l.rate, l.ratio())
 	}
-	l.Look(&Seen{Lasted: lately + look, Phase: Copying})
-	if l.Rate() != 0 {
-		t.Errorf("it has not been heard of for long, and the rate is %d", l.Rate())
+	l.update(&sample{lasted: lately + 1, copying: true})
+	if l.rate != 0 {
+		t.Errorf("it has not been heard of for long, and the rate is %.0f", l.rate)
 	}
 }
 
 // A receiver whose disk is slow is brought less, clients or not, and more when it
 // is well again.
 func TestSlowReceiver(t *testing.T) {
-	var l Limit
+	var l limit
 	for range 20 {
-		l.Look(&Seen{Lasted: look, Phase: Copying, Moved: 4 << 20})
+		l.update(&sample{lasted: minInterval, copying: true, speed: 80 << 20})
 	}
-	l.Look(&Seen{Lasted: look, Phase: Copying, Moved: 4 << 20, Slow: true})
-	if r := l.Rate(); r < 30<<20 || r > 50<<20 || !l.Slow() {
-		t.Errorf("after 80 MiB a second the rate is %d, %v", r, l.Slow())
+	l.update(&sample{lasted: minInterval, copying: true, speed: 80 << 20, slow: true})
+	if r := l.rate; r < 30<<20 || r > 50<<20 || !l.slow() {
+		t.Errorf("after 80 MiB a second the rate is %.0f, %v", r, l.slow())
 	}
 	for range 400 {
-		l.Look(&Seen{Lasted: look, Phase: Copying, Moved: l.Rate() / 20, Slow: true})
+		l.update(&sample{lasted: minInterval, copying: true, speed: l.rate, slow: true})
 	}
-	if l.Rate() != leastRate {
-		t.Errorf("the rate is %d", l.Rate())
+	if l.rate != slowRate {
+		t.Errorf("the rate is %.0f", l.rate)
 	}
-	l.Look(&Seen{Lasted: lately, Phase: Copying})
-	if l.Rate() != 0 {
-		t.Errorf("it is well again, and the rate is %d", l.Rate())
+	l.update(&sample{lasted: lately, copying: true})
+	if l.rate != 0 {
+		t.Errorf("it is well again, and the rate is %.0f", l.rate)
 	}
 }
 
@@ -325,12 +342,12 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	l.End(l.Begin(false))
 	before := l.all(writes)
 	b := l.Begin(true)
-	if l.open(writes) != 1 || l.open(reads) != 0 {
+	if l.open() != 1 {
 		t.Error("who waits is not counted")
 	}
 	l.End(b)
 	now := l.all(writes)
-	if d := now.since(&before); d.count() != 1 || before.count() != 101 || l.open(writes) != 0 {
+	if d := now.since(&before); d.count() != 1 || before.count() != 101 || l.open() != 0 {
 		t.Errorf("%d since, %d before", d.count(), before.count())
 	}
 }
@@ -340,32 +357,28 @@ func TestNobodyIsAnswered(t *testing.T) {
 	w := newWorld(t)
 	w.run(5*time.Second, false)
 	w.run(5*time.Second, true)
-	for i := range 1200 {
-		phase := Copying
-		if i%100 < 4 {
-			phase = Resting
-		}
-		w.limit.Look(&Seen{Lasted: look, Phase: phase, Moved: 1 << 20, waiting: [kinds]bool{reads: true}})
-		if w.limit.Rate() == 0 {
-			t.Fatalf("there is no limit after %v", time.Duration(i)*look)
+	for i := range 60 {
+		w.limit.update(&sample{lasted: time.Second, copying: true, speed: 20 << 20, waiting: true})
+		if w.limit.rate == 0 {
+			t.Fatalf("there is no limit after %d s", i)
 		}
 	}
 }
 
-// What clients wait while a job is paused is not the copy's doing: when it goes on it is
+// What clients wait while a job is stuck is not the copy's doing: when it goes on it is
 // as fast as before.
 func TestNothingIsCopied(t *testing.T) {
 	w := newWorld(t)
 	w.run(5*time.Second, false)
 	w.run(20*time.Second, true)
-	before := w.limit.Rate()
+	before := w.limit.rate
 	for range 200 {
-		s := Seen{Lasted: look, Phase: Copying}
-		s.batches[reads][slot(5*w.alone)] = 100
-		w.limit.Look(&s)
+		s := sample{lasted: minInterval, copying: true}
+		s.batches[slot(5*w.alone)] = 100
+		w.limit.update(&s)
 	}
-	if r := w.limit.Rate(); r < before/3 || w.limit.LatencyRatio() < Worst { // one cut, for what was under way
-		t.Errorf("%d is %d now, at a latency ratio of %v", before, r, w.limit.LatencyRatio())
+	if r := w.limit.rate; r < before || w.limit.ratio() < worst {
+		t.Errorf("%.0f is %.0f now, at a latency ratio of %v", before, r, w.limit.ratio())
 	}
 }
 

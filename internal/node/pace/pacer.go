@@ -2,16 +2,14 @@ package pace
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// Pacer has those who copy wait so long that a Limit is kept. Set the fields, then
+// Pacer has those who copy wait so long that a limit is kept. Set the fields, then
 // Run; without Run there is no limit.
 type Pacer struct {
-	Now func() int64 // milliseconds since 1970
 	// Moving reports whether buckets are on their way anywhere in the cluster.
 	Moving func() bool
 	// Receivers asks those to whom this node brings buckets their ReportedRatio, and
@@ -20,33 +18,27 @@ type Pacer struct {
 	Latencies Latencies
 	recent    recent
 
-	moved atomic.Int64 // bytes, since the last look
-	slow  atomic.Bool  // a receiver was, since then
-	reads atomic.Bool  // somebody has read who does not wait for a coordinator, since then
+	slow  atomic.Bool // a receiver was, since the last sample
+	reads atomic.Bool // somebody has read who does not wait for a coordinator, since then
 
-	mu     sync.Mutex
-	limit  Limit
-	queue  queue
-	active bool      // something is copied
-	speed  float64   // at which, in bytes a second
-	asked  time.Time // by clients, last
+	mu    sync.Mutex
+	limit limit
+	speed float64   // bytes a second, a mean over a second
+	asked time.Time // by clients, last
+	// The queue, in bytes since the start: each waits until its own are paid for, and those before.
+	queued, paid float64
+	paidAt       time.Time
 }
 
 const (
-	// look is how often it is looked what clients wait, and lookIdle that while there are none
-	// and nothing is copied.
-	look     = 50 * time.Millisecond
-	lookIdle = 20 * look
-	// ask is how often receivers are asked.
-	ask = 500 * time.Millisecond
-	// While there are clients, all nodes pause at the same time, if their clocks are
-	// right: for so long, so often. After a while what was under way has arrived, and
-	// it can be seen how it is without the copy.
-	pauseEvery   = 5 * time.Second
-	pauseFor     = 250 * time.Millisecond
-	pauseArrived = 75 * time.Millisecond
-	// hardly is how many bytes a second nobody notices.
-	hardly = 256 << 10
+	// A sample lasts maxInterval; during a copy only until it has enough batches for a p99.
+	enough      = 200
+	minInterval = 100 * time.Millisecond
+	maxInterval = time.Second
+	// askEvery is how often receivers are asked at most.
+	askEvery = 500 * time.Millisecond
+	// trickle is how many bytes a second are part of the usual load, as short lists are.
+	trickle = 2 * slowRate
 	// patience is how long a receiver may take for a message.
 	patience = time.Second
 	// idleAfter is for how long a node must have had no clients before it says so. When no
@@ -54,23 +46,6 @@ const (
 	// back; and who asks in bursts is quiet for a second or two now and then.
 	idleAfter = 10 * time.Second
 )
-
-// queue is who waits, as bytes: whoever copied some has to wait until they are
-// paid for, and so are those of all who came before.
-type queue struct {
-	copied, paid float64
-	at           time.Time
-}
-
-func (q *queue) pay(now time.Time, rate float64, pauses bool) {
-	switch since := now.Sub(q.at); {
-	case rate == 0:
-		q.paid = q.copied
-	case !pauses:
-		q.paid = min(q.copied, q.paid+since.Seconds()*rate)
-	}
-	q.at = now
-}
 
 // State is how fast may be copied, and why.
 type State struct {
@@ -85,17 +60,21 @@ func (p *Pacer) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := State{Speed: int64(p.speed)}
-	if p.speed > hardly { // else it is not the limit that holds anything
-		s.Rate, s.LatencyRatio, s.Slow = p.limit.Rate(), p.limit.LatencyRatio(), p.limit.Slow()
+	if p.speed > slowRate/2 { // else it is not the limit that holds anything
+		s.Rate, s.LatencyRatio, s.Slow = int64(p.limit.rate), p.limit.ratio(), p.limit.slow()
 	}
 	return s
 }
 
-// ReportedRatio is the latency ratio of this node's clients for who brings it something.
+// ReportedRatio is the latency ratio of this node's clients for who brings it something; 0: there
+// are none.
 func (p *Pacer) ReportedRatio() float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.limit.ReportedRatio()
+	if p.limit.clients && p.limit.own == 0 {
+		return riseBelow // unknown: senders keep their rate
+	}
+	return p.limit.own
 }
 
 // HasClients reports whether this node has clients, or had a moment ago: also before there was
@@ -125,11 +104,10 @@ func (p *Pacer) Answered(took time.Duration, refused bool) {
 // ends. Who leaves early has copied them all the same, unless it says that they were Spared:
 // whoever comes later waits until they are paid for.
 func (p *Pacer) Wait(ctx context.Context, bytes int) error {
-	p.moved.Add(int64(bytes))
 	p.mu.Lock()
-	p.queue.pay(time.Now(), p.limit.rate, p.pauses()) // by those who came before
-	p.queue.copied += float64(bytes)
-	mine := p.queue.copied
+	p.pay() // by those who came before
+	p.queued += float64(bytes)
+	mine := p.queued
 	p.mu.Unlock()
 	for {
 		left := p.left(mine)
@@ -139,7 +117,7 @@ func (p *Pacer) Wait(ctx context.Context, bytes int) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(min(left, look)):
+		case <-time.After(min(left, minInterval)): // the rate may change
 		}
 	}
 }
@@ -148,125 +126,69 @@ func (p *Pacer) Wait(ctx context.Context, bytes int) error {
 func (p *Pacer) Spared(bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.queue.paid = min(p.queue.copied, p.queue.paid+float64(bytes))
+	p.paid = min(p.queued, p.paid+float64(bytes))
 }
 
 // left is how long it takes until so much is paid for.
 func (p *Pacer) left(mine float64) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	pauses := p.pauses()
-	p.queue.pay(time.Now(), p.limit.rate, pauses)
-	switch owed := mine - p.queue.paid; {
-	case pauses:
-		return look
-	case owed <= 0:
+	if p.pay(); mine <= p.paid {
 		return 0
-	default:
-		return max(time.Millisecond, time.Duration(owed/p.limit.rate*float64(time.Second)))
 	}
+	return max(time.Millisecond, time.Duration((mine-p.paid)/p.limit.rate*float64(time.Second)))
 }
 
-// pauses reports whether nothing is to be copied now.
-func (p *Pacer) pauses() bool {
-	return p.active && p.limit.rate > 0 && p.place() < pauseFor
+// pay advances the queue to this moment. The lock is held.
+func (p *Pacer) pay() {
+	now := time.Now()
+	p.paid += now.Sub(p.paidAt).Seconds() * p.limit.rate
+	if p.limit.rate == 0 || p.paid > p.queued {
+		p.paid = p.queued
+	}
+	p.paidAt = now
 }
 
-// place is how long ago the last pause has begun, or would have.
-func (p *Pacer) place() time.Duration {
-	return time.Duration(p.Now()) * time.Millisecond % pauseEvery
-}
-
-// Run looks what clients wait, until the context ends.
+// Run samples what clients wait and adjusts the limit, until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	var told chan float64 // of receivers that are being asked
-	tick := time.NewTicker(look)
-	defer tick.Stop()
-	v := p.view()
-	asked, idle := v.at, false
-	for {
+	var counted tally
+	var paid float64
+	began, polled := time.Now(), time.Now()
+	for interval := maxInterval; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case ratio := <-told:
-			told, v.receivers = nil, max(v.receivers, ratio)
-		case <-tick.C:
-			was := idle
-			if idle = p.look(v); idle && !was {
-				tick.Reset(lookIdle)
-			} else if was && !idle {
-				tick.Reset(look)
-			}
-			if p.Receivers != nil && told == nil && v.active && v.at.Sub(asked) >= ask {
-				asked, told = v.at, make(chan float64, 1)
-				asking.Go(func() { told <- p.Receivers(ctx) })
-			}
+		case <-time.After(interval):
+		}
+		now, all := time.Now(), p.Latencies.all(reads, writes)
+		s := sample{lasted: now.Sub(began), batches: all.since(&counted), waiting: p.Latencies.open() > 0}
+		if s.batches.count() < enough && s.lasted < maxInterval {
+			continue
+		}
+		began, counted = now, all
+		s.copying, s.slow = p.Moving(), p.slow.Swap(false)
+		if s.copying && p.Receivers != nil && now.Sub(polled) >= askEvery {
+			polled, s.remote = now, p.Receivers(ctx)
+		}
+		paid, interval = p.update(&s, paid), minInterval
+		if !s.copying || s.batches.count() == 0 && s.speed == 0 {
+			interval = maxInterval // an idle node hardly wakes
 		}
 	}
 }
 
-// view is what was seen until some moment.
-type view struct {
-	at        time.Time
-	place     time.Duration
-	active    bool
-	speed     float64
-	receivers float64
-	all       [kinds]tally
-}
-
-func (p *Pacer) view() *view {
-	v := &view{at: time.Now(), place: p.place()}
-	for k := range kinds {
-		v.all[k] = p.Latencies.all(k)
-	}
-	return v
-}
-
-// look tells the limit what has been seen since an earlier view, which becomes the
-// present one. It reports whether there are neither clients nor anything that is copied.
-func (p *Pacer) look(v *view) (idle bool) {
-	now := p.view()
-	s := Seen{Lasted: now.at.Sub(v.at), Moved: p.moved.Swap(0), Receivers: v.receivers, Slow: p.slow.Swap(false)}
-	for k := range kinds {
-		s.batches[k], s.waiting[k] = now.all[k].since(&v.all[k]), p.Latencies.open(k) > 0
-	}
-	if s.Lasted > 0 { // a mean over a second
-		part := min(1, s.Lasted.Seconds())
-		now.speed = v.speed*(1-part) + float64(s.Moved)/s.Lasted.Seconds()*part
-	}
-	now.active = now.speed > hardly || p.Moving()
-	// That others copy is of no interest where there are no clients.
-	idle = now.speed <= hardly && s.Moved == 0 && now.all == v.all && !slices.Contains(s.waiting[:], true)
+// update adds to a sample what was copied since so much was paid, and gives it to the limit. It
+// returns how much is paid now.
+func (p *Pacer) update(s *sample, paid float64) float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.Phase = phase(v, now, p.limit.rate > 0)
-	p.limit.Look(&s)
-	p.active, p.speed = now.active, now.speed
-	if p.reads.Swap(false) || p.limit.ReportedRatio() > 0 {
-		p.asked, idle = now.at, false
+	p.pay()
+	s.speed = (p.paid - paid) / s.lasted.Seconds()
+	p.speed += (s.speed - p.speed) * min(1, s.lasted.Seconds())
+	s.copying = s.copying || p.speed > trickle
+	p.limit.update(s)
+	if p.reads.Swap(false) || p.limit.clients {
+		p.asked = time.Now()
 	}
-	p.queue.pay(now.at, p.limit.rate, p.pauses())
-	*v = *now
-	return idle
-}
-
-// phase is what the copy did between two views, if it pauses at all.
-func phase(from, to *view, pauses bool) Phase {
-	switch {
-	case !from.active && !to.active:
-		return Idle
-	case !pauses:
-		return Copying
-	case to.place < from.place: // a pause began
-		return Between
-	case from.place >= pauseFor:
-		return Copying
-	case from.place >= pauseArrived && to.place < pauseFor:
-		return Resting
-	default:
-		return Between
-	}
+	return p.paid
 }

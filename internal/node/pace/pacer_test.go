@@ -14,7 +14,6 @@ import (
 func at(t *testing.T, p *Pacer, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p.Now = func() int64 { return time.Now().UnixMilli() }
 		if p.Moving == nil {
 			p.Moving = func() bool { return true }
 		}
@@ -69,11 +68,11 @@ func TestWaitWithoutClients(t *testing.T) {
 // it says so; and the wait ends with the clients.
 func TestWaitWithClients(t *testing.T) {
 	var p Pacer
-	var moving, resting atomic.Bool
+	var moving atomic.Bool
 	p.Moving = moving.Load
 	at(t, &p, func(t *testing.T) {
 		stop := clients(&p, func() time.Duration {
-			if moving.Load() && !resting.Load() {
+			if moving.Load() {
 				return 9 * time.Millisecond
 			}
 			return 3 * time.Millisecond
@@ -100,26 +99,13 @@ func TestWaitWithClients(t *testing.T) {
 				}
 			})
 		}
-		all.Go(func() { // what clients wait while the copy pauses is what they waited before
-			for tick := time.NewTicker(10 * time.Millisecond); ; {
-				select {
-				case <-quit:
-					tick.Stop()
-					return
-				case <-tick.C:
-					p.mu.Lock()
-					resting.Store(p.pauses())
-					p.mu.Unlock()
-				}
-			}
-		})
 		time.Sleep(10 * time.Second)
 		before := copied.Load()
 		time.Sleep(10 * time.Second)
-		if n := copied.Load() - before; n < 9*MinRate || n > 10*MinRate+4*64<<10 {
+		if n := copied.Load() - before; n < 9*minRate || n > 10*minRate+4*64<<10 {
 			t.Errorf("%d bytes in 10 s at the floor", n)
 		}
-		if s := p.State(); s.Rate != MinRate || s.LatencyRatio < 2.5 || s.LatencyRatio > 3.5 || s.Slow || s.Speed < MinRate*8/10 {
+		if s := p.State(); s.Rate != minRate || s.LatencyRatio < 2.5 || s.LatencyRatio > 3.5 || s.Slow || s.Speed < minRate*8/10 {
 			t.Errorf("%+v", s)
 		}
 		if told := p.ReportedRatio(); told < 2.5 {
@@ -141,14 +127,14 @@ func TestWaitEnds(t *testing.T) {
 	var p Pacer
 	at(t, &p, func(t *testing.T) {
 		p.mu.Lock()
-		p.limit.rate, p.limit.slow = MinRate, time.Hour
+		p.limit.rate, p.limit.slowLeft = minRate, time.Hour
 		p.mu.Unlock()
 		began := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		for range 8 {
 			all.Go(func() {
-				if err := p.Wait(ctx, 2*MinRate); !errors.Is(err, context.Canceled) || time.Since(began) != 300*time.Millisecond {
+				if err := p.Wait(ctx, 2*minRate); !errors.Is(err, context.Canceled) || time.Since(began) != 300*time.Millisecond {
 					t.Errorf("after %v: %v", time.Since(began), err)
 				}
 			})
@@ -156,10 +142,10 @@ func TestWaitEnds(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		cancel()
 		all.Wait()
-		if err := p.Wait(t.Context(), MinRate); err != nil {
+		if err := p.Wait(t.Context(), minRate); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took < 17*time.Second || took > 18*time.Second+pauseFor*4 {
+		if took := time.Since(began); took < 17*time.Second || took > 18*time.Second {
 			t.Errorf("17 seconds' worth of bytes were copied, and it went on after %v", took)
 		}
 	})
@@ -179,17 +165,17 @@ func TestReceivers(t *testing.T) {
 				}
 			}
 		}
-		copied(2 * time.Second)
+		copied(3*maxInterval + minInterval)
 		if s := p.State(); asked.Load() < 3 || s.LatencyRatio != 4 || s.Rate == 0 {
 			t.Errorf("asked %d times: %+v", asked.Load(), s)
 		}
 		p.Answered(patience, false)
-		copied(2 * look)
+		copied(maxInterval + minInterval)
 		if p.State().Slow {
 			t.Error("a receiver is slow that was not")
 		}
 		p.Answered(patience+1, false)
-		copied(2 * look)
+		copied(maxInterval + minInterval)
 		if !p.State().Slow {
 			t.Error("a receiver is not slow that was")
 		}
@@ -199,22 +185,43 @@ func TestReceivers(t *testing.T) {
 // What was not copied, since a job was paused, does not hold what comes when it goes on.
 func TestWhatIsSpared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := Pacer{Now: func() int64 { return time.Now().UnixMilli() }}
-		p.limit.rate = MinRate
+		var p Pacer
+		p.limit.rate = minRate
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range 16 {
-			if err := p.Wait(ctx, MinRate); !errors.Is(err, context.Canceled) {
+			if err := p.Wait(ctx, minRate); !errors.Is(err, context.Canceled) {
 				t.Fatal(err)
 			}
-			p.Spared(MinRate)
+			p.Spared(minRate)
 		}
 		began := time.Now()
-		if err := p.Wait(t.Context(), MinRate); err != nil {
+		if err := p.Wait(t.Context(), minRate); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took > time.Second+look {
+		if took := time.Since(began); took > time.Second+time.Millisecond {
 			t.Errorf("who comes next waits %v", took)
+		}
+	})
+}
+
+// Lists and backups move no buckets, and are held all the same: what clients wait because of
+// them does not become the baseline.
+func TestCopyingWithoutAJob(t *testing.T) {
+	p := Pacer{Moving: func() bool { return false }}
+	at(t, &p, func(t *testing.T) {
+		var latency atomic.Int64
+		latency.Store(int64(3 * time.Millisecond))
+		defer clients(&p, func() time.Duration { return time.Duration(latency.Load()) })()
+		time.Sleep(5 * time.Second)
+		latency.Store(int64(9 * time.Millisecond))
+		for range 10 {
+			if err := p.Wait(t.Context(), 2*minRate); err != nil {
+				t.Error(err)
+			}
+		}
+		if s := p.State(); s.Rate != minRate || s.LatencyRatio < 2.5 {
+			t.Errorf("%+v", s)
 		}
 	})
 }
