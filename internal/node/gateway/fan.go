@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"unkai"
@@ -23,6 +22,7 @@ type fan struct {
 	g      *Gateway
 	b      *unkai.Batch
 	groups []*group
+	unused []*group // of earlier batches
 	ended  chan *group
 	latest *group // that has ended
 	began  time.Time
@@ -53,8 +53,6 @@ type group struct {
 	sent  time.Time
 }
 
-var fans = sync.Pool{New: func() any { return new(fan) }}
-
 // CallDone implements peer.Done.
 func (gr *group) CallDone(*peer.Call) { gr.fan.ended <- gr }
 
@@ -78,8 +76,10 @@ func (f *fan) run(g *Gateway, b *unkai.Batch, first, last int, reads bool, began
 	// Twice what the coordinator waits for longer: the values have to come there first.
 	f.g, f.b, f.reads, f.began = g, b, reads, began
 	f.until = f.began.Add(g.cfg.Timeout + 2*replica.Allowance(stored))
-	f.ended = make(chan *group, last-first)
-	var todo []int
+	if cap(f.ended) < last-first {
+		f.ended = make(chan *group, last-first)
+	}
+	todo := make([]int, 0, maxValues)
 	for i := first; i < last; i++ {
 		if r := &b.Results[i]; r.Status == unkai.Unanswered {
 			todo = append(todo, i)
@@ -109,7 +109,36 @@ func (f *fan) note(first, last int, took time.Duration) {
 	f.g.cfg.Slow.Note(&f.b.Ops[at], &f.b.Results[at], took, p)
 }
 
-func (f *fan) end() { *f = fan{} }
+// maxKept is how many bytes of buffers a fan keeps for the next batch.
+const maxKept = 64 << 10
+
+// end forgets the batch. Every call has ended by now, so the groups can be used again.
+func (f *fan) end() {
+	for _, gr := range f.groups {
+		gr.ops, gr.Err, gr.local = gr.ops[:0], nil, unkai.Batch{}
+		f.unused = append(f.unused, gr)
+	}
+	clear(f.groups)
+	size := 0
+	for _, gr := range f.unused {
+		size += cap(gr.Body) + cap(gr.Reply)
+	}
+	if size > maxKept {
+		f.unused = nil
+	}
+	*f = fan{groups: f.groups[:0], unused: f.unused, ended: f.ended, alive: f.alive[:0]}
+}
+
+// group is an empty one for a node.
+func (f *fan) group(to unkai.NodeID) *group {
+	last := len(f.unused) - 1
+	if last < 0 {
+		return &group{fan: f, to: to}
+	}
+	gr := f.unused[last]
+	f.unused, gr.to = slices.Delete(f.unused, last, last+1), to
+	return gr
+}
 
 // judge reports whether a node is alive, and says the same for a whole round.
 func (f *fan) judge(id unkai.NodeID) bool {
@@ -174,6 +203,7 @@ func (f *fan) pause() {
 func (f *fan) round(todo []int, round int) (rest []int) {
 	g := f.g
 	top := g.cfg.Topology()
+	clear(f.groups)
 	f.groups, f.alive = f.groups[:0], f.alive[:0]
 	var own *group
 	for _, i := range todo {
@@ -197,12 +227,12 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 		k := slices.IndexFunc(f.groups, func(gr *group) bool { return gr.to == at })
 		if k < 0 {
 			k = len(f.groups)
-			f.groups = append(f.groups, &group{fan: f, to: at})
+			f.groups = append(f.groups, f.group(at))
 		}
 		f.groups[k].ops = append(f.groups[k].ops, i)
 	}
-	if wait := time.Until(f.hold); wait > 0 && !f.hold.IsZero() {
-		time.Sleep(wait)
+	if !f.hold.IsZero() {
+		time.Sleep(time.Until(f.hold))
 	}
 	lags := len(rest) > 0
 	waiting := 0
@@ -312,12 +342,11 @@ func (gr *group) gather() (more bool, again []int) {
 		}
 		done++
 	}
+	gr.ops = slices.Delete(gr.ops, 0, done)
 	if r.Failed() || done == 0 {
 		gr.Err = wire.ErrMalformed
-		gr.ops = gr.ops[done:]
 		return false, append(again, f.lost(gr)...)
 	}
-	gr.ops = gr.ops[done:]
 	return len(gr.ops) > 0, again
 }
 

@@ -34,7 +34,8 @@ type Gateway struct {
 	sent    atomic.Int64
 	retried atomic.Int64
 	stopped atomic.Bool
-	moments sync.Map // unkai.NodeID → *atomic.Uint64; see told
+	fans    sync.Pool // of *fan
+	moments sync.Map  // unkai.NodeID → *atomic.Uint64; see told
 }
 
 // Config is what a gateway needs.
@@ -152,10 +153,13 @@ func (g *Gateway) spread(top *topology.Topology, b *unkai.Batch) {
 		b.Results = slices.Grow(b.Results, last-first)[:last]
 		clear(b.Results[first:])
 	}
-	f := fans.Get().(*fan)
+	f, _ := g.fans.Get().(*fan)
+	if f == nil {
+		f = new(fan)
+	}
 	f.run(g, b, first, last, reads, began)
 	f.end()
-	fans.Put(f)
+	g.fans.Put(f)
 }
 
 // near reports whether a read that came alone is answered by asking its replicas from here: that
