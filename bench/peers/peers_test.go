@@ -23,11 +23,11 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 	if got.What != "reads" || got.Peer != "etcd" || got.Median != 3 || got.Min != 2 || got.Max != 4 || got.CPU != 0.25 {
 		t.Errorf("got %+v, want 3 (2–4), CPU 0.25", got)
 	}
-	if v := got.verdict(); v != "≥ 2: met" {
+	if v := got.verdict(); v != "≥ 4: MISSED" {
 		t.Errorf("verdict %q", v)
 	}
-	got.Median = 1.99
-	if v := got.verdict(); v != "≥ 2: MISSED" {
+	got.Median = 4
+	if v := got.verdict(); v != "≥ 4: met" {
 		t.Errorf("verdict %q", v)
 	}
 	if slices.ContainsFunc(r.Ratios, func(x ratio) bool { return x.Peer != "etcd" }) {

@@ -30,7 +30,8 @@ type ratio struct {
 
 // targets are what Unkai wants to reach.
 var targets = map[[2]string]float64{
-	{"reads", "etcd"}: 2, {"writes", "etcd"}: 3, {"writes", "nats"}: 2,
+	{"reads", "etcd"}: 4, {"writes", "etcd"}: 3,
+	{"reads", "nats"}: 1.5, {"writes", "nats"}: 1.8,
 	{"reads", "redis"}: 0.7, {"writes", "redis"}: 0.7,
 }
 

@@ -74,6 +74,8 @@ func (r *Ratio) aim(t Target) {
 		r.Target, reached = fmt.Sprintf("≥ %.2f", t.Throughput), r.Median >= t.Throughput
 	case r.Of == "p99" && t.P99 > 0:
 		r.Target, reached = fmt.Sprintf("≤ %.2f", t.P99), r.Median <= t.P99
+	case r.Of == "server_cpu" && t.CPU > 0:
+		r.Target, reached = fmt.Sprintf("≤ %.2f", t.CPU), r.Median <= t.CPU
 	default:
 		return
 	}

@@ -19,22 +19,23 @@ type Scenario struct {
 type Target struct {
 	Throughput float64 // at least
 	P99        float64 // at most
+	CPU        float64 // the server's, at most
 }
 
 // Scenarios are those for which Unkai has targets.
 func Scenarios() []Scenario {
 	return []Scenario{
 		{Name: "unpipelined", Connections: 64, Pipeline: 1, Reads: 90, Targets: map[string]Target{
-			"memory": {Throughput: 1, P99: 1},
-			"disk":   {Throughput: 0.8, P99: 2},
+			"memory": {Throughput: 0.95, P99: 1, CPU: 1.1},
+			"disk":   {Throughput: 0.85, P99: 1.3},
 		}},
 		{Name: "pipelined", Connections: 64, Pipeline: 16, Reads: 90, Targets: map[string]Target{
-			"memory": {Throughput: 4},
+			"memory": {Throughput: 3.5},
 			"disk":   {Throughput: 2},
 		}},
 		{Name: "sets", Connections: 256, Pipeline: 1, Reads: 0, Targets: map[string]Target{
-			"memory": {Throughput: 0.9},
-			"disk":   {Throughput: 0.5},
+			"memory": {Throughput: 0.95},
+			"disk":   {Throughput: 0.6},
 		}},
 	}
 }
