@@ -80,10 +80,12 @@ func TestFlippedBitsAreHealed(t *testing.T) {
 		}
 		return n
 	}
+	other := dial(t, all[1]) // one of the two confirms its reads at the damaged node
 	for until := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		for i, want := range values {
-			if got := c.get("long" + strconv.Itoa(i)); got != want {
-				t.Fatalf("long%d has %d bytes", i, len(got))
+			key := "long" + strconv.Itoa(i)
+			if got, too := c.get(key), other.get(key); got != want || too != want {
+				t.Fatalf("%s has %d and %d bytes", key, len(got), len(too))
 			}
 		}
 		if healed() > 0 {
