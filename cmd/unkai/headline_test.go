@@ -79,7 +79,7 @@ every key is served; no node may fail; gateways: 2
 job 4, running: replace 10.0.0.2:11011 by 10.0.0.4:11011
   [████████░░░░░░░░░░░░░░░░░░░░░░]  28 %  0 of 0 replicas, 0 B
   slowed: node 10.0.0.3:11011 may bring 4.0 MiB a second: clients wait 2.3 times
-    as long as without it
+    as long as before it
 
 NODE            ZONE              STATE      BUCKETS  USED       ITEMS  CLIENTS
 10.0.0.2:11011  "rack-2\x1b[31m"  ✕ dead          64     -           -        -
@@ -95,7 +95,7 @@ job 4, running: detach 10.0.0.2:11011
   [███████████████░░░░░░░░░░░░░░░]  50 %  6 of 12 replicas, 1.5 KiB, 1m30s left
   waits for 5 buckets to be brought to their new replicas
   slowed: node 10.0.0.3:11011 may bring 4.0 MiB a second: clients wait 2.3 times
-    as long as without it
+    as long as before it
   slowed: node 10.0.0.4:11011 may bring 1.0 MiB a second: the disk of a node
     that it brings something to is slow
   slowed: node 00000000000000ee may bring 1.0 MiB a second: it tries how fast it

@@ -189,7 +189,7 @@ func slowed(s *api.Slowed) string {
 	case s.Disk:
 		why = "the disk of a node that it brings something to is slow"
 	case s.Strain > 1:
-		why = fmt.Sprintf("clients wait %.1f times as long as without it", s.Strain)
+		why = fmt.Sprintf("clients wait %.1f times as long as before it", s.Strain)
 	}
 	return fmt.Sprintf("node %s may bring %s a second: %s", s.Node, amount(s.Rate), why)
 }

@@ -94,7 +94,7 @@ type Repair struct {
 type Copying struct {
 	Speed  int64   // bytes a second, in the mean of the last second
 	Limit  int64   // that may be, for the clients' sake; 0: any number
-	Strain float64 // how many times as long as without it clients wait; 0: there are none
+	Strain float64 // how many times as long as before it clients wait; 0: there are none
 }
 
 // Rounds counts what the coordinator did beyond the usual.

@@ -211,7 +211,7 @@ type Job struct {
 type Slowed struct {
 	Node   string  `json:"node"`
 	Rate   int64   `json:"bytes_per_second"` // at which it may
-	Strain float64 `json:"strain"`           // how many times as long as without it clients wait
+	Strain float64 `json:"strain"`           // how many times as long as before it clients wait
 	Disk   bool    `json:"disk"`             // a receiver's is slow
 }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// kind tells reads from writes, whose latencies are shown apart.
+// kind tells reads from writes.
 type kind int
 
 const (
@@ -88,14 +88,12 @@ func within(slot int) time.Duration {
 // tally is how many batches took how long.
 type tally [slots]uint32
 
-// all is what was counted of some kinds since the start. It wraps around, as what is taken from
+// all is what was counted of a kind since the start. It wraps around, as what is taken from
 // it does.
-func (l *Latencies) all(of ...kind) (out tally) {
+func (l *Latencies) all(k kind) (out tally) {
 	for s := range l.stripes {
-		for _, k := range of {
-			for i := range out {
-				out[i] += l.stripes[s].counts[k][i].Load()
-			}
+		for i := range out {
+			out[i] += l.stripes[s].counts[k][i].Load()
 		}
 	}
 	return out

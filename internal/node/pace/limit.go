@@ -3,10 +3,7 @@
 // docs/decisions/0021.
 package pace
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 const (
 	// Clients' p99 may double. The rate falls before it has, since that is seen late.
@@ -22,25 +19,23 @@ const (
 	startRate = 4 << 20
 	// lately is for how long news of a receiver counts.
 	lately = 3 * time.Second
-	// memory is over how long the p99 is taken, so that a short stall is forgiven.
-	memory = 4 * time.Second
 	// Fewer than fewBatches in a sample are no load.
 	fewBatches = 20
-	// The baseline is taken from so many samples. Nobody minds less than minBaseline.
-	minSamples, maxSamples = 4, 30
-	minBaseline            = 500 * time.Microsecond
 )
 
 // sample is what happened in one interval.
 type sample struct {
 	lasted  time.Duration
-	batches tally   // of clients, that have ended
-	waiting bool    // some have not
-	copying bool    // on this node or another
-	speed   float64 // bytes a second that this node copied
-	remote  float64 // the highest latency ratio of a receiver; 0: none told any
-	slow    bool    // a receiver took long for a message, or refused it
+	batches [kinds]tally // of clients, that have ended
+	waiting bool         // some have not
+	copying bool         // on this node or another
+	job     bool         // buckets are what is copied
+	speed   float64      // bytes a second that this node copied
+	remote  float64      // the highest latency ratio of a receiver; 0: none told any
+	slow    bool         // a receiver took long for a message, or refused it
 }
+
+func (s *sample) count() int { return s.batches[reads].count() + s.batches[writes].count() }
 
 // limit finds the copy rate by slow start, additive increase and multiplicative decrease.
 // It has no clock and no lock. The zero value is ready.
@@ -49,10 +44,11 @@ type limit struct {
 	step float64 // by which it rises; 0: slow start
 
 	clients bool
-	before  []time.Duration // the p99 of the last samples before the copy
-	recent  [slots]float64  // a tally that decays
-	own     float64         // its p99 by the baseline; 0: unknown
-	remote  float64         // the same of receivers
+	// Reads and writes are judged apart: they differ several times over, and their mix changes
+	// with a job, during which gateways read by way of coordinators.
+	tails  [kinds]tail
+	own    float64 // the higher of their ratios; 0: unknown
+	remote float64 // that of receivers
 
 	remoteAge time.Duration
 	slowLeft  time.Duration // of slowFor
@@ -86,33 +82,15 @@ func (l *limit) update(s *sample) {
 	}
 }
 
-// measure notes what this node's clients waited. It returns their latency ratio, or that of
-// the sample alone if that is lower: a stall that is over needs no answer.
-func (l *limit) measure(s *sample) float64 {
-	keep := max(0, 1-s.lasted.Seconds()/memory.Seconds())
-	if !s.copying {
-		keep = 0
-	}
-	for i, n := range s.batches {
-		l.recent[i] = l.recent[i]*keep + float64(n)
-	}
+// measure notes what this node's clients waited, and returns what tail.add does.
+func (l *limit) measure(s *sample) (now float64) {
+	l.clients = s.count() >= fewBatches || l.clients && s.waiting // also if none gets an answer
 	l.own = 0
-	if s.batches.count() < fewBatches {
-		l.clients = l.clients && s.waiting // also if none gets an answer
-		return 0
+	for k := range kinds {
+		now = max(now, l.tails[k].add(s, k, l.rate))
+		l.own = max(l.own, l.tails[k].ratio)
 	}
-	l.clients = true
-	// A node that had no clients before the copy makes do with its beginning.
-	if !s.copying || len(l.before) < minSamples {
-		if !s.copying || l.rate > 0 {
-			l.before = append(l.before[max(0, len(l.before)+1-maxSamples):], s.batches.slowest())
-		}
-		return 0
-	}
-	// The median, so that a burst before the copy does not count.
-	baseline := float64(max(minBaseline, slices.Sorted(slices.Values(l.before))[len(l.before)/2]))
-	l.own = float64(p99(l.recent[:])) / baseline
-	return min(l.own, float64(s.batches.slowest())/baseline)
+	return now
 }
 
 // cut lowers the rate to a part of what is used of it.

@@ -17,12 +17,14 @@ type world struct {
 	moved   float64 // bytes in it
 	rand    *rand.Rand
 	clients int           // batches a second
+	reads   int           // and those that take no time
 	alone   time.Duration // what a batch takes at most, without the copy
 	// room is how many bytes a second are copied until clients wait twice as long.
 	room float64
 	most float64 // bytes a second that can be copied
 	// noisy is that now and then some wait long for other reasons, 0.6 in a hundred.
 	noisy bool
+	lists bool // are what is copied, and no buckets
 	// link is how many bytes a second reach the receiver, if that is what holds them, and queued
 	// are those that wait for it: clients' as well as copied ones.
 	link, queued float64
@@ -71,7 +73,7 @@ func (w *world) run(d time.Duration, copying bool) {
 			if noise && i < n*3/100 {
 				took *= 5
 			}
-			s.batches[slot(took)]++
+			s.batches[writes][slot(took)]++
 			if copying {
 				w.all++
 				if took > worst*w.alone {
@@ -79,8 +81,10 @@ func (w *world) run(d time.Duration, copying bool) {
 				}
 			}
 		}
-		if s.lasted += look; s.lasted >= maxInterval || copying && s.batches.count() >= enough {
+		s.batches[reads][0] += uint32(w.reads * int(look/time.Millisecond) / 1000)
+		if s.lasted += look; s.lasted >= maxInterval || copying && s.count() >= enough {
 			s.copying, s.speed = copying, w.moved/s.lasted.Seconds()
+			s.job = copying && !w.lists
 			w.limit.update(s)
 			w.sample, w.moved = sample{}, 0
 		}
@@ -235,6 +239,31 @@ func TestTheBaselineFollowsTheLoad(t *testing.T) {
 	}
 }
 
+// Lists may never pause. A load that has grown meanwhile does not hold them at the floor for ever.
+func TestTheBaselineFollowsTheLoadAtTheFloor(t *testing.T) {
+	w := newWorld(t)
+	w.run(time.Minute, false)
+	w.alone, w.lists = 4*w.alone, true
+	w.run(4*time.Minute, true)
+	w.copied, w.slow, w.all = 0, 0, 0
+	w.run(time.Minute, true)
+	if used := w.copied / 60 / w.room; used < 0.3 || w.slow > w.all/100 {
+		t.Errorf("%.2f of the room is used, and %d of %d wait more than twice as long", used, w.slow, w.all)
+	}
+}
+
+// The reads of gateways are measured only during a job.
+func TestManyReadsHideNoWrites(t *testing.T) {
+	w := newWorld(t)
+	w.clients = 200
+	w.run(5*time.Second, false)
+	w.reads = 50_000
+	w.run(time.Minute, true)
+	if w.slow > w.all/100 {
+		t.Errorf("%d of %d writes wait more than twice as long", w.slow, w.all)
+	}
+}
+
 // A burst shortly before the copy is no licence to keep clients waiting as long.
 func TestABurstIsNotTheBaseline(t *testing.T) {
 	w := newWorld(t)
@@ -374,7 +403,7 @@ func TestNothingIsCopied(t *testing.T) {
 	before := w.limit.rate
 	for range 200 {
 		s := sample{lasted: minInterval, copying: true}
-		s.batches[slot(5*w.alone)] = 100
+		s.batches[writes][slot(5*w.alone)] = 100
 		w.limit.update(&s)
 	}
 	if r := w.limit.rate; r < before || w.limit.ratio() < worst {

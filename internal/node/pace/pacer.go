@@ -151,8 +151,8 @@ func (p *Pacer) pay() {
 
 // Run samples what clients wait and adjusts the limit, until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
-	var counted tally
-	var paid float64
+	var counted [kinds]tally
+	var paid, remote float64
 	began, polled := time.Now(), time.Now()
 	for interval := maxInterval; ; {
 		select {
@@ -160,18 +160,21 @@ func (p *Pacer) Run(ctx context.Context) {
 			return
 		case <-time.After(interval):
 		}
-		now, all := time.Now(), p.Latencies.all(reads, writes)
-		s := sample{lasted: now.Sub(began), batches: all.since(&counted), waiting: p.Latencies.open() > 0}
-		if s.batches.count() < enough && s.lasted < maxInterval {
+		now, all := time.Now(), [kinds]tally{p.Latencies.all(reads), p.Latencies.all(writes)}
+		s := sample{lasted: now.Sub(began), waiting: p.Latencies.open() > 0, remote: remote}
+		for k := range kinds {
+			s.batches[k] = all[k].since(&counted[k])
+		}
+		if s.count() < enough && s.lasted < maxInterval {
 			continue
 		}
 		began, counted = now, all
-		s.copying, s.slow = p.Moving(), p.slow.Swap(false)
-		if s.copying && p.Receivers != nil && now.Sub(polled) >= askEvery {
-			polled, s.remote = now, p.Receivers(ctx)
+		s.job, s.slow = p.Moving(), p.slow.Swap(false)
+		paid, remote, interval = p.update(&s, paid), 0, minInterval
+		if s.job && p.Receivers != nil && now.Sub(polled) >= askEvery {
+			polled, remote = now, p.Receivers(ctx) // for the next sample, whose time it takes
 		}
-		paid, interval = p.update(&s, paid), minInterval
-		if !s.copying || s.batches.count() == 0 && s.speed == 0 {
+		if !s.copying || s.count() == 0 && s.speed == 0 {
 			interval = maxInterval // an idle node hardly wakes
 		}
 	}
@@ -185,7 +188,7 @@ func (p *Pacer) update(s *sample, paid float64) float64 {
 	p.pay()
 	s.speed = (p.paid - paid) / s.lasted.Seconds()
 	p.speed += (s.speed - p.speed) * min(1, s.lasted.Seconds())
-	s.copying = s.copying || p.speed > trickle
+	s.copying = s.job || p.speed > trickle
 	p.limit.update(s)
 	if p.reads.Swap(false) || p.limit.clients {
 		p.asked = time.Now()
