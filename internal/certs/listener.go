@@ -50,8 +50,9 @@ type Listener struct {
 }
 
 type accepted struct {
-	conn net.Conn
-	err  error
+	conn  net.Conn
+	place *list.Element // in underWay
+	err   error
 }
 
 // Listen has the connections of l encrypted.
@@ -66,6 +67,9 @@ func Listen(l net.Listener, cfg ListenerConfig) *Listener {
 func (l *Listener) Accept() (net.Conn, error) {
 	select {
 	case a := <-l.accepted:
+		if a.err == nil {
+			l.leave(a.place) // before it is served: else it could still be ended to make room
+		}
 		return a.conn, a.err
 	case <-l.ended:
 		return nil, net.ErrClosed
@@ -96,7 +100,7 @@ func (l *Listener) accept() {
 			return
 		default:
 			select {
-			case l.accepted <- accepted{nil, err}: // who serves waits for a while
+			case l.accepted <- accepted{err: err}: // who serves waits for a while
 			case <-l.ended:
 			}
 		}
@@ -118,15 +122,21 @@ func (l *Listener) begin(c net.Conn) {
 			part(c)
 		} else {
 			select {
-			case l.accepted <- accepted{ready, nil}:
+			case l.accepted <- accepted{conn: ready, place: place}:
+				return
 			case <-l.ended:
 				_ = c.Close()
 			}
 		}
-		l.mu.Lock()
-		l.underWay.Remove(place)
-		l.mu.Unlock()
+		l.leave(place)
 	})
+}
+
+// leave takes a connection from those under way, if it is still among them.
+func (l *Listener) leave(place *list.Element) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.underWay.Remove(place)
 }
 
 func (l *Listener) encrypt(c net.Conn) (net.Conn, error) {

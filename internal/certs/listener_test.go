@@ -132,6 +132,38 @@ func TestManyThatNeverFinish(t *testing.T) {
 	}
 }
 
+// A connection that was given out is no handshake any more, however soon the next one comes.
+func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
+	a := newAuthority(t, "authority")
+	files := a.files(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	client, err := Client(Files{CA: files.CA})
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.ServerName = "127.0.0.1"
+	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := open(t, Settings{Files: files}, io.Discard).Listen(inner, Clients, 1).(*Listener)
+	defer l.Close()
+	for range 50 {
+		if err := tls.Client(dial(t, inner.Addr().String()), client).Handshake(); err != nil {
+			t.Fatal(err)
+		}
+		next, other := net.Pipe()
+		in, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.begin(next)
+		_, err = io.WriteString(in, "served")
+		if err := errors.Join(err, in.Close(), other.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestWithoutTLS(t *testing.T) {
 	addr, _, log := echo(t, Settings{}, 10)
 	if got := says(dial(t, addr), "get some key"); strings.Contains(got, "get") {
