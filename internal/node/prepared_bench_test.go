@@ -77,17 +77,17 @@ func prepare(b *testing.B, records, size int) *prepared {
 	if err := e.SetMark(1000); err != nil { // above what any of the three remembers
 		b.Fatal(err)
 	}
+	if err := e.Close(); err != nil {
+		b.Fatal(err)
+	}
 	for _, dir := range p.dirs[1:] {
 		to := filepath.Join(dir, "store")
 		if err := os.RemoveAll(to); err != nil {
 			b.Fatal(err)
 		}
-		if err := e.Checkpoint(to); err != nil {
+		if err := os.CopyFS(to, os.DirFS(filepath.Join(p.dirs[0], "store"))); err != nil {
 			b.Fatal(err)
 		}
-	}
-	if err := e.Close(); err != nil {
-		b.Fatal(err)
 	}
 	return p
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"errors"
 	"maps"
 	"math/rand/v2"
 	"sync"
@@ -208,11 +207,6 @@ func (e *Engine) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised un
 		}
 		return nil
 	}, change{bucket: b, key: own, do: func(d *Disk) { delete(d.bucket(b).records, own) }})
-}
-
-// Checkpoint implements store.Engine; it has none.
-func (e *Engine) Checkpoint(string) error {
-	return errors.New("simulated disk: there are no checkpoints of it")
 }
 
 // Stats implements store.Engine.

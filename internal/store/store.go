@@ -236,11 +236,6 @@ type Engine interface {
 	// terms any more.
 	DropTerms(index uint32) error
 
-	// Checkpoint writes a consistent copy of the engine into a directory that
-	// does not exist yet: for disk one that can be opened in its place, for
-	// memory a file that its Restore reads. That has no terms: they are added again.
-	Checkpoint(dir string) error
-
 	// Stats are the counters at this moment; cheap.
 	Stats() Stats
 

@@ -40,7 +40,6 @@ type tables struct {
 	pause int      // how many groups are left that make none
 	stray []string // files that were not taken, and could not be removed
 
-	copied  atomic.Int64 // checkpoints under way, which must not miss one of two things
 	crowded atomic.Bool  // there are many small tables already
 	spared  atomic.Int64 // how many more of them there may be, in tests fewer
 	made    atomic.Int64
@@ -101,7 +100,7 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 		size += len(r.data)
 	}
 	// Under a weak policy the log may lose what the tables follow on, and syncs are dear.
-	if size < g.many || e.cfg.Sync != Always || g.copied.Load() > 0 || g.crowded.Load() {
+	if size < g.many || e.cfg.Sync != Always || g.crowded.Load() {
 		return runs, sum, nil
 	}
 	// What was dropped or purged there and is in a memtable still goes before a table: the

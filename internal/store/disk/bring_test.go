@@ -441,49 +441,6 @@ func TestTablesNotMade(t *testing.T) {
 	}
 }
 
-// meanwhile does something once when a checkpoint has begun to make its directory.
-type meanwhile struct {
-	do   func()
-	once sync.Once
-}
-
-func (m *meanwhile) String() string { return "meanwhile" }
-
-func (m *meanwhile) MaybeError(op errorfs.Op) error {
-	if op.Kind == errorfs.OpMkdirAll && op.Path == "copy" { // the tables are looked at before
-		m.once.Do(m.do)
-	}
-	return nil
-}
-
-// A checkpoint has all that it counts, whatever is brought meanwhile.
-func TestTablesAndCheckpoint(t *testing.T) {
-	mem, l, m := vfs.NewMem(), newLedger(), &meanwhile{}
-	e := eager(mustOpen(t, small(errorfs.Wrap(mem, m))))
-	defer mustClose(t, e)
-	m.do = func() {
-		bringSome(e, l)
-		barrier(t, e)
-	}
-	if err := e.Checkpoint("copy"); err != nil {
-		t.Fatal(err)
-	}
-	if len(l.acked) == 0 {
-		t.Error("nothing was brought meanwhile")
-	}
-	cfg := small(mem)
-	cfg.Dir = "copy"
-	c := mustOpen(t, cfg)
-	checkCounts(t, c)
-	mustClose(t, c)
-	bringMore, d := brought(l, 7, 0, 50)
-	e.WriteNew(7, bringMore, nil, &store.Write{Done: d})
-	barrier(t, e)
-	if e.tables.made.Load() == 0 {
-		t.Error("no tables are made after it")
-	}
-}
-
 // Where it cannot be read what is there, what is new is written all the same; and nobody
 // looks at what is elsewhere.
 func TestTablesBesideUnreadable(t *testing.T) {

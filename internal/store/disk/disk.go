@@ -217,24 +217,6 @@ func (e *Engine) Stats() store.Stats {
 	return st
 }
 
-// Checkpoint implements store.Engine: the copy is a store that can be opened.
-func (e *Engine) Checkpoint(dir string) error {
-	// It looks at the tables first, and at the log later: no table may come in between, on
-	// which something in the log follows.
-	if err := e.exclusive(func() error { e.tables.copied.Add(1); return nil }); err != nil {
-		return fmt.Errorf("making a checkpoint: %w", err)
-	}
-	defer e.tables.copied.Add(-1)
-	err := e.db.Checkpoint(dir, pebble.WithFlushedWAL())
-	if e.broken.Load() {
-		err = store.ErrBroken
-	}
-	if err != nil {
-		return fmt.Errorf("making a checkpoint: %w", err)
-	}
-	return nil
-}
-
 // Close implements store.Engine. Of a broken store it leaves on the disk what
 // is there. When the disk does not answer, it ends without giving back files and
 // lock, which somebody may be using still.

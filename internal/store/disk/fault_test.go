@@ -147,8 +147,7 @@ func testFault(t *testing.T, p *trap) {
 		_, head := e.Head(0, 1, []byte("k"))
 		for what, err := range map[string]error{
 			"write": done.wait(), "barrier": barred.wait(), "get": get, "head": head, "snapshot": snap,
-			"drop": e.Drop(1), "purge": e.Purge(0, 1, []byte("k"), 0), "checkpoint": e.Checkpoint("copy"),
-			"close": e.Close(),
+			"drop": e.Drop(1), "purge": e.Purge(0, 1, []byte("k"), 0), "close": e.Close(),
 		} {
 			if !errors.Is(err, store.ErrBroken) {
 				t.Errorf("%s of a broken store: %v", what, err)

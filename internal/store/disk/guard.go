@@ -41,7 +41,7 @@ type guardFS struct {
 }
 
 // vital says whether the store cannot do without a file: all but tables, and
-// all but what is in another directory, as a checkpoint.
+// all but what is in another directory.
 func (g *guardFS) vital(name string) bool {
 	if name != g.dir && g.PathDir(name) != g.dir {
 		return false

@@ -129,17 +129,3 @@ func TestSuiteDurable(t *testing.T) {
 		})
 	}
 }
-
-func TestSuiteCheckpoint(t *testing.T) {
-	storetest.RunCheckpoint(t,
-		func(t *testing.T, _ storetest.Options) store.Engine {
-			cfg := small(nil)
-			cfg.Dir = filesystem(t)
-			return mustOpen(t, cfg)
-		},
-		func(t *testing.T, dir string) store.Engine {
-			cfg := small(nil)
-			cfg.Dir = dir
-			return mustOpen(t, cfg)
-		})
-}

@@ -172,9 +172,6 @@ func TestDamagedStaysUnknown(t *testing.T) {
 	if !told {
 		t.Error("a scan does not tell of it")
 	}
-	if err := e.Checkpoint(t.TempDir() + "/c"); !errors.Is(err, store.ErrDamaged) {
-		t.Errorf("a checkpoint of it: %v", err)
-	}
 	if err := e.Drop(0); err != nil {
 		t.Fatal(err)
 	}

@@ -1,12 +1,9 @@
 package memory
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"unkai"
@@ -48,19 +45,6 @@ func TestEngineWithTails(t *testing.T) {
 	storetest.Run(t, storetest.WithTails(func(t *testing.T, opts storetest.Options) store.Engine {
 		return open(t, Config{Buckets: 16, Limit: opts.Limit})
 	}))
-}
-
-func TestCheckpoint(t *testing.T) {
-	cfg := Config{Buckets: 16}
-	storetest.RunCheckpoint(t,
-		func(t *testing.T, _ storetest.Options) store.Engine { return open(t, cfg) },
-		func(t *testing.T, dir string) store.Engine {
-			e, err := Restore(cfg, dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return e
-		})
 }
 
 func TestConfig(t *testing.T) {
@@ -290,64 +274,6 @@ func TestAccessed(t *testing.T) {
 	f, _, err = e.Get(0, hashOf(key), key, nil, store.NoAccess)
 	if err != nil || f.Accessed != 2_000_000_000 || !f.Fetched {
 		t.Errorf("after a read: %+v, %v", f, err)
-	}
-}
-
-// TestDamagedCheckpoint: a checkpoint with any byte changed, cut anywhere, or
-// of another engine is refused.
-func TestDamagedCheckpoint(t *testing.T) {
-	cfg := Config{Buckets: 16}
-	e := open(t, cfg)
-	defer func() { _ = e.Close() }()
-	putNew(t, e, 1, []byte("a key"), []byte("a value"))
-	putNew(t, e, 2, []byte("another"), []byte("value"))
-	if err := e.Purge(2, hashOf([]byte("another")), []byte("another"), 1<<16); err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(t.TempDir(), "c")
-	if err := e.Checkpoint(dir); err != nil {
-		t.Fatal(err)
-	}
-	name := filepath.Join(dir, checkpointFile)
-	good, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	refused := func(what string, b []byte, cfg Config) {
-		t.Helper()
-		if err := os.WriteFile(name, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if e, err := Restore(cfg, dir); !errors.Is(err, ErrCheckpoint) {
-			t.Errorf("%s: %v, want ErrCheckpoint", what, err)
-			if err == nil {
-				_ = e.Close()
-			}
-		}
-	}
-	for i := range good {
-		b := bytes.Clone(good)
-		b[i] ^= 0x10
-		refused(fmt.Sprint("byte ", i, " changed"), b, cfg)
-		refused(fmt.Sprint("cut after ", i), good[:i], cfg)
-	}
-	refused("something behind the end", append(bytes.Clone(good), 0), cfg)
-	refused("other number of buckets", good, Config{Buckets: 32})
-	if err := os.WriteFile(name, good, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r, err := Restore(cfg, dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if st := r.Stats(); st.Items != 1 || r.Floor(2) != 1<<16 {
-		t.Errorf("restored: %+v, floor %v", st, r.Floor(2))
-	}
-	if err := r.Close(); err != nil {
-		t.Error(err)
-	}
-	if _, err := Restore(cfg, t.TempDir()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("nothing there: %v", err)
 	}
 }
 

@@ -2,7 +2,6 @@ package storetest
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
 
 	"unkai"
@@ -15,29 +14,6 @@ func RunDurable(t *testing.T, place func(t *testing.T) (open func(t *testing.T) 
 	t.Run("Reopen", func(t *testing.T) { testReopen(t, place(t)) })
 	t.Run("CloseMakesDurable", func(t *testing.T) { testCloseMakesDurable(t, place(t)) })
 	t.Run("ReopenTerms", func(t *testing.T) { testReopenTerms(t, place(t)) })
-}
-
-// RunCheckpoint tests that a checkpoint of an engine holds what the engine
-// held. restore opens what Checkpoint wrote into dir.
-func RunCheckpoint(t *testing.T, open func(t *testing.T, opts Options) store.Engine,
-	restore func(t *testing.T, dir string) store.Engine) {
-	e := begin(t, open, Options{})
-	m := newModel()
-	m.live(t, e, 1)
-	dir := filepath.Join(t.TempDir(), "checkpoint")
-	if err := e.Checkpoint(dir); err != nil {
-		t.Fatalf("checkpoint: %v", err)
-	}
-	if err := e.Checkpoint(dir); err == nil {
-		t.Error("a second checkpoint went into the same directory")
-	}
-	put(t, e, 8, []byte("later"), 0, item(at(1), "not in the checkpoint"))
-	r := restore(t, dir)
-	m.compare(t, r)
-	want(t, r, 8, []byte("later"), store.Record{})
-	m.live(t, r, 2)
-	m.compare(t, r)
-	shut(t, r)
 }
 
 // testReopen lives through several lives.
