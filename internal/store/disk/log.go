@@ -27,6 +27,11 @@ func (s *logs) begin(f guardFile, old string) *logFile {
 		s.open, s.takes = map[*logFile]struct{}{}, map[string]int64{}
 	}
 	l := &logFile{guardFile: f, has: s.takes[old]}
+	if old != "" && !f.pretends() {
+		if info, err := f.Stat(); err == nil { // else zeros are written that need not be
+			l.length = info.Size()
+		}
+	}
 	delete(s.takes, old)
 	s.open[l] = struct{}{}
 	s.takes[l.name] = l.has
@@ -98,6 +103,9 @@ func (s *logs) syncEvery(interval time.Duration, done <-chan struct{}) {
 type logFile struct {
 	guardFile
 	written, has int64 // bytes; has: there is room for on the disk
+	synced       int64 // what was written at the last sync
+	length       int64 // of the file, with zeros and what an earlier log has left; see pad
+	cramped      bool  // the disk has refused room ahead of time
 
 	mu     sync.Mutex // one write or sync at a time, and no sync after the close
 	dirty  bool
@@ -128,9 +136,7 @@ func (l *logFile) grow(n int) {
 	}
 	from := l.has
 	l.has = max(l.written, from+l.g.logs.ahead)
-	if !l.pretends() {
-		_ = l.File.Preallocate(from, l.has-from)
-	}
+	l.cramped = l.guardFile.Preallocate(from, l.has-from) != nil
 	l.g.logs.grown(l.name, l.has)
 }
 
@@ -140,8 +146,47 @@ func (l *logFile) SyncData() error {
 	if l.g.policy != Always {
 		return nil
 	}
+	if err := l.do("writing", l.pad); err != nil {
+		return err
+	}
 	l.g.syncs.Add(1)
 	return l.guardFile.SyncData()
+}
+
+const (
+	// smallGroup is up to how many bytes it is cheaper to write them twice than to sync a file
+	// that has grown.
+	smallGroup = 64 << 10
+	// maxPadding is how many zeros one sync waits for.
+	maxPadding = 256 << 10
+)
+
+// zeros are written in small pieces: the kernel would keep large ones as a whole, and go through
+// all of it at each sync.
+var zeros [16 << 10]byte
+
+// pad writes zeros behind a small group that has made the file longer. The next groups overwrite
+// them, and their syncs need not write the file's length and blocks, which takes as long again. The
+// pebble takes zeros for the end of the last log, and marks the end of others.
+func (l *logFile) pad() error {
+	group := l.written - l.synced
+	l.synced = l.written
+	if l.written <= l.length || group > smallGroup || l.cramped {
+		return nil
+	}
+	const piece = int64(len(zeros))
+	end := min((l.written+min(l.written, maxPadding))/piece*piece+piece, l.has)
+	for l.length = l.written; l.length < end; {
+		n, err := l.File.WriteAt(zeros[:min(piece-l.length%piece, end-l.length)], l.length)
+		if isFull(err) {
+			l.cramped = true
+			return nil
+		} else if err != nil {
+			return err
+		}
+		l.length += int64(n)
+	}
+	return nil
 }
 
 // Close makes a complete log durable: one with holes before another would be

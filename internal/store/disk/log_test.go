@@ -1,0 +1,105 @@
+package disk
+
+import (
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"unkai"
+	"unkai/internal/store"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// A log that is used again holds what an earlier one has left, and nothing of its own yet.
+func TestKilledTwiceWithAnEmptyLog(t *testing.T) {
+	for flushes := range 4 {
+		mem, l, rng := vfs.NewCrashableMem(), newLedger(), rand.New(rand.NewPCG(1, 2))
+		e := mustOpen(t, small(mem))
+		for range flushes {
+			scribble(t, e, l, rng, 20)
+			barrier(t, e)
+			if err := e.db.Flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for range 3 {
+			mem = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rng})
+			mustClose(t, e)
+			e = mustOpen(t, small(mem))
+			checkSurvivors(t, e, l.snapshot(), l.written)
+		}
+		mustClose(t, e)
+	}
+}
+
+// syncedLogs counts the syncs of logs, and those before which the file has grown.
+type syncedLogs struct {
+	vfs.FS
+	syncs, grown atomic.Int64
+}
+
+func (s *syncedLogs) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := s.FS.Create(name, c)
+	if err != nil || !strings.HasSuffix(name, ".log") {
+		return f, err
+	}
+	return &syncedLog{File: f, of: s}, nil
+}
+
+type syncedLog struct {
+	vfs.File
+	of     *syncedLogs
+	length int64
+}
+
+func (f *syncedLog) SyncData() error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	f.of.syncs.Add(1)
+	if info.Size() > f.length {
+		f.of.grown.Add(1)
+		f.length = info.Size()
+	}
+	return f.File.SyncData()
+}
+
+// writeEach writes records one after the other, each in a group of its own.
+func writeEach(t *testing.T, e *Engine, n, size int) {
+	t.Helper()
+	for i := range n {
+		key, done := strconv.Itoa(i), newWaiter()
+		rec := crashRecord(key, 1<<16)
+		rec.Tombstone, rec.Item = false, unkai.Item{Value: make([]byte, size), CAS: 1}
+		e.Write(&store.Write{Hash: testHash(key), Key: []byte(key), Record: rec, Done: done})
+		if err := done.wait(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The sync of a file that has grown has to write its length, too.
+func TestSmallGroupsSeldomGrowTheLog(t *testing.T) {
+	fs := &syncedLogs{FS: vfs.NewMem()}
+	e := mustOpen(t, small(fs))
+	defer mustClose(t, e)
+	writeEach(t, e, 500, 100)
+	if syncs, grown := fs.syncs.Load(), fs.grown.Load(); syncs < 500 || grown > 10 {
+		t.Errorf("the log had grown before %d of %d syncs", grown, syncs)
+	}
+}
+
+func TestLargeGroupsAreWrittenOnce(t *testing.T) {
+	const n, size = 40, 2 * smallGroup
+	fs := &syncedLogs{FS: vfs.NewMem()}
+	e := mustOpen(t, small(fs))
+	defer mustClose(t, e)
+	writeEach(t, e, n, size)
+	if grown := fs.grown.Load(); grown < n {
+		t.Errorf("%d of %d groups were written over zeros", n-grown, n)
+	}
+}
