@@ -26,12 +26,17 @@ values.`,
 		Args:    cobra.MinimumNArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		query, where := url.Values{"prefix": {args[0]}}, ""
+		o.hintPrefix(args[0])
 		if values {
 			query.Set("values", "true")
 		}
 		for _, condition := range args[1:] {
-			if !strings.ContainsAny(condition, "=<>") {
+			sign := strings.IndexAny(condition, "=<>")
+			if sign < 0 {
 				return usageError{fmt.Errorf("%q is no condition: say FIELD=VALUE, or one of >= > <= < in place of the =", condition)}
+			}
+			if strings.HasPrefix(condition[sign:], "==") {
+				o.hint("one = is enough: %s asks for a text that begins with =", printable(condition))
 			}
 			if !strings.HasPrefix(condition, ".") { // else it may be a word that means something else there
 				condition = "." + condition

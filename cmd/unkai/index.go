@@ -47,6 +47,10 @@ such an index.`,
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		wish := api.IndexWish{Do: "add", Prefix: args[0], Field: args[1]}
+		o.hintPrefix(wish.Prefix)
+		if strings.HasPrefix(wish.Field, "$.") || strings.Contains(wish.Field, "[") {
+			o.hint("a field is no JSONPath: $ and [ count as parts of a name. items.article is the article of every element of items")
+		}
 		all, body, err := o.changeIndexes(ctx, address, &wish)
 		if err == nil && wait {
 			all, body, err = o.awaitIndex(ctx, address, &wish)

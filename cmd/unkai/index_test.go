@@ -59,6 +59,25 @@ func TestIndexesOfARealNode(t *testing.T) {
 			t.Errorf("find %s prints %q, want %q", c.args, out, c.want)
 		}
 	}
+	// What other tools have taught people to write is answered as it stands, and with a hint.
+	for _, c := range []struct {
+		code       int
+		args, hint string
+	}{
+		{exitOK, "keys|s:*", "no pattern"},
+		{exitOK, "keys|s:*|--count", "no pattern"},
+		{exitOK, "find|s:|user==joe", "one = is enough"},
+		{exitFailed, "find|s:|user!=joe", "no !="},
+		{exitOK, "index|add|t:|$.name", "no JSONPath"},
+		{exitOK, "index|add|t:|items[0]", "no JSONPath"},
+		{exitOK, "keys|t:", ""},
+		{exitOK, "find|s:|user=bob", ""},
+	} {
+		_, said := run(c.code, strings.Split(c.args, "|")...)
+		if said = strings.Join(strings.Fields(said), " "); !strings.Contains(said, c.hint) || c.hint == "" && said != "" {
+			t.Errorf("%s says %q, want %q", c.args, said, c.hint)
+		}
+	}
 	run(exitUsage, "find", "s:", "joe")
 	run(exitUsage, "index", "remove", "s:", "user") // nobody can be asked
 	out, _ = run(exitOK, "index", "remove", "s:", "user", "--yes", "--json")

@@ -41,6 +41,7 @@ wrong, 19 times in 20.`,
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		query := url.Values{}
 		if len(args) > 0 {
+			o.hintPrefix(args[0])
 			query.Set("prefix", args[0])
 		}
 		if count {
@@ -50,6 +51,13 @@ wrong, 19 times in 20.`,
 	})
 	cmd.Flags().BoolVar(&count, "count", false, "say only about how many there are")
 	return cmd
+}
+
+// hintPrefix is for those who write cart:* as in Redis. Keys may have a star, so it is not refused.
+func (o *outside) hintPrefix(prefix string) {
+	if strings.HasSuffix(prefix, "*") {
+		o.hint("a prefix is no pattern: %s stands only for keys that have that star", printable(prefix))
+	}
 }
 
 func (o *outside) countKeys(ctx context.Context, address string, query url.Values, asJSON bool) error {

@@ -172,6 +172,11 @@ func (o *outside) run(args []string) int {
 	return exitFailed
 }
 
+// hint says that something may not be meant as it is taken.
+func (o *outside) hint(format string, args ...any) {
+	o.complain("%s\n", fold("note: "+fmt.Sprintf(format, args...), "  "))
+}
+
 // complain tells the person at the other end. When that fails, nobody is left
 // to be told.
 func (o *outside) complain(format string, args ...any) {

@@ -141,7 +141,7 @@ func (c *Condition) Matches(kept []byte) bool {
 	if c.path.given(given, c.has) {
 		return true
 	}
-	s := scanner{b: json, most: len(json)}
+	s := scan(json, len(json))
 	if !s.find(c.path) {
 		return false
 	}

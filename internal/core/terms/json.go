@@ -1,6 +1,7 @@
 package terms
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/bits"
 	"unicode/utf16"
@@ -21,6 +22,11 @@ type scanner struct {
 	n    int
 	room [8]span // the first ones
 	more []span  // the others
+}
+
+// scan begins behind the byte-order mark that some writers put before JSON.
+func scan(json []byte, most int) scanner {
+	return scanner{b: bytes.TrimPrefix(json, []byte("\ufeff")), most: most}
 }
 
 // find is false for what is no JSON, wherever the mistake is: so it reads all of the text. Of what

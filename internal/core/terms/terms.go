@@ -69,9 +69,9 @@ func (p Path) Append(dst []Value, kept []byte) []Value {
 			return false
 		})
 	}
-	s := scanner{b: json, most: MaxTerms + 1}
+	s := scan(json, MaxTerms+1)
 	if len(json) > maxRead {
-		if s.space(); s.at < len(json) && p.mayBegin(json[s.at]) {
+		if s.space(); s.at < len(s.b) && p.mayBegin(s.b[s.at]) {
 			dst = append(dst, Many)
 		}
 		return dst

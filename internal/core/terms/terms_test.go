@@ -358,6 +358,22 @@ func TestWrongConditions(t *testing.T) {
 }
 
 // A value with very many scalars, or a very long one, has one term, by which every question finds it.
+// .NET and PowerShell write one before JSON.
+func TestAByteOrderMarkIsPassedOver(t *testing.T) {
+	all, err := ParseAll([]string{"user=joe"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, spaces := range []int{0, maxRead} {
+		plain := []byte(`{"user":"joe"}` + strings.Repeat(" ", spaces))
+		marked := append([]byte("\ufeff"), plain...)
+		got, want := all[0].path.Append(nil, marked), all[0].path.Append(nil, plain)
+		if len(want) != 1 || !slices.Equal(got, want) || !all[0].Matches(marked) {
+			t.Errorf("%d bytes have the terms %x, want %x; they match: %v", len(marked), got, want, all[0].Matches(marked))
+		}
+	}
+}
+
 func TestManyTerms(t *testing.T) {
 	list := func(n int) []byte { return []byte("[" + strings.Repeat("7,", n-1) + "7]") }
 	if n := len(Path{}.Append(nil, list(MaxTerms))); n != MaxTerms {

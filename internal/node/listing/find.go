@@ -121,6 +121,9 @@ func missing(top *topology.Topology, field string, prefixes [][]byte) error {
 	if len(others) > 0 {
 		return fmt.Errorf("%w: the field %q has an index only for keys that begin with %s; ask for that prefix", unkai.ErrQuestion, field, strings.Join(others, " or "))
 	}
+	if strings.HasSuffix(field, "!") {
+		return fmt.Errorf("%w: there is no !=, and no index of a field %q; ask for what is below with < and for what is above with >", unkai.ErrQuestion, field)
+	}
 	prefix := ""
 	if len(prefixes) > 0 {
 		prefix = string(prefixes[0])
