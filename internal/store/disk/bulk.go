@@ -283,7 +283,7 @@ func (k *bulk) count(r *run) {
 		g, t := &k.glances[at], &k.entries[at]
 		g.fate = fateWritten
 		s := &k.e.shards[shardOf(g.mixed)]
-		s.versions[versionOf(g.mixed)]++
+		s.applied(g.mixed)
 		s.writes++
 		c := countOfEntry(t)
 		s.counts.add(c)

@@ -68,13 +68,18 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			s.mu.Unlock()
 			continue
 		}
+		if s.absent.has(n, key) {
+			s.hits++
+			s.mu.Unlock()
+			return store.Found{}, dst, nil
+		}
 		s.miss++
-		version := s.versions[versionOf(mixed)]
+		version, unlikely := s.versions[versionOf(mixed)], s.lacked
 		s.mu.Unlock()
 
 		var rec store.Record
 		var ok bool
-		rec, dst, ok, err = e.load(b, hash, key, dst, false)
+		rec, dst, ok, err = e.load(b, hash, key, dst, unlikely)
 
 		s.mu.Lock()
 		// Everything applied before the versions were read was in the pebble.
@@ -84,6 +89,9 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			s.mu.Unlock()
 			dst = dst[:start]
 			continue
+		}
+		if s.lacked = err == nil && !ok; s.lacked {
+			s.absent.add(n, key)
 		}
 		if err != nil || !ok {
 			s.mu.Unlock()
@@ -242,6 +250,9 @@ func (e *Engine) current(s *shard, w *store.Write, mixed uint64) (name, state, e
 				err = e.damage(w.Key, err)
 			}
 			return n, stateOf(&rec), err
+		}
+		if s.absent.has(n, w.Key) {
+			return n, state{}, nil
 		}
 		s.miss++
 		version := s.versions[versionOf(mixed)]

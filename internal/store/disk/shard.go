@@ -32,6 +32,9 @@ type shard struct {
 	// key up in the pebble without the lock knows by them whether what it found
 	// still holds.
 	versions [256]uint32
+	absent   absences
+	// lacked says that the last search found nothing. The next one probably will not either.
+	lacked bool
 
 	_ [64]byte
 }
@@ -91,12 +94,18 @@ func (s *shard) known(n name, key []byte) (state, bool) {
 	return state{}, false
 }
 
+// applied ends what was known of a key from the pebble.
+func (s *shard) applied(mixed uint64) {
+	s.versions[versionOf(mixed)]++
+	s.absent.forget(mixed)
+}
+
 // append applies a write that was admitted, and counts what it changes.
 func (s *shard) append(n name, w *store.Write, terms []store.TermEntry, old state, now uint32) {
 	s.counts.sub(countOf(old.kind, len(w.Key)+old.length))
 	s.counts.add(countOf(w.Record.Kind(), len(w.Key)+w.Record.Len()))
 	s.writes++
-	s.versions[versionOf(n.mixed)]++
+	s.applied(n.mixed)
 	s.filters[s.turn] |= filterOf(n.mixed)
 	s.gather().add(n, w, terms, now)
 }
