@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -204,7 +205,8 @@ func describeIndexes(all *api.Indexes) string {
 		waits = append(waits, x.Waits...)
 	}
 	text := t.String()
-	for _, why := range waits {
+	slices.Sort(waits)
+	for _, why := range slices.Compact(waits) {
 		text += why + "\n"
 	}
 	if len(all.Silent) > 0 {

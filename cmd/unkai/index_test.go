@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -85,4 +86,18 @@ func TestIndexesOfARealNode(t *testing.T) {
 		t.Errorf("remove prints %s", out)
 	}
 	run(exitUsage, "index", "remove", "s:", "user", "--yes")
+
+	// One that is held back says why, and who looks for jobs hears of it.
+	run(exitOK, "job", "throttle", "1")
+	for i := range 2000 { // so that each bucket has some bytes to wait for
+		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
+	}
+	for len(b.Results) < len(b.Ops) {
+		n.Do(&b)
+	}
+	run(exitOK, "index", "add", "u:", "user")
+	out, _ = run(exitOK, "index", "list")
+	has(t, "list", out, "unkai job throttle 0")
+	out, _ = run(exitOK, "jobs")
+	has(t, "jobs", out, "an index is being built")
 }

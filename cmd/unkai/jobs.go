@@ -62,6 +62,9 @@ func describeJobs(j *api.Jobs, called names, verbose bool) string {
 	} else {
 		b.WriteString(describeRunning(j.Running, called))
 	}
+	if j.Indexing {
+		b.WriteString("an index is being built: 'unkai index list' says how far it is\n")
+	}
 	if len(j.Ended) == 0 {
 		return b.String()
 	}

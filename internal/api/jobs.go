@@ -164,6 +164,8 @@ type Jobs struct {
 	AutoReplace float64 `json:"auto_replace_seconds"`
 	Running     *Job    `json:"running"` // null: none
 	Ended       []Job   `json:"ended"`   // the last ones, the latest at the end
+	// Indexing says that the node that was asked is building an index; see Indexes.
+	Indexing bool `json:"indexing,omitempty"`
 }
 
 // Job is one of them.

@@ -3,6 +3,7 @@
 package indexes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,11 +52,10 @@ type Keeper struct {
 	hurt     atomic.Bool // entries were damaged
 
 	mu    sync.Mutex
-	kept  []kept // by ascending number
-	ready set    // the same
-	began time.Time
-	from  int    // how many buckets were built when that was
-	why   string // it does not go on
+	kept  []kept        // by ascending number
+	ready set           // the same
+	each  time.Duration // to build a bucket, lately; 0: not known
+	why   string        // it does not go on
 
 	// Of tidy, which the goroutine of Run alone uses.
 	touched *touched // nil: nothing was ever kept
@@ -80,6 +80,8 @@ const (
 	again = 5 * time.Second
 	// slice is about how many bytes are read at once.
 	slice = 4 << 20
+	// recent is by about how many buckets the time that is left is judged.
+	recent = 16
 )
 
 // saved is what the file has.
@@ -242,7 +244,7 @@ func (k *Keeper) follow() error {
 		return nil
 	}
 	slices.SortFunc(next, func(a, b kept) int { return int(a.Number) - int(b.Number) })
-	k.began = time.Time{}
+	k.each = 0
 	if len(gone) == 0 {
 		k.kept = next
 		k.set(next)
@@ -280,7 +282,7 @@ func (k *Keeper) renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.Log.Warn("the indexes are damaged, and are built anew")
-	k.began = time.Time{}
+	k.each = 0
 	err := k.drop(k.kept, nil)
 	k.set(k.kept)
 	if err != nil {
@@ -352,11 +354,9 @@ func (k *Keeper) Report() Report {
 	defer k.mu.Unlock()
 	out := Report{Epoch: top.Epoch, Why: k.why}
 	for _, x := range k.kept {
-		p := Progress{Number: x.Number, Done: float64(x.Built) / float64(top.Buckets)}
-		if left := top.Buckets - x.Built; left > 0 && !k.began.IsZero() && x.Built > k.from {
-			p.Left = time.Since(k.began).Seconds() / float64(x.Built-k.from) * float64(left)
-		}
-		out.Indexes = append(out.Indexes, p)
+		out.Indexes = append(out.Indexes, Progress{
+			Number: x.Number, Done: float64(x.Built) / float64(top.Buckets), Left: k.each.Seconds() * float64(top.Buckets-x.Built),
+		})
 	}
 	return out
 }
@@ -369,18 +369,18 @@ func (k *Keeper) build(ctx context.Context) (done bool, err error) {
 	for _, x := range k.kept {
 		b = min(b, x.Built)
 	}
-	if k.began.IsZero() {
-		k.began, k.from = time.Now(), b
-	}
 	k.mu.Unlock()
 	if b == top.Buckets {
 		return true, nil
 	}
+	began := time.Now()
 	if err := k.bucket(ctx, top, unkai.Bucket(b)); err != nil {
 		return false, fmt.Errorf("bucket %d: %w", b, err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	took := time.Since(began)
+	k.each = (cmp.Or(k.each, took)*(recent-1) + took) / recent
 	built := false
 	for i := range k.kept { // only this goroutine changes them
 		if x := &k.kept[i]; x.Built == b {

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -290,4 +292,37 @@ func TestDamagedIndexesAreBuiltAnew(t *testing.T) {
 	if o.engine.damaged || !o.keeper.Built(1) || o.entries(1) != 1 {
 		t.Errorf("damaged %v, built %v, %d entries", o.engine.damaged, o.keeper.Built(1), o.entries(1))
 	}
+}
+
+// The time that is left follows how fast it goes now, as after a throttle was lifted.
+func TestTimeLeftFollowsThePace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 1, 256)
+		top, err := c.Top.Load().Raise(topology.NewestLevel)
+		if err == nil {
+			top, err = add(&top)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Set(t, top)
+		n, each := c.Nodes[0], 10*time.Second
+		k := indexes.Open(indexes.Config{
+			Engine: n.Engine, Topology: c.Top.Load, File: new(file), CanPurge: n.CanPurge, Log: n.Log,
+			Pace: func(context.Context, int) error { <-time.After(each); return nil },
+		})
+		for _, until := range []float64{0.25, 0.5} {
+			var p indexes.Progress
+			for p.Done < until {
+				if _, err := k.Step(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				p = k.Report().Indexes[0]
+			}
+			if want := (1 - p.Done) * 256 * each.Seconds(); p.Left < 0.8*want || p.Left > 1.2*want {
+				t.Errorf("at %v for each bucket %.0f s are said to be left, not %.0f", each, p.Left, want)
+			}
+			each /= 10
+		}
+	})
 }

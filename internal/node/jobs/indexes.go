@@ -94,6 +94,9 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 	for k := range out.Indexes {
 		to := &out.Indexes[k]
 		to.Prefix, to.Field, to.Built = string(top.Indexes[k].Prefix), top.Indexes[k].Field, to.Built/float64(max(told, 1))
+		if to.Built < 1 && top.Throttle > 0 {
+			to.Waits = append(to.Waits, "throttled: 'unkai job throttle 0' lifts that")
+		}
 	}
 	return out
 }

@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/node/indexes"
 )
 
 // MaxAutoReplace is the longest silence after which a node may be replaced by itself.
@@ -158,6 +159,9 @@ func (o *Operator) Jobs(ctx context.Context) (api.Jobs, error) {
 	jobs := o.Describe(top)
 	if jobs.Running != nil {
 		jobs.Running.Slowed = o.cfg.Nodes.Slowed(ctx, top)
+	}
+	if k := o.cfg.Indexes(); k != nil {
+		jobs.Indexing = slices.ContainsFunc(k.Report().Indexes, func(p indexes.Progress) bool { return p.Done < 1 })
 	}
 	return jobs, nil
 }

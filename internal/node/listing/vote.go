@@ -124,6 +124,9 @@ func (v *vote) lacking() error {
 		}
 		if have := (v.heard[b] & quorum.First(len(route.Present()))).Count(); have < need {
 			why := cmp.Or(errors.Join(v.errs...), errMoved)
+			if errors.Is(why, errBuilding) {
+				return errBuilding
+			}
 			return fmt.Errorf("nobody can tell which keys are asked for: of bucket %d %d of %d replicas have to answer, and %d do: %w", b, need, len(route.Present()), have, why)
 		}
 	}
