@@ -88,7 +88,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	p.Mover = &transfer.Mover{Client: client, Buckets: held{p.Replica, p.Always}, Keep: p.Always.Keep}
 	p.Indexes = indexes.Open(indexes.Config{
 		Engine: engine, Topology: topology, File: n.dir.Indexes(), Pace: client.Yield, Loose: n.cfg.Store == Disk && n.cfg.Sync != "always",
-		CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
+		Seek: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
 	})
 	p.Lister = &listing.Lister{Client: client, Read: p.Gateway.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
@@ -134,6 +134,9 @@ func (n *Node) run(p *status.Parts) {
 		})
 	}
 }
+
+// seekCost is how many bytes a store reads in order while it would look up one record.
+var seekCost = map[string]int{Disk: 2 << 10, Memory: 64}
 
 // coordinates reports whether this node is the first replica of a bucket that is
 // alive.

@@ -31,6 +31,8 @@ type Config struct {
 	File File
 	// Pace waits until bytes that were read slow nobody down.
 	Pace func(ctx context.Context, bytes int) error
+	// Seek is what it costs to look up one record, as bytes that could be read in order meanwhile.
+	Seek int
 	// Loose says that a loss of power may take from the store what was called durable.
 	Loose bool
 	// CanPurge says whether no other replica holds anything earlier than some records.
@@ -221,12 +223,10 @@ func (k *Keeper) Step(ctx context.Context) (done bool, err error) {
 	return true, k.tidy(ctx)
 }
 
-// follow keeps the indexes that the topology has, and no others.
-func (k *Keeper) follow() error {
+// wanted are the indexes that are to be kept, and those that go; changed: they are not the present ones.
+// Only the goroutine of Run may ask.
+func (k *Keeper) wanted() (next, gone []kept, changed bool) {
 	top := k.Topology()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	var next, gone []kept
 	for _, x := range k.kept {
 		there := slices.ContainsFunc(top.Indexes, func(o topology.Index) bool { return o.Number == x.Number })
 		if there || x.Number > top.IndexNumbers { // the topology may be an earlier one
@@ -240,9 +240,17 @@ func (k *Keeper) follow() error {
 			next = append(next, kept{Index: x})
 		}
 	}
-	if len(next) == len(k.kept) && len(gone) == 0 {
+	return next, gone, len(next) != len(k.kept) || len(gone) > 0
+}
+
+// follow keeps the indexes that the topology has, and no others.
+func (k *Keeper) follow() error {
+	next, gone, changed := k.wanted()
+	if !changed {
 		return nil
 	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	slices.SortFunc(next, func(a, b kept) int { return int(a.Number) - int(b.Number) })
 	k.each = 0
 	if len(gone) == 0 {
@@ -396,25 +404,34 @@ func (k *Keeper) build(ctx context.Context) (done bool, err error) {
 
 // bucket reads one, slice by slice, as fast as copying may be.
 func (k *Keeper) bucket(ctx context.Context, top *topology.Topology, b unkai.Bucket) error {
-	s := k.Engine.Stats()
-	bytes := (s.Bytes + 100*(s.Items+s.Tombstones)) / int64(top.Buckets)
-	slices := uint64(min(max(1, bytes/slice), 1<<16))
-	space := top.Space()
-	first, last := space.First(b), space.Last(b)
-	width := (last-first)/slices + 1
-	for at := first; ; at += width {
-		r := store.Range{First: at, Last: min(last, at+width-1)}
-		if r.Last < at {
-			r.Last = last
-		}
+	for r, bytes := range k.slices(top, b) {
 		if err := k.Engine.AddTerms(b, r); err != nil {
 			return err
 		}
-		if err := k.pay(ctx, int(bytes/int64(slices))); err != nil {
+		if err := k.pay(ctx, bytes); err != nil {
 			return err
 		}
-		if r.Last == last {
-			return nil
+	}
+	return nil
+}
+
+// slices are the parts in which a bucket is read, and about how many bytes each has.
+func (k *Keeper) slices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.Range, int] {
+	return func(yield func(store.Range, int) bool) {
+		s := k.Engine.Stats()
+		bytes := (s.Bytes + 100*(s.Items+s.Tombstones)) / int64(top.Buckets)
+		slices := uint64(min(max(1, bytes/slice), 1<<16))
+		space := top.Space()
+		first, last := space.First(b), space.Last(b)
+		width := (last-first)/slices + 1
+		for at := first; ; at += width {
+			r := store.Range{First: at, Last: min(last, at+width-1)}
+			if r.Last < at {
+				r.Last = last
+			}
+			if !yield(r, int(bytes/int64(slices))) || r.Last == last {
+				return
+			}
 		}
 	}
 }

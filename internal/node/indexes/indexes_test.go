@@ -39,8 +39,18 @@ type hurt struct {
 	full    bool // nothing can be dropped
 	busy    bool // all is written again whenever it is to be removed
 	read    int  // how often it was asked for candidates
-	durable bool // all that was applied was, when it was asked for them last
+	durable bool // all that was applied was, when it was asked for them first
 	waited  bool // for that
+	sought  int  // hashes that were looked up one by one
+}
+
+func (h *hurt) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+	for _, r := range ranges {
+		if r.First == r.Last {
+			h.sought++
+		}
+	}
+	return store.ScanRanges(h.Engine, b, ranges)
 }
 
 func (h *hurt) Barrier(w *store.Write) {
@@ -56,8 +66,9 @@ func (h *hurt) RemoveTerms(gone []store.Candidate) ([]store.Candidate, error) {
 }
 
 func (h *hurt) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
-	h.read++
-	h.durable, h.waited = h.waited, false
+	if h.read++; h.read == 1 {
+		h.durable = h.waited
+	}
 	if h.damaged {
 		return func(yield func(store.Candidate, error) bool) { yield(store.Candidate{}, store.ErrDamaged) }
 	}
@@ -80,6 +91,7 @@ type one struct {
 	keeper *indexes.Keeper
 	behind bool // another replica may hold earlier records
 	paced  int  // how often the keeper has made way for others
+	paid   int  // for how many bytes
 }
 
 func begin(t *testing.T) *one {
@@ -97,6 +109,8 @@ func begin(t *testing.T) *one {
 	return o
 }
 
+const seek = 1 << 20
+
 // open has another process keep the indexes.
 func (o *one) open(loose bool) {
 	n := o.Nodes[0]
@@ -108,9 +122,10 @@ func (o *one) open(loose bool) {
 	}
 	pace := func(ctx context.Context, bytes int) error {
 		o.paced++
+		o.paid += bytes
 		return n.Yield(ctx, bytes)
 	}
-	o.keeper = indexes.Open(indexes.Config{Engine: o.engine, Topology: o.Top.Load, File: &o.file, Loose: loose, Pace: pace, CanPurge: may, Log: n.Log})
+	o.keeper = indexes.Open(indexes.Config{Engine: o.engine, Topology: o.Top.Load, File: &o.file, Loose: loose, Pace: pace, Seek: seek, CanPurge: may, Log: n.Log})
 }
 
 func (o *one) index(change func(t *topology.Topology) (topology.Topology, error)) {
@@ -231,6 +246,29 @@ func TestFirstTidyOfManyKeysMakesWay(t *testing.T) {
 	o.paced = 0
 	if err := o.keeper.Tidy(t.Context()); err != nil || o.paced == 0 {
 		t.Errorf("others were made way for %d times: %v", o.paced, err)
+	}
+}
+
+// To look up the record of each entry takes a processor for minutes where there are millions. And what is
+// looked up costs more than its bytes.
+func TestFirstTidyLooksUpLittleAndPaysForIt(t *testing.T) {
+	const keys, changed = 5000, 20
+	o := begin(t)
+	o.index(add)
+	o.build()
+	for k := range keys {
+		o.Accept(t, o.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":[%d,"all","all"]}`, k), 1<<20)
+	}
+	for k := range changed {
+		o.Accept(t, o.Nodes[0], fmt.Sprint("k", k), `{"user":"all"}`, 1<<30)
+	}
+	o.open(false) // it does not know which
+	o.paid = 0
+	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 2*keys-changed {
+		t.Errorf("%d entries are left, want %d: %v", o.entries(1), 2*keys-changed, err)
+	}
+	if n := o.engine.sought; n < changed || n > 3*changed || o.paid < n*seek {
+		t.Errorf("%d keys were looked up for %d that have changed, and %d bytes paid", n, changed, o.paid)
 	}
 }
 

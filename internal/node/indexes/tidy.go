@@ -24,6 +24,8 @@ const (
 	// a bucket. partAtOnce is how many of one.
 	tidyAtOnce = 64 << 10
 	partAtOnce = 1024
+	// readAtOnce is how many entries are read without a rest.
+	readAtOnce = 16 << 10
 	// leftAfter is how long after a change of the topology what it left has gone: buckets that are
 	// held elsewhere. Nobody notes their hashes.
 	leftAfter = 10 * time.Minute
@@ -89,8 +91,8 @@ func (k *Keeper) tidy(ctx context.Context) error {
 	return k.Tidy(ctx)
 }
 
-// Tidy removes entries that are no longer true. The first time it looks at all, and then at those
-// of keys that have lost terms since.
+// Tidy removes entries that are no longer true. The first time it compares all with the records, and
+// then looks at those of keys that have lost terms since.
 func (k *Keeper) Tidy(ctx context.Context) error {
 	k.mu.Lock()
 	ready := k.ready
@@ -105,33 +107,85 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 	if err := k.settle(ctx); err != nil {
 		return err
 	}
+	var err error
+	suspect := written.has
+	if all {
+		var sums balance
+		sums, err = k.balance(ctx, ready)
+		suspect = sums.has
+	}
+	if err == nil {
+		err = k.sweep(ctx, ready, suspect)
+	}
+	if k.tidied = err == nil; errors.Is(err, errChanged) {
+		return nil
+	}
+	return err
+}
+
+// sweep counts all entries, and examines those of some hashes.
+func (k *Keeper) sweep(ctx context.Context, ready set, suspect func(hash uint64) bool) error {
+	var part []store.Candidate
+	err := k.eachEntry(ctx, ready, func(c store.Candidate) {
+		if k.entries++; suspect(c.Hash) {
+			part = append(part, c)
+		}
+	}, func() error {
+		if len(part) < tidyAtOnce {
+			return nil
+		}
+		full := part
+		part = part[:0]
+		return k.examine(ctx, ready, full)
+	})
+	if err != nil {
+		return err
+	}
+	return k.examine(ctx, ready, part)
+}
+
+// eachEntry visits all entries. After each few thousand it lets go of the store, makes way for clients,
+// and calls between, if there is one.
+func (k *Keeper) eachEntry(ctx context.Context, ready set, visit func(store.Candidate), between func() error) error {
 	for _, x := range ready {
 		first, last := store.AllTerms(x.number)
-		for from, more := (store.Candidate{Term: first}), true; more; {
-			var part []store.Candidate
-			more = false
+		for from, n := (store.Candidate{Term: first}), readAtOnce; n == readAtOnce; {
+			n = 0
 			for c, err := range k.Candidates(from, last) {
 				if err != nil {
 					return fmt.Errorf("read an index: %w", err)
 				}
-				if k.entries++; all || written.has(c.Hash) {
-					part = append(part, c)
-				}
-				if len(part) == tidyAtOnce {
-					from, more = c.Next(), true
+				visit(c)
+				if n++; n == readAtOnce {
+					from = c.Next()
 					break
 				}
 			}
-			if err := k.examine(ctx, ready, part); err != nil {
-				return err
+			err := k.yield(ctx, n*len(store.TermEntry{}))
+			if err == nil && between != nil {
+				err = between()
 			}
-			if len(k.changed) > 0 { // a new index need not wait
-				return nil
+			if err != nil {
+				return err
 			}
 		}
 	}
-	k.tidied = true
 	return nil
+}
+
+// errChanged ends a tidy for a change of the indexes, which need not wait for it.
+var errChanged = errors.New("the indexes have changed")
+
+// yield makes way for clients after so many bytes were read.
+func (k *Keeper) yield(ctx context.Context, bytes int) error {
+	switch _, _, changed := k.wanted(); {
+	case changed || k.hurt.Load():
+		return errChanged
+	case k.touched.count.Load() > k.most:
+		// More are outdated than there should be in all: who makes them can wait for the processor.
+		return ctx.Err()
+	}
+	return k.Pace(ctx, bytes)
 }
 
 // settled is told when a write is durable.
@@ -196,7 +250,7 @@ func (k *Keeper) untrue(ctx context.Context, ready set, b unkai.Bucket, part []s
 	stays := map[uint64]bool{}        // hashes
 	var there []replica.Gone
 	var terms []store.Term
-	read := 0
+	read := len(ranges) * k.Seek
 	for e, err := range store.ScanRanges(k.Engine, b, ranges) {
 		if errors.Is(err, store.ErrDamaged) {
 			for _, c := range part {
@@ -229,9 +283,5 @@ func (k *Keeper) untrue(ctx context.Context, ready set, b unkai.Bucket, part []s
 		}
 	}
 	out = slices.DeleteFunc(part, func(c store.Candidate) bool { return stays[c.Hash] })
-	if k.touched.count.Load() > k.most {
-		// More are outdated than there should be in all: who makes them can wait for the processor.
-		return out, ctx.Err()
-	}
-	return out, k.Pace(ctx, read)
+	return out, k.yield(ctx, read)
 }

@@ -1,0 +1,69 @@
+package indexes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// balance finds the keys that may have outdated entries by reading all records and all entries once,
+// each in their order: to look up the record of each entry takes many times as long on a disk.
+//
+// For some bits of a key's hash it has the checksums of the terms that records have, less those of
+// the entries. Where that is not zero something differs. What is written meanwhile adds suspects, and
+// two differences that cancel leave entries that cost a read: neither is wrong.
+type balance []uint16
+
+// maxBalance is for how many parts of the hashes one has a sum.
+const maxBalance = 1 << 22
+
+func (s balance) of(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }
+
+// has reports whether the entries of a hash may differ from the terms of its records.
+func (s balance) has(hash uint64) bool { return *s.of(hash) != 0 }
+
+func checksum(t *store.Term, hash uint64) uint16 {
+	e := t.Entry(hash)
+	return uint16(e.Sum()) | 1 // one alone never cancels
+}
+
+// balance reads all records and entries.
+func (k *Keeper) balance(ctx context.Context, ready set) (balance, error) {
+	top := k.Topology()
+	s := make(balance, min(maxBalance, 4<<bits.Len64(uint64(k.Engine.Stats().Items))))
+	for i := range top.Buckets {
+		b := unkai.Bucket(i)
+		for r, bytes := range k.slices(top, b) {
+			if err := s.addRecords(k.Engine, ready, b, r); err != nil {
+				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
+			}
+			if err := k.yield(ctx, bytes); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s, k.eachEntry(ctx, ready, func(c store.Candidate) { *s.of(c.Hash) -= checksum(&c.Term, c.Hash) }, nil)
+}
+
+func (s balance) addRecords(engine store.Engine, ready set, b unkai.Bucket, r store.Range) error {
+	var terms []store.Term
+	for e, err := range store.ScanRanges(engine, b, []store.Range{r}) {
+		if errors.Is(err, store.ErrDamaged) {
+			continue // so its entries are suspects
+		} else if err != nil {
+			return err
+		}
+		terms = ready.terms(terms[:0], e)
+		for i := range terms {
+			if !slices.Contains(terms[:i], terms[i]) { // it has one entry however often it is there
+				*s.of(e.Hash) += checksum(&terms[i], e.Hash)
+			}
+		}
+	}
+	return nil
+}
