@@ -31,6 +31,17 @@ type Terms struct {
 	// its place, or is purged with them, or was refused after they were entered. It is quick, too: others wait
 	// for a lock.
 	Outdated func(hash uint64, key []byte)
+	// Unentered reports whether an earlier release may have stored a record without the terms that Of
+	// gives. nil: none has.
+	Unentered func(r Record) bool
+}
+
+// Entered appends those terms of a stored record that certainly have their entries.
+func (t *Terms) Entered(dst []Term, e Entry) []Term {
+	if t.Unentered != nil && t.Unentered(e.Record) {
+		return dst
+	}
+	return t.Of(dst, e)
 }
 
 // MostCompared is how long a value may be for its terms to be compared with those of the one that takes

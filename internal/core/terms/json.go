@@ -24,9 +24,12 @@ type scanner struct {
 	more []span  // the others
 }
 
-// scan begins behind the byte-order mark that some writers put before JSON.
+// ByteOrderMark is what some writers put before JSON.
+var ByteOrderMark = []byte("\ufeff")
+
+// scan begins behind that.
 func scan(json []byte, most int) scanner {
-	return scanner{b: bytes.TrimPrefix(json, []byte("\ufeff")), most: most}
+	return scanner{b: bytes.TrimPrefix(json, ByteOrderMark), most: most}
 }
 
 // find is false for what is no JSON, wherever the mistake is: so it reads all of the text. Of what

@@ -357,7 +357,6 @@ func TestWrongConditions(t *testing.T) {
 	}
 }
 
-// A value with very many scalars, or a very long one, has one term, by which every question finds it.
 // .NET and PowerShell write one before JSON.
 func TestAByteOrderMarkIsPassedOver(t *testing.T) {
 	all, err := ParseAll([]string{"user=joe"})
@@ -374,6 +373,7 @@ func TestAByteOrderMarkIsPassedOver(t *testing.T) {
 	}
 }
 
+// A value with very many scalars, or a very long one, has one term, by which every question finds it.
 func TestManyTerms(t *testing.T) {
 	list := func(n int) []byte { return []byte("[" + strings.Repeat("7,", n-1) + "7]") }
 	if n := len(Path{}.Append(nil, list(MaxTerms))); n != MaxTerms {

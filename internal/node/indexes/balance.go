@@ -24,22 +24,44 @@ const maxBalance = 1 << 22
 
 func (s balance) of(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }
 
-// has reports whether the entries of a hash may differ from the terms of its records.
-func (s balance) has(hash uint64) bool { return *s.of(hash) != 0 }
-
 func checksum(t *store.Term, hash uint64) uint16 {
 	e := t.Entry(hash)
 	return uint16(e.Sum()) | 1 // one alone never cancels
 }
 
-// balance reads all records and entries.
-func (k *Keeper) balance(ctx context.Context, ready set) (balance, error) {
-	top := k.Topology()
-	s := make(balance, min(maxBalance, 4<<bits.Len64(uint64(k.Engine.Stats().Items))))
-	for i := range top.Buckets {
+// suspects says of which hashes entries may be outdated, where nobody has noted that.
+func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) bool, error) {
+	top, stats := k.Topology(), k.Engine.Stats()
+	space := top.Space()
+	// The entries of buckets that have left are suspects anyway, and would spoil all sums.
+	held := make([]bool, top.Buckets)
+	for b := range held {
+		for range k.Engine.Scan(unkai.Bucket(b)) { // what cannot be read is there, too
+			held[b] = true
+			break
+		}
+	}
+	sums := make(balance, min(maxBalance, 4<<bits.Len64(uint64(max(stats.Items, 0)))))
+	entries := int64(0)
+	err := k.eachEntry(ctx, ready, func(c store.Candidate) {
+		if held[space.Bucket(c.Hash)] {
+			entries++
+			*sums.of(c.Hash) -= checksum(&c.Term, c.Hash)
+		}
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	if entries*int64(k.Seek) <= scanned(&stats) {
+		return func(uint64) bool { return true }, nil // it costs less to look up so few
+	}
+	for i := range held {
+		if !held[i] {
+			continue
+		}
 		b := unkai.Bucket(i)
 		for r, bytes := range k.slices(top, b) {
-			if err := s.addRecords(k.Engine, ready, b, r); err != nil {
+			if err := sums.addRecords(k.Engine, ready, b, r); err != nil {
 				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
 			}
 			if err := k.yield(ctx, bytes); err != nil {
@@ -47,7 +69,7 @@ func (k *Keeper) balance(ctx context.Context, ready set) (balance, error) {
 			}
 		}
 	}
-	return s, k.eachEntry(ctx, ready, func(c store.Candidate) { *s.of(c.Hash) -= checksum(&c.Term, c.Hash) }, nil)
+	return func(hash uint64) bool { return !held[space.Bucket(hash)] || *sums.of(hash) != 0 }, nil
 }
 
 func (s balance) addRecords(engine store.Engine, ready set, b unkai.Bucket, r store.Range) error {

@@ -150,6 +150,7 @@ func (k *Keeper) set(some []kept) {
 				touched.note(hash)
 			}
 		},
+		Unentered: marked,
 	})
 }
 
@@ -415,11 +416,14 @@ func (k *Keeper) bucket(ctx context.Context, top *topology.Topology, b unkai.Buc
 	return nil
 }
 
+// scanned is about how many bytes it takes to read all records.
+func scanned(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
+
 // slices are the parts in which a bucket is read, and about how many bytes each has.
 func (k *Keeper) slices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.Range, int] {
 	return func(yield func(store.Range, int) bool) {
 		s := k.Engine.Stats()
-		bytes := (s.Bytes + 100*(s.Items+s.Tombstones)) / int64(top.Buckets)
+		bytes := scanned(&s) / int64(top.Buckets)
 		slices := uint64(min(max(1, bytes/slice), 1<<16))
 		space := top.Space()
 		first, last := space.First(b), space.Last(b)

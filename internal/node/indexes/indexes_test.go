@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"iter"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -269,6 +270,57 @@ func TestFirstTidyLooksUpLittleAndPaysForIt(t *testing.T) {
 	}
 	if n := o.engine.sought; n < changed || n > 3*changed || o.paid < n*seek {
 		t.Errorf("%d keys were looked up for %d that have changed, and %d bytes paid", n, changed, o.paid)
+	}
+}
+
+// An earlier release has stored JSON with a byte-order mark without its terms.
+func TestWhatWasNotEnteredIsWhenItIsWrittenAgain(t *testing.T) {
+	o := begin(t)
+	o.index(add)
+	o.build()
+	o.engine.SetTerms(nil)
+	o.Accept(t, o.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, 1<<20)
+	o.open(false)
+	o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<30)
+	if n := o.entries(1); n != 1 {
+		t.Errorf("%d entries", n)
+	}
+}
+
+// For a few entries not all of a large store is read.
+func TestASmallIndexIsLookedUp(t *testing.T) {
+	o := begin(t)
+	o.index(add)
+	o.build()
+	const large = 4 * seek
+	for k := range 64 {
+		o.Accept(t, o.Nodes[0], fmt.Sprint("blob", k), strings.Repeat("x", large/16), 1<<20)
+	}
+	o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
+	o.Accept(t, o.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
+	o.paid = 0
+	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 1 || o.paid > large {
+		t.Errorf("%d entries are left, after %d bytes: %v", o.entries(1), o.paid, err)
+	}
+}
+
+// The entries of buckets that have gone make no suspects of those that stay.
+func TestBucketsThatLeftAreTidiedAlone(t *testing.T) {
+	const keys = 4000
+	o := begin(t)
+	o.index(add)
+	o.build()
+	for k := range keys {
+		o.Accept(t, o.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, k), 1<<20)
+	}
+	for b := range unkai.Bucket(12) {
+		if err := o.engine.Drop(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stay := int(o.engine.Stats().Items)
+	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != stay || o.engine.sought != keys-stay {
+		t.Errorf("%d entries are left for %d keys, and %d were looked up: %v", o.entries(1), stay, o.engine.sought, err)
 	}
 }
 

@@ -38,6 +38,12 @@ func (s set) terms(dst []store.Term, e store.Entry) []store.Term {
 	return dst
 }
 
+// marked reports whether a value of a record may have a byte-order mark, with which the third release
+// took it for no JSON.
+func marked(r store.Record) bool {
+	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.Tail, terms.ByteOrderMark)
+}
+
 func (s set) has(key []byte) bool {
 	for i := range s {
 		if bytes.HasPrefix(key, s[i].prefix) {

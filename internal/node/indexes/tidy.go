@@ -110,9 +110,7 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 	var err error
 	suspect := written.has
 	if all {
-		var sums balance
-		sums, err = k.balance(ctx, ready)
-		suspect = sums.has
+		suspect, err = k.suspects(ctx, ready)
 	}
 	if err == nil {
 		err = k.sweep(ctx, ready, suspect)

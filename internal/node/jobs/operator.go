@@ -13,7 +13,6 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/indexes"
 )
 
 // MaxAutoReplace is the longest silence after which a node may be replaced by itself.
@@ -161,7 +160,7 @@ func (o *Operator) Jobs(ctx context.Context) (api.Jobs, error) {
 		jobs.Running.Slowed = o.cfg.Nodes.Slowed(ctx, top)
 	}
 	if k := o.cfg.Indexes(); k != nil {
-		jobs.Indexing = slices.ContainsFunc(k.Report().Indexes, func(p indexes.Progress) bool { return p.Done < 1 })
+		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !k.Built(x.Number) })
 	}
 	return jobs, nil
 }

@@ -62,9 +62,12 @@ func (l *Lister) poll(k exchange.Kind, b unkai.Bucket, prefixes [][]byte, body f
 func patiently(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for {
+	for before := error(nil); ; {
 		err := do(ctx)
-		if err == nil || errors.Is(err, errEarlier) || errors.Is(err, unkai.ErrQuestion) || !exchange.Sleep(ctx, again) {
+		if err != nil && before != nil && ctx.Err() != nil {
+			return before // this try was cut short, and tells less
+		}
+		if before = err; err == nil || errors.Is(err, errEarlier) || errors.Is(err, unkai.ErrQuestion) || !exchange.Sleep(ctx, again) {
 			return err
 		}
 	}

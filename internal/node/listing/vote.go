@@ -98,10 +98,24 @@ type vote struct {
 	first, last    unkai.Bucket
 	strong, always bool
 	errs           []error
+	builders       []unkai.NodeID // who do not have the index yet
 }
 
 func (v *vote) failed(id unkai.NodeID, err error) {
 	v.errs = append(v.errs, fmt.Errorf("node %v: %w", id, err))
+	if errors.Is(err, errBuilding) {
+		v.builders = append(v.builders, id)
+	}
+}
+
+// building is how many present replicas will answer when they have the index.
+func (v *vote) building(route *topology.Route) (n int) {
+	for _, id := range route.Present() {
+		if slices.Contains(v.builders, id) {
+			n++
+		}
+	}
+	return n
 }
 
 // answered notes an answer: for those buckets of which both know the same set.
@@ -124,8 +138,8 @@ func (v *vote) lacking() error {
 		}
 		if have := (v.heard[b] & quorum.First(len(route.Present()))).Count(); have < need {
 			why := cmp.Or(errors.Join(v.errs...), errMoved)
-			if errors.Is(why, errBuilding) {
-				return errBuilding
+			if have+v.building(route) >= need {
+				return errBuilding // to wait is enough
 			}
 			return fmt.Errorf("nobody can tell which keys are asked for: of bucket %d %d of %d replicas have to answer, and %d do: %w", b, need, len(route.Present()), have, why)
 		}

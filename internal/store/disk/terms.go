@@ -25,7 +25,11 @@ func (f *found) add(hash uint64, key []byte, r *store.Record) {
 		return
 	}
 	var room [4]store.Term
-	for _, t := range f.by.Of(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}) {
+	f.enter(hash, f.by.Of(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}))
+}
+
+func (f *found) enter(hash uint64, terms []store.Term) {
+	for _, t := range terms {
 		f.entries = append(f.entries, t.Entry(hash))
 	}
 }
@@ -38,8 +42,9 @@ func (f *found) without(w *store.Write, old state) {
 	outdated := true
 	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MostCompared {
 		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // else that memory was damaged
-			was := found{by: f.by}
-			was.add(w.Hash, w.Key, &r)
+			var was found
+			var room [4]store.Term
+			was.enter(w.Hash, f.by.Entered(room[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r}))
 			f.entries, outdated = store.Added(f.entries, was.entries)
 		}
 	}

@@ -355,6 +355,11 @@ func testTermsThatStay(t *testing.T, open Open) {
 		t.Error("what is found by a term again has not written it")
 	}
 	allFound(t, e)
+	e.SetTerms(nil)
+	put(5, item(at(5), "unentered"))
+	e.SetTerms(&store.Terms{Of: words, Outdated: byWords.Outdated, Unentered: func(store.Record) bool { return true }})
+	put(6, item(at(6), "unentered"))
+	allFound(t, e)
 }
 
 // testTermsRaces: a write that has ended is found, while others write, and while what is no
