@@ -191,7 +191,7 @@ func (c *cutter) MaybeError(op errorfs.Op) error {
 func TestPowerCutWithTables(t *testing.T) {
 	for at := int64(1); ; at++ {
 		cut := false
-		for _, keep := range []int{0, 100, 50} {
+		for _, keep := range []int{50, 0, 100}[:rounds(3, 1)] {
 			mem, l := vfs.NewCrashableMem(), newLedger()
 			c := &cutter{mem: mem, at: at, keep: keep, l: l, rng: rand.New(rand.NewPCG(uint64(at), uint64(keep)))}
 			e := eager(mustOpen(t, small(errorfs.Wrap(mem, c))))

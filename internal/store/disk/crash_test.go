@@ -202,11 +202,7 @@ func TestPowerCut(t *testing.T) {
 }
 
 func testPowerCut(t *testing.T, policy Sync) {
-	rounds := 60
-	if testing.Short() {
-		rounds = 10
-	}
-	for seed := range rounds {
+	for seed := range rounds(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
@@ -402,7 +398,7 @@ func (d bringing) WriteDone(w *store.Write) {
 // TestPowerCutWithWriteNew: what is written together, and what comes in its place before the
 // disk has it, are there as they were acknowledged, the later one of them, and counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	for seed := range 60 {
+	for seed := range rounds(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, small(mem))
@@ -465,7 +461,7 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 // TestGapInLog: a power cut under a weak policy may leave later parts of the
 // log without earlier ones. The store opens with what is before the gap.
 func TestGapInLog(t *testing.T) {
-	for seed := range 20 {
+	for seed := range rounds(20, 4) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		cfg := small(mem)

@@ -229,7 +229,7 @@ func TestDropBesideWrites(t *testing.T) {
 	e := mustOpen(t, small(vfs.NewMem()))
 	defer mustClose(t, e)
 	key, old, d := []byte("k"), unkai.MakeBallot(1, 1), newWaiter()
-	for range 2000 {
+	for range rounds(2000, 400) {
 		e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Record: benchRecord(old, key), Done: d})
 		if err := d.wait(); err != nil {
 			t.Fatal(err)

@@ -161,7 +161,7 @@ func TestCountsWhatItTakes(t *testing.T) {
 // Others have taken the disk to its last byte. A store with little in it, and a full one,
 // reads and deletes, is opened again, and has room for growth when the others have gone.
 func TestFullToItsLastByte(t *testing.T) {
-	for _, much := range []int{4 << 20, 64 << 20} {
+	for _, much := range []int{4 << 20, 64 << 20}[:rounds(2, 1)] {
 		t.Run(fmt.Sprint(much>>20, "MiB"), func(t *testing.T) {
 			d := newSmallDisk(vfs.NewMem(), 64<<20)
 			e := mustOpen(t, on(d))

@@ -23,6 +23,14 @@ func small(fs FS) Config {
 	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, Cache: 8 << 20, Reserve: 1, Log: silent}
 }
 
+// rounds are fewer with -short: the race detector needs few, and makes each take ten times as long.
+func rounds(all, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return all
+}
+
 // inSteps takes a file for another one in two steps. The pebble's file system in memory does so
 // under a lock that it takes twice, and stands still for ever when it is copied in between.
 type inSteps struct{ vfs.FS }
