@@ -146,7 +146,11 @@ func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := open(t, Settings{Files: files}, io.Discard).Listen(inner, Clients, 1).(*Listener)
-	defer l.Close()
+	defer func() {
+		if err := l.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
 	for range 50 {
 		if err := tls.Client(dial(t, inner.Addr().String()), client).Handshake(); err != nil {
 			t.Fatal(err)

@@ -36,7 +36,10 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 	// The entries of buckets that have left are suspects anyway, and would spoil all sums.
 	held := make([]bool, top.Buckets)
 	for b := range held {
-		for range k.Engine.Scan(unkai.Bucket(b)) { // what cannot be read is there, too
+		for _, err := range k.Engine.Scan(unkai.Bucket(b)) {
+			if err != nil && !errors.Is(err, store.ErrDamaged) {
+				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
+			}
 			held[b] = true
 			break
 		}
