@@ -28,8 +28,8 @@ func (e *Engine) entriesOf(t store.Entry, was store.Record) (all []store.TermEnt
 	if e.terms == nil {
 		return nil
 	}
-	before := e.terms.Entered(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: was})
-	added, _ := store.Added(e.terms.Of(nil, t), before)
+	before := e.terms.Of(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: was})
+	added, _ := store.Added(e.terms.Of(nil, t), before, e.terms.Entered(&was))
 	for _, term := range added {
 		x := term.Entry(t.Hash)
 		e.versions.Wrote(&x)

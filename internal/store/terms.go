@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 	"sync/atomic"
 )
 
@@ -36,13 +37,8 @@ type Terms struct {
 	Unentered func(r Record) bool
 }
 
-// Entered appends those terms of a stored record that certainly have their entries.
-func (t *Terms) Entered(dst []Term, e Entry) []Term {
-	if t.Unentered != nil && t.Unentered(e.Record) {
-		return dst
-	}
-	return t.Of(dst, e)
-}
+// Entered reports whether the terms of a stored record certainly have their entries.
+func (t *Terms) Entered(r *Record) bool { return t.Unentered == nil || !t.Unentered(*r) }
 
 // MostCompared is how long a value may be for its terms to be compared with those of the one that takes
 // its place: others wait for the lock meanwhile.
@@ -51,8 +47,11 @@ const MostCompared = 4 << 10
 // Added are those terms of a record that the one it replaces does not have. The others were written with
 // that one, or before, and no engine forgets what a record is found by. Most writes leave the fields as
 // they are that have an index. Lists that have changed are compared place by place. It uses terms anew.
-// The lists are the same if nothing is outdated.
-func Added[T comparable](terms, replaced []T) (added []T, outdated bool) {
+// The lists are the same if nothing is outdated. Unless the replaced ones were entered, all are added.
+func Added[T comparable](terms, replaced []T, entered bool) (added []T, outdated bool) {
+	if !entered {
+		return terms, !slices.Equal(terms, replaced)
+	}
 	added = terms[:0]
 	for i, x := range terms {
 		if i >= len(replaced) || replaced[i] != x {

@@ -36,6 +36,9 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 	// The entries of buckets that have left are suspects anyway, and would spoil all sums.
 	held := make([]bool, top.Buckets)
 	for b := range held {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		for _, err := range k.Engine.Scan(unkai.Bucket(b)) {
 			if err != nil && !errors.Is(err, store.ErrDamaged) {
 				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
@@ -55,7 +58,7 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 	if err != nil {
 		return nil, err
 	}
-	if entries*int64(k.Seek) <= scanned(&stats) {
+	if entries*(int64(k.Seek)+stats.Bytes/max(stats.Items, 1)) <= scanned(&stats) {
 		return func(uint64) bool { return true }, nil // it costs less to look up so few
 	}
 	for i := range held {

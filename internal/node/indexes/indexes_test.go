@@ -37,7 +37,7 @@ func (f *file) Save(b []byte) error {
 type hurt struct {
 	store.Engine
 	damaged bool
-	full    bool // nothing can be dropped
+	full    bool // nothing can be dropped or removed
 	busy    bool // all is written again whenever it is to be removed
 	read    int  // how often it was asked for candidates
 	durable bool // all that was applied was, when it was asked for them first
@@ -60,6 +60,9 @@ func (h *hurt) Barrier(w *store.Write) {
 }
 
 func (h *hurt) RemoveTerms(gone []store.Candidate) ([]store.Candidate, error) {
+	if h.full {
+		return nil, store.ErrFull
+	}
 	if h.busy {
 		return gone, nil
 	}
@@ -285,6 +288,35 @@ func TestWhatWasNotEnteredIsWhenItIsWrittenAgain(t *testing.T) {
 	if n := o.entries(1); n != 1 {
 		t.Errorf("%d entries", n)
 	}
+	for i := range 200 { // where the field stays there is nothing to tidy
+		o.Accept(t, o.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, unkai.Ballot(i+2)<<30)
+	}
+	if o.build(); o.engine.read > 0 {
+		t.Error("the entries were read")
+	}
+}
+
+// What a change of the topology has left is looked for until that has worked.
+func TestAFailedTidyIsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := begin(t)
+		o.index(add)
+		o.build()
+		o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
+		if err := o.engine.Drop(o.Call("k").Bucket); err != nil {
+			t.Fatal(err)
+		}
+		for _, full := range []bool{true, false} {
+			<-time.After(time.Hour)
+			o.engine.full = full
+			if _, err := o.keeper.Step(t.Context()); (err != nil) != full {
+				t.Fatalf("full: %v: %v", full, err)
+			}
+		}
+		if n := o.entries(1); n != 0 {
+			t.Errorf("%d entries are left", n)
+		}
+	})
 }
 
 // For a few entries not all of a large store is read.

@@ -84,7 +84,12 @@ func (k *Keeper) tidy(ctx context.Context) error {
 	}
 	switch {
 	case !k.left.IsZero() && time.Now().After(k.left):
-		k.tidied, k.left = false, time.Time{}
+		k.tidied, k.left = false, time.Now().Add(leftAfter) // again then, unless this goes well
+		err := k.Tidy(ctx)
+		if k.tidied {
+			k.left = time.Time{}
+		}
+		return err
 	case k.touched.count.Load() < max(tidyLeast, k.entries/8):
 		return nil
 	}

@@ -64,7 +64,7 @@ func patiently(ctx context.Context, do func(context.Context) error) error {
 	defer cancel()
 	for before := error(nil); ; {
 		err := do(ctx)
-		if err != nil && before != nil && ctx.Err() != nil {
+		if err != nil && before != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return before // this try was cut short, and tells less
 		}
 		if before = err; err == nil || errors.Is(err, errEarlier) || errors.Is(err, unkai.ErrQuestion) || !exchange.Sleep(ctx, again) {

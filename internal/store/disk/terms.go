@@ -25,11 +25,7 @@ func (f *found) add(hash uint64, key []byte, r *store.Record) {
 		return
 	}
 	var room [4]store.Term
-	f.enter(hash, f.by.Of(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}))
-}
-
-func (f *found) enter(hash uint64, terms []store.Term) {
-	for _, t := range terms {
+	for _, t := range f.by.Of(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}) {
 		f.entries = append(f.entries, t.Entry(hash))
 	}
 }
@@ -42,10 +38,9 @@ func (f *found) without(w *store.Write, old state) {
 	outdated := true
 	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MostCompared {
 		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // else that memory was damaged
-			var was found
-			var room [4]store.Term
-			was.enter(w.Hash, f.by.Entered(room[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r}))
-			f.entries, outdated = store.Added(f.entries, was.entries)
+			was := found{by: f.by}
+			was.add(w.Hash, w.Key, &r)
+			f.entries, outdated = store.Added(f.entries, was.entries, f.by.Entered(&r))
 		}
 	}
 	if outdated {

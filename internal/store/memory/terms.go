@@ -92,9 +92,9 @@ func (f *found) without(w *store.Write, old *head) {
 	var r store.Record
 	old.decode(&r)
 	separate(&r, old.contents(), old.tailLen())
-	f.was = f.by.Entered(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
+	f.was = f.by.Of(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
 	outdated := false
-	if f.list, outdated = store.Added(f.list, f.was); outdated {
+	if f.list, outdated = store.Added(f.list, f.was, f.by.Entered(&r)); outdated {
 		f.by.Outdated(w.Hash, w.Key)
 	}
 }
