@@ -118,7 +118,7 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 		suspect, err = k.suspects(ctx, ready)
 	}
 	if err == nil {
-		err = k.sweep(ctx, ready, suspect)
+		err = k.examineSuspects(ctx, ready, suspect)
 	}
 	if k.tidied = err == nil; errors.Is(err, errChanged) {
 		return nil
@@ -126,8 +126,8 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 	return err
 }
 
-// sweep counts all entries, and examines those of some hashes.
-func (k *Keeper) sweep(ctx context.Context, ready set, suspect func(hash uint64) bool) error {
+// examineSuspects counts all entries, and examines those of some hashes.
+func (k *Keeper) examineSuspects(ctx context.Context, ready set, suspect func(hash uint64) bool) error {
 	var part []store.Candidate
 	err := k.eachEntry(ctx, ready, func(c store.Candidate) {
 		if k.entries++; suspect(c.Hash) {

@@ -157,7 +157,7 @@ const (
 	// smallGroup is up to how many bytes it is cheaper to write them twice than to sync a file
 	// that has grown.
 	smallGroup = 64 << 10
-	// maxPadding is how many zeros one sync waits for.
+	// maxPadding is about how many zeros one sync waits for.
 	maxPadding = 256 << 10
 )
 
