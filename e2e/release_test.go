@@ -24,6 +24,7 @@ var releases = []string{
 	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d",
 	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148",
 	"2b6d454068fc1b213bd6856da7d45f8e85be0efc",
+	"24ab650f3622e7960a8b6eb849318c91a8cfbebf",
 }
 
 var (
