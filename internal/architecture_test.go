@@ -1,4 +1,4 @@
-// Package internal_test holds the rules of docs/ARCHITECTURE.md.
+// Package internal_test holds the rules of docs/internals/ARCHITECTURE.md.
 package internal_test
 
 import (
@@ -17,7 +17,7 @@ import (
 
 const module = "unkai"
 
-// row is a row of the table in docs/ARCHITECTURE.md.
+// row is a row of the table in docs/internals/ARCHITECTURE.md.
 type row struct {
 	may   []string
 	alone []string
@@ -33,7 +33,7 @@ var impure = []string{
 
 func readTable(t *testing.T) map[string]row {
 	t.Helper()
-	f, err := os.Open("../docs/ARCHITECTURE.md")
+	f, err := os.Open("../docs/internals/ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func readTable(t *testing.T) map[string]row {
 		table[names(cells[1])[0]] = row{may: names(cells[3]), alone: names(cells[4])}
 	}
 	if len(table) == 0 {
-		t.Fatal("docs/ARCHITECTURE.md has no table of packages")
+		t.Fatal("docs/internals/ARCHITECTURE.md has no table of packages")
 	}
 	return table
 }
@@ -124,12 +124,12 @@ func TestEveryPackageHasItsPlace(t *testing.T) {
 		}
 		seen[s.pkg] = true
 		if _, ok := table[s.pkg]; !ok {
-			t.Errorf("%s: package %s is not in the table of docs/ARCHITECTURE.md", s.path, s.pkg)
+			t.Errorf("%s: package %s is not in the table of docs/internals/ARCHITECTURE.md", s.path, s.pkg)
 		}
 	}
 	for pkg := range table {
 		if !seen[pkg] {
-			t.Errorf("docs/ARCHITECTURE.md: package %s does not exist", pkg)
+			t.Errorf("docs/internals/ARCHITECTURE.md: package %s does not exist", pkg)
 		}
 	}
 }
