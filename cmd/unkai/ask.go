@@ -24,24 +24,45 @@ const (
 	maxStatus     = 16 << 20 // bytes; a plan for many nodes is long
 )
 
-// ask sends a request to a node's address for administration, and reads the answer.
-func ask(ctx context.Context, method, address, path string, body []byte) (code int, answer []byte, err error) {
+// response is what a node's HTTP address returned.
+type response struct {
+	status int
+	code   api.Code // of an error; inferred where the CLI needs it and an earlier release sent none
+	body   []byte
+}
+
+// fetch sends a request to a node's HTTP address and reads the response.
+func fetch(ctx context.Context, method, address, path string, body []byte) (response, error) {
 	resp, err := request(ctx, method, address, path, body)
 	if err != nil {
-		return 0, nil, err
+		return response{}, err
 	}
 	defer resp.Body.Close()
-	answer, err = io.ReadAll(io.LimitReader(resp.Body, maxStatus+1))
-	if err == nil && len(answer) > maxStatus {
-		err = fmt.Errorf("the answer is longer than %d bytes", maxStatus)
+	r := response{status: resp.StatusCode, code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r.body, err = io.ReadAll(io.LimitReader(resp.Body, maxStatus+1))
+	if err == nil && len(r.body) > maxStatus {
+		err = fmt.Errorf("the response is longer than %d bytes", maxStatus)
 	}
 	if err != nil {
-		return 0, nil, unanswered(address, err)
+		return response{}, unanswered(address, err)
 	}
-	if resp.TLS == nil && resp.StatusCode == http.StatusBadRequest && strings.Contains(string(answer), certs.ErrAskByTLS) {
-		return 0, nil, fmt.Errorf("the node at %s speaks TLS: name the authority of its certificate with --tls-ca FILE", address)
+	switch {
+	case r.code != "":
+	case r.status == http.StatusConflict:
+		r.code = api.InferConflictCode(string(r.body))
+	case r.status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.body), certs.ErrAskByTLS):
+		r.code = api.CodeTLSRequired
 	}
-	return resp.StatusCode, answer, nil
+	if r.code == api.CodeTLSRequired {
+		return response{}, fmt.Errorf("the node at %s speaks TLS: name the authority of its certificate with --tls-ca FILE", address)
+	}
+	return r, nil
+}
+
+// ask is fetch for callers that need no error code.
+func ask(ctx context.Context, method, address, path string, body []byte) (status int, answer []byte, err error) {
+	r, err := fetch(ctx, method, address, path, body)
+	return r.status, r.body, err
 }
 
 // request sends one to a node's address for administration, straight, whatever proxy the
@@ -131,15 +152,15 @@ func post(ctx context.Context, address, path string, v, answer any) ([]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("ask the node at %s: %w", address, err)
 	}
-	code, body, err := ask(ctx, http.MethodPost, address, path, text)
-	said := strings.TrimSpace(string(body))
+	r, err := fetch(ctx, http.MethodPost, address, path, text)
+	said := strings.TrimSpace(string(r.body))
 	switch {
-	case err == nil && code == http.StatusBadRequest:
+	case r.status == http.StatusBadRequest:
 		return nil, usageError{errors.New(strings.TrimPrefix(said, api.ErrBadRequest.Error()+": "))}
-	case err == nil && code == http.StatusConflict:
-		return nil, conflict{errors.New(strings.TrimPrefix(said, api.ErrConflict.Error()+": "))}
+	case r.status == http.StatusConflict:
+		return nil, conflict{api.WithCode(r.code, errors.New(strings.TrimPrefix(said, api.ErrConflict.Error()+": ")))}
 	}
-	return understood(address, code, body, err, answer)
+	return understood(address, r.status, r.body, err, answer)
 }
 
 // understood reads an answer into v.

@@ -249,12 +249,11 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 		agreed.Epoch, agreed.Force = p.Epoch, g.force
 		agreed.Nodes = p.Nodes // the very ones that were shown: an address may become another's meanwhile
 		err := g.post(ctx, "/v1/jobs", agreed, &j)
-		var busy conflict
 		if err == nil {
 			already = p.Already != ""
 			break
 		}
-		if !g.yes || try == begins || !errors.As(err, &busy) || !strings.Contains(err.Error(), "has changed") {
+		if !g.yes || try == begins || api.CodeOf(err) != api.CodeTopologyChanged {
 			return err
 		}
 	}
@@ -282,7 +281,7 @@ const forgetLimit = 30 * time.Second
 func (g *going) post(ctx context.Context, path string, v, answer any) error {
 	for began := time.Now(); ; {
 		err := g.postOnce(ctx, path, v, answer)
-		if err == nil || !strings.Contains(err.Error(), "has yet to forget") || time.Since(began) > forgetLimit {
+		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(began) > forgetLimit {
 			return err
 		}
 		select {

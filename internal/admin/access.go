@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 
+	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/core/access"
 )
@@ -24,9 +25,9 @@ func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Rig
 	case grant == nil || grant.Has(needs) && (s.cfg.Guard.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
 		return nil // before the users are known whoever comes may see what the node waits for, but no profile
 	case !s.cfg.Guard.Ready():
-		return &refusal{http.StatusServiceUnavailable, "not ready: " + s.cfg.Snapshot().State}
+		return &refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State}
 	}
-	return &refusal{http.StatusForbidden, "you may not " + needs.String()}
+	return &refusal{api.CodePermissionDenied, "you may not " + needs.String()}
 }
 
 // grant is what whoever asks may do; nil: everything. They say who they are by Basic or Bearer
@@ -40,7 +41,7 @@ func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *
 		switch err := who.Login(name, password); {
 		case errors.Is(err, auth.ErrBusy):
 			w.Header().Set("Retry-After", "1")
-			return nil, &refusal{http.StatusTooManyRequests, err.Error()}
+			return nil, &refusal{api.CodeTooManyLogins, err.Error()}
 		case err != nil:
 			return nil, unauthorized(w, err.Error())
 		}
@@ -54,7 +55,7 @@ func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *
 
 func unauthorized(w http.ResponseWriter, text string) *refusal {
 	w.Header().Set("WWW-Authenticate", `Basic realm="unkai", charset="UTF-8"`)
-	return &refusal{http.StatusUnauthorized, text}
+	return &refusal{api.CodeUnauthenticated, text}
 }
 
 func credentials(r *http.Request) (name, password string, given bool) {

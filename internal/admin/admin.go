@@ -148,7 +148,7 @@ func (s *Server) routes() http.Handler {
 			w.Header().Set("Cache-Control", "no-store")
 			w.Header().Set("X-Content-Type-Options", "nosniff")
 			if no := s.mayAsk(w, r, needs); no != nil {
-				s.text(w, no.code, no.text+"\n")
+				s.fail(w, *no)
 				return
 			}
 			h(w, r)
@@ -201,7 +201,7 @@ func (s *Server) routes() http.Handler {
 	page("GET /debug/pprof/profile", access.Monitor, pprofTimeout, pprof.Profile)
 	page("GET /debug/pprof/symbol", access.Monitor, pprofTimeout, pprof.Symbol)
 	page("GET /debug/pprof/trace", access.Monitor, pprofTimeout, pprof.Trace)
-	return mux
+	return addCodes(mux)
 }
 
 // ready says whether clients should be sent here. A full store still reads and
@@ -210,7 +210,7 @@ func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	now := s.cfg.Snapshot()
 	switch {
 	case now.State != "" || now.Refuses != "":
-		s.text(w, http.StatusServiceUnavailable, "not ready: "+cmp.Or(now.State, now.Refuses)+"\n")
+		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.State, now.Refuses)})
 	case now.Store.Full:
 		s.text(w, http.StatusOK, "ready; the store is full: reads and deletes work, growth is refused\n")
 	case now.problem() != "":
@@ -225,7 +225,7 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	b, err := json.MarshalIndent(now.status(), "", "  ")
 	if err != nil {
 		s.cfg.Log.Error("the status cannot be written as JSON", "err", err)
-		s.text(w, http.StatusInternalServerError, "the status cannot be written as JSON\n")
+		s.fail(w, refusal{api.CodeInternal, "the status cannot be written as JSON"})
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

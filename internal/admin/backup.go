@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/backup"
 )
 
@@ -27,25 +28,25 @@ const (
 
 func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	if err := notFromPages(r); err != nil {
-		s.text(w, http.StatusForbidden, err.Error()+"\n")
+		s.fail(w, err)
 		return
 	}
 	from := s.cfg.Backup()
 	if from == nil {
-		s.text(w, http.StatusServiceUnavailable, "not ready: "+s.cfg.Snapshot().State+"\n")
+		s.fail(w, refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State})
 		return
 	}
 	s.deadlines(w, partSilence, partSilence)
 	q, err := backup.ReadQuestion(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxSums))
 	if err != nil {
-		s.text(w, http.StatusBadRequest, err.Error()+"\n")
+		s.fail(w, refusal{api.CodeBadRequest, err.Error()})
 		return
 	}
 	out := &patient{w: w, c: http.NewResponseController(w)}
 	_ = out.c.SetReadDeadline(time.Time{}) // when it passes, the request counts as given up
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := from.Part(r.Context(), &q, out); err != nil && !out.begun {
-		s.text(w, http.StatusServiceUnavailable, err.Error()+"\n")
+		s.fail(w, err)
 	}
 }
 

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"unkai/internal/api"
@@ -51,21 +50,14 @@ func (s *Server) answer(w http.ResponseWriter, f func() (any, error)) {
 
 func (s *Server) answerAs(w http.ResponseWriter, encode func(any) ([]byte, error), f func() (any, error)) {
 	v, err := f()
-	switch {
-	case errors.Is(err, api.ErrBadRequest):
-		s.text(w, http.StatusBadRequest, err.Error()+"\n")
-		return
-	case errors.Is(err, api.ErrConflict):
-		s.text(w, http.StatusConflict, err.Error()+"\n")
-		return
-	case err != nil:
-		s.text(w, http.StatusServiceUnavailable, err.Error()+"\n")
+	if err != nil {
+		s.fail(w, err)
 		return
 	}
 	b, err := encode(v)
 	if err != nil {
 		s.cfg.Log.Error("an answer cannot be written as JSON", "err", err)
-		s.text(w, http.StatusInternalServerError, "the answer cannot be written as JSON\n")
+		s.fail(w, refusal{api.CodeInternal, "the answer cannot be written as JSON"})
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+
+	"unkai/internal/api"
 )
 
 // expected lets a request through, unless it has come over this machine's own loopback and
@@ -26,7 +28,7 @@ func (s *Server) expected(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		at, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		if ok && loopback(at) && !known(r.Host, "localhost", own, machine) {
-			s.text(w, http.StatusMisdirectedRequest, fmt.Sprintf("%q is no name of this node: ask by its address, or by localhost\n", r.Host))
+			s.fail(w, refusal{api.CodeUnknownHost, fmt.Sprintf("%q is no name of this node: ask by its address, or by localhost", r.Host)})
 			return
 		}
 		next.ServeHTTP(w, r)

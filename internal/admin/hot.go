@@ -15,7 +15,7 @@ import (
 func (s *Server) withKeys(w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error)) {
 	grant, no := s.grant(w, r)
 	if no != nil {
-		s.text(w, no.code, no.text+"\n")
+		s.fail(w, *no)
 		return
 	}
 	s.answer(w, func() (any, error) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/memcache"
 )
@@ -28,14 +29,6 @@ const keysIndex = `
 /v1/keys/KEY   GET, PUT or DELETE a value
 `
 
-// refusal is an answer that says what is wrong.
-type refusal struct {
-	code int
-	text string
-}
-
-func (e refusal) Error() string { return e.text }
-
 // keys answers requests for keys and passes on all others. The mux does not see them: it
 // would clean /v1/keys/a//b, and a key may have any bytes.
 func (s *Server) keys(next http.Handler) http.Handler {
@@ -52,15 +45,14 @@ func (s *Server) keys(next http.Handler) http.Handler {
 		w.Header().Set("Cache-Control", "private, no-cache")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
-		var no refusal
-		if errors.As(s.key(w, r, key), &no) {
-			s.refuse(w, r, no)
+		if err := s.key(w, r, key); err != nil {
+			s.refuse(w, r, refusalOf(err))
 		}
 	})
 }
 
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, no refusal) {
-	if no.code == http.StatusServiceUnavailable {
+	if statusOf[no.code] == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 		if r.Method == http.MethodPut || r.Method == http.MethodDelete {
 			no.text = "not applied: " + no.text
@@ -69,7 +61,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, no refusal) {
 		// Many clients look for an answer only when all is sent.
 		_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
 	}
-	s.text(w, no.code, no.text+"\n")
+	s.fail(w, no)
 }
 
 func (s *Server) deadlines(w http.ResponseWriter, read, write time.Duration) {
@@ -85,15 +77,15 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	if !slices.Contains(keyMethods, r.Method) {
 		allow := strings.Join(keyMethods, ", ")
 		w.Header().Set("Allow", allow)
-		return refusal{http.StatusMethodNotAllowed, "a key has " + allow}
+		return refusal{api.CodeMethodNotAllowed, "a key has " + allow}
 	}
 	defer s.keyRequests.Add(-1)
 	if s.keyRequests.Add(1) > maxKeyRequests {
-		return refusal{http.StatusServiceUnavailable, "too many requests at once"}
+		return refusal{api.CodeOverloaded, "too many requests at once"}
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return refusal{http.StatusServiceUnavailable, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
+		return refusal{api.CodeNotReady, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
 	}
 	maxKey, maxValue := clients.Limits()
 	op, err := operation(r, key, maxKey)
@@ -102,7 +94,7 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	grant, no := s.grant(w, r)
 	if no == nil && grant != nil && !grant.Op(&op) {
-		no = &refusal{http.StatusForbidden, "you may not " + strings.Join(access.Needs(&op).Names(), " and ") + " this key"}
+		no = &refusal{api.CodePermissionDenied, "you may not " + strings.Join(access.Needs(&op).Names(), " and ") + " this key"}
 	}
 	if no != nil {
 		return *no
@@ -113,7 +105,7 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	defer x.End()
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.KeepsTerms() {
-			return refusal{http.StatusNotImplemented, "not applied: " + termsHeader + " is for when no node runs an earlier release any more: see unkai upgrade"}
+			return refusal{api.CodeUpgradeRequired, "not applied: " + termsHeader + " is for when no node runs an earlier release any more: see unkai upgrade"}
 		}
 		length := r.ContentLength
 		if length >= 0 {

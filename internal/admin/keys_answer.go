@@ -32,9 +32,9 @@ func (s *Server) found(w http.ResponseWriter, r *http.Request, res *unkai.Result
 	has := func(tags []string, tag string) bool { return slices.Contains(tags, tag) || slices.Contains(tags, "*") }
 	switch {
 	case ifMatch && (!it.Exists() || !has(match, tag)):
-		return refusal{http.StatusPreconditionFailed, "the key does not have that ETag"}
+		return refusal{api.CodePreconditionFailed, "the key does not have that ETag"}
 	case !it.Exists():
-		return refusal{http.StatusNotFound, "there is no such key"}
+		return refusal{api.CodeKeyNotFound, "there is no such key"}
 	}
 	h.Set("ETag", tag)
 	if ifNone && (has(none, tag) || has(none, "W/"+tag)) {
@@ -111,18 +111,18 @@ func changed(w http.ResponseWriter, r *http.Request, op *unkai.Op, res *unkai.Re
 		w.WriteHeader(code)
 		return nil
 	case unkai.TooLarge:
-		return refusal{http.StatusRequestEntityTooLarge, "the value is too large"}
+		return refusal{api.CodeValueTooLarge, "the value is too large"}
 	case unkai.Miss:
 		if r.Header["If-Match"] == nil {
-			return refusal{http.StatusNotFound, "there is no such key"}
+			return refusal{api.CodeKeyNotFound, "there is no such key"}
 		}
 	case unkai.Exists:
-		return refusal{http.StatusPreconditionFailed, "the key has another ETag by now"}
+		return refusal{api.CodePreconditionFailed, "the key has another ETag by now"}
 	}
 	if op.Kind == unkai.Add {
-		return refusal{http.StatusPreconditionFailed, "the key exists"}
+		return refusal{api.CodePreconditionFailed, "the key exists"}
 	}
-	return refusal{http.StatusPreconditionFailed, "there is no such key"}
+	return refusal{api.CodePreconditionFailed, "there is no such key"}
 }
 
 // failed is the answer to an operation that went wrong.
@@ -130,22 +130,22 @@ func failed(op *unkai.Op, res *unkai.Result) error {
 	switch {
 	case op.Kind == unkai.Get:
 	case res.Status == unkai.InDoubt:
-		return refusal{http.StatusGatewayTimeout, "in doubt: " + res.Err.Error()}
+		return refusal{api.CodeInDoubt, "in doubt: " + res.Err.Error()}
 	case errors.Is(res.Err, store.ErrFull):
-		return refusal{http.StatusInsufficientStorage, "not applied: " + res.Err.Error()}
+		return refusal{api.CodeStoreFull, "not applied: " + res.Err.Error()}
 	}
-	return refusal{http.StatusServiceUnavailable, res.Err.Error()}
+	return refusal{api.CodeUnavailable, res.Err.Error()}
 }
 
 // notReceived is the answer to a value that did not come.
 func notReceived(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, memcache.ErrTooLarge):
-		return refusal{http.StatusRequestEntityTooLarge, fmt.Sprintf("a value has %d bytes at most (--max-value)", maxValue)}
+		return refusal{api.CodeValueTooLarge, fmt.Sprintf("a value has %d bytes at most (--max-value)", maxValue)}
 	case errors.Is(err, memcache.ErrNoRoom):
-		return refusal{http.StatusServiceUnavailable, err.Error()}
+		return refusal{api.CodeOverloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return refusal{http.StatusRequestTimeout, "the value did not come in time"}
+		return refusal{api.CodeRequestTimeout, "the value did not come in time"}
 	}
 	return bad("the value did not come as a whole: %v", err)
 }

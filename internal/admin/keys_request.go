@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/terms"
 )
 
@@ -21,14 +22,14 @@ const (
 const maxMaxAge = 1 << 40
 
 func bad(format string, args ...any) error {
-	return refusal{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+	return refusal{api.CodeBadRequest, fmt.Sprintf(format, args...)}
 }
 
 // notFromPages refuses what a page in a browser asks for.
 func notFromPages(r *http.Request) error {
 	site := r.Header.Get("Sec-Fetch-Site")
 	if r.Header.Get("Origin") != "" || site != "" && site != "none" { // none: somebody has typed the address
-		return refusal{http.StatusForbidden, "keys are not for pages in a browser"}
+		return refusal{api.CodeBrowserRequest, "keys are not for pages in a browser"}
 	}
 	return nil
 }
@@ -66,11 +67,11 @@ func describe(r *http.Request, op *unkai.Op) error {
 	h := r.Header
 	switch coding := h.Get("Content-Encoding"); {
 	case coding != "" && !strings.EqualFold(coding, "identity"):
-		return refusal{http.StatusUnsupportedMediaType, "a Content-Encoding is not kept: send the value as it shall be read, without that header"}
+		return refusal{api.CodeUnsupportedEncoding, "a Content-Encoding is not kept: send the value as it shall be read, without that header"}
 	case h.Get("Content-Range") != "":
 		return bad("a value is written as a whole, without Content-Range")
 	case r.ContentLength == 0 && h.Get("Content-Length") == "" && !r.ProtoAtLeast(1, 1):
-		return refusal{http.StatusLengthRequired, "say the Content-Length"}
+		return refusal{api.CodeLengthRequired, "say the Content-Length"}
 	}
 	if text := h.Get(flagsHeader); text != "" {
 		flags, err := strconv.ParseUint(text, 10, 32)
@@ -117,7 +118,7 @@ func condition(h http.Header, op *unkai.Op) error {
 	case match[0] != "*":
 		unique, ok := uniqueOf(match[0])
 		if !ok {
-			return refusal{http.StatusPreconditionFailed, "If-Match: no key ever has the ETag " + match[0]}
+			return refusal{api.CodePreconditionFailed, "If-Match: no key ever has the ETag " + match[0]}
 		}
 		op.Compare, op.CAS = true, unique
 	case op.Kind == unkai.Set:

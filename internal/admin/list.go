@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -18,15 +17,7 @@ import (
 // listKeys answers /v1/keys.
 func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	if err := s.list(w, r); err != nil {
-		no, ok := err.(refusal) //nolint:errorlint // nobody wraps one
-		switch {
-		case ok:
-		case errors.Is(err, unkai.ErrQuestion):
-			no = refusal{http.StatusBadRequest, err.Error()}
-		default:
-			no = refusal{http.StatusServiceUnavailable, err.Error()}
-		}
-		s.refuse(w, r, no)
+		s.refuse(w, r, refusalOf(err))
 	}
 }
 
@@ -40,7 +31,7 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return refusal{http.StatusServiceUnavailable, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
+		return refusal{api.CodeNotReady, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
 	}
 	lister := clients.Lister()
 	grant, no := s.grant(w, r)
@@ -53,7 +44,7 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	var ok bool
 	if q.Prefixes, ok = grant.Readable(prefix); !ok {
-		return refusal{http.StatusForbidden, "you may not read these keys"}
+		return refusal{api.CodePermissionDenied, "you may not read these keys"}
 	}
 	var answer any
 	if count {

@@ -12,7 +12,7 @@ import (
 func (s *Server) namespaces(w http.ResponseWriter, r *http.Request) {
 	grant, no := s.grant(w, r)
 	if no != nil {
-		s.text(w, no.code, no.text+"\n")
+		s.fail(w, *no)
 		return
 	}
 	s.answer(w, func() (any, error) {

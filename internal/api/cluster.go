@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -121,6 +120,3 @@ type Held struct {
 	Size      int    `json:"size"`
 	Checksum  string `json:"checksum"` // crc32c of the value
 }
-
-// ErrBadRequest says that the question makes no sense, whatever the state of the cluster.
-var ErrBadRequest = errors.New("bad request")

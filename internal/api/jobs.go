@@ -1,9 +1,6 @@
 package api
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // Operator is what can be asked of a cluster. Each method may ask other nodes,
 // and ends with ctx.
@@ -225,6 +222,3 @@ const (
 	JobDone       = "done"
 	JobCancelled  = "cancelled"
 )
-
-// ErrConflict says that something cannot be done now, as the cluster is.
-var ErrConflict = errors.New("not now")

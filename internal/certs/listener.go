@@ -181,10 +181,11 @@ const recordHandshake = 0x16
 // methods are how requests by HTTP begin.
 var methods = []string{"GET /", "HEAD ", "POST ", "PUT /", "DELET"}
 
-// ErrAskByTLS is what a client is told who asks a port that speaks HTTPS by HTTP.
+// ErrAskByTLS is the response to plain HTTP on a TLS port. It must not change: the CLI of
+// releases up to 24ab650 looks for it.
 const ErrAskByTLS = "this port speaks TLS: ask by https://"
 
-const askByTLS = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n" + ErrAskByTLS + "\n"
+const askByTLS = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + ErrAskByTLS + "\n"
 
 // peek waits for the first byte, and leaves it where it is.
 func peek(c net.Conn) (first byte, err error) {

@@ -121,7 +121,7 @@ func (l *Limited) run(q *Request) {
 	for q != nil {
 		reply, err := l.answer(q.From, q.Body)
 		if err != nil {
-			q.Refuse(err.Error())
+			q.Refuse(refusalText(err))
 		} else {
 			q.Answer(reply)
 		}

@@ -51,7 +51,10 @@ var (
 type RemoteError struct{ Text string }
 
 // Error is what the other node said.
-func (e *RemoteError) Error() string { return "refused by that node: " + e.Text }
+func (e *RemoteError) Error() string {
+	text, _ := splitRefusal(e.Text)
+	return "refused by that node: " + text
+}
 
 // Sent reports whether a call that ended with err may have been acted on by the
 // other node. Only if not is it certain that it did nothing there.

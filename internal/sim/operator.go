@@ -2,10 +2,8 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"unkai"
@@ -197,7 +195,7 @@ func (w *World) begin(in intent) {
 			if in.name == "detach" && dead {
 				w.did("drain while a node is down")
 			}
-		case errors.Is(err, api.ErrConflict) && strings.Contains(err.Error(), "one at a time"):
+		case api.CodeOf(err) == api.CodeJobRunning:
 			w.did("refused, as one runs")
 		}
 	})

@@ -2,14 +2,7 @@
 // little-endian; a message is read by a Reader, which trusts no length.
 package wire
 
-import (
-	"encoding/binary"
-	"errors"
-)
-
-// ErrMalformed says that a message ends too early, goes on too long, or has something
-// that cannot be.
-var ErrMalformed = errors.New("a message between nodes is not well formed")
+import "encoding/binary"
 
 // Reader takes a message apart. Once it has failed it gives zeros, so that it is enough to
 // ask for that at the end. What it returns aliases the message.

@@ -94,8 +94,10 @@ func refusal(top *topology.Topology, err error) error {
 	text := strings.TrimPrefix(err.Error(), "topology: ")
 	switch j := top.Job; {
 	case errors.Is(err, topology.ErrBusy), errors.Is(err, topology.ErrMoving) && j != nil:
-		return fmt.Errorf("%w: job %d (%s) is running, and there is one at a time; wait for it, or end it with unkai job cancel", api.ErrConflict, j.ID, j.Kind)
-	case errors.Is(err, topology.ErrMoving), errors.Is(err, topology.ErrIdle), errors.Is(err, topology.ErrForgetting), errors.Is(err, topology.ErrUndecidable):
+		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and there is one at a time; wait for it, or end it with unkai job cancel", api.ErrConflict, j.ID, j.Kind))
+	case errors.Is(err, topology.ErrForgetting):
+		return api.ErrCleanupPending
+	case errors.Is(err, topology.ErrMoving), errors.Is(err, topology.ErrIdle), errors.Is(err, topology.ErrUndecidable):
 		return fmt.Errorf("%w: %s", api.ErrConflict, text)
 	}
 	return fmt.Errorf("%w: %s", api.ErrBadRequest, text)
@@ -114,7 +116,7 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 	loads := o.cfg.Nodes.Loads(ctx, top)
 	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if w.Epoch != 0 && uint32(t.Epoch) != w.Epoch && t.Job == nil {
-			return topology.Topology{}, fmt.Errorf("%w: the cluster has changed since the plan was made (epoch %d, now %d); look at a new one", api.ErrConflict, w.Epoch, t.Epoch)
+			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, w.Epoch, t.Epoch)
 		}
 		if err := unmeant(t, c, w, loads); err != nil {
 			return topology.Topology{}, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -172,7 +171,7 @@ func (p *poll) one(ctx context.Context, id unkai.NodeID, values bool) ([]byte, e
 	q := append(exchange.About(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.exchange(ctx, id, q)
 	if err != nil {
-		if strings.Contains(err.Error(), wire.ErrMalformed.Error()) {
+		if wire.IsMalformed(err) {
 			err = errEarlier
 		}
 		return nil, err

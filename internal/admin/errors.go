@@ -1,0 +1,104 @@
+package admin
+
+import (
+	"errors"
+	"net/http"
+
+	"unkai"
+	"unkai/internal/api"
+)
+
+// statusOf is the HTTP status of each error code.
+var statusOf = map[api.Code]int{
+	api.CodeBadRequest:          http.StatusBadRequest,
+	api.CodeInvalidQuery:        http.StatusBadRequest,
+	api.CodeTLSRequired:         http.StatusBadRequest,
+	api.CodeUnauthenticated:     http.StatusUnauthorized,
+	api.CodePermissionDenied:    http.StatusForbidden,
+	api.CodeBrowserRequest:      http.StatusForbidden,
+	api.CodeRouteNotFound:       http.StatusNotFound,
+	api.CodeKeyNotFound:         http.StatusNotFound,
+	api.CodeMethodNotAllowed:    http.StatusMethodNotAllowed,
+	api.CodeRequestTimeout:      http.StatusRequestTimeout,
+	api.CodeConflict:            http.StatusConflict,
+	api.CodeJobRunning:          http.StatusConflict,
+	api.CodeTopologyChanged:     http.StatusConflict,
+	api.CodeCleanupPending:      http.StatusConflict,
+	api.CodeLengthRequired:      http.StatusLengthRequired,
+	api.CodePreconditionFailed:  http.StatusPreconditionFailed,
+	api.CodeValueTooLarge:       http.StatusRequestEntityTooLarge,
+	api.CodeUnsupportedEncoding: http.StatusUnsupportedMediaType,
+	api.CodeUnknownHost:         http.StatusMisdirectedRequest,
+	api.CodeTooManyLogins:       http.StatusTooManyRequests,
+	api.CodeInternal:            http.StatusInternalServerError,
+	api.CodeUpgradeRequired:     http.StatusNotImplemented,
+	api.CodeNotReady:            http.StatusServiceUnavailable,
+	api.CodeOverloaded:          http.StatusServiceUnavailable,
+	api.CodeUnavailable:         http.StatusServiceUnavailable,
+	api.CodeInDoubt:             http.StatusGatewayTimeout,
+	api.CodeStoreFull:           http.StatusInsufficientStorage,
+}
+
+// refusal is an error response.
+type refusal struct {
+	code api.Code
+	text string
+}
+
+func (e refusal) Error() string { return e.text }
+
+// refusalOf returns the response for an error. An error without a known code is reported as
+// api.CodeUnavailable.
+func refusalOf(err error) refusal {
+	var no refusal
+	switch code := api.CodeOf(err); {
+	case errors.As(err, &no):
+		return no
+	case statusOf[code] != 0:
+		return refusal{code, err.Error()}
+	case errors.Is(err, api.ErrConflict):
+		return refusal{api.CodeConflict, err.Error()}
+	case errors.Is(err, unkai.ErrQuestion):
+		return refusal{api.CodeInvalidQuery, err.Error()}
+	}
+	return refusal{api.CodeUnavailable, err.Error()}
+}
+
+// fail writes the response for an error.
+func (s *Server) fail(w http.ResponseWriter, err error) {
+	no := refusalOf(err)
+	w.Header().Set(api.CodeHeader, string(no.code))
+	s.text(w, statusOf[no.code], no.text+"\n")
+}
+
+// addCodes gives a code to the errors that library handlers write: the mux, metrics and profiles.
+func addCodes(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { next.ServeHTTP(codeWriter{w}, r) })
+}
+
+type codeWriter struct{ http.ResponseWriter }
+
+// Unwrap lets http.ResponseController reach the connection.
+func (w codeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader adds a code to an error that has none.
+func (w codeWriter) WriteHeader(status int) {
+	if status >= http.StatusBadRequest && w.Header().Get(api.CodeHeader) == "" {
+		w.Header().Set(api.CodeHeader, string(defaultCode(status)))
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func defaultCode(status int) api.Code {
+	switch {
+	case status == http.StatusNotFound:
+		return api.CodeRouteNotFound
+	case status == http.StatusMethodNotAllowed:
+		return api.CodeMethodNotAllowed
+	case status == http.StatusServiceUnavailable:
+		return api.CodeUnavailable
+	case status < http.StatusInternalServerError:
+		return api.CodeBadRequest
+	}
+	return api.CodeInternal
+}

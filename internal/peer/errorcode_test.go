@@ -1,0 +1,36 @@
+package peer
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"unkai"
+	corewire "unkai/internal/core/wire"
+)
+
+type refusalInbox chan *RemoteError
+
+func (c refusalInbox) Answered(_ *Request, reply []byte, _ bool) { c <- &RemoteError{string(reply)} }
+
+// forward returns what the caller sees when a handler on another node fails with err.
+func forward(err error) *RemoteError {
+	l, inbox := NewLimited(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(refusalInbox, 1)
+	defer l.Close()
+	l.Serve(NewRequest(1, Control, nil, inbox))
+	return <-inbox
+}
+
+func TestErrorCodeSurvivesForwarding(t *testing.T) {
+	got := forward(fmt.Errorf("node 2: %w", forward(corewire.ErrMalformed)))
+	if got.ErrorCode() != "malformed_message" || !corewire.IsMalformed(got) || strings.Contains(got.Error(), codeOpen) {
+		t.Errorf("code %q, text %q", got.ErrorCode(), got)
+	}
+	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || corewire.IsMalformed(got) || !strings.HasSuffix(got.Error(), "plain [text]") {
+		t.Errorf("code %q, text %q", got.ErrorCode(), got)
+	}
+	if old := (&RemoteError{"a message between nodes is not well formed"}); !corewire.IsMalformed(old) {
+		t.Error("the refusal of an earlier release is not recognized")
+	}
+}
