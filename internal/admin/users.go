@@ -7,7 +7,18 @@ import (
 )
 
 func (s *Server) users(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Operator.Users(r.Context()) })
+	withHashes := r.URL.Query().Get("password_hashes") == "1"
+	if withHashes && notFromPages(r) != nil {
+		s.text(w, http.StatusForbidden, "web pages may not read password hashes\n")
+		return
+	}
+	s.answer(w, func() (any, error) {
+		all, err := s.cfg.Operator.Users(r.Context())
+		if withHashes {
+			return api.UserExport{Users: all, PasswordHashes: all.Hashes}, err
+		}
+		return all, err
+	})
 }
 
 func (s *Server) changeUsers(w http.ResponseWriter, r *http.Request) {

@@ -5,6 +5,15 @@ type Users struct {
 	// Required: nobody is served who is none of them.
 	Required bool   `json:"required"`
 	Users    []User `json:"users"` // by name
+	// Hashes maps each username to its password hash. Only UserExport encodes it.
+	Hashes map[string]string `json:"-"`
+}
+
+// UserExport is the JSON of /v1/users?password_hashes=1. Backups store it.
+type UserExport struct {
+	Users
+	// PasswordHashes maps each username to its bcrypt hash. Older releases omit it.
+	PasswordHashes map[string]string `json:"password_hashes,omitempty"`
 }
 
 // User is somebody whom clients may say to be.
@@ -28,4 +37,6 @@ type UserWish struct {
 	Prefixes []string `json:"prefixes,omitempty"`
 	// Password, to add or for a new one; "" in add: there is none.
 	Password string `json:"password,omitempty"`
+	// PasswordHash replaces Password when a user is added from a backup.
+	PasswordHash string `json:"password_hash,omitempty"`
 }

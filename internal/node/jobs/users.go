@@ -23,13 +23,16 @@ func (o *Operator) Users(context.Context) (api.Users, error) {
 }
 
 func describeUsers(top *topology.Topology) api.Users {
-	out := api.Users{Required: top.UsersOnly, Users: make([]api.User, 0, len(top.Users))}
+	out := api.Users{Required: top.UsersOnly, Users: make([]api.User, 0, len(top.Users)), Hashes: map[string]string{}}
 	for _, u := range top.Users {
 		user := api.User{Name: u.Name, Can: u.Can.Names(), Prefixes: []string{}, Password: u.Hash != ""}
 		for _, p := range u.Prefixes {
 			user.Prefixes = append(user.Prefixes, string(p))
 		}
 		out.Users = append(out.Users, user)
+		if u.Hash != "" {
+			out.Hashes[u.Name] = u.Hash
+		}
 	}
 	return out
 }
@@ -66,6 +69,15 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 			}
 			u.Prefixes = append(u.Prefixes, []byte(p))
 		}
+	}
+	if w.PasswordHash != "" {
+		if w.Do != "add" || w.Password != "" {
+			return nil, errors.New("password_hash is only valid when adding a user without a password field")
+		}
+		if err := auth.ValidateHash(w.PasswordHash); err != nil {
+			return nil, err
+		}
+		u.Hash = w.PasswordHash
 	}
 	if w.Do == "password" || w.Do == "add" && w.Password != "" {
 		if u.Hash, err = auth.Hash(w.Password); err != nil {

@@ -1,0 +1,21 @@
+package auth
+
+import (
+	"fmt"
+
+	"golang.org/x/crypto/bcrypt"
+)
+
+const (
+	hashLen = 60
+	// maxCost keeps an imported hash from making each login attempt take many seconds.
+	maxCost = 14
+)
+
+// ValidateHash returns an error unless hash could be the result of Hash.
+func ValidateHash(hash string) error {
+	if cost, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) != hashLen || cost > maxCost {
+		return fmt.Errorf("invalid password hash: must be a bcrypt hash with a cost of at most %d", maxCost)
+	}
+	return nil
+}
