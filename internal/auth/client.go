@@ -1,68 +1,69 @@
 package auth
 
 import (
+	"bytes"
 	"crypto/tls"
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
 )
 
-// Client is somebody who is connected: nobody in particular until it has said who it is. One
-// goroutine uses it.
+// Client is the authentication state of one connection. It is anonymous until it logs in or presents
+// a user's certificate. One goroutine uses it.
 type Client struct {
 	guard       *Guard
 	from        string
-	certificate string // the name in it
-	name, hash  string // as it was let in
+	certificate string // common name of the verified client certificate
+	name        string // the user it authenticated as, even if that user was removed since
+	hash        string // of the password it logged in with; "": it used its certificate
 
-	top   *topology.Topology // of which is:
+	top   *topology.Topology // from which grant and known were computed
 	grant *access.Grant
 	known bool
 }
 
-// unready is what may be done before the users are known: to see how the process is.
+// unready is what clients may do before the users are known.
 var unready = access.Grant{Can: access.Monitor}
 
-// Client is who comes from an address, with a TLS connection or nil.
+// Client returns the state of a new connection from an address. by is nil without TLS.
 func (g *Guard) Client(from string, by *tls.ConnectionState) Client {
 	c := Client{guard: g, from: addressOf(from)}
 	if by != nil && len(by.VerifiedChains) > 0 {
 		c.certificate = by.VerifiedChains[0][0].Subject.CommonName
 	}
-	c.look(g.cfg.Topology())
+	c.refresh(g.cfg.Topology())
 	return c
 }
 
-// Login has the client be who it says, if the password is right. It may take a second.
+// Login authenticates the client with a password. It may take a second.
 func (c *Client) Login(name, password string) error {
 	hash, err := c.guard.login(c.from, name, password)
 	if err != nil {
 		return err
 	}
 	c.name, c.hash = name, hash
-	c.look(c.guard.cfg.Topology())
-	if !c.known { // it has been removed meanwhile
+	c.refresh(c.guard.cfg.Topology())
+	if !c.known { // the user was removed during the check
 		return ErrWrong
 	}
 	return nil
 }
 
-// Changed reports whether anything may have changed since the last Grant.
+// Changed reports whether the permissions may have changed since the last call of Grant.
 func (c *Client) Changed() bool { return c.guard.cfg.Topology() != c.top }
 
-// Grant is what the client may do now; nil: everything.
+// Grant returns the client's current permissions. nil means unrestricted.
 func (c *Client) Grant() *access.Grant {
 	if c.Changed() {
-		c.look(c.guard.cfg.Topology())
+		c.refresh(c.guard.cfg.Topology())
 	}
 	return c.grant
 }
 
-// Stranger reports whether the client may do nothing before it has said who it is, as of the last
-// Grant.
+// Stranger reports whether the client must authenticate first, as of the last call of Grant.
 func (c *Client) Stranger() bool { return !c.known && c.grant != nil && c.grant.Can == 0 }
 
-// Name is who the client is; "": nobody in particular.
+// Name returns the username, or "" if the client is not authenticated.
 func (c *Client) Name() string {
 	if !c.known {
 		return ""
@@ -70,21 +71,21 @@ func (c *Client) Name() string {
 	return c.name
 }
 
-// HasUsers reports whether there is anybody to be.
+// HasUsers reports whether the cluster has any user.
 func (g *Guard) HasUsers() bool {
 	top := g.cfg.Topology()
 	return top != nil && len(top.Users) > 0
 }
 
-// IsUser reports whether there is a user of that name.
+// IsUser reports whether a user exists.
 func (g *Guard) IsUser(name string) bool {
 	top := g.cfg.Topology()
 	return top != nil && top.User(name) != nil
 }
 
-// look finds out what a topology allows. A user who was removed, or has another password, is
-// nobody any more.
-func (c *Client) look(top *topology.Topology) {
+// refresh computes the client's permissions. If its user was removed or has a new password, it has
+// none until it logs in again: as an anonymous client or by its certificate it could have more.
+func (c *Client) refresh(top *topology.Topology) {
 	c.top, c.known, c.grant = top, false, nil
 	if c.name == KeyName {
 		c.known = true
@@ -94,25 +95,22 @@ func (c *Client) look(top *topology.Topology) {
 		c.grant = &unready
 		return
 	}
-	u := top.User(c.name)
-	if u == nil || u.Hash != c.hash {
-		if u = top.User(c.certificate); u != nil {
-			c.name, c.hash = u.Name, u.Hash
-		}
+	if c.name == "" && top.User(c.certificate) != nil {
+		c.name = c.certificate
 	}
-	switch {
-	case u != nil:
+	switch u := top.User(c.name); {
+	case u != nil && (c.hash == "" || c.hash == u.Hash):
 		c.known, c.grant = true, &u.Grant
 		if p := c.guard.cfg.Prefix; p != "" {
 			under := u.Under(p)
 			c.grant = &under
 		}
-	case top.UsersOnly:
+	case top.UsersOnly || c.name != "":
 		c.grant = &access.Grant{}
 	}
 }
 
-// Required reports whether only users are served.
+// Required reports whether clients must authenticate.
 func (g *Guard) Required() bool {
 	top := g.cfg.Topology()
 	return top != nil && top.UsersOnly
@@ -120,3 +118,8 @@ func (g *Guard) Required() bool {
 
 // Ready reports whether the users are known.
 func (g *Guard) Ready() bool { return g.cfg.Topology() != nil }
+
+// LooksGenerated reports whether a password has the form of those that Unkai generates with rand.Text.
+func LooksGenerated(password []byte) bool {
+	return len(password) == 26 && len(bytes.Trim(password, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")) == 0
+}

@@ -32,6 +32,8 @@ type visitor struct {
 	door    door
 	unknown bool // it is among those that have yet to say who they are
 	dallies bool // it ends later; see dally
+	// afterSASL lets the next request choose the protocol, so that text clients can log in with SASL.
+	afterSASL bool
 }
 
 // meet finds out what the client may do in the next batch.
@@ -48,9 +50,7 @@ func (c *conn) meet() {
 		by = &state
 	}
 	c.who = c.s.cfg.Guard.Client(c.nc.RemoteAddr().String(), by)
-	if c.hasUsers() {
-		c.door = doorAsks
-	}
+	c.door = doorAsks
 	c.settle()
 }
 
@@ -81,16 +81,21 @@ const (
 )
 
 // introduce parses a request that may say who the client is: memcached's set of any key to NAME
-// PASSWORD. Where the client may do without, only what begins with a user's name is one. It
+// PASSWORD. Where authentication is optional, looksLikeLogin decides. It
 // reports whether the request was its to parse.
 func (c *conn) introduce(name, rest []byte, lineLen int) (special func(), complete, mine bool) {
 	must := c.door == doorClosed
+	key, _ := nextToken(rest)
+	if !must && !isLoginKey(key) && !c.hasUsers() {
+		c.door = doorOpen
+		return nil, false, false
+	}
 	if value, is, complete := c.login(name, rest, lineLen); is {
 		if !complete {
 			return nil, false, true
 		}
 		user, password, found := bytes.Cut(value, []byte(" "))
-		if must || found && c.s.cfg.Guard.IsUser(string(user)) {
+		if must || found && c.looksLikeLogin(key, user, password) {
 			c.r += lineLen + len(value) + 2
 			if !found {
 				c.say(badLogin)
@@ -111,6 +116,21 @@ func (c *conn) introduce(name, rest []byte, lineLen int) (special func(), comple
 		text = "" // libraries take a line for a miss
 	}
 	return func() { c.turnAway(text) }, true, true
+}
+
+// isLoginKey reports whether clients commonly use a key for the text login.
+func isLoginKey(key []byte) bool { return string(key) == "login" || string(key) == "auth" }
+
+// looksLikeLogin reports whether the first set of a connection is a login, where authentication is
+// optional. A login of an unknown user must fail, not store the password, but it has the syntax of
+// an ordinary set. It is recognized by two of three signs: the cluster has users, the key is one that
+// clients use to log in, and the password has the form that Unkai generates.
+func (c *conn) looksLikeLogin(key, user, password []byte) bool {
+	if string(user) == auth.KeyName || c.s.cfg.Guard.IsUser(string(user)) {
+		return true
+	}
+	hasUsers, loginKey, generated := c.hasUsers(), isLoginKey(key), auth.LooksGenerated(password)
+	return hasUsers && loginKey || generated && (hasUsers || loginKey)
 }
 
 // login gives the value of a set, if it is short enough to say who somebody is.
@@ -176,6 +196,7 @@ func (c *conn) sasl(q *request, parts []byte) {
 		return
 	}
 	if text := c.enter(string(part[1]), string(part[2]), "Authenticated", ""); text == "Authenticated" {
+		c.afterSASL = true
 		c.textPacket(q, success, text)
 	} else {
 		c.textPacket(q, authFailure, text)

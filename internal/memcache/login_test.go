@@ -198,7 +198,11 @@ func TestRightsChangeUnderAConnection(t *testing.T) {
 	nobody.want("MN\r\n")
 	app.send(login("app", "word") + "delete a\r\n")
 	app.want("STORED\r\nSERVER_ERROR not applied: user app may not write this key\r\n")
-	p.user("app", "word", access.Write)
+	p.change(func(t *topology.Topology) (topology.Topology, error) {
+		u := *t.User("app")
+		u.Grant = access.Grant{Can: access.Write}
+		return t.SetUser(u)
+	})
 	app.send("delete a\r\n")
 	app.want("NOT_FOUND\r\n")
 	p.require(true)

@@ -10,8 +10,8 @@ func (c *conn) parse() (special func(), complete bool) {
 		return nil, true
 	}
 	data := c.buf[c.r:c.w]
-	if c.speaks == unheard {
-		c.speaks = textProtocol
+	if c.speaks == unheard || c.afterSASL {
+		c.speaks, c.afterSASL = textProtocol, false
 		if data[0] == requestMagic {
 			c.speaks = binaryProtocol
 		}

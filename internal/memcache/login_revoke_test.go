@@ -1,0 +1,79 @@
+package memcache
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"unkai/internal/core/access"
+	"unkai/internal/core/topology"
+)
+
+func (p *people) remove(name string) {
+	p.t.Helper()
+	p.change(func(t *topology.Topology) (topology.Topology, error) { return t.RemoveUser(name) })
+}
+
+// An anonymous client may do everything while authentication is optional. A client whose login was
+// revoked must not become one.
+func TestRevokedLoginGainsNoPermission(t *testing.T) {
+	for name, revoke := range map[string]func(*people){
+		"user removed":      func(p *people) { p.remove("app") },
+		"all users removed": func(p *people) { p.remove("app"); p.remove("ops") },
+		"new password":      func(p *people) { p.user("app", "new", access.Read, "cart:") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, p := guarded(t, nil)
+			p.require(false)
+			text, binary := h.dial(t), h.dial(t)
+			text.send(login("app", "word"))
+			text.want("STORED\r\n")
+			binary.send(ask(sasl("app", "word")))
+			binary.want(answers(frame{op: opSASLStart, value: "Authenticated"}))
+			revoke(p)
+			text.send("flush_all\r\nquit\r\n")
+			text.wantEnd("CLIENT_ERROR unauthenticated\r\n")
+			binary.send(ask(frame{op: opFlush}, frame{op: opQuit}))
+			binary.wantEnd(answers(frame{op: opFlush, status: authFailure, value: "Auth failure."}, frame{op: opQuit}))
+		})
+	}
+}
+
+func TestTextCommandsAfterSASL(t *testing.T) {
+	h, _ := guarded(t, nil)
+	c := h.dial(t)
+	c.send(ask(sasl("app", "word")) + "delete cart:1\r\ndelete other\r\nquit\r\n")
+	c.wantEnd(answers(frame{op: opSASLStart, value: "Authenticated"}) + "NOT_FOUND\r\nSERVER_ERROR not applied: user app may not write this key\r\n")
+}
+
+func TestTextLoginOfUnknownUserIsNotStored(t *testing.T) {
+	generated := strings.Repeat("A7", 13)
+	for _, test := range []struct {
+		users      bool
+		key, value string
+		stored     bool
+	}{
+		{true, "login", "gone secret", false},
+		{true, "any", "gone " + generated, false},
+		{true, "any", "@node secret", false},
+		{false, "login", "gone " + generated, false},
+		{true, "greeting", "hello world", true},
+		{true, "login", "enabled", true},
+		{false, "login", "hello world", true},
+		{false, "token", "Bearer " + generated, true},
+	} {
+		h, p := guarded(t, nil)
+		p.require(false)
+		if !test.users {
+			p.remove("app")
+			p.remove("ops")
+		}
+		want := "CLIENT_ERROR authentication failure\r\nNOT_FOUND\r\n"
+		if test.stored {
+			want = "STORED\r\nDELETED\r\n"
+		}
+		c := h.dial(t)
+		c.send(fmt.Sprintf("set %s 0 0 %d\r\n%s\r\ndelete %[1]s\r\nquit\r\n", test.key, len(test.value), test.value))
+		c.wantEnd(want)
+	}
+}
