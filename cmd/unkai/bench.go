@@ -70,7 +70,9 @@ values or requests that were never sent. A miss is not an error.`,
 			if load.TLS, err = clientTLS(cmd.Context(), false); err != nil {
 				return err
 			}
-			load.Greet, _ = greetings(cmd.Context())
+			if load.Login, err = memcachedLogin(cmd.Context(), load.Endpoints); err != nil {
+				return err
+			}
 			if out, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(out.Fd())) {
 				load.Progress = progressTo(out)
 			}

@@ -139,7 +139,9 @@ func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, c
 		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
 			return err
 		}
-		cfg.Greet, _ = greetings(cmd.Context())
+		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
+			return err
+		}
 		ctx, left, release := o.watching(cmd.Context())
 		defer release()
 		from, err := open(ctx, &cfg, args)

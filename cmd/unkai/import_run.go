@@ -64,6 +64,9 @@ func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, 
 	if err != nil {
 		return err
 	}
+	if m, ok := from.(*fromMemcached); ok {
+		m.UseClock(to.Clock())
+	}
 	began, looked := time.Now(), time.Now()
 	a := imported{}
 	for err == nil {

@@ -5,34 +5,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
-	"time"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/textfile"
 )
 
-// login is who a command says to be. It comes from a file: what is on a command line everybody
-// on the machine can see.
-type login struct{ name, password string }
+// login is the credentials of a command. They come from a file, because other users of the machine
+// can read a command line.
+type login struct {
+	name, password string
+	// warnNoUsers reports that the cluster has no users, so that the credentials are not sent.
+	warnNoUsers func()
+}
 
-const loginFlag = "login"
+const (
+	loginFlag = "login"
+	// maxLoginFile limits how much of a login or password file is read.
+	maxLoginFile = 64 << 10
+)
 
 type loginKey struct{}
 
-// loginOf is who the command of a context says to be, if it does.
-func loginOf(ctx context.Context) (l login, given bool) {
-	l, given = ctx.Value(loginKey{}).(login)
+// loginOf returns the credentials of the command that ctx belongs to.
+func loginOf(ctx context.Context) (l *login, given bool) {
+	l, given = ctx.Value(loginKey{}).(*login)
 	return l, given
 }
 
-// introduced gives a command the flag that says who it is, to whomever it asks.
+// introduced adds the --login flag to a command.
 func (o *outside) introduced(cmd *cobra.Command) *cobra.Command {
-	file := cmd.Flags().String(loginFlag, "", "file with NAME:PASSWORD, where names are required")
+	file := cmd.Flags().String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := *file
@@ -44,6 +54,7 @@ func (o *outside) introduced(cmd *cobra.Command) *cobra.Command {
 			if err != nil {
 				return usageError{fmt.Errorf("login: %w", err)}
 			}
+			l.warnNoUsers = sync.OnceFunc(func() { o.complain("Warning: the server has no users, so --login is not used.\n") })
 			cmd.SetContext(context.WithValue(cmd.Context(), loginKey{}, l))
 		}
 		return run(cmd, args)
@@ -51,59 +62,87 @@ func (o *outside) introduced(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// readLogin reads the first line of a file.
-func readLogin(path string) (login, error) {
+// readLogin reads NAME:PASSWORD from the first line of a file.
+func readLogin(path string) (*login, error) {
 	line, err := firstLine(path)
+	if errors.Is(err, errEmptyFile) {
+		return nil, fmt.Errorf("%w: to set a new password, run unkai user passwd NAME --save FILE", err)
+	}
 	if err != nil {
-		return login{}, err
+		return nil, err
 	}
 	name, password, ok := strings.Cut(line, ":")
-	if !ok || name == "" || password == "" {
-		return login{}, fmt.Errorf("%s has no line NAME:PASSWORD, as unkai user add prints it", path)
+	if !ok || name == "" || password == "" || strings.ContainsAny(name, " \t") {
+		return nil, fmt.Errorf("the first line of %s must be NAME:PASSWORD, as printed by unkai user add", path)
 	}
-	return login{name, password}, nil
+	return &login{name: name, password: password}, nil
 }
 
+var errEmptyFile = errors.New("is empty")
+
+// firstLine returns the first line of a text file. A blank first line is an error.
 func firstLine(path string) (string, error) {
-	text, err := os.ReadFile(path)
-	if err == nil {
-		text, err = textfile.Decode(text)
-	}
+	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
-	line, _, _ := bytes.Cut(text, []byte("\n"))
-	if len(line) == 0 {
-		return "", errors.New(path + " is empty, or begins with an empty line")
+	text, err := io.ReadAll(io.LimitReader(f, maxLoginFile+1))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return "", err
 	}
-	return strings.TrimSuffix(string(line), "\r"), nil
+	if len(text) > maxLoginFile {
+		return "", fmt.Errorf("%s is larger than %d KiB: expected a file with one line", path, maxLoginFile>>10)
+	}
+	if text, err = textfile.Decode(text); err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	line := text
+	if end := bytes.IndexAny(text, "\r\n"); end >= 0 {
+		line = text[:end]
+	}
+	switch {
+	case len(bytes.TrimSpace(text)) == 0:
+		return "", fmt.Errorf("%s %w", path, errEmptyFile)
+	case len(bytes.TrimSpace(line)) == 0:
+		return "", fmt.Errorf("the first line of %s is empty", path)
+	case bytes.IndexByte(line, 0) >= 0:
+		return "", fmt.Errorf("%s contains NUL bytes: save it as UTF-8", path)
+	}
+	return string(line), nil
 }
 
-// greetings say who the command of a context is: on a new connection to a port for memcached
-// clients, and in a request by HTTP. They are nil if it does not say.
-func greetings(ctx context.Context) (greet func(net.Conn) error, sign func(*http.Request)) {
+// singleNode reports whether l is the login file of a data directory, which only that node accepts.
+// No username starts with @.
+func (l *login) singleNode() bool { return strings.HasPrefix(l.name, "@") }
+
+var errSingleNode = errors.New("login: the login file of a data directory is valid only at its own node: pass that node's address alone, or log in as a user (unkai user add)")
+
+// loginFunc opens an authenticated connection to a memcached port with dial.
+type loginFunc = func(dial func() (net.Conn, error)) (net.Conn, error)
+
+// memcachedLogin returns the function that authenticates connections to endpoints, or nil without --login.
+func memcachedLogin(ctx context.Context, endpoints []string) (loginFunc, error) {
+	l, err := loginFor(ctx, endpoints)
+	if l == nil {
+		return nil, err
+	}
+	return l.connect, nil
+}
+
+// httpLogin returns the function that authenticates requests to addresses, or nil without --login.
+func httpLogin(ctx context.Context, addresses []string) (func(*http.Request), error) {
+	l, err := loginFor(ctx, addresses)
+	if l == nil {
+		return nil, err
+	}
+	return func(r *http.Request) { r.SetBasicAuth(l.name, l.password) }, nil
+}
+
+// loginFor returns the command's credentials, if any, provided that they may go to all addresses.
+func loginFor(ctx context.Context, addresses []string) (*login, error) {
 	l, given := loginOf(ctx)
-	if !given {
-		return nil, nil
+	if given && l.singleNode() && slices.ContainsFunc(addresses, func(a string) bool { return a != addresses[0] }) {
+		return nil, usageError{errSingleNode}
 	}
-	return l.greet, func(r *http.Request) { r.SetBasicAuth(l.name, l.password) }
-}
-
-func (l login) greet(c net.Conn) error {
-	if err := c.SetDeadline(time.Now().Add(statusTimeout)); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintf(c, "set login 0 0 %d\r\n%s %s\r\n", len(l.name)+1+len(l.password), l.name, l.password); err != nil {
-		return err
-	}
-	var line []byte // nothing behind it may be read
-	for one := make([]byte, 1); len(line) < 200 && !bytes.HasSuffix(line, []byte("\r\n")); line = append(line, one...) {
-		if _, err := c.Read(one); err != nil {
-			return fmt.Errorf("say who comes: %w", err)
-		}
-	}
-	if answer := strings.TrimSpace(string(line)); answer != "STORED" {
-		return fmt.Errorf("%s is not let in: %s", l.name, answer)
-	}
-	return c.SetDeadline(time.Time{})
+	return l, nil
 }

@@ -79,7 +79,12 @@ back. If not, it says what and where, and the exit status is 1.`,
 		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
 			return err
 		}
-		cfg.Greet, cfg.Sign = greetings(cmd.Context())
+		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
+			return err
+		}
+		if cfg.Sign, err = httpLogin(cmd.Context(), cfg.HTTP); err != nil {
+			return err
+		}
 		if cfg.Seed == 0 {
 			cfg.Seed = rand.Uint64()
 		}

@@ -69,8 +69,8 @@ type Load struct {
 	Timeout    time.Duration // for a connect and for a reply
 	// TLS, if not nil, is how the endpoints are talked to.
 	TLS *tls.Config
-	// Greet, if not nil, says on a new connection who comes.
-	Greet func(net.Conn) error
+	// Login, if not nil, opens an authenticated connection with dial.
+	Login func(dial func() (net.Conn, error)) (net.Conn, error)
 
 	// Workers is how many threads send and receive; 0: half as many as there
 	// are processors, so that as many are left to the server.

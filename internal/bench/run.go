@@ -119,20 +119,18 @@ func dial(ctx context.Context, l *Load) ([]net.Conn, error) {
 }
 
 // dial opens one connection.
-func (l *Load) dial(ctx context.Context, endpoint string, timeout time.Duration) (c net.Conn, err error) {
-	d := &net.Dialer{Timeout: timeout}
-	if l.TLS == nil {
-		c, err = d.DialContext(ctx, "tcp", endpoint)
-	} else {
-		c, err = (&tls.Dialer{NetDialer: d, Config: l.TLS}).DialContext(ctx, "tcp", endpoint)
+func (l *Load) dial(ctx context.Context, endpoint string, timeout time.Duration) (net.Conn, error) {
+	dial := func() (net.Conn, error) {
+		d := &net.Dialer{Timeout: timeout}
+		if l.TLS != nil {
+			return (&tls.Dialer{NetDialer: d, Config: l.TLS}).DialContext(ctx, "tcp", endpoint)
+		}
+		return d.DialContext(ctx, "tcp", endpoint)
 	}
-	if err != nil || l.Greet == nil {
-		return c, err
+	if l.Login == nil {
+		return dial()
 	}
-	if err = l.Greet(c); err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
-	return c, nil
+	return l.Login(dial)
 }
 
 // drive runs one part of the load in all workers.

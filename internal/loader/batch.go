@@ -4,19 +4,19 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strconv"
-	"time"
 
 	"unkai/internal/core/terms"
 	"unkai/internal/records"
 )
 
-// batch is what is sent at once.
+// batch is a group of requests that are pipelined together.
 type batch struct {
 	bytes []byte
 	items []sent
+	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// sent is a record as a request.
+// sent is one record, encoded as a request.
 type sent struct {
 	from, to int // in the bytes of the batch
 	size     int // of key and value
@@ -25,19 +25,32 @@ type sent struct {
 	encoded  bool  // the key is in base64
 	expiry   int64 // in milliseconds since 1970; 0: never
 	doubt    bool  // it may have been stored by an earlier request
-	several  int   // values that the key had, if not one
+	several  int   // number of values, if the key has siblings
+	noTerms  bool  // the server cannot store the record's index terms
+	extended bool  // an expiration time was moved to afterGap
 }
 
-// latest is the last second that memcached's protocol has for a date and every server takes.
-const latest = 4102444799 // 2099
+// The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
+// (February 2106): Unkai reads them as negative 32-bit numbers.
+const (
+	gapStart = 4102444800
+	afterGap = 1 << 32
+)
 
-// add adds a record, with as much of it as who stores it takes.
-func (b *batch) add(r *records.Record, overwrite bool, takes takes) {
+// add encodes as much of a record as the server supports.
+func (b *batch) add(r *records.Record, overwrite bool, takes support) {
 	s := sent{from: len(b.bytes), size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
 		s.several = 1 + len(r.Siblings)
 	}
-	_, value := terms.Cut(r.Value)
+	given, value := terms.Cut(r.Value)
+	s.noTerms, s.extended = len(given) > 0, inGap(r.Expiry)
+	for i := range r.Siblings {
+		given, _ := terms.Cut(r.Siblings[i].Value)
+		s.noTerms = s.noTerms || len(given) > 0
+		s.extended = s.extended || inGap(r.Siblings[i].Expiry)
+	}
+	s.noTerms = s.noTerms && takes != givenTerms
 	several := takes > oneValue
 	if several {
 		value = block(r, takes == givenTerms)
@@ -55,7 +68,7 @@ func (b *batch) add(r *records.Record, overwrite bool, takes takes) {
 	out := b.bytes
 	out = append(out, "ms "...)
 	s.keyFrom = len(out)
-	if s.encoded = encodes(r.Key); s.encoded {
+	if s.encoded = needsBase64(r.Key); s.encoded {
 		out = base64.StdEncoding.AppendEncode(out, r.Key)
 	} else {
 		out = append(out, r.Key...)
@@ -72,7 +85,7 @@ func (b *batch) add(r *records.Record, overwrite bool, takes takes) {
 			out = strconv.AppendUint(append(out, " F"...), uint64(r.Flags), 10)
 		}
 		if r.Expiry != 0 {
-			out = strconv.AppendInt(append(out, " T"...), seconds(r.Expiry), 10)
+			out = strconv.AppendInt(append(out, " T"...), wireSeconds(r.Expiry), 10)
 		}
 	}
 	if !overwrite {
@@ -83,10 +96,23 @@ func (b *batch) add(r *records.Record, overwrite bool, takes takes) {
 	b.bytes, b.items = out, append(b.items, s)
 }
 
-// seconds is an expiry as memcached's protocol has it.
-func seconds(expiry int64) int64 { return min((expiry+999)/1000, latest) }
+// wireSeconds converts an expiration time to the protocol's seconds, rounding up.
+func wireSeconds(expiry int64) int64 {
+	switch seconds := (expiry-1)/1000 + 1; {
+	case expiry == 0:
+		return 0
+	case inGap(expiry):
+		return afterGap
+	case seconds == gapStart: // a popular way to write "never"
+		return gapStart - 1
+	default:
+		return seconds
+	}
+}
 
-// block has all values of a key, as ms with the flag V takes them, and what they are found by.
+func inGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
+
+// block encodes all values of a key, and optionally their index terms, for ms with the flag V.
 func block(r *records.Record, withTerms bool) (out []byte) {
 	for i := -1; i < len(r.Siblings); i++ {
 		it := &r.Item
@@ -97,7 +123,7 @@ func block(r *records.Record, withTerms bool) (out []byte) {
 		if !withTerms {
 			given = nil
 		}
-		out = fmt.Appendf(out, "%d %d %d", len(given)+len(value), it.Flags, seconds(it.Expiry))
+		out = fmt.Appendf(out, "%d %d %d", len(given)+len(value), it.Flags, wireSeconds(it.Expiry))
 		if len(given) > 0 {
 			out = fmt.Appendf(out, " %d", len(given))
 		}
@@ -114,11 +140,11 @@ func (b *batch) key(s *sent) []byte {
 	return key
 }
 
-// dropExpired takes out what is of no use any more, and says how much that is.
-func (b *batch) dropExpired(now time.Time) int {
+// dropExpired removes the expired records and returns their number.
+func (b *batch) dropExpired(clock Clock) int {
 	keep := b.items[:0]
 	for _, s := range b.items {
-		if s.expiry == 0 || s.expiry > now.UnixMilli() {
+		if !clock.expired(s.expiry) {
 			keep = append(keep, s)
 		}
 	}
@@ -129,6 +155,7 @@ func (b *batch) dropExpired(now time.Time) int {
 
 func (b *batch) reset() {
 	b.items = b.items[:0]
+	clear(b.keys)
 	if cap(b.bytes) > 4*batchBytes {
 		b.bytes = nil
 	}

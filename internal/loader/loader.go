@@ -1,12 +1,12 @@
-// Package loader stores many records in a cluster, by memcached's protocol, and reads all that a
-// memcached holds.
+// Package loader bulk-loads records into a cluster over the memcached protocol, and reads all items
+// of a running memcached.
 package loader
 
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
+	"hash/maphash"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -19,128 +19,148 @@ import (
 const (
 	batchItems = 128
 	batchBytes = 256 << 10
-	// maxExamples is how many refused keys are remembered.
+	// maxExamples is how many rejected keys are remembered.
 	maxExamples = 10
 )
 
-// Server is how one is talked to.
+// Server describes how to connect.
 type Server struct {
-	TLS   *tls.Config
-	Greet func(net.Conn) error // says who comes; may be nil
+	TLS *tls.Config
+	// Login, if not nil, opens an authenticated connection with dial.
+	Login func(dial func() (net.Conn, error)) (net.Conn, error)
 }
 
-// Config is where records go.
+// Config configures a Loader.
 type Config struct {
 	Server
 	Endpoints []string // each can store every key; the next is tried when one fails
-	// Overwrite stores also over what is there.
+	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
-	// Patience is for how long nothing may succeed.
+	// Patience is how long the Loader retries without any success.
 	Patience time.Duration
 }
 
-// Counts are the records that were given to a Loader, by what became of them.
+// Counts are the outcomes of the records that were added to a Loader.
 type Counts struct {
 	Stored  int64 `json:"stored"`
-	Kept    int64 `json:"kept"`    // the key was there, and stays as it was
+	Kept    int64 `json:"kept"`    // the key existed and was left unchanged
 	Expired int64 `json:"expired"` // before they could be stored
 	Refused int64 `json:"refused"`
-	Bytes   int64 `json:"bytes"`   // of what was stored
-	Several int64 `json:"several"` // keys that had more values than were stored
+	Bytes   int64 `json:"bytes"` // of the stored keys and values
+
+	// These are included in Stored.
+	Several  int64 `json:"several"`  // stored without their siblings
+	NoTerms  int64 `json:"no_terms"` // stored without their index terms
+	Extended int64 `json:"extended"` // expire in February 2106 instead of between 2100 and then
 }
 
-// All is how many there were.
+// All returns the number of records that have an outcome.
 func (c *Counts) All() int64 { return c.Stored + c.Kept + c.Expired + c.Refused }
 
-// Refusal says why a record will never be stored.
+// Incomplete returns the number of records that were rejected or stored only in part.
+func (c *Counts) Incomplete() int64 { return c.Refused + c.Several + c.NoTerms }
+
+// Refusal is the reason why a record was permanently rejected.
 type Refusal struct {
 	Key []byte
 	Why string
 }
 
-// Loader stores records. It is used by one goroutine.
+// Loader stores records. Records with the same key are stored in the order in which they were added.
+// A Loader is used by one goroutine.
 type Loader struct {
 	cfg     Config
 	ctx     context.Context
 	fail    context.CancelCauseFunc
-	queue   chan *batch
-	filling *batch
+	clock   Clock
+	seed    maphash.Seed
+	workers []*worker // a key's hash selects its worker
 	free    sync.Pool
-	workers sync.WaitGroup
+	running sync.WaitGroup
 
-	stored, kept, expired, bytes, several atomic.Int64
+	stored, kept, expired, bytes, several, noTerms, extended atomic.Int64
 
-	progress atomic.Int64 // when something succeeded last, in nanoseconds
-	known    takes        // by whoever stores the records
+	progress atomic.Int64 // time of the last success, as a duration since started
+	started  time.Time
+	known    support
 
 	mu       sync.Mutex
 	refused  int64
 	examples []Refusal
 }
 
-// New begins. It fails when no endpoint answers.
+// New starts a Loader. It fails if no endpoint responds.
 func New(ctx context.Context, cfg Config) (*Loader, error) {
-	l := &Loader{cfg: cfg, queue: make(chan *batch, cfg.Connections)}
-	l.free.New = func() any { return new(batch) }
-	first := &worker{l: l}
-	if err := first.connect(ctx); err != nil {
+	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now()}
+	l.free.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
+	for i := range cfg.Connections {
+		l.workers = append(l.workers, &worker{l: l, at: i, queue: make(chan *batch, 1)})
+	}
+	if err := l.workers[0].connect(ctx, &l.clock); err != nil {
 		return nil, err
 	}
 	l.ctx, l.fail = context.WithCancelCause(ctx)
-	l.progress.Store(time.Now().UnixNano())
-	for i := range cfg.Connections {
-		w := first
-		if i > 0 {
-			w = &worker{l: l, at: i}
-		}
-		l.workers.Go(w.run)
+	for _, w := range l.workers {
+		l.running.Go(w.run)
 	}
 	return l, nil
 }
 
-// Add stores a record, some time until Close returns. It waits while much is on its way.
+// Clock returns the clock of the cluster.
+func (l *Loader) Clock() Clock { return l.clock }
+
+// Add queues a record, which is stored before Close returns. It blocks while the queue is full.
 func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
 	case n == 0 || n > unkai.MaxKeyLen:
-		l.refuse(r.Key, fmt.Sprintf("the key has %d bytes, and may have 1 to %d", n, unkai.MaxKeyLen))
+		l.refuse(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
 		return l.err()
 	case len(r.Value) > unkai.MaxValueLen:
 		l.refuse(r.Key, "the value is too large")
 		return l.err()
 	}
-	if l.filling == nil {
-		l.filling = l.free.Get().(*batch)
+	hash := maphash.Bytes(l.seed, r.Key)
+	w := l.workers[hash%uint64(len(l.workers))]
+	if w.filling != nil {
+		// A retry can reorder the records of a batch, so a batch has each key only once.
+		if _, repeated := w.filling.keys[hash]; repeated {
+			if err := l.flush(w); err != nil {
+				return err
+			}
+		}
 	}
-	l.filling.add(r, l.cfg.Overwrite, l.takes(r))
-	if len(l.filling.items) < batchItems && len(l.filling.bytes) < batchBytes {
-		return nil
+	if w.filling == nil {
+		w.filling = l.free.Get().(*batch)
 	}
-	return l.flush()
-}
-
-func (l *Loader) flush() error {
-	b := l.filling
-	l.filling = nil
-	if b == nil {
+	w.filling.keys[hash] = struct{}{}
+	w.filling.add(r, l.cfg.Overwrite, l.supportFor(r))
+	if len(w.filling.items) < batchItems && len(w.filling.bytes) < batchBytes {
 		return l.err()
 	}
-	select {
-	case l.queue <- b:
-		return nil
-	case <-l.ctx.Done():
-		return l.err()
-	}
+	return l.flush(w)
 }
 
-// Close waits until all is stored.
+// flush hands a worker the batch that was collected for it.
+func (l *Loader) flush(w *worker) error {
+	if b := w.filling; b != nil {
+		w.filling = nil
+		select {
+		case w.queue <- b:
+		case <-l.ctx.Done():
+		}
+	}
+	return l.err()
+}
+
+// Close waits until every record has an outcome, or the Loader has failed.
 func (l *Loader) Close() error {
-	err := l.flush()
-	close(l.queue)
-	l.workers.Wait()
-	if err == nil {
-		err = l.err()
+	for _, w := range l.workers {
+		_ = l.flush(w) // l.err returns the error again below
+		close(w.queue)
 	}
+	l.running.Wait()
+	err := l.err()
 	l.fail(nil)
 	return err
 }
@@ -152,14 +172,17 @@ func (l *Loader) err() error {
 	return context.Cause(l.ctx)
 }
 
-// Counts are those up to now. Any goroutine may ask.
+// Counts returns the outcomes so far. It is safe for concurrent use.
 func (l *Loader) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Counts{l.stored.Load(), l.kept.Load(), l.expired.Load(), l.refused, l.bytes.Load(), l.several.Load()}
+	return Counts{
+		Stored: l.stored.Load(), Kept: l.kept.Load(), Expired: l.expired.Load(), Refused: l.refused, Bytes: l.bytes.Load(),
+		Several: l.several.Load(), NoTerms: l.noTerms.Load(), Extended: l.extended.Load(),
+	}
 }
 
-// Refusals are the first that there were.
+// Refusals returns the first few rejected records.
 func (l *Loader) Refusals() []Refusal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,19 +198,17 @@ func (l *Loader) refuse(key []byte, why string) {
 	}
 }
 
-// dial connects to a server.
-func (s *Server) dial(ctx context.Context, endpoint string) (conn net.Conn, err error) {
-	d := &net.Dialer{Timeout: 5 * time.Second}
-	if s.TLS != nil {
-		conn, err = (&tls.Dialer{NetDialer: d, Config: s.TLS}).DialContext(ctx, "tcp", endpoint)
-	} else {
-		conn, err = d.DialContext(ctx, "tcp", endpoint)
+// dial connects to a server and logs in.
+func (s *Server) dial(ctx context.Context, endpoint string) (net.Conn, error) {
+	dial := func() (net.Conn, error) {
+		d := &net.Dialer{Timeout: 5 * time.Second}
+		if s.TLS != nil {
+			return (&tls.Dialer{NetDialer: d, Config: s.TLS}).DialContext(ctx, "tcp", endpoint)
+		}
+		return d.DialContext(ctx, "tcp", endpoint)
 	}
-	if err != nil || s.Greet == nil {
-		return conn, err
+	if s.Login == nil {
+		return dial()
 	}
-	if err := s.Greet(conn); err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
-	return conn, nil
+	return s.Login(dial)
 }

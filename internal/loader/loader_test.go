@@ -24,6 +24,7 @@ type shelf struct {
 	mu   sync.Mutex
 	held map[string]string // to the rest of the request, and the value
 	adds int
+	skew time.Duration // of the servers' clock
 	// answer may give another answer than is due to a request, by how many there were; stored
 	// says whether the item is stored all the same. "close" ends the connection.
 	answer func(n int, key string) (line string, stored bool)
@@ -69,6 +70,10 @@ func (s *shelf) serve(t *testing.T) (endpoint string, stop func()) {
 
 func (s *shelf) one(r *bufio.Reader, w io.Writer) bool {
 	line, err := r.ReadString('\n')
+	if line == "stats\r\n" {
+		_, err = fmt.Fprintf(w, "STAT time %d\r\nEND\r\n", time.Now().Add(s.skew).Unix())
+		return err == nil
+	}
 	words := strings.Fields(line)
 	if err != nil || len(words) < 3 || words[0] != "ms" {
 		return false
@@ -206,7 +211,7 @@ func TestRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]string{"a b\n": fmt.Sprintf("b F7 T%d|v\r\n", (soon+999)/1000), "far": "T4102444799|v", "old": "|2", strings.Repeat(" ", 250): "b|v"}
+	want := map[string]string{"a b\n": fmt.Sprintf("b F7 T%d|v\r\n", (soon+999)/1000), "far": "T9000000000|v", "old": "|2", strings.Repeat(" ", 250): "b|v"}
 	if fmt.Sprint(s.held) != fmt.Sprint(want) {
 		t.Errorf("%q", s.held)
 	}
@@ -218,8 +223,8 @@ func TestRequests(t *testing.T) {
 // What will not get better ends it, with the reason.
 func TestGivesUp(t *testing.T) {
 	for answer, want := range map[string]string{
-		"ERROR":                             "does not know the command ms",
-		"CLIENT_ERROR unauthenticated":      "says a name",
+		"ERROR":                             "does not support the command ms",
+		"CLIENT_ERROR unauthenticated":      "authentication is required",
 		"SERVER_ERROR not applied: no disk": "nothing could be stored for 1ms: ",
 		"close":                             "nothing could be stored for 1ms: ",
 	} {

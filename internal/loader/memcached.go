@@ -20,29 +20,31 @@ import (
 	"unkai/internal/records"
 )
 
-// Memcached reads all that a memcached holds while it goes on serving: first it has the server
-// list its keys, which it does from 1.4.31 on, and then asks for their values.
+// Memcached reads all items of a running memcached, 1.4.31 or later. It lists the keys first and then
+// fetches their values.
 type Memcached struct {
 	endpoint string
 	conn     net.Conn
 	r        *bufio.Reader
 	stop     func() bool
-	meta     bool // it knows the meta commands
+	meta     bool // the server supports the meta commands
+	clock    Clock
+	shift    int64 // milliseconds to add to every expiration time
 
-	list  *os.File // of keys, without a name
+	list  *os.File // unlinked temporary file with the keys
 	keys  *bufio.Reader
 	all   int64
 	done  int64
 	asked chan asked
-	err   error // of who asks, when asked is closed
+	err   error // from the request goroutine; valid once asked is closed
 	now   asked
-	open  bool // there is more of the answer for now
+	open  bool // the response for now has not ended
 	quit  chan struct{}
 
 	dial    func() (net.Conn, error)
-	packets net.Conn // speaks the binary protocol; nil: nobody needed that yet
+	packets net.Conn // speaks the binary protocol; opened on first use
 
-	// Gone are keys that had expired or were deleted when their values were asked for.
+	// Gone counts keys that expired or were deleted after they were listed.
 	Gone int64
 }
 
@@ -52,26 +54,26 @@ type listed struct {
 	expiry int64
 }
 
-// asked are some keys.
+// asked is a group of keys that were requested together.
 type asked struct {
-	keys  []listed // in the order of the answers
-	apart []listed // that text cannot name
+	keys  []listed // in response order
+	apart []listed // keys that only the binary protocol can express
 	at    time.Time
 }
 
 const (
-	// askKeys are asked for at once.
+	// askKeys is the number of keys per request.
 	askKeys = 100
-	// silence is how long memcached may take for an answer.
-	silence = 30 * time.Second
-	// patience is before it is asked again that was busy, tries times.
+	// replyTimeout limits the wait for a response.
+	replyTimeout = 30 * time.Second
+	// A busy crawler is retried after patience, at most tries times.
 	patience = 200 * time.Millisecond
 	tries    = 300
-	// tick is by how many seconds memcached's clock may be off.
+	// tick is the precision of memcached's clock, in seconds.
 	tick = 2
 )
 
-// OpenMemcached has a memcached list its keys.
+// OpenMemcached connects to a memcached and lists its keys.
 func OpenMemcached(ctx context.Context, s Server, endpoint string) (m *Memcached, err error) {
 	conn, err := s.dial(ctx, endpoint)
 	if err != nil {
@@ -90,6 +92,11 @@ func OpenMemcached(ctx context.Context, s Server, endpoint string) (m *Memcached
 		return m, err
 	}
 	if err := os.Remove(m.list.Name()); err != nil {
+		return m, err
+	}
+	if m.clock, err = readClock(conn, m.r); errors.Is(err, errUnauthenticated) {
+		return m, errors.New("the source requires authentication, which import does not support: --login applies only to --endpoint")
+	} else if err != nil {
 		return m, err
 	}
 	if err := m.listKeys(); err != nil {
@@ -111,7 +118,14 @@ func OpenMemcached(ctx context.Context, s Server, endpoint string) (m *Memcached
 	return m, nil
 }
 
-// Close ends it, also in the middle.
+// UseClock converts expiration times to the destination's clock, so that each key keeps its TTL.
+func (m *Memcached) UseClock(destination Clock) {
+	if shift := destination.now().Sub(m.clock.now()); shift.Abs() > tick*time.Second {
+		m.shift = shift.Milliseconds()
+	}
+}
+
+// Close stops reading and closes the connections.
 func (m *Memcached) Close() {
 	m.stop()
 	close(m.quit)
@@ -120,15 +134,15 @@ func (m *Memcached) Close() {
 		_ = m.packets.Close()
 	}
 	if m.list != nil && m.keys == nil {
-		_ = m.list.Close() // else who asks does
+		_ = m.list.Close() // otherwise the request goroutine closes it
 	}
 }
 
-// Progress is how many keys of how many have been read.
+// Progress returns the numbers of keys read and listed.
 func (m *Memcached) Progress() (done, all int64) { return m.done, m.all }
 
 func (m *Memcached) ask(command string) (string, error) {
-	if err := m.conn.SetDeadline(time.Now().Add(silence)); err != nil {
+	if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return "", err
 	}
 	if _, err := m.conn.Write([]byte(command + "\r\n")); err != nil {
@@ -142,8 +156,8 @@ func (m *Memcached) line() (string, error) {
 	return strings.TrimRight(line, "\r\n"), err
 }
 
-// listKeys writes all keys to the list. By its hash table memcached lists each once; it could do
-// so by its LRUs only before 1.6.9, where some may move to where it has been.
+// listKeys writes all keys to the list. A crawl of the hash table lists each key once. Before 1.6.9
+// memcached can only crawl its LRUs, which misses keys that move during the crawl.
 func (m *Memcached) listKeys() error {
 	w := bufio.NewWriter(m.list)
 	var line string
@@ -154,24 +168,24 @@ func (m *Memcached) listKeys() error {
 			if err != nil || !strings.HasPrefix(line, "BUSY") {
 				break
 			}
-			time.Sleep(patience) // it lists for somebody else, or looks for what has expired
+			time.Sleep(patience) // another crawl is running
 		}
 		if err != nil || strings.HasPrefix(line, "key=") || line == "END" {
 			break
 		}
 	}
 	if err == nil && line != "END" && !strings.HasPrefix(line, "key=") {
-		return fmt.Errorf("it does not list its keys (%s): that takes a memcached from 1.4.31 on, before 1.5 started with -o lru_crawler", line)
+		return fmt.Errorf("cannot list the keys (%q): this requires memcached 1.4.31 or later, and -o lru_crawler before 1.5", line)
 	}
 	for ; err == nil && line != "END"; line, err = m.line() {
 		if m.all%1024 == 0 {
-			if err := m.conn.SetDeadline(time.Now().Add(silence)); err != nil {
+			if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 				return err
 			}
 		}
 		k, ok := parseListed(line)
 		if !ok {
-			return fmt.Errorf("in the list of its keys there is a line that was not understood: %q", line)
+			return fmt.Errorf("unexpected line in the key list: %q", line)
 		}
 		m.all++
 		head := binary.LittleEndian.AppendUint64([]byte{byte(len(k.key))}, uint64(k.expiry))
@@ -204,7 +218,7 @@ func parseListed(line string) (k listed, ok bool) {
 	return k, len(k.key) > 0 && len(k.key) <= unkai.MaxKeyLen
 }
 
-// request asks for the values of all listed keys, while Read takes the answers.
+// request fetches the values of all listed keys, while Read consumes the responses.
 func (m *Memcached) request() {
 	defer close(m.asked)
 	defer func() { _ = m.list.Close() }()
@@ -225,7 +239,7 @@ func (m *Memcached) request() {
 				m.err = err
 				return
 			}
-			encoded := encodes(k.key)
+			encoded := needsBase64(k.key)
 			if encoded && (!m.meta || base64.StdEncoding.EncodedLen(len(k.key)) > unkai.MaxKeyLen) {
 				next.apart = append(next.apart, k)
 				continue
@@ -248,7 +262,7 @@ func (m *Memcached) request() {
 		if !m.meta && len(next.keys) > 0 {
 			out = append(out, "\r\n"...)
 		}
-		next.at = time.Now()
+		next.at = m.clock.now()
 		if _, err := m.conn.Write(out); err != nil {
 			m.err = err
 			return
@@ -261,7 +275,7 @@ func (m *Memcached) request() {
 	}
 }
 
-// Read gives the next item, which is the caller's; io.EOF: there is no more.
+// Read returns the next item, or io.EOF. The caller owns the record.
 func (m *Memcached) Read() (*records.Record, error) {
 	for {
 		read := m.readMeta
@@ -283,8 +297,8 @@ func (m *Memcached) Read() (*records.Record, error) {
 			m.now, m.open = next, !m.meta && len(next.keys) > 0
 			continue
 		}
-		// For each: who stores them may have taken long over the last one.
-		if err := m.conn.SetReadDeadline(time.Now().Add(silence)); err != nil {
+		// Per item, because the caller may have been slow to store the previous one.
+		if err := m.conn.SetReadDeadline(time.Now().Add(replyTimeout)); err != nil {
 			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
 		}
 		rec, err := read()
@@ -292,6 +306,9 @@ func (m *Memcached) Read() (*records.Record, error) {
 			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
 		}
 		if rec != nil {
+			if rec.Expiry != 0 {
+				rec.Expiry += m.shift
+			}
 			return rec, nil
 		}
 	}
@@ -311,15 +328,15 @@ func (m *Memcached) readMeta() (*records.Record, error) {
 		m.Gone++
 		return nil, nil
 	case len(words) < 2 || words[0] != "VA":
-		return nil, fmt.Errorf("an answer that was not understood: %q", line)
+		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	rec := &records.Record{Key: k.key}
 	for _, w := range words[2:] {
 		n, err := strconv.ParseInt(w[1:], 10, 64)
 		switch {
 		case w[0] == 't' && err == nil && n >= 0:
-			// The answer may have waited here for long. So what was listed counts, unless it was changed since.
-			rec.Expiry = time.Now().UnixMilli() + 1000*n
+			// The response may have been buffered for long, so prefer the listed time unless the TTL has changed.
+			rec.Expiry = m.clock.now().UnixMilli() + 1000*n
 			if was := 1000 * k.expiry; was > m.now.at.UnixMilli()+1000*(n-tick) && was < rec.Expiry+1000*tick {
 				rec.Expiry = was
 			}
@@ -343,20 +360,20 @@ func (m *Memcached) readClassic() (*records.Record, error) {
 		return nil, nil
 	}
 	if len(words) < 4 || words[0] != "VALUE" {
-		return nil, fmt.Errorf("an answer that was not understood: %q", line)
+		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	for len(m.now.keys) > 0 && !bytes.Equal(m.now.keys[0].key, []byte(words[1])) {
 		m.done, m.Gone, m.now.keys = m.done+1, m.Gone+1, m.now.keys[1:]
 	}
 	if len(m.now.keys) == 0 {
-		return nil, fmt.Errorf("the value of a key that was not asked for: %q", words[1])
+		return nil, fmt.Errorf("the response has a key that was not requested: %q", words[1])
 	}
 	rec := &records.Record{Key: m.now.keys[0].key}
 	rec.Expiry = m.now.keys[0].expiry * 1000
 	m.now.keys, m.done = m.now.keys[1:], m.done+1
 	flags, err := strconv.ParseUint(words[2], 10, 32)
 	if err != nil {
-		return nil, fmt.Errorf("an answer that was not understood: %q", line)
+		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	rec.Flags = uint32(flags)
 	return rec, m.value(rec, words[3])
@@ -365,7 +382,7 @@ func (m *Memcached) readClassic() (*records.Record, error) {
 func (m *Memcached) value(rec *records.Record, size string) error {
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 0 || n > 1<<30 {
-		return fmt.Errorf("a value of %s bytes", size)
+		return fmt.Errorf("invalid value length %q", size)
 	}
 	b := make([]byte, n+2)
 	_, err = io.ReadFull(m.r, b)
@@ -373,8 +390,8 @@ func (m *Memcached) value(rec *records.Record, size string) error {
 	return err
 }
 
-// encodes reports whether a key has to travel in base64.
-func encodes(key []byte) bool {
+// needsBase64 reports whether the text protocol needs a key in base64.
+func needsBase64(key []byte) bool {
 	for _, c := range key {
 		if c <= ' ' || c == 0x7f {
 			return true

@@ -163,7 +163,7 @@ func TestMemcachedWaitsForWhoStores(t *testing.T) {
 				t.Fatalf("key %d: %+v, want expiry %d: %v", i, rec, expiry*1000, err)
 			}
 			if i%30 == 0 {
-				time.Sleep(2 * silence)
+				time.Sleep(2 * replyTimeout)
 			}
 		}
 		if _, err := m.Read(); !errors.Is(err, io.EOF) {

@@ -18,7 +18,7 @@ const (
 	maxPacket     = 1 << 30
 )
 
-// readPacket gets the next key that has no name in the text protocol: it came by this one.
+// readPacket fetches the next key that the text protocol cannot express.
 func (m *Memcached) readPacket() (*records.Record, error) {
 	k := m.now.apart[0]
 	m.now.apart = m.now.apart[1:]
@@ -30,7 +30,7 @@ func (m *Memcached) readPacket() (*records.Record, error) {
 		}
 		m.packets = conn
 	}
-	if err := m.packets.SetDeadline(time.Now().Add(silence)); err != nil {
+	if err := m.packets.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return nil, err
 	}
 	q := make([]byte, packetHead, packetHead+len(k.key))
@@ -42,11 +42,11 @@ func (m *Memcached) readPacket() (*records.Record, error) {
 	}
 	head := q[:packetHead]
 	if _, err := io.ReadFull(m.packets, head); err != nil {
-		return nil, fmt.Errorf("by its binary protocol, in which alone key %q can be named: %w", k.key, err)
+		return nil, fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
 	}
 	extras, status, size := int(head[4]), binary.BigEndian.Uint16(head[6:]), int(binary.BigEndian.Uint32(head[8:]))
 	if head[0] != packetAnswer || size > maxPacket || size < extras {
-		return nil, fmt.Errorf("an answer that was not understood: %x", head)
+		return nil, fmt.Errorf("unexpected response: %x", head)
 	}
 	body := make([]byte, size)
 	if _, err := io.ReadFull(m.packets, body); err != nil {

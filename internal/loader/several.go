@@ -11,30 +11,30 @@ import (
 	"unkai/internal/records"
 )
 
-// takes is what is known of whoever stores the records.
-type takes byte
+// support is what the server can store with one request.
+type support byte
 
 const (
-	unasked takes = iota
+	unprobed support = iota
 	oneValue
 	severalValues
-	givenTerms // and what clients say that they are found by
+	givenTerms // several values and their index terms
 )
 
-// maxSeveral is how long the values of a key may be together to be stored at once.
+// maxSeveral is the maximum total size of the values in one request.
 const maxSeveral = 15 << 20
 
-// takes tells how a record can be stored. Clusters of an earlier release, and memcached, are given the
-// value that get answers, without what it is found by.
-func (l *Loader) takes(r *records.Record) takes {
+// supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
+// without index terms.
+func (l *Loader) supportFor(r *records.Record) support {
 	if len(r.Siblings) == 0 && !terms.IsMarked(r.Value) || len(r.Siblings) > unkai.MaxBeside || r.Size() > maxSeveral {
 		return oneValue
 	}
 	until := time.Now().Add(l.cfg.Patience)
-	for i := 0; l.known == unasked && l.ctx.Err() == nil; i++ {
+	for i := 0; l.known == unprobed && l.ctx.Err() == nil; i++ {
 		conn, err := l.cfg.dial(l.ctx, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
 		if err == nil {
-			l.known, err = askSeveral(conn)
+			l.known, err = probeSupport(conn)
 		}
 		switch {
 		case err == nil:
@@ -50,21 +50,20 @@ func (l *Loader) takes(r *records.Record) takes {
 	return l.known
 }
 
-// askSeveral asks by a request without any value. That is refused by who takes several, and by who
-// does not know the flag V; and if there were one who takes it for something else, nothing would
-// be stored.
-func askSeveral(conn net.Conn) (takes, error) {
-	defer func() { _ = conn.Close() }() // nothing is on its way
-	if err := conn.SetDeadline(time.Now().Add(silence)); err != nil {
-		return unasked, err
+// probeSupport sends a V request without values. Every known server rejects it, each with its own
+// message. The negative TTL keeps any other server from storing it.
+func probeSupport(conn net.Conn) (support, error) {
+	defer func() { _ = conn.Close() }()
+	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
+		return unprobed, err
 	}
 	if _, err := conn.Write([]byte("ms unkai-several-values 0 V ME T-1\r\n\r\n")); err != nil {
-		return unasked, err
+		return unprobed, err
 	}
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	switch {
 	case err != nil:
-		return unasked, err
+		return unprobed, err
 	case strings.HasPrefix(line, "CLIENT_ERROR bad values") && strings.Contains(line, "TERMS"):
 		return givenTerms, nil
 	case strings.HasPrefix(line, "CLIENT_ERROR bad values"):

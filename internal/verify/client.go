@@ -29,20 +29,18 @@ func (c *client) close() {
 	}
 }
 
-func (c *client) dial() (conn net.Conn, err error) {
-	d := &net.Dialer{Timeout: c.cfg.Timeout}
-	if c.cfg.TLS != nil {
-		conn, err = tls.DialWithDialer(d, "tcp", c.endpoint, c.cfg.TLS)
-	} else {
-		conn, err = d.Dial("tcp", c.endpoint)
+func (c *client) dial() (net.Conn, error) {
+	dial := func() (net.Conn, error) {
+		d := &net.Dialer{Timeout: c.cfg.Timeout}
+		if c.cfg.TLS != nil {
+			return (&tls.Dialer{NetDialer: d, Config: c.cfg.TLS}).Dial("tcp", c.endpoint)
+		}
+		return d.Dial("tcp", c.endpoint)
 	}
-	if err != nil || c.cfg.Greet == nil {
-		return conn, err
+	if c.cfg.Login == nil {
+		return dial()
 	}
-	if err = c.cfg.Greet(conn); err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
-	return conn, nil
+	return c.cfg.Login(dial)
 }
 
 // do asks for one operation. An answer that did not come leaves it in doubt, unless

@@ -36,9 +36,10 @@ type Config struct {
 	Timeout time.Duration
 	// TLS, if not nil, is how all addresses are talked to.
 	TLS *tls.Config
-	// Greet and Sign, if not nil, say who comes: on a new connection, and by HTTP.
-	Greet func(net.Conn) error
-	Sign  func(*http.Request)
+	// Login, if not nil, opens an authenticated connection with dial.
+	Login func(dial func() (net.Conn, error)) (net.Conn, error)
+	// Sign, if not nil, adds credentials to an HTTP request.
+	Sign func(*http.Request)
 	// Progress, if not nil, is told the counts about once a second.
 	Progress func(Counts)
 }

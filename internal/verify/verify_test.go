@@ -84,14 +84,14 @@ func TestNobodyListensYet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	tries := 0
-	greet := func(net.Conn) error {
+	login := func(dial func() (net.Conn, error)) (net.Conn, error) {
 		if tries++; tries != 3 {
-			return syscall.ECONNREFUSED
+			return nil, syscall.ECONNREFUSED
 		}
 		cancel() // it has begun
-		return nil
+		return dial()
 	}
-	_, err = verify.Run(ctx, verify.Config{Endpoints: []string{l.Addr().String()}, Duration: patience, Clients: 1, Timeout: patience, Greet: greet})
+	_, err = verify.Run(ctx, verify.Config{Endpoints: []string{l.Addr().String()}, Duration: patience, Clients: 1, Timeout: patience, Login: login})
 	if tries < 3 {
 		t.Errorf("it was given up after %d tries: %v", tries, err)
 	}
