@@ -34,6 +34,7 @@ func promise(t *testing.T, n *node.Node, w api.NamespaceWish) api.Namespaces {
 // A node that is left alone takes changes of always writable keys, and when the others are back
 // they have them; also one that joins later.
 func TestAlwaysWritable(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{node.Disk} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -84,32 +85,33 @@ func TestAlwaysWritable(t *testing.T) {
 // A cluster that begins with R=W=1 has always writable keys, whatever its nodes are told later,
 // and strong ones where a namespace is. Its status tells them apart.
 func TestAClusterOfAlwaysWritableKeys(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	one := func(c *node.Config) { c.Data, c.Store, c.R, c.W = dir, node.Disk, 1, 1 }
-	stop(t, built(t, one))
-	a := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk })
-	b := member(t, node.Memory, t.TempDir(), a.Peer())
-	c := member(t, node.Memory, t.TempDir(), a.Peer())
-	settled(t, 3, a, b, c)
-	promise(t, a, api.NamespaceWish{Do: "set", Prefix: "stock:", R: 2, W: 2})
-	at := dial(t, b)
-	at.set("stock:1", "three")
-	promise(t, a, api.NamespaceWish{Do: "set", R: 1, W: 2})
-	stop(t, b)
-	stop(t, c)
-	at = dial(t, a)
-	at.set("cart:1", "one")
-	if got := at.get("cart:1"); got != "one" {
-		t.Errorf("with one node left cart:1 is %q", got)
-	}
-	if got := at.line("set stock:1 0 0 3\r\none\r\n"); got == "STORED" {
-		t.Error("a strong key was written by one of three")
-	}
-	s, words := told(t, a, func(s *api.Status) bool { return len(s.Survival.Away) == 2 })
-	contains(t, words, "strong keys of 64 of 64 buckets cannot be written now", "some strong keys are neither written nor read now",
-		"keys outside of namespaces (always writable): are read and written now, and no node may fail; changes survive the loss of any one disk")
-	if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].Survives != 0 || s.Namespaces[1].Survives != -1 {
-		t.Errorf("%+v, %+v", q, s.Namespaces)
-	}
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		one := func(c *node.Config) { c.Data, c.Store, c.R, c.W = dir, node.Disk, 1, 1 }
+		stop(t, built(t, one))
+		a := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk })
+		b := member(t, node.Memory, t.TempDir(), a.Peer())
+		c := member(t, node.Memory, t.TempDir(), a.Peer())
+		settled(t, 3, a, b, c)
+		promise(t, a, api.NamespaceWish{Do: "set", Prefix: "stock:", R: 2, W: 2})
+		at := dial(t, b)
+		at.set("stock:1", "three")
+		promise(t, a, api.NamespaceWish{Do: "set", R: 1, W: 2})
+		stop(t, b)
+		stop(t, c)
+		at = dial(t, a)
+		at.set("cart:1", "one")
+		if got := at.get("cart:1"); got != "one" {
+			t.Errorf("with one node left cart:1 is %q", got)
+		}
+		if got := at.line("set stock:1 0 0 3\r\none\r\n"); got == "STORED" {
+			t.Error("a strong key was written by one of three")
+		}
+		s, words := told(t, a, func(s *api.Status) bool { return len(s.Survival.Away) == 2 })
+		contains(t, words, "strong keys of 64 of 64 buckets cannot be written now", "some strong keys are neither written nor read now",
+			"keys outside of namespaces (always writable): are read and written now, and no node may fail; changes survive the loss of any one disk")
+		if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].Survives != 0 || s.Namespaces[1].Survives != -1 {
+			t.Errorf("%+v, %+v", q, s.Namespaces)
+		}
+	})
 }

@@ -16,7 +16,7 @@ import (
 // free is an address at which nobody listens, and nobody else will.
 func free(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", lasting())
+	l, err := listenTCP(t, lasting())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func free(t *testing.T) string {
 func visited(t testing.TB, n *node.Node) net.Conn {
 	t.Helper()
 	for until := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
-		c, err := net.Dial("tcp", n.Listen().String())
+		c, err := dialTCP(t, n.Listen().String())
 		if err == nil {
 			return c
 		}
@@ -41,7 +41,7 @@ func visited(t testing.TB, n *node.Node) net.Conn {
 // refused reports whether a client finds nobody at an address.
 func refused(t *testing.T, address string) bool {
 	t.Helper()
-	c, err := net.Dial("tcp", address)
+	c, err := dialTCP(t, address)
 	if err == nil {
 		_ = c.Close()
 		return false
@@ -56,7 +56,7 @@ func refused(t *testing.T, address string) bool {
 func asked(t *testing.T, address string, code int, text string) {
 	t.Helper()
 	for until := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
-		got, said, err := readyz(address)
+		got, said, err := readyz(t, address)
 		if err == nil && got == code && strings.Contains(said, text) {
 			return
 		}
@@ -75,7 +75,7 @@ func TestWhoDoesNotServeYetIsNotThere(t *testing.T) {
 	cfg.Listen, cfg.HTTP, cfg.Join = free(t), free(t), []string{first.Peer}
 	started, failed := make(chan *node.Node, 1), make(chan error, 1)
 	go func() {
-		n, err := node.Start(t.Context(), cfg)
+		n, err := startNode(t.Context(), t, cfg)
 		if err != nil {
 			failed <- err
 			return
@@ -86,7 +86,7 @@ func TestWhoDoesNotServeYetIsNotThere(t *testing.T) {
 	if !refused(t, cfg.Listen) {
 		t.Error("it lets clients in")
 	}
-	if l, err := net.Listen("tcp", cfg.Listen); err == nil {
+	if l, err := listenTCP(t, cfg.Listen); err == nil {
 		_ = l.Close()
 		t.Error("another program could take its address")
 	}
@@ -110,7 +110,7 @@ func TestAStartThatIsGivenUp(t *testing.T) {
 	cfg.Listen, cfg.HTTP, cfg.Join = free(t), free(t), []string{free(t)}
 	failed := make(chan error, 1)
 	go func() {
-		_, err := node.Start(ctx, cfg)
+		_, err := startNode(ctx, t, cfg)
 		failed <- err
 	}()
 	asked(t, cfg.HTTP, http.StatusServiceUnavailable, "joining")
@@ -123,7 +123,7 @@ func TestAStartThatIsGivenUp(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatal("it does not end")
 	}
-	l, err := net.Listen("tcp", cfg.Listen)
+	l, err := listenTCP(t, cfg.Listen)
 	if err != nil {
 		t.Fatal(err)
 	}

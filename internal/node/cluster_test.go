@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -41,7 +40,7 @@ func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...st
 	cfg.Log = slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	n, err := node.Start(ctx, cfg)
+	n, err := startNode(ctx, t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +50,7 @@ func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...st
 
 func nodes(t testing.TB, n *node.Node) api.Nodes {
 	t.Helper()
-	resp, err := http.Get("http://" + n.HTTP().String() + "/v1/nodes")
+	resp, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/nodes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +109,7 @@ func dial(t *testing.T, n *node.Node) *client {
 
 func (c *client) line(send string) string {
 	c.t.Helper()
-	defer moves(c.t, send)()
+	defer checkLatency(c.t, send)()
 	if err := c.c.SetDeadline(time.Now().Add(patience)); err != nil {
 		c.t.Fatal(err)
 	}
@@ -242,69 +241,72 @@ func TestAllAddressesChange(t *testing.T) {
 // One that knows nobody's address any more is found by those that are told its own, also when
 // they have long found each other.
 func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
-	t.Parallel()
-	dirs, all := members(t, node.Disk)
-	for _, n := range all {
-		stop(t, n)
-	}
-	late, err := net.Listen("tcp", lasting())
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := late.Addr().String()
-	if err := late.Close(); err != nil {
-		t.Fatal(err)
-	}
-	first := member(t, node.Disk, dirs[0], addr)
-	second := member(t, node.Disk, dirs[1], first.Peer(), addr)
-	dial(t, second).set("before", "it")
-	settled(t, 3, first, second, memberAt(t, addr, topology.NewestLevel, node.Disk, dirs[2]))
+	virtual(t, func(t *testing.T) {
+		dirs, all := members(t, node.Disk)
+		for _, n := range all {
+			stop(t, n)
+		}
+		late, err := listenTCP(t, lasting())
+		if err != nil {
+			t.Fatal(err)
+		}
+		addr := late.Addr().String()
+		if err := late.Close(); err != nil {
+			t.Fatal(err)
+		}
+		first := member(t, node.Disk, dirs[0], addr)
+		second := member(t, node.Disk, dirs[1], first.Peer(), addr)
+		dial(t, second).set("before", "it")
+		settled(t, 3, first, second, memberAt(t, addr, topology.NewestLevel, node.Disk, dirs[2]))
+	})
 }
 
 // A node whose memory was lost comes back as a new incarnation, gets its share
 // again, and then counts for its keys: another one may fail.
 func TestAMemoryNodeComesBackEmpty(t *testing.T) {
-	t.Parallel()
-	dirs, all := members(t, node.Memory)
-	dial(t, all[0]).fill(0, 200)
-	stop(t, all[1])
-	dial(t, all[2]).fill(200, 300)
-	back := member(t, node.Memory, dirs[1], all[0].Peer())
-	seen := settled(t, 3, all[0], back, all[2])
-	reborn := 0
-	for _, m := range seen.Nodes {
-		if m.Incarnation == 2 {
-			reborn++
+	virtual(t, func(t *testing.T) {
+		dirs, all := members(t, node.Memory)
+		dial(t, all[0]).fill(0, 200)
+		stop(t, all[1])
+		dial(t, all[2]).fill(200, 300)
+		back := member(t, node.Memory, dirs[1], all[0].Peer())
+		seen := settled(t, 3, all[0], back, all[2])
+		reborn := 0
+		for _, m := range seen.Nodes {
+			if m.Incarnation == 2 {
+				reborn++
+			}
 		}
-	}
-	if reborn != 1 {
-		t.Errorf("%+v", seen.Nodes)
-	}
-	stop(t, all[2])
-	dial(t, back).check(300)
-	dial(t, all[0]).check(300)
+		if reborn != 1 {
+			t.Errorf("%+v", seen.Nodes)
+		}
+		stop(t, all[2])
+		dial(t, back).check(300)
+		dial(t, all[0]).check(300)
+	})
 }
 
 // A node alone that lost its memory keeps its seat, and makes no cas unique again
 // that it made before.
 func TestUniquesGoOnAfterARestart(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	unique := func() string {
-		n := member(t, node.Memory, dir)
-		line := dial(t, n).line("ms k 1 c\r\nv\r\n")
-		if top := nodes(t, n); top.Nodes[0].Incarnation != 1 {
-			t.Errorf("incarnation %d", top.Nodes[0].Incarnation)
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		unique := func() string {
+			n := member(t, node.Memory, dir)
+			line := dial(t, n).line("ms k 1 c\r\nv\r\n")
+			if top := nodes(t, n); top.Nodes[0].Incarnation != 1 {
+				t.Errorf("incarnation %d", top.Nodes[0].Incarnation)
+			}
+			stop(t, n)
+			return line
 		}
-		stop(t, n)
-		return line
-	}
-	seen := map[string]bool{}
-	for range 3 {
-		u := unique()
-		if seen[u] {
-			t.Errorf("%s was given twice", u)
+		seen := map[string]bool{}
+		for range 3 {
+			u := unique()
+			if seen[u] {
+				t.Errorf("%s was given twice", u)
+			}
+			seen[u] = true
 		}
-		seen[u] = true
-	}
+	})
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +13,7 @@ import (
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/jobs"
+	"unkai/internal/node/listen"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/store"
@@ -121,6 +123,10 @@ type Environment struct {
 	// ids are made of and that decide who waits how long.
 	Network func(self unkai.NodeID) peer.Network
 	Rand    func() uint64
+	// Bind and Dial, if not nil, replace TCP for all ports and for connections to other nodes.
+	// Tests use them to run nodes on an in-memory network.
+	Bind func(address string) (listen.Gate, error)
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // The kinds of store.

@@ -38,6 +38,7 @@ func TestAWriteIsOneSyncForEachReplica(t *testing.T) {
 				if time.Now().After(until) {
 					t.Fatalf("node %d: %s", i, what)
 				}
+				time.Sleep(10 * time.Millisecond)
 			}
 		}
 	}

@@ -63,7 +63,7 @@ func (p *polite) client(i int, all []*node.Node) {
 	var first sync.Once
 	defer first.Do(p.there.Done)
 	for {
-		nc, err := net.Dial("tcp", all[at].Listen().String())
+		nc, err := dialTCP(p.t, all[at].Listen().String())
 		if err != nil { // it has stopped: nothing was asked
 			at = (at + 1) % len(all)
 			continue
@@ -86,14 +86,9 @@ func (p *polite) connection(nc net.Conn, i int, last bool, answered func()) bool
 		leave = nil
 	}
 	for k := 0; ; k++ {
-		// Twice: the time may be up because this process stood still.
-		var looked time.Time
-		for _, d := range []time.Duration{time.Duration(20+i) * time.Millisecond, time.Millisecond} {
-			looked = time.Now()
-			_ = nc.SetReadDeadline(looked.Add(d))
-			if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
-				return true
-			}
+		_ = nc.SetReadDeadline(time.Now().Add(time.Duration(20+i) * time.Millisecond))
+		if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return true
 		}
 		_ = nc.SetReadDeadline(time.Time{})
 		select {
@@ -108,35 +103,22 @@ func (p *polite) connection(nc net.Conn, i int, last bool, answered func()) bool
 		if k%2 == 1 {
 			q, want = "get nothing\r\n", "END\r\n"
 		}
-		before := stood()
 		_, err := nc.Write([]byte(q))
-		late := time.Since(looked) > heldUp
 		line := ""
 		if err == nil {
 			line, err = r.ReadString('\n')
 		}
 		if err != nil {
-			if !late {
-				p.fail("it got no answer: %v", err)
-			}
+			p.fail("it got no answer: %v", err)
 			return true
 		}
-		// A machine that stands still is no fault: some did not answer in time.
-		excused := strings.Contains(line, "in time") || strings.Contains(line, "in doubt") && stood()-before > tardy
-		if line != want && !excused {
+		if line != want {
 			p.fail("%q", line)
 		}
 		p.asked.Add(1)
 		answered()
 	}
 }
-
-// tardy is for how long a machine stands still that makes a write doubtful.
-const tardy = 200 * time.Millisecond
-
-// heldUp is for how long a client may be between looking whether its connection has ended and
-// asking: a node that closes it waits a little longer for a request that is on its way.
-const heldUp = 75 * time.Millisecond
 
 // goodbye is a farewell that is soon over, and long enough to be seen.
 const goodbye = 5 * time.Second
@@ -181,20 +163,22 @@ func gone(t *testing.T, n *node.Node) {
 // Clients that stay at a node which is drained, or replaced, get all their answers: it goes
 // on answering them, and at last closes their connections between requests.
 func TestClientsOfALeaver(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{"detach", "replace"} {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			all := cluster(t, 4, short)
-			p := visit(t, all...)
-			taken(t, p, kind, all[0], all[1], all[2])
-			if kind == "detach" {
-				taken(t, p, kind, all[3], all[1], all[2]) // is waited for as long
-			}
-			p.stop()
-			if n := p.failures.Load(); n > 0 {
-				t.Errorf("%d operations of %d failed", n, p.asked.Load())
-			}
-			dial(t, all[1]).check(300)
+			virtual(t, func(t *testing.T) {
+				all := cluster(t, 4, short)
+				p := visit(t, all...)
+				taken(t, p, kind, all[0], all[1], all[2])
+				if kind == "detach" {
+					taken(t, p, kind, all[3], all[1], all[2]) // is waited for as long
+				}
+				p.stop()
+				if n := p.failures.Load(); n > 0 {
+					t.Errorf("%d operations of %d failed", n, p.asked.Load())
+				}
+				dial(t, all[1]).check(300)
+			})
 		})
 	}
 }
@@ -202,10 +186,10 @@ func TestClientsOfALeaver(t *testing.T) {
 // taken has a node leave, whose clients stay until it has.
 func taken(t *testing.T, p *polite, kind string, leaver, asked, other *node.Node) {
 	t.Helper()
-	began, before := time.Now(), stood()
+	began := time.Now()
 	id := leaving(t, kind, leaver, asked, short)
 	for _, n := range []*node.Node{asked, other} {
-		if waits := awaited(t, n, id, forClients); waits.State != api.JobRunning && stood()-before < goodbye/5 { // else it may have been missed
+		if waits := awaited(t, n, id, forClients); waits.State != api.JobRunning {
 			t.Errorf("it did not wait: %+v", waits)
 		}
 	}
@@ -227,44 +211,47 @@ func taken(t *testing.T, p *polite, kind string, leaver, asked, other *node.Node
 
 // A job that waits for nothing but clients can be cancelled: the node joins again.
 func TestCancelWhileClientsLeave(t *testing.T) {
-	t.Parallel()
-	all := cluster(t, 4, endless)
-	p := visit(t, all...)
-	id := leaving(t, "detach", all[3], all[1], endless)
-	awaited(t, all[1], id, forClients)
-	order(t, all[2], api.Order{Do: "cancel", Job: id})
-	if done := ended(t, all[1], id); done.State != api.JobCancelled {
-		t.Errorf("%+v", done)
-	}
-	p.stop()
-	if n := p.failures.Load(); n > 0 {
-		t.Errorf("%d operations of %d failed", n, p.asked.Load())
-	}
-	settled(t, 4, all...)
-	dial(t, all[3]).check(300)
+	virtual(t, func(t *testing.T) {
+		all := cluster(t, 4, endless)
+		p := visit(t, all...)
+		id := leaving(t, "detach", all[3], all[1], endless)
+		awaited(t, all[1], id, forClients)
+		order(t, all[2], api.Order{Do: "cancel", Job: id})
+		if done := ended(t, all[1], id); done.State != api.JobCancelled {
+			t.Errorf("%+v", done)
+		}
+		p.stop()
+		if n := p.failures.Load(); n > 0 {
+			t.Errorf("%d operations of %d failed", n, p.asked.Load())
+		}
+		settled(t, 4, all...)
+		dial(t, all[3]).check(300)
+	})
 }
 
 // A drained node goes as soon as its clients have left it, or when it is stopped.
 func TestADrainedNodeNeedNotWait(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"its clients leave", "it is stopped"} {
 		t.Run(how, func(t *testing.T) {
-			t.Parallel()
-			all := cluster(t, 4, endless)
-			p := visit(t, all...)
-			id := leaving(t, "detach", all[3], all[1], endless)
-			awaited(t, all[1], id, forClients)
-			if how == "it is stopped" {
-				stop(t, all[3])
-			} else {
-				close(p.leave)
-			}
-			if done := ended(t, all[1], id); done.State != api.JobDone {
-				t.Errorf("%+v", done)
-			}
-			if how != "it is stopped" {
-				gone(t, all[3])
-			}
-			p.stop()
+			virtual(t, func(t *testing.T) {
+				all := cluster(t, 4, endless)
+				p := visit(t, all...)
+				id := leaving(t, "detach", all[3], all[1], endless)
+				awaited(t, all[1], id, forClients)
+				if how == "it is stopped" {
+					stop(t, all[3])
+				} else {
+					close(p.leave)
+				}
+				if done := ended(t, all[1], id); done.State != api.JobDone {
+					t.Errorf("%+v", done)
+				}
+				if how != "it is stopped" {
+					gone(t, all[3])
+				}
+				p.stop()
+			})
 		})
 	}
 }

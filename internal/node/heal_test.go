@@ -11,46 +11,48 @@ import (
 // A node has lost its memory, and its attachment was cancelled: the others take what
 // it held, without being asked, if they are enough.
 func TestGapsAreFilled(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	all := cluster(t, 4, plain)
-	lost := built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
-	settled(t, 5, append(all, lost)...)
-	throttle(t, all[0], 1)
-	stop(t, lost)
-	built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
-	until := time.Now().Add(patience)
-	wait := func(what string, done func() bool) {
-		t.Helper()
-		for !done() {
-			if time.Now().After(until) {
-				t.Fatalf("%s: %+v", what, nodes(t, all[0]))
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		all := cluster(t, 4, plain)
+		lost := built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
+		settled(t, 5, append(all, lost)...)
+		throttle(t, all[0], 1)
+		stop(t, lost)
+		built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
+		until := time.Now().Add(patience)
+		wait := func(what string, done func() bool) {
+			t.Helper()
+			for !done() {
+				if time.Now().After(until) {
+					t.Fatalf("%s: %+v", what, nodes(t, all[0]))
+				}
+				time.Sleep(20 * time.Millisecond)
 			}
-			time.Sleep(20 * time.Millisecond)
 		}
-	}
-	wait("it is not attached", func() bool { return nodes(t, all[0]).Job != nil })
-	order(t, all[0], api.Order{Do: "cancel"})
-	throttle(t, all[0], 0)
-	wait("the gaps are not filled", func() bool {
-		j := jobs(t, all[0]).Ended
-		return j[len(j)-1].Kind == "rebalance" && j[len(j)-1].Auto
+		wait("it is not attached", func() bool { return nodes(t, all[0]).Job != nil })
+		order(t, all[0], api.Order{Do: "cancel"})
+		throttle(t, all[0], 0)
+		wait("the gaps are not filled", func() bool {
+			j := jobs(t, all[0]).Ended
+			return j[len(j)-1].Kind == "rebalance" && j[len(j)-1].Auto
+		})
+		// With a gap and one more replica away a key could not be read. The node that came back
+		// may have a share by now: some buckets may have been switched before the job ended.
+		stop(t, all[3])
+		dial(t, all[0]).check(300)
 	})
-	// With a gap and one more replica away a key could not be read. The node that came back
-	// may have a share by now: some buckets may have been switched before the job ended.
-	stop(t, all[3])
-	dial(t, all[0]).check(300)
 }
 
 // One of two nodes loses its memory: the other goes on, and shares with it again.
 func TestOneOfTwoLosesItsMemory(t *testing.T) {
-	t.Parallel()
-	var dirs []string
-	all := cluster(t, 2, func(c *node.Config) { dirs = append(dirs, c.Data) })
-	stop(t, all[1])
-	back := built(t, func(c *node.Config) { c.Data = dirs[1] }, all[0].Peer())
-	settled(t, 2, all[0], back)
-	for _, n := range []*node.Node{all[0], back} {
-		dial(t, n).check(300)
-	}
+	virtual(t, func(t *testing.T) {
+		var dirs []string
+		all := cluster(t, 2, func(c *node.Config) { dirs = append(dirs, c.Data) })
+		stop(t, all[1])
+		back := built(t, func(c *node.Config) { c.Data = dirs[1] }, all[0].Peer())
+		settled(t, 2, all[0], back)
+		for _, n := range []*node.Node{all[0], back} {
+			dial(t, n).check(300)
+		}
+	})
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/auth"
 	"unkai/internal/node"
 )
 
@@ -37,53 +36,53 @@ func asUser[T any](t *testing.T, n *node.Node, path, login string, meanwhile fun
 // A key is hot for the whole cluster, whichever node is asked for it; who may not read it sees how
 // hot it is, and where.
 func TestHotKeysAndFailures(t *testing.T) {
-	defer func(cost int) { auth.Cost = cost }(auth.Cost)
-	auth.Cost = 4
-	all := cluster(t, 2, plain)
-	first, second := dial(t, all[0]), dial(t, all[1])
-	read := func() {
-		for range 10 {
-			first.line("mg cart:7 s\r\n")
-			second.line("mg stock:7 s\r\n")
-		}
-	}
-	for _, u := range []api.UserWish{
-		{Do: "add", Name: "all", Can: []string{"read", "monitor"}, Password: "x"},
-		{Do: "add", Name: "cart", Can: []string{"read", "monitor"}, Prefixes: []string{"cart:"}, Password: "x"},
-		{Do: "add", Name: "none", Can: []string{"operate"}, Password: "x"},
-	} {
-		if _, err := all[0].Operator().ChangeUsers(t.Context(), u); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for login, sees := range map[string][]string{"all:x": {"cart:7", "stock:7"}, "cart:x": {"", "cart:7"}, "none:x": {"", ""}} {
-		asUser(t, all[0], "/v1/hot", login, read, func(got *api.HotKeys) bool {
-			var keys []string
-			for _, k := range got.Keys {
-				if k.Hidden != (k.Key == "") || len(k.Replicas) != 2 || k.Rate <= 0 {
-					t.Errorf("as %s: %+v", login, k)
-				}
-				keys = append(keys, k.Key)
+	virtual(t, func(t *testing.T) {
+		all := cluster(t, 2, plain)
+		first, second := dial(t, all[0]), dial(t, all[1])
+		read := func() {
+			for range 10 {
+				first.line("mg cart:7 s\r\n")
+				second.line("mg stock:7 s\r\n")
 			}
-			slices.Sort(keys)
-			return slices.Equal(keys, sees)
-		})
-	}
-	// What fails at one node is known at the other, and above what time operations are slow.
-	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // it hears of users a little later
-		third := dial(t, all[1])
-		if third.line("set any 0 0 5\r\nall x\r\n") == "STORED" && strings.Contains(third.line("set cart:7 0 0 1\r\nx\r\n"), "may not write") {
-			break
 		}
-		if time.Now().After(until) {
-			t.Fatal("a user who may only read can write")
+		for _, u := range []api.UserWish{
+			{Do: "add", Name: "all", Can: []string{"read", "monitor"}, Password: "x"},
+			{Do: "add", Name: "cart", Can: []string{"read", "monitor"}, Prefixes: []string{"cart:"}, Password: "x"},
+			{Do: "add", Name: "none", Can: []string{"operate"}, Password: "x"},
+		} {
+			if _, err := all[0].Operator().ChangeUsers(t.Context(), u); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	for login, key := range map[string]string{"all:x": "cart:7", "none:x": ""} {
-		asUser(t, all[0], "/v1/slow", login, func() { post(t, all[1], "/v1/slow", api.SlowWish{Above: 0.25}, nil) }, func(got *api.Slow) bool {
-			at := slices.IndexFunc(got.Operations, func(o api.SlowOperation) bool { return strings.Contains(o.Failed, "may not write") })
-			return got.Above == 0.25 && at >= 0 && got.Operations[at].Key == key && got.Operations[at].Node == all[1].ID().String()
-		})
-	}
-	asUser(t, all[0], "/v1/history", "none:x", func() {}, func(got *api.History) bool { return len(got.Nodes) == 2 && got.Silent == nil })
+		for login, sees := range map[string][]string{"all:x": {"cart:7", "stock:7"}, "cart:x": {"", "cart:7"}, "none:x": {"", ""}} {
+			asUser(t, all[0], "/v1/hot", login, read, func(got *api.HotKeys) bool {
+				var keys []string
+				for _, k := range got.Keys {
+					if k.Hidden != (k.Key == "") || len(k.Replicas) != 2 || k.Rate <= 0 {
+						t.Errorf("as %s: %+v", login, k)
+					}
+					keys = append(keys, k.Key)
+				}
+				slices.Sort(keys)
+				return slices.Equal(keys, sees)
+			})
+		}
+		// What fails at one node is known at the other, and above what time operations are slow.
+		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // it hears of users a little later
+			third := dial(t, all[1])
+			if third.line("set any 0 0 5\r\nall x\r\n") == "STORED" && strings.Contains(third.line("set cart:7 0 0 1\r\nx\r\n"), "may not write") {
+				break
+			}
+			if time.Now().After(until) {
+				t.Fatal("a user who may only read can write")
+			}
+		}
+		for login, key := range map[string]string{"all:x": "cart:7", "none:x": ""} {
+			asUser(t, all[0], "/v1/slow", login, func() { post(t, all[1], "/v1/slow", api.SlowWish{Above: 0.25}, nil) }, func(got *api.Slow) bool {
+				at := slices.IndexFunc(got.Operations, func(o api.SlowOperation) bool { return strings.Contains(o.Failed, "may not write") })
+				return got.Above == 0.25 && at >= 0 && got.Operations[at].Key == key && got.Operations[at].Node == all[1].ID().String()
+			})
+		}
+		asUser(t, all[0], "/v1/history", "none:x", func() {}, func(got *api.History) bool { return len(got.Nodes) == 2 && got.Silent == nil })
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -71,7 +70,7 @@ func TestKeysAreListed(t *testing.T) {
 // pageOfKeys is what a node or a gateway answers to GET /v1/keys.
 func pageOfKeys(t *testing.T, n interface{ HTTP() net.Addr }, query string, code int) string {
 	t.Helper()
-	w, err := http.Get("http://" + n.HTTP().String() + "/v1/keys?" + query)
+	w, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/keys?" + query)
 	if err != nil {
 		t.Fatal(err)
 	}

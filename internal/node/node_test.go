@@ -39,7 +39,7 @@ func config(t *testing.T, kind string) node.Config {
 
 func start(t *testing.T, c node.Config) *node.Node {
 	t.Helper()
-	n, err := node.Start(t.Context(), c)
+	n, err := startNode(t.Context(), t, c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func stop(t *testing.T, n *node.Node) {
 // with end.
 func ask(t *testing.T, n *node.Node, requests, end string) string {
 	t.Helper()
-	defer moves(t, requests)()
+	defer checkLatency(t, requests)()
 	c := visited(t, n)
 	defer func() { _ = c.Close() }()
 	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {

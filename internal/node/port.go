@@ -16,7 +16,7 @@ import (
 // that this node is of no cluster yet.
 func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 	cfg := peer.Config{
-		Listener: n.servers.peer, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
+		Listener: n.servers.peer, Dial: n.cfg.Dial, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
 		Cluster: func() uint64 {
 			if m := members.Load(); m != nil {
 				return m.Cluster()

@@ -164,111 +164,114 @@ func TestAnEmptiedDirectoryWhoseClockWasAhead(t *testing.T) {
 
 // Who is left alone waits for nobody, whomever it knew before.
 func TestTheLastMemberStartsAlone(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	first := member(t, node.Disk, dir)
-	other := member(t, node.Disk, t.TempDir(), first.Peer())
-	settled(t, 2, first, other)
-	dial(t, first).fill(0, 50)
-	w := api.Wish{Kind: "detach", Nodes: []string{other.ID().String()}}
-	if code, text := post(t, first, "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w asks for") {
-		t.Fatalf("%d %s", code, text)
-	}
-	var j api.Job
-	w.Force = true
-	if code, text := post(t, first, "/v1/jobs", w, &j); code != http.StatusOK {
-		t.Fatalf("%d %s", code, text)
-	}
-	if done := ended(t, first, j.ID); done.State != api.JobDone {
-		t.Fatalf("%+v", done)
-	}
-	gone := other.Peer()
-	stop(t, other)
-	stop(t, first)
-	first = member(t, node.Disk, dir, gone)
-	c := dial(t, first)
-	c.check(50)
-	c.fill(50, 60)
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		first := member(t, node.Disk, dir)
+		other := member(t, node.Disk, t.TempDir(), first.Peer())
+		settled(t, 2, first, other)
+		dial(t, first).fill(0, 50)
+		w := api.Wish{Kind: "detach", Nodes: []string{other.ID().String()}}
+		if code, text := post(t, first, "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w asks for") {
+			t.Fatalf("%d %s", code, text)
+		}
+		var j api.Job
+		w.Force = true
+		if code, text := post(t, first, "/v1/jobs", w, &j); code != http.StatusOK {
+			t.Fatalf("%d %s", code, text)
+		}
+		if done := ended(t, first, j.ID); done.State != api.JobDone {
+			t.Fatalf("%+v", done)
+		}
+		gone := other.Peer()
+		stop(t, other)
+		stop(t, first)
+		first = member(t, node.Disk, dir, gone)
+		c := dial(t, first)
+		c.check(50)
+		c.fill(50, 60)
+	})
 }
 
 // A node that was removed while it was away has nothing to begin anew, and says so.
 func TestWhoWasRemovedWhileAwayDoesNotWait(t *testing.T) {
-	t.Parallel()
-	all := cluster(t, 3, plain)
-	var cfg node.Config
-	away := built(t, func(c *node.Config) { cfg = *c; manual(&cfg); *c = cfg }, all[0].Peer())
-	stop(t, away)
-	_, j := begin(t, all[0], "detach", away.ID().String())
-	if done := ended(t, all[0], j.ID); done.State != api.JobDone {
-		t.Fatalf("%+v", done)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	if n, err := node.Start(ctx, cfg); !errors.Is(err, topology.ErrRemoved) {
-		t.Errorf("%v, %v", n, err)
-	}
+	virtual(t, func(t *testing.T) {
+		all := cluster(t, 3, plain)
+		var cfg node.Config
+		away := built(t, func(c *node.Config) { cfg = *c; manual(&cfg); *c = cfg }, all[0].Peer())
+		stop(t, away)
+		_, j := begin(t, all[0], "detach", away.ID().String())
+		if done := ended(t, all[0], j.ID); done.State != api.JobDone {
+			t.Fatalf("%+v", done)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		if n, err := startNode(ctx, t, cfg); !errors.Is(err, topology.ErrRemoved) {
+			t.Errorf("%v, %v", n, err)
+		}
+	})
 }
 
 // Who could ask nobody may have an older copy: it answers nobody and decides nothing,
 // not even as the only manager, until another has answered.
 func TestWhoCouldAskNobodyDecidesNothing(t *testing.T) {
-	t.Parallel()
-	dirs := []string{t.TempDir(), t.TempDir()}
-	first := member(t, node.Disk, dirs[0])
-	other := member(t, node.Disk, dirs[1], first.Peer())
-	settled(t, 2, first, other)
-	dial(t, first).fill(0, 20)
-	peer := other.Peer()
-	stop(t, other)
-	stop(t, first)
-	first = member(t, node.Disk, dirs[0], peer)
-	if seen := nodes(t, first).Nodes; !slices.ContainsFunc(seen, func(m api.Node) bool { return strings.Contains(m.Problem, "checking with other nodes") }) {
-		t.Errorf("it does not say that it waits: %+v", seen)
-	}
-	if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, "checking with other nodes") {
-		t.Errorf("it says that it is ready, or not why it is not: %d %s", code, text)
-	}
-	if !refused(t, first.Listen().String()) {
-		t.Error("it lets clients in")
-	}
-	var b unkai.Batch
-	b.Add().Key = []byte("key1")
-	if first.Do(&b); b.Results[0].Status != unkai.Failed || !strings.HasPrefix(b.Results[0].Err.Error(), "this node is checking") {
-		t.Errorf("a read is answered with %+v", b.Results[0])
-	}
-	if err := first.Flush(0); err == nil || !strings.HasPrefix(err.Error(), "this node is checking") {
-		t.Errorf("a flush is answered with %v", err)
-	}
-	if code, text := posted(t, first, "/v1/jobs", api.Wish{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
-		t.Errorf("a job was begun: %s", text)
-	}
-	other = member(t, node.Disk, dirs[1], first.Peer())
-	settled(t, 2, first, other)
-	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		code, text := readiness(t, first)
-		if code == http.StatusOK {
-			break
+	virtual(t, func(t *testing.T) {
+		dirs := []string{t.TempDir(), t.TempDir()}
+		first := member(t, node.Disk, dirs[0])
+		other := member(t, node.Disk, dirs[1], first.Peer())
+		settled(t, 2, first, other)
+		dial(t, first).fill(0, 20)
+		peer := other.Peer()
+		stop(t, other)
+		stop(t, first)
+		first = member(t, node.Disk, dirs[0], peer)
+		if seen := nodes(t, first).Nodes; !slices.ContainsFunc(seen, func(m api.Node) bool { return strings.Contains(m.Problem, "checking with other nodes") }) {
+			t.Errorf("it does not say that it waits: %+v", seen)
 		}
-		if time.Now().After(until) {
-			t.Fatalf("another has answered: %d %s", code, text)
+		if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, "checking with other nodes") {
+			t.Errorf("it says that it is ready, or not why it is not: %d %s", code, text)
 		}
-	}
-	dial(t, first).check(20)
-	dial(t, other).check(20)
+		if !refused(t, first.Listen().String()) {
+			t.Error("it lets clients in")
+		}
+		var b unkai.Batch
+		b.Add().Key = []byte("key1")
+		if first.Do(&b); b.Results[0].Status != unkai.Failed || !strings.HasPrefix(b.Results[0].Err.Error(), "this node is checking") {
+			t.Errorf("a read is answered with %+v", b.Results[0])
+		}
+		if err := first.Flush(0); err == nil || !strings.HasPrefix(err.Error(), "this node is checking") {
+			t.Errorf("a flush is answered with %v", err)
+		}
+		if code, text := posted(t, first, "/v1/jobs", api.Wish{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
+			t.Errorf("a job was begun: %s", text)
+		}
+		other = member(t, node.Disk, dirs[1], first.Peer())
+		settled(t, 2, first, other)
+		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+			code, text := readiness(t, first)
+			if code == http.StatusOK {
+				break
+			}
+			if time.Now().After(until) {
+				t.Fatalf("another has answered: %d %s", code, text)
+			}
+		}
+		dial(t, first).check(20)
+		dial(t, other).check(20)
+	})
 }
 
 // readiness is what a node says when it is asked whether clients should be sent to it.
 func readiness(t *testing.T, n *node.Node) (int, string) {
 	t.Helper()
-	code, text, err := readyz(n.HTTP().String())
+	code, text, err := readyz(t, n.HTTP().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return code, text
 }
 
-func readyz(address string) (int, string, error) {
-	resp, err := http.Get("http://" + address + "/readyz")
+func readyz(t *testing.T, address string) (int, string, error) {
+	resp, err := httpClient(t).Get("http://" + address + "/readyz")
 	if err != nil {
 		return 0, "", err
 	}
@@ -316,34 +319,35 @@ func TestAnIncarnationEndsLate(t *testing.T) {
 	t.Parallel()
 	for _, away := range []bool{false, true} {
 		t.Run(fmt.Sprintf("away=%v", away), func(t *testing.T) {
-			t.Parallel()
-			all, dir := three(t)
-			c := dial(t, all[0])
-			c.fill(0, 200)
-			c.set("key300", "old")
-			if away {
-				stop(t, all[2])
-			}
-			id := all[2].ID()
-			if err := all[0].Change(t.Context(), func(top *topology.Topology) (topology.Topology, error) { return top.Reborn(id) }); err != nil {
-				t.Fatal(err)
-			}
-			dial(t, all[1]).fill(200, 300)
-			if got := c.line("delete key300\r\n"); got != "DELETED" {
-				t.Fatal(got)
-			}
-			if away {
-				all[2] = member(t, node.Disk, dir, all[0].Peer())
-			}
-			if i := incarnation(t, settled(t, 3, all...), all[2]); i != 2 {
-				t.Errorf("incarnation %d", i)
-			}
-			stop(t, all[1])
-			c = dial(t, all[2])
-			c.check(300)
-			if got := c.get("key300"); got != "" {
-				t.Errorf("what was deleted is back: %q", got)
-			}
+			virtual(t, func(t *testing.T) {
+				all, dir := three(t)
+				c := dial(t, all[0])
+				c.fill(0, 200)
+				c.set("key300", "old")
+				if away {
+					stop(t, all[2])
+				}
+				id := all[2].ID()
+				if err := all[0].Change(t.Context(), func(top *topology.Topology) (topology.Topology, error) { return top.Reborn(id) }); err != nil {
+					t.Fatal(err)
+				}
+				dial(t, all[1]).fill(200, 300)
+				if got := c.line("delete key300\r\n"); got != "DELETED" {
+					t.Fatal(got)
+				}
+				if away {
+					all[2] = member(t, node.Disk, dir, all[0].Peer())
+				}
+				if i := incarnation(t, settled(t, 3, all...), all[2]); i != 2 {
+					t.Errorf("incarnation %d", i)
+				}
+				stop(t, all[1])
+				c = dial(t, all[2])
+				c.check(300)
+				if got := c.get("key300"); got != "" {
+					t.Errorf("what was deleted is back: %q", got)
+				}
+			})
 		})
 	}
 }

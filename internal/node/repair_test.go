@@ -3,7 +3,6 @@ package node_test
 import (
 	"encoding/json"
 	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -24,7 +23,7 @@ func repaired(t *testing.T, w api.RepairWish, all ...*node.Node) (r api.RepairRu
 			t.Fatalf("it does not end: %+v", r)
 		}
 		time.Sleep(20 * time.Millisecond)
-		resp, err := http.Get("http://" + all[at%len(all)].HTTP().String() + "/v1/repair?id=" + id)
+		resp, err := httpClient(t).Get("http://" + all[at%len(all)].HTTP().String() + "/v1/repair?id=" + id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,70 +42,72 @@ func repaired(t *testing.T, w api.RepairWish, all ...*node.Node) (r api.RepairRu
 
 // Whichever node is asked, the account is that of the whole cluster.
 func TestRepair(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	all := cluster(t, 2, plain)
-	third := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
-	settled(t, 3, append(all, third)...)
-	dial(t, all[0]).fill(0, 300)
-	r := repaired(t, api.RepairWish{}, all[0], all[1], third)
-	if r.Equal != 64 || r.Compared != 64 || r.Progress != 1 || len(r.Silent) != 0 || len(r.Unequal) != 0 {
-		t.Errorf("%+v", r)
-	}
-	one := 63
-	if r = repaired(t, api.RepairWish{Bucket: &one}, all...); r.Buckets != 1 || r.Equal != 1 {
-		t.Errorf("one bucket: %+v", r)
-	}
-	id := idOf(t, third)
-	stop(t, third)
-	for _, n := range all {
-		for nodes(t, n).Survives != 0 {
-			time.Sleep(20 * time.Millisecond)
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		all := cluster(t, 2, plain)
+		third := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
+		settled(t, 3, append(all, third)...)
+		dial(t, all[0]).fill(0, 300)
+		r := repaired(t, api.RepairWish{}, all[0], all[1], third)
+		if r.Equal != 64 || r.Compared != 64 || r.Progress != 1 || len(r.Silent) != 0 || len(r.Unequal) != 0 {
+			t.Errorf("%+v", r)
 		}
-	}
-	r = repaired(t, api.RepairWish{}, all...)
-	if r.Equal != 0 || r.Compared != 64 || len(r.Unequal) != 1 || r.Unequal[0].Buckets != 64 || r.Unequal[0].Why != "node "+id+" is away" ||
-		len(r.Unequal[0].Some) == 0 || len(r.Silent) != 1 || r.Silent[0].Node != id || r.Silent[0].Alive {
-		t.Errorf("while one is away: %+v", r)
-	}
-	dial(t, all[0]).fill(0, 600)
-	third = built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
-	settled(t, 3, append(all, third)...)
-	// It has to be counted first; that is waited for. Those who were asked before it
-	// came back know nothing of this repair.
-	if r = repaired(t, api.RepairWish{}, third, all[0]); r.Equal != 64 {
-		t.Errorf("when it is back: %+v", r)
-	}
+		one := 63
+		if r = repaired(t, api.RepairWish{Bucket: &one}, all...); r.Buckets != 1 || r.Equal != 1 {
+			t.Errorf("one bucket: %+v", r)
+		}
+		id := idOf(t, third)
+		stop(t, third)
+		for _, n := range all {
+			for nodes(t, n).Survives != 0 {
+				time.Sleep(20 * time.Millisecond)
+			}
+		}
+		r = repaired(t, api.RepairWish{}, all...)
+		if r.Equal != 0 || r.Compared != 64 || len(r.Unequal) != 1 || r.Unequal[0].Buckets != 64 || r.Unequal[0].Why != "node "+id+" is away" ||
+			len(r.Unequal[0].Some) == 0 || len(r.Silent) != 1 || r.Silent[0].Node != id || r.Silent[0].Alive {
+			t.Errorf("while one is away: %+v", r)
+		}
+		dial(t, all[0]).fill(0, 600)
+		third = built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
+		settled(t, 3, append(all, third)...)
+		// It has to be counted first; that is waited for. Those who were asked before it
+		// came back know nothing of this repair.
+		if r = repaired(t, api.RepairWish{}, third, all[0]); r.Equal != 64 {
+			t.Errorf("when it is back: %+v", r)
+		}
+	})
 }
 
 func TestRepairThatCannotBe(t *testing.T) {
-	t.Parallel()
-	n := built(t, plain)
-	for _, b := range []int{-1, 64} {
-		if code, text := post(t, n, "/v1/repair", api.RepairWish{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "buckets 0 to 63") {
-			t.Errorf("bucket %d: %d %s", b, code, text)
+	virtual(t, func(t *testing.T) {
+		n := built(t, plain)
+		for _, b := range []int{-1, 64} {
+			if code, text := post(t, n, "/v1/repair", api.RepairWish{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "buckets 0 to 63") {
+				t.Errorf("bucket %d: %d %s", b, code, text)
+			}
 		}
-	}
-	for path, want := range map[string]string{"/v1/repair": `"id": ""`, "/v1/repair?id=xyz": "not the id", "/v1/repair?id=17": "remembers a repair"} {
-		resp, err := http.Get("http://" + n.HTTP().String() + path)
-		if err != nil {
-			t.Fatal(err)
+		for path, want := range map[string]string{"/v1/repair": `"id": ""`, "/v1/repair?id=xyz": "not the id", "/v1/repair?id=17": "remembers a repair"} {
+			resp, err := httpClient(t).Get("http://" + n.HTTP().String() + path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			b, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close() // it was read to its end
+			if err != nil || !strings.Contains(string(b), want) {
+				t.Errorf("%s: %d %s", path, resp.StatusCode, b)
+			}
 		}
-		b, err := io.ReadAll(resp.Body)
-		_ = resp.Body.Close() // it was read to its end
-		if err != nil || !strings.Contains(string(b), want) {
-			t.Errorf("%s: %d %s", path, resp.StatusCode, b)
+		for until := time.Now().Add(patience); time.Now().Before(until); { // some come before the first has ended
+			code, text := post(t, n, "/v1/repair", api.RepairWish{}, nil)
+			if code == 200 {
+				continue
+			}
+			if code != 409 || !strings.Contains(text, "under way") {
+				t.Errorf("%d %s", code, text)
+			}
+			return
 		}
-	}
-	for until := time.Now().Add(patience); time.Now().Before(until); { // some come before the first has ended
-		code, text := post(t, n, "/v1/repair", api.RepairWish{}, nil)
-		if code == 200 {
-			continue
-		}
-		if code != 409 || !strings.Contains(text, "under way") {
-			t.Errorf("%d %s", code, text)
-		}
-		return
-	}
-	t.Error("any number of repairs is taken")
+		t.Error("any number of repairs is taken")
+	})
 }

@@ -11,17 +11,18 @@ import (
 // What an operator has said about replicas while there was one node holds when that restarts with
 // the settings that it began with.
 func TestReplicasOutliveARestart(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	one := func(c *node.Config) { c.Data, c.N, c.R, c.W = dir, 1, 1, 1 }
-	a, three := built(t, one), api.Wish{Kind: "replicas", Replicas: 3}
-	j, err := a.Operator().Begin(t.Context(), three)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended(t, a, j.ID)
-	stop(t, a)
-	if plan, err := built(t, one).Operator().Plan(t.Context(), three); err != nil || !strings.Contains(plan.Already, "3 replicas already") {
-		t.Errorf("after the restart they are to be chosen again: %+v, %v", plan, err)
-	}
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		one := func(c *node.Config) { c.Data, c.N, c.R, c.W = dir, 1, 1, 1 }
+		a, three := built(t, one), api.Wish{Kind: "replicas", Replicas: 3}
+		j, err := a.Operator().Begin(t.Context(), three)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended(t, a, j.ID)
+		stop(t, a)
+		if plan, err := built(t, one).Operator().Plan(t.Context(), three); err != nil || !strings.Contains(plan.Already, "3 replicas already") {
+			t.Errorf("after the restart they are to be chosen again: %+v, %v", plan, err)
+		}
+	})
 }

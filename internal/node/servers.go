@@ -17,7 +17,7 @@ import (
 
 // servers are those for clients and operators, and the addresses at which they listen.
 type servers struct {
-	listen, http, peer *listen.Listener // nil: nowhere
+	listen, http, peer listen.Gate // nil: nowhere
 	guard              *auth.Guard
 	certs              *certs.Store // nil: there are none
 	memcache           *memcache.Server
@@ -39,22 +39,34 @@ const spoken = "1.6.18-unkai-"
 func (n *Node) take() (err error) {
 	s := &n.servers
 	if n.cfg.Listen != "" {
-		if s.listen, err = listen.At(n.cfg.Listen); err != nil {
+		if s.listen, err = n.bind(n.cfg.Listen); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
 		s.listen.Refuse()
 	}
 	if n.cfg.HTTP != "" {
-		if s.http, err = listen.At(n.cfg.HTTP); err != nil {
+		if s.http, err = n.bind(n.cfg.HTTP); err != nil {
 			return fmt.Errorf("listen for administration: %w; choose another address with --http, or --http off", err)
 		}
 	}
 	if n.cfg.Network == nil {
-		if s.peer, err = listen.At(n.cfg.Peer); err != nil {
+		if s.peer, err = n.bind(n.cfg.Peer); err != nil {
 			return fmt.Errorf("listen for other nodes: %w; choose another address with --peer", err)
 		}
 	}
 	return nil
+}
+
+// bind listens at an address.
+func (n *Node) bind(address string) (listen.Gate, error) {
+	if n.cfg.Bind != nil {
+		return n.cfg.Bind(address)
+	}
+	l, err := listen.At(address)
+	if err != nil {
+		return nil, err // a nil *Listener would not be a nil Gate
+	}
+	return l, nil
 }
 
 // newMemcache makes the server for memcached clients; nil: there are to be none.
@@ -155,7 +167,7 @@ func (s *servers) closeAdmin() error {
 	return nil
 }
 
-func addrOf(l *listen.Listener) string {
+func addrOf(l listen.Gate) string {
 	if l == nil {
 		return "off"
 	}

@@ -3,7 +3,6 @@ package node_test
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 	"testing"
 
 	"unkai/internal/api"
@@ -14,34 +13,35 @@ import (
 // serves, and they know of its new incarnation, nobody says that the next one may be
 // restarted.
 func TestWhoCameBackEmptyIsNotCounted(t *testing.T) {
-	t.Parallel()
-	dir, at := t.TempDir(), lasting()
-	all := cluster(t, 3, plain)
-	open := func() *node.Node { return built(t, func(c *node.Config) { c.Data, c.Peer = dir, at }, all[0].Peer()) }
-	all = append(all, open())
-	at = all[3].Peer() // where the others look for it
-	settled(t, 4, all...)
-	for range 3 {
-		throttle(t, all[0], 1) // or it could have its share again before the last look
-		stop(t, all[3])
-		told(t, all[0], func(s *api.Status) bool { return !s.Survival.Restart })
-		looking, enough := context.WithCancel(t.Context())
-		hasty := make(chan *api.Survival, 1)
-		go func() { hasty <- promised(looking, all[0]) }()
-		all[3] = open()
-		enough()
-		if s := <-hasty; s != nil {
-			t.Fatalf("a node has lost all it held, and the next may be restarted: %+v", s)
-		}
-		throttle(t, all[0], 0)
+	virtual(t, func(t *testing.T) {
+		dir, at := t.TempDir(), lasting()
+		all := cluster(t, 3, plain)
+		open := func() *node.Node { return built(t, func(c *node.Config) { c.Data, c.Peer = dir, at }, all[0].Peer()) }
+		all = append(all, open())
+		at = all[3].Peer() // where the others look for it
 		settled(t, 4, all...)
-	}
+		for range 3 {
+			throttle(t, all[0], 1) // or it could have its share again before the last look
+			stop(t, all[3])
+			told(t, all[0], func(s *api.Status) bool { return !s.Survival.Restart })
+			looking, enough := context.WithCancel(t.Context())
+			hasty := make(chan *api.Survival, 1)
+			go func() { hasty <- promised(looking, t, all[0]) }()
+			all[3] = open()
+			enough()
+			if s := <-hasty; s != nil {
+				t.Fatalf("a node has lost all it held, and the next may be restarted: %+v", s)
+			}
+			throttle(t, all[0], 0)
+			settled(t, 4, all...)
+		}
+	})
 }
 
 // promised looks, until ctx ends, whether a node says that any one may be restarted.
-func promised(ctx context.Context, n *node.Node) *api.Survival {
+func promised(ctx context.Context, t *testing.T, n *node.Node) *api.Survival {
 	for ctx.Err() == nil {
-		answer, err := http.Get("http://" + n.HTTP().String() + "/v1/status")
+		answer, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/status")
 		if err != nil {
 			continue
 		}
@@ -57,22 +57,16 @@ func promised(ctx context.Context, n *node.Node) *api.Survival {
 
 // Whoever flushes everything tells the others of that, and of nothing that is not so.
 func TestAFlushKeepsNobodyAway(t *testing.T) {
-	t.Parallel()
-	all := cluster(t, 3, plain)
-	// While the machine stands still nodes may take each other for dead: then it is tried again.
-	for judged, tries := 0, 0; judged < 5 && tries < 50; tries++ {
-		told(t, all[1], func(s *api.Status) bool { return s.Survival.Restart })
-		before := stood()
-		if err := all[0].Flush(0); err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T) {
+		all := cluster(t, 3, plain)
+		for range 5 {
+			told(t, all[1], func(s *api.Status) bool { return s.Survival.Restart })
+			if err := all[0].Flush(0); err != nil {
+				t.Fatal(err)
+			}
+			if s := status(t, all[1]); len(s.Survival.Away) > 0 || !s.Survival.Restart {
+				t.Fatalf("after a flush: %+v", s.Survival)
+			}
 		}
-		s := status(t, all[1])
-		away := len(s.Survival.Away) > 0 || !s.Survival.Restart
-		if away && stood()-before > tardy {
-			continue
-		}
-		if judged++; away {
-			t.Fatalf("after a flush: %+v", s.Survival)
-		}
-	}
+	})
 }

@@ -84,26 +84,22 @@ func (b *busy) stop() {
 // A node that is stopped costs the clients of other nodes nothing: no operation fails, and none
 // is in doubt.
 func TestAStopBreaksNothingOff(t *testing.T) {
-	dir, at := t.TempDir(), lasting()
-	disk := func(c *node.Config) { c.Store, c.Sync = node.Disk, "off" }
-	all := cluster(t, 3, disk)
-	// While the machine stands still nodes may take each other for dead: then it is tried again.
-	for judged, tries := 0, 0; judged < 3 && tries < 12; tries++ {
-		last := built(t, func(c *node.Config) { disk(c); c.Data, c.Peer = dir, at }, all[0].Peer())
-		at = last.Peer() // where the others look for it
-		settled(t, 4, append(all, last)...)
-		before := stood()
-		clients := hurry(t, all...)
-		clients.more(1000)
-		stop(t, last)
-		clients.more(1000)
-		clients.stop()
-		if still := stood() - before; len(clients.failures) > 0 && still > 300*time.Millisecond {
-			t.Logf("the machine stood still for %v, and it is tried again: %q", still, clients.failures)
-			continue
+	virtual(t, func(t *testing.T) {
+		dir, at := t.TempDir(), lasting()
+		disk := func(c *node.Config) { c.Store, c.Sync = node.Disk, "off" }
+		all := cluster(t, 3, disk)
+		for range 3 {
+			last := built(t, func(c *node.Config) { disk(c); c.Data, c.Peer = dir, at }, all[0].Peer())
+			at = last.Peer() // where the others look for it
+			settled(t, 4, append(all, last)...)
+			clients := hurry(t, all...)
+			clients.more(1000)
+			stop(t, last)
+			clients.more(1000)
+			clients.stop()
+			if len(clients.failures) > 0 {
+				t.Fatalf("of %d operations failed %q", clients.asked.Load(), clients.failures)
+			}
 		}
-		if judged++; len(clients.failures) > 0 {
-			t.Fatalf("of %d operations failed %q", clients.asked.Load(), clients.failures)
-		}
-	}
+	})
 }

@@ -17,13 +17,15 @@ import (
 	"unkai/internal/node"
 )
 
+// The default cost of hashing a password would dominate the time of these tests.
+func init() { auth.Cost = 4 }
+
 // taking is a request of the table in docs/SECURITY.md, and what it takes.
 type taking struct{ request, takes string }
 
 // What each command and route takes is as docs/SECURITY.md has it, by each way in.
 func TestWhoMayDoWhat(t *testing.T) {
-	defer func(cost int) { auth.Cost = cost }(auth.Cost)
-	auth.Cost = 4
+	t.Parallel()
 	table := accessTable(t)
 	pair, files := certificates(t)
 	client := &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true} // of whom it asks, not who it is

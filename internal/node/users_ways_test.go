@@ -151,7 +151,7 @@ func do(t *testing.T, n *node.Node, method, path, authorization string, by *tls.
 	if method == http.MethodPost {
 		body = strings.NewReader("{}")
 	}
-	scheme, asks := "http://", http.DefaultClient
+	scheme, asks := "http://", httpClient(t)
 	if by != nil {
 		scheme, asks = "https://", &http.Client{Transport: &http.Transport{TLSClientConfig: by, DisableKeepAlives: true}}
 	}
