@@ -1,6 +1,6 @@
 // Package gossip is how members of a large cluster know who is there, at a cost that does not grow
 // with their number: each watches a few others, and only news travels. It is a step function: time,
-// in milliseconds, and chance are given to it. See docs/decisions/0039.
+// in milliseconds, and chance are given to it. See docs/decisions/failure-detection.md.
 package gossip
 
 import (

@@ -300,7 +300,7 @@ func (a *acceptor) purge() {
 }
 
 // mayPurge reports whether an acceptor holds a tombstone for which all others make up
-// (docs/decisions/0016).
+// (docs/decisions/deletes-and-expiration.md).
 func (x *explorer) mayPurge(w *world, i int) bool {
 	t := &w.accs[i]
 	if t.Accepted == 0 || t.value != "" {

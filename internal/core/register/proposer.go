@@ -213,7 +213,7 @@ func (p *Proposer) Fate(unique uint64) (Fate, int) {
 //
 // What was chosen comes after what was proposed, or is that, until it is forgotten; and
 // every prepare quorum finds it, or the floor up to which it was forgotten, under later
-// epochs too (docs/decisions/0015). So who finds only what was accepted before it, under
+// epochs too (docs/decisions/bucket-migration.md). So who finds only what was accepted before it, under
 // no later epoch, knows that nothing of it was chosen. Under a later epoch a lower ballot
 // may stand in its place.
 func (p *Proposer) fate() Fate {

@@ -7,7 +7,7 @@ import (
 )
 
 // A bucket moves from one set of replicas to another in these steps: it is queued, copied,
-// switched to the new set, released by the old one, and deleted there (docs/decisions/0015).
+// switched to the new set, released by the old one, and deleted there (docs/decisions/bucket-migration.md).
 
 // Moving is how many buckets are queued, copied or not released yet.
 func (t *Topology) Moving() (n int) {

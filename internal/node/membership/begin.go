@@ -21,7 +21,7 @@ import (
 // With --expect E and the same --join, nodes that find no cluster begin one, together: its first
 // topology is a decree with E votes, of nodes at addresses that --join names. Each vote is on disk
 // before it is given. Any two groups of E have a node in common, as fewer than 2E are named, so
-// there is one first topology. See docs/decisions/0030.
+// there is one first topology. See docs/decisions/topology.md.
 
 const (
 	beginName = "begin"

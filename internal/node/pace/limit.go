@@ -1,6 +1,6 @@
 // Package pace says how fast data may be copied in the background: as fast as it goes
 // while nobody waits, and else so fast that clients hardly notice. See
-// docs/decisions/0021.
+// docs/decisions/pacing.md.
 package pace
 
 import "time"

@@ -17,7 +17,7 @@ import (
 // that nobody counts on this replica, until its bucket is in a later epoch than the one
 // in which the damage was noticed. No promise that was forgotten is of that epoch, and
 // none is given meanwhile; so what is accepted in it may take the place of what was
-// damaged. See docs/decisions/0019.
+// damaged. See docs/decisions/recovery.md.
 type corruptKeys struct {
 	mu       sync.Mutex
 	count    atomic.Int64 // so that nobody else needs the lock

@@ -17,7 +17,7 @@ import (
 )
 
 // sender sends what this node holds of a bucket on its way to the replicas that
-// join it; see docs/decisions/0015.
+// join it; see docs/decisions/bucket-migration.md.
 type sender struct {
 	*Mover
 	b     unkai.Bucket
