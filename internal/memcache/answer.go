@@ -28,6 +28,9 @@ func (c *conn) answer() bool {
 			q := &c.requests[next]
 			last := min(done, q.first+q.ops)
 			for i := max(first, q.first); i < last; i++ {
+				if c.s.detail.enabled.Load() {
+					c.s.detail.record(&c.batch.Ops[i], &c.batch.Results[i])
+				}
 				c.reply(q, i)
 				if c.failed || c.full() && !c.flush() {
 					return false

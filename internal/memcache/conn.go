@@ -50,6 +50,7 @@ const (
 // what is atomic.
 type conn struct {
 	s         *Server
+	id        int64 // in stats conns
 	nc        net.Conn
 	idleSince atomic.Int64 // in nanoseconds since 1970; 0: it is busy
 	leaving   atomic.Bool
@@ -93,8 +94,9 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
-	turn := int(s.total.opened.Load()) % len(s.gatherers)
-	return &conn{s: s, nc: nc, desk: s.desks.Get().(*desk), gatherer: &s.gatherers[turn]}
+	opened := s.total.opened.Load()
+	turn := int(opened) % len(s.gatherers)
+	return &conn{s: s, id: opened + 1, nc: nc, desk: s.desks.Get().(*desk), gatherer: &s.gatherers[turn]}
 }
 
 func (c *conn) serve() {

@@ -27,43 +27,60 @@ func (c *conn) crawl(rest []byte) func() {
 	case class != "all" && class != "hash" && class != "1": // all items say that they are of class 1
 		c.say("BADCLASS invalid class id")
 		return nil
-	case what == "metadump":
-		return func() { c.dump(describeKey, "END") }
 	}
-	return func() { c.dump(getKey, "EN") }
+	line, end := getKey, "EN"
+	if what == "metadump" {
+		line, end = describeKey, "END"
+	}
+	return func() {
+		if err := c.dump(line, end, 0); err != nil {
+			c.line("SERVER_ERROR " + oneLine(err.Error()))
+		}
+	}
 }
 
-// dump writes a line for each key. A list that fails ends with its connection: nobody shall take it
-// for a whole one.
-func (c *conn) dump(line func(out []byte, one *unkai.Listed) []byte, end string) {
+// dump writes a line for each key that the client can read, up to limit lines unless that is 0.
+// It holds one page of keys at a time. After an error it closes the connection, so that the
+// client cannot take a partial list for a complete one.
+func (c *conn) dump(line func(out []byte, one *unkai.Listed) []byte, end string, limit int) error {
 	prefixes, ok := c.grant.Readable(nil)
 	if !ok {
 		c.line("CLIENT_ERROR " + c.denied("read").Err.Error())
-		return
+		return nil
 	}
-	for q := (unkai.List{Prefixes: prefixes}); ; {
+	written := 0
+	for q := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPage)}); ; {
 		p, err := c.s.cfg.Lister.Page(context.Background(), &q)
 		if err == nil && c.leaving.Load() {
 			err = errShutdown
 		}
 		if err != nil {
-			c.line("SERVER_ERROR " + oneLine(err.Error()))
 			c.quit = true
-			return
+			return err
 		}
 		for i := range p.Keys {
-			c.out = line(c.out, &p.Keys[i])
+			before := len(c.out)
+			if c.out = line(c.out, &p.Keys[i]); len(c.out) > before {
+				written++
+			}
+			if limit > 0 && written == limit {
+				p.Done = true
+				break
+			}
 			if len(c.out) >= flushAt && !c.flush() {
-				return
+				return nil
 			}
 		}
 		if p.Done {
 			c.line(end)
-			return
+			return nil
 		}
 		q.First = p.Next
 	}
 }
+
+// dumpPage is the largest page of keys that dump requests.
+const dumpPage = 10_000
 
 // describeKey is a line of memcached's metadump. When a key was read last is not known here.
 func describeKey(out []byte, one *unkai.Listed) []byte {

@@ -94,26 +94,3 @@ func statusOf(op *unkai.Op, s unkai.Status) status {
 	}
 	return valueTooLarge
 }
-
-// packetStats answers the opcode stat: a packet for each figure, and one without a key.
-func (c *conn) packetStats(q *request, section string) {
-	if err := c.mayStats(section); err != nil {
-		c.textPacket(q, internalError, err.Error())
-		return
-	}
-	var stats []Stat
-	if section == "reset" {
-		c.resetStats()
-	} else {
-		var ok bool
-		if stats, ok = c.section(section); !ok {
-			c.textPacket(q, keyNotFound, "")
-			return
-		}
-	}
-	for _, st := range stats {
-		c.header(q, success, 0, len(st.Name), len(st.Name)+len(st.Value), 0)
-		c.out = append(append(c.out, st.Name...), st.Value...)
-	}
-	c.header(q, success, 0, 0, 0, 0)
-}

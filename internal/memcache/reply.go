@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"unkai"
 )
@@ -225,7 +226,7 @@ func (c *conn) giveUp(err error) {
 // oneLine keeps text from ending its line.
 func oneLine(text string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' {
+		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r

@@ -86,7 +86,9 @@ type Server struct {
 	total     counters
 	base      tally // at the last stats reset; under mu
 
-	closings, strangers, crowds, strays notice
+	detail detailStats
+
+	closings, strangers, crowds, strays, dumps notice
 
 	mu      sync.Mutex
 	conns   map[*conn]struct{}

@@ -131,6 +131,9 @@ func (x *Session) Do(op *unkai.Op) unkai.Result {
 	}()
 	<-done
 	res := &x.batch.Results[0]
+	if s.detail.enabled.Load() {
+		s.detail.record(op, res)
+	}
 	x.count(func(t *tally) {
 		t.result(op, res)
 		t[bytesRead] += int64(len(op.Value))

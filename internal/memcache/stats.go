@@ -1,19 +1,33 @@
 package memcache
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"math"
+	"net"
 	"os"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"unkai"
 )
 
-// stats answers the command of that name, by section.
-func (c *conn) stats(section string) {
-	section = strings.Trim(section, " ")
-	name, _, _ := strings.Cut(section, " ")
-	if err := c.mayStats(name); err != nil {
+// maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
+const maxSlabClass = 63
+
+// stats answers the text command "stats".
+func (c *conn) stats(request string) {
+	name, args := splitStats(request)
+	if name == "cachedump" {
+		c.cachedump(args)
+		return
+	}
+	if err := c.checkStats(name, args); err != nil {
 		c.line("CLIENT_ERROR " + err.Error())
 		return
 	}
@@ -23,13 +37,15 @@ func (c *conn) stats(section string) {
 		c.line("RESET")
 		return
 	case "detail":
-		c.line("CLIENT_ERROR usage: stats detail on|off|dump")
-		return
-	case "cachedump":
-		c.line("CLIENT_ERROR stats cachedump not allowed")
-		return
-	case "conns", "extstore":
-		c.line("END")
+		reply, ok := c.detail(args)
+		switch {
+		case !ok:
+			c.line("CLIENT_ERROR usage: stats detail on|off|dump")
+		case reply == nil:
+			c.line("OK")
+		default:
+			c.out = append(c.out, reply...)
+		}
 		return
 	}
 	stats, ok := c.section(name)
@@ -43,25 +59,158 @@ func (c *conn) stats(section string) {
 	c.line("END")
 }
 
+// packetStats answers the binary opcode stat: a packet for each figure, then one without a key.
+func (c *conn) packetStats(q *request, key string) {
+	name, args := splitStats(key)
+	if err := c.checkStats(name, args); err != nil {
+		c.textPacket(q, internalError, err.Error())
+		return
+	}
+	var stats []Stat
+	ok := true
+	switch name {
+	case "reset":
+		c.resetStats()
+	case "detail":
+		var reply []byte
+		if reply, ok = c.detail(args); reply != nil {
+			stats = []Stat{{"detailed", string(reply)}}
+		}
+	default:
+		stats, ok = c.section(name)
+	}
+	if !ok {
+		c.textPacket(q, keyNotFound, "")
+		return
+	}
+	for _, st := range stats {
+		c.header(q, success, 0, len(st.Name), len(st.Name)+len(st.Value), 0)
+		c.out = append(append(c.out, st.Name...), st.Value...)
+	}
+	c.header(q, success, 0, 0, 0, 0)
+}
+
+func splitStats(request string) (section string, args []string) {
+	if words := strings.Fields(request); len(words) > 0 {
+		return words[0], words[1:]
+	}
+	return "", nil
+}
+
+// checkStats returns an error if the client lacks the permission for a stats request.
+func (c *conn) checkStats(section string, args []string) error {
+	if section == "detail" && len(args) > 0 && args[0] != "dump" {
+		section = "reset" // both change the counters that all clients see
+	}
+	return c.mayStats(section)
+}
+
+// detail runs "stats detail". The reply is nil for on and off; ok is false for an invalid request.
+func (c *conn) detail(args []string) (reply []byte, ok bool) {
+	switch {
+	case len(args) == 0:
+		return nil, false
+	case args[0] == "dump":
+		return c.s.detail.dump(c.grant), true
+	case args[0] == "on", args[0] == "off":
+		c.s.detail.enabled.Store(args[0] == "on")
+		return nil, true
+	}
+	return nil, false
+}
+
+// cachedump answers "stats cachedump CLASS LIMIT" with the keys that the client can read.
+func (c *conn) cachedump(args []string) {
+	if len(args) < 2 {
+		c.line("CLIENT_ERROR bad command line")
+		return
+	}
+	class, classErr := strconv.ParseUint(args[0], 10, 32)
+	limit, limitErr := strconv.ParseUint(args[1], 10, 32)
+	switch {
+	case classErr != nil || limitErr != nil:
+		c.line(badFormat)
+	case class > maxSlabClass:
+		c.line("CLIENT_ERROR Illegal slab id")
+	case c.s.cfg.Lister == nil:
+		c.line("CLIENT_ERROR stats cachedump not allowed")
+	case class != 1:
+		c.line("END")
+	default:
+		if err := c.dump(itemLine, "END", int(min(limit, math.MaxInt32))); err != nil {
+			// No error line: libmemcached would take it for the end of a complete list.
+			c.s.dumps.warn(c.s, c.nc, "stats cachedump failed; closing the connection", "err", err)
+		}
+	}
+}
+
+// itemLine appends a line of "stats cachedump". Like memcached, it skips keys that the text
+// protocol cannot carry; lru_crawler metadump lists those too.
+func itemLine(out []byte, one *unkai.Listed) []byte {
+	if !fitsLine(one.Key) {
+		return out
+	}
+	return fmt.Appendf(out, "ITEM %s [%d b; %d s]\r\n", one.Key, one.Size, one.Item.Expiry/1000)
+}
+
 func (c *conn) resetStats() {
 	c.publish()
 	c.s.ResetStats()
+	c.s.detail.reset()
 }
 
-// section gives the figures of a section; false: there is none of that name.
+// section returns the figures of a section, and false if there is no such section.
 func (c *conn) section(name string) (stats []Stat, ok bool) {
 	switch name {
 	case "":
 		c.publish()
 		stats = c.s.general()
-	case "sizes":
+	case "sizes", "sizes_disable":
 		return []Stat{{"sizes_status", "disabled"}}, true
+	case "sizes_enable":
+		return []Stat{{"sizes_status", "error"}, {"sizes_error", "not_supported"}}, true
+	case "conns":
+		return c.s.connStats(), true
+	case "extstore":
+		return nil, true
 	}
 	more, ok := c.s.cfg.Stats(name)
-	return append(stats, more...), ok || name == ""
+	stats = append(stats, more...)
+	if name == "settings" {
+		detail := "no"
+		if c.s.detail.enabled.Load() {
+			detail = "yes"
+		}
+		stats = append(stats, Stat{"stat_key_prefix", prefixDelimiter}, Stat{"detail_enabled", detail})
+	}
+	return stats, ok || name == ""
 }
 
-// general is what the front door knows of the process.
+// connStats lists the open connections, numbered in the order in which they were accepted.
+func (s *Server) connStats() (out []Stat) {
+	s.mu.Lock()
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
+	address := func(a net.Addr) string { return a.Network() + ":" + a.String() }
+	for _, c := range conns {
+		id := strconv.FormatInt(c.id, 10)
+		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{id + ":listen_addr", address(c.nc.LocalAddr())})
+	}
+	return out
+}
+
+// textVersion returns the reply to the text command "version". Most clients read the protocol
+// version from the start of the reply, but the npm module memcached reads it from the end.
+// Other replies stay short, because libmemcached copies them into a buffer of 24 bytes.
+func (s *Server) textVersion() string {
+	if protocol, _, found := strings.Cut(s.cfg.Version, "-"); found {
+		return s.cfg.Version + "-" + protocol
+	}
+	return s.cfg.Version
+}
+
+// general returns the figures of this process.
 func (s *Server) general() []Stat {
 	var out []Stat
 	add := func(name string, value any) { out = append(out, Stat{name, fmt.Sprint(value)}) }
@@ -85,6 +234,7 @@ func (s *Server) general() []Stat {
 	for _, name := range countNames {
 		add(name, st.Commands[name])
 	}
+	add("bytes_write", st.Commands["bytes_written"]) // Kai's name
 	add("threads", runtime.GOMAXPROCS(0))
 	add("accepting_conns", 1)
 	add("listen_disabled_num", 0)

@@ -72,7 +72,7 @@ func (c *conn) command(line []byte, lineLen int) (special func(), complete bool)
 	case "mn":
 		c.say("MN")
 	case "version":
-		c.say("VERSION " + c.s.cfg.Version)
+		c.say("VERSION " + c.s.textVersion())
 	case "verbosity":
 		c.verbosity(rest)
 	case "quit":

@@ -71,7 +71,7 @@ func (n *Node) connect() error {
 	}
 	in := &n.inbound
 	in.followers = follow.NewServer(follow.ServerConfig{
-		Since: m.Since, Places: m.Places, Flush: m.Flush, Run: func() uint64 { return network.Run(n.id) },
+		Since: m.Since, Places: m.Places, Flush: m.Flush, Stats: n.status.ClusterStats, Run: func() uint64 { return network.Run(n.id) },
 		Lister: func() follow.Lister {
 			if !in.open.Load() {
 				return nil

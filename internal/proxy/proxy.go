@@ -95,6 +95,7 @@ func isPath(addr string) bool { return strings.Contains(addr, "/") }
 // Proxy is a running gateway.
 type Proxy struct {
 	cfg      Config
+	id       unkai.NodeID
 	began    time.Time
 	port     *peer.Port
 	follower *follow.Follower
@@ -105,6 +106,8 @@ type Proxy struct {
 	listen   net.Listener
 	http     net.Listener
 	certs    *certs.Store // nil: there are none
+
+	clusterStats *statsCache
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -134,7 +137,7 @@ func Start(ctx context.Context, cfg Config) (*Proxy, error) {
 }
 
 func newProxy(cfg Config) *Proxy {
-	return &Proxy{cfg: cfg, began: time.Now(), done: make(chan struct{}), failed: make(chan error, 1)}
+	return &Proxy{cfg: cfg, began: time.Now(), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
 }
 
 // start opens all. Only then what fails stops the gateway: nothing is closed while it is being
@@ -176,6 +179,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 		return fmt.Errorf("choose an id: %w", err)
 	}
 	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
+	p.id = self
 	var cluster atomic.Pointer[follow.Follower]
 	nodes := peer.Config{
 		Gateway: true, Self: self, Log: p.cfg.Log,
@@ -198,6 +202,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	p.openClients()
 	p.openAdmin()
 	p.running.Go(func() { p.follower.Run(run) })
+	p.running.Go(func() { p.clusterStats.run(run, p.fetchStats) })
 	select {
 	case <-p.follower.Found():
 	case <-ctx.Done():

@@ -72,31 +72,3 @@ func (p *Proxy) snapshot() admin.Snapshot {
 	s.Links = status.Links(top.IDs(), p.port.Alive, func(unkai.NodeID) time.Duration { return 0 }, p.port)
 	return s
 }
-
-// stats is the gateway's part of the memcached command of that name.
-func (p *Proxy) stats(section string) ([]memcache.Stat, bool) {
-	var out status.Figures
-	switch top := p.follower.Topology(); section {
-	case "":
-		o := status.Operations(p.gateway.Load())
-		out.Add("kai_quorum", status.Quorum(top))
-		out.Add("kai_buckets", top.Buckets)
-		out.Add("kai_curr_nodes", len(top.Nodes))
-		out.Add("unkai_epoch", top.Epoch)
-		out.Add("unkai_nodes_away", len(top.Nodes)-p.reached())
-		out.AddRouting(&o)
-	case "settings":
-		out.Add("maxconns", p.cfg.MaxConns)
-		out.Add("item_size_max", p.cfg.MaxValue)
-		out.Add("idle_timeout", int(p.cfg.IdleTimeout.Seconds()))
-		out.Add("inter", p.cfg.Listen)
-		out.Add("evictions", "off")
-		out.Add("cas_enabled", "yes")
-		out.Add("prefix", p.cfg.Prefix)
-		out.Add("request_timeout_ms", p.cfg.RequestTimeout.Milliseconds())
-		out.Add("http", addrOf(p.http))
-	default:
-		return nil, false
-	}
-	return out, true
-}

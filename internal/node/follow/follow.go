@@ -20,6 +20,8 @@ type question struct {
 	// List, if not null, asks for a page of keys instead, or how many there are.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
+	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.
+	Stats bool `json:"stats,omitempty"`
 }
 
 // answer is empty when nothing has changed for long.

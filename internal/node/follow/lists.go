@@ -25,6 +25,7 @@ type Lister interface {
 type found struct {
 	Page  unkai.Page
 	Count unkai.Count
+	Stats []byte
 	// Wrong is why the question cannot be answered by anybody.
 	Wrong string
 }
@@ -52,9 +53,12 @@ func (s *Server) find(_ unkai.NodeID, body []byte) ([]byte, error) {
 	defer cancel()
 	var a found
 	var err error
-	if q.Count {
+	switch {
+	case q.Stats:
+		a.Stats, err = s.cfg.Stats(ctx)
+	case q.Count:
 		a.Count, err = lister.Count(ctx, q.List.Prefixes)
-	} else {
+	default:
 		a.Page, err = lister.Page(ctx, q.List)
 	}
 	switch {
@@ -84,6 +88,13 @@ func (f *Follower) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) 
 func (f *Follower) Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	a, err := f.list(ctx, question{List: &unkai.List{Prefixes: prefixes}, Count: true})
 	return a.Count, err
+}
+
+// Stats returns what ServerConfig.Stats returns on a node. A node of an earlier release returns
+// no statistics, and a count of all keys instead.
+func (f *Follower) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
+	a, err := f.list(ctx, question{List: &unkai.List{}, Count: true, Stats: true})
+	return a.Stats, a.Count, err
 }
 
 // list asks one node after the other until one can say.

@@ -24,6 +24,8 @@ type ServerConfig struct {
 	Flush func(at int64) error
 	// Lister lists keys; nil when that is not possible now.
 	Lister func() Lister
+	// Stats returns the cluster's statistics in a form that gateways decode.
+	Stats func(context.Context) ([]byte, error)
 	// Run is of this process.
 	Run func() uint64
 }

@@ -45,6 +45,7 @@ func NewNodes(m *membership.Membership, self Self) *Nodes {
 	m.Answer("load", func(unkai.NodeID, json.RawMessage) (any, error) { return n.report(), nil })
 	m.Answer("pace", func(unkai.NodeID, json.RawMessage) (any, error) { return n.pace(), nil })
 	m.Answer("settled", n.onSettled)
+	m.Answer("stats", n.onStats)
 	m.Answer("hot", n.onHot)
 	m.Answer("slow", n.onSlow)
 	m.Answer("hour", n.onHour)

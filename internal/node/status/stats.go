@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"runtime"
 
+	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/memcache"
-	"unkai/internal/store"
 )
 
-// Figures are lines of the memcached command stats.
+// Figures are lines of the memcached command "stats".
 type Figures []memcache.Stat
 
 // Add adds a line.
@@ -18,75 +18,117 @@ func (f *Figures) Add(name string, value any) {
 	*f = append(*f, memcache.Stat{Name: name, Value: fmt.Sprint(value)})
 }
 
-// AddRouting adds what became of the operations that a gateway took.
-func (f *Figures) AddRouting(o *api.Operations) {
-	f.Add("unkai_operations_running", o.Running)
-	f.Add("unkai_operations_refused", o.Refused)
-	f.Add("unkai_operations_sent", o.Sent)
-	f.Add("unkai_operations_rerouted", o.Rerouted)
-}
-
-// Quorum is N:R:W as in effect.
-func Quorum(top *topology.Topology) string {
-	n, r, w := top.Quorum()
-	return fmt.Sprintf("%d:%d:%d", n, r, w)
-}
-
-// Stats is the node's part of the memcached command of that name; the rest is that of the
-// server for its clients.
+// Stats returns the node's part of a section of "stats". Package memcache adds the rest.
 func (s *Status) Stats(section string) ([]memcache.Stat, bool) {
 	var out Figures
 	p, top := s.Members.self.Parts(), s.Members.Topology()
-	switch e := p.Engine.Stats(); section {
+	switch store, o := p.storeFigures(), p.operations(); section {
 	case "":
-		s.general(&out, p, &e, top)
+		out.AddStore(&store)
+		survival := s.addHealth(&out, top)
+		out.Add("unkai_nodes_away", len(survival.Away))
+		out.AddProcess(s.Members.self.ID, top, &o)
 	case "settings":
-		out.Add("maxbytes", e.Limit)
+		out.Add("maxbytes", store.Limit)
 		out = append(out, s.Settings...)
 		out.Add("buckets", top.Buckets)
 		out.Add("http", s.Members.self.HTTP)
 	case "items":
-		// One class stands for all: there are no slab classes to tell apart.
-		out.Add("items:1:number", e.Items)
-		out.Add("items:1:mem_requested", e.Bytes)
-		out.Add("items:1:reclaimed", p.Coordinator.Stats().Expired)
-		for _, never := range []string{"evicted", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs"} {
-			out.Add("items:1:"+never, 0)
-		}
+		out.AddItems(&store)
 	case "slabs":
-		out.slabs(&e, p.Clients.Stats().Commands)
+		out.AddSlabs(&store, p.Clients.Stats().Commands)
 	case "cluster":
-		s.cluster(&out, p, top)
+		s.addCluster(&out, top)
+		out.addRole(s.deciding(p, top), &o)
 	case "peers":
-		out.peers(s.links(top))
+		out.AddPeers(s.links(top))
 	default:
 		return nil, false
 	}
 	return out, true
 }
 
-// slabs has not mem_requested: memcached has it among the items, and the exporter for
-// Prometheus fails when it finds both.
-func (f *Figures) slabs(e *store.Stats, commands map[string]int64) {
+// AddStore adds the lines of "stats" about stored data.
+func (f *Figures) AddStore(s *StoreFigures) {
+	f.Add("curr_items", s.Items)
+	f.Add("bytes", s.Bytes)
+	f.Add("limit_maxbytes", s.Limit)
+	f.Add("evictions", 0)
+	f.Add("reclaimed", s.Expired)
+	f.Add("kai_unreconciled", s.Siblings)
+	f.Add("kai_unreconciled_get", s.Siblings)
+	f.Add("unkai_tombstones", s.Tombstones)
+	f.Add("unkai_store_full", flag(s.Full > 0))
+	f.Add("unkai_store_damaged", s.Damaged)
+	f.Add("unkai_damaged_keys", s.DamagedKeys)
+	f.Add("unkai_healed", s.Healed)
+	f.Add("unkai_store_syncs", s.Syncs)
+	f.Add("unkai_rounds_shared", s.Shared)
+	f.Add("unkai_timeouts", s.Timeouts)
+}
+
+// vnodes is how many virtual nodes a node of weight 1 has.
+const vnodes = 128
+
+// AddProcess adds the lines of "stats" that every node and gateway knows locally. Kai's
+// documents and its code name some figures differently, so those appear twice.
+func (f *Figures) AddProcess(self unkai.NodeID, top *topology.Topology, o *api.Operations) {
+	n, r, w := top.Quorum()
+	f.Add("kai_node", self)
+	f.Add("kai_quorum", fmt.Sprintf("%d:%d:%d", n, r, w))
+	f.Add("kai_buckets", top.Buckets)
+	f.Add("kai_number_of_buckets", top.Buckets)
+	f.Add("kai_vnodes", vnodes)
+	f.Add("kai_number_of_virtual_nodes", vnodes)
+	f.Add("kai_curr_nodes", len(top.Nodes))
+	f.Add("unkai_epoch", top.Epoch)
+	f.Add("unkai_operations_running", o.Running)
+	f.Add("unkai_operations_refused", o.Refused)
+	f.Add("unkai_operations_sent", o.Sent)
+	f.Add("unkai_operations_rerouted", o.Rerouted)
+	f.Add("go_goroutines", runtime.NumGoroutine())
+	f.Add("go_version", runtime.Version())
+}
+
+// addHealth adds the lines of "stats" that a gateway copies from a node.
+func (s *Status) addHealth(out *Figures, top *topology.Topology) *api.Survival {
+	survival := api.NewSurvival(top, s.Members.Serves(top), s.Members.Full)
+	out.Add("kai_store", s.Members.self.Store)
+	out.Add("unkai_survives", survival.Worst())
+	out.Add("unkai_unavailable_buckets", survival.Unavailable)
+	out.Add("unkai_moving_buckets", survival.Moving)
+	return survival
+}
+
+// AddItems adds the lines of "stats items". There are no slabs, so class 1 has all items.
+func (f *Figures) AddItems(s *StoreFigures) {
+	f.Add("items:1:number", s.Items)
+	f.Add("items:1:mem_requested", s.Bytes)
+	f.Add("items:1:reclaimed", s.Expired)
+	for _, zero := range []string{"age", "evicted", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs"} {
+		f.Add("items:1:"+zero, 0)
+	}
+}
+
+// AddSlabs adds the lines of "stats slabs". It leaves out mem_requested, because Prometheus'
+// memcached exporter fails when it finds that both here and in "stats items".
+func (f *Figures) AddSlabs(s *StoreFigures, commands map[string]int64) {
 	const page = 1 << 20 // as memcached's
-	chunks := e.Items + e.Tombstones
-	size := max(e.Used/max(chunks, 1), 1)
+	chunks := s.Items + s.Tombstones
+	size := max(s.Used/max(chunks, 1), 1)
 	f.Add("1:chunk_size", size)
 	f.Add("1:chunks_per_page", max(page/size, 1))
-	f.Add("1:total_pages", (e.Used+page-1)/page)
+	f.Add("1:total_pages", (s.Used+page-1)/page)
 	f.Add("1:total_chunks", chunks)
-	f.Add("1:used_chunks", e.Items)
-	f.Add("1:free_chunks", e.Tombstones)
+	f.Add("1:used_chunks", s.Items)
+	f.Add("1:free_chunks", s.Tombstones)
 	f.Add("1:free_chunks_end", 0)
 	for _, name := range []string{"get_hits", "cmd_set", "delete_hits", "incr_hits", "decr_hits", "cas_hits", "cas_badval", "touch_hits"} {
 		f.Add("1:"+name, commands[name])
 	}
 	f.Add("active_slabs", 1)
-	f.Add("total_malloced", e.Used)
+	f.Add("total_malloced", s.Used)
 }
-
-// vnodes is how many virtual nodes a node of weight 1 has.
-const vnodes = 128
 
 func flag(b bool) string {
 	if b {
@@ -95,44 +137,10 @@ func flag(b bool) string {
 	return "0"
 }
 
-func (s *Status) general(out *Figures, p *Parts, e *store.Stats, top *topology.Topology) {
-	c := p.Coordinator.Stats()
-	out.Add("curr_items", e.Items)
-	out.Add("bytes", e.Bytes)
-	out.Add("limit_maxbytes", e.Limit)
-	out.Add("evictions", 0)
-	out.Add("reclaimed", c.Expired)
-	out.Add("kai_node", s.Members.self.ID)
-	out.Add("kai_quorum", Quorum(top))
-	out.Add("kai_buckets", top.Buckets)
-	out.Add("kai_vnodes", vnodes)
-	out.Add("kai_store", s.Members.self.Store)
-	out.Add("kai_curr_nodes", len(top.Nodes))
-	out.Add("kai_unreconciled", p.Always.Stats().Siblings)
-	out.Add("unkai_epoch", top.Epoch)
-	out.Add("unkai_tombstones", e.Tombstones)
-	out.Add("unkai_store_full", flag(e.Full))
-	out.Add("unkai_store_damaged", e.Damaged)
-	out.Add("unkai_damaged_keys", p.Replica.Corrupt())
-	out.Add("unkai_healed", p.Replica.Restored())
-	out.Add("unkai_store_syncs", e.Syncs)
-	out.Add("unkai_rounds_shared", c.Shared)
-	out.Add("unkai_timeouts", c.Timeouts)
-	survival, o := api.NewSurvival(top, s.Members.Serves(top), s.Members.Full), p.operations()
-	out.Add("unkai_nodes_away", len(survival.Away))
-	out.Add("unkai_survives", survival.Worst())
-	out.Add("unkai_unavailable_buckets", survival.Unavailable)
-	out.Add("unkai_moving_buckets", survival.Moving)
-	out.AddRouting(&o)
-	out.Add("go_goroutines", runtime.NumGoroutine())
-	out.Add("go_version", runtime.Version())
-}
-
-// cluster is what the cluster does and survives.
-func (s *Status) cluster(out *Figures, p *Parts, top *topology.Topology) {
-	survival, d, o := api.NewSurvival(top, s.Members.Serves(top), s.Members.Full), s.deciding(p, top), p.operations()
+// addCluster adds the lines of "stats cluster" that describe the whole cluster.
+func (s *Status) addCluster(out *Figures, top *topology.Topology) {
+	survival := api.NewSurvival(top, s.Members.Serves(top), s.Members.Full)
 	out.Add("epoch", top.Epoch)
-	out.Add("epoch_since", d.Since/1000)
 	out.Add("nodes", len(top.Nodes))
 	out.Add("nodes_away", len(survival.Away))
 	out.Add("buckets", survival.Buckets)
@@ -149,12 +157,6 @@ func (s *Status) cluster(out *Figures, p *Parts, top *topology.Topology) {
 	out.Add("managers", len(survival.Managers.Nodes))
 	out.Add("managers_alive", survival.Managers.Alive)
 	out.Add("managers_spare", survival.Managers.Spare)
-	out.Add("manager", flag(d.Manager))
-	out.Add("manager_lead", flag(d.Lead))
-	out.Add("manager_lead_since", d.Leads/1000)
-	out.Add("manager_rounds", d.Rounds)
-	out.Add("topologies", d.Learned)
-	out.Add("moved_keys", o.Moved)
 	out.Add("job", flag(top.Job != nil))
 	if j := top.Job; j != nil {
 		out.Add("job_planned_replicas", j.Planned.Replicas)
@@ -162,12 +164,23 @@ func (s *Status) cluster(out *Figures, p *Parts, top *topology.Topology) {
 		out.Add("job_planned_bytes", j.Planned.Bytes)
 		out.Add("job_moved_bytes", j.Moved.Bytes)
 	}
-	out.Add("rounds_prepared", o.Prepared)
-	out.Add("reads_hedged", o.Hedged)
 }
 
-// peers is how this node is connected to each other one.
-func (f *Figures) peers(links []api.Link) {
+// addRole adds the lines of "stats cluster" that describe this node's work in the cluster.
+func (f *Figures) addRole(d api.Deciding, o *api.Operations) {
+	f.Add("epoch_since", d.Since/1000)
+	f.Add("manager", flag(d.Manager))
+	f.Add("manager_lead", flag(d.Lead))
+	f.Add("manager_lead_since", d.Leads/1000)
+	f.Add("manager_rounds", d.Rounds)
+	f.Add("topologies", d.Learned)
+	f.Add("moved_keys", o.Moved)
+	f.Add("rounds_prepared", o.Prepared)
+	f.Add("reads_hedged", o.Hedged)
+}
+
+// AddPeers adds the lines of "stats peers": the state of the connection to each node.
+func (f *Figures) AddPeers(links []api.Link) {
 	for _, l := range links {
 		row := func(name string, value any) { f.Add(l.Node+":"+name, value) }
 		row("up", flag(l.Up))

@@ -1,0 +1,83 @@
+package memcache
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/access"
+)
+
+const (
+	// prefixDelimiter ends the prefix of a key, as in memcached.
+	prefixDelimiter = ":"
+	// maxDetailPrefixes is how many prefixes are counted. Later ones are ignored until stats reset.
+	maxDetailPrefixes = 4096
+)
+
+type prefixCounts struct{ gets, hits, sets, deletes int64 }
+
+// detailStats counts operations per key prefix while "stats detail on" is in effect.
+type detailStats struct {
+	enabled atomic.Bool
+
+	mu       sync.Mutex
+	prefixes map[string]*prefixCounts
+}
+
+// record counts one operation. The caller checks enabled first.
+func (d *detailStats) record(op *unkai.Op, res *unkai.Result) {
+	prefix, _, found := bytes.Cut(op.Key, []byte(prefixDelimiter))
+	if !found || !fitsLine(prefix) || res.Err != nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n := d.prefixes[string(prefix)]
+	if n == nil {
+		if len(d.prefixes) >= maxDetailPrefixes {
+			return
+		}
+		if d.prefixes == nil {
+			d.prefixes = map[string]*prefixCounts{}
+		}
+		n = new(prefixCounts)
+		d.prefixes[string(prefix)] = n
+	}
+	switch op.Kind {
+	case unkai.Get:
+		n.gets++
+		if res.Status == unkai.OK {
+			n.hits++
+		}
+	case unkai.Delete:
+		n.deletes++
+	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
+		n.sets++
+	}
+}
+
+// dump returns the reply to "stats detail dump", with the prefixes that grant can read.
+func (d *detailStats) dump(grant *access.Grant) (out []byte) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, prefix := range slices.Sorted(maps.Keys(d.prefixes)) {
+		if n := d.prefixes[prefix]; grant == nil || grant.Key(access.Read, []byte(prefix+prefixDelimiter)) {
+			out = fmt.Appendf(out, "PREFIX %s get %d hit %d set %d del %d\r\n", prefix, n.gets, n.hits, n.sets, n.deletes)
+		}
+	}
+	return append(out, "END\r\n"...)
+}
+
+func (d *detailStats) reset() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.prefixes = nil
+}
+
+// fitsLine reports whether a key can be one token of a reply line.
+func fitsLine(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }

@@ -1,0 +1,107 @@
+package memcache
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/access"
+)
+
+func TestCachedump(t *testing.T) {
+	all := &catalogue{keys: []string{"cart:7", "with space", "line\r\nEND", "b"}}
+	c := open(t, func(c *Config) { c.Lister = all }).dial(t)
+	for request, want := range map[string]string{
+		"1 0":  "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
+		"1  2": "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
+		"1 1":  "ITEM cart:7 [3 b; 0 s]\r\nEND",
+		"0 0":  "END",
+		"63 0": "END",
+		"64 0": "CLIENT_ERROR Illegal slab id",
+		"1":    "CLIENT_ERROR bad command line",
+		"x 1":  "CLIENT_ERROR bad command line format",
+	} {
+		c.send("stats cachedump " + request + "\r\nmn\r\n")
+		c.want(want + "\r\nMN\r\n")
+	}
+	all.fail = "b"
+	c.send("stats cachedump 1 0\r\nmn\r\n")
+	c.wantEnd("ITEM cart:7 [3 b; 0 s]\r\n")
+}
+
+func TestStatsRespectPermissions(t *testing.T) {
+	h, p := guarded(t, func(c *Config) { c.Lister = &catalogue{keys: []string{"cart:7", "stock:1"}} })
+	p.user("watch", "word", access.Monitor)
+	as := func(name, password string) *client {
+		c := h.dial(t)
+		c.send(login(name, password))
+		c.want("STORED\r\n")
+		return c
+	}
+	ops, app, watch := as("ops", "secret"), as("app", "word"), as("watch", "word")
+	ops.send("stats detail on\r\nget stock:1\r\n")
+	ops.want("OK\r\nEND\r\n")
+	app.send("stats cachedump 1 0\r\nstats conns\r\n")
+	app.want("ITEM cart:7 [3 b; 0 s]\r\nEND\r\nCLIENT_ERROR user app may not monitor\r\n")
+	watch.send("stats cachedump 1 0\r\nstats detail off\r\nstats detail dump\r\n")
+	watch.want("CLIENT_ERROR user watch may not read\r\nCLIENT_ERROR user watch may not operate\r\nEND\r\n")
+}
+
+// The replies are those of memcached 1.6.18 to the same requests.
+func TestStatsDetail(t *testing.T) {
+	c := open(t, nil).dial(t)
+	c.send("get early:1\r\nstats detail on\r\nset a:b 0 0 1\r\nx\r\nget a:b a:z c\r\ndelete a:q\r\nstats detail off\r\nget a:b\r\nstats detail dump\r\n")
+	c.want("END\r\nOK\r\nSTORED\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nNOT_FOUND\r\nOK\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nPREFIX a get 2 hit 1 set 1 del 1\r\nEND\r\n")
+	c.send("stats reset\r\nstats detail dump\r\nstats detail\r\nstats detail x\r\n")
+	c.want("RESET\r\nEND\r\n" + strings.Repeat("CLIENT_ERROR usage: stats detail on|off|dump\r\n", 2))
+}
+
+func TestStatsDetailIsBounded(t *testing.T) {
+	var d detailStats
+	for i := range maxDetailPrefixes + 10 {
+		d.record(&unkai.Op{Key: fmt.Appendf(nil, "%d:k", i)}, &unkai.Result{})
+	}
+	if len(d.prefixes) != maxDetailPrefixes {
+		t.Errorf("%d prefixes are counted", len(d.prefixes))
+	}
+}
+
+func TestStatsSizesAndConns(t *testing.T) {
+	h := open(t, nil)
+	c := h.dial(t)
+	c.send("stats sizes_enable\r\nstats sizes_disable\r\nstats conns\r\n")
+	c.want("STAT sizes_status error\r\nSTAT sizes_error not_supported\r\nEND\r\nSTAT sizes_status disabled\r\nEND\r\n" +
+		"STAT 1:addr tcp:" + c.LocalAddr().String() + "\r\nSTAT 1:listen_addr tcp:" + h.addr + "\r\nEND\r\n")
+}
+
+func TestBinaryStatsDetail(t *testing.T) {
+	c := open(t, nil).dial(t)
+	for _, step := range [][2]string{{"detail on", ""}, {"detail dump", "detailedEND\r\n"}, {"detail off", ""}, {"sizes_disable", "sizes_statusdisabled"}} {
+		header := make([]byte, headerLen)
+		header[0], header[1], header[3], header[11] = requestMagic, opStat, byte(len(step[0])), byte(len(step[0]))
+		c.send(string(header) + step[0])
+		got := ""
+		for last := false; !last; {
+			if _, err := io.ReadFull(c, header); err != nil || header[7] != 0 {
+				t.Fatalf("%s: status %d, %v", step[0], header[7], err)
+			}
+			body := make([]byte, binary.BigEndian.Uint32(header[8:]))
+			if _, err := io.ReadFull(c, body); err != nil {
+				t.Fatal(err)
+			}
+			got, last = got+string(body), len(body) == 0
+		}
+		if got != step[1] {
+			t.Errorf("%s: got %q, want %q", step[0], got, step[1])
+		}
+	}
+}
+
+func TestVersionStartsAndEndsWithProtocolVersion(t *testing.T) {
+	c := open(t, func(c *Config) { c.Version = "1.6.18-unkai-0.2.0" }).dial(t)
+	c.send("version\r\n")
+	c.want("VERSION 1.6.18-unkai-0.2.0-1.6.18\r\n")
+}

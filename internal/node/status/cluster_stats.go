@@ -1,0 +1,127 @@
+package status
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// StoreFigures are the figures behind "stats", of one node or of the whole cluster.
+type StoreFigures struct {
+	// In a cluster these count each key once, not once per replica.
+	Items      int64 `json:"items"`
+	Tombstones int64 `json:"tombstones"`
+	Bytes      int64 `json:"bytes"`
+	Used       int64 `json:"used"`
+	Limit      int64 `json:"limit"` // 0: none
+
+	// In a cluster these are sums over the nodes that responded.
+	Full        int64 `json:"full"` // stores
+	Damaged     int64 `json:"damaged"`
+	DamagedKeys int64 `json:"damaged_keys"`
+	Healed      int64 `json:"healed"`
+	Syncs       int64 `json:"syncs"`
+	Expired     int64 `json:"expired"`
+	Shared      int64 `json:"shared"`
+	Timeouts    int64 `json:"timeouts"`
+	Siblings    int64 `json:"siblings"`
+}
+
+// ClusterStats is what a gateway needs from a node to answer "stats".
+type ClusterStats struct {
+	Total StoreFigures `json:"total"`
+	// General and Cluster are lines of "stats" and "stats cluster" that hold for the whole cluster.
+	General Figures `json:"general"`
+	Cluster Figures `json:"cluster"`
+}
+
+func (p *Parts) storeFigures() StoreFigures {
+	e, c := p.Engine.Stats(), p.Coordinator.Stats()
+	f := StoreFigures{
+		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.Used, Limit: e.Limit,
+		Damaged: e.Damaged, DamagedKeys: int64(p.Replica.Corrupt()), Healed: p.Replica.Restored(), Syncs: e.Syncs,
+		Expired: c.Expired, Shared: c.Shared, Timeouts: c.Timeouts, Siblings: p.Always.Stats().Siblings,
+	}
+	if e.Full {
+		f.Full = 1
+	}
+	return f
+}
+
+var errNotServing = errors.New("this node is starting or stopping")
+
+func (n *Nodes) onStats(unkai.NodeID, json.RawMessage) (any, error) {
+	p := n.self.serving()
+	if p == nil {
+		return nil, errNotServing
+	}
+	return p.storeFigures(), nil
+}
+
+// ClusterStats collects the figures of all reachable nodes and returns a ClusterStats as JSON.
+func (s *Status) ClusterStats(ctx context.Context) ([]byte, error) {
+	m := s.Members
+	p, top := m.self.serving(), m.Topology()
+	if p == nil || top == nil {
+		return nil, errNotServing
+	}
+	nodes := peer.Each(ctx, top.IDs(), askLimit, func(ctx context.Context, id unkai.NodeID) *StoreFigures {
+		var f StoreFigures
+		if id == m.self.ID {
+			f = p.storeFigures()
+		} else if !m.Reachable(id) || m.Ask(ctx, id, "stats", struct{}{}, &f) != nil {
+			return nil // sumFigures extrapolates from the other nodes
+		}
+		return &f
+	})
+	replicas := 0
+	for i, share := range top.Shares() {
+		if nodes[i] != nil {
+			replicas += share.Present + share.Leaving
+		}
+	}
+	if replicas == 0 {
+		return nil, errors.New("no node that stores data responded")
+	}
+	out := ClusterStats{Total: sumFigures(nodes, float64(top.Buckets)/float64(replicas))}
+	s.addHealth(&out.General, top)
+	s.addCluster(&out.Cluster, top)
+	return json.Marshal(out)
+}
+
+// sumFigures adds up the nodes that responded. Keys are spread evenly over buckets, so scale,
+// the number of buckets divided by the bucket replicas on those nodes, counts each key once.
+func sumFigures(nodes []*StoreFigures, scale float64) (sum StoreFigures) {
+	unlimited := false
+	for _, f := range nodes {
+		if f == nil {
+			continue
+		}
+		unlimited = unlimited || f.Limit == 0
+		sum.Items += f.Items
+		sum.Tombstones += f.Tombstones
+		sum.Bytes += f.Bytes
+		sum.Used += f.Used
+		sum.Limit += f.Limit
+		sum.Full += f.Full
+		sum.Damaged += f.Damaged
+		sum.DamagedKeys += f.DamagedKeys
+		sum.Healed += f.Healed
+		sum.Syncs += f.Syncs
+		sum.Expired += f.Expired
+		sum.Shared += f.Shared
+		sum.Timeouts += f.Timeouts
+		sum.Siblings += f.Siblings
+	}
+	if unlimited {
+		sum.Limit = 0
+	}
+	for _, v := range []*int64{&sum.Items, &sum.Tombstones, &sum.Bytes, &sum.Used, &sum.Limit} {
+		*v = int64(math.Round(float64(*v) * scale))
+	}
+	return sum
+}
