@@ -3,7 +3,7 @@ package unkai
 import "errors"
 
 // ErrQuestion says that nobody can answer what a List asks for, however often it is asked.
-var ErrQuestion = errors.New("the keys cannot be found by that")
+var ErrQuestion = errors.New("invalid query")
 
 // MaxOnly is how many ranges a List can be about.
 const MaxOnly = 1024

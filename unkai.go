@@ -30,7 +30,7 @@ func (id NodeID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 func ParseNodeID(s string) (NodeID, error) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || len(s) != 16 || n == 0 {
-		return 0, fmt.Errorf("node id %q: want 16 hexadecimal digits, not all zero", s)
+		return 0, fmt.Errorf("invalid node ID %q: must be 16 hexadecimal digits, not all zero", s)
 	}
 	return NodeID(n), nil
 }

@@ -120,7 +120,7 @@ func TestDiskDamaged(t *testing.T) {
 			}
 			return nil
 		})
-		if out := c.ask(victim, "status"); !strings.Contains(out, "DAMAGED") || !strings.Contains(out, "0 keys not yet") {
+		if out := c.ask(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, "0 keys remaining") {
 			t.Errorf("the status does not say it:\n%s", out)
 		}
 		victim.says(t, "a block of the store is damaged")

@@ -163,7 +163,7 @@ func TestDiskFullOfOthers(t *testing.T) {
 	fillDisk(t, disk, others, 40<<20)
 	value := strings.Repeat("v", 10_000)
 	during := 0 // another key each time: to write one that is there as long is no growth
-	eventually(t, "growth is refused", func() error {
+	eventually(t, "rejects writes that need more space", func() error {
 		during++
 		reply := w.ask(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
 		if strings.HasPrefix(reply, "SERVER_ERROR ") {

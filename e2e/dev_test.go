@@ -56,7 +56,7 @@ func TestDev(t *testing.T) {
 	at(0).want(t, "set k 0 0 1\r\nv\r\n", "STORED")
 	at(2).want(t, "get k\r\n", "VALUE k 0 1\nv\nEND")
 	for _, c := range []struct{ command, answer string }{
-		{"nonsense\n", "commands: status, kill N"}, {"kill 9\n", `"9" is no node`}, {"kill 1\n", "kill node 1: done"},
+		{"nonsense\n", "commands: status, kill N"}, {"kill 9\n", `invalid node number "9"`}, {"kill 1\n", "kill node 1: done"},
 	} {
 		if _, err := io.WriteString(say, c.command); err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func TestDev(t *testing.T) {
 		return err
 	})
 	for _, c := range []struct{ command, answer string }{
-		{"heal 1\n", "node 1 starts again"}, {"pause 2\n", "pause node 2: done"}, {"heal 2\n", "heal node 2: done"},
+		{"heal 1\n", "restarting node 1"}, {"pause 2\n", "pause node 2: done"}, {"heal 2\n", "heal node 2: done"},
 	} {
 		if _, err := io.WriteString(say, c.command); err != nil {
 			t.Fatal(err)

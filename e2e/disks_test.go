@@ -134,7 +134,7 @@ func TestDiskWiped(t *testing.T) {
 				c.tells(c.members[0], replace, "nodes")
 				eventually(t, "the first manager says what it waits for", func() error {
 					for _, m := range c.members {
-						if strings.Contains(m.output.String(), "bring it back, detach it, have one of them replace it") {
+						if strings.Contains(m.output.String(), "restart, detach or replace that node") {
 							return nil
 						}
 					}

@@ -140,7 +140,7 @@ func (c *cluster) take(at *member, args ...string) (id int) {
 		id = j.ID
 		return err
 	})
-	c.tells(at, "clients to leave node", "jobs")
+	c.tells(at, "clients to disconnect from drained node", "jobs")
 	return id
 }
 
@@ -176,7 +176,7 @@ func TestClientsOfThoseWhoLeave(t *testing.T) {
 	v := c.visit(false)
 
 	id := c.take(m[0], "replace", m[3].peer, by.peer)
-	c.tells(m[1], "holds nothing any more, still has ", "nodes")
+	c.tells(m[1], "drained, but still has ", "nodes")
 	m[3].signal(t, syscall.SIGTERM)
 	if code := m[3].awaitExit(t); code != 0 {
 		t.Errorf("it ended with %d", code)

@@ -156,7 +156,7 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 		// when it is back.
 		code, said := leaver.awaitExit(t), leaver.output.String()
 		drained := code == 0 && strings.Contains(said, "was removed from its cluster")
-		late := leaver == victim && code == 6 && strings.Contains(said, "it was removed from the cluster, and others hold what it held")
+		late := leaver == victim && code == 6 && strings.Contains(said, "the node was removed from the cluster; to rejoin")
 		if !drained && !late {
 			t.Errorf("node %d ended with %d", n, code)
 		}

@@ -47,7 +47,7 @@ func TestVerifyNamespaceAcrossCuts(t *testing.T) {
 	if err := verify.Process.Signal(os.Interrupt); err != nil { // it judges what there is
 		t.Error(err)
 	}
-	if err := verify.Wait(); err != nil || !strings.Contains(out.String(), "as promised") {
+	if err := verify.Wait(); err != nil || !strings.Contains(out.String(), "passed: no write was lost") {
 		t.Errorf("%v: %s", err, out.String())
 	}
 }

@@ -16,9 +16,9 @@ func TestPlanInWords(t *testing.T) {
 {"node":"00000000000000bb","state":"attached","replicas_after":5,"replicas_ideal":5}],
 "survives":{"before":-1,"during":0,"after":2}`
 	for more, want := range map[string]string{
-		`}`: "nobody knows: there is no throttle (unkai job throttle), and no job",
-		`,"throttle":1048576,"seconds":90,"seconds_by":"throttle"}`: "about 1m30s, at the throttle: 1.0 MiB a second for each node",
-		`,"seconds":90,"seconds_by":"last"}`:                        "about 1m30s, if it is as fast as the last job without a throttle",
+		`}`: "unknown: no throttle is set ('unkai job throttle'), and no",
+		`,"throttle":1048576,"seconds":90,"seconds_by":"throttle"}`: "about 1m30s at the throttle of 1.0 MiB/s per node",
+		`,"seconds":90,"seconds_by":"last"}`:                        "about 1m30s at the rate of the last unthrottled job",
 		`,"seconds":1e20,"seconds_by":"throttle","throttle":1}`:     "about 277777h47m0s",
 	} {
 		f := fake(t, func(string, string, int) (int, string) { return 200, page + more })
@@ -26,14 +26,14 @@ func TestPlanInWords(t *testing.T) {
 		if code := s.run("plan", "rebalance", "--verbose", "--http", f.at); code != 0 {
 			t.Errorf("exit code %d: %s", code, s.err.String())
 		}
-		has(t, "stdout", s.out.String(), want, "replace 10.0.0.1:11011 by 10.0.0.2:11011: 1 bucket moves, as 1 new replica, about 10 B",
+		has(t, "stdout", s.out.String(), want, "replace 10.0.0.1:11011 with 10.0.0.2:11011: 1 bucket moves (1 new replica, an estimated 10 B)",
 			"10.0.0.1:11011  10.0.0.2:11011  1", "120.0 % → 120.0 %", "- → 100.0 %", "KEYS AND VALUES", "1.0 KiB → 2.0 KiB", "5.0 KiB → 6.0 KiB  7.0 KiB",
-			"may fail:  no node (some keys cannot be read and written even so) before, no node while it runs, any 2 nodes after")
+			"tolerates: 0 node failures (some keys are unavailable) before, 0 node failures during, 2 node failures after")
 	}
 	f := fake(t, func(string, string, int) (int, string) { return 200, `{"kind":"rebalance","moves":{}}` })
 	s := newStage()
 	s.run("plan", "rebalance", "--http", f.at)
-	has(t, "stdout", s.out.String(), "rebalance: 0 buckets move", "time:      a moment")
+	has(t, "stdout", s.out.String(), "rebalance: 0 buckets move", "time:      negligible")
 }
 
 // The account of a job has what it was thought to take beside what it took, without its
@@ -45,7 +45,7 @@ func TestPredictedAgainstActual(t *testing.T) {
 	has(t, "stdout", s.out.String(), "detach 10.0.0.1:11011", "1m0s and 1h0m0s paused", "12 replicas, 3.0 KiB, about 1m15s", "12 replicas, 2.9 KiB")
 	s = newStage()
 	s.run("jobs", "--http", door(t, "/v1/jobs", 200, `{"running":{"id":4,"kind":"attach","nodes":["00000000000000aa"],"peers":["10.0.0.1:11011"],"state":"running","seconds_expected":75,"planned":{"replicas":1}}}`))
-	has(t, "stdout", s.out.String(), "attach 10.0.0.1:11011", "0 of 1 replica, 0 B (planned: about 1m15s in all)")
+	has(t, "stdout", s.out.String(), "attach 10.0.0.1:11011", "0 of 1 replica, 0 B (planned: about 1m15s in total)")
 	f := fake(t, func(path, body string, before int) (int, string) {
 		if path == "GET /v1/jobs" {
 			return 200, `{"ended":[{"id":4,"state":"cancelled",` + ended + `]}`
@@ -56,11 +56,11 @@ func TestPredictedAgainstActual(t *testing.T) {
 	if code := s.run("detach", "bb", "--yes", "--wait", "--http", f.at); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stdout", s.out.String(), "job 4 is cancelled after 1m0s and 1h0m0s paused: planned 12 replicas, 3.0 KiB, about 1m15s, moved 12 replicas, 2.9 KiB", "'unkai rebalance' makes")
+	has(t, "stdout", s.out.String(), "job 4 is cancelled after 1m0s and 1h0m0s paused: planned 12 replicas, 3.0 KiB, about 1m15s, moved 12 replicas, 2.9 KiB", "Run 'unkai rebalance' to")
 	f = fake(t, func(string, string, int) (int, string) { return 200, jobsPage })
 	for _, do := range []string{"cancel", "pause"} {
 		s = newStage()
-		if s.run("job", do, "4", "--http", f.at); strings.Contains(s.out.String(), "'unkai rebalance' makes") != (do == "cancel") {
+		if s.run("job", do, "4", "--http", f.at); strings.Contains(s.out.String(), "Run 'unkai rebalance' to") != (do == "cancel") {
 			t.Errorf("%s: %s", do, s.out.String())
 		}
 	}
@@ -74,7 +74,7 @@ func TestJobsWait(t *testing.T) {
 		code                  int
 	}{
 		{"jobs --wait", "done", "job 4 is done after 4s", "Next:", 0},
-		{"jobs --wait", "cancelled", "'unkai rebalance' makes", "", 1},
+		{"jobs --wait", "cancelled", "Run 'unkai rebalance' to", "", 1},
 		{"jobs --wait --json", "done", `"id": 4`, "job 4 is", 0},
 	} {
 		f := fake(t, func(path, body string, before int) (int, string) {
@@ -90,7 +90,7 @@ func TestJobsWait(t *testing.T) {
 		if test.not != "" && strings.Contains(s.out.String(), test.not) || strings.Contains(test.args, "json") && !json.Valid([]byte(s.out.String())) {
 			t.Errorf("%s: %s", test.args, s.out.String())
 		}
-		has(t, "stderr", s.err.String(), "job 4, running: detach 00000000000000bb", "50 %", "1m30s left", "\n  waits for 5 buckets", "\n  slowed: node 00000000000000dd", "\x1b[8A\r\x1b[J")
+		has(t, "stderr", s.err.String(), "job 4, running: detach 00000000000000bb", "50 %", "1m30s left", "\n  waiting for 5 buckets", "\n  slowed: node 00000000000000dd", "\x1b[8A\r\x1b[J")
 	}
 	s := newStage()
 	if code := s.run("jobs", "--wait", "--http", door(t, "/v1/jobs", 200, `{"ended":[]}`)); code != 0 || s.out.String() != "no job is running\n" {
@@ -111,5 +111,5 @@ func TestFailureOfAWatch(t *testing.T) {
 	if code := s.run("jobs", "--wait", "--http", f.at); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), "job 4, running", "\r\x1b[J\x1b[?7l\x1b[?7hunkai jobs: job 4 has ended, and so many others since")
+	has(t, "stderr", s.err.String(), "job 4, running", "\r\x1b[J\x1b[?7l\x1b[?7hunkai jobs: job 4 has ended, but its outcome is no longer")
 }

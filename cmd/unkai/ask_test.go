@@ -36,7 +36,7 @@ func TestNobodyAnswers(t *testing.T) {
 		if code := s.run(append(strings.Fields(args), none)...); code != 1 {
 			t.Errorf("%s: exit code %d", args, code)
 		}
-		has(t, args, s.err.String(), "'unkai serve' starts a node")
+		has(t, args, s.err.String(), "Start a node with 'unkai serve'")
 	}
 	s := newStage()
 	if code := s.run("import", "memcached", none); code != 1 || strings.Contains(s.err.String(), "serve") {

@@ -13,16 +13,18 @@ import (
 func (o *outside) autoReplaceCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "auto-replace DURATION|off",
-		Short: "Say whether dead nodes are replaced, and when",
-		Long: `Have the share of a node that has been silent for so long brought to others, by
-itself; off: never. 30 seconds are the shortest time, since a node that is restarted
-may be away for so long. If a node is there that has joined and holds nothing, it
-takes the place of the dead one, else all others get some of it. Nothing is done when
-several nodes are silent, when somebody reaches the node, when there is no room, or
-when fewer than N nodes would be left: unkai status says why. A node that is back
-before all is done keeps its place.
-
-It is a setting of the whole cluster, counts at once, and any node can be asked.`,
+		Short: "Configure automatic replacement of dead nodes",
+		Long: "Re-replicate a node's data automatically after the node has been unreachable\n" +
+			"for DURATION. \"off\" disables this. The minimum is 30 seconds, because a restart\n" +
+			"can take that long.\n\n" +
+			"If an empty node has joined, it replaces the dead node. Otherwise the data is\n" +
+			"spread over the remaining nodes. If the node returns before the job ends, the\n" +
+			"job is cancelled and the node keeps its buckets.\n\n" +
+			"The cluster does not replace a node when several nodes are down, when any node\n" +
+			"can still reach it, when space is short, or when fewer than N nodes would\n" +
+			"remain (N is the replication factor). 'unkai status' shows the reason.\n\n" +
+			"The setting applies to the whole cluster and takes effect immediately. You can\n" +
+			"send it to any node.",
 		Example: "  unkai auto-replace 30m\n  unkai auto-replace off",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -30,7 +32,7 @@ It is a setting of the whole cluster, counts at once, and any node can be asked.
 		if args[0] != off {
 			d, err := time.ParseDuration(args[0])
 			if err != nil {
-				return usageError{fmt.Errorf("%q is neither a duration, like 30m, nor %s", args[0], off)}
+				return usageError{fmt.Errorf("invalid duration %q: must be a duration such as 30m, or %s", args[0], off)}
 			}
 			after = d.Seconds()
 		}
@@ -46,16 +48,16 @@ It is a setting of the whole cluster, counts at once, and any node can be asked.
 		}
 		raised := ""
 		if after > 0 && j.AutoReplace > after {
-			raised = fmt.Sprintf("not after %s, which a restart may take: that is the shortest time\n", args[0])
+			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
 		}
-		return o.print("dead nodes are %s\n%s", autoReplace(j.AutoReplace), raised)
+		return o.print("automatic replacement of dead nodes: %s\n%s", autoReplace(j.AutoReplace), raised)
 	})
 }
 
 // autoReplace says when nodes that are silent are replaced.
 func autoReplace(seconds float64) string {
 	if seconds == 0 {
-		return "never replaced by themselves"
+		return "off"
 	}
-	return fmt.Sprintf("replaced by themselves after %v", time.Duration(seconds*float64(time.Second)))
+	return fmt.Sprintf("after %v", time.Duration(seconds*float64(time.Second)))
 }

@@ -31,9 +31,9 @@ func TestNodesSayWhatIsToBeKnown(t *testing.T) {
 	for id, want := range map[string]string{
 		"NODE": `QUEUE NOTE$`,
 		"0a":   ` - manager$`,
-		"0b":   ` attached, away .* manager; no connection to that node; to be replaced by node 0c by itself in 1m15s$`,
-		"0c":   ` recognised .* not attached by itself: node 0b is away; holds nothing, at the address of 0b: if that one's disk is lost, unkai replace 0b 0c$`,
-		"0d":   ` recognised, waits for unkai attach .*-$`,
+		"0b":   ` attached, down .* manager; no connection to that node; will be replaced by node 0c automatically in 1m15s$`,
+		"0c":   ` recognised .* cannot be attached automatically: node 0b is away; empty, and at the address of 0b; if that node's disk is lost, run 'unkai replace 0b 0c'$`,
+		"0d":   ` recognised, waiting for 'unkai attach' .*-$`,
 		"0e":   ` attaching 0 4\+44 8 % `,
 	} {
 		if !regexp.MustCompile(want).MatchString(rows[id]) {
@@ -47,11 +47,11 @@ func TestAutoReplaceCommand(t *testing.T) {
 		code       int
 		sent, says string
 	}{
-		"30m":      {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1800}`, "replaced by themselves after 1m30s"},
-		"1s":       {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1}`, "replaced by themselves after 1m30s\nnot after 1s, which a restart may take"},
-		"off":      {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":0}`, "replaced by themselves after 1m30s"},
-		"for ever": {2, "", "neither a duration"},
-		"":         {2, "", "say 'unkai auto-replace DURATION|off'"},
+		"30m":      {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1800}`, "dead nodes: after 1m30s"},
+		"1s":       {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1}`, "dead nodes: after 1m30s\n1s is below the minimum"},
+		"off":      {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":0}`, "dead nodes: after 1m30s"},
+		"for ever": {2, "", "invalid duration"},
+		"":         {2, "", "usage: 'unkai auto-replace DURATION|off'"},
 	} {
 		f := fake(t, func(string, string, int) (int, string) { return 200, `{"epoch":3,"auto_replace_seconds":90}` })
 		s := newStage()

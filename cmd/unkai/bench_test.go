@@ -95,7 +95,7 @@ func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
 		{"--value-size 10-5", `"10-5": want a number of bytes, or MIN-MAX`},
 		{"--value-size big", "want a number of bytes"},
 		{"--connections 0", "connections is 0"},
-		{"--protocol binary", "want text or meta"},
+		{"--protocol binary", "must be text or meta"},
 		{"--duration 0s", "neither a duration nor a number of operations"},
 		{"compare --engine tape", `engine "tape" is neither memory nor disk`},
 		{"compare --scenario nothing", `scenario "nothing" is none of`},

@@ -18,7 +18,7 @@ type choice struct {
 func (c choice) Set(text string) error {
 	if !slices.Contains(c.of, text) {
 		last := len(c.of) - 1
-		return fmt.Errorf("want %s or %s", strings.Join(c.of[:last], ", "), c.of[last])
+		return fmt.Errorf("must be %s or %s", strings.Join(c.of[:last], ", "), c.of[last])
 	}
 	*c.value = text
 	return nil

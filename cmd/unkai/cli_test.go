@@ -168,11 +168,11 @@ func TestWrongUsage(t *testing.T) {
 		want []string
 	}{
 		{[]string{"serv"}, nil, []string{`unkai: unknown command "serv"; did you mean "serve"?`, "See 'unkai --help'."}},
-		{[]string{"serve", "here"}, nil, []string{`"here" is too much: it takes no arguments`, "See 'unkai serve --help'."}},
+		{[]string{"serve", "here"}, nil, []string{`unexpected argument "here": this command takes no arguments`, "See 'unkai serve --help'."}},
 		{[]string{"serve", "--max-conns", "3"}, nil, []string{"unknown flag: --max-conns; did you mean --max-connections?"}},
-		{[]string{"serve", "--sync", "often"}, nil, []string{"--sync", "want always, interval or off"}},
-		{[]string{"serve", "--cache", "12q"}, nil, []string{"--cache", "want a number of bytes"}},
-		{[]string{"serve"}, map[string]string{"UNKAI_STORE": "tape"}, []string{`unkai serve: UNKAI_STORE: store: "tape": want disk or memory`}},
+		{[]string{"serve", "--sync", "often"}, nil, []string{"--sync", "must be always, interval or off"}},
+		{[]string{"serve", "--cache", "12q"}, nil, []string{"--cache", "must be a size"}},
+		{[]string{"serve"}, map[string]string{"UNKAI_STORE": "tape"}, []string{`unkai serve: UNKAI_STORE: store: "tape": must be disk or memory`}},
 		{[]string{"serve", "--config", file}, nil, []string{"max-value: 12 ", "(from " + file + ":1)"}},
 		{[]string{"serve", "--config", "/nowhere/unkai.toml"}, nil, []string{"/nowhere/unkai.toml"}},
 		{[]string{"serve", "--join", "10.0.0.1"}, nil, []string{"join: ", "is not HOST:PORT", "(from --join)"}},
@@ -183,7 +183,7 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"status", "--http", "off"}, nil, []string{"http: "}},
 		{[]string{"completion"}, nil, []string{"unkai completion: "}},
 		{[]string{"completion", "tcsh"}, nil, []string{"tcsh"}},
-		{[]string{"version", "x"}, nil, []string{`"x" is too much`}},
+		{[]string{"version", "x"}, nil, []string{`unexpected argument "x"`}},
 		{[]string{"status", "--http", "here"}, nil, []string{`http: "here" is not HOST:PORT, as in 127.0.0.1:11080`}},
 		{[]string{"serve", "--listen", "11211"}, nil, []string{`listen: "11211" is not HOST:PORT, as in 127.0.0.1:11211 (from --listen)`}},
 		{[]string{"gateway", "--join", "a:1", "--listen", "11211"}, nil, []string{`listen: "11211" is neither HOST:PORT, as in 127.0.0.1:11211, nor the path of a Unix socket (from --listen)`}},
@@ -191,10 +191,10 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"restore", "x", "--endpoint", "a:1,here"}, nil, []string{`endpoint: "here" is not HOST:PORT`}},
 		{[]string{"verify", "--endpoints", "here"}, nil, []string{`endpoints: "here" is not HOST:PORT`}},
 		{[]string{"bench", "--endpoint", "here"}, nil, []string{`endpoint: "here" is not HOST:PORT`}},
-		{[]string{"explain", ""}, nil, []string{`"" is no key: it has 0 bytes, and may have 1 to 250`}},
-		{[]string{"locate", "k", strings.Repeat("k", 251)}, nil, []string{"is no key: it has 251 bytes, and may have 1 to 250"}},
-		{[]string{"plan", "detach"}, nil, []string{"say 'unkai plan detach NODE…'; 'unkai nodes' shows the nodes"}},
-		{[]string{"weigh", "a", "-1"}, nil, []string{"unkai weigh: -1: no number may be below 0 here"}},
+		{[]string{"explain", ""}, nil, []string{`invalid key "": it is 0 bytes long, but must be 1 to 250`}},
+		{[]string{"locate", "k", strings.Repeat("k", 251)}, nil, []string{"it is 251 bytes long, but must be 1 to 250"}},
+		{[]string{"plan", "detach"}, nil, []string{"usage: 'unkai plan detach NODE…'; 'unkai nodes' lists the nodes"}},
+		{[]string{"weigh", "a", "-1"}, nil, []string{"unkai weigh: -1: negative numbers are not allowed"}},
 		{[]string{"job", "stop"}, nil, []string{`unknown command "stop" for "unkai job"`}},
 	} {
 		t.Run(strings.Join(test.args, " "), func(t *testing.T) {
@@ -297,20 +297,20 @@ func TestStatus(t *testing.T) {
 		out, err   []string
 	}{
 		{"serving", site(t, 200, string(body)), 0, []string{
-			"serving, for 1m2s", "00000000000000ab, unkai 1.2.3", "127.0.0.1:4", "127.0.0.1:5", "rack9", "epoch 3, incarnation 2", "disk, sync always",
-			"never replaced by themselves", "10, 1.5 KiB of keys", "5.0 MiB of 10.0 GiB", "growth is refused", "2 times a record was found damaged", "4 of 9", "75.0 % hits",
+			"serving, up 1m2s", "00000000000000ab, unkai 1.2.3", "127.0.0.1:4", "127.0.0.1:5", "rack9", "epoch 3, incarnation 2", "disk, sync always",
+			"auto-replace off", "10, 1.5 KiB of keys", "5.0 MiB of 10.0 GiB", "rejects writes that need more space", "corrupt records were detected 2 times", "4 of 9", "75.0 % hits",
 		}, nil},
-		{"starting", site(t, 200, `{"ready":false,"state":"starting","version":"1"}`), 1, []string{"starting"}, []string{"does not serve: starting"}},
+		{"starting", site(t, 200, `{"ready":false,"state":"starting","version":"1"}`), 1, []string{"starting"}, []string{"is not serving: starting"}},
 		{"stray", site(t, 200, `{"ready":true,"state":"serving","version":"1","problem":"of another cluster"}`), 0, []string{"PROBLEM", "of another cluster"}, nil},
-		{"survives", site(t, 200, surviving), 0, []string{"any one node", "safe, one node at a time", "3 of 3 answer; 1 may fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB a second",
-			"has waited longer than 2s", "3 records taken over here and 4 by others, 5 keys"}, nil},
+		{"survives", site(t, 200, surviving), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
+			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
 		{"unverified", site(t, 200, unverified), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
-		{"compares nothing", site(t, 200, followers), 0, []string{"compares no buckets"}, nil},
-		{"no quorum", site(t, 200, broken), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets cannot be read and written now"}},
-		{"foresees", site(t, 200, caring), 0, []string{"replaced by themselves after 30m0s", "node ab is to be replaced by itself in 1m1s", "node cd is not attached by itself: no room"}, nil},
+		{"compares nothing", site(t, 200, followers), 0, []string{"other nodes verify this node's buckets"}, nil},
+		{"no quorum", site(t, 200, broken), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
+		{"foresees", site(t, 200, caring), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", site(t, 500, "oops"), 1, nil, []string{"500"}},
 		{"somebody else", site(t, 200, "<html>"), 1, nil, []string{"is not that of a node"}},
-		{"somebody else's JSON", site(t, 200, `{"ok":true}`), 1, nil, []string{"is not that of a node"}},
+		{"somebody else's JSON", site(t, 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
 		{"nobody", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node answers at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -344,7 +344,7 @@ func TestServeStops(t *testing.T) {
 		if code := s.run("serve", "--log-format", "json"); code != 0 || p.stopped > 1 {
 			t.Errorf("%v: exit code %d, stopped %d times\n%s", sig, code, p.stopped, s.err.String())
 		}
-		has(t, "the log", s.err.String(), "everything is written down")
+		has(t, "the log", s.err.String(), "stopped cleanly")
 	}
 }
 
@@ -486,11 +486,11 @@ func TestServeFails(t *testing.T) {
 		{"later", func(s *stage) {
 			p := &play{err: broken}
 			s.plays(p, func() { close(p.done) })
-		}, "unkai serve: the node stopped by itself: store is broken: sync: input/output error\n"},
+		}, "unkai serve: the node stopped unexpectedly: store is broken: sync: input/output error\n"},
 		{"later, without a reason", func(s *stage) {
 			p := new(play)
 			s.plays(p, func() { close(p.done) })
-		}, "unkai serve: the node stopped by itself\n"},
+		}, "unkai serve: the node stopped unexpectedly\n"},
 		{"while stopping", func(s *stage) {
 			p := &play{stop: func(context.Context) error { return broken }}
 			s.plays(p, func() { s.signals <- syscall.SIGTERM })
@@ -568,10 +568,10 @@ func TestServeSays(t *testing.T) {
 		{"quiet", false, nil, []string{`"level":"INFO"`, "starting"}, []string{"WARN", "authentication"}},
 		{"on a terminal", true, []string{"--listen", "127.0.0.1:4711"}, []string{"level=INFO", try, "unkai status --http 127.0.0.1:11080"}, []string{"WARN"}},
 		{"on a terminal, without a side door", true, []string{"--http", "off"}, []string{"level=INFO"}, []string{"unkai status"}},
-		{"on every address", true, []string{"--listen", "0.0.0.0:4711"}, []string{"no authentication", "change everything", "0.0.0.0:4711", try}, nil},
-		{"on every address, side door", true, []string{"--http", "0.0.0.0:11080"}, []string{"no authentication", "profiles", "unkai status --http 127.0.0.1:11080"}, []string{"change everything"}},
+		{"on every address", true, []string{"--listen", "0.0.0.0:4711"}, []string{"authentication is off", "write all keys", "0.0.0.0:4711", try}, nil},
+		{"on every address, side door", true, []string{"--http", "0.0.0.0:11080"}, []string{"authentication is off", "profiles", "unkai status --http 127.0.0.1:11080"}, []string{"write all keys"}},
 		{"on localhost", true, []string{"--listen", "localhost:4711", "--http", "[::1]:5"}, nil, []string{"authentication"}},
-		{"memory", false, []string{"--store", "memory", "--sync", "off"}, []string{"WARN", "everything is lost"}, []string{"power cut"}},
+		{"memory", false, []string{"--store", "memory", "--sync", "off"}, []string{"WARN", "loses all its data"}, []string{"power cut"}},
 		{"interval", false, []string{"--sync", "interval"}, []string{"WARN", "the last second"}, nil},
 		{"sync off", false, []string{"--sync", "off"}, []string{"WARN", "minutes of writes"}, nil},
 	} {
@@ -640,7 +640,7 @@ func TestRealNode(t *testing.T) {
 	if code != 0 || asking != 0 {
 		t.Errorf("exit codes %d and %d\n%s%s", code, asking, s.err.String(), asked.err.String())
 	}
-	has(t, "the log", s.err.String(), "starting", "serving", "telnet://127.0.0.1:", "everything is written down")
+	has(t, "the log", s.err.String(), "starting", "serving", "telnet://127.0.0.1:", "stopped cleanly")
 	has(t, "status", asked.out.String(), "serving", "memory", "of 16.0 MiB", "0 of 10", "epoch 1")
 }
 

@@ -9,16 +9,14 @@ import (
 func completionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion bash|zsh|fish",
-		Short: "Print a script that completes commands in a shell",
-		Example: `  # bash, for this shell and for every later one
-  source <(unkai completion bash)
-  unkai completion bash > /etc/bash_completion.d/unkai
-
-  # zsh
-  unkai completion zsh > "${fpath[1]}/_unkai"
-
-  # fish
-  unkai completion fish > ~/.config/fish/completions/unkai.fish`,
+		Short: "Print a shell completion script",
+		Example: "  # bash: for this shell, then for all new shells\n" +
+			"  source <(unkai completion bash)\n" +
+			"  unkai completion bash > /etc/bash_completion.d/unkai\n\n" +
+			"  # zsh\n" +
+			"  unkai completion zsh > \"${fpath[1]}/_unkai\"\n\n" +
+			"  # fish\n" +
+			"  unkai completion fish > ~/.config/fish/completions/unkai.fish",
 		Args:                  cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 		ValidArgs:             []string{"bash", "zsh", "fish"},
 		DisableFlagsInUseLine: true,

@@ -60,31 +60,34 @@ func (o *outside) devCommand() *cobra.Command {
 	count := 3
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a whole cluster on this machine, to try things with",
-		Long: `Run a cluster of several nodes on this machine: each a process of its own, with the
-ports 11211, 11011 and 11080 and those that follow, or other free ones. Commands are
-read from the input: kill, pause and heal its nodes and see what happens.
-
-It ends with "quit", at the end of the input of a terminal, or by SIGINT or SIGTERM,
-and takes all its nodes with it. The data is thrown away, unless --data names a
-directory.`,
-		Example: `  unkai dev --nodes 3
-  unkai dev --nodes 5 --store memory
-  unkai dev --nodes 3 --data ./try    # kept, and used again the next time`,
+		Short: "Run a test cluster on this machine",
+		Long: "Run a test cluster on this machine, with one process per node. The nodes use\n" +
+			"the first free ports from 11211 (clients), 11011 (peers) and 11080 (HTTP).\n\n" +
+			"Type commands on standard input to inject failures:\n" +
+			"  status    list the nodes\n" +
+			"  kill N    kill node N\n" +
+			"  pause N   suspend node N\n" +
+			"  heal N    restart or resume node N\n" +
+			"  quit      stop all nodes and exit\n\n" +
+			"SIGINT, SIGTERM and Ctrl-D on a terminal also stop the cluster. The data is\n" +
+			"deleted on exit unless you pass --data.",
+		Example: "  unkai dev --nodes 3\n" +
+			"  unkai dev --nodes 5 --store memory\n" +
+			"  unkai dev --nodes 3 --data ./try    # keeps the data for the next run",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.IntVar(&count, "nodes", count, "how many nodes")
-	offer(cmd, &l.store, "store", "where records are kept", node.Disk, node.Memory)
-	f.StringVar(&l.dir, "data", "", "directory to keep the data in; without it in one\nthat is removed at the end")
+	f.IntVar(&count, "nodes", count, "number of nodes")
+	offer(cmd, &l.store, "store", "storage engine", node.Disk, node.Memory)
+	f.StringVar(&l.dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
 	l.store = node.Disk
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := settle(f, o.env); err != nil {
 			return usageError{err}
 		}
 		if count < 1 || count > maxDevNodes {
-			return usageError{fmt.Errorf("nodes: %d is not from 1 to %d", count, maxDevNodes)}
+			return usageError{fmt.Errorf("nodes: must be from 1 to %[2]d, not %[1]d", count, maxDevNodes)}
 		}
 		return l.run(count)
 	}
@@ -92,7 +95,7 @@ directory.`,
 }
 
 // errToldToEnd: a signal came while the cluster was beginning.
-var errToldToEnd = errors.New("told to end")
+var errToldToEnd = errors.New("interrupted during startup")
 
 func (l *local) run(count int) (err error) {
 	signals, release := l.o.signals()
@@ -100,12 +103,12 @@ func (l *local) run(count int) (err error) {
 	l.signals = signals
 	if l.dir == "" {
 		if l.dir, err = os.MkdirTemp("", "unkai-dev-"); err != nil {
-			return fmt.Errorf("make a directory for the data: %w", err)
+			return fmt.Errorf("create the data directory: %w", err)
 		}
 		l.discards = true
 		defer func() { err = errors.Join(err, os.RemoveAll(l.dir)) }()
 	} else if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return fmt.Errorf("make a directory for the data: %w", err)
+		return fmt.Errorf("create the data directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, l.stop()) }()
 	if err := l.begin(count); errors.Is(err, errToldToEnd) {
@@ -122,7 +125,7 @@ func (l *local) run(count int) (err error) {
 			return nil
 		case n := <-l.ended:
 			if !n.wanted {
-				l.o.complain("node %d has ended by itself; the end of its log, %s:\n%s\n", n.number, n.log, tail(n.log))
+				l.o.complain("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.log, tail(n.log))
 			}
 		case line, ok := <-lines:
 			if !ok {
@@ -202,7 +205,7 @@ func portsFrom(first ...int) func() (a, b, c string, err error) {
 func (l *local) start(n *localNode) error {
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("find the unkai executable: %w", err)
 	}
 	args := []string{
 		"serve", "--data", filepath.Join(l.dir, fmt.Sprintf("node%d", n.number)), "--store", l.store,
@@ -216,7 +219,7 @@ func (l *local) start(n *localNode) error {
 	}
 	out, err := os.OpenFile(n.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
-		return fmt.Errorf("keep the log of node %d: %w", n.number, err)
+		return fmt.Errorf("open the log file of node %d: %w", n.number, err)
 	}
 	n.cmd = exec.Command(program, args...) //nolint:gosec // it is this program
 	n.cmd.Stdout, n.cmd.Stderr = out, out
@@ -258,7 +261,7 @@ func (l *local) wait(left func(context.Context) error) error {
 		case <-l.signals:
 			return errToldToEnd
 		case n := <-l.ended:
-			return fmt.Errorf("node %d did not start; its log, %s:\n%s", n.number, n.log, tail(n.log))
+			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.log, tail(n.log))
 		case <-time.After(max(100*time.Millisecond, 4*time.Since(began))): // all nodes may have been asked
 		}
 		if time.Now().After(until) {
@@ -281,7 +284,7 @@ func (l *local) ready(ctx context.Context) error {
 		}
 	}
 	if attached < len(l.nodes) || n.Moving > 0 {
-		return fmt.Errorf("%d of %d nodes are attached, and %d buckets move", attached, len(l.nodes), n.Moving)
+		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Moving)
 	}
 	for ; l.serving < len(l.nodes); l.serving++ {
 		if err := l.nodes[l.serving].serves(ctx); err != nil {
@@ -340,7 +343,7 @@ func (l *local) obey(line string) (quit bool) {
 	}
 	i, err := strconv.Atoi(words[1])
 	if err != nil || i < 1 || i > len(l.nodes) {
-		l.o.complain("%q is no node: say 1 to %d\n", words[1], len(l.nodes))
+		l.o.complain("invalid node number %q: must be from 1 to %d\n", words[1], len(l.nodes))
 		return false
 	}
 	if err := l.act(words[0], l.nodes[i-1]); err != nil {
@@ -360,7 +363,7 @@ func (l *local) status() {
 			return
 		}
 	}
-	l.o.complain("no node answers\n")
+	l.o.complain("no node is reachable\n")
 }
 
 // act kills, pauses or heals a node.
@@ -376,7 +379,7 @@ func (l *local) act(what string, n *localNode) error {
 		if err := l.start(n); err != nil {
 			return err
 		}
-		l.o.complain("node %d starts again\n", n.number)
+		l.o.complain("restarting node %d\n", n.number)
 		return nil
 	case what != "kill" && what != "pause" && what != "heal":
 		l.o.complain("%s", devHelp)

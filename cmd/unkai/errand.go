@@ -32,89 +32,103 @@ func named(kind string) func([]string) (api.Wish, error) {
 
 var errands = []errand{
 	{
-		"attach", "attach NODE…", "Give nodes their share",
-		`Give nodes that have joined their share of the buckets. Nodes do that by themselves
-two seconds after they have joined, unless they were started with --attach manual,
-or an attachment was cancelled.`,
+		"attach", "attach NODE…", "Assign data to nodes that have joined",
+		"Assign buckets to nodes that have joined the cluster, and copy the data to\n" +
+			"them.\n\n" +
+			"A new node is normally attached automatically, two seconds after it joins. Use\n" +
+			"this command if the node runs with --attach manual or its attach job was\n" +
+			"cancelled.",
 		"  unkai attach 10.0.0.4:11011\n  unkai attach 7f3a 91c0 --yes --wait",
 		cobra.MinimumNArgs(1), named("attach"), false,
 	},
 	{
-		"detach", "detach NODE…", "Take nodes out of the cluster",
-		`Take nodes out of the cluster. What a node that is alive holds is brought to others
-while it goes on serving; of one that is dead, the other replicas bring it. Then the
-node is removed: its process ends, and it can come back only as a new node, with an
-empty data directory. Point its clients elsewhere: it goes on answering them until
-they have left, for a minute at most.`,
+		"detach", "detach NODE…", "Move data off nodes and remove them (decommission)",
+		"Move the data off nodes and remove them from the cluster (decommission).\n\n" +
+			"A live node keeps serving while its data is copied. The data of a dead node is\n" +
+			"copied from the other replicas.\n\n" +
+			"Point the node's clients at other nodes. Once drained, the node waits up to a\n" +
+			"minute for its clients to disconnect, and then its process exits. It can rejoin\n" +
+			"only as a new node, with an empty data directory.",
 		"  unkai detach 10.0.0.2:11011\n  unkai detach 7f3a --yes --wait",
 		cobra.MinimumNArgs(1), named("detach"), true,
 	},
 	{
-		"replace", "replace OLD NEW", "Let one node take the place of another",
-		`Let a node that has joined, and holds nothing yet, take over all that another one
-holds, and its weight. No other bucket moves; the old node is removed at the end,
-when its clients have left it, or a minute after it holds nothing any more.
-Start the new one with --attach manual. The old one may be alive or dead.`,
+		"replace", "replace OLD NEW", "Replace one node with another",
+		"Move all buckets of OLD to NEW, which also inherits its weight. No other bucket\n" +
+			"moves. OLD may be alive or dead. NEW must have joined and be empty, so start it\n" +
+			"with --attach manual.\n\n" +
+			"OLD is removed after it is drained, when its clients have disconnected or a\n" +
+			"minute has passed.",
 		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011",
 		cobra.ExactArgs(2), named("replace"), false,
 	},
 	{
-		"weigh", "weigh NODE WEIGHT", "Change a node's share",
-		`Change a node's weight: its share of the buckets, against that of other nodes.`,
+		"weigh", "weigh NODE WEIGHT", "Change a node's weight (its share of the data)",
+		"Change a node's weight. Each node stores a share of the buckets that is\nproportional to its weight.",
 		"  unkai weigh 10.0.0.2:11011 3",
 		cobra.ExactArgs(2), func(args []string) (api.Wish, error) {
 			weight, err := strconv.Atoi(args[1])
 			if err != nil || weight < 1 {
-				return api.Wish{}, usageError{fmt.Errorf("%q is no weight: want a number from 1 on", args[1])}
+				return api.Wish{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
 			}
 			return api.Wish{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
 		}, false,
 	},
 	{
-		"rezone", "rezone NODE ZONE", "Put a node into another zone",
-		`Tell what a node may fail together with: its zone, a rack or a site. Replicas of a
-key are spread over zones, so buckets move until that is so again.`,
+		"rezone", "rezone NODE ZONE", "Change a node's zone (rack or site)",
+		"Change a node's zone. A zone is a failure domain, such as a rack or site. The\n" +
+			"cluster moves buckets to keep the replicas of each key in different zones.",
 		"  unkai rezone 10.0.0.2:11011 rack7",
 		cobra.ExactArgs(2), func(args []string) (api.Wish, error) {
 			return api.Wish{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
 		}, false,
 	},
 	{
-		"rebalance", "rebalance", "Bring every bucket to where it belongs",
-		`Bring every bucket to where the placement wants it. That is where it is, except
-after a job was cancelled in the middle.`,
+		"rebalance", "rebalance", "Restore the intended data placement",
+		"Move buckets until every node stores the share that its weight and zone call\n" +
+			"for. This is needed after a job was cancelled partway, skipped a full node, or\n" +
+			"replaced a node in an unbalanced cluster. It also re-creates lost replicas.",
 		"  unkai rebalance",
 		cobra.NoArgs, named("rebalance"), true,
 	},
 	{
-		"replicas", "replicas N", "Change how many nodes hold each key",
-		`Change how many nodes hold each key: N, as far as there are so many. R and W become
-majorities. A cluster that began with one node and --n 1 gets three copies of everything
-so, while it is read and written.`,
+		"replicas", "replicas N", "Change the replication factor",
+		"Change the replication factor (N) while the cluster serves requests. The read\n" +
+			"quorum (R) and write quorum (W) become majorities of N. A cluster with fewer\n" +
+			"than N nodes keeps one replica on each node.",
 		"  unkai replicas 3\n  unkai replicas 3 --yes --wait",
 		cobra.ExactArgs(1), func(args []string) (api.Wish, error) {
 			n, err := strconv.Atoi(args[0])
 			if err != nil || n < 1 {
-				return api.Wish{}, usageError{fmt.Errorf("%q is no number of replicas: want one from 1 on", args[0])}
+				return api.Wish{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
 			}
 			return api.Wish{Kind: "replicas", Replicas: n}, nil
 		}, false,
 	},
 }
 
-const nodeHelp = `
+const nodeHelp = "\n\n" +
+	"Specify a node by its peer address, its ID or a unique prefix of its ID.\n" +
+	"'unkai nodes --verbose' lists both addresses and IDs."
 
-NODE is an id as unkai nodes shows it, the unique beginning of one, or the address of
-a node for other nodes.`
+// help returns the command's description, and how to specify nodes if it takes any.
+func (e *errand) help() string {
+	if strings.Contains(e.use, "NODE") || strings.Contains(e.use, "OLD") {
+		return e.long + nodeHelp
+	}
+	return e.long
+}
 
 func (o *outside) planCommand() *cobra.Command {
 	plan := &cobra.Command{
 		Use:   "plan",
-		Short: "Show what a change of the nodes would do",
-		Long: `Show what a change would do, and do nothing: how much moves, what may fail meanwhile,
-and how long it takes at the present throttle. With --verbose also what moves from where
-to where, and what each node holds before and after it and at most. Bytes are estimates:
-those of a node, spread over its buckets.`,
+		Short: "Preview a cluster change (dry run)",
+		Long: "Preview a cluster change without making it (dry run). The plan shows how much\n" +
+			"data would move, the fault tolerance before, during and after the change, and\n" +
+			"the estimated duration at the current throttle.\n\n" +
+			"--verbose adds the transfers between nodes and each node's storage use before,\n" +
+			"after and at the peak. Sizes are estimates that assume a node's data is spread\n" +
+			"evenly over its buckets.",
 		Example: "  unkai plan detach 10.0.0.2:11011\n  unkai plan weigh 7f3a 3 --json",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -122,8 +136,8 @@ those of a node, spread over its buckets.`,
 	for _, e := range errands {
 		var giveUp, verbose bool
 		sub := o.askingFor(changeTimeout, &cobra.Command{
-			Use: e.use, Short: "Show what it would do to: " + strings.ToLower(e.short[:1]) + e.short[1:],
-			Long: e.long + nodeHelp + "\n\nNothing is done: this shows the plan.", Example: "  unkai plan " + e.use, Args: e.args,
+			Use: e.use, Short: e.short,
+			Long: e.help() + "\n\nThis is a dry run: it prints the plan and changes nothing.", Example: "  unkai plan " + e.use, Args: e.args,
 		}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 			wish, err := e.wish(args)
 			if err != nil {
@@ -150,7 +164,9 @@ those of a node, spread over its buckets.`,
 // flag adds the one for what is lost, where that makes sense.
 func (e *errand) flag(cmd *cobra.Command, giveUp *bool) {
 	if e.givesUp {
-		cmd.Flags().BoolVar(giveUp, "give-up-lost", false, "DANGER: let buckets that have lost their quorum for good go on without the lost\nreplicas; writes that only those held are gone, even if they were acknowledged, and\nso are changes of always writable keys that only the detached nodes have taken")
+		cmd.Flags().BoolVar(giveUp, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
+			"writes that only those replicas stored are lost, and so are writes to always-writable keys that "+
+			"only the detached nodes stored")
 	}
 }
 
@@ -166,24 +182,23 @@ func (o *outside) errandCommand(e errand) *cobra.Command {
 	g := going{o: o, address: node.DefaultConfig().HTTP}
 	cmd := &cobra.Command{
 		Use: e.use, Short: e.short,
-		Long: e.long + nodeHelp + `
-
-It shows the plan and asks before it begins; --yes agrees beforehand. The job then
-goes on by itself, whoever is alive: unkai jobs shows how far it is.
-
-The exit code is 3 when it cannot begin now, because another job is running or the
-cluster has just changed. To attach what is attached, or to attach or detach what the
-running job does, is no mistake: it says so, and the exit code is 0.`,
+		Long: e.help() + "\n\n" +
+			"The command prints a plan and asks for confirmation, unless you pass --yes. The\n" +
+			"job then runs in the cluster, independently of this command. Use 'unkai jobs'\n" +
+			"to follow its progress.\n\n" +
+			"The exit code is 3 if the job cannot start now, for example because another job\n" +
+			"is running or the topology has just changed. It is 0 if the change is already\n" +
+			"complete or in progress.",
 		Example: e.example, Args: e.args,
 	}
 	f := cmd.Flags()
-	f.StringVar(&g.address, "http", g.address, "address for administration of any node")
-	f.BoolVar(&g.yes, "yes", false, "do not ask whether to begin")
-	f.BoolVar(&g.force, "force", false, "begin what is refused without it: keys would keep\nfewer replicas than --w asks for, or buckets could\nnot move before more nodes are alive")
+	f.StringVar(&g.address, "http", g.address, "HTTP address of any node")
+	f.BoolVar(&g.yes, "yes", false, "do not ask for confirmation")
+	f.BoolVar(&g.force, "force", false, "start the job even if keys would keep fewer replicas than the write quorum, or buckets cannot move until more nodes are up")
 	var giveUp bool
 	e.flag(cmd, &giveUp)
-	f.BoolVar(&g.wait, "wait", false, "wait until the job has ended")
-	f.BoolVar(&g.json, "json", false, "print the job as JSON; wants --yes")
+	f.BoolVar(&g.wait, "wait", false, "wait until the job ends")
+	f.BoolVar(&g.json, "json", false, "print the job as JSON; requires --yes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if _, err := settle(f, o.env); err != nil {
 			return usageError{err}
@@ -195,9 +210,9 @@ running job does, is no mistake: it says so, and the exit code is 0.`,
 		wish.GiveUpLost = giveUp
 		switch {
 		case g.address == "" || g.address == off:
-			return usageError{errors.New("http: name the address of a node: it was given as " + off)}
+			return usageError{errors.New("http: must be the address of a node, not " + off)}
 		case g.json && !g.yes:
-			return usageError{errors.New("json: say --yes too: nobody reads a question")}
+			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
 		}
 		return g.run(cmd.Context(), wish)
 	}
@@ -241,7 +256,7 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 			return conflict{errors.New(strings.Join(refused, "\n"))}
 		}
 		if !g.yes && p.Already == "" {
-			if err := g.o.confirm("Begin?"); err != nil {
+			if err := g.o.confirm("Start the job?"); err != nil {
 				return err
 			}
 		}
@@ -264,9 +279,9 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 		case already:
 			return nil // as was said
 		case j.ID == 0:
-			return g.o.print("it is done already, by a job that has ended since\n")
+			return g.o.print("nothing to do: an earlier job already made this change\n")
 		}
-		return g.o.print("job %d has begun; unkai jobs shows how far it is\n", j.ID)
+		return g.o.print("job %d started; run 'unkai jobs' to see its progress\n", j.ID)
 	}
 	done, err := g.o.await(ctx, g.address, j.ID)
 	if err != nil {
@@ -300,17 +315,17 @@ func (g *going) postOnce(ctx context.Context, path string, v, answer any) error 
 }
 
 // errDeclined is the end of a command to which somebody did not agree.
-var errDeclined = errors.New("nothing was done")
+var errDeclined = errors.New("cancelled; nothing was changed")
 
 // confirm asks the person at the terminal, if there is one.
 func (o *outside) confirm(question string) error {
 	if !o.terminal {
-		return usageError{errors.New("nobody is at a terminal to be asked: say --yes to agree beforehand")}
+		return usageError{errors.New("cannot ask for confirmation without a terminal; pass --yes")}
 	}
 	o.complain("%s [y/N] ", question)
 	line, err := bufio.NewReader(o.in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read the answer: %w", err)
+		return fmt.Errorf("read the confirmation: %w", err)
 	}
 	switch strings.ToLower(strings.TrimSpace(line)) {
 	case "y", "yes":

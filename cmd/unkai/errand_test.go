@@ -21,7 +21,7 @@ const planPage = `{"kind":"detach","nodes":["00000000000000bb"],"epoch":9,
 "survives":{"before":1,"during":0,"after":0},"survives_zones":{"before":2,"during":1,"after":0},"throttle":1048576,"seconds":75,"warnings":["afterwards 0 nodes may fail, instead of 1"]}`
 
 const jobsPage = `{"epoch":9,"throttle":1048576,
-"running":{"id":4,"kind":"detach","nodes":["00000000000000bb"],"state":"running","begun":1700000000000,"planned":{"buckets":10,"replicas":12,"bytes":3072},"moved":{"buckets":5,"replicas":6,"bytes":1536},"progress":0.5,"seconds_left":90,"waits":["5 buckets to be brought to their new replicas"],
+"running":{"id":4,"kind":"detach","nodes":["00000000000000bb"],"state":"running","begun":1700000000000,"planned":{"buckets":10,"replicas":12,"bytes":3072},"moved":{"buckets":5,"replicas":6,"bytes":1536},"progress":0.5,"seconds_left":90,"waits":["5 buckets to be copied to their new replicas"],
 "slowed":[{"node":"00000000000000cc","bytes_per_second":4194304,"strain":2.31},{"node":"00000000000000dd","bytes_per_second":1048576,"strain":0,"disk":true},{"node":"00000000000000ee","bytes_per_second":1048576,"strain":0.9}]},
 "ended":[{"id":3,"kind":"weigh","nodes":["00000000000000aa"],"weight":3,"auto":true,"state":"done","begun":1700000000000,"ended":1700000004000,"planned":{"buckets":1,"replicas":1,"bytes":10},"moved":{"buckets":1,"replicas":1,"bytes":11},"progress":1}]}`
 
@@ -93,9 +93,9 @@ func TestPlanShowsEverything(t *testing.T) {
 	if code := s.run("plan", "detach", "bb", "--verbose", "--http", f.at); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "detach 10.0.0.2:11011: 10 buckets move, as 12 new replicas, about 3.0 KiB (estimated", "nobody alive",
-		"10 → 16", "100.0 %", "removed", "any 1 node before, no node while it runs, no node after", "any 2 zones before, any 1 zone while it runs, no zone after", "3:2:2 before, 2:2:2 after",
-		"about 1m15s, at the throttle: 1.0 MiB a second", "WARNING:   afterwards 0 nodes may fail")
+	has(t, "stdout", s.out.String(), "detach 10.0.0.2:11011: 10 buckets move (12 new replicas, an estimated 3.0 KiB)", "(no live replica)",
+		"10 → 16", "100.0 %", "removed", "1 node failure before, 0 node failures during, 0 node failures after", "2 zone failures before, 1 zone failure during, 0 zone failures after", "3:2:2 before, 2:2:2 after",
+		"about 1m15s at the throttle of 1.0 MiB/s", "WARNING:   afterwards 0 nodes may fail")
 	if f.asked("POST /v1/jobs") > 0 {
 		t.Error("a plan began a job")
 	}
@@ -139,16 +139,16 @@ func TestErrandsAskFirst(t *testing.T) {
 		begun    int
 		says     string
 	}{
-		{"y\n", true, "", 0, 1, "Begin?"},
-		{"n\n", true, "", 1, 0, "nothing was done"},
-		{"", true, "", 1, 0, "nothing was done"},
+		{"y\n", true, "", 0, 1, "Start the job?"},
+		{"n\n", true, "", 1, 0, "nothing was changed"},
+		{"", true, "", 1, 0, "nothing was changed"},
 		{"y\n", false, "", 2, 0, "--yes"},
 		{"", false, "--yes", 0, 1, ""},
 		{"", false, "--json", 2, 0, "--yes"},
 		{"", false, "--json --yes", 0, 1, ""},
 		{"", false, "--yes --wait", 0, 1, ""},
 		{"", true, "--yes --wait", 0, 1, "50 %"},
-		{"", true, "--yes --wait", 0, 1, "waits for 5 buckets"},
+		{"", true, "--yes --wait", 0, 1, "waiting for 5 buckets"},
 	} {
 		f := fake(t, willing)
 		s := newStage()
@@ -218,22 +218,22 @@ func TestJobs(t *testing.T) {
 	if code := s.run("jobs", "--verbose", "--http", door(t, "/v1/jobs", 200, jobsPage)); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "throttle: 1.0 MiB a second", "job 4, running: detach 00000000000000bb", "50 %", "6 of 12 replicas", "1m30s left",
-		"slowed: node 00000000000000cc may bring 4.0 MiB a second: clients wait 2.3 times as long", "node 00000000000000dd may bring 1.0 MiB a second: the disk",
-		"node 00000000000000ee may bring 1.0 MiB a second: it tries",
-		"waits for 5 buckets", "let 00000000000000aa weigh 3", "4s", "1 replica, 10 B", "1 replica, 11 B", "done, by itself")
+	has(t, "stdout", s.out.String(), "throttle: 1.0 MiB/s", "job 4, running: detach 00000000000000bb", "50 %", "6 of 12 replicas", "1m30s left",
+		"slowed: node 00000000000000cc is limited to 4.0 MiB/s: client latency is 2.3 times", "node 00000000000000dd is limited to 1.0 MiB/s: a receiving node has a slow disk",
+		"node 00000000000000ee is limited to 1.0 MiB/s: probing",
+		"waiting for 5 buckets", "set the weight of 00000000000000aa to 3", "4s", "1 replica, 10 B", "1 replica, 11 B", "done (automatic)")
 	given := strings.Replace(jobsPage, `"state":"done"`, `"missed":["00000000000000ff (10.0.0.9:11011)"],"state":"cancelled"`, 1)
 	s = newStage()
 	if code := s.run("jobs", "--verbose", "--http", door(t, "/v1/jobs", 200, given)); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "cancelled by itself: 00000000000000ff (10.0.0.9:11011) silent")
+	has(t, "stdout", s.out.String(), "cancelled automatically: 00000000000000ff (10.0.0.9:11011) unreachable")
 	given = strings.Replace(jobsPage, `"state":"done"`, `"returned":"00000000000000ff","state":"cancelled"`, 1)
 	s = newStage()
 	if code := s.run("jobs", "--verbose", "--http", door(t, "/v1/jobs", 200, given)); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "cancelled by itself: 00000000000000ff is back")
+	has(t, "stdout", s.out.String(), "cancelled automatically: 00000000000000ff is up again")
 	s = newStage()
 	if code := s.run("jobs", "--http", door(t, "/v1/jobs", 200, `{"ended":[]}`)); code != 0 || s.out.String() != "no job is running\n" {
 		t.Errorf("%d %s", code, s.out.String())
@@ -261,7 +261,7 @@ func TestPlacementSimulate(t *testing.T) {
 	if code := s.run("placement", "simulate", "--nodes", "5", "--add", "1", "--remove", "1"); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "5 nodes: any 1 node may fail", "add 1:", "remove 1:", "1.000 times that", "100.0 %")
+	has(t, "stdout", s.out.String(), "5 nodes: tolerates 1 node failure", "add 1:", "remove 1:", "(ratio 1.000)", "100.0 %")
 	s = newStage()
 	if code := s.run("placement", "simulate", "--nodes", "4", "--zones", "2", "--weights", "1,3", "--json"); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
@@ -293,13 +293,13 @@ func TestTheJobIsAboutTheNodesShown(t *testing.T) {
 // Who asks for what is so already, or is under way, is told so and has made no mistake;
 // nobody is asked whether to begin.
 func TestWhatIsSoAlready(t *testing.T) {
-	const plan = `{"kind":"attach","nodes":["00000000000000bb"],"epoch":9,"already":"node 00000000000000bb: being attached already, by job 4","flows":[],"shares":[],"warnings":[]}`
+	const plan = `{"kind":"attach","nodes":["00000000000000bb"],"epoch":9,"already":"node 00000000000000bb: already being attached by job 4","flows":[],"shares":[],"warnings":[]}`
 	const none = `{"id":0,"kind":"attach","state":"done"}`
 	for _, test := range []struct{ args, job, says string }{
-		{"", "", "being attached already, by job 4\n"},
-		{"--yes", none, "being attached already, by job 4\n"},
-		{"--yes --wait", "", "being attached already, by job 4\njob 4 is done"},
-		{"--yes --wait", none, "being attached already, by job 4\n"},
+		{"", "", "already being attached by job 4\n"},
+		{"--yes", none, "already being attached by job 4\n"},
+		{"--yes --wait", "", "already being attached by job 4\njob 4 is done"},
+		{"--yes --wait", none, "already being attached by job 4\n"},
 		{"--yes --json", "", `"id": 4`},
 	} {
 		f := fake(t, func(path, body string, before int) (int, string) {
@@ -317,7 +317,7 @@ func TestWhatIsSoAlready(t *testing.T) {
 			t.Errorf("%+v: exit code %d: %s", test, code, s.err.String())
 		}
 		out := s.out.String()
-		if has(t, "stdout", out, test.says); strings.Contains(out+s.err.String(), "Begin?") || strings.Contains(out, "has begun") || strings.Contains(out, "may fail") {
+		if has(t, "stdout", out, test.says); strings.Contains(out+s.err.String(), "Start the job?") || strings.Contains(out, "started; run") || strings.Contains(out, "may fail") {
 			t.Errorf("%+v:\n%s%s", test, out, s.err.String())
 		}
 	}
@@ -335,7 +335,7 @@ func TestWhatWasDoneMeanwhile(t *testing.T) {
 	if code := s.run("attach", "bb", "--http", f.at, "--yes"); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	if out := s.out.String(); strings.Contains(out, "job 0") || !strings.Contains(out, "done already") {
+	if out := s.out.String(); strings.Contains(out, "job 0") || !strings.Contains(out, "already made this change") {
 		t.Error(out)
 	}
 }
@@ -352,9 +352,9 @@ func TestCancelAsksWhichJob(t *testing.T) {
 		says     string
 	}{
 		{"y\n", true, jobsPage, 0, `POST /v1/job {"do":"cancel","job":4,"throttle":0}`, "Cancel job 4, detach 00000000000000bb?"},
-		{"\n", true, jobsPage, 1, "GET /v1/jobs ", "nothing was done"},
+		{"\n", true, jobsPage, 1, "GET /v1/jobs ", "nothing was changed"},
 		{"", false, jobsPage, 0, `POST /v1/job {"do":"cancel","job":4,"throttle":0}`, "cancel job 4, detach 00000000000000bb"},
-		{"", false, strings.Replace(jobsPage, `"state":"running"`, `"auto":true,"state":"running"`, 1), 0, `POST /v1/job {"do":"cancel","job":4,"throttle":0}`, "which has begun by itself"},
+		{"", false, strings.Replace(jobsPage, `"state":"running"`, `"auto":true,"state":"running"`, 1), 0, `POST /v1/job {"do":"cancel","job":4,"throttle":0}`, "which started automatically"},
 		{"y\n", true, `{"ended":[]}`, 3, "GET /v1/jobs ", "no job is running"},
 	} {
 		f := fake(t, func(string, string, int) (int, string) { return 200, test.page })
@@ -390,7 +390,7 @@ func TestGiveUpLost(t *testing.T) {
 // What a plan says is refused without --force is told at once, with or without --yes and
 // --json, and nobody is asked whether to begin; with --force it begins.
 func TestRefusedWithoutForce(t *testing.T) {
-	const why = "each key would keep 1 replica, fewer than the 2 that --w asks for; --force does it all the same"
+	const why = "each key would keep 1 replica, fewer than the 2 that --w requires; use --force to proceed anyway"
 	for _, test := range []struct {
 		args  string
 		code  int
@@ -406,7 +406,7 @@ func TestRefusedWithoutForce(t *testing.T) {
 		s.in, s.terminal = "y\n", true
 		code := s.run(append([]string{"detach", "bb", "--http", f.at}, strings.Fields(test.args)...)...)
 		said := strings.Join(strings.Fields(s.out.String()+s.err.String()), " ")
-		if code != test.code || f.asked("POST /v1/jobs") != test.begun || strings.Contains(said, "Begin?") != (test.args == "--force") {
+		if code != test.code || f.asked("POST /v1/jobs") != test.begun || strings.Contains(said, "Start the job?") != (test.args == "--force") {
 			t.Errorf("%q: exit code %d, %q: %s", test.args, code, f.sent, said)
 		}
 		if n := strings.Count(said, "would keep 1 replica"); n != 1 {
@@ -418,10 +418,10 @@ func TestRefusedWithoutForce(t *testing.T) {
 // Who stops watching a job or a repair is told that it goes on, and how to have a say in it.
 func TestInterruptedWaits(t *testing.T) {
 	for args, says := range map[string]string{
-		"detach bb --yes --wait":        "job 4 goes on without this command",
-		"detach bb --yes --wait --json": "'unkai job pause 4 --http %s' has it rest, 'unkai job cancel 4 --http %s' ends it",
-		"jobs --wait":                   "'unkai jobs --wait --http %s' watches it again",
-		"repair":                        "repair 7 goes on without this command",
+		"detach bb --yes --wait":        "job 4 continues in the background",
+		"detach bb --yes --wait --json": "stop it with 'unkai job pause 4 --http %s' or 'unkai job cancel 4 --http %s'",
+		"jobs --wait":                   "follow it with 'unkai jobs --wait --http %s'",
+		"repair":                        "repair 7 continues in the background",
 	} {
 		s := newStage()
 		f := fake(t, func(path, body string, before int) (int, string) {

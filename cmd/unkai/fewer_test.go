@@ -10,7 +10,7 @@ import (
 // A job that brings nobody anything tells of buckets.
 func TestProgressWithoutNewReplicas(t *testing.T) {
 	j := &api.Job{Progress: 0.25, Planned: api.Amount{Buckets: 64}, Moved: api.Amount{Buckets: 16}}
-	if got := progress(j); !strings.HasSuffix(got, " 25 %  16 of 64 buckets, each with fewer replicas") {
+	if got := progress(j); !strings.HasSuffix(got, " 25 %  16 of 64 buckets reduced to fewer replicas") {
 		t.Error(got)
 	}
 	if got := planned(j); got != "64 buckets, no new replica" {

@@ -57,7 +57,8 @@ func (f fileLimit) raise(need uint64) error {
 	have := l.Cur
 	l.Cur, l.Max = need, max(l.Max, need)
 	if err := f.set(&l); err != nil {
-		return fmt.Errorf("%d open files are allowed and %d are needed: raise the limit (ulimit -n %d, or LimitNOFILE=%d in a systemd unit), or lower --max-connections (%w)",
+		return fmt.Errorf("the open file limit is %d but %d are needed: raise the limit (ulimit -n %d, or LimitNOFILE=%d in a "+
+			"systemd unit) or lower --max-connections (%w)",
 			have, need, need, need, err)
 	}
 	return nil

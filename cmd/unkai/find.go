@@ -13,15 +13,16 @@ func (o *outside) findCommand() *cobra.Command {
 	values := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "find PREFIX FIELD=VALUE...",
-		Short: "Find keys by what their values hold",
-		Long: `List the keys that begin with a prefix and whose JSON values have a field with some value.
-In place of = may stand >, >=, < or <=, in quotes, as shells have a meaning for them; of a
-list one element is enough, and user.name is the name in user. With several conditions all
-hold. '' stands for all keys.
-
-Each field needs an index: see unkai index add. All that was written before is found, and
-nothing that was deleted or has expired. The output is that of unkai keys; --values adds the
-values.`,
+		Short: "Query keys by indexed fields",
+		Long: "List the keys that start with PREFIX and whose JSON values match all\n" +
+			"conditions. An empty prefix ('') selects all keys.\n\n" +
+			"A condition is FIELD=VALUE, or uses >, >=, < or <= instead of =. Quote < and >\n" +
+			"to protect them from the shell. Write a nested field as user.name. An array\n" +
+			"matches if any of its elements matches.\n\n" +
+			"Each field needs a secondary index; see 'unkai index add'. For strong keys, a\n" +
+			"query sees every write acknowledged before it started, and never returns\n" +
+			"deleted or expired keys.\n\n" +
+			"The output has the same format as 'unkai keys'. --values adds the values.",
 		Example: "  unkai find session: user=joe\n  unkai find cart: 'total>=100' 'total<200' --values\n  unkai find '' city=Kyoto --json",
 		Args:    cobra.MinimumNArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -33,10 +34,10 @@ values.`,
 		for _, condition := range args[1:] {
 			sign := strings.IndexAny(condition, "=<>")
 			if sign < 0 {
-				return usageError{fmt.Errorf("%q is no condition: say FIELD=VALUE, or one of >= > <= < in place of the =", condition)}
+				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
 			}
 			if strings.HasPrefix(condition[sign:], "==") {
-				o.hint("one = is enough: %s asks for a text that begins with =", printable(condition))
+				o.hint("use a single =; %s matches a string that starts with =", printable(condition))
 			}
 			if !strings.HasPrefix(condition, ".") { // else it may be a word that means something else there
 				condition = "." + condition
@@ -45,6 +46,6 @@ values.`,
 		}
 		return o.listKeys(ctx, address, query, where, asJSON)
 	})
-	cmd.Flags().BoolVar(&values, "values", false, "print the values too, each behind its key")
+	cmd.Flags().BoolVar(&values, "values", false, "print each key's value after the key")
 	return cmd
 }

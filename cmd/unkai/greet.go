@@ -44,13 +44,13 @@ func (o *outside) greet(n running, by *certs.Settings, person bool, log *slog.Lo
 	}
 	try := `printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | ` + to
 	if !person {
-		log.Info("any memcached client can connect", "listen", n.Listen().String(), "try", try)
+		log.Info("ready for memcached clients", "listen", n.Listen().String(), "try", try)
 		return
 	}
 	o.complain("\n  Connect with any memcached client, or try\n    %s\n", try)
 	if n.HTTP() != nil {
 		host, port := reachable(n.HTTP())
-		o.complain("  How it is\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
+		o.complain("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
 	}
 	o.complain("  Stop with Ctrl-C\n\n")
 }

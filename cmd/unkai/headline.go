@@ -11,13 +11,13 @@ import (
 // still works and may fail.
 func headline(s *api.Survival, called names) string {
 	if well(s) {
-		return fmt.Sprintf("ok: %s, %s", several(s.Nodes, "node"), spare(worst(s)))
+		return fmt.Sprintf("healthy: %s, %s", several(s.Nodes, "node"), spare(worst(s)))
 	}
 	var wrong []string
 	for _, some := range []struct {
 		ids []string
 		how string
-	}{{s.Away, "dead"}, {s.Full, "full"}} {
+	}{{s.Away, "down"}, {s.Full, "full"}} {
 		if len(some.ids) > 0 {
 			is := "are"
 			if len(some.ids) == 1 {
@@ -29,14 +29,14 @@ func headline(s *api.Survival, called names) string {
 	if s.Holes != nil {
 		wrong = append(wrong, fmt.Sprintf("%d of %d buckets have lost a replica", s.Holes.Buckets, s.Buckets))
 	}
-	served := "every key is served; " + spare(worst(s))
+	served := "all keys are available; " + spare(worst(s))
 	switch {
 	case s.Unavailable > 0:
 		served = s.Lacking()
 	case worst(s) < 0:
-		served = "some keys cannot be read and written now"
+		served = "some keys are unavailable"
 	case s.Mixed:
-		served = "every strong key is served; " + spare(worst(s))
+		served = "all strong keys are available; " + spare(worst(s))
 	}
 	return strings.Join(append(wrong, served), "\n")
 }
@@ -60,11 +60,11 @@ func well(s *api.Survival) bool {
 func spare(n int) string {
 	switch {
 	case n <= 0:
-		return "no node may fail"
+		return "tolerates 0 node failures"
 	case n == 1:
-		return "any one more node may fail"
+		return "tolerates 1 node failure"
 	}
-	return fmt.Sprintf("any %d more nodes may fail", n)
+	return fmt.Sprintf("tolerates %d node failures", n)
 }
 
 // few names the first of many.

@@ -16,15 +16,15 @@ func TestHeadline(t *testing.T) {
 		s    api.Survival
 		want string
 	}{
-		{api.Survival{Nodes: 3, Writes: one, Reads: one}, "ok: 3 nodes, any one more node may fail"},
-		{api.Survival{Nodes: 1, Writes: none, Reads: one}, "ok: 1 node, no node may fail"},
-		{api.Survival{Nodes: 3, Away: []string{"bb"}}, "1 of 3 nodes is dead: 10.0.0.2:11011\nevery key is served; no node may fail"},
-		{api.Survival{Nodes: 3, Away: []string{"aa", "bb"}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are dead: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets cannot be read and written now"},
+		{api.Survival{Nodes: 3, Writes: one, Reads: one}, "healthy: 3 nodes, tolerates 1 node failure"},
+		{api.Survival{Nodes: 1, Writes: none, Reads: one}, "healthy: 1 node, tolerates 0 node failures"},
+		{api.Survival{Nodes: 3, Away: []string{"bb"}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
+		{api.Survival{Nodes: 3, Away: []string{"aa", "bb"}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
 		{api.Survival{Nodes: 9, Away: []string{"1", "2", "3", "4", "5"}, Full: []string{"cc"}, Mixed: true, Writes: one, Reads: one},
-			"5 of 9 nodes are dead: 1, 2, 3 and 2 more\n1 of 9 nodes is full: 10.0.0.3:11011\nevery strong key is served; any one more node may fail"},
-		{api.Survival{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "ok: 3 nodes, no node may fail"},
-		{api.Survival{Nodes: 3, Away: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is dead: 10.0.0.2:11011\nsome keys cannot be read and written now"},
-		{api.Survival{Nodes: 3, Buckets: 64, Holes: &api.Holes{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nevery key is served; any one more node may fail"},
+			"5 of 9 nodes are down: 1, 2, 3 and 2 more\n1 of 9 nodes is full: 10.0.0.3:11011\nall strong keys are available; tolerates 1 node failure"},
+		{api.Survival{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "healthy: 3 nodes, tolerates 0 node failures"},
+		{api.Survival{Nodes: 3, Away: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
+		{api.Survival{Nodes: 3, Buckets: 64, Holes: &api.Holes{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
 		if got := headline(&test.s, called); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)
@@ -68,56 +68,56 @@ func TestShortAnswers(t *testing.T) {
 		return willing(path, "", 0)
 	})
 	for command, want := range map[string]string{
-		"status": `1 of 3 nodes is dead: 10.0.0.2:11011
-every key is served; no node may fail
-restart    not safe: each node that answers is needed for some bucket
-by itself  node 10.0.0.2:11011 is to be replaced by node 10.0.0.4:11011 by
-           itself in 1m15s
+		"status": `1 of 3 nodes is down: 10.0.0.2:11011
+all keys are available; tolerates 0 node failures
+restart    not safe: every live node is needed for a quorum
+automatic  node 10.0.0.2:11011 will be replaced by node 10.0.0.4:11011
+           automatically in 1m15s
 `,
-		"nodes": `1 of 3 nodes is dead: 10.0.0.2:11011
-every key is served; no node may fail; gateways: 2
-job 4, running: replace 10.0.0.2:11011 by 10.0.0.4:11011
+		"nodes": `1 of 3 nodes is down: 10.0.0.2:11011
+all keys are available; tolerates 0 node failures; gateways: 2
+job 4, running: replace 10.0.0.2:11011 with 10.0.0.4:11011
   [████████░░░░░░░░░░░░░░░░░░░░░░]  28 %  0 of 0 replicas, 0 B
-  slowed: node 10.0.0.3:11011 may bring 4.0 MiB a second: clients wait 2.3 times
-    as long as before it
+  slowed: node 10.0.0.3:11011 is limited to 4.0 MiB/s: client latency is 2.3
+    times its level before the job
 
 NODE            ZONE              STATE      BUCKETS  USED       ITEMS  CLIENTS
-10.0.0.2:11011  "rack-2\x1b[31m"  ✕ dead          64     -           -        -
+10.0.0.2:11011  "rack-2\x1b[31m"  ✕ down          64     -           -        -
 10.0.0.3:11011  a zone with a l…  ! full          64  100%           0        0
 10.0.0.4:11011  -                 ◐ filling     0+64     -           0        0
 10.0.0.1:11011  rack-1            ok              64    1%  1234567890       12
 
-10.0.0.2:11011: to be replaced by node 10.0.0.4:11011 by itself in 1m15s
+10.0.0.2:11011: will be replaced by node 10.0.0.4:11011 automatically in 1m15s
 10.0.0.3:11011: FULL: it refuses growth
 `,
-		"jobs": `throttle: 1.0 MiB a second for each node
+		"jobs": `throttle: 1.0 MiB/s per node
 job 4, running: detach 10.0.0.2:11011
   [███████████████░░░░░░░░░░░░░░░]  50 %  6 of 12 replicas, 1.5 KiB, 1m30s left
-  waits for 5 buckets to be brought to their new replicas
-  slowed: node 10.0.0.3:11011 may bring 4.0 MiB a second: clients wait 2.3 times
-    as long as before it
-  slowed: node 10.0.0.4:11011 may bring 1.0 MiB a second: the disk of a node
-    that it brings something to is slow
-  slowed: node 00000000000000ee may bring 1.0 MiB a second: it tries how fast it
-    can be without clients waiting longer
+  waiting for 5 buckets to be copied to their new replicas
+  slowed: node 10.0.0.3:11011 is limited to 4.0 MiB/s: client latency is 2.3
+    times its level before the job
+  slowed: node 10.0.0.4:11011 is limited to 1.0 MiB/s: a receiving node has a
+    slow disk
+  slowed: node 00000000000000ee is limited to 1.0 MiB/s: probing for the highest
+    rate that does not raise client latency
 
-JOB  BEGAN (UTC)  TOOK  MOVED  WHAT
-3    11-14 22:13  4s    11 B   let 10.0.0.1:11011 weigh 3: done, by itself
+JOB  START (UTC)  TOOK  MOVED  CHANGE
+3    11-14 22:13  4s    11 B   set the weight of 10.0.0.1:11011 to 3: done
+                                 (automatic)
 `,
-		"plan detach bb": `detach 10.0.0.2:11011: 10 buckets move, as 12 new replicas, about 3.0 KiB
-  (estimated from what each node holds)
-may fail:  any 1 node before, no node while it runs, no node after
-           any 2 zones before, any 1 zone while it runs, no zone after
+		"plan detach bb": `detach 10.0.0.2:11011: 10 buckets move (12 new replicas, an estimated 3.0 KiB)
+tolerates: 1 node failure before, 0 node failures during, 0 node failures after
+           2 zone failures before, 1 zone failure during, 0 zone failures after
 N:R:W:     3:2:2 before, 2:2:2 after
-time:      about 1m15s, at the throttle: 1.0 MiB a second for each node; longer
-           where clients or disks slow it down
+time:      about 1m15s at the throttle of 1.0 MiB/s per node; longer if client
+           load or slow disks limit the rate
 WARNING:   afterwards 0 nodes may fail, instead of 1
 `,
 		"locate cart:7": `cart:7: bucket 5
   10.0.0.1:11011  coordinator
-  10.0.0.2:11011  gives it away
+  10.0.0.2:11011  leaving
   10.0.0.3:11011
-  10.0.0.4:11011  gets it
+  10.0.0.4:11011  joining
 `,
 	} {
 		s := newStage()
@@ -136,7 +136,7 @@ WARNING:   afterwards 0 nodes may fail, instead of 1
 	}
 	s := newStage()
 	s.run("status", "--http", site(t, 200, `{"ready":true,"state":"serving","store":{"kind":"disk"},"survival":{"nodes":3,"writes":{"nodes":1},"reads":{"nodes":1},"restart_safe":true}}`))
-	if got := s.out.String(); got != "ok: 3 nodes, any one more node may fail\n" {
+	if got := s.out.String(); got != "healthy: 3 nodes, tolerates 1 node failure\n" {
 		t.Errorf("a healthy cluster is not one line:\n%s", got)
 	}
 }

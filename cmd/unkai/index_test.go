@@ -67,10 +67,10 @@ func TestIndexesOfARealNode(t *testing.T) {
 	}{
 		{exitOK, "keys|s:*", "no pattern"},
 		{exitOK, "keys|s:*|--count", "no pattern"},
-		{exitOK, "find|s:|user==joe", "one = is enough"},
-		{exitFailed, "find|s:|user!=joe", "no !="},
-		{exitOK, "index|add|t:|$.name", "no JSONPath"},
-		{exitOK, "index|add|t:|items[0]", "no JSONPath"},
+		{exitOK, "find|s:|user==joe", "use a single ="},
+		{exitFailed, "find|s:|user!=joe", "!= is not supported"},
+		{exitOK, "index|add|t:|$.name", "not a JSONPath"},
+		{exitOK, "index|add|t:|items[0]", "not a JSONPath"},
 		{exitOK, "keys|t:", ""},
 		{exitOK, "find|s:|user=bob", ""},
 	} {

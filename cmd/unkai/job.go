@@ -15,22 +15,25 @@ import (
 func (o *outside) jobCommand() *cobra.Command {
 	job := &cobra.Command{
 		Use:   "job",
-		Short: "Pause, resume, cancel or throttle the job that runs",
-		Long: `Change how the job that runs goes on. Any node can be asked.
-
-ID is that of the job that is meant, as unkai jobs shows it: another one may have
-begun by itself. Without it the job that runs is shown, and at a terminal you are
-asked whether it is the one.`,
+		Short: "Pause, resume, cancel or throttle the running job",
+		Long: "Pause, resume, cancel or throttle the running job. You can send these commands\n" +
+			"to any node.\n\n" +
+			"Pass the job ID from 'unkai jobs' to avoid acting on another job that started\n" +
+			"automatically. Without an ID, the command shows the running job and, on a\n" +
+			"terminal, asks for confirmation.",
 		Example: "  unkai job pause\n  unkai job throttle 20MiB\n  unkai job cancel 7",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	for _, c := range []struct{ use, short, long, example string }{
-		{"pause [ID]", "Bring nothing more for now", "Bring nothing more until the job is resumed. What is on its way stays so: writes of\nthese buckets go on to both sets of replicas.", "  unkai job pause"},
-		{"resume [ID]", "Go on with a job that was paused", "Go on with a job that was paused.", "  unkai job resume"},
-		{"cancel [ID]", "End the job and leave the rest where it is", `End the job. Buckets that were not switched yet stay where they are. Those that were
-stay where they went, and nodes that got some of them stay attached: unkai rebalance
-makes the shares even again, unkai detach takes such a node out.`, "  unkai job cancel\n  unkai job cancel 7"},
+		{"pause [ID]", "Pause the running job", "Stop copying data until the job is resumed. Buckets that are migrating stay in\n" +
+			"that state: writes to them still go to both the old and the new replicas.", "  unkai job pause"},
+		{"resume [ID]", "Resume a paused job", "Resume a paused job.", "  unkai job resume"},
+		{"cancel [ID]", "Cancel the running job", "Cancel the running job. Buckets that have not finished migrating stay on their\n" +
+			"old replicas. Buckets that have finished stay on their new replicas, and nodes\n" +
+			"that received any stay attached.\n\n" +
+			"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
+			"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
 	} {
 		job.AddCommand(o.askingFor(0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
 			func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -39,7 +42,7 @@ makes the shares even again, unkai detach takes such a node out.`, "  unkai job 
 				if len(args) == 0 {
 					order.Job, err = o.meant(ctx, address, order.Do, asJSON)
 				} else if order.Job, err = strconv.Atoi(args[0]); err != nil || order.Job < 1 {
-					err = usageError{fmt.Errorf("%q is no job: want a number that unkai jobs shows", args[0])}
+					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
 				}
 				if err != nil {
 					return err
@@ -48,8 +51,9 @@ makes the shares even again, unkai detach takes such a node out.`, "  unkai job 
 			}))
 	}
 	job.AddCommand(o.askingFor(0, &cobra.Command{
-		Use: "throttle RATE", Short: "Bring at most so many bytes in a second",
-		Long:    "Let each node bring at most so many bytes in a second, like 20MiB; 0 for as many as it\ncan. It counts at once, and for later jobs too.",
+		Use: "throttle RATE", Short: "Limit how fast each node copies data",
+		Long: "Limit each node to copying RATE bytes per second, such as 20MiB. 0 removes the\n" +
+			"limit. The limit takes effect immediately and also applies to later jobs.",
 		Example: "  unkai job throttle 20MiB\n  unkai job throttle 0", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		order := api.Order{Do: "throttle"}
@@ -76,7 +80,7 @@ func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (i
 	}
 	by := ""
 	if j.Auto {
-		by = ", which has begun by itself"
+		by = ", which started automatically"
 	}
 	what := fmt.Sprintf("%s job %d, %s%s", do, j.ID, about(j), by)
 	if !o.terminal {

@@ -18,11 +18,12 @@ func (o *outside) jobsCommand() *cobra.Command {
 	wait, verbose := false, false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "jobs",
-		Short: "Show the job that runs, and the last ones",
-		Long: `Show the job that runs: how far it is, how long it will take if it goes on as in the
-last half minute, and what it waits for. Then the last ones that have ended; --verbose also
-shows what was planned. With --wait it watches the job that runs until that has
-ended; the exit code is 1 if it was cancelled.`,
+		Short: "Show the running job and recent jobs",
+		Long: "Show the running job and recent jobs. For the running job, this shows its\n" +
+			"progress, what it is waiting for, and the time left at the rate of the last 30\n" +
+			"seconds. --verbose adds what was planned for each finished job.\n\n" +
+			"With --wait, the command follows the running job until it ends. The exit code\n" +
+			"is 1 if the job was cancelled.",
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -47,7 +48,7 @@ ended; the exit code is 1 if it was cancelled.`,
 		return o.print("%s", describeJobs(&j, called, verbose))
 	})
 	askDetails(cmd, &verbose)
-	cmd.Flags().BoolVar(&wait, "wait", false, "watch the job that runs, and wait until it has ended")
+	cmd.Flags().BoolVar(&wait, "wait", false, "follow the running job until it ends")
 	return cmd
 }
 
@@ -55,7 +56,7 @@ ended; the exit code is 1 if it was cancelled.`,
 func describeJobs(j *api.Jobs, called names, verbose bool) string {
 	var b strings.Builder
 	if j.Throttle > 0 {
-		fmt.Fprintf(&b, "throttle: %s a second for each node\n", amount(j.Throttle))
+		fmt.Fprintf(&b, "throttle: %s/s per node\n", amount(j.Throttle))
 	}
 	if j.Running == nil {
 		b.WriteString("no job is running\n")
@@ -63,7 +64,7 @@ func describeJobs(j *api.Jobs, called names, verbose bool) string {
 		b.WriteString(describeRunning(j.Running, called))
 	}
 	if j.Indexing {
-		b.WriteString("an index is being built: 'unkai index list' says how far it is\n")
+		b.WriteString("an index is being built; run 'unkai index list' to see its progress\n")
 	}
 	if len(j.Ended) == 0 {
 		return b.String()
@@ -76,9 +77,9 @@ func describeJobs(j *api.Jobs, called names, verbose bool) string {
 func listEnded(all []api.Job, called names, verbose bool) string {
 	t := newTable()
 	if verbose {
-		t.row("JOB", "WHAT", "BEGAN", "TOOK", "PLANNED", "MOVED", "OUTCOME")
+		t.row("JOB", "CHANGE", "STARTED", "TOOK", "PLANNED", "MOVED", "OUTCOME")
 	} else {
-		t.row("JOB", "BEGAN (UTC)", "TOOK", "MOVED", "WHAT")
+		t.row("JOB", "START (UTC)", "TOOK", "MOVED", "CHANGE")
 	}
 	wide := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
@@ -86,7 +87,7 @@ func listEnded(all []api.Job, called names, verbose bool) string {
 			wide[c] = max(wide[c], len(cell))
 		}
 	}
-	left := columns - len("  BEGAN (UTC)      ") - wide[0] - wide[1] - wide[2]
+	left := columns - len("  START (UTC)      ") - wide[0] - wide[1] - wide[2]
 	for _, j := range slices.Backward(all) {
 		number, began := strconv.Itoa(j.ID), time.UnixMilli(j.Begun).UTC()
 		if verbose {
@@ -106,11 +107,11 @@ func listEnded(all []api.Job, called names, verbose bool) string {
 func outcome(j *api.Job) string {
 	switch {
 	case len(j.Missed) > 0:
-		return j.State + " by itself: " + strings.Join(j.Missed, ", ") + " silent"
+		return j.State + " automatically: " + strings.Join(j.Missed, ", ") + " unreachable"
 	case j.Returned != "":
-		return j.State + " by itself: " + j.Returned + " is back"
+		return j.State + " automatically: " + j.Returned + " is up again"
 	case j.Auto:
-		return j.State + ", by itself"
+		return j.State + " (automatic)"
 	}
 	return j.State
 }
@@ -151,24 +152,22 @@ func took(j *api.Job) string {
 }
 
 // afterCancel is what can be done next.
-const afterCancel = `What was brought stays where it went. 'unkai rebalance' makes the shares even
-again, 'unkai detach' takes out a node that got some; one that got none waits
-for 'unkai attach'.
-`
+const afterCancel = "Buckets that already moved stay on their new nodes. Run 'unkai rebalance' to\n" +
+	"even out the data, or 'unkai detach' to remove a node that received buckets. A\n" +
+	"node that received none waits for 'unkai attach'.\n"
 
 // afterMissed is what happens next, when the cluster itself has cancelled a job.
-const afterMissed = `It began by itself, and was cancelled by itself since a node was silent:
-  %s
-What was brought stays where it went. When that node is back it gets its share,
-or the rest of it; if it does not come back, 'unkai detach' takes it out.
-`
+const afterMissed = "The cluster cancelled this automatic job because a node was unreachable:\n" +
+	"  %s\n" +
+	"Buckets that already moved stay on their new nodes. The node receives the rest\n" +
+	"of its buckets when it returns. If it will not return, run 'unkai detach'.\n"
 
 // afterReturn is what happens next, when the cluster has cancelled a job since the node
 // whose place others were taking was back.
-const afterReturn = `It began by itself, and was cancelled by itself since a node is back:
-  %s
-That node keeps its place, and gets back by itself what was moved already.
-`
+const afterReturn = "The cluster cancelled this automatic job because a node is up again:\n" +
+	"  %s\n" +
+	"The node stays in the cluster. Buckets that already moved return to it\n" +
+	"automatically.\n"
 
 func describeRunning(j *api.Job, called names) string {
 	if called == nil {
@@ -177,7 +176,7 @@ func describeRunning(j *api.Job, called names) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, about(j), progress(j))
 	for _, w := range j.Waits {
-		fmt.Fprintf(&b, "  waits for %s\n", w)
+		fmt.Fprintf(&b, "  waiting for %s\n", w)
 	}
 	for _, s := range j.Slowed {
 		fmt.Fprintf(&b, "  slowed: %s\n", slowed(&s))
@@ -187,14 +186,14 @@ func describeRunning(j *api.Job, called names) string {
 
 // slowed says how fast a node may bring something, and why not faster.
 func slowed(s *api.Slowed) string {
-	why := "it tries how fast it can be without clients waiting longer"
+	why := "probing for the highest rate that does not raise client latency"
 	switch {
 	case s.Disk:
-		why = "the disk of a node that it brings something to is slow"
+		why = "a receiving node has a slow disk"
 	case s.Strain > 1:
-		why = fmt.Sprintf("clients wait %.1f times as long as before it", s.Strain)
+		why = fmt.Sprintf("client latency is %.1f times its level before the job", s.Strain)
 	}
-	return fmt.Sprintf("node %s may bring %s a second: %s", s.Node, amount(s.Rate), why)
+	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, amount(s.Rate), why)
 }
 
 // describeEnded is the account of a job.
@@ -235,16 +234,16 @@ func bar(done float64) string {
 func progress(j *api.Job) string {
 	line := fmt.Sprintf("%s  %d of %s, %s", bar(j.Progress), j.Moved.Replicas, several(j.Planned.Replicas, "replica"), amount(j.Moved.Bytes))
 	if fewer(j) {
-		line = fmt.Sprintf("%s  %d of %s, each with fewer replicas", bar(j.Progress), j.Moved.Buckets, several(j.Planned.Buckets, "bucket"))
+		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", bar(j.Progress), j.Moved.Buckets, several(j.Planned.Buckets, "bucket"))
 	}
 	if j.Rate >= 1 {
-		line += ", " + amount(int64(j.Rate)) + " a second"
+		line += ", " + amount(int64(j.Rate)) + "/s"
 	}
 	if j.Left > 0 {
 		line += ", " + span(j.Left) + " left"
 	}
 	if j.Expected > 0 {
-		line += fmt.Sprintf(" (planned: about %s in all)", span(j.Expected))
+		line += fmt.Sprintf(" (planned: about %s in total)", span(j.Expected))
 	}
 	return line
 }
@@ -277,12 +276,14 @@ func (o *outside) await(ctx context.Context, address string, id int) (api.Job, e
 		if j := jobs.Running; j != nil && j.ID == id {
 			o.redraw(strings.Split(strings.TrimSuffix(describeRunning(j, doors.called), "\n"), "\n")...)
 		} else if err == nil && len(jobs.Ended) > 0 && jobs.Ended[0].ID > id {
-			return api.Job{}, fmt.Errorf("job %d has ended, and so many others since that nobody remembers how", id)
+			return api.Job{}, fmt.Errorf("job %d has ended, but its outcome is no longer in the job history", id)
 		}
 		select {
 		case <-ctx.Done():
 			at := elsewhere(address)
-			return api.Job{}, left("job %d goes on without this command\n'unkai jobs --wait%s' watches it again\n'unkai job pause %d%s' has it rest, 'unkai job cancel %d%s' ends it", id, at, id, at, id, at)
+			return api.Job{}, left("job %d continues in the background\n"+
+				"follow it with 'unkai jobs --wait%s'\n"+
+				"stop it with 'unkai job pause %d%s' or 'unkai job cancel %d%s'", id, at, id, at, id, at)
 		case <-time.After(awaitEvery):
 		}
 	}
@@ -339,8 +340,8 @@ func (o *outside) within(ctx context.Context, address, path string, v any) ([]by
 func (o *outside) placementCommand() *cobra.Command {
 	p := &cobra.Command{
 		Use:     "placement",
-		Short:   "Try out how buckets are placed",
-		Long:    "Try out how buckets are placed over nodes. No cluster is needed.",
+		Short:   "Simulate data placement without a cluster",
+		Long:    "Simulate how buckets are placed on nodes. No cluster is needed.",
 		Example: "  unkai placement simulate --nodes 6 --zones 3 --add 1",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -79,7 +79,7 @@ type interrupted struct{ signal os.Signal }
 
 // Error says which signal.
 func (e interrupted) Error() string {
-	return fmt.Sprintf("stopped at once by a second signal (%v)", e.signal)
+	return fmt.Sprintf("terminated by a second signal (%v)", e.signal)
 }
 
 func (e interrupted) code() int {
@@ -145,7 +145,7 @@ func (o *outside) run(args []string) int {
 		o.complain("%s\n", line)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // of clients; who asks for administration is told more
-		o.complain("No server listens there; 'unkai serve' starts a node.\n")
+		o.complain("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}
 	var usage usageError
 	if errors.As(err, &usage) {

@@ -20,12 +20,13 @@ const countTimeout = 3 * time.Minute
 func (o *outside) namespaceCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "namespace",
-		Short: "Choose by the beginning of a key what is promised of it",
-		Long: `A namespace is all keys that begin with a prefix; of several that fit the longest
-counts. Its R and W decide what is promised of its keys: always writable ones take
-changes while any node is up, and merge what was changed apart; strong ones are never
-seen in two states, and need most of their replicas. docs/NAMESPACES.md says when to
-choose which.`,
+		Short: "Set the consistency mode of a key prefix",
+		Long: "Set the consistency mode of the keys that start with a prefix (a namespace). If\n" +
+			"several prefixes match a key, the longest one applies.\n\n" +
+			"The namespace's read quorum (R) and write quorum (W) select the mode:\n" +
+			"  strong           Linearizable. Requests need a quorum of the key's replicas.\n" +
+			"  always writable  Eventually consistent. Writes succeed while any node is\n" +
+			"                   reachable, and conflicting writes are merged later.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace list",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -37,11 +38,11 @@ choose which.`,
 func (o *outside) listNamespacesCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "list",
-		Short: "Show the namespaces of a cluster",
-		Long: `Show the namespaces of a cluster: how many keys they have, how many more nodes may fail
-before some of them cannot be read and written, and what is promised of them. Nodes count
-keys by themselves while there are namespaces, and not all the time: --json says how long
-ago, and has figures of operations and conflicts too.`,
+		Short: "List namespaces",
+		Long: "List the namespaces with their key counts, their consistency modes, and the\n" +
+			"number of node failures that each tolerates.\n\n" +
+			"Nodes count keys periodically while namespaces exist, so the counts can lag.\n" +
+			"--json adds the age of the counts, and the numbers of operations and conflicts.",
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -64,21 +65,22 @@ func (o *outside) setNamespaceCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = o.askingFor(0, &cobra.Command{
 		Use:   "set PREFIX",
-		Short: "Give all keys that begin with a prefix an R and W of their own",
-		Long: `Give all keys that begin with a prefix an R and W of their own. With R+W up to N they
-are always writable: --r 1 --w 1 answers fastest, and --w 2 keeps the last change when
-the disk that took it is lost. With R+W above N and W above half of N they are strong, and
-a W above the cluster's has more replicas hold each change. The empty PREFIX '' stands for
-all keys that have no other namespace.
-
-To make strong keys always writable, or the other way round, there may be none: all
-nodes have to answer, and count. That takes seconds, or minutes where nodes hold many
-millions of keys. The exit code is 3 when there are some, or it cannot be now.`,
+		Short: "Set the read and write quorums of a key prefix",
+		Long: "Set the read quorum (R) and write quorum (W) of the keys that start with\n" +
+			"PREFIX. An empty prefix ('') selects all keys that have no other namespace.\n\n" +
+			"Keys are strong (linearizable) if R+W > N and W > N/2, where N is the\n" +
+			"replication factor. A W above the cluster's stores each write on more replicas\n" +
+			"before it is acknowledged.\n\n" +
+			"Otherwise keys are always writable (eventually consistent). --r 1 --w 1 has the\n" +
+			"lowest latency. With --w 2, a write survives the loss of one disk.\n\n" +
+			"To change the mode, the namespace must contain no keys and all nodes must be\n" +
+			"up. Checking this takes seconds, or minutes with many millions of keys per\n" +
+			"node. The exit code is 3 if the namespace has keys or cannot be changed now.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n  unkai namespace set '' --r 1 --w 1",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		if wish.Prefix = args[0]; wish.R == 0 || wish.W == 0 {
-			return usageError{errors.New("say both --r and --w")}
+			return usageError{errors.New("both --r and --w are required")}
 		}
 		if !yes {
 			var all api.Namespaces
@@ -86,11 +88,11 @@ millions of keys. The exit code is 3 when there are some, or it cannot be now.`,
 				return err
 			}
 			if loosens(&all, &wish) {
-				which := "the keys that begin with " + printable(wish.Prefix)
+				which := "keys that start with " + printable(wish.Prefix)
 				if wish.Prefix == "" {
 					which = "all keys that have no other namespace"
 				}
-				question := fmt.Sprintf("Have %s be always writable?\nWhat is changed at once on both sides of a broken network then stands side by side.", which)
+				question := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
 				if err := o.confirm(question); err != nil {
 					return err
 				}
@@ -101,10 +103,10 @@ millions of keys. The exit code is 3 when there are some, or it cannot be now.`,
 		}
 		return o.changeNamespace(ctx, address, asJSON, &wish)
 	})
-	cmd.Flags().BoolVar(&siblings, "siblings", false, "a get answers all values that stand beside each other, as Kai did")
-	cmd.Flags().IntVar(&wish.R, "r", 0, "how many nodes are asked for a value")
-	cmd.Flags().IntVar(&wish.W, "w", 0, "how many nodes are to hold a change before it is answered")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask whether keys may be always writable")
+	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
+	cmd.Flags().IntVar(&wish.R, "r", 0, "read quorum: replicas that a read consults")
+	cmd.Flags().IntVar(&wish.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -121,9 +123,10 @@ func loosens(all *api.Namespaces, w *api.NamespaceWish) bool {
 func (o *outside) removeNamespaceCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "remove PREFIX",
-		Short: "Have keys that begin with a prefix be like all others",
-		Long: `Have keys that begin with a prefix be like all others. If that changes what is promised
-of them there may be none, as with unkai namespace set.`,
+		Short: "Remove a namespace",
+		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
+			"prefix, or of the cluster. If that changes their consistency mode, the\n" +
+			"namespace must contain no keys, as for 'unkai namespace set'.",
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -147,17 +150,17 @@ func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bo
 
 func describeNamespaces(all *api.Namespaces) string {
 	t := newTable()
-	t.row("PREFIX", "R", "W", "KEYS", "BYTES", "SURVIVES", "KEYS ARE")
+	t.row("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
 		prefix, regime := ns.Prefix, ns.Regime
 		if prefix == "" {
 			prefix = "(others)"
 		}
 		if ns.Changing {
-			regime += ", being changed"
+			regime += " (changing)"
 		}
 		if ns.Siblings {
-			regime += ", get shows siblings"
+			regime += ", get returns siblings"
 		}
 		keys, bytes := "-", "-"
 		if all.Counted != nil {
@@ -167,7 +170,7 @@ func describeNamespaces(all *api.Namespaces) string {
 	}
 	text := t.String()
 	if len(all.Silent) > 0 {
-		text += "not counted are the keys that only these nodes answer for: " + strings.Join(all.Silent, " ") + "\n"
+		text += "the counts omit the keys of these unreachable nodes: " + strings.Join(all.Silent, " ") + "\n"
 	}
 	return text
 }

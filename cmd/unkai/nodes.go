@@ -25,14 +25,14 @@ func (o *outside) asking(cmd *cobra.Command, run func(ctx context.Context, addre
 func (o *outside) askingFor(limit time.Duration, cmd *cobra.Command, run func(ctx context.Context, address string, asJSON bool, args []string) error) *cobra.Command {
 	address := node.DefaultConfig().HTTP
 	var asJSON bool
-	cmd.Flags().StringVar(&address, "http", address, "address for administration of the node, as given to serve")
+	cmd.Flags().StringVar(&address, "http", address, "HTTP address of a node (its --http setting)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if _, err := settle(cmd.Flags(), o.env); err != nil {
 			return usageError{err}
 		}
 		if address == "" || address == off {
-			return usageError{errors.New("http: name the address of a node: it was given as " + off)}
+			return usageError{errors.New("http: must be the address of a node, not " + off)}
 		}
 		ctx := cmd.Context()
 		if limit > 0 {
@@ -49,20 +49,17 @@ func (o *outside) nodesCommand() *cobra.Command {
 	wait, verbose := 0, false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "nodes",
-		Short: "Show the nodes of a cluster, and what it survives",
-		Long: `Ask a node for all nodes of its cluster: how many more may fail, whichever they are,
-before some key cannot be read and written, how each is, how many buckets it holds, and
-how full its store is. What needs attention comes first.
-
-With --verbose it shows more of each, by their ids: SHARE is what a node holds of what it
-should by its weight, FIRST of how many buckets it is the first replica, TRIP how long a
-greeting to it and back takes, and QUEUE how many questions to it wait for answers; both
-as the node that is asked sees them.
-
-With --wait 3 it waits until three nodes are there, each with its share of the keys; also
-for the node that it asks, should that not have started yet.
-
-The exit code is 4 when some keys cannot be read and written now.`,
+		Short: "List nodes with their state and storage use",
+		Long: "Show the cluster's fault tolerance, and list each node with its state, bucket\n" +
+			"count and storage use. Nodes that need attention come first.\n\n" +
+			"--verbose lists nodes by ID and adds these columns, among others:\n" +
+			"  SHARE  buckets stored, as a percentage of the node's target for its weight\n" +
+			"  FIRST  buckets for which the node is the first replica\n" +
+			"  RTT    round-trip time from the node at --http\n" +
+			"  QUEUE  requests from the node at --http that await a response\n\n" +
+			"--wait 3 waits until three nodes are up and have received their buckets. It\n" +
+			"also waits for the node at --http to start.\n\n" +
+			"The exit code is 4 if some keys are unavailable.",
 		Example: `  unkai nodes
   unkai nodes --wait 3
   unkai nodes --http 127.0.0.1:11080 --json`,
@@ -90,7 +87,7 @@ The exit code is 4 when some keys cannot be read and written now.`,
 		return err
 	})
 	askDetails(cmd, &verbose)
-	cmd.Flags().IntVar(&wait, "wait", 0, "wait until so many nodes are there, with their shares")
+	cmd.Flags().IntVar(&wait, "wait", 0, "wait until this many nodes are up and have received their buckets")
 	return cmd
 }
 
@@ -107,13 +104,13 @@ func (o *outside) awaitNodes(ctx context.Context, address string, want int) erro
 		if _, err := o.within(ctx, address, "/v1/nodes", &n); err != nil {
 			why = err.Error()
 		} else if there := settledNodes(&n); there < want {
-			why = fmt.Sprintf("%d of %d nodes are there, with their shares", there, want)
+			why = fmt.Sprintf("%d of %d nodes are up and have their buckets", there, want)
 		} else {
 			return nil
 		}
 		if waited := time.Since(began); waited-said > awaitSays {
 			said = waited
-			o.complain("%s; waiting for %v\n", why, waited.Round(time.Second))
+			o.complain("%s; waited %v so far\n", why, waited.Round(time.Second))
 		}
 		select {
 		case <-ctx.Done():
@@ -158,7 +155,7 @@ func describeNodes(n *api.Nodes) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets", n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
 	if n.Moving > 0 {
-		fmt.Fprintf(&b, ", %d of them on their way", n.Moving)
+		fmt.Fprintf(&b, ", %d migrating", n.Moving)
 	}
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, ", gateways: %d", n.Gateways)
@@ -169,7 +166,7 @@ func describeNodes(n *api.Nodes) string {
 	}
 	b.WriteString("\n")
 	t := newTable()
-	t.row("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "TRIP", "QUEUE", "NOTE")
+	t.row("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
 	away := awayAt(n.Nodes)
 	differ := unlike(n.Nodes)
 	for _, m := range n.Nodes {
@@ -185,10 +182,10 @@ func describeNodes(n *api.Nodes) string {
 			notes = slices.Insert(notes, 0, "manager")
 		}
 		if m.Manual {
-			state += ", waits for unkai attach"
+			state += ", waiting for 'unkai attach'"
 		}
 		if !m.Alive {
-			state += ", away"
+			state += ", down"
 		}
 		zone := m.Zone
 		if zone == "" {
@@ -219,7 +216,7 @@ func awayAt(all []api.Node) map[string]string {
 // notesOn is what an operator should know of a node.
 func notesOn(m *api.Node, away map[string]string) (notes []string) {
 	if m.State == "leaving" && m.Replicas == 0 && m.Alive && m.Problem == "" {
-		notes = append(notes, "holds nothing any more, still has "+guests(m.Connections))
+		notes = append(notes, "drained, but still has "+guests(m.Connections))
 	}
 	if m.Problem != "" {
 		notes = append(notes, m.Problem)
@@ -228,7 +225,7 @@ func notesOn(m *api.Node, away map[string]string) (notes []string) {
 		notes = append(notes, m.Prospect.Say())
 	}
 	if before := away[m.Peer]; before != "" && m.Alive && m.State == "recognised" {
-		notes = append(notes, fmt.Sprintf("holds nothing, at the address of %s: if that one's disk is lost, unkai replace %s %s", before, before, m.ID))
+		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", before, before, m.ID))
 	}
 	return notes
 }
@@ -284,7 +281,7 @@ func guests(n int64) string {
 func (o *outside) printJSON(v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("encode the output: %w", err)
 	}
 	return o.print("%s\n", b)
 }

@@ -35,7 +35,7 @@ func listNodes(n *api.Nodes, terminal bool) string {
 		rows = append(rows, row)
 		said := notesOn(&m, away)
 		if m.Manual {
-			said = append(said, "waits for unkai attach")
+			said = append(said, "waiting for 'unkai attach'")
 		}
 		if called[m.ID] == "" && m.Peer != "" {
 			said = slices.Insert(said, 0, "at "+m.Peer)
@@ -48,7 +48,7 @@ func listNodes(n *api.Nodes, terminal bool) string {
 		notes = "\n" + notes
 	}
 	if unlike(n.Nodes) {
-		notes += "\nSome keep their data otherwise than others: unkai nodes --verbose shows how.\n"
+		notes += "\nThe nodes differ in --store or --sync; see 'unkai nodes --verbose'.\n"
 	}
 	if terminal {
 		notes = fold(notes, "  ")
@@ -80,8 +80,8 @@ func urgency(m *api.Node, j *api.Job) int {
 // The states of a node. Where a colour is missed a sign tells them apart.
 const (
 	stateOK      = "ok"
-	stateDead    = "✕ dead"
-	stateTrouble = "! trouble"
+	stateDead    = "✕ down"
+	stateTrouble = "! problem"
 	stateFull    = "! full"
 	stateFilling = "◐ filling"
 	stateLeaving = "◐ leaving"

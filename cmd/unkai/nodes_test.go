@@ -42,14 +42,14 @@ func TestNodes(t *testing.T) {
 	if code := s.run("nodes", "--verbose", "--http", door(t, "/v1/nodes", 200, nodesPage)); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "cluster c1, epoch 7, N:R:W 3:2:2", "12 of them on their way", "any one more node may fail",
-		"00000000000000aa", "z1", "342", "2.0 KiB", "manager", "attached, away", "no answer", "1000+20-4", "80 %", "1.23ms", "17", "down",
-		"holds nothing any more, still has 1 client\n", "holds nothing any more, still has 24 clients")
+	has(t, "stdout", s.out.String(), "cluster c1, epoch 7, N:R:W 3:2:2", "12 migrating", "tolerates 1 node failure",
+		"00000000000000aa", "z1", "342", "2.0 KiB", "manager", "attached, down", "no answer", "1000+20-4", "80 %", "1.23ms", "17", "down",
+		"drained, but still has 1 client\n", "drained, but still has 24 clients")
 	s = newStage()
 	if code := s.run("nodes", "--json", "--http", door(t, "/v1/nodes", 200, `{"unavailable":3,"buckets":16}`)); code != 4 {
 		t.Errorf("exit code %d with unavailable buckets", code)
 	}
-	has(t, "stderr", s.err.String(), "3 of 16 buckets cannot be read and written now")
+	has(t, "stderr", s.err.String(), "3 of 16 buckets are unavailable")
 	s = newStage()
 	if code := s.run("nodes", "--http", door(t, "/v1/nodes", 500, "oops")); code != 1 {
 		t.Errorf("exit code %d", code)
@@ -72,7 +72,7 @@ func TestLocateAndExplain(t *testing.T) {
 	if code := s.run("locate", "a b", "c", "--http", door(t, "/v1/locate", 200, `{"key":"a b","bucket":4,"replicas":["n1","n2"],"joining":["n2","n3"],"coordinator":"n1"}`)); code != 0 {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "a b: bucket 4\n  n1  coordinator  gives it away\n  n2\n  n3  gets it\n")
+	has(t, "stdout", s.out.String(), "a b: bucket 4\n  n1  coordinator  leaving\n  n2\n  n3  joining\n")
 	s = newStage()
 	if code := s.run("locate"); code != 2 {
 		t.Errorf("without a key: exit code %d", code)
@@ -89,5 +89,5 @@ func TestVerifyRefusesNonsense(t *testing.T) {
 	if code := s.run("verify", "--endpoints", "127.0.0.1:1", "--duration", "50ms"); code != 1 {
 		t.Errorf("nobody there: exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), "nothing was answered")
+	has(t, "stderr", s.err.String(), "no operation completed")
 }

@@ -65,7 +65,7 @@ func describePlan(p *api.Plan, verbose bool) string {
 	if p.Moves.Buckets == 1 {
 		move = "moves"
 	}
-	b.WriteString(fold(fmt.Sprintf("%s: %s %s, as %s, about %s (estimated from what each node holds)\n",
+	b.WriteString(fold(fmt.Sprintf("%s: %s %s (%s, an estimated %s)\n",
 		title(p.Kind, called.all(p.Nodes), p.Weight, p.Zone, p.Replicas), several(p.Moves.Buckets, "bucket"), move, several(p.Moves.Replicas, "new replica"), amount(p.Moves.Bytes)), "  "))
 	if verbose {
 		b.WriteString(whatMoves(p, called))
@@ -73,9 +73,9 @@ func describePlan(p *api.Plan, verbose bool) string {
 	say := func(what, format string, args ...any) {
 		b.WriteString(fold(fmt.Sprintf("%-10s ", what)+called.in(fmt.Sprintf(format, args...)), "           ") + "\n")
 	}
-	say("may fail:", "%s before, %s while it runs, %s after", mayFail(p.Survives.Before), mayFail(p.Survives.During), mayFail(p.Survives.After))
+	say("tolerates:", "%s before, %s during, %s after", mayFail(p.Survives.Before), mayFail(p.Survives.During), mayFail(p.Survives.After))
 	if z := p.SurvivesZones; z != nil {
-		say("", "%s before, %s while it runs, %s after", zonesFail(z.Before), zonesFail(z.During), zonesFail(z.After))
+		say("", "%s before, %s during, %s after", zonesFail(z.Before), zonesFail(z.During), zonesFail(z.After))
 	}
 	if q := p.Quorum; q.Before != q.After {
 		say("N:R:W:", "%d:%d:%d before, %d:%d:%d after", q.Before.N, q.Before.R, q.Before.W, q.After.N, q.After.R, q.After.W)
@@ -93,7 +93,7 @@ func whatMoves(p *api.Plan, called names) (flows string) {
 		t := newTable()
 		t.row("FROM", "TO", "BUCKETS", "BYTES")
 		for _, f := range p.Flows {
-			from := "nobody alive"
+			from := "(no live replica)"
 			if f.From != "" {
 				from = called.of(f.From)
 			}
@@ -102,7 +102,7 @@ func whatMoves(p *api.Plan, called names) (flows string) {
 		flows = "\n" + t.String()
 	}
 	t := newTable()
-	t.row("NODE", "PEER", "WEIGHT", "REPLICAS", "OF ITS SHARE", "KEYS AND VALUES", "STORE", "AT MOST", "")
+	t.row("NODE", "PEER", "WEIGHT", "REPLICAS", "OF TARGET", "KEYS AND VALUES", "STORE", "PEAK", "")
 	for _, s := range p.Shares {
 		note := ""
 		if s.State != "attached" {
@@ -118,13 +118,13 @@ func whatMoves(p *api.Plan, called names) (flows string) {
 func lasts(p *api.Plan) string {
 	switch {
 	case p.Moves.Bytes == 0:
-		return "a moment: there is next to nothing to bring"
+		return "negligible: there is almost no data to copy"
 	case p.Seconds == 0:
-		return "nobody knows: there is no throttle (unkai job throttle), and no job of the last ones has run without and moved enough to tell"
+		return "unknown: no throttle is set ('unkai job throttle'), and no recent unthrottled job moved enough data for an estimate"
 	case p.SecondsBy != "last":
-		return fmt.Sprintf("about %s, at the throttle: %s a second for each node; longer where clients or disks slow it down", span(p.Seconds), amount(p.Throttle))
+		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", span(p.Seconds), amount(p.Throttle))
 	}
-	return fmt.Sprintf("about %s, if it is as fast as the last job without a throttle", span(p.Seconds))
+	return fmt.Sprintf("about %s at the rate of the last unthrottled job", span(p.Seconds))
 }
 
 // part is what somebody holds of their share.
@@ -154,37 +154,37 @@ func several(n int, what string) string {
 func mayFail(n int) string {
 	switch {
 	case n < 0:
-		return "no node (some keys cannot be read and written even so)"
+		return "0 node failures (some keys are unavailable)"
 	case n == 0:
-		return "no node"
+		return "0 node failures"
 	case n == 1:
-		return "any 1 node"
+		return "1 node failure"
 	}
-	return fmt.Sprintf("any %d nodes", n)
+	return fmt.Sprintf("%d node failures", n)
 }
 
 // zonesFail is mayFail of whole zones.
 func zonesFail(n int) string {
 	switch {
 	case n <= 0:
-		return "no zone"
+		return "0 zone failures"
 	case n == 1:
-		return "any 1 zone"
+		return "1 zone failure"
 	}
-	return fmt.Sprintf("any %d zones", n)
+	return fmt.Sprintf("%d zone failures", n)
 }
 
 // title says what a change is about.
 func title(kind string, nodes []string, weight int, zone *string, replicas int) string {
 	switch {
 	case replicas > 0:
-		return "give each key " + several(replicas, "replica")
+		return "change to " + several(replicas, "replica")
 	case kind == "replace" && len(nodes) == 2:
-		return fmt.Sprintf("replace %s by %s", nodes[0], nodes[1])
+		return fmt.Sprintf("replace %s with %s", nodes[0], nodes[1])
 	case zone != nil:
-		return fmt.Sprintf("put %s into zone %q", strings.Join(nodes, " "), *zone)
+		return fmt.Sprintf("move %s to zone %q", strings.Join(nodes, " "), *zone)
 	case weight > 0:
-		return fmt.Sprintf("let %s weigh %d", strings.Join(nodes, " "), weight)
+		return fmt.Sprintf("set the weight of %s to %d", strings.Join(nodes, " "), weight)
 	}
 	return strings.TrimSpace(kind + " " + strings.Join(nodes, " "))
 }

@@ -16,18 +16,17 @@ func (o *outside) repairCommand() *cobra.Command {
 	bucket, wait := -1, true
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "repair",
-		Short: "Compare all replicas now, and mend what differs",
-		Long: `Have every node compare its buckets with the other replicas now, without the usual
-pauses, and mend what differs. Nodes do the same all the time by themselves, with
-pauses; the throttle of jobs counts for both. Any node can be asked. The repair goes
-on when this command is interrupted.
-
-What is compared is what the nodes know that they hold: it finds everything that a
-replica has missed. Damage on a disk is found when a record is read.
-
-The exit code is 0 when all replicas are equal, or were being written to and what
-differed was mended; 5 when some could not be compared or mended, and why is said;
-3 when too many repairs run already.`,
+		Short: "Run anti-entropy repair now",
+		Long: "Run anti-entropy repair now: compare the replicas of every bucket and repair\n" +
+			"the differences. Nodes do this continuously in the background; this command\n" +
+			"skips the usual pauses. The job throttle applies to both. You can send the\n" +
+			"command to any node, and the repair continues if you interrupt the command.\n\n" +
+			"Repair compares Merkle trees, so it finds every write that a replica missed. It\n" +
+			"does not reread the disk: corruption is detected when a record is read.\n\n" +
+			"Exit codes:\n" +
+			"  0  all replicas are identical, or were repaired while receiving writes\n" +
+			"  3  too many repairs are already running\n" +
+			"  5  some replicas could not be compared or repaired; the output explains why",
 		Example: "  unkai repair\n  unkai repair --bucket 17 --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -43,16 +42,16 @@ differed was mended; 5 when some could not be compared or mended, and why is sai
 			case asJSON:
 				return o.printJSON(r)
 			}
-			return o.print("repair %s has begun\n", r.ID)
+			return o.print("repair %s started\n", r.ID)
 		}
 		return o.repair(ctx, address, wish, asJSON)
 	})
-	cmd.Flags().BoolVar(&wait, "wait", wait, "watch it until it has ended; with --wait=false it is\nonly begun")
-	cmd.Flags().IntVar(&bucket, "bucket", bucket, "compare one bucket only, as unkai locate shows it")
+	cmd.Flags().BoolVar(&wait, "wait", wait, "follow the repair until it ends; --wait=false only starts it")
+	cmd.Flags().IntVar(&bucket, "bucket", bucket, "repair only this bucket (see 'unkai locate')")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("bucket") && bucket < 0 {
-			return usageError{fmt.Errorf("bucket: %d is no bucket: want a number from 0 on", bucket)}
+			return usageError{fmt.Errorf("bucket: must be 0 or greater, not %d", bucket)}
 		}
 		return run(cmd, args)
 	}
@@ -60,7 +59,7 @@ differed was mended; 5 when some could not be compared or mended, and why is sai
 }
 
 // errUnequal is the end of a repair after which not all replicas are equal.
-var errUnequal = errors.New("they may differ")
+var errUnequal = errors.New("their replicas may differ")
 
 // silentFor is for how long a node that is there may give no account of a repair
 // with which all others are done.
@@ -87,7 +86,7 @@ func (o *outside) repair(ctx context.Context, address string, wish api.RepairWis
 		err = o.print("%s", describeRepair(r))
 	}
 	if left := r.Buckets - r.Equal; err == nil && left > 0 {
-		err = fmt.Errorf("the replicas of %d of %d buckets could not be found equal: %w", left, r.Buckets, errUnequal)
+		err = fmt.Errorf("%d of %d buckets could not be verified: %w", left, r.Buckets, errUnequal)
 	}
 	return err
 }
@@ -112,7 +111,7 @@ func (o *outside) awaitRepair(ctx context.Context, address string, wish api.Repa
 		o.redraw(repairProgress(r))
 		select {
 		case <-ctx.Done():
-			return nil, left("repair %s goes on without this command; 'unkai repair%s' begins another one, which is done sooner", r.ID, elsewhere(address))
+			return nil, left("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, elsewhere(address))
 		case <-time.After(awaitEvery):
 		}
 		var next api.RepairRun
@@ -138,7 +137,7 @@ func mayAnswer(r *api.RepairRun) bool {
 
 // repairProgress is a bar and figures, in one line.
 func repairProgress(r *api.RepairRun) string {
-	line := fmt.Sprintf("%s  %d of %d buckets, %d records brought", bar(r.Progress), r.Compared, r.Buckets, r.Brought)
+	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", bar(r.Progress), r.Compared, r.Buckets, r.Brought)
 	if r.Left > 0 && r.Compared < r.Buckets {
 		line += ", " + span(r.Left) + " left"
 	}
@@ -148,28 +147,28 @@ func repairProgress(r *api.RepairRun) string {
 // describeRepair is the account of a repair for people.
 func describeRepair(r *api.RepairRun) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d of %d buckets are equal at all their replicas", r.Equal, r.Buckets)
+	fmt.Fprintf(&b, "%d of %d buckets are identical on all replicas", r.Equal, r.Buckets)
 	if r.Differed == 0 {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "mended: %d records brought, %d keys settled by a round, %s exchanged\n", r.Brought, r.Settled, amount(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.Brought, r.Settled, amount(r.Bytes))
 	}
 	if r.Busy > 0 {
-		fmt.Fprintf(&b, "%d of them were written to all the while: what differed was mended\n", r.Busy)
+		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)
 	}
 	if r.Failed > 0 {
-		fmt.Fprintf(&b, "FAILED: %d times a replica could not take a record over; see its log\n", r.Failed)
+		fmt.Fprintf(&b, "FAILED: a replica could not store a record %d times; see its log\n", r.Failed)
 	}
 	for _, u := range r.Unequal {
 		some := strings.Trim(fmt.Sprint(u.Some), "[]")
 		if u.Buckets > len(u.Some) {
 			some += " …"
 		}
-		fmt.Fprintf(&b, "NOT EQUAL: %d buckets (%s): %s\n", u.Buckets, some, u.Why)
+		fmt.Fprintf(&b, "NOT VERIFIED: %d buckets (%s): %s\n", u.Buckets, some, u.Why)
 	}
 	for _, s := range r.Silent {
-		fmt.Fprintf(&b, "node %s gave no account: %s\n", s.Node, s.Why)
+		fmt.Fprintf(&b, "node %s did not report: %s\n", s.Node, s.Why)
 	}
 	return b.String()
 }

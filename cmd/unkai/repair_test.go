@@ -38,10 +38,10 @@ func TestRepair(t *testing.T) {
 		sent      string
 		out, err  []string
 	}{
-		{"", repairQuiet, 0, `POST /v1/repair {}`, []string{"16 of 16 buckets are equal", "none differed"}, nil},
-		{"", repairDone, 0, `POST /v1/repair {}`, []string{"4 differed", "7 records brought, 2 keys settled by a round, 2.0 KiB", "1 of them were written to"}, []string{"50 %", "8 of 16 buckets, 3 records brought, 1m30s left"}},
+		{"", repairQuiet, 0, `POST /v1/repair {}`, []string{"16 of 16 buckets are identical", "none differed"}, nil},
+		{"", repairDone, 0, `POST /v1/repair {}`, []string{"4 differed", "7 records copied, 2 keys resolved by consensus, 2.0 KiB", "1 of them received writes"}, []string{"50 %", "8 of 16 buckets, 3 records copied, 1m30s left"}},
 		{"--bucket 0", repairQuiet, 0, `POST /v1/repair {"bucket":0}`, nil, nil},
-		{"", repairLeft, 5, `POST /v1/repair {}`, []string{"NOT EQUAL: 11 buckets (0 1 2 …): node n3 is away", "FAILED: 1 times", "node n3 gave no account: it is away"}, []string{"11 of 16 buckets could not be found equal"}},
+		{"", repairLeft, 5, `POST /v1/repair {}`, []string{"NOT VERIFIED: 11 buckets (0 1 2 …): node n3 is away", "FAILED: a replica could not store a record 1 times", "node n3 did not report: it is away"}, []string{"11 of 16 buckets could not be verified"}},
 		{"--json", repairLeft, 5, `POST /v1/repair {}`, []string{`"equal": 5`}, nil},
 	} {
 		f := repairing(t, test.end)
@@ -61,7 +61,7 @@ func TestRepair(t *testing.T) {
 	if code := s.run("repair", "--http", f.at, "--wait=false"); code != 0 || f.asked("POST /v1/repair {}") != 1 || f.asked("GET /v1/repair ") != 0 {
 		t.Errorf("only begun: exit code %d: %q", code, f.sent)
 	}
-	has(t, "only begun", s.out.String(), "repair a1 has begun")
+	has(t, "only begun", s.out.String(), "repair a1 started")
 	for args, code := range map[string]int{"--bucket -1": 2, "--bucket x": 2, "17": 2} {
 		f := repairing(t, repairQuiet)
 		if got := newStage().run(append([]string{"repair", "--http", f.at}, strings.Fields(args)...)...); got != code || len(f.sent) > 0 {

@@ -12,18 +12,16 @@ import (
 func (o *outside) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "unkai",
-		Short: "A durable key-value store that speaks memcached",
-		Long: `Unkai is a durable key-value store. Any memcached client can use it, and
-what it was told is on disk before the client sees STORED.`,
-		Example: `  # start a node; it keeps its data in ./unkai-data
-  unkai serve
-
-  # store and read something, from another terminal
-  printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | curl -s telnet://127.0.0.1:11211
-
-  # ask how it is, and measure how fast
-  unkai status
-  unkai bench`,
+		Short: "A distributed, durable key-value store that speaks the memcached protocol",
+		Long:  "Unkai is a distributed, durable key-value store that speaks the memcached\nprotocol.",
+		Example: "  # Start a node that stores its data in ./unkai-data\n" +
+			"  unkai serve\n\n" +
+			"  # In another terminal, write and read a key\n" +
+			"  printf 'set k 0 0 5\\r\\nhello\\r\\nget k\\r\\nquit\\r\\n' |\n" +
+			"    curl -s telnet://127.0.0.1:11211\n\n" +
+			"  # Check its health and measure its throughput\n" +
+			"  unkai status\n" +
+			"  unkai bench",
 		Version:               thisBuild().String(),
 		SilenceErrors:         true,
 		SilenceUsage:          true,
@@ -56,11 +54,12 @@ what it was told is on disk before the client sees STORED.`,
 				err = fmt.Errorf("%w; did you mean --%s?", err, near)
 			}
 			if below := unknown.GetSpecifiedShortnames(); below != "" && below[0] >= '0' && below[0] <= '9' {
-				err = fmt.Errorf("-%s: no number may be below 0 here", below)
+				err = fmt.Errorf("-%s: negative numbers are not allowed", below)
 			}
 		}
 		return usageError{err}
 	})
+	root.SetUsageFunc(printUsage)
 	markUsage(root)
 	askTLS(root)
 	return root
@@ -88,13 +87,13 @@ func wanted(cmd *cobra.Command, args []string, err error) error {
 	case cmd.HasSubCommands():
 		return err // about their names
 	case takes == "":
-		return fmt.Errorf("%q is too much: it takes no arguments", args[0])
+		return fmt.Errorf("unexpected argument %q: this command takes no arguments", args[0])
 	case !strings.Contains(err.Error(), "arg(s)"):
 		return err // about what they say
 	}
-	err = fmt.Errorf("say '%s %s'", cmd.CommandPath(), takes)
+	err = fmt.Errorf("wrong number of arguments; usage: '%s %s'", cmd.CommandPath(), takes)
 	if strings.Contains(takes, "NODE") || strings.Contains(takes, "OLD") {
-		err = fmt.Errorf("%w; 'unkai nodes' shows the nodes", err)
+		err = fmt.Errorf("%w; 'unkai nodes' lists the nodes", err)
 	}
 	return err
 }

@@ -33,18 +33,20 @@ func (o *outside) serve(log *slog.Logger, start func(context.Context) (running, 
 	supervised(log, daemon.SdNotifyReady)
 	select {
 	case s := <-signals:
-		log.Info("stopping; a second signal ends the process at once", "signal", s.String())
+		log.Info("stopping", "signal", s.String(),
+			"hint", "a second signal exits immediately")
 		return halt(n, signals, log)
 	case <-n.Done():
 		err := n.Err()
 		if errors.Is(err, node.ErrDrained) {
-			log.Info("stopped; this node was drained, and is of no use any more: its data directory can be deleted")
+			log.Info("stopped because this node was drained and removed",
+				"hint", "its data directory can be deleted")
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("the node stopped by itself: %w", err)
+			return fmt.Errorf("the node stopped unexpectedly: %w", err)
 		}
-		return errors.New("the node stopped by itself")
+		return errors.New("the node stopped unexpectedly")
 	}
 }
 
@@ -66,7 +68,8 @@ func launch(log *slog.Logger, start func(context.Context) (running, error), sign
 	case r := <-started:
 		return r.n, false, r.err
 	case s := <-signals:
-		log.Info("giving up the start; a second signal ends the process at once", "signal", s.String())
+		log.Info("aborting startup", "signal", s.String(),
+			"hint", "a second signal exits immediately")
 		giveUp()
 	}
 	select {
@@ -96,7 +99,7 @@ func halt(n running, signals <-chan os.Signal, log *slog.Logger) error {
 		if err != nil {
 			return fmt.Errorf("stop the node: %w", err)
 		}
-		log.Info("stopped; everything is written down", "took", time.Since(began).Round(time.Millisecond))
+		log.Info("stopped cleanly", "took", time.Since(began).Round(time.Millisecond))
 		return nil
 	case s := <-signals:
 		return interrupted{s}
@@ -106,6 +109,6 @@ func halt(n running, signals <-chan os.Signal, log *slog.Logger) error {
 // supervised tells systemd how this process is, if that has started it.
 func supervised(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
-		log.Warn("systemd could not be told how this process is", "state", state, "err", err)
+		log.Warn("failed to notify systemd", "state", state, "err", err)
 	}
 }

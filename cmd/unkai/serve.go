@@ -28,64 +28,60 @@ func (o *outside) serveCommand() *cobra.Command {
 	maxValue := size(cfg.MaxValue)
 	cmd := &cobra.Command{
 		Use:   "serve",
-		Short: "Run a node",
-		Long: `Run a node, until SIGTERM or SIGINT. It then answers what it has accepted,
-writes everything down and exits with 0; a second signal ends it at once.
-
-Every flag below can also be given as an environment variable (--max-value as
-UNKAI_MAX_VALUE) or as a line of the TOML file that --config names
-(max-value = "4MiB"). A flag counts before a variable, a variable before the
-file. Sizes are bytes, or have a unit: 512k, 64MiB, 1GB (powers of 1024).`,
-		Example: `  # durable, in ./unkai-data, for clients on this machine
-  unkai serve
-
-  # on a disk of its own, with more memory for what is read often
-  unkai serve --data /var/lib/unkai --cache 4GiB
-
-  # in memory: faster, and empty after a restart
-  unkai serve --store memory --memory 8GiB
-
-  # a second node, of the cluster to which a first one belongs
-  unkai serve --data /var/lib/unkai2 --join 10.0.0.1:11011 --peer 10.0.0.2:11011
-
-  # three nodes with the same settings, in any order
-  unkai serve --peer :11011 --join db1:11011,db2:11011,db3:11011 --expect 3
-
-  # settings from the environment, and from a file
-  UNKAI_STORE=memory UNKAI_MEMORY=8GiB unkai serve
-  unkai serve --config /etc/unkai.toml`,
+		Short: "Run a storage node",
+		Long: "Run a storage node. On SIGTERM or SIGINT, the node finishes the requests it has\n" +
+			"accepted, flushes its data and exits with code 0. A second signal exits\n" +
+			"immediately.\n\n" +
+			"You can also set each flag with an environment variable (UNKAI_MAX_VALUE for\n" +
+			"--max-value) or in the TOML file given by --config (max-value = \"4MiB\"). Flags\n" +
+			"override variables, and variables override the file. Sizes are in bytes or have\n" +
+			"a unit, such as 512k, 64MiB or 1GB (all powers of 1024).",
+		Example: "  # A durable node for local clients, with its data in ./unkai-data\n" +
+			"  unkai serve\n\n" +
+			"  # A dedicated data directory and a larger read cache\n" +
+			"  unkai serve --data /var/lib/unkai --cache 4GiB\n\n" +
+			"  # An in-memory node: faster, but empty after a restart\n" +
+			"  unkai serve --store memory --memory 8GiB\n\n" +
+			"  # Join the cluster of an existing node\n" +
+			"  unkai serve --data /var/lib/unkai2 --join 10.0.0.1:11011 --peer 10.0.0.2:11011\n\n" +
+			"  # Create a cluster: run the same command on three machines, in any order\n" +
+			"  unkai serve --peer :11011 --join db1:11011,db2:11011,db3:11011 --expect 3\n\n" +
+			"  # Read settings from the environment or from a file\n" +
+			"  UNKAI_STORE=memory UNKAI_MEMORY=8GiB unkai serve\n" +
+			"  unkai serve --config /etc/unkai.toml",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.String(configFlag, "", "TOML file to read settings from")
-	f.StringVar(&cfg.Data, "data", cfg.Data, "directory for everything that has to be kept")
-	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients")
-	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "address for other nodes")
-	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for administration (health, metrics, status,\nprofiles) and for keys over HTTP; \"off\" for none")
-	f.StringSliceVar(&cfg.Join, "join", nil, "nodes of the cluster to join, by their --peer\naddresses; without it a new node begins a cluster")
-	f.IntVar(&cfg.Expect, "expect", 0, "where there is no cluster yet, begin one as soon as so\nmany of the nodes that --join names are there: all\nnodes can have the same settings")
-	f.StringVar(&cfg.PeerKey, "peer-key", "", "file with a secret that all nodes of the cluster share:\nthey then talk encrypted, and with nobody else")
+	f.String(configFlag, "", "TOML configuration file")
+	f.StringVar(&cfg.Data, "data", cfg.Data, "data directory")
+	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
+	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
+	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
+	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
+	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
+	f.StringVar(&cfg.PeerKey, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
 	serveTLS(cmd, &cfg.TLS, certs.Clients, certs.HTTP, certs.Peers)
-	f.StringVar(&cfg.Zone, "zone", "", "what this node may fail together with: a rack, a\nsite; replicas of a key are spread over zones")
-	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "share of the keys, against that of other nodes")
-	offer(cmd, &cfg.Attach, "attach", "a new node gets its share by itself, or when an\noperator says unkai attach", node.Auto, node.Manual)
-	f.BoolVar(&cfg.Restored, "restored", false, "go on with an old copy of the data directory; only when\nall nodes were put back from copies")
-	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "of a new cluster: bring the share of a node that is dead\nfor so long to others, by itself; 0: never")
-	offer(cmd, &cfg.Store, "store", "where records are kept", node.Disk, node.Memory)
-	offer(cmd, &cfg.Sync, "sync", "when a write to disk is acknowledged: when the disk\nhas it, or when the system has it, which brings it to\nthe disk once a second, or whenever it likes", "always", "interval", "off")
-	f.Var((*size)(&cfg.Cache), "cache", "memory for what is read often, with --store disk")
-	f.Var((*size)(&cfg.Memory), "memory", "memory for records, with --store memory")
-	f.Var(&maxValue, "max-value", "longest value")
-	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "client connections at once")
-	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that say nothing for so\nlong; 0: never")
-	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "longest time until an operation gets an answer")
-	f.IntVar(&cfg.N, "n", cfg.N, "replicas of each key, as far as there are nodes")
-	f.IntVar(&cfg.R, "r", cfg.R, "replicas that answer a read; with R+W up to N keys\nare always writable")
-	f.IntVar(&cfg.W, "w", cfg.W, "replicas that have a write before it is\nacknowledged")
-	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "slices of the keys, fixed when the data directory is\nmade; a power of two")
-	offer(cmd, &logs.level, "log-level", "least important lines of the log", "debug", "info", "warn", "error")
-	offer(cmd, &logs.format, "log-format", "auto is text on a terminal, else JSON", "auto", "text", "json")
+	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
+	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
+	offer(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.Auto, node.Manual)
+	f.BoolVar(&cfg.Restored, "restored", false, "skip the check that the data directory is current. Use it for one start, on every remaining node, "+
+		"and only if no node with newer data will ever return. Writes missing from these directories are lost")
+	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
+	offer(cmd, &cfg.Store, "store", "storage engine", node.Disk, node.Memory)
+	offer(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
+	f.Var((*size)(&cfg.Cache), "cache", "read cache size, with --store disk")
+	f.Var((*size)(&cfg.Memory), "memory", "memory limit for records, with --store memory")
+	f.Var(&maxValue, "max-value", "maximum size of a value")
+	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
+	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
+	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time to respond to an operation")
+	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
+	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
+	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
+	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
+	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal and JSON otherwise", "auto", "text", "json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		from, err := settle(f, o.env)
 		if err != nil {
@@ -128,14 +124,17 @@ file. Sizes are bytes, or have a unit: 512k, 64MiB, 1GB (powers of 1024).`,
 func warn(log *slog.Logger, cfg *node.Config) {
 	switch {
 	case cfg.Store == node.Memory:
-		log.Warn("--store memory: when this process ends, everything is lost", "limit", (*size)(&cfg.Memory).String())
+		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.Memory).String())
 	case cfg.Sync == "interval":
-		log.Warn("--sync interval: a power cut or a crash of the system loses the writes of the last second; the end of this process loses nothing")
+		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
+			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	case cfg.Sync == "off":
-		log.Warn("--sync off: a power cut or a crash of the system loses what the system has not yet written, which may be minutes of writes; the end of this process loses nothing")
+		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
+			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	}
 	if !loopback(cfg.Peer) && (cfg.PeerKey == "" && cfg.TLS.CA == "" || cfg.TLS.TakesPlain(certs.Peers)) {
-		log.Warn("other nodes need neither a --peer-key nor a certificate of --tls-ca: whoever reaches this address can take part in the cluster", "peer", cfg.Peer)
+		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
+			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}
 }
 
@@ -144,11 +143,11 @@ func warnOpen(log *slog.Logger, cfg *node.Config, n running) {
 	if own, ok := n.(interface{ NamesRequired() bool }); ok && own.NamesRequired() {
 		return
 	}
-	const closes = "; unkai user add and unkai user require change that"
+	const closes = "run 'unkai user add' and then 'unkai user require'"
 	if !loopback(cfg.Listen) {
-		log.Warn("there is no authentication: whoever reaches this address can read and change everything"+closes, "listen", cfg.Listen)
+		log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", cfg.Listen, "hint", closes)
 	}
 	if cfg.HTTP != "" && !loopback(cfg.HTTP) {
-		log.Warn("there is no authentication: whoever reaches this address can read and change keys, read metrics and profiles, and remove nodes"+closes, "http", cfg.HTTP)
+		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)
 	}
 }

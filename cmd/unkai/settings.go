@@ -147,7 +147,7 @@ func readFile(path string, known []string) (map[string]entry, error) {
 		if errors.As(err, &wrong) {
 			row, column := wrong.Position()
 			if line := quoted(b, row, known); line != "" {
-				return nil, fmt.Errorf("%s:%d: text stands in quotes: %s", path, row, line)
+				return nil, fmt.Errorf("%s:%d: a string must be in straight quotes: %s", path, row, line)
 			}
 			return nil, fmt.Errorf("%s:%d:%d: %w", path, row, column, err)
 		}
@@ -160,7 +160,7 @@ func readFile(path string, known []string) (map[string]entry, error) {
 		row, _ := key.Position()
 		where := fmt.Sprintf("%s:%d", path, row)
 		if !slices.Contains(known, name) {
-			err := fmt.Errorf("%s: %q is not a setting", where, name)
+			err := fmt.Errorf("%s: unknown setting %q", where, name)
 			if near := nearest(name, known); near != "" {
 				err = fmt.Errorf("%w; did you mean %q?", err, near)
 			}
@@ -216,11 +216,11 @@ func text(value any) (string, error) {
 		for _, e := range v {
 			s, ok := e.(string)
 			if !ok {
-				return "", fmt.Errorf("%v is not a text", e)
+				return "", fmt.Errorf("%v is not a string", e)
 			}
 			parts = append(parts, s)
 		}
 		return strings.Join(parts, ","), nil
 	}
-	return "", fmt.Errorf("want a text, a number, true or false, or a list of texts")
+	return "", fmt.Errorf("must be a string, a number, a boolean or a list of strings")
 }

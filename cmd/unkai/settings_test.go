@@ -142,22 +142,22 @@ func TestBadSettings(t *testing.T) {
 		env        map[string]string
 		want       []string
 	}{
-		{"unknown key", "name = 'x'\n\nmax-vale = 3\n", nil, []string{`unkai.toml:3: "max-vale" is not a setting; did you mean "max-value"?`}},
-		{"unknown key, nothing like it", "q = 3\n", nil, []string{`unkai.toml:1: "q" is not a setting` + "\n"}},
-		{"several", "cuont = 3\nnamee = 4\n", nil, []string{`unkai.toml:1: "cuont" is not a setting; did you mean "count"?`, `unkai.toml:2: "namee" is not a setting; did you mean "name"?`}},
-		{"a table", "[server]\nname = 'x'\n", nil, []string{`unkai.toml:1: "server" is not a setting`}},
-		{"a table under a known name", "[name]\nx = 1\n", nil, []string{`unkai.toml:1: name: want a text`}},
-		{"dotted", "name.x = 'y'\n", nil, []string{`unkai.toml:1: "name.x" is not a setting; did you mean "name"?`}},
-		{"the file cannot name a file", "config = 'x'\n", nil, []string{`"config" is not a setting`}},
+		{"unknown key", "name = 'x'\n\nmax-vale = 3\n", nil, []string{`unkai.toml:3: unknown setting "max-vale"; did you mean "max-value"?`}},
+		{"unknown key, nothing like it", "q = 3\n", nil, []string{`unkai.toml:1: unknown setting "q"` + "\n"}},
+		{"several", "cuont = 3\nnamee = 4\n", nil, []string{`unkai.toml:1: unknown setting "cuont"; did you mean "count"?`, `unkai.toml:2: unknown setting "namee"; did you mean "name"?`}},
+		{"a table", "[server]\nname = 'x'\n", nil, []string{`unkai.toml:1: unknown setting "server"`}},
+		{"a table under a known name", "[name]\nx = 1\n", nil, []string{`unkai.toml:1: name: must be a string`}},
+		{"dotted", "name.x = 'y'\n", nil, []string{`unkai.toml:1: unknown setting "name.x"; did you mean "name"?`}},
+		{"the file cannot name a file", "config = 'x'\n", nil, []string{`unknown setting "config"`}},
 		{"bad value", "name = 'x'\ncount = 'many'\n", nil, []string{`unkai.toml:2: count: "many": `}},
-		{"bad choice", "mode = 'c'\n", nil, []string{`unkai.toml:1: mode: "c": want a or b`}},
-		{"bad kind", "name = 1979-05-27\n", nil, []string{`unkai.toml:1: name: want a text`}},
-		{"bad list", "join = [1, 2]\n", nil, []string{`unkai.toml:1: join: 1 is not a text`}},
-		{"no quotes", "count = 3\nname = 10.0.0.1:11211 # here\n", nil, []string{`unkai.toml:2: text stands in quotes: name = "10.0.0.1:11211"` + "\n"}},
-		{"a word processor's quotes", "name = “a b”\r\n", nil, []string{`unkai.toml:1: text stands in quotes: name = "a b"` + "\n"}},
+		{"bad choice", "mode = 'c'\n", nil, []string{`unkai.toml:1: mode: "c": must be a or b`}},
+		{"bad kind", "name = 1979-05-27\n", nil, []string{`unkai.toml:1: name: must be a string`}},
+		{"bad list", "join = [1, 2]\n", nil, []string{`unkai.toml:1: join: 1 is not a string`}},
+		{"no quotes", "count = 3\nname = 10.0.0.1:11211 # here\n", nil, []string{`unkai.toml:2: a string must be in straight quotes: name = "10.0.0.1:11211"` + "\n"}},
+		{"a word processor's quotes", "name = “a b”\r\n", nil, []string{`unkai.toml:1: a string must be in straight quotes: name = "a b"` + "\n"}},
 		{"bad syntax", "name = 'x'\ncount = = 3\n", nil, []string{`unkai.toml:2:`}},
 		{"twice", "name = 'x'\nname = 'y'\n", nil, []string{`unkai.toml`}},
-		{"environment", "", map[string]string{"UNKAI_MAX_VALUE": "huge", "UNKAI_COUNT": "x"}, []string{`UNKAI_MAX_VALUE: max-value: "huge": want a number of bytes`, `UNKAI_COUNT: count: "x": `}},
+		{"environment", "", map[string]string{"UNKAI_MAX_VALUE": "huge", "UNKAI_COUNT": "x"}, []string{`UNKAI_MAX_VALUE: max-value: "huge": must be a size`, `UNKAI_COUNT: count: "x": `}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newShelf()

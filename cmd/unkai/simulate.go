@@ -15,24 +15,24 @@ func (o *outside) simulateCommand(defaults node.Config) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "simulate",
-		Short: "Show how even the shares are, and what moves when nodes come and go",
-		Long: `Place the buckets of a cluster that is only thought of, then let nodes come, then let
-some go, and show each time what every node holds and how much moves. It is the code
-with which a cluster places its buckets; the ids of nodes, which are random, move a
-few of them.`,
+		Short: "Show the balance and data movement as nodes are added and removed",
+		Long: "Place buckets on a simulated cluster, add nodes, and then remove nodes. After\n" +
+			"each step, show how many replicas each node stores and how many moved.\n\n" +
+			"The simulation uses the same placement code as a real cluster. Real results\n" +
+			"differ slightly because node IDs are random.",
 		Example: `  unkai placement simulate --nodes 5 --add 1 --remove 1
   unkai placement simulate --nodes 6 --zones 3 --weights 1,2 --json`,
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.IntVar(&l.Nodes, "nodes", l.Nodes, "how many nodes there are at first")
-	f.IntVar(&l.Zones, "zones", 0, "zones over which they are spread by turns; 0: none")
-	f.IntVar(&l.Buckets, "buckets", l.Buckets, "buckets, a power of two")
-	f.IntVar(&l.N, "n", l.N, "replicas of each key")
-	f.IntSliceVar(&l.Weights, "weights", nil, "weights of the nodes, by turns; none: all weigh 1")
-	f.IntVar(&l.Add, "add", 0, "nodes that come")
-	f.IntVar(&l.Remove, "remove", 0, "nodes that go then, the first ones")
+	f.IntVar(&l.Nodes, "nodes", l.Nodes, "initial number of nodes")
+	f.IntVar(&l.Zones, "zones", 0, "number of zones, assigned to nodes round-robin; 0 for no zones")
+	f.IntVar(&l.Buckets, "buckets", l.Buckets, "number of buckets, a power of two")
+	f.IntVar(&l.N, "n", l.N, "replication factor")
+	f.IntSliceVar(&l.Weights, "weights", nil, "node weights, assigned round-robin; by default every node has weight 1")
+	f.IntVar(&l.Add, "add", 0, "number of nodes to add")
+	f.IntVar(&l.Remove, "remove", 0, "number of nodes to remove afterwards, starting with the first")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		steps, err := l.Simulate()
@@ -85,13 +85,13 @@ func simulate(s *topology.Step) simulated {
 }
 
 func describeSimulated(b *strings.Builder, s *simulated) {
-	fmt.Fprintf(b, "%s: %s may fail", s.Step, mayFail(s.Survives))
+	fmt.Fprintf(b, "%s: tolerates %s", s.Step, mayFail(s.Survives))
 	if s.Least > 0 {
-		fmt.Fprintf(b, "; %d replicas move, and those who gain by it gain %d: %.3f times that", s.Moved, s.Least, float64(s.Moved)/float64(s.Least))
+		fmt.Fprintf(b, "\n%d replicas move; the minimum is %d (ratio %.3f)", s.Moved, s.Least, float64(s.Moved)/float64(s.Least))
 	}
 	b.WriteString("\n\n")
 	t := newTable()
-	t.row("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF ITS SHARE")
+	t.row("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
 	for _, n := range s.Nodes {
 		zone := n.Zone
 		if zone == "" {

@@ -13,7 +13,7 @@ type size int64
 
 const sizeUnits = "kmgt"
 
-var errSize = errors.New("want a number of bytes like 1048576, 512k, 64MiB or 2g")
+var errSize = errors.New("must be a size such as 1048576, 512k, 64MiB or 2g")
 
 // Set implements pflag.Value.
 func (s *size) Set(text string) error {

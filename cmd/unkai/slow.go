@@ -16,17 +16,15 @@ func (o *outside) slowCommand() *cobra.Command {
 	var above time.Duration
 	cmd := o.asking(&cobra.Command{
 		Use:   "slow",
-		Short: "Show which operations were slow or failed, and why",
-		Long: `Ask all nodes which operations took long of late, and which failed: the newest first,
-and where the time of each went.
-
-  queue     until operations before it had changed the key
-  store     until the store of the node that coordinated it had read the key, or, if
-            that has the only replica, written and synced it
-  replicas  until enough replicas had answered, with their syncs; and which was last
-
---above sets how long an operation takes that is remembered, at all nodes at once. A
-node that starts begins with 100ms again.`,
+		Short: "List recent slow and failed operations",
+		Long: "List the recent slow and failed operations of all nodes, newest first, with a\n" +
+			"breakdown of their latency:\n\n" +
+			"  queue     waiting for earlier operations on the same key\n" +
+			"  store     reading the key from the coordinator's store, or writing and\n" +
+			"            syncing it if the coordinator is the only replica\n" +
+			"  replicas  waiting for a quorum of replicas, including their fsyncs\n\n" +
+			"--above sets the threshold for recording an operation, on all nodes. A node\n" +
+			"resets the threshold to 100ms when it restarts.",
 		Example: "  unkai slow\n  unkai slow --above 20ms",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) (err error) {
@@ -44,16 +42,16 @@ node that starts begins with 100ms again.`,
 			return o.print("%s", body)
 		}
 		called := o.names(ctx, address)
-		text := fmt.Sprintf("remembered is what takes %s or more, and what fails\n", exactly(s.Above))
+		text := fmt.Sprintf("recording operations that fail or take at least %s\n", exactly(s.Above))
 		if len(s.Silent) > 0 {
-			text += fmt.Sprintf("no answer from %s\n", few(called.all(s.Silent)))
+			text += fmt.Sprintf("no response from %s\n", few(called.all(s.Silent)))
 		}
 		if above == 0 {
 			text += describeSlow(&s, called, time.Now())
 		}
 		return o.print("%s", fold(text, "  "))
 	})
-	cmd.Flags().DurationVar(&above, "above", 0, "remember what takes so long or longer, at all nodes")
+	cmd.Flags().DurationVar(&above, "above", 0, "set all nodes to record operations that take at least this long")
 	return cmd
 }
 
@@ -65,7 +63,7 @@ func exactly(seconds float64) string {
 // describeSlow has two lines for each operation.
 func describeSlow(s *api.Slow, called names, now time.Time) string {
 	if len(s.Operations) == 0 {
-		return "there was none\n"
+		return "no operations recorded\n"
 	}
 	var b strings.Builder
 	for i := range s.Operations {
@@ -108,14 +106,14 @@ func whySlow(op *api.SlowOperation, called names) string {
 	part(op.Store, "store")
 	replicas := "replicas"
 	if op.Asked > 1 {
-		replicas += fmt.Sprintf(", asked %d times", op.Asked)
+		replicas += fmt.Sprintf(", %d round trips", op.Asked)
 	}
 	if op.Last != "" {
-		replicas += ", the last " + called.of(op.Last)
+		replicas += ", last reply from " + called.of(op.Last)
 	}
 	part(op.Replicas, replicas)
 	if op.Coordinator != "" {
-		parts = append(parts, "the way to "+called.of(op.Coordinator)+", which was quick itself")
+		parts = append(parts, "network delay to coordinator "+called.of(op.Coordinator)+", which responded quickly")
 	}
-	return cmp.Or(strings.Join(parts, "; "), "it is not known why") + " (" + called.of(op.Node) + ")"
+	return cmp.Or(strings.Join(parts, "; "), "cause unknown") + " (" + called.of(op.Node) + ")"
 }

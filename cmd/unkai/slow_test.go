@@ -30,15 +30,15 @@ func TestSlow(t *testing.T) {
 	if code := s.run("slow", "--http", f.at); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "takes 100ms or more", "no answer from ", "1.25s  set \"a\\x1b[31m\"\n", "50ms queue; 1.2s replicas, asked 2 times, the last ",
-		"120ms  get (hidden", "incr n  IN DOUBT\n", "the connection to that node broke", "FAILED", "which was quick itself")
+	has(t, "stdout", s.out.String(), "take at least 100ms", "no response from ", "1.25s  set \"a\\x1b[31m\"\n", "50ms queue; 1.2s replicas, 2 round trips, last reply from ",
+		"120ms  get (hidden", "incr n  IN DOUBT\n", "the connection to that node broke", "FAILED", "which responded quickly")
 	for line := range strings.Lines(s.out.String()) {
 		if wide(strings.TrimSuffix(line, "\n")) > columns || strings.Contains(line, "\x1b") {
 			t.Errorf("%q", line)
 		}
 	}
 	s = newStage()
-	if code := s.run("slow", "--above", "20ms", "--http", f.at); code != 0 || s.out.String() != "remembered is what takes 20ms or more, and what fails\n" {
+	if code := s.run("slow", "--above", "20ms", "--http", f.at); code != 0 || s.out.String() != "recording operations that fail or take at least 20ms\n" {
 		t.Error(code, s.out.String(), s.err.String())
 	}
 	if f.asked(`POST /v1/slow {"above_seconds":0.02}`) != 1 {

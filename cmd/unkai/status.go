@@ -20,16 +20,17 @@ func (o *outside) statusCommand() *cobra.Command {
 	var asJSON, verbose bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Ask a node how it is, and what its cluster survives",
-		Long: `Ask a node how its cluster is, as far as it sees that. One line says that all is well.
-Else the first says what is wrong, and others which keys cannot be read and written,
-what to bring back, whether nodes may be restarted now, and how far a job is.
-
-With --verbose it tells all it knows of itself, too, and how many nodes or zones may
-fail before some key cannot be read and written.
-
-The exit code is 0 when the node serves and all keys can be read and written; 1
-when it does not serve or cannot be reached; 4 when some keys cannot be now.`,
+		Short: "Show cluster health and fault tolerance",
+		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
+			"cluster takes one line. Otherwise the output shows the problem, which keys are\n" +
+			"unavailable, which nodes to recover, whether a restart is safe, and the\n" +
+			"progress of the running job.\n\n" +
+			"--verbose adds the node's own details and the full fault tolerance by node and\n" +
+			"zone.\n\n" +
+			"Exit codes:\n" +
+			"  0  the node is serving and all keys are available\n" +
+			"  1  the node is unreachable or not serving\n" +
+			"  4  some keys are unavailable",
 		Example: `  unkai status
   unkai status --verbose
   unkai status --http 127.0.0.1:11080 --json
@@ -42,7 +43,7 @@ when it does not serve or cannot be reached; 4 when some keys cannot be now.`,
 			return o.status(cmd.Context(), address, asJSON, verbose)
 		},
 	}
-	cmd.Flags().StringVar(&address, "http", address, "address for administration of the node, as given to serve")
+	cmd.Flags().StringVar(&address, "http", address, "HTTP address of a node (its --http setting)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	askDetails(cmd, &verbose)
 	return o.introduced(cmd)
@@ -55,7 +56,7 @@ func askDetails(cmd *cobra.Command, verbose *bool) {
 
 func (o *outside) status(ctx context.Context, address string, asJSON, verbose bool) error {
 	if address == "" || address == off {
-		return usageError{errors.New("http: name the address of a node: it was given as " + off)}
+		return usageError{errors.New("http: must be the address of a node, not " + off)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -65,7 +66,7 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		return err
 	}
 	if s.State == "" {
-		return fmt.Errorf("the answer of %s is not that of a node", address)
+		return fmt.Errorf("the response from %s is not from an Unkai node", address)
 	}
 	if asJSON {
 		err = o.print("%s", body)
@@ -77,7 +78,7 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		err = o.print("%s", describe(&s, called, o.terminal, verbose))
 	}
 	if err == nil && !s.Ready {
-		err = fmt.Errorf("the node at %s does not serve: %s", address, s.State)
+		err = fmt.Errorf("the node at %s is not serving: %s", address, s.State)
 	}
 	if err == nil {
 		err = lame(s.Survival)
@@ -93,7 +94,7 @@ func lame(s *api.Survival) error {
 	return fmt.Errorf("%s: %w", s.Lacking(), errNoQuorum)
 }
 
-var errNoQuorum = errors.New("too few of their replicas answer")
+var errNoQuorum = errors.New("too few of their replicas are reachable")
 
 // beside is as wide as the names of what describe writes, and what follows them.
 const beside = "                "
@@ -121,7 +122,7 @@ func inShort(s *api.Status, called names) string {
 }
 
 // inHeadline are the words of what a headline has said, or need not.
-var inHeadline = []string{"away", "survives", "zones", "managers", "moving"}
+var inHeadline = []string{"down", "tolerates", "zones", "managers", "migrating"}
 
 // describe writes a status for people. Long lines are folded for a terminal only: programs
 // look for words in them.
@@ -149,7 +150,7 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 		write(name, called.in(fmt.Sprintf(format, args...)))
 	}
 	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
-	detail("state", "%s, for %v", s.State, up)
+	detail("state", "%s, up %v", s.State, up)
 	if s.Gateway {
 		detail("gateway", "unkai %s", s.Version)
 	} else {
@@ -158,13 +159,13 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 	if s.Problem != "" {
 		line("PROBLEM", "%s", s.Problem)
 	}
-	detail("clients at", "%s", s.Addresses.Listen)
+	detail("client address", "%s", s.Addresses.Listen)
 	if s.Addresses.Peer != "" {
-		detail("other nodes at", "%s", s.Addresses.Peer)
+		detail("peer address", "%s", s.Addresses.Peer)
 	}
 	if s.TLS != nil {
 		day, _, _ := strings.Cut(s.TLS.Expires, "T")
-		detail("certificate", "for %s, until %s", s.TLS.Certificate, day)
+		detail("certificate", "for %s, expires %s", s.TLS.Certificate, day)
 	}
 	if s.Zone != "" {
 		detail("zone", "%s", s.Zone)
@@ -180,28 +181,28 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 		detail("store", "%s, sync %s", st.Kind, st.Sync)
 		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, amount(st.Bytes), st.Tombstones)
 		if st.Limit > 0 {
-			detail("space", "%s of %s taken", amount(st.Used), amount(st.Limit))
+			detail("space", "%s of %s used", amount(st.Used), amount(st.Limit))
 		} else {
-			detail("space", "%s taken", amount(st.Used))
+			detail("space", "%s used", amount(st.Used))
 		}
 		if st.Full {
-			room := "make room on its disk, or delete keys"
+			room := "free up disk space or delete keys"
 			if st.Kind == node.Memory {
 				room = "delete keys"
 			}
-			line("FULL", "growth is refused here, reads and deletes work: %s", room)
+			line("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", room)
 		}
 		if st.Damaged > 0 {
-			line("DAMAGED", "%d times a record was found damaged; see the log%s", st.Damaged, healed(s.Repair))
+			line("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Damaged, healed(s.Repair))
 			if s.Repair != nil && s.Repair.Oldest > lately {
-				line("", "if that does not end: stop this node, empty its store, start it again; it begins anew with what the others hold")
+				line("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
 			}
 		}
 	}
 	if c := s.Clients; c != nil {
-		detail("connections", "%d of %d, %d turned away", c.Connections, c.MaxConnections, c.Rejected)
+		detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
 		detail("reads", "%d, %s", c.Counts["cmd_get"], hitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
-		detail("stores", "%d", c.Counts["cmd_set"])
+		detail("writes", "%d", c.Counts["cmd_set"])
 		detail("failures", "%d operations", c.Failures)
 	}
 	if s.Survival != nil {
@@ -215,21 +216,21 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 	}
 	for i, ns := range s.Namespaces {
 		if i == maxNamespaces {
-			detail("", "and %d more: unkai namespace list", len(s.Namespaces)-i)
+			detail("", "and %d more; see 'unkai namespace list'", len(s.Namespaces)-i)
 			break
 		}
 		if ns.Prefix != "" {
-			detail("namespace", "%d operations on %s here, %d reads met siblings", ns.Operations, printable(ns.Prefix), ns.Conflicts)
+			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, printable(ns.Prefix), ns.Conflicts)
 		}
 	}
 	if a := s.AlwaysWritable; a != nil && a.Hints > 0 {
-		detail("hints", "%d changes (%s) are kept for nodes that were away", a.Hints, amount(a.HintBytes))
+		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, amount(a.HintBytes))
 	}
 	if s.AutoReplace != nil {
-		detail("dead nodes", "%s", autoReplace(*s.AutoReplace))
+		detail("auto-replace", "%s", autoReplace(*s.AutoReplace))
 	}
 	for _, p := range s.Prospects {
-		line("by itself", "node %s is %s", p.Node, p.Say())
+		line("automatic", "node %s %s", p.Node, p.Say())
 	}
 	if r := s.Repair; r != nil {
 		if r.Oldest > lately {
@@ -238,12 +239,12 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 			detail("replicas", "%s", verifiedLast(r))
 		}
 		for _, w := range r.Waits {
-			detail("forgetting", "%d tombstones (%s) wait: %s", w.Items, amount(w.Bytes), called.in(waitsFor(&w)))
+			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, amount(w.Bytes), called.in(waitsFor(&w)))
 		}
-		detail("mended", "%d records taken over here and %d by others, %d keys settled by a round, since the start", r.Adopted, r.Brought, r.Settled)
+		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.Adopted, r.Brought, r.Settled)
 	}
 	if d := s.Deciding; d != nil && d.Lead {
-		detail("lead", "this node brings jobs forward, since %s", time.UnixMilli(d.Leads).UTC().Format(time.RFC3339))
+		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.Leads).UTC().Format(time.RFC3339))
 	}
 	_ = w.Flush() // into memory
 	if s.Job != nil {
@@ -251,7 +252,7 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 	}
 	first := inShort(s, called)
 	if wrong {
-		first = strings.TrimPrefix(first, "ok: ")
+		first = strings.TrimPrefix(first, "healthy: ")
 	}
 	return fold(first, "  ") + "\n" + b.String()
 }
@@ -261,24 +262,24 @@ func healed(r *api.RepairStatus) string {
 	if r == nil {
 		return ""
 	}
-	return fmt.Sprintf("; %d healed, %d keys not yet", r.Healed, r.Damaged)
+	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Healed, r.Damaged)
 }
 
 // waitsFor says what tombstones wait for.
 func waitsFor(w *api.Waits) string {
 	switch w.Why {
 	case "away":
-		return fmt.Sprintf("node %s has to answer: bring it back, or unkai replace it", w.Node)
+		return fmt.Sprintf("node %s is down; restart it or run 'unkai replace'", w.Node)
 	case "silent":
-		return fmt.Sprintf("node %s is there and did not answer; it is asked again", w.Node)
+		return fmt.Sprintf("node %s is up but did not respond; retrying", w.Node)
 	case "moving":
-		return "their buckets are on their way"
+		return "their buckets are migrating"
 	case "lost":
-		return "a replica of their buckets was lost, and no node has its place: unkai rebalance gives it to one"
+		return "their buckets lost a replica; run 'unkai rebalance' to re-create it"
 	case "due":
-		return "what they waited for is over; the next sweep, within seconds, looks at them again"
+		return "the next sweep, within seconds, will check them again"
 	}
-	return fmt.Sprintf("node %s may hold something older; repair will see to it", w.Node)
+	return fmt.Sprintf("node %s may store an older version; repair will update it", w.Node)
 }
 
 // lately is after what time a bucket should have been found equal again.
@@ -288,15 +289,15 @@ const lately = 60
 func verifiedLast(r *api.RepairStatus) string {
 	differ := ""
 	if r.Unreconciled > 0 {
-		differ = fmt.Sprintf("; %d keys differed at the last look", r.Unreconciled)
+		differ = fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
 	}
 	switch {
 	case r.Bucket == nil:
-		return "this node compares no buckets, others do"
+		return "other nodes verify this node's buckets"
 	case r.Oldest > lately:
-		return fmt.Sprintf("NOT VERIFIED: bucket %d was not found equal everywhere for %s%s", *r.Bucket, span(r.Oldest), differ)
+		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.Bucket, span(r.Oldest), differ)
 	}
-	return fmt.Sprintf("no bucket that this node compares has waited longer than %s to be found equal everywhere%s", span(max(1, r.Oldest)), differ)
+	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", span(max(1, r.Oldest)), differ)
 }
 
 func hitRate(hits, misses int64) string {

@@ -24,24 +24,23 @@ func (o *outside) topCommand() *cobra.Command {
 	address := node.DefaultConfig().HTTP
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Watch the nodes of a cluster, what they do, and how fast",
-		Long: `Watch a cluster: whether it is well, what may still fail, how far a job is, and what
-each node does. Keys sort the nodes, and show more of one; ? lists them.
-
-Each node is asked by its own --http address. Of one that cannot be reached there from
-here the rates are missing.
-
-Where the output is no terminal, it prints one picture and ends.`,
+		Short: "Show live throughput and latency per node",
+		Long: "Show a live view of cluster health, fault tolerance, job progress, and each\n" +
+			"node's throughput and latency. Press ? for the keys that sort the table and\n" +
+			"show details.\n\n" +
+			"The command polls each node at its own HTTP address. Rates are missing for\n" +
+			"nodes that it cannot reach there.\n\n" +
+			"If the output is not a terminal, the command prints one snapshot and exits.",
 		Example: "  unkai top\n  unkai top --http 10.0.0.1:11080\n  unkai top | head",
 		Args:    cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&address, "http", address, "address for administration of any node")
+	cmd.Flags().StringVar(&address, "http", address, "HTTP address of any node")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if _, err := settle(cmd.Flags(), o.env); err != nil {
 			return usageError{err}
 		}
 		if address == "" || address == off {
-			return usageError{fmt.Errorf("http: name the address of a node: it was given as %s", off)}
+			return usageError{fmt.Errorf("http: must be the address of a node, not %s", off)}
 		}
 		return o.top(cmd.Context(), address)
 	}
@@ -61,14 +60,14 @@ func (o *outside) top(ctx context.Context, address string) error {
 			err = screen.Init()
 		}
 		if err != nil {
-			return fmt.Errorf("use this terminal: %w; 'unkai top | cat' prints one picture", err)
+			return fmt.Errorf("initialize the terminal: %w; 'unkai top | cat' prints one snapshot", err)
 		}
 		defer screen.Fini()
 		return o.watchTop(ctx, screen, address, first)
 	}
 	select {
 	case <-ctx.Done():
-		return left("stopped before there were rates")
+		return left("interrupted before the first rates were measured")
 	case <-time.After(topFirst):
 	}
 	next, err := o.look(ctx, address, first)
@@ -196,7 +195,7 @@ func (o *outside) watchTop(ctx context.Context, screen tcell.Screen, address str
 			return nil
 		case a := <-answers:
 			if a.err != nil {
-				v.silence = fmt.Sprintf("no answer for %v: %v", time.Since(now.at).Round(time.Second), a.err)
+				v.silence = fmt.Sprintf("no response for %v: %v", time.Since(now.at).Round(time.Second), a.err)
 			} else {
 				before, now, v.silence = now, a.look, ""
 			}

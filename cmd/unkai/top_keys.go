@@ -8,7 +8,7 @@ import (
 )
 
 // hiddenKey stands for a key that one may not read.
-const hiddenKey = "(hidden: needs the right to read it)"
+const hiddenKey = "(hidden: requires read permission)"
 
 // hotLines shows the hottest keys in so many columns, and who holds them if that is asked for;
 // nil: there are none.
@@ -16,7 +16,7 @@ func hotLines(hot *api.HotKeys, called names, holders bool, width int) []string 
 	if hot == nil || len(hot.Keys) == 0 {
 		return nil
 	}
-	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "HELD BY"}}, 0, 0
+	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}, 0, 0
 	for _, k := range hot.Keys {
 		row := [3]string{printable(k.Key), rate(k.Rate), strings.Join(called.all(k.Replicas), " ")}
 		if k.Hidden {
@@ -46,11 +46,11 @@ func hotPage(hot *api.HotKeys, called names, width int) string {
 	lines := hotLines(hot, called, true, width)
 	switch {
 	case hot == nil:
-		return "the node that is asked does not tell which keys are hot: it runs an earlier release\n"
+		return "this node runs an earlier release that does not report hot keys\n"
 	case lines == nil:
-		return "no key is asked for much more often than others\n"
+		return "no hot keys\n"
 	case len(hot.Silent) > 0:
-		lines = append(lines, "", "without "+few(called.all(hot.Silent)))
+		lines = append(lines, "", "no response from "+few(called.all(hot.Silent)))
 	}
 	return strings.Join(lines, "\n") + "\n"
 }

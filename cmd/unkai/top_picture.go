@@ -65,7 +65,7 @@ func ratesOf(before, now *look, id string) rates {
 }
 
 // topColumns are those of the nodes, the least important last: they are left out first.
-var topColumns = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "TRIP", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+var topColumns = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "TRIP", "RTT", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
 
 const (
 	topTexts    = 3 // so many of them are text
@@ -239,14 +239,14 @@ func totals(before, now *look) string {
 		}
 	}
 	if known == 0 {
-		return "rates are not known yet"
+		return "no rates yet"
 	}
 	text := fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", rate(sum.reads), rate(sum.writes), rate(sum.failures))
 	if p99 > 0 {
-		text += ", 99 % within " + span(p99) // of the slowest node: percentiles have no mean
+		text += ", p99 " + span(p99) // of the slowest node: percentiles have no mean
 	}
 	if all := len(now.nodes.Nodes); known < all {
-		text += fmt.Sprintf(", of %d of %d nodes", known, all)
+		text += fmt.Sprintf(", from %d of %d nodes", known, all)
 	}
 	return text
 }
@@ -281,7 +281,7 @@ func topTable(all []topRow, by, width int) []string {
 func aboutNode(now *look, id string, called names) string {
 	i := slices.IndexFunc(now.nodes.Nodes, func(m api.Node) bool { return m.ID == id })
 	if i < 0 {
-		return "that node is no member any more\n"
+		return "that node is no longer a member\n"
 	}
 	m := &now.nodes.Nodes[i]
 	text := fmt.Sprintf("%s, node %s: %s\n", called.of(id), id, state(m, now.jobs.Running))
@@ -292,5 +292,5 @@ func aboutNode(now *look, id string, called names) string {
 		_, details, _ := strings.Cut(describe(s, called, true, true), "\nstate ")
 		return text + "\nstate " + details
 	}
-	return text + "\nIt does not answer this command itself: " + unheard + "\n"
+	return text + "\nNo details: " + unheard + "\n"
 }

@@ -124,7 +124,7 @@ func TestTopKeys(t *testing.T) {
 	if p.lines[0] != "no answer for 12s: cut off" || p.alarm != 3 || p.order[0] != "000000000000a0ff" {
 		t.Errorf("%d %s %q", p.alarm, p.order[0], p.lines)
 	}
-	if text := strings.Join(topPicture(before, now, view{page: pageNode, chosen: now.nodes.Nodes[2].ID}, 80, 24).lines, "\n"); !strings.Contains(text, "cannot be reached") {
+	if text := strings.Join(topPicture(before, now, view{page: pageNode, chosen: now.nodes.Nodes[2].ID}, 80, 24).lines, "\n"); !strings.Contains(text, "is unreachable from here") {
 		t.Error(text)
 	}
 }
@@ -197,7 +197,7 @@ func TestTopHotKeys(t *testing.T) {
 			}
 		}
 	}
-	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no key is": {}, "without 10.0.0.5:11011": {Keys: now.hot.Keys, Silent: []string{now.nodes.Nodes[4].ID}}} {
+	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: now.hot.Keys, Silent: []string{now.nodes.Nodes[4].ID}}} {
 		now.hot = hot
 		has(t, "the picture", strings.Join(topPicture(before, now, view{page: pageKeys}, 80, 24).lines, "\n"), text)
 	}
@@ -209,7 +209,7 @@ func TestTopPrintsOnePicture(t *testing.T) {
 	if code := s.run("top", "--http", topNode(t).at); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "1 of 5 nodes is dead: 10.0.0.2:11011\n", "detach 10.0.0.2:11011\n", "0 reads/s, 0 writes/s, 0 failed/s, of 1 of 5 nodes", "10.0.0.2:11011    ✕ dead", "cart:7      41\n")
+	has(t, "stdout", s.out.String(), "1 of 5 nodes is down: 10.0.0.2:11011\n", "detach 10.0.0.2:11011\n", "0 reads/s, 0 writes/s, 0 failed/s, from 1 of 5 nodes", "10.0.0.2:11011    ✕ down", "cart:7      41\n")
 	s = newStage()
 	if code := s.run("top", "--http", "off"); code != 2 {
 		t.Errorf("exit code %d", code)
@@ -245,5 +245,5 @@ func TestTopAtATerminal(t *testing.T) {
 		}
 		shown += "\n"
 	}
-	has(t, "the terminal", shown, "1 of 3 nodes is dead: 10.0.0.2:11011", "READS/S   what clients ask", "q quit")
+	has(t, "the terminal", shown, "1 of 3 nodes is down: 10.0.0.2:11011", "READS/S   client reads", "q quit")
 }

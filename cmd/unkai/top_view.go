@@ -34,27 +34,24 @@ const (
 
 const topKeys = "↑↓ select  ⏎ node  s sort  k keys  j jobs  ? help  q quit"
 
-const topHelp = `↑ ↓ PgUp PgDn  select a node, or move a long page
-⏎              all about that node; Esc or ⏎ goes back
-s S            sort by the next column, by the one before
-k              the keys that are asked for most, and who holds them
-j              the job that runs, and the last ones
-q              quit
+const topHelp = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
+	"⏎              show the node's details; Esc or ⏎ returns\n" +
+	"s S            sort by the next or previous column\n" +
+	"k              show hot keys and their replicas\n" +
+	"j              show the running job and recent jobs\n" +
+	"q              quit\n\n" +
+	"STATE     nodes that need attention sort first\n" +
+	"READS/S   client reads per second; likewise WRITES/S and FAILED/S\n" +
+	"P99       p99 latency of the reads or writes that the node coordinates,\n" +
+	"          whichever is higher\n" +
+	"USED      percentage of the store's capacity in use\n" +
+	"BUCKETS   buckets stored, +incoming, -outgoing\n" +
+	"FAILED/H  failed operations in the last hour\n" +
+	"RTT       round-trip time from the node at --http\n\n" +
+	"A wider terminal shows more columns. Rates show - for a node whose HTTP address\n" +
+	"is unreachable from here.\n"
 
-STATE     first what needs attention
-READS/S   what clients ask of a node; so WRITES/S, and FAILED/S for what failed
-P99       how long 99 of 100 reads take at most that a node coordinates, or writes
-          if these are slower
-USED      how full its store is
-BUCKETS   how many it holds, +how many come, -how many go
-FAILED/H  what failed in the last hour
-TRIP      how long a greeting to it takes, from the node that is asked
-
-A wider terminal shows more columns. Rates are - for a node whose --http address
-cannot be reached from here.
-`
-
-const unheard = "its --http address cannot be reached from here, or is of its own machine only."
+const unheard = "the node's HTTP address is unreachable from here or is a loopback address."
 
 // press is the view after a key, and whether it was the last one. The nodes are in that order.
 func (v view) press(key string, order []string) (_ view, quit bool) {

@@ -14,11 +14,11 @@ import (
 func (o *outside) upgradeCommand() *cobra.Command {
 	upgrade := o.asking(&cobra.Command{
 		Use:   "upgrade",
-		Short: "Show which releases the nodes run, and what is left of an upgrade",
-		Long: `Show which releases the nodes of a cluster run, and what is left to be done of an
-upgrade. Nodes of this release and of the earlier one work together: stop one after the
-other and start it with the new release. Until unkai upgrade finish each can go back the
-same way.`,
+		Short: "Show or finish a rolling upgrade",
+		Long: "Show the release of each node and the remaining steps of a rolling upgrade.\n\n" +
+			"Nodes of this release and the previous one work in one cluster. To upgrade,\n" +
+			"restart the nodes one at a time with the new binary. You can roll back the same\n" +
+			"way until you run 'unkai upgrade finish'.",
 		Example: "  unkai upgrade\n  unkai upgrade finish",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -40,17 +40,17 @@ func (o *outside) finishCommand() *cobra.Command {
 	var yes bool
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "finish",
-		Short: "End an upgrade: no node can go back to the earlier release",
-		Long: `End an upgrade, when all nodes run the new release and you are content with it. From
-then on the cluster may use what the earlier release cannot read: a node of that release
-cannot take part any more, and does not start with a data directory of this cluster.
-
-The exit code is 3 when a node runs the earlier release still, or does not answer.`,
+		Short: "Finish an upgrade, which prevents a rollback",
+		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +
+			"roll back. The cluster may then use formats that the earlier release cannot\n" +
+			"read. A node of that release can no longer join the cluster or open its data\n" +
+			"directories.\n\n" +
+			"The exit code is 3 if a node is unreachable or still runs the earlier release.",
 		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		if asJSON && !yes {
-			return usageError{errors.New("json: say --yes too: nobody reads a question")}
+			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
 		}
 		var u api.Upgrade
 		if _, err := o.within(ctx, address, "/v1/upgrade", &u); err != nil {
@@ -62,7 +62,7 @@ The exit code is 3 when a node runs the earlier release still, or does not answe
 			}
 		}
 		if missing := u.Missing(); u.Level < u.Next && len(missing) == 0 && !yes {
-			if err := o.confirm("Finish the upgrade? No node can go back then."); err != nil {
+			if err := o.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
 				return err
 			}
 		}
@@ -80,7 +80,7 @@ The exit code is 3 when a node runs the earlier release still, or does not answe
 		}
 		return o.print("the upgrade is finished\n")
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask whether to finish")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -93,21 +93,22 @@ func describeUpgrade(u *api.Upgrade) string {
 		release := n.Version
 		switch {
 		case n.Level == 0:
-			release = "does not answer"
+			release = "unreachable"
 		case n.Level < u.Next:
 			release = strings.TrimSpace("earlier " + n.Version)
 			old++
 		}
 		t.row(n.Node, n.Peer, release)
 	}
-	next := "all nodes run the same release, and can go back to the earlier one until you say:\nunkai upgrade finish"
+	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
 	switch missing := u.Missing(); {
 	case len(missing) > 0 && old > 0:
-		next = fmt.Sprintf("%d of %d nodes run an earlier release: stop one after the other, and start it with the\nnew one. Each can go back the same way", old, len(u.Nodes))
+		next = fmt.Sprintf("%d of %d nodes run an earlier release: restart them one at a time with the new\n"+
+			"binary. You can roll back the same way", old, len(u.Nodes))
 	case len(missing) > 0:
 		next = strings.Join(missing, "\n")
 	case u.Level == u.Next:
-		next = "nothing is left to be done"
+		next = "no upgrade is pending"
 	}
 	return fmt.Sprintf("%s\n%s\n", t, next)
 }

@@ -16,16 +16,16 @@ func TestUpgrade(t *testing.T) {
 		want           []string
 	}{
 		{"mixed", mixed, "", nil, 0, 0, []string{"aa", "0.2.0", "earlier", "1 of 2 nodes run an earlier release"}},
-		{"away", away, "", nil, 0, 0, []string{"does not answer: start it, or detach it"}},
+		{"away", away, "", nil, 0, 0, []string{"is unreachable: start it or detach it"}},
 		{"ready", ready, "", nil, 0, 0, []string{"unkai upgrade finish"}},
-		{"done", done, "", nil, 0, 0, []string{"nothing is left to be done"}},
+		{"done", done, "", nil, 0, 0, []string{"no upgrade is pending"}},
 		{"finish too early", mixed, "", []string{"finish"}, 3, 1, []string{"1 of 2 nodes"}},
 		{"declined", ready, "n\n", []string{"finish"}, 1, 0, nil},
 		{"agreed", ready, "y\n", []string{"finish"}, 0, 1, []string{"the upgrade is finished"}},
 		{"yes", ready, "", []string{"finish", "--yes"}, 0, 1, []string{"the upgrade is finished"}},
 		{"json", ready, "", []string{"finish", "--json", "--yes"}, 0, 1, []string{`{"level":2`}},
 		{"json without yes", ready, "", []string{"finish", "--json"}, 2, 0, nil},
-		{"finished already", done, "", []string{"finish"}, 0, 1, []string{"nothing is left to be done"}},
+		{"finished already", done, "", []string{"finish"}, 0, 1, []string{"no upgrade is pending"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := fake(t, func(path, body string, _ int) (int, string) {

@@ -47,19 +47,19 @@ func (o *outside) verifyNamespace(ctx context.Context, cfg verify.Config, prefix
 	if asJSON {
 		err = o.printJSON(verifiedNamespace{k.Counts, prefix, len(wrong) == 0, append([]string{}, k.Apart...), append([]string{}, k.Broken...), cfg.Seed})
 	} else {
-		err = o.print("%s\n", fold(fmt.Sprintf("%d operations answered, %d not applied, %d in doubt (seed %d)", k.Answered, k.NotApplied, k.InDoubt, cfg.Seed), "  "))
+		err = o.print("%s\n", fold(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", k.Answered, k.NotApplied, k.InDoubt, cfg.Seed), "  "))
 	}
 	switch {
 	case err != nil:
 		return err
 	case len(k.Apart) > 0:
-		return fmt.Errorf("the nodes do not answer alike after %v, so nothing else was judged:\n%s", settleTime, strings.Join(wrong, "\n"))
+		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", settleTime, strings.Join(wrong, "\n"))
 	case len(k.Broken) > 0:
-		return fmt.Errorf("NOT as promised:\n%s", strings.Join(wrong, "\n"))
+		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(wrong, "\n"))
 	case asJSON:
 		return nil
 	}
-	return o.print("as promised: nothing is lost, nothing removed is back, all nodes answer alike\n")
+	return o.print("passed: no write was lost, no deleted value reappeared, all nodes converged\n")
 }
 
 // alwaysWritable refuses a prefix whose keys are strong.
@@ -77,10 +77,9 @@ func (o *outside) alwaysWritable(ctx context.Context, address, prefix string) er
 	if regime == string(topology.AlwaysWritable) {
 		return nil
 	}
-	name, which := printable(prefix), "keys that begin with "+printable(prefix)
+	name, which := printable(prefix), "keys that start with "+printable(prefix)
 	if prefix == "" {
 		name, which = "\"\"", "keys without a namespace"
 	}
-	return usageError{errors.New("namespace: " + which + " are strong, and checked without --namespace\n" +
-		"To make them always writable: 'unkai namespace set " + name + " --r 1 --w 1'")}
+	return usageError{errors.New("namespace: " + which + " are strong; check them without --namespace\nTo make them always writable, run 'unkai namespace set " + name + " --r 1 --w 1'")}
 }

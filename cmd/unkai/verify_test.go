@@ -13,7 +13,7 @@ func TestVerifyNamespaceWantsAlwaysWritableKeys(t *testing.T) {
 		if code := s.run("verify", "--namespace", prefix, "--http", at); code != 2 {
 			t.Errorf("%s: exit code %d", prefix, code)
 		}
-		has(t, prefix, s.err.String(), "keys that begin with "+prefix+" are strong", "'unkai namespace set "+prefix+" --r 1 --w 1'")
+		has(t, prefix, s.err.String(), "keys that start with "+prefix+" are strong", "'unkai namespace set "+prefix+" --r 1 --w 1'")
 		for line := range strings.SplitSeq(s.err.String(), "\n") {
 			if n := utf8.RuneCountInString(line); n > columns {
 				t.Errorf("%d columns: %s", n, line)

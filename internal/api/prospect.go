@@ -32,9 +32,9 @@ func (p *Prospect) Say() string {
 	}
 	switch {
 	case p.Why != "":
-		return fmt.Sprintf("not %s by itself: %s", what, p.Why)
+		return fmt.Sprintf("cannot be %s automatically: %s", what, p.Why)
 	case p.Seconds > 0:
-		return fmt.Sprintf("to be %s by itself in %v", what, max(time.Second, time.Duration(p.Seconds*float64(time.Second)).Round(time.Second)))
+		return fmt.Sprintf("will be %s automatically in %v", what, max(time.Second, time.Duration(p.Seconds*float64(time.Second)).Round(time.Second)))
 	}
-	return fmt.Sprintf("to be %s by itself now", what)
+	return fmt.Sprintf("is about to be %s automatically", what)
 }

@@ -32,9 +32,9 @@ func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
 	}
 	switch {
 	case top.Job != nil:
-		h.Remedy = "the job that runs has to end first"
+		h.Remedy = "wait for the running job to end"
 	case soon:
-		h.Remedy = "a node that has joined is attached by itself"
+		h.Remedy = "wait for the new node to be attached automatically"
 	case len(wait) > 0:
 		h.Remedy = "unkai attach " + strings.Join(wait, " ")
 	default:
@@ -47,7 +47,7 @@ func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
 func (s *Survival) lostNext() string {
 	first := ""
 	if s.Moving > 0 {
-		first = "unkai job cancel; then "
+		first = "run 'unkai job cancel', then "
 	}
-	return first + "unkai plan rebalance --give-up-lost shows what it means to go on without what was lost; or put all nodes back from copies"
+	return first + "preview the data loss with 'unkai plan rebalance --give-up-lost', or restore all nodes from copies of their data directories"
 }

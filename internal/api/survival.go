@@ -175,34 +175,36 @@ func (s *Survival) Say() (lines [][2]string) {
 		*Tolerance
 		what string
 	}{{&s.Writes, "written"}, {&s.Reads, "read"}} {
-		say(e.Without > 0, "NO QUORUM", "%s of %d buckets cannot be %s now: too few of their replicas answer (%s)", s.buckets(e.Without), s.Buckets, e.what, listed(e.Buckets, e.Without))
+		say(e.Without > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are reachable (%s)", s.buckets(e.Without), s.Buckets, e.what, listed(e.Buckets, e.Without))
 	}
 	for _, r := range s.Back {
 		switch {
 		case r.Enough == r.Buckets:
-			say(true, "bring back", "node %s: that alone mends %d buckets", r.Node, r.Buckets)
+			say(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
 		case r.Enough > 0:
-			say(true, "bring back", "node %s: that alone mends %d buckets, and %d others need it too", r.Node, r.Enough, r.Buckets-r.Enough)
+			say(true, "recover", "node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Enough, r.Buckets-r.Enough)
 		default:
-			say(true, "bring back", "node %s: %d buckets need it, and others too", r.Node, r.Buckets)
+			say(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
 		}
 	}
-	say(len(s.Back) > 0, "what next", "bring them back with what they hold; if that can never be: unkai plan detach NODE… --give-up-lost shows what it means to go on without them")
-	say(s.Lost > 0, "LOST", "%d buckets have no quorum even when all nodes are back: too many of their replicas have lost what they held", s.Lost)
-	say(s.Lost > 0, "what next", "%s", s.lostNext())
+	say(len(s.Back) > 0, "next step", "restart these nodes with their data; if that is impossible, preview the data loss with 'unkai plan "+
+		"detach NODE… --give-up-lost'")
+	say(s.Lost > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", s.Lost)
+	say(s.Lost > 0, "next step", "%s", s.lostNext())
 	if h := s.Holes; h != nil && h.Buckets > s.Lost {
-		say(true, "REPLICAS LOST", "%d buckets have fewer replicas than they should: one has lost what it held", h.Buckets)
-		say(true, "what next", "%s", h.Remedy)
+		say(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
+		say(true, "next step", "%s", h.Remedy)
 	}
-	say(len(s.Away) > 0, "away", "%s", strings.Join(s.Away, ", "))
+	say(len(s.Away) > 0, "down", "%s", strings.Join(s.Away, ", "))
 	for _, id := range s.Owing {
-		say(true, "waited for", "node %s: others hold its buckets, but it may have changes of always writable keys that nobody else has. Bring it back, or give them up: unkai detach %s --give-up-lost", id, id)
+		say(true, "waiting for", "node %s: its buckets have moved, but it may store the only copy of some writes to always-writable "+
+			"keys. Restart it, or discard those writes with 'unkai detach %s --give-up-lost'", id, id)
 	}
-	say(true, "survives", "%s", s.failures())
+	say(true, "tolerates", "%s", s.failures())
 	if g := s.Growth; g != nil {
 		word := strings.Join(s.Full, ", ")
-		say(g.Without > 0, "FULL", "%s: %d of %d buckets take no new data until there is room", word, g.Without, s.Buckets)
-		say(g.Without == 0, "FULL", "%s: new data survives %s", word, loss(g.Nodes, "other node"))
+		say(g.Without > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", word, g.Without, s.Buckets)
+		say(g.Without == 0, "FULL", "%s: writes of new data tolerate %s", word, loss(g.Nodes, "node"))
 	}
 	if s.Writes.Zones != nil && s.Unavailable == 0 {
 		say(true, "zones", "%s", s.zones())
@@ -212,7 +214,7 @@ func (s *Survival) Say() (lines [][2]string) {
 	}
 	say(true, "restart", "%s", s.restart())
 	say(true, "managers", "%s", s.Managers.say())
-	say(s.Moving > 0, "moving", "%d of %d buckets are on their way to other replicas", s.Moving, s.Buckets)
+	say(s.Moving > 0, "migrating", "%d of %d buckets are migrating to other replicas", s.Moving, s.Buckets)
 	return lines
 }
 
@@ -226,7 +228,7 @@ func (s *Survival) buckets(n int) string {
 
 // Lacking says how many buckets cannot be read and written now.
 func (s *Survival) Lacking() string {
-	return fmt.Sprintf("%s of %d buckets cannot be read and written now", s.buckets(s.Unavailable), s.Buckets)
+	return fmt.Sprintf("%s of %d buckets are unavailable", s.buckets(s.Unavailable), s.Buckets)
 }
 
 func (s *Survival) failures() string {
@@ -236,17 +238,17 @@ func (s *Survival) failures() string {
 	}
 	switch {
 	case writes < 0 && reads < 0:
-		return "nothing more: some " + what + " are neither written nor read now"
+		return "no further failures: some " + what + " cannot be read or written"
 	case writes < 0:
-		return "reads survive " + loss(reads, "node") + "; some " + what + " cannot be written now"
+		return "reads tolerate " + loss(reads, "node") + "; some " + what + " cannot be written"
 	case reads < 0:
-		return "writes survive " + loss(writes, "node") + "; some " + what + " cannot be read now"
+		return "writes tolerate " + loss(writes, "node") + "; some " + what + " cannot be read"
 	case writes == 0 && reads == 0:
-		return "no node may fail: without one more, some " + what + " could not be read and written"
+		return "0 node failures: if another node fails, some " + what + " become unavailable"
 	case writes == reads:
-		return loss(writes, "node") + ": all " + what + " would still be read and written"
+		return loss(writes, "node") + " with all " + what + " still available"
 	}
-	return "writes survive " + loss(writes, "node") + ", reads " + loss(reads, "node")
+	return "writes tolerate " + loss(writes, "node") + ", reads " + loss(reads, "node")
 }
 
 // maxPrefixes is how many namespaces are named in a line.
@@ -255,31 +257,28 @@ const maxPrefixes = 4
 func (n *NamespaceTolerance) say() string {
 	names := slices.Clone(n.Prefixes[:min(len(n.Prefixes), maxPrefixes)])
 	if names[0] == "" {
-		names[0] = "keys outside of namespaces"
+		names[0] = "keys without a namespace"
 	}
 	list := strings.Join(names, ", ")
 	if more := len(n.Prefixes) - maxPrefixes; more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
-	lives := "survive " + loss(n.Nodes, "node")
+	lives := "tolerates " + loss(n.Nodes, "node")
 	switch {
 	case n.Nodes < 0:
-		return fmt.Sprintf("%s (%s): some keys cannot be read and written now", list, n.Regime)
+		return fmt.Sprintf("%s (%s): some keys are unavailable", list, n.Regime)
 	case n.Nodes == 0:
-		lives = "are read and written now, and no node may fail"
+		lives = "available, tolerates 0 node failures"
 	}
-	return fmt.Sprintf("%s (%s): %s; changes survive %s", list, n.Regime, lives, strings.Replace(loss(n.Lost, "disk"), "failure", "loss", 1))
+	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Regime, lives, loss(n.Lost, "disk"))
 }
 
 // loss says how many of a thing may fail.
 func loss(n int, thing string) string {
-	switch n {
-	case 0:
-		return "the failure of no " + thing
-	case 1:
-		return "the failure of any one " + thing
+	if n == 1 {
+		return "1 " + thing + " failure"
 	}
-	return fmt.Sprintf("the failure of any %d %ss", n, thing)
+	return fmt.Sprintf("%d %s failures", n, thing)
 }
 
 func (s *Survival) zones() string {
@@ -289,41 +288,41 @@ func (s *Survival) zones() string {
 	needed = slices.Compact(needed)
 	switch {
 	case len(needed) == len(s.Zones):
-		return fmt.Sprintf("none of the %d may fail", len(s.Zones))
+		return fmt.Sprintf("tolerates 0 failures of %d zones", len(s.Zones))
 	case len(needed) > 0:
 		others := slices.DeleteFunc(slices.Clone(s.Zones), func(z string) bool { return slices.Contains(needed, z) })
-		return fmt.Sprintf("%s may not fail; of %s any one may", strings.Join(needed, ", "), strings.Join(others, ", "))
+		return fmt.Sprintf("cannot tolerate the failure of %s; tolerates the failure of any one of %s", strings.Join(needed, ", "), strings.Join(others, ", "))
 	case writes == reads:
-		return fmt.Sprintf("any %d of %d may fail at once", writes, len(s.Zones))
+		return fmt.Sprintf("tolerates the failure of any %d of %d zones", writes, len(s.Zones))
 	}
-	return fmt.Sprintf("of %d, any %d may fail at once for writes, any %d for reads", len(s.Zones), writes, reads)
+	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d", len(s.Zones), writes, reads)
 }
 
 func (s *Survival) restart() string {
 	switch {
 	case len(s.Back) > 0:
-		return "not safe: bring back first what is away"
+		return "not safe: first recover the nodes that are down"
 	case s.Unavailable > 0:
-		return "not safe: some buckets are LOST, and no node that comes back mends them"
+		return "not safe: some buckets are LOST, and no returning node can recover them"
 	case s.Restart:
 		return "safe, one node at a time"
 	case len(s.Needed)+len(s.Away) >= s.Nodes:
-		return "not safe: each node that answers is needed for some bucket"
+		return "not safe: every live node is needed for a quorum"
 	case len(s.Needed) > 4:
-		return fmt.Sprintf("not safe: %d nodes are each needed for some bucket", len(s.Needed))
+		return fmt.Sprintf("not safe: %d nodes are each needed for a quorum", len(s.Needed))
 	}
-	return "not safe for " + strings.Join(s.Needed, ", ") + ", needed for some bucket; for others it is"
+	return "not safe for " + strings.Join(s.Needed, ", ") + " (needed for a quorum); safe for the other nodes"
 }
 
 func (m *Managers) say() string {
-	of := fmt.Sprintf("%d of %d answer", m.Alive, len(m.Nodes))
+	of := fmt.Sprintf("%d of %d reachable", m.Alive, len(m.Nodes))
 	switch {
 	case m.Spare < 0:
-		return of + ": the topology cannot be changed; reads and writes do not need that"
+		return of + ": the topology cannot change; reads and writes do not need the managers"
 	case m.Spare == 0:
-		return of + ": without one more the topology could not be changed"
+		return of + ": one more failure would block topology changes"
 	}
-	return fmt.Sprintf("%s; %d may fail", of, m.Spare)
+	return fmt.Sprintf("%s; %d more can fail without blocking topology changes", of, m.Spare)
 }
 
 // listed names the first of some buckets.

@@ -48,28 +48,28 @@ func TestSurvivalInWords(t *testing.T) {
 		hides []string
 	}{
 		{"all are there", nil, nil, []string{
-			"survives: the failure of any one node: all buckets would still be read and written", "zones: any 1 of 4 may fail at once",
-			"restart: safe, one node at a time", "managers: 5 of 5 answer; 2 may fail",
-		}, []string{"NO QUORUM", "away", "bring back", "moving", "FULL"}},
+			"tolerates: 1 node failure with all buckets still available", "zones: tolerates the failure of any 1 of 4 zones",
+			"restart: safe, one node at a time", "managers: 5 of 5 reachable; 2 more can fail",
+		}, []string{"NO QUORUM", "down", "recover", "migrating", "FULL"}},
 		{"one is full", nil, []unkai.NodeID{4}, []string{
-			"survives: the failure of any one node: all buckets would still be read and written",
-			"FULL: 0000000000000004: new data survives the failure of no other node",
-			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003, needed for some bucket; for others it is",
+			"tolerates: 1 node failure with all buckets still available",
+			"FULL: 0000000000000004: writes of new data tolerate 0 node failures",
+			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes",
 		}, []string{"NO QUORUM", "away"}},
 		{"two are full", nil, []unkai.NodeID{1, 2}, []string{
-			"survives: the failure of any one node", "FULL: 0000000000000001, 0000000000000002: ", "of 64 buckets take no new data until there is room",
+			"tolerates: 1 node failure", "FULL: 0000000000000001, 0000000000000002: ", "of 64 buckets reject new data until space is freed",
 			"restart: safe",
 		}, []string{"NO QUORUM", "away"}},
 		{"one is away", []unkai.NodeID{4}, nil, []string{
-			"away: 0000000000000004", "survives: no node may fail", "zones: a, b, c may not fail; of d any one may",
-			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003, needed for some bucket; for others it is", "managers: 4 of 5 answer; 1 may fail",
-		}, []string{"NO QUORUM", "bring back"}},
+			"down: 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
+			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
+		}, []string{"NO QUORUM", "recover"}},
 		{"two are away", []unkai.NodeID{1, 2}, nil, []string{
-			"NO QUORUM: ", "of 64 buckets cannot be written now", "of 64 buckets cannot be read now", " …)",
-			"bring back: node 0000000000000001: that alone mends", "bring back: node 0000000000000002: that alone mends", "survives: nothing more",
-			"restart: not safe: bring back first what is away", "managers: 3 of 5 answer: without one more the topology could not be changed",
+			"NO QUORUM: ", "of 64 buckets cannot be written", "of 64 buckets cannot be read", " …)",
+			"recover: node 0000000000000001: makes", "recover: node 0000000000000002: makes", "tolerates: no further failures",
+			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
-		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 answer: the topology cannot be changed; reads and writes do not need that", "others too"}, nil},
+		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "and other nodes"}, nil},
 	} {
 		s := NewSurvival(top, func(id unkai.NodeID) bool { return !slices.Contains(test.away, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
 		var text strings.Builder
@@ -96,23 +96,23 @@ func TestSurvivalInWords(t *testing.T) {
 func TestSurvivalSaysTheRest(t *testing.T) {
 	two, one := 2, 1
 	for want, s := range map[string]Survival{
-		"writes survive the failure of any one node, reads the failure of any 2 nodes": {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
-		"reads survive the failure of no node; some buckets cannot be written now":     {Writes: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
-		"writes survive the failure of any one node; some buckets cannot be read now":  {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
-		"not safe: 5 nodes are each needed for some bucket":                            {Needed: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
-		"not safe: each node that answers is needed for some bucket":                   {Needed: []string{"1"}, Away: []string{"2"}, Nodes: 2},
-		"3 buckets have no quorum even when all nodes are back":                        {Lost: 3},
-		"unkai plan rebalance --give-up-lost shows":                                    {Lost: 3},
-		"unkai job cancel; then unkai plan rebalance --give-up-lost shows":             {Lost: 3, Moving: 1},
-		"not safe: some buckets are LOST, and no node that comes back":                 {Lost: 3, Unavailable: 3},
-		"not safe: bring back first what is away":                                      {Lost: 3, Unavailable: 4, Back: []Return{{"n", 1, 1}}},
-		"unkai plan detach NODE… --give-up-lost shows":                                 {Unavailable: 4, Back: []Return{{"n", 1, 1}}},
-		"of 3, any 1 may fail at once for writes, any 2 for reads": {
+		"writes tolerate 1 node failure, reads 2 node failures":                                         {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
+		"reads tolerate 0 node failures; some buckets cannot be written":                                {Writes: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
+		"writes tolerate 1 node failure; some buckets cannot be read":                                   {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
+		"not safe: 5 nodes are each needed for a quorum":                                                {Needed: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
+		"not safe: every live node is needed for a quorum":                                              {Needed: []string{"1"}, Away: []string{"2"}, Nodes: 2},
+		"3 buckets have no quorum even if all nodes return":                                             {Lost: 3},
+		"preview the data loss with 'unkai plan rebalance --give-up-lost'":                              {Lost: 3},
+		"run 'unkai job cancel', then preview the data loss with 'unkai plan rebalance --give-up-lost'": {Lost: 3, Moving: 1},
+		"not safe: some buckets are LOST, and no returning node":                                        {Lost: 3, Unavailable: 3},
+		"not safe: first recover the nodes that are down":                                               {Lost: 3, Unavailable: 4, Back: []Return{{"n", 1, 1}}},
+		"preview the data loss with 'unkai plan detach NODE… --give-up-lost'":                           {Unavailable: 4, Back: []Return{{"n", 1, 1}}},
+		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
-		"b may not fail; of a, c any one may": {
+		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, NeededZones: []string{"b"}}, Reads: Tolerance{Zones: &one, NeededZones: []string{"b"}}},
-		"7 of 9 buckets are on their way to other replicas":            {Moving: 7, Buckets: 9},
-		"node n: that alone mends 1 buckets, and 2 others need it too": {Back: []Return{{"n", 3, 1}}},
+		"7 of 9 buckets are migrating to other replicas":                        {Moving: 7, Buckets: 9},
+		"node n: makes 1 buckets available again; 2 more also need other nodes": {Back: []Return{{"n", 3, 1}}},
 	} {
 		said := false
 		for _, l := range s.Say() {
@@ -182,11 +182,11 @@ func TestRemediesForLostReplicas(t *testing.T) {
 	}
 	reborn := func(top *topology.Topology) (topology.Topology, error) { return top.Reborn(5) }
 	top = after(t, top, reborn)
-	if h := holes(top); h == nil || h.Buckets == 0 || h.Buckets == 64 || h.Remedy != "a node that has joined is attached by itself" {
+	if h := holes(top); h == nil || h.Buckets == 0 || h.Buckets == 64 || h.Remedy != "wait for the new node to be attached automatically" {
 		t.Errorf("%+v", h)
 	}
 	top = after(t, top, begin(topology.KindAttach, 5))
-	if h := holes(top); h == nil || h.Remedy != "the job that runs has to end first" {
+	if h := holes(top); h == nil || h.Remedy != "wait for the running job to end" {
 		t.Errorf("%+v", h)
 	}
 	top = after(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.Cancel() }, arrive)
@@ -198,7 +198,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 	for _, l := range s.Say() {
 		said += l[0] + ": " + l[1] + "\n"
 	}
-	if !strings.Contains(said, "REPLICAS LOST: ") || !strings.Contains(said, "what next: unkai attach 0000000000000005") {
+	if !strings.Contains(said, "REPLICAS LOST: ") || !strings.Contains(said, "next step: unkai attach 0000000000000005") {
 		t.Error(said)
 	}
 	if h := holes(top, 5); h.Remedy != "unkai rebalance" {
@@ -229,12 +229,12 @@ func TestSurvivalOfNamespaces(t *testing.T) {
 			return top.SwitchRegime(none)
 		})
 	s := NewSurvival(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false })
-	want := "cart: (always writable): survive the failure of any 3 nodes; changes survive the loss of any one disk"
+	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
 	if !slices.Contains(s.Say(), [2]string{"namespaces", want}) {
 		t.Errorf("not said: %s\n%v", want, s.Say())
 	}
 	many := NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Regime: "strong", Nodes: -1}
-	if got, want := many.say(), "a, b, c, d and 2 more (strong): some keys cannot be read and written now"; got != want {
+	if got, want := many.say(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -30,11 +30,11 @@ func (u *Upgrade) Missing() (why []string) {
 	for _, n := range u.Nodes {
 		switch {
 		case n.Level == 0:
-			why = append(why, fmt.Sprintf("node %s (%s) does not answer: start it, or detach it", n.Node, n.Peer))
+			why = append(why, fmt.Sprintf("node %s (%s) is unreachable: start it or detach it", n.Node, n.Peer))
 		case n.Level < u.Next:
 			why = append(why, fmt.Sprintf("node %s (%s) runs an earlier release", n.Node, n.Peer))
 		case u.Level < u.Next && n.OldGateways > 0:
-			why = append(why, fmt.Sprintf("gateways of an earlier release are connected to node %s (%s): %d; upgrade them first, or their applications are cut off", n.Node, n.Peer, n.OldGateways))
+			why = append(why, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access", n.Node, n.Peer, n.OldGateways))
 		}
 	}
 	return why

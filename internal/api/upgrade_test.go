@@ -9,7 +9,7 @@ import (
 func TestWhatKeepsAnUpgradeFromBeingFinished(t *testing.T) {
 	u := Upgrade{Level: 2, Next: 3, Nodes: []NodeRelease{{Node: "a", Level: 3}, {Node: "b", Level: 3, OldGateways: 4}, {Node: "c"}, {Node: "d", Level: 2}}}
 	why := strings.Join(u.Missing(), "\n")
-	for _, want := range []string{"connected to node b (): 4", "node c () does not answer", "node d () runs an earlier release"} {
+	for _, want := range []string{"node b () has gateways of an earlier release (4)", "node c () is unreachable", "node d () runs an earlier release"} {
 		if !strings.Contains(why, want) {
 			t.Errorf("%q is not in\n%s", want, why)
 		}

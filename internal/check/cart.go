@@ -49,14 +49,14 @@ func Cart(writes []Write, values []string) (wrong []string) {
 	}
 	for _, v := range values {
 		if _, known := over[v]; !known {
-			wrong = append(wrong, fmt.Sprintf("%q is there, and nobody was told that it was written", v))
+			wrong = append(wrong, fmt.Sprintf("%q is present, but no client wrote it successfully", v))
 		} else if replaced[v] {
-			wrong = append(wrong, fmt.Sprintf("%q is back: somebody had read and replaced or deleted it", v))
+			wrong = append(wrong, fmt.Sprintf("%q reappeared after a client read it and replaced or deleted it", v))
 		}
 	}
 	for _, w := range slices.Backward(writes) { // the last of a line stands for all before it
 		if !w.InDoubt && w.Value != "" && !explained[w.Value] {
-			wrong = append(wrong, fmt.Sprintf("%q is lost: it was acknowledged, and nobody who had read it replaced it", w.Value))
+			wrong = append(wrong, fmt.Sprintf("%q is lost: it was acknowledged, and no client that read it replaced it", w.Value))
 			explain([]string{w.Value})
 		}
 	}
@@ -66,7 +66,7 @@ func Cart(writes []Write, values []string) (wrong []string) {
 // Count says what is wrong with a counter that began at 0 and was incremented by 1 so often.
 func Count(acknowledged, inDoubt, value int64) (wrong []string) {
 	if value < acknowledged || value > acknowledged+inDoubt {
-		wrong = append(wrong, fmt.Sprintf("it is %d after %d increments and %d in doubt", value, acknowledged, inDoubt))
+		wrong = append(wrong, fmt.Sprintf("the counter is %d after %d acknowledged increments and %d in doubt", value, acknowledged, inDoubt))
 	}
 	return wrong
 }

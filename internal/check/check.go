@@ -152,7 +152,7 @@ func model() porcupine.Model {
 		},
 		DescribeOperation: func(in, out any) string {
 			if _, is := out.(other); is {
-				return fmt.Sprintf("find(%q) → not that", in.(unkai.Op).Key)
+				return fmt.Sprintf("find(%q) → no match", in.(unkai.Op).Key)
 			}
 			return describe(in.(unkai.Op), out.(unkai.Result))
 		},

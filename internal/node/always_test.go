@@ -108,8 +108,8 @@ func TestAClusterOfAlwaysWritableKeys(t *testing.T) {
 			t.Error("a strong key was written by one of three")
 		}
 		s, words := told(t, a, func(s *api.Status) bool { return len(s.Survival.Away) == 2 })
-		contains(t, words, "strong keys of 64 of 64 buckets cannot be written now", "some strong keys are neither written nor read now",
-			"keys outside of namespaces (always writable): are read and written now, and no node may fail; changes survive the loss of any one disk")
+		contains(t, words, "strong keys of 64 of 64 buckets cannot be written", "some strong keys cannot be read or written",
+			"keys without a namespace (always writable): available, tolerates 0 node failures; acknowledged writes survive 1 disk failure")
 		if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].Survives != 0 || s.Namespaces[1].Survives != -1 {
 			t.Errorf("%+v, %+v", q, s.Namespaces)
 		}

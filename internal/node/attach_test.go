@@ -30,7 +30,7 @@ func TestACrashLoopEatsNoQuorum(t *testing.T) {
 		settled(t, 4, append(all, life)...)
 		stop(t, life)
 		life = built(t, plain, all[0].Peer())
-		for until := time.Now().Add(patience); !strings.Contains(log.String(), "not attached by themselves"); time.Sleep(20 * time.Millisecond) {
+		for until := time.Now().Add(patience); !strings.Contains(log.String(), "cannot attach new nodes automatically"); time.Sleep(20 * time.Millisecond) {
 			for _, m := range nodes(t, all[0]).Nodes {
 				if m.ID == idOf(t, life) && m.State == "attached" {
 					t.Fatal("its second life is attached too, while the first holds a share")
@@ -80,7 +80,7 @@ func TestASpareTakesThePlaceOfTheDead(t *testing.T) {
 				}
 			}
 		}
-		eventually("why it waits", id, func(p *api.Prospect) bool { return p != nil && strings.Contains(p.Why, dead+" is away") })
+		eventually("why it waits", id, func(p *api.Prospect) bool { return p != nil && strings.Contains(p.Why, dead+" is unreachable") })
 		after := 3600.0
 		order(t, all[1], api.Order{Do: "auto-replace", AutoReplace: &after})
 		eventually("when it is replaced", dead, func(p *api.Prospect) bool {

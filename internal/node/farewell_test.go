@@ -130,7 +130,7 @@ func endless(c *node.Config) { c.Farewell = 10 * patience }
 
 // forClients is a job that waits for nothing but clients.
 func forClients(j api.Job) bool {
-	return len(j.Waits) == 1 && strings.Contains(j.Waits[0], "to leave node")
+	return len(j.Waits) == 1 && strings.Contains(j.Waits[0], "to disconnect from drained node")
 }
 
 // leaving begins to take a node out, whose clients are to be told of.
@@ -142,7 +142,7 @@ func leaving(t *testing.T, kind string, n, asked *node.Node, set func(*node.Conf
 		names = append(names, idOf(t, built(t, func(c *node.Config) { set(c); manual(c) }, asked.Peer())))
 	}
 	p, j := begin(t, asked, kind, names...)
-	if len(p.Warnings) == 0 || !strings.HasSuffix(p.Warnings[len(p.Warnings)-1], "seconds at most") || !strings.Contains(p.Warnings[len(p.Warnings)-1], " clients are connected to node "+id) {
+	if len(p.Warnings) == 0 || !strings.HasSuffix(p.Warnings[len(p.Warnings)-1], " more seconds") || !strings.Contains(p.Warnings[len(p.Warnings)-1], " clients are connected to node "+id) {
 		t.Errorf("%q", p.Warnings)
 	}
 	return j.ID

@@ -24,10 +24,10 @@ func TestAFullReceiverIsNamed(t *testing.T) {
 		}
 		extra := built(t, func(c *node.Config) { c.Attach, c.Memory = node.Manual, 8<<20 }, all[0].Peer())
 		p, j := begin(t, all[0], "attach", extra.Peer())
-		if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "too little room") }) {
+		if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "too little free space") }) {
 			t.Errorf("%q", p.Warnings)
 		}
-		want := fmt.Sprintf("room at node %v (%s), which is full", extra.ID(), extra.Peer())
+		want := fmt.Sprintf("free space on node %v (%s), which is full", extra.ID(), extra.Peer())
 		seen := awaited(t, all[1], j.ID, func(j api.Job) bool {
 			return slices.ContainsFunc(j.Waits, func(w string) bool { return strings.HasPrefix(w, want) })
 		})

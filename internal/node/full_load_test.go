@@ -36,7 +36,7 @@ func TestAFullNodeHasNoRoom(t *testing.T) {
 		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 			seen := nodes(t, all[0])
 			at := slices.IndexFunc(seen.Nodes, func(m api.Node) bool { return m.ID == full.ID().String() })
-			if at >= 0 && seen.Nodes[at].Prospect != nil && strings.Contains(seen.Nodes[at].Prospect.Why, "has no room") {
+			if at >= 0 && seen.Nodes[at].Prospect != nil && strings.Contains(seen.Nodes[at].Prospect.Why, "has too little free space") {
 				break
 			}
 			if time.Now().After(until) || seen.Job != nil && seen.Job.Auto {
@@ -48,10 +48,10 @@ func TestAFullNodeHasNoRoom(t *testing.T) {
 		if code, text := post(t, all[0], "/v1/plan", wish, &p); code != http.StatusOK {
 			t.Fatal(code, text)
 		}
-		if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "is full and has too little room") }) {
+		if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "is full and has too little free space") }) {
 			t.Errorf("%q", p.Warnings)
 		}
-		if code, text := post(t, all[0], "/v1/jobs", wish, nil); code != http.StatusConflict || !strings.Contains(text, "too little room") {
+		if code, text := post(t, all[0], "/v1/jobs", wish, nil); code != http.StatusConflict || !strings.Contains(text, "too little free space") {
 			t.Errorf("%d %s", code, text)
 		}
 	})

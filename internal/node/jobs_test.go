@@ -165,7 +165,7 @@ func begin(t *testing.T, n *node.Node, kind string, names ...string) (api.Plan, 
 func guessed(t *testing.T, n *node.Node, p *api.Plan) bool {
 	t.Helper()
 	return slices.ContainsFunc(nodes(t, n).Nodes, func(m api.Node) bool {
-		return m.Alive && slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.HasPrefix(w, "node "+m.ID+" does not answer") })
+		return m.Alive && slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.HasPrefix(w, "node "+m.ID+" is unreachable") })
 	})
 }
 
@@ -384,7 +384,7 @@ func TestPauseResumeThrottle(t *testing.T) {
 			t.Errorf("another job: %d %s", code, text)
 		}
 		paused := order(t, all[2], api.Order{Do: "pause", Job: j.ID}).Running
-		if paused == nil || paused.State != api.JobPaused || !slices.Contains(paused.Waits, "an operator: it is paused") {
+		if paused == nil || paused.State != api.JobPaused || !slices.Contains(paused.Waits, "'unkai job resume': the job is paused") {
 			t.Fatalf("%+v", paused)
 		}
 		if code, text := post(t, all[2], "/v1/job", api.Order{Do: "pause", Job: j.ID + 1}, nil); code != 409 {
@@ -468,7 +468,7 @@ func TestWhatIsSoAlready(t *testing.T) {
 			throttle(t, all[0], 60)
 			_, first := begin(t, all[0], kind, extra.ID().String())
 			code, p, j := ask(kind, extra)
-			if code != http.StatusOK || j.ID != first.ID || !strings.Contains(p.Already, fmt.Sprintf("%s already, by job %d", state, first.ID)) || p.Moves.Buckets != 0 {
+			if code != http.StatusOK || j.ID != first.ID || !strings.Contains(p.Already, fmt.Sprintf("already %s by job %d", state, first.ID)) || p.Moves.Buckets != 0 {
 				t.Errorf("%s: %d, job %d of %d: %q", kind, code, j.ID, first.ID, p.Already)
 			}
 			if code, _, _ := ask("detach", all[2]); code != http.StatusConflict {
@@ -481,14 +481,14 @@ func TestWhatIsSoAlready(t *testing.T) {
 		}
 		settles("attach", "being attached")
 		settled(t, 4, append(slices.Clone(all), extra)...)
-		if code, p, j := ask("attach", extra); code != http.StatusOK || j.ID != 0 || j.State != api.JobDone || !strings.Contains(p.Already, "attached already, so nothing") {
+		if code, p, j := ask("attach", extra); code != http.StatusOK || j.ID != 0 || j.State != api.JobDone || !strings.Contains(p.Already, "already attached; nothing") {
 			t.Errorf("%d %q %+v", code, p.Already, j)
 		}
 		zone := ""
 		for want, w := range map[string]api.Wish{
-			"every bucket is where it belongs": {Kind: "rebalance"},
-			"of weight 1 already":              {Kind: "weigh", Nodes: []string{extra.ID().String()}, Weight: 1},
-			`in zone "" already`:               {Kind: "weigh", Nodes: []string{extra.ID().String()}, Zone: &zone},
+			"the cluster is already balanced": {Kind: "rebalance"},
+			"already has weight 1":            {Kind: "weigh", Nodes: []string{extra.ID().String()}, Weight: 1},
+			`already in zone ""`:              {Kind: "weigh", Nodes: []string{extra.ID().String()}, Zone: &zone},
 		} {
 			var p api.Plan
 			var j api.Job
@@ -599,7 +599,7 @@ func TestAutoReplaceRefuses(t *testing.T) {
 		for _, test := range []struct {
 			nodes, dead int
 			says        string
-		}{{5, 2, "an operator has to decide"}, {3, 1, "too few for 3 replicas"}} {
+		}{{5, 2, "an operator must handle multiple failures"}, {3, 1, "too few for 3 replicas"}} {
 			var log buffer
 			all := cluster(t, test.nodes, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 			for _, n := range all[test.nodes-test.dead:] {

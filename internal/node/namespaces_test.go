@@ -31,7 +31,7 @@ func TestNamespaceChangesWhileItIsEmpty(t *testing.T) {
 			}
 			at.set("car", "another namespace's")
 			// No replica need have all of them yet.
-			if _, err := b.Operator().SetNamespace(t.Context(), wish); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), `or more keys begin with "cart:"`) {
+			if _, err := b.Operator().SetNamespace(t.Context(), wish); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), `keys start with "cart:"`) {
 				t.Fatalf("round %d, with keys: %v", round, err)
 			}
 			for i := range 5 {

@@ -28,7 +28,7 @@ func TestAJobWaitsForItsTarget(t *testing.T) {
 		stop(t, target)
 		throttle(t, all[0], 0)
 		waits := awaited(t, all[0], j.ID, func(j api.Job) bool {
-			return strings.Contains(strings.Join(j.Waits, "\n"), "away: "+heir)
+			return strings.Contains(strings.Join(j.Waits, "\n"), " buckets: "+heir)
 		})
 		if waits.State != api.JobRunning {
 			t.Fatalf("it has ended without its target: %+v", waits)

@@ -23,7 +23,7 @@ func TestWhatStopsWritesIsRefused(t *testing.T) {
 			t.Errorf("%d %s", code, text)
 		}
 		w.Epoch = p.Epoch
-		if code, text := post(t, all[1], "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "--force does it") {
+		if code, text := post(t, all[1], "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "use --force to proceed") {
 			t.Errorf("%d %s", code, text)
 		}
 		var j api.Job
@@ -89,7 +89,7 @@ func TestGiveUpWhatWasLost(t *testing.T) {
 				t.Fatalf("%d %s", code, text)
 			}
 		}
-		if p.GivenUp != 64 || !strings.Contains(p.Warnings[0], "LOST FOR GOOD") {
+		if p.GivenUp != 64 || !strings.Contains(p.Warnings[0], "LOST PERMANENTLY") {
 			t.Errorf("%d buckets are given up: %q", p.GivenUp, p.Warnings)
 		}
 		settled(t, 3, all...)

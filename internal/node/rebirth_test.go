@@ -171,7 +171,7 @@ func TestTheLastMemberStartsAlone(t *testing.T) {
 		settled(t, 2, first, other)
 		dial(t, first).fill(0, 50)
 		w := api.Wish{Kind: "detach", Nodes: []string{other.ID().String()}}
-		if code, text := post(t, first, "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w asks for") {
+		if code, text := post(t, first, "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w requires") {
 			t.Fatalf("%d %s", code, text)
 		}
 		var j api.Job

@@ -83,11 +83,11 @@ func TestRepairThatCannotBe(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		n := built(t, plain)
 		for _, b := range []int{-1, 64} {
-			if code, text := post(t, n, "/v1/repair", api.RepairWish{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "buckets 0 to 63") {
+			if code, text := post(t, n, "/v1/repair", api.RepairWish{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "must be from 0 to 63") {
 				t.Errorf("bucket %d: %d %s", b, code, text)
 			}
 		}
-		for path, want := range map[string]string{"/v1/repair": `"id": ""`, "/v1/repair?id=xyz": "not the id", "/v1/repair?id=17": "remembers a repair"} {
+		for path, want := range map[string]string{"/v1/repair": `"id": ""`, "/v1/repair?id=xyz": "invalid repair ID", "/v1/repair?id=17": "has a record of repair"} {
 			resp, err := httpClient(t).Get("http://" + n.HTTP().String() + path)
 			if err != nil {
 				t.Fatal(err)
@@ -103,7 +103,7 @@ func TestRepairThatCannotBe(t *testing.T) {
 			if code == 200 {
 				continue
 			}
-			if code != 409 || !strings.Contains(text, "under way") {
+			if code != 409 || !strings.Contains(text, "already running") {
 				t.Errorf("%d %s", code, text)
 			}
 			return

@@ -32,7 +32,7 @@ func TestAMemoryNodeAmongDiskNodes(t *testing.T) {
 			t.Fatal(code, text)
 		}
 		if !slices.ContainsFunc(p.Warnings, func(w string) bool {
-			return strings.HasPrefix(w, "node "+second.ID().String()+" may lose everything when its process ends")
+			return strings.HasPrefix(w, "node "+second.ID().String()+" can lose all its data when its process exits")
 		}) {
 			t.Errorf("%q", p.Warnings)
 		}

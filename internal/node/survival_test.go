@@ -72,7 +72,7 @@ func TestStatusFollowsTheCluster(t *testing.T) {
 		s, words := told(t, first, func(s *api.Status) bool {
 			return s.Survival.Worst() == 1 && s.Survival.Managers.Spare == 1 && len(s.Links) == 2 && s.Links[0].RoundTrip > 0 && s.Links[1].RoundTrip > 0
 		})
-		contains(t, words, "any one node", "any 1 of 3 may fail at once", "safe, one node at a time", "3 of 3 answer; 1 may fail")
+		contains(t, words, "tolerates: 1 node failure", "tolerates the failure of any 1 of 3 zones", "safe, one node at a time", "3 of 3 reachable; 1 more can fail")
 		if s.Zone != "a" || s.Addresses.Peer != all[0].Peer() {
 			t.Errorf("it says that it is at %q, in zone %q", s.Addresses.Peer, s.Zone)
 		}
@@ -94,7 +94,7 @@ func TestStatusFollowsTheCluster(t *testing.T) {
 
 		stop(t, all[2])
 		_, words = told(t, first, func(s *api.Status) bool { return len(s.Survival.Away) == 1 })
-		contains(t, words, "away: "+ids[2], "no node may fail", "none of the 2 may fail", "not safe: each node that answers is needed", "without one more")
+		contains(t, words, "down: "+ids[2], "tolerates: 0 node failures", "tolerates 0 failures of 2 zones", "not safe: every live node is needed", "one more failure")
 		if strings.Contains(words, "NO QUORUM") {
 			t.Error(words)
 		}
@@ -104,8 +104,8 @@ func TestStatusFollowsTheCluster(t *testing.T) {
 
 		stop(t, all[1])
 		s, words = told(t, first, func(s *api.Status) bool { return s.Survival.Unavailable > 0 })
-		contains(t, words, "64 of 64 buckets cannot be written now", "64 of 64 buckets cannot be read now", "bring back first",
-			"bring back: node "+ids[1]+": that alone mends 64 buckets", "bring back: node "+ids[2]+": that alone mends 64 buckets", "the topology cannot be changed")
+		contains(t, words, "64 of 64 buckets cannot be written", "64 of 64 buckets cannot be read", "first recover",
+			"recover: node "+ids[1]+": makes 64 buckets available again", "recover: node "+ids[2]+": makes 64 buckets available again", "the topology cannot change")
 		if v := s.Survival; v.Worst() != -1 || v.Lost != 0 || len(v.Writes.Buckets) != 16 || v.Managers.Alive != 1 {
 			t.Errorf("%+v", v)
 		}
@@ -127,7 +127,7 @@ func TestStatusFollowsTheCluster(t *testing.T) {
 		open(1, first.Peer())
 		open(2, first.Peer())
 		_, words = told(t, first, func(s *api.Status) bool { return s.Survival.Worst() == 1 && s.Survival.Restart })
-		contains(t, words, "any one node", "safe, one node at a time")
+		contains(t, words, "tolerates: 1 node failure", "safe, one node at a time")
 	})
 }
 
@@ -138,7 +138,7 @@ func TestStatusShowsAJob(t *testing.T) {
 		throttle(t, all[1], 1)
 		_, j := begin(t, all[0], "detach", idOf(t, all[3]))
 		s, words := told(t, all[1], func(s *api.Status) bool { return s.Job != nil && s.Job.ID == j.ID && s.Survival.Moving > 0 })
-		contains(t, words, "moving: ", "of 64 buckets are on their way to other replicas")
+		contains(t, words, "migrating: ", "of 64 buckets are migrating to other replicas")
 		if s.Job.Planned.Replicas == 0 || s.Survival.Unavailable != 0 {
 			t.Errorf("%+v %+v", s.Job, s.Survival)
 		}
@@ -157,7 +157,7 @@ func TestStatusShowsAJob(t *testing.T) {
 		throttle(t, all[1], 0)
 		ended(t, all[1], j.ID)
 		_, words = told(t, all[1], func(s *api.Status) bool { return s.Job == nil && s.Survival.Moving == 0 && s.Survival.Nodes == 3 })
-		if strings.Contains(words, "moving") {
+		if strings.Contains(words, "migrating") {
 			t.Error(words)
 		}
 		contains(t, page(t, all[1], "/metrics"), "unkai_job_running 0\n", "unkai_buckets_moving 0\n")

@@ -65,7 +65,7 @@ func Always(ctx context.Context, cfg Config) (Kept, error) {
 	wg.Wait()
 	k := Kept{Counts: v.now()}
 	if k.Answered == 0 {
-		return k, fmt.Errorf("nothing was answered: %w", v.failure)
+		return k, fmt.Errorf("no operation completed: %w", v.failure)
 	}
 	k.Apart, k.Broken = v.settle()
 	v.clean()
@@ -95,7 +95,7 @@ func (v *always) zero() error {
 	for place := range places {
 		op := unkai.Op{Kind: unkai.Set, Key: []byte(v.counter(place)), Value: []byte("0")}
 		if res := c.do(&op); res.Status != unkai.OK {
-			return fmt.Errorf("verify: a counter cannot be written: %w", res.Err)
+			return fmt.Errorf("verify: cannot write a counter: %w", res.Err)
 		}
 	}
 	return nil
@@ -209,12 +209,12 @@ func (v *always) look() (most map[string][]string, apart []string) {
 	}
 	for i, address := range v.cfg.HTTP {
 		if errs[i] != nil {
-			apart = append(apart, fmt.Sprintf("%s does not answer: %v", address, errs[i]))
+			apart = append(apart, fmt.Sprintf("%s did not respond: %v", address, errs[i]))
 			continue
 		}
 		for _, key := range v.keys() {
 			if !slices.Equal(nodes[i][key], most[key]) {
-				apart = append(apart, fmt.Sprintf("%s has %q as %s, and others %q", address, nodes[i][key], key, most[key]))
+				apart = append(apart, fmt.Sprintf("%s returns %q for %s, but other nodes return %q", address, nodes[i][key], key, most[key]))
 				break // one is enough to look for the cause
 			}
 		}
@@ -236,7 +236,7 @@ func (v *always) judge(all map[string][]string) (broken []string) {
 		key, c := v.counter(place), &v.counters[place]
 		value, err := strconv.ParseInt(strings.Join(all[key], " and "), 10, 64)
 		if err != nil {
-			note(key, []string{fmt.Sprintf("a counter has become %q", all[key])})
+			note(key, []string{fmt.Sprintf("the counter has invalid value %q", all[key])})
 			continue
 		}
 		note(key, check.Count(c.acknowledged.Load(), c.inDoubt.Load(), value))

@@ -97,7 +97,7 @@ func request(op *unkai.Op) string {
 	return fmt.Sprintf("ms %s %d c M%s%s\r\n%s\r\n", op.Key, len(op.Value), mode, cas, op.Value)
 }
 
-var errReply = errors.New("a reply that was not understood")
+var errReply = errors.New("unexpected reply")
 
 // reply reads the answer to an operation.
 func (c *client) reply(op *unkai.Op) (res unkai.Result, err error) {

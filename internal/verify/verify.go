@@ -104,7 +104,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	v.clean()
 	r := Report{Counts: v.now(), Failure: v.failure}
 	if r.Answered == 0 {
-		return r, fmt.Errorf("nothing was answered: %w", v.failure)
+		return r, fmt.Errorf("no operation completed: %w", v.failure)
 	}
 	r.Verdict = v.history.Judge(judgeTime)
 	return r, nil
@@ -125,7 +125,7 @@ func (cfg *Config) reach(ctx context.Context) (err error) {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("nothing was answered: %w", err)
+			return fmt.Errorf("no operation completed: %w", err)
 		case <-time.After(pauseAfterFailure):
 		}
 	}

@@ -51,7 +51,8 @@ func (t *Topology) cancel(missed []unkai.NodeID, returned unkai.NodeID, gone []u
 		n.Manual = n.State == Recognised && was.State == Recognised && (!itself || was.Manual)
 	}
 	if len(next.Attached()) == 0 {
-		return Topology{}, fmt.Errorf("topology: no node would be attached any more: nodes have lost what they held since the job began, and it attaches them again; let it go on, and resume it if it is paused: %w", ErrUndecidable)
+		return Topology{}, fmt.Errorf("topology: cancelling would leave no node attached, because nodes lost their data and this job "+
+			"reattaches them; let the job finish, and resume it if it is paused: %w", ErrUndecidable)
 	}
 	next.Job.Outcome, next.Job.Paused, next.Job.Held = Cancelled, false, false
 	next.Job.Missed, next.Job.Returned = missed, returned
@@ -135,7 +136,7 @@ func (t *Topology) Awaited() (out []unkai.NodeID) {
 // its share when it is back, as when it joined. For gone see Apply.
 func (t *Topology) Abandon(missed []unkai.NodeID, gone ...unkai.NodeID) (Topology, error) {
 	if t.Job != nil && !t.Job.Auto {
-		return Topology{}, errors.New("topology: an operator wants this job, and has to cancel it")
+		return Topology{}, errors.New("topology: an operator started this job, so only an operator can cancel it")
 	}
 	return t.cancel(missed, 0, gone)
 }
@@ -156,7 +157,7 @@ func (t *Topology) AutoReplaced() unkai.NodeID {
 func (t *Topology) Return(gone ...unkai.NodeID) (Topology, error) {
 	back := t.AutoReplaced()
 	if back == 0 {
-		return Topology{}, errors.New("topology: no job has begun for the death of a node")
+		return Topology{}, errors.New("topology: no automatic replacement is running")
 	}
 	return t.cancel(nil, back, gone)
 }

@@ -69,7 +69,7 @@ func (t *Topology) apply(c Change) (Topology, error) {
 	t = &from
 	for i, id := range c.Nodes {
 		if slices.Contains(c.Nodes[:i], id) {
-			return Topology{}, fmt.Errorf("topology: node %v is named twice", id)
+			return Topology{}, fmt.Errorf("topology: node %v is listed twice", id)
 		}
 	}
 	switch c.Kind {
@@ -83,7 +83,7 @@ func (t *Topology) apply(c Change) (Topology, error) {
 		if len(c.Nodes) == 2 {
 			return t.Replace(c.Nodes[0], c.Nodes[1])
 		}
-		return Topology{}, errors.New("topology: name the node to replace, and the one that takes its place")
+		return Topology{}, errors.New("topology: specify the node to replace and its replacement")
 	case KindWeigh:
 		if len(c.Nodes) > 0 {
 			return t.Weigh(c)
@@ -93,13 +93,13 @@ func (t *Topology) apply(c Change) (Topology, error) {
 	case KindReplicas:
 		return t.setReplicas(c.Replicas)
 	default:
-		return Topology{}, fmt.Errorf("topology: %q is no kind of change", c.Kind)
+		return Topology{}, fmt.Errorf("topology: unknown kind of change %q", c.Kind)
 	}
-	return Topology{}, fmt.Errorf("topology: name the nodes to %s", c.Kind)
+	return Topology{}, fmt.Errorf("topology: specify the nodes to %s", c.Kind)
 }
 
 // ErrMoving says that buckets are on their way already; one change at a time.
-var ErrMoving = errors.New("buckets are on their way already; wait until they have arrived")
+var ErrMoving = errors.New("buckets are already migrating; wait until they finish")
 
 // changing is a copy with the next epoch in which buckets may set out.
 func (t *Topology) changing() (Topology, error) {
@@ -111,11 +111,11 @@ func (t *Topology) changing() (Topology, error) {
 
 func (t *Topology) applyAttach(c Change) (Topology, error) {
 	if len(c.Nodes) == 0 {
-		return Topology{}, errors.New("topology: name the nodes to attach")
+		return Topology{}, errors.New("topology: specify the nodes to attach")
 	}
 	for _, id := range c.Nodes {
 		if n, ok := t.Node(id); ok && n.State != Recognised {
-			return Topology{}, fmt.Errorf("topology: node %v is %v already", id, n.State)
+			return Topology{}, fmt.Errorf("topology: node %v is already %v", id, n.State)
 		}
 	}
 	return t.Attach(c.Nodes...)
@@ -157,14 +157,15 @@ func (t *Topology) detach(ids []unkai.NodeID, giveUp bool) (Topology, error) {
 		case err != nil:
 			return Topology{}, err
 		case n.State == Leaving && !giveUp && slices.Contains(t.Owing(), id):
-			return Topology{}, fmt.Errorf("topology: node %v holds no bucket any more, and stays until it is back and has handed over what only it may have of always writable keys; --give-up-lost removes it without", id)
+			return Topology{}, fmt.Errorf("topology: node %v is drained, but stays a member until it returns and hands off its writes to "+
+				"always-writable keys; --give-up-lost removes it and discards those writes", id)
 		case n.State == Leaving && !giveUp:
-			return Topology{}, fmt.Errorf("topology: node %v is leaving already", id)
+			return Topology{}, fmt.Errorf("topology: node %v is already leaving", id)
 		}
 		n.State = Leaving
 	}
 	if len(next.Attached()) == 0 {
-		return Topology{}, errors.New("topology: a cluster needs one attached node at least, or nobody holds the buckets; to end it, stop its nodes")
+		return Topology{}, errors.New("topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
 	}
 	next.move()
 	next.elect(nil)
@@ -187,9 +188,9 @@ func (t *Topology) Replace(old, by unkai.NodeID) (Topology, error) {
 	case err != nil:
 		return Topology{}, err
 	case from.State != Attached:
-		return Topology{}, fmt.Errorf("topology: node %v is %v and has no share that another could take over", old, from.State)
+		return Topology{}, fmt.Errorf("topology: node %v is %v; only an attached node can be replaced", old, from.State)
 	case to.State != Recognised:
-		return Topology{}, fmt.Errorf("topology: node %v is %v; only a node that holds nothing yet can take over the share of another: start one with --attach manual", by, to.State)
+		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual", by, to.State)
 	}
 	from.State, to.State = Leaving, Attached
 	to.Weight, to.Manual = from.Weight, false
@@ -217,7 +218,7 @@ func (t *Topology) Weigh(c Change) (Topology, error) {
 		return Topology{}, err
 	}
 	if c.Weight < 0 || c.Weight > MaxWeight || c.Weight == 0 && c.Zone == nil {
-		return Topology{}, fmt.Errorf("topology: a weight is from 1 to %d, not %d", MaxWeight, c.Weight)
+		return Topology{}, fmt.Errorf("topology: the weight must be from 1 to %d, not %d", MaxWeight, c.Weight)
 	}
 	for _, id := range c.Nodes {
 		n, err := next.member(id)

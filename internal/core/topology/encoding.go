@@ -114,10 +114,10 @@ func (w *writer) seats(list []unkai.Seat) {
 // Errors of encoded topologies.
 var (
 	// ErrBase says that a delta is not of this topology.
-	ErrBase = errors.New("it is the difference from another topology")
+	ErrBase = errors.New("the delta applies to a different topology")
 
-	errSpoiled = errors.New("topology: its encoding is damaged")
-	errSum     = errors.New("topology: its checksum does not fit")
+	errSpoiled = errors.New("topology: corrupt encoding")
+	errSum     = errors.New("topology: checksum mismatch")
 )
 
 // How long everything but the sets may be, and a whole topology as text.
@@ -145,7 +145,7 @@ func Decode(b []byte) (*Topology, error) {
 	case formDelta, formPatch:
 		return nil, ErrBase
 	default:
-		return nil, fmt.Errorf("topology: its encoding %d is not known here; it was written by another version", b[0])
+		return nil, fmt.Errorf("topology: unknown encoding %d, written by a different release", b[0])
 	}
 	r := reader{Reader: wire.Read(b[1:])}
 	sum := r.U64()

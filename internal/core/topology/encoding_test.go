@@ -364,7 +364,7 @@ func TestLevel(t *testing.T) {
 	if next, err = read.Raise(NewestLevel + 1); err == nil {
 		err = next.Seal()
 	}
-	if err == nil || !strings.Contains(err.Error(), "run a newer one") {
+	if err == nil || !strings.Contains(err.Error(), "run a newer release") {
 		t.Errorf("a level that nobody knows: %v", err)
 	}
 }

@@ -30,11 +30,11 @@ const (
 // Errors of indexes.
 var (
 	// ErrIndexLevel says that a node of the earlier release may take part still.
-	ErrIndexLevel = errors.New("the earlier release does not know indexes: when all nodes run this one, say unkai upgrade finish, and try again")
+	ErrIndexLevel = errors.New("the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoIndex says that there is no such index.
-	ErrNoIndex = errors.New("there is no such index; unkai index list shows them")
+	ErrNoIndex = errors.New("no such index; see 'unkai index list'")
 	// ErrIndexThere says that there is one like that already.
-	ErrIndexThere = errors.New("there is such an index already")
+	ErrIndexThere = errors.New("the index already exists")
 )
 
 // KeepsTerms reports whether values may be kept behind terms that clients give with them.
@@ -55,7 +55,7 @@ func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	case t.findIndex(prefix, field) >= 0:
 		return Topology{}, fmt.Errorf("topology: %w", ErrIndexThere)
 	case len(t.Indexes) == MaxIndexes:
-		return Topology{}, fmt.Errorf("topology: there are %d indexes already, and no more can be", MaxIndexes)
+		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d indexes", MaxIndexes)
 	}
 	next := t.next()
 	next.Indexes, next.IndexNumbers = append(slices.Clone(t.Indexes), x), x.Number
@@ -77,7 +77,7 @@ func (t *Topology) RemoveIndex(prefix []byte, field string) (Topology, error) {
 
 func (x *Index) check() error {
 	if len(x.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(x.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("%q is no prefix of keys: they have up to %d bytes, and neither spaces nor control characters", x.Prefix, unkai.MaxKeyLen)
+		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters", x.Prefix, unkai.MaxKeyLen)
 	}
 	_, err := terms.ParsePath(x.Field)
 	return err
@@ -86,7 +86,7 @@ func (x *Index) check() error {
 // validIndexes says what is wrong with them all.
 func (t *Topology) validIndexes() error {
 	if len(t.Indexes) > MaxIndexes {
-		return fmt.Errorf("%d indexes are more than %d", len(t.Indexes), MaxIndexes)
+		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
 	}
 	if t.IndexNumbers > 0 && t.Level() < indexLevel {
 		return ErrIndexLevel
@@ -98,7 +98,7 @@ func (t *Topology) validIndexes() error {
 			return err
 		}
 		if x.Number <= last || x.Number > t.IndexNumbers || t.findIndex(x.Prefix, x.Field) != i {
-			return fmt.Errorf("index %d is there twice, or out of order", x.Number)
+			return fmt.Errorf("index %d is duplicated or out of order", x.Number)
 		}
 		last = x.Number
 	}

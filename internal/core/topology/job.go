@@ -61,11 +61,11 @@ const maxHistory = 16
 // Errors of jobs.
 var (
 	// ErrBusy says that another job is running.
-	ErrBusy = errors.New("one job at a time")
+	ErrBusy = errors.New("only one job can run at a time")
 	// ErrIdle says that none is.
 	ErrIdle = errors.New("topology: no job is running")
 	// ErrForgetting says that a plan cannot be made yet.
-	ErrForgetting = errors.New("a node that shall hold them has yet to forget what it held of them before; try again when it is alive")
+	ErrForgetting = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
 )
 
 // Begin is the topology in which a change is a job that runs. Size gives what a
@@ -119,7 +119,7 @@ func (t *Topology) running() (Topology, error) {
 		return Topology{}, ErrIdle
 	}
 	if t.Job.Outcome != Running {
-		return Topology{}, fmt.Errorf("topology: job %d has been %s; what was switched before comes to its end", t.Job.ID, t.Job.Outcome)
+		return Topology{}, fmt.Errorf("topology: job %d is already %s and is finishing the buckets that have switched replicas", t.Job.ID, t.Job.Outcome)
 	}
 	return t.next(), nil
 }

@@ -67,7 +67,7 @@ func TestNobodyLeftToCancelFor(t *testing.T) {
 	top = sealed(t)(top.Reborn(2))
 	top = sealed(t)(top.Reborn(1))
 	_, err := top.Cancel()
-	if !errors.Is(err, ErrUndecidable) || !strings.Contains(err.Error(), "let it go on") {
+	if !errors.Is(err, ErrUndecidable) || !strings.Contains(err.Error(), "let the job finish") {
 		t.Errorf("%v of %+v", err, top.Nodes)
 	}
 	for i := 0; top.Job != nil && i < 10; i++ {

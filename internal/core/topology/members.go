@@ -11,7 +11,7 @@ import (
 
 // ErrRemoved says that a node has been removed from the cluster. What it holds is
 // old, and its id is never used again.
-var ErrRemoved = errors.New("it was removed from the cluster, and others hold what it held; it can come back as a new node, with an empty data directory and --join")
+var ErrRemoved = errors.New("the node was removed from the cluster; to rejoin, start it with an empty data directory and --join")
 
 // Join is the topology in which a node is recognised, and with it those of the others that can
 // be. A node that is a member already stays what it is, with the weight and zone it gives now.
@@ -46,7 +46,7 @@ func (t *Topology) recognise(n Node) error {
 // seat gives n a seat that nobody ever had.
 func (t *Topology) seat(n *Node) error {
 	if t.Seats == ^unkai.Seat(0) {
-		return fmt.Errorf("topology: all %d seats were given out", t.Seats)
+		return fmt.Errorf("topology: all %d proposer IDs are used up", t.Seats)
 	}
 	t.Seats++
 	n.Seat = t.Seats
@@ -120,7 +120,7 @@ func (t *Topology) named() []bool {
 
 // ErrUndecidable says that after a change nothing could be decided any more, not
 // even to take it back.
-var ErrUndecidable = errors.New("too few of the nodes that would decide are alive")
+var ErrUndecidable = errors.New("too few managers would be reachable to change the topology")
 
 // Elect is the topology with other managers in the place of those that gone
 // names, and as many as its size wants.

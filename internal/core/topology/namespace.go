@@ -95,18 +95,18 @@ const (
 // Errors of namespaces.
 var (
 	// ErrRegimeChanging says that the regime of a namespace is being changed already.
-	ErrRegimeChanging = errors.New("the regime of a namespace is being changed; wait until that is done, or cancel it")
+	ErrRegimeChanging = errors.New("a namespace is changing its consistency mode; wait until that change ends")
 	// ErrReplicasChanging says that N may still become again what it was: with the same R and W
 	// that could be the other regime.
-	ErrReplicasChanging = errors.New("the number of replicas is being changed, on which depends what R and W promise; wait until that job is done, or cancel it")
+	ErrReplicasChanging = errors.New("the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
 	// ErrNoNamespace says that there is no such namespace.
-	ErrNoNamespace = errors.New("there is no such namespace")
+	ErrNoNamespace = errors.New("no such namespace")
 	// ErrLevel says that a node of the earlier release may take part still.
-	ErrLevel = errors.New("the earlier release does not know namespaces: when all nodes run this one, say unkai upgrade finish, and try again")
+	ErrLevel = errors.New("the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNotEmpty says that a namespace has keys, which cannot change their regime.
-	ErrNotEmpty = errors.New("it has keys: export and delete them, change the namespace, and import them again")
+	ErrNotEmpty = errors.New("the namespace contains keys: export and delete them, change the namespace, and then import them")
 
-	errNoRegimeChange = errors.New("topology: no regime is being changed")
+	errNoRegimeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
 
 // SetNamespace is the topology in which the keys with a prefix have that R and W. What does not
@@ -128,7 +128,7 @@ func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, e
 		return Topology{}, err
 	}
 	if !found && len(t.Namespaces) == MaxNamespaces {
-		return Topology{}, fmt.Errorf("topology: there are %d namespaces already, and no more can be", MaxNamespaces)
+		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces", MaxNamespaces)
 	}
 	was := t.around(prefix)
 	if found {
@@ -246,7 +246,7 @@ func (t *Topology) SwitchRegime(counts []KeyCount) (Topology, error) {
 	}
 	for _, n := range t.Nodes {
 		if !slices.ContainsFunc(counts, func(c KeyCount) bool { return c.Node == n.ID && c.Epoch >= since }) {
-			return Topology{}, fmt.Errorf("topology: node %v has not said yet whether it holds keys of namespace %q", n.ID, ns.Prefix)
+			return Topology{}, fmt.Errorf("topology: node %v has not yet reported whether it stores keys of namespace %q", n.ID, ns.Prefix)
 		}
 	}
 	next := t.endRegimeChange(ns, !ns.Change.Removed, ns.Change.R, ns.Change.W)
@@ -305,9 +305,9 @@ func (t *Topology) checkNamespace(ns *Namespace) error {
 	case t.Level() < namespaceLevel:
 		return ErrLevel
 	case len(ns.Prefix) > unkai.MaxKeyLen:
-		return fmt.Errorf("a prefix of %d bytes is longer than any key: at most %d", len(ns.Prefix), unkai.MaxKeyLen)
+		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
-		return fmt.Errorf("%q is no prefix of keys: they have neither spaces nor control characters", ns.Prefix)
+		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
 	}
 	if err := t.checkReplies(ns.Prefix, ns.R, ns.W); err != nil || ns.Change == nil {
 		return err
@@ -318,9 +318,9 @@ func (t *Topology) checkNamespace(ns *Namespace) error {
 func (t *Topology) checkReplies(prefix []byte, r, w int) error {
 	switch {
 	case r < 1 || r > t.N || w < 1 || w > t.N:
-		return fmt.Errorf("namespace %q: R and W must be from 1 to N, which is %d, not %d and %d", prefix, t.N, r, w)
+		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, t.N, r, w)
 	case RegimeOf(t.N, r, w) == Strong && w < t.W:
-		return fmt.Errorf("namespace %q: W of strong keys is at least the cluster's, which was chosen when it began: say --w %d or more, not %d", prefix, t.W, w)
+		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, t.W, w)
 	}
 	return nil
 }
@@ -328,10 +328,10 @@ func (t *Topology) checkReplies(prefix []byte, r, w int) error {
 // validNamespaces says what is wrong with them all.
 func (t *Topology) validNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
-		return fmt.Errorf("%d namespaces are more than %d", len(t.Namespaces), MaxNamespaces)
+		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}
 	if t.Regimes > t.Epoch {
-		return fmt.Errorf("regimes of epoch %d", t.Regimes)
+		return fmt.Errorf("consistency modes changed in future epoch %d", t.Regimes)
 	}
 	changing := 0
 	for i := range t.Namespaces {
@@ -340,13 +340,13 @@ func (t *Topology) validNamespaces() error {
 			return err
 		}
 		if i > 0 && bytes.Compare(t.Namespaces[i-1].Prefix, ns.Prefix) >= 0 {
-			return fmt.Errorf("namespace %q is there twice, or out of order", ns.Prefix)
+			return fmt.Errorf("namespace %q is duplicated or out of order", ns.Prefix)
 		}
 		if ns.Change == nil {
 			continue
 		}
 		if changing++; changing > 1 || RegimeOf(t.N, ns.Change.R, ns.Change.W) == t.Regime(ns) || ns.Change.New && ns.Change.Removed {
-			return fmt.Errorf("namespace %q cannot change like that", ns.Prefix)
+			return fmt.Errorf("namespace %q has an invalid pending change", ns.Prefix)
 		}
 	}
 	return nil

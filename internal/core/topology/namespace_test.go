@@ -334,9 +334,9 @@ func TestNamespacesThatCannotBe(t *testing.T) {
 		r, w   int
 		say    string
 	}{
-		{strings.Repeat("x", unkai.MaxKeyLen+1), 1, 1, "longer than any key"},
-		{"my cart:", 1, 1, "neither spaces nor"},
-		{"cart:\n", 1, 1, "neither spaces nor"},
+		{strings.Repeat("x", unkai.MaxKeyLen+1), 1, 1, "the maximum key length is"},
+		{"my cart:", 1, 1, "must not contain spaces"},
+		{"cart:\n", 1, 1, "must not contain spaces"},
 		{"cart:", 0, 1, "from 1 to N"},
 		{"cart:", 1, 4, "from 1 to N"},
 	} {

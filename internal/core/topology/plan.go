@@ -75,7 +75,7 @@ func (t *Topology) Plan(c Change, loads []Load) (Plan, error) {
 		return Plan{}, err
 	}
 	if next.held > 0 && !c.GiveUp { // which is the only way for some to come to forget
-		return Plan{}, fmt.Errorf("topology: %d buckets cannot set out yet: %w", next.held, ErrForgetting)
+		return Plan{}, fmt.Errorf("topology: %d buckets cannot start migrating yet: %w", next.held, ErrForgetting)
 	}
 	size := t.Sizes(loads)
 	p := Plan{Change: c, Epoch: t.Epoch, next: next}

@@ -114,11 +114,11 @@ func (t *Topology) Lost() (n int) {
 // accepted by these replicas alone is gone: that may have been acknowledged.
 func (t *Topology) giveUp(c Change, gone []unkai.NodeID) (Topology, int, error) {
 	if c.Kind != KindDetach && c.Kind != KindRebalance {
-		return Topology{}, 0, fmt.Errorf("topology: to %s gives nothing up; detach and rebalance do", c.Kind)
+		return Topology{}, 0, fmt.Errorf("topology: %s does not support --give-up-lost; only detach and rebalance do", c.Kind)
 	}
 	for _, id := range c.Nodes {
 		if !slices.Contains(gone, id) {
-			return Topology{}, 0, fmt.Errorf("topology: node %v is alive, and brings what it holds to others itself; only what dead nodes hold is given up", id)
+			return Topology{}, 0, fmt.Errorf("topology: node %v is up and can transfer its data; --give-up-lost applies only to dead nodes", id)
 		}
 	}
 	next, given := t.next(), 0
@@ -129,7 +129,7 @@ func (t *Topology) giveUp(c Change, gone []unkai.NodeID) (Topology, int, error) 
 	for b := range next.Sets {
 		s := &next.Sets[b]
 		if len(s.Joining)+len(s.Queued) > 0 {
-			return Topology{}, 0, fmt.Errorf("topology: end the job that runs first, with unkai job cancel: %w", ErrMoving)
+			return Topology{}, 0, fmt.Errorf("topology: first cancel the running job with 'unkai job cancel': %w", ErrMoving)
 		}
 		if len(s.Leaving) > 0 && !next.resolveMove(s, out) {
 			return Topology{}, 0, ErrMoving
@@ -169,7 +169,7 @@ func (t *Topology) resolveMove(s *Set, out func(unkai.Seat) bool) bool {
 // allHeld says whether there is a bucket that nobody holds.
 func (t *Topology) allHeld() error {
 	if slices.ContainsFunc(t.Sets, func(s Set) bool { return len(s.Replicas) == 0 }) {
-		return fmt.Errorf("topology: nothing is left of some buckets: %w", ErrForgetting)
+		return fmt.Errorf("topology: some buckets have no replica left: %w", ErrForgetting)
 	}
 	return nil
 }

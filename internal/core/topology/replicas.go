@@ -13,19 +13,21 @@ import (
 // depend on its own size alone then; see needs.
 func (t *Topology) setReplicas(n int) (Topology, error) {
 	if t.Level() < replicasLevel {
-		return Topology{}, errors.New("topology: the earlier release cannot do with another number of replicas: when all nodes run this one, say unkai upgrade finish, and try again")
+		return Topology{}, errors.New("topology: the earlier release cannot change the replication factor: upgrade all nodes, run 'unkai " +
+			"upgrade finish' and try again")
 	}
 	majority := n/2 + 1
 	if err := CheckQuorum(n, majority, majority); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	}
 	if now := t.N/2 + 1; t.R != now || t.W != now {
-		return Topology{}, fmt.Errorf("topology: R and W of the cluster are %d and %d, and the number of replicas can change only where both are majorities", t.R, t.W)
+		return Topology{}, fmt.Errorf("topology: the cluster has R=%d and W=%d, but the replication factor can change only if both are majorities", t.R, t.W)
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
 		if RegimeOf(t.N, ns.R, ns.W) != RegimeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n || ns.Change != nil {
-			return Topology{}, fmt.Errorf("topology: with %d replicas R=%d and W=%d of %s would promise something else: change that first, with unkai namespace", n, ns.R, ns.W, ns.say())
+			return Topology{}, fmt.Errorf("topology: with %d replicas, R=%d and W=%d would no longer give the same guarantees for %s; first "+
+				"change them with 'unkai namespace'", n, ns.R, ns.W, ns.say())
 		}
 	}
 	next, err := t.changing()
@@ -42,7 +44,7 @@ const replicasLevel = 2
 
 func (ns *Namespace) say() string {
 	if len(ns.Prefix) == 0 {
-		return "keys outside of namespaces"
+		return "keys without a namespace"
 	}
 	return fmt.Sprintf("namespace %q", ns.Prefix)
 }

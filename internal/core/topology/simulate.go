@@ -29,14 +29,14 @@ type Step struct {
 // Simulate places the buckets of a layout and carries out its changes.
 func (l Layout) Simulate() ([]Step, error) {
 	if l.Nodes < 1 || l.Add < 0 || l.Remove < 0 || l.Remove >= l.Nodes+l.Add || l.Zones < 0 {
-		return nil, errors.New("topology: a cluster has one node at least, also when some have been removed")
+		return nil, errors.New("topology: at least one node must remain, and counts must not be negative")
 	}
 	if l.Nodes+l.Add > maxSimulated {
-		return nil, fmt.Errorf("topology: %d nodes are more than %d", l.Nodes+l.Add, maxSimulated)
+		return nil, fmt.Errorf("topology: %d nodes exceed the maximum of %d", l.Nodes+l.Add, maxSimulated)
 	}
 	for _, w := range l.Weights {
 		if w < 1 || w > MaxWeight {
-			return nil, fmt.Errorf("topology: a weight is from 1 to %d, not %d", MaxWeight, w)
+			return nil, fmt.Errorf("topology: the weight must be from 1 to %d, not %d", MaxWeight, w)
 		}
 	}
 	sum := 0
@@ -44,7 +44,7 @@ func (l Layout) Simulate() ([]Step, error) {
 		sum += l.node(i).Weight
 	}
 	if sum > maxSimulatedWeight {
-		return nil, fmt.Errorf("topology: nodes that weigh %d together are more than %d", sum, maxSimulatedWeight)
+		return nil, fmt.Errorf("topology: the total weight %d exceeds the maximum of %d", sum, maxSimulatedWeight)
 	}
 	t := New(1, l.Buckets, l.N, l.N/2+1, l.N/2+1, l.node(0))
 	if err := t.Seal(); err != nil {

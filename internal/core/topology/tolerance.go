@@ -87,7 +87,7 @@ func (p *Plan) Left() string {
 	if left.Namespace != nil && len(left.Namespace.Prefix) > 0 {
 		by = fmt.Sprintf("namespace %q", left.Namespace.Prefix)
 	}
-	return fmt.Sprintf("%s, fewer than the %d that %s asks for", text, left.W, by)
+	return fmt.Sprintf("%s, fewer than the %d that %s requires", text, left.W, by)
 }
 
 // bares is what a change does to the distance of replicas, when after is what comes of it.

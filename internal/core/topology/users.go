@@ -35,13 +35,13 @@ const (
 // Errors of users.
 var (
 	// ErrUserLevel says that a node of the earlier release may take part still.
-	ErrUserLevel = errors.New("the earlier release lets everybody in: when all nodes run this one, say unkai upgrade finish, and try again")
+	ErrUserLevel = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoUser says that there is no such user.
-	ErrNoUser = errors.New("there is no such user")
+	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator says that nobody could let anybody in any more.
-	ErrLastOperator = errors.New("names are required, and no other user with a password may operate: add one first")
+	ErrLastOperator = errors.New("authentication is required, and no other user has a password and the operate permission; add one first")
 	// ErrNoOperator says that names cannot be required yet.
-	ErrNoOperator = errors.New("no user with a password may operate yet, and nobody could change anything any more: add one first, with --can operate")
+	ErrNoOperator = errors.New("no user has a password and the operate permission, so administrators would be locked out; first add one with --can operate")
 )
 
 // User finds one; nil: there is none of that name.
@@ -71,7 +71,7 @@ func (t *Topology) SetUser(u User) (Topology, error) {
 	case found:
 		next.Users[at] = u
 	case len(t.Users) == MaxUsers:
-		return Topology{}, fmt.Errorf("topology: there are %d users already, and no more can be", MaxUsers)
+		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d users", MaxUsers)
 	default:
 		next.Users = slices.Insert(next.Users, at, u)
 	}
@@ -116,19 +116,19 @@ func (u *User) check() error {
 	for _, p := range u.Prefixes {
 		length += len(p)
 		if len(p) == 0 || len(p) > unkai.MaxKeyLen || slices.ContainsFunc(p, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
-			return fmt.Errorf("user %q: %q is no prefix of keys: they have 1 to %d bytes, and neither spaces nor control characters", u.Name, p, unkai.MaxKeyLen)
+			return fmt.Errorf("user %q: invalid key prefix %q: must be 1 to %d bytes, with no spaces or control characters", u.Name, p, unkai.MaxKeyLen)
 		}
 	}
 	switch {
 	case u.Name == "" || len(u.Name) > maxUserName || !utf8.ValidString(u.Name) || strings.HasPrefix(u.Name, "@") ||
 		strings.ContainsFunc(u.Name, func(r rune) bool { return r == ':' || unicode.IsSpace(r) || !unicode.IsPrint(r) }):
-		return fmt.Errorf("%q is no name for a user: want 1 to %d bytes of UTF-8 without spaces and colons, and no @ at the beginning", u.Name, maxUserName)
+		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUserName)
 	case u.Can == 0:
-		return fmt.Errorf("user %q may do nothing: name a right", u.Name)
+		return fmt.Errorf("user %q needs at least one permission", u.Name)
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
-		return fmt.Errorf("user %q: %d prefixes with %d bytes are too many: at most %d with %d", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
+		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
 	case len(u.Hash) > maxHash:
-		return fmt.Errorf("user %q: that is no hash of a password", u.Name)
+		return fmt.Errorf("user %q: invalid password hash", u.Name)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (u *User) check() error {
 // validUsers says what is wrong with them all.
 func (t *Topology) validUsers() error {
 	if len(t.Users) > MaxUsers {
-		return fmt.Errorf("%d users are more than %d", len(t.Users), MaxUsers)
+		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
 	if (len(t.Users) > 0 || t.UsersOnly) && t.Level() < userLevel {
 		return ErrUserLevel
@@ -146,7 +146,7 @@ func (t *Topology) validUsers() error {
 			return err
 		}
 		if i > 0 && t.Users[i-1].Name >= t.Users[i].Name {
-			return fmt.Errorf("user %q is there twice, or out of order", t.Users[i].Name)
+			return fmt.Errorf("user %q is duplicated or out of order", t.Users[i].Name)
 		}
 	}
 	return nil

@@ -56,7 +56,7 @@ type Counters struct {
 }
 
 // ErrState is what another replica answers that cannot.
-var ErrState = errors.New("the other replica cannot answer that now")
+var ErrState = errors.New("the other replica cannot serve this request now")
 
 // Exchange asks one node.
 func (c *Client) Exchange(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {

@@ -103,7 +103,7 @@ func (f *Follower) listen(ctx context.Context, says bool) {
 			continue
 		}
 		if says && (tries == sayFirst || tries%sayEvery == 0) && ctx.Err() == nil && !errors.Is(err, errAllAsked) {
-			f.cfg.Log.Warn("no node of the cluster can be asked; retrying", "err", err)
+			f.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err)
 		}
 		sleep(ctx, wait/2+rand.N(wait/2)) // thousands may have lost the same node
 		wait = min(2*wait, maxPause)
@@ -145,7 +145,7 @@ func (f *Follower) give(id unkai.NodeID) {
 }
 
 // errAllAsked: one node is enough, and so are those that are listened to.
-var errAllAsked = errors.New("all nodes that are connected are listened to")
+var errAllAsked = errors.New("already subscribed to all connected nodes")
 
 // find looks for nodes at the addresses of Join, unless there is one already.
 func (f *Follower) find(ctx context.Context) error {
@@ -294,7 +294,7 @@ func (f *Follower) Flush(at int64) error {
 const flushLimit = 12 * time.Second
 
 // ErrNotSent says that no node could be asked.
-var ErrNotSent = errors.New("no node could be asked to flush")
+var ErrNotSent = errors.New("could not send the flush to any node")
 
 func (f *Follower) known() map[unkai.NodeID]string {
 	f.mu.Lock()

@@ -76,10 +76,10 @@ func TestWhoFollowsIsToldOfKeys(t *testing.T) {
 		}
 	}
 	for want, nodes := range map[string][]func(*peer.Request){
-		"no node of the cluster answers": nil,
-		"earlier release":                {old},
-		"starting or stopping":           {server(nil)},
-		"busy":                           {busy},
+		"no node of the cluster is reachable": nil,
+		"earlier release":                     {old},
+		"starting or stopping":                {server(nil)},
+		"busy":                                {busy},
 	} {
 		if _, err := ask("x", nodes...); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, unkai.ErrQuestion) {
 			t.Errorf("%v, not %q", err, want)

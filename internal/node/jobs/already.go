@@ -17,19 +17,19 @@ func already(t *topology.Topology, c topology.Change) string {
 	who := "node " + strings.Join(ids(c.Nodes), ", ")
 	switch {
 	case removed(t, c):
-		return who + ": removed already, so nothing is to be done"
+		return who + ": already removed; nothing to do"
 	case c.GiveUp, t.Job != nil && t.Job.Outcome == topology.Cancelled:
 		return ""
 	case c.Kind == topology.KindAttach && all(t, c, topology.Attached) && !making(t, c):
-		return who + ": attached already, so nothing is to be done"
+		return who + ": already attached; nothing to do"
 	case !making(t, c):
 		return ""
 	case c.Kind == topology.KindAttach || c.Kind == topology.KindDetach:
-		who += ": being " + string(c.Kind) + "ed already, by job"
+		who += ": already being " + string(c.Kind) + "ed by job"
 	default:
-		who = "that is being done already, by job"
+		who = "this change is already in progress as job"
 	}
-	return fmt.Sprintf("%s %d; unkai jobs shows how far it is", who, t.Job.ID)
+	return fmt.Sprintf("%s %d; run 'unkai jobs' to see its progress", who, t.Job.ID)
 }
 
 // removed reports whether a change takes nodes out that have left.

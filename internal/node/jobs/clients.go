@@ -15,7 +15,7 @@ func (o *Operator) farewells(top *topology.Topology) (out []string) {
 	}
 	for _, id := range top.Departing() {
 		if c := o.cfg.Nodes.Clients(id); c > 0 && o.cfg.Nodes.Reachable(id) {
-			out = append(out, fmt.Sprintf("%s to leave node %v, which holds nothing any more: %.0f seconds at most", clients(c), id, o.cfg.Farewell.Seconds()))
+			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", clients(c), id, o.cfg.Farewell.Seconds()))
 		}
 	}
 	return out
@@ -32,7 +32,7 @@ func (o *Operator) warnOfClients(top *topology.Topology, p *topology.Plan, asked
 		if l.Clients == 1 {
 			are = "is"
 		}
-		out = append(out, fmt.Sprintf("%s %s connected to node %v: point them elsewhere; when it holds nothing any more it goes on answering them until they have left, for %.0f seconds at most", clients(l.Clients), are, id, o.cfg.Farewell.Seconds()))
+		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", clients(l.Clients), are, id, o.cfg.Farewell.Seconds()))
 	}
 	return out
 }

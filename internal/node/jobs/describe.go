@@ -56,7 +56,7 @@ func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads 
 // whose replicas a plan gives up.
 func whose(p *topology.Plan) string {
 	if len(p.Change.Nodes) == 0 {
-		return "a disk or a memory that was lost"
+		return "the lost data"
 	}
 	return strings.Join(ids(p.Change.Nodes), " or ")
 }
@@ -65,9 +65,9 @@ func whose(p *topology.Plan) string {
 func whyUneven(p *topology.Plan) string {
 	switch {
 	case p.Kind == topology.KindReplace:
-		return "only what the old node holds moves; unkai rebalance makes the shares even"
+		return "only the old node's buckets move; run 'unkai rebalance' to even out the data"
 	case p.Zones != nil:
-		return "the replicas of a key are in different zones, and the zones differ in weight"
+		return "replicas must be in different zones, and the zones differ in total weight"
 	}
 	return "some buckets cannot move"
 }
@@ -82,38 +82,41 @@ func warnings(top *topology.Topology, p *topology.Plan, loads []topology.Load) [
 	}
 	before, _, _ := top.Quorum()
 	after, _, _ := p.Quorum()
-	warn(p.GivenUp > 0, "%d of %d buckets GIVE UP the replicas that they have lost: writes that were acknowledged and are on no other replica ARE LOST FOR GOOD; never do this while %s may come back", p.GivenUp, top.Buckets, whose(p))
+	warn(p.GivenUp > 0, "%d of %d buckets DISCARD their lost replicas: acknowledged writes that no other replica stores ARE "+
+		"LOST PERMANENTLY; do not continue if %s can be recovered", p.GivenUp, top.Buckets, whose(p))
 	lost := top.Lost()
-	warn(lost > 0 && !p.GiveUp, "%d buckets have lost their quorum for good and stay where they are; unkai rebalance --give-up-lost lets them go on with what is left", lost)
-	warn(after < before && p.Kind != topology.KindReplicas, "fewer than %d nodes are left: each key will have %s instead of %d", top.N, several(after, "replica"), before)
+	warn(lost > 0 && !p.GiveUp, "%d buckets have permanently lost their quorum and will not move; 'unkai rebalance --give-up-lost' "+
+		"makes them available with the remaining data", lost)
+	warn(after < before && p.Kind != topology.KindReplicas, "fewer than %d nodes remain: each key will have %s instead of %d", top.N, several(after, "replica"), before)
 	more := p.Replicas - len(top.Attached())
 	warn(more > 0, "each key will have %s until %s", several(after, "replica"), join(more))
-	warn(p.After < p.Before, "afterwards %d nodes may fail, instead of %d", max(p.After, 0), max(p.Before, 0))
-	warn(p.During < p.Before, "while it runs %d nodes may fail, instead of %d", max(p.During, 0), max(p.Before, 0))
+	warn(p.After < p.Before, "fault tolerance after the job drops to %d (from %d) node failures", max(p.After, 0), max(p.Before, 0))
+	warn(p.During < p.Before, "fault tolerance during the job drops to %d (from %d) node failures", max(p.During, 0), max(p.Before, 0))
 	if z := p.Zones; z != nil {
-		warn(z.After < z.Before, "afterwards %d zones may fail, instead of %d", max(z.After, 0), max(z.Before, 0))
+		warn(z.After < z.Before, "fault tolerance after the job drops to %d (from %d) zone failures", max(z.After, 0), max(z.Before, 0))
 	}
 	for _, s := range p.Uneven() {
 		zone := ""
 		if s.Zone != "" {
-			zone = fmt.Sprintf(" of zone %q", s.Zone)
+			zone = fmt.Sprintf(" in zone %q", s.Zone)
 		}
-		warn(true, "afterwards node %v%s holds %.0f %% of what its weight asks for: %s", s.Node, zone, 100*float64(s.After)/s.Ideal, whyUneven(p))
+		warn(true, "node %v%s will store %.0f %% of the target for its weight: %s", s.Node, zone, 100*float64(s.After)/s.Ideal, whyUneven(p))
 	}
-	warn(p.Waiting > 0, "%d buckets have too few replicas that are alive; they wait until more are", p.Waiting)
+	warn(p.Waiting > 0, "%d buckets have too few live replicas and will not move until more nodes are up", p.Waiting)
 	for _, id := range p.NoSpace {
 		full := ""
 		if slices.ContainsFunc(loads, func(l topology.Load) bool { return l.Node == id && l.Full }) {
 			full = "is full and "
 		}
-		warn(true, "node %v %shas too little room for what it would get", id, full)
+		warn(true, "node %v %shas too little free space for the data it would receive", id, full)
 	}
 	for _, l := range loads {
 		if !l.Alive && takesOut(p, l.Node) && top.HasAlways() {
-			warn(p.GiveUp, "changes of always writable keys that only node %v has taken ARE LOST FOR GOOD", l.Node)
-			warn(!p.GiveUp, "node %v may have taken changes of always writable keys that no other node has: it stays a member until it is back and has handed them over; --give-up-lost of unkai detach gives them up", l.Node)
+			warn(p.GiveUp, "writes to always-writable keys that only node %v stores ARE LOST PERMANENTLY", l.Node)
+			warn(!p.GiveUp, "node %v may store the only copy of some writes to always-writable keys, so it stays a member until "+
+				"it returns and hands them off; 'unkai detach --give-up-lost' discards them", l.Node)
 		}
-		warn(!l.Alive, "node %v does not answer; what it holds is guessed", l.Node)
+		warn(!l.Alive, "node %v is unreachable, so its data size is an estimate", l.Node)
 	}
 	return out
 }
@@ -205,13 +208,13 @@ func (o *Operator) waits(top *topology.Topology) (out []string, stuck bool) {
 		wait(when, format, args...)
 		stuck = stuck || when
 	}
-	stuckFor(2*alive <= len(top.Managers), "more managers: %d of %d are alive", alive, len(top.Managers))
-	stuckFor(top.Job.Paused, "an operator: it is paused")
+	stuckFor(2*alive <= len(top.Managers), "a majority of the managers: %d of %d are up", alive, len(top.Managers))
+	stuckFor(top.Job.Paused, "'unkai job resume': the job is paused")
 	lost := top.Lost()
-	wait(lost > 0, "%d buckets that have lost their quorum for good: see --give-up-lost of unkai detach", lost)
+	wait(lost > 0, "%d buckets that have permanently lost their quorum; see 'unkai detach --give-up-lost'", lost)
 	full := Crammed(top, o.cfg.Nodes.Full)
 	for _, id := range full {
-		stuckFor(true, "room at node %s, which is full (make room there, or unkai job cancel)", o.called(id))
+		stuckFor(true, "free space on node %s, which is full (free up space or run 'unkai job cancel')", o.called(id))
 	}
 	var short, joining, leaving, due, refused, fewer int
 	for b := range top.Buckets {
@@ -260,18 +263,18 @@ func (o *Operator) waits(top *topology.Topology) (out []string, stuck bool) {
 	if !top.Job.Paused {
 		stay = due - len(top.Startable(2*top.Buckets, gone...))
 	}
-	stuckFor(short+stay > 0, "replicas of %d buckets that are away: %s%s", short+stay, strings.Join(away, ", "), cancels(top, gone))
+	stuckFor(short+stay > 0, "unreachable replicas of %d buckets: %s%s", short+stay, strings.Join(away, ", "), cancels(top, gone))
 	brought := joining - short - refused - fewer
-	wait(brought > 0, "%d buckets to be brought to their new replicas", brought)
-	wait(fewer > 0, "%d buckets whose replicas are compared before some of them go", fewer)
-	wait(due > stay, "the turn of %d more buckets", due-stay)
+	wait(brought > 0, "%d buckets to be copied to their new replicas", brought)
+	wait(fewer > 0, "%d buckets to be repaired before their extra replicas are dropped", fewer)
+	wait(due > stay, "%d queued buckets to start migrating", due-stay)
 	back := top.Back(gone...)
-	wait(back > 0, "%d buckets that were sent back to set out again, when the others have arrived", back)
-	wait(leaving > 0, "old replicas to hear that %d buckets are read elsewhere now", leaving)
+	wait(back > 0, "%d deferred buckets to migrate again after the others finish", back)
+	wait(leaving > 0, "old replicas to acknowledge that %d buckets have moved", leaving)
 	if top.Job.Held && top.Moving() == 0 {
 		late := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool { return len(top.PendingDeletes(m.Seat)) == 0 })
 		for _, m := range late {
-			wait(true, "node %s to forget what it held before of %d buckets%s", o.called(m.ID), len(top.PendingDeletes(m.Seat)), cancels(top, gone))
+			wait(true, "node %s to drop its old copies of %d buckets%s", o.called(m.ID), len(top.PendingDeletes(m.Seat)), cancels(top, gone))
 		}
 	}
 	return append(out, o.farewells(top)...), stuck
@@ -284,7 +287,7 @@ func cancels(top *topology.Topology, gone []unkai.NodeID) string {
 	if j := top.Job; !j.Auto || j.Paused || j.Outcome != topology.Running || !slices.ContainsFunc(top.Awaited(), missed) {
 		return ""
 	}
-	return fmt.Sprintf("; it is cancelled by itself when one that gets buckets has been silent for %v", time.Duration(top.CancelAfter())*time.Millisecond)
+	return fmt.Sprintf("; the job is cancelled automatically if a receiving node is unreachable for %v", time.Duration(top.CancelAfter())*time.Millisecond)
 }
 
 // patience is how long a node may be silent before it counts as dead.

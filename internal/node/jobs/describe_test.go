@@ -17,11 +17,11 @@ func TestWhatIsGivenUpIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.GivenUp = 3
-	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "while a disk or a memory that was lost may come back") {
+	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if the lost data can be recovered") {
 		t.Errorf("%q", w)
 	}
 	p.Change.Nodes = []unkai.NodeID{7, 8}
-	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "while 0000000000000007 or 0000000000000008 may come back") {
+	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if 0000000000000007 or 0000000000000008 can be recovered") {
 		t.Errorf("%q", w)
 	}
 }
@@ -36,7 +36,7 @@ func TestBucketsSentBackAreNamed(t *testing.T) {
 		return all
 	}
 	said := func() bool {
-		return slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, " buckets that were sent back ") })
+		return slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, " deferred buckets ") })
 	}
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
 	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
@@ -57,7 +57,7 @@ func TestBucketsSentBackAreNamed(t *testing.T) {
 		}
 		become(top.Proceed(all, all, 16, nil), nil)
 	}
-	if !said() || !slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, "to forget") }) {
+	if !said() || !slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, "to drop its old copies") }) {
 		t.Errorf("it says nothing when all others have arrived: %q", waits())
 	}
 }
@@ -71,13 +71,13 @@ func TestUnevenSharesAreExplained(t *testing.T) {
 		zones *topology.ZoneSpan
 		why   string
 	}{
-		{topology.KindReplace, &topology.ZoneSpan{}, "only what the old node holds moves; unkai rebalance makes the shares even"},
-		{topology.KindReplace, nil, "only what the old node holds moves; unkai rebalance makes the shares even"},
-		{topology.KindWeigh, &topology.ZoneSpan{}, "the replicas of a key are in different zones, and the zones differ in weight"},
+		{topology.KindReplace, &topology.ZoneSpan{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
+		{topology.KindReplace, nil, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
+		{topology.KindWeigh, &topology.ZoneSpan{}, "replicas must be in different zones, and the zones differ in total weight"},
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
 		p := topology.Plan{Change: topology.Change{Kind: c.kind}, Nodes: []topology.Share{share}, Zones: c.zones}
-		want := "afterwards node 0000000000000007 holds 40 % of what its weight asks for: " + c.why
+		want := "node 0000000000000007 will store 40 % of the target for its weight: " + c.why
 		if w := warnings(&top, &p, nil); !slices.Contains(w, want) {
 			t.Errorf("%s, zones %v: %q", c.kind, c.zones, w)
 		}

@@ -32,12 +32,12 @@ func TestFewerReplicas(t *testing.T) {
 	become(top.Proceed(nil, nil, 16, nil), nil)
 	o.Note(&top)
 	j := o.describeJob(&top, top.Job)
-	if said := strings.Join(j.Waits, "\n"); j.Progress != 0 || j.Left != 0 || j.Planned.Buckets != 16 || j.Planned.Replicas != 0 || said != "16 buckets whose replicas are compared before some of them go" {
+	if said := strings.Join(j.Waits, "\n"); j.Progress != 0 || j.Left != 0 || j.Planned.Buckets != 16 || j.Planned.Replicas != 0 || said != "16 buckets to be repaired before their extra replicas are dropped" {
 		t.Errorf("%+v", j)
 	}
 	now += 1000
 	become(top.Proceed([]unkai.Bucket{0, 1, 2, 3}, nil, 16, nil), nil)
-	if j = o.describeJob(&top, top.Job); j.Progress != 0.25 || j.Left != 3 || !strings.HasPrefix(j.Waits[0], "12 buckets whose") {
+	if j = o.describeJob(&top, top.Job); j.Progress != 0.25 || j.Left != 3 || !strings.HasPrefix(j.Waits[0], "12 buckets to be repaired") {
 		t.Errorf("%+v", j)
 	}
 	top.Job.Planned, top.Job.Moved = topology.Amount{}, topology.Amount{}

@@ -29,16 +29,16 @@ func (o *Operator) find(top *topology.Topology, name string) (unkai.NodeID, erro
 	case len(there) == 1:
 		return there[0], nil
 	case len(there) > 1: // one may have come in the place of another
-		return 0, fmt.Errorf("%w: %d nodes were last seen at %s: give the id, which is one of %s", api.ErrBadRequest, len(there), name, strings.Join(ids(there), ", "))
+		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(there), name, strings.Join(ids(there), ", "))
 	case len(found) == 1:
 		return found[0], nil
 	case len(found) > 1:
-		return 0, fmt.Errorf("%w: the ids of %d nodes begin with %q", api.ErrBadRequest, len(found), name)
+		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}
 	for _, id := range slices.Backward(top.Removed) {
 		if name != "" && (strings.HasPrefix(id.String(), name) || o.cfg.Nodes.Peer(id) == name) {
 			return id, nil
 		}
 	}
-	return 0, fmt.Errorf("%w: no node has the id, or a peer address, %q; unkai nodes shows them", api.ErrBadRequest, name)
+	return 0, fmt.Errorf("%w: no node has the ID or peer address %q; see 'unkai nodes'", api.ErrBadRequest, name)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // errIdle: a change would change nothing.
-var errIdle = errors.New("nothing is to be done")
+var errIdle = errors.New("nothing to do")
 
 // idle says that a change which can begin would change nothing: the job that it begins
 // with has nothing to move, and the nodes are what they were. "" when it would.
@@ -30,14 +30,15 @@ func idle(t *topology.Topology, c topology.Change, loads []topology.Load) string
 	lost := t.Lost()
 	switch who := "node " + strings.Join(ids(c.Nodes), ", "); {
 	case c.Kind == topology.KindRebalance && lost > 0:
-		return fmt.Sprintf("%d buckets have lost their quorum for good and stay where they are; unkai rebalance --give-up-lost lets them go on with what is left. All others are where they belong, so nothing else is to be done", lost)
+		return fmt.Sprintf("%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+
+			"makes them available with the remaining data. All other buckets are already balanced", lost)
 	case c.Kind == topology.KindRebalance:
-		return "every bucket is where it belongs, so nothing is to be done"
+		return "the cluster is already balanced; nothing to do"
 	case c.Kind == topology.KindReplicas:
-		return fmt.Sprintf("each key has %s already, as far as there are nodes, so nothing is to be done", several(c.Replicas, "replica"))
+		return fmt.Sprintf("the cluster is already set to %s per key; nothing to do", several(c.Replicas, "replica"))
 	case c.Zone != nil:
-		return fmt.Sprintf("%s: in zone %q already, so nothing is to be done", who, *c.Zone)
+		return fmt.Sprintf("%s: already in zone %q; nothing to do", who, *c.Zone)
 	default:
-		return fmt.Sprintf("%s: of weight %d already, so nothing is to be done", who, c.Weight)
+		return fmt.Sprintf("%s: already has weight %d; nothing to do", who, c.Weight)
 	}
 }

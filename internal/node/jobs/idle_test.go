@@ -26,13 +26,13 @@ func TestLostBucketsAreNotWhereTheyBelong(t *testing.T) {
 		top.Sets[b] = topology.Set{Epoch: top.Epoch, Replicas: top.Sets[b].Joining}
 	}
 	c := topology.Change{Kind: topology.KindRebalance}
-	if why := idle(&top, c, nil); why != "every bucket is where it belongs, so nothing is to be done" {
+	if why := idle(&top, c, nil); why != "the cluster is already balanced; nothing to do" {
 		t.Errorf("%q", why)
 	}
 	for _, id := range []unkai.NodeID{2, 3} {
 		become(top.Reborn(id))
 	}
-	if why := idle(&top, c, nil); top.Lost() != 16 || !strings.HasPrefix(why, "16 buckets have lost their quorum for good and stay where they are; unkai rebalance --give-up-lost ") {
+	if why := idle(&top, c, nil); top.Lost() != 16 || !strings.HasPrefix(why, "16 buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' ") {
 		t.Errorf("%d are lost: %q", top.Lost(), why)
 	}
 }

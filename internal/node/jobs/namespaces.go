@@ -162,7 +162,7 @@ func (o *Operator) known(ctx context.Context, top *topology.Topology) {
 		}
 		all.Go(func() {
 			if _, err := o.askKeys(ctx, m.ID, namespaces.Question{Epoch: top.Epoch, Done: true}); err != nil {
-				o.cfg.Log.Warn("a node has not heard of a change yet", "node", m.ID, "err", err)
+				o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
 			}
 		})
 	}
@@ -174,14 +174,14 @@ func (o *Operator) namespaceChange(w api.NamespaceWish) (func(*topology.Topology
 	prefix := []byte(w.Prefix)
 	switch {
 	case strings.ContainsRune(w.Prefix, utf8.RuneError):
-		return nil, fmt.Errorf("%w: the prefix is not UTF-8", api.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the prefix must be valid UTF-8", api.ErrBadRequest)
 	case w.Do == "remove":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.RemoveNamespace(prefix, o.cfg.Now())
 			return next, refusedNamespace(err)
 		}, nil
 	case w.Do != "set":
-		return nil, fmt.Errorf("%w: %q is neither set nor remove", api.ErrBadRequest, w.Do)
+		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, w.Do)
 	}
 	return func(t *topology.Topology) (topology.Topology, error) {
 		next, err := t.SetNamespace(prefix, w.R, w.W, o.cfg.Now())
@@ -214,7 +214,7 @@ func (o *Operator) switchRegime(ctx context.Context, begun *topology.Topology, q
 		again := false
 		next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			if t.RegimeChange() == nil || t.Regimes != begun.Regimes {
-				return topology.Topology{}, fmt.Errorf("%w: it took too long, and was cancelled", api.ErrConflict)
+				return topology.Topology{}, fmt.Errorf("%w: the change timed out and was cancelled", api.ErrConflict)
 			}
 			again = len(t.Nodes) != len(top.Nodes) || t.Epoch != top.Epoch
 			next, err := t.SwitchRegime(counts)
@@ -238,7 +238,7 @@ func (o *Operator) cancelRegimeChange(ctx context.Context, begun *topology.Topol
 	if err == nil || errors.Is(err, errIdle) {
 		return nil
 	}
-	return fmt.Errorf("its keys cannot be changed for a minute, until that is cancelled: %w", err)
+	return fmt.Errorf("failed to cancel the change, so the namespace rejects writes for up to a minute: %w", err)
 }
 
 // lateLimit is for how long replicas are waited for that may have missed a delete.
@@ -270,7 +270,7 @@ func which(prefix []byte) string {
 	if len(prefix) == 0 {
 		return "have no other namespace"
 	}
-	return fmt.Sprintf("begin with %q", prefix)
+	return fmt.Sprintf("start with %q", prefix)
 }
 
 // countNone has all members count the keys of a namespace, and is an error if one has any.
@@ -281,7 +281,7 @@ func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q name
 			if slices.Contains(top.Owing(), m.ID) {
 				how = " --give-up-lost"
 			}
-			return nil, fmt.Errorf("%w: node %v does not answer, and may hold keys that %s. Bring it back, or: unkai detach %v%s", api.ErrConflict, m.ID, which(q.Prefix), m.ID, how)
+			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, which(q.Prefix), m.ID, how)
 		}
 	}
 	counts, errs := make([]topology.KeyCount, len(top.Nodes)), make([]error, len(top.Nodes))
@@ -295,7 +295,7 @@ func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q name
 		most = max(most, c.Keys)
 	}
 	if most > 0 {
-		return counts, fmt.Errorf("%w: %d or more keys %s, and keys cannot change with what is promised of them. Delete them, or choose a prefix that no key has", api.ErrConflict, most, which(q.Prefix))
+		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode of existing keys cannot change. Delete them or choose an unused prefix", api.ErrConflict, most, which(q.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("%w: %w", api.ErrConflict, err)
@@ -327,7 +327,7 @@ func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q namespaces.Qu
 		}
 		select { // it may be behind, or busy
 		case <-ctx.Done():
-			return a, fmt.Errorf("node %v has not said how many keys it holds: %w", id, errors.Join(err, ctx.Err()))
+			return a, fmt.Errorf("node %v did not report its key count: %w", id, errors.Join(err, ctx.Err()))
 		case <-time.After(askAgain):
 		}
 	}
@@ -337,12 +337,12 @@ func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q namespaces.Qu
 func (o *Operator) OnKeys(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q namespaces.Question
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	return o.answerKeys(q)
 }
 
-var errStarting = errors.New("it is starting")
+var errStarting = errors.New("the node is starting")
 
 func (o *Operator) answerKeys(q namespaces.Question) (namespaces.Question, error) {
 	c := o.cfg.Counter()

@@ -11,7 +11,7 @@ import (
 )
 
 // allTheSame is how to have what somebody may not have meant.
-const allTheSame = "--force does it all the same"
+const allTheSame = "use --force to proceed anyway"
 
 // objection is the error of a change that nobody can have meant.
 type objection struct{ error }
@@ -27,7 +27,7 @@ func unmeant(t *topology.Topology, c topology.Change, w api.Wish, loads []topolo
 	}
 	why := objections(t, &p, loads)
 	if w.Epoch == 0 && len(p.NoSpace) > 0 { // nobody has looked at the plan
-		why = append(why, fmt.Sprintf("node %v has too little room for what it would get; %s", p.NoSpace[0], allTheSame))
+		why = append(why, fmt.Sprintf("node %v has too little free space for the data it would receive; %s", p.NoSpace[0], allTheSame))
 	}
 	if w.Force || len(why) == 0 {
 		return nil
@@ -43,7 +43,7 @@ func objections(top *topology.Topology, p *topology.Plan, loads []topology.Load)
 		out = append(out, p.Left()+"; "+instead(top, p, loads)+allTheSame)
 	}
 	if p.Stopped > 0 {
-		out = append(out, fmt.Sprintf("%d buckets that are read and written now cannot move before more nodes of those they go to are alive, and the job does not end before that; %s", p.Stopped, allTheSame))
+		out = append(out, fmt.Sprintf("%d available buckets cannot move until more of their new replicas are up, so the job would stall; %s", p.Stopped, allTheSame))
 	}
 	return out
 }
@@ -59,11 +59,11 @@ func instead(top *topology.Topology, p *topology.Plan, loads []topology.Load) st
 			continue
 		}
 		if len(p.Change.Nodes) == 1 {
-			return fmt.Sprintf("'unkai replace %v %v' has a node that holds nothing yet take its place; ", p.Change.Nodes[0], m.ID)
+			return fmt.Sprintf("run 'unkai replace %v %v' to replace it with an empty node, or ", p.Change.Nodes[0], m.ID)
 		}
-		return fmt.Sprintf("'unkai attach %v' first, which holds nothing yet; ", m.ID)
+		return fmt.Sprintf("first attach the empty node with 'unkai attach %v', or ", m.ID)
 	}
-	return "start another node first, with --join; "
+	return "first start another node with --join, or "
 }
 
 // several is a number of things that have a plural in s.

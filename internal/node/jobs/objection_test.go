@@ -106,9 +106,9 @@ func TestTooFewReplicasWantForce(t *testing.T) {
 		why               string // "": it begins
 	}{
 		{"one of three", 3, 0, wish("detach", three), ""},
-		{"two of three", 3, 0, wish("detach", two, three), "each key would keep 1 replica, fewer than the 2 that --w asks for; start another node first, with --join; --force does it all the same"},
-		{"two of three, and one waits", 3, 1, wish("detach", two, three), "'unkai attach " + four + "' first, which holds nothing yet; --force"},
-		{"just before another is attached", 2, 1, wish("detach", two), "'unkai replace " + two + " " + three + "' has a node that holds nothing yet take its place; --force"},
+		{"two of three", 3, 0, wish("detach", two, three), "each key would keep 1 replica, fewer than the 2 that --w requires; first start another node with --join, or use --force to proceed anyway"},
+		{"two of three, and one waits", 3, 1, wish("detach", two, three), "'unkai attach " + four + "', or use --force"},
+		{"just before another is attached", 2, 1, wish("detach", two), "'unkai replace " + two + " " + three + "' to replace it with an empty node, or use --force"},
 		{"in the place of another", 2, 1, wish("replace", two, three), ""},
 		{"the second of two", 1, 1, wish("attach", two), ""},
 	} {
@@ -164,13 +164,13 @@ func TestTheSameTwice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		same(o, w, j.ID, "already, by job 2; unkai jobs shows how far it is")
+		same(o, w, j.ID, " job 2; run 'unkai jobs' to see its progress")
 		ends(t, top)
 		if w.Kind != "detach" {
 			continue
 		}
 		for _, name := range []string{four, "10.0.0.4:11011"} {
-			same(o, wish("detach", name), 0, "node "+four+": removed already, so nothing is to be done")
+			same(o, wish("detach", name), 0, "node "+four+": already removed; nothing to do")
 		}
 		if _, err := o.Plan(t.Context(), wish("weigh", four)); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("what has left can be weighed: %v", err)

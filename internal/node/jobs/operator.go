@@ -39,7 +39,7 @@ func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: c
 func (o *Operator) change(top *topology.Topology, w api.Wish) (topology.Change, error) {
 	c := topology.Change{Kind: topology.Kind(w.Kind), Weight: w.Weight, Zone: w.Zone, Replicas: w.Replicas, GiveUp: w.GiveUpLost}
 	if w.Weight < 0 || w.Weight > topology.MaxWeight {
-		return c, fmt.Errorf("%w: a weight is from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
+		return c, fmt.Errorf("%w: the weight must be from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
 	}
 	if w.Zone != nil {
 		if err := topology.CheckZone(*w.Zone); err != nil {
@@ -47,7 +47,7 @@ func (o *Operator) change(top *topology.Topology, w api.Wish) (topology.Change, 
 		}
 	}
 	if len(w.Nodes) > len(top.Nodes)+len(top.Removed) {
-		return c, fmt.Errorf("%w: %d nodes are named, and there are %d", api.ErrBadRequest, len(w.Nodes), len(top.Nodes))
+		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d", api.ErrBadRequest, len(w.Nodes), len(top.Nodes))
 	}
 	for _, name := range w.Nodes {
 		id, err := o.find(top, name)
@@ -94,7 +94,7 @@ func refusal(top *topology.Topology, err error) error {
 	text := strings.TrimPrefix(err.Error(), "topology: ")
 	switch j := top.Job; {
 	case errors.Is(err, topology.ErrBusy), errors.Is(err, topology.ErrMoving) && j != nil:
-		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and there is one at a time; wait for it, or end it with unkai job cancel", api.ErrConflict, j.ID, j.Kind))
+		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
 	case errors.Is(err, topology.ErrForgetting):
 		return api.ErrCleanupPending
 	case errors.Is(err, topology.ErrMoving), errors.Is(err, topology.ErrIdle), errors.Is(err, topology.ErrUndecidable):
@@ -140,7 +140,7 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 		return api.Job{}, err
 	}
 	if w.GiveUpLost {
-		o.cfg.Log.Warn("an operator has given up what dead nodes held: some keys may have lost what was acknowledged", "job", next.Job.ID, "nodes", ids(next.Job.Nodes))
+		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", ids(next.Job.Nodes))
 	}
 	return o.describeJob(next, next.Job), nil
 }
@@ -181,7 +181,7 @@ func (o *Operator) Steer(ctx context.Context, order api.Order) (api.Jobs, error)
 	}
 	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if order.Job != 0 && (t.Job == nil || t.Job.ID != order.Job) {
-			return topology.Topology{}, fmt.Errorf("%w: job %d does not run; unkai jobs shows which does", api.ErrConflict, order.Job)
+			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, order.Job)
 		}
 		next, err := o.steer(t, order, away)
 		if err != nil && !errors.Is(err, api.ErrBadRequest) {
@@ -205,19 +205,19 @@ func (o *Operator) steer(t *topology.Topology, order api.Order, away []unkai.Nod
 		return t.Cancel(away...)
 	case "throttle":
 		if order.Throttle < 0 {
-			return topology.Topology{}, fmt.Errorf("%w: a throttle is in bytes a second, or 0 for none", api.ErrBadRequest)
+			return topology.Topology{}, fmt.Errorf("%w: the throttle must be a number of bytes per second, or 0 for no limit", api.ErrBadRequest)
 		}
 		return t.Limit(order.Throttle)
 	case "auto-replace":
 		after := order.AutoReplace
 		switch least := o.cfg.Patience; {
 		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()):
-			return topology.Topology{}, fmt.Errorf("%w: a dead node is replaced after %v to %v, or never: 0", api.ErrBadRequest, least, MaxAutoReplace)
+			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, least, MaxAutoReplace)
 		case *after == 0:
 			return t.ReplaceAfter(0)
 		default: // less could be a pause, or a restart
 			return t.ReplaceAfter(max(int64(*after*1000), least.Milliseconds()))
 		}
 	}
-	return topology.Topology{}, fmt.Errorf("%w: %q is none of pause, resume, cancel, throttle, auto-replace", api.ErrBadRequest, order.Do)
+	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, order.Do)
 }

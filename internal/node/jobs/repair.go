@@ -29,7 +29,7 @@ type repairQuestion struct {
 func (o *Operator) OnRepair(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q repairQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	return o.answerRepair(&q)
 }
@@ -60,18 +60,18 @@ func (o *Operator) Repair(ctx context.Context, w api.RepairWish) (api.RepairRun,
 	q := repairQuestion{Begin: true}
 	if w.Bucket != nil {
 		if *w.Bucket < 0 || *w.Bucket >= top.Buckets {
-			return api.RepairRun{}, fmt.Errorf("%w: there are buckets 0 to %d", api.ErrBadRequest, top.Buckets-1)
+			return api.RepairRun{}, fmt.Errorf("%w: the bucket must be from 0 to %d", api.ErrBadRequest, top.Buckets-1)
 		}
 		q.Buckets = []unkai.Bucket{unkai.Bucket(*w.Bucket)}
 	}
 	var err error
 	if q.ID, err = o.cfg.Random(); err != nil {
-		return api.RepairRun{}, fmt.Errorf("number the repair: %w", err)
+		return api.RepairRun{}, fmt.Errorf("generate a repair ID: %w", err)
 	}
 	q.ID |= 1 // 0 means the last one
 	own := o.cfg.Repairer()
 	if own == nil {
-		return api.RepairRun{}, fmt.Errorf("%w: this node does not serve", api.ErrConflict)
+		return api.RepairRun{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)
 	}
 	if err := own.Request(q.ID, q.Buckets); err != nil { // who takes no more stands for all
 		return api.RepairRun{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
@@ -89,7 +89,7 @@ func (o *Operator) Repaired(ctx context.Context, id string) (api.RepairRun, erro
 	if id != "" {
 		var err error
 		if q.ID, err = strconv.ParseUint(id, 16, 64); err != nil || q.ID == 0 {
-			return api.RepairRun{}, fmt.Errorf("%w: %q is not the id of a repair", api.ErrBadRequest, id)
+			return api.RepairRun{}, fmt.Errorf("%w: invalid repair ID %q", api.ErrBadRequest, id)
 		}
 	} else if r := o.cfg.Repairer(); r != nil {
 		if a, ok := r.Report(0); ok {
@@ -120,7 +120,7 @@ func (o *Operator) askRepair(ctx context.Context, top *topology.Topology, q repa
 		case id == o.cfg.Self:
 			a, err = o.answerRepair(&repairQuestion{ID: q.ID})
 		case !o.cfg.Nodes.Reachable(id):
-			err = errors.New("it is away")
+			err = errors.New("the node is unreachable")
 		default:
 			err = o.cfg.Nodes.Ask(ctx, id, "repair", &q, a)
 		}
@@ -139,7 +139,7 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 	for i, m := range top.Nodes {
 		a := answers[i]
 		if a.Report == nil {
-			s := api.Silent{Node: m.ID.String(), Alive: o.cfg.Nodes.Reachable(m.ID), Why: "it knows nothing of it: it was started since, or does not serve"}
+			s := api.Silent{Node: m.ID.String(), Alive: o.cfg.Nodes.Reachable(m.ID), Why: "the node has no record of this repair: it restarted or is not serving"}
 			if a.err != nil {
 				s.Why = a.err.Error()
 			}
@@ -160,7 +160,7 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 		}
 	}
 	if about == nil {
-		return out, fmt.Errorf("%w: no node that answers remembers a repair %s", api.ErrBadRequest, out.ID)
+		return out, fmt.Errorf("%w: no reachable node has a record of repair %s", api.ErrBadRequest, out.ID)
 	}
 	out.Begun, out.Differed = about.Begun, differed.Len()
 	buckets := about.Buckets
@@ -208,9 +208,9 @@ func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answer
 		if out.Running {
 			return
 		}
-		why = "no node has compared it: the one that should have was away, or was started anew meanwhile"
+		why = "not compared: the responsible node was unreachable or restarted during the repair"
 		if !slices.ContainsFunc(top.Route(b).Members, o.cfg.Nodes.Reachable) {
-			why = "none of its replicas is there"
+			why = "no replica is reachable"
 		}
 	}
 	at := slices.IndexFunc(out.Unequal, func(u api.Unequal) bool { return u.Why == why })

@@ -10,9 +10,9 @@ import (
 // losing is what a node may lose of what it has acknowledged, and by what setting; the
 // less the later. A node on disk that syncs each write loses nothing.
 var losing = []struct{ store, sync, what string }{
-	{"memory", "", "everything when its process ends (--store memory)"},
-	{"disk", "off", "its last writes when the power fails (--sync off)"},
-	{"disk", "interval", "its last writes when the power fails (--sync interval)"},
+	{"memory", "", "all its data when its process exits (--store memory)"},
+	{"disk", "off", "recent writes in a power failure (--sync off)"},
+	{"disk", "interval", "recent writes in a power failure (--sync interval)"},
 }
 
 // firmness is how well a node keeps what it has acknowledged: an index of losing, or more;
@@ -48,7 +48,7 @@ func warnOfStores(p *topology.Plan, asked []topology.Load) (out []string) {
 	for _, s := range p.Nodes {
 		if at := get(s); s.Fresh > 0 && at >= 0 && at < best {
 			_, _, w := p.Quorum()
-			out = append(out, fmt.Sprintf("node %v may lose %s, which others do not: it may be one of the %d that acknowledge a write", s.Node, losing[at].what, w))
+			out = append(out, fmt.Sprintf("node %v can lose %s, unlike other nodes, and may be one of the %d replicas that acknowledge a write", s.Node, losing[at].what, w))
 		}
 	}
 	return out

@@ -28,10 +28,10 @@ func TestPlansTellOfStores(t *testing.T) {
 		{"disk off", "disk interval", ""},
 		{" ", "memory ", ""},
 		{"disk always", " ", ""}, // of another release
-		{"disk always", "memory ", "everything when its process ends (--store memory)"},
-		{"disk off", "memory ", "everything when its process ends (--store memory)"},
-		{"disk always", "disk off", "its last writes when the power fails (--sync off)"},
-		{"disk always", "disk interval", "its last writes when the power fails (--sync interval)"},
+		{"disk always", "memory ", "all its data when its process exits (--store memory)"},
+		{"disk off", "memory ", "all its data when its process exits (--store memory)"},
+		{"disk always", "disk off", "recent writes in a power failure (--sync off)"},
+		{"disk always", "disk interval", "recent writes in a power failure (--sync interval)"},
 	} {
 		asked := make([]topology.Load, 2)
 		for i, s := range []string{test.first, test.second} {
@@ -40,7 +40,7 @@ func TestPlansTellOfStores(t *testing.T) {
 		}
 		want := ""
 		if test.says != "" {
-			want = fmt.Sprintf("node 0000000000000002 may lose %s, which others do not: it may be one of the 2 that acknowledge a write", test.says)
+			want = fmt.Sprintf("node 0000000000000002 can lose %s, unlike other nodes, and may be one of the 2 replicas that acknowledge a write", test.says)
 		}
 		if got := strings.Join(warnOfStores(&p, asked), "; "); got != want {
 			t.Errorf("%+v: %q", test, got)

@@ -65,7 +65,7 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 		}
 		for _, p := range w.Prefixes {
 			if strings.ContainsRune(p, utf8.RuneError) {
-				return nil, errors.New("a prefix is not UTF-8")
+				return nil, errors.New("a prefix is not valid UTF-8")
 			}
 			u.Prefixes = append(u.Prefixes, []byte(p))
 		}
@@ -88,7 +88,7 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 	case "add":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			if t.User(u.Name) != nil {
-				return topology.Topology{}, fmt.Errorf("%w: there is a user %s already", api.ErrConflict, u.Name)
+				return topology.Topology{}, fmt.Errorf("%w: user %s already exists", api.ErrConflict, u.Name)
 			}
 			return t.SetUser(u)
 		}, nil
@@ -111,7 +111,7 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 	case "require", "open":
 		return func(t *topology.Topology) (topology.Topology, error) { return t.RequireUsers(w.Do == "require") }, nil
 	}
-	return nil, fmt.Errorf("%q is none of add, allow, password, remove, require, open", w.Do)
+	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", w.Do)
 }
 
 // refusedUser tells whether a change makes no sense, or only cannot be now.

@@ -35,7 +35,7 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
 	become(top.Proceed(nil, nil, 16, nil), nil)
 	move()
-	if j := o.describeJob(&top, top.Job); j.Left == 0 || j.Rate == 0 || !strings.Contains(strings.Join(j.Waits, "\n"), "to be brought") {
+	if j := o.describeJob(&top, top.Job); j.Left == 0 || j.Rate == 0 || !strings.Contains(strings.Join(j.Waits, "\n"), "to be copied") {
 		t.Fatalf("it moves: %+v", j)
 	}
 	for what, test := range map[string]struct {
@@ -43,10 +43,10 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 		says       string
 	}{
 		"full": {func() { c.full[3] = true }, func() { c.full[3] = false },
-			"room at node 0000000000000003 (10.0.0.3:11011), which is full (make room there, or unkai job cancel)"},
-		"away":   {func() { c.here[3] = false }, func() { c.here[3] = true }, "that are away: 0000000000000003 (10.0.0.3:11011)"},
-		"few":    {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "more managers"},
-		"paused": {func() { become(top.Pause(now)) }, func() { become(top.Resume(now)) }, "an operator"},
+			"free space on node 0000000000000003 (10.0.0.3:11011), which is full (free up space or run 'unkai job cancel')"},
+		"away":   {func() { c.here[3] = false }, func() { c.here[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
+		"few":    {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "a majority of the managers"},
+		"paused": {func() { become(top.Pause(now)) }, func() { become(top.Resume(now)) }, "the job is paused"},
 	} {
 		test.begin()
 		j := o.describeJob(&top, top.Job)
@@ -64,7 +64,7 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 	}
 	c.full[3] = true // everything goes there
 	for _, w := range o.describeJob(&top, top.Job).Waits {
-		if strings.Contains(w, "12 buckets to be brought") {
+		if strings.Contains(w, "12 buckets to be copied") {
 			t.Errorf("what is refused is said to be on its way: %q", w)
 		}
 	}
@@ -86,10 +86,10 @@ func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
 	says := func(want bool) {
 		t.Helper()
 		text := strings.Join(o.describeJob(&top, top.Job).Waits, "\n")
-		if !strings.Contains(text, "16 buckets that are away: 0000000000000002 (10.0.0.2:11011)") && !top.Job.Paused {
+		if !strings.Contains(text, "unreachable replicas of 16 buckets: 0000000000000002 (10.0.0.2:11011)") && !top.Job.Paused {
 			t.Error(text)
 		}
-		if got := strings.Contains(text, "; it is cancelled by itself when one that gets buckets has been silent for 5m0s"); got != want {
+		if got := strings.Contains(text, "; the job is cancelled automatically if a receiving node is unreachable for 5m0s"); got != want {
 			t.Error(text)
 		}
 	}

@@ -22,10 +22,10 @@ const (
 )
 
 var (
-	errElsewhere = errors.New("it does not hold the bucket as this node has heard")
-	errDamaged   = errors.New("it has damaged records")
-	errEarlier   = errors.New("it is of a release that cannot list keys; upgrade it first")
-	errSilent    = errors.New("it seems to be dead")
+	errElsewhere = errors.New("the node does not store the bucket in this topology")
+	errDamaged   = errors.New("the node has corrupt records")
+	errEarlier   = errors.New("the node runs a release that cannot list keys; upgrade it first")
+	errSilent    = errors.New("the node appears to be down")
 )
 
 // poll is a question to the replicas of a bucket under one topology.
@@ -214,6 +214,6 @@ func (p *poll) lacking() error {
 			why = append(why, fmt.Errorf("node %v: %w", id, errSilent))
 		}
 	}
-	return fmt.Errorf("the keys of bucket %d cannot be listed: %d of its %d replicas have to answer, and %d do: %w",
+	return fmt.Errorf("cannot list the keys of bucket %d: %d of its %d replicas must respond, but %d did: %w",
 		p.bucket, p.need(), len(p.route.Present()), have, errors.Join(why...))
 }

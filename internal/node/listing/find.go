@@ -119,16 +119,16 @@ func missing(top *topology.Topology, field string, prefixes [][]byte) error {
 		}
 	}
 	if len(others) > 0 {
-		return fmt.Errorf("%w: the field %q has an index only for keys that begin with %s; ask for that prefix", unkai.ErrQuestion, field, strings.Join(others, " or "))
+		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix", unkai.ErrQuestion, field, strings.Join(others, " or "))
 	}
 	if strings.HasSuffix(field, "!") {
-		return fmt.Errorf("%w: there is no !=, and no index of a field %q; ask for what is below with < and for what is above with >", unkai.ErrQuestion, field)
+		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >", unkai.ErrQuestion, field)
 	}
 	prefix := ""
 	if len(prefixes) > 0 {
 		prefix = string(prefixes[0])
 	}
-	return fmt.Errorf("%w: there is no index of the field %q; an operator adds one with: unkai index add %s %s", unkai.ErrQuestion, field, shell(prefix), shell(field))
+	return fmt.Errorf("%w: field %q has no index; create one with: unkai index add %s %s", unkai.ErrQuestion, field, shell(prefix), shell(field))
 }
 
 // shell is a word as it can be typed into a shell.
@@ -190,7 +190,7 @@ func (f *finder) readSome(keys []candidate) ([]unkai.Result, error) {
 	}
 	for i := range b.Results {
 		if r := &b.Results[i]; r.Status != unkai.OK && r.Status != unkai.Miss {
-			return nil, fmt.Errorf("a key that may be asked for cannot be read: %w", r.Err)
+			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)
 		}
 	}
 	return b.Results, nil

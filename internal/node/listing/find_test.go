@@ -284,7 +284,7 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.Set(t, top)
-		if err := ask("s:", "user=joe"); err == nil || !strings.Contains(err.Error(), "building the index") || strings.Contains(err.Error(), "\n") {
+		if err := ask("s:", "user=joe"); err == nil || !strings.Contains(err.Error(), "still being built") || strings.Contains(err.Error(), "\n") {
 			t.Errorf("while it is being built: %v", err)
 		}
 		w.build()

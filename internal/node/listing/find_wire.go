@@ -115,7 +115,7 @@ func (a *response) append(b []byte) []byte {
 }
 
 // errBuilding says that an index does not tell everything yet.
-var errBuilding = errors.New("nodes are still building the index; unkai index list says how far they are")
+var errBuilding = errors.New("the index is still being built; run 'unkai index list' to see its progress")
 
 func readResponse(reply []byte) (a response, err error) {
 	in := wire.Read(reply)

@@ -60,7 +60,7 @@ const (
 )
 
 // ErrBusy says that too many pages are being made.
-var ErrBusy = errors.New("too many lists of keys are being made at once; try again")
+var ErrBusy = errors.New("too many concurrent key listings; try again")
 
 // Page is the next part of a list: of the keys that match, each of which was there at some moment
 // during the call, all that were written before it.

@@ -254,7 +254,7 @@ func (a *asked) ensure(m *merged) error {
 				one.Item, one.Size, one.Siblings = r.Item, r.Size, r.Siblings
 			case unkai.Miss:
 			default:
-				return fmt.Errorf("the replicas of a key differ, and it cannot be read: %w", r.Err)
+				return fmt.Errorf("cannot read a key whose replicas differ: %w", r.Err)
 			}
 		}
 	}

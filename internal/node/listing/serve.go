@@ -31,7 +31,7 @@ const (
 )
 
 var (
-	errScans  = errors.New("this node reads for too many lists of keys at once; ask again")
+	errScans  = errors.New("this node is serving too many key scans; try again")
 	errClosed = errors.New("this node is stopping")
 )
 

@@ -62,7 +62,7 @@ func (p *poll) sums() (Sums, error) {
 			p.journals = p.journals.With(i)
 		}
 		if err := in.End(); err != nil || bits.OnesCount(uint(len(of))) > 1 {
-			return out, fmt.Errorf("sums of bucket %d: %w", p.bucket, wire.ErrMalformed)
+			return out, fmt.Errorf("digests of bucket %d: %w", p.bucket, wire.ErrMalformed)
 		}
 		if len(of) == 0 {
 			out.Of = nil

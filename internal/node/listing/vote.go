@@ -23,7 +23,7 @@ type named struct {
 }
 
 // errMoved says that the nodes know different topologies.
-var errMoved = errors.New("the nodes do not know yet who holds what")
+var errMoved = errors.New("the nodes do not agree on the topology yet")
 
 // ask asks all nodes that can be reached, each once for all of its buckets, until enough replicas
 // of each bucket have answered: those are as many as a list asks.
@@ -141,7 +141,7 @@ func (v *vote) lacking() error {
 			if have+v.building(route) >= need {
 				return errBuilding // to wait is enough
 			}
-			return fmt.Errorf("nobody can tell which keys are asked for: of bucket %d %d of %d replicas have to answer, and %d do: %w", b, need, len(route.Present()), have, why)
+			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w", b, need, len(route.Present()), have, why)
 		}
 	}
 	return nil

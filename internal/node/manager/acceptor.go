@@ -51,13 +51,13 @@ func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
 	var q question
 	a := answer{}
 	if err := json.Unmarshal(text, &q); err != nil {
-		a.Error = "not understood: " + err.Error()
+		a.Error = "invalid request: " + err.Error()
 	} else {
 		a = m.answer(q)
 	}
 	out, err := json.Marshal(a)
 	if err != nil {
-		m.cfg.Log.Error("an answer to another manager cannot be encoded", "err", err)
+		m.cfg.Log.Error("failed to encode a response to another manager", "err", err)
 		return nil
 	}
 	return out
@@ -76,7 +76,7 @@ func (m *Manager) answer(q question) (a answer) {
 			a.News, err = m.updateFor(q.Known)
 			m.mu.Unlock()
 		default:
-			err = fmt.Errorf("%q is no question", q.Do)
+			err = fmt.Errorf("unknown request %q", q.Do)
 		}
 	}
 	if errors.Is(err, errGap) {
@@ -89,7 +89,7 @@ func (m *Manager) answer(q question) (a answer) {
 	return a
 }
 
-var errStranger = errors.New("it is no manager of that epoch")
+var errStranger = errors.New("the node is not a manager in that epoch")
 
 // promise makes a state durable, unless it is. The lock is held.
 func (m *Manager) promise(next decree.State) error {
@@ -145,7 +145,7 @@ func (m *Manager) vote(q question) (answer, error) {
 		return answer{State: decree.State{Promised: was.Promised}}, nil
 	}
 	if err := m.promise(next); err != nil {
-		return answer{}, fmt.Errorf("write what was promised about the next topology: %w", err)
+		return answer{}, fmt.Errorf("persist the promise for the next topology: %w", err)
 	}
 	if q.Do == accept {
 		return answer{OK: true}, nil

@@ -84,7 +84,7 @@ func (m *Manager) inform(id unkai.NodeID, others []unkai.NodeID, n *update, t *t
 		}
 	}
 	if err != nil {
-		m.cfg.Log.Debug("a node was not told of a new topology", "node", id.String(), "epoch", t.Epoch, "err", err)
+		m.cfg.Log.Debug("failed to send a new topology to a node", "node", id.String(), "epoch", t.Epoch, "err", err)
 	}
 	return err == nil && a.Passes
 }
@@ -92,7 +92,7 @@ func (m *Manager) inform(id unkai.NodeID, others []unkai.NodeID, n *update, t *t
 func (m *Manager) tell(ctx context.Context, id unkai.NodeID, q question) (answer, error) {
 	text, err := json.Marshal(q)
 	if err != nil {
-		return answer{}, fmt.Errorf("tell a topology: %w", err)
+		return answer{}, fmt.Errorf("send a topology: %w", err)
 	}
 	return m.put(ctx, id, text)
 }

@@ -134,7 +134,7 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 			if p.Enough() {
 				if d == nil || !bytes.Equal(best, value) {
 					if d, err = chosen(base, best); err != nil {
-						return false, fmt.Errorf("learn what was decided: %w", err)
+						return false, fmt.Errorf("apply the committed topology: %w", err)
 					}
 				}
 				return own, m.decided(base, d)
@@ -146,7 +146,7 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 			t = m.current.Load()
 			own := offered && versionOf(t) == versionOf(d.next)
 			if !own && offered && t.Epoch > epoch {
-				return false, fmt.Errorf("%w: other changes were decided meanwhile", ErrInDoubt)
+				return false, fmt.Errorf("%w: other changes were committed concurrently", ErrInDoubt)
 			}
 			return own, nil
 		}
@@ -170,7 +170,7 @@ func (m *Manager) use(epoch unkai.Epoch, b decree.Ballot) error {
 		return nil
 	}
 	if err := m.promise(next); err != nil {
-		return fmt.Errorf("write what was proposed about the next topology: %w", err)
+		return fmt.Errorf("persist the proposal for the next topology: %w", err)
 	}
 	return nil
 }
@@ -187,7 +187,8 @@ type attempt struct {
 func (p *attempt) failed(offered bool, err error) error {
 	err = errors.Join(append(p.errs, err)...)
 	if n := len(p.errs); n > 0 && len(p.base.Managers) > 1 {
-		err = fmt.Errorf("%d of %d managers did not agree, and %d have to; changes of the topology wait, all else goes on: %w",
+		err = fmt.Errorf("%d of %d managers did not accept the change, and %d must accept it; topology changes are blocked, "+
+			"but reads and writes do not need the managers: %w",
 			n, len(p.base.Managers), decree.Majority(len(p.base.Managers)), err)
 	}
 	if offered {

@@ -71,7 +71,7 @@ func (m *Manager) flushDue() {
 		return
 	}
 	if err != nil && !m.closed {
-		m.cfg.Log.Error("a scheduled flush_all could not be carried out; trying again", "err", err)
+		m.cfg.Log.Error("a scheduled flush_all failed; retrying", "err", err)
 		m.timer = time.AfterFunc(flushRetry, m.flushDue)
 	}
 }

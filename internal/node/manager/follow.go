@@ -13,7 +13,7 @@ func (m *Manager) Since(known json.RawMessage) (json.RawMessage, error) {
 	var from version
 	if len(known) > 0 {
 		if err := json.Unmarshal(known, &from); err != nil {
-			return nil, fmt.Errorf("which topology is known is not understood: %w", err)
+			return nil, fmt.Errorf("invalid topology version: %w", err)
 		}
 	}
 	m.mu.Lock()

@@ -60,7 +60,7 @@ var (
 	ErrUncertain = errors.New("may or may not have been saved")
 
 	errClosed  = errors.New("this node is stopping")
-	errForeign = errors.New("the topology is of another cluster")
+	errForeign = errors.New("the topology belongs to another cluster")
 )
 
 // Manager is safe for concurrent use.
@@ -129,10 +129,10 @@ func (m *Manager) load(first func() (topology.Topology, error)) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return fmt.Errorf("read what was promised about the next topology: %w", err)
+		return fmt.Errorf("read the promise for the next topology: %w", err)
 	}
 	if err := json.Unmarshal(b, &m.state); err != nil {
-		return fmt.Errorf("read what was promised about the next topology: %w", err)
+		return fmt.Errorf("read the promise for the next topology: %w", err)
 	}
 	m.stands = true
 	return nil
@@ -197,7 +197,7 @@ func (m *Manager) ensurePersisted() error {
 		return nil
 	}
 	if err := m.cfg.Topology.Save(m.text); err != nil {
-		return fmt.Errorf("write the present topology once more: %w", err)
+		return fmt.Errorf("rewrite the current topology: %w", err)
 	}
 	m.unsure = false
 	return nil

@@ -36,7 +36,7 @@ type delta struct {
 }
 
 // errGap: some of the changes between what it knows and what it was told of are missing.
-var errGap = errors.New("it knows another topology than the one of which it was told what has changed")
+var errGap = errors.New("the update is based on a topology that this node does not have")
 
 // updateFor is what somebody has to be told who knows a topology; nil: nothing. The lock is
 // held.

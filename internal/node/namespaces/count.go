@@ -56,7 +56,7 @@ type Counter struct {
 // New is a Counter that has counted nothing.
 func New(cfg Config) *Counter { return &Counter{Config: cfg, begin: make(chan struct{}, 1)} }
 
-var errBehind = errors.New("this node has not come to that epoch yet")
+var errBehind = errors.New("this node has not reached that epoch yet")
 
 // Answer answers a question, or has the answer be found. Who asks another one takes the place
 // of who asked before.
@@ -108,7 +108,7 @@ func (q *Question) same(o *Question) bool {
 }
 
 // stopping: what was counted until then says nothing of the rest.
-const stopping = "it is stopping"
+const stopping = "the node is stopping"
 
 // hintsOpen is how often it is looked whether there are hints.
 const hintsOpen = 100 * time.Millisecond
@@ -150,7 +150,7 @@ func (c *Counter) count(ctx context.Context, q Question) Question {
 			})
 			switch {
 			case errors.Is(err, store.ErrDamaged):
-				a.Why = "some of its records are damaged, and have to be restored first"
+				a.Why = "the node has corrupt records that must be restored first"
 			case err != nil:
 				a.Why = err.Error()
 			case ctx.Err() != nil:

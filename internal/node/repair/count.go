@@ -55,7 +55,7 @@ func (r *Repairer) count(ctx context.Context) bool {
 		case ctx.Err() != nil:
 			return false
 		case err != nil:
-			r.Log.Debug("a bucket could not be counted; it will be tried again", "bucket", b, "err", err)
+			r.Log.Debug("failed to rebuild a bucket's Merkle tree; retrying", "bucket", b, "err", err)
 		}
 		r.stats.counted.Add(1)
 		if worked += time.Since(began); worked < countFor {

@@ -74,7 +74,7 @@ func (r *Repairer) serveReplicate(in *wire.Reader) ([]byte, error) {
 		return nil, err
 	}
 	if err := r.Replicate(keys); err != nil {
-		return nil, fmt.Errorf("have a round at what could not be installed: %w", err)
+		return nil, fmt.Errorf("run consensus for records that could not be installed: %w", err)
 	}
 	return []byte{byte(exchange.StateOK)}, nil
 }

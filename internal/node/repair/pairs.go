@@ -133,7 +133,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
 		wg.Go(func() {
 			var err error
 			if same[i], err = r.Same(ctx, p.with, sums[i]); err != nil {
-				r.Log.Debug("a node did not say whether it holds the same", "node", p.with.String(), "err", err)
+				r.Log.Debug("failed to compare digests with a node", "node", p.with.String(), "err", err)
 			}
 		})
 	}

@@ -59,7 +59,7 @@ func (r *Repairer) pass(ctx context.Context, wanted bool) {
 			r.stats.differed.Add(1)
 			if l.same, l.err = r.repairBucket(ctx, top, l); l.err != nil && ctx.Err() == nil {
 				l.keys = max(l.keys, 1)
-				r.Log.Debug("a bucket could not be compared to the end; it will be tried again", "bucket", l.bucket, "err", l.err)
+				r.Log.Debug("failed to finish comparing a bucket; retrying", "bucket", l.bucket, "err", l.err)
 			}
 			r.found(l, l.same && l.all && l.err == nil)
 		})

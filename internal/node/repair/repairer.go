@@ -144,7 +144,7 @@ func (s *session) askOne(ctx context.Context, to unkai.NodeID, q []byte) (*wire.
 	}
 }
 
-var errTooLarge = errors.New("the other replica has too much to say at once")
+var errTooLarge = errors.New("the other replica's response is too large")
 
 // holders is the mask of those of a route's members.
 func holders(route *topology.Route, ids []unkai.NodeID) (m quorum.Mask) {

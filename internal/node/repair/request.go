@@ -136,7 +136,7 @@ func (r *Repairer) Request(id uint64, buckets []unkai.Bucket) error {
 	if len(s.all) == maxRequests {
 		oldest := slices.IndexFunc(s.all, func(d *request) bool { return !d.report.Running })
 		if oldest < 0 {
-			return fmt.Errorf("%d repairs are under way already", maxRequests)
+			return fmt.Errorf("%d repairs are already running", maxRequests)
 		}
 		s.all = slices.Delete(s.all, oldest, oldest+1)
 	}
@@ -236,11 +236,11 @@ func (a *Report) unequal(b unkai.Bucket, why string) {
 func (l *comparison) reason() (reason, string) {
 	switch {
 	case l.err != nil:
-		return failing, fmt.Sprintf("it could not be compared to the end: %v", l.err)
+		return failing, fmt.Sprintf("the comparison failed: %v", l.err)
 	case l.failed > 0:
-		return failing, "a replica could not take records over: its store is full, or what it held of them is damaged"
+		return failing, "a replica could not store records: its store is full or its copies are corrupt"
 	case l.differ && !l.same:
-		return differs, "its replicas still differ"
+		return differs, "the replicas still differ"
 	}
 	return l.why, l.absent
 }
@@ -253,13 +253,13 @@ func (l *comparison) lacks(why reason, id unkai.NodeID) {
 	l.all, l.why = false, why
 	switch {
 	case id == 0:
-		l.absent = "one of its replicas was lost, and has no successor yet"
+		l.absent = "a replica was lost and has not been replaced yet"
 	case why == absent:
-		l.absent = fmt.Sprintf("node %v is away", id)
+		l.absent = fmt.Sprintf("node %v is unreachable", id)
 	case why == counting:
-		l.absent = fmt.Sprintf("node %v is still counting what it holds", id)
+		l.absent = fmt.Sprintf("node %v is still rebuilding its Merkle tree", id)
 	default:
-		l.absent = fmt.Sprintf("node %v does not answer in the bucket's epoch", id)
+		l.absent = fmt.Sprintf("node %v did not respond for the bucket's current epoch", id)
 	}
 }
 

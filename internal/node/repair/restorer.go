@@ -79,7 +79,8 @@ func (h *Restorer) Step(ctx context.Context) {
 	}
 	if h.Replica.TooManyCorrupt() && !h.warned {
 		h.warned = true
-		h.Log.Error("so many records are damaged that this disk should be given up: stop the node, empty its store, start it again", "records", len(corrupt))
+		h.Log.Error("too many corrupt records to restore individually", "records", len(corrupt),
+			"hint", "stop the node, replace the disk or empty its store, and restart it")
 	}
 	top := h.Topology()
 	var renewals []topology.Renewal
@@ -125,7 +126,7 @@ func (h *Restorer) renew(ctx context.Context, renewals []topology.Renewal) {
 	h.pause = min(max(2*h.pause, restorePause), restoreRare)
 	h.due = now.Add(h.pause)
 	if err := h.Renew(ctx, renewals); err != nil && ctx.Err() == nil {
-		h.Log.Warn("damaged records cannot be restored yet: the managers could not renew the epoch of their buckets; it will be tried again", "buckets", len(renewals), "err", err)
+		h.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err)
 	}
 }
 
@@ -139,7 +140,7 @@ func (h *Restorer) restore(ctx context.Context, top *topology.Topology, ready []
 		w := ready[h.at%len(ready)]
 		h.at++
 		if err := h.restoreOne(top, w); err != nil {
-			h.Log.Debug("a damaged record cannot be restored yet; it will be tried again", "key", w.Key, "err", err)
+			h.Log.Debug("cannot restore a corrupt record yet; retrying", "key", w.Key, "err", err)
 		}
 	}
 }

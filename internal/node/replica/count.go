@@ -12,7 +12,7 @@ import (
 )
 
 // errForgotten: the bucket was dropped while it was being counted.
-var errForgotten = errors.New("the bucket was forgotten meanwhile")
+var errForgotten = errors.New("the bucket was dropped during the scan")
 
 // purgesEnd is how often it is looked whether a bucket's purges are through.
 const purgesEnd = time.Millisecond
@@ -50,7 +50,7 @@ func (r *Local) CountTo(ctx context.Context, b unkai.Bucket, least int) error {
 		t.later = nil
 		t.notes()
 		t.mu.Unlock()
-		return fmt.Errorf("count bucket %d: %w", b, err)
+		return fmt.Errorf("rebuild the Merkle tree of bucket %d: %w", b, err)
 	}
 	return nil
 }

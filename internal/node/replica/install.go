@@ -114,7 +114,7 @@ func (r *Local) CanPurge(b unkai.Bucket, t *Gone) bool {
 func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.Found, []byte, error) {
 	f, dst, err := r.engine.Get(b, hash, key, dst, store.NoAccess)
 	if err != nil {
-		return f, dst, fmt.Errorf("look at %q: %w", key, err)
+		return f, dst, fmt.Errorf("read %q: %w", key, err)
 	}
 	return f, dst, nil
 }
@@ -128,7 +128,7 @@ func (r *Local) BeginDurable() (wait func() error) {
 	r.engine.Barrier(&store.Write{Done: durable(done)})
 	return func() error {
 		if err := <-done; err != nil {
-			return fmt.Errorf("wait for the disk: %w", err)
+			return fmt.Errorf("sync the store: %w", err)
 		}
 		return nil
 	}
@@ -166,7 +166,7 @@ func (r *Local) RaiseFloor(b unkai.Bucket, at unkai.Ballot) error {
 		return nil
 	}
 	if err := r.engine.RaiseFloor(b, at); err != nil {
-		return fmt.Errorf("take over what was forgotten: %w", err)
+		return fmt.Errorf("raise the bucket's minimum ballot: %w", err)
 	}
 	return nil
 }

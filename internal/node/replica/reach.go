@@ -22,7 +22,7 @@ const HighestFloor = 3 << 46
 const highestBallot = 7 << 45
 
 // errTooHigh: no node comes to such a ballot.
-var errTooHigh = errors.New("a ballot is out of reach: no node can have come to it")
+var errTooHigh = errors.New("ballot out of range")
 
 // CheckReach says whether ballots that another node tells of are out of reach. Whoever
 // took one over would promise it, refuse all that is lower, and when the key is forgotten

@@ -9,8 +9,8 @@ import (
 // Errors of changes that are not made.
 var (
 	// ErrRegimeChanging: the members count which keys there are, and none may come meanwhile.
-	ErrRegimeChanging = errors.New("the regime of this key's namespace is being changed; try again in a moment")
-	errOtherRegime    = errors.New("the regime of this key's namespace has just changed; try again")
+	ErrRegimeChanging = errors.New("the consistency mode of this key's namespace is changing; try again shortly")
+	errOtherRegime    = errors.New("the consistency mode of this key's namespace has just changed; try again")
 )
 
 // admitChange is admit for what changes a record, or brings an old one. What is by the rules of

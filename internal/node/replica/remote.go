@@ -103,7 +103,7 @@ type Server struct {
 }
 
 // errReadOnly is for a gateway that wants more.
-var errReadOnly = errors.New("a gateway may read at a replica, and nothing else")
+var errReadOnly = errors.New("a gateway may only read from a replica")
 
 // Keeper is who answers for the always writable keys of a bucket.
 func (s *Server) Keeper(b unkai.Bucket) *Local {

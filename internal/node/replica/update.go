@@ -126,7 +126,7 @@ func (r *Local) update(c *Call) bool {
 	if r.hints {
 		if r.engine.Stats().Bytes > r.limit {
 			l.Unlock()
-			return c.fail(Failed, fmt.Errorf("keep hints: %w", store.ErrFull))
+			return c.fail(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
 		}
 		r.filled[c.Bucket].Store(true)
 	}
@@ -141,7 +141,7 @@ func (r *Local) Merge(c *Call) bool {
 }
 
 // errLate: others have forgotten deletes that came after what is brought.
-var errLate = errors.New("that comes too late: what has become of it may be forgotten already")
+var errLate = errors.New("the write arrived too late: a later delete may already have been purged")
 
 // merge is what held and the brought record say together.
 func (r *Local) merge(c *Call, held causal.Record) (causal.Record, bool, error) {
@@ -253,7 +253,7 @@ func (r *Local) Known(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 // has, or is none.
 func (r *Local) Forget(b unkai.Bucket, e *store.Entry) error {
 	if err := r.engine.Forget(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
-		return fmt.Errorf("forget a hint: %w", err)
+		return fmt.Errorf("delete a hint: %w", err)
 	}
 	return nil
 }

@@ -25,8 +25,9 @@ func (s *Steward) abandon(ctx context.Context, top *topology.Topology) bool {
 		return t.Abandon(missed, gone...)
 	})
 	if done {
-		s.cfg.Log.Warn("a job that began by itself is cancelled by itself: it waits for nodes that have been silent for too long; those that got nothing get their share when they are back",
-			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", ids(missed), "silent_for", time.Since(s.silent[missed[0]]).Round(time.Second))
+		s.cfg.Log.Warn("cancelled an automatic job because nodes stayed unreachable",
+			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", ids(missed), "silent_for", time.Since(s.silent[missed[0]]).Round(time.Second),
+			"hint", "the nodes receive their buckets when they return; run 'unkai detach' for any that will not")
 	}
 	return done
 }

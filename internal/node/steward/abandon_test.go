@@ -151,7 +151,7 @@ func TestAJobOfItsOwnIsGivenUp(t *testing.T) {
 				if j := lastJob(&w.top); m.State != topology.Recognised || m.Manual || !slices.Equal(j.Missed, []unkai.NodeID{5}) {
 					t.Errorf("%+v, %+v", m, j)
 				}
-				want := "not attached by itself: job 2 was cancelled by itself since it was silent; it gets its share when it is back"
+				want := "cannot be attached automatically: job 2 was cancelled because the node was unreachable; it receives its buckets when it returns"
 				if got := w.foreseen(5, time.Minute); got != want {
 					t.Errorf("it is %q", got)
 				}
@@ -191,7 +191,7 @@ func TestAnHeirThatHoldsSomething(t *testing.T) {
 		if w.abandons(time.Minute) == 0 {
 			t.Fatal("it waits")
 		}
-		w.refuses("2 nodes are dead")
+		w.refuses("2 nodes are down")
 		if c, _, ok := w.rereplication(t.Context(), &w.top); ok {
 			t.Errorf("%+v", c)
 		}

@@ -83,7 +83,7 @@ func TestWhoCameBackIsNotGivenUpAnyMore(t *testing.T) {
 		}
 		w.dies(4)
 		w.dies(5)
-		w.refuses("node 0000000000000005 is silent too")
+		w.refuses("node 0000000000000005, which is empty, is also unreachable")
 	})
 }
 

@@ -65,7 +65,7 @@ func (s *Steward) attachment(ctx context.Context, top *topology.Topology) (topol
 	if err != nil {
 		if s.waiting != err.Error() {
 			s.waiting = err.Error()
-			s.cfg.Log.Warn("nodes that have joined are not attached by themselves yet", "node", ready[0].String(), "err", err)
+			s.cfg.Log.Warn("cannot attach new nodes automatically yet", "node", ready[0].String(), "err", err)
 		}
 		return c, nil, false
 	}
@@ -80,7 +80,8 @@ func (s *Steward) attachment(ctx context.Context, top *topology.Topology) (topol
 func (s *Steward) mayAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.Load, error) {
 	for _, m := range top.Attached() {
 		if !s.cfg.Nodes.Reachable(m.ID) {
-			return c, nil, fmt.Errorf("node %v is away, and they would take over from replicas that are alive; bring it back, detach it, have one of them replace it, or attach them yourself", m.ID)
+			return c, nil, fmt.Errorf("node %v is unreachable, and moving buckets off live replicas now would risk their quorum; restart, "+
+				"detach or replace that node, or run 'unkai attach'", m.ID)
 		}
 	}
 	loads := s.cfg.Nodes.Loads(ctx, top)
@@ -89,9 +90,9 @@ func (s *Steward) mayAttach(ctx context.Context, top *topology.Topology, c topol
 	case err != nil:
 		return c, nil, err
 	case plan.Stopped > 0:
-		return c, nil, fmt.Errorf("%d buckets could not move before more nodes of those they go to are alive", plan.Stopped)
+		return c, nil, fmt.Errorf("%d buckets cannot move until more of their new replicas are up", plan.Stopped)
 	case len(plan.NoSpace) > 0:
-		return c, nil, fmt.Errorf("node %v has no room for what it would get", plan.NoSpace[0])
+		return c, nil, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
 	}
 	return c, loads, nil
 }

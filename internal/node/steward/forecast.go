@@ -43,12 +43,12 @@ func (s *Steward) forecast(top *topology.Topology) (out []api.Prospect) {
 			p.Do = "attach"
 			p.Seconds = max(0, (waitForMore(len(s.joined)) - time.Since(latest)).Seconds())
 			if m.ID == by {
-				p.Seconds, p.Why = 0, fmt.Sprintf("it takes the place of node %v when that one is replaced", dead)
+				p.Seconds, p.Why = 0, fmt.Sprintf("it is reserved to replace node %v", dead)
 			} else if p.Why = cmp.Or(hindered, s.waiting); p.Why != "" {
 				p.Seconds = 0
 			}
 		case m.State == topology.Recognised && !m.Manual && s.givenUp(top, m.ID) != nil:
-			p.Do, p.Why = "attach", fmt.Sprintf("job %d was cancelled by itself since it was silent; it gets its share when it is back", s.givenUp(top, m.ID).ID)
+			p.Do, p.Why = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", s.givenUp(top, m.ID).ID)
 		default:
 			continue
 		}
@@ -61,11 +61,11 @@ func (s *Steward) forecast(top *topology.Topology) (out []api.Prospect) {
 func (s *Steward) hindered(top *topology.Topology) string {
 	switch alive := s.managersHere(top); {
 	case 2*alive <= len(top.Managers):
-		return fmt.Sprintf("%d of %d managers answer, too few to decide anything", alive, len(top.Managers))
+		return fmt.Sprintf("only %d of %d managers are reachable, which is not a majority", alive, len(top.Managers))
 	case top.Job != nil && top.Job.Paused:
-		return fmt.Sprintf("job %d (%s) has to end first, and is paused", top.Job.ID, top.Job.Kind)
+		return fmt.Sprintf("job %d (%s) must end first, and it is paused", top.Job.ID, top.Job.Kind)
 	case top.Job != nil:
-		return fmt.Sprintf("job %d (%s) has to end first", top.Job.ID, top.Job.Kind)
+		return fmt.Sprintf("job %d (%s) must end first", top.Job.ID, top.Job.Kind)
 	}
 	return ""
 }

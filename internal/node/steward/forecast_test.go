@@ -32,30 +32,30 @@ func TestForesight(t *testing.T) {
 				t.Errorf("node %v is %q, want %q", id, got, want)
 			}
 		}
-		says(4, time.Second, "to be attached by itself in 1s")
+		says(4, time.Second, "will be attached automatically in 1s")
 		says(1, 0, "")
 		says(5, 0, "")
 		w.c.says[4].Limit = 1001
-		says(4, 2*time.Second, "not attached by itself: node 0000000000000004 has no room for what it would get")
+		says(4, 2*time.Second, "cannot be attached automatically: node 0000000000000004 has too little free space for the data it would receive")
 		w.top.Job = &topology.Job{ID: 7, Change: topology.Change{Kind: topology.KindWeigh}}
-		if got := w.forecast(&w.top)[0].Why; got != "job 7 (weigh) has to end first" {
+		if got := w.forecast(&w.top)[0].Why; got != "job 7 (weigh) must end first" {
 			t.Error(got)
 		}
 		w.top.Job = nil
 		w.dies(3)
-		says(3, time.Second, "to be replaced by itself in 4s") // it has no room
+		says(3, time.Second, "will be replaced automatically in 4s") // it has no room
 		w.c.says[4].Limit = 100_000
 		w.chosen.at = time.Now().Add(-chooseEvery)
-		says(3, time.Second, "to be replaced by node 0000000000000004 by itself in 3s")
-		says(4, 0, "not attached by itself: it takes the place of node 0000000000000003 when that one is replaced")
+		says(3, time.Second, "will be replaced by node 0000000000000004 automatically in 3s")
+		says(4, 0, "cannot be attached automatically: it is reserved to replace node 0000000000000003")
 		w.c.says[4].Limit = 1001
-		says(3, time.Minute, "not replaced by itself: node 0000000000000004 cannot take its place: node 0000000000000004 has no room for what it would get; without it 2 nodes are left, too few for 3 replicas of each key; node 0000000000000005 waits, but nothing is done with it by itself (--attach manual): unkai replace 0000000000000003 0000000000000005")
+		says(3, time.Minute, "cannot be replaced automatically: node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space for the data it would receive; only 2 nodes would remain, too few for 3 replicas of each key; node 0000000000000005 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000005'")
 		w.top.AutoReplace = 0
 		says(3, time.Second, "")
-		says(4, 0, "not attached by itself: node 0000000000000003 is away, and they would take over from replicas that are alive; bring it back, detach it, have one of them replace it, or attach them yourself")
+		says(4, 0, "cannot be attached automatically: node 0000000000000003 is unreachable, and moving buckets off live replicas now would risk their quorum; restart, detach or replace that node, or run 'unkai attach'")
 		w.top.Managers = []unkai.NodeID{1, 2, 3}
 		w.dies(2)
-		says(4, time.Second, "not attached by itself: 1 of 3 managers answer, too few to decide anything")
+		says(4, time.Second, "cannot be attached automatically: only 1 of 3 managers are reachable, which is not a majority")
 	})
 }
 
@@ -67,10 +67,10 @@ func TestTheHeirThatIsForetold(t *testing.T) {
 		w.c.says[4].Limit = 1001
 		w.top.Nodes[3].Zone = w.top.Nodes[2].Zone // it would be the first
 		w.dies(3)
-		if got := w.foreseen(3, 4*time.Second); got != "to be replaced by node 0000000000000005 by itself in 1s" {
+		if got := w.foreseen(3, 4*time.Second); got != "will be replaced by node 0000000000000005 automatically in 1s" {
 			t.Errorf("it is %q", got)
 		}
-		if got := w.foreseen(5, 0); got != "not attached by itself: it takes the place of node 0000000000000003 when that one is replaced" {
+		if got := w.foreseen(5, 0); got != "cannot be attached automatically: it is reserved to replace node 0000000000000003" {
 			t.Errorf("the spare is %q", got)
 		}
 		w.does(topology.KindReplace, 3, 5)

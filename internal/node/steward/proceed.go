@@ -72,7 +72,7 @@ func (s *Steward) proceed(ctx context.Context, top *topology.Topology) {
 	if s.early(top.Buckets, ready, under, clients) || ready+len(top.Startable(room, gone...)) == 0 {
 		return // for more
 	}
-	s.change(ctx, top, "buckets move", func(t *topology.Topology) (topology.Topology, error) {
+	s.change(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {
 		return t.Proceed(copied, released, room, bytes.of, gone...), nil
 	})
 }

@@ -12,7 +12,7 @@ func (s *Steward) endRegimeChange(ctx context.Context, top *topology.Topology) b
 	if ns := top.RegimeChange(); ns == nil || ns.Change.Until > s.cfg.Now() {
 		return false
 	}
-	return s.change(ctx, top, "the change of a namespace's regime took too long", func(t *topology.Topology) (topology.Topology, error) {
+	return s.change(ctx, top, "cancel a timed-out change of consistency mode", func(t *topology.Topology) (topology.Topology, error) {
 		return t.CancelRegimeChange()
 	})
 }

@@ -17,7 +17,7 @@ import (
 // cluster waits: one that has just joined, or all that are there.
 func (s *Steward) replaceDead(ctx context.Context, top *topology.Topology) {
 	if c, loads, ok := s.replacement(ctx, top); ok {
-		s.cfg.Log.Warn("a dead node is replaced by itself", "change", string(c.Kind), "nodes", ids(c.Nodes), "silent_for", time.Since(s.silent[c.Nodes[0]]).Round(time.Second))
+		s.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", ids(c.Nodes), "silent_for", time.Since(s.silent[c.Nodes[0]]).Round(time.Second))
 		s.begin(ctx, top, c, loads)
 	}
 }
@@ -49,7 +49,7 @@ func (s *Steward) raiseReplaceAfter(ctx context.Context, top *topology.Topology)
 		return t.ReplaceAfter(s.cfg.Patience.Milliseconds())
 	})
 	if done {
-		s.cfg.Log.Warn("dead nodes were to be replaced after a time that a pause or a restart may take; a longer one counts", "asked", Patience(top), "after", s.cfg.Patience)
+		s.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", Patience(top), "after", s.cfg.Patience)
 	}
 	return done
 }
@@ -78,7 +78,7 @@ func (s *Steward) replacement(ctx context.Context, top *topology.Topology) (topo
 	}
 	if s.refused != err.Error() {
 		s.refused = err.Error()
-		s.cfg.Log.Warn("a dead node is not replaced by itself", "node", dead[0].String(), "err", err)
+		s.cfg.Log.Warn("cannot replace a dead node automatically", "node", dead[0].String(), "err", err)
 	}
 	return topology.Change{}, nil, false
 }
@@ -94,21 +94,21 @@ func (s *Steward) certain(top *topology.Topology, dead []unkai.NodeID, said []to
 		case slices.Contains(top.Owing(), m.ID):
 			// Others have taken its place.
 		case m.State == topology.Recognised:
-			return fmt.Errorf("node %v is silent too, though it holds nothing: bring it back, or unkai detach it", m.ID)
+			return fmt.Errorf("node %v, which is empty, is also unreachable; restart it or run 'unkai detach'", m.ID)
 		default:
-			return fmt.Errorf("node %v is silent too; when several are, an operator has to decide", m.ID)
+			return fmt.Errorf("node %v is also unreachable; an operator must handle multiple failures", m.ID)
 		}
 	}
 	if len(dead) > 1 {
-		return fmt.Errorf("%d nodes are dead; when several are, an operator has to decide", len(dead))
+		return fmt.Errorf("%d nodes are down; an operator must handle multiple failures", len(dead))
 	}
 	switch by := s.reached(top, said, dead[0]); by {
 	case 0:
 		return nil
 	case dead[0]:
-		return errors.New("it has just answered")
+		return errors.New("the node has just responded")
 	default:
-		return fmt.Errorf("node %v reaches it", by)
+		return fmt.Errorf("node %v can still reach it", by)
 	}
 }
 
@@ -121,7 +121,7 @@ func (s *Steward) successor(top *topology.Topology, dead unkai.NodeID, loads []t
 	}
 	c = topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{dead}}
 	if left := len(top.Attached()) - 1; left < top.N {
-		why = append(why, fmt.Sprintf("without it %d nodes are left, too few for %d replicas of each key", left, top.N))
+		why = append(why, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key", left, top.N))
 	} else if c, err := mayReplace(top, c, loads); err != nil {
 		why = append(why, err.Error())
 	} else {
@@ -129,7 +129,7 @@ func (s *Steward) successor(top *topology.Topology, dead unkai.NodeID, loads []t
 	}
 	for _, m := range top.Nodes {
 		if m.State == topology.Recognised && m.Manual && s.cfg.Nodes.Reachable(m.ID) {
-			why = append(why, fmt.Sprintf("node %v waits, but nothing is done with it by itself (--attach manual): unkai replace %v %v", m.ID, dead, m.ID))
+			why = append(why, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'", m.ID, dead, m.ID))
 		}
 	}
 	return topology.Change{}, errors.New(strings.Join(why, "; "))
@@ -154,7 +154,7 @@ func (s *Steward) pickReplacement(top *topology.Topology, dead unkai.NodeID, loa
 			s.chosen.by = by
 			return c, nil
 		}
-		why = append(why, fmt.Sprintf("node %v cannot take its place: %v", by, err))
+		why = append(why, fmt.Sprintf("node %v cannot replace it: %v", by, err))
 	}
 	return topology.Change{}, why
 }
@@ -201,13 +201,13 @@ func mayReplace(top *topology.Topology, c topology.Change, loads []topology.Load
 	case err != nil:
 		return c, err
 	case plan.Before < 0 || plan.During < 0:
-		return c, fmt.Errorf("%d buckets have lost too many replicas to be brought elsewhere", plan.Waiting)
+		return c, fmt.Errorf("%d buckets have lost too many replicas to be copied", plan.Waiting)
 	case plan.After < 0 || plan.Stopped > 0:
-		return c, errors.New("some buckets would be without a quorum afterwards")
+		return c, errors.New("some buckets would have no quorum afterwards")
 	case plan.Bared.Buckets > 0: // a zone that is silent may only be cut off
 		return c, errors.New(plan.Left())
 	case len(plan.NoSpace) > 0:
-		return c, fmt.Errorf("node %v has no room for what it would get", plan.NoSpace[0])
+		return c, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
 	}
 	return c, nil
 }

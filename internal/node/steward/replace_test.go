@@ -128,22 +128,22 @@ func TestReplacements(t *testing.T) {
 		{"no room among those who are left", 4, 0, func(w *watcher) {
 			w.dies(4)
 			w.c.says[3].Limit = 1001
-			w.refuses("node 0000000000000003 has no room")
+			w.refuses("node 0000000000000003 has too little free space")
 		}},
 		{"somebody reaches it", 4, 0, func(w *watcher) {
 			w.dies(4)
 			w.c.says[2].Away = nil
-			w.refuses("node 0000000000000002 reaches it")
+			w.refuses("node 0000000000000002 can still reach it")
 		}},
 		{"another is silent", 5, 0, func(w *watcher) {
 			w.dies(4)
 			w.c.says[2] = nil
-			w.refuses("node 0000000000000002 is silent too")
+			w.refuses("node 0000000000000002 is also unreachable")
 		}},
 		{"two are dead", 5, 0, func(w *watcher) {
 			w.dies(4)
 			w.dies(5)
-			w.refuses("2 nodes are dead")
+			w.refuses("2 nodes are down")
 		}},
 		{"too few are left", 3, 0, func(w *watcher) {
 			w.dies(3)
@@ -152,7 +152,7 @@ func TestReplacements(t *testing.T) {
 		{"the only one of its zone", 4, 0, func(w *watcher) {
 			w.top.Nodes[0].Zone, w.top.Nodes[1].Zone, w.top.Nodes[2].Zone, w.top.Nodes[3].Zone = "a", "a", "a", "b"
 			w.dies(4)
-			w.refuses("would keep 3 replicas in 1 zone, fewer than the 2 that --w asks for")
+			w.refuses("would keep 3 replicas in 1 zone, fewer than the 2 that --w requires")
 		}},
 		{"by a spare, of exactly N", 3, 1, func(w *watcher) {
 			w.dies(3)
@@ -172,15 +172,15 @@ func TestReplacements(t *testing.T) {
 			w.c.says[4].Limit = 1001
 			w.does(topology.KindReplace, 3, 5)
 		}},
-		{"the spare has no room", 3, 1, func(w *watcher) {
+		{"the spare has too little free space", 3, 1, func(w *watcher) {
 			w.dies(3)
 			w.c.says[4].Limit = 1001
-			w.refuses("node 0000000000000004 cannot take its place: node 0000000000000004 has no room")
+			w.refuses("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
 		}},
 		{"the spare is full", 3, 1, func(w *watcher) {
 			w.dies(3)
 			w.c.says[4].Limit, w.c.says[4].Full = 0, true
-			w.refuses("node 0000000000000004 cannot take its place: node 0000000000000004 has no room")
+			w.refuses("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
 		}},
 		{"the spare has no room, others have", 4, 1, func(w *watcher) {
 			w.dies(4)
@@ -190,12 +190,12 @@ func TestReplacements(t *testing.T) {
 		{"somebody reaches it, with a spare", 3, 1, func(w *watcher) {
 			w.dies(3)
 			w.c.says[4].Away = nil
-			w.refuses("node 0000000000000004 reaches it")
+			w.refuses("node 0000000000000004 can still reach it")
 		}},
 		{"the spare waits for an operator", 3, 1, func(w *watcher) {
 			w.top.Nodes[3].Manual = true
 			w.dies(3)
-			w.refuses("too few for 3 replicas of each key; node 0000000000000004 waits, but nothing is done with it by itself (--attach manual): unkai replace 0000000000000003 0000000000000004")
+			w.refuses("too few for 3 replicas of each key; node 0000000000000004 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000004'")
 		}},
 		{"others have taken the place of one that may have changes of its own", 5, 0, func(w *watcher) {
 			w.top.Raised = topology.NewestLevel
@@ -217,7 +217,7 @@ func TestReplacements(t *testing.T) {
 		{"the spare is away", 3, 1, func(w *watcher) {
 			w.dies(3)
 			w.dies(4)
-			w.refuses("node 0000000000000004 is silent too, though it holds nothing: bring it back, or unkai detach it")
+			w.refuses("node 0000000000000004, which is empty, is also unreachable; restart it or run 'unkai detach'")
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -261,13 +261,13 @@ func TestAttachmentsThatWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watching(t, 3, 1)
 		w.c.says[4].Limit = 1001
-		w.refuses("node 0000000000000004 has no room")
+		w.refuses("node 0000000000000004 has too little free space")
 		w.c.says[4].Limit, w.c.says[4].Full = 0, true
-		w.refuses("node 0000000000000004 has no room")
+		w.refuses("node 0000000000000004 has too little free space")
 		w.c.says[4].Limit, w.c.says[4].Full = 100_000, false
 		w.top.AutoReplace = 0
 		w.dies(2)
-		w.refuses("node 0000000000000002 is away")
+		w.refuses("node 0000000000000002 is unreachable")
 		w.c.alive[2] = true
 		w.does(topology.KindAttach, 4)
 		if w.waiting != "" {

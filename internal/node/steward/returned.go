@@ -26,7 +26,7 @@ func (s *Steward) cancelReplacement(ctx context.Context, top *topology.Topology)
 		return false // nobody else has anything left
 	}
 	if s.change(ctx, top, "cancel a job", func(t *topology.Topology) (topology.Topology, error) { return t.Return(gone...) }) {
-		s.cfg.Log.Warn("a node that was being replaced by itself is back: that job is cancelled, and the node keeps its place",
+		s.cfg.Log.Warn("cancelled an automatic replacement because the node is up again",
 			"job", top.Job.ID, "kind", string(top.Job.Kind), "node", id.String(), "buckets_moved", top.Job.Moved.Buckets)
 	}
 	return true

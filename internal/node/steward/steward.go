@@ -159,7 +159,7 @@ func (s *Steward) step(ctx context.Context, top *topology.Topology) {
 		ctx, cancel := context.WithTimeout(ctx, changeLimit)
 		defer cancel()
 		if err := s.cfg.Managers.Finish(ctx); err != nil {
-			s.cfg.Log.Warn("a proposed topology could not be decided; it will be tried again", "err", err)
+			s.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err)
 		}
 		return
 	}
@@ -201,7 +201,7 @@ func (s *Steward) advance(ctx context.Context, top *topology.Topology) {
 	size := top.Sizes(loads)
 	gone = slices.Concat(gone, topology.Away(loads))
 	var owing []unkai.NodeID
-	if s.change(ctx, top, "a job goes on", func(t *topology.Topology) (topology.Topology, error) {
+	if s.change(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.Advance(size, s.cfg.Now(), gone...)
 		if !ok {
 			return topology.Topology{}, errNothing
@@ -209,7 +209,9 @@ func (s *Steward) advance(ctx context.Context, top *topology.Topology) {
 		owing = next.Owing()
 		return next, nil
 	}) && len(owing) > 0 {
-		s.cfg.Log.Warn("others hold what a node held, and it stays a member: it may have taken changes of always writable keys that nobody else has. Bring it back, or give them up with unkai detach NODE --give-up-lost", "nodes", ids(owing))
+		s.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", ids(owing),
+			"hint", "restart the node so that it hands off its always-writable keys, or discard those writes with 'unkai "+
+				"detach NODE --give-up-lost'")
 	}
 }
 
@@ -239,7 +241,7 @@ func (s *Steward) deleted(ctx context.Context, top *topology.Topology) bool {
 	if told == 0 || told < left && time.Since(s.since) < partsAfter {
 		return false
 	}
-	return s.change(ctx, top, "old copies were deleted", func(t *topology.Topology) (topology.Topology, error) {
+	return s.change(ctx, top, "record deleted bucket copies", func(t *topology.Topology) (topology.Topology, error) {
 		return t.Deleted(deleted), nil
 	})
 }
@@ -266,7 +268,8 @@ func (s *Steward) depart(ctx context.Context, top *topology.Topology) bool {
 func (s *Steward) begin(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.Load) bool {
 	size := top.Sizes(loads)
 	if len(c.Full) > 0 {
-		s.cfg.Log.Info("nodes that have no room for more get nothing by the job that begins; unkai rebalance makes the shares even when they have", "change", string(c.Kind), "nodes", ids(c.Full))
+		s.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", ids(c.Full),
+			"hint", "free up space on them, then run 'unkai rebalance'")
 	}
 	return s.change(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {
 		next, err := t.Begin(c, size, s.cfg.Now(), topology.Away(loads)...)
@@ -291,7 +294,7 @@ func (s *Steward) change(ctx context.Context, top *topology.Topology, what strin
 	switch {
 	case errors.Is(err, errNothing):
 	case err != nil:
-		s.cfg.Log.Warn("the topology could not be changed; it will be tried again", "change", what, "err", err)
+		s.cfg.Log.Warn("failed to change the topology; retrying", "change", what, "err", err)
 	default:
 		level := slog.LevelDebug
 		if notable(top, next) {

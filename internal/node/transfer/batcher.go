@@ -49,7 +49,7 @@ func (p *batcher) add(whom quorum.Mask, e *store.Entry) (full bool) {
 }
 
 // errNotInstalled: a joining replica could not take over a record.
-var errNotInstalled = errors.New("a joining replica could not take over all that it was sent")
+var errNotInstalled = errors.New("a joining replica could not store all the records it was sent")
 
 // send sends each member its records when their turn has come, and waits until they are durable
 // there. With the last of them it asks for sums, if there is a level to ask for.

@@ -37,13 +37,13 @@ func (c *sender) sendPurgedUpTo(ctx context.Context) error {
 		}
 	}
 	if enough := (quorum.Rule{Present: c.route.Write.Joining}); !enough.Enough(have) {
-		return fmt.Errorf("tell what was forgotten: %w", errors.Join(errs...))
+		return fmt.Errorf("send the bucket's minimum ballot: %w", errors.Join(errs...))
 	}
 	return nil
 }
 
 // errNobody: a replica of the joining set is not known, or known to be dead.
-var errNobody = errors.New("a joining replica is away")
+var errNobody = errors.New("a joining replica is unreachable")
 
 func (c *sender) raisePurgedUpTo(ctx context.Context, to unkai.NodeID, floor unkai.Ballot) error {
 	if to == c.Self {
@@ -60,7 +60,7 @@ func (c *sender) raisePurgedUpTo(ctx context.Context, to unkai.NodeID, floor unk
 }
 
 // errTooHigh: what was forgotten is higher than ballots ever become.
-var errTooHigh = errors.New("that ballot is out of reach, so it cannot have been forgotten")
+var errTooHigh = errors.New("ballot out of range")
 
 func (m *Mover) servePurgedUpTo(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	floor := unkai.Ballot(in.U64())
@@ -68,7 +68,7 @@ func (m *Mover) servePurgedUpTo(in *wire.Reader, b unkai.Bucket) ([]byte, error)
 		return nil, err
 	}
 	if floor.Counter() > replica.HighestFloor {
-		return nil, fmt.Errorf("take over the floor %v of bucket %d: %w", floor, b, errTooHigh)
+		return nil, fmt.Errorf("apply minimum ballot %v to bucket %d: %w", floor, b, errTooHigh)
 	}
 	if err := m.Replica.RaiseFloor(b, floor); err != nil {
 		return nil, err

@@ -49,7 +49,7 @@ func (m *Mover) handOver(ctx context.Context, b unkai.Bucket, route *topology.Ro
 		err = failed
 	}
 	if err != nil {
-		return fmt.Errorf("hand over what others may lack: %w", err)
+		return fmt.Errorf("hand off always-writable keys: %w", err)
 	}
 	return nil
 }
@@ -67,7 +67,7 @@ func (c *sender) sendWatermark(ctx context.Context) error {
 			continue
 		}
 		if reply, err := c.Exchange(ctx, id, q); err != nil || len(reply) != 1 || exchange.State(reply[0]) != exchange.StateOK {
-			return fmt.Errorf("tell the watermark: %w", errNobody)
+			return fmt.Errorf("send the watermark: %w", errNobody)
 		}
 	}
 	return nil

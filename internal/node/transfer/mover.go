@@ -207,7 +207,7 @@ func (m *Mover) Pending(b unkai.Bucket) bool {
 }
 
 // errStopped: the bucket is to stay where it is, for now.
-var errStopped = errors.New("the job is paused, or the bucket does not move any more")
+var errStopped = errors.New("the job is paused or the bucket is no longer migrating")
 
 // allowed is how many bytes in a second may be sent, 0 for any number; or an
 // error when the bucket is not to be sent now.
@@ -244,7 +244,7 @@ func (m *Mover) forget(ctx context.Context, top *topology.Topology) {
 			err = m.Buckets.Drop(unkai.Bucket(b))
 		}
 		if err != nil {
-			m.Log.Warn("a bucket that is held elsewhere now could not be forgotten; it will be tried again", "bucket", b, "err", err)
+			m.Log.Warn("failed to drop a bucket that moved to other nodes; retrying", "bucket", b, "err", err)
 			continue
 		}
 		m.mu.Lock()

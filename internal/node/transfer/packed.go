@@ -61,11 +61,11 @@ func (p *packing) pack(dst, message []byte) ([]byte, bool) {
 func unpack(dst, packed []byte) ([]byte, error) {
 	n, _ := binary.Uvarint(packed) // which says how long it is, before memory is taken for it
 	if n > maxUnpacked {
-		return nil, fmt.Errorf("unpack records: %d bytes are more than %d", n, maxUnpacked)
+		return nil, fmt.Errorf("decompress records: %d bytes exceed the maximum of %d", n, maxUnpacked)
 	}
 	out, err := s2.Decode(dst[:cap(dst)], packed)
 	if err != nil {
-		return nil, fmt.Errorf("unpack records: %w", err)
+		return nil, fmt.Errorf("decompress records: %w", err)
 	}
 	return out, nil
 }

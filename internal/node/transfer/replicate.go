@@ -94,7 +94,7 @@ func (c *sender) replicateKeys(ctx context.Context, batched []openKey) error {
 			continue // the restorer's
 		}
 		if err != nil {
-			return fmt.Errorf("read what a round was about: %w", err)
+			return fmt.Errorf("read a record after its consensus round: %w", err)
 		}
 		if f.Record.Ballot == u.ballot && p.add(u.whom, &store.Entry{Hash: u.hash, Key: u.key, Record: f.Record}) {
 			failed = p.send(ctx, false)

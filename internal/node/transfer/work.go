@@ -202,7 +202,7 @@ func (m *Mover) tell() (failed, busy bool) {
 	busy = len(m.under) > 0
 	m.mu.Unlock()
 	if n > 0 {
-		m.Log.Debug("buckets could not be sent to their new replicas yet; they will be tried again", "buckets", n, "one", last)
+		m.Log.Debug("failed to send buckets to their new replicas; retrying", "buckets", n, "one", last)
 	}
 	return n > 0, busy
 }
