@@ -93,6 +93,9 @@ type Write struct {
 	// Relaxed says that nobody waits for it: it may become durable some milliseconds later, with
 	// others.
 	Relaxed bool
+	// Reserved lets the write use part of the space that a full store keeps for deletes. It is for
+	// consensus rounds that reads and deletes depend on.
+	Reserved bool
 	// Done is told once, from any goroutine and perhaps before Engine.Write
 	// returns, and must not block.
 	Done Done

@@ -126,6 +126,7 @@ type Engine struct {
 	fs     vfs.FS
 	guard  *guardFS // fs as the pebble sees it
 	health func()   // stops the watch over slow disks
+	boot   []byte   // see bootID
 	lock   *pebble.Lock
 	db     *pebble.DB
 	space  *space

@@ -108,6 +108,8 @@ func (e *Engine) remove(b unkai.Bucket, gone counts, damaged bool) error {
 	if err := e.once(batch); err != nil {
 		return err
 	}
+	e.space.garbage.Add(gone.bytes)
+	e.space.removed.Store(true)
 	e.shift(func(c *counts) { c.sub(gone) })
 	e.floors[b].Store(0)
 	e.marks[b].Store(nil)

@@ -37,6 +37,9 @@ type guardFS struct {
 	waits   atomic.Bool // what the store cannot do without waits for room
 	starves func()      // hears that it does
 
+	// checkWAL verifies a WAL before Pebble replays it. Only Pebble knows which ones it needs.
+	checkWAL func(path string, number uint64) error
+
 	logs logs
 }
 

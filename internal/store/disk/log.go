@@ -107,7 +107,9 @@ type logFile struct {
 	length       int64 // of the file, with zeros and what an earlier log has left; see pad
 	cramped      bool  // the disk has refused room ahead of time
 
-	mu     sync.Mutex // one write or sync at a time, and no sync after the close
+	// mu keeps the periodic sync apart from Pebble's own calls. The health-checking file system
+	// panics when two operations on one file overlap.
+	mu     sync.Mutex
 	dirty  bool
 	closed bool
 }
@@ -117,12 +119,9 @@ type logFile struct {
 func (l *logFile) Preallocate(int64, int64) error { return nil }
 
 func (l *logFile) Write(p []byte) (int, error) {
-	l.grow(len(p))
-	if l.g.policy == Always {
-		return l.guardFile.Write(p) // there are no syncs but the pebble's own
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.grow(len(p))
 	l.dirty = true
 	return l.guardFile.Write(p)
 }
@@ -141,6 +140,12 @@ func (l *logFile) grow(n int) {
 }
 
 func (l *logFile) Sync() error { return l.SyncData() }
+
+func (l *logFile) SyncTo(n int64) (full bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.guardFile.SyncTo(n)
+}
 
 func (l *logFile) SyncData() error {
 	if l.g.policy != Always {

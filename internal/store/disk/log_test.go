@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"unkai"
 	"unkai/internal/store"
@@ -101,5 +102,57 @@ func TestLargeGroupsAreWrittenOnce(t *testing.T) {
 	writeEach(t, e, n, size)
 	if grown := fs.grown.Load(); grown < n {
 		t.Errorf("%d of %d groups were written over zeros", n-grown, n)
+	}
+}
+
+// preallocateFS calls a hook while a WAL preallocates space.
+type preallocateFS struct {
+	vfs.FS
+	hook atomic.Pointer[func()]
+}
+
+func (p *preallocateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := p.FS.Create(name, c)
+	if err != nil || !strings.HasSuffix(name, ".log") {
+		return f, err
+	}
+	return preallocateFile{f, p}, nil
+}
+
+type preallocateFile struct {
+	vfs.File
+	fs *preallocateFS
+}
+
+func (f preallocateFile) Preallocate(offset, n int64) error {
+	if hook := f.fs.hook.Load(); hook != nil {
+		(*hook)()
+	}
+	return f.File.Preallocate(offset, n)
+}
+
+// Pebble's health-checking file system panics when two operations on one file overlap.
+func TestPeriodicSyncExcludesPreallocation(t *testing.T) {
+	fs := &preallocateFS{FS: newSmallDisk(vfs.NewMem(), 16<<20)}
+	cfg := small(fs)
+	cfg.Sync, cfg.Interval, cfg.Reserve = Interval, time.Hour, 0
+	e := mustOpen(t, cfg)
+	defer mustClose(t, e)
+	var calls atomic.Int64
+	hook := func() {
+		calls.Add(1)
+		e.guard.logs.mu.Lock()
+		defer e.guard.logs.mu.Unlock()
+		for l := range e.guard.logs.open {
+			if l.mu.TryLock() {
+				l.mu.Unlock()
+				t.Error("the periodic sync can run while the WAL preallocates")
+			}
+		}
+	}
+	fs.hook.Store(&hook)
+	writeEach(t, e, 4, 20_000)
+	if calls.Load() == 0 {
+		t.Error("the WAL never preallocated")
 	}
 }

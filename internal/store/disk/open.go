@@ -27,10 +27,8 @@ const formatVersion = 1
 func Open(cfg Config) (*Engine, error) {
 	cfg.fill()
 	e := &Engine{
-		cfg:    cfg,
-		log:    cfg.Log.With("store", cfg.Dir),
-		fs:     cfg.FS,
-		health: func() {},
+		cfg: cfg,
+		log: cfg.Log.With("store", cfg.Dir),
 
 		floors: make([]atomic.Uint64, cfg.Buckets),
 		marks:  make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
@@ -53,12 +51,17 @@ func Open(cfg Config) (*Engine, error) {
 	if cfg.Buckets < 1 || cfg.Buckets > 1<<16 {
 		return nil, fmt.Errorf("opening the store: %d buckets: want 1 to %d", cfg.Buckets, 1<<16)
 	}
-	if e.fs == nil {
-		watched, closer := vfs.WithDiskHealthChecks(vfs.Default, slowDisk, nil, func(i vfs.DiskSlowInfo) {
-			e.warn("the disk is slow", "details", i.String())
-		})
-		e.fs, e.health = watched, func() { _ = closer.Close() }
+	base := cfg.FS
+	if base == nil {
+		base, e.boot = privateFS{vfs.Default}, bootID()
+		if err := makePrivate(cfg.Dir); err != nil {
+			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
+		}
 	}
+	watched, closer := vfs.WithDiskHealthChecks(base, slowDisk, nil, func(i vfs.DiskSlowInfo) {
+		e.warn("the disk is slow", "details", i.String())
+	})
+	e.fs, e.health = watched, func() { _ = closer.Close() }
 	if err := e.open(); err != nil {
 		if e.broken.Load() {
 			<-e.brokenDown
@@ -153,6 +156,7 @@ func (e *Engine) open() error {
 	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(keepBatch))
 	e.space.sample()
 	e.living, e.die = context.WithCancel(context.Background())
+	e.space.garbage.Store(e.space.usage.Load()) // unknown after a restart, so assume the most
 	e.space.relieve, e.space.rewrite = e.relieve, e.rewrite
 	e.guard.waits.Store(true)
 	e.background.Go(func() { e.space.run(e.done) })
@@ -168,7 +172,7 @@ func (e *Engine) open() error {
 
 // makeDir makes a directory that is still there after a power cut.
 func makeDir(fsys vfs.FS, dir string) error {
-	if err := fsys.MkdirAll(dir, 0o755); err != nil {
+	if err := fsys.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("making the directory: %w", err)
 	}
 	parent, err := fsys.OpenDir(fsys.PathDir(dir))

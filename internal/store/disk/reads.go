@@ -97,6 +97,11 @@ func (e *Engine) watchReads(done <-chan struct{}) {
 
 // Open opens a file that is read.
 func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if number, ok := walNumber(g.PathBase(name)); ok && g.checkWAL != nil {
+		if err := g.checkWAL(name, number); err != nil {
+			return nil, err
+		}
+	}
 	defer g.reads.end(g.reads.begin())
 	f, err := g.FS.Open(name, opts...)
 	if err != nil {

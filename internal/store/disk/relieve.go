@@ -9,7 +9,9 @@ import (
 // the memtable, and the disk would stay full. One at a time: each makes a log, which
 // takes room itself until it is done.
 func (e *Engine) relieve() {
-	e.unwritten.Store(int64(e.cfg.Buckets))
+	if e.space.short.Load() > 0 {
+		e.unwritten.Store(int64(e.cfg.Buckets))
+	}
 	if e.relief != nil {
 		select {
 		case <-e.relief:
@@ -29,14 +31,19 @@ func (e *Engine) relieve() {
 	}
 }
 
-// rewrite has a part of the store compacted, one after the other, until that was done with all
-// since something was removed. Compactions begin by themselves when levels have grown, and not
-// because the disk is full.
+// rewrite compacts the next range of buckets of a full store. Pebble compacts only when its levels
+// grow, which they do not while writes are rejected. A pass over all buckets begins when it could
+// free enough space for writes to resume, or after any delete if the ballast is running out.
 func (e *Engine) rewrite() {
-	// What a part takes until it is done has to fit into what is left of the ballast.
-	want, used := e.space.ballast.want, e.space.usage.Load()
-	step := int(min(int64(e.cfg.Buckets)*want/8/max(1, used), int64(e.cfg.Buckets)/32))
-	if step == 0 && used/int64(e.cfg.Buckets) > want/4 || e.unwritten.Load() <= 0 || !e.rewriting.CompareAndSwap(false, true) {
+	p := e.space
+	if garbage := p.garbage.Load(); e.unwritten.Load() <= 0 && garbage > 0 && (garbage >= p.missing() || p.short.Load() > 0) {
+		p.garbage.Add(-garbage)
+		e.unwritten.Store(int64(e.cfg.Buckets))
+	}
+	// The output of a compaction must fit beside its input.
+	room, used := max(p.ballast.want, p.free.Load()), p.usage.Load()
+	step := int(min(int64(e.cfg.Buckets)*room/8/max(1, used), int64(e.cfg.Buckets)/32))
+	if step == 0 && used/int64(e.cfg.Buckets) > room/4 || e.unwritten.Load() <= 0 || !e.rewriting.CompareAndSwap(false, true) {
 		return
 	}
 	first := e.rewritten % e.cfg.Buckets
@@ -46,10 +53,15 @@ func (e *Engine) rewrite() {
 	from, _ := bucketRange(unkai.Bucket(first))
 	_, to := bucketRange(unkai.Bucket(last))
 	e.background.Go(func() {
-		defer e.rewriting.Store(false)
-		if err := e.db.Compact(e.living, from, to, false); err != nil && e.living.Err() == nil && !e.broken.Load() {
-			e.warn("a part of the store could not be rewritten to make room", "err", err)
+		err := e.db.Compact(e.living, from, to, false)
+		if isFull(err) {
+			e.unwritten.Store(int64(e.cfg.Buckets)) // come back to this range
 		}
-		e.space.look()
+		e.rewriting.Store(false)
+		if err == nil {
+			p.look()
+		} else if e.living.Err() == nil && !e.broken.Load() {
+			e.warn("failed to compact a range to free space", "err", err)
+		}
 	})
 }

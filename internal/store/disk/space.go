@@ -27,6 +27,9 @@ type space struct {
 	tight   atomic.Bool  // every value is refused
 	out     atomic.Bool  // everything is refused
 	short   atomic.Int64 // of that, in percent
+	free    atomic.Int64 // bytes, including the ballast
+	spare   atomic.Int64 // bytes by which reserved writes may still grow the store
+	garbage atomic.Int64 // estimated bytes replaced or deleted since the last rewrite began
 	usage   atomic.Int64
 	limit   atomic.Int64
 	written atomic.Int64
@@ -52,6 +55,23 @@ func (p *space) admit(grows bool) error {
 	}
 	return nil
 }
+
+// admitReserved admits a write that may use the reserve. Growth stops where deletes would have to
+// be slowed down.
+func (p *space) admitReserved(growth int64) error {
+	if !p.full.Load() {
+		return nil
+	}
+	if growth > 0 && p.spare.Add(-growth) < 0 {
+		p.spare.Add(growth)
+		return p.admit(true)
+	}
+	p.removed.Store(true) // a flush frees the WAL that this write uses
+	return nil
+}
+
+// missing is how many more bytes must be free before all writes resume.
+func (p *space) missing() int64 { return int64(p.reserve+p.reserve/4) - p.free.Load() }
 
 // pace has who writes wait when room gets short, so that compactions, which make some, keep up
 // with many deletes.
@@ -125,7 +145,7 @@ func (p *space) run(done <-chan struct{}) {
 		if p.full.Load() && p.removed.Swap(false) {
 			p.relieve()
 		}
-		if p.short.Load() > 0 {
+		if p.full.Load() {
 			p.rewrite()
 		}
 	}
@@ -144,6 +164,7 @@ func (p *space) sample() {
 		return
 	}
 	free := d.AvailBytes + p.ballast.bytes()
+	p.free.Store(int64(free))
 	p.limit.Store(max(0, used+int64(free)-int64(p.reserve)))
 	was := p.full.Load()
 	switch {
@@ -158,6 +179,7 @@ func (p *space) sample() {
 		p.since = time.Now()
 	}
 	p.out.Store(lasting < least/2 || time.Since(p.since) > mostPauses*pause)
+	p.spare.Store(lasting - 3*least)
 	p.short.Store(min(100, 50*max(0, 3*least-lasting)/max(1, least)))
 	if now := p.full.Load(); now != was {
 		p.warn("disk space", "growth refused", now, "free", free, "reserve", p.reserve)

@@ -179,6 +179,7 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 					return err
 				}
 			}
+			e.space.garbage.Add(int64(batch.Len()))
 			e.space.removed.Store(true)
 			return e.once(batch)
 		})

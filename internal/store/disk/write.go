@@ -98,6 +98,9 @@ func (e *Engine) apply(w *store.Write, c change) error {
 		// it before the purge itself is on the safe side.
 		e.raiseFloor(w.Bucket, old.promise)
 	}
+	if old.kind != store.KindNone {
+		e.space.garbage.Add(int64(len(w.Key) + old.length + store.MaxRecordOverhead))
+	}
 	w.Err = nil
 	e.delay.came(e.waiting.Add(weight(w, terms.entries)))
 	s.append(n, w, terms.entries, old, now)
@@ -147,6 +150,9 @@ func (e *Engine) mayWrite(w *store.Write, old state) error {
 	}
 	if err := e.space.admitAny(); err != nil {
 		return err
+	}
+	if w.Reserved {
+		return e.space.admitReserved(int64(w.Record.Len() - old.length))
 	}
 	switch w.Record.Kind() {
 	case store.KindItem:

@@ -19,6 +19,7 @@ type right uint8
 
 const (
 	toGrow   right = iota // not into the reserve
+	toRepair              // into half of the reserve: see store.Write.Reserved
 	toDelete              // into the reserve: a delete must work when nothing else does
 	always                // beyond the limit, where nothing may stand in the way of a delete
 )
@@ -45,6 +46,8 @@ func (p *pool) room(r right) int64 {
 		return 1 << 40
 	case r == toDelete:
 		return pages
+	case r == toRepair:
+		return pages - max(4, pages/128)/2
 	}
 	return pages - max(4, pages/128)
 }

@@ -53,8 +53,11 @@ func (e *Engine) writeFound(w *store.Write, terms *found) error {
 		return err
 	}
 	r := toGrow
-	if w.Record.Tombstone {
+	switch {
+	case w.Record.Tombstone || w.Reserved && w.Record.Ballot == w.Expect: // a delete, or its promise
 		r = toDelete
+	case w.Reserved:
+		r = toRepair
 	}
 	if l.fields&fieldPieces != 0 {
 		return e.writeLong(p, s, tag, l, w, terms, accessed, r)

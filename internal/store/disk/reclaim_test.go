@@ -1,0 +1,58 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// An idle store that is full of deleted values must compact them. Pebble sees no reason to:
+// a tombstone record is an ordinary small value to it.
+func TestFullStoreReclaimsDeletedValues(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			d := newSmallDisk(vfs.NewMem(), 64<<20)
+			e := mustOpen(t, on(d))
+			k := newTenant(t, e)
+			if err := k.set("k", 8<<20, 10_000); err != nil {
+				t.Fatal(err)
+			}
+			if err := e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+				t.Fatal(err)
+			}
+			if err := k.write(slices.Collect(maps.Keys(k.kept)), func(b unkai.Ballot) store.Record {
+				return store.Record{Ballot: b, Promise: b, Tombstone: true}
+			}); err != nil {
+				t.Fatal(err)
+			}
+			e.db.TestOnlyWaitForCleaning()
+			if restart {
+				mustClose(t, e)
+			}
+			d.left(7 << 20) // with the ballast of 8 MiB, just below the reserve of 16 MiB
+			if restart {
+				e = mustOpen(t, on(d))
+				k.e = e
+			}
+			defer mustClose(t, e)
+			eventually(t, func() error {
+				e.space.look()
+				if s := e.Stats(); s.Full || s.Used > 6<<20 {
+					return fmt.Errorf("full=%t with %d bytes used", s.Full, s.Used)
+				}
+				return nil
+			})
+			if err := k.set("new", 100_000, 1000); errors.Is(err, store.ErrFull) {
+				t.Error(err)
+			}
+			k.check()
+		})
+	}
+}
