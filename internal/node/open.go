@@ -52,6 +52,8 @@ func (n *Node) openParts(ctx context.Context) error {
 		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Of(id) },
 		Now:    n.cfg.Now, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // another node's gateway waits for it
 		MinCounter: floor, Reserve: used.Reserve, Rand: n.cfg.Rand, Slow: &p.Slow,
+		// A full memory store still accepts values that fit into its free slots.
+		Full: func(id unkai.NodeID) bool { return n.cfg.Store != Memory && n.members.Full(id) },
 	})
 	p.Replica.Lineage = p.Coordinator.Lineage
 	p.Counter = namespaces.New(namespaces.Config{

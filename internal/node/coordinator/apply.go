@@ -100,6 +100,7 @@ func (c *Coordinator) apply(w *work, r *round, found *store.Found) (changes bool
 		}
 	}
 	r.item, r.fetched, r.accessed = item, fetched, accessed
+	r.stores = changes && item.Exists()
 	w.large = max(w.large, len(item.Value)) // which may be much more than was sent
 	if changes && n > 1 {
 		c.counters.shared.Add(int64(n - 1))

@@ -31,6 +31,8 @@ type cluster struct {
 	calls   atomic.Int64
 	prepare atomic.Int64
 
+	reportedFull [size]atomic.Bool
+
 	mu   sync.Mutex
 	rng  *rand.Rand
 	loss float64
@@ -99,6 +101,7 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 		c.nodes = append(c.nodes, coordinator.New(coordinator.Config{
 			Self: id, Local: c.locals[i], Topology: c.tops[i].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Full:   func(id unkai.NodeID) bool { return c.reportedFull[id-1].Load() },
 			Rand: func() uint64 {
 				mu.Lock()
 				defer mu.Unlock()
@@ -175,6 +178,7 @@ func question(call *replica.Call) *replica.Call {
 	q := &replica.Call{
 		Epoch: call.Epoch, Bucket: call.Bucket, Hash: call.Hash, Key: append([]byte(nil), call.Key...), Access: call.Access,
 		NoValue: call.NoValue, Trace: call.Trace, Ballot: call.Ballot, Next: call.Next, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
+		Reserved: call.Reserved,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)
 	return q
@@ -474,7 +478,7 @@ func TestClusterIsLinearizable(t *testing.T) {
 		s := first() + i
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			var history check.History
-			synctest.Test(t, func(t *testing.T) { stir(t, s, &history) })
+			synctest.Test(t, func(t *testing.T) { stir(t, s, &history, func(*cluster) {}) })
 			if v := history.Judge(10 * time.Minute); !v.OK {
 				path := filepath.Join(os.TempDir(), "unkai-cluster-"+strconv.FormatUint(s, 10)+".html")
 				f, err := os.Create(path)
@@ -487,7 +491,8 @@ func TestClusterIsLinearizable(t *testing.T) {
 	}
 }
 
-func stir(t *testing.T, s uint64, history *check.History) {
+// stir runs random operations during partitions and a move. It calls fault at each partition change.
+func stir(t *testing.T, s uint64, history *check.History, fault func(*cluster)) {
 	c := newCluster(t, s, 0.02)
 	c.demand(t, "k3", 3)
 	stop, storm := make(chan struct{}), make(chan struct{})
@@ -500,6 +505,7 @@ func stir(t *testing.T, s uint64, history *check.History) {
 				return
 			case <-time.After(time.Duration(200+r.IntN(800)) * time.Millisecond):
 			}
+			fault(c)
 			c.mu.Lock()
 			c.cut = [size][size]bool{}
 			if r.IntN(2) == 0 {

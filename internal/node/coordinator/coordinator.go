@@ -49,6 +49,8 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// Alive reports whether a node is worth asking first. Nil: all are.
 	Alive func(unkai.NodeID) bool
+	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
+	Full func(unkai.NodeID) bool
 	// Behind hears of a node that knows a newer topology. It must not block.
 	Behind   func(unkai.NodeID)
 	Topology func() *topology.Topology
@@ -105,6 +107,7 @@ type Coordinator struct {
 	rounds   sync.Pool
 	polls    sync.Pool
 	reserved reservation
+	full     atomic.Pointer[fullNodes]
 	salt     uint64 // tells the waits of one coordinator from those of others
 
 	counters counters

@@ -22,6 +22,7 @@ func (c *Coordinator) lead(w *work, r *round) {
 func (r *round) renew() {
 	clear(r.tried)
 	r.phase, r.tries, r.traces, r.until, r.heard, r.tried = begin, 0, 0, time.Time{}, 0, r.tried[:0]
+	r.stores, r.reserve, r.readsFull = false, false, false
 }
 
 // proceed goes on with a round as far as it goes without waiting.
@@ -144,7 +145,11 @@ func (c *Coordinator) found(w *work, r *round) bool {
 		p.ProposeBlind()
 	}
 	changed := c.apply(w, r, &call.Found)
-	if changed && (sure || r.blind() && r.self == 0 && !taken(&call.Found.Record, p.Seat)) && c.manned(r.route) && !c.unheld(r) {
+	crowded := c.needsFullReplica(r)
+	if crowded && r.grows(&call.Found.Record) {
+		return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
+	}
+	if changed && !crowded && (sure || r.blind() && r.self == 0 && !taken(&call.Found.Record, p.Seat)) && c.manned(r.route) && !c.unheld(r) {
 		return c.propose(w, r)
 	}
 	p.Lineage = r.lineage // nothing was proposed
@@ -261,7 +266,7 @@ func (c *Coordinator) prepare(w *work, r *round) bool {
 		return c.giveUp(w, r, err)
 	}
 	present := r.route.Prepare.Members()
-	return c.ask(w, r, present, func(a *ask) { a.Ballot = r.proposer.Ballot })
+	return c.ask(w, r, present, func(a *ask) { a.Ballot, a.Reserved = r.proposer.Ballot, r.mayUseReserve() })
 }
 
 // propose asks for the round's item to be accepted.
@@ -279,6 +284,7 @@ func (c *Coordinator) propose(w *work, r *round) bool {
 	}
 	return c.ask(w, r, c.everybody(r), func(a *ask) {
 		a.Ballot, a.Next, a.Item, a.Fetched, a.Accessed = p.Ballot, p.Ballot.Heir(), r.item, r.fetched, r.accessed
+		a.Reserved = r.mayUseReserve()
 	})
 }
 
@@ -303,6 +309,9 @@ func (c *Coordinator) polled(w *work, r *round) bool {
 	r.poll = nil
 	switch p.Phase {
 	case register.Confirming:
+		if r.readsFull {
+			return c.finishFullRead(w, r, q)
+		}
 		if q.chosen() && p.Tally.Yes.Has(r.self) && p.Tally.Best == r.call.Found.Record.Ballot && !r.unreplicated(q) {
 			return c.finishRound(w, r)
 		}
@@ -329,6 +338,9 @@ func (c *Coordinator) polled(w *work, r *round) bool {
 	}
 	p.Hopeless(q.asked, !q.route.Write.Never(p.Tally.No))
 	r.remember()
+	if q.full != 0 && !q.stale && p.Tally.Seen <= p.Ballot {
+		return c.restartFull(w, r, q)
+	}
 	return c.restart(w, r, q)
 }
 
@@ -363,6 +375,10 @@ func (c *Coordinator) promised(w *work, r *round, q *poll) bool {
 	absent := q.tally.Best == 0 && r.route.Read.Enough(p.Tally.Yes)
 	if !c.apply(w, r, &best.Found) && !p.Doubt() && (absent || r.route.Chosen(q.tally.Epoch, q.holding())) && !r.unreplicated(q) {
 		return c.finishRound(w, r)
+	}
+	if !p.Doubt() && c.needsFullReplica(r) && r.grows(&best.Found.Record) {
+		c.disown(r)
+		return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
 	if !p.Doubt() && c.unheld(r) {
 		q.hold, q.err = r.hold, ErrAway
@@ -498,6 +514,11 @@ func (c *Coordinator) refused(w *work, r *round, res unkai.Result) bool {
 	if changes == 1 && r.serving.next == nil || changes == 0 {
 		return c.fail(w, r, res)
 	}
+	return c.split(w, r)
+}
+
+// split gives each task of a round its own round.
+func (c *Coordinator) split(w *work, r *round) bool {
 	r.limit = 1
 	c.requeue(r, r.serving)
 	return c.finishRound(w, r)

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/replica"
+	"unkai/internal/store"
 )
 
 // poll asks the members of a route one thing, and tells its leader once: when
@@ -39,7 +40,8 @@ type poll struct {
 	over       bool // decided: the tally stands still
 	left       bool // the leader needs it no more
 	err        error
-	stale      bool // somebody is in another epoch
+	full       quorum.Mask // have refused for lack of space
+	stale      bool        // somebody is in another epoch
 }
 
 // ask is the question to one member.
@@ -167,6 +169,9 @@ func (q *poll) count(a *ask) {
 	default:
 		t.Fail(i)
 		q.note(a.Err)
+		if errors.Is(a.Err, store.ErrFull) {
+			q.full = q.full.With(i)
+		}
 	}
 }
 
@@ -267,7 +272,7 @@ func (q *poll) recycle() {
 		clear(q.asks)
 	}
 	q.work, q.round, q.task, q.route = nil, nil, nil, nil
-	q.items, q.away = 0, false
+	q.items, q.away, q.full = 0, false, 0
 	q.hold, q.tally, q.asked, q.late, q.want, q.over, q.left, q.err, q.stale = 0, register.Tally{}, 0, 0, 0, false, false, nil, false
 	q.c.polls.Put(q)
 }

@@ -42,6 +42,10 @@ type round struct {
 	traces   int
 	tried    []answers // of the proposer's attempts
 	parts    parts
+	// See full.go.
+	stores    bool // the tasks have produced a new value, not a tombstone
+	reserve   bool // full replicas have refused once
+	readsFull bool // the poll asks only the full replicas
 	// What the tasks have made of the key, to be accepted.
 	item     unkai.Item
 	fetched  bool

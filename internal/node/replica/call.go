@@ -55,6 +55,9 @@ type Call struct {
 	Fetched  bool
 	Accessed uint32
 
+	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
+	Reserved bool
+
 	// Of an Install: the epoch under which the record was accepted.
 	Under unkai.Epoch
 
@@ -86,6 +89,7 @@ type Call struct {
 // keeps no key or value of others; Buf stays.
 func (c *Call) Forget() {
 	c.Key, c.Item, c.Found, c.Err, c.write, c.Trace, c.Known = nil, unkai.Item{}, store.Found{}, nil, store.Write{}, false, nil
+	c.Reserved = false
 }
 
 // Answered is told, from any goroutine, that a call has its answer. It must not

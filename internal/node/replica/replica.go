@@ -240,7 +240,7 @@ func (r *Local) write(c *Call, l *lock, f *store.Found, rec store.Record, fetche
 	c.stage.Store(stageStarted)
 	c.write = store.Write{
 		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, Expect: f.Record.Ballot, Promised: f.Record.Promise,
-		Fetched: fetched, Accessed: accessed, Record: rec, Done: (*acceptance)(c), Heal: restore,
+		Fetched: fetched, Accessed: accessed, Record: rec, Done: (*acceptance)(c), Heal: restore, Reserved: c.Reserved,
 		Relaxed: c.Known != nil && c.Known.Make == nil && c.Known.Relaxed,
 	}
 	r.engine.Write(&c.write)

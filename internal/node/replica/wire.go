@@ -53,6 +53,7 @@ const (
 	markFull // the error is that the store is full
 	// markTrace: the lineage is wanted, or there. The first release asks for none, and gives none.
 	markTrace
+	markReserved // see Call.Reserved; earlier releases ignore it
 )
 
 const (
@@ -68,6 +69,9 @@ func appendQuestion(dst []byte, a asked, c *Call) []byte {
 	}
 	if a == askRead && c.Trace {
 		marks |= markTrace
+	}
+	if c.Reserved && (a == askPrepare || a == askAccept) {
+		marks |= markReserved
 	}
 	if a == askAccept { // of another call these are left over from an earlier use
 		access = c.Accessed
@@ -146,6 +150,7 @@ func readQuestion(b []byte, c *Call) (asked, error) {
 	c.Hash = r.U64()
 	marks := r.U8()
 	c.NoValue, c.Fetched = a != askAccept && marks&markNoValue != 0, a == askAccept && marks&markFetched != 0
+	c.Reserved = (a == askPrepare || a == askAccept) && marks&markReserved != 0
 	access := r.U32()
 	c.Key, c.Accessed = r.Key(), 0
 	var ballot, next unkai.Ballot

@@ -16,7 +16,7 @@ func calls() []*Call {
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), Access: 5},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true, Trace: true},
-		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, Next: 9},
+		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, Next: 9, Reserved: true},
 		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, Next: 9, Fetched: true, Accessed: 12,
 			Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}},
 	}
@@ -30,7 +30,7 @@ func TestQuestionsComeThrough(t *testing.T) {
 			}
 			sent := want
 			if a == askPrepare {
-				sent = &Call{Epoch: want.Epoch, Bucket: want.Bucket, Hash: want.Hash, Key: want.Key, Ballot: want.Ballot}
+				sent = &Call{Epoch: want.Epoch, Bucket: want.Bucket, Hash: want.Hash, Key: want.Key, Ballot: want.Ballot, Reserved: want.Reserved}
 			}
 			got := new(Call)
 			b := appendQuestion(nil, a, sent)

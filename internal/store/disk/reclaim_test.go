@@ -56,3 +56,37 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 		})
 	}
 }
+
+// Reserved writes work on a disk that others have filled, and leave most of the ballast to deletes.
+func TestReservedWritesOnAFullDisk(t *testing.T) {
+	d := newSmallDisk(vfs.NewMem(), 64<<20)
+	e := mustOpen(t, on(d))
+	defer mustClose(t, e)
+	done := newWaiter()
+	write := func(key string, expect unkai.Ballot, r store.Record, reserved bool) error {
+		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), Expect: expect, Promised: expect, Record: r, Reserved: reserved, Done: done})
+		return done.wait()
+	}
+	item := benchRecord(1, noise(1000))
+	if err := write("k", 0, item, false); err != nil {
+		t.Fatal(err)
+	}
+	d.left(0)
+	promised := item
+	promised.Promise = 2
+	eventually(t, func() error {
+		if e.space.look(); !e.space.tight.Load() || e.space.spare.Load() > 2<<20 {
+			return errors.New("the store has not noticed the full disk")
+		}
+		return nil
+	})
+	if err := write("k", 1, promised, false); !errors.Is(err, store.ErrFull) {
+		t.Errorf("a promise without the reserve: %v", err)
+	}
+	if err := errors.Join(write("k", 1, promised, true), write("new", 0, item, true)); err != nil {
+		t.Error(err)
+	}
+	if err := write("large", 0, benchRecord(1, noise(3<<20)), true); !errors.Is(err, store.ErrFull) {
+		t.Errorf("a value larger than a quarter of the ballast: %v", err)
+	}
+}

@@ -1,0 +1,146 @@
+package coordinator_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/check"
+	"unkai/internal/store"
+)
+
+func (e *engine) setFull(full, reserve bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.full, e.reserve = full, reserve
+}
+
+// withFullCluster runs a test in which the key has the value "old" on all three replicas.
+func withFullCluster(t *testing.T, test func(t *testing.T, c *cluster, key string)) {
+	for seed := range uint64(4) {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, seed, 0)
+			c.prompt = true
+			key := c.ownKey()
+			c.expect(t, 0, set(key, "old"), "ok")
+			test(t, c, key)
+		})
+	}
+}
+
+// expect runs an operation at a node and waits until all its messages have arrived.
+func (c *cluster) expect(t *testing.T, node int, op unkai.Op, want string) {
+	t.Helper()
+	if got := short(do(c.nodes[node], op)[0]); got != want {
+		t.Errorf("operation %d at node %d: %s, want %s", op.Kind, node, got, want)
+	}
+	time.Sleep(time.Second)
+}
+
+func (c *cluster) expectReadAndDelete(t *testing.T, key, want string) {
+	t.Helper()
+	c.expect(t, 0, get(key), want)
+	c.expect(t, 1, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}, "ok")
+	c.expect(t, 0, get(key), "miss")
+}
+
+func TestFullQuorumRejectsWritesEarly(t *testing.T) {
+	for _, value := range []string{"a longer value", "new"} {
+		for _, full := range [][]int{{1, 2}, {0, 1}} {
+			withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+				for _, i := range full {
+					c.engines[i].setFull(true, true)
+					c.reportedFull[i].Store(true)
+				}
+				c.now.Add(1000)
+				if res := do(c.nodes[0], set(key, value))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+					t.Errorf("set: %s", short(res))
+				}
+				c.expectReadAndDelete(t, key, "ok old")
+			})
+		}
+	}
+}
+
+func TestFullQuorumFinishesAnInDoubtWrite(t *testing.T) {
+	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+		c.engines[1].setFull(true, true)
+		c.engines[2].setFull(true, true)
+		c.expect(t, 0, set(key, "new"), "ok")
+		c.expectReadAndDelete(t, key, "ok new")
+	})
+}
+
+func TestFullQuorumWithoutReserveServesReads(t *testing.T) {
+	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+		c.engines[1].setFull(true, false)
+		c.engines[2].setFull(true, false)
+		if res := do(c.nodes[0], set(key, "new"))[0]; res.Status != unkai.InDoubt {
+			t.Errorf("set: %s", short(res))
+		}
+		for range 3 {
+			c.expect(t, 0, get(key), "ok old")
+		}
+	})
+}
+
+// The disks filled one after the other, so no two replicas hold the same version.
+func TestFullQuorumWithThreeVersionsServesReads(t *testing.T) {
+	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+		c.engines[2].setFull(true, false)
+		c.expect(t, 0, set(key, "acknowledged"), "ok")
+		c.engines[1].setFull(true, false)
+		if res := do(c.nodes[0], set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
+			t.Errorf("set: %s", short(res))
+		}
+		time.Sleep(time.Second)
+		c.engines[1].setFull(true, true)
+		c.engines[2].setFull(true, true)
+		got := short(do(c.nodes[0], get(key))[0])
+		if got != "ok acknowledged" && got != "ok in doubt" {
+			t.Errorf("get: %s", got)
+		}
+		time.Sleep(time.Second)
+		c.expectReadAndDelete(t, key, got)
+	})
+}
+
+func TestOneFullReplicaKeepsItsReserve(t *testing.T) {
+	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+		c.engines[0].setFull(true, true)
+		c.reportedFull[0].Store(true)
+		c.now.Add(1000)
+		c.expect(t, 0, set(key, "a longer value"), "ok")
+		c.expect(t, 0, get(key), "ok a longer value")
+		if got := c.engines[0].records[key].Item.Value; string(got) != "old" {
+			t.Errorf("the full replica holds %q", got)
+		}
+	})
+}
+
+func TestFullDisksAreLinearizable(t *testing.T) {
+	for i := range uint64(4) {
+		s := first() + i
+		t.Run(fmt.Sprint(s), func(t *testing.T) {
+			var history check.History
+			synctest.Test(t, func(t *testing.T) {
+				r := rand.New(rand.NewPCG(s, 9))
+				stir(t, s, &history, func(c *cluster) {
+					c.now.Add(100)
+					for i, e := range c.engines {
+						full := r.IntN(3) == 0
+						e.setFull(full, r.IntN(2) == 0)
+						c.reportedFull[i].Store(full && r.IntN(2) == 0)
+					}
+				})
+			})
+			if v := history.Judge(10 * time.Minute); !v.OK {
+				t.Errorf("%d operations are not linearizable (undecided: %v)", history.Len(), v.Undecided)
+			}
+		})
+	}
+}
