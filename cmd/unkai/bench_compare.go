@@ -110,7 +110,7 @@ func (f *compareFlags) comparison(log io.Writer) (*bench.Comparison, error) {
 		}
 	}
 	if f.profile != "" {
-		if err := os.MkdirAll(f.profile, 0o755); err != nil {
+		if err := os.MkdirAll(f.profile, 0o700); err != nil {
 			return nil, fmt.Errorf("directory for profiles: %w", err)
 		}
 	}

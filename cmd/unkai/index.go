@@ -203,6 +203,10 @@ func describeIndexes(all *api.Indexes) string {
 		}
 		t.row(prefix, printable(x.Field), built)
 		waits = append(waits, x.Waits...)
+		if x.Unreadable > 0 {
+			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
+				"  queries miss values that are not JSON or are nested too deeply", prefix, printable(x.Field), x.Unreadable))
+		}
 	}
 	text := t.String()
 	slices.Sort(waits)

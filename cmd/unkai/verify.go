@@ -169,7 +169,7 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 }
 
 func draw(r verify.Report, path string) error {
-	f, err := os.Create(path)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("the answers are not linearizable, and the report about that cannot be written: %w", err)
 	}

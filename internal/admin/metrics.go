@@ -86,6 +86,7 @@ var metrics = []metric{
 	counter("store_cache_hits", "Reads answered without the disk.", func(s *Snapshot) int64 { return s.Store.CacheHits }),
 	counter("store_cache_misses", "Reads that asked the disk.", func(s *Snapshot) int64 { return s.Store.CacheMiss }),
 	gauge("store_cache_bytes", "Bytes that the cache of records takes.", func(s *Snapshot) int64 { return s.Store.CacheBytes }),
+	counter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *Snapshot) int64 { return s.UnreadableValues }),
 
 	counter("operations_shared", "Operations served by the round of another one on the same key.", func(s *Snapshot) int64 { return s.Rounds.Shared }),
 	counter("operations_timeout", "Operations that got no answer in time.", func(s *Snapshot) int64 { return s.Rounds.Timeouts }),

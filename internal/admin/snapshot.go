@@ -51,6 +51,8 @@ type Snapshot struct {
 	Deciding    api.Deciding
 	Repair      Repair
 	Copying     Copying
+	// UnreadableValues counts the values that a secondary index could not read.
+	UnreadableValues int64
 }
 
 // node is the id as text, empty before it is known.

@@ -15,6 +15,9 @@ type Index struct {
 	Built float64 `json:"built"`
 	// Left is in how many seconds the last node will have built it, about; 0: nobody knows.
 	Left float64 `json:"left_seconds,omitempty"`
+	// Unreadable counts the values that the index could not read: they are not JSON, or are nested
+	// too deeply. Each replica counts a value when it stores or indexes it, since the node started.
+	Unreadable int64 `json:"unreadable_values,omitempty"`
 	// Waits says why nodes do not go on.
 	Waits []string `json:"waits,omitempty"`
 }

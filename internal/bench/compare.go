@@ -188,7 +188,7 @@ func fetch(ctx context.Context, url, path string) (err error) {
 	if reply.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", url, reply.Status)
 	}
-	f, err := os.Create(path)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

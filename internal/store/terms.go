@@ -28,6 +28,9 @@ type Terms struct {
 	// Of appends the terms of a record to dst. It is pure and quick, and keeps nothing. Of an
 	// index it always gives the same: what else a record is to be found by is another index.
 	Of func(dst []Term, e Entry) []Term
+	// OfNew returns the same as Of and may count the value. Engines call it for a value that they
+	// store or index for the first time. nil: Of.
+	OfNew func(dst []Term, e Entry) []Term
 	// Outdated hears of a key whose record may have had terms that the one lacks which is about to take
 	// its place, or is purged with them, or was refused after they were entered. It is quick, too: others wait
 	// for a lock.
@@ -35,6 +38,14 @@ type Terms struct {
 	// Unentered reports whether an earlier release may have stored a record without the terms that Of
 	// gives. nil: none has.
 	Unentered func(r Record) bool
+}
+
+// Append appends the terms of a record, with OfNew if its value is new to the index.
+func (t *Terms) Append(dst []Term, e Entry, isNew bool) []Term {
+	if isNew && t.OfNew != nil {
+		return t.OfNew(dst, e)
+	}
+	return t.Of(dst, e)
 }
 
 // Entered reports whether the terms of a stored record certainly have their entries.

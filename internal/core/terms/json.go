@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// maxDepth is how many objects and lists may be in each other. What is deeper is no JSON here.
-const maxDepth = 1000
+// MaxDepth is how deeply objects and arrays may be nested. An index cannot read a deeper value.
+const MaxDepth = 1000
 
 // span is where a scalar stands in a text.
 type span struct{ from, to int }
@@ -87,7 +87,7 @@ func (s *scanner) next(c byte) bool {
 
 // value reads one. If it is wanted, the rest of the path begins in it.
 func (s *scanner) value(rest Path, wanted bool, depth int) (ok bool) {
-	if s.at == len(s.b) || depth > maxDepth {
+	if s.at == len(s.b) || depth > MaxDepth {
 		return false
 	}
 	from := s.at

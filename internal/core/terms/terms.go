@@ -90,6 +90,14 @@ func (p Path) Append(dst []Value, kept []byte) []Value {
 	return dst
 }
 
+// IsReadable reports whether an index can read a value: it was stored with terms, or it is JSON
+// that is nested at most MaxDepth deep.
+func IsReadable(kept []byte) bool {
+	given, json := Cut(kept)
+	s := scan(json, 0)
+	return len(given) > 0 || s.find(nil)
+}
+
 // mayBegin reports whether JSON that begins so may have something at the end of the path.
 func (p Path) mayBegin(c byte) bool {
 	return c == '{' || c == '[' || len(p) == 0 && (c == '"' || c == '-' || c-'0' <= 9 || c == 't' || c == 'f')

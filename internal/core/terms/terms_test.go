@@ -438,7 +438,7 @@ func FuzzAppend(f *testing.F) {
 		f.Add([]byte(s), "a.b")
 	}
 	f.Fuzz(func(t *testing.T, value []byte, field string) {
-		if s := (scanner{b: value}); s.find(nil) != json.Valid(value) && bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) < maxDepth {
+		if s := (scanner{b: value}); s.find(nil) != json.Valid(value) && bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) < MaxDepth {
 			t.Errorf("%q is JSON: %v", value, !json.Valid(value))
 		}
 		if p, err := ParsePath(field); err == nil {

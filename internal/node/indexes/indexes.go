@@ -53,6 +53,8 @@ type Keeper struct {
 	throttle exchange.Throttle
 	hurt     atomic.Bool // entries were damaged
 
+	unreadable atomic.Int64
+
 	mu    sync.Mutex
 	kept  []kept        // by ascending number
 	ready set           // the same
@@ -129,7 +131,7 @@ func (k *Keeper) Close() error {
 
 // set has the engine note the terms of some indexes.
 func (k *Keeper) set(some []kept) {
-	if k.ready = ready(some); len(k.ready) == 0 {
+	if k.ready = k.ready.prepare(some); len(k.ready) == 0 {
 		k.Engine.SetTerms(nil)
 		return
 	}
@@ -137,13 +139,21 @@ func (k *Keeper) set(some []kept) {
 		k.touched = new(touched)
 	}
 	all, touched := k.ready, k.touched
+	of := func(dst []store.Term, e store.Entry) []store.Term {
+		if !all.has(e.Key) {
+			return dst
+		}
+		touched.prepare(e.Hash)
+		return all.terms(dst, e)
+	}
 	k.Engine.SetTerms(&store.Terms{
-		Of: func(dst []store.Term, e store.Entry) []store.Term {
-			if !all.has(e.Key) {
-				return dst
+		Of: of,
+		OfNew: func(dst []store.Term, e store.Entry) []store.Term {
+			out := of(dst, e)
+			if all.has(e.Key) && all.countUnreadable(&e, out[len(dst):]) {
+				k.unreadable.Add(1)
 			}
-			touched.prepare(e.Hash)
-			return all.terms(dst, e)
+			return out
 		},
 		Outdated: func(hash uint64, key []byte) {
 			if all.has(key) {
@@ -354,7 +364,12 @@ type Progress struct {
 	Done   float64 `json:"done"` // from 0 to 1
 	// Left is in how many seconds it will be built, about; 0: nobody knows.
 	Left float64 `json:"left"`
+	// Unreadable counts the values that the index could not read since this node started.
+	Unreadable int64 `json:"unreadable,omitempty"`
 }
+
+// Unreadable returns how many values under an index this node could not read since it started.
+func (k *Keeper) Unreadable() int64 { return k.unreadable.Load() }
 
 // Report says how far this node is.
 func (k *Keeper) Report() Report {
@@ -365,6 +380,7 @@ func (k *Keeper) Report() Report {
 	for _, x := range k.kept {
 		out.Indexes = append(out.Indexes, Progress{
 			Number: x.Number, Done: float64(x.Built) / float64(top.Buckets), Left: k.each.Seconds() * float64(top.Buckets-x.Built),
+			Unreadable: k.ready.unreadable(x.Number).Load(),
 		})
 	}
 	return out

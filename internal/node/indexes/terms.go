@@ -2,6 +2,8 @@ package indexes
 
 import (
 	"bytes"
+	"slices"
+	"sync/atomic"
 
 	"unkai/internal/core/terms"
 	"unkai/internal/node/replica"
@@ -13,18 +15,49 @@ type index struct {
 	number uint32
 	prefix []byte
 	path   terms.Path
+	// unreadable counts the values that this index could not read.
+	unreadable *atomic.Int64
 }
 
 // set is all that are kept.
 type set []index
 
-func ready(all []kept) (out set) {
+// prepare returns the set for some indexes. It keeps the counters of those that s has too.
+func (s set) prepare(all []kept) (out set) {
 	for _, x := range all {
 		if path, err := terms.ParsePath(x.Field); err == nil { // else it is of a later release
-			out = append(out, index{x.Number, x.Prefix, path})
+			out = append(out, index{x.Number, x.Prefix, path, s.unreadable(x.Number)})
 		}
 	}
 	return out
+}
+
+// unreadable returns the counter of an index, or a new one.
+func (s set) unreadable(number uint32) *atomic.Int64 {
+	for i := range s {
+		if s[i].number == number {
+			return s[i].unreadable
+		}
+	}
+	return new(atomic.Int64)
+}
+
+// countUnreadable counts a new value that the indexes of its key cannot read. found are its terms.
+func (s set) countUnreadable(e *store.Entry, found []store.Term) bool {
+	if e.Record.Kind() != store.KindItem {
+		return false
+	}
+	// A term proves that the value, or a sibling, was parsed. So most values are parsed only once.
+	parsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value != terms.Many })
+	if parsed || terms.IsReadable(e.Record.Item.Value) {
+		return false
+	}
+	for i := range s {
+		if bytes.HasPrefix(e.Key, s[i].prefix) {
+			s[i].unreadable.Add(1)
+		}
+	}
+	return true
 }
 
 // terms appends those of a record. That of an always writable key has the terms of all values that

@@ -85,6 +85,7 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 				of = r.Indexes[at]
 			}
 			to.Built += of.Done
+			to.Unreadable += of.Unreadable
 			to.Left = max(to.Left, of.Left)
 			if of.Done < 1 && r.Why != "" {
 				to.Waits = append(to.Waits, fmt.Sprintf("node %v: %s", top.Nodes[i].ID, r.Why))

@@ -71,6 +71,7 @@ func (s *Status) Snapshot() admin.Snapshot {
 	if top.HasRegimes() {
 		out.Namespaces, out.Always = jobs.DescribeNamespaces(top, out.Survival, p.Counter.Report().Figures), p.always()
 	}
+	out.UnreadableValues = p.Indexes.Unreadable()
 	c := p.Coordinator.Stats()
 	out.Rounds = admin.Rounds{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	reads, writes := p.Pacer.Recent()

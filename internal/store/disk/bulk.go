@@ -248,7 +248,7 @@ func (k *bulk) encode() *run {
 		x.record = uint32(len(r.data))
 		r.data = store.AppendRecord(r.data, t.Key, &t.Record)
 		x.end = uint32(len(r.data))
-		r.found.add(t.Hash, t.Key, &t.Record)
+		r.found.add(t.Hash, t.Key, &t.Record, true)
 		r.grows = r.grows || t.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}

@@ -20,12 +20,12 @@ type found struct {
 }
 
 // add appends the terms of a record to those of others.
-func (f *found) add(hash uint64, key []byte, r *store.Record) {
+func (f *found) add(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if f.by == nil {
 		return
 	}
 	var room [4]store.Term
-	for _, t := range f.by.Of(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}) {
+	for _, t := range f.by.Append(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}, isNew) {
 		f.entries = append(f.entries, t.Entry(hash))
 	}
 }
@@ -39,7 +39,7 @@ func (f *found) without(w *store.Write, old state) {
 	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MostCompared {
 		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // else that memory was damaged
 			was := found{by: f.by}
-			was.add(w.Hash, w.Key, &r)
+			was.add(w.Hash, w.Key, &r, false)
 			f.entries, outdated = store.Added(f.entries, was.entries, f.by.Entered(&r))
 		}
 	}
@@ -108,7 +108,7 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 			damaged = bad
 			continue
 		}
-		if f.add(t.Hash, t.Key, &t.Record); len(f.entries) >= termsAtOnce {
+		if f.add(t.Hash, t.Key, &t.Record, true); len(f.entries) >= termsAtOnce {
 			if err = flush(); err != nil {
 				break
 			}

@@ -69,7 +69,7 @@ func (e *Engine) apply(w *store.Write, c change) error {
 	}
 	terms := found{by: e.terms.Load()}
 	if c == replace {
-		terms.add(w.Hash, w.Key, &w.Record)
+		terms.add(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.Expect)
 	}
 	mixed := mix(w.Bucket, w.Hash)
 	now := uint32(e.cfg.Now() / 1000)

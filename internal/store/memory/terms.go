@@ -72,10 +72,10 @@ type found struct {
 }
 
 // termsOf gives the terms of a record, for as long as f is used.
-func (e *Engine) termsOf(f *found, hash uint64, key []byte, r *store.Record) {
+func (e *Engine) termsOf(f *found, hash uint64, key []byte, r *store.Record, isNew bool) {
 	f.list = f.list[:0]
 	if f.by = e.terms.Load(); f.by != nil {
-		f.list = f.by.Of(f.list, store.Entry{Hash: hash, Key: key, Record: *r})
+		f.list = f.by.Append(f.list, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
 	}
 }
 
@@ -306,7 +306,7 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 		}
 		_, s, _ := e.locate(b, t.Hash)
 		for err = errTerms; err == errTerms; { //nolint:errorlint // it is ours
-			e.termsOf(f, t.Hash, t.Key, &t.Record)
+			e.termsOf(f, t.Hash, t.Key, &t.Record, true)
 			s.mu.Lock()
 			err = e.enter(s, f, t.Hash, toGrow)
 			s.mu.Unlock()

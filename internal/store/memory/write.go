@@ -27,7 +27,7 @@ func (e *Engine) write(w *store.Write) error {
 	f := founds.Get().(*found)
 	defer founds.Put(f)
 	for {
-		e.termsOf(f, w.Hash, w.Key, &w.Record)
+		e.termsOf(f, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.Expect)
 		err := e.writeFound(w, f)
 		if err == errFull && len(f.list) > 0 { //nolint:errorlint // it is ours
 			f.by.Outdated(w.Hash, w.Key) // they may have been entered

@@ -1,0 +1,41 @@
+package indexes_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"unkai/internal/core/terms"
+)
+
+func TestUnreadableValuesAreCounted(t *testing.T) {
+	nested := func(depth, padding int) string {
+		return `{"user":"joe","x":` + strings.Repeat("[", depth-1) + "1" + strings.Repeat("]", depth-1) + strings.Repeat(" ", padding) + "}"
+	}
+	o := begin(t)
+	o.Accept(t, o.Nodes[0], "before", nested(terms.MaxDepth+1, 0), 1<<20)
+	o.index(add)
+	o.build()
+	want := int64(1)
+	for i, c := range []struct {
+		value      string
+		unreadable int64
+	}{
+		{nested(terms.MaxDepth, 0), 0},
+		{nested(terms.MaxDepth, 300_000), 0},
+		{`{"other":1}`, 0},
+		{string(terms.AppendGiven(nil, []byte("city=Paris"))) + "not JSON", 0},
+		{nested(terms.MaxDepth+1, 0), 1},
+		{nested(terms.MaxDepth+1, 300_000), 1},
+		{`{"user":"joe"`, 1},
+		{`a:1:{s:4:"user";s:3:"joe";}`, 1},
+	} {
+		key := fmt.Sprint("k", i)
+		o.Accept(t, o.Nodes[0], key, c.value, 1<<20)
+		o.Accept(t, o.Nodes[0], key, `{"user":"ann"}`, 1<<30) // does not count the old value again
+		want += c.unreadable
+		if total, index := o.keeper.Unreadable(), o.keeper.Report().Indexes[0].Unreadable; total != want || index != want {
+			t.Fatalf("after value %d: %d in total and %d for the index, want %d", i, total, index, want)
+		}
+	}
+}
