@@ -13,7 +13,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A topology is sent and kept in one of two forms (docs/decisions/0023):
+// A topology is sent and kept in one of two forms (docs/decisions/topology.md):
 //
 //	whole   1, sum of it, head, a set for each bucket
 //	delta   2, epoch and sum of its base, sum of the result, head, number of buckets

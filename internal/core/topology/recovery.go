@@ -183,7 +183,7 @@ type Renewal struct {
 
 // Renew is the topology in which buckets have the same replicas in a new epoch: what was
 // begun under the one before, and relies on what was forgotten, is refused from then on
-// (docs/decisions/0019). A bucket on its way to a joining set is sent back, as by Cancel, and
+// (docs/decisions/recovery.md). A bucket on its way to a joining set is sent back, as by Cancel, and
 // goes again when the others have arrived: if too many of those who hold it have forgotten
 // something it would never arrive. Whoever can, should wait for that (Spares): all that was
 // brought of it is forgotten. Buckets that have had a new epoch since, or are leaving a

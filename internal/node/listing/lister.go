@@ -1,5 +1,5 @@
 // Package listing lists the keys of the whole cluster, each once, while they are written and
-// moved: from enough replicas of each bucket to miss nothing; see docs/decisions/0036.
+// moved: from enough replicas of each bucket to miss nothing; see docs/decisions/listing-and-indexes.md.
 package listing
 
 import (

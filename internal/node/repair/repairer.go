@@ -19,7 +19,7 @@ import (
 // Repairer makes replicas equal. Each node goes round the buckets of which it is the
 // first present replica that is alive, compares the roots of many at a time with all
 // the others, and where they differ descends, finds out who lacks what, and has it
-// installed there; see docs/decisions/0016. Set the fields, then Run.
+// installed there; see docs/decisions/repair.md. Set the fields, then Run.
 type Repairer struct {
 	*exchange.Client
 	Now func() int64 // milliseconds since 1970

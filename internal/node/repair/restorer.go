@@ -13,7 +13,7 @@ import (
 // Restorer has damaged records of this node replaced by what the other replicas hold. It
 // asks the managers for a new epoch of their buckets, so that nobody relies any more on
 // what this replica has forgotten, and then has a round at each of the keys; see
-// docs/decisions/0019. Set the fields, then Run.
+// docs/decisions/recovery.md. Set the fields, then Run.
 type Restorer struct {
 	Self     unkai.NodeID
 	Topology func() *topology.Topology

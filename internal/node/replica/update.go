@@ -13,7 +13,7 @@ import (
 )
 
 // Known is what a call has beside its key when that is always writable. Such keys have no
-// promises: whatever two nodes know of one can be merged; see docs/decisions/0025.
+// promises: whatever two nodes know of one can be merged; see docs/decisions/always-writable-keys.md.
 type Known struct {
 	// Record is what the caller brings to a Merge, and what stands after an Update. It may
 	// alias the call's Buf.

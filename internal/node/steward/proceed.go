@@ -11,7 +11,7 @@ import (
 
 const (
 	// turnPart is which part of all buckets is on its way to joining sets at once while
-	// there are clients: what they ask of those costs more (docs/decisions/0017), but
+	// there are clients: what they ask of those costs more (docs/decisions/jobs.md), but
 	// each turn is a change of the topology.
 	turnPart = 16
 	// turnLeast is how many buckets are in any case.
@@ -22,7 +22,7 @@ const (
 	turnSoon = 2 * time.Second
 	// turnEach is, for each bucket that there is, how much time there is from one change to
 	// the next in any case. It is ten times and more what a change takes a node
-	// (docs/decisions/0023).
+	// (docs/decisions/topology.md).
 	turnEach = 3 * time.Microsecond
 	// turnHear is for how long a job waits to be told by all nodes whether they have clients.
 	turnHear = 500 * time.Millisecond

@@ -19,7 +19,7 @@ import (
 
 // Mover sees, for every bucket on its way of which this node is a present
 // replica, that what this node holds of each key, or something after it, is held
-// durably by enough of the joining set; see docs/decisions/0015. When
+// durably by enough of the joining set; see docs/decisions/bucket-migration.md. When
 // enough present replicas have (topology.Copied), the bucket can be switched.
 // Set the fields, then Run.
 type Mover struct {
