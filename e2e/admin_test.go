@@ -25,6 +25,7 @@ func (p *process) fetch(t *testing.T, path string) (int, string) {
 }
 
 func TestHTTP(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		connect(t, p).want(t, "set k 0 0 1\r\nx\r\nget k\r\n", "STORED\nVALUE k 0 1\nx\nEND")
@@ -50,6 +51,7 @@ func TestHTTP(t *testing.T) {
 
 // The figures that monitoring asks memcached for are there, and count.
 func TestStats(t *testing.T) {
+	t.Parallel()
 	onEveryServer(t, func(t *testing.T, p *process) {
 		w := connect(t, p)
 		w.ask(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\nx\r\nget a\r\nget none\r\nincr a 1\r\nincr none 1\r\ndecr a 1\r\ndelete b\r\ndelete none\r\ntouch a 0\r\ncas a 0 0 1 1\r\nx\r\n")
@@ -98,6 +100,7 @@ func TestStats(t *testing.T) {
 
 // The limit for values can be moved.
 func TestMaxValue(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		for _, limit := range []int{100_000, 4 << 20} {
 			p := newServe(t, store, "--max-value", fmt.Sprint(limit)).start(t)

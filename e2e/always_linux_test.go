@@ -51,6 +51,7 @@ for number in range(int(sys.argv[2])):
 // sides; when the network is whole again nothing is lost, nothing deleted is back, and all
 // nodes say the same. The cart is the one of the manual.
 func TestBothSidesOfACut(t *testing.T) {
+	t.Parallel()
 	const keys, counts = 10, 500
 	cart := carts(t)
 	fill := func(m *member, article string) {

@@ -50,6 +50,7 @@ const (
 
 // incr from many connections loses nothing and repeats nothing.
 func TestIncrementsAreExact(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		w := connect(t, p)
@@ -86,6 +87,7 @@ func TestIncrementsAreExact(t *testing.T) {
 
 // A loop of gets and cas on one key from many connections counts exactly.
 func TestCASLoopIsExact(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		w := connect(t, p)
@@ -123,6 +125,7 @@ func TestCASLoopIsExact(t *testing.T) {
 // Without anybody else on the key, cas never answers EXISTS, however busy the
 // server is.
 func TestCASIsNeverFalse(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		together(t, p, crowd, func(i int, w *wire) error {
@@ -145,6 +148,7 @@ func TestCASIsNeverFalse(t *testing.T) {
 // Of many adds one wins, of many deletes one, of many vivifying mg one, again
 // and again.
 func TestOneWins(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		for _, race := range []struct{ name, prepare, request, win, lose string }{
@@ -195,6 +199,7 @@ func TestOneWins(t *testing.T) {
 // Commands of all kinds on one key are one sequence: every token that was
 // appended or prepended is there once, whatever happened between.
 func TestMixedCommandsAreAtomic(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		w := connect(t, p)

@@ -177,6 +177,7 @@ func firstDifference(a, b []string) int {
 
 // Generated requests with every opcode get the same replies from memcached, in the same order.
 func TestGeneratedBinary(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		theirs, ours := startMemcached(t), newServe(t, store, "--sync", "interval").start(t)
 		first := seed(t)
@@ -207,6 +208,7 @@ func TestGeneratedBinary(t *testing.T) {
 
 // Requests with wrong lengths, and what is none, end a connection after the same bytes.
 func TestOddBinary(t *testing.T) {
+	t.Parallel()
 	theirs := startMemcached(t)
 	ours := newServe(t, "memory").start(t)
 	ask := func(p *process, request []byte) string {

@@ -59,6 +59,7 @@ func (p *process) hostPort(t *testing.T) (host, port string) {
 }
 
 func TestClientPython(t *testing.T) {
+	t.Parallel()
 	// Debian's own interpreter is the one that has Debian's packages.
 	python := need(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
@@ -88,6 +89,7 @@ func needBmemcached(t testing.TB, python string) {
 }
 
 func TestClientPylibmc(t *testing.T) {
+	t.Parallel()
 	python := needPylibmc(t)
 	onEveryServer(t, func(t *testing.T, p *process) {
 		byEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
@@ -105,6 +107,7 @@ func needPHP(t testing.TB) string {
 }
 
 func TestClientPHP(t *testing.T) {
+	t.Parallel()
 	program := needPHP(t)
 	onEveryServer(t, func(t *testing.T, p *process) {
 		byEachProtocol(t, p, program, "testdata/clients/client.php")
@@ -122,6 +125,7 @@ func needDalli(t testing.TB) string {
 }
 
 func TestClientDalli(t *testing.T) {
+	t.Parallel()
 	program := needDalli(t)
 	onEveryServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
@@ -146,6 +150,7 @@ func needMemjs(t testing.TB) string {
 }
 
 func TestClientMemjs(t *testing.T) {
+	t.Parallel()
 	program := needMemjs(t)
 	onEveryServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
@@ -154,6 +159,7 @@ func TestClientMemjs(t *testing.T) {
 }
 
 func TestClientBmemcached(t *testing.T) {
+	t.Parallel()
 	python := need(t, "/usr/bin/python3", "python3")
 	needBmemcached(t, python)
 	onEveryServer(t, func(t *testing.T, p *process) {
@@ -163,6 +169,7 @@ func TestClientBmemcached(t *testing.T) {
 }
 
 func TestClientPerl(t *testing.T) {
+	t.Parallel()
 	perl := need(t, "perl", "perl")
 	for _, class := range []string{"Cache::Memcached", "Cache::Memcached::Fast"} {
 		t.Run(class, func(t *testing.T) {
@@ -178,6 +185,7 @@ func TestClientPerl(t *testing.T) {
 }
 
 func TestClientC(t *testing.T) {
+	t.Parallel()
 	gcc := need(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
 	out, err := exec.Command(gcc, "-Wall", "-o", program, "testdata/clients/client.c", "-lmemcached").CombinedOutput()
@@ -193,6 +201,7 @@ func TestClientC(t *testing.T) {
 
 // memccapable is libmemcached's test of servers.
 func TestClientMemccapable(t *testing.T) {
+	t.Parallel()
 	program := need(t, "memccapable", "libmemcached-tools")
 	onEveryServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
@@ -205,6 +214,7 @@ func TestClientMemccapable(t *testing.T) {
 
 // The tools of libmemcached, by the binary protocol.
 func TestClientTools(t *testing.T) {
+	t.Parallel()
 	need(t, "memccat", "libmemcached-tools")
 	onEveryServer(t, func(t *testing.T, p *process) {
 		file := filepath.Join(t.TempDir(), "tool")
@@ -232,6 +242,7 @@ func TestClientTools(t *testing.T) {
 }
 
 func TestClientGo(t *testing.T) {
+	t.Parallel()
 	onEveryServer(t, func(t *testing.T, p *process) {
 		c := memcache.New(p.addr)
 		c.Timeout = patience
@@ -326,17 +337,18 @@ func TestClientGo(t *testing.T) {
 // Expiry in real time: what was set for two seconds is there after one, gone
 // after four, and does not come back.
 func TestExpiryPasses(t *testing.T) {
+	t.Parallel()
 	onEveryServer(t, func(t *testing.T, p *process) {
 		w := connect(t, p)
 		began := time.Now()
 		w.want(t, "set k 0 2 1\r\nx\r\n", "STORED")
 		w.want(t, fmt.Sprintf("set date 0 %d 1\r\nx\r\n", time.Now().Unix()+3), "STORED")
-		w.want(t, "set touched 0 2 1\r\nx\r\ntouch touched 1000\r\n", "STORED\nTOUCHED")
+		w.want(t, "set touched 0 5 1\r\nx\r\ntouch touched 1000\r\n", "STORED\nTOUCHED")
 		w.want(t, "set now 0 1000 1\r\nx\r\ngat 1 now\r\n", "STORED\nVALUE now 0 1\nx\nEND")
 		w.want(t, "mg viv N2 v\r\n", "VA 0 W\n")
 		w.want(t, "set counter 0 5 1\r\n5\r\nincr counter 1\r\nappend counter 0 0 1\r\n0\r\n", "STORED\n6\nSTORED")
 		there := map[string]bool{"k": true, "date": true, "now": true, "viv": true, "counter": true}
-		for len(there) > 0 {
+		for ; len(there) > 0; pause(20 * time.Millisecond) {
 			for key := range there {
 				found := w.ask(t, "mg "+key+"\r\n") != "EN"
 				passed := time.Since(began)

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/testenv"
 	"unkai/internal/verify"
 )
 
@@ -212,18 +213,19 @@ func TestClusterUnderFaults(t *testing.T) {
 	c := &cluster{t: t}
 	c.grow(3)
 	c.fill(100)
-	c.judged(12*time.Second, c.endpoints(), func() {
-		pause(2 * time.Second)
+	step := testenv.ByTier(time.Second, 2*time.Second)
+	c.judged(6*step, c.endpoints(), func() {
+		pause(step)
 		c.members[1].kill(t)
-		pause(2 * time.Second)
+		pause(step)
 		c.run(1, "")
-		pause(2 * time.Second)
+		pause(step)
 		c.members[2].signal(t, syscall.SIGSTOP)
-		pause(2 * time.Second)
+		pause(2 * time.Second) // long enough for the others to declare it dead
 		c.members[2].signal(t, syscall.SIGCONT)
 	})
 	c.settled(3)
-	c.judged(8*time.Second, c.endpoints(), func() {
+	c.judged(testenv.ByTier(0, 8*time.Second), c.endpoints(), func() {
 		pause(time.Second)
 		c.grow(4)
 	})
@@ -233,6 +235,7 @@ func TestClusterUnderFaults(t *testing.T) {
 // From a second after a node was killed on, nothing fails that is asked of the
 // others.
 func TestNothingFailsLongAfterAKill(t *testing.T) {
+	long(t)
 	c := &cluster{t: t, hurried: true}
 	c.grow(3)
 	c.members[0].kill(t)

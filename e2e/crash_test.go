@@ -80,6 +80,7 @@ func TestKill(t *testing.T) {
 // SIGTERM and SIGINT under load: what is accepted is finished, nothing is cut,
 // the exit code is 0, and every write is there.
 func TestStopUnderLoad(t *testing.T) {
+	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
 			onEveryStore(t, func(t *testing.T, store string) {
@@ -108,6 +109,7 @@ func TestStopUnderLoad(t *testing.T) {
 
 // Idle connections do not hold up a stop.
 func TestStopIdle(t *testing.T) {
+	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
 			onEveryStore(t, func(t *testing.T, store string) {
@@ -130,6 +132,7 @@ func TestStopIdle(t *testing.T) {
 
 // A restart in good order keeps everything, uniques included.
 func TestRestart(t *testing.T) {
+	t.Parallel()
 	s := newServe(t, "disk")
 	p := s.start(t)
 	w := connect(t, p)
@@ -156,6 +159,7 @@ func TestRestart(t *testing.T) {
 
 // flush_all outlives a crash: what it removed does not come back.
 func TestFlushIsDurable(t *testing.T) {
+	t.Parallel()
 	s := newServe(t, "disk")
 	p := s.start(t)
 	w := connect(t, p)

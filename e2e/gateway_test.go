@@ -26,6 +26,7 @@ func (c *cluster) gateway(join string, args ...string) *member {
 // Clients of a gateway do not notice that nodes stop, start, join and leave; when one is
 // killed, what was under way there may be in doubt, and nothing else.
 func TestAGatewayHidesWhatNodesDo(t *testing.T) {
+	timed(t)
 	c := &cluster{t: t}
 	c.grow(3)
 	g := c.gateway(c.members[1].peer)
@@ -35,7 +36,7 @@ func TestAGatewayHidesWhatNodesDo(t *testing.T) {
 	// a machine that stands still has nodes take each other for dead.
 	hidden := func(name string, doubts int64, disturb func()) {
 		if r := c.judged(0, at, disturb); r.NotApplied > 0 || r.InDoubt > doubts {
-			t.Errorf("%s: %+v, the last: %v", name, r.Counts, r.Failure)
+			missedDeadline(t, "%s: %+v, the last: %v", name, r.Counts, r.Failure)
 		}
 	}
 	hidden("a node is stopped and started", 12, func() {
@@ -59,6 +60,7 @@ func TestAGatewayHidesWhatNodesDo(t *testing.T) {
 
 // A gateway needs the key that is made for it, and a prefix parts applications.
 func TestAGatewayHasAKeyAndAPrefix(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	secret, key := filepath.Join(dir, "peer.key"), filepath.Join(dir, "gateway.key")
 	if err := os.WriteFile(secret, []byte("a secret of sixteen bytes or more\n"), 0o600); err != nil {

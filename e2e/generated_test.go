@@ -485,6 +485,7 @@ func generatedCommands() int {
 }
 
 func TestGenerated(t *testing.T) {
+	t.Parallel()
 	for _, run := range []struct {
 		name, store string
 		options     []string
@@ -507,6 +508,7 @@ func TestGenerated(t *testing.T) {
 
 // memcached agrees with itself: the comparison raises no false alarm.
 func TestGeneratedAgreesWithItself(t *testing.T) {
+	t.Parallel()
 	theirs, ours := startMemcached(t), startMemcached(t)
 	// Uniques differ from the start.
 	connect(t, ours).want(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
@@ -517,6 +519,7 @@ func TestGeneratedAgreesWithItself(t *testing.T) {
 
 // A memcached without uniques is found out, by a few commands.
 func TestGeneratedFindsADifference(t *testing.T) {
+	t.Parallel()
 	theirs, ours := startMemcached(t), startMemcached(t, "-C")
 	d := &duel{theirs: speaker{process: theirs}, ours: speaker{process: ours}}
 	commands := generator{random(seed(t), 0)}.sequence(sequenceLength)

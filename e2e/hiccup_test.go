@@ -2,21 +2,18 @@ package e2e
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
-// A machine that is busy with something else stands still now and then, and all that runs
-// on it. That is told from a cluster that stands still by what should take no time: hearts
-// beat in this process, and how late they are is the machine's doing.
+// A busy machine stalls every process on it. These helpers subtract such stalls from the
+// latencies that tests observe.
 
 const (
-	tooLate = 50 * time.Millisecond // a beat later than this is a standstill
-	felt    = 3 * time.Second       // what the machine did is felt for a while: nodes have missed each other
+	felt = 3 * time.Second // what the machine did is felt for a while: nodes have missed each other
 
 	// unnoticed is how long the machine may stand still without nodes taking each other for dead.
 	unnoticed = 300 * time.Millisecond
@@ -28,94 +25,10 @@ const (
 	longest  = 15 * time.Second
 )
 
-// span is a time in which the machine stood still.
-type span struct{ from, until time.Time }
+var stalls *testenv.Stalls
 
-// heart keeps when it beat too late.
-type heart struct {
-	every time.Duration
-
-	mu     sync.Mutex
-	last   time.Time // zero: it does not beat yet
-	pauses []span    // in order
-}
-
-// The machine's hearts: one needs a processor only, the other the disk too.
-var (
-	processor = &heart{every: 20 * time.Millisecond}
-	disk      = &heart{every: 200 * time.Millisecond}
-)
-
-// watchMachine lets the hearts beat for as long as the process lasts.
-func watchMachine(dir string) error {
-	f, err := os.Create(filepath.Join(dir, "heart"))
-	if err != nil {
-		return err
-	}
-	go processor.run(func() {})
-	go disk.run(func() {
-		_, _ = f.WriteAt([]byte{1}, 0) // where it fails it took no time, which is what counts
-		_ = f.Sync()
-	})
-	return nil
-}
-
-func (h *heart) run(do func()) {
-	for {
-		h.beat(time.Now())
-		pause(h.every)
-		do()
-	}
-}
-
-func (h *heart) beat(now time.Time) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.pauses = append(h.pauses, h.missing(now)...)
-	h.last = now
-}
-
-// missing is the pause that lasts just now, if one does.
-func (h *heart) missing(now time.Time) []span {
-	if due := h.last.Add(h.every); !h.last.IsZero() && now.Sub(due) > tooLate {
-		return []span{{due, now}}
-	}
-	return nil
-}
-
-// until are all pauses to this day.
-func (h *heart) until(now time.Time) []span {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return append(slices.Clone(h.pauses), h.missing(now)...)
-}
-
-// stood is how long the machine stood still between two moments, by its hearts.
-func stood(from, until time.Time, hearts ...*heart) (sum time.Duration) {
-	var all []span
-	for _, h := range hearts {
-		all = append(all, h.until(until)...)
-	}
-	slices.SortFunc(all, func(a, b span) int { return a.from.Compare(b.from) })
-	for _, s := range all {
-		if s.from.Before(from) {
-			s.from = from
-		}
-		if s.until.After(until) {
-			s.until = until
-		}
-		if s.until.After(s.from) {
-			sum += s.until.Sub(s.from)
-			from = s.until // what two hearts missed counts once
-		}
-	}
-	return sum
-}
-
-// excused is how much of a time the machine explains.
-func excused(from, until time.Time) time.Duration {
-	return stood(from.Add(-felt), until, processor, disk)
-}
+// excused returns how much of an interval is explained by stalls of the machine.
+func excused(from, until time.Time) time.Duration { return stalls.Between(from.Add(-felt), until) }
 
 // hiccups is what one test has found amiss that the machine does not explain.
 type hiccups struct {
@@ -170,36 +83,19 @@ func soon(t testing.TB, what string, try func() error) {
 		took, excuse := now.Sub(begun), excused(begun, now)
 		if err == nil {
 			if err := h.note(again, took, excuse); err != nil {
-				t.Fatalf("after waiting until %s: %v", what, err)
+				missedDeadline(t, "after waiting until %s: %v", what, err)
 			}
 			return
 		}
-		if took-excuse > longest {
+		if took-excuse > testenv.ByTier(patience, longest) {
 			t.Fatalf("waiting until %s, for %v (the machine stood still for %v of it): %v", what, took.Round(time.Millisecond), excuse.Round(time.Millisecond), err)
 		}
 		pause(10 * time.Millisecond)
 	}
 }
 
-// Standstills of both hearts count once, those of before are felt, one that lasts counts,
-// and what the machine explains is no hiccup.
-func TestStandstillsAreTold(t *testing.T) {
-	t0 := time.Now()
-	at := func(ms int) time.Time { return t0.Add(time.Duration(ms) * time.Millisecond) }
-	a, b := &heart{every: 20 * time.Millisecond}, &heart{every: 200 * time.Millisecond}
-	for _, ms := range []int{0, 20, 60, 80, 1100, 1120} { // 1 s from 100 on
-		a.beat(at(ms))
-	}
-	for _, ms := range []int{0, 200, 1400} { // 1 s from 400 on
-		b.beat(at(ms))
-	}
-	for _, c := range []struct{ from, until, want int }{
-		{0, 1130, 1030}, {0, 1500, 1400}, {500, 1000, 500}, {1200, 1300, 100}, {0, 100, 0},
-	} {
-		if got := stood(at(c.from), at(c.until), a, b); got != time.Duration(c.want)*time.Millisecond {
-			t.Errorf("from %d to %d it stood still for %v, want %d ms", c.from, c.until, got, c.want)
-		}
-	}
+// Retries and delays are limited, except for those that stalls of the machine explain.
+func TestHiccupsAreLimited(t *testing.T) {
 	var h hiccups
 	for range oftenest {
 		if err := h.note(true, 10*time.Millisecond, 0); err != nil {

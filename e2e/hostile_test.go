@@ -80,6 +80,7 @@ func unmoved(t *testing.T, p *process) {
 
 // Requests that end in the middle, wherever that is.
 func TestHalfRequests(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		b := standBy(t, p)
@@ -101,6 +102,7 @@ func TestHalfRequests(t *testing.T) {
 
 // Bytes that mean nothing, and bytes that nearly mean something.
 func TestGarbage(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		b := standBy(t, p)
@@ -133,6 +135,7 @@ func TestGarbage(t *testing.T) {
 
 // A length is only a claim: memory is for bytes that have come.
 func TestClaimedLengths(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		b := standBy(t, p)
@@ -155,6 +158,7 @@ func TestClaimedLengths(t *testing.T) {
 
 // A line without an end is given up at some length.
 func TestEndlessLines(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		b := standBy(t, p)
@@ -187,6 +191,7 @@ func TestEndlessLines(t *testing.T) {
 // Clients that ask for much and read nothing hold up nobody else, and what
 // waits for them is bounded.
 func TestSlowReaders(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		w := connect(t, p)
@@ -229,6 +234,7 @@ func TestSlowReaders(t *testing.T) {
 // Connections beyond the limit are turned away, and there is room again when
 // others leave.
 func TestTooManyConnections(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		const limit = 50
 		p := newServe(t, store, "--max-connections", fmt.Sprint(limit)).start(t)
@@ -268,6 +274,7 @@ func TestTooManyConnections(t *testing.T) {
 
 // Many come and go at once, without a word or with one.
 func TestConnectionChurn(t *testing.T) {
+	t.Parallel()
 	p := newServe(t, "memory").start(t)
 	b := standBy(t, p)
 	errs := make(chan error, 16)
@@ -308,6 +315,7 @@ func TestConnectionChurn(t *testing.T) {
 
 // quit closes after everything before it was answered.
 func TestQuitAnswersFirst(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		w := connect(t, p)

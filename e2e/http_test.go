@@ -9,6 +9,7 @@ import (
 
 // The commands of the manual do what it says, at a node and at a gateway.
 func TestKeysWithCurl(t *testing.T) {
+	t.Parallel()
 	need(t, "curl", "curl")
 	manual, err := os.ReadFile("../docs/HTTP.md")
 	if err != nil {

@@ -81,6 +81,7 @@ func (c *cluster) writers(at []string) (more func(n int64), stop func() []string
 // Nodes are stopped one after the other, as for an upgrade, while clients write at the others:
 // nothing fails, and nothing is in doubt.
 func TestStopsAreNotNoticedElsewhere(t *testing.T) {
+	long(t)
 	c := &cluster{t: t}
 	c.grow(4)
 	// While the machine stands still nodes may take each other for dead: then it is tried again.

@@ -10,6 +10,7 @@ import (
 
 // Prometheus' exporter for memcached finds in a node's stats what it needs.
 func TestExporter(t *testing.T) {
+	t.Parallel()
 	program := need(t, "memcached_exporter", "none; .ci/run tools installs it")
 	onEveryServer(t, func(t *testing.T, p *process) {
 		connect(t, p).want(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")

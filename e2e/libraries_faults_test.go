@@ -199,6 +199,7 @@ func fillMemory(t *testing.T, p *process) {
 // One of two nodes waits for the cluster that it is to join. It would have answered by now,
 // if it answered clients at all before it serves.
 func TestLibrariesWithANodeThatStarts(t *testing.T) {
+	long(t)
 	a := newServe(t, "memory").start(t)
 	b := newServe(t, "memory", "--request-timeout", "100ms", "--join", freeAddr(t)).launch(t)
 	eventually(t, "it says how it is", func() error {

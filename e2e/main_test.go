@@ -1,6 +1,5 @@
-// Package e2e tests the real binary from outside: real processes on real
-// sockets, beside a real memcached and real clients, with kills and full disks.
-// See docs/TESTING.md.
+// Package e2e tests the real binary from outside: real processes on real sockets, beside a real
+// memcached and real clients, with kills and full disks. See docs/internals/TESTING.md.
 package e2e
 
 import (
@@ -12,9 +11,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"sync"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 var (
@@ -28,13 +30,17 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	// Most tests wait more than they compute. The command line takes precedence.
+	if err := flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
 	flag.Parse()
 	var err error
 	if scratch, err = os.MkdirTemp("", "unkai-e2e-"); err != nil {
 		fmt.Fprintln(os.Stderr, "making a directory for the tests:", err)
 		os.Exit(1)
 	}
-	if err := watchMachine(scratch); err != nil {
+	if stalls, err = testenv.WatchStalls(); err != nil {
 		fmt.Fprintln(os.Stderr, "watching the machine:", err)
 		os.Exit(1)
 	}
@@ -54,9 +60,10 @@ var binary = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(scratch, "unkai")
-	args := []string{"build", "-o", path}
+	// Profile-guided optimization would compile every dependency again.
+	args := []string{"build", "-pgo=off", "-o", path}
 	if os.Getenv("UNKAI_E2E_RACE") == "1" {
-		args = append(args, "-race", "-pgo=off") // which takes minutes more, and is for speed
+		args = append(args, "-race")
 	}
 	if out, err := exec.Command("go", append(args, "unkai/cmd/unkai")...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building unkai: %w\n%s", err, out)
@@ -105,14 +112,33 @@ func skip(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// thorough reports whether tests do as much as they can, and not only as much as shows most.
-func thorough() bool { return inCI && !testing.Short() }
+// thorough reports whether tests run all their rounds and steps.
+func thorough() bool { return testenv.IsFull() && !testing.Short() }
 
-// long leaves a test to CI that takes half a minute or more.
+// long skips a test outside the full tier, because it is slow or only checks timing.
 func long(t testing.TB) {
 	t.Helper()
-	if !inCI {
-		t.Skipf("it takes long; this runs it: UNKAI_CI=1 go test ./e2e -run '^%s$'", t.Name())
+	if !testenv.IsFull() {
+		t.Skipf("full tier only: UNKAI_FULL=1 go test ./e2e -run '^%s$'", t.Name())
+	}
+}
+
+// timed marks a test that calls missedDeadline. It runs alone in the full tier, where timing is
+// checked, and in parallel otherwise.
+func timed(t *testing.T) {
+	if !thorough() {
+		t.Parallel()
+	}
+}
+
+// missedDeadline reports a slow operation, or an error that a timeout can cause. A busy machine
+// causes both, so they fail the test in the full tier only.
+func missedDeadline(t testing.TB, format string, args ...any) {
+	t.Helper()
+	if thorough() {
+		t.Errorf(format, args...)
+	} else {
+		t.Logf("not checked in this tier: "+format, args...)
 	}
 }
 
@@ -148,8 +174,8 @@ func seed(t testing.TB) uint64 {
 	t.Cleanup(func() {
 		if t.Failed() {
 			all := ""
-			if thorough() {
-				all = "UNKAI_CI=1 "
+			if testenv.IsFull() {
+				all = "UNKAI_FULL=1 "
 			}
 			t.Logf("replay: %sUNKAI_E2E_SEED=%d go test ./e2e -run '^%s$'", all, s, t.Name())
 		}

@@ -12,6 +12,7 @@ import (
 
 // Three hosts with the same file begin one cluster.
 func TestOneFileForAllNodes(t *testing.T) {
+	t.Parallel()
 	n := newNetwork(t, 3)
 	var join []string
 	for i := range 3 {

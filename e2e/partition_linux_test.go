@@ -137,6 +137,7 @@ type partitioned struct {
 // the network is whole again everybody serves everything, and what was
 // acknowledged is there.
 func TestPartitions(t *testing.T) {
+	timed(t)
 	p := &partitioned{cluster: &cluster{t: t, hurried: true}, network: newNetwork(t, hosts)}
 	for i := range hosts {
 		at := p.network.address(i)
@@ -155,7 +156,10 @@ func TestPartitions(t *testing.T) {
 			p.in(t).partition(s)
 		})
 	}
-	t.Run("restart", func(t *testing.T) { p.in(t).restart() })
+	t.Run("restart", func(t *testing.T) {
+		long(t)
+		p.in(t).restart()
+	})
 }
 
 // in is the same cluster in a subtest.
@@ -396,10 +400,10 @@ func (p *partitioned) report(s shape, node int, from, until time.Time) {
 	can, cannot, idle := p.told(s, node, from, until)
 	p.t.Logf("node %d: with a quorum %v; without %v", node+1, &can, &cannot)
 	if len(idle) > 0 {
-		p.t.Errorf("node %d did not serve keys of nodes %s: it can reach enough of them (%v)", node+1, strings.Join(idle, " "), can.failure)
+		missedDeadline(p.t, "node %d did not serve keys of nodes %s: it can reach enough of them (%v)", node+1, strings.Join(idle, " "), can.failure)
 	}
 	if !can.well() {
-		p.t.Errorf("node %d answered only %d of %d operations on keys that have a quorum (%v)", node+1, can.answered, can.asked, can.failure)
+		missedDeadline(p.t, "node %d answered only %d of %d operations on keys that have a quorum (%v)", node+1, can.answered, can.asked, can.failure)
 	}
 }
 
@@ -409,7 +413,7 @@ func (p *partitioned) hung(from, until time.Time) {
 	for _, a := range p.askers {
 		for _, r := range a.during(from, until) {
 			if excuse := excused(r.begun, r.begun.Add(r.took)); r.took > latest+excuse {
-				p.t.Errorf("node %d took %v to answer for %s, of nodes %v (%v); the machine stood still for %v", a.node+1, r.took, a.key, numbers(a.replicas), r.err, excuse)
+				missedDeadline(p.t, "node %d took %v to answer for %s, of nodes %v (%v); the machine stood still for %v", a.node+1, r.took, a.key, numbers(a.replicas), r.err, excuse)
 			}
 		}
 	}

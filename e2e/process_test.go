@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -206,7 +207,7 @@ func eventually(t testing.TB, what string, try func() error) {
 
 var (
 	portsMu    sync.Mutex
-	portsTaken = map[int]bool{11211: true, 11011: true, 11080: true}
+	portsTaken = map[int]bool{}
 )
 
 // freeAddr is a loopback address nobody listens on. It lies below the range
@@ -216,8 +217,11 @@ func freeAddr(t testing.TB) string {
 	t.Helper()
 	portsMu.Lock()
 	defer portsMu.Unlock()
+	// A process that another test forks now would hold the probing socket until its exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	for range 1000 {
-		port := 10000 + rand.IntN(22000)
+		port := 12000 + rand.IntN(20000) // above the default ports, which unkai dev uses
 		if portsTaken[port] {
 			continue
 		}

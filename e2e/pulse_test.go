@@ -39,7 +39,7 @@ func (s *standstill) judge(t testing.TB) {
 	defer s.mu.Unlock()
 	t.Logf("the longest operation took %v", s.longest.Round(time.Millisecond))
 	if s.longest > moves {
-		t.Errorf("%s stood still for %v, and not because the machine did", s.what, s.longest.Round(time.Millisecond))
+		missedDeadline(t, "%s stood still for %v, and not because the machine did", s.what, s.longest.Round(time.Millisecond))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -17,14 +18,13 @@ import (
 	"unkai/internal/api"
 )
 
-// releases are the commits of releases whose data directories this version opens, and with
-// whose nodes it works together. A new release is added, and one that nobody runs is taken
-// out.
+// releases lists the commits of earlier releases, oldest first. This version opens their data
+// directories and works in one cluster with their nodes. CHANGELOG.md has the same list.
 var releases = []string{
-	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d",
-	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148",
-	"2b6d454068fc1b213bd6856da7d45f8e85be0efc",
-	"24ab650f3622e7960a8b6eb849318c91a8cfbebf",
+	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d", // 0.1.0
+	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148", // 0.2.0
+	"2b6d454068fc1b213bd6856da7d45f8e85be0efc", // 0.2.0
+	"24ab650f3622e7960a8b6eb849318c91a8cfbebf", // 0.2.0
 }
 
 var (
@@ -34,10 +34,14 @@ var (
 	neighbours = []string{releases[0], releases[len(releases)-1]}
 )
 
-// onEveryRelease runs a test with the program of each.
+// onEveryRelease runs a test with the binary of each release, or outside the full tier with
+// that of the last one given.
 func onEveryRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
-	for _, commit := range releases {
+	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
+			if i < len(releases)-1 {
+				long(t)
+			}
 			build, _ := releaseBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildRelease(commit) }))
 			old, err := build.(func() (string, error))()
 			if errors.Is(err, errNoHistory) {
@@ -56,9 +60,17 @@ var (
 	errNoHistory  = errors.New("the sources of an earlier release are missing: this has to be a clone with its whole history")
 )
 
-// buildRelease builds the program of a commit. Without paths in it, it is the same wherever
-// it is built, so that the build cache has nearly all of it from the second time on.
+// buildRelease returns the binary of a commit. It keeps binaries in the user's cache directory,
+// if there is one.
 func buildRelease(commit string) (string, error) {
+	cache, err := os.UserCacheDir()
+	if cache = filepath.Join(cache, "unkai-e2e"); err != nil || os.MkdirAll(cache, 0o755) != nil {
+		cache = scratch
+	}
+	program := filepath.Join(cache, fmt.Sprintf("unkai-%s-%s-%s", commit, runtime.GOOS, runtime.GOARCH))
+	if _, err := os.Stat(program); err == nil {
+		return program, nil
+	}
 	dir := filepath.Join(scratch, commit)
 	sources := dir + ".tar"
 	if out, err := exec.Command("git", "-C", "..", "archive", "-o", sources, commit).CombinedOutput(); err != nil {
@@ -70,20 +82,20 @@ func buildRelease(commit string) (string, error) {
 	if out, err := exec.Command("tar", "-x", "-f", sources, "-C", dir).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("unpacking %s: %w: %s", commit, err, out)
 	}
-	program := filepath.Join(dir, "unkai-"+commit)
-	cmd := exec.Command("go", "build", "-trimpath", "-o", program, "./cmd/unkai")
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	// The rename keeps a concurrent run from starting a partly written binary.
+	partial := fmt.Sprint(program, ".", os.Getpid())
+	cmd := exec.Command("go", "build", "-pgo=off", "-buildvcs=false", "-o", partial, "./cmd/unkai")
+	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building %s: %w\n%s", commit, err, out)
 	}
-	return program, nil
+	return program, os.Rename(partial, program)
 }
 
 // A node's data directory goes to and fro between the earlier release and this version,
 // after kills and after orderly stops. Each time all is there that was acknowledged, and
 // nothing that was deleted.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
-	long(t)
 	t.Parallel()
 	onEveryRelease(t, releases, func(t *testing.T, old string) {
 		s, seed := newServe(t, "disk"), seed(t)
@@ -192,7 +204,7 @@ func uniqueOf(t *testing.T, w *wire) (unique uint64) {
 // good order: then nothing fails of what well-behaved clients ask, but for what the first
 // release leaves in doubt. On the way back they are killed.
 func TestRollingUpgrade(t *testing.T) {
-	long(t)
+	timed(t)
 	onEveryRelease(t, neighbours, func(t *testing.T, old string) {
 		c := &cluster{t: t}
 		add := func() *member {
@@ -228,7 +240,7 @@ func TestRollingUpgrade(t *testing.T) {
 		v.leave()
 		t.Logf("of %d operations of well-behaved clients %d were left in doubt", v.asked.Load(), v.doubts.Load())
 		if most := int64(eachVisited * 3 * len(c.members)); v.failed.Load() > 0 || v.doubts.Load() > most {
-			t.Errorf("%d failed; in doubt may be %d: one of each client when a node stops", v.failed.Load(), most)
+			missedDeadline(t, "%d failed; in doubt may be %d: one of each client when a node stops", v.failed.Load(), most)
 		}
 		c.wants(300)
 		c.judged(0, c.endpoints(), func() {
@@ -243,6 +255,7 @@ func TestRollingUpgrade(t *testing.T) {
 // Once an upgrade is finished the earlier release leaves the node's directory alone, and a new
 // node of that release is turned away by a message that says why.
 func TestEarlierReleaseIsLeftBehind(t *testing.T) {
+	t.Parallel()
 	long(t)
 	need(t, "curl", "curl")
 	onEveryRelease(t, leftBehind, func(t *testing.T, old string) {

@@ -37,6 +37,7 @@ func testAuthority(t *testing.T) (dir string) {
 
 // Libraries, curl, our own commands and a gateway talk to a node by TLS, and nobody without.
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	dir := testAuthority(t)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	ca, peer := at("ca.crt"), freeAddr(t)

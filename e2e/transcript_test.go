@@ -172,6 +172,7 @@ func TestTranscriptsAreMemcached(t *testing.T) {
 }
 
 func TestTranscripts(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		p := newServe(t, store).start(t)
 		compare(t, p, "testdata/*.txt")

@@ -30,6 +30,9 @@ func TestLibrariesSayWhoTheyAre(t *testing.T) {
 		{name: "bmemcached", start: pylibmc("bmemcached")},
 	} {
 		t.Run(l.name, func(t *testing.T) {
+			if l.name != "PHP" && l.name != "memjs" { // the others start slowly, or back off after an error
+				long(t)
+			}
 			for _, as := range []struct{ password, prefix, want string }{
 				{"word", "app:" + l.name + ":", "..."}, {"word", "other:", "EEE"}, {"wrong", "app:" + l.name + ":", "EEE"},
 			} {

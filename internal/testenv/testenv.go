@@ -2,8 +2,30 @@
 // stalls of the machine.
 package testenv
 
-import "os"
+import (
+	"flag"
+	"os"
+)
 
 // IsFull reports whether this is the full tier (UNKAI_FULL=1), which adds long tests, more
 // rounds and bounds on latency.
 func IsFull() bool { return os.Getenv("UNKAI_FULL") == "1" }
+
+// ByTier returns quick in the default tier and full in the full tier.
+func ByTier[T any](quick, full T) T {
+	if IsFull() {
+		return full
+	}
+	return quick
+}
+
+// FixRapidSeed makes the property tests of pgregory.net/rapid repeatable. A test package calls
+// it from init. RAPID_SEED and -rapid.seed take precedence.
+func FixRapidSeed() {
+	if os.Getenv("RAPID_SEED") != "" {
+		return
+	}
+	if err := flag.Set("rapid.seed", "1"); err != nil {
+		panic(err) // the package does not use rapid
+	}
+}

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/decree"
+	"unkai/internal/testenv"
 )
 
 // world is three managers and some proposers at one epoch; every interleaving of
@@ -130,7 +131,8 @@ func explore(t *testing.T, bug string, proposers, tries, losses int) *explorer {
 }
 
 func TestOneValueIsDecided(t *testing.T) {
-	for _, c := range []struct{ proposers, tries, losses int }{{2, 1, 1}, {2, 2, 0}, {3, 0, 0}} {
+	cases := []struct{ proposers, tries, losses int }{{2, 1, 1}, {2, 2, 0}, {3, 0, 0}}
+	for _, c := range testenv.ByTier(cases[:1], cases) {
 		x := explore(t, "", c.proposers, c.tries, c.losses)
 		t.Logf("%+v: %d states, decided %d times", c, len(x.seen), x.decided)
 		if x.bad != "" || x.decided == 0 {

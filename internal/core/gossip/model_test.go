@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 // model is a cluster in virtual time, whose network loses messages, and whose members may be slow.
@@ -306,6 +307,9 @@ func TestAllKnowOfThePaused(t *testing.T) {
 }
 
 func TestAThousand(t *testing.T) {
+	if !testenv.IsFull() {
+		t.Skip("full tier only: set UNKAI_FULL=1")
+	}
 	m := build(t, 3, 1000, 3, false)
 	m.pass(200, m.never(none))
 	dead := m.nodes[500]
@@ -325,7 +329,7 @@ func TestAThousand(t *testing.T) {
 
 // While nothing happens each member asks four others a second, however many there are.
 func TestSilenceIsCheap(t *testing.T) {
-	for _, n := range []int{20, 1000} {
+	for _, n := range []int{20, testenv.ByTier(200, 1000)} {
 		m := build(t, 4, n, 2, false)
 		m.pass(2000, nil)
 		m.sent, m.bytes = 0, 0
@@ -350,7 +354,8 @@ func TestNoFalseDeath(t *testing.T) {
 
 // A zone is cut off, and comes back: nobody is started again.
 func TestAZoneIsLostAndBack(t *testing.T) {
-	for _, n := range [][2]int{{60, 2}, {60, 3}, {256, 2}, {256, 3}} {
+	sizes := [][2]int{{60, 2}, {60, 3}, {256, 2}, {256, 3}}
+	for _, n := range testenv.ByTier(sizes[:2], sizes) {
 		members, zones := n[0], n[1]
 		m := build(t, 6, members, zones, false)
 		m.pass(2000, nil)
@@ -398,7 +403,7 @@ func TestASeedHasTheSameHistory(t *testing.T) {
 
 // Who is cut off from its watchers alone hears of that from others, and denies it in time.
 func TestWatchersAloneLoseANode(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range testenv.ByTier[uint64](2, 10) {
 		m := build(t, seed, 100, 3, false)
 		lost, watchers := m.nodes[5], map[*process]bool{}
 		m.pass(2000, nil)

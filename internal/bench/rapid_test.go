@@ -1,0 +1,5 @@
+package bench
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

@@ -1,0 +1,5 @@
+package access
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

@@ -1,0 +1,5 @@
+package command_test
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

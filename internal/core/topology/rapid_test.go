@@ -1,0 +1,5 @@
+package topology
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

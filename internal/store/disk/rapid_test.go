@@ -1,0 +1,5 @@
+package disk
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

@@ -1,0 +1,5 @@
+package memory
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }

@@ -1,0 +1,5 @@
+package store
+
+import "unkai/internal/testenv"
+
+func init() { testenv.FixRapidSeed() }
