@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// version is what is being built.
-const version = "0.2.0"
+// version is the only definition of the release number. Packages read it from the binary.
+const version = "0.3.0"
 
 // build says what this binary was made from. A binary made outside of a
 // checkout knows no commit.
