@@ -1,6 +1,6 @@
-# Alerts for Prometheus: name this file in rule_files. They expect that nodes are scraped by a job
-# whose name begins with "unkai", one for each cluster, and gateways by another one, such as
-# "unkai-gateway". What to do is in docs/MONITORING.md and docs/TROUBLESHOOTING.md.
+# Prometheus alerting rules. Add this file to rule_files.
+# Scrape each cluster's nodes with one job whose name starts with "unkai", and its gateways with a
+# separate job such as "unkai-gateway". See docs/MONITORING.md and docs/TROUBLESHOOTING.md.
 groups:
   - name: unkai
     rules:
@@ -9,32 +9,32 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: some keys cannot be written or read"
-          description: "Too few of their replicas answer. `unkai status` names the nodes to bring back."
+          summary: "{{ $labels.job }}: some keys are unavailable"
+          description: "Some buckets have no read or write quorum. `unkai status` lists the nodes to recover."
 
-      # Fewer than three nodes never survive a failure; three have three managers.
+      # A cluster of one or two nodes never tolerates a failure. The manager count excludes it.
       - alert: UnkaiNoNodeMayFail
         expr: min by (job) (unkai_survives_writes_nodes) == 0 and max by (job) (unkai_managers) >= 3
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: if one more node fails, some keys cannot be written"
-          description: "Restart none. `unkai status` says which node is away, and what is being done."
+          summary: "{{ $labels.job }}: the cluster tolerates 0 node failures"
+          description: "If another node fails, some keys cannot be written. Do not restart any node. `unkai status` shows which node is down."
 
       - alert: UnkaiNotServing
         expr: unkai_ready == 0 or up{job=~"unkai.*"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not serve"
-          description: "GET /readyz and the log say why."
+          summary: "{{ $labels.instance }} is not serving clients"
+          description: "The process is down or not ready. Check GET /readyz and the log."
 
       - alert: UnkaiFull
         expr: unkai_store_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is full: it refuses growth"
-          description: "Reads and deletes work. Attach nodes, or give it more room."
+          summary: "{{ $labels.instance }} is full and rejects writes that need more space"
+          description: "Reads and deletes still work. Add nodes, delete keys, or give the node more disk space or memory."
 
       - alert: UnkaiNearlyFull
         expr: unkai_store_used_bytes / (unkai_store_limit_bytes > 0) > 0.85
@@ -42,41 +42,41 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: "At 100 % it refuses growth. Attach nodes, or give it more room."
+          description: "At 100%, the node rejects writes that need more space. Add nodes, delete keys, or give it more disk space or memory."
 
       - alert: UnkaiDamaged
         expr: increase(unkai_store_damaged_records_total[1h]) > 0 or unkai_damaged_keys > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has found damaged records"
-          description: "Other replicas restore them. Look at its disk and its memory."
+          summary: "{{ $labels.instance }} has detected corrupt records"
+          description: "The node restores them from other replicas, if there are any. Check its disk and memory for hardware faults."
 
       - alert: UnkaiPanicked
         expr: increase(unkai_connections_panicked_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has closed connections by a mistake in the program"
-          description: "Please report it, with the lines of its log."
+          summary: "{{ $labels.instance }} closed client connections after a panic"
+          description: "This is a bug. Please report it with the stack trace from the log."
 
       - alert: UnkaiCertificateExpires
         expr: (unkai_tls_expires_seconds > 0) - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "Then clients and nodes accept it no longer. Put a new one in its place."
+          description: "Clients and nodes reject an expired certificate. Replace the file; it is reloaded automatically."
 
       - alert: UnkaiOperationsFail
         expr: rate(unkai_operations_failed_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps answering clients with errors"
-          description: "Its log says why."
+          summary: "{{ $labels.instance }} has been failing client operations for 10 minutes"
+          description: "Run `unkai slow` and check the log for the cause."
 
       - alert: UnkaiConnectionsRejected
         expr: rate(unkai_connections_rejected_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps turning clients away"
-          description: "All connections that it may have are open. Raise --max-connections, or look who keeps them."
+          summary: "{{ $labels.instance }} has been rejecting client connections for 10 minutes"
+          description: "The connection limit is reached. Raise --max-connections, or find the clients that hold connections open."

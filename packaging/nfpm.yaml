@@ -5,8 +5,8 @@ platform: linux
 version: ${VERSION}
 maintainer: Unkai developers <unkai@localhost>
 description: |
-  A replicated, durable key-value store that speaks memcached.
-  A node, the gateway for hosts with applications, and the commands for both.
+  A distributed, durable key-value store that speaks the memcached protocol.
+  Includes the storage node, the gateway and the administration commands.
 license: Apache-2.0
 section: database
 depends: []

@@ -18,10 +18,11 @@ const indexesPage = "/v1/indexes"
 func (o *outside) indexCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "index",
-		Short: "Choose by which fields of their values keys can be found",
-		Long: `Have keys be found by what a field of their JSON values holds: unkai find asks for them.
-Applications change nothing. What values hold that are no JSON they say in a header of the PUT.
-docs/FINDING.md says what can be asked, and what it costs.`,
+		Short: "Manage secondary indexes",
+		Long: "Manage secondary indexes. An index lets 'unkai find' query keys by a field of\n" +
+			"their JSON values, with no change to the applications that write them. For\n" +
+			"values that are not JSON, a client can supply index terms in a header of its\n" +
+			"HTTP PUT request.",
 		Example: "  unkai index add session: user\n  unkai index list",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -34,23 +35,24 @@ func (o *outside) addIndexCommand() *cobra.Command {
 	wait := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "add PREFIX FIELD",
-		Short: "Have keys that begin with a prefix be found by a field",
-		Long: `Have the keys that begin with a prefix be found by a field of their JSON values: user, or
-user.name for the name in user, or . for the value itself. '' stands for all keys.
-
-All nodes read the keys that they hold, once, and clients hardly notice; until then the
-index cannot be asked. unkai index list shows how far they are, unkai job throttle holds
-them back, and unkai index remove cancels it. --wait waits until it is done.
-
-The exit code is 3 when it cannot be now: before unkai upgrade finish, or because there is
-such an index.`,
+		Short: "Create an index on a field of the keys with a prefix",
+		Long: "Create an index on FIELD of the JSON values whose keys start with PREFIX. Write\n" +
+			"a nested field as user.name, and the whole value as a single dot. An empty\n" +
+			"prefix ('') selects all keys.\n\n" +
+			"Each node builds the index in the background by scanning its keys once. Queries\n" +
+			"on the index fail until it is built. Use 'unkai index list' to see the\n" +
+			"progress, 'unkai job throttle' to slow the build, and 'unkai index remove' to\n" +
+			"cancel it.\n\n" +
+			"The exit code is 3 if the index already exists, or if the cluster first needs\n" +
+			"'unkai upgrade finish'.",
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		wish := api.IndexWish{Do: "add", Prefix: args[0], Field: args[1]}
 		o.hintPrefix(wish.Prefix)
 		if strings.HasPrefix(wish.Field, "$.") || strings.Contains(wish.Field, "[") {
-			o.hint("a field is no JSONPath: $ and [ count as parts of a name. items.article is the article of every element of items")
+			o.hint("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
+				"article of every element of items")
 		}
 		all, body, err := o.changeIndexes(ctx, address, &wish)
 		if err == nil && wait {
@@ -61,15 +63,15 @@ such an index.`,
 		}
 		return o.printIndexes(all, body, asJSON)
 	})
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the index can be asked")
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the index is built")
 	return cmd
 }
 
 func (o *outside) listIndexesCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:     "list",
-		Short:   "Show the indexes, and how far they are built",
-		Long:    "Show the indexes, how far they are built, and what holds nodes up that do not go on.",
+		Short:   "List indexes and their build progress",
+		Long:    "List the indexes, their build progress, and the reason for any stalled build.",
 		Example: "  unkai index list\n  unkai index list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -86,14 +88,14 @@ func (o *outside) removeIndexCommand() *cobra.Command {
 	yes := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
-		Short: "Forget an index",
-		Long: `Forget an index, also one that is being built. The keys stay; nobody can ask for them by that
-field any more.`,
+		Short: "Drop an index",
+		Long: "Drop an index, or cancel its build. The keys are not affected, but you can no\n" +
+			"longer query them by that field.",
 		Example: "  unkai index remove session: user\n  unkai index remove session: user --yes",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		if !yes {
-			if err := o.confirm(fmt.Sprintf("Forget the index of %s for %s?", printable(args[1]), keysWith(args[0]))); err != nil {
+			if err := o.confirm(fmt.Sprintf("Drop the index on %s for %s?", printable(args[1]), keysWith(args[0]))); err != nil {
 				return err
 			}
 		}
@@ -103,7 +105,7 @@ field any more.`,
 		}
 		return o.printIndexes(all, body, asJSON)
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -111,7 +113,7 @@ func keysWith(prefix string) string {
 	if prefix == "" {
 		return "all keys"
 	}
-	return "the keys that begin with " + printable(prefix)
+	return "keys that start with " + printable(prefix)
 }
 
 func (o *outside) changeIndexes(ctx context.Context, address string, w *api.IndexWish) (*api.Indexes, []byte, error) {
@@ -137,7 +139,7 @@ func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexWi
 			return err
 		})
 		if ctx.Err() != nil {
-			return nil, nil, left("the nodes go on building the index")
+			return nil, nil, left("the index build continues in the background")
 		}
 		if err != nil && doors.silent() {
 			return nil, nil, err
@@ -151,7 +153,7 @@ func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexWi
 			}
 			switch {
 			case is == nil:
-				return nil, nil, conflict{errors.New("somebody has removed the index")}
+				return nil, nil, conflict{errors.New("the index was removed during the build")}
 			case is.Built >= 1:
 				return &all, body, nil
 			}
@@ -184,7 +186,7 @@ func (o *outside) printIndexes(all *api.Indexes, body []byte, asJSON bool) error
 
 func describeIndexes(all *api.Indexes) string {
 	if len(all.Indexes) == 0 {
-		return "there are no indexes\n"
+		return "no indexes\n"
 	}
 	t := newTable()
 	t.row("PREFIX", "FIELD", "BUILT")
@@ -214,7 +216,7 @@ func describeIndexes(all *api.Indexes) string {
 		text += why + "\n"
 	}
 	if len(all.Silent) > 0 {
-		text += "these nodes have not told how far they are: " + strings.Join(all.Silent, " ") + "\n"
+		text += "no progress reported by: " + strings.Join(all.Silent, " ") + "\n"
 	}
 	return text
 }

@@ -25,42 +25,40 @@ func (o *outside) verifyCommand() *cobra.Command {
 	report := "unkai-verify.html"
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Check that a running cluster keeps its promises",
-		Long: `Ask a running cluster for operations of all kinds, from many clients at once, and
-judge by all the answers whether each key behaved as one register: as if the
-operations had happened one after another, each at some moment between its request
-and its reply (linearizability). Break things meanwhile: kill nodes, pause them, cut
-the network.
-
-Operations that were refused, or whose outcome is not known, are no violation. The
-keys begin with unkai-verify- and a random number, and are deleted at the end.
-
-The exit status is 0 if there is an order that explains all answers. If there is
-none, a page that shows where the answers stop making sense is written (--report),
-and the exit status is 1.
-
-With --namespace PREFIX, or '' where all keys are, it checks always writable keys, by
-what is promised of those:
-clients fill carts at the addresses of --http, and count at those of --endpoints
-if you name some. When the time is over, let all nodes run and reach each other.
-Within 30 seconds they have to answer alike; nothing that was acknowledged may
-be missing unless somebody who had read it removed it, and nothing removed may be
-back. If not, it says what and where, and the exit status is 1.`,
-		Example: `  unkai verify
-  unkai verify --endpoints 10.0.0.1:11211,10.0.0.2:11211,10.0.0.3:11211 --duration 1m
-  unkai verify --namespace cart: --http 10.0.0.1:11080,10.0.0.2:11080`,
+		Short: "Test a running cluster's consistency guarantees",
+		Long: "Run a mix of operations from concurrent clients against a cluster, and check\n" +
+			"that the history is linearizable: each operation must appear to take effect at\n" +
+			"one instant between its request and its response. During the run, you can kill\n" +
+			"or pause nodes and partition the network.\n\n" +
+			"Rejected operations and operations with an unknown outcome are not violations.\n" +
+			"The test keys start with unkai-verify- and a random number, and are deleted at\n" +
+			"the end.\n\n" +
+			"The exit code is 0 if the history is linearizable. Otherwise it is 1, and the\n" +
+			"command writes an HTML report of the violation (--report).\n\n" +
+			"With --namespace PREFIX ('' for keys without a namespace), the command checks\n" +
+			"always-writable (eventually consistent) keys instead. Clients update shopping\n" +
+			"carts through the --http addresses, and increment counters through --endpoints\n" +
+			"if you set it. Restore all nodes and the network when the run ends. The check\n" +
+			"fails with exit code 1 unless:\n" +
+			"  - all nodes return the same values within 30 seconds,\n" +
+			"  - every acknowledged write is present, or was replaced by a client that had\n" +
+			"    read it, and\n" +
+			"  - no replaced or deleted value has reappeared.",
+		Example: "  unkai verify\n" +
+			"  unkai verify --endpoints 10.0.0.1:11211,10.0.0.2:11211 --duration 1m\n" +
+			"  unkai verify --namespace cart: --http 10.0.0.1:11080,10.0.0.2:11080",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "nodes to ask, by their addresses for clients")
-	f.StringVar(&namespace, "namespace", "", "check always writable keys that begin with this")
-	f.StringSliceVar(&cfg.HTTP, "http", []string{node.DefaultConfig().HTTP}, "with --namespace: nodes to ask, by their addresses\nfor administration")
-	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to ask")
-	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "clients, over all endpoints")
-	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "how long to wait for an answer")
-	f.Uint64Var(&cfg.Seed, "seed", 0, "what decides the operations; 0: a new one each time")
-	f.StringVar(&report, "report", report, "where to write the page about a violation")
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test")
+	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
+	f.StringSliceVar(&cfg.HTTP, "http", []string{node.DefaultConfig().HTTP}, "HTTP addresses of the nodes to test, with --namespace")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
+	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "total number of concurrent clients")
+	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
+	f.Uint64Var(&cfg.Seed, "seed", 0, "random seed for the operations; 0 picks a new seed")
+	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given, err := settle(f, o.env)
@@ -69,9 +67,9 @@ back. If not, it says what and where, and the exit status is 1.`,
 		}
 		switch {
 		case cfg.Duration <= 0 || cfg.Timeout <= 0:
-			return usageError{errors.New("duration, timeout: more than 0, please")}
+			return usageError{errors.New("--duration and --timeout must be greater than 0")}
 		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
-			return usageError{fmt.Errorf("clients: %d is not from 1 to %d", cfg.Clients, maxVerifyClients)}
+			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
 		}
 		if err := checkAddresses("endpoints", node.DefaultConfig().Listen, cfg.Endpoints...); err != nil {
 			return err
@@ -123,7 +121,7 @@ func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
 	if o.terminal && !asJSON {
 		cfg.Progress = func(c verify.Counts) {
-			o.complain("\r%d answered, %d not applied, %d in doubt ", c.Answered, c.NotApplied, c.InDoubt)
+			o.complain("\r%d completed, %d not applied, %d in doubt ", c.Answered, c.NotApplied, c.InDoubt)
 		}
 	}
 	return ctx, func() { cancel(); unheard() }
@@ -149,32 +147,32 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 	if asJSON {
 		b, err := json.MarshalIndent(out, "", "  ")
 		if err != nil {
-			return fmt.Errorf("write the result: %w", err)
+			return fmt.Errorf("encode the result: %w", err)
 		}
 		if err := o.print("%s\n", b); err != nil {
 			return err
 		}
-	} else if err := o.print("%d operations answered, %d not applied, %d in doubt (seed %d)\n", r.Answered, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
+	} else if err := o.print("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Answered, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
 		return err
 	}
 	switch {
 	case r.Verdict.OK && !asJSON:
-		return o.print("linearizable: one order of the operations explains every answer\n")
+		return o.print("linearizable: one order of the operations explains every response\n")
 	case r.Verdict.OK:
 		return nil
 	case r.Verdict.Undecided:
-		return errors.New("the judge ran out of time: ask with fewer --clients or for a shorter --duration")
+		return errors.New("the linearizability check timed out; use fewer --clients or a shorter --duration")
 	}
-	return fmt.Errorf("NOT linearizable: no order of the operations explains the answers; see %s. Always writable keys are checked with --namespace", report)
+	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace", report)
 }
 
 func draw(r verify.Report, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("the answers are not linearizable, and the report about that cannot be written: %w", err)
+		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 	}
 	if err := errors.Join(r.Verdict.Draw(f), f.Close()); err != nil {
-		return fmt.Errorf("the answers are not linearizable, and the report about that cannot be written: %w", err)
+		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 	}
 	return nil
 }

@@ -55,11 +55,11 @@ func TestSurvivalInWords(t *testing.T) {
 			"tolerates: 1 node failure with all buckets still available",
 			"FULL: 0000000000000004: writes of new data tolerate 0 node failures",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes",
-		}, []string{"NO QUORUM", "away"}},
+		}, []string{"NO QUORUM", "down"}},
 		{"two are full", nil, []unkai.NodeID{1, 2}, []string{
 			"tolerates: 1 node failure", "FULL: 0000000000000001, 0000000000000002: ", "of 64 buckets reject new data until space is freed",
 			"restart: safe",
-		}, []string{"NO QUORUM", "away"}},
+		}, []string{"NO QUORUM", "down"}},
 		{"one is away", []unkai.NodeID{4}, nil, []string{
 			"down: 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",

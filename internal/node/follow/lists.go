@@ -43,11 +43,11 @@ func (s *Server) find(_ unkai.NodeID, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	if len(q.List.Only) > unkai.MaxOnly || slices.ContainsFunc(q.List.Prefixes, func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
-		return answerOf(&found{Wrong: fmt.Sprintf("a key has %d bytes at most, and a list %d ranges", unkai.MaxKeyLen, unkai.MaxOnly)})
+		return answerOf(&found{Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges", unkai.MaxKeyLen, unkai.MaxOnly)})
 	}
 	lister := s.cfg.Lister()
 	if lister == nil {
-		return nil, errors.New("this node is starting or stopping; ask another")
+		return nil, errors.New("this node is starting or stopping; try another node")
 	}
 	ctx, cancel := context.WithTimeout(s.living, listFor)
 	defer cancel()
@@ -73,7 +73,7 @@ func (s *Server) find(_ unkai.NodeID, body []byte) ([]byte, error) {
 func answerOf(a *found) ([]byte, error) {
 	out := bytes.NewBuffer([]byte{listsVersion})
 	if err := gob.NewEncoder(out).Encode(a); err != nil {
-		return nil, fmt.Errorf("the list: %w", err)
+		return nil, fmt.Errorf("encode the listing: %w", err)
 	}
 	return out.Bytes(), nil
 }
@@ -118,7 +118,7 @@ func (f *Follower) list(ctx context.Context, q question) (a found, err error) {
 			continue
 		}
 		if len(reply) == 0 || reply[0] != listsVersion {
-			err = fmt.Errorf("node %v lists no keys for gateways: it is of an earlier release", id)
+			err = fmt.Errorf("node %v runs an earlier release that cannot list keys for gateways", id)
 			continue
 		}
 		if err = gob.NewDecoder(bytes.NewReader(reply[1:])).Decode(&a); err != nil {
@@ -132,7 +132,7 @@ func (f *Follower) list(ctx context.Context, q question) (a found, err error) {
 	return a, err
 }
 
-var errNobody = errors.New("no node of the cluster answers; try again")
+var errNobody = errors.New("no node of the cluster is reachable; try again")
 
 // wrong is what a node says of a question that nobody can answer.
 type wrong string

@@ -120,7 +120,7 @@ func (s *Server) Close() {
 func (s *Server) Serve(r *peer.Request) {
 	var q question
 	if err := json.Unmarshal(r.Body, &q); err != nil {
-		r.Refuse("not understood: " + err.Error())
+		r.Refuse("invalid request: " + err.Error())
 		return
 	}
 	if q.Flush != nil {
@@ -134,7 +134,7 @@ func (s *Server) Serve(r *peer.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.waiting) >= maxWaiting {
-		r.Refuse("too many follow this node; ask another")
+		r.Refuse("this node has too many topology subscribers; try another node")
 		return
 	}
 	if s.places == nil {
@@ -148,7 +148,7 @@ func (s *Server) flush(r *peer.Request, at int64) {
 	select {
 	case s.flushes <- struct{}{}:
 	default:
-		r.Refuse("too many flushes at once; ask again")
+		r.Refuse("too many concurrent flushes; try again")
 		return
 	}
 	go func() {

@@ -27,7 +27,7 @@ func (o *Operator) Indexes(ctx context.Context) (api.Indexes, error) {
 // ChangeIndexes implements api.Operator.
 func (o *Operator) ChangeIndexes(ctx context.Context, w api.IndexWish) (api.Indexes, error) {
 	if strings.ContainsRune(w.Prefix+w.Field, utf8.RuneError) {
-		return api.Indexes{}, fmt.Errorf("%w: the prefix and the field have to be UTF-8", api.ErrBadRequest)
+		return api.Indexes{}, fmt.Errorf("%w: the prefix and field must be valid UTF-8", api.ErrBadRequest)
 	}
 	var change func(t *topology.Topology, prefix []byte, field string) (topology.Topology, error)
 	switch w.Do {
@@ -36,7 +36,7 @@ func (o *Operator) ChangeIndexes(ctx context.Context, w api.IndexWish) (api.Inde
 	case "remove":
 		change = (*topology.Topology).RemoveIndex
 	default:
-		return api.Indexes{}, fmt.Errorf("%w: %q is neither add nor remove", api.ErrBadRequest, w.Do)
+		return api.Indexes{}, fmt.Errorf("%w: unknown action %q: must be add or remove", api.ErrBadRequest, w.Do)
 	}
 	top, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t, []byte(w.Prefix), w.Field)
@@ -96,7 +96,7 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 		to := &out.Indexes[k]
 		to.Prefix, to.Field, to.Built = string(top.Indexes[k].Prefix), top.Indexes[k].Field, to.Built/float64(max(told, 1))
 		if to.Built < 1 && top.Throttle > 0 {
-			to.Waits = append(to.Waits, "throttled: 'unkai job throttle 0' lifts that")
+			to.Waits = append(to.Waits, "the build is throttled; 'unkai job throttle 0' removes the limit")
 		}
 	}
 	return out

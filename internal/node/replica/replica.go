@@ -294,7 +294,7 @@ func (r *Local) WaitForInFlight() {
 }
 
 // errDropping: the bucket has come back before its last time here was forgotten.
-var errDropping = errors.New("the replica is about to forget what it held of the bucket before")
+var errDropping = errors.New("the replica is about to drop its old copy of the bucket")
 
 // Drop forgets everything of a bucket that this node does not hold any more. It
 // does nothing when the node holds it after all.
@@ -312,7 +312,7 @@ func (r *Local) Drop(b unkai.Bucket) error {
 	t := &r.trees[b]
 	if err := r.engine.Drop(b); err != nil {
 		t.forget()
-		return fmt.Errorf("forget bucket %d: %w", b, err)
+		return fmt.Errorf("drop bucket %d: %w", b, err)
 	}
 	t.emptied(r.skip())
 	r.clearBucket(b)
