@@ -120,7 +120,7 @@ func TestAGatewayListsKeys(t *testing.T) {
 	}
 	for query, want := range map[string]string{
 		"age=7":                              "unkai index add",
-		"prefix=" + strings.Repeat("x", 246): "a key has 250 bytes at most",
+		"prefix=" + strings.Repeat("x", 246): "a key can have at most 250 bytes",
 	} {
 		if got := pageOfKeys(t, shop, query, 400); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", query, got)

@@ -64,7 +64,7 @@ func TestRepair(t *testing.T) {
 			}
 		}
 		r = repaired(t, api.RepairWish{}, all...)
-		if r.Equal != 0 || r.Compared != 64 || len(r.Unequal) != 1 || r.Unequal[0].Buckets != 64 || r.Unequal[0].Why != "node "+id+" is away" ||
+		if r.Equal != 0 || r.Compared != 64 || len(r.Unequal) != 1 || r.Unequal[0].Buckets != 64 || r.Unequal[0].Why != "node "+id+" is unreachable" ||
 			len(r.Unequal[0].Some) == 0 || len(r.Silent) != 1 || r.Silent[0].Node != id || r.Silent[0].Alive {
 			t.Errorf("while one is away: %+v", r)
 		}

@@ -149,7 +149,7 @@ func TestAServerRefuses(t *testing.T) {
 		}
 		r := &reply{}
 		s.Serve(peer.NewRequest(9, peer.Follow, []byte("{"), r))
-		if !r.refused || !strings.Contains(r.text, "not understood") {
+		if !r.refused || !strings.Contains(r.text, "invalid request") {
 			t.Errorf("%+v", r)
 		}
 		same := question{Known: json.RawMessage("1"), Places: sumOf(c.places)}

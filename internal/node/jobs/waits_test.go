@@ -97,7 +97,7 @@ func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
 	top.Job.Auto = true
 	says(true)
 	c.here[2] = true
-	if text := strings.Join(o.describeJob(&top, top.Job).Waits, "\n"); strings.Contains(text, "by itself") {
+	if text := strings.Join(o.describeJob(&top, top.Job).Waits, "\n"); strings.Contains(text, "automatically") {
 		t.Error(text)
 	}
 	c.here[2] = false

@@ -132,7 +132,7 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 		for _, a := range all {
 			for _, u := range a.Unequal {
 				n += u.Buckets.Len()
-				if !strings.Contains(u.Why, "0000000000000003 is away") {
+				if !strings.Contains(u.Why, "0000000000000003 is unreachable") {
 					t.Errorf("%q", u.Why)
 				}
 			}
@@ -167,7 +167,7 @@ func TestRequestOfAMuteReplica(t *testing.T) {
 		}
 		_, all := c.ended(t, 1)
 		for _, u := range all[0].Unequal {
-			if !strings.Contains(u.Why, "0000000000000002 does not answer") {
+			if !strings.Contains(u.Why, "0000000000000002 did not respond") {
 				t.Errorf("%q", u.Why)
 			}
 		}
