@@ -31,6 +31,7 @@ func refused(t *testing.T, s serve) string {
 
 // A data directory belongs to one process at a time.
 func TestDataDirTwice(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		first := newServe(t, store)
 		p := first.start(t)
@@ -48,6 +49,7 @@ func TestDataDirTwice(t *testing.T) {
 
 // A directory that holds something else is left alone.
 func TestDataDirOfSomebodyElse(t *testing.T) {
+	t.Parallel()
 	onEveryStore(t, func(t *testing.T, store string) {
 		s := newServe(t, store)
 		mine := filepath.Join(s.dir, "thesis.txt")
@@ -70,6 +72,7 @@ func TestDataDirOfSomebodyElse(t *testing.T) {
 
 // A file is not a directory.
 func TestDataDirIsAFile(t *testing.T) {
+	t.Parallel()
 	s := newServe(t, "disk")
 	if err := os.WriteFile(s.dir, []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
@@ -79,6 +82,7 @@ func TestDataDirIsAFile(t *testing.T) {
 
 // A taken port is said at the start, by an exit code and a message.
 func TestPortTaken(t *testing.T) {
+	t.Parallel()
 	first := newServe(t, "memory")
 	first.start(t)
 	second := newServe(t, "memory")
@@ -152,6 +156,8 @@ func TestDiskFull(t *testing.T) {
 // Somebody else takes the space of the disk but for a little, and gives it back:
 // growth is refused meanwhile, and nothing else happens.
 func TestDiskFullOfOthers(t *testing.T) {
+	long(t)
+	t.Parallel()
 	disk := smallDisk(t)
 	s := newServe(t, "disk")
 	s.dir = filepath.Join(disk, "data")
@@ -191,6 +197,7 @@ func TestDiskFullOfOthers(t *testing.T) {
 // refuse or has to stop, it says so, and what it had acknowledged is there once
 // there is room.
 func TestDiskSuddenlyFull(t *testing.T) {
+	t.Parallel()
 	disk := smallDisk(t)
 	s := newServe(t, "disk")
 	s.dir = filepath.Join(disk, "data")

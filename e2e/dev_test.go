@@ -14,6 +14,7 @@ import (
 // A whole cluster in one command: it answers, survives a kill, heals, and is gone
 // when it is told to end.
 func TestDev(t *testing.T) {
+	t.Parallel()
 	program := built(t)
 	in, say := io.Pipe()
 	p := &process{name: "unkai dev", command: exec.Command(program, "dev", "--nodes", "3", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new")), output: new(output), exited: make(chan struct{})}

@@ -112,7 +112,7 @@ func (v *visitors) ask(nc net.Conn, i int) {
 			continue
 		}
 		if v.failed.Add(1) == 1 {
-			v.t.Errorf("asked %q it said %q, and then %v", q, line, err)
+			missedDeadline(v.t, "asked %q it said %q, and then %v", q, line, err)
 		}
 		if err != nil {
 			return
@@ -163,7 +163,7 @@ func (c *cluster) done(at *member, id int) {
 
 // A node is replaced and then another drained while clients ask them and the others. They
 // stay until their connections are closed, and no operation fails. The first is stopped as
-// soon as it holds nothing; the second, which in CI is waited for, ends by itself.
+// soon as it holds nothing; the second, which the full tier waits for, ends by itself.
 func TestClientsOfThoseWhoLeave(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t}
@@ -190,7 +190,7 @@ func TestClientsOfThoseWhoLeave(t *testing.T) {
 		v.leave() // at once
 	}
 	select {
-	case <-m[2].exited: // in CI after a minute
+	case <-m[2].exited: // in the full tier after a minute
 	case <-time.After(time.Minute + patience):
 		t.Fatal("a drained node goes on")
 	}
@@ -200,7 +200,7 @@ func TestClientsOfThoseWhoLeave(t *testing.T) {
 	c.done(m[0], id)
 	v.leave()
 	if n := v.failed.Load(); n > 0 {
-		t.Errorf("%d operations of %d failed", n, v.asked.Load())
+		missedDeadline(t, "%d operations of %d failed", n, v.asked.Load())
 	}
 	t.Logf("%d operations", v.asked.Load())
 	c.members = []*member{m[0], m[1], by}

@@ -125,6 +125,7 @@ func TestDiskFullToItsLastByte(t *testing.T) {
 
 // A small disk that was full has all its room again after flush_all.
 func TestFlushMakesRoom(t *testing.T) {
+	long(t)
 	t.Parallel()
 	disk := diskOf(t, 256<<20)
 	s := newServe(t, "disk")

@@ -14,6 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
+	"unkai/internal/testenv"
 )
 
 // The explorer tries every interleaving of a few proposers and three acceptors.
@@ -708,21 +709,21 @@ func TestEveryInterleaving(t *testing.T) {
 	for _, c := range []struct {
 		scripts []string
 		limits  limits
-		long    bool
+		skip    bool
 	}{
-		{[]string{"a", "a"}, limits{silent: 1, tries: 1}, false},
-		{[]string{"s", "a"}, limits{giveUp: 1, tries: 1}, false},
+		{[]string{"a", "a"}, limits{silent: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
+		{[]string{"s", "a"}, limits{giveUp: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
 		{[]string{"s", "r"}, limits{silent: 1, giveUp: 1, twice: 1, tries: 1}, false},
 		{[]string{"a", "r"}, limits{silent: 1, giveUp: 1, tries: 1}, false},
-		{[]string{"a", "d"}, limits{giveUp: 1, purges: 3, tries: 1}, true},
-		{[]string{"a", "da"}, limits{giveUp: 1, purges: 3, tries: 1}, true},
-		{[]string{"a", "rd"}, limits{silent: 1, giveUp: 1, purges: 3, tries: 1}, true},
-		{[]string{"a", "a"}, limits{tries: 2}, true},
-		{[]string{"aa", "a"}, limits{tries: 1}, true},
-		{[]string{"a", "a"}, limits{silent: 1, giveUp: 1, twice: 1, tries: 1}, true},
-		{[]string{"s", "ar"}, limits{silent: 1, giveUp: 1, tries: 1}, true},
+		{[]string{"a", "d"}, limits{giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "da"}, limits{giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "rd"}, limits{silent: 1, giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "a"}, limits{tries: 2}, !*exhaustive},
+		{[]string{"aa", "a"}, limits{tries: 1}, !*exhaustive},
+		{[]string{"a", "a"}, limits{silent: 1, giveUp: 1, twice: 1, tries: 1}, !*exhaustive},
+		{[]string{"s", "ar"}, limits{silent: 1, giveUp: 1, tries: 1}, !*exhaustive},
 	} {
-		if c.long && !*exhaustive {
+		if c.skip {
 			continue
 		}
 		x := explore(t, "", c.limits, c.scripts...)
