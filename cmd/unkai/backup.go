@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"regexp"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,65 +17,130 @@ import (
 )
 
 const (
-	// backupWorkers read parts at the same time.
+	// backupWorkers is the number of parts that are read at once.
 	backupWorkers  = 3
 	backupPatience = time.Minute
 )
 
 func (o *outside) backupCommand() *cobra.Command {
-	var prefix string
-	var throttle size
-	cmd := o.askingFor(0, &cobra.Command{
+	var b backupOptions
+	var cmd *cobra.Command
+	cmd = o.askingFor(0, &cobra.Command{
 		Use:   "backup DIR",
-		Short: "Copy all keys into a directory, or bring that up to date",
-		Long: `Copy all keys of the cluster into a directory, while it runs: each as it was at some
-moment meanwhile, with flags and expiry. If DIR has a backup already, only what has
-changed since is read. After an interruption the same command goes on.
+		Short: "Create or update an online backup",
+		Long: `Copy the cluster's keys, namespaces, indexes, users and settings to a directory
+while the cluster runs. Each key is saved as it was at some time during the
+backup. If DIR is -, the backup goes to standard output as one stream.
 
-- in place of DIR writes everything to the standard output.
+If DIR already has a backup, the command checks every file, rereads damaged
+parts, and otherwise reads only what changed. An interrupted update leaves a
+restorable backup; run the same command to resume. To keep the previous version,
+first run 'cp -al DIR OLDER', which uses no extra space.
 
-To keep what was, copy the directory before: 'cp -al DIR OLDER' takes no room.`,
+The command requires the operate permission. A backup contains password hashes
+and is not encrypted. The exit status is 1 if the backup is incomplete.`,
 		Example: `  unkai backup /backup/unkai
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
-  unkai backup - | zstd > unkai.zst`,
+  (umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.backup(ctx, address, args[0], prefix, int64(throttle), asJSON)
+		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], describePrefix(cmd, b.prefix)
+		return o.backup(ctx, &b)
 	})
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
-	cmd.Flags().Var(&throttle, "throttle", "read at most so many bytes in a second, like 20MiB")
+	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
+	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
 	return cmd
 }
 
-// saved is the account of a backup. Its names are released.
-type saved struct {
-	Keys    int64   `json:"keys"`  // that were read: all, or those in ranges that have changed
-	Bytes   int64   `json:"bytes"` // of them
-	Seconds float64 `json:"seconds"`
+type backupOptions struct {
+	address, path, prefix string
+	scope                 string // the prefix and its origin, for the summary
+	throttle              size
+	asJSON                bool
 }
 
-func (o *outside) backup(ctx context.Context, address, path, prefix string, throttle int64, asJSON bool) (err error) {
-	if out, ok := o.out.(*os.File); ok && path == "-" && isTerminal(out) {
-		return usageError{errors.New("the standard output is a terminal: name a directory, or send the backup to a file or a command")}
+// describePrefix returns a summary line for --prefix. The line names the environment variable,
+// which may have been set for a gateway on the same host.
+func describePrefix(cmd *cobra.Command, prefix string) string {
+	switch {
+	case prefix == "":
+		return ""
+	case cmd.Flags().Changed("prefix"):
+		return fmt.Sprintf("only keys with prefix %q\n", prefix)
+	}
+	return fmt.Sprintf("only keys with prefix %q, because %s is set\n", prefix, variable("prefix"))
+}
+
+// remotePath matches URLs and scp targets.
+var remotePath = regexp.MustCompile(`^[^/]+:/|^[^/@:]+@[^/:]+:|^(s3|gs):`)
+
+// saved is the JSON summary of a backup. Its names are released.
+type saved struct {
+	Keys    int64   `json:"keys"`  // read from the cluster; an update skips unchanged keys
+	Bytes   int64   `json:"bytes"` // of those keys
+	Seconds float64 `json:"seconds"`
+	Prefix  string  `json:"prefix,omitempty"`
+	// Repaired lists the damaged files that this run replaced.
+	Repaired []backup.Problem `json:"repaired,omitempty"`
+	// UsersWithoutHash lists the users that a restore cannot recreate.
+	UsersWithoutHash []string `json:"users_without_hash,omitempty"`
+}
+
+func (o *outside) backup(ctx context.Context, b *backupOptions) error {
+	out, isFile := o.out.(*os.File)
+	switch {
+	case b.path == "-" && isFile && isTerminal(out):
+		return usageError{errors.New("standard output is a terminal: redirect it, or name a directory")}
+	case b.path == "-" && b.asJSON:
+		return usageError{errors.New("json: cannot be used with -, because the backup goes to standard output")}
+	case remotePath.MatchString(b.path):
+		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
 	}
 	ctx, left, release := o.watching(ctx)
 	defer release()
-	from, err := o.cluster(ctx, address, throttle)
+	from, err := o.cluster(ctx, b.address, int64(b.throttle))
 	if err != nil {
 		return err
 	}
-	if path == "-" {
-		if asJSON {
-			return usageError{errors.New("json: the standard output is for the backup")}
-		}
-		return from.Stream(ctx, o.out, []byte(prefix))
+	settings, err := readSettings(ctx, from.Nodes)
+	if err != nil {
+		return fmt.Errorf("read the cluster's settings: %w", err)
 	}
-	to, err := backup.Open(path, true)
+	if b.path == "-" {
+		err = o.writeStream(ctx, b, from, settings)
+	} else {
+		err = o.updateDirectory(ctx, b, from, settings)
+	}
+	switch {
+	case err == nil:
+		return checkHashes(settings)
+	case ctx.Err() != nil && b.path == "-":
+		return left("interrupted: the stream is incomplete")
+	case ctx.Err() != nil:
+		return left("interrupted: run the same command to resume")
+	}
+	return err
+}
+
+func (o *outside) writeStream(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
+	if out, ok := o.out.(*os.File); ok { // the shell usually creates a file that all users can read
+		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
+			if err := out.Chmod(0o600); err != nil {
+				o.hint("other users may be able to read the backup: %v", err)
+			}
+		}
+	}
+	o.complain("%s", b.scope)
+	return from.Stream(ctx, o.out, []byte(b.prefix), settings)
+}
+
+func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
+	to, err := backup.Open(b.path, true)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	run := &backup.Run{Source: from, To: to, Prefix: []byte(prefix), Workers: backupWorkers}
+	run := &backup.Run{Source: from, To: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
 	began, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
 	for waiting := true; waiting; {
@@ -86,30 +152,34 @@ func (o *outside) backup(ctx context.Context, address, path, prefix string, thro
 		}
 	}
 	o.redraw("")
+	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
+	}
 	_, _, keys, bytes := run.Progress()
-	a := saved{keys, bytes, time.Since(began).Seconds()}
-	switch {
-	case ctx.Err() != nil:
-		return left("stopped in the middle: the same command goes on")
-	case err != nil:
-		return fmt.Errorf("%w\nThe same command goes on", err)
-	case asJSON:
+	a := saved{keys, bytes, time.Since(began).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
+	for _, p := range a.Repaired {
+		o.complain("%s\n", fold("repaired "+p.String(), "  "))
+	}
+	if b.asJSON {
 		return o.printJSON(a)
 	}
-	return o.print("%s read, %s, in %s\n", several(int(a.Keys), "key"), amount(a.Bytes), span(a.Seconds))
+	return o.print("%s read, %s, in %s\n%s%s", several(int(a.Keys), "key"), amount(a.Bytes), span(a.Seconds), b.scope, describeSettings(settings))
 }
 
 func backupProgress(r *backup.Run, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s a second", bar(part), keys, amount(int64(float64(bytes)/took.Seconds())))
+	line := fmt.Sprintf("%s  %d keys, %s per second", bar(part), keys, amount(int64(float64(bytes)/took.Seconds())))
 	if done > 0 {
 		line += ", " + span(took.Seconds()*(1-part)/part) + " left"
 	}
 	return line
 }
 
-// cluster is what a backup is made of: the nodes that the one at address knows.
+// cluster returns a backup source that uses the node at address and the nodes that it knows.
 func (o *outside) cluster(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
 	var all api.Nodes
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
@@ -118,6 +188,9 @@ func (o *outside) cluster(ctx context.Context, address string, throttle int64) (
 	s := &backup.Source{
 		Cluster: all.Cluster, Parts: backup.Parts(all.Buckets), Nodes: topDoors(address, all.Nodes),
 		Patience: backupPatience, Pace: &backup.Pace{Rate: throttle},
+	}
+	if l, given := loginOf(ctx); given && l.singleNode() { // other nodes must not see this node's password
+		s.Nodes = s.Nodes[:1]
 	}
 	s.Ask = func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
 		path, body, err := q.Path()
@@ -129,7 +202,7 @@ func (o *outside) cluster(ctx context.Context, address string, throttle int64) (
 	return s, nil
 }
 
-// stream asks a node for something long.
+// stream sends a request and returns the body of a long response.
 func stream(ctx context.Context, address, path string, body []byte) (io.ReadCloser, error) {
 	resp, err := request(ctx, http.MethodPost, address, path, body)
 	if err != nil {
@@ -145,7 +218,7 @@ func stream(ctx context.Context, address, path string, body []byte) (io.ReadClos
 	}
 	_, err = understood(address, resp.StatusCode, why, nil, nil)
 	switch resp.StatusCode {
-	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // others say the same
+	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
 		err = backup.Final{Err: err}
 	}
 	return nil, err

@@ -49,7 +49,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if len(want) != 1000 || !slices.Contains(want, `{"key":"k1","value":"new"}`) || !slices.Contains(want, `{"key":"k3","value_base64":"/w==","terms":"user=joe, city=\"Paris, Texas\""}`) || !slices.Contains(want, `{"key_base64":"ZCBl","value_base64":"/wAK","flags":7}`) && !slices.Contains(want, `{"key":"d e","value_base64":"/wAK","flags":7}`) {
 		t.Errorf("%d lines: %.200q", len(want), want)
 	}
-	if got := printed(t, "restore", dir, "--dry-run")[0]; got != "1000 keys, and all can be read" {
+	if got := printed(t, "restore", dir, "--dry-run")[0]; got != "1000 keys, no damage found" {
 		t.Error(got)
 	}
 	endpoint := "--endpoint=" + b.Listen().String()
@@ -69,7 +69,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	stream := newStage()
 	stream.in = s.out.String()
-	if code := stream.run("restore", "-", "--dry-run"); code != exitOK || stream.out.String() != "11 keys, and all can be read\n" {
+	if code := stream.run("restore", "-", "--dry-run"); code != exitOK || !strings.HasPrefix(stream.out.String(), "11 keys, no damage found\n") {
 		t.Errorf("%d: %s%s", code, stream.out.String(), stream.err.String())
 	}
 	stream.in = stream.in[:len(stream.in)-1]
@@ -84,7 +84,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if code := s.run("restore", dir, "--dry-run"); code != exitFailed {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), "part 7 is missing")
+	has(t, "stderr", s.err.String(), filepath.Base(files[0])+": missing")
 }
 
 // Who may not copy all keys is told so at once.
@@ -92,6 +92,9 @@ func TestBackupRefused(t *testing.T) {
 	f := fake(t, func(path, _ string, _ int) (int, string) {
 		if path == "GET /v1/nodes" {
 			return http.StatusOK, `{"cluster":"aa","buckets":1}`
+		}
+		if strings.HasPrefix(path, "GET ") {
+			return http.StatusOK, "{}"
 		}
 		return http.StatusForbidden, "you may not operate"
 	})

@@ -2,154 +2,113 @@ package backup
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
-	"time"
+	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"unkai"
 )
 
-// Directory is a backup: files part-PPPPP.RRRRR, each a part as a run has read it, and
-// change-PPPPP.RRRRR.RRRRR with what a later run has found changed since an earlier one.
+// Directory is a backup in a directory. A file part-PART.RUN holds a whole part. A file
+// change-PART.RUN.AFTER holds the changes that run RUN found since run AFTER. Files are never
+// modified, and are deleted only after both copies of the manifest have stopped listing them.
 type Directory struct {
+	Manifest Manifest
+
 	path     string
 	lock     *os.File
-	Manifest Manifest
-	files    map[int][]file // of each part, the newest first
-	writing  chan struct{}  // has room for who may write; nil: for all
-}
-
-// Manifest is the file backup.json: what the last run is, or was.
-type Manifest struct {
-	Format   int    `json:"format"`
-	Cluster  string `json:"cluster"`
-	Parts    int    `json:"parts"`
-	Prefix   []byte `json:"prefix,omitempty"`
-	Run      int    `json:"run"`
-	ID       uint64 `json:"id,omitempty"` // by which nodes note what it lacks
-	Complete bool   `json:"complete"`
-	Newest   []int  `json:"newest"` // of each part, the run that has written its last file
-	Began    int64  `json:"began"`  // in milliseconds since 1970
-	Ended    int64  `json:"ended,omitempty"`
-}
-
-// file is one that has a part, or changes of it.
-type file struct {
-	run   int
-	after int // the run of the file whose changes it has; 0: it has the part as a whole
-}
-
-func (f file) whole() bool { return f.after == 0 }
-
-// complete reports whether files have a part as a whole with all changes, the newest first.
-func complete(files []file) bool {
-	for i, f := range files {
-		if f.whole() || i+1 == len(files) || files[i+1].run != f.after {
-			return f.whole() && i+1 == len(files)
-		}
-	}
-	return false
+	mirrored string    // checksum of the mirror on disk
+	problems []Problem // found by Open
+	ignored  []string  // unlisted files that are harmless
 }
 
 const (
-	manifestName = "backup.json"
-	lockName     = "lock"
-	unfinished   = ".new" // ends the name of a file that is being written
+	lockName   = "lock"
+	unfinished = ".new" // suffix of a file that is being written
 
-	bufferSize = 128 << 10 // more is felt where hundreds of files have few changes
+	bufferSize = 128 << 10 // larger buffers slow down updates with hundreds of small files
 )
 
-var partName = regexp.MustCompile(`^(part|change)-(\d{5})\.(\d{5,})(?:\.(\d{5,}))?$`)
+var partName = regexp.MustCompile(`^(?:part-(\d{5})\.(\d{5,9})|change-(\d{5})\.(\d{5,9})\.(\d{5,9}))$`)
 
-// Open opens a backup. To write it, the directory is created if need be, and locked.
+// fileName is the parsed name of a part file or a change file.
+type fileName struct {
+	part, run int
+	after     int // 0 for a whole part
+}
+
+// parseName returns the zero value for other names.
+func parseName(name string) (n fileName) {
+	if m := partName.FindStringSubmatch(name); m != nil {
+		n.part, _ = strconv.Atoi(m[1] + m[3]) // the pattern admits only digits
+		n.run, _ = strconv.Atoi(m[2] + m[4])
+		n.after, _ = strconv.Atoi(m[5])
+	}
+	return n
+}
+
+func (n fileName) String() string {
+	if n.after == 0 {
+		return fmt.Sprintf("part-%05d.%05d", n.part, n.run)
+	}
+	return fmt.Sprintf("change-%05d.%05d.%05d", n.part, n.run, n.after)
+}
+
+func lastRun(names []string) (run int) {
+	for _, name := range names {
+		run = max(run, parseName(name).run)
+	}
+	return run
+}
+
+// Open opens a backup, even a damaged one. With write it creates the directory if necessary, and
+// locks it.
 func Open(path string, write bool) (d *Directory, err error) {
-	d = &Directory{path: path, files: map[int][]file{}}
+	d = &Directory{path: path}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("%s: %w", path, err), d.Close())
 		}
 	}()
 	if write {
-		if err := d.begin(); err != nil {
+		if err := d.lockForWriting(); err != nil {
 			return d, err
 		}
 	}
-	text, err := os.ReadFile(filepath.Join(path, manifestName))
-	switch {
-	case errors.Is(err, fs.ErrNotExist) && write: // it is new
-	case errors.Is(err, fs.ErrNotExist):
-		return d, errors.New("it holds no backup")
-	case err != nil:
-		return d, err
-	default:
-		m := &d.Manifest
-		if err := json.Unmarshal(text, m); err == nil && m.Format > formatApart {
-			return d, fmt.Errorf("it has format %d: a newer release of Unkai reads it", m.Format)
-		} else if err != nil || m.Format < 1 || m.Parts < 1 || len(m.Newest) != m.Parts {
-			return d, fmt.Errorf("%s is damaged", manifestName)
-		}
-	}
-	return d, d.find(write)
-}
-
-// find finds the files of all parts. Who writes removes what an interrupted run has left.
-func (d *Directory) find(write bool) error {
-	clear(d.files)
-	entries, err := os.ReadDir(d.path)
+	names, err := d.list()
 	if err != nil {
-		return err
+		return d, causeOf(err)
 	}
-	for _, e := range entries {
-		m := partName.FindStringSubmatch(e.Name())
-		if m == nil {
-			if write && filepath.Ext(e.Name()) == unfinished {
-				if err := os.Remove(filepath.Join(d.path, e.Name())); err != nil {
-					return err
-				}
-			}
-			continue
-		}
-		part, _ := strconv.Atoi(m[2]) // digits
-		run, _ := strconv.Atoi(m[3])
-		after, _ := strconv.Atoi(m[4]) // or nothing
-		d.files[part] = append(d.files[part], file{run, after})
-	}
-	for part, files := range d.files {
-		slices.SortFunc(files, func(a, b file) int {
-			switch {
-			case a.run != b.run:
-				return b.run - a.run
-			case a.whole():
-				return -1
-			}
-			return 1
-		})
-		i := slices.IndexFunc(files, file.whole)
-		if i < 0 || i == len(files)-1 {
-			continue
-		}
-		if d.files[part] = files[:i+1]; write { // the rest was to be removed when it was interrupted
-			if err := d.remove(part, files[i+1:]); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return d, d.load(names, write)
 }
 
-// begin locks a directory, unless it is for other files.
-func (d *Directory) begin() error {
+// list returns the names of all part files and change files.
+func (d *Directory) list() (names []string, err error) {
+	entries, err := os.ReadDir(d.path)
+	for _, e := range entries {
+		if partName.MatchString(e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}
+
+func isBackupFile(name string) bool {
+	return name == manifestName || name == mirrorName || partName.MatchString(name)
+}
+
+// lockForWriting locks the directory, and deletes the unfinished files of an interrupted run.
+func (d *Directory) lockForWriting() error {
+	if info, err := os.Stat(d.path); err == nil && !info.IsDir() {
+		return errors.New("not a directory; to write a backup to one file, use 'unkai backup - > FILE'")
+	}
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
@@ -158,28 +117,32 @@ func (d *Directory) begin() error {
 		return err
 	}
 	own, others := false, false
+	var temporary []string
 	for _, e := range entries {
-		switch e.Name() {
-		case manifestName:
+		switch name := e.Name(); {
+		case isBackupFile(name):
 			own = true
-		case manifestName + unfinished, lockName, "lost+found":
-		default:
+		case isBackupFile(strings.TrimSuffix(name, unfinished)):
+			temporary = append(temporary, name)
+		case name != lockName && name != "lost+found":
 			others = true
 		}
 	}
 	if others && !own {
-		return errors.New("it holds no backup, but other files")
+		return errors.New("the directory contains other files and no backup; choose a new or empty directory")
 	}
-	if d.lock, err = os.OpenFile(filepath.Join(d.path, lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+	if d.lock, err = os.OpenFile(d.join(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return err
 	}
-	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return errors.New("another backup writes there now")
+	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+		return errors.New("another backup is writing to this directory; wait until it finishes")
+	} else if err != nil {
+		return fmt.Errorf("lock the directory: %w", err)
 	}
-	return nil
+	return d.remove(temporary)
 }
 
-// Close lets others write.
+// Close releases the lock.
 func (d *Directory) Close() error {
 	if d.lock == nil {
 		return nil
@@ -187,71 +150,90 @@ func (d *Directory) Close() error {
 	return d.lock.Close()
 }
 
-func (d *Directory) name(part int, f file) string {
-	name := fmt.Sprintf("part-%05d.%05d", part, f.run)
-	if !f.whole() {
-		name = fmt.Sprintf("change-%05d.%05d.%05d", part, f.run, f.after)
-	}
-	return filepath.Join(d.path, name)
+func (d *Directory) join(name string) string { return filepath.Join(d.path, filepath.Base(name)) }
+
+func (d *Directory) report(name string, err error) {
+	d.problems = append(d.problems, Problem{File: name, Why: err.Error()})
 }
 
-// remove deletes files in whose place there are others.
-func (d *Directory) remove(part int, files []file) (err error) {
-	if len(files) == 0 {
+func (d *Directory) readHead(name string) (*Head, error) {
+	f, err := os.Open(d.join(name))
+	if err != nil {
+		return nil, causeOf(err)
+	}
+	defer func() { _ = f.Close() }() // only read
+	r, err := NewReader(f)
+	if err != nil {
+		return nil, causeOf(err)
+	}
+	return &r.Head, nil
+}
+
+// readSums returns the digests at the start of a file.
+func (d *Directory) readSums(name string) (out []Sums, err error) {
+	f, err := os.Open(d.join(name))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	r, err := NewReader(bufio.NewReader(f))
+	if err != nil {
+		return nil, err
+	}
+	done := errors.New("end of the digests")
+	r.Summed = func(s *Sums) error {
+		out = append(out, *s)
 		return nil
 	}
-	if err := syncDir(d.path); err != nil {
-		return err
+	r.Ranged = func(Range) error { return done }
+	if _, err := r.Next(); err != nil && !errors.Is(err, done) && !errors.Is(err, io.EOF) {
+		return nil, err
 	}
-	for _, f := range files {
-		err = errors.Join(err, os.Remove(d.name(part, f)))
+	return out, nil
+}
+
+// remove deletes files of the backup. A file that is already gone is not an error.
+func (d *Directory) remove(names []string) (err error) {
+	for _, name := range names {
+		if e := os.Remove(d.join(name)); !errors.Is(e, fs.ErrNotExist) {
+			err = errors.Join(err, e)
+		}
 	}
 	return err
 }
 
-// save writes the manifest, so that it is there as a whole or not at all.
-func (d *Directory) save() error {
-	text, err := json.MarshalIndent(&d.Manifest, "", "  ")
+// create writes a file that gets its name only after it is synced. If slots is not nil, create
+// holds a slot while it writes, but not while it syncs.
+func (d *Directory) create(name string, slots chan struct{}, write func(io.Writer) error) error {
+	path := d.join(name)
+	f, err := os.OpenFile(path+unfinished, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	err = d.create(filepath.Join(d.path, manifestName), func(w io.Writer) error {
-		_, err := w.Write(append(text, '\n'))
-		return err
-	})
-	return errors.Join(err, syncDir(d.path))
-}
-
-// create writes a file that has its name only once it is on disk.
-func (d *Directory) create(name string, write func(io.Writer) error) error {
-	f, err := os.OpenFile(name+unfinished, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if d.writing != nil {
-		d.writing <- struct{}{}
+	if slots != nil {
+		slots <- struct{}{}
 	}
 	w := bufio.NewWriterSize(f, bufferSize)
 	err = write(w)
 	if err == nil {
 		err = w.Flush()
 	}
-	if d.writing != nil { // others do while the disk syncs
-		<-d.writing
+	if slots != nil {
+		<-slots
 	}
 	if err == nil {
 		err = fsync(f)
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(name+unfinished, name)
+		err = os.Rename(path+unfinished, path)
 	}
 	if err != nil {
-		err = errors.Join(err, os.Remove(name+unfinished))
+		err = errors.Join(err, os.Remove(path+unfinished))
 	}
 	return err
 }
 
-// fsync is not for tests, which lose nothing in a power cut.
+// fsync is a variable so that tests can replace it.
 var fsync = (*os.File).Sync
 
 func syncDir(path string) error {
@@ -262,56 +244,22 @@ func syncDir(path string) error {
 	return errors.Join(fsync(f), f.Close())
 }
 
-// maxChanges is how many files there may be beside the one that has a part as a whole.
+// maxChanges is the maximum number of change files of a part.
 const maxChanges = 30
 
-// fewChanges reports whether changes take less than half of what the whole part does.
-func (d *Directory) fewChanges(part int, files []file) (bool, error) {
-	sizes := make([]int64, len(files))
-	for i, f := range files {
-		info, err := os.Stat(d.name(part, f))
+// needsMerge reports whether a part's change files are too many, or half as large as the part.
+func (d *Directory) needsMerge(files []file) (bool, error) {
+	var changes, whole int64
+	for _, f := range slices.Backward(files) {
+		info, err := os.Stat(d.join(f.Name))
 		if err != nil {
 			return false, err
 		}
-		sizes[i] = info.Size()
-	}
-	last, changes := len(files)-1, int64(0)
-	for _, n := range sizes[:last] {
-		changes += n
-	}
-	return last <= maxChanges && changes < sizes[last]/2, nil
-}
-
-// merge makes one file of those that a part has, the newest first.
-func (d *Directory) merge(part int, files []file) error {
-	sums, err := d.sums(part, files[0])
-	if err != nil {
-		return err
-	}
-	from := &Contents{dir: d, part: part, parts: part + 1, files: files, apart: map[string]struct{}{}}
-	err = d.create(d.name(part, file{run: files[0].run}), func(w io.Writer) error {
-		m := &d.Manifest
-		out, err := NewWriter(w, &Head{Format: Format, Cluster: m.Cluster, Part: part, Parts: m.Parts, Prefix: m.Prefix, Began: m.Began})
-		for i := 0; i < len(sums) && err == nil; i++ {
-			err = out.Sums(&sums[i])
+		if whole == 0 {
+			whole = info.Size()
+		} else {
+			changes += info.Size()
 		}
-		if err == nil {
-			width := math.MaxUint64/uint64(m.Parts) + 1 // the parts are a power of two
-			err = out.Range(Range{uint64(part) * width, uint64(part)*width + width - 1})
-		}
-		for err == nil {
-			var k *unkai.Listed
-			if k, err = from.Next(); err == nil {
-				err = out.Key(k)
-			}
-		}
-		if !errors.Is(err, io.EOF) {
-			return err
-		}
-		return out.Close(time.Now().UnixMilli())
-	})
-	if err = errors.Join(err, from.Close()); err != nil {
-		return err
 	}
-	return d.remove(part, files)
+	return len(files)-1 > maxChanges || changes >= whole/2, nil
 }

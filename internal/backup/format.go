@@ -1,5 +1,5 @@
-// Package backup has the keys of a cluster in a directory, part by part, and brings them up to
-// date by reading only what has changed. docs/BACKUP.md has the format.
+// Package backup stores a cluster's keys and settings in a directory or a stream. It updates a
+// directory incrementally, and checks every file against the backup's manifest.
 package backup
 
 import (
@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
+	"math/rand/v2"
 	"slices"
 
 	"unkai"
@@ -16,52 +18,83 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A part is a stream of frames: a kind, the length of what follows as 4 bytes, that, and a
-// checksum of all before as 4 bytes.
+// A part is a sequence of frames (see frames.go) of these kinds.
 const (
 	kindHead   = 'H' // Head as JSON; first
 	kindSums   = 'S' // Sums of a bucket
-	kindRange  = 'R' // 8 bytes first hash, 8 last: the keys that follow are all that these have
-	kindKeys   = 'K' // records in the order of their hashes
-	kindTerms  = 'T' // likewise, with values behind terms: earlier releases, which do not know that, stop there
-	kindApart  = 'C' // keys that have changed, each by itself; one that has no values was deleted
-	kindSoFar  = 'N' // 8 bytes: all below this hash have come. Nodes say so, files do not have it
+	kindRange  = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
+	kindKeys   = 'K' // keys in hash order
+	kindTerms  = 'T' // like K, with index terms before values; releases without terms reject it
+	kindApart  = 'C' // individually changed keys; a key without values was deleted
+	kindSoFar  = 'N' // progress: all hashes below this one were sent. Only nodes send it
 	kindFoot   = 'F' // Foot as JSON; last
-	kindFailed = 'E' // in place of what should follow: why it does not
+	kindFailed = 'E' // an error message from the node, instead of the remaining frames
 
-	// Format is that of a part, and of a directory. Where one was brought up to date it is formatApart:
-	// earlier releases do not know of keys that have changed by themselves.
-	Format      = 1
-	formatApart = 2
+	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them unchanged.
+	Format = 1
+	// storedFormat is the format of the directories and streams that this release writes.
+	storedFormat = 3
 
-	maxFrame  = 256 << 20
+	maxParts  = 256
 	fullFrame = 256 << 10
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// Head says what a part is.
+// Head identifies a part.
 type Head struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
 	Part    int    `json:"part"`
-	Parts   int    `json:"parts"`            // of the whole backup
-	Prefix  []byte `json:"prefix,omitempty"` // what all keys begin with
-	Began   int64  `json:"began"`            // in milliseconds since 1970
+	Parts   int    `json:"parts"`            // in the whole backup
+	Prefix  []byte `json:"prefix,omitempty"` // of all keys
+	Began   int64  `json:"began"`            // Unix milliseconds
+
+	// The remaining fields exist from format 3.
+
+	// Backup is the ID in the manifest.
+	Backup uint64 `json:"backup,omitempty"`
+	// ID is unique to one file or stream, and seeds the checksums of all frames after the head.
+	ID uint64 `json:"id,omitempty"`
+	// Name is the file's name in the directory. It is empty in a stream.
+	Name string `json:"name,omitempty"`
+	// AuthRequired repeats Settings.AuthRequired, which must survive the loss of the manifest.
+	AuthRequired bool `json:"auth_required,omitempty"`
+	// Settings is set only in a stream's manifest.
+	Settings *Settings `json:"settings,omitempty"`
 }
 
-// Foot says how much is in a part.
+// identity is what all parts of one backup have in common.
+type identity struct {
+	cluster, prefix string
+	parts           int
+	backup          uint64
+}
+
+func (h *Head) identity() identity { return identity{h.Cluster, string(h.Prefix), h.Parts, h.Backup} }
+
+// newID returns a random ID whose checksum seed is not 0, which is the seed of formats 1 and 2.
+func newID() uint64 { return rand.Uint64() | 1 }
+
+// Foot ends a part.
 type Foot struct {
 	Keys  int64 `json:"keys"`
 	Bytes int64 `json:"bytes"` // of keys and values
 	Ended int64 `json:"ended"`
+	// Frames is a checksum over the checksums of the frames between head and foot, from format 3.
+	// It detects missing, repeated and reordered frames.
+	Frames uint32 `json:"frames,omitempty"`
+}
+
+// partRange returns the hashes of a part. The number of parts is a power of two.
+func partRange(part, parts int) Range {
+	width := math.MaxUint64/uint64(max(1, parts)) + 1
+	return Range{uint64(part) * width, uint64(part)*width + width - 1}
 }
 
 // Range is a range of hashes, both included.
 type Range struct{ First, Last uint64 }
 
-// Sums stand for what a bucket held when it was read: what has the same ones later has not
-// changed.
+// Sums are digests of a bucket's hash ranges when it was read. A range whose digest is the same
+// later has not changed.
 type Sums struct {
 	Range
 	Fence uint32
@@ -71,14 +104,17 @@ type Sums struct {
 // Writer writes a part.
 type Writer struct {
 	w     io.Writer
-	frame []byte // begun
+	frame []byte // the unfinished frame
+	seed  uint32
 	foot  Foot
 }
 
 // NewWriter begins a part.
 func NewWriter(w io.Writer, h *Head) (*Writer, error) {
 	out := &Writer{w: w}
-	return out, out.json(kindHead, h)
+	err := out.json(kindHead, h)
+	out.seed = uint32(h.ID)
+	return out, err
 }
 
 func (w *Writer) json(kind byte, v any) error {
@@ -98,7 +134,10 @@ func (w *Writer) end() error {
 		return nil
 	}
 	binary.LittleEndian.PutUint32(w.frame[1:], uint32(len(w.frame)-5))
-	w.frame = wire.AppendU32(w.frame, crc32.Checksum(w.frame, castagnoli))
+	w.frame = wire.AppendU32(w.frame, crc32.Update(w.seed, castagnoli, w.frame))
+	if w.seed != 0 {
+		w.foot.Frames = crc32.Update(w.foot.Frames, castagnoli, w.frame[len(w.frame)-frameTrailer:])
+	}
 	_, err := w.w.Write(w.frame)
 	w.frame = w.frame[:0]
 	return err
@@ -106,7 +145,7 @@ func (w *Writer) end() error {
 
 // Sums adds those of a bucket. They come before all keys.
 func (w *Writer) Sums(s *Sums) error {
-	if err := w.end(); err != nil { // who begins again has more of them
+	if err := w.end(); err != nil { // a retry at another node sends sums after keys
 		return err
 	}
 	w.begin(kindSums)
@@ -128,8 +167,8 @@ func (w *Writer) Range(r Range) error {
 	return w.end()
 }
 
-// SoFar says that all ranges and keys below a hash have come: who waits hears that it goes on, though
-// few keys may have the prefix, and where another one has to.
+// SoFar reports that all ranges and keys below a hash were sent. It keeps the connection alive when
+// few keys match the prefix, and tells the client where to resume at another node.
 func (w *Writer) SoFar(next uint64) error {
 	if err := w.end(); err != nil {
 		return err
@@ -147,7 +186,7 @@ func (w *Writer) Key(k *unkai.Listed) error {
 	return w.key(k, 1+len(k.Siblings))
 }
 
-// Apart adds a key that has changed by itself, or is gone. They come before all ranges.
+// Apart adds an individually changed or deleted key. Such keys come before all ranges.
 func (w *Writer) Apart(k *unkai.Listed, gone bool) error {
 	if len(w.frame) == 0 {
 		w.begin(kindApart)
@@ -184,7 +223,7 @@ func (w *Writer) item(it *unkai.Item) {
 	w.foot.Bytes += int64(len(it.Value))
 }
 
-// Close ends a part, at a moment in milliseconds since 1970.
+// Close ends a part. The time is in Unix milliseconds.
 func (w *Writer) Close(now int64) error {
 	if err := w.end(); err != nil {
 		return err
@@ -193,9 +232,9 @@ func (w *Writer) Close(now int64) error {
 	return w.json(kindFoot, &w.foot)
 }
 
-// Fail ends a part that cannot be had as a whole.
+// Fail ends an incomplete part with an error message.
 func (w *Writer) Fail(why error) error {
-	if err := w.end(); err != nil { // so much is there
+	if err := w.end(); err != nil {
 		return err
 	}
 	w.begin(kindFailed)
@@ -203,88 +242,83 @@ func (w *Writer) Fail(why error) error {
 	return w.end()
 }
 
-// frames reads frames, and checks them.
-type frames struct {
-	r   io.Reader
-	buf []byte
-}
-
-var errCut = errors.New("it ends in the middle")
-
-// next gives a frame, until the next call; io.EOF: there is none.
-func (f *frames) next() (kind byte, body []byte, err error) {
-	var head [5]byte
-	switch _, err := io.ReadFull(f.r, head[:]); {
-	case errors.Is(err, io.ErrUnexpectedEOF):
-		return 0, nil, errCut
-	case err != nil:
-		return 0, nil, err
-	}
-	n := int(binary.LittleEndian.Uint32(head[1:]))
-	if n > maxFrame {
-		return 0, nil, errors.New("it is damaged, or no backup")
-	}
-	f.buf = append(f.buf[:0], head[:]...)
-	for left := n + 4; left > 0; { // a damaged length costs no more memory than there are bytes
-		step := min(left, 4<<20)
-		at := len(f.buf)
-		f.buf = append(f.buf, make([]byte, step)...)
-		if _, err := io.ReadFull(f.r, f.buf[at:]); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return 0, nil, errCut
-		} else if err != nil {
-			return 0, nil, err
-		}
-		left -= step
-	}
-	end := len(f.buf) - 4
-	if crc32.Checksum(f.buf[:end], castagnoli) != binary.LittleEndian.Uint32(f.buf[end:]) {
-		return 0, nil, errors.New("it is damaged: a checksum is wrong")
-	}
-	return head[0], f.buf[5:end], nil
-}
-
 // Reader reads a part.
 type Reader struct {
 	Head Head
-	Foot Foot // once Next has given io.EOF
-	// Summed, Ranged and SoFar are called with what comes between the keys; nil: nobody wants to know.
+	Foot Foot // set once Next has returned io.EOF
+	// Summed, Ranged and SoFar, if set, receive the frames between the keys.
 	Summed func(*Sums) error
 	Ranged func(Range) error
 	SoFar  func(next uint64)
-	// Apart: the key that Next has given has changed by itself. Gone: it was deleted.
+	// Apart reports that the last key changed individually, and Gone that it was deleted.
 	Apart, Gone bool
 
-	frames frames
-	at     Range // of the keys that come now
+	frames *frames
+	at     Range // of the current keys
 	keys   *wire.Reader
 	foot   Foot // as counted
+	ended  bool // the foot was read
 }
 
-// NewReader reads the head of a part; io.EOF: there is none.
+var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
+
+// NewReader reads the head of a part. It returns io.EOF if the input is empty.
 func NewReader(r io.Reader) (*Reader, error) {
-	p := &Reader{frames: frames{r: r}, keys: wire.Read(nil)}
-	kind, body, err := p.frames.next()
+	f := &frames{r: r}
+	h, err := f.readHead()
 	if err != nil {
 		return nil, err
 	}
-	if kind != kindHead || json.Unmarshal(body, &p.Head) != nil || p.Head.Format < 1 {
-		return nil, errors.New("it is no backup")
-	}
-	if p.Head.Format > Format {
-		return nil, fmt.Errorf("it has format %d: a newer release of Unkai reads it", p.Head.Format)
-	}
-	return p, nil
+	return f.reader(h), nil
 }
 
-// Next gives the next key, which is the caller's; io.EOF: the part is there as a whole.
+// readHead consumes a head frame. It leaves any other frame unread.
+func (f *frames) readHead() (h Head, err error) {
+	kind, body, err := f.peek(maxFrame)
+	if errors.Is(err, errCorrupt) || err == nil && kind != kindHead {
+		err = errNotBackup
+	}
+	if err != nil {
+		return h, err
+	}
+	f.skip(body)
+	if json.Unmarshal(body, &h) != nil || h.Format < 1 {
+		return h, errNotBackup
+	}
+	if h.Format > storedFormat {
+		return h, newerFormatError(h.Format)
+	}
+	if h.Parts > maxParts {
+		return h, errNotBackup
+	}
+	return h, nil
+}
+
+// newerFormatError is a format number that this release does not know.
+type newerFormatError int
+
+func (e newerFormatError) Error() string {
+	return fmt.Sprintf("backup format %d needs a newer release of Unkai", int(e))
+}
+
+// reader returns a Reader for the frames that follow a head.
+func (f *frames) reader(h Head) *Reader {
+	f.seed = uint32(h.ID)
+	return &Reader{Head: h, frames: f, keys: wire.Read(nil)}
+}
+
+// Next returns the next key, which the caller may keep. It returns io.EOF after a complete part.
 func (p *Reader) Next() (*unkai.Listed, error) {
 	for p.keys.Len() == 0 {
-		kind, body, err := p.frames.next()
-		if errors.Is(err, io.EOF) {
-			err = errCut
+		kind, body, err := p.frames.peek(maxFrame)
+		if errors.Is(err, io.EOF) || err == nil && kind == kindHead {
+			err = errTruncated
 		}
 		if err != nil {
 			return nil, err
+		}
+		if sum := p.frames.skip(body); p.frames.seed != 0 && kind != kindFoot {
+			p.foot.Frames = crc32.Update(p.foot.Frames, castagnoli, sum)
 		}
 		in := wire.Read(body)
 		switch kind {
@@ -312,14 +346,16 @@ func (p *Reader) Next() (*unkai.Listed, error) {
 			p.keys, p.Apart = in, kind == kindApart
 			continue
 		case kindFoot:
-			if err := json.Unmarshal(body, &p.Foot); err != nil || p.Foot.Keys != p.foot.Keys || p.Foot.Bytes != p.foot.Bytes {
-				return nil, errors.New("it lacks keys")
+			p.ended = true
+			err := json.Unmarshal(body, &p.Foot)
+			if p.foot.Ended = p.Foot.Ended; err != nil || p.Foot != p.foot {
+				return nil, errors.New("corrupt: the contents do not match the footer")
 			}
 			return nil, io.EOF
 		case kindFailed:
 			return nil, errors.New(string(body))
 		default:
-			return nil, fmt.Errorf("it has a frame of an unknown kind %q", kind)
+			return nil, fmt.Errorf("unknown frame kind %q", kind)
 		}
 		if err == nil {
 			err = in.End()
@@ -329,6 +365,16 @@ func (p *Reader) Next() (*unkai.Listed, error) {
 		}
 	}
 	return p.key()
+}
+
+// resync moves to the part's next valid frame after an error. It returns false if there is none.
+func (p *Reader) resync() bool {
+	if p.ended {
+		return false
+	}
+	p.keys, p.at = wire.Read(nil), partRange(p.Head.Part, p.Head.Parts) // a range frame may be lost
+	kind, found := p.frames.scan()
+	return found && kind != kindHead
 }
 
 func (p *Reader) key() (*unkai.Listed, error) {

@@ -14,28 +14,27 @@ import (
 	"unkai"
 )
 
-// Question asks a node for a part, or for the rest of it.
+// Question is a request for a part, or for the rest of one.
 type Question struct {
 	Part   int
 	From   uint64 // the first hash
 	Prefix []byte
-	// Since has the sums of what is there already: only what has changed is wanted.
+	// Since has the digests of the stored part. The node sends only what differs from them.
 	Since []Sums
-	// Kept has values come behind the terms that clients gave with them. Earlier releases do not say
-	// it, and get the values alone.
+	// Kept asks for client-supplied index terms before each value. Older clients do not set it.
 	Kept bool
-	// Copy has the nodes note what it lacks from now on, and give only that, if they have.
+	// Copy asks the nodes to journal changes for this directory, and to send only those.
 	Copy Copy
 }
 
-// Copy is the directory that is brought up to date. Earlier releases do not say it.
+// Copy identifies the directory that is being updated. Older clients do not send it.
 type Copy struct {
 	ID    uint64 // 0: none
 	Since uint32 // the run that has read the part before
 	Run   uint32 // this one
 }
 
-// Path asks for it by HTTP, with the sums in the body.
+// Path encodes the request as an HTTP path, with the digests in the body.
 func (q *Question) Path() (path string, body []byte, err error) {
 	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.From)}, "terms": {"1"}}
 	if c := q.Copy; c.ID != 0 {
@@ -55,21 +54,21 @@ func (q *Question) Path() (path string, body []byte, err error) {
 // ReadQuestion reads what Path has written.
 func ReadQuestion(query url.Values, body io.Reader) (q Question, err error) {
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
-		return q, fmt.Errorf("part: %q is no number", query.Get("part"))
+		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
 	}
 	if from := query.Get("from"); from != "" {
 		if q.From, err = strconv.ParseUint(from, 16, 64); err != nil {
-			return q, fmt.Errorf("from: %q is no hash", from)
+			return q, fmt.Errorf("from: %q is not a hexadecimal hash", from)
 		}
 	}
 	if c := query.Get("copy"); c != "" {
 		if _, err := fmt.Sscanf(c, "%x.%x.%x", &q.Copy.ID, &q.Copy.Since, &q.Copy.Run); err != nil {
-			return q, fmt.Errorf("copy: %q is none", c)
+			return q, fmt.Errorf("copy: %q is not ID.SINCE.RUN", c)
 		}
 	}
 	q.Prefix, q.Kept = []byte(query.Get("prefix")), query.Has("terms")
 	r, err := NewReader(body)
-	if errors.Is(err, io.EOF) { // all is wanted
+	if errors.Is(err, io.EOF) { // no digests: send everything
 		return q, nil
 	}
 	if err != nil {
@@ -80,22 +79,22 @@ func ReadQuestion(query url.Values, body io.Reader) (q Question, err error) {
 		return nil
 	}
 	if _, err := r.Next(); !errors.Is(err, io.EOF) {
-		return q, fmt.Errorf("the sums cannot be read: %w", err)
+		return q, fmt.Errorf("read the digests: %w", err)
 	}
 	return q, nil
 }
 
-// Parts is how many a backup has of a cluster with so many buckets. So one that was interrupted
-// has little to read again.
-func Parts(buckets int) int { return min(256, buckets) }
+// Parts returns the number of parts in a backup of a cluster. Many small parts leave little to
+// reread after an interruption or damage.
+func Parts(buckets int) int { return min(maxParts, buckets) }
 
-// Source is a cluster that is asked for its keys.
+// Source is the cluster that is backed up.
 type Source struct {
-	Cluster string // its id: another one may answer where a node has been
+	Cluster string // its ID; another cluster's node may have taken over an address
 	Parts   int
-	Nodes   []string // the next is asked after an error, unless that is Final
+	Nodes   []string // tried in turn, until an error is Final
 	Ask     func(ctx context.Context, node string, q *Question) (io.ReadCloser, error)
-	// Patience is for how long nobody may give anything.
+	// Patience is how long to retry without progress.
 	Patience time.Duration
 	Pace     *Pace
 
@@ -116,15 +115,15 @@ type Keeper interface {
 	Apart(k *unkai.Listed, gone bool) error
 }
 
-// Final is an error against which it does not help to ask again.
+// Final is an error that a retry cannot fix.
 type Final struct{ Err error }
 
 func (e Final) Error() string { return e.Err.Error() }
 
-// Unwrap gives what is wrong.
+// Unwrap returns the cause.
 func (e Final) Unwrap() error { return e.Err }
 
-// Part brings a part to a taker, each key once. When a node fails, another one goes on.
+// Part sends each key of a part to a Taker once. If a node fails, it resumes at another node.
 func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
 	var last *unkai.Listed // that was taken
 	heard := time.Now()
@@ -143,7 +142,7 @@ func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
 			heard = time.Now()
 			continue
 		case time.Since(heard) > s.Patience:
-			return fmt.Errorf("nobody has given more for %v: %w", s.Patience, err)
+			return fmt.Errorf("no node has sent data for %v: %w", s.Patience, err)
 		}
 		select {
 		case <-ctx.Done():
@@ -152,14 +151,14 @@ func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
 	}
 }
 
-// silence is for how long one node may say nothing.
+// silence is how long to wait for data from one node.
 const silence = 20 * time.Second
 
 func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.Listed) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	node := s.Nodes[int(s.turn.Add(1))%len(s.Nodes)]
-	idle := time.AfterFunc(silence, func() { cancel(fmt.Errorf("%s has said nothing for %v", node, silence)) })
+	idle := time.AfterFunc(silence, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, silence)) })
 	defer idle.Stop()
 	body, err := s.Ask(ctx, node, q)
 	if err != nil {
@@ -167,6 +166,9 @@ func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.L
 	}
 	defer func() { _ = body.Close() }() // read to its end, or of no use
 	r, err := NewReader(&paced{r: body, pace: s.Pace, idle: idle})
+	if errors.Is(err, io.EOF) { // callers take io.EOF for success
+		return fmt.Errorf("%s sent an empty response", node)
+	}
 	if err != nil {
 		return err
 	}
@@ -183,7 +185,7 @@ func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.L
 		r.Summed = func(s *Sums) error { return mine(to.Sums(s)) }
 	}
 	r.Ranged = func(x Range) error {
-		q.Since = nil // who goes on may find nothing changed here, and has to give the rest all the same
+		q.Since = nil // after a failover, the rest of this range is needed even if its digest matches
 		return mine(to.Range(x))
 	}
 	r.SoFar = func(next uint64) { q.From = next }
@@ -198,7 +200,7 @@ func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.L
 		if r.Apart {
 			keeper, ok := to.(Keeper)
 			if !ok {
-				return fmt.Errorf("%s gives changes, and all was asked for", node)
+				return fmt.Errorf("%s sent changes instead of all keys", node)
 			}
 			if err := keeper.Apart(k, r.Gone); err != nil {
 				return Final{err}

@@ -12,99 +12,128 @@ import (
 	"unkai"
 )
 
-// sums are those of a file of the directory.
-func (d *Directory) sums(part int, of file) (out []Sums, err error) {
-	f, err := os.Open(d.name(part, of))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	r, err := NewReader(bufio.NewReader(f))
-	if err != nil {
-		return nil, err
-	}
-	enough := errors.New("that was all")
-	r.Summed = func(s *Sums) error {
-		out = append(out, *s)
-		return nil
-	}
-	r.Ranged = func(Range) error { return enough }
-	if _, err := r.Next(); err != nil && !errors.Is(err, enough) && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	return out, nil
+// Problem is a damaged, missing or misplaced file.
+type Problem struct {
+	File string `json:"file"`
+	Why  string `json:"why"`
 }
 
-// Contents reads all keys of a backup, each once.
+func (p Problem) String() string { return p.File + ": " + p.Why }
+
+// DamageError replaces io.EOF after the last readable key of a damaged backup.
+type DamageError struct {
+	Problems []Problem
+	// Withheld is the number of older files that were skipped; see Contents.AllowStale.
+	Withheld int
+}
+
+func (e *DamageError) Error() string { return fmt.Sprint("the backup is damaged: ", e.Problems) }
+
+// maxProblems bounds the memory for an endless stream of garbage.
+const maxProblems = 10_000
+
+// Contents reads the keys of a backup, each once. It continues after damage.
 type Contents struct {
-	dir    *Directory
-	stream *bufio.Reader // in place of a directory
-
-	part    int
-	parts   int
-	files   []file // of the part that are left, the newest first
-	file    *os.File
-	reader  *Reader
-	newer   []Range             // what newer files than this one have, in order
-	ranges  []Range             // of this file
-	apart   map[string]struct{} // keys that have changed by themselves in this or a newer one
 	Cluster string
+	Prefix  []byte
+	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
+	Settings *Settings
+	// Interrupted reports that the last update did not finish.
+	Interrupted bool
+	// Ignored lists leftover files that are not part of the backup.
+	Ignored []string
+	// AllowStale reads a part's older files even if a newer change file is damaged. They may hold
+	// outdated values and deleted keys.
+	AllowStale bool
+
+	input       input
+	done, parts int
+	damage      DamageError
+
+	reader  *Reader // of the current file, or nil
+	damaged bool    // the current file is
+	ranges  []Range // of the current file
+
+	newer []Range             // that newer files of this part replace, sorted
+	apart map[string]struct{} // keys that this file or a newer one replaces individually
 }
 
-// Contents begins to read.
-func (d *Directory) Contents() (*Contents, error) {
-	for part := range d.Manifest.Parts {
-		if files := d.files[part]; !complete(files) || files[0].run < d.Manifest.Newest[part] {
-			return nil, fmt.Errorf("%s: part %d is missing, or a file of it: 'unkai backup' reads it", d.path, part)
-		}
-	}
-	return &Contents{dir: d, part: -1, parts: d.Manifest.Parts, Cluster: d.Manifest.Cluster}, nil
+// input is a directory or a stream.
+type input interface {
+	// open returns the next file, or nil at the end.
+	open(c *Contents) *Reader
+	// report records the first error of the current file.
+	report(c *Contents, err error)
+	// finish is called at the end of the current file.
+	finish(c *Contents)
+	io.Closer
 }
 
-// ReadStream reads a backup from a stream, as Stream has written it.
-func ReadStream(r io.Reader) *Contents {
-	return &Contents{stream: bufio.NewReaderSize(r, bufferSize), part: -1, apart: map[string]struct{}{}}
-}
+// Progress returns how many of the parts have been read.
+func (c *Contents) Progress() (done, all int) { return c.done, c.parts }
 
-// Progress is how many parts of how many have been read.
-func (c *Contents) Progress() (done, all int) { return max(0, c.part), c.parts }
+// Close closes the current file.
+func (c *Contents) Close() error { return c.input.Close() }
 
-// Close closes a file that is open.
-func (c *Contents) Close() error {
-	if c.file == nil {
-		return nil
-	}
-	err := c.file.Close()
-	c.file = nil
-	return err
-}
-
-// Next gives the next key, which is the caller's; io.EOF: that was all.
+// Next returns the next key, which the caller may keep. After the last key it returns io.EOF if
+// the backup is intact, and a *DamageError otherwise.
 func (c *Contents) Next() (*unkai.Listed, error) {
-	for {
-		if c.reader == nil {
-			if err := c.open(); err != nil {
-				return nil, err
-			}
-		}
+	for c.open() {
 		k, err := c.reader.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			if err := c.Close(); err != nil {
-				return nil, err
-			}
-			c.newer, c.ranges, c.reader = union(c.newer, c.ranges), nil, nil
+			c.finish()
 		case err != nil:
-			return nil, c.blame(err)
+			if c.fail(err); !c.reader.resync() {
+				c.finish()
+			}
 		case within(c.newer, k.Hash) || c.has(k.Key):
-		case c.reader.Gone:
-			c.apart[string(k.Key)] = struct{}{}
-		case c.reader.Apart:
-			c.apart[string(k.Key)] = struct{}{}
-			return k, nil
 		default:
-			return k, nil
+			// A damaged change file's ranges will not hide older values, so its keys must.
+			if c.reader.Apart || c.AllowStale && parseName(c.reader.Head.Name).after > 0 {
+				c.apart[string(k.Key)] = struct{}{}
+			}
+			if !c.reader.Gone {
+				return k, nil
+			}
 		}
+	}
+	if len(c.damage.Problems) > 0 {
+		return nil, &c.damage
+	}
+	return nil, io.EOF
+}
+
+// open makes sure that there is a current file. It returns false at the end.
+func (c *Contents) open() bool {
+	if c.reader != nil {
+		return true
+	}
+	if c.reader = c.input.open(c); c.reader == nil {
+		return false
+	}
+	c.reader.Ranged = func(r Range) error {
+		c.ranges = append(c.ranges, r)
+		return nil
+	}
+	return true
+}
+
+func (c *Contents) fail(err error) {
+	if !c.damaged {
+		c.input.report(c, causeOf(err))
+	}
+	c.damaged = true
+}
+
+func (c *Contents) finish() {
+	c.input.finish(c)
+	c.reader, c.ranges, c.damaged = nil, nil, false
+}
+
+func (c *Contents) addProblem(file, why string) {
+	if len(c.damage.Problems) < maxProblems {
+		c.damage.Problems = append(c.damage.Problems, Problem{file, why})
 	}
 }
 
@@ -113,57 +142,144 @@ func (c *Contents) has(key []byte) bool {
 	return ok
 }
 
-func (c *Contents) blame(err error) error {
-	if c.file != nil {
-		return fmt.Errorf("%s: %w", c.file.Name(), err)
+// Contents starts reading the directory.
+func (d *Directory) Contents() *Contents {
+	m := &d.Manifest
+	c := &Contents{
+		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: !m.Complete && !m.Recovered, Ignored: d.ignored,
+		input: &directoryInput{dir: d, part: -1, todo: m.Files}, parts: m.Parts,
 	}
-	return fmt.Errorf("part %d of the backup: %w", c.part, err)
+	c.damage.Problems = slices.Clone(d.problems)
+	if m.Format == storedFormat && d.countMatches(m, 1) == 0 {
+		c.Settings = nil
+		c.addProblem(manifestName, "no file matches it. If it is from another backup, remove it and "+mirrorName)
+	}
+	return c
 }
 
-// open opens the next file, or reads the next head of a stream.
-func (c *Contents) open() (err error) {
-	if c.stream != nil {
-		c.reader, err = NewReader(c.stream)
-		if errors.Is(err, io.EOF) && (c.parts == 0 || c.part+1 < c.parts) {
-			err = errCut
+// partContents starts reading one part from the given files.
+func (d *Directory) partContents(part int, files []file) *Contents {
+	return &Contents{input: &directoryInput{dir: d, part: part - 1, todo: [][]file{files}}}
+}
+
+// directoryInput opens the files that a manifest lists.
+type directoryInput struct {
+	dir   *Directory
+	todo  [][]file // of the parts after the current one
+	part  int
+	files []file // of the current part, after the current file
+	name  string // of the current file
+	file  *os.File
+}
+
+func (in *directoryInput) open(c *Contents) *Reader {
+	for len(in.files) > 0 || len(in.todo) > 0 {
+		if len(in.files) == 0 {
+			in.part, in.files, in.todo = in.part+1, in.todo[0], in.todo[1:]
+			c.done, c.newer, c.apart = in.part, nil, map[string]struct{}{}
+			if len(in.files) == 0 {
+				c.addProblem(fmt.Sprintf("part-%05d.*", in.part), errMissing.Error())
+			}
+			continue
 		}
-		if errors.Is(err, io.EOF) {
-			return err
+		f := in.files[0]
+		in.files, in.name = in.files[1:], f.Name
+		if r := in.openFile(c, f); r != nil {
+			r.Head.Name = f.Name // older formats lack it
+			return r
 		}
-		c.part++
-		if err == nil && c.reader.Head.Part != c.part {
-			err = errors.New("it is not the part that should follow")
-		}
-		if err != nil {
-			return c.blame(err)
-		}
-		c.parts, c.Cluster = c.reader.Head.Parts, c.reader.Head.Cluster
-		return nil
-	}
-	if len(c.files) == 0 {
-		if c.part++; c.part >= c.parts {
-			return io.EOF
-		}
-		c.files, c.newer, c.apart = c.dir.files[c.part], nil, map[string]struct{}{}
-	}
-	f := c.files[0]
-	c.files = c.files[1:]
-	if c.file, err = os.Open(c.dir.name(c.part, f)); err != nil {
-		return err
-	}
-	if c.reader, err = NewReader(bufio.NewReaderSize(c.file, bufferSize)); err != nil {
-		return c.blame(err)
-	}
-	c.reader.Ranged = func(r Range) error {
-		c.ranges = append(c.ranges, r)
-		return nil
+		c.finish()
 	}
 	return nil
 }
 
-// within reports whether one of some ranges, which are in order, has a hash.
+// openFile returns nil if nothing in the file can be used.
+func (in *directoryInput) openFile(c *Contents, f file) *Reader {
+	if f.Fault == errWrongTime.Error() && c.AllowStale {
+		c.addProblem(f.Name, "used although its time does not fit this backup")
+	} else if f.Fault != "" {
+		c.fail(errors.New(f.Fault))
+		return nil
+	}
+	var err error
+	if in.file, err = os.Open(in.dir.join(f.Name)); err != nil {
+		c.fail(err)
+		return nil
+	}
+	m, from := &in.dir.Manifest, &frames{r: bufio.NewReader(in.file)}
+	h, err := from.readHead()
+	if err != nil {
+		c.fail(err)
+		// The ID in the manifest proves that later frames belong to this file.
+		if r := from.reader(Head{ID: f.ID, Part: in.part, Parts: m.Parts}); f.ID != 0 && r.resync() {
+			return r
+		}
+		return nil
+	}
+	if err := m.checkHead(in.part, f, &h); err != nil {
+		c.fail(err)
+		return nil
+	}
+	return from.reader(h)
+}
+
+func (in *directoryInput) report(c *Contents, err error) { c.addProblem(in.name, err.Error()) }
+
+func (in *directoryInput) finish(c *Contents) {
+	if !c.damaged {
+		in.checkEnd(c)
+	}
+	_ = in.Close() // only read
+	switch {
+	case !c.damaged:
+		c.newer = union(c.newer, c.ranges)
+	case !c.AllowStale: // the lost changes may have replaced or deleted any older key
+		for _, f := range in.files {
+			if f.Fault != "" {
+				c.addProblem(f.Name, f.Fault)
+			} else if err := in.dir.verifyFile(in.part, f); err != nil {
+				c.damage.Problems = append(c.damage.Problems, err.Problems...)
+			} else {
+				c.damage.Withheld++
+			}
+		}
+		in.files = nil
+	}
+}
+
+// checkEnd checks a file whose frames were all valid.
+func (in *directoryInput) checkEnd(c *Contents) {
+	if _, _, err := c.reader.frames.peek(0); !errors.Is(err, io.EOF) {
+		c.addProblem(in.name, "has extra data after its end") // no key is lost
+	}
+	want, have := partRange(in.part, in.dir.Manifest.Parts), union(nil, c.ranges)
+	if c.reader.Head.ID == 0 && parseName(in.name).after == 0 && !slices.Contains(have, want) {
+		c.fail(errors.New("does not contain the whole part"))
+	}
+}
+
+func (in *directoryInput) Close() error {
+	if in.file == nil {
+		return nil
+	}
+	err := in.file.Close()
+	in.file = nil
+	return err
+}
+
+// verifyFile reads one file, and returns nil if it is intact.
+func (d *Directory) verifyFile(part int, f file) (damage *DamageError) {
+	c := d.partContents(part, []file{f})
+	for {
+		if _, err := c.Next(); errors.As(err, &damage) || err != nil {
+			return damage
+		}
+	}
+}
+
+// within reports whether one of the sorted ranges contains a hash.
 func within(ranges []Range, hash uint64) bool {
-	i, found := slices.BinarySearchFunc(ranges, hash, func(r Range, h uint64) int {
+	_, found := slices.BinarySearchFunc(ranges, hash, func(r Range, h uint64) int {
 		switch {
 		case r.Last < h:
 			return -1
@@ -172,10 +288,10 @@ func within(ranges []Range, hash uint64) bool {
 		}
 		return 0
 	})
-	return found && i < len(ranges)
+	return found
 }
 
-// union joins two lists of ranges into one, in order and without overlaps.
+// union merges two lists of ranges into one that is sorted and has no overlaps.
 func union(a, b []Range) (out []Range) {
 	all := slices.Concat(a, b)
 	slices.SortFunc(all, func(x, y Range) int { return cmp.Compare(x.First, y.First) })

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,83 +13,133 @@ import (
 	"unkai"
 )
 
-// Run brings a directory up to date.
+// Run creates or updates a backup directory.
 type Run struct {
 	*Source
-	To     *Directory
-	Prefix []byte
-	// Workers parts are read at once. Others are being synced meanwhile.
+	To       *Directory
+	Prefix   []byte
+	Settings *Settings
+	// Workers is the number of parts that are read at once. More may be waiting for fsync.
 	Workers int
 
 	done, parts, keys, bytes atomic.Int64
 
-	ranged, apart atomic.Bool // ranges with sums were read, and keys that have changed by themselves
+	ranged   atomic.Bool // a range with digests was read
+	verified bool        // an earlier pass has checked all files
+	slots    chan struct{}
+
+	mu       sync.Mutex // guards the following, and the manifest while parts are read
+	dirty    bool       // the manifest has unsaved changes
+	obsolete []string   // files to delete once the manifest is saved
+	repaired []Problem
 }
 
-// Progress is how many parts of how many are done, and the keys and bytes that were read.
+// Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
 func (r *Run) Progress() (done, parts, keys, bytes int64) {
 	return r.done.Load(), r.parts.Load(), r.keys.Load(), r.bytes.Load()
 }
 
-// syncing is how many parts wait for the disk at once: it takes about as long for one.
-const syncing = 16
+// Repaired returns the damage that the run found in the directory and replaced.
+func (r *Run) Repaired() []Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.repaired)
+}
 
-// errNothing ends what has no changes.
-var errNothing = errors.New("nothing has changed")
+const (
+	// syncing is how many parts may wait for fsync at once, which takes about as long as one.
+	syncing = 16
+	// checkpointInterval is how often the manifest is saved, and so how much work a crash loses.
+	checkpointInterval = time.Second
+)
 
-// Update is Do, and again if ranges were read that have sums: to find what has come meanwhile. Else a key
-// would stay that came after the sums of its range and is gone for good at the next run: they are as they
-// were, and perhaps nobody has noted it. What has no sums is read anew by each run.
+// errUnchanged abandons a change file that would be empty.
+var errUnchanged = errors.New("nothing has changed")
+
+// Update runs Do, and runs it again if whole ranges were read. A key that was written after its
+// range's digest was taken, and is purged before the next run, leaves that digest unchanged. The
+// backup would keep such a key forever without the second pass. Ranges without digests are reread
+// by every run.
 func (r *Run) Update(ctx context.Context) error {
 	err := r.Do(ctx)
 	if err != nil || !r.ranged.Load() {
 		return err
 	}
-	if err := r.To.find(true); err != nil {
-		return err
-	}
 	keys, bytes := r.keys.Load(), r.bytes.Load()
 	r.done.Store(0)
 	err = r.Do(ctx)
-	r.keys.Store(keys) // what was read again is no more than there is
+	r.keys.Store(keys) // do not count keys twice
 	r.bytes.Store(bytes)
 	return err
 }
 
-// Do reads what has changed of all parts, also of those that an interrupted run has read: that may
-// be long ago.
+// Do updates every part, including those that an interrupted run has read.
 func (r *Run) Do(ctx context.Context) error {
-	m := &r.To.Manifest
-	switch {
-	case m.Format == 0:
-		*m = Manifest{Cluster: r.Cluster, Parts: r.Parts, Prefix: r.Prefix, Newest: make([]int, r.Parts)}
-	case m.Cluster != r.Cluster || m.Parts != r.Parts:
-		return fmt.Errorf("%s holds a backup of another cluster (%s): name another directory", r.To.path, m.Cluster)
-	case string(m.Prefix) != string(r.Prefix):
-		return fmt.Errorf("%s holds a backup of the keys that begin with %q: name another directory", r.To.path, m.Prefix)
-	}
-	m.Format = max(m.Format, Format)
-	format := m.Format
-	if m.Run > 0 {
-		m.Format = formatApart // until it is known that nothing needs it
-	}
-	if m.ID == 0 {
-		m.ID = rand.Uint64()
-	}
-	m.Run, m.Complete, m.Began, m.Ended = m.Run+1, false, time.Now().UnixMilli(), 0
-	if err := r.To.save(); err != nil {
+	if err := r.begin(); err != nil {
 		return err
 	}
+	if err := errors.Join(r.updateParts(ctx), r.checkpoint()); err != nil {
+		return err
+	}
+	d := r.To
+	r.verified = true
+	d.Manifest.Complete, d.Manifest.Recovered, d.Manifest.Ended = true, false, time.Now().UnixMilli()
+	if err := d.save(); err != nil {
+		return err
+	}
+	names, err := d.list()
+	return errors.Join(err, d.remove(d.Manifest.unlisted(names)))
+}
+
+// begin records a new run in the manifest, so that its number is never used again.
+func (r *Run) begin() error {
+	d, m := r.To, &r.To.Manifest
+	switch {
+	case m.Parts < 1:
+		*m = Manifest{Cluster: r.Cluster, Parts: r.Parts, Prefix: r.Prefix, Files: make([][]file, r.Parts)}
+	case m.Cluster != r.Cluster || m.Parts != r.Parts:
+		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%q)", d.path, m.Cluster)}
+	case len(m.Prefix) == 0 && len(r.Prefix) > 0:
+		return &MismatchError{fmt.Sprintf("%s contains a backup of all keys, not of prefix %q", d.path, r.Prefix)}
+	case string(m.Prefix) != string(r.Prefix):
+		return &MismatchError{fmt.Sprintf("%s contains a backup of prefix %q only", d.path, m.Prefix)}
+	}
+	names, err := d.list()
+	if err != nil {
+		return err
+	}
+	if m.ID == 0 {
+		m.ID = newID()
+	}
+	m.Format, m.Settings, m.Run = storedFormat, r.Settings, max(m.Run, lastRun(names))+1
+	m.Complete, m.Began, m.Ended = false, time.Now().UnixMilli(), 0
+	r.repaired, d.problems = append(r.repaired, d.problems...), nil
 	r.parts.Store(int64(m.Parts))
+	return d.save()
+}
+
+// MismatchError reports that the directory holds a backup of another cluster or prefix.
+type MismatchError struct{ what string }
+
+func (e *MismatchError) Error() string { return e.what + "; choose another directory" }
+
+func (r *Run) updateParts(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	r.To.writing = make(chan struct{}, r.Workers)
-	todo := make(chan int)
+	r.slots = make(chan struct{}, r.Workers)
+	todo := make(chan int, r.Parts)
+	for part := range r.Parts {
+		todo <- part
+	}
+	close(todo)
 	var workers sync.WaitGroup
 	for range r.Workers + syncing {
 		workers.Go(func() {
 			for part := range todo {
-				if err := r.part(ctx, part, r.To.files[part]); err != nil {
+				if ctx.Err() != nil {
+					return
+				}
+				if err := r.updatePart(ctx, part); err != nil {
 					stop(err)
 					return
 				}
@@ -99,83 +147,170 @@ func (r *Run) Do(ctx context.Context) error {
 			}
 		})
 	}
-	for part := range m.Parts {
+	finished := make(chan struct{})
+	go func() {
+		workers.Wait()
+		close(finished)
+	}()
+	for {
 		select {
-		case todo <- part:
-		case <-ctx.Done():
+		case <-finished:
+			return context.Cause(ctx)
+		case <-time.After(checkpointInterval):
+			if err := r.checkpoint(); err != nil {
+				stop(err)
+			}
 		}
 	}
-	close(todo)
-	workers.Wait()
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	if !r.apart.Load() {
-		m.Format = format
-	}
-	m.Complete, m.Ended = true, time.Now().UnixMilli()
-	return r.To.save()
 }
 
-// part brings a part up to date, or reads all of it if it is not there, or damaged.
-func (r *Run) part(ctx context.Context, part int, have []file) error {
-	if complete(have) { // else somebody has taken files away
-		if done, err := r.update(ctx, part, have); done || err != nil {
+// checkpoint saves the manifest, and then deletes the files that it no longer lists.
+func (r *Run) checkpoint() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.dirty {
+		return nil
+	}
+	if err := r.To.save(); err != nil {
+		return err
+	}
+	obsolete := r.obsolete
+	r.dirty, r.obsolete = false, nil
+	return r.To.remove(obsolete)
+}
+
+// commit replaces a part's files in the manifest.
+func (r *Run) commit(part int, files, obsolete []file) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.To.Manifest.Files[part], r.dirty = files, true
+	for _, f := range obsolete {
+		if partName.MatchString(f.Name) && f.Name != files[0].Name {
+			r.obsolete = append(r.obsolete, f.Name)
+		}
+	}
+}
+
+// updatePart reads a part's changes, or the whole part if its files cannot be trusted.
+func (r *Run) updatePart(ctx context.Context, part int) error {
+	have, run := r.To.Manifest.Files[part], r.To.Manifest.Run // only this goroutine changes them
+	if !r.verify(ctx, part, have) {
+		f, err := r.download(ctx, fileName{part: part, run: run}, Question{Part: part})
+		if err == nil {
+			r.commit(part, []file{f}, have)
+		}
+		return err
+	}
+	since, err := r.To.readSums(have[0].Name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", r.To.join(have[0].Name), err)
+	}
+	after := parseName(have[0].Name).run
+	f, err := r.download(ctx, fileName{part, run, after}, Question{Part: part, Since: since, Copy: Copy{Since: uint32(after)}})
+	if errors.Is(err, errUnchanged) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	all := append([]file{f}, have...)
+	r.commit(part, all, nil)
+	if merge, err := r.To.needsMerge(all); !merge {
+		return err
+	}
+	if f, err = r.merge(fileName{part: part, run: run}, all); err == nil {
+		r.commit(part, []file{f}, all)
+	}
+	return err
+}
+
+// verify reads a part's files, and reports whether an incremental update may build on them.
+// Files in older formats never qualify: earlier releases could lose keys without changing the
+// digests.
+func (r *Run) verify(ctx context.Context, part int, files []file) bool {
+	if r.verified {
+		return true
+	}
+	ok := len(files) > 0 && !r.To.Manifest.Recovered
+	for _, f := range files {
+		if f.ID == 0 && f.Fault == "" || ctx.Err() != nil {
+			ok = false
+		} else if damage := r.To.verifyFile(part, f); damage != nil {
+			ok = false
+			r.mu.Lock()
+			r.repaired = append(r.repaired, damage.Problems...)
+			r.mu.Unlock()
+		}
+	}
+	return ok
+}
+
+// writeFile creates a file with a new ID.
+func (r *Run) writeFile(name fileName, fill func(*Writer) error) (file, error) {
+	f := file{Name: name.String(), ID: newID()}
+	return f, r.To.create(f.Name, r.slots, func(w io.Writer) error {
+		out, err := NewWriter(w, &Head{
+			Format: storedFormat, Cluster: r.Cluster, Part: name.part, Parts: r.Parts, Prefix: r.Prefix, Began: time.Now().UnixMilli(),
+			Backup: r.To.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: r.Settings.authRequired(),
+		})
+		if err == nil {
+			err = fill(out)
+		}
+		if err != nil {
 			return err
 		}
-	}
-	if err := r.read(ctx, file{run: r.To.Manifest.Run}, Question{Part: part}); err != nil {
-		return err
-	}
-	r.To.Manifest.Newest[part] = r.To.Manifest.Run
-	return r.To.remove(part, have)
+		return out.Close(time.Now().UnixMilli())
+	})
 }
 
-// update reads what has changed of a part; false: what is there cannot be read.
-func (r *Run) update(ctx context.Context, part int, have []file) (done bool, err error) {
-	since, err := r.To.sums(part, have[0])
+// download writes the cluster's response to a file.
+func (r *Run) download(ctx context.Context, name fileName, q Question) (file, error) {
+	q.Prefix, q.Copy.ID, q.Copy.Run = r.Prefix, r.To.Manifest.ID, uint32(name.run)
+	return r.writeFile(name, func(out *Writer) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		t := &counted{Writer: out, run: r, since: q.Since}
+		if err := r.Part(ctx, q, t); err != nil {
+			return err
+		}
+		if !t.changed {
+			return errUnchanged
+		}
+		return nil
+	})
+}
+
+// merge writes the contents of a part's files to one file.
+func (r *Run) merge(name fileName, files []file) (file, error) {
+	sums, err := r.To.readSums(files[0].Name)
 	if err != nil {
-		return false, nil //nolint:nilerr // all of it is read then
+		return file{}, fmt.Errorf("%s: %w", r.To.join(files[0].Name), err)
 	}
-	f := file{run: r.To.Manifest.Run, after: have[0].run}
-	switch err := r.read(ctx, f, Question{Part: part, Since: since, Copy: Copy{Since: uint32(have[0].run)}}); {
-	case errors.Is(err, errNothing):
-		r.To.Manifest.Newest[part] = have[0].run
-		return true, nil
-	case err != nil:
-		return false, err
-	}
-	r.To.Manifest.Newest[part] = f.run
-	all := append([]file{f}, have...)
-	if ok, err := r.To.fewChanges(part, all); ok || err != nil {
-		return ok, err
-	}
-	if r.To.merge(part, all) != nil {
-		return false, os.Remove(r.To.name(part, f)) // it was about what is damaged
-	}
-	return true, nil
-}
-
-// read makes a file of what a question asks for.
-func (r *Run) read(ctx context.Context, f file, q Question) error {
-	q.Prefix, q.Copy.ID, q.Copy.Run = r.Prefix, r.To.Manifest.ID, uint32(r.To.Manifest.Run)
-	return r.To.create(r.To.name(q.Part, f), func(w io.Writer) error { return r.write(ctx, w, q) })
-}
-
-func (r *Run) write(ctx context.Context, w io.Writer, q Question) error {
-	m := &r.To.Manifest
-	out, err := NewWriter(w, &Head{Format: Format, Cluster: m.Cluster, Part: q.Part, Parts: m.Parts, Prefix: m.Prefix, Began: time.Now().UnixMilli()})
-	if err != nil {
-		return err
-	}
-	t := &counted{Writer: out, run: r, since: q.Since}
-	if err := r.Part(ctx, q, t); err != nil {
-		return err
-	}
-	if !t.changed {
-		return errNothing
-	}
-	return out.Close(time.Now().UnixMilli())
+	from := r.To.partContents(name.part, files)
+	defer func() { _ = from.Close() }() // only read
+	return r.writeFile(name, func(out *Writer) error {
+		for i := range sums {
+			if err := out.Sums(&sums[i]); err != nil {
+				return err
+			}
+		}
+		if err := out.Range(partRange(name.part, r.Parts)); err != nil {
+			return err
+		}
+		for {
+			k, err := from.Next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err == nil {
+				err = out.Key(k)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	})
 }
 
 // counted counts what is written.
@@ -187,8 +322,8 @@ type counted struct {
 	changed bool
 }
 
-// Sums may have changed by keys that do not have the prefix. They are kept, or the next run would look
-// at these again.
+// Sums records digests that changed even if no key with the prefix did. Otherwise the next run
+// would scan the same ranges again.
 func (c *counted) Sums(s *Sums) error {
 	c.summed = c.summed || len(s.Of) > 0
 	c.changed = c.changed || !slices.ContainsFunc(c.since, func(o Sums) bool {
@@ -212,7 +347,6 @@ func (c *counted) Key(k *unkai.Listed) error {
 
 func (c *counted) Apart(k *unkai.Listed, gone bool) error {
 	c.changed = true
-	c.run.apart.Store(true)
 	if !gone {
 		c.count(k)
 	}

@@ -1,15 +1,30 @@
 package backup
 
 import (
+	"bufio"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"time"
 )
 
-// Stream writes a whole backup, one part after the other.
-func (s *Source) Stream(ctx context.Context, w io.Writer, prefix []byte) error {
+// manifestPart is the part number of a stream's manifest: a lone head that precedes the parts.
+const manifestPart = -1
+
+// Stream writes a whole backup: the manifest, then each part.
+func (s *Source) Stream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
+	id := newID()
+	h := Head{
+		Format: storedFormat, Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, Began: time.Now().UnixMilli(),
+		Backup: id, ID: id, AuthRequired: settings.authRequired(), Settings: settings,
+	}
+	if _, err := NewWriter(w, &h); err != nil {
+		return err
+	}
 	for part := range s.Parts {
-		out, err := NewWriter(w, &Head{Format: Format, Cluster: s.Cluster, Part: part, Parts: s.Parts, Prefix: prefix, Began: time.Now().UnixMilli()})
+		h.Part, h.Began, h.Settings = part, time.Now().UnixMilli(), nil
+		out, err := NewWriter(w, &h)
 		if err != nil {
 			return err
 		}
@@ -22,3 +37,129 @@ func (s *Source) Stream(ctx context.Context, w io.Writer, prefix []byte) error {
 	}
 	return nil
 }
+
+// ReadStream starts reading a stream. The name is for problem reports.
+func ReadStream(name string, r io.Reader) *Contents {
+	in := &streamInput{name: name, frames: frames{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
+	c := &Contents{input: in, apart: map[string]struct{}{}}
+	if c.open() { // a manifest is trusted only if data matches it
+		c.Cluster, c.Prefix, c.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
+	}
+	return c
+}
+
+// streamInput splits a stream into parts. The first valid head identifies the backup.
+type streamInput struct {
+	name   string
+	frames frames
+	first  *Head
+	seen   map[int]bool
+	part   int // the last one that was opened
+	ended  bool
+}
+
+func (in *streamInput) open(c *Contents) *Reader {
+	for !in.ended {
+		h, err := in.frames.readHead()
+		switch {
+		case errors.Is(err, io.EOF):
+		case err != nil:
+			if r := in.skipBadHead(c, err); r != nil {
+				return r
+			}
+		case h.Name != "":
+			c.addProblem(in.name, "contains "+h.Name+", one file of a backup directory; restore the directory instead")
+		default:
+			if in.accept(c, &h) {
+				return in.frames.reader(h)
+			}
+			if h.Part == manifestPart && in.first == &h {
+				in.frames.seed = uint32(h.ID)
+				continue
+			}
+		}
+		if in.ended = !in.frames.scanHead(); in.ended {
+			in.reportMissing(c)
+		}
+	}
+	return nil
+}
+
+// skipBadHead reports an unreadable head, and returns a Reader if frames of this backup follow.
+func (in *streamInput) skipBadHead(c *Contents, err error) *Reader {
+	switch {
+	case in.first == nil && (errors.Is(err, errNotBackup) || errors.Is(err, errTruncated)):
+		c.addProblem(in.name, errNotBackup.Error()+". If it is compressed, decompress it first")
+	case len(in.seen) == 0:
+		c.addProblem(in.name, err.Error())
+	default:
+		c.addProblem(in.name, fmt.Sprintf("after part %d: %v", in.part, err))
+	}
+	if in.first == nil || in.first.ID == 0 {
+		return nil
+	}
+	if r := in.frames.reader(Head{ID: in.first.ID}); r.resync() {
+		c.damaged = true
+		return r
+	}
+	return nil
+}
+
+// accept reports whether a head starts a part that should be read.
+func (in *streamInput) accept(c *Contents, h *Head) bool {
+	if in.first == nil {
+		in.first, c.parts = h, h.Parts
+		if h.Part == manifestPart {
+			return false
+		}
+		if h.ID != 0 {
+			h.Settings = &Settings{Lost: true, AuthRequired: h.AuthRequired}
+			c.addProblem(in.name, "the manifest is missing")
+		}
+	}
+	switch {
+	case h.identity() != in.first.identity():
+		c.addProblem(in.name, describePart(h.Part)+" belongs to another backup")
+	case h.Part < 0 || h.Part >= h.Parts || in.seen[h.Part]:
+		c.addProblem(in.name, describePart(h.Part)+" is repeated or misplaced")
+	default:
+		in.seen[h.Part], in.part, c.done = true, h.Part, len(in.seen)
+		return true
+	}
+	return false
+}
+
+func describePart(part int) string {
+	if part == manifestPart {
+		return "a manifest"
+	}
+	return fmt.Sprint("part ", part)
+}
+
+func (in *streamInput) reportMissing(c *Contents) {
+	if len(in.seen) == 0 && c.parts < 1 && len(c.damage.Problems) == 0 {
+		c.addProblem(in.name, "empty")
+	}
+	for part := 0; part < c.parts; part++ {
+		if in.seen[part] {
+			continue
+		}
+		first := part
+		for part+1 < c.parts && !in.seen[part+1] {
+			part++
+		}
+		if first == part {
+			c.addProblem(in.name, fmt.Sprintf("part %d of %d is missing or damaged", part, c.parts))
+		} else {
+			c.addProblem(in.name, fmt.Sprintf("parts %d to %d of %d are missing or damaged", first, part, c.parts))
+		}
+	}
+}
+
+func (in *streamInput) report(c *Contents, err error) {
+	c.addProblem(in.name, fmt.Sprintf("part %d: %v", in.part, err))
+}
+
+func (in *streamInput) finish(*Contents) {}
+
+func (in *streamInput) Close() error { return nil }

@@ -74,10 +74,7 @@ func TestBackups(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all, err := d.Contents()
-			if err != nil {
-				t.Fatal(err)
-			}
+			all := d.Contents()
 			found := 0
 			for {
 				k, err := all.Next()

@@ -125,10 +125,7 @@ func (w *world) check(path string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	all, err := d.Contents()
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	all := d.Contents()
 	has := map[string]bool{}
 	for {
 		k, err := all.Next()

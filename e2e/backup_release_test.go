@@ -1,0 +1,89 @@
+package e2e
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// runProgram runs a command, checks its exit code, and returns its output on one line.
+func runProgram(t *testing.T, code int, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(program, args...)
+	out, err := cmd.CombinedOutput()
+	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) || cmd.ProcessState.ExitCode() != code {
+		t.Fatalf("%q: %v, want exit code %d:\n%s", args, err, code, out)
+	}
+	return strings.Join(strings.Fields(string(out)), " ")
+}
+
+// Backups of the previous release restore and can be updated. That release refuses the new format,
+// and its nodes work as source and target for everything but password hashes.
+func TestBackupsOfEarlierRelease(t *testing.T) {
+	long(t)
+	t.Parallel()
+	onEveryRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		now := built(t)
+		start := func(program string) *process {
+			s := newServe(t, "memory", "--buckets", "16")
+			s.program = program
+			return s.start(t)
+		}
+		says := func(text, want string) {
+			t.Helper()
+			if !strings.Contains(text, want) {
+				t.Errorf("%q lacks %q", text, want)
+			}
+		}
+		source, dir, stream := start(old), filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "stream")
+		restored := func(program, from string) *process {
+			t.Helper()
+			target := start(program)
+			runProgram(t, 0, now, "restore", from, "--endpoint", target.addr)
+			connect(t, target).want(t, "mg a v\r\nmg b v\r\nmg c v\r\n", "VA 1\n2\nEN\nVA 1\n3")
+			return target
+		}
+		w := connect(t, source)
+		w.want(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\n1\r\nset c 0 0 1\r\n3\r\n", "STORED\nSTORED\nSTORED")
+		runProgram(t, 0, old, "backup", dir, "--http", source.http)
+		w.want(t, "set a 0 0 1\r\n2\r\ndelete b\r\n", "STORED\nDELETED")
+		runProgram(t, 0, old, "backup", dir, "--http", source.http)
+		saveStream := func(program string) {
+			t.Helper()
+			data, err := exec.Command(program, "backup", "-", "--http", source.http).Output()
+			if err := errors.Join(err, os.WriteFile(stream, data, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		saveStream(old)
+		restored("", dir)
+		restored("", stream)
+
+		parts, err := filepath.Glob(filepath.Join(dir, "part-00003.*"))
+		if err != nil || len(parts) != 1 || os.Truncate(parts[0], 0) != nil {
+			t.Fatal(parts, err)
+		}
+		says(runProgram(t, 1, now, "restore", dir, "--dry-run"), filepath.Base(parts[0])+": empty")
+		runProgram(t, 0, old, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes", "--http", source.http)
+		runProgram(t, 0, now, "backup", dir, "--http", source.http)
+		says(runProgram(t, 0, old, "namespace", "list", "--http", restored(old, dir).http), "cart:")
+
+		says(runProgram(t, 1, old, "restore", dir, "--dry-run"), "newer release")
+		says(runProgram(t, 1, old, "backup", dir, "--http", source.http), "newer release")
+		saveStream(now)
+		says(runProgram(t, 1, "sh", "-c", `"$0" restore - --dry-run <"$1"`, old, stream), "newer release")
+
+		runProgram(t, 0, old, "user", "add", "ops", "--can", "operate", "--http", source.http)
+		says(runProgram(t, 1, now, "backup", dir, "--http", source.http), "lacks the password hashes of these users: ops")
+		target := start("")
+		says(runProgram(t, 1, now, "restore", dir, "--endpoint", target.addr), `cannot restore user "ops"`)
+
+		runProgram(t, 0, now, "user", "add", "ops", "--can", "operate", "--http", target.http)
+		dir = filepath.Join(t.TempDir(), "backup")
+		runProgram(t, 0, now, "backup", dir, "--http", target.http)
+		says(runProgram(t, 1, now, "restore", dir, "--endpoint", start(old).addr), "runs an older release")
+	})
+}

@@ -1,0 +1,240 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"slices"
+	"strings"
+)
+
+const (
+	manifestName = "backup.json"
+	// mirrorName is a second copy of the manifest. It is written after the first.
+	mirrorName = "backup.copy.json"
+)
+
+// Manifest describes a backup directory. From format 3 it lists every file of the backup.
+type Manifest struct {
+	Format   int    `json:"format"`
+	Cluster  string `json:"cluster"`
+	Parts    int    `json:"parts"`
+	Prefix   []byte `json:"prefix,omitempty"`
+	Run      int    `json:"run"`
+	ID       uint64 `json:"id,omitempty"` // nodes journal changes under this ID
+	Complete bool   `json:"complete"`     // the last run finished
+	Began    int64  `json:"began"`        // Unix milliseconds
+	Ended    int64  `json:"ended,omitempty"`
+	// Newest is the run that wrote each part's newest file, in formats 1 and 2.
+	Newest []int `json:"newest,omitempty"`
+
+	// Recovered reports that Files was reconstructed from file headers after the manifest was lost.
+	Recovered bool      `json:"recovered,omitempty"`
+	Settings  *Settings `json:"settings,omitempty"`
+	// Files lists each part's files, newest first. The last one holds the whole part.
+	Files [][]file `json:"files,omitempty"`
+	// Previous is the checksum that the mirror had when this manifest was written.
+	Previous string `json:"previous,omitempty"`
+	// Checksum is the SHA-256 of the manifest file with zeros in this field.
+	Checksum string `json:"checksum,omitempty"`
+}
+
+// file is an entry in the manifest.
+type file struct {
+	Name string `json:"name"`
+	ID   uint64 `json:"id,omitempty"` // as in its head; 0 in formats 1 and 2
+	// Fault says why the file cannot be used, if that was known when the list was reconstructed.
+	Fault string `json:"fault,omitempty"`
+}
+
+var (
+	zeroChecksum = strings.Repeat("0", 2*sha256.Size)
+
+	errMissing = errors.New("missing")
+	errForeign = errors.New("belongs to another backup, or to another version of this one")
+)
+
+func checksum(text []byte) string {
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:])
+}
+
+// replaceChecksum replaces the value of the checksum field.
+func replaceChecksum(text []byte, old, with string) []byte {
+	const field = "\n  \"checksum\": \""
+	return bytes.Replace(text, []byte(field+old), []byte(field+with), 1)
+}
+
+func readManifest(path string) (*Manifest, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, causeOf(err)
+	}
+	m := new(Manifest)
+	if json.Unmarshal(text, m) != nil {
+		return nil, errors.New("corrupt: not a valid manifest")
+	}
+	listed := len(m.Newest)
+	switch {
+	case m.Format > storedFormat:
+		return nil, newerFormatError(m.Format)
+	case m.Format == storedFormat || m.Checksum != "":
+		if checksum(replaceChecksum(text, m.Checksum, zeroChecksum)) != m.Checksum {
+			return nil, errCorrupt
+		}
+		listed = len(m.Files)
+	}
+	if m.Format < 1 || m.Parts < 1 || m.Parts > maxParts || listed != m.Parts {
+		return nil, errors.New("corrupt: not a valid manifest")
+	}
+	return m, nil
+}
+
+// causeOf strips the path from a file error, because a Problem already names the file.
+func causeOf(err error) error {
+	var inPath *fs.PathError
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return errMissing
+	case errors.Is(err, io.EOF):
+		return errors.New("empty")
+	case errors.As(err, &inPath):
+		return inPath.Err
+	}
+	return err
+}
+
+// save writes both copies of the manifest. Each is replaced atomically.
+func (d *Directory) save() error {
+	m := &d.Manifest
+	m.Previous, m.Checksum = d.mirrored, zeroChecksum
+	text, err := json.MarshalIndent(m, "", "  ")
+	if err != nil {
+		return err
+	}
+	text = append(text, '\n')
+	m.Checksum = checksum(text)
+	text = replaceChecksum(text, zeroChecksum, m.Checksum)
+	for _, name := range []string{manifestName, mirrorName} {
+		// The listed files, and then the first copy, must be durable before the next rename.
+		if err := syncDir(d.path); err != nil {
+			return err
+		}
+		err := d.create(name, nil, func(w io.Writer) error {
+			_, err := w.Write(text)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	d.mirrored = m.Checksum
+	return syncDir(d.path)
+}
+
+// load chooses the manifest that describes the directory, or reconstructs one.
+func (d *Directory) load(names []string, write bool) error {
+	main, mainErr := readManifest(d.join(manifestName))
+	mirror, mirrorErr := readManifest(d.join(mirrorName))
+	if mirrorErr == nil && mirror.Format < storedFormat {
+		mirror, mirrorErr = nil, errForeign
+	}
+	if mirror != nil {
+		d.mirrored = mirror.Checksum
+	}
+	var newer newerFormatError
+	switch {
+	case main != nil && mirror != nil && mirror.Checksum != main.Checksum && mirror.Checksum != main.Previous:
+		inMain, inMirror := d.countMatches(main, math.MaxInt), d.countMatches(mirror, math.MaxInt)
+		if inMirror > inMain || inMirror == inMain && inMirror > 0 && mirror.Run >= main.Run {
+			main, mainErr = nil, errForeign
+		} else {
+			mirror, mirrorErr = nil, errForeign
+		}
+	case mirror == nil && errors.As(mainErr, &newer) && (write || len(names) == 0):
+		return mainErr
+	case errors.Is(mainErr, fs.ErrPermission):
+		return fmt.Errorf("%s: %w", manifestName, mainErr)
+	case errors.Is(mainErr, errMissing) && errors.Is(mirrorErr, errMissing) && len(names) == 0:
+		if write {
+			return nil
+		}
+		return errors.New("no backup found in this directory")
+	}
+	if mainErr != nil {
+		d.report(manifestName, mainErr)
+	}
+	// The mirror does not exist in older formats, or if the first save was interrupted.
+	if mirrorErr != nil && (!errors.Is(mirrorErr, errMissing) || main != nil && main.Format == storedFormat && main.Complete) {
+		d.report(mirrorName, mirrorErr)
+	}
+	switch {
+	case main != nil && main.Format == storedFormat:
+		d.Manifest = *main
+	case mirror != nil && mainErr != nil:
+		d.Manifest = *mirror
+	default:
+		d.reconstruct(main, names)
+	}
+	if d.Manifest.Recovered && len(d.problems) == 0 {
+		d.report(manifestName, errors.New("was lost, and the update that rebuilds it was interrupted"))
+	}
+	d.classifyUnlisted(names)
+	return nil
+}
+
+// classifyUnlisted records the files that the manifest does not list. They are never read.
+func (d *Directory) classifyUnlisted(names []string) {
+	for _, name := range d.Manifest.unlisted(names) {
+		switch run := parseName(name).run; {
+		case run > d.Manifest.Run:
+			d.report(name, errors.New("not used: it is newer than the manifest, so one of them does not belong here"))
+		case d.Manifest.Recovered:
+			d.report(name, errors.New("not used: it does not fit the other files"))
+		case run < d.Manifest.Run || d.Manifest.Complete: // an interrupted run leaves unlisted files
+			d.ignored = append(d.ignored, name)
+		}
+	}
+}
+
+func (m *Manifest) unlisted(names []string) []string {
+	listed := map[string]bool{}
+	for _, f := range slices.Concat(m.Files...) {
+		listed[f.Name] = true
+	}
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return listed[name] })
+}
+
+// checkHead returns an error unless h is the head of a listed file.
+func (m *Manifest) checkHead(part int, f file, h *Head) error {
+	switch {
+	case h.Cluster != m.Cluster || h.Parts != m.Parts || !bytes.Equal(h.Prefix, m.Prefix):
+		return errForeign
+	case h.Part != part:
+		return fmt.Errorf("contains part %d instead of part %d", h.Part, part)
+	case h.ID != f.ID:
+		return errForeign
+	}
+	return nil
+}
+
+// countMatches counts, up to limit, the files that m lists and that have the right head.
+func (d *Directory) countMatches(m *Manifest, limit int) (n int) {
+	for part, files := range m.Files {
+		for _, f := range files {
+			if h, err := d.readHead(f.Name); err == nil && m.checkHead(part, f, h) == nil {
+				if n++; n == limit {
+					return n
+				}
+			}
+		}
+	}
+	return n
+}

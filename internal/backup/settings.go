@@ -1,0 +1,60 @@
+package backup
+
+// Settings is everything in a backup other than keys.
+type Settings struct {
+	// N, R and W are the replication factor and the quorums of keys outside of namespaces.
+	N int `json:"n"`
+	R int `json:"r"`
+	W int `json:"w"`
+	// Throttle limits jobs, in bytes per second. AutoReplace is in seconds. Both are 0 when off.
+	Throttle    int64   `json:"throttle"`
+	AutoReplace float64 `json:"auto_replace_seconds"`
+
+	Namespaces   []Namespace `json:"namespaces,omitempty"` // sorted by prefix
+	Indexes      []Index     `json:"indexes,omitempty"`
+	Users        []User      `json:"users,omitempty"`
+	AuthRequired bool        `json:"auth_required"`
+
+	// Lost reports that the manifest was unreadable. Only AuthRequired is known then.
+	Lost bool `json:"lost,omitempty"`
+}
+
+// Namespace is the consistency mode of a key prefix. The empty prefix covers all other keys.
+type Namespace struct {
+	Prefix         string `json:"prefix"`
+	R              int    `json:"r"`
+	W              int    `json:"w"`
+	AlwaysWritable bool   `json:"always_writable"`
+	Siblings       bool   `json:"siblings"`
+}
+
+// Index is a secondary index.
+type Index struct {
+	Prefix string `json:"prefix"`
+	Field  string `json:"field"`
+}
+
+// User is a user with its permissions.
+type User struct {
+	Name     string   `json:"name"`
+	Can      []string `json:"can"`
+	Prefixes []string `json:"prefixes,omitempty"`
+	// Password is false for a user that authenticates with a client certificate.
+	Password bool   `json:"password"`
+	Hash     string `json:"password_hash,omitempty"`
+}
+
+// LacksHash reports whether the user has a password whose hash the cluster did not export.
+func (u *User) LacksHash() bool { return u.Password && u.Hash == "" }
+
+// UsersWithoutHash returns the names of the users that cannot be recreated.
+func (s *Settings) UsersWithoutHash() (names []string) {
+	for i := range s.Users {
+		if s.Users[i].LacksHash() {
+			names = append(names, s.Users[i].Name)
+		}
+	}
+	return names
+}
+
+func (s *Settings) authRequired() bool { return s != nil && s.AuthRequired }
