@@ -29,6 +29,30 @@ groups:
           summary: "{{ $labels.instance }} is not serving clients"
           description: "The process is down or not ready. Check GET /readyz and the log."
 
+      - alert: UnkaiClusterSplit
+        expr: unkai_join_foreign_addresses > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a --join address that belongs to another cluster"
+          description: "The clusters do not share keys. `unkai status` on that instance says how to merge them."
+
+      # Nodes of earlier releases have no clock metrics, so their peers report them.
+      - alert: UnkaiClockSkew
+        expr: unkai_clock_offset_seconds > 1 or unkai_clock_offset_seconds < -1 or unkai_clock_skewed_peers > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports a wrong system clock"
+          description: "`unkai status` on that instance names the clock. Synchronize it before a majority of the clocks is wrong."
+
+      - alert: UnkaiClockUnverified
+        expr: unkai_clock_verified == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} finds no majority of clocks that agree"
+          description: "Keys may expire late. Start the nodes that are down, synchronize all clocks, and finish any rolling upgrade."
+
       - alert: UnkaiFull
         expr: unkai_store_full == 1
         labels: {severity: critical}

@@ -8,3 +8,6 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi
+if [ ! -e /var/lib/unkai/topology ]; then
+  echo "unkai: for a cluster, set peer, join and expect in /etc/unkai.toml before the first start."
+fi

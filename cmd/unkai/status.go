@@ -29,7 +29,7 @@ func (o *outside) statusCommand() *cobra.Command {
 			"zone.\n\n" +
 			"Exit codes:\n" +
 			"  0  the node is serving and all keys are available\n" +
-			"  1  the node is unreachable or not serving\n" +
+			"  1  the node is unreachable or not serving, or --join leads to another cluster\n" +
 			"  4  some keys are unavailable",
 		Example: `  unkai status
   unkai status --verbose
@@ -72,13 +72,16 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		err = o.print("%s", body)
 	} else {
 		var called names
-		if s.Job != nil || len(s.Prospects) > 0 || s.Survival != nil && !well(s.Survival) {
+		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Prospects) > 0 || s.Survival != nil && !well(s.Survival) {
 			called = o.names(ctx, address)
 		}
 		err = o.print("%s", describe(&s, called, o.terminal, verbose))
 	}
 	if err == nil && !s.Ready {
 		err = fmt.Errorf("the node at %s is not serving: %s", address, s.State)
+	}
+	if err == nil && len(s.ForeignAddresses) > 0 {
+		err = fmt.Errorf("--join leads to another cluster at %s", printable(few(s.ForeignAddresses)))
 	}
 	if err == nil {
 		err = lame(s.Survival)
@@ -158,6 +161,9 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 	}
 	if s.Problem != "" {
 		line("PROBLEM", "%s", s.Problem)
+	}
+	if c := s.Clock; c != nil && c.Verified {
+		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
 	}
 	detail("client address", "%s", s.Addresses.Listen)
 	if s.Addresses.Peer != "" {

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"unkai"
@@ -28,7 +30,11 @@ type Snapshot struct {
 	// Kind of store, and its sync policy.
 	Kind, Sync string
 
-	Refuses     string // why it refuses new clients though it takes part; "": it does not
+	Clock api.Clock
+	// ForeignAddresses are the --join addresses that belong to another cluster.
+	ForeignAddresses []string
+
+	Refuses     string // why new clients should go elsewhere although the node is a member; "": they need not
 	Problem     string // what is wrong though it serves; "": nothing
 	Zone        string // "": none
 	Incarnation unkai.Incarnation
@@ -65,10 +71,11 @@ func (s *Snapshot) node() string {
 
 // problem is what is wrong though the node serves; "": nothing.
 func (s *Snapshot) problem() string {
-	if s.Problem == "" && s.TLS != nil {
-		return s.TLS.Problem
+	all := []string{s.Problem, s.Clock.Problem}
+	if s.TLS != nil {
+		all = append(all, s.TLS.Problem)
 	}
-	return s.Problem
+	return strings.Join(slices.DeleteFunc(all, func(p string) bool { return p == "" }), "; ")
 }
 
 // Repair counts what comparing replicas has found and mended.

@@ -33,6 +33,10 @@ func (s *Snapshot) status() api.Status {
 	out.Quorum = &api.Quorum{N: s.N, R: s.R, W: s.W}
 	out.Operations, out.Links = &s.Operations, s.Links
 	out.Problem = cmp.Or(s.problem(), s.Refuses)
+	out.ForeignAddresses = s.ForeignAddresses
+	if s.Clock.Time != 0 {
+		out.Clock = &s.Clock
+	}
 	if s.Gateway {
 		return out
 	}

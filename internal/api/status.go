@@ -17,6 +17,10 @@ type Status struct {
 	Addresses Addresses `json:"addresses"`
 	TLS       *TLS      `json:"tls,omitempty"`
 
+	Clock *Clock `json:"clock,omitempty"`
+	// ForeignAddresses are the --join addresses that belong to another cluster.
+	ForeignAddresses []string `json:"foreign_join_addresses,omitempty"`
+
 	Problem     string         `json:"problem,omitempty"` // what is wrong though it serves
 	Zone        string         `json:"zone,omitempty"`
 	Incarnation uint32         `json:"incarnation,omitempty"`

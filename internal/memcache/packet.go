@@ -186,10 +186,10 @@ func (c *conn) plainRequest(q request, parts []byte) (special func()) {
 		section, q := string(parts), q // the copy is what outlives this call
 		return func() { c.packetStats(&q, section) }
 	case opFlush, opFlushQ:
-		at, q := c.s.cfg.Now(), q
+		at, q := int64(0), q
 		if len(parts) > 0 {
 			if seconds := binary.BigEndian.Uint32(parts); seconds > 0 {
-				at = moment(int64(seconds), at)
+				at = moment(int64(seconds), c.s.cfg.Now())
 			}
 		}
 		return func() { c.flushItems(&q, at) }

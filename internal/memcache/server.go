@@ -77,7 +77,7 @@ func (e NotApplied) Unwrap() error { return e.Err }
 // Server serves memcached clients. Use New.
 type Server struct {
 	cfg       Config
-	started   int64
+	started   time.Time
 	budget    budget
 	buffers   sync.Pool // of *[]byte
 	desks     sync.Pool // of *desk
@@ -110,7 +110,7 @@ func New(cfg Config) *Server {
 	if cfg.MaxKey == 0 {
 		cfg.MaxKey = unkai.MaxKeyLen
 	}
-	s := &Server{cfg: cfg, started: cfg.Now(), conns: map[*conn]struct{}{}, gatherers: newGatherers()}
+	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, gatherers: newGatherers()}
 	s.budget.left.Store(cfg.Buffers)
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }
 	s.desks.New = func() any { return &desk{batch: unkai.Batch{Room: room}} }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -216,7 +217,7 @@ func (s *Server) general() []Stat {
 	add := func(name string, value any) { out = append(out, Stat{name, fmt.Sprint(value)}) }
 	now := s.cfg.Now()
 	add("pid", os.Getpid())
-	add("uptime", max((now-s.started)/1000, 0))
+	add("uptime", int64(time.Since(s.started).Seconds()))
 	add("time", now/1000)
 	add("version", s.cfg.Version)
 	add("pointer_size", 32<<(^uint(0)>>63))

@@ -270,7 +270,7 @@ func (c *conn) flushAll(rest []byte) func() {
 		return nil
 	}
 	quiet := n > 0 && isNoreply(f[n-1])
-	at := c.s.cfg.Now()
+	var at int64 // immediately, whatever the clock of the node that flushes says
 	if n == 2 || n == 1 && !quiet {
 		seconds, ok := parseInt(f[0])
 		if !ok {
@@ -278,7 +278,7 @@ func (c *conn) flushAll(rest []byte) func() {
 			return nil
 		}
 		if seconds > 0 {
-			at = expiry(seconds, at)
+			at = c.expiry(seconds)
 		}
 	}
 	return func() { c.flushItems(&request{quiet: quiet, text: "OK"}, at) }

@@ -40,7 +40,7 @@ func (n *Node) connect() error {
 	m, err := membership.New(membership.Config{
 		Lookup: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Name: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, First: n.firstTopology,
 		Data: n.cfg.Data, Dir: n.dir, Network: network, Ready: n.ready, Serving: n.inbound.open.Load, Report: n.report, Touch: n.touch, Changed: n.topologyChanged,
-		Phase: n.life.setPhase, Failed: n.life.fail, Now: n.cfg.Now, Rand: n.cfg.Rand, Log: n.cfg.Log,
+		Phase: n.life.setPhase, Failed: n.life.fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return err
@@ -67,11 +67,11 @@ func (n *Node) connect() error {
 	m.Answer("same", n.onSame)
 	n.status = &status.Status{
 		Members: n.members, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, Refuses: n.refuses,
-		Version: n.cfg.Version, Since: n.life.since, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Now: n.cfg.Now,
+		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock,
 	}
 	in := &n.inbound
 	in.followers = follow.NewServer(follow.ServerConfig{
-		Since: m.Since, Places: m.Places, Flush: m.Flush, Stats: n.status.ClusterStats, Run: func() uint64 { return network.Run(n.id) },
+		Since: m.Since, Places: m.Places, Flush: m.Flush, Clock: n.life.clock, Stats: n.status.ClusterStats, Run: func() uint64 { return network.Run(n.id) },
 		Lister: func() follow.Lister {
 			if !in.open.Load() {
 				return nil

@@ -6,11 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/clock"
 )
 
 // life is how a node starts, serves and ends.
 type life struct {
-	since   int64                  // when it began to start, in milliseconds since 1970
+	clock   *clock.Clock           // the cluster time, and the uptime
 	phase   atomic.Pointer[string] // why it does not serve; "" when it does
 	running sync.WaitGroup         // what it does by itself, until cancel
 	cancel  context.CancelFunc

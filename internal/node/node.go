@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/certs"
+	"unkai/internal/clock"
 	"unkai/internal/core/topology"
 	"unkai/internal/memcache"
 	"unkai/internal/node/directory"
@@ -25,7 +26,7 @@ import (
 
 // Node is one running node.
 type Node struct {
-	cfg     Config
+	cfg     Config // its Now is the cluster time, not the system clock
 	id      unkai.NodeID
 	dir     *directory.Directory
 	port    *peer.Port // nil when the network is another's
@@ -54,7 +55,9 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 
 func newNode(cfg Config) *Node {
 	n := &Node{cfg: cfg}
-	n.life.since, n.life.done, n.life.failed = cfg.Now(), make(chan struct{}), make(chan error, 1)
+	n.life.clock = clock.New(cfg.Now, cfg.Log)
+	n.cfg.Now = n.life.clock.Now
+	n.life.done, n.life.failed = make(chan struct{}), make(chan error, 1)
 	n.life.setPhase("starting")
 	n.servers.admission.n = n
 	return n

@@ -50,7 +50,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	p.Coordinator = coordinator.New(coordinator.Config{
 		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.Alive, Behind: n.members.Behind,
 		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Of(id) },
-		Now:    n.cfg.Now, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // another node's gateway waits for it
+		Now:    n.life.clock.Earliest, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // another node's gateway waits for it
 		MinCounter: floor, Reserve: used.Reserve, Rand: n.cfg.Rand, Slow: &p.Slow,
 		// A full memory store still accepts values that fit into its free slots.
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != Memory && n.members.Full(id) },
@@ -58,7 +58,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	p.Replica.Lineage = p.Coordinator.Lineage
 	p.Counter = namespaces.New(namespaces.Config{
 		Replica: p.Replica, Hints: func() *replica.Local { return p.Always.Hints() }, Topology: topology, Mine: n.coordinates,
-		Writes: func() int64 { return engine.Stats().Writes }, Now: n.cfg.Now,
+		Writes: func() int64 { return engine.Stats().Writes }, Now: n.life.clock.Earliest,
 	})
 	p.Always = n.newAlways(p, floor)
 	n.inbound.local = &pace.Measured{
@@ -94,7 +94,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	})
 	p.Lister = &listing.Lister{Client: client, Read: p.Gateway.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
-		Replica: p.Replica, Expire: n.expire, Mine: n.coordinates, Now: n.cfg.Now,
+		Replica: p.Replica, Expire: n.expire, Mine: n.coordinates, Now: n.life.clock.Earliest,
 		CanPurge: p.Repairer.CanPurge, Alive: network.Alive,
 		Failed: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("a bucket could not be swept; it will be tried again", "bucket", b, "err", err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/clock"
 )
 
 // question asks what has changed since a topology, and waits until something has.
@@ -20,6 +21,8 @@ type question struct {
 	// List, if not null, asks for a page of keys instead, or how many there are.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
+	// NoWait requests an immediate reply, because the gateway needs the time. Earlier releases ignore it.
+	NoWait bool `json:"no_wait,omitempty"`
 	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.
 	Stats bool `json:"stats,omitempty"`
 }
@@ -34,6 +37,10 @@ type answer struct {
 	Doubt string `json:"doubt,omitempty"`
 	// Leaves says that this run of the node is about to end: it is asked nothing more.
 	Leaves uint64 `json:"leaves,omitempty"`
+	// Clock is the node's time; earlier releases omit it. Held is how many milliseconds the
+	// request waited at the node.
+	Clock *clock.Reading `json:"clock,omitempty"`
+	Held  int64          `json:"held,omitempty"`
 }
 
 const (

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/clock"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/manager"
 	"unkai/internal/peer"
@@ -25,6 +26,8 @@ type FollowerConfig struct {
 	Join    []string
 	Network Network
 	Log     *slog.Logger
+	// Clock is set to the cluster time that the nodes report. If it is nil, the follower keeps its own.
+	Clock *clock.Clock
 }
 
 // Network is that of a gateway.
@@ -38,7 +41,9 @@ type Network interface {
 type Follower struct {
 	cfg     FollowerConfig
 	current atomic.Pointer[topology.Topology]
-	first   chan struct{} // closed when there is a topology
+	first   chan struct{}            // closed when there is a topology
+	hasTime atomic.Bool              // the last measurement of the cluster time was precise
+	foreign atomic.Pointer[[]string] // see ForeignAddresses
 
 	mu     sync.Mutex
 	places map[unkai.NodeID]string
@@ -61,6 +66,9 @@ const (
 
 // NewFollower knows no topology yet: Run finds it.
 func NewFollower(cfg FollowerConfig) *Follower {
+	if cfg.Clock == nil {
+		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
+	}
 	return &Follower{cfg: cfg, first: make(chan struct{}), places: map[unkai.NodeID]string{}}
 }
 
@@ -83,6 +91,11 @@ func (f *Follower) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	for i := range listeners {
 		all.Go(func() { f.listen(ctx, i == 0) })
+	}
+	all.Go(func() { f.probeJoinAddresses(ctx) })
+	for ctx.Err() == nil {
+		f.cfg.Clock.Update()
+		sleep(ctx, time.Second)
 	}
 	all.Wait()
 }
@@ -194,8 +207,9 @@ func (f *Follower) ask(ctx context.Context, id unkai.NodeID) error {
 		return err
 	}
 	f.mu.Lock()
-	q := question{Known: known, Places: f.sum}
+	q := question{Known: known, Places: f.sum, NoWait: !f.hasTime.Load()}
 	f.mu.Unlock()
+	sent := f.cfg.Clock.Monotonic()
 	a, err := f.put(ctx, id, q)
 	if err != nil {
 		return err
@@ -203,7 +217,7 @@ func (f *Follower) ask(ctx context.Context, id unkai.NodeID) error {
 	if a.Leaves != 0 {
 		f.cfg.Network.Release(id, a.Leaves)
 	}
-	if err := f.learn(top, a.Since); err != nil {
+	if err := f.learn(top, a, sent); err != nil {
 		return err
 	}
 	f.move(a)
@@ -226,23 +240,31 @@ func (f *Follower) put(ctx context.Context, id unkai.NodeID, q question) (*answe
 	return a, nil
 }
 
-// learn keeps the newest topology.
-func (f *Follower) learn(known *topology.Topology, since json.RawMessage) error {
-	if since == nil {
-		return nil
-	}
-	next, err := manager.Learned(known, since)
-	if err != nil {
-		return err
+// learn keeps the newest topology and the time from the reply to a request sent at a monotonic time.
+func (f *Follower) learn(known *topology.Topology, a *answer, sent int64) (err error) {
+	next := known
+	if a.Since != nil {
+		if next, err = manager.Learned(known, a.Since); err != nil {
+			return err
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	switch now := f.current.Load(); {
-	case now == nil:
+	current := f.current.Load()
+	if next == nil {
+		return nil
+	}
+	if current != nil && current.Cluster != next.Cluster {
+		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
+	}
+	if a.Clock != nil { // before clients are admitted
+		f.hasTime.Store(f.cfg.Clock.Follow(sent, a.Held, a.Clock))
+	}
+	if current == nil || current.Epoch < next.Epoch {
 		f.current.Store(next)
+	}
+	if current == nil {
 		close(f.first)
-	case now.Cluster == next.Cluster && now.Epoch < next.Epoch:
-		f.current.Store(next)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"unkai/internal/clock"
 	"unkai/internal/node/manager"
 	"unkai/internal/peer"
 )
@@ -28,6 +29,8 @@ type ServerConfig struct {
 	Stats func(context.Context) ([]byte, error)
 	// Run is of this process.
 	Run func() uint64
+	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
+	Clock *clock.Clock
 }
 
 // Server is a peer.Handler that tells followers what has changed.
@@ -49,6 +52,7 @@ type Server struct {
 type wait struct {
 	question
 	since time.Time
+	steps uint64 // of the clock when the request arrived
 }
 
 const (
@@ -140,7 +144,7 @@ func (s *Server) Serve(r *peer.Request) {
 	if s.places == nil {
 		s.look()
 	}
-	s.waiting[r] = wait{q, time.Now()}
+	s.waiting[r] = wait{q, time.Now(), s.clockSteps()}
 	s.answer(r, map[string]json.RawMessage{})
 }
 
@@ -217,11 +221,22 @@ func (s *Server) answer(r *peer.Request, since map[string]json.RawMessage) {
 	if s.leaves {
 		a.Leaves = s.cfg.Run()
 	}
-	if a.Since == nil && a.Places == nil && !s.leaves && time.Since(w.since) < holdFor {
+	needsTime := w.NoWait && s.cfg.Clock != nil || w.steps != s.clockSteps()
+	if a.Since == nil && a.Places == nil && !s.leaves && !needsTime && time.Since(w.since) < holdFor {
 		return
+	}
+	if s.cfg.Clock != nil {
+		a.Held, a.Clock = time.Since(w.since).Milliseconds(), s.cfg.Clock.Read()
 	}
 	delete(s.waiting, r)
 	send(r, &a)
+}
+
+func (s *Server) clockSteps() uint64 {
+	if s.cfg.Clock == nil {
+		return 0
+	}
+	return s.cfg.Clock.Steps()
 }
 
 func send(r *peer.Request, a *answer) {

@@ -25,12 +25,26 @@ func (m *Manager) Flush(at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, flushLimit)
 	defer cancel()
 	_, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if at > m.cfg.Now() {
+		if at > m.earliest() {
 			return t.FlushLater(at), nil
 		}
 		return t.Flush(), nil
 	})
 	return err
+}
+
+func (m *Manager) earliest() int64 {
+	if m.cfg.Earliest != nil {
+		return m.cfg.Earliest()
+	}
+	return m.cfg.Now()
+}
+
+// RescheduleFlush recomputes when a delayed flush is due. Call it after the time has stepped.
+func (m *Manager) RescheduleFlush() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.schedule()
 }
 
 // schedule arms the timer for the flush that waits, under the lock.
@@ -43,7 +57,7 @@ func (m *Manager) schedule() {
 	if t.FlushAt == 0 || m.closed {
 		return
 	}
-	wait := min(max(t.FlushAt-m.cfg.Now(), 0), flushLook)
+	wait := min(max(t.FlushAt-m.earliest(), 0), flushLook)
 	m.timer = time.AfterFunc(time.Duration(wait)*time.Millisecond, m.flushDue)
 }
 
@@ -59,7 +73,7 @@ func (m *Manager) flushDue() {
 	ctx, cancel := context.WithTimeout(m.ctx, flushLimit)
 	defer cancel()
 	_, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if t.FlushAt == 0 || t.FlushAt > m.cfg.Now() {
+		if t.FlushAt == 0 || t.FlushAt > m.earliest() {
 			return topology.Topology{}, errNotDue
 		}
 		return t.Flush(), nil

@@ -42,6 +42,9 @@ type Config struct {
 	Network          Network
 	Now              func() int64 // milliseconds since 1970
 	Log              *slog.Logger
+	// Earliest returns a time that has certainly passed, which decides whether a delayed flush
+	// is due. Nil means Now.
+	Earliest func() int64
 	// Changed is called after every later topology.
 	Changed func()
 	// Rand gives random numbers for waiting before a change is tried again; nil:

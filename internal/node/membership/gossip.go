@@ -57,7 +57,7 @@ func (g *gossiper) open(m *Membership) {
 	self := m.cfg.Self.ID
 	g.m, g.began, g.early, g.changes = m, time.Now(), make(chan struct{}, 1), make(chan struct{}, 1)
 	g.dead.Store(&map[unkai.NodeID]uint64{})
-	g.state = gossip.New(gossip.Config{Self: self, Run: m.cfg.Network.Run(self), First: uint64(max(1, m.cfg.Now())), Rand: m.cfg.Rand})
+	g.state = gossip.New(gossip.Config{Self: self, Run: m.cfg.Network.Run(self), First: uint64(max(1, m.cfg.Clock.System())), Rand: m.cfg.Rand})
 	if port, ok := m.network.Network.(keeper); ok {
 		port.Keep([]unkai.NodeID{}) // until this node knows who the others are
 	}

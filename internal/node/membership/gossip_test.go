@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/clock"
 	"unkai/internal/core/gossip"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/directory"
@@ -46,7 +47,7 @@ func joined(t *testing.T, members int) (*Membership, *port) {
 	p := &port{run: map[unkai.NodeID]uint64{}, known: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
 	m, err := New(Config{
 		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p,
-		Now: func() int64 { return 5 }, Log: slog.New(slog.DiscardHandler),
+		Clock: clock.New(func() int64 { return 5 }, slog.New(slog.DiscardHandler)), Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)

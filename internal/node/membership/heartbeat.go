@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/clock"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/directory"
 	"unkai/internal/peer"
@@ -43,6 +43,8 @@ type heartbeat struct {
 	Clients int64 `json:"clients,omitempty"`
 	// OldGateways, of an earlier release, likewise.
 	OldGateways int `json:"old_gateways,omitempty"`
+	// Clock is nil in heartbeats of earlier releases.
+	Clock *clock.Reading `json:"clock,omitempty"`
 }
 
 // readiness is what a heartbeat says of the run that it is of. Of a node that does not say,
@@ -81,15 +83,13 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 				reached, missing = reached || alive, missing || !alive
 			}
 		}
-		if reached {
-			m.wrong.Store(nil)
-		}
 		if missing && round%4 == 0 { // its address may have changed, and all that it knows of others
 			for _, addr := range m.unknown() {
-				try(slots, func() { m.callAddress(ctx, addr) })
+				try(slots, func() { _, _ = m.callAddress(ctx, addr) }) // a later round retries
 			}
 		}
 		m.noteSelf()
+		m.updateClock()
 		m.peers.forget(top)
 		if round%announceEvery == announceEvery-1 {
 			m.touch()
@@ -107,6 +107,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 				}
 				try(slots, func() { m.sendHeartbeat(ctx, c.to, h) })
 			}
+			m.surveyClocks(ctx, slots, others, round, brief)
 			others = nil
 		}
 		for k := range others {
@@ -163,11 +164,10 @@ func try(slots chan struct{}, f func()) {
 }
 
 // callAddress sends a heartbeat to whoever is at an address, and says who that is.
-func (m *Membership) callAddress(ctx context.Context, addr string) unkai.NodeID {
+func (m *Membership) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.AskLimit)
 	defer cancel()
 	id, err := m.network.Introduce(ctx, addr)
-	m.noteCluster(addr, err)
 	if err == nil && id != m.cfg.Self.ID {
 		h := m.brief() // where others gossip all may call, and that tells the rest
 		if !m.gossiper.on.Load() {
@@ -175,23 +175,7 @@ func (m *Membership) callAddress(ctx context.Context, addr string) unkai.NodeID 
 		}
 		m.sendHeartbeat(ctx, id, h)
 	}
-	return id
-}
-
-// noteCluster notes whether this node's cluster is at an address of --join. When another
-// one is there, and nobody of its own can be reached, this node's data directory most likely
-// began one by mistake, in a first start without --join.
-func (m *Membership) noteCluster(addr string, err error) {
-	switch {
-	case !slices.Contains(m.cfg.Join, addr): // somebody else has a name that was a member's
-	case err == nil:
-		m.wrong.Store(nil)
-	case errors.Is(err, peer.ErrOtherCluster) && !slices.ContainsFunc(m.others(), m.network.Alive):
-		text := fmt.Sprintf("the node at %s, as --join names it, is of another cluster than the data directory %s: stop this node; when nothing in that directory is needed, empty it and start again, and it joins; otherwise leave --join out", addr, m.cfg.Data)
-		if m.wrong.Swap(&text) == nil {
-			m.cfg.Log.Warn("this node does not join: "+text, "err", err)
-		}
-	}
+	return id, err
 }
 
 func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
@@ -214,11 +198,12 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 
 // exchange sends a heartbeat and returns that of the other node.
 func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
-	began := time.Now()
+	began, sent := time.Now(), m.cfg.Clock.Monotonic()
 	a := &heartbeat{}
 	if err := m.Ask(ctx, id, heartbeatName, h, a); err != nil {
 		return nil, err
 	}
+	m.recordClock(id, sent, a)
 	m.peers.answered(id, time.Since(began))
 	return a, nil
 }
@@ -227,6 +212,9 @@ func (m *Membership) onHeartbeat(from unkai.NodeID, question json.RawMessage) (a
 	var h heartbeat
 	if err := json.Unmarshal(question, &h); err != nil {
 		return nil, fmt.Errorf("not understood: %w", err)
+	}
+	if h.Clock != nil {
+		m.cfg.Clock.RecordRequest(from, h.Clock)
 	}
 	if h.Epoch > 0 && m.manager.Load() == nil {
 		m.caller.Store(uint64(from))
@@ -261,7 +249,7 @@ func (m *Membership) brief() *heartbeat {
 	self := m.cfg.Self.ID
 	own := m.peers.of(self)
 	h := &heartbeat{Book: m.book.Of(self), Brief: true, Full: own.full, Run: m.network.Run(self), Serves: &serves, Ends: m.ends.Load(), Clients: own.clients, OldGateways: own.oldGateways}
-	h.Version, h.Level = m.cfg.Version, topology.NewestLevel
+	h.Version, h.Level, h.Clock = m.cfg.Version, topology.NewestLevel, m.cfg.Clock.Read()
 	if top := m.Topology(); top != nil {
 		h.Epoch, h.Prospects = top.Epoch, m.forecasts.of(self)
 	}

@@ -102,7 +102,7 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 	if h != nil {
 		err := m.heard(id, h)
 		if again && errors.Is(err, directory.ErrOlder) { // its clock was ahead; it rejoins in any case
-			err = m.book.TellOwn(m.cfg.Address(), m.cfg.Now())
+			err = m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
 		}
 		if err != nil {
 			return nil, err

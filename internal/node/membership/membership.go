@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/clock"
 	"unkai/internal/core/topology"
 	"unkai/internal/node/directory"
 	"unkai/internal/node/manager"
@@ -57,9 +58,10 @@ type Config struct {
 	// Failed hears why the node cannot go on: it was removed, or its directory is an older
 	// copy.
 	Failed func(error)
-	Now    func() int64  // milliseconds since 1970
-	Rand   func() uint64 // nil: that of math/rand
-	Log    *slog.Logger
+	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
+	Clock *clock.Clock
+	Rand  func() uint64 // nil: that of math/rand
+	Log   *slog.Logger
 }
 
 // Report is what a node says of itself.
@@ -72,24 +74,25 @@ type Report struct {
 
 // Membership is safe for concurrent use.
 type Membership struct {
-	cfg       Config
-	network   quarantine
-	book      *directory.Book
-	manager   atomic.Pointer[manager.Manager]
-	peers     peerTable
-	forecasts forecasts
-	gossiper  gossiper
-	questions questions
-	decrees   *peer.Limited
-	voter     voter
-	joining   joining
-	rebirths  rebirths
-	caller    atomic.Uint64     // a member that has called this node, which is none yet
-	newer     chan unkai.NodeID // a node that knows a newer topology
-	stale     bool              // the data directory is an older copy
-	drained   drain
-	ends      atomic.Bool            // this run serves no more
-	wrong     atomic.Pointer[string] // what to do about a cluster that is not this node's
+	cfg        Config
+	network    quarantine
+	book       *directory.Book
+	manager    atomic.Pointer[manager.Manager]
+	peers      peerTable
+	forecasts  forecasts
+	gossiper   gossiper
+	questions  questions
+	decrees    *peer.Limited
+	voter      voter
+	joining    joining
+	rebirths   rebirths
+	caller     atomic.Uint64     // a member that has called this node, which is none yet
+	newer      chan unkai.NodeID // a node that knows a newer topology
+	stale      bool              // the data directory is an older copy
+	drained    drain
+	ends       atomic.Bool              // this run serves no more
+	foreign    atomic.Pointer[[]string] // see ForeignAddresses
+	clockSteps atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
 }
 
 // New reads where the other nodes are, and answers them from when the network starts.
@@ -138,8 +141,8 @@ func (m *Membership) Run(ctx context.Context) {
 	all.Go(func() { m.followTopology(ctx) })
 	all.Go(func() { m.gossiper.run(ctx) })
 	all.Go(func() { m.gossiper.follow(ctx) })
-	if m.cfg.Expect > 0 {
-		all.Go(func() { m.callPlaces(ctx) })
+	if len(m.cfg.Join) > 0 {
+		all.Go(func() { m.probeJoinAddresses(ctx) })
 	}
 	all.Wait()
 }
@@ -174,14 +177,6 @@ func (m *Membership) run(id unkai.NodeID) uint64 {
 		return 0
 	}
 	return run
-}
-
-// Problem is what is wrong with this node though it serves, or "".
-func (m *Membership) Problem() string {
-	if text := m.wrong.Load(); text != nil {
-		return *text
-	}
-	return ""
 }
 
 // Forecasts are what the leader will do automatically, as far as it has told.

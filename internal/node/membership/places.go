@@ -95,25 +95,3 @@ func absent(places []place, self unkai.NodeID) (errs []error) {
 	}
 	return errs
 }
-
-// callEvery is often enough for nodes that listen before they begin a cluster; see listenFor.
-const callEvery = 2 * time.Second
-
-// callPlaces sends heartbeats to the places that --join names, as long as no member is known to
-// be there: nodes that have lost their disks must not begin another cluster.
-func (m *Membership) callPlaces(ctx context.Context) {
-	at := map[string]unkai.NodeID{}
-	for sleep(ctx, callEvery) {
-		next := map[string]unkai.NodeID{}
-		for _, name := range m.cfg.Join {
-			for _, addr := range m.lookup(ctx, name) {
-				if id := at[addr]; id != 0 && m.Reachable(id) {
-					next[addr] = id
-				} else {
-					next[addr] = m.callAddress(ctx, addr)
-				}
-			}
-		}
-		at = next
-	}
-}

@@ -84,7 +84,7 @@ func (m *Membership) leaveQuarantine(by unkai.NodeID) {
 
 // announceSelf notes where and when this node is, for the others to hear.
 func (m *Membership) announceSelf() bool {
-	err := m.book.TellOwn(m.cfg.Address(), m.cfg.Now())
+	err := m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
 	if err != nil {
 		m.cfg.Log.Warn("this node's address could not be written down; retrying", "err", err)
 	}

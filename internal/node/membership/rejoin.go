@@ -34,6 +34,7 @@ func (m *Membership) Enter(ctx context.Context) error {
 	if err := m.enter(ctx); err != nil {
 		return err
 	}
+	m.updateClock()
 	if len(m.Topology().Nodes) == 1 { // whoever else has an address here is gone for good
 		m.leaveQuarantine(m.cfg.Self.ID)
 	}
@@ -45,7 +46,7 @@ func (m *Membership) Enter(ctx context.Context) error {
 func (m *Membership) Stale() bool { return m.stale }
 
 // Announce tells the others where this node is, once it holds nothing that is stale.
-func (m *Membership) Announce() error { return m.book.TellOwn(m.cfg.Address(), m.cfg.Now()) }
+func (m *Membership) Announce() error { return m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System()) }
 
 // checkDirectory asks the others which version of this node's data they last saw, and notes
 // whether its directory is an older copy. A node that nobody has seen yet does not ask.
@@ -166,13 +167,18 @@ func (m *Membership) names() (out []string) {
 // unknown are the addresses at which a member may be that cannot be reached: the names of those,
 // and --join without the places of this node and of members that are there.
 func (m *Membership) unknown() []string {
+	return m.withoutLiveMembers(append(m.names(), m.cfg.Join...))
+}
+
+// withoutLiveMembers removes the addresses of this node and of connected members, in place.
+func (m *Membership) withoutLiveMembers(addresses []string) []string {
 	taken := map[string]bool{}
 	for id, a := range m.book.Nodes() {
 		if id == m.cfg.Self.ID || m.network.Alive(id) {
 			taken[a.Peer], taken[a.Name] = true, true
 		}
 	}
-	return slices.DeleteFunc(append(m.names(), m.cfg.Join...), func(addr string) bool { return taken[addr] })
+	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
 }
 
 // others are the other nodes whose addresses are known, in the order of their ids.

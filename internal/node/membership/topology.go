@@ -36,7 +36,7 @@ func (m *Membership) enter(ctx context.Context) error {
 	}
 	own, err := manager.Open(manager.Config{
 		Self: m.cfg.Self.ID, Topology: managed{file}, Decree: managed{m.cfg.Dir.Decree()}, Network: asker{m},
-		Now: m.cfg.Now, Log: m.cfg.Log, Changed: m.changed, Rand: m.cfg.Rand, Timeout: time.Second,
+		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, Changed: m.changed, Rand: m.cfg.Rand, Timeout: time.Second,
 	}, first)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/admin"
 	"unkai/internal/api"
+	"unkai/internal/clock"
 	"unkai/internal/core/topology"
 	"unkai/internal/memcache"
 	"unkai/internal/node/jobs"
@@ -28,11 +29,10 @@ type Status struct {
 	// Refuses is why new clients are refused though this node takes part; else "".
 	Refuses  func() string
 	Version  string
-	Since    int64 // when the node began to start, as Now tells it
 	MaxConns int
 	// Settings are what stats settings shows of the configuration.
 	Settings []memcache.Stat
-	Now      func() int64 // milliseconds since 1970
+	Clock    *clock.Clock
 
 	history history
 }
@@ -49,7 +49,7 @@ func (n *Nodes) Unready() string {
 func (s *Status) Snapshot() admin.Snapshot {
 	m, self := s.Members, &s.Members.self
 	out := admin.Snapshot{
-		Version: s.Version, Uptime: time.Duration(s.Now()-s.Since) * time.Millisecond, Node: self.ID,
+		Version: s.Version, Uptime: time.Duration(s.Clock.Monotonic()) * time.Millisecond, Node: self.ID,
 		Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP, Kind: self.Store, Sync: self.Sync, State: m.Unready(),
 	}
 	if out.State != "" {
@@ -58,6 +58,10 @@ func (s *Status) Snapshot() admin.Snapshot {
 	p, top := self.Parts(), m.Topology()
 	node, _ := top.Node(self.ID)
 	out.Problem, out.Refuses, out.Zone = m.Problem(), s.Refuses(), node.Zone
+	out.Clock, out.ForeignAddresses = s.Clock.Status(), m.ForeignAddresses()
+	if out.Refuses == "" && m.Outnumbered() {
+		out.Refuses = out.Problem
+	}
 	out.Incarnation, out.Epoch, out.Buckets = node.Incarnation, top.Epoch, top.Buckets
 	out.N, out.R, out.W = top.Quorum()
 	all := s.Jobs.Describe(top)
@@ -67,7 +71,7 @@ func (s *Status) Snapshot() admin.Snapshot {
 		out.Clients = p.Clients.Stats()
 	}
 	out.Survival, out.Links = api.NewSurvival(top, m.Serves(top), m.Full), s.links(top)
-	out.Deciding, out.Operations, out.Repair = s.deciding(p, top), p.operations(), p.repair(s.Now())
+	out.Deciding, out.Operations, out.Repair = s.deciding(p, top), p.operations(), p.repair(s.Clock.Now())
 	if top.HasRegimes() {
 		out.Namespaces, out.Always = jobs.DescribeNamespaces(top, out.Survival, p.Counter.Report().Figures), p.always()
 	}

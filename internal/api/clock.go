@@ -1,0 +1,18 @@
+package api
+
+// Clock describes the cluster time of a node or gateway, and the clocks that differ from it.
+type Clock struct {
+	Time int64 `json:"time"` // milliseconds since 1970
+	// Verified is true once a majority of the nodes' clocks has agreed on the time.
+	Verified bool `json:"verified"`
+	// Offset is how far the system clock is ahead of the cluster time. Negative means behind.
+	Offset      float64       `json:"offset_seconds"`
+	SkewedPeers []ClockOffset `json:"skewed_peers,omitempty"`
+	Problem     string        `json:"problem,omitempty"`
+}
+
+// ClockOffset is how far another node's system clock is ahead of the cluster time.
+type ClockOffset struct {
+	Node   string  `json:"node"`
+	Offset float64 `json:"offset_seconds"`
+}

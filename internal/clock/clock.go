@@ -1,0 +1,144 @@
+// Package clock provides the cluster time of a node or gateway: the monotonic clock plus an offset
+// on which the nodes have agreed. Every TTL and expiration decision uses it instead of the system
+// clock. All times are in milliseconds since 1970.
+package clock
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/clocksync"
+)
+
+const (
+	// sampleLifetime is how long a measurement of another node counts, in milliseconds.
+	sampleLifetime = 30_000
+	// beforeAnyTTL is the earliest time while nothing is known. Only items that were stored with
+	// a negative TTL, whose expiration time is 1, have expired by then.
+	beforeAnyTTL = 1
+)
+
+// Clock is safe for concurrent use.
+type Clock struct {
+	system   func() int64
+	log      *slog.Logger
+	started  time.Time
+	estimate atomic.Pointer[clocksync.Estimate]
+	steps    atomic.Uint64
+
+	mu      sync.Mutex
+	state   clocksync.State
+	self    unkai.NodeID
+	members []unkai.NodeID // sorted; empty on a gateway, and before a node has joined
+	samples map[unkai.NodeID]clocksync.Sample
+	claims  map[unkai.NodeID]claim
+	follows bool // this is a gateway, and a node has reported the time
+	// lastVerified is the monotonic time at which the cluster time was last seen verified.
+	lastVerified int64
+	logged       findings
+}
+
+// New returns a clock that is not verified yet. system reads the system clock.
+func New(system func() int64, log *slog.Logger) *Clock {
+	c := &Clock{
+		system: system, log: log, started: time.Now(),
+		samples: map[unkai.NodeID]clocksync.Sample{}, claims: map[unkai.NodeID]claim{},
+	}
+	first := clocksync.Estimate{Interval: clocksync.Point(c.measureSystem())}
+	c.state.Estimate = first
+	c.estimate.Store(&first)
+	return c
+}
+
+// Now returns the cluster time. While clocks disagree it returns the latest plausible time, so an
+// expiration time that is computed from it is never too early.
+func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
+
+// Earliest returns a time that has certainly passed. It equals Now once the time is verified.
+// Decisions that remove data use it.
+func (c *Clock) Earliest() int64 {
+	e := c.estimate.Load()
+	if e.Confidence == clocksync.Unknown {
+		return beforeAnyTTL
+	}
+	return c.Monotonic() + e.Lo
+}
+
+// System returns the time of the system clock.
+func (c *Clock) System() int64 { return c.system() }
+
+// Monotonic returns the milliseconds since New.
+func (c *Clock) Monotonic() int64 { return time.Since(c.started).Milliseconds() }
+
+// Steps counts how often the cluster time has jumped or changed its confidence.
+func (c *Clock) Steps() uint64 { return c.steps.Load() }
+
+// measureSystem returns the offset of the system clock. It retries if the goroutine was
+// descheduled between reading the two clocks.
+func (c *Clock) measureSystem() (offset int64) {
+	for range 4 {
+		before := c.Monotonic()
+		offset = c.system() - before
+		if c.Monotonic()-before <= 1 {
+			break
+		}
+	}
+	return offset
+}
+
+// SetMembers sets the nodes whose clocks vote, including this one, and calls Update.
+func (c *Clock) SetMembers(self unkai.NodeID, members []unkai.NodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.self, c.members = self, slices.Sorted(slices.Values(members))
+	c.update()
+}
+
+// Update reads the system clock, recomputes the cluster time and logs what has changed. It should
+// be called once per second.
+func (c *Clock) Update() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.update()
+}
+
+func (c *Clock) update() {
+	own, now := c.measureSystem(), c.Monotonic()
+	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
+		return now-s.At > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
+	})
+	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
+	if !c.follows {
+		c.publish(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
+	}
+	if c.state.Confidence == clocksync.Verified {
+		c.lastVerified = now
+	}
+	c.logChanges(c.inspect(own, now))
+}
+
+func (c *Clock) isMember(id unkai.NodeID) bool {
+	_, ok := slices.BinarySearch(c.members, id)
+	return ok
+}
+
+func (c *Clock) publish(next clocksync.State) {
+	old := c.state.Estimate
+	c.state = next
+	if old == next.Estimate {
+		return
+	}
+	c.estimate.Store(&next.Estimate)
+	if !old.Differs(next.Estimate) {
+		return
+	}
+	c.steps.Add(1)
+	if old.Confidence == clocksync.Verified && !old.Agrees(next.Interval) {
+		c.log.Warn("cluster time stepped to follow the majority of the nodes' clocks", "step", toDuration(next.Gap(old.Interval)))
+	}
+}

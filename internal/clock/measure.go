@@ -1,0 +1,109 @@
+package clock
+
+import (
+	"unkai"
+	"unkai/internal/core/clocksync"
+)
+
+// Reading is what a node sends to other nodes and to gateways about its clocks.
+type Reading struct {
+	System int64 `json:"system"`
+	// Earliest and Latest bound the cluster time. Earliest is 0 while there is no lower bound.
+	Earliest int64 `json:"earliest,omitempty"`
+	Latest   int64 `json:"latest"`
+	Verified bool  `json:"verified,omitempty"`
+}
+
+// Read returns the current reading.
+func (c *Clock) Read() *Reading {
+	own, e, now := c.measureSystem(), c.estimate.Load(), c.Monotonic()
+	r := &Reading{System: now + own, Latest: now + e.Hi, Verified: e.Confidence == clocksync.Verified}
+	if e.Confidence != clocksync.Unknown {
+		r.Earliest = now + e.Lo
+	}
+	return r
+}
+
+// toSample converts a reading that was taken between two monotonic times.
+func (r *Reading) toSample(sent, received int64) clocksync.Sample {
+	s := clocksync.Sample{At: sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
+	s.Cluster.Interval = clocksync.Interval{Lo: r.Earliest - received, Hi: r.Latest - sent}
+	switch {
+	case r.Earliest == 0:
+		s.Cluster.Lo = r.Latest - received
+	case r.Verified:
+		s.Cluster.Confidence = clocksync.Verified
+	default:
+		s.Cluster.Confidence = clocksync.Bounded
+	}
+	return s
+}
+
+// RecordReply records the reading in a node's reply to a request that was sent at a monotonic time.
+func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
+	c.record(id, r.toSample(sent, c.Monotonic()))
+}
+
+// RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
+// milliseconds before it replied. Nodes of earlier releases reveal no more than that.
+func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
+	c.record(id, clocksync.Sample{At: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
+}
+
+func (c *Clock) record(id unkai.NodeID, s clocksync.Sample) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old, ok := c.samples[id]; ok {
+		if old.At > s.At {
+			return // replies can overtake each other
+		}
+		s.System = old.System.Refine(s.System)
+	}
+	c.samples[id] = s
+	c.update()
+}
+
+// claim is a node's own statement of how far its system clock is from the cluster time.
+type claim struct{ at, offset int64 }
+
+// RecordRequest records the reading in a node's request. Its age is unknown, so it has no vote.
+// It lets a node of a large cluster report the wrong clock of a node that it does not measure.
+func (c *Clock) RecordRequest(id unkai.NodeID, r *Reading) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.Verified && c.isMember(id) {
+		c.claims[id] = claim{c.Monotonic(), r.System - r.Latest}
+	}
+}
+
+// Follow makes a gateway use the cluster time of a node. The request was sent at a monotonic time,
+// and the node held it for some milliseconds. Follow reports whether the measurement was precise.
+func (c *Clock) Follow(sent, held int64, r *Reading) (precise bool) {
+	received := c.Monotonic()
+	if sent+held > received+clocksync.Tolerance {
+		return false // the monotonic clock stood still, as it does while a machine is suspended
+	}
+	s := r.toSample(min(sent+held, received), received)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.follows = true
+	c.publish(c.state.Follow(c.measureSystem(), s.Cluster))
+	c.update()
+	return s.System.Precise()
+}
+
+// NeedsMajority reports whether the node should measure all members rather than only its gossip
+// peers: its time is not verified, or its system clock or another node's time contradicts it.
+func (c *Clock) NeedsMajority() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.state.Confidence != clocksync.Verified || !c.state.Agrees(clocksync.Point(c.measureSystem())) {
+		return true
+	}
+	for _, s := range c.samples {
+		if s.Cluster.Confidence == clocksync.Verified && abs(s.Cluster.Gap(c.state.Interval)) > skewLimit {
+			return true
+		}
+	}
+	return false
+}

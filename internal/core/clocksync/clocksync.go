@@ -1,0 +1,200 @@
+// Package clocksync decides what time it is in a cluster in which a minority of the system
+// clocks may be wrong. See docs/decisions/cluster-time.md.
+//
+// Every clock is described by its offset from the local monotonic clock, in milliseconds. An
+// offset stays valid while time passes, and when the local system clock jumps.
+package clocksync
+
+import (
+	"cmp"
+	"slices"
+)
+
+const (
+	// Tolerance is the largest difference between two clocks that still agree, in milliseconds.
+	Tolerance = 500
+	// jitter is the largest change that is ignored as measurement noise.
+	jitter = 10
+)
+
+// Interval contains an offset that is not known exactly.
+type Interval struct{ Lo, Hi int64 }
+
+// Point returns the interval that contains only offset.
+func Point(offset int64) Interval { return Interval{offset, offset} }
+
+// Gap returns how far i is ahead of other (positive) or behind it (negative). It is 0 if they overlap.
+func (i Interval) Gap(other Interval) int64 { return max(i.Lo-other.Hi, 0) + min(i.Hi-other.Lo, 0) }
+
+// Agrees reports whether the two clocks may be within Tolerance of each other.
+func (i Interval) Agrees(other Interval) bool { return abs(i.Gap(other)) <= Tolerance }
+
+// Precise reports whether the middle of the interval agrees with both ends.
+func (i Interval) Precise() bool { return i.Hi-i.Lo <= 2*Tolerance }
+
+// Refine combines i with a newer measurement of the same clock. If they contradict each other,
+// the clock has changed and the newer one replaces i.
+func (i Interval) Refine(newer Interval) Interval {
+	if i.Gap(newer) != 0 {
+		return newer
+	}
+	return Interval{max(i.Lo, newer.Lo), min(i.Hi, newer.Hi)}
+}
+
+func (i Interval) middle() int64 { return i.Lo + (i.Hi-i.Lo)/2 }
+
+func abs(n int64) int64 { return max(n, -n) }
+
+// Confidence says how much is known about the cluster time.
+type Confidence uint8
+
+const (
+	// Unknown means that too few clocks were measured. Hi is the latest of them and Lo has no meaning.
+	Unknown Confidence = iota
+	// Bounded means that the time is within the interval, but the clocks disagree about where.
+	Bounded
+	// Verified means that a majority agreed on the time, now or earlier.
+	Verified
+)
+
+// Estimate is what a process knows about the cluster time.
+type Estimate struct {
+	Interval
+	Confidence Confidence
+}
+
+// Differs reports whether a change from e to other is a step rather than a small correction.
+func (e Estimate) Differs(other Estimate) bool {
+	return e.Confidence != other.Confidence || abs(e.Lo-other.Lo) > Tolerance || abs(e.Hi-other.Hi) > Tolerance
+}
+
+func verified(offset int64) Estimate { return Estimate{Point(offset), Verified} }
+
+// Sample is a measurement of another node's clocks.
+type Sample struct {
+	At      int64    // monotonic time at which the measurement started
+	System  Interval // the node's system clock
+	Cluster Estimate // the node's estimate of the cluster time
+}
+
+// State is the cluster time of one process. The zero value knows nothing.
+type State struct {
+	Estimate
+	disputed   bool // the samples contradict the verified time
+	disputedAt int64
+}
+
+// Vote returns the next state of a node. own is its system clock, members is the number of nodes
+// including this one (0 before it has joined), and samples has at most one entry per other node.
+func (s State) Vote(now, own int64, members int, samples []Sample) State {
+	next := decide(s.Estimate, own, members, samples)
+	if s.Confidence != Verified || !s.Differs(next) {
+		return s.moveTo(next)
+	}
+	if members == 1 {
+		return s // no other clock can confirm the jump
+	}
+	if !s.disputed {
+		return State{s.Estimate, true, now}
+	}
+	// Only clocks that were measured during the dispute may step the time. Otherwise two clocks
+	// that were wrong one after the other would look like a majority.
+	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.At <= s.disputedAt })
+	if next = decide(s.Estimate, own, members, recent); s.Differs(next) {
+		return State{Estimate: next}
+	}
+	return s
+}
+
+// Follow returns the next state of a gateway, which has no vote, after a node reported its estimate.
+func (s State) Follow(own int64, node Estimate) State {
+	next := adopt(own, node)
+	if s.Confidence == Verified && (next.Confidence == Unknown || next.Confidence == Bounded && s.Agrees(next.Interval)) {
+		return s
+	}
+	return s.moveTo(next)
+}
+
+func (s State) moveTo(next Estimate) State {
+	if s.Confidence == Verified && next.Confidence == Verified && abs(s.Lo-next.Lo) <= jitter {
+		next = s.Estimate
+	}
+	return State{Estimate: next}
+}
+
+func decide(held Estimate, own int64, members int, samples []Sample) Estimate {
+	clocks := []Interval{Point(own)}
+	for _, s := range samples {
+		clocks = append(clocks, s.System)
+	}
+	majority := members/2 + 1
+	if members == 0 || len(clocks) < majority {
+		if held = holdOver(held, own, samples); held.Confidence != Unknown {
+			return held
+		}
+		return Estimate{Interval: Point(slices.MaxFunc(clocks, compareLo).Lo)}
+	}
+	if countAgreeing(clocks, own) >= majority {
+		return verified(own)
+	}
+	bounds := findBounds(clocks, majority)
+	if bounds.Precise() {
+		return verified(bounds.middle())
+	}
+	if held = holdOver(held, own, samples); held.Confidence != Unknown && held.Agrees(bounds) {
+		return held
+	}
+	return Estimate{bounds, Bounded}
+}
+
+func compareLo(a, b Interval) int { return cmp.Compare(a.Lo, b.Lo) }
+
+func countAgreeing(clocks []Interval, offset int64) (n int) {
+	for _, c := range clocks {
+		if c.Agrees(Point(offset)) {
+			n++
+		}
+	}
+	return n
+}
+
+// findBounds returns the latest time that a majority of the clocks has reached and the earliest
+// time that a majority has not passed. Every majority includes a correct clock, so the correct
+// time lies between them. It reorders clocks.
+func findBounds(clocks []Interval, majority int) Interval {
+	slices.SortFunc(clocks, compareLo)
+	lo := clocks[len(clocks)-majority].Lo
+	slices.SortFunc(clocks, func(a, b Interval) int { return cmp.Compare(a.Hi, b.Hi) })
+	return Interval{lo, clocks[majority-1].Hi}
+}
+
+// holdOver returns the time that an earlier majority verified, on this node or on another.
+func holdOver(held Estimate, own int64, samples []Sample) Estimate {
+	if held.Confidence == Verified {
+		return held
+	}
+	var times []Interval
+	for _, s := range samples {
+		if s.Cluster.Confidence == Verified {
+			times = append(times, s.Cluster.Interval)
+		}
+	}
+	if len(times) == 0 {
+		return Estimate{}
+	}
+	slices.SortFunc(times, compareLo)
+	return adopt(own, Estimate{times[(len(times)-1)/2], Verified})
+}
+
+// adopt converts another node's estimate, which includes the measurement error, into a local one.
+func adopt(own int64, e Estimate) Estimate {
+	switch {
+	case e.Confidence != Verified:
+		return e
+	case !e.Precise():
+		return Estimate{e.Interval, Bounded}
+	case e.Agrees(Point(own)):
+		return verified(own)
+	}
+	return verified(e.middle())
+}

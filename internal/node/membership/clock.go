@@ -1,0 +1,51 @@
+package membership
+
+import (
+	"context"
+
+	"unkai"
+)
+
+const (
+	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving
+	// node last announced its address. It is three times the interval between announcements.
+	announcementAge = 3 * announceEvery * 1000
+	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures
+	// the clocks of all members, when it has to.
+	surveyRounds = 16
+)
+
+// recordClock measures a node's clock from its reply to a heartbeat that was sent at a monotonic time.
+func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
+	if reply.Clock != nil {
+		m.cfg.Clock.RecordReply(id, sent, reply.Clock)
+		return
+	}
+	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
+	// the node does not serve, and is only a counter after its clock was set back.
+	own := reply.Book[id.String()]
+	if reply.readiness(0).serves && own.Told != 0 && own.Told != own.Before+1 {
+		m.cfg.Clock.RecordTimestamp(id, sent, own.Told, announcementAge)
+	}
+}
+
+// updateClock recomputes the cluster time for the current members.
+func (m *Membership) updateClock() {
+	own := m.manager.Load()
+	m.cfg.Clock.SetMembers(m.cfg.Self.ID, own.Topology().IDs())
+	if steps := m.cfg.Clock.Steps(); m.clockSteps.Swap(steps) != steps {
+		own.RescheduleFlush()
+	}
+}
+
+// surveyClocks sends heartbeats to this round's part of a large cluster if the clock needs a majority.
+func (m *Membership) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
+	if !m.cfg.Clock.NeedsMajority() {
+		return
+	}
+	for i := round % surveyRounds; i < len(others); i += surveyRounds {
+		if id := others[i]; m.Reachable(id) {
+			try(slots, func() { m.sendHeartbeat(ctx, id, h) })
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// probeEvery is often enough for nodes that listen before they create a cluster; see listenFor.
+const probeEvery = 2 * time.Second
+
+const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
+	"stop all nodes of the other clusters, empty their data directories, start them again, and run 'unkai restore DIR'; " +
+	"if the clusters are meant to be separate, remove the address from --join"
+
+// probeJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
+// It finds addresses that belong to another cluster. With --expect it also sends heartbeats, so
+// that nodes which have lost their disks do not create another cluster.
+func (m *Membership) probeJoinAddresses(ctx context.Context) {
+	type probe struct {
+		id  unkai.NodeID
+		err error
+	}
+	var known map[string]unkai.NodeID
+	for {
+		var addresses []string
+		for _, name := range m.withoutLiveMembers(slices.Clone(m.cfg.Join)) {
+			addresses = append(addresses, m.lookup(ctx, name)...)
+		}
+		probes := peer.Each(ctx, addresses, peer.AskLimit, func(ctx context.Context, addr string) (p probe) {
+			switch id := known[addr]; {
+			case m.Reachable(id):
+				p.id = id
+			case m.cfg.Expect > 0:
+				p.id, p.err = m.callAddress(ctx, addr)
+			default:
+				p.id, p.err = m.network.Introduce(ctx, addr)
+			}
+			return p
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		known = map[string]unkai.NodeID{}
+		var foreign []string
+		for i, p := range probes {
+			known[addresses[i]] = p.id
+			if errors.Is(p.err, peer.ErrOtherCluster) {
+				foreign = append(foreign, addresses[i])
+			}
+		}
+		m.setForeign(foreign)
+		if !sleep(ctx, probeEvery) {
+			return
+		}
+	}
+}
+
+func (m *Membership) setForeign(addresses []string) {
+	slices.Sort(addresses)
+	addresses = slices.Compact(addresses)
+	switch before := m.ForeignAddresses(); {
+	case slices.Equal(before, addresses):
+	case len(addresses) > 0:
+		m.cfg.Log.Error("a --join address belongs to another cluster", "addresses", list(addresses), "data", m.cfg.Data, "hint", mergeHint)
+	default:
+		m.cfg.Log.Info("no other cluster answers at the --join addresses any more")
+	}
+	m.foreign.Store(&addresses)
+}
+
+// ForeignAddresses returns the --join addresses at which a node of another cluster answers.
+func (m *Membership) ForeignAddresses() []string {
+	if addresses := m.foreign.Load(); addresses != nil {
+		return *addresses
+	}
+	return nil
+}
+
+// Outnumbered reports whether --join leads to at least as many nodes of other clusters as this
+// cluster has members. Clients should then not be sent here. One stale address does not take a
+// larger cluster out of service.
+func (m *Membership) Outnumbered() bool { return len(m.ForeignAddresses()) >= len(m.Topology().Nodes) }
+
+// Problem describes what is wrong with this node although it serves, or returns "".
+func (m *Membership) Problem() string {
+	addresses := m.ForeignAddresses()
+	if len(addresses) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", list(addresses), m.cfg.Data, mergeHint)
+}
