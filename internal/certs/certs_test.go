@@ -155,14 +155,14 @@ func TestFilesAsTheyAreFound(t *testing.T) {
 		says  string
 	}{
 		"no file":            {Files{Cert: write(t, cert), Key: missing}, "tls-key: open " + missing},
-		"another key":        {Files{Cert: write(t, cert), Key: write(t, keyText(t, other))}, "is not that of the certificate"},
+		"another key":        {Files{Cert: write(t, cert), Key: write(t, keyText(t, other))}, "does not match the certificate"},
 		"an encrypted key":   {Files{Cert: write(t, cert), Key: write(t, text("ENCRYPTED PRIVATE KEY", []byte{1}))}, "is encrypted"},
 		"one of old":         {Files{Cert: write(t, cert), Key: write(t, []byte("-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n"))}, "is encrypted"},
-		"exchanged":          {Files{Cert: write(t, keyPEM), Key: write(t, cert)}, "the wrong way round"},
-		"no key":             {Files{Cert: write(t, cert)}, "holds no private key"},
+		"exchanged":          {Files{Cert: write(t, keyPEM), Key: write(t, cert)}, "swapped"},
+		"no key":             {Files{Cert: write(t, cert)}, "contains no private key"},
 		"a request":          {Files{Cert: write(t, text("CERTIFICATE REQUEST", []byte{1})), Key: write(t, keyPEM)}, "CERTIFICATE REQUEST"},
 		"binary":             {Files{Cert: write(t, a.cert.Raw), Key: write(t, keyPEM)}, "is binary"},
-		"a damaged one":      {Files{Cert: write(t, text("CERTIFICATE", []byte{1, 2})), Key: write(t, keyPEM)}, "is damaged"},
+		"a damaged one":      {Files{Cert: write(t, text("CERTIFICATE", []byte{1, 2})), Key: write(t, keyPEM)}, "is corrupt"},
 		"an empty authority": {Files{Cert: write(t, cert), Key: write(t, keyPEM), CA: write(t, nil)}, "tls-ca"},
 	} {
 		if _, err := c.files.load(); err == nil || !strings.Contains(err.Error(), c.says) {
@@ -203,7 +203,7 @@ func TestNewCertificates(t *testing.T) {
 	want("first", "") // the other file may be on its way
 	s.look()
 	s.look()
-	want("first", "is not that of the certificate")
+	want("first", "does not match the certificate")
 	if n := strings.Count(log.String(), "\n"); n != 1 {
 		t.Errorf("the log was told %d times: %s", n, &log)
 	}
@@ -279,8 +279,8 @@ func TestNodesKnowEachOther(t *testing.T) {
 		"a client":                 {ours, x509.Certificate{Subject: pkix.Name{CommonName: "unkai"}}, "no DNS name in common", false},
 		"a client on this machine": {ours, x509.Certificate{DNSNames: []string{"localhost", "gateway.localhost"}}, "no DNS name in common", false},
 		"a gateway":                {ours, x509.Certificate{DNSNames: []string{"gateway.unkai"}}, "no DNS name in common", true},
-		"another's gateway":        {others, x509.Certificate{DNSNames: []string{"gateway.unkai"}}, "comes from CN=others", false},
-		"of another authority":     {others, x509.Certificate{DNSNames: []string{"unkai"}}, "comes from CN=others", false},
+		"another's gateway":        {others, x509.Certificate{DNSNames: []string{"gateway.unkai"}}, "was issued by CN=others", false},
+		"of another authority":     {others, x509.Certificate{DNSNames: []string{"unkai"}}, "was issued by CN=others", false},
 		"expired":                  {ours, x509.Certificate{DNSNames: []string{"unkai"}, NotAfter: time.Now().Add(-time.Hour)}, "expired on", false},
 	} {
 		s := c.by.open(&c.cert, io.Discard)
@@ -297,7 +297,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 		}
 	}
 	gateway := ours.open(&x509.Certificate{}, io.Discard)
-	if _, err := gateway.Nodes(); err == nil || !strings.Contains(err.Error(), "nodes know each other") {
+	if _, err := gateway.Nodes(); err == nil || !strings.Contains(err.Error(), "must share a DNS name") {
 		t.Error(err)
 	}
 	server.VerifyConnection = nil
@@ -327,10 +327,10 @@ func TestClients(t *testing.T) {
 		"none":                {Files{CA: with.CA}, "n1", false, "", ""},
 		"a certificate":       {with, "n1", false, "", "CN=app"},
 		"a wanted one":        {with, "n1", true, "", "CN=app"},
-		"none, and it should": {Files{CA: with.CA}, "n1", true, "name one by --tls-cert", ""},
-		"a stranger's":        {stranger, "n1", false, "does not know the authority", ""},
-		"another host":        {Files{CA: with.CA}, "n2", false, "its certificate is for n1, not for n2", ""},
-		"another authority":   {Files{CA: file(others)}, "n1", false, "comes from CN=ours, which is not in --tls-ca", ""},
+		"none, and it should": {Files{CA: with.CA}, "n1", true, "pass --tls-cert", ""},
+		"a stranger's":        {stranger, "n1", false, "does not trust the CA", ""},
+		"another host":        {Files{CA: with.CA}, "n2", false, "remote certificate is for n1, not for n2", ""},
+		"another authority":   {Files{CA: file(others)}, "n1", false, "was issued by CN=ours, which is not in --tls-ca", ""},
 	} {
 		client, err := Client(c.files)
 		if err != nil {
@@ -351,7 +351,7 @@ func TestClients(t *testing.T) {
 		}
 		client.MaxVersion = tls.VersionTLS11
 		client.MinVersion = tls.VersionTLS10
-		if _, err, _ := shake(t, client, s.Server(c.demand)); err == nil || !strings.Contains(Explain(err).Error(), "another version of TLS") {
+		if _, err, _ := shake(t, client, s.Server(c.demand)); err == nil || !strings.Contains(Explain(err).Error(), "incompatible TLS version") {
 			t.Errorf("%s, TLS 1.1: %v", what, err)
 		}
 	}
@@ -364,12 +364,12 @@ func TestSettings(t *testing.T) {
 	}{
 		"nothing":             {Settings{}, ""},
 		"all":                 {Settings{Files{"c", "k", "a"}, true, []string{Peers}}, ""},
-		"a way around":        {Settings{Files{"c", "k", "a"}, true, []string{Clients}}, "tls-client-cert: who comes without TLS"},
-		"another":             {Settings{Files{"c", "k", "a"}, true, []string{HTTP}}, "tls-client-cert: who comes without TLS"},
+		"a way around":        {Settings{Files{"c", "k", "a"}, true, []string{Clients}}, "tls-client-cert: clients without TLS"},
+		"another":             {Settings{Files{"c", "k", "a"}, true, []string{HTTP}}, "tls-client-cert: clients without TLS"},
 		"a key":               {Settings{Files: Files{Key: "k"}}, "tls-key: "},
 		"an authority":        {Settings{Files: Files{CA: "k"}}, "tls-ca: "},
 		"no authority":        {Settings{Files: Files{Cert: "c"}, ClientCert: true}, "tls-client-cert: "},
-		"a port that is none": {Settings{Files: Files{Cert: "c"}, Plain: []string{"htpp"}}, "tls-optional: \"htpp\" is none of listen, http, peer"},
+		"a port that is none": {Settings{Files: Files{Cert: "c"}, Plain: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
 	} {
 		if err := c.s.Validate(Clients, HTTP, Peers); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// explained says the cause of an error, and is still that error.
+// explained wraps an error with a clearer message.
 type explained struct {
 	text string
 	error
@@ -24,17 +24,16 @@ func expired(c *x509.Certificate) error {
 	return fmt.Errorf("expired on %s", c.NotAfter.Format(time.DateOnly))
 }
 
-// alerts are what the other side can say before it hangs up, and what is meant.
+// alerts maps TLS alerts from the remote side to explanations.
 var alerts = []struct{ says, means string }{
-	{"tls: certificate required", "it wants to see a certificate: name one by --tls-cert and --tls-key"},
-	{"tls: unknown certificate authority", "it does not know the authority that this side's certificate comes from"},
-	{"tls: expired certificate", "this side's certificate has expired"},
-	{"tls: bad certificate", "it does not accept this side's certificate"},
-	{"tls: protocol version not supported", "it speaks another version of TLS"},
+	{"tls: certificate required", "the remote side requires a client certificate: pass --tls-cert and --tls-key"},
+	{"tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate"},
+	{"tls: expired certificate", "the local certificate has expired"},
+	{"tls: bad certificate", "the remote side rejected the local certificate"},
+	{"tls: protocol version not supported", "the remote side uses an incompatible TLS version"},
 }
 
-// Explain says why a connection by TLS was not made, as far as that is known: of the other
-// side, as "it".
+// Explain rewords a failed TLS handshake for operators. It returns other errors unchanged.
 func Explain(err error) error {
 	var done explained
 	var unknown x509.UnknownAuthorityError
@@ -46,21 +45,21 @@ func Explain(err error) error {
 	case err == nil, errors.As(err, &done):
 		return err
 	case errors.As(err, &unknown):
-		text = "its certificate comes from an authority that is not in --tls-ca"
+		text = "the remote certificate was issued by a CA that is not in --tls-ca"
 		if unknown.Cert != nil {
-			text = fmt.Sprintf("its certificate, for %s, comes from %s, which is not in --tls-ca", Name(unknown.Cert), unknown.Cert.Issuer)
+			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca", Name(unknown.Cert), unknown.Cert.Issuer)
 		}
 	case errors.As(err, &host):
-		text = fmt.Sprintf("its certificate is for %s, not for %s", Name(host.Certificate), host.Host)
+		text = fmt.Sprintf("the remote certificate is for %s, not for %s", Name(host.Certificate), host.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		text = "its certificate " + expired(invalid.Cert).Error()
+		text = "the remote certificate " + expired(invalid.Cert).Error()
 		if time.Now().Before(invalid.Cert.NotBefore) {
-			text = fmt.Sprintf("its certificate begins on %s: is the clock right?", invalid.Cert.NotBefore.Format(time.DateOnly))
+			text = fmt.Sprintf("the remote certificate is not valid before %s: check the clock", invalid.Cert.NotBefore.Format(time.DateOnly))
 		}
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
-		text = "its certificate is not for this use: see its extendedKeyUsage"
+		text = "the remote certificate does not allow this use: check its extendedKeyUsage"
 	case errors.As(err, &record):
-		text = "it does not speak TLS"
+		text = "the remote side does not use TLS"
 	default:
 		for _, a := range alerts {
 			if strings.Contains(err.Error(), a.says) {

@@ -1,9 +1,7 @@
-// Package certs loads certificates, notices new ones, and makes TLS of them: for clients, for
-// HTTP and between nodes.
+// Package certs loads and reloads certificates, and builds the TLS configurations of all ports.
 package certs
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/sha256"
 	"crypto/tls"
@@ -13,17 +11,15 @@ import (
 	"fmt"
 	"os"
 	"strings"
-
-	"unkai/internal/textfile"
 )
 
-// Files name files in PEM, the text with -----BEGIN …-----. Errors name them as their flags.
+// Files are the paths of PEM files. Errors refer to them by their flags.
 type Files struct {
-	// Cert is a certificate, with those that link it to its authority; "": none.
+	// Cert is a certificate with its intermediates; "": none.
 	Cert string
 	// Key is its private key; "": it is in Cert, too.
 	Key string
-	// CA has the certificates of the authorities from which those of others come; "": none.
+	// CA has the trusted certificate authorities; "": none.
 	CA string
 }
 
@@ -34,7 +30,7 @@ type material struct {
 	roots *x509.CertPool    // nil: none
 }
 
-// sum tells whether the files have changed.
+// sum returns a digest of the files, to detect changes.
 func (f Files) sum() ([sha256.Size]byte, error) {
 	all := sha256.New()
 	for _, file := range []struct{ flag, path string }{{"tls-cert", f.Cert}, {"tls-key", f.Key}, {"tls-ca", f.CA}} {
@@ -54,7 +50,7 @@ func (f Files) sum() ([sha256.Size]byte, error) {
 // load reads all files.
 func (f Files) load() (*material, error) {
 	if f.Cert == "" && f.Key != "" {
-		return nil, errors.New("tls-cert: name the certificate that belongs to --tls-key")
+		return nil, errors.New("tls-cert: required with --tls-key")
 	}
 	m := new(material)
 	var err error
@@ -82,7 +78,7 @@ func (f Files) load() (*material, error) {
 	return m, nil
 }
 
-// pair is the certificate with its key. It may stand anywhere among the others.
+// pair loads the certificate and its key. The leaf may be anywhere in the chain.
 func (f Files) pair() (*tls.Certificate, error) {
 	text, certs, err := read(f.Cert)
 	if err != nil {
@@ -91,7 +87,7 @@ func (f Files) pair() (*tls.Certificate, error) {
 	if len(certs) == 0 {
 		err := text.lacks("certificate")
 		if len(text.keys) > 0 && f.Key != "" {
-			err = errors.New("holds a key and no certificate: are --tls-cert and --tls-key the wrong way round?")
+			err = errors.New("contains a key and no certificate: are --tls-cert and --tls-key swapped?")
 		}
 		return nil, fmt.Errorf("tls-cert: %s %w", f.Cert, err)
 	}
@@ -104,7 +100,7 @@ func (f Files) pair() (*tls.Certificate, error) {
 	}
 	key, err := text.key()
 	if err != nil && f.Key == "" && len(text.keys) == 0 {
-		err = errors.New("holds no private key: name the file that does by --tls-key")
+		err = errors.New("contains no private key: pass the key file with --tls-key")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s %w", flag, path, err)
@@ -119,7 +115,7 @@ func (f Files) pair() (*tls.Certificate, error) {
 		}
 	}
 	if out.Leaf == nil {
-		return nil, fmt.Errorf("%s: the key in %s is not that of the certificate in %s, which is for %s", flag, path, f.Cert, Name(certs[0]))
+		return nil, fmt.Errorf("%s: the key in %s does not match the certificate in %s, which is for %s", flag, path, f.Cert, Name(certs[0]))
 	}
 	out.Certificate = append([][]byte{out.Leaf.Raw}, chain...)
 	return out, nil
@@ -132,29 +128,28 @@ type content struct {
 	binary bool
 }
 
-// read takes a file apart, as editors and mail programs save it.
+// read parses a PEM file. A block that cannot be decoded is an error, not skipped.
 func read(path string) (*content, []*x509.Certificate, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, nil, err
 	}
 	text := &content{binary: len(b) > 0 && b[0] == 0x30} // a sequence in DER
-	if decoded, err := textfile.Decode(b); err == nil {  // else there may be some other text around
-		b = decoded
-	}
-	lines := bytes.Split(bytes.ReplaceAll(b, []byte("\r"), []byte("\n")), []byte("\n"))
-	for i := range lines {
-		lines[i] = bytes.TrimSpace(lines[i])
+	blocks, err := decodePEM(b)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
 	var certs []*x509.Certificate
-	for block, rest := pem.Decode(bytes.Join(lines, []byte("\n"))); block != nil; block, rest = pem.Decode(rest) {
+	for _, block := range blocks {
 		switch {
-		case block.Type == "CERTIFICATE" || block.Type == "TRUSTED CERTIFICATE":
-			c, err := x509.ParseCertificate(block.Bytes)
+		case block.Type == "CERTIFICATE", block.Type == "X509 CERTIFICATE", block.Type == "TRUSTED CERTIFICATE":
+			c, err := parseCertificate(block)
 			if err != nil {
-				return nil, nil, fmt.Errorf("%s: certificate %d is damaged: %w", path, len(certs)+1, err)
+				return nil, nil, fmt.Errorf("%s: certificate %d %w", path, len(certs)+1, err)
 			}
 			certs = append(certs, c)
+		case block.Type == "PKCS7":
+			return nil, nil, fmt.Errorf("%s contains a PKCS7 bundle: convert it with 'openssl pkcs7 -print_certs'", path)
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
 			text.keys = append(text.keys, block)
 		default:
@@ -164,15 +159,15 @@ func read(path string) (*content, []*x509.Certificate, error) {
 	return text, certs, nil
 }
 
-// lacks says what is there in the place of what was wanted.
+// lacks describes what the file contains instead of what was wanted.
 func (c *content) lacks(wanted string) error {
 	switch {
 	case c.binary:
-		return fmt.Errorf("is binary: have it written as PEM, by 'openssl x509' or, for .p12 and .pfx, 'openssl pkcs12 -nodes'")
+		return errors.New("is binary: convert it to PEM with 'openssl x509' or, for .p12 and .pfx, 'openssl pkcs12 -nodes'")
 	case len(c.others) > 0:
-		return fmt.Errorf("holds no %s but: %s", wanted, strings.Join(c.others, ", "))
+		return fmt.Errorf("contains no %s, only: %s", wanted, strings.Join(c.others, ", "))
 	}
-	return fmt.Errorf("holds no %s in PEM, which begins with -----BEGIN", wanted)
+	return fmt.Errorf("contains no %s in PEM format, which starts with -----BEGIN", wanted)
 }
 
 // key is the private key.
@@ -181,21 +176,24 @@ func (c *content) key() (crypto.Signer, error) {
 		return nil, c.lacks("private key")
 	}
 	b := c.keys[0]
+	if b.Type == "OPENSSH PRIVATE KEY" {
+		return nil, errors.New("contains an SSH key, not a TLS key")
+	}
 	if strings.HasPrefix(b.Type, "ENCRYPTED") || strings.Contains(b.Headers["Proc-Type"], "ENCRYPTED") {
-		return nil, errors.New("is encrypted, and nobody is there to type its password: write it without one by 'openssl pkey'")
+		return nil, errors.New("is encrypted, which is not supported: decrypt it with 'openssl pkey'")
 	}
 	if key, err := x509.ParsePKCS8PrivateKey(b.Bytes); err == nil {
 		if signer, ok := key.(crypto.Signer); ok {
 			return signer, nil
 		}
-		return nil, errors.New("holds a key that cannot sign")
+		return nil, errors.New("contains a key that cannot sign")
 	}
 	if key, err := x509.ParsePKCS1PrivateKey(b.Bytes); err == nil {
 		return key, nil
 	}
 	key, err := x509.ParseECPrivateKey(b.Bytes)
 	if err != nil {
-		return nil, fmt.Errorf("holds a damaged private key: %w", err)
+		return nil, fmt.Errorf("contains a corrupt private key: %w", err)
 	}
 	return key, nil
 }

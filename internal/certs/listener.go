@@ -35,7 +35,7 @@ type ListenerConfig struct {
 }
 
 // Listener gives out the connections of another listener when they are encrypted, as
-// *tls.Conn. Nobody waits for those that are not yet.
+// *tls.Conn. A slow handshake does not delay other connections.
 type Listener struct {
 	net.Listener
 	cfg      ListenerConfig
@@ -100,7 +100,7 @@ func (l *Listener) accept() {
 			return
 		default:
 			select {
-			case l.accepted <- accepted{err: err}: // who serves waits for a while
+			case l.accepted <- accepted{err: err}: // the server backs off
 			case <-l.ended:
 			}
 		}
@@ -144,7 +144,7 @@ func (l *Listener) encrypt(c net.Conn) (net.Conn, error) {
 		return nil, err
 	}
 	if l.cfg.Optional {
-		// Some connect long before they ask: who speaks TLS does not.
+		// A plain client may connect long before its first request. A TLS client does not.
 		first, err := peek(c)
 		if errors.Is(err, os.ErrDeadlineExceeded) || err == nil && first != recordHandshake {
 			return c, c.SetDeadline(time.Time{})
@@ -219,11 +219,10 @@ const (
 	maxSaid  = 64
 )
 
-// refused tells the log, unless somebody only looked whether the port is open, or it was told
-// a moment ago.
+// refused logs a failed handshake, except for port probes and recently logged errors.
 func (l *Listener) refused(c net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, syscall.ECONNRESET) {
-		l.cfg.Log.Debug("a connection was not encrypted", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
+		l.cfg.Log.Debug("connection closed during the TLS handshake", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
 		return
 	}
 	err = Explain(err)
@@ -239,6 +238,6 @@ func (l *Listener) refused(c net.Conn, err error) {
 	}
 	l.mu.Unlock()
 	if !told {
-		l.cfg.Log.Warn("a client was refused at a port that speaks TLS", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
+		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
 	}
 }

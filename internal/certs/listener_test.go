@@ -176,7 +176,7 @@ func TestWithoutTLS(t *testing.T) {
 	if got := says(dial(t, addr), "GET / HTTP/1.1\r\nHost: x\r\n\r"); got != "HTTP/1.0 400 Bad Request" {
 		t.Error(got)
 	}
-	for late := time.Now().Add(patience); !log.has("it does not speak TLS"); time.Sleep(time.Millisecond) {
+	for late := time.Now().Add(patience); !log.has("does not use TLS"); time.Sleep(time.Millisecond) {
 		if time.Now().After(late) {
 			t.Fatal("the log does not say why")
 		}

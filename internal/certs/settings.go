@@ -15,10 +15,10 @@ const (
 	Peers   = "peer"
 )
 
-// Settings are what a process that serves can be told.
+// Settings are the TLS settings of a server.
 type Settings struct {
 	Files
-	// ClientCert has clients show a certificate that comes from Files.CA. They may, in any case.
+	// ClientCert requires a client certificate issued by Files.CA. Otherwise it is optional.
 	ClientCert bool
 	// Plain names the ports that take connections without TLS, too.
 	Plain []string
@@ -33,13 +33,13 @@ func (s *Settings) Validate(ports ...string) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(s.Cert == "" && s.Key != "", "tls-key: name the certificate that it belongs to by --tls-cert")
-	bad(s.Cert == "" && s.CA != "", "tls-ca: name this process's own certificate by --tls-cert")
-	bad(s.CA == "" && s.ClientCert, "tls-client-cert: name the authority that clients' certificates come from by --tls-ca")
+	bad(s.Cert == "" && s.Key != "", "tls-key: requires --tls-cert")
+	bad(s.Cert == "" && s.CA != "", "tls-ca: requires --tls-cert")
+	bad(s.CA == "" && s.ClientCert, "tls-client-cert: requires --tls-ca, the CA of the client certificates")
 	bad(s.ClientCert && (s.TakesPlain(Clients) || s.TakesPlain(HTTP)),
-		"tls-client-cert: who comes without TLS shows no certificate: leave %s and %s out of --tls-optional; for a gateway, say --tls-optional=", Clients, HTTP)
+		"tls-client-cert: clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", Clients, HTTP)
 	for _, port := range s.Plain {
-		bad(!slices.Contains(ports, port), "tls-optional: %q is none of %s", port, strings.Join(ports, ", "))
+		bad(!slices.Contains(ports, port), "tls-optional: %q must be one of %s", port, strings.Join(ports, ", "))
 	}
 	return errors.Join(errs...)
 }

@@ -70,8 +70,8 @@ func (s *Store) watch(ctx context.Context) {
 	}
 }
 
-// look takes what is in the files if it is new, and good. Files that are just being replaced,
-// one after the other, do not fit: only who fails twice has a problem.
+// look reloads the files if they have changed and are valid. Files that are being replaced one at a
+// time do not match, so only a repeated failure is reported.
 func (s *Store) look() {
 	sum, err := s.settings.sum()
 	if err == nil && sum == s.current.Load().sum {
@@ -90,7 +90,7 @@ func (s *Store) look() {
 		text := err.Error()
 		if text == s.failed && text != *s.problem.Load() {
 			s.problem.Store(&text)
-			s.log.Warn("the new certificate is not used; the old one still is", "err", err)
+			s.log.Warn("certificate reload failed; keeping the old certificate", "err", err)
 		}
 		s.failed = text
 		return
@@ -98,18 +98,59 @@ func (s *Store) look() {
 	s.failed = ""
 	s.problem.Store(new(string))
 	s.current.Store(next)
-	s.log.Info("a new certificate is used", "for", Name(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
+	s.log.Info("reloaded the certificate", "for", Name(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
 }
 
-// check says what would be worse with new certificates.
+// check rejects new certificates that are worse than the current ones.
 func (s *Store) check(next *material) error {
 	if old, now := s.current.Load().cert.Leaf, time.Now(); old.NotAfter.After(now) && !next.cert.Leaf.NotAfter.After(now) {
 		return fmt.Errorf("tls-cert: %s %w", s.settings.Cert, expired(next.cert.Leaf))
 	}
 	if s.nodes.Load() {
-		return s.named(next)
+		if err := s.named(next); err != nil {
+			return err
+		}
+	}
+	return s.checkTrust(s.current.Load(), next)
+}
+
+// checkTrust rejects a reload after which other processes would refuse this one.
+func (s *Store) checkTrust(old, next *material) error {
+	path, leaf := s.settings.Cert, next.cert.Leaf
+	if !old.cert.Leaf.NotAfter.After(time.Now()) {
+		return nil // the old certificate is refused already
+	}
+	if leaf.NotBefore.After(time.Now()) {
+		return fmt.Errorf("tls-cert: %s is not valid before %s", path, leaf.NotBefore.Format(time.RFC3339))
+	}
+	if old.roots == nil || old.trusts(old.cert, x509.ExtKeyUsageAny) != nil {
+		return nil // the CA file is only for the certificates of others
+	}
+	if err := next.trusts(next.cert, x509.ExtKeyUsageAny); err != nil {
+		return fmt.Errorf("tls-cert: %s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w", path, leaf.Issuer, err)
+	}
+	if old.trusts(old.cert, x509.ExtKeyUsageServerAuth) == nil && next.trusts(next.cert, x509.ExtKeyUsageServerAuth) != nil {
+		return fmt.Errorf("tls-cert: %s lacks serverAuth in its extendedKeyUsage", path)
+	}
+	if !s.nodes.Load() {
+		return nil
+	}
+	if old.trusts(next.cert, x509.ExtKeyUsageAny) != nil && next.trusts(old.cert, x509.ExtKeyUsageAny) != nil {
+		return fmt.Errorf("tls-ca: %s and the certificate both changed to %s, which other nodes may not trust: put both CAs in that file on every node first, or restart the node", s.settings.CA, leaf.Issuer)
+	}
+	if !old.isNode(leaf) {
+		return fmt.Errorf("tls-cert: %s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, Name(leaf))
 	}
 	return nil
+}
+
+// trusts verifies a certificate of this process against the CAs of m.
+func (m *material) trusts(cert *tls.Certificate, use x509.ExtKeyUsage) error {
+	chain, err := x509.ParseCertificates(slices.Concat(cert.Certificate...))
+	if err != nil {
+		return err
+	}
+	return m.verify(tls.ConnectionState{PeerCertificates: chain}, use)
 }
 
 // Status is how the certificate is.
@@ -131,7 +172,7 @@ func (s *Store) Status() *Status {
 	out := &Status{Name: Name(leaf), Expires: leaf.NotAfter, Problem: *s.problem.Load()}
 	switch left := time.Until(leaf.NotAfter); {
 	case out.Problem != "":
-		out.Problem = "the new certificate is not used: " + out.Problem
+		out.Problem = "certificate reload failed: " + out.Problem
 	case left <= 0:
 		out.Problem = "the certificate " + expired(leaf).Error()
 	case left < soon:
@@ -157,7 +198,7 @@ func Name(c *x509.Certificate) string {
 func (s *Store) Server(demand bool) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		// Who comes again is to show its certificate again: authorities change.
+		// A returning client must present its certificate again, because the CAs can change.
 		SessionTicketsDisabled: true,
 		// Small records first help browsers, and cost a system call each.
 		DynamicRecordSizingDisabled: true,
@@ -196,7 +237,7 @@ func (s *Store) Nodes() (*tls.Config, error) {
 				return Explain(err)
 			}
 			if theirs := c.PeerCertificates[0]; !now.isNode(theirs) {
-				return fmt.Errorf("its certificate, for %s, has no DNS name in common with this node's, for %s, and is no gateway's", Name(theirs), Name(now.cert.Leaf))
+				return fmt.Errorf("the remote certificate for %s has no DNS name in common with this node's (%s) and is not a gateway certificate", Name(theirs), Name(now.cert.Leaf))
 			}
 			return nil
 		},
@@ -238,7 +279,7 @@ func (s *Store) ToNode(known []string) func(host string) *tls.Config {
 	}
 }
 
-var errNoCertificate = errors.New("it has shown no certificate")
+var errNoCertificate = errors.New("the remote side presented no certificate")
 
 // verify checks that the other side's certificate comes from an authority, and is valid.
 func (m *material) verify(c tls.ConnectionState, use x509.ExtKeyUsage) error {
@@ -253,13 +294,13 @@ func (m *material) verify(c tls.ConnectionState, use x509.ExtKeyUsage) error {
 	return err
 }
 
-// localhost is everybody's name.
+// localhost is in many certificates, so it identifies no node.
 const localhost = "localhost"
 
 // named checks that a certificate has a name by which nodes can know each other.
 func (s *Store) named(m *material) error {
 	if !m.isNode(m.cert.Leaf) {
-		return fmt.Errorf("tls-cert: %s is for %s: nodes know each other by a DNS name, not localhost, that all their certificates have, and no client's", s.settings.Cert, Name(m.cert.Leaf))
+		return fmt.Errorf("tls-cert: %s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, Name(m.cert.Leaf))
 	}
 	return nil
 }

@@ -10,8 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// Reader gives the text of a file of any length in UTF-8. Unlike Decode it leaves it to the
-// caller to find what is not UTF-8.
+// Reader streams a text file as UTF-8. Unlike Decode, it does not validate UTF-8 input.
 func Reader(file io.Reader) io.Reader {
 	r := bufio.NewReaderSize(file, 64<<10)
 	start, _ := r.Peek(len(mark8)) // an error comes again with the first read
@@ -37,7 +36,7 @@ type wide struct {
 	buf   [4096]byte
 }
 
-var errHalf = errors.New("it begins as UTF-16 and ends in the middle of a character: save it as UTF-8")
+var errHalf = errors.New("the file is UTF-16 and contains an incomplete character: save it as UTF-8")
 
 // Read implements io.Reader.
 func (w *wide) Read(p []byte) (int, error) {
@@ -49,6 +48,15 @@ func (w *wide) Read(p []byte) (int, error) {
 	n := copy(p, w.left)
 	w.left = w.left[n:]
 	return n, nil
+}
+
+// appendStrict appends a decoded surrogate pair. For an invalid pair it appends a byte that is not
+// UTF-8, so that the caller rejects the text instead of storing U+FFFD.
+func appendStrict(b []byte, r rune) []byte {
+	if r == utf8.RuneError {
+		return append(b, 0xff)
+	}
+	return utf8.AppendRune(b, r)
 }
 
 func (w *wide) fill() error {
@@ -72,10 +80,12 @@ func (w *wide) fill() error {
 		unit := w.order.Uint16(w.buf[i:])
 		switch {
 		case w.first != 0:
-			w.left = utf8.AppendRune(w.left, utf16.DecodeRune(rune(w.first), rune(unit)))
+			w.left = appendStrict(w.left, utf16.DecodeRune(rune(w.first), rune(unit)))
 			w.first = 0
 		case unit >= 0xd800 && unit < 0xdc00:
 			w.first = unit
+		case utf16.IsSurrogate(rune(unit)):
+			w.left = appendStrict(w.left, utf8.RuneError)
 		default:
 			w.left = utf8.AppendRune(w.left, rune(unit))
 		}

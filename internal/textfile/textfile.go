@@ -17,7 +17,7 @@ var (
 	markBE = []byte("\xfe\xff")
 )
 
-// Decode gives the text of a file in UTF-8.
+// Decode converts a text file to UTF-8.
 func Decode(file []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
@@ -36,7 +36,7 @@ func Decode(file []byte) ([]byte, error) {
 	}
 	file = file[len(markLE):]
 	if len(file)%2 != 0 {
-		return nil, fmt.Errorf("it begins as UTF-16 and ends in the middle of a character: save it as UTF-8")
+		return nil, errHalf
 	}
 	units := make([]uint16, len(file)/2)
 	for i := range units {
@@ -45,7 +45,7 @@ func Decode(file []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// Files are what editors may save a text as.
+// Files returns a text in each supported encoding, for tests.
 func Files(text []byte) [][]byte {
 	files := [][]byte{text, append(bytes.Clone(mark8), text...), bytes.Clone(markLE), bytes.Clone(markBE)}
 	for _, unit := range utf16.Encode([]rune(string(text))) {

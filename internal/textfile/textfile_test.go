@@ -25,7 +25,7 @@ func TestDecode(t *testing.T) {
 			t.Errorf("%q: %q, %v", file, got, err)
 		}
 	}
-	for file, says := range map[string]string{"a\ngr\xf6\xdfer\n": "line 2 is not UTF-8", "\xff\xfea": "in the middle of a character"} {
+	for file, says := range map[string]string{"a\ngr\xf6\xdfer\n": "line 2 is not UTF-8", "\xff\xfea": "incomplete character"} {
 		if got, err := Decode([]byte(file)); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %q, %v", file, got, err)
 		}
