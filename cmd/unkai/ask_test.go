@@ -42,7 +42,7 @@ func TestNobodyAnswers(t *testing.T) {
 	if code := s.run("import", "memcached", none); code != 1 || strings.Contains(s.err.String(), "serve") {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
-	has(t, "import memcached", s.err.String(), "no memcached answers at "+none+" (connection refused)")
+	has(t, "import memcached", s.err.String(), "no memcached is listening at "+none+" (connection refused)")
 	for does, answer := range map[string]func(net.Conn) error{
 		"hang up":   func(c net.Conn) error { return c.Close() },
 		"memcached": func(c net.Conn) error { _, err := c.Write([]byte("ERROR\r\n")); return errors.Join(err, c.Close()) },

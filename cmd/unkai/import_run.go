@@ -15,49 +15,74 @@ import (
 )
 
 const (
-	// maxBadLines is after how many an import gives up.
+	// maxBadLines is the number of invalid lines after which an import stops.
 	maxBadLines = 100
-	// importConnections share what is stored.
+	// importConnections is the number of parallel connections.
 	importConnections = 16
 	importPatience    = time.Minute
 	importLooks       = 300 * time.Millisecond
 )
 
-// imported is the account of an import. Its names are released.
+// imported is the summary of an import. Its JSON names are stable.
 type imported struct {
 	loader.Counts
-	Gone    int64   `json:"gone"`    // had expired or were deleted when memcached was asked for them
-	Deleted int64   `json:"deleted"` // in kumofs
-	Older   int64   `json:"older"`   // replicas of kumofs
-	Unlike  int64   `json:"unlike"`  // records that are none of kumofs, or lack the prefix
-	Damaged int64   `json:"damaged"` // bytes of kumofs' files that could not be read
-	Wrong   int64   `json:"wrong"`   // lines that could not be read
-	Seconds float64 `json:"seconds"`
+	Gone     int64   `json:"gone"`      // expired or deleted in memcached during the import
+	Deleted  int64   `json:"deleted"`   // in kumofs
+	Older    int64   `json:"older"`     // duplicate or outdated kumofs replicas
+	Unlike   int64   `json:"unlike"`    // not kumofs records, or not matching the options
+	NoPrefix int64   `json:"no_prefix"` // those of Unlike that lack --key-prefix
+	Damaged  int64   `json:"damaged"`   // bytes of kumofs' files that could not be read
+	Wrong    int64   `json:"wrong"`     // lines that could not be read
+	Seconds  float64 `json:"seconds"`
 }
 
-// errNotAll is the end of an import that lacks something.
-var errNotAll = errors.New("not all is in")
+var errNotAll = errors.New("some data was not imported")
 
-// printRecords writes all records as lines.
+// incomplete returns an error that names the likely cause if any data was skipped.
+func (a *imported) incomplete() error {
+	var errs []error
+	for _, c := range []struct {
+		n     int64
+		cause string
+	}{
+		{a.Damaged, "%d bytes are missing or corrupt: a file is probably truncated; copy it again"},
+		{a.NoPrefix, "%d records do not start with --key-prefix: it must match -k of kumo-gateway"},
+		{a.Unlike - a.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
+		{a.Several, "%d keys lost their siblings: create their always-writable namespace first"},
+		{a.NoTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
+	} {
+		if c.n > 0 {
+			errs = append(errs, fmt.Errorf(c.cause, c.n))
+		}
+	}
+	if len(errs) == 0 && a.Refused+a.Wrong == 0 {
+		return nil
+	}
+	return errors.Join(append(errs, errNotAll)...)
+}
+
+// printRecords writes all records as JSON Lines.
 func (o *outside) printRecords(from source) error {
 	w := bufio.NewWriter(o.out)
 	var line []byte
 	for {
 		rec, err := from.Read()
 		if errors.Is(err, io.EOF) {
-			return w.Flush()
+			var a imported
+			from.Lacks(&a)
+			return errors.Join(w.Flush(), a.incomplete())
 		}
 		if err != nil {
 			return errors.Join(w.Flush(), err)
 		}
 		line = records.Append(line[:0], rec)
 		if _, err := w.Write(line); err != nil {
-			return fmt.Errorf("write the lines: %w", err)
+			return fmt.Errorf("write output: %w", err)
 		}
 	}
 }
 
-// bringIn stores all that a source has.
+// bringIn stores all records of a source and prints a summary.
 func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, from source, cfg loader.Config, pace *backup.Pace, asJSON bool) error {
 	cfg.Connections, cfg.Patience = importConnections, importPatience
 	to, err := loader.New(ctx, cfg)
@@ -107,18 +132,16 @@ func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, 
 	}
 	switch {
 	case ctx.Err() != nil:
-		return left("stopped in the middle: the same command goes on, and leaves what is there")
+		return left("interrupted: run the same command again to finish")
 	case err != nil:
-		return fmt.Errorf("%w\n%w: the same command goes on", err, errNotAll)
-	case a.Refused+a.Wrong+a.Damaged > 0:
-		return errNotAll
+		return fmt.Errorf("%w\n%w: fix the cause and run the command again", err, errNotAll)
 	}
-	return nil
+	return a.incomplete()
 }
 
-// importProgress is a bar and figures, in one line.
+// importProgress formats the progress line.
 func importProgress(from source, c loader.Counts, took time.Duration) string {
-	line := fmt.Sprintf("%d keys, %.0f a second", c.All(), float64(c.All())/took.Seconds())
+	line := fmt.Sprintf("%d keys, %.0f per second", c.All(), float64(c.All())/took.Seconds())
 	done, all := from.Progress()
 	if all == 0 || done == 0 {
 		return line
@@ -127,7 +150,7 @@ func importProgress(from source, c loader.Counts, took time.Duration) string {
 	return fmt.Sprintf("%s  %s, %s left", bar(part), line, span(took.Seconds()*(1-part)/part))
 }
 
-// describeImport is the account for people.
+// describeImport formats the summary as text.
 func describeImport(a *imported, refusals []loader.Refusal) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "stored %s, %s, in %s\n", several(int(a.Stored), "key"), amount(a.Bytes), span(a.Seconds))
@@ -135,16 +158,18 @@ func describeImport(a *imported, refusals []loader.Refusal) string {
 		n    int64
 		what string
 	}{
-		{a.Kept, "were there already, and stay as they are"},
-		{a.Gone, "had expired or were deleted when memcached was asked for them"},
-		{a.Expired, "have expired"},
+		{a.Kept, "already existed and were not changed"},
+		{a.Gone, "expired or were deleted in memcached during the import"},
+		{a.Expired, "had already expired"},
 		{a.Deleted, "were deleted in kumofs"},
-		{a.Older, "records are replicas of others, or older"},
-		{a.Unlike, "records are not as kumofs writes them with these options"},
-		{a.Damaged, "bytes are damaged or missing: other replicas may have what was there"},
-		{a.Several, "had several values: the one that 'get' answers is stored"},
-		{a.Wrong, "lines could not be read"},
-		{a.Refused, "keys were refused"},
+		{a.Older, "records were duplicate or outdated replicas"},
+		{a.Unlike, "records did not match the kumofs format or the options"},
+		{a.Damaged, "bytes were corrupt or missing; other replicas may have the keys"},
+		{a.Several, "were stored without their siblings"},
+		{a.NoTerms, "were stored without their index terms"},
+		{a.Extended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
+		{a.Wrong, "lines were invalid"},
+		{a.Refused, "keys were rejected"},
 	} {
 		if l.n > 0 {
 			fmt.Fprintf(&b, "  %d %s\n", l.n, l.what)

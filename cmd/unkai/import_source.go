@@ -11,13 +11,13 @@ import (
 	"unkai/internal/records"
 )
 
-// source is where an import reads.
+// source is the input of an import.
 type source interface {
-	// Read gives the next record; io.EOF: there is no more. After a *records.LineError it goes on.
+	// Read returns the next record, or io.EOF. It can continue after a *records.LineError.
 	Read() (*records.Record, error)
-	// Progress is how much of how much has been read, in whatever unit; all is 0 if nobody knows.
+	// Progress returns the amount read and the total, in any unit. all is 0 if unknown.
 	Progress() (done, all int64)
-	// Lacks adds to the account what was read and is not to be stored, or could not be read.
+	// Lacks adds the skipped and unreadable records to the summary.
 	Lacks(a *imported)
 	Close() error
 }
@@ -35,9 +35,10 @@ type fromKumofs struct{ *kumofs.Reader }
 
 func (k fromKumofs) Lacks(a *imported) {
 	a.Deleted, a.Older, a.Unlike, a.Damaged = k.Counts.Deleted, k.Counts.Older, k.Counts.Unlike, k.Counts.Damaged
+	a.NoPrefix = k.Counts.NoPrefix
 }
 
-// lines are files of JSON, one after the other.
+// lines reads JSON Lines files in order.
 type lines struct {
 	paths []string
 	in    io.Reader // for the name -

@@ -86,7 +86,7 @@ func TestImportJSON(t *testing.T) {
 	if a.Stored != 2 || a.Kept != 1 || a.Wrong != 1 {
 		t.Errorf("%+v", a)
 	}
-	has(t, "stderr", s.err.String(), path+": line 3: want an object", "not all is in")
+	has(t, "stderr", s.err.String(), path+": line 3: expected an object", "some data was not imported")
 	if got := told(t, at, "get a b c\r\nmg ZCBl b f v\r\nmn", "MN"); got != "VALUE a 7 1\r\n1\r\nVALUE b 0 3\r\nnew\r\nEND\r\nVA 1 f0\r\n\xff\r\nMN\r\n" {
 		t.Errorf("%q", got)
 	}

@@ -1,8 +1,9 @@
-// Package kumofs reads the files of kumofs: hash databases of Tokyo Cabinet, in which each key has
-// its hash before it and each value the time of its last change. It never writes to them.
+// Package kumofs reads kumofs data files. They are Tokyo Cabinet hash databases in which each key
+// starts with its hash and each value with the time of its last change. The files are never modified.
 package kumofs
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,20 +23,21 @@ const (
 	maxValue  = unkai.MaxValueLen + 64
 )
 
-// Options are what the files do not tell: with which settings kumofs' gateways ran.
+// Options are the settings of kumo-gateway, which the files do not record.
 type Options struct {
-	// Flags and Expire: they kept client flags and expiry with each value (-F and -E).
+	// Flags and Expire: the gateway stored client flags and expiration times with each value (-F and -E).
 	Flags, Expire bool
-	// Prefix is what they had put before each key (-k). It is taken away.
+	// Prefix is the gateway's key prefix (-k). It is removed from each key.
 	Prefix string
 }
 
-// Counts are the records that were read and are no items of the result.
+// Counts describe the records that Read skipped.
 type Counts struct {
-	Deleted int64 // the last change was a delete
-	Older   int64 // another file has it, as new or newer
-	Unlike  int64 // they are not as the options say
-	Damaged int64 // bytes that could not be read
+	Deleted  int64 // the last change was a delete
+	Older    int64 // another file has the same or a newer version
+	Unlike   int64 // not a kumofs record, or it does not match the Options
+	NoPrefix int64 // those of Unlike that lack the prefix
+	Damaged  int64 // bytes that could not be read
 }
 
 // Reader reads the files of several servers, which have replicas of the same keys.
@@ -47,9 +49,11 @@ type Reader struct {
 	at     int64
 	done   int64 // records
 	Counts Counts
+	// Warning, if not empty, says that the values suggest other Options.
+	Warning string
 }
 
-// Open opens files.
+// Open opens the files and checks a sample of each against the options.
 func Open(paths []string, o Options) (r *Reader, err error) {
 	r = &Reader{o: o}
 	defer func() {
@@ -71,6 +75,11 @@ func Open(paths []string, o Options) (r *Reader, err error) {
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", path, err)
 		}
+		warning, err := checkSample(t, o)
+		if err != nil {
+			return r, fmt.Errorf("%s: %w", path, err)
+		}
+		r.Warning = cmp.Or(r.Warning, warning)
 		r.tables = append(r.tables, t)
 		r.Counts.Damaged += t.missing
 	}
@@ -85,7 +94,7 @@ func (r *Reader) Close() (err error) {
 	return err
 }
 
-// Progress is how many records of how many have been read.
+// Progress returns the numbers of records read and expected.
 func (r *Reader) Progress() (done, all int64) {
 	for _, t := range r.tables {
 		all += max(0, t.records)
@@ -93,7 +102,7 @@ func (r *Reader) Progress() (done, all int64) {
 	return r.done, max(all, r.done)
 }
 
-// Read gives the next item, which is the caller's; io.EOF: there is no more.
+// Read returns the next item, or io.EOF. The caller owns the record.
 func (r *Reader) Read() (*records.Record, error) {
 	for r.file < len(r.tables) {
 		t := r.tables[r.file]
@@ -121,7 +130,7 @@ func (r *Reader) Read() (*records.Record, error) {
 	return nil, io.EOF
 }
 
-// record gives the item of a record; nil: it has none, or another file does.
+// record decodes a block. It returns nil for a block that it counted as skipped.
 func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	if b.keyLen <= hashSize || b.keyLen > maxKey || b.valueLen < clockSize && !t.deflate {
 		r.Counts.Unlike++
@@ -132,8 +141,13 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 		return nil, err
 	}
 	raw = append([]byte(nil), raw...)
+	if !hashMatches(raw) {
+		r.Counts.Unlike++
+		return nil, nil
+	}
 	key, ours := strings.CutPrefix(string(raw[hashSize:]), r.o.Prefix)
 	if !ours {
+		r.Counts.NoPrefix++
 		r.Counts.Unlike++
 		return nil, nil
 	}
@@ -141,7 +155,7 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(value) < clockSize {
+	if len(value) < clockSize || len(value) >= maxValue { // the latter was truncated
 		r.Counts.Unlike++
 		return nil, nil
 	}
@@ -156,7 +170,7 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	rec := &records.Record{Key: []byte(key)}
 	value = value[clockSize+metaSize:]
 	if r.o.Expire {
-		if len(value) < 4 {
+		if len(value) < 4 || impossibleExpiry(binary.BigEndian.Uint32(value)) {
 			r.Counts.Unlike++
 			return nil, nil
 		}

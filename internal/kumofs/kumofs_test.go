@@ -199,7 +199,7 @@ func TestOtherFiles(t *testing.T) {
 		return other
 	}
 	for want, file := range map[string][]byte{
-		"no database": []byte("SQLite format 3\x00"), "no hash database": with(32, 1),
+		"not a Tokyo Cabinet database": []byte("SQLite format 3\x00"), "not a hash database": with(32, 1),
 		"compressed by bzip2": with(36, optOther&4), "most of the file is missing": file[:300],
 	} {
 		path := filepath.Join(t.TempDir(), "file")

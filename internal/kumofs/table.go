@@ -44,12 +44,12 @@ type table struct {
 	records int64 // as the header says
 	missing int64 // bytes at the end
 
-	ahead window // for who reads all
-	close window // for who looks for one
+	ahead window // for sequential reads
+	close window // for lookups
 }
 
-// errDamaged is what makes no sense.
-var errDamaged = errors.New("the file is damaged there")
+// errDamaged marks bytes that are not a valid block.
+var errDamaged = errors.New("corrupt record")
 
 func openTable(f io.ReaderAt, size int64) (*table, error) {
 	h := make([]byte, headerSize)
@@ -58,11 +58,11 @@ func openTable(f io.ReaderAt, size int64) (*table, error) {
 	}
 	switch {
 	case !bytes.HasPrefix(h, []byte("ToKyO CaBiNeT")):
-		return nil, errors.New("it is no database of Tokyo Cabinet")
+		return nil, errors.New("not a Tokyo Cabinet database")
 	case h[32] != kindHash:
-		return nil, errors.New("it is a database of Tokyo Cabinet, and no hash database, as kumofs has unless it was built otherwise")
+		return nil, errors.New("not a hash database: only the default Tokyo Cabinet format of kumofs (.tch) is supported")
 	case h[36]&optOther != 0:
-		return nil, errors.New("its values are compressed by bzip2, TCBS or a codec: write them anew with 'tchmgr optimize -td FILE', on a copy")
+		return nil, errors.New("the values are compressed by bzip2, TCBS or a custom codec: convert a copy with 'tchmgr optimize -td FILE'")
 	}
 	var order binary.ByteOrder = binary.LittleEndian
 	if order.Uint64(h[64:]) > uint64(size) {
@@ -74,7 +74,7 @@ func openTable(f io.ReaderAt, size int64) (*table, error) {
 		end: int64(order.Uint64(h[56:])), first: int64(order.Uint64(h[64:])),
 	}
 	if t.align > 16 || t.buckets == 0 || t.buckets > 1<<40 || t.first < headerSize+int64(t.buckets)*int64(t.width()) || t.first > size {
-		return nil, errors.New("its header is damaged, or most of the file is missing")
+		return nil, errors.New("the header is corrupt, or most of the file is missing")
 	}
 	if t.end > size || t.end < t.first {
 		t.missing, t.end = max(0, t.end-size), size

@@ -21,37 +21,45 @@ import (
 	"unkai/internal/textfile"
 )
 
-// maxLine has room for the longest value as people may write it, and siblings.
-const maxLine = 512 << 20
+const (
+	// maxContent limits a line, with each \u00XX escape counted as one byte. It fits the largest value
+	// in base64, or with every byte escaped.
+	maxContent = 2*unkai.MaxValueLen + 1<<20
+	// maxLine limits a line in bytes. It fits the largest value if every byte is a \u00XX escape.
+	maxLine = 6*unkai.MaxValueLen + 1<<20
+)
 
 // mark is the byte-order mark that editors put before UTF-8.
 var mark = []byte("\xef\xbb\xbf")
 
-// Reader reads lines of JSON as editors, spreadsheets and scripts leave them.
+// Reader reads JSON Lines as editors and scripts save them: in UTF-8 or UTF-16, with LF, CRLF or CR.
 type Reader struct {
-	r     *bufio.Reader
-	long  []byte // a line that is longer than the buffer
-	lines int
-	bytes int64
+	r       *bufio.Reader
+	lines   int
+	bytes   int64
+	afterCR bool // the previous line ended with CR, so an LF belongs to it
 }
 
-// NewReader reads a file.
+// NewReader returns a Reader for a file.
 func NewReader(file io.Reader) *Reader {
 	return &Reader{r: bufio.NewReaderSize(textfile.Reader(file), 256<<10)}
 }
 
-// Bytes is how much has been read, as UTF-8.
+// Bytes returns the number of bytes read so far, as UTF-8.
 func (r *Reader) Bytes() int64 { return r.bytes }
 
-// Read gives the next record, which is the caller's; io.EOF: there is no more. Other errors name
-// the line, and the next Read goes on behind it, unless they come from the file.
+// Read returns the next record, or io.EOF. The caller owns the record. After a *LineError, the next
+// call continues with the following line.
 func (r *Reader) Read() (*Record, error) {
 	for {
-		line, err := r.line()
-		if err != nil && !errors.Is(err, io.EOF) {
+		line, err := r.readLine()
+		switch {
+		case errors.Is(err, errTooLong):
+			return nil, &LineError{r.lines, err}
+		case err != nil && !errors.Is(err, io.EOF):
 			return nil, fmt.Errorf("line %d: %w", r.lines, err)
 		}
-		text := bytes.TrimSpace(bytes.TrimPrefix(line, mark)) // files that were joined have one each
+		text := bytes.TrimSpace(line)
 		if len(text) == 0 {
 			if err != nil {
 				return nil, io.EOF
@@ -66,13 +74,13 @@ func (r *Reader) Read() (*Record, error) {
 	}
 }
 
-// LineError says what is wrong with a line.
+// LineError describes an invalid line.
 type LineError struct {
 	Line int
 	Err  error
 }
 
-// Error names the line. What it shows of that does nothing to a terminal.
+// Error returns the line number and the cause, without control characters.
 func (e *LineError) Error() string {
 	return fmt.Sprintf("line %d: %s", e.Line, strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -82,29 +90,63 @@ func (e *LineError) Error() string {
 	}, e.Err.Error()))
 }
 
-// Unwrap gives what is wrong.
+// Unwrap returns the cause.
 func (e *LineError) Unwrap() error { return e.Err }
 
-func (r *Reader) line() ([]byte, error) {
+var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB", unkai.MaxValueLen>>20)
+
+// readLine returns the next line without its leading space. The result is valid until the next call.
+// Of a long line that is no JSON object, it keeps only the start.
+func (r *Reader) readLine() ([]byte, error) {
 	r.lines++
-	r.long = r.long[:0]
+	var parts [][]byte
+	var size, content int
 	for {
-		part, err := r.r.ReadSlice('\n')
-		r.bytes += int64(len(part))
-		if err == nil && len(r.long) == 0 {
-			return part, nil
+		part, ended, err := r.readPart()
+		if size == 0 {
+			part = bytes.TrimLeft(bytes.TrimPrefix(part, mark), " \t") // concatenated files have one mark each
+			if ended {
+				return part, err
+			}
 		}
-		if len(r.long)+len(part) > maxLine {
-			return nil, fmt.Errorf("it is longer than %d MiB", maxLine>>20)
+		size += len(part)
+		content += len(part) - 5*bytes.Count(part, []byte(`\u00`))
+		tooLong := size > maxLine || content > maxContent
+		isObject := len(parts) == 0 || parts[0][0] == '{'
+		if len(part) > 0 && isObject && !tooLong {
+			parts = append(parts, bytes.Clone(part))
 		}
-		r.long = append(r.long, part...)
-		if !errors.Is(err, bufio.ErrBufferFull) {
-			return r.long, err
+		if !ended {
+			continue
 		}
+		if isObject && tooLong && (err == nil || errors.Is(err, io.EOF)) {
+			return nil, errTooLong
+		}
+		return bytes.Join(parts, nil), err
 	}
 }
 
-// item is one as it is written in a line, and line the whole.
+// readPart returns buffered bytes up to the end of the line, and whether the line ends there.
+func (r *Reader) readPart() (part []byte, ended bool, err error) {
+	if _, err := r.r.Peek(len(mark) + 1); err != nil && (r.r.Buffered() == 0 || !errors.Is(err, io.EOF)) {
+		return nil, true, err
+	}
+	buffered, _ := r.r.Peek(r.r.Buffered()) // cannot fail
+	part = buffered
+	if r.afterCR {
+		part, r.afterCR = bytes.TrimPrefix(part, []byte("\n")), false
+	}
+	used := len(buffered)
+	if end := bytes.IndexAny(part, "\r\n"); end >= 0 {
+		used -= len(part) - end - 1
+		part, ended, r.afterCR = part[:end], true, part[end] == '\r'
+	}
+	r.bytes += int64(used)
+	_, err = r.r.Discard(used)
+	return part, ended, err
+}
+
+// item is the JSON of one value.
 type item struct {
 	Value   *text   `json:"value"`
 	Value64 *string `json:"value_base64"`
@@ -123,25 +165,27 @@ type line struct {
 func parse(b []byte) (*Record, error) {
 	switch {
 	case b[0] == '[':
-		return nil, errors.New("it begins with [: want one object in each line, as jq -c '.[]' makes them")
+		return nil, errors.New("found a JSON array, expected one object per line: convert the file with jq -c '.[]'")
 	case bytes.HasPrefix(b, []byte("\x1f\x8b")), bytes.HasPrefix(b, []byte("\x28\xb5\x2f\xfd")): // gzip, zstd
-		return nil, errors.New("it is compressed: unpack the file before")
+		return nil, errors.New("the file is compressed: decompress it first")
+	case bytes.IndexByte(b, 0) >= 0:
+		return nil, errors.New("found a NUL byte: the file is binary, or must be saved as UTF-8")
 	case b[0] != '{':
-		return nil, errors.New(`want an object like {"key":"k","value":"v"}`)
+		return nil, errors.New(`expected an object like {"key":"k","value":"v"}`)
 	case !utf8.Valid(b):
-		return nil, errors.New("it is not UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
+		return nil, errors.New("invalid UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
 	}
 	var l line
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&l); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			err = errors.New("the object does not end in its line")
+			err = errors.New("the object does not end on this line: the file is truncated, or needs jq -c to put each object on one line")
 		}
 		return nil, plain(err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("there is more behind the object: want one in each line")
+		return nil, errors.New("unexpected text after the object: expected one object per line")
 	}
 	rec := &Record{}
 	var err error
@@ -149,7 +193,7 @@ func parse(b []byte) (*Record, error) {
 		return nil, err
 	}
 	if n := len(rec.Key); n == 0 || n > unkai.MaxKeyLen {
-		return nil, fmt.Errorf("key: it has %d bytes, and may have 1 to %d", n, unkai.MaxKeyLen)
+		return nil, fmt.Errorf("key: has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen)
 	}
 	if rec.Item, err = l.read(); err != nil {
 		return nil, err
@@ -168,7 +212,7 @@ func (i *item) read() (it unkai.Item, err error) {
 	it.Value, err = decode("value", i.Value, i.Value64)
 	it.Flags, it.Expiry = uint32(i.Flags), int64(i.Expires)
 	if err == nil && len(it.Value) > unkai.MaxValueLen {
-		err = fmt.Errorf("value: it is longer than %d MiB", unkai.MaxValueLen>>20)
+		err = fmt.Errorf("value: larger than %d MiB", unkai.MaxValueLen>>20)
 	}
 	if err != nil {
 		return it, err
@@ -186,11 +230,11 @@ func (i *item) read() (it unkai.Item, err error) {
 func decode(name string, plain *text, encoded *string) ([]byte, error) {
 	switch {
 	case plain != nil && encoded != nil:
-		return nil, fmt.Errorf("%s: it is there twice, as text and in base64", name)
+		return nil, fmt.Errorf("%s: given twice, as %[1]s and %[1]s_base64", name)
 	case plain != nil:
 		return []byte(*plain), nil
 	case encoded == nil:
-		return nil, fmt.Errorf("%s: it is missing", name)
+		return nil, fmt.Errorf("%s: missing or null", name)
 	}
 	s := strings.TrimRight(*encoded, "=")
 	encoding := base64.RawStdEncoding
@@ -204,19 +248,19 @@ func decode(name string, plain *text, encoded *string) ([]byte, error) {
 	return b, nil
 }
 
-// plain takes the names of Go's types out of an error.
+// plain removes the names of Go types from an error.
 func plain(err error) error {
 	var kind *json.UnmarshalTypeError
 	if errors.As(err, &kind) {
-		return fmt.Errorf("%s: it is %s there", strings.TrimPrefix(kind.Field, "item."), kind.Value)
+		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(kind.Field, "item."), kind.Value)
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
-		return fmt.Errorf("%s is no field: there are key, value, flags, expires, terms and siblings, and key_base64 and value_base64", name)
+		return fmt.Errorf("unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings", name)
 	}
 	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 }
 
-// text is one, or a number that was written without quotes.
+// text is a JSON string, or a number taken literally.
 type text string
 
 func (t *text) UnmarshalJSON(b []byte) error {
@@ -226,17 +270,17 @@ func (t *text) UnmarshalJSON(b []byte) error {
 			return err
 		}
 		if n := strings.Count(string(*t), "\ufffd"); n > 0 && n > bytes.Count(b, []byte("\ufffd"))+bytes.Count(bytes.ToLower(b), []byte(`\ufffd`)) {
-			return fmt.Errorf("%s has half a character, like \\ud83d: write its bytes in base64", clip(b))
+			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", clip(b))
 		}
 		return nil
 	case b[0] == '-' || b[0] >= '0' && b[0] <= '9':
 		*t = text(b)
 		return nil
 	}
-	return fmt.Errorf("%s is no text: write it in quotes, as jq -c '.value|=tostring' does", clip(b))
+	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", clip(b))
 }
 
-// clip is the beginning of what is in a line, which may be long.
+// clip shortens input for an error message.
 func clip(b []byte) string {
 	if r := []rune(string(b[:min(len(b), 21*utf8.UTFMax)])); len(r) > 20 {
 		return string(r[:20]) + "…"
@@ -244,7 +288,7 @@ func clip(b []byte) string {
 	return string(b)
 }
 
-// number is one of 32 bits, with or without quotes.
+// number is a 32-bit integer, with or without quotes.
 type number uint32
 
 func (n *number) UnmarshalJSON(b []byte) error {
@@ -254,16 +298,16 @@ func (n *number) UnmarshalJSON(b []byte) error {
 	}
 	v, err := strconv.ParseUint(strings.TrimSuffix(s, ".0"), 10, 32)
 	if err != nil {
-		return fmt.Errorf("flags: %s is no number from 0 to %d", b, uint32(math.MaxUint32))
+		return fmt.Errorf("flags: %s must be an integer from 0 to %d", clip(b), uint32(math.MaxUint32))
 	}
 	*n = number(v)
 	return nil
 }
 
-// moment is one in milliseconds since 1970, written as a date or in seconds; 0: never.
+// moment is a time in milliseconds since 1970, written as a date or in seconds; 0: never.
 type moment int64
 
-// dates are how people and programs write them. Without a zone it would be a guess.
+// dates are the accepted layouts. Each has a time zone, because a local time is ambiguous.
 var dates = []string{time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00", "2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700"}
 
 func (m *moment) UnmarshalJSON(b []byte) error {
@@ -274,14 +318,14 @@ func (m *moment) UnmarshalJSON(b []byte) error {
 	var at time.Time
 	if seconds, err := strconv.ParseFloat(s, 64); err == nil {
 		if !(seconds > -1e11 && seconds < 1e11) {
-			return fmt.Errorf("expires: %s is no time in seconds since 1970", s)
+			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", clip(b))
 		}
 		at = time.UnixMilli(int64(math.Round(seconds * 1000)))
 	} else if i := slices.IndexFunc(dates, func(layout string) bool { at, err = time.Parse(layout, s); return err == nil }); i < 0 {
-		return fmt.Errorf(`expires: %s is no time like "2030-01-31T23:59:59Z", or in seconds since 1970`, b)
+		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, clip(b))
 	}
 	if y := at.UTC().Year(); y < 2000 || y > 9999 {
-		return fmt.Errorf("expires: %s would be in the year %d: want a date, or seconds since 1970", s, y)
+		return fmt.Errorf("expires: %s is in the year %d: expected a date or seconds since 1970, not a TTL", s, y)
 	}
 	*m = moment(at.UnixMilli())
 	return nil

@@ -1,18 +1,17 @@
-// Package records has keys with all that they hold, outside of a cluster: as lines of JSON that
-// people and programs read and write. docs/MOVING.md describes them.
+// Package records reads and writes keys as JSON Lines, the format of unkai export and unkai import json.
 package records
 
 import "unkai"
 
-// Record is a key with its item. Cas uniques are those of a cluster, and stay there.
+// Record is a key with its item. CAS values belong to a cluster and are not exported.
 type Record struct {
 	Key []byte
 	unkai.Item
-	// Siblings are the items that stand beside it, where the key is always writable.
+	// Siblings are the conflicting versions of an always-writable key.
 	Siblings []unkai.Item
 }
 
-// Size is about how much memory it takes.
+// Size estimates the memory that the record uses.
 func (r *Record) Size() int {
 	n := len(r.Key) + len(r.Value) + 64
 	for i := range r.Siblings {

@@ -10,7 +10,10 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// Append adds a record as a line.
+// lastDate is the end of the year 9999, the last time that RFC 3339 can express.
+const lastDate = 253402300799999
+
+// Append appends a record as one line of JSON.
 func Append(b []byte, r *Record) []byte {
 	b = appendText(append(b, '{'), "key", r.Key)
 	b = appendItem(append(b, ','), &r.Item)
@@ -39,7 +42,7 @@ func appendItem(b []byte, it *unkai.Item) []byte {
 	}
 	if it.Expiry != 0 {
 		b = append(b, `,"expires":"`...)
-		b = append(time.UnixMilli(it.Expiry).UTC().AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
+		b = append(time.UnixMilli(min(it.Expiry, lastDate)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
 	}
 	return b
 }

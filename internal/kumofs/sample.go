@@ -1,0 +1,118 @@
+package kumofs
+
+import (
+	"bytes"
+	"crypto/sha1"
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+)
+
+const (
+	// sampleSize records of each file are checked before anything is imported.
+	sampleSize = 1000
+	// minSample values are needed to conclude anything from what they look like.
+	minSample = 5
+	// maxTTL is the largest number that kumo-gateway converts from a TTL to a time.
+	maxTTL = 30 * 24 * 60 * 60
+)
+
+// hashMatches reports whether a stored key starts with its hash: the first bytes of its SHA-1, in an
+// order that depends on the server's CPU.
+func hashMatches(stored []byte) bool {
+	sum := sha1.Sum(stored[hashSize:])
+	if bytes.Equal(stored[:hashSize], sum[:hashSize]) {
+		return true
+	}
+	slices.Reverse(sum[:hashSize])
+	return bytes.Equal(stored[:hashSize], sum[:hashSize])
+}
+
+// impossibleExpiry reports whether an expiration time is before 2000, long before kumofs existed.
+func impossibleExpiry(seconds uint32) bool { return seconds != 0 && seconds < 946684800 }
+
+// sample counts what the first records of a file look like.
+type sample struct {
+	records, hashed, values int
+	badExpiry, textAsFlags  int
+	leadingZero             int
+}
+
+// checkSample returns an error if a file is not from kumofs, or if the options would cut bytes off
+// its values. It returns a warning if an option seems to be missing.
+func checkSample(t *table, o Options) (warning string, err error) {
+	var s sample
+	for at := t.first; s.records < sampleSize; s.records++ {
+		b, _, err := t.next(at)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err == nil {
+			err = s.add(t, b, o)
+		}
+		if err != nil && !errors.Is(err, errDamaged) {
+			return "", err
+		}
+		at = b.at + b.size
+	}
+	most := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values }
+	switch {
+	case s.records > 0 && s.hashed == 0:
+		return "", errors.New("not a kumofs file: it is a Tokyo Cabinet database, but its keys do not start with their hash")
+	case most(s.badExpiry):
+		return "", errors.New("the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
+	case most(s.textAsFlags):
+		return "", errors.New("the values have text where --flags expects client flags: check --flags and --expire against -F and -E of kumo-gateway")
+	case most(s.leadingZero) && (!o.Flags || !o.Expire):
+		return "most values start with a zero byte. If kumo-gateway ran with -F or -E, pass --flags or --expire.", nil
+	}
+	return "", nil
+}
+
+func (s *sample) add(t *table, b block, o Options) error {
+	if b.keyLen <= hashSize || b.keyLen > maxKey {
+		return nil
+	}
+	key, err := t.ahead.read(b.key, b.keyLen)
+	if err != nil || !hashMatches(key) {
+		return err
+	}
+	s.hashed++
+	if !bytes.HasPrefix(key[hashSize:], []byte(o.Prefix)) {
+		return nil // from another gateway, which may have had other options
+	}
+	value, err := t.value(&t.ahead, b, clockSize+metaSize+8)
+	if err != nil || len(value) < clockSize+metaSize {
+		return err
+	}
+	s.values++
+	written, data := binary.BigEndian.Uint32(value), value[clockSize+metaSize:]
+	if o.Expire {
+		if len(data) < 4 {
+			s.badExpiry++
+			return nil
+		}
+		// A real time can look like text, but then it is usually a TTL away from the write.
+		expiry := binary.BigEndian.Uint32(data)
+		if impossibleExpiry(expiry) || isText(data[:4]) && expiry-written > maxTTL {
+			s.badExpiry++
+		}
+		data = data[4:]
+	}
+	if o.Flags {
+		if len(data) < 2 || isText(data[:2]) {
+			s.textAsFlags++
+			return nil
+		}
+		data = data[2:]
+	}
+	if len(data) > 0 && data[0] == 0 {
+		s.leadingZero++
+	}
+	return nil
+}
+
+func isText(b []byte) bool {
+	return !slices.ContainsFunc(b, func(c byte) bool { return c < ' ' || c > '~' })
+}
