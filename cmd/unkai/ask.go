@@ -73,6 +73,13 @@ func request(ctx context.Context, method, address, path string, body []byte) (*h
 	if err := checkAddresses("http", node.DefaultConfig().HTTP, address); err != nil {
 		return nil, err
 	}
+	l, authenticate := loginOf(ctx)
+	if authenticate {
+		var err error
+		if secure, err = l.checkDestination(address, secure); err != nil {
+			return nil, err
+		}
+	}
 	by, err := clientTLS(ctx, secure)
 	if err != nil {
 		return nil, err
@@ -88,10 +95,14 @@ func request(ctx context.Context, method, address, path string, body []byte) (*h
 	if body != nil {
 		r.Header.Set("Content-Type", "application/json")
 	}
-	if l, given := loginOf(ctx); given {
+	if authenticate {
 		r.SetBasicAuth(l.name, l.password)
 	}
-	resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: by}}).Do(r)
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: by}}
+	if authenticate || path == usersPage { // a redirect would take a password to another server
+		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	}
+	resp, err := client.Do(r)
 	if err != nil {
 		return nil, unanswered(address, err)
 	}

@@ -16,9 +16,10 @@ import (
 func (o *outside) exportCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "export [PREFIX]",
-		Short: "Print all keys as lines of JSON",
-		Long: `Print all keys of the cluster, or those that begin with PREFIX, as lines of JSON, each as
-it was at some moment meanwhile. unkai import json reads them.`,
+		Short: "Export keys as JSON Lines",
+		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. unkai import json
+reads this format. The export is not a snapshot: each key has a value that it
+held at some time during the export.`,
 		Example: `  unkai export > keys.jsonl
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),
@@ -29,6 +30,7 @@ it was at some moment meanwhile. unkai import json reads them.`,
 		if err != nil {
 			return err
 		}
+		from.Nodes = loginAddresses(ctx, from.Nodes)
 		q := backup.Question{}
 		if len(args) > 0 {
 			q.Prefix = []byte(args[0])
@@ -39,13 +41,13 @@ it was at some moment meanwhile. unkai import json reads them.`,
 		}
 		err = errors.Join(err, to.w.Flush())
 		if ctx.Err() != nil {
-			return left("stopped in the middle")
+			return left("interrupted: the export is incomplete")
 		}
 		return err
 	})
 }
 
-// exported prints keys.
+// exported writes keys as JSON Lines.
 type exported struct {
 	w    *bufio.Writer
 	line []byte
@@ -58,7 +60,7 @@ func (e *exported) Range(backup.Range) error { return nil }
 func (e *exported) Key(k *unkai.Listed) error {
 	e.line = records.Append(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
 	if _, err := e.w.Write(e.line); err != nil {
-		return fmt.Errorf("write the lines: %w", err)
+		return fmt.Errorf("write output: %w", err)
 	}
 	return nil
 }

@@ -14,18 +14,18 @@ import (
 	"unkai/internal/certs"
 )
 
-// serveTLS adds the flags of what serves by TLS, on these ports.
+// serveTLS adds the TLS flags of a server that has these ports.
 func serveTLS(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f := cmd.Flags()
-	f.StringVar(&s.Cert, "tls-cert", "", "file with a certificate, in PEM: all ports then speak\nTLS; it is read again when it changes")
-	f.StringVar(&s.Key, "tls-key", "", "file with its private key, unless that is in the same")
-	f.StringVar(&s.CA, "tls-ca", "", "file with the authority that the certificates of nodes,\ngateways and clients come from")
-	f.BoolVar(&s.ClientCert, "tls-client-cert", false, "clients have to show a certificate, too")
-	f.StringSliceVar(&s.Plain, "tls-optional", s.Plain, "ports that take connections without TLS, too:\n"+strings.Join(ports, ", "))
+	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on all ports and\nis reloaded when it changes")
+	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
+	f.StringVar(&s.CA, "tls-ca", "", "PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
+	f.BoolVar(&s.ClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")
+	f.StringSliceVar(&s.Plain, "tls-optional", s.Plain, "ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
 }
 
-// askTLS adds the flags of commands that ask nodes, or memcached's port, to all that do. What
-// they are given travels with the context of the command.
+// askTLS adds the client TLS flags to every command that connects to a node or gateway. The
+// command's context carries their values.
 func askTLS(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
 		askTLS(c)
@@ -36,9 +36,9 @@ func askTLS(cmd *cobra.Command) {
 		return
 	}
 	files := new(certs.Files)
-	f.StringVar(&files.CA, "tls-ca", "", "file with the authority that the other side's certificate\ncomes from: asks by TLS")
-	f.StringVar(&files.Cert, "tls-cert", "", "file with a certificate to show, where one is wanted")
-	f.StringVar(&files.Key, "tls-key", "", "file with its private key")
+	f.StringVar(&files.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
+	f.StringVar(&files.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
+	f.StringVar(&files.Key, "tls-key", "", "PEM private key file for --tls-cert")
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
 		cmd.SetContext(context.WithValue(cmd.Context(), tlsFiles{}, files))
 	}
@@ -47,8 +47,8 @@ func askTLS(cmd *cobra.Command) {
 // tlsFiles is the key of a context's *certs.Files.
 type tlsFiles struct{}
 
-// clientTLS is how a command talks to who is asked; nil: without TLS. That an address begins
-// with https:// is enough, when the system knows the authority.
+// clientTLS returns a command's TLS configuration, or nil for plain connections. With always, as for
+// an https:// address, it uses the system's CAs if there is no --tls-ca.
 func clientTLS(ctx context.Context, always bool) (*tls.Config, error) {
 	files, _ := ctx.Value(tlsFiles{}).(*certs.Files)
 	if files == nil {
@@ -64,27 +64,27 @@ func clientTLS(ctx context.Context, always bool) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// untrusted says why there is no TLS with a node, and what to do; nil: that is not why.
+// untrusted explains a failed TLS handshake with a node. It returns nil for other errors.
 func untrusted(address string, err error) error {
 	if errors.Is(err, http.ErrSchemeMismatch) {
-		return fmt.Errorf("the node at %s speaks no TLS there: leave out --tls-ca, and https://", address)
+		return fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address)
 	}
 	if why := certs.Explain(err); why != err { //nolint:errorlint // is it the same?
-		return fmt.Errorf("no TLS with %s: %w", address, why)
+		return fmt.Errorf("TLS handshake with %s failed: %w", address, why)
 	}
 	return nil
 }
 
-// hungUp adds to the error of who was asked without TLS that this may be why.
+// hungUp suggests TLS if the server closed a plain connection.
 func hungUp(err error, by *tls.Config) error {
 	if err == nil || by != nil || !strings.Contains(err.Error(), "EOF") && !strings.Contains(err.Error(), "reset") {
 		return err
 	}
-	return fmt.Errorf("%w; if that port speaks TLS, name the authority of its certificate with --tls-ca FILE", err)
+	return fmt.Errorf("%w; if that port uses TLS, pass its CA with --tls-ca FILE", err)
 }
 
-// tryTLS is what a person types to talk to a process with these settings: by TLS, unless a port
-// takes connections without it.
+// tryTLS returns a shell command that connects to a server with these settings, and the flag that
+// unkai commands need for it.
 func tryTLS(s *certs.Settings, host, port string) (connect, flag string) {
 	ca := s.CA
 	if ca == "" {

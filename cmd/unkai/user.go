@@ -2,9 +2,9 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,12 +17,12 @@ const usersPage = "/v1/users"
 func (o *outside) userCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
-		Short: "Choose who may do what",
-		Long: `A user is a name and a password by which clients come in, and what these may do. Clients
-without a name go on being served, and may do everything, until you say unkai user
-require. docs/SECURITY.md says how clients give their names.`,
-		Example: `  unkai user add ops --can operate,read,write > ops.login
-  unkai user add app --can read,write --prefix cart:
+		Short: "Manage users, permissions and authentication",
+		Long: `A user has a name, a password or client certificate, and permissions. Until you
+run unkai user require, clients that do not log in have all permissions. See
+docs/SECURITY.md for how clients log in.`,
+		Example: `  unkai user add ops --can operate,read,write --save ops.login
+  unkai user add app --can read,write --prefix cart: --save app.login
   unkai user require`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -33,102 +33,150 @@ require. docs/SECURITY.md says how clients give their names.`,
 	return cmd
 }
 
-// granting has the flags of what a user may do.
-func granting(cmd *cobra.Command, w *api.UserWish) *cobra.Command {
-	cmd.Flags().StringSliceVar(&w.Can, "can", []string{"read", "write"}, "some of read, write, monitor, operate; operate is to\nchange the cluster and its users")
-	cmd.Flags().StringSliceVar(&w.Prefixes, "prefix", nil, "beginning of the keys to read and write, or several;\nwithout it, all keys")
-	return cmd
-}
+const permissionsHelp = "permissions: read, write, monitor, operate\n(operate changes the cluster and its users)"
 
-// made is the JSON of a user's new password.
-type made struct {
-	Name     string `json:"name"`
-	Password string `json:"password"`
+// rejectEmptyFlags rejects a flag such as --prefix "$UNSET", which would otherwise mean its default.
+func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := cmd.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "[]") {
+			return usageError{fmt.Errorf("%s: the value is empty", name)}
+		}
+	}
+	return nil
 }
 
 func (o *outside) addUserCommand() *cobra.Command {
-	w, file, certificate := api.UserWish{Do: "add"}, "", false
-	cmd := granting(o.askingFor(changeTimeout, &cobra.Command{
+	w := api.UserWish{Do: "add"}
+	var password passwordFlags
+	var certificate bool
+	cmd := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Add a user, and print its password",
-		Long: `Add a user, and print NAME:PASSWORD. The password is made here, and kept nowhere: only a
-slow hash of it is in the cluster. What is printed is a file for --login.`,
-		Example: "  unkai user add app --can read,write --prefix cart:\n  unkai user add prometheus --can monitor > prometheus.login",
+		Short: "Add a user and print its password",
+		Long: `Add a user and print NAME:PASSWORD, the format of a --login file. The password is
+generated on this machine. The cluster stores only its bcrypt hash.
+
+With --save the login goes to a private file instead, and the command is safe to
+repeat. A shell redirection is not: it empties the file before the command runs.`,
+		Example: "  unkai user add app --can read,write --prefix cart: --save app.login\n  unkai user add prometheus --can monitor --save prometheus.login",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) (err error) {
 		w.Name = args[0]
-		if certificate {
-			if file != "" {
-				return usageError{errors.New("certificate, password-file: one of them is enough")}
-			}
-			all, err := o.changeUsers(ctx, address, &w)
-			if err == nil && asJSON {
-				err = o.printJSON(all)
-			}
+		if err := rejectEmptyFlags(cmd, "can", "prefix", "password-file", "save"); err != nil {
 			return err
 		}
-		return o.giveUser(ctx, address, asJSON, &w, file)
-	}), &w)
-	cmd.Flags().StringVar(&file, "password-file", "", "take the password from the first line of a file")
-	cmd.Flags().BoolVar(&certificate, "certificate", false, "without a password: clients have a certificate with\nthe name")
+		switch {
+		case !certificate:
+			err = o.setPassword(ctx, address, asJSON, &w, password)
+		case password != passwordFlags{}:
+			return usageError{errors.New("certificate: cannot be combined with --password-file or --save")}
+		default:
+			var all *api.Users
+			if all, err = o.changeUsers(ctx, address, &w); err == nil && asJSON {
+				err = o.printJSON(all)
+			}
+		}
+		if err == nil && !cmd.Flags().Changed("can") {
+			o.complain("No --can was given, so %s has the permissions %s.\n", w.Name, strings.Join(w.Can, ","))
+		}
+		return err
+	})
+	cmd.Flags().StringSliceVar(&w.Can, "can", []string{"read", "write"}, permissionsHelp)
+	cmd.Flags().StringSliceVar(&w.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
+	password.register(cmd)
+	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
 	return cmd
 }
 
 func (o *outside) passwordCommand() *cobra.Command {
-	w, file := api.UserWish{Do: "password"}, ""
-	cmd := o.askingFor(changeTimeout, &cobra.Command{
+	var password passwordFlags
+	cmd := &cobra.Command{
 		Use:   "passwd NAME",
-		Short: "Give a user another password, and print it",
-		Long: `Give a user another password, and print NAME:PASSWORD. Who came by the old one has to come
-again. To change the password of an application that runs without a break, add
-another user, give it that one's name, and remove the first.
+		Short: "Change a user's password and print it",
+		Long: `Change a user's password and print NAME:PASSWORD. Clients that logged in with the
+old password must log in again. To rotate a password without downtime, add a
+second user, switch the application to it, and remove the first.
 
-Whoever can read the data directory of a node can always do this, by the file login in it.`,
-		Example: "  unkai user passwd app\n  unkai user passwd ops --login /var/lib/unkai/login",
+If you lose the operator's password, use the file "login" in a node's data
+directory with --login. Only that node accepts it.`,
+		Example: "  unkai user passwd app --save app.login\n  unkai user passwd ops --login /var/lib/unkai/login",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		w.Name = args[0]
-		return o.giveUser(ctx, address, asJSON, &w, file)
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		if err := rejectEmptyFlags(cmd, "password-file", "save"); err != nil {
+			return err
+		}
+		return o.setPassword(ctx, address, asJSON, &api.UserWish{Do: "password", Name: args[0]}, password)
 	})
-	cmd.Flags().StringVar(&file, "password-file", "", "take the password from the first line of a file")
+	password.register(cmd)
 	return cmd
 }
 
-// giveUser has a user have a new password, and prints it.
-func (o *outside) giveUser(ctx context.Context, address string, asJSON bool, w *api.UserWish, file string) (err error) {
-	if w.Password = rand.Text(); file != "" {
-		if w.Password, err = firstLine(file); err != nil {
-			return usageError{fmt.Errorf("password-file: %w", err)}
+func (o *outside) allowCommand() *cobra.Command {
+	var can, prefixes []string
+	var allKeys bool
+	cmd := &cobra.Command{
+		Use:   "allow NAME",
+		Short: "Change a user's permissions",
+		Long: `Change a user's permissions, key prefixes or both. Each flag replaces the current
+setting. A setting that is not on the command line stays unchanged. The change
+also applies to open connections.`,
+		Example: "  unkai user allow app --can read\n  unkai user allow app --prefix cart:,stock:\n  unkai user allow app --all-keys",
+		Args:    cobra.ExactArgs(1),
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		// The environment is ignored: UNKAI_PREFIX may be set for a gateway.
+		given := cmd.Flags().Changed
+		allKeys = allKeys && given("all-keys")
+		if err := rejectEmptyFlags(cmd, "can", "prefix"); err != nil {
+			return err
 		}
-	}
-	if _, err := o.changeUsers(ctx, address, w); err != nil {
-		return err
-	}
-	if asJSON {
-		return o.printJSON(made{w.Name, w.Password})
-	}
-	return o.print("%s:%s\n", w.Name, w.Password)
+		switch {
+		case allKeys && given("prefix"):
+			return usageError{errors.New("all-keys: cannot be combined with --prefix")}
+		case !allKeys && !given("prefix") && !given("can"):
+			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
+		}
+		// Nodes of earlier releases reset an omitted field, so the request always has both.
+		user, err := findUser(ctx, address, args[0])
+		if err != nil {
+			return err
+		}
+		w := api.UserWish{Do: "allow", Name: user.Name, Can: user.Can, Prefixes: user.Prefixes}
+		if given("can") {
+			w.Can = can
+		}
+		if given("prefix") {
+			w.Prefixes = prefixes
+		} else if allKeys {
+			w.Prefixes = []string{}
+		}
+		return o.showUsers(ctx, address, asJSON, &w)
+	})
+	cmd.Flags().StringSliceVar(&can, "can", nil, permissionsHelp)
+	cmd.Flags().StringSliceVar(&prefixes, "prefix", nil, "limit read and write to keys with these prefixes")
+	cmd.Flags().BoolVar(&allKeys, "all-keys", false, "remove the limit to prefixes")
+	return cmd
 }
 
-func (o *outside) allowCommand() *cobra.Command {
-	w := api.UserWish{Do: "allow"}
-	return granting(o.askingFor(changeTimeout, &cobra.Command{
-		Use:     "allow NAME",
-		Short:   "Change what a user may do",
-		Long:    "Change what a user may do, also for those who are connected. The password stays.",
-		Example: "  unkai user allow app --can read --prefix cart:,stock:",
-		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		w.Name = args[0]
-		return o.showUsers(ctx, address, asJSON, &w)
-	}), &w)
+// findUser fetches one user from a node.
+func findUser(ctx context.Context, address, name string) (*api.User, error) {
+	var all api.Users
+	if _, err := page(ctx, address, usersPage, &all); err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
+	if i < 0 {
+		return nil, usageError{fmt.Errorf("%q: there is no such user", name)}
+	}
+	return &all.Users[i], nil
 }
 
 func (o *outside) removeUserCommand() *cobra.Command {
 	return o.askingFor(changeTimeout, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
-		Long:    "Remove a user. Where names are required, who came by that one is not served any more.",
+		Long:    "Remove a user. Its open connections lose all permissions.",
 		Example: "  unkai user remove app",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -140,16 +188,18 @@ func (o *outside) requireCommand() *cobra.Command {
 	yes := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "require",
-		Short: "Serve nobody who has no name",
-		Long: `Serve nobody who does not say a user's name and password, from now on: neither memcached
-clients nor, but for /healthz and /readyz, by HTTP. Give unkai commands --login then.
+		Short: "Require clients to authenticate",
+		Long: `Reject memcached and HTTP clients that do not authenticate. Only /healthz and
+/readyz stay open. Afterwards, unkai commands need --login.
 
-The exit code is 3 while no user with a password may operate.`,
+This does not protect the peer port. Start all nodes with --peer-key or --tls-ca.
+
+The exit code is 3 if no user has both a password and the operate permission.`,
 		Example: "  unkai user require",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		if !yes {
-			if err := o.confirm("Refuse all clients that do not say a name and a password?"); err != nil {
+			if err := o.confirm("Reject all clients that do not authenticate?"); err != nil {
 				return err
 			}
 		}
@@ -157,15 +207,15 @@ The exit code is 3 while no user with a password may operate.`,
 		defer cancel()
 		return o.showUsers(ctx, address, asJSON, &api.UserWish{Do: "require"})
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
 }
 
 func (o *outside) openCommand() *cobra.Command {
 	return o.askingFor(changeTimeout, &cobra.Command{
 		Use:     "open",
-		Short:   "Serve everybody, as before unkai user require",
-		Long:    "Serve everybody, as before unkai user require: who says no name may do everything.",
+		Short:   "Stop requiring authentication",
+		Long:    "Undo unkai user require. Clients that do not log in have all permissions.",
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -176,8 +226,8 @@ func (o *outside) openCommand() *cobra.Command {
 func (o *outside) listUsersCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:     "list",
-		Short:   "Show the users of a cluster",
-		Long:    "Show the users of a cluster, what they may do, and whether others are served.",
+		Short:   "List users and their permissions",
+		Long:    "List the users, their permissions, and whether anonymous clients are accepted.",
 		Example: "  unkai user list",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
@@ -186,6 +236,7 @@ func (o *outside) listUsersCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		o.warnOpenPeerPort(&all)
 		if asJSON {
 			return o.print("%s", body)
 		}
@@ -193,19 +244,29 @@ func (o *outside) listUsersCommand() *cobra.Command {
 	})
 }
 
-// changeUsers says how it is with those who are none, if that is not as it should be at the end.
+// changeUsers applies a change and warns if permissions can still be bypassed.
 func (o *outside) changeUsers(ctx context.Context, address string, w *api.UserWish) (*api.Users, error) {
 	all := &api.Users{}
 	if _, err := post(ctx, address, usersPage, w, all); err != nil {
 		return nil, err
 	}
 	if !all.Required && w.Do != "open" && len(all.Users) > 0 {
-		o.complain("%s", servesAll)
+		o.complain("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
+	}
+	if w.Do == "require" {
+		o.warnOpenPeerPort(all)
 	}
 	return all, nil
 }
 
-const servesAll = "Clients without a name are still served, and may do everything. When all yours\nsay one: unkai user require\n"
+func (o *outside) warnOpenPeerPort(all *api.Users) {
+	if all.Required && all.OpenPeerPort {
+		o.complain(`Warning: nodes do not authenticate each other. Any process that can reach a
+peer port can join as a node or gateway and read or change all keys. Restart
+all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
+`)
+	}
+}
 
 func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w *api.UserWish) error {
 	all, err := o.changeUsers(ctx, address, w)
@@ -220,7 +281,7 @@ func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w 
 
 func describeUsers(all *api.Users) string {
 	t := newTable()
-	t.row("USER", "MAY", "KEYS", "COMES BY")
+	t.row("USER", "PERMISSIONS", "KEYS", "LOGIN")
 	for _, u := range all.Users {
 		keys, by := strings.Join(u.Prefixes, " "), "password"
 		if len(u.Prefixes) == 0 {
@@ -232,7 +293,7 @@ func describeUsers(all *api.Users) string {
 		t.row(u.Name, strings.Join(u.Can, ","), keys, by)
 	}
 	if !all.Required {
-		t.row("(others)", "everything", "all", "-")
+		t.row("(anonymous)", "all", "all", "-")
 	}
 	return t.String()
 }

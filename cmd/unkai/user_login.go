@@ -24,6 +24,10 @@ type login struct {
 	name, password string
 	// warnNoUsers reports that the cluster has no users, so that the credentials are not sent.
 	warnNoUsers func()
+
+	first   sync.Once
+	address string // of the first HTTP request, which the operator chose
+	secure  bool   // that address started with https://
 }
 
 const (
@@ -116,6 +120,25 @@ func firstLine(path string) (string, error) {
 func (l *login) singleNode() bool { return strings.HasPrefix(l.name, "@") }
 
 var errSingleNode = errors.New("login: the login file of a data directory is valid only at its own node: pass that node's address alone, or log in as a user (unkai user add)")
+
+// checkDestination guards the credentials when a command moves on from the address that the operator
+// chose to nodes that it discovered. It returns whether the request must use TLS.
+func (l *login) checkDestination(address string, secure bool) (bool, error) {
+	l.first.Do(func() { l.address, l.secure = address, secure })
+	if l.singleNode() && address != l.address {
+		return false, errSingleNode
+	}
+	return secure || l.secure, nil
+}
+
+// loginAddresses returns those of a cluster's addresses that accept the command's credentials. The
+// first address is the one that the operator chose.
+func loginAddresses(ctx context.Context, addresses []string) []string {
+	if l, given := loginOf(ctx); given && l.singleNode() {
+		return addresses[:1]
+	}
+	return addresses
+}
 
 // loginFunc opens an authenticated connection to a memcached port with dial.
 type loginFunc = func(dial func() (net.Conn, error)) (net.Conn, error)

@@ -40,9 +40,9 @@ func TestUsersOfARealNode(t *testing.T) {
 		return s.out.String(), s.err.String()
 	}
 	_, said := run(exitConflict, nil, "user", "require", "--yes")
-	has(t, "require without an operator", said, "add one first")
+	has(t, "require without an operator", said, "operate permission")
 	ops, said := run(exitOK, nil, "user", "add", "ops", "--can", "operate,read")
-	has(t, "add", said, "still served", "unkai user require")
+	has(t, "add", said, "still have all permissions", "unkai user require")
 	if name, password, _ := strings.Cut(strings.TrimSpace(ops), ":"); name != "ops" || len(password) < 20 {
 		t.Errorf("add prints %q", ops)
 	}
@@ -51,17 +51,17 @@ func TestUsersOfARealNode(t *testing.T) {
 	}
 	run(exitOK, nil, "user", "add", "app", "--prefix", "cart:,stock:")
 	out, _ := run(exitOK, nil, "user", "list")
-	has(t, "list", out, "cart: stock:", "(others)")
+	has(t, "list", out, "cart: stock:", "(anonymous)")
 	run(exitOK, nil, "user", "require", "--yes")
 	_, said = run(exitFailed, nil, "nodes")
 	has(t, "without a name", said, "--login")
 	run(exitOK, nil, "nodes", "--login", login)
 	out, _ = run(exitOK, map[string]string{"UNKAI_LOGIN": login}, "user", "allow", "app", "--can", "read")
-	if strings.Contains(out, "(others)") {
+	if strings.Contains(out, "(anonymous)") {
 		t.Errorf("others are served:\n%s", out)
 	}
 	_, said = run(exitConflict, nil, "user", "remove", "ops", "--login", login)
-	has(t, "remove the last operator", said, "add one first")
+	has(t, "remove the last operator", said, "operate permission")
 	run(exitOK, nil, "user", "passwd", "ops", "--login", filepath.Join(cfg.Data, "login"))
 	run(exitFailed, nil, "nodes", "--login", login)
 	if _, said = run(exitUsage, nil, "nodes", "--login", cfg.Data); !strings.Contains(said, "login: ") {

@@ -47,6 +47,9 @@ func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *
 		}
 	}
 	grant := who.Grant()
+	if revoked(r, &who) {
+		return nil, unauthorized(w, "the user was removed: log in again")
+	}
 	if who.Stranger() {
 		return nil, unauthorized(w, "say who you are, by a name and a password")
 	}

@@ -58,6 +58,8 @@ type Config struct {
 	Backup func() Backup
 	// Guard knows who may do what; nil: whoever comes may do everything.
 	Guard *auth.Guard
+	// OpenPeerPort: the node accepts other nodes and gateways without authentication.
+	OpenPeerPort bool
 	// Listen is the address as it was given, by whose name it may be asked.
 	Listen string
 	Log    *slog.Logger
@@ -78,6 +80,7 @@ func New(cfg Config) *Server {
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		IdleTimeout:       idleTimeout,
+		ConnContext:       trackAuthentication,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelWarn),
 	}

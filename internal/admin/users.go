@@ -14,6 +14,7 @@ func (s *Server) users(w http.ResponseWriter, r *http.Request) {
 	}
 	s.answer(w, func() (any, error) {
 		all, err := s.cfg.Operator.Users(r.Context())
+		all.OpenPeerPort = s.cfg.OpenPeerPort
 		if withHashes {
 			return api.UserExport{Users: all, PasswordHashes: all.Hashes}, err
 		}
@@ -23,5 +24,9 @@ func (s *Server) users(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) changeUsers(w http.ResponseWriter, r *http.Request) {
 	var wish api.UserWish
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.ChangeUsers(r.Context(), wish) })
+	s.told(w, r, &wish, func() (any, error) {
+		all, err := s.cfg.Operator.ChangeUsers(r.Context(), wish)
+		all.OpenPeerPort = s.cfg.OpenPeerPort
+		return all, err
+	})
 }

@@ -5,6 +5,8 @@ type Users struct {
 	// Required: nobody is served who is none of them.
 	Required bool   `json:"required"`
 	Users    []User `json:"users"` // by name
+	// OpenPeerPort: the responding node accepts other nodes and gateways without authentication.
+	OpenPeerPort bool `json:"open_peer_port,omitempty"`
 	// Hashes maps each username to its password hash. Only UserExport encodes it.
 	Hashes map[string]string `json:"-"`
 }
@@ -32,9 +34,10 @@ type UserWish struct {
 	// open (serve everybody).
 	Do   string `json:"do"`
 	Name string `json:"name,omitempty"`
-	// Can and Prefixes as in User, to add or allow.
-	Can      []string `json:"can,omitempty"`
-	Prefixes []string `json:"prefixes,omitempty"`
+	// Can and Prefixes are as in User. For allow, an omitted field stays unchanged, and an empty
+	// list of prefixes means all keys.
+	Can      []string `json:"can,omitzero"`
+	Prefixes []string `json:"prefixes,omitzero"`
 	// Password, to add or for a new one; "" in add: there is none.
 	Password string `json:"password,omitempty"`
 	// PasswordHash replaces Password when a user is added from a backup.

@@ -1,6 +1,5 @@
-// Package auth finds out who clients are: the one way in behind memcached's authentications,
-// HTTP's and certificates. Passwords are kept as slow hashes in the topology. A Guard computes
-// few at once, and each only once as long as it is right.
+// Package auth authenticates clients of every protocol, by password or certificate. The topology
+// stores bcrypt hashes of the passwords. A Guard limits concurrent hashing and caches the results.
 package auth
 
 import (
@@ -18,8 +17,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Cost is how slow new hashes are: each more is twice as slow, and 10 a tenth of a second. Tests
-// have no time for that.
+// Cost is the bcrypt cost of new hashes. Tests lower it.
 var Cost = bcrypt.DefaultCost
 
 const (
@@ -28,23 +26,23 @@ const (
 
 	// maxRunning bounds the passwords that wait to be hashed.
 	maxRunning = 32
-	// maxRefused is how many wrong passwords are remembered, so that clients which have one and
-	// come again and again cost nothing.
+	// maxRefused is how many wrong passwords are cached, so that a client that keeps retrying
+	// one uses no CPU.
 	maxRefused = 4096
 )
 
-// Why somebody is not let in.
+// Authentication errors.
 var (
-	// ErrWrong says not what of the two is wrong.
-	ErrWrong = errors.New("wrong name or password")
-	// ErrBusy says that the password was not looked at.
-	ErrBusy = errors.New("too many passwords are being tried; try again in a second")
+	// ErrWrong does not reveal which of the two is wrong.
+	ErrWrong = errors.New("wrong username or password")
+	// ErrBusy means that the password was not checked.
+	ErrBusy = errors.New("too many login attempts; retry in a second")
 )
 
-// Hash is what is kept of a password.
+// Hash returns the bcrypt hash of a password.
 func Hash(password string) (string, error) {
 	if password == "" || len(password) > MaxPassword {
-		return "", errors.New("a password has 1 to 72 bytes")
+		return "", errors.New("a password must have 1 to 72 bytes")
 	}
 	h, err := bcrypt.GenerateFromPassword([]byte(password), Cost)
 	return string(h), err
@@ -52,18 +50,18 @@ func Hash(password string) (string, error) {
 
 // Config is what a Guard needs.
 type Config struct {
-	// Topology has the users; it gives nil while there is none.
+	// Topology returns the topology with the users, or nil while there is none.
 	Topology func() *topology.Topology
 	// Prefix is put before each key that clients name.
 	Prefix string
-	// Key lets in who has it, as KeyName with every right; "": nobody.
+	// Key is the password of KeyName, which has all permissions; "" disables it.
 	Key string
 }
 
-// KeyName is no user's.
+// KeyName is the username in a data directory's login file. No user can have it.
 const KeyName = "@node"
 
-// Guard knows who may come in. Use New.
+// Guard checks credentials. Use New.
 type Guard struct {
 	cfg    Config
 	secret [32]byte      // of this process, for sums
@@ -78,17 +76,17 @@ type Guard struct {
 	tries   tries
 }
 
-// sum stands for a name, the hash that is kept for it, and a password that somebody gives. So a
-// password that was changed is another one.
+// sum is a digest of a username, its stored hash and a presented password. A password change
+// therefore invalidates the caches.
 type sum [sha256.Size]byte
 
-// attempt is a password that is looked at, also for others who have given the same one.
+// attempt is a running check, shared by all clients that sent the same password.
 type attempt struct {
 	done chan struct{}
 	err  error
 }
 
-// New is a Guard that knows of nobody yet.
+// New returns a Guard.
 func New(cfg Config) *Guard {
 	g := &Guard{
 		cfg: cfg, slots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/4, 1)), compare: bcrypt.CompareHashAndPassword,
@@ -108,7 +106,7 @@ func (g *Guard) sum(name, hash, password string) (out sum) {
 	return out
 }
 
-// login gives the hash that a password has proven, of the user with that name.
+// login checks a password and returns the stored hash that it matches.
 func (g *Guard) login(from, name, password string) (string, error) {
 	if name == KeyName && g.cfg.Key != "" {
 		if !hmac.Equal([]byte(g.cfg.Key), []byte(password)) {
@@ -167,8 +165,8 @@ func (g *Guard) login(from, name, password string) (string, error) {
 	return hash, a.err
 }
 
-// hashOf is the hash of a user's password. Where there is none it is another user's, so that
-// both take as long, and not real. It is "" if nobody has a password.
+// hashOf returns a user's password hash. For an unknown user it returns another user's, with real
+// false, so that timing does not reveal usernames. It returns "" if no user has a password.
 func hashOf(top *topology.Topology, name string) (hash string, real bool) {
 	if top == nil {
 		return "", false

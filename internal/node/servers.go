@@ -125,13 +125,18 @@ func (n *Node) openGuard() {
 	n.servers.guard = auth.New(auth.Config{Topology: n.members.Topology, Key: key})
 }
 
+// openPeerPort reports whether any process that reaches the peer port can join as a node or gateway.
+func (n *Node) openPeerPort() bool {
+	return n.servers.peer != nil && (n.cfg.PeerKey == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.TakesPlain(certs.Peers))
+}
+
 // NamesRequired reports whether only users are served.
 func (n *Node) NamesRequired() bool { return n.servers.guard.Required() }
 
 // openAdmin opens the server for operators, if there is to be one.
 func (n *Node) openAdmin() {
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Run(n.servers.certs.Listen(l, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Guard: n.servers.guard, Listen: n.cfg.HTTP, Log: n.cfg.Log}, n.life.fail)
+		n.servers.admin = admin.Run(n.servers.certs.Listen(l, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Guard: n.servers.guard, OpenPeerPort: n.openPeerPort(), Listen: n.cfg.HTTP, Log: n.cfg.Log}, n.life.fail)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package access is the law of who may do what.
+// Package access defines permissions and checks operations against them.
 package access
 
 import (
@@ -9,7 +9,7 @@ import (
 	"unkai"
 )
 
-// Right is something that a user may do; several are joined by |.
+// Right is a set of permissions.
 type Right uint8
 
 // The rights.
@@ -46,7 +46,7 @@ next:
 				continue next
 			}
 		}
-		return 0, fmt.Errorf("%q is no right: there are %s", name, strings.Join(rightNames[:], ", "))
+		return 0, fmt.Errorf("unknown permission %q: must be one of %s", name, strings.Join(rightNames[:], ", "))
 	}
 	return r, nil
 }
@@ -60,14 +60,14 @@ func (r *Right) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// Grant is all that somebody may do. The zero value is nothing.
+// Grant is a client's permissions. The zero value allows nothing.
 type Grant struct {
 	Can Right `json:"can"`
 	// Prefixes are of the keys that may be read and written; none: all keys.
 	Prefixes [][]byte `json:"prefixes,omitempty"`
 }
 
-// Everything is the grant of who was let in without being asked.
+// Everything is the grant of an anonymous client while authentication is optional.
 var Everything = Grant{Can: Read | Write | Monitor | Operate}
 
 // Has reports whether all these rights are granted, whatever the keys.
@@ -95,8 +95,8 @@ func (g *Grant) Key(r Right, key []byte) bool {
 	return len(g.Prefixes) == 0
 }
 
-// Readable are prefixes of all keys that may be read of those that begin with one; none: all
-// keys. False: no such key may be read. Of nil it is what who may do everything has.
+// Readable narrows a prefix to the prefixes that may be read. An empty result means all keys, and
+// false means none. A nil Grant is unrestricted.
 func (g *Grant) Readable(prefix []byte) (prefixes [][]byte, ok bool) {
 	if g == nil || g.Key(Read, prefix) {
 		if len(prefix) > 0 {
@@ -117,7 +117,7 @@ func (g *Grant) Readable(prefix []byte) (prefixes [][]byte, ok bool) {
 // Op reports whether an operation is granted.
 func (g *Grant) Op(op *unkai.Op) bool { return g.Key(Needs(op), op.Key) }
 
-// Needs is what an operation takes: what tells a value is a read, what changes an item a write.
+// Needs returns the permissions for an operation: Read if it returns a value, Write if it changes one.
 func Needs(op *unkai.Op) Right {
 	switch op.Kind {
 	case unkai.Get:
@@ -131,7 +131,7 @@ func Needs(op *unkai.Op) Right {
 	return Write
 }
 
-// Under is the grant of who sees only the keys with a prefix, and does not see the prefix.
+// Under translates the grant for a gateway that adds a prefix to every key.
 func (g *Grant) Under(prefix string) Grant {
 	out := Grant{Can: g.Can}
 	if len(g.Prefixes) == 0 {

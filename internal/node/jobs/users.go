@@ -98,11 +98,16 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 			if old == nil {
 				return topology.Topology{}, fmt.Errorf("%q: %w", u.Name, topology.ErrNoUser)
 			}
-			next := u
-			if w.Do == "allow" {
-				next.Hash = old.Hash
-			} else {
-				next.Grant = old.Grant
+			next := *old
+			if w.Do == "password" {
+				next.Hash = u.Hash
+				return t.SetUser(next)
+			}
+			if w.Can != nil {
+				next.Can = u.Can
+			}
+			if w.Prefixes != nil {
+				next.Prefixes = u.Prefixes
 			}
 			return t.SetUser(next)
 		}, nil
