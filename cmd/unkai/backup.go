@@ -186,7 +186,7 @@ func (o *outside) cluster(ctx context.Context, address string, throttle int64) (
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.Parts(all.Buckets), Nodes: topDoors(address, all.Nodes),
+		Cluster: all.Cluster, Parts: backup.Parts(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
 		Patience: backupPatience, Pace: &backup.Pace{Rate: throttle},
 	}
 	if l, given := loginOf(ctx); given && l.singleNode() { // other nodes must not see this node's password

@@ -30,7 +30,6 @@ held at some time during the export.`,
 		if err != nil {
 			return err
 		}
-		from.Nodes = loginAddresses(ctx, from.Nodes)
 		q := backup.Question{}
 		if len(args) > 0 {
 			q.Prefix = []byte(args[0])

@@ -138,7 +138,7 @@ also applies to open connections.`,
 			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
 		}
 		// Nodes of earlier releases reset an omitted field, so the request always has both.
-		user, err := findUser(ctx, address, args[0])
+		user, err := fetchUser(ctx, address, args[0])
 		if err != nil {
 			return err
 		}
@@ -159,8 +159,8 @@ also applies to open connections.`,
 	return cmd
 }
 
-// findUser fetches one user from a node.
-func findUser(ctx context.Context, address, name string) (*api.User, error) {
+// fetchUser fetches one user from a node.
+func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
 	var all api.Users
 	if _, err := page(ctx, address, usersPage, &all); err != nil {
 		return nil, err

@@ -45,7 +45,7 @@ func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, 
 	}
 	switch {
 	case errors.As(err, new(conflict)) && w.Do == "add":
-		if _, missing := findUser(ctx, address, w.Name); missing == nil {
+		if _, missing := fetchUser(ctx, address, w.Name); missing == nil {
 			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, w.Name)
 		}
 		return err
@@ -114,7 +114,7 @@ func userMatches(ctx context.Context, address string, w *api.UserWish) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
 	}
-	user, err := findUser(ctx, address, w.Name)
+	user, err := fetchUser(ctx, address, w.Name)
 	if err != nil || !same(user.Can, w.Can) || !same(user.Prefixes, w.Prefixes) {
 		return false
 	}
