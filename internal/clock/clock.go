@@ -31,6 +31,11 @@ type Clock struct {
 	estimate atomic.Pointer[clocksync.Estimate]
 	steps    atomic.Uint64
 
+	// Go's monotonic clock stops while the machine is suspended, so that time is added.
+	suspension       func() (atLeast, atMost int64)
+	suspendedAtStart int64
+	suspended        atomic.Int64 // since New
+
 	mu      sync.Mutex
 	state   clocksync.State
 	self    unkai.NodeID
@@ -46,9 +51,10 @@ type Clock struct {
 // New returns a clock that is not verified yet. system reads the system clock.
 func New(system func() int64, log *slog.Logger) *Clock {
 	c := &Clock{
-		system: system, log: log, started: time.Now(),
+		system: system, log: log, started: time.Now(), suspension: measureSuspension,
 		samples: map[unkai.NodeID]clocksync.Sample{}, claims: map[unkai.NodeID]claim{},
 	}
+	_, c.suspendedAtStart = c.suspension()
 	first := clocksync.Estimate{Interval: clocksync.Point(c.measureSystem())}
 	c.state.Estimate = first
 	c.estimate.Store(&first)
@@ -73,7 +79,7 @@ func (c *Clock) Earliest() int64 {
 func (c *Clock) System() int64 { return c.system() }
 
 // Monotonic returns the milliseconds since New.
-func (c *Clock) Monotonic() int64 { return time.Since(c.started).Milliseconds() }
+func (c *Clock) Monotonic() int64 { return time.Since(c.started).Milliseconds() + c.suspended.Load() }
 
 // Steps counts how often the cluster time has jumped or changed its confidence.
 func (c *Clock) Steps() uint64 { return c.steps.Load() }
@@ -108,6 +114,8 @@ func (c *Clock) Update() {
 }
 
 func (c *Clock) update() {
+	total, _ := c.suspension()
+	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
 	own, now := c.measureSystem(), c.Monotonic()
 	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
 		return now-s.At > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
