@@ -21,7 +21,7 @@ func TestReplicasOutliveARestart(t *testing.T) {
 		}
 		ended(t, a, j.ID)
 		stop(t, a)
-		if plan, err := built(t, one).Operator().Plan(t.Context(), three); err != nil || !strings.Contains(plan.Already, "3 replicas already") {
+		if plan, err := built(t, one).Operator().Plan(t.Context(), three); err != nil || !strings.Contains(plan.Already, "already set to 3 replicas") {
 			t.Errorf("after the restart they are to be chosen again: %+v, %v", plan, err)
 		}
 	})

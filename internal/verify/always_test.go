@@ -55,7 +55,7 @@ func TestAlways(t *testing.T) {
 	}{
 		"honest":    {nodes: []string{honest}},
 		"forgetful": {[]string{strings.TrimPrefix(forgetful.URL, "http://")}, "", " is lost: "},
-		"ignorant":  {[]string{honest, honest, strings.TrimPrefix(ignorant.URL, "http://")}, strings.TrimPrefix(ignorant.URL, "http://") + " has []", ""},
+		"ignorant":  {[]string{honest, honest, strings.TrimPrefix(ignorant.URL, "http://")}, strings.TrimPrefix(ignorant.URL, "http://") + " returns []", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())

@@ -21,7 +21,7 @@ import (
 // looked at that itself.
 func TestAdmitLooksAtTheZone(t *testing.T) {
 	var m Membership
-	if _, err := m.admit(&joinQuestion{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `"a\nb" is no name`) {
+	if _, err := m.admit(&joinQuestion{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
 		t.Error(err)
 	}
 }
