@@ -189,9 +189,6 @@ func (o *outside) cluster(ctx context.Context, address string, throttle int64) (
 		Cluster: all.Cluster, Parts: backup.Parts(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
 		Patience: backupPatience, Pace: &backup.Pace{Rate: throttle},
 	}
-	if l, given := loginOf(ctx); given && l.singleNode() { // other nodes must not see this node's password
-		s.Nodes = s.Nodes[:1]
-	}
 	s.Ask = func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
 		path, body, err := q.Path()
 		if err != nil {

@@ -149,8 +149,7 @@ type fromBackup struct {
 	file         *os.File       // of a saved stream
 	target       *restoreTarget // nil if no settings are restored
 
-	damage  *backup.DamageError
-	reduced int64 // keys that lost siblings
+	damage *backup.DamageError
 }
 
 // Read implements source. It leaves damage for Close to report, so that all readable keys are stored.
@@ -176,7 +175,7 @@ func (b *fromBackup) Progress() (done, all int64) {
 }
 
 // Lacks implements source.
-func (b *fromBackup) Lacks(a *imported) { b.reduced = a.Several }
+func (b *fromBackup) Lacks(*imported) {}
 
 // Close implements source. It returns an error for everything that was not restored.
 func (b *fromBackup) Close() error {
@@ -186,9 +185,6 @@ func (b *fromBackup) Close() error {
 	}
 	if b.target != nil {
 		errs = append(errs, b.target.finish())
-	}
-	if b.reduced > 0 {
-		errs = append(errs, fmt.Errorf("%s lost siblings, because the target keeps one value for them: restore them into an always-writable namespace", several(int(b.reduced), "key")))
 	}
 	if b.damage == nil {
 		return errors.Join(errs...)

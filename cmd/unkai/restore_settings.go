@@ -41,7 +41,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Conten
 	t.restoreIndexes(admin, want, have)
 	if cluster == from.Cluster && !t.cfg.Overwrite {
 		t.noteOwnChanges(want, have)
-		return nil
+		return t.checkAuth(ctx, have, true)
 	}
 	t.restoreJobSettings(admin, want, have)
 	if complete := t.restoreUsers(admin, want, have); complete && want.AuthRequired && !have.AuthRequired && t.prefix == "" {

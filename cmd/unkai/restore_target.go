@@ -90,7 +90,11 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 	if _, err := t.o.within(ctx, t.address, "/v1/nodes", &all); err != nil {
 		return ctx, "", err
 	}
-	if !isGateway && !slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] }) {
+	same := stats["unkai_cluster"] == all.Cluster
+	if stats["unkai_cluster"] == "" { // an older release, whose gateways cannot be checked
+		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
+	}
+	if !same {
 		return ctx, "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.address, variable("http"))
 	}
 	return ctx, all.Cluster, nil

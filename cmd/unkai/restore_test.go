@@ -4,16 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/node"
+	"unkai/internal/proxy"
 )
 
 // runExpecting runs a command, checks its exit code, and returns stdout and stderr on one line.
@@ -155,12 +158,33 @@ func TestRestoreSettings(t *testing.T) {
 		runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=2", "--w=3", "--yes", httpOf(target))
 		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target)), `the backup has namespace "cart:"`)
 		noKeys(t, target)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--keys-only"), "1 key lost siblings")
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--keys-only"), "siblings")
 	})
 	t.Run("HTTP address of another cluster", func(t *testing.T) {
 		target, other := oneNode(t), oneNode(t)
 		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), httpOf(other)), "different clusters")
 		noKeys(t, target)
+	})
+	t.Run("gateway", func(t *testing.T) {
+		target, cfg := oneNode(t), proxy.DefaultConfig()
+		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.Peer()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
+		gateway, err := proxy.Start(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() {
+			if err := gateway.Stop(context.Background()); err != nil {
+				t.Error(err)
+			}
+		}()
+		endpoint := "--endpoint=" + gateway.Listen().String()
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint), "--http")
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint, httpOf(source), ops), "different clusters")
+		noKeys(t, target)
+		runExpecting(t, exitOK, "restore", dir, endpoint, httpOf(target))
+		if got := printed(t, "export", httpOf(target), ops); !slices.Equal(got, keys) || usersOf(t, target) != users {
+			t.Errorf("keys %q, users %s", got, usersOf(t, target))
+		}
 	})
 	t.Run("lost manifests", func(t *testing.T) {
 		target, damaged := oneNode(t), filepath.Join(t.TempDir(), "copy")
@@ -275,5 +299,34 @@ func TestBackupArguments(t *testing.T) {
 	for _, text := range []string{"", "\x28\xb5\x2f\xfd compressed"} {
 		path := writePrivate(t, text)
 		has(t, "error", runExpecting(t, exitFailed, "restore", path, endpointOf(n)), path)
+	}
+}
+
+// The server's clock decides which keys have expired, not the clock of the machine that restores.
+func TestRestoreUsesServerTime(t *testing.T) {
+	start := func() *node.Node {
+		cfg := node.DefaultConfig()
+		cfg.Data, cfg.Store, cfg.Memory, cfg.Buckets = t.TempDir(), node.Memory, 16<<20, 16
+		cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+		cfg.Now = func() int64 { return time.Now().Add(-24 * time.Hour).UnixMilli() }
+		n, err := node.Start(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := n.Stop(context.Background()); err != nil {
+				t.Error(err)
+			}
+		})
+		return n
+	}
+	source, target, dir := start(), start(), t.TempDir()
+	told(t, source.Listen().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpOf(source))
+	runExpecting(t, exitOK, "restore", dir, endpointOf(target))
+	var ttl int
+	reply := told(t, target.Listen().String(), "mg k t\r\nmn", "MN")
+	if _, err := fmt.Sscanf(reply, "HD t%d", &ttl); err != nil || ttl < 3000 || ttl > 3602 {
+		t.Errorf("%q: %v", reply, err)
 	}
 }

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// Pace lets several readers have so many bytes in a second together; nil: as many as there are.
+// Pace limits the combined bytes per second of several readers. A nil Pace has no limit.
 type Pace struct {
 	Rate int64
 
 	mu   sync.Mutex
-	next time.Time // until when all that was read is allowed for
+	next time.Time // when the bytes read so far are paid for
 }
 
-// slack is made up for after a pause that was longer than it should be.
+// slack is how much oversleeping is made up for.
 const slack = 100 * time.Millisecond
 
-// Wait waits until n more bytes are allowed for.
+// Wait waits until n more bytes may be read.
 func (p *Pace) Wait(n int) {
 	if p == nil || p.Rate <= 0 {
 		return
@@ -35,7 +35,7 @@ func (p *Pace) Wait(n int) {
 	}
 }
 
-// paced reads at a pace, and notes that something comes.
+// paced throttles a reader, and resets the idle timer on each read.
 type paced struct {
 	r    io.Reader
 	pace *Pace

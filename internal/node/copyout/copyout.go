@@ -1,4 +1,4 @@
-// Package copyout gives out the keys of the cluster part by part, as backups have them.
+// Package copyout serves the cluster's keys part by part, in the backup format.
 package copyout
 
 import (
@@ -22,28 +22,28 @@ import (
 )
 
 const (
-	// pageBytes is what is held of the keys at once.
+	// pageBytes limits the keys that are held in memory at once.
 	pageBytes = 2 << 20
-	// atOnce is how many buckets are looked at together: most of the time each waits.
+	// atOnce is how many buckets are examined concurrently; each mostly waits for replicas.
 	atOnce = 4
-	// knownBytes is what is held of a part that is known with its sums, of so many parts at once. Of
-	// others the keys are listed page by page.
+	// knownBytes limits the keys of one part that are kept from computing its digests, for up to
+	// knownParts concurrent parts. Other keys are listed page by page.
 	knownBytes = 4 * pageBytes
 	knownParts = 8
 )
 
-// Copier gives out parts. Set the fields, then use it.
+// Copier serves parts. Set the fields, then use it.
 type Copier struct {
 	*listing.Lister
 }
 
-// Part writes what a question asks for. A question that makes no sense is returned as an error, and
-// any later one is written.
+// Part writes the response to a request. It returns an error for an invalid request, and writes
+// later errors into the response.
 func (c *Copier) Part(ctx context.Context, q *backup.Question, w io.Writer) error {
 	top := c.Topology()
 	parts := backup.Parts(top.Buckets)
 	if q.Part < 0 || q.Part >= parts {
-		return fmt.Errorf("there is no part %d: there are %d", q.Part, parts)
+		return fmt.Errorf("invalid part %d: the backup has %d parts", q.Part, parts)
 	}
 	defer c.Parts.Add(-1)
 	c.Parts.Add(1)
@@ -63,7 +63,7 @@ func (c *Copier) Part(ctx context.Context, q *backup.Question, w io.Writer) erro
 	return errors.Join(err, buffered.Flush())
 }
 
-// part is one that is written.
+// part is a response in progress.
 type part struct {
 	*Copier
 	*backup.Question
@@ -71,9 +71,9 @@ type part struct {
 	send func() error
 }
 
-// write writes what has changed of so many buckets.
+// write writes the changes in a run of buckets.
 func (p *part) write(ctx context.Context, space ring.Space, first, buckets int) error {
-	if p.From > 0 { // who goes on has the sums, and needs all of the rest
+	if p.From > 0 { // a client that resumes has the digests, and needs all remaining keys
 		return p.list(ctx, []store.Range{{First: p.From, Last: space.Last(unkai.Bucket(first + buckets - 1))}})
 	}
 	all, err := p.since(ctx, space, first, buckets)
@@ -101,7 +101,7 @@ func (p *part) write(ctx context.Context, space ring.Space, first, buckets int) 
 	return p.list(ctx, unknown)
 }
 
-// since looks at some buckets at a time, until one cannot be told.
+// since finds the changes in each bucket, and stops at the first error.
 func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) ([]listing.Since, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -136,7 +136,7 @@ func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) 
 	return all, context.Cause(ctx)
 }
 
-// before are the sums that somebody has of a bucket.
+// before returns the client's digests of a bucket.
 func before(since []backup.Sums, hashes store.Range) *listing.Sums {
 	for i := range since {
 		if s := &since[i]; store.Range(s.Range) == hashes {
@@ -146,7 +146,7 @@ func before(since []backup.Sums, hashes store.Range) *listing.Sums {
 	return &listing.Sums{Hashes: hashes}
 }
 
-// apart writes keys that have changed by themselves.
+// apart writes individually changed keys.
 func (p *part) apart(ctx context.Context, from *listing.Apart) error {
 	for done := from == nil; !done; {
 		var keys []unkai.Listed
@@ -180,7 +180,7 @@ func (p *part) apart(ctx context.Context, from *listing.Apart) error {
 	return nil
 }
 
-// known writes what has changed of a bucket, and is at hand.
+// known writes a bucket's changes that are already in memory.
 func (p *part) known(ctx context.Context, s *listing.Since) error {
 	keys, size := s.Keys, 0
 	for _, r := range s.Changed {
@@ -214,7 +214,7 @@ func (p *part) list(ctx context.Context, ranges []store.Range) error {
 	return nil
 }
 
-// pages writes the keys of some ranges, no faster than clients bear it, and sends each page.
+// pages writes the keys of some ranges, paced to protect client latency, and flushes each page.
 func (p *part) pages(ctx context.Context, ranges []store.Range) error {
 	list := unkai.List{First: ranges[0].First, Last: ranges[len(ranges)-1].Last, Values: true, Siblings: true, Kept: p.Kept, Limit: 1 << 16, Bytes: pageBytes}
 	for _, r := range ranges {

@@ -81,6 +81,7 @@ func (f *Figures) AddProcess(self unkai.NodeID, top *topology.Topology, o *api.O
 	f.Add("kai_vnodes", vnodes)
 	f.Add("kai_number_of_virtual_nodes", vnodes)
 	f.Add("kai_curr_nodes", len(top.Nodes))
+	f.Add("unkai_cluster", fmt.Sprintf("%016x", top.Cluster))
 	f.Add("unkai_epoch", top.Epoch)
 	f.Add("unkai_operations_running", o.Running)
 	f.Add("unkai_operations_refused", o.Refused)
