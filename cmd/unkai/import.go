@@ -20,7 +20,7 @@ const importKept = `
 Existing keys are not changed unless you pass --overwrite. Your application can
 therefore write to Unkai during the import, and the command is safe to repeat.
 
-With a gateway or several nodes in --endpoint, it continues while a node is down.
+To tolerate a node failure, pass a gateway or several nodes in --endpoint.
 The exit code is 1 unless every unexpired record was stored or already existed.`
 
 func (o *outside) importCommand() *cobra.Command {
@@ -71,8 +71,8 @@ func (o *outside) importKumofs() *cobra.Command {
 		Use:   "kumofs FILE…",
 		Short: "Import keys from kumofs data files",
 		Long: `Import the data files (.tch) of a kumofs cluster. Pass the files of all servers:
-the latest change of each key wins, even if it was a delete. Use backups (kumoctl
-backup) or the files of stopped servers. The files are not modified.
+the latest change of each key wins, even if it was a delete. Use backups
+(kumoctl backup) or the files of stopped servers. The files are not modified.
 
 The files do not record the options of kumo-gateway. Pass --flags if it ran with
 -F, and --expire if it ran with -E. Check the result with --print first.` + importKept,
@@ -104,7 +104,7 @@ func (o *outside) importJSON() *cobra.Command {
 
   {"key":"cart:7","value":"2 apples","flags":0,"expires":"2030-01-31T12:00:00Z"}
 
-Only key and value are required. Write binary data as key_base64 or value_base64.
+Only key and value are required. For binary data use key_base64 or value_base64.
 expires also accepts seconds since 1970. If a key appears more than once, its
 first line wins, or with --overwrite its last. Expired lines are skipped.` + importKept,
 		Example: `  unkai import json keys.jsonl

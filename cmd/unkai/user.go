@@ -52,8 +52,8 @@ func (o *outside) addUserCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user and print its password",
-		Long: `Add a user and print NAME:PASSWORD, the format of a --login file. The password is
-generated on this machine. The cluster stores only its bcrypt hash.
+		Long: `Add a user and print NAME:PASSWORD, the format of a --login file. The password
+is generated on this machine. The cluster stores only its bcrypt hash.
 
 With --save the login goes to a private file instead, and the command is safe to
 repeat. A shell redirection is not: it empties the file before the command runs.`,
@@ -93,8 +93,8 @@ func (o *outside) passwordCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "passwd NAME",
 		Short: "Change a user's password and print it",
-		Long: `Change a user's password and print NAME:PASSWORD. Clients that logged in with the
-old password must log in again. To rotate a password without downtime, add a
+		Long: `Change a user's password and print NAME:PASSWORD. Clients that logged in with
+the old password must log in again. To rotate a password without downtime, add a
 second user, switch the application to it, and remove the first.
 
 If you lose the operator's password, use the file "login" in a node's data
@@ -118,9 +118,9 @@ func (o *outside) allowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "allow NAME",
 		Short: "Change a user's permissions",
-		Long: `Change a user's permissions, key prefixes or both. Each flag replaces the current
-setting. A setting that is not on the command line stays unchanged. The change
-also applies to open connections.`,
+		Long: `Change a user's permissions, key prefixes or both. Each flag replaces the
+current setting. A setting that is not on the command line stays unchanged. The
+change also applies to open connections.`,
 		Example: "  unkai user allow app --can read\n  unkai user allow app --prefix cart:,stock:\n  unkai user allow app --all-keys",
 		Args:    cobra.ExactArgs(1),
 	}
@@ -192,7 +192,7 @@ func (o *outside) requireCommand() *cobra.Command {
 		Long: `Reject memcached and HTTP clients that do not authenticate. Only /healthz and
 /readyz stay open. Afterwards, unkai commands need --login.
 
-This does not protect the peer port. Start all nodes with --peer-key or --tls-ca.
+This does not protect the peer port. Start nodes with --peer-key or --tls-ca.
 
 The exit code is 3 if no user has both a password and the operate permission.`,
 		Example: "  unkai user require",
