@@ -192,16 +192,18 @@ func (p *process) residentBytes(t testing.TB) int64 {
 // only be asked for.
 func eventually(t testing.TB, what string, try func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	began := time.Now()
 	for {
 		err := try()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		waited := time.Since(began)
+		if waited > patience {
 			t.Fatalf("waiting until %s: %v", what, err)
 		}
-		time.Sleep(10 * time.Millisecond)
+		// Back off, so that polling does not take the CPU from the servers.
+		time.Sleep(min(10*time.Millisecond+waited/20, 100*time.Millisecond))
 	}
 }
 

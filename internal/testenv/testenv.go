@@ -5,6 +5,8 @@ package testenv
 import (
 	"flag"
 	"os"
+	"strconv"
+	"testing"
 )
 
 // IsFull reports whether this is the full tier (UNKAI_FULL=1), which adds long tests, more
@@ -28,4 +30,19 @@ func FixRapidSeed() {
 	if err := flag.Set("rapid.seed", "1"); err != nil {
 		panic(err) // the package does not use rapid
 	}
+}
+
+// SetRapidChecks sets the number of cases of rapid.Check for one test, which must not be
+// parallel. Calling Check in a loop would only repeat the cases of a fixed seed.
+func SetRapidChecks(t *testing.T, n int) {
+	t.Helper()
+	checks := flag.Lookup("rapid.checks").Value
+	set := func(value string) {
+		if err := checks.Set(value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := checks.String()
+	t.Cleanup(func() { set(before) })
+	set(strconv.Itoa(n))
 }

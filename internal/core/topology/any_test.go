@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 // history is a cluster to which anything happens, and what its nodes hold.
@@ -29,9 +30,8 @@ type history struct {
 // never comes; nobody joins a set who has not forgotten its last time in it; and what a set
 // is does not change within an epoch. When nothing more happens, the job ends.
 func TestAnythingHappens(t *testing.T) {
-	for range 60 { // what is seldom happens, too
-		rapid.Check(t, anything)
-	}
+	testenv.SetRapidChecks(t, testenv.ByTier(400, 6000)) // rare sequences need many cases
+	rapid.Check(t, anything)
 }
 
 func anything(t *rapid.T) {

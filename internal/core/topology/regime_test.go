@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 // model is a cluster whose members hear of topologies late, and one key of a namespace whose
@@ -48,29 +49,28 @@ var modelKey = []byte("cart:1")
 // turns up later: whatever is late, comes twice or is lost, and whoever moves or joins.
 func TestNoKeyChangesItsRegime(t *testing.T) {
 	changed := 0
-	for range 5 {
-		rapid.Check(t, func(t *rapid.T) {
-			m := &model{T: t, under: map[unkai.Epoch]int{}, members: map[unkai.NodeID]*member{}, last: 1}
-			top := New(1, 16, 2, 2, 2, Node{ID: 1, Weight: 1})
-			m.becomes(top.Raise(namespaceLevel))
-			for range 3 {
-				m.join()
+	testenv.SetRapidChecks(t, testenv.ByTier(200, 500))
+	rapid.Check(t, func(t *rapid.T) {
+		m := &model{T: t, under: map[unkai.Epoch]int{}, members: map[unkai.NodeID]*member{}, last: 1}
+		top := New(1, 16, 2, 2, 2, Node{ID: 1, Weight: 1})
+		m.becomes(top.Raise(namespaceLevel))
+		for range 3 {
+			m.join()
+		}
+		if rapid.Bool().Draw(t, "writable") {
+			m.becomes(m.top.SetNamespace([]byte("cart:"), 1, 1, 1))
+			for _, n := range m.members {
+				n.top = m.top
 			}
-			if rapid.Bool().Draw(t, "writable") {
-				m.becomes(m.top.SetNamespace([]byte("cart:"), 1, 1, 1))
-				for _, n := range m.members {
-					n.top = m.top
-				}
-				m.changed++
-				m.becomes(m.top.SwitchRegime(counted(m.top, 0)))
-			}
-			m.becomes(m.top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, 1))
-			for range rapid.IntRange(50, 400).Draw(t, "steps") {
-				m.step()
-			}
-			changed += max(0, m.changed-1)
-		})
-	}
+			m.changed++
+			m.becomes(m.top.SwitchRegime(counted(m.top, 0)))
+		}
+		m.becomes(m.top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, 1))
+		for range rapid.IntRange(50, 400).Draw(t, "steps") {
+			m.step()
+		}
+		changed += max(0, m.changed-1)
+	})
 	if changed == 0 {
 		t.Error("no regime has ever changed")
 	}

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 // accidents are the fewest that destroy all replicas of a set: each destroys a zone that has
@@ -119,9 +120,8 @@ func TestAPlanTellsWhoIsLeftWithTooFewReplicas(t *testing.T) {
 		}
 		seen[buckets > 0]++
 	}
-	for range 20 { // what is seldom happens, too
-		rapid.Check(t, check)
-	}
+	testenv.SetRapidChecks(t, testenv.ByTier(200, 2000))
+	rapid.Check(t, check)
 	if seen[true] == 0 || seen[false] == 0 {
 		t.Errorf("both was not tried: %v", seen)
 	}
