@@ -134,6 +134,9 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 	if cfg.Progress != nil {
 		o.complain("\n")
 	}
+	if r.Cleanup != nil {
+		o.hint("%v", r.Cleanup)
+	}
 	if err != nil {
 		return err
 	}

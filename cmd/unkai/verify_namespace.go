@@ -40,6 +40,9 @@ func (o *outside) verifyNamespace(ctx context.Context, cfg verify.Config, prefix
 	if cfg.Progress != nil {
 		o.complain("\n")
 	}
+	if k.Cleanup != nil {
+		o.hint("%v", k.Cleanup)
+	}
 	if err != nil {
 		return err
 	}

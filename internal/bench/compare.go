@@ -61,7 +61,7 @@ type Measurement struct {
 // it should: ratios of anything else would mislead.
 func (c *Comparison) Run(ctx context.Context) (*Result, error) {
 	if c.Rounds < 1 || len(c.Scenarios) == 0 || len(c.Contestants) == 0 {
-		return nil, errors.New("compare: want at least one round, one scenario and one contestant")
+		return nil, errors.New("compare: at least one round, scenario and server are required")
 	}
 	r := &Result{Rounds: c.Rounds, Seconds: c.Load.Duration.Seconds(), Baseline: c.Baseline.Name}
 	for _, s := range c.Scenarios {
@@ -115,7 +115,7 @@ func (c *Comparison) cell(ctx context.Context, s Scenario, who Contestant, round
 		return nil, errors.Join(err, dead)
 	}
 	if report.Failed() {
-		return nil, fmt.Errorf("%d operations, %d wrong values, %d errors: %v; it said: %s",
+		return nil, fmt.Errorf("%d operations, %d wrong values, %d errors: %v; server output: %s",
 			report.Operations, report.Wrong, report.Errors, report.ByText, &srv.output)
 	}
 	return &Measurement{

@@ -105,7 +105,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 		return []string{os.Args[0], fakeCommand, "not an address"}
 	}}}
 	_, err := c.Run(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "a, memory, round 1: memory ended by itself (exit status 1)") ||
+	if err == nil || !strings.Contains(err.Error(), "a, memory, round 1: memory exited unexpectedly (exit status 1)") ||
 		!strings.Contains(err.Error(), "missing port") {
 		t.Fatalf("got %v", err)
 	}
@@ -130,7 +130,7 @@ func TestFindScenarios(t *testing.T) {
 	if one, err := FindScenarios([]string{"sets"}); err != nil || len(one) != 1 || one[0].Connections != 256 {
 		t.Errorf("%+v, %v", one, err)
 	}
-	if _, err := FindScenarios([]string{"set"}); err == nil || !strings.Contains(err.Error(), "none of unpipelined, pipelined, sets") {
+	if _, err := FindScenarios([]string{"set"}); err == nil || !strings.Contains(err.Error(), "choose from unpipelined, pipelined, sets") {
 		t.Errorf("got %v", err)
 	}
 }

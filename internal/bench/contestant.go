@@ -36,7 +36,7 @@ const noLonger = time.Minute
 func FindMemcached() (Contestant, error) {
 	path, err := exec.LookPath("memcached")
 	if err != nil {
-		return Contestant{}, fmt.Errorf("memcached is needed beside Unkai; install it, for instance "+
+		return Contestant{}, fmt.Errorf("the comparison requires memcached; install it, for example "+
 			"with `apt-get install memcached`, `dnf install memcached` or `brew install memcached`: %w", err)
 	}
 	return Memcached("memcached", path), nil
@@ -78,7 +78,7 @@ func newPlace(dir string) (p Place, err error) {
 	for _, addr := range []*string{&p.Listen, &p.HTTP, &p.Peer} {
 		l, err := net.Listen("tcp", loopback()+":0")
 		if err != nil {
-			return p, fmt.Errorf("look for a free port: %w", err)
+			return p, fmt.Errorf("find a free port: %w", err)
 		}
 		// All are held until all are found, so that they differ.
 		defer func() { _ = l.Close() }()

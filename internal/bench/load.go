@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // Limits of a Load: what one process can sensibly hold.
@@ -79,6 +80,14 @@ type Load struct {
 	// Progress, if not nil, is called once a second.
 	Progress func(Progress)
 
+	// Shared means that applications may use the servers too. Then keys get a prefix that is
+	// unique to the run and a TTL, and Run deletes them at the end. With Keep, all runs use
+	// the same keys and leave them to expire.
+	Shared, Keep bool
+
+	ttl     time.Duration // of every key; 0: none
+	written keySet        // keys to delete at the end; nil: none
+
 	// goroutines takes the way of systems without epoll.
 	goroutines bool
 }
@@ -112,7 +121,7 @@ func (l *Load) Validate() error {
 		}
 	}
 	within := func(name string, n, low, high int) {
-		check(n >= low && n <= high, "%s is %d, want %d to %d", name, n, low, high)
+		check(n >= low && n <= high, "%s is %d: must be from %d to %d", name, n, low, high)
 	}
 	check(len(l.Endpoints) > 0, "no endpoint")
 	within("connections", l.Connections, 1, MaxConnections)
@@ -125,13 +134,13 @@ func (l *Load) Validate() error {
 		"connections × pipeline × value size is more than %d bytes", maxInFlight)
 	check(l.Protocol == Text || l.Protocol == Meta, "protocol %q is neither %s nor %s", l.Protocol, Text, Meta)
 	check(slices.Contains([]string{Uniform, Zipf, Sequential}, l.Distribution),
-		"distribution %q is none of %s, %s, %s", l.Distribution, Uniform, Zipf, Sequential)
+		"distribution %q must be %s, %s or %s", l.Distribution, Uniform, Zipf, Sequential)
 	check(len(l.Prefix) <= maxPrefix && !strings.ContainsFunc(l.Prefix, isNotKey),
-		"prefix %q: want at most %d bytes without blanks and control characters", l.Prefix, maxPrefix)
-	check(l.Reads >= 0 && l.Reads <= 100, "reads are %g %%, want 0 to 100", l.Reads)
-	check(l.Rate >= 0 && l.Rate <= 1e9, "rate is %g, want 0 to 1e9", l.Rate)
+		"prefix %q: must have at most %d bytes and no spaces or control characters", l.Prefix, maxPrefix)
+	check(l.Reads >= 0 && l.Reads <= 100, "reads is %g: must be a percentage from 0 to 100", l.Reads)
+	check(l.Rate >= 0 && l.Rate <= 1e9, "rate is %g: must be from 0 to 1e9", l.Rate)
 	check(l.Duration >= 0 && l.WarmUp >= 0 && l.Operations >= 0, "durations and operations cannot be negative")
-	check(l.Duration > 0 || l.Operations > 0, "neither a duration nor a number of operations ends the load")
+	check(l.Duration > 0 || l.Operations > 0, "a duration or a number of operations is required")
 	check(l.Timeout > 0, "timeout must be positive")
 	if len(wrong) == 0 {
 		return nil
@@ -139,4 +148,4 @@ func (l *Load) Validate() error {
 	return fmt.Errorf("load: %s", strings.Join(wrong, "; "))
 }
 
-func isNotKey(r rune) bool { return r <= ' ' || r == 0x7f }
+func isNotKey(r rune) bool { return r == ' ' || unicode.IsControl(r) }

@@ -167,5 +167,5 @@ func isError(line []byte) bool {
 }
 
 func unexpected(want string, got []byte) error {
-	return fmt.Errorf("want %s, the server sent %s", want, strconv.Quote(string(got[:min(len(got), 80)])))
+	return fmt.Errorf("expected %s, but the server sent %s", want, strconv.Quote(string(got[:min(len(got), 80)])))
 }

@@ -70,17 +70,17 @@ func TestRepliesThatCannotBe(t *testing.T) {
 		kind        kind
 		reply, want string
 	}{
-		{set, "NOT_STORED\r\n", "want the reply to a set"},
-		{set, "END\r\n", "want the reply to a set"},
-		{get, "STORED\r\n", "want the reply to a get"},
-		{get, "\r\n", "want the reply to a get"},
-		{get, "VALUE\r\n", "want a value"},
-		{get, "VALUE key:00007 0\r\n", "want a value"},
-		{get, "VALUE key:00007 0 x\r\n", "want the size of a value"},
-		{get, "VALUE key:00007 0 \r\n", "want the size of a value"},
-		{get, "VALUE key:00007 0 99999999999999999999\r\n", "want the size of a value"},
-		{get, "VALUE key:00007 0 1\r\nxyEND\r\n", "want the end of a value"},
-		{get, "VALUE key:00007 0 1\r\nx\r\nSTORED\r\n", "want END"},
+		{set, "NOT_STORED\r\n", "expected the reply to a set"},
+		{set, "END\r\n", "expected the reply to a set"},
+		{get, "STORED\r\n", "expected the reply to a get"},
+		{get, "\r\n", "expected the reply to a get"},
+		{get, "VALUE\r\n", "expected a value"},
+		{get, "VALUE key:00007 0\r\n", "expected a value"},
+		{get, "VALUE key:00007 0 x\r\n", "expected the size of a value"},
+		{get, "VALUE key:00007 0 \r\n", "expected the size of a value"},
+		{get, "VALUE key:00007 0 99999999999999999999\r\n", "expected the size of a value"},
+		{get, "VALUE key:00007 0 1\r\nxyEND\r\n", "expected the end of a value"},
+		{get, "VALUE key:00007 0 1\r\nx\r\nSTORED\r\n", "expected END"},
 		{get, strings.Repeat("x", maxLine+1), "longer than 2048 bytes"},
 	} {
 		_, _, err := feed(testReplies(Text), c.kind, 7, c.reply, 11)

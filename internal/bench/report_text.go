@@ -14,10 +14,10 @@ func (r *Report) WriteText(w io.Writer) error {
 	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 	t.printf("%s\n", r.sentence())
 	if r.Interrupted {
-		t.printf("interrupted: these are the figures until then\n")
+		t.printf("interrupted: the results are partial\n")
 	}
 	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, thousands(r.Throughput))
-	t.printf("%d gets (%d misses), %d sets; %.2f µs of CPU here for each operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientUS)
+	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientUS)
 	if len(r.Latency) > 0 {
 		t.printf("latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
 	}
@@ -47,7 +47,7 @@ func (r *Report) printTrouble(t *printer) {
 		t.printf("nothing was measured\n")
 	}
 	if r.Wrong > 0 {
-		t.printf("%d values did not belong to their keys\n", r.Wrong)
+		t.printf("%d values were wrong for their keys\n", r.Wrong)
 	}
 	if r.Unsent > 0 {
 		t.printf("%d requests were due and never sent: the server did not keep up with the rate\n", r.Unsent)

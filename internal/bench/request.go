@@ -33,14 +33,18 @@ func newRequests(l *Load) *requests {
 	digits := len(strconv.Itoa(l.Keys - 1))
 	blank := string(slices.Repeat([]byte{'0'}, digits))
 	r := &requests{values: newValues(l.Seed), digits: digits, keyLen: len(l.Prefix) + digits, afterSize: "\r\n"}
+	ttl := strconv.Itoa(int(l.ttl.Seconds()))
 	switch l.Protocol {
 	case Meta:
+		if l.ttl > 0 {
+			r.afterSize = " T" + ttl + "\r\n"
+		}
 		r.get = []byte("mg " + l.Prefix + blank + " v\r\n")
 		r.set = []byte("ms " + l.Prefix + blank + " ")
 		r.getAt, r.setAt, r.replyAfter = len("mg ")+len(l.Prefix), len("ms ")+len(l.Prefix), -1
 	default:
 		r.get = []byte("get " + l.Prefix + blank + "\r\n")
-		r.set = []byte("set " + l.Prefix + blank + " 0 0 ")
+		r.set = []byte("set " + l.Prefix + blank + " 0 " + ttl + " ")
 		r.getAt, r.setAt, r.replyAfter = len("get ")+len(l.Prefix), len("set ")+len(l.Prefix), len("VALUE ")
 	}
 	return r

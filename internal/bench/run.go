@@ -17,12 +17,24 @@ const dialsAtOnce = 64
 
 // Run puts the load on its endpoints and reports what it measured. When ctx is
 // cancelled it stops early and reports what there is by then. Errors of single
-// requests are in the report; Run fails only when it cannot measure at all.
+// requests are in the report; Run fails when it cannot measure at all. If it
+// cannot delete its keys afterwards, it returns both the report and an error.
 func Run(ctx context.Context, l Load) (*Report, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
-	r, err := open(ctx, &l)
+	if l.Shared {
+		l.isolate()
+	}
+	report, err := runLoad(ctx, &l)
+	if l.written != nil {
+		err = errors.Join(err, l.deleteKeys())
+	}
+	return report, err
+}
+
+func runLoad(ctx context.Context, l *Load) (*Report, error) {
+	r, err := open(ctx, l)
 	if err != nil {
 		return nil, err
 	}

@@ -178,7 +178,7 @@ func TestNoReply(t *testing.T) {
 		}
 		l.Preload, l.Timeout = false, 200*time.Millisecond // what is late loses the connection all the same
 		r := measure(t, f, l)
-		if r.ByText["connection lost: no reply in time"] != 5 {
+		if r.ByText["connection lost: timed out waiting for a reply"] != 5 {
 			t.Fatalf("%+v", r)
 		}
 	})

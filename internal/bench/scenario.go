@@ -59,12 +59,12 @@ next:
 				continue next
 			}
 		}
-		return nil, fmt.Errorf("scenario %q is none of %s", name, strings.Join(known, ", "))
+		return nil, fmt.Errorf("unknown scenario %q: choose from %s", name, strings.Join(known, ", "))
 	}
 	return found, nil
 }
 
 // describe says what the scenario does.
 func (s Scenario) describe() string {
-	return fmt.Sprintf("%s: %d connections, %d in a write, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.Reads)
+	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.Reads)
 }

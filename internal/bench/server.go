@@ -127,7 +127,7 @@ func (s *server) alive() error {
 }
 
 func (s *server) dead() error {
-	return fmt.Errorf("%s ended by itself (%v); it said: %s", s.name, s.cmd.ProcessState, &s.output)
+	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.cmd.ProcessState, &s.output)
 }
 
 // cpu is the CPU time that the process has used.

@@ -18,7 +18,7 @@ const (
 	preloadTLS = 8
 )
 
-var errNoReply = errors.New("no reply in time")
+var errNoReply = errors.New("timed out waiting for a reply")
 
 // request is one that waits for its reply.
 type request struct {
@@ -112,6 +112,9 @@ func (s *session) compose(now int64) bool {
 
 func (s *session) ask(k kind, id uint64, due int64, measured bool) {
 	if k == set {
+		if s.load.written != nil {
+			s.load.written.add(id)
+		}
 		s.out = s.appendSet(s.out, id, s.picker.size())
 	} else {
 		s.out = s.appendGet(s.out, id)
@@ -126,7 +129,7 @@ func (s *session) receive(b []byte, now int64) error {
 	t := s.worker.tally
 	for len(b) > 0 {
 		if s.idle() {
-			return fmt.Errorf("the server sent %d bytes that nobody asked for", len(b))
+			return fmt.Errorf("the server sent %d unexpected bytes", len(b))
 		}
 		q := &s.batch[s.answered]
 		o, rest, err := s.next(q.kind, q.id, b)

@@ -24,6 +24,8 @@ type Kept struct {
 	Apart []string
 	// Broken says what is not as promised.
 	Broken []string
+	// Cleanup is set if some test keys could not be deleted. It is valid after an error too.
+	Cleanup error
 }
 
 const (
@@ -45,11 +47,12 @@ type always struct {
 // Always fills carts at the HTTP addresses, and counts at the endpoints if there are any,
 // until the time is over or ctx ends. It waits until all nodes agree, judges what they say,
 // and deletes its keys.
-func Always(ctx context.Context, cfg Config) (Kept, error) {
+func Always(ctx context.Context, cfg Config) (k Kept, _ error) {
 	if len(cfg.HTTP) == 0 || cfg.Clients < 1 {
 		return Kept{}, errors.New("verify: no HTTP addresses or no clients")
 	}
 	v := &always{run: run{cfg: cfg}}
+	defer func() { k.Cleanup = v.clean() }()
 	if err := v.zero(); err != nil {
 		return Kept{}, err
 	}
@@ -63,12 +66,11 @@ func Always(ctx context.Context, cfg Config) (Kept, error) {
 		wg.Go(func() { v.progress(asking) })
 	}
 	wg.Wait()
-	k := Kept{Counts: v.now()}
+	k = Kept{Counts: v.now()}
 	if k.Answered == 0 {
 		return k, fmt.Errorf("no operation completed: %w", v.failure)
 	}
 	k.Apart, k.Broken = v.settle()
-	v.clean()
 	return k, nil
 }
 
@@ -242,16 +244,4 @@ func (v *always) judge(all map[string][]string) (broken []string) {
 		note(key, check.Count(c.acknowledged.Load(), c.inDoubt.Load(), value))
 	}
 	return broken
-}
-
-// clean deletes the keys, as far as that is possible.
-func (v *always) clean() {
-	rest := v.keys()
-	for _, address := range v.cfg.HTTP {
-		d := newDoor(address, &v.cfg)
-		for len(rest) > 0 && d.write(rest[0], "", "").Err == nil {
-			rest = rest[1:]
-		}
-		d.close()
-	}
 }

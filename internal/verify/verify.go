@@ -57,6 +57,8 @@ type Report struct {
 	// Failure is the last thing that went wrong with an operation.
 	Failure error
 	Verdict check.Verdict
+	// Cleanup is set if some test keys could not be deleted.
+	Cleanup error
 }
 
 // Clients of one key, and operations on it before another takes its place: more
@@ -101,8 +103,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 		wg.Go(func() { v.progress(ctx) })
 	}
 	wg.Wait()
-	v.clean()
-	r := Report{Counts: v.now(), Failure: v.failure}
+	r := Report{Counts: v.now(), Failure: v.failure, Cleanup: v.clean()}
 	if r.Answered == 0 {
 		return r, fmt.Errorf("no operation completed: %w", v.failure)
 	}
@@ -216,18 +217,4 @@ func anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
 		op.Compare, op.CAS = true, cas
 	}
 	return op
-}
-
-// clean deletes the keys, as far as that is possible.
-func (v *run) clean() {
-	c := &client{endpoint: v.cfg.Endpoints[0], cfg: &v.cfg}
-	defer c.close()
-	for place := range v.used {
-		for age := range v.used[place].Load()/opsPerKey + 1 {
-			op := unkai.Op{Kind: unkai.Delete, Key: fmt.Appendf(nil, "%s%d.%d", v.cfg.Prefix, place, age)}
-			if res := c.do(&op); res.Status == unkai.InDoubt && c.conn == nil {
-				return // it is not there to be cleaned
-			}
-		}
-	}
 }

@@ -1,0 +1,44 @@
+package verify_test
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"testing"
+
+	"unkai/internal/verify"
+)
+
+func TestKeysAreDeletedWhenTheFirstEndpointIsDown(t *testing.T) {
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	up := serve(t)
+	_ = closed.Close()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r, err := verify.Run(ctx, verify.Config{
+		Endpoints: []string{closed.Addr().String(), up}, Duration: patience, Clients: 4, Prefix: "v-", Seed: 1, Timeout: patience,
+		Progress: func(c verify.Counts) {
+			if c.Answered >= 100 {
+				interrupt()
+			}
+		},
+	})
+	if err != nil || r.Cleanup != nil {
+		t.Fatal(err, r.Cleanup)
+	}
+	c, err := net.Dial("tcp", up)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := io.WriteString(c, "lru_crawler mgdump all\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	if line, err := bufio.NewReader(c).ReadString('\n'); line != "EN\r\n" {
+		t.Errorf("a key is left: %q, %v", line, err)
+	}
+}
