@@ -58,7 +58,7 @@ func (c *conn) answer() bool {
 // operation itself may have changed its item.
 type errNoRoom struct{}
 
-func (errNoRoom) Error() string { return "no buffers are left for a value of this size" }
+func (errNoRoom) Error() string { return "not enough buffer memory for a value of this size" }
 
 // shed gives up the values of the results from first on, for which the budget
 // has no room, but for what fits into a small buffer.
@@ -130,7 +130,7 @@ func (c *conn) flush() bool {
 // refusesReplies notes that the client could not be sent a reply.
 func (c *conn) refusesReplies(err error) {
 	if !errors.Is(err, net.ErrClosed) {
-		c.s.cfg.Log.Debug("a client did not take its replies", "client", c.nc.RemoteAddr(), "err", err)
+		c.s.cfg.Log.Debug("failed to send replies to a client", "client", c.nc.RemoteAddr(), "err", err)
 	}
 }
 

@@ -117,7 +117,7 @@ func TestShutdownDoesNotWaitForEver(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		err := s.Shutdown(ctx)
-		if err == nil || !strings.Contains(err.Error(), "1 connections did not end") {
+		if err == nil || !strings.Contains(err.Error(), "1 connections did not close") {
 			t.Errorf("%v", err)
 		}
 		if took := time.Since(began); took != 5*time.Second+cutGrace {

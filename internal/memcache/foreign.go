@@ -26,13 +26,13 @@ func foreignLine(name, rest []byte) string {
 	case bytes.HasPrefix(last, []byte("HTTP/")), bytes.EqualFold(name, []byte("host:")):
 		return "HTTP"
 	case len(name) > 1 && name[0] == '*' && name[1] >= '0' && name[1] <= '9':
-		return "Redis' protocol"
+		return "Redis"
 	}
 	return ""
 }
 
 // hangUp ends the connection of a client that speaks another protocol.
 func (c *conn) hangUp(protocol string) {
-	c.s.strangers.warn(c.s, c.nc, "a client was refused: this port speaks memcached's protocols only", "spoken", protocol)
+	c.s.strangers.warn(c.s, c.nc, "rejected a client that does not use the memcached protocol", "protocol", protocol, "hint", "check the client's port and TLS settings")
 	c.quit = true
 }

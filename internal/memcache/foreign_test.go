@@ -38,7 +38,7 @@ func TestOtherProtocolsRunNoCommands(t *testing.T) {
 		{"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nflush_all\r\n", "HTTP", ""},
 		{"get / HTTP/1.1\r\nHost: localhost\r\n\r\nflush_all\r\n", "HTTP", "END\r\n"},
 		{"delete / HTTP/1.1\r\nhost: localhost\r\n\r\nflush_all\r\n", "HTTP", badDelete + "\r\n"},
-		{"*1\r\n$9\r\nflush_all\r\n", "Redis' protocol", ""},
+		{"*1\r\n$9\r\nflush_all\r\n", "Redis", ""},
 		{"\x16\x03\x01\x02\x00\x01\nflush_all\r\n", "TLS", ""},
 	} {
 		var log journal

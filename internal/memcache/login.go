@@ -161,7 +161,7 @@ func (c *conn) enter(user, password, yes, no string) string {
 	if !c.s.cfg.Guard.IsUser(user) {
 		user = "unknown" // it may be anything: the beginning of a value, or a password
 	}
-	c.s.strays.warn(c.s, c.nc, "a client was not let in", "user", user, "err", err)
+	c.s.strays.warn(c.s, c.nc, "client authentication failed", "user", user, "err", err)
 	if errors.Is(err, auth.ErrBusy) {
 		return "SERVER_ERROR " + err.Error()
 	}
@@ -223,7 +223,7 @@ func (c *conn) doGranted() {
 
 // denied is the result of what the client may not do.
 func (c *conn) denied(what string) *unkai.Result {
-	who := "a client without a name"
+	who := "an unauthenticated client"
 	if name := c.who.Name(); name != "" {
 		who = "user " + name
 	}

@@ -220,7 +220,7 @@ func (c *conn) fail(q *request, op *unkai.Op, res *unkai.Result) {
 func (c *conn) giveUp(err error) {
 	c.failed, c.quit = true, true
 	c.s.total.failureCloses.Add(1)
-	c.s.closings.warn(c.s, c.nc, "an operation failed, and its connection was closed to tell the client", "err", err)
+	c.s.closings.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err)
 }
 
 // oneLine keeps text from ending its line.

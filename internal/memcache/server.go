@@ -1,4 +1,4 @@
-// Package memcache is the front door: it speaks memcached's classic text, meta and
+// Package memcache serves memcached's classic text, meta and
 // binary protocols. A connection parses all complete requests it has read into one
 // unkai.Batch, has them answered together, and writes all replies at once.
 package memcache
@@ -154,7 +154,7 @@ func (s *Server) Serve(ln net.Listener) error {
 			return fmt.Errorf("accept a connection: %w", err)
 		}
 		// Out of file descriptors, most likely: it passes when somebody leaves.
-		s.cfg.Log.Warn("a connection could not be accepted", "err", err)
+		s.cfg.Log.Warn("failed to accept a connection", "err", err, "hint", "check the limit on open files")
 		time.Sleep(pause)
 		pause = min(2*pause, time.Second)
 	}
@@ -171,7 +171,7 @@ func (s *Server) admit(nc net.Conn) {
 		s.total.rejected.Add(1)
 		// Without memcached's line: libmemcached takes that for a miss.
 		_ = nc.Close()
-		s.crowds.warn(s, nc, "a connection was turned away: there are as many as --max-connections lets in", "open", s.cfg.MaxConns)
+		s.crowds.warn(s, nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 		return
 	}
 	c := newConn(s, nc)
@@ -261,7 +261,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		c.cut()
 	}
 	s.mu.Unlock()
-	err = errors.Join(err, fmt.Errorf("%d connections were cut off: %w", n, ctx.Err()))
+	err = errors.Join(err, fmt.Errorf("%d connections were closed forcibly: %w", n, ctx.Err()))
 	grace := time.NewTimer(cutGrace)
 	defer grace.Stop()
 	select {
@@ -272,7 +272,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	n = len(s.conns)
 	s.mu.Unlock()
-	return errors.Join(err, fmt.Errorf("%d connections did not end: their operations hang", n))
+	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
 }
 
 // cutGrace is how long connections that were cut off may take to notice.

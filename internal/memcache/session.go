@@ -21,7 +21,7 @@ type Session struct {
 var (
 	ErrTooLarge = errors.New("the value is too large")
 	ErrNoRoom   = error(errNoRoom{})
-	errShutdown = errors.New("this server is stopping; use another")
+	errShutdown = errors.New("this server is shutting down; use another one")
 )
 
 // trusted is how many bytes are set aside because a client has announced them.
