@@ -26,7 +26,7 @@ func TestKeysWithCurl(t *testing.T) {
 		command := exec.Command("sh", "-euc", strings.ReplaceAll(script, "127.0.0.1:11080", p.http))
 		command.Stderr = os.Stderr
 		out, err := command.Output()
-		if want := "2 applesthe key has another ETag by now\n"; err != nil || string(out) != want {
+		if want := "2 applesthe key has another ETag now\n"; err != nil || string(out) != want {
 			t.Errorf("%s: %v, %q, want %q", p.name, err, out, want)
 		}
 		w.want(t, "get cart:7\r\n", "END")

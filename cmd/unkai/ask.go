@@ -54,7 +54,7 @@ func fetch(ctx context.Context, method, address, path string, body []byte) (resp
 		r.code = api.CodeTLSRequired
 	}
 	if r.code == api.CodeTLSRequired {
-		return response{}, fmt.Errorf("the node at %s speaks TLS: name the authority of its certificate with --tls-ca FILE", address)
+		return response{}, fmt.Errorf("the node at %s requires TLS: pass its CA certificate with --tls-ca FILE", address)
 	}
 	return r, nil
 }
@@ -90,7 +90,7 @@ func request(ctx context.Context, method, address, path string, body []byte) (*h
 	}
 	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("ask the node at %s: %w", address, err)
+		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
 	}
 	if body != nil {
 		r.Header.Set("Content-Type", "application/json")
@@ -130,17 +130,17 @@ func unanswered(address string, err error) error {
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && loopback(address):
-		return fmt.Errorf("no node answers at %s (connection refused): start one with 'unkai serve%s', or name another one's address with --http", address, elsewhere(address))
+		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, elsewhere(address))
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no node answers at %s (connection refused): it does not run, or was not given that address as --http, without which it answers its own machine only", address)
+		return fmt.Errorf("no node is listening at %s (connection refused): check that it is running and that its --http address is not the default, which is loopback only", address)
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("the node at %s gives no answer in time: it stands still, or is cut off; name another one's address with --http", address)
+		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
 		strings.Contains(err.Error(), "malformed HTTP"),
 		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // before it was asked
-		return fmt.Errorf("what listens at %s gives no answer to HTTP: name the --http address of a node, not its --listen or --peer", address)
+		return fmt.Errorf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", address)
 	}
-	return fmt.Errorf("ask the node at %s: %w", address, err)
+	return fmt.Errorf("request to the node at %s failed: %w", address, err)
 }
 
 // elsewhere is what has to be added to a command that is to ask the same node.
@@ -161,7 +161,7 @@ func page(ctx context.Context, address, path string, v any) ([]byte, error) {
 func post(ctx context.Context, address, path string, v, answer any) ([]byte, error) {
 	text, err := json.Marshal(v)
 	if err != nil {
-		return nil, fmt.Errorf("ask the node at %s: %w", address, err)
+		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
 	}
 	r, err := fetch(ctx, http.MethodPost, address, path, text)
 	said := strings.TrimSpace(string(r.body))
@@ -180,16 +180,16 @@ func understood(address string, code int, body []byte, err error, v any) ([]byte
 		return nil, err
 	}
 	if code == http.StatusNotFound {
-		return nil, fmt.Errorf("what answers at %s does not know that page: if it is a node, it runs an earlier release; ask one that runs this release", address)
+		return nil, fmt.Errorf("the server at %s does not have this route: if it is a node, it runs an earlier release; use a node that runs this release", address)
 	}
 	if code == http.StatusUnauthorized {
-		return nil, fmt.Errorf("the node at %s does not know you (%s): name a file with NAME:PASSWORD with --login. Who can read the node's data directory finds one there, called login", address, strings.TrimSpace(string(body)))
+		return nil, fmt.Errorf("authentication failed at %s (%s): pass a file that contains NAME:PASSWORD with --login, such as the file login in the node's data directory", address, strings.TrimSpace(string(body)))
 	}
 	if code != http.StatusOK {
-		return nil, fmt.Errorf("the node at %s answers %d %s: %s", address, code, http.StatusText(code), strings.TrimSpace(string(body)))
+		return nil, fmt.Errorf("the node at %s returned %d %s: %s", address, code, http.StatusText(code), strings.TrimSpace(string(body)))
 	}
 	if err := json.Unmarshal(body, v); err != nil {
-		return nil, fmt.Errorf("the answer of %s is not that of a node: %w", address, err)
+		return nil, fmt.Errorf("the response from %s is not from an Unkai node: %w", address, err)
 	}
 	return body, nil
 }

@@ -24,7 +24,7 @@ func TestNobodyAnswers(t *testing.T) {
 		if code := s.run(append(strings.Fields(args), "--http", none)...); code != 1 || s.out.String() != "" {
 			t.Errorf("%s: exit code %d: %s", args, code, s.out.String())
 		}
-		has(t, args, s.err.String(), "no node answers at "+none+" (connection refused): start one with 'unkai serve --http "+none+"'")
+		has(t, args, s.err.String(), "no node is listening at "+none+" (connection refused): start one with 'unkai serve --http "+none+"'")
 		for line := range strings.SplitSeq(s.err.String(), "\n") {
 			if n := utf8.RuneCountInString(line); n > columns {
 				t.Errorf("%s: %d columns: %s", args, n, line)
@@ -67,6 +67,6 @@ func TestNobodyAnswers(t *testing.T) {
 		if code := s.run("status", "--http", l.Addr().String()); code != 1 {
 			t.Errorf("%s: exit code %d", does, code)
 		}
-		has(t, does, s.err.String(), "name the --http address of a node, not its --listen or --peer")
+		has(t, does, s.err.String(), "pass a node's --http address, not its --listen or --peer address")
 	}
 }

@@ -19,39 +19,45 @@ import (
 	"unkai/internal/node"
 )
 
-var errBenchFailed = errors.New("the load ended with errors")
+var errBenchFailed = errors.New("the benchmark had errors")
 
 // newBenchCommand is `unkai bench`.
 func newBenchCommand() *cobra.Command {
 	load := bench.Defaults()
+	load.Shared, load.Prefix = true, ""
 	size, asJSON := "", false
 	c := &cobra.Command{
 		Use:   "bench",
-		Short: "Load any memcached endpoint and measure throughput and latency",
-		Long: `Load any memcached endpoint and measure throughput and latency.
+		Short: "Measure throughput and latency",
+		Long: `Measure the throughput and latency of any memcached endpoint.
 
-Without --rate every connection sends its next requests as soon as the replies
-to the last ones are there (closed loop): this finds the highest throughput. With
---rate requests are due at fixed moments whether or not the server keeps up (open
-loop), and latency counts from the moment a request was due: a stall shows in the
-percentiles as long as it was for all who had to wait.
+Without --rate, each connection sends its next requests when it has the replies
+to the previous ones (closed loop). This finds the maximum throughput. With
+--rate, requests are scheduled at fixed times (open loop) and latency counts
+from the scheduled time, so the percentiles include any stall.
 
-All keys are set once before the measurement (--preload=false leaves that out).
-Values are made from key and seed, and --verify compares every one that is read.
+Keys start with unkai-bench- and a random run ID, so they never collide with
+application keys. They are set once before the measurement and deleted at the
+end, also after Ctrl-C. If the process is killed, they expire after a day.
 
-The exit status is 1 if nothing could be measured, or if there were errors, wrong
-values or requests that were never sent. A miss is not an error.`,
-		Example: `  # how fast is it? 64 connections, 90 % reads, 10 seconds
+The exit code is 1 if nothing was measured, or if there were errors, wrong
+values, unsent requests or keys that could not be deleted. A miss is not an
+error.`,
+		Example: `  # maximum throughput: 64 connections, 90 % reads, 10 seconds
   unkai bench --endpoint 127.0.0.1:11211
 
-  # 16 requests in one write, values of 100 to 4000 bytes, popular keys
+  # 16 pipelined requests, values of 100 to 4000 bytes, some hot keys
   unkai bench --pipeline 16 --value-size 100-4000 --distribution zipf
 
-  # which latency do users see at 20,000 requests per second?
+  # latency at 20,000 requests per second
   unkai bench --rate 20000 --duration 1m
 
-  # a million writes, for a script
-  unkai bench --reads 0 --operations 1000000 --json`,
+  # a million writes, reported as JSON
+  unkai bench --reads 0 --operations 1000000 --json
+
+  # load the keys once, then reuse them
+  unkai bench --keep
+  unkai bench --keep --preload=false --reads 100 --verify`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
@@ -79,39 +85,40 @@ values or requests that were never sent. A miss is not an error.`,
 			ctx, stop := untilSignal(cmd.Context())
 			defer stop()
 			report, err := bench.Run(ctx, load)
-			if err != nil {
+			if report == nil {
 				return hungUp(err, load.TLS)
 			}
 			if err := printReport(cmd.OutOrStdout(), report, asJSON); err != nil {
 				return fmt.Errorf("print the report: %w", err)
 			}
 			if report.Failed() {
-				return errBenchFailed
+				return errors.Join(errBenchFailed, err)
 			}
-			return nil
+			return err
 		},
 	}
 	c.AddCommand(newBenchCompareCommand())
 	f := c.Flags()
-	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "server to load, `HOST:PORT`; several share the connections")
-	f.IntVar(&load.Connections, "connections", load.Connections, "connections over all endpoints")
-	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests in one write of a connection")
-	offer(c, &load.Protocol, "protocol", "get and set, or mg and ms", bench.Text, bench.Meta)
+	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a server; connections are spread over all endpoints")
+	f.IntVar(&load.Connections, "connections", load.Connections, "total number of connections")
+	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests to pipeline on each connection")
+	offer(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.Text, bench.Meta)
 	f.StringVar(&size, "value-size", "100", "`BYTES` of a value, or MIN-MAX")
-	f.IntVar(&load.Keys, "keys", load.Keys, "how many different keys")
-	f.StringVar(&load.Prefix, "prefix", load.Prefix, "what every key begins with")
-	offer(c, &load.Distribution, "distribution", "which keys are asked for: all alike, few of them often, or one after the other",
+	f.IntVar(&load.Keys, "keys", load.Keys, "number of distinct keys")
+	f.StringVar(&load.Prefix, "prefix", load.Prefix, "text to put before unkai-bench- in every key, such as a namespace")
+	f.BoolVar(&load.Keep, "keep", false, "use the same keys in every run and do not delete them; they expire after a day")
+	offer(c, &load.Distribution, "distribution", "how keys are chosen; zipf makes a few keys hot",
 		bench.Uniform, bench.Zipf, bench.Sequential)
 	f.Float64Var(&load.Reads, "reads", load.Reads, "`PERCENT` of the requests that are gets; the others are sets")
-	f.Float64Var(&load.Rate, "rate", 0, "requests per second over all connections; 0: as fast as replies come")
+	f.Float64Var(&load.Rate, "rate", 0, "total requests per second; 0 means unlimited")
 	f.DurationVar(&load.Duration, "duration", load.Duration, "how long to measure")
-	f.Int64Var(&load.Operations, "operations", 0, "how many requests to measure; alone it replaces --duration")
-	f.DurationVar(&load.WarmUp, "warm-up", 0, "the same load before the measurement")
-	f.BoolVar(&load.Preload, "preload", load.Preload, "set every key once before the load")
-	f.BoolVar(&load.Verify, "verify", false, "compare every value that is read with what its key must hold")
-	f.Uint64Var(&load.Seed, "seed", load.Seed, "of keys, values and their order")
-	f.DurationVar(&load.Timeout, "timeout", load.Timeout, "for a connect and for a reply")
-	f.IntVar(&load.Workers, "workers", load.Workers, "threads that send and receive; 0: half as many as there are processors")
+	f.Int64Var(&load.Operations, "operations", 0, "number of requests to measure; replaces --duration unless both are given")
+	f.DurationVar(&load.WarmUp, "warm-up", 0, "how long to run the load before measuring")
+	f.BoolVar(&load.Preload, "preload", load.Preload, "set every key once before measuring")
+	f.BoolVar(&load.Verify, "verify", false, "check every value that is read")
+	f.Uint64Var(&load.Seed, "seed", load.Seed, "random seed for values and request order")
+	f.DurationVar(&load.Timeout, "timeout", load.Timeout, "timeout for connecting and for each reply")
+	f.IntVar(&load.Workers, "workers", load.Workers, "client threads; 0 means half the number of CPUs")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return c
 }
@@ -133,7 +140,7 @@ func parseSizes(s string) (low, high int, err error) {
 	low, err1 := strconv.Atoi(from)
 	high, err2 := strconv.Atoi(to)
 	if err := errors.Join(err1, err2); err != nil || low > high {
-		return 0, 0, fmt.Errorf("--value-size %q: want a number of bytes, or MIN-MAX", s)
+		return 0, 0, fmt.Errorf("--value-size %q: must be a number of bytes, or MIN-MAX", s)
 	}
 	return low, high, nil
 }
@@ -142,11 +149,11 @@ func printReport(w io.Writer, r *bench.Report, asJSON bool) error {
 	if asJSON {
 		return printJSON(w, r)
 	}
-	return r.WriteText(w)
+	return r.WriteText(escapingWriter{w})
 }
 
 func printJSON(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
+	e := json.NewEncoder(escapingWriter{w})
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }

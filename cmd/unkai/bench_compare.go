@@ -27,20 +27,18 @@ func newBenchCompareCommand() *cobra.Command {
 	var f compareFlags
 	c := &cobra.Command{
 		Use:   "compare",
-		Short: "Measure Unkai and memcached in turn under the same load",
-		Long: `Measure Unkai and memcached in turn under the same load, and print ratios of
-throughput, latency and the server's CPU time for each operation.
+		Short: "Compare Unkai with memcached under the same load",
+		Long: `Run the same load against Unkai and memcached in turn, and print the ratios of
+throughput, latency and server CPU time per operation.
 
-It starts every server anew for each measurement, on free ports of the loopback
-interface and with a directory of its own that is removed afterwards. Absolute
-figures change with the machine and its neighbours; the ratio of two servers
-measured in the same minute changes less. The engine disk makes every write
-durable before its reply; memcached keeps nothing.
+Each measurement starts a new server on free loopback ports, in a temporary
+directory. Ratios vary less between machines than absolute figures do. The disk
+engine fsyncs every write before it replies; memcached persists nothing.
 
 Scenarios: unpipelined (64 connections, 10 % sets), pipelined (the same with 16
-requests in a write), sets (256 connections, 100 % sets).
+pipelined requests) and sets (256 connections, 100 % sets).
 
-A missed target does not change the exit status; an error of a server does.`,
+A server error makes the exit code 1. A missed target does not.`,
 		Example: `  unkai bench compare
   unkai bench compare --scenario unpipelined --engine disk --rounds 9
   unkai bench compare --quick --json
@@ -74,14 +72,14 @@ A missed target does not change the exit status; an error of a server does.`,
 	}
 	flags := c.Flags()
 	flags.StringSliceVar(&f.scenarios, "scenario", nil, "unpipelined, pipelined or sets; all if not given")
-	flags.StringSliceVar(&f.engines, "engine", []string{"memory", "disk"}, "engines of Unkai")
-	flags.IntVar(&f.rounds, "rounds", 5, "how often everything is measured")
-	flags.DurationVar(&f.duration, "duration", 4*time.Second, "of each measurement")
-	flags.StringVar(&f.unkai, "unkai", "", "`PATH` of the Unkai to measure; this one if not given")
-	flags.StringVar(&f.data, "data", "", "`DIR` in which the servers keep their data; the system's for temporary files if not given")
+	flags.StringSliceVar(&f.engines, "engine", []string{"memory", "disk"}, "Unkai storage engines to measure")
+	flags.IntVar(&f.rounds, "rounds", 5, "number of times to repeat each measurement")
+	flags.DurationVar(&f.duration, "duration", 4*time.Second, "duration of each measurement")
+	flags.StringVar(&f.unkai, "unkai", "", "`PATH` of the unkai binary to measure; defaults to this one")
+	flags.StringVar(&f.data, "data", "", "`DIR` for the servers' data; defaults to the system's temporary directory")
 	flags.StringVar(&f.profile, "profile", "", "`DIR` for a CPU profile of each run of Unkai")
-	flags.BoolVar(&f.tls, "tls", false, "clients talk by TLS, to memcached too")
-	flags.BoolVar(&f.quick, "quick", false, "one round of a second each: shows that it works, not how fast it is")
+	flags.BoolVar(&f.tls, "tls", false, "connect to both servers with TLS")
+	flags.BoolVar(&f.quick, "quick", false, "run one round of one second each, as a smoke test")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as JSON")
 	c.MarkFlagsMutuallyExclusive("quick", "rounds")
 	c.MarkFlagsMutuallyExclusive("quick", "duration")

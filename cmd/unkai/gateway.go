@@ -13,27 +13,30 @@ import (
 	"unkai/internal/proxy"
 )
 
+const httpHostsHelp = "further host names to accept in HTTP requests on a\nloopback address, such as a local proxy's upstream"
+
 func (o *outside) gatewayCommand() *cobra.Command {
 	cfg := proxy.DefaultConfig()
 	logs := defaultLogging
 	maxValue := size(cfg.MaxValue)
 	cmd := &cobra.Command{
 		Use:   "gateway",
-		Short: "Run a gateway: the cluster at localhost",
-		Long: `Run a gateway, on each host with applications: they talk to it as to a
-memcached on localhost, and it goes to the right node of the cluster. Nodes that
-die, stop, join and leave are its business. It holds no data, is no member, and
-listens as soon as it has found the cluster.
+		Short: "Run a local proxy that routes clients to the cluster",
+		Long: `Run a gateway on each application host. Applications connect to it as to a
+memcached on localhost, and it routes each request to the right node. It follows
+nodes as they fail, join and leave. A gateway stores no data and is not a
+cluster member. It accepts clients once it has found the cluster.
 
-Every flag can also be an environment variable or a line of the file that
---config names, as with unkai serve.`,
-		Example: `  # any nodes of the cluster will do; it finds the others
+Every flag can also be set by an environment variable or in the --config file,
+as with unkai serve.`,
+		Example: `  # list any nodes; the gateway discovers the rest
   unkai gateway --join 10.0.0.1:11011,10.0.0.2:11011
 
-  # at a Unix socket, with keys of its own
-  unkai gateway --join 10.0.0.1:11011 --listen /run/unkai.sock --prefix shop:
+  # on a Unix socket that the group can use, with a key prefix
+  unkai gateway --join 10.0.0.1:11011 --prefix shop: \
+    --listen /run/unkai-gateway/unkai.sock --socket-mode 0660
 
-  # for nodes with a --peer-key: gateways have a key that opens nothing else
+  # if the nodes use --peer-key, derive a gateway key from it
   unkai gateway key --peer-key peer.key > gateway.key
   unkai gateway --join 10.0.0.1:11011 --key gateway.key`,
 		Args: cobra.NoArgs,
@@ -41,18 +44,20 @@ Every flag can also be an environment variable or a line of the file that
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML file to read settings from")
-	f.StringSliceVar(&cfg.Join, "join", nil, "nodes of the cluster, by their --peer addresses: one\nthat answers is enough")
-	f.StringVar(&cfg.Key, "key", "", "file with the key of gateways; see unkai gateway key")
+	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node\nis enough")
+	f.StringVar(&cfg.Key, "key", "", "file with the gateway key; see unkai gateway key")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix\nsocket")
-	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for health, metrics, status, and keys over HTTP;\n\"off\" for none")
+	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as\n0660; by default the umask decides")
+	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys);\n\"off\" disables it")
+	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	serveTLS(cmd, &cfg.TLS, certs.Clients, certs.HTTP)
-	f.StringVar(&cfg.Prefix, "prefix", "", "put before each key, unseen by clients")
-	f.Var(&maxValue, "max-value", "longest value; nodes have a limit, too")
-	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "client connections at once")
-	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that say nothing for so\nlong; 0: never")
-	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "longest time until an operation gets an answer")
-	offer(cmd, &logs.level, "log-level", "least important lines of the log", "debug", "info", "warn", "error")
-	offer(cmd, &logs.format, "log-format", "auto is text on a terminal, else JSON", "auto", "text", "json")
+	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
+	f.Var(&maxValue, "max-value", "maximum value size; the nodes have their own limit")
+	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
+	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this\nlong; 0 disables")
+	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time for one operation")
+	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal, else JSON", "auto", "text", "json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		from, err := settle(f, o.env)
 		if err != nil {
@@ -92,9 +97,10 @@ func (o *outside) gatewayKeyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "key",
 		Short: "Print the key that gateways need",
-		Long: `Print the key that gateways need where nodes have a --peer-key. It is made of
-that, which cannot be found from it, and lets a gateway run operations and
-nothing else: the key between nodes need not be on the hosts of applications.`,
+		Long: `Print the key that gateways need when the nodes use --peer-key. The gateway key
+is derived from the peer key and does not reveal it. It lets a gateway run
+client operations but not join as a node, so application hosts never need the
+peer key.`,
 		Example: `  unkai gateway key --peer-key peer.key > gateway.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -102,11 +108,11 @@ nothing else: the key between nodes need not be on the hosts of applications.`,
 				return usageError{err}
 			}
 			if from == "" {
-				return usageError{errors.New("peer-key: name the file that the nodes have")}
+				return usageError{errors.New("peer-key: the file with the nodes' peer key is required")}
 			}
 			secret, err := os.ReadFile(from)
 			if err != nil {
-				return fmt.Errorf("read the key between nodes: %w", err)
+				return fmt.Errorf("read the peer key: %w", err)
 			}
 			key, err := peer.Credential(secret)
 			if err != nil {

@@ -25,17 +25,17 @@ func (o *outside) keysCommand() *cobra.Command {
 	count := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "keys [PREFIX]",
-		Short: "List the keys that begin with a prefix, or count them",
-		Long: `List all keys that begin with a prefix, each once, in no order that means anything: one a
-line, quoted where a terminal could not show it. With --json each line is an object, with
-the key exactly as it is, the size of its value, its flags, its ETag, and in how many
-seconds it expires.
+		Short: "List or count keys by prefix",
+		Long: `List the keys that start with a prefix, one per line, in no particular order.
+Keys with unprintable characters are quoted. With --json, each line is an object
+with the exact key, the value's size, flags, ETag and remaining TTL in seconds.
 
-Keys may be written meanwhile: what was there before and stays is listed, and nothing that
-was deleted before. Clients hardly notice; in return a large cluster takes some minutes.
+Clients can keep writing during a listing. Every key that exists throughout is
+listed once, and keys deleted earlier are not listed. The listing has little
+effect on client latency, but takes several minutes in a large cluster.
 
---count does not read them all: it says how many there are, and by how much that may be
-wrong, 19 times in 20.`,
+--count estimates the number of keys from a sample, with a margin of error at
+95 % confidence.`,
 		Example: "  unkai keys cart:\n  unkai keys cart: --count\n  unkai keys --json > keys.jsonl",
 		Args:    cobra.MaximumNArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -49,14 +49,14 @@ wrong, 19 times in 20.`,
 		}
 		return o.listKeys(ctx, address, query, "", asJSON)
 	})
-	cmd.Flags().BoolVar(&count, "count", false, "say only about how many there are")
+	cmd.Flags().BoolVar(&count, "count", false, "print an estimate of the number of keys instead")
 	return cmd
 }
 
 // hintPrefix is for those who write cart:* as in Redis. Keys may have a star, so it is not refused.
 func (o *outside) hintPrefix(prefix string) {
 	if strings.HasSuffix(prefix, "*") {
-		o.hint("a prefix is no pattern: %s stands only for keys that have that star", printable(prefix))
+		o.hint("a prefix is not a pattern: %s matches only keys that contain the *", printable(prefix))
 	}
 }
 
@@ -137,7 +137,7 @@ func (o *outside) printKeys(p *api.Keys, asJSON bool) error {
 		}
 		line, err := json.Marshal(k)
 		if err != nil {
-			return fmt.Errorf("write the answer: %w", err)
+			return fmt.Errorf("encode a key as JSON: %w", err)
 		}
 		b.Write(append(line, '\n'))
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/term"
 
 	"unkai"
+	"unkai/internal/api"
 )
 
 // logging is how a command writes its log.
@@ -33,7 +34,18 @@ func (l logging) open(w io.Writer, terminal bool) (*slog.Logger, error) {
 	if l.forPeople(terminal) {
 		return slog.New(slog.NewTextHandler(w, o)), nil
 	}
-	return slog.New(slog.NewJSONHandler(w, o)), nil
+	return slog.New(slog.NewJSONHandler(escapingWriter{w}, o)), nil
+}
+
+// escapingWriter escapes the control characters that slog's JSON handler leaves raw. Each
+// write must be a whole number of characters.
+type escapingWriter struct{ io.Writer }
+
+func (w escapingWriter) Write(b []byte) (int, error) {
+	if _, err := io.WriteString(w.Writer, api.EscapeControls(string(b))); err != nil {
+		return 0, err
+	}
+	return len(b), nil
 }
 
 // spell writes 1.5s in JSON too, which would be 1500000000, and ids and addresses as

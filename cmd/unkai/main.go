@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
@@ -142,7 +143,7 @@ func (o *outside) run(args []string) int {
 		if o.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // whose last line goes to a log
 			line = fold(line, "  ")
 		}
-		o.complain("%s\n", line)
+		o.complain("%s\n", api.EscapeControls(line))
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // of clients; who asks for administration is told more
 		o.complain("No server is listening at that address. Start a node with 'unkai serve'.\n")
@@ -174,7 +175,7 @@ func (o *outside) run(args []string) int {
 
 // hint says that something may not be meant as it is taken.
 func (o *outside) hint(format string, args ...any) {
-	o.complain("%s\n", fold("note: "+fmt.Sprintf(format, args...), "  "))
+	o.complain("%s\n", fold("note: "+api.EscapeControls(fmt.Sprintf(format, args...)), "  "))
 }
 
 // complain tells the person at the other end. When that fails, nobody is left

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"strings"
+
+	"unkai/internal/api"
 )
 
 // redraw replaces the lines of a terminal that it has written last; one that is empty
@@ -17,5 +19,5 @@ func (o *outside) redraw(lines ...string) {
 		up = fmt.Sprintf("\x1b[%dA", o.drawn-1)
 	}
 	o.drawn = len(lines)
-	o.complain("%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, strings.Join(lines, "\n"))
+	o.complain("%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
 }

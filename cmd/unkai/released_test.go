@@ -194,7 +194,7 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 		Snapshot: func() admin.Snapshot {
 			return admin.Snapshot{Survival: &api.Survival{}, Links: []api.Link{{}}, Repair: admin.Repair{Waits: []api.Waits{{}}}}
 		},
-		Listen: l.Addr().String(), Log: slog.New(slog.DiscardHandler),
+		Log: slog.New(slog.DiscardHandler),
 	})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()

@@ -58,6 +58,7 @@ func (o *outside) serveCommand() *cobra.Command {
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
+	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
 	f.StringVar(&cfg.PeerKey, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")

@@ -3,10 +3,13 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
 )
 
 // version is the only definition of the release number. Packages read it from the binary.
@@ -76,9 +79,9 @@ func (o *outside) versionCommand() *cobra.Command {
 	return cmd
 }
 
-// print writes the answer of a command.
+// print writes the output of a command, text or JSON, with control characters escaped.
 func (o *outside) print(format string, args ...any) error {
-	if _, err := fmt.Fprintf(o.out, format, args...); err != nil {
+	if _, err := io.WriteString(o.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {
 		return fmt.Errorf("write the answer: %w", err)
 	}
 	return nil

@@ -27,7 +27,7 @@ func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Rig
 	case !s.cfg.Guard.Ready():
 		return &refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State}
 	}
-	return &refusal{api.CodePermissionDenied, "you may not " + needs.String()}
+	return &refusal{api.CodePermissionDenied, "permission denied: you may not " + needs.String()}
 }
 
 // grant is what whoever asks may do; nil: everything. They say who they are by Basic or Bearer
@@ -51,7 +51,7 @@ func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *
 		return nil, unauthorized(w, "the user was removed: log in again")
 	}
 	if who.Stranger() {
-		return nil, unauthorized(w, "say who you are, by a name and a password")
+		return nil, unauthorized(w, "authentication required: send a username and password")
 	}
 	return grant, nil
 }

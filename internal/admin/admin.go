@@ -1,6 +1,5 @@
-// Package admin is the side door: health, metrics, status, jobs and profiles
-// over HTTP, and keys. It gives the counters of the rooms their public names, and passes
-// on what an operator wants.
+// Package admin is the HTTP server of nodes and gateways. It serves health checks, metrics,
+// status, profiles, cluster operations and keys.
 package admin
 
 import (
@@ -13,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -60,9 +60,10 @@ type Config struct {
 	Guard *auth.Guard
 	// OpenPeerPort: the node accepts other nodes and gateways without authentication.
 	OpenPeerPort bool
-	// Listen is the address as it was given, by whose name it may be asked.
-	Listen string
-	Log    *slog.Logger
+	// Hosts are the names, with or without a port, that requests on a loopback address may use
+	// in addition to the names of this machine.
+	Hosts []string
+	Log   *slog.Logger
 }
 
 // Server answers HTTP requests.
@@ -76,7 +77,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg}
 	s.http = http.Server{
-		Handler:           s.expected(s.keys(s.routes())),
+		Handler:           s.checkHost(s.keys(s.routes())),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		IdleTimeout:       idleTimeout,
@@ -111,28 +112,28 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 const index = `unkai
 
-/healthz       200 while the process lives
-/readyz        200 while the node serves, else 503 and why
-/v1/status     what the node says of itself, JSON
-/metrics       the same in figures, for Prometheus
-/debug/pprof/  profiles of the process
+/healthz       200 while the process runs
+/readyz        200 while the node serves clients, else 503 with the reason
+/v1/status     status of this process, JSON
+/metrics       Prometheus metrics
+/debug/pprof/  Go profiles
 `
 
 const clusterIndex = `
-/v1/nodes      what it knows of all nodes, JSON
-/v1/locate     which replicas hold ?key=…, JSON
-/v1/explain    what each of them holds of ?key=…, JSON
-/v1/hot        which keys are asked for most, JSON
-/v1/history    the last hour of all nodes: operations, failures, latencies, JSON
-/v1/slow       the last operations that were slow or failed, JSON; POST says from when they are
-/v1/jobs       the job that runs and the last ones, JSON; POST begins one
-/v1/plan       POST: what a job would do, JSON
-/v1/job        POST: pause, resume, cancel or throttle the job that runs
-/v1/repair     how far the last repair is, or ?id=…, JSON; POST begins one
-/v1/upgrade    which releases the nodes run, JSON; POST finishes an upgrade
-/v1/namespaces which keys have an R and W of their own, JSON; POST sets or removes one
-/v1/indexes    by which fields keys can be found, JSON; POST adds or removes one
-/v1/users      who may do what, JSON; POST adds, changes or removes one
+/v1/nodes      all nodes and their state, JSON
+/v1/locate     the replicas of ?key=…, JSON
+/v1/explain    each replica's version of ?key=…, JSON
+/v1/hot        the most requested keys, JSON
+/v1/history    operations, failures and latencies of the last hour, JSON
+/v1/slow       recent slow and failed operations, JSON; POST sets the threshold
+/v1/jobs       the running job and recent jobs, JSON; POST starts one
+/v1/plan       POST: preview a job (dry run), JSON
+/v1/job        POST: pause, resume, cancel or throttle the running job
+/v1/repair     progress of the last repair, or of ?id=…, JSON; POST starts one
+/v1/upgrade    the release of each node, JSON; POST finishes an upgrade
+/v1/namespaces key prefixes with their own R and W, JSON; POST sets or removes one
+/v1/indexes    secondary indexes, JSON; POST adds or removes one
+/v1/users      users and their permissions, JSON; POST adds, changes or removes one
 `
 
 func (s *Server) routes() http.Handler {
@@ -146,7 +147,7 @@ func (s *Server) routes() http.Handler {
 			// A recorder in a test has no deadline, a connection has.
 			err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
 			if err != nil && !errors.Is(err, http.ErrNotSupported) {
-				s.cfg.Log.Warn("an HTTP answer has no deadline", "err", err)
+				s.cfg.Log.Warn("failed to set the deadline of an HTTP response", "err", err)
 			}
 			w.Header().Set("Cache-Control", "no-store")
 			w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -215,7 +216,7 @@ func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	case now.State != "" || now.Refuses != "":
 		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.State, now.Refuses)})
 	case now.Store.Full:
-		s.text(w, http.StatusOK, "ready; the store is full: reads and deletes work, growth is refused\n")
+		s.text(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
 	case now.problem() != "":
 		s.text(w, http.StatusOK, "ready; "+now.problem()+"\n")
 	default:
@@ -227,22 +228,29 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	now := s.cfg.Snapshot()
 	b, err := json.MarshalIndent(now.status(), "", "  ")
 	if err != nil {
-		s.cfg.Log.Error("the status cannot be written as JSON", "err", err)
-		s.fail(w, refusal{api.CodeInternal, "the status cannot be written as JSON"})
+		s.cfg.Log.Error("failed to encode the status as JSON", "err", err)
+		s.fail(w, refusal{api.CodeInternal, "failed to encode the status as JSON"})
 		return
 	}
+	s.writeJSON(w, b)
+}
+
+// writeJSON sends encoded JSON. It escapes the control characters that encoding/json leaves raw.
+func (s *Server) writeJSON(w http.ResponseWriter, encoded []byte) {
 	w.Header().Set("Content-Type", "application/json")
-	s.write(w, append(b, '\n'))
+	s.write(w, []byte(api.EscapeControls(string(encoded))+"\n"))
 }
 
 func (s *Server) text(w http.ResponseWriter, code int, text string) {
+	text = api.EscapeControls(text)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(code)
 	s.write(w, []byte(text))
 }
 
 func (s *Server) write(w http.ResponseWriter, b []byte) {
 	if _, err := w.Write(b); err != nil {
-		s.cfg.Log.Debug("an HTTP client went away", "err", err)
+		s.cfg.Log.Debug("failed to write an HTTP response", "err", err)
 	}
 }

@@ -88,7 +88,7 @@ func TestHealth(t *testing.T) {
 		{"serving", serving(), "/readyz", 200, "ready\n"},
 		{"starting", Snapshot{State: "starting"}, "/healthz", 200, "ok"},
 		{"starting", Snapshot{State: "starting"}, "/readyz", 503, "not ready: starting"},
-		{"full", full, "/readyz", 200, "growth is refused"},
+		{"full", full, "/readyz", 200, "more space are rejected"},
 	} {
 		w := ask(newServer(always(test.snapshot)), "GET", test.path)
 		if w.Code != test.code || !strings.Contains(w.Body.String(), test.says) {
@@ -363,7 +363,7 @@ func TestClusterPages(t *testing.T) {
 	}{
 		"/v1/nodes":               {200, `"id": "n1"`},
 		"/v1/locate?key=cart%207": {200, `"key": "cart 7"`},
-		"/v1/locate":              {400, "name a key"},
+		"/v1/locate":              {400, "is required"},
 		"/v1/locate?key=" + strings.Repeat("k", 251): {400, "too long"},
 		"/v1/explain?key=x":                          {200, `"exists": true`},
 		"/v1/explain?key=k":                          {503, "not a member yet"},

@@ -18,7 +18,7 @@ type Backup interface {
 
 const (
 	backupIndex = `
-/v1/backup     POST: a part of all keys, as unkai backup keeps them
+/v1/backup     POST: one part of a backup, in the format of unkai backup
 `
 	// maxSums is how long the sums of an earlier backup may be.
 	maxSums = 64 << 20

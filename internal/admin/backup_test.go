@@ -24,7 +24,7 @@ func TestNoBrowserCopiesKeys(t *testing.T) {
 		r := httptest.NewRequest("POST", "/v1/backup?part=0", nil)
 		r.Header.Set(header, value)
 		s.http.Handler.ServeHTTP(w, r)
-		if w.Code != 403 || !strings.Contains(w.Body.String(), "not for pages") {
+		if w.Code != 403 || !strings.Contains(w.Body.String(), "web pages") {
 			t.Errorf("with %s: %d %s", header, w.Code, w.Body)
 		}
 	}

@@ -90,14 +90,14 @@ func TestPageInABrowser(t *testing.T) {
 		job          *api.Job
 		says         []string
 	}{
-		{3, 0, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75}, []string{"About 1m15s in all", "1 of 3 nodes is dead: 10.0.0.2:11011", "No other node", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ 10.0.0.3:11011", "12 buckets: 2 of 3", "&lt;b&gt;c"}},
-		{256, 256, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75, Left: 62}, []string{">1m2s<", "1 of 256 nodes is dead: 10.0.0.2:11011", "Any 1 of 253 nodes", "may fail or restart: 253", "10.0.0.256:11011: serves", "&lt;b&gt;c"}},
+		{3, 0, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ 10.0.0.3:11011", "12 buckets: 2 of 3", "&lt;b&gt;c"}},
+		{256, 256, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75, Left: 62}, []string{">1m2s<", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "10.0.0.256:11011: up", "&lt;b&gt;c"}},
 	} {
 		s := New(Config{Snapshot: always(serving()), Cluster: crowd{nodes: c.nodes, job: c.job}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
 		web := httptest.NewServer(s.http.Handler)
 		page := inBrowser(t, web.URL)
 		web.Close()
-		for _, text := range append(c.says, "Operations/s:", "cart:7", "seen by ") {
+		for _, text := range append(c.says, "Operations/s:", "cart:7", "reported by ") {
 			if !strings.Contains(page, text) {
 				t.Errorf("of %d nodes it does not say %q", c.nodes, text)
 			}

@@ -38,7 +38,7 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 func keyOf(r *http.Request) ([]byte, error) {
 	key := r.URL.Query().Get("key")
 	if key == "" {
-		return nil, fmt.Errorf("%w: name a key: ?key=…", api.ErrBadRequest)
+		return nil, fmt.Errorf("%w: the parameter ?key=… is required", api.ErrBadRequest)
 	}
 	return []byte(key), nil
 }
@@ -56,10 +56,9 @@ func (s *Server) answerAs(w http.ResponseWriter, encode func(any) ([]byte, error
 	}
 	b, err := encode(v)
 	if err != nil {
-		s.cfg.Log.Error("an answer cannot be written as JSON", "err", err)
-		s.fail(w, refusal{api.CodeInternal, "the answer cannot be written as JSON"})
+		s.cfg.Log.Error("failed to encode an HTTP response as JSON", "err", err)
+		s.fail(w, refusal{api.CodeInternal, "failed to encode the response as JSON"})
 		return
 	}
-	w.Header().Set("Content-Type", "application/json")
-	s.write(w, append(b, '\n'))
+	s.writeJSON(w, b)
 }

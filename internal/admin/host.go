@@ -6,33 +6,48 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"unkai/internal/api"
 )
 
-// expected lets a request through, unless it has come over this machine's own loopback and
-// by a name that is not known to lead there. Then it may be a page in somebody's browser
-// here, whose name was made to point to this machine so that it may read what a node tells;
-// what changes something is not taken from browsers at all (told). Over another address a
-// node may have any name.
-func (s *Server) expected(next http.Handler) http.Handler {
-	own, _, err := net.SplitHostPort(s.cfg.Listen)
-	if err != nil {
-		own = ""
-	}
-	machine, err := os.Hostname()
-	if err != nil {
-		machine = "" // it is reached by address
+// checkHost defends against DNS rebinding, in which a web page points its own name at 127.0.0.1
+// to read from a local server. It rejects a request that arrives on a loopback address with an
+// unknown Host. Health checks are exempt because they reveal no data, and TLS is exempt because
+// the browser has checked the name against the certificate.
+func (s *Server) checkHost(next http.Handler) http.Handler {
+	machine, _ := os.Hostname()           // without it, clients use an address or a configured name
+	hosts, _ := os.ReadFile("/etc/hosts") // likewise
+	names := localNames(machine, string(hosts))
+	for _, name := range s.cfg.Hosts {
+		names = append(names, hostName(name))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		at, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-		if ok && loopback(at) && !known(r.Host, "localhost", own, machine) {
-			s.fail(w, refusal{api.CodeUnknownHost, fmt.Sprintf("%q is no name of this node: ask by its address, or by localhost", r.Host)})
+		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
+		if ok && loopback(at) && !exempt && !isKnownHost(hostName(r.Host), names) {
+			s.fail(w, refusal{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// localNames returns the names of this machine: its host name, with and without the domain, and
+// the aliases that a hosts file lists for it or for localhost.
+func localNames(machine, hostsFile string) []string {
+	machine = hostName(machine)
+	short, _, _ := strings.Cut(machine, ".")
+	own := []string{"localhost", machine, short}
+	names := slices.Clone(own)
+	for line := range strings.Lines(strings.ToLower(hostsFile)) {
+		line, _, _ = strings.Cut(line, "#")
+		if fields := strings.Fields(line); slices.ContainsFunc(fields, func(f string) bool { return slices.Contains(own, f) }) {
+			names = append(names, fields[1:]...)
+		}
+	}
+	return names
 }
 
 func loopback(a net.Addr) bool {
@@ -40,21 +55,26 @@ func loopback(a net.Addr) bool {
 	return err == nil && at.Addr().Unmap().IsLoopback()
 }
 
-// known reports whether a Host header has one of these names, an address, or nothing.
-func known(header string, names ...string) bool {
-	host := header
-	if h, _, err := net.SplitHostPort(header); err == nil {
-		host = h
+// hostName returns the host of HOST or HOST:PORT in canonical form.
+func hostName(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		address = host
 	}
-	host = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
-	if _, err := netip.ParseAddr(host); err == nil || host == "" {
-		return true
-	}
-	host = strings.TrimSuffix(host, ".")
+	return strings.ToLower(strings.TrimSuffix(strings.Trim(address, "[]"), "."))
+}
+
+// isKnownHost reports whether host cannot belong to a stranger's web page.
+func isKnownHost(host string, names []string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil || host == "" || strings.HasSuffix(host, ".localhost") || slices.Contains(names, host)
+}
+
+// CheckHosts validates the setting http-hosts.
+func CheckHosts(names []string) error {
 	for _, name := range names {
-		if name != "" && strings.EqualFold(host, name) {
-			return true
+		if hostName(name) == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == '*' }) {
+			return fmt.Errorf("http-hosts: invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)
 		}
 	}
-	return false
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -18,7 +19,7 @@ func TestNamesThatLeadHere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(Config{Snapshot: always(serving()), Cluster: lonely{}, Operator: lonely{}, Listen: "Node1.Example:11080", Log: slog.New(slog.DiscardHandler)})
+	s := New(Config{Snapshot: always(serving()), Cluster: lonely{}, Operator: lonely{}, Hosts: []string{"Node1.Example:11080", "store"}, Log: slog.New(slog.DiscardHandler)})
 	at := func(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 11080} }
 	for _, test := range []struct {
 		host string
@@ -34,6 +35,9 @@ func TestNamesThatLeadHere(t *testing.T) {
 		{"127.0.0.1:11080", at("127.0.0.1"), 200},
 		{"[::1]:11080", at("::1"), 200},
 		{"[::1]", at("::1"), 200},
+		{"store", at("127.0.0.1"), 200},
+		{"app.localhost", at("127.0.0.1"), 200},
+		{"store.pages.example", at("127.0.0.1"), 421},
 		{"192.0.2.7", at("127.0.0.1"), 200},
 		{"localhost:4000", at("127.0.0.1"), 200}, // by a tunnel
 		{"LOCALHOST.", at("127.0.0.1"), 200},
@@ -42,12 +46,12 @@ func TestNamesThatLeadHere(t *testing.T) {
 		{"", at("127.0.0.1"), 200}, // HTTP/1.0
 		{"node7.example:11080", at("192.0.2.7"), 200},
 	} {
-		for _, path := range []string{"/metrics", "/v1/status", "/healthz"} {
+		for _, path := range []string{"/metrics", "/v1/status"} {
 			r := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, test.at), "GET", path, nil)
 			r.Host = test.host
 			w := httptest.NewRecorder()
 			s.http.Handler.ServeHTTP(w, r)
-			if w.Code != test.code || test.code == 421 && !strings.Contains(w.Body.String(), "no name of this node") {
+			if w.Code != test.code || test.code == 421 && !strings.Contains(w.Body.String(), "--http-hosts") {
 				t.Errorf("%s of %q at %v: %d %.80s", path, test.host, test.at, w.Code, w.Body)
 			}
 		}
@@ -78,5 +82,26 @@ func TestNamesOverConnections(t *testing.T) {
 	}
 	if err := <-served; err != nil {
 		t.Error(err)
+	}
+}
+
+func TestHealthChecksAndTLSAcceptAnyHost(t *testing.T) {
+	s := newServer(always(serving()))
+	ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv6loopback})
+	for _, url := range []string{"http://store/healthz", "http://store/readyz", "https://store/v1/status"} {
+		w := httptest.NewRecorder()
+		s.http.Handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", url, nil))
+		if w.Code != http.StatusOK {
+			t.Errorf("%s: %d %s", url, w.Code, w.Body)
+		}
+	}
+}
+
+func TestLocalNamesIncludeAliases(t *testing.T) {
+	names := localNames("DB1.internal", "127.0.0.1 localhost lo # other\n127.0.1.1\tdb1.example.com db1\n10.0.0.2 db2\n\n")
+	for name, want := range map[string]bool{"db1": true, "db1.internal": true, "db1.example.com": true, "lo": true, "other": false, "db2": false} {
+		if slices.Contains(names, name) != want {
+			t.Errorf("%s in %q: want %v", name, names, want)
+		}
 	}
 }

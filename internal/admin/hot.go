@@ -63,7 +63,7 @@ func (s *Server) setSlow(w http.ResponseWriter, r *http.Request) {
 	var wish api.SlowWish
 	s.told(w, r, &wish, func() (any, error) {
 		if !(wish.Above > 0 && wish.Above < 1e6) {
-			return nil, fmt.Errorf("%w: say above how many seconds operations are slow", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds", api.ErrBadRequest)
 		}
 		all, err := s.cfg.Cluster.Slow(r.Context(), time.Duration(wish.Above*float64(time.Second)))
 		all.Operations = []api.SlowOperation{} // who may operate may not read all keys

@@ -35,9 +35,9 @@ func (s *Server) steer(w http.ResponseWriter, r *http.Request) {
 	s.told(w, r, &o, func() (any, error) {
 		switch {
 		case o.Do == "throttle" && o.Throttle == nil:
-			return nil, fmt.Errorf("%w: say how many bytes a second, or 0 for no throttle", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: a throttle in bytes per second is required; 0 removes the limit", api.ErrBadRequest)
 		case o.Do == "auto-replace" && o.AutoReplace == nil:
-			return nil, fmt.Errorf("%w: say after how many seconds, or 0 for never", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: a delay in seconds is required; 0 disables automatic replacement", api.ErrBadRequest)
 		}
 		if o.Throttle != nil {
 			o.Order.Throttle = *o.Throttle
@@ -53,7 +53,7 @@ func (s *Server) steer(w http.ResponseWriter, r *http.Request) {
 func (s *Server) told(w http.ResponseWriter, r *http.Request, v any, f func() (any, error)) {
 	s.answer(w, func() (any, error) {
 		if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
-			return nil, fmt.Errorf("%w: this is not for browsers", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: requests from browsers are not allowed on this route", api.ErrBadRequest)
 		}
 		if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 			return nil, fmt.Errorf("%w: send JSON, with Content-Type: application/json", api.ErrBadRequest)
@@ -64,7 +64,7 @@ func (s *Server) told(w http.ResponseWriter, r *http.Request, v any, f func() (a
 			return nil, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
 		}
 		if _, err := d.Token(); !errors.Is(err, io.EOF) {
-			return nil, fmt.Errorf("%w: there is something after the JSON", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: unexpected data after the JSON value", api.ErrBadRequest)
 		}
 		return f()
 	})

@@ -110,7 +110,7 @@ func TestJobPages(t *testing.T) {
 		{"/v1/jobs", "application/json", `{"kind":"detach","epoch":6}`, 409, "has changed"},
 		{"/v1/job", "application/json", `{"do":"throttle","throttle":5}`, 200, `"throttle": 5`},
 		{"/v1/job", "application/json", `{"do":"throttle","throttle":0}`, 200, `"throttle": 0`},
-		{"/v1/job", "application/json", `{"do":"throttle"}`, 400, "say how many"},
+		{"/v1/job", "application/json", `{"do":"throttle"}`, 400, "is required"},
 		{"/v1/repair", "application/json", `{"bucket":3}`, 200, `"id": "a1"`},
 		{"/v1/repair", "application/json", `{}`, 409, "under way already"},
 		{"/v1/repair", "text/plain", `{}`, 400, "Content-Type"},
@@ -139,7 +139,7 @@ func TestNoBrowserBeginsAJob(t *testing.T) {
 			r.Header.Set("Content-Type", "application/json")
 			r.Header.Set(header, value)
 			s.http.Handler.ServeHTTP(w, r)
-			if w.Code != 400 || !strings.Contains(w.Body.String(), "not for browsers") {
+			if w.Code != 400 || !strings.Contains(w.Body.String(), "from browsers") {
 				t.Errorf("%s with %s: %d %s", path, header, w.Code, w.Body)
 			}
 		}

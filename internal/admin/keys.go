@@ -25,7 +25,7 @@ const (
 var keyMethods = []string{http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete}
 
 const keysIndex = `
-/v1/keys       keys that begin with ?prefix=…, and whose values have &FIELD=…, JSON
+/v1/keys       list keys by ?prefix=… and by indexed &FIELD=…, JSON
 /v1/keys/KEY   GET, PUT or DELETE a value
 `
 
@@ -42,7 +42,7 @@ func (s *Server) keys(next http.Handler) http.Handler {
 			return
 		}
 		s.deadlines(w, readTimeout, pageTimeout)
-		w.Header().Set("Cache-Control", "private, no-cache")
+		w.Header().Set("Cache-Control", "private, no-cache, no-transform")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 		if err := s.key(w, r, key); err != nil {
@@ -51,24 +51,44 @@ func (s *Server) keys(next http.Handler) http.Handler {
 	})
 }
 
+// maxQuietDrain is the longest body that is read before an error response. Then the connection
+// stays open.
+const maxQuietDrain = 64 << 10
+
+// refuse writes an error and drains the request body, because many clients read the response
+// only after they have sent everything.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, no refusal) {
 	if statusOf[no.code] == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 		if r.Method == http.MethodPut || r.Method == http.MethodDelete {
 			no.text = "not applied: " + no.text
 		}
-	} else if r.Header.Get("Expect") == "" {
-		// Many clients look for an answer only when all is sent.
-		_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
+		s.fail(w, no)
+		return
 	}
+	drain := func() {
+		if r.Header.Get("Expect") == "" {
+			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
+		}
+	}
+	if r.ContentLength <= maxQuietDrain && no.code != api.CodeValueTooLarge {
+		drain()
+		s.fail(w, no)
+		return
+	}
+	// With this header, net/http sends the response without waiting for the body.
+	w.Header().Set("Connection", "close")
 	s.fail(w, no)
+	if http.NewResponseController(w).Flush() == nil {
+		drain()
+	}
 }
 
 func (s *Server) deadlines(w http.ResponseWriter, read, write time.Duration) {
 	c, now := http.NewResponseController(w), time.Now()
 	err := errors.Join(c.SetReadDeadline(now.Add(read)), c.SetWriteDeadline(now.Add(write)))
 	if err != nil {
-		s.cfg.Log.Warn("an HTTP request has no deadline", "err", err)
+		s.cfg.Log.Warn("failed to set the deadline of an HTTP request", "err", err)
 	}
 }
 
@@ -77,11 +97,11 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	if !slices.Contains(keyMethods, r.Method) {
 		allow := strings.Join(keyMethods, ", ")
 		w.Header().Set("Allow", allow)
-		return refusal{api.CodeMethodNotAllowed, "a key has " + allow}
+		return refusal{api.CodeMethodNotAllowed, "method not allowed; use " + allow}
 	}
 	defer s.keyRequests.Add(-1)
 	if s.keyRequests.Add(1) > maxKeyRequests {
-		return refusal{api.CodeOverloaded, "too many requests at once"}
+		return refusal{api.CodeOverloaded, "too many concurrent requests"}
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
@@ -92,9 +112,14 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	if err != nil {
 		return err
 	}
+	c, err := parseConditions(r.Header)
+	if err != nil {
+		return err
+	}
+	applied := op.Kind == unkai.Get || c.apply(&op)
 	grant, no := s.grant(w, r)
 	if no == nil && grant != nil && !grant.Op(&op) {
-		no = &refusal{api.CodePermissionDenied, "you may not " + strings.Join(access.Needs(&op).Names(), " and ") + " this key"}
+		no = &refusal{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.Needs(&op).Names(), " and ") + " this key"}
 	}
 	if no != nil {
 		return *no
@@ -105,7 +130,7 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	defer x.End()
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.KeepsTerms() {
-			return refusal{api.CodeUpgradeRequired, "not applied: " + termsHeader + " is for when no node runs an earlier release any more: see unkai upgrade"}
+			return refusal{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
 		}
 		length := r.ContentLength
 		if length >= 0 {
@@ -118,12 +143,17 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 			op.Expiry += clients.Now() // from when the value is here
 		}
 	}
+	if !applied {
+		if err := c.evaluate(clients, &op); err != nil {
+			return err
+		}
+	}
 	res := x.Do(&op)
 	switch {
 	case res.Err != nil:
 		return failed(&op, &res)
 	case op.Kind == unkai.Get:
-		return s.found(w, r, &res, clients.Now())
+		return s.found(w, r, c, &res, clients.Now())
 	}
-	return changed(w, r, &op, &res)
+	return changed(w, &op, &res)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"slices"
 	"strconv"
 
 	"unkai"
@@ -17,27 +16,17 @@ import (
 )
 
 // found answers GET and HEAD.
-func (s *Server) found(w http.ResponseWriter, r *http.Request, res *unkai.Result, now int64) error {
-	match, ifMatch, err := entityTags(r.Header, "If-Match")
-	if err != nil {
-		return err
-	}
-	none, ifNone, err := entityTags(r.Header, "If-None-Match")
-	if err != nil {
-		return err
-	}
+func (s *Server) found(w http.ResponseWriter, r *http.Request, c conditions, res *unkai.Result, now int64) error {
 	it, h := &res.Item, w.Header()
 	given, value := terms.Cut(it.Value)
-	tag := entityTag(it.CAS)
-	has := func(tags []string, tag string) bool { return slices.Contains(tags, tag) || slices.Contains(tags, "*") }
 	switch {
-	case ifMatch && (!it.Exists() || !has(match, tag)):
-		return refusal{api.CodePreconditionFailed, "the key does not have that ETag"}
-	case !it.Exists():
-		return refusal{api.CodeKeyNotFound, "there is no such key"}
+	case !it.Exists(): // RFC 9110 ignores conditions when the response would be an error without them
+		return errNoKey
+	case c.match != nil && !matches(c.match, it):
+		return errIfMatch
 	}
-	h.Set("ETag", tag)
-	if ifNone && (has(none, tag) || has(none, "W/"+tag)) {
+	setVersion(h, it.CAS)
+	if matches(c.noneMatch, it) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
@@ -45,7 +34,7 @@ func (s *Server) found(w http.ResponseWriter, r *http.Request, res *unkai.Result
 		return s.choices(w, r, res, now)
 	}
 	if len(given) > 0 {
-		h.Set(termsHeader, string(given))
+		h.Set(termsHeader, terms.EscapeGiven(given, api.EscapeControls))
 	}
 	h.Set(flagsHeader, strconv.FormatUint(uint64(it.Flags), 10))
 	if it.Expiry != 0 {
@@ -86,7 +75,7 @@ func (s *Server) choices(w http.ResponseWriter, r *http.Request, res *unkai.Resu
 	}
 	body, err := json.Marshal(all)
 	if err != nil {
-		return fmt.Errorf("several values: %w", err)
+		return fmt.Errorf("encode siblings: %w", err)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
@@ -98,7 +87,7 @@ func (s *Server) choices(w http.ResponseWriter, r *http.Request, res *unkai.Resu
 }
 
 // changed answers PUT and DELETE.
-func changed(w http.ResponseWriter, r *http.Request, op *unkai.Op, res *unkai.Result) error {
+func changed(w http.ResponseWriter, op *unkai.Op, res *unkai.Result) error {
 	switch res.Status {
 	case unkai.OK:
 		code := http.StatusNoContent
@@ -106,23 +95,23 @@ func changed(w http.ResponseWriter, r *http.Request, op *unkai.Op, res *unkai.Re
 			code = http.StatusCreated
 		}
 		if op.Kind != unkai.Delete {
-			w.Header().Set("ETag", entityTag(res.Item.CAS))
+			setVersion(w.Header(), res.Item.CAS)
 		}
 		w.WriteHeader(code)
 		return nil
 	case unkai.TooLarge:
 		return refusal{api.CodeValueTooLarge, "the value is too large"}
 	case unkai.Miss:
-		if r.Header["If-Match"] == nil {
-			return refusal{api.CodeKeyNotFound, "there is no such key"}
+		if op.Kind == unkai.Delete {
+			return errNoKey
 		}
 	case unkai.Exists:
-		return refusal{api.CodePreconditionFailed, "the key has another ETag by now"}
+		return refusal{api.CodePreconditionFailed, "the key has another ETag now"}
 	}
 	if op.Kind == unkai.Add {
 		return refusal{api.CodePreconditionFailed, "the key exists"}
 	}
-	return refusal{api.CodePreconditionFailed, "there is no such key"}
+	return refusal{api.CodePreconditionFailed, "no such key"}
 }
 
 // failed is the answer to an operation that went wrong.
@@ -141,11 +130,11 @@ func failed(op *unkai.Op, res *unkai.Result) error {
 func notReceived(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, memcache.ErrTooLarge):
-		return refusal{api.CodeValueTooLarge, fmt.Sprintf("a value has %d bytes at most (--max-value)", maxValue)}
+		return refusal{api.CodeValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
 	case errors.Is(err, memcache.ErrNoRoom):
 		return refusal{api.CodeOverloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return refusal{api.CodeRequestTimeout, "the value did not come in time"}
+		return refusal{api.CodeRequestTimeout, "timed out reading the value"}
 	}
-	return bad("the value did not come as a whole: %v", err)
+	return bad("failed to read the value: %v", err)
 }

@@ -44,7 +44,7 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	var ok bool
 	if q.Prefixes, ok = grant.Readable(prefix); !ok {
-		return refusal{api.CodePermissionDenied, "you may not read these keys"}
+		return refusal{api.CodePermissionDenied, "permission denied: you may not read these keys"}
 	}
 	var answer any
 	if count {
@@ -62,10 +62,9 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	body, err := json.Marshal(answer)
 	if err != nil {
-		return fmt.Errorf("the list as JSON: %w", err)
+		return fmt.Errorf("encode the list of keys: %w", err)
 	}
-	w.Header().Set("Content-Type", "application/json")
-	s.write(w, append(body, '\n'))
+	s.writeJSON(w, body)
 	return nil
 }
 
@@ -78,22 +77,22 @@ func listOf(r *http.Request) (q unkai.List, count bool, err error) {
 		}
 		whole, err := url.QueryUnescape(part)
 		if err != nil {
-			return q, false, bad("the query cannot be read: %v", err)
+			return q, false, bad("invalid query string: %v", err)
 		}
 		name, text, _ := strings.Cut(whole, "=")
 		switch name {
 		case "prefix":
 			if len(text) > unkai.MaxKeyLen {
-				return q, false, bad("prefix: a key has %d bytes at most", unkai.MaxKeyLen)
+				return q, false, bad("prefix: must have at most %d bytes", unkai.MaxKeyLen)
 			}
 			q.Prefixes = [][]byte{[]byte(text)}
 		case "limit":
 			if q.Limit, err = strconv.Atoi(text); err != nil || q.Limit < 1 {
-				return q, false, bad("limit: %q is no number from 1 on", text)
+				return q, false, bad("limit: invalid value %q: must be a positive integer", text)
 			}
 		case "after":
 			if q.First, err = strconv.ParseUint(text, 16, 64); err != nil || len(text) != 16 {
-				return q, false, bad("after: %q is not what an earlier answer has there", text)
+				return q, false, bad("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
 			}
 		case "values", "count":
 			yes, err := strconv.ParseBool(text)
@@ -107,13 +106,13 @@ func listOf(r *http.Request) (q unkai.List, count bool, err error) {
 			}
 		default:
 			if !strings.ContainsAny(whole, "=<>") {
-				return q, false, bad("%q is not known here: there are prefix, limit, after, values and count, and conditions on fields, such as user=joe", name)
+				return q, false, bad("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
 			}
 			q.Where = append(q.Where, whole)
 		}
 	}
 	if count && len(q.Where) > 0 {
-		return q, false, bad("count goes without conditions on fields: list the keys, and count them")
+		return q, false, bad("count cannot be combined with field conditions; list the keys and count them")
 	}
 	return q, count, nil
 }

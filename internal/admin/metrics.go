@@ -34,87 +34,87 @@ func counted(name string) func(*Snapshot) int64 {
 
 // clientMetrics are the figures without labels of whatever has clients: nodes and gateways.
 var clientMetrics = []metric{
-	gauge("epoch", "Number of the present version of the topology.", func(s *Snapshot) int64 { return int64(s.Epoch) }),
-	gauge("tls_expires_seconds", "When the certificate of this process expires, in seconds since 1970; 0: it has none.", func(s *Snapshot) int64 {
+	gauge("epoch", "Version number of the cluster topology that this process uses.", func(s *Snapshot) int64 { return int64(s.Epoch) }),
+	gauge("tls_expires_seconds", "Unix time at which this process's TLS certificate expires, or 0 if it has none.", func(s *Snapshot) int64 {
 		if s.TLS == nil {
 			return 0
 		}
 		return s.TLS.Expires.Unix()
 	}),
 
-	gauge("connections", "Client connections that are open.", func(s *Snapshot) int64 { return s.Clients.Connections }),
-	gauge("connections_limit", "Client connections that may be open.", func(s *Snapshot) int64 { return int64(s.MaxConns) }),
-	counter("connections_accepted", "Client connections accepted.", func(s *Snapshot) int64 { return s.Clients.Opened }),
-	counter("connections_rejected", "Client connections turned away at the limit.", func(s *Snapshot) int64 { return s.Clients.Rejected }),
-	counter("connections_idle_closed", "Client connections closed because they said nothing.", func(s *Snapshot) int64 { return s.Clients.IdleKicks }),
-	counter("connections_failure_closed", "Client connections closed because an operation failed whose client does not expect an error line.", func(s *Snapshot) int64 { return s.Clients.FailureCloses }),
-	counter("connections_panicked", "Client connections closed by a mistake in this program.", func(s *Snapshot) int64 { return s.Clients.Panics }),
-	gauge("buffers_bytes", "Bytes held for requests and replies that are large.", func(s *Snapshot) int64 { return s.Clients.Buffers }),
-	counter("buffers_refused", "Requests refused because such buffers had no room.", func(s *Snapshot) int64 { return s.Clients.NoMemory }),
+	gauge("connections", "Open memcached client connections.", func(s *Snapshot) int64 { return s.Clients.Connections }),
+	gauge("connections_limit", "Maximum number of memcached client connections (--max-connections).", func(s *Snapshot) int64 { return int64(s.MaxConns) }),
+	counter("connections_accepted", "Memcached client connections accepted.", func(s *Snapshot) int64 { return s.Clients.Opened }),
+	counter("connections_rejected", "Memcached client connections rejected at the connection limit.", func(s *Snapshot) int64 { return s.Clients.Rejected }),
+	counter("connections_idle_closed", "Memcached client connections closed by the idle timeout.", func(s *Snapshot) int64 { return s.Clients.IdleKicks }),
+	counter("connections_failure_closed", "Memcached client connections closed to signal a failed operation, because the client would misread an error reply.", func(s *Snapshot) int64 { return s.Clients.FailureCloses }),
+	counter("connections_panicked", "Memcached client connections closed after a panic, which is a bug in Unkai.", func(s *Snapshot) int64 { return s.Clients.Panics }),
+	gauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *Snapshot) int64 { return s.Clients.Buffers }),
+	counter("buffers_refused", "Client requests rejected because the buffer memory for large values was exhausted.", func(s *Snapshot) int64 { return s.Clients.NoMemory }),
 	counter("received_bytes", "Bytes received from clients.", counted("bytes_read")),
 	counter("sent_bytes", "Bytes sent to clients.", counted("bytes_written")),
-	counter("commands_meta", "Operations that came by the meta protocol.", counted("cmd_meta")),
-	counter("get_expired", "Reads that found an item expired.", counted("get_expired")),
-	counter("get_flushed", "Reads that found an item made absent by flush_all.", counted("get_flushed")),
-	counter("logins", "Times that memcached clients said who they are.", counted("auth_cmds")),
-	counter("logins_refused", "Those with a wrong name or password.", counted("auth_errors")),
-	counter("items_stored", "Items that clients have stored.", counted("total_items")),
-	counter("values_without_room", "Values refused because the store or the buffers had no room.", counted("store_no_memory")),
-	counter("values_too_large", "Values refused because of their length.", counted("store_too_large")),
+	counter("commands_meta", "Client commands that used memcached's meta protocol.", counted("cmd_meta")),
+	counter("get_expired", "Client reads that found an expired item.", counted("get_expired")),
+	counter("get_flushed", "Client reads that found an item invalidated by flush_all.", counted("get_flushed")),
+	counter("logins", "Authentication attempts by memcached clients.", counted("auth_cmds")),
+	counter("logins_refused", "Failed authentication attempts by memcached clients.", counted("auth_errors")),
+	counter("items_stored", "Items stored by client writes.", counted("total_items")),
+	counter("values_without_room", "Client writes rejected because the store was full or buffer memory was exhausted.", counted("store_no_memory")),
+	counter("values_too_large", "Client writes rejected because the value exceeded --max-value.", counted("store_too_large")),
 
-	counter("operations_failed", "Operations that failed.", func(s *Snapshot) int64 { return s.Clients.Failures }),
-	gauge("operations_running", "Operations under way.", func(s *Snapshot) int64 { return s.Operations.Running }),
-	counter("operations_in_doubt", "Operations of which it is not known whether they were done.", func(s *Snapshot) int64 { return s.Clients.Doubts }),
-	counter("operations_refused", "Operations refused because too many ran.", func(s *Snapshot) int64 { return s.Operations.Refused }),
-	counter("operations_sent", "Operations brought to coordinators of other nodes.", func(s *Snapshot) int64 { return s.Operations.Sent }),
-	counter("operations_rerouted", "Operations brought to another node because the first was not there.", func(s *Snapshot) int64 { return s.Operations.Rerouted }),
+	counter("operations_failed", "Client operations that failed, including those in doubt.", func(s *Snapshot) int64 { return s.Clients.Failures }),
+	gauge("operations_running", "Client operations in flight.", func(s *Snapshot) int64 { return s.Operations.Running }),
+	counter("operations_in_doubt", "Failed client operations that may or may not have been applied.", func(s *Snapshot) int64 { return s.Clients.Doubts }),
+	counter("operations_refused", "Client operations rejected because too many were in flight.", func(s *Snapshot) int64 { return s.Operations.Refused }),
+	counter("operations_sent", "Client operations forwarded to a coordinator on another node.", func(s *Snapshot) int64 { return s.Operations.Sent }),
+	counter("operations_rerouted", "Client operations sent to another coordinator because the first was unavailable.", func(s *Snapshot) int64 { return s.Operations.Rerouted }),
 }
 
 // metrics are the other figures without labels, of a node that serves.
 var metrics = []metric{
-	gauge("incarnation", "Rises whenever what the node held was lost.", func(s *Snapshot) int64 { return int64(s.Incarnation) }),
+	gauge("incarnation", "Incarnation number of this node. It increases each time the node loses its data.", func(s *Snapshot) int64 { return int64(s.Incarnation) }),
 
-	gauge("store_items", "Items held, expired ones included until they are swept.", func(s *Snapshot) int64 { return s.Store.Items }),
-	gauge("store_tombstones", "Records of deletes that are still kept.", func(s *Snapshot) int64 { return s.Store.Tombstones }),
-	gauge("store_items_bytes", "Bytes of the keys and values of all items.", func(s *Snapshot) int64 { return s.Store.Bytes }),
-	gauge("store_used_bytes", "Bytes of memory or disk that the store takes.", func(s *Snapshot) int64 { return s.Store.Used }),
-	gauge("store_limit_bytes", "Bytes that the store may take; 0: no limit.", func(s *Snapshot) int64 { return s.Store.Limit }),
-	gauge("store_full", "1 while growth is refused.", func(s *Snapshot) int64 { return flag(s.Store.Full) }),
-	counter("store_damaged_records", "Records found damaged.", func(s *Snapshot) int64 { return s.Store.Damaged }),
-	counter("store_writes", "Writes applied.", func(s *Snapshot) int64 { return s.Store.Writes }),
-	counter("store_syncs", "Times the disk was asked to make something durable.", func(s *Snapshot) int64 { return s.Store.Syncs }),
-	counter("store_cache_hits", "Reads answered without the disk.", func(s *Snapshot) int64 { return s.Store.CacheHits }),
-	counter("store_cache_misses", "Reads that asked the disk.", func(s *Snapshot) int64 { return s.Store.CacheMiss }),
-	gauge("store_cache_bytes", "Bytes that the cache of records takes.", func(s *Snapshot) int64 { return s.Store.CacheBytes }),
+	gauge("store_items", "Items in this node's store, including expired items that are not yet removed.", func(s *Snapshot) int64 { return s.Store.Items }),
+	gauge("store_tombstones", "Tombstones (records of deleted keys) in this node's store.", func(s *Snapshot) int64 { return s.Store.Tombstones }),
+	gauge("store_items_bytes", "Total size in bytes of the keys and values in this node's store.", func(s *Snapshot) int64 { return s.Store.Bytes }),
+	gauge("store_used_bytes", "Bytes of memory or disk that this node's store uses.", func(s *Snapshot) int64 { return s.Store.Used }),
+	gauge("store_limit_bytes", "Maximum size in bytes of this node's store, or 0 if it has no limit.", func(s *Snapshot) int64 { return s.Store.Limit }),
+	gauge("store_full", "1 if this node's store is full and rejects writes that need more space, else 0.", func(s *Snapshot) int64 { return flag(s.Store.Full) }),
+	counter("store_damaged_records", "Corrupt records found in this node's store.", func(s *Snapshot) int64 { return s.Store.Damaged }),
+	counter("store_writes", "Writes applied to this node's store.", func(s *Snapshot) int64 { return s.Store.Writes }),
+	counter("store_syncs", "Disk syncs (fsync) requested by this node's store.", func(s *Snapshot) int64 { return s.Store.Syncs }),
+	counter("store_cache_hits", "Store reads served from the record cache.", func(s *Snapshot) int64 { return s.Store.CacheHits }),
+	counter("store_cache_misses", "Store reads that missed the record cache.", func(s *Snapshot) int64 { return s.Store.CacheMiss }),
+	gauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *Snapshot) int64 { return s.Store.CacheBytes }),
 	counter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *Snapshot) int64 { return s.UnreadableValues }),
 
-	counter("operations_shared", "Operations served by the round of another one on the same key.", func(s *Snapshot) int64 { return s.Rounds.Shared }),
-	counter("operations_timeout", "Operations that got no answer in time.", func(s *Snapshot) int64 { return s.Rounds.Timeouts }),
-	counter("items_expired", "Items found expired and removed.", func(s *Snapshot) int64 { return s.Rounds.Expired }),
-	counter("rounds_retried", "Rounds begun again under a newer epoch or ballot.", func(s *Snapshot) int64 { return s.Rounds.Retried }),
+	counter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *Snapshot) int64 { return s.Rounds.Shared }),
+	counter("operations_timeout", "Operations that timed out at this node's coordinator.", func(s *Snapshot) int64 { return s.Rounds.Timeouts }),
+	counter("items_expired", "Expired items that this node found and removed.", func(s *Snapshot) int64 { return s.Rounds.Expired }),
+	counter("rounds_retried", "Consensus rounds retried because of a newer topology or ballot.", func(s *Snapshot) int64 { return s.Rounds.Retried }),
 
-	gauge("unreconciled", "Keys known not to be equal at all their replicas, of the buckets that this node compares.", func(s *Snapshot) int64 { return s.Repair.Unreconciled }),
-	gauge("repair_oldest_seconds", "How long ago the bucket was found equal everywhere for which that is longest ago.", func(s *Snapshot) int64 { return int64(s.Repair.Oldest.Seconds()) }),
-	counter("repair_equal", "Comparisons that found a bucket equal at all its replicas.", func(s *Snapshot) int64 { return s.Repair.Compared }),
-	counter("repair_different", "Comparisons that found a difference at first.", func(s *Snapshot) int64 { return s.Repair.Differed }),
-	counter("repair_adopted", "Records that this node lacked and has taken over.", func(s *Snapshot) int64 { return s.Repair.Adopted }),
-	counter("repair_brought", "Records that other nodes have taken over because of this one.", func(s *Snapshot) int64 { return s.Repair.Brought }),
-	counter("repair_settled", "Keys that needed a round to become equal.", func(s *Snapshot) int64 { return s.Repair.Settled }),
-	counter("repair_failed", "Records that a store could not take over.", func(s *Snapshot) int64 { return s.Repair.Failed }),
-	counter("repair_bytes", "Bytes of questions and answers between replicas that are compared.", func(s *Snapshot) int64 { return s.Repair.Bytes }),
-	gauge("damaged_keys", "Keys whose records are damaged here, as far as it was noticed, and not healed yet.", func(s *Snapshot) int64 { return s.Repair.Wounds }),
-	counter("repair_healed", "Damaged records that gave way to what other replicas hold.", func(s *Snapshot) int64 { return s.Repair.Healed }),
-	counter("scrub_records", "Records read to see whether they are whole.", func(s *Snapshot) int64 { return s.Repair.Scrubbed }),
-	counter("scrub_passes", "Times that all records were.", func(s *Snapshot) int64 { return s.Repair.Scrubs }),
-	counter("scrub_damaged", "Records that were not.", func(s *Snapshot) int64 { return s.Repair.ScrubDamaged }),
-	counter("purged", "Records of what is gone that were forgotten.", func(s *Snapshot) int64 { return s.Repair.Purged }),
+	gauge("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.", func(s *Snapshot) int64 { return s.Repair.Unreconciled }),
+	gauge("repair_oldest_seconds", "Seconds since this node's least recently verified bucket was found identical on all replicas.", func(s *Snapshot) int64 { return int64(s.Repair.Oldest.Seconds()) }),
+	counter("repair_equal", "Anti-entropy comparisons that found a bucket identical on all replicas.", func(s *Snapshot) int64 { return s.Repair.Compared }),
+	counter("repair_different", "Anti-entropy comparisons that initially found a difference between replicas.", func(s *Snapshot) int64 { return s.Repair.Differed }),
+	counter("repair_adopted", "Records that anti-entropy repair copied to this node from other replicas.", func(s *Snapshot) int64 { return s.Repair.Adopted }),
+	counter("repair_brought", "Records that this node's anti-entropy repair copied to other replicas.", func(s *Snapshot) int64 { return s.Repair.Brought }),
+	counter("repair_settled", "Keys that anti-entropy repair reconciled with a consensus round.", func(s *Snapshot) int64 { return s.Repair.Settled }),
+	counter("repair_failed", "Records that anti-entropy repair failed to store on a replica.", func(s *Snapshot) int64 { return s.Repair.Failed }),
+	counter("repair_bytes", "Bytes of requests and responses exchanged by anti-entropy repair.", func(s *Snapshot) int64 { return s.Repair.Bytes }),
+	gauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *Snapshot) int64 { return s.Repair.Wounds }),
+	counter("repair_healed", "Corrupt records restored from other replicas.", func(s *Snapshot) int64 { return s.Repair.Healed }),
+	counter("scrub_records", "Records checked for corruption by the background scrub.", func(s *Snapshot) int64 { return s.Repair.Scrubbed }),
+	counter("scrub_passes", "Complete passes of the background scrub over this node's store.", func(s *Snapshot) int64 { return s.Repair.Scrubs }),
+	counter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *Snapshot) int64 { return s.Repair.ScrubDamaged }),
+	counter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *Snapshot) int64 { return s.Repair.Purged }),
 }
 
 var (
-	readyDesc    = prometheus.NewDesc("unkai_ready", "1 while the node serves.", nil, nil)
-	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1; who the node is.", []string{"version", "node", "store", "sync"}, nil)
-	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Operations of clients, by command.", []string{"command"}, nil)
-	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Operations of clients that ask for a key, by how they ended.", []string{"command", "result"}, nil)
+	readyDesc    = prometheus.NewDesc("unkai_ready", "1 if this node or gateway serves clients, else 0.", nil, nil)
+	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
+	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
+	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
 
 // labelled are the counts whose public names have labels.

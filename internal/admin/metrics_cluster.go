@@ -9,34 +9,34 @@ import (
 // clusterMetrics are the figures without labels about the cluster, and about what
 // became of operations in it.
 var clusterMetrics = []metric{
-	gauge("buckets", "Buckets of the cluster.", func(s *Snapshot) int64 { return int64(s.Survival.Buckets) }),
-	gauge("buckets_moving", "Buckets on their way to other replicas.", func(s *Snapshot) int64 { return int64(s.Survival.Moving) }),
-	gauge("buckets_without_write_quorum", "Buckets that cannot be written now.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Without) }),
-	gauge("buckets_without_read_quorum", "Buckets that cannot be read now.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Without) }),
-	gauge("survives_writes_nodes", "Nodes that may fail before some bucket cannot be written; -1: one cannot be now.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Nodes) }),
-	gauge("survives_reads_nodes", "Nodes that may fail before some bucket cannot be read; -1: one cannot be now.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Nodes) }),
-	gauge("restart_safe", "1 while any one node may be restarted.", func(s *Snapshot) int64 { return flag(s.Survival.Restart) }),
-	gauge("nodes_away", "Members that do not answer this node.", func(s *Snapshot) int64 { return int64(len(s.Survival.Away)) }),
+	gauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *Snapshot) int64 { return int64(s.Survival.Buckets) }),
+	gauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *Snapshot) int64 { return int64(s.Survival.Moving) }),
+	gauge("buckets_without_write_quorum", "Buckets that have too few available replicas to accept writes.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Without) }),
+	gauge("buckets_without_read_quorum", "Buckets that have too few available replicas to serve reads.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Without) }),
+	gauge("survives_writes_nodes", "Further node failures that the cluster tolerates with every bucket writable, or -1 if a bucket is already unwritable.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Nodes) }),
+	gauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Nodes) }),
+	gauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *Snapshot) int64 { return flag(s.Survival.Restart) }),
+	gauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *Snapshot) int64 { return int64(len(s.Survival.Away)) }),
 
-	gauge("managers", "Managers of the cluster.", func(s *Snapshot) int64 { return int64(len(s.Survival.Managers.Nodes)) }),
-	gauge("managers_alive", "Managers that answer this node.", func(s *Snapshot) int64 { return int64(s.Survival.Managers.Alive) }),
-	gauge("manager", "1 while this node is a manager.", func(s *Snapshot) int64 { return flag(s.Deciding.Manager) }),
-	gauge("manager_lead", "1 while this node brings jobs forward.", func(s *Snapshot) int64 { return flag(s.Deciding.Lead) }),
-	counter("manager_rounds", "Times the managers were asked about the next topology by this node.", func(s *Snapshot) int64 { return s.Deciding.Rounds }),
-	counter("topologies", "Topologies that have become the present one.", func(s *Snapshot) int64 { return s.Deciding.Learned }),
+	gauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *Snapshot) int64 { return int64(len(s.Survival.Managers.Nodes)) }),
+	gauge("managers_alive", "Managers that are reachable from this node.", func(s *Snapshot) int64 { return int64(s.Survival.Managers.Alive) }),
+	gauge("manager", "1 if this node is a manager (it votes on the cluster topology), else 0.", func(s *Snapshot) int64 { return flag(s.Deciding.Manager) }),
+	gauge("manager_lead", "1 if this node is the leader of the managers and advances jobs, else 0.", func(s *Snapshot) int64 { return flag(s.Deciding.Lead) }),
+	counter("manager_rounds", "Paxos rounds that this node started to decide the next topology.", func(s *Snapshot) int64 { return s.Deciding.Rounds }),
+	counter("topologies", "Topology versions that this node has adopted.", func(s *Snapshot) int64 { return s.Deciding.Learned }),
 
-	counter("moved_keys", "Keys that this node has seen brought to other replicas.", func(s *Snapshot) int64 { return s.Operations.Moved }),
-	gauge("job_running", "1 while a job runs in the cluster.", func(s *Snapshot) int64 { return flag(s.Job != nil) }),
-	gauge("job_planned_bytes", "Bytes that the job that runs is to move.", func(s *Snapshot) int64 { return s.job().Planned.Bytes }),
-	gauge("job_moved_bytes", "Bytes that it has moved.", func(s *Snapshot) int64 { return s.job().Moved.Bytes }),
-	gauge("job_planned_replicas", "Replicas of buckets that it is to move.", func(s *Snapshot) int64 { return int64(s.job().Planned.Replicas) }),
-	gauge("job_moved_replicas", "Replicas of buckets that it has moved.", func(s *Snapshot) int64 { return int64(s.job().Moved.Replicas) }),
+	counter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *Snapshot) int64 { return s.Operations.Moved }),
+	gauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *Snapshot) int64 { return flag(s.Job != nil) }),
+	gauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *Snapshot) int64 { return s.job().Planned.Bytes }),
+	gauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *Snapshot) int64 { return s.job().Moved.Bytes }),
+	gauge("job_planned_replicas", "Bucket replicas that the running job plans to move.", func(s *Snapshot) int64 { return int64(s.job().Planned.Replicas) }),
+	gauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *Snapshot) int64 { return int64(s.job().Moved.Replicas) }),
 
-	gauge("copy_bytes_per_second", "Bytes that this node brings to other nodes in a second, in the mean of the last.", func(s *Snapshot) int64 { return s.Copying.Speed }),
-	gauge("copy_limit_bytes_per_second", "Bytes that it may bring in a second, for the clients' sake; 0: any number.", func(s *Snapshot) int64 { return s.Copying.Limit }),
+	gauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *Snapshot) int64 { return s.Copying.Speed }),
+	gauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *Snapshot) int64 { return s.Copying.Limit }),
 
-	counter("rounds_prepared", "Rounds that had to ask for promises first.", func(s *Snapshot) int64 { return s.Operations.Prepared }),
-	counter("reads_hedged", "Reads for which more replicas were asked than needed.", func(s *Snapshot) int64 { return s.Operations.Hedged }),
+	counter("rounds_prepared", "Consensus rounds that needed a Paxos prepare phase.", func(s *Snapshot) int64 { return s.Operations.Prepared }),
+	counter("reads_hedged", "Reads sent to more replicas than the read quorum requires (hedged reads).", func(s *Snapshot) int64 { return s.Operations.Hedged }),
 }
 
 // job is the one that runs, or one of nothing.
@@ -52,11 +52,11 @@ var timeMetrics = []struct {
 	desc  *prometheus.Desc
 	value func(*Snapshot) float64
 }{
-	{plain("epoch_since_seconds", "When the present topology became it here, in seconds since 1970."), func(s *Snapshot) float64 { return float64(s.Deciding.Since) / 1000 }},
-	{plain("manager_lead_since_seconds", "Since when this node brings jobs forward, in seconds since 1970; 0: it does not."), func(s *Snapshot) float64 { return float64(s.Deciding.Leads) / 1000 }},
-	{plain("copy_strain", "How many times as long as before the copy the slowest hundredth of the clients waits; 0: nothing is brought, or there are none."), func(s *Snapshot) float64 { return s.Copying.Strain }},
-	{plain("job_bytes_per_second", "Bytes that the job that runs has moved in a second, in the mean of the last half minute."), func(s *Snapshot) float64 { return s.job().Rate }},
-	{plain("job_left_seconds", "How long the job that runs will take if it goes on as lately; 0: nobody knows."), func(s *Snapshot) float64 { return s.job().Left }},
+	{plain("epoch_since_seconds", "Unix time at which this node adopted the current topology."), func(s *Snapshot) float64 { return float64(s.Deciding.Since) / 1000 }},
+	{plain("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader."), func(s *Snapshot) float64 { return float64(s.Deciding.Leads) / 1000 }},
+	{plain("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load."), func(s *Snapshot) float64 { return s.Copying.Strain }},
+	{plain("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds."), func(s *Snapshot) float64 { return s.job().Rate }},
+	{plain("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown."), func(s *Snapshot) float64 { return s.job().Left }},
 }
 
 func plain(name, help string) *prometheus.Desc {
@@ -64,8 +64,8 @@ func plain(name, help string) *prometheus.Desc {
 }
 
 var (
-	waitItems = prometheus.NewDesc("unkai_tombstones_waiting", "Tombstones that cannot be forgotten yet, by what they wait for.", []string{"why", "peer"}, nil)
-	waitBytes = prometheus.NewDesc("unkai_tombstones_waiting_bytes", "Bytes of their keys and records.", []string{"why", "peer"}, nil)
+	waitItems = prometheus.NewDesc("unkai_tombstones_waiting", "Tombstones that cannot be purged yet, by reason and by the node that they wait for.", []string{"why", "peer"}, nil)
+	waitBytes = prometheus.NewDesc("unkai_tombstones_waiting_bytes", "Size in bytes of the tombstones that cannot be purged yet, by reason and by the node that they wait for.", []string{"why", "peer"}, nil)
 )
 
 // linkMetric is a public name for a figure of a Link; its label is the other's id.
@@ -77,17 +77,17 @@ type linkMetric struct {
 
 // linkMetrics are the figures of each other member.
 var linkMetrics = []linkMetric{
-	linked("peer_up", "1 while this node is connected to the other.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(flag(l.Up)) }),
-	linked("peer_round_trip_seconds", "Mean round trip of the last greetings.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
-	linked("peer_open", "Questions that wait for their answers.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Open) }),
-	linked("peer_waiting_bytes", "Bytes that wait to be written.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Waiting) }),
-	linked("peer_questions_total", "Questions asked.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Calls) }),
-	linked("peer_refused_total", "Questions that could not be sent: too much waited, or there was no connection.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Refused) }),
-	linked("peer_timeouts_total", "Questions that got no answer in time.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Timeouts) }),
-	linked("peer_lost_total", "Questions whose connection broke.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Lost) }),
-	linked("peer_connects_total", "Connections made, reconnects too.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Connects) }),
-	linked("peer_received_bytes_total", "Bytes received over the connections that this node made.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.BytesIn) }),
-	linked("peer_sent_bytes_total", "Bytes sent over them.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.BytesOut) }),
+	linked("peer_up", "1 if this process is connected to the peer node, else 0.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(flag(l.Up)) }),
+	linked("peer_round_trip_seconds", "Mean round-trip time in seconds of recent pings to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
+	linked("peer_open", "Requests to the peer node that await a response.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Open) }),
+	linked("peer_waiting_bytes", "Bytes queued for sending to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Waiting) }),
+	linked("peer_questions_total", "Requests sent to the peer node.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Calls) }),
+	linked("peer_refused_total", "Requests not sent to the peer node because the queue was full or there was no connection.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Refused) }),
+	linked("peer_timeouts_total", "Requests to the peer node that timed out.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Timeouts) }),
+	linked("peer_lost_total", "Requests to the peer node that failed because the connection broke.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Lost) }),
+	linked("peer_connects_total", "Connections established to the peer node, including reconnections.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Connects) }),
+	linked("peer_received_bytes_total", "Bytes received on this process's outgoing connections to the peer node.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.BytesIn) }),
+	linked("peer_sent_bytes_total", "Bytes sent on this process's outgoing connections to the peer node.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.BytesOut) }),
 }
 
 func linked(name, help string, kind prometheus.ValueType, value func(*api.Link) float64) linkMetric {

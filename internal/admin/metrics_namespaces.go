@@ -2,6 +2,7 @@ package admin
 
 import (
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"unkai/internal/api"
@@ -32,20 +33,20 @@ func ofNamespace(name, help string, kind prometheus.ValueType, value func(*api.N
 
 // namespaceMetrics are there while there are namespaces.
 var namespaceMetrics = []namespaceMetric{
-	ofNamespace("keys", "Keys that this node is the first to answer for, when they were counted last: the sum over all nodes is the cluster's.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
-	ofNamespace("bytes", "Bytes of them and their values.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
-	ofNamespace("keys_with_siblings", "Those of them that have several values.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Conflicted }),
-	ofNamespace("operations_total", "Operations that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
-	ofNamespace("conflicts_total", "Reads at this node that met several values.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
+	ofNamespace("keys", "Keys in the namespace for which this node is the first replica, as of the last count. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
+	ofNamespace("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
+	ofNamespace("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Conflicted }),
+	ofNamespace("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
+	ofNamespace("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
 }
 
 // alwaysMetrics are there while there are always writable keys.
 var alwaysMetrics = []metric{
-	gauge("hints", "Changes that this node keeps for others that were away.", func(s *Snapshot) int64 { return s.Always.Hints }),
-	gauge("hints_bytes", "Bytes of their keys and values.", func(s *Snapshot) int64 { return s.Always.HintBytes }),
-	counter("hints_given", "Changes that were given to nodes that keep them for others.", func(s *Snapshot) int64 { return s.Always.Hinted }),
-	counter("hints_handed_over", "Hints that the replicas have taken over.", func(s *Snapshot) int64 { return s.Always.Handed }),
-	counter("changes_short", "Changes of always writable keys that fewer nodes than W have taken, since no more could be reached.", func(s *Snapshot) int64 { return s.Always.Short }),
+	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *Snapshot) int64 { return s.Always.Hints }),
+	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *Snapshot) int64 { return s.Always.HintBytes }),
+	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *Snapshot) int64 { return s.Always.Hinted }),
+	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *Snapshot) int64 { return s.Always.Handed }),
+	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *Snapshot) int64 { return s.Always.Short }),
 }
 
 func describeNamespaces(ch chan<- *prometheus.Desc) {
@@ -79,12 +80,13 @@ func collectNamespaces(s *Snapshot, ch chan<- prometheus.Metric) {
 	}
 }
 
-// labelOf is a prefix as a label, which has to be UTF-8.
+// labelOf returns a prefix as a label. It quotes a prefix that is not printable UTF-8, and one
+// that could equal another prefix in quotes.
 func labelOf(prefix string) string {
 	switch {
 	case prefix == "":
 		return otherKeys
-	case !utf8.ValidString(prefix):
+	case !utf8.ValidString(prefix), strings.ContainsFunc(prefix, api.IsControl), prefix[0] == '"' && strings.Contains(prefix, `\`):
 		return strconv.QuoteToASCII(prefix)
 	}
 	return prefix

@@ -20,7 +20,7 @@ func Run(l net.Listener, cfg Config, failed func(error)) *Running {
 	r := &Running{server: New(cfg)}
 	r.ends.Go(func() {
 		if err := r.server.Serve(l); err != nil {
-			failed(fmt.Errorf("serve administration: %w", err))
+			failed(fmt.Errorf("HTTP server: %w", err))
 		}
 	})
 	return r

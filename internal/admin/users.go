@@ -9,7 +9,7 @@ import (
 func (s *Server) users(w http.ResponseWriter, r *http.Request) {
 	withHashes := r.URL.Query().Get("password_hashes") == "1"
 	if withHashes && notFromPages(r) != nil {
-		s.text(w, http.StatusForbidden, "web pages may not read password hashes\n")
+		s.fail(w, refusal{api.CodeBrowserRequest, "web pages may not read password hashes"})
 		return
 	}
 	s.answer(w, func() (any, error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/admin"
 	"unkai/internal/certs"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
@@ -53,6 +54,8 @@ type Addresses struct {
 	// administration; an empty HTTP closes that one, and with a Network an empty
 	// Listen that for clients, which then have Node.Do.
 	Listen, Peer, HTTP string
+	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
+	HTTPHosts []string
 	// Join names nodes of the cluster to join, by their addresses for other nodes.
 	// A new node with none begins a cluster of its own.
 	Join []string
@@ -220,7 +223,7 @@ func (c *Config) Validate() error {
 		bad(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.like)
 	}
 	bad(len(c.TLS.Plain) > 0 && c.TLS.Cert == "" && c.PeerKey == "", "tls-optional: there is no TLS without --tls-cert or --peer-key")
-	errs = append(errs, c.TLS.Validate(certs.Clients, certs.HTTP, certs.Peers), topology.CheckQuorum(c.N, c.R, c.W))
+	errs = append(errs, admin.CheckHosts(c.HTTPHosts), c.TLS.Validate(certs.Clients, certs.HTTP, certs.Peers), topology.CheckQuorum(c.N, c.R, c.W))
 	return errors.Join(errs...)
 }
 

@@ -65,7 +65,7 @@ func (q request) do(t *testing.T, n *node.Node) http.Header {
 			t.Errorf("%s %s [%s]: %s is %q, want %q", q.method, q.path, q.header, name, got, value)
 		}
 	}
-	if cached := w.Header.Get("Cache-Control"); cached != "private, no-cache" {
+	if cached := w.Header.Get("Cache-Control"); cached != "private, no-cache, no-transform" {
 		t.Errorf("%s %s: Cache-Control is %q", q.method, q.path, cached)
 	}
 	return w.Header
@@ -93,24 +93,24 @@ func TestKeysOverHTTP(t *testing.T) {
 		{method: "GET", path: "k", header: `If-Match: "1"`, code: 412},
 		{method: "GET", path: "none", code: 404, says: "no such key"},
 		{method: "HEAD", path: "none", code: 404, says: "="},
-		{method: "GET", path: "none", header: "If-Match: *", code: 412},
+		{method: "GET", path: "none", header: "If-Match: *", code: 404},
 
 		{method: "PUT", path: "k", header: `If-Match: "1"`, body: "x", code: 412, says: "another ETag"},
-		{method: "PUT", path: "k", header: "If-Match: W/" + first, body: "x", code: 412},
+		{method: "PUT", path: "k", header: `If-Match: W/"1"`, body: "x", code: 412},
 		{method: "PUT", path: "k", header: `If-Match: "0` + first[1:], body: "x", code: 412},
 		{method: "PUT", path: "k", header: "If-Match: " + strings.Trim(first, `"`), body: "x", code: 400, says: "quotes"},
 		{method: "PUT", path: "k", header: "If-Match: ", body: "x", code: 400},
-		{method: "PUT", path: "k", header: `If-Match: "1", ` + first, body: "x", code: 400, says: "one ETag"},
+		{method: "PUT", path: "k", header: `If-Match: "1", "2"`, body: "x", code: 412},
 		{method: "PUT", path: "k", header: "If-None-Match: *", body: "x", code: 412, says: "exists"},
-		{method: "PUT", path: "k", header: "If-None-Match: " + first, body: "x", code: 400},
+		{method: "PUT", path: "k", header: "If-None-Match: " + first, body: "x", code: 412},
 		{method: "PUT", path: "none", header: "If-Match: " + first, body: "x", code: 412, says: "no such key"},
 		{method: "PUT", path: "none", header: "If-Match: *", body: "x", code: 412, says: "no such key"},
 		{method: "PUT", path: "k", header: "Unkai-Flags: 4294967296", body: "x", code: 400, says: "Unkai-Flags"},
-		{method: "PUT", path: "k", header: "Unkai-Max-Age: 0", body: "x", code: 400, says: "does not expire"},
+		{method: "PUT", path: "k", header: "Unkai-Max-Age: 0", body: "x", code: 400, says: "no TTL"},
 		{method: "PUT", path: "k", header: "Content-Range: bytes 0-0/3", body: "x", code: 400},
 		{method: "PUT", path: "k", header: "Content-Encoding: gzip", body: "x", code: 415},
 		{method: "DELETE", path: "k", header: `If-Match: "1"`, code: 412},
-		{method: "DELETE", path: "none", header: "If-Match: *", code: 412},
+		{method: "DELETE", path: "none", header: "If-Match: *", code: 404},
 		{method: "DELETE", path: "none", code: 404},
 		{method: "POST", path: "k", body: "x", code: 405, want: "Allow: GET, HEAD, PUT, DELETE"},
 		{method: "GET", path: "k?x=y", code: 400, says: "%3F"},
@@ -129,7 +129,7 @@ func TestKeysOverHTTP(t *testing.T) {
 		q.do(t, n)
 	}
 
-	second := request{method: "PUT", path: "k", header: "If-Match: " + first, body: "two", code: 204}.do(t, n).Get("ETag")
+	second := request{method: "PUT", path: "k", header: `If-Match: "1", W/` + first, body: "two", code: 204}.do(t, n).Get("ETag")
 	for _, q := range []request{
 		{method: "GET", path: "k", code: 200, says: "=two", want: "ETag: " + second + "\nUnkai-Flags: 0\nUnkai-Max-Age:"},
 		{method: "PUT", path: "k", header: "If-Match: " + first, body: "x", code: 412},

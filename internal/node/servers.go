@@ -136,7 +136,7 @@ func (n *Node) NamesRequired() bool { return n.servers.guard.Required() }
 // openAdmin opens the server for operators, if there is to be one.
 func (n *Node) openAdmin() {
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Run(n.servers.certs.Listen(l, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Guard: n.servers.guard, OpenPeerPort: n.openPeerPort(), Listen: n.cfg.HTTP, Log: n.cfg.Log}, n.life.fail)
+		n.servers.admin = admin.Run(n.servers.certs.Listen(l, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Guard: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.fail)
 	}
 }
 

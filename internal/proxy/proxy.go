@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"unkai"
 	"unkai/internal/admin"
@@ -38,6 +39,10 @@ type Config struct {
 	// Listen is the address for memcached clients, or the path of a Unix socket; HTTP is for
 	// administration, "" closes it.
 	Listen, HTTP string
+	// SocketMode is the permissions of the Unix socket in octal; "": the umask decides.
+	SocketMode string
+	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
+	HTTPHosts []string
 	// TLS is how these ports, and the way to the nodes, are protected by certificates.
 	TLS certs.Settings
 	// Prefix is put before each key, unseen by clients.
@@ -68,15 +73,17 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(len(c.Join) == 0, "join: name a node of the cluster, by its --peer address")
+	bad(len(c.Join) == 0, "join: the --peer address of at least one node is required")
 	for _, addr := range c.Join {
 		bad(!isHostPort(addr), "join: %q is not HOST:PORT, the --peer address of a node", addr)
 	}
 	bad(!isHostPort(c.Listen) && !isPath(c.Listen), "listen: %q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
 	bad(!isHostPort(c.HTTP) && c.HTTP != "", "http: %q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
-	errs = append(errs, c.TLS.Validate(certs.Clients, certs.HTTP))
-	bad(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes leave no room for keys, which have at most %d with it", len(c.Prefix), unkai.MaxKeyLen)
-	bad(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r <= ' ' || r == 0x7f }), "prefix: %q has spaces or control characters, which no key may have", c.Prefix)
+	bad(c.SocketMode != "" && !isPath(c.Listen), "socket-mode: requires the path of a Unix socket as --listen")
+	_, badMode := parseSocketMode(c.SocketMode)
+	errs = append(errs, badMode, admin.CheckHosts(c.HTTPHosts), c.TLS.Validate(certs.Clients, certs.HTTP))
+	bad(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
+	bad(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
 	bad(c.MaxValue < 1<<10 || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, 1<<10, unkai.MaxValueLen)
 	bad(c.MaxConns < 1, "max-connections: %d is less than 1", c.MaxConns)
 	bad(c.IdleTimeout < 0, "idle-timeout: %v is negative", c.IdleTimeout)
@@ -161,7 +168,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	if p.cfg.HTTP != "" {
 		l, err := listen.At(p.cfg.HTTP)
 		if err != nil {
-			return fmt.Errorf("listen for administration: %w; choose another address with --http, or --http off", err)
+			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
 		}
 		p.http = l
 	}
@@ -176,7 +183,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	}
 	var id [8]byte
 	if _, err := rand.Read(id[:]); err != nil {
-		return fmt.Errorf("choose an id: %w", err)
+		return fmt.Errorf("generate a gateway ID: %w", err)
 	}
 	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
 	p.id = self
@@ -214,7 +221,8 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 		return fmt.Errorf("listen for memcached clients: %w", err)
 	}
 	if isPath(p.cfg.Listen) {
-		l, err := socket(p.cfg.Listen)
+		mode, _ := parseSocketMode(p.cfg.SocketMode) // Validate has checked it
+		l, err := listenUnix(p.cfg.Listen, mode)
 		if err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
 		}
@@ -243,20 +251,6 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	return nil
 }
 
-// socket listens at the path of a Unix socket, where one that a process left behind is replaced.
-func socket(addr string) (net.Listener, error) {
-	if info, err := os.Lstat(addr); err == nil && info.Mode()&os.ModeSocket != 0 {
-		if c, err := net.Dial("unix", addr); err == nil {
-			_ = c.Close()
-			return nil, fmt.Errorf("%s is in use by another process", addr)
-		}
-		if err := os.Remove(addr); err != nil {
-			return nil, err
-		}
-	}
-	return net.Listen("unix", addr)
-}
-
 func addrOf(l net.Listener) string {
 	if l == nil {
 		return "off"
@@ -278,7 +272,7 @@ func (p *Proxy) protect(c *peer.Config) error {
 	}
 	text, err := os.ReadFile(p.cfg.Key)
 	if err != nil {
-		return fmt.Errorf("read the key of gateways: %w", err)
+		return fmt.Errorf("read the gateway key: %w", err)
 	}
 	if c.TLS, err = peer.GatewayTLS(text); err != nil {
 		return fmt.Errorf("key: %s: %w", p.cfg.Key, err)
@@ -321,7 +315,7 @@ func (p *Proxy) Do(b *unkai.Batch) {
 }
 
 // errPrefix: the other keys are not this application's.
-var errPrefix = errors.New("this gateway has a --prefix, and flush_all would empty the whole cluster")
+var errPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster")
 
 func (p *Proxy) flush(at int64) error {
 	if p.cfg.Prefix != "" {
@@ -349,12 +343,12 @@ func (p *Proxy) watch() {
 		return
 	case err := <-p.failed:
 		p.err.Store(&err)
-		p.cfg.Log.Error("the gateway cannot go on and stops", "err", err)
+		p.cfg.Log.Error("stopping the gateway after a fatal error", "err", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := p.Stop(ctx); err != nil {
-		p.cfg.Log.Error("stopping did not end well", "err", err)
+		p.cfg.Log.Error("graceful shutdown failed", "err", err)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 
 func (p *Proxy) openAdmin() {
 	if p.http != nil {
-		p.admin = admin.Run(p.certs.Listen(p.http, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: p.snapshot, Clients: p.server, Guard: p.guard, Listen: p.cfg.HTTP, Log: p.cfg.Log}, p.fail)
+		p.admin = admin.Run(p.certs.Listen(p.http, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: p.snapshot, Clients: p.server, Guard: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.fail)
 	}
 }
 
