@@ -34,10 +34,6 @@ type cart struct {
 	since int // what began before may be lost
 }
 
-// prompt is how long a change takes at most that one node was asked for. If it gives no answer
-// the next one does a plain set, and the first may do it too when it wakes up.
-const prompt = 100 * time.Millisecond
-
 // never is the end of what is in doubt: it may come at any time.
 const never = math.MaxInt
 
@@ -45,7 +41,6 @@ const never = math.MaxInt
 type deed struct {
 	begun, ended int
 	done         bool     // it was acknowledged
-	twice        bool     // another node may do it again, later
 	value        string   // that is there from then on
 	gone         []string // values that are not
 	low, high    int64    // what it has added to a counter at least, and at most
@@ -66,12 +61,10 @@ func (c *carts) begin(key []byte, d *deed) func(unkai.Result) {
 	c.now++
 	d.begun, d.ended = c.now, never
 	k.deeds = append(k.deeds, d)
-	began := time.Now()
 	return func(res unkai.Result) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.now++
-		d.twice = time.Since(began) > prompt
 		switch res.Status {
 		case unkai.InDoubt:
 		case unkai.OK:

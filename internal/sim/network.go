@@ -19,6 +19,8 @@ type Weather struct {
 	Loss, Twice int
 	// Slow is how many of a thousand messages take up to a second.
 	Slow int
+	// Delay is added to every message.
+	Delay time.Duration
 }
 
 // endpoint is one life of a node on the network. Its methods are those of
@@ -248,7 +250,7 @@ func (w *World) chance(perMille int) bool { return w.bus.rng.IntN(1000) < perMil
 
 // delay is how long a message is on its way.
 func (w *World) delay() time.Duration {
-	d := 50*time.Microsecond + time.Duration(w.bus.rng.IntN(500_000))
+	d := w.weather.Delay + 50*time.Microsecond + time.Duration(w.bus.rng.IntN(500_000))
 	if w.chance(w.weather.Slow) {
 		d += time.Duration(w.bus.rng.IntN(1_000_000_000))
 	}

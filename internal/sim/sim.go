@@ -47,6 +47,9 @@ type Config struct {
 	Find bool
 	// Always, if not 0, is the W of a namespace of always writable keys, with an R of 1.
 	Always int
+	// Outages, if there are any, replace the random faults, the operator and their clients. They
+	// need Always.
+	Outages []Outage
 	// Calm leaves out the faults, and the operator.
 	Calm bool
 	// Idle, if not 0, is for how long nobody asks anything, and nothing else happens at all.
@@ -222,6 +225,11 @@ func (w *World) live() {
 	}
 	if w.cfg.Always > 0 {
 		w.beginCarts()
+	}
+	if len(w.cfg.Outages) > 0 {
+		w.runOutages()
+		w.stop()
+		return
 	}
 	if w.cfg.Find {
 		w.beginIndex()

@@ -72,19 +72,16 @@ func (k *cart) misses(values []string, since int) string {
 // overwrites says which value is there and was removed, or is missing though no other change
 // ended after it began.
 func (k *cart) overwrites(values []string, since int) string {
-	again := func(value string) bool {
-		return slices.ContainsFunc(k.deeds, func(d *deed) bool { return d.twice && d.value == value })
-	}
 	for _, d := range k.deeds {
 		if !d.done || d.begun <= since {
 			continue
 		}
 		for _, v := range d.gone {
-			if slices.Contains(values, v) && !again(v) {
+			if slices.Contains(values, v) {
 				return fmt.Sprintf("%s was deleted", v)
 			}
 		}
-		later := func(o *deed) bool { return o != d && (o.ended > d.begun || o.ended > 0 && o.twice) }
+		later := func(o *deed) bool { return o != d && o.ended > d.begun }
 		if d.value != "" && !slices.Contains(values, d.value) && !slices.ContainsFunc(k.deeds, later) {
 			return fmt.Sprintf("%s is missing, and was written last", d.value)
 		}

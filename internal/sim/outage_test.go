@@ -1,0 +1,64 @@
+package sim_test
+
+import (
+	"flag"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"time"
+
+	"unkai/internal/sim"
+)
+
+var outageSeeds = flag.Int("outages", 0, "how many runs with random outages TestRandomOutages makes; 0: one")
+
+func withOutages(s uint64, nodes int, outages ...sim.Outage) sim.Config {
+	return sim.Config{Seed: s, Nodes: nodes, Most: nodes, Always: 1, Weather: &sim.Weather{}, Outages: outages}
+}
+
+// Each of these outages once made always-writable keys return wrong data or fail.
+func TestOutages(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		nodes  int
+		outage sim.Outage
+	}{
+		{"full disk", 3, sim.Outage{Fault: sim.FullDisk}},
+		{"one-way cut", 3, sim.Outage{Fault: sim.Mute}},
+		{"long stand-in", 6, sim.Outage{Fault: sim.Isolated}},
+		{"repeated restarts", 3, sim.Outage{Fault: sim.Isolated, Restarts: 3}},
+		{"slow links", 3, sim.Outage{Fault: sim.Isolated, RoundTrip: 250 * time.Millisecond}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := max(*seed, 1)
+			r := run(t, withOutages(s, c.nodes, c.outage))
+			t.Logf("%d answered, %d not applied, %d in doubt", r.Answered, r.NotApplied, r.InDoubt)
+			judge(t, r, s)
+		})
+	}
+}
+
+func TestRandomOutages(t *testing.T) {
+	for range max(*outageSeeds, 1) {
+		s := *seed
+		if s == 0 {
+			s = next()
+		}
+		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(s, 0x0a7))
+			cfg := withOutages(s, 3+r.IntN(4))
+			cfg.Always = 1 + r.IntN(2)
+			for range 2 {
+				cfg.Outages = append(cfg.Outages, sim.Outage{
+					Fault:     sim.Faults[r.IntN(len(sim.Faults))],
+					Restarts:  max(0, r.IntN(6)-2),
+					RoundTrip: []time.Duration{0, 20, 70, 250}[r.IntN(4)] * time.Millisecond,
+				})
+			}
+			judge(t, run(t, cfg), s)
+			if t.Failed() {
+				again(t, "-run TestRandomOutages -seed %d", s)
+			}
+		})
+	}
+}
