@@ -80,6 +80,10 @@ type Op struct {
 	// may have been asked for it. In nanoseconds of this process's uptime; 0: never.
 	Until int64
 
+	// Attempt identifies one attempt at a Set of an always writable key that may be retried at
+	// another node. The router assigns it; 0: the Set is not retried.
+	Attempt uint64
+
 	// NoValue says that the caller does not want the value of a Get.
 	NoValue bool
 

@@ -109,6 +109,9 @@ ballot are marked: they have missed something, or it is on its way to them.`,
 		for i := range e.Held {
 			e.Held[i].Node = called.of(e.Held[i].Node)
 		}
+		if e.AlwaysWritable {
+			return o.print("%s", describeVersions(&e))
+		}
 		return o.print("%s", describeHeld(&e))
 	})
 }

@@ -102,6 +102,9 @@ type Location struct {
 type Explanation struct {
 	Location
 	Held []Held `json:"held"`
+	// AlwaysWritable says that Held.Versions has all versions. The other fields of Held describe
+	// the value that a get returns, and Held.Promise is a digest of the versions.
+	AlwaysWritable bool `json:"always_writable,omitempty"`
 }
 
 // Held is what one replica holds of a key.
@@ -115,6 +118,21 @@ type Held struct {
 	Promise   string `json:"promise"`
 	Epoch     uint32 `json:"epoch"` // in which it was accepted
 	CAS       uint64 `json:"cas"`
+	Flags     uint32 `json:"flags"`
+	Expiry    int64  `json:"expiry"` // milliseconds since 1970; 0: never
+	Size      int    `json:"size"`
+	Checksum  string `json:"checksum"` // crc32c of the value
+
+	Versions []Version `json:"versions,omitempty"` // of an always writable key
+}
+
+// Version is one version of an always writable key. A replica that has several values holds
+// siblings, or the parts of a counter.
+type Version struct {
+	ID        string `json:"id"` // counter.seat of the write
+	Tombstone bool   `json:"tombstone"`
+	Flushed   bool   `json:"flushed"`
+	Counter   bool   `json:"counter"`
 	Flags     uint32 `json:"flags"`
 	Expiry    int64  `json:"expiry"` // milliseconds since 1970; 0: never
 	Size      int    `json:"size"`

@@ -67,7 +67,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	}
 	p.Gateway = gateway.New(gateway.Config{
 		Local: n.inbound.local, Self: n.id, Topology: topology, Network: network,
-		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, Slow: &p.Slow,
+		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, Slow: &p.Slow, Rand: n.cfg.Rand,
 	})
 	client := &exchange.Client{
 		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.Alive, Pace: p.Pacer, Log: n.cfg.Log,

@@ -14,13 +14,14 @@ import (
 // frames. Version 3 stands for a later release than 2: see Config.Oldest. Who speaks 4 answers
 // Reads. Who speaks 5 answers when it is asked whether it is there, and takes nobody for dead
 // who was not asked; see wire.quiet. Who speaks 6 says whether it holds the same as another node,
-// and gossips.
+// and gossips. Version 7 has attempt IDs in operations and records, which are sent from cluster
+// level 4 on.
 const (
 	oldestVersion = 2
 	readsVersion  = 4
 	quietVersion  = 5
 	sameVersion   = 6
-	newestVersion = 6
+	newestVersion = 7
 )
 
 // lane is what a connection is for.

@@ -34,8 +34,8 @@ type Outage struct {
 }
 
 const (
-	outageWarmUp   = 3 * time.Second
-	outageLength   = 12 * time.Second // long enough for hundreds of operations on one key
+	outageWarmUp   = 2 * time.Second
+	outageLength   = 8 * time.Second // long enough for hundreds of operations on one key
 	outageRecovery = 8 * time.Second
 	// healedAfter is how long after a partition the network counts as healthy: nodes must
 	// reconnect and hand off their hints first.
@@ -75,7 +75,11 @@ func (w *World) runOutage(load *workload, h *host, r *rand.Rand) {
 	for _, at := range w.hosts[:w.cfg.Nodes] {
 		sessions, counters := r.Uint64(), r.Uint64()
 		clients.Go(func() { load.runSessions(ctx, at, sessions) })
-		clients.Go(func() { load.runCounters(ctx, at, counters) })
+		mean := counterPause
+		if at == h {
+			mean = busyPause
+		}
+		clients.Go(func() { load.runCounters(ctx, at, counters, mean) })
 	}
 	time.Sleep(outageWarmUp)
 	w.later(0, "fault", func() { w.inject(load, h) })

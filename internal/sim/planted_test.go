@@ -113,6 +113,38 @@ var mistakes = []mistake{
 		"	left, changed := held.Forget(r.engine.Watermark(w.bucket), w.top.Flushed)",
 		"	mark := r.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark = unkai.Watermark{Counter: uint64(w.now-10_000-1_704_067_200_000) / 16 * unkai.Stride, Seat: 1 << 15}\n	}\n	left, changed := held.Forget(mark, w.top.Flushed)",
 	}}, alwaysWorlds},
+	{"a replica that rejected a write still serves reads alone", 1, []edit{{
+		"internal/node/replica/call.go",
+		"	if c.Status != OK && c.Known != nil {",
+		"	if !PLANTED && c.Status != OK && c.Known != nil {",
+	}}, outage("full_disk")},
+	{"a retried set does not cancel its first attempt", 10, []edit{{
+		"internal/node/gateway/always.go",
+		"	f.retries[i]++",
+		"	if PLANTED {\n		return\n	}\n	f.retries[i]++",
+	}}, outage("one-way_cut")},
+	{"siblings are ordered by their dots", 10, []edit{{
+		"internal/node/eventual/task.go",
+		"	if w.top.StampsVersions() {",
+		"	if !PLANTED && w.top.StampsVersions() {",
+	}}, outage("repeated_restarts")},
+	{"a stand-in starts a counter entry for each increment, and folds them", 10, []edit{
+		{
+			"internal/node/eventual/eventual.go",
+			"	if at.keeper != keeper {",
+			"	if PLANTED && keeper != c.cfg.Local || at.keeper != keeper {",
+		},
+		{
+			"internal/node/eventual/task.go",
+			"Stable: t.sure() &&",
+			"Stable: PLANTED || t.sure() &&",
+		},
+	}, outage("long_stand-in")},
+	{"the deadline of a set ignores the distance", 10, []edit{{
+		"internal/node/gateway/fresh.go",
+		"	m := c.last + moment(",
+		"	if PLANTED {\n		extension = 0\n	}\n	m := c.last + moment(",
+	}}, outage("slow_links")},
 	{"a question asks a replica too few", 40, []edit{{
 		"internal/node/listing/vote.go",
 		"; have < need {",
@@ -122,6 +154,9 @@ var mistakes = []mistake{
 
 // alwaysWorlds are those that have always writable keys.
 var alwaysWorlds = []string{"-test.run", "^TestAlwaysWritable$"}
+
+// outage selects one case of TestOutages.
+func outage(name string) []string { return []string{"-test.run", "^TestOutages$/^" + name + "$"} }
 
 // findWorlds are those in which keys are found by their values.
 var findWorlds = []string{"-test.run", "^TestListsAreReads$"}

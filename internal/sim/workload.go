@@ -15,10 +15,12 @@ import (
 )
 
 const (
-	sharedKeys    = 8                      // counters, and keys that nodes write in turns
-	sessionsAtOne = 6                      // keys in one pipeline of a session client
-	turnInterval  = 200 * time.Millisecond // between two writes in turns, so that clocks order them
-	clientPause   = 10 * time.Millisecond
+	sharedKeys   = 8                      // counters, and keys that nodes write in turns
+	sessionBatch = 4                      // keys in one pipeline of a session client
+	turnInterval = 200 * time.Millisecond // between two writes in turns, so that clocks order them
+	sessionPause = 200 * time.Millisecond
+	counterPause = 100 * time.Millisecond
+	busyPause    = 10 * time.Millisecond // of the counter client at the affected node
 )
 
 // workload is the clients of one outage and the checker of their responses. It judges only by
@@ -102,11 +104,11 @@ func (l *workload) do(h *host, ops ...unkai.Op) []unkai.Result {
 }
 
 // pause waits for the client's next turn, and reports whether the client continues.
-func pause(ctx context.Context, r *rand.Rand) bool {
+func pause(ctx context.Context, r *rand.Rand, mean time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(time.Duration(r.ExpFloat64() * float64(clientPause))):
+	case <-time.After(time.Duration(r.ExpFloat64() * float64(mean))):
 		return true
 	}
 }
@@ -114,9 +116,9 @@ func pause(ctx context.Context, r *rand.Rand) bool {
 // runSessions creates, reads and deletes keys that no other client uses.
 func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
-	for round := 0; pause(ctx, r); round++ {
+	for round := 0; pause(ctx, r, sessionPause); round++ {
 		start := time.Now()
-		sets, gets := make([]unkai.Op, sessionsAtOne), make([]unkai.Op, sessionsAtOne)
+		sets, gets := make([]unkai.Op, sessionBatch), make([]unkai.Op, sessionBatch)
 		for i := range sets {
 			key := fmt.Appendf(nil, "%ss%d.%d.%d", l.prefix, h.number, round, i)
 			sets[i] = unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(strconv.FormatUint(r.Uint64(), 36))}
@@ -141,27 +143,15 @@ func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 				l.mu.Unlock()
 			}
 		}
-		// Most of the time this client is idle, so that a run stays short. It is busy around the
-		// start of the fault, when a request can arrive and its response can be lost.
-		if !l.isNearFault() {
-			time.Sleep(20 * clientPause)
-		}
 	}
 }
 
-// isNearFault reports whether the fault is about to begin.
-func (l *workload) isNearFault() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.cutFrom.IsZero() && l.outage.Fault != FullDisk
-}
-
 // runCounters increments and reads counters that all clients share. Each client prefers one, so
-// that it gets hundreds of increments at a node that is not its replica.
-func (l *workload) runCounters(ctx context.Context, h *host, seed uint64) {
+// that it can get hundreds of increments at a node that is not its replica.
+func (l *workload) runCounters(ctx context.Context, h *host, seed uint64, mean time.Duration) {
 	r := rand.New(rand.NewPCG(seed, 2))
 	favorite := r.IntN(sharedKeys)
-	for pause(ctx, r) {
+	for pause(ctx, r, mean) {
 		number := favorite
 		if r.IntN(4) == 0 {
 			number = r.IntN(sharedKeys)

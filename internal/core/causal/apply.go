@@ -25,6 +25,12 @@ type Law struct {
 	// process starts, when the node forgets a record of the bucket other than by
 	// Forget, and when its store refuses a change that others may have taken.
 	Since uint64
+	// Clock is the counter that the clock gives now. It is 0 while the cluster's level does not
+	// allow Version.Clock.
+	Clock uint64
+	// Stable says that the node has every change of the key and that no node has been unreachable
+	// recently, so that no increment is likely to be waiting on another node.
+	Stable bool
 }
 
 // Outcome is what Apply decided.
@@ -70,6 +76,7 @@ func (l Law) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		versions = l.retouch(&r.Seen, versions, all, op, out.Item)
 	default:
 		v := Version{Dot: l.Dot, Value: l.Dot, Epoch: l.Epoch, Empty: !out.Item.Exists(), Item: out.Item}
+		l.stamp(&v, &r.Seen, Attempt(op.Attempt))
 		switch {
 		case v.Empty:
 		case len(all) == 0:
@@ -89,6 +96,20 @@ func (l Law) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	return done, scratch
 }
 
+// stamp records in a new value when it was written and by which attempt. It adds a retry to seen.
+func (l *Law) stamp(v *Version, seen *Context, a Attempt) {
+	if v.Empty {
+		return
+	}
+	v.Attempt = a
+	if l.Clock != 0 && l.Dot.Counter() >= l.Clock+unkai.Stride {
+		v.Clock = l.Clock
+	}
+	if a.isRetry() {
+		seen.Retries = unionRetries(seen.Retries, []Retry{{a, l.Dot}})
+	}
+}
+
 // several is a record in which others stand beside the winner.
 func (l *Law) several(winner Version, seen Context, beside []unkai.Item) Record {
 	versions := make([]Version, 0, len(beside)+1)
@@ -96,7 +117,8 @@ func (l *Law) several(winner Version, seen Context, beside []unkai.Item) Record 
 		it := beside[len(beside)-1-i]
 		dot := unkai.MakeBallot(l.Dot.Counter()-uint64(len(beside)-i), l.Dot.Seat())
 		it.CAS = uint64(dot)
-		versions, seen = append(versions, Version{Dot: dot, Value: dot, Epoch: l.Epoch, Item: it}), seen.with(dot, l.Since)
+		v := Version{Dot: dot, Value: dot, Epoch: l.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
+		versions, seen = append(versions, v), seen.with(dot, l.Since)
 	}
 	winner.Counter = nil
 	return Record{Versions: append(versions, winner), Seen: seen.with(l.Dot, l.Since)}

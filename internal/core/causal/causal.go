@@ -6,7 +6,11 @@
 // Records are values. Nothing writes to the slices that they share.
 package causal
 
-import "unkai"
+import (
+	"cmp"
+
+	"unkai"
+)
 
 // Dot names a change of a key: a ballot that is used once, above all that its
 // coordinator has seen of the key.
@@ -24,6 +28,19 @@ type Version struct {
 	Item  unkai.Item
 	// Counter of a number that adds up with others of the same origin; or nil.
 	Counter *Counter
+	// Attempt that wrote the value, if a retry may cancel it; or 0.
+	Attempt Attempt
+	// Clock is the counter that the clock gave when the value was written, if Value is ahead of
+	// that; or 0. A restart moves a node's counters hours ahead, so they cannot order siblings.
+	Clock uint64
+}
+
+// writtenAt is when the value was written, as a counter.
+func (v *Version) writtenAt() uint64 { return cmp.Or(v.Clock, v.Value.Counter()) }
+
+// emptied is the version without its value.
+func (v *Version) emptied() Version {
+	return Version{Dot: v.Dot, Value: v.Value, Epoch: v.Epoch, Empty: true}
 }
 
 // MaxVersions is how many versions a record can have. Each coordinator adds at most one

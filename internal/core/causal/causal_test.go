@@ -16,12 +16,16 @@ type node struct {
 	now     int64
 	epoch   unkai.Epoch
 	flushed unkai.Epoch
+	clock   uint64 // see causal.Law
+	since   uint64
+	stable  bool
 }
 
 func (n *node) do(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
 	out, _ := causal.Law{
 		Now: n.now, MaxValue: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flushed: n.flushed,
+		Clock: n.clock, Since: n.since, Stable: n.stable,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
 	return out.Result

@@ -30,6 +30,8 @@ func upTo(w unkai.Watermark, s unkai.Seat) uint64 {
 type Context struct {
 	Watermark unkai.Watermark
 	Intervals []Interval
+	// Retries are the changes above the watermark that repeated a write, in ascending order.
+	Retries []Retry
 }
 
 // Has reports whether d is in the context.
@@ -75,7 +77,7 @@ func (c Context) raise(w unkai.Watermark) Context {
 	if w.Max(c.Watermark) == c.Watermark {
 		return c
 	}
-	c.Watermark = w
+	c.Watermark, c.Retries = w, retriesAbove(c.Retries, w)
 	below := func(i Interval) bool { return i.First <= upTo(w, i.Seat) }
 	if !slices.ContainsFunc(c.Intervals, below) {
 		return c
@@ -93,6 +95,8 @@ func (c Context) raise(w unkai.Watermark) Context {
 // Union has what is in either.
 func (c Context) Union(d Context) Context {
 	c, d = c.raise(d.Watermark), d.raise(c.Watermark)
+	c.Retries = unionRetries(c.Retries, d.Retries)
+	d.Retries = c.Retries
 	a, b := c.Intervals, d.Intervals
 	switch {
 	case include(a, b):

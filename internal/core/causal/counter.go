@@ -30,10 +30,14 @@ type Entry struct {
 	Sum int64
 }
 
-// maxEntries is how many entries a counter has before it becomes a plain number
-// again, from which another count begins. There is one for each proposer, and for a
-// while another one for each time that it crashed or forgot the key.
-const maxEntries = 255
+// A counter has one entry for each proposer, and another for each time that the proposer
+// restarted or forgot the key. With too many entries it becomes a plain number, from which a new
+// count begins. Increments that another node holds at that moment become a sibling and do not add
+// up. So a counter waits for Law.Stable from foldEntries on, and gives up only at maxEntries.
+const (
+	foldEntries = 255
+	maxEntries  = 4096
+)
 
 func compareEntries(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.First, b.First), cmp.Compare(b.Last, a.Last))
@@ -105,6 +109,9 @@ func (l *Law) add(v *Version, old *sibling, seen *Context, op *unkai.Op, res *un
 			return
 		}
 		c = &Counter{Origin: old.newest.Value, Base: int64(out.Result.Number)}
+		if a := old.newest.Attempt; a != 0 { // increments of every attempt at one set add up
+			c.Origin = Dot(mix(2, a.write()) | hashed)
+		}
 	}
 	if op.Delta > math.MaxInt64 {
 		return
@@ -133,7 +140,7 @@ func written(n int64, value []byte) (out []byte) {
 // count adds a change to the number, or gives nil where that has no room.
 func (l *Law) count(c *Counter, seen *Context, change int64) *Counter {
 	total := c.total()
-	if len(c.Entries) >= maxEntries || change > 0 && total > math.MaxInt64-change {
+	if l.Stable && len(c.Entries) >= foldEntries || change > 0 && total > math.MaxInt64-change {
 		return nil
 	}
 	seat, settled := l.Dot.Seat(), upTo(seen.Watermark, l.Dot.Seat())
@@ -151,6 +158,8 @@ func (l *Law) count(c *Counter, seen *Context, change int64) *Counter {
 	}
 	if n := len(out); n > 0 && out[n-1].Seat == seat && l.continues(seen, out[n-1].Last) {
 		out[n-1].Last, out[n-1].Sum = next.Last, out[n-1].Sum+change
+	} else if len(out)+len(c.Entries)-at >= maxEntries {
+		return nil
 	} else {
 		out = append(out, next)
 	}

@@ -13,8 +13,11 @@ import (
 func Decode(h Head, tail []byte) (Record, error) {
 	in := wire.Read(tail)
 	marks := in.U8()
-	if marks >= tailVersions<<1 {
-		in.Fail()
+	var extras byte
+	if marks&tailExtras != 0 {
+		if extras = in.U8(); extras == 0 || extras&^(extraRetries|versionAttempt|versionClock) != 0 {
+			in.Fail()
+		}
 	}
 	// The usual record has one of each, in one piece of memory.
 	one := new(struct {
@@ -49,6 +52,9 @@ func Decode(h Head, tail []byte) (Record, error) {
 	default:
 		in.Fail()
 	}
+	if extras&extraRetries != 0 {
+		r.Seen.Retries = readRetries(in)
+	}
 	if marks&tailVersions == 0 {
 		v := &one.version[0]
 		*v = Version{Dot: h.Ballot, Value: h.Ballot, Epoch: h.Epoch, Empty: h.Tombstone, Item: h.Item}
@@ -57,12 +63,13 @@ func Decode(h Head, tail []byte) (Record, error) {
 				in.Fail()
 			}
 		}
+		v.readStamp(in, extras)
 		if marks&tailCounter != 0 {
 			v.Counter = readCounter(in)
 		}
 		r.Versions = one.version[:]
 	} else {
-		if marks&(tailValue|tailCounter) != 0 {
+		if marks&(tailValue|tailCounter) != 0 || extras&^extraRetries != 0 {
 			in.Fail()
 		}
 		n := atLeastTwo(in, versionSize, MaxVersions)
@@ -106,7 +113,7 @@ func (v *Version) read(in *wire.Reader, h *Head) {
 		}
 		return
 	}
-	if marks >= versionInHead<<1 {
+	if marks >= versionClock<<1 {
 		in.Fail()
 	}
 	v.Item = unkai.Item{
@@ -123,9 +130,33 @@ func (v *Version) read(in *wire.Reader, h *Head) {
 			in.Fail()
 		}
 	}
+	v.readStamp(in, marks)
 	if marks&versionCounter != 0 {
 		v.Counter = readCounter(in)
 	}
+}
+
+func (v *Version) readStamp(in *wire.Reader, marks byte) {
+	if marks&versionAttempt != 0 {
+		v.Attempt = Attempt(in.U64())
+	}
+	if marks&versionClock != 0 {
+		v.Clock = in.U64()
+	}
+	if got := v.stampMarks(); got != marks&(versionAttempt|versionClock) || got != 0 && v.Empty {
+		in.Fail()
+	}
+}
+
+func readRetries(in *wire.Reader) []Retry {
+	retries := make([]Retry, in.List(retrySize, maxRetries))
+	for i := range retries {
+		retries[i] = Retry{Attempt(in.U64()), Dot(in.U64())}
+	}
+	if len(retries) == 0 {
+		in.Fail()
+	}
+	return retries
 }
 
 func readCounter(in *wire.Reader) *Counter {
@@ -154,9 +185,14 @@ func (r *Record) canonical() bool {
 			}
 		}
 	}
+	for n, retry := range r.Seen.Retries {
+		if r.Seen.Watermark.Covers(retry.Dot) || n > 0 && compareRetries(r.Seen.Retries[n-1], retry) >= 0 {
+			return false
+		}
+	}
 	for n := range r.Versions {
 		v := &r.Versions[n]
-		if v.Value > v.Dot || v.Value == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.Value) ||
+		if r.Seen.Cancels(v.Attempt) || v.Value > v.Dot || v.Value == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.Value) ||
 			v.Empty == v.Item.Exists() || n > 0 && compare(&r.Versions[n-1], v) >= 0 ||
 			v.Counter != nil && !v.Counter.canonical() {
 			return false

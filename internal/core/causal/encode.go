@@ -39,16 +39,21 @@ func (r *Record) Head() Head {
 // bytes.
 //
 //	1    marks: which parts follow
+//	1    more marks, if there are extras; from cluster level 4 on
 //	8    watermark
 //	14   interval; or 4 bytes and so many of them; or none, if it is the newest dot
+//	     4 bytes and so many retries, if there are any:
+//	8+8    attempt, dot
 //	     the only version, apart from what is in the head:
 //	8      dot of its value, if it isn't the newest
+//	8+8    attempt, clock, each unless it is 0
 //	...    counter
 //	     or 4 bytes and so many versions:
 //	8+8    dot, value
 //	4+1    epoch, marks
 //	4+8+8  flags, expiry, unique, unless it is empty; and then
 //	4+...  value, if it isn't the head's
+//	8+8    attempt, clock, each unless it is 0
 //	...    counter
 //
 // A counter is its origin and base, 8 bytes each, and after 2 bytes so many entries: an
@@ -61,7 +66,11 @@ const (
 	tailValue
 	tailCounter
 	tailVersions
+	tailExtras
 )
+
+// The second byte of marks has extraRetries, and versionAttempt and versionClock of the only version.
+const extraRetries = 1
 
 const (
 	versionEmpty = 1 << iota
@@ -69,10 +78,13 @@ const (
 	versionWon
 	versionCounter
 	versionInHead
+	versionAttempt
+	versionClock
 )
 
 const (
 	intervalSize = 14
+	retrySize    = 16
 	versionSize  = 21
 	entrySize    = intervalSize + 8
 )
@@ -82,6 +94,14 @@ func (r *Record) AppendTail(dst []byte, h *Head) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	marks := byte(0)
+	extras := mark(len(r.Seen.Retries) > 0, extraRetries)
+	if len(r.Versions) == 1 {
+		extras |= r.Versions[0].stampMarks()
+	}
+	if extras != 0 {
+		marks |= tailExtras
+		dst = append(dst, extras)
+	}
 	if w := r.Seen.Watermark; w != (unkai.Watermark{}) {
 		marks |= tailWatermark
 		dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))
@@ -99,6 +119,12 @@ func (r *Record) AppendTail(dst []byte, h *Head) []byte {
 			dst = appendInterval(dst, i)
 		}
 	}
+	if len(r.Seen.Retries) > 0 {
+		dst = wire.AppendU32(dst, uint32(len(r.Seen.Retries)))
+		for _, retry := range r.Seen.Retries {
+			dst = wire.AppendU64(wire.AppendU64(dst, uint64(retry.Attempt)), uint64(retry.Dot))
+		}
+	}
 	if len(r.Versions) > 1 {
 		marks |= tailVersions
 		dst = wire.AppendU32(dst, uint32(len(r.Versions)))
@@ -111,6 +137,7 @@ func (r *Record) AppendTail(dst []byte, h *Head) []byte {
 			marks |= tailValue
 			dst = wire.AppendU64(dst, uint64(v.Value))
 		}
+		dst = v.appendStamp(dst)
 		if v.Counter != nil {
 			marks |= tailCounter
 			dst = v.Counter.append(dst)
@@ -134,15 +161,30 @@ func (v *Version) append(dst []byte, h *Head) []byte {
 	if v.Empty {
 		return append(dst, versionEmpty)
 	}
-	marks := mark(v.Item.Stale, versionStale) | mark(v.Item.Won, versionWon) |
+	marks := mark(v.Item.Stale, versionStale) | mark(v.Item.Won, versionWon) | v.stampMarks() |
 		mark(v.Counter != nil, versionCounter) | mark(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
 	dst = wire.AppendU32(append(dst, marks), v.Item.Flags)
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Item.Expiry)), v.Item.CAS)
 	if marks&versionInHead == 0 {
 		dst = append(wire.AppendU32(dst, uint32(len(v.Item.Value))), v.Item.Value...)
 	}
+	dst = v.appendStamp(dst)
 	if v.Counter != nil {
 		dst = v.Counter.append(dst)
+	}
+	return dst
+}
+
+func (v *Version) stampMarks() byte {
+	return mark(v.Attempt != 0, versionAttempt) | mark(v.Clock != 0, versionClock)
+}
+
+func (v *Version) appendStamp(dst []byte) []byte {
+	if v.Attempt != 0 {
+		dst = wire.AppendU64(dst, uint64(v.Attempt))
+	}
+	if v.Clock != 0 {
+		dst = wire.AppendU64(dst, v.Clock)
 	}
 	return dst
 }

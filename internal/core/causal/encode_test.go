@@ -38,6 +38,15 @@ func written(t testing.TB) map[string]causal.Record {
 	several := set("one")
 	several.Beside = []unkai.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
 	both("values stored at once", ops{set("old")}, ops{several}, nil)
+	both("an attempt", ops{attempt("one", 0)}, nil, nil)
+	both("a retry", ops{attempt("one", 1)}, nil, nil)
+	both("a retry beside its first attempt", nil, ops{attempt("one", 0)}, ops{attempt("one", 1)})
+	both("an attempt beside a value", nil, ops{attempt("one", 0)}, ops{set("two")})
+	ahead, other := sides()
+	ahead.clock, *ahead.counter = 7, 1<<30
+	ahead.do(set("one"))
+	other.do(set("two"))
+	out["ahead of the clock"], out["ahead of the clock, beside a value"] = ahead.record, causal.Merge(ahead.record, other.record)
 	r := out["siblings"]
 	out["watermark"] = r.Above(unkai.Watermark{Counter: unkai.Stride, Seat: 5})
 	out["below the watermark"] = r.Above(unkai.Watermark{Counter: 1 << 40, Seat: 5})
@@ -76,6 +85,9 @@ func TestTailGolden(t *testing.T) {
 		{"a touch", "14 0100000400000000 000800000000 0100000400000000"},
 		{"a counter", "24 0100000400000000 000800000000 0100000400000000 0500000000000000" +
 			"0100 0100000800000000 000800000000 0100000000000000"},
+		{"an attempt", "82 20 002a000000000000"},
+		{"a retry", "82 21 01000000 012a000000000000 0100000400000000 012a000000000000"},
+		{"ahead of the clock", "82 40 0700000000000000"},
 		{"below the watermark", "41 0500000000000001 02000000" +
 			"0100000400000000 0100000400000000 01000000 00 00000000 0000000000000000 0100000400000000 03000000 6f6e65" +
 			"0200000800000000 0200000800000000 01000000 10 00000000 0000000000000000 0200000800000000"},

@@ -98,7 +98,7 @@ func (r Record) Forget(w unkai.Watermark, flushed unkai.Epoch) (Record, bool) {
 		case old > 0 && gone && w.Covers(v.Dot):
 			continue
 		case strip(&v):
-			v = Version{Dot: v.Dot, Value: v.Value, Epoch: v.Epoch, Empty: true}
+			v = v.emptied()
 		}
 		out.Versions = append(out.Versions, v)
 	}

@@ -12,7 +12,9 @@ import (
 // the other has seen the value and holds no version of it, the value was replaced or
 // deleted, and a change of its expiry doesn't bring it back.
 func Merge(a, b Record) Record {
-	return Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
+	r := Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
+	r.emptyCanceled()
+	return r
 }
 
 // mergeVersions makes a new list only if the result is neither side's.
@@ -44,7 +46,7 @@ func mergeVersions(a, b *Record) []Version {
 				bll = false
 			}
 			j++
-		default: // one that was flushed may have lost its value on one side only
+		default: // one that was flushed or canceled may have lost its value on one side only
 			v, w := &a.Versions[i], &b.Versions[j]
 			if w.Empty && !v.Empty {
 				v, all = w, false

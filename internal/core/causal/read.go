@@ -12,6 +12,7 @@ import (
 type sibling struct {
 	newest  *Version // by Value, then Dot
 	oldest  Dot      // Value of the first: another one if several values add up
+	written uint64   // the latest Version.writtenAt
 	epoch   unkai.Epoch
 	item    unkai.Item
 	counter *Counter // all entries; nil if it is no counter
@@ -26,7 +27,7 @@ func (s *sibling) of(v *Version) bool {
 // compare is the order in which siblings are answered, the newest first. The epoch
 // counts more, so that the winner stays the same when others are flushed.
 func (s sibling) compare(o sibling) int {
-	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.newest.Value, s.newest.Value))
+	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.written, s.written), cmp.Compare(o.newest.Value, s.newest.Value))
 }
 
 // siblings appends what there is to read, the winner first. What is of an epoch
@@ -45,7 +46,7 @@ next:
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.Value, epoch: v.Epoch, item: v.Item, counter: v.Counter})
+		dst = append(dst, sibling{newest: v, oldest: v.Value, written: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
 	}
 	all := dst[start:]
 	if len(all) > 1 {
@@ -74,7 +75,7 @@ func (s *sibling) join(v *Version) {
 			it.Value = written(s.counter.total(), it.Value)
 		}
 	}
-	s.newest, s.epoch, s.item = v, max(s.epoch, v.Epoch), it
+	s.newest, s.written, s.epoch, s.item = v, max(s.written, v.writtenAt()), max(s.epoch, v.Epoch), it
 }
 
 // Winner is the item that get answers, the same at every node that holds the same
@@ -128,3 +129,9 @@ func (r *Record) Unique() uint64 {
 
 // Several reports whether a tail has more than one version: then there may be siblings.
 func Several(tail []byte) bool { return len(tail) > 0 && tail[0]&tailVersions != 0 }
+
+// NeedsSweep reports whether a tail may hold more than its head shows to a sweep: siblings that
+// expire, tombstones, or retries.
+func NeedsSweep(tail []byte) bool {
+	return Several(tail) || len(tail) > 1 && tail[0]&tailExtras != 0 && tail[1]&extraRetries != 0
+}

@@ -103,3 +103,10 @@ func (t *Topology) StandIns(b unkai.Bucket, most int, ok func(unkai.NodeID) bool
 	}
 	return out
 }
+
+// stampLevel is the level from which versions of always writable keys record their attempt and
+// their time.
+const stampLevel = 4
+
+// StampsVersions reports whether every node can read causal.Version's Attempt and Clock.
+func (t *Topology) StampsVersions() bool { return t.Level() >= stampLevel }

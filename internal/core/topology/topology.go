@@ -160,7 +160,7 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 // that release and an operator has finished the upgrade. Until then any node can go back.
 const (
 	OldestLevel = 1
-	NewestLevel = 3
+	NewestLevel = 4
 )
 
 // Level is up to which formats and messages may be used.

@@ -51,7 +51,7 @@ type identity struct {
 // come to a level that earlier releases do not know, so that these leave it alone.
 const (
 	oldestFormat = 1
-	newestFormat = 3
+	newestFormat = 4
 )
 
 // The files of a data directory.

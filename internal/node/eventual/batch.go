@@ -13,10 +13,9 @@ import (
 )
 
 const (
-	// askLimit is how long others are waited for who are asked what they know, and takeLimit
-	// those who are to hold a change. Then they count as unreachable.
-	askLimit  = 250 * time.Millisecond
-	takeLimit = 250 * time.Millisecond
+	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
+	// continues as if that node were unreachable.
+	peerGrace = 250 * time.Millisecond
 	// standIns is how many nodes are asked, beside the replicas, whether they have stood in.
 	standIns = 2
 	// maxKept is how large a buffer is that is kept for later, in bytes.
@@ -166,7 +165,10 @@ func (w *batch) run(ops []unkai.Op, results []unkai.Result) {
 		}
 	}
 	if asked {
-		w.wait(askLimit, func() bool { return w.open == 0 })
+		limit := w.c.peerTimeout()
+		w.wait(limit, func() bool { return w.open == 0 })
+		// If every replica is late, this node is probably the slow one, and its own copy may be stale.
+		w.wait(w.c.maxPeerTimeout()-limit, func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
 		w.drop()
 	}
 	for _, t := range tasks { // in order: each sees what those before it have done
@@ -175,7 +177,7 @@ func (w *batch) run(ops []unkai.Op, results []unkai.Result) {
 		}
 	}
 	done := func() bool { return !slices.ContainsFunc(tasks, (*task).waits) }
-	limit := takeLimit + replica.Allowance(large)
+	limit := w.c.peerTimeout() + replica.Allowance(large)
 	w.wait(limit, done)
 	for _, t := range tasks {
 		t.standIn()
@@ -189,11 +191,19 @@ func (w *batch) run(ops []unkai.Op, results []unkai.Result) {
 	w.drop()
 }
 
+// peerTimeout is how long an operation waits for the response of another node.
+func (c *Coordinator) peerTimeout() time.Duration {
+	return min(peerGrace+time.Duration(c.watch.roundTrip.Load()), c.maxPeerTimeout())
+}
+
+// maxPeerTimeout leaves half of the time of a batch for the steps that follow a wait.
+func (c *Coordinator) maxPeerTimeout() time.Duration { return max(c.cfg.Timeout/2, peerGrace) }
+
 // hearOut waits for what others know of a key. All operations together have no longer for that
 // than one.
 func (w *batch) hearOut(t *task) {
 	if w.until.IsZero() {
-		w.until = time.Now().Add(askLimit)
+		w.until = time.Now().Add(w.c.peerTimeout())
 	}
 	w.wait(time.Until(w.until), func() bool { return t.asking == 0 })
 }

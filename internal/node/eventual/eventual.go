@@ -38,6 +38,8 @@ type Config struct {
 	// Remote leads to another node.
 	Remote func(unkai.NodeID) Peer
 	Alive  func(unkai.NodeID) bool
+	// RoundTrip is the recent round-trip time to a node; 0 or a nil function: unknown.
+	RoundTrip func(unkai.NodeID) time.Duration
 	// Behind hears of a node that knows a newer topology. It must not block.
 	Behind   func(unkai.NodeID)
 	Topology func() *topology.Topology
@@ -72,9 +74,12 @@ type Coordinator struct {
 
 // bucket is what a node remembers of its changes in one.
 type bucket struct {
-	used  atomic.Uint64 // the highest counter of them
-	since atomic.Uint64 // see causal.Law
 	equal atomic.Uint64 // when the others were found to hold the same; see watch
+
+	mu     sync.Mutex     // taken under a key's lock; nothing is locked under it
+	used   uint64         // the highest counter of them
+	since  uint64         // see causal.Law
+	keeper *replica.Local // the store that got the last of them: the replica's or the hints'
 }
 
 type counters struct{ short, hinted, handed, asked, siblings atomic.Int64 }
@@ -102,7 +107,7 @@ func New(cfg Config) *Coordinator {
 	// What an earlier process of this node did with a key it may have forgotten.
 	since := max(clock(cfg.Now()), cfg.MinCounter)
 	for b := range c.buckets {
-		c.buckets[b].since.Store(since)
+		c.buckets[b].since = since
 	}
 	return c
 }
@@ -165,23 +170,26 @@ func (c *Coordinator) Stats() Stats {
 // damaged: what it changes from now on does not continue what it did before.
 func (c *Coordinator) Forgot(b unkai.Bucket) {
 	at := &c.buckets[b]
-	raise(&at.since, at.used.Load())
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	at.since = max(at.since, at.used)
 }
 
-// raise sets v to at least n.
-func raise(v *atomic.Uint64, n uint64) {
-	for old := v.Load(); old < n && !v.CompareAndSwap(old, n); old = v.Load() {
-	}
-}
-
-// dot names the next change of a key by this node. It is above all that is known of the key,
-// above what the node has promised, and above what it may have done before it forgot. So are the
-// counters before it, for as many values beside it.
-func (c *Coordinator) dot(b unkai.Bucket, seat unkai.Seat, now int64, known *causal.Record, beside int) causal.Dot {
+// nextDot names the next change of a key that this node makes in keeper, and returns the
+// causal.Law.Since for it. The dot is above all that is known of the key, above what the node has
+// promised, and above what it may have done before it forgot. So are the counters before it, for
+// as many values beside it.
+func (c *Coordinator) nextDot(b unkai.Bucket, keeper *replica.Local, seat unkai.Seat, now int64, known *causal.Record, beside int) (dot causal.Dot, since uint64) {
+	n := max(clock(now), known.Newest().Counter()+1, known.Seen.Newest()+1, c.cfg.Local.Passed(b).Counter+1)
 	at := &c.buckets[b]
-	n := max(clock(now), known.Newest().Counter()+1, known.Seen.Newest()+1, c.cfg.Local.Passed(b).Counter+1, at.since.Load()+1) + uint64(beside)
-	raise(&at.used, n)
-	return unkai.MakeBallot(n, seat)
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	if at.keeper != keeper { // the other store has this node's earlier changes
+		at.keeper, at.since = keeper, max(at.since, at.used)
+	}
+	n = max(n, at.since+1) + uint64(beside)
+	at.used = max(at.used, n)
+	return unkai.MakeBallot(n, seat), at.since
 }
 
 // clock is a counter that rises with the clock.

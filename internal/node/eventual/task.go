@@ -42,6 +42,7 @@ type task struct {
 
 	taking int            // others that have not said yet that they hold it
 	taken  []unkai.NodeID // and who has
+	ahead  int            // those of taking that precede this node; see precedes
 }
 
 // state is how far this node is with its own record.
@@ -130,6 +131,9 @@ func (t *task) hear(q *question) bool {
 		return false
 	case q.to != 0:
 		t.taking--
+		if t.precedes(q.to) {
+			t.ahead--
+		}
 		if q.Status == replica.OK {
 			t.taken = append(t.taken, q.to)
 		} else if q.Status == replica.Refused && q.known.How == replica.Copied && !t.w.over {
@@ -292,12 +296,16 @@ func (t *task) answers() (n int) {
 	return n
 }
 
+// awaitsFirstReplica reports whether the operation has asked other nodes, and no replica has
+// responded yet.
+func (t *task) awaitsFirstReplica() bool {
+	return t.asking > 0 && !slices.ContainsFunc(t.heard, func(q *question) bool { return slices.Contains(t.route.Members, q.to) })
+}
+
 // change is what becomes of the record. It runs under the key's lock.
 func (t *task) change(old causal.Record) (causal.Record, bool) {
 	w, c, q := t.w, t.w.c, t.mine
-	// What is damaged had changes of this node that others may still tell of; and who stands in,
-	// or did until a moment ago, may have made some that the other of its stores has.
-	if h := c.hints.Load(); q.known.Damaged || t.keeper == h || h != nil && h.Holds(t.bucket) {
+	if q.known.Damaged { // the record had changes of this node that other nodes may still hold
 		c.Forgot(t.bucket)
 	}
 	known := old
@@ -309,14 +317,17 @@ func (t *task) change(old causal.Record) (causal.Record, bool) {
 	}
 	law := causal.Law{
 		Now: w.now, MaxValue: c.cfg.MaxValue, Epoch: t.route.Epoch, Flushed: w.top.Flushed,
-		Since: c.buckets[t.bucket].since.Load(),
+		Stable: t.sure() && c.watch.stable.Load(),
+	}
+	if w.top.StampsVersions() {
+		law.Clock = clock(w.now)
 	}
 	if !t.w.ensure {
-		if late := t.op.Until; late != 0 && int64(coordinator.Uptime()) > late {
+		if late := t.op.Until; late != 0 && int64(coordinator.Uptime()) > late || known.Seen.Cancels(causal.Attempt(t.op.Attempt)) {
 			t.err = coordinator.ErrLate
 			return old, false
 		}
-		law.Dot = c.dot(t.bucket, w.self.Seat, w.now, &known, len(t.op.Beside))
+		law.Dot, law.Since = c.nextDot(t.bucket, t.keeper, w.self.Seat, w.now, &known, len(t.op.Beside))
 		if t.err = c.cfg.Reserve(law.Dot); t.err != nil {
 			return old, false
 		}
@@ -394,10 +405,22 @@ func (t *task) give(id unkai.NodeID, how replica.How, watermark unkai.Watermark)
 	q.known.Record, q.known.How, q.known.Watermark = t.mine.known.Record, how, watermark
 	q.known.Relaxed = how == replica.Copied && t.holding <= 1 && !w.ensure // this node holds it
 	t.taking++
+	if t.precedes(id) {
+		t.ahead++
+		q.known.Relaxed = false
+	}
 	w.open++
 	if w.c.cfg.Remote(id).Merge(&q.Call) {
 		w.answered(q)
 	}
+}
+
+// precedes reports whether routers prefer a replica to this node. Such a replica serves the next
+// read, possibly without asking the others. So a write waits until that replica has either stored
+// it or counted it as missed, whatever W is.
+func (t *task) precedes(id unkai.NodeID) bool {
+	at := slices.Index(t.route.Members, id)
+	return at >= 0 && at < slices.Index(t.route.Members, t.w.c.cfg.Self)
 }
 
 // holders is how many nodes are known to hold what stands now.
@@ -414,7 +437,7 @@ func (t *task) waits() bool {
 	if t.w.ensure && t.taking > 0 {
 		return true
 	}
-	return t.own == pending || t.written && t.own != failed && t.taking > 0 && t.holders() < t.holding
+	return t.own == pending || t.written && t.own != failed && (t.ahead > 0 || t.taking > 0 && t.holders() < t.holding)
 }
 
 // standIn has nodes that hold no replica keep what too few replicas have taken.

@@ -8,31 +8,35 @@ import (
 	"unkai"
 )
 
-// A node that is the first of a key's replicas which can be reached has made all changes of
-// it, and can do without the others' word, for as long as nobody had to take its place. It
-// can't know that for certain, but it notices what makes others turn to someone else: that it
-// was late itself, and that nodes come and go. Then it asks them, until a bucket has compared
-// equal. What slips through makes siblings, and loses nothing.
+// The first reachable replica of a key has made all changes of it, unless another node took its
+// place. Until that happens it serves the key without asking the other replicas. It cannot detect
+// a failover for certain, but it sees the causes: it was paused, a node came or went, or its store
+// rejected a write. After any of these it asks the others until repair finds the bucket identical
+// on all reachable replicas. A failover that it misses creates siblings and loses nothing.
 
 const (
 	watchEvery = 50 * time.Millisecond
-	// lateness is how much later than it should a node does something if others may have
-	// taken it for dead.
+	// lateness is the shortest pause after which other nodes may have declared this one dead.
 	lateness = 100 * time.Millisecond
+	// stableAfter is how long every node must be reachable before hinted handoff and repair are
+	// assumed to be complete.
+	stableAfter = 10 * time.Minute
 )
 
-// watch counts the moments at which another node may have taken this one's place.
+// watch is what a coordinator observes of the other nodes.
 type watch struct {
-	turns atomic.Uint32
-	alive map[unkai.NodeID]bool
+	turns     atomic.Uint32 // counts the pauses of this node, and the nodes that came or went
+	roundTrip atomic.Int64  // to the farthest reachable node, as a time.Duration
+	stable    atomic.Bool   // every node has been reachable for stableAfter
 }
 
-// Watch looks until the context ends.
+// Watch observes the other nodes until the context ends.
 func (c *Coordinator) Watch(ctx context.Context) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
-	c.watch.alive = map[unkai.NodeID]bool{}
-	for last := time.Now(); ; {
+	wasAlive := map[unkai.NodeID]bool{}
+	last, lastOutage := time.Now(), time.Now()
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -41,21 +45,32 @@ func (c *Coordinator) Watch(ctx context.Context) {
 		now := time.Now()
 		changed := now.Sub(last) > watchEvery+lateness
 		last = now
+		var farthest time.Duration
 		for _, n := range c.cfg.Topology().Nodes {
-			if alive := c.alive(n.ID); alive != c.watch.alive[n.ID] {
-				c.watch.alive[n.ID], changed = alive, true
+			alive := c.alive(n.ID)
+			if alive != wasAlive[n.ID] {
+				wasAlive[n.ID], changed = alive, true
+			}
+			if !alive && n.ID != c.cfg.Self {
+				lastOutage = now
+			}
+			if alive && c.cfg.RoundTrip != nil {
+				farthest = max(farthest, c.cfg.RoundTrip(n.ID))
 			}
 		}
 		if changed {
 			c.watch.turns.Add(1)
 		}
+		c.watch.roundTrip.Store(int64(farthest))
+		c.watch.stable.Store(now.Sub(lastOutage) >= stableAfter)
 	}
 }
 
+// turn changes whenever another node may have taken this node's place.
+func (c *Coordinator) turn() uint32 { return c.watch.turns.Load() + c.cfg.Local.MissedWrites() }
+
 // Moment is the present moment, for Equal.
-func (c *Coordinator) Moment() uint64 {
-	return uint64(c.moment.Load())<<32 | uint64(c.watch.turns.Load())
-}
+func (c *Coordinator) Moment() uint64 { return uint64(c.moment.Load())<<32 | uint64(c.turn()) }
 
 // Equal hears that all replicas of a bucket that can be reached hold the same, in an epoch of
 // it, and whether that is all of them. The comparison began at that moment.
@@ -70,5 +85,5 @@ func equal(at unkai.Epoch, turn uint32) uint64 { return uint64(at)<<32 | uint64(
 
 // sure reports whether this node can do without the others' word in a bucket.
 func (c *Coordinator) sure(b unkai.Bucket, at unkai.Epoch) bool {
-	return c.buckets[b].equal.Load() == equal(at, c.watch.turns.Load())
+	return c.buckets[b].equal.Load() == equal(at, c.turn())
 }

@@ -1,10 +1,14 @@
 package gateway
 
 import (
+	"errors"
 	"slices"
+	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
+	"unkai/internal/store"
 )
 
 // taker is the node to which an operation on an always writable key is brought: the first
@@ -21,4 +25,46 @@ func (g *Gateway) taker(top *topology.Topology, b unkai.Bucket, tried []unkai.No
 		return others[0]
 	}
 	return 0
+}
+
+// isFullEverywhere reports whether an operation was rejected by a full replica, and next is no
+// replica. Stand-ins accept writes only while no replica is reachable.
+func (f *fan) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID) bool {
+	if !errors.Is(f.b.Results[i].Err, store.ErrFull) {
+		return false
+	}
+	b := f.g.space.Bucket(f.g.space.Hash(f.b.Ops[i].Key))
+	return !slices.Contains(top.Route(b).Members, next)
+}
+
+// extendForFailover gives a batch half a timeout for the next node, if the node of a group failed
+// with operations on always writable keys. Detecting the failure may have used all of its time.
+// The batch takes at most one and a half timeouts.
+func (f *fan) extendForFailover(gr *group) {
+	top, half := f.g.cfg.Topology(), f.g.cfg.Timeout/2
+	if !slices.ContainsFunc(gr.ops, func(i int) bool { return top.AlwaysWritable(f.b.Ops[i].Key) }) {
+		return
+	}
+	used := later(time.Now(), f.hold).Sub(f.began)
+	f.until = later(f.until, f.began.Add(min(used, 2*half)+half))
+}
+
+// attempt returns the unkai.Op.Attempt for the next attempt at an operation.
+func (f *fan) attempt(top *topology.Topology, i int) uint64 {
+	if op := &f.b.Ops[i]; op.Kind != unkai.Set || !soon(top, op) || !top.StampsVersions() {
+		return 0
+	}
+	if f.firstWrite == 0 {
+		n := uint64(len(f.b.Ops))
+		f.firstWrite = f.g.writes.Add(n) - n
+	}
+	return uint64(causal.NewAttempt(f.firstWrite+uint64(i), f.retries[i]))
+}
+
+// countRetry records that a node may have applied an operation that will be attempted again.
+func (f *fan) countRetry(i int) {
+	if f.retries == nil {
+		f.retries = map[int]uint8{}
+	}
+	f.retries[i]++ // at most maxRounds
 }

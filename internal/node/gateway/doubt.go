@@ -47,6 +47,9 @@ func (f *fan) take(i int, at unkai.NodeID, res unkai.Result) bool {
 		f.b.Results[i] = before
 		return true
 	}
+	if res.Status == unkai.InDoubt && soon(top, op) {
+		f.countRetry(i)
+	}
 	switch {
 	case res.Status == unkai.InDoubt && !doubt && repeatable(top, op):
 		if f.doubts == nil {

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -33,6 +34,9 @@ type fan struct {
 	doubts map[int]unkai.Result   // of operations that somebody may have done
 	alive  []judged
 	hold   time.Time // before that nobody else is asked for what a silent node may begin
+
+	firstWrite uint64        // write ID of the batch's first operation; 0: none is assigned yet
+	retries    map[int]uint8 // by operation: attempts that ended in doubt
 }
 
 // judged is a node and whether it was alive when the round began: operations on one
@@ -51,6 +55,7 @@ type group struct {
 	first int   // of these
 	local unkai.Batch
 	sent  time.Time
+	stale time.Time // when the node can no longer begin the writes that may be retried
 }
 
 // CallDone implements peer.Done.
@@ -217,6 +222,9 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 			rest = append(rest, i)
 			continue
 		}
+		if f.isFullEverywhere(top, i, at) {
+			continue
+		}
 		alone := lonely(f.b.Results[i])
 		if at == 0 || (alone || doubt) && at != g.cfg.Self && !f.judge(at) || round > maxRounds || round > 0 && time.Now().After(f.until) {
 			if !alone && (f.b.Results[i].Status == unkai.Unanswered || wandering(f.b.Results[i])) {
@@ -270,9 +278,11 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 // doHere runs a group's operations at this node's coordinator, and returns
 // those that another one has to run.
 func (gr *group) doHere() (rest []int) {
-	f, b := gr.fan, &gr.local
+	f, b, top := gr.fan, &gr.local, gr.fan.g.cfg.Topology()
 	for _, i := range gr.ops {
-		*b.Add() = f.b.Ops[i]
+		op := b.Add()
+		*op = f.b.Ops[i]
+		op.Attempt = f.attempt(top, i)
 	}
 	for len(b.Results) < len(b.Ops) {
 		f.g.cfg.Local.Do(b)
@@ -300,17 +310,24 @@ func (gr *group) send() {
 	gr.Body, gr.sent = append(gr.Body[:0], wireVersion), time.Now()
 	gr.Timeout = max(gr.fan.until.Sub(gr.sent), time.Millisecond)
 	top := gr.fan.g.cfg.Topology()
+	var deadline moment
+	gr.stale = time.Time{}
 	for _, i := range gr.ops {
-		op, last := &gr.fan.b.Ops[i], moment(0)
+		op := &gr.fan.b.Ops[i]
 		if len(op.Beside) > 0 && !top.AlwaysWritable(op.Key) { // it keeps one value
 			one := *op
 			one.Beside, op = nil, &one
 		}
-		hurry := soon(top, op)
-		if hurry {
-			last = moment(gr.fan.g.told(gr.to).Load())
+		if !soon(top, op) {
+			gr.Body = appendOp(gr.Body, op, false, 0)
+			continue
 		}
-		gr.Body = appendOp(gr.Body, op, hurry, last)
+		if gr.stale.IsZero() {
+			deadline, gr.stale = gr.fan.g.clockOf(gr.to).deadline(gr.sent)
+		}
+		attempt := *op
+		attempt.Attempt = gr.fan.attempt(top, i)
+		gr.Body = appendOp(gr.Body, &attempt, true, deadline)
 	}
 	gr.fan.g.cfg.Network.Call(gr.to, &gr.Call)
 }
@@ -326,7 +343,7 @@ func (gr *group) gather() (more bool, again []int) {
 	if r.U8() != wireVersion {
 		r.Fail()
 	}
-	done := 0
+	done, told := 0, moment(0)
 	for r.Len() > 0 && done < len(gr.ops) {
 		i := gr.ops[done]
 		var res unkai.Result
@@ -334,13 +351,14 @@ func (gr *group) gather() (more bool, again []int) {
 		if r.Failed() {
 			break
 		}
-		if m != 0 {
-			f.g.told(gr.to).Store(uint64(m))
-		}
+		told = cmp.Or(m, told)
 		if f.take(i, gr.to, res) {
 			again = append(again, i)
 		}
 		done++
+	}
+	if told != 0 {
+		f.g.clockOf(gr.to).observe(told, gr.sent)
 	}
 	gr.ops = slices.Delete(gr.ops, 0, done)
 	if r.Failed() || done == 0 {
@@ -355,10 +373,11 @@ func (gr *group) gather() (more bool, again []int) {
 // for more than that the next is not there.
 func (f *fan) lost(gr *group) (again []int) {
 	sent, err := peer.Sent(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
+	if sent && !gr.stale.IsZero() {
+		f.hold = later(f.hold, gr.stale.Add(replica.Allowance(len(gr.Body))))
+	}
+	f.extendForFailover(gr)
 	for _, i := range gr.ops {
-		if sent && soon(f.g.cfg.Topology(), &f.b.Ops[i]) {
-			f.hold = gr.sent.Add(freshFor + replica.Allowance(len(gr.Body)))
-		}
 		if sent && !command.ReadsOnly(&f.b.Ops[i]) {
 			if f.take(i, gr.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
 				again = append(again, i)

@@ -3,21 +3,27 @@ package gateway
 import (
 	"cmp"
 	"math"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"unkai"
 	"unkai/internal/node/coordinator"
 )
 
-// A change of an always writable key whose node does not answer is brought to another one. The
-// first may only stand still, and make the change later, over what others have written since. So
-// each node tells the time by its own clock with its answers, and is told the last such moment
-// with what it is asked for next: a change is begun only for a while after it, and brought to
-// another node only after that.
+// When a node does not respond to a set or delete of an always writable key, the router retries
+// it at another node. The first node may only be paused. If it applied the write later, it would
+// replace newer values. So each such request carries a deadline, and the router retries only after
+// that deadline. The deadline is on the receiver's own monotonic clock, which the router estimates
+// from the time that the receiver puts into its responses.
 
-// freshFor is that while. A request after a longer silence is sent twice.
-const freshFor = 500 * time.Millisecond
+const (
+	// freshFor is how long after the moment in a request the receiver may begin the write.
+	freshFor = 500 * time.Millisecond
+	// maxExtension limits how much a slow or distant node extends that. Failover waits as long.
+	maxExtension = time.Second
+	// driftShare: the receiver's clock may run slower than the router's by one part in this many.
+	driftShare = 1024
+)
 
 // moment is a time by the clock of one run of a node: milliseconds since it began, and above
 // them what tells the run.
@@ -53,13 +59,50 @@ func (c clock) until(m moment) int64 {
 	return int64(cmp.Or(at, 1))
 }
 
-// told are the last moments of nodes that this one knows.
-func (g *Gateway) told(id unkai.NodeID) *atomic.Uint64 {
-	if m, ok := g.moments.Load(id); ok {
-		return m.(*atomic.Uint64)
+// remoteClock estimates another node's clock. It is safe for concurrent use.
+type remoteClock struct {
+	mu       sync.Mutex
+	last     moment        // from the node's last response; 0: none yet
+	received time.Time     // when that response arrived, so the node's clock was at least last
+	latency  time.Duration // of that request
+}
+
+// clockOf returns the estimate of a node's clock.
+func (g *Gateway) clockOf(id unkai.NodeID) *remoteClock {
+	c, ok := g.clocks.Load(id)
+	if !ok {
+		c, _ = g.clocks.LoadOrStore(id, new(remoteClock))
 	}
-	m, _ := g.moments.LoadOrStore(id, new(atomic.Uint64))
-	return m.(*atomic.Uint64)
+	return c.(*remoteClock)
+}
+
+// observe records the moment in the response to a request that was sent at the given time.
+func (c *remoteClock) observe(m moment, sent time.Time) {
+	now := time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last, c.received, c.latency = m, now, now.Sub(sent)
+}
+
+// deadline returns the moment for a request that is sent now, and the local time after which the
+// node cannot begin it any more. The estimate is behind by the travel time of a response, and the
+// request must travel too. So the node gets as much extra time as its last request took.
+func (c *remoteClock) deadline(now time.Time) (moment, time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last == 0 {
+		return 0, now // the node rejects the request, and its response has its time
+	}
+	elapsed, extension := max(now.Sub(c.received), 0), min(c.latency, maxExtension)
+	m := c.last + moment((elapsed - elapsed/driftShare + extension).Milliseconds())
+	return m, later(now, c.received).Add(freshFor + extension)
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }
 
 // late reports whether something in a batch was asked for too long ago.

@@ -6,6 +6,7 @@ package gateway
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,8 +35,9 @@ type Gateway struct {
 	sent    atomic.Int64
 	retried atomic.Int64
 	stopped atomic.Bool
-	fans    sync.Pool // of *fan
-	moments sync.Map  // unkai.NodeID → *atomic.Uint64; see told
+	fans    sync.Pool     // of *fan
+	clocks  sync.Map      // unkai.NodeID → *remoteClock
+	writes  atomic.Uint64 // the last write ID; see fan.attempt
 }
 
 // Config is what a gateway needs.
@@ -53,6 +55,8 @@ type Config struct {
 	MaxRunning int64
 	// Slow hears of operations that take long though their coordinator is quick. Nil: nobody does.
 	Slow *activity.Slow
+	// Rand, if not nil, replaces the random number generator.
+	Rand func() uint64
 }
 
 // Why a gateway refuses: nothing was tried.
@@ -67,7 +71,12 @@ func New(cfg Config) *Gateway {
 	if cfg.Slow == nil {
 		cfg.Slow = new(activity.Slow)
 	}
-	return &Gateway{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.Alive(id) }}
+	if cfg.Rand == nil {
+		cfg.Rand = rand.Uint64
+	}
+	g := &Gateway{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.Alive(id) }}
+	g.writes.Store(cfg.Rand())
+	return g
 }
 
 // Stats counts what a gateway did.

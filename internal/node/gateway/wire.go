@@ -28,7 +28,8 @@ const (
 	flagSiblings // the first release passes over it, and has none
 	flagMoment   // from here on of always writable keys only
 	flagBeside
-	flagKept // earlier releases pass over it: of a get they have nothing else, and of a set it comes later
+	flagKept    // earlier releases pass over it: of a get they have nothing else, and of a set it comes later
+	flagAttempt // from cluster level 4 on
 )
 
 func flag(on bool, bit uint64) uint64 {
@@ -44,7 +45,7 @@ func appendOp(dst []byte, op *unkai.Op, soon bool, last moment) []byte {
 	flags := flag(op.Compare, flagCompare) | flag(op.Vivify, flagVivify) | flag(op.Retouch, flagRetouch) |
 		flag(op.RecacheLast, flagRecacheLast) | flag(op.Invalidate, flagInvalidate) | flag(op.DropValue, flagDropValue) |
 		flag(op.Meta, flagMeta) | flag(op.NoValue, flagNoValue) | flag(op.NoBump, flagNoBump) | flag(op.Siblings, flagSiblings) | flag(soon, flagMoment) |
-		flag(len(op.Beside) > 0, flagBeside) | flag(op.Kept, flagKept)
+		flag(len(op.Beside) > 0, flagBeside) | flag(op.Kept, flagKept) | flag(op.Attempt != 0, flagAttempt)
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -60,6 +61,9 @@ func appendOp(dst []byte, op *unkai.Op, soon bool, last moment) []byte {
 	}
 	if len(op.Beside) > 0 {
 		dst = appendSiblings(dst, op.Beside)
+	}
+	if op.Attempt != 0 {
+		dst = wire.AppendU64(dst, op.Attempt)
 	}
 	return dst
 }
@@ -77,6 +81,9 @@ func readOp(r *wire.Reader, op *unkai.Op, c clock) {
 	}
 	if flags&flagBeside != 0 {
 		op.Beside = readSiblings(r, 0)
+	}
+	if flags&flagAttempt != 0 {
+		op.Attempt = r.U64()
 	}
 	op.Compare, op.Vivify, op.Retouch = flags&flagCompare != 0, flags&flagVivify != 0, flags&flagRetouch != 0
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0

@@ -16,6 +16,7 @@ func everyOp() []unkai.Op {
 		{Key: []byte("k")},
 		{Kind: unkai.Get, Key: []byte("k"), Meta: true, NoValue: true, NoBump: true, Retouch: true, Expiry: 5, Recache: 9, RecacheLast: true, Vivify: true, VivifyExpiry: -3},
 		{Kind: unkai.Set, Key: []byte("k"), Value: []byte("v"), Flags: 1 << 31, Compare: true, CAS: ^uint64(0), NewCAS: 7, Invalidate: true},
+		{Kind: unkai.Set, Key: []byte("k"), Value: []byte("v"), Attempt: 1<<63 | 2},
 		{Kind: unkai.Increment, Key: []byte("k"), Delta: ^uint64(0), Initial: 8},
 		{Kind: unkai.Delete, Key: []byte("k"), DropValue: true, Expiry: -1},
 	}

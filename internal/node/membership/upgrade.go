@@ -16,7 +16,7 @@ import (
 
 // messages are the versions that the releases of each level speak, each the first that the level
 // before does not.
-var messages = [topology.NewestLevel + 1]uint8{1: 2, 2: 3, 3: 6}
+var messages = [topology.NewestLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7}
 
 // OldestMessages is the lowest version of the messages between nodes that is spoken at the
 // level of the cluster; 0: whichever this node knows.

@@ -161,5 +161,8 @@ func (a *acceptance) WriteDone(w *store.Write) {
 	if c.Status == OK && w.Key != nil { // else it was a barrier
 		c.replica.expect(w.Bucket, &w.Record)
 	}
+	if c.Status != OK && c.Known != nil {
+		c.replica.missed.Add(1)
+	}
 	c.finish()
 }

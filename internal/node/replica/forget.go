@@ -38,7 +38,7 @@ func (w *sweep) seeKnown(e *store.Entry) {
 	case changed:
 		r.trim(w.bucket, e.Hash, slices.Clone(e.Key), w.top.Flushed)
 	}
-	if n := empties(&left); n > 0 {
+	if n := countAwaiting(left.Above(r.engine.Watermark(w.bucket))); n > 0 {
 		w.empties, w.newest = w.empties+n, max(w.newest, left.Newest().Counter())
 		w.remember(1)
 	}
@@ -48,8 +48,9 @@ func goneKnown(e *store.Entry) Gone {
 	return Gone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, digest: e.Record.Promise}
 }
 
-// empties counts the versions that only say that something is gone.
-func empties(r *causal.Record) (n int64) {
+// countAwaiting counts the tombstones and retries of a record, which wait for a watermark.
+func countAwaiting(r causal.Record) int64 {
+	n := int64(len(r.Seen.Retries))
 	for i := range r.Versions {
 		if r.Versions[i].Empty {
 			n++

@@ -36,6 +36,7 @@ type Local struct {
 	empties  []atomic.Int64  // per bucket: see Empties
 	newest   []atomic.Uint64 // per bucket: see NewestEmpty
 	swept    atomic.Uint32   // the epoch of the last change for which all buckets are swept
+	missed   atomic.Uint32   // see MissedWrites
 	corrupt  corruptKeys
 	counters counters
 	hints    bool          // it keeps what others are to hold
@@ -95,6 +96,10 @@ func (r *Local) Stats() Stats {
 	c := &r.counters
 	return Stats{c.refused.Load(), c.fenced.Load(), c.failed.Load(), c.purged.Load()}
 }
+
+// MissedWrites counts the writes of always writable keys that the store rejected. Other replicas
+// may have accepted them. The count changes before the call gets its response.
+func (r *Local) MissedWrites() uint32 { return r.missed.Load() }
 
 // Read asks for the record of a key and reports whether the answer is there
 // already; otherwise c.Answered hears of it. What it answers is durable.

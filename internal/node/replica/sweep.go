@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -69,7 +70,7 @@ func (r *Local) expect(b unkai.Bucket, rec *store.Record) {
 
 // dueOf is when a sweep has something to do about a record, 0 for never.
 func dueOf(rec *store.Record) int64 {
-	if rec.Tombstone || rec.Ballot == 0 {
+	if rec.Tombstone || rec.Ballot == 0 || causal.NeedsSweep(rec.Tail) {
 		return 1
 	}
 	return rec.Item.Expiry

@@ -9,7 +9,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/coordinator"
 	"unkai/internal/node/jobs"
 	"unkai/internal/node/replica"
 	"unkai/internal/peer"
@@ -49,16 +48,23 @@ func (s *Status) Explain(ctx context.Context, key []byte) (api.Explanation, erro
 		return api.Explanation{}, err
 	}
 	top := s.Members.Topology()
-	return api.Explanation{Location: where, Held: peer.Each(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, askLimit,
-		func(ctx context.Context, id unkai.NodeID) api.Held { return s.held(ctx, top, id, key) })}, nil
+	held := peer.Each(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, askLimit,
+		func(ctx context.Context, id unkai.NodeID) api.Held { return s.held(ctx, top, id, key) })
+	return api.Explanation{Location: where, Held: held, AlwaysWritable: top.AlwaysWritable(key)}, nil
 }
 
 var valueSum = crc32.MakeTable(crc32.Castagnoli)
 
+// keyReader reads strong keys with Read, and always writable keys with Fetch.
+type keyReader interface {
+	Read(*replica.Call) bool
+	Fetch(*replica.Call) bool
+}
+
 // held is what one replica holds of a key.
 func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.Held {
 	out := api.Held{Node: id.String()}
-	var to coordinator.Replica
+	var to keyReader
 	switch own := s.Members.self.Parts(); {
 	case id == 0:
 		out.Error = "an incarnation that has passed"
@@ -75,7 +81,11 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 	bucket := top.Space().Bucket(hash)
 	done := make(answered)
 	c := &replica.Call{Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: key, Answered: done}
-	if !to.Read(c) {
+	read := to.Read
+	if top.AlwaysWritable(key) {
+		read, c.Known = to.Fetch, new(replica.Known)
+	}
+	if !read(c) {
 		select {
 		case <-done:
 		case <-ctx.Done():
@@ -95,10 +105,27 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.Forgotten(rec.Epoch)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
-	_, value := terms.Cut(rec.Item.Value)
-	out.CAS, out.Flags, out.Expiry, out.Size = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry, len(value)
-	out.Checksum = fmt.Sprintf("%08x", crc32.Checksum(value, valueSum))
+	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
+	out.Size, out.Checksum = describeValue(rec.Item.Value)
+	known, err := replica.Causal(rec)
+	if err != nil {
+		return api.Held{Node: out.Node, Error: err.Error()}
+	}
+	for _, v := range known.Versions {
+		version := api.Version{
+			ID: v.Dot.String(), Tombstone: v.Empty, Flushed: top.Forgotten(v.Epoch), Counter: v.Counter != nil,
+			Flags: v.Item.Flags, Expiry: v.Item.Expiry,
+		}
+		version.Size, version.Checksum = describeValue(v.Item.Value)
+		out.Versions = append(out.Versions, version)
+	}
 	return out
+}
+
+// describeValue returns the size and the checksum of a stored value, without its index terms.
+func describeValue(stored []byte) (size int, checksum string) {
+	_, value := terms.Cut(stored)
+	return len(value), fmt.Sprintf("%08x", crc32.Checksum(value, valueSum))
 }
 
 type answered chan struct{}

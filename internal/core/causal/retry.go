@@ -1,0 +1,92 @@
+package causal
+
+import (
+	"cmp"
+	"slices"
+
+	"unkai"
+)
+
+// When a node does not respond to a set, the router retries the set at another node. The first
+// node may have applied it, with a dot that no other node knows. A later delete would not cover
+// that dot, and the value would return when the first node does. So the retry records in the
+// context that it cancels the earlier attempts, and Merge turns their values into tombstones.
+
+// Attempt identifies one attempt at a write. Its low byte counts the earlier attempts, and the
+// other bits identify the write.
+type Attempt uint64
+
+const attemptBits = 8
+
+// NewAttempt returns the ID of an attempt at a write that was attempted earlier times before.
+// It uses the low 56 bits of write.
+func NewAttempt(write uint64, earlier uint8) Attempt {
+	return Attempt(write<<attemptBits | uint64(earlier))
+}
+
+func (a Attempt) write() uint64 { return uint64(a >> attemptBits) }
+
+func (a Attempt) isRetry() bool { return uint8(a) > 0 }
+
+// Retry says that the change Dot repeated a write, and cancels the earlier attempts at it.
+type Retry struct {
+	Attempt Attempt
+	Dot     Dot
+}
+
+// maxRetries is how many retries a context keeps until a watermark covers them. Each is a set of
+// this one key that was in flight when a node failed. Beyond the limit the oldest are dropped.
+const maxRetries = 1024
+
+func compareRetries(a, b Retry) int {
+	return cmp.Or(cmp.Compare(a.Dot, b.Dot), cmp.Compare(a.Attempt, b.Attempt))
+}
+
+// Cancels reports whether the context has a later attempt at the same write.
+func (c *Context) Cancels(a Attempt) bool {
+	return a != 0 && slices.ContainsFunc(c.Retries, func(r Retry) bool {
+		return r.Attempt.write() == a.write() && r.Attempt > a
+	})
+}
+
+// unionRetries returns the retries that are in either list.
+func unionRetries(a, b []Retry) []Retry {
+	switch {
+	case len(b) == 0 || slices.Equal(a, b):
+		return a
+	case len(a) == 0:
+		return b
+	}
+	all := slices.Concat(a, b)
+	slices.SortFunc(all, compareRetries)
+	all = slices.Compact(all)
+	return all[max(0, len(all)-maxRetries):]
+}
+
+// retriesAbove leaves out the retries that a watermark covers. Every replica has merged their
+// earlier attempts by then; see the invariant in forget.go.
+func retriesAbove(retries []Retry, w unkai.Watermark) []Retry {
+	isCovered := func(r Retry) bool { return w.Covers(r.Dot) }
+	if !slices.ContainsFunc(retries, isCovered) {
+		return retries
+	}
+	if left := slices.DeleteFunc(slices.Clone(retries), isCovered); len(left) > 0 {
+		return left
+	}
+	return nil
+}
+
+// emptyCanceled replaces the values of canceled attempts with tombstones. A tombstone changes the
+// digest, so repair carries it to every replica, and it stays until a watermark covers its dot.
+func (r *Record) emptyCanceled() {
+	isCanceled := func(v Version) bool { return r.Seen.Cancels(v.Attempt) }
+	if len(r.Seen.Retries) == 0 || !slices.ContainsFunc(r.Versions, isCanceled) {
+		return
+	}
+	r.Versions = slices.Clone(r.Versions)
+	for i, v := range r.Versions {
+		if isCanceled(v) {
+			r.Versions[i] = v.emptied()
+		}
+	}
+}

@@ -1,0 +1,124 @@
+package causal_test
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+)
+
+// attempt is a set of one particular write, which was attempted earlier times before.
+func attempt(v string, earlier uint8) unkai.Op {
+	op := set(v)
+	op.Attempt = uint64(causal.NewAttempt(42, earlier))
+	return op
+}
+
+func (n *node) values() (out []string) {
+	for _, it := range n.record.Siblings(nil, n.flushed) {
+		out = append(out, string(it.Value))
+	}
+	return out
+}
+
+// Node a applies a set and its response is lost. The router retries the set at node b.
+func TestRetryCancelsEarlierAttempts(t *testing.T) {
+	type ops = []unkai.Op
+	first, retry := attempt("5", 0), attempt("5", 1)
+	otherWrite := set("other")
+	otherWrite.Attempt = uint64(causal.NewAttempt(43, 0))
+	for _, c := range []struct {
+		name string
+		a, b ops
+		want []string
+	}{
+		{"the value is stored once", ops{first}, ops{retry}, []string{"5"}},
+		{"a delete stays", ops{first}, ops{retry, del}, nil},
+		{"an overwrite leaves no sibling", ops{first}, ops{retry, set("new")}, []string{"new"}},
+		{"a touch does not revive the first attempt", ops{first, touch(9000)}, ops{retry, del}, nil},
+		{"the third attempt cancels the second", ops{retry}, ops{attempt("5", 2), del}, nil},
+		{"another write is kept", ops{first, otherWrite}, ops{retry, del}, []string{"other"}},
+		{"an identical value of another write is kept", ops{first, set("5")}, ops{retry, del}, []string{"5"}},
+		{"increments of both attempts add up", ops{first, incr(1)}, ops{retry, incr(10)}, []string{"16"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			a, b := sides(set("old"))
+			for _, op := range c.a {
+				a.do(op)
+			}
+			late := a.record
+			for _, op := range c.b {
+				b.do(op)
+			}
+			heal(t, a, b)
+			a.record = causal.Merge(a.record, late)
+			if got := a.values(); !slices.Equal(got, c.want) {
+				t.Errorf("values are %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// The watermark may cover a retry and not the higher dot of its first attempt.
+func TestCanceledAttemptStaysDeletedAboveWatermark(t *testing.T) {
+	a, b := sides()
+	b.do(attempt("v", 1))
+	b.do(del)
+	mark := unkai.Watermark{Counter: *b.counter, Seat: 2}
+	a.do(attempt("v", 0))
+	late := a.record
+	heal(t, a, b)
+	left, _ := b.record.Forget(mark, 0)
+	b.record = causal.Merge(left.Above(mark), late)
+	if got := b.values(); len(got) > 0 || len(b.record.Seen.Retries) > 0 {
+		t.Errorf("values are %q and retries %v, want none", got, b.record.Seen.Retries)
+	}
+}
+
+func TestRetriesAreBounded(t *testing.T) {
+	a, _ := sides()
+	for write := range uint64(1500) {
+		op := set("v")
+		op.Attempt = uint64(causal.NewAttempt(write, 1))
+		a.do(op)
+	}
+	if n := len(a.record.Seen.Retries); n != 1024 || !a.record.Seen.Cancels(causal.NewAttempt(1499, 0)) {
+		t.Errorf("the context has %d retries, want the newest 1024", n)
+	}
+}
+
+// A restart moves a node's counters ahead of its clock.
+func TestLaterWriteWinsWhateverItsDot(t *testing.T) {
+	restarted, other := sides()
+	restarted.counter, restarted.clock = new(uint64(1<<30)), 100*unkai.Stride
+	*other.counter, other.clock = 200*unkai.Stride, 201*unkai.Stride
+	restarted.do(set("older"))
+	restarted.do(touch(9000))
+	other.do(set("newer"))
+	heal(t, restarted, other)
+	if got := other.values(); !slices.Equal(got, []string{"newer", "older"}) {
+		t.Errorf("values are %q", got)
+	}
+}
+
+// Each restart adds an entry to a counter.
+func TestCounterWithManyEntries(t *testing.T) {
+	const restarts = 300
+	a, b := sides(set("0"))
+	for range restarts {
+		a.since = *a.counter + 1
+		a.do(incr(1))
+	}
+	b.do(incr(1000))
+	heal(t, a, b)
+	if got := a.values(); !slices.Equal(got, []string{strconv.Itoa(restarts + 1000)}) {
+		t.Errorf("values after a partition are %q", got)
+	}
+	a.stable = true
+	a.do(incr(1))
+	if v := a.record.Versions[0]; v.Counter != nil || a.get() != strconv.Itoa(restarts+1001) {
+		t.Errorf("a stable node leaves %q with counter %v, want a plain number", a.get(), v.Counter)
+	}
+}
