@@ -28,8 +28,8 @@ var releases = []string{
 }
 
 var (
-	// leftBehind are those to which a cluster does not go back once its upgrade is finished.
-	leftBehind = releases[:2]
+	// withoutTerms are those that cannot store index terms that a client supplies.
+	withoutTerms = releases[:2]
 	// neighbours are those whose nodes are tried in one cluster with this version's.
 	neighbours = []string{releases[0], releases[len(releases)-1]}
 )
@@ -221,11 +221,9 @@ func TestRollingUpgrade(t *testing.T) {
 		v := c.visit(true)
 		c.judged(0, c.endpoints(), func() {
 			c.restart(0, "", syscall.SIGTERM)
-			if slices.ContainsFunc(leftBehind, func(commit string) bool { return strings.Contains(old, commit) }) {
-				out, err := c.unkai(c.members[0], "upgrade", "finish", "--yes")
-				if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
-					t.Errorf("finished too early: %v: %s", err, out)
-				}
+			out, err := c.unkai(c.members[0], "upgrade", "finish", "--yes")
+			if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
+				t.Errorf("finished too early: %v: %s", err, out)
 			}
 			if thorough() {
 				fourth := add()
@@ -258,7 +256,7 @@ func TestEarlierReleaseIsLeftBehind(t *testing.T) {
 	t.Parallel()
 	long(t)
 	need(t, "curl", "curl")
-	onEveryRelease(t, leftBehind, func(t *testing.T, old string) {
+	onEveryRelease(t, releases, func(t *testing.T, old string) {
 		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
 		c.run(0, "")
 		c.fill(10)
@@ -274,7 +272,9 @@ func TestEarlierReleaseIsLeftBehind(t *testing.T) {
 				t.Errorf("terms are answered by %s, want %s: %v", out, code, err)
 			}
 		}
-		terms("501")
+		if slices.ContainsFunc(withoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
+			terms("501")
+		}
 		c.does(m, "upgrade", "finish", "--yes")
 		terms("204")
 		late := serve{program: old, store: "disk", dir: filepath.Join(t.TempDir(), "data"), addr: freeAddr(t), http: freeAddr(t), options: []string{"--join", m.peer}}
