@@ -101,15 +101,15 @@ type Source struct {
 	turn atomic.Int64
 }
 
-// Taker takes a part: first sums, then ranges with their keys.
+// Taker receives a part: first digests, then ranges with their keys.
 type Taker interface {
 	Sums(*Sums) error
 	Range(Range) error
 	Key(*unkai.Listed) error
 }
 
-// Keeper is a Taker that brings a Copy up to date. Between sums and ranges it takes keys that have changed
-// by themselves. When another node goes on, some of these and of the sums come again.
+// Keeper is a Taker that updates a Copy. It receives individually changed keys between the digests
+// and the ranges. After a failover, some of those keys and digests are repeated.
 type Keeper interface {
 	Taker
 	Apart(k *unkai.Listed, gone bool) error
