@@ -1,7 +1,7 @@
 // Package eventual runs operations on always writable keys. Whichever node is asked changes
 // what it holds, tells the others, and waits for as many of them as can be reached. Two that
 // do so at once lose nothing: their changes stand beside each other; see
-// docs/decisions/0025.
+// docs/decisions/always-writable-keys.md.
 package eventual
 
 import (

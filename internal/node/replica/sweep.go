@@ -31,7 +31,7 @@ type Sweeper struct {
 	Mine func(unkai.Bucket) bool
 	// CanPurge says of which tombstones of a bucket all other replicas have something that
 	// makes up for them, so that they may be forgotten, and what the others wait for;
-	// see docs/decisions/0016.
+	// see docs/decisions/deletes-and-expiration.md.
 	CanPurge func(ctx context.Context, b unkai.Bucket, gone []Gone) []Hold
 	// Alive reports whether a node seems to be; nil: all are.
 	Alive func(unkai.NodeID) bool
