@@ -23,7 +23,10 @@ func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) 
 	}
 	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
 	// the node does not serve, and is only a counter after its clock was set back.
-	own := reply.Book[id.String()]
+	own, ok := reply.Book[id.String()]
+	if !ok { // the reply omits addresses that this node already has
+		own = m.book.Of(id)[id.String()]
+	}
 	if reply.readiness(0).serves && own.Told != 0 && own.Told != own.Before+1 {
 		m.cfg.Clock.RecordTimestamp(id, sent, own.Told, announcementAge)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/clock"
+	"unkai/internal/node/directory"
 )
 
 func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
@@ -44,5 +45,18 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 				t.Errorf("%s: the time is off by %d to %d ms; %+v", c.name, own.Earliest()-now, own.Now()-now, own.Status())
 			}
 		})
+	}
+}
+
+func TestEarlierReleaseIsMeasuredWhenItsReplyOmitsItsAddress(t *testing.T) {
+	m, _ := joined(t, 2)
+	m.updateClock()
+	known := map[string]directory.Address{unkai.NodeID(2).String(): {Peer: "two", Told: m.cfg.Clock.System()}}
+	if err := m.book.Learn(known); err != nil {
+		t.Fatal(err)
+	}
+	m.recordClock(2, m.cfg.Clock.Monotonic(), &heartbeat{})
+	if s := m.cfg.Clock.Status(); !s.Verified {
+		t.Errorf("status %+v", s)
 	}
 }

@@ -74,25 +74,26 @@ type Report struct {
 
 // Membership is safe for concurrent use.
 type Membership struct {
-	cfg        Config
-	network    quarantine
-	book       *directory.Book
-	manager    atomic.Pointer[manager.Manager]
-	peers      peerTable
-	forecasts  forecasts
-	gossiper   gossiper
-	questions  questions
-	decrees    *peer.Limited
-	voter      voter
-	joining    joining
-	rebirths   rebirths
-	caller     atomic.Uint64     // a member that has called this node, which is none yet
-	newer      chan unkai.NodeID // a node that knows a newer topology
-	stale      bool              // the data directory is an older copy
-	drained    drain
-	ends       atomic.Bool              // this run serves no more
-	foreign    atomic.Pointer[[]string] // see ForeignAddresses
-	clockSteps atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
+	cfg           Config
+	network       quarantine
+	book          *directory.Book
+	manager       atomic.Pointer[manager.Manager]
+	peers         peerTable
+	forecasts     forecasts
+	gossiper      gossiper
+	questions     questions
+	decrees       *peer.Limited
+	voter         voter
+	joining       joining
+	rebirths      rebirths
+	caller        atomic.Uint64     // a member that has called this node, which is none yet
+	newer         chan unkai.NodeID // a node that knows a newer topology
+	stale         bool              // the data directory is an older copy
+	drained       drain
+	ends          atomic.Bool              // this run serves no more
+	foreign       atomic.Pointer[[]string] // see ForeignAddresses
+	storedCluster atomic.Uint64            // see loadClusterID
+	clockSteps    atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
 }
 
 // New reads where the other nodes are, and answers them from when the network starts.
@@ -114,6 +115,7 @@ func New(cfg Config) (*Membership, error) {
 	m.gossiper.open(m)
 	m.network.Handle(peer.Gossip, &m.gossiper)
 	// Who is let in may ask at once: the addresses have to be there.
+	m.loadClusterID()
 	var err error
 	m.book, err = cfg.Dir.Book(cfg.Name, func(id unkai.NodeID, addr string) {
 		if id != cfg.Self.ID {
@@ -131,7 +133,7 @@ func (m *Membership) Cluster() uint64 {
 	if top := m.Topology(); top != nil {
 		return top.Cluster
 	}
-	return 0
+	return m.storedCluster.Load()
 }
 
 // Run keeps up with the other nodes until ctx ends.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
 
@@ -17,6 +18,18 @@ const probeEvery = 2 * time.Second
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
 	"stop all nodes of the other clusters, empty their data directories, start them again, and run 'unkai restore DIR'; " +
 	"if the clusters are meant to be separate, remove the address from --join"
+
+// loadClusterID reads the cluster ID from the data directory before the manager is open. Without
+// it the node would accept the answer of another cluster's node about whether its data is current.
+func (m *Membership) loadClusterID() {
+	text, err := m.cfg.Dir.Topology().Load()
+	if err != nil {
+		return // the node is new, or opening the manager reports the error
+	}
+	if top, err := topology.Decode(text); err == nil {
+		m.storedCluster.Store(top.Cluster)
+	}
+}
 
 // probeJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
 // It finds addresses that belong to another cluster. With --expect it also sends heartbeats, so
