@@ -194,7 +194,7 @@ func TestClientsOfThoseWhoLeave(t *testing.T) {
 	case <-time.After(time.Minute + patience):
 		t.Fatal("a drained node goes on")
 	}
-	if code := m[2].awaitExit(t); code != 0 || !strings.Contains(m[2].output.String(), "was removed from its cluster") {
+	if code := m[2].awaitExit(t); code != 0 || !strings.Contains(m[2].output.String(), "was drained and removed from the cluster") {
 		t.Errorf("it ended with %d: %s", code, m[2].output.tail())
 	}
 	c.done(m[0], id)

@@ -155,7 +155,7 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 		// Others may have taken over all that it held while it was killed: then it learns of its end
 		// when it is back.
 		code, said := leaver.awaitExit(t), leaver.output.String()
-		drained := code == 0 && strings.Contains(said, "was removed from its cluster")
+		drained := code == 0 && strings.Contains(said, "was drained and removed from the cluster")
 		late := leaver == victim && code == 6 && strings.Contains(said, "the node was removed from the cluster; to rejoin")
 		if !drained && !late {
 			t.Errorf("node %d ended with %d", n, code)

@@ -279,7 +279,7 @@ func TestEarlierReleaseIsLeftBehind(t *testing.T) {
 		terms("204")
 		late := serve{program: old, store: "disk", dir: filepath.Join(t.TempDir(), "data"), addr: freeAddr(t), http: freeAddr(t), options: []string{"--join", m.peer}}
 		p := late.launch(t)
-		m.says(t, "it runs an earlier release, to which this cluster cannot go back")
+		m.says(t, "it runs an earlier release, and this cluster can no longer roll back")
 		p.kill(t)
 		m.signal(t, syscall.SIGTERM)
 		m.awaitExit(t)

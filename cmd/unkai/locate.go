@@ -17,8 +17,9 @@ import (
 func (o *outside) locateCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "locate KEY…",
-		Short: "Show which nodes hold keys",
-		Long:  "Ask a node which bucket each key belongs to, which nodes are its replicas, in order,\nand which of them coordinates it now.",
+		Short: "Show which nodes store a key",
+		Long: "Show the bucket of each key, its replicas in preference order, and the replica\n" +
+			"that currently coordinates it.",
 		Example: `  unkai locate cart:7
   unkai locate cart:7 cart:8 --json`,
 		Args: cobra.MinimumNArgs(1),
@@ -48,7 +49,7 @@ func (o *outside) locateCommand() *cobra.Command {
 func checkKeys(args []string) error {
 	for _, key := range args {
 		if n := len(key); n == 0 || n > unkai.MaxKeyLen {
-			return usageError{fmt.Errorf("%q is no key: it has %d bytes, and may have 1 to %d", cut(key, 20), n, unkai.MaxKeyLen)}
+			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d", cut(key, 20), n, unkai.MaxKeyLen)}
 		}
 	}
 	return nil
@@ -69,16 +70,16 @@ func describeLocation(l *api.Location, called names) string {
 		case id == l.Coordinator:
 			role = "  coordinator"
 		case i >= len(l.Replicas):
-			role = "  gets it"
+			role = "  joining"
 		}
 		if len(l.Joining) > 0 && !slices.Contains(l.Joining, id) {
-			role += "  gives it away"
+			role += "  leaving"
 		}
 		t.row("  " + called.of(id) + role)
 	}
 	b.WriteString(t.String())
 	if l.Coordinator == "" {
-		b.WriteString("  none of them answers\n")
+		b.WriteString("  no replica is reachable\n")
 	}
 	return b.String()
 }
@@ -86,10 +87,11 @@ func describeLocation(l *api.Location, called names) string {
 func (o *outside) explainCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "explain KEY",
-		Short: "Show what each replica holds of a key",
-		Long: `Ask all replicas of a key what they hold: the ballot at which they accepted it, what
-they have promised, its expiry, and a checksum. Replicas that differ from the highest
-ballot are marked: they have missed something, or it is on its way to them.`,
+		Short: "Show each replica's version of a key",
+		Long: "Show each replica's version of a key: the Paxos ballots that it has accepted\n" +
+			"and promised, the expiration time and a checksum.\n\n" +
+			"DIFFERS marks a replica that does not have the highest accepted ballot. It has\n" +
+			"missed a write, or the write is still in flight.",
 		Example: "  unkai explain cart:7",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
@@ -132,7 +134,7 @@ func newest(held []api.Held) string {
 func describeHeld(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", cut(printable(e.Key), 60), e.Bucket, e.Epoch, orDash(e.Coordinator))
 	t, best := newTable(), newest(e.Held)
-	t.row("NODE", "HOLDS", "BALLOT", "PROMISED")
+	t.row("NODE", "STORES", "BALLOT", "PROMISED")
 	var notes []string // each version once: replicas that hold the same ballot hold the same
 	for _, h := range e.Held {
 		if h.Error != "" {

@@ -24,7 +24,7 @@ const (
 )
 
 // errAlone is why clients are refused by a node that takes part in its cluster.
-var errAlone = errors.New("too few nodes answer this one for keys to be read: new clients are refused, so that they go to another node")
+var errAlone = errors.New("too few nodes are reachable to serve any key; refusing new clients so that they fail over")
 
 // reach is how much of the data a node can read, with the others that it reaches.
 type reach int
@@ -95,7 +95,7 @@ func (a *admission) review() error {
 		}
 		if a.said {
 			a.said = false
-			a.n.cfg.Log.Info("clients are let in again", "listen", addrOf(l))
+			a.n.cfg.Log.Info("accepting clients again", "listen", addrOf(l))
 		}
 	case a.now == nothing && calm && !a.said && a.n.ready():
 		l.Refuse()

@@ -141,7 +141,7 @@ func TestWhoIsLeftAloneIsNotThere(t *testing.T) {
 	c := dial(t, first)
 	c.fill(0, 10)
 	stop(t, other)
-	asked(t, first.HTTP().String(), http.StatusServiceUnavailable, "too few nodes answer")
+	asked(t, first.HTTP().String(), http.StatusServiceUnavailable, "too few nodes are reachable")
 	if !refused(t, first.Listen().String()) {
 		t.Error("it lets clients in")
 	}

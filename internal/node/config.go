@@ -193,23 +193,23 @@ func (c *Config) Validate() error {
 	}
 	for _, addr := range c.Join {
 		_, _, err := net.SplitHostPort(addr)
-		bad(err != nil, "join: %q is not HOST:PORT, the --peer address of a node", addr)
+		bad(err != nil, "join: invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
 	}
 	bad(c.Expect < 0, "expect: %d is negative", c.Expect)
-	bad(c.Expect > 0 && len(c.Join) == 0, "expect: name the nodes that begin the cluster with --join, the same ones at each")
-	bad(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect: %d of the %d nodes that --join names are so few that two groups could each begin a cluster; want %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
+	bad(c.Expect > 0 && len(c.Join) == 0, "expect: requires --join with the same list of initial nodes on each node")
+	bad(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect: %d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
 	bad(c.Weight < 1 || c.Weight > maxWeight, "weight: %d is not from 1 to %d", c.Weight, maxWeight)
 	if err := topology.CheckZone(c.Zone); err != nil {
 		errs = append(errs, fmt.Errorf("zone: %w", err))
 	}
 	bad(c.Attach != Auto && c.Attach != Manual, "attach: %q is neither %q nor %q", c.Attach, Auto, Manual)
-	bad(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; 0 for never", c.AutoReplace, c.Patience, maxAutoReplace)
-	bad(c.Data == "", "data: name a directory")
+	bad(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.Patience, maxAutoReplace)
+	bad(c.Data == "", "data: must not be empty")
 	bad(c.Store != Disk && c.Store != Memory, "store: %q is neither %q nor %q", c.Store, Disk, Memory)
-	bad(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q is none of always, interval, off", c.Sync)
+	bad(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q must be always, interval or off", c.Sync)
 	bad(!ring.ValidBuckets(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
-	bad(c.Cache < minCache, "cache: %d bytes are less than %d", c.Cache, minCache)
-	bad(c.Memory < minMemory, "memory: %d bytes are less than %d", c.Memory, minMemory)
+	bad(c.Cache < minCache, "cache: %d bytes is below the minimum of %d", c.Cache, minCache)
+	bad(c.Memory < minMemory, "memory: %d bytes is below the minimum of %d", c.Memory, minMemory)
 	bad(c.MaxValue < minValue || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, minValue, unkai.MaxValueLen)
 	bad(c.MaxConns < 1, "max-connections: %d is less than 1", c.MaxConns)
 	bad(c.IdleTimeout < 0, "idle-timeout: %v is negative", c.IdleTimeout)
@@ -222,7 +222,7 @@ func (c *Config) Validate() error {
 		_, _, err := net.SplitHostPort(a.addr)
 		bad(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.like)
 	}
-	bad(len(c.TLS.Plain) > 0 && c.TLS.Cert == "" && c.PeerKey == "", "tls-optional: there is no TLS without --tls-cert or --peer-key")
+	bad(len(c.TLS.Plain) > 0 && c.TLS.Cert == "" && c.PeerKey == "", "tls-optional: requires --tls-cert or --peer-key")
 	errs = append(errs, admin.CheckHosts(c.HTTPHosts), c.TLS.Validate(certs.Clients, certs.HTTP, certs.Peers), topology.CheckQuorum(c.N, c.R, c.W))
 	return errors.Join(errs...)
 }

@@ -37,7 +37,7 @@ func (h *handler) Serve(q *peer.Request) {
 		(*to).Serve(q)
 		return
 	}
-	q.Refuse("this node is starting or stopping; ask again")
+	q.Refuse("this node is starting or stopping; try again")
 }
 
 func (h *handler) open(to peer.Handler) { h.to.Store(&to) }

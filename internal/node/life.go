@@ -49,14 +49,14 @@ func (n *Node) watch() {
 	}
 	n.life.err.Store(&err)
 	if errors.Is(err, ErrDrained) {
-		n.cfg.Log.Info("this node holds nothing any more, was removed from its cluster, and stops")
+		n.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
 	} else {
-		n.cfg.Log.Error("the node cannot go on and stops", "err", err)
+		n.cfg.Log.Error("fatal error; stopping the node", "err", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), failStop)
 	defer cancel()
 	if err := n.Stop(ctx); err != nil {
-		n.cfg.Log.Error("stopping did not end well", "err", err)
+		n.cfg.Log.Error("failed to stop cleanly", "err", err)
 	}
 }
 

@@ -97,11 +97,11 @@ func (n *Node) openParts(ctx context.Context) error {
 		Replica: p.Replica, Expire: n.expire, Mine: n.coordinates, Now: n.life.clock.Earliest,
 		CanPurge: p.Repairer.CanPurge, Alive: network.Alive,
 		Failed: func(b unkai.Bucket, err error) {
-			n.cfg.Log.Warn("a bucket could not be swept; it will be tried again", "bucket", b, "err", err)
+			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
 	}
 	p.Scrubber = &replica.Scrubber{Replica: p.Replica, Failed: func(b unkai.Bucket, err error) {
-		n.cfg.Log.Warn("a bucket could not be read through; it will be tried again", "bucket", b, "err", err)
+		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
 	p.Steward = steward.New(steward.Config{
 		Self: n.id, Managers: n.members, Nodes: n.members, DrainGrace: n.cfg.Farewell, Patience: n.cfg.Patience, Now: n.cfg.Now, Log: n.cfg.Log,

@@ -40,7 +40,7 @@ func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 		return err
 	}
 	if n.port, err = peer.Open(cfg); err != nil {
-		return fmt.Errorf("open the port for other nodes: %w", err)
+		return fmt.Errorf("open the peer port: %w", err)
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func (n *Node) protect(c *peer.Config) error {
 	}
 	text, err := os.ReadFile(n.cfg.PeerKey)
 	if err != nil {
-		return fmt.Errorf("read the key between nodes: %w", err)
+		return fmt.Errorf("read the peer key: %w", err)
 	}
 	if c.TLS, err = peer.Secret(text); err != nil {
 		return fmt.Errorf("peer-key: %s: %w", n.cfg.PeerKey, err)

@@ -46,7 +46,7 @@ func (n *Node) take() (err error) {
 	}
 	if n.cfg.HTTP != "" {
 		if s.http, err = n.bind(n.cfg.HTTP); err != nil {
-			return fmt.Errorf("listen for administration: %w; choose another address with --http, or --http off", err)
+			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
 		}
 	}
 	if n.cfg.Network == nil {
@@ -119,7 +119,8 @@ func (s *servers) closeClients(ctx context.Context) error {
 func (n *Node) openGuard() {
 	key := rand.Text()
 	if err := n.dir.Login(auth.KeyName, key); err != nil {
-		n.cfg.Log.Warn("this node has no login file; operators need a user, if names are required", "err", err)
+		n.cfg.Log.Warn("failed to write the login file", "err", err,
+			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
 	n.servers.guard = auth.New(auth.Config{Topology: n.members.Topology, Key: key})

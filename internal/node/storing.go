@@ -72,9 +72,10 @@ func (n *Node) mark(ctx context.Context, engine *disk.Engine, policy disk.Sync) 
 		case !engine.Fresh() && policy != disk.Always:
 			// A power cut took what was not synced, here and maybe everywhere. That is
 			// what was asked for; all beginning anew would lose the rest, too.
-			n.cfg.Log.Warn("the store has lost what was not synced when the power failed", "sync", n.cfg.Sync)
+			n.cfg.Log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", n.cfg.Sync,
+				"hint", "use --sync always to prevent this")
 		case alone:
-			return fmt.Errorf("%s is empty or an older copy, while the rest of %s is not: mount or restore the right one; to begin anew, name another directory with --data", n.dir.Store(), n.cfg.Data)
+			return fmt.Errorf("%s is empty or older than the rest of %s: mount or restore the right store, or start empty with a different --data directory", n.dir.Store(), n.cfg.Data)
 		default:
 			n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.Data)
 			if err := n.members.Rejoin(ctx); err != nil {
@@ -92,7 +93,7 @@ func (n *Node) mark(ctx context.Context, engine *disk.Engine, policy disk.Sync) 
 func (n *Node) discardData(engine store.Engine) error {
 	for b := range n.members.Topology().Buckets {
 		if err := engine.Drop(unkai.Bucket(b)); err != nil {
-			return fmt.Errorf("drop what this node held in an earlier time: %w", err)
+			return fmt.Errorf("drop this node's stale data: %w", err)
 		}
 	}
 	return nil

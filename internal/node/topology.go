@@ -13,7 +13,7 @@ import (
 func (n *Node) patient() {
 	if asked := n.cfg.AutoReplace; asked != 0 && asked < n.cfg.Patience {
 		n.cfg.AutoReplace = n.cfg.Patience
-		n.cfg.Log.Warn("--auto-replace is shorter than a pause or a restart may be; a longer time counts", "asked", asked, "after", n.cfg.AutoReplace)
+		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", asked, "after", n.cfg.AutoReplace)
 	}
 }
 
@@ -21,12 +21,13 @@ func (n *Node) patient() {
 func (n *Node) firstTopology() (topology.Topology, error) {
 	seed, err := n.random()
 	if err != nil {
-		return topology.Topology{}, fmt.Errorf("choose a cluster id: %w", err)
+		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
 	}
 	c := n.cfg
 	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, n.self())
 	if top.Others() != nil {
-		c.Log.Info("with R+W up to N, or W up to half of N, keys are always writable: what is changed on both sides of a broken network stands side by side. Namespaces can be strong", "n", c.N, "r", c.R, "w", c.W)
+		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
+			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
 	}
 	top.AutoReplace = c.AutoReplace.Milliseconds()
 	if c.Level > topology.OldestLevel {
@@ -39,22 +40,25 @@ func (n *Node) firstTopology() (topology.Topology, error) {
 func (n *Node) configure(ctx context.Context) error {
 	top := n.members.Topology()
 	if top.Buckets != n.cfg.Buckets {
-		n.cfg.Log.Warn("the number of buckets is fixed when a cluster begins; --buckets is ignored", "buckets", top.Buckets)
+		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets)
 	}
 	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplace {
-		n.cfg.Log.Warn("--auto-replace is for a new cluster only, and is ignored; unkai auto-replace changes it", "after", steward.Patience(top))
+		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", steward.Patience(top),
+			"hint", "run 'unkai auto-replace' to change the setting")
 	}
 	r, w := top.Wanted(nil)
 	if top.N == n.cfg.N && r == n.cfg.R && w == n.cfg.W {
 		return nil
 	}
 	if len(top.Nodes) > 1 || top.Resized() {
-		n.cfg.Log.Warn("--n, --r and --w are for a cluster that begins, and are ignored; unkai replicas changes N", "n", top.N, "r", r, "w", w)
+		n.cfg.Log.Warn("ignoring --n, --r and --w: they apply only when a cluster is created", "n", top.N, "r", r, "w", w,
+			"hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}
 	if is := top.Regime(top.Others()); is != topology.RegimeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
-		n.cfg.Log.Warn("what is promised of keys does not change with a restart; --n, --r and --w are ignored. While there are no keys, unkai namespace set '' changes it",
-			"keys_are", is, "n", top.N, "r", r, "w", w)
+		n.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
+			"keys_are", is, "n", top.N, "r", r, "w", w,
+			"hint", "while there are no keys, change it with: unkai namespace set '' --r R --w W")
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, membership.ChangeLimit)
@@ -66,7 +70,7 @@ func (n *Node) configure(ctx context.Context) error {
 		return next, err
 	})
 	if wrong != nil {
-		n.cfg.Log.Warn("--n, --r and --w do not fit what the cluster has, and are ignored", "n", top.N, "r", r, "w", w, "err", wrong)
+		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", wrong)
 		return nil
 	}
 	return err

@@ -32,10 +32,10 @@ func (h *hello) claimant() claimant { return claimant{h.self, h.lane.ofGateway()
 var errCrowded = errors.New("too many connections")
 
 // errGateways is said of connections beyond Config.MaxGateways.
-var errGateways = errors.New("too many connections of gateways; raise the limit on open files")
+var errGateways = errors.New("too many gateway connections; raise the open file limit")
 
 // errGatewayKey is said of who wants to be a node, and has the key or certificate of gateways.
-var errGatewayKey = errors.New("what gateways have opens no way for nodes")
+var errGatewayKey = errors.New("a gateway key or certificate cannot be used to connect as a node")
 
 // place counts a connection of a gateway among those, and not among the nodes' any more: no
 // gateway takes the place of a node. p.mu is held.
@@ -88,7 +88,7 @@ func (p *Port) accept() {
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		default:
-			p.cfg.Log.Warn("cannot take a connection of another node", "err", err)
+			p.cfg.Log.Warn("failed to accept a peer connection", "err", err)
 			select {
 			case <-p.ctx.Done():
 			case <-time.After(100 * time.Millisecond): // out of descriptors, most likely
@@ -147,7 +147,7 @@ func (p *Port) turnedAway(c net.Conn, err error) {
 	if said || errors.Is(err, errYourself) { // who begins a cluster with others looks at its own address, too
 		level = slog.LevelDebug
 	}
-	p.cfg.Log.Log(p.ctx, level, "turned away a connection", "from", c.RemoteAddr(), "err", err)
+	p.cfg.Log.Log(p.ctx, level, "rejected a peer connection", "from", c.RemoteAddr(), "err", err)
 }
 
 // host does all there is to do on a connection of another node.
@@ -250,13 +250,13 @@ func (p *Port) welcome(c net.Conn, gateway bool) (*greeted, error) {
 	}
 	_, err = c.Write(mine.append(nil))
 	if mine.verdict != welcome {
-		return nil, fmt.Errorf("the node %s: %w", theirs.self, explain(mine.verdict, &mine, &theirs))
+		return nil, fmt.Errorf("node %s: %w", theirs.self, explain(mine.verdict, &mine, &theirs))
 	}
 	if err != nil {
 		if stays {
 			p.unclaim(&theirs)
 		}
-		return nil, fmt.Errorf("saying hello: %w", err)
+		return nil, fmt.Errorf("sending the handshake: %w", err)
 	}
 	return &greeted{c, mine, theirs}, nil
 }
@@ -329,6 +329,6 @@ func (p *Port) listen(g *greeted) {
 		if errors.Is(err, errLength) || errors.Is(err, errChecksum) || errors.Is(err, errWhat) {
 			level = p.cfg.Log.Warn
 		}
-		level("a connection of another node ended", "node", g.theirs.self, "from", g.RemoteAddr(), "err", err)
+		level("incoming peer connection closed", "node", g.theirs.self, "from", g.RemoteAddr(), "err", err)
 	}
 }

@@ -76,7 +76,7 @@ const (
 	MaxWait = time.Second
 )
 
-const tooMany = "too many questions at once; ask again"
+const tooMany = "too many concurrent requests; try again"
 
 // NewLimited answers questions by a function.
 func NewLimited(answer func(from unkai.NodeID, question []byte) ([]byte, error)) *Limited {

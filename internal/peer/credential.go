@@ -42,7 +42,7 @@ func Credential(secret []byte) (string, error) {
 }
 
 // errCredential: a file with something else.
-var errCredential = errors.New("this is no key for gateways: make one with unkai gateway key --peer-key FILE")
+var errCredential = errors.New("not a valid gateway key: create one with 'unkai gateway key --peer-key FILE'")
 
 // GatewayTLS is how a gateway with a credential talks to the nodes.
 func GatewayTLS(credential []byte) (*tls.Config, error) {
@@ -54,7 +54,7 @@ func GatewayTLS(credential []byte) (*tls.Config, error) {
 	for i := range keys {
 		var err error
 		if keys[i], err = base64.StdEncoding.DecodeString(string(words[i+1])); err != nil || len(keys[i]) != ed25519.SeedSize {
-			return nil, fmt.Errorf("%w (it is damaged)", errCredential)
+			return nil, fmt.Errorf("%w (the file is corrupt)", errCredential)
 		}
 	}
 	return mutual(ed25519.NewKeyFromSeed(keys[0]), ed25519.PublicKey(keys[1]))

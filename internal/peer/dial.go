@@ -37,19 +37,19 @@ func (p *Port) dial(ctx context.Context, addr string, l lane, want unkai.NodeID)
 func (p *Port) try(ctx context.Context, addr string, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
 	c, err := p.cfg.Dial(ctx, addr)
 	if err != nil {
-		return nil, fmt.Errorf("dialling %s: %w", addr, err)
+		return nil, fmt.Errorf("dialing %s: %w", addr, err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	g, err := p.meet(ctx, c, l, want, by)
 	if !stop() {
 		err = ctx.Err() // not that the connection was closed because of it
 		if errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: it stands still, or that is not the --peer address of a node", err)
+			err = fmt.Errorf("%w: the node is stalled, or this is not its --peer address", err)
 		}
 	}
 	if err != nil {
 		_ = c.Close()
-		return g, fmt.Errorf("meeting %s: %w", addr, err)
+		return g, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
 	return g, nil
 }

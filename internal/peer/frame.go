@@ -92,9 +92,9 @@ func (p packed) seal(f frame) []byte {
 }
 
 var (
-	errLength   = errors.New("frame of impossible length")
-	errChecksum = errors.New("frame with a wrong checksum")
-	errWhat     = errors.New("frame of no known sort")
+	errLength   = errors.New("invalid frame length")
+	errChecksum = errors.New("frame checksum mismatch")
+	errWhat     = errors.New("unknown frame type")
 )
 
 // parseFrame reads the frame that b begins with and says how long it is. When b

@@ -80,15 +80,15 @@ const (
 )
 
 // ErrOtherCluster says that a node belongs to another cluster than this one.
-var ErrOtherCluster = errors.New("another cluster")
+var ErrOtherCluster = errors.New("cluster ID mismatch")
 
 // A refused handshake.
 var (
-	errNotOurs      = errors.New("that does not speak our protocol")
-	errWrongVersion = errors.New("no common version of the protocol")
-	errWrongNode    = errors.New("another node than expected is there")
-	errSameID       = errors.New("two nodes have the same id")
-	errYourself     = errors.New("that is this node itself")
+	errNotOurs      = errors.New("the other side does not speak the Unkai peer protocol")
+	errWrongVersion = errors.New("no common protocol version")
+	errWrongNode    = errors.New("unexpected node at this address")
+	errSameID       = errors.New("two nodes have the same ID")
+	errYourself     = errors.New("the address belongs to this node")
 )
 
 func (h *hello) append(b []byte) []byte {
@@ -105,7 +105,7 @@ func readHello(r io.Reader) (h hello, err error) {
 	var buf [maxHello]byte
 	head := buf[:helloHead]
 	if _, err := io.ReadFull(r, head); err != nil {
-		return h, fmt.Errorf("reading the other's hello: %w", err)
+		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
 	n := int(binary.LittleEndian.Uint16(head[4:]))
 	if [4]byte(head) != magic || n < helloRest || n > maxHello {
@@ -113,7 +113,7 @@ func readHello(r io.Reader) (h hello, err error) {
 	}
 	b := buf[:n]
 	if _, err := io.ReadFull(r, b); err != nil {
-		return h, fmt.Errorf("reading the other's hello: %w", err)
+		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
 	return hello{
 		oldest: b[0], newest: b[1], lane: lane(b[2]), verdict: verdict(b[3]),
@@ -174,25 +174,26 @@ func explain(v verdict, mine, theirs *hello) error {
 		return nil
 	case wrongVersion:
 		if theirs.newest < mine.oldest {
-			return fmt.Errorf("%w: this node speaks %d to %d, the other %d to %d: it runs an earlier release, to which this cluster cannot go back; start it with the release of the other nodes",
+			return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d: it runs an earlier release, and this cluster "+
+				"can no longer roll back; upgrade that node",
 				errWrongVersion, mine.oldest, mine.newest, theirs.oldest, theirs.newest)
 		}
-		return fmt.Errorf("%w: this node speaks %d to %d, the other %d to %d",
+		return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d",
 			errWrongVersion, mine.oldest, mine.newest, theirs.oldest, theirs.newest)
 	case wrongCluster:
 		return fmt.Errorf("%w: this node belongs to %016x, the other to %016x",
 			ErrOtherCluster, mine.cluster, theirs.cluster)
 	case wrongNode:
 		if mine.want == 0 { // the other has dialled
-			return fmt.Errorf("%w: it wants %s, and this is %s", errWrongNode, theirs.want, mine.self)
+			return fmt.Errorf("%w: the caller expected %s, but this is %s", errWrongNode, theirs.want, mine.self)
 		}
-		return fmt.Errorf("%w: it is %s", errWrongNode, theirs.self)
+		return fmt.Errorf("%w: found %s", errWrongNode, theirs.self)
 	case sameID:
 		return fmt.Errorf("%w: %s and %s", errSameID, mine.self, theirs.self)
 	case yourself:
 		return errYourself
 	}
-	return fmt.Errorf("refused, with code %d", v)
+	return fmt.Errorf("handshake rejected with code %d", v)
 }
 
 // greet is the dialler's side of the handshake.
@@ -200,7 +201,7 @@ func (p *Port) greet(c net.Conn, l lane, want unkai.NodeID) (mine, theirs hello,
 	mine = p.hello()
 	mine.lane, mine.want = l, want
 	if _, err = c.Write(mine.append(nil)); err != nil {
-		return mine, theirs, fmt.Errorf("saying hello: %w", err)
+		return mine, theirs, fmt.Errorf("sending the handshake: %w", err)
 	}
 	if theirs, err = readHello(c); err != nil {
 		return mine, theirs, err

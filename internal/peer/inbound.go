@@ -92,9 +92,9 @@ func (i *inbound) serve(f frame) error {
 	q.id, q.begun, q.to = f.id, len(f.body), i
 	switch h := i.port.handlers[f.kind]; {
 	case h == nil:
-		q.Refuse("it has no room for such questions")
+		q.Refuse("unsupported request type")
 	case i.gateway && f.kind != Operations && f.kind != Reads && f.kind != Follow:
-		q.Refuse("a gateway may run operations, and nothing else")
+		q.Refuse("gateways may only send client operations")
 	default:
 		h.Serve(q)
 	}

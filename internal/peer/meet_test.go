@@ -50,7 +50,7 @@ func TestOnlyTheRightNodesMeet(t *testing.T) {
 		cfg.Cluster = cluster(8)
 	})
 	if _, err := a.Introduce(context.Background(), addr); err == nil ||
-		!strings.Contains(err.Error(), "another cluster: this node belongs to 0000000000000007, the other to 0000000000000008") {
+		!strings.Contains(err.Error(), "cluster ID mismatch: this node belongs to 0000000000000007, the other to 0000000000000008") {
 		t.Errorf("introduced to another cluster: %v", err)
 	}
 	until(t, "a complaint on the other side", func() bool { return there.has("this node belongs to 0000000000000008") })
@@ -58,7 +58,7 @@ func TestOnlyTheRightNodesMeet(t *testing.T) {
 	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); peer.Sent(err) || a.Alive(2) {
 		t.Errorf("a call to another cluster ended as %v", err)
 	}
-	until(t, "a complaint here", func() bool { return here.has("another cluster") })
+	until(t, "a complaint here", func() bool { return here.has("cluster ID mismatch") })
 
 	// Who is in no cluster yet may ask, and be asked.
 	c, addrC := open(t, 3, func(cfg *peer.Config, _ *peer.Port) { cfg.Cluster = cluster(0) })
@@ -74,14 +74,14 @@ func TestOnlyTheRightNodesMeet(t *testing.T) {
 	if _, err := ask(a, 5, peer.Replica, "x", time.Minute); peer.Sent(err) || a.Alive(5) {
 		t.Errorf("a call to the wrong node ended as %v", err)
 	}
-	until(t, "a complaint about the wrong node", func() bool { return here.has("another node than expected") })
+	until(t, "a complaint about the wrong node", func() bool { return here.has("unexpected node at this address") })
 
 	// Itself, and another with its id.
 	if id, err := a.Introduce(context.Background(), addrA); id != 1 || err != nil {
 		t.Errorf("introduced to itself: %v, %v", id, err)
 	}
 	_, double := open(t, 1, nil)
-	if _, err := a.Introduce(context.Background(), double); err == nil || !strings.Contains(err.Error(), "the same id") {
+	if _, err := a.Introduce(context.Background(), double); err == nil || !strings.Contains(err.Error(), "the same ID") {
 		t.Errorf("introduced to its double: %v", err)
 	}
 }
@@ -97,7 +97,7 @@ func TestNobodySaysAnything(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	if _, err := a.Introduce(ctx, "127.0.0.1:11211"); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not the --peer address") {
+	if _, err := a.Introduce(ctx, "127.0.0.1:11211"); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not its --peer address") {
 		t.Error(err)
 	}
 }
@@ -116,7 +116,7 @@ func TestTheSecondOfOneIDIsRefused(t *testing.T) {
 	if _, err := ask(second, 2, peer.Replica, "x", time.Minute); peer.Sent(err) {
 		t.Errorf("the second was let in: %v", err)
 	}
-	until(t, "a complaint", func() bool { return there.has("the same id") })
+	until(t, "a complaint", func() bool { return there.has("the same ID") })
 	// When the first is gone the second may, as after a restart.
 	if err := first.Close(); err != nil {
 		t.Error(err)
@@ -173,12 +173,12 @@ func TestStrangers(t *testing.T) {
 	future := append([]byte(nil), good...)
 	future[6], future[7] = 200, 201
 	for say, why := range map[string]string{
-		"GET / HTTP/1.1\r\n\r\n":                            "does not speak our protocol",
-		"\xeaxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx": "does not speak our protocol",
-		"\xeaunk\xff\xff":                                   "does not speak our protocol",
-		string(future):                                      "no common version of the protocol: this node speaks 2 to 6, the other 200 to 201",
-		string(good) + "\xff\xff\xff\x7f":                   "frame of impossible length",
-		string(good) + "\x0a\x00\x00\x00xxxxxxxxxxxxxxxx":   "wrong checksum",
+		"GET / HTTP/1.1\r\n\r\n":                            "does not speak the Unkai peer protocol",
+		"\xeaxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx": "does not speak the Unkai peer protocol",
+		"\xeaunk\xff\xff":                                   "does not speak the Unkai peer protocol",
+		string(future):                                      "no common protocol version: this node supports 2 to 6, the other 200 to 201",
+		string(good) + "\xff\xff\xff\x7f":                   "invalid frame length",
+		string(good) + "\x0a\x00\x00\x00xxxxxxxxxxxxxxxx":   "checksum mismatch",
 	} {
 		c := dial(say)
 		if _, err := io.Copy(io.Discard, c); err != nil && !strings.Contains(err.Error(), "reset") {

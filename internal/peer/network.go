@@ -41,10 +41,10 @@ const (
 // sent; Sent tells them, and refusals, apart.
 var (
 	ErrDown     = errors.New("no connection to that node")
-	ErrBusy     = errors.New("too much is waiting for that node")
+	ErrBusy     = errors.New("too many requests are queued for that node")
 	ErrTooLarge = errors.New("message too large")
-	ErrTimeout  = errors.New("that node did not answer in time")
-	ErrLost     = errors.New("the connection to that node broke")
+	ErrTimeout  = errors.New("that node did not respond in time")
+	ErrLost     = errors.New("lost the connection to that node")
 )
 
 // RemoteError is the refusal of the other node: it has not done what was asked.
@@ -53,7 +53,7 @@ type RemoteError struct{ Text string }
 // Error is what the other node said.
 func (e *RemoteError) Error() string {
 	text, _ := splitRefusal(e.Text)
-	return "refused by that node: " + text
+	return "rejected by that node: " + text
 }
 
 // Sent reports whether a call that ended with err may have been acted on by the

@@ -93,7 +93,7 @@ var _ Network = (*Port)(nil)
 // Open makes a Port, which can call; it answers from Start on.
 func Open(cfg Config) (*Port, error) {
 	if cfg.Self == 0 || cfg.Listener == nil && !cfg.Gateway || cfg.Cluster == nil {
-		return nil, errors.New("opening the peer port: a listener, a node id and a cluster are needed")
+		return nil, errors.New("opening the peer port: a listener, a node ID and a cluster are required")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

@@ -263,6 +263,6 @@ func (r *remote) sumUp() {
 	times, away := r.absence.sum(time.Now())
 	r.mu.Unlock()
 	if times > 0 {
-		r.port.cfg.Log.Warn("no connection to a node, several times since", "node", r.id, "times", times, "away", away.Round(time.Millisecond))
+		r.port.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", times, "away", away.Round(time.Millisecond))
 	}
 }

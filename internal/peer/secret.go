@@ -20,7 +20,7 @@ import (
 const leastSecret = 16
 
 // errStranger: the other side does not have the cluster's key.
-var errStranger = errors.New("it does not have the key of this cluster")
+var errStranger = errors.New("the other side does not have this cluster's peer key")
 
 // Secret is TLS between nodes that share a secret, and with nobody else: all have
 // the same key pair, made of the secret, and each proves to the other that it has
@@ -60,7 +60,7 @@ func plain(secret []byte) []byte {
 func keyOf(purpose string, secret []byte) (ed25519.PrivateKey, error) {
 	secret = bytes.TrimSpace(secret)
 	if len(secret) < leastSecret {
-		return nil, fmt.Errorf("a key of %d bytes is too short: take %d or more, random ones", len(secret), leastSecret)
+		return nil, fmt.Errorf("a key of %d bytes is too short: use at least %d random bytes", len(secret), leastSecret)
 	}
 	seed := sha256.Sum256(append([]byte("unkai: key pair "+purpose+"\n"), secret...))
 	return ed25519.NewKeyFromSeed(seed[:]), nil
@@ -74,7 +74,7 @@ func mutual(private ed25519.PrivateKey, theirs ...ed25519.PublicKey) (*tls.Confi
 	}
 	der, err := x509.CreateCertificate(nil, template, template, private.Public(), private)
 	if err != nil {
-		return nil, fmt.Errorf("make a certificate for the port between nodes: %w", err)
+		return nil, fmt.Errorf("create a certificate for the peer port: %w", err)
 	}
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,

@@ -28,13 +28,13 @@ const (
 )
 
 var (
-	errSilent  = errors.New("nothing was heard for longer than usual")
-	errStuck   = errors.New("nothing could be sent for five seconds")
+	errSilent  = errors.New("the node was unresponsive for longer than usual")
+	errStuck   = errors.New("sending was blocked for five seconds")
 	errStopped = errors.New("this node is stopping")
-	errDrained = errors.New("all was sent before this node stops")
-	errHungUp  = errors.New("the other side hung up")
-	errLeft    = errors.New("it is stopping")
-	errUnused  = errors.New("it was not used any more")
+	errDrained = errors.New("connection drained for shutdown")
+	errHungUp  = errors.New("the other side closed the connection")
+	errLeft    = errors.New("that node is stopping")
+	errUnused  = errors.New("the connection was idle")
 )
 
 // wire is what both ends of a connection have: frames gather in a buffer, and

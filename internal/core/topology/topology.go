@@ -111,7 +111,7 @@ func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 func (s *State) UnmarshalText(b []byte) error {
 	i := slices.Index(stateNames[:], string(b))
 	if i < 0 {
-		return fmt.Errorf("topology: %q is no state of a node", b)
+		return fmt.Errorf("topology: unknown node state %q", b)
 	}
 	*s = State(i)
 	return nil
@@ -169,7 +169,7 @@ func (t *Topology) Level() int { return max(t.Raised, OldestLevel) }
 // Raise is the topology of a higher level. All nodes have to know that level.
 func (t *Topology) Raise(level int) (Topology, error) {
 	if level <= t.Level() {
-		return Topology{}, fmt.Errorf("topology: level %d is not above %d", level, t.Level())
+		return Topology{}, fmt.Errorf("topology: feature level %d is not above %d", level, t.Level())
 	}
 	next := t.next()
 	next.Raised = level
@@ -209,11 +209,11 @@ func (t *Topology) Configure(n, r, w int) (Topology, error) {
 	next.Namespaces = slices.Clone(t.Namespaces)
 	next.choose(n, r, w)
 	if is := t.Regime(t.Others()); next.Regime(next.Others()) != is || t.RegimeChange() != nil {
-		return Topology{}, fmt.Errorf("topology: keys are %s, and cannot change with N:R:W", is)
+		return Topology{}, fmt.Errorf("topology: keys are %s, and a new N:R:W must not change their consistency mode", is)
 	}
 	for i := range t.Namespaces {
 		if ns := &t.Namespaces[i]; len(ns.Prefix) > 0 && next.Regime(ns) != t.Regime(ns) {
-			return Topology{}, fmt.Errorf("topology: with N of %d namespace %q would have another regime: remove it first", n, ns.Prefix)
+			return Topology{}, fmt.Errorf("topology: N=%d would change the consistency mode of namespace %q; remove the namespace first", n, ns.Prefix)
 		}
 	}
 	if err := next.validNamespaces(); err != nil {
@@ -226,7 +226,7 @@ func (t *Topology) Configure(n, r, w int) (Topology, error) {
 // 0: as many as they can.
 func (t *Topology) Limit(throttle int64) (Topology, error) {
 	if throttle < 0 {
-		return Topology{}, fmt.Errorf("topology: nothing can be brought at %d bytes in a second", throttle)
+		return Topology{}, fmt.Errorf("topology: invalid throttle of %d bytes per second", throttle)
 	}
 	next := t.next()
 	next.Throttle = throttle
@@ -240,7 +240,7 @@ func (t *Topology) Limit(throttle int64) (Topology, error) {
 // itself after so many milliseconds; 0: never.
 func (t *Topology) ReplaceAfter(silence int64) (Topology, error) {
 	if silence != 0 && silence < MinAutoReplace {
-		return Topology{}, fmt.Errorf("topology: a node is not dead after %d milliseconds; want %d at least, or 0 for never", silence, MinAutoReplace)
+		return Topology{}, fmt.Errorf("topology: invalid auto-replace delay of %d ms: must be at least %d, or 0 to disable", silence, MinAutoReplace)
 	}
 	next := t.next()
 	next.AutoReplace = silence

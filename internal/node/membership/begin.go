@@ -57,7 +57,7 @@ type voter struct {
 
 // errCluster is why a node does not vote though it is no member: the members that are left have
 // the data, and need others back before they can let anybody in.
-var errCluster = errors.New("there is a cluster already, and it cannot let this node in now; are most of its nodes away?")
+var errCluster = errors.New("a cluster already exists but cannot admit this node now; check whether a majority of its nodes is down")
 
 // refuse has the node not vote for a while, since there is a cluster.
 func (v *voter) refuse() {
@@ -100,7 +100,7 @@ func (v *voter) load() error {
 		err = nil
 	}
 	if err != nil {
-		return fmt.Errorf("read what was promised about the first topology: %w", err)
+		return fmt.Errorf("read the promise for the first topology: %w", err)
 	}
 	v.state = &state
 	return nil
@@ -110,7 +110,7 @@ func (v *voter) answer(q *beginQuestion) (*beginAnswer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.state == nil {
-		return nil, errors.New("this node is a member, or was one")
+		return nil, errors.New("this node is or was a member of a cluster")
 	}
 	if v.knowsCluster() {
 		return nil, errCluster
@@ -136,7 +136,7 @@ func (v *voter) answer(q *beginQuestion) (*beginAnswer, error) {
 		err = v.file.Save(text)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("write what is promised about the first topology: %w", err)
+		return nil, fmt.Errorf("persist the promise for the first topology: %w", err)
 	}
 	v.state = &next
 	return a, nil
@@ -160,7 +160,7 @@ func readTopology(text []byte) (*topology.Topology, error) {
 func (m *Membership) onBegin(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q beginQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	return m.vote(&q)
 }
@@ -170,7 +170,7 @@ func (m *Membership) vote(q *beginQuestion) (*beginAnswer, error) {
 	case m.cfg.Expect == 0:
 		return nil, errors.New("this node was started without --expect")
 	case m.cfg.Expect != q.Expect:
-		return nil, fmt.Errorf("this node was started with --expect %d, and another one with %d: give all the same", m.cfg.Expect, q.Expect)
+		return nil, fmt.Errorf("this node has --expect %d, but another has %d; use the same value on all nodes", m.cfg.Expect, q.Expect)
 	}
 	a, err := m.voter.answer(q)
 	if err != nil {
@@ -197,21 +197,21 @@ func (m *Membership) begin(ctx context.Context, places []place, listened time.Du
 		}
 	}
 	if !slices.Contains(ids, self) {
-		return nil, fmt.Errorf("no address that --join names leads to this node, so it waits for others to begin the cluster; missing: %s", list(missing))
+		return nil, fmt.Errorf("no --join address leads to this node, so it waits for the others to create the cluster; missing: %s", list(missing))
 	}
 	if len(ids) >= 2*expect {
-		return nil, fmt.Errorf("--join leads to %d nodes, of which two groups of %d could each begin a cluster: give all nodes an --expect of %d or more", len(ids), expect, len(ids)/2+1)
+		return nil, fmt.Errorf("--join leads to %d nodes, so two groups of %d could each create a cluster; use an --expect of %d or more on all nodes", len(ids), expect, len(ids)/2+1)
 	}
 	slices.Sort(ids)
 	there, seen, errs := m.ask(ctx, ids, &beginQuestion{Expect: expect})
 	missing = append(missing, errs...)
 	switch {
 	case len(there) < expect:
-		return nil, fmt.Errorf("%d of the %d nodes are there that --expect wants to begin a cluster; missing: %s", len(there), expect, list(missing))
+		return nil, fmt.Errorf("%d of the %d nodes that --expect requires are up; missing: %s", len(there), expect, list(missing))
 	case listened < listenFor:
-		return nil, errors.New("listening for a cluster that there may be already")
+		return nil, errors.New("checking for an existing cluster")
 	case there[0].Node.ID != self && m.cfg.Rand()%8 != 0: // else they would outbid each other all the time
-		return nil, fmt.Errorf("node %v begins the cluster", there[0].Node.ID)
+		return nil, fmt.Errorf("waiting for node %v to create the cluster", there[0].Node.ID)
 	}
 	return m.decide(ctx, ids, there, seen)
 }
@@ -254,7 +254,7 @@ func (m *Membership) decide(ctx context.Context, ids []unkai.NodeID, there []*be
 			}
 		}
 		if !p.Enough() {
-			return nil, fmt.Errorf("%d nodes have to agree on how the cluster begins, and did not yet: %s", m.cfg.Expect, list(errs))
+			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s", m.cfg.Expect, list(errs))
 		}
 	}
 	top, err := readTopology(p.Value())
@@ -262,9 +262,9 @@ func (m *Membership) decide(ctx context.Context, ids []unkai.NodeID, there []*be
 		return nil, err
 	}
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
-		return nil, errors.New("others begin the cluster")
+		return nil, errors.New("other nodes are creating the cluster")
 	}
-	m.cfg.Log.Info("a cluster begins", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.Cluster))
+	m.cfg.Log.Info("created a new cluster", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.Cluster))
 	return top, nil
 }
 

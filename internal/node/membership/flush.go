@@ -30,7 +30,7 @@ func (m *Membership) Flush(at int64) error {
 			return nil
 		}
 		if !sleep(ctx, retryEvery/10) {
-			return fmt.Errorf("%w: it is decided, and too few replicas have heard of it so far", manager.ErrInDoubt)
+			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
 	}
 }

@@ -202,7 +202,7 @@ func (g *gossiper) follow(ctx context.Context) {
 		if len(moved) > 0 && time.Since(written) >= learnEvery {
 			written = time.Now()
 			if err := g.m.book.Learn(moved); err != nil {
-				g.m.cfg.Log.Warn("what other nodes say of their addresses could not be kept", "err", err)
+				g.m.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err)
 			}
 			clear(moved)
 		}
@@ -267,7 +267,7 @@ func (c *gossipCall) CallDone(*peer.Call) {
 	switch now := g.now(); {
 	case c.Err == nil:
 		if err := g.state.Answered(now, c.to, c.Reply); err != nil {
-			g.m.cfg.Log.Debug("a node's gossip is not understood", "node", c.to.String(), "err", err)
+			g.m.cfg.Log.Debug("received invalid gossip", "node", c.to.String(), "err", err)
 		}
 	case errors.As(c.Err, &refused):
 		g.state.Refused(now, c.to)

@@ -141,7 +141,7 @@ func (m *Membership) touch() {
 		err = m.Announce()
 	}
 	if err := errors.Join(err, m.cfg.Touch()); err != nil {
-		m.cfg.Log.Warn("that this node is still there could not be noted", "err", err)
+		m.cfg.Log.Warn("failed to record that this node is alive", "err", err)
 	}
 }
 
@@ -190,7 +190,7 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	if err := m.heard(id, a); errors.Is(err, directory.ErrOlder) {
 		m.outdated(err)
 	} else if err != nil {
-		m.cfg.Log.Warn("what another node knows could not be kept", "node", id.String(), "err", err)
+		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err)
 	} else if !h.Brief && m.Quarantined() {
 		m.leaveQuarantine(id)
 	}
@@ -211,7 +211,7 @@ func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat
 func (m *Membership) onHeartbeat(from unkai.NodeID, question json.RawMessage) (any, error) {
 	var h heartbeat
 	if err := json.Unmarshal(question, &h); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	if h.Clock != nil {
 		m.cfg.Clock.RecordRequest(from, h.Clock)

@@ -82,7 +82,7 @@ func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, 
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
 		if try%20 == 0 {
-			m.cfg.Log.Warn("no node has let this one in yet; retrying", "err", err)
+			m.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -119,7 +119,7 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 		return nil, err
 	}
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
-		return nil, errors.New("it gave a topology without this node")
+		return nil, errors.New("the returned topology does not include this node")
 	}
 	return top, nil
 }
@@ -135,7 +135,7 @@ func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuest
 	case a.Never != "":
 		return nil, fmt.Errorf("node %v: %w", m.cfg.Self.ID, topology.ErrRemoved)
 	case a.Topology == nil:
-		return nil, fmt.Errorf("node %v gave no topology", id)
+		return nil, fmt.Errorf("node %v returned no topology", id)
 	}
 	return a.Topology, nil
 }
@@ -143,10 +143,10 @@ func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuest
 func (m *Membership) onJoin(from unkai.NodeID, question json.RawMessage) (any, error) {
 	var q joinQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	if q.Node.ID != from {
-		return nil, fmt.Errorf("node %v asks in the name of another", from)
+		return nil, fmt.Errorf("node %v sent a join request for another node", from)
 	}
 	top, err := m.admit(&q)
 	a := &joinQuestion{Node: q.Node, Topology: top}
@@ -166,14 +166,14 @@ var errNothing = errors.New("nothing to change")
 func (m *Membership) admit(q *joinQuestion) (*topology.Topology, error) {
 	node := q.Node
 	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {
-		return nil, fmt.Errorf("a node that joins needs an id, and a weight from 1 to %d", maxWeight)
+		return nil, fmt.Errorf("a joining node needs an ID and a weight from 1 to %d", maxWeight)
 	}
 	if err := topology.CheckZone(node.Zone); err != nil {
-		return nil, fmt.Errorf("a node that joins: %w", err)
+		return nil, fmt.Errorf("joining node: %w", err)
 	}
 	known := m.Topology()
 	if known == nil {
-		return nil, fmt.Errorf("this node is not a member itself yet")
+		return nil, fmt.Errorf("the contacted node is not a member yet")
 	}
 	// Not for longer than the node that asks waits for an answer: its question may have waited, too.
 	ctx, cancel := context.WithTimeout(context.Background(), peer.AskLimit-peer.MaxWait)
@@ -188,7 +188,7 @@ func (m *Membership) admit(q *joinQuestion) (*topology.Topology, error) {
 	}
 	top, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, ok := t.Node(node.ID); ok && q.Rejoin {
-			return topology.Topology{}, errors.New("this node has just heard that it is a member: ask again")
+			return topology.Topology{}, errors.New("the node's membership has just changed; try again")
 		}
 		if n, ok := t.Node(node.ID); ok && n.Weight == node.Weight && n.Zone == node.Zone {
 			return topology.Topology{}, errNothing // it came with another, or its first answer was lost

@@ -90,7 +90,7 @@ func absent(places []place, self unkai.NodeID) (errs []error) {
 		case p.err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", p.name, p.err))
 		case len(p.nodes) == 1 && p.nodes[0] == self:
-			errs = append(errs, fmt.Errorf("%s: this is the node itself; where all nodes have the same --join, --expect has them begin a cluster", p.name))
+			errs = append(errs, fmt.Errorf("%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect", p.name))
 		}
 	}
 	return errs

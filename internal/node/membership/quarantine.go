@@ -78,7 +78,7 @@ func (m *Membership) leaveQuarantine(by unkai.NodeID) {
 		return
 	}
 	if m.network.on.Swap(false) {
-		m.cfg.Log.Info("the data directory is current: this node takes part in its cluster", "asked", by.String())
+		m.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", by.String())
 	}
 }
 
@@ -86,7 +86,7 @@ func (m *Membership) leaveQuarantine(by unkai.NodeID) {
 func (m *Membership) announceSelf() bool {
 	err := m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
 	if err != nil {
-		m.cfg.Log.Warn("this node's address could not be written down; retrying", "err", err)
+		m.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err)
 	}
 	return err == nil
 }

@@ -42,7 +42,7 @@ func (q *questions) Serve(r *peer.Request) {
 			r.Answer(reply)
 		}()
 	default:
-		r.Refuse("too many nodes ask to be let in, or this one is stopping; ask again")
+		r.Refuse("too many join requests, or this node is stopping; try again")
 	}
 }
 
@@ -67,7 +67,7 @@ func (m *Membership) Answer(name string, f func(from unkai.NodeID, question json
 func (q *questions) answer(from unkai.NodeID, text []byte) ([]byte, error) {
 	var asked map[string]json.RawMessage
 	if err := json.Unmarshal(text, &asked); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	for name, question := range asked {
 		f := q.answers[name]
@@ -80,17 +80,17 @@ func (q *questions) answer(from unkai.NodeID, text []byte) ([]byte, error) {
 		}
 		return json.Marshal(map[string]any{name: a})
 	}
-	return nil, errors.New("not understood")
+	return nil, errors.New("unknown request")
 }
 
 // errNoAnswer is of a node that knows no such question, or has nothing to say to it.
-var errNoAnswer = errors.New("it gave no answer")
+var errNoAnswer = errors.New("empty response")
 
 // Ask asks another node the question of a name, and waits for the answer.
 func (m *Membership) Ask(ctx context.Context, to unkai.NodeID, name string, question, answer any) error {
 	text, err := json.Marshal(map[string]any{name: question})
 	if err != nil {
-		return fmt.Errorf("ask node %v: %w", to, err)
+		return fmt.Errorf("encode a request to node %v: %w", to, err)
 	}
 	reply, err := peer.Ask(ctx, &m.network, to, peer.Control, text)
 	if err != nil {

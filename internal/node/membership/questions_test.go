@@ -18,10 +18,10 @@ func TestNobodyJoinsForAnother(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&Membership{}).onJoin(3, question); err == nil || !strings.Contains(err.Error(), "in the name of another") {
+	if _, err := (&Membership{}).onJoin(3, question); err == nil || !strings.Contains(err.Error(), "join request for another node") {
 		t.Error(err)
 	}
-	if _, err := (&Membership{}).onJoin(2, question); err == nil || !strings.Contains(err.Error(), "not a member itself yet") {
+	if _, err := (&Membership{}).onJoin(2, question); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
 		t.Error(err)
 	}
 }

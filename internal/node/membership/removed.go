@@ -12,7 +12,7 @@ import (
 
 // ErrDrained says that a node has nothing left to do: others hold what it held, and it
 // was removed as it was asked to be.
-var ErrDrained = errors.New("others hold all that it held")
+var ErrDrained = errors.New("all its data has moved to other nodes")
 
 // drain is whether this node was seen to hold nothing any more, and to be leaving, in the
 // newest topology in which it was a member. The zero value has seen none.

@@ -22,7 +22,7 @@ func (m *Membership) Renew(ctx context.Context, renewals []topology.Renewal) err
 		return nil
 	}
 	if err == nil {
-		m.cfg.Log.Warn("records of this node are damaged: their buckets have a new epoch, in which they are healed by the other replicas", "buckets", len(renewals), "epoch", next.Epoch)
+		m.cfg.Log.Warn("renewed the epoch of buckets with corrupt records; restoring them from other replicas", "buckets", len(renewals), "epoch", next.Epoch)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ func (m *Membership) enter(ctx context.Context) error {
 	first := m.cfg.First
 	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(m.cfg.Dir.Store()); err == nil {
-			return fmt.Errorf("%s has a store but no file %s, without which its keys cannot be found; restore the directory from a copy", m.cfg.Data, filepath.Base(string(file)))
+			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", m.cfg.Data, filepath.Base(string(file)))
 		}
 		if len(m.cfg.Join) > 0 {
 			// A node that is not new has lost what it held and decided, if it was a member.
@@ -66,7 +66,7 @@ func (m *Membership) changed() {
 		return // a flush that was due may come before this node is a member again
 	}
 	if err := m.keepLevel(top); err != nil {
-		m.cfg.Log.Error("an earlier release could open the data directory, and must not", "err", err)
+		m.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err)
 	}
 	m.gossiper.wake()
 	m.cfg.Changed(top)
@@ -98,7 +98,7 @@ func (m *Membership) Latest(ctx context.Context) *topology.Topology {
 	peer.Each(ctx, others, time.Second, func(ctx context.Context, id unkai.NodeID) error {
 		err := m.manager.Load().Catch(ctx, id)
 		if err != nil {
-			m.cfg.Log.Debug("a manager did not tell its topology", "node", id.String(), "err", err)
+			m.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
 		}
 		return err
 	})
@@ -195,7 +195,7 @@ func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.AskLimit)
 	defer cancel()
 	if err := m.manager.Load().Catch(ctx, from); err != nil {
-		m.cfg.Log.Debug("a newer topology could not be fetched", "node", from.String(), "err", err)
+		m.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
 }
 

@@ -66,14 +66,14 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.Finish) (api.Upgra
 	case err != nil || f.Level == u.Level:
 		return u, err
 	case f.Level != u.Next:
-		return u, fmt.Errorf("%w: the level is %d, and %d can be next, not %d", api.ErrBadRequest, u.Level, u.Next, f.Level)
+		return u, fmt.Errorf("%w: the feature level is %d, so the next level must be %d, not %d", api.ErrBadRequest, u.Level, u.Next, f.Level)
 	case len(missing) > 0:
 		return u, fmt.Errorf("%w: %s", api.ErrConflict, strings.Join(missing, "\n"))
 	}
 	_, err = m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		for _, id := range t.IDs() {
 			if !slices.ContainsFunc(u.Nodes, func(n api.NodeRelease) bool { return n.Node == id.String() }) {
-				return topology.Topology{}, fmt.Errorf("%w: node %v has joined just now; try again", api.ErrConflict, id)
+				return topology.Topology{}, fmt.Errorf("%w: node %v has just joined; try again", api.ErrConflict, id)
 			}
 		}
 		if t.Level() >= f.Level {

@@ -21,7 +21,7 @@ func (s *Status) Locate(key []byte) (api.Location, error) {
 		return api.Location{}, jobs.ErrNoTopology
 	}
 	if len(key) > unkai.MaxKeyLen {
-		return api.Location{}, fmt.Errorf("%w: a key has at most %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
+		return api.Location{}, fmt.Errorf("%w: a key must be at most %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
 	}
 	hash := top.Space().Hash(key)
 	bucket := top.Space().Bucket(hash)
@@ -67,7 +67,7 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 	var to keyReader
 	switch own := s.Members.self.Parts(); {
 	case id == 0:
-		out.Error = "an incarnation that has passed"
+		out.Error = "the replica was lost"
 		return out
 	case id != s.Members.self.ID:
 		to = s.Remotes.Of(id)
@@ -89,7 +89,7 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 		select {
 		case <-done:
 		case <-ctx.Done():
-			out.Error = "no answer in time"
+			out.Error = "timed out"
 			return out
 		}
 	}
@@ -98,7 +98,7 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 		out.Error = c.Err.Error()
 		return out
 	case c.Status != replica.OK:
-		out.Error = "it is in another epoch; ask again"
+		out.Error = "the replica is in a different epoch; try again"
 		return out
 	}
 	rec := &c.Found.Record

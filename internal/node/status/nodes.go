@@ -90,7 +90,7 @@ func (n *Nodes) report() *report {
 	case n.Quarantined():
 		r.State = membership.ErrQuarantined.Error()
 	case s.Full:
-		r.State = "FULL: it refuses growth"
+		r.State = "FULL: rejects writes that need more space"
 	default:
 		r.State = n.Problem()
 	}
@@ -169,11 +169,11 @@ func (p *Parts) settled(e unkai.Epoch) *steward.Settled {
 func (n *Nodes) onSettled(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q steward.Settled
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	top, parts := n.Topology(), n.self.Parts()
 	if top == nil || parts == nil || top.Epoch < q.Epoch {
-		return nil, fmt.Errorf("this node has not come to epoch %d yet", q.Epoch)
+		return nil, fmt.Errorf("this node has not reached epoch %d yet", q.Epoch)
 	}
 	return parts.settled(top.Epoch), nil
 }

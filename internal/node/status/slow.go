@@ -42,7 +42,7 @@ func (n *Nodes) slow(q slow) (*slow, error) {
 func (n *Nodes) onSlow(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q slow
 	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("not understood: %w", err)
+		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	return n.slow(q)
 }
@@ -55,7 +55,7 @@ func (s *Status) Slow(ctx context.Context, above time.Duration) (api.Slow, error
 		return api.Slow{}, jobs.ErrNoTopology
 	}
 	if above != 0 && above < leastSlow {
-		return api.Slow{}, fmt.Errorf("%w: %v is less than %v, which is the least that is measured", api.ErrBadRequest, above, leastSlow)
+		return api.Slow{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, above, leastSlow)
 	}
 	out, ids := api.Slow{Operations: []api.SlowOperation{}}, top.IDs()
 	for i, a := range peer.Each(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *slow {
