@@ -45,19 +45,19 @@ func (r *Record) Len() int { return len(r.Item.Value) + len(r.Tail) }
 func (r *Record) Check() error {
 	switch {
 	case len(r.Tail) > MaxTailLen:
-		return fmt.Errorf("%w: a tail of %d bytes is longer than %d", ErrInvalid, len(r.Tail), MaxTailLen)
+		return fmt.Errorf("%w: causal metadata of %d bytes exceeds the limit of %d", ErrInvalid, len(r.Tail), MaxTailLen)
 	case len(r.Tail) > 0 && r.Ballot == 0:
-		return fmt.Errorf("%w: a tail where nothing was accepted", ErrInvalid)
+		return fmt.Errorf("%w: causal metadata without an accepted ballot", ErrInvalid)
 	case r.Promise < r.Ballot && len(r.Tail) == 0:
-		return fmt.Errorf("%w: promise %v is below the accepted %v", ErrInvalid, r.Promise, r.Ballot)
+		return fmt.Errorf("%w: promised ballot %v is below accepted ballot %v", ErrInvalid, r.Promise, r.Ballot)
 	case r.Promise == 0 && r.Ballot == 0:
-		return fmt.Errorf("%w: it says nothing", ErrInvalid)
+		return fmt.Errorf("%w: no ballot and no promise", ErrInvalid)
 	case r.Tombstone && r.Ballot == 0:
-		return fmt.Errorf("%w: a tombstone that was not accepted", ErrInvalid)
+		return fmt.Errorf("%w: tombstone without an accepted ballot", ErrInvalid)
 	case r.Tombstone || r.Ballot == 0:
 		it := &r.Item
 		if len(it.Value) > 0 || it.Flags != 0 || it.Expiry != 0 || it.CAS != 0 || it.Stale || it.Won {
-			return fmt.Errorf("%w: an item where there is none", ErrInvalid)
+			return fmt.Errorf("%w: a tombstone or promise contains an item", ErrInvalid)
 		}
 	}
 	return nil

@@ -163,7 +163,7 @@ func DecodeRecord(key, b []byte) (r Record, err error) {
 // Decode is DecodeRecord in place. After an error r says nothing.
 func (r *Record) Decode(key, b []byte) error {
 	if len(b) < recordFixed+recordSum {
-		return fmt.Errorf("%w: %d bytes are too few", ErrDamaged, len(b))
+		return fmt.Errorf("%w: too short (%d bytes)", ErrDamaged, len(b))
 	}
 	body := b[:len(b)-recordSum]
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
@@ -172,11 +172,11 @@ func (r *Record) Decode(key, b []byte) error {
 	}
 	version, fields := b[0], b[1]
 	if version != versionPlain && version != versionTail {
-		return fmt.Errorf("%w: format version %d is not known here", ErrDamaged, version)
+		return fmt.Errorf("%w: unknown format version %d", ErrDamaged, version)
 	}
 	rest := r.decodeFixed(body)
 	if len(rest) < optionalLen(version, fields) {
-		return fmt.Errorf("%w: %d bytes are too few for fields %#x", ErrDamaged, len(b), fields)
+		return fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrDamaged, len(b), fields)
 	}
 	if fields&fieldPromise != 0 && fields&fieldNext != 0 || fields&fieldsOfItem != 0 && (r.Tombstone || r.Ballot == 0) {
 		return fmt.Errorf("%w: fields %#x contradict each other", ErrDamaged, fields)
@@ -205,7 +205,7 @@ func (r *Record) Decode(key, b []byte) error {
 		n := int(binary.LittleEndian.Uint32(rest))
 		value := len(rest) - recordTail - n
 		if n <= 0 || value < 0 {
-			return fmt.Errorf("%w: a tail of %d bytes in %d", ErrDamaged, n, len(b))
+			return fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrDamaged, n, len(b))
 		}
 		rest = rest[recordTail:]
 		r.Tail, rest = rest[value:], rest[:value:value]

@@ -192,23 +192,23 @@ func TestRecordUnknown(t *testing.T) {
 		{"contradict", func(b []byte) []byte { b[1] |= fieldTombstone | fieldFlags; return append(b, 0, 0, 0, 0) }},
 		{"contradict", func(b []byte) []byte { b[1] |= fieldTombstone | fieldCAS; return append(b, 0, 0, 0, 0, 0, 0, 0, 0) }},
 		{"contradict", func(b []byte) []byte { b[1] |= fieldTombstone | fieldExpiry; return append(b, 0, 0, 0, 0, 0, 0, 0, 0) }},
-		{"where there is none", func(b []byte) []byte { b[1] |= fieldTombstone; return append(b, "value"...) }},
-		{"where there is none", func(b []byte) []byte {
+		{"contains an item", func(b []byte) []byte { b[1] |= fieldTombstone; return append(b, "value"...) }},
+		{"contains an item", func(b []byte) []byte {
 			clear(b[6:14])
 			b[1] |= fieldPromise
 			return append(b, "\x01\x00\x01\x00\x00\x00\x00\x00value"...)
 		}},
-		{"says nothing", func(b []byte) []byte { clear(b[6:14]); return b }},
+		{"no ballot and no promise", func(b []byte) []byte { clear(b[6:14]); return b }},
 		{"below", func(b []byte) []byte { copy(b[6:14], "\xff\xff\xff\xff\xff\xff\xff\xff"); b[1] |= fieldNext; return b }},
-		{"too few", func(b []byte) []byte { b[1] |= fieldPromise; return append(b, 1, 2, 3, 4, 5, 6, 7) }},
-		{"too few", func(b []byte) []byte { b[1] |= fieldFlags | fieldExpiry; return append(b, 1, 2, 3, 4, 5) }},
+		{"too short", func(b []byte) []byte { b[1] |= fieldPromise; return append(b, 1, 2, 3, 4, 5, 6, 7) }},
+		{"too short", func(b []byte) []byte { b[1] |= fieldFlags | fieldExpiry; return append(b, 1, 2, 3, 4, 5) }},
 		{"below", func(b []byte) []byte { b[1] |= fieldPromise; return append(b, 1, 0, 0, 0, 0, 0, 0, 0) }},
-		{"too few", func(b []byte) []byte { return b[:recordFixed-1] }},
-		{"too few", func(b []byte) []byte { b[0] = 2; return append(b, 1, 0, 0) }},
-		{"a tail of 0 bytes", func(b []byte) []byte { b[0] = 2; return append(b, 0, 0, 0, 0, 'v') }},
-		{"a tail of 2 bytes", func(b []byte) []byte { b[0] = 2; return append(b, 2, 0, 0, 0, 't') }},
-		{"a tail of 4294967295 bytes", func(b []byte) []byte { b[0] = 2; return append(b, 255, 255, 255, 255, 't') }},
-		{"nothing was accepted", func(b []byte) []byte {
+		{"too short", func(b []byte) []byte { return b[:recordFixed-1] }},
+		{"too short", func(b []byte) []byte { b[0] = 2; return append(b, 1, 0, 0) }},
+		{"metadata length 0 ", func(b []byte) []byte { b[0] = 2; return append(b, 0, 0, 0, 0, 'v') }},
+		{"metadata length 2 ", func(b []byte) []byte { b[0] = 2; return append(b, 2, 0, 0, 0, 't') }},
+		{"metadata length 4294967295 ", func(b []byte) []byte { b[0] = 2; return append(b, 255, 255, 255, 255, 't') }},
+		{"without an accepted ballot", func(b []byte) []byte {
 			b[0], b[1] = 2, b[1]|fieldNext
 			clear(b[6:14])
 			return append(b, 1, 0, 0, 0, 't')

@@ -29,12 +29,12 @@ type Prefetcher interface {
 var (
 	// ErrDamaged: the record's checksum or format is wrong. The record is
 	// unknown, which is not absent: nothing may be concluded from it.
-	ErrDamaged = errors.New("record is damaged")
+	ErrDamaged = errors.New("record is corrupt")
 	// ErrConflict: the record does not have the ballot and the promise that the
 	// write expected.
-	ErrConflict = errors.New("record has another ballot or promise")
+	ErrConflict = errors.New("record was changed concurrently")
 	// ErrInvalid: the record contradicts itself, see Record.Check.
-	ErrInvalid = errors.New("record cannot be")
+	ErrInvalid = errors.New("invalid record")
 	// ErrFull: the write would grow the store beyond its limit. Reads and
 	// tombstones still work, and growth does again once there is room.
 	ErrFull = errors.New("store is full")
@@ -44,7 +44,7 @@ var (
 	ErrClosed = errors.New("store is closed")
 	// ErrBroken: the disk failed a write or a sync; what waited is in doubt,
 	// and the engine refuses everything from then on.
-	ErrBroken = errors.New("store is broken")
+	ErrBroken = errors.New("store has failed")
 )
 
 // Record is what one replica knows of one key: the state of its acceptor

@@ -30,7 +30,7 @@ type Range struct{ First, Last Value }
 // scalar has to be in all ranges that are asked of a field.
 func ParseAll(texts []string) ([]Condition, error) {
 	if len(texts) > MaxConditions {
-		return nil, fmt.Errorf("%d conditions are too many: at most %d", len(texts), MaxConditions)
+		return nil, fmt.Errorf("too many conditions (%d): the limit is %d", len(texts), MaxConditions)
 	}
 	var out []Condition
 	for _, text := range texts {
@@ -58,7 +58,7 @@ func ParseAll(texts []string) ([]Condition, error) {
 func parse(text string) (c Condition, err error) {
 	at := strings.IndexAny(text, "=<>")
 	if at < 0 {
-		return c, fmt.Errorf("%q is no condition: say FIELD=VALUE, or one of >= > <= < in place of the =", text)
+		return c, fmt.Errorf("invalid condition %q: use FIELD=VALUE, or one of >= > <= < instead of =", text)
 	}
 	if c.Field = text[:at]; len(c.Field) > 1 {
 		c.Field = strings.TrimPrefix(c.Field, ".")
@@ -81,9 +81,9 @@ func parse(text string) (c Condition, err error) {
 	}
 	switch {
 	case value == "":
-		return c, fmt.Errorf("%q: a value is missing behind it", text)
+		return c, fmt.Errorf("invalid condition %q: missing value after the operator", text)
 	case is[0].kind == isTrue || is[0].kind == isFalse:
-		return c, fmt.Errorf("%q: true and false have no order; ask for one of them with =", text)
+		return c, fmt.Errorf("invalid condition %q: true and false can only be compared with =", text)
 	}
 	for _, s := range is {
 		r := scalars{first: scalar{kind: beforeNumbers}, last: scalar{kind: afterNumbers}}

@@ -48,11 +48,11 @@ func ParseGiven(lines []string) (given []byte, err error) {
 	given = []byte(strings.Trim(strings.Join(lines, ", "), " \t,"))
 	switch {
 	case len(given) > MaxGiven:
-		return nil, fmt.Errorf("%d bytes are too many: at most %d", len(given), MaxGiven)
+		return nil, fmt.Errorf("too long (%d bytes): the limit is %d", len(given), MaxGiven)
 	case !utf8.Valid(given):
-		return nil, errors.New(`they are not in UTF-8; a client that cannot send that writes "S\u00e3o Paulo" for São Paulo, in quotes`)
+		return nil, errors.New(`not valid UTF-8; use a quoted JSON escape instead, such as "S\u00e3o Paulo" for São Paulo`)
 	case bytes.ContainsFunc(given, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-		return nil, errors.New(`they have a control character; write it as in JSON, like "\n", in quotes`)
+		return nil, errors.New(`control characters are not allowed; use a quoted JSON escape instead, such as "\n"`)
 	}
 	n := 0
 	for rest := given; len(rest) > 0; n++ {
@@ -65,7 +65,7 @@ func ParseGiven(lines []string) (given []byte, err error) {
 		}
 	}
 	if n > MaxTerms {
-		return nil, fmt.Errorf("%d are too many: at most %d", n, MaxTerms)
+		return nil, fmt.Errorf("too many terms (%d): the limit is %d", n, MaxTerms)
 	}
 	return given, nil
 }
@@ -80,7 +80,7 @@ func cutPair(text []byte) (one pair, rest []byte, err error) {
 		if at < 0 {
 			at = len(text)
 		}
-		return one, nil, fmt.Errorf("%q is no term: say FIELD=VALUE, and put a value with a comma in quotes", text[:at])
+		return one, nil, fmt.Errorf("invalid term %q: use FIELD=VALUE, and quote a value that contains a comma", text[:at])
 	}
 	one.field, rest = bytes.Trim(text[:at], " \t"), bytes.TrimLeft(text[at+1:], " \t")
 	if len(rest) == 0 || rest[0] != '"' {
@@ -90,11 +90,11 @@ func cutPair(text []byte) (one pair, rest []byte, err error) {
 	}
 	s := scanner{b: rest}
 	if !s.text() {
-		return one, nil, fmt.Errorf(`%s: the value does not end as it begins: in quotes, \" stands for one, and \\ for a backslash`, one.field)
+		return one, nil, fmt.Errorf(`%s: invalid quoted value: close the quotes, and write \" for a quote and \\ for a backslash`, one.field)
 	}
 	one.value, rest = rest[:s.at], bytes.TrimLeft(rest[s.at:], " \t")
 	if len(rest) > 0 && rest[0] != ',' {
-		return one, nil, fmt.Errorf("%s: there is more behind the quotes; a comma parts terms", one.field)
+		return one, nil, fmt.Errorf("%s: unexpected text after the closing quote; separate terms with a comma", one.field)
 	}
 	return one, bytes.TrimLeft(rest, " \t,"), nil
 }

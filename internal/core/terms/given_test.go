@@ -46,9 +46,9 @@ func TestGivenTerms(t *testing.T) {
 
 func TestWrongGivenTerms(t *testing.T) {
 	for line, want := range map[string]string{
-		"joe": "say FIELD=VALUE", "user=joe, ann": "in quotes", `user="joe`: "as it begins", `user="joe" b`: "behind the quotes",
-		"=joe": "name a field", "user>=joe": "no name of a field", "a b=1": "spaces", "city=S\xe3o Paulo": `S\u00e3o`, "a=b\nc": "control",
-		"a=" + strings.Repeat("x", MaxGiven): "too many", strings.Repeat("a=1,", MaxTerms+1): "too many",
+		"joe": "use FIELD=VALUE", "user=joe, ann": "quote a value", `user="joe`: "close the quotes", `user="joe" b`: "after the closing quote",
+		"=joe": "a field is required", "user>=joe": "invalid field name", "a b=1": "spaces", "city=S\xe3o Paulo": `S\u00e3o`, "a=b\nc": "control",
+		"a=" + strings.Repeat("x", MaxGiven): "too long", strings.Repeat("a=1,", MaxTerms+1): "too many",
 	} {
 		if given, err := ParseGiven([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.50q: %q, %v", line, given, err)

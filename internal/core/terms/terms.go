@@ -42,18 +42,18 @@ const (
 func ParsePath(field string) (Path, error) {
 	switch {
 	case field == "":
-		return nil, errors.New("name a field of the JSON values, like user or address.city, or . for the value itself")
+		return nil, errors.New("a field is required, such as user, address.city, or . for the whole value")
 	case field == Itself:
 		return Path{}, nil
 	case len(field) > MaxField || !utf8.ValidString(field):
-		return nil, fmt.Errorf("%d bytes are no name of a field: at most %d of UTF-8", len(field), MaxField)
+		return nil, fmt.Errorf("invalid field name of %d bytes: must be at most %d bytes of valid UTF-8", len(field), MaxField)
 	case strings.ContainsAny(field, "=<>&") || strings.ContainsFunc(field, func(r rune) bool { return r <= ' ' || r == 0x7f }):
-		return nil, fmt.Errorf("%q is no name of a field: they have no spaces, and none of = < > &", field)
+		return nil, fmt.Errorf("invalid field name %q: must not contain spaces or any of = < > &", field)
 	}
 	p := Path(strings.Split(field, "."))
 	for _, key := range p {
 		if key == "" {
-			return nil, fmt.Errorf("%q is no name of a field: write address.city for the city in address", field)
+			return nil, fmt.Errorf("invalid field name %q: empty component; write nested fields like address.city", field)
 		}
 	}
 	return p, nil

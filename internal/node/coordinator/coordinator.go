@@ -70,16 +70,16 @@ type Config struct {
 }
 
 // ErrMoved says that this node does not hold the key's bucket. Nothing was tried.
-var ErrMoved = errors.New("the key is held by other nodes")
+var ErrMoved = errors.New("this node is not a replica of the key")
 
 // ErrElsewhere says that what this node's replica holds of a key is not what the others
 // do, and its coordinator, another node, has to sort that out. Only plain reads
 // get it. Nothing was tried.
-var ErrElsewhere = errors.New("the key is being changed; its coordinator has to answer")
+var ErrElsewhere = errors.New("the key is being changed; the read must go to its coordinator")
 
 // ErrAway says that this node has reached too few of the key's replicas, where
 // another node may reach more. With a result that says so nothing was applied.
-var ErrAway = errors.New("too few of its replicas can be reached")
+var ErrAway = errors.New("too few replicas of the key are reachable")
 
 var began = time.Now()
 
@@ -88,14 +88,14 @@ func Uptime() time.Duration { return time.Since(began) }
 
 // ErrLate says that a change was asked for so long ago that another node may have been asked
 // for it, too. Nothing was applied.
-var ErrLate = errors.New("it was asked for too long ago")
+var ErrLate = errors.New("the request expired before it was applied")
 
 // Why an operation failed without having been applied.
 var (
-	errTimeout = errors.New("the replicas did not answer in time")
+	errTimeout = errors.New("the replicas did not respond in time")
 	errFenced  = errors.New("the topology keeps changing; try again")
-	errRefused = errors.New("another coordinator was faster; try again")
-	errUnclear = errors.New("another coordinator took over before it was known to be stored")
+	errRefused = errors.New("another coordinator changed the key concurrently; try again")
+	errUnclear = errors.New("another coordinator took over before the write was confirmed")
 )
 
 // Coordinator is safe for concurrent use; a batch is one goroutine's.

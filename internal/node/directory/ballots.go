@@ -19,11 +19,11 @@ func (b Ballots) Floor() (uint64, error) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read which ballots were used: %w", err)
+		return 0, fmt.Errorf("read the ballot reservation: %w", err)
 	}
 	n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 48)
 	if err != nil {
-		return 0, fmt.Errorf("read which ballots were used: %s: %w", string(b.file), err)
+		return 0, fmt.Errorf("read the ballot reservation: %s: %w", string(b.file), err)
 	}
 	return n, nil
 }

@@ -55,7 +55,7 @@ const (
 )
 
 // ErrOlder says that others remember a later time of this node than it does itself.
-var ErrOlder = errors.New("other nodes remember a later time of this node than its data directory does: that is an older copy, or there are two; if there is only this one, start it again, and it begins anew with what the others hold")
+var ErrOlder = errors.New("the data directory is an older copy, or two nodes use copies of it: other nodes know a newer state of this node; if only this node uses it, start it again, and it will copy its data from the other nodes")
 
 // openBook reads the book of a node and its name; tell hears of every address in it, now and
 // later.
@@ -70,12 +70,12 @@ func openBook(file File, self unkai.NodeID, name string, tell func(unkai.NodeID,
 		err = json.Unmarshal(text, &byName)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the addresses of the other nodes: %w", err)
+		return nil, fmt.Errorf("read the peer address book: %w", err)
 	}
 	for name, a := range byName {
 		id, err := unkai.ParseNodeID(name)
 		if err != nil {
-			return nil, fmt.Errorf("read the addresses of the other nodes: %w", err)
+			return nil, fmt.Errorf("read the peer address book: %w", err)
 		}
 		b.known[id], b.kept[id] = a, a.Told
 		b.tell(id, a.Peer)
@@ -126,7 +126,7 @@ func (b *Book) Learn(byName map[string]Address) error {
 			return err
 		}
 		if a.Told > latestTold {
-			return fmt.Errorf("node %v cannot have told its address at %d ms since 1970", id, a.Told)
+			return fmt.Errorf("the address of node %v has an invalid timestamp: %d ms since 1970", id, a.Told)
 		}
 		if id == b.self {
 			b.heard = max(b.heard, a.Told)
@@ -181,7 +181,7 @@ func (b *Book) save(own Address) error {
 		err = b.file.Save(append(text, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("write the addresses of the other nodes: %w", err)
+		return fmt.Errorf("write the peer address book: %w", err)
 	}
 	for id, a := range b.known {
 		b.kept[id] = a.Told

@@ -29,7 +29,7 @@ func (f File) Load() ([]byte, error) {
 	}
 	at := strings.LastIndex(string(b), sumPrefix)
 	if at < 0 || string(b[at:]) != sum(b[:at]) {
-		return nil, fmt.Errorf("%s is damaged: its checksum does not fit", string(f))
+		return nil, fmt.Errorf("%s is corrupt: checksum mismatch", string(f))
 	}
 	return b[:at], nil
 }
@@ -49,7 +49,7 @@ func (f File) Save(b []byte) error {
 		err = f.replace(b)
 	}
 	if isFull(err) {
-		return fmt.Errorf("%w: make room on that disk", err)
+		return fmt.Errorf("%w: free some space on that disk", err)
 	}
 	if err != nil {
 		return err

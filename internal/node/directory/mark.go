@@ -20,11 +20,11 @@ func (m Mark) Last() (uint64, error) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read the mark of the store: %w", err)
+		return 0, fmt.Errorf("read the store generation: %w", err)
 	}
 	n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("read the mark of the store: %s: %w", string(m.file), err)
+		return 0, fmt.Errorf("read the store generation: %s: %w", string(m.file), err)
 	}
 	return n, nil
 }
@@ -41,7 +41,7 @@ func (m Mark) Set(e Marked, n uint64) error {
 		return err
 	}
 	if err := m.file.Save([]byte(strconv.FormatUint(n, 10) + "\n")); err != nil {
-		return fmt.Errorf("note the mark of the store: %w", err)
+		return fmt.Errorf("record the store generation: %w", err)
 	}
 	return nil
 }

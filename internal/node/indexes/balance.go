@@ -41,7 +41,7 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 		}
 		for _, err := range k.Engine.Scan(unkai.Bucket(b)) {
 			if err != nil && !errors.Is(err, store.ErrDamaged) {
-				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
+				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
 			held[b] = true
 			break
@@ -68,7 +68,7 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 		b := unkai.Bucket(i)
 		for r, bytes := range k.slices(top, b) {
 			if err := sums.addRecords(k.Engine, ready, b, r); err != nil {
-				return nil, fmt.Errorf("look at bucket %d: %w", b, err)
+				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
 			if err := k.yield(ctx, bytes); err != nil {
 				return nil, err

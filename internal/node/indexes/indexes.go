@@ -108,7 +108,7 @@ func Open(cfg Config) *Keeper {
 	case err == nil:
 		k.kept = was.Indexes
 	case !errors.Is(err, fs.ErrNotExist):
-		cfg.Log.Warn("it is not known which indexes were built; they are built anew", "err", err)
+		cfg.Log.Warn("failed to read the index build state; rebuilding all indexes", "err", err)
 	}
 	if was.Running { // what was built may be lost, however the store syncs by now
 		for i := range k.kept {
@@ -185,7 +185,7 @@ func (k *Keeper) Run(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			k.Log.Warn("the indexes cannot be kept up now; it will be tried again", "err", err)
+			k.Log.Warn("index maintenance failed; retrying", "err", err)
 			k.await(ctx, again)
 		case done:
 			k.await(ctx, tidyEvery)
@@ -270,7 +270,7 @@ func (k *Keeper) follow() error {
 		return nil
 	}
 	if err := k.drop(gone, next); err != nil { // they are kept, so it is tried again
-		return fmt.Errorf("forget an index: %w", err)
+		return fmt.Errorf("drop an index: %w", err)
 	}
 	k.kept = next
 	return k.saveLocked(true)
@@ -300,12 +300,12 @@ func (k *Keeper) drop(some, rest []kept) error {
 func (k *Keeper) renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.Log.Warn("the indexes are damaged, and are built anew")
+	k.Log.Warn("found corrupt index entries; rebuilding all indexes")
 	k.each = 0
 	err := k.drop(k.kept, nil)
 	k.set(k.kept)
 	if err != nil {
-		return fmt.Errorf("forget damaged indexes: %w", err)
+		return fmt.Errorf("drop corrupt indexes: %w", err)
 	}
 	return nil
 }
@@ -322,7 +322,7 @@ func (k *Keeper) saveLocked(running bool) error {
 		err = k.File.Save(append(b, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("write down which indexes were built: %w", err)
+		return fmt.Errorf("save the index build state: %w", err)
 	}
 	return nil
 }

@@ -232,7 +232,7 @@ func (k *Keeper) examine(ctx context.Context, ready set, part []store.Candidate)
 	}
 	left, err := k.Engine.RemoveTerms(gone)
 	if err != nil {
-		return fmt.Errorf("remove entries of an index: %w", err)
+		return fmt.Errorf("remove index entries: %w", err)
 	}
 	k.entries -= int64(len(gone) - len(left))
 	for _, c := range left {
@@ -262,7 +262,7 @@ func (k *Keeper) untrue(ctx context.Context, ready set, b unkai.Bucket, part []s
 			return nil, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("look at bucket %d: %w", b, err)
+			return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 		}
 		read += len(e.Key) + e.Record.Len()
 		terms = ready.terms(terms[:0], e)

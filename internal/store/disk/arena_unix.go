@@ -13,7 +13,7 @@ import (
 func mapArena(n int) ([]byte, error) {
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
-		return nil, fmt.Errorf("taking %d bytes of memory: %w", n, err)
+		return nil, fmt.Errorf("allocating %d bytes of memory: %w", n, err)
 	}
 	return b, nil
 }

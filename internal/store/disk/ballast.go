@@ -41,7 +41,7 @@ func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	b.want = b.each * ballastFiles
 	names, err := fs.List(dir)
 	if err != nil {
-		return nil, fmt.Errorf("looking for the ballast: %w", err)
+		return nil, fmt.Errorf("listing ballast files: %w", err)
 	}
 	there := map[string]bool{}
 	for _, name := range names {
@@ -60,7 +60,7 @@ func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	}
 	for path := range there { // of a copy, which has no blocks for them, or of a larger disk
 		if err := fs.Remove(path); err != nil {
-			return nil, fmt.Errorf("removing ballast: %w", err)
+			return nil, fmt.Errorf("removing a ballast file: %w", err)
 		}
 	}
 	return b, nil
@@ -156,7 +156,7 @@ func (b *ballast) take(free uint64) error {
 		var err error
 		if quick, err = b.make(path, b.each); err != nil {
 			_ = b.fs.Remove(path)
-			return fmt.Errorf("taking ballast: %w", err)
+			return fmt.Errorf("creating a ballast file: %w", err)
 		}
 		b.add(b.each)
 	}

@@ -25,7 +25,7 @@ type tableReader struct {
 func (f *tableReader) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.readFile.ReadAt(p, off)
 	if err == nil && n >= longBlock && !sound(p[:n]) {
-		return n, fmt.Errorf("the block at %d of %s is not what was written: %w", off, f.name, pebble.ErrCorruption)
+		return n, fmt.Errorf("checksum mismatch in the block at offset %d of %s: %w", off, f.name, pebble.ErrCorruption)
 	}
 	return n, err
 }

@@ -69,12 +69,12 @@ func isIncoming(name string) bool { return strings.HasPrefix(name, incoming) }
 func (e *Engine) clearIncoming() error {
 	names, err := e.fs.List(e.cfg.Dir)
 	if err != nil {
-		return fmt.Errorf("looking for tables that were never taken: %w", err)
+		return fmt.Errorf("listing leftover SSTables: %w", err)
 	}
 	for _, n := range names {
 		if isIncoming(n) {
 			if err := e.fs.Remove(e.fs.PathJoin(e.cfg.Dir, n)); err != nil {
-				return fmt.Errorf("removing a table that was never taken: %w", err)
+				return fmt.Errorf("removing a leftover SSTable: %w", err)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 		}
 		// It may be that something else could not be read. Were the tables taken all the
 		// same, then a batch says the same again.
-		e.warn("tables were not taken: they are written as a batch", "err", err)
+		e.warn("failed to ingest SSTables; writing a batch instead", "err", err)
 		err = nil
 	}
 	g.pause = vainPause
@@ -155,10 +155,10 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 	case e.broken.Load():
 		return nil, counts{}, store.ErrBroken
 	case isFull(err):
-		e.warn("a table found the disk full", "err", err)
+		e.warn("no disk space for an SSTable", "err", err)
 		e.space.look()
 	case err != nil: // there is no reason to believe the disk
-		return nil, counts{}, fmt.Errorf("writing a table: %w", err)
+		return nil, counts{}, fmt.Errorf("writing an SSTable: %w", err)
 	}
 	return runs, counts{}, nil
 }
@@ -264,7 +264,7 @@ func (e *Engine) expect(before, sum counts, key []byte, terms []store.TermEntry)
 	e.tables.expected = true
 	e.countsBuf = appendExpecting(e.countsBuf[:0], before, sum, key)
 	if err := b.Set(countsKey, e.countsBuf, nil); err != nil {
-		return fmt.Errorf("writing the counts: %w", err)
+		return fmt.Errorf("writing record counts: %w", err)
 	}
 	if err := appendTerms(b, terms); err != nil {
 		return err

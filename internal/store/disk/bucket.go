@@ -54,7 +54,7 @@ func (e *Engine) snapshot(b unkai.Bucket) (*snapshot, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("looking at bucket %d: %w", b, err)
+		return nil, fmt.Errorf("scanning bucket %d: %w", b, err)
 	}
 	return s, nil
 }
@@ -106,7 +106,7 @@ func (e *Engine) walk(r pebble.Reader, b unkai.Bucket, ranges []store.Range) ite
 func (e *Engine) entry(it *pebble.Iterator) (store.Entry, error) {
 	hash, key, ok := splitRecordKey(it.Key())
 	if !ok {
-		return store.Entry{}, e.damage(it.Key(), fmt.Errorf("%w: a key of %d bytes", store.ErrDamaged, len(it.Key())))
+		return store.Entry{}, e.damage(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrDamaged, len(it.Key())))
 	}
 	raw, err := it.ValueAndErr()
 	if err != nil {

@@ -163,7 +163,7 @@ func (e *Engine) writeGroup(mask uint64) error {
 	for _, bucket := range e.purged {
 		key := floorKey(bucket)
 		if err := b.Set(key, sealNumber(key, e.floors[bucket].Load()), nil); err != nil {
-			return fmt.Errorf("writing a floor: %w", err)
+			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
 		}
 	}
 	if !b.Empty() {
@@ -281,7 +281,7 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 	e.tables.expected = false
 	e.countsBuf = e.total.appendTo(e.countsBuf[:0])
 	if err := b.Set(countsKey, e.countsBuf, nil); err != nil {
-		return fmt.Errorf("writing the counts: %w", err)
+		return fmt.Errorf("writing record counts: %w", err)
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (e *Engine) once(b *pebble.Batch) error {
 		return store.ErrBroken
 	}
 	if err != nil {
-		return fmt.Errorf("writing to the log: %w", err)
+		return fmt.Errorf("writing to the WAL: %w", err)
 	}
 	return nil
 }

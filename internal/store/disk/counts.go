@@ -99,21 +99,21 @@ func (c *counts) decodePlain(v []byte) {
 func (e *Engine) readCounts() error {
 	v, closer, err := e.db.Get(countsKey)
 	if err != nil {
-		return fmt.Errorf("reading the counts: %w", err)
+		return fmt.Errorf("reading record counts: %w", err)
 	}
 	v = append([]byte(nil), v...)
 	if err := closer.Close(); err != nil {
-		return fmt.Errorf("reading the counts: %w", err)
+		return fmt.Errorf("reading record counts: %w", err)
 	}
 	sum, key, err := e.total.decode(v)
 	if err != nil {
-		return fmt.Errorf("reading the counts: %w", err)
+		return fmt.Errorf("reading record counts: %w", err)
 	}
 	e.tables.expected = key != nil
 	if key != nil {
 		there, err := e.holds(key)
 		if err != nil {
-			return fmt.Errorf("reading the counts: %w", err)
+			return fmt.Errorf("reading record counts: %w", err)
 		}
 		if there {
 			e.total.add(sum)

@@ -53,19 +53,19 @@ func ParseSync(name string) (Sync, error) {
 			return s, nil
 		}
 	}
-	return Always, fmt.Errorf("sync policy %q: want always, interval or off", name)
+	return Always, fmt.Errorf("invalid sync policy %q: must be always, interval or off", name)
 }
 
 // Errors of Open.
 var (
 	// ErrInUse: another process has the store open.
-	ErrInUse = errors.New("the store is already open, here or by another process")
+	ErrInUse = errors.New("the store is already open in this or another process")
 	// ErrForeign: the directory holds something else.
-	ErrForeign = errors.New("the directory holds something that is not a store of this kind")
+	ErrForeign = errors.New("the directory is not empty and does not contain an Unkai store")
 	// ErrFormat: a newer version wrote the store.
 	ErrFormat = errors.New("the store was written by a newer version")
 	// ErrBuckets: the store was made for another number of buckets.
-	ErrBuckets = errors.New("the store has another number of buckets")
+	ErrBuckets = errors.New("the store has a different number of buckets")
 )
 
 // Config says where a store is and how it is kept. Only Dir is needed.

@@ -21,18 +21,18 @@ import (
 func (e *Engine) excise(from, to []byte) error {
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to))
 	if err != nil {
-		return fmt.Errorf("cutting damaged blocks out: %w", err)
+		return fmt.Errorf("removing corrupt blocks: %w", err)
 	}
 	for _, tables := range levels {
 		for i := range tables {
 			if err := e.besides(&tables[i], from, to); err != nil {
-				e.warn("a damaged block also holds what lies next to it, and stays: to be rid of it look at the disk, stop this node, empty its store, and start it again", "err", err)
+				e.warn("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
 				return nil
 			}
 		}
 	}
 	if err := e.db.Excise(context.Background(), pebble.KeyRange{Start: from, End: to}); err != nil {
-		return fmt.Errorf("cutting damaged blocks out: %w", err)
+		return fmt.Errorf("removing corrupt blocks: %w", err)
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (e *Engine) fail(err error) {
 	if !e.broken.CompareAndSwap(false, true) {
 		return
 	}
-	e.log.Error("the store is broken: the disk failed", "err", err)
+	e.log.Error("the store has stopped after a disk failure", "err", err)
 	e.cause = err
 	close(e.brokenDown)
 	// Not from here: those who wait may call back, and this goroutine may hold
@@ -87,6 +87,8 @@ func (l pebbleLog) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
+const corruptBlockHint = "check the disk; to remove the block, stop this node, empty its store directory and restart it"
+
 // listener hears from the pebble's background work.
 func (e *Engine) listener() *pebble.EventListener {
 	e.retries.done = e.done
@@ -99,7 +101,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		CompactionEnd:   func(info pebble.CompactionInfo) { e.retries.end(&info) },
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			details, _, _ := strings.Cut(info.String(), "\n") // what follows is where in the program
-			e.warn("a block of the store is damaged: keys in it are healed by the other replicas as they are noticed; to be rid of it look at the disk, stop this node, empty its store, and start it again",
+			e.warn("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
 				"details", details)
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
@@ -115,13 +117,13 @@ func (e *Engine) backgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case pebble.IsCorruptionError(err):
-		e.warn("background work found a damaged block", "err", err) // it is tried again: see retries
+		e.warn("a flush or compaction found a corrupt block", "err", err) // it is tried again: see retries
 	case isFull(err):
-		e.warn("background work found the disk full", "err", err)
+		e.warn("a flush or compaction ran out of disk space", "err", err)
 		e.space.look()
 		time.Sleep(retryPause) // the pebble tries again at once
 	default:
-		e.fail(fmt.Errorf("background work: %w", err))
+		e.fail(fmt.Errorf("flush or compaction: %w", err))
 		time.Sleep(retryPause)
 	}
 }
@@ -135,13 +137,13 @@ func (e *Engine) flushed(info pebble.FlushInfo) {
 	select {
 	case <-e.committed: // it is in the log
 	default:
-		e.fail(fmt.Errorf("writing a table: %w", info.Err))
+		e.fail(fmt.Errorf("writing an SSTable: %w", info.Err))
 	}
 }
 
 // starves hears that the log waits for room.
 func (e *Engine) starves() {
-	e.warn("the disk is full to its last byte, and what was kept for deletes is used up: writes wait for room")
+	e.warn("the disk is full and the space reserved for deletes is used up", "hint", "free some disk space; writes wait until then")
 	e.space.look()
 }
 
@@ -151,7 +153,7 @@ const retryPause = 20 * time.Millisecond
 // damage counts and logs a damaged record, and gives the error for it.
 func (e *Engine) damage(key []byte, err error) error {
 	e.damaged.Add(1)
-	e.warn("a record is damaged", "key", string(key), "err", err)
+	e.warn("found a corrupt record", "key", string(key), "err", err)
 	return fmt.Errorf("reading a record: %w", err)
 }
 
@@ -170,7 +172,7 @@ func (e *Engine) warn(msg string, args ...any) {
 		return
 	}
 	if n := e.warnings.unsaid.Swap(0); n > 0 {
-		args = append(args, "unsaid", n)
+		args = append(args, "suppressed", n)
 	}
 	e.log.Warn(msg, args...)
 }

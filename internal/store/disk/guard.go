@@ -73,7 +73,7 @@ func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	for keep := g.keeps(name, c); g.room(name, keep, err); {
 		f, err = g.FS.Create(name, c)
 	}
-	return g.guard("making", "", name, c, f, err)
+	return g.guard("creating", "", name, c, f, err)
 }
 
 // ReuseForWrite makes a file from one that is not needed any more, or pretends to.
@@ -82,7 +82,7 @@ func (g *guardFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory
 		return &guardFile{g: g, name: newname}, nil
 	}
 	f, err := g.FS.ReuseForWrite(oldname, newname, c)
-	return g.guard("making", oldname, newname, c, f, err)
+	return g.guard("creating", oldname, newname, c, f, err)
 }
 
 // OpenDir opens a directory, to sync it.
@@ -247,7 +247,7 @@ func (f *guardFile) Close() error {
 	return f.g.verdict("closing", f.name, f.File.Close())
 }
 
-var errPretended = errors.New("the file only seems to be there")
+var errPretended = errors.New("the file was not created because the store has failed")
 
 func (f *guardFile) Read(p []byte) (int, error) {
 	if f.File == nil {

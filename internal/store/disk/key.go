@@ -94,7 +94,7 @@ func bucketRange(b unkai.Bucket) (from, to []byte) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-var errMeta = errors.New("its checksum is wrong")
+var errMeta = errors.New("checksum mismatch")
 
 // seal ends what the store writes of itself with a checksum over key and value.
 func seal(key, value []byte) []byte {

@@ -49,7 +49,7 @@ func Open(cfg Config) (*Engine, error) {
 	e.adjust.Store(new(counts))
 	e.relaxed.open(e.wake)
 	if cfg.Buckets < 1 || cfg.Buckets > 1<<16 {
-		return nil, fmt.Errorf("opening the store: %d buckets: want 1 to %d", cfg.Buckets, 1<<16)
+		return nil, fmt.Errorf("opening the store: invalid bucket count %d: must be from 1 to %d", cfg.Buckets, 1<<16)
 	}
 	base := cfg.FS
 	if base == nil {
@@ -165,7 +165,7 @@ func (e *Engine) open() error {
 	}
 	go e.commitLoop()
 	go e.watchReads(e.quiet)
-	e.log.Info("the store is open", "items", e.total.items, "tombstones", e.total.tombstones, "promises", e.total.promises,
+	e.log.Info("opened the store", "items", e.total.items, "tombstones", e.total.tombstones, "promises", e.total.promises,
 		"bytes", e.total.bytes, "sync", e.cfg.Sync.String(), "took", time.Since(start))
 	return nil
 }
@@ -173,14 +173,14 @@ func (e *Engine) open() error {
 // makeDir makes a directory that is still there after a power cut.
 func makeDir(fsys vfs.FS, dir string) error {
 	if err := fsys.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("making the directory: %w", err)
+		return fmt.Errorf("creating the directory: %w", err)
 	}
 	parent, err := fsys.OpenDir(fsys.PathDir(dir))
 	if err != nil {
-		return fmt.Errorf("making the directory: %w", err)
+		return fmt.Errorf("creating the directory: %w", err)
 	}
 	if err := errors.Join(parent.Sync(), parent.Close()); err != nil {
-		return fmt.Errorf("making the directory: %w", err)
+		return fmt.Errorf("creating the directory: %w", err)
 	}
 	return nil
 }
@@ -190,14 +190,14 @@ func makeDir(fsys vfs.FS, dir string) error {
 func (e *Engine) inspect() (fresh bool, err error) {
 	desc, err := pebble.Peek(e.cfg.Dir, e.fs)
 	if err != nil {
-		return false, fmt.Errorf("looking for a store: %w", err)
+		return false, fmt.Errorf("checking for an existing store: %w", err)
 	}
 	if desc.Exists {
 		return false, nil
 	}
 	names, err := e.fs.List(e.cfg.Dir)
 	if err != nil {
-		return false, fmt.Errorf("looking for a store: %w", err)
+		return false, fmt.Errorf("checking for an existing store: %w", err)
 	}
 	for _, n := range names {
 		if !ours(n) {
@@ -287,20 +287,20 @@ func (e *Engine) readMeta(fresh bool) error {
 		return e.initMeta(fresh)
 	}
 	if err != nil {
-		return fmt.Errorf("reading the format: %w", err)
+		return fmt.Errorf("reading the format version: %w", err)
 	}
 	v, err = unseal(formatKey, append([]byte(nil), v...))
 	if err := errors.Join(err, closer.Close()); err != nil {
-		return fmt.Errorf("reading the format: %w", err)
+		return fmt.Errorf("reading the format version: %w", err)
 	}
 	if len(v) < 6 {
-		return fmt.Errorf("reading the format: %w", errMeta)
+		return fmt.Errorf("reading the format version: %w", errMeta)
 	}
 	if got := binary.LittleEndian.Uint16(v); got != formatVersion {
-		return fmt.Errorf("%w: its format is %d, known here is %d", ErrFormat, got, formatVersion)
+		return fmt.Errorf("%w: format %d, but this version supports %d", ErrFormat, got, formatVersion)
 	}
 	if got := int(binary.LittleEndian.Uint32(v[2:])); got != e.cfg.Buckets {
-		return fmt.Errorf("%w: %d, configured are %d", ErrBuckets, got, e.cfg.Buckets)
+		return fmt.Errorf("%w: %d, but %d are configured", ErrBuckets, got, e.cfg.Buckets)
 	}
 	if err := e.readCounts(); err != nil {
 		return err
@@ -314,14 +314,14 @@ func (e *Engine) readMark() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("reading the mark: %w", err)
+		return fmt.Errorf("reading the store generation: %w", err)
 	}
 	v, err = unseal(markKey, append([]byte(nil), v...))
 	if err = errors.Join(err, closer.Close()); err == nil && len(v) != 8 {
 		err = errMeta
 	}
 	if err != nil {
-		return fmt.Errorf("reading the mark: %w", err)
+		return fmt.Errorf("reading the store generation: %w", err)
 	}
 	e.mark.Store(binary.LittleEndian.Uint64(v))
 	return nil
@@ -336,10 +336,10 @@ func (e *Engine) Mark() uint64 { return e.mark.Load() }
 func (e *Engine) SetMark(n uint64) error {
 	b := e.db.NewBatch()
 	if err := b.Set(markKey, seal(markKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
-		return fmt.Errorf("setting the mark: %w", err)
+		return fmt.Errorf("writing the store generation: %w", err)
 	}
 	if err := e.exclusive(func() error { return e.once(b) }); err != nil {
-		return fmt.Errorf("setting the mark: %w", err)
+		return fmt.Errorf("writing the store generation: %w", err)
 	}
 	e.mark.Store(n)
 	return nil
@@ -353,11 +353,11 @@ func (e *Engine) initMeta(fresh bool) error {
 	if !fresh {
 		it, err := e.db.NewIter(nil)
 		if err != nil {
-			return fmt.Errorf("looking for a store: %w", err)
+			return fmt.Errorf("checking for an existing store: %w", err)
 		}
 		some := it.First()
 		if err := it.Close(); err != nil {
-			return fmt.Errorf("looking for a store: %w", err)
+			return fmt.Errorf("checking for an existing store: %w", err)
 		}
 		if some {
 			return ErrForeign
@@ -367,7 +367,7 @@ func (e *Engine) initMeta(fresh bool) error {
 	v = binary.LittleEndian.AppendUint32(v, uint32(e.cfg.Buckets))
 	b := e.db.NewBatch()
 	if err := b.Set(formatKey, seal(formatKey, v), nil); err != nil {
-		return fmt.Errorf("writing the format: %w", err)
+		return fmt.Errorf("writing the format version: %w", err)
 	}
 	if err := e.putCounts(b); err != nil {
 		return err
@@ -379,7 +379,7 @@ func (e *Engine) readFloors() error {
 	return e.eachMeta(floorSpace(), func(b unkai.Bucket, key, sealed []byte) error {
 		n, err := unsealNumber(key, sealed)
 		if err != nil {
-			return fmt.Errorf("reading the floor of bucket %d: %w", b, err)
+			return fmt.Errorf("reading the minimum ballot of bucket %d: %w", b, err)
 		}
 		e.floors[b].Store(n)
 		return nil
@@ -395,7 +395,7 @@ func (e *Engine) eachMeta(prefix []byte, f func(b unkai.Bucket, key, value []byt
 	for it.First(); it.Valid(); it.Next() {
 		k := it.Key()[len(prefix):]
 		if len(k) != 2 || int(binary.BigEndian.Uint16(k)) >= e.cfg.Buckets {
-			err = fmt.Errorf("reading %q: a key of unknown form", prefix[1:])
+			err = fmt.Errorf("reading %q: malformed key", prefix[1:])
 			break
 		}
 		if err = f(unkai.Bucket(binary.BigEndian.Uint16(k)), it.Key(), it.Value()); err != nil {

@@ -31,7 +31,7 @@ func TestOpenOtherBuckets(t *testing.T) {
 	cfg := small(vfs.NewMem())
 	mustClose(t, mustOpen(t, cfg))
 	cfg.Buckets *= 2
-	if _, err := Open(cfg); !errors.Is(err, ErrBuckets) || !strings.Contains(err.Error(), "16, configured are 32") {
+	if _, err := Open(cfg); !errors.Is(err, ErrBuckets) || !strings.Contains(err.Error(), "16, but 32 are configured") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -19,7 +19,7 @@ const (
 	lookEvery = time.Second
 )
 
-var errHung = errors.New("the disk does not answer a read")
+var errHung = errors.New("a disk read is stalled")
 
 // readPlaces is how many reads can be noted at a time. Of more some are missed;
 // when the disk hangs, it will not be those alone.
@@ -88,7 +88,7 @@ func (e *Engine) watchReads(done <-chan struct{}) {
 		}
 		if l.hangs(&e.guard.reads) {
 			e.stuck.Store(true)
-			e.fail(fmt.Errorf("%w: for %v now", errHung, hungRead))
+			e.fail(fmt.Errorf("%w for %v", errHung, hungRead))
 			close(e.hung)
 			return
 		}

@@ -26,7 +26,7 @@ func (e *Engine) relieve() {
 	}
 	var err error
 	if e.relief, err = e.db.AsyncFlush(); err != nil && !e.broken.Load() {
-		e.log.Warn("removed records could not be flushed to make room; trying again", "err", err)
+		e.log.Warn("failed to flush deletes to free space; retrying", "err", err)
 		e.space.removed.Store(true)
 	}
 }

@@ -109,7 +109,7 @@ func (p *space) waiting() int64 {
 // admitAny says whether anything may be written.
 func (p *space) admitAny() error {
 	if p.out.Load() {
-		return fmt.Errorf("%w: the disk is, and what was kept for deletes is used up", store.ErrFull)
+		return fmt.Errorf("%w: the space reserved for deletes is used up", store.ErrFull)
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (p *space) sample() {
 	d, err := p.fs.GetDiskUsage(p.dir)
 	if err != nil {
 		if !errors.Is(err, vfs.ErrUnsupported) {
-			p.warn("cannot see how full the disk is", "err", err)
+			p.warn("failed to read disk usage", "err", err)
 		}
 		return
 	}
@@ -181,11 +181,15 @@ func (p *space) sample() {
 	p.out.Store(lasting < least/2 || time.Since(p.since) > mostPauses*pause)
 	p.spare.Store(lasting - 3*least)
 	p.short.Store(min(100, 50*max(0, 3*least-lasting)/max(1, least)))
-	if now := p.full.Load(); now != was {
-		p.warn("disk space", "growth refused", now, "free", free, "reserve", p.reserve)
+	switch now := p.full.Load(); {
+	case now && !was:
+		p.warn("the disk is full; rejecting writes that need more space", "free", free, "reserve", p.reserve,
+			"hint", "delete keys or free some disk space")
+	case was && !now:
+		p.warn("the disk has space again; accepting all writes", "free", free, "reserve", p.reserve)
 	}
 	if err := p.ballast.take(d.AvailBytes); err != nil && !isFull(err) {
-		p.warn("room for deletes on a full disk could not be reserved", "err", err)
+		p.warn("failed to reserve disk space for deletes", "err", err)
 	}
 }
 

@@ -64,7 +64,7 @@ func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 		op := b.SetDeferred(termKeySize, 0)
 		appendTermKey(op.Key[:0], &entries[i])
 		if err := op.Finish(); err != nil {
-			return fmt.Errorf("writing a term: %w", err)
+			return fmt.Errorf("writing an index entry: %w", err)
 		}
 	}
 	return nil
@@ -121,13 +121,13 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 		return e.AddTerms(b, r)
 	}
 	if err := errors.Join(err, damaged); err != nil {
-		return fmt.Errorf("finding the terms of bucket %d: %w", b, err)
+		return fmt.Errorf("indexing bucket %d: %w", b, err)
 	}
 	return nil
 }
 
 // errTerms: other terms were set while those of records were asked for.
-var errTerms = errors.New("other terms were set meanwhile")
+var errTerms = errors.New("the indexes changed during the operation")
 
 // Candidates implements store.Engine.
 func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
@@ -154,7 +154,7 @@ func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 		}
 		err = it.Error()
 		if it.Valid() {
-			err = fmt.Errorf("a term with a key of %d bytes", len(it.Key()))
+			err = fmt.Errorf("index entry has invalid key length %d", len(it.Key()))
 		}
 		if err != nil {
 			e.hurt.Store(true)
@@ -184,7 +184,7 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 			return e.once(batch)
 		})
 		if err != nil {
-			return nil, fmt.Errorf("removing terms: %w", err)
+			return nil, fmt.Errorf("removing index entries: %w", err)
 		}
 	}
 	return left, nil
@@ -207,7 +207,7 @@ func (e *Engine) DropTerms(index uint32) error {
 		return e.excise(from, to)
 	})
 	if err != nil {
-		return fmt.Errorf("dropping the terms of index %d: %w", index, err)
+		return fmt.Errorf("dropping index %d: %w", index, err)
 	}
 	return nil
 }

@@ -127,15 +127,15 @@ func (e *Engine) admit(w *store.Write, c change, old state) error {
 	}
 	switch {
 	case w.Heal:
-		return fmt.Errorf("%w: it is not damaged", store.ErrConflict)
+		return fmt.Errorf("%w: the record to restore is not corrupt", store.ErrConflict)
 	case w.Expect != old.ballot:
-		return fmt.Errorf("%w: accepted is %v, not %v", store.ErrConflict, old.ballot, w.Expect)
+		return fmt.Errorf("%w: accepted ballot is %v, expected %v", store.ErrConflict, old.ballot, w.Expect)
 	case c != replace && old.kind == store.KindNone:
-		return fmt.Errorf("%w: there is none", store.ErrConflict)
+		return fmt.Errorf("%w: the record does not exist", store.ErrConflict)
 	case c != replace && old.tail != (c == forget):
-		return fmt.Errorf("%w: of strong and always writable keys it is the other kind", store.ErrConflict)
+		return fmt.Errorf("%w: the record belongs to the other consistency mode", store.ErrConflict)
 	case c != purge && w.Promised != old.promise:
-		return fmt.Errorf("%w: promised is %v, not %v", store.ErrConflict, old.promise, w.Promised)
+		return fmt.Errorf("%w: promised ballot is %v, expected %v", store.ErrConflict, old.promise, w.Promised)
 	}
 	return e.mayWrite(w, old)
 }
@@ -192,7 +192,7 @@ func (e *Engine) RaiseFloor(b unkai.Bucket, at unkai.Ballot) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("raising the floor of bucket %d: %w", b, err)
+		return fmt.Errorf("raising the minimum ballot of bucket %d: %w", b, err)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (h *head) tell(f *store.Found) {
 }
 
 func unreadable(key []byte) error {
-	return damaged(key, "the record or its place in the index is not as it was written")
+	return damaged(key, "checksum mismatch in the record or its hash table entry")
 }
 
 // Get implements store.Engine.
@@ -71,7 +71,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 	}
 	s.mu.Unlock()
 	if !ok {
-		return store.Found{}, dst, damaged(key, "the value is not as it was written")
+		return store.Found{}, dst, damaged(key, "checksum mismatch in the value")
 	}
 	separate(&found.Record, dst[start:], found.TailSize)
 	return found, dst, nil

@@ -82,10 +82,10 @@ var (
 // Open makes an empty engine.
 func Open(cfg Config) (*Engine, error) {
 	if cfg.Buckets < 1 || cfg.Buckets > maxBuckets || bits.OnesCount(uint(cfg.Buckets)) != 1 {
-		return nil, fmt.Errorf("memory: %d buckets: want a power of two, at most %d", cfg.Buckets, maxBuckets)
+		return nil, fmt.Errorf("memory: invalid bucket count %d: must be a power of two, at most %d", cfg.Buckets, maxBuckets)
 	}
 	if cfg.Limit != 0 && cfg.Limit < MinLimit {
-		return nil, fmt.Errorf("memory: limit of %d bytes: want at least %d, or 0 for none", cfg.Limit, MinLimit)
+		return nil, fmt.Errorf("memory: invalid limit of %d bytes: must be at least %d, or 0 for no limit", cfg.Limit, MinLimit)
 	}
 	shards := maxShards
 	for cfg.Limit != 0 && shards > 1 && cfg.Limit/int64(shards) < limitPerShard {

@@ -41,7 +41,7 @@ func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
 	at, f := s.find(p, tag, b, key)
 	switch {
 	case f == unknown && !g.damaged():
-		return damaged(key, "cannot tell whether a purge may remove it")
+		return damaged(key, "cannot verify its ballot before the purge")
 	case f == unknown:
 		e.outdated(hash, key)
 		return s.purgeDamaged(p, tag, b, hash, key)
@@ -88,7 +88,7 @@ func (s *shard) purgeDamaged(p *part, tag uint32, b unkai.Bucket, hash uint64, k
 	}
 	s.bury(p, tag, b, hash, key, 0)
 	if _, f := s.find(p, tag, b, key); f == unknown {
-		return damaged(key, "something on the way to it is, and cannot be told to be its")
+		return damaged(key, "a corrupt hash table entry may belong to this key")
 	}
 	if !p.inUse() {
 		s.clearTables(p)

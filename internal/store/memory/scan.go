@@ -114,7 +114,7 @@ func (sc *scanner) batch(s *shard, p *part, b unkai.Bucket, first, last uint64) 
 	known := t.damaged
 	next = sc.gather(s.entries(t), t, first, last)
 	if tell || t.damaged && !known {
-		sc.copies = append(sc.copies, copied{err: damaged(nil, "an entry of the index was not as it was written")})
+		sc.copies = append(sc.copies, copied{err: damaged(nil, "a hash table entry was corrupt")})
 	}
 	pin, v := p.pin(), s.view
 	s.mu.Unlock()
@@ -180,7 +180,7 @@ func (sc *scanner) copy(v *view, b unkai.Bucket, en entry) {
 	var c copied
 	h, ok := parse(v.at(en.loc()))
 	if !ok {
-		c.err = damaged(nil, "nothing of the record can be read")
+		c.err = damaged(nil, "the record is unreadable")
 		sc.copies = append(sc.copies, c)
 		return
 	}
@@ -189,14 +189,14 @@ func (sc *scanner) copy(v *view, b unkai.Bucket, en entry) {
 	sc.buf = append(sc.buf, h.key()...)
 	c.key[1] = len(sc.buf)
 	if !h.intact(b) {
-		c.err = damaged(h.key(), "the record is not as it was written")
+		c.err = damaged(h.key(), "checksum mismatch in the record")
 	} else {
 		c.entry.Record = store.Record{}
 		h.decode(&c.entry.Record)
 		c.tail = h.tailLen()
 		c.contents[0] = len(sc.buf)
 		if sc.buf, ok = v.appendContents(sc.buf, &h); !ok {
-			c.err = damaged(h.key(), "the value is not as it was written")
+			c.err = damaged(h.key(), "checksum mismatch in the value")
 			c.entry.Record = store.Record{}
 		}
 		c.contents[1] = len(sc.buf)
@@ -263,7 +263,7 @@ func (f *frozen) scan(b unkai.Bucket, sc *scanner, yield func(store.Entry, error
 			return
 		}
 		if t.damaged {
-			ok = yield(store.Entry{}, damaged(nil, "an entry of the index was not as it was written"))
+			ok = yield(store.Entry{}, damaged(nil, "a hash table entry was corrupt"))
 		}
 		for _, en := range f.view.entries(t) {
 			if !ok || en == 0 {
@@ -273,7 +273,7 @@ func (f *frozen) scan(b unkai.Bucket, sc *scanner, yield func(store.Entry, error
 			if en.intact() {
 				sc.copy(&f.view, b, en)
 			} else {
-				sc.copies = append(sc.copies, copied{err: damaged(nil, "an entry of the index is not as it was written")})
+				sc.copies = append(sc.copies, copied{err: damaged(nil, "a hash table entry is corrupt")})
 			}
 			if sc.copies[0].err != nil {
 				f.shard.mu.Lock()

@@ -181,7 +181,7 @@ func (s *shard) free(loc uint32) {
 	size := sizes[c.class]
 	slot := loc % (1 << unitBits) * unit / size
 	if c.free[slot/64]&(1<<(slot%64)) != 0 {
-		panic("memory: a slot is given back twice")
+		panic("memory: a slot was freed twice")
 	}
 	c.free[slot/64] |= 1 << (slot % 64)
 	if uint32(c.used) == pageSize/size {

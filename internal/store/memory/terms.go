@@ -183,7 +183,7 @@ func (s *shard) order(l *leaf) []kept {
 }
 
 // errTerms: other terms were set while those of a record were asked for.
-var errTerms = errors.New("memory: other terms were set meanwhile")
+var errTerms = errors.New("memory: the indexes changed during the operation")
 
 // enter has a hash be found by terms. The lock of its shard is held until there is the record, too.
 // What was entered stays when there is no more room.
@@ -312,11 +312,11 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 			s.mu.Unlock()
 		}
 		if err != nil {
-			return fmt.Errorf("memory: finding terms: %w", err)
+			return fmt.Errorf("memory: indexing a bucket: %w", err)
 		}
 	}
 	if damaged != nil {
-		return fmt.Errorf("memory: finding terms: %w", damaged)
+		return fmt.Errorf("memory: indexing a bucket: %w", damaged)
 	}
 	return nil
 }
@@ -343,7 +343,7 @@ func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 				spoilt := s.spoilt
 				s.mu.Unlock()
 				if spoilt {
-					yield(store.Candidate{}, fmt.Errorf("memory: an index: %w", store.ErrDamaged))
+					yield(store.Candidate{}, fmt.Errorf("memory: reading an index: %w", store.ErrDamaged))
 					return
 				}
 				if len(all)-before == n && bytes.Compare(all[len(all)-1].TermEntry[:], whole[:]) < 0 {

@@ -109,7 +109,7 @@ func (s *shard) expected(w *store.Write, at *place, f finding) error {
 	var ballot, promise unkai.Ballot
 	switch f {
 	case unknown:
-		return damaged(w.Key, "cannot tell whether a write may replace it")
+		return damaged(w.Key, "cannot verify its ballot before the write")
 	case present:
 		ballot, promise = at.head.ballot(), at.head.promise()
 	}
