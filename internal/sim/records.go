@@ -99,7 +99,7 @@ func (e *Engine) write(w *store.Write) error {
 	case old.Ballot != w.Expect || old.Promise != w.Promised:
 		return store.ErrConflict
 	}
-	if e.full && grows(&was.record, &w.Record) {
+	if e.full && !w.Reserved && grows(&was.record, &w.Record) {
 		return fmt.Errorf("simulated disk: %w", store.ErrFull)
 	}
 	e.put(b, w.Hash, key, w.Record, mark{w.Fetched, w.Accessed}, newTeller(w, w.Key, w.Record.Promise, 1), false)

@@ -189,7 +189,7 @@ func (c *cutter) MaybeError(op errorfs.Op) error {
 
 // TestPowerCutWithTables cuts the power at each operation while tables are brought.
 func TestPowerCutWithTables(t *testing.T) {
-	for at := int64(1); ; at++ {
+	for at := int64(1); ; at += stride(3) {
 		cut := false
 		for _, keep := range []int{50, 0, 100}[:rounds(3, 1)] {
 			mem, l := vfs.NewCrashableMem(), newLedger()
@@ -261,7 +261,7 @@ func TestTablesFail(t *testing.T) {
 		}, syscall.EIO, true, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for at := int64(1); ; at++ {
+			for at := int64(1); ; at += stride(5) {
 				p := &trap{kinds: c.kinds, at: at, lasts: c.lasts, err: c.err}
 				bring := bringSome
 				if c.unread {

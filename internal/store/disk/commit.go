@@ -75,6 +75,8 @@ func (e *Engine) commitLoop() {
 func (e *Engine) commit() bool {
 	e.delay.wait(&e.waiting)
 	e.gatherMore()
+	// A compaction can free replaced records only after this commit.
+	defer e.space.garbage.Add(e.replaced.Swap(0))
 	// First what waits for the disk, then what it waits for: every write that
 	// came before is in the group.
 	e.mu.Lock()

@@ -202,7 +202,7 @@ func TestPowerCut(t *testing.T) {
 }
 
 func testPowerCut(t *testing.T, policy Sync) {
-	for seed := range rounds(60, 10) {
+	for seed := range rounds(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
@@ -257,7 +257,7 @@ func testPowerCut(t *testing.T, policy Sync) {
 func TestKill(t *testing.T) {
 	for _, policy := range []Sync{Always, Interval, Off} {
 		t.Run(policy.String(), func(t *testing.T) {
-			for seed := range 20 {
+			for seed := range rounds(20, 5) {
 				rng := rand.New(rand.NewPCG(uint64(seed), 1))
 				mem := vfs.NewCrashableMem()
 				cfg := small(mem)
@@ -300,7 +300,7 @@ func TestInterval(t *testing.T) {
 // TestPowerCutWithPurges: a purged record and the floor that was raised for it
 // go together.
 func TestPowerCutWithPurges(t *testing.T) {
-	for seed := range 40 {
+	for seed := range rounds(40, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 3))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, small(mem))
@@ -344,7 +344,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 // TestPowerCutWithWatermark: where a watermark is, there is all that was applied before;
 // and where it was acknowledged, there it is.
 func TestPowerCutWithWatermark(t *testing.T) {
-	for seed := range 60 {
+	for seed := range rounds(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 7))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, small(mem))
@@ -398,7 +398,7 @@ func (d bringing) WriteDone(w *store.Write) {
 // TestPowerCutWithWriteNew: what is written together, and what comes in its place before the
 // disk has it, are there as they were acknowledged, the later one of them, and counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	for seed := range rounds(60, 10) {
+	for seed := range rounds(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, small(mem))
@@ -486,7 +486,7 @@ func TestGapInLog(t *testing.T) {
 // TestPowerCutWithPromises: what was promised for keys that hold nothing is
 // still promised, and counted as that.
 func TestPowerCutWithPromises(t *testing.T) {
-	for seed := range 20 {
+	for seed := range rounds(20, 5) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, small(mem))

@@ -235,7 +235,7 @@ func testDamagedTable(t *testing.T, together bool) {
 		}
 	}
 	hit := int64(0)
-	for round := range 20 {
+	for round := 0; round < 20; round += int(stride(5)) {
 		hurt := vfs.NewMem()
 		if ok, err := vfs.Clone(mem, hurt, "store", "store", vfs.CloneSync); err != nil || !ok {
 			t.Fatal(ok, err)

@@ -154,8 +154,9 @@ type Engine struct {
 	versions atomic.Pointer[store.TermVersions] // nil: there never were any
 	hurt     atomic.Bool                        // some terms could not be read
 
-	dirty   atomic.Uint64 // shards in which something gathers
-	waiting atomic.Int64  // weight of all writes that wait
+	dirty    atomic.Uint64 // shards in which something gathers
+	waiting  atomic.Int64  // weight of all writes that wait
+	replaced atomic.Int64  // bytes of the records that those writes replace
 
 	mu       sync.Mutex // for what the committer takes over
 	barriers writeList

@@ -81,7 +81,7 @@ func TestFaults(t *testing.T) {
 				name += ", lasting"
 			}
 			t.Run(name, func(t *testing.T) {
-				for at := int64(1); ; at += c.every {
+				for at := int64(1); ; at += c.every * stride(3) {
 					p := &trap{kinds: c.kinds, at: at, lasts: lasts, err: c.err}
 					testFault(t, p)
 					if t.Failed() {
@@ -273,7 +273,7 @@ func TestFaultsInOpen(t *testing.T) {
 }
 
 func testFaultsInOpen(t *testing.T, left *vfs.MemFS, l *ledger, fault error) {
-	for at := int64(1); ; at++ {
+	for at := int64(1); ; at += stride(3) {
 		p := &trap{kinds: anyWrite, at: at, lasts: at%2 == 0, err: fault}
 		p.armed.Store(true)
 		mem := left.CrashClone(vfs.CrashCloneCfg{})

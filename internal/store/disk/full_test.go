@@ -161,8 +161,11 @@ func TestCountsWhatItTakes(t *testing.T) {
 // Others have taken the disk to its last byte. A store with little in it, and a full one,
 // reads and deletes, is opened again, and has room for growth when the others have gone.
 func TestFullToItsLastByte(t *testing.T) {
-	for _, much := range []int{4 << 20, 64 << 20}[:rounds(2, 1)] {
+	for _, much := range []int{4 << 20, 64 << 20} {
 		t.Run(fmt.Sprint(much>>20, "MiB"), func(t *testing.T) {
+			if testing.Short() && much > 4<<20 {
+				t.Skip("too slow under the race detector")
+			}
 			d := newSmallDisk(vfs.NewMem(), 64<<20)
 			e := mustOpen(t, on(d))
 			k := newTenant(t, e)
@@ -198,7 +201,7 @@ func TestOthersTakeAll(t *testing.T) {
 	e := mustOpen(t, on(d))
 	defer mustClose(t, e)
 	k := newTenant(t, e)
-	if err := k.set("k", 20<<20, 10_000); err != nil {
+	if err := k.set("k", rounds(20, 6)<<20, 10_000); err != nil {
 		t.Fatal(err)
 	}
 	d.left(0)
@@ -228,7 +231,7 @@ func TestManyDeletesOnAFullDisk(t *testing.T) {
 	defer mustClose(t, e)
 	k := newTenant(t, e)
 	var keys []string
-	for i := range 80_000 {
+	for i := range rounds(80_000, 10_000) {
 		keys = append(keys, fmt.Sprint("k", i))
 	}
 	var seed [32]byte

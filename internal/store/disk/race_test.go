@@ -24,7 +24,8 @@ func TestNoStaleReads(t *testing.T) {
 	cfg.Cache = 1 // the smallest there is
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
-	const keys, writers, readers, rounds = 24, 4, 4, 400
+	const keys, writers, readers = 24, 4, 4
+	rounds := uint64(rounds(400, 100))
 	var applied, durable [keys]atomic.Uint64
 	filler := make([]byte, 1500) // a few fill a shard
 	var stop atomic.Bool

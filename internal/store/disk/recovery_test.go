@@ -2,6 +2,7 @@ package disk
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -11,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store"
 )
 
 // killedStore is a copy of the files of a store whose process was killed.
@@ -22,8 +25,17 @@ type killedStore struct {
 
 const killedRecords = 40
 
-// kill copies the files of an open store.
-func kill(t *testing.T, from Config) *killedStore {
+// kill stops a store without another write to its files.
+func kill(t *testing.T, e *Engine) *killedStore {
+	t.Helper()
+	e.fail(errors.New("killed"))
+	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+		t.Fatal(err)
+	}
+	return copyStore(t, e.cfg)
+}
+
+func copyStore(t *testing.T, from Config) *killedStore {
 	t.Helper()
 	k := &killedStore{t: t, cfg: from}
 	k.cfg.Dir = filepath.Join(filesystem(t), "store")
@@ -43,9 +55,8 @@ func writeAndKill(t *testing.T, policy Sync, firstWAL bool) *killedStore {
 		mustClose(t, mustOpen(t, cfg))
 	}
 	e := mustOpen(t, cfg)
-	defer mustClose(t, e)
 	writeEach(t, e, killedRecords, 1000)
-	return kill(t, cfg)
+	return kill(t, e)
 }
 
 func (k *killedStore) files(pattern string) []string {
@@ -142,7 +153,7 @@ func TestCorruptWALIsRefused(t *testing.T) {
 				// record and of one in the last block.
 				for _, offset := range []int{0, 4, 6, 7, 500} {
 					for _, record := range []int{10, -2} {
-						k := kill(t, intact.cfg)
+						k := copyStore(t, intact.cfg)
 						name, _ := k.edit("*.log", flipBit(record, offset))
 						k.mustRefuse(name)
 					}
@@ -164,7 +175,7 @@ func TestCorruptLastRecordIsReported(t *testing.T) {
 			flipBit(-1, 0), flipBit(-1, 6), flipBit(-1, 7), flipBit(-1, 500),
 			func(data []byte) []byte { return data[:slices.Max(recordOffsets(data))+100] },
 		} {
-			k := kill(t, intact.cfg)
+			k := copyStore(t, intact.cfg)
 			if items := k.mustWarn(k.edit("*.log", change)); items != killedRecords-1 {
 				t.Errorf("%d items are left", items)
 			}
@@ -206,9 +217,7 @@ func TestIntactWALIsNotReported(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		e.db.TestOnlyWaitForCleaning()
-		k := kill(t, cfg)
-		mustClose(t, e)
+		k := kill(t, e)
 		tenant.e = mustOpen(t, k.cfg)
 		tenant.check()
 		mustClose(t, tenant.e)
@@ -227,9 +236,9 @@ func TestTruncatedOlderWALIsRefused(t *testing.T) {
 	if _, err := e.db.AsyncFlush(); err != nil {
 		t.Fatal(err)
 	}
-	k := kill(t, cfg)
+	e.fail(errors.New("killed before the flush"))
 	close(held.release)
-	mustClose(t, e)
+	k := kill(t, e)
 	name, _ := k.edit(filepath.Base(slices.Min(k.files("*.log"))), func(data []byte) []byte { return data[:recordOffsets(data)[10]] })
 	k.mustRefuse(name)
 }
@@ -247,7 +256,7 @@ func TestCorruptManifestIsRefused(t *testing.T) {
 		}
 	}
 	mustClose(t, e)
-	k := kill(t, cfg)
+	k := copyStore(t, cfg)
 	name, _ := k.edit("MANIFEST-*", flipBit(-2, 10))
 	k.mustRefuse(name)
 }
@@ -260,9 +269,7 @@ func TestKeptFilesAreLimited(t *testing.T) {
 		if err := e.SetMark(1); err != nil {
 			t.Fatal(err)
 		}
-		e.db.TestOnlyWaitForCleaning()
-		k = kill(t, k.cfg)
-		mustClose(t, e)
+		k = kill(t, e)
 	}
 	if kept := k.files("*.cut"); len(kept) != 3 {
 		t.Errorf("kept %v", kept)

@@ -23,13 +23,11 @@ func small(fs FS) Config {
 	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, Cache: 8 << 20, Reserve: 1, Log: silent}
 }
 
-// rounds are fewer with -short: the race detector needs few, and makes each take ten times as long.
-func rounds(all, short int) int {
-	if testing.Short() {
-		return short
-	}
-	return all
-}
+// rounds returns all in the full test tier and quick otherwise.
+func rounds(all, quick int) int { return storetest.Rounds(all, quick) }
+
+// stride is the step of a sweep that injects a fault at every operation in the full test tier.
+func stride(quick int) int64 { return int64(rounds(1, quick)) }
 
 // inSteps takes a file for another one in two steps. The pebble's file system in memory does so
 // under a lock that it takes twice, and stands still for ever when it is copied in between.
@@ -79,8 +77,8 @@ func mustClose(t testing.TB, e *Engine) {
 func TestSuite(t *testing.T) {
 	for _, policy := range []Sync{Always, Interval, Off} {
 		t.Run(policy.String(), func(t *testing.T) {
-			if testing.Short() && policy != Always {
-				t.Skip("the same code, but for the syncs of the log")
+			if int(policy) >= rounds(3, 1) {
+				t.Skip("only the WAL syncs differ; set UNKAI_FULL=1 to run it")
 			}
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 				if opts.Limit != 0 {

@@ -78,7 +78,7 @@ func tidy(t *testing.T, e *Engine) {
 
 // TestPowerCutWithTerms: whatever records a power cut leaves, each is found by what it holds.
 func TestPowerCutWithTerms(t *testing.T) {
-	for seed := range 90 {
+	for seed := range rounds(90, 15) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 11))
 		mem := vfs.NewCrashableMem()
 		cfg := small(mem)
@@ -151,7 +151,7 @@ func TestDamagedTerms(t *testing.T) {
 		t.Fatal(err)
 	}
 	told := 0
-	for round := range 40 {
+	for round := 0; round < 40; round += int(stride(3)) {
 		hurt := vfs.NewMem()
 		if ok, err := vfs.Clone(mem, hurt, "store", "store", vfs.CloneSync); err != nil || !ok {
 			t.Fatal(ok, err)

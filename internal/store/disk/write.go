@@ -98,14 +98,14 @@ func (e *Engine) apply(w *store.Write, c change) error {
 		// it before the purge itself is on the safe side.
 		e.raiseFloor(w.Bucket, old.promise)
 	}
-	if old.kind != store.KindNone {
-		e.space.garbage.Add(int64(len(w.Key) + old.length + store.MaxRecordOverhead))
-	}
 	w.Err = nil
 	e.delay.came(e.waiting.Add(weight(w, terms.entries)))
 	s.append(n, w, terms.entries, old, now)
 	if bit := uint64(1) << i; e.dirty.Load()&bit == 0 {
 		e.dirty.Or(bit)
+	}
+	if old.kind != store.KindNone {
+		e.replaced.Add(int64(len(w.Key) + old.length + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
 	if w.Relaxed && e.waiting.Load() < e.space.waiting()/2 {

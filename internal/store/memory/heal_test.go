@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // hurt is an engine with two keys, and how to flip bits of what the first is
@@ -84,7 +85,7 @@ func TestHeal(t *testing.T) {
 	for name, r := range records {
 		for place, mem := range newHurt(t, r).places {
 			t.Run(name+", "+place, func(t *testing.T) {
-				step := 1 + len(mem)/200*31
+				step := (1 + len(mem)/200*31) * storetest.Rounds(1, 7)
 				for bit := 0; bit < 8*len(mem); bit += step {
 					testHeal(t, r, place, bit)
 					if t.Failed() {

@@ -107,7 +107,7 @@ func (m *model) mark(t tester, e store.Engine, b int, w unkai.Watermark) {
 
 // testModel: whatever is done in whatever order, the engine has what the model has.
 func testModel(t *testing.T, open Open) {
-	rapid.Check(t, func(rt *rapid.T) {
+	checkProperty(t, func(rt *rapid.T) {
 		e := open(t, Options{})
 		defer shut(t, e)
 		m := newModel()

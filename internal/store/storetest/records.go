@@ -109,11 +109,11 @@ func testKeys(t *testing.T, open Open) {
 func testValues(t *testing.T, open Open) {
 	e := begin(t, open, Options{})
 	lens := []int{0, 1, 2, 7, 8, 9, 63, 64, 100, 1000, 4000, 4096, 5000}
-	for n := 8 << 10; n <= 1<<20; n *= 2 {
+	for n := 8 << 10; n <= Rounds(1<<20, 128<<10); n *= 2 {
 		lens = append(lens, n-300, n-1, n, n+1, n*3/2)
 	}
 	lens = append(lens, 1<<20+17, 3_000_001)
-	value := make([]byte, unkai.MaxValueLen)
+	value := make([]byte, Rounds(unkai.MaxValueLen, 4<<20))
 	rng := rand.NewChaCha8([32]byte{1})
 	if _, err := rng.Read(value); err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func testValues(t *testing.T, open Open) {
 	if s := e.Stats(); s.Bytes != bytesWanted || s.Items != int64(len(lens)+1) {
 		t.Errorf("%d items of %d bytes, want %d of %d", s.Items, s.Bytes, len(lens)+1, bytesWanted)
 	}
-	step([]byte("longest"), 0, unkai.MaxValueLen)
+	step([]byte("longest"), 0, len(value))
 }
 
 // testConditional: a write that expects another ballot changes nothing.

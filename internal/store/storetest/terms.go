@@ -136,7 +136,7 @@ func colliding(n int) uint64 { return hashOf(keyN(n / 2)) }
 // testTerms: whatever happens to records, each is found by each of its terms, and who asks hears when one
 // of them is outdated.
 func testTerms(t *testing.T, open Open) {
-	rapid.Check(t, func(rt *rapid.T) {
+	checkProperty(t, func(rt *rapid.T) {
 		e := open(t, Options{Exact: true})
 		defer shut(t, e)
 		heard := map[string]uint64{}
