@@ -123,7 +123,7 @@ func TestDiskDamaged(t *testing.T) {
 		if out := c.ask(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, "0 keys remaining") {
 			t.Errorf("the status does not say it:\n%s", out)
 		}
-		victim.says(t, "a block of the store is damaged")
+		victim.says(t, "found a corrupt block")
 		victim.says(t, "empty its store")
 		victim.stopped(t)
 		if err := os.RemoveAll(filepath.Join(victim.dir, "store")); err != nil {

@@ -220,7 +220,7 @@ func TestDiskRestoredAndNobodyThere(t *testing.T) {
 		if code := second.awaitExit(t); code != 1 {
 			t.Errorf("it ended with %d", code)
 		}
-		second.says(t, "start it again, and it begins anew")
+		second.says(t, "start it again, and it will copy its data")
 		c.run(1, "")
 		second.says(t, "the data directory is an older copy: this node rejoins empty")
 		c.settled(3)

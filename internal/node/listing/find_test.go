@@ -274,7 +274,7 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 			_, err := w.Nodes[0].Lister.Page(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
 			return err
 		}
-		for _, c := range [][2]string{{"user=joe", "unkai index add s: user"}, {"a b=c", "no name of a field"}, {"user", "no condition"}} {
+		for _, c := range [][2]string{{"user=joe", "unkai index add s: user"}, {"a b=c", "invalid field name"}, {"user", "invalid condition"}} {
 			if err := ask("s:", c[0]); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), c[1]) {
 				t.Errorf("%s: %v", c[0], err)
 			}
