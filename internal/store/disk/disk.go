@@ -133,9 +133,9 @@ type Engine struct {
 	relief <-chan struct{} // the last flush for the sake of room; nil: none yet
 
 	// For rewrite.
-	unwritten atomic.Int64 // buckets
+	passes    int // over all keys that remain, including the one in progress
 	rewriting atomic.Bool
-	rewritten int             // up to this bucket
+	rewritten []byte          // the pass has reached this key
 	living    context.Context // until the store is closed
 	die       func()
 

@@ -301,8 +301,8 @@ func TestRewrite(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	e.unwritten.Store(int64(e.cfg.Buckets))
-	for e.unwritten.Load() > 0 || e.rewriting.Load() {
+	e.requestPass()
+	for e.passes > 0 || e.rewriting.Load() {
 		e.rewrite()
 		time.Sleep(time.Millisecond)
 	}

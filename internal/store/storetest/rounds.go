@@ -2,16 +2,17 @@ package storetest
 
 import (
 	"flag"
+	"os"
 	"testing"
 
 	"pgregory.net/rapid"
-
-	"unkai/internal/testenv"
 )
+
+func isFullTier() bool { return os.Getenv("UNKAI_FULL") == "1" }
 
 // Rounds returns all in the full test tier, and quick otherwise or with -short.
 func Rounds(all, quick int) int {
-	if testenv.IsFull() && !testing.Short() {
+	if isFullTier() && !testing.Short() {
 		return all
 	}
 	return quick
@@ -21,7 +22,7 @@ func Rounds(all, quick int) int {
 // unless the -rapid flags say otherwise.
 func checkProperty(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
-	if !testenv.IsFull() {
+	if !isFullTier() {
 		for name, value := range map[string]string{"rapid.checks": "15", "rapid.seed": "1"} {
 			if f := flag.Lookup(name); f.Value.String() == f.DefValue {
 				if err := f.Value.Set(value); err != nil {
