@@ -3,7 +3,6 @@ package gateway
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"unkai"
 	"unkai/internal/core/causal"
@@ -37,16 +36,13 @@ func (f *fan) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID)
 	return !slices.Contains(top.Route(b).Members, next)
 }
 
-// extendForFailover gives a batch half a timeout for the next node, if the node of a group failed
-// with operations on always writable keys. Detecting the failure may have used all of its time.
-// The batch takes at most one and a half timeouts.
+// extendForFailover gives a batch half a timeout more, once, if the node of a group failed with
+// operations on always writable keys. Detecting the failure may have used all of its time.
 func (f *fan) extendForFailover(gr *group) {
-	top, half := f.g.cfg.Topology(), f.g.cfg.Timeout/2
-	if !slices.ContainsFunc(gr.ops, func(i int) bool { return top.AlwaysWritable(f.b.Ops[i].Key) }) {
-		return
+	top := f.g.cfg.Topology()
+	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.AlwaysWritable(f.b.Ops[i].Key) }) {
+		f.until, f.extended = f.until.Add(f.g.cfg.Timeout/2), true
 	}
-	used := later(time.Now(), f.hold).Sub(f.began)
-	f.until = later(f.until, f.began.Add(min(used, 2*half)+half))
 }
 
 // attempt returns the unkai.Op.Attempt for the next attempt at an operation.

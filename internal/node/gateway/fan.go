@@ -35,6 +35,7 @@ type fan struct {
 	alive  []judged
 	hold   time.Time // before that nobody else is asked for what a silent node may begin
 
+	extended   bool          // see extendForFailover
 	firstWrite uint64        // write ID of the batch's first operation; 0: none is assigned yet
 	retries    map[int]uint8 // by operation: attempts that ended in doubt
 }
@@ -226,7 +227,7 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 			continue
 		}
 		alone := lonely(f.b.Results[i])
-		if at == 0 || (alone || doubt) && at != g.cfg.Self && !f.judge(at) || round > maxRounds || round > 0 && time.Now().After(f.until) {
+		if at == 0 || (alone || doubt) && at != g.cfg.Self && !f.judge(at) || round > maxRounds || round > 0 && later(time.Now(), f.hold).After(f.until) {
 			if !alone && (f.b.Results[i].Status == unkai.Unanswered || wandering(f.b.Results[i])) {
 				f.b.Results[i] = unkai.Result{Status: unkai.Failed, Err: errNowhere}
 			}
@@ -239,7 +240,7 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 		}
 		f.groups[k].ops = append(f.groups[k].ops, i)
 	}
-	if !f.hold.IsZero() {
+	if !f.hold.IsZero() && len(f.groups) > 0 {
 		time.Sleep(time.Until(f.hold))
 	}
 	lags := len(rest) > 0
