@@ -95,4 +95,4 @@ func (t *task) ensured() error {
 	return nil
 }
 
-var errSilent = errors.New("it did not say that it holds the same")
+var errSilent = errors.New("the replica did not confirm the write")

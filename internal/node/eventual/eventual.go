@@ -138,7 +138,7 @@ func (c *Coordinator) Open() bool {
 	}
 	engine, err := c.cfg.Hints()
 	if err != nil {
-		c.cfg.Log.Warn("this node cannot keep changes for others; it will be tried again", "err", err)
+		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err)
 		return false
 	}
 	c.kept = engine

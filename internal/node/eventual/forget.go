@@ -127,7 +127,7 @@ func (c *Coordinator) OnPromise(ctx context.Context, p *Promise) (Promised, erro
 	return out, nil
 }
 
-var errPromise = errors.New("that cannot be promised")
+var errPromise = errors.New("cannot promise the watermark: the request is invalid or the hint store is closed")
 
 // OnWatermark stores the watermark of buckets.
 func (c *Coordinator) OnWatermark(p *Promise) error {

@@ -131,12 +131,12 @@ func (c *Coordinator) Keep(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
 		<-took
 	}
 	if call.Status != replica.OK {
-		return fmt.Errorf("keep a hint: %w", errors.Join(call.Err, errNoHints))
+		return fmt.Errorf("store a hint: %w", errors.Join(call.Err, errNoHints))
 	}
 	return nil
 }
 
-var errNoHints = errors.New("this node cannot keep it for others")
+var errNoHints = errors.New("the hint store is unavailable")
 
 // Keeps reports whether this node may have changes that their replicas lack.
 func (c *Coordinator) Keeps() bool {

@@ -476,7 +476,7 @@ func (t *task) finish() {
 }
 
 // errSlow: the store has taken it, and does not say that it is durable.
-var errSlow = errors.New("this node's store did not answer in time")
+var errSlow = errors.New("the local store timed out")
 
 // forget lets go of what the operation was about.
 func (t *task) forget() {
