@@ -23,7 +23,7 @@ import (
 // the committer's, but for the flags.
 //
 // What the tables add to the counts is in none of them. It is written to the log before, with
-// one of the keys: where that is, all of it is, and counts. See docs/decisions/0015.
+// one of the keys: where that is, all of it is, and counts. See docs/decisions/disk-engine.md.
 type tables struct {
 	least   int   // bytes that are worth a table
 	many    int   // bytes that are worth what a group of tables costs
