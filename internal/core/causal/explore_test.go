@@ -3,10 +3,12 @@ package causal_test
 import (
 	"hash/maphash"
 	"slices"
+	"strings"
 	"testing"
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/testenv"
 )
 
 // explorer tries every order in which a few actors can do what they do, one thing
@@ -231,6 +233,9 @@ var configurations = []configuration{
 func TestAllOrders(t *testing.T) {
 	for _, cfg := range configurations {
 		t.Run(cfg.name, func(t *testing.T) {
+			if strings.Contains(cfg.name, "beside a touch") && !testenv.IsFull() {
+				t.Skip("full tier only: set UNKAI_FULL=1")
+			}
 			wrong, n := cfg.explore(rules{})
 			if t.Logf("%d states", n); wrong != nil {
 				t.Error(wrong.story())

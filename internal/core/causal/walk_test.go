@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/causal"
+	"unkai/internal/testenv"
 )
 
 // walk is one random history; wrong if the law doesn't hold.
@@ -21,7 +22,7 @@ func walk(seed uint64, r rules) (wrong string, c *cluster) {
 }
 
 func TestRandomHistories(t *testing.T) {
-	n := 6000
+	n := testenv.ByTier(2000, 6000)
 	if testing.Short() {
 		n = 1000
 	}

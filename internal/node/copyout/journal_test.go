@@ -24,6 +24,7 @@ import (
 	"unkai/internal/node/nodetest"
 	"unkai/internal/node/replica"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // world is a cluster of this release with a model of what it holds.
@@ -199,7 +200,7 @@ func (w *world) repair() {
 // Two directories that are brought up to date again and again have what the cluster has, whatever is
 // written meanwhile, deleted, forgotten, expires, is missed by a replica, or moves to another one.
 func TestDirectoriesFollow(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range testenv.ByTier[uint64](2, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed)
