@@ -282,7 +282,7 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 	if stock := p.Namespaces[1]; stock.Before.Lost != 2 || stock.During.Lost != 1 || stock.After.Lost != 1 {
 		t.Errorf("%+v", stock)
 	}
-	if text := p.Left(); text != `each key would keep 2 replicas, fewer than the 3 that namespace "stock:" asks for` {
+	if text := p.Left(); text != `each key would keep 2 replicas, fewer than the 3 that namespace "stock:" requires` {
 		t.Error(text)
 	}
 }

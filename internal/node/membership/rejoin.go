@@ -58,9 +58,12 @@ func (m *Membership) checkDirectory(ctx context.Context) error {
 	others := len(m.others()) + len(m.cfg.Join)
 	asked := others == 0 || m.askAll(ctx)
 	if !asked && m.cfg.Restored {
-		m.cfg.Log.Warn("no other node could say which version of this node's data it last saw, and it goes on, as it was told to: if its data directory is an older copy, what was acknowledged since may be lost", "data", m.cfg.Data)
+		m.cfg.Log.Warn("cannot verify that the data directory is current; continuing because of --restored", "data", m.cfg.Data,
+			"hint", "if the directory is an old copy, later acknowledged writes may be lost; omit --restored at the next start")
 	} else if !asked {
-		m.cfg.Log.Warn("no other node could say which version of this node's data it last saw: this one takes part when one has answered; if all their addresses have changed, start it with --join and one of the new ones; if none is left, start it with --restored, once", "known", others)
+		m.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
+			"hint", "start another node; if all addresses have changed, pass a new one with --join; if no node with "+
+				"newer data will ever return, start each remaining node once with --restored")
 		m.network.on.Store(true)
 		m.book.KeepOwn()
 		return nil
@@ -77,7 +80,8 @@ func (m *Membership) checkDirectory(ctx context.Context) error {
 }
 
 func (m *Membership) warnRestored() {
-	m.cfg.Log.Warn("the data directory is an older copy, and this node goes on with it, as it was told to: what was acknowledged since may be lost", "data", m.cfg.Data)
+	m.cfg.Log.Warn("the data directory is an older copy; continuing because of --restored", "data", m.cfg.Data,
+		"hint", "writes acknowledged after the copy was made may be lost; omit --restored at the next start")
 }
 
 // outdated ends this node, of which another remembers a later time; unless it was told
@@ -147,7 +151,7 @@ func (m *Membership) askOne(ctx context.Context, who find, whole bool) bool {
 		maps.DeleteFunc(h.Book, func(name string, _ directory.Address) bool { return name != m.cfg.Self.ID.String() })
 	}
 	if err := m.heard(id, h); err != nil {
-		m.cfg.Log.Warn("what another node knows could not be kept", "node", id.String(), "err", err)
+		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err)
 	}
 	return true
 }
@@ -187,7 +191,7 @@ func (m *Membership) others() []unkai.NodeID {
 	return slices.DeleteFunc(ids, func(id unkai.NodeID) bool { return id == m.cfg.Self.ID })
 }
 
-const waitsToRejoin = "waiting for the managers to begin a new incarnation of this node"
+const waitsToRejoin = "waiting for the managers to start a new incarnation of this node"
 
 // rejoinStale has a node whose directory is an older copy begin a new incarnation.
 // Others decide it: this node's own manager has forgotten what it promised, and
@@ -216,7 +220,8 @@ func (m *Membership) rejoinStale(ctx context.Context, own *manager.Manager) erro
 			m.manager.Store(own)
 			return m.Rejoin(ctx)
 		}
-		m.cfg.Log.Warn("no node could have this one begin a new incarnation yet; retrying; if all nodes were put back from copies, start them with --restored", "err", errors.Join(errs...))
+		m.cfg.Log.Warn("cannot start a new incarnation of this node yet; retrying", "err", errors.Join(errs...),
+			"hint", "start the other nodes; if no node with newer data will ever return, start each remaining node once with --restored")
 		if !sleep(ctx, retryEvery) {
 			return ctx.Err()
 		}
@@ -271,7 +276,7 @@ func (m *Membership) Rejoin(ctx context.Context) error {
 		if err == nil || errors.Is(err, topology.ErrRemoved) {
 			return err
 		}
-		m.cfg.Log.Warn("the managers could not yet be told that this node has lost what it held; retrying", "err", err)
+		m.cfg.Log.Warn("failed to report this node's data loss to the managers; retrying", "err", err)
 		if !sleep(ctx, retryEvery) {
 			return errors.Join(ctx.Err(), err)
 		}
@@ -294,7 +299,7 @@ func (m *Membership) beReborn(ctx context.Context) error {
 			if err == nil || errors.Is(err, topology.ErrRemoved) || ctx.Err() != nil {
 				return err
 			}
-			m.cfg.Log.Info("a manager did not have this node begin a new incarnation; asking the next", "node", id.String(), "err", err)
+			m.cfg.Log.Info("a manager did not start a new incarnation of this node; trying the next", "node", id.String(), "err", err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeLimit)
@@ -313,8 +318,9 @@ func (m *Membership) WarnAddressReused() {
 	where := m.book.Nodes()
 	for _, n := range top.Nodes {
 		if n.ID != self && n.State == topology.Attached && where[n.ID].Peer == m.cfg.Address() && !m.network.Alive(n.ID) {
-			m.cfg.Log.Warn("this node is new and holds nothing, and another member was at its address before: if the disk of that one is lost, have this one take its place; if not, stop this one, and start that one with its own data directory",
-				"data", m.cfg.Data, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self))
+			m.cfg.Log.Warn("new empty node has the address of an existing member",
+				"data", m.cfg.Data, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
+				"hint", "if the old disk is lost, run 'unkai replace OLD NEW'; otherwise stop this node and start the old one with its data directory")
 		}
 	}
 }
