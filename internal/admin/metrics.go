@@ -35,6 +35,7 @@ func counted(name string) func(*Snapshot) int64 {
 // clientMetrics are the figures without labels of whatever has clients: nodes and gateways.
 var clientMetrics = []metric{
 	gauge("epoch", "Version number of the cluster topology that this process uses.", func(s *Snapshot) int64 { return int64(s.Epoch) }),
+	gauge("join_foreign_addresses", "Number of --join addresses at which a node of another cluster answers.", func(s *Snapshot) int64 { return int64(len(s.ForeignAddresses)) }),
 	gauge("tls_expires_seconds", "Unix time at which this process's TLS certificate expires, or 0 if it has none.", func(s *Snapshot) int64 {
 		if s.TLS == nil {
 			return 0
@@ -164,6 +165,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range linkMetrics {
 		ch <- m.desc
 	}
+	describeClock(ch)
 	describeNamespaces(ch)
 	ch <- waitItems
 	ch <- waitBytes
@@ -200,6 +202,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)
 		}
 	}
+	collectClock(&s, ch)
 	collectNamespaces(&s, ch)
 	for _, w := range s.Repair.Waits {
 		send(waitItems, prometheus.GaugeValue, w.Items, w.Why, w.Node)

@@ -21,6 +21,7 @@ import (
 	"unkai/internal/admin"
 	"unkai/internal/auth"
 	"unkai/internal/certs"
+	"unkai/internal/clock"
 	"unkai/internal/memcache"
 	"unkai/internal/node/coordinator"
 	"unkai/internal/node/follow"
@@ -104,6 +105,7 @@ type Proxy struct {
 	cfg      Config
 	id       unkai.NodeID
 	began    time.Time
+	clock    *clock.Clock
 	port     *peer.Port
 	follower *follow.Follower
 	gateway  atomic.Pointer[gateway.Gateway] // nil until the cluster was found
@@ -144,7 +146,7 @@ func Start(ctx context.Context, cfg Config) (*Proxy, error) {
 }
 
 func newProxy(cfg Config) *Proxy {
-	return &Proxy{cfg: cfg, began: time.Now(), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
+	return &Proxy{cfg: cfg, began: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
 }
 
 // start opens all. Only then what fails stops the gateway: nothing is closed while it is being
@@ -203,7 +205,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	if p.port, err = peer.Open(nodes); err != nil {
 		return err
 	}
-	p.follower = follow.NewFollower(follow.FollowerConfig{Join: p.cfg.Join, Network: p.port, Log: p.cfg.Log})
+	p.follower = follow.NewFollower(follow.FollowerConfig{Join: p.cfg.Join, Network: p.port, Clock: p.clock, Log: p.cfg.Log})
 	cluster.Store(p.follower)
 	p.guard = auth.New(auth.Config{Topology: p.follower.Topology, Prefix: p.cfg.Prefix})
 	p.openClients()
@@ -230,7 +232,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	}
 	replicas := &replica.Remotes{Network: p.port, Timeout: p.cfg.RequestTimeout / 4, Kind: peer.Reads}
 	reader := coordinator.New(coordinator.Config{
-		Self: self, Topology: p.follower.Topology, Alive: p.port.Readable, Now: now, MaxValue: p.cfg.MaxValue, Timeout: p.cfg.RequestTimeout,
+		Self: self, Topology: p.follower.Topology, Alive: p.port.Readable, Now: p.clock.Now, MaxValue: p.cfg.MaxValue, Timeout: p.cfg.RequestTimeout,
 		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Of(id) },
 	})
 	served := p.listen
@@ -282,14 +284,14 @@ func (p *Proxy) protect(c *peer.Config) error {
 
 func (p *Proxy) openClients() {
 	p.clients = memcache.New(memcache.Config{
-		Handler: p, FlushAll: p.flush, Stats: p.stats, Now: now, Log: p.cfg.Log,
+		Handler: p, FlushAll: p.flush, Stats: p.stats, Now: p.clock.Now, Log: p.cfg.Log,
 		Version: spoken + p.cfg.Version, MaxConns: p.cfg.MaxConns, MaxValue: p.cfg.MaxValue, IdleTimeout: p.cfg.IdleTimeout,
 		MaxKey: unkai.MaxKeyLen - len(p.cfg.Prefix), Guard: p.guard, Lister: (*lister)(p),
 		KeepsTerms: func() bool { return p.follower.Topology().KeepsTerms() },
 	})
 }
 
-func now() int64 { return time.Now().UnixMilli() }
+func systemTime() int64 { return time.Now().UnixMilli() }
 
 // Do implements memcache.Handler.
 func (p *Proxy) Do(b *unkai.Batch) {

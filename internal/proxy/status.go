@@ -65,6 +65,7 @@ func (p *Proxy) snapshot() admin.Snapshot {
 		return s
 	}
 	top := p.follower.Topology()
+	s.Clock, s.Problem, s.ForeignAddresses = p.clock.Status(), p.follower.Problem(), p.follower.ForeignAddresses()
 	s.Epoch, s.Buckets = top.Epoch, top.Buckets
 	s.N, s.R, s.W = top.Quorum()
 	s.Clients, s.MaxConns = p.clients.Stats(), p.cfg.MaxConns

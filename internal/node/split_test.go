@@ -1,0 +1,104 @@
+package node_test
+
+import (
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/node"
+	"unkai/internal/node/membership"
+	"unkai/internal/proxy"
+)
+
+// Three nodes were started separately and are then configured as one cluster.
+func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
+	t.Parallel()
+	var dirs, join []string
+	var all []*node.Node
+	for i := range 3 {
+		dirs = append(dirs, t.TempDir())
+		all = append(all, member(t, node.Disk, dirs[i]))
+		join = append(join, all[i].Peer())
+	}
+	restart := func(i int, dir string) {
+		stop(t, all[i])
+		all[i] = built(t, func(c *node.Config) { c.Data, c.Store, c.Peer, c.Expect = dir, node.Disk, join[i], 3 }, join...)
+	}
+	dial(t, all[0]).set("k", "v")
+	for i := range all {
+		restart(i, dirs[i])
+	}
+	for _, n := range all {
+		told(t, n, func(s *api.Status) bool { return len(s.ForeignAddresses) == 2 })
+		if code, text := readiness(t, n); code != http.StatusServiceUnavailable || !strings.Contains(text, "unkai restore") {
+			t.Fatalf("/readyz: %d %s", code, text)
+		}
+		if text := fetchMetrics(t, n.HTTP().String()); !strings.Contains(text, "unkai_join_foreign_addresses 2") {
+			t.Fatalf("the metrics do not count the addresses:\n%s", text)
+		}
+	}
+
+	// The steps of the message merge the clusters.
+	stop(t, all[2])
+	restart(1, t.TempDir())
+	restart(2, t.TempDir())
+	settled(t, 3, all...)
+	for _, n := range all {
+		told(t, n, func(s *api.Status) bool { return s.Problem == "" })
+	}
+	if got := dial(t, all[2]).get("k"); got != "v" {
+		t.Errorf("got %q after the merge", got)
+	}
+}
+
+func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
+	t.Parallel()
+	first, foreign := built(t, plain), built(t, plain)
+	second := built(t, plain, first.Peer(), foreign.Peer())
+	told(t, second, func(s *api.Status) bool { return strings.Contains(s.Problem, foreign.Peer()) })
+	if code, text := readiness(t, second); code != http.StatusOK || !strings.Contains(text, "another cluster") {
+		t.Errorf("/readyz: %d %s", code, text)
+	}
+}
+
+func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
+	t.Parallel()
+	cfg := proxy.DefaultConfig()
+	cfg.Join = []string{built(t, plain).Peer(), built(t, plain).Peer()}
+	cfg.Listen, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+	g, err := proxy.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := g.Stop(t.Context()); err != nil {
+			t.Error(err)
+		}
+	}()
+	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+		text := fetchMetrics(t, g.HTTP().String())
+		if strings.Contains(text, "unkai_join_foreign_addresses 1") {
+			return
+		}
+		if time.Now().After(until) {
+			t.Fatalf("the metrics do not count the address:\n%s", text)
+		}
+	}
+}
+
+func TestAnotherClusterCannotVouchForADataDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	first := member(t, node.Disk, dir)
+	second := built(t, plain, first.Peer())
+	settled(t, 2, first, second)
+	stop(t, second)
+	stop(t, first)
+	first = member(t, node.Disk, dir, built(t, plain).Peer())
+	if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, membership.ErrQuarantined.Error()) {
+		t.Errorf("/readyz: %d %s", code, text)
+	}
+}
