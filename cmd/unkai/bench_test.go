@@ -92,13 +92,13 @@ func TestBenchFailsWhenTheServerDoes(t *testing.T) {
 
 func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
-		{"--value-size 10-5", `"10-5": want a number of bytes, or MIN-MAX`},
-		{"--value-size big", "want a number of bytes"},
+		{"--value-size 10-5", `"10-5": must be a number of bytes, or MIN-MAX`},
+		{"--value-size big", "must be a number of bytes"},
 		{"--connections 0", "connections is 0"},
 		{"--protocol binary", "must be text or meta"},
-		{"--duration 0s", "neither a duration nor a number of operations"},
+		{"--duration 0s", "a duration or a number of operations is required"},
 		{"compare --engine tape", `engine "tape" is neither memory nor disk`},
-		{"compare --scenario nothing", `scenario "nothing" is none of`},
+		{"compare --scenario nothing", `unknown scenario "nothing"`},
 		{"compare --quick --rounds 3", "none of the others can be"},
 	} {
 		if _, err := benchmark(t, strings.Fields(c.args)...); err == nil || !strings.Contains(err.Error(), c.want) {

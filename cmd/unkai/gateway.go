@@ -13,7 +13,7 @@ import (
 	"unkai/internal/proxy"
 )
 
-const httpHostsHelp = "further host names to accept in HTTP requests on a\nloopback address, such as a local proxy's upstream"
+const httpHostsHelp = "further host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
 
 func (o *outside) gatewayCommand() *cobra.Command {
 	cfg := proxy.DefaultConfig()
@@ -44,17 +44,17 @@ as with unkai serve.`,
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML file to read settings from")
-	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node\nis enough")
+	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
 	f.StringVar(&cfg.Key, "key", "", "file with the gateway key; see unkai gateway key")
-	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix\nsocket")
-	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as\n0660; by default the umask decides")
-	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys);\n\"off\" disables it")
+	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
+	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
+	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	serveTLS(cmd, &cfg.TLS, certs.Clients, certs.HTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	f.Var(&maxValue, "max-value", "maximum value size; the nodes have their own limit")
 	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
-	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this\nlong; 0 disables")
+	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
 	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time for one operation")
 	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
 	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal, else JSON", "auto", "text", "json")
