@@ -311,7 +311,7 @@ func TestStatus(t *testing.T) {
 		{"error", site(t, 500, "oops"), 1, nil, []string{"500"}},
 		{"somebody else", site(t, 200, "<html>"), 1, nil, []string{"is not that of a node"}},
 		{"somebody else's JSON", site(t, 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
-		{"nobody", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node answers at ", "start one with 'unkai serve --http 127.0.0.1:"}},
+		{"nobody", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newStage()

@@ -37,8 +37,8 @@ func (l logging) open(w io.Writer, terminal bool) (*slog.Logger, error) {
 	return slog.New(slog.NewJSONHandler(escapingWriter{w}, o)), nil
 }
 
-// escapingWriter escapes the control characters that slog's JSON handler leaves raw. Each
-// write must be a whole number of characters.
+// escapingWriter escapes control characters in text or JSON. Each write must hold whole
+// characters.
 type escapingWriter struct{ io.Writer }
 
 func (w escapingWriter) Write(b []byte) (int, error) {

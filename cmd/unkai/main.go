@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 
-	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
@@ -143,7 +142,7 @@ func (o *outside) run(args []string) int {
 		if o.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // whose last line goes to a log
 			line = fold(line, "  ")
 		}
-		o.complain("%s\n", api.EscapeControls(line))
+		o.complain("%s\n", line)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // of clients; who asks for administration is told more
 		o.complain("No server is listening at that address. Start a node with 'unkai serve'.\n")
@@ -175,11 +174,11 @@ func (o *outside) run(args []string) int {
 
 // hint says that something may not be meant as it is taken.
 func (o *outside) hint(format string, args ...any) {
-	o.complain("%s\n", fold("note: "+api.EscapeControls(fmt.Sprintf(format, args...)), "  "))
+	o.complain("%s\n", fold("note: "+fmt.Sprintf(format, args...), "  "))
 }
 
 // complain tells the person at the other end. When that fails, nobody is left
 // to be told.
 func (o *outside) complain(format string, args ...any) {
-	_, _ = fmt.Fprintf(o.err, format, args...)
+	_, _ = fmt.Fprintf(escapingWriter{o.err}, format, args...)
 }

@@ -19,5 +19,5 @@ func (o *outside) redraw(lines ...string) {
 		up = fmt.Sprintf("\x1b[%dA", o.drawn-1)
 	}
 	o.drawn = len(lines)
-	o.complain("%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
+	_, _ = fmt.Fprintf(o.err, "%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
 }

@@ -121,7 +121,7 @@ func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
 	if o.terminal && !asJSON {
 		cfg.Progress = func(c verify.Counts) {
-			o.complain("\r%d completed, %d not applied, %d in doubt ", c.Answered, c.NotApplied, c.InDoubt)
+			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Answered, c.NotApplied, c.InDoubt)
 		}
 	}
 	return ctx, func() { cancel(); unheard() }
