@@ -65,8 +65,8 @@ func TestIndexesOfARealNode(t *testing.T) {
 		code       int
 		args, hint string
 	}{
-		{exitOK, "keys|s:*", "no pattern"},
-		{exitOK, "keys|s:*|--count", "no pattern"},
+		{exitOK, "keys|s:*", "not a pattern"},
+		{exitOK, "keys|s:*|--count", "not a pattern"},
 		{exitOK, "find|s:|user==joe", "use a single ="},
 		{exitFailed, "find|s:|user!=joe", "!= is not supported"},
 		{exitOK, "index|add|t:|$.name", "not a JSONPath"},
