@@ -81,7 +81,7 @@ func (c *Clock) RecordRequest(id unkai.NodeID, r *Reading) {
 func (c *Clock) Follow(sent, held int64, r *Reading) (precise bool) {
 	received := c.Monotonic()
 	if sent+held > received+clocksync.Tolerance {
-		return false // the monotonic clock stood still, as it does while a machine is suspended
+		return false // the monotonic clock was paused, as it is while a machine is suspended
 	}
 	s := r.toSample(min(sent+held, received), received)
 	c.mu.Lock()

@@ -98,7 +98,7 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 		return State{s.Estimate, true, now}
 	}
 	// Only clocks that were measured during the dispute may step the time. Otherwise two clocks
-	// that were wrong one after the other would look like a majority.
+	// that were wrong at different times would look like a majority.
 	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.At <= s.disputedAt })
 	if next = decide(s.Estimate, own, members, recent); s.Differs(next) {
 		return State{Estimate: next}
