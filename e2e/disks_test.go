@@ -128,7 +128,7 @@ func TestDiskWiped(t *testing.T) {
 					t.Fatalf("node %s lost its disk and is still itself", lost)
 				}
 				k.answered(200)
-				victim.says(t, "this node is new and holds nothing")
+				victim.says(t, "new empty node has the address of an existing member")
 				replace := fmt.Sprintf("unkai replace %s %s", lost, begun)
 				victim.says(t, replace)
 				c.tells(c.members[0], replace, "nodes")
@@ -213,7 +213,7 @@ func TestDiskRestoredAndNobodyThere(t *testing.T) {
 		}
 		restored(t, old, second.dir)
 		c.run(1, "")
-		second.says(t, "this one takes part when one has answered")
+		second.says(t, "waiting for another node to confirm that the data directory is current")
 		c.notes(second) // which must not make it forget what others remember
 		c.run(0, "")
 		c.run(2, "")

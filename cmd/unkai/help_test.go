@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
 )
 
 // helpOf returns the output of 'unkai ARGS --help'.
@@ -43,4 +45,19 @@ func TestHelpExplainsNodesOnlyWhereTheyAreArguments(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestHelpFitsTheTerminal(t *testing.T) {
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		for line := range strings.SplitSeq(helpOf(t, strings.Fields(cmd.CommandPath())[1:]...), "\n") {
+			if wide(line) > columns {
+				t.Errorf("%s --help: %d columns: %s", cmd.CommandPath(), wide(line), line)
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit((&outside{}).rootCommand())
 }

@@ -40,8 +40,8 @@ If the backed-up cluster required authentication, the target requires it before
 the first key is stored. With --prefix, only the namespaces and indexes for that
 prefix are created.
 
-Existing keys are kept unless you pass --overwrite, so you can repeat the command
-after an interruption. Expired keys are skipped.
+Existing keys are kept unless you pass --overwrite, so you can repeat the
+command after an interruption. Expired keys are skipped.
 
 Every file is checked against the backup's manifest. If the backup is damaged,
 the command restores what is readable, names the bad files, and exits with

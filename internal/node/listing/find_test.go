@@ -291,7 +291,7 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 		if err := ask("s:1", "user=joe"); err != nil {
 			t.Error(err)
 		}
-		if err := ask("", "user=joe"); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), `begin with "s:"`) {
+		if err := ask("", "user=joe"); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), `start with "s:"`) {
 			t.Errorf("with another prefix: %v", err)
 		}
 	})
