@@ -309,7 +309,7 @@ func TestStatus(t *testing.T) {
 		{"no quorum", site(t, 200, broken), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
 		{"foresees", site(t, 200, caring), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", site(t, 500, "oops"), 1, nil, []string{"500"}},
-		{"somebody else", site(t, 200, "<html>"), 1, nil, []string{"is not that of a node"}},
+		{"somebody else", site(t, 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},
 		{"somebody else's JSON", site(t, 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
 		{"nobody", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
