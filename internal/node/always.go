@@ -21,7 +21,8 @@ func (n *Node) newAlways(p *status.Parts, floor uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self: n.id, Local: p.Replica, Hints: n.openHints, HintLimit: n.hintLimit(), Topology: n.members.Topology,
 		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Of(id) },
-		Alive:  n.members.Network().Alive, RoundTrip: n.members.RoundTrip, Behind: n.members.Behind, Now: n.life.clock.Earliest, MaxValue: n.cfg.MaxValue,
+		Alive:  n.members.Network().Alive, RoundTrip: n.members.RoundTrip, Behind: n.members.Behind,
+		Now: n.life.clock.Earliest, WriteTime: n.life.clock.Now, MaxValue: n.cfg.MaxValue,
 		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: floor, Reserve: p.Coordinator.Reserve, Conflict: p.Counter.Conflict, Log: n.cfg.Log,
 	})
 }

@@ -102,7 +102,7 @@ func (l *Law) stamp(v *Version, seen *Context, a Attempt) {
 		return
 	}
 	v.Attempt = a
-	if l.Clock != 0 && l.Dot.Counter() >= l.Clock+unkai.Stride {
+	if n := l.Dot.Counter(); l.Clock != 0 && (n >= l.Clock+unkai.Stride || n+unkai.Stride < l.Clock) {
 		v.Clock = l.Clock
 	}
 	if a.isRetry() {

@@ -30,8 +30,8 @@ type Version struct {
 	Counter *Counter
 	// Attempt that wrote the value, if a retry may cancel it; or 0.
 	Attempt Attempt
-	// Clock is the counter that the clock gave when the value was written, if Value is ahead of
-	// that; or 0. A restart moves a node's counters hours ahead, so they cannot order siblings.
+	// Clock is the counter that the clock gave when the value was written, if Value is not close
+	// to that; or 0. A restart moves a node's counters hours ahead, so they cannot order siblings.
 	Clock uint64
 }
 

@@ -46,6 +46,9 @@ type Config struct {
 	Now      func() int64  // milliseconds since 1970
 	MaxValue int           // bytes
 	Timeout  time.Duration // for one batch
+	// WriteTime is the best estimate of the time, which orders siblings. Now is only a lower bound,
+	// and far too low while the clock is not verified. Nil: Now is used.
+	WriteTime func() int64
 	// Conflict, if not nil, hears of a read that met several values.
 	Conflict func(key []byte)
 	// Reserve makes durable that a ballot may have been used.
@@ -100,6 +103,9 @@ const MaxValue = 4 << 20
 // New is a coordinator. The hash space of its cluster is fixed from then on.
 func New(cfg Config) *Coordinator {
 	cfg.MaxValue = min(cfg.MaxValue, MaxValue)
+	if cfg.WriteTime == nil {
+		cfg.WriteTime = cfg.Now
+	}
 	top := cfg.Topology()
 	c := &Coordinator{cfg: cfg, space: top.Space(), buckets: make([]bucket, top.Buckets), forgetting: make([]forgetting, top.Buckets)}
 	c.running.one = make(chan struct{}, 1)

@@ -320,7 +320,7 @@ func (t *task) change(old causal.Record) (causal.Record, bool) {
 		Stable: t.sure() && c.watch.stable.Load(),
 	}
 	if w.top.StampsVersions() {
-		law.Clock = clock(w.now)
+		law.Clock = clock(c.cfg.WriteTime())
 	}
 	if !t.w.ensure {
 		if late := t.op.Until; late != 0 && int64(coordinator.Uptime()) > late || known.Seen.Cancels(causal.Attempt(t.op.Attempt)) {
