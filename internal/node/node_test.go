@@ -161,7 +161,7 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 		spoil func(dir string)
 		says  string
 	}{
-		"foreign": {func(dir string) { write(dir, "letters.txt", "mine") }, "not a data directory"},
+		"foreign": {func(dir string) { write(dir, "letters.txt", "mine") }, "not an Unkai data directory"},
 		"newer": {func(dir string) {
 			rewrite(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.NewestLevel), `"format": 99`)
 		}, "newer version"},

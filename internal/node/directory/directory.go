@@ -94,7 +94,7 @@ func barred(path string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	return fmt.Errorf("%w: this user may not write there; give it %s (chown -R), or name another directory with --data", err, path)
+	return fmt.Errorf("%w: make this user the owner of %s (chown -R), or choose another directory with --data", err, path)
 }
 
 // create makes a directory, and those above it that are missing, durably: each is an entry of
@@ -129,7 +129,7 @@ func ours(path string) error {
 	}
 	for _, e := range entries {
 		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), temporary) {
-			return fmt.Errorf("%s holds %s and no %s: it is not a data directory of Unkai; name an empty one with --data", path, e.Name(), identityFile)
+			return fmt.Errorf("%s is not an Unkai data directory: it contains %s but no file named %s; choose an empty directory with --data", path, e.Name(), identityFile)
 		}
 	}
 	return nil
@@ -138,10 +138,10 @@ func ours(path string) error {
 func lockDirectory(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open the lock of the data directory: %w", err)
+		return nil, fmt.Errorf("open the data directory's lock file: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		err = fmt.Errorf("%s is in use by another process (%w); stop it, or name another directory with --data", filepath.Dir(path), err)
+		err = fmt.Errorf("%s is in use by another process (%w); stop it, or choose another directory with --data", filepath.Dir(path), err)
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -152,25 +152,25 @@ func (d *Directory) identify(kind string, random func() (uint64, error)) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		id, err := random()
 		if err != nil {
-			return fmt.Errorf("choose a node id: %w", err)
+			return fmt.Errorf("generate a node ID: %w", err)
 		}
 		d.created = true
 		d.identity = identity{Format: oldestFormat, Node: unkai.NodeID(id | 1).String(), Store: kind}
 		return d.save()
 	}
 	if err != nil {
-		return fmt.Errorf("read who this node is: %w", err)
+		return fmt.Errorf("read the node identity: %w", err)
 	}
 	if err := json.Unmarshal(b, &d.identity); err != nil {
-		return fmt.Errorf("read who this node is: %s: %w", filepath.Join(d.path, identityFile), err)
+		return fmt.Errorf("read the node identity: %s: %w", filepath.Join(d.path, identityFile), err)
 	}
 	switch {
 	case d.identity.Format > newestFormat:
-		return fmt.Errorf("%s has format %d and this version knows %d: it was written by a newer version; run that one", d.path, d.identity.Format, newestFormat)
+		return fmt.Errorf("%s has format %d, but this version supports up to %d: it was written by a newer version; run that version", d.path, d.identity.Format, newestFormat)
 	case d.identity.Format < oldestFormat:
-		return fmt.Errorf("%s: format %d is not one", filepath.Join(d.path, identityFile), d.identity.Format)
+		return fmt.Errorf("%s: invalid format %d", filepath.Join(d.path, identityFile), d.identity.Format)
 	case d.identity.Store != kind:
-		return fmt.Errorf("%s belongs to a node with --store %s, not %s; name another directory with --data", d.path, d.identity.Store, kind)
+		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data", d.path, d.identity.Store, kind)
 	}
 	_, err = unkai.ParseNodeID(d.identity.Node)
 	return err
@@ -182,7 +182,7 @@ func (d *Directory) save() error {
 		err = d.file(identityFile).Save(append(b, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("write who this node is: %w", err)
+		return fmt.Errorf("write the node identity: %w", err)
 	}
 	return nil
 }

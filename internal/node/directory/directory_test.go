@@ -38,7 +38,7 @@ func TestANewDirectoryIsDurable(t *testing.T) {
 func TestTheDirectoryOfAnotherUser(t *testing.T) {
 	path := t.TempDir()
 	refused := func() (uint64, error) { return 0, fs.ErrPermission } // as the files would be, of a user who is not root
-	if _, err := Open(path, "disk", refused); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "give it "+path+" (chown -R)") {
+	if _, err := Open(path, "disk", refused); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "the owner of "+path+" (chown -R)") {
 		t.Error(err)
 	}
 }
