@@ -166,7 +166,7 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 			rewrite(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.NewestLevel), `"format": 99`)
 		}, "newer version"},
 		"another kind": {func(dir string) { rewrite(t, dir, "node", `"store": "disk"`, `"store": "memory"`) }, "--store memory"},
-		"flipped bit":  {func(dir string) { flip(t, filepath.Join(dir, "topology")) }, "damaged"},
+		"flipped bit":  {func(dir string) { flip(t, filepath.Join(dir, "topology")) }, "corrupt"},
 		"no topology":  {func(dir string) { remove(t, filepath.Join(dir, "topology")) }, "no file"},
 	} {
 		t.Run(name, func(t *testing.T) {
