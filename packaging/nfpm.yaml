@@ -32,8 +32,9 @@ contents:
     dst: /usr/share/zsh/vendor-completions/_unkai
   - src: dist/files/fish
     dst: /usr/share/fish/vendor_completions.d/unkai.fish
-  - src: docs/*.md
-    dst: /usr/share/doc/unkai/
+  - src: docs
+    dst: /usr/share/doc/unkai
+    type: tree
   - src: monitoring/*
     dst: /usr/share/doc/unkai/monitoring/
   - src: LICENSE

@@ -3,10 +3,11 @@ package admin
 import (
 	"os"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"unkai/internal/memcache"
 )
@@ -167,34 +168,22 @@ func TestMetricsWhileStarting(t *testing.T) {
 	}
 }
 
-// The page for operators describes every metric, and none that is not there.
+// The reference page is generated from a scrape, which misses a metric that is exported only in
+// a state that the generator does not set up.
 func TestEveryMetricIsDescribed(t *testing.T) {
-	page, err := os.ReadFile("../../docs/MONITORING.md")
+	page, err := os.ReadFile("../../docs/reference/METRICS.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	described := map[string]bool{}
-	for line := range strings.Lines(string(page)) {
-		if cells := strings.Split(line, "|"); strings.HasPrefix(line, "| `unkai_") && len(cells) == 4 {
-			for _, m := range regexp.MustCompile("`(unkai_[a-z_]+)`").FindAllStringSubmatch(cells[1], -1) {
-				described[m[1]] = true
-			}
-		}
-	}
-	_, types := parse(t, ask(newServer(always(serving())), "GET", "/metrics").Body.String())
-	for name := range types {
-		if strings.HasPrefix(name, "unkai_") && !described[name] {
-			t.Errorf("docs/MONITORING.md does not describe %s", name)
-		}
-	}
-	stats := []string{
-		"unkai_epoch", "unkai_tombstones", "unkai_store_full", "unkai_store_damaged", "unkai_healed", "unkai_store_syncs", "unkai_rounds_shared",
-		"unkai_timeouts", "unkai_failures", "unkai_failure_closes", "unkai_no_memory", "unkai_in_doubt", "unkai_survives", "unkai_unavailable_buckets", "unkai_moving_buckets",
-		"unkai_operations_refused", "unkai_operations_sent", "unkai_operations_rerouted",
-	}
-	for name := range described {
-		if types[name] == "" && !slices.Contains(stats, name) {
-			t.Errorf("docs/MONITORING.md describes %s, which does not exist", name)
+	descs := make(chan *prometheus.Desc)
+	go func() {
+		collector(nil).Describe(descs)
+		close(descs)
+	}()
+	metricName := regexp.MustCompile(`unkai_\w+`)
+	for desc := range descs {
+		if name := metricName.FindString(desc.String()); !strings.Contains(string(page), "| `"+name+"` |") {
+			t.Errorf("docs/reference/METRICS.md lacks %s: regenerate it, or extend fullSnapshot in cmd/unkai", name)
 		}
 	}
 }

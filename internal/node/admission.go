@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -23,8 +22,8 @@ const (
 	admitCalm = time.Second
 )
 
-// errAlone is why clients are refused by a node that takes part in its cluster.
-var errAlone = errors.New("too few nodes are reachable to serve any key; refusing new clients so that they fail over")
+// isolatedReason is why a running cluster member refuses clients.
+const isolatedReason = "too few nodes are reachable to serve any key; refusing new clients so that they fail over"
 
 // reach is how much of the data a node can read, with the others that it reaches.
 type reach int
@@ -100,7 +99,8 @@ func (a *admission) review() error {
 	case a.now == nothing && calm && !a.said && a.n.ready():
 		l.Refuse()
 		a.said = true
-		a.n.cfg.Log.Warn(errAlone.Error(), "listen", addrOf(l))
+		a.n.cfg.Log.Warn(isolatedReason, "listen", addrOf(l),
+			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (a *admission) reach() reach {
 // refuses is why new clients are refused though this node takes part in its cluster, or "".
 func (n *Node) refuses() string {
 	if n.servers.listen != nil && n.servers.listen.Refuses() {
-		return errAlone.Error()
+		return isolatedReason
 	}
 	return ""
 }

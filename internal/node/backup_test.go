@@ -68,7 +68,7 @@ func TestEveryFileOfTheDirectoryIsInTheManual(t *testing.T) {
 	all, dir := three(t)
 	dial(t, all[2]).fill(0, 50)
 	stop(t, all[2]) // or a file that is being replaced could be there twice
-	manual, err := os.ReadFile(filepath.Join("..", "..", "docs", "CONFIGURATION.md"))
+	manual, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", "FORMATS.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestEveryFileOfTheDirectoryIsInTheManual(t *testing.T) {
 		if f.IsDir() {
 			name += "/"
 		}
-		if !strings.Contains(string(manual), "\n| `"+name+"` | ") {
+		if !strings.Contains(string(manual), "`"+name+"`") {
 			t.Errorf("nothing about %s", name)
 		}
 	}

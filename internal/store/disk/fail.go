@@ -74,7 +74,7 @@ func (l pebbleLog) Infof(format string, args ...any) {
 
 func (l pebbleLog) Errorf(format string, args ...any) {
 	if l.e.stopped() == nil {
-		l.e.log.Warn(strings.TrimSpace(fmt.Sprintf(format, args...)))
+		l.e.log.Warn("the storage engine reported an error", "err", strings.TrimSpace(fmt.Sprintf(format, args...)))
 	}
 }
 
