@@ -55,10 +55,10 @@ linters:
               desc: the histogram library stays in internal/bench
         memcached-client:
           list-mode: lax
-          files: ["$all", "!**/e2e/**"]
+          files: ["$all", "!**/e2e/**", "!**/bench/peers/**"]
           deny:
             - pkg: github.com/bradfitz/gomemcache
-              desc: somebody else's client is for tests of the real binary
+              desc: the third-party client is only for e2e and the comparison benchmarks
         dead:
           list-mode: lax
           files: ["$all"]
