@@ -32,13 +32,13 @@ func (o *outside) backupCommand() *cobra.Command {
 while the cluster runs. Each key is saved as it was at some time during the
 backup. If DIR is -, the backup goes to standard output as one stream.
 
-If DIR already has a backup, the command checks every file, rereads damaged
+If DIR already has a backup, the command checks every file, rereads corrupt
 parts, and otherwise reads only what changed. An interrupted update leaves a
 restorable backup; run the same command to resume. To keep the previous version,
 first run 'cp -al DIR OLDER', which uses no extra space.
 
 The command requires the operate permission. A backup contains password hashes
-and is not encrypted. The exit status is 1 if the backup is incomplete.`,
+and is not encrypted. The exit code is 1 if the backup is incomplete.`,
 		Example: `  unkai backup /backup/unkai
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
   (umask 077; unkai backup - | zstd > unkai.zst)`,

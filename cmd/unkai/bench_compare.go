@@ -38,7 +38,7 @@ engine fsyncs every write before it replies; memcached persists nothing.
 Scenarios: unpipelined (64 connections, 10 % sets), pipelined (the same with 16
 pipelined requests) and sets (256 connections, 100 % sets).
 
-A server error makes the exit code 1. A missed target does not.`,
+The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 		Example: `  unkai bench compare
   unkai bench compare --scenario unpipelined --engine disk --rounds 9
   unkai bench compare --quick --json

@@ -23,7 +23,7 @@ import (
 	"unkai/internal/node"
 )
 
-var update = flag.Bool("update", false, "rewrite testdata/help-*.txt")
+var update = flag.Bool("update", false, "rewrite the files in testdata and the generated pages in docs/reference")
 
 // stage is the world as a test wants it.
 type stage struct {

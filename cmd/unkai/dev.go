@@ -79,9 +79,9 @@ func (o *outside) devCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.IntVar(&count, "nodes", count, "number of nodes")
+	l.store = node.Disk
 	offer(cmd, &l.store, "store", "storage engine", node.Disk, node.Memory)
 	f.StringVar(&l.dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
-	l.store = node.Disk
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := settle(f, o.env); err != nil {
 			return usageError{err}

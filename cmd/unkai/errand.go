@@ -136,8 +136,8 @@ func (o *outside) planCommand() *cobra.Command {
 	for _, e := range errands {
 		var giveUp, verbose bool
 		sub := o.askingFor(changeTimeout, &cobra.Command{
-			Use: e.use, Short: e.short,
-			Long: e.help() + "\n\nThis is a dry run: it prints the plan and changes nothing.", Example: "  unkai plan " + e.use, Args: e.args,
+			Use: e.use, Short: "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
+			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.help(), Example: "  unkai plan " + e.use, Args: e.args,
 		}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 			wish, err := e.wish(args)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/proxy"
 )
 
-const httpHostsHelp = "further host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
+const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
 
 func (o *outside) gatewayCommand() *cobra.Command {
 	cfg := proxy.DefaultConfig()
@@ -28,7 +28,7 @@ nodes as they fail, join and leave. A gateway stores no data and is not a
 cluster member. It accepts clients once it has found the cluster.
 
 Every flag can also be set by an environment variable or in the --config file,
-as with unkai serve.`,
+as with 'unkai serve'.`,
 		Example: `  # list any nodes; the gateway discovers the rest
   unkai gateway --join 10.0.0.1:11011,10.0.0.2:11011
 
@@ -43,9 +43,9 @@ as with unkai serve.`,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.String(configFlag, "", "TOML file to read settings from")
+	f.String(configFlag, "", "TOML configuration file")
 	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
-	f.StringVar(&cfg.Key, "key", "", "file with the gateway key; see unkai gateway key")
+	f.StringVar(&cfg.Key, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")

@@ -82,12 +82,11 @@ func formatCode(words ...string) string {
 	return ""
 }
 
-// codeInText matches the quoted commands and the flags in program text.
-var codeInText = regexp.MustCompile(`'unkai [^']*'|--[a-z]+(-[a-z]+)*`)
+var quotedCommand = regexp.MustCompile(`'(unkai [^']*)'`)
 
 // formatText converts program text to Markdown.
 func formatText(text string) string {
-	return codeInText.ReplaceAllStringFunc(text, func(code string) string { return formatCode(strings.Trim(code, "'")) })
+	return quotedCommand.ReplaceAllString(text, "`$1`")
 }
 
 // generateCommands returns an index of all commands, followed by the help of each.
@@ -146,7 +145,7 @@ func formatSettings(title string, cmd *cobra.Command) string {
 		case choice:
 			meaning += ". Values: " + formatCode(value.of...)
 		case pflag.SliceValue:
-			meaning += ". A list."
+			meaning += ". Takes a list"
 		}
 		table += formatRow(formatCode("--"+f.Name), formatCode(variable(f.Name)), formatCode(key), formatCode(strings.Trim(f.DefValue, "[]")), meaning)
 	})

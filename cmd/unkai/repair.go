@@ -48,6 +48,7 @@ func (o *outside) repairCommand() *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&wait, "wait", wait, "follow the repair until it ends; --wait=false only starts it")
 	cmd.Flags().IntVar(&bucket, "bucket", bucket, "repair only this bucket (see 'unkai locate')")
+	cmd.Flags().Lookup("bucket").DefValue = "0" // keeps the sentinel -1 out of the help
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("bucket") && bucket < 0 {

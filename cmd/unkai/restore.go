@@ -43,9 +43,9 @@ prefix are created.
 Existing keys are kept unless you pass --overwrite, so you can repeat the
 command after an interruption. Expired keys are skipped.
 
-Every file is checked against the backup's manifest. If the backup is damaged,
+Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
-status 1. --dry-run runs the same checks without connecting to a cluster.`,
+code 1. --dry-run runs the same checks without connecting to a cluster.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --endpoint 10.0.0.1:11211 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
@@ -195,7 +195,7 @@ func (b *fromBackup) Close() error {
 	if n := b.damage.Withheld; n > 0 {
 		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", several(n, "intact file")))
 	}
-	return errors.Join(append(errs, fmt.Errorf("%s: the backup is damaged, so keys or settings may be missing", printable(b.path)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", printable(b.path)))...)
 }
 
 // checked is the JSON summary of a dry run.

@@ -125,7 +125,8 @@ func (o *outside) serveCommand() *cobra.Command {
 func warn(log *slog.Logger, cfg *node.Config) {
 	switch {
 	case cfg.Store == node.Memory:
-		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.Memory).String())
+		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.Memory).String(),
+			"hint", "use --store disk with a new data directory to keep data across restarts")
 	case cfg.Sync == "interval":
 		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
 			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")

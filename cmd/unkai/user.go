@@ -19,7 +19,7 @@ func (o *outside) userCommand() *cobra.Command {
 		Use:   "user",
 		Short: "Manage users, permissions and authentication",
 		Long: `A user has a name, a password or client certificate, and permissions. Until you
-run unkai user require, clients that do not log in have all permissions. See
+run 'unkai user require', clients that do not log in have all permissions. See
 docs/SECURITY.md for how clients log in.`,
 		Example: `  unkai user add ops --can operate,read,write --save ops.login
   unkai user add app --can read,write --prefix cart: --save app.login
@@ -155,7 +155,7 @@ change also applies to open connections.`,
 	})
 	cmd.Flags().StringSliceVar(&can, "can", nil, permissionsHelp)
 	cmd.Flags().StringSliceVar(&prefixes, "prefix", nil, "limit read and write to keys with these prefixes")
-	cmd.Flags().BoolVar(&allKeys, "all-keys", false, "remove the limit to prefixes")
+	cmd.Flags().BoolVar(&allKeys, "all-keys", false, "give access to all keys instead of only to some prefixes")
 	return cmd
 }
 
@@ -215,7 +215,7 @@ func (o *outside) openCommand() *cobra.Command {
 	return o.askingFor(changeTimeout, &cobra.Command{
 		Use:     "open",
 		Short:   "Stop requiring authentication",
-		Long:    "Undo unkai user require. Clients that do not log in have all permissions.",
+		Long:    "Undo 'unkai user require'. Clients that do not log in have all permissions.",
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {

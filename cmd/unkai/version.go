@@ -59,7 +59,7 @@ func (o *outside) versionCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Say which version this is",
+		Short: "Print the version",
 		Example: `  unkai version
   unkai version --json`,
 		Args: cobra.NoArgs,
@@ -82,7 +82,7 @@ func (o *outside) versionCommand() *cobra.Command {
 // print writes the output of a command, text or JSON, with control characters escaped.
 func (o *outside) print(format string, args ...any) error {
 	if _, err := io.WriteString(o.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil
 }

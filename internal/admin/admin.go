@@ -228,7 +228,7 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	now := s.cfg.Snapshot()
 	b, err := json.MarshalIndent(now.status(), "", "  ")
 	if err != nil {
-		s.cfg.Log.Error("failed to encode the status as JSON", "err", err)
+		s.cfg.Log.Error("failed to encode the status as JSON", "err", err, "hint", bugHint)
 		s.fail(w, refusal{api.CodeInternal, "failed to encode the status as JSON"})
 		return
 	}
@@ -254,3 +254,5 @@ func (s *Server) write(w http.ResponseWriter, b []byte) {
 		s.cfg.Log.Debug("failed to write an HTTP response", "err", err)
 	}
 }
+
+const bugHint = "this is a bug in Unkai; report it with this log entry"

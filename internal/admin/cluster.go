@@ -56,7 +56,7 @@ func (s *Server) answerAs(w http.ResponseWriter, encode func(any) ([]byte, error
 	}
 	b, err := encode(v)
 	if err != nil {
-		s.cfg.Log.Error("failed to encode an HTTP response as JSON", "err", err)
+		s.cfg.Log.Error("failed to encode an HTTP response as JSON", "err", err, "hint", bugHint)
 		s.fail(w, refusal{api.CodeInternal, "failed to encode the response as JSON"})
 		return
 	}

@@ -106,7 +106,7 @@ var metrics = []metric{
 	gauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *Snapshot) int64 { return s.Repair.Wounds }),
 	counter("repair_healed", "Corrupt records restored from other replicas.", func(s *Snapshot) int64 { return s.Repair.Healed }),
 	counter("scrub_records", "Records checked for corruption by the background scrub.", func(s *Snapshot) int64 { return s.Repair.Scrubbed }),
-	counter("scrub_passes", "Complete passes of the background scrub over this node's store.", func(s *Snapshot) int64 { return s.Repair.Scrubs }),
+	counter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *Snapshot) int64 { return s.Repair.Scrubs }),
 	counter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *Snapshot) int64 { return s.Repair.ScrubDamaged }),
 	counter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *Snapshot) int64 { return s.Repair.Purged }),
 }

@@ -77,7 +77,7 @@ type linkMetric struct {
 
 // linkMetrics are the figures of each other member.
 var linkMetrics = []linkMetric{
-	linked("peer_up", "1 if this process is connected to the peer node, else 0.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(flag(l.Up)) }),
+	linked("peer_up", "1 if the peer node is reachable, else 0. In a large cluster, it can be 1 without a direct connection.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(flag(l.Up)) }),
 	linked("peer_round_trip_seconds", "Mean round-trip time in seconds of recent pings to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
 	linked("peer_open", "Requests to the peer node that await a response.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Open) }),
 	linked("peer_waiting_bytes", "Bytes queued for sending to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Waiting) }),

@@ -27,7 +27,7 @@ type DamageError struct {
 	Withheld int
 }
 
-func (e *DamageError) Error() string { return fmt.Sprint("the backup is damaged: ", e.Problems) }
+func (e *DamageError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
 
 // maxProblems bounds the memory for an endless stream of garbage.
 const maxProblems = 10_000

@@ -149,9 +149,9 @@ func (in *streamInput) reportMissing(c *Contents) {
 			part++
 		}
 		if first == part {
-			c.addProblem(in.name, fmt.Sprintf("part %d of %d is missing or damaged", part, c.parts))
+			c.addProblem(in.name, fmt.Sprintf("part %d of %d is missing or corrupt", part, c.parts))
 		} else {
-			c.addProblem(in.name, fmt.Sprintf("parts %d to %d of %d are missing or damaged", first, part, c.parts))
+			c.addProblem(in.name, fmt.Sprintf("parts %d to %d of %d are missing or corrupt", first, part, c.parts))
 		}
 	}
 }

@@ -94,12 +94,12 @@ func takeOver(c net.Conn) (fd int, err error) {
 	defer func() { err = errors.Join(err, c.Close()) }()
 	raw, err := c.(syscall.Conn).SyscallConn()
 	if err != nil {
-		return fd, fmt.Errorf("take over connection: %w", err)
+		return fd, fmt.Errorf("get the socket descriptor: %w", err)
 	}
 	var dup error
 	err = raw.Control(func(s uintptr) { fd, dup = unix.FcntlInt(s, unix.F_DUPFD_CLOEXEC, 0) })
 	if err = errors.Join(err, os.NewSyscallError("fcntl", dup)); err != nil {
-		return -1, fmt.Errorf("take over connection: %w", err)
+		return -1, fmt.Errorf("get the socket descriptor: %w", err)
 	}
 	return fd, nil
 }

@@ -86,7 +86,7 @@ func (s *server) await(ctx context.Context) error {
 		case <-s.exited:
 			return s.dead()
 		case <-ctx.Done():
-			return fmt.Errorf("start %s: no answer: %w; it said: %s", s.name, err, &s.output)
+			return fmt.Errorf("start %s: no response: %w; its output: %s", s.name, err, &s.output)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

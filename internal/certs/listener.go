@@ -238,6 +238,7 @@ func (l *Listener) refused(c net.Conn, err error) {
 	}
 	l.mu.Unlock()
 	if !told {
-		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
+		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err,
+			"hint", "check that the client uses TLS, trusts this server's CA, and presents a certificate if one is required")
 	}
 }

@@ -90,7 +90,8 @@ func (s *Store) look() {
 		text := err.Error()
 		if text == s.failed && text != *s.problem.Load() {
 			s.problem.Store(&text)
-			s.log.Warn("certificate reload failed; keeping the old certificate", "err", err)
+			s.log.Warn("certificate reload failed; keeping the old certificate", "err", err,
+				"hint", "fix the certificate files before the old certificate expires; they are reloaded automatically")
 		}
 		s.failed = text
 		return

@@ -147,6 +147,7 @@ func (c *Clock) publish(next clocksync.State) {
 	}
 	c.steps.Add(1)
 	if old.Confidence == clocksync.Verified && !old.Agrees(next.Interval) {
-		c.log.Warn("cluster time stepped to follow the majority of the nodes' clocks", "step", toDuration(next.Gap(old.Interval)))
+		c.log.Warn("cluster time stepped to follow the majority of the nodes' clocks", "step", toDuration(next.Gap(old.Interval)),
+			"hint", "check that the nodes' clocks are correct, because keys expire by the cluster time")
 	}
 }

@@ -155,7 +155,8 @@ func (c *conn) mend() {
 	}
 	if p := recover(); p != nil {
 		c.s.total.panics.Add(1)
-		c.s.cfg.Log.Error("closing a connection after a panic", "client", c.nc.RemoteAddr(), "panic", p, "stack", string(debug.Stack()))
+		c.s.cfg.Log.Error("closing a connection after a panic", "client", c.nc.RemoteAddr(), "panic", p, "stack", string(debug.Stack()),
+			"hint", "this is a bug in Unkai; report it with this log entry")
 	}
 }
 

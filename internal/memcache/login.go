@@ -161,7 +161,8 @@ func (c *conn) enter(user, password, yes, no string) string {
 	if !c.s.cfg.Guard.IsUser(user) {
 		user = "unknown" // it may be anything: the beginning of a value, or a password
 	}
-	c.s.strays.warn(c.s, c.nc, "client authentication failed", "user", user, "err", err)
+	c.s.strays.warn(c.s, c.nc, "client authentication failed", "user", user, "err", err,
+		"hint", "check the client's username and password; 'unkai user list' shows the users")
 	if errors.Is(err, auth.ErrBusy) {
 		return "SERVER_ERROR " + err.Error()
 	}

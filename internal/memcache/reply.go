@@ -220,7 +220,8 @@ func (c *conn) fail(q *request, op *unkai.Op, res *unkai.Result) {
 func (c *conn) giveUp(err error) {
 	c.failed, c.quit = true, true
 	c.s.total.failureCloses.Add(1)
-	c.s.closings.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err)
+	c.s.closings.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
+		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
 }
 
 // oneLine keeps text from ending its line.

@@ -296,7 +296,8 @@ func (c *conn) flushItems(q *request, at int64) {
 		if none := (NotApplied{}); errors.As(err, &none) {
 			res = unkai.Result{Status: unkai.Failed, Err: none.Err}
 		} else {
-			c.s.cfg.Log.Error("flush_all failed", "err", err)
+			c.s.cfg.Log.Error("flush_all failed", "err", err,
+				"hint", "run 'unkai status' to check that a majority of the managers is reachable, then repeat the command")
 		}
 		c.fail(q, nil, &res)
 		return

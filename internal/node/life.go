@@ -51,12 +51,13 @@ func (n *Node) watch() {
 	if errors.Is(err, ErrDrained) {
 		n.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
 	} else {
-		n.cfg.Log.Error("fatal error; stopping the node", "err", err)
+		n.cfg.Log.Error("fatal error; stopping the node", "err", err, "hint", "fix the cause before you restart the node")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), failStop)
 	defer cancel()
 	if err := n.Stop(ctx); err != nil {
-		n.cfg.Log.Error("failed to stop cleanly", "err", err)
+		n.cfg.Log.Error("failed to stop cleanly", "err", err,
+			"hint", "fix the cause and restart the node; it recovers as after a crash")
 	}
 }
 

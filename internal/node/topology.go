@@ -40,7 +40,8 @@ func (n *Node) firstTopology() (topology.Topology, error) {
 func (n *Node) configure(ctx context.Context) error {
 	top := n.members.Topology()
 	if top.Buckets != n.cfg.Buckets {
-		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets)
+		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
+			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
 	}
 	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplace {
 		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", steward.Patience(top),
@@ -58,7 +59,7 @@ func (n *Node) configure(ctx context.Context) error {
 	if is := top.Regime(top.Others()); is != topology.RegimeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
 		n.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
 			"keys_are", is, "n", top.N, "r", r, "w", w,
-			"hint", "while there are no keys, change it with: unkai namespace set '' --r R --w W")
+			"hint", "to change the mode while there are no keys, run 'unkai namespace set' with an empty prefix")
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, membership.ChangeLimit)
@@ -70,7 +71,8 @@ func (n *Node) configure(ctx context.Context) error {
 		return next, err
 	})
 	if wrong != nil {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", wrong)
+		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", wrong,
+			"hint", "remove the settings, or set them to the values in this entry")
 		return nil
 	}
 	return err

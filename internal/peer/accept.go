@@ -88,7 +88,7 @@ func (p *Port) accept() {
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		default:
-			p.cfg.Log.Warn("failed to accept a peer connection", "err", err)
+			p.cfg.Log.Warn("failed to accept a peer connection", "err", err, "hint", "check the limit on open files")
 			select {
 			case <-p.ctx.Done():
 			case <-time.After(100 * time.Millisecond): // out of descriptors, most likely
@@ -147,7 +147,8 @@ func (p *Port) turnedAway(c net.Conn, err error) {
 	if said || errors.Is(err, errYourself) { // who begins a cluster with others looks at its own address, too
 		level = slog.LevelDebug
 	}
-	p.cfg.Log.Log(p.ctx, level, "rejected a peer connection", "from", c.RemoteAddr(), "err", err)
+	p.cfg.Log.Log(p.ctx, level, "rejected a peer connection", "from", c.RemoteAddr(), "err", err,
+		"hint", "check that the other process belongs to this cluster, connects to the right port, and has a matching key or certificate")
 }
 
 // host does all there is to do on a connection of another node.

@@ -253,7 +253,8 @@ func (r *remote) complain(addr string, err error) {
 		level = slog.LevelInfo
 	}
 	if say {
-		r.port.cfg.Log.Log(r.ctx, level, "no connection to a node", "node", r.id, "addr", addr, "err", err)
+		r.port.cfg.Log.Log(r.ctx, level, "no connection to a node", "node", r.id, "addr", addr, "err", err,
+			"hint", "unless the node was stopped on purpose, check its process and the network")
 	}
 }
 
@@ -263,6 +264,7 @@ func (r *remote) sumUp() {
 	times, away := r.absence.sum(time.Now())
 	r.mu.Unlock()
 	if times > 0 {
-		r.port.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", times, "away", away.Round(time.Millisecond))
+		r.port.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", times, "away", away.Round(time.Millisecond),
+			"hint", "check the network, and whether that node is overloaded or keeps restarting")
 	}
 }

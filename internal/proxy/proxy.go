@@ -345,7 +345,7 @@ func (p *Proxy) watch() {
 		return
 	case err := <-p.failed:
 		p.err.Store(&err)
-		p.cfg.Log.Error("stopping the gateway after a fatal error", "err", err)
+		p.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -34,8 +34,8 @@ func (w *World) crowd() {
 		w.judge()
 		w.bus.after(15*time.Second+1, &event{name: "resume", do: w.judge})
 	})
-	w.wantKnown(ids, "a node that stands still", 5*time.Second, only(second))
-	w.wantKnown(ids, "a node that goes on", 30*time.Second, nobody)
+	w.wantKnown(ids, "a paused node", 5*time.Second, only(second))
+	w.wantKnown(ids, "a resumed node", 30*time.Second, nobody)
 
 	lost := func(h *host) bool { return h.number%w.cfg.Zones == 0 }
 	w.later(10*time.Second, "cut", func() { // who stood still is patient with others for a while

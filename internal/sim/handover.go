@@ -182,7 +182,7 @@ func (w *World) drops() (n int) {
 
 // do does a deed.
 func (w *World) do(deed string, top *topology.Topology) {
-	w.logf("DEED %s", deed)
+	w.logf("FAULT %s", deed)
 	victim := w.victim(deed, top)
 	switch deed {
 	case "power cut":

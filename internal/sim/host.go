@@ -167,7 +167,7 @@ func (w *World) failed(h *host, gone chan struct{}, err error) {
 	w.logf("FAILED host %d: %v", h.number, err)
 	w.note("failed and started again")
 	if err == nil || !strings.Contains(err.Error(), "start it again") {
-		w.fail(fmt.Errorf("host %d stopped by itself: %w", h.number, err))
+		w.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
 	}
 	w.crash(h)
 	w.restart(h, 2*time.Second)

@@ -60,7 +60,7 @@ func (w *World) lister(ctx context.Context) {
 				last = string(it.Value)
 			}
 			if ok && !fulfils(it.Value) {
-				w.fail(fmt.Errorf("who asks for %q is told of %s with %q", q.Where, key, it.Value))
+				w.fail(fmt.Errorf("query %q returned %s with value %q", q.Where, key, it.Value))
 			}
 		}
 		for i, key := range keys {

@@ -181,7 +181,7 @@ func (e *endpoint) arrive(q *call, ev *event, answered bool) {
 	r := peer.NewRequest(e.id, ev.kind, bytes.Clone(ev.body), to)
 	h := o.handlers[ev.kind]
 	if h == nil {
-		r.Refuse("nobody answers that here")
+		r.Refuse("no handler for this request")
 		return
 	}
 	go h.Serve(r)

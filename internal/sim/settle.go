@@ -47,7 +47,7 @@ func (w *World) unsettled() string {
 			return fmt.Sprintf("host %d is not attached: %+v", h.number, self)
 		}
 		if top.Moving() > 0 || top.Job != nil {
-			return fmt.Sprintf("host %d: %d buckets are on their way, %+v", h.number, top.Moving(), top.Job)
+			return fmt.Sprintf("host %d: %d buckets are migrating, %+v", h.number, top.Moving(), top.Job)
 		}
 		if epoch == 0 {
 			epoch = top.Epoch

@@ -144,7 +144,8 @@ func (c *Coordinator) Open() bool {
 	}
 	engine, err := c.cfg.Hints()
 	if err != nil {
-		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err)
+		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err,
+			"hint", "check the disk's health, free space and permissions; this node stores no hints until the store opens")
 		return false
 	}
 	c.kept = engine

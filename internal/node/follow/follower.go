@@ -116,7 +116,8 @@ func (f *Follower) listen(ctx context.Context, says bool) {
 			continue
 		}
 		if says && (tries == sayFirst || tries%sayEvery == 0) && ctx.Err() == nil && !errors.Is(err, errAllAsked) {
-			f.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err)
+			f.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err,
+				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
 		}
 		sleep(ctx, wait/2+rand.N(wait/2)) // thousands may have lost the same node
 		wait = min(2*wait, maxPause)

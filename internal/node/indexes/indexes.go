@@ -185,7 +185,8 @@ func (k *Keeper) Run(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			k.Log.Warn("index maintenance failed; retrying", "err", err)
+			k.Log.Warn("index maintenance failed; retrying", "err", err,
+				"hint", "if this repeats, run 'unkai index list' and check the disk")
 			k.await(ctx, again)
 		case done:
 			k.await(ctx, tidyEvery)
@@ -300,7 +301,8 @@ func (k *Keeper) drop(some, rest []kept) error {
 func (k *Keeper) renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.Log.Warn("found corrupt index entries; rebuilding all indexes")
+	k.Log.Warn("found corrupt index entries; rebuilding all indexes",
+		"hint", "check the disk; 'unkai index list' shows the progress")
 	k.each = 0
 	err := k.drop(k.kept, nil)
 	k.set(k.kept)

@@ -57,7 +57,8 @@ func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
 	}
 	out, err := json.Marshal(a)
 	if err != nil {
-		m.cfg.Log.Error("failed to encode a response to another manager", "err", err)
+		m.cfg.Log.Error("failed to encode a response to another manager", "err", err,
+			"hint", "this is a bug in Unkai; report it with this log entry")
 		return nil
 	}
 	return out

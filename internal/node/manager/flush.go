@@ -85,7 +85,8 @@ func (m *Manager) flushDue() {
 		return
 	}
 	if err != nil && !m.closed {
-		m.cfg.Log.Error("a scheduled flush_all failed; retrying", "err", err)
+		m.cfg.Log.Error("a scheduled flush_all failed; retrying", "err", err,
+			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 		m.timer = time.AfterFunc(flushRetry, m.flushDue)
 	}
 }

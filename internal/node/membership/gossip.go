@@ -202,7 +202,7 @@ func (g *gossiper) follow(ctx context.Context) {
 		if len(moved) > 0 && time.Since(written) >= learnEvery {
 			written = time.Now()
 			if err := g.m.book.Learn(moved); err != nil {
-				g.m.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err)
+				g.m.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err, "hint", diskHint)
 			}
 			clear(moved)
 		}
@@ -310,3 +310,5 @@ func (g *gossiper) spread() {
 		}
 	}
 }
+
+const diskHint = "check the disk's health, free space and permissions"

@@ -141,7 +141,7 @@ func (m *Membership) touch() {
 		err = m.Announce()
 	}
 	if err := errors.Join(err, m.cfg.Touch()); err != nil {
-		m.cfg.Log.Warn("failed to record that this node is alive", "err", err)
+		m.cfg.Log.Warn("failed to record that this node is alive", "err", err, "hint", diskHint)
 	}
 }
 
@@ -190,7 +190,7 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	if err := m.heard(id, a); errors.Is(err, directory.ErrOlder) {
 		m.outdated(err)
 	} else if err != nil {
-		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err)
+		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && m.Quarantined() {
 		m.leaveQuarantine(id)
 	}

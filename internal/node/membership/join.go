@@ -82,7 +82,8 @@ func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, 
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
 		if try%20 == 0 {
-			m.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err)
+			m.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err,
+				"hint", "check that --join lists the --peer addresses of running nodes, and that all nodes use the same peer key or CA")
 		}
 		select {
 		case <-ctx.Done():

@@ -86,7 +86,7 @@ func (m *Membership) leaveQuarantine(by unkai.NodeID) {
 func (m *Membership) announceSelf() bool {
 	err := m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
 	if err != nil {
-		m.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err)
+		m.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err, "hint", diskHint)
 	}
 	return err == nil
 }

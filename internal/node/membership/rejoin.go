@@ -151,7 +151,7 @@ func (m *Membership) askOne(ctx context.Context, who find, whole bool) bool {
 		maps.DeleteFunc(h.Book, func(name string, _ directory.Address) bool { return name != m.cfg.Self.ID.String() })
 	}
 	if err := m.heard(id, h); err != nil {
-		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err)
+		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
 	}
 	return true
 }
@@ -276,7 +276,8 @@ func (m *Membership) Rejoin(ctx context.Context) error {
 		if err == nil || errors.Is(err, topology.ErrRemoved) {
 			return err
 		}
-		m.cfg.Log.Warn("failed to report this node's data loss to the managers; retrying", "err", err)
+		m.cfg.Log.Warn("failed to report this node's data loss to the managers; retrying", "err", err,
+			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 		if !sleep(ctx, retryEvery) {
 			return errors.Join(ctx.Err(), err)
 		}

@@ -66,7 +66,8 @@ func (m *Membership) changed() {
 		return // a flush that was due may come before this node is a member again
 	}
 	if err := m.keepLevel(top); err != nil {
-		m.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err)
+		m.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err,
+			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
 	m.gossiper.wake()
 	m.cfg.Changed(top)

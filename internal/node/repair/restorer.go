@@ -126,7 +126,8 @@ func (h *Restorer) renew(ctx context.Context, renewals []topology.Renewal) {
 	h.pause = min(max(2*h.pause, restorePause), restoreRare)
 	h.due = now.Add(h.pause)
 	if err := h.Renew(ctx, renewals); err != nil && ctx.Err() == nil {
-		h.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err)
+		h.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err,
+			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 	}
 }
 

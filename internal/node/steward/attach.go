@@ -65,7 +65,8 @@ func (s *Steward) attachment(ctx context.Context, top *topology.Topology) (topol
 	if err != nil {
 		if s.waiting != err.Error() {
 			s.waiting = err.Error()
-			s.cfg.Log.Warn("cannot attach new nodes automatically yet", "node", ready[0].String(), "err", err)
+			s.cfg.Log.Warn("cannot attach new nodes automatically yet", "node", ready[0].String(), "err", err,
+				"hint", "run 'unkai plan attach NODE' to see what prevents it")
 		}
 		return c, nil, false
 	}

@@ -78,7 +78,8 @@ func (s *Steward) replacement(ctx context.Context, top *topology.Topology) (topo
 	}
 	if s.refused != err.Error() {
 		s.refused = err.Error()
-		s.cfg.Log.Warn("cannot replace a dead node automatically", "node", dead[0].String(), "err", err)
+		s.cfg.Log.Warn("cannot replace a dead node automatically", "node", dead[0].String(), "err", err,
+			"hint", "restart the node, or run 'unkai replace OLD NEW' or 'unkai detach NODE'")
 	}
 	return topology.Change{}, nil, false
 }

@@ -159,7 +159,7 @@ func (s *Steward) step(ctx context.Context, top *topology.Topology) {
 		ctx, cancel := context.WithTimeout(ctx, changeLimit)
 		defer cancel()
 		if err := s.cfg.Managers.Finish(ctx); err != nil {
-			s.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err)
+			s.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err, "hint", managersHint)
 		}
 		return
 	}
@@ -294,7 +294,7 @@ func (s *Steward) change(ctx context.Context, top *topology.Topology, what strin
 	switch {
 	case errors.Is(err, errNothing):
 	case err != nil:
-		s.cfg.Log.Warn("failed to change the topology; retrying", "change", what, "err", err)
+		s.cfg.Log.Warn("failed to change the topology; retrying", "change", what, "err", err, "hint", managersHint)
 	default:
 		level := slog.LevelDebug
 		if notable(top, next) {
@@ -316,3 +316,5 @@ func notable(before, after *topology.Topology) bool {
 	}
 	return job(before) != job(after) || !slices.Equal(before.Nodes, after.Nodes) || !slices.Equal(before.Managers, after.Managers)
 }
+
+const managersHint = "if this repeats, run 'unkai status' to check that a majority of the managers is reachable"

@@ -155,7 +155,7 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 	case e.broken.Load():
 		return nil, counts{}, store.ErrBroken
 	case isFull(err):
-		e.warn("no disk space for an SSTable", "err", err)
+		e.warn("no disk space for an SSTable", "err", err, "hint", "free some disk space")
 		e.space.look()
 	case err != nil: // there is no reason to believe the disk
 		return nil, counts{}, fmt.Errorf("writing an SSTable: %w", err)

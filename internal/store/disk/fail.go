@@ -31,7 +31,8 @@ func (e *Engine) fail(err error) {
 	if !e.broken.CompareAndSwap(false, true) {
 		return
 	}
-	e.log.Error("the store has stopped after a disk failure", "err", err)
+	e.log.Error("the store has stopped after a disk failure", "err", err,
+		"hint", "check the disk and the kernel log, then restart the node; if the disk is lost, run 'unkai replace OLD NEW'")
 	e.cause = err
 	close(e.brokenDown)
 	// Not from here: those who wait may call back, and this goroutine may hold
@@ -74,7 +75,8 @@ func (l pebbleLog) Infof(format string, args ...any) {
 
 func (l pebbleLog) Errorf(format string, args ...any) {
 	if l.e.stopped() == nil {
-		l.e.log.Warn("the storage engine reported an error", "err", strings.TrimSpace(fmt.Sprintf(format, args...)))
+		l.e.log.Warn("the storage engine reported an error", "err", strings.TrimSpace(fmt.Sprintf(format, args...)),
+			"hint", diskHint)
 	}
 }
 
@@ -105,7 +107,7 @@ func (e *Engine) listener() *pebble.EventListener {
 				"details", details)
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
-			e.warn("the disk is slow", "details", info.String())
+			e.warn("the disk is slow", "details", info.String(), "hint", "check the disk's health and other load on it")
 		},
 	}
 }
@@ -117,9 +119,9 @@ func (e *Engine) backgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case pebble.IsCorruptionError(err):
-		e.warn("a flush or compaction found a corrupt block", "err", err) // it is tried again: see retries
+		e.warn("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // it is tried again: see retries
 	case isFull(err):
-		e.warn("a flush or compaction ran out of disk space", "err", err)
+		e.warn("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
 		e.space.look()
 		time.Sleep(retryPause) // the pebble tries again at once
 	default:
@@ -153,7 +155,8 @@ const retryPause = 20 * time.Millisecond
 // damage counts and logs a damaged record, and gives the error for it.
 func (e *Engine) damage(key []byte, err error) error {
 	e.damaged.Add(1)
-	e.warn("found a corrupt record", "key", string(key), "err", err)
+	e.warn("found a corrupt record", "key", string(key), "err", err,
+		"hint", "check the disk; the record is restored automatically if another replica has it")
 	return fmt.Errorf("reading a record: %w", err)
 }
 
@@ -192,3 +195,5 @@ func (l *limiter) allow() bool {
 	}
 	return true
 }
+
+const diskHint = "check the disk's health, free space and permissions"

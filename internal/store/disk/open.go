@@ -59,7 +59,7 @@ func Open(cfg Config) (*Engine, error) {
 		}
 	}
 	watched, closer := vfs.WithDiskHealthChecks(base, slowDisk, nil, func(i vfs.DiskSlowInfo) {
-		e.warn("the disk is slow", "details", i.String())
+		e.warn("the disk is slow", "details", i.String(), "hint", "check the disk's health and other load on it")
 	})
 	e.fs, e.health = watched, func() { _ = closer.Close() }
 	if err := e.open(); err != nil {

@@ -58,7 +58,7 @@ func (e *Engine) unmark() error {
 		return nil // there is none
 	}
 	if err := e.fs.Remove(marker); err != nil {
-		return fmt.Errorf("taking the mark away: %w", err)
+		return fmt.Errorf("removing the UNSYNCED marker: %w", err)
 	}
 	return e.syncDir()
 }

@@ -159,7 +159,7 @@ func (p *space) sample() {
 	d, err := p.fs.GetDiskUsage(p.dir)
 	if err != nil {
 		if !errors.Is(err, vfs.ErrUnsupported) {
-			p.warn("failed to read disk usage", "err", err)
+			p.warn("failed to read disk usage", "err", err, "hint", "check that the data directory is still mounted and readable")
 		}
 		return
 	}
@@ -189,7 +189,7 @@ func (p *space) sample() {
 		p.warn("the disk has space again; accepting all writes", "free", free, "reserve", p.reserve)
 	}
 	if err := p.ballast.take(d.AvailBytes); err != nil && !isFull(err) {
-		p.warn("failed to reserve disk space for deletes", "err", err)
+		p.warn("failed to reserve disk space for deletes", "err", err, "hint", diskHint)
 	}
 }
 

@@ -65,7 +65,7 @@ func testOrder(t *testing.T, open Open) {
 	}
 	barrier(t, e)
 	if len(d) != 0 {
-		t.Errorf("Done was told %d times too often", len(d))
+		t.Errorf("Done was called %d extra times", len(d))
 	}
 	want(t, e, 0, k, item(at(writes), fmt.Sprint(writes)))
 }

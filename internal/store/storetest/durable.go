@@ -102,7 +102,7 @@ func testCloseMakesDurable(t *testing.T, open func(t *testing.T) store.Engine) {
 		m[string(w.Key)] = w.Record
 	}
 	if len(d) != 0 {
-		t.Errorf("Done was told %d times too often", len(d))
+		t.Errorf("Done was called %d extra times", len(d))
 	}
 	same(t, "the bucket", collect(t, e.Scan(1)), m)
 	counts(t, e, m)

@@ -201,7 +201,7 @@ func testConditional(t *testing.T, open Open) {
 	<-d
 	barrier(t, e)
 	if len(d) != 0 {
-		t.Errorf("Done was told %d times too often", len(d))
+		t.Errorf("Done was called %d extra times", len(d))
 	}
 }
 

@@ -171,7 +171,7 @@ func testTerms(t *testing.T, open Open) {
 				has := words(nil, store.Entry{Record: r})
 				for _, term := range words(nil, store.Entry{Record: held[n]}) {
 					if !slices.Contains(has, term) && heard[string(keyN(n))] != w.Hash {
-						t.Fatalf("nobody hears that %q has replaced %q", r.Item.Value, held[n].Item.Value)
+						t.Fatalf("the store did not report that %q replaced %q", r.Item.Value, held[n].Item.Value)
 					}
 				}
 				held[n] = r
