@@ -18,8 +18,8 @@ func (o *outside) exportCommand() *cobra.Command {
 		Use:   "export [PREFIX]",
 		Short: "Export keys as JSON Lines",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
-'unkai import json' reads this format. The export is not a snapshot: each key has
-a value that it held at some time during the export.`,
+'unkai import json' reads this format. The export is not a snapshot: each key
+has a value that it held at some time during the export.`,
 		Example: `  unkai export > keys.jsonl
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),
