@@ -156,7 +156,7 @@ func formatSettings(title string, cmd *cobra.Command) string {
 func fullSnapshot() admin.Snapshot {
 	return admin.Snapshot{
 		Survival: &api.Survival{}, Links: []api.Link{{}}, Repair: admin.Repair{Waits: []api.Waits{{}}},
-		Namespaces: []api.Namespace{{}}, Always: &api.AlwaysWritable{},
+		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Always: &api.AlwaysWritable{},
 	}
 }
 
