@@ -198,6 +198,32 @@ func (f *fan) overtaken(i int) bool {
 	return false
 }
 
+// repeatReads adds to a group the reads that follow a retried write of their key and were already
+// answered without it. It leaves the reads after the key's next write to that write.
+func (f *fan) repeatReads(gr *group, write int, todo []int) {
+	op := &f.b.Ops[write]
+	if command.ReadsOnly(op) {
+		return
+	}
+	for j := write + 1; j < len(f.b.Results); j++ {
+		if !bytes.Equal(op.Key, f.b.Ops[j].Key) {
+			continue
+		}
+		_, pending := slices.BinarySearch(todo, j)
+		switch {
+		case !command.ReadsOnly(&f.b.Ops[j]):
+			if pending || f.b.Results[j].Status != unkai.Failed {
+				return
+			}
+		case !pending:
+			gr.ops = append(gr.ops, j)
+			if f.tried != nil { // if both are sent again, they must choose the same node
+				f.tried[j] = slices.Clone(f.tried[write])
+			}
+		}
+	}
+}
+
 // pause waits for a newer topology.
 func (f *fan) pause() {
 	f.wait = min(max(2*f.wait, lag), maxLag)
@@ -239,6 +265,9 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 			f.groups = append(f.groups, f.group(at))
 		}
 		f.groups[k].ops = append(f.groups[k].ops, i)
+		if round > 0 || f.b.Results[i].Status == unkai.Failed {
+			f.repeatReads(f.groups[k], i, todo)
+		}
 	}
 	if !f.hold.IsZero() && len(f.groups) > 0 {
 		time.Sleep(time.Until(f.hold))
@@ -246,6 +275,7 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 	lags := len(rest) > 0
 	waiting := 0
 	for _, gr := range f.groups {
+		slices.Sort(gr.ops) // repeatReads appends out of order
 		if gr.to == g.cfg.Self {
 			own = gr
 			continue

@@ -1,0 +1,77 @@
+package gateway_test
+
+import (
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/node/coordinator"
+	"unkai/internal/node/gateway"
+	"unkai/internal/peer"
+	"unkai/internal/store"
+)
+
+// oneValue is a coordinator of one key. If it is full, it rejects sets and still answers gets.
+type oneValue struct {
+	value string
+	full  bool
+}
+
+func (c *oneValue) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		r := unkai.Result{Status: unkai.OK}
+		switch op := &b.Ops[len(b.Results)]; {
+		case op.Kind == unkai.Get:
+			r.Item = unkai.Item{Value: []byte(c.value), CAS: 1}
+		case c.full:
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.Away(store.ErrFull)}
+		default:
+			c.value = string(op.Value)
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+// servers is a network with one server per node.
+type servers struct {
+	mesh
+	of map[unkai.NodeID]*gateway.Server
+}
+
+func (s *servers) Call(to unkai.NodeID, c *peer.Call) {
+	s.of[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
+}
+
+// Each node also rejects the first request, because the router does not know its clock yet.
+func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
+	three, members := three(t)
+	top, err := three.Raise(topology.NewestLevel)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
+		network := &servers{mesh{alive: members}, map[unkai.NodeID]*gateway.Server{}}
+		for i, id := range members {
+			network.of[id] = gateway.NewServer(&oneValue{"old", i < full})
+			t.Cleanup(network.of[id].Close)
+		}
+		g := gateway.New(gateway.Config{
+			Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+			Topology: func() *topology.Topology { return &top },
+		})
+		b := batch(5) // get, set, get, set, get
+		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
+		b.Ops[3].Kind, b.Ops[3].Value = unkai.Set, []byte("b")
+		g.Do(b)
+		for i, value := range want {
+			if res := b.Results[2*i]; string(res.Item.Value) != value {
+				t.Errorf("%d full replicas: get %d returned %q, %v; want %q", full, i, res.Item.Value, res.Err, value)
+			}
+		}
+	}
+}
