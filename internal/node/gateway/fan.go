@@ -240,8 +240,12 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 	var own *group
 	for _, i := range todo {
 		doubt := f.b.Results[i].Status == unkai.InDoubt
-		if (doubt || f.b.Results[i].Status == unkai.Failed) && f.overtaken(i) {
-			continue // it stays so
+		retry := round > 0 || f.b.Results[i].Status != unkai.Unanswered
+		if retry && f.overtaken(i) {
+			if f.b.Results[i].Status == unkai.Unanswered { // it missed its deadline; see take
+				f.b.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrLate}
+			}
+			continue
 		}
 		at := g.target(top, &f.b.Ops[i], f.tried[i], f.reads, f.judge)
 		if at == 0 && f.lagging(i, round) {
@@ -265,7 +269,7 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 			f.groups = append(f.groups, f.group(at))
 		}
 		f.groups[k].ops = append(f.groups[k].ops, i)
-		if round > 0 || f.b.Results[i].Status == unkai.Failed {
+		if retry {
 			f.repeatReads(f.groups[k], i, todo)
 		}
 	}

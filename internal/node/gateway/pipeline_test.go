@@ -43,8 +43,9 @@ func (s *servers) Call(to unkai.NodeID, c *peer.Call) {
 	s.of[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
 }
 
-// Each node also rejects the first request, because the router does not know its clock yet.
-func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
+// threeAlwaysWritable is three with an always-writable key.
+func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+	t.Helper()
 	three, members := three(t)
 	top, err := three.Raise(topology.NewestLevel)
 	if err != nil {
@@ -54,6 +55,12 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
+	return &top, members
+}
+
+// Each node also rejects the first request, because the router does not know its clock yet.
+func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
+	top, members := threeAlwaysWritable(t)
 	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
 		network := &servers{mesh{alive: members}, map[unkai.NodeID]*gateway.Server{}}
 		for i, id := range members {
@@ -62,7 +69,7 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 		}
 		g := gateway.New(gateway.Config{
 			Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
-			Topology: func() *topology.Topology { return &top },
+			Topology: func() *topology.Topology { return top },
 		})
 		b := batch(5) // get, set, get, set, get
 		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
@@ -73,5 +80,41 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 				t.Errorf("%d full replicas: get %d returned %q, %v; want %q", full, i, res.Item.Value, res.Err, value)
 			}
 		}
+	}
+}
+
+// lateOnce is a coordinator that misses the deadline of its first set.
+type lateOnce struct {
+	missed  bool
+	applied []unkai.Kind
+}
+
+func (c *lateOnce) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		r := unkai.Result{Status: unkai.OK}
+		if kind := b.Ops[len(b.Results)].Kind; kind == unkai.Set && !c.missed {
+			c.missed, r = true, unkai.Result{Status: unkai.Failed, Err: coordinator.Away(coordinator.ErrLate)}
+		} else {
+			c.applied = append(c.applied, kind)
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+// Repeating the set would erase the increment that the client sent after it.
+func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
+	top, members := threeAlwaysWritable(t)
+	node := new(lateOnce)
+	network := &served{mesh{alive: members}, gateway.NewServer(node)}
+	defer network.server.Close()
+	g := gateway.New(gateway.Config{
+		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+		Topology: func() *topology.Topology { return top },
+	})
+	b := batch(2)
+	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Increment
+	g.Do(b)
+	if len(node.applied) != 1 || b.Results[0].Status != unkai.Failed || b.Results[1].Status != unkai.OK {
+		t.Errorf("applied %v; set has status %d, incr %d", node.applied, b.Results[0].Status, b.Results[1].Status)
 	}
 }
