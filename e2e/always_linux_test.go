@@ -15,7 +15,7 @@ import (
 func carts(t *testing.T) (do func(m *member, words ...string) (string, error)) {
 	t.Helper()
 	need(t, "python3", "python3")
-	manual, err := os.ReadFile("../docs/HTTP.md")
+	manual, err := os.ReadFile("../docs/reference/HTTP.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -243,7 +243,7 @@ func TestOddBinary(t *testing.T) {
 		packet{op: binaryQuit}.append(nil), packet{op: 0x17}.append(nil), packet{op: 0x21, value: "x"}.append(nil),
 		packet{op: 0x00, key: strings.Repeat("k", 251)}.append(nil), packet{op: 0x50, key: strings.Repeat("k", 251)}.append(nil),
 	}
-	// Each opcode with parts too many or too few. Where docs/PROTOCOL.md says that memcached
+	// Each opcode with parts too many or too few. Where docs/reference/PROTOCOL.md says that memcached
 	// skips or reads another number of bytes, it would wait for more.
 	for op := range byte(0x25) {
 		for _, p := range []packet{{}, {key: "k"}, {extras: "abc", key: "k"}, {extras: "abc"}, {value: "v"}} {

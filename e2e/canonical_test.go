@@ -235,7 +235,7 @@ func remaining(s string) int {
 }
 
 // difference is an answer in which unkai may differ from memcached, because
-// docs/PROTOCOL.md says so.
+// docs/reference/PROTOCOL.md says so.
 type difference struct {
 	why             string
 	request         *regexp.Regexp

@@ -11,7 +11,7 @@ import (
 func TestKeysWithCurl(t *testing.T) {
 	t.Parallel()
 	need(t, "curl", "curl")
-	manual, err := os.ReadFile("../docs/HTTP.md")
+	manual, err := os.ReadFile("../docs/reference/HTTP.md")
 	if err != nil {
 		t.Fatal(err)
 	}

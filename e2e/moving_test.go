@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Sessions of Rails come over as MOVING.md says, by its own code: nobody is logged out on the way,
+// Sessions of Rails come over as MIGRATION.md says, by its own code: nobody is logged out on the way,
 // and who logs out stays so.
 func TestSessionsOfRailsMove(t *testing.T) {
 	t.Parallel()
@@ -15,7 +15,7 @@ func TestSessionsOfRailsMove(t *testing.T) {
 	}
 	old, now := startMemcached(t), newServe(t, "memory").start(t)
 	connect(t, old).want(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/clients/moving.rb", "../docs/MOVING.md", built(t), old.addr, now.addr).CombinedOutput()
+	out, err := exec.Command(ruby, "testdata/clients/moving.rb", "../docs/MIGRATION.md", built(t), old.addr, now.addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

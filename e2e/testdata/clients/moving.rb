@@ -1,4 +1,4 @@
-# Brings sessions over as docs/MOVING.md says, with its own code, and prints what is seen on the way.
+# Brings sessions over as docs/MIGRATION.md says, with its own code, and prints what is seen on the way.
 require 'action_dispatch'
 require 'active_support/cache'
 require 'active_support/cache/mem_cache_store'

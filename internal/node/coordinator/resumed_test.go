@@ -9,7 +9,7 @@ import (
 )
 
 // What a coordinator was asked before it was cut off it does when it comes back, over what
-// was written since, unless that was under a condition. So docs/PROTOCOL.md says.
+// was written since, unless that was under a condition. So docs/CONSISTENCY.md says.
 func TestWhatComesBackLateMindsItsCondition(t *testing.T) {
 	for name, c := range map[string]struct {
 		compare bool
