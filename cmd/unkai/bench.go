@@ -79,6 +79,9 @@ error.`,
 			if load.Login, err = memcachedLogin(cmd.Context(), load.Endpoints); err != nil {
 				return err
 			}
+			if !load.Preload && !load.Keep && load.Reads > 0 {
+				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")
+			}
 			if out, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(out.Fd())) {
 				load.Progress = progressTo(out)
 			}

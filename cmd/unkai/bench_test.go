@@ -59,7 +59,7 @@ func TestBench(t *testing.T) {
 	if err != nil || !strings.Contains(out, "300 operations in ") || !strings.Contains(out, "300 gets (300 misses)") {
 		t.Fatalf("%v: %s", err, out)
 	}
-	out, err = benchmark(t, append(args, "--json")...)
+	out, err = benchmark(t, append(args, "--keep", "--json")...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,6 +78,15 @@ func TestBench(t *testing.T) {
 	for _, name := range []string{"count", "min", "mean", "p50", "p90", "p95", "p99", "p99_9", "p99_99", "max"} {
 		if _, ok := all[name]; !ok {
 			t.Errorf("latency has no %s:\n%s", name, out)
+		}
+	}
+}
+
+func TestBenchWarnsThatNoKeysAreLeftToRead(t *testing.T) {
+	args := []string{"--endpoint", parrot(t, "END\r\n"), "--connections=1", "--operations=1", "--reads=100", "--preload=false"}
+	for keep, warns := range map[string]bool{"--keep=false": true, "--keep": false} {
+		if out, err := benchmark(t, append(args, keep)...); err != nil || strings.Contains(out, "--keep in both runs") != warns {
+			t.Errorf("%s: %v: %s", keep, err, out)
 		}
 	}
 }
