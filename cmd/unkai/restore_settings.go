@@ -25,6 +25,10 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Conten
 	if err == nil {
 		have, err = readNodeSettings(admin, t.address)
 	}
+	if err != nil && t.isCluster(ctx, from.Cluster) {
+		t.o.hint("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
+		return nil
+	}
 	if err != nil {
 		err = fmt.Errorf("cannot restore the backup's settings: %w", err)
 		if len(want.Namespaces) > 0 {
@@ -39,7 +43,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Conten
 		return err
 	}
 	t.restoreIndexes(admin, want, have)
-	if cluster == from.Cluster && !t.cfg.Overwrite {
+	if cluster == from.Cluster {
 		t.noteOwnChanges(want, have)
 		return t.checkAuth(ctx, have, true)
 	}
@@ -220,6 +224,6 @@ func (t *restoreTarget) noteOwnChanges(want, have *backup.Settings) {
 		changed = append(changed, "auto-replace")
 	}
 	if len(changed) > 0 {
-		t.o.hint("not restoring what was removed from this cluster after the backup, unless you pass --overwrite: %s", strings.Join(changed, ", "))
+		t.o.hint("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
 	}
 }

@@ -100,16 +100,32 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 	return ctx, all.Cluster, nil
 }
 
+// isCluster reports whether the endpoints belong to the cluster with that ID. It needs no permission.
+func (t *restoreTarget) isCluster(ctx context.Context, id string) bool {
+	for _, endpoint := range t.cfg.Endpoints {
+		if stats, _, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n"); err == nil {
+			return stats["unkai_cluster"] == id
+		}
+	}
+	return false
+}
+
 var errLoginRequired = errors.New("the cluster requires authentication: pass --login")
 
-// readStats returns an endpoint's general statistics and settings. It logs in only if it must.
+// requestStatsWithLogin is requestStats, and logs in if the endpoint requires it.
+func (t *restoreTarget) requestStatsWithLogin(ctx context.Context, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+	dial := endpointDialer(ctx, endpoint, t.cfg.TLS)
+	stats, remote, err = requestStats(dial, requests...)
+	if errors.Is(err, errLoginRequired) && t.cfg.Login != nil {
+		return requestStats(func() (net.Conn, error) { return t.cfg.Login(dial) }, requests...)
+	}
+	return stats, remote, err
+}
+
+// readStats returns an endpoint's general statistics and settings.
 // The value of "http" is an address that this machine can use, or empty.
 func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[string]string, error) {
-	dial := endpointDialer(ctx, endpoint, t.cfg.TLS)
-	stats, remote, err := requestStats(dial, "stats\r\n", "stats settings\r\n")
-	if errors.Is(err, errLoginRequired) && t.cfg.Login != nil {
-		stats, remote, err = requestStats(func() (net.Conn, error) { return t.cfg.Login(dial) }, "stats\r\n", "stats settings\r\n")
-	}
+	stats, remote, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n", "stats settings\r\n")
 	if err != nil {
 		return nil, hungUp(fmt.Errorf("%s: %w", endpoint, err), t.cfg.TLS)
 	}

@@ -220,13 +220,17 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("removed user stays removed", func(t *testing.T) {
 		changeUser(t, source, "remove", "reader")
-		has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(source), ops), `user "reader"`)
-		if got := usersOf(t, source); strings.Contains(got, "reader") {
-			t.Error(got)
+		for _, overwrite := range []string{"--overwrite=false", "--overwrite"} {
+			has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(source), ops, overwrite), `user "reader"`)
+			if got := usersOf(t, source); strings.Contains(got, "reader") {
+				t.Errorf("%s: %s", overwrite, got)
+			}
 		}
-		runExpecting(t, exitOK, "restore", dir, endpointOf(source), ops, "--overwrite")
-		if got := usersOf(t, source); got != users {
-			t.Error(got)
+	})
+	t.Run("original cluster needs only the write permission", func(t *testing.T) {
+		for _, args := range [][]string{{app}, {app, httpOf(source)}} {
+			told(t, source.Listen().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
+			has(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointOf(source)}, args...)...), "stored 1 key", "restoring only keys")
 		}
 	})
 }
