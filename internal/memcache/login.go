@@ -85,8 +85,8 @@ const (
 // reports whether the request was its to parse.
 func (c *conn) introduce(name, rest []byte, lineLen int) (special func(), complete, mine bool) {
 	must := c.door == doorClosed
-	key, _ := nextToken(rest)
-	if !must && !isLoginKey(key) && !c.hasUsers() {
+	loginKey := hasLoginKey(rest)
+	if !must && !loginKey && !c.hasUsers() {
 		c.door = doorOpen
 		return nil, false, false
 	}
@@ -95,7 +95,7 @@ func (c *conn) introduce(name, rest []byte, lineLen int) (special func(), comple
 			return nil, false, true
 		}
 		user, password, found := bytes.Cut(value, []byte(" "))
-		if must || found && c.looksLikeLogin(key, user, password) {
+		if must || found && c.looksLikeLogin(loginKey, user, password) {
 			c.r += lineLen + len(value) + 2
 			if !found {
 				c.say(badLogin)
@@ -118,18 +118,22 @@ func (c *conn) introduce(name, rest []byte, lineLen int) (special func(), comple
 	return func() { c.turnAway(text) }, true, true
 }
 
-// isLoginKey reports whether clients commonly use a key for the text login.
-func isLoginKey(key []byte) bool { return string(key) == "login" || string(key) == "auth" }
+// hasLoginKey reports whether the arguments of a set have a key that clients commonly use for the
+// text login. A login always gets a reply, so with noreply the key is an application's.
+func hasLoginKey(args []byte) bool {
+	var f [maxFields][]byte
+	return fields(args, &f) == 4 && (string(f[0]) == "login" || string(f[0]) == "auth")
+}
 
 // looksLikeLogin reports whether the first set of a connection is a login, where authentication is
 // optional. A login of an unknown user must fail, not store the password, but it has the syntax of
 // an ordinary set. It is recognized by two of three signs: the cluster has users, the key is one that
 // clients use to log in, and the password has the form that Unkai generates.
-func (c *conn) looksLikeLogin(key, user, password []byte) bool {
+func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 	if string(user) == auth.KeyName || c.s.cfg.Guard.IsUser(string(user)) {
 		return true
 	}
-	hasUsers, loginKey, generated := c.hasUsers(), isLoginKey(key), auth.LooksGenerated(password)
+	hasUsers, generated := c.hasUsers(), auth.LooksGenerated(password)
 	return hasUsers && loginKey || generated && (hasUsers || loginKey)
 }
 

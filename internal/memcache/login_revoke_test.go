@@ -77,3 +77,12 @@ func TestTextLoginOfUnknownUserIsNotStored(t *testing.T) {
 		c.wantEnd(want)
 	}
 }
+
+// A client that sends noreply would not notice that its write was rejected.
+func TestNoreplySetOfLoginKeyIsStored(t *testing.T) {
+	h, p := guarded(t, nil)
+	p.require(false)
+	c := h.dial(t)
+	c.send("set login 0 0 8 noreply\r\nJane Doe\r\ndelete login\r\nquit\r\n")
+	c.wantEnd("DELETED\r\n")
+}
