@@ -258,6 +258,11 @@ func (w *World) ask(running bool, wish api.Wish) {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			job, err := n.Operator().Begin(ctx, wish)
+			// Old copies of an earlier job may still await deletion. The CLI retries then, too.
+			for !running && api.CodeOf(err) == api.CodeCleanupPending && ctx.Err() == nil {
+				time.Sleep(101 * time.Millisecond)
+				job, err = n.Operator().Begin(ctx, wish)
+			}
 			w.logf("ORDER %+v: %v", wish, err)
 			select {
 			case <-gone:
