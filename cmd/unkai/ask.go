@@ -165,10 +165,10 @@ func post(ctx context.Context, address, path string, v, answer any) ([]byte, err
 	}
 	r, err := fetch(ctx, http.MethodPost, address, path, text)
 	said := strings.TrimSpace(string(r.body))
-	switch {
-	case r.status == http.StatusBadRequest:
+	switch r.status {
+	case http.StatusBadRequest:
 		return nil, usageError{errors.New(strings.TrimPrefix(said, api.ErrBadRequest.Error()+": "))}
-	case r.status == http.StatusConflict:
+	case http.StatusConflict:
 		return nil, conflict{api.WithCode(r.code, errors.New(strings.TrimPrefix(said, api.ErrConflict.Error()+": ")))}
 	}
 	return understood(address, r.status, r.body, err, answer)

@@ -34,6 +34,8 @@ type imported struct {
 	Damaged  int64   `json:"damaged"`   // bytes of kumofs' files that could not be read
 	Wrong    int64   `json:"wrong"`     // lines that could not be read
 	Seconds  float64 `json:"seconds"`
+
+	Problems []backup.Problem `json:"problems,omitempty"` // the bad files of a backup
 }
 
 var errNotAll = errors.New("some data was not imported")

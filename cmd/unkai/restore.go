@@ -175,7 +175,11 @@ func (b *fromBackup) Progress() (done, all int64) {
 }
 
 // Lacks implements source.
-func (b *fromBackup) Lacks(*imported) {}
+func (b *fromBackup) Lacks(a *imported) {
+	if b.damage != nil {
+		a.Problems = b.damage.Problems
+	}
+}
 
 // Close implements source. It returns an error for everything that was not restored.
 func (b *fromBackup) Close() error {

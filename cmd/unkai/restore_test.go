@@ -273,6 +273,7 @@ func TestRestoreDamagedBackup(t *testing.T) {
 	for _, args := range [][]string{{"restore", dir, "--dry-run"}, {"restore", dir, "--print"}, {"restore", dir, endpointOf(target)}} {
 		has(t, "output", runExpecting(t, exitFailed, args...), filepath.Base(parts[1])+": empty", filepath.Base(parts[3])+": contains part 4", "backup.json: missing")
 	}
+	has(t, "JSON output", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--json"), `"problems"`, `"`+filepath.Base(parts[1])+`"`)
 	if n := len(printed(t, "export", httpOf(target))); n < 350 || n >= 500 {
 		t.Errorf("%d of 500 keys were restored from 14 of 16 parts", n)
 	}

@@ -63,7 +63,7 @@ func (e *engine) Write(w *store.Write) {
 		if e.refusal--; e.refusal == 0 {
 			e.refuse = nil
 		}
-	case e.full && !w.Record.Tombstone && !(w.Reserved && e.reserve):
+	case e.full && !w.Record.Tombstone && (!w.Reserved || !e.reserve):
 		w.Err = store.ErrFull
 	case old.Ballot != w.Expect || old.Promise != w.Promised:
 		w.Err = fmt.Errorf("%w: has %v", store.ErrConflict, old.Ballot)
