@@ -13,19 +13,20 @@ openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway
   openssl x509 -req -CA ca.crt -CAkey ca.key -CAcreateserial -out gateway.crt \
   -extfile <(echo subjectAltName=DNS:gateway.unkai-node)`
 
-// testAuthority makes certificates in a directory by the commands that docs/TLS.md gives.
+// testAuthority makes certificates in a directory by the commands that docs/SECURITY.md gives.
 func testAuthority(t *testing.T) (dir string) {
 	t.Helper()
 	bash := need(t, "bash", "bash")
 	need(t, "openssl", "openssl")
-	page, err := os.ReadFile("../docs/TLS.md")
+	page, err := os.ReadFile("../docs/SECURITY.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(page), "```sh\n")
+	_, section, _ := strings.Cut(string(page), "\n## Enable TLS\n")
+	_, rest, _ := strings.Cut(section, "```sh\n")
 	commands, _, ok := strings.Cut(rest, "```")
 	if !ok || !strings.HasPrefix(commands, "openssl ") {
-		t.Fatal("docs/TLS.md does not begin with how to make an authority")
+		t.Fatal("the section Enable TLS of docs/SECURITY.md does not begin with the openssl commands")
 	}
 	make := exec.Command(bash, "-e", "-c", commands+forGateway)
 	make.Dir = t.TempDir()

@@ -77,15 +77,15 @@ func allowed(takes string, can, prefixes []string) bool {
 	foreign := len(prefixes) > 0 && prefixes[0] != "cart:"
 	takes, _, _ = strings.Cut(takes, ". ")
 	switch takes {
-	case "nothing":
+	case "none":
 		return true
-	case "a name":
+	case "any user":
 		return can != nil
 	case "monitor":
 		return has("monitor") || has("operate")
 	case "operate":
 		return has("operate")
-	case "read, for some keys: others are not listed":
+	case "read, for any prefix":
 		return has("read")
 	case "write, for all keys":
 		return has("write") && len(prefixes) == 0
@@ -104,7 +104,7 @@ func accessTable(t *testing.T) (table []taking) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(text), "| request | takes |")
+	_, rest, _ := strings.Cut(string(text), "| Request | Required permission |")
 	for line := range strings.Lines(rest) {
 		cells := strings.Split(line, "|")
 		if len(cells) != 4 {

@@ -66,7 +66,7 @@ type Record struct {
 	// is the newest change that was merged, and Promise a checksum over which ones were:
 	// any number. So a write on condition of both replaces what its writer has seen.
 	// Empty: the key is a strong one. The first release cannot read a record with a tail:
-	// there is none before the level of the cluster is 2 (docs/UPGRADING.md).
+	// there is none before the level of the cluster is 2 (docs/reference/FORMATS.md).
 	Tail []byte
 }
 
