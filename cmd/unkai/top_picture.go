@@ -65,7 +65,7 @@ func ratesOf(before, now *look, id string) rates {
 }
 
 // topColumns are those of the nodes, the least important last: they are left out first.
-var topColumns = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "TRIP", "RTT", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+var topColumns = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
 
 const (
 	topTexts    = 3 // so many of them are text
