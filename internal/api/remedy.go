@@ -43,8 +43,30 @@ func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
 	return h
 }
 
-// lostNext is what can be done about buckets that no return of a node mends.
+// restoreAdvice replaces --give-up-lost, which changes the topology and so needs a manager quorum.
+const restoreAdvice = "if a majority of the managers is permanently lost, restore a backup into a new cluster with 'unkai restore'"
+
+// ifUnrecoverable returns the advice for nodes that cannot be restarted with their data.
+func (s *Survival) ifUnrecoverable() string {
+	if s.Managers.Spare < 0 {
+		return restoreAdvice
+	}
+	return "if that is impossible, preview the data loss with 'unkai plan detach NODE… --give-up-lost'"
+}
+
+// owingNext returns the advice for a drained node that may store the only copy of some writes.
+func (s *Survival) owingNext(id string) string {
+	if s.Managers.Spare < 0 {
+		return "Restart it"
+	}
+	return "Restart it, or discard those writes with 'unkai detach " + id + " --give-up-lost'"
+}
+
+// lostNext returns the advice for buckets that have no quorum even if all nodes return.
 func (s *Survival) lostNext() string {
+	if s.Managers.Spare < 0 {
+		return "first restart the managers that are down; " + restoreAdvice
+	}
 	first := ""
 	if s.Moving > 0 {
 		first = "run 'unkai job cancel', then "

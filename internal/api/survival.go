@@ -187,8 +187,7 @@ func (s *Survival) Say() (lines [][2]string) {
 			say(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
 		}
 	}
-	say(len(s.Back) > 0, "next step", "restart these nodes with their data; if that is impossible, preview the data loss with 'unkai plan "+
-		"detach NODE… --give-up-lost'")
+	say(len(s.Back) > 0, "next step", "restart these nodes with their data; %s", s.ifUnrecoverable())
 	say(s.Lost > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", s.Lost)
 	say(s.Lost > 0, "next step", "%s", s.lostNext())
 	if h := s.Holes; h != nil && h.Buckets > s.Lost {
@@ -198,7 +197,7 @@ func (s *Survival) Say() (lines [][2]string) {
 	say(len(s.Away) > 0, "down", "%s", strings.Join(s.Away, ", "))
 	for _, id := range s.Owing {
 		say(true, "waiting for", "node %s: its buckets have moved, but it may store the only copy of some writes to always-writable "+
-			"keys. Restart it, or discard those writes with 'unkai detach %s --give-up-lost'", id, id)
+			"keys. %s", id, s.owingNext(id))
 	}
 	say(true, "tolerates", "%s", s.failures())
 	if g := s.Growth; g != nil {
