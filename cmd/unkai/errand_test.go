@@ -317,7 +317,7 @@ func TestWhatIsSoAlready(t *testing.T) {
 			t.Errorf("%+v: exit code %d: %s", test, code, s.err.String())
 		}
 		out := s.out.String()
-		if has(t, "stdout", out, test.says); strings.Contains(out+s.err.String(), "Start the job?") || strings.Contains(out, "started; run") || strings.Contains(out, "may fail") {
+		if has(t, "stdout", out, test.says); strings.Contains(out+s.err.String(), "Start the job?") || strings.Contains(out, "started; run") || strings.Contains(out, "tolerates:") {
 			t.Errorf("%+v:\n%s%s", test, out, s.err.String())
 		}
 	}
