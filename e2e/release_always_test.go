@@ -20,7 +20,7 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 			c.run(i, c.members[0].peer)
 		}
 		c.settled(3)
-		c.does(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2")
+		c.does(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
 		const keys = 60
 		write := func(round string) {
 			for k := range keys {

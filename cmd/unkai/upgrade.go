@@ -56,12 +56,13 @@ func (o *outside) finishCommand() *cobra.Command {
 		if _, err := o.within(ctx, address, "/v1/upgrade", &u); err != nil {
 			return err
 		}
-		if !asJSON {
+		ready := u.Level < u.Next && len(u.Missing()) == 0
+		if !asJSON && (!ready || !yes) {
 			if err := o.print("%s", describeUpgrade(&u)); err != nil {
 				return err
 			}
 		}
-		if missing := u.Missing(); u.Level < u.Next && len(missing) == 0 && !yes {
+		if ready && !yes {
 			if err := o.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
 				return err
 			}
@@ -78,7 +79,7 @@ func (o *outside) finishCommand() *cobra.Command {
 		case u.Level == u.Next:
 			return nil // as was said
 		}
-		return o.print("the upgrade is finished\n")
+		return o.print("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
