@@ -31,7 +31,7 @@ const (
 )
 
 // What a large cluster costs that nobody asks; and how it takes the death of one node in sixteen,
-// in all zones, and their return. It prints what docs/BENCHMARKS.md has.
+// in all zones, and their return. It prints how long each step took.
 func TestCrowd(t *testing.T) {
 	if *crowdOf == 0 {
 		t.Skip("it measures: go test ./e2e -run Crowd -crowd 64 -v")

@@ -17,7 +17,7 @@ import (
 // serveTLS adds the TLS flags of a server that has these ports.
 func serveTLS(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f := cmd.Flags()
-	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on all ports and\nis reloaded when it changes")
+	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
 	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
 	f.StringVar(&s.CA, "tls-ca", "", "PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
 	f.BoolVar(&s.ClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")

@@ -43,7 +43,7 @@ func TestWhoIsOfAnotherClusterIsToldWhatToDo(t *testing.T) {
 			c.Data, c.Log = dir, slog.New(slog.NewTextHandler(&log, nil))
 		}, other.Peer())
 		s, _ := told(t, n, func(s *api.Status) bool { return s.Problem != "" })
-		for _, says := range []string{other.Peer(), dir, "empty their data directories", "--join"} {
+		for _, says := range []string{other.Peer(), dir, "move their data directories away", "--join"} {
 			if !strings.Contains(s.Problem, says) {
 				t.Errorf("nothing about %s in %q", says, s.Problem)
 			}

@@ -16,7 +16,8 @@ import (
 const probeEvery = 2 * time.Second
 
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
-	"stop all nodes of the other clusters, empty their data directories, start them again, and run 'unkai restore DIR'; " +
+	"check it with 'unkai restore DIR --dry-run', stop all nodes of the other clusters, move their data directories away, " +
+	"start them again, and run 'unkai restore DIR'; " +
 	"if the clusters are meant to be separate, remove the address from --join"
 
 // loadClusterID reads the cluster ID from the data directory before the manager is open. Without
