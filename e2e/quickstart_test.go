@@ -128,10 +128,10 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.Close()
+	defer func() { _ = w.Close() }()
 	cmd := exec.Command(need(t, "bash", "bash"))
 	cmd.Dir, cmd.Stdout = dir, w
-	cmd.Env = append(env, "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+	cmd.Env = slices.Concat(env, []string{"PATH=" + bin + string(os.PathListSeparator) + os.Getenv("PATH")})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -143,7 +143,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 	t.Cleanup(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the group may have exited
 		_ = cmd.Wait()                                      // reports the kill
-		r.Close()
+		_ = r.Close()
 	})
 	sh := &shell{input: input, output: r, reader: bufio.NewReader(r)}
 	// If the test binary dies, Bash reads EOF and must stop its nodes.
