@@ -174,11 +174,17 @@ func (m *Membership) unknown() []string {
 	return m.withoutLiveMembers(append(m.names(), m.cfg.Join...))
 }
 
-// withoutLiveMembers removes the addresses of this node and of connected members, in place.
+// withoutLiveMembers removes the addresses of this node and of connected members, in place. It
+// keeps those of connected nodes that this node's topology lacks: they get no regular heartbeats,
+// and may be the only ones left that can report a newer topology.
 func (m *Membership) withoutLiveMembers(addresses []string) []string {
-	taken := map[string]bool{}
+	top, taken := m.Topology(), map[string]bool{}
 	for id, a := range m.book.Nodes() {
-		if id == m.cfg.Self.ID || m.network.Alive(id) {
+		isMember := true
+		if top != nil {
+			_, isMember = top.Node(id)
+		}
+		if id == m.cfg.Self.ID || isMember && m.network.Alive(id) {
 			taken[a.Peer], taken[a.Name] = true, true
 		}
 	}
