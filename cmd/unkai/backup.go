@@ -41,7 +41,7 @@ The command requires the operate permission. A backup contains password hashes
 and is not encrypted. The exit code is 1 if the backup is incomplete.`,
 		Example: `  unkai backup /backup/unkai
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
-  (umask 077; unkai backup - | zstd > unkai.zst)`,
+  (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], describePrefix(cmd, b.prefix)
