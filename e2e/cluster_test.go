@@ -176,8 +176,8 @@ func (c *cluster) judged(duration time.Duration, endpoints []string, disturb fun
 		c.t.Fatal(err)
 	}
 	c.t.Logf("%+v", r.Counts)
-	if !r.Verdict.OK {
-		c.t.Errorf("the answers are not linearizable (undecided: %v)", r.Verdict.Undecided)
+	if !r.Result.Linearizable {
+		c.t.Errorf("the answers are not linearizable (undecided: %v)", r.Result.TimedOut)
 	}
 	return r
 }
@@ -248,7 +248,7 @@ func TestNothingFailsLongAfterAKill(t *testing.T) {
 			return
 		}
 		if try == 3 {
-			t.Fatalf("%+v, the last: %v", r.Counts, r.Failure)
+			t.Fatalf("%+v, the last: %v", r.Counts, r.LastErr)
 		}
 	}
 }

@@ -115,8 +115,8 @@ func TestDiskDamaged(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if s.Store.Damaged == 0 || s.Repair.Healed == 0 || s.Repair.Damaged > 0 {
-				return fmt.Errorf("damaged %d, healed %d, not yet %d", s.Store.Damaged, s.Repair.Healed, s.Repair.Damaged)
+			if s.Store.Corrupt == 0 || s.Repair.Restored == 0 || s.Repair.CorruptKeys > 0 {
+				return fmt.Errorf("damaged %d, healed %d, not yet %d", s.Store.Corrupt, s.Repair.Restored, s.Repair.CorruptKeys)
 			}
 			return nil
 		})

@@ -47,8 +47,8 @@ func (c *cluster) troubled(k *keeper, disturb func()) {
 		c.t.Fatal(r.error)
 	}
 	c.t.Logf("%+v, and the keeper's %d", r.Counts, k.acked.Load())
-	if !r.Verdict.OK {
-		c.t.Errorf("the answers are not linearizable (undecided: %v)", r.Verdict.Undecided)
+	if !r.Result.Linearizable {
+		c.t.Errorf("the answers are not linearizable (undecided: %v)", r.Result.TimedOut)
 	}
 	c.equal()
 	k.check(c.members)

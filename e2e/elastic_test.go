@@ -44,7 +44,7 @@ func (c *cluster) tells(at *member, what string, args ...string) {
 	})
 }
 
-func (c *cluster) jobs(at *member) (j api.Jobs, err error) {
+func (c *cluster) jobs(at *member) (j api.JobList, err error) {
 	out, err := c.unkai(at, "jobs", "--json")
 	if err != nil {
 		return j, fmt.Errorf("%w: %s", err, out)
@@ -66,7 +66,7 @@ func (c *cluster) move(at, victim *member, args ...string) {
 	})
 	eventually(c.t, "it is under way", func() error {
 		j, err := c.jobs(at)
-		if err == nil && (j.Running == nil || j.Running.Moved.Buckets == 0) {
+		if err == nil && (j.Running == nil || j.Running.Migrated.Buckets == 0) {
 			err = fmt.Errorf("it is not: %+v", j.Running)
 		}
 		for _, e := range j.Ended {
@@ -92,7 +92,7 @@ func (c *cluster) move(at, victim *member, args ...string) {
 			if e.ID != job.ID {
 				continue
 			}
-			if e.State != api.JobDone || e.Moved.Replicas != e.Planned.Replicas {
+			if e.State != api.JobDone || e.Migrated.Replicas != e.Planned.Replicas {
 				c.t.Errorf("%+v", e)
 			}
 			return nil

@@ -164,7 +164,7 @@ func TestListOutlivesItsNode(t *testing.T) {
 		if victim.gone() {
 			at = c.members[n%2]
 		}
-		var page api.Keys
+		var page api.KeyPage
 		eventually(t, "a page is made", func() error { return at.page("/v1/keys?prefix=stays&limit=17"+after, &page) })
 		for _, k := range page.Keys {
 			if told[k.Key] {
@@ -172,10 +172,10 @@ func TestListOutlivesItsNode(t *testing.T) {
 			}
 			told[k.Key] = true
 		}
-		if page.After == "" {
+		if page.Cursor == "" {
 			break
 		}
-		after = "&after=" + page.After
+		after = "&after=" + page.Cursor
 	}
 	if len(told) != keys || !victim.gone() {
 		t.Errorf("%d of %d keys are told, and the node was killed meanwhile: %v", len(told), keys, victim.gone())

@@ -36,7 +36,7 @@ func TestAGatewayHidesWhatNodesDo(t *testing.T) {
 	// a machine that stands still has nodes take each other for dead.
 	hidden := func(name string, doubts int64, disturb func()) {
 		if r := c.judged(0, at, disturb); r.NotApplied > 0 || r.InDoubt > doubts {
-			missedDeadline(t, "%s: %+v, the last: %v", name, r.Counts, r.Failure)
+			missedDeadline(t, "%s: %+v, the last: %v", name, r.Counts, r.LastErr)
 		}
 	}
 	hidden("a node is stopped and started", 12, func() {

@@ -179,13 +179,13 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 // identity is what does not change of a node that is alone.
 func identity(t *testing.T, p *process) string {
 	t.Helper()
-	var all api.Nodes
+	var all api.NodeList
 	m := member{process: p}
 	if err := m.page("/v1/nodes", &all); err != nil {
 		t.Fatal(err)
 	}
 	n := all.Nodes[0]
-	return fmt.Sprint(all.Cluster, all.Quorum, all.Buckets, all.AutoReplace, all.Managers, n.ID, n.Zone, n.Weight, n.State, n.Replicas)
+	return fmt.Sprint(all.Cluster, all.Quorum, all.Buckets, all.AutoReplaceSeconds, all.Managers, n.ID, n.Zone, n.Weight, n.State, n.Replicas)
 }
 
 // uniqueOf is the cas unique of a new write.
@@ -358,8 +358,8 @@ func (c *cluster) restart(i int, program string, by syscall.Signal) {
 	c.run(i, "")
 	eventually(c.t, "another node may be restarted", func() error {
 		for _, m := range c.members {
-			if s := c.serving(m); s.Survival == nil || !s.Survival.Restart {
-				return fmt.Errorf("%+v", s.Survival)
+			if s := c.serving(m); s.FaultTolerance == nil || !s.FaultTolerance.RestartSafe {
+				return fmt.Errorf("%+v", s.FaultTolerance)
 			}
 		}
 		return nil

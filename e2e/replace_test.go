@@ -55,7 +55,7 @@ func TestDeadNodesAreReplacedByThemselves(t *testing.T) {
 	c.grow(4)
 	eventually(t, "one leads", func() error {
 		for i, m := range c.members {
-			if s := c.serving(m); s.Deciding != nil && s.Deciding.Lead {
+			if s := c.serving(m); s.Manager != nil && s.Manager.IsLeader {
 				victim, dead = m, s.Node
 				c.members = append(c.members[:i:i], c.members[i+1:]...)
 				return nil

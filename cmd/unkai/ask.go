@@ -50,7 +50,7 @@ func fetch(ctx context.Context, method, address, path string, body []byte) (resp
 	case r.code != "":
 	case r.status == http.StatusConflict:
 		r.code = api.InferConflictCode(string(r.body))
-	case r.status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.body), certs.ErrAskByTLS):
+	case r.status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.body), certs.TLSRequiredMessage):
 		r.code = api.CodeTLSRequired
 	}
 	if r.code == api.CodeTLSRequired {

@@ -38,8 +38,8 @@ func (o *outside) autoReplaceCommand() *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		var j api.Jobs
-		body, err := post(ctx, address, "/v1/job", api.Order{Do: "auto-replace", AutoReplace: &after}, &j)
+		var j api.JobList
+		body, err := post(ctx, address, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}, &j)
 		if err != nil {
 			return err
 		}
@@ -47,10 +47,10 @@ func (o *outside) autoReplaceCommand() *cobra.Command {
 			return o.print("%s", body)
 		}
 		raised := ""
-		if after > 0 && j.AutoReplace > after {
+		if after > 0 && j.AutoReplaceSeconds > after {
 			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
 		}
-		return o.print("automatic replacement of dead nodes: %s\n%s", autoReplace(j.AutoReplace), raised)
+		return o.print("automatic replacement of dead nodes: %s\n%s", autoReplace(j.AutoReplaceSeconds), raised)
 	})
 }
 

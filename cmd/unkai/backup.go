@@ -131,7 +131,7 @@ func (o *outside) writeStream(ctx context.Context, b *backupOptions, from *backu
 		}
 	}
 	o.complain("%s", b.scope)
-	return from.Stream(ctx, o.out, []byte(b.prefix), settings)
+	return from.WriteStream(ctx, o.out, []byte(b.prefix), settings)
 }
 
 func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
@@ -140,7 +140,7 @@ func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *b
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	run := &backup.Run{Source: from, To: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
+	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
 	began, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
 	for waiting := true; waiting; {
@@ -169,7 +169,7 @@ func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *b
 	return o.print("%s read, %s, in %s\n%s%s", several(int(a.Keys), "key"), amount(a.Bytes), span(a.Seconds), b.scope, describeSettings(settings))
 }
 
-func backupProgress(r *backup.Run, took time.Duration) string {
+func backupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
 	line := fmt.Sprintf("%s  %d keys, %s per second", bar(part), keys, amount(int64(float64(bytes)/took.Seconds())))
@@ -181,16 +181,16 @@ func backupProgress(r *backup.Run, took time.Duration) string {
 
 // cluster returns a backup source that uses the node at address and the nodes that it knows.
 func (o *outside) cluster(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
-	var all api.Nodes
+	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.Parts(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
-		Patience: backupPatience, Pace: &backup.Pace{Rate: throttle},
+		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
+		RetryTimeout: backupPatience, Limiter: &backup.RateLimiter{Rate: throttle},
 	}
-	s.Ask = func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
-		path, body, err := q.Path()
+	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+		path, body, err := q.Encode()
 		if err != nil {
 			return nil, err
 		}
@@ -216,7 +216,7 @@ func stream(ctx context.Context, address, path string, body []byte) (io.ReadClos
 	_, err = understood(address, resp.StatusCode, why, nil, nil)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
-		err = backup.Final{Err: err}
+		err = backup.PermanentError{Err: err}
 	}
 	return nil, err
 }

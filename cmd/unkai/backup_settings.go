@@ -35,9 +35,9 @@ func readNodeSettings(ctx context.Context, address string) (*backup.Settings, er
 	defer cancel()
 	var (
 		users      api.UserExport
-		namespaces api.Namespaces
-		indexes    api.Indexes
-		jobs       api.Jobs
+		namespaces api.NamespaceList
+		indexes    api.IndexList
+		jobs       api.JobList
 	)
 	_, err := page(ctx, address, usersPage+"?password_hashes=1", &users)
 	if err == nil {
@@ -52,7 +52,7 @@ func readNodeSettings(ctx context.Context, address string) (*backup.Settings, er
 	if err != nil {
 		return nil, err
 	}
-	s := &backup.Settings{N: namespaces.N, Throttle: jobs.Throttle, AutoReplace: jobs.AutoReplace, AuthRequired: users.Required}
+	s := &backup.Settings{N: namespaces.N, Throttle: jobs.Throttle, AutoReplace: jobs.AutoReplaceSeconds, AuthRequired: users.AuthRequired}
 	for _, ns := range namespaces.Namespaces {
 		if ns.Prefix == "" {
 			s.R, s.W = ns.R, ns.W
@@ -68,12 +68,12 @@ func readNodeSettings(ctx context.Context, address string) (*backup.Settings, er
 		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
 	}
 	for _, u := range users.Users.Users {
-		s.Users = append(s.Users, backup.User{Name: u.Name, Can: u.Can, Prefixes: u.Prefixes, Password: u.Password, Hash: users.PasswordHashes[u.Name]})
+		s.Users = append(s.Users, backup.User{Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, HasPassword: u.HasPassword, PasswordHash: users.PasswordHashes[u.Name]})
 	}
 	return s, nil
 }
 
-func isAlwaysWritable(n, r, w int) bool { return topology.RegimeOf(n, r, w) == topology.AlwaysWritable }
+func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
 
 // checkHashes returns an error if a restore could not recreate some users.
 func checkHashes(s *backup.Settings) error {

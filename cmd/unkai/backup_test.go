@@ -25,18 +25,18 @@ func printed(t *testing.T, args ...string) []string {
 // What a backup has is what the cluster had, in another cluster, too.
 func TestBackupAndRestore(t *testing.T) {
 	a, b := oneNode(t), oneNode(t)
-	from, to := "--http="+a.HTTP().String(), "--http="+b.HTTP().String()
+	from, to := "--http="+a.HTTPAddr().String(), "--http="+b.HTTPAddr().String()
 	var text strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&text, "set k%d %d %d 5 noreply\r\nv%04d\r\n", i, i%3, i%2*4000000000, i)
 	}
-	told(t, a.Listen().String(), text.String()+"ms ZCBl 3 b F7\r\n\xff\x00\n\r\nmn", "MN")
+	told(t, a.ClientAddr().String(), text.String()+"ms ZCBl 3 b F7\r\n\xff\x00\n\r\nmn", "MN")
 	dir := filepath.Join(t.TempDir(), "backup")
 	if got := printed(t, "backup", dir, from)[0]; !strings.HasPrefix(got, "1001 keys read") {
 		t.Error(got)
 	}
-	told(t, a.Listen().String(), "set k1 0 0 3\r\nnew\r\ndelete k2\r\nmn", "MN")
-	put, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+a.HTTP().String()+"/v1/keys/k3", strings.NewReader("\xff"))
+	told(t, a.ClientAddr().String(), "set k1 0 0 3\r\nnew\r\ndelete k2\r\nmn", "MN")
+	put, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+a.HTTPAddr().String()+"/v1/keys/k3", strings.NewReader("\xff"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if got := printed(t, "restore", dir, "--dry-run")[0]; got != "1000 keys, no damage found" {
 		t.Error(got)
 	}
-	endpoint := "--endpoint=" + b.Listen().String()
+	endpoint := "--endpoint=" + b.ClientAddr().String()
 	printed(t, "restore", dir, endpoint, "--prefix", "k99")
 	if got := printed(t, "export", "k", to); len(got) != 11 {
 		t.Errorf("%d keys with the prefix", len(got))

@@ -23,8 +23,8 @@ var errBenchFailed = errors.New("the benchmark had errors")
 
 // newBenchCommand is `unkai bench`.
 func newBenchCommand() *cobra.Command {
-	load := bench.Defaults()
-	load.Shared, load.Prefix = true, ""
+	load := bench.DefaultWorkload()
+	load.SharedServers, load.Prefix = true, ""
 	size, asJSON := "", false
 	c := &cobra.Command{
 		Use:   "bench",
@@ -61,7 +61,7 @@ error.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
-			if load.MinValue, load.MaxValue, err = parseSizes(size); err != nil {
+			if load.MinValueLen, load.MaxValueLen, err = parseSizes(size); err != nil {
 				return usageError{err}
 			}
 			if cmd.Flags().Changed("operations") && !cmd.Flags().Changed("duration") {
@@ -79,11 +79,11 @@ error.`,
 			if load.Login, err = memcachedLogin(cmd.Context(), load.Endpoints); err != nil {
 				return err
 			}
-			if !load.Preload && !load.Keep && load.Reads > 0 {
+			if !load.Preload && !load.KeepKeys && load.ReadPercent > 0 {
 				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")
 			}
 			if out, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(out.Fd())) {
-				load.Progress = progressTo(out)
+				load.OnProgress = progressTo(out)
 			}
 			ctx, stop := untilSignal(cmd.Context())
 			defer stop()
@@ -105,14 +105,14 @@ error.`,
 	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a server; connections are spread over all endpoints")
 	f.IntVar(&load.Connections, "connections", load.Connections, "total number of connections")
 	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests to pipeline on each connection")
-	offer(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.Text, bench.Meta)
+	offer(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.ProtocolText, bench.ProtocolMeta)
 	f.StringVar(&size, "value-size", "100", "`BYTES` of a value, or MIN-MAX")
 	f.IntVar(&load.Keys, "keys", load.Keys, "number of distinct keys")
 	f.StringVar(&load.Prefix, "prefix", load.Prefix, "text to put before unkai-bench- in every key, such as a namespace")
-	f.BoolVar(&load.Keep, "keep", false, "use the same keys in every run and do not delete them; they expire after a day")
+	f.BoolVar(&load.KeepKeys, "keep", false, "use the same keys in every run and do not delete them; they expire after a day")
 	offer(c, &load.Distribution, "distribution", "how keys are chosen; zipf makes a few keys hot",
 		bench.Uniform, bench.Zipf, bench.Sequential)
-	f.Float64Var(&load.Reads, "reads", load.Reads, "`PERCENT` of the requests that are gets; the others are sets")
+	f.Float64Var(&load.ReadPercent, "reads", load.ReadPercent, "`PERCENT` of the requests that are gets; the others are sets")
 	f.Float64Var(&load.Rate, "rate", 0, "total requests per second; 0 means unlimited")
 	f.DurationVar(&load.Duration, "duration", load.Duration, "how long to measure")
 	f.Int64Var(&load.Operations, "operations", 0, "number of requests to measure; replaces --duration unless both are given")
@@ -165,6 +165,6 @@ func printJSON(w io.Writer, v any) error {
 func progressTo(w io.Writer) func(bench.Progress) {
 	return func(p bench.Progress) {
 		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
-			p.Elapsed.Seconds(), p.Rate, p.Mean.Round(1000), p.Operations, p.Misses, p.Wrong, p.Errors)
+			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(1000), p.Operations, p.Misses, p.WrongValues, p.Errors)
 	}
 }

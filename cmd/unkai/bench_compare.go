@@ -113,17 +113,17 @@ func (f *compareFlags) comparison(log io.Writer) (*bench.Comparison, error) {
 		}
 	}
 	c := &bench.Comparison{
-		Baseline: memcached, Scenarios: scenarios, Rounds: f.rounds, Load: bench.Defaults(),
+		Baseline: memcached, Scenarios: scenarios, Rounds: f.rounds, Workload: bench.DefaultWorkload(),
 		Dir: f.data, ProfileDir: f.profile,
 		Log: func(line string) { _, _ = fmt.Fprintln(log, line) },
 	}
-	c.Load.Duration = f.duration
-	c.Load.WarmUp = min(time.Second, f.duration/4)
+	c.Workload.Duration = f.duration
+	c.Workload.WarmUp = min(time.Second, f.duration/4)
 	for _, engine := range f.engines {
-		c.Contestants = append(c.Contestants, bench.Unkai(path, engine))
+		c.Candidates = append(c.Candidates, bench.UnkaiSpec(path, engine))
 	}
 	if f.tls {
-		c.Encrypt()
+		c.EnableTLS()
 	}
 	return c, nil
 }

@@ -118,7 +118,7 @@ func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
 
 func TestProgressIsOneLine(t *testing.T) {
 	var b strings.Builder
-	progressTo(&b)(bench.Progress{Elapsed: 3 * time.Second, Operations: 12, Rate: 4.2, Mean: 1234567})
+	progressTo(&b)(bench.Progress{Elapsed: 3 * time.Second, Operations: 12, Throughput: 4.2, MeanLatency: 1234567})
 	if got := b.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "1.235ms") {
 		t.Errorf("%q", got)
 	}

@@ -84,8 +84,8 @@ func address(a string) net.Addr {
 	return addr
 }
 
-func (p *play) Listen() net.Addr      { return address(p.cfg.Listen) }
-func (p *play) HTTP() net.Addr        { return address(p.cfg.HTTP) }
+func (p *play) ClientAddr() net.Addr  { return address(p.cfg.Listen) }
+func (p *play) HTTPAddr() net.Addr    { return address(p.cfg.HTTP) }
 func (p *play) Done() <-chan struct{} { return p.done }
 func (p *play) Err() error            { return p.err }
 
@@ -281,9 +281,9 @@ func TestStatus(t *testing.T) {
 		Ready: true, State: "serving", Version: "1.2.3", Uptime: 61.5, Node: "00000000000000ab", Epoch: 3, Incarnation: 2, Buckets: 1024,
 		Quorum:    &api.Quorum{N: 1, R: 1, W: 1},
 		Addresses: api.Addresses{Listen: "127.0.0.1:4", Peer: "127.0.0.1:5"}, Zone: "rack9",
-		AutoReplace: new(float64),
-		Store:       &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Bytes: 1536, Used: 5 << 20, Limit: 10 << 30, Full: true, Damaged: 2},
-		Clients:     &api.ClientsStatus{Connections: 4, MaxConnections: 9, Counts: map[string]int64{"cmd_get": 4, "get_hits": 3, "get_misses": 1}},
+		AutoReplaceSeconds: new(float64),
+		Store:              &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Bytes: 1536, Used: 5 << 20, Limit: 10 << 30, Full: true, Corrupt: 2},
+		Clients:            &api.ClientsStatus{Connections: 4, MaxConnections: 9, Counts: map[string]int64{"cmd_get": 4, "get_hits": 3, "get_misses": 1}},
 	}
 	body, err := json.Marshal(full)
 	if err != nil {
@@ -530,7 +530,7 @@ func TestServeConfig(t *testing.T) {
 	if c.Log == nil || c.Now == nil || c.Version != version {
 		t.Errorf("%+v", c)
 	}
-	got := fmt.Sprintln(c.Data, c.Listen, c.Peer, c.HTTP, c.Join, c.Store, c.Sync, c.N, c.R, c.W, c.Buckets, c.Cache, c.Memory, c.MaxValue, c.MaxConns, c.IdleTimeout, c.RequestTimeout)
+	got := fmt.Sprintln(c.DataDir, c.Listen, c.Peer, c.HTTP, c.Join, c.Store, c.Sync, c.N, c.R, c.W, c.Buckets, c.CacheBytes, c.MemoryBytes, c.MaxValue, c.MaxConns, c.IdleTimeout, c.RequestTimeout)
 	want := fmt.Sprintln("d", "127.0.0.1:1", "127.0.0.1:2", "", []string(nil), "memory", "off", 4, 3, 3, 2048, 64<<20, 2<<30, 4<<20, 77, "1m0s", "5s")
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
@@ -631,7 +631,7 @@ func TestRealNode(t *testing.T) {
 			return nil, err
 		}
 		return realNode{n, func() {
-			asking = asked.run("status", "--verbose", "--http", n.HTTP().String())
+			asking = asked.run("status", "--verbose", "--http", n.HTTPAddr().String())
 			s.signals <- syscall.SIGTERM
 		}}, nil
 	}

@@ -79,8 +79,8 @@ func (o *outside) devCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.IntVar(&count, "nodes", count, "number of nodes")
-	l.store = node.Disk
-	offer(cmd, &l.store, "store", "storage engine", node.Disk, node.Memory)
+	l.store = node.StoreDisk
+	offer(cmd, &l.store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	f.StringVar(&l.dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := settle(f, o.env); err != nil {
@@ -273,7 +273,7 @@ func (l *local) wait(left func(context.Context) error) error {
 // ready says why not all nodes are attached and take clients, or what moves. Those that were seen to
 // take clients since are not asked again: many do not answer within the time of one.
 func (l *local) ready(ctx context.Context) error {
-	var n api.Nodes
+	var n api.NodeList
 	if _, err := page(ctx, l.nodes[0].http, "/v1/nodes", &n); err != nil {
 		return err
 	}
@@ -283,8 +283,8 @@ func (l *local) ready(ctx context.Context) error {
 			attached++
 		}
 	}
-	if attached < len(l.nodes) || n.Moving > 0 {
-		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Moving)
+	if attached < len(l.nodes) || n.Migrating > 0 {
+		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Migrating)
 	}
 	for ; l.serving < len(l.nodes); l.serving++ {
 		if err := l.nodes[l.serving].serves(ctx); err != nil {
@@ -355,7 +355,7 @@ func (l *local) obey(line string) (quit bool) {
 func (l *local) status() {
 	for _, n := range l.nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		var all api.Nodes
+		var all api.NodeList
 		_, err := page(ctx, n.http, "/v1/nodes", &all)
 		cancel()
 		if err == nil {

@@ -21,13 +21,13 @@ import (
 type errand struct {
 	kind, use, short, long, example string
 	args                            cobra.PositionalArgs
-	wish                            func(args []string) (api.Wish, error)
+	wish                            func(args []string) (api.JobRequest, error)
 	givesUp                         bool // it may give up what is lost
 }
 
 // named is a wish about the nodes that the arguments name.
-func named(kind string) func([]string) (api.Wish, error) {
-	return func(args []string) (api.Wish, error) { return api.Wish{Kind: kind, Nodes: args}, nil }
+func named(kind string) func([]string) (api.JobRequest, error) {
+	return func(args []string) (api.JobRequest, error) { return api.JobRequest{Kind: kind, Nodes: args}, nil }
 }
 
 var errands = []errand{
@@ -66,12 +66,12 @@ var errands = []errand{
 		"weigh", "weigh NODE WEIGHT", "Change a node's weight (its share of the data)",
 		"Change a node's weight. Each node stores a share of the buckets that is\nproportional to its weight.",
 		"  unkai weigh 10.0.0.2:11011 3",
-		cobra.ExactArgs(2), func(args []string) (api.Wish, error) {
+		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
 			weight, err := strconv.Atoi(args[1])
 			if err != nil || weight < 1 {
-				return api.Wish{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
+				return api.JobRequest{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
 			}
-			return api.Wish{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
+			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
 		}, false,
 	},
 	{
@@ -79,8 +79,8 @@ var errands = []errand{
 		"Change a node's zone. A zone is a failure domain, such as a rack or site. The\n" +
 			"cluster moves buckets to keep the replicas of each key in different zones.",
 		"  unkai rezone 10.0.0.2:11011 rack7",
-		cobra.ExactArgs(2), func(args []string) (api.Wish, error) {
-			return api.Wish{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
+		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
+			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
 		}, false,
 	},
 	{
@@ -97,12 +97,12 @@ var errands = []errand{
 			"quorum (R) and write quorum (W) become majorities of N. A cluster with fewer\n" +
 			"than N nodes keeps one replica on each node.",
 		"  unkai replicas 3\n  unkai replicas 3 --yes --wait",
-		cobra.ExactArgs(1), func(args []string) (api.Wish, error) {
+		cobra.ExactArgs(1), func(args []string) (api.JobRequest, error) {
 			n, err := strconv.Atoi(args[0])
 			if err != nil || n < 1 {
-				return api.Wish{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
+				return api.JobRequest{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
 			}
-			return api.Wish{Kind: "replicas", Replicas: n}, nil
+			return api.JobRequest{Kind: "replicas", Replicas: n}, nil
 		}, false,
 	},
 }
@@ -234,7 +234,7 @@ const changeTimeout = 20 * time.Second
 // when the cluster has changed since the last.
 const begins = 5
 
-func (g *going) run(ctx context.Context, wish api.Wish) error {
+func (g *going) run(ctx context.Context, wish api.JobRequest) error {
 	var j api.Job
 	already := false
 	for try := 1; ; try++ {
@@ -242,7 +242,7 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 		if err := g.post(ctx, "/v1/plan", wish, &p); err != nil {
 			return err
 		}
-		refused := p.Refused
+		refused := p.BlockingWarnings
 		if g.force {
 			refused = nil
 		}
@@ -255,7 +255,7 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 		if len(refused) > 0 {
 			return conflict{errors.New(strings.Join(refused, "\n"))}
 		}
-		if !g.yes && p.Already == "" {
+		if !g.yes && p.NoOpReason == "" {
 			if err := g.o.confirm("Start the job?"); err != nil {
 				return err
 			}
@@ -265,7 +265,7 @@ func (g *going) run(ctx context.Context, wish api.Wish) error {
 		agreed.Nodes = p.Nodes // the very ones that were shown: an address may become another's meanwhile
 		err := g.post(ctx, "/v1/jobs", agreed, &j)
 		if err == nil {
-			already = p.Already != ""
+			already = p.NoOpReason != ""
 			break
 		}
 		if !g.yes || try == begins || api.CodeOf(err) != api.CodeTopologyChanged {

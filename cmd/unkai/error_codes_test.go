@@ -19,7 +19,7 @@ func TestPhrasesThatEarlierReleasesMatch(t *testing.T) {
 		{api.ErrConflict.Error() + ": ", "not now: ", ""},
 		{api.ErrTopologyChanged.Error(), "not now: ", "has changed"},
 		{api.ErrCleanupPending.Error(), "not now: ", "has yet to forget"},
-		{certs.ErrAskByTLS, "", "this port speaks TLS: ask by https://"},
+		{certs.TLSRequiredMessage, "", "this port speaks TLS: ask by https://"},
 		{wire.ErrMalformed.Error(), "", "a message between nodes is not well formed"},
 	} {
 		if !strings.HasPrefix(test.text, test.prefix) || !strings.Contains(test.text, test.phrase) {
@@ -44,7 +44,7 @@ func TestPostPrefersCodesToPhrases(t *testing.T) {
 			w.Header().Set(api.CodeHeader, test.header)
 			http.Error(w, test.text, http.StatusConflict)
 		}))
-		_, err := post(t.Context(), node.URL, "/v1/jobs", api.Wish{}, new(api.Job))
+		_, err := post(t.Context(), node.URL, "/v1/jobs", api.JobRequest{}, new(api.Job))
 		node.Close()
 		if api.CodeOf(err) != test.want || !errors.As(err, new(conflict)) {
 			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, api.CodeOf(err), err, test.want)

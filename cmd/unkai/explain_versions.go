@@ -14,7 +14,7 @@ func describeVersions(e *api.Explanation) string {
 	t.row("NODE", "VERSION", "STATE")
 	var notes []string
 	digests := map[string]bool{}
-	for _, h := range e.Held {
+	for _, h := range e.States {
 		if h.Error != "" {
 			t.row(h.Node, "-", "unknown")
 			notes = append(notes, h.Node+": "+h.Error)
@@ -42,7 +42,7 @@ func describeVersions(e *api.Explanation) string {
 	return text
 }
 
-func versionState(v *api.Version) string {
+func versionState(v *api.KeyVersion) string {
 	switch {
 	case v.Tombstone:
 		return "tombstone"
@@ -54,7 +54,7 @@ func versionState(v *api.Version) string {
 	return "value"
 }
 
-func describeVersion(v *api.Version) string {
+func describeVersion(v *api.KeyVersion) string {
 	expires := "never expires"
 	if v.Expiry != 0 {
 		expires = "expires " + time.UnixMilli(v.Expiry).UTC().Format(time.RFC3339)

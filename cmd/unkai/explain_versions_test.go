@@ -7,11 +7,11 @@ import (
 )
 
 func TestDescribeVersions(t *testing.T) {
-	one, two := api.Version{ID: "7.1", Size: 3, Checksum: "aa"}, api.Version{ID: "9.2", Tombstone: true}
+	one, two := api.KeyVersion{ID: "7.1", Size: 3, Checksum: "aa"}, api.KeyVersion{ID: "9.2", Tombstone: true}
 	got := describeVersions(&api.Explanation{
 		Location: api.Location{Key: "cart:7", Bucket: 3, Epoch: 4, Coordinator: "a"},
-		Held: []api.Held{
-			{Node: "a", Promise: "1.1", Versions: []api.Version{one, two}},
+		States: []api.ReplicaState{
+			{Node: "a", Promise: "1.1", Versions: []api.KeyVersion{one, two}},
 			{Node: "b", Promise: "0.0"},
 			{Node: "c", Error: "timed out"},
 		},

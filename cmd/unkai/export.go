@@ -30,13 +30,13 @@ has a value that it held at some time during the export.`,
 		if err != nil {
 			return err
 		}
-		q := backup.Question{}
+		q := backup.Request{}
 		if len(args) > 0 {
 			q.Prefix = []byte(args[0])
 		}
 		to := &exported{w: bufio.NewWriterSize(o.out, 1<<18)}
 		for ; q.Part < from.Parts && err == nil; q.Part++ {
-			err = from.Part(ctx, q, to)
+			err = from.FetchPart(ctx, q, to)
 		}
 		err = errors.Join(err, to.w.Flush())
 		if ctx.Err() != nil {
@@ -52,12 +52,12 @@ type exported struct {
 	line []byte
 }
 
-func (e *exported) Sums(*backup.Sums) error { return nil }
+func (e *exported) WriteDigests(*backup.Digests) error { return nil }
 
-func (e *exported) Range(backup.Range) error { return nil }
+func (e *exported) WriteRange(backup.Range) error { return nil }
 
-func (e *exported) Key(k *unkai.Listed) error {
-	e.line = records.Append(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
+func (e *exported) WriteKey(k *unkai.Listed) error {
+	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
 	if _, err := e.w.Write(e.line); err != nil {
 		return fmt.Errorf("write output: %w", err)
 	}

@@ -17,7 +17,7 @@ const (
 
 func filesNeeded(cfg *node.Config) uint64 {
 	need := filesOfServers(cfg.MaxConns, &cfg.TLS)
-	if cfg.Store == node.Disk {
+	if cfg.Store == node.StoreDisk {
 		need += filesOfStore
 	}
 	return uint64(need)

@@ -53,9 +53,9 @@ func TestOpenFiles(t *testing.T) {
 
 func TestFilesNeeded(t *testing.T) {
 	var cfg node.Config
-	cfg.Store, cfg.MaxConns = node.Memory, 100
+	cfg.Store, cfg.MaxConns = node.StoreMemory, 100
 	inMemory := filesNeeded(&cfg)
-	cfg.Store = node.Disk
+	cfg.Store = node.StoreDisk
 	if onDisk := filesNeeded(&cfg); inMemory <= 100 || onDisk < inMemory+1000 {
 		t.Errorf("%d files in memory, %d on disk", inMemory, onDisk)
 	}

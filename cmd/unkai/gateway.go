@@ -45,12 +45,12 @@ as with 'unkai serve'.`,
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML configuration file")
 	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
-	f.StringVar(&cfg.Key, "key", "", "file with the gateway key; see 'unkai gateway key'")
+	f.StringVar(&cfg.KeyFile, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
-	serveTLS(cmd, &cfg.TLS, certs.Clients, certs.HTTP)
+	serveTLS(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	f.Var(&maxValue, "max-value", "maximum value size; the nodes have their own limit")
 	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
@@ -114,7 +114,7 @@ peer key.`,
 			if err != nil {
 				return fmt.Errorf("read the peer key: %w", err)
 			}
-			key, err := peer.Credential(secret)
+			key, err := peer.DeriveGatewayKey(secret)
 			if err != nil {
 				return fmt.Errorf("%s: %w", from, err)
 			}

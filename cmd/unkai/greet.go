@@ -37,19 +37,19 @@ func reachable(a net.Addr) (host, port string) {
 // greet says how to connect: to a person with lines to copy, to a log with one
 // entry.
 func (o *outside) greet(n running, by *certs.Settings, person bool, log *slog.Logger) {
-	host, port := reachable(n.Listen())
+	host, port := reachable(n.ClientAddr())
 	to, secure := tryTLS(by, host, port)
-	if n.Listen().Network() == "unix" {
-		to = "nc -U " + n.Listen().String()
+	if n.ClientAddr().Network() == "unix" {
+		to = "nc -U " + n.ClientAddr().String()
 	}
 	try := `printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | ` + to
 	if !person {
-		log.Info("ready for memcached clients", "listen", n.Listen().String(), "try", try)
+		log.Info("ready for memcached clients", "listen", n.ClientAddr().String(), "try", try)
 		return
 	}
 	o.complain("\n  Connect with any memcached client, or try\n    %s\n", try)
-	if n.HTTP() != nil {
-		host, port := reachable(n.HTTP())
+	if n.HTTPAddr() != nil {
+		host, port := reachable(n.HTTPAddr())
 		o.complain("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
 	}
 	o.complain("  Stop with Ctrl-C\n\n")

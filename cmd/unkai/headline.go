@@ -9,7 +9,7 @@ import (
 
 // headline says how a cluster is: a line if it is well, else what is wrong, and then what
 // still works and may fail.
-func headline(s *api.Survival, called names) string {
+func headline(s *api.FaultTolerance, called names) string {
 	if well(s) {
 		return fmt.Sprintf("healthy: %s, %s", several(s.Nodes, "node"), spare(worst(s)))
 	}
@@ -17,7 +17,7 @@ func headline(s *api.Survival, called names) string {
 	for _, some := range []struct {
 		ids []string
 		how string
-	}{{s.Away, "down"}, {s.Full, "full"}} {
+	}{{s.Unreachable, "down"}, {s.Full, "full"}} {
 		if len(some.ids) > 0 {
 			is := "are"
 			if len(some.ids) == 1 {
@@ -26,16 +26,16 @@ func headline(s *api.Survival, called names) string {
 			wrong = append(wrong, fmt.Sprintf("%d of %s %s %s: %s", len(some.ids), several(s.Nodes, "node"), is, some.how, few(called.all(some.ids))))
 		}
 	}
-	if s.Holes != nil {
-		wrong = append(wrong, fmt.Sprintf("%d of %d buckets have lost a replica", s.Holes.Buckets, s.Buckets))
+	if s.UnderReplicated != nil {
+		wrong = append(wrong, fmt.Sprintf("%d of %d buckets have lost a replica", s.UnderReplicated.Buckets, s.Buckets))
 	}
 	served := "all keys are available; " + spare(worst(s))
 	switch {
 	case s.Unavailable > 0:
-		served = s.Lacking()
+		served = s.DescribeUnavailable()
 	case worst(s) < 0:
 		served = "some keys are unavailable"
-	case s.Mixed:
+	case s.HasEventual:
 		served = "all strong keys are available; " + spare(worst(s))
 	}
 	return strings.Join(append(wrong, served), "\n")
@@ -43,8 +43,8 @@ func headline(s *api.Survival, called names) string {
 
 // worst is how many nodes may fail before some key cannot be read and written, in any namespace;
 // below 0: some cannot be now.
-func worst(s *api.Survival) int {
-	n := s.Worst()
+func worst(s *api.FaultTolerance) int {
+	n := s.ToleratedFailures()
 	for i := range s.Namespaces {
 		n = min(n, s.Namespaces[i].Nodes)
 	}
@@ -52,8 +52,8 @@ func worst(s *api.Survival) int {
 }
 
 // well reports whether nothing is wrong with a cluster.
-func well(s *api.Survival) bool {
-	return len(s.Away) == 0 && len(s.Full) == 0 && s.Holes == nil && s.Unavailable == 0 && worst(s) >= 0
+func well(s *api.FaultTolerance) bool {
+	return len(s.Unreachable) == 0 && len(s.Full) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && worst(s) >= 0
 }
 
 // spare says how many nodes may fail.

@@ -13,18 +13,18 @@ func TestHeadline(t *testing.T) {
 	called := newNames([]string{"aa", "bb", "cc"}, []string{"10.0.0.1:11011", "10.0.0.2:11011", "10.0.0.3:11011"})
 	one, none := api.Tolerance{Nodes: 1}, api.Tolerance{}
 	for _, test := range []struct {
-		s    api.Survival
+		s    api.FaultTolerance
 		want string
 	}{
-		{api.Survival{Nodes: 3, Writes: one, Reads: one}, "healthy: 3 nodes, tolerates 1 node failure"},
-		{api.Survival{Nodes: 1, Writes: none, Reads: one}, "healthy: 1 node, tolerates 0 node failures"},
-		{api.Survival{Nodes: 3, Away: []string{"bb"}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
-		{api.Survival{Nodes: 3, Away: []string{"aa", "bb"}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
-		{api.Survival{Nodes: 9, Away: []string{"1", "2", "3", "4", "5"}, Full: []string{"cc"}, Mixed: true, Writes: one, Reads: one},
+		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one}, "healthy: 3 nodes, tolerates 1 node failure"},
+		{api.FaultTolerance{Nodes: 1, Writes: none, Reads: one}, "healthy: 1 node, tolerates 0 node failures"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"bb"}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"aa", "bb"}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
+		{api.FaultTolerance{Nodes: 9, Unreachable: []string{"1", "2", "3", "4", "5"}, Full: []string{"cc"}, HasEventual: true, Writes: one, Reads: one},
 			"5 of 9 nodes are down: 1, 2, 3 and 2 more\n1 of 9 nodes is full: 10.0.0.3:11011\nall strong keys are available; tolerates 1 node failure"},
-		{api.Survival{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "healthy: 3 nodes, tolerates 0 node failures"},
-		{api.Survival{Nodes: 3, Away: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
-		{api.Survival{Nodes: 3, Buckets: 64, Holes: &api.Holes{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
+		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "healthy: 3 nodes, tolerates 0 node failures"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
+		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
 		if got := headline(&test.s, called); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)

@@ -54,7 +54,7 @@ TTLs. Keys that expire or are deleted there during the import are skipped.` + im
 		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
 			return nil, err
 		}
-		m, err := loader.OpenMemcached(ctx, loader.Server{}, args[0])
+		m, err := loader.OpenMemcached(ctx, loader.DialConfig{}, args[0])
 		if errors.Is(err, syscall.ECONNREFUSED) { // the usual hint, to start a node, would mislead
 			return nil, fmt.Errorf("no memcached is listening at %s (connection refused)", args[0])
 		}
@@ -90,8 +90,8 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 		return &fromKumofs{r}, nil
 	})
 	f := cmd.Flags()
-	f.BoolVar(&from.Flags, "flags", false, "kumo-gateway ran with client flags (-F, --memproto-save-flag)")
-	f.BoolVar(&from.Expire, "expire", false, "kumo-gateway ran with TTLs (-E, --memproto-save-expire)")
+	f.BoolVar(&from.HasFlags, "flags", false, "kumo-gateway ran with client flags (-F, --memproto-save-flag)")
+	f.BoolVar(&from.HasExpiry, "expire", false, "kumo-gateway ran with TTLs (-E, --memproto-save-expire)")
 	f.StringVar(&from.Prefix, "key-prefix", "", "key prefix of kumo-gateway (-k), to remove")
 	return cmd
 }
@@ -151,7 +151,7 @@ func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, c
 		if show {
 			return errors.Join(o.printRecords(from), from.Close())
 		}
-		return hungUp(errors.Join(o.bringIn(ctx, left, from, cfg, &backup.Pace{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
+		return hungUp(errors.Join(o.bringIn(ctx, left, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
 	}
 	return o.introduced(cmd)
 }

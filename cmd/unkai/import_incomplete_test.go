@@ -6,7 +6,7 @@ import (
 )
 
 func TestImportKumofsNamesTheCause(t *testing.T) {
-	at := oneNode(t).Listen().String()
+	at := oneNode(t).ClientAddr().String()
 	for _, test := range []struct {
 		args    string
 		code    int
@@ -33,16 +33,16 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 func TestImportKeepsDistantExpiry(t *testing.T) {
 	n := oneNode(t)
 	const line = `{"key":"far","value":"x","expires":"2150-01-01T00:00:00Z"}` + "\n"
-	account(t, exitOK, line, "json", "-", "--endpoint", n.Listen().String())
+	account(t, exitOK, line, "json", "-", "--endpoint", n.ClientAddr().String())
 	s := newStage()
-	if code := s.run("export", "--http", n.HTTP().String()); code != exitOK || s.out.String() != line {
+	if code := s.run("export", "--http", n.HTTPAddr().String()); code != exitOK || s.out.String() != line {
 		t.Errorf("exit code %d: %s%s", code, s.out.String(), s.err.String())
 	}
 }
 
 func TestImportFailsWhenSiblingsAreDropped(t *testing.T) {
-	a, s := account(t, exitFailed, `{"key":"k","value":"a","siblings":[{"value":"b"}]}`, "json", "-", "--endpoint", oneNode(t).Listen().String())
-	if a.Several != 1 {
+	a, s := account(t, exitFailed, `{"key":"k","value":"a","siblings":[{"value":"b"}]}`, "json", "-", "--endpoint", oneNode(t).ClientAddr().String())
+	if a.WithoutSiblings != 1 {
 		t.Errorf("%+v", a)
 	}
 	has(t, "stderr", s.err.String(), "siblings")

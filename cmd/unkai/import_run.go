@@ -50,14 +50,14 @@ func (a *imported) incomplete() error {
 		{a.Damaged, "%d bytes are missing or corrupt: a file is probably truncated; copy it again"},
 		{a.NoPrefix, "%d records do not start with --key-prefix: it must match -k of kumo-gateway"},
 		{a.Unlike - a.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
-		{a.Several, "%d keys lost their siblings: create their always-writable namespace first"},
-		{a.NoTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
+		{a.WithoutSiblings, "%d keys lost their siblings: create their always-writable namespace first"},
+		{a.WithoutTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
 	} {
 		if c.n > 0 {
 			errs = append(errs, fmt.Errorf(c.cause, c.n))
 		}
 	}
-	if len(errs) == 0 && a.Refused+a.Wrong == 0 {
+	if len(errs) == 0 && a.Rejected+a.Wrong == 0 {
 		return nil
 	}
 	return errors.Join(append(errs, errNotAll)...)
@@ -77,7 +77,7 @@ func (o *outside) printRecords(from source) error {
 		if err != nil {
 			return errors.Join(w.Flush(), err)
 		}
-		line = records.Append(line[:0], rec)
+		line = records.AppendJSON(line[:0], rec)
 		if _, err := w.Write(line); err != nil {
 			return fmt.Errorf("write output: %w", err)
 		}
@@ -85,8 +85,8 @@ func (o *outside) printRecords(from source) error {
 }
 
 // bringIn stores all records of a source and prints a summary.
-func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, from source, cfg loader.Config, pace *backup.Pace, asJSON bool) error {
-	cfg.Connections, cfg.Patience = importConnections, importPatience
+func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, from source, cfg loader.Config, pace *backup.RateLimiter, asJSON bool) error {
+	cfg.Connections, cfg.RetryTimeout = importConnections, importPatience
 	to, err := loader.New(ctx, cfg)
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, 
 	if asJSON {
 		err = errors.Join(err, o.printJSON(a))
 	} else {
-		err = errors.Join(err, o.print("%s", describeImport(&a, to.Refusals())))
+		err = errors.Join(err, o.print("%s", describeImport(&a, to.Rejections())))
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -143,7 +143,7 @@ func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, 
 
 // importProgress formats the progress line.
 func importProgress(from source, c loader.Counts, took time.Duration) string {
-	line := fmt.Sprintf("%d keys, %.0f per second", c.All(), float64(c.All())/took.Seconds())
+	line := fmt.Sprintf("%d keys, %.0f per second", c.Total(), float64(c.Total())/took.Seconds())
 	done, all := from.Progress()
 	if all == 0 || done == 0 {
 		return line
@@ -153,32 +153,32 @@ func importProgress(from source, c loader.Counts, took time.Duration) string {
 }
 
 // describeImport formats the summary as text.
-func describeImport(a *imported, refusals []loader.Refusal) string {
+func describeImport(a *imported, refusals []loader.Rejection) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "stored %s, %s, in %s\n", several(int(a.Stored), "key"), amount(a.Bytes), span(a.Seconds))
 	for _, l := range []struct {
 		n    int64
 		what string
 	}{
-		{a.Kept, "already existed and were not changed"},
+		{a.Existing, "already existed and were not changed"},
 		{a.Gone, "expired or were deleted in memcached during the import"},
 		{a.Expired, "had already expired"},
 		{a.Deleted, "were deleted in kumofs"},
 		{a.Older, "records were duplicate or outdated replicas"},
 		{a.Unlike, "records did not match the kumofs format or the options"},
 		{a.Damaged, "bytes were corrupt or missing; other replicas may have the keys"},
-		{a.Several, "were stored without their siblings"},
-		{a.NoTerms, "were stored without their index terms"},
-		{a.Extended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
+		{a.WithoutSiblings, "were stored without their siblings"},
+		{a.WithoutTerms, "were stored without their index terms"},
+		{a.ExpiryExtended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
 		{a.Wrong, "lines were invalid"},
-		{a.Refused, "keys were rejected"},
+		{a.Rejected, "keys were rejected"},
 	} {
 		if l.n > 0 {
 			fmt.Fprintf(&b, "  %d %s\n", l.n, l.what)
 		}
 	}
 	for _, r := range refusals {
-		b.WriteString(fold(fmt.Sprintf("    %s: %s\n", printable(string(r.Key)), printable(r.Why)), "      "))
+		b.WriteString(fold(fmt.Sprintf("    %s: %s\n", printable(string(r.Key)), printable(r.Reason)), "      "))
 	}
 	return b.String()
 }

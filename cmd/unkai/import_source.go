@@ -22,19 +22,19 @@ type source interface {
 	Close() error
 }
 
-type fromMemcached struct{ *loader.Memcached }
+type fromMemcached struct{ *loader.MemcachedReader }
 
-func (m fromMemcached) Lacks(a *imported) { a.Gone = m.Gone }
+func (m fromMemcached) Lacks(a *imported) { a.Gone = m.Missing }
 
 func (m fromMemcached) Close() error {
-	m.Memcached.Close()
+	m.MemcachedReader.Close()
 	return nil
 }
 
 type fromKumofs struct{ *kumofs.Reader }
 
 func (k fromKumofs) Lacks(a *imported) {
-	a.Deleted, a.Older, a.Unlike, a.Damaged = k.Counts.Deleted, k.Counts.Older, k.Counts.Unlike, k.Counts.Damaged
+	a.Deleted, a.Older, a.Unlike, a.Damaged = k.Counts.Deleted, k.Counts.Superseded, k.Counts.Mismatched, k.Counts.CorruptBytes
 	a.NoPrefix = k.Counts.NoPrefix
 }
 
@@ -91,7 +91,7 @@ func (l *lines) Read() (*records.Record, error) {
 		if len(l.paths) == 1 {
 			return nil, io.EOF
 		}
-		l.read += l.r.Bytes()
+		l.read += l.r.BytesRead()
 		if err := l.Close(); err != nil {
 			return nil, err
 		}
@@ -102,7 +102,7 @@ func (l *lines) Read() (*records.Record, error) {
 	}
 }
 
-func (l *lines) Progress() (done, all int64) { return l.read + l.r.Bytes(), l.all }
+func (l *lines) Progress() (done, all int64) { return l.read + l.r.BytesRead(), l.all }
 
 func (l *lines) Lacks(*imported) {}
 

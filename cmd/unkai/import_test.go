@@ -22,7 +22,7 @@ import (
 func oneNode(t *testing.T) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Memory, cfg.Buckets = t.TempDir(), node.Memory, 16<<20, 16
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	cfg.Log = slog.New(slog.DiscardHandler)
 	n, err := node.Start(t.Context(), cfg)
@@ -73,7 +73,7 @@ func account(t *testing.T, code int, in string, args ...string) (a imported, s *
 }
 
 func TestImportJSON(t *testing.T) {
-	at := oneNode(t).Listen().String()
+	at := oneNode(t).ClientAddr().String()
 	if got := told(t, at, "set b 0 0 3\r\nnew", "STORED"); got != "STORED\r\n" {
 		t.Fatal(got)
 	}
@@ -83,7 +83,7 @@ func TestImportJSON(t *testing.T) {
 	}
 	const more = `{"key":"d e","value_base64":"/w==","expires":"2090-01-01T00:00:00Z"}`
 	a, s := account(t, exitFailed, more, "json", path, "-", "--endpoint", at)
-	if a.Stored != 2 || a.Kept != 1 || a.Wrong != 1 {
+	if a.Stored != 2 || a.Existing != 1 || a.Wrong != 1 {
 		t.Errorf("%+v", a)
 	}
 	has(t, "stderr", s.err.String(), path+": line 3: expected an object", "some data was not imported")
@@ -99,7 +99,7 @@ func TestImportJSON(t *testing.T) {
 }
 
 func TestImportKumofs(t *testing.T) {
-	at := oneNode(t).Listen().String()
+	at := oneNode(t).ClientAddr().String()
 	files, err := filepath.Glob("../../internal/kumofs/testdata/server*.tch")
 	if err != nil || len(files) != 3 {
 		t.Fatal(files, err)
@@ -130,10 +130,10 @@ func TestImportMemcached(t *testing.T) {
 		fmt.Fprintf(&b, "set k%d %d %d 5 noreply\r\nv%04d\r\n", i, i, i%2*1000, i)
 	}
 	told(t, old, b.String()+"ms ZCBl 3 b F7\r\nx\r\n\r\nset k%20 0 0 1\r\ny\r\nmn", "MN")
-	at := oneNode(t).Listen().String()
+	at := oneNode(t).ClientAddr().String()
 	told(t, at, "set k1 0 0 3\r\nnew", "STORED")
 	a, _ := account(t, exitOK, "", "memcached", old, "--endpoint", at)
-	if a.Stored != n+1 || a.Kept != 1 || a.Gone != 0 {
+	if a.Stored != n+1 || a.Existing != 1 || a.Gone != 0 {
 		t.Errorf("%+v", a)
 	}
 	got := told(t, at, "get k1 k998\r\nmg ZCBl b f t v\r\nmg k%20 v\r\nmg k999 v f\r\nmn", "MN")

@@ -48,7 +48,7 @@ func (o *outside) addIndexCommand() *cobra.Command {
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		wish := api.IndexWish{Do: "add", Prefix: args[0], Field: args[1]}
+		wish := api.IndexRequest{Action: "add", Prefix: args[0], Field: args[1]}
 		o.hintPrefix(wish.Prefix)
 		if strings.HasPrefix(wish.Field, "$.") || strings.Contains(wish.Field, "[") {
 			o.hint("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
@@ -75,7 +75,7 @@ func (o *outside) listIndexesCommand() *cobra.Command {
 		Example: "  unkai index list\n  unkai index list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var all api.Indexes
+		var all api.IndexList
 		body, err := page(ctx, address, indexesPage, &all)
 		if err != nil {
 			return err
@@ -99,7 +99,7 @@ func (o *outside) removeIndexCommand() *cobra.Command {
 				return err
 			}
 		}
-		all, body, err := o.changeIndexes(ctx, address, &api.IndexWish{Do: "remove", Prefix: args[0], Field: args[1]})
+		all, body, err := o.changeIndexes(ctx, address, &api.IndexRequest{Action: "remove", Prefix: args[0], Field: args[1]})
 		if err != nil {
 			return err
 		}
@@ -116,25 +116,25 @@ func keysWith(prefix string) string {
 	return "keys that start with " + printable(prefix)
 }
 
-func (o *outside) changeIndexes(ctx context.Context, address string, w *api.IndexWish) (*api.Indexes, []byte, error) {
+func (o *outside) changeIndexes(ctx context.Context, address string, w *api.IndexRequest) (*api.IndexList, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	var all api.Indexes
+	var all api.IndexList
 	body, err := post(ctx, address, indexesPage, w, &all)
 	return &all, body, err
 }
 
 // awaitIndex waits until an index is built at all nodes that answer.
-func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexWish) (*api.Indexes, []byte, error) {
+func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexRequest) (*api.IndexList, []byte, error) {
 	ctx, left, release := o.watching(ctx)
 	defer release()
 	defer o.redraw("")
 	doors := o.doors(ctx, address)
 	for {
-		var all api.Indexes
+		var all api.IndexList
 		var body []byte
 		err := doors.try(func(address string) (err error) {
-			all = api.Indexes{}
+			all = api.IndexList{}
 			body, err = o.within(ctx, address, indexesPage, &all)
 			return err
 		})
@@ -154,7 +154,7 @@ func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexWi
 			switch {
 			case is == nil:
 				return nil, nil, conflict{errors.New("the index was removed during the build")}
-			case is.Built >= 1:
+			case is.Progress >= 1:
 				return &all, body, nil
 			}
 			o.redraw(indexProgress(is))
@@ -167,24 +167,24 @@ func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexWi
 }
 
 func indexProgress(x *api.Index) string {
-	text := bar(x.Built)
-	if x.Left > 0 {
-		text += "  " + span(x.Left) + " left"
+	text := bar(x.Progress)
+	if x.SecondsLeft > 0 {
+		text += "  " + span(x.SecondsLeft) + " left"
 	}
-	if len(x.Waits) > 0 {
-		text += "  " + x.Waits[0]
+	if len(x.WaitReasons) > 0 {
+		text += "  " + x.WaitReasons[0]
 	}
 	return text
 }
 
-func (o *outside) printIndexes(all *api.Indexes, body []byte, asJSON bool) error {
+func (o *outside) printIndexes(all *api.IndexList, body []byte, asJSON bool) error {
 	if asJSON {
 		return o.print("%s", body)
 	}
 	return o.print("%s", describeIndexes(all))
 }
 
-func describeIndexes(all *api.Indexes) string {
+func describeIndexes(all *api.IndexList) string {
 	if len(all.Indexes) == 0 {
 		return "no indexes\n"
 	}
@@ -197,14 +197,14 @@ func describeIndexes(all *api.Indexes) string {
 		if x.Prefix == "" {
 			prefix = "(all keys)"
 		}
-		if x.Built < 1 {
-			built = fmt.Sprintf("%.0f %%", 100*min(x.Built, 0.99))
-			if x.Left > 0 {
-				built += ", " + span(x.Left) + " left"
+		if x.Progress < 1 {
+			built = fmt.Sprintf("%.0f %%", 100*min(x.Progress, 0.99))
+			if x.SecondsLeft > 0 {
+				built += ", " + span(x.SecondsLeft) + " left"
 			}
 		}
 		t.row(prefix, printable(x.Field), built)
-		waits = append(waits, x.Waits...)
+		waits = append(waits, x.WaitReasons...)
 		if x.Unreadable > 0 {
 			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
 				"  queries miss values that are not JSON or are nested too deeply", prefix, printable(x.Field), x.Unreadable))
@@ -215,8 +215,8 @@ func describeIndexes(all *api.Indexes) string {
 	for _, why := range slices.Compact(waits) {
 		text += why + "\n"
 	}
-	if len(all.Silent) > 0 {
-		text += "no progress reported by: " + strings.Join(all.Silent, " ") + "\n"
+	if len(all.Unresponsive) > 0 {
+		text += "no progress reported by: " + strings.Join(all.Unresponsive, " ") + "\n"
 	}
 	return text
 }

@@ -15,7 +15,7 @@ import (
 // An operator adds an index to a node that has keys, asks by it, and removes it.
 func TestIndexesOfARealNode(t *testing.T) {
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Memory = filepath.Join(t.TempDir(), "data"), node.Memory, 16<<20
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 16<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	n, err := node.Start(t.Context(), cfg)
 	if err != nil {
@@ -36,7 +36,7 @@ func TestIndexesOfARealNode(t *testing.T) {
 	run := func(want int, args ...string) (out, complaint string) {
 		t.Helper()
 		s := newStage()
-		if code := s.run(append(args, "--http", n.HTTP().String())...); code != want {
+		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
 			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
 		}
 		return s.out.String(), s.err.String()

@@ -37,11 +37,11 @@ func (o *outside) jobCommand() *cobra.Command {
 	} {
 		job.AddCommand(o.askingFor(0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
 			func(ctx context.Context, address string, asJSON bool, args []string) error {
-				order := api.Order{Do: strings.Fields(c.use)[0]}
+				order := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error
 				if len(args) == 0 {
-					order.Job, err = o.meant(ctx, address, order.Do, asJSON)
-				} else if order.Job, err = strconv.Atoi(args[0]); err != nil || order.Job < 1 {
+					order.JobID, err = o.meant(ctx, address, order.Action, asJSON)
+				} else if order.JobID, err = strconv.Atoi(args[0]); err != nil || order.JobID < 1 {
 					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
 				}
 				if err != nil {
@@ -56,7 +56,7 @@ func (o *outside) jobCommand() *cobra.Command {
 			"limit. The limit takes effect immediately and also applies to later jobs.",
 		Example: "  unkai job throttle 20MiB\n  unkai job throttle 0", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		order := api.Order{Do: "throttle"}
+		order := api.JobAction{Action: "throttle"}
 		if err := (*size)(&order.Throttle).Set(args[0]); err != nil {
 			return usageError{err}
 		}
@@ -67,7 +67,7 @@ func (o *outside) jobCommand() *cobra.Command {
 
 // meant is the job that runs, once whoever is at the terminal has agreed to it.
 func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (int, error) {
-	var all api.Jobs
+	var all api.JobList
 	if _, err := o.within(ctx, address, "/v1/jobs", &all); err != nil {
 		return 0, err
 	}
@@ -89,10 +89,10 @@ func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (i
 	return j.ID, o.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")
 }
 
-func (o *outside) steer(ctx context.Context, address string, order api.Order, asJSON bool) error {
+func (o *outside) steer(ctx context.Context, address string, order api.JobAction, asJSON bool) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	var j api.Jobs
+	var j api.JobList
 	body, err := post(ctx, address, "/v1/job", order, &j)
 	if err != nil {
 		return err
@@ -103,9 +103,9 @@ func (o *outside) steer(ctx context.Context, address string, order api.Order, as
 	j.Ended = nil
 	before, next := "", ""
 	switch {
-	case order.Do == "cancel":
+	case order.Action == "cancel":
 		next = afterCancel
-	case order.Do == "throttle" && j.Throttle == 0:
+	case order.Action == "throttle" && j.Throttle == 0:
 		before = "throttle: none\n"
 	}
 	return o.print("%s%s%s", before, describeJobs(&j, nil, false), next)

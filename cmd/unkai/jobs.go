@@ -27,7 +27,7 @@ func (o *outside) jobsCommand() *cobra.Command {
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var j api.Jobs
+		var j api.JobList
 		body, err := o.within(ctx, address, "/v1/jobs", &j)
 		switch {
 		case err != nil:
@@ -53,7 +53,7 @@ func (o *outside) jobsCommand() *cobra.Command {
 }
 
 // describeJobs writes jobs for people.
-func describeJobs(j *api.Jobs, called names, verbose bool) string {
+func describeJobs(j *api.JobList, called names, verbose bool) string {
 	var b strings.Builder
 	if j.Throttle > 0 {
 		fmt.Fprintf(&b, "throttle: %s/s per node\n", amount(j.Throttle))
@@ -83,18 +83,18 @@ func listEnded(all []api.Job, called names, verbose bool) string {
 	}
 	wide := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
-		for c, cell := range []string{strconv.Itoa(all[i].ID), span(lasted(&all[i])), amount(all[i].Moved.Bytes)} {
+		for c, cell := range []string{strconv.Itoa(all[i].ID), span(lasted(&all[i])), amount(all[i].Migrated.Bytes)} {
 			wide[c] = max(wide[c], len(cell))
 		}
 	}
 	left := columns - len("  START (UTC)      ") - wide[0] - wide[1] - wide[2]
 	for _, j := range slices.Backward(all) {
-		number, began := strconv.Itoa(j.ID), time.UnixMilli(j.Begun).UTC()
+		number, began := strconv.Itoa(j.ID), time.UnixMilli(j.StartedAt).UTC()
 		if verbose {
-			t.row(number, about(&j), began.Format(time.RFC3339), took(&j), planned(&j), moved(j.Moved), outcome(&j))
+			t.row(number, about(&j), began.Format(time.RFC3339), took(&j), planned(&j), moved(j.Migrated), outcome(&j))
 			continue
 		}
-		first := []any{number, began.Format("01-02 15:04"), span(lasted(&j)), amount(j.Moved.Bytes)}
+		first := []any{number, began.Format("01-02 15:04"), span(lasted(&j)), amount(j.Migrated.Bytes)}
 		for line := range strings.SplitSeq(foldTo(called.in(about(&j))+": "+outcome(&j), "  ", left), "\n") {
 			t.row(append(first, line)...)
 			first = []any{"", "", "", ""}
@@ -106,10 +106,10 @@ func listEnded(all []api.Job, called names, verbose bool) string {
 // outcome is how a job has ended.
 func outcome(j *api.Job) string {
 	switch {
-	case len(j.Missed) > 0:
-		return j.State + " automatically: " + strings.Join(j.Missed, ", ") + " unreachable"
-	case j.Returned != "":
-		return j.State + " automatically: " + j.Returned + " is up again"
+	case len(j.UnresponsiveNodes) > 0:
+		return j.State + " automatically: " + strings.Join(j.UnresponsiveNodes, ", ") + " unreachable"
+	case j.ReturnedNode != "":
+		return j.State + " automatically: " + j.ReturnedNode + " is up again"
 	case j.Auto:
 		return j.State + " (automatic)"
 	}
@@ -124,7 +124,7 @@ func about(j *api.Job) string {
 // fewer reports whether all that a job does is to have buckets do with fewer replicas.
 func fewer(j *api.Job) bool { return j.Planned.Replicas == 0 && j.Planned.Buckets > 0 }
 
-func moved(a api.Amount) string {
+func moved(a api.MigrationSize) string {
 	if a.Replicas == 0 && a.Buckets > 0 {
 		return several(a.Buckets, "bucket") + ", no new replica"
 	}
@@ -133,20 +133,20 @@ func moved(a api.Amount) string {
 
 // planned is what a job was thought to move, and for how long.
 func planned(j *api.Job) string {
-	if j.Expected == 0 {
+	if j.ExpectedSeconds == 0 {
 		return moved(j.Planned)
 	}
-	return moved(j.Planned) + ", about " + span(j.Expected)
+	return moved(j.Planned) + ", about " + span(j.ExpectedSeconds)
 }
 
 // lasted is for how many seconds a job that has ended went on, without its pauses.
-func lasted(j *api.Job) float64 { return max(0, float64(j.Ended-j.Begun)/1000-j.Rested) }
+func lasted(j *api.Job) float64 { return max(0, float64(j.EndedAt-j.StartedAt)/1000-j.PausedSeconds) }
 
 // took is for how long a job that has ended went on, beside its pauses.
 func took(j *api.Job) string {
 	s := span(lasted(j))
-	if j.Rested > 0 {
-		s += " and " + span(j.Rested) + " paused"
+	if j.PausedSeconds > 0 {
+		s += " and " + span(j.PausedSeconds) + " paused"
 	}
 	return s
 }
@@ -175,35 +175,35 @@ func describeRunning(j *api.Job, called names) string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, about(j), progress(j))
-	for _, w := range j.Waits {
+	for _, w := range j.WaitReasons {
 		fmt.Fprintf(&b, "  waiting for %s\n", w)
 	}
-	for _, s := range j.Slowed {
+	for _, s := range j.Throttled {
 		fmt.Fprintf(&b, "  slowed: %s\n", slowed(&s))
 	}
 	return fold(called.in(b.String()), "    ")
 }
 
 // slowed says how fast a node may bring something, and why not faster.
-func slowed(s *api.Slowed) string {
+func slowed(s *api.ThrottledNode) string {
 	why := "probing for the highest rate that does not raise client latency"
 	switch {
-	case s.Disk:
+	case s.SlowDisk:
 		why = "a receiving node has a slow disk"
-	case s.Strain > 1:
-		why = fmt.Sprintf("client latency is %.1f times its level before the job", s.Strain)
+	case s.LatencyRatio > 1:
+		why = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
 	}
 	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, amount(s.Rate), why)
 }
 
 // describeEnded is the account of a job.
 func describeEnded(j *api.Job) string {
-	text := fold(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, took(j), planned(j), moved(j.Moved)), "  ")
+	text := fold(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, took(j), planned(j), moved(j.Migrated)), "  ")
 	switch {
-	case len(j.Missed) > 0:
-		text += fmt.Sprintf(afterMissed, strings.Join(j.Missed, ", "))
-	case j.Returned != "":
-		text += fmt.Sprintf(afterReturn, j.Returned)
+	case len(j.UnresponsiveNodes) > 0:
+		text += fmt.Sprintf(afterMissed, strings.Join(j.UnresponsiveNodes, ", "))
+	case j.ReturnedNode != "":
+		text += fmt.Sprintf(afterReturn, j.ReturnedNode)
 	case j.State == api.JobCancelled:
 		text += afterCancel
 	}
@@ -232,18 +232,18 @@ func bar(done float64) string {
 
 // progress is a bar and figures, in one line.
 func progress(j *api.Job) string {
-	line := fmt.Sprintf("%s  %d of %s, %s", bar(j.Progress), j.Moved.Replicas, several(j.Planned.Replicas, "replica"), amount(j.Moved.Bytes))
+	line := fmt.Sprintf("%s  %d of %s, %s", bar(j.Progress), j.Migrated.Replicas, several(j.Planned.Replicas, "replica"), amount(j.Migrated.Bytes))
 	if fewer(j) {
-		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", bar(j.Progress), j.Moved.Buckets, several(j.Planned.Buckets, "bucket"))
+		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", bar(j.Progress), j.Migrated.Buckets, several(j.Planned.Buckets, "bucket"))
 	}
 	if j.Rate >= 1 {
 		line += ", " + amount(int64(j.Rate)) + "/s"
 	}
-	if j.Left > 0 {
-		line += ", " + span(j.Left) + " left"
+	if j.SecondsLeft > 0 {
+		line += ", " + span(j.SecondsLeft) + " left"
 	}
-	if j.Expected > 0 {
-		line += fmt.Sprintf(" (planned: about %s in total)", span(j.Expected))
+	if j.ExpectedSeconds > 0 {
+		line += fmt.Sprintf(" (planned: about %s in total)", span(j.ExpectedSeconds))
 	}
 	return line
 }
@@ -262,7 +262,7 @@ func (o *outside) await(ctx context.Context, address string, id int) (api.Job, e
 	defer release()
 	doors := o.doors(ctx, address)
 	for {
-		var jobs api.Jobs
+		var jobs api.JobList
 		err := doors.ask(ctx, "/v1/jobs", &jobs)
 		if err != nil && doors.silent() {
 			return api.Job{}, fmt.Errorf("wait for job %d: %w", id, err)
@@ -302,7 +302,7 @@ type doors struct {
 
 func (o *outside) doors(ctx context.Context, address string) *doors {
 	d := &doors{o: o, all: []string{address}, heard: time.Now()}
-	var all api.Nodes
+	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err == nil {
 		d.called = namesOf(all.Nodes)
 		d.all = topDoors(address, all.Nodes)

@@ -9,7 +9,7 @@ import (
 
 // What nodes keep their data in is shown when it is not the same for all.
 func TestNodesThatKeepDataOtherwise(t *testing.T) {
-	n := &api.Nodes{Nodes: []api.Node{
+	n := &api.NodeList{Nodes: []api.Node{
 		{ID: "01", Alive: true, Manager: true, Store: "disk", Sync: "always"}, {ID: "02"}, {ID: "03", Alive: true, Store: "disk", Sync: "always"},
 	}}
 	if got := describeNodes(n); strings.Contains(got, "disk") {

@@ -71,10 +71,10 @@ func (o *outside) countKeys(ctx context.Context, address string, query url.Value
 		return err
 	case asJSON:
 		return o.print("%s", body)
-	case n.Within == 0:
+	case n.Margin == 0:
 		return o.print("%d\n", n.Count)
 	}
-	return o.print("about %d, give or take %d\n", n.Count, n.Within)
+	return o.print("about %d, give or take %d\n", n.Count, n.Margin)
 }
 
 // listKeys goes on at another node when the one that was asked goes away. Behind the query may stand
@@ -85,7 +85,7 @@ func (o *outside) listKeys(ctx context.Context, address string, query url.Values
 	query.Set("limit", "10000")
 	var doors *doors
 	for n, began := 0, time.Now(); ; {
-		var p api.Keys
+		var p api.KeyPage
 		ask := func(address string) error {
 			ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 			defer cancel()
@@ -115,15 +115,15 @@ func (o *outside) listKeys(ctx context.Context, address string, query url.Values
 			return err
 		}
 		n += len(p.Keys)
-		if p.After == "" {
+		if p.Cursor == "" {
 			return nil
 		}
-		query.Set("after", p.After)
-		o.redraw(listProgress(n, p.After, time.Since(began)))
+		query.Set("after", p.Cursor)
+		o.redraw(listProgress(n, p.Cursor, time.Since(began)))
 	}
 }
 
-func (o *outside) printKeys(p *api.Keys, asJSON bool) error {
+func (o *outside) printKeys(p *api.KeyPage, asJSON bool) error {
 	var b strings.Builder
 	for i := range p.Keys {
 		k := &p.Keys[i]

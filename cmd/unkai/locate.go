@@ -108,8 +108,8 @@ func (o *outside) explainCommand() *cobra.Command {
 		}
 		called := o.names(ctx, address)
 		e.Coordinator = called.of(e.Coordinator)
-		for i := range e.Held {
-			e.Held[i].Node = called.of(e.Held[i].Node)
+		for i := range e.States {
+			e.States[i].Node = called.of(e.States[i].Node)
 		}
 		if e.AlwaysWritable {
 			return o.print("%s", describeVersions(&e))
@@ -119,7 +119,7 @@ func (o *outside) explainCommand() *cobra.Command {
 }
 
 // newest is the highest ballot that a replica holds.
-func newest(held []api.Held) string {
+func newest(held []api.ReplicaState) string {
 	var best string
 	var counter, seat uint64
 	for _, h := range held {
@@ -133,10 +133,10 @@ func newest(held []api.Held) string {
 
 func describeHeld(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", cut(printable(e.Key), 60), e.Bucket, e.Epoch, orDash(e.Coordinator))
-	t, best := newTable(), newest(e.Held)
+	t, best := newTable(), newest(e.States)
 	t.row("NODE", "STORES", "BALLOT", "PROMISED")
 	var notes []string // each version once: replicas that hold the same ballot hold the same
-	for _, h := range e.Held {
+	for _, h := range e.States {
 		if h.Error != "" {
 			t.row(h.Node, "unknown", "-", "-")
 			notes = append(notes, h.Node+": "+h.Error)
@@ -167,7 +167,7 @@ func describeHeld(e *api.Explanation) string {
 }
 
 // aboutHeld is all that there is to say of what a replica holds.
-func aboutHeld(h *api.Held) string {
+func aboutHeld(h *api.ReplicaState) string {
 	if !h.Exists && !h.Tombstone && !h.Flushed {
 		return ""
 	}

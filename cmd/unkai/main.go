@@ -30,8 +30,8 @@ type outside struct {
 
 // running is a node, as far as serve is concerned.
 type running interface {
-	Listen() net.Addr
-	HTTP() net.Addr
+	ClientAddr() net.Addr
+	HTTPAddr() net.Addr
 	Done() <-chan struct{}
 	Err() error
 	Stop(context.Context) error

@@ -38,7 +38,7 @@ func namesOf(all []api.Node) names {
 
 // names asks a node how all are called. Without an answer they go by their ids.
 func (o *outside) names(ctx context.Context, address string) names {
-	var all api.Nodes
+	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
 		return nil
 	}

@@ -46,7 +46,7 @@ func (o *outside) listNamespacesCommand() *cobra.Command {
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var all api.Namespaces
+		var all api.NamespaceList
 		body, err := page(ctx, address, namespacesPage, &all)
 		if err != nil {
 			return err
@@ -61,7 +61,7 @@ func (o *outside) listNamespacesCommand() *cobra.Command {
 const namespacesPage = "/v1/namespaces"
 
 func (o *outside) setNamespaceCommand() *cobra.Command {
-	wish, yes, siblings := api.NamespaceWish{Do: "set"}, false, false
+	wish, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
 	var cmd *cobra.Command
 	cmd = o.askingFor(0, &cobra.Command{
 		Use:   "set PREFIX",
@@ -83,7 +83,7 @@ func (o *outside) setNamespaceCommand() *cobra.Command {
 			return usageError{errors.New("both --r and --w are required")}
 		}
 		if !yes {
-			var all api.Namespaces
+			var all api.NamespaceList
 			if _, err := o.within(ctx, address, namespacesPage, &all); err != nil {
 				return err
 			}
@@ -111,13 +111,13 @@ func (o *outside) setNamespaceCommand() *cobra.Command {
 }
 
 // loosens reports whether a wish makes keys always writable that are not.
-func loosens(all *api.Namespaces, w *api.NamespaceWish) bool {
+func loosens(all *api.NamespaceList, w *api.NamespaceRequest) bool {
 	for _, ns := range all.Namespaces {
-		if ns.Prefix == w.Prefix && ns.Regime == string(topology.AlwaysWritable) {
+		if ns.Prefix == w.Prefix && ns.Mode == string(topology.Eventual) {
 			return false
 		}
 	}
-	return topology.RegimeOf(all.N, w.R, w.W) == topology.AlwaysWritable
+	return topology.ModeOf(all.N, w.R, w.W) == topology.Eventual
 }
 
 func (o *outside) removeNamespaceCommand() *cobra.Command {
@@ -130,14 +130,14 @@ func (o *outside) removeNamespaceCommand() *cobra.Command {
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.changeNamespace(ctx, address, asJSON, &api.NamespaceWish{Do: "remove", Prefix: args[0]})
+		return o.changeNamespace(ctx, address, asJSON, &api.NamespaceRequest{Action: "remove", Prefix: args[0]})
 	})
 }
 
-func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bool, w *api.NamespaceWish) error {
+func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bool, w *api.NamespaceRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	var all api.Namespaces
+	var all api.NamespaceList
 	body, err := post(ctx, address, namespacesPage, w, &all)
 	if err != nil {
 		return err
@@ -148,29 +148,29 @@ func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bo
 	return o.print("%s", describeNamespaces(&all))
 }
 
-func describeNamespaces(all *api.Namespaces) string {
+func describeNamespaces(all *api.NamespaceList) string {
 	t := newTable()
 	t.row("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
-		prefix, regime := ns.Prefix, ns.Regime
+		prefix, regime := ns.Prefix, ns.Mode
 		if prefix == "" {
 			prefix = "(others)"
 		}
-		if ns.Changing {
+		if ns.ModeChanging {
 			regime += " (changing)"
 		}
 		if ns.Siblings {
 			regime += ", get returns siblings"
 		}
 		keys, bytes := "-", "-"
-		if all.Counted != nil {
+		if all.CountAgeSeconds != nil {
 			keys, bytes = strconv.FormatInt(ns.Keys, 10), amount(ns.Bytes)
 		}
-		t.row(prefix, ns.R, ns.W, keys, bytes, ns.Survives, regime)
+		t.row(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, regime)
 	}
 	text := t.String()
-	if len(all.Silent) > 0 {
-		text += "the counts omit the keys of these unreachable nodes: " + strings.Join(all.Silent, " ") + "\n"
+	if len(all.Unresponsive) > 0 {
+		text += "the counts omit the keys of these unreachable nodes: " + strings.Join(all.Unresponsive, " ") + "\n"
 	}
 	return text
 }

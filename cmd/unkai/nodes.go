@@ -65,7 +65,7 @@ func (o *outside) nodesCommand() *cobra.Command {
   unkai nodes --http 127.0.0.1:11080 --json`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var n api.Nodes
+		var n api.NodeList
 		if err := o.awaitNodes(ctx, address, wait); err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ const (
 // awaitNodes waits until so many nodes are there, and says now and then what is missing.
 func (o *outside) awaitNodes(ctx context.Context, address string, want int) error {
 	for began, said := time.Now(), time.Duration(0); want > 0; {
-		var n api.Nodes
+		var n api.NodeList
 		why := ""
 		if _, err := o.within(ctx, address, "/v1/nodes", &n); err != nil {
 			why = err.Error()
@@ -123,8 +123,8 @@ func (o *outside) awaitNodes(ctx context.Context, address string, want int) erro
 
 // settledNodes are the nodes that answer and hold all that they shall; none while a job runs, or
 // some keys cannot be read.
-func settledNodes(n *api.Nodes) (there int) {
-	if n.Moving > 0 || n.Unavailable > 0 || n.Job != nil {
+func settledNodes(n *api.NodeList) (there int) {
+	if n.Migrating > 0 || n.Unavailable > 0 || n.Job != nil {
 		return 0
 	}
 	for _, m := range n.Nodes {
@@ -137,25 +137,25 @@ func settledNodes(n *api.Nodes) (there int) {
 
 // survivalOf is what the cluster survives, as far as the node told it: those of the first release
 // say less.
-func survivalOf(n *api.Nodes) *api.Survival {
-	if n.Survival != nil {
-		return n.Survival
+func survivalOf(n *api.NodeList) *api.FaultTolerance {
+	if n.FaultTolerance != nil {
+		return n.FaultTolerance
 	}
-	s := &api.Survival{Unavailable: n.Unavailable, Buckets: n.Buckets, Nodes: len(n.Nodes)}
-	s.Writes.Nodes, s.Reads.Nodes = n.Survives, n.Survives
+	s := &api.FaultTolerance{Unavailable: n.Unavailable, Buckets: n.Buckets, Nodes: len(n.Nodes)}
+	s.Writes.Nodes, s.Reads.Nodes = n.ToleratedFailures, n.ToleratedFailures
 	for i := range n.Nodes {
 		if !n.Nodes[i].Alive {
-			s.Away = append(s.Away, n.Nodes[i].ID)
+			s.Unreachable = append(s.Unreachable, n.Nodes[i].ID)
 		}
 	}
 	return s
 }
 
-func describeNodes(n *api.Nodes) string {
+func describeNodes(n *api.NodeList) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets", n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
-	if n.Moving > 0 {
-		fmt.Fprintf(&b, ", %d migrating", n.Moving)
+	if n.Migrating > 0 {
+		fmt.Fprintf(&b, ", %d migrating", n.Migrating)
 	}
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, ", gateways: %d", n.Gateways)
@@ -196,7 +196,7 @@ func describeNodes(n *api.Nodes) string {
 		if m.Alive {
 			said = []any{m.Epoch, m.Items, amount(m.Bytes), m.Connections}
 		}
-		t.row(m.ID, m.Peer, zone, m.Weight, state, said[0], holds(&m), share(&m), m.Coordinates, said[1], said[2], said[3], trip, queue, strings.Join(notes, "; "))
+		t.row(m.ID, m.Peer, zone, m.Weight, state, said[0], holds(&m), share(&m), m.CoordinatedBuckets, said[1], said[2], said[3], trip, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String())
 	return b.String()
@@ -221,8 +221,8 @@ func notesOn(m *api.Node, away map[string]string) (notes []string) {
 	if m.Problem != "" {
 		notes = append(notes, m.Problem)
 	}
-	if m.Prospect != nil {
-		notes = append(notes, m.Prospect.Say())
+	if m.Forecast != nil {
+		notes = append(notes, m.Forecast.Describe())
 	}
 	if before := away[m.Peer]; before != "" && m.Alive && m.State == "recognised" {
 		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", before, before, m.ID))
@@ -249,10 +249,10 @@ func holds(m *api.Node) string {
 
 // share is what a node holds of what it should.
 func share(m *api.Node) string {
-	if m.Ideal == 0 {
+	if m.IdealReplicas == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.0f %%", 100*float64(m.Present)/m.Ideal)
+	return fmt.Sprintf("%.0f %%", 100*float64(m.Present)/m.IdealReplicas)
 }
 
 // link is the round trip to a node and what waits for it.
@@ -263,7 +263,7 @@ func link(l *api.Link) (trip, queue string) {
 	if trip = "-"; l.RoundTrip > 0 {
 		trip = time.Duration(l.RoundTrip * float64(time.Second)).Round(10 * time.Microsecond).String()
 	}
-	queue = strconv.Itoa(l.Open)
+	queue = strconv.Itoa(l.InFlight)
 	if !l.Up {
 		queue = "down"
 	}

@@ -14,7 +14,7 @@ import (
 
 // listNodes shows all nodes, those that need attention first. What there is to say of one is
 // below the table, folded for a terminal only: programs look for words in it.
-func listNodes(n *api.Nodes, terminal bool) string {
+func listNodes(n *api.NodeList, terminal bool) string {
 	var b strings.Builder
 	called := namesOf(n.Nodes)
 	b.WriteString(headline(survivalOf(n), called))
@@ -57,7 +57,7 @@ func listNodes(n *api.Nodes, terminal bool) string {
 }
 
 // byUrgency has the nodes that need attention first, and else orders them by name.
-func byUrgency(n *api.Nodes, called names) []api.Node {
+func byUrgency(n *api.NodeList, called names) []api.Node {
 	all := slices.Clone(n.Nodes)
 	slices.SortStableFunc(all, func(a, b api.Node) int {
 		return cmp.Or(urgency(&a, n.Job)-urgency(&b, n.Job), byName(called.of(a.ID), called.of(b.ID)))

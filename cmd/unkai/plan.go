@@ -52,13 +52,13 @@ func (t *table) String() string {
 
 // describePlan writes a plan for people.
 func describePlan(p *api.Plan, verbose bool) string {
-	ids, peers := make([]string, len(p.Shares)), make([]string, len(p.Shares))
-	for i, s := range p.Shares {
+	ids, peers := make([]string, len(p.NodeChanges)), make([]string, len(p.NodeChanges))
+	for i, s := range p.NodeChanges {
 		ids[i], peers[i] = s.Node, s.Peer
 	}
 	called := newNames(slices.Concat(p.Nodes[:min(len(p.Nodes), len(p.Peers))], ids), slices.Concat(p.Peers, peers))
-	if p.Already != "" {
-		return fold(called.in(p.Already), "  ") + "\n"
+	if p.NoOpReason != "" {
+		return fold(called.in(p.NoOpReason), "  ") + "\n"
 	}
 	var b strings.Builder
 	move := "move"
@@ -73,8 +73,8 @@ func describePlan(p *api.Plan, verbose bool) string {
 	say := func(what, format string, args ...any) {
 		b.WriteString(fold(fmt.Sprintf("%-10s ", what)+called.in(fmt.Sprintf(format, args...)), "           ") + "\n")
 	}
-	say("tolerates:", "%s before, %s during, %s after", mayFail(p.Survives.Before), mayFail(p.Survives.During), mayFail(p.Survives.After))
-	if z := p.SurvivesZones; z != nil {
+	say("tolerates:", "%s before, %s during, %s after", mayFail(p.NodeTolerance.Before), mayFail(p.NodeTolerance.During), mayFail(p.NodeTolerance.After))
+	if z := p.ZoneTolerance; z != nil {
 		say("", "%s before, %s during, %s after", zonesFail(z.Before), zonesFail(z.During), zonesFail(z.After))
 	}
 	if q := p.Quorum; q.Before != q.After {
@@ -103,13 +103,13 @@ func whatMoves(p *api.Plan, called names) (flows string) {
 	}
 	t := newTable()
 	t.row("NODE", "PEER", "WEIGHT", "REPLICAS", "OF TARGET", "KEYS AND VALUES", "STORE", "PEAK", "")
-	for _, s := range p.Shares {
+	for _, s := range p.NodeChanges {
 		note := ""
 		if s.State != "attached" {
 			note = s.State
 		}
-		t.row(s.Node, s.Peer, s.Weight, fmt.Sprintf("%d → %d", s.Before, s.After), part(s.Before, s.IdealBefore)+" → "+part(s.After, s.Ideal),
-			amount(s.Bytes.Before)+" → "+amount(s.Bytes.After), stored(s.Store.Before)+" → "+stored(s.Store.After), stored(s.Store.Peak), note)
+		t.row(s.Node, s.Peer, s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), part(s.ReplicasBefore, s.IdealBefore)+" → "+part(s.ReplicasAfter, s.IdealAfter),
+			amount(s.Bytes.Before)+" → "+amount(s.Bytes.After), stored(s.StoreBytes.Before)+" → "+stored(s.StoreBytes.After), stored(s.StoreBytes.Peak), note)
 	}
 	return fmt.Sprintf("%s\n%s\n", flows, t)
 }
@@ -119,12 +119,12 @@ func lasts(p *api.Plan) string {
 	switch {
 	case p.Moves.Bytes == 0:
 		return "negligible: there is almost no data to copy"
-	case p.Seconds == 0:
+	case p.EstimatedSeconds == 0:
 		return "unknown: no throttle is set ('unkai job throttle'), and no recent unthrottled job moved enough data for an estimate"
-	case p.SecondsBy != "last":
-		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", span(p.Seconds), amount(p.Throttle))
+	case p.EstimateBasis != "last":
+		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", span(p.EstimatedSeconds), amount(p.Throttle))
 	}
-	return fmt.Sprintf("about %s at the rate of the last unthrottled job", span(p.Seconds))
+	return fmt.Sprintf("about %s at the rate of the last unthrottled job", span(p.EstimatedSeconds))
 }
 
 // part is what somebody holds of their share.

@@ -155,8 +155,8 @@ func formatSettings(title string, cmd *cobra.Command) string {
 // fullSnapshot returns the snapshot of a node that exports every metric.
 func fullSnapshot() admin.Snapshot {
 	return admin.Snapshot{
-		Survival: &api.Survival{}, Links: []api.Link{{}}, Repair: admin.Repair{Waits: []api.Waits{{}}},
-		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Always: &api.AlwaysWritable{},
+		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: admin.RepairStats{PurgeBacklog: []api.PurgeBacklog{{}}},
+		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
 	}
 }
 

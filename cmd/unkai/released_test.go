@@ -136,19 +136,19 @@ func readsEnvironment(command []string) (reads bool) {
 // jsonNames are the keys of what is asked for and answered.
 func jsonNames(add func(string, ...any)) {
 	for where, v := range map[string]any{
-		"GET /v1/status": api.Status{}, "GET /v1/nodes": api.Nodes{}, "GET /v1/locate": api.Location{},
-		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.Keys{}, "GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.Jobs{}, "GET /v1/repair": api.RepairRun{},
-		"POST /v1/plan": api.Plan{}, "POST /v1/jobs": api.Job{}, "POST /v1/job": api.Jobs{}, "POST /v1/repair": api.RepairRun{},
-		"body of POST /v1/plan": api.Wish{}, "body of POST /v1/jobs": api.Wish{}, "body of POST /v1/job": api.Order{},
-		"GET /v1/upgrade": api.Upgrade{}, "POST /v1/upgrade": api.Upgrade{}, "body of POST /v1/upgrade": api.Finish{},
-		"body of POST /v1/repair": api.RepairWish{},
-		"GET /v1/indexes":         api.Indexes{}, "POST /v1/indexes": api.Indexes{}, "body of POST /v1/indexes": api.IndexWish{},
-		"GET /v1/namespaces": api.Namespaces{}, "POST /v1/namespaces": api.Namespaces{}, "body of POST /v1/namespaces": api.NamespaceWish{},
-		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.Slow{}, "body of POST /v1/slow": api.SlowWish{},
-		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserWish{},
+		"GET /v1/status": api.Status{}, "GET /v1/nodes": api.NodeList{}, "GET /v1/locate": api.Location{},
+		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.KeyPage{}, "GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.JobList{}, "GET /v1/repair": api.RepairRun{},
+		"POST /v1/plan": api.Plan{}, "POST /v1/jobs": api.Job{}, "POST /v1/job": api.JobList{}, "POST /v1/repair": api.RepairRun{},
+		"body of POST /v1/plan": api.JobRequest{}, "body of POST /v1/jobs": api.JobRequest{}, "body of POST /v1/job": api.JobAction{},
+		"GET /v1/upgrade": api.UpgradeStatus{}, "POST /v1/upgrade": api.UpgradeStatus{}, "body of POST /v1/upgrade": api.FinishUpgradeRequest{},
+		"body of POST /v1/repair": api.RepairRequest{},
+		"GET /v1/indexes":         api.IndexList{}, "POST /v1/indexes": api.IndexList{}, "body of POST /v1/indexes": api.IndexRequest{},
+		"GET /v1/namespaces": api.NamespaceList{}, "POST /v1/namespaces": api.NamespaceList{}, "body of POST /v1/namespaces": api.NamespaceRequest{},
+		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
+		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
 		// These print JSON of their own; other commands print a page's.
 		"unkai keys": api.Key{}, "unkai version": build{}, "unkai verify": verified{}, "unkai placement simulate": []simulated{},
-		"unkai bench": bench.Report{}, "unkai bench compare": bench.Result{}, "unkai import": imported{}, "unkai restore": imported{}, "unkai backup": saved{},
+		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": imported{}, "unkai restore": imported{}, "unkai backup": saved{},
 	} {
 		keysOf(reflect.TypeOf(v), "", func(key, kind string) { add("json %s: %s %s", where, key, kind) })
 	}
@@ -189,7 +189,7 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 		t.Fatal(err)
 	}
 	s := admin.New(admin.Config{
-		Cluster:  struct{ api.Cluster }{}, // its pages are known, and not asked for
+		Cluster:  struct{ api.ClusterInspector }{}, // its pages are known, and not asked for
 		Clients:  func() *memcache.Server { return nil },
 		Snapshot: fullSnapshot,
 		Log:      slog.New(slog.DiscardHandler),
@@ -237,9 +237,9 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 func nodeNames(t *testing.T, add func(string, ...any)) {
 	start := func(change func(*node.Config)) *node.Node {
 		cfg := node.DefaultConfig()
-		cfg.Data, cfg.Store, cfg.Memory, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.Memory, 8<<20, "a"
+		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 8<<20, "a"
 		cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-		cfg.Log, cfg.Attach = slog.New(slog.DiscardHandler), node.Manual
+		cfg.Log, cfg.Attach = slog.New(slog.DiscardHandler), node.AttachManual
 		change(&cfg)
 		n, err := node.Start(t.Context(), cfg)
 		if err != nil {
@@ -253,17 +253,17 @@ func nodeNames(t *testing.T, add func(string, ...any)) {
 		}
 	}
 	var data string
-	one := start(func(cfg *node.Config) { data = cfg.Data })
+	one := start(func(cfg *node.Config) { data = cfg.DataDir })
 	defer stop(one)
 	// A job for one that is away goes on until the figures of it have been seen.
-	two := start(func(cfg *node.Config) { cfg.Join = []string{one.Peer()} })
+	two := start(func(cfg *node.Config) { cfg.Join = []string{one.PeerAddr()} })
 	stop(two)
-	if _, err := one.Operator().Begin(t.Context(), api.Wish{Kind: "attach", Nodes: []string{two.ID().String()}, Force: true}); err != nil {
+	if _, err := one.Operator().StartJob(t.Context(), api.JobRequest{Kind: "attach", Nodes: []string{two.ID().String()}, Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	for _, section := range []string{"", "settings", "items", "slabs", "cluster", "peers"} {
 		command := strings.TrimSpace("stats " + section)
-		for _, name := range statsOf(t, one.Listen().String(), command) {
+		for _, name := range statsOf(t, one.ClientAddr().String(), command) {
 			add("%s %s", command, strings.Replace(name, two.ID().String(), "NODE", 1))
 		}
 	}

@@ -30,7 +30,7 @@ func (o *outside) repairCommand() *cobra.Command {
 		Example: "  unkai repair\n  unkai repair --bucket 17 --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var wish api.RepairWish
+		var wish api.RepairRequest
 		if bucket >= 0 {
 			wish.Bucket = &bucket
 		}
@@ -66,7 +66,7 @@ var errUnequal = errors.New("their replicas may differ")
 // with which all others are done.
 const silentFor = 10 * time.Second
 
-func beginRepair(ctx context.Context, address string, wish api.RepairWish) (*api.RepairRun, error) {
+func beginRepair(ctx context.Context, address string, wish api.RepairRequest) (*api.RepairRun, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	r := &api.RepairRun{}
@@ -76,7 +76,7 @@ func beginRepair(ctx context.Context, address string, wish api.RepairWish) (*api
 	return r, nil
 }
 
-func (o *outside) repair(ctx context.Context, address string, wish api.RepairWish, asJSON bool) error {
+func (o *outside) repair(ctx context.Context, address string, wish api.RepairRequest, asJSON bool) error {
 	r, err := o.awaitRepair(ctx, address, wish)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (o *outside) repair(ctx context.Context, address string, wish api.RepairWis
 	return err
 }
 
-func (o *outside) awaitRepair(ctx context.Context, address string, wish api.RepairWish) (*api.RepairRun, error) {
+func (o *outside) awaitRepair(ctx context.Context, address string, wish api.RepairRequest) (*api.RepairRun, error) {
 	ctx, left, release := o.watching(ctx)
 	defer release()
 	doors := o.doors(ctx, address)
@@ -128,7 +128,7 @@ func (o *outside) awaitRepair(ctx context.Context, address string, wish api.Repa
 
 // mayAnswer reports whether a node that gives no account may do so another time.
 func mayAnswer(r *api.RepairRun) bool {
-	for _, s := range r.Silent {
+	for _, s := range r.Unresponsive {
 		if s.Alive {
 			return true
 		}
@@ -138,9 +138,9 @@ func mayAnswer(r *api.RepairRun) bool {
 
 // repairProgress is a bar and figures, in one line.
 func repairProgress(r *api.RepairRun) string {
-	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", bar(r.Progress), r.Compared, r.Buckets, r.Brought)
-	if r.Left > 0 && r.Compared < r.Buckets {
-		line += ", " + span(r.Left) + " left"
+	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", bar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
+	if r.SecondsLeft > 0 && r.Compared < r.Buckets {
+		line += ", " + span(r.SecondsLeft) + " left"
 	}
 	return line
 }
@@ -153,7 +153,7 @@ func describeRepair(r *api.RepairRun) string {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.Brought, r.Settled, amount(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, amount(r.Bytes))
 	}
 	if r.Busy > 0 {
 		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)
@@ -161,15 +161,15 @@ func describeRepair(r *api.RepairRun) string {
 	if r.Failed > 0 {
 		fmt.Fprintf(&b, "FAILED: a replica could not store a record %d times; see its log\n", r.Failed)
 	}
-	for _, u := range r.Unequal {
-		some := strings.Trim(fmt.Sprint(u.Some), "[]")
-		if u.Buckets > len(u.Some) {
+	for _, u := range r.Unrepaired {
+		some := strings.Trim(fmt.Sprint(u.Examples), "[]")
+		if u.Buckets > len(u.Examples) {
 			some += " …"
 		}
-		fmt.Fprintf(&b, "NOT VERIFIED: %d buckets (%s): %s\n", u.Buckets, some, u.Why)
+		fmt.Fprintf(&b, "NOT VERIFIED: %d buckets (%s): %s\n", u.Buckets, some, u.Reason)
 	}
-	for _, s := range r.Silent {
-		fmt.Fprintf(&b, "node %s did not report: %s\n", s.Node, s.Why)
+	for _, s := range r.Unresponsive {
+		fmt.Fprintf(&b, "node %s did not report: %s\n", s.Node, s.Reason)
 	}
 	return b.String()
 }

@@ -78,7 +78,7 @@ func (o *outside) startRestore(ctx context.Context, cmd *cobra.Command, r *resto
 	}
 	from.prefix, from.AllowStale = r.prefix, r.allowStale
 	o.complain("%s", describePrefix(cmd, r.prefix))
-	o.describeBackup(from.Contents)
+	o.describeBackup(from.Iterator)
 	if r.keysOnly {
 		from.Settings = nil
 	}
@@ -92,7 +92,7 @@ func (o *outside) startRestore(ctx context.Context, cmd *cobra.Command, r *resto
 	case isSet("print"):
 	case from.Settings != nil:
 		from.target = &restoreTarget{o: o, cfg: cfg, address: r.http, prefix: r.prefix}
-		if err := from.target.restoreSettings(ctx, from.Contents); err != nil {
+		if err := from.target.restoreSettings(ctx, from.Iterator); err != nil {
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}
 	}
@@ -104,7 +104,7 @@ func (o *outside) openBackup(path string) (*fromBackup, error) {
 		if in, ok := o.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
-		return &fromBackup{Contents: backup.ReadStream("standard input", o.in), path: "standard input"}, nil
+		return &fromBackup{Iterator: backup.NewStreamIterator("standard input", o.in), path: "standard input"}, nil
 	}
 	info, err := os.Stat(path)
 	switch {
@@ -117,24 +117,24 @@ func (o *outside) openBackup(path string) (*fromBackup, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &fromBackup{Contents: d.Contents(), path: path}, nil
+		return &fromBackup{Iterator: d.NewIterator(), path: path}, nil
 	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	return &fromBackup{Contents: backup.ReadStream(path, f), path: path, file: f}, nil
+	return &fromBackup{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
 }
 
 // describeBackup prints what an operator may not expect of a backup.
-func (o *outside) describeBackup(c *backup.Contents) {
+func (o *outside) describeBackup(c *backup.Iterator) {
 	if len(c.Prefix) > 0 {
 		o.hint("this backup contains only keys with prefix %q", c.Prefix)
 	}
 	if c.Interrupted {
 		o.hint("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
 	}
-	if c.Cluster != "" && (c.Settings == nil || c.Settings.Lost) {
+	if c.Cluster != "" && (c.Settings == nil || c.Settings.ManifestLost) {
 		o.hint("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
 	}
 	for _, name := range c.Ignored {
@@ -144,12 +144,12 @@ func (o *outside) describeBackup(c *backup.Contents) {
 
 // fromBackup is the source of a restore.
 type fromBackup struct {
-	*backup.Contents
+	*backup.Iterator
 	path, prefix string
 	file         *os.File       // of a saved stream
 	target       *restoreTarget // nil if no settings are restored
 
-	damage *backup.DamageError
+	damage *backup.CorruptionError
 }
 
 // Read implements source. It leaves damage for Close to report, so that all readable keys are stored.
@@ -170,7 +170,7 @@ func (b *fromBackup) Read() (*records.Record, error) {
 
 // Progress implements source.
 func (b *fromBackup) Progress() (done, all int64) {
-	part, parts := b.Contents.Progress()
+	part, parts := b.Iterator.Progress()
 	return int64(part), int64(parts)
 }
 
@@ -183,7 +183,7 @@ func (b *fromBackup) Lacks(a *imported) {
 
 // Close implements source. It returns an error for everything that was not restored.
 func (b *fromBackup) Close() error {
-	errs := []error{b.Contents.Close()}
+	errs := []error{b.Iterator.Close()}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())
 	}
@@ -194,9 +194,9 @@ func (b *fromBackup) Close() error {
 		return errors.Join(errs...)
 	}
 	for _, p := range b.damage.Problems {
-		errs = append(errs, errors.New(printable(p.File)+": "+printable(p.Why)))
+		errs = append(errs, errors.New(printable(p.File)+": "+printable(p.Reason)))
 	}
-	if n := b.damage.Withheld; n > 0 {
+	if n := b.damage.SkippedFiles; n > 0 {
 		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", several(n, "intact file")))
 	}
 	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", printable(b.path)))...)
@@ -233,7 +233,7 @@ func (o *outside) checkBackup(ctx context.Context, from *fromBackup, asJSON bool
 		summary = fmt.Sprintf("%s readable, %s found\n", several(result.Keys, "key"), several(len(result.Problems), "problem"))
 	}
 	var incomplete error
-	if s := from.Settings; s != nil && !s.Lost {
+	if s := from.Settings; s != nil && !s.ManifestLost {
 		summary, incomplete = summary+describeSettings(s), checkHashes(s)
 	}
 	if asJSON {

@@ -15,9 +15,9 @@ import (
 // restoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password
 // protection. Other failures go to t.skipped.
-func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Contents) error {
+func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterator) error {
 	want := selectSettings(from.Settings, string(from.Prefix), t.prefix)
-	if want.Lost {
+	if want.ManifestLost {
 		return t.checkAuth(ctx, want, false)
 	}
 	admin, cluster, err := t.connect(ctx)
@@ -126,11 +126,11 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		return errors.Join(conflicts...)
 	}
 	for _, ns := range missing {
-		wish := api.NamespaceWish{Do: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
+		wish := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
 		if ns.Siblings {
 			wish.Siblings = &ns.Siblings
 		}
-		if err := change(ctx, t, describeNamespace(ns), "/v1/namespaces", wish, &api.Namespaces{}); err != nil {
+		if err := change(ctx, t, describeNamespace(ns), "/v1/namespaces", wish, &api.NamespaceList{}); err != nil {
 			return err
 		}
 	}
@@ -155,20 +155,20 @@ func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespac
 }
 
 func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
-	var now api.Indexes
+	var now api.IndexList
 	for _, x := range want.Indexes {
 		if slices.Contains(have.Indexes, x) {
 			continue
 		}
 		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
-		if err := change(ctx, t, what, "/v1/indexes", api.IndexWish{Do: "add", Prefix: x.Prefix, Field: x.Field}, &now); err != nil {
+		if err := change(ctx, t, what, "/v1/indexes", api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}, &now); err != nil {
 			t.skipped = append(t.skipped, err)
 		}
 	}
 	// An index on an empty cluster is built at once. Then queries work as soon as the restore ends.
 	built := len(now.Indexes) == 0 || pollUntil(ctx, func() bool {
 		_, err := t.o.within(ctx, t.address, "/v1/indexes", &now)
-		return err == nil && !slices.ContainsFunc(now.Indexes, func(x api.Index) bool { return x.Built < 1 })
+		return err == nil && !slices.ContainsFunc(now.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
 		t.o.hint("indexes are still being built; 'unkai index list' shows their progress")
@@ -180,17 +180,17 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 	for _, s := range []struct {
 		what                 string
 		saved, isSet, differ bool
-		order                api.Order
+		order                api.JobAction
 	}{
 		{
 			fmt.Sprintf("the job throttle (%s per second)", amount(want.Throttle)),
 			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
-			api.Order{Do: "throttle", Throttle: want.Throttle},
+			api.JobAction{Action: "throttle", Throttle: want.Throttle},
 		},
 		{
 			fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second))),
 			want.AutoReplace != 0, have.AutoReplace != 0, want.AutoReplace != have.AutoReplace,
-			api.Order{Do: "auto-replace", AutoReplace: &want.AutoReplace},
+			api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace},
 		},
 	} {
 		switch {
@@ -198,7 +198,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		case s.isSet:
 			t.o.hint("not restoring %s, because the cluster has its own value", s.what)
 		default:
-			if err := change(ctx, t, s.what, "/v1/job", s.order, &api.Jobs{}); err != nil {
+			if err := change(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
 				t.skipped = append(t.skipped, err)
 			}
 		}

@@ -82,11 +82,11 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 	if l, given := loginOf(ctx); given && !l.singleNode() {
 		var users api.Users
 		_, err := t.o.within(withoutLogin(ctx), t.address, usersPage, &users)
-		if err == nil && !users.Required && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
+		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
 			ctx = withoutLogin(ctx)
 		}
 	}
-	var all api.Nodes
+	var all api.NodeList
 	if _, err := t.o.within(ctx, t.address, "/v1/nodes", &all); err != nil {
 		return ctx, "", err
 	}

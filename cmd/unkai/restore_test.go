@@ -31,8 +31,8 @@ func runExpecting(t *testing.T, code int, args ...string) string {
 	return text
 }
 
-func httpOf(n *node.Node) string     { return "--http=" + n.HTTP().String() }
-func endpointOf(n *node.Node) string { return "--endpoint=" + n.Listen().String() }
+func httpOf(n *node.Node) string     { return "--http=" + n.HTTPAddr().String() }
+func endpointOf(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
 
 func writePrivate(t *testing.T, text string) string {
 	t.Helper()
@@ -46,7 +46,7 @@ func writePrivate(t *testing.T, text string) string {
 // addLogin adds a user and returns the --login flag for it.
 func addLogin(t *testing.T, n *node.Node, name, password string, can ...string) string {
 	t.Helper()
-	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserWish{Do: "add", Name: name, Can: can, Password: password}); err != nil {
+	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserRequest{Action: "add", Name: name, Permissions: can, Password: password}); err != nil {
 		t.Fatal(err)
 	}
 	return "--login=" + writePrivate(t, name+":"+password+"\n")
@@ -54,7 +54,7 @@ func addLogin(t *testing.T, n *node.Node, name, password string, can ...string) 
 
 func changeUser(t *testing.T, n *node.Node, do, name string) {
 	t.Helper()
-	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserWish{Do: do, Name: name}); err != nil {
+	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserRequest{Action: do, Name: name}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -65,9 +65,9 @@ func usersOf(t *testing.T, n *node.Node) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := fmt.Sprint("required=", all.Required)
+	text := fmt.Sprint("required=", all.AuthRequired)
 	for _, u := range all.Users {
-		text += " " + u.Name + ":" + strings.Join(u.Can, ",")
+		text += " " + u.Name + ":" + strings.Join(u.Permissions, ",")
 	}
 	return text
 }
@@ -78,7 +78,7 @@ func TestRestoreSettings(t *testing.T) {
 	runExpecting(t, exitOK, "index", "add", "user:", "city", httpOf(source))
 	runExpecting(t, exitOK, "auto-replace", "30m", httpOf(source))
 	runExpecting(t, exitOK, "job", "throttle", "5MiB", httpOf(source))
-	told(t, source.Listen().String(), "ms cart:1 23 V\r\n3 5 0\r\none\r\n2 6 0\r\ntw\r\n\r\nadd cart:n 0 0 1\r\n0\r\nincr cart:n 7\r\nset user:1 0 0 15\r\n{\"city\":\"Oslo\"}\r\nmn", "MN")
+	told(t, source.ClientAddr().String(), "ms cart:1 23 V\r\n3 5 0\r\none\r\n2 6 0\r\ntw\r\n\r\nadd cart:n 0 0 1\r\n0\r\nincr cart:n 7\r\nset user:1 0 0 15\r\n{\"city\":\"Oslo\"}\r\nmn", "MN")
 	ops, app := addLogin(t, source, "ops", "secret1", "read", "write", "operate"), addLogin(t, source, "app", "secret2", "read", "write")
 	reader := addLogin(t, source, "reader", "secret3", "read", "monitor")
 	changeUser(t, source, "require", "")
@@ -95,7 +95,7 @@ func TestRestoreSettings(t *testing.T) {
 		t.Fatal(keys)
 	}
 	settingsOf := func(n *node.Node) string {
-		s, err := readNodeSettings(withLoginOf(t, "ops", "secret1"), n.HTTP().String())
+		s, err := readNodeSettings(withLoginOf(t, "ops", "secret1"), n.HTTPAddr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +120,7 @@ func TestRestoreSettings(t *testing.T) {
 				t.Errorf("settings %s, want %s", got, want)
 			}
 			has(t, "query", runExpecting(t, exitOK, "find", "user:", "city=Oslo", httpOf(target), app), "user:1")
-			has(t, "counter", told(t, target.Listen().String(), "set a 0 0 11\r\napp secret2\r\nincr cart:n 1\r\nmn", "MN"), "\r\n8\r\n")
+			has(t, "counter", told(t, target.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\nincr cart:n 1\r\nmn", "MN"), "\r\n8\r\n")
 		})
 	}
 	t.Run("bad login changes no access", func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("gateway", func(t *testing.T) {
 		target, cfg := oneNode(t), proxy.DefaultConfig()
-		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.Peer()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
+		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
 		gateway, err := proxy.Start(t.Context(), cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -177,7 +177,7 @@ func TestRestoreSettings(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		endpoint := "--endpoint=" + gateway.Listen().String()
+		endpoint := "--endpoint=" + gateway.ClientAddr().String()
 		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint), "--http")
 		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint, httpOf(source), ops), "different clusters")
 		noKeys(t, target)
@@ -201,7 +201,7 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpOf(source), reader)
-		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTP().String(), usersPage+"?password_hashes=1", nil)
+		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTPAddr().String(), usersPage+"?password_hashes=1", nil)
 		if err != nil || status != http.StatusForbidden {
 			t.Errorf("%d %s %v", status, body, err)
 		}
@@ -229,7 +229,7 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("original cluster needs only the write permission", func(t *testing.T) {
 		for _, args := range [][]string{{app}, {app, httpOf(source)}} {
-			told(t, source.Listen().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
+			told(t, source.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
 			has(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointOf(source)}, args...)...), "stored 1 key", "restoring only keys")
 		}
 	})
@@ -261,7 +261,7 @@ func TestRestoreDamagedBackup(t *testing.T) {
 	for i := range 500 {
 		fmt.Fprintf(&sets, "set k%d 0 0 1 noreply\r\nv\r\n", i)
 	}
-	told(t, source.Listen().String(), sets.String()+"mn", "MN")
+	told(t, source.ClientAddr().String(), sets.String()+"mn", "MN")
 	runExpecting(t, exitOK, "backup", dir, httpOf(source))
 	parts, err := filepath.Glob(filepath.Join(dir, "part-*"))
 	if err != nil {
@@ -283,7 +283,7 @@ func TestRestoreDamagedBackup(t *testing.T) {
 
 func TestBackupArguments(t *testing.T) {
 	n := oneNode(t)
-	told(t, n.Listen().String(), "set a:1 0 0 1\r\nv\r\nset b:1 0 0 1\r\nv\r\nmn", "MN")
+	told(t, n.ClientAddr().String(), "set a:1 0 0 1\r\nv\r\nset b:1 0 0 1\r\nv\r\nmn", "MN")
 	t.Chdir(t.TempDir())
 	for _, path := range []string{"s3://bucket/x", "user@host:backups", "host:/backups"} {
 		has(t, "error", runExpecting(t, exitUsage, "backup", path, httpOf(n)), "unkai backup -")
@@ -311,7 +311,7 @@ func TestBackupArguments(t *testing.T) {
 func TestRestoreUsesServerTime(t *testing.T) {
 	start := func() *node.Node {
 		cfg := node.DefaultConfig()
-		cfg.Data, cfg.Store, cfg.Memory, cfg.Buckets = t.TempDir(), node.Memory, 16<<20, 16
+		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 		cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 		cfg.Now = func() int64 { return time.Now().Add(-24 * time.Hour).UnixMilli() }
 		n, err := node.Start(t.Context(), cfg)
@@ -326,11 +326,11 @@ func TestRestoreUsesServerTime(t *testing.T) {
 		return n
 	}
 	source, target, dir := start(), start(), t.TempDir()
-	told(t, source.Listen().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
+	told(t, source.ClientAddr().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
 	runExpecting(t, exitOK, "backup", dir, httpOf(source))
 	runExpecting(t, exitOK, "restore", dir, endpointOf(target))
 	var ttl int
-	reply := told(t, target.Listen().String(), "mg k t\r\nmn", "MN")
+	reply := told(t, target.ClientAddr().String(), "mg k t\r\nmn", "MN")
 	if _, err := fmt.Sscanf(reply, "HD t%d", &ttl); err != nil || ttl < 3000 || ttl > 3602 {
 		t.Errorf("%q: %v", reply, err)
 	}

@@ -27,15 +27,15 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 	for _, u := range want.Users {
 		switch old := findUser(have, u.Name); {
 		case old != nil:
-			otherHash := old.Password != u.Password || old.Hash != u.Hash && !old.LacksHash() && !u.LacksHash()
-			if otherHash || !slices.Equal(old.Can, u.Can) || !slices.Equal(old.Prefixes, u.Prefixes) {
+			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
+			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
 				t.o.hint("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
 		case u.LacksHash():
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
-			wish := api.UserWish{Do: "add", Name: u.Name, Can: u.Can, Prefixes: u.Prefixes, PasswordHash: u.Hash}
-			err := change(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, printable(strings.Join(u.Can, ","))), usersPage, wish, &api.Users{})
+			wish := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
+			err := change(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, printable(strings.Join(u.Permissions, ","))), usersPage, wish, &api.Users{})
 			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
 				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.address)
 			}
@@ -54,7 +54,7 @@ func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
 	if _, err := t.o.within(admin, t.address, usersPage, &users); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Password && slices.Contains(u.Can, "operate") }) {
+	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
 		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
 	}
 	var err error
@@ -66,7 +66,7 @@ func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
 	if err != nil {
 		return err
 	}
-	return change(admin, t, "required authentication", usersPage, api.UserWish{Do: "require"}, &users)
+	return change(admin, t, "required authentication", usersPage, api.UserRequest{Action: "require"}, &users)
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
@@ -79,7 +79,7 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.Us
 		return err
 	case status != http.StatusOK && status != http.StatusForbidden:
 		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.name, http.StatusText(status))
-	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.name && !slices.Contains(u.Can, "write") }):
+	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.name && !slices.Contains(u.Permissions, "write") }):
 		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.name)
 	}
 	return nil
@@ -90,19 +90,19 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.Us
 // in this process, and the user needs the operate permission to remove itself.
 func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
 	l := &login{name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), password: rand.Text(), warnNoUsers: func() {}}
-	send := func(ctx context.Context, wish api.UserWish) error {
+	send := func(ctx context.Context, wish api.UserRequest) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 		defer cancel()
 		_, err := post(ctx, t.address, usersPage, wish, &api.Users{})
 		return err
 	}
 	t.o.hint("using temporary user %s, which is removed at the end", l.name)
-	if err := send(ctx, api.UserWish{Do: "add", Name: l.name, Can: []string{"write", "operate"}, Password: l.password}); err != nil {
+	if err := send(ctx, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
 	t.cfg.Login = l.connect
 	t.cleanUp = func() error {
-		if err := send(context.WithValue(ctx, loginKey{}, l), api.UserWish{Do: "remove", Name: l.name}); err != nil {
+		if err := send(context.WithValue(ctx, loginKey{}, l), api.UserRequest{Action: "remove", Name: l.name}); err != nil {
 			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.name, err.Error())
 		}
 		return nil

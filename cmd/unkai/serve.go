@@ -54,25 +54,25 @@ func (o *outside) serveCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML configuration file")
-	f.StringVar(&cfg.Data, "data", cfg.Data, "data directory")
+	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
-	f.StringVar(&cfg.PeerKey, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
-	serveTLS(cmd, &cfg.TLS, certs.Clients, certs.HTTP, certs.Peers)
+	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
+	serveTLS(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
 	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
-	offer(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.Auto, node.Manual)
+	offer(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
 	f.BoolVar(&cfg.Restored, "restored", false, "skip the check that the data directory is current. Use it for one start, on every remaining node, "+
 		"and only if no node with newer data will ever return. Writes missing from these directories are lost")
 	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
-	offer(cmd, &cfg.Store, "store", "storage engine", node.Disk, node.Memory)
+	offer(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	offer(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
-	f.Var((*size)(&cfg.Cache), "cache", "read cache size, with --store disk")
-	f.Var((*size)(&cfg.Memory), "memory", "memory limit for records, with --store memory")
+	f.Var((*size)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
+	f.Var((*size)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
 	f.Var(&maxValue, "max-value", "maximum size of a value")
 	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
 	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
@@ -110,8 +110,8 @@ func (o *outside) serveCommand() *cobra.Command {
 		}
 		log.Info("starting", "version", thisBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		warn(log, &cfg)
-		if own, _ := o.env("GOMEMLIMIT"); cfg.Store == node.Disk && own == "" {
-			debug.SetMemoryLimit(cfg.Cache/4 + heapBesideCache)
+		if own, _ := o.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && own == "" {
+			debug.SetMemoryLimit(cfg.CacheBytes/4 + heapBesideCache)
 		}
 		return o.serve(log, func(ctx context.Context) (running, error) { return o.start(ctx, cfg) }, func(n running) {
 			warnOpen(log, &cfg, n)
@@ -124,8 +124,8 @@ func (o *outside) serveCommand() *cobra.Command {
 // warn says what the settings give up.
 func warn(log *slog.Logger, cfg *node.Config) {
 	switch {
-	case cfg.Store == node.Memory:
-		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.Memory).String(),
+	case cfg.Store == node.StoreMemory:
+		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.MemoryBytes).String(),
 			"hint", "use --store disk with a new data directory to keep data across restarts")
 	case cfg.Sync == "interval":
 		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
@@ -134,7 +134,7 @@ func warn(log *slog.Logger, cfg *node.Config) {
 		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
 			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	}
-	if !loopback(cfg.Peer) && (cfg.PeerKey == "" && cfg.TLS.CA == "" || cfg.TLS.TakesPlain(certs.Peers)) {
+	if !loopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
 		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}
@@ -142,7 +142,7 @@ func warn(log *slog.Logger, cfg *node.Config) {
 
 // warnOpen says who may do everything.
 func warnOpen(log *slog.Logger, cfg *node.Config, n running) {
-	if own, ok := n.(interface{ NamesRequired() bool }); ok && own.NamesRequired() {
+	if own, ok := n.(interface{ AuthRequired() bool }); ok && own.AuthRequired() {
 		return
 	}
 	const closes = "run 'unkai user add' and then 'unkai user require'"

@@ -209,7 +209,7 @@ func TestSettingsAsEditorsSaveThem(t *testing.T) {
 		_, err := settle(s.flags, environment(nil))
 		return s, err
 	}
-	for i, file := range textfile.Files([]byte("# größer\r\nname = 'fröhlich'\r\n")) {
+	for i, file := range textfile.AllEncodings([]byte("# größer\r\nname = 'fröhlich'\r\n")) {
 		if s, err := read(file); err != nil || s.name != "fröhlich" {
 			t.Errorf("%d: %q, %v", i, s.name, err)
 		}

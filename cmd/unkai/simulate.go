@@ -73,12 +73,12 @@ type simulatedN struct {
 	Ideal    float64 `json:"replicas_ideal"`
 }
 
-func simulate(s *topology.Step) simulated {
-	out := simulated{Step: s.Name, Moved: s.Plan.Amount.Replicas, Survives: s.Plan.After}
+func simulate(s *topology.SimulationStep) simulated {
+	out := simulated{Step: s.Name, Moved: s.Plan.Size.Replicas, Survives: s.Plan.ToleranceAfter}
 	for _, n := range s.Plan.Nodes {
-		out.Least += max(0, n.After-n.Before)
+		out.Least += max(0, n.ReplicasAfter-n.ReplicasBefore)
 		if n.State == topology.Attached {
-			out.Nodes = append(out.Nodes, simulatedN{Number: len(out.Nodes) + 1, Weight: n.Weight, Zone: n.Zone, Replicas: n.After, Ideal: n.Ideal})
+			out.Nodes = append(out.Nodes, simulatedN{Number: len(out.Nodes) + 1, Weight: n.Weight, Zone: n.Zone, Replicas: n.ReplicasAfter, Ideal: n.IdealAfter})
 		}
 	}
 	return out

@@ -28,10 +28,10 @@ func (o *outside) slowCommand() *cobra.Command {
 		Example: "  unkai slow\n  unkai slow --above 20ms",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) (err error) {
-		var s api.Slow
+		var s api.SlowLog
 		var body []byte
 		if above != 0 {
-			body, err = post(ctx, address, "/v1/slow", api.SlowWish{Above: above.Seconds()}, &s)
+			body, err = post(ctx, address, "/v1/slow", api.SlowLogRequest{ThresholdSeconds: above.Seconds()}, &s)
 		} else {
 			body, err = page(ctx, address, "/v1/slow", &s)
 		}
@@ -42,9 +42,9 @@ func (o *outside) slowCommand() *cobra.Command {
 			return o.print("%s", body)
 		}
 		called := o.names(ctx, address)
-		text := fmt.Sprintf("recording operations that fail or take at least %s\n", exactly(s.Above))
-		if len(s.Silent) > 0 {
-			text += fmt.Sprintf("no response from %s\n", few(called.all(s.Silent)))
+		text := fmt.Sprintf("recording operations that fail or take at least %s\n", exactly(s.ThresholdSeconds))
+		if len(s.Unresponsive) > 0 {
+			text += fmt.Sprintf("no response from %s\n", few(called.all(s.Unresponsive)))
 		}
 		if above == 0 {
 			text += describeSlow(&s, called, time.Now())
@@ -61,14 +61,14 @@ func exactly(seconds float64) string {
 }
 
 // describeSlow has two lines for each operation.
-func describeSlow(s *api.Slow, called names, now time.Time) string {
+func describeSlow(s *api.SlowLog, called names, now time.Time) string {
 	if len(s.Operations) == 0 {
 		return "no operations recorded\n"
 	}
 	var b strings.Builder
 	for i := range s.Operations {
 		op := &s.Operations[i]
-		ended, layout := time.UnixMilli(op.Ended), "15:04:05"
+		ended, layout := time.UnixMilli(op.EndedAt), "15:04:05"
 		if now.Sub(ended) > 12*time.Hour {
 			layout = "Jan _2 " + layout
 		}
@@ -83,7 +83,7 @@ func describeSlow(s *api.Slow, called names, now time.Time) string {
 		switch {
 		case op.InDoubt:
 			failed = "  IN DOUBT"
-		case op.Failed != "":
+		case op.Error != "":
 			failed = "  FAILED"
 		}
 		fmt.Fprintf(&b, "\n%s  %6s  %s %s%s\n  %s\n", ended.Format(layout), took, op.Kind, key, failed, whySlow(op, called))
@@ -99,19 +99,19 @@ func whySlow(op *api.SlowOperation, called names) string {
 			parts = append(parts, exactly(seconds)+" "+what)
 		}
 	}
-	if op.Failed != "" {
-		parts = append(parts, printable(called.in(op.Failed)))
+	if op.Error != "" {
+		parts = append(parts, printable(called.in(op.Error)))
 	}
-	part(op.Queue, "queue")
-	part(op.Store, "store")
+	part(op.QueueSeconds, "queue")
+	part(op.StoreSeconds, "store")
 	replicas := "replicas"
-	if op.Asked > 1 {
-		replicas += fmt.Sprintf(", %d round trips", op.Asked)
+	if op.RoundTrips > 1 {
+		replicas += fmt.Sprintf(", %d round trips", op.RoundTrips)
 	}
-	if op.Last != "" {
-		replicas += ", last reply from " + called.of(op.Last)
+	if op.SlowestReplica != "" {
+		replicas += ", last reply from " + called.of(op.SlowestReplica)
 	}
-	part(op.Replicas, replicas)
+	part(op.ReplicaSeconds, replicas)
 	if op.Coordinator != "" {
 		parts = append(parts, "network delay to coordinator "+called.of(op.Coordinator)+", which responded quickly")
 	}

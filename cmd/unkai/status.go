@@ -72,7 +72,7 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		err = o.print("%s", body)
 	} else {
 		var called names
-		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Prospects) > 0 || s.Survival != nil && !well(s.Survival) {
+		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !well(s.FaultTolerance) {
 			called = o.names(ctx, address)
 		}
 		err = o.print("%s", describe(&s, called, o.terminal, verbose))
@@ -84,17 +84,17 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		err = fmt.Errorf("--join leads to another cluster at %s", printable(few(s.ForeignAddresses)))
 	}
 	if err == nil {
-		err = lame(s.Survival)
+		err = lame(s.FaultTolerance)
 	}
 	return err
 }
 
 // lame is the error of a cluster some of whose buckets have no quorum.
-func lame(s *api.Survival) error {
+func lame(s *api.FaultTolerance) error {
 	if s == nil || s.Unavailable == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", s.Lacking(), errNoQuorum)
+	return fmt.Errorf("%s: %w", s.DescribeUnavailable(), errNoQuorum)
 }
 
 var errNoQuorum = errors.New("too few of their replicas are reachable")
@@ -118,10 +118,10 @@ func inShort(s *api.Status, called names) string {
 			}
 		}
 		return fmt.Sprintf("gateway, connected to %d of %s", up, several(len(s.Links), "node"))
-	case s.Survival == nil:
+	case s.FaultTolerance == nil:
 		return s.State
 	}
-	return headline(s.Survival, called)
+	return headline(s.FaultTolerance, called)
 }
 
 // inHeadline are the words of what a headline has said, or need not.
@@ -193,14 +193,14 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 		}
 		if st.Full {
 			room := "free up disk space or delete keys"
-			if st.Kind == node.Memory {
+			if st.Kind == node.StoreMemory {
 				room = "delete keys"
 			}
 			line("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", room)
 		}
-		if st.Damaged > 0 {
-			line("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Damaged, healed(s.Repair))
-			if s.Repair != nil && s.Repair.Oldest > lately {
+		if st.Corrupt > 0 {
+			line("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, healed(s.Repair))
+			if s.Repair != nil && s.Repair.OldestSeconds > lately {
 				line("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
 			}
 		}
@@ -211,9 +211,9 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 		detail("writes", "%d", c.Counts["cmd_set"])
 		detail("failures", "%d operations", c.Failures)
 	}
-	if s.Survival != nil {
-		for _, l := range s.Survival.Say() {
-			if slices.Contains(inHeadline, l[0]) || well(s.Survival) {
+	if s.FaultTolerance != nil {
+		for _, l := range s.FaultTolerance.Describe() {
+			if slices.Contains(inHeadline, l[0]) || well(s.FaultTolerance) {
 				detail(l[0], "%s", called.in(l[1]))
 			} else {
 				line(l[0], "%s", l[1])
@@ -229,28 +229,28 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, printable(ns.Prefix), ns.Conflicts)
 		}
 	}
-	if a := s.AlwaysWritable; a != nil && a.Hints > 0 {
+	if a := s.Eventual; a != nil && a.Hints > 0 {
 		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, amount(a.HintBytes))
 	}
-	if s.AutoReplace != nil {
-		detail("auto-replace", "%s", autoReplace(*s.AutoReplace))
+	if s.AutoReplaceSeconds != nil {
+		detail("auto-replace", "%s", autoReplace(*s.AutoReplaceSeconds))
 	}
-	for _, p := range s.Prospects {
-		line("automatic", "node %s %s", p.Node, p.Say())
+	for _, p := range s.Forecasts {
+		line("automatic", "node %s %s", p.Node, p.Describe())
 	}
 	if r := s.Repair; r != nil {
-		if r.Oldest > lately {
+		if r.OldestSeconds > lately {
 			line("replicas", "%s", verifiedLast(r))
 		} else {
 			detail("replicas", "%s", verifiedLast(r))
 		}
-		for _, w := range r.Waits {
+		for _, w := range r.PurgeBacklog {
 			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, amount(w.Bytes), called.in(waitsFor(&w)))
 		}
-		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.Adopted, r.Brought, r.Settled)
+		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
 	}
-	if d := s.Deciding; d != nil && d.Lead {
-		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.Leads).UTC().Format(time.RFC3339))
+	if d := s.Manager; d != nil && d.IsLeader {
+		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
 	_ = w.Flush() // into memory
 	if s.Job != nil {
@@ -268,12 +268,12 @@ func healed(r *api.RepairStatus) string {
 	if r == nil {
 		return ""
 	}
-	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Healed, r.Damaged)
+	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Restored, r.CorruptKeys)
 }
 
 // waitsFor says what tombstones wait for.
-func waitsFor(w *api.Waits) string {
-	switch w.Why {
+func waitsFor(w *api.PurgeBacklog) string {
+	switch w.Reason {
 	case "away":
 		return fmt.Sprintf("node %s is down; restart it or run 'unkai replace'", w.Node)
 	case "silent":
@@ -298,12 +298,12 @@ func verifiedLast(r *api.RepairStatus) string {
 		differ = fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
 	}
 	switch {
-	case r.Bucket == nil:
+	case r.OldestBucket == nil:
 		return "other nodes verify this node's buckets"
-	case r.Oldest > lately:
-		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.Bucket, span(r.Oldest), differ)
+	case r.OldestSeconds > lately:
+		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.OldestBucket, span(r.OldestSeconds), differ)
 	}
-	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", span(max(1, r.Oldest)), differ)
+	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", span(max(1, r.OldestSeconds)), differ)
 }
 
 func hitRate(hits, misses int64) string {

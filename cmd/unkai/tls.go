@@ -20,8 +20,8 @@ func serveTLS(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
 	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
 	f.StringVar(&s.CA, "tls-ca", "", "PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
-	f.BoolVar(&s.ClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")
-	f.StringSliceVar(&s.Plain, "tls-optional", s.Plain, "ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
+	f.BoolVar(&s.RequireClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")
+	f.StringSliceVar(&s.PlaintextPorts, "tls-optional", s.PlaintextPorts, "ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
 }
 
 // askTLS adds the client TLS flags to every command that connects to a node or gateway. The
@@ -57,7 +57,7 @@ func clientTLS(ctx context.Context, always bool) (*tls.Config, error) {
 	if *files == (certs.Files{}) && !always {
 		return nil, nil
 	}
-	cfg, err := certs.Client(*files)
+	cfg, err := certs.ClientConfig(*files)
 	if err != nil {
 		return nil, usageError{err}
 	}
@@ -69,7 +69,7 @@ func untrusted(address string, err error) error {
 	if errors.Is(err, http.ErrSchemeMismatch) {
 		return fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address)
 	}
-	if why := certs.Explain(err); why != err { //nolint:errorlint // is it the same?
+	if why := certs.ExplainError(err); why != err { //nolint:errorlint // is it the same?
 		return fmt.Errorf("TLS handshake with %s failed: %w", address, why)
 	}
 	return nil
@@ -91,10 +91,10 @@ func tryTLS(s *certs.Settings, host, port string) (connect, flag string) {
 		ca = "FILE"
 	}
 	connect = "curl -s telnet://" + net.JoinHostPort(host, port)
-	if s.Cert != "" && !s.TakesPlain(certs.Clients) {
+	if s.Cert != "" && !s.AllowsPlaintext(certs.PortClients) {
 		connect = "openssl s_client -quiet -CAfile " + ca + " -connect " + net.JoinHostPort(host, port)
 	}
-	if s.Cert != "" && !s.TakesPlain(certs.HTTP) {
+	if s.Cert != "" && !s.AllowsPlaintext(certs.PortHTTP) {
 		flag = " --tls-ca " + ca
 	}
 	return connect, flag

@@ -110,7 +110,7 @@ func (o *outside) look(ctx context.Context, address string, before *look) (*look
 		}
 	}
 	doors := topDoors(address, l.nodes.Nodes)
-	all := peer.Each(ctx, doors, statusTimeout, func(ctx context.Context, door string) *api.Status {
+	all := peer.FanOut(ctx, doors, statusTimeout, func(ctx context.Context, door string) *api.Status {
 		var s api.Status
 		if _, err := page(ctx, door, "/v1/status", &s); err != nil {
 			return nil // its figures are missing, and the picture says so

@@ -56,7 +56,7 @@ func (l *look) hourFigures(id string) (cells [3]string, by [3]float64) {
 	for _, n := range h.Failures {
 		by[0] += float64(n)
 	}
-	return [3]string{rate(by[0]), bars(operations, l.hour.Seconds), bars(slowest, l.hour.Seconds)}, by
+	return [3]string{rate(by[0]), bars(operations, l.hour.SampleSeconds), bars(slowest, l.hour.SampleSeconds)}, by
 }
 
 // hourEvery is how old the last hour may be that is shown.

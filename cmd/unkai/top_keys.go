@@ -49,8 +49,8 @@ func hotPage(hot *api.HotKeys, called names, width int) string {
 		return "this node runs an earlier release that does not report hot keys\n"
 	case lines == nil:
 		return "no hot keys\n"
-	case len(hot.Silent) > 0:
-		lines = append(lines, "", "no response from "+few(called.all(hot.Silent)))
+	case len(hot.Unresponsive) > 0:
+		lines = append(lines, "", "no response from "+few(called.all(hot.Unresponsive)))
 	}
 	return strings.Join(lines, "\n") + "\n"
 }

@@ -16,8 +16,8 @@ import (
 // look is what the nodes of a cluster said at one moment.
 type look struct {
 	at    time.Time
-	nodes api.Nodes
-	jobs  api.Jobs
+	nodes api.NodeList
+	jobs  api.JobList
 	hot   *api.HotKeys // nil: not told
 	hour  *api.History // likewise
 	heard time.Time    // when hour was

@@ -20,7 +20,7 @@ func looks(nodes int) (before, now *look) {
 	id := func(i int) string { return fmt.Sprintf("%016x", 0xa000+i) }
 	before = &look{at: time.Unix(1700000000, 0), each: map[string]*api.Status{}}
 	now = &look{at: before.at.Add(10 * time.Second), each: map[string]*api.Status{}}
-	now.nodes.Survival = &api.Survival{Nodes: nodes, Buckets: 1024}
+	now.nodes.FaultTolerance = &api.FaultTolerance{Nodes: nodes, Buckets: 1024}
 	zones := []string{"rack-1", "東京", "a\x1b[31m", "a zone with a long name"}
 	for i := range nodes {
 		m := api.Node{
@@ -42,7 +42,7 @@ func looks(nodes int) (before, now *look) {
 		{Key: "key:17", Rate: 123456, Replicas: []string{id(0), id(1), id(2)}}, {Key: "a\x1b[31m", Rate: 38, Replicas: []string{id(1)}},
 		{Key: strings.Repeat("鍵", 80), Rate: 8.5, Replicas: []string{id(0)}}, {Hidden: true, Rate: 1, Replicas: []string{id(2)}},
 	}}
-	now.hour = &api.History{Seconds: 10}
+	now.hour = &api.History{SampleSeconds: 10}
 	for i := range min(nodes, 3) {
 		h := api.NodeHistory{Node: id(i), Failures: []int64{3}}
 		for t := range int64(100 * (i + 2)) {
@@ -51,10 +51,10 @@ func looks(nodes int) (before, now *look) {
 		now.hour.Nodes = append(now.hour.Nodes, h)
 	}
 	if nodes > 1 {
-		now.nodes.Survival.Away = []string{id(1)}
+		now.nodes.FaultTolerance.Unreachable = []string{id(1)}
 		now.jobs.Running = &api.Job{
 			ID: 4, Kind: "replace", Nodes: []string{id(1), id(2)}, Peers: []string{"10.0.0.2:11011", "10.0.0.3:11011"}, State: api.JobRunning,
-			Progress: 0.28, Planned: api.Amount{Replicas: 736}, Moved: api.Amount{Replicas: 206, Bytes: 46 << 20}, Left: 65,
+			Progress: 0.28, Planned: api.MigrationSize{Replicas: 736}, Migrated: api.MigrationSize{Replicas: 206, Bytes: 46 << 20}, SecondsLeft: 65,
 		}
 	}
 	return before, now
@@ -197,7 +197,7 @@ func TestTopHotKeys(t *testing.T) {
 			}
 		}
 	}
-	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: now.hot.Keys, Silent: []string{now.nodes.Nodes[4].ID}}} {
+	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: now.hot.Keys, Unresponsive: []string{now.nodes.Nodes[4].ID}}} {
 		now.hot = hot
 		has(t, "the picture", strings.Join(topPicture(before, now, view{page: pageKeys}, 80, 24).lines, "\n"), text)
 	}

@@ -22,7 +22,7 @@ func (o *outside) upgradeCommand() *cobra.Command {
 		Example: "  unkai upgrade\n  unkai upgrade finish",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var u api.Upgrade
+		var u api.UpgradeStatus
 		body, err := page(ctx, address, "/v1/upgrade", &u)
 		if err != nil {
 			return err
@@ -52,11 +52,11 @@ func (o *outside) finishCommand() *cobra.Command {
 		if asJSON && !yes {
 			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
 		}
-		var u api.Upgrade
+		var u api.UpgradeStatus
 		if _, err := o.within(ctx, address, "/v1/upgrade", &u); err != nil {
 			return err
 		}
-		ready := u.Level < u.Next && len(u.Missing()) == 0
+		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
 		if !asJSON && (!ready || !yes) {
 			if err := o.print("%s", describeUpgrade(&u)); err != nil {
 				return err
@@ -69,14 +69,14 @@ func (o *outside) finishCommand() *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		var after api.Upgrade
-		body, err := post(ctx, address, "/v1/upgrade", api.Finish{Level: u.Next}, &after)
+		var after api.UpgradeStatus
+		body, err := post(ctx, address, "/v1/upgrade", api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}, &after)
 		switch {
 		case err != nil:
 			return err
 		case asJSON:
 			return o.print("%s", body)
-		case u.Level == u.Next:
+		case u.FeatureLevel == u.NextLevel:
 			return nil // as was said
 		}
 		return o.print("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
@@ -86,29 +86,29 @@ func (o *outside) finishCommand() *cobra.Command {
 }
 
 // describeUpgrade says what the nodes run, and what is to be done next.
-func describeUpgrade(u *api.Upgrade) string {
+func describeUpgrade(u *api.UpgradeStatus) string {
 	t := newTable()
 	t.row("NODE", "PEER", "RELEASE")
 	old := 0
 	for _, n := range u.Nodes {
 		release := n.Version
 		switch {
-		case n.Level == 0:
+		case n.FeatureLevel == 0:
 			release = "unreachable"
-		case n.Level < u.Next:
+		case n.FeatureLevel < u.NextLevel:
 			release = strings.TrimSpace("earlier " + n.Version)
 			old++
 		}
 		t.row(n.Node, n.Peer, release)
 	}
 	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
-	switch missing := u.Missing(); {
+	switch missing := u.Blockers(); {
 	case len(missing) > 0 && old > 0:
 		next = fmt.Sprintf("%d of %d nodes run an earlier release: restart them one at a time with the new\n"+
 			"binary. You can roll back the same way", old, len(u.Nodes))
 	case len(missing) > 0:
 		next = strings.Join(missing, "\n")
-	case u.Level == u.Next:
+	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}
 	return fmt.Sprintf("%s\n%s\n", t, next)

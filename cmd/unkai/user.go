@@ -46,7 +46,7 @@ func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 }
 
 func (o *outside) addUserCommand() *cobra.Command {
-	w := api.UserWish{Do: "add"}
+	w := api.UserRequest{Action: "add"}
 	var password passwordFlags
 	var certificate bool
 	cmd := &cobra.Command{
@@ -77,11 +77,11 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 			}
 		}
 		if err == nil && !cmd.Flags().Changed("can") {
-			o.complain("No --can was given, so %s has the permissions %s.\n", w.Name, strings.Join(w.Can, ","))
+			o.complain("No --can was given, so %s has the permissions %s.\n", w.Name, strings.Join(w.Permissions, ","))
 		}
 		return err
 	})
-	cmd.Flags().StringSliceVar(&w.Can, "can", []string{"read", "write"}, permissionsHelp)
+	cmd.Flags().StringSliceVar(&w.Permissions, "can", []string{"read", "write"}, permissionsHelp)
 	cmd.Flags().StringSliceVar(&w.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
 	password.register(cmd)
 	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
@@ -106,7 +106,7 @@ directory with --login. Only that node accepts it.`,
 		if err := rejectEmptyFlags(cmd, "password-file", "save"); err != nil {
 			return err
 		}
-		return o.setPassword(ctx, address, asJSON, &api.UserWish{Do: "password", Name: args[0]}, password)
+		return o.setPassword(ctx, address, asJSON, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
 	password.register(cmd)
 	return cmd
@@ -142,9 +142,9 @@ change also applies to open connections.`,
 		if err != nil {
 			return err
 		}
-		w := api.UserWish{Do: "allow", Name: user.Name, Can: user.Can, Prefixes: user.Prefixes}
+		w := api.UserRequest{Action: "allow", Name: user.Name, Permissions: user.Permissions, Prefixes: user.Prefixes}
 		if given("can") {
-			w.Can = can
+			w.Permissions = can
 		}
 		if given("prefix") {
 			w.Prefixes = prefixes
@@ -180,7 +180,7 @@ func (o *outside) removeUserCommand() *cobra.Command {
 		Example: "  unkai user remove app",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.showUsers(ctx, address, asJSON, &api.UserWish{Do: "remove", Name: args[0]})
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "remove", Name: args[0]})
 	})
 }
 
@@ -205,7 +205,7 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		return o.showUsers(ctx, address, asJSON, &api.UserWish{Do: "require"})
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "require"})
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
@@ -219,7 +219,7 @@ func (o *outside) openCommand() *cobra.Command {
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		return o.showUsers(ctx, address, asJSON, &api.UserWish{Do: "open"})
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "open"})
 	})
 }
 
@@ -245,22 +245,22 @@ func (o *outside) listUsersCommand() *cobra.Command {
 }
 
 // changeUsers applies a change and warns if permissions can still be bypassed.
-func (o *outside) changeUsers(ctx context.Context, address string, w *api.UserWish) (*api.Users, error) {
+func (o *outside) changeUsers(ctx context.Context, address string, w *api.UserRequest) (*api.Users, error) {
 	all := &api.Users{}
 	if _, err := post(ctx, address, usersPage, w, all); err != nil {
 		return nil, err
 	}
-	if !all.Required && w.Do != "open" && len(all.Users) > 0 {
+	if !all.AuthRequired && w.Action != "open" && len(all.Users) > 0 {
 		o.complain("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
 	}
-	if w.Do == "require" {
+	if w.Action == "require" {
 		o.warnOpenPeerPort(all)
 	}
 	return all, nil
 }
 
 func (o *outside) warnOpenPeerPort(all *api.Users) {
-	if all.Required && all.OpenPeerPort {
+	if all.AuthRequired && all.OpenPeerPort {
 		o.complain(`Warning: nodes do not authenticate each other. Any process that can reach a
 peer port can join as a node or gateway and read or change all keys. Restart
 all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
@@ -268,7 +268,7 @@ all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
 	}
 }
 
-func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w *api.UserWish) error {
+func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w *api.UserRequest) error {
 	all, err := o.changeUsers(ctx, address, w)
 	switch {
 	case err != nil:
@@ -287,12 +287,12 @@ func describeUsers(all *api.Users) string {
 		if len(u.Prefixes) == 0 {
 			keys = "all"
 		}
-		if !u.Password {
+		if !u.HasPassword {
 			by = "certificate"
 		}
-		t.row(u.Name, strings.Join(u.Can, ","), keys, by)
+		t.row(u.Name, strings.Join(u.Permissions, ","), keys, by)
 	}
-	if !all.Required {
+	if !all.AuthRequired {
 		t.row("(anonymous)", "all", "all", "-")
 	}
 	return t.String()

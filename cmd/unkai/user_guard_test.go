@@ -27,9 +27,9 @@ type userNode struct {
 }
 
 func startUserNode(t *testing.T) *userNode {
-	cost := auth.Cost
-	auth.Cost = 4
-	t.Cleanup(func() { auth.Cost = cost })
+	cost := auth.BcryptCost
+	auth.BcryptCost = 4
+	t.Cleanup(func() { auth.BcryptCost = cost })
 	return &userNode{Node: oneNode(t), t: t}
 }
 
@@ -37,7 +37,7 @@ func (n *userNode) user(want int, args ...string) *stage {
 	n.t.Helper()
 	s := newStage()
 	s.env = n.env
-	if code := s.run(append([]string{"user"}, append(args, "--http", n.HTTP().String())...)...); code != want {
+	if code := s.run(append([]string{"user"}, append(args, "--http", n.HTTPAddr().String())...)...); code != want {
 		n.t.Fatalf("user %q: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
 	}
 	return s
@@ -46,13 +46,13 @@ func (n *userNode) user(want int, args ...string) *stage {
 func (n *userNode) wantGrant(name, want string) {
 	n.t.Helper()
 	var all api.Users
-	if _, err := page(n.t.Context(), n.HTTP().String(), usersPage, &all); err != nil {
+	if _, err := page(n.t.Context(), n.HTTPAddr().String(), usersPage, &all); err != nil {
 		n.t.Fatal(err)
 	}
 	got := "no such user"
 	for _, u := range all.Users {
 		if u.Name == name {
-			got = fmt.Sprint(u.Can, u.Prefixes)
+			got = fmt.Sprint(u.Permissions, u.Prefixes)
 		}
 	}
 	if got != want {
@@ -71,7 +71,7 @@ func tempFileWith(t *testing.T, content string) string {
 
 func TestLoginIsNeverStored(t *testing.T) {
 	n := startUserNode(t)
-	at := n.Listen().String()
+	at := n.ClientAddr().String()
 	told(t, at, "set login 0 0 4\r\nmine", "STORED")
 	run := func(login string, want int, message string) {
 		t.Helper()
@@ -95,7 +95,7 @@ func TestLoginIsNeverStored(t *testing.T) {
 func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	n := startUserNode(t)
 	n.user(exitOK, "add", "app", "--password-file", tempFileWith(t, "secret"))
-	dial := func() (net.Conn, error) { return net.Dial("tcp", n.Listen().String()) }
+	dial := func() (net.Conn, error) { return net.Dial("tcp", n.ClientAddr().String()) }
 	c, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText)
 	if err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	if _, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText); err == nil {
 		t.Error("the login of a removed user succeeded")
 	}
-	if got := told(t, n.Listen().String(), "get login", "END"); got != "END\r\n" {
+	if got := told(t, n.ClientAddr().String(), "get login", "END"); got != "END\r\n" {
 		t.Errorf("the key login holds %q", got)
 	}
 }
@@ -124,14 +124,14 @@ func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 	n.user(exitUsage, "add", "other", "--prefix", " ,")
 	n.wantGrant("other", "no such user")
 	for _, step := range []struct {
-		wish api.UserWish
+		wish api.UserRequest
 		want string
 	}{
-		{api.UserWish{Can: []string{"write"}}, "[write] [a: b:]"},
-		{api.UserWish{Prefixes: []string{"c:"}}, "[write] [c:]"},
+		{api.UserRequest{Permissions: []string{"write"}}, "[write] [a: b:]"},
+		{api.UserRequest{Prefixes: []string{"c:"}}, "[write] [c:]"},
 	} {
-		step.wish.Do, step.wish.Name = "allow", "app"
-		if _, err := post(t.Context(), n.HTTP().String(), usersPage, step.wish, new(api.Users)); err != nil {
+		step.wish.Action, step.wish.Name = "allow", "app"
+		if _, err := post(t.Context(), n.HTTPAddr().String(), usersPage, step.wish, new(api.Users)); err != nil {
 			t.Fatal(err)
 		}
 		n.wantGrant("app", step.want)
@@ -143,14 +143,14 @@ func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 func TestRemovedUserGainsNothingOverHTTP(t *testing.T) {
 	n := startUserNode(t)
 	n.user(exitOK, "add", "app", "--can", "read", "--password-file", tempFileWith(t, "secret"))
-	c, err := net.Dial("tcp", n.HTTP().String())
+	c, err := net.Dial("tcp", n.HTTPAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	r := bufio.NewReader(c)
 	for _, want := range []int{http.StatusForbidden, http.StatusUnauthorized} {
-		if _, err := fmt.Fprintf(c, "GET /v1/users HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer app:secret\r\n\r\n", n.HTTP()); err != nil {
+		if _, err := fmt.Fprintf(c, "GET /v1/users HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer app:secret\r\n\r\n", n.HTTPAddr()); err != nil {
 			t.Fatal(err)
 		}
 		resp, err := http.ReadResponse(r, nil)
@@ -209,7 +209,7 @@ func TestLoginGoesOnlyWhereItIsMeantTo(t *testing.T) {
 	defer other.Close()
 	own := httptest.NewServer(http.RedirectHandler(other.URL, http.StatusTemporaryRedirect))
 	defer own.Close()
-	ctx := context.WithValue(t.Context(), loginKey{}, &login{name: auth.KeyName, password: "secret"})
+	ctx := context.WithValue(t.Context(), loginKey{}, &login{name: auth.LocalUsername, password: "secret"})
 	if r, err := fetch(ctx, http.MethodGet, own.URL, "/", nil); err != nil || r.status != http.StatusTemporaryRedirect {
 		t.Errorf("own node: %d, %v", r.status, err)
 	}

@@ -32,7 +32,7 @@ type newPassword struct {
 }
 
 // setPassword adds a user or changes its password, and prints or saves the login.
-func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, w *api.UserWish, p passwordFlags) (err error) {
+func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, w *api.UserRequest, p passwordFlags) (err error) {
 	if w.Password = rand.Text(); p.from != "" {
 		if w.Password, err = firstLine(p.from); err != nil {
 			return usageError{fmt.Errorf("password-file: %w", err)}
@@ -44,7 +44,7 @@ func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, 
 		_, err = o.changeUsers(ctx, address, w)
 	}
 	switch {
-	case errors.As(err, new(conflict)) && w.Do == "add":
+	case errors.As(err, new(conflict)) && w.Action == "add":
 		if _, missing := fetchUser(ctx, address, w.Name); missing == nil {
 			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, w.Name)
 		}
@@ -63,7 +63,7 @@ func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, 
 
 // saveLogin applies w and writes the login to p.save. The password is on disk before the cluster
 // changes, and the old file is replaced only afterwards, so no failure loses a valid password.
-func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserWish, p passwordFlags) error {
+func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserRequest, p passwordFlags) error {
 	if info, err := os.Stat(p.save); err == nil && !info.Mode().IsRegular() {
 		return usageError{fmt.Errorf("save: %s is not a regular file", p.save)}
 	}
@@ -74,7 +74,7 @@ func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserWish
 		return usageError{fmt.Errorf("save: not overwriting an existing file: %w", err)}
 	case saved.name != w.Name:
 		return usageError{fmt.Errorf("save: not overwriting %s, which holds another user's login", p.save)}
-	case w.Do == "add":
+	case w.Action == "add":
 		if p.from != "" && saved.password != w.Password {
 			return usageError{fmt.Errorf("save: not overwriting %s, which holds another password", p.save)}
 		}
@@ -110,12 +110,12 @@ func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserWish
 }
 
 // userMatches reports whether the user that w would add exists with that password and those permissions.
-func userMatches(ctx context.Context, address string, w *api.UserWish) bool {
+func userMatches(ctx context.Context, address string, w *api.UserRequest) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
 	}
 	user, err := fetchUser(ctx, address, w.Name)
-	if err != nil || !same(user.Can, w.Can) || !same(user.Prefixes, w.Prefixes) {
+	if err != nil || !same(user.Permissions, w.Permissions) || !same(user.Prefixes, w.Prefixes) {
 		return false
 	}
 	ctx = context.WithValue(ctx, loginKey{}, &login{name: w.Name, password: w.Password})

@@ -15,10 +15,10 @@ import (
 // An operator gives names to a node that is in use, requires them, loses the password, and gets
 // back in by the node's directory.
 func TestUsersOfARealNode(t *testing.T) {
-	defer func(cost int) { auth.Cost = cost }(auth.Cost)
-	auth.Cost = 4
+	defer func(cost int) { auth.BcryptCost = cost }(auth.BcryptCost)
+	auth.BcryptCost = 4
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Memory = filepath.Join(t.TempDir(), "data"), node.Memory, 16<<20
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 16<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	n, err := node.Start(t.Context(), cfg)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestUsersOfARealNode(t *testing.T) {
 		t.Helper()
 		s := newStage()
 		s.env = env
-		if code := s.run(append(args, "--http", n.HTTP().String())...); code != want {
+		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
 			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
 		}
 		return s.out.String(), s.err.String()
@@ -62,9 +62,9 @@ func TestUsersOfARealNode(t *testing.T) {
 	}
 	_, said = run(exitConflict, nil, "user", "remove", "ops", "--login", login)
 	has(t, "remove the last operator", said, "operate permission")
-	run(exitOK, nil, "user", "passwd", "ops", "--login", filepath.Join(cfg.Data, "login"))
+	run(exitOK, nil, "user", "passwd", "ops", "--login", filepath.Join(cfg.DataDir, "login"))
 	run(exitFailed, nil, "nodes", "--login", login)
-	if _, said = run(exitUsage, nil, "nodes", "--login", cfg.Data); !strings.Contains(said, "login: ") {
+	if _, said = run(exitUsage, nil, "nodes", "--login", cfg.DataDir); !strings.Contains(said, "login: ") {
 		t.Errorf("a directory as a login: %s", said)
 	}
 }

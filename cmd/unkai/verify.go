@@ -53,7 +53,7 @@ func (o *outside) verifyCommand() *cobra.Command {
 	f.SortFlags = false
 	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test")
 	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
-	f.StringSliceVar(&cfg.HTTP, "http", []string{node.DefaultConfig().HTTP}, "HTTP addresses of the nodes to test, with --namespace")
+	f.StringSliceVar(&cfg.HTTPAddrs, "http", []string{node.DefaultConfig().HTTP}, "HTTP addresses of the nodes to test, with --namespace")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
 	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "total number of concurrent clients")
 	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
@@ -80,7 +80,7 @@ func (o *outside) verifyCommand() *cobra.Command {
 		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
 			return err
 		}
-		if cfg.Sign, err = httpLogin(cmd.Context(), cfg.HTTP); err != nil {
+		if cfg.AddCredentials, err = httpLogin(cmd.Context(), cfg.HTTPAddrs); err != nil {
 			return err
 		}
 		if cfg.Seed == 0 {
@@ -120,8 +120,8 @@ func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool
 	}()
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
 	if o.terminal && !asJSON {
-		cfg.Progress = func(c verify.Counts) {
-			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Answered, c.NotApplied, c.InDoubt)
+		cfg.OnProgress = func(c verify.Counts) {
+			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
 		}
 	}
 	return ctx, func() { cancel(); unheard() }
@@ -131,17 +131,17 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 	ctx, release := o.verifying(ctx, &cfg, asJSON)
 	defer release()
 	r, err := verify.Run(ctx, cfg)
-	if cfg.Progress != nil {
+	if cfg.OnProgress != nil {
 		o.complain("\n")
 	}
-	if r.Cleanup != nil {
-		o.hint("%v", r.Cleanup)
+	if r.CleanupErr != nil {
+		o.hint("%v", r.CleanupErr)
 	}
 	if err != nil {
 		return err
 	}
-	out := verified{Counts: r.Counts, Linearizable: r.Verdict.OK, Undecided: r.Verdict.Undecided, Seed: cfg.Seed}
-	if !r.Verdict.OK && !r.Verdict.Undecided {
+	out := verified{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
+	if !r.Result.Linearizable && !r.Result.TimedOut {
 		if err := draw(r, report); err != nil {
 			return err
 		}
@@ -155,15 +155,15 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 		if err := o.print("%s\n", b); err != nil {
 			return err
 		}
-	} else if err := o.print("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Answered, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
+	} else if err := o.print("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
 		return err
 	}
 	switch {
-	case r.Verdict.OK && !asJSON:
+	case r.Result.Linearizable && !asJSON:
 		return o.print("linearizable: one order of the operations explains every response\n")
-	case r.Verdict.OK:
+	case r.Result.Linearizable:
 		return nil
-	case r.Verdict.Undecided:
+	case r.Result.TimedOut:
 		return errors.New("the linearizability check timed out; use fewer --clients or a shorter --duration")
 	}
 	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace", report)
@@ -174,7 +174,7 @@ func draw(r verify.Report, path string) error {
 	if err != nil {
 		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 	}
-	if err := errors.Join(r.Verdict.Draw(f), f.Close()); err != nil {
+	if err := errors.Join(r.Result.WriteHTML(f), f.Close()); err != nil {
 		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 	}
 	return nil

@@ -27,37 +27,37 @@ type verifiedNamespace struct {
 }
 
 func (o *outside) verifyNamespace(ctx context.Context, cfg verify.Config, prefix string, asJSON bool) error {
-	for i, address := range cfg.HTTP {
+	for i, address := range cfg.HTTPAddrs {
 		if err := o.alwaysWritable(ctx, address, prefix); err != nil {
 			return err
 		}
-		cfg.HTTP[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // as browsers show it
+		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // as browsers show it
 	}
-	cfg.Prefix, cfg.Settle = prefix, settleTime
+	cfg.Prefix, cfg.ConvergenceTimeout = prefix, settleTime
 	ctx, release := o.verifying(ctx, &cfg, asJSON)
 	defer release()
-	k, err := verify.Always(ctx, cfg)
-	if cfg.Progress != nil {
+	k, err := verify.RunEventual(ctx, cfg)
+	if cfg.OnProgress != nil {
 		o.complain("\n")
 	}
-	if k.Cleanup != nil {
-		o.hint("%v", k.Cleanup)
+	if k.CleanupErr != nil {
+		o.hint("%v", k.CleanupErr)
 	}
 	if err != nil {
 		return err
 	}
-	wrong := slices.Concat(k.Apart, k.Broken)
+	wrong := slices.Concat(k.Diverged, k.Violations)
 	if asJSON {
-		err = o.printJSON(verifiedNamespace{k.Counts, prefix, len(wrong) == 0, append([]string{}, k.Apart...), append([]string{}, k.Broken...), cfg.Seed})
+		err = o.printJSON(verifiedNamespace{k.Counts, prefix, len(wrong) == 0, append([]string{}, k.Diverged...), append([]string{}, k.Violations...), cfg.Seed})
 	} else {
-		err = o.print("%s\n", fold(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", k.Answered, k.NotApplied, k.InDoubt, cfg.Seed), "  "))
+		err = o.print("%s\n", fold(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", k.Completed, k.NotApplied, k.InDoubt, cfg.Seed), "  "))
 	}
 	switch {
 	case err != nil:
 		return err
-	case len(k.Apart) > 0:
+	case len(k.Diverged) > 0:
 		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", settleTime, strings.Join(wrong, "\n"))
-	case len(k.Broken) > 0:
+	case len(k.Violations) > 0:
 		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(wrong, "\n"))
 	case asJSON:
 		return nil
@@ -67,17 +67,17 @@ func (o *outside) verifyNamespace(ctx context.Context, cfg verify.Config, prefix
 
 // alwaysWritable refuses a prefix whose keys are strong.
 func (o *outside) alwaysWritable(ctx context.Context, address, prefix string) error {
-	var all api.Namespaces
+	var all api.NamespaceList
 	if _, err := o.within(ctx, address, namespacesPage, &all); err != nil {
 		return err
 	}
 	regime := ""
 	for _, ns := range all.Namespaces { // of those that fit, the longest is the last
 		if strings.HasPrefix(prefix, ns.Prefix) {
-			regime = ns.Regime
+			regime = ns.Mode
 		}
 	}
-	if regime == string(topology.AlwaysWritable) {
+	if regime == string(topology.Eventual) {
 		return nil
 	}
 	name, which := printable(prefix), "keys that start with "+printable(prefix)

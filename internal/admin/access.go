@@ -11,10 +11,10 @@ import (
 )
 
 // anybody may ask for a page that needs no right.
-const anybody access.Right = 0
+const anybody access.Permission = 0
 
 // mayAsk says why somebody may not ask for a page; nil: they may.
-func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Right) *refusal {
+func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Permission) *refusal {
 	if needs == anybody {
 		return nil
 	}
@@ -22,9 +22,9 @@ func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Rig
 	switch {
 	case no != nil:
 		return no
-	case grant == nil || grant.Has(needs) && (s.cfg.Guard.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
+	case grant == nil || grant.Has(needs) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
 		return nil // before the users are known whoever comes may see what the node waits for, but no profile
-	case !s.cfg.Guard.Ready():
+	case !s.cfg.Authenticator.Ready():
 		return &refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State}
 	}
 	return &refusal{api.CodePermissionDenied, "permission denied: you may not " + needs.String()}
@@ -33,13 +33,13 @@ func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Rig
 // grant is what whoever asks may do; nil: everything. They say who they are by Basic or Bearer
 // authentication, whose token is NAME:PASSWORD, or by a certificate.
 func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *refusal) {
-	if s.cfg.Guard == nil {
+	if s.cfg.Authenticator == nil {
 		return nil, nil
 	}
-	who := s.cfg.Guard.Client(r.RemoteAddr, r.TLS)
-	if name, password, given := credentials(r); given && (s.cfg.Guard.HasUsers() || name == auth.KeyName) {
+	who := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
+	if name, password, given := credentials(r); given && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
 		switch err := who.Login(name, password); {
-		case errors.Is(err, auth.ErrBusy):
+		case errors.Is(err, auth.ErrTooManyLogins):
 			w.Header().Set("Retry-After", "1")
 			return nil, &refusal{api.CodeTooManyLogins, err.Error()}
 		case err != nil:
@@ -50,7 +50,7 @@ func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *
 	if revoked(r, &who) {
 		return nil, unauthorized(w, "the user was removed: log in again")
 	}
-	if who.Stranger() {
+	if who.NeedsLogin() {
 		return nil, unauthorized(w, "authentication required: send a username and password")
 	}
 	return grant, nil

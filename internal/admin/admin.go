@@ -47,7 +47,7 @@ type Config struct {
 	// Shutdown has returned: also while the node is starting or stopping.
 	Snapshot func() Snapshot
 	// Cluster is asked likewise. Without Cluster and Operator there are no pages for them.
-	Cluster api.Cluster
+	Cluster api.ClusterInspector
 	// Operator does what is asked for.
 	Operator api.Operator
 	// Clients runs operations on keys; nil while the node does not serve. Without the
@@ -55,9 +55,9 @@ type Config struct {
 	Clients func() *memcache.Server
 	// Backup gives out the keys of the cluster part by part; nil while the node does not serve.
 	// Without the function there is no /v1/backup.
-	Backup func() Backup
-	// Guard knows who may do what; nil: whoever comes may do everything.
-	Guard *auth.Guard
+	Backup func() BackupSource
+	// Authenticator knows who may do what; nil: whoever comes may do everything.
+	Authenticator *auth.Authenticator
 	// OpenPeerPort: the node accepts other nodes and gateways without authentication.
 	OpenPeerPort bool
 	// Hosts are the names, with or without a port, that requests on a loopback address may use
@@ -142,7 +142,7 @@ func (s *Server) routes() http.Handler {
 		ErrorLog:            slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
 	})
 	mux := http.NewServeMux()
-	page := func(pattern string, needs access.Right, timeout time.Duration, h http.HandlerFunc) {
+	page := func(pattern string, needs access.Permission, timeout time.Duration, h http.HandlerFunc) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			// A recorder in a test has no deadline, a connection has.
 			err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
@@ -213,8 +213,8 @@ func (s *Server) routes() http.Handler {
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	now := s.cfg.Snapshot()
 	switch {
-	case now.State != "" || now.Refuses != "":
-		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.State, now.Refuses)})
+	case now.State != "" || now.RejectReason != "":
+		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.State, now.RejectReason)})
 	case now.Store.Full:
 		s.text(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
 	case now.problem() != "":

@@ -29,36 +29,36 @@ func serving() Snapshot {
 	return Snapshot{
 		Version: "1.2.3", Uptime: 90500 * time.Millisecond, Node: 0xabc,
 		Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3",
-		Kind: "disk", Sync: "always",
+		StoreKind: "disk", Sync: "always",
 		Zone: "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, N: 3, R: 2, W: 2,
 		Store: store.Stats{
-			Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Damaged: 15,
-			Syncs: 16, Writes: 17, CacheHits: 18, CacheMiss: 19, CacheBytes: 20,
+			Items: 10, Tombstones: 11, Bytes: 12, UsedBytes: 13, LimitBytes: 14, Corrupt: 15,
+			Syncs: 16, Writes: 17, CacheHits: 18, CacheMisses: 19, CacheBytes: 20,
 		},
 		Clients: memcache.Stats{
-			Connections: 21, Opened: 23, Rejected: 24, IdleKicks: 34, Panics: 35, NoMemory: 36, Failures: 37, FailureCloses: 107, Doubts: 39, Buffers: 38,
+			OpenConnections: 21, TotalConnections: 23, RejectedConnections: 24, IdleKicks: 34, Panics: 35, NoMemory: 36, Failures: 37, FailureCloses: 107, InDoubt: 39, BufferBytes: 38,
 			Commands: map[string]int64{"bytes_read": 25, "bytes_written": 26, "cmd_get": 55, "get_hits": 27, "get_misses": 28, "cas_badval": 29},
 		},
 		MaxConns: 22,
-		Rounds:   Rounds{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
-		Survival: &api.Survival{
-			Writes: api.Tolerance{Nodes: 40, Without: 41}, Reads: api.Tolerance{Nodes: 42, Without: 43}, Buckets: 44, Moving: 45,
-			Away: []string{"a", "b"}, Needed: []string{}, Managers: api.Managers{Nodes: []string{"a", "b", "c"}, Alive: 46}, Restart: true,
+		Rounds:   RoundStats{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
+		FaultTolerance: &api.FaultTolerance{
+			Writes: api.Tolerance{Nodes: 40, WithoutQuorum: 41}, Reads: api.Tolerance{Nodes: 42, WithoutQuorum: 43}, Buckets: 44, Migrating: 45,
+			Unreachable: []string{"a", "b"}, CriticalNodes: []string{}, Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Alive: 46}, RestartSafe: true,
 		},
 		Links: []api.Link{{
-			Node: "0000000000000def", Up: true, RoundTrip: 0.5, Open: 50, Waiting: 51, Calls: 52, Refused: 53,
+			Node: "0000000000000def", Up: true, RoundTrip: 0.5, InFlight: 50, QueuedBytes: 51, Calls: 52, Rejected: 53,
 			Timeouts: 54, Lost: 55, Connects: 56, BytesIn: 57, BytesOut: 58,
 		}},
-		Deciding:   api.Deciding{Manager: true, Lead: true, Leads: 60500, Rounds: 61, Learned: 62, Since: 63500},
-		Copying:    Copying{Speed: 110, Limit: 111, Strain: 1.5},
-		Operations: api.Operations{Running: 70, Refused: 71, Sent: 72, Rerouted: 73, Prepared: 74, Hedged: 75, Moved: 76},
+		Manager:    api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
+		Throttle:   ThrottleStats{Throughput: 110, Limit: 111, LatencyRatio: 1.5},
+		Operations: api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76},
 		Latencies:  api.Latencies{Reads: api.NewLatency(77, 78*time.Millisecond)},
-		Repair: Repair{
-			Unreconciled: 90, Oldest: 91 * time.Second, Bucket: new(int), Compared: 92, Differed: 93, Adopted: 94, Brought: 95, Settled: 96, Failed: 97, Bytes: 98, Purged: 99, Wounds: 100, Healed: 101, Scrubbed: 102, Scrubs: 103, ScrubDamaged: 104,
-			Waits: []api.Waits{{Why: "away", Node: "a", Items: 105, Bytes: 106}},
+		Repair: RepairStats{
+			Unreconciled: 90, OldestAge: 91 * time.Second, OldestBucket: new(int), Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96, Failed: 97, Bytes: 98, Purged: 99, CorruptKeys: 100, Restored: 101, Scrubbed: 102, ScrubPasses: 103, ScrubCorrupt: 104,
+			PurgeBacklog: []api.PurgeBacklog{{Reason: "away", Node: "a", Items: 105, Bytes: 106}},
 		},
-		AutoReplace: 86.5, Prospects: []api.Prospect{{Node: "a", Do: "replace", By: "b", Seconds: 87.5, Why: "c"}},
-		Job: &api.Job{Planned: api.Amount{Replicas: 80, Bytes: 81}, Moved: api.Amount{Replicas: 82, Bytes: 83}, Left: 84.5, Rate: 85.5},
+		AutoReplaceSeconds: 86.5, Forecasts: []api.Forecast{{Node: "a", Action: "replace", Replacement: "b", Seconds: 87.5, BlockedReason: "c"}},
+		Job: &api.Job{Planned: api.MigrationSize{Replicas: 80, Bytes: 81}, Migrated: api.MigrationSize{Replicas: 82, Bytes: 83}, SecondsLeft: 84.5, Rate: 85.5},
 	}
 }
 
@@ -99,15 +99,15 @@ func TestHealth(t *testing.T) {
 
 // Before a node knows who may do what it says what it waits for, and nothing of its inside.
 func TestPagesBeforeTheUsersAreKnown(t *testing.T) {
-	guard := auth.New(auth.Config{Topology: func() *topology.Topology { return nil }, Key: "secret"})
-	s := New(Config{Snapshot: always(Snapshot{State: "joining"}), Guard: guard, Log: slog.New(slog.DiscardHandler)})
+	guard := auth.New(auth.Config{Topology: func() *topology.Topology { return nil }, LocalPassword: "secret"})
+	s := New(Config{Snapshot: always(Snapshot{State: "joining"}), Authenticator: guard, Log: slog.New(slog.DiscardHandler)})
 	for path, code := range map[string]int{"/v1/status": 200, "/metrics": 200, "/debug/pprof/": 503, "/debug/pprof/cmdline": 503} {
 		if w := ask(s, "GET", path); w.Code != code {
 			t.Errorf("%s: %d", path, w.Code)
 		}
 	}
 	r, w := httptest.NewRequest("GET", "/debug/pprof/cmdline", nil), httptest.NewRecorder()
-	r.SetBasicAuth(auth.KeyName, "secret")
+	r.SetBasicAuth(auth.LocalUsername, "secret")
 	if s.http.Handler.ServeHTTP(w, r); w.Code != 200 {
 		t.Errorf("who can read the data directory: %d %s", w.Code, w.Body)
 	}
@@ -157,28 +157,28 @@ func TestStatus(t *testing.T) {
 	if err := d.Decode(&got); err != nil {
 		t.Fatalf("%v\n%s", err, w.Body)
 	}
-	after := serving().AutoReplace
+	after := serving().AutoReplaceSeconds
 	want := api.Status{
-		AutoReplace: &after, Prospects: serving().Prospects,
+		AutoReplaceSeconds: &after, Forecasts: serving().Forecasts,
 		Ready: true, State: "serving", Version: "1.2.3", Uptime: 90.5, Node: "0000000000000abc",
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		Latencies: &api.Latencies{Reads: &api.Latency{Batches: 77, P99: 0.078}},
 		Zone:      "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, Quorum: &api.Quorum{N: 3, R: 2, W: 2},
 		Store: &api.StoreStatus{
-			Kind: "disk", Sync: "always", Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Damaged: 15,
+			Kind: "disk", Sync: "always", Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Corrupt: 15,
 			Syncs: 16, Writes: 17, CacheHits: 18, CacheMisses: 19, CacheBytes: 20,
 		},
 		Clients: &api.ClientsStatus{
 			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24,
-			IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, Doubts: 39, BufferBytes: 38,
+			IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, InDoubt: 39, BufferBytes: 38,
 			Counts: serving().Clients.Commands,
 		},
 		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
-		Job:    serving().Job, Operations: &api.Operations{Running: 70, Refused: 71, Sent: 72, Rerouted: 73, Prepared: 74, Hedged: 75, Moved: 76}, Survival: serving().Survival,
-		Links: serving().Links, Deciding: &api.Deciding{Manager: true, Lead: true, Leads: 60500, Rounds: 61, Learned: 62, Since: 63500},
+		Job:    serving().Job, Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76}, FaultTolerance: serving().FaultTolerance,
+		Links: serving().Links, Manager: &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
 		Repair: &api.RepairStatus{
-			Oldest: 91, Bucket: new(int), Unreconciled: 90, Equal: 92, Different: 93, Adopted: 94, Brought: 95, Settled: 96,
-			Failed: 97, Bytes: 98, Damaged: 100, Healed: 101, Purged: 99, Waits: serving().Repair.Waits,
+			OldestSeconds: 91, OldestBucket: new(int), Unreconciled: 90, Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96,
+			Failed: 97, Bytes: 98, CorruptKeys: 100, Restored: 101, Purged: 99, PurgeBacklog: serving().Repair.PurgeBacklog,
 		},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -324,8 +324,8 @@ func TestHeadersAreLimited(t *testing.T) {
 // lonely is a cluster of one node.
 type lonely struct{}
 
-func (lonely) Nodes(context.Context) (api.Nodes, error) {
-	return api.Nodes{Cluster: "c", Nodes: []api.Node{{ID: "n1", State: "attached"}}}, nil
+func (lonely) Nodes(context.Context) (api.NodeList, error) {
+	return api.NodeList{Cluster: "c", Nodes: []api.Node{{ID: "n1", State: "attached"}}}, nil
 }
 
 func (lonely) Locate(key []byte) (api.Location, error) {
@@ -340,19 +340,19 @@ func (l lonely) Explain(_ context.Context, key []byte) (api.Explanation, error) 
 		return api.Explanation{}, errors.New("not a member yet")
 	}
 	where, err := l.Locate(key)
-	return api.Explanation{Location: where, Held: []api.Held{{Node: "n1", Exists: true}}}, err
+	return api.Explanation{Location: where, States: []api.ReplicaState{{Node: "n1", Exists: true}}}, err
 }
 
-func (lonely) Hot(context.Context) (api.HotKeys, error) {
+func (lonely) HotKeys(context.Context) (api.HotKeys, error) {
 	return api.HotKeys{Keys: []api.HotKey{{Key: "cart:7", Rate: 41, Replicas: []string{"n1"}}}}, nil
 }
 
-func (lonely) Slow(_ context.Context, above time.Duration) (api.Slow, error) {
-	return api.Slow{Above: above.Seconds(), Operations: []api.SlowOperation{{Key: "cart:7", Kind: "set", Seconds: 0.2}}}, nil
+func (lonely) SlowOperations(_ context.Context, above time.Duration) (api.SlowLog, error) {
+	return api.SlowLog{ThresholdSeconds: above.Seconds(), Operations: []api.SlowOperation{{Key: "cart:7", Kind: "set", Seconds: 0.2}}}, nil
 }
 
 func (lonely) History(context.Context) (api.History, error) {
-	return api.History{Seconds: 10, Nodes: []api.NodeHistory{{Node: "n1", Reads: []int64{7, 8}}}}, nil
+	return api.History{SampleSeconds: 10, Nodes: []api.NodeHistory{{Node: "n1", Reads: []int64{7, 8}}}}, nil
 }
 
 func TestClusterPages(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"unkai/internal/backup"
 )
 
-// Backup gives out the keys of the cluster.
-type Backup interface {
-	// Part writes a part. What goes wrong before the first byte is returned.
-	Part(ctx context.Context, q *backup.Question, w io.Writer) error
+// BackupSource gives out the keys of the cluster.
+type BackupSource interface {
+	// WritePart writes a part. What goes wrong before the first byte is returned.
+	WritePart(ctx context.Context, q *backup.Request, w io.Writer) error
 }
 
 const (
@@ -37,7 +37,7 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.deadlines(w, partSilence, partSilence)
-	q, err := backup.ReadQuestion(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxSums))
+	q, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxSums))
 	if err != nil {
 		s.fail(w, refusal{api.CodeBadRequest, err.Error()})
 		return
@@ -45,7 +45,7 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	out := &patient{w: w, c: http.NewResponseController(w)}
 	_ = out.c.SetReadDeadline(time.Time{}) // when it passes, the request counts as given up
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := from.Part(r.Context(), &q, out); err != nil && !out.begun {
+	if err := from.WritePart(r.Context(), &q, out); err != nil && !out.begun {
 		s.fail(w, err)
 	}
 }

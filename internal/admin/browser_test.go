@@ -22,9 +22,9 @@ type crowd struct {
 	job   *api.Job
 }
 
-func (c crowd) Nodes(context.Context) (api.Nodes, error) {
-	all := api.Nodes{Cluster: "c", Epoch: 7, Buckets: 1024, Quorum: api.Quorum{N: 3, R: 2, W: 2}, Answering: []api.Answering{{Replicas: 2, Buckets: 12}, {Replicas: 3, Buckets: 1012}}}
-	all.Survival = &api.Survival{Nodes: c.nodes, Buckets: 1024, Away: []string{"n2"}, Needed: []string{"n1", "n3"}, Zones: []string{"a", "b", "c"}}
+func (c crowd) Nodes(context.Context) (api.NodeList, error) {
+	all := api.NodeList{Cluster: "c", Epoch: 7, Buckets: 1024, Quorum: api.Quorum{N: 3, R: 2, W: 2}, LiveReplicas: []api.LiveReplicaCount{{Replicas: 2, Buckets: 12}, {Replicas: 3, Buckets: 1012}}}
+	all.FaultTolerance = &api.FaultTolerance{Nodes: c.nodes, Buckets: 1024, Unreachable: []string{"n2"}, CriticalNodes: []string{"n1", "n3"}, Zones: []string{"a", "b", "c"}}
 	all.Job = c.job
 	for i := 1; i <= c.nodes; i++ {
 		all.Nodes = append(all.Nodes, api.Node{
@@ -36,11 +36,11 @@ func (c crowd) Nodes(context.Context) (api.Nodes, error) {
 }
 
 func (c crowd) History(context.Context) (api.History, error) {
-	h := api.History{Seconds: 10}
+	h := api.History{SampleSeconds: 10}
 	for i := 1; i <= c.nodes; i++ {
 		some := []int64{100, 200, 300}
 		h.Nodes = append(h.Nodes, api.NodeHistory{
-			Node: fmt.Sprint("n", i), Ended: time.Now().UnixMilli(), Reads: some, Writes: some, Failures: []int64{0, 0, 0}, ReadP99: some, WriteP99: some,
+			Node: fmt.Sprint("n", i), EndedAt: time.Now().UnixMilli(), Reads: some, Writes: some, Failures: []int64{0, 0, 0}, ReadP99: some, WriteP99: some,
 		})
 	}
 	return h, nil
@@ -90,8 +90,8 @@ func TestPageInABrowser(t *testing.T) {
 		job          *api.Job
 		says         []string
 	}{
-		{3, 0, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ 10.0.0.3:11011", "12 buckets: 2 of 3", "&lt;b&gt;c"}},
-		{256, 256, &api.Job{Kind: "replace", State: api.JobRunning, Expected: 75, Left: 62}, []string{">1m2s<", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "10.0.0.256:11011: up", "&lt;b&gt;c"}},
+		{3, 0, &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ 10.0.0.3:11011", "12 buckets: 2 of 3", "&lt;b&gt;c"}},
+		{256, 256, &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{">1m2s<", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "10.0.0.256:11011: up", "&lt;b&gt;c"}},
 	} {
 		s := New(Config{Snapshot: always(serving()), Cluster: crowd{nodes: c.nodes, job: c.job}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
 		web := httptest.NewServer(s.http.Handler)

@@ -56,7 +56,7 @@ func (c conditions) apply(op *unkai.Op) bool {
 // version that it read.
 func (c conditions) evaluate(clients *memcache.Server, op *unkai.Op) error {
 	x := clients.NewSession()
-	defer x.End()
+	defer x.Close()
 	get := unkai.Op{Kind: unkai.Get, Key: op.Key, NoValue: true, Siblings: true}
 	res := x.Do(&get)
 	switch it := &res.Item; {

@@ -20,7 +20,7 @@ import (
 func TestConditionalRequests(t *testing.T) {
 	// Every request finds "k" at version 7, and no other key.
 	s, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
-		out, _ := command.Law{Now: 1, CAS: 8, MaxValue: 1000}.Apply(map[string]unkai.Item{"k": {CAS: 7}}[string(op.Key)], op, nil)
+		out, _ := command.Env{Now: 1, CAS: 8, MaxValueLen: 1000}.Apply(map[string]unkai.Item{"k": {CAS: 7}}[string(op.Key)], op, nil)
 		return out.Result
 	})
 	for _, test := range []struct {
@@ -69,7 +69,7 @@ func TestListConditionIsAtomic(t *testing.T) {
 	version := uint64(6)
 	s, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
 		version++
-		out, _ := command.Law{Now: 1, CAS: 99, MaxValue: 1000}.Apply(unkai.Item{CAS: version}, op, nil)
+		out, _ := command.Env{Now: 1, CAS: 99, MaxValueLen: 1000}.Apply(unkai.Item{CAS: version}, op, nil)
 		return out.Result
 	})
 	if w := send(s, "PUT", keysPath+"k", "v", "If-Match", `"6", "7"`); w.Code != http.StatusPreconditionFailed {
@@ -85,7 +85,7 @@ func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = c.Close() })
-		if err := c.SetDeadline(time.Now().Add(memcache.Patience(0) / 2)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(memcache.TransferTimeout(0) / 2)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := fmt.Fprintf(c, "PUT %sk HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", keysPath, length); err != nil {
@@ -104,17 +104,17 @@ func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
 // oneKey lists a single key.
 type oneKey string
 
-func (k oneKey) Page(context.Context, *unkai.List) (unkai.Page, error) {
+func (k oneKey) ListPage(context.Context, *unkai.List) (unkai.Page, error) {
 	return unkai.Page{Keys: []unkai.Listed{{Key: []byte(k)}}, Done: true}, nil
 }
 
-func (k oneKey) Count(context.Context, [][]byte) (unkai.Count, error) {
+func (k oneKey) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
 	return unkai.Count{}, fmt.Errorf("cannot count %s", string(k))
 }
 
 func TestControlCharactersAreEscaped(t *testing.T) {
 	s, _, _ := withKeys(t, func(*unkai.Op) unkai.Result {
-		return unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7, Value: terms.AppendGiven(nil, []byte("a=x\u009b\\,b=\"\u009b\",c=1"))}}
+		return unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("a=x\u009b\\,b=\"\u009b\",c=1"))}}
 	})
 	if got, want := send(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
 		t.Errorf("terms %q, want %q", got, want)

@@ -28,7 +28,7 @@ func revoked(r *http.Request, client *auth.Client) bool {
 		name = r.TLS.VerifiedChains[0][0].Subject.CommonName
 	}
 	previous := lastUser.Load()
-	if client.Name() == "" {
+	if client.Username() == "" {
 		return previous != nil && *previous == name
 	}
 	lastUser.Store(&name)

@@ -69,8 +69,8 @@ func isKnownHost(host string, names []string) bool {
 	return err == nil || host == "" || strings.HasSuffix(host, ".localhost") || slices.Contains(names, host)
 }
 
-// CheckHosts validates the setting http-hosts.
-func CheckHosts(names []string) error {
+// ValidateHosts validates the setting http-hosts.
+func ValidateHosts(names []string) error {
 	for _, name := range names {
 		if hostName(name) == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == '*' }) {
 			return fmt.Errorf("http-hosts: invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)

@@ -20,7 +20,7 @@ func (s *Server) withKeys(w http.ResponseWriter, r *http.Request, f func(hide fu
 	}
 	s.answer(w, func() (any, error) {
 		return f(func(key *string, hidden *bool) {
-			if grant != nil && !grant.Key(access.Read, []byte(*key)) {
+			if grant != nil && !grant.AllowsKey(access.Read, []byte(*key)) {
 				*key, *hidden = "", true
 			}
 		})
@@ -29,7 +29,7 @@ func (s *Server) withKeys(w http.ResponseWriter, r *http.Request, f func(hide fu
 
 func (s *Server) hot(w http.ResponseWriter, r *http.Request) {
 	s.withKeys(w, r, func(hide func(*string, *bool)) (any, error) {
-		all, err := s.cfg.Cluster.Hot(r.Context())
+		all, err := s.cfg.Cluster.HotKeys(r.Context())
 		for i := range all.Keys {
 			hide(&all.Keys[i].Key, &all.Keys[i].Hidden)
 		}
@@ -39,11 +39,11 @@ func (s *Server) hot(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) slow(w http.ResponseWriter, r *http.Request) {
 	s.withKeys(w, r, func(hide func(*string, *bool)) (any, error) {
-		all, err := s.cfg.Cluster.Slow(r.Context(), 0)
+		all, err := s.cfg.Cluster.SlowOperations(r.Context(), 0)
 		for i := range all.Operations {
 			op := &all.Operations[i]
 			if hide(&op.Key, &op.Hidden); op.Hidden {
-				op.Failed = withoutKey(op.Failed)
+				op.Error = withoutKey(op.Error)
 			}
 		}
 		return all, err
@@ -60,12 +60,12 @@ func withoutKey(text string) string {
 }
 
 func (s *Server) setSlow(w http.ResponseWriter, r *http.Request) {
-	var wish api.SlowWish
+	var wish api.SlowLogRequest
 	s.told(w, r, &wish, func() (any, error) {
-		if !(wish.Above > 0 && wish.Above < 1e6) {
+		if !(wish.ThresholdSeconds > 0 && wish.ThresholdSeconds < 1e6) {
 			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds", api.ErrBadRequest)
 		}
-		all, err := s.cfg.Cluster.Slow(r.Context(), time.Duration(wish.Above*float64(time.Second)))
+		all, err := s.cfg.Cluster.SlowOperations(r.Context(), time.Duration(wish.ThresholdSeconds*float64(time.Second)))
 		all.Operations = []api.SlowOperation{} // who may operate may not read all keys
 		return all, err
 	})

@@ -11,6 +11,6 @@ func (s *Server) indexes(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) changeIndexes(w http.ResponseWriter, r *http.Request) {
-	var wish api.IndexWish
+	var wish api.IndexRequest
 	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.ChangeIndexes(r.Context(), wish) })
 }

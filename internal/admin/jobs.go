@@ -14,13 +14,13 @@ import (
 const maxBody = 64 << 10
 
 func (s *Server) plan(w http.ResponseWriter, r *http.Request) {
-	var wish api.Wish
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.Plan(r.Context(), wish) })
+	var wish api.JobRequest
+	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.PlanJob(r.Context(), wish) })
 }
 
 func (s *Server) begin(w http.ResponseWriter, r *http.Request) {
-	var wish api.Wish
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.Begin(r.Context(), wish) })
+	var wish api.JobRequest
+	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.StartJob(r.Context(), wish) })
 }
 
 func (s *Server) jobs(w http.ResponseWriter, r *http.Request) {
@@ -29,20 +29,20 @@ func (s *Server) jobs(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) steer(w http.ResponseWriter, r *http.Request) {
 	var o struct {
-		api.Order
+		api.JobAction
 		Throttle *int64 `json:"throttle"`
 	}
 	s.told(w, r, &o, func() (any, error) {
 		switch {
-		case o.Do == "throttle" && o.Throttle == nil:
+		case o.Action == "throttle" && o.Throttle == nil:
 			return nil, fmt.Errorf("%w: a throttle in bytes per second is required; 0 removes the limit", api.ErrBadRequest)
-		case o.Do == "auto-replace" && o.AutoReplace == nil:
+		case o.Action == "auto-replace" && o.AutoReplaceSeconds == nil:
 			return nil, fmt.Errorf("%w: a delay in seconds is required; 0 disables automatic replacement", api.ErrBadRequest)
 		}
 		if o.Throttle != nil {
-			o.Order.Throttle = *o.Throttle
+			o.JobAction.Throttle = *o.Throttle
 		}
-		return s.cfg.Operator.Steer(r.Context(), o.Order)
+		return s.cfg.Operator.ControlJob(r.Context(), o.JobAction)
 	})
 }
 

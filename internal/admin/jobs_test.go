@@ -10,68 +10,68 @@ import (
 	"unkai/internal/api"
 )
 
-func (lonely) Plan(_ context.Context, w api.Wish) (api.Plan, error) {
+func (lonely) PlanJob(_ context.Context, w api.JobRequest) (api.Plan, error) {
 	if w.Kind == "dance" {
 		return api.Plan{}, fmt.Errorf("%w: no kind of change", api.ErrBadRequest)
 	}
 	return api.Plan{Kind: w.Kind, Nodes: w.Nodes}, nil
 }
 
-func (lonely) Begin(_ context.Context, w api.Wish) (api.Job, error) {
+func (lonely) StartJob(_ context.Context, w api.JobRequest) (api.Job, error) {
 	if w.Epoch != 7 {
 		return api.Job{}, fmt.Errorf("%w: the cluster has changed", api.ErrConflict)
 	}
 	return api.Job{ID: 3, Kind: w.Kind, State: api.JobRunning}, nil
 }
 
-func (lonely) Jobs(context.Context) (api.Jobs, error) { return api.Jobs{Epoch: 7}, nil }
+func (lonely) Jobs(context.Context) (api.JobList, error) { return api.JobList{Epoch: 7}, nil }
 
-func (lonely) Steer(_ context.Context, o api.Order) (api.Jobs, error) {
-	if o.Do == "pause" {
-		return api.Jobs{}, errors.New("too few managers")
+func (lonely) ControlJob(_ context.Context, o api.JobAction) (api.JobList, error) {
+	if o.Action == "pause" {
+		return api.JobList{}, errors.New("too few managers")
 	}
-	return api.Jobs{Epoch: 8, Throttle: o.Throttle}, nil
+	return api.JobList{Epoch: 8, Throttle: o.Throttle}, nil
 }
 
-func (lonely) Repair(_ context.Context, w api.RepairWish) (api.RepairRun, error) {
+func (lonely) StartRepair(_ context.Context, w api.RepairRequest) (api.RepairRun, error) {
 	if w.Bucket == nil {
 		return api.RepairRun{}, fmt.Errorf("%w: 4 repairs are under way already", api.ErrConflict)
 	}
 	return api.RepairRun{ID: "a1", Buckets: 1, Running: true}, nil
 }
 
-func (lonely) Repaired(_ context.Context, id string) (api.RepairRun, error) {
+func (lonely) RepairProgress(_ context.Context, id string) (api.RepairRun, error) {
 	if id == "x" {
 		return api.RepairRun{}, fmt.Errorf("%w: not the id of a repair", api.ErrBadRequest)
 	}
 	return api.RepairRun{ID: id, Equal: 7}, nil
 }
 
-func (lonely) Upgrade(context.Context) (api.Upgrade, error) {
-	return api.Upgrade{Level: 1, Next: 2, Nodes: []api.NodeRelease{{Node: "n1", Level: 2}}}, nil
+func (lonely) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {
+	return api.UpgradeStatus{FeatureLevel: 1, NextLevel: 2, Nodes: []api.NodeRelease{{Node: "n1", FeatureLevel: 2}}}, nil
 }
 
-func (lonely) Namespaces(context.Context) (api.Namespaces, error) {
-	return api.Namespaces{Namespaces: []api.Namespace{{R: 2, W: 2, Regime: "strong"}}}, nil
+func (lonely) Namespaces(context.Context) (api.NamespaceList, error) {
+	return api.NamespaceList{Namespaces: []api.Namespace{{R: 2, W: 2, Mode: "strong"}}}, nil
 }
 
-func (lonely) SetNamespace(_ context.Context, w api.NamespaceWish) (api.Namespaces, error) {
-	return api.Namespaces{}, fmt.Errorf("%w: 7 or more keys begin with %q", api.ErrConflict, w.Prefix)
+func (lonely) SetNamespace(_ context.Context, w api.NamespaceRequest) (api.NamespaceList, error) {
+	return api.NamespaceList{}, fmt.Errorf("%w: 7 or more keys begin with %q", api.ErrConflict, w.Prefix)
 }
-func (lonely) Indexes(context.Context) (api.Indexes, error) { return api.Indexes{}, nil }
-func (lonely) ChangeIndexes(context.Context, api.IndexWish) (api.Indexes, error) {
-	return api.Indexes{}, nil
+func (lonely) Indexes(context.Context) (api.IndexList, error) { return api.IndexList{}, nil }
+func (lonely) ChangeIndexes(context.Context, api.IndexRequest) (api.IndexList, error) {
+	return api.IndexList{}, nil
 }
 func (lonely) Users(context.Context) (api.Users, error) { return api.Users{}, nil }
-func (lonely) ChangeUsers(context.Context, api.UserWish) (api.Users, error) {
+func (lonely) ChangeUsers(context.Context, api.UserRequest) (api.Users, error) {
 	return api.Users{}, api.ErrBadRequest
 }
 
-func (lonely) FinishUpgrade(_ context.Context, f api.Finish) (api.Upgrade, error) {
-	if f.Level != 2 {
-		return api.Upgrade{}, fmt.Errorf("%w: node n2 runs an earlier release", api.ErrConflict)
+func (lonely) FinishUpgrade(_ context.Context, f api.FinishUpgradeRequest) (api.UpgradeStatus, error) {
+	if f.FeatureLevel != 2 {
+		return api.UpgradeStatus{}, fmt.Errorf("%w: node n2 runs an earlier release", api.ErrConflict)
 	}
-	return api.Upgrade{Level: 2, Next: 2}, nil
+	return api.UpgradeStatus{FeatureLevel: 2, NextLevel: 2}, nil
 }
 
 func TestRepairPage(t *testing.T) {

@@ -118,25 +118,25 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	applied := op.Kind == unkai.Get || c.apply(&op)
 	grant, no := s.grant(w, r)
-	if no == nil && grant != nil && !grant.Op(&op) {
-		no = &refusal{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.Needs(&op).Names(), " and ") + " this key"}
+	if no == nil && grant != nil && !grant.AllowsOp(&op) {
+		no = &refusal{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
 	}
 	if no != nil {
 		return *no
 	}
-	patience := memcache.Patience(maxValue)
+	patience := memcache.TransferTimeout(maxValue)
 	s.deadlines(w, patience, 2*patience)
 	x := clients.NewSession()
-	defer x.End()
+	defer x.Close()
 	if r.Method == http.MethodPut {
-		if op.Kept && !clients.KeepsTerms() {
+		if op.Kept && !clients.SupportsTerms() {
 			return refusal{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
 		}
 		length := r.ContentLength
 		if length >= 0 {
 			length += int64(len(op.Value))
 		}
-		if op.Value, err = x.Receive(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
+		if op.Value, err = x.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
 			return notReceived(err, maxValue)
 		}
 		if op.Expiry != 0 {

@@ -18,7 +18,7 @@ import (
 // found answers GET and HEAD.
 func (s *Server) found(w http.ResponseWriter, r *http.Request, c conditions, res *unkai.Result, now int64) error {
 	it, h := &res.Item, w.Header()
-	given, value := terms.Cut(it.Value)
+	given, value := terms.SplitRawValue(it.Value)
 	switch {
 	case !it.Exists(): // RFC 9110 ignores conditions when the response would be an error without them
 		return errNoKey
@@ -34,7 +34,7 @@ func (s *Server) found(w http.ResponseWriter, r *http.Request, c conditions, res
 		return s.choices(w, r, res, now)
 	}
 	if len(given) > 0 {
-		h.Set(termsHeader, terms.EscapeGiven(given, api.EscapeControls))
+		h.Set(termsHeader, terms.EscapeExplicit(given, api.EscapeControls))
 	}
 	h.Set(flagsHeader, strconv.FormatUint(uint64(it.Flags), 10))
 	if it.Expiry != 0 {
@@ -70,7 +70,7 @@ func (s *Server) choices(w http.ResponseWriter, r *http.Request, res *unkai.Resu
 		Values []api.Sibling `json:"values"`
 	}
 	for _, it := range append([]unkai.Item{res.Item}, res.Siblings...) {
-		_, value := terms.Cut(it.Value)
+		_, value := terms.SplitRawValue(it.Value)
 		all.Values = append(all.Values, api.Sibling{Value: value, Flags: it.Flags, MaxAge: expiresIn(&it, now)})
 	}
 	body, err := json.Marshal(all)
@@ -131,7 +131,7 @@ func notReceived(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, memcache.ErrTooLarge):
 		return refusal{api.CodeValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
-	case errors.Is(err, memcache.ErrNoRoom):
+	case errors.Is(err, memcache.ErrNoBufferMemory):
 		return refusal{api.CodeOverloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return refusal{api.CodeRequestTimeout, "timed out reading the value"}

@@ -85,12 +85,12 @@ func describe(r *http.Request, op *unkai.Op) error {
 		}
 		op.Expiry = seconds * 1000
 	}
-	given, err := terms.ParseGiven(h.Values(termsHeader))
+	given, err := terms.ParseExplicit(h.Values(termsHeader))
 	if err != nil {
 		return bad("%s: %v", termsHeader, err)
 	}
 	if len(given) > 0 {
-		op.Kept, op.Value = true, terms.AppendGiven(nil, given)
+		op.Kept, op.Value = true, terms.AppendExplicit(nil, given)
 	}
 	return nil
 }

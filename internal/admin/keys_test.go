@@ -27,7 +27,7 @@ func (f doing) Do(b *unkai.Batch) { b.Results = append(b.Results, f(&b.Ops[len(b
 func withKeys(t *testing.T, f doing) (*Server, *memcache.Server, string) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	clients := memcache.New(memcache.Config{Handler: f, Now: func() int64 { return 1 }, MaxValue: 1000, Log: log})
+	clients := memcache.New(memcache.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
 	s := New(Config{Snapshot: always(serving()), Clients: func() *memcache.Server { return clients }, Log: log})
 	addr, served := listen(t, s)
 	t.Cleanup(func() {
@@ -84,8 +84,8 @@ func TestFailuresOfKeys(t *testing.T) {
 			t.Errorf("%s, %v: %d %q, Retry-After %q", test.method, test.err, code, body, retry)
 		}
 	}
-	if s := clients.Stats(); s.Failures != 7 || s.Doubts != 4 {
-		t.Errorf("%d failures and %d in doubt are counted", s.Failures, s.Doubts)
+	if s := clients.Stats(); s.Failures != 7 || s.InDoubt != 4 {
+		t.Errorf("%d failures and %d in doubt are counted", s.Failures, s.InDoubt)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestHeadSaysWhatGetDoes(t *testing.T) {
 	_, _, addr := withKeys(t, func(op *unkai.Op) unkai.Result {
 		r := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7}, Size: 5}
 		if !op.NoValue {
-			r.Item.Value = append(terms.AppendGiven(nil, []byte("user=joe")), "value"...)
+			r.Item.Value = append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
 		}
 		return r
 	})

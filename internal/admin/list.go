@@ -43,18 +43,18 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 		prefix = q.Prefixes[0]
 	}
 	var ok bool
-	if q.Prefixes, ok = grant.Readable(prefix); !ok {
+	if q.Prefixes, ok = grant.ReadablePrefixes(prefix); !ok {
 		return refusal{api.CodePermissionDenied, "permission denied: you may not read these keys"}
 	}
 	var answer any
 	if count {
-		n, err := lister.Count(r.Context(), q.Prefixes)
+		n, err := lister.EstimateCount(r.Context(), q.Prefixes)
 		if err != nil {
 			return err
 		}
-		answer = api.KeyCount{Count: n.Keys, Within: n.Within}
+		answer = api.KeyCount{Count: n.Keys, Margin: n.Within}
 	} else {
-		p, err := lister.Page(r.Context(), &q)
+		p, err := lister.ListPage(r.Context(), &q)
 		if err != nil {
 			return err
 		}
@@ -117,10 +117,10 @@ func listOf(r *http.Request) (q unkai.List, count bool, err error) {
 	return q, count, nil
 }
 
-func keysOf(p *unkai.Page, values bool, now int64) api.Keys {
-	out := api.Keys{Keys: make([]api.Key, len(p.Keys))}
+func keysOf(p *unkai.Page, values bool, now int64) api.KeyPage {
+	out := api.KeyPage{Keys: make([]api.Key, len(p.Keys))}
 	if !p.Done {
-		out.After = fmt.Sprintf("%016x", p.Next)
+		out.Cursor = fmt.Sprintf("%016x", p.Next)
 	}
 	for i := range p.Keys {
 		one, k := &p.Keys[i], &out.Keys[i]

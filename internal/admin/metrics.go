@@ -43,14 +43,14 @@ var clientMetrics = []metric{
 		return s.TLS.Expires.Unix()
 	}),
 
-	gauge("connections", "Open memcached client connections.", func(s *Snapshot) int64 { return s.Clients.Connections }),
+	gauge("connections", "Open memcached client connections.", func(s *Snapshot) int64 { return s.Clients.OpenConnections }),
 	gauge("connections_limit", "Maximum number of memcached client connections (--max-connections).", func(s *Snapshot) int64 { return int64(s.MaxConns) }),
-	counter("connections_accepted", "Memcached client connections accepted.", func(s *Snapshot) int64 { return s.Clients.Opened }),
-	counter("connections_rejected", "Memcached client connections rejected at the connection limit.", func(s *Snapshot) int64 { return s.Clients.Rejected }),
+	counter("connections_accepted", "Memcached client connections accepted.", func(s *Snapshot) int64 { return s.Clients.TotalConnections }),
+	counter("connections_rejected", "Memcached client connections rejected at the connection limit.", func(s *Snapshot) int64 { return s.Clients.RejectedConnections }),
 	counter("connections_idle_closed", "Memcached client connections closed by the idle timeout.", func(s *Snapshot) int64 { return s.Clients.IdleKicks }),
 	counter("connections_failure_closed", "Memcached client connections closed to signal a failed operation, because the client would misread an error reply.", func(s *Snapshot) int64 { return s.Clients.FailureCloses }),
 	counter("connections_panicked", "Memcached client connections closed after a panic, which is a bug in Unkai.", func(s *Snapshot) int64 { return s.Clients.Panics }),
-	gauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *Snapshot) int64 { return s.Clients.Buffers }),
+	gauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *Snapshot) int64 { return s.Clients.BufferBytes }),
 	counter("buffers_refused", "Client requests rejected because the buffer memory for large values was exhausted.", func(s *Snapshot) int64 { return s.Clients.NoMemory }),
 	counter("received_bytes", "Bytes received from clients.", counted("bytes_read")),
 	counter("sent_bytes", "Bytes sent to clients.", counted("bytes_written")),
@@ -65,9 +65,9 @@ var clientMetrics = []metric{
 
 	counter("operations_failed", "Client operations that failed, including those in doubt.", func(s *Snapshot) int64 { return s.Clients.Failures }),
 	gauge("operations_running", "Client operations in flight.", func(s *Snapshot) int64 { return s.Operations.Running }),
-	counter("operations_in_doubt", "Failed client operations that may or may not have been applied.", func(s *Snapshot) int64 { return s.Clients.Doubts }),
-	counter("operations_refused", "Client operations rejected because too many were in flight.", func(s *Snapshot) int64 { return s.Operations.Refused }),
-	counter("operations_sent", "Client operations forwarded to a coordinator on another node.", func(s *Snapshot) int64 { return s.Operations.Sent }),
+	counter("operations_in_doubt", "Failed client operations that may or may not have been applied.", func(s *Snapshot) int64 { return s.Clients.InDoubt }),
+	counter("operations_refused", "Client operations rejected because too many were in flight.", func(s *Snapshot) int64 { return s.Operations.Rejected }),
+	counter("operations_sent", "Client operations forwarded to a coordinator on another node.", func(s *Snapshot) int64 { return s.Operations.Forwarded }),
 	counter("operations_rerouted", "Client operations sent to another coordinator because the first was unavailable.", func(s *Snapshot) int64 { return s.Operations.Rerouted }),
 }
 
@@ -78,14 +78,14 @@ var metrics = []metric{
 	gauge("store_items", "Items in this node's store, including expired items that are not yet removed.", func(s *Snapshot) int64 { return s.Store.Items }),
 	gauge("store_tombstones", "Tombstones (records of deleted keys) in this node's store.", func(s *Snapshot) int64 { return s.Store.Tombstones }),
 	gauge("store_items_bytes", "Total size in bytes of the keys and values in this node's store.", func(s *Snapshot) int64 { return s.Store.Bytes }),
-	gauge("store_used_bytes", "Bytes of memory or disk that this node's store uses.", func(s *Snapshot) int64 { return s.Store.Used }),
-	gauge("store_limit_bytes", "Maximum size in bytes of this node's store, or 0 if it has no limit.", func(s *Snapshot) int64 { return s.Store.Limit }),
+	gauge("store_used_bytes", "Bytes of memory or disk that this node's store uses.", func(s *Snapshot) int64 { return s.Store.UsedBytes }),
+	gauge("store_limit_bytes", "Maximum size in bytes of this node's store, or 0 if it has no limit.", func(s *Snapshot) int64 { return s.Store.LimitBytes }),
 	gauge("store_full", "1 if this node's store is full and rejects writes that need more space, else 0.", func(s *Snapshot) int64 { return flag(s.Store.Full) }),
-	counter("store_damaged_records", "Corrupt records found in this node's store.", func(s *Snapshot) int64 { return s.Store.Damaged }),
+	counter("store_damaged_records", "Corrupt records found in this node's store.", func(s *Snapshot) int64 { return s.Store.Corrupt }),
 	counter("store_writes", "Writes applied to this node's store.", func(s *Snapshot) int64 { return s.Store.Writes }),
 	counter("store_syncs", "Disk syncs (fsync) requested by this node's store.", func(s *Snapshot) int64 { return s.Store.Syncs }),
 	counter("store_cache_hits", "Store reads served from the record cache.", func(s *Snapshot) int64 { return s.Store.CacheHits }),
-	counter("store_cache_misses", "Store reads that missed the record cache.", func(s *Snapshot) int64 { return s.Store.CacheMiss }),
+	counter("store_cache_misses", "Store reads that missed the record cache.", func(s *Snapshot) int64 { return s.Store.CacheMisses }),
 	gauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *Snapshot) int64 { return s.Store.CacheBytes }),
 	counter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *Snapshot) int64 { return s.UnreadableValues }),
 
@@ -95,19 +95,19 @@ var metrics = []metric{
 	counter("rounds_retried", "Consensus rounds retried because of a newer topology or ballot.", func(s *Snapshot) int64 { return s.Rounds.Retried }),
 
 	gauge("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.", func(s *Snapshot) int64 { return s.Repair.Unreconciled }),
-	gauge("repair_oldest_seconds", "Seconds since this node's least recently verified bucket was found identical on all replicas.", func(s *Snapshot) int64 { return int64(s.Repair.Oldest.Seconds()) }),
-	counter("repair_equal", "Anti-entropy comparisons that found a bucket identical on all replicas.", func(s *Snapshot) int64 { return s.Repair.Compared }),
-	counter("repair_different", "Anti-entropy comparisons that initially found a difference between replicas.", func(s *Snapshot) int64 { return s.Repair.Differed }),
-	counter("repair_adopted", "Records that anti-entropy repair copied to this node from other replicas.", func(s *Snapshot) int64 { return s.Repair.Adopted }),
-	counter("repair_brought", "Records that this node's anti-entropy repair copied to other replicas.", func(s *Snapshot) int64 { return s.Repair.Brought }),
-	counter("repair_settled", "Keys that anti-entropy repair reconciled with a consensus round.", func(s *Snapshot) int64 { return s.Repair.Settled }),
+	gauge("repair_oldest_seconds", "Seconds since this node's least recently verified bucket was found identical on all replicas.", func(s *Snapshot) int64 { return int64(s.Repair.OldestAge.Seconds()) }),
+	counter("repair_equal", "Anti-entropy comparisons that found a bucket identical on all replicas.", func(s *Snapshot) int64 { return s.Repair.Equal }),
+	counter("repair_different", "Anti-entropy comparisons that initially found a difference between replicas.", func(s *Snapshot) int64 { return s.Repair.Different }),
+	counter("repair_adopted", "Records that anti-entropy repair copied to this node from other replicas.", func(s *Snapshot) int64 { return s.Repair.RecordsInstalled }),
+	counter("repair_brought", "Records that this node's anti-entropy repair copied to other replicas.", func(s *Snapshot) int64 { return s.Repair.RecordsSent }),
+	counter("repair_settled", "Keys that anti-entropy repair reconciled with a consensus round.", func(s *Snapshot) int64 { return s.Repair.Rounds }),
 	counter("repair_failed", "Records that anti-entropy repair failed to store on a replica.", func(s *Snapshot) int64 { return s.Repair.Failed }),
 	counter("repair_bytes", "Bytes of requests and responses exchanged by anti-entropy repair.", func(s *Snapshot) int64 { return s.Repair.Bytes }),
-	gauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *Snapshot) int64 { return s.Repair.Wounds }),
-	counter("repair_healed", "Corrupt records restored from other replicas.", func(s *Snapshot) int64 { return s.Repair.Healed }),
+	gauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *Snapshot) int64 { return s.Repair.CorruptKeys }),
+	counter("repair_healed", "Corrupt records restored from other replicas.", func(s *Snapshot) int64 { return s.Repair.Restored }),
 	counter("scrub_records", "Records checked for corruption by the background scrub.", func(s *Snapshot) int64 { return s.Repair.Scrubbed }),
-	counter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *Snapshot) int64 { return s.Repair.Scrubs }),
-	counter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *Snapshot) int64 { return s.Repair.ScrubDamaged }),
+	counter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *Snapshot) int64 { return s.Repair.ScrubPasses }),
+	counter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *Snapshot) int64 { return s.Repair.ScrubCorrupt }),
 	counter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *Snapshot) int64 { return s.Repair.Purged }),
 }
 
@@ -177,8 +177,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, kind, float64(v), labels...)
 	}
-	send(readyDesc, prometheus.GaugeValue, flag(s.State == "" && s.Refuses == ""))
-	send(infoDesc, prometheus.GaugeValue, 1, s.Version, s.node(), s.Kind, s.Sync)
+	send(readyDesc, prometheus.GaugeValue, flag(s.State == "" && s.RejectReason == ""))
+	send(infoDesc, prometheus.GaugeValue, 1, s.Version, s.node(), s.StoreKind, s.Sync)
 	if s.State != "" {
 		return
 	}
@@ -204,9 +204,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	collectClock(&s, ch)
 	collectNamespaces(&s, ch)
-	for _, w := range s.Repair.Waits {
-		send(waitItems, prometheus.GaugeValue, w.Items, w.Why, w.Node)
-		send(waitBytes, prometheus.GaugeValue, w.Bytes, w.Why, w.Node)
+	for _, w := range s.Repair.PurgeBacklog {
+		send(waitItems, prometheus.GaugeValue, w.Items, w.Reason, w.Node)
+		send(waitBytes, prometheus.GaugeValue, w.Bytes, w.Reason, w.Node)
 	}
 	for _, l := range labelled {
 		send(l.desc, prometheus.CounterValue, s.Clients.Commands[l.count], l.labels...)

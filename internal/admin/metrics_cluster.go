@@ -9,31 +9,31 @@ import (
 // clusterMetrics are the figures without labels about the cluster, and about what
 // became of operations in it.
 var clusterMetrics = []metric{
-	gauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *Snapshot) int64 { return int64(s.Survival.Buckets) }),
-	gauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *Snapshot) int64 { return int64(s.Survival.Moving) }),
-	gauge("buckets_without_write_quorum", "Buckets that have too few available replicas to accept writes.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Without) }),
-	gauge("buckets_without_read_quorum", "Buckets that have too few available replicas to serve reads.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Without) }),
-	gauge("survives_writes_nodes", "Further node failures that the cluster tolerates with every bucket writable, or -1 if a bucket is already unwritable.", func(s *Snapshot) int64 { return int64(s.Survival.Writes.Nodes) }),
-	gauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *Snapshot) int64 { return int64(s.Survival.Reads.Nodes) }),
-	gauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *Snapshot) int64 { return flag(s.Survival.Restart) }),
-	gauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *Snapshot) int64 { return int64(len(s.Survival.Away)) }),
+	gauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Buckets) }),
+	gauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Migrating) }),
+	gauge("buckets_without_write_quorum", "Buckets that have too few available replicas to accept writes.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Writes.WithoutQuorum) }),
+	gauge("buckets_without_read_quorum", "Buckets that have too few available replicas to serve reads.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Reads.WithoutQuorum) }),
+	gauge("survives_writes_nodes", "Further node failures that the cluster tolerates with every bucket writable, or -1 if a bucket is already unwritable.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Writes.Nodes) }),
+	gauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Reads.Nodes) }),
+	gauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *Snapshot) int64 { return flag(s.FaultTolerance.RestartSafe) }),
+	gauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *Snapshot) int64 { return int64(len(s.FaultTolerance.Unreachable)) }),
 
-	gauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *Snapshot) int64 { return int64(len(s.Survival.Managers.Nodes)) }),
-	gauge("managers_alive", "Managers that are reachable from this node.", func(s *Snapshot) int64 { return int64(s.Survival.Managers.Alive) }),
-	gauge("manager", "1 if this node is a manager (it votes on the cluster topology), else 0.", func(s *Snapshot) int64 { return flag(s.Deciding.Manager) }),
-	gauge("manager_lead", "1 if this node is the leader of the managers and advances jobs, else 0.", func(s *Snapshot) int64 { return flag(s.Deciding.Lead) }),
-	counter("manager_rounds", "Paxos rounds that this node started to decide the next topology.", func(s *Snapshot) int64 { return s.Deciding.Rounds }),
-	counter("topologies", "Topology versions that this node has adopted.", func(s *Snapshot) int64 { return s.Deciding.Learned }),
+	gauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *Snapshot) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),
+	gauge("managers_alive", "Managers that are reachable from this node.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Managers.Alive) }),
+	gauge("manager", "1 if this node is a manager (it votes on the cluster topology), else 0.", func(s *Snapshot) int64 { return flag(s.Manager.IsManager) }),
+	gauge("manager_lead", "1 if this node is the leader of the managers and advances jobs, else 0.", func(s *Snapshot) int64 { return flag(s.Manager.IsLeader) }),
+	counter("manager_rounds", "Paxos rounds that this node started to decide the next topology.", func(s *Snapshot) int64 { return s.Manager.Rounds }),
+	counter("topologies", "Topology versions that this node has adopted.", func(s *Snapshot) int64 { return s.Manager.TopologyChanges }),
 
-	counter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *Snapshot) int64 { return s.Operations.Moved }),
+	counter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *Snapshot) int64 { return s.Operations.KeysTransferred }),
 	gauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *Snapshot) int64 { return flag(s.Job != nil) }),
 	gauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *Snapshot) int64 { return s.job().Planned.Bytes }),
-	gauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *Snapshot) int64 { return s.job().Moved.Bytes }),
+	gauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *Snapshot) int64 { return s.job().Migrated.Bytes }),
 	gauge("job_planned_replicas", "Bucket replicas that the running job plans to move.", func(s *Snapshot) int64 { return int64(s.job().Planned.Replicas) }),
-	gauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *Snapshot) int64 { return int64(s.job().Moved.Replicas) }),
+	gauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *Snapshot) int64 { return int64(s.job().Migrated.Replicas) }),
 
-	gauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *Snapshot) int64 { return s.Copying.Speed }),
-	gauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *Snapshot) int64 { return s.Copying.Limit }),
+	gauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *Snapshot) int64 { return s.Throttle.Throughput }),
+	gauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *Snapshot) int64 { return s.Throttle.Limit }),
 
 	counter("rounds_prepared", "Consensus rounds that needed a Paxos prepare phase.", func(s *Snapshot) int64 { return s.Operations.Prepared }),
 	counter("reads_hedged", "Reads sent to more replicas than the read quorum requires (hedged reads).", func(s *Snapshot) int64 { return s.Operations.Hedged }),
@@ -52,11 +52,11 @@ var timeMetrics = []struct {
 	desc  *prometheus.Desc
 	value func(*Snapshot) float64
 }{
-	{plain("epoch_since_seconds", "Unix time at which this node adopted the current topology."), func(s *Snapshot) float64 { return float64(s.Deciding.Since) / 1000 }},
-	{plain("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader."), func(s *Snapshot) float64 { return float64(s.Deciding.Leads) / 1000 }},
-	{plain("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load."), func(s *Snapshot) float64 { return s.Copying.Strain }},
+	{plain("epoch_since_seconds", "Unix time at which this node adopted the current topology."), func(s *Snapshot) float64 { return float64(s.Manager.TopologyChangedAt) / 1000 }},
+	{plain("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader."), func(s *Snapshot) float64 { return float64(s.Manager.LeaderSince) / 1000 }},
+	{plain("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load."), func(s *Snapshot) float64 { return s.Throttle.LatencyRatio }},
 	{plain("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds."), func(s *Snapshot) float64 { return s.job().Rate }},
-	{plain("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown."), func(s *Snapshot) float64 { return s.job().Left }},
+	{plain("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown."), func(s *Snapshot) float64 { return s.job().SecondsLeft }},
 }
 
 func plain(name, help string) *prometheus.Desc {
@@ -79,10 +79,10 @@ type linkMetric struct {
 var linkMetrics = []linkMetric{
 	linked("peer_up", "1 if the peer node is reachable, else 0. In a large cluster, it can be 1 without a direct connection.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(flag(l.Up)) }),
 	linked("peer_round_trip_seconds", "Mean round-trip time in seconds of recent pings to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
-	linked("peer_open", "Requests to the peer node that await a response.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Open) }),
-	linked("peer_waiting_bytes", "Bytes queued for sending to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.Waiting) }),
+	linked("peer_open", "Requests to the peer node that await a response.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.InFlight) }),
+	linked("peer_waiting_bytes", "Bytes queued for sending to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.QueuedBytes) }),
 	linked("peer_questions_total", "Requests sent to the peer node.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Calls) }),
-	linked("peer_refused_total", "Requests not sent to the peer node because the queue was full or there was no connection.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Refused) }),
+	linked("peer_refused_total", "Requests not sent to the peer node because the queue was full or there was no connection.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Rejected) }),
 	linked("peer_timeouts_total", "Requests to the peer node that timed out.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Timeouts) }),
 	linked("peer_lost_total", "Requests to the peer node that failed because the connection broke.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Lost) }),
 	linked("peer_connects_total", "Connections established to the peer node, including reconnections.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Connects) }),

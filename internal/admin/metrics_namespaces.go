@@ -35,18 +35,18 @@ func ofNamespace(name, help string, kind prometheus.ValueType, value func(*api.N
 var namespaceMetrics = []namespaceMetric{
 	ofNamespace("keys", "Keys in the namespace for which this node is the first replica, as of the last count. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
 	ofNamespace("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
-	ofNamespace("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Conflicted }),
+	ofNamespace("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
 	ofNamespace("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
 	ofNamespace("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
 }
 
 // alwaysMetrics are there while there are always writable keys.
 var alwaysMetrics = []metric{
-	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *Snapshot) int64 { return s.Always.Hints }),
-	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *Snapshot) int64 { return s.Always.HintBytes }),
-	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *Snapshot) int64 { return s.Always.Hinted }),
-	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *Snapshot) int64 { return s.Always.Handed }),
-	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *Snapshot) int64 { return s.Always.Short }),
+	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *Snapshot) int64 { return s.Eventual.Hints }),
+	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *Snapshot) int64 { return s.Eventual.HintBytes }),
+	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *Snapshot) int64 { return s.Eventual.Hinted }),
+	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *Snapshot) int64 { return s.Eventual.HandedOff }),
+	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *Snapshot) int64 { return s.Eventual.UnderReplicated }),
 }
 
 func describeNamespaces(ch chan<- *prometheus.Desc) {
@@ -59,7 +59,7 @@ func describeNamespaces(ch chan<- *prometheus.Desc) {
 }
 
 func collectNamespaces(s *Snapshot, ch chan<- prometheus.Metric) {
-	if s.Always != nil {
+	if s.Eventual != nil {
 		for _, m := range alwaysMetrics {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(m.value(s)))
 		}

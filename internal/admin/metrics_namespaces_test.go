@@ -11,7 +11,7 @@ import (
 // However many namespaces there are, and whatever their prefixes, the figures can be read, and
 // add up.
 func TestNamespaceLabelsAreBounded(t *testing.T) {
-	s := Snapshot{Survival: &api.Survival{}, Always: &api.AlwaysWritable{Hints: 3}, Namespaces: []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}}
+	s := Snapshot{FaultTolerance: &api.FaultTolerance{}, Eventual: &api.EventualStats{Hints: 3}, Namespaces: []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}}
 	for i := range 997 {
 		s.Namespaces = append(s.Namespaces, api.Namespace{Prefix: fmt.Sprintf("c%03d:", i), Keys: 1})
 	}

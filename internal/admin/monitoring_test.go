@@ -18,7 +18,7 @@ type series map[string]map[string][]string
 func allSeries(t *testing.T) series {
 	t.Helper()
 	node, gateway := serving(), serving()
-	node.Namespaces, node.Always, gateway.Gateway = []api.Namespace{{}}, &api.AlwaysWritable{}, true
+	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
 	all := series{"up": {}} // which Prometheus makes
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []Snapshot{node, gateway} {

@@ -18,13 +18,13 @@ func (s *Server) namespaces(w http.ResponseWriter, r *http.Request) {
 	s.answer(w, func() (any, error) {
 		all, err := s.cfg.Operator.Namespaces(r.Context())
 		if grant != nil && !grant.Has(access.Monitor) {
-			all.Namespaces = slices.DeleteFunc(all.Namespaces, func(ns api.Namespace) bool { return !grant.Key(access.Read, []byte(ns.Prefix)) })
+			all.Namespaces = slices.DeleteFunc(all.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })
 		}
 		return all, err
 	})
 }
 
 func (s *Server) setNamespace(w http.ResponseWriter, r *http.Request) {
-	var wish api.NamespaceWish
+	var wish api.NamespaceRequest
 	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.SetNamespace(r.Context(), wish) })
 }

@@ -6,10 +6,10 @@ import (
 )
 
 func (s *Server) repair(w http.ResponseWriter, r *http.Request) {
-	var wish api.RepairWish
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.Repair(r.Context(), wish) })
+	var wish api.RepairRequest
+	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.StartRepair(r.Context(), wish) })
 }
 
 func (s *Server) repaired(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Operator.Repaired(r.Context(), r.URL.Query().Get("id")) })
+	s.answer(w, func() (any, error) { return s.cfg.Operator.RepairProgress(r.Context(), r.URL.Query().Get("id")) })
 }

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// Running is a Server that answers until it is closed.
-type Running struct {
+// RunningServer is a Server that answers until it is closed.
+type RunningServer struct {
 	server *Server
 	ends   sync.WaitGroup
 }
 
-// Run begins to answer on l. failed hears why it cannot go on.
-func Run(l net.Listener, cfg Config, failed func(error)) *Running {
-	r := &Running{server: New(cfg)}
+// Start begins to answer on l. failed hears why it cannot go on.
+func Start(l net.Listener, cfg Config, failed func(error)) *RunningServer {
+	r := &RunningServer{server: New(cfg)}
 	r.ends.Go(func() {
 		if err := r.server.Serve(l); err != nil {
 			failed(fmt.Errorf("HTTP server: %w", err))
@@ -30,7 +30,7 @@ func Run(l net.Listener, cfg Config, failed func(error)) *Running {
 const lastPages = 2 * time.Second
 
 // Close stops listening, and waits for a moment for those who are asking.
-func (r *Running) Close() error {
+func (r *RunningServer) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), lastPages)
 	defer cancel()
 	err := r.server.Shutdown(ctx)

@@ -27,36 +27,36 @@ type Snapshot struct {
 	// this server listens; empty: nowhere.
 	Listen, Peer, HTTP string
 	TLS                *certs.Status // how its certificate is; nil: it has none
-	// Kind of store, and its sync policy.
-	Kind, Sync string
+	// StoreKind of store, and its sync policy.
+	StoreKind, Sync string
 
-	Clock api.Clock
+	Clock api.ClockStatus
 	// ForeignAddresses are the --join addresses that belong to another cluster.
 	ForeignAddresses []string
 
-	Refuses     string // why new clients should go elsewhere although the node is a member; "": they need not
-	Problem     string // what is wrong though it serves; "": nothing
-	Zone        string // "": none
-	Incarnation unkai.Incarnation
-	Epoch       unkai.Epoch
-	Buckets     int
-	N, R, W     int // in effect now
-	Job         *api.Job
-	AutoReplace float64 // seconds of silence after which a node is replaced; 0: never
-	Prospects   []api.Prospect
-	Store       store.Stats
-	Clients     memcache.Stats
-	MaxConns    int
-	Rounds      Rounds
-	Operations  api.Operations
-	Latencies   api.Latencies
-	Survival    *api.Survival
-	Namespaces  []api.Namespace     // with this node's part of their figures; nil: there are none
-	Always      *api.AlwaysWritable // nil: there are no always writable keys
-	Links       []api.Link          // to the other members
-	Deciding    api.Deciding
-	Repair      Repair
-	Copying     Copying
+	RejectReason       string // why new clients should go elsewhere although the node is a member; "": they need not
+	Problem            string // what is wrong though it serves; "": nothing
+	Zone               string // "": none
+	Incarnation        unkai.Incarnation
+	Epoch              unkai.Epoch
+	Buckets            int
+	N, R, W            int // in effect now
+	Job                *api.Job
+	AutoReplaceSeconds float64 // seconds of silence after which a node is replaced; 0: never
+	Forecasts          []api.Forecast
+	Store              store.Stats
+	Clients            memcache.Stats
+	MaxConns           int
+	Rounds             RoundStats
+	Operations         api.OperationStats
+	Latencies          api.Latencies
+	FaultTolerance     *api.FaultTolerance
+	Namespaces         []api.Namespace    // with this node's part of their figures; nil: there are none
+	Eventual           *api.EventualStats // nil: there are no always writable keys
+	Links              []api.Link         // to the other members
+	Manager            api.ManagerStatus
+	Repair             RepairStats
+	Throttle           ThrottleStats
 	// UnreadableValues counts the values that a secondary index could not read.
 	UnreadableValues int64
 }
@@ -78,36 +78,36 @@ func (s *Snapshot) problem() string {
 	return strings.Join(slices.DeleteFunc(all, func(p string) bool { return p == "" }), "; ")
 }
 
-// Repair counts what comparing replicas has found and mended.
-type Repair struct {
-	Unreconciled int64         // keys known not to be equal at all their replicas
-	Oldest       time.Duration // since when a bucket was not found equal at all its replicas
-	Bucket       *int          // which that is; nil: there is none
-	Compared     int64         // comparisons of a bucket that found it equal everywhere
-	Differed     int64         // comparisons that began with a difference
-	Adopted      int64         // records that this node lacked and has taken over
-	Brought      int64         // records that others have taken over because of this node
-	Settled      int64         // keys that needed a round
-	Failed       int64         // records that a store could not take over
-	Bytes        int64         // of questions and answers
-	Wounds       int64         // keys whose records are damaged, as far as it was noticed
-	Healed       int64         // damaged records that gave way to what other replicas hold
-	Scrubbed     int64         // records read because nobody may have read them for long
-	Scrubs       int64         // passes of that through the store
-	ScrubDamaged int64         // records that it found damaged
-	Purged       int64         // records of what is gone, forgotten
-	Waits        []api.Waits   // tombstones that could not be forgotten at the last look
+// RepairStats counts what comparing replicas has found and mended.
+type RepairStats struct {
+	Unreconciled     int64              // keys known not to be equal at all their replicas
+	OldestAge        time.Duration      // since when a bucket was not found equal at all its replicas
+	OldestBucket     *int               // which that is; nil: there is none
+	Equal            int64              // comparisons of a bucket that found it equal everywhere
+	Different        int64              // comparisons that began with a difference
+	RecordsInstalled int64              // records that this node lacked and has taken over
+	RecordsSent      int64              // records that others have taken over because of this node
+	Rounds           int64              // keys that needed a round
+	Failed           int64              // records that a store could not take over
+	Bytes            int64              // of questions and answers
+	CorruptKeys      int64              // keys whose records are damaged, as far as it was noticed
+	Restored         int64              // damaged records that gave way to what other replicas hold
+	Scrubbed         int64              // records read because nobody may have read them for long
+	ScrubPasses      int64              // passes of that through the store
+	ScrubCorrupt     int64              // records that it found damaged
+	Purged           int64              // records of what is gone, forgotten
+	PurgeBacklog     []api.PurgeBacklog // tombstones that could not be forgotten at the last look
 }
 
-// Copying is how fast the node brings records to others.
-type Copying struct {
-	Speed  int64   // bytes a second, in the mean of the last second
-	Limit  int64   // that may be, for the clients' sake; 0: any number
-	Strain float64 // how many times as long as before it clients wait; 0: there are none
+// ThrottleStats is how fast the node brings records to others.
+type ThrottleStats struct {
+	Throughput   int64   // bytes a second, in the mean of the last second
+	Limit        int64   // that may be, for the clients' sake; 0: any number
+	LatencyRatio float64 // how many times as long as before it clients wait; 0: there are none
 }
 
-// Rounds counts what the coordinator did beyond the usual.
-type Rounds struct {
+// RoundStats counts what the coordinator did beyond the usual.
+type RoundStats struct {
 	Shared   int64 // operations that another operation's round served
 	Expired  int64 // items found expired and made tombstones
 	Retried  int64 // rounds begun again under a newer epoch or ballot

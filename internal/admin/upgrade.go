@@ -7,10 +7,10 @@ import (
 )
 
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Operator.Upgrade(r.Context()) })
+	s.answer(w, func() (any, error) { return s.cfg.Operator.UpgradeStatus(r.Context()) })
 }
 
 func (s *Server) finish(w http.ResponseWriter, r *http.Request) {
-	var f api.Finish
+	var f api.FinishUpgradeRequest
 	s.told(w, r, &f, func() (any, error) { return s.cfg.Operator.FinishUpgrade(r.Context(), f) })
 }

@@ -23,7 +23,7 @@ func (s *Server) users(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) changeUsers(w http.ResponseWriter, r *http.Request) {
-	var wish api.UserWish
+	var wish api.UserRequest
 	s.told(w, r, &wish, func() (any, error) {
 		all, err := s.cfg.Operator.ChangeUsers(r.Context(), wish)
 		all.OpenPeerPort = s.cfg.OpenPeerPort

@@ -1,7 +1,7 @@
 package api
 
-// Clock describes the cluster time of a node or gateway, and the clocks that differ from it.
-type Clock struct {
+// ClockStatus describes the cluster time of a node or gateway, and the clocks that differ from it.
+type ClockStatus struct {
 	Time int64 `json:"time"` // milliseconds since 1970
 	// Verified is true once a majority of the nodes' clocks has agreed on the time.
 	Verified bool `json:"verified"`

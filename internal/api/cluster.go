@@ -5,46 +5,46 @@ import (
 	"time"
 )
 
-// Cluster is what a node knows of the others. Each method may ask them, and ends
+// ClusterInspector is what a node knows of the others. Each method may ask them, and ends
 // with ctx.
-type Cluster interface {
-	Nodes(ctx context.Context) (Nodes, error)
+type ClusterInspector interface {
+	Nodes(ctx context.Context) (NodeList, error)
 	Locate(key []byte) (Location, error)
 	Explain(ctx context.Context, key []byte) (Explanation, error)
-	Hot(ctx context.Context) (HotKeys, error)
-	// Slow also sets how long an operation takes that is remembered, unless that is 0.
-	Slow(ctx context.Context, above time.Duration) (Slow, error)
+	HotKeys(ctx context.Context) (HotKeys, error)
+	// SlowOperations also sets how long an operation takes that is remembered, unless that is 0.
+	SlowOperations(ctx context.Context, above time.Duration) (SlowLog, error)
 	History(ctx context.Context) (History, error)
 }
 
-// Nodes is the JSON of /v1/nodes.
-type Nodes struct {
-	Cluster  string   `json:"cluster"`
-	Epoch    uint32   `json:"epoch"`
-	Quorum   Quorum   `json:"quorum"`
-	Buckets  int      `json:"buckets"`
-	Moving   int      `json:"moving"` // buckets on their way to other replicas
-	Job      *Job     `json:"job,omitempty"`
-	Managers []string `json:"managers"`
-	// AutoReplace is after how many seconds of silence a node is replaced by itself; 0:
+// NodeList is the JSON of /v1/nodes.
+type NodeList struct {
+	Cluster   string   `json:"cluster"`
+	Epoch     uint32   `json:"epoch"`
+	Quorum    Quorum   `json:"quorum"`
+	Buckets   int      `json:"buckets"`
+	Migrating int      `json:"moving"` // buckets on their way to other replicas
+	Job       *Job     `json:"job,omitempty"`
+	Managers  []string `json:"managers"`
+	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
 	// never.
-	AutoReplace float64 `json:"auto_replace_seconds"`
-	// Survival is what the cluster does and survives.
-	Survival *Survival `json:"survival,omitempty"`
-	// Survives is how many more nodes may fail, whichever they are, before some
+	AutoReplaceSeconds float64 `json:"auto_replace_seconds"`
+	// FaultTolerance is what the cluster does and survives.
+	FaultTolerance *FaultTolerance `json:"survival,omitempty"`
+	// ToleratedFailures is how many more nodes may fail, whichever they are, before some
 	// bucket cannot be read and written; below 0: some cannot be now.
-	Survives int `json:"survives"`
+	ToleratedFailures int `json:"survives"`
 	// Gateways are connected to the node that was asked, as all are to each node.
 	Gateways int `json:"gateways"`
 	// Unavailable is how many buckets cannot be read and written now.
 	Unavailable int `json:"unavailable"`
-	// Answering is how many replicas of the buckets answer, the fewest first.
-	Answering []Answering `json:"answering"`
-	Nodes     []Node      `json:"nodes"`
+	// LiveReplicas is how many replicas of the buckets answer, the fewest first.
+	LiveReplicas []LiveReplicaCount `json:"answering"`
+	Nodes        []Node             `json:"nodes"`
 }
 
-// Answering says of how many buckets so many replicas answer.
-type Answering struct {
+// LiveReplicaCount says of how many buckets so many replicas answer.
+type LiveReplicaCount struct {
 	Replicas int `json:"replicas"`
 	Buckets  int `json:"buckets"`
 }
@@ -65,12 +65,12 @@ type Node struct {
 	Present     int    `json:"present"`  // of which it is a replica
 	Joining     int    `json:"joining"`  // that come to it
 	Leaving     int    `json:"leaving"`  // that it has given away and has yet to drop
-	// Ideal is how many it should hold by its weight.
-	Ideal       float64 `json:"ideal"`
-	Coordinates int     `json:"coordinates"`
+	// IdealReplicas is how many it should hold by its weight.
+	IdealReplicas      float64 `json:"ideal"`
+	CoordinatedBuckets int     `json:"coordinates"`
 
-	// Prospect is what becomes of it by itself, as far as the first manager has told.
-	Prospect *Prospect `json:"prospect,omitempty"`
+	// Forecast is what becomes of it by itself, as far as the first manager has told.
+	Forecast *Forecast `json:"prospect,omitempty"`
 	// Link is the way from the node that tells it to this one.
 	Link *Link `json:"link,omitempty"`
 
@@ -101,14 +101,14 @@ type Location struct {
 // Explanation is the JSON of /v1/explain.
 type Explanation struct {
 	Location
-	Held []Held `json:"held"`
+	States []ReplicaState `json:"held"`
 	// AlwaysWritable says that Held.Versions has all versions. The other fields of Held describe
 	// the value that a get returns, and Held.Promise is a digest of the versions.
 	AlwaysWritable bool `json:"always_writable,omitempty"`
 }
 
-// Held is what one replica holds of a key.
-type Held struct {
+// ReplicaState is what one replica holds of a key.
+type ReplicaState struct {
 	Node      string `json:"node"`
 	Error     string `json:"error,omitempty"` // then the rest is missing
 	Exists    bool   `json:"exists"`
@@ -123,12 +123,12 @@ type Held struct {
 	Size      int    `json:"size"`
 	Checksum  string `json:"checksum"` // crc32c of the value
 
-	Versions []Version `json:"versions,omitempty"` // of an always writable key
+	Versions []KeyVersion `json:"versions,omitempty"` // of an always writable key
 }
 
-// Version is one version of an always writable key. A replica that has several values holds
+// KeyVersion is one version of an always writable key. A replica that has several values holds
 // siblings, or the parts of a counter.
-type Version struct {
+type KeyVersion struct {
 	ID        string `json:"id"` // counter.seat of the write
 	Tombstone bool   `json:"tombstone"`
 	Flushed   bool   `json:"flushed"`

@@ -4,8 +4,8 @@ package api
 // hottest first, as far as a sample tells.
 type HotKeys struct {
 	Keys []HotKey `json:"keys"`
-	// Silent are nodes that did not say which theirs are.
-	Silent []string `json:"silent,omitempty"`
+	// Unresponsive are nodes that did not say which theirs are.
+	Unresponsive []string `json:"silent,omitempty"`
 }
 
 // HotKey is one of them.

@@ -5,37 +5,37 @@ import "context"
 // Operator is what can be asked of a cluster. Each method may ask other nodes,
 // and ends with ctx.
 type Operator interface {
-	// Plan tells what a change would do, and does nothing.
-	Plan(ctx context.Context, w Wish) (Plan, error)
-	// Begin begins a job, or tells of the one that does the same already.
-	Begin(ctx context.Context, w Wish) (Job, error)
-	Jobs(ctx context.Context) (Jobs, error)
-	// Steer changes how the running job goes on.
-	Steer(ctx context.Context, o Order) (Jobs, error)
-	// Repair has all nodes compare their buckets now, and mend what differs.
-	Repair(ctx context.Context, w RepairWish) (RepairRun, error)
-	// Repaired tells how far a repair is; "": the last one that the node was asked for.
-	Repaired(ctx context.Context, id string) (RepairRun, error)
-	// Upgrade tells which releases the nodes run.
-	Upgrade(ctx context.Context) (Upgrade, error)
+	// PlanJob tells what a change would do, and does nothing.
+	PlanJob(ctx context.Context, w JobRequest) (Plan, error)
+	// StartJob begins a job, or tells of the one that does the same already.
+	StartJob(ctx context.Context, w JobRequest) (Job, error)
+	Jobs(ctx context.Context) (JobList, error)
+	// ControlJob changes how the running job goes on.
+	ControlJob(ctx context.Context, o JobAction) (JobList, error)
+	// StartRepair has all nodes compare their buckets now, and mend what differs.
+	StartRepair(ctx context.Context, w RepairRequest) (RepairRun, error)
+	// RepairProgress tells how far a repair is; "": the last one that the node was asked for.
+	RepairProgress(ctx context.Context, id string) (RepairRun, error)
+	// UpgradeStatus tells which releases the nodes run.
+	UpgradeStatus(ctx context.Context) (UpgradeStatus, error)
 	// FinishUpgrade ends one: no node can go back then.
-	FinishUpgrade(ctx context.Context, f Finish) (Upgrade, error)
+	FinishUpgrade(ctx context.Context, f FinishUpgradeRequest) (UpgradeStatus, error)
 	// Indexes tells which there are, and how far they are built.
-	Indexes(ctx context.Context) (Indexes, error)
+	Indexes(ctx context.Context) (IndexList, error)
 	// ChangeIndexes adds one or removes one. All members that can be reached know it then.
-	ChangeIndexes(ctx context.Context, w IndexWish) (Indexes, error)
+	ChangeIndexes(ctx context.Context, w IndexRequest) (IndexList, error)
 	// Namespaces tells which there are.
-	Namespaces(ctx context.Context) (Namespaces, error)
+	Namespaces(ctx context.Context) (NamespaceList, error)
 	// SetNamespace sets or removes one. Where that changes what is promised of its keys, there
 	// may be none.
-	SetNamespace(ctx context.Context, w NamespaceWish) (Namespaces, error)
+	SetNamespace(ctx context.Context, w NamespaceRequest) (NamespaceList, error)
 	// Users tells who may do what.
 	Users(ctx context.Context) (Users, error)
-	ChangeUsers(ctx context.Context, w UserWish) (Users, error)
+	ChangeUsers(ctx context.Context, w UserRequest) (Users, error)
 }
 
-// Wish is the JSON that asks for a plan, or for a job.
-type Wish struct {
+// JobRequest is the JSON that asks for a plan, or for a job.
+type JobRequest struct {
 	Kind string `json:"kind"` // attach, detach, replace, weigh, rebalance, replicas
 	// Nodes are ids, unique beginnings of ids, or addresses for other nodes. For
 	// replace they are the old one and the new one.
@@ -56,20 +56,20 @@ type Wish struct {
 	Force bool `json:"force,omitempty"`
 }
 
-// Order is the JSON that steers the running job.
-type Order struct {
-	Do string `json:"do"` // pause, resume, cancel, throttle, auto-replace
-	// Job is the one that is meant; 0: whichever runs.
-	Job int `json:"job,omitempty"`
+// JobAction is the JSON that steers the running job.
+type JobAction struct {
+	Action string `json:"do"` // pause, resume, cancel, throttle, auto-replace
+	// JobID is the one that is meant; 0: whichever runs.
+	JobID int `json:"job,omitempty"`
 	// Throttle is in bytes a second for each node; 0: none. To throttle wants it said.
 	Throttle int64 `json:"throttle"`
-	// AutoReplace is after how many seconds of silence a node is replaced by itself; 0:
+	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
 	// never. To auto-replace wants it said.
-	AutoReplace *float64 `json:"auto_replace_seconds,omitempty"`
+	AutoReplaceSeconds *float64 `json:"auto_replace_seconds,omitempty"`
 }
 
-// Amount is how much moves.
-type Amount struct {
+// MigrationSize is how much moves.
+type MigrationSize struct {
 	Buckets  int   `json:"buckets"`
 	Replicas int   `json:"replicas"`
 	Bytes    int64 `json:"bytes"`
@@ -89,30 +89,30 @@ type Plan struct {
 		Before Quorum `json:"before"`
 		After  Quorum `json:"after"`
 	} `json:"quorum"`
-	Moves  Amount  `json:"moves"`
-	Flows  []Flow  `json:"flows"`
-	Shares []Share `json:"shares"`
-	// Survives is how many more nodes may fail, whichever they are, and SurvivesZones how
+	Moves       MigrationSize `json:"moves"`
+	Flows       []Flow        `json:"flows"`
+	NodeChanges []NodeChange  `json:"shares"`
+	// NodeTolerance is how many more nodes may fail, whichever they are, and ZoneTolerance how
 	// many whole zones; null: there are none.
-	Survives      Survived  `json:"survives"`
-	SurvivesZones *Survived `json:"survives_zones"`
+	NodeTolerance ToleranceChange  `json:"survives"`
+	ZoneTolerance *ToleranceChange `json:"survives_zones"`
 	// Throttle is in bytes a second for each node; 0: there is none. Seconds is what the
 	// job takes, about, by the throttle or by the last job that had none; 0: nobody knows.
-	Throttle  int64    `json:"throttle"`
-	Seconds   float64  `json:"seconds"`
-	SecondsBy string   `json:"seconds_by,omitempty"` // throttle, last
-	Warnings  []string `json:"warnings"`
-	// Refused are those of the warnings for which it does not begin without force.
-	Refused []string `json:"refused,omitempty"`
-	// GivenUp are the buckets that may lose acknowledged writes.
-	GivenUp int `json:"given_up,omitempty"`
-	// Already says that it is so, or that the running job does it; then nothing is planned.
-	Already string `json:"already,omitempty"`
+	Throttle         int64    `json:"throttle"`
+	EstimatedSeconds float64  `json:"seconds"`
+	EstimateBasis    string   `json:"seconds_by,omitempty"` // throttle, last
+	Warnings         []string `json:"warnings"`
+	// BlockingWarnings are those of the warnings for which it does not begin without force.
+	BlockingWarnings []string `json:"refused,omitempty"`
+	// GivenUpBuckets are the buckets that may lose acknowledged writes.
+	GivenUpBuckets int `json:"given_up,omitempty"`
+	// NoOpReason says that it is so, or that the running job does it; then nothing is planned.
+	NoOpReason string `json:"already,omitempty"`
 }
 
-// Survived is how many may fail before, during and after a change before some keys cannot be
+// ToleranceChange is how many may fail before, during and after a change before some keys cannot be
 // read and written; -1: some cannot be anyway.
-type Survived struct {
+type ToleranceChange struct {
 	Before int `json:"before"`
 	During int `json:"during"`
 	After  int `json:"after"`
@@ -128,39 +128,39 @@ type Flow struct {
 	Bytes    int64  `json:"bytes"`
 }
 
-// Share is what a plan means for one node.
-type Share struct {
-	Node   string  `json:"node"`
-	Peer   string  `json:"peer"`
-	State  string  `json:"state"` // afterwards
-	Weight int     `json:"weight"`
-	Before int     `json:"replicas_before"`
-	After  int     `json:"replicas_after"`
-	Ideal  float64 `json:"replicas_ideal"` // afterwards, by its weight
+// NodeChange is what a plan means for one node.
+type NodeChange struct {
+	Node           string  `json:"node"`
+	Peer           string  `json:"peer"`
+	State          string  `json:"state"` // afterwards
+	Weight         int     `json:"weight"`
+	ReplicasBefore int     `json:"replicas_before"`
+	ReplicasAfter  int     `json:"replicas_after"`
+	IdealAfter     float64 `json:"replicas_ideal"` // afterwards, by its weight
 	// IdealBefore is what it should have held so far.
 	IdealBefore float64 `json:"replicas_ideal_before"`
 	// Bytes are those of keys and values, and Store what the store takes for them on the
 	// disk or in memory, by what it takes now; 0: nobody knows.
-	Bytes Volume `json:"bytes"`
-	Store Volume `json:"store"`
+	Bytes      SizeChange `json:"bytes"`
+	StoreBytes SizeChange `json:"store"`
 }
 
-// Volume is how much a node holds before a change and after it, and at most meanwhile.
-type Volume struct {
+// SizeChange is how much a node holds before a change and after it, and at most meanwhile.
+type SizeChange struct {
 	Before int64 `json:"before"`
 	Peak   int64 `json:"peak"`
 	After  int64 `json:"after"`
 }
 
-// Jobs is the JSON of /v1/jobs.
-type Jobs struct {
+// JobList is the JSON of /v1/jobs.
+type JobList struct {
 	Epoch    uint32 `json:"epoch"`
 	Throttle int64  `json:"throttle"` // bytes a second for each node; 0: none
-	// AutoReplace is after how many seconds of silence a node is replaced by itself; 0:
+	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
 	// never.
-	AutoReplace float64 `json:"auto_replace_seconds"`
-	Running     *Job    `json:"running"` // null: none
-	Ended       []Job   `json:"ended"`   // the last ones, the latest at the end
+	AutoReplaceSeconds float64 `json:"auto_replace_seconds"`
+	Running            *Job    `json:"running"` // null: none
+	Ended              []Job   `json:"ended"`   // the last ones, the latest at the end
 	// Indexing says that the node that was asked is building an index; see Indexes.
 	Indexing bool `json:"indexing,omitempty"`
 }
@@ -177,41 +177,41 @@ type Job struct {
 	Replicas int    `json:"replicas,omitempty"`
 	Auto     bool   `json:"auto"` // nobody has asked for it
 	State    string `json:"state"`
-	// Missed are the nodes for whose silence the cluster itself has cancelled it; none: an
+	// UnresponsiveNodes are the nodes for whose silence the cluster itself has cancelled it; none: an
 	// operator has, if it was.
-	Missed []string `json:"missed,omitempty"`
-	// Returned is the node for whose death it had begun by itself, if the cluster itself has
+	UnresponsiveNodes []string `json:"missed,omitempty"`
+	// ReturnedNode is the node for whose death it had begun by itself, if the cluster itself has
 	// cancelled it since that one was back.
-	Returned string `json:"returned,omitempty"`
-	Begun    int64  `json:"begun"` // milliseconds since 1970
-	Ended    int64  `json:"ended,omitempty"`
-	Planned  Amount `json:"planned"`
-	Moved    Amount `json:"moved"`
-	// Expected is how many seconds it was thought to take, without pauses; 0: nobody knew.
+	ReturnedNode string        `json:"returned,omitempty"`
+	StartedAt    int64         `json:"begun"` // milliseconds since 1970
+	EndedAt      int64         `json:"ended,omitempty"`
+	Planned      MigrationSize `json:"planned"`
+	Migrated     MigrationSize `json:"moved"`
+	// ExpectedSeconds is how many seconds it was thought to take, without pauses; 0: nobody knew.
 	// Rested is for how long it was paused.
-	Expected float64 `json:"seconds_expected,omitempty"`
-	Rested   float64 `json:"seconds_paused,omitempty"`
+	ExpectedSeconds float64 `json:"seconds_expected,omitempty"`
+	PausedSeconds   float64 `json:"seconds_paused,omitempty"`
 	// Progress is the part of the replicas that has moved, from 0 to 1, or of the buckets
 	// when there are only to be fewer replicas, and Left
 	// the seconds that the rest will take if it goes on as lately; 0: nobody knows, as
 	// while it is paused, or waits for somebody.
-	Progress float64 `json:"progress"`
-	Left     float64 `json:"seconds_left,omitempty"`
+	Progress    float64 `json:"progress"`
+	SecondsLeft float64 `json:"seconds_left,omitempty"`
 	// Rate is how many bytes it has moved in a second, in the mean of the last half minute.
 	Rate float64 `json:"bytes_per_second,omitempty"`
-	// Waits is what a job that runs waits for.
-	Waits []string `json:"waits,omitempty"`
-	// Slowed are the nodes that bring less than they could, for their clients' sake or
+	// WaitReasons is what a job that runs waits for.
+	WaitReasons []string `json:"waits,omitempty"`
+	// Throttled are the nodes that bring less than they could, for their clients' sake or
 	// their receivers'.
-	Slowed []Slowed `json:"slowed,omitempty"`
+	Throttled []ThrottledNode `json:"slowed,omitempty"`
 }
 
-// Slowed is a node that brings less than it could.
-type Slowed struct {
-	Node   string  `json:"node"`
-	Rate   int64   `json:"bytes_per_second"` // at which it may
-	Strain float64 `json:"strain"`           // how many times as long as before it clients wait
-	Disk   bool    `json:"disk"`             // a receiver's is slow
+// ThrottledNode is a node that brings less than it could.
+type ThrottledNode struct {
+	Node         string  `json:"node"`
+	Rate         int64   `json:"bytes_per_second"` // at which it may
+	LatencyRatio float64 `json:"strain"`           // how many times as long as before it clients wait
+	SlowDisk     bool    `json:"disk"`             // a receiver's is slow
 }
 
 // The states of a job.

@@ -1,10 +1,10 @@
 package api
 
-// Keys is the JSON of /v1/keys: a part of a list.
-type Keys struct {
+// KeyPage is the JSON of /v1/keys: a part of a list.
+type KeyPage struct {
 	Keys []Key `json:"keys"`
-	// After is what the next part is asked for with; "": this is the last one.
-	After string `json:"after,omitempty"`
+	// Cursor is what the next part is asked for with; "": this is the last one.
+	Cursor string `json:"after,omitempty"`
 }
 
 // Key is a key with what it holds.
@@ -32,6 +32,6 @@ type Sibling struct {
 // KeyCount is the JSON of /v1/keys?count=true.
 type KeyCount struct {
 	Count int64 `json:"count"`
-	// Within is by how much that may be wrong, 19 times in 20; 0: all were counted.
-	Within int64 `json:"within"`
+	// Margin is by how much that may be wrong, 19 times in 20; 0: all were counted.
+	Margin int64 `json:"within"`
 }

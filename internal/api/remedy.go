@@ -7,17 +7,17 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Holes are the buckets one of whose replicas has lost what it held, and that nobody
+// UnderReplication are the buckets one of whose replicas has lost what it held, and that nobody
 // else has taken the place of: they survive less than they should.
-type Holes struct {
+type UnderReplication struct {
 	Buckets int `json:"buckets"`
 	// Remedy is what gives them another replica: a command, or that it comes by itself.
 	Remedy string `json:"remedy"`
 }
 
 // newHoles are those of a topology; nil: there are none.
-func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
-	h := &Holes{Buckets: top.UnderReplicated()}
+func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *UnderReplication {
+	h := &UnderReplication{Buckets: top.CountUnderReplicated()}
 	if h.Buckets == 0 {
 		return nil
 	}
@@ -25,7 +25,7 @@ func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
 	soon := false
 	for _, n := range top.Nodes {
 		if n.State == topology.Recognised && alive(n.ID) {
-			if soon = soon || !n.Manual; n.Manual {
+			if soon = soon || !n.ManualAttach; n.ManualAttach {
 				wait = append(wait, n.ID.String())
 			}
 		}
@@ -47,7 +47,7 @@ func newHoles(top *topology.Topology, alive func(unkai.NodeID) bool) *Holes {
 const restoreAdvice = "if a majority of the managers is permanently lost, restore a backup into a new cluster with 'unkai restore'"
 
 // ifUnrecoverable returns the advice for nodes that cannot be restarted with their data.
-func (s *Survival) ifUnrecoverable() string {
+func (s *FaultTolerance) ifUnrecoverable() string {
 	if s.Managers.Spare < 0 {
 		return restoreAdvice
 	}
@@ -55,7 +55,7 @@ func (s *Survival) ifUnrecoverable() string {
 }
 
 // owingNext returns the advice for a drained node that may store the only copy of some writes.
-func (s *Survival) owingNext(id string) string {
+func (s *FaultTolerance) owingNext(id string) string {
 	if s.Managers.Spare < 0 {
 		return "Restart it"
 	}
@@ -63,12 +63,12 @@ func (s *Survival) owingNext(id string) string {
 }
 
 // lostNext returns the advice for buckets that have no quorum even if all nodes return.
-func (s *Survival) lostNext() string {
+func (s *FaultTolerance) lostNext() string {
 	if s.Managers.Spare < 0 {
 		return "first restart the managers that are down; " + restoreAdvice
 	}
 	first := ""
-	if s.Moving > 0 {
+	if s.Migrating > 0 {
 		first = "run 'unkai job cancel', then "
 	}
 	return first + "preview the data loss with 'unkai plan rebalance --give-up-lost', or restore all nodes from copies of their data directories"

@@ -14,10 +14,10 @@ type Status struct {
 	Uptime  float64 `json:"uptime_seconds"`
 	Node    string  `json:"node"`
 
-	Addresses Addresses `json:"addresses"`
-	TLS       *TLS      `json:"tls,omitempty"`
+	Addresses Addresses  `json:"addresses"`
+	TLS       *TLSStatus `json:"tls,omitempty"`
 
-	Clock *Clock `json:"clock,omitempty"`
+	Clock *ClockStatus `json:"clock,omitempty"`
 	// ForeignAddresses are the --join addresses that belong to another cluster.
 	ForeignAddresses []string `json:"foreign_join_addresses,omitempty"`
 
@@ -31,19 +31,19 @@ type Status struct {
 	Clients     *ClientsStatus `json:"clients,omitempty"`
 	Rounds      *RoundsStatus  `json:"rounds,omitempty"`
 	Job         *Job           `json:"job,omitempty"` // that runs, in the whole cluster
-	// AutoReplace is after how many seconds of silence a node is replaced by itself; 0:
+	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
 	// never. Prospects are what becomes of nodes by itself, or why it does not.
-	AutoReplace *float64    `json:"auto_replace_seconds,omitempty"`
-	Prospects   []Prospect  `json:"prospects,omitempty"`
-	Operations  *Operations `json:"operations,omitempty"`
-	Latencies   *Latencies  `json:"latencies,omitempty"`
-	Survival    *Survival   `json:"survival,omitempty"` // of the whole cluster
+	AutoReplaceSeconds *float64        `json:"auto_replace_seconds,omitempty"`
+	Forecasts          []Forecast      `json:"prospects,omitempty"`
+	Operations         *OperationStats `json:"operations,omitempty"`
+	Latencies          *Latencies      `json:"latencies,omitempty"`
+	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // of the whole cluster
 	// Namespaces, if there are any, with this node's part of their figures.
-	Namespaces     []Namespace     `json:"namespaces,omitempty"`
-	AlwaysWritable *AlwaysWritable `json:"always_writable,omitempty"`
-	Links          []Link          `json:"links,omitempty"` // to the other members
-	Deciding       *Deciding       `json:"deciding,omitempty"`
-	Repair         *RepairStatus   `json:"repair,omitempty"`
+	Namespaces []Namespace    `json:"namespaces,omitempty"`
+	Eventual   *EventualStats `json:"always_writable,omitempty"`
+	Links      []Link         `json:"links,omitempty"` // to the other members
+	Manager    *ManagerStatus `json:"deciding,omitempty"`
+	Repair     *RepairStatus  `json:"repair,omitempty"`
 }
 
 // Addresses say where a node listens; empty: nowhere.
@@ -53,8 +53,8 @@ type Addresses struct {
 	HTTP   string `json:"http"`
 }
 
-// TLS says how the certificate of a process is.
-type TLS struct {
+// TLSStatus says how the certificate of a process is.
+type TLSStatus struct {
 	Certificate string `json:"certificate"` // for whom it is
 	Expires     string `json:"expires"`     // RFC 3339
 	Problem     string `json:"problem,omitempty"`
@@ -98,7 +98,7 @@ type StoreStatus struct {
 	Used        int64  `json:"used"`
 	Limit       int64  `json:"limit"`
 	Full        bool   `json:"full"`
-	Damaged     int64  `json:"damaged"`
+	Corrupt     int64  `json:"damaged"`
 	Writes      int64  `json:"writes"`
 	Syncs       int64  `json:"syncs"`
 	CacheHits   int64  `json:"cache_hits"`
@@ -114,7 +114,7 @@ type ClientsStatus struct {
 	Rejected       int64 `json:"rejected"`
 	IdleClosed     int64 `json:"idle_closed"`
 	Failures       int64 `json:"failures"`
-	Doubts         int64 `json:"in_doubt"` // of the failures
+	InDoubt        int64 `json:"in_doubt"` // of the failures
 	NoMemory       int64 `json:"no_memory"`
 	Panics         int64 `json:"panics"`
 	BufferBytes    int64 `json:"buffer_bytes"`
@@ -125,22 +125,22 @@ type ClientsStatus struct {
 // RepairStatus is what comparing replicas has come to: of the buckets that this node
 // compares, and of the records that it holds. Counters count from the start.
 type RepairStatus struct {
-	// Oldest is how many seconds ago the bucket was found equal at all its replicas
+	// OldestSeconds is how many seconds ago the bucket was found equal at all its replicas
 	// for which that is longest ago, and Bucket which that is; null: there is none.
-	Oldest       float64 `json:"oldest_seconds"`
-	Bucket       *int    `json:"oldest_bucket"`
-	Unreconciled int64   `json:"unreconciled"` // keys not equal at the last look
-	Equal        int64   `json:"equal"`        // comparisons that found a bucket equal
-	Different    int64   `json:"different"`    // that did not at first
-	Adopted      int64   `json:"adopted"`      // records taken over here
-	Brought      int64   `json:"brought"`      // records that others took over because of this node
-	Settled      int64   `json:"settled"`      // keys that needed a round
-	Failed       int64   `json:"failed"`       // records that a store could not take over
-	Bytes        int64   `json:"bytes"`        // of questions and answers
-	Damaged      int64   `json:"damaged"`      // keys whose records are damaged and not healed yet
-	Healed       int64   `json:"healed"`       // damaged records that gave way to others
-	Purged       int64   `json:"purged"`       // records of what is gone, forgotten
-	Waits        []Waits `json:"waits"`        // tombstones that cannot be forgotten yet
+	OldestSeconds    float64        `json:"oldest_seconds"`
+	OldestBucket     *int           `json:"oldest_bucket"`
+	Unreconciled     int64          `json:"unreconciled"` // keys not equal at the last look
+	Equal            int64          `json:"equal"`        // comparisons that found a bucket equal
+	Different        int64          `json:"different"`    // that did not at first
+	RecordsInstalled int64          `json:"adopted"`      // records taken over here
+	RecordsSent      int64          `json:"brought"`      // records that others took over because of this node
+	Rounds           int64          `json:"settled"`      // keys that needed a round
+	Failed           int64          `json:"failed"`       // records that a store could not take over
+	Bytes            int64          `json:"bytes"`        // of questions and answers
+	CorruptKeys      int64          `json:"damaged"`      // keys whose records are damaged and not healed yet
+	Restored         int64          `json:"healed"`       // damaged records that gave way to others
+	Purged           int64          `json:"purged"`       // records of what is gone, forgotten
+	PurgeBacklog     []PurgeBacklog `json:"waits"`        // tombstones that cannot be forgotten yet
 }
 
 // RoundsStatus is the coordinator's part of a Status.
@@ -151,13 +151,13 @@ type RoundsStatus struct {
 	Timeouts int64 `json:"timeouts"`
 }
 
-// Waits are tombstones that wait for the same before they can be forgotten.
-type Waits struct {
-	// Why is "away": a node is; "silent": it is there and did not answer; "different": it may hold something older;
+// PurgeBacklog are tombstones that wait for the same before they can be forgotten.
+type PurgeBacklog struct {
+	// Reason is "away": a node is; "silent": it is there and did not answer; "different": it may hold something older;
 	// "moving": buckets are on their way; "lost": a replica was, and has no successor; or
 	// "due": that is over, and the next sweep will see.
-	Why   string `json:"why"`
-	Node  string `json:"node,omitempty"` // whom they wait for, if it is one
-	Items int64  `json:"items"`
-	Bytes int64  `json:"bytes"` // of their keys and records
+	Reason string `json:"why"`
+	Node   string `json:"node,omitempty"` // whom they wait for, if it is one
+	Items  int64  `json:"items"`
+	Bytes  int64  `json:"bytes"` // of their keys and records
 }

@@ -10,42 +10,42 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Survival is what the cluster does and survives at this moment, as far as the
+// FaultTolerance is what the cluster does and survives at this moment, as far as the
 // node that tells it sees the others.
-type Survival struct {
-	// Mixed says that there are always writable keys, too: of them Namespaces tells, and all else
+type FaultTolerance struct {
+	// HasEventual says that there are always writable keys, too: of them Namespaces tells, and all else
 	// is said of strong keys.
-	Mixed  bool      `json:"mixed,omitempty"`
-	Writes Tolerance `json:"writes"`
-	Reads  Tolerance `json:"reads"`
+	HasEventual bool      `json:"mixed,omitempty"`
+	Writes      Tolerance `json:"writes"`
+	Reads       Tolerance `json:"reads"`
 	// Zones that have a name, and nodes that answer.
 	Zones []string `json:"zones,omitempty"`
-	// Away are the nodes that do not answer.
-	Away  []string `json:"away"`
-	Nodes int      `json:"nodes"` // with those
+	// Unreachable are the nodes that do not answer.
+	Unreachable []string `json:"away"`
+	Nodes       int      `json:"nodes"` // with those
 	// Full are the nodes whose stores refuse growth, and Growth what writes that make
 	// data grow survive, for which they count as away; both only when there are such.
-	Full   []string   `json:"full,omitempty"`
-	Growth *Tolerance `json:"growth,omitempty"`
-	// Back are those of them that would help buckets without a quorum, and Lost is
+	Full          []string   `json:"full,omitempty"`
+	GrowingWrites *Tolerance `json:"growth,omitempty"`
+	// Recoveries are those of them that would help buckets without a quorum, and Lost is
 	// how many of these buckets have none even when all nodes are back.
-	Back []Return `json:"back,omitempty"`
-	Lost int      `json:"lost"`
-	// Owing are nodes that do not answer and whose buckets others hold. Changes of always writable
+	Recoveries  []NodeRecovery `json:"back,omitempty"`
+	LostBuckets int            `json:"lost"`
+	// HandoffPending are nodes that do not answer and whose buckets others hold. Changes of always writable
 	// keys that nobody else has are waited for.
-	Owing []string `json:"owing,omitempty"`
-	// Holes are buckets with a replica that was lost; null: there are none.
-	Holes *Holes `json:"holes,omitempty"`
-	// Needed are the nodes without which some bucket cannot be written or read.
+	HandoffPending []string `json:"owing,omitempty"`
+	// UnderReplicated are buckets with a replica that was lost; null: there are none.
+	UnderReplicated *UnderReplication `json:"holes,omitempty"`
+	// CriticalNodes are the nodes without which some bucket cannot be written or read.
 	// Any other may be restarted.
-	Needed []string `json:"needed"`
-	// Restart says whether any node, one after the other, may be restarted now.
-	Restart  bool     `json:"restart_safe"`
-	Managers Managers `json:"managers"`
-	Buckets  int      `json:"buckets"`
+	CriticalNodes []string `json:"needed"`
+	// RestartSafe says whether any node, one after the other, may be restarted now.
+	RestartSafe bool          `json:"restart_safe"`
+	Managers    ManagerQuorum `json:"managers"`
+	Buckets     int           `json:"buckets"`
 	// Unavailable is how many cannot be written, or not be read, now.
 	Unavailable int `json:"unavailable"`
-	Moving      int `json:"moving"` // on their way to other replicas
+	Migrating   int `json:"moving"` // on their way to other replicas
 	// Namespaces with another R and W than the cluster survive other things.
 	Namespaces []NamespaceTolerance `json:"namespaces,omitempty"`
 }
@@ -53,13 +53,13 @@ type Survival struct {
 // NamespaceTolerance is what the namespaces with one R and W survive.
 type NamespaceTolerance struct {
 	Prefixes []string `json:"prefixes"`
-	Regime   string   `json:"regime"`
+	Mode     string   `json:"regime"`
 	// Nodes and Zones may fail, whichever they are, before some keys cannot be read and
 	// written; -1: some cannot be now.
 	Nodes int  `json:"nodes"`
 	Zones *int `json:"zones,omitempty"`
-	// Lost is how many nodes may lose what they hold before an acknowledged change can be lost.
-	Lost int `json:"lost"`
+	// Disks is how many nodes may lose what they hold before an acknowledged change can be lost.
+	Disks int `json:"lost"`
 }
 
 // Tolerance is what one kind of operation survives.
@@ -68,22 +68,22 @@ type Tolerance struct {
 	// no quorum; -1: some has none now. Zones is the same for whole zones.
 	Nodes int  `json:"nodes"`
 	Zones *int `json:"zones,omitempty"`
-	// NeededZones are those whose failure alone stops some bucket.
-	NeededZones []string `json:"needed_zones,omitempty"`
-	// Without is how many buckets have no quorum now; Buckets the first of them.
-	Without int   `json:"without_quorum"`
-	Buckets []int `json:"buckets,omitempty"`
+	// CriticalZones are those whose failure alone stops some bucket.
+	CriticalZones []string `json:"needed_zones,omitempty"`
+	// WithoutQuorum is how many buckets have no quorum now; Buckets the first of them.
+	WithoutQuorum int   `json:"without_quorum"`
+	Buckets       []int `json:"buckets,omitempty"`
 }
 
-// Return is what the return of a node would mean for buckets without a quorum.
-type Return struct {
-	Node    string `json:"node"`
-	Buckets int    `json:"buckets"` // that miss it
-	Enough  int    `json:"enough"`  // that need nobody else
+// NodeRecovery is what the return of a node would mean for buckets without a quorum.
+type NodeRecovery struct {
+	Node      string `json:"node"`
+	Buckets   int    `json:"buckets"` // that miss it
+	Recovered int    `json:"enough"`  // that need nobody else
 }
 
-// Managers are who decides the topology.
-type Managers struct {
+// ManagerQuorum are who decides the topology.
+type ManagerQuorum struct {
 	Nodes []string `json:"nodes"`
 	Alive int      `json:"alive"`
 	// Spare is how many of them may fail before the topology cannot be changed;
@@ -94,17 +94,17 @@ type Managers struct {
 // maxNamed is how many buckets without a quorum are named.
 const maxNamed = 16
 
-// NewSurvival gives what a topology survives its public names.
-func NewSurvival(top *topology.Topology, alive, full func(unkai.NodeID) bool) *Survival {
+// NewFaultTolerance gives what a topology survives its public names.
+func NewFaultTolerance(top *topology.Topology, alive, full func(unkai.NodeID) bool) *FaultTolerance {
 	h := top.Health(alive)
-	s := &Survival{
-		Mixed: top.Mixed(), Writes: tolerance(&h, &h.Writes), Reads: tolerance(&h, &h.Reads), Zones: h.Zones, Lost: h.Lost,
-		Unavailable: h.Unavailable(), Nodes: len(top.Nodes), Away: []string{}, Needed: names(h.Needed), Buckets: top.Buckets, Moving: top.Moving(),
-		Managers: Managers{Nodes: names(top.Managers), Alive: h.ManagersAlive, Spare: h.ManagersSpare},
+	s := &FaultTolerance{
+		HasEventual: top.HasMixedModes(), Writes: tolerance(&h, &h.Writes), Reads: tolerance(&h, &h.Reads), Zones: h.Zones, LostBuckets: h.LostBuckets,
+		Unavailable: h.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: names(h.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
+		Managers: ManagerQuorum{Nodes: names(top.Managers), Alive: h.ManagersAlive, Spare: h.ManagersSpare},
 	}
 	for _, n := range top.Nodes {
 		if !alive(n.ID) {
-			s.Away = append(s.Away, n.ID.String())
+			s.Unreachable = append(s.Unreachable, n.ID.String())
 		} else if full(n.ID) {
 			s.Full = append(s.Full, n.ID.String())
 		}
@@ -112,19 +112,19 @@ func NewSurvival(top *topology.Topology, alive, full func(unkai.NodeID) bool) *S
 	if len(s.Full) > 0 {
 		g := top.Health(func(id unkai.NodeID) bool { return alive(id) && !full(id) })
 		growth := tolerance(&g, &g.Writes)
-		s.Growth = &growth
-		if growth.Without == 0 {
-			s.Needed = names(g.Needed)
+		s.GrowingWrites = &growth
+		if growth.WithoutQuorum == 0 {
+			s.CriticalNodes = names(g.CriticalNodes)
 		}
 	}
-	for _, id := range top.Owing() {
+	for _, id := range top.HandoffPending() {
 		if !alive(id) {
-			s.Owing = append(s.Owing, id.String())
+			s.HandoffPending = append(s.HandoffPending, id.String())
 		}
 	}
-	s.Holes = newHoles(top, alive)
+	s.UnderReplicated = newHoles(top, alive)
 	for _, n := range top.NamespaceTolerances(alive) {
-		out := NamespaceTolerance{Regime: string(n.Regime), Nodes: n.Nodes, Lost: n.Lost}
+		out := NamespaceTolerance{Mode: string(n.Mode), Nodes: n.Nodes, Disks: n.Disks}
 		if len(h.Zones) > 0 {
 			out.Zones = &n.Zones
 		}
@@ -133,19 +133,19 @@ func NewSurvival(top *topology.Topology, alive, full func(unkai.NodeID) bool) *S
 		}
 		s.Namespaces = append(s.Namespaces, out)
 	}
-	for _, r := range h.Back {
-		s.Back = append(s.Back, Return{Node: r.Node.String(), Buckets: r.Buckets, Enough: r.Enough})
+	for _, r := range h.Recoveries {
+		s.Recoveries = append(s.Recoveries, NodeRecovery{Node: r.Node.String(), Buckets: r.Buckets, Recovered: r.Recovered})
 	}
-	s.Restart = len(s.Needed) == 0 && s.Unavailable == 0
+	s.RestartSafe = len(s.CriticalNodes) == 0 && s.Unavailable == 0
 	return s
 }
 
 func tolerance(h *topology.Health, e *topology.Tolerance) Tolerance {
-	out := Tolerance{Nodes: e.Nodes, NeededZones: e.NeededZones, Without: len(e.Without)}
+	out := Tolerance{Nodes: e.Nodes, CriticalZones: e.CriticalZones, WithoutQuorum: len(e.WithoutQuorum)}
 	if len(h.Zones) > 0 {
 		out.Zones = &e.Zones
 	}
-	for _, b := range e.Without[:min(len(e.Without), maxNamed)] {
+	for _, b := range e.WithoutQuorum[:min(len(e.WithoutQuorum), maxNamed)] {
 		out.Buckets = append(out.Buckets, int(b))
 	}
 	return out
@@ -159,13 +159,13 @@ func names(ids []unkai.NodeID) []string {
 	return out
 }
 
-// Worst is how many nodes may fail before some bucket cannot be written, or not be
+// ToleratedFailures is how many nodes may fail before some bucket cannot be written, or not be
 // read; -1: one cannot be now.
-func (s *Survival) Worst() int { return min(s.Writes.Nodes, s.Reads.Nodes) }
+func (s *FaultTolerance) ToleratedFailures() int { return min(s.Writes.Nodes, s.Reads.Nodes) }
 
-// Say is what the cluster survives, in plain words: a word, and what is to be
+// Describe is what the cluster survives, in plain words: a word, and what is to be
 // said of it.
-func (s *Survival) Say() (lines [][2]string) {
+func (s *FaultTolerance) Describe() (lines [][2]string) {
 	say := func(when bool, word, format string, args ...any) {
 		if when {
 			lines = append(lines, [2]string{word, fmt.Sprintf(format, args...)})
@@ -175,35 +175,35 @@ func (s *Survival) Say() (lines [][2]string) {
 		*Tolerance
 		what string
 	}{{&s.Writes, "written"}, {&s.Reads, "read"}} {
-		say(e.Without > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are reachable (%s)", s.buckets(e.Without), s.Buckets, e.what, listed(e.Buckets, e.Without))
+		say(e.WithoutQuorum > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are reachable (%s)", s.buckets(e.WithoutQuorum), s.Buckets, e.what, listed(e.Buckets, e.WithoutQuorum))
 	}
-	for _, r := range s.Back {
+	for _, r := range s.Recoveries {
 		switch {
-		case r.Enough == r.Buckets:
+		case r.Recovered == r.Buckets:
 			say(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
-		case r.Enough > 0:
-			say(true, "recover", "node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Enough, r.Buckets-r.Enough)
+		case r.Recovered > 0:
+			say(true, "recover", "node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Recovered, r.Buckets-r.Recovered)
 		default:
 			say(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
 		}
 	}
-	say(len(s.Back) > 0, "next step", "restart these nodes with their data; %s", s.ifUnrecoverable())
-	say(s.Lost > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", s.Lost)
-	say(s.Lost > 0, "next step", "%s", s.lostNext())
-	if h := s.Holes; h != nil && h.Buckets > s.Lost {
+	say(len(s.Recoveries) > 0, "next step", "restart these nodes with their data; %s", s.ifUnrecoverable())
+	say(s.LostBuckets > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", s.LostBuckets)
+	say(s.LostBuckets > 0, "next step", "%s", s.lostNext())
+	if h := s.UnderReplicated; h != nil && h.Buckets > s.LostBuckets {
 		say(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
 		say(true, "next step", "%s", h.Remedy)
 	}
-	say(len(s.Away) > 0, "down", "%s", strings.Join(s.Away, ", "))
-	for _, id := range s.Owing {
+	say(len(s.Unreachable) > 0, "down", "%s", strings.Join(s.Unreachable, ", "))
+	for _, id := range s.HandoffPending {
 		say(true, "waiting for", "node %s: its buckets have moved, but it may store the only copy of some writes to always-writable "+
 			"keys. %s", id, s.owingNext(id))
 	}
 	say(true, "tolerates", "%s", s.failures())
-	if g := s.Growth; g != nil {
+	if g := s.GrowingWrites; g != nil {
 		word := strings.Join(s.Full, ", ")
-		say(g.Without > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", word, g.Without, s.Buckets)
-		say(g.Without == 0, "FULL", "%s: writes of new data tolerate %s", word, loss(g.Nodes, "node"))
+		say(g.WithoutQuorum > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", word, g.WithoutQuorum, s.Buckets)
+		say(g.WithoutQuorum == 0, "FULL", "%s: writes of new data tolerate %s", word, loss(g.Nodes, "node"))
 	}
 	if s.Writes.Zones != nil && s.Unavailable == 0 {
 		say(true, "zones", "%s", s.zones())
@@ -213,26 +213,26 @@ func (s *Survival) Say() (lines [][2]string) {
 	}
 	say(true, "restart", "%s", s.restart())
 	say(true, "managers", "%s", s.Managers.say())
-	say(s.Moving > 0, "migrating", "%d of %d buckets are migrating to other replicas", s.Moving, s.Buckets)
+	say(s.Migrating > 0, "migrating", "%d of %d buckets are migrating to other replicas", s.Migrating, s.Buckets)
 	return lines
 }
 
 // buckets says how many of the buckets something is the matter with, or of whose keys.
-func (s *Survival) buckets(n int) string {
-	if s.Mixed {
+func (s *FaultTolerance) buckets(n int) string {
+	if s.HasEventual {
 		return fmt.Sprintf("strong keys of %d", n)
 	}
 	return strconv.Itoa(n)
 }
 
-// Lacking says how many buckets cannot be read and written now.
-func (s *Survival) Lacking() string {
+// DescribeUnavailable says how many buckets cannot be read and written now.
+func (s *FaultTolerance) DescribeUnavailable() string {
 	return fmt.Sprintf("%s of %d buckets are unavailable", s.buckets(s.Unavailable), s.Buckets)
 }
 
-func (s *Survival) failures() string {
+func (s *FaultTolerance) failures() string {
 	writes, reads, what := s.Writes.Nodes, s.Reads.Nodes, "buckets"
-	if s.Mixed {
+	if s.HasEventual {
 		what = "strong keys"
 	}
 	switch {
@@ -265,11 +265,11 @@ func (n *NamespaceTolerance) say() string {
 	lives := "tolerates " + loss(n.Nodes, "node")
 	switch {
 	case n.Nodes < 0:
-		return fmt.Sprintf("%s (%s): some keys are unavailable", list, n.Regime)
+		return fmt.Sprintf("%s (%s): some keys are unavailable", list, n.Mode)
 	case n.Nodes == 0:
 		lives = "available, tolerates 0 node failures"
 	}
-	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Regime, lives, loss(n.Lost, "disk"))
+	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Mode, lives, loss(n.Disks, "disk"))
 }
 
 // loss says how many of a thing may fail.
@@ -280,9 +280,9 @@ func loss(n int, thing string) string {
 	return fmt.Sprintf("%d %s failures", n, thing)
 }
 
-func (s *Survival) zones() string {
+func (s *FaultTolerance) zones() string {
 	writes, reads := *s.Writes.Zones, *s.Reads.Zones
-	needed := slices.Concat(s.Writes.NeededZones, s.Reads.NeededZones)
+	needed := slices.Concat(s.Writes.CriticalZones, s.Reads.CriticalZones)
 	slices.Sort(needed)
 	needed = slices.Compact(needed)
 	switch {
@@ -297,23 +297,23 @@ func (s *Survival) zones() string {
 	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d", len(s.Zones), writes, reads)
 }
 
-func (s *Survival) restart() string {
+func (s *FaultTolerance) restart() string {
 	switch {
-	case len(s.Back) > 0:
+	case len(s.Recoveries) > 0:
 		return "not safe: first recover the nodes that are down"
 	case s.Unavailable > 0:
 		return "not safe: some buckets are LOST, and no returning node can recover them"
-	case s.Restart:
+	case s.RestartSafe:
 		return "safe, one node at a time"
-	case len(s.Needed)+len(s.Away) >= s.Nodes:
+	case len(s.CriticalNodes)+len(s.Unreachable) >= s.Nodes:
 		return "not safe: every live node is needed for a quorum"
-	case len(s.Needed) > 4:
-		return fmt.Sprintf("not safe: %d nodes are each needed for a quorum", len(s.Needed))
+	case len(s.CriticalNodes) > 4:
+		return fmt.Sprintf("not safe: %d nodes are each needed for a quorum", len(s.CriticalNodes))
 	}
-	return "not safe for " + strings.Join(s.Needed, ", ") + " (needed for a quorum); safe for the other nodes"
+	return "not safe for " + strings.Join(s.CriticalNodes, ", ") + " (needed for a quorum); safe for the other nodes"
 }
 
-func (m *Managers) say() string {
+func (m *ManagerQuorum) say() string {
 	of := fmt.Sprintf("%d of %d reachable", m.Alive, len(m.Nodes))
 	switch {
 	case m.Spare < 0:

@@ -32,8 +32,8 @@ func five(t *testing.T) *topology.Topology {
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	then(top.Proceed(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 }), nil)
-	then(top.Proceed(nil, all, 1<<16, nil), nil)
+	then(top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 }), nil)
+	then(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
 	return &top
 }
 
@@ -71,9 +71,9 @@ func TestSurvivalInWords(t *testing.T) {
 		}, []string{"zones:", "LOST"}},
 		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "and other nodes"}, nil},
 	} {
-		s := NewSurvival(top, func(id unkai.NodeID) bool { return !slices.Contains(test.away, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
+		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.away, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
 		var text strings.Builder
-		for _, l := range s.Say() {
+		for _, l := range s.Describe() {
 			text.WriteString(l[0] + ": " + l[1] + "\n")
 		}
 		for _, want := range test.says {
@@ -86,8 +86,8 @@ func TestSurvivalInWords(t *testing.T) {
 				t.Errorf("%s: said: %s\n%s", test.name, not, text.String())
 			}
 		}
-		if got := len(s.Writes.Buckets); got != min(s.Writes.Without, maxNamed) {
-			t.Errorf("%s: %d of %d buckets are named", test.name, got, s.Writes.Without)
+		if got := len(s.Writes.Buckets); got != min(s.Writes.WithoutQuorum, maxNamed) {
+			t.Errorf("%s: %d of %d buckets are named", test.name, got, s.Writes.WithoutQuorum)
 		}
 	}
 }
@@ -95,31 +95,31 @@ func TestSurvivalInWords(t *testing.T) {
 // What is said of cases that a small cluster does not show.
 func TestSurvivalSaysTheRest(t *testing.T) {
 	two, one := 2, 1
-	for want, s := range map[string]Survival{
+	for want, s := range map[string]FaultTolerance{
 		"writes tolerate 1 node failure, reads 2 node failures":                                         {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
-		"reads tolerate 0 node failures; some buckets cannot be written":                                {Writes: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
-		"writes tolerate 1 node failure; some buckets cannot be read":                                   {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, Without: 1}, Unavailable: 1},
-		"not safe: 5 nodes are each needed for a quorum":                                                {Needed: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
-		"not safe: every live node is needed for a quorum":                                              {Needed: []string{"1"}, Away: []string{"2"}, Nodes: 2},
-		"3 buckets have no quorum even if all nodes return":                                             {Lost: 3},
-		"preview the data loss with 'unkai plan rebalance --give-up-lost'":                              {Lost: 3},
-		"run 'unkai job cancel', then preview the data loss with 'unkai plan rebalance --give-up-lost'": {Lost: 3, Moving: 1},
-		"not safe: some buckets are LOST, and no returning node":                                        {Lost: 3, Unavailable: 3},
-		"not safe: first recover the nodes that are down":                                               {Lost: 3, Unavailable: 4, Back: []Return{{"n", 1, 1}}},
-		"preview the data loss with 'unkai plan detach NODE… --give-up-lost'":                           {Unavailable: 4, Back: []Return{{"n", 1, 1}}},
+		"reads tolerate 0 node failures; some buckets cannot be written":                                {Writes: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"writes tolerate 1 node failure; some buckets cannot be read":                                   {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"not safe: 5 nodes are each needed for a quorum":                                                {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
+		"not safe: every live node is needed for a quorum":                                              {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
+		"3 buckets have no quorum even if all nodes return":                                             {LostBuckets: 3},
+		"preview the data loss with 'unkai plan rebalance --give-up-lost'":                              {LostBuckets: 3},
+		"run 'unkai job cancel', then preview the data loss with 'unkai plan rebalance --give-up-lost'": {LostBuckets: 3, Migrating: 1},
+		"not safe: some buckets are LOST, and no returning node":                                        {LostBuckets: 3, Unavailable: 3},
+		"not safe: first recover the nodes that are down":                                               {LostBuckets: 3, Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"preview the data loss with 'unkai plan detach NODE… --give-up-lost'":                           {Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
-			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, NeededZones: []string{"b"}}, Reads: Tolerance{Zones: &one, NeededZones: []string{"b"}}},
-		"7 of 9 buckets are migrating to other replicas":                        {Moving: 7, Buckets: 9},
-		"node n: makes 1 buckets available again; 2 more also need other nodes": {Back: []Return{{"n", 3, 1}}},
+			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
+		"7 of 9 buckets are migrating to other replicas":                        {Migrating: 7, Buckets: 9},
+		"node n: makes 1 buckets available again; 2 more also need other nodes": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
 	} {
 		said := false
-		for _, l := range s.Say() {
+		for _, l := range s.Describe() {
 			said = said || strings.Contains(l[1], want)
 		}
 		if !said {
-			t.Errorf("not said: %s\n%v", want, s.Say())
+			t.Errorf("not said: %s\n%v", want, s.Describe())
 		}
 	}
 }
@@ -148,24 +148,24 @@ func arrive(top *topology.Topology) (topology.Topology, error) {
 	}
 	next := *top
 	for range 3 { // what waits for others to forget goes in the next
-		next = next.Proceed(nil, nil, 1<<16, nil)
-		next = next.Proceed(all, nil, 0, func(unkai.Bucket) int64 { return 0 })
-		next = next.Proceed(nil, all, 0, nil)
+		next = next.AdvanceMigrations(nil, nil, 1<<16, nil)
+		next = next.AdvanceMigrations(all, nil, 0, func(unkai.Bucket) int64 { return 0 })
+		next = next.AdvanceMigrations(nil, all, 0, nil)
 		forgot := map[unkai.Seat][]unkai.Bucket{}
 		for _, n := range next.Nodes {
 			forgot[n.Seat] = all
 		}
-		next = next.Deleted(forgot)
-		if ended, ok := next.Advance(nil, 1); ok {
+		next = next.ConfirmDeletes(forgot)
+		if ended, ok := next.AdvanceJob(nil, 1); ok {
 			next = ended
 		}
 	}
 	return next, next.Seal()
 }
 
-func begin(kind topology.Kind, nodes ...unkai.NodeID) func(*topology.Topology) (topology.Topology, error) {
+func begin(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.Topology) (topology.Topology, error) {
 	return func(top *topology.Topology) (topology.Topology, error) {
-		return top.Begin(topology.Change{Kind: kind, Nodes: nodes}, nil, 1)
+		return top.StartJob(topology.Change{Kind: kind, Nodes: nodes}, nil, 1)
 	}
 }
 
@@ -173,14 +173,14 @@ func begin(kind topology.Kind, nodes ...unkai.NodeID) func(*topology.Topology) (
 // is said to help does.
 func TestRemediesForLostReplicas(t *testing.T) {
 	nobody := func(unkai.NodeID) bool { return false }
-	holes := func(top *topology.Topology, away ...unkai.NodeID) *Holes {
-		return NewSurvival(top, func(id unkai.NodeID) bool { return !slices.Contains(away, id) }, nobody).Holes
+	holes := func(top *topology.Topology, away ...unkai.NodeID) *UnderReplication {
+		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(away, id) }, nobody).UnderReplicated
 	}
 	top := five(t)
 	if h := holes(top); h != nil {
 		t.Errorf("nothing is lost: %+v", h)
 	}
-	reborn := func(top *topology.Topology) (topology.Topology, error) { return top.Reborn(5) }
+	reborn := func(top *topology.Topology) (topology.Topology, error) { return top.StartNewIncarnation(5) }
 	top = after(t, top, reborn)
 	if h := holes(top); h == nil || h.Buckets == 0 || h.Buckets == 64 || h.Remedy != "wait for the new node to be attached automatically" {
 		t.Errorf("%+v", h)
@@ -189,13 +189,13 @@ func TestRemediesForLostReplicas(t *testing.T) {
 	if h := holes(top); h == nil || h.Remedy != "wait for the running job to end" {
 		t.Errorf("%+v", h)
 	}
-	top = after(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.Cancel() }, arrive)
-	s := NewSurvival(top, func(unkai.NodeID) bool { return true }, nobody)
-	if s.Holes == nil || s.Holes.Remedy != "unkai attach 0000000000000005" || s.Writes.Nodes != 0 {
+	top = after(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.CancelJob() }, arrive)
+	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, nobody)
+	if s.UnderReplicated == nil || s.UnderReplicated.Remedy != "unkai attach 0000000000000005" || s.Writes.Nodes != 0 {
 		t.Fatalf("%+v", s)
 	}
 	said := ""
-	for _, l := range s.Say() {
+	for _, l := range s.Describe() {
 		said += l[0] + ": " + l[1] + "\n"
 	}
 	if !strings.Contains(said, "REPLICAS LOST: ") || !strings.Contains(said, "next step: unkai attach 0000000000000005") {
@@ -208,8 +208,8 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		"attach": begin(topology.KindAttach, 5), "rebalance": begin(topology.KindRebalance),
 	} {
 		mended := after(t, top, remedy, arrive)
-		if s := NewSurvival(mended, func(unkai.NodeID) bool { return true }, nobody); s.Holes != nil || s.Writes.Nodes != 1 || mended.Job != nil {
-			t.Errorf("%s does not help: %+v, %+v", name, s.Holes, mended.Job)
+		if s := NewFaultTolerance(mended, func(unkai.NodeID) bool { return true }, nobody); s.UnderReplicated != nil || s.Writes.Nodes != 1 || mended.Job != nil {
+			t.Errorf("%s does not help: %+v, %+v", name, s.UnderReplicated, mended.Job)
 		}
 	}
 }
@@ -217,7 +217,9 @@ func TestRemediesForLostReplicas(t *testing.T) {
 // Namespaces with another R and W than the cluster have a line of their own.
 func TestSurvivalOfNamespaces(t *testing.T) {
 	top := after(t, five(t),
-		func(top *topology.Topology) (topology.Topology, error) { return top.Raise(topology.NewestLevel) },
+		func(top *topology.Topology) (topology.Topology, error) {
+			return top.RaiseFeatureLevel(topology.MaxFeatureLevel)
+		},
 		func(top *topology.Topology) (topology.Topology, error) {
 			return top.SetNamespace([]byte("cart:"), 1, 2, 1)
 		},
@@ -226,14 +228,14 @@ func TestSurvivalOfNamespaces(t *testing.T) {
 			for _, n := range top.Nodes {
 				none = append(none, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
 			}
-			return top.SwitchRegime(none)
+			return top.CommitModeChange(none)
 		})
-	s := NewSurvival(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false })
+	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false })
 	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
-	if !slices.Contains(s.Say(), [2]string{"namespaces", want}) {
-		t.Errorf("not said: %s\n%v", want, s.Say())
+	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
+		t.Errorf("not said: %s\n%v", want, s.Describe())
 	}
-	many := NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Regime: "strong", Nodes: -1}
+	many := NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Mode: "strong", Nodes: -1}
 	if got, want := many.say(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

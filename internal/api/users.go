@@ -2,9 +2,9 @@ package api
 
 // Users is the JSON of /v1/users.
 type Users struct {
-	// Required: nobody is served who is none of them.
-	Required bool   `json:"required"`
-	Users    []User `json:"users"` // by name
+	// AuthRequired: nobody is served who is none of them.
+	AuthRequired bool   `json:"required"`
+	Users        []User `json:"users"` // by name
 	// OpenPeerPort: the responding node accepts other nodes and gateways without authentication.
 	OpenPeerPort bool `json:"open_peer_port,omitempty"`
 	// Hashes maps each username to its password hash. Only UserExport encodes it.
@@ -20,24 +20,24 @@ type UserExport struct {
 
 // User is somebody whom clients may say to be.
 type User struct {
-	Name string   `json:"name"`
-	Can  []string `json:"can"` // read, write, monitor, operate
+	Name        string   `json:"name"`
+	Permissions []string `json:"can"` // read, write, monitor, operate
 	// Prefixes are of the keys that may be read and written; none: all keys.
 	Prefixes []string `json:"prefixes"`
-	// Password: there is one; else a certificate is needed.
-	Password bool `json:"password"`
+	// HasPassword: there is one; else a certificate is needed.
+	HasPassword bool `json:"password"`
 }
 
-// UserWish is the JSON that changes the users.
-type UserWish struct {
-	// Do is add, allow (with other rights), password, remove, require (serve nobody else) or
+// UserRequest is the JSON that changes the users.
+type UserRequest struct {
+	// Action is add, allow (with other rights), password, remove, require (serve nobody else) or
 	// open (serve everybody).
-	Do   string `json:"do"`
-	Name string `json:"name,omitempty"`
-	// Can and Prefixes are as in User. For allow, an omitted field stays unchanged, and an empty
+	Action string `json:"do"`
+	Name   string `json:"name,omitempty"`
+	// Permissions and Prefixes are as in User. For allow, an omitted field stays unchanged, and an empty
 	// list of prefixes means all keys.
-	Can      []string `json:"can,omitzero"`
-	Prefixes []string `json:"prefixes,omitzero"`
+	Permissions []string `json:"can,omitzero"`
+	Prefixes    []string `json:"prefixes,omitzero"`
 	// Password, to add or for a new one; "" in add: there is none.
 	Password string `json:"password,omitempty"`
 	// PasswordHash replaces Password when a user is added from a backup.

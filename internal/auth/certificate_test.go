@@ -17,13 +17,13 @@ func TestRemovedUserDoesNotFallBackToMorePermissions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin := topology.User{Name: "admin", Grant: access.Everything}
-	reader := topology.User{Name: "reader", Grant: access.Grant{Can: access.Read}, Hash: string(hash)}
+	admin := topology.User{Name: "admin", Grant: access.FullAccess}
+	reader := topology.User{Name: "reader", Grant: access.Grant{Permissions: access.Read}, PasswordHash: string(hash)}
 	top := &topology.Topology{Users: []topology.User{admin, reader}}
 	g := New(Config{Topology: func() *topology.Topology { return top }})
 	connect := func(name string) Client {
 		chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: name}}}
-		return g.Client("127.0.0.1:1", &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}})
+		return g.NewClient("127.0.0.1:1", &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}})
 	}
 	byCertificate, byPassword := connect("reader"), connect("admin")
 	if err := byPassword.Login("reader", "secret"); err != nil {
@@ -31,7 +31,7 @@ func TestRemovedUserDoesNotFallBackToMorePermissions(t *testing.T) {
 	}
 	top = &topology.Topology{Users: []topology.User{admin}}
 	for name, c := range map[string]*Client{"certificate": &byCertificate, "password with another user's certificate": &byPassword} {
-		if grant := c.Grant(); !c.Stranger() {
+		if grant := c.Grant(); !c.NeedsLogin() {
 			t.Errorf("%s: the connection has %+v", name, grant)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
 type Client struct {
-	guard       *Guard
+	guard       *Authenticator
 	from        string
 	certificate string // common name of the verified client certificate
 	name        string // the user it authenticated as, even if that user was removed since
@@ -23,10 +23,10 @@ type Client struct {
 }
 
 // unready is what clients may do before the users are known.
-var unready = access.Grant{Can: access.Monitor}
+var unready = access.Grant{Permissions: access.Monitor}
 
-// Client returns the state of a new connection from an address. by is nil without TLS.
-func (g *Guard) Client(from string, by *tls.ConnectionState) Client {
+// NewClient returns the state of a new connection from an address. by is nil without TLS.
+func (g *Authenticator) NewClient(from string, by *tls.ConnectionState) Client {
 	c := Client{guard: g, from: addressOf(from)}
 	if by != nil && len(by.VerifiedChains) > 0 {
 		c.certificate = by.VerifiedChains[0][0].Subject.CommonName
@@ -44,27 +44,27 @@ func (c *Client) Login(name, password string) error {
 	c.name, c.hash = name, hash
 	c.refresh(c.guard.cfg.Topology())
 	if !c.known { // the user was removed during the check
-		return ErrWrong
+		return ErrInvalidCredentials
 	}
 	return nil
 }
 
-// Changed reports whether the permissions may have changed since the last call of Grant.
-func (c *Client) Changed() bool { return c.guard.cfg.Topology() != c.top }
+// GrantChanged reports whether the permissions may have changed since the last call of Grant.
+func (c *Client) GrantChanged() bool { return c.guard.cfg.Topology() != c.top }
 
 // Grant returns the client's current permissions. nil means unrestricted.
 func (c *Client) Grant() *access.Grant {
-	if c.Changed() {
+	if c.GrantChanged() {
 		c.refresh(c.guard.cfg.Topology())
 	}
 	return c.grant
 }
 
-// Stranger reports whether the client must authenticate first, as of the last call of Grant.
-func (c *Client) Stranger() bool { return !c.known && c.grant != nil && c.grant.Can == 0 }
+// NeedsLogin reports whether the client must authenticate first, as of the last call of Grant.
+func (c *Client) NeedsLogin() bool { return !c.known && c.grant != nil && c.grant.Permissions == 0 }
 
-// Name returns the username, or "" if the client is not authenticated.
-func (c *Client) Name() string {
+// Username returns the username, or "" if the client is not authenticated.
+func (c *Client) Username() string {
 	if !c.known {
 		return ""
 	}
@@ -72,13 +72,13 @@ func (c *Client) Name() string {
 }
 
 // HasUsers reports whether the cluster has any user.
-func (g *Guard) HasUsers() bool {
+func (g *Authenticator) HasUsers() bool {
 	top := g.cfg.Topology()
 	return top != nil && len(top.Users) > 0
 }
 
 // IsUser reports whether a user exists.
-func (g *Guard) IsUser(name string) bool {
+func (g *Authenticator) IsUser(name string) bool {
 	top := g.cfg.Topology()
 	return top != nil && top.User(name) != nil
 }
@@ -87,7 +87,7 @@ func (g *Guard) IsUser(name string) bool {
 // none until it logs in again: as an anonymous client or by its certificate it could have more.
 func (c *Client) refresh(top *topology.Topology) {
 	c.top, c.known, c.grant = top, false, nil
-	if c.name == KeyName {
+	if c.name == LocalUsername {
 		c.known = true
 		return
 	}
@@ -99,25 +99,25 @@ func (c *Client) refresh(top *topology.Topology) {
 		c.name = c.certificate
 	}
 	switch u := top.User(c.name); {
-	case u != nil && (c.hash == "" || c.hash == u.Hash):
+	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):
 		c.known, c.grant = true, &u.Grant
 		if p := c.guard.cfg.Prefix; p != "" {
-			under := u.Under(p)
+			under := u.StripPrefix(p)
 			c.grant = &under
 		}
-	case top.UsersOnly || c.name != "":
+	case top.AuthRequired || c.name != "":
 		c.grant = &access.Grant{}
 	}
 }
 
-// Required reports whether clients must authenticate.
-func (g *Guard) Required() bool {
+// AuthRequired reports whether clients must authenticate.
+func (g *Authenticator) AuthRequired() bool {
 	top := g.cfg.Topology()
-	return top != nil && top.UsersOnly
+	return top != nil && top.AuthRequired
 }
 
 // Ready reports whether the users are known.
-func (g *Guard) Ready() bool { return g.cfg.Topology() != nil }
+func (g *Authenticator) Ready() bool { return g.cfg.Topology() != nil }
 
 // LooksGenerated reports whether a password has the form of those that Unkai generates with rand.Text.
 func LooksGenerated(password []byte) bool {

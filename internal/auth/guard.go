@@ -17,12 +17,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Cost is the bcrypt cost of new hashes. Tests lower it.
-var Cost = bcrypt.DefaultCost
+// BcryptCost is the bcrypt cost of new hashes. Tests lower it.
+var BcryptCost = bcrypt.DefaultCost
 
 const (
-	// MaxPassword is as many bytes as bcrypt looks at.
-	MaxPassword = 72
+	// MaxPasswordLen is as many bytes as bcrypt looks at.
+	MaxPasswordLen = 72
 
 	// maxRunning bounds the passwords that wait to be hashed.
 	maxRunning = 32
@@ -33,18 +33,18 @@ const (
 
 // Authentication errors.
 var (
-	// ErrWrong does not reveal which of the two is wrong.
-	ErrWrong = errors.New("wrong username or password")
-	// ErrBusy means that the password was not checked.
-	ErrBusy = errors.New("too many login attempts; retry in a second")
+	// ErrInvalidCredentials does not reveal which of the two is wrong.
+	ErrInvalidCredentials = errors.New("wrong username or password")
+	// ErrTooManyLogins means that the password was not checked.
+	ErrTooManyLogins = errors.New("too many login attempts; retry in a second")
 )
 
-// Hash returns the bcrypt hash of a password.
-func Hash(password string) (string, error) {
-	if password == "" || len(password) > MaxPassword {
+// HashPassword returns the bcrypt hash of a password.
+func HashPassword(password string) (string, error) {
+	if password == "" || len(password) > MaxPasswordLen {
 		return "", errors.New("a password must have 1 to 72 bytes")
 	}
-	h, err := bcrypt.GenerateFromPassword([]byte(password), Cost)
+	h, err := bcrypt.GenerateFromPassword([]byte(password), BcryptCost)
 	return string(h), err
 }
 
@@ -54,15 +54,15 @@ type Config struct {
 	Topology func() *topology.Topology
 	// Prefix is put before each key that clients name.
 	Prefix string
-	// Key is the password of KeyName, which has all permissions; "" disables it.
-	Key string
+	// LocalPassword is the password of LocalUsername, which has all permissions; "" disables it.
+	LocalPassword string
 }
 
-// KeyName is the username in a data directory's login file. No user can have it.
-const KeyName = "@node"
+// LocalUsername is the username in a data directory's login file. No user can have it.
+const LocalUsername = "@node"
 
-// Guard checks credentials. Use New.
-type Guard struct {
+// Authenticator checks credentials. Use New.
+type Authenticator struct {
 	cfg    Config
 	secret [32]byte      // of this process, for sums
 	slots  chan struct{} // of hashes that are computed
@@ -87,8 +87,8 @@ type attempt struct {
 }
 
 // New returns a Guard.
-func New(cfg Config) *Guard {
-	g := &Guard{
+func New(cfg Config) *Authenticator {
+	g := &Authenticator{
 		cfg: cfg, slots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/4, 1)), compare: bcrypt.CompareHashAndPassword,
 		proven: map[string]sum{}, refused: map[sum]struct{}{}, running: map[sum]*attempt{}, tries: tries{},
 	}
@@ -96,7 +96,7 @@ func New(cfg Config) *Guard {
 	return g
 }
 
-func (g *Guard) sum(name, hash, password string) (out sum) {
+func (g *Authenticator) sum(name, hash, password string) (out sum) {
 	h := hmac.New(sha256.New, g.secret[:])
 	for _, part := range []string{name, hash, password} {
 		_, _ = h.Write(binary.AppendUvarint(nil, uint64(len(part)))) // it never fails
@@ -107,16 +107,16 @@ func (g *Guard) sum(name, hash, password string) (out sum) {
 }
 
 // login checks a password and returns the stored hash that it matches.
-func (g *Guard) login(from, name, password string) (string, error) {
-	if name == KeyName && g.cfg.Key != "" {
-		if !hmac.Equal([]byte(g.cfg.Key), []byte(password)) {
-			return "", ErrWrong
+func (g *Authenticator) login(from, name, password string) (string, error) {
+	if name == LocalUsername && g.cfg.LocalPassword != "" {
+		if !hmac.Equal([]byte(g.cfg.LocalPassword), []byte(password)) {
+			return "", ErrInvalidCredentials
 		}
-		return g.cfg.Key, nil
+		return g.cfg.LocalPassword, nil
 	}
 	hash, real := hashOf(g.cfg.Topology(), name)
-	if hash == "" || len(password) > MaxPassword {
-		return "", ErrWrong // whatever the name
+	if hash == "" || len(password) > MaxPasswordLen {
+		return "", ErrInvalidCredentials // whatever the name
 	}
 	s := g.sum(name, hash, password)
 	g.mu.Lock()
@@ -126,7 +126,7 @@ func (g *Guard) login(from, name, password string) (string, error) {
 	}
 	if _, is := g.refused[s]; is {
 		g.mu.Unlock()
-		return "", ErrWrong
+		return "", ErrInvalidCredentials
 	}
 	a := g.running[s]
 	if a != nil {
@@ -136,9 +136,9 @@ func (g *Guard) login(from, name, password string) (string, error) {
 	}
 	if len(g.running) >= maxRunning || !g.tries.may(from, time.Now()) {
 		g.mu.Unlock()
-		return "", ErrBusy
+		return "", ErrTooManyLogins
 	}
-	a = &attempt{done: make(chan struct{}), err: ErrWrong}
+	a = &attempt{done: make(chan struct{}), err: ErrInvalidCredentials}
 	g.running[s] = a
 	g.mu.Unlock()
 
@@ -171,11 +171,11 @@ func hashOf(top *topology.Topology, name string) (hash string, real bool) {
 	if top == nil {
 		return "", false
 	}
-	if u := top.User(name); u != nil && u.Hash != "" {
-		return u.Hash, true
+	if u := top.User(name); u != nil && u.PasswordHash != "" {
+		return u.PasswordHash, true
 	}
 	for i := range top.Users {
-		if hash = top.Users[i].Hash; hash != "" {
+		if hash = top.Users[i].PasswordHash; hash != "" {
 			break
 		}
 	}

@@ -23,7 +23,7 @@ import (
 
 // house is a Guard, whose hashes are quick and counted, and its users.
 type house struct {
-	*Guard
+	*Authenticator
 	t      *testing.T
 	top    atomic.Pointer[topology.Topology]
 	hashed atomic.Int64
@@ -33,7 +33,7 @@ type house struct {
 func newHouse(t *testing.T, cfg Config) *house {
 	h := &house{t: t}
 	cfg.Topology = h.top.Load
-	h.Guard = New(cfg)
+	h.Authenticator = New(cfg)
 	h.compare = func(hash, password []byte) error {
 		h.hashed.Add(1)
 		time.Sleep(h.slow) // of virtual time
@@ -44,7 +44,9 @@ func newHouse(t *testing.T, cfg Config) *house {
 	}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	h.top.Store(&top)
-	h.change(func(t *topology.Topology) (topology.Topology, error) { return t.Raise(topology.NewestLevel) })
+	h.change(func(t *topology.Topology) (topology.Topology, error) {
+		return t.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	})
 	return h
 }
 
@@ -57,11 +59,11 @@ func (h *house) change(f func(*topology.Topology) (topology.Topology, error)) {
 	h.top.Store(&next)
 }
 
-func (h *house) user(name, password string, can access.Right, prefixes ...string) {
+func (h *house) user(name, password string, can access.Permission, prefixes ...string) {
 	h.t.Helper()
-	u := topology.User{Name: name, Grant: access.Grant{Can: can}}
+	u := topology.User{Name: name, Grant: access.Grant{Permissions: can}}
 	if password != "" {
-		u.Hash = "#" + password
+		u.PasswordHash = "#" + password
 	}
 	for _, p := range prefixes {
 		u.Prefixes = append(u.Prefixes, []byte(p))
@@ -71,15 +73,15 @@ func (h *house) user(name, password string, can access.Right, prefixes ...string
 
 func (h *house) require(only bool) {
 	h.t.Helper()
-	h.change(func(t *topology.Topology) (topology.Topology, error) { return t.RequireUsers(only) })
+	h.change(func(t *topology.Topology) (topology.Topology, error) { return t.SetAuthRequired(only) })
 }
 
 func from(ip string) string { return net.JoinHostPort(ip, "1234") }
 
 func TestRealHashes(t *testing.T) {
-	defer func(cost int) { Cost = cost }(Cost)
-	Cost = bcrypt.MinCost
-	hash, err := Hash("secret")
+	defer func(cost int) { BcryptCost = cost }(BcryptCost)
+	BcryptCost = bcrypt.MinCost
+	hash, err := HashPassword("secret")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,8 +89,8 @@ func TestRealHashes(t *testing.T) {
 	if err := g.compare([]byte(hash), []byte("secret")); err != nil {
 		t.Error(err)
 	}
-	for _, password := range []string{"", strings.Repeat("a", MaxPassword+1)} {
-		if _, err := Hash(password); err == nil {
+	for _, password := range []string{"", strings.Repeat("a", MaxPasswordLen+1)} {
+		if _, err := HashPassword(password); err == nil {
 			t.Errorf("%d bytes are a password", len(password))
 		}
 	}
@@ -98,41 +100,41 @@ func TestRealHashes(t *testing.T) {
 // nothing; and a user what was granted, until that changes.
 func TestWhoMayWhat(t *testing.T) {
 	h := newHouse(t, Config{})
-	c := h.Client(from("10.0.0.1"), nil)
-	if c.Grant() != nil || c.Stranger() || h.HasUsers() {
+	c := h.NewClient(from("10.0.0.1"), nil)
+	if c.Grant() != nil || c.NeedsLogin() || h.HasUsers() {
 		t.Error("somebody is asked for a name where nobody has one")
 	}
 	h.user("ops", "secret", access.Operate)
 	h.user("app", "word", access.Read, "cart:")
-	if c.Grant() != nil || c.Stranger() {
+	if c.Grant() != nil || c.NeedsLogin() {
 		t.Error("somebody is asked for a name before that is required")
 	}
 	h.require(true)
-	if g := c.Grant(); g == nil || g.Can != 0 || !c.Stranger() {
+	if g := c.Grant(); g == nil || g.Permissions != 0 || !c.NeedsLogin() {
 		t.Errorf("a stranger may %+v", g)
 	}
-	if err := c.Login("app", "secret"); !errors.Is(err, ErrWrong) || !c.Stranger() {
+	if err := c.Login("app", "secret"); !errors.Is(err, ErrInvalidCredentials) || !c.NeedsLogin() {
 		t.Errorf("with another's password: %v", err)
 	}
-	if err := c.Login("app", "word"); err != nil || c.Name() != "app" || c.Stranger() || !c.Grant().Key(access.Read, []byte("cart:1")) || c.Grant().Has(access.Write) {
-		t.Errorf("%v, %q, %+v", err, c.Name(), c.Grant())
+	if err := c.Login("app", "word"); err != nil || c.Username() != "app" || c.NeedsLogin() || !c.Grant().AllowsKey(access.Read, []byte("cart:1")) || c.Grant().Has(access.Write) {
+		t.Errorf("%v, %q, %+v", err, c.Username(), c.Grant())
 	}
 	h.user("app", "word", access.Write)
 	if !c.Grant().Has(access.Write) || c.Grant().Has(access.Read) {
 		t.Errorf("after a change: %+v", c.Grant())
 	}
 	h.user("app", "other", access.Write)
-	if c.Grant().Can != 0 || !c.Stranger() {
+	if c.Grant().Permissions != 0 || !c.NeedsLogin() {
 		t.Error("who came by the old password is still there")
 	}
-	if err := c.Login("app", "word"); !errors.Is(err, ErrWrong) {
+	if err := c.Login("app", "word"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("by the old password: %v", err)
 	}
 	if err := c.Login("app", "other"); err != nil {
 		t.Error(err)
 	}
 	h.change(func(t *topology.Topology) (topology.Topology, error) { return t.RemoveUser("app") })
-	if c.Grant().Can != 0 || !c.Stranger() || c.Name() != "" {
+	if c.Grant().Permissions != 0 || !c.NeedsLogin() || c.Username() != "" {
 		t.Error("who was removed is still there")
 	}
 }
@@ -143,9 +145,9 @@ func TestWrongNamesTakeAsLong(t *testing.T) {
 	h.user("cert", "", access.Read)
 	h.user("ops", "secret", access.Operate)
 	for i, name := range []string{"ops", "nobody", "cert", ""} {
-		c := h.Client(from("10.0.0.1"), nil)
+		c := h.NewClient(from("10.0.0.1"), nil)
 		for range 3 {
-			if err := c.Login(name, "wrong"); !errors.Is(err, ErrWrong) {
+			if err := c.Login(name, "wrong"); !errors.Is(err, ErrInvalidCredentials) {
 				t.Errorf("%q: %v", name, err)
 			}
 		}
@@ -153,7 +155,7 @@ func TestWrongNamesTakeAsLong(t *testing.T) {
 			t.Errorf("%q: %d hashes, want %d", name, n, i+1)
 		}
 	}
-	if err := h.login0("nobody", "secret"); !errors.Is(err, ErrWrong) {
+	if err := h.login0("nobody", "secret"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("with the password that the stand-in has: %v", err)
 	}
 	h.hashed.Store(0)
@@ -168,7 +170,7 @@ func TestWrongNamesTakeAsLong(t *testing.T) {
 }
 
 func (h *house) login0(name, password string) error {
-	c := h.Client(from("10.0.0.1"), nil)
+	c := h.NewClient(from("10.0.0.1"), nil)
 	return c.Login(name, password)
 }
 
@@ -195,10 +197,10 @@ func TestManyAtOnce(t *testing.T) {
 		var busy atomic.Int64
 		for i := range 1000 {
 			all.Go(func() {
-				c := h.Client(from("10.0.0.2"), nil)
-				if err := c.Login("ops", fmt.Sprint(i)); errors.Is(err, ErrBusy) {
+				c := h.NewClient(from("10.0.0.2"), nil)
+				if err := c.Login("ops", fmt.Sprint(i)); errors.Is(err, ErrTooManyLogins) {
 					busy.Add(1)
-				} else if !errors.Is(err, ErrWrong) {
+				} else if !errors.Is(err, ErrInvalidCredentials) {
 					t.Error(err)
 				}
 			})
@@ -207,8 +209,8 @@ func TestManyAtOnce(t *testing.T) {
 		if n := h.hashed.Load() - 1; n != maxRunning || busy.Load() != 1000-n {
 			t.Errorf("%d hashes, %d refused", n, busy.Load())
 		}
-		again := h.Client(from("10.0.0.2"), nil)
-		if err := again.Login("ops", "guess"); !errors.Is(err, ErrBusy) {
+		again := h.NewClient(from("10.0.0.2"), nil)
+		if err := again.Login("ops", "guess"); !errors.Is(err, ErrTooManyLogins) {
 			t.Errorf("the next guess from there: %v", err)
 		}
 		if err := h.login0("ops", "other"); err != nil {
@@ -218,7 +220,7 @@ func TestManyAtOnce(t *testing.T) {
 			t.Errorf("with what is known to be right: %v", err)
 		}
 		time.Sleep(maxRunning * refill)
-		if err := again.Login("ops", "guess"); !errors.Is(err, ErrWrong) {
+		if err := again.Login("ops", "guess"); !errors.Is(err, ErrInvalidCredentials) {
 			t.Errorf("a minute later: %v", err)
 		}
 	})
@@ -247,42 +249,42 @@ func TestCertificates(t *testing.T) {
 	h.user("ops", "secret", access.Operate)
 	h.require(true)
 	by := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "app"}}}}}
-	c := h.Client(from("10.0.0.1"), by)
-	if !c.Stranger() {
+	c := h.NewClient(from("10.0.0.1"), by)
+	if !c.NeedsLogin() {
 		t.Error("a name that no user has is let in")
 	}
 	h.user("app", "", access.Read)
-	if c.Grant().Can != access.Read || c.Name() != "app" || c.Stranger() {
-		t.Errorf("%q: %+v", c.Name(), c.Grant())
+	if c.Grant().Permissions != access.Read || c.Username() != "app" || c.NeedsLogin() {
+		t.Errorf("%q: %+v", c.Username(), c.Grant())
 	}
-	if err := h.login0("app", ""); !errors.Is(err, ErrWrong) {
+	if err := h.login0("app", ""); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("without a certificate: %v", err)
 	}
 	h.user("app", "word", access.Write)
-	if c.Grant().Can != access.Write {
+	if c.Grant().Permissions != access.Write {
 		t.Errorf("after a change: %+v", c.Grant())
 	}
-	other := h.Client(from("10.0.0.1"), &tls.ConnectionState{})
-	if !other.Stranger() {
+	other := h.NewClient(from("10.0.0.1"), &tls.ConnectionState{})
+	if !other.NeedsLogin() {
 		t.Error("who shows no certificate is let in")
 	}
 }
 
 // Who can read the node's directory has every right, and there is no other way to be called so.
 func TestTheKeyOfTheNode(t *testing.T) {
-	h := newHouse(t, Config{Key: "k3y"})
+	h := newHouse(t, Config{LocalPassword: "k3y"})
 	h.user("ops", "secret", access.Operate)
 	h.require(true)
-	if err := h.login0(KeyName, "key"); !errors.Is(err, ErrWrong) {
+	if err := h.login0(LocalUsername, "key"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("%v", err)
 	}
-	c := h.Client(from("10.0.0.1"), nil)
-	if err := c.Login(KeyName, "k3y"); err != nil || c.Grant() != nil || c.Stranger() {
+	c := h.NewClient(from("10.0.0.1"), nil)
+	if err := c.Login(LocalUsername, "k3y"); err != nil || c.Grant() != nil || c.NeedsLogin() {
 		t.Errorf("%v, %+v", err, c.Grant())
 	}
 	none := newHouse(t, Config{})
 	none.user("ops", "secret", access.Operate)
-	if err := none.login0(KeyName, ""); !errors.Is(err, ErrWrong) {
+	if err := none.login0(LocalUsername, ""); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("without a key: %v", err)
 	}
 }
@@ -292,11 +294,11 @@ func TestGrantsBehindAPrefix(t *testing.T) {
 	h := newHouse(t, Config{Prefix: "shop:"})
 	h.user("app", "word", access.Read, "shop:cart:")
 	h.user("other", "word", access.Read, "stock:")
-	c := h.Client(from("10.0.0.1"), nil)
-	if err := c.Login("app", "word"); err != nil || !c.Grant().Key(access.Read, []byte("cart:1")) || c.Grant().Key(access.Read, []byte("shop:cart:1")) {
+	c := h.NewClient(from("10.0.0.1"), nil)
+	if err := c.Login("app", "word"); err != nil || !c.Grant().AllowsKey(access.Read, []byte("cart:1")) || c.Grant().AllowsKey(access.Read, []byte("shop:cart:1")) {
 		t.Errorf("%v, %+v", err, c.Grant())
 	}
-	if err := c.Login("other", "word"); err != nil || c.Grant().Key(access.Read, []byte("stock:1")) {
+	if err := c.Login("other", "word"); err != nil || c.Grant().AllowsKey(access.Read, []byte("stock:1")) {
 		t.Errorf("%v, %+v", err, c.Grant())
 	}
 }
@@ -304,8 +306,8 @@ func TestGrantsBehindAPrefix(t *testing.T) {
 // Before the users are known nobody is one, and nothing but how the process is can be asked for.
 func TestBeforeTheUsersAreKnown(t *testing.T) {
 	g := New(Config{Topology: func() *topology.Topology { return nil }})
-	c := g.Client("", nil)
-	if c.Grant().Can != access.Monitor || c.Stranger() || !errors.Is(c.Login("ops", "secret"), ErrWrong) {
+	c := g.NewClient("", nil)
+	if c.Grant().Permissions != access.Monitor || c.NeedsLogin() || !errors.Is(c.Login("ops", "secret"), ErrInvalidCredentials) {
 		t.Errorf("%+v", c.Grant())
 	}
 }

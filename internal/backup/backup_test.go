@@ -40,7 +40,7 @@ type cluster struct {
 	sumless   bool // it does not know its sums yet
 	asked     int
 	// noted is what there was when a copy was brought up to date; nil: nobody notes that.
-	noted map[Copy]map[uint64]unkai.Listed
+	noted map[ID]map[uint64]unkai.Listed
 }
 
 const parts = 16
@@ -64,95 +64,95 @@ func (c *cluster) set(i int, value string) {
 }
 
 // answer writes what a question asks for.
-func (c *cluster) answer(q *Question, w io.Writer) error {
+func (c *cluster) answer(q *Request, w io.Writer) error {
 	c.asked++
 	const width, slice = 1 << 60, 1 << 57
 	first := uint64(q.Part) * width
-	sums := Sums{Range: Range{first, first + width - 1}, Of: make([]uint64, 8)}
+	sums := Digests{Range: Range{first, first + width - 1}, Values: make([]uint64, 8)}
 	hashes := slices.Sorted(maps.Keys(c.keys))
 	for _, h := range hashes {
 		if h >= first && h <= sums.Last {
 			k := c.keys[h]
-			sums.Of[(h-first)/slice] += h * uint64(crc32.ChecksumIEEE(k.Item.Value)|1)
+			sums.Values[(h-first)/slice] += h * uint64(crc32.ChecksumIEEE(k.Item.Value)|1)
 		}
 	}
-	out, err := NewWriter(w, &Head{Format: Format, Cluster: c.id, Part: q.Part, Parts: parts})
+	out, err := NewWriter(w, &Header{Format: Format, Cluster: c.id, Part: q.Part, Parts: parts})
 	if err != nil {
 		return err
 	}
 	said := sums
 	if c.sumless {
-		said.Of = nil
+		said.Values = nil
 	}
-	if err := out.Sums(&said); err != nil {
+	if err := out.WriteDigests(&said); err != nil {
 		return err
 	}
 	left := -1
 	if c.fails != nil {
 		left = c.fails()
 	}
-	before, ok := c.noted[Copy{ID: q.Copy.ID, Run: q.Copy.Since}]
-	if c.noted != nil && q.From == 0 {
-		c.noted[Copy{ID: q.Copy.ID, Run: q.Copy.Run}] = maps.Clone(c.keys)
-		if q.Copy.ID == 0 || len(q.Since) == 0 {
+	before, ok := c.noted[ID{ID: q.BackupID.ID, Run: q.BackupID.PrevRun}]
+	if c.noted != nil && q.FirstHash == 0 {
+		c.noted[ID{ID: q.BackupID.ID, Run: q.BackupID.Run}] = maps.Clone(c.keys)
+		if q.BackupID.ID == 0 || len(q.PrevDigests) == 0 {
 			ok = false
 		}
 	}
-	if ok && q.From == 0 {
+	if ok && q.FirstHash == 0 {
 		both := maps.Clone(before)
 		maps.Copy(both, c.keys)
 		for _, h := range slices.Sorted(maps.Keys(both)) {
 			if now, there := c.keys[h]; h>>60 == uint64(q.Part) && !reflect.DeepEqual(now, before[h]) {
 				if left--; left == 0 {
-					return out.Fail(errors.New("a node has died"))
+					return out.CloseWithError(errors.New("a node has died"))
 				}
 				k := both[h]
-				if err := out.Apart(&k, !there); err != nil {
+				if err := out.WriteChange(&k, !there); err != nil {
 					return err
 				}
 			}
 		}
 		return out.Close(1)
 	}
-	for i, s := range sums.Of {
-		if len(q.Since) == 1 && len(q.Since[0].Of) > 0 && q.Since[0].Of[i] == s && (!c.uncounted || left <= 0) {
+	for i, s := range sums.Values {
+		if len(q.PrevDigests) == 1 && len(q.PrevDigests[0].Values) > 0 && q.PrevDigests[0].Values[i] == s && (!c.uncounted || left <= 0) {
 			continue
 		}
 		r := Range{first + uint64(i)*slice, first + uint64(i+1)*slice - 1}
-		if r.Last < q.From {
+		if r.Last < q.FirstHash {
 			continue
 		}
-		if err := out.Range(Range{max(r.First, q.From), r.Last}); err != nil {
+		if err := out.WriteRange(Range{max(r.First, q.FirstHash), r.Last}); err != nil {
 			return err
 		}
 		for _, h := range hashes {
 			k := c.keys[h]
-			if h < max(r.First, q.From) || h > r.Last || !bytes.HasPrefix(k.Key, q.Prefix) {
+			if h < max(r.First, q.FirstHash) || h > r.Last || !bytes.HasPrefix(k.Key, q.Prefix) {
 				continue
 			}
 			if left--; left == 0 {
-				return out.Fail(errors.New("a node has died"))
+				return out.CloseWithError(errors.New("a node has died"))
 			}
-			if err := out.Key(&k); err != nil {
+			if err := out.WriteKey(&k); err != nil {
 				return err
 			}
 		}
-		if i == len(sums.Of)-1 {
+		if i == len(sums.Values)-1 {
 			break
 		}
-		if err := out.SoFar(r.Last + 1); err != nil {
+		if err := out.WriteProgress(r.Last + 1); err != nil {
 			return err
 		}
 		if c.brief {
-			return out.Fail(errors.New("a node has died"))
+			return out.CloseWithError(errors.New("a node has died"))
 		}
 	}
 	return out.Close(1)
 }
 
 func (c *cluster) source() *Source {
-	return &Source{Cluster: c.id, Parts: parts, Nodes: []string{"a", "b"}, Patience: time.Hour, Ask: func(_ context.Context, _ string, q *Question) (io.ReadCloser, error) {
-		path, body, err := q.Path()
+	return &Source{Cluster: c.id, Parts: parts, Nodes: []string{"a", "b"}, RetryTimeout: time.Hour, Send: func(_ context.Context, _ string, q *Request) (io.ReadCloser, error) {
+		path, body, err := q.Encode()
 		if err != nil {
 			return nil, err
 		}
@@ -160,7 +160,7 @@ func (c *cluster) source() *Source {
 		if err != nil {
 			return nil, err
 		}
-		asked, err := ReadQuestion(u.Query(), bytes.NewReader(body))
+		asked, err := DecodeRequest(u.Query(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
 		}
@@ -184,13 +184,13 @@ func (c *cluster) run(ctx context.Context, path, prefix string) (keys int64, err
 	if err != nil {
 		return 0, err
 	}
-	r := &Run{Source: c.source(), To: d, Prefix: []byte(prefix), Settings: c.settings, Workers: 1}
-	err = r.Do(ctx)
+	r := &Updater{Source: c.source(), Dir: d, Prefix: []byte(prefix), Settings: c.settings, Workers: 1}
+	err = r.UpdateOnce(ctx)
 	_, _, keys, _ = r.Progress()
 	return keys, errors.Join(err, d.Close())
 }
 
-func contents(t *testing.T, c *Contents) map[uint64]unkai.Listed {
+func contents(t *testing.T, c *Iterator) map[uint64]unkai.Listed {
 	t.Helper()
 	out := map[uint64]unkai.Listed{}
 	for {
@@ -214,7 +214,7 @@ func (c *cluster) check(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := d.Contents()
+	all := d.NewIterator()
 	if got := contents(t, all); !reflect.DeepEqual(got, c.keys) {
 		for h, k := range c.keys {
 			if !reflect.DeepEqual(got[h], k) {
@@ -262,7 +262,7 @@ func TestApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for seed := range uint64(4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))
-			c.noted = map[Copy]map[uint64]unkai.Listed{}
+			c.noted = map[ID]map[uint64]unkai.Listed{}
 			c.save(t, path)
 			for range 12 {
 				for range rng.IntN(50) {
@@ -304,7 +304,7 @@ func TestASecondPassNeedsSums(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		run := &Run{Source: c.source(), To: d, Workers: 1}
+		run := &Updater{Source: c.source(), Dir: d, Workers: 1}
 		if err := errors.Join(run.Update(t.Context()), d.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -341,7 +341,7 @@ func TestInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := d.Contents()
+	all := d.NewIterator()
 	if got := contents(t, all); len(got) != 1000 {
 		t.Errorf("%d keys", len(got))
 	}
@@ -365,14 +365,14 @@ func TestFailingNodes(t *testing.T) {
 	}
 	c.check(t, path)
 	var b bytes.Buffer
-	if err := c.source().Stream(t.Context(), &b, nil, nil); err != nil {
+	if err := c.source().WriteStream(t.Context(), &b, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	if got := contents(t, ReadStream("stream", bytes.NewReader(b.Bytes()))); !reflect.DeepEqual(got, c.keys) {
+	if got := contents(t, NewStreamIterator("stream", bytes.NewReader(b.Bytes()))); !reflect.DeepEqual(got, c.keys) {
 		t.Errorf("%d keys in the stream", len(got))
 	}
 	for _, n := range []int{0, 1, 100, b.Len() / 2, b.Len() - 1} {
-		all := ReadStream("stream", bytes.NewReader(b.Bytes()[:n]))
+		all := NewStreamIterator("stream", bytes.NewReader(b.Bytes()[:n]))
 		for {
 			if _, err := all.Next(); errors.Is(err, io.EOF) {
 				t.Errorf("nobody notices that the stream ends after %d bytes", n)
@@ -405,7 +405,7 @@ func TestFewKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all := d.Contents()
+		all := d.NewIterator()
 		if got := contents(t, all); len(got) != want {
 			t.Errorf("%d keys, want %d", len(got), want)
 		}
@@ -421,18 +421,18 @@ func TestAnotherCluster(t *testing.T) {
 		c, other := newCluster(300), newCluster(400)
 		other.id = "b"
 		s := c.source()
-		mine, others := s.Ask, other.source().Ask
-		s.Ask = func(ctx context.Context, node string, q *Question) (io.ReadCloser, error) {
+		mine, others := s.Send, other.source().Send
+		s.Send = func(ctx context.Context, node string, q *Request) (io.ReadCloser, error) {
 			if node == "b" {
 				return others(ctx, node, q)
 			}
 			return mine(ctx, node, q)
 		}
 		var b bytes.Buffer
-		if err := s.Stream(t.Context(), &b, nil, nil); err != nil {
+		if err := s.WriteStream(t.Context(), &b, nil, nil); err != nil {
 			t.Fatal(err)
 		}
-		if got := contents(t, ReadStream("stream", &b)); !reflect.DeepEqual(got, c.keys) {
+		if got := contents(t, NewStreamIterator("stream", &b)); !reflect.DeepEqual(got, c.keys) {
 			t.Errorf("%d keys, want %d", len(got), len(c.keys))
 		}
 	})
@@ -486,8 +486,8 @@ func TestPartsAreReadWhileOthersAreSynced(t *testing.T) {
 		}
 		c := newCluster(500)
 		from := c.source()
-		ask := from.Ask
-		from.Ask = func(ctx context.Context, node string, q *Question) (io.ReadCloser, error) {
+		ask := from.Send
+		from.Send = func(ctx context.Context, node string, q *Request) (io.ReadCloser, error) {
 			if asked++; asked == 5 {
 				close(several)
 			}
@@ -498,7 +498,7 @@ func TestPartsAreReadWhileOthersAreSynced(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join((&Run{Source: from, To: to, Workers: 1}).Do(t.Context()), to.Close()); err != nil {
+		if err := errors.Join((&Updater{Source: from, Dir: to, Workers: 1}).UpdateOnce(t.Context()), to.Close()); err != nil {
 			t.Fatal(err)
 		}
 		c.check(t, path)
@@ -509,15 +509,15 @@ func FuzzReader(f *testing.F) {
 	c := newCluster(30)
 	for part := range 3 {
 		var b bytes.Buffer
-		if err := c.answer(&Question{Part: part}, &b); err != nil {
+		if err := c.answer(&Request{Part: part}, &b); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(b.Bytes())
 	}
 	var b bytes.Buffer
-	w, err := NewWriter(&b, &Head{Format: Format})
+	w, err := NewWriter(&b, &Header{Format: Format})
 	if err == nil {
-		err = errors.Join(w.Apart(&unkai.Listed{Hash: 1, Key: []byte("a")}, true), w.Apart(&unkai.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
+		err = errors.Join(w.WriteChange(&unkai.Listed{Hash: 1, Key: []byte("a")}, true), w.WriteChange(&unkai.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
 	}
 	if err != nil {
 		f.Fatal(err)
@@ -528,19 +528,19 @@ func FuzzReader(f *testing.F) {
 		for err == nil {
 			_, err = r.Next()
 		}
-		readAll(ReadStream("stream", bytes.NewReader(file)))
+		readAll(NewStreamIterator("stream", bytes.NewReader(file)))
 	})
 }
 
 // Earlier releases, which would take terms for a part of the value, do not read what has some; all
 // else they do.
 func TestTermsAreAnotherFrame(t *testing.T) {
-	for value, kind := range map[string]byte{"value": kindKeys, string(terms.AppendGiven(nil, []byte("user=joe"))) + "value": kindTerms} {
+	for value, kind := range map[string]byte{"value": kindKeys, string(terms.AppendExplicit(nil, []byte("user=joe"))) + "value": kindTerms} {
 		var b bytes.Buffer
-		w, err := NewWriter(&b, &Head{Format: Format})
+		w, err := NewWriter(&b, &Header{Format: Format})
 		if err == nil {
-			err = errors.Join(w.Range(Range{0, 9}), w.Key(&unkai.Listed{Hash: 1, Key: []byte("a"), Item: unkai.Item{Value: []byte("alone")}}),
-				w.Key(&unkai.Listed{Hash: 2, Key: []byte("b"), Item: unkai.Item{Value: []byte(value)}}), w.Close(0))
+			err = errors.Join(w.WriteRange(Range{0, 9}), w.WriteKey(&unkai.Listed{Hash: 1, Key: []byte("a"), Item: unkai.Item{Value: []byte("alone")}}),
+				w.WriteKey(&unkai.Listed{Hash: 2, Key: []byte("b"), Item: unkai.Item{Value: []byte(value)}}), w.Close(0))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -573,7 +573,7 @@ func TestTermsAreAnotherFrame(t *testing.T) {
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, size := range []int{100, 10_000, 1_000_000} {
-			p, began := &Pace{Rate: 1_000_000}, time.Now()
+			p, began := &RateLimiter{Rate: 1_000_000}, time.Now()
 			for range 3_000_000 / size {
 				p.Wait(size)
 				time.Sleep(time.Duration(size) * 100) // a tenth of what it is allowed

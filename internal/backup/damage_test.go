@@ -52,17 +52,17 @@ func (f files) write(t *testing.T) string {
 	return path
 }
 
-func open(t *testing.T, path string) *Contents {
+func open(t *testing.T, path string) *Iterator {
 	t.Helper()
 	d, err := Open(path, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return d.Contents()
+	return d.NewIterator()
 }
 
 // readAll returns the readable keys, and the problems as text.
-func readAll(c *Contents) (keys map[uint64]unkai.Listed, problems string) {
+func readAll(c *Iterator) (keys map[uint64]unkai.Listed, problems string) {
 	keys = map[uint64]unkai.Listed{}
 	for {
 		k, err := c.Next()
@@ -105,7 +105,7 @@ func (c *cluster) mutate(rng *rand.Rand, n int) {
 // backups: earlier versions, a fork, another backup of the cluster, and one of another cluster.
 func history(t *testing.T, rng *rand.Rand) (c *cluster, current files, others []files) {
 	c, path := newCluster(300), t.TempDir()
-	c.noted = map[Copy]map[uint64]unkai.Listed{}
+	c.noted = map[ID]map[uint64]unkai.Listed{}
 	for i := range 4 {
 		c.mutate(rng, 25)
 		c.settings = &Settings{N: 3, Throttle: int64(i)}
@@ -212,7 +212,7 @@ func TestDamagedDirectory(t *testing.T) {
 func (c *cluster) stream(t *testing.T) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if err := c.source().Stream(t.Context(), &b, nil, c.settings); err != nil {
+	if err := c.source().WriteStream(t.Context(), &b, nil, c.settings); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
@@ -269,12 +269,12 @@ func TestDamagedStream(t *testing.T) {
 				s[at] = append(data[:offsets[frame]], foreign[at][frameOffsets(foreign[at])[frame]:]...)
 			}
 		}
-		what, all := fmt.Sprint("case ", i, ": ", how, " section ", at), ReadStream("stream", bytes.NewReader(bytes.Join(s, nil)))
+		what, all := fmt.Sprint("case ", i, ": ", how, " section ", at), NewStreamIterator("stream", bytes.NewReader(bytes.Join(s, nil)))
 		got, problems := readAll(all)
 		c.checkSalvage(t, what, got, func(part int) bool { return exempt(part) && strings.Contains(problems, "stream: ") })
 		switch s := all.Settings; {
 		case s == nil && len(got) == 0 && problems != "":
-		case s == nil || !s.AuthRequired || s.Lost && problems == "":
+		case s == nil || !s.AuthRequired || s.ManifestLost && problems == "":
 			t.Fatalf("%s: settings %+v, problems %q", what, s, problems)
 		}
 	}
@@ -318,8 +318,8 @@ func TestStaleFilesNeedPermission(t *testing.T) {
 		all := open(t, path)
 		all.AllowStale = allow
 		got, problems := readAll(all)
-		if _, back := got[hashOf(7)]; back != allow || problems == "" || (all.damage.Withheld == 1) == allow {
-			t.Errorf("AllowStale %v: deleted key restored: %v, withheld %d, problems %q", allow, back, all.damage.Withheld, problems)
+		if _, back := got[hashOf(7)]; back != allow || problems == "" || (all.damage.SkippedFiles == 1) == allow {
+			t.Errorf("AllowStale %v: deleted key restored: %v, withheld %d, problems %q", allow, back, all.damage.SkippedFiles, problems)
 		}
 	}
 }
@@ -340,7 +340,7 @@ func TestLostManifests(t *testing.T) {
 	all := open(t, path)
 	got, problems := readAll(all)
 	c.checkSalvage(t, "salvage", got, func(part int) bool { return part == 0 })
-	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.Lost || !all.Settings.AuthRequired {
+	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.ManifestLost || !all.Settings.AuthRequired {
 		t.Errorf("settings %+v, problems %q", all.Settings, problems)
 	}
 	if n := c.save(t, path); int(n) != len(c.keys) {
@@ -408,19 +408,19 @@ func (f files) downgrade(t *testing.T) files {
 		t.Fatal(err)
 	}
 	out := files{}
-	old := Manifest{Format: 2, Cluster: m.Cluster, Parts: m.Parts, Run: m.Run, ID: m.ID, Complete: true, Began: int64(m.Run) * 1000, Ended: int64(m.Run)*1000 + 999}
+	old := Manifest{Format: 2, Cluster: m.Cluster, Parts: m.Parts, Run: m.Run, ID: m.ID, Complete: true, StartedAt: int64(m.Run) * 1000, EndedAt: int64(m.Run)*1000 + 999}
 	for part, listed := range m.Files {
-		old.Newest = append(old.Newest, parseName(listed[0].Name).run)
+		old.NewestRuns = append(old.NewestRuns, parseName(listed[0].Name).run)
 		for _, entry := range listed {
 			data := f[entry.Name]
 			var b bytes.Buffer
-			w, err := NewWriter(&b, &Head{Format: 1, Cluster: m.Cluster, Part: part, Parts: m.Parts, Began: int64(parseName(entry.Name).run) * 1000})
+			w, err := NewWriter(&b, &Header{Format: 1, Cluster: m.Cluster, Part: part, Parts: m.Parts, StartedAt: int64(parseName(entry.Name).run) * 1000})
 			offsets := append(frameOffsets(data), len(data))
 			for i := 1; i+1 < len(offsets) && err == nil; i++ {
 				frame := data[offsets[i] : offsets[i+1]-frameTrailer]
 				if frame[0] == kindFoot {
 					err = json.Unmarshal(frame[frameHeader:], &w.foot)
-					w.foot.Frames = 0
+					w.foot.FramesChecksum = 0
 					err = errors.Join(err, w.Close(0))
 				} else {
 					w.frame = append(w.frame, frame...)

@@ -153,10 +153,10 @@ func (d *Directory) Close() error {
 func (d *Directory) join(name string) string { return filepath.Join(d.path, filepath.Base(name)) }
 
 func (d *Directory) report(name string, err error) {
-	d.problems = append(d.problems, Problem{File: name, Why: err.Error()})
+	d.problems = append(d.problems, Problem{File: name, Reason: err.Error()})
 }
 
-func (d *Directory) readHead(name string) (*Head, error) {
+func (d *Directory) readHead(name string) (*Header, error) {
 	f, err := os.Open(d.join(name))
 	if err != nil {
 		return nil, causeOf(err)
@@ -166,11 +166,11 @@ func (d *Directory) readHead(name string) (*Head, error) {
 	if err != nil {
 		return nil, causeOf(err)
 	}
-	return &r.Head, nil
+	return &r.Header, nil
 }
 
 // readSums returns the digests at the start of a file.
-func (d *Directory) readSums(name string) (out []Sums, err error) {
+func (d *Directory) readSums(name string) (out []Digests, err error) {
 	f, err := os.Open(d.join(name))
 	if err != nil {
 		return nil, err
@@ -181,11 +181,11 @@ func (d *Directory) readSums(name string) (out []Sums, err error) {
 		return nil, err
 	}
 	done := errors.New("end of the digests")
-	r.Summed = func(s *Sums) error {
+	r.OnDigests = func(s *Digests) error {
 		out = append(out, *s)
 		return nil
 	}
-	r.Ranged = func(Range) error { return done }
+	r.OnRange = func(Range) error { return done }
 	if _, err := r.Next(); err != nil && !errors.Is(err, done) && !errors.Is(err, io.EOF) {
 		return nil, err
 	}

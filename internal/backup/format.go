@@ -39,19 +39,19 @@ const (
 	fullFrame = 256 << 10
 )
 
-// Head identifies a part.
-type Head struct {
-	Format  int    `json:"format"`
-	Cluster string `json:"cluster"`
-	Part    int    `json:"part"`
-	Parts   int    `json:"parts"`            // in the whole backup
-	Prefix  []byte `json:"prefix,omitempty"` // of all keys
-	Began   int64  `json:"began"`            // Unix milliseconds
+// Header identifies a part.
+type Header struct {
+	Format    int    `json:"format"`
+	Cluster   string `json:"cluster"`
+	Part      int    `json:"part"`
+	Parts     int    `json:"parts"`            // in the whole backup
+	Prefix    []byte `json:"prefix,omitempty"` // of all keys
+	StartedAt int64  `json:"began"`            // Unix milliseconds
 
 	// The remaining fields exist from format 3.
 
-	// Backup is the ID in the manifest.
-	Backup uint64 `json:"backup,omitempty"`
+	// BackupID is the ID in the manifest.
+	BackupID uint64 `json:"backup,omitempty"`
 	// ID is unique to one file or stream, and seeds the checksums of all frames after the head.
 	ID uint64 `json:"id,omitempty"`
 	// Name is the file's name in the directory. It is empty in a stream.
@@ -69,19 +69,21 @@ type identity struct {
 	backup          uint64
 }
 
-func (h *Head) identity() identity { return identity{h.Cluster, string(h.Prefix), h.Parts, h.Backup} }
+func (h *Header) identity() identity {
+	return identity{h.Cluster, string(h.Prefix), h.Parts, h.BackupID}
+}
 
 // newID returns a random ID whose checksum seed is not 0, which is the seed of formats 1 and 2.
 func newID() uint64 { return rand.Uint64() | 1 }
 
-// Foot ends a part.
-type Foot struct {
-	Keys  int64 `json:"keys"`
-	Bytes int64 `json:"bytes"` // of keys and values
-	Ended int64 `json:"ended"`
-	// Frames is a checksum over the checksums of the frames between head and foot, from format 3.
+// Footer ends a part.
+type Footer struct {
+	Keys    int64 `json:"keys"`
+	Bytes   int64 `json:"bytes"` // of keys and values
+	EndedAt int64 `json:"ended"`
+	// FramesChecksum is a checksum over the checksums of the frames between head and foot, from format 3.
 	// It detects missing, repeated and reordered frames.
-	Frames uint32 `json:"frames,omitempty"`
+	FramesChecksum uint32 `json:"frames,omitempty"`
 }
 
 // partRange returns the hashes of a part. The number of parts is a power of two.
@@ -93,12 +95,12 @@ func partRange(part, parts int) Range {
 // Range is a range of hashes, both included.
 type Range struct{ First, Last uint64 }
 
-// Sums are digests of a bucket's hash ranges when it was read. A range whose digest is the same
+// Digests are digests of a bucket's hash ranges when it was read. A range whose digest is the same
 // later has not changed.
-type Sums struct {
+type Digests struct {
 	Range
-	Fence uint32
-	Of    []uint64
+	FenceEpoch uint32
+	Values     []uint64
 }
 
 // Writer writes a part.
@@ -106,11 +108,11 @@ type Writer struct {
 	w     io.Writer
 	frame []byte // the unfinished frame
 	seed  uint32
-	foot  Foot
+	foot  Footer
 }
 
 // NewWriter begins a part.
-func NewWriter(w io.Writer, h *Head) (*Writer, error) {
+func NewWriter(w io.Writer, h *Header) (*Writer, error) {
 	out := &Writer{w: w}
 	err := out.json(kindHead, h)
 	out.seed = uint32(h.ID)
@@ -136,29 +138,29 @@ func (w *Writer) end() error {
 	binary.LittleEndian.PutUint32(w.frame[1:], uint32(len(w.frame)-5))
 	w.frame = wire.AppendU32(w.frame, crc32.Update(w.seed, castagnoli, w.frame))
 	if w.seed != 0 {
-		w.foot.Frames = crc32.Update(w.foot.Frames, castagnoli, w.frame[len(w.frame)-frameTrailer:])
+		w.foot.FramesChecksum = crc32.Update(w.foot.FramesChecksum, castagnoli, w.frame[len(w.frame)-frameTrailer:])
 	}
 	_, err := w.w.Write(w.frame)
 	w.frame = w.frame[:0]
 	return err
 }
 
-// Sums adds those of a bucket. They come before all keys.
-func (w *Writer) Sums(s *Sums) error {
+// WriteDigests adds those of a bucket. They come before all keys.
+func (w *Writer) WriteDigests(s *Digests) error {
 	if err := w.end(); err != nil { // a retry at another node sends sums after keys
 		return err
 	}
 	w.begin(kindSums)
-	frame := wire.AppendU32(wire.AppendU64(wire.AppendU64(slices.Grow(w.frame, 8*len(s.Of)+24), s.First), s.Last), s.Fence)
-	for _, n := range s.Of {
+	frame := wire.AppendU32(wire.AppendU64(wire.AppendU64(slices.Grow(w.frame, 8*len(s.Values)+24), s.First), s.Last), s.FenceEpoch)
+	for _, n := range s.Values {
 		frame = wire.AppendU64(frame, n)
 	}
 	w.frame = frame
 	return w.end()
 }
 
-// Range begins a range. Ranges and keys are in the order of the hashes.
-func (w *Writer) Range(r Range) error {
+// WriteRange begins a range. Ranges and keys are in the order of the hashes.
+func (w *Writer) WriteRange(r Range) error {
 	if err := w.end(); err != nil {
 		return err
 	}
@@ -167,9 +169,9 @@ func (w *Writer) Range(r Range) error {
 	return w.end()
 }
 
-// SoFar reports that all ranges and keys below a hash were sent. It keeps the connection alive when
+// WriteProgress reports that all ranges and keys below a hash were sent. It keeps the connection alive when
 // few keys match the prefix, and tells the client where to resume at another node.
-func (w *Writer) SoFar(next uint64) error {
+func (w *Writer) WriteProgress(next uint64) error {
 	if err := w.end(); err != nil {
 		return err
 	}
@@ -178,16 +180,16 @@ func (w *Writer) SoFar(next uint64) error {
 	return w.end()
 }
 
-// Key adds a key.
-func (w *Writer) Key(k *unkai.Listed) error {
+// WriteKey adds a key.
+func (w *Writer) WriteKey(k *unkai.Listed) error {
 	if len(w.frame) == 0 {
 		w.begin(kindKeys)
 	}
 	return w.key(k, 1+len(k.Siblings))
 }
 
-// Apart adds an individually changed or deleted key. Such keys come before all ranges.
-func (w *Writer) Apart(k *unkai.Listed, gone bool) error {
+// WriteChange adds an individually changed or deleted key. Such keys come before all ranges.
+func (w *Writer) WriteChange(k *unkai.Listed, gone bool) error {
 	if len(w.frame) == 0 {
 		w.begin(kindApart)
 	}
@@ -215,7 +217,7 @@ func (w *Writer) key(k *unkai.Listed, values int) error {
 }
 
 func (w *Writer) item(it *unkai.Item) {
-	if w.frame[0] == kindKeys && terms.IsMarked(it.Value) {
+	if w.frame[0] == kindKeys && terms.HasMagicPrefix(it.Value) {
 		w.frame[0] = kindTerms
 	}
 	w.frame = wire.AppendU64(wire.AppendU32(w.frame, it.Flags), uint64(it.Expiry))
@@ -228,12 +230,12 @@ func (w *Writer) Close(now int64) error {
 	if err := w.end(); err != nil {
 		return err
 	}
-	w.foot.Ended = now
+	w.foot.EndedAt = now
 	return w.json(kindFoot, &w.foot)
 }
 
-// Fail ends an incomplete part with an error message.
-func (w *Writer) Fail(why error) error {
+// CloseWithError ends an incomplete part with an error message.
+func (w *Writer) CloseWithError(why error) error {
 	if err := w.end(); err != nil {
 		return err
 	}
@@ -244,20 +246,20 @@ func (w *Writer) Fail(why error) error {
 
 // Reader reads a part.
 type Reader struct {
-	Head Head
-	Foot Foot // set once Next has returned io.EOF
-	// Summed, Ranged and SoFar, if set, receive the frames between the keys.
-	Summed func(*Sums) error
-	Ranged func(Range) error
-	SoFar  func(next uint64)
-	// Apart reports that the last key changed individually, and Gone that it was deleted.
-	Apart, Gone bool
+	Header Header
+	Footer Footer // set once Next has returned io.EOF
+	// OnDigests, Ranged and SoFar, if set, receive the frames between the keys.
+	OnDigests  func(*Digests) error
+	OnRange    func(Range) error
+	OnProgress func(next uint64)
+	// IsChange reports that the last key changed individually, and Gone that it was deleted.
+	IsChange, Deleted bool
 
 	frames *frames
 	at     Range // of the current keys
 	keys   *wire.Reader
-	foot   Foot // as counted
-	ended  bool // the foot was read
+	foot   Footer // as counted
+	ended  bool   // the foot was read
 }
 
 var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
@@ -273,7 +275,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 }
 
 // readHead consumes a head frame. It leaves any other frame unread.
-func (f *frames) readHead() (h Head, err error) {
+func (f *frames) readHead() (h Header, err error) {
 	kind, body, err := f.peek(maxFrame)
 	if errors.Is(err, errCorrupt) || err == nil && kind != kindHead {
 		err = errNotBackup
@@ -302,9 +304,9 @@ func (e newerFormatError) Error() string {
 }
 
 // reader returns a Reader for the frames that follow a head.
-func (f *frames) reader(h Head) *Reader {
+func (f *frames) reader(h Header) *Reader {
 	f.seed = uint32(h.ID)
-	return &Reader{Head: h, frames: f, keys: wire.Read(nil)}
+	return &Reader{Header: h, frames: f, keys: wire.NewReader(nil)}
 }
 
 // Next returns the next key, which the caller may keep. It returns io.EOF after a complete part.
@@ -318,37 +320,37 @@ func (p *Reader) Next() (*unkai.Listed, error) {
 			return nil, err
 		}
 		if sum := p.frames.skip(body); p.frames.seed != 0 && kind != kindFoot {
-			p.foot.Frames = crc32.Update(p.foot.Frames, castagnoli, sum)
+			p.foot.FramesChecksum = crc32.Update(p.foot.FramesChecksum, castagnoli, sum)
 		}
-		in := wire.Read(body)
+		in := wire.NewReader(body)
 		switch kind {
 		case kindSums:
-			s := Sums{Range: Range{in.U64(), in.U64()}, Fence: in.U32()}
-			of := in.Take(in.Len() &^ 7)
-			s.Of = make([]uint64, len(of)/8)
-			for i := range s.Of {
-				s.Of[i] = binary.LittleEndian.Uint64(of[8*i:])
+			s := Digests{Range: Range{in.U64(), in.U64()}, FenceEpoch: in.U32()}
+			of := in.Next(in.Len() &^ 7)
+			s.Values = make([]uint64, len(of)/8)
+			for i := range s.Values {
+				s.Values[i] = binary.LittleEndian.Uint64(of[8*i:])
 			}
-			if p.Summed != nil {
-				err = p.Summed(&s)
+			if p.OnDigests != nil {
+				err = p.OnDigests(&s)
 			}
 		case kindRange:
 			p.at = Range{in.U64(), in.U64()}
-			if p.Ranged != nil {
-				err = p.Ranged(p.at)
+			if p.OnRange != nil {
+				err = p.OnRange(p.at)
 			}
 		case kindSoFar:
 			next := in.U64()
-			if p.SoFar != nil {
-				p.SoFar(next)
+			if p.OnProgress != nil {
+				p.OnProgress(next)
 			}
 		case kindKeys, kindTerms, kindApart:
-			p.keys, p.Apart = in, kind == kindApart
+			p.keys, p.IsChange = in, kind == kindApart
 			continue
 		case kindFoot:
 			p.ended = true
-			err := json.Unmarshal(body, &p.Foot)
-			if p.foot.Ended = p.Foot.Ended; err != nil || p.Foot != p.foot {
+			err := json.Unmarshal(body, &p.Footer)
+			if p.foot.EndedAt = p.Footer.EndedAt; err != nil || p.Footer != p.foot {
 				return nil, errors.New("corrupt: the contents do not match the footer")
 			}
 			return nil, io.EOF
@@ -358,7 +360,7 @@ func (p *Reader) Next() (*unkai.Listed, error) {
 			return nil, fmt.Errorf("unknown frame kind %q", kind)
 		}
 		if err == nil {
-			err = in.End()
+			err = in.Finish()
 		}
 		if err != nil {
 			return nil, err
@@ -372,7 +374,7 @@ func (p *Reader) resync() bool {
 	if p.ended {
 		return false
 	}
-	p.keys, p.at = wire.Read(nil), partRange(p.Head.Part, p.Head.Parts) // a range frame may be lost
+	p.keys, p.at = wire.NewReader(nil), partRange(p.Header.Part, p.Header.Parts) // a range frame may be lost
 	kind, found := p.frames.scan()
 	return found && kind != kindHead
 }
@@ -384,7 +386,7 @@ func (p *Reader) key() (*unkai.Listed, error) {
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
 		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
-		it.Value = append([]byte{}, in.Take(int(min(in.Uvarint(), maxFrame)))...)
+		it.Value = append([]byte{}, in.Next(int(min(in.Uvarint(), maxFrame)))...)
 		p.foot.Bytes += int64(len(it.Value))
 		if i == 0 {
 			k.Item, k.Size = it, len(it.Value)
@@ -392,8 +394,8 @@ func (p *Reader) key() (*unkai.Listed, error) {
 			k.Siblings = append(k.Siblings, it)
 		}
 	}
-	p.Gone = n == 0
-	if in.Failed() || len(k.Key) == 0 || !p.Apart && (p.Gone || k.Hash < p.at.First || k.Hash > p.at.Last) {
+	p.Deleted = n == 0
+	if in.Failed() || len(k.Key) == 0 || !p.IsChange && (p.Deleted || k.Hash < p.at.First || k.Hash > p.at.Last) {
 		return nil, wire.ErrMalformed
 	}
 	p.foot.Keys++

@@ -23,25 +23,25 @@ const (
 
 // Manifest describes a backup directory. From format 3 it lists every file of the backup.
 type Manifest struct {
-	Format   int    `json:"format"`
-	Cluster  string `json:"cluster"`
-	Parts    int    `json:"parts"`
-	Prefix   []byte `json:"prefix,omitempty"`
-	Run      int    `json:"run"`
-	ID       uint64 `json:"id,omitempty"` // nodes journal changes under this ID
-	Complete bool   `json:"complete"`     // the last run finished
-	Began    int64  `json:"began"`        // Unix milliseconds
-	Ended    int64  `json:"ended,omitempty"`
-	// Newest is the run that wrote each part's newest file, in formats 1 and 2.
-	Newest []int `json:"newest,omitempty"`
+	Format    int    `json:"format"`
+	Cluster   string `json:"cluster"`
+	Parts     int    `json:"parts"`
+	Prefix    []byte `json:"prefix,omitempty"`
+	Run       int    `json:"run"`
+	ID        uint64 `json:"id,omitempty"` // nodes journal changes under this ID
+	Complete  bool   `json:"complete"`     // the last run finished
+	StartedAt int64  `json:"began"`        // Unix milliseconds
+	EndedAt   int64  `json:"ended,omitempty"`
+	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.
+	NewestRuns []int `json:"newest,omitempty"`
 
-	// Recovered reports that Files was reconstructed from file headers after the manifest was lost.
-	Recovered bool      `json:"recovered,omitempty"`
-	Settings  *Settings `json:"settings,omitempty"`
+	// Reconstructed reports that Files was reconstructed from file headers after the manifest was lost.
+	Reconstructed bool      `json:"recovered,omitempty"`
+	Settings      *Settings `json:"settings,omitempty"`
 	// Files lists each part's files, newest first. The last one holds the whole part.
 	Files [][]file `json:"files,omitempty"`
-	// Previous is the checksum that the mirror had when this manifest was written.
-	Previous string `json:"previous,omitempty"`
+	// PreviousChecksum is the checksum that the mirror had when this manifest was written.
+	PreviousChecksum string `json:"previous,omitempty"`
 	// Checksum is the SHA-256 of the manifest file with zeros in this field.
 	Checksum string `json:"checksum,omitempty"`
 }
@@ -50,8 +50,8 @@ type Manifest struct {
 type file struct {
 	Name string `json:"name"`
 	ID   uint64 `json:"id,omitempty"` // as in its head; 0 in formats 1 and 2
-	// Fault says why the file cannot be used, if that was known when the list was reconstructed.
-	Fault string `json:"fault,omitempty"`
+	// Problem says why the file cannot be used, if that was known when the list was reconstructed.
+	Problem string `json:"fault,omitempty"`
 }
 
 var (
@@ -81,7 +81,7 @@ func readManifest(path string) (*Manifest, error) {
 	if json.Unmarshal(text, m) != nil {
 		return nil, errors.New("corrupt: not a valid manifest")
 	}
-	listed := len(m.Newest)
+	listed := len(m.NewestRuns)
 	switch {
 	case m.Format > storedFormat:
 		return nil, newerFormatError(m.Format)
@@ -114,7 +114,7 @@ func causeOf(err error) error {
 // save writes both copies of the manifest. Each is replaced atomically.
 func (d *Directory) save() error {
 	m := &d.Manifest
-	m.Previous, m.Checksum = d.mirrored, zeroChecksum
+	m.PreviousChecksum, m.Checksum = d.mirrored, zeroChecksum
 	text, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (d *Directory) load(names []string, write bool) error {
 	}
 	var newer newerFormatError
 	switch {
-	case main != nil && mirror != nil && mirror.Checksum != main.Checksum && mirror.Checksum != main.Previous:
+	case main != nil && mirror != nil && mirror.Checksum != main.Checksum && mirror.Checksum != main.PreviousChecksum:
 		inMain, inMirror := d.countMatches(main, math.MaxInt), d.countMatches(mirror, math.MaxInt)
 		if inMirror > inMain || inMirror == inMain && inMirror > 0 && mirror.Run >= main.Run {
 			main, mainErr = nil, errForeign
@@ -183,7 +183,7 @@ func (d *Directory) load(names []string, write bool) error {
 	default:
 		d.reconstruct(main, names)
 	}
-	if d.Manifest.Recovered && len(d.problems) == 0 {
+	if d.Manifest.Reconstructed && len(d.problems) == 0 {
 		d.report(manifestName, errors.New("was lost, and the update that rebuilds it was interrupted"))
 	}
 	d.classifyUnlisted(names)
@@ -196,7 +196,7 @@ func (d *Directory) classifyUnlisted(names []string) {
 		switch run := parseName(name).run; {
 		case run > d.Manifest.Run:
 			d.report(name, errors.New("not used: it is newer than the manifest, so one of them does not belong here"))
-		case d.Manifest.Recovered:
+		case d.Manifest.Reconstructed:
 			d.report(name, errors.New("not used: it does not fit the other files"))
 		case run < d.Manifest.Run || d.Manifest.Complete: // an interrupted run leaves unlisted files
 			d.ignored = append(d.ignored, name)
@@ -213,7 +213,7 @@ func (m *Manifest) unlisted(names []string) []string {
 }
 
 // checkHead returns an error unless h is the head of a listed file.
-func (m *Manifest) checkHead(part int, f file, h *Head) error {
+func (m *Manifest) checkHead(part int, f file, h *Header) error {
 	switch {
 	case h.Cluster != m.Cluster || h.Parts != m.Parts || !bytes.Equal(h.Prefix, m.Prefix):
 		return errForeign

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Pace limits the combined bytes per second of several readers. A nil Pace has no limit.
-type Pace struct {
+// RateLimiter limits the combined bytes per second of several readers. A nil Pace has no limit.
+type RateLimiter struct {
 	Rate int64
 
 	mu   sync.Mutex
@@ -18,7 +18,7 @@ type Pace struct {
 const slack = 100 * time.Millisecond
 
 // Wait waits until n more bytes may be read.
-func (p *Pace) Wait(n int) {
+func (p *RateLimiter) Wait(n int) {
 	if p == nil || p.Rate <= 0 {
 		return
 	}
@@ -38,7 +38,7 @@ func (p *Pace) Wait(n int) {
 // paced throttles a reader, and resets the idle timer on each read.
 type paced struct {
 	r    io.Reader
-	pace *Pace
+	pace *RateLimiter
 	idle *time.Timer
 }
 

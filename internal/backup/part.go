@@ -14,36 +14,36 @@ import (
 	"unkai"
 )
 
-// Question is a request for a part, or for the rest of one.
-type Question struct {
-	Part   int
-	From   uint64 // the first hash
-	Prefix []byte
-	// Since has the digests of the stored part. The node sends only what differs from them.
-	Since []Sums
-	// Kept asks for client-supplied index terms before each value. Older clients do not set it.
-	Kept bool
-	// Copy asks the nodes to journal changes for this directory, and to send only those.
-	Copy Copy
+// Request is a request for a part, or for the rest of one.
+type Request struct {
+	Part      int
+	FirstHash uint64 // the first hash
+	Prefix    []byte
+	// PrevDigests has the digests of the stored part. The node sends only what differs from them.
+	PrevDigests []Digests
+	// RawValue asks for client-supplied index terms before each value. Older clients do not set it.
+	RawValue bool
+	// BackupID asks the nodes to journal changes for this directory, and to send only those.
+	BackupID ID
 }
 
-// Copy identifies the directory that is being updated. Older clients do not send it.
-type Copy struct {
-	ID    uint64 // 0: none
-	Since uint32 // the run that has read the part before
-	Run   uint32 // this one
+// ID identifies the directory that is being updated. Older clients do not send it.
+type ID struct {
+	ID      uint64 // 0: none
+	PrevRun uint32 // the run that has read the part before
+	Run     uint32 // this one
 }
 
-// Path encodes the request as an HTTP path, with the digests in the body.
-func (q *Question) Path() (path string, body []byte, err error) {
-	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.From)}, "terms": {"1"}}
-	if c := q.Copy; c.ID != 0 {
-		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.Since, c.Run))
+// Encode encodes the request as an HTTP path, with the digests in the body.
+func (q *Request) Encode() (path string, body []byte, err error) {
+	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}}
+	if c := q.BackupID; c.ID != 0 {
+		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.PrevRun, c.Run))
 	}
 	var b bytes.Buffer
-	w, err := NewWriter(&b, &Head{Format: Format, Part: q.Part})
-	for i := 0; i < len(q.Since) && err == nil; i++ {
-		err = w.Sums(&q.Since[i])
+	w, err := NewWriter(&b, &Header{Format: Format, Part: q.Part})
+	for i := 0; i < len(q.PrevDigests) && err == nil; i++ {
+		err = w.WriteDigests(&q.PrevDigests[i])
 	}
 	if err == nil {
 		err = w.Close(0)
@@ -51,22 +51,22 @@ func (q *Question) Path() (path string, body []byte, err error) {
 	return "/v1/backup?" + v.Encode(), b.Bytes(), err
 }
 
-// ReadQuestion reads what Path has written.
-func ReadQuestion(query url.Values, body io.Reader) (q Question, err error) {
+// DecodeRequest reads what Path has written.
+func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
 		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
 	}
 	if from := query.Get("from"); from != "" {
-		if q.From, err = strconv.ParseUint(from, 16, 64); err != nil {
+		if q.FirstHash, err = strconv.ParseUint(from, 16, 64); err != nil {
 			return q, fmt.Errorf("from: %q is not a hexadecimal hash", from)
 		}
 	}
 	if c := query.Get("copy"); c != "" {
-		if _, err := fmt.Sscanf(c, "%x.%x.%x", &q.Copy.ID, &q.Copy.Since, &q.Copy.Run); err != nil {
+		if _, err := fmt.Sscanf(c, "%x.%x.%x", &q.BackupID.ID, &q.BackupID.PrevRun, &q.BackupID.Run); err != nil {
 			return q, fmt.Errorf("copy: %q is not ID.SINCE.RUN", c)
 		}
 	}
-	q.Prefix, q.Kept = []byte(query.Get("prefix")), query.Has("terms")
+	q.Prefix, q.RawValue = []byte(query.Get("prefix")), query.Has("terms")
 	r, err := NewReader(body)
 	if errors.Is(err, io.EOF) { // no digests: send everything
 		return q, nil
@@ -74,8 +74,8 @@ func ReadQuestion(query url.Values, body io.Reader) (q Question, err error) {
 	if err != nil {
 		return q, err
 	}
-	r.Summed = func(s *Sums) error {
-		q.Since = append(q.Since, *s)
+	r.OnDigests = func(s *Digests) error {
+		q.PrevDigests = append(q.PrevDigests, *s)
 		return nil
 	}
 	if _, err := r.Next(); !errors.Is(err, io.EOF) {
@@ -84,53 +84,53 @@ func ReadQuestion(query url.Values, body io.Reader) (q Question, err error) {
 	return q, nil
 }
 
-// Parts returns the number of parts in a backup of a cluster. Many small parts leave little to
+// PartCount returns the number of parts in a backup of a cluster. Many small parts leave little to
 // reread after an interruption or damage.
-func Parts(buckets int) int { return min(maxParts, buckets) }
+func PartCount(buckets int) int { return min(maxParts, buckets) }
 
 // Source is the cluster that is backed up.
 type Source struct {
 	Cluster string // its ID; another cluster's node may have taken over an address
 	Parts   int
 	Nodes   []string // tried in turn, until an error is Final
-	Ask     func(ctx context.Context, node string, q *Question) (io.ReadCloser, error)
-	// Patience is how long to retry without progress.
-	Patience time.Duration
-	Pace     *Pace
+	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
+	// RetryTimeout is how long to retry without progress.
+	RetryTimeout time.Duration
+	Limiter      *RateLimiter
 
 	turn atomic.Int64
 }
 
-// Taker receives a part: first digests, then ranges with their keys.
-type Taker interface {
-	Sums(*Sums) error
-	Range(Range) error
-	Key(*unkai.Listed) error
+// Sink receives a part: first digests, then ranges with their keys.
+type Sink interface {
+	WriteDigests(*Digests) error
+	WriteRange(Range) error
+	WriteKey(*unkai.Listed) error
 }
 
-// Keeper is a Taker that updates a Copy. It receives individually changed keys between the digests
+// IncrementalSink is a Taker that updates a Copy. It receives individually changed keys between the digests
 // and the ranges. After a failover, some of those keys and digests are repeated.
-type Keeper interface {
-	Taker
-	Apart(k *unkai.Listed, gone bool) error
+type IncrementalSink interface {
+	Sink
+	WriteChange(k *unkai.Listed, gone bool) error
 }
 
-// Final is an error that a retry cannot fix.
-type Final struct{ Err error }
+// PermanentError is an error that a retry cannot fix.
+type PermanentError struct{ Err error }
 
-func (e Final) Error() string { return e.Err.Error() }
+func (e PermanentError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
-func (e Final) Unwrap() error { return e.Err }
+func (e PermanentError) Unwrap() error { return e.Err }
 
-// Part sends each key of a part to a Taker once. If a node fails, it resumes at another node.
-func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
+// FetchPart sends each key of a part to a Taker once. If a node fails, it resumes at another node.
+func (s *Source) FetchPart(ctx context.Context, q Request, to Sink) error {
 	var last *unkai.Listed // that was taken
 	heard := time.Now()
 	for {
-		from := q.From
+		from := q.FirstHash
 		err := s.once(ctx, &q, to, &last)
-		var no Final
+		var no PermanentError
 		switch {
 		case err == nil:
 			return nil
@@ -138,11 +138,11 @@ func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
 			return no.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case q.From != from:
+		case q.FirstHash != from:
 			heard = time.Now()
 			continue
-		case time.Since(heard) > s.Patience:
-			return fmt.Errorf("no node has sent data for %v: %w", s.Patience, err)
+		case time.Since(heard) > s.RetryTimeout:
+			return fmt.Errorf("no node has sent data for %v: %w", s.RetryTimeout, err)
 		}
 		select {
 		case <-ctx.Done():
@@ -154,41 +154,41 @@ func (s *Source) Part(ctx context.Context, q Question, to Taker) error {
 // silence is how long to wait for data from one node.
 const silence = 20 * time.Second
 
-func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.Listed) error {
+func (s *Source) once(ctx context.Context, q *Request, to Sink, last **unkai.Listed) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	node := s.Nodes[int(s.turn.Add(1))%len(s.Nodes)]
 	idle := time.AfterFunc(silence, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, silence)) })
 	defer idle.Stop()
-	body, err := s.Ask(ctx, node, q)
+	body, err := s.Send(ctx, node, q)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = body.Close() }() // read to its end, or of no use
-	r, err := NewReader(&paced{r: body, pace: s.Pace, idle: idle})
+	r, err := NewReader(&paced{r: body, pace: s.Limiter, idle: idle})
 	if errors.Is(err, io.EOF) { // callers take io.EOF for success
 		return fmt.Errorf("%s sent an empty response", node)
 	}
 	if err != nil {
 		return err
 	}
-	if r.Head.Cluster != s.Cluster {
+	if r.Header.Cluster != s.Cluster {
 		return fmt.Errorf("%s belongs to another cluster", node)
 	}
 	mine := func(err error) error {
 		if err != nil {
-			return Final{err}
+			return PermanentError{err}
 		}
 		return nil
 	}
-	if q.From == 0 { // sums that were taken later may say that old keys are new ones
-		r.Summed = func(s *Sums) error { return mine(to.Sums(s)) }
+	if q.FirstHash == 0 { // sums that were taken later may say that old keys are new ones
+		r.OnDigests = func(s *Digests) error { return mine(to.WriteDigests(s)) }
 	}
-	r.Ranged = func(x Range) error {
-		q.Since = nil // after a failover, the rest of this range is needed even if its digest matches
-		return mine(to.Range(x))
+	r.OnRange = func(x Range) error {
+		q.PrevDigests = nil // after a failover, the rest of this range is needed even if its digest matches
+		return mine(to.WriteRange(x))
 	}
-	r.SoFar = func(next uint64) { q.From = next }
+	r.OnProgress = func(next uint64) { q.FirstHash = next }
 	for {
 		k, err := r.Next()
 		switch {
@@ -197,22 +197,22 @@ func (s *Source) once(ctx context.Context, q *Question, to Taker, last **unkai.L
 		case err != nil:
 			return err
 		}
-		if r.Apart {
-			keeper, ok := to.(Keeper)
+		if r.IsChange {
+			keeper, ok := to.(IncrementalSink)
 			if !ok {
 				return fmt.Errorf("%s sent changes instead of all keys", node)
 			}
-			if err := keeper.Apart(k, r.Gone); err != nil {
-				return Final{err}
+			if err := keeper.WriteChange(k, r.Deleted); err != nil {
+				return PermanentError{err}
 			}
 			continue
 		}
 		if l := *last; l != nil && (k.Hash < l.Hash || k.Hash == l.Hash && bytes.Compare(k.Key, l.Key) <= 0) {
 			continue // it was taken before
 		}
-		if err := to.Key(k); err != nil {
-			return Final{err}
+		if err := to.WriteKey(k); err != nil {
+			return PermanentError{err}
 		}
-		*last, q.From = k, k.Hash
+		*last, q.FirstHash = k, k.Hash
 	}
 }

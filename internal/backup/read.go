@@ -14,26 +14,26 @@ import (
 
 // Problem is a damaged, missing or misplaced file.
 type Problem struct {
-	File string `json:"file"`
-	Why  string `json:"why"`
+	File   string `json:"file"`
+	Reason string `json:"why"`
 }
 
-func (p Problem) String() string { return p.File + ": " + p.Why }
+func (p Problem) String() string { return p.File + ": " + p.Reason }
 
-// DamageError replaces io.EOF after the last readable key of a damaged backup.
-type DamageError struct {
+// CorruptionError replaces io.EOF after the last readable key of a damaged backup.
+type CorruptionError struct {
 	Problems []Problem
-	// Withheld is the number of older files that were skipped; see Contents.AllowStale.
-	Withheld int
+	// SkippedFiles is the number of older files that were skipped; see Contents.AllowStale.
+	SkippedFiles int
 }
 
-func (e *DamageError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
+func (e *CorruptionError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
 
 // maxProblems bounds the memory for an endless stream of garbage.
 const maxProblems = 10_000
 
-// Contents reads the keys of a backup, each once. It continues after damage.
-type Contents struct {
+// Iterator reads the keys of a backup, each once. It continues after damage.
+type Iterator struct {
 	Cluster string
 	Prefix  []byte
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
@@ -48,7 +48,7 @@ type Contents struct {
 
 	input       input
 	done, parts int
-	damage      DamageError
+	damage      CorruptionError
 
 	reader  *Reader // of the current file, or nil
 	damaged bool    // the current file is
@@ -61,23 +61,23 @@ type Contents struct {
 // input is a directory or a stream.
 type input interface {
 	// open returns the next file, or nil at the end.
-	open(c *Contents) *Reader
+	open(c *Iterator) *Reader
 	// report records the first error of the current file.
-	report(c *Contents, err error)
+	report(c *Iterator, err error)
 	// finish is called at the end of the current file.
-	finish(c *Contents)
+	finish(c *Iterator)
 	io.Closer
 }
 
 // Progress returns how many of the parts have been read.
-func (c *Contents) Progress() (done, all int) { return c.done, c.parts }
+func (c *Iterator) Progress() (done, all int) { return c.done, c.parts }
 
 // Close closes the current file.
-func (c *Contents) Close() error { return c.input.Close() }
+func (c *Iterator) Close() error { return c.input.Close() }
 
 // Next returns the next key, which the caller may keep. After the last key it returns io.EOF if
-// the backup is intact, and a *DamageError otherwise.
-func (c *Contents) Next() (*unkai.Listed, error) {
+// the backup is intact, and a *CorruptionError otherwise.
+func (c *Iterator) Next() (*unkai.Listed, error) {
 	for c.open() {
 		k, err := c.reader.Next()
 		switch {
@@ -90,10 +90,10 @@ func (c *Contents) Next() (*unkai.Listed, error) {
 		case within(c.newer, k.Hash) || c.has(k.Key):
 		default:
 			// A damaged change file's ranges will not hide older values, so its keys must.
-			if c.reader.Apart || c.AllowStale && parseName(c.reader.Head.Name).after > 0 {
+			if c.reader.IsChange || c.AllowStale && parseName(c.reader.Header.Name).after > 0 {
 				c.apart[string(k.Key)] = struct{}{}
 			}
-			if !c.reader.Gone {
+			if !c.reader.Deleted {
 				return k, nil
 			}
 		}
@@ -105,48 +105,48 @@ func (c *Contents) Next() (*unkai.Listed, error) {
 }
 
 // open makes sure that there is a current file. It returns false at the end.
-func (c *Contents) open() bool {
+func (c *Iterator) open() bool {
 	if c.reader != nil {
 		return true
 	}
 	if c.reader = c.input.open(c); c.reader == nil {
 		return false
 	}
-	c.reader.Ranged = func(r Range) error {
+	c.reader.OnRange = func(r Range) error {
 		c.ranges = append(c.ranges, r)
 		return nil
 	}
 	return true
 }
 
-func (c *Contents) fail(err error) {
+func (c *Iterator) fail(err error) {
 	if !c.damaged {
 		c.input.report(c, causeOf(err))
 	}
 	c.damaged = true
 }
 
-func (c *Contents) finish() {
+func (c *Iterator) finish() {
 	c.input.finish(c)
 	c.reader, c.ranges, c.damaged = nil, nil, false
 }
 
-func (c *Contents) addProblem(file, why string) {
+func (c *Iterator) addProblem(file, why string) {
 	if len(c.damage.Problems) < maxProblems {
 		c.damage.Problems = append(c.damage.Problems, Problem{file, why})
 	}
 }
 
-func (c *Contents) has(key []byte) bool {
+func (c *Iterator) has(key []byte) bool {
 	_, ok := c.apart[string(key)]
 	return ok
 }
 
-// Contents starts reading the directory.
-func (d *Directory) Contents() *Contents {
+// NewIterator starts reading the directory.
+func (d *Directory) NewIterator() *Iterator {
 	m := &d.Manifest
-	c := &Contents{
-		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: !m.Complete && !m.Recovered, Ignored: d.ignored,
+	c := &Iterator{
+		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: !m.Complete && !m.Reconstructed, Ignored: d.ignored,
 		input: &directoryInput{dir: d, part: -1, todo: m.Files}, parts: m.Parts,
 	}
 	c.damage.Problems = slices.Clone(d.problems)
@@ -158,8 +158,8 @@ func (d *Directory) Contents() *Contents {
 }
 
 // partContents starts reading one part from the given files.
-func (d *Directory) partContents(part int, files []file) *Contents {
-	return &Contents{input: &directoryInput{dir: d, part: part - 1, todo: [][]file{files}}}
+func (d *Directory) partContents(part int, files []file) *Iterator {
+	return &Iterator{input: &directoryInput{dir: d, part: part - 1, todo: [][]file{files}}}
 }
 
 // directoryInput opens the files that a manifest lists.
@@ -172,7 +172,7 @@ type directoryInput struct {
 	file  *os.File
 }
 
-func (in *directoryInput) open(c *Contents) *Reader {
+func (in *directoryInput) open(c *Iterator) *Reader {
 	for len(in.files) > 0 || len(in.todo) > 0 {
 		if len(in.files) == 0 {
 			in.part, in.files, in.todo = in.part+1, in.todo[0], in.todo[1:]
@@ -185,7 +185,7 @@ func (in *directoryInput) open(c *Contents) *Reader {
 		f := in.files[0]
 		in.files, in.name = in.files[1:], f.Name
 		if r := in.openFile(c, f); r != nil {
-			r.Head.Name = f.Name // older formats lack it
+			r.Header.Name = f.Name // older formats lack it
 			return r
 		}
 		c.finish()
@@ -194,11 +194,11 @@ func (in *directoryInput) open(c *Contents) *Reader {
 }
 
 // openFile returns nil if nothing in the file can be used.
-func (in *directoryInput) openFile(c *Contents, f file) *Reader {
-	if f.Fault == errWrongTime.Error() && c.AllowStale {
+func (in *directoryInput) openFile(c *Iterator, f file) *Reader {
+	if f.Problem == errWrongTime.Error() && c.AllowStale {
 		c.addProblem(f.Name, "used although its time does not fit this backup")
-	} else if f.Fault != "" {
-		c.fail(errors.New(f.Fault))
+	} else if f.Problem != "" {
+		c.fail(errors.New(f.Problem))
 		return nil
 	}
 	var err error
@@ -211,7 +211,7 @@ func (in *directoryInput) openFile(c *Contents, f file) *Reader {
 	if err != nil {
 		c.fail(err)
 		// The ID in the manifest proves that later frames belong to this file.
-		if r := from.reader(Head{ID: f.ID, Part: in.part, Parts: m.Parts}); f.ID != 0 && r.resync() {
+		if r := from.reader(Header{ID: f.ID, Part: in.part, Parts: m.Parts}); f.ID != 0 && r.resync() {
 			return r
 		}
 		return nil
@@ -223,9 +223,9 @@ func (in *directoryInput) openFile(c *Contents, f file) *Reader {
 	return from.reader(h)
 }
 
-func (in *directoryInput) report(c *Contents, err error) { c.addProblem(in.name, err.Error()) }
+func (in *directoryInput) report(c *Iterator, err error) { c.addProblem(in.name, err.Error()) }
 
-func (in *directoryInput) finish(c *Contents) {
+func (in *directoryInput) finish(c *Iterator) {
 	if !c.damaged {
 		in.checkEnd(c)
 	}
@@ -235,12 +235,12 @@ func (in *directoryInput) finish(c *Contents) {
 		c.newer = union(c.newer, c.ranges)
 	case !c.AllowStale: // the lost changes may have replaced or deleted any older key
 		for _, f := range in.files {
-			if f.Fault != "" {
-				c.addProblem(f.Name, f.Fault)
+			if f.Problem != "" {
+				c.addProblem(f.Name, f.Problem)
 			} else if err := in.dir.verifyFile(in.part, f); err != nil {
 				c.damage.Problems = append(c.damage.Problems, err.Problems...)
 			} else {
-				c.damage.Withheld++
+				c.damage.SkippedFiles++
 			}
 		}
 		in.files = nil
@@ -248,12 +248,12 @@ func (in *directoryInput) finish(c *Contents) {
 }
 
 // checkEnd checks a file whose frames were all valid.
-func (in *directoryInput) checkEnd(c *Contents) {
+func (in *directoryInput) checkEnd(c *Iterator) {
 	if _, _, err := c.reader.frames.peek(0); !errors.Is(err, io.EOF) {
 		c.addProblem(in.name, "has extra data after its end") // no key is lost
 	}
 	want, have := partRange(in.part, in.dir.Manifest.Parts), union(nil, c.ranges)
-	if c.reader.Head.ID == 0 && parseName(in.name).after == 0 && !slices.Contains(have, want) {
+	if c.reader.Header.ID == 0 && parseName(in.name).after == 0 && !slices.Contains(have, want) {
 		c.fail(errors.New("does not contain the whole part"))
 	}
 }
@@ -268,7 +268,7 @@ func (in *directoryInput) Close() error {
 }
 
 // verifyFile reads one file, and returns nil if it is intact.
-func (d *Directory) verifyFile(part int, f file) (damage *DamageError) {
+func (d *Directory) verifyFile(part int, f file) (damage *CorruptionError) {
 	c := d.partContents(part, []file{f})
 	for {
 		if _, err := c.Next(); errors.As(err, &damage) || err != nil {

@@ -15,7 +15,7 @@ var errWrongTime = errors.New("its time does not fit this backup; if a clock was
 type found struct {
 	fileName
 	name string
-	head *Head
+	head *Header
 	err  error // why it cannot be used
 }
 
@@ -49,10 +49,10 @@ func (d *Directory) reconstruct(old *Manifest, names []string) {
 	} else {
 		*m = Manifest{
 			Cluster: backup.cluster, Parts: backup.parts, Prefix: []byte(backup.prefix), ID: backup.backup,
-			Run: lastRun(names), Recovered: true, Newest: make([]int, max(0, backup.parts)),
+			Run: lastRun(names), Reconstructed: true, NewestRuns: make([]int, max(0, backup.parts)),
 		}
 		if backup.backup != 0 {
-			m.Settings = &Settings{Lost: true}
+			m.Settings = &Settings{ManifestLost: true}
 		}
 	}
 	byPart := map[int][]found{}
@@ -68,10 +68,10 @@ func (d *Directory) reconstruct(old *Manifest, names []string) {
 		}
 	}
 	m.Files = nil
-	for part, newest := range m.Newest {
+	for part, newest := range m.NewestRuns {
 		m.Files = append(m.Files, m.chain(part, newest, byPart[part]))
 	}
-	m.Newest = nil
+	m.NewestRuns = nil
 }
 
 // checkFound returns an error if a file's head shows that it is misplaced. Files in formats 1 and
@@ -84,7 +84,7 @@ func (m *Manifest) checkFound(f *found, backup identity) error {
 		return fmt.Errorf("contains part %d instead of part %d", h.Part, f.part)
 	case h.ID != 0 && h.Name != f.name:
 		return errForeign
-	case m.Complete && h.Began > m.Ended, f.run == m.Run && h.Began < m.Began:
+	case m.Complete && h.StartedAt > m.EndedAt, f.run == m.Run && h.StartedAt < m.StartedAt:
 		return errWrongTime
 	}
 	return nil
@@ -112,12 +112,12 @@ func (m *Manifest) chain(part, want int, files []found) (chain []file) {
 		if f.run < want {
 			chain, newer = append(chain, missingFile(part, want)), nil
 		}
-		if newer != nil && newer.err == nil && f.err == nil && f.head.ID == 0 && newer.head.Began < f.head.Began {
-			chain[len(chain)-1].Fault = errWrongTime.Error()
+		if newer != nil && newer.err == nil && f.err == nil && f.head.ID == 0 && newer.head.StartedAt < f.head.StartedAt {
+			chain[len(chain)-1].Problem = errWrongTime.Error()
 		}
 		entry := file{Name: f.name}
 		if f.err != nil {
-			entry.Fault = f.err.Error()
+			entry.Problem = f.err.Error()
 		} else {
 			entry.ID = f.head.ID
 		}
@@ -138,5 +138,5 @@ func missingFile(part, run int) file {
 	if run > 1 {
 		name += fmt.Sprintf(" or change-%05d.%05d.*", part, run)
 	}
-	return file{Name: name, Fault: errMissing.Error()}
+	return file{Name: name, Problem: errMissing.Error()}
 }

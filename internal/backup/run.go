@@ -13,10 +13,10 @@ import (
 	"unkai"
 )
 
-// Run creates or updates a backup directory.
-type Run struct {
+// Updater creates or updates a backup directory.
+type Updater struct {
 	*Source
-	To       *Directory
+	Dir      *Directory
 	Prefix   []byte
 	Settings *Settings
 	// Workers is the number of parts that are read at once. More may be waiting for fsync.
@@ -35,12 +35,12 @@ type Run struct {
 }
 
 // Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
-func (r *Run) Progress() (done, parts, keys, bytes int64) {
+func (r *Updater) Progress() (done, parts, keys, bytes int64) {
 	return r.done.Load(), r.parts.Load(), r.keys.Load(), r.bytes.Load()
 }
 
 // Repaired returns the damage that the run found in the directory and replaced.
-func (r *Run) Repaired() []Problem {
+func (r *Updater) Repaired() []Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.repaired)
@@ -60,30 +60,30 @@ var errUnchanged = errors.New("nothing has changed")
 // range's digest was taken, and is purged before the next run, leaves that digest unchanged. The
 // backup would keep such a key forever without the second pass. Ranges without digests are reread
 // by every run.
-func (r *Run) Update(ctx context.Context) error {
-	err := r.Do(ctx)
+func (r *Updater) Update(ctx context.Context) error {
+	err := r.UpdateOnce(ctx)
 	if err != nil || !r.ranged.Load() {
 		return err
 	}
 	keys, bytes := r.keys.Load(), r.bytes.Load()
 	r.done.Store(0)
-	err = r.Do(ctx)
+	err = r.UpdateOnce(ctx)
 	r.keys.Store(keys) // do not count keys twice
 	r.bytes.Store(bytes)
 	return err
 }
 
-// Do updates every part, including those that an interrupted run has read.
-func (r *Run) Do(ctx context.Context) error {
+// UpdateOnce updates every part, including those that an interrupted run has read.
+func (r *Updater) UpdateOnce(ctx context.Context) error {
 	if err := r.begin(); err != nil {
 		return err
 	}
 	if err := errors.Join(r.updateParts(ctx), r.checkpoint()); err != nil {
 		return err
 	}
-	d := r.To
+	d := r.Dir
 	r.verified = true
-	d.Manifest.Complete, d.Manifest.Recovered, d.Manifest.Ended = true, false, time.Now().UnixMilli()
+	d.Manifest.Complete, d.Manifest.Reconstructed, d.Manifest.EndedAt = true, false, time.Now().UnixMilli()
 	if err := d.save(); err != nil {
 		return err
 	}
@@ -92,8 +92,8 @@ func (r *Run) Do(ctx context.Context) error {
 }
 
 // begin records a new run in the manifest, so that its number is never used again.
-func (r *Run) begin() error {
-	d, m := r.To, &r.To.Manifest
+func (r *Updater) begin() error {
+	d, m := r.Dir, &r.Dir.Manifest
 	switch {
 	case m.Parts < 1:
 		*m = Manifest{Cluster: r.Cluster, Parts: r.Parts, Prefix: r.Prefix, Files: make([][]file, r.Parts)}
@@ -112,7 +112,7 @@ func (r *Run) begin() error {
 		m.ID = newID()
 	}
 	m.Format, m.Settings, m.Run = storedFormat, r.Settings, max(m.Run, lastRun(names))+1
-	m.Complete, m.Began, m.Ended = false, time.Now().UnixMilli(), 0
+	m.Complete, m.StartedAt, m.EndedAt = false, time.Now().UnixMilli(), 0
 	r.repaired, d.problems = append(r.repaired, d.problems...), nil
 	r.parts.Store(int64(m.Parts))
 	return d.save()
@@ -123,7 +123,7 @@ type MismatchError struct{ what string }
 
 func (e *MismatchError) Error() string { return e.what + "; choose another directory" }
 
-func (r *Run) updateParts(ctx context.Context) error {
+func (r *Updater) updateParts(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	r.slots = make(chan struct{}, r.Workers)
@@ -165,25 +165,25 @@ func (r *Run) updateParts(ctx context.Context) error {
 }
 
 // checkpoint saves the manifest, and then deletes the files that it no longer lists.
-func (r *Run) checkpoint() error {
+func (r *Updater) checkpoint() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.dirty {
 		return nil
 	}
-	if err := r.To.save(); err != nil {
+	if err := r.Dir.save(); err != nil {
 		return err
 	}
 	obsolete := r.obsolete
 	r.dirty, r.obsolete = false, nil
-	return r.To.remove(obsolete)
+	return r.Dir.remove(obsolete)
 }
 
 // commit replaces a part's files in the manifest.
-func (r *Run) commit(part int, files, obsolete []file) {
+func (r *Updater) commit(part int, files, obsolete []file) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.To.Manifest.Files[part], r.dirty = files, true
+	r.Dir.Manifest.Files[part], r.dirty = files, true
 	for _, f := range obsolete {
 		if partName.MatchString(f.Name) && f.Name != files[0].Name {
 			r.obsolete = append(r.obsolete, f.Name)
@@ -192,21 +192,21 @@ func (r *Run) commit(part int, files, obsolete []file) {
 }
 
 // updatePart reads a part's changes, or the whole part if its files cannot be trusted.
-func (r *Run) updatePart(ctx context.Context, part int) error {
-	have, run := r.To.Manifest.Files[part], r.To.Manifest.Run // only this goroutine changes them
+func (r *Updater) updatePart(ctx context.Context, part int) error {
+	have, run := r.Dir.Manifest.Files[part], r.Dir.Manifest.Run // only this goroutine changes them
 	if !r.verify(ctx, part, have) {
-		f, err := r.download(ctx, fileName{part: part, run: run}, Question{Part: part})
+		f, err := r.download(ctx, fileName{part: part, run: run}, Request{Part: part})
 		if err == nil {
 			r.commit(part, []file{f}, have)
 		}
 		return err
 	}
-	since, err := r.To.readSums(have[0].Name)
+	since, err := r.Dir.readSums(have[0].Name)
 	if err != nil {
-		return fmt.Errorf("%s: %w", r.To.join(have[0].Name), err)
+		return fmt.Errorf("%s: %w", r.Dir.join(have[0].Name), err)
 	}
 	after := parseName(have[0].Name).run
-	f, err := r.download(ctx, fileName{part, run, after}, Question{Part: part, Since: since, Copy: Copy{Since: uint32(after)}})
+	f, err := r.download(ctx, fileName{part, run, after}, Request{Part: part, PrevDigests: since, BackupID: ID{PrevRun: uint32(after)}})
 	if errors.Is(err, errUnchanged) {
 		return nil
 	}
@@ -215,7 +215,7 @@ func (r *Run) updatePart(ctx context.Context, part int) error {
 	}
 	all := append([]file{f}, have...)
 	r.commit(part, all, nil)
-	if merge, err := r.To.needsMerge(all); !merge {
+	if merge, err := r.Dir.needsMerge(all); !merge {
 		return err
 	}
 	if f, err = r.merge(fileName{part: part, run: run}, all); err == nil {
@@ -227,15 +227,15 @@ func (r *Run) updatePart(ctx context.Context, part int) error {
 // verify reads a part's files, and reports whether an incremental update may build on them.
 // Files in older formats never qualify: earlier releases could lose keys without changing the
 // digests.
-func (r *Run) verify(ctx context.Context, part int, files []file) bool {
+func (r *Updater) verify(ctx context.Context, part int, files []file) bool {
 	if r.verified {
 		return true
 	}
-	ok := len(files) > 0 && !r.To.Manifest.Recovered
+	ok := len(files) > 0 && !r.Dir.Manifest.Reconstructed
 	for _, f := range files {
-		if f.ID == 0 && f.Fault == "" || ctx.Err() != nil {
+		if f.ID == 0 && f.Problem == "" || ctx.Err() != nil {
 			ok = false
-		} else if damage := r.To.verifyFile(part, f); damage != nil {
+		} else if damage := r.Dir.verifyFile(part, f); damage != nil {
 			ok = false
 			r.mu.Lock()
 			r.repaired = append(r.repaired, damage.Problems...)
@@ -246,12 +246,12 @@ func (r *Run) verify(ctx context.Context, part int, files []file) bool {
 }
 
 // writeFile creates a file with a new ID.
-func (r *Run) writeFile(name fileName, fill func(*Writer) error) (file, error) {
+func (r *Updater) writeFile(name fileName, fill func(*Writer) error) (file, error) {
 	f := file{Name: name.String(), ID: newID()}
-	return f, r.To.create(f.Name, r.slots, func(w io.Writer) error {
-		out, err := NewWriter(w, &Head{
-			Format: storedFormat, Cluster: r.Cluster, Part: name.part, Parts: r.Parts, Prefix: r.Prefix, Began: time.Now().UnixMilli(),
-			Backup: r.To.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: r.Settings.authRequired(),
+	return f, r.Dir.create(f.Name, r.slots, func(w io.Writer) error {
+		out, err := NewWriter(w, &Header{
+			Format: storedFormat, Cluster: r.Cluster, Part: name.part, Parts: r.Parts, Prefix: r.Prefix, StartedAt: time.Now().UnixMilli(),
+			BackupID: r.Dir.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: r.Settings.authRequired(),
 		})
 		if err == nil {
 			err = fill(out)
@@ -264,14 +264,14 @@ func (r *Run) writeFile(name fileName, fill func(*Writer) error) (file, error) {
 }
 
 // download writes the cluster's response to a file.
-func (r *Run) download(ctx context.Context, name fileName, q Question) (file, error) {
-	q.Prefix, q.Copy.ID, q.Copy.Run = r.Prefix, r.To.Manifest.ID, uint32(name.run)
+func (r *Updater) download(ctx context.Context, name fileName, q Request) (file, error) {
+	q.Prefix, q.BackupID.ID, q.BackupID.Run = r.Prefix, r.Dir.Manifest.ID, uint32(name.run)
 	return r.writeFile(name, func(out *Writer) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		t := &counted{Writer: out, run: r, since: q.Since}
-		if err := r.Part(ctx, q, t); err != nil {
+		t := &counted{Writer: out, run: r, since: q.PrevDigests}
+		if err := r.FetchPart(ctx, q, t); err != nil {
 			return err
 		}
 		if !t.changed {
@@ -282,20 +282,20 @@ func (r *Run) download(ctx context.Context, name fileName, q Question) (file, er
 }
 
 // merge writes the contents of a part's files to one file.
-func (r *Run) merge(name fileName, files []file) (file, error) {
-	sums, err := r.To.readSums(files[0].Name)
+func (r *Updater) merge(name fileName, files []file) (file, error) {
+	sums, err := r.Dir.readSums(files[0].Name)
 	if err != nil {
-		return file{}, fmt.Errorf("%s: %w", r.To.join(files[0].Name), err)
+		return file{}, fmt.Errorf("%s: %w", r.Dir.join(files[0].Name), err)
 	}
-	from := r.To.partContents(name.part, files)
+	from := r.Dir.partContents(name.part, files)
 	defer func() { _ = from.Close() }() // only read
 	return r.writeFile(name, func(out *Writer) error {
 		for i := range sums {
-			if err := out.Sums(&sums[i]); err != nil {
+			if err := out.WriteDigests(&sums[i]); err != nil {
 				return err
 			}
 		}
-		if err := out.Range(partRange(name.part, r.Parts)); err != nil {
+		if err := out.WriteRange(partRange(name.part, r.Parts)); err != nil {
 			return err
 		}
 		for {
@@ -304,7 +304,7 @@ func (r *Run) merge(name fileName, files []file) (file, error) {
 				return nil
 			}
 			if err == nil {
-				err = out.Key(k)
+				err = out.WriteKey(k)
 			}
 			if err != nil {
 				return err
@@ -316,41 +316,41 @@ func (r *Run) merge(name fileName, files []file) (file, error) {
 // counted counts what is written.
 type counted struct {
 	*Writer
-	run     *Run
-	since   []Sums
+	run     *Updater
+	since   []Digests
 	summed  bool
 	changed bool
 }
 
-// Sums records digests that changed even if no key with the prefix did. Otherwise the next run
+// WriteDigests records digests that changed even if no key with the prefix did. Otherwise the next run
 // would scan the same ranges again.
-func (c *counted) Sums(s *Sums) error {
-	c.summed = c.summed || len(s.Of) > 0
-	c.changed = c.changed || !slices.ContainsFunc(c.since, func(o Sums) bool {
-		return o.Range == s.Range && o.Fence == s.Fence && slices.Equal(o.Of, s.Of)
+func (c *counted) WriteDigests(s *Digests) error {
+	c.summed = c.summed || len(s.Values) > 0
+	c.changed = c.changed || !slices.ContainsFunc(c.since, func(o Digests) bool {
+		return o.Range == s.Range && o.FenceEpoch == s.FenceEpoch && slices.Equal(o.Values, s.Values)
 	})
-	return c.Writer.Sums(s)
+	return c.Writer.WriteDigests(s)
 }
 
-func (c *counted) Range(x Range) error {
+func (c *counted) WriteRange(x Range) error {
 	c.changed = true
 	if c.summed {
 		c.run.ranged.Store(true)
 	}
-	return c.Writer.Range(x)
+	return c.Writer.WriteRange(x)
 }
 
-func (c *counted) Key(k *unkai.Listed) error {
+func (c *counted) WriteKey(k *unkai.Listed) error {
 	c.count(k)
-	return c.Writer.Key(k)
+	return c.Writer.WriteKey(k)
 }
 
-func (c *counted) Apart(k *unkai.Listed, gone bool) error {
+func (c *counted) WriteChange(k *unkai.Listed, gone bool) error {
 	c.changed = true
 	if !gone {
 		c.count(k)
 	}
-	return c.Writer.Apart(k, gone)
+	return c.Writer.WriteChange(k, gone)
 }
 
 func (c *counted) count(k *unkai.Listed) {

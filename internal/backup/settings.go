@@ -15,8 +15,8 @@ type Settings struct {
 	Users        []User      `json:"users,omitempty"`
 	AuthRequired bool        `json:"auth_required"`
 
-	// Lost reports that the manifest was unreadable. Only AuthRequired is known then.
-	Lost bool `json:"lost,omitempty"`
+	// ManifestLost reports that the manifest was unreadable. Only AuthRequired is known then.
+	ManifestLost bool `json:"lost,omitempty"`
 }
 
 // Namespace is the consistency mode of a key prefix. The empty prefix covers all other keys.
@@ -36,16 +36,16 @@ type Index struct {
 
 // User is a user with its permissions.
 type User struct {
-	Name     string   `json:"name"`
-	Can      []string `json:"can"`
-	Prefixes []string `json:"prefixes,omitempty"`
-	// Password is false for a user that authenticates with a client certificate.
-	Password bool   `json:"password"`
-	Hash     string `json:"password_hash,omitempty"`
+	Name        string   `json:"name"`
+	Permissions []string `json:"can"`
+	Prefixes    []string `json:"prefixes,omitempty"`
+	// HasPassword is false for a user that authenticates with a client certificate.
+	HasPassword  bool   `json:"password"`
+	PasswordHash string `json:"password_hash,omitempty"`
 }
 
 // LacksHash reports whether the user has a password whose hash the cluster did not export.
-func (u *User) LacksHash() bool { return u.Password && u.Hash == "" }
+func (u *User) LacksHash() bool { return u.HasPassword && u.PasswordHash == "" }
 
 // UsersWithoutHash returns the names of the users that cannot be recreated.
 func (s *Settings) UsersWithoutHash() (names []string) {

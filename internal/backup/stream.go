@@ -12,23 +12,23 @@ import (
 // manifestPart is the part number of a stream's manifest: a lone head that precedes the parts.
 const manifestPart = -1
 
-// Stream writes a whole backup: the manifest, then each part.
-func (s *Source) Stream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
+// WriteStream writes a whole backup: the manifest, then each part.
+func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
 	id := newID()
-	h := Head{
-		Format: storedFormat, Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, Began: time.Now().UnixMilli(),
-		Backup: id, ID: id, AuthRequired: settings.authRequired(), Settings: settings,
+	h := Header{
+		Format: storedFormat, Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, StartedAt: time.Now().UnixMilli(),
+		BackupID: id, ID: id, AuthRequired: settings.authRequired(), Settings: settings,
 	}
 	if _, err := NewWriter(w, &h); err != nil {
 		return err
 	}
 	for part := range s.Parts {
-		h.Part, h.Began, h.Settings = part, time.Now().UnixMilli(), nil
+		h.Part, h.StartedAt, h.Settings = part, time.Now().UnixMilli(), nil
 		out, err := NewWriter(w, &h)
 		if err != nil {
 			return err
 		}
-		if err := s.Part(ctx, Question{Part: part, Prefix: prefix}, out); err != nil {
+		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, out); err != nil {
 			return err
 		}
 		if err := out.Close(time.Now().UnixMilli()); err != nil {
@@ -38,10 +38,10 @@ func (s *Source) Stream(ctx context.Context, w io.Writer, prefix []byte, setting
 	return nil
 }
 
-// ReadStream starts reading a stream. The name is for problem reports.
-func ReadStream(name string, r io.Reader) *Contents {
+// NewStreamIterator starts reading a stream. The name is for problem reports.
+func NewStreamIterator(name string, r io.Reader) *Iterator {
 	in := &streamInput{name: name, frames: frames{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
-	c := &Contents{input: in, apart: map[string]struct{}{}}
+	c := &Iterator{input: in, apart: map[string]struct{}{}}
 	if c.open() { // a manifest is trusted only if data matches it
 		c.Cluster, c.Prefix, c.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
 	}
@@ -52,13 +52,13 @@ func ReadStream(name string, r io.Reader) *Contents {
 type streamInput struct {
 	name   string
 	frames frames
-	first  *Head
+	first  *Header
 	seen   map[int]bool
 	part   int // the last one that was opened
 	ended  bool
 }
 
-func (in *streamInput) open(c *Contents) *Reader {
+func (in *streamInput) open(c *Iterator) *Reader {
 	for !in.ended {
 		h, err := in.frames.readHead()
 		switch {
@@ -86,7 +86,7 @@ func (in *streamInput) open(c *Contents) *Reader {
 }
 
 // skipBadHead reports an unreadable head, and returns a Reader if frames of this backup follow.
-func (in *streamInput) skipBadHead(c *Contents, err error) *Reader {
+func (in *streamInput) skipBadHead(c *Iterator, err error) *Reader {
 	switch {
 	case in.first == nil && (errors.Is(err, errNotBackup) || errors.Is(err, errTruncated)):
 		c.addProblem(in.name, errNotBackup.Error()+". If it is compressed, decompress it first")
@@ -98,7 +98,7 @@ func (in *streamInput) skipBadHead(c *Contents, err error) *Reader {
 	if in.first == nil || in.first.ID == 0 {
 		return nil
 	}
-	if r := in.frames.reader(Head{ID: in.first.ID}); r.resync() {
+	if r := in.frames.reader(Header{ID: in.first.ID}); r.resync() {
 		c.damaged = true
 		return r
 	}
@@ -106,14 +106,14 @@ func (in *streamInput) skipBadHead(c *Contents, err error) *Reader {
 }
 
 // accept reports whether a head starts a part that should be read.
-func (in *streamInput) accept(c *Contents, h *Head) bool {
+func (in *streamInput) accept(c *Iterator, h *Header) bool {
 	if in.first == nil {
 		in.first, c.parts = h, h.Parts
 		if h.Part == manifestPart {
 			return false
 		}
 		if h.ID != 0 {
-			h.Settings = &Settings{Lost: true, AuthRequired: h.AuthRequired}
+			h.Settings = &Settings{ManifestLost: true, AuthRequired: h.AuthRequired}
 			c.addProblem(in.name, "the manifest is missing")
 		}
 	}
@@ -136,7 +136,7 @@ func describePart(part int) string {
 	return fmt.Sprint("part ", part)
 }
 
-func (in *streamInput) reportMissing(c *Contents) {
+func (in *streamInput) reportMissing(c *Iterator) {
 	if len(in.seen) == 0 && c.parts < 1 && len(c.damage.Problems) == 0 {
 		c.addProblem(in.name, "empty")
 	}
@@ -156,10 +156,10 @@ func (in *streamInput) reportMissing(c *Contents) {
 	}
 }
 
-func (in *streamInput) report(c *Contents, err error) {
+func (in *streamInput) report(c *Iterator, err error) {
 	c.addProblem(in.name, fmt.Sprintf("part %d: %v", in.part, err))
 }
 
-func (in *streamInput) finish(*Contents) {}
+func (in *streamInput) finish(*Iterator) {}
 
 func (in *streamInput) Close() error { return nil }

@@ -26,9 +26,9 @@ const (
 )
 
 // isolate moves the keys of a load on a shared server away from those of applications.
-func (l *Load) isolate() {
+func (l *Workload) isolate() {
 	run := fmt.Sprintf("%08x", rand.Uint32())
-	if l.Keep {
+	if l.KeepKeys {
 		run = "kept"
 	} else {
 		l.written = make(keySet, (l.Keys+63)/64)
@@ -50,7 +50,7 @@ func (s keySet) has(id uint64) bool { return s[id/64].Load()&(1<<(id%64)) != 0 }
 
 // deleteKeys deletes every key that the load has tried to set. It does so at each endpoint,
 // because endpoints may be independent servers.
-func (l *Load) deleteKeys() (first error) {
+func (l *Workload) deleteKeys() (first error) {
 	for _, endpoint := range l.Endpoints {
 		if err := l.deleteAt(endpoint); err != nil && first == nil {
 			first = fmt.Errorf("failed to delete the benchmark's keys at %s: %w; keys that start with %s expire in %.0f hours", endpoint, err, l.Prefix, l.ttl.Hours())
@@ -59,7 +59,7 @@ func (l *Load) deleteKeys() (first error) {
 	return first
 }
 
-func (l *Load) deleteAt(endpoint string) error {
+func (l *Workload) deleteAt(endpoint string) error {
 	conns := uint64(min(cleanupConns, l.Connections))
 	errs := make([]error, conns)
 	var all sync.WaitGroup
@@ -76,7 +76,7 @@ func (l *Load) deleteAt(endpoint string) error {
 
 // deleter deletes keys over one connection, which it opens when it has something to send.
 type deleter struct {
-	load     *Load
+	load     *Workload
 	endpoint string
 	conn     net.Conn
 	replies  *bufio.Reader

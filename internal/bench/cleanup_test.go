@@ -8,7 +8,7 @@ import (
 )
 
 // sharedServer returns a fake that holds an application's key, and a load on it.
-func sharedServer(t *testing.T, before func(n int)) (*fake, Load) {
+func sharedServer(t *testing.T, before func(n int)) (*fake, Workload) {
 	f := newFake()
 	f.items["key:007"], f.before = "application", before
 	f.answer = func(_ int, command, key string) string {
@@ -18,9 +18,9 @@ func sharedServer(t *testing.T, before func(n int)) (*fake, Load) {
 		delete(f.items, key)
 		return "DELETED\r\n"
 	}
-	l := Defaults()
-	l.Endpoints, l.Shared = []string{f.start(t)}, true
-	l.Connections, l.Keys, l.Reads, l.Duration, l.Operations = 3, 1000, 50, 0, 500
+	l := DefaultWorkload()
+	l.Endpoints, l.SharedServers = []string{f.start(t)}, true
+	l.Connections, l.Keys, l.ReadPercent, l.Duration, l.Operations = 3, 1000, 50, 0, 500
 	return f, l
 }
 
@@ -51,7 +51,7 @@ func TestSharedLoadLeavesOnlyApplicationKeys(t *testing.T) {
 
 func TestKeptKeysServeALaterLoad(t *testing.T) {
 	f, l := sharedServer(t, nil)
-	l.Keep, l.Verify = true, true
+	l.KeepKeys, l.Verify = true, true
 	for _, l.Preload = range []bool{true, false} {
 		if r, err := Run(t.Context(), l); err != nil || r.Failed() || r.Misses > 0 {
 			t.Fatalf("%+v, %v", r, err)
@@ -71,8 +71,8 @@ func TestFailedCleanupIsReported(t *testing.T) {
 }
 
 func TestSharedKeysHaveATTL(t *testing.T) {
-	for protocol, want := range map[string]string{Text: ":0 0 86410 0\r\n\r\n", Meta: ":0 0 T86410\r\n\r\n"} {
-		l := Defaults()
+	for protocol, want := range map[string]string{ProtocolText: ":0 0 86410 0\r\n\r\n", ProtocolMeta: ":0 0 T86410\r\n\r\n"} {
+		l := DefaultWorkload()
 		l.Protocol, l.Keys = protocol, 1
 		l.isolate()
 		if got := string(newRequests(&l).appendSet(nil, 0, 0)); !strings.HasSuffix(got, want) {

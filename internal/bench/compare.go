@@ -15,31 +15,31 @@ import (
 // Comparison puts servers under the same load, one after the other, round after
 // round, so that what disturbs the machine disturbs all of them.
 type Comparison struct {
-	Baseline    Contestant
-	Contestants []Contestant
-	Scenarios   []Scenario
-	Rounds      int
-	// Load is what the scenarios do not say: values, keys, duration, warm-up.
-	Load Load
+	Baseline   ServerSpec
+	Candidates []ServerSpec
+	Scenarios  []Scenario
+	Rounds     int
+	// Workload is what the scenarios do not say: values, keys, duration, warm-up.
+	Workload Workload
 	// Dir is where the servers' data directories are made; empty: the system's
 	// directory for temporary files.
 	Dir string
-	// ProfileDir, if not empty, gets a CPU profile of each run of a contestant
+	// ProfileDir, if not empty, gets a MaxCPU profile of each run of a contestant
 	// that serves them.
 	ProfileDir string
 	// Log hears what is going on, a line at a time.
 	Log func(string)
 }
 
-// Encrypt has clients talk by TLS, to all servers. A request may then cost 1.3 times as much as
+// EnableTLS has clients talk by TLS, to all servers. A request may then cost 1.3 times as much as
 // memcached's.
-func (c *Comparison) Encrypt() {
+func (c *Comparison) EnableTLS() {
 	c.Baseline.TLS = true
-	for i := range c.Contestants {
-		c.Contestants[i].TLS = true
+	for i := range c.Candidates {
+		c.Candidates[i].TLS = true
 	}
 	for i := range c.Scenarios {
-		c.Scenarios[i].Targets = map[string]Target{"memory": {Throughput: 1 / 1.3}}
+		c.Scenarios[i].Targets = map[string]Target{"memory": {MinThroughput: 1 / 1.3}}
 	}
 }
 
@@ -59,15 +59,15 @@ type Measurement struct {
 
 // Run compares, and fails at the first request that a server does not answer as
 // it should: ratios of anything else would mislead.
-func (c *Comparison) Run(ctx context.Context) (*Result, error) {
-	if c.Rounds < 1 || len(c.Scenarios) == 0 || len(c.Contestants) == 0 {
+func (c *Comparison) Run(ctx context.Context) (*ComparisonResult, error) {
+	if c.Rounds < 1 || len(c.Scenarios) == 0 || len(c.Candidates) == 0 {
 		return nil, errors.New("compare: at least one round, scenario and server are required")
 	}
-	r := &Result{Rounds: c.Rounds, Seconds: c.Load.Duration.Seconds(), Baseline: c.Baseline.Name}
+	r := &ComparisonResult{Rounds: c.Rounds, Seconds: c.Workload.Duration.Seconds(), Baseline: c.Baseline.Name}
 	for _, s := range c.Scenarios {
 		c.log("%s", s.describe())
 		for round := 1; round <= c.Rounds; round++ {
-			order := append([]Contestant{c.Baseline}, c.Contestants...)
+			order := append([]ServerSpec{c.Baseline}, c.Candidates...)
 			if round%2 == 0 {
 				slices.Reverse(order)
 			}
@@ -93,16 +93,16 @@ func (c *Comparison) log(format string, args ...any) {
 }
 
 // cell starts a server, loads it and stops it.
-func (c *Comparison) cell(ctx context.Context, s Scenario, who Contestant, round int) (_ *Measurement, err error) {
+func (c *Comparison) cell(ctx context.Context, s Scenario, who ServerSpec, round int) (_ *Measurement, err error) {
 	srv, err := startServer(ctx, who, c.Dir)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, srv.stop()) }()
 
-	l := c.Load
+	l := c.Workload
 	l.Endpoints, l.TLS = []string{srv.Listen}, srv.tls
-	l.Connections, l.Pipeline, l.Reads, l.Preload, l.Timeout = s.Connections, s.Pipeline, s.Reads, true, noLonger
+	l.Connections, l.Pipeline, l.ReadPercent, l.Preload, l.Timeout = s.Connections, s.Pipeline, s.ReadPercent, true, noLonger
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
@@ -116,19 +116,19 @@ func (c *Comparison) cell(ctx context.Context, s Scenario, who Contestant, round
 	}
 	if report.Failed() {
 		return nil, fmt.Errorf("%d operations, %d wrong values, %d errors: %v; server output: %s",
-			report.Operations, report.Wrong, report.Errors, report.ByText, &srv.output)
+			report.Operations, report.WrongValues, report.Errors, report.ErrorsByText, &srv.output)
 	}
 	return &Measurement{
 		Round: round, Scenario: s.Name, Server: who.Name, Version: srv.version,
 		Operations: report.Operations, Throughput: report.Throughput,
 		P50: report.Latency["all"].P50, P99: report.Latency["all"].P99,
-		ServerCPU: micros(used.Nanoseconds()) / float64(report.Sent), ClientCPU: report.ClientUS,
+		ServerCPU: micros(used.Nanoseconds()) / float64(report.Responses), ClientCPU: report.ClientCPUMicros,
 	}, nil
 }
 
-// loadServer preloads, warms up and measures, and returns what CPU time the
+// loadServer preloads, warms up and measures, and returns what MaxCPU time the
 // server used in the last part.
-func loadServer(ctx context.Context, l *Load, srv *server, profile func() error) (*Report, time.Duration, error) {
+func loadServer(ctx context.Context, l *Workload, srv *server, profile func() error) (*Report, time.Duration, error) {
 	r, err := open(ctx, l)
 	if err != nil {
 		return nil, 0, err
@@ -156,12 +156,12 @@ func loadServer(ctx context.Context, l *Load, srv *server, profile func() error)
 	return report, after - before, errors.Join(err, cpuErr, <-profiled)
 }
 
-// profile returns a function that fetches a CPU profile over the measurement.
-func (c *Comparison) profile(ctx context.Context, who Contestant, srv *server, name string) func() error {
-	if c.ProfileDir == "" || !who.Profiles {
+// profile returns a function that fetches a MaxCPU profile over the measurement.
+func (c *Comparison) profile(ctx context.Context, who ServerSpec, srv *server, name string) func() error {
+	if c.ProfileDir == "" || !who.ServesProfiles {
 		return func() error { return nil }
 	}
-	seconds := max(1, int(c.Load.Duration/time.Second))
+	seconds := max(1, int(c.Workload.Duration/time.Second))
 	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", srv.HTTP, seconds)
 	return func() error {
 		ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+startLimit)

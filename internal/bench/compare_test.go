@@ -12,27 +12,27 @@ import (
 )
 
 // fakeContestant is this binary as a server.
-func fakeContestant(name string) Contestant {
-	return Contestant{Name: name, Command: func(p Place) []string {
+func fakeContestant(name string) ServerSpec {
+	return ServerSpec{Name: name, Command: func(p ServerConfig) []string {
 		return []string{os.Args[0], fakeCommand, p.Listen}
 	}}
 }
 
 func smallComparison(t *testing.T) *Comparison {
 	c := &Comparison{
-		Baseline:    fakeContestant("memcached"),
-		Contestants: []Contestant{fakeContestant("memory"), fakeContestant("disk")},
+		Baseline:   fakeContestant("memcached"),
+		Candidates: []ServerSpec{fakeContestant("memory"), fakeContestant("disk")},
 		Scenarios: []Scenario{
-			{Name: "a", Connections: 2, Pipeline: 1, Reads: 90, Targets: map[string]Target{
-				"memory": {Throughput: 1e6, P99: 1e6}, "disk": {Throughput: 1e-6}, // whatever the machine does meanwhile
+			{Name: "a", Connections: 2, Pipeline: 1, ReadPercent: 90, Targets: map[string]Target{
+				"memory": {MinThroughput: 1e6, MaxP99: 1e6}, "disk": {MinThroughput: 1e-6}, // whatever the machine does meanwhile
 			}},
-			{Name: "b", Connections: 2, Pipeline: 4, Reads: 0},
+			{Name: "b", Connections: 2, Pipeline: 4, ReadPercent: 0},
 		},
-		Rounds: 2,
-		Load:   Defaults(),
-		Dir:    t.TempDir(),
+		Rounds:   2,
+		Workload: DefaultWorkload(),
+		Dir:      t.TempDir(),
 	}
-	c.Load.Keys, c.Load.Operations, c.Load.Duration, c.Load.WarmUp = 100, 2000, 0, 10*time.Millisecond
+	c.Workload.Keys, c.Workload.Operations, c.Workload.Duration, c.Workload.WarmUp = 100, 2000, 0, 10*time.Millisecond
 	return c
 }
 
@@ -60,8 +60,8 @@ func TestCompare(t *testing.T) {
 	}
 	verdicts := map[string]bool{}
 	for _, a := range r.Ratios {
-		if a.Reached != nil {
-			verdicts[a.Scenario+" "+a.Server+" "+a.Of+" "+a.Target] = *a.Reached
+		if a.TargetMet != nil {
+			verdicts[a.Scenario+" "+a.Server+" "+a.Metric+" "+a.Target] = *a.TargetMet
 		}
 	}
 	want := map[string]bool{"a memory throughput ≥ 1000000.00": false, "a memory p99 ≤ 1000000.00": true, "a disk throughput ≥ 0.00": true}
@@ -89,8 +89,8 @@ func TestCompareStopsWhenInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := smallComparison(t)
-	c.Load.Duration, c.Load.Operations = time.Hour, 0
-	c.Load.Progress = func(Progress) { cancel() }
+	c.Workload.Duration, c.Workload.Operations = time.Hour, 0
+	c.Workload.OnProgress = func(Progress) { cancel() }
 	if _, err := c.Run(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
@@ -101,7 +101,7 @@ func TestCompareStopsWhenInterrupted(t *testing.T) {
 
 func TestAServerThatDoesNotStart(t *testing.T) {
 	c := smallComparison(t)
-	c.Contestants = []Contestant{{Name: "memory", Command: func(p Place) []string {
+	c.Candidates = []ServerSpec{{Name: "memory", Command: func(p ServerConfig) []string {
 		return []string{os.Args[0], fakeCommand, "not an address"}
 	}}}
 	_, err := c.Run(t.Context())
@@ -117,7 +117,7 @@ func TestAProgramThatIsNotThere(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	c := smallComparison(t)
-	c.Contestants = []Contestant{Unkai(filepath.Join(t.TempDir(), "unkai"), "disk")}
+	c.Candidates = []ServerSpec{UnkaiSpec(filepath.Join(t.TempDir(), "unkai"), "disk")}
 	if _, err := c.Run(t.Context()); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("got %v", err)
 	}

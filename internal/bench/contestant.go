@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// Contestant is a server that takes part in a comparison.
-type Contestant struct {
+// ServerSpec is a server that takes part in a comparison.
+type ServerSpec struct {
 	Name string
 	// Command is the command line of a server with these addresses.
-	Command func(Place) []string
-	// Profiles: it serves profiles by HTTP as Go programs do.
-	Profiles bool
+	Command func(ServerConfig) []string
+	// ServesProfiles: it serves profiles by HTTP as Go programs do.
+	ServesProfiles bool
 	// TLS: its place has a certificate, and clients are encrypted.
 	TLS bool
 }
 
-// Place is where a server shall listen, and keep its data.
-type Place struct {
+// ServerConfig is where a server shall listen, and keep its data.
+type ServerConfig struct {
 	Listen, HTTP, Peer string
 	Dir                string
-	Cert, Key          string // files; "": clients are not encrypted
+	CertFile, KeyFile  string // files; "": clients are not encrypted
 }
 
 // noLonger is how long a request may take: where a machine or its disk stands still for some
@@ -33,18 +33,18 @@ type Place struct {
 const noLonger = time.Minute
 
 // FindMemcached looks for memcached, as it is started in every published figure.
-func FindMemcached() (Contestant, error) {
+func FindMemcached() (ServerSpec, error) {
 	path, err := exec.LookPath("memcached")
 	if err != nil {
-		return Contestant{}, fmt.Errorf("the comparison requires memcached; install it, for example "+
+		return ServerSpec{}, fmt.Errorf("the comparison requires memcached; install it, for example "+
 			"with `apt-get install memcached`, `dnf install memcached` or `brew install memcached`: %w", err)
 	}
-	return Memcached("memcached", path), nil
+	return MemcachedSpec("memcached", path), nil
 }
 
-// Memcached is the memcached at that path.
-func Memcached(name, path string) Contestant {
-	return Contestant{Name: name, Command: func(p Place) []string {
+// MemcachedSpec is the memcached at that path.
+func MemcachedSpec(name, path string) ServerSpec {
+	return ServerSpec{Name: name, Command: func(p ServerConfig) []string {
 		host, port, err := net.SplitHostPort(p.Listen)
 		if err != nil {
 			panic(err) // Places are made here
@@ -53,28 +53,28 @@ func Memcached(name, path string) Contestant {
 		if os.Geteuid() == 0 {
 			args = append(args, "-u", "root") // it insists on being told
 		}
-		if p.Cert != "" {
-			args = append(args, "-Z", "-o", "ssl_chain_cert="+p.Cert+",ssl_key="+p.Key)
+		if p.CertFile != "" {
+			args = append(args, "-Z", "-o", "ssl_chain_cert="+p.CertFile+",ssl_key="+p.KeyFile)
 		}
 		return args
 	}}
 }
 
-// Unkai is the binary at that path with one of its stores, "memory" or "disk".
+// UnkaiSpec is the binary at that path with one of its stores, "memory" or "disk".
 // A write is on disk before the reply.
-func Unkai(path, store string) Contestant {
-	return Contestant{Name: store, Profiles: true, Command: func(p Place) []string {
+func UnkaiSpec(path, store string) ServerSpec {
+	return ServerSpec{Name: store, ServesProfiles: true, Command: func(p ServerConfig) []string {
 		args := []string{path, "serve", "--data", filepath.Join(p.Dir, "data"), "--listen", p.Listen, "--http", p.HTTP, "--peer", p.Peer,
 			"--store", store, "--sync", "always", "--request-timeout", noLonger.String()}
-		if p.Cert != "" {
-			args = append(args, "--tls-cert", p.Cert, "--tls-key", p.Key, "--tls-optional", "http")
+		if p.CertFile != "" {
+			args = append(args, "--tls-cert", p.CertFile, "--tls-key", p.KeyFile, "--tls-optional", "http")
 		}
 		return args
 	}}
 }
 
 // newPlace has addresses of the loopback interface that are free, and dir.
-func newPlace(dir string) (p Place, err error) {
+func newPlace(dir string) (p ServerConfig, err error) {
 	for _, addr := range []*string{&p.Listen, &p.HTTP, &p.Peer} {
 		l, err := net.Listen("tcp", loopback()+":0")
 		if err != nil {

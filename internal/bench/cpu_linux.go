@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// tick is the unit of CPU times in /proc, the same on all architectures that Go
+// tick is the unit of MaxCPU times in /proc, the same on all architectures that Go
 // runs on.
 const tick = 10 * time.Millisecond
 
-// cpuOf is the CPU time that a process and all its threads have used.
+// cpuOf is the MaxCPU time that a process and all its threads have used.
 func cpuOf(pid int) (time.Duration, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cpuOfThisProcess is the CPU time that it has used, in user and system mode.
+// cpuOfThisProcess is the MaxCPU time that it has used, in user and system mode.
 func cpuOfThisProcess() time.Duration {
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {

@@ -54,7 +54,7 @@ func (d *goroutineDriver) run() error {
 
 // converse runs one session to its end.
 func (d *goroutineDriver) converse(s *session, conn *net.Conn) {
-	buf := make([]byte, min(receiveBuffer, 4096+s.load.Pipeline*(s.load.MaxValue+512)))
+	buf := make([]byte, min(receiveBuffer, 4096+s.load.Pipeline*(s.load.MaxValueLen+512)))
 	for {
 		d.mu.Lock()
 		some := s.compose(d.worker.clock())

@@ -23,18 +23,18 @@ type picker struct {
 	inOrder bool
 }
 
-func newPicker(l *Load, z *zipf, conn int) *picker {
+func newPicker(l *Workload, z *zipf, conn int) *picker {
 	p := &picker{
 		keys:    uint64(l.Keys),
-		all:     l.Reads >= 100,
-		min:     l.MinValue,
-		sizes:   uint64(l.MaxValue-l.MinValue) + 1,
+		all:     l.ReadPercent >= 100,
+		min:     l.MinValueLen,
+		sizes:   uint64(l.MaxValueLen-l.MinValueLen) + 1,
 		zipf:    z,
 		next:    uint64(conn) * uint64(l.Keys) / uint64(l.Connections),
 		inOrder: l.Distribution == Sequential,
 	}
 	if !p.all {
-		p.reads = uint64(l.Reads / 100 * (1 << 63) * 2)
+		p.reads = uint64(l.ReadPercent / 100 * (1 << 63) * 2)
 	}
 	p.rng.Seed(l.Seed, scramble(uint64(conn)))
 	return p

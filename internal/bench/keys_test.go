@@ -9,7 +9,7 @@ func TestZipfIsZipf(t *testing.T) {
 	const draws = 400_000
 	for _, keys := range []int{1, 2, 10, 1000} {
 		z := newZipf(keys)
-		l := Defaults()
+		l := DefaultWorkload()
 		p := newPicker(&l, z, 0)
 		counts := make([]float64, keys)
 		for range draws {
@@ -42,10 +42,10 @@ func TestZipfReachesEveryKeyOnce(t *testing.T) {
 }
 
 func TestPicker(t *testing.T) {
-	l := Defaults()
-	l.Keys, l.MinValue, l.MaxValue, l.Connections = 1000, 10, 20, 4
+	l := DefaultWorkload()
+	l.Keys, l.MinValueLen, l.MaxValueLen, l.Connections = 1000, 10, 20, 4
 	for _, reads := range []float64{0, 0.5, 90, 100} {
-		l.Reads = reads
+		l.ReadPercent = reads
 		p := newPicker(&l, nil, 3)
 		gets, sizes, keys := 0.0, map[int]bool{}, map[uint64]bool{}
 		const draws = 20_000
@@ -69,7 +69,7 @@ func TestPicker(t *testing.T) {
 }
 
 func TestPickerInOrder(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Keys, l.Connections, l.Distribution = 10, 2, Sequential
 	p := newPicker(&l, nil, 1)
 	for i := range 20 {
@@ -80,7 +80,7 @@ func TestPickerInOrder(t *testing.T) {
 }
 
 func TestPickerRepeatsItself(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	sequence := func(seed uint64, conn int) (ids [8]uint64) {
 		l.Seed = seed
 		p := newPicker(&l, newZipf(l.Keys), conn)

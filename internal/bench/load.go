@@ -18,7 +18,7 @@ const (
 	MaxConnections = 20_000
 	MaxPipeline    = 1024
 	MaxKeys        = 1_000_000_000
-	MaxValue       = 64 << 20
+	MaxValueLen    = 64 << 20
 	maxPrefix      = 200
 	maxWorkers     = 256
 	// maxInFlight is how many bytes of values all connections together may
@@ -28,16 +28,16 @@ const (
 
 // Names that a Load knows.
 const (
-	Text = "text" // the classic protocol: get, set
-	Meta = "meta" // the meta protocol: mg, ms
+	ProtocolText = "text" // the classic protocol: get, set
+	ProtocolMeta = "meta" // the meta protocol: mg, ms
 
 	Uniform    = "uniform"    // every key as often as every other
 	Zipf       = "zipf"       // few keys often, many seldom: exponent 0.99
 	Sequential = "sequential" // each connection walks through the keys
 )
 
-// Load says what to ask of which endpoints, how often and for how long.
-type Load struct {
+// Workload says what to ask of which endpoints, how often and for how long.
+type Workload struct {
 	// Endpoints are memcached servers, HOST:PORT; connections are dealt out in turn.
 	Endpoints   []string
 	Connections int
@@ -49,10 +49,10 @@ type Load struct {
 	Keys         int
 	Prefix       string // of every key
 	Distribution string
-	Reads        float64 // percentage of requests that are gets
-	// MinValue and MaxValue bound the size of values; sizes between are
+	ReadPercent  float64 // percentage of requests that are gets
+	// MinValueLen and MaxValueLen bound the size of values; sizes between are
 	// equally likely.
-	MinValue, MaxValue int
+	MinValueLen, MaxValueLen int
 
 	// Rate is how many requests per second all connections together send,
 	// whether or not the server keeps up: latency then counts from the moment
@@ -77,13 +77,13 @@ type Load struct {
 	// are processors, so that as many are left to the server.
 	Workers int
 
-	// Progress, if not nil, is called once a second.
-	Progress func(Progress)
+	// OnProgress, if not nil, is called once a second.
+	OnProgress func(Progress)
 
-	// Shared means that applications may use the servers too. Then keys get a prefix that is
+	// SharedServers means that applications may use the servers too. Then keys get a prefix that is
 	// unique to the run and a TTL, and Run deletes them at the end. With Keep, all runs use
 	// the same keys and leave them to expire.
-	Shared, Keep bool
+	SharedServers, KeepKeys bool
 
 	ttl     time.Duration // of every key; 0: none
 	written keySet        // keys to delete at the end; nil: none
@@ -92,19 +92,19 @@ type Load struct {
 	goroutines bool
 }
 
-// Defaults is the load for which Unkai has its targets, for ten seconds.
-func Defaults() Load {
-	return Load{
+// DefaultWorkload is the load for which Unkai has its targets, for ten seconds.
+func DefaultWorkload() Workload {
+	return Workload{
 		Endpoints:    []string{"127.0.0.1:11211"},
 		Connections:  64,
 		Pipeline:     1,
-		Protocol:     Text,
+		Protocol:     ProtocolText,
 		Keys:         100_000,
 		Prefix:       "key:",
 		Distribution: Uniform,
-		Reads:        90,
-		MinValue:     100,
-		MaxValue:     100,
+		ReadPercent:  90,
+		MinValueLen:  100,
+		MaxValueLen:  100,
 		Duration:     10 * time.Second,
 		Preload:      true,
 		Seed:         1,
@@ -113,7 +113,7 @@ func Defaults() Load {
 }
 
 // Validate says what is wrong with l, all of it.
-func (l *Load) Validate() error {
+func (l *Workload) Validate() error {
 	var wrong []string
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -127,17 +127,17 @@ func (l *Load) Validate() error {
 	within("connections", l.Connections, 1, MaxConnections)
 	within("pipeline", l.Pipeline, 1, MaxPipeline)
 	within("keys", l.Keys, 1, MaxKeys)
-	within("smallest value", l.MinValue, 0, MaxValue)
-	within("largest value", l.MaxValue, l.MinValue, MaxValue)
+	within("smallest value", l.MinValueLen, 0, MaxValueLen)
+	within("largest value", l.MaxValueLen, l.MinValueLen, MaxValueLen)
 	within("workers", l.Workers, 0, maxWorkers)
-	check(l.Connections*l.Pipeline*l.MaxValue <= maxInFlight,
+	check(l.Connections*l.Pipeline*l.MaxValueLen <= maxInFlight,
 		"connections × pipeline × value size is more than %d bytes", maxInFlight)
-	check(l.Protocol == Text || l.Protocol == Meta, "protocol %q is neither %s nor %s", l.Protocol, Text, Meta)
+	check(l.Protocol == ProtocolText || l.Protocol == ProtocolMeta, "protocol %q is neither %s nor %s", l.Protocol, ProtocolText, ProtocolMeta)
 	check(slices.Contains([]string{Uniform, Zipf, Sequential}, l.Distribution),
 		"distribution %q must be %s, %s or %s", l.Distribution, Uniform, Zipf, Sequential)
 	check(len(l.Prefix) <= maxPrefix && !strings.ContainsFunc(l.Prefix, isNotKey),
 		"prefix %q: must have at most %d bytes and no spaces or control characters", l.Prefix, maxPrefix)
-	check(l.Reads >= 0 && l.Reads <= 100, "reads is %g: must be a percentage from 0 to 100", l.Reads)
+	check(l.ReadPercent >= 0 && l.ReadPercent <= 100, "reads is %g: must be a percentage from 0 to 100", l.ReadPercent)
 	check(l.Rate >= 0 && l.Rate <= 1e9, "rate is %g: must be from 0 to 1e9", l.Rate)
 	check(l.Duration >= 0 && l.WarmUp >= 0 && l.Operations >= 0, "durations and operations cannot be negative")
 	check(l.Duration > 0 || l.Operations > 0, "a duration or a number of operations is required")

@@ -8,8 +8,8 @@ import (
 	"text/tabwriter"
 )
 
-// Result is what a comparison found. Its JSON is read by scripts: names stay.
-type Result struct {
+// ComparisonResult is what a comparison found. Its JSON is read by scripts: names stay.
+type ComparisonResult struct {
 	Baseline     string        `json:"baseline"`
 	Rounds       int           `json:"rounds"`
 	Seconds      float64       `json:"seconds"` // of each measurement
@@ -20,14 +20,14 @@ type Result struct {
 // Ratio is how a contestant did in one respect under one scenario, divided by
 // the baseline in the same round.
 type Ratio struct {
-	Scenario string  `json:"scenario"`
-	Server   string  `json:"server"`
-	Of       string  `json:"of"` // "throughput", "p50", "p99" or "server_cpu"
-	Median   float64 `json:"median"`
-	Min      float64 `json:"min"`
-	Max      float64 `json:"max"`
-	Target   string  `json:"target,omitempty"` // "≥ 0.80", "≤ 2.00"
-	Reached  *bool   `json:"reached,omitempty"`
+	Scenario  string  `json:"scenario"`
+	Server    string  `json:"server"`
+	Metric    string  `json:"of"` // "throughput", "p50", "p99" or "server_cpu"
+	Median    float64 `json:"median"`
+	Min       float64 `json:"min"`
+	Max       float64 `json:"max"`
+	Target    string  `json:"target,omitempty"` // "≥ 0.80", "≤ 2.00"
+	TargetMet *bool   `json:"reached,omitempty"`
 }
 
 // respects are in what servers are compared.
@@ -42,9 +42,9 @@ var respects = []struct {
 }
 
 // judge computes the ratios.
-func (r *Result) judge(c *Comparison) {
+func (r *ComparisonResult) judge(c *Comparison) {
 	for _, s := range c.Scenarios {
-		for _, who := range c.Contestants {
+		for _, who := range c.Candidates {
 			for _, respect := range respects {
 				var all []float64
 				for round := 1; round <= r.Rounds; round++ {
@@ -57,7 +57,7 @@ func (r *Result) judge(c *Comparison) {
 				if len(all) == 0 {
 					continue // not known on this system
 				}
-				ratio := Ratio{Scenario: s.Name, Server: who.Name, Of: respect.name,
+				ratio := Ratio{Scenario: s.Name, Server: who.Name, Metric: respect.name,
 					Median: median(all), Min: slices.Min(all), Max: slices.Max(all)}
 				ratio.aim(s.Targets[who.Name])
 				r.Ratios = append(r.Ratios, ratio)
@@ -70,19 +70,19 @@ func (r *Result) judge(c *Comparison) {
 func (r *Ratio) aim(t Target) {
 	var reached bool
 	switch {
-	case r.Of == "throughput" && t.Throughput > 0:
-		r.Target, reached = fmt.Sprintf("≥ %.2f", t.Throughput), r.Median >= t.Throughput
-	case r.Of == "p99" && t.P99 > 0:
-		r.Target, reached = fmt.Sprintf("≤ %.2f", t.P99), r.Median <= t.P99
-	case r.Of == "server_cpu" && t.CPU > 0:
-		r.Target, reached = fmt.Sprintf("≤ %.2f", t.CPU), r.Median <= t.CPU
+	case r.Metric == "throughput" && t.MinThroughput > 0:
+		r.Target, reached = fmt.Sprintf("≥ %.2f", t.MinThroughput), r.Median >= t.MinThroughput
+	case r.Metric == "p99" && t.MaxP99 > 0:
+		r.Target, reached = fmt.Sprintf("≤ %.2f", t.MaxP99), r.Median <= t.MaxP99
+	case r.Metric == "server_cpu" && t.MaxCPU > 0:
+		r.Target, reached = fmt.Sprintf("≤ %.2f", t.MaxCPU), r.Median <= t.MaxCPU
 	default:
 		return
 	}
-	r.Reached = &reached
+	r.TargetMet = &reached
 }
 
-func (r *Result) find(round int, scenario, server string) *Measurement {
+func (r *ComparisonResult) find(round int, scenario, server string) *Measurement {
 	for i := range r.Measurements {
 		m := &r.Measurements[i]
 		if m.Round == round && m.Scenario == scenario && m.Server == server {
@@ -101,16 +101,16 @@ func median(v []float64) float64 {
 }
 
 // WriteText writes the ratios for people.
-func (r *Result) WriteText(w io.Writer) error {
+func (r *ComparisonResult) WriteText(w io.Writer) error {
 	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 	t.printf("ratios to %s: median of %d rounds of %g s (lowest to highest)\n\n", r.Baseline, r.Rounds, r.Seconds)
 	t.printf("scenario\tserver\tof\tratio\tspread\ttarget\t\n")
 	for _, a := range r.Ratios {
 		verdict := ""
-		if a.Reached != nil {
-			verdict = map[bool]string{true: "reached", false: "missed"}[*a.Reached]
+		if a.TargetMet != nil {
+			verdict = map[bool]string{true: "reached", false: "missed"}[*a.TargetMet]
 		}
-		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n", a.Scenario, a.Server, a.Of, a.Median, a.Min, a.Max, a.Target, verdict)
+		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n", a.Scenario, a.Server, a.Metric, a.Median, a.Min, a.Max, a.Target, verdict)
 	}
 	t.printf("\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
 	for _, row := range r.medians() {
@@ -124,7 +124,7 @@ func (r *Result) WriteText(w io.Writer) error {
 }
 
 // medians are the absolute figures of each server under each scenario.
-func (r *Result) medians() (rows []Measurement) {
+func (r *ComparisonResult) medians() (rows []Measurement) {
 	for _, m := range r.Measurements {
 		if m.Round != 1 {
 			continue

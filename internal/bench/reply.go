@@ -127,12 +127,12 @@ func (r *replies) value(id uint64, line []byte) error {
 	}
 	n := 0
 	for _, c := range size {
-		if c < '0' || c > '9' || n > MaxValue {
+		if c < '0' || c > '9' || n > MaxValueLen {
 			return unexpected("the size of a value", line)
 		}
 		n = n*10 + int(c-'0')
 	}
-	if len(size) == 0 || n > MaxValue {
+	if len(size) == 0 || n > MaxValueLen {
 		return unexpected("the size of a value", line)
 	}
 	r.size, r.left = n, n+len("\r\n")

@@ -7,13 +7,13 @@ import (
 )
 
 func testReplies(protocol string) *replies {
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Protocol = protocol
 	return &replies{requests: newRequests(&l), verify: true}
 }
 
 func TestReplies(t *testing.T) {
-	text, meta := testReplies(Text), testReplies(Meta)
+	text, meta := testReplies(ProtocolText), testReplies(ProtocolMeta)
 	value := func(id uint64, size int) string { return string(text.values.append(nil, id, size)) }
 	const id = 7
 	for _, c := range []struct {
@@ -22,23 +22,23 @@ func TestReplies(t *testing.T) {
 		reply    string
 		want     outcome
 	}{
-		{Text, get, "END\r\n", miss},
-		{Text, get, "VALUE key:00007 0 100\r\n" + value(id, 100) + "\r\nEND\r\n", hit},
-		{Text, get, "VALUE key:00007 0 0\r\n\r\nEND\r\n", hit},
-		{Text, get, "VALUE key:00007 4294967295 3\r\n" + value(id, 3) + "\r\nEND\r\n", hit},
-		{Text, get, "VALUE key:00008 0 100\r\n" + value(id, 100) + "\r\nEND\r\n", wrong},
-		{Text, get, "VALUE key:00007 0 100\r\n" + value(8, 100) + "\r\nEND\r\n", wrong},
-		{Text, get, "SERVER_ERROR out of order\r\n", refused},
-		{Text, set, "STORED\r\n", hit},
-		{Text, set, "STORED\n", hit},
-		{Text, set, "ERROR\r\n", refused},
-		{Text, set, "CLIENT_ERROR bad data chunk\r\n", refused},
-		{Meta, get, "EN\r\n", miss},
-		{Meta, get, "VA 5000\r\n" + value(id, 5000) + "\r\n", hit},
-		{Meta, get, "VA 100\r\n" + value(8, 100) + "\r\n", wrong},
-		{Meta, set, "HD\r\n", hit},
+		{ProtocolText, get, "END\r\n", miss},
+		{ProtocolText, get, "VALUE key:00007 0 100\r\n" + value(id, 100) + "\r\nEND\r\n", hit},
+		{ProtocolText, get, "VALUE key:00007 0 0\r\n\r\nEND\r\n", hit},
+		{ProtocolText, get, "VALUE key:00007 4294967295 3\r\n" + value(id, 3) + "\r\nEND\r\n", hit},
+		{ProtocolText, get, "VALUE key:00008 0 100\r\n" + value(id, 100) + "\r\nEND\r\n", wrong},
+		{ProtocolText, get, "VALUE key:00007 0 100\r\n" + value(8, 100) + "\r\nEND\r\n", wrong},
+		{ProtocolText, get, "SERVER_ERROR out of order\r\n", refused},
+		{ProtocolText, set, "STORED\r\n", hit},
+		{ProtocolText, set, "STORED\n", hit},
+		{ProtocolText, set, "ERROR\r\n", refused},
+		{ProtocolText, set, "CLIENT_ERROR bad data chunk\r\n", refused},
+		{ProtocolMeta, get, "EN\r\n", miss},
+		{ProtocolMeta, get, "VA 5000\r\n" + value(id, 5000) + "\r\n", hit},
+		{ProtocolMeta, get, "VA 100\r\n" + value(8, 100) + "\r\n", wrong},
+		{ProtocolMeta, set, "HD\r\n", hit},
 	} {
-		r := map[string]*replies{Text: text, Meta: meta}[c.protocol]
+		r := map[string]*replies{ProtocolText: text, ProtocolMeta: meta}[c.protocol]
 		// In pieces of every size, with the next reply behind it.
 		for piece := 1; piece <= len(c.reply)+3; piece++ {
 			if got, rest, err := feed(r, c.kind, id, c.reply+"NEXT", piece); err != nil || got != c.want || rest != "NEXT" {
@@ -83,7 +83,7 @@ func TestRepliesThatCannotBe(t *testing.T) {
 		{get, "VALUE key:00007 0 1\r\nx\r\nSTORED\r\n", "expected END"},
 		{get, strings.Repeat("x", maxLine+1), "longer than 2048 bytes"},
 	} {
-		_, _, err := feed(testReplies(Text), c.kind, 7, c.reply, 11)
+		_, _, err := feed(testReplies(ProtocolText), c.kind, 7, c.reply, 11)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%.40q: %v, want %q", c.reply, err, c.want)
 		}
@@ -102,8 +102,8 @@ func FuzzReplies(f *testing.F) {
 			piece = 1
 		}
 		// However a reply is cut, it means the same.
-		whole := fmt.Sprint(feed(testReplies(Text), k, 7, string(b), len(b)+1))
-		if cut := fmt.Sprint(feed(testReplies(Text), k, 7, string(b), piece)); cut != whole && !strings.Contains(cut+whole, "the server sent") {
+		whole := fmt.Sprint(feed(testReplies(ProtocolText), k, 7, string(b), len(b)+1))
+		if cut := fmt.Sprint(feed(testReplies(ProtocolText), k, 7, string(b), piece)); cut != whole && !strings.Contains(cut+whole, "the server sent") {
 			t.Errorf("in pieces of %d: %s; at once: %s", piece, cut, whole)
 		}
 	})

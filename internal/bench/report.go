@@ -17,9 +17,9 @@ type Report struct {
 	Protocol     string   `json:"protocol"`
 	Keys         int      `json:"keys"`
 	Distribution string   `json:"distribution"`
-	Reads        float64  `json:"reads_percent"`
-	MinValue     int      `json:"value_size_min"`
-	MaxValue     int      `json:"value_size_max"`
+	ReadPercent  float64  `json:"reads_percent"`
+	MinValueLen  int      `json:"value_size_min"`
+	MaxValueLen  int      `json:"value_size_max"`
 	Rate         float64  `json:"rate,omitempty"` // that was asked for
 	Seed         uint64   `json:"seed"`
 	Verified     bool     `json:"verified"`
@@ -31,15 +31,15 @@ type Report struct {
 	Gets       int64   `json:"gets"`
 	Sets       int64   `json:"sets"`
 	Misses     int64   `json:"misses"`
-	// Wrong counts values that do not belong to their key; they are not among
+	// WrongValues counts values that do not belong to their key; they are not among
 	// the Operations, and neither are Errors.
-	Wrong    int64            `json:"wrong_values"`
-	Errors   int64            `json:"errors"`
-	ByText   map[string]int64 `json:"errors_by_text"`
-	Lost     int64            `json:"connections_lost"`
-	Unsent   int64            `json:"unsent"`   // of an open loop: due, and never sent
-	Sent     int64            `json:"answered"` // replies of all kinds, warm-up included
-	ClientUS float64          `json:"client_cpu_us_per_operation"`
+	WrongValues     int64            `json:"wrong_values"`
+	Errors          int64            `json:"errors"`
+	ErrorsByText    map[string]int64 `json:"errors_by_text"`
+	ConnectionsLost int64            `json:"connections_lost"`
+	Unsent          int64            `json:"unsent"`   // of an open loop: due, and never sent
+	Responses       int64            `json:"answered"` // replies of all kinds, warm-up included
+	ClientCPUMicros float64          `json:"client_cpu_us_per_operation"`
 
 	// Latency in microseconds: "all", "get" and "set", those that occurred.
 	Latency map[string]Latency `json:"latency_us"`
@@ -62,7 +62,7 @@ type Latency struct {
 // Failed reports whether anything went wrong in what was measured. A miss is
 // no failure.
 func (r *Report) Failed() bool {
-	return r.Operations == 0 || r.Errors > 0 || r.Wrong > 0 || r.Unsent > 0
+	return r.Operations == 0 || r.Errors > 0 || r.WrongValues > 0 || r.Unsent > 0
 }
 
 func (r *run) report(p *schedule, used time.Duration) *Report {
@@ -70,10 +70,10 @@ func (r *run) report(p *schedule, used time.Duration) *Report {
 	out := &Report{
 		Endpoints: l.Endpoints, Loop: "closed", LatencyFrom: "sending",
 		Connections: l.Connections, Pipeline: l.Pipeline, Protocol: l.Protocol,
-		Keys: l.Keys, Distribution: l.Distribution, Reads: l.Reads,
-		MinValue: l.MinValue, MaxValue: l.MaxValue, Rate: l.Rate, Seed: l.Seed,
+		Keys: l.Keys, Distribution: l.Distribution, ReadPercent: l.ReadPercent,
+		MinValueLen: l.MinValueLen, MaxValueLen: l.MaxValueLen, Rate: l.Rate, Seed: l.Seed,
 		Verified: l.Verify, Interrupted: p.stopped.Load() != 0,
-		ByText: map[string]int64{}, Latency: map[string]Latency{},
+		ErrorsByText: map[string]int64{}, Latency: map[string]Latency{},
 	}
 	until := int64(math.MaxInt64)
 	if out.Interrupted {
@@ -96,13 +96,13 @@ func (r *run) report(p *schedule, used time.Duration) *Report {
 		}
 		out.Operations += t.done
 		out.Misses += t.misses
-		out.Wrong += t.wrong
+		out.WrongValues += t.wrong
 		out.Errors += t.failed
-		out.Lost += t.lost
-		out.Sent += t.answered
+		out.ConnectionsLost += t.lost
+		out.Responses += t.answered
 		last = max(last, t.last)
 		for text, n := range t.errors {
-			out.ByText[text] += n
+			out.ErrorsByText[text] += n
 		}
 		if p.open() {
 			for _, s := range w.sessions {
@@ -115,8 +115,8 @@ func (r *run) report(p *schedule, used time.Duration) *Report {
 	if out.Seconds > 0 {
 		out.Throughput = float64(out.Operations) / out.Seconds
 	}
-	if out.Sent > 0 {
-		out.ClientUS = micros(used.Nanoseconds()) / float64(out.Sent)
+	if out.Responses > 0 {
+		out.ClientCPUMicros = micros(used.Nanoseconds()) / float64(out.Responses)
 	}
 	for k, h := range each {
 		if h.TotalCount() > 0 {

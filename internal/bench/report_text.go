@@ -17,7 +17,7 @@ func (r *Report) WriteText(w io.Writer) error {
 		t.printf("interrupted: the results are partial\n")
 	}
 	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, thousands(r.Throughput))
-	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientUS)
+	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientCPUMicros)
 	if len(r.Latency) > 0 {
 		t.printf("latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
 	}
@@ -46,8 +46,8 @@ func (r *Report) printTrouble(t *printer) {
 	if r.Operations == 0 {
 		t.printf("nothing was measured\n")
 	}
-	if r.Wrong > 0 {
-		t.printf("%d values were wrong for their keys\n", r.Wrong)
+	if r.WrongValues > 0 {
+		t.printf("%d values were wrong for their keys\n", r.WrongValues)
 	}
 	if r.Unsent > 0 {
 		t.printf("%d requests were due and never sent: the server did not keep up with the rate\n", r.Unsent)
@@ -55,16 +55,16 @@ func (r *Report) printTrouble(t *printer) {
 	if r.Errors > 0 {
 		t.printf("%d errors:\n", r.Errors)
 	}
-	for _, text := range byCount(r.ByText) {
-		t.printf("%d\t%s\n", r.ByText[text], text)
+	for _, text := range byCount(r.ErrorsByText) {
+		t.printf("%d\t%s\n", r.ErrorsByText[text], text)
 	}
 }
 
 // sentence says what was asked.
 func (r *Report) sentence() string {
-	size := strconv.Itoa(r.MinValue)
-	if r.MaxValue != r.MinValue {
-		size += "-" + strconv.Itoa(r.MaxValue)
+	size := strconv.Itoa(r.MinValueLen)
+	if r.MaxValueLen != r.MinValueLen {
+		size += "-" + strconv.Itoa(r.MaxValueLen)
 	}
 	loop := "as fast as replies come (closed loop)"
 	if r.Rate > 0 {
@@ -76,7 +76,7 @@ func (r *Report) sentence() string {
 	}
 	return fmt.Sprintf("%s, %s protocol: %d connections, %d pipelined, %s\n%d keys (%s), %s bytes, %g %% reads%s; latency counts from %s",
 		strings.Join(r.Endpoints, " "), r.Protocol, r.Connections, r.Pipeline, loop,
-		r.Keys, r.Distribution, size, r.Reads, verified, r.LatencyFrom)
+		r.Keys, r.Distribution, size, r.ReadPercent, verified, r.LatencyFrom)
 }
 
 // byCount are the keys of m, the largest count first.

@@ -29,13 +29,13 @@ type requests struct {
 	replyAfter int // where in the first line of a hit the key begins; -1: it is not there
 }
 
-func newRequests(l *Load) *requests {
+func newRequests(l *Workload) *requests {
 	digits := len(strconv.Itoa(l.Keys - 1))
 	blank := string(slices.Repeat([]byte{'0'}, digits))
 	r := &requests{values: newValues(l.Seed), digits: digits, keyLen: len(l.Prefix) + digits, afterSize: "\r\n"}
 	ttl := strconv.Itoa(int(l.ttl.Seconds()))
 	switch l.Protocol {
-	case Meta:
+	case ProtocolMeta:
 		if l.ttl > 0 {
 			r.afterSize = " T" + ttl + "\r\n"
 		}

@@ -12,14 +12,14 @@ func TestRequests(t *testing.T) {
 		id               uint64
 		get, set         string // the set without its value
 	}{
-		{Text, "key:", 100_000, 7, "get key:00007\r\n", "set key:00007 0 0 100\r\n"},
-		{Text, "key:", 100_000, 99_999, "get key:99999\r\n", "set key:99999 0 0 100\r\n"},
-		{Text, "key:", 100_001, 99_999, "get key:099999\r\n", "set key:099999 0 0 100\r\n"},
-		{Text, "", 1, 0, "get 0\r\n", "set 0 0 0 100\r\n"},
-		{Meta, "key:", 100_000, 7, "mg key:00007 v\r\n", "ms key:00007 100\r\n"},
-		{Meta, "", 11, 10, "mg 10 v\r\n", "ms 10 100\r\n"},
+		{ProtocolText, "key:", 100_000, 7, "get key:00007\r\n", "set key:00007 0 0 100\r\n"},
+		{ProtocolText, "key:", 100_000, 99_999, "get key:99999\r\n", "set key:99999 0 0 100\r\n"},
+		{ProtocolText, "key:", 100_001, 99_999, "get key:099999\r\n", "set key:099999 0 0 100\r\n"},
+		{ProtocolText, "", 1, 0, "get 0\r\n", "set 0 0 0 100\r\n"},
+		{ProtocolMeta, "key:", 100_000, 7, "mg key:00007 v\r\n", "ms key:00007 100\r\n"},
+		{ProtocolMeta, "", 11, 10, "mg 10 v\r\n", "ms 10 100\r\n"},
 	} {
-		l := Defaults()
+		l := DefaultWorkload()
 		l.Protocol, l.Prefix, l.Keys = c.protocol, c.prefix, c.keys
 		r := newRequests(&l)
 		if got := string(r.appendGet([]byte("…"), c.id)); got != "…"+c.get {
@@ -33,8 +33,8 @@ func TestRequests(t *testing.T) {
 }
 
 func TestIsKey(t *testing.T) {
-	l := Defaults()
-	for _, protocol := range []string{Text, Meta} {
+	l := DefaultWorkload()
+	for _, protocol := range []string{ProtocolText, ProtocolMeta} {
 		l.Protocol = protocol
 		r := newRequests(&l)
 		for _, c := range []struct {

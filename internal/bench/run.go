@@ -19,11 +19,11 @@ const dialsAtOnce = 64
 // cancelled it stops early and reports what there is by then. Errors of single
 // requests are in the report; Run fails when it cannot measure at all. If it
 // cannot delete its keys afterwards, it returns both the report and an error.
-func Run(ctx context.Context, l Load) (*Report, error) {
+func Run(ctx context.Context, l Workload) (*Report, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
-	if l.Shared {
+	if l.SharedServers {
 		l.isolate()
 	}
 	report, err := runLoad(ctx, &l)
@@ -33,7 +33,7 @@ func Run(ctx context.Context, l Load) (*Report, error) {
 	return report, err
 }
 
-func runLoad(ctx context.Context, l *Load) (*Report, error) {
+func runLoad(ctx context.Context, l *Workload) (*Report, error) {
 	r, err := open(ctx, l)
 	if err != nil {
 		return nil, err
@@ -49,14 +49,14 @@ func runLoad(ctx context.Context, l *Load) (*Report, error) {
 
 // run is a load with its connections.
 type run struct {
-	load    *Load
+	load    *Workload
 	clock   func() int64
 	workers []*worker
 	drivers []driver
 }
 
 // open connects everything.
-func open(ctx context.Context, l *Load) (_ *run, err error) {
+func open(ctx context.Context, l *Workload) (_ *run, err error) {
 	if l.Workers == 0 {
 		l.Workers = max(1, runtime.NumCPU()/2)
 	}
@@ -100,7 +100,7 @@ func (r *run) close() {
 }
 
 // dial opens all connections, or none.
-func dial(ctx context.Context, l *Load) ([]net.Conn, error) {
+func dial(ctx context.Context, l *Workload) ([]net.Conn, error) {
 	conns, errs := make([]net.Conn, l.Connections), make([]error, l.Connections)
 	var all sync.WaitGroup
 	slots := make(chan struct{}, dialsAtOnce)
@@ -131,7 +131,7 @@ func dial(ctx context.Context, l *Load) ([]net.Conn, error) {
 }
 
 // dial opens one connection.
-func (l *Load) dial(ctx context.Context, endpoint string, timeout time.Duration) (net.Conn, error) {
+func (l *Workload) dial(ctx context.Context, endpoint string, timeout time.Duration) (net.Conn, error) {
 	dial := func() (net.Conn, error) {
 		d := &net.Dialer{Timeout: timeout}
 		if l.TLS != nil {
@@ -213,7 +213,7 @@ func share(n int64, i, parts int) int64 {
 
 // watch calls Progress once a second until it is stopped.
 func (r *run) watch() (stop func()) {
-	if r.load.Progress == nil {
+	if r.load.OnProgress == nil {
 		return func() {}
 	}
 	done, ended := make(chan struct{}), make(chan struct{})
@@ -234,7 +234,7 @@ func (r *run) watch() (stop func()) {
 			case <-tick.C:
 			}
 			p := progress(tallies, time.Since(begin), &before)
-			r.load.Progress(p)
+			r.load.OnProgress(p)
 		}
 	}()
 	return func() {
@@ -247,11 +247,11 @@ func (r *run) watch() (stop func()) {
 type Progress struct {
 	Elapsed time.Duration // since warm-up began
 	// Totals of what is measured, by now. A load that warms up has none.
-	Operations, Misses, Wrong, Errors int64
-	// Rate and Mean are of the time since the Progress before this one: requests
+	Operations, Misses, WrongValues, Errors int64
+	// Throughput and Mean are of the time since the Progress before this one: requests
 	// per second, and their latency.
-	Rate float64
-	Mean time.Duration
+	Throughput  float64
+	MeanLatency time.Duration
 
 	taken int64
 }
@@ -262,13 +262,13 @@ func progress(tallies []*tally, elapsed time.Duration, before *Progress) Progres
 	for _, t := range tallies {
 		p.Operations += t.live.done.Load()
 		p.Misses += t.live.misses.Load()
-		p.Wrong += t.live.wrong.Load()
+		p.WrongValues += t.live.wrong.Load()
 		p.Errors += t.live.failed.Load()
 		p.taken += t.live.taken.Load()
 	}
 	if n := p.Operations - before.Operations; n > 0 {
-		p.Rate = float64(n) / (elapsed - before.Elapsed).Seconds()
-		p.Mean = time.Duration((p.taken - before.taken) / n)
+		p.Throughput = float64(n) / (elapsed - before.Elapsed).Seconds()
+		p.MeanLatency = time.Duration((p.taken - before.taken) / n)
 	}
 	*before = p
 	return p

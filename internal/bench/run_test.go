@@ -11,10 +11,10 @@ import (
 )
 
 // bothDrivers runs a test with epoll, where there is one, and with goroutines.
-func bothDrivers(t *testing.T, test func(t *testing.T, l Load)) {
+func bothDrivers(t *testing.T, test func(t *testing.T, l Workload)) {
 	for name, goroutines := range map[string]bool{"system": false, "goroutines": true} {
 		t.Run(name, func(t *testing.T) {
-			l := Defaults()
+			l := DefaultWorkload()
 			l.goroutines = goroutines
 			l.Connections, l.Workers, l.Keys, l.Timeout = 5, 2, 100, time.Minute
 			l.Duration, l.Operations, l.Verify = 0, 2000, true
@@ -23,7 +23,7 @@ func bothDrivers(t *testing.T, test func(t *testing.T, l Load)) {
 	}
 }
 
-func measure(t *testing.T, f *fake, l Load) *Report {
+func measure(t *testing.T, f *fake, l Workload) *Report {
 	t.Helper()
 	l.Endpoints = []string{f.start(t)}
 	r, err := Run(t.Context(), l)
@@ -34,17 +34,17 @@ func measure(t *testing.T, f *fake, l Load) *Report {
 }
 
 func TestClosedLoopCountsExactly(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
-		for _, protocol := range []string{Text, Meta} {
+	bothDrivers(t, func(t *testing.T, l Workload) {
+		for _, protocol := range []string{ProtocolText, ProtocolMeta} {
 			for _, pipeline := range []int{1, 7} {
-				l.Protocol, l.Pipeline, l.MinValue, l.MaxValue = protocol, pipeline, 0, 300
+				l.Protocol, l.Pipeline, l.MinValueLen, l.MaxValueLen = protocol, pipeline, 0, 300
 				f := newFake()
 				r := measure(t, f, l)
 				if r.Failed() || r.Operations != 2000 || r.Gets+r.Sets != 2000 || r.Misses != 0 || r.Loop != "closed" {
 					t.Fatalf("%s, %d pipelined: %+v", protocol, pipeline, r)
 				}
-				if f.requests() != 2100 || r.Sent != 2000 {
-					t.Errorf("the server was asked %d times, want 100 + 2000; the report says %d", f.requests(), r.Sent)
+				if f.requests() != 2100 || r.Responses != 2000 {
+					t.Errorf("the server was asked %d times, want 100 + 2000; the report says %d", f.requests(), r.Responses)
 				}
 				all := r.Latency["all"]
 				if all.Count != 2000 || r.Latency["get"].Count != r.Gets || !(0 < all.Min && all.Min <= all.P50 && all.P50 <= all.P99 && all.P99 <= all.Max) {
@@ -56,9 +56,9 @@ func TestClosedLoopCountsExactly(t *testing.T) {
 }
 
 func TestLargeValuesBothWays(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		// More than the buffers of a connection hold, in both directions at once.
-		l.MinValue, l.MaxValue, l.Keys, l.Pipeline, l.Reads, l.Operations = 1<<20, 1<<20, 4, 16, 50, 64
+		l.MinValueLen, l.MaxValueLen, l.Keys, l.Pipeline, l.ReadPercent, l.Operations = 1<<20, 1<<20, 4, 16, 50, 64
 		l.Connections = 2
 		if r := measure(t, newFake(), l); r.Failed() || r.Operations != 64 {
 			t.Fatalf("%+v", r)
@@ -67,8 +67,8 @@ func TestLargeValuesBothWays(t *testing.T) {
 }
 
 func TestMissesAreNoErrors(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
-		l.Preload, l.Reads = false, 100
+	bothDrivers(t, func(t *testing.T, l Workload) {
+		l.Preload, l.ReadPercent = false, 100
 		if r := measure(t, newFake(), l); r.Failed() || r.Misses != 2000 || r.Operations != 2000 {
 			t.Fatalf("%+v", r)
 		}
@@ -76,9 +76,9 @@ func TestMissesAreNoErrors(t *testing.T) {
 }
 
 func TestWrongValuesAreNoticed(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
-		l.Reads = 100
+		l.ReadPercent = 100
 		f.answer = func(n int, command, key string) string {
 			if n%100 != 0 || command != "get" {
 				return ""
@@ -89,14 +89,14 @@ func TestWrongValuesAreNoticed(t *testing.T) {
 			}
 			return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(other), other)
 		}
-		if r := measure(t, f, l); !r.Failed() || r.Wrong != 20 || r.Operations != 1980 || r.Errors != 0 {
-			t.Fatalf("%d wrong of %d: %+v", r.Wrong, r.Operations, r)
+		if r := measure(t, f, l); !r.Failed() || r.WrongValues != 20 || r.Operations != 1980 || r.Errors != 0 {
+			t.Fatalf("%d wrong of %d: %+v", r.WrongValues, r.Operations, r)
 		}
 	})
 }
 
 func TestErrorsAreCountedByText(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, _, _ string) string {
 			switch {
@@ -109,17 +109,17 @@ func TestErrorsAreCountedByText(t *testing.T) {
 		}
 		l.Operations = 20_000
 		r := measure(t, f, l)
-		if r.ByText["SERVER_ERROR busy"] != 2000 || r.Errors != 2200 || r.Operations != 17_800 || !r.Failed() {
+		if r.ErrorsByText["SERVER_ERROR busy"] != 2000 || r.Errors != 2200 || r.Operations != 17_800 || !r.Failed() {
 			t.Fatalf("%+v", r)
 		}
-		if len(r.ByText) > 2*(manyErrors+1) || r.ByText[otherErrors] == 0 {
-			t.Errorf("%d texts, %d others", len(r.ByText), r.ByText[otherErrors])
+		if len(r.ErrorsByText) > 2*(manyErrors+1) || r.ErrorsByText[otherErrors] == 0 {
+			t.Errorf("%d texts, %d others", len(r.ErrorsByText), r.ErrorsByText[otherErrors])
 		}
 	})
 }
 
 func TestALostConnection(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, _, _ string) string {
 			if n == 500 {
@@ -128,7 +128,7 @@ func TestALostConnection(t *testing.T) {
 			return ""
 		}
 		r := measure(t, f, l)
-		if r.Lost != 1 || r.Errors != 1 || r.Operations == 0 || !strings.Contains(fmt.Sprint(r.ByText), "connection lost: ") {
+		if r.ConnectionsLost != 1 || r.Errors != 1 || r.Operations == 0 || !strings.Contains(fmt.Sprint(r.ErrorsByText), "connection lost: ") {
 			t.Fatalf("%+v", r)
 		}
 	})
@@ -136,7 +136,7 @@ func TestALostConnection(t *testing.T) {
 
 // A server that ends connections because reads fail is asked over new ones.
 func TestFailedReadsEndNoLoad(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, command, _ string) string {
 			if n%50 == 0 && n > 100 && command == "get" {
@@ -145,14 +145,14 @@ func TestFailedReadsEndNoLoad(t *testing.T) {
 			return ""
 		}
 		r := measure(t, f, l)
-		if r.Lost < 6 || r.Errors < r.Lost || r.Operations+r.Errors != l.Operations {
+		if r.ConnectionsLost < 6 || r.Errors < r.ConnectionsLost || r.Operations+r.Errors != l.Operations {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
 func TestAServerThatSpeaksSomethingElse(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, _, _ string) string {
 			if n > 100 {
@@ -161,14 +161,14 @@ func TestAServerThatSpeaksSomethingElse(t *testing.T) {
 			return ""
 		}
 		r := measure(t, f, l)
-		if r.Lost != 5 || r.Operations != 0 || !r.Failed() {
+		if r.ConnectionsLost != 5 || r.Operations != 0 || !r.Failed() {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
 func TestNoReply(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, command, _ string) string {
 			if command == "get" {
@@ -178,7 +178,7 @@ func TestNoReply(t *testing.T) {
 		}
 		l.Preload, l.Timeout = false, 200*time.Millisecond // what is late loses the connection all the same
 		r := measure(t, f, l)
-		if r.ByText["connection lost: timed out waiting for a reply"] != 5 {
+		if r.ErrorsByText["connection lost: timed out waiting for a reply"] != 5 {
 			t.Fatalf("%+v", r)
 		}
 	})
@@ -189,7 +189,7 @@ func TestNobodyListens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	load := Defaults()
+	load := DefaultWorkload()
 	load.Endpoints = []string{l.Addr().String()}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -200,7 +200,7 @@ func TestNobodyListens(t *testing.T) {
 }
 
 func TestPreloadThatIsRefused(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.answer = func(n int, _, _ string) string {
 			if n > 90 {
@@ -217,7 +217,7 @@ func TestPreloadThatIsRefused(t *testing.T) {
 }
 
 func TestInterruptionReportsWhatThereIs(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		f := newFake()
@@ -235,7 +235,7 @@ func TestInterruptionReportsWhatThereIs(t *testing.T) {
 }
 
 func TestInterruptionOfAnOpenLoop(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		f := newFake()
@@ -256,7 +256,7 @@ func TestInterruptionOfAnOpenLoop(t *testing.T) {
 // slow request for each connection; all who had to wait must be seen.
 func TestOpenLoopCountsWaiting(t *testing.T) {
 	const stall, rate = 300 * time.Millisecond, 1000
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.before = func(n int) {
 			if n == 200 {
@@ -277,7 +277,7 @@ func TestOpenLoopCountsWaiting(t *testing.T) {
 }
 
 func TestOpenLoopSendsWhatItCanAndSaysWhatNot(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		f.before = func(n int) {
 			if n > 100 {
@@ -294,19 +294,19 @@ func TestOpenLoopSendsWhatItCanAndSaysWhatNot(t *testing.T) {
 }
 
 func TestWarmUpIsNotMeasured(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Load) {
+	bothDrivers(t, func(t *testing.T, l Workload) {
 		f := newFake()
 		l.WarmUp, l.Operations = 500*time.Millisecond, 500
 		r := measure(t, f, l)
-		if r.Operations != 500 || f.requests() <= 600 || r.Sent != int64(f.requests()-100) {
-			t.Fatalf("%d operations, %d asked, %d sent", r.Operations, f.requests(), r.Sent)
+		if r.Operations != 500 || f.requests() <= 600 || r.Responses != int64(f.requests()-100) {
+			t.Fatalf("%d operations, %d asked, %d sent", r.Operations, f.requests(), r.Responses)
 		}
 	})
 }
 
 func TestSeveralEndpoints(t *testing.T) {
 	f, g := newFake(), newFake()
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Endpoints = []string{f.start(t), g.start(t)}
 	l.Connections, l.Preload, l.Operations, l.Duration = 4, false, 1000, 0
 	if _, err := Run(t.Context(), l); err != nil || f.requests() == 0 || g.requests() == 0 || f.requests()+g.requests() != 1000 {
@@ -318,10 +318,10 @@ func TestProgress(t *testing.T) {
 	f := newFake()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Endpoints, l.Connections, l.Keys, l.Duration = []string{f.start(t)}, 2, 10, time.Hour
 	var seen []Progress
-	l.Progress = func(p Progress) {
+	l.OnProgress = func(p Progress) {
 		if p.Operations == 0 || len(seen) > 0 && p.Operations == seen[len(seen)-1].Operations {
 			return // the machine stood still
 		}
@@ -330,7 +330,7 @@ func TestProgress(t *testing.T) {
 		}
 	}
 	r, err := Run(ctx, l)
-	if err != nil || len(seen) != 2 || seen[0].Rate <= 0 || seen[0].Mean <= 0 ||
+	if err != nil || len(seen) != 2 || seen[0].Throughput <= 0 || seen[0].MeanLatency <= 0 ||
 		seen[1].Operations <= seen[0].Operations || r.Operations < seen[1].Operations {
 		t.Fatalf("%v: %+v, report %+v", err, seen, r)
 	}
@@ -341,7 +341,7 @@ func TestMemcached(t *testing.T) {
 	if err != nil {
 		t.Skip("memcached is not installed")
 	}
-	srv, err := startServer(t.Context(), Memcached("memcached", path), t.TempDir())
+	srv, err := startServer(t.Context(), MemcachedSpec("memcached", path), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -350,9 +350,9 @@ func TestMemcached(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	bothDrivers(t, func(t *testing.T, l Load) {
-		for _, protocol := range []string{Text, Meta} {
-			l.Protocol, l.Pipeline, l.MaxValue, l.Distribution = protocol, 16, 5000, Zipf
+	bothDrivers(t, func(t *testing.T, l Workload) {
+		for _, protocol := range []string{ProtocolText, ProtocolMeta} {
+			l.Protocol, l.Pipeline, l.MaxValueLen, l.Distribution = protocol, 16, 5000, Zipf
 			l.Endpoints = []string{srv.Listen}
 			r, err := Run(t.Context(), l)
 			if err != nil || r.Failed() || r.Misses > 0 || r.Operations != 2000 {

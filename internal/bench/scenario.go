@@ -11,31 +11,31 @@ type Scenario struct {
 	Name        string
 	Connections int
 	Pipeline    int
-	Reads       float64
+	ReadPercent float64
 	Targets     map[string]Target // by the name of the contestant
 }
 
 // Target bounds ratios to the baseline; 0 is no bound.
 type Target struct {
-	Throughput float64 // at least
-	P99        float64 // at most
-	CPU        float64 // the server's, at most
+	MinThroughput float64 // at least
+	MaxP99        float64 // at most
+	MaxCPU        float64 // the server's, at most
 }
 
 // Scenarios are those for which Unkai has targets.
 func Scenarios() []Scenario {
 	return []Scenario{
-		{Name: "unpipelined", Connections: 64, Pipeline: 1, Reads: 90, Targets: map[string]Target{
-			"memory": {Throughput: 0.95, P99: 1, CPU: 1.1},
-			"disk":   {Throughput: 0.85, P99: 1.3},
+		{Name: "unpipelined", Connections: 64, Pipeline: 1, ReadPercent: 90, Targets: map[string]Target{
+			"memory": {MinThroughput: 0.95, MaxP99: 1, MaxCPU: 1.1},
+			"disk":   {MinThroughput: 0.85, MaxP99: 1.3},
 		}},
-		{Name: "pipelined", Connections: 64, Pipeline: 16, Reads: 90, Targets: map[string]Target{
-			"memory": {Throughput: 3.5},
-			"disk":   {Throughput: 2},
+		{Name: "pipelined", Connections: 64, Pipeline: 16, ReadPercent: 90, Targets: map[string]Target{
+			"memory": {MinThroughput: 3.5},
+			"disk":   {MinThroughput: 2},
 		}},
-		{Name: "sets", Connections: 256, Pipeline: 1, Reads: 0, Targets: map[string]Target{
-			"memory": {Throughput: 0.95},
-			"disk":   {Throughput: 0.6},
+		{Name: "sets", Connections: 256, Pipeline: 1, ReadPercent: 0, Targets: map[string]Target{
+			"memory": {MinThroughput: 0.95},
+			"disk":   {MinThroughput: 0.6},
 		}},
 	}
 }
@@ -66,5 +66,5 @@ next:
 
 // describe says what the scenario does.
 func (s Scenario) describe() string {
-	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.Reads)
+	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.ReadPercent)
 }

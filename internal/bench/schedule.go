@@ -51,7 +51,7 @@ func (s *schedule) abandoned(now int64) bool {
 	return at != 0 && now >= at+int64(patience)
 }
 
-func newSchedule(l *Load, now int64) *schedule {
+func newSchedule(l *Workload, now int64) *schedule {
 	s := &schedule{begin: now, measure: now + int64(l.WarmUp), rate: l.Rate}
 	if l.Duration > 0 {
 		s.end = s.measure + int64(l.Duration)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestScheduleOfAnOpenLoop(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Rate, l.WarmUp, l.Duration = 1000, 2*time.Second, 3*time.Second
 	s := newSchedule(&l, 500)
 	if s.first != 2000 || s.limit != 5000 || s.due(1000) != 500+int64(time.Second) {
@@ -23,7 +23,7 @@ func TestScheduleOfAnOpenLoop(t *testing.T) {
 }
 
 func TestUnsent(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Rate, l.WarmUp, l.Duration, l.Connections = 1000, time.Second, time.Second, 3
 	p := newSchedule(&l, 0)
 	w := &worker{schedule: p, tally: newTally()}

@@ -18,7 +18,7 @@ import (
 )
 
 // secure gives a place a certificate, and says how its server is talked to.
-func (p *Place) secure() (*tls.Config, error) {
+func (p *ServerConfig) secure() (*tls.Config, error) {
 	host, _, err := net.SplitHostPort(p.Listen)
 	if err != nil {
 		return nil, err
@@ -39,11 +39,11 @@ func (p *Place) secure() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Cert, p.Key = filepath.Join(p.Dir, "bench.crt"), filepath.Join(p.Dir, "bench.key")
+	p.CertFile, p.KeyFile = filepath.Join(p.Dir, "bench.crt"), filepath.Join(p.Dir, "bench.key")
 	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	err = errors.Join(
-		os.WriteFile(p.Cert, cert, 0o600),
-		os.WriteFile(p.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600),
+		os.WriteFile(p.CertFile, cert, 0o600),
+		os.WriteFile(p.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("write a certificate: %w", err)

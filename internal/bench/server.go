@@ -22,7 +22,7 @@ const (
 
 // server is a contestant's process.
 type server struct {
-	Place
+	ServerConfig
 	version string      // what it calls itself
 	tls     *tls.Config // how it is talked to; nil: in the clear
 
@@ -34,7 +34,7 @@ type server struct {
 
 // startServer starts the contestant with a directory of its own below dir, and
 // waits until it answers. It dies with ctx.
-func startServer(ctx context.Context, c Contestant, dir string) (_ *server, err error) {
+func startServer(ctx context.Context, c ServerSpec, dir string) (_ *server, err error) {
 	dir, err = os.MkdirTemp(dir, "unkai-bench-")
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", c.Name, err)
@@ -55,7 +55,7 @@ func startServer(ctx context.Context, c Contestant, dir string) (_ *server, err 
 		}
 	}
 	args := c.Command(place)
-	s := &server{Place: place, tls: by, name: c.Name, exited: make(chan struct{})}
+	s := &server{ServerConfig: place, tls: by, name: c.Name, exited: make(chan struct{})}
 	s.cmd = exec.CommandContext(ctx, args[0], args[1:]...)
 	s.cmd.Stdout, s.cmd.Stderr = &s.output, &s.output
 	s.cmd.WaitDelay = time.Second
@@ -94,7 +94,7 @@ func (s *server) await(ctx context.Context) error {
 
 // askVersion asks a memcached server who it is.
 func askVersion(ctx context.Context, addr string, by *tls.Config) (string, error) {
-	conn, err := (&Load{TLS: by}).dial(ctx, addr, time.Second)
+	conn, err := (&Workload{TLS: by}).dial(ctx, addr, time.Second)
 	if err != nil {
 		return "", err
 	}
@@ -130,7 +130,7 @@ func (s *server) dead() error {
 	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.cmd.ProcessState, &s.output)
 }
 
-// cpu is the CPU time that the process has used.
+// cpu is the MaxCPU time that the process has used.
 func (s *server) cpu() (time.Duration, error) { return cpuOf(s.cmd.Process.Pid) }
 
 // stop kills the process and removes its directory: nobody needs its data.

@@ -34,7 +34,7 @@ type request struct {
 // batch it sent last.
 type session struct {
 	number int
-	load   *Load
+	load   *Workload
 	worker *worker
 	picker *picker
 	replies
@@ -50,7 +50,7 @@ type session struct {
 	heard         bool // it has answered something
 }
 
-func newSession(l *Load, number int, r *requests, z *zipf, w *worker) *session {
+func newSession(l *Workload, number int, r *requests, z *zipf, w *worker) *session {
 	return &session{
 		number:  number,
 		load:    l,
@@ -81,7 +81,7 @@ func (s *session) compose(now int64) bool {
 	}
 	switch {
 	case p.preload:
-		depth := min(preloadDepth, max(1, preloadBytes/max(1, s.load.MaxValue)))
+		depth := min(preloadDepth, max(1, preloadBytes/max(1, s.load.MaxValueLen)))
 		if s.load.TLS != nil {
 			depth = min(depth, preloadTLS)
 		}
@@ -155,7 +155,7 @@ func (s *session) receive(b []byte, now int64) error {
 			}
 		}
 	}
-	if s.load.Progress != nil {
+	if s.load.OnProgress != nil {
 		t.publish()
 	}
 	return nil

@@ -12,7 +12,7 @@ type exchange struct {
 	now     int64
 }
 
-func newExchange(l *Load) *exchange {
+func newExchange(l *Workload) *exchange {
 	w := &worker{tally: newTally(), quota: 1 << 62}
 	w.schedule = newSchedule(l, 0)
 	s := newSession(l, 0, newRequests(l), newZipf(l.Keys), w)
@@ -44,7 +44,7 @@ func (e *exchange) turn(t testing.TB) {
 }
 
 func TestNothingIsAllocatedInTheLoop(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	l.Pipeline, l.Verify, l.Distribution, l.Duration, l.Operations = 16, true, Zipf, 0, 1<<62
 	e := newExchange(&l)
 	for range 1000 {
@@ -59,7 +59,7 @@ func TestNothingIsAllocatedInTheLoop(t *testing.T) {
 }
 
 func TestAnEarlyReplyIsNoReply(t *testing.T) {
-	l := Defaults()
+	l := DefaultWorkload()
 	e := newExchange(&l)
 	e.turn(t)
 	if err := e.session.receive([]byte("STORED\r\n"), 0); err == nil {
@@ -71,7 +71,7 @@ func TestAnEarlyReplyIsNoReply(t *testing.T) {
 func BenchmarkSession(b *testing.B) {
 	for _, distribution := range []string{Uniform, Zipf} {
 		b.Run(distribution, func(b *testing.B) {
-			l := Defaults()
+			l := DefaultWorkload()
 			l.Pipeline, l.Distribution, l.Duration, l.Operations = 16, distribution, 0, 1<<62
 			e := newExchange(&l)
 			if distribution == Uniform {
@@ -116,7 +116,7 @@ func BenchmarkClient(b *testing.B) {
 		{"goroutines/pipelined", true, 2, 64, 16},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			l := Defaults()
+			l := DefaultWorkload()
 			l.goroutines, l.Workers, l.Connections, l.Pipeline = c.goroutines, c.workers, c.conns, c.inEach
 			l.Operations, l.Duration, l.Endpoints = int64(b.N), 0, []string{srv.Listen}
 			l.Preload = b.N == 1
@@ -124,7 +124,7 @@ func BenchmarkClient(b *testing.B) {
 			if err != nil || r.Failed() {
 				b.Fatal(err, r)
 			}
-			b.ReportMetric(r.ClientUS, "cpu-us/op")
+			b.ReportMetric(r.ClientCPUMicros, "cpu-us/op")
 			b.ReportMetric(r.Throughput, "op/s")
 		})
 	}

@@ -137,11 +137,11 @@ func TestFilesAsTheyAreFound(t *testing.T) {
 		"the authority first":    {Cert: write(t, append(bytes.Clone(link), cert...)), Key: write(t, keyPEM)},
 		"the key of openssl 1.0": {Cert: write(t, cert), Key: write(t, append(text("EC PARAMETERS", []byte{1}), text("EC PRIVATE KEY", ec)...))},
 	}
-	for i, file := range textfile.Files(cert) {
-		good["as editor "+string(rune('0'+i))] = Files{Cert: write(t, file), Key: write(t, textfile.Files(keyPEM)[i])}
+	for i, file := range textfile.AllEncodings(cert) {
+		good["as editor "+string(rune('0'+i))] = Files{Cert: write(t, file), Key: write(t, textfile.AllEncodings(keyPEM)[i])}
 	}
 	for what, f := range good {
-		if m, err := f.load(); err != nil || Name(m.cert.Leaf) != "n1" || !bytes.Equal(m.cert.Certificate[0], m.cert.Leaf.Raw) {
+		if m, err := f.load(); err != nil || SubjectNames(m.cert.Leaf) != "n1" || !bytes.Equal(m.cert.Certificate[0], m.cert.Leaf.Raw) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -264,7 +264,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 	ours, others := newAuthority(t, "ours"), newAuthority(t, "others")
 	node := &x509.Certificate{DNSNames: []string{"localhost", "n1", "unkai"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
 	n1 := ours.open(node, io.Discard)
-	server, err := n1.Nodes()
+	server, err := n1.PeerConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -284,7 +284,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 		"expired":                  {ours, x509.Certificate{DNSNames: []string{"unkai"}, NotAfter: time.Now().Add(-time.Hour)}, "expired on", false},
 	} {
 		s := c.by.open(&c.cert, io.Discard)
-		client := s.ToNode([]string{"unkai"})("10.0.0.1")
+		client := s.GatewayConfig([]string{"unkai"})("10.0.0.1")
 		client.VerifyConnection = nil
 		_, _, err := shake(t, client, server)
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
@@ -292,21 +292,21 @@ func TestNodesKnowEachOther(t *testing.T) {
 		}
 		lets := server.Clone()
 		lets.VerifyConnection = nil
-		if state, _, err := shake(t, client, lets); err != nil || n1.Gateway(state) != c.gateway {
+		if state, _, err := shake(t, client, lets); err != nil || n1.IsGateway(state) != c.gateway {
 			t.Errorf("%s: a gateway: %v, %v", what, !c.gateway, err)
 		}
 	}
 	gateway := ours.open(&x509.Certificate{}, io.Discard)
-	if _, err := gateway.Nodes(); err == nil || !strings.Contains(err.Error(), "must share a DNS name") {
+	if _, err := gateway.PeerConfig(); err == nil || !strings.Contains(err.Error(), "must share a DNS name") {
 		t.Error(err)
 	}
 	server.VerifyConnection = nil
 	for host, says := range map[string]string{"127.0.0.1": "", "n1": "", "10.0.0.1": "is for localhost, n1, unkai, 127.0.0.1, not for 10.0.0.1"} {
-		if _, err, _ := shake(t, gateway.ToNode([]string{"elsewhere"})(host), server); (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
+		if _, err, _ := shake(t, gateway.GatewayConfig([]string{"elsewhere"})(host), server); (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", host, err)
 		}
 	}
-	if _, err, _ := shake(t, gateway.ToNode([]string{"elsewhere", "unkai"})("10.0.0.1"), server); err != nil {
+	if _, err, _ := shake(t, gateway.GatewayConfig([]string{"elsewhere", "unkai"})("10.0.0.1"), server); err != nil {
 		t.Errorf("where it was told to look: %v", err)
 	}
 }
@@ -332,13 +332,13 @@ func TestClients(t *testing.T) {
 		"another host":        {Files{CA: with.CA}, "n2", false, "remote certificate is for n1, not for n2", ""},
 		"another authority":   {Files{CA: file(others)}, "n1", false, "was issued by CN=ours, which is not in --tls-ca", ""},
 	} {
-		client, err := Client(c.files)
+		client, err := ClientConfig(c.files)
 		if err != nil {
 			t.Fatal(err)
 		}
 		client.ServerName = c.host
-		state, err, _ := shake(t, client, s.Server(c.demand))
-		if err = Explain(err); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
+		state, err, _ := shake(t, client, s.ServerConfig(c.demand))
+		if err = ExplainError(err); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)
 			continue
 		}
@@ -351,7 +351,7 @@ func TestClients(t *testing.T) {
 		}
 		client.MaxVersion = tls.VersionTLS11
 		client.MinVersion = tls.VersionTLS10
-		if _, err, _ := shake(t, client, s.Server(c.demand)); err == nil || !strings.Contains(Explain(err).Error(), "incompatible TLS version") {
+		if _, err, _ := shake(t, client, s.ServerConfig(c.demand)); err == nil || !strings.Contains(ExplainError(err).Error(), "incompatible TLS version") {
 			t.Errorf("%s, TLS 1.1: %v", what, err)
 		}
 	}
@@ -363,24 +363,24 @@ func TestSettings(t *testing.T) {
 		says string
 	}{
 		"nothing":             {Settings{}, ""},
-		"all":                 {Settings{Files{"c", "k", "a"}, true, []string{Peers}}, ""},
-		"a way around":        {Settings{Files{"c", "k", "a"}, true, []string{Clients}}, "tls-client-cert: clients without TLS"},
-		"another":             {Settings{Files{"c", "k", "a"}, true, []string{HTTP}}, "tls-client-cert: clients without TLS"},
+		"all":                 {Settings{Files{"c", "k", "a"}, true, []string{PortPeers}}, ""},
+		"a way around":        {Settings{Files{"c", "k", "a"}, true, []string{PortClients}}, "tls-client-cert: clients without TLS"},
+		"another":             {Settings{Files{"c", "k", "a"}, true, []string{PortHTTP}}, "tls-client-cert: clients without TLS"},
 		"a key":               {Settings{Files: Files{Key: "k"}}, "tls-key: "},
 		"an authority":        {Settings{Files: Files{CA: "k"}}, "tls-ca: "},
-		"no authority":        {Settings{Files: Files{Cert: "c"}, ClientCert: true}, "tls-client-cert: "},
-		"a port that is none": {Settings{Files: Files{Cert: "c"}, Plain: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
+		"no authority":        {Settings{Files: Files{Cert: "c"}, RequireClientCert: true}, "tls-client-cert: "},
+		"a port that is none": {Settings{Files: Files{Cert: "c"}, PlaintextPorts: []string{"htpp"}}, "tls-optional: \"htpp\" must be one of listen, http, peer"},
 	} {
-		if err := c.s.Validate(Clients, HTTP, Peers); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
+		if err := c.s.Validate(PortClients, PortHTTP, PortPeers); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	var none *Store
-	if s, err := Open(Settings{}, nil); s != nil || err != nil || none.Status() != nil || none.HasAuthority() || none.Listen(nil, HTTP, 1) != nil {
+	if s, err := Open(Settings{}, nil); s != nil || err != nil || none.Status() != nil || none.HasCA() || none.WrapListener(nil, PortHTTP, 1) != nil {
 		t.Error("without a certificate something is different")
 	}
 	none.Close()
-	if Explain(nil) != nil || !errors.Is(Explain(tls.RecordHeaderError{Msg: "x"}), tls.RecordHeaderError{Msg: "x"}) {
+	if ExplainError(nil) != nil || !errors.Is(ExplainError(tls.RecordHeaderError{Msg: "x"}), tls.RecordHeaderError{Msg: "x"}) {
 		t.Error("an explained error is another one")
 	}
 }

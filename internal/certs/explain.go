@@ -33,8 +33,8 @@ var alerts = []struct{ says, means string }{
 	{"tls: protocol version not supported", "the remote side uses an incompatible TLS version"},
 }
 
-// Explain rewords a failed TLS handshake for operators. It returns other errors unchanged.
-func Explain(err error) error {
+// ExplainError rewords a failed TLS handshake for operators. It returns other errors unchanged.
+func ExplainError(err error) error {
 	var done explained
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
@@ -47,10 +47,10 @@ func Explain(err error) error {
 	case errors.As(err, &unknown):
 		text = "the remote certificate was issued by a CA that is not in --tls-ca"
 		if unknown.Cert != nil {
-			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca", Name(unknown.Cert), unknown.Cert.Issuer)
+			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca", SubjectNames(unknown.Cert), unknown.Cert.Issuer)
 		}
 	case errors.As(err, &host):
-		text = fmt.Sprintf("the remote certificate is for %s, not for %s", Name(host.Certificate), host.Host)
+		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		text = "the remote certificate " + expired(invalid.Cert).Error()
 		if time.Now().Before(invalid.Cert.NotBefore) {

@@ -115,7 +115,7 @@ func (f Files) pair() (*tls.Certificate, error) {
 		}
 	}
 	if out.Leaf == nil {
-		return nil, fmt.Errorf("%s: the key in %s does not match the certificate in %s, which is for %s", flag, path, f.Cert, Name(certs[0]))
+		return nil, fmt.Errorf("%s: the key in %s does not match the certificate in %s, which is for %s", flag, path, f.Cert, SubjectNames(certs[0]))
 	}
 	out.Certificate = append([][]byte{out.Leaf.Raw}, chain...)
 	return out, nil

@@ -27,11 +27,11 @@ type ListenerConfig struct {
 	TLS *tls.Config
 	// Optional lets those in, too, who do not begin with TLS, as they are.
 	Optional bool
-	// Most is how many handshakes may be under way. For one more, the oldest is ended.
-	Most int
-	// Port names the flag with the address, for the log.
-	Port string
-	Log  *slog.Logger
+	// MaxHandshakes is how many handshakes may be under way. For one more, the oldest is ended.
+	MaxHandshakes int
+	// PortName names the flag with the address, for the log.
+	PortName string
+	Log      *slog.Logger
 }
 
 // Listener gives out the connections of another listener when they are encrypted, as
@@ -55,8 +55,8 @@ type accepted struct {
 	err   error
 }
 
-// Listen has the connections of l encrypted.
-func Listen(l net.Listener, cfg ListenerConfig) *Listener {
+// NewListener has the connections of l encrypted.
+func NewListener(l net.Listener, cfg ListenerConfig) *Listener {
 	t := &Listener{Listener: l, cfg: cfg, accepted: make(chan accepted), ended: make(chan struct{}), said: map[string]time.Time{}}
 	t.end = sync.OnceFunc(func() { close(t.ended) })
 	t.running.Go(t.accept)
@@ -111,7 +111,7 @@ func (l *Listener) accept() {
 func (l *Listener) begin(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.underWay.Len() >= l.cfg.Most {
+	if l.underWay.Len() >= l.cfg.MaxHandshakes {
 		_ = l.underWay.Remove(l.underWay.Front()).(net.Conn).Close()
 	}
 	place := l.underWay.PushBack(c)
@@ -178,14 +178,14 @@ const maxUnread = 64 << 10
 // recordHandshake is the first byte of TLS, and of no other protocol here.
 const recordHandshake = 0x16
 
-// methods are how requests by HTTP begin.
+// methods are how requests by PortHTTP begin.
 var methods = []string{"GET /", "HEAD ", "POST ", "PUT /", "DELET"}
 
-// ErrAskByTLS is the response to plain HTTP on a TLS port. It must not change: the CLI of
+// TLSRequiredMessage is the response to plain PortHTTP on a TLS port. It must not change: the CLI of
 // releases up to 24ab650 looks for it.
-const ErrAskByTLS = "this port speaks TLS: ask by https://"
+const TLSRequiredMessage = "this port speaks TLS: ask by https://"
 
-const askByTLS = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + ErrAskByTLS + "\n"
+const askByTLS = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + TLSRequiredMessage + "\n"
 
 // peek waits for the first byte, and leaves it where it is.
 func peek(c net.Conn) (first byte, err error) {
@@ -222,10 +222,10 @@ const (
 // refused logs a failed handshake, except for port probes and recently logged errors.
 func (l *Listener) refused(c net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, syscall.ECONNRESET) {
-		l.cfg.Log.Debug("connection closed during the TLS handshake", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err)
+		l.cfg.Log.Debug("connection closed during the TLS handshake", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err)
 		return
 	}
-	err = Explain(err)
+	err = ExplainError(err)
 	text, now := strings.ToValidUTF8(err.Error(), "?"), time.Now()
 	l.mu.Lock()
 	at, told := l.said[text]
@@ -238,7 +238,7 @@ func (l *Listener) refused(c net.Conn, err error) {
 	}
 	l.mu.Unlock()
 	if !told {
-		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.Port, "client", c.RemoteAddr(), "err", err,
+		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err,
 			"hint", "check that the client uses TLS, trusts this server's CA, and presents a certificate if one is required")
 	}
 }

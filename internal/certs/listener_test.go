@@ -46,7 +46,7 @@ func echo(t *testing.T, settings Settings, most int) (addr string, client *tls.C
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := s.Listen(inner, Clients, most)
+	l := s.WrapListener(inner, PortClients, most)
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for {
@@ -74,7 +74,7 @@ func echo(t *testing.T, settings Settings, most int) (addr string, client *tls.C
 		}
 		serving.Wait()
 	})
-	if client, err = Client(Files{CA: settings.CA}); err != nil {
+	if client, err = ClientConfig(Files{CA: settings.CA}); err != nil {
 		t.Fatal(err)
 	}
 	return inner.Addr().String(), client, log
@@ -136,7 +136,7 @@ func TestManyThatNeverFinish(t *testing.T) {
 func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
 	a := newAuthority(t, "authority")
 	files := a.files(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	client, err := Client(Files{CA: files.CA})
+	client, err := ClientConfig(Files{CA: files.CA})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := open(t, Settings{Files: files}, io.Discard).Listen(inner, Clients, 1).(*Listener)
+	l := open(t, Settings{Files: files}, io.Discard).WrapListener(inner, PortClients, 1).(*Listener)
 	defer func() {
 		if err := l.Close(); err != nil {
 			t.Error(err)
@@ -181,7 +181,7 @@ func TestWithoutTLS(t *testing.T) {
 			t.Fatal("the log does not say why")
 		}
 	}
-	addr, client, _ := echo(t, Settings{Plain: []string{Clients}}, 10)
+	addr, client, _ := echo(t, Settings{PlaintextPorts: []string{PortClients}}, 10)
 	client.ServerName = "127.0.0.1"
 	if got := says(dial(t, addr), "get"); got != "plain get" {
 		t.Error(got)
@@ -210,7 +210,7 @@ func TestAnErrorIsPassedOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := Listen(&failing{Listener: inner}, ListenerConfig{Most: 1, Log: slog.New(slog.DiscardHandler)})
+	l := NewListener(&failing{Listener: inner}, ListenerConfig{MaxHandshakes: 1, Log: slog.New(slog.DiscardHandler)})
 	if _, err := l.Accept(); err == nil || !strings.Contains(err.Error(), "too many") {
 		t.Error(err)
 	}

@@ -22,7 +22,7 @@ func TestNoPEMBlockIsSkipped(t *testing.T) {
 		"mark in the middle":  {path: "testdata/ca-bundle-bom-in-middle.crt", certs: 2},
 		"trusted certificate": {path: "testdata/ca-trusted-certificate.crt", certs: 1},
 		"no newline between":  {path: write(t, slices.Concat(bytes.TrimSpace(a), b)), certs: 2},
-		"UTF-8 and UTF-16":    {path: write(t, slices.Concat(a, textfile.Files(b)[2])), certs: 2},
+		"UTF-8 and UTF-16":    {path: write(t, slices.Concat(a, textfile.AllEncodings(b)[2])), certs: 2},
 		"commented out":       {path: write(t, slices.Concat(a, []byte("#"), bytes.ReplaceAll(b, []byte("\n"), []byte("\n#")))), certs: 1},
 		"first is truncated":  {path: write(t, slices.Concat(a[:100], b)), err: "block 1 is truncated"},
 		"last is truncated":   {path: write(t, slices.Concat(a, b[:100])), err: "block 2 is truncated"},
@@ -64,7 +64,7 @@ func TestReloadKeepsTheNodeReachable(t *testing.T) {
 	} {
 		s := ours.open(&x509.Certificate{DNSNames: names}, io.Discard)
 		s.Close() // the test triggers the reloads
-		if _, err := s.Nodes(); err != nil {
+		if _, err := s.PeerConfig(); err != nil {
 			t.Fatal(err)
 		}
 		old, next := s.current.Load(), test.issuer.files(&test.cert)

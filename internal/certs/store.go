@@ -99,7 +99,7 @@ func (s *Store) look() {
 	s.failed = ""
 	s.problem.Store(new(string))
 	s.current.Store(next)
-	s.log.Info("reloaded the certificate", "for", Name(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
+	s.log.Info("reloaded the certificate", "for", SubjectNames(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
 }
 
 // check rejects new certificates that are worse than the current ones.
@@ -140,7 +140,7 @@ func (s *Store) checkTrust(old, next *material) error {
 		return fmt.Errorf("tls-ca: %s and the certificate both changed to %s, which other nodes may not trust: put both CAs in that file on every node first, or restart the node", s.settings.CA, leaf.Issuer)
 	}
 	if !old.isNode(leaf) {
-		return fmt.Errorf("tls-cert: %s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, Name(leaf))
+		return fmt.Errorf("tls-cert: %s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, SubjectNames(leaf))
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (s *Store) Status() *Status {
 		return nil
 	}
 	leaf := s.current.Load().cert.Leaf
-	out := &Status{Name: Name(leaf), Expires: leaf.NotAfter, Problem: *s.problem.Load()}
+	out := &Status{Name: SubjectNames(leaf), Expires: leaf.NotAfter, Problem: *s.problem.Load()}
 	switch left := time.Until(leaf.NotAfter); {
 	case out.Problem != "":
 		out.Problem = "certificate reload failed: " + out.Problem
@@ -182,8 +182,8 @@ func (s *Store) Status() *Status {
 	return out
 }
 
-// Name is for whom a certificate is.
-func Name(c *x509.Certificate) string {
+// SubjectNames is for whom a certificate is.
+func SubjectNames(c *x509.Certificate) string {
 	names := slices.Clone(c.DNSNames)
 	for _, ip := range c.IPAddresses {
 		names = append(names, ip.String())
@@ -194,9 +194,9 @@ func Name(c *x509.Certificate) string {
 	return strings.Join(names, ", ")
 }
 
-// Server is TLS for clients. They may show a certificate, if there is an authority that it can
+// ServerConfig is TLS for clients. They may show a certificate, if there is an authority that it can
 // come from, and have to if that is demanded.
-func (s *Store) Server(demand bool) *tls.Config {
+func (s *Store) ServerConfig(demand bool) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// A returning client must present its certificate again, because the CAs can change.
@@ -218,9 +218,9 @@ func (s *Store) Server(demand bool) *tls.Config {
 	return base
 }
 
-// Nodes is TLS between nodes, in both directions. Nodes know each other by a name that all
+// PeerConfig is TLS between nodes, in both directions. Nodes know each other by a name that all
 // their certificates have, and no client's: their addresses change.
-func (s *Store) Nodes() (*tls.Config, error) {
+func (s *Store) PeerConfig() (*tls.Config, error) {
 	s.nodes.Store(true)
 	if err := s.named(s.current.Load()); err != nil {
 		return nil, err
@@ -235,10 +235,10 @@ func (s *Store) Nodes() (*tls.Config, error) {
 		VerifyConnection: func(c tls.ConnectionState) error {
 			now := s.current.Load()
 			if err := now.verify(c, x509.ExtKeyUsageAny); err != nil {
-				return Explain(err)
+				return ExplainError(err)
 			}
 			if theirs := c.PeerCertificates[0]; !now.isNode(theirs) {
-				return fmt.Errorf("the remote certificate for %s has no DNS name in common with this node's (%s) and is not a gateway certificate", Name(theirs), Name(now.cert.Leaf))
+				return fmt.Errorf("the remote certificate for %s has no DNS name in common with this node's (%s) and is not a gateway certificate", SubjectNames(theirs), SubjectNames(now.cert.Leaf))
 			}
 			return nil
 		},
@@ -250,17 +250,17 @@ func (s *Store) Nodes() (*tls.Config, error) {
 // operations on all keys.
 const ofGateways = "gateway."
 
-// Gateway reports whether the other side has a gateway's certificate.
-func (s *Store) Gateway(c tls.ConnectionState) bool {
+// IsGateway reports whether the other side has a gateway's certificate.
+func (s *Store) IsGateway(c tls.ConnectionState) bool {
 	now := s.current.Load()
 	return now.verify(c, x509.ExtKeyUsageAny) == nil && now.shares(c.PeerCertificates[0], func(own string) string {
 		return ofGateways + strings.TrimPrefix(own, "*.")
 	})
 }
 
-// ToNode is how a gateway talks to a node at a host. Its certificate has to be for that, or for
+// GatewayConfig is how a gateway talks to a node at a host. Its certificate has to be for that, or for
 // one of the hosts at which the gateway was told to look for nodes.
-func (s *Store) ToNode(known []string) func(host string) *tls.Config {
+func (s *Store) GatewayConfig(known []string) func(host string) *tls.Config {
 	return func(host string) *tls.Config {
 		now := s.current.Load()
 		return &tls.Config{
@@ -268,13 +268,13 @@ func (s *Store) ToNode(known []string) func(host string) *tls.Config {
 			InsecureSkipVerify: true, //nolint:gosec // VerifyConnection does it
 			VerifyConnection: func(c tls.ConnectionState) error {
 				if err := now.verify(c, x509.ExtKeyUsageServerAuth); err != nil {
-					return Explain(err)
+					return ExplainError(err)
 				}
 				wrong := c.PeerCertificates[0].VerifyHostname(host)
 				if wrong == nil || slices.ContainsFunc(known, func(k string) bool { return c.PeerCertificates[0].VerifyHostname(k) == nil }) {
 					return nil
 				}
-				return Explain(wrong)
+				return ExplainError(wrong)
 			},
 		}
 	}
@@ -301,7 +301,7 @@ const localhost = "localhost"
 // named checks that a certificate has a name by which nodes can know each other.
 func (s *Store) named(m *material) error {
 	if !m.isNode(m.cert.Leaf) {
-		return fmt.Errorf("tls-cert: %s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, Name(m.cert.Leaf))
+		return fmt.Errorf("tls-cert: %s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, SubjectNames(m.cert.Leaf))
 	}
 	return nil
 }
@@ -319,9 +319,9 @@ func (m *material) shares(theirs *x509.Certificate, made func(own string) string
 	})
 }
 
-// Client is how a command talks to servers, whose certificates have to be for the host that it
+// ClientConfig is how a command talks to servers, whose certificates have to be for the host that it
 // asks. Without Files.CA the system's authorities count.
-func Client(files Files) (*tls.Config, error) {
+func ClientConfig(files Files) (*tls.Config, error) {
 	m, err := files.load()
 	if err != nil {
 		return nil, err

@@ -5,24 +5,24 @@ import (
 	"slices"
 )
 
-// Write is a change of an always writable key by somebody who had read it.
-type Write struct {
+// CartWrite is a change of an always writable key by somebody who had read it.
+type CartWrite struct {
 	Value string // like no other one; "": the key is deleted
-	// Over are all values that had been read: it takes their place, and that of no other.
-	Over    []string
-	InDoubt bool // it may have happened, or not
+	// Replaces are all values that had been read: it takes their place, and that of no other.
+	Replaces []string
+	InDoubt  bool // it may have happened, or not
 }
 
-// Cart says what is wrong with the values that an always writable key has in the end, when
+// VerifyCart says what is wrong with the values that an always writable key has in the end, when
 // all its replicas are equal: who wrote apart finds both values, what was acknowledged goes
 // only by somebody who had read it, and then for ever.
-func Cart(writes []Write, values []string) (wrong []string) {
+func VerifyCart(writes []CartWrite, values []string) (wrong []string) {
 	over, read := map[string][]string{}, map[string]bool{}
 	for _, w := range writes {
 		if w.Value != "" {
-			over[w.Value] = w.Over
+			over[w.Value] = w.Replaces
 		}
-		for _, v := range w.Over {
+		for _, v := range w.Replaces {
 			read[v] = true
 		}
 	}
@@ -39,10 +39,10 @@ func Cart(writes []Write, values []string) (wrong []string) {
 	explain(values)
 	for _, w := range writes {
 		if w.Value == "" {
-			explain(w.Over)
+			explain(w.Replaces)
 		}
 		if !w.InDoubt || read[w.Value] || slices.Contains(values, w.Value) {
-			for _, v := range w.Over {
+			for _, v := range w.Replaces {
 				replaced[v] = true
 			}
 		}
@@ -63,8 +63,8 @@ func Cart(writes []Write, values []string) (wrong []string) {
 	return wrong
 }
 
-// Count says what is wrong with a counter that began at 0 and was incremented by 1 so often.
-func Count(acknowledged, inDoubt, value int64) (wrong []string) {
+// VerifyCounter says what is wrong with a counter that began at 0 and was incremented by 1 so often.
+func VerifyCounter(acknowledged, inDoubt, value int64) (wrong []string) {
 	if value < acknowledged || value > acknowledged+inDoubt {
 		wrong = append(wrong, fmt.Sprintf("the counter is %d after %d acknowledged increments and %d in doubt", value, acknowledged, inDoubt))
 	}

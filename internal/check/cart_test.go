@@ -8,11 +8,13 @@ import (
 )
 
 func TestCart(t *testing.T) {
-	wrote := func(value string, over ...string) check.Write { return check.Write{Value: value, Over: over} }
-	doubt := func(value string, over ...string) check.Write {
-		return check.Write{Value: value, Over: over, InDoubt: true}
+	wrote := func(value string, over ...string) check.CartWrite {
+		return check.CartWrite{Value: value, Replaces: over}
 	}
-	type writes = []check.Write
+	doubt := func(value string, over ...string) check.CartWrite {
+		return check.CartWrite{Value: value, Replaces: over, InDoubt: true}
+	}
+	type writes = []check.CartWrite
 	for name, c := range map[string]struct {
 		writes writes
 		values string
@@ -45,7 +47,7 @@ func TestCart(t *testing.T) {
 			split := func(list string) []string {
 				return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 			}
-			got, want := check.Cart(c.writes, split(c.values)), split(c.wrong)
+			got, want := check.VerifyCart(c.writes, split(c.values)), split(c.wrong)
 			for i := range max(len(got), len(want)) {
 				if i >= len(got) || i >= len(want) || !strings.HasPrefix(got[i], want[i]) {
 					t.Fatalf("%q and not %q", got, want)
@@ -57,7 +59,7 @@ func TestCart(t *testing.T) {
 
 func TestCount(t *testing.T) {
 	for value, good := range map[int64]bool{9: false, 10: true, 12: true, 13: false} {
-		if wrong := check.Count(10, 2, value); (len(wrong) == 0) != good {
+		if wrong := check.VerifyCounter(10, 2, value); (len(wrong) == 0) != good {
 			t.Errorf("%d: %q", value, wrong)
 		}
 	}

@@ -26,12 +26,12 @@ type History struct {
 	ops   []porcupine.Operation
 }
 
-// Begin notes that an operation is about to be asked. Call the function that it
+// StartOp notes that an operation is about to be asked. Call the function that it
 // returns with the answer.
 //
 // An operation that was certainly not applied leaves nothing in the history. One
 // that is in doubt may take effect at any later moment, or never.
-func (h *History) Begin(client int, op unkai.Op) func(unkai.Result) {
+func (h *History) StartOp(client int, op unkai.Op) func(unkai.Result) {
 	op.Key, op.Value = bytes.Clone(op.Key), bytes.Clone(op.Value)
 	call := h.clock.Add(1)
 	return func(r unkai.Result) {
@@ -49,12 +49,12 @@ func (h *History) Begin(client int, op unkai.Op) func(unkai.Result) {
 	}
 }
 
-// BeginQuestion notes that it is about to be asked which keys have a value that fulfils something, and
+// StartQuery notes that it is about to be asked which keys have a value that fulfils something, and
 // that this key may be one. Call the function that it returns with what the answer has of it: a Miss
 // says that it is none.
-func (h *History) BeginQuestion(client int, key []byte, fulfils func(value []byte) bool) func(unkai.Result) {
+func (h *History) StartQuery(client int, key []byte, fulfils func(value []byte) bool) func(unkai.Result) {
 	call := h.clock.Add(1)
-	end := h.Begin(client, unkai.Op{Key: key})
+	end := h.StartOp(client, unkai.Op{Key: key})
 	return func(r unkai.Result) {
 		if r.Status != unkai.Miss {
 			end(r)
@@ -88,32 +88,32 @@ func (h *History) Len() int {
 	return len(h.ops)
 }
 
-// Verdict is what Judge found.
-type Verdict struct {
-	// OK says that the history is linearizable.
-	OK bool
-	// Undecided says that time ran out before that was known.
-	Undecided bool
+// Result is what Judge found.
+type Result struct {
+	// Linearizable says that the history is linearizable.
+	Linearizable bool
+	// TimedOut says that time ran out before that was known.
+	TimedOut bool
 
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
 }
 
-// Judge looks for an order of the operations that explains all answers, for at
+// Check looks for an order of the operations that explains all answers, for at
 // most the given time. Each key is judged by itself. At most some eight clients
 // should work on one key, or time will not suffice.
-func (h *History) Judge(limit time.Duration) Verdict {
+func (h *History) Check(limit time.Duration) Result {
 	h.mu.Lock()
 	ops := slices.Clone(h.ops)
 	h.mu.Unlock()
 	m := model()
 	res, info := porcupine.CheckOperationsVerbose(m, ops, limit)
-	return Verdict{OK: res == porcupine.Ok, Undecided: res == porcupine.Unknown, model: m, info: info}
+	return Result{Linearizable: res == porcupine.Ok, TimedOut: res == porcupine.Unknown, model: m, info: info}
 }
 
-// Guilty are the keys whose operations are not linearizable by themselves, each
+// NonLinearizableKeys are the keys whose operations are not linearizable by themselves, each
 // judged for at most the given time.
-func (h *History) Guilty(limit time.Duration) (keys []string) {
+func (h *History) NonLinearizableKeys(limit time.Duration) (keys []string) {
 	h.mu.Lock()
 	ops := slices.Clone(h.ops)
 	h.mu.Unlock()
@@ -126,8 +126,8 @@ func (h *History) Guilty(limit time.Duration) (keys []string) {
 	return keys
 }
 
-// Draw writes a page that shows the history and where it stops making sense.
-func (v Verdict) Draw(w io.Writer) error { return porcupine.Visualize(v.model, v.info, w) }
+// WriteHTML writes a page that shows the history and where it stops making sense.
+func (v Result) WriteHTML(w io.Writer) error { return porcupine.Visualize(v.model, v.info, w) }
 
 // state is what the register holds. An operation in doubt does not tell its cas
 // unique: then the unique is not known until an answer tells it.
@@ -202,7 +202,7 @@ func (s state) step(op unkai.Op, res unkai.Result) (after []any) {
 	for _, cas := range s.uniques(op, res) {
 		before := s.item
 		before.CAS = cas
-		law := command.Law{CAS: res.Item.CAS, MaxValue: unkai.MaxValueLen}
+		law := command.Env{CAS: res.Item.CAS, MaxValueLen: unkai.MaxValueLen}
 		if res.Status == unkai.InDoubt {
 			law.CAS = guess
 		}

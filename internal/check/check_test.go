@@ -97,7 +97,7 @@ func TestJudge(t *testing.T) {
 				for _, end := range ends[i] {
 					end()
 				}
-				end := h.Begin(i, e.op)
+				end := h.StartOp(i, e.op)
 				if e.until == 0 {
 					end(e.res)
 				} else {
@@ -107,12 +107,12 @@ func TestJudge(t *testing.T) {
 			for _, end := range ends[len(c.events)] {
 				end()
 			}
-			v := h.Judge(time.Minute)
-			if v.OK != c.want || v.Undecided {
-				t.Errorf("ok %v, undecided %v", v.OK, v.Undecided)
+			v := h.Check(time.Minute)
+			if v.Linearizable != c.want || v.TimedOut {
+				t.Errorf("ok %v, undecided %v", v.Linearizable, v.TimedOut)
 			}
 			var page bytes.Buffer
-			if err := v.Draw(&page); err != nil || !strings.Contains(page.String(), "<html") {
+			if err := v.WriteHTML(&page); err != nil || !strings.Contains(page.String(), "<html") {
 				t.Errorf("no picture: %v", err)
 			}
 		})

@@ -118,7 +118,7 @@ func (c *Clock) update() {
 	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
 	own, now := c.measureSystem(), c.Monotonic()
 	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
-		return now-s.At > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
+		return now-s.MeasuredAt > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
 	})
 	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
 	if !c.follows {

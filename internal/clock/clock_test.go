@@ -101,10 +101,10 @@ func TestGatewayAllowsForTheTimeARequestWasHeld(t *testing.T) {
 		node, gateway := newNode(0, 1, 1), newProcess(-time.Hour)
 		sent := gateway.Monotonic()
 		time.Sleep(30 * time.Second)
-		if gateway.Follow(sent, 90_000, node.Read()) {
+		if gateway.SyncToNode(sent, 90_000, node.Read()) {
 			t.Error("a reply that was held for longer than the gateway waited is accepted")
 		}
-		if !gateway.Follow(sent, 30_000, node.Read()) {
+		if !gateway.SyncToNode(sent, 30_000, node.Read()) {
 			t.Error("the measurement is not precise")
 		}
 		gateway.skew = time.Hour

@@ -26,7 +26,7 @@ func (c *Clock) Read() *Reading {
 
 // toSample converts a reading that was taken between two monotonic times.
 func (r *Reading) toSample(sent, received int64) clocksync.Sample {
-	s := clocksync.Sample{At: sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
+	s := clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
 	s.Cluster.Interval = clocksync.Interval{Lo: r.Earliest - received, Hi: r.Latest - sent}
 	switch {
 	case r.Earliest == 0:
@@ -47,14 +47,14 @@ func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
 // RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
 // milliseconds before it replied. Nodes of earlier releases reveal no more than that.
 func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
-	c.record(id, clocksync.Sample{At: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
+	c.record(id, clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
 }
 
 func (c *Clock) record(id unkai.NodeID, s clocksync.Sample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := c.samples[id]; ok {
-		if old.At > s.At {
+		if old.MeasuredAt > s.MeasuredAt {
 			return // replies can overtake each other
 		}
 		s.System = old.System.Refine(s.System)
@@ -76,9 +76,9 @@ func (c *Clock) RecordRequest(id unkai.NodeID, r *Reading) {
 	}
 }
 
-// Follow makes a gateway use the cluster time of a node. The request was sent at a monotonic time,
+// SyncToNode makes a gateway use the cluster time of a node. The request was sent at a monotonic time,
 // and the node held it for some milliseconds. Follow reports whether the measurement was precise.
-func (c *Clock) Follow(sent, held int64, r *Reading) (precise bool) {
+func (c *Clock) SyncToNode(sent, held int64, r *Reading) (precise bool) {
 	received := c.Monotonic()
 	if sent+held > received+clocksync.Tolerance {
 		return false // the monotonic clock was paused, as it is while a machine is suspended
@@ -89,7 +89,7 @@ func (c *Clock) Follow(sent, held int64, r *Reading) (precise bool) {
 	c.follows = true
 	c.publish(c.state.Follow(c.measureSystem(), s.Cluster))
 	c.update()
-	return s.System.Precise()
+	return s.System.IsPrecise()
 }
 
 // NeedsMajority reports whether the node should measure all members rather than only its gossip

@@ -44,7 +44,7 @@ func (c *Clock) inspect(own, now int64) findings {
 		s, measured := c.samples[id]
 		cl, claimed := c.claims[id]
 		offset := cl.offset
-		if measured && (!claimed || s.At >= cl.at) {
+		if measured && (!claimed || s.MeasuredAt >= cl.at) {
 			offset = s.System.Gap(c.state.Interval)
 		}
 		if id != c.self && abs(offset) > skewLimit {
@@ -84,11 +84,11 @@ func (c *Clock) logChanges(f findings) {
 }
 
 // Status describes the clock for operators.
-func (c *Clock) Status() api.Clock {
+func (c *Clock) Status() api.ClockStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := c.inspect(c.measureSystem(), c.Monotonic())
-	out := api.Clock{Time: c.Now(), Verified: c.state.Confidence == clocksync.Verified, Offset: float64(f.offset) / 1000}
+	out := api.ClockStatus{Time: c.Now(), Verified: c.state.Confidence == clocksync.Verified, Offset: float64(f.offset) / 1000}
 	var wrong []string
 	if f.isSkewed() {
 		wrong = append(wrong, "the system clock is "+describeOffset(f.offset)+" and is ignored")

@@ -25,19 +25,19 @@ const (
 
 // Options are the settings of kumo-gateway, which the files do not record.
 type Options struct {
-	// Flags and Expire: the gateway stored client flags and expiration times with each value (-F and -E).
-	Flags, Expire bool
+	// HasFlags and Expire: the gateway stored client flags and expiration times with each value (-F and -E).
+	HasFlags, HasExpiry bool
 	// Prefix is the gateway's key prefix (-k). It is removed from each key.
 	Prefix string
 }
 
 // Counts describe the records that Read skipped.
 type Counts struct {
-	Deleted  int64 // the last change was a delete
-	Older    int64 // another file has the same or a newer version
-	Unlike   int64 // not a kumofs record, or it does not match the Options
-	NoPrefix int64 // those of Unlike that lack the prefix
-	Damaged  int64 // bytes that could not be read
+	Deleted      int64 // the last change was a delete
+	Superseded   int64 // another file has the same or a newer version
+	Mismatched   int64 // not a kumofs record, or it does not match the Options
+	NoPrefix     int64 // those of Unlike that lack the prefix
+	CorruptBytes int64 // bytes that could not be read
 }
 
 // Reader reads the files of several servers, which have replicas of the same keys.
@@ -81,7 +81,7 @@ func Open(paths []string, o Options) (r *Reader, err error) {
 		}
 		r.Warning = cmp.Or(r.Warning, warning)
 		r.tables = append(r.tables, t)
-		r.Counts.Damaged += t.missing
+		r.Counts.CorruptBytes += t.missing
 	}
 	return r, nil
 }
@@ -107,7 +107,7 @@ func (r *Reader) Read() (*records.Record, error) {
 	for r.file < len(r.tables) {
 		t := r.tables[r.file]
 		b, damaged, err := t.next(max(r.at, t.first))
-		r.Counts.Damaged += damaged
+		r.Counts.CorruptBytes += damaged
 		if errors.Is(err, io.EOF) {
 			r.file, r.at = r.file+1, 0
 			continue
@@ -120,7 +120,7 @@ func (r *Reader) Read() (*records.Record, error) {
 		rec, err := r.record(t, b)
 		switch {
 		case errors.Is(err, errDamaged):
-			r.Counts.Damaged += b.size
+			r.Counts.CorruptBytes += b.size
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", r.files[r.file].Name(), err)
 		case rec != nil:
@@ -133,7 +133,7 @@ func (r *Reader) Read() (*records.Record, error) {
 // record decodes a block. It returns nil for a block that it counted as skipped.
 func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	if b.keyLen <= hashSize || b.keyLen > maxKey || b.valueLen < clockSize && !t.deflate {
-		r.Counts.Unlike++
+		r.Counts.Mismatched++
 		return nil, nil
 	}
 	raw, err := t.ahead.read(b.key, b.keyLen)
@@ -142,13 +142,13 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	}
 	raw = append([]byte(nil), raw...)
 	if !hashMatches(raw) {
-		r.Counts.Unlike++
+		r.Counts.Mismatched++
 		return nil, nil
 	}
 	key, ours := strings.CutPrefix(string(raw[hashSize:]), r.o.Prefix)
 	if !ours {
 		r.Counts.NoPrefix++
-		r.Counts.Unlike++
+		r.Counts.Mismatched++
 		return nil, nil
 	}
 	value, err := t.value(&t.ahead, b, maxValue)
@@ -156,11 +156,11 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 		return nil, err
 	}
 	if len(value) < clockSize || len(value) >= maxValue { // the latter was truncated
-		r.Counts.Unlike++
+		r.Counts.Mismatched++
 		return nil, nil
 	}
 	if !r.newest(raw, binary.BigEndian.Uint64(value)) {
-		r.Counts.Older++
+		r.Counts.Superseded++
 		return nil, nil
 	}
 	if len(value) < clockSize+metaSize {
@@ -169,17 +169,17 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	}
 	rec := &records.Record{Key: []byte(key)}
 	value = value[clockSize+metaSize:]
-	if r.o.Expire {
+	if r.o.HasExpiry {
 		if len(value) < 4 || impossibleExpiry(binary.BigEndian.Uint32(value)) {
-			r.Counts.Unlike++
+			r.Counts.Mismatched++
 			return nil, nil
 		}
 		rec.Expiry = int64(binary.BigEndian.Uint32(value)) * 1000
 		value = value[4:]
 	}
-	if r.o.Flags {
+	if r.o.HasFlags {
 		if len(value) < 2 {
-			r.Counts.Unlike++
+			r.Counts.Mismatched++
 			return nil, nil
 		}
 		rec.Flags = uint32(binary.BigEndian.Uint16(value))

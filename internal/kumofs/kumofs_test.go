@@ -27,7 +27,7 @@ func servers(t testing.TB) (paths []string) {
 	return paths
 }
 
-var kept = Options{Flags: true, Expire: true}
+var kept = Options{HasFlags: true, HasExpiry: true}
 
 func read(t testing.TB, o Options, paths ...string) (map[string]records.Record, Counts) {
 	t.Helper()
@@ -50,7 +50,7 @@ func read(t testing.TB, o Options, paths ...string) (map[string]records.Record, 
 			t.Fatal(err)
 		}
 		// What is damaged may keep one file from finding what it still has.
-		if _, twice := out[string(rec.Key)]; twice && r.Counts.Damaged == 0 {
+		if _, twice := out[string(rec.Key)]; twice && r.Counts.CorruptBytes == 0 {
 			t.Errorf("%q is there twice", rec.Key)
 		}
 		out[string(rec.Key)] = *rec
@@ -82,13 +82,13 @@ func TestServersTogether(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%d items, want %d: %+v", len(got), len(want), got)
 	}
-	if counts.Deleted != 9 || counts.Older == 0 || counts.Unlike != 0 || counts.Damaged != 0 {
+	if counts.Deleted != 9 || counts.Superseded == 0 || counts.Mismatched != 0 || counts.CorruptBytes != 0 {
 		t.Errorf("%+v", counts)
 	}
 	prefixed := kept
 	prefixed.Prefix = "key:"
 	got, counts = read(t, prefixed, servers(t)...)
-	if _, ok := got["1"]; !ok || len(got) != len(want)-1 || counts.Unlike != 3 {
+	if _, ok := got["1"]; !ok || len(got) != len(want)-1 || counts.Mismatched != 3 {
 		t.Errorf("without the prefix %d, %+v", len(got), counts)
 	}
 	got, _ = read(t, Options{}, servers(t)...)
@@ -181,7 +181,7 @@ func TestDamaged(t *testing.T) {
 					t.Errorf("%s at %d: %q is lost", what, at, key)
 				}
 			}
-			if what == "cut" && counts.Damaged == 0 {
+			if what == "cut" && counts.CorruptBytes == 0 {
 				t.Errorf("%s at %d: nobody says so", what, at)
 			}
 		}

@@ -64,7 +64,7 @@ func checkSample(t *table, o Options) (warning string, err error) {
 		return "", errors.New("the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
 	case most(s.textAsFlags):
 		return "", errors.New("the values have text where --flags expects client flags: check --flags and --expire against -F and -E of kumo-gateway")
-	case most(s.leadingZero) && (!o.Flags || !o.Expire):
+	case most(s.leadingZero) && (!o.HasFlags || !o.HasExpiry):
 		return "most values start with a zero byte. If kumo-gateway ran with -F or -E, pass --flags or --expire.", nil
 	}
 	return "", nil
@@ -88,7 +88,7 @@ func (s *sample) add(t *table, b block, o Options) error {
 	}
 	s.values++
 	written, data := binary.BigEndian.Uint32(value), value[clockSize+metaSize:]
-	if o.Expire {
+	if o.HasExpiry {
 		if len(data) < 4 {
 			s.badExpiry++
 			return nil
@@ -100,7 +100,7 @@ func (s *sample) add(t *table, b block, o Options) error {
 		}
 		data = data[4:]
 	}
-	if o.Flags {
+	if o.HasFlags {
 		if len(data) < 2 || isText(data[:2]) {
 			s.textAsFlags++
 			return nil

@@ -43,10 +43,10 @@ func (b *batch) add(r *records.Record, overwrite bool, takes support) {
 	if len(r.Siblings) > 0 {
 		s.several = 1 + len(r.Siblings)
 	}
-	given, value := terms.Cut(r.Value)
+	given, value := terms.SplitRawValue(r.Value)
 	s.noTerms, s.extended = len(given) > 0, inGap(r.Expiry)
 	for i := range r.Siblings {
-		given, _ := terms.Cut(r.Siblings[i].Value)
+		given, _ := terms.SplitRawValue(r.Siblings[i].Value)
 		s.noTerms = s.noTerms || len(given) > 0
 		s.extended = s.extended || inGap(r.Siblings[i].Expiry)
 	}
@@ -119,7 +119,7 @@ func block(r *records.Record, withTerms bool) (out []byte) {
 		if i >= 0 {
 			it = &r.Siblings[i]
 		}
-		given, value := terms.Cut(it.Value)
+		given, value := terms.SplitRawValue(it.Value)
 		if !withTerms {
 			given = nil
 		}
@@ -141,7 +141,7 @@ func (b *batch) key(s *sent) []byte {
 }
 
 // dropExpired removes the expired records and returns their number.
-func (b *batch) dropExpired(clock Clock) int {
+func (b *batch) dropExpired(clock ServerClock) int {
 	keep := b.items[:0]
 	for _, s := range b.items {
 		if !clock.expired(s.expiry) {

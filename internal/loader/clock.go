@@ -13,15 +13,15 @@ import (
 // maxStatsLines limits the reply to stats.
 const maxStatsLines = 10000
 
-// Clock is a server's clock: one reading, advanced by the local monotonic clock. The wall clock of
+// ServerClock is a server's clock: one reading, advanced by the local monotonic clock. The wall clock of
 // the machine that runs an import may be wrong, so it decides no expiration time.
-type Clock struct {
+type ServerClock struct {
 	server time.Time // zero: the server does not report its time
 	readAt time.Time
 }
 
 // readClock reads the statistic "time". It has whole seconds, so the Clock is never ahead of the server.
-func readClock(conn net.Conn, r *bufio.Reader) (c Clock, err error) {
+func readClock(conn net.Conn, r *bufio.Reader) (c ServerClock, err error) {
 	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return c, err
 	}
@@ -42,17 +42,17 @@ func readClock(conn net.Conn, r *bufio.Reader) (c Clock, err error) {
 		}
 		if value, ok := strings.CutPrefix(text, "STAT time "); ok {
 			if seconds, err := strconv.ParseInt(value, 10, 64); err == nil {
-				c = Clock{time.Unix(seconds, 0), time.Now()}
+				c = ServerClock{time.Unix(seconds, 0), time.Now()}
 			}
 		}
 	}
 	return c, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
 }
 
-func (c Clock) known() bool { return !c.server.IsZero() }
+func (c ServerClock) known() bool { return !c.server.IsZero() }
 
 // now returns the server's time, or the local time if the server does not report one.
-func (c Clock) now() time.Time {
+func (c ServerClock) now() time.Time {
 	if !c.known() {
 		return time.Now()
 	}
@@ -60,7 +60,7 @@ func (c Clock) now() time.Time {
 }
 
 // expired reports whether an expiration time has certainly passed. In doubt, the server decides.
-func (c Clock) expired(expiry int64) bool {
+func (c ServerClock) expired(expiry int64) bool {
 	const maxTTL = 30 * 24 * 60 * 60 // the server would read a smaller number as a TTL
 	return expiry != 0 && (wireSeconds(expiry) <= maxTTL || c.known() && expiry <= c.now().UnixMilli())
 }

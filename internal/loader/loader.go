@@ -23,8 +23,8 @@ const (
 	maxExamples = 10
 )
 
-// Server describes how to connect.
-type Server struct {
+// DialConfig describes how to connect.
+type DialConfig struct {
 	TLS *tls.Config
 	// Login, if not nil, opens an authenticated connection with dial.
 	Login func(dial func() (net.Conn, error)) (net.Conn, error)
@@ -32,39 +32,39 @@ type Server struct {
 
 // Config configures a Loader.
 type Config struct {
-	Server
+	DialConfig
 	Endpoints []string // each can store every key; the next is tried when one fails
 	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
-	// Patience is how long the Loader retries without any success.
-	Patience time.Duration
+	// RetryTimeout is how long the Loader retries without any success.
+	RetryTimeout time.Duration
 }
 
 // Counts are the outcomes of the records that were added to a Loader.
 type Counts struct {
-	Stored  int64 `json:"stored"`
-	Kept    int64 `json:"kept"`    // the key existed and was left unchanged
-	Expired int64 `json:"expired"` // before they could be stored
-	Refused int64 `json:"refused"`
-	Bytes   int64 `json:"bytes"` // of the stored keys and values
+	Stored   int64 `json:"stored"`
+	Existing int64 `json:"kept"`    // the key existed and was left unchanged
+	Expired  int64 `json:"expired"` // before they could be stored
+	Rejected int64 `json:"refused"`
+	Bytes    int64 `json:"bytes"` // of the stored keys and values
 
 	// These are included in Stored.
-	Several  int64 `json:"several"`  // stored without their siblings
-	NoTerms  int64 `json:"no_terms"` // stored without their index terms
-	Extended int64 `json:"extended"` // expire in February 2106 instead of between 2100 and then
+	WithoutSiblings int64 `json:"several"`  // stored without their siblings
+	WithoutTerms    int64 `json:"no_terms"` // stored without their index terms
+	ExpiryExtended  int64 `json:"extended"` // expire in February 2106 instead of between 2100 and then
 }
 
-// All returns the number of records that have an outcome.
-func (c *Counts) All() int64 { return c.Stored + c.Kept + c.Expired + c.Refused }
+// Total returns the number of records that have an outcome.
+func (c *Counts) Total() int64 { return c.Stored + c.Existing + c.Expired + c.Rejected }
 
 // Incomplete returns the number of records that were rejected or stored only in part.
-func (c *Counts) Incomplete() int64 { return c.Refused + c.Several + c.NoTerms }
+func (c *Counts) Incomplete() int64 { return c.Rejected + c.WithoutSiblings + c.WithoutTerms }
 
-// Refusal is the reason why a record was permanently rejected.
-type Refusal struct {
-	Key []byte
-	Why string
+// Rejection is the reason why a record was permanently rejected.
+type Rejection struct {
+	Key    []byte
+	Reason string
 }
 
 // Loader stores records. Records with the same key are stored in the order in which they were added.
@@ -73,7 +73,7 @@ type Loader struct {
 	cfg     Config
 	ctx     context.Context
 	fail    context.CancelCauseFunc
-	clock   Clock
+	clock   ServerClock
 	seed    maphash.Seed
 	workers []*worker // a key's hash selects its worker
 	free    sync.Pool
@@ -87,7 +87,7 @@ type Loader struct {
 
 	mu       sync.Mutex
 	refused  int64
-	examples []Refusal
+	examples []Rejection
 }
 
 // New starts a Loader. It fails if no endpoint responds.
@@ -108,7 +108,7 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 }
 
 // Clock returns the clock of the cluster.
-func (l *Loader) Clock() Clock { return l.clock }
+func (l *Loader) Clock() ServerClock { return l.clock }
 
 // Add queues a record, which is stored before Close returns. It blocks while the queue is full.
 func (l *Loader) Add(r *records.Record) error {
@@ -177,13 +177,13 @@ func (l *Loader) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return Counts{
-		Stored: l.stored.Load(), Kept: l.kept.Load(), Expired: l.expired.Load(), Refused: l.refused, Bytes: l.bytes.Load(),
-		Several: l.several.Load(), NoTerms: l.noTerms.Load(), Extended: l.extended.Load(),
+		Stored: l.stored.Load(), Existing: l.kept.Load(), Expired: l.expired.Load(), Rejected: l.refused, Bytes: l.bytes.Load(),
+		WithoutSiblings: l.several.Load(), WithoutTerms: l.noTerms.Load(), ExpiryExtended: l.extended.Load(),
 	}
 }
 
-// Refusals returns the first few rejected records.
-func (l *Loader) Refusals() []Refusal {
+// Rejections returns the first few rejected records.
+func (l *Loader) Rejections() []Rejection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.examples
@@ -194,12 +194,12 @@ func (l *Loader) refuse(key []byte, why string) {
 	defer l.mu.Unlock()
 	l.refused++
 	if len(l.examples) < maxExamples {
-		l.examples = append(l.examples, Refusal{append([]byte(nil), key...), why})
+		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), why})
 	}
 }
 
 // dial connects to a server and logs in.
-func (s *Server) dial(ctx context.Context, endpoint string) (net.Conn, error) {
+func (s *DialConfig) dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	dial := func() (net.Conn, error) {
 		d := &net.Dialer{Timeout: 5 * time.Second}
 		if s.TLS != nil {

@@ -119,8 +119,8 @@ func (s *shelf) one(r *bufio.Reader, w io.Writer) bool {
 func load(t *testing.T, cfg Config, all ...*records.Record) (*Loader, error) {
 	t.Helper()
 	cfg.Connections = 3
-	if cfg.Patience == 0 {
-		cfg.Patience = time.Minute
+	if cfg.RetryTimeout == 0 {
+		cfg.RetryTimeout = time.Minute
 	}
 	l, err := New(t.Context(), cfg)
 	if err != nil {
@@ -184,7 +184,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	// One that was there, and whose answer was lost, may count as stored.
-	if c := l.Counts(); c.All() != n || c.Kept > 2 || c.Refused != 0 || c.Expired != 0 {
+	if c := l.Counts(); c.Total() != n || c.Existing > 2 || c.Rejected != 0 || c.Expired != 0 {
 		t.Errorf("%+v", c)
 	}
 }
@@ -215,8 +215,8 @@ func TestRequests(t *testing.T) {
 	if fmt.Sprint(s.held) != fmt.Sprint(want) {
 		t.Errorf("%q", s.held)
 	}
-	if c := l.Counts(); c.Stored != 4 || c.Refused != 4 || c.Expired != 1 || len(l.Refusals()) != 4 {
-		t.Errorf("%+v %+v", c, l.Refusals())
+	if c := l.Counts(); c.Stored != 4 || c.Rejected != 4 || c.Expired != 1 || len(l.Rejections()) != 4 {
+		t.Errorf("%+v %+v", c, l.Rejections())
 	}
 }
 
@@ -230,7 +230,7 @@ func TestGivesUp(t *testing.T) {
 	} {
 		s := &shelf{held: map[string]string{}, answer: func(int, string) (string, bool) { return answer, false }}
 		endpoint, _ := s.serve(t)
-		if _, err := load(t, Config{Endpoints: []string{endpoint}, Patience: time.Millisecond}, record("k", "v")); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), endpoint) {
+		if _, err := load(t, Config{Endpoints: []string{endpoint}, RetryTimeout: time.Millisecond}, record("k", "v")); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), endpoint) {
 			t.Errorf("%s: %v", answer, err)
 		}
 	}
@@ -245,7 +245,7 @@ func TestStopped(t *testing.T) {
 	endpoint, _ := s.serve(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	l, err := New(ctx, Config{Endpoints: []string{endpoint}, Connections: 2, Patience: time.Hour})
+	l, err := New(ctx, Config{Endpoints: []string{endpoint}, Connections: 2, RetryTimeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +262,7 @@ func TestStopped(t *testing.T) {
 
 // What a value is found by is stored with it where that can be, else the value alone.
 func TestGivenTerms(t *testing.T) {
-	r := record("k", string(terms.AppendGiven(nil, []byte("user=joe")))+"one")
+	r := record("k", string(terms.AppendExplicit(nil, []byte("user=joe")))+"one")
 	for answer, want := range map[string]string{
 		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY TERMS": " V ME|11 0 0 8\r\nuser=joeone\r\n",
 		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY":       " V ME|3 0 0\r\none\r\n",
@@ -313,7 +313,7 @@ func TestSeveralValues(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := l.Counts(); len(s.held) != 2 || s.held["k2"] != strings.TrimPrefix(c.held, " ") || n.Stored != 2 || n.Several != c.several {
+		if n := l.Counts(); len(s.held) != 2 || s.held["k2"] != strings.TrimPrefix(c.held, " ") || n.Stored != 2 || n.WithoutSiblings != c.several {
 			t.Errorf("%s: %+v, %q", c.name, n, s.held)
 		}
 	}

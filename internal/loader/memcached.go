@@ -20,15 +20,15 @@ import (
 	"unkai/internal/records"
 )
 
-// Memcached reads all items of a running memcached, 1.4.31 or later. It lists the keys first and then
+// MemcachedReader reads all items of a running memcached, 1.4.31 or later. It lists the keys first and then
 // fetches their values.
-type Memcached struct {
+type MemcachedReader struct {
 	endpoint string
 	conn     net.Conn
 	r        *bufio.Reader
 	stop     func() bool
 	meta     bool // the server supports the meta commands
-	clock    Clock
+	clock    ServerClock
 	shift    int64 // milliseconds to add to every expiration time
 
 	list  *os.File // unlinked temporary file with the keys
@@ -44,8 +44,8 @@ type Memcached struct {
 	dial    func() (net.Conn, error)
 	packets net.Conn // speaks the binary protocol; opened on first use
 
-	// Gone counts keys that expired or were deleted after they were listed.
-	Gone int64
+	// Missing counts keys that expired or were deleted after they were listed.
+	Missing int64
 }
 
 // listed is a key with its expiry, in seconds since 1970; 0: never.
@@ -74,12 +74,12 @@ const (
 )
 
 // OpenMemcached connects to a memcached and lists its keys.
-func OpenMemcached(ctx context.Context, s Server, endpoint string) (m *Memcached, err error) {
+func OpenMemcached(ctx context.Context, s DialConfig, endpoint string) (m *MemcachedReader, err error) {
 	conn, err := s.dial(ctx, endpoint)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", endpoint, err)
 	}
-	m = &Memcached{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), asked: make(chan asked, 4), quit: make(chan struct{})}
+	m = &MemcachedReader{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), asked: make(chan asked, 4), quit: make(chan struct{})}
 	m.dial = func() (net.Conn, error) { return s.dial(ctx, endpoint) }
 	m.stop = context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
@@ -119,14 +119,14 @@ func OpenMemcached(ctx context.Context, s Server, endpoint string) (m *Memcached
 }
 
 // UseClock converts expiration times to the destination's clock, so that each key keeps its TTL.
-func (m *Memcached) UseClock(destination Clock) {
+func (m *MemcachedReader) UseClock(destination ServerClock) {
 	if shift := destination.now().Sub(m.clock.now()); shift.Abs() > tick*time.Second {
 		m.shift = shift.Milliseconds()
 	}
 }
 
 // Close stops reading and closes the connections.
-func (m *Memcached) Close() {
+func (m *MemcachedReader) Close() {
 	m.stop()
 	close(m.quit)
 	_ = m.conn.Close()
@@ -139,9 +139,9 @@ func (m *Memcached) Close() {
 }
 
 // Progress returns the numbers of keys read and listed.
-func (m *Memcached) Progress() (done, all int64) { return m.done, m.all }
+func (m *MemcachedReader) Progress() (done, all int64) { return m.done, m.all }
 
-func (m *Memcached) ask(command string) (string, error) {
+func (m *MemcachedReader) ask(command string) (string, error) {
 	if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return "", err
 	}
@@ -151,14 +151,14 @@ func (m *Memcached) ask(command string) (string, error) {
 	return m.line()
 }
 
-func (m *Memcached) line() (string, error) {
+func (m *MemcachedReader) line() (string, error) {
 	line, err := m.r.ReadString('\n')
 	return strings.TrimRight(line, "\r\n"), err
 }
 
 // listKeys writes all keys to the list. A crawl of the hash table lists each key once. Before 1.6.9
 // memcached can only crawl its LRUs, which misses keys that move during the crawl.
-func (m *Memcached) listKeys() error {
+func (m *MemcachedReader) listKeys() error {
 	w := bufio.NewWriter(m.list)
 	var line string
 	var err error
@@ -219,7 +219,7 @@ func parseListed(line string) (k listed, ok bool) {
 }
 
 // request fetches the values of all listed keys, while Read consumes the responses.
-func (m *Memcached) request() {
+func (m *MemcachedReader) request() {
 	defer close(m.asked)
 	defer func() { _ = m.list.Close() }()
 	var out []byte
@@ -276,7 +276,7 @@ func (m *Memcached) request() {
 }
 
 // Read returns the next item, or io.EOF. The caller owns the record.
-func (m *Memcached) Read() (*records.Record, error) {
+func (m *MemcachedReader) Read() (*records.Record, error) {
 	for {
 		read := m.readMeta
 		switch {
@@ -314,7 +314,7 @@ func (m *Memcached) Read() (*records.Record, error) {
 	}
 }
 
-func (m *Memcached) readMeta() (*records.Record, error) {
+func (m *MemcachedReader) readMeta() (*records.Record, error) {
 	k := m.now.keys[0]
 	m.now.keys = m.now.keys[1:]
 	m.done++
@@ -325,7 +325,7 @@ func (m *Memcached) readMeta() (*records.Record, error) {
 	words := strings.Fields(line)
 	switch {
 	case line == "EN":
-		m.Gone++
+		m.Missing++
 		return nil, nil
 	case len(words) < 2 || words[0] != "VA":
 		return nil, fmt.Errorf("unexpected response: %q", line)
@@ -348,7 +348,7 @@ func (m *Memcached) readMeta() (*records.Record, error) {
 }
 
 // readClassic reads one answer to a get of many keys, which leaves out those that are gone.
-func (m *Memcached) readClassic() (*records.Record, error) {
+func (m *MemcachedReader) readClassic() (*records.Record, error) {
 	line, err := m.line()
 	if err != nil {
 		return nil, err
@@ -356,14 +356,14 @@ func (m *Memcached) readClassic() (*records.Record, error) {
 	words := strings.Fields(line)
 	if line == "END" {
 		n := int64(len(m.now.keys))
-		m.done, m.Gone, m.now.keys, m.open = m.done+n, m.Gone+n, nil, false
+		m.done, m.Missing, m.now.keys, m.open = m.done+n, m.Missing+n, nil, false
 		return nil, nil
 	}
 	if len(words) < 4 || words[0] != "VALUE" {
 		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	for len(m.now.keys) > 0 && !bytes.Equal(m.now.keys[0].key, []byte(words[1])) {
-		m.done, m.Gone, m.now.keys = m.done+1, m.Gone+1, m.now.keys[1:]
+		m.done, m.Missing, m.now.keys = m.done+1, m.Missing+1, m.now.keys[1:]
 	}
 	if len(m.now.keys) == 0 {
 		return nil, fmt.Errorf("the response has a key that was not requested: %q", words[1])
@@ -379,7 +379,7 @@ func (m *Memcached) readClassic() (*records.Record, error) {
 	return rec, m.value(rec, words[3])
 }
 
-func (m *Memcached) value(rec *records.Record, size string) error {
+func (m *MemcachedReader) value(rec *records.Record, size string) error {
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 0 || n > 1<<30 {
 		return fmt.Errorf("invalid value length %q", size)

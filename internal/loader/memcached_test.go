@@ -102,7 +102,7 @@ func TestOldMemcached(t *testing.T) {
 			held[key] = strings.Repeat("v", i)
 		}
 	}
-	m, err := OpenMemcached(t.Context(), Server{}, old(t, held, listed))
+	m, err := OpenMemcached(t.Context(), DialConfig{}, old(t, held, listed))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,8 +121,8 @@ func TestOldMemcached(t *testing.T) {
 		}
 	}
 	done, all := m.Progress()
-	if n != len(held) || int(m.Gone) != len(listed)-n || done != all || int(all) != len(listed) {
-		t.Errorf("%d of %d read, %d gone, %d of %d done", n, len(held), m.Gone, done, all)
+	if n != len(held) || int(m.Missing) != len(listed)-n || done != all || int(all) != len(listed) {
+		t.Errorf("%d of %d read, %d gone, %d of %d done", n, len(held), m.Missing, done, all)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestMemcachedWaitsForWhoStores(t *testing.T) {
 				}
 			}
 		}()
-		m := &Memcached{
+		m := &MemcachedReader{
 			conn: ours, r: bufio.NewReader(ours), stop: func() bool { return true }, meta: true, list: list, keys: bufio.NewReader(&keys),
 			asked: make(chan asked, 4), quit: make(chan struct{}),
 		}

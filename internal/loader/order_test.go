@@ -55,12 +55,12 @@ func TestServerClockDecidesExpiry(t *testing.T) {
 }
 
 func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
-	m, err := OpenMemcached(t.Context(), Server{}, old(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
+	m, err := OpenMemcached(t.Context(), DialConfig{}, old(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	m.UseClock(Clock{time.Now().Add(time.Hour), time.Now()})
+	m.UseClock(ServerClock{time.Now().Add(time.Hour), time.Now()})
 	if rec, err := m.Read(); err != nil || rec.Expiry != 0 {
 		t.Fatalf("key without a TTL: %+v, %v", rec, err)
 	}

@@ -19,7 +19,7 @@ const (
 )
 
 // readPacket fetches the next key that the text protocol cannot express.
-func (m *Memcached) readPacket() (*records.Record, error) {
+func (m *MemcachedReader) readPacket() (*records.Record, error) {
 	k := m.now.apart[0]
 	m.now.apart = m.now.apart[1:]
 	m.done++
@@ -54,7 +54,7 @@ func (m *Memcached) readPacket() (*records.Record, error) {
 	}
 	switch {
 	case status == packetMissing:
-		m.Gone++
+		m.Missing++
 		return nil, nil
 	case status != 0 || extras != 4:
 		return nil, fmt.Errorf("key %q: status %d: %q", k.key, status, body)

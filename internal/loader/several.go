@@ -27,10 +27,10 @@ const maxSeveral = 15 << 20
 // supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
 // without index terms.
 func (l *Loader) supportFor(r *records.Record) support {
-	if len(r.Siblings) == 0 && !terms.IsMarked(r.Value) || len(r.Siblings) > unkai.MaxBeside || r.Size() > maxSeveral {
+	if len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value) || len(r.Siblings) > unkai.MaxBeside || r.Size() > maxSeveral {
 		return oneValue
 	}
-	until := time.Now().Add(l.cfg.Patience)
+	until := time.Now().Add(l.cfg.RetryTimeout)
 	for i := 0; l.known == unprobed && l.ctx.Err() == nil; i++ {
 		conn, err := l.cfg.dial(l.ctx, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
 		if err == nil {

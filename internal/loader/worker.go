@@ -49,7 +49,7 @@ func (w *worker) disconnect() {
 }
 
 // connect tries each endpoint once. If clock is not nil, it also reads the server's clock.
-func (w *worker) connect(ctx context.Context, clock *Clock) error {
+func (w *worker) connect(ctx context.Context, clock *ServerClock) error {
 	var errs []error
 	for range w.l.cfg.Endpoints {
 		w.endpoint = w.l.cfg.Endpoints[w.at%len(w.l.cfg.Endpoints)]
@@ -95,8 +95,8 @@ func (w *worker) store(b *batch) error {
 		case len(b.items) < before:
 			w.l.progress.Store(int64(time.Since(w.l.started)))
 			pause = firstPause
-		case time.Since(w.l.started)-max(began, time.Duration(w.l.progress.Load())) > w.l.cfg.Patience:
-			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.Patience, err)
+		case time.Since(w.l.started)-max(began, time.Duration(w.l.progress.Load())) > w.l.cfg.RetryTimeout:
+			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.RetryTimeout, err)
 		}
 		if err == nil {
 			continue

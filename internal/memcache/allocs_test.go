@@ -19,7 +19,7 @@ func (quietHandler) Do(b *unkai.Batch) {
 }
 
 func TestParsingDoesNotAllocate(t *testing.T) {
-	s := New(Config{Handler: quietHandler{}, Now: func() int64 { return testNow }, MaxValue: 1 << 20})
+	s := New(Config{Handler: quietHandler{}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
 	for _, in := range []string{"get key\r\n", "set key 0 0 5\r\nhello\r\n", "incr key 1\r\n", "mg key v t c q\r\n", "delete key\r\n",
 		ask(frame{op: opGetKQ, key: "key"}), ask(frame{op: opSet, extras: noExtras, key: "key", value: "hello"}), ask(frame{op: opIncr, extras: byOne, key: "key"}), ask(frame{op: opNoop})} {
 		c := newConn(s, nil)

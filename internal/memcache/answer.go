@@ -149,7 +149,7 @@ func (c *conn) send() (int64, error) {
 		}
 	}
 	if len(c.insets) == 0 {
-		sent := c.sender.Send(c.out)
+		sent := c.sender.TrySend(c.out)
 		if sent == len(c.out) {
 			return int64(sent), nil
 		}

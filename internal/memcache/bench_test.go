@@ -53,7 +53,7 @@ func withKey(f frame) string {
 // BenchmarkStep is the work of a connection without its system calls, for each
 // operation.
 func BenchmarkStep(b *testing.B) {
-	s := New(Config{Handler: hits{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxValue: 1 << 20})
+	s := New(Config{Handler: hits{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
 			c := newConn(s, &pieces{})

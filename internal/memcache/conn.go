@@ -205,7 +205,7 @@ func (c *conn) readOnce() (int, error) {
 	if c.receiver == nil {
 		return c.nc.Read(c.free())
 	}
-	return 0, c.receiver.Each(c.free, c.answerNow)
+	return 0, c.receiver.ReadLoop(c.free, c.answerNow)
 }
 
 // free is where the next bytes go.

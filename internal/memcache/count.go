@@ -115,8 +115,8 @@ func (t *tally) gone(res *unkai.Result) {
 // failure counts an operation that went wrong. If a store was full, it gives the error that
 // says so. There is no operation to a flush_all.
 func (s *Server) failure(t *tally, op *unkai.Op, res *unkai.Result) (full textError) {
-	if s.cfg.Failed != nil && op != nil {
-		s.cfg.Failed(op, res)
+	if s.cfg.OnFailure != nil && op != nil {
+		s.cfg.OnFailure(op, res)
 	}
 	s.total.failures.Add(1)
 	if res.Status == unkai.InDoubt {
@@ -142,18 +142,18 @@ type counters struct {
 
 // Stats is a Server's counters at one moment.
 type Stats struct {
-	Commands    map[string]int64 // by memcached's names
-	Connections int64
-	Opened      int64
-	Rejected    int64
-	IdleKicks   int64
-	Panics      int64
-	NoMemory    int64 // requests refused for want of buffers
-	Failures    int64 // operations that failed
+	Commands            map[string]int64 // by memcached's names
+	OpenConnections     int64
+	TotalConnections    int64
+	RejectedConnections int64
+	IdleKicks           int64
+	Panics              int64
+	NoMemory            int64 // requests refused for want of buffers
+	Failures            int64 // operations that failed
 	// FailureCloses are the connections that were closed because of one.
 	FailureCloses int64
-	Doubts        int64 // failures that may have been done
-	Buffers       int64 // bytes held in large buffers
+	InDoubt       int64 // failures that may have been done
+	BufferBytes   int64 // bytes held in large buffers
 }
 
 // Stats are the counters since the start or the last stats reset.
@@ -172,10 +172,10 @@ func (s *Server) Stats() Stats {
 	s.mu.Unlock()
 	t := &s.total
 	out := Stats{
-		Commands: make(map[string]int64, counts), Connections: conns,
-		Opened: t.opened.Load(), Rejected: t.rejected.Load(), IdleKicks: t.idleKicks.Load(),
-		Panics: t.panics.Load(), NoMemory: t.noMemory.Load(), Failures: t.failures.Load(), FailureCloses: t.failureCloses.Load(), Doubts: t.doubts.Load(),
-		Buffers: s.cfg.Buffers - s.budget.left.Load(),
+		Commands: make(map[string]int64, counts), OpenConnections: conns,
+		TotalConnections: t.opened.Load(), RejectedConnections: t.rejected.Load(), IdleKicks: t.idleKicks.Load(),
+		Panics: t.panics.Load(), NoMemory: t.noMemory.Load(), Failures: t.failures.Load(), FailureCloses: t.failureCloses.Load(), InDoubt: t.doubts.Load(),
+		BufferBytes: s.cfg.MaxBufferBytes - s.budget.left.Load(),
 	}
 	for i, name := range countNames {
 		out.Commands[name] = sum[i]

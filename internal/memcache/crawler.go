@@ -43,14 +43,14 @@ func (c *conn) crawl(rest []byte) func() {
 // It holds one page of keys at a time. After an error it closes the connection, so that the
 // client cannot take a partial list for a complete one.
 func (c *conn) dump(line func(out []byte, one *unkai.Listed) []byte, end string, limit int) error {
-	prefixes, ok := c.grant.Readable(nil)
+	prefixes, ok := c.grant.ReadablePrefixes(nil)
 	if !ok {
 		c.line("CLIENT_ERROR " + c.denied("read").Err.Error())
 		return nil
 	}
 	written := 0
 	for q := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPage)}); ; {
-		p, err := c.s.cfg.Lister.Page(context.Background(), &q)
+		p, err := c.s.cfg.Lister.ListPage(context.Background(), &q)
 		if err == nil && c.leaving.Load() {
 			err = errShutdown
 		}

@@ -17,7 +17,7 @@ type catalogue struct {
 	fail string // at this one
 }
 
-func (l *catalogue) Page(_ context.Context, q *unkai.List) (unkai.Page, error) {
+func (l *catalogue) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
 	for i := int(q.First); i < len(l.keys); i++ {
 		key := []byte(l.keys[i])
 		if l.keys[i] == l.fail {
@@ -31,7 +31,9 @@ func (l *catalogue) Page(_ context.Context, q *unkai.List) (unkai.Page, error) {
 	return unkai.Page{Done: true}, nil
 }
 
-func (*catalogue) Count(context.Context, [][]byte) (unkai.Count, error) { return unkai.Count{}, nil }
+func (*catalogue) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
+	return unkai.Count{}, nil
+}
 
 // The lists of memcached's crawler, as its tools read them.
 func TestListsOfTheCrawler(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // piped opens a connection without a network, for virtual time.
 func piped(t *testing.T, h Handler) (*Server, net.Conn) {
 	t.Helper()
-	s := New(Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValue: 64 << 20})
+	s := New(Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValueLen: 64 << 20})
 	client, server := net.Pipe()
 	t.Cleanup(func() { _ = client.Close() })
 	s.admit(server)

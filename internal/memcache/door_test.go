@@ -51,7 +51,7 @@ func (s *shelf) Do(b *unkai.Batch) {
 			continue
 		}
 		s.cas++
-		out, _ := command.Law{Now: testNow, CAS: s.cas, MaxValue: 1 << 20}.Apply(s.items[string(op.Key)], op, nil)
+		out, _ := command.Env{Now: testNow, CAS: s.cas, MaxValueLen: 1 << 20}.Apply(s.items[string(op.Key)], op, nil)
 		if out.Changed {
 			it := out.Item
 			it.Value = bytes.Clone(it.Value)
@@ -82,7 +82,7 @@ func open(t testing.TB, change func(*Config)) *house {
 	h := &house{shelf: &shelf{items: map[string]unkai.Item{}}}
 	c := Config{
 		Handler: h.shelf, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
-		Version: "test", MaxConns: 100, MaxValue: 1 << 20,
+		Version: "test", MaxConns: 100, MaxValueLen: 1 << 20,
 		FlushAll: func(int64) error {
 			h.shelf.mu.Lock()
 			clear(h.shelf.items)
@@ -108,8 +108,8 @@ func open(t testing.TB, change func(*Config)) *house {
 		if err := errors.Join(h.Shutdown(ctx), <-served); err != nil {
 			t.Error(err)
 		}
-		if n := h.budget.left.Load(); n != h.cfg.Buffers {
-			t.Errorf("%d bytes of buffers were not given back", h.cfg.Buffers-n)
+		if n := h.budget.left.Load(); n != h.cfg.MaxBufferBytes {
+			t.Errorf("%d bytes of buffers were not given back", h.cfg.MaxBufferBytes-n)
 		}
 	})
 	return h
@@ -209,7 +209,7 @@ func TestManyLongKeysInOneGet(t *testing.T) {
 
 // What goes wrong with one request is over with that request.
 func TestRefusedValues(t *testing.T) {
-	h := open(t, func(c *Config) { c.MaxValue = 1000 })
+	h := open(t, func(c *Config) { c.MaxValueLen = 1000 })
 	c := h.dial(t)
 	big := strings.Repeat("x", 5000)
 	c.send("set k 0 0 1\r\na\r\n")
@@ -221,7 +221,7 @@ func TestRefusedValues(t *testing.T) {
 }
 
 func TestLargeValues(t *testing.T) {
-	h := open(t, func(c *Config) { c.MaxValue = 4 << 20 })
+	h := open(t, func(c *Config) { c.MaxValueLen = 4 << 20 })
 	c := h.dial(t)
 	for _, n := range []int{smallBuffer - 20, smallBuffer, smallBuffer + 1, 1 << 20, 3<<20 + 7} {
 		value := strings.Repeat("v", n)
@@ -246,7 +246,7 @@ func TestBigAnswersComeInPieces(t *testing.T) {
 
 // A store of buffers that is used up refuses a value and not the connection.
 func TestBuffersAreBounded(t *testing.T) {
-	h := open(t, func(c *Config) { c.Buffers = 100_000 })
+	h := open(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
 	c := h.dial(t)
 	value := strings.Repeat("v", 200_000)
 	c.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\nset k 0 0 1\r\nx\r\n", len(value), value))
@@ -289,7 +289,7 @@ func TestTooManyConnections(t *testing.T) {
 			break
 		}
 	}
-	if h.Stats().Rejected == 0 {
+	if h.Stats().RejectedConnections == 0 {
 		t.Error("no rejection was counted")
 	}
 }
@@ -397,8 +397,8 @@ func TestFailuresHaveTheirWord(t *testing.T) {
 	}
 	c.send("version\r\n")
 	c.want("VERSION test\r\n")
-	if s := h.Stats(); s.Failures != 12 || s.Doubts != 6 {
-		t.Errorf("%d failures, %d of them in doubt", s.Failures, s.Doubts)
+	if s := h.Stats(); s.Failures != 12 || s.InDoubt != 6 {
+		t.Errorf("%d failures, %d of them in doubt", s.Failures, s.InDoubt)
 	}
 	n := h.Stats().Commands
 	if n["delete_misses"]+n["incr_misses"] != 0 {

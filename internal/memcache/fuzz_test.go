@@ -47,7 +47,7 @@ func (p *pieces) SetWriteDeadline(time.Time) error { return nil }
 func converse(t *testing.T, in ...[]byte) string {
 	s := New(Config{
 		Handler: &shelf{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
-		Version: "test", MaxConns: 1, MaxValue: 1 << 16, FlushAll: func(int64) error { return nil },
+		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16, FlushAll: func(int64) error { return nil },
 		Stats: func(string) ([]Stat, bool) { return nil, false },
 	})
 	p := &pieces{in: in}
@@ -60,8 +60,8 @@ func converse(t *testing.T, in ...[]byte) string {
 	if n := s.total.panics.Load(); n != 0 {
 		t.Fatal("the connection panicked")
 	}
-	if left := s.budget.left.Load(); left != s.cfg.Buffers {
-		t.Fatalf("%d bytes of buffers were kept", s.cfg.Buffers-left)
+	if left := s.budget.left.Load(); left != s.cfg.MaxBufferBytes {
+		t.Fatalf("%d bytes of buffers were kept", s.cfg.MaxBufferBytes-left)
 	}
 	return p.out.String()
 }

@@ -51,7 +51,7 @@ func (g *gatherer) send() {
 		g.first, c.behind = c.behind, nil
 		g.waiting--
 		g.mu.Unlock()
-		if n := c.sender.Send(c.gathered); n < len(c.gathered) {
+		if n := c.sender.TrySend(c.gathered); n < len(c.gathered) {
 			go c.sendRest(c.gathered[n:])
 		} else {
 			c.sending.Unlock()

@@ -48,9 +48,9 @@ func (c *conn) wrongKeys(keys []byte, mayBeNone bool) string {
 	if len(keys) == 0 && !mayBeNone {
 		return "ERROR"
 	}
-	for len(keys) > c.s.cfg.MaxKey { // a shorter rest can have no longer key
+	for len(keys) > c.s.cfg.MaxKeyLen { // a shorter rest can have no longer key
 		var key []byte
-		if key, keys = nextToken(keys); len(key) > c.s.cfg.MaxKey {
+		if key, keys = nextToken(keys); len(key) > c.s.cfg.MaxKeyLen {
 			return badFormat
 		}
 	}

@@ -39,7 +39,7 @@ type visitor struct {
 // meet finds out what the client may do in the next batch.
 func (c *conn) meet() {
 	if c.speaks != unheard {
-		if c.who.Changed() {
+		if c.who.GrantChanged() {
 			c.settle()
 		}
 		return
@@ -49,7 +49,7 @@ func (c *conn) meet() {
 		state := t.ConnectionState()
 		by = &state
 	}
-	c.who = c.s.cfg.Guard.Client(c.nc.RemoteAddr().String(), by)
+	c.who = c.s.cfg.Guard.NewClient(c.nc.RemoteAddr().String(), by)
 	c.door = doorAsks
 	c.settle()
 }
@@ -58,10 +58,10 @@ func (c *conn) meet() {
 func (c *conn) settle() {
 	c.grant = c.who.Grant()
 	switch {
-	case c.who.Stranger():
+	case c.who.NeedsLogin():
 		c.door = doorClosed
 		return
-	case c.who.Name() != "" || c.door == doorClosed:
+	case c.who.Username() != "" || c.door == doorClosed:
 		c.door = doorOpen
 	}
 	if c.unknown {
@@ -130,7 +130,7 @@ func hasLoginKey(args []byte) bool {
 // an ordinary set. It is recognized by two of three signs: the cluster has users, the key is one that
 // clients use to log in, and the password has the form that Unkai generates.
 func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
-	if string(user) == auth.KeyName || c.s.cfg.Guard.IsUser(string(user)) {
+	if string(user) == auth.LocalUsername || c.s.cfg.Guard.IsUser(string(user)) {
 		return true
 	}
 	hasUsers, generated := c.hasUsers(), auth.LooksGenerated(password)
@@ -154,7 +154,7 @@ func (c *conn) login(name, rest []byte, lineLen int) (value []byte, is, complete
 // enter has the client be who it says, and gives the answer.
 func (c *conn) enter(user, password, yes, no string) string {
 	c.count[authCmds]++
-	before := c.who.Name()
+	before := c.who.Username()
 	err := c.who.Login(user, password)
 	c.settle()
 	if err == nil {
@@ -167,7 +167,7 @@ func (c *conn) enter(user, password, yes, no string) string {
 	}
 	c.s.strays.warn(c.s, c.nc, "client authentication failed", "user", user, "err", err,
 		"hint", "check the client's username and password; 'unkai user list' shows the users")
-	if errors.Is(err, auth.ErrBusy) {
+	if errors.Is(err, auth.ErrTooManyLogins) {
 		return "SERVER_ERROR " + err.Error()
 	}
 	return no
@@ -213,11 +213,11 @@ func (c *conn) doGranted() {
 	b := &c.batch
 	all, first := b.Ops, len(b.Results)
 	last := first
-	for last < len(all) && c.grant.Op(&all[last]) {
+	for last < len(all) && c.grant.AllowsOp(&all[last]) {
 		last++
 	}
 	if last == first {
-		needs := strings.Join(access.Needs(&all[first]).Names(), " and ")
+		needs := strings.Join(access.RequiredPermissions(&all[first]).Names(), " and ")
 		b.Results = append(b.Results, *c.denied(needs + " this key"))
 		return
 	}
@@ -229,7 +229,7 @@ func (c *conn) doGranted() {
 // denied is the result of what the client may not do.
 func (c *conn) denied(what string) *unkai.Result {
 	who := "an unauthenticated client"
-	if name := c.who.Name(); name != "" {
+	if name := c.who.Username(); name != "" {
 		who = "user " + name
 	}
 	return &unkai.Result{Status: unkai.Failed, Err: denial(who + " may not " + what)}
@@ -288,7 +288,7 @@ func (u *unknown) remove(c *conn) {
 // expectName puts a new connection among those that have to say who they are, if that is
 // required. The lock is held.
 func (s *Server) expectName(c *conn) {
-	if s.cfg.Guard == nil || !s.cfg.Guard.Required() {
+	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
 		return
 	}
 	c.unknown = true

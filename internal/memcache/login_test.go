@@ -29,13 +29,13 @@ func (p *people) change(f func(*topology.Topology) (topology.Topology, error)) {
 	p.top.Store(&next)
 }
 
-func (p *people) user(name, password string, can access.Right, prefixes ...string) {
+func (p *people) user(name, password string, can access.Permission, prefixes ...string) {
 	p.t.Helper()
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	u := topology.User{Name: name, Grant: access.Grant{Can: can}, Hash: string(hash)}
+	u := topology.User{Name: name, Grant: access.Grant{Permissions: can}, PasswordHash: string(hash)}
 	for _, prefix := range prefixes {
 		u.Prefixes = append(u.Prefixes, []byte(prefix))
 	}
@@ -44,7 +44,7 @@ func (p *people) user(name, password string, can access.Right, prefixes ...strin
 
 func (p *people) require(only bool) {
 	p.t.Helper()
-	p.change(func(t *topology.Topology) (topology.Topology, error) { return t.RequireUsers(only) })
+	p.change(func(t *topology.Topology) (topology.Topology, error) { return t.SetAuthRequired(only) })
 }
 
 // guarded is a server with the users ops, who may do everything, and app, who may read and write
@@ -54,7 +54,9 @@ func guarded(t testing.TB, change func(*Config)) (*house, *people) {
 	p := &people{t: t}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	p.top.Store(&top)
-	p.change(func(t *topology.Topology) (topology.Topology, error) { return t.Raise(topology.NewestLevel) })
+	p.change(func(t *topology.Topology) (topology.Topology, error) {
+		return t.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	})
 	h := open(t, func(c *Config) {
 		c.Guard = auth.New(auth.Config{Topology: p.top.Load})
 		if change != nil {
@@ -200,7 +202,7 @@ func TestRightsChangeUnderAConnection(t *testing.T) {
 	app.want("STORED\r\nSERVER_ERROR not applied: user app may not write this key\r\n")
 	p.change(func(t *topology.Topology) (topology.Topology, error) {
 		u := *t.User("app")
-		u.Grant = access.Grant{Can: access.Write}
+		u.Grant = access.Grant{Permissions: access.Write}
 		return t.SetUser(u)
 	})
 	app.send("delete a\r\n")
@@ -238,8 +240,8 @@ func TestStrangersMakeRoom(t *testing.T) {
 		c.send("get cart:1\r\n")
 		c.want("END\r\n")
 	}
-	if s := h.Stats(); s.Connections > 10 || s.Buffers != 0 {
-		t.Errorf("%d connections, %d bytes in large buffers", s.Connections, s.Buffers)
+	if s := h.Stats(); s.OpenConnections > 10 || s.BufferBytes != 0 {
+		t.Errorf("%d connections, %d bytes in large buffers", s.OpenConnections, s.BufferBytes)
 	}
 	for range 4 {
 		c := h.dial(t)

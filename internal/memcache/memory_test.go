@@ -48,7 +48,7 @@ func TestRepliesAreBounded(t *testing.T) {
 	for _, n := range []int{100, 5_000, smallBuffer - 1, smallBuffer, 1 << 20} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			value := bytes.Repeat([]byte("v"), n)
-			s := New(Config{Handler: giant{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValue: 1 << 20})
+			s := New(Config{Handler: giant{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 			w := &watched{pieces: pieces{in: [][]byte{[]byte(strings.Repeat("get k\r\n", maxOps))}}}
 			c := newConn(s, w)
 			w.look = func() {
@@ -59,7 +59,7 @@ func TestRepliesAreBounded(t *testing.T) {
 					t.Fatalf("%d bytes of values are held", held)
 				}
 				beyond := cap(c.out) + cap(c.batch.Values) - 2*smallBuffer - flushAt
-				if charged := s.cfg.Buffers - s.budget.left.Load(); charged < int64(beyond) {
+				if charged := s.cfg.MaxBufferBytes - s.budget.left.Load(); charged < int64(beyond) {
 					t.Fatalf("%d bytes are charged, for at least %d", charged, beyond)
 				}
 			}
@@ -69,8 +69,8 @@ func TestRepliesAreBounded(t *testing.T) {
 			if got := w.out.String(); got != want {
 				t.Fatalf("%d bytes, want %d", len(got), len(want))
 			}
-			if left := s.budget.left.Load(); left != s.cfg.Buffers {
-				t.Errorf("%d bytes were not given back", s.cfg.Buffers-left)
+			if left := s.budget.left.Load(); left != s.cfg.MaxBufferBytes {
+				t.Errorf("%d bytes were not given back", s.cfg.MaxBufferBytes-left)
 			}
 		})
 	}
@@ -89,7 +89,7 @@ func TestSmallRepliesAreOneWrite(t *testing.T) {
 
 // What is refused for want of memory is answered as the client wants answers.
 func TestRefusedForWantOfMemory(t *testing.T) {
-	h := open(t, func(c *Config) { c.Buffers = 100_000 })
+	h := open(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
 	value := strings.Repeat("v", 200_000)
 	c := h.dial(t)
 	c.send("cas k 0 0 200000 1\r\n" + value + "\r\nms k 200000\r\n" + value + "\r\nmn\r\n")
@@ -107,7 +107,7 @@ func TestRefusedForWantOfMemory(t *testing.T) {
 
 // A value for which there is no memory is refused, and the next is not.
 func TestAValueWithoutRoom(t *testing.T) {
-	h := open(t, func(c *Config) { c.Buffers = 100_000 })
+	h := open(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
 	h.shelf.items["big"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
 	h.shelf.items["small"] = unkai.Item{Value: []byte("s"), CAS: 1}
 	c := h.dial(t)
@@ -120,7 +120,7 @@ func TestAValueWithoutRoom(t *testing.T) {
 
 // Where memory is short, many connections can use it one after the other.
 func TestIdleConnectionsKeepLittle(t *testing.T) {
-	h := open(t, func(c *Config) { c.Buffers = 1 << 20 })
+	h := open(t, func(c *Config) { c.MaxBufferBytes = 1 << 20 })
 	h.shelf.items["k"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
 	answer := fmt.Sprintf("VALUE k 0 200000\r\n%s\r\nEND\r\n", make([]byte, 200_000))
 	for range 20 {
@@ -134,7 +134,7 @@ func TestIdleConnectionsKeepLittle(t *testing.T) {
 // is large, and the desk remembers nothing of it.
 func TestWaitingConnectionsHoldNothing(t *testing.T) {
 	value := strings.Repeat("v", 100_000)
-	s := New(Config{Handler: giant{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValue: 1 << 20})
+	s := New(Config{Handler: giant{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 	w := &watched{pieces: pieces{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"), []byte("mg k v\r\n")}}}
 	c := newConn(s, w)
 	waited := 0
@@ -148,7 +148,7 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 			return // for the rest of a request
 		}
 		waited++
-		if c.taken != 0 || s.budget.left.Load() != s.cfg.Buffers {
+		if c.taken != 0 || s.budget.left.Load() != s.cfg.MaxBufferBytes {
 			t.Errorf("it holds %d bytes", c.taken)
 		}
 		for _, op := range used.batch.Ops[:cap(used.batch.Ops)] {

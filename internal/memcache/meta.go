@@ -131,7 +131,7 @@ func (f *metaFlags) created() int64 {
 // longKey reports whether a word is too long for a key. In base64 it may be longer than a key: else
 // some of those that come by the binary protocol could not be told.
 func (c *conn) longKey(token, flags []byte) bool {
-	most := c.s.cfg.MaxKey
+	most := c.s.cfg.MaxKeyLen
 	return len(token) > most && (!hasFlag(flags, 'b') || len(token) > base64.StdEncoding.EncodedLen(most))
 }
 
@@ -143,7 +143,7 @@ func (c *conn) metaKey(token []byte, f *metaFlags) ([]byte, string) {
 	start := len(c.scratch)
 	var err error
 	c.scratch, err = appendBase64(c.scratch, token)
-	if err != nil || len(c.scratch) == start || len(c.scratch)-start > c.s.cfg.MaxKey {
+	if err != nil || len(c.scratch) == start || len(c.scratch)-start > c.s.cfg.MaxKeyLen {
 		c.scratch = c.scratch[:start]
 		return nil, badMetaKey
 	}
@@ -238,7 +238,7 @@ func (c *conn) metaDebug(rest []byte) {
 	if len(key) > 0 && !c.longKey(key, rest) {
 		key, wrong = c.metaKey(key, &metaFlags{base64: hasFlag(rest, 'b')})
 	}
-	if wrong != "" || len(key) == 0 || len(key) > c.s.cfg.MaxKey {
+	if wrong != "" || len(key) == 0 || len(key) > c.s.cfg.MaxKeyLen {
 		c.say(badFormat)
 		return
 	}
@@ -279,7 +279,7 @@ func (c *conn) metaSet(rest []byte, lineLen int) bool {
 			wrong = "CLIENT_ERROR invalid mode for ms M token"
 		}
 	}
-	most := c.s.cfg.MaxValue
+	most := c.s.cfg.MaxValueLen
 	if f.several {
 		most = max(most, maxSeveral)
 	}
@@ -322,7 +322,7 @@ func (c *conn) metaSet(rest []byte, lineLen int) bool {
 	if len(all) > 0 {
 		op.Value, op.Flags, op.Expiry, op.Beside, op.Kept = all[0].Value, all[0].Flags, all[0].Expiry, all[1:], true
 		if kind == unkai.Append || kind == unkai.Prepend { // the terms that are there stay
-			_, op.Value = terms.Cut(op.Value)
+			_, op.Value = terms.SplitRawValue(op.Value)
 			op.Kept = false
 		}
 	}

@@ -110,7 +110,7 @@ func (c *conn) packet(data []byte) (special func(), complete bool) {
 	case uint64(key+extras) > uint64(body):
 		c.hangUpOn(q, unknownOpcode)
 		return nil, true
-	case key > c.s.cfg.MaxKey, body > math.MaxInt32, !o.fits(code, extras, key, int(body)-key-extras):
+	case key > c.s.cfg.MaxKeyLen, body > math.MaxInt32, !o.fits(code, extras, key, int(body)-key-extras):
 		c.hangUpOn(q, badArguments)
 		return nil, true
 	}
@@ -126,7 +126,7 @@ func (c *conn) packet(data []byte) (special func(), complete bool) {
 	case o.format == plain, asksName && !c.hasUsers():
 		c.refusePacket(q, unknownOpcode, int(body))
 		return nil, true
-	case value > c.s.cfg.MaxValue:
+	case value > c.s.cfg.MaxValueLen:
 		c.count[storeTooLarge]++
 		c.refusePacket(q, valueTooLarge, int(body))
 		return nil, true

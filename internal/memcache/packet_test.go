@@ -114,7 +114,7 @@ func TestImpossibleLengths(t *testing.T) {
 
 // What is refused is skipped, and what follows is answered.
 func TestRefusedPackets(t *testing.T) {
-	h := open(t, func(c *Config) { c.MaxValue = 1000 })
+	h := open(t, func(c *Config) { c.MaxValueLen = 1000 })
 	c := h.dial(t)
 	big := strings.Repeat("x", 50_000)
 	c.send(ask(
@@ -130,7 +130,7 @@ func TestRefusedPackets(t *testing.T) {
 }
 
 func TestBinaryRefusedForWantOfMemory(t *testing.T) {
-	h := open(t, func(c *Config) { c.Buffers = 100_000 })
+	h := open(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
 	big := frame{op: opSet, extras: noExtras, key: "k", value: strings.Repeat("v", 200_000), opaque: 7}
 	c := h.dial(t)
 	c.send(ask(big, frame{op: opNoop}))

@@ -26,8 +26,8 @@ type Handler interface {
 
 // Lister lists keys.
 type Lister interface {
-	Page(ctx context.Context, q *unkai.List) (unkai.Page, error)
-	Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
 }
 
 // Config is what a Server needs. Handler, FlushAll, Stats and Now must be set.
@@ -35,7 +35,7 @@ type Config struct {
 	Handler Handler
 	// FlushAll makes everything absent at a moment (milliseconds since 1970);
 	// one that has passed means now. It returns when that is done or written down.
-	// An error other than NotApplied leaves that in doubt.
+	// An error other than NotAppliedError leaves that in doubt.
 	FlushAll func(at int64) error
 	// Stats is the node's part of a section of the command stats; false: there
 	// is no such section.
@@ -43,36 +43,36 @@ type Config struct {
 	Now   func() int64
 	Log   *slog.Logger
 	// Guard knows who may do what; nil: whoever comes may do everything.
-	Guard *auth.Guard
-	// Failed hears of operations that have failed; nil: nobody does.
-	Failed func(*unkai.Op, *unkai.Result)
+	Guard *auth.Authenticator
+	// OnFailure hears of operations that have failed; nil: nobody does.
+	OnFailure func(*unkai.Op, *unkai.Result)
 	// Lister lists keys; nil: nobody does here.
 	Lister Lister
-	// KeepsTerms reports whether the cluster keeps terms that clients give with values; nil: no.
-	KeepsTerms func() bool
+	// SupportsTerms reports whether the cluster keeps terms that clients give with values; nil: no.
+	SupportsTerms func() bool
 	// Version is the answer to the command of that name.
 	Version string
-	// MaxConns bounds the connections, MaxValue the length of values in bytes.
-	MaxConns, MaxValue int
-	// MaxKey bounds the length of keys; 0: unkai.MaxKeyLen.
-	MaxKey int
+	// MaxConns bounds the connections, MaxValueLen the length of values in bytes.
+	MaxConns, MaxValueLen int
+	// MaxKeyLen bounds the length of keys; 0: unkai.MaxKeyLen.
+	MaxKeyLen int
 	// IdleTimeout closes connections that say nothing; 0: never.
 	IdleTimeout time.Duration
-	// Buffers bounds the bytes that all connections together may hold for
+	// MaxBufferBytes bounds the bytes that all connections together may hold for
 	// requests and replies that exceed their small buffers.
-	Buffers int64
+	MaxBufferBytes int64
 }
 
 // Stat is a line of the command stats.
 type Stat struct{ Name, Value string }
 
-// NotApplied is the error of what has certainly not happened.
-type NotApplied struct{ Err error }
+// NotAppliedError is the error of what has certainly not happened.
+type NotAppliedError struct{ Err error }
 
-func (e NotApplied) Error() string { return e.Err.Error() }
+func (e NotAppliedError) Error() string { return e.Err.Error() }
 
 // Unwrap gives the error that it was made of.
-func (e NotApplied) Unwrap() error { return e.Err }
+func (e NotAppliedError) Unwrap() error { return e.Err }
 
 // Server serves memcached clients. Use New.
 type Server struct {
@@ -99,19 +99,19 @@ type Server struct {
 	ln      net.Listener
 }
 
-// DefaultBuffers is Config.Buffers where that is 0, in bytes.
-const DefaultBuffers = 512 << 20
+// DefaultMaxBufferBytes is Config.Buffers where that is 0, in bytes.
+const DefaultMaxBufferBytes = 512 << 20
 
 // New is a server that does not listen yet.
 func New(cfg Config) *Server {
-	if cfg.Buffers == 0 {
-		cfg.Buffers = DefaultBuffers
+	if cfg.MaxBufferBytes == 0 {
+		cfg.MaxBufferBytes = DefaultMaxBufferBytes
 	}
-	if cfg.MaxKey == 0 {
-		cfg.MaxKey = unkai.MaxKeyLen
+	if cfg.MaxKeyLen == 0 {
+		cfg.MaxKeyLen = unkai.MaxKeyLen
 	}
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, gatherers: newGatherers()}
-	s.budget.left.Store(cfg.Buffers)
+	s.budget.left.Store(cfg.MaxBufferBytes)
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }
 	s.desks.New = func() any { return &desk{batch: unkai.Batch{Room: room}} }
 	return s

@@ -19,9 +19,9 @@ type Session struct {
 
 // Why a session refuses: nothing was tried.
 var (
-	ErrTooLarge = errors.New("the value is too large")
-	ErrNoRoom   = error(errNoRoom{})
-	errShutdown = errors.New("this server is shutting down; use another one")
+	ErrTooLarge       = errors.New("the value is too large")
+	ErrNoBufferMemory = error(errNoRoom{})
+	errShutdown       = errors.New("this server is shutting down; use another one")
 )
 
 // trusted is how many bytes are set aside because a client has announced them.
@@ -30,14 +30,14 @@ const trusted = 1 << 20
 // NewSession begins a session. End it.
 func (s *Server) NewSession() *Session { return &Session{s: s} }
 
-// End gives up what the session holds, the value of its result too.
-func (x *Session) End() { x.release(x.held) }
+// Close gives up what the session holds, the value of its result too.
+func (x *Session) Close() { x.release(x.held) }
 
 // Limits are the lengths of the longest key and of the longest value.
-func (s *Server) Limits() (key, value int) { return s.cfg.MaxKey, s.cfg.MaxValue }
+func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
 
-// KeepsTerms reports whether terms are kept that are given with values.
-func (s *Server) KeepsTerms() bool { return s.cfg.KeepsTerms != nil && s.cfg.KeepsTerms() }
+// SupportsTerms reports whether terms are kept that are given with values.
+func (s *Server) SupportsTerms() bool { return s.cfg.SupportsTerms != nil && s.cfg.SupportsTerms() }
 
 // Lister lists keys; nil: nobody does here.
 func (s *Server) Lister() Lister { return s.cfg.Lister }
@@ -45,12 +45,12 @@ func (s *Server) Lister() Lister { return s.cfg.Lister }
 // Now is what the expiry of an item is compared with, in milliseconds since 1970.
 func (s *Server) Now() int64 { return s.cfg.Now() }
 
-// Patience is how long a request or a reply of so many bytes may be on its way.
-func Patience(size int) time.Duration { return halfTimeout + allowance(size) }
+// TransferTimeout is how long a request or a reply of so many bytes may be on its way.
+func TransferTimeout(size int) time.Duration { return halfTimeout + allowance(size) }
 
-// Receive reads a value to its end. Its length is -1 where it is not known.
-func (x *Session) Receive(from io.Reader, length int64) ([]byte, error) {
-	limit := x.s.cfg.MaxValue
+// ReadValue reads a value to its end. Its length is -1 where it is not known.
+func (x *Session) ReadValue(from io.Reader, length int64) ([]byte, error) {
+	limit := x.s.cfg.MaxValueLen
 	if length > int64(limit) {
 		return nil, x.refuse(storeTooLarge, ErrTooLarge)
 	}
@@ -64,7 +64,7 @@ func (x *Session) Receive(from io.Reader, length int64) ([]byte, error) {
 			size := min(next, most+1) // the end shows in the byte to spare
 			next *= 2
 			if !x.hold(size) {
-				return nil, x.refuse(storeNoMemory, ErrNoRoom)
+				return nil, x.refuse(storeNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
 			copy(larger, value)
@@ -143,7 +143,7 @@ func (x *Session) Do(op *unkai.Op) unkai.Result {
 		}
 	})
 	if !x.hold(len(res.Item.Value)) {
-		*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoRoom}
+		*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
 	}
 	return *res
 }

@@ -20,7 +20,7 @@ const (
 // severalItems reads them, as they are kept; what is wrong is text for the client.
 func (c *conn) severalItems(block []byte) (all []unkai.Item, wrong string) {
 	now, bad, most := c.s.cfg.Now(), badSeveral, 3
-	if c.s.KeepsTerms() {
+	if c.s.SupportsTerms() {
 		bad, most = badTerms, 4
 	}
 	for len(block) > 0 {
@@ -43,16 +43,16 @@ func (c *conn) severalItems(block []byte) (all []unkai.Item, wrong string) {
 		if !ok1 || !ok2 || !ok3 || flags > math.MaxUint32 || length+2 > uint64(len(rest)) || length > maxSeveral || string(rest[length:length+2]) != "\r\n" {
 			return nil, bad
 		}
-		if length-given > uint64(c.s.cfg.MaxValue) {
+		if length-given > uint64(c.s.cfg.MaxValueLen) {
 			return nil, tooLarge
 		}
 		value := rest[given:length:length]
-		if given > 0 || terms.IsMarked(value) {
-			text, err := terms.ParseGiven([]string{string(rest[:given])})
+		if given > 0 || terms.HasMagicPrefix(value) {
+			text, err := terms.ParseExplicit([]string{string(rest[:given])})
 			if err != nil {
 				return nil, "CLIENT_ERROR bad terms: " + oneLine(err.Error())
 			}
-			value = append(terms.AppendGiven(nil, text), value...)
+			value = append(terms.AppendExplicit(nil, text), value...)
 		}
 		all = append(all, unkai.Item{Value: value, Flags: uint32(flags), Expiry: expiry})
 		block = rest[length+2:]

@@ -8,7 +8,7 @@ import (
 
 // What has several values at once is whole, or nothing of it is taken.
 func TestSeveralValues(t *testing.T) {
-	c := open(t, func(c *Config) { c.MaxValue = 1000 }).dial(t)
+	c := open(t, func(c *Config) { c.MaxValueLen = 1000 }).dial(t)
 	ms := func(flags, block string) string {
 		return fmt.Sprintf("ms k %d %s\r\n%s\r\n", len(block), flags, block)
 	}
@@ -34,7 +34,7 @@ func TestSeveralValues(t *testing.T) {
 
 // What is put before or behind a value has no terms: they would be in the middle of it.
 func TestSeveralValuesAreAppendedAlone(t *testing.T) {
-	c := open(t, func(c *Config) { c.KeepsTerms = func() bool { return true } }).dial(t)
+	c := open(t, func(c *Config) { c.SupportsTerms = func() bool { return true } }).dial(t)
 	block := "6 0 0 3\r\na=1new\r\n"
 	for _, x := range []struct{ ask, answer string }{
 		{"ms k 3\r\nold\r\n", "HD"},

@@ -228,9 +228,9 @@ func (s *Server) general() []Stat {
 	}
 	st := s.Stats()
 	add("max_connections", s.cfg.MaxConns)
-	add("curr_connections", st.Connections)
-	add("total_connections", st.Opened)
-	add("rejected_connections", st.Rejected)
+	add("curr_connections", st.OpenConnections)
+	add("total_connections", st.TotalConnections)
+	add("rejected_connections", st.RejectedConnections)
 	add("idle_kicks", st.IdleKicks)
 	for _, name := range countNames {
 		add(name, st.Commands[name])
@@ -242,10 +242,10 @@ func (s *Server) general() []Stat {
 	add("conn_yields", 0)
 	add("unkai_failures", st.Failures)
 	add("unkai_failure_closes", st.FailureCloses)
-	add("unkai_in_doubt", st.Doubts)
+	add("unkai_in_doubt", st.InDoubt)
 	add("unkai_no_memory", st.NoMemory)
 	return out
 }
 
-// Connections is how many are open.
-func (s *Server) Connections() int64 { return s.open.Load() }
+// OpenConnections is how many are open.
+func (s *Server) OpenConnections() int64 { return s.open.Load() }

@@ -66,7 +66,7 @@ func (d *detailStats) dump(grant *access.Grant) (out []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, prefix := range slices.Sorted(maps.Keys(d.prefixes)) {
-		if n := d.prefixes[prefix]; grant == nil || grant.Key(access.Read, []byte(prefix+prefixDelimiter)) {
+		if n := d.prefixes[prefix]; grant == nil || grant.AllowsKey(access.Read, []byte(prefix+prefixDelimiter)) {
 			out = fmt.Appendf(out, "PREFIX %s get %d hit %d set %d del %d\r\n", prefix, n.gets, n.hits, n.sets, n.deletes)
 		}
 	}

@@ -146,11 +146,11 @@ func (c *conn) update(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool 
 		c.say(complain(badFormat))
 		return true
 	}
-	if len(f[0]) > c.s.cfg.MaxKey || !ok1 || !ok2 || !ok4 || flags > math.MaxUint32 {
+	if len(f[0]) > c.s.cfg.MaxKeyLen || !ok1 || !ok2 || !ok4 || flags > math.MaxUint32 {
 		c.refuseValue(lineLen, int(length), complain(badFormat))
 		return true
 	}
-	if length > uint64(c.s.cfg.MaxValue) {
+	if length > uint64(c.s.cfg.MaxValueLen) {
 		c.count[storeTooLarge]++
 		c.refuseValue(lineLen, int(length), complain(tooLarge))
 		return true
@@ -184,7 +184,7 @@ func (c *conn) arithmetic(kind unkai.Kind, rest []byte) {
 	quiet := isNoreply(f[n-1])
 	delta, ok := parseUint(f[1])
 	switch {
-	case len(f[0]) > c.s.cfg.MaxKey:
+	case len(f[0]) > c.s.cfg.MaxKeyLen:
 		c.complain(quiet, badFormat)
 	case !ok:
 		c.complain(quiet, badDelta)
@@ -217,7 +217,7 @@ func (c *conn) remove(rest []byte) {
 			return
 		}
 	}
-	if len(f[0]) > c.s.cfg.MaxKey {
+	if len(f[0]) > c.s.cfg.MaxKeyLen {
 		c.complain(quiet, badFormat)
 		return
 	}
@@ -235,7 +235,7 @@ func (c *conn) touch(rest []byte) {
 	quiet := isNoreply(f[n-1])
 	seconds, ok := parseInt(f[1])
 	switch {
-	case len(f[0]) > c.s.cfg.MaxKey:
+	case len(f[0]) > c.s.cfg.MaxKeyLen:
 		c.complain(quiet, badFormat)
 	case !ok:
 		c.complain(quiet, badExpiry)
@@ -287,13 +287,13 @@ func (c *conn) flushAll(rest []byte) func() {
 // flushItems makes everything absent at a moment, and answers the request that asks for it.
 func (c *conn) flushItems(q *request, at int64) {
 	c.count[cmdFlush]++
-	if c.grant != nil && !c.grant.AllKeys(access.Write) {
+	if c.grant != nil && !c.grant.AllowsAllKeys(access.Write) {
 		c.fail(q, nil, c.denied("write all keys"))
 		return
 	}
 	if err := c.s.cfg.FlushAll(at); err != nil {
 		res := unkai.Result{Status: unkai.InDoubt, Err: err}
-		if none := (NotApplied{}); errors.As(err, &none) {
+		if none := (NotAppliedError{}); errors.As(err, &none) {
 			res = unkai.Result{Status: unkai.Failed, Err: none.Err}
 		} else {
 			c.s.cfg.Log.Error("flush_all failed", "err", err,

@@ -89,7 +89,7 @@ func (a *admission) review() error {
 	l, calm := a.n.servers.listen, time.Since(a.since) >= admitCalm
 	switch {
 	case a.now == everything, a.now == some && calm:
-		if err := l.Admit(); err != nil {
+		if err := l.Resume(); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w", err)
 		}
 		if a.said {
@@ -97,7 +97,7 @@ func (a *admission) review() error {
 			a.n.cfg.Log.Info("accepting clients again", "listen", addrOf(l))
 		}
 	case a.now == nothing && calm && !a.said && a.n.ready():
-		l.Refuse()
+		l.Pause()
 		a.said = true
 		a.n.cfg.Log.Warn(isolatedReason, "listen", addrOf(l),
 			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
@@ -111,7 +111,7 @@ func (a *admission) reach() reach {
 		return nothing
 	}
 	top := a.n.members.Topology()
-	serves := a.n.members.Serves(top)
+	serves := a.n.members.ServingFunc(top)
 	alive := make([]unkai.NodeID, 0, len(top.Nodes))
 	for _, m := range top.Nodes {
 		if serves(m.ID) {
@@ -124,9 +124,9 @@ func (a *admission) reach() reach {
 	a.epoch, a.alive = top.Epoch, alive
 	h := top.Health(serves)
 	switch {
-	case len(h.Reads.Without) == 0:
+	case len(h.Reads.WithoutQuorum) == 0:
 		return everything
-	case len(h.Reads.Without) == top.Buckets && !top.HasRegimes(): // else one node is enough for some keys
+	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasNamespaces(): // else one node is enough for some keys
 		return nothing
 	}
 	return some
@@ -134,7 +134,7 @@ func (a *admission) reach() reach {
 
 // refuses is why new clients are refused though this node takes part in its cluster, or "".
 func (n *Node) refuses() string {
-	if n.servers.listen != nil && n.servers.listen.Refuses() {
+	if n.servers.listen != nil && n.servers.listen.IsPaused() {
 		return isolatedReason
 	}
 	return ""

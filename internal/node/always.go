@@ -17,13 +17,13 @@ import (
 )
 
 // newAlways makes the coordinator of always writable keys.
-func (n *Node) newAlways(p *status.Parts, floor uint64) *eventual.Coordinator {
+func (n *Node) newAlways(p *status.Components, floor uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
-		Self: n.id, Local: p.Replica, Hints: n.openHints, HintLimit: n.hintLimit(), Topology: n.members.Topology,
-		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Of(id) },
-		Alive:  n.members.Network().Alive, RoundTrip: n.members.RoundTrip, Behind: n.members.Behind,
+		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
+		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
+		Alive:  n.members.Network().IsAlive, RoundTrip: n.members.RoundTripTime, OnNewerTopology: n.members.NotifyNewerTopology,
 		Now: n.life.clock.Earliest, WriteTime: n.life.clock.Now, MaxValue: n.cfg.MaxValue,
-		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: floor, Reserve: p.Coordinator.Reserve, Conflict: p.Counter.Conflict, Log: n.cfg.Log,
+		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: floor, ReserveBallot: p.Coordinator.ReserveBallot, OnConflict: p.KeyCounter.RecordConflict, Log: n.cfg.Log,
 	})
 }
 
@@ -36,27 +36,27 @@ const (
 
 // hintLimit is how many bytes this node keeps for others.
 func (n *Node) hintLimit() int64 {
-	if n.cfg.Store == Memory && n.cfg.Memory > 0 {
-		return min(mostHints, n.cfg.Memory/hintShare)
+	if n.cfg.Store == StoreMemory && n.cfg.MemoryBytes > 0 {
+		return min(mostHints, n.cfg.MemoryBytes/hintShare)
 	}
 	return mostHints
 }
 
 // openHints opens what is kept for other nodes, beside the store and of its kind.
 func (n *Node) openHints() (store.Engine, error) {
-	if n.cfg.Hints != nil {
-		return n.cfg.Hints()
+	if n.cfg.OpenHints != nil {
+		return n.cfg.OpenHints()
 	}
 	buckets := n.members.Topology().Buckets
-	if n.cfg.Store == Memory || n.cfg.Engine != nil {
-		return memory.Open(memory.Config{Buckets: buckets, Limit: 2 * n.hintLimit(), Now: n.cfg.Now})
+	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: 2 * n.hintLimit(), Now: n.cfg.Now})
 	}
-	policy, err := disk.ParseSync(n.cfg.Sync)
+	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
 	if err != nil {
 		return nil, err
 	}
 	return disk.Open(disk.Config{
-		Dir: n.dir.Hints(), Buckets: buckets, Sync: policy, Cache: hintCache, Log: n.cfg.Log, Failed: n.life.fail, Now: n.cfg.Now,
+		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCache, Log: n.cfg.Log, OnFailure: n.life.fail, Now: n.cfg.Now,
 	})
 }
 
@@ -65,12 +65,12 @@ const hintCache = 1 << 20
 
 // ensureKey has all replicas of a key hold the same, and tells which ballot was promised for
 // that if it is a strong one.
-func ensureKey(p *status.Parts, top func() *topology.Topology) func([]byte) (unkai.Ballot, error) {
+func ensureKey(p *status.Components, top func() *topology.Topology) func([]byte) (unkai.Ballot, error) {
 	return func(key []byte) (unkai.Ballot, error) {
-		if top().AlwaysWritable(key) {
-			return 0, p.Always.EnsureReplicated([][]byte{key})
+		if top().IsEventual(key) {
+			return 0, p.Eventual.EnsureReplicated([][]byte{key})
 		}
-		return p.Coordinator.EnsureKey(key)
+		return p.Coordinator.EnsureKeyReplicated(key)
 	}
 }
 
@@ -82,23 +82,23 @@ type held struct {
 
 // Drop forgets a bucket.
 func (h held) Drop(b unkai.Bucket) error {
-	h.always.Forgot(b)
+	h.always.OnRecordsDropped(b)
 	return h.Local.Drop(b)
 }
 
 // deletes asks the other nodes what has to be known before deletes can be forgotten.
 type deletes struct{ *membership.Membership }
 
-// Promise implements eventual.Members.
-func (d deletes) Promise(ctx context.Context, to unkai.NodeID, p *eventual.Promise) (out eventual.Promised, err error) {
-	err = d.Ask(ctx, to, "promise", p, &out)
+// RequestPromise implements eventual.Members.
+func (d deletes) RequestPromise(ctx context.Context, to unkai.NodeID, p *eventual.WatermarkRequest) (out eventual.PromiseResponse, err error) {
+	err = d.Call(ctx, to, "promise", p, &out)
 	return out, err
 }
 
 // SetWatermark implements eventual.Members.
-func (d deletes) SetWatermark(ctx context.Context, to unkai.NodeID, p *eventual.Promise) error {
+func (d deletes) SetWatermark(ctx context.Context, to unkai.NodeID, p *eventual.WatermarkRequest) error {
 	var done bool
-	return d.Ask(ctx, to, "watermark", p, &done)
+	return d.Call(ctx, to, "watermark", p, &done)
 }
 
 func (n *Node) onPromise(_ unkai.NodeID, question json.RawMessage) (any, error) {
@@ -106,7 +106,7 @@ func (n *Node) onPromise(_ unkai.NodeID, question json.RawMessage) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	return always.OnPromise(context.Background(), p) // it bounds that itself
+	return always.HandlePromise(context.Background(), p) // it bounds that itself
 }
 
 func (n *Node) onWatermark(_ unkai.NodeID, question json.RawMessage) (any, error) {
@@ -114,16 +114,16 @@ func (n *Node) onWatermark(_ unkai.NodeID, question json.RawMessage) (any, error
 	if err != nil {
 		return nil, err
 	}
-	return true, always.OnWatermark(p)
+	return true, always.HandleWatermark(p)
 }
 
-func (n *Node) readPromise(question json.RawMessage) (*eventual.Promise, *eventual.Coordinator, error) {
+func (n *Node) readPromise(question json.RawMessage) (*eventual.WatermarkRequest, *eventual.Coordinator, error) {
 	parts := n.parts.Load()
 	if parts == nil {
 		return nil, nil, errNotOpen
 	}
-	p := new(eventual.Promise)
-	return p, parts.Always, json.Unmarshal(question, p)
+	p := new(eventual.WatermarkRequest)
+	return p, parts.Eventual, json.Unmarshal(question, p)
 }
 
 var errNotOpen = errors.New("this node is starting")

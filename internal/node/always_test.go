@@ -13,12 +13,12 @@ import (
 // always has the keys that begin with cart: be always writable.
 func always(t *testing.T, n *node.Node, r, w int) {
 	t.Helper()
-	promise(t, n, api.NamespaceWish{Do: "set", Prefix: "cart:", R: r, W: w})
+	promise(t, n, api.NamespaceRequest{Action: "set", Prefix: "cart:", R: r, W: w})
 }
 
 // promise changes a namespace, as soon as it can be: on a busy machine a node may be missed for a
 // moment, and replicas may hear late of a delete.
-func promise(t *testing.T, n *node.Node, w api.NamespaceWish) api.Namespaces {
+func promise(t *testing.T, n *node.Node, w api.NamespaceRequest) api.NamespaceList {
 	t.Helper()
 	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 		all, err := n.Operator().SetNamespace(t.Context(), w)
@@ -35,13 +35,13 @@ func promise(t *testing.T, n *node.Node, w api.NamespaceWish) api.Namespaces {
 // they have them; also one that joins later.
 func TestAlwaysWritable(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{node.Disk} {
+	for _, kind := range []string{node.StoreDisk} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			dirs := []string{t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()}
 			a := member(t, kind, dirs[0])
-			b := member(t, kind, dirs[1], a.Peer())
-			c := member(t, kind, dirs[2], a.Peer())
+			b := member(t, kind, dirs[1], a.PeerAddr())
+			c := member(t, kind, dirs[2], a.PeerAddr())
 			settled(t, 3, a, b, c)
 			always(t, a, 1, 1)
 			at := dial(t, a)
@@ -60,11 +60,11 @@ func TestAlwaysWritable(t *testing.T) {
 			if got := at.line("set stock:1 0 0 3\r\none\r\n"); got == "STORED" {
 				t.Error("a strong key was written by one of three")
 			}
-			b = member(t, kind, dirs[1], a.Peer())
-			c = member(t, kind, dirs[2], a.Peer())
-			d := member(t, kind, dirs[3], a.Peer())
+			b = member(t, kind, dirs[1], a.PeerAddr())
+			c = member(t, kind, dirs[2], a.PeerAddr())
+			d := member(t, kind, dirs[3], a.PeerAddr())
 			settled(t, 4, a, b, c, d)
-			repaired(t, api.RepairWish{}, a, b, c, d)
+			repaired(t, api.RepairRequest{}, a, b, c, d)
 			stop(t, a)
 			for _, n := range []*node.Node{b, c, d} {
 				at := dial(t, n)
@@ -87,16 +87,16 @@ func TestAlwaysWritable(t *testing.T) {
 func TestAClusterOfAlwaysWritableKeys(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
-		one := func(c *node.Config) { c.Data, c.Store, c.R, c.W = dir, node.Disk, 1, 1 }
+		one := func(c *node.Config) { c.DataDir, c.Store, c.R, c.W = dir, node.StoreDisk, 1, 1 }
 		stop(t, built(t, one))
-		a := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk })
-		b := member(t, node.Memory, t.TempDir(), a.Peer())
-		c := member(t, node.Memory, t.TempDir(), a.Peer())
+		a := built(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk })
+		b := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		c := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
 		settled(t, 3, a, b, c)
-		promise(t, a, api.NamespaceWish{Do: "set", Prefix: "stock:", R: 2, W: 2})
+		promise(t, a, api.NamespaceRequest{Action: "set", Prefix: "stock:", R: 2, W: 2})
 		at := dial(t, b)
 		at.set("stock:1", "three")
-		promise(t, a, api.NamespaceWish{Do: "set", R: 1, W: 2})
+		promise(t, a, api.NamespaceRequest{Action: "set", R: 1, W: 2})
 		stop(t, b)
 		stop(t, c)
 		at = dial(t, a)
@@ -107,10 +107,10 @@ func TestAClusterOfAlwaysWritableKeys(t *testing.T) {
 		if got := at.line("set stock:1 0 0 3\r\none\r\n"); got == "STORED" {
 			t.Error("a strong key was written by one of three")
 		}
-		s, words := told(t, a, func(s *api.Status) bool { return len(s.Survival.Away) == 2 })
+		s, words := told(t, a, func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == 2 })
 		contains(t, words, "strong keys of 64 of 64 buckets cannot be written", "some strong keys cannot be read or written",
 			"keys without a namespace (always writable): available, tolerates 0 node failures; acknowledged writes survive 1 disk failure")
-		if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].Survives != 0 || s.Namespaces[1].Survives != -1 {
+		if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].ToleratedFailures != 0 || s.Namespaces[1].ToleratedFailures != -1 {
 			t.Errorf("%+v, %+v", q, s.Namespaces)
 		}
 	})

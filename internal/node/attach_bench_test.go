@@ -53,7 +53,7 @@ func attachIdle(b *testing.B, records, size int) time.Duration {
 		if began.IsZero() && seen.Job != nil {
 			began = time.Now()
 		}
-		if !began.IsZero() && seen.Job == nil && seen.Moving == 0 {
+		if !began.IsZero() && seen.Job == nil && seen.Migrating == 0 {
 			break
 		}
 		time.Sleep(25 * time.Millisecond) // to look costs all nodes some work
@@ -66,11 +66,11 @@ func attachIdle(b *testing.B, records, size int) time.Duration {
 func benchNode(b *testing.B, others []*node.Node, set ...func(*node.Config)) *node.Node {
 	b.Helper()
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store = filepath.Join(b.TempDir(), "data"), "disk"
+	cfg.DataDir, cfg.Store = filepath.Join(b.TempDir(), "data"), "disk"
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	cfg.Log = slog.New(slog.DiscardHandler)
 	if len(others) > 0 {
-		cfg.Join = []string{others[0].Peer()}
+		cfg.Join = []string{others[0].PeerAddr()}
 	}
 	for _, do := range set {
 		do(&cfg)
@@ -99,7 +99,7 @@ func awaitIdle(b *testing.B, n *node.Node, want int) {
 				attached++
 			}
 		}
-		if attached == want && seen.Job == nil && seen.Moving == 0 {
+		if attached == want && seen.Job == nil && seen.Migrating == 0 {
 			return
 		}
 		if time.Now().After(until) {
@@ -125,7 +125,7 @@ func fillFast(b *testing.B, n *node.Node, records, size int) {
 
 // fillPart stores so many records from one on, then passes over some, and so on.
 func fillPart(b *testing.B, n *node.Node, from, to, every, pipelined, size int) {
-	c, err := net.Dial("tcp", n.Listen().String())
+	c, err := net.Dial("tcp", n.ClientAddr().String())
 	if err != nil {
 		b.Error(err)
 		return

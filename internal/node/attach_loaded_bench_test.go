@@ -83,7 +83,7 @@ func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float6
 		case began.IsZero() && seen.Job != nil:
 			began = time.Now()
 			l.take()
-		case !began.IsZero() && seen.Job == nil && seen.Moving == 0:
+		case !began.IsZero() && seen.Job == nil && seen.Migrating == 0:
 			ended = time.Now()
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -161,7 +161,7 @@ func startLoad(b *testing.B, all []*node.Node, records, size int, rate float64) 
 			r := rand.New(rand.NewPCG(uint64(i), 1))
 			due := time.Now().Add(time.Duration(r.Int64N(int64(every) + 1)))
 			for at := i; !l.quitting(); at++ {
-				c, err := net.Dial("tcp", all[at%len(all)].Listen().String())
+				c, err := net.Dial("tcp", all[at%len(all)].ClientAddr().String())
 				if err != nil {
 					continue // it has stopped
 				}

@@ -26,10 +26,10 @@ func TestACrashLoopEatsNoQuorum(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var log buffer
 		all := cluster(t, 3, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
-		life := built(t, plain, all[0].Peer())
+		life := built(t, plain, all[0].PeerAddr())
 		settled(t, 4, append(all, life)...)
 		stop(t, life)
-		life = built(t, plain, all[0].Peer())
+		life = built(t, plain, all[0].PeerAddr())
 		for until := time.Now().Add(patience); !strings.Contains(log.String(), "cannot attach new nodes automatically"); time.Sleep(20 * time.Millisecond) {
 			for _, m := range nodes(t, all[0]).Nodes {
 				if m.ID == idOf(t, life) && m.State == "attached" {
@@ -53,20 +53,20 @@ func TestASpareTakesThePlaceOfTheDead(t *testing.T) {
 		all := cluster(t, 3, plain)
 		dead := idOf(t, all[2])
 		stop(t, all[2])
-		spare := built(t, plain, all[0].Peer())
+		spare := built(t, plain, all[0].PeerAddr())
 		all[2] = spare
 		id := idOf(t, spare)
-		eventually := func(what string, of string, holds func(*api.Prospect) bool) {
+		eventually := func(what string, of string, holds func(*api.Forecast) bool) {
 			t.Helper()
 			for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 				told := 0
 				for _, n := range all {
 					for _, m := range nodes(t, n).Nodes {
-						if m.ID == of && holds(m.Prospect) {
+						if m.ID == of && holds(m.Forecast) {
 							told++
 						}
 					}
-					for _, p := range status(t, n).Prospects {
+					for _, p := range status(t, n).Forecasts {
 						if p.Node == of && holds(&p) {
 							told++
 						}
@@ -80,20 +80,22 @@ func TestASpareTakesThePlaceOfTheDead(t *testing.T) {
 				}
 			}
 		}
-		eventually("why it waits", id, func(p *api.Prospect) bool { return p != nil && strings.Contains(p.Why, dead+" is unreachable") })
+		eventually("why it waits", id, func(p *api.Forecast) bool {
+			return p != nil && strings.Contains(p.BlockedReason, dead+" is unreachable")
+		})
 		after := 3600.0
-		order(t, all[1], api.Order{Do: "auto-replace", AutoReplace: &after})
-		eventually("when it is replaced", dead, func(p *api.Prospect) bool {
-			return p != nil && p.Do == "replace" && p.By == id && p.Seconds > 3000 && p.Why == ""
+		order(t, all[1], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
+		eventually("when it is replaced", dead, func(p *api.Forecast) bool {
+			return p != nil && p.Action == "replace" && p.Replacement == id && p.Seconds > 3000 && p.BlockedReason == ""
 		})
 		for _, n := range all {
-			told(t, n, func(s *api.Status) bool { return *s.AutoReplace == after }) // a forecast may be there sooner
-			if nodes(t, n).AutoReplace != after || jobs(t, n).AutoReplace != after {
-				t.Errorf("after %v, or %v", nodes(t, n).AutoReplace, jobs(t, n).AutoReplace)
+			told(t, n, func(s *api.Status) bool { return *s.AutoReplaceSeconds == after }) // a forecast may be there sooner
+			if nodes(t, n).AutoReplaceSeconds != after || jobs(t, n).AutoReplaceSeconds != after {
+				t.Errorf("after %v, or %v", nodes(t, n).AutoReplaceSeconds, jobs(t, n).AutoReplaceSeconds)
 			}
 		}
 		after = 1
-		order(t, all[0], api.Order{Do: "auto-replace", AutoReplace: &after})
+		order(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
 		for until := time.Now().Add(patience); len(nodes(t, all[0]).Nodes) != 3; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(until) {
 				t.Fatalf("%+v", nodes(t, all[0]))
@@ -105,11 +107,11 @@ func TestASpareTakesThePlaceOfTheDead(t *testing.T) {
 			t.Errorf("%+v", j)
 		}
 		for _, wrong := range []float64{-1, 1e12} {
-			if code, text := post(t, all[0], "/v1/job", api.Order{Do: "auto-replace", AutoReplace: &wrong}, nil); code != 400 {
+			if code, text := post(t, all[0], "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &wrong}, nil); code != 400 {
 				t.Errorf("after %v: %d %s", wrong, code, text)
 			}
 		}
-		if code, text := post(t, all[0], "/v1/job", api.Order{Do: "auto-replace"}, nil); code != 400 {
+		if code, text := post(t, all[0], "/v1/job", api.JobAction{Action: "auto-replace"}, nil); code != 400 {
 			t.Errorf("%d %s", code, text)
 		}
 		for _, n := range all {
@@ -129,7 +131,7 @@ func TestNobodyDialsWhoWasRemoved(t *testing.T) {
 		ended(t, all[0], j.ID)
 		settled(t, 3, all[:3]...)
 		var log buffer
-		fresh := built(t, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }, all[0].Peer())
+		fresh := built(t, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }, all[0].PeerAddr())
 		settled(t, 4, all[0], all[1], all[2], fresh)
 		if strings.Contains(log.String(), gone) {
 			t.Error(log.String())
@@ -143,15 +145,15 @@ func TestARestartIsNoDeath(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var log buffer
 		n := built(t, func(c *node.Config) {
-			c.AutoReplace, c.Patience = time.Second, node.DefaultConfig().Patience
+			c.AutoReplace, c.MinAutoReplace = time.Second, node.DefaultConfig().MinAutoReplace
 			c.Log = slog.New(slog.NewTextHandler(&log, nil))
 		})
-		if after := jobs(t, n).AutoReplace; after != 30 || !strings.Contains(log.String(), "asked=1s after=30s") {
+		if after := jobs(t, n).AutoReplaceSeconds; after != 30 || !strings.Contains(log.String(), "asked=1s after=30s") {
 			t.Errorf("after %v seconds: %s", after, log.String())
 		}
 		for asked, want := range map[float64]float64{0: 0, 0.5: 30, 1: 30, 30: 30, 90: 90} {
-			var told api.Jobs
-			if code, text := post(t, n, "/v1/job", api.Order{Do: "auto-replace", AutoReplace: &asked}, &told); code != 200 || told.AutoReplace != want {
+			var told api.JobList
+			if code, text := post(t, n, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &asked}, &told); code != 200 || told.AutoReplaceSeconds != want {
 				t.Errorf("%v seconds: %d %s", asked, code, text)
 			}
 		}

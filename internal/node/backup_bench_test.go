@@ -49,12 +49,12 @@ func BenchmarkBackup(b *testing.B) {
 func (p *prepared) backup(b *testing.B, dir string) (took, processor time.Duration) {
 	b.Helper()
 	top := p.nodes[0].Topology()
-	from := &backup.Source{Cluster: fmt.Sprintf("%016x", top.Cluster), Parts: backup.Parts(top.Buckets), Patience: time.Minute}
+	from := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(top.Buckets), RetryTimeout: time.Minute}
 	for n := range p.each() {
-		from.Nodes = append(from.Nodes, n.HTTP().String())
+		from.Nodes = append(from.Nodes, n.HTTPAddr().String())
 	}
-	from.Ask = func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
-		path, body, err := q.Path()
+	from.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+		path, body, err := q.Encode()
 		if err != nil {
 			return nil, err
 		}
@@ -73,8 +73,8 @@ func (p *prepared) backup(b *testing.B, dir string) (took, processor time.Durati
 	if err != nil {
 		b.Fatal(err)
 	}
-	run := backup.Run{Source: from, To: to, Workers: 3}
-	if err := errors.Join(run.Do(b.Context()), to.Close()); err != nil {
+	run := backup.Updater{Source: from, Dir: to, Workers: 3}
+	if err := errors.Join(run.UpdateOnce(b.Context()), to.Close()); err != nil {
 		b.Fatal(err)
 	}
 	return time.Since(began), processorTime() - before

@@ -24,12 +24,12 @@ func TestAClusterIsPutBackFromCopies(t *testing.T) {
 		for i := range dirs {
 			var join []string
 			if i > 0 {
-				join = []string{all[0].Peer()}
+				join = []string{all[0].PeerAddr()}
 			}
 			all = append(all, built(t, func(c *node.Config) {
-				c.Data, c.Store, c.Peer, c.Restored = dirs[i], node.Disk, peers[i], restored
+				c.DataDir, c.Store, c.Peer, c.Restored = dirs[i], node.StoreDisk, peers[i], restored
 			}, join...))
-			peers[i] = all[i].Peer()
+			peers[i] = all[i].PeerAddr()
 		}
 		settled(t, 3, all...)
 		f(dial(t, all[2]))

@@ -28,7 +28,7 @@ func free(t *testing.T) string {
 func visited(t testing.TB, n *node.Node) net.Conn {
 	t.Helper()
 	for until := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
-		c, err := dialTCP(t, n.Listen().String())
+		c, err := dialTCP(t, n.ClientAddr().String())
 		if err == nil {
 			return c
 		}
@@ -70,7 +70,7 @@ func asked(t *testing.T, address string, code int, text string) {
 // looks like that, and keeps its address.
 func TestWhoDoesNotServeYetIsNotThere(t *testing.T) {
 	t.Parallel()
-	cfg, first := config(t, node.Memory), config(t, node.Memory)
+	cfg, first := config(t, node.StoreMemory), config(t, node.StoreMemory)
 	first.Peer = free(t)
 	cfg.Listen, cfg.HTTP, cfg.Join = free(t), free(t), []string{first.Peer}
 	started, failed := make(chan *node.Node, 1), make(chan error, 1)
@@ -106,7 +106,7 @@ func TestAStartThatIsGivenUp(t *testing.T) {
 	t.Parallel()
 	ctx, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
-	cfg := config(t, node.Memory)
+	cfg := config(t, node.StoreMemory)
 	cfg.Listen, cfg.HTTP, cfg.Join = free(t), free(t), []string{free(t)}
 	failed := make(chan error, 1)
 	go func() {
@@ -135,18 +135,18 @@ func TestAStartThatIsGivenUp(t *testing.T) {
 func TestWhoIsLeftAloneIsNotThere(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	first := member(t, node.Disk, t.TempDir())
-	other := member(t, node.Disk, dir, first.Peer())
+	first := member(t, node.StoreDisk, t.TempDir())
+	other := member(t, node.StoreDisk, dir, first.PeerAddr())
 	settled(t, 2, first, other)
 	c := dial(t, first)
 	c.fill(0, 10)
 	stop(t, other)
-	asked(t, first.HTTP().String(), http.StatusServiceUnavailable, "too few nodes are reachable")
-	if !refused(t, first.Listen().String()) {
+	asked(t, first.HTTPAddr().String(), http.StatusServiceUnavailable, "too few nodes are reachable")
+	if !refused(t, first.ClientAddr().String()) {
 		t.Error("it lets clients in")
 	}
-	other = member(t, node.Disk, dir, first.Peer())
-	asked(t, first.HTTP().String(), http.StatusOK, "ready")
+	other = member(t, node.StoreDisk, dir, first.PeerAddr())
+	asked(t, first.HTTPAddr().String(), http.StatusOK, "ready")
 	for _, n := range []*node.Node{first, other} {
 		dial(t, n).check(10)
 	}

@@ -74,8 +74,8 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 			var log logbook
 			startLast := func() *node.Node {
 				return built(t, func(c *node.Config) {
-					c.Data, c.Store, c.Now, c.Log = dir, node.Disk, system.now, slog.New(slog.NewTextHandler(&log, nil))
-				}, all[0].Peer())
+					c.DataDir, c.Store, c.Now, c.Log = dir, node.StoreDisk, system.now, slog.New(slog.NewTextHandler(&log, nil))
+				}, all[0].PeerAddr())
 			}
 			last := startLast()
 			settled(t, size, append(all, last)...)
@@ -105,7 +105,7 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 			}
 			system.set(-time.Hour)
 			check("behind")
-			if text := fetchMetrics(t, last.HTTP().String()); !strings.Contains(text, "unkai_clock_offset_seconds -3") {
+			if text := fetchMetrics(t, last.HTTPAddr().String()); !strings.Contains(text, "unkai_clock_offset_seconds -3") {
 				t.Errorf("the metrics lack the offset:\n%s", text)
 			}
 			system.set(0)
@@ -139,7 +139,7 @@ func TestGatewayUsesTheClusterTime(t *testing.T) {
 		gateway("set k 0 1800 1\r\nv\r\n", "STORED\r\n")
 		checkTTL(t, direct.line("mg k t\r\n"))
 		checkTTL(t, gateway("mg k t\r\n", "\r\n"))
-		if text := fetchMetrics(t, g.HTTP().String()); strings.Contains(text, "unkai_clock_offset_seconds 0") || !strings.Contains(text, "unkai_clock_verified 1") {
+		if text := fetchMetrics(t, g.HTTPAddr().String()); strings.Contains(text, "unkai_clock_offset_seconds 0") || !strings.Contains(text, "unkai_clock_verified 1") {
 			t.Errorf("the metrics lack the offset:\n%s", text)
 		}
 		gateway("flush_all\r\n", "OK\r\n")
@@ -154,7 +154,7 @@ func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
 	var system skewedClock
 	writable := func(c *node.Config) { c.R, c.W = 1, 1 }
 	n := built(t, func(c *node.Config) { writable(c); c.Now = system.now })
-	others := []*node.Node{built(t, writable, n.Peer()), built(t, writable, n.Peer())}
+	others := []*node.Node{built(t, writable, n.PeerAddr()), built(t, writable, n.PeerAddr())}
 	settled(t, 3, append(others, n)...)
 	for _, other := range others {
 		stop(t, other)

@@ -20,7 +20,7 @@ import (
 // member starts a node of a cluster on ports that are free.
 func member(t *testing.T, kind, dir string, join ...string) *node.Node {
 	t.Helper()
-	return founder(t, topology.NewestLevel, kind, dir, join...)
+	return founder(t, topology.MaxFeatureLevel, kind, dir, join...)
 }
 
 // founder is a member that begins clusters of a level.
@@ -33,10 +33,10 @@ func founder(t *testing.T, level int, kind, dir string, join ...string) *node.No
 func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...string) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
-	cfg.Level = level
-	cfg.Data, cfg.Store, cfg.Join = dir, kind, join
+	cfg.FeatureLevel = level
+	cfg.DataDir, cfg.Store, cfg.Join = dir, kind, join
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", addr, "127.0.0.1:0"
-	cfg.Memory, cfg.Cache, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, unhurried
+	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, unhurried
 	cfg.Log = slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -48,9 +48,9 @@ func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...st
 	return n
 }
 
-func nodes(t testing.TB, n *node.Node) api.Nodes {
+func nodes(t testing.TB, n *node.Node) api.NodeList {
 	t.Helper()
-	resp, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/nodes")
+	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/nodes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func nodes(t testing.TB, n *node.Node) api.Nodes {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out api.Nodes
+	var out api.NodeList
 	if err := json.Unmarshal(b, &out); err != nil {
 		t.Fatalf("%s: %v", b, err)
 	}
@@ -67,12 +67,12 @@ func nodes(t testing.TB, n *node.Node) api.Nodes {
 }
 
 // settled waits until so many nodes are attached and nothing moves any more.
-func settled(t *testing.T, want int, all ...*node.Node) api.Nodes {
+func settled(t *testing.T, want int, all ...*node.Node) api.NodeList {
 	t.Helper()
 	until := time.Now().Add(patience)
 	for {
 		ready := true
-		var seen api.Nodes
+		var seen api.NodeList
 		for _, n := range all {
 			seen = nodes(t, n)
 			attached := 0
@@ -81,7 +81,7 @@ func settled(t *testing.T, want int, all ...*node.Node) api.Nodes {
 					attached++
 				}
 			}
-			ready = ready && attached == want && seen.Moving == 0 && seen.Job == nil && seen.Survives >= (min(want, 3)-1)/2 && seen.Epoch == nodes(t, all[0]).Epoch
+			ready = ready && attached == want && seen.Migrating == 0 && seen.Job == nil && seen.ToleratedFailures >= (min(want, 3)-1)/2 && seen.Epoch == nodes(t, all[0]).Epoch
 		}
 		if ready {
 			return seen
@@ -166,17 +166,17 @@ func (c *client) check(to int) {
 // answers for any key.
 func TestNodesJoin(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{node.Memory, node.Disk} {
+	for _, kind := range []string{node.StoreMemory, node.StoreDisk} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			all := []*node.Node{member(t, kind, t.TempDir())}
 			dial(t, all[0]).fill(0, 100)
 			for i := 1; i < 4; i++ {
-				all = append(all, member(t, kind, t.TempDir(), all[0].Peer()))
+				all = append(all, member(t, kind, t.TempDir(), all[0].PeerAddr()))
 				dial(t, all[i]).fill(100*i, 100*i+100) // while it joins
 				seen := settled(t, i+1, all...)
-				if want := []int{0, 0, 1, 1}[i]; seen.Survives != want {
-					t.Errorf("%d nodes survive %d failures, want %d", i+1, seen.Survives, want)
+				if want := []int{0, 0, 1, 1}[i]; seen.ToleratedFailures != want {
+					t.Errorf("%d nodes survive %d failures, want %d", i+1, seen.ToleratedFailures, want)
 				}
 				for _, n := range all {
 					dial(t, n).check(100*i + 100)
@@ -213,7 +213,7 @@ func members(t *testing.T, kind string) (dirs []string, all []*node.Node) {
 	dirs = []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	all = []*node.Node{member(t, kind, dirs[0])}
 	for _, dir := range dirs[1:] {
-		all = append(all, member(t, kind, dir, all[0].Peer()))
+		all = append(all, member(t, kind, dir, all[0].PeerAddr()))
 	}
 	settled(t, 3, all...)
 	return dirs, all
@@ -223,13 +223,13 @@ func members(t *testing.T, kind string) (dirs []string, all []*node.Node) {
 // enough for them to find each other.
 func TestAllAddressesChange(t *testing.T) {
 	t.Parallel()
-	dirs, all := members(t, node.Disk)
+	dirs, all := members(t, node.StoreDisk)
 	dial(t, all[0]).fill(0, 100)
 	for _, n := range all {
 		stop(t, n)
 	}
-	first := member(t, node.Disk, dirs[2])
-	again := []*node.Node{first, member(t, node.Disk, dirs[0], first.Peer()), member(t, node.Disk, dirs[1], first.Peer())}
+	first := member(t, node.StoreDisk, dirs[2])
+	again := []*node.Node{first, member(t, node.StoreDisk, dirs[0], first.PeerAddr()), member(t, node.StoreDisk, dirs[1], first.PeerAddr())}
 	settled(t, 3, again...)
 	for _, n := range again {
 		c := dial(t, n)
@@ -242,7 +242,7 @@ func TestAllAddressesChange(t *testing.T) {
 // they have long found each other.
 func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		dirs, all := members(t, node.Disk)
+		dirs, all := members(t, node.StoreDisk)
 		for _, n := range all {
 			stop(t, n)
 		}
@@ -254,10 +254,10 @@ func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
 		if err := late.Close(); err != nil {
 			t.Fatal(err)
 		}
-		first := member(t, node.Disk, dirs[0], addr)
-		second := member(t, node.Disk, dirs[1], first.Peer(), addr)
+		first := member(t, node.StoreDisk, dirs[0], addr)
+		second := member(t, node.StoreDisk, dirs[1], first.PeerAddr(), addr)
 		dial(t, second).set("before", "it")
-		settled(t, 3, first, second, memberAt(t, addr, topology.NewestLevel, node.Disk, dirs[2]))
+		settled(t, 3, first, second, memberAt(t, addr, topology.MaxFeatureLevel, node.StoreDisk, dirs[2]))
 	})
 }
 
@@ -265,11 +265,11 @@ func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
 // again, and then counts for its keys: another one may fail.
 func TestAMemoryNodeComesBackEmpty(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		dirs, all := members(t, node.Memory)
+		dirs, all := members(t, node.StoreMemory)
 		dial(t, all[0]).fill(0, 200)
 		stop(t, all[1])
 		dial(t, all[2]).fill(200, 300)
-		back := member(t, node.Memory, dirs[1], all[0].Peer())
+		back := member(t, node.StoreMemory, dirs[1], all[0].PeerAddr())
 		seen := settled(t, 3, all[0], back, all[2])
 		reborn := 0
 		for _, m := range seen.Nodes {
@@ -292,7 +292,7 @@ func TestUniquesGoOnAfterARestart(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		unique := func() string {
-			n := member(t, node.Memory, dir)
+			n := member(t, node.StoreMemory, dir)
 			line := dial(t, n).line("ms k 1 c\r\nv\r\n")
 			if top := nodes(t, n); top.Nodes[0].Incarnation != 1 {
 				t.Errorf("incarnation %d", top.Nodes[0].Incarnation)

@@ -24,7 +24,7 @@ import (
 type Config struct {
 	Identity
 	Addresses
-	Cluster
+	ClusterConfig
 	Storage
 	Limits
 	Environment
@@ -32,8 +32,8 @@ type Config struct {
 
 // Identity is what a node is.
 type Identity struct {
-	// Data is the directory that holds who the node is and what it keeps.
-	Data string
+	// DataDir is the directory that holds who the node is and what it keeps.
+	DataDir string
 	// Weight is this node's share of the buckets against that of others, Zone what
 	// it may lose together with others; "": nothing is known of that.
 	Weight int
@@ -62,43 +62,43 @@ type Addresses struct {
 	// Expect is how many of those in Join, this one among them, begin a cluster where there is
 	// none; 0: they only join.
 	Expect int
-	// PeerKey names a file with a secret that all nodes of the cluster share: then
+	// PeerKeyFile names a file with a secret that all nodes of the cluster share: then
 	// they talk by TLS, and to nobody else. "": in the clear, to anybody.
-	PeerKey string
+	PeerKeyFile string
 	// TLS is how these ports are protected by certificates.
 	TLS certs.Settings
 }
 
-// Cluster is how a cluster is that begins with a node, and how long nodes wait for each other.
-type Cluster struct {
+// ClusterConfig is how a cluster is that begins with a node, and how long nodes wait for each other.
+type ClusterConfig struct {
 	// N:R:W as configured, and the number of buckets.
 	N, R, W int
 	Buckets int
 	// AutoReplace is after how long a dead node's share is brought to others by itself; 0:
 	// never.
 	AutoReplace time.Duration
-	// Patience is the shortest time of silence after which that is done, whatever is asked for.
-	Patience time.Duration
-	// Level of a cluster that begins: which formats it may use. Tests begin one as the earlier
+	// MinAutoReplace is the shortest time of silence after which that is done, whatever is asked for.
+	MinAutoReplace time.Duration
+	// FeatureLevel of a cluster that begins: which formats it may use. Tests begin one as the earlier
 	// release does.
-	Level int
-	// Farewell is how long a drained node goes on answering its clients before it is
+	FeatureLevel int
+	// DrainTimeout is how long a drained node goes on answering its clients before it is
 	// removed, if they do not leave.
-	Farewell time.Duration
+	DrainTimeout time.Duration
 }
 
 // Storage is where a node keeps its data.
 type Storage struct {
 	// Store is "disk" or "memory"; Sync "always", "interval" or "off".
 	Store, Sync string
-	// Cache of the disk store and Memory of the memory store, in bytes.
-	Cache, Memory int64
+	// CacheBytes of the disk store and Memory of the memory store, in bytes.
+	CacheBytes, MemoryBytes int64
 	// Engine, if not nil, takes the place of the store that Store names. The
 	// node closes it.
 	Engine store.Engine
-	// Hints, if not nil, opens what takes the place of the store of what this node keeps for
+	// OpenHints, if not nil, opens what takes the place of the store of what this node keeps for
 	// others. The node closes it.
-	Hints func() (store.Engine, error)
+	OpenHints func() (store.Engine, error)
 }
 
 // Limits bound what clients may ask for.
@@ -128,20 +128,20 @@ type Environment struct {
 	Rand    func() uint64
 	// Bind and Dial, if not nil, replace TCP for all ports and for connections to other nodes.
 	// Tests use them to run nodes on an in-memory network.
-	Bind func(address string) (listen.Gate, error)
+	Bind func(address string) (listen.PausableListener, error)
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // The kinds of store.
 const (
-	Disk   = "disk"
-	Memory = "memory"
+	StoreDisk   = "disk"
+	StoreMemory = "memory"
 )
 
 // How nodes are attached.
 const (
-	Auto   = "auto"
-	Manual = "manual"
+	AttachAuto   = "auto"
+	AttachManual = "manual"
 )
 
 // farewell is long enough for an operator, or for what tells clients where the nodes
@@ -156,11 +156,11 @@ const restart = 30 * time.Second
 // DefaultConfig is what a node does when it is told nothing.
 func DefaultConfig() Config {
 	return Config{
-		Identity:  Identity{Data: "unkai-data", Weight: 1, Attach: Auto},
-		Addresses: Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
-		Cluster:   Cluster{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, Level: topology.NewestLevel, Patience: restart, Farewell: farewell},
-		Storage:   Storage{Store: Disk, Sync: "always", Cache: 256 << 20, Memory: 1 << 30},
-		Limits:    Limits{MaxValue: 1 << 20, MaxConns: 1024, MaxGateways: 4096, RequestTimeout: 2 * time.Second},
+		Identity:      Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
+		Addresses:     Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
+		ClusterConfig: ClusterConfig{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, FeatureLevel: topology.MaxFeatureLevel, MinAutoReplace: restart, DrainTimeout: farewell},
+		Storage:       Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
+		Limits:        Limits{MaxValue: 1 << 20, MaxConns: 1024, MaxGateways: 4096, RequestTimeout: 2 * time.Second},
 		Environment: Environment{
 			Log: slog.Default(),
 			Now: func() int64 { return time.Now().UnixMilli() },
@@ -202,14 +202,14 @@ func (c *Config) Validate() error {
 	if err := topology.CheckZone(c.Zone); err != nil {
 		errs = append(errs, fmt.Errorf("zone: %w", err))
 	}
-	bad(c.Attach != Auto && c.Attach != Manual, "attach: %q is neither %q nor %q", c.Attach, Auto, Manual)
-	bad(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.Patience, maxAutoReplace)
-	bad(c.Data == "", "data: must not be empty")
-	bad(c.Store != Disk && c.Store != Memory, "store: %q is neither %q nor %q", c.Store, Disk, Memory)
+	bad(c.Attach != AttachAuto && c.Attach != AttachManual, "attach: %q is neither %q nor %q", c.Attach, AttachAuto, AttachManual)
+	bad(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
+	bad(c.DataDir == "", "data: must not be empty")
+	bad(c.Store != StoreDisk && c.Store != StoreMemory, "store: %q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
 	bad(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q must be always, interval or off", c.Sync)
-	bad(!ring.ValidBuckets(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
-	bad(c.Cache < minCache, "cache: %d bytes is below the minimum of %d", c.Cache, minCache)
-	bad(c.Memory < minMemory, "memory: %d bytes is below the minimum of %d", c.Memory, minMemory)
+	bad(!ring.IsValidBucketCount(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
+	bad(c.CacheBytes < minCache, "cache: %d bytes is below the minimum of %d", c.CacheBytes, minCache)
+	bad(c.MemoryBytes < minMemory, "memory: %d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
 	bad(c.MaxValue < minValue || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, minValue, unkai.MaxValueLen)
 	bad(c.MaxConns < 1, "max-connections: %d is less than 1", c.MaxConns)
 	bad(c.IdleTimeout < 0, "idle-timeout: %v is negative", c.IdleTimeout)
@@ -222,24 +222,24 @@ func (c *Config) Validate() error {
 		_, _, err := net.SplitHostPort(a.addr)
 		bad(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.like)
 	}
-	bad(len(c.TLS.Plain) > 0 && c.TLS.Cert == "" && c.PeerKey == "", "tls-optional: requires --tls-cert or --peer-key")
-	errs = append(errs, admin.CheckHosts(c.HTTPHosts), c.TLS.Validate(certs.Clients, certs.HTTP, certs.Peers), topology.CheckQuorum(c.N, c.R, c.W))
+	bad(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional: requires --tls-cert or --peer-key")
+	errs = append(errs, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers), topology.CheckQuorum(c.N, c.R, c.W))
 	return errors.Join(errs...)
 }
 
 // settings are what stats settings shows.
-func (c *Config) settings() (out status.Figures) {
+func (c *Config) settings() (out status.StatLines) {
 	out.Add("maxconns", c.MaxConns)
 	out.Add("item_size_max", c.MaxValue)
 	out.Add("idle_timeout", int(c.IdleTimeout.Seconds()))
 	out.Add("inter", c.Listen)
 	out.Add("evictions", "off")
 	out.Add("cas_enabled", "yes")
-	out.Add("data", c.Data)
+	out.Add("data", c.DataDir)
 	out.Add("store", c.Store)
 	out.Add("sync", c.Sync)
-	out.Add("cache", c.Cache)
-	out.Add("memory", c.Memory)
+	out.Add("cache", c.CacheBytes)
+	out.Add("memory", c.MemoryBytes)
 	out.Add("request_timeout_ms", c.RequestTimeout.Milliseconds())
 	out.Add("n", c.N)
 	out.Add("r", c.R)

@@ -38,40 +38,40 @@ func (n *Node) connect() error {
 		lookup = listen.Lookup
 	}
 	m, err := membership.New(membership.Config{
-		Lookup: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Name: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, First: n.firstTopology,
-		Data: n.cfg.Data, Dir: n.dir, Network: network, Ready: n.ready, Serving: n.inbound.open.Load, Report: n.report, Touch: n.touch, Changed: n.topologyChanged,
-		Phase: n.life.setPhase, Failed: n.life.fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
+		Resolve: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.firstTopology,
+		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
+		OnPhase: n.life.setPhase, OnFailure: n.life.fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return err
 	}
 	opened.Store(m)
-	self := status.Self{
-		ID: n.id, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Phase: n.life.Phase, Parts: n.parts.Load,
+	self := status.LocalNode{
+		ID: n.id, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Phase: n.life.Phase, Components: n.parts.Load,
 	}
-	if self.Store == Disk {
+	if self.Store == StoreDisk {
 		self.Sync = n.cfg.Sync
 	}
-	n.members = status.NewNodes(m, self)
+	n.members = status.NewMembers(m, self)
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
-		Self: n.id, Managers: m, Nodes: n.members, Upgrades: m, Repairer: n.repairer, Counter: n.counter, Indexes: n.indexes, Random: n.random,
-		Farewell: n.cfg.Farewell, Patience: n.cfg.Patience, Now: n.cfg.Now, Log: n.cfg.Log,
+		Self: n.id, Managers: m, Nodes: n.members, Upgrades: m, Repairer: n.repairer, KeyCounter: n.counter, Indexes: n.indexes, NewRepairID: n.random,
+		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 	})
-	m.Answer("repair", n.jobs.OnRepair)
-	m.Answer("keys", n.jobs.OnKeys)
-	m.Answer("namespaces", n.jobs.OnNamespaces)
-	m.Answer("indexes", n.jobs.OnIndexes)
-	m.Answer("promise", n.onPromise)
-	m.Answer("watermark", n.onWatermark)
-	m.Answer("same", n.onSame)
-	n.status = &status.Status{
-		Members: n.members, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, Refuses: n.refuses,
+	m.Handle("repair", n.jobs.HandleRepair)
+	m.Handle("keys", n.jobs.HandleKeyCount)
+	m.Handle("namespaces", n.jobs.HandleNamespaces)
+	m.Handle("indexes", n.jobs.HandleIndexes)
+	m.Handle("promise", n.onPromise)
+	m.Handle("watermark", n.onWatermark)
+	m.Handle("same", n.onSame)
+	n.status = &status.Reporter{
+		Members: n.members, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
 		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock,
 	}
 	in := &n.inbound
 	in.followers = follow.NewServer(follow.ServerConfig{
-		Since: m.Since, Places: m.Places, Flush: m.Flush, Clock: n.life.clock, Stats: n.status.ClusterStats, Run: func() uint64 { return network.Run(n.id) },
+		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Flush: m.Flush, Clock: n.life.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
 		Lister: func() follow.Lister {
 			if !in.open.Load() {
 				return nil
@@ -79,27 +79,27 @@ func (n *Node) connect() error {
 			return n
 		},
 	})
-	m.Network().Handle(peer.Replica, &in.replicas)
-	m.Network().Handle(peer.Reads, &in.reads)
-	m.Network().Handle(peer.Operations, &in.operations)
-	m.Network().Handle(peer.Repair, &in.repairs)
-	m.Network().Handle(peer.Follow, in.followers)
+	m.Network().Handle(peer.MsgReplica, &in.replicas)
+	m.Network().Handle(peer.MsgReads, &in.reads)
+	m.Network().Handle(peer.MsgOperations, &in.operations)
+	m.Network().Handle(peer.MsgRepair, &in.repairs)
+	m.Network().Handle(peer.MsgWatch, in.followers)
 	return nil
 }
 
 // self is this node as it wants to be in the topology.
 func (n *Node) self() topology.Node {
-	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, Manual: n.cfg.Attach == Manual}
+	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, ManualAttach: n.cfg.Attach == AttachManual}
 }
 
 // report is what this node says of itself to the others.
 func (n *Node) report() membership.Report {
-	r := membership.Report{Full: n.parts.Load().Engine.Stats().Full}
+	r := membership.Report{StoreFull: n.parts.Load().Engine.Stats().Full}
 	if n.port != nil {
-		r.OldGateways = n.port.OldGateways()
+		r.OldGateways = n.port.OldGatewayCount()
 	}
 	if p := n.serving(); p != nil && p.Clients != nil {
-		r.Clients = p.Clients.Connections()
+		r.Clients = p.Clients.OpenConnections()
 	}
 	return r
 }
@@ -107,13 +107,13 @@ func (n *Node) report() membership.Report {
 // counter counts keys; nil while there are none to be counted.
 func (n *Node) counter() *namespaces.Counter {
 	if p := n.parts.Load(); p != nil {
-		return p.Counter
+		return p.KeyCounter
 	}
 	return nil
 }
 
 // indexes are those of this node; nil while they are not open.
-func (n *Node) indexes() *indexes.Keeper {
+func (n *Node) indexes() *indexes.Maintainer {
 	if p := n.parts.Load(); p != nil {
 		return p.Indexes
 	}
@@ -130,7 +130,7 @@ func (n *Node) onSame(from unkai.NodeID, question json.RawMessage) (any, error) 
 	if err := json.Unmarshal(question, &sum); err != nil {
 		return nil, err
 	}
-	return r.OnSame(from, sum), nil
+	return r.HandlePairDigest(from, sum), nil
 }
 
 // repairer compares replicas; nil while it does not.

@@ -29,7 +29,7 @@ func metric(t *testing.T, n *node.Node, name string) int {
 // the other share nothing.
 func TestAWriteIsOneSyncForEachReplica(t *testing.T) {
 	const writes = 100
-	all := cluster(t, 3, func(c *node.Config) { c.Store = node.Disk })
+	all := cluster(t, 3, func(c *node.Config) { c.Store = node.StoreDisk })
 	until := time.Now().Add(patience)
 	await := func(what string, done func(i int, n *node.Node) bool) {
 		t.Helper()

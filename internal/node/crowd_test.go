@@ -18,10 +18,10 @@ func TestCrowd(t *testing.T) {
 		for i := range dirs {
 			dirs[i] = t.TempDir()
 		}
-		all[0] = member(t, node.Memory, dirs[0])
+		all[0] = member(t, node.StoreMemory, dirs[0])
 		var started sync.WaitGroup
 		for i := 1; i < many; i++ {
-			started.Go(func() { all[i] = member(t, node.Memory, dirs[i], all[0].Peer()) })
+			started.Go(func() { all[i] = member(t, node.StoreMemory, dirs[i], all[0].PeerAddr()) })
 		}
 		started.Wait()
 		if t.Failed() {
@@ -47,7 +47,7 @@ func TestCrowd(t *testing.T) {
 		last := all[many-1]
 		stop(t, last)
 		known("one has left", last.ID())
-		all[many-1] = member(t, node.Memory, dirs[many-1])
+		all[many-1] = member(t, node.StoreMemory, dirs[many-1])
 		known("it is back", 0)
 		for _, n := range all {
 			dial(t, n).check(50)

@@ -44,8 +44,8 @@ func TestFlippedBitsAreHealed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	all := cluster(t, 2, plain)
-	onDisk := func(c *node.Config) { c.Data, c.Store, c.Cache = dir, node.Disk, 8<<20 }
-	hurt := built(t, onDisk, all[0].Peer())
+	onDisk := func(c *node.Config) { c.DataDir, c.Store, c.CacheBytes = dir, node.StoreDisk, 8<<20 }
+	hurt := built(t, onDisk, all[0].PeerAddr())
 	settled(t, 3, append(all, hurt)...)
 	c := dial(t, all[0])
 	// Small ones: the pebble looks for the bit that was flipped, which takes it as long as
@@ -62,13 +62,13 @@ func TestFlippedBitsAreHealed(t *testing.T) {
 		c.set("long"+strconv.Itoa(i), values[i])
 	}
 	stop(t, hurt)
-	hurt = built(t, onDisk, all[0].Peer()) // which turns its log into tables
+	hurt = built(t, onDisk, all[0].PeerAddr()) // which turns its log into tables
 	settled(t, 3, append(all, hurt)...)
 	stop(t, hurt)
 	if spoil(t, dir, 30_000) == 0 {
 		t.Fatal("there is no table to spoil")
 	}
-	hurt = built(t, onDisk, all[0].Peer())
+	hurt = built(t, onDisk, all[0].PeerAddr())
 	settled(t, 3, append(all, hurt)...)
 	own := dial(t, hurt)
 	healed := func() int {

@@ -62,7 +62,7 @@ func (e *forgetful) Write(w *store.Write) {
 		return
 	}
 	w.Err = store.ErrFull
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 func (p *prepared) differ(b *testing.B, forgets *atomic.Bool, keys int, asked bool) (took time.Duration, messages, links int64) {
@@ -76,7 +76,7 @@ func (p *prepared) differ(b *testing.B, forgets *atomic.Bool, keys int, asked bo
 	forgets.Store(false)
 	began := time.Now()
 	if asked {
-		answer, err := http.Post("http://"+p.nodes[0].HTTP().String()+"/v1/repair", "application/json", strings.NewReader("{}"))
+		answer, err := http.Post("http://"+p.nodes[0].HTTPAddr().String()+"/v1/repair", "application/json", strings.NewReader("{}"))
 		if err != nil || answer.StatusCode != http.StatusOK {
 			b.Fatal(answer, err)
 		}

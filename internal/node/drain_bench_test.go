@@ -51,12 +51,12 @@ func drainOne(b *testing.B, records, size int) {
 // drain has a node take another out.
 func drain(b *testing.B, asked, leaver *node.Node) {
 	b.Helper()
-	text, err := json.Marshal(api.Wish{Kind: "detach", Nodes: []string{leaver.Peer()}})
+	text, err := json.Marshal(api.JobRequest{Kind: "detach", Nodes: []string{leaver.PeerAddr()}})
 	if err != nil {
 		b.Fatal(err)
 	}
 	for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		resp, err := http.Post("http://"+asked.HTTP().String()+"/v1/jobs", "application/json", bytes.NewReader(text))
+		resp, err := http.Post("http://"+asked.HTTPAddr().String()+"/v1/jobs", "application/json", bytes.NewReader(text))
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func BenchmarkDrainLoaded(b *testing.B) {
 
 func drainLoaded(b *testing.B, records, size int) {
 	manyProcesses(b)
-	all := four(b, func(c *node.Config) { c.Farewell = 5 * time.Second })
+	all := four(b, func(c *node.Config) { c.DrainTimeout = 5 * time.Second })
 	fillFast(b, all[0], records, size)
 	l := startLoad(b, all, records, size, 1<<30)
 	time.Sleep(2 * time.Second)
@@ -101,7 +101,7 @@ func drainLoaded(b *testing.B, records, size int) {
 	drain(b, all[0], all[3])
 	for {
 		seen := nodes(b, all[0])
-		if seen.Job == nil || seen.Job.Moved.Replicas == seen.Job.Planned.Replicas && seen.Moving == 0 {
+		if seen.Job == nil || seen.Job.Migrated.Replicas == seen.Job.Planned.Replicas && seen.Migrating == 0 {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)

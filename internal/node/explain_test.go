@@ -10,23 +10,23 @@ import (
 
 func TestExplainShowsVersionsOfAlwaysWritableKeys(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a := member(t, node.Memory, t.TempDir())
-		b := member(t, node.Memory, t.TempDir(), a.Peer())
-		c := member(t, node.Memory, t.TempDir(), a.Peer())
+		a := member(t, node.StoreMemory, t.TempDir())
+		b := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		c := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
 		settled(t, 3, a, b, c)
 		always(t, a, 1, 1)
 		dial(t, a).set("cart:7", "hello")
-		repaired(t, api.RepairWish{}, a, b, c)
-		resp, err := httpClient(t).Get("http://" + b.HTTP().String() + "/v1/explain?key=cart:7")
+		repaired(t, api.RepairRequest{}, a, b, c)
+		resp, err := httpClient(t).Get("http://" + b.HTTPAddr().String() + "/v1/explain?key=cart:7")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
 		var e api.Explanation
-		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || !e.AlwaysWritable || len(e.Held) != 3 {
+		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || !e.AlwaysWritable || len(e.States) != 3 {
 			t.Fatalf("%+v, %v", e, err)
 		}
-		for _, h := range e.Held {
+		for _, h := range e.States {
 			if !h.Exists || h.Size != 5 || len(h.Versions) != 1 || h.Versions[0].Size != 5 || h.Versions[0].ID != h.Ballot {
 				t.Errorf("replica holds %+v", h)
 			}

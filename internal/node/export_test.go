@@ -11,20 +11,20 @@ import (
 
 // Change changes the topology.
 func (n *Node) Change(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) error {
-	_, err := n.members.Change(ctx, f)
+	_, err := n.members.ChangeTopology(ctx, f)
 	return err
 }
 
 // Unpace takes away the limit on what copies may cost clients. Nothing may be copied
 // yet.
-func (n *Node) Unpace() { n.parts.Load().Repairer.Pace = nil }
+func (n *Node) Unpace() { n.parts.Load().Repairer.Throttle = nil }
 
 // ReceiverSlow has it look as if a receiver had taken long for what it was brought.
-func (n *Node) ReceiverSlow() { n.parts.Load().Pacer.Answered(time.Minute, false) }
+func (n *Node) ReceiverSlow() { n.parts.Load().Throttle.RecordResponse(time.Minute, false) }
 
 // Seen counts the batches of clients that are seen from now on.
 func (n *Node) Seen() func() (reads, writes int64) {
-	c := &counted{Latencies: &n.parts.Load().Pacer.Latencies}
+	c := &counted{Latencies: &n.parts.Load().Throttle.Latencies}
 	n.inbound.local.Latencies = c
 	return func() (reads, writes int64) { return c.reads.Load(), c.writes.Load() }
 }
@@ -35,11 +35,11 @@ type counted struct {
 	reads, writes atomic.Int64
 }
 
-func (c *counted) Begin(mayWrite bool) pace.Batch {
+func (c *counted) Start(mayWrite bool) pace.BatchTimer {
 	if mayWrite {
 		c.writes.Add(1)
 	} else {
 		c.reads.Add(1)
 	}
-	return c.Latencies.Begin(mayWrite)
+	return c.Latencies.Start(mayWrite)
 }

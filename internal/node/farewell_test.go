@@ -63,7 +63,7 @@ func (p *polite) client(i int, all []*node.Node) {
 	var first sync.Once
 	defer first.Do(p.there.Done)
 	for {
-		nc, err := dialTCP(p.t, all[at].Listen().String())
+		nc, err := dialTCP(p.t, all[at].ClientAddr().String())
 		if err != nil { // it has stopped: nothing was asked
 			at = (at + 1) % len(all)
 			continue
@@ -123,14 +123,14 @@ func (p *polite) connection(nc net.Conn, i int, last bool, answered func()) bool
 // goodbye is a farewell that is soon over, and long enough to be seen.
 const goodbye = 5 * time.Second
 
-func short(c *node.Config) { c.Farewell = goodbye }
+func short(c *node.Config) { c.DrainTimeout = goodbye }
 
 // endless is a farewell that no test sees the end of.
-func endless(c *node.Config) { c.Farewell = 10 * patience }
+func endless(c *node.Config) { c.DrainTimeout = 10 * patience }
 
 // forClients is a job that waits for nothing but clients.
 func forClients(j api.Job) bool {
-	return len(j.Waits) == 1 && strings.Contains(j.Waits[0], "to disconnect from drained node")
+	return len(j.WaitReasons) == 1 && strings.Contains(j.WaitReasons[0], "to disconnect from drained node")
 }
 
 // leaving begins to take a node out, whose clients are to be told of.
@@ -139,7 +139,7 @@ func leaving(t *testing.T, kind string, n, asked *node.Node, set func(*node.Conf
 	id := idOf(t, n)
 	names := []string{id}
 	if kind == "replace" {
-		names = append(names, idOf(t, built(t, func(c *node.Config) { set(c); manual(c) }, asked.Peer())))
+		names = append(names, idOf(t, built(t, func(c *node.Config) { set(c); manual(c) }, asked.PeerAddr())))
 	}
 	p, j := begin(t, asked, kind, names...)
 	if len(p.Warnings) == 0 || !strings.HasSuffix(p.Warnings[len(p.Warnings)-1], " more seconds") || !strings.Contains(p.Warnings[len(p.Warnings)-1], " clients are connected to node "+id) {
@@ -216,7 +216,7 @@ func TestCancelWhileClientsLeave(t *testing.T) {
 		p := visit(t, all...)
 		id := leaving(t, "detach", all[3], all[1], endless)
 		awaited(t, all[1], id, forClients)
-		order(t, all[2], api.Order{Do: "cancel", Job: id})
+		order(t, all[2], api.JobAction{Action: "cancel", JobID: id})
 		if done := ended(t, all[1], id); done.State != api.JobCancelled {
 			t.Errorf("%+v", done)
 		}

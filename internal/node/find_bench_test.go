@@ -16,8 +16,8 @@ import (
 // addIndex adds one, and waits until it is built.
 func addIndex(b *testing.B, n *node.Node, prefix, field string) {
 	b.Helper()
-	all, err := n.Operator().ChangeIndexes(b.Context(), api.IndexWish{Do: "add", Prefix: prefix, Field: field})
-	for err == nil && slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Built < 1 }) {
+	all, err := n.Operator().ChangeIndexes(b.Context(), api.IndexRequest{Action: "add", Prefix: prefix, Field: field})
+	for err == nil && slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Progress < 1 }) {
 		time.Sleep(10 * time.Millisecond)
 		all, err = n.Operator().Indexes(b.Context())
 	}
@@ -30,7 +30,7 @@ func addIndex(b *testing.B, n *node.Node, prefix, field string) {
 // is none, in turn. It reports what the first take by the second: of the processor, the client's part
 // included, and of time.
 func BenchmarkIndexedSets(b *testing.B) {
-	for _, kind := range []string{node.Memory, node.Disk} {
+	for _, kind := range []string{node.StoreMemory, node.StoreDisk} {
 		for _, size := range []int{1, 3} {
 			b.Run(fmt.Sprintf("%s/%d", kind, size), func(b *testing.B) {
 				var all []*node.Node
@@ -41,7 +41,7 @@ func BenchmarkIndexedSets(b *testing.B) {
 				addIndex(b, all[0], "a:", "user")
 				var clients []*setter
 				for i := range 12 {
-					clients = append(clients, newSetter(b, all[i%size].Listen()))
+					clients = append(clients, newSetter(b, all[i%size].ClientAddr()))
 				}
 				var took, used [2]time.Duration
 				prefixes := []string{"a:", "b:"}

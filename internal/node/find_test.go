@@ -17,7 +17,7 @@ import (
 // found are the keys that a question finds, in order.
 func found(t *testing.T, n *node.Node, query string) string {
 	t.Helper()
-	var p api.Keys
+	var p api.KeyPage
 	if err := json.Unmarshal([]byte(pageOfKeys(t, n, query, 200)), &p); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func indexed(t *testing.T, n *node.Node) {
 		if err != nil || time.Now().After(until) {
 			t.Fatalf("%+v %v", all, err)
 		}
-		if !slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Built < 1 }) {
+		if !slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Progress < 1 }) {
 			return
 		}
 	}
@@ -46,7 +46,7 @@ func indexed(t *testing.T, n *node.Node) {
 // Keys are found by a field of their values: those that were there before the index, and those that
 // came by memcached's protocol, also after a restart.
 func TestKeysAreFoundByTheirValues(t *testing.T) {
-	cfg := config(t, node.Disk)
+	cfg := config(t, node.StoreDisk)
 	n := start(t, cfg)
 	ask(t, n, "set s:1 0 0 14\r\n{\"user\":\"joe\"}\r\nset s:2 0 0 14\r\n{\"user\":\"ann\"}\r\nset s:3 0 0 14\r\n{\"user\":\"joe\"}\r\ndelete s:3\r\nmn\r\n", "MN\r\n")
 	get := func(query string, code int) string { return pageOfKeys(t, n, query, code) }
@@ -54,8 +54,8 @@ func TestKeysAreFoundByTheirValues(t *testing.T) {
 	if got := get("prefix=s:&user=joe", 400); !strings.Contains(got, "unkai index add s: user") {
 		t.Errorf("without an index: %s", got)
 	}
-	index := func(do, prefix, field string) (api.Indexes, error) {
-		return n.Operator().ChangeIndexes(t.Context(), api.IndexWish{Do: do, Prefix: prefix, Field: field})
+	index := func(do, prefix, field string) (api.IndexList, error) {
+		return n.Operator().ChangeIndexes(t.Context(), api.IndexRequest{Action: do, Prefix: prefix, Field: field})
 	}
 	for _, field := range []string{"user", "limit"} {
 		if _, err := index("add", "s:", field); err != nil {
@@ -89,12 +89,12 @@ func TestKeysAreFoundByTheirValues(t *testing.T) {
 // Values that are no JSON are found by the terms that their client gives, until another one is set; whatever
 // else is done to them, clients see them alone.
 func TestKeysAreFoundByGivenTerms(t *testing.T) {
-	cfg := config(t, node.Disk)
+	cfg := config(t, node.StoreDisk)
 	n := start(t, cfg)
-	promise(t, n, api.NamespaceWish{Do: "set", Prefix: "a:", R: 1, W: 1})
+	promise(t, n, api.NamespaceRequest{Action: "set", Prefix: "a:", R: 1, W: 1})
 	do := func(method, key, terms, body string, code int) (value, has string) {
 		t.Helper()
-		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+n.HTTP().String()+"/v1/keys/"+key, strings.NewReader(body))
+		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+n.HTTPAddr().String()+"/v1/keys/"+key, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,7 +124,7 @@ func TestKeysAreFoundByGivenTerms(t *testing.T) {
 	put("a:")
 	put("s:")
 	for _, field := range []string{"user", "article", "name"} {
-		if _, err := n.Operator().ChangeIndexes(t.Context(), api.IndexWish{Do: "add", Field: field}); err != nil {
+		if _, err := n.Operator().ChangeIndexes(t.Context(), api.IndexRequest{Action: "add", Field: field}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -147,7 +147,7 @@ func TestKeysAreFoundByGivenTerms(t *testing.T) {
 			if _, has := do("GET", prefix+"1", "", "", 200); has != `user=joe, article=17, name=João` {
 				t.Errorf("its terms are %q", has)
 			}
-			var p api.Keys
+			var p api.KeyPage
 			if err := json.Unmarshal([]byte(pageOfKeys(t, n, "values=true&user=joe&article=17&prefix="+prefix, 200)), &p); err != nil || len(p.Keys) != 1 || string(*p.Keys[0].Value) != "\x1f\x8b" || p.Keys[0].Size != 2 {
 				t.Errorf("%+v %v", p, err)
 			}

@@ -22,19 +22,19 @@ func TestAFullReceiverIsNamed(t *testing.T) {
 				t.Fatal(got)
 			}
 		}
-		extra := built(t, func(c *node.Config) { c.Attach, c.Memory = node.Manual, 8<<20 }, all[0].Peer())
-		p, j := begin(t, all[0], "attach", extra.Peer())
+		extra := built(t, func(c *node.Config) { c.Attach, c.MemoryBytes = node.AttachManual, 8<<20 }, all[0].PeerAddr())
+		p, j := begin(t, all[0], "attach", extra.PeerAddr())
 		if !slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.Contains(w, "too little free space") }) {
 			t.Errorf("%q", p.Warnings)
 		}
-		want := fmt.Sprintf("free space on node %v (%s), which is full", extra.ID(), extra.Peer())
+		want := fmt.Sprintf("free space on node %v (%s), which is full", extra.ID(), extra.PeerAddr())
 		seen := awaited(t, all[1], j.ID, func(j api.Job) bool {
-			return slices.ContainsFunc(j.Waits, func(w string) bool { return strings.HasPrefix(w, want) })
+			return slices.ContainsFunc(j.WaitReasons, func(w string) bool { return strings.HasPrefix(w, want) })
 		})
-		if seen.State != api.JobRunning || seen.Left != 0 || seen.Moved.Replicas == seen.Planned.Replicas {
+		if seen.State != api.JobRunning || seen.SecondsLeft != 0 || seen.Migrated.Replicas == seen.Planned.Replicas {
 			t.Errorf("%+v", seen)
 		}
-		order(t, all[2], api.Order{Do: "cancel"})
+		order(t, all[2], api.JobAction{Action: "cancel"})
 		if done := ended(t, all[0], j.ID); done.State != api.JobCancelled {
 			t.Errorf("%+v", done)
 		}

@@ -19,7 +19,7 @@ type brimful struct{ store.Engine }
 
 func (b brimful) Stats() store.Stats {
 	s := b.Engine.Stats()
-	s.Limit, s.Full = 0, true
+	s.LimitBytes, s.Full = 0, true
 	return s
 }
 
@@ -32,11 +32,11 @@ func TestAFullNodeHasNoRoom(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		full := built(t, func(c *node.Config) { c.Engine = brimful{engine} }, all[0].Peer())
+		full := built(t, func(c *node.Config) { c.Engine = brimful{engine} }, all[0].PeerAddr())
 		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 			seen := nodes(t, all[0])
 			at := slices.IndexFunc(seen.Nodes, func(m api.Node) bool { return m.ID == full.ID().String() })
-			if at >= 0 && seen.Nodes[at].Prospect != nil && strings.Contains(seen.Nodes[at].Prospect.Why, "has too little free space") {
+			if at >= 0 && seen.Nodes[at].Forecast != nil && strings.Contains(seen.Nodes[at].Forecast.BlockedReason, "has too little free space") {
 				break
 			}
 			if time.Now().After(until) || seen.Job != nil && seen.Job.Auto {
@@ -44,7 +44,7 @@ func TestAFullNodeHasNoRoom(t *testing.T) {
 			}
 		}
 		var p api.Plan
-		wish := api.Wish{Kind: "attach", Nodes: []string{full.Peer()}}
+		wish := api.JobRequest{Kind: "attach", Nodes: []string{full.PeerAddr()}}
 		if code, text := post(t, all[0], "/v1/plan", wish, &p); code != http.StatusOK {
 			t.Fatal(code, text)
 		}

@@ -25,7 +25,7 @@ func BenchmarkGateway(b *testing.B) {
 		awaitIdle(b, all[0], len(all))
 	}
 	cfg := proxy.DefaultConfig()
-	cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{all[0].Peer()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
+	cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{all[0].PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
 	g, err := proxy.Start(b.Context(), cfg)
 	if err != nil {
 		b.Fatal(err)
@@ -37,7 +37,7 @@ func BenchmarkGateway(b *testing.B) {
 			b.Error(err)
 		}
 	})
-	clients := dialAll(b, all[0].Listen(), all[1].Listen(), all[2].Listen(), all[3].Listen(), g.Listen())
+	clients := dialAll(b, all[0].ClientAddr(), all[1].ClientAddr(), all[2].ClientAddr(), all[3].ClientAddr(), g.ClientAddr())
 	const keys = 64
 	var right, other [keys]net.Addr
 	top := all[0].Topology()
@@ -47,9 +47,9 @@ func BenchmarkGateway(b *testing.B) {
 		for _, n := range all {
 			switch slices.Index(members, n.ID()) {
 			case 0:
-				right[k] = n.Listen()
+				right[k] = n.ClientAddr()
 			case -1:
-				other[k] = n.Listen()
+				other[k] = n.ClientAddr()
 			}
 		}
 	}
@@ -58,7 +58,7 @@ func BenchmarkGateway(b *testing.B) {
 			var took [3][]time.Duration
 			for i := 0; b.Loop(); i++ {
 				k := i % keys
-				for j, at := range []net.Addr{right[k], g.Listen(), other[k]} {
+				for j, at := range []net.Addr{right[k], g.ClientAddr(), other[k]} {
 					took[j] = append(took[j], timed(b, clients[at], kind, fmt.Sprint("key", k)))
 				}
 			}

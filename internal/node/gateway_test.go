@@ -18,10 +18,10 @@ import (
 )
 
 // gatewayOf starts a gateway.
-func gatewayOf(t *testing.T, n *node.Node, prefix string) *proxy.Proxy {
+func gatewayOf(t *testing.T, n *node.Node, prefix string) *proxy.Gateway {
 	t.Helper()
 	cfg := proxy.DefaultConfig()
-	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.Peer()}, "127.0.0.1:0", "127.0.0.1:0", unhurried
+	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", unhurried
 	cfg.Prefix, cfg.Log = prefix, slog.New(slog.DiscardHandler)
 	g, err := proxy.Start(t.Context(), cfg)
 	if err != nil {
@@ -36,9 +36,9 @@ func gatewayOf(t *testing.T, n *node.Node, prefix string) *proxy.Proxy {
 }
 
 // visitor asks a gateway by memcached's protocol, and gives the answer up to a last line.
-func visitor(t *testing.T, g *proxy.Proxy) func(say, last string) string {
+func visitor(t *testing.T, g *proxy.Gateway) func(say, last string) string {
 	t.Helper()
-	c, err := net.Dial("tcp", g.Listen().String())
+	c, err := net.Dial("tcp", g.ClientAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestAGatewayListsKeys(t *testing.T) {
 	n := member(t, "memory", t.TempDir())
 	all, shop := gatewayOf(t, n, ""), gatewayOf(t, n, "shop:")
 	ask(t, n, "set shop:s:1 0 0 14\r\n{\"user\":\"joe\"}\r\nset shop:cart 0 0 1\r\nc\r\nset s:2 0 0 14\r\n{\"user\":\"joe\"}\r\nmn\r\n", "MN\r\n")
-	if _, err := n.Operator().ChangeIndexes(t.Context(), api.IndexWish{Do: "add", Prefix: "", Field: "user"}); err != nil {
+	if _, err := n.Operator().ChangeIndexes(t.Context(), api.IndexRequest{Action: "add", Prefix: "", Field: "user"}); err != nil {
 		t.Fatal(err)
 	}
 	for until := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
@@ -87,12 +87,12 @@ func TestAGatewayListsKeys(t *testing.T) {
 		if err != nil || time.Now().After(until) {
 			t.Fatalf("%+v %v", indexes, err)
 		}
-		if indexes.Indexes[0].Built == 1 {
+		if indexes.Indexes[0].Progress == 1 {
 			break
 		}
 	}
 	for _, c := range []struct {
-		at          *proxy.Proxy
+		at          *proxy.Gateway
 		query, want string
 	}{
 		{all, "", "s:2 shop:cart shop:s:1"},
@@ -102,7 +102,7 @@ func TestAGatewayListsKeys(t *testing.T) {
 		{shop, "prefix=s:", "s:1"},
 		{shop, "user=joe&values=true", "s:1"},
 	} {
-		var p api.Keys
+		var p api.KeyPage
 		if err := json.Unmarshal([]byte(pageOfKeys(t, c.at, c.query, 200)), &p); err != nil {
 			t.Fatal(err)
 		}

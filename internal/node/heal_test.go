@@ -14,11 +14,11 @@ func TestGapsAreFilled(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		all := cluster(t, 4, plain)
-		lost := built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
+		lost := built(t, func(c *node.Config) { c.DataDir = dir }, all[0].PeerAddr())
 		settled(t, 5, append(all, lost)...)
 		throttle(t, all[0], 1)
 		stop(t, lost)
-		built(t, func(c *node.Config) { c.Data = dir }, all[0].Peer())
+		built(t, func(c *node.Config) { c.DataDir = dir }, all[0].PeerAddr())
 		until := time.Now().Add(patience)
 		wait := func(what string, done func() bool) {
 			t.Helper()
@@ -30,7 +30,7 @@ func TestGapsAreFilled(t *testing.T) {
 			}
 		}
 		wait("it is not attached", func() bool { return nodes(t, all[0]).Job != nil })
-		order(t, all[0], api.Order{Do: "cancel"})
+		order(t, all[0], api.JobAction{Action: "cancel"})
 		throttle(t, all[0], 0)
 		wait("the gaps are not filled", func() bool {
 			j := jobs(t, all[0]).Ended
@@ -47,9 +47,9 @@ func TestGapsAreFilled(t *testing.T) {
 func TestOneOfTwoLosesItsMemory(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var dirs []string
-		all := cluster(t, 2, func(c *node.Config) { dirs = append(dirs, c.Data) })
+		all := cluster(t, 2, func(c *node.Config) { dirs = append(dirs, c.DataDir) })
 		stop(t, all[1])
-		back := built(t, func(c *node.Config) { c.Data = dirs[1] }, all[0].Peer())
+		back := built(t, func(c *node.Config) { c.DataDir = dirs[1] }, all[0].PeerAddr())
 		settled(t, 2, all[0], back)
 		for _, n := range []*node.Node{all[0], back} {
 			dial(t, n).check(300)

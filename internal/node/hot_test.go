@@ -45,10 +45,10 @@ func TestHotKeysAndFailures(t *testing.T) {
 				second.line("mg stock:7 s\r\n")
 			}
 		}
-		for _, u := range []api.UserWish{
-			{Do: "add", Name: "all", Can: []string{"read", "monitor"}, Password: "x"},
-			{Do: "add", Name: "cart", Can: []string{"read", "monitor"}, Prefixes: []string{"cart:"}, Password: "x"},
-			{Do: "add", Name: "none", Can: []string{"operate"}, Password: "x"},
+		for _, u := range []api.UserRequest{
+			{Action: "add", Name: "all", Permissions: []string{"read", "monitor"}, Password: "x"},
+			{Action: "add", Name: "cart", Permissions: []string{"read", "monitor"}, Prefixes: []string{"cart:"}, Password: "x"},
+			{Action: "add", Name: "none", Permissions: []string{"operate"}, Password: "x"},
 		} {
 			if _, err := all[0].Operator().ChangeUsers(t.Context(), u); err != nil {
 				t.Fatal(err)
@@ -78,11 +78,11 @@ func TestHotKeysAndFailures(t *testing.T) {
 			}
 		}
 		for login, key := range map[string]string{"all:x": "cart:7", "none:x": ""} {
-			asUser(t, all[0], "/v1/slow", login, func() { post(t, all[1], "/v1/slow", api.SlowWish{Above: 0.25}, nil) }, func(got *api.Slow) bool {
-				at := slices.IndexFunc(got.Operations, func(o api.SlowOperation) bool { return strings.Contains(o.Failed, "may not write") })
-				return got.Above == 0.25 && at >= 0 && got.Operations[at].Key == key && got.Operations[at].Node == all[1].ID().String()
+			asUser(t, all[0], "/v1/slow", login, func() { post(t, all[1], "/v1/slow", api.SlowLogRequest{ThresholdSeconds: 0.25}, nil) }, func(got *api.SlowLog) bool {
+				at := slices.IndexFunc(got.Operations, func(o api.SlowOperation) bool { return strings.Contains(o.Error, "may not write") })
+				return got.ThresholdSeconds == 0.25 && at >= 0 && got.Operations[at].Key == key && got.Operations[at].Node == all[1].ID().String()
 			})
 		}
-		asUser(t, all[0], "/v1/history", "none:x", func() {}, func(got *api.History) bool { return len(got.Nodes) == 2 && got.Silent == nil })
+		asUser(t, all[0], "/v1/history", "none:x", func() {}, func(got *api.History) bool { return len(got.Nodes) == 2 && got.Unresponsive == nil })
 	})
 }

@@ -21,9 +21,9 @@ type inbound struct {
 	reads      handler // of gateways, at this node's replica
 	operations handler
 	repairs    handler
-	local      *pace.Measured  // this node's coordinator, for all gateways
-	batches    *gateway.Server // behind operations
-	answers    *peer.Limited   // behind repairs
+	local      *pace.MeasuredCoordinator // this node's coordinator, for all gateways
+	batches    *gateway.Server           // behind operations
+	answers    *peer.LimitedHandler      // behind repairs
 	followers  *follow.Server
 	open       atomic.Bool
 }
@@ -37,7 +37,7 @@ func (h *handler) Serve(q *peer.Request) {
 		(*to).Serve(q)
 		return
 	}
-	q.Refuse("this node is starting or stopping; try again")
+	q.Reject("this node is starting or stopping; try again")
 }
 
 func (h *handler) open(to peer.Handler) { h.to.Store(&to) }
@@ -45,17 +45,17 @@ func (h *handler) open(to peer.Handler) { h.to.Store(&to) }
 func (h *handler) close() { h.to.Store(nil) }
 
 // admitPeers lets the other nodes in.
-func (n *Node) admitPeers(p *status.Parts) {
+func (n *Node) admitPeers(p *status.Components) {
 	in := &n.inbound
-	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Always.Hints, Behind: n.members.Behind})
-	in.reads.open(&replica.Server{Replica: p.Replica, Asked: func(c *replica.Call) {
-		p.Pacer.Asked()
+	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
+	in.reads.open(&replica.Server{Replica: p.Replica, OnGatewayRead: func(c *replica.Call) {
+		p.Throttle.RecordClientRead()
 		if !c.NoValue { // for each read one replica is asked for the item, the others for its version
-			p.HotKeys.Read(c.Key)
+			p.HotKeys.RecordRead(c.Key)
 		}
 	}})
-	in.answers = peer.NewLimited(func(_ unkai.NodeID, question []byte) ([]byte, error) {
-		return exchange.Serve(question, p.Lister.Serve, p.Mover.Serve, p.Repairer.Serve)
+	in.answers = peer.NewLimitedHandler(func(_ unkai.NodeID, question []byte) ([]byte, error) {
+		return exchange.Dispatch(question, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
 	})
 	in.repairs.open(in.answers)
 	in.batches = gateway.NewServer(in.local)
@@ -75,12 +75,12 @@ func (n *Node) depart(ctx context.Context) {
 		return
 	}
 	limit := n.cfg.RequestTimeout
-	within(ctx, limit/8, in.batches.Finish)
+	within(ctx, limit/8, in.batches.Drain)
 	in.open.Store(false)
-	in.followers.Leave()
-	within(ctx, limit/4, n.members.TellAll)
+	in.followers.AnnounceShutdown()
+	within(ctx, limit/4, n.members.AnnounceShutdown)
 	in.batches.Close()
-	within(ctx, limit/20, n.port.Await)
+	within(ctx, limit/20, n.port.WaitForDisconnects)
 }
 
 func within(ctx context.Context, d time.Duration, f func(context.Context)) {

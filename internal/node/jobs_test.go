@@ -24,10 +24,10 @@ import (
 func built(t *testing.T, set func(*node.Config), join ...string) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Join = t.TempDir(), node.Memory, join
+	cfg.DataDir, cfg.Store, cfg.Join = t.TempDir(), node.StoreMemory, join
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	cfg.Memory, cfg.Cache, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, unhurried
-	cfg.Patience = time.Second
+	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, unhurried
+	cfg.MinAutoReplace = time.Second
 	cfg.Log = slog.New(slog.DiscardHandler)
 	set(&cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -42,14 +42,14 @@ func built(t *testing.T, set func(*node.Config), join ...string) *node.Node {
 
 func plain(*node.Config) {}
 
-func manual(c *node.Config) { c.Attach = node.Manual }
+func manual(c *node.Config) { c.Attach = node.AttachManual }
 
 // cluster is so many attached nodes with 300 keys.
 func cluster(t *testing.T, size int, set func(*node.Config)) []*node.Node {
 	t.Helper()
 	all := []*node.Node{built(t, set)}
 	for range size - 1 {
-		all = append(all, built(t, set, all[0].Peer()))
+		all = append(all, built(t, set, all[0].PeerAddr()))
 	}
 	settled(t, size, all...)
 	dial(t, all[0]).fill(0, 300)
@@ -74,7 +74,7 @@ func posted(t *testing.T, n *node.Node, path string, v, answer any) (int, string
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := httpClient(t).Post("http://"+n.HTTP().String()+path, "application/json", bytes.NewReader(b))
+	resp, err := httpClient(t).Post("http://"+n.HTTPAddr().String()+path, "application/json", bytes.NewReader(b))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,10 +91,10 @@ func posted(t *testing.T, n *node.Node, path string, v, answer any) (int, string
 }
 
 // order steers jobs.
-func order(t *testing.T, n *node.Node, o api.Order) (seen api.Jobs) {
+func order(t *testing.T, n *node.Node, o api.JobAction) (seen api.JobList) {
 	t.Helper()
 	if code, text := post(t, n, "/v1/job", o, &seen); code != http.StatusOK {
-		t.Fatalf("%s: %d %s", o.Do, code, text)
+		t.Fatalf("%s: %d %s", o.Action, code, text)
 	}
 	return seen
 }
@@ -102,7 +102,7 @@ func order(t *testing.T, n *node.Node, o api.Order) (seen api.Jobs) {
 // throttle limits all jobs to so many bytes a second, 0: to none.
 func throttle(t *testing.T, n *node.Node, rate int64) {
 	t.Helper()
-	order(t, n, api.Order{Do: "throttle", Throttle: rate})
+	order(t, n, api.JobAction{Action: "throttle", Throttle: rate})
 }
 
 // asks has a client ask each node for something, over and over until the test ends: buckets
@@ -140,7 +140,7 @@ func begin(t *testing.T, n *node.Node, kind string, names ...string) (api.Plan, 
 	t.Helper()
 	var p api.Plan
 	var j api.Job
-	w := api.Wish{Kind: kind, Nodes: names}
+	w := api.JobRequest{Kind: kind, Nodes: names}
 	for until := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		code, text := post(t, n, "/v1/plan", w, &p)
 		if code == 200 && guessed(t, n, &p) && time.Now().Before(until) {
@@ -169,9 +169,9 @@ func guessed(t *testing.T, n *node.Node, p *api.Plan) bool {
 	})
 }
 
-func jobs(t *testing.T, n *node.Node) (j api.Jobs) {
+func jobs(t *testing.T, n *node.Node) (j api.JobList) {
 	t.Helper()
-	resp, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/jobs")
+	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/jobs")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func jobs(t *testing.T, n *node.Node) (j api.Jobs) {
 // awaited waits until a job has ended, or does what until says.
 func awaited(t *testing.T, n *node.Node, id int, until func(api.Job) bool) api.Job {
 	t.Helper()
-	var seen api.Jobs
+	var seen api.JobList
 	for limit := time.Now().Add(patience); time.Now().Before(limit); time.Sleep(20 * time.Millisecond) {
 		seen = jobs(t, n)
 		for _, j := range seen.Ended {
@@ -210,7 +210,7 @@ func ended(t *testing.T, n *node.Node, id int) api.Job {
 func idOf(t *testing.T, n *node.Node) string {
 	t.Helper()
 	for _, m := range nodes(t, n).Nodes {
-		if m.Peer == n.Peer() {
+		if m.Peer == n.PeerAddr() {
 			return m.ID
 		}
 	}
@@ -221,7 +221,7 @@ func idOf(t *testing.T, n *node.Node) string {
 func TestAttachWaitsForTheOperator(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 3, plain)
-		extra := []*node.Node{built(t, manual, all[0].Peer()), built(t, manual, all[0].Peer())}
+		extra := []*node.Node{built(t, manual, all[0].PeerAddr()), built(t, manual, all[0].PeerAddr())}
 		for range 60 { // longer than attaching by itself takes
 			for _, m := range nodes(t, all[1]).Nodes {
 				if m.Manual && m.State != "recognised" {
@@ -230,20 +230,20 @@ func TestAttachWaitsForTheOperator(t *testing.T) {
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
-		p, j := begin(t, all[2], "attach", extra[0].Peer(), idOf(t, extra[1])[:12])
-		if p.Survives.Before != 1 || p.Survives.After != 1 || p.Moves.Replicas < 70 || p.Moves.Bytes == 0 || j.Planned != p.Moves || len(p.Warnings) > 0 {
+		p, j := begin(t, all[2], "attach", extra[0].PeerAddr(), idOf(t, extra[1])[:12])
+		if p.NodeTolerance.Before != 1 || p.NodeTolerance.After != 1 || p.Moves.Replicas < 70 || p.Moves.Bytes == 0 || j.Planned != p.Moves || len(p.Warnings) > 0 {
 			t.Errorf("%+v\n%+v", p, j)
 		}
 		done := ended(t, all[0], j.ID)
-		if done.State != api.JobDone || done.Moved.Replicas != p.Moves.Replicas || done.Moved.Bytes < p.Moves.Bytes/2 || done.Moved.Bytes > 2*p.Moves.Bytes {
-			t.Errorf("planned %+v, and it was %+v", p.Moves, done.Moved)
+		if done.State != api.JobDone || done.Migrated.Replicas != p.Moves.Replicas || done.Migrated.Bytes < p.Moves.Bytes/2 || done.Migrated.Bytes > 2*p.Moves.Bytes {
+			t.Errorf("planned %+v, and it was %+v", p.Moves, done.Migrated)
 		}
 		all = append(all, extra...)
 		settled(t, 5, all...)
 		for _, n := range all {
 			dial(t, n).check(300)
 		}
-		for _, w := range []api.Wish{{Kind: "detach", Nodes: []string{"nobody"}}, {Kind: "dance"}, {Kind: "detach"}, {Kind: "weigh", Nodes: []string{extra[0].Peer()}, Weight: 1001}} {
+		for _, w := range []api.JobRequest{{Kind: "detach", Nodes: []string{"nobody"}}, {Kind: "dance"}, {Kind: "detach"}, {Kind: "weigh", Nodes: []string{extra[0].PeerAddr()}, Weight: 1001}} {
 			if code, text := post(t, all[0], "/v1/plan", w, nil); code != 400 {
 				t.Errorf("%+v: %d %s", w, code, text)
 			}
@@ -257,13 +257,13 @@ func TestDetachALiveNode(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 4, short)
 		dir := t.TempDir()
-		leaver := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
+		leaver := built(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk }, all[0].PeerAddr())
 		settled(t, 5, append(all, leaver)...)
 		id := idOf(t, leaver)
 		p := visit(t, append(slices.Clone(all), leaver)...)
 		_, j := begin(t, all[0], "detach", id)
 		done := ended(t, all[2], j.ID)
-		if done.State != api.JobDone || done.Moved.Replicas != done.Planned.Replicas {
+		if done.State != api.JobDone || done.Migrated.Replicas != done.Planned.Replicas {
 			t.Errorf("%+v", done)
 		}
 		select {
@@ -285,8 +285,8 @@ func TestDetachALiveNode(t *testing.T) {
 			dial(t, n).check(300)
 		}
 		cfg := node.DefaultConfig()
-		cfg.Data, cfg.Join, cfg.Listen, cfg.Peer, cfg.HTTP = dir, []string{all[0].Peer()}, "127.0.0.1:0", "127.0.0.1:0", ""
-		cfg.Cache, cfg.Log = 8<<20, slog.New(slog.DiscardHandler)
+		cfg.DataDir, cfg.Join, cfg.Listen, cfg.Peer, cfg.HTTP = dir, []string{all[0].PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", ""
+		cfg.CacheBytes, cfg.Log = 8<<20, slog.New(slog.DiscardHandler)
 		if n, err := startNode(t.Context(), t, cfg); err == nil {
 			stop(t, n)
 			t.Error("a removed node was started again")
@@ -301,16 +301,16 @@ func TestDetachADeadNode(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 4, plain)
 		dir := t.TempDir()
-		dead := built(t, func(c *node.Config) { c.Data, c.Store, c.Peer = dir, node.Disk, lasting() }, all[0].Peer())
+		dead := built(t, func(c *node.Config) { c.DataDir, c.Store, c.Peer = dir, node.StoreDisk, lasting() }, all[0].PeerAddr())
 		settled(t, 5, append(all, dead)...)
 		dial(t, all[0]).fill(0, 300)
-		id, peer := idOf(t, dead), dead.Peer()
+		id, peer := idOf(t, dead), dead.PeerAddr()
 		stop(t, dead)
-		for len(nodes(t, all[1]).Nodes) != 5 || nodes(t, all[1]).Survives != 0 {
+		for len(nodes(t, all[1]).Nodes) != 5 || nodes(t, all[1]).ToleratedFailures != 0 {
 			time.Sleep(20 * time.Millisecond)
 		}
 		p, j := begin(t, all[1], "detach", id)
-		if p.Survives.Before != 0 || p.Survives.After != 1 || len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], id) {
+		if p.NodeTolerance.Before != 0 || p.NodeTolerance.After != 1 || len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], id) {
 			t.Errorf("%+v", p)
 		}
 		for _, f := range p.Flows {
@@ -326,8 +326,8 @@ func TestDetachADeadNode(t *testing.T) {
 			dial(t, n).check(300)
 		}
 		cfg := node.DefaultConfig()
-		cfg.Data, cfg.Listen, cfg.Peer, cfg.HTTP = dir, "127.0.0.1:0", peer, ""
-		cfg.Cache, cfg.Log = 8<<20, slog.New(slog.DiscardHandler)
+		cfg.DataDir, cfg.Listen, cfg.Peer, cfg.HTTP = dir, "127.0.0.1:0", peer, ""
+		cfg.CacheBytes, cfg.Log = 8<<20, slog.New(slog.DiscardHandler)
 		back, err := startNode(t.Context(), t, cfg) // it knows only what was when it stopped
 		if err == nil {
 			select {
@@ -347,8 +347,8 @@ func TestDetachADeadNode(t *testing.T) {
 func TestReplace(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 3, plain)
-		by := built(t, manual, all[0].Peer())
-		p, j := begin(t, by, "replace", idOf(t, all[1]), by.Peer())
+		by := built(t, manual, all[0].PeerAddr())
+		p, j := begin(t, by, "replace", idOf(t, all[1]), by.PeerAddr())
 		if p.Moves.Buckets != 64 || p.Moves.Replicas != 64 || len(p.Flows) != 3 { // all hold all, and bring what they coordinate
 			t.Errorf("%+v", p)
 		}
@@ -368,7 +368,7 @@ func TestReplace(t *testing.T) {
 func TestPauseResumeThrottle(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 4, plain)
-		if seen := order(t, all[1], api.Order{Do: "throttle", Throttle: 1}); seen.Throttle != 1 {
+		if seen := order(t, all[1], api.JobAction{Action: "throttle", Throttle: 1}); seen.Throttle != 1 {
 			t.Fatalf("%+v", seen)
 		}
 		p, j := begin(t, all[0], "detach", idOf(t, all[3]))
@@ -377,31 +377,31 @@ func TestPauseResumeThrottle(t *testing.T) {
 			brings[f.From] += f.Bytes
 			most = max(most, brings[f.From])
 		}
-		if p.Seconds != float64(most) || p.Throttle != 1 || p.SecondsBy != "throttle" || j.Expected != p.Seconds || most == 0 {
-			t.Errorf("at 1 byte in a second it takes %v s (%s), the job says %v", p.Seconds, p.SecondsBy, j.Expected)
+		if p.EstimatedSeconds != float64(most) || p.Throttle != 1 || p.EstimateBasis != "throttle" || j.ExpectedSeconds != p.EstimatedSeconds || most == 0 {
+			t.Errorf("at 1 byte in a second it takes %v s (%s), the job says %v", p.EstimatedSeconds, p.EstimateBasis, j.ExpectedSeconds)
 		}
-		if code, text := post(t, all[2], "/v1/jobs", api.Wish{Kind: "detach", Nodes: []string{idOf(t, all[2])}}, nil); code != 409 || !strings.Contains(text, fmt.Sprintf("job %d (detach) is running", j.ID)) {
+		if code, text := post(t, all[2], "/v1/jobs", api.JobRequest{Kind: "detach", Nodes: []string{idOf(t, all[2])}}, nil); code != 409 || !strings.Contains(text, fmt.Sprintf("job %d (detach) is running", j.ID)) {
 			t.Errorf("another job: %d %s", code, text)
 		}
-		paused := order(t, all[2], api.Order{Do: "pause", Job: j.ID}).Running
-		if paused == nil || paused.State != api.JobPaused || !slices.Contains(paused.Waits, "'unkai job resume': the job is paused") {
+		paused := order(t, all[2], api.JobAction{Action: "pause", JobID: j.ID}).Running
+		if paused == nil || paused.State != api.JobPaused || !slices.Contains(paused.WaitReasons, "'unkai job resume': the job is paused") {
 			t.Fatalf("%+v", paused)
 		}
-		if code, text := post(t, all[2], "/v1/job", api.Order{Do: "pause", Job: j.ID + 1}, nil); code != 409 {
+		if code, text := post(t, all[2], "/v1/job", api.JobAction{Action: "pause", JobID: j.ID + 1}, nil); code != 409 {
 			t.Error(code, text)
 		}
 		throttle(t, all[0], 0)
 		if now := jobs(t, all[0]).Running; now == nil || now.State != api.JobPaused {
 			t.Errorf("%+v", now)
 		}
-		order(t, all[1], api.Order{Do: "resume"})
+		order(t, all[1], api.JobAction{Action: "resume"})
 		if done := ended(t, all[0], j.ID); done.State != api.JobDone {
 			t.Errorf("%+v", done)
 		}
 		for _, n := range all[:3] {
 			dial(t, n).check(300)
 		}
-		if code, text := post(t, all[1], "/v1/job", api.Order{Do: "resume"}, nil); code != 409 || !strings.Contains(text, "no job is running") {
+		if code, text := post(t, all[1], "/v1/job", api.JobAction{Action: "resume"}, nil); code != 409 || !strings.Contains(text, "no job is running") {
 			t.Error(code, text)
 		}
 	})
@@ -412,12 +412,12 @@ func TestCancel(t *testing.T) {
 		all := cluster(t, 3, plain)
 		asks(t, all...)
 		throttle(t, all[0], 200)
-		extra := built(t, manual, all[0].Peer())
-		_, j := begin(t, all[0], "attach", extra.Peer())
-		awaited(t, all[0], j.ID, func(j api.Job) bool { return j.Moved.Buckets > 0 })
-		order(t, extra, api.Order{Do: "cancel"})
+		extra := built(t, manual, all[0].PeerAddr())
+		_, j := begin(t, all[0], "attach", extra.PeerAddr())
+		awaited(t, all[0], j.ID, func(j api.Job) bool { return j.Migrated.Buckets > 0 })
+		order(t, extra, api.JobAction{Action: "cancel"})
 		done := ended(t, all[1], j.ID)
-		if done.State != api.JobCancelled || done.Moved.Buckets == 0 || done.Moved.Buckets >= done.Planned.Buckets {
+		if done.State != api.JobCancelled || done.Migrated.Buckets == 0 || done.Migrated.Buckets >= done.Planned.Buckets {
 			t.Errorf("%+v", done)
 		}
 		all = append(all, extra)
@@ -426,7 +426,7 @@ func TestCancel(t *testing.T) {
 		}
 		throttle(t, all[0], 0)
 		_, j = begin(t, all[2], "rebalance")
-		if done := ended(t, all[0], j.ID); done.State != api.JobDone || done.Moved.Buckets == 0 {
+		if done := ended(t, all[0], j.ID); done.State != api.JobDone || done.Migrated.Buckets == 0 {
 			t.Errorf("%+v", done)
 		}
 		for _, m := range settled(t, 4, all...).Nodes {
@@ -445,13 +445,13 @@ func TestCancel(t *testing.T) {
 func TestWhatIsSoAlready(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 3, plain)
-		extra := built(t, manual, all[0].Peer())
+		extra := built(t, manual, all[0].PeerAddr())
 		for len(nodes(t, all[0]).Nodes) < 4 {
 			time.Sleep(20 * time.Millisecond)
 		}
 		ask := func(kind string, n *node.Node) (code int, p api.Plan, j api.Job) {
 			t.Helper()
-			w := api.Wish{Kind: kind, Nodes: []string{n.ID().String()}}
+			w := api.JobRequest{Kind: kind, Nodes: []string{n.ID().String()}}
 			if code, text := post(t, all[1], "/v1/plan", w, &p); code != http.StatusOK {
 				t.Logf("%s: %d %s", kind, code, text)
 				return code, p, j
@@ -468,8 +468,8 @@ func TestWhatIsSoAlready(t *testing.T) {
 			throttle(t, all[0], 60)
 			_, first := begin(t, all[0], kind, extra.ID().String())
 			code, p, j := ask(kind, extra)
-			if code != http.StatusOK || j.ID != first.ID || !strings.Contains(p.Already, fmt.Sprintf("already %s by job %d", state, first.ID)) || p.Moves.Buckets != 0 {
-				t.Errorf("%s: %d, job %d of %d: %q", kind, code, j.ID, first.ID, p.Already)
+			if code != http.StatusOK || j.ID != first.ID || !strings.Contains(p.NoOpReason, fmt.Sprintf("already %s by job %d", state, first.ID)) || p.Moves.Buckets != 0 {
+				t.Errorf("%s: %d, job %d of %d: %q", kind, code, j.ID, first.ID, p.NoOpReason)
 			}
 			if code, _, _ := ask("detach", all[2]); code != http.StatusConflict {
 				t.Errorf("another change while it runs: %d", code)
@@ -481,11 +481,11 @@ func TestWhatIsSoAlready(t *testing.T) {
 		}
 		settles("attach", "being attached")
 		settled(t, 4, append(slices.Clone(all), extra)...)
-		if code, p, j := ask("attach", extra); code != http.StatusOK || j.ID != 0 || j.State != api.JobDone || !strings.Contains(p.Already, "already attached; nothing") {
-			t.Errorf("%d %q %+v", code, p.Already, j)
+		if code, p, j := ask("attach", extra); code != http.StatusOK || j.ID != 0 || j.State != api.JobDone || !strings.Contains(p.NoOpReason, "already attached; nothing") {
+			t.Errorf("%d %q %+v", code, p.NoOpReason, j)
 		}
 		zone := ""
-		for want, w := range map[string]api.Wish{
+		for want, w := range map[string]api.JobRequest{
 			"the cluster is already balanced": {Kind: "rebalance"},
 			"already has weight 1":            {Kind: "weigh", Nodes: []string{extra.ID().String()}, Weight: 1},
 			`already in zone ""`:              {Kind: "weigh", Nodes: []string{extra.ID().String()}, Zone: &zone},
@@ -494,7 +494,7 @@ func TestWhatIsSoAlready(t *testing.T) {
 			var j api.Job
 			before := jobs(t, all[0])
 			code, text := post(t, all[1], "/v1/plan", w, &p)
-			if begun, also := post(t, all[1], "/v1/jobs", w, &j); begun != http.StatusOK || code != http.StatusOK || !strings.Contains(p.Already, want) || j.ID != 0 || j.State != api.JobDone {
+			if begun, also := post(t, all[1], "/v1/jobs", w, &j); begun != http.StatusOK || code != http.StatusOK || !strings.Contains(p.NoOpReason, want) || j.ID != 0 || j.State != api.JobDone {
 				t.Errorf("%s: %d %q, %d %q", want, code, text, begun, also)
 			}
 			if now := jobs(t, all[0]); len(now.Ended) != len(before.Ended) || now.Running != nil {
@@ -516,7 +516,7 @@ func TestTwoJobsAtOnce(t *testing.T) {
 		var both sync.WaitGroup
 		for i := range codes {
 			both.Go(func() {
-				codes[i], texts[i] = post(t, all[i], "/v1/jobs", api.Wish{Kind: "weigh", Nodes: []string{all[i].Peer()}, Weight: 2}, &begun[i])
+				codes[i], texts[i] = post(t, all[i], "/v1/jobs", api.JobRequest{Kind: "weigh", Nodes: []string{all[i].PeerAddr()}, Weight: 2}, &begun[i])
 			})
 		}
 		both.Wait()
@@ -537,7 +537,7 @@ func TestTwoJobsAtOnce(t *testing.T) {
 // goes on.
 func TestTheStewardDiesDuringAJob(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		all := cluster(t, 4, func(c *node.Config) { c.Store = node.Disk })
+		all := cluster(t, 4, func(c *node.Config) { c.Store = node.StoreDisk })
 		var first string
 		for _, m := range nodes(t, all[0]).Nodes {
 			if m.Manager && first == "" {
@@ -554,13 +554,13 @@ func TestTheStewardDiesDuringAJob(t *testing.T) {
 			}
 		}
 		throttle(t, rest[0], 200)
-		extra := built(t, manual, rest[0].Peer())
-		_, j := begin(t, rest[0], "attach", extra.Peer())
-		awaited(t, rest[0], j.ID, func(j api.Job) bool { return j.Moved.Buckets > 0 })
+		extra := built(t, manual, rest[0].PeerAddr())
+		_, j := begin(t, rest[0], "attach", extra.PeerAddr())
+		awaited(t, rest[0], j.ID, func(j api.Job) bool { return j.Migrated.Buckets > 0 })
 		stop(t, steward)
 		throttle(t, rest[1], 0)
-		if done := ended(t, rest[1], j.ID); done.State != api.JobDone || done.Moved.Replicas != done.Planned.Replicas ||
-			done.Moved.Bytes < done.Planned.Bytes*2/3 || done.Moved.Bytes > done.Planned.Bytes*3/2 {
+		if done := ended(t, rest[1], j.ID); done.State != api.JobDone || done.Migrated.Replicas != done.Planned.Replicas ||
+			done.Migrated.Bytes < done.Planned.Bytes*2/3 || done.Migrated.Bytes > done.Planned.Bytes*3/2 {
 			t.Errorf("%+v", done)
 		}
 		for _, n := range append(rest, extra) {
@@ -575,7 +575,7 @@ func TestAutoReplace(t *testing.T) {
 		all := cluster(t, 5, plain)
 		stop(t, all[4])
 		// Not before: while the machine stands still one that lives may be silent for a second.
-		order(t, all[0], api.Order{Do: "auto-replace", AutoReplace: new(1.0)})
+		order(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: new(1.0)})
 		until := time.Now().Add(patience)
 		for len(nodes(t, all[0]).Nodes) != 4 {
 			if time.Now().After(until) {
@@ -605,7 +605,7 @@ func TestAutoReplaceRefuses(t *testing.T) {
 			for _, n := range all[test.nodes-test.dead:] {
 				stop(t, n)
 			}
-			order(t, all[0], api.Order{Do: "auto-replace", AutoReplace: new(1.0)})
+			order(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: new(1.0)})
 			until := time.Now().Add(patience)
 			for !strings.Contains(log.String(), test.says) {
 				if time.Now().After(until) {

@@ -36,7 +36,7 @@ func (q request) do(t *testing.T, n *node.Node) http.Header {
 	if q.body != "" {
 		body = strings.NewReader(q.body)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), q.method, "http://"+n.HTTP().String()+"/v1/keys/"+q.path, body)
+	r, err := http.NewRequestWithContext(t.Context(), q.method, "http://"+n.HTTPAddr().String()+"/v1/keys/"+q.path, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func (q request) do(t *testing.T, n *node.Node) http.Header {
 }
 
 func TestKeysOverHTTP(t *testing.T) {
-	n := start(t, config(t, node.Memory))
+	n := start(t, config(t, node.StoreMemory))
 	first := request{method: "PUT", path: "k", header: "Unkai-Flags: 7\nUnkai-Max-Age: 1000", body: "one", code: 204, says: "="}.do(t, n).Get("ETag")
 	if got := ask(t, n, "gets k\r\n", "END"); got != fmt.Sprintf("VALUE k 7 3 %s\r\none\r\nEND\r\n", strings.Trim(first, `"`)) {
 		t.Errorf("the ETag is %s; memcached's protocol says %q", first, got)
@@ -147,7 +147,7 @@ func TestKeysOverHTTP(t *testing.T) {
 
 // A key is any bytes, whatever a path looks like.
 func TestKeysAreAnyBytes(t *testing.T) {
-	n := start(t, config(t, node.Memory))
+	n := start(t, config(t, node.StoreMemory))
 	every := make([]byte, 186) // as many as the meta protocol can name
 	for i := range every {
 		every[i] = byte(i * 11)
@@ -173,12 +173,12 @@ func TestKeysAreAnyBytes(t *testing.T) {
 
 // Values may have any length up to the limit, whether it is announced or not.
 func TestLongValuesOverHTTP(t *testing.T) {
-	c := config(t, node.Memory)
+	c := config(t, node.StoreMemory)
 	c.MaxValue = 5 << 20
 	n := start(t, c)
 	put := func(body io.Reader, announced int64) (int, string) {
 		t.Helper()
-		r, err := http.NewRequestWithContext(t.Context(), "PUT", "http://"+n.HTTP().String()+"/v1/keys/long", body)
+		r, err := http.NewRequestWithContext(t.Context(), "PUT", "http://"+n.HTTPAddr().String()+"/v1/keys/long", body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,7 +217,7 @@ func TestLongValuesOverHTTP(t *testing.T) {
 
 // What programs send that are not quite like a browser; and half a value is none.
 func TestOddRequestsForKeys(t *testing.T) {
-	n := start(t, config(t, node.Memory))
+	n := start(t, config(t, node.StoreMemory))
 	for _, test := range []struct {
 		sent string
 		code string
@@ -232,7 +232,7 @@ func TestOddRequestsForKeys(t *testing.T) {
 		{"GET /v1/keys/%zz HTTP/1.1\r\nHost: localhost\r\n\r\n", "400", "3"},
 		{"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\n\r\n", "204", ""},
 	} {
-		c, err := net.Dial("tcp", n.HTTP().String())
+		c, err := net.Dial("tcp", n.HTTPAddr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -251,9 +251,9 @@ func TestOddRequestsForKeys(t *testing.T) {
 
 // If-Match and incr count one number together.
 func TestCountingOverHTTP(t *testing.T) {
-	n := start(t, config(t, node.Memory))
+	n := start(t, config(t, node.StoreMemory))
 	ask(t, n, "set n 0 0 1\r\n0\r\n", "STORED")
-	at := "http://" + n.HTTP().String() + "/v1/keys/n"
+	at := "http://" + n.HTTPAddr().String() + "/v1/keys/n"
 	send := func(method, tag, body string) (code int, etag, value string, err error) {
 		r, err := http.NewRequestWithContext(t.Context(), method, at, strings.NewReader(body))
 		if err != nil {

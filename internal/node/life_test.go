@@ -18,9 +18,9 @@ import (
 type nobody struct{ peer.Network }
 
 func (nobody) Handle(peer.Kind, peer.Handler) {}
-func (nobody) Alive(unkai.NodeID) bool        { return false }
-func (nobody) Run(unkai.NodeID) uint64        { return 1 }
-func (nobody) Know(unkai.NodeID, string)      {}
+func (nobody) IsAlive(unkai.NodeID) bool      { return false }
+func (nobody) BootID(unkai.NodeID) uint64     { return 1 }
+func (nobody) SetAddr(unkai.NodeID, string)   {}
 
 // closing is a store that knows whether it is closed.
 type closing struct {
@@ -54,7 +54,7 @@ func TestAPartFailsDuringTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &closing{}
 		cfg := DefaultConfig()
-		cfg.Data, cfg.Store, cfg.Buckets, cfg.Listen, cfg.HTTP = t.TempDir(), Memory, 64, "", ""
+		cfg.DataDir, cfg.Store, cfg.Buckets, cfg.Listen, cfg.HTTP = t.TempDir(), StoreMemory, 64, "", ""
 		cfg.Network = func(unkai.NodeID) peer.Network { return nobody{} }
 		cfg.Engine = engine
 		cfg.Log = slog.New(atLast{slog.DiscardHandler, func() {
@@ -64,7 +64,7 @@ func TestAPartFailsDuringTheStart(t *testing.T) {
 			}
 		}})
 		var err error
-		if engine.Engine, err = memory.Open(memory.Config{Buckets: cfg.Buckets, Limit: cfg.Memory, Now: cfg.Now}); err != nil {
+		if engine.Engine, err = memory.Open(memory.Config{Buckets: cfg.Buckets, LimitBytes: cfg.MemoryBytes, Now: cfg.Now}); err != nil {
 			t.Fatal(err)
 		}
 		n := newNode(cfg)

@@ -15,7 +15,7 @@ import (
 
 // A list of keys comes in parts, by HTTP and by memcached's crawler, with every byte of the keys.
 func TestKeysAreListed(t *testing.T) {
-	n := start(t, config(t, node.Disk))
+	n := start(t, config(t, node.StoreDisk))
 	for _, q := range []request{
 		{method: "PUT", path: "cart:1", header: "Unkai-Flags: 7\nUnkai-Max-Age: 1000", body: "one", code: 204},
 		{method: "PUT", path: "cart:%FF%0A", body: "two", code: 204},
@@ -29,17 +29,17 @@ func TestKeysAreListed(t *testing.T) {
 	get := func(query string, code int) string { return pageOfKeys(t, n, query, code) }
 	found := map[string]api.Key{}
 	for after := ""; ; {
-		var p api.Keys
+		var p api.KeyPage
 		if err := json.Unmarshal([]byte(get("prefix=cart:&limit=1&values=true"+after, 200)), &p); err != nil {
 			t.Fatal(err)
 		}
 		for _, k := range p.Keys {
 			found[k.Key+string(k.KeyBase64)] = k
 		}
-		if p.After == "" {
+		if p.Cursor == "" {
 			break
 		}
-		after = "&after=" + p.After
+		after = "&after=" + p.Cursor
 	}
 	one, two, three := found["cart:1"], found["cart:\xff\n"], found["cart:3"]
 	if len(found) != 3 || string(*one.Value) != "one" || one.Size != 3 || one.Flags != 7 || one.MaxAge == 0 || one.MaxAge > 1000 ||
@@ -68,9 +68,9 @@ func TestKeysAreListed(t *testing.T) {
 }
 
 // pageOfKeys is what a node or a gateway answers to GET /v1/keys.
-func pageOfKeys(t *testing.T, n interface{ HTTP() net.Addr }, query string, code int) string {
+func pageOfKeys(t *testing.T, n interface{ HTTPAddr() net.Addr }, query string, code int) string {
 	t.Helper()
-	w, err := httpClient(t).Get("http://" + n.HTTP().String() + "/v1/keys?" + query)
+	w, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/keys?" + query)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func newMemNetwork() *memNetwork {
 }
 
 // Listen listens at IP:PORT. Port 0 selects a port that the network has never used.
-func (n *memNetwork) Listen(address string) (listen.Gate, error) {
+func (n *memNetwork) Listen(address string) (listen.PausableListener, error) {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
@@ -111,9 +111,9 @@ func (l *memListener) Close() error {
 	}
 }
 
-func (l *memListener) Refuse() { l.setRefuses(true) }
+func (l *memListener) Pause() { l.setRefuses(true) }
 
-func (l *memListener) Admit() error {
+func (l *memListener) Resume() error {
 	l.setRefuses(false)
 	return nil
 }
@@ -124,7 +124,7 @@ func (l *memListener) setRefuses(refuses bool) {
 	l.refuses = refuses
 }
 
-func (l *memListener) Refuses() bool {
+func (l *memListener) IsPaused() bool {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()
 	return l.refuses

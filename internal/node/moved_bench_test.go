@@ -30,12 +30,12 @@ func BenchmarkMoved(b *testing.B) {
 		m := &mover{b: b, all: &all, stored: records * size}
 		m.measure("attach", func() { all = append(all, benchNode(b, all)) }, 4)
 		m.measure("replace", func() {
-			all = append(all, benchNode(b, all, func(c *node.Config) { c.Attach = node.Manual }))
-			m.begin("replace", all[3].Peer(), all[4].Peer())
+			all = append(all, benchNode(b, all, func(c *node.Config) { c.Attach = node.AttachManual }))
+			m.begin("replace", all[3].PeerAddr(), all[4].PeerAddr())
 			all = append(all[:3], all[4])
 		}, 4)
 		m.measure("detach", func() {
-			m.begin("detach", all[3].Peer())
+			m.begin("detach", all[3].PeerAddr())
 			all = all[:3]
 		}, 3)
 	}
@@ -73,10 +73,10 @@ func (m *mover) measure(name string, begin func(), nodesAfter int) {
 			}
 		}
 		least += max(0, n.Replicas-was)
-		off = max(off, 100*math.Abs(float64(n.Replicas)/n.Ideal-1))
+		off = max(off, 100*math.Abs(float64(n.Replicas)/n.IdealReplicas-1))
 	}
 	ended := m.jobs()
-	moved := ended[len(ended)-1].Moved.Replicas
+	moved := ended[len(ended)-1].Migrated.Replicas
 	m.b.ReportMetric(float64(moved)/float64(least), name+"-of-least")
 	m.b.ReportMetric(off, name+"-off-%")
 	m.b.ReportMetric(float64(sent)/(float64(m.stored)*float64(least)/float64(after.Buckets)), name+"-bytes-of-least")
@@ -92,12 +92,12 @@ func linkBytes(all []*node.Node) (sum int64) {
 // jobs are those that have ended, the last one at the end.
 func (m *mover) jobs() []api.Job {
 	m.b.Helper()
-	answer, err := http.Get("http://" + (*m.all)[0].HTTP().String() + "/v1/jobs")
+	answer, err := http.Get("http://" + (*m.all)[0].HTTPAddr().String() + "/v1/jobs")
 	if err != nil {
 		m.b.Fatal(err)
 	}
 	defer func() { _ = answer.Body.Close() }()
-	var j api.Jobs
+	var j api.JobList
 	if err := json.NewDecoder(answer.Body).Decode(&j); err != nil {
 		m.b.Fatal(err)
 	}
@@ -107,12 +107,12 @@ func (m *mover) jobs() []api.Job {
 // begin asks for a job until it begins: others may be forgetting still.
 func (m *mover) begin(kind string, names ...string) {
 	m.b.Helper()
-	wish, err := json.Marshal(api.Wish{Kind: kind, Nodes: names})
+	wish, err := json.Marshal(api.JobRequest{Kind: kind, Nodes: names})
 	if err != nil {
 		m.b.Fatal(err)
 	}
 	await(m.b, kind+" begins", 20*time.Second, func() bool {
-		answer, err := http.Post("http://"+(*m.all)[0].HTTP().String()+"/v1/jobs", "application/json", strings.NewReader(string(wish)))
+		answer, err := http.Post("http://"+(*m.all)[0].HTTPAddr().String()+"/v1/jobs", "application/json", strings.NewReader(string(wish)))
 		if err != nil {
 			m.b.Fatal(err)
 		}

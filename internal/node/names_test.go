@@ -72,12 +72,12 @@ func TestAllAddressesHaveChanged(t *testing.T) {
 			host, _, _ := strings.Cut(lasting(), ":")
 			named.Store(name, host)
 			all = append(all, built(t, func(c *node.Config) {
-				c.Data, c.Store, c.Peer = dir, node.Disk, name+":11011"
+				c.DataDir, c.Store, c.Peer = dir, node.StoreDisk, name+":11011"
 				if i == 0 {
 					c.Join = nil
 				}
 			}, join...))
-			if got := all[i].Peer(); got != host+":11011" {
+			if got := all[i].PeerAddr(); got != host+":11011" {
 				t.Errorf("it says that it is at %s", got)
 			}
 		}

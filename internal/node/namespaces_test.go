@@ -18,14 +18,14 @@ import (
 // not stand in the way, nor come back.
 func TestNamespaceChangesWhileItIsEmpty(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a := member(t, node.Memory, t.TempDir())
-		b := member(t, node.Memory, t.TempDir(), a.Peer())
-		c := member(t, node.Memory, t.TempDir(), a.Peer())
+		a := member(t, node.StoreMemory, t.TempDir())
+		b := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		c := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
 		settled(t, 3, a, b, c)
-		set := api.NamespaceWish{Do: "set", Prefix: "cart:", R: 1, W: 1}
-		remove := api.NamespaceWish{Do: "remove", Prefix: "cart:"}
+		set := api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1}
+		remove := api.NamespaceRequest{Action: "remove", Prefix: "cart:"}
 		at := dial(t, b)
-		for round, wish := range []api.NamespaceWish{set, remove, set} {
+		for round, wish := range []api.NamespaceRequest{set, remove, set} {
 			for i := range 5 {
 				at.set(fmt.Sprint("cart:", i), fmt.Sprint("in round ", round))
 			}
@@ -60,22 +60,22 @@ func TestNamespaceChangesWhileItIsEmpty(t *testing.T) {
 				t.Fatalf("%+v, %v", all, err)
 			}
 			carts, others := all.Namespaces[1], all.Namespaces[0]
-			if carts.Keys == 5 && carts.Bytes == 5*(6+2) && carts.Operations >= 5 && carts.Survives == 2 && others.Keys == 1 && others.Survives == 1 {
+			if carts.Keys == 5 && carts.Bytes == 5*(6+2) && carts.Operations >= 5 && carts.ToleratedFailures == 2 && others.Keys == 1 && others.ToleratedFailures == 1 {
 				break
 			}
 			if time.Now().After(until) {
 				t.Fatalf("not all keys are counted: %+v", all)
 			}
 		}
-		for _, wish := range []api.NamespaceWish{
-			{Do: "set", Prefix: "cart:", R: 4, W: 1}, {Do: "remove", Prefix: "x"},
-			{Do: "set", Prefix: "a b", R: 1, W: 1}, {Do: "set", Prefix: "\xff", R: 1, W: 1}, {Prefix: "x"},
+		for _, wish := range []api.NamespaceRequest{
+			{Action: "set", Prefix: "cart:", R: 4, W: 1}, {Action: "remove", Prefix: "x"},
+			{Action: "set", Prefix: "a b", R: 1, W: 1}, {Action: "set", Prefix: "\xff", R: 1, W: 1}, {Prefix: "x"},
 		} {
 			if _, err := a.Operator().SetNamespace(t.Context(), wish); !errors.Is(err, api.ErrBadRequest) {
 				t.Errorf("%+v: %v", wish, err)
 			}
 		}
-		promise(t, a, api.NamespaceWish{Do: "set", Prefix: "stock:", R: 1, W: 3})
+		promise(t, a, api.NamespaceRequest{Action: "set", Prefix: "stock:", R: 1, W: 3})
 		at.set("stock:1", "of three nodes")
 		stop(t, c)
 		if got := at.line("set stock:1 0 0 1\r\n2\r\n"); got == "STORED" || at.get("stock:1") != "of three nodes" {
@@ -92,9 +92,9 @@ func TestNamespaceChangesWhileItIsEmpty(t *testing.T) {
 // and what was deleted stays so.
 func TestNothingIsLostWhileTheRegimeChanges(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a := member(t, node.Memory, t.TempDir())
-		b := member(t, node.Memory, t.TempDir(), a.Peer())
-		c := member(t, node.Memory, t.TempDir(), a.Peer())
+		a := member(t, node.StoreMemory, t.TempDir())
+		b := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		c := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
 		settled(t, 3, a, b, c)
 		done, stored := make(chan struct{}), make([]int, 3)
 		var tries atomic.Int64
@@ -145,9 +145,9 @@ func TestNothingIsLostWhileTheRegimeChanges(t *testing.T) {
 		changed := 0
 		for until := time.Now().Add(patience); changed < 4 && time.Now().Before(until); {
 			// With W=2 a node finds what it wrote also where another one takes over for a moment.
-			wish := api.NamespaceWish{Do: "set", Prefix: "cart:", R: 1, W: 2}
+			wish := api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 2}
 			if changed%2 == 1 {
-				wish = api.NamespaceWish{Do: "remove", Prefix: "cart:"}
+				wish = api.NamespaceRequest{Action: "remove", Prefix: "cart:"}
 			}
 			tries.Add(1)
 			switch _, err := b.Operator().SetNamespace(t.Context(), wish); {

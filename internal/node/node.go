@@ -29,12 +29,12 @@ type Node struct {
 	cfg     Config // its Now is the cluster time, not the system clock
 	id      unkai.NodeID
 	dir     *directory.Directory
-	port    *peer.Port // nil when the network is another's
-	members *status.Nodes
+	port    *peer.Transport // nil when the network is another's
+	members *status.Members
 	remotes *replica.Remotes
 	jobs    *jobs.Operator
-	status  *status.Status
-	parts   atomic.Pointer[status.Parts] // nil until all are open
+	status  *status.Reporter
+	parts   atomic.Pointer[status.Components] // nil until all are open
 	inbound inbound
 	servers servers
 	life    life
@@ -81,10 +81,10 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.take(); err != nil {
 		return err
 	}
-	if n.dir, err = directory.Open(n.cfg.Data, n.cfg.Store, n.random); err != nil {
+	if n.dir, err = directory.Open(n.cfg.DataDir, n.cfg.Store, n.random); err != nil {
 		return err
 	}
-	n.id = n.dir.Node()
+	n.id = n.dir.NodeID()
 	n.patient()
 	if err := n.connect(); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.port != nil {
 		n.port.Start()
 	}
-	if err := n.members.Enter(ctx); err != nil {
+	if err := n.members.EnterCluster(ctx); err != nil {
 		return err
 	}
 	if err := n.configure(ctx); err != nil {
@@ -113,7 +113,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	s := n.parts.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
-		"listen", addrOf(n.servers.listen), "peer", n.peerAddress(), "http", addrOf(n.servers.http), "data", n.cfg.Data,
+		"listen", addrOf(n.servers.listen), "peer", n.peerAddress(), "http", addrOf(n.servers.http), "data", n.cfg.DataDir,
 		"store", n.cfg.Store, "sync", n.cfg.Sync, "node", n.id.String(), "epoch", top.Epoch, "buckets", top.Buckets,
 		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(began).Round(time.Millisecond))
 	n.members.WarnAddressReused()
@@ -121,7 +121,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 }
 
 // serving are the components of a node that neither starts nor stops; else nil.
-func (n *Node) serving() *status.Parts {
+func (n *Node) serving() *status.Components {
 	if n.life.Phase() != "" {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (n *Node) serving() *status.Parts {
 }
 
 // ready reports whether this node serves.
-func (n *Node) ready() bool { return n.life.Phase() == "" && !n.members.Quarantined() }
+func (n *Node) ready() bool { return n.life.Phase() == "" && !n.members.IsQuarantined() }
 
 // random is what ids are made of.
 func (n *Node) random() (uint64, error) {
@@ -147,36 +147,36 @@ func (n *Node) ID() unkai.NodeID { return n.id }
 // Do asks the node as a client of its own would, without a connection in between. It
 // answers at least one more operation of the batch each time.
 func (n *Node) Do(b *unkai.Batch) {
-	if n.members.Quarantined() {
+	if n.members.IsQuarantined() {
 		for len(b.Results) < len(b.Ops) {
 			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: membership.ErrQuarantined})
 		}
 		return
 	}
-	n.parts.Load().Gateway.Do(b)
+	n.parts.Load().Router.Do(b)
 }
 
-// Page lists keys as listing.Lister does.
-func (n *Node) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	if n.members.Quarantined() {
+// ListPage lists keys as listing.Lister does.
+func (n *Node) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	if n.members.IsQuarantined() {
 		return unkai.Page{}, membership.ErrQuarantined
 	}
-	return n.parts.Load().Lister.Page(ctx, q)
+	return n.parts.Load().Lister.ListPage(ctx, q)
 }
 
-// Count counts them likewise.
-func (n *Node) Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	if n.members.Quarantined() {
+// EstimateCount counts them likewise.
+func (n *Node) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	if n.members.IsQuarantined() {
 		return unkai.Count{}, membership.ErrQuarantined
 	}
-	return n.parts.Load().Lister.Count(ctx, prefixes)
+	return n.parts.Load().Lister.EstimateCount(ctx, prefixes)
 }
 
 // Flush is flush_all, at an instant in milliseconds since 1970, 0 for now: then it returns
 // when nothing stored before can be read anywhere any more.
 func (n *Node) Flush(at int64) error {
-	if n.members.Quarantined() {
-		return memcache.NotApplied{Err: membership.ErrQuarantined}
+	if n.members.IsQuarantined() {
+		return memcache.NotAppliedError{Err: membership.ErrQuarantined}
 	}
 	return n.members.Flush(at)
 }
@@ -188,18 +188,18 @@ func (n *Node) Operator() api.Operator { return n.jobs }
 func (n *Node) Topology() *topology.Topology { return n.members.Topology() }
 
 // Reachable reports whether another node is there, as far as this one knows.
-func (n *Node) Reachable(id unkai.NodeID) bool { return n.members.Reachable(id) }
+func (n *Node) Reachable(id unkai.NodeID) bool { return n.members.IsReachable(id) }
 
-// Listen is the address for memcached clients.
-func (n *Node) Listen() net.Addr { return n.servers.listen.Addr() }
+// ClientAddr is the address for memcached clients.
+func (n *Node) ClientAddr() net.Addr { return n.servers.listen.Addr() }
 
-// HTTP is the address for administration; nil when there is none.
-func (n *Node) HTTP() net.Addr {
+// HTTPAddr is the address for administration; nil when there is none.
+func (n *Node) HTTPAddr() net.Addr {
 	if n.servers.http == nil {
 		return nil
 	}
 	return n.servers.http.Addr()
 }
 
-// Peer is the address for other nodes.
-func (n *Node) Peer() string { return n.peerAddress() }
+// PeerAddr is the address for other nodes.
+func (n *Node) PeerAddr() string { return n.peerAddress() }

@@ -30,9 +30,9 @@ const unhurried = 20 * time.Second
 func config(t *testing.T, kind string) node.Config {
 	t.Helper()
 	c := node.DefaultConfig()
-	c.Data, c.Store = filepath.Join(t.TempDir(), "data"), kind
+	c.DataDir, c.Store = filepath.Join(t.TempDir(), "data"), kind
 	c.Listen, c.Peer, c.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	c.Memory, c.Cache, c.RequestTimeout = 64<<20, 16<<20, unhurried
+	c.MemoryBytes, c.CacheBytes, c.RequestTimeout = 64<<20, 16<<20, unhurried
 	c.Log = slog.New(slog.DiscardHandler)
 	return c
 }
@@ -83,7 +83,7 @@ func ask(t *testing.T, n *node.Node, requests, end string) string {
 }
 
 func TestWhatWasStoredIsThereAgain(t *testing.T) {
-	c := config(t, node.Disk)
+	c := config(t, node.StoreDisk)
 	n := start(t, c)
 	got := ask(t, n, "set a 5 0 1\r\nx\r\nset gone 0 0 1\r\ny\r\ndelete gone\r\nincr n 1\r\nset n 0 0 1\r\n7\r\nincr n 1\r\ngets a\r\n", "END")
 	stop(t, n)
@@ -99,7 +99,7 @@ func TestWhatWasStoredIsThereAgain(t *testing.T) {
 }
 
 func TestFlushSurvivesARestart(t *testing.T) {
-	c := config(t, node.Disk)
+	c := config(t, node.StoreDisk)
 	n := start(t, c)
 	ask(t, n, "set a 0 0 1\r\nx\r\nflush_all\r\nset b 0 0 1\r\ny\r\n", "STORED\r\n")
 	ask(t, n, "get b\r\n", "END")
@@ -112,7 +112,7 @@ func TestFlushSurvivesARestart(t *testing.T) {
 
 // A memory store forgets, and then it must not use again what it gave out.
 func TestAMemoryNodeComesBackAsAnother(t *testing.T) {
-	c := config(t, node.Memory)
+	c := config(t, node.StoreMemory)
 	n := start(t, c)
 	first := ask(t, n, "set a 0 0 1\r\nx\r\ngets a\r\n", "END")
 	stop(t, n)
@@ -126,7 +126,7 @@ func TestAMemoryNodeComesBackAsAnother(t *testing.T) {
 }
 
 func TestStatsHaveKaisNames(t *testing.T) {
-	n := start(t, config(t, node.Memory))
+	n := start(t, config(t, node.StoreMemory))
 	got := ask(t, n, "set a 0 0 1\r\nx\r\nstats\r\n", "END")
 	for _, want := range []string{
 		"curr_items 1", "kai_node ", "kai_quorum 1:1:1", "kai_buckets 1024", "kai_vnodes 128", "kai_store memory",
@@ -144,7 +144,7 @@ func TestStatsHaveKaisNames(t *testing.T) {
 }
 
 func TestDirectoriesThatAreRefused(t *testing.T) {
-	used := config(t, node.Disk)
+	used := config(t, node.StoreDisk)
 	n := start(t, used)
 	if _, err := node.Start(t.Context(), used); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("opened twice: %v", err)
@@ -163,14 +163,14 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 	}{
 		"foreign": {func(dir string) { write(dir, "letters.txt", "mine") }, "not an Unkai data directory"},
 		"newer": {func(dir string) {
-			rewrite(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.NewestLevel), `"format": 99`)
+			rewrite(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.MaxFeatureLevel), `"format": 99`)
 		}, "newer version"},
 		"another kind": {func(dir string) { rewrite(t, dir, "node", `"store": "disk"`, `"store": "memory"`) }, "--store memory"},
 		"flipped bit":  {func(dir string) { flip(t, filepath.Join(dir, "topology")) }, "corrupt"},
 		"no topology":  {func(dir string) { remove(t, filepath.Join(dir, "topology")) }, "no file"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := config(t, node.Disk)
+			cfg := config(t, node.StoreDisk)
 			if name != "foreign" {
 				n, err := node.Start(t.Context(), cfg)
 				if err != nil {
@@ -178,7 +178,7 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 				}
 				stop(t, n)
 			}
-			c.spoil(cfg.Data)
+			c.spoil(cfg.DataDir)
 			if _, err := node.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("%v, want one that says %q", err, c.says)
 			}
@@ -192,12 +192,12 @@ func TestATakenPortIsSaidAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	c := config(t, node.Disk)
+	c := config(t, node.StoreDisk)
 	c.Listen = l.Addr().String()
 	if _, err := node.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), "--listen") {
 		t.Errorf("%v", err)
 	}
-	if _, err := os.Stat(c.Data); err == nil {
+	if _, err := os.Stat(c.DataDir); err == nil {
 		t.Error("a data directory was made all the same")
 	}
 }

@@ -30,82 +30,82 @@ func (n *Node) openParts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	used := n.dir.Ballots()
-	floor, err := used.Floor()
+	used := n.dir.BallotFile()
+	floor, err := used.MinCounter()
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return errors.Join(err, engine.Close())
 	}
 	network, topology := n.members.Network(), n.members.Topology
-	p := &status.Parts{Engine: engine, Replica: replica.New(engine, n.id, topology), Pacer: &pace.Pacer{
-		Moving: func() bool {
+	p := &status.Components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &pace.Pacer{
+		Migrating: func() bool {
 			top := topology()
-			return top.Moving() > 0 && (top.Job == nil || !top.Job.Paused)
+			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
-		Receivers: n.members.ReceiversWait,
+		PollReceivers: n.members.ReceiverLatencyRatio,
 	}}
-	var prefetch func([]store.Place)
+	var prefetch func([]store.Location)
 	if e, ok := engine.(store.Prefetcher); ok {
 		prefetch = e.Prefetch
 	}
 	p.Coordinator = coordinator.New(coordinator.Config{
-		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.Alive, Behind: n.members.Behind,
-		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Of(id) },
+		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.IsAlive, OnNewerTopology: n.members.NotifyNewerTopology,
+		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
 		Now:    n.life.clock.Earliest, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // another node's gateway waits for it
-		MinCounter: floor, Reserve: used.Reserve, Rand: n.cfg.Rand, Slow: &p.Slow,
+		MinCounter: floor, Reserve: used.Reserve, Rand: n.cfg.Rand, SlowLog: &p.SlowLog,
 		// A full memory store still accepts values that fit into its free slots.
-		Full: func(id unkai.NodeID) bool { return n.cfg.Store != Memory && n.members.Full(id) },
+		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
 	p.Replica.Lineage = p.Coordinator.Lineage
-	p.Counter = namespaces.New(namespaces.Config{
-		Replica: p.Replica, Hints: func() *replica.Local { return p.Always.Hints() }, Topology: topology, Mine: n.coordinates,
+	p.KeyCounter = namespaces.New(namespaces.Config{
+		Replica: p.Replica, Hints: func() *replica.Local { return p.Eventual.Hints() }, Topology: topology, IsCoordinator: n.coordinates,
 		Writes: func() int64 { return engine.Stats().Writes }, Now: n.life.clock.Earliest,
 	})
-	p.Always = n.newAlways(p, floor)
-	n.inbound.local = &pace.Measured{
-		Coordinator: &eventual.Regimes{Topology: topology, Strong: p.Coordinator, Always: p.Always, Ran: p.Counter.Ran}, Latencies: &p.Pacer.Latencies,
-		Ran: p.HotKeys.Ran, Slow: &p.Slow,
+	p.Eventual = n.newAlways(p, floor)
+	n.inbound.local = &pace.MeasuredCoordinator{
+		Coordinator: &eventual.Dispatcher{Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnOps: p.KeyCounter.RecordOps}, Latencies: &p.Throttle.Latencies,
+		OnOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
 	}
-	p.Gateway = gateway.New(gateway.Config{
+	p.Router = gateway.New(gateway.Config{
 		Local: n.inbound.local, Self: n.id, Topology: topology, Network: network,
-		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, Slow: &p.Slow, Rand: n.cfg.Rand,
+		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, SlowLog: &p.SlowLog, Rand: n.cfg.Rand,
 	})
 	client := &exchange.Client{
-		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.Alive, Pace: p.Pacer, Log: n.cfg.Log,
+		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, Throttle: p.Throttle, Log: n.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
-			return eventual.EnsureReplicated(topology(), p.Coordinator, p.Always, keys)
+			return eventual.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
 		},
-		Ask: func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
-			return peer.Ask(ctx, network, to, peer.Repair, question)
+		Send: func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
+			return peer.CallSync(ctx, network, to, peer.MsgRepair, question)
 		},
 	}
 	p.Repairer = &repair.Repairer{
-		Client: client, Now: n.cfg.Now, Equal: p.Always.Equal, Moment: p.Always.Moment,
-		Same: func(ctx context.Context, to unkai.NodeID, sum uint64) (same bool, err error) {
-			if n.port == nil || n.port.Compares(to) {
-				err = n.members.Ask(ctx, to, "same", sum, &same)
+		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
+		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, sum uint64) (same bool, err error) {
+			if n.port == nil || n.port.SupportsSharedDigest(to) {
+				err = n.members.Call(ctx, to, "same", sum, &same)
 			}
 			return same, err
 		},
 	}
-	p.Mover = &transfer.Mover{Client: client, Buckets: held{p.Replica, p.Always}, Keep: p.Always.Keep}
+	p.Migrator = &transfer.Migrator{Client: client, Buckets: held{p.Replica, p.Eventual}, StoreHint: p.Eventual.StoreHint}
 	p.Indexes = indexes.Open(indexes.Config{
-		Engine: engine, Topology: topology, File: n.dir.Indexes(), Pace: client.Yield, Loose: n.cfg.Store == Disk && n.cfg.Sync != "always",
-		Seek: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
+		Engine: engine, Topology: topology, StateFile: n.dir.IndexesFile(), WaitForThrottle: client.WaitForThrottle, RelaxedSync: n.cfg.Store == StoreDisk && n.cfg.Sync != "always",
+		SeekCost: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
 	})
-	p.Lister = &listing.Lister{Client: client, Read: p.Gateway.Do, Now: n.cfg.Now, Indexes: p.Indexes}
+	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
-		Replica: p.Replica, Expire: n.expire, Mine: n.coordinates, Now: n.life.clock.Earliest,
-		CanPurge: p.Repairer.CanPurge, Alive: network.Alive,
-		Failed: func(b unkai.Bucket, err error) {
+		Replica: p.Replica, Expire: n.expire, ShouldExpire: n.coordinates, Now: n.life.clock.Earliest,
+		CheckPurge: p.Repairer.CanPurge, Alive: network.IsAlive,
+		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
 	}
-	p.Scrubber = &replica.Scrubber{Replica: p.Replica, Failed: func(b unkai.Bucket, err error) {
+	p.Scrubber = &replica.Scrubber{Replica: p.Replica, OnError: func(b unkai.Bucket, err error) {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
-	p.Steward = steward.New(steward.Config{
-		Self: n.id, Managers: n.members, Nodes: n.members, DrainGrace: n.cfg.Farewell, Patience: n.cfg.Patience, Now: n.cfg.Now, Log: n.cfg.Log,
-		Looks: n.jobs.Note, Forecasts: n.members.Forecast,
+	p.Controller = steward.New(steward.Config{
+		Self: n.id, Managers: n.members, Nodes: n.members, DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
+		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
 	p.Clients = n.newMemcache()
 	n.parts.Store(p)
@@ -115,20 +115,20 @@ func (n *Node) openParts(ctx context.Context) error {
 }
 
 // run starts what a node does by itself.
-func (n *Node) run(p *status.Parts) {
+func (n *Node) run(p *status.Components) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.life.cancel = cancel
 	n.serveMemcache()
 	restorer := &repair.Restorer{
-		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: ensureKey(p, n.members.Topology), Renew: n.members.Renew, Log: n.cfg.Log,
+		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: ensureKey(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
 	}
 	// Each begins a moment after the one before: what they do with the same period is never due
 	// at once, and in the simulation, where nothing else takes time, always in the same order.
 	for i, run := range []func(context.Context){
-		p.Sweeper.Run, n.servers.admission.run, p.Pacer.Run, p.Mover.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
-		p.Counter.Run, n.members.Run, n.inbound.followers.Run, p.Steward.Run,
-		func(ctx context.Context) { p.Always.Run(ctx, deletes{n.members.Membership}) },
-		func(ctx context.Context) { p.Count(ctx, n.cfg.Now) }, p.Indexes.Run,
+		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
+		p.KeyCounter.Run, n.members.Run, n.inbound.followers.Run, p.Controller.Run,
+		func(ctx context.Context) { p.Eventual.Run(ctx, deletes{n.members.Membership}) },
+		func(ctx context.Context) { p.RunSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
 		n.life.running.Go(func() {
 			time.Sleep(time.Duration(i) * time.Microsecond)
@@ -138,7 +138,7 @@ func (n *Node) run(p *status.Parts) {
 }
 
 // seekCost is how many bytes a store reads in order while it would look up one record.
-var seekCost = map[string]int{Disk: 2 << 10, Memory: 64}
+var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
 // coordinates reports whether this node is the first replica of a bucket that is
 // alive.
@@ -147,7 +147,7 @@ func (n *Node) coordinates(b unkai.Bucket) bool {
 		if id == n.id {
 			return true
 		}
-		if n.members.Reachable(id) {
+		if n.members.IsReachable(id) {
 			return false
 		}
 	}

@@ -17,7 +17,7 @@ func TestWhatStopsWritesIsRefused(t *testing.T) {
 		all := cluster(t, 3, plain)
 		dead := idOf(t, all[0])
 		stop(t, all[0])
-		w := api.Wish{Kind: "detach", Nodes: []string{idOf(t, all[2])}}
+		w := api.JobRequest{Kind: "detach", Nodes: []string{idOf(t, all[2])}}
 		var p api.Plan
 		if code, text := post(t, all[1], "/v1/plan", w, &p); code != http.StatusOK || !strings.Contains(strings.Join(p.Warnings, "\n"), "--force") {
 			t.Errorf("%d %s", code, text)
@@ -31,7 +31,7 @@ func TestWhatStopsWritesIsRefused(t *testing.T) {
 		if code, text := post(t, all[1], "/v1/jobs", w, &j); code != http.StatusOK {
 			t.Fatalf("%d %s", code, text)
 		}
-		order(t, all[1], api.Order{Do: "cancel"}) // living nodes decide
+		order(t, all[1], api.JobAction{Action: "cancel"}) // living nodes decide
 		ended(t, all[1], j.ID)
 		_, j = begin(t, all[1], "detach", dead)
 		if done := ended(t, all[1], j.ID); done.State != api.JobDone {
@@ -46,7 +46,7 @@ func TestWhatStopsWritesIsRefused(t *testing.T) {
 func TestGiveUpWhatWasLost(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var dirs []string
-		all := cluster(t, 3, func(c *node.Config) { dirs = append(dirs, c.Data) })
+		all := cluster(t, 3, func(c *node.Config) { dirs = append(dirs, c.DataDir) })
 		until := time.Now().Add(patience)
 		for all3 := false; !all3; time.Sleep(20 * time.Millisecond) { // else the two alone may hold some
 			all3 = true
@@ -61,9 +61,9 @@ func TestGiveUpWhatWasLost(t *testing.T) {
 			stop(t, all[i])
 		}
 		for i := 1; i < 3; i++ {
-			all[i] = built(t, func(c *node.Config) { c.Data = dirs[i] }, all[0].Peer())
+			all[i] = built(t, func(c *node.Config) { c.DataDir = dirs[i] }, all[0].PeerAddr())
 		}
-		reborn := func(seen api.Nodes) (n int) {
+		reborn := func(seen api.NodeList) (n int) {
 			for _, m := range seen.Nodes {
 				if m.Incarnation == 2 && m.State == "attached" && m.Alive {
 					n++
@@ -77,7 +77,7 @@ func TestGiveUpWhatWasLost(t *testing.T) {
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
-		w := api.Wish{Kind: "rebalance", GiveUpLost: true}
+		w := api.JobRequest{Kind: "rebalance", GiveUpLost: true}
 		var p api.Plan
 		var j api.Job
 		for ended := false; !ended; time.Sleep(20 * time.Millisecond) {
@@ -89,8 +89,8 @@ func TestGiveUpWhatWasLost(t *testing.T) {
 				t.Fatalf("%d %s", code, text)
 			}
 		}
-		if p.GivenUp != 64 || !strings.Contains(p.Warnings[0], "LOST PERMANENTLY") {
-			t.Errorf("%d buckets are given up: %q", p.GivenUp, p.Warnings)
+		if p.GivenUpBuckets != 64 || !strings.Contains(p.Warnings[0], "LOST PERMANENTLY") {
+			t.Errorf("%d buckets are given up: %q", p.GivenUpBuckets, p.Warnings)
 		}
 		settled(t, 3, all...)
 		for _, n := range all {

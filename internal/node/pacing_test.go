@@ -21,10 +21,10 @@ func TestAJobSaysWhatItIsSlowedBy(t *testing.T) {
 			c.set(fmt.Sprint("long", i), strings.Repeat("v", 64<<10))
 		}
 		// So that the job lasts long enough to be seen; faster than what nobody notices.
-		if _, err := all[0].Operator().Steer(t.Context(), api.Order{Do: "throttle", Throttle: 500 << 10}); err != nil {
+		if _, err := all[0].Operator().ControlJob(t.Context(), api.JobAction{Action: "throttle", Throttle: 500 << 10}); err != nil {
 			t.Fatal(err)
 		}
-		fourth := built(t, plain, all[0].Peer())
+		fourth := built(t, plain, all[0].PeerAddr())
 		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 			for _, n := range all {
 				n.ReceiverSlow()
@@ -33,9 +33,9 @@ func TestAJobSaysWhatItIsSlowedBy(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if jobs.Running != nil && len(jobs.Running.Slowed) > 0 {
-				for _, s := range jobs.Running.Slowed {
-					if !s.Disk || s.Rate == 0 || !slices.ContainsFunc(all, func(n *node.Node) bool { return n.ID().String() == s.Node }) {
+			if jobs.Running != nil && len(jobs.Running.Throttled) > 0 {
+				for _, s := range jobs.Running.Throttled {
+					if !s.SlowDisk || s.Rate == 0 || !slices.ContainsFunc(all, func(n *node.Node) bool { return n.ID().String() == s.Node }) {
 						t.Errorf("%+v", s)
 					}
 				}

@@ -22,7 +22,7 @@ func (s *fillableStore) Write(w *store.Write) {
 		return
 	}
 	w.Err = store.ErrFull
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // A full replica rejects the set but can answer the get that follows it in the same packet.
@@ -34,7 +34,7 @@ func TestPipelinedReadSeesWriteThatFailedOver(t *testing.T) {
 		}
 		disk := &fillableStore{Engine: engine}
 		first := built(t, func(c *node.Config) { c.R, c.W = 1, 1 })
-		all := []*node.Node{first, built(t, plain, first.Peer()), built(t, func(c *node.Config) { c.Engine = disk }, first.Peer())}
+		all := []*node.Node{first, built(t, plain, first.PeerAddr()), built(t, func(c *node.Config) { c.Engine = disk }, first.PeerAddr())}
 		settled(t, len(all), all...)
 		disk.full.Store(true)
 		for n, at := range all {

@@ -17,22 +17,22 @@ import (
 func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 	cfg := peer.Config{
 		Listener: n.servers.peer, Dial: n.cfg.Dial, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
-		Cluster: func() uint64 {
+		ClusterID: func() uint64 {
 			if m := members.Load(); m != nil {
-				return m.Cluster()
+				return m.ClusterID()
 			}
 			return 0
 		},
-		Oldest: func() uint8 {
+		MinProtocolVersion: func() uint8 {
 			if m := members.Load(); m != nil {
-				return m.OldestMessages()
+				return m.MinProtocolVersion()
 			}
 			return 0
 		},
 	}
-	cfg.Noticed = func() {
-		if p := n.parts.Load(); p != nil && p.Steward != nil {
-			p.Steward.Changed()
+	cfg.OnConnChange = func() {
+		if p := n.parts.Load(); p != nil && p.Controller != nil {
+			p.Controller.NotifyChange()
 		}
 	}
 	err := n.protect(&cfg)
@@ -47,24 +47,24 @@ func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 
 // protect has nodes talk by TLS: with the key that they share, or else with certificates.
 func (n *Node) protect(c *peer.Config) error {
-	c.Plain = n.cfg.TLS.TakesPlain(certs.Peers)
-	if n.cfg.PeerKey == "" {
-		if !n.servers.certs.HasAuthority() {
+	c.AllowPlaintext = n.cfg.TLS.AllowsPlaintext(certs.PortPeers)
+	if n.cfg.PeerKeyFile == "" {
+		if !n.servers.certs.HasCA() {
 			return nil
 		}
 		var err error
-		c.TLS, err = n.servers.certs.Nodes()
-		c.IsGateway = n.servers.certs.Gateway
+		c.TLS, err = n.servers.certs.PeerConfig()
+		c.IsGateway = n.servers.certs.IsGateway
 		return err
 	}
-	text, err := os.ReadFile(n.cfg.PeerKey)
+	text, err := os.ReadFile(n.cfg.PeerKeyFile)
 	if err != nil {
 		return fmt.Errorf("read the peer key: %w", err)
 	}
-	if c.TLS, err = peer.Secret(text); err != nil {
-		return fmt.Errorf("peer-key: %s: %w", n.cfg.PeerKey, err)
+	if c.TLS, err = peer.SharedKeyTLS(text); err != nil {
+		return fmt.Errorf("peer-key: %s: %w", n.cfg.PeerKeyFile, err)
 	}
-	c.IsGateway, err = peer.HasGatewayKey(text)
+	c.IsGateway, err = peer.NewGatewayKeyVerifier(text)
 	return err
 }
 

@@ -74,7 +74,7 @@ func prepare(b *testing.B, records, size int) *prepared {
 		}
 		fill(b, e, unkai.Bucket(k), all)
 	}
-	if err := e.SetMark(1000); err != nil { // above what any of the three remembers
+	if err := e.SetGeneration(1000); err != nil { // above what any of the three remembers
 		b.Fatal(err)
 	}
 	if err := e.Close(); err != nil {
@@ -98,7 +98,7 @@ func fill(b *testing.B, e *disk.Engine, k unkai.Bucket, all []store.Entry) {
 	slices.SortFunc(all, func(x, y store.Entry) int { return cmp.Or(cmp.Compare(x.Hash, y.Hash), bytes.Compare(x.Key, y.Key)) })
 	done := make(filled, 1)
 	for part := range slices.Chunk(all, 1000) { // no more than may wait
-		if left := e.WriteNew(k, part, nil, &store.Write{Done: done}); len(left) > 0 {
+		if left := e.WriteNew(k, part, nil, &store.Write{Callback: done}); len(left) > 0 {
 			b.Fatalf("%d records of bucket %d are left", len(left), k)
 		}
 		if err := <-done; err != nil {
@@ -118,7 +118,7 @@ func benchKey(dst []byte, i uint32) []byte { return fmt.Appendf(dst, "key%09d", 
 func openStore(b *testing.B, dir string, buckets int) *disk.Engine {
 	b.Helper()
 	e, err := disk.Open(disk.Config{
-		Dir: filepath.Join(dir, "store"), Buckets: buckets, Sync: disk.Always, Cache: node.DefaultConfig().Cache,
+		Dir: filepath.Join(dir, "store"), Buckets: buckets, Sync: disk.SyncAlways, CacheBytes: node.DefaultConfig().CacheBytes,
 		Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -151,7 +151,7 @@ func (p *prepared) startAll(b *testing.B) {
 
 func (p *prepared) launch(i int) error {
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store = p.dirs[i], node.Disk
+	cfg.DataDir, cfg.Store = p.dirs[i], node.StoreDisk
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", p.addrs[i], "127.0.0.1:0"
 	cfg.Log = slog.New(slog.DiscardHandler)
 	if i > 0 {
@@ -162,7 +162,7 @@ func (p *prepared) launch(i int) error {
 	}
 	n, err := node.Start(context.Background(), cfg)
 	if err == nil {
-		p.nodes[i], p.addrs[i] = n, n.Peer()
+		p.nodes[i], p.addrs[i] = n, n.PeerAddr()
 	}
 	return err
 }
@@ -196,7 +196,7 @@ func (p *prepared) known() (known, equal int) {
 		want := p.nodes[0].Tree(unkai.Bucket(k)).Root
 		for n := range p.each() {
 			t := n.Tree(unkai.Bucket(k))
-			all, same = all && t.Known, same && t.Known && t.Root == want
+			all, same = all && t.Built, same && t.Built && t.Root == want
 		}
 		if all {
 			known++

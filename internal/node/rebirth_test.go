@@ -21,14 +21,14 @@ import (
 
 // three is a cluster on disks; the last node's directory is told.
 func three(t *testing.T) (all []*node.Node, dir string) {
-	all = cluster(t, 2, func(c *node.Config) { c.Store = node.Disk })
+	all = cluster(t, 2, func(c *node.Config) { c.Store = node.StoreDisk })
 	dir = t.TempDir()
-	all = append(all, member(t, node.Disk, dir, all[0].Peer()))
+	all = append(all, member(t, node.StoreDisk, dir, all[0].PeerAddr()))
 	settled(t, 3, all...)
 	return all, dir
 }
 
-func incarnation(t *testing.T, seen api.Nodes, n *node.Node) uint32 {
+func incarnation(t *testing.T, seen api.NodeList, n *node.Node) uint32 {
 	t.Helper()
 	for _, m := range seen.Nodes {
 		if m.ID == n.ID().String() {
@@ -49,7 +49,7 @@ func TestALostStoreIsNoticed(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "store")); err != nil {
 		t.Fatal(err)
 	}
-	all[2] = member(t, node.Disk, dir, all[0].Peer())
+	all[2] = member(t, node.StoreDisk, dir, all[0].PeerAddr())
 	if i := incarnation(t, settled(t, 3, all...), all[2]); i != 2 {
 		t.Errorf("incarnation %d", i)
 	}
@@ -72,7 +72,7 @@ func TestAnOlderCopyIsNoticed(t *testing.T) {
 			if err := os.CopyFS(old, os.DirFS(filepath.Join(dir, part))); err != nil {
 				t.Fatal(err)
 			}
-			all[2] = member(t, node.Disk, dir)
+			all[2] = member(t, node.StoreDisk, dir)
 			if i := incarnation(t, settled(t, 3, all...), all[2]); i != 1 {
 				t.Errorf("after a restart it has incarnation %d", i)
 			}
@@ -84,7 +84,7 @@ func TestAnOlderCopyIsNoticed(t *testing.T) {
 			if err := os.CopyFS(filepath.Join(dir, part), os.DirFS(old)); err != nil {
 				t.Fatal(err)
 			}
-			all[2] = member(t, node.Disk, dir)
+			all[2] = member(t, node.StoreDisk, dir)
 			if i := incarnation(t, settled(t, 3, all...), all[2]); i != 2 {
 				t.Errorf("with an old copy it has incarnation %d", i)
 			}
@@ -99,14 +99,14 @@ func TestAnOlderCopyIsNoticed(t *testing.T) {
 func TestANodeAloneRefusesALostStore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := member(t, node.Disk, dir)
+	n := member(t, node.StoreDisk, dir)
 	dial(t, n).fill(0, 10)
 	stop(t, n)
 	if err := os.RemoveAll(filepath.Join(dir, "store")); err != nil {
 		t.Fatal(err)
 	}
-	c := config(t, node.Disk)
-	c.Data = dir
+	c := config(t, node.StoreDisk)
+	c.DataDir = dir
 	for range 3 { // having refused changes nothing
 		if n, err := node.Start(context.Background(), c); err == nil || !strings.Contains(err.Error(), "mount or restore") {
 			t.Errorf("%v", err)
@@ -129,7 +129,7 @@ func TestWhoIsLeftOfADirectoryBeginsAnew(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	all[2] = member(t, node.Disk, dir, all[0].Peer())
+	all[2] = member(t, node.StoreDisk, dir, all[0].PeerAddr())
 	if i := incarnation(t, settled(t, 3, all...), all[2]); i < 2 {
 		t.Errorf("incarnation %d", i)
 	}
@@ -144,9 +144,9 @@ func TestAnEmptiedDirectoryWhoseClockWasAhead(t *testing.T) {
 	dir := t.TempDir()
 	ahead := func(by time.Duration) *node.Node {
 		return built(t, func(c *node.Config) {
-			c.Data, c.Store = dir, node.Disk
+			c.DataDir, c.Store = dir, node.StoreDisk
 			c.Now = func() int64 { return time.Now().Add(by).UnixMilli() }
-		}, all[0].Peer())
+		}, all[0].PeerAddr())
 	}
 	last := ahead(time.Hour)
 	settled(t, 3, append(all, last)...)
@@ -166,11 +166,11 @@ func TestAnEmptiedDirectoryWhoseClockWasAhead(t *testing.T) {
 func TestTheLastMemberStartsAlone(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
-		first := member(t, node.Disk, dir)
-		other := member(t, node.Disk, t.TempDir(), first.Peer())
+		first := member(t, node.StoreDisk, dir)
+		other := member(t, node.StoreDisk, t.TempDir(), first.PeerAddr())
 		settled(t, 2, first, other)
 		dial(t, first).fill(0, 50)
-		w := api.Wish{Kind: "detach", Nodes: []string{other.ID().String()}}
+		w := api.JobRequest{Kind: "detach", Nodes: []string{other.ID().String()}}
 		if code, text := post(t, first, "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w requires") {
 			t.Fatalf("%d %s", code, text)
 		}
@@ -182,10 +182,10 @@ func TestTheLastMemberStartsAlone(t *testing.T) {
 		if done := ended(t, first, j.ID); done.State != api.JobDone {
 			t.Fatalf("%+v", done)
 		}
-		gone := other.Peer()
+		gone := other.PeerAddr()
 		stop(t, other)
 		stop(t, first)
-		first = member(t, node.Disk, dir, gone)
+		first = member(t, node.StoreDisk, dir, gone)
 		c := dial(t, first)
 		c.check(50)
 		c.fill(50, 60)
@@ -197,7 +197,7 @@ func TestWhoWasRemovedWhileAwayDoesNotWait(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		all := cluster(t, 3, plain)
 		var cfg node.Config
-		away := built(t, func(c *node.Config) { cfg = *c; manual(&cfg); *c = cfg }, all[0].Peer())
+		away := built(t, func(c *node.Config) { cfg = *c; manual(&cfg); *c = cfg }, all[0].PeerAddr())
 		stop(t, away)
 		_, j := begin(t, all[0], "detach", away.ID().String())
 		if done := ended(t, all[0], j.ID); done.State != api.JobDone {
@@ -216,21 +216,21 @@ func TestWhoWasRemovedWhileAwayDoesNotWait(t *testing.T) {
 func TestWhoCouldAskNobodyDecidesNothing(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dirs := []string{t.TempDir(), t.TempDir()}
-		first := member(t, node.Disk, dirs[0])
-		other := member(t, node.Disk, dirs[1], first.Peer())
+		first := member(t, node.StoreDisk, dirs[0])
+		other := member(t, node.StoreDisk, dirs[1], first.PeerAddr())
 		settled(t, 2, first, other)
 		dial(t, first).fill(0, 20)
-		peer := other.Peer()
+		peer := other.PeerAddr()
 		stop(t, other)
 		stop(t, first)
-		first = member(t, node.Disk, dirs[0], peer)
+		first = member(t, node.StoreDisk, dirs[0], peer)
 		if seen := nodes(t, first).Nodes; !slices.ContainsFunc(seen, func(m api.Node) bool { return strings.Contains(m.Problem, "checking with other nodes") }) {
 			t.Errorf("it does not say that it waits: %+v", seen)
 		}
 		if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, "checking with other nodes") {
 			t.Errorf("it says that it is ready, or not why it is not: %d %s", code, text)
 		}
-		if !refused(t, first.Listen().String()) {
+		if !refused(t, first.ClientAddr().String()) {
 			t.Error("it lets clients in")
 		}
 		var b unkai.Batch
@@ -241,10 +241,10 @@ func TestWhoCouldAskNobodyDecidesNothing(t *testing.T) {
 		if err := first.Flush(0); err == nil || !strings.HasPrefix(err.Error(), "this node is checking") {
 			t.Errorf("a flush is answered with %v", err)
 		}
-		if code, text := posted(t, first, "/v1/jobs", api.Wish{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
+		if code, text := posted(t, first, "/v1/jobs", api.JobRequest{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
 			t.Errorf("a job was begun: %s", text)
 		}
-		other = member(t, node.Disk, dirs[1], first.Peer())
+		other = member(t, node.StoreDisk, dirs[1], first.PeerAddr())
 		settled(t, 2, first, other)
 		for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 			code, text := readiness(t, first)
@@ -263,7 +263,7 @@ func TestWhoCouldAskNobodyDecidesNothing(t *testing.T) {
 // readiness is what a node says when it is asked whether clients should be sent to it.
 func readiness(t *testing.T, n *node.Node) (int, string) {
 	t.Helper()
-	code, text, err := readyz(t, n.HTTP().String())
+	code, text, err := readyz(t, n.HTTPAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,10 +286,10 @@ func TestAnOlderCopyThatGoesOnIsStartedFirst(t *testing.T) {
 	t.Parallel()
 	dirs := []string{t.TempDir(), t.TempDir()}
 	disk := func(i int) func(*node.Config) {
-		return func(c *node.Config) { c.Data, c.Store, c.Restored = dirs[i], node.Disk, true }
+		return func(c *node.Config) { c.DataDir, c.Store, c.Restored = dirs[i], node.StoreDisk, true }
 	}
 	first := built(t, disk(0))
-	second := built(t, disk(1), first.Peer())
+	second := built(t, disk(1), first.PeerAddr())
 	settled(t, 2, first, second)
 	dial(t, first).fill(0, 100)
 	stop(t, first)
@@ -297,13 +297,13 @@ func TestAnOlderCopyThatGoesOnIsStartedFirst(t *testing.T) {
 	if err := os.CopyFS(old, os.DirFS(dirs[0])); err != nil {
 		t.Fatal(err)
 	}
-	first = built(t, disk(0), second.Peer()) // the second one remembers this
+	first = built(t, disk(0), second.PeerAddr()) // the second one remembers this
 	settled(t, 2, first, second)
 	stop(t, first)
 	stop(t, second)
 	dirs[0] = old
 	first = built(t, disk(0))
-	second = built(t, disk(1), first.Peer())
+	second = built(t, disk(1), first.PeerAddr())
 	settled(t, 2, first, second)
 	select {
 	case <-first.Done():
@@ -328,7 +328,7 @@ func TestAnIncarnationEndsLate(t *testing.T) {
 					stop(t, all[2])
 				}
 				id := all[2].ID()
-				if err := all[0].Change(t.Context(), func(top *topology.Topology) (topology.Topology, error) { return top.Reborn(id) }); err != nil {
+				if err := all[0].Change(t.Context(), func(top *topology.Topology) (topology.Topology, error) { return top.StartNewIncarnation(id) }); err != nil {
 					t.Fatal(err)
 				}
 				dial(t, all[1]).fill(200, 300)
@@ -336,7 +336,7 @@ func TestAnIncarnationEndsLate(t *testing.T) {
 					t.Fatal(got)
 				}
 				if away {
-					all[2] = member(t, node.Disk, dir, all[0].Peer())
+					all[2] = member(t, node.StoreDisk, dir, all[0].PeerAddr())
 				}
 				if i := incarnation(t, settled(t, 3, all...), all[2]); i != 2 {
 					t.Errorf("incarnation %d", i)

@@ -21,15 +21,15 @@ func BenchmarkRegimes(b *testing.B) {
 		all = append(all, benchNode(b, all))
 		awaitIdle(b, all[0], len(all))
 	}
-	if _, err := all[0].Operator().SetNamespace(b.Context(), api.NamespaceWish{Do: "set", Prefix: "cart:", R: 1, W: 1}); err != nil {
+	if _, err := all[0].Operator().SetNamespace(b.Context(), api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1}); err != nil {
 		b.Fatal(err)
 	}
-	clients := dialAll(b, all[0].Listen(), all[1].Listen(), all[2].Listen())
+	clients := dialAll(b, all[0].ClientAddr(), all[1].ClientAddr(), all[2].ClientAddr())
 	top := all[0].Topology()
 	space := top.Space()
 	at := func(key string) net.Addr {
 		first := top.Route(space.Bucket(space.Hash([]byte(key)))).Members[0]
-		return all[slices.IndexFunc(all, func(n *node.Node) bool { return n.ID() == first })].Listen()
+		return all[slices.IndexFunc(all, func(n *node.Node) bool { return n.ID() == first })].ClientAddr()
 	}
 	processor := func() time.Duration {
 		var u syscall.Rusage

@@ -12,7 +12,7 @@ import (
 )
 
 // repaired asks a node for a repair and others how it goes on, until it has ended.
-func repaired(t *testing.T, w api.RepairWish, all ...*node.Node) (r api.RepairRun) {
+func repaired(t *testing.T, w api.RepairRequest, all ...*node.Node) (r api.RepairRun) {
 	t.Helper()
 	if code, text := post(t, all[0], "/v1/repair", w, &r); code != 200 {
 		t.Fatalf("%d %s", code, text)
@@ -23,7 +23,7 @@ func repaired(t *testing.T, w api.RepairWish, all ...*node.Node) (r api.RepairRu
 			t.Fatalf("it does not end: %+v", r)
 		}
 		time.Sleep(20 * time.Millisecond)
-		resp, err := httpClient(t).Get("http://" + all[at%len(all)].HTTP().String() + "/v1/repair?id=" + id)
+		resp, err := httpClient(t).Get("http://" + all[at%len(all)].HTTPAddr().String() + "/v1/repair?id=" + id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,35 +45,35 @@ func TestRepair(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		all := cluster(t, 2, plain)
-		third := built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
+		third := built(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk }, all[0].PeerAddr())
 		settled(t, 3, append(all, third)...)
 		dial(t, all[0]).fill(0, 300)
-		r := repaired(t, api.RepairWish{}, all[0], all[1], third)
-		if r.Equal != 64 || r.Compared != 64 || r.Progress != 1 || len(r.Silent) != 0 || len(r.Unequal) != 0 {
+		r := repaired(t, api.RepairRequest{}, all[0], all[1], third)
+		if r.Equal != 64 || r.Compared != 64 || r.Progress != 1 || len(r.Unresponsive) != 0 || len(r.Unrepaired) != 0 {
 			t.Errorf("%+v", r)
 		}
 		one := 63
-		if r = repaired(t, api.RepairWish{Bucket: &one}, all...); r.Buckets != 1 || r.Equal != 1 {
+		if r = repaired(t, api.RepairRequest{Bucket: &one}, all...); r.Buckets != 1 || r.Equal != 1 {
 			t.Errorf("one bucket: %+v", r)
 		}
 		id := idOf(t, third)
 		stop(t, third)
 		for _, n := range all {
-			for nodes(t, n).Survives != 0 {
+			for nodes(t, n).ToleratedFailures != 0 {
 				time.Sleep(20 * time.Millisecond)
 			}
 		}
-		r = repaired(t, api.RepairWish{}, all...)
-		if r.Equal != 0 || r.Compared != 64 || len(r.Unequal) != 1 || r.Unequal[0].Buckets != 64 || r.Unequal[0].Why != "node "+id+" is unreachable" ||
-			len(r.Unequal[0].Some) == 0 || len(r.Silent) != 1 || r.Silent[0].Node != id || r.Silent[0].Alive {
+		r = repaired(t, api.RepairRequest{}, all...)
+		if r.Equal != 0 || r.Compared != 64 || len(r.Unrepaired) != 1 || r.Unrepaired[0].Buckets != 64 || r.Unrepaired[0].Reason != "node "+id+" is unreachable" ||
+			len(r.Unrepaired[0].Examples) == 0 || len(r.Unresponsive) != 1 || r.Unresponsive[0].Node != id || r.Unresponsive[0].Alive {
 			t.Errorf("while one is away: %+v", r)
 		}
 		dial(t, all[0]).fill(0, 600)
-		third = built(t, func(c *node.Config) { c.Data, c.Store = dir, node.Disk }, all[0].Peer())
+		third = built(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk }, all[0].PeerAddr())
 		settled(t, 3, append(all, third)...)
 		// It has to be counted first; that is waited for. Those who were asked before it
 		// came back know nothing of this repair.
-		if r = repaired(t, api.RepairWish{}, third, all[0]); r.Equal != 64 {
+		if r = repaired(t, api.RepairRequest{}, third, all[0]); r.Equal != 64 {
 			t.Errorf("when it is back: %+v", r)
 		}
 	})
@@ -83,12 +83,12 @@ func TestRepairThatCannotBe(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		n := built(t, plain)
 		for _, b := range []int{-1, 64} {
-			if code, text := post(t, n, "/v1/repair", api.RepairWish{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "must be from 0 to 63") {
+			if code, text := post(t, n, "/v1/repair", api.RepairRequest{Bucket: &b}, nil); code != 400 || !strings.Contains(text, "must be from 0 to 63") {
 				t.Errorf("bucket %d: %d %s", b, code, text)
 			}
 		}
 		for path, want := range map[string]string{"/v1/repair": `"id": ""`, "/v1/repair?id=xyz": "invalid repair ID", "/v1/repair?id=17": "has a record of repair"} {
-			resp, err := httpClient(t).Get("http://" + n.HTTP().String() + path)
+			resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + path)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func TestRepairThatCannotBe(t *testing.T) {
 			}
 		}
 		for until := time.Now().Add(patience); time.Now().Before(until); { // some come before the first has ended
-			code, text := post(t, n, "/v1/repair", api.RepairWish{}, nil)
+			code, text := post(t, n, "/v1/repair", api.RepairRequest{}, nil)
 			if code == 200 {
 				continue
 			}

@@ -17,11 +17,11 @@ import (
 
 // servers are those for clients and operators, and the addresses at which they listen.
 type servers struct {
-	listen, http, peer listen.Gate // nil: nowhere
-	guard              *auth.Guard
+	listen, http, peer listen.PausableListener // nil: nowhere
+	guard              *auth.Authenticator
 	certs              *certs.Store // nil: there are none
 	memcache           *memcache.Server
-	admin              *admin.Running
+	admin              *admin.RunningServer
 	admission          admission
 }
 
@@ -42,7 +42,7 @@ func (n *Node) take() (err error) {
 		if s.listen, err = n.bind(n.cfg.Listen); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
-		s.listen.Refuse()
+		s.listen.Pause()
 	}
 	if n.cfg.HTTP != "" {
 		if s.http, err = n.bind(n.cfg.HTTP); err != nil {
@@ -58,11 +58,11 @@ func (n *Node) take() (err error) {
 }
 
 // bind listens at an address.
-func (n *Node) bind(address string) (listen.Gate, error) {
+func (n *Node) bind(address string) (listen.PausableListener, error) {
 	if n.cfg.Bind != nil {
 		return n.cfg.Bind(address)
 	}
-	l, err := listen.At(address)
+	l, err := listen.Open(address)
 	if err != nil {
 		return nil, err // a nil *Listener would not be a nil Gate
 	}
@@ -76,9 +76,9 @@ func (n *Node) newMemcache() *memcache.Server {
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
 		Handler: n, FlushAll: n.Flush, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
-		Version: spoken + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValue: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
-		Guard: n.servers.guard, Failed: n.failed, Lister: n,
-		KeepsTerms: func() bool { return n.Topology().KeepsTerms() },
+		Version: spoken + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
+		Guard: n.servers.guard, OnFailure: n.failed, Lister: n,
+		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache
 }
@@ -86,7 +86,7 @@ func (n *Node) newMemcache() *memcache.Server {
 // failed remembers an operation that has failed, if no coordinator has done so.
 func (n *Node) failed(op *unkai.Op, res *unkai.Result) {
 	if p := n.parts.Load(); p != nil && !res.Noted {
-		p.Slow.Note(op, res, 0, activity.Parts{})
+		p.SlowLog.Record(op, res, 0, activity.Timings{})
 	}
 }
 
@@ -96,7 +96,7 @@ func (n *Node) failed(op *unkai.Op, res *unkai.Result) {
 func (n *Node) serveMemcache() {
 	if s := &n.servers; s.memcache != nil {
 		n.life.running.Go(func() {
-			if err := s.memcache.Serve(n.servers.certs.Listen(s.listen, certs.Clients, n.cfg.MaxConns)); err != nil {
+			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
 				n.life.fail(fmt.Errorf("serve memcached clients: %w", err))
 			}
 		})
@@ -118,26 +118,26 @@ func (s *servers) closeClients(ctx context.Context) error {
 // written there.
 func (n *Node) openGuard() {
 	key := rand.Text()
-	if err := n.dir.Login(auth.KeyName, key); err != nil {
+	if err := n.dir.WriteLogin(auth.LocalUsername, key); err != nil {
 		n.cfg.Log.Warn("failed to write the login file", "err", err,
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
-	n.servers.guard = auth.New(auth.Config{Topology: n.members.Topology, Key: key})
+	n.servers.guard = auth.New(auth.Config{Topology: n.members.Topology, LocalPassword: key})
 }
 
 // openPeerPort reports whether any process that reaches the peer port can join as a node or gateway.
 func (n *Node) openPeerPort() bool {
-	return n.servers.peer != nil && (n.cfg.PeerKey == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.TakesPlain(certs.Peers))
+	return n.servers.peer != nil && (n.cfg.PeerKeyFile == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
-// NamesRequired reports whether only users are served.
-func (n *Node) NamesRequired() bool { return n.servers.guard.Required() }
+// AuthRequired reports whether only users are served.
+func (n *Node) AuthRequired() bool { return n.servers.guard.AuthRequired() }
 
 // openAdmin opens the server for operators, if there is to be one.
 func (n *Node) openAdmin() {
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Run(n.servers.certs.Listen(l, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Guard: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Authenticator: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.fail)
 	}
 }
 
@@ -148,9 +148,9 @@ func (n *Node) snapshot() admin.Snapshot {
 }
 
 // backup gives out all keys; nil while the node does not serve.
-func (n *Node) backup() admin.Backup {
+func (n *Node) backup() admin.BackupSource {
 	if p := n.parts.Load(); p != nil && n.ready() {
-		return &copyout.Copier{Lister: p.Lister}
+		return &copyout.Server{Lister: p.Lister}
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (s *servers) closeAdmin() error {
 	return nil
 }
 
-func addrOf(l listen.Gate) string {
+func addrOf(l listen.PausableListener) string {
 	if l == nil {
 		return "off"
 	}

@@ -20,12 +20,12 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 	var all []*node.Node
 	for i := range 3 {
 		dirs = append(dirs, t.TempDir())
-		all = append(all, member(t, node.Disk, dirs[i]))
-		join = append(join, all[i].Peer())
+		all = append(all, member(t, node.StoreDisk, dirs[i]))
+		join = append(join, all[i].PeerAddr())
 	}
 	restart := func(i int, dir string) {
 		stop(t, all[i])
-		all[i] = built(t, func(c *node.Config) { c.Data, c.Store, c.Peer, c.Expect = dir, node.Disk, join[i], 3 }, join...)
+		all[i] = built(t, func(c *node.Config) { c.DataDir, c.Store, c.Peer, c.Expect = dir, node.StoreDisk, join[i], 3 }, join...)
 	}
 	dial(t, all[0]).set("k", "v")
 	for i := range all {
@@ -36,7 +36,7 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 		if code, text := readiness(t, n); code != http.StatusServiceUnavailable || !strings.Contains(text, "unkai restore") {
 			t.Fatalf("/readyz: %d %s", code, text)
 		}
-		if text := fetchMetrics(t, n.HTTP().String()); !strings.Contains(text, "unkai_join_foreign_addresses 2") {
+		if text := fetchMetrics(t, n.HTTPAddr().String()); !strings.Contains(text, "unkai_join_foreign_addresses 2") {
 			t.Fatalf("the metrics do not count the addresses:\n%s", text)
 		}
 	}
@@ -57,8 +57,8 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 	t.Parallel()
 	first, foreign := built(t, plain), built(t, plain)
-	second := built(t, plain, first.Peer(), foreign.Peer())
-	told(t, second, func(s *api.Status) bool { return strings.Contains(s.Problem, foreign.Peer()) })
+	second := built(t, plain, first.PeerAddr(), foreign.PeerAddr())
+	told(t, second, func(s *api.Status) bool { return strings.Contains(s.Problem, foreign.PeerAddr()) })
 	if code, text := readiness(t, second); code != http.StatusOK || !strings.Contains(text, "another cluster") {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
@@ -67,7 +67,7 @@ func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 	t.Parallel()
 	cfg := proxy.DefaultConfig()
-	cfg.Join = []string{built(t, plain).Peer(), built(t, plain).Peer()}
+	cfg.Join = []string{built(t, plain).PeerAddr(), built(t, plain).PeerAddr()}
 	cfg.Listen, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	g, err := proxy.Start(t.Context(), cfg)
 	if err != nil {
@@ -79,7 +79,7 @@ func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 		}
 	}()
 	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		text := fetchMetrics(t, g.HTTP().String())
+		text := fetchMetrics(t, g.HTTPAddr().String())
 		if strings.Contains(text, "unkai_join_foreign_addresses 1") {
 			return
 		}
@@ -92,12 +92,12 @@ func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 func TestAnotherClusterCannotVouchForADataDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	first := member(t, node.Disk, dir)
-	second := built(t, plain, first.Peer())
+	first := member(t, node.StoreDisk, dir)
+	second := built(t, plain, first.PeerAddr())
 	settled(t, 2, first, second)
 	stop(t, second)
 	stop(t, first)
-	first = member(t, node.Disk, dir, built(t, plain).Peer())
+	first = member(t, node.StoreDisk, dir, built(t, plain).PeerAddr())
 	if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, membership.ErrQuarantined.Error()) {
 		t.Errorf("/readyz: %d %s", code, text)
 	}

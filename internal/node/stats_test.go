@@ -23,7 +23,7 @@ func (c *client) stats(section string) map[string]string {
 
 // Monitoring takes memcached's names for what they mean there.
 func TestStatsMeanWhatTheyMeanInMemcached(t *testing.T) {
-	c := dial(t, member(t, node.Memory, t.TempDir()))
+	c := dial(t, member(t, node.StoreMemory, t.TempDir()))
 	for _, ask := range []string{
 		"set a 0 0 1\r\n1\r\n", "set b 0 0 1\r\n1\r\n", "incr a 1\r\n", "delete b\r\n", "add a 0 0 1\r\n1\r\n", "touch a 100\r\n",
 		"get b\r\n", "mg new N30\r\n", "version\r\n",

@@ -34,14 +34,14 @@ func (n *Node) close(ctx context.Context) error {
 	var errs []error
 	parts := n.parts.Load()
 	if parts != nil {
-		parts.Gateway.Stop()
+		parts.Router.Stop()
 		n.life.cancel()
 	}
 	n.life.running.Wait()
 	n.depart(ctx)
 	n.inbound.close()
 	if n.members != nil {
-		n.members.CloseQuestions()
+		n.members.CloseHandlers()
 	}
 	if n.port != nil {
 		errs = append(errs, n.port.Close())
@@ -53,7 +53,7 @@ func (n *Node) close(ctx context.Context) error {
 	}
 	if parts != nil {
 		parts.Lister.Close()
-		errs = append(errs, parts.Always.Close())
+		errs = append(errs, parts.Eventual.Close())
 		err := parts.Engine.Close()
 		if err == nil {
 			err = parts.Indexes.Close()

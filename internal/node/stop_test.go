@@ -86,11 +86,11 @@ func (b *busy) stop() {
 func TestAStopBreaksNothingOff(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir, at := t.TempDir(), lasting()
-		disk := func(c *node.Config) { c.Store, c.Sync = node.Disk, "off" }
+		disk := func(c *node.Config) { c.Store, c.Sync = node.StoreDisk, "off" }
 		all := cluster(t, 3, disk)
 		for range 3 {
-			last := built(t, func(c *node.Config) { disk(c); c.Data, c.Peer = dir, at }, all[0].Peer())
-			at = last.Peer() // where the others look for it
+			last := built(t, func(c *node.Config) { disk(c); c.DataDir, c.Peer = dir, at }, all[0].PeerAddr())
+			at = last.PeerAddr() // where the others look for it
 			settled(t, 4, append(all, last)...)
 			clients := hurry(t, all...)
 			clients.more(1000)

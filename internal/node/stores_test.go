@@ -14,8 +14,8 @@ import (
 // others.
 func TestAMemoryNodeAmongDiskNodes(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		first := built(t, func(c *node.Config) { c.Store = node.Disk })
-		second := built(t, manual, first.Peer())
+		first := built(t, func(c *node.Config) { c.Store = node.StoreDisk })
+		second := built(t, manual, first.PeerAddr())
 		var stores []string
 		for _, m := range nodes(t, first).Nodes {
 			said := strings.TrimSpace(m.Store + " " + m.Sync)
@@ -28,7 +28,7 @@ func TestAMemoryNodeAmongDiskNodes(t *testing.T) {
 			t.Errorf("%q", stores)
 		}
 		var p api.Plan
-		if code, text := post(t, first, "/v1/plan", api.Wish{Kind: "attach", Nodes: []string{second.ID().String()}}, &p); code != http.StatusOK {
+		if code, text := post(t, first, "/v1/plan", api.JobRequest{Kind: "attach", Nodes: []string{second.ID().String()}}, &p); code != http.StatusOK {
 			t.Fatal(code, text)
 		}
 		if !slices.ContainsFunc(p.Warnings, func(w string) bool {

@@ -14,7 +14,7 @@ import (
 
 // openStore opens what holds the records, and has this node rejoin when that is not what it was.
 func (n *Node) openStore(ctx context.Context) (store.Engine, error) {
-	if n.cfg.Store == Memory && !n.dir.Created() && !n.members.Stale() { // what the memory promised before is forgotten
+	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // what the memory promised before is forgotten
 		if err := n.members.Rejoin(ctx); err != nil {
 			return nil, err
 		}
@@ -23,9 +23,9 @@ func (n *Node) openStore(ctx context.Context) (store.Engine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the store: %w", err)
 	}
-	if n.members.Stale() {
+	if n.members.IsStale() {
 		if err = n.discardData(engine); err == nil {
-			err = n.members.Announce()
+			err = n.members.AnnounceAddress()
 		}
 	}
 	if err != nil {
@@ -39,16 +39,16 @@ func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
 	switch {
 	case n.cfg.Engine != nil:
 		return n.cfg.Engine, nil
-	case n.cfg.Store == Memory:
-		return memory.Open(memory.Config{Buckets: buckets, Limit: n.cfg.Memory, Now: n.cfg.Now})
+	case n.cfg.Store == StoreMemory:
+		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: n.cfg.MemoryBytes, Now: n.cfg.Now})
 	}
-	policy, err := disk.ParseSync(n.cfg.Sync)
+	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
 	if err != nil {
 		return nil, err
 	}
 	engine, err := disk.Open(disk.Config{
-		Dir: n.dir.Store(), Buckets: buckets, Sync: policy,
-		Cache: n.cfg.Cache, Log: n.cfg.Log, Failed: n.life.fail, Now: n.cfg.Now,
+		Dir: n.dir.StorePath(), Buckets: buckets, Sync: policy,
+		CacheBytes: n.cfg.CacheBytes, Log: n.cfg.Log, OnFailure: n.life.fail, Now: n.cfg.Now,
 	})
 	if err != nil {
 		return nil, err
@@ -61,23 +61,23 @@ func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
 
 // mark marks a store with a number that the directory knows, too; but first it looks whether
 // that has the last one.
-func (n *Node) mark(ctx context.Context, engine *disk.Engine, policy disk.Sync) error {
-	file := n.dir.Mark()
-	last, err := file.Last()
+func (n *Node) mark(ctx context.Context, engine *disk.Engine, policy disk.SyncPolicy) error {
+	file := n.dir.GenerationFile()
+	last, err := file.Load()
 	if err != nil {
 		return err
 	}
-	if engine.Mark() < last && !n.members.Stale() {
+	if engine.Generation() < last && !n.members.IsStale() {
 		switch alone := len(n.members.Topology().Nodes) == 1; {
-		case !engine.Fresh() && policy != disk.Always:
+		case !engine.IsNew() && policy != disk.SyncAlways:
 			// A power cut took what was not synced, here and maybe everywhere. That is
 			// what was asked for; all beginning anew would lose the rest, too.
 			n.cfg.Log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", n.cfg.Sync,
 				"hint", "use --sync always to prevent this")
 		case alone:
-			return fmt.Errorf("%s is empty or older than the rest of %s: mount or restore the right store, or start empty with a different --data directory", n.dir.Store(), n.cfg.Data)
+			return fmt.Errorf("%s is empty or older than the rest of %s: mount or restore the right store, or start empty with a different --data directory", n.dir.StorePath(), n.cfg.DataDir)
 		default:
-			n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.Data)
+			n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir)
 			if err := n.members.Rejoin(ctx); err != nil {
 				return err
 			}
@@ -86,13 +86,13 @@ func (n *Node) mark(ctx context.Context, engine *disk.Engine, policy disk.Sync) 
 			}
 		}
 	}
-	return file.Set(engine, max(engine.Mark(), last)+1)
+	return file.Set(engine, max(engine.Generation(), last)+1)
 }
 
 // discardData drops what an engine holds that is of an earlier time.
 func (n *Node) discardData(engine store.Engine) error {
 	for b := range n.members.Topology().Buckets {
-		if err := engine.Drop(unkai.Bucket(b)); err != nil {
+		if err := engine.DropBucket(unkai.Bucket(b)); err != nil {
 			return fmt.Errorf("drop this node's stale data: %w", err)
 		}
 	}
@@ -101,8 +101,8 @@ func (n *Node) discardData(engine store.Engine) error {
 
 // touch notes in the store that this node is still there, where an old copy will not have it.
 func (n *Node) touch() error {
-	if e, ok := n.parts.Load().Engine.(directory.Marked); ok {
-		return n.dir.Mark().Set(e, e.Mark()+1)
+	if e, ok := n.parts.Load().Engine.(directory.GenerationStore); ok {
+		return n.dir.GenerationFile().Set(e, e.Generation()+1)
 	}
 	return nil
 }

@@ -36,14 +36,14 @@ func (l *logbook) count(s string) int {
 func TestWhoIsOfAnotherClusterIsToldWhatToDo(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
-		stop(t, member(t, node.Memory, dir))
-		other := member(t, node.Memory, t.TempDir())
+		stop(t, member(t, node.StoreMemory, dir))
+		other := member(t, node.StoreMemory, t.TempDir())
 		var log logbook
 		n := built(t, func(c *node.Config) {
-			c.Data, c.Log = dir, slog.New(slog.NewTextHandler(&log, nil))
-		}, other.Peer())
+			c.DataDir, c.Log = dir, slog.New(slog.NewTextHandler(&log, nil))
+		}, other.PeerAddr())
 		s, _ := told(t, n, func(s *api.Status) bool { return s.Problem != "" })
-		for _, says := range []string{other.Peer(), dir, "move their data directories away", "--join"} {
+		for _, says := range []string{other.PeerAddr(), dir, "move their data directories away", "--join"} {
 			if !strings.Contains(s.Problem, says) {
 				t.Errorf("nothing about %s in %q", says, s.Problem)
 			}

@@ -11,8 +11,8 @@ import (
 
 // patient raises an --auto-replace that is shorter than a pause or a restart may be.
 func (n *Node) patient() {
-	if asked := n.cfg.AutoReplace; asked != 0 && asked < n.cfg.Patience {
-		n.cfg.AutoReplace = n.cfg.Patience
+	if asked := n.cfg.AutoReplace; asked != 0 && asked < n.cfg.MinAutoReplace {
+		n.cfg.AutoReplace = n.cfg.MinAutoReplace
 		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", asked, "after", n.cfg.AutoReplace)
 	}
 }
@@ -25,13 +25,13 @@ func (n *Node) firstTopology() (topology.Topology, error) {
 	}
 	c := n.cfg
 	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, n.self())
-	if top.Others() != nil {
+	if top.DefaultNamespace() != nil {
 		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
 	}
-	top.AutoReplace = c.AutoReplace.Milliseconds()
-	if c.Level > topology.OldestLevel {
-		top.Raised = c.Level
+	top.AutoReplaceAfter = c.AutoReplace.Milliseconds()
+	if c.FeatureLevel > topology.MinFeatureLevel {
+		top.RaisedLevel = c.FeatureLevel
 	}
 	return top, nil
 }
@@ -43,30 +43,30 @@ func (n *Node) configure(ctx context.Context) error {
 		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
 			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
 	}
-	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplace {
-		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", steward.Patience(top),
+	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
+		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", steward.AutoReplaceDelay(top),
 			"hint", "run 'unkai auto-replace' to change the setting")
 	}
-	r, w := top.Wanted(nil)
+	r, w := top.KeyQuorum(nil)
 	if top.N == n.cfg.N && r == n.cfg.R && w == n.cfg.W {
 		return nil
 	}
-	if len(top.Nodes) > 1 || top.Resized() {
+	if len(top.Nodes) > 1 || top.HasReplicasJob() {
 		n.cfg.Log.Warn("ignoring --n, --r and --w: they apply only when a cluster is created", "n", top.N, "r", r, "w", w,
 			"hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}
-	if is := top.Regime(top.Others()); is != topology.RegimeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
+	if is := top.Mode(top.DefaultNamespace()); is != topology.ModeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
 		n.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
 			"keys_are", is, "n", top.N, "r", r, "w", w,
 			"hint", "to change the mode while there are no keys, run 'unkai namespace set' with an empty prefix")
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, membership.ChangeLimit)
+	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 	defer cancel()
 	var wrong error
-	_, err := n.members.Change(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
-		next, err = t.Configure(n.cfg.N, n.cfg.R, n.cfg.W)
+	_, err := n.members.ChangeTopology(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
+		next, err = t.SetQuorum(n.cfg.N, n.cfg.R, n.cfg.W)
 		wrong = err
 		return next, err
 	})
@@ -81,10 +81,10 @@ func (n *Node) configure(ctx context.Context) error {
 // topologyChanged hears of every change after the first topology.
 func (n *Node) topologyChanged(top *topology.Topology) {
 	if p := n.parts.Load(); p != nil { // a flush that was due may come before they are open
-		p.Replica.Changed(top)
-		p.Mover.Changed()
-		p.Indexes.Changed()
-		p.Steward.Changed()
+		p.Replica.OnTopologyChange(top)
+		p.Migrator.NotifyChange()
+		p.Indexes.NotifyChange()
+		p.Controller.NotifyChange()
 	}
-	n.inbound.followers.Changed()
+	n.inbound.followers.NotifyChange()
 }

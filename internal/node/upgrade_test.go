@@ -18,24 +18,24 @@ import (
 func TestFinishUpgrade(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dirs := []string{filepath.Join(t.TempDir(), "a"), filepath.Join(t.TempDir(), "b")}
-		a := founder(t, topology.OldestLevel, node.Memory, dirs[0])
-		b := member(t, node.Memory, dirs[1], a.Peer())
+		a := founder(t, topology.MinFeatureLevel, node.StoreMemory, dirs[0])
+		b := member(t, node.StoreMemory, dirs[1], a.PeerAddr())
 		settled(t, 2, a, b)
-		u, err := b.Operator().Upgrade(t.Context())
-		if err != nil || u.Level != 1 || u.Next != topology.NewestLevel || len(u.Nodes) != 2 || len(u.Missing()) > 0 {
+		u, err := b.Operator().UpgradeStatus(t.Context())
+		if err != nil || u.FeatureLevel != 1 || u.NextLevel != topology.MaxFeatureLevel || len(u.Nodes) != 2 || len(u.Blockers()) > 0 {
 			t.Fatalf("%+v, %v", u, err)
 		}
-		if _, err := a.Operator().FinishUpgrade(t.Context(), api.Finish{Level: topology.NewestLevel + 1}); !errors.Is(err, api.ErrBadRequest) {
+		if _, err := a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel + 1}); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("a level that nobody knows: %v", err)
 		}
 		stop(t, b)
-		if _, err := a.Operator().FinishUpgrade(t.Context(), api.Finish{Level: topology.NewestLevel}); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), b.ID().String()) {
+		if _, err := a.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel}); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), b.ID().String()) {
 			t.Errorf("without an answer of %v: %v", b.ID(), err)
 		}
-		b = member(t, node.Memory, dirs[1])
+		b = member(t, node.StoreMemory, dirs[1])
 		settled(t, 2, a, b)
 		for range 2 { // the second time there is nothing to be done
-			if u, err = b.Operator().FinishUpgrade(t.Context(), api.Finish{Level: topology.NewestLevel}); err != nil || u.Level != topology.NewestLevel || u.Next != u.Level {
+			if u, err = b.Operator().FinishUpgrade(t.Context(), api.FinishUpgradeRequest{FeatureLevel: topology.MaxFeatureLevel}); err != nil || u.FeatureLevel != topology.MaxFeatureLevel || u.NextLevel != u.FeatureLevel {
 				t.Fatalf("%+v, %v", u, err)
 			}
 		}
@@ -44,7 +44,7 @@ func TestFinishUpgrade(t *testing.T) {
 		for i, dir := range dirs { // each notes it when it has heard
 			for {
 				text, err := os.ReadFile(filepath.Join(dir, "node"))
-				if err == nil && strings.Contains(string(text), fmt.Sprintf(`"format": %d`, topology.NewestLevel)) {
+				if err == nil && strings.Contains(string(text), fmt.Sprintf(`"format": %d`, topology.MaxFeatureLevel)) {
 					break
 				}
 				if time.Now().After(until) {

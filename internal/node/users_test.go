@@ -18,7 +18,7 @@ import (
 )
 
 // The default cost of hashing a password would dominate the time of these tests.
-func init() { auth.Cost = 4 }
+func init() { auth.BcryptCost = 4 }
 
 // taking is a request of the table in docs/SECURITY.md, and what it takes.
 type taking struct{ request, takes string }
@@ -30,7 +30,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 	pair, files := certificates(t)
 	client := &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true} // of whom it asks, not who it is
 	n := built(t, func(c *node.Config) {
-		c.TLS = certs.Settings{Files: files, Plain: []string{certs.Clients, certs.HTTP}}
+		c.TLS = certs.Settings{Files: files, PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}}
 	})
 	ways := maps.Clone(ways)
 	ways["a certificate, and text"] = func(t *testing.T, n *node.Node, request string, named bool) (bool, bool) {
@@ -39,22 +39,22 @@ func TestWhoMayDoWhat(t *testing.T) {
 	ways["a certificate, and HTTP"] = func(t *testing.T, n *node.Node, request string, named bool) (bool, bool) {
 		return byHTTP(t, n, request, named, "", client)
 	}
-	change := func(w api.UserWish) {
+	change := func(w api.UserRequest) {
 		t.Helper()
 		if _, err := n.Operator().ChangeUsers(t.Context(), w); err != nil {
 			t.Fatal(err)
 		}
 	}
-	change(api.UserWish{Do: "add", Name: "ops", Can: []string{"operate"}, Password: "secret"})
-	change(api.UserWish{Do: "add", Name: "app", Can: []string{"read"}, Password: "word"})
-	change(api.UserWish{Do: "require"})
+	change(api.UserRequest{Action: "add", Name: "ops", Permissions: []string{"operate"}, Password: "secret"})
+	change(api.UserRequest{Action: "add", Name: "app", Permissions: []string{"read"}, Password: "word"})
+	change(api.UserRequest{Action: "require"})
 	complete(t, n, table)
 	for _, u := range []struct{ can, prefixes []string }{
 		{nil, nil}, {[]string{"read"}, nil}, {[]string{"write"}, nil}, {[]string{"monitor"}, nil}, {[]string{"operate"}, nil},
 		{[]string{"read", "write"}, nil}, {[]string{"read", "write"}, []string{"cart:"}}, {[]string{"read", "write"}, []string{"stock:"}},
 	} {
 		if u.can != nil {
-			change(api.UserWish{Do: "allow", Name: "app", Can: u.can, Prefixes: u.prefixes})
+			change(api.UserRequest{Action: "allow", Name: "app", Permissions: u.can, Prefixes: u.prefixes})
 		}
 		for _, a := range table {
 			want := allowed(a.takes, u.can, u.prefixes)

@@ -97,7 +97,7 @@ func packet(opcode byte, extras, key, value string) string {
 // exchange sends all, and gives what comes back until the node hangs up.
 func exchange(t *testing.T, n *node.Node, all string, by *tls.Config) string {
 	t.Helper()
-	c, err := net.Dial("tcp", n.Listen().String())
+	c, err := net.Dial("tcp", n.ClientAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func do(t *testing.T, n *node.Node, method, path, authorization string, by *tls.
 	if by != nil {
 		scheme, asks = "https://", &http.Client{Transport: &http.Transport{TLSClientConfig: by, DisableKeepAlives: true}}
 	}
-	r, err := http.NewRequestWithContext(t.Context(), method, scheme+n.HTTP().String()+path, body)
+	r, err := http.NewRequestWithContext(t.Context(), method, scheme+n.HTTPAddr().String()+path, body)
 	if err != nil {
 		t.Fatal(err)
 	}

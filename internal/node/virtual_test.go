@@ -83,12 +83,12 @@ func (e *virtualEnv) openStore(path string, buckets int) (store.Engine, error) {
 func startNode(ctx context.Context, t testing.TB, cfg node.Config) (*node.Node, error) {
 	if env := envOf(t); env != nil {
 		cfg.Bind, cfg.Dial = env.network.Listen, env.network.Dial
-		if cfg.Store == node.Disk && cfg.Engine == nil {
+		if cfg.Store == node.StoreDisk && cfg.Engine == nil {
 			var err error
-			if cfg.Engine, err = env.openStore(cfg.Data, cfg.Buckets); err != nil {
+			if cfg.Engine, err = env.openStore(cfg.DataDir, cfg.Buckets); err != nil {
 				return nil, err
 			}
-			cfg.Hints = func() (store.Engine, error) { return env.openStore(cfg.Data+"/hints", cfg.Buckets) }
+			cfg.OpenHints = func() (store.Engine, error) { return env.openStore(cfg.DataDir+"/hints", cfg.Buckets) }
 		}
 	}
 	return node.Start(ctx, cfg)

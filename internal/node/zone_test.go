@@ -19,7 +19,7 @@ func TestZonesThatBreakLines(t *testing.T) {
 			}
 			n := built(t, func(c *node.Config) { c.Zone = "a" })
 			for _, path := range []string{"/v1/plan", "/v1/jobs"} {
-				code, text := post(t, n, path, api.Wish{Kind: "weigh", Nodes: []string{n.ID().String()}, Zone: &zone}, nil)
+				code, text := post(t, n, path, api.JobRequest{Kind: "weigh", Nodes: []string{n.ID().String()}, Zone: &zone}, nil)
 				if code != http.StatusBadRequest || !strings.Contains(text, "zone name") {
 					t.Errorf("%s, zone %q: %d %s", path, zone, code, text)
 				}

@@ -39,15 +39,15 @@ var errGatewayKey = errors.New("a gateway key or certificate cannot be used to c
 
 // place counts a connection of a gateway among those, and not among the nodes' any more: no
 // gateway takes the place of a node. p.mu is held.
-func (p *Port) place(i *inbound, n int) {
+func (p *Transport) place(i *inbound, n int) {
 	if i.gateway {
 		p.gateways += n
 		p.accepted -= n
 	}
 }
 
-// Gateways is how many gateways are connected to this node.
-func (p *Port) Gateways() int {
+// GatewayCount is how many gateways are connected to this node.
+func (p *Transport) GatewayCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
@@ -59,8 +59,8 @@ func (p *Port) Gateways() int {
 	return n
 }
 
-// OldGateways is how many of them are of an earlier release.
-func (p *Port) OldGateways() int {
+// OldGatewayCount is how many of them are of an earlier release.
+func (p *Transport) OldGatewayCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := map[unkai.NodeID]bool{}
@@ -73,13 +73,13 @@ func (p *Port) OldGateways() int {
 }
 
 // isGateway reports whether the other side has proven to be a gateway.
-func (p *Port) isGateway(c net.Conn) bool {
+func (p *Transport) isGateway(c net.Conn) bool {
 	t, ok := c.(*tls.Conn)
 	return ok && p.cfg.IsGateway != nil && p.cfg.IsGateway(t.ConnectionState())
 }
 
 // accept lets others in until the listener is closed.
-func (p *Port) accept() {
+func (p *Transport) accept() {
 	for {
 		c, err := p.cfg.Listener.Accept()
 		switch {
@@ -97,11 +97,11 @@ func (p *Port) accept() {
 	}
 }
 
-func (p *Port) letIn(c net.Conn) {
+func (p *Transport) letIn(c net.Conn) {
 	p.mu.Lock()
 	crowded := p.accepted >= p.cfg.MaxIncoming
 	if crowded {
-		p.total.Refused++
+		p.total.RejectedConns++
 	} else {
 		p.accepted++
 	}
@@ -127,7 +127,7 @@ const (
 )
 
 // turnedAway tells the log, unless it has just heard that.
-func (p *Port) turnedAway(c net.Conn, err error) {
+func (p *Transport) turnedAway(c net.Conn, err error) {
 	host, _, cut := net.SplitHostPort(c.RemoteAddr().String())
 	if cut != nil {
 		host = c.RemoteAddr().String()
@@ -152,14 +152,14 @@ func (p *Port) turnedAway(c net.Conn, err error) {
 }
 
 // host does all there is to do on a connection of another node.
-func (p *Port) host(raw net.Conn) {
+func (p *Transport) host(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.within(handshakeTime))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	c, first, err := p.firstByte(ctx, raw)
-	if err == nil && first != firstByte && p.cfg.Other != nil {
+	if err == nil && first != firstByte && p.cfg.OnOtherProtocol != nil {
 		if stop() {
-			p.cfg.Other(first, &unread{Conn: c, b: []byte{first}})
+			p.cfg.OnOtherProtocol(first, &unread{Conn: c, b: []byte{first}})
 		}
 		return
 	}
@@ -178,7 +178,7 @@ func (p *Port) host(raw net.Conn) {
 		if p.ctx.Err() == nil {
 			p.turnedAway(raw, err)
 			p.mu.Lock()
-			p.total.Refused++
+			p.total.RejectedConns++
 			p.mu.Unlock()
 		}
 		return
@@ -191,10 +191,10 @@ func (p *Port) host(raw net.Conn) {
 	p.listen(g)
 }
 
-func (p *Port) firstByte(ctx context.Context, c net.Conn) (net.Conn, byte, error) {
+func (p *Transport) firstByte(ctx context.Context, c net.Conn) (net.Conn, byte, error) {
 	var b [1]byte
 	if p.server != nil {
-		if p.cfg.Plain {
+		if p.cfg.AllowPlaintext {
 			if _, err := io.ReadFull(c, b[:]); err != nil {
 				return nil, 0, fmt.Errorf("waiting for the first byte: %w", err)
 			}
@@ -232,7 +232,7 @@ func (u *unread) Read(b []byte) (int, error) {
 
 // welcome is the listener's side of the handshake. When there is no error, the
 // caller is counted as a user of its id if it is going to stay.
-func (p *Port) welcome(c net.Conn, gateway bool) (*greeted, error) {
+func (p *Transport) welcome(c net.Conn, gateway bool) (*greeted, error) {
 	theirs, err := readHello(c)
 	if err != nil {
 		return nil, err
@@ -266,7 +266,7 @@ func (p *Port) welcome(c net.Conn, gateway bool) (*greeted, error) {
 func (g *greeted) stays() bool { return g.theirs.lane != meeting }
 
 // claim notes that a process uses a node id, unless another one does.
-func (p *Port) claim(h *hello) bool {
+func (p *Transport) claim(h *hello) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	have := p.claims[h.claimant()]
@@ -284,7 +284,7 @@ func (p *Port) claim(h *hello) bool {
 	return true
 }
 
-func (p *Port) unclaim(h *hello) {
+func (p *Transport) unclaim(h *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	have := p.claims[h.claimant()]
@@ -294,7 +294,7 @@ func (p *Port) unclaim(h *hello) {
 }
 
 // listen answers what is asked on a connection until it ends.
-func (p *Port) listen(g *greeted) {
+func (p *Transport) listen(g *greeted) {
 	defer p.unclaim(&g.theirs)
 	i := newInbound(p, g.theirs.self, g.theirs.lane)
 	i.mine, i.theirs, i.newest = g.mine.cluster, g.theirs.cluster, g.theirs.newest
@@ -306,7 +306,7 @@ func (p *Port) listen(g *greeted) {
 		return
 	}
 	if i.gateway && p.gateways >= p.cfg.MaxGateways {
-		p.total.Refused++
+		p.total.RejectedConns++
 		p.mu.Unlock()
 		_ = g.Close()
 		p.turnedAway(g, errGateways)

@@ -9,8 +9,8 @@ import (
 	"unkai"
 )
 
-// AskLimit is how long Ask waits when its context sets no limit.
-const AskLimit = 5 * time.Second
+// DefaultCallTimeout is how long Ask waits when its context sets no limit.
+const DefaultCallTimeout = 5 * time.Second
 
 // wait is a Done for who waits.
 type wait chan struct{}
@@ -18,13 +18,13 @@ type wait chan struct{}
 // CallDone implements Done.
 func (w wait) CallDone(*Call) { close(w) }
 
-// Ask asks another node and waits for the answer.
-func Ask(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
-	return AskFor(ctx, AskLimit, n, to, kind, body)
+// CallSync asks another node and waits for the answer.
+func CallSync(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+	return CallSyncWithTimeout(ctx, DefaultCallTimeout, n, to, kind, body)
 }
 
-// AskFor is Ask with another limit.
-func AskFor(ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+// CallSyncWithTimeout is Ask with another limit.
+func CallSyncWithTimeout(ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
 	if until, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(until))
 	}
@@ -51,9 +51,9 @@ type waiting struct {
 	since time.Time
 }
 
-// Limited is a Handler whose answers may wait: each is made in a goroutine of its own, at
-// most AtOnce at a time. The others wait for their turn.
-type Limited struct {
+// LimitedHandler is a Handler whose answers may wait: each is made in a goroutine of its own, at
+// most MaxConcurrent at a time. The others wait for their turn.
+type LimitedHandler struct {
 	answer func(from unkai.NodeID, question []byte) ([]byte, error)
 
 	mu      sync.Mutex
@@ -65,33 +65,33 @@ type Limited struct {
 }
 
 const (
-	// AtOnce is how many questions a Limited answers at once.
-	AtOnce = 64
+	// MaxConcurrent is how many questions a Limited answers at once.
+	MaxConcurrent = 64
 	// maxWaiting is how many wait at most, and maxWaitingBytes how long they are: in a large cluster
 	// all others may ask at the same moment.
 	maxWaiting      = 1024
 	maxWaitingBytes = 4 << 20
-	// MaxWait is how long: who has asked waits for no more than AskLimit, and may then have gone on
+	// MaxQueueWait is how long: who has asked waits for no more than DefaultCallTimeout, and may then have gone on
 	// otherwise.
-	MaxWait = time.Second
+	MaxQueueWait = time.Second
 )
 
 const tooMany = "too many concurrent requests; try again"
 
-// NewLimited answers questions by a function.
-func NewLimited(answer func(from unkai.NodeID, question []byte) ([]byte, error)) *Limited {
-	l := &Limited{answer: answer}
+// NewLimitedHandler answers questions by a function.
+func NewLimitedHandler(answer func(from unkai.NodeID, question []byte) ([]byte, error)) *LimitedHandler {
+	l := &LimitedHandler{answer: answer}
 	l.rests.L = &l.mu
 	return l
 }
 
 // Close waits for the answers that are being made, and lets none begin.
-func (l *Limited) Close() {
+func (l *LimitedHandler) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
 	for _, q := range l.waiting {
-		q.Refuse(errStopped.Error())
+		q.Reject(errStopped.Error())
 	}
 	l.waiting = nil
 	for l.running > 0 {
@@ -100,47 +100,47 @@ func (l *Limited) Close() {
 }
 
 // Serve implements Handler.
-func (l *Limited) Serve(q *Request) {
+func (l *LimitedHandler) Serve(q *Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case l.closed:
-		q.Refuse(errStopped.Error())
-	case l.running < AtOnce:
+		q.Reject(errStopped.Error())
+	case l.running < MaxConcurrent:
 		l.running++
 		go l.run(q)
 	case len(l.waiting) < maxWaiting && l.bytes+len(q.Body) <= maxWaitingBytes:
 		l.waiting, l.bytes = append(l.waiting, waiting{q, time.Now()}), l.bytes+len(q.Body)
 	default:
-		q.Refuse(tooMany)
+		q.Reject(tooMany)
 	}
 }
 
 // run answers a question, and then those that wait.
-func (l *Limited) run(q *Request) {
+func (l *LimitedHandler) run(q *Request) {
 	for q != nil {
 		reply, err := l.answer(q.From, q.Body)
 		if err != nil {
-			q.Refuse(refusalText(err))
+			q.Reject(refusalText(err))
 		} else {
-			q.Answer(reply)
+			q.Respond(reply)
 		}
 		q = l.next()
 	}
 }
 
 // next is the question that has waited longest; nil: there is none, and one less runs.
-func (l *Limited) next() *Request {
+func (l *LimitedHandler) next() *Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for len(l.waiting) > 0 {
 		q := l.waiting[0]
 		l.waiting[0] = waiting{}
 		l.waiting, l.bytes = l.waiting[1:], l.bytes-len(q.Body)
-		if time.Since(q.since) <= MaxWait {
+		if time.Since(q.since) <= MaxQueueWait {
 			return q.Request
 		}
-		q.Refuse(tooMany)
+		q.Reject(tooMany)
 	}
 	if l.running--; l.running == 0 {
 		l.rests.Broadcast()

@@ -18,11 +18,11 @@ func (w *waiter) CallDone(*peer.Call) { w.done <- struct{}{} }
 
 func newWaiter(size int) *waiter {
 	w := &waiter{done: make(chan struct{}, 1)}
-	w.call = peer.Call{Kind: peer.Replica, Body: make([]byte, size), Timeout: time.Minute, Done: w}
+	w.call = peer.Call{Kind: peer.MsgReplica, Body: make([]byte, size), Timeout: time.Minute, Done: w}
 	return w
 }
 
-func (w *waiter) ask(tb testing.TB, p *peer.Port) {
+func (w *waiter) ask(tb testing.TB, p *peer.Transport) {
 	p.Call(2, &w.call)
 	<-w.done
 	if w.call.Err != nil {
@@ -33,7 +33,7 @@ func (w *waiter) ask(tb testing.TB, p *peer.Port) {
 func benchmarkCall(b *testing.B, callers int) {
 	a, _ := open(b, 1, nil)
 	_, addr := open(b, 2, nil)
-	a.Know(2, addr)
+	a.SetAddr(2, addr)
 	newWaiter(200).ask(b, a)
 	b.ReportAllocs()
 	each := make(chan int)

@@ -25,20 +25,20 @@ func TestWhoIsAskedMuchAndAnswersLateIsAlive(t *testing.T) {
 		n := newPipes()
 		here, there := n.place("a"), n.place("b")
 		disk := make(chan struct{})
-		openAt(t, there, 2, map[peer.Kind]peer.Handler{peer.Replica: serve(func(q *peer.Request) {
+		openAt(t, there, 2, map[peer.Kind]peer.Handler{peer.MsgReplica: serve(func(q *peer.Request) {
 			go func() {
 				<-disk
-				q.Answer(nil)
+				q.Respond(nil)
 			}()
 		})})
-		a := start(t, peer.Config{Listener: here, Self: 1, Cluster: cluster(7), Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+		a := start(t, peer.Config{Listener: here, Self: 1, ClusterID: cluster(7), Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			c, err := here.dial(ctx, addr)
 			return slow{c}, err
 		}}, nil)
-		a.Know(2, "b")
+		a.SetAddr(2, "b")
 		time.Sleep(time.Second)
 		for range 300 {
-			go func() { _, _ = ask(a, 2, peer.Replica, "x", time.Minute) }()
+			go func() { _, _ = ask(a, 2, peer.MsgReplica, "x", time.Minute) }()
 			time.Sleep(10 * time.Millisecond)
 		}
 		if s := a.Stats(); s.Connects != 1 || s.Lost != 0 {

@@ -7,20 +7,20 @@ import (
 	"unkai"
 )
 
-// Connection is how this node is connected to another one, over the connections
+// ConnStats is how this node is connected to another one, over the connections
 // that it opened itself.
-type Connection struct {
-	Node     unkai.NodeID
-	Up       bool
-	Open     int // calls that wait for their answers
-	Waiting  int // bytes that wait to be written
-	Calls    int64
-	Refused  int64 // calls that were not even sent: too much waited, or there was no connection
-	Timeouts int64
-	Lost     int64 // calls whose connection broke
-	Connects int64 // connections dialled with success, so reconnects too
-	BytesIn  int64
-	BytesOut int64
+type ConnStats struct {
+	Node        unkai.NodeID
+	Up          bool
+	InFlight    int // calls that wait for their answers
+	QueuedBytes int // bytes that wait to be written
+	Calls       int64
+	Rejected    int64 // calls that were not even sent: too much waited, or there was no connection
+	Timeouts    int64
+	Lost        int64 // calls whose connection broke
+	Connects    int64 // connections dialled with success, so reconnects too
+	BytesIn     int64
+	BytesOut    int64
 }
 
 // counting is what was counted of a remote, guarded by its mu.
@@ -30,31 +30,31 @@ type counting struct {
 	connects int64
 }
 
-// Connections are those to all nodes that are known, by ascending id.
-func (p *Port) Connections() []Connection {
+// ConnStats are those to all nodes that are known, by ascending id.
+func (p *Transport) ConnStats() []ConnStats {
 	peers := *p.peers.Load()
-	out := make([]Connection, 0, len(peers))
+	out := make([]ConnStats, 0, len(peers))
 	for _, r := range peers {
 		out = append(out, r.connection())
 	}
-	slices.SortFunc(out, func(a, b Connection) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(out, func(a, b ConnStats) int { return cmp.Compare(a.Node, b.Node) })
 	return out
 }
 
-func (r *remote) connection() Connection {
+func (r *remote) connection() ConnStats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c := Connection{Node: r.id, Up: r.port.Alive(r.id), Connects: r.count.connects}
+	c := ConnStats{Node: r.id, Up: r.port.IsAlive(r.id), Connects: r.count.connects}
 	s := r.count.past
 	for _, o := range r.count.live {
 		o.mu.Lock()
 		s.add(&o.count)
-		c.Open += len(o.slots) - len(o.free)
-		c.Waiting += o.waiting
+		c.InFlight += len(o.slots) - len(o.free)
+		c.QueuedBytes += o.waiting
 		o.mu.Unlock()
 	}
 	c.Calls, c.Timeouts, c.Lost, c.BytesIn, c.BytesOut = s.Calls, s.Timeouts, s.Lost, s.BytesIn, s.BytesOut
-	c.Refused = s.Busy + r.down.Load()
+	c.Rejected = s.Busy + r.down.Load()
 	return c
 }
 

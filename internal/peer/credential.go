@@ -16,9 +16,9 @@ const credentialWord = "unkai-gateway-1"
 
 const ofGateways = "of gateways"
 
-// HasGatewayKey reports whether the other side has proven to be a gateway of the cluster with
+// NewGatewayKeyVerifier reports whether the other side has proven to be a gateway of the cluster with
 // this secret; see Config.IsGateway.
-func HasGatewayKey(secret []byte) (func(tls.ConnectionState) bool, error) {
+func NewGatewayKeyVerifier(secret []byte) (func(tls.ConnectionState) bool, error) {
 	private, err := keyOf(ofGateways, plain(secret))
 	if err != nil {
 		return nil, err
@@ -27,8 +27,8 @@ func HasGatewayKey(secret []byte) (func(tls.ConnectionState) bool, error) {
 	return func(s tls.ConnectionState) bool { return shows(s, key) }, nil
 }
 
-// Credential is the line that gateways of a cluster with this secret need.
-func Credential(secret []byte) (string, error) {
+// DeriveGatewayKey is the line that gateways of a cluster with this secret need.
+func DeriveGatewayKey(secret []byte) (string, error) {
 	gateway, err := keyOf(ofGateways, plain(secret))
 	if err != nil {
 		return "", err

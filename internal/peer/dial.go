@@ -18,12 +18,12 @@ type greeted struct {
 }
 
 // dial connects to the node at addr, which is to be want unless that is 0.
-func (p *Port) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*greeted, error) {
+func (p *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*greeted, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.within(dialTimeout))
 	defer cancel()
 	by := p.clientTLS(addr)
 	g, err := p.try(ctx, addr, l, want, by)
-	if err != nil && by != nil && p.cfg.Plain && g != nil && g.theirs.self == 0 { // it did not even say who it is
+	if err != nil && by != nil && p.cfg.AllowPlaintext && g != nil && g.theirs.self == 0 { // it did not even say who it is
 		g, err = p.try(ctx, addr, l, want, nil)
 	}
 	if err != nil {
@@ -34,7 +34,7 @@ func (p *Port) dial(ctx context.Context, addr string, l lane, want unkai.NodeID)
 
 // try connects by TLS, or without if by is nil. With an error it gives what the other side has
 // said before; nil: nobody is there.
-func (p *Port) try(ctx context.Context, addr string, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
+func (p *Transport) try(ctx context.Context, addr string, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
 	c, err := p.cfg.Dial(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", addr, err)
@@ -54,7 +54,7 @@ func (p *Port) try(ctx context.Context, addr string, l lane, want unkai.NodeID, 
 	return g, nil
 }
 
-func (p *Port) meet(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
+func (p *Transport) meet(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
 	if by != nil {
 		t := tls.Client(c, by)
 		if err := t.HandshakeContext(ctx); err != nil {
@@ -70,15 +70,15 @@ func (p *Port) meet(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, 
 }
 
 // clientTLS is how the node at addr is talked to; nil: without TLS.
-func (p *Port) clientTLS(addr string) *tls.Config {
-	if p.cfg.TLSTo == nil {
+func (p *Transport) clientTLS(addr string) *tls.Config {
+	if p.cfg.TLSForHost == nil {
 		return p.cfg.TLS
 	}
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		host = addr
 	}
-	return p.cfg.TLSTo(host)
+	return p.cfg.TLSForHost(host)
 }
 
 // handshakeTime is how long another node may take to say who it is.
@@ -86,6 +86,6 @@ const handshakeTime = 2 * time.Second
 
 // within is how long others may take for what they have the time d for: up to four times that while
 // this node is late itself, or many that start on one machine would never meet.
-func (p *Port) within(d time.Duration) time.Duration {
+func (p *Transport) within(d time.Duration) time.Duration {
 	return d * time.Duration(p.late.most(p.clock.tick())) / time.Duration(leastSilence)
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Each asks nodes, or whoever is at addresses, at once, for so long at most, and returns the
+// FanOut asks nodes, or whoever is at addresses, at once, for so long at most, and returns the
 // answers in their order.
-func Each[N, T any](ctx context.Context, nodes []N, limit time.Duration, ask func(context.Context, N) T) []T {
+func FanOut[N, T any](ctx context.Context, nodes []N, limit time.Duration, ask func(context.Context, N) T) []T {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	out := make([]T, len(nodes))

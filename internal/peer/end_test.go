@@ -44,21 +44,21 @@ func TestAnswersAreSentBeforeTheEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := Open(Config{Listener: l, Self: 2, Cluster: func() uint64 { return 0 }})
+	p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.grace = time.Minute // however busy the machine is
 	answered := make(chan struct{}, calls)
 	reply := make([]byte, size)
-	p.Handle(Replica, serve(func(q *Request) {
-		q.Answer(reply)
+	p.Handle(MsgReplica, serve(func(q *Request) {
+		q.Respond(reply)
 		answered <- struct{}{}
 	}))
 	p.Start()
 	c := stranger(t, l.Addr().String(), 1)
 	for id := range uint64(calls) {
-		if _, err := c.Write(appendFrame(nil, frame{what: question, kind: Replica, id: id})); err != nil {
+		if _, err := c.Write(appendFrame(nil, frame{what: question, kind: MsgReplica, id: id})); err != nil {
 			t.Fatal(err)
 		}
 		<-answered // though hardly anything of it has been sent
@@ -81,7 +81,7 @@ func TestAnswersAreSentBeforeTheEnd(t *testing.T) {
 		t.Error("more came than was asked for")
 	}
 	for range 20 {
-		if _, err := c.Write(appendFrame(nil, frame{what: question, kind: Replica})); err != nil {
+		if _, err := c.Write(appendFrame(nil, frame{what: question, kind: MsgReplica})); err != nil {
 			t.Fatalf("the connection was reset: %v", err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestAnswersAreSentBeforeTheEnd(t *testing.T) {
 func TestCloseDoesNotWaitForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := make(single, 1)
-		p, err := Open(Config{Listener: l, Self: 2, Cluster: func() uint64 { return 0 }})
+		p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,10 +115,10 @@ func TestCloseDoesNotWaitForEver(t *testing.T) {
 		}
 		done := make(chan *Call, 2)
 		p.Call(3, &Call{Done: told(done)})
-		p.Know(3, "127.0.0.1:1")
+		p.SetAddr(3, "127.0.0.1:1")
 		p.Call(3, &Call{Done: told(done)})
 		for range 2 {
-			if c := <-done; Sent(c.Err) {
+			if c := <-done; MayHaveExecuted(c.Err) {
 				t.Error(c.Err)
 			}
 		}

@@ -12,13 +12,15 @@ import (
 
 type refusalInbox chan *RemoteError
 
-func (c refusalInbox) Answered(_ *Request, reply []byte, _ bool) { c <- &RemoteError{string(reply)} }
+func (c refusalInbox) SendResponse(_ *Request, reply []byte, _ bool) {
+	c <- &RemoteError{string(reply)}
+}
 
 // forward returns what the caller sees when a handler on another node fails with err.
 func forward(err error) *RemoteError {
-	l, inbox := NewLimited(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(refusalInbox, 1)
+	l, inbox := NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(refusalInbox, 1)
 	defer l.Close()
-	l.Serve(NewRequest(1, Control, nil, inbox))
+	l.Serve(NewRequest(1, MsgControl, nil, inbox))
 	return <-inbox
 }
 

@@ -76,7 +76,7 @@ type packed struct {
 
 // pack is nothing for a body that is not large.
 func pack(body []byte) (p packed) {
-	if len(body) > LargeBody {
+	if len(body) > LargeBodyLen {
 		p.b = make([]byte, frameHead+len(body), frameRest+len(body))
 		copy(p.b[frameHead:], body)
 		p.sum = crc32.Checksum(body, castagnoli)
@@ -105,7 +105,7 @@ func parseFrame(b []byte) (f frame, size int, ok bool, err error) {
 		return f, frameRest, false, nil
 	}
 	n := int(binary.LittleEndian.Uint32(b))
-	if n < frameTail || n > frameTail+MaxBody {
+	if n < frameTail || n > frameTail+MaxBodyLen {
 		return f, 0, false, fmt.Errorf("%w: %d", errLength, n)
 	}
 	size = frameHead + n

@@ -12,11 +12,11 @@ import (
 
 func frames() []frame {
 	return []frame{
-		{what: question, kind: Replica, id: 1, body: []byte("hello")},
+		{what: question, kind: MsgReplica, id: 1, body: []byte("hello")},
 		{what: beat},
-		{what: answer, kind: Copy, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), readBuffer+1)},
+		{what: answer, kind: MsgTransfer, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), readBuffer+1)},
 		{what: refusal, kind: 255, id: 2, body: []byte("no")},
-		{what: answer, kind: Copy, id: 3, body: bytes.Repeat([]byte("large"), LargeBody)},
+		{what: answer, kind: MsgTransfer, id: 3, body: bytes.Repeat([]byte("large"), LargeBodyLen)},
 		{what: answer, id: 4},
 	}
 }
@@ -77,13 +77,13 @@ func TestDamageIsFound(t *testing.T) {
 
 // A length that is only announced sets no memory aside.
 func TestMemoryIsForBytesThatCame(t *testing.T) {
-	b := binary.LittleEndian.AppendUint32(nil, MaxBody+frameTail)
+	b := binary.LittleEndian.AppendUint32(nil, MaxBodyLen+frameTail)
 	b = append(b, make([]byte, 300<<10)...)
 	r := frameSource{src: bytes.NewReader(b)}
 	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) || len(r.buf) > 1<<20 {
 		t.Errorf("%v with %d bytes of memory", err, len(r.buf))
 	}
-	binary.LittleEndian.PutUint32(b, MaxBody+frameTail+1)
+	binary.LittleEndian.PutUint32(b, MaxBodyLen+frameTail+1)
 	r = frameSource{src: bytes.NewReader(b)}
 	if _, err := r.next(); !errors.Is(err, errLength) {
 		t.Error(err)
@@ -133,7 +133,7 @@ func TestOneRequestAlwaysHasRoom(t *testing.T) {
 		open, openBytes, waiting, more int
 		want                           bool
 	}{
-		{0, 0, 0, MaxBody, true}, {1, 1, 0, MaxBody, false}, {1, 1, 0, MaxBody - 1, true},
+		{0, 0, 0, MaxBodyLen, true}, {1, 1, 0, MaxBodyLen, false}, {1, 1, 0, MaxBodyLen - 1, true},
 		{maxServed - 1, 0, 0, 0, true}, {maxServed, 0, 0, 0, false},
 		{0, 0, maxGather, 0, true}, {0, 0, maxGather + 1, 0, false},
 	} {
@@ -151,7 +151,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(wireOf(frames()[:2]), uint64(2))
 	f.Add(wireOf(append(frames()[3:4], frames()[5])), uint64(3))
 	f.Add([]byte("\xff\xff\xff\xff garbage"), uint64(4))
-	f.Add(binary.LittleEndian.AppendUint32(nil, MaxBody), uint64(5))
+	f.Add(binary.LittleEndian.AppendUint32(nil, MaxBodyLen), uint64(5))
 	f.Fuzz(func(t *testing.T, b []byte, seed uint64) {
 		r := frameSource{src: &pieces{b: b, r: rand.New(rand.NewPCG(seed, 0))}}
 		var again []byte

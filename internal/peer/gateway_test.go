@@ -13,26 +13,26 @@ import (
 )
 
 // room makes a node one that gateways may ask, which echoes operations and keeps what follows it.
-func room(n int) func(*peer.Config, *peer.Port) {
-	return func(c *peer.Config, p *peer.Port) {
+func room(n int) func(*peer.Config, *peer.Transport) {
+	return func(c *peer.Config, p *peer.Transport) {
 		if p == nil {
 			c.MaxGateways = n
 			return
 		}
-		p.Handle(peer.Operations, echo)
-		p.Handle(peer.Reads, echo)
-		p.Handle(peer.Follow, serve(func(*peer.Request) {}))
+		p.Handle(peer.MsgOperations, echo)
+		p.Handle(peer.MsgReads, echo)
+		p.Handle(peer.MsgWatch, serve(func(*peer.Request) {}))
 	}
 }
 
-func nodeAt(t *testing.T, at *place, self unkai.NodeID, change func(*peer.Config, *peer.Port)) *peer.Port {
+func nodeAt(t *testing.T, at *place, self unkai.NodeID, change func(*peer.Config, *peer.Transport)) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Listener: at, Self: self, Cluster: cluster(7), Dial: at.dial}, change)
+	return start(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial}, change)
 }
 
-func gatewayAt(t *testing.T, at *place, self unkai.NodeID) *peer.Port {
+func gatewayAt(t *testing.T, at *place, self unkai.NodeID) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Gateway: true, Self: self, Cluster: cluster(0), Dial: at.dial}, nil)
+	return start(t, peer.Config{Gateway: true, Self: self, ClusterID: cluster(0), Dial: at.dial}, nil)
 }
 
 // A gateway that asks nothing sends nothing and is sent nothing, and nobody gives it up. One
@@ -43,27 +43,27 @@ func TestAGatewayIsQuiet(t *testing.T) {
 		at := n.place("b")
 		b := nodeAt(t, at, 2, room(1))
 		g := gatewayAt(t, n.place("g"), 99)
-		g.Know(2, "b")
-		if _, err := ask(g, 2, peer.Operations, "x", time.Second); err != nil {
+		g.SetAddr(2, "b")
+		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		follows := make(told, 1)
-		g.Call(2, &peer.Call{Kind: peer.Follow, Timeout: time.Hour, Done: follows})
+		g.Call(2, &peer.Call{Kind: peer.MsgWatch, Timeout: time.Hour, Done: follows})
 		time.Sleep(time.Second)
 		before := [2]peer.Stats{g.Stats(), b.Stats()}
 		time.Sleep(10 * time.Minute)
-		if after := [2]peer.Stats{g.Stats(), b.Stats()}; after != before || !g.Alive(2) || b.Gateways() != 1 {
-			t.Errorf("alive %v, %d gateways, %+v, then %+v", g.Alive(2), b.Gateways(), before, after)
+		if after := [2]peer.Stats{g.Stats(), b.Stats()}; after != before || !g.IsAlive(2) || b.GatewayCount() != 1 {
+			t.Errorf("alive %v, %d gateways, %+v, then %+v", g.IsAlive(2), b.GatewayCount(), before, after)
 		}
 		at.freeze()
 		began := time.Now()
-		if _, err := ask(g, 2, peer.Operations, "x", time.Minute); !errors.Is(err, peer.ErrLost) {
+		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); !errors.Is(err, peer.ErrConnLost) {
 			t.Errorf("a frozen node: %v", err)
 		}
 		if d := time.Since(began); d > 700*time.Millisecond {
 			t.Errorf("it was noticed after %v", d)
 		}
-		if c := <-follows; !errors.Is(c.Err, peer.ErrLost) {
+		if c := <-follows; !errors.Is(c.Err, peer.ErrConnLost) {
 			t.Errorf("who follows a dead node is told %v", c.Err)
 		}
 		at.thaw()
@@ -75,16 +75,16 @@ func TestAGatewayIsQuiet(t *testing.T) {
 func TestAGatewayWaitsForASlowAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPipes()
-		nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Port) {
+		nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Transport) {
 			if p == nil {
 				c.MaxGateways = 1
 				return
 			}
-			p.Handle(peer.Operations, serve(func(q *peer.Request) { time.AfterFunc(20*time.Second, func() { q.Answer(nil) }) }))
+			p.Handle(peer.MsgOperations, serve(func(q *peer.Request) { time.AfterFunc(20*time.Second, func() { q.Respond(nil) }) }))
 		})
 		g := gatewayAt(t, n.place("g"), 99)
-		g.Know(2, "b")
-		if _, err := ask(g, 2, peer.Operations, "x", time.Minute); err != nil {
+		g.SetAddr(2, "b")
+		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
@@ -94,36 +94,36 @@ func TestAGatewayWaitsForASlowAnswer(t *testing.T) {
 func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPipes()
-		b := nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Port) {
+		b := nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Transport) {
 			room(4)(c, p) // each has one for what is large, too
 			c.MaxIncoming = 3
 		})
 		one, two, three := gatewayAt(t, n.place("g"), 97), gatewayAt(t, n.place("h"), 1), gatewayAt(t, n.place("i"), 99)
-		for _, g := range []*peer.Port{one, two} {
-			g.Know(2, "b")
-			if got, err := ask(g, 2, peer.Operations, "x", time.Minute); got != "x" || err != nil {
+		for _, g := range []*peer.Transport{one, two} {
+			g.SetAddr(2, "b")
+			if got, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); got != "x" || err != nil {
 				t.Errorf("%q, %v", got, err)
 			}
-			if got, err := ask(g, 2, peer.Reads, "x", time.Minute); got != "x" || err != nil || !g.Readable(2) {
+			if got, err := ask(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil || !g.SupportsReads(2) {
 				t.Errorf("%q, %v", got, err)
 			}
-			for _, k := range []peer.Kind{peer.Replica, peer.Topology, peer.Control, peer.Copy, peer.Repair} {
+			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTopology, peer.MsgControl, peer.MsgTransfer, peer.MsgRepair} {
 				var refused *peer.RemoteError
 				if _, err := ask(g, 2, k, "x", time.Minute); !errors.As(err, &refused) {
 					t.Errorf("kind %d: %v", k, err)
 				}
 			}
 		}
-		three.Know(2, "b")
-		if _, err := ask(three, 2, peer.Operations, "x", time.Second); err == nil {
+		three.SetAddr(2, "b")
+		if _, err := ask(three, 2, peer.MsgOperations, "x", time.Second); err == nil {
 			t.Error("there was room for a third gateway")
 		}
 		a := openAt(t, n.place("a"), 1, nil)
-		a.Know(2, "b")
-		if _, err := ask(a, 2, peer.Replica, "x", time.Second); err != nil {
+		a.SetAddr(2, "b")
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 			t.Errorf("a node had no place: %v", err)
 		}
-		if n := b.Gateways(); n != 2 {
+		if n := b.GatewayCount(); n != 2 {
 			t.Errorf("%d gateways", n)
 		}
 	})
@@ -133,11 +133,11 @@ func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 // cluster open either.
 func TestAGatewayHasACredential(t *testing.T) {
 	secret := []byte("sixteen bytes, or more")
-	_, addr := open(t, 2, func(c *peer.Config, p *peer.Port) {
+	_, addr := open(t, 2, func(c *peer.Config, p *peer.Transport) {
 		room(9)(c, p)
 		var err error
-		if c.TLS, err = peer.Secret(secret); err == nil {
-			c.IsGateway, err = peer.HasGatewayKey(secret)
+		if c.TLS, err = peer.SharedKeyTLS(secret); err == nil {
+			c.IsGateway, err = peer.NewGatewayKeyVerifier(secret)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -148,11 +148,11 @@ func TestAGatewayHasACredential(t *testing.T) {
 		gateway bool
 		works   bool
 	}{{string(secret), true, true}, {string(secret), false, false}, {"another sixteen bytes", true, false}} {
-		text, err := peer.Credential([]byte(c.secret))
+		text, err := peer.DeriveGatewayKey([]byte(c.secret))
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg := peer.Config{Gateway: c.gateway, Self: 99, Cluster: cluster(0)}
+		cfg := peer.Config{Gateway: c.gateway, Self: 99, ClusterID: cluster(0)}
 		if cfg.TLS, err = peer.GatewayTLS([]byte("\xef\xbb\xbf" + text + "\r\n")); err != nil {
 			t.Fatal(err)
 		}
@@ -162,11 +162,11 @@ func TestAGatewayHasACredential(t *testing.T) {
 			}
 		}
 		g := start(t, cfg, nil)
-		g.Know(2, addr)
-		_, err = ask(g, 2, peer.Operations, "x", time.Minute)
+		g.SetAddr(2, addr)
+		_, err = ask(g, 2, peer.MsgOperations, "x", time.Minute)
 		for late := time.Now().Add(time.Minute); c.works && err != nil && time.Now().Before(late); { // a busy machine takes long to connect
 			time.Sleep(10 * time.Millisecond)
-			_, err = ask(g, 2, peer.Operations, "x", time.Minute)
+			_, err = ask(g, 2, peer.MsgOperations, "x", time.Minute)
 		}
 		if (err == nil) != c.works {
 			t.Errorf("%+v: %v", c, err)

@@ -125,19 +125,19 @@ func readHello(r io.Reader) (h hello, err error) {
 }
 
 // hello is what this node says of itself.
-func (p *Port) hello() hello {
+func (p *Transport) hello() hello {
 	return hello{
 		oldest: p.oldest(), newest: newestVersion,
-		cluster: p.cfg.Cluster(), self: p.cfg.Self, run: p.run,
+		cluster: p.cfg.ClusterID(), self: p.cfg.Self, run: p.run,
 	}
 }
 
 // oldest is the lowest version that this node speaks now.
-func (p *Port) oldest() uint8 {
-	if p.cfg.Oldest == nil {
+func (p *Transport) oldest() uint8 {
+	if p.cfg.MinProtocolVersion == nil {
 		return oldestVersion
 	}
-	return max(oldestVersion, p.cfg.Oldest())
+	return max(oldestVersion, p.cfg.MinProtocolVersion())
 }
 
 // version is the highest that both speak, 0 if there is none.
@@ -197,7 +197,7 @@ func explain(v verdict, mine, theirs *hello) error {
 }
 
 // greet is the dialler's side of the handshake.
-func (p *Port) greet(c net.Conn, l lane, want unkai.NodeID) (mine, theirs hello, err error) {
+func (p *Transport) greet(c net.Conn, l lane, want unkai.NodeID) (mine, theirs hello, err error) {
 	mine = p.hello()
 	mine.lane, mine.want = l, want
 	if _, err = c.Write(mine.append(nil)); err != nil {

@@ -11,11 +11,11 @@ import (
 func TestAnAnswerDoesNotWaitForTheNextQuestion(t *testing.T) {
 	all, got := make(chan struct{}), make(chan struct{})
 	a, _ := open(t, 1, nil)
-	_, addr := open(t, 2, func(_ *peer.Config, p *peer.Port) {
+	_, addr := open(t, 2, func(_ *peer.Config, p *peer.Transport) {
 		if p == nil {
 			return
 		}
-		p.Handle(peer.Replica, serve(func(q *peer.Request) {
+		p.Handle(peer.MsgReplica, serve(func(q *peer.Request) {
 			switch string(q.Body) {
 			case "first": // meanwhile the others come together
 				<-all
@@ -26,16 +26,16 @@ func TestAnAnswerDoesNotWaitForTheNextQuestion(t *testing.T) {
 					t.Error("the answer before this is not there")
 				}
 			}
-			q.Answer(q.Body)
+			q.Respond(q.Body)
 		}))
 	})
-	a.Know(2, addr)
-	if _, err := ask(a, 2, peer.Replica, "connect", time.Minute); err != nil {
+	a.SetAddr(2, addr)
+	if _, err := ask(a, 2, peer.MsgReplica, "connect", time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	call := func(body string) told {
 		d := make(told, 1)
-		a.Call(2, &peer.Call{Kind: peer.Replica, Body: []byte(body), Timeout: 2 * time.Minute, Done: d})
+		a.Call(2, &peer.Call{Kind: peer.MsgReplica, Body: []byte(body), Timeout: 2 * time.Minute, Done: d})
 		return d
 	}
 	first, quick, last := call("first"), call("quick"), call("last")

@@ -18,7 +18,7 @@ func TestIdleNodesSendLittle(t *testing.T) {
 	for _, nodes := range []int{2, 3, 17} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newPipes()
-			var ports []*peer.Port
+			var ports []*peer.Transport
 			name := func(i int) string { return string(rune('a' + i)) }
 			for i := range nodes {
 				ports = append(ports, openAt(t, n.place(name(i)), unkai.NodeID(i+1), nil))
@@ -27,7 +27,7 @@ func TestIdleNodesSendLittle(t *testing.T) {
 				time.Sleep(7 * time.Millisecond) // no two ask each other at the same moment
 				for k := range ports {
 					if k != i {
-						p.Know(unkai.NodeID(k+1), name(k))
+						p.SetAddr(unkai.NodeID(k+1), name(k))
 					}
 				}
 			}
@@ -40,7 +40,7 @@ func TestIdleNodesSendLittle(t *testing.T) {
 			time.Sleep(seconds * time.Second)
 			for i, p := range ports {
 				s := p.Stats()
-				if s.Connects != int64(nodes-1) || s.Outgoing != int64(nodes-1) {
+				if s.Connects != int64(nodes-1) || s.OutgoingConns != int64(nodes-1) {
 					t.Errorf("%d nodes: %+v", nodes, s)
 				}
 				// Of two nodes one asks, four times a second if there are few, and the other answers;
@@ -61,7 +61,7 @@ func TestIdleNodesNoticeWhoStandsStill(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newPipes()
 			places := []*place{n.place("a"), n.place("b"), n.place("c")}
-			var ports []*peer.Port
+			var ports []*peer.Transport
 			for i, at := range places {
 				ports = append(ports, openAt(t, at, unkai.NodeID(i+1), nil))
 			}
@@ -69,7 +69,7 @@ func TestIdleNodesNoticeWhoStandsStill(t *testing.T) {
 				time.Sleep(7 * time.Millisecond)
 				for k, at := range places {
 					if k != i {
-						p.Know(unkai.NodeID(k+1), at.addr)
+						p.SetAddr(unkai.NodeID(k+1), at.addr)
 					}
 				}
 			}
@@ -78,10 +78,10 @@ func TestIdleNodesNoticeWhoStandsStill(t *testing.T) {
 			places[still].freeze()
 			time.Sleep(700 * time.Millisecond)
 			for i, p := range ports {
-				if i != still && p.Alive(unkai.NodeID(still+1)) {
+				if i != still && p.IsAlive(unkai.NodeID(still+1)) {
 					t.Errorf("after %d: node %d has not noticed that %d stands still", after, i+1, still+1)
 				}
-				if other := 3 - i - still; i != still && !p.Alive(unkai.NodeID(other+1)) {
+				if other := 3 - i - still; i != still && !p.IsAlive(unkai.NodeID(other+1)) {
 					t.Errorf("node %d has given up %d", i+1, other+1)
 				}
 			}

@@ -9,14 +9,14 @@ import (
 // What one connection may have open before no more is read from it.
 const (
 	maxServed      = 1024
-	maxServedBytes = MaxBody
+	maxServedBytes = MaxBodyLen
 )
 
 // inbound is a connection that another node dialled: its questions, and this
 // node's answers.
 type inbound struct {
 	wire
-	port *Port
+	port *Transport
 	from unkai.NodeID
 
 	// Guarded by wire.mu.
@@ -26,7 +26,7 @@ type inbound struct {
 	serving   *Request // the reader is about to send its answer with others
 }
 
-func newInbound(p *Port, from unkai.NodeID, l lane) *inbound {
+func newInbound(p *Transport, from unkai.NodeID, l lane) *inbound {
 	i := &inbound{port: p, from: from}
 	p.mu.Lock()
 	i.init(p, p.claims[claimant{from, l.ofGateway()}].silence)
@@ -92,9 +92,9 @@ func (i *inbound) serve(f frame) error {
 	q.id, q.begun, q.to = f.id, len(f.body), i
 	switch h := i.port.handlers[f.kind]; {
 	case h == nil:
-		q.Refuse("unsupported request type")
-	case i.gateway && f.kind != Operations && f.kind != Reads && f.kind != Follow:
-		q.Refuse("gateways may only send client operations")
+		q.Reject("unsupported request type")
+	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch:
+		q.Reject("gateways may only send client operations")
 	default:
 		h.Serve(q)
 	}
@@ -119,7 +119,7 @@ func (i *inbound) admit(q *Request, f frame) error {
 	i.open++
 	i.openBytes += len(f.body)
 	i.count.Served++
-	if i.serving = q; f.kind != Replica && f.kind != Reads { // that may take long
+	if i.serving = q; f.kind != MsgReplica && f.kind != MsgReads { // that may take long
 		i.serving = nil
 	}
 	i.send(false) // what was answered before does not wait for this
@@ -131,13 +131,13 @@ func (i *inbound) hasRoom(bytes int) bool {
 	return !i.full(0) && (i.open == 0 || i.open < maxServed && i.openBytes+bytes <= maxServedBytes)
 }
 
-// Answered sends an answer; see Asker.
-func (i *inbound) Answered(q *Request, reply []byte, refused bool) {
+// SendResponse sends an answer; see Asker.
+func (i *inbound) SendResponse(q *Request, reply []byte, refused bool) {
 	f := frame{what: answer, kind: q.Kind, id: q.id, body: reply}
 	if refused {
 		f.what = refusal
 	}
-	if len(reply) > MaxBody {
+	if len(reply) > MaxBodyLen {
 		f.body = nil // no answer that makes sense; and no refusal, for it may have been acted on
 	}
 	body := pack(f.body)
@@ -155,7 +155,7 @@ func (i *inbound) Answered(q *Request, reply []byte, refused bool) {
 	i.mu.Unlock()
 
 	q.Body = nil
-	if cap(q.own) > LargeBody {
+	if cap(q.own) > LargeBodyLen {
 		q.own = nil
 	}
 	i.port.requests.Put(q)

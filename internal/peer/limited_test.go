@@ -16,7 +16,7 @@ import (
 func TestManyAskAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running, most atomic.Int64
-		slow := peer.NewLimited(func(_ unkai.NodeID, q []byte) ([]byte, error) {
+		slow := peer.NewLimitedHandler(func(_ unkai.NodeID, q []byte) ([]byte, error) {
 			most.Store(max(most.Load(), running.Add(1)))
 			defer running.Add(-1)
 			time.Sleep(10 * time.Millisecond)
@@ -24,12 +24,12 @@ func TestManyAskAtOnce(t *testing.T) {
 		})
 		n := newPipes()
 		a := openAt(t, n.place("a"), 1, nil)
-		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.Control: slow})
-		a.Know(2, "b")
+		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
+		a.SetAddr(2, "b")
 		ask := func(many, size int) (answered, refused int) {
 			done := make(told, many)
 			for range many {
-				a.Call(2, &peer.Call{Kind: peer.Control, Body: make([]byte, size), Timeout: time.Minute, Done: done})
+				a.Call(2, &peer.Call{Kind: peer.MsgControl, Body: make([]byte, size), Timeout: time.Minute, Done: done})
 			}
 			for range many {
 				var no *peer.RemoteError
@@ -44,7 +44,7 @@ func TestManyAskAtOnce(t *testing.T) {
 			}
 			return answered, refused
 		}
-		if answered, _ := ask(1000, 1); answered != 1000 || most.Load() != peer.AtOnce {
+		if answered, _ := ask(1000, 1); answered != 1000 || most.Load() != peer.MaxConcurrent {
 			t.Errorf("%d of 1000 were answered, %d at once", answered, most.Load())
 		}
 		if _, refused := ask(200, 100<<10); refused < 50 {
@@ -62,26 +62,26 @@ func TestManyAskAtOnce(t *testing.T) {
 func TestNothingIsDoneTooLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var begun atomic.Int64
-		slow := peer.NewLimited(func(unkai.NodeID, []byte) ([]byte, error) {
+		slow := peer.NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) {
 			begun.Add(1)
 			time.Sleep(6 * time.Second)
 			return nil, nil
 		})
 		n := newPipes()
 		a := openAt(t, n.place("a"), 1, nil)
-		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.Control: slow})
-		a.Know(2, "b")
+		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
+		a.SetAddr(2, "b")
 		const late = 10
-		done := make(told, peer.AtOnce+late)
-		for range peer.AtOnce + late {
-			a.Call(2, &peer.Call{Kind: peer.Control, Timeout: peer.AskLimit, Done: done})
+		done := make(told, peer.MaxConcurrent+late)
+		for range peer.MaxConcurrent + late {
+			a.Call(2, &peer.Call{Kind: peer.MsgControl, Timeout: peer.DefaultCallTimeout, Done: done})
 		}
-		for range peer.AtOnce + late {
+		for range peer.MaxConcurrent + late {
 			<-done
 		}
 		time.Sleep(time.Minute)
-		if n := begun.Load(); n != peer.AtOnce {
-			t.Errorf("%d were begun, of whom %d had given up", n, n-peer.AtOnce)
+		if n := begun.Load(); n != peer.MaxConcurrent {
+			t.Errorf("%d were begun, of whom %d had given up", n, n-peer.MaxConcurrent)
 		}
 	})
 }

@@ -18,39 +18,39 @@ func TestAFrozenNodeIsNoticed(t *testing.T) {
 			at := n.place("b")
 			a := openAt(t, n.place("a"), 1, nil)
 			openAt(t, at, 2, nil)
-			a.Know(2, "b")
-			if _, err := ask(a, 2, peer.Replica, "x", time.Second); err != nil {
+			a.SetAddr(2, "b")
+			if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(5 * time.Minute)
-			if s := a.Stats(); !a.Alive(2) || s.Connects != 1 {
-				t.Fatalf("silence: alive %v, %+v", a.Alive(2), s)
+			if s := a.Stats(); !a.IsAlive(2) || s.Connects != 1 {
+				t.Fatalf("silence: alive %v, %+v", a.IsAlive(2), s)
 			}
-			if _, err := ask(a, 2, peer.Copy, "x", time.Second); err != nil {
+			if _, err := ask(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}
 			at.freeze()
 			began := time.Now()
 			if calling {
-				_, err := ask(a, 2, peer.Replica, "x", time.Minute)
-				if !errors.Is(err, peer.ErrLost) || !peer.Sent(err) {
+				_, err := ask(a, 2, peer.MsgReplica, "x", time.Minute)
+				if !errors.Is(err, peer.ErrConnLost) || !peer.MayHaveExecuted(err) {
 					t.Errorf("a call to a frozen node ended as %v", err)
 				}
 			} else {
 				time.Sleep(700 * time.Millisecond)
 			}
-			if d := time.Since(began); d < 350*time.Millisecond || d > 700*time.Millisecond || a.Alive(2) {
-				t.Errorf("after %v: alive %v", d, a.Alive(2))
+			if d := time.Since(began); d < 350*time.Millisecond || d > 700*time.Millisecond || a.IsAlive(2) {
+				t.Errorf("after %v: alive %v", d, a.IsAlive(2))
 			}
 			// From now on calls end at once.
 			began = time.Now()
-			if _, err := ask(a, 2, peer.Replica, "x", time.Minute); !errors.Is(err, peer.ErrDown) || time.Since(began) != 0 {
+			if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); !errors.Is(err, peer.ErrUnreachable) || time.Since(began) != 0 {
 				t.Errorf("a call to a dead node ended as %v after %v", err, time.Since(began))
 			}
 			at.thaw()
 			time.Sleep(3 * time.Second)
-			for _, k := range []peer.Kind{peer.Replica, peer.Copy} {
-				if _, err := ask(a, 2, k, "x", time.Second); err != nil || !a.Alive(2) {
+			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTransfer} {
+				if _, err := ask(a, 2, k, "x", time.Second); err != nil || !a.IsAlive(2) {
 					t.Errorf("a thawed node: %v", err)
 				}
 			}
@@ -65,15 +65,15 @@ func TestLateIsNotDead(t *testing.T) {
 		n := newPipes()
 		at, from := n.place("b"), n.place("a")
 		var log logbook
-		a := start(t, peer.Config{Listener: from, Self: 1, Cluster: cluster(7), Dial: from.dial}, book(&log))
+		a := start(t, peer.Config{Listener: from, Self: 1, ClusterID: cluster(7), Dial: from.dial}, book(&log))
 		b := openAt(t, at, 2, nil)
-		a.Know(2, "b")
-		b.Know(1, "a")
+		a.SetAddr(2, "b")
+		b.SetAddr(1, "a")
 		late := func(d time.Duration) error {
 			at.freeze()
 			calm := time.After(d + 2*time.Second)
 			time.AfterFunc(d, at.thaw)
-			_, err := ask(a, 2, peer.Replica, "x", time.Minute)
+			_, err := ask(a, 2, peer.MsgReplica, "x", time.Minute)
 			<-calm
 			return err
 		}
@@ -116,10 +116,10 @@ func TestReconnecting(t *testing.T) {
 		n := newPipes()
 		var log logbook
 		from := n.place("a")
-		a := start(t, peer.Config{Listener: from, Self: 1, Cluster: cluster(7), Dial: from.dial}, book(&log))
-		a.Know(2, "b")
+		a := start(t, peer.Config{Listener: from, Self: 1, ClusterID: cluster(7), Dial: from.dial}, book(&log))
+		a.SetAddr(2, "b")
 		// The first call waits for the first attempt, and no longer.
-		if _, err := ask(a, 2, peer.Replica, "x", time.Minute); !errors.Is(err, peer.ErrDown) {
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); !errors.Is(err, peer.ErrUnreachable) {
 			t.Errorf("a call to nobody ended as %v", err)
 		}
 		time.Sleep(time.Minute)
@@ -131,15 +131,15 @@ func TestReconnecting(t *testing.T) {
 		}
 		openAt(t, n.place("b"), 2, nil)
 		time.Sleep(1600 * time.Millisecond)
-		if _, err := ask(a, 2, peer.Replica, "x", time.Minute); err != nil || !a.Alive(2) {
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); err != nil || !a.IsAlive(2) {
 			t.Errorf("after it began: %v", err)
 		}
-		a.Know(3, "nowhere")
+		a.SetAddr(3, "nowhere")
 		time.Sleep(time.Minute)
 		openAt(t, n.place("c"), 3, nil)
-		a.Know(3, "c")
+		a.SetAddr(3, "c")
 		synctest.Wait()
-		if !a.Alive(3) {
+		if !a.IsAlive(3) {
 			t.Error("a new address was not tried at once")
 		}
 	})
@@ -153,31 +153,31 @@ func TestBackPressure(t *testing.T) {
 		n := newPipes()
 		a := openAt(t, n.place("a"), 1, nil)
 		b := openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{
-			peer.Operations: serve(func(q *peer.Request) { held <- q }),
-			peer.Copy:       serve(func(q *peer.Request) { held <- q }),
+			peer.MsgOperations: serve(func(q *peer.Request) { held <- q }),
+			peer.MsgTransfer:   serve(func(q *peer.Request) { held <- q }),
 		})
-		a.Know(2, "b")
+		a.SetAddr(2, "b")
 		over := make(told, maxCalls+1)
 		for range maxCalls + 1 {
-			a.Call(2, &peer.Call{Kind: peer.Operations, Body: make([]byte, 100), Timeout: time.Minute, Done: over})
+			a.Call(2, &peer.Call{Kind: peer.MsgOperations, Body: make([]byte, 100), Timeout: time.Minute, Done: over})
 		}
-		if c := <-over; !errors.Is(c.Err, peer.ErrBusy) || peer.Sent(c.Err) {
+		if c := <-over; !errors.Is(c.Err, peer.ErrBusy) || peer.MayHaveExecuted(c.Err) {
 			t.Fatalf("the call that was too many ended as %v", c.Err)
 		}
 		time.Sleep(10*time.Second + 3*time.Millisecond) // between two ticks
-		if len(held) != maxServed || b.Stats().Served != maxServed || !a.Alive(2) || a.Stats().Connects != 1 {
-			t.Fatalf("%d requests are open, alive %v, %+v", len(held), a.Alive(2), a.Stats())
+		if len(held) != maxServed || b.Stats().Served != maxServed || !a.IsAlive(2) || a.Stats().Connects != 1 {
+			t.Fatalf("%d requests are open, alive %v, %+v", len(held), a.IsAlive(2), a.Stats())
 		}
 		began := time.Now()
 		q := <-held
-		q.Answer(q.Body) // one goes out although the rest is still held
+		q.Respond(q.Body) // one goes out although the rest is still held
 		if c := <-over; c.Err != nil || time.Since(began) != 0 {
 			t.Errorf("one answer: %v after %v", c.Err, time.Since(began))
 		}
 		go func() {
 			for range maxCalls - 1 {
 				q := <-held
-				q.Answer(q.Body)
+				q.Respond(q.Body)
 			}
 		}()
 		for range maxCalls - 1 {
@@ -192,7 +192,7 @@ func TestBackPressure(t *testing.T) {
 		// that it has read, and here wait one that is written and one that is not.
 		bulk := make(told, 8)
 		for range 8 {
-			a.Call(2, &peer.Call{Kind: peer.Copy, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
+			a.Call(2, &peer.Call{Kind: peer.MsgTransfer, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
 			synctest.Wait()
 		}
 		if s := b.Stats(); s.Served != maxCalls+3 || len(bulk) != 2 {
@@ -200,7 +200,7 @@ func TestBackPressure(t *testing.T) {
 		}
 		for range 6 {
 			q := <-held
-			q.Answer(nil)
+			q.Respond(nil)
 		}
 		busy := 0
 		for range 8 {
@@ -222,11 +222,11 @@ func TestTimeIsUp(t *testing.T) {
 		n := newPipes()
 		a := openAt(t, n.place("a"), 1, nil)
 		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{
-			peer.Operations: serve(func(q *peer.Request) { held = append(held, q) }),
+			peer.MsgOperations: serve(func(q *peer.Request) { held = append(held, q) }),
 		})
-		a.Know(2, "b")
+		a.SetAddr(2, "b")
 		done := make(told, 1)
-		c := &peer.Call{Kind: peer.Operations, Body: []byte("old"), Done: done}
+		c := &peer.Call{Kind: peer.MsgOperations, Body: []byte("old"), Done: done}
 		for _, timeout := range []time.Duration{300 * time.Millisecond, 5 * time.Second, 40 * time.Millisecond} {
 			began := time.Now()
 			c.Timeout = timeout
@@ -241,12 +241,12 @@ func TestTimeIsUp(t *testing.T) {
 		a.Call(2, c)
 		synctest.Wait()
 		for _, q := range held {
-			q.Answer(q.Body)
+			q.Respond(q.Body)
 		}
 		if <-done; string(c.Reply) != "new" || c.Err != nil {
 			t.Errorf("%q, %v", c.Reply, c.Err)
 		}
-		if s := a.Stats(); s.Timeouts != 3 || s.Answers != 1 {
+		if s := a.Stats(); s.Timeouts != 3 || s.Responses != 1 {
 			t.Errorf("counted %+v", s)
 		}
 	})
@@ -259,22 +259,22 @@ func TestWhatWasNotSentIsKnown(t *testing.T) {
 		at := n.place("b")
 		a := openAt(t, n.place("a"), 1, nil)
 		openAt(t, at, 2, nil)
-		a.Know(2, "b")
-		if _, err := ask(a, 2, peer.Replica, "x", time.Second); err != nil {
+		a.SetAddr(2, "b")
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		at.freeze()
 		done := make(told, 3)
 		calls := make([]peer.Call, 3)
 		for i := range calls { // one that the pipe takes, one in the writer's hands, one behind it
-			calls[i] = peer.Call{Kind: peer.Replica, Timeout: time.Minute, Done: done}
+			calls[i] = peer.Call{Kind: peer.MsgReplica, Timeout: time.Minute, Done: done}
 			a.Call(2, &calls[i])
 			synctest.Wait()
 		}
 		for range calls {
 			<-done
 		}
-		for i, want := range []error{peer.ErrLost, peer.ErrLost, peer.ErrDown} {
+		for i, want := range []error{peer.ErrConnLost, peer.ErrConnLost, peer.ErrUnreachable} {
 			if !errors.Is(calls[i].Err, want) {
 				t.Errorf("call %d ended as %v", i, calls[i].Err)
 			}
@@ -289,17 +289,17 @@ func TestBulkIsMadeWhenNeeded(t *testing.T) {
 		n := newPipes()
 		a := openAt(t, n.place("a"), 1, nil)
 		openAt(t, n.place("b"), 2, nil)
-		a.Know(2, "b")
+		a.SetAddr(2, "b")
 		for i := range int64(2) {
-			if _, err := ask(a, 2, peer.Copy, "x", time.Second); err != nil {
+			if _, err := ask(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait() // the other connection may still be on its way
-			if s := a.Stats(); s.Outgoing != 2 || s.Connects != 2+i {
+			if s := a.Stats(); s.OutgoingConns != 2 || s.Connects != 2+i {
 				t.Errorf("with bulk: %+v", s)
 			}
 			time.Sleep(time.Minute)
-			if s := a.Stats(); s.Outgoing != 1 {
+			if s := a.Stats(); s.OutgoingConns != 1 {
 				t.Errorf("a minute later: %+v", s)
 			}
 		}

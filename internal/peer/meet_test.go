@@ -22,8 +22,8 @@ import (
 )
 
 // book makes a Port write its log into l.
-func book(l *logbook) func(*peer.Config, *peer.Port) {
-	return func(cfg *peer.Config, _ *peer.Port) { cfg.Log = slog.New(slog.NewTextHandler(l, nil)) }
+func book(l *logbook) func(*peer.Config, *peer.Transport) {
+	return func(cfg *peer.Config, _ *peer.Transport) { cfg.Log = slog.New(slog.NewTextHandler(l, nil)) }
 }
 
 // patience is how long a test waits for what must happen: long, because the machines of CI
@@ -45,50 +45,50 @@ func until(t *testing.T, what string, ok func() bool) {
 func TestOnlyTheRightNodesMeet(t *testing.T) {
 	var here, there logbook
 	a, addrA := open(t, 1, book(&here))
-	_, addr := open(t, 2, func(cfg *peer.Config, p *peer.Port) {
+	_, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		book(&there)(cfg, p)
-		cfg.Cluster = cluster(8)
+		cfg.ClusterID = cluster(8)
 	})
-	if _, err := a.Introduce(context.Background(), addr); err == nil ||
+	if _, err := a.Discover(context.Background(), addr); err == nil ||
 		!strings.Contains(err.Error(), "cluster ID mismatch: this node belongs to 0000000000000007, the other to 0000000000000008") {
 		t.Errorf("introduced to another cluster: %v", err)
 	}
 	until(t, "a complaint on the other side", func() bool { return there.has("this node belongs to 0000000000000008") })
-	a.Know(2, addr)
-	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); peer.Sent(err) || a.Alive(2) {
+	a.SetAddr(2, addr)
+	if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(2) {
 		t.Errorf("a call to another cluster ended as %v", err)
 	}
 	until(t, "a complaint here", func() bool { return here.has("cluster ID mismatch") })
 
 	// Who is in no cluster yet may ask, and be asked.
-	c, addrC := open(t, 3, func(cfg *peer.Config, _ *peer.Port) { cfg.Cluster = cluster(0) })
-	if id, err := c.Introduce(context.Background(), addrA); id != 1 || err != nil {
+	c, addrC := open(t, 3, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = cluster(0) })
+	if id, err := c.Discover(context.Background(), addrA); id != 1 || err != nil {
 		t.Errorf("a new node: %v, %v", id, err)
 	}
-	if got, err := ask(c, 1, peer.Replica, "x", time.Minute); got != "x" || err != nil {
+	if got, err := ask(c, 1, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil {
 		t.Error(err)
 	}
 
 	// The id counts, not the address.
-	a.Know(5, addrC)
-	if _, err := ask(a, 5, peer.Replica, "x", time.Minute); peer.Sent(err) || a.Alive(5) {
+	a.SetAddr(5, addrC)
+	if _, err := ask(a, 5, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(5) {
 		t.Errorf("a call to the wrong node ended as %v", err)
 	}
 	until(t, "a complaint about the wrong node", func() bool { return here.has("unexpected node at this address") })
 
 	// Itself, and another with its id.
-	if id, err := a.Introduce(context.Background(), addrA); id != 1 || err != nil {
+	if id, err := a.Discover(context.Background(), addrA); id != 1 || err != nil {
 		t.Errorf("introduced to itself: %v, %v", id, err)
 	}
 	_, double := open(t, 1, nil)
-	if _, err := a.Introduce(context.Background(), double); err == nil || !strings.Contains(err.Error(), "the same ID") {
+	if _, err := a.Discover(context.Background(), double); err == nil || !strings.Contains(err.Error(), "the same ID") {
 		t.Errorf("introduced to its double: %v", err)
 	}
 }
 
 // So it is with the port for clients, which waits for their first line.
 func TestNobodySaysAnything(t *testing.T) {
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Port) {
+	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Dial = func(context.Context, string) (net.Conn, error) {
 			here, there := net.Pipe()
 			t.Cleanup(func() { _ = there.Close() })
@@ -97,7 +97,7 @@ func TestNobodySaysAnything(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	if _, err := a.Introduce(ctx, "127.0.0.1:11211"); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not its --peer address") {
+	if _, err := a.Discover(ctx, "127.0.0.1:11211"); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not its --peer address") {
 		t.Error(err)
 	}
 }
@@ -108,12 +108,12 @@ func TestTheSecondOfOneIDIsRefused(t *testing.T) {
 	b, addr := open(t, 2, book(&there))
 	first, _ := open(t, 1, nil)
 	second, _ := open(t, 1, nil)
-	first.Know(2, addr)
-	if _, err := ask(first, 2, peer.Replica, "x", time.Minute); err != nil {
+	first.SetAddr(2, addr)
+	if _, err := ask(first, 2, peer.MsgReplica, "x", time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	second.Know(2, addr)
-	if _, err := ask(second, 2, peer.Replica, "x", time.Minute); peer.Sent(err) {
+	second.SetAddr(2, addr)
+	if _, err := ask(second, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) {
 		t.Errorf("the second was let in: %v", err)
 	}
 	until(t, "a complaint", func() bool { return there.has("the same ID") })
@@ -121,38 +121,38 @@ func TestTheSecondOfOneIDIsRefused(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Error(err)
 	}
-	until(t, "the second to come in", func() bool { return second.Alive(2) && b.Stats().Incoming == 1 })
+	until(t, "the second to come in", func() bool { return second.IsAlive(2) && b.Stats().IncomingConns == 1 })
 }
 
 // A connection that was made before either side had a cluster is made again.
 func TestBecomingAMember(t *testing.T) {
 	var mine, theirs atomic.Uint64
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Port) { cfg.Cluster = mine.Load })
-	_, addr := open(t, 2, func(cfg *peer.Config, _ *peer.Port) { cfg.Cluster = theirs.Load })
-	a.Know(2, addr)
-	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); err != nil {
+	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = mine.Load })
+	_, addr := open(t, 2, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = theirs.Load })
+	a.SetAddr(2, addr)
+	if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	mine.Store(7)
-	until(t, "a connection as a member", func() bool { return a.Alive(2) && a.Stats().Connects == 2 })
+	until(t, "a connection as a member", func() bool { return a.IsAlive(2) && a.Stats().Connects == 2 })
 	theirs.Store(7) // what the other has said is true of both now
-	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); err != nil {
+	if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	theirs.Store(8)
-	until(t, "the end of it", func() bool { return !a.Alive(2) })
+	until(t, "the end of it", func() bool { return !a.IsAlive(2) })
 }
 
 // What is not ours ends with a log line, and nobody else notices.
 func TestStrangers(t *testing.T) {
 	var log logbook
-	b, addr := open(t, 2, func(cfg *peer.Config, p *peer.Port) {
+	b, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		book(&log)(cfg, p)
 		cfg.MaxIncoming = 5
 	})
 	a, _ := open(t, 1, nil)
-	a.Know(2, addr)
-	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); err != nil {
+	a.SetAddr(2, addr)
+	if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	dial := func(say string) net.Conn {
@@ -200,18 +200,18 @@ func TestStrangers(t *testing.T) {
 		_ = c.Close()
 	}
 	until(t, "the end of the silent", func() bool { return log.has("deadline exceeded") })
-	if got, err := ask(a, 2, peer.Replica, "x", time.Minute); got != "x" || err != nil || a.Stats().Connects != 1 {
+	if got, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil || a.Stats().Connects != 1 {
 		t.Errorf("the others noticed: %v, %+v", err, a.Stats())
 	}
-	if s := b.Stats(); s.Refused < 7 {
+	if s := b.Stats(); s.RejectedConns < 7 {
 		t.Errorf("counted %+v", s)
 	}
 }
 
 func TestAnotherProtocolOnTheSamePort(t *testing.T) {
 	got := make(chan string, 1)
-	_, addr := open(t, 2, func(cfg *peer.Config, _ *peer.Port) {
-		cfg.Other = func(first byte, c net.Conn) {
+	_, addr := open(t, 2, func(cfg *peer.Config, _ *peer.Transport) {
+		cfg.OnOtherProtocol = func(first byte, c net.Conn) {
 			b, err := io.ReadAll(c)
 			if err != nil || b[0] != first {
 				t.Errorf("%q, %v", b, err)
@@ -268,20 +268,20 @@ func (a *authority) sign(c *x509.Certificate) (*x509.Certificate, *ecdsa.Private
 }
 
 // config is of a node that trusts a, with a certificate of by.
-func (a *authority) config(by *authority) func(*peer.Config, *peer.Port) {
+func (a *authority) config(by *authority) func(*peer.Config, *peer.Transport) {
 	cert, key := by.sign(&x509.Certificate{
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	})
 	roots := x509.NewCertPool()
 	roots.AddCert(a.cert)
-	return func(cfg *peer.Config, _ *peer.Port) {
+	return func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Log = nil
 		cfg.TLS = &tls.Config{
 			Certificates: []tls.Certificate{{Certificate: [][]byte{cert.Raw}, PrivateKey: key}},
 			RootCAs:      roots, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert,
 		}
-		cfg.TLSTo = func(host string) *tls.Config {
+		cfg.TLSForHost = func(host string) *tls.Config {
 			to := cfg.TLS.Clone()
 			to.ServerName = host
 			return to
@@ -293,18 +293,18 @@ func TestTLS(t *testing.T) {
 	ours, others := newAuthority(t), newAuthority(t)
 	a, _ := open(t, 1, ours.config(ours))
 	_, addr := open(t, 2, ours.config(ours))
-	a.Know(2, addr)
-	until(t, "a connection", func() bool { return a.Alive(2) }) // which may take a busy machine more than one attempt
-	big := strings.Repeat("x", peer.LargeBody+1)
+	a.SetAddr(2, addr)
+	until(t, "a connection", func() bool { return a.IsAlive(2) }) // which may take a busy machine more than one attempt
+	big := strings.Repeat("x", peer.LargeBodyLen+1)
 	for _, body := range []string{"x", big} {
-		if got, err := ask(a, 2, peer.Replica, body, time.Minute); got != body || err != nil {
+		if got, err := ask(a, 2, peer.MsgReplica, body, time.Minute); got != body || err != nil {
 			t.Errorf("%d bytes: %v", len(body), err)
 		}
 	}
 	plain, plainAddr := open(t, 3, nil)
 	foreign, foreignAddr := open(t, 4, ours.config(others))
 	for what, try := range map[string]struct {
-		from *peer.Port
+		from *peer.Transport
 		addr string
 	}{
 		"plaintext to TLS":              {plain, addr},
@@ -312,7 +312,7 @@ func TestTLS(t *testing.T) {
 		"a foreign certificate to ours": {foreign, addr},
 		"ours to a foreign certificate": {a, foreignAddr},
 	} {
-		if id, err := try.from.Introduce(context.Background(), try.addr); err == nil {
+		if id, err := try.from.Discover(context.Background(), try.addr); err == nil {
 			t.Errorf("%s: met %v", what, id)
 		}
 	}
@@ -330,7 +330,7 @@ func TestTurnedAwayIsSaidOnce(t *testing.T) {
 		if _, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "a refusal", func() bool { return b.Stats().Refused > i })
+		until(t, "a refusal", func() bool { return b.Stats().RejectedConns > i })
 		_ = c.Close()
 	}
 	if n := log.lines(); n != 1 {

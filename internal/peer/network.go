@@ -15,36 +15,36 @@ import (
 type Kind uint8
 
 // The kinds. Copy and Repair travel on a connection of their own, so that bulk does
-// not sit ahead of quorum messages; so does every question longer than LargeBody.
+// not sit ahead of quorum messages; so does every question longer than LargeBodyLen.
 const (
-	Replica    Kind = 1 // coordinator to replica
-	Operations Kind = 2 // gateway to coordinator
-	Topology   Kind = 3 // between managers, and who asks them
-	Copy       Kind = 4 // contents of buckets
-	Control    Kind = 5 // who is there and how, and an operator's wishes
-	Repair     Kind = 6 // comparing replicas, and what one of them lacks
-	Follow     Kind = 7 // a gateway keeps up with the cluster, or has it flushed
-	Reads      Kind = 8 // gateway to replica; see Port.Readable
-	Gossip     Kind = 9 // between the members of a large cluster
+	MsgReplica    Kind = 1 // coordinator to replica
+	MsgOperations Kind = 2 // gateway to coordinator
+	MsgTopology   Kind = 3 // between managers, and who asks them
+	MsgTransfer   Kind = 4 // contents of buckets
+	MsgControl    Kind = 5 // who is there and how, and an operator's wishes
+	MsgRepair     Kind = 6 // comparing replicas, and what one of them lacks
+	MsgWatch      Kind = 7 // a gateway keeps up with the cluster, or has it flushed
+	MsgReads      Kind = 8 // gateway to replica; see Port.Readable
+	MsgGossip     Kind = 9 // between the members of a large cluster
 )
 
 // Limits of a message.
 const (
-	// MaxBody is the length of the longest question or answer: a value of the
+	// MaxBodyLen is the length of the longest question or answer: a value of the
 	// greatest size, and what is said about it.
-	MaxBody = unkai.MaxValueLen + 1<<20
-	// LargeBody is what a question may have before it takes the other connection.
-	LargeBody = 256 << 10
+	MaxBodyLen = unkai.MaxValueLen + 1<<20
+	// LargeBodyLen is what a question may have before it takes the other connection.
+	LargeBodyLen = 256 << 10
 )
 
-// Why a call has no answer. With ErrDown, ErrBusy and ErrTooLarge nothing was
+// Why a call has no answer. With ErrUnreachable, ErrBusy and ErrTooLarge nothing was
 // sent; Sent tells them, and refusals, apart.
 var (
-	ErrDown     = errors.New("no connection to that node")
-	ErrBusy     = errors.New("too many requests are queued for that node")
-	ErrTooLarge = errors.New("message too large")
-	ErrTimeout  = errors.New("that node did not respond in time")
-	ErrLost     = errors.New("lost the connection to that node")
+	ErrUnreachable = errors.New("no connection to that node")
+	ErrBusy        = errors.New("too many requests are queued for that node")
+	ErrTooLarge    = errors.New("message too large")
+	ErrTimeout     = errors.New("that node did not respond in time")
+	ErrConnLost    = errors.New("lost the connection to that node")
 )
 
 // RemoteError is the refusal of the other node: it has not done what was asked.
@@ -56,11 +56,11 @@ func (e *RemoteError) Error() string {
 	return "rejected by that node: " + text
 }
 
-// Sent reports whether a call that ended with err may have been acted on by the
+// MayHaveExecuted reports whether a call that ended with err may have been acted on by the
 // other node. Only if not is it certain that it did nothing there.
-func Sent(err error) bool {
+func MayHaveExecuted(err error) bool {
 	var refused *RemoteError
-	return !errors.As(err, &refused) && !errors.Is(err, ErrDown) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
+	return !errors.As(err, &refused) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
 }
 
 // Call is one question to another node and its answer. Its owner fills in the
@@ -70,7 +70,7 @@ type Call struct {
 	Kind    Kind
 	Body    []byte        // the question; copied before Network.Call returns
 	Timeout time.Duration // above 0; kept to some 10 ms
-	Done    Done
+	Done    Callback
 
 	Reply []byte // the answer; the Call's own memory, used again with the Call
 	Err   error  // nil, an error of this package, or a *RemoteError
@@ -80,10 +80,10 @@ type Call struct {
 	next     *Call  // in a list of calls that are to be told
 }
 
-// Done learns that a Call is over. It is told exactly once, from any goroutine,
+// Callback learns that a Call is over. It is told exactly once, from any goroutine,
 // perhaps before Network.Call returns. It must not block: the answers of others
 // wait behind it. It may make new calls.
-type Done interface{ CallDone(*Call) }
+type Callback interface{ CallDone(*Call) }
 
 // Handler answers the questions of a kind. Serve must not block for long, for
 // what the same node asks next waits behind it: it may keep the Request and
@@ -98,15 +98,15 @@ type Network interface {
 	Handle(Kind, Handler)
 	// Call asks another node. It never waits; Done is told how it ended.
 	Call(to unkai.NodeID, c *Call)
-	// Alive judges a node by the connection to it, in well under a second.
-	Alive(unkai.NodeID) bool
-	// Run is which run of a node's process this node is connected to, a number that no two
+	// IsAlive judges a node by the connection to it, in well under a second.
+	IsAlive(unkai.NodeID) bool
+	// BootID is which run of a node's process this node is connected to, a number that no two
 	// of a node share; 0: to none. Of this node itself it is the present one. What one run has
 	// said of itself need not be true of the next.
-	Run(unkai.NodeID) uint64
-	// Know says where a node is believed to be, and that its connection is
+	BootID(unkai.NodeID) uint64
+	// SetAddr says where a node is believed to be, and that its connection is
 	// wanted from now on. With an empty address it no longer is.
-	Know(id unkai.NodeID, addr string)
-	// Introduce asks who is at an address, and remembers it as Know does.
-	Introduce(ctx context.Context, addr string) (unkai.NodeID, error)
+	SetAddr(id unkai.NodeID, addr string)
+	// Discover asks who is at an address, and remembers it as Know does.
+	Discover(ctx context.Context, addr string) (unkai.NodeID, error)
 }

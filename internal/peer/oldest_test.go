@@ -18,7 +18,7 @@ func TestEarlierReleasesAreLeftBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := make(single, 1)
 		var oldest atomic.Uint32
-		p, err := Open(Config{Listener: l, Self: 2, Cluster: func() uint64 { return 0 }, Oldest: func() uint8 { return uint8(oldest.Load()) }})
+		p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }, MinProtocolVersion: func() uint8 { return uint8(oldest.Load()) }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func TestEarlierReleasesAreLeftBehind(t *testing.T) {
 func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := make(single, 3)
-		p, err := Open(Config{Listener: l, Self: 2, MaxGateways: 3, Cluster: func() uint64 { return 0 }})
+		p, err := Open(Config{Listener: l, Self: 2, MaxGateways: 3, ClusterID: func() uint64 { return 0 }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -98,7 +98,7 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, c) }() // until the port is closed
 		}
 		synctest.Wait()
-		if all, old := p.Gateways(), p.OldGateways(); all != 3 || old != 2 {
+		if all, old := p.GatewayCount(), p.OldGatewayCount(); all != 3 || old != 2 {
 			t.Errorf("of %d gateways %d are of an earlier release", all, old)
 		}
 		if err := p.Close(); err != nil {

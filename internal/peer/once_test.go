@@ -47,19 +47,19 @@ func (l *lone) CallDone(c *peer.Call) {
 	l.done <- struct{}{}
 }
 
-func (l *lone) run(p *peer.Port, addrs [2]string, r *rand.Rand, stop <-chan struct{}, ends *[4]atomic.Int64) {
+func (l *lone) run(p *peer.Transport, addrs [2]string, r *rand.Rand, stop <-chan struct{}, ends *[4]atomic.Int64) {
 	for n := uint64(0); ; n++ {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		l.call.Kind = peer.Operations
+		l.call.Kind = peer.MsgOperations
 		switch r.IntN(20) {
 		case 0:
-			l.call.Kind = peer.Copy
+			l.call.Kind = peer.MsgTransfer
 		case 1, 2, 3, 4, 5, 6, 7, 8, 9:
-			l.call.Kind = peer.Replica
+			l.call.Kind = peer.MsgReplica
 		}
 		l.call.Body = binary.LittleEndian.AppendUint64(l.call.Body[:0], r.Uint64())
 		l.call.Body = append(l.call.Body, make([]byte, r.IntN(2000))...)
@@ -75,12 +75,12 @@ func (l *lone) run(p *peer.Port, addrs [2]string, r *rand.Rand, stop <-chan stru
 			}
 		case errors.Is(err, peer.ErrTimeout):
 			ends[1].Add(1)
-		case errors.Is(err, peer.ErrLost):
+		case errors.Is(err, peer.ErrConnLost):
 			ends[2].Add(1)
-		case errors.Is(err, peer.ErrDown):
+		case errors.Is(err, peer.ErrUnreachable):
 			ends[3].Add(1)
-			p.Know(2, addrs[n%2]) // as if it had moved: this cuts the pause short
-			select {              // until there is a connection again
+			p.SetAddr(2, addrs[n%2]) // as if it had moved: this cuts the pause short
+			select {                 // until there is a connection again
 			case <-stop:
 			case <-time.After(time.Millisecond):
 			}
@@ -109,7 +109,7 @@ func TestEveryCallEndsOnce(t *testing.T) {
 
 func everyCallEndsOnce(t *testing.T, callers int, breaks func(net.Conn) net.Conn) {
 	var d net.Dialer
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Port) {
+	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Log = nil
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			c, err := d.DialContext(ctx, "tcp", addr)
@@ -132,23 +132,23 @@ func everyCallEndsOnce(t *testing.T, callers int, breaks func(net.Conn) net.Conn
 			}
 			mu.Unlock()
 			for _, q := range old {
-				q.Answer(q.Body)
+				q.Respond(q.Body)
 			}
 		case 1:
-			go q.Answer(q.Body)
+			go q.Respond(q.Body)
 		default:
-			q.Answer(q.Body)
+			q.Respond(q.Body)
 		}
 	})
-	_, addr := open(t, 2, func(cfg *peer.Config, p *peer.Port) {
+	_, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		cfg.Log = nil
 		if p != nil {
-			p.Handle(peer.Operations, answer)
-			p.Handle(peer.Replica, answer)
-			p.Handle(peer.Copy, answer)
+			p.Handle(peer.MsgOperations, answer)
+			p.Handle(peer.MsgReplica, answer)
+			p.Handle(peer.MsgTransfer, answer)
 		}
 	})
-	a.Know(2, addr)
+	a.SetAddr(2, addr)
 	_, port, _ := net.SplitHostPort(addr)
 	addrs := [2]string{addr, "[::ffff:127.0.0.1]:" + port}
 	stop := make(chan struct{})
@@ -178,20 +178,20 @@ func everyCallEndsOnce(t *testing.T, callers int, breaks func(net.Conn) net.Conn
 	}
 	close(stop)
 	wg.Wait()
-	if s := a.Stats(); s.Calls != s.Answers+s.Timeouts+s.Lost && s.Calls-s.Answers-s.Timeouts-s.Lost > s.Calls/10 {
+	if s := a.Stats(); s.Calls != s.Responses+s.Timeouts+s.Lost && s.Calls-s.Responses-s.Timeouts-s.Lost > s.Calls/10 {
 		t.Errorf("calls are missing: %+v", s)
 	}
 	mu.Lock()
 	defer mu.Unlock()
 	for _, q := range late {
-		q.Answer(q.Body) // to connections that are gone
+		q.Respond(q.Body) // to connections that are gone
 	}
 }
 
 func TestCallsAllocateNothing(t *testing.T) {
 	a, _ := open(t, 1, nil)
 	_, addr := open(t, 2, nil)
-	a.Know(2, addr)
+	a.SetAddr(2, addr)
 	w := newWaiter(200)
 	for range 100 {
 		w.ask(t, a)

@@ -15,7 +15,7 @@ const maxCalls = 16 << 10
 // Calls may be put into it before it is connected.
 type outbound struct {
 	wire
-	port     *Port
+	port     *Transport
 	to       *remote
 	bulk     bool   // it is for large calls
 	theirRun uint64 // set before it is up
@@ -57,7 +57,7 @@ func (o *outbound) call(c *Call) bool {
 	var err error
 	switch {
 	case o.closed:
-		err = ErrDown
+		err = ErrUnreachable
 	case len(o.slots)-len(o.free) >= maxCalls || o.full(len(c.Body)):
 		err = ErrBusy
 		o.count.Busy++
@@ -85,7 +85,7 @@ func (o *outbound) call(c *Call) bool {
 
 // awaited reports whether the answer should come soon: a gateway that follows the cluster
 // waits until something has changed.
-func (c *Call) awaited() bool { return c.Kind != Follow }
+func (c *Call) awaited() bool { return c.Kind != MsgWatch }
 
 // end tells the owner of c.
 func (c *Call) end(err error) {
@@ -133,7 +133,7 @@ func (o *outbound) answered(f frame) {
 		return // its time was up
 	}
 	c := o.take(at)
-	o.count.Answers++
+	o.count.Responses++
 	o.mu.Unlock()
 	var err error
 	if f.what == refusal {
@@ -231,8 +231,8 @@ func (o *outbound) fail() {
 	}
 	o.gather, o.large = nil, nil
 	o.mu.Unlock()
-	tell(unsent, ErrDown)
-	tell(lost, ErrLost)
+	tell(unsent, ErrUnreachable)
+	tell(lost, ErrConnLost)
 }
 
 // read takes the answers that come.

@@ -20,7 +20,7 @@ type serve func(*peer.Request)
 func (f serve) Serve(q *peer.Request) { f(q) }
 
 // echo answers with the question.
-var echo = serve(func(q *peer.Request) { q.Answer(q.Body) })
+var echo = serve(func(q *peer.Request) { q.Respond(q.Body) })
 
 // told is a Done that passes the Call on.
 type told chan *peer.Call
@@ -62,16 +62,16 @@ func (l *logbook) lines() int {
 func cluster(id uint64) func() uint64 { return func() uint64 { return id } }
 
 // open starts a Port on a free port of this machine, which echoes.
-func open(t testing.TB, self unkai.NodeID, change func(*peer.Config, *peer.Port)) (*peer.Port, string) {
+func open(t testing.TB, self unkai.NodeID, change func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return start(t, peer.Config{Listener: l, Self: self, Cluster: cluster(7)}, change), l.Addr().String()
+	return start(t, peer.Config{Listener: l, Self: self, ClusterID: cluster(7)}, change), l.Addr().String()
 }
 
-func start(t testing.TB, cfg peer.Config, change func(*peer.Config, *peer.Port)) *peer.Port {
+func start(t testing.TB, cfg peer.Config, change func(*peer.Config, *peer.Transport)) *peer.Transport {
 	t.Helper()
 	if change != nil {
 		change(&cfg, nil)
@@ -80,8 +80,8 @@ func start(t testing.TB, cfg peer.Config, change func(*peer.Config, *peer.Port))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Handle(peer.Replica, echo)
-	p.Handle(peer.Copy, echo)
+	p.Handle(peer.MsgReplica, echo)
+	p.Handle(peer.MsgTransfer, echo)
 	if change != nil {
 		change(&cfg, p)
 	}
@@ -96,47 +96,47 @@ func start(t testing.TB, cfg peer.Config, change func(*peer.Config, *peer.Port))
 
 func TestQuestionsAreAnswered(t *testing.T) {
 	a, _ := open(t, 1, nil)
-	b, addr := open(t, 2, func(_ *peer.Config, p *peer.Port) {
+	b, addr := open(t, 2, func(_ *peer.Config, p *peer.Transport) {
 		if p != nil {
-			p.Handle(peer.Operations, serve(func(q *peer.Request) { q.Refuse(fmt.Sprintf("not for %v", q.From)) }))
+			p.Handle(peer.MsgOperations, serve(func(q *peer.Request) { q.Reject(fmt.Sprintf("not for %v", q.From)) }))
 		}
 	})
-	id, err := a.Introduce(context.Background(), addr)
+	id, err := a.Discover(context.Background(), addr)
 	if err != nil || id != 2 {
 		t.Fatalf("introduced to %v: %v", id, err)
 	}
 	// The first call waits for the connection.
-	if got, err := ask(a, 2, peer.Replica, "hello", time.Minute); got != "hello" || err != nil {
+	if got, err := ask(a, 2, peer.MsgReplica, "hello", time.Minute); got != "hello" || err != nil {
 		t.Fatalf("%q, %v", got, err)
 	}
-	if !a.Alive(2) || !a.Alive(1) || a.Alive(3) || b.Alive(1) {
+	if !a.IsAlive(2) || !a.IsAlive(1) || a.IsAlive(3) || b.IsAlive(1) {
 		t.Error("wrong about who is alive")
 	}
 	var refused *peer.RemoteError
-	if _, err := ask(a, 2, peer.Operations, "x", time.Minute); !errors.As(err, &refused) || refused.Text != "not for 0000000000000001" {
+	if _, err := ask(a, 2, peer.MsgOperations, "x", time.Minute); !errors.As(err, &refused) || refused.Text != "not for 0000000000000001" {
 		t.Errorf("a refusal came as %v", err)
 	}
-	if _, err := ask(a, 2, peer.Topology, "x", time.Minute); !errors.As(err, &refused) || peer.Sent(err) {
+	if _, err := ask(a, 2, peer.MsgTopology, "x", time.Minute); !errors.As(err, &refused) || peer.MayHaveExecuted(err) {
 		t.Errorf("a question for nobody ended as %v", err)
 	}
-	for _, size := range []int{0, 1, 60 << 10, peer.LargeBody, peer.LargeBody + 1, 5 << 20} {
+	for _, size := range []int{0, 1, 60 << 10, peer.LargeBodyLen, peer.LargeBodyLen + 1, 5 << 20} {
 		big := strings.Repeat("x", size)
-		if got, err := ask(a, 2, peer.Replica, big, time.Minute); got != big || err != nil {
+		if got, err := ask(a, 2, peer.MsgReplica, big, time.Minute); got != big || err != nil {
 			t.Errorf("%d bytes: %d came back, %v", size, len(got), err)
 		}
 	}
-	if _, err := ask(a, 2, peer.Replica, strings.Repeat("x", peer.MaxBody+1), time.Minute); !errors.Is(err, peer.ErrTooLarge) || peer.Sent(err) {
+	if _, err := ask(a, 2, peer.MsgReplica, strings.Repeat("x", peer.MaxBodyLen+1), time.Minute); !errors.Is(err, peer.ErrTooLarge) || peer.MayHaveExecuted(err) {
 		t.Errorf("a body too large ended as %v", err)
 	}
-	if _, err := ask(a, 3, peer.Replica, "x", time.Minute); !errors.Is(err, peer.ErrDown) {
+	if _, err := ask(a, 3, peer.MsgReplica, "x", time.Minute); !errors.Is(err, peer.ErrUnreachable) {
 		t.Errorf("a call to nobody ended as %v", err)
 	}
 	s := a.Stats()
-	if s.Calls != 9 || s.Answers != 9 || s.Down != 1 || s.Outgoing != 2 || s.Connects != 2 || b.Stats().Served != 9 {
+	if s.Calls != 9 || s.Responses != 9 || s.Unreachable != 1 || s.OutgoingConns != 2 || s.Connects != 2 || b.Stats().Served != 9 {
 		t.Errorf("counted %+v and %+v", s, b.Stats())
 	}
-	a.Know(2, "")
-	if _, err := ask(a, 2, peer.Replica, "x", time.Minute); !errors.Is(err, peer.ErrDown) || a.Alive(2) {
+	a.SetAddr(2, "")
+	if _, err := ask(a, 2, peer.MsgReplica, "x", time.Minute); !errors.Is(err, peer.ErrUnreachable) || a.IsAlive(2) {
 		t.Errorf("a call to a forgotten node ended as %v", err)
 	}
 }
@@ -144,14 +144,14 @@ func TestQuestionsAreAnswered(t *testing.T) {
 func TestTheLongestBody(t *testing.T) {
 	a, _ := open(t, 1, nil)
 	_, addr := open(t, 2, nil)
-	a.Know(2, addr)
-	body := strings.Repeat("x", peer.MaxBody)
-	got, err := ask(a, 2, peer.Copy, body, time.Minute)
+	a.SetAddr(2, addr)
+	body := strings.Repeat("x", peer.MaxBodyLen)
+	got, err := ask(a, 2, peer.MsgTransfer, body, time.Minute)
 	for range 4 { // a machine that is busy enough takes one end for dead meanwhile
 		if err == nil {
 			break
 		}
-		got, err = ask(a, 2, peer.Copy, body, time.Minute)
+		got, err = ask(a, 2, peer.MsgTransfer, body, time.Minute)
 	}
 	if got != body || err != nil {
 		t.Errorf("%d came back, %v", len(got), err)

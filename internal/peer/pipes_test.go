@@ -142,10 +142,10 @@ func (g *gated) Close() error {
 }
 
 // openAt starts a Port at a place.
-func openAt(t *testing.T, at *place, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Port {
+func openAt(t *testing.T, at *place, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Listener: at, Self: self, Cluster: cluster(7), Dial: at.dial},
-		func(_ *peer.Config, p *peer.Port) {
+	return start(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial},
+		func(_ *peer.Config, p *peer.Transport) {
 			for k, h := range handlers {
 				if p != nil {
 					p.Handle(k, h)

@@ -21,42 +21,42 @@ import (
 type Config struct {
 	Listener net.Listener // the Port closes it
 	Self     unkai.NodeID
-	// Cluster is the id of this node's cluster, 0 as long as it is in none.
+	// ClusterID is the id of this node's cluster, 0 as long as it is in none.
 	// A node without cluster talks to all, one with a cluster to no other.
-	Cluster func() uint64
-	// Oldest is the lowest version of messages that this node speaks still, if that is
+	ClusterID func() uint64
+	// MinProtocolVersion is the lowest version of messages that this node speaks still, if that is
 	// higher than the lowest that it knows. When it rises, connections to nodes that speak
 	// none so high end; nil: it does not.
-	Oldest func() uint8
-	Log    *slog.Logger // nil: none
+	MinProtocolVersion func() uint8
+	Log                *slog.Logger // nil: none
 	// Dial opens a connection; nil: over TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS, if not nil, is used on every connection, in both directions. Both sides have to
 	// show who they are, which its VerifyConnection judges.
 	TLS *tls.Config
-	// TLSTo, if not nil, takes the place of TLS with the node at a host that is dialled.
-	TLSTo func(host string) *tls.Config
-	// Plain lets nodes without TLS in, too, and talks to them: while a cluster changes to TLS.
-	Plain bool
-	// Other takes over incoming connections that begin with a byte which is
+	// TLSForHost, if not nil, takes the place of TLS with the node at a host that is dialled.
+	TLSForHost func(host string) *tls.Config
+	// AllowPlaintext lets nodes without TLS in, too, and talks to them: while a cluster changes to TLS.
+	AllowPlaintext bool
+	// OnOtherProtocol takes over incoming connections that begin with a byte which is
 	// not ours, behind TLS if there is any. It reads that byte again from c, and
 	// the Port neither counts nor closes c from then on. Nil: they are closed.
-	Other func(first byte, c net.Conn)
+	OnOtherProtocol func(first byte, c net.Conn)
 	// MaxIncoming bounds the connections of other nodes; 0: 1024. MaxGateways is the same for
 	// gateways; 0: there may be none.
 	MaxIncoming, MaxGateways int
 	// Gateway says that this process is no node but a gateway: it asks and is never asked,
 	// needs no Listener, and its connections are quiet while nothing is asked.
 	Gateway bool
-	// Noticed, if not nil, hears that a node is connected, or is not any more. It must not block.
-	Noticed func()
+	// OnConnChange, if not nil, hears that a node is connected, or is not any more. It must not block.
+	OnConnChange func()
 	// IsGateway, if not nil, reports whether the other side has proven, by TLS, to be a gateway:
 	// that opens no way for nodes.
 	IsGateway func(tls.ConnectionState) bool
 }
 
-// Port is the real Network.
-type Port struct {
+// Transport is the real Network.
+type Transport struct {
 	cfg      Config
 	server   *tls.Config
 	run      uint64
@@ -88,11 +88,11 @@ type Port struct {
 	total    Stats
 }
 
-var _ Network = (*Port)(nil)
+var _ Network = (*Transport)(nil)
 
 // Open makes a Port, which can call; it answers from Start on.
-func Open(cfg Config) (*Port, error) {
-	if cfg.Self == 0 || cfg.Listener == nil && !cfg.Gateway || cfg.Cluster == nil {
+func Open(cfg Config) (*Transport, error) {
+	if cfg.Self == 0 || cfg.Listener == nil && !cfg.Gateway || cfg.ClusterID == nil {
 		return nil, errors.New("opening the peer port: a listener, a node ID and a cluster are required")
 	}
 	if cfg.Log == nil {
@@ -102,8 +102,8 @@ func Open(cfg Config) (*Port, error) {
 		var d net.Dialer
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
 	}
-	if cfg.Noticed == nil {
-		cfg.Noticed = func() {}
+	if cfg.OnConnChange == nil {
+		cfg.OnConnChange = func() {}
 	}
 	if cfg.MaxIncoming == 0 {
 		cfg.MaxIncoming = 1024
@@ -112,7 +112,7 @@ func Open(cfg Config) (*Port, error) {
 	if _, err := rand.Read(run[:]); err != nil {
 		return nil, fmt.Errorf("opening the peer port: %w", err)
 	}
-	p := &Port{
+	p := &Transport{
 		cfg: cfg, run: binary.LittleEndian.Uint64(run[:]), clock: newClock(),
 		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimant]*claim{}, said: map[string]time.Time{},
 	}
@@ -137,19 +137,19 @@ func Open(cfg Config) (*Port, error) {
 }
 
 // Handle gives the questions of a kind to h. It is used before Start.
-func (p *Port) Handle(k Kind, h Handler) { p.handlers[k] = h }
+func (p *Transport) Handle(k Kind, h Handler) { p.handlers[k] = h }
 
 // Start lets others in.
-func (p *Port) Start() {
+func (p *Transport) Start() {
 	if p.cfg.Listener != nil {
 		p.wg.Go(p.accept)
 	}
 }
 
 // Call asks another node; see Network.
-func (p *Port) Call(to unkai.NodeID, c *Call) {
+func (p *Transport) Call(to unkai.NodeID, c *Call) {
 	switch r := (*p.peers.Load())[to]; {
-	case len(c.Body) > MaxBody:
+	case len(c.Body) > MaxBodyLen:
 		c.end(ErrTooLarge)
 	case r != nil && r.call(c):
 	default:
@@ -157,16 +157,16 @@ func (p *Port) Call(to unkai.NodeID, c *Call) {
 		if r != nil {
 			r.down.Add(1)
 		}
-		c.end(ErrDown)
+		c.end(ErrUnreachable)
 	}
 }
 
-// Alive reports whether this node is connected to that one, or has no reason to doubt that it
+// IsAlive reports whether this node is connected to that one, or has no reason to doubt that it
 // could be; see Keep.
-func (p *Port) Alive(id unkai.NodeID) bool { return p.Run(id) != 0 }
+func (p *Transport) IsAlive(id unkai.NodeID) bool { return p.BootID(id) != 0 }
 
-// Run is which run of a node is there; see Network.
-func (p *Port) Run(id unkai.NodeID) uint64 {
+// BootID is which run of a node is there; see Network.
+func (p *Transport) BootID(id unkai.NodeID) uint64 {
 	if id == p.cfg.Self {
 		return p.run
 	}
@@ -181,21 +181,21 @@ func (p *Port) Run(id unkai.NodeID) uint64 {
 	return 0
 }
 
-// Readable reports whether this node is connected to that one, and may ask it for Reads.
-func (p *Port) Readable(id unkai.NodeID) bool {
+// SupportsReads reports whether this node is connected to that one, and may ask it for Reads.
+func (p *Transport) SupportsReads(id unkai.NodeID) bool {
 	o := p.connected(id)
 	return o != nil && o.newest >= readsVersion
 }
 
-// Compares reports whether a node, as it was connected last, can say whether it holds the same as
+// SupportsSharedDigest reports whether a node, as it was connected last, can say whether it holds the same as
 // another one.
-func (p *Port) Compares(id unkai.NodeID) bool {
+func (p *Transport) SupportsSharedDigest(id unkai.NodeID) bool {
 	r := (*p.peers.Load())[id]
 	return r != nil && r.newest.Load() >= sameVersion
 }
 
 // connected is the connection to a node that is there to stay; nil: there is none.
-func (p *Port) connected(id unkai.NodeID) *outbound {
+func (p *Transport) connected(id unkai.NodeID) *outbound {
 	r := (*p.peers.Load())[id]
 	if r == nil {
 		return nil
@@ -206,8 +206,8 @@ func (p *Port) connected(id unkai.NodeID) *outbound {
 	return nil
 }
 
-// Know says where a node is; see Network.
-func (p *Port) Know(id unkai.NodeID, addr string) {
+// SetAddr says where a node is; see Network.
+func (p *Transport) SetAddr(id unkai.NodeID, addr string) {
 	if id == 0 || id == p.cfg.Self {
 		return
 	}
@@ -234,9 +234,9 @@ func (p *Port) Know(id unkai.NodeID, addr string) {
 	p.peers.Store(&peers)
 }
 
-// Introduce asks who is at an address; see Network. This node itself is not an
+// Discover asks who is at an address; see Network. This node itself is not an
 // error.
-func (p *Port) Introduce(ctx context.Context, addr string) (unkai.NodeID, error) {
+func (p *Transport) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
 	c, err := p.dial(ctx, addr, meeting, 0)
 	if errors.Is(err, errYourself) {
 		return p.cfg.Self, nil
@@ -245,14 +245,14 @@ func (p *Port) Introduce(ctx context.Context, addr string) (unkai.NodeID, error)
 		return 0, err
 	}
 	_ = c.Close()
-	p.Know(c.theirs.self, addr)
+	p.SetAddr(c.theirs.self, addr)
 	return c.theirs.self, nil
 }
 
-// Release says that a run of another node is about to end: it is asked nothing any more, and
+// MarkStopping says that a run of another node is about to end: it is asked nothing any more, and
 // when it has answered what it was asked, the connections to it are closed. Run 0 takes that
 // back.
-func (p *Port) Release(id unkai.NodeID, run uint64) {
+func (p *Transport) MarkStopping(id unkai.NodeID, run uint64) {
 	if r := (*p.peers.Load())[id]; r != nil {
 		r.left.Store(run)
 		if run != 0 {
@@ -261,9 +261,9 @@ func (p *Port) Release(id unkai.NodeID, run uint64) {
 	}
 }
 
-// Await lets nobody in any more, and waits until all others have closed their connections to
+// WaitForDisconnects lets nobody in any more, and waits until all others have closed their connections to
 // this node, which they do when they were told that it ends; see Release.
-func (p *Port) Await(ctx context.Context) {
+func (p *Transport) WaitForDisconnects(ctx context.Context) {
 	_ = p.shut() // Close reports it
 	for {
 		p.mu.Lock()
@@ -282,7 +282,7 @@ func (p *Port) Await(ctx context.Context) {
 
 // Close ends all connections. What others have asked is answered before, for up to a second;
 // calls that are open end as lost.
-func (p *Port) Close() error {
+func (p *Transport) Close() error {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
@@ -314,7 +314,7 @@ func (p *Port) Close() error {
 }
 
 // add counts o among the connections and runs f, unless the Port is closed.
-func (p *Port) add(o *outbound, f func()) bool {
+func (p *Transport) add(o *outbound, f func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -327,7 +327,7 @@ func (p *Port) add(o *outbound, f func()) bool {
 }
 
 // remove forgets o, and keeps what it counted.
-func (p *Port) remove(o *outbound) {
+func (p *Transport) remove(o *outbound) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.out, o)

@@ -24,7 +24,7 @@ const (
 // remote is another node: the connection for small calls, which is kept as long as the node is
 // known and Port.Keep wants that, and the one for large ones, which is made when needed.
 type remote struct {
-	port   *Port
+	port   *Transport
 	id     unkai.NodeID
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -52,7 +52,7 @@ type remote struct {
 	count   counting
 }
 
-func newRemote(p *Port, id unkai.NodeID, addr string) *remote {
+func newRemote(p *Transport, id unkai.NodeID, addr string) *remote {
 	r := &remote{port: p, id: id, addr: addr, moved: make(chan struct{}, 1), silence: new(silence)}
 	p.mu.Lock()
 	if have := p.claims[claimant{id, false}]; have != nil {
@@ -85,7 +85,7 @@ func (r *remote) where() string {
 
 // call takes c on, unless there is no connection.
 func (r *remote) call(c *Call) bool {
-	large := c.Kind == Copy || c.Kind == Repair || len(c.Body) > LargeBody
+	large := c.Kind == MsgTransfer || c.Kind == MsgRepair || len(c.Body) > LargeBodyLen
 	for {
 		o := r.small.Load()
 		if o == nil {
@@ -181,7 +181,7 @@ func (r *remote) carry(o *outbound, at *atomic.Pointer[outbound], l lane) time.D
 		}
 		r.connected(addr, l, o.theirRun)
 		at.Store(o)
-		r.port.cfg.Noticed()
+		r.port.cfg.OnConnChange()
 		stop := context.AfterFunc(r.ctx, func() { o.abort(errStopped) })
 		err = o.run(c.Conn, o.read)
 		stop()
@@ -197,7 +197,7 @@ func (r *remote) carry(o *outbound, at *atomic.Pointer[outbound], l lane) time.D
 	if l == small && !o.rested {
 		r.presumed.Store(0)
 		r.complain(addr, err)
-		r.port.cfg.Noticed()
+		r.port.cfg.OnConnChange()
 	}
 	return time.Since(began)
 }

@@ -10,7 +10,7 @@ type Request struct {
 	Kind Kind
 	Body []byte
 
-	to Asker
+	to Responder
 
 	// What a Port's own requests carry.
 	id    uint64
@@ -18,24 +18,24 @@ type Request struct {
 	own   []byte
 }
 
-// Asker takes the answer of a Request back to where it came from. It copies
+// Responder takes the answer of a Request back to where it came from. It copies
 // reply before it returns, and may use the Request again.
-type Asker interface {
-	Answered(q *Request, reply []byte, refused bool)
+type Responder interface {
+	SendResponse(q *Request, reply []byte, refused bool)
 }
 
 // NewRequest is a question for a Handler that did not come through a Port.
-func NewRequest(from unkai.NodeID, k Kind, body []byte, to Asker) *Request {
+func NewRequest(from unkai.NodeID, k Kind, body []byte, to Responder) *Request {
 	return &Request{From: from, Kind: k, Body: body, to: to}
 }
 
-// Answer answers the question; once, from any goroutine. reply is copied before
+// Respond answers the question; once, from any goroutine. reply is copied before
 // it returns, and may be part of Body. It does not wait.
-func (q *Request) Answer(reply []byte) { q.end(reply, false) }
+func (q *Request) Respond(reply []byte) { q.end(reply, false) }
 
-// Refuse answers that the question was not acted on: the caller gets why as a
+// Reject answers that the question was not acted on: the caller gets why as a
 // *RemoteError. It takes the place of Answer.
-func (q *Request) Refuse(why string) { q.end([]byte(why), true) }
+func (q *Request) Reject(why string) { q.end([]byte(why), true) }
 
 func (q *Request) end(reply []byte, refused bool) {
 	to := q.to
@@ -43,5 +43,5 @@ func (q *Request) end(reply []byte, refused bool) {
 		panic("peer: a request was answered twice")
 	}
 	q.to = nil
-	to.Answered(q, reply, refused)
+	to.SendResponse(q, reply, refused)
 }

@@ -15,14 +15,14 @@ import (
 // that, and not only who writes to it later, to ask whether it is there.
 func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
 	var log bytes.Buffer
-	b, addr := open(t, 2, func(cfg *peer.Config, p *peer.Port) {
+	b, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		if p != nil {
-			p.Handle(peer.Operations, serve(func(*peer.Request) {})) // answered later, if ever
+			p.Handle(peer.MsgOperations, serve(func(*peer.Request) {})) // answered later, if ever
 		}
 	})
 	var dialled atomic.Pointer[net.TCPConn]
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Port) {
+	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			var d net.Dialer
 			c, err := d.DialContext(ctx, "tcp", addr)
@@ -33,10 +33,10 @@ func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
 		}
 	})
 	for range 50 {
-		a.Know(2, addr)
-		until(t, "a connection", func() bool { return a.Alive(2) && b.Stats().Incoming == 1 })
+		a.SetAddr(2, addr)
+		until(t, "a connection", func() bool { return a.IsAlive(2) && b.Stats().IncomingConns == 1 })
 		w := newWaiter(200)
-		w.call.Kind = peer.Operations
+		w.call.Kind = peer.MsgOperations
 		c := dialled.Load()
 		if err := c.SetLinger(0); err != nil {
 			t.Fatal(err)
@@ -44,8 +44,8 @@ func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
 		a.Call(2, &w.call)
 		_ = c.Close()
 		<-w.done
-		a.Know(2, "")
-		until(t, "its end", func() bool { return b.Stats().Incoming == 0 })
+		a.SetAddr(2, "")
+		until(t, "its end", func() bool { return b.Stats().IncomingConns == 0 })
 	}
 	if err := b.Close(); err != nil { // the log is complete
 		t.Error(err)

@@ -12,11 +12,11 @@ type presence struct {
 	dead bool
 }
 
-// Keep says to which nodes connections stay while nobody uses them. To others they are closed
+// KeepConnected says to which nodes connections stay while nobody uses them. To others they are closed
 // after half a minute, and made again when the node is asked something: until that fails it
 // counts as alive, so who calls Keep has to find out in other ways who is dead, and say so by
 // Presume. With nil, as without a call, all connections stay, and tell who is dead.
-func (p *Port) Keep(ids []unkai.NodeID) {
+func (p *Transport) KeepConnected(ids []unkai.NodeID) {
 	kept := make(map[unkai.NodeID]bool, len(ids))
 	for _, id := range ids {
 		kept[id] = true
@@ -34,16 +34,16 @@ func (p *Port) Keep(ids []unkai.NodeID) {
 }
 
 // stays reports whether the connection to a node stays while nobody uses it.
-func (p *Port) stays(id unkai.NodeID) bool {
+func (p *Transport) stays(id unkai.NodeID) bool {
 	kept := p.kept.Load()
 	return kept == nil || (*kept)[id]
 }
 
-// Presume says which run of a node others see; 0: it is dead. That counts while this node does
+// SetPresumedBootID says which run of a node others see; 0: it is dead. That counts while this node does
 // not see for itself. Of what it hears again and again only news matters: a node that could not be
 // reached is tried at once when another run of it is there, and one that is dead no more, unless
 // Keep wants it.
-func (p *Port) Presume(id unkai.NodeID, run uint64) {
+func (p *Transport) SetPresumedBootID(id unkai.NodeID, run uint64) {
 	r := (*p.peers.Load())[id]
 	if r == nil {
 		return

@@ -17,31 +17,31 @@ func TestUnusedConnectionsAreClosed(t *testing.T) {
 		n := newPipes()
 		var log logbook
 		from := n.place("a")
-		a := start(t, peer.Config{Listener: from, Self: 1, Cluster: cluster(7), Dial: from.dial}, book(&log))
+		a := start(t, peer.Config{Listener: from, Self: 1, ClusterID: cluster(7), Dial: from.dial}, book(&log))
 		for id, addr := range map[unkai.NodeID]string{2: "b", 3: "c", 4: "d"} {
-			openAt(t, n.place(addr), id, nil).Keep([]unkai.NodeID{})
-			a.Know(id, addr)
+			openAt(t, n.place(addr), id, nil).KeepConnected([]unkai.NodeID{})
+			a.SetAddr(id, addr)
 		}
 		time.Sleep(time.Minute)
 		runs, lines := [5]uint64{}, log.lines()
 		for id := range runs {
-			runs[id] = a.Run(unkai.NodeID(id))
+			runs[id] = a.BootID(unkai.NodeID(id))
 		}
-		if s := a.Stats(); s.Outgoing != 3 || s.Connects != 3 {
+		if s := a.Stats(); s.OutgoingConns != 3 || s.Connects != 3 {
 			t.Fatalf("before anything was said: %+v", s)
 		}
-		a.Keep([]unkai.NodeID{2})
+		a.KeepConnected([]unkai.NodeID{2})
 		time.Sleep(time.Second)
-		if s := a.Stats(); s.Outgoing != 1 {
-			t.Errorf("%d connections are left", s.Outgoing)
+		if s := a.Stats(); s.OutgoingConns != 1 {
+			t.Errorf("%d connections are left", s.OutgoingConns)
 		}
 		for id, run := range runs {
-			if id := unkai.NodeID(id); a.Run(id) != run || a.Alive(id) != (run != 0) {
-				t.Errorf("node %d is run %d, and was %d", id, a.Run(id), run)
+			if id := unkai.NodeID(id); a.BootID(id) != run || a.IsAlive(id) != (run != 0) {
+				t.Errorf("node %d is run %d, and was %d", id, a.BootID(id), run)
 			}
 		}
 		for i := range time.Duration(80) {
-			if got, err := ask(a, 3, peer.Replica, "x", time.Second); got != "x" || err != nil || a.Run(3) != runs[3] {
+			if got, err := ask(a, 3, peer.MsgReplica, "x", time.Second); got != "x" || err != nil || a.BootID(3) != runs[3] {
 				t.Fatalf("asked for the %dth time: %q, %v", i, got, err)
 			}
 			time.Sleep(30*time.Second + i*10*time.Millisecond)
@@ -52,20 +52,20 @@ func TestUnusedConnectionsAreClosed(t *testing.T) {
 		if log.lines() != lines {
 			t.Error("the log has something about it")
 		}
-		a.Keep([]unkai.NodeID{3, 4})
+		a.KeepConnected([]unkai.NodeID{3, 4})
 		time.Sleep(time.Minute)
-		if s := a.Stats(); s.Outgoing != 2 {
-			t.Errorf("%d connections are there when others are to stay", s.Outgoing)
+		if s := a.Stats(); s.OutgoingConns != 2 {
+			t.Errorf("%d connections are there when others are to stay", s.OutgoingConns)
 		}
 		before := a.Stats().BytesOut
 		time.Sleep(15 * time.Second)
 		if sent := a.Stats().BytesOut - before; sent > 100 {
 			t.Errorf("%d bytes were sent to ask who is there, which others tell", sent)
 		}
-		a.Keep(nil)
+		a.KeepConnected(nil)
 		time.Sleep(time.Minute)
-		if s := a.Stats(); s.Outgoing != 3 {
-			t.Errorf("%d connections are there when all are to stay again", s.Outgoing)
+		if s := a.Stats(); s.OutgoingConns != 3 {
+			t.Errorf("%d connections are there when all are to stay again", s.OutgoingConns)
 		}
 	})
 }
@@ -78,35 +78,35 @@ func TestOthersSayWhoIsThere(t *testing.T) {
 		from := n.place("a")
 		a := openAt(t, from, 1, nil)
 		b := openAt(t, n.place("b"), 2, nil)
-		a.Keep([]unkai.NodeID{})
-		a.Know(2, "b")
+		a.KeepConnected([]unkai.NodeID{})
+		a.SetAddr(2, "b")
 		time.Sleep(time.Second)
-		if a.Alive(2) || from.dials.Load() != 0 {
+		if a.IsAlive(2) || from.dials.Load() != 0 {
 			t.Error("a node is known that nobody has met")
 		}
-		a.Presume(2, b.Run(2))
-		if !a.Alive(2) || a.Run(2) != b.Run(2) {
+		a.SetPresumedBootID(2, b.BootID(2))
+		if !a.IsAlive(2) || a.BootID(2) != b.BootID(2) {
 			t.Error("it does not count as alive though others see it")
 		}
-		if _, err := ask(a, 2, peer.Copy, "x", time.Second); err != nil {
+		if _, err := ask(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if !a.Alive(2) {
+		if !a.IsAlive(2) {
 			t.Error("nobody has told that it died")
 		}
-		if _, err := ask(a, 2, peer.Replica, "x", time.Second); !errors.Is(err, peer.ErrDown) || a.Alive(2) {
-			t.Errorf("asked, though dead: %v, alive %v", err, a.Alive(2))
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) || a.IsAlive(2) {
+			t.Errorf("asked, though dead: %v, alive %v", err, a.IsAlive(2))
 		}
 		time.Sleep(10 * time.Second)
-		a.Presume(2, b.Run(2)) // which is no news
-		if a.Alive(2) {
+		a.SetPresumedBootID(2, b.BootID(2)) // which is no news
+		if a.IsAlive(2) {
 			t.Error("others know better than who has tried")
 		}
-		a.Presume(2, 0)
+		a.SetPresumedBootID(2, 0)
 		synctest.Wait()
 		dials := from.dials.Load()
 		time.Sleep(time.Minute)
@@ -114,11 +114,11 @@ func TestOthersSayWhoIsThere(t *testing.T) {
 			t.Errorf("a dead node was dialled %d times", more)
 		}
 		b = openAt(t, n.place("b"), 2, nil)
-		a.Presume(2, b.Run(2))
-		if !a.Alive(2) || a.Run(2) != b.Run(2) {
+		a.SetPresumedBootID(2, b.BootID(2))
+		if !a.IsAlive(2) || a.BootID(2) != b.BootID(2) {
 			t.Error("its next run does not count as alive")
 		}
-		if _, err := ask(a, 2, peer.Replica, "x", time.Second); err != nil {
+		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 			t.Error(err)
 		}
 	})
@@ -131,24 +131,24 @@ func TestTheDeadDoNotReturnWhenTheirConnectionIsClosed(t *testing.T) {
 		n := newPipes()
 		at := n.place("b")
 		a, b := openAt(t, n.place("a"), 1, nil), openAt(t, at, 2, nil)
-		a.Keep([]unkai.NodeID{})
-		b.Keep([]unkai.NodeID{})
-		a.Know(2, "b")
-		a.Presume(2, b.Run(2))
-		if _, err := ask(a, 2, peer.Copy, "x", time.Second); err != nil {
+		a.KeepConnected([]unkai.NodeID{})
+		b.KeepConnected([]unkai.NodeID{})
+		a.SetAddr(2, "b")
+		a.SetPresumedBootID(2, b.BootID(2))
+		if _, err := ask(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(25 * time.Second) // it was asked a while ago whether it is there
 		at.freeze()
 		time.Sleep(4 * time.Second)
-		a.Presume(2, 0)
+		a.SetPresumedBootID(2, 0)
 		time.Sleep(10 * time.Second)
-		if s := a.Stats(); s.Outgoing > 0 || a.Alive(2) {
-			t.Errorf("%d connections are left, and it counts as alive: %v", s.Outgoing, a.Alive(2))
+		if s := a.Stats(); s.OutgoingConns > 0 || a.IsAlive(2) {
+			t.Errorf("%d connections are left, and it counts as alive: %v", s.OutgoingConns, a.IsAlive(2))
 		}
 		at.thaw()
-		a.Presume(2, b.Run(2))
-		if !a.Alive(2) {
+		a.SetPresumedBootID(2, b.BootID(2))
+		if !a.IsAlive(2) {
 			t.Error("it goes on, and does not count as alive")
 		}
 	})

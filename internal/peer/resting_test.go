@@ -10,16 +10,16 @@ import (
 
 // No call fails because its connection is being given up at that moment.
 func TestCallsWhileAConnectionIsGivenUp(t *testing.T) {
-	var ports [2]*Port
+	var ports [2]*Transport
 	for i := range ports {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), Cluster: func() uint64 { return 0 }}); err != nil {
+		if ports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
-		ports[i].Handle(Replica, serve(func(q *Request) { q.Answer(nil) }))
+		ports[i].Handle(MsgReplica, serve(func(q *Request) { q.Respond(nil) }))
 		ports[i].Start()
 		defer func() {
 			if err := ports[i].Close(); err != nil {
@@ -28,14 +28,14 @@ func TestCallsWhileAConnectionIsGivenUp(t *testing.T) {
 		}()
 	}
 	a := ports[0]
-	a.Keep(nil)
-	a.Know(2, ports[1].cfg.Listener.Addr().String())
+	a.KeepConnected(nil)
+	a.SetAddr(2, ports[1].cfg.Listener.Addr().String())
 	to := (*a.peers.Load())[2]
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
 		for range 2000 {
-			if _, err := Ask(t.Context(), a, 2, Replica, nil); err != nil {
+			if _, err := CallSync(t.Context(), a, 2, MsgReplica, nil); err != nil {
 				t.Error(err)
 				return
 			}

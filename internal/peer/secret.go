@@ -22,21 +22,21 @@ const leastSecret = 16
 // errStranger: the other side does not have the cluster's key.
 var errStranger = errors.New("the other side does not have this cluster's peer key")
 
-// Secret is TLS between nodes that share a secret, and with nobody else: all have
+// SharedKeyTLS is TLS between nodes that share a secret, and with nobody else: all have
 // the same key pair, made of the secret, and each proves to the other that it has
 // it. TLS 1.3 encrypts, and a recorded conversation stays closed when the secret
 // gets out later.
 //
 // The key pair is made of the file as it is; nodes whose files have the same text, and were
 // saved by other editors, are known by theirs.
-func Secret(secret []byte) (*tls.Config, error) {
+func SharedKeyTLS(secret []byte) (*tls.Config, error) {
 	private, err := keyOf(ofNodes, secret)
 	if err != nil {
 		return nil, err
 	}
 	theirs := []ed25519.PublicKey{private.Public().(ed25519.PublicKey)}
 	for _, end := range []string{"", "\n", "\r\n"} {
-		for _, file := range textfile.Files(append(plain(secret), end...)) {
+		for _, file := range textfile.AllEncodings(append(plain(secret), end...)) {
 			if other, err := keyOf(ofNodes, file); err == nil { // else it is too short to be anybody's
 				theirs = append(theirs, other.Public().(ed25519.PublicKey))
 			}

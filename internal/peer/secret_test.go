@@ -17,7 +17,7 @@ import (
 
 // keyedPort is a port on loopback with a secret.
 type keyedPort struct {
-	*peer.Port
+	*peer.Transport
 	addr string
 }
 
@@ -27,9 +27,9 @@ func keyed(t *testing.T, id unkai.NodeID, secret string) *keyedPort {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := peer.Config{Listener: l, Self: id, Cluster: func() uint64 { return 7 }}
+	cfg := peer.Config{Listener: l, Self: id, ClusterID: func() uint64 { return 7 }}
 	if secret != "" {
-		if cfg.TLS, err = peer.Secret([]byte(secret)); err != nil {
+		if cfg.TLS, err = peer.SharedKeyTLS([]byte(secret)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -37,7 +37,7 @@ func keyed(t *testing.T, id unkai.NodeID, secret string) *keyedPort {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Handle(peer.Control, answers{})
+	p.Handle(peer.MsgControl, answers{})
 	p.Start()
 	t.Cleanup(func() { _ = p.Close() })
 	return &keyedPort{p, l.Addr().String()}
@@ -45,27 +45,27 @@ func keyed(t *testing.T, id unkai.NodeID, secret string) *keyedPort {
 
 type answers struct{}
 
-func (answers) Serve(q *peer.Request) { q.Answer(q.Body) }
+func (answers) Serve(q *peer.Request) { q.Respond(q.Body) }
 
 func TestASecretKeepsStrangersOut(t *testing.T) {
 	a, b := keyed(t, 1, "a secret of the cluster"), keyed(t, 2, "a secret of the cluster\n")
 	other, plain := keyed(t, 3, "a secret of others, too"), keyed(t, 4, "")
 	until(t, "an introduction", func() bool { // which may take a busy machine more than one attempt
-		_, err := b.Introduce(t.Context(), a.addr)
+		_, err := b.Discover(t.Context(), a.addr)
 		return err == nil
 	})
-	if got, err := ask(b, 1, peer.Control, "hello", time.Minute); err != nil || got != "hello" {
+	if got, err := ask(b, 1, peer.MsgControl, "hello", time.Minute); err != nil || got != "hello" {
 		t.Errorf("%q, %v", got, err)
 	}
 	for name, stranger := range map[string]*keyedPort{"another secret": other, "none": plain} {
-		if _, err := stranger.Introduce(t.Context(), a.addr); err == nil {
+		if _, err := stranger.Discover(t.Context(), a.addr); err == nil {
 			t.Errorf("%s: let in", name)
 		}
-		if _, err := a.Introduce(t.Context(), stranger.addr); err == nil {
+		if _, err := a.Discover(t.Context(), stranger.addr); err == nil {
 			t.Errorf("%s: talked to", name)
 		}
 	}
-	if _, err := peer.Secret(bytes.Repeat([]byte(" "), 100)); err == nil {
+	if _, err := peer.SharedKeyTLS(bytes.Repeat([]byte(" "), 100)); err == nil {
 		t.Error("a key of blanks was taken")
 	}
 }
@@ -74,9 +74,9 @@ func TestASecretKeepsStrangersOut(t *testing.T) {
 // releases make of its file.
 func TestASecretAsEditorsSaveIt(t *testing.T) {
 	const secret = "a secret of the cluster"
-	files := textfile.Files([]byte(secret + "\r\n"))
+	files := textfile.AllEncodings([]byte(secret + "\r\n"))
 	for i, public := range []string{"d08962efc4cd89271cae6e1209194420074844a2d579175d699fcf1451db8758", "e955dbda99a107aad01414ac521be149d01ac0faa534ea3d184dd51893f9ba72"} {
-		c, err := peer.Secret(files[i])
+		c, err := peer.SharedKeyTLS(files[i])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,7 @@ func met(t *testing.T, client, server string) error {
 	var both [2]*tls.Config
 	for i, secret := range []string{client, server} {
 		var err error
-		if both[i], err = peer.Secret([]byte(secret)); err != nil {
+		if both[i], err = peer.SharedKeyTLS([]byte(secret)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -118,13 +118,13 @@ func met(t *testing.T, client, server string) error {
 
 // A cluster changes to TLS node after node: who takes both reaches all, and is reached.
 func TestChangingToTLS(t *testing.T) {
-	secure := func(plain bool, key string) func(*peer.Config, *peer.Port) {
-		return func(cfg *peer.Config, _ *peer.Port) {
+	secure := func(plain bool, key string) func(*peer.Config, *peer.Transport) {
+		return func(cfg *peer.Config, _ *peer.Transport) {
 			var err error
-			if cfg.TLS, err = peer.Secret([]byte(key)); err != nil {
+			if cfg.TLS, err = peer.SharedKeyTLS([]byte(key)); err != nil {
 				t.Fatal(err)
 			}
-			cfg.Plain = plain
+			cfg.AllowPlaintext = plain
 		}
 	}
 	old, oldAddr := open(t, 1, nil)
@@ -133,7 +133,7 @@ func TestChangingToTLS(t *testing.T) {
 	done, doneAddr := open(t, 3, secure(false, key))
 	next, nextAddr := open(t, 4, secure(true, "another sixteen bytes"))
 	for what, c := range map[string]struct {
-		from *peer.Port
+		from *peer.Transport
 		addr string
 		met  bool
 	}{
@@ -142,9 +142,9 @@ func TestChangingToTLS(t *testing.T) {
 		"another key to both": {next, bothAddr, true}, "both to another key": {both, nextAddr, true},
 		"without to with": {old, doneAddr, false}, "with to without": {done, oldAddr, false},
 	} {
-		id, err := c.from.Introduce(t.Context(), c.addr)
+		id, err := c.from.Discover(t.Context(), c.addr)
 		for late := time.Now().Add(time.Minute); c.met && err != nil && time.Now().Before(late); { // a busy machine takes long to connect
-			id, err = c.from.Introduce(t.Context(), c.addr)
+			id, err = c.from.Discover(t.Context(), c.addr)
 		}
 		if (err == nil) != c.met {
 			t.Errorf("%s: %v, %v", what, id, err)

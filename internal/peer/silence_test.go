@@ -62,7 +62,7 @@ func TestTheFirstReleaseHearsEnough(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, theirs := net.Pipe()
 			l, dialled := make(single, 1), 0
-			p, err := Open(Config{Listener: l, Self: 2, Cluster: func() uint64 { return 0 }, Dial: func(context.Context, string) (net.Conn, error) {
+			p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }, Dial: func(context.Context, string) (net.Conn, error) {
 				if dialled++; dialled > 1 {
 					return nil, net.ErrClosed
 				}
@@ -76,7 +76,7 @@ func TestTheFirstReleaseHearsEnough(t *testing.T) {
 			if dials {
 				l <- theirs
 			} else {
-				p.Know(1, "there")
+				p.SetAddr(1, "there")
 				if _, err := readHello(c); err != nil {
 					t.Fatal(err)
 				}
@@ -107,7 +107,7 @@ func TestTheFirstReleaseHearsEnough(t *testing.T) {
 					t.Fatalf("nothing was heard for %v", d)
 				}
 			}
-			if s := p.Stats(); s.Incoming+s.Outgoing != 1 || dialled > 1 {
+			if s := p.Stats(); s.IncomingConns+s.OutgoingConns != 1 || dialled > 1 {
 				t.Errorf("dialled %d times: %+v", dialled, s)
 			}
 			_ = c.Close()

@@ -12,7 +12,7 @@ const sumUpEvery = int64(time.Second / tick)
 
 // watch is the one timer of a Port: at every tick it ends calls whose time is
 // up and connections that are dead. While nothing is awaited it rests.
-func (p *Port) watch() {
+func (p *Transport) watch() {
 	t := time.NewTicker(tick)
 	defer t.Stop()
 	var out []*outbound
@@ -31,7 +31,7 @@ func (p *Port) watch() {
 		if late > 0 {
 			p.late.late(ticks, late)
 		}
-		cluster, oldest := p.cfg.Cluster(), p.oldest()
+		cluster, oldest := p.cfg.ClusterID(), p.oldest()
 		out, in = out[:0], in[:0]
 		p.mu.Lock()
 		for o := range p.out {
@@ -88,7 +88,7 @@ const (
 )
 
 // often is after how many ticks of silence a node is asked.
-func (p *Port) often(out []*outbound) int64 {
+func (p *Transport) often(out []*outbound) int64 {
 	if p.kept.Load() != nil {
 		return askSeldom
 	}
@@ -102,7 +102,7 @@ func (p *Port) often(out []*outbound) int64 {
 }
 
 // doubt asks a node on all its connections whether it is there.
-func (p *Port) doubt(id unkai.NodeID) {
+func (p *Transport) doubt(id unkai.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for o := range p.out {

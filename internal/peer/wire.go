@@ -86,7 +86,7 @@ type wire struct {
 	amid    atomic.Bool  // a frame has been read in part
 }
 
-func (w *wire) init(p *Port, s *silence) {
+func (w *wire) init(p *Transport, s *silence) {
 	w.clock, w.own, w.silence, w.closing = p.clock, &p.late, s, &p.wg
 	w.ready.L, w.room.L = &w.mu, &w.mu
 	w.wrote.Store(p.clock.tick())
@@ -121,7 +121,7 @@ func (w *wire) send(atOnce bool) (written bool) {
 	out, _ := w.collect()
 	w.mu.Unlock()
 	w.wrote.Store(w.clock.tick())
-	n := w.sender.Send(out)
+	n := w.sender.TrySend(out)
 	w.mu.Lock()
 	w.sending = false
 	if written = n == len(out); written {
@@ -174,7 +174,7 @@ func (w *wire) frames(take func(frame) error, through func() bool) error {
 		return err
 	}
 	var began int64
-	err := socket.Read(w.c, func() []byte {
+	err := socket.ReadLoop(w.c, func() []byte {
 		if r.amid() != w.amid.Load() {
 			w.amid.Store(r.amid())
 		}
@@ -248,7 +248,7 @@ func (w *wire) writeAll(out []byte) error {
 		now := w.clock.tick()
 		w.wrote.Store(now)
 		part := out[:min(len(out), piece)]
-		n := w.sender.Send(part)
+		n := w.sender.TrySend(part)
 		if n == 0 {
 			var err error
 			w.writing.Store(now)

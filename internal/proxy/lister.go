@@ -9,22 +9,22 @@ import (
 
 // lister has nodes list the keys of this gateway's clients: those with its prefix, which the clients
 // do not see.
-type lister Proxy
+type lister Gateway
 
-// Page implements memcache.Lister.
-func (l *lister) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+// ListPage implements memcache.Lister.
+func (l *lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	whole := *q
 	whole.Prefixes = l.under(q.Prefixes)
-	p, err := l.follower.Page(ctx, &whole)
+	p, err := l.follower.ListPage(ctx, &whole)
 	for i := range p.Keys {
 		p.Keys[i].Key = p.Keys[i].Key[len(l.cfg.Prefix):]
 	}
 	return p, err
 }
 
-// Count implements memcache.Lister.
-func (l *lister) Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	return l.follower.Count(ctx, l.under(prefixes))
+// EstimateCount implements memcache.Lister.
+func (l *lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	return l.follower.EstimateCount(ctx, l.under(prefixes))
 }
 
 func (l *lister) under(prefixes [][]byte) [][]byte {

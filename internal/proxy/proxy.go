@@ -35,8 +35,8 @@ import (
 type Config struct {
 	// Join are addresses of nodes, for other nodes: one that answers is enough.
 	Join []string
-	// Key names a file with the credential of gateways; "": none.
-	Key string
+	// KeyFile names a file with the credential of gateways; "": none.
+	KeyFile string
 	// Listen is the address for memcached clients, or the path of a Unix socket; HTTP is for
 	// administration, "" closes it.
 	Listen, HTTP string
@@ -61,7 +61,7 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{
 		Listen: "127.0.0.1:11211", HTTP: "127.0.0.1:11080",
-		TLS:      certs.Settings{Plain: []string{certs.Clients, certs.HTTP}},
+		TLS:      certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
 		MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second,
 	}
 }
@@ -82,7 +82,7 @@ func (c *Config) Validate() error {
 	bad(!isHostPort(c.HTTP) && c.HTTP != "", "http: %q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
 	bad(c.SocketMode != "" && !isPath(c.Listen), "socket-mode: requires the path of a Unix socket as --listen")
 	_, badMode := parseSocketMode(c.SocketMode)
-	errs = append(errs, badMode, admin.CheckHosts(c.HTTPHosts), c.TLS.Validate(certs.Clients, certs.HTTP))
+	errs = append(errs, badMode, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
 	bad(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	bad(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
 	bad(c.MaxValue < 1<<10 || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, 1<<10, unkai.MaxValueLen)
@@ -100,18 +100,18 @@ func isHostPort(addr string) bool {
 // isPath reports whether an address is the path of a Unix socket.
 func isPath(addr string) bool { return strings.Contains(addr, "/") }
 
-// Proxy is a running gateway.
-type Proxy struct {
+// Gateway is a running gateway.
+type Gateway struct {
 	cfg      Config
 	id       unkai.NodeID
 	began    time.Time
 	clock    *clock.Clock
-	port     *peer.Port
-	follower *follow.Follower
-	gateway  atomic.Pointer[gateway.Gateway] // nil until the cluster was found
-	guard    *auth.Guard
+	port     *peer.Transport
+	follower *follow.Watcher
+	gateway  atomic.Pointer[gateway.Router] // nil until the cluster was found
+	guard    *auth.Authenticator
 	clients  *memcache.Server
-	admin    *admin.Running
+	admin    *admin.RunningServer
 	listen   net.Listener
 	http     net.Listener
 	certs    *certs.Store // nil: there are none
@@ -134,7 +134,7 @@ const opsPerConn = 64
 
 // Start opens a gateway. It listens for clients from when it has found the cluster: until then
 // they are refused, and go on to another server. When ctx ends before that, it gives up.
-func Start(ctx context.Context, cfg Config) (*Proxy, error) {
+func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -145,13 +145,13 @@ func Start(ctx context.Context, cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-func newProxy(cfg Config) *Proxy {
-	return &Proxy{cfg: cfg, began: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
+func newProxy(cfg Config) *Gateway {
+	return &Gateway{cfg: cfg, began: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
 }
 
 // start opens all. Only then what fails stops the gateway: nothing is closed while it is being
 // opened.
-func (p *Proxy) start(ctx context.Context) error {
+func (p *Gateway) start(ctx context.Context) error {
 	run, cancel := context.WithCancel(context.Background())
 	p.cancel = cancel
 	if err := p.open(ctx, run); err != nil {
@@ -163,12 +163,12 @@ func (p *Proxy) start(ctx context.Context) error {
 	return nil
 }
 
-func (p *Proxy) open(ctx, run context.Context) (err error) {
+func (p *Gateway) open(ctx, run context.Context) (err error) {
 	if p.certs, err = certs.Open(p.cfg.TLS, p.cfg.Log); err != nil {
 		return err
 	}
 	if p.cfg.HTTP != "" {
-		l, err := listen.At(p.cfg.HTTP)
+		l, err := listen.Open(p.cfg.HTTP)
 		if err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
 		}
@@ -176,12 +176,12 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	}
 	admit := func() error { return nil }
 	if !isPath(p.cfg.Listen) { // nobody else may take the address until there is a cluster
-		l, err := listen.At(p.cfg.Listen)
+		l, err := listen.Open(p.cfg.Listen)
 		if err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
-		l.Refuse()
-		p.listen, admit = l, l.Admit
+		l.Pause()
+		p.listen, admit = l, l.Resume
 	}
 	var id [8]byte
 	if _, err := rand.Read(id[:]); err != nil {
@@ -189,12 +189,12 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	}
 	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
 	p.id = self
-	var cluster atomic.Pointer[follow.Follower]
+	var cluster atomic.Pointer[follow.Watcher]
 	nodes := peer.Config{
 		Gateway: true, Self: self, Log: p.cfg.Log,
-		Cluster: func() uint64 {
+		ClusterID: func() uint64 {
 			if f := cluster.Load(); f != nil {
-				return f.Cluster()
+				return f.ClusterID()
 			}
 			return 0
 		},
@@ -205,7 +205,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	if p.port, err = peer.Open(nodes); err != nil {
 		return err
 	}
-	p.follower = follow.NewFollower(follow.FollowerConfig{Join: p.cfg.Join, Network: p.port, Clock: p.clock, Log: p.cfg.Log})
+	p.follower = follow.NewWatcher(follow.WatcherConfig{Join: p.cfg.Join, Network: p.port, Clock: p.clock, Log: p.cfg.Log})
 	cluster.Store(p.follower)
 	p.guard = auth.New(auth.Config{Topology: p.follower.Topology, Prefix: p.cfg.Prefix})
 	p.openClients()
@@ -213,7 +213,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 	p.running.Go(func() { p.follower.Run(run) })
 	p.running.Go(func() { p.clusterStats.run(run, p.fetchStats) })
 	select {
-	case <-p.follower.Found():
+	case <-p.follower.Ready():
 	case <-ctx.Done():
 		return ctx.Err()
 	case err := <-p.failed:
@@ -230,14 +230,14 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 		}
 		p.listen = l
 	}
-	replicas := &replica.Remotes{Network: p.port, Timeout: p.cfg.RequestTimeout / 4, Kind: peer.Reads}
+	replicas := &replica.Remotes{Network: p.port, Timeout: p.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
-		Self: self, Topology: p.follower.Topology, Alive: p.port.Readable, Now: p.clock.Now, MaxValue: p.cfg.MaxValue, Timeout: p.cfg.RequestTimeout,
-		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Of(id) },
+		Self: self, Topology: p.follower.Topology, Alive: p.port.SupportsReads, Now: p.clock.Now, MaxValue: p.cfg.MaxValue, Timeout: p.cfg.RequestTimeout,
+		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
 	})
 	served := p.listen
 	if !isPath(p.cfg.Listen) {
-		served = p.certs.Listen(served, certs.Clients, p.cfg.MaxConns)
+		served = p.certs.WrapListener(served, certs.PortClients, p.cfg.MaxConns)
 	}
 	p.gateway.Store(gateway.New(gateway.Config{
 		Local: reader, Self: self, Topology: p.follower.Topology, Network: p.port,
@@ -249,7 +249,7 @@ func (p *Proxy) open(ctx, run context.Context) (err error) {
 		}
 	})
 	top := p.follower.Topology()
-	p.cfg.Log.Info("serving", "listen", p.listen.Addr().String(), "http", addrOf(p.http), "cluster", fmt.Sprintf("%016x", top.Cluster), "nodes", len(top.Nodes), "prefix", p.cfg.Prefix)
+	p.cfg.Log.Info("serving", "listen", p.listen.Addr().String(), "http", addrOf(p.http), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", p.cfg.Prefix)
 	return nil
 }
 
@@ -261,40 +261,40 @@ func addrOf(l net.Listener) string {
 }
 
 // protect has the nodes talked to by TLS: with the key of gateways, or else with certificates.
-func (p *Proxy) protect(c *peer.Config) error {
-	if p.cfg.Key == "" {
-		if p.certs.HasAuthority() {
+func (p *Gateway) protect(c *peer.Config) error {
+	if p.cfg.KeyFile == "" {
+		if p.certs.HasCA() {
 			hosts := make([]string, len(p.cfg.Join))
 			for i, addr := range p.cfg.Join {
 				hosts[i], _, _ = net.SplitHostPort(addr) // it was looked at
 			}
-			c.TLSTo = p.certs.ToNode(hosts)
+			c.TLSForHost = p.certs.GatewayConfig(hosts)
 		}
 		return nil
 	}
-	text, err := os.ReadFile(p.cfg.Key)
+	text, err := os.ReadFile(p.cfg.KeyFile)
 	if err != nil {
 		return fmt.Errorf("read the gateway key: %w", err)
 	}
 	if c.TLS, err = peer.GatewayTLS(text); err != nil {
-		return fmt.Errorf("key: %s: %w", p.cfg.Key, err)
+		return fmt.Errorf("key: %s: %w", p.cfg.KeyFile, err)
 	}
 	return nil
 }
 
-func (p *Proxy) openClients() {
+func (p *Gateway) openClients() {
 	p.clients = memcache.New(memcache.Config{
 		Handler: p, FlushAll: p.flush, Stats: p.stats, Now: p.clock.Now, Log: p.cfg.Log,
-		Version: spoken + p.cfg.Version, MaxConns: p.cfg.MaxConns, MaxValue: p.cfg.MaxValue, IdleTimeout: p.cfg.IdleTimeout,
-		MaxKey: unkai.MaxKeyLen - len(p.cfg.Prefix), Guard: p.guard, Lister: (*lister)(p),
-		KeepsTerms: func() bool { return p.follower.Topology().KeepsTerms() },
+		Version: spoken + p.cfg.Version, MaxConns: p.cfg.MaxConns, MaxValueLen: p.cfg.MaxValue, IdleTimeout: p.cfg.IdleTimeout,
+		MaxKeyLen: unkai.MaxKeyLen - len(p.cfg.Prefix), Guard: p.guard, Lister: (*lister)(p),
+		SupportsTerms: func() bool { return p.follower.Topology().SupportsExplicitTerms() },
 	})
 }
 
 func systemTime() int64 { return time.Now().UnixMilli() }
 
 // Do implements memcache.Handler.
-func (p *Proxy) Do(b *unkai.Batch) {
+func (p *Gateway) Do(b *unkai.Batch) {
 	g := p.gateway.Load() // clients are let in when it is there
 	if p.cfg.Prefix == "" {
 		g.Do(b)
@@ -319,19 +319,19 @@ func (p *Proxy) Do(b *unkai.Batch) {
 // errPrefix: the other keys are not this application's.
 var errPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster")
 
-func (p *Proxy) flush(at int64) error {
+func (p *Gateway) flush(at int64) error {
 	if p.cfg.Prefix != "" {
-		return memcache.NotApplied{Err: errPrefix}
+		return memcache.NotAppliedError{Err: errPrefix}
 	}
 	err := p.follower.Flush(at)
 	if errors.Is(err, follow.ErrNotSent) {
-		return memcache.NotApplied{Err: err}
+		return memcache.NotAppliedError{Err: err}
 	}
 	return err
 }
 
 // fail says, from any goroutine, that the gateway cannot go on.
-func (p *Proxy) fail(err error) {
+func (p *Gateway) fail(err error) {
 	select {
 	case p.failed <- err:
 	default: // it is stopping already
@@ -339,7 +339,7 @@ func (p *Proxy) fail(err error) {
 }
 
 // watch stops the gateway when a part of it has failed.
-func (p *Proxy) watch() {
+func (p *Gateway) watch() {
 	select {
 	case <-p.done:
 		return
@@ -354,11 +354,11 @@ func (p *Proxy) watch() {
 	}
 }
 
-// Listen is the address for memcached clients.
-func (p *Proxy) Listen() net.Addr { return p.listen.Addr() }
+// ClientAddr is the address for memcached clients.
+func (p *Gateway) ClientAddr() net.Addr { return p.listen.Addr() }
 
-// HTTP is the address for administration; nil: there is none.
-func (p *Proxy) HTTP() net.Addr {
+// HTTPAddr is the address for administration; nil: there is none.
+func (p *Gateway) HTTPAddr() net.Addr {
 	if p.http == nil {
 		return nil
 	}
@@ -366,10 +366,10 @@ func (p *Proxy) HTTP() net.Addr {
 }
 
 // Done is closed when the gateway has stopped, and then Err says why, if nobody wanted it to.
-func (p *Proxy) Done() <-chan struct{} { return p.done }
+func (p *Gateway) Done() <-chan struct{} { return p.done }
 
 // Err says why the gateway stopped; nil after an orderly stop.
-func (p *Proxy) Err() error {
+func (p *Gateway) Err() error {
 	if err := p.err.Load(); err != nil {
 		return *err
 	}
@@ -378,7 +378,7 @@ func (p *Proxy) Err() error {
 
 // Stop answers what was accepted and releases everything. It waits for connections until ctx
 // ends, and then closes them.
-func (p *Proxy) Stop(ctx context.Context) error {
+func (p *Gateway) Stop(ctx context.Context) error {
 	var errs []error
 	if p.stops.CompareAndSwap(false, true) {
 		if p.clients != nil {

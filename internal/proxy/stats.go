@@ -76,11 +76,11 @@ func (c *statsCache) get() *status.ClusterStats {
 	return c.latest
 }
 
-func (p *Proxy) fetchStats(ctx context.Context) *status.ClusterStats {
+func (p *Gateway) fetchStats(ctx context.Context) *status.ClusterStats {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	text, count, err := p.follower.Stats(ctx)
-	stats := &status.ClusterStats{Total: status.StoreFigures{Items: count.Keys}}
+	stats := &status.ClusterStats{Total: status.StoreStats{Items: count.Keys}}
 	if err == nil && text != nil {
 		err = json.Unmarshal(text, stats)
 	}
@@ -93,15 +93,15 @@ func (p *Proxy) fetchStats(ctx context.Context) *status.ClusterStats {
 
 // stats returns the gateway's part of a section of the memcached command "stats". Figures about
 // stored data are the cluster's; they are left out until a node has reported them.
-func (p *Proxy) stats(section string) ([]memcache.Stat, bool) {
-	var out status.Figures
+func (p *Gateway) stats(section string) ([]memcache.Stat, bool) {
+	var out status.StatLines
 	switch top := p.follower.Topology(); section {
 	case "":
 		if cluster := p.clusterStats.get(); cluster != nil {
 			out.AddStore(&cluster.Total)
 			out = append(out, cluster.General...)
 		}
-		o := status.Operations(p.gateway.Load())
+		o := status.RouterStats(p.gateway.Load())
 		out.AddProcess(p.id, top, &o)
 		out.Add("unkai_nodes_away", len(top.Nodes)-p.reached())
 	case "settings":
@@ -131,7 +131,7 @@ func (p *Proxy) stats(section string) ([]memcache.Stat, bool) {
 			out = append(out, cluster.Cluster...)
 		}
 	case "peers":
-		out.AddPeers(status.Links(top.IDs(), p.port.Alive, func(unkai.NodeID) time.Duration { return 0 }, p.port))
+		out.AddPeers(status.LinkStats(top.NodeIDs(), p.port.IsAlive, func(unkai.NodeID) time.Duration { return 0 }, p.port))
 	default:
 		return nil, false
 	}

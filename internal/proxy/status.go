@@ -10,21 +10,21 @@ import (
 	"unkai/internal/node/status"
 )
 
-func (p *Proxy) openAdmin() {
+func (p *Gateway) openAdmin() {
 	if p.http != nil {
-		p.admin = admin.Run(p.certs.Listen(p.http, certs.HTTP, admin.MaxConns), admin.Config{Snapshot: p.snapshot, Clients: p.server, Guard: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.fail)
+		p.admin = admin.Start(p.certs.WrapListener(p.http, certs.PortHTTP, admin.MaxConns), admin.Config{Snapshot: p.snapshot, Clients: p.server, Authenticator: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.fail)
 	}
 }
 
 // server is where operations go in; nil before there is a cluster.
-func (p *Proxy) server() *memcache.Server {
+func (p *Gateway) server() *memcache.Server {
 	if p.gateway.Load() == nil {
 		return nil
 	}
 	return p.clients
 }
 
-func (p *Proxy) closeAdmin() error {
+func (p *Gateway) closeAdmin() error {
 	switch {
 	case p.admin != nil:
 		return p.admin.Close()
@@ -35,7 +35,7 @@ func (p *Proxy) closeAdmin() error {
 }
 
 // state is why the gateway does not serve, or "".
-func (p *Proxy) state() string {
+func (p *Gateway) state() string {
 	switch {
 	case p.stops.Load():
 		return "stopping"
@@ -48,16 +48,16 @@ func (p *Proxy) state() string {
 }
 
 // reached is how many members are connected.
-func (p *Proxy) reached() (n int) {
-	for _, id := range p.follower.Topology().IDs() {
-		if p.port.Alive(id) {
+func (p *Gateway) reached() (n int) {
+	for _, id := range p.follower.Topology().NodeIDs() {
+		if p.port.IsAlive(id) {
 			n++
 		}
 	}
 	return n
 }
 
-func (p *Proxy) snapshot() admin.Snapshot {
+func (p *Gateway) snapshot() admin.Snapshot {
 	s := admin.Snapshot{
 		Gateway: true, Version: p.cfg.Version, Uptime: time.Since(p.began), HTTP: addrOf(p.http), Listen: p.cfg.Listen, State: p.state(), TLS: p.certs.Status(),
 	}
@@ -69,7 +69,7 @@ func (p *Proxy) snapshot() admin.Snapshot {
 	s.Epoch, s.Buckets = top.Epoch, top.Buckets
 	s.N, s.R, s.W = top.Quorum()
 	s.Clients, s.MaxConns = p.clients.Stats(), p.cfg.MaxConns
-	s.Operations = status.Operations(p.gateway.Load())
-	s.Links = status.Links(top.IDs(), p.port.Alive, func(unkai.NodeID) time.Duration { return 0 }, p.port)
+	s.Operations = status.RouterStats(p.gateway.Load())
+	s.Links = status.LinkStats(top.NodeIDs(), p.port.IsAlive, func(unkai.NodeID) time.Duration { return 0 }, p.port)
 	return s
 }

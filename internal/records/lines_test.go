@@ -61,7 +61,7 @@ func TestLongLinesUseBoundedMemory(t *testing.T) {
 
 func TestLongValueAndLastExpiryRoundTrip(t *testing.T) {
 	want := &Record{Key: []byte("k"), Item: unkai.Item{Value: bytes.Repeat([]byte(" \x01 "), 300<<10), Expiry: math.MaxInt64}}
-	got, errs := all(t, string(Append(nil, want)))
+	got, errs := all(t, string(AppendJSON(nil, want)))
 	if len(got) != 1 || !bytes.Equal(got[0].Value, want.Value) || got[0].Expiry != lastDate {
 		t.Errorf("%d records, errors %q", len(got), errs)
 	}

@@ -42,11 +42,11 @@ type Reader struct {
 
 // NewReader returns a Reader for a file.
 func NewReader(file io.Reader) *Reader {
-	return &Reader{r: bufio.NewReaderSize(textfile.Reader(file), 256<<10)}
+	return &Reader{r: bufio.NewReaderSize(textfile.NewReader(file), 256<<10)}
 }
 
-// Bytes returns the number of bytes read so far, as UTF-8.
-func (r *Reader) Bytes() int64 { return r.bytes }
+// BytesRead returns the number of bytes read so far, as UTF-8.
+func (r *Reader) BytesRead() int64 { return r.bytes }
 
 // Read returns the next record, or io.EOF. The caller owns the record. After a *LineError, the next
 // call continues with the following line.
@@ -217,12 +217,12 @@ func (i *item) read() (it unkai.Item, err error) {
 	if err != nil {
 		return it, err
 	}
-	given, err := terms.ParseGiven([]string{i.Terms})
+	given, err := terms.ParseExplicit([]string{i.Terms})
 	if err != nil {
 		return it, fmt.Errorf("terms: %w", err)
 	}
-	if len(given) > 0 || terms.IsMarked(it.Value) {
-		it.Value = append(terms.AppendGiven(nil, given), it.Value...)
+	if len(given) > 0 || terms.HasMagicPrefix(it.Value) {
+		it.Value = append(terms.AppendExplicit(nil, given), it.Value...)
 	}
 	return it, nil
 }

@@ -40,10 +40,10 @@ func TestLines(t *testing.T) {
 		{Key: []byte("a b\xff"), Item: unkai.Item{Value: []byte{0, 0xff}, Flags: 1<<32 - 1, Expiry: expiry}},
 		{Key: []byte("c"), Item: unkai.Item{Value: []byte{}}, Siblings: []unkai.Item{{Value: []byte("x"), Flags: 1}, {Value: []byte("\xfe"), Expiry: expiry}}},
 	}
-	want = append(want, &Record{Key: []byte("d"), Item: unkai.Item{Value: append(terms.AppendGiven(nil, []byte(`user="joe"`)), "v"...)}})
+	want = append(want, &Record{Key: []byte("d"), Item: unkai.Item{Value: append(terms.AppendExplicit(nil, []byte(`user="joe"`)), "v"...)}})
 	var b []byte
 	for _, r := range want {
-		b = Append(b, r)
+		b = AppendJSON(b, r)
 	}
 	// Programs read these names.
 	const text = `{"key":"cart:7","value":"2 \"Äpfel\"\r\n\u0000\u0085<&>"}
@@ -54,7 +54,7 @@ func TestLines(t *testing.T) {
 	if string(b) != text {
 		t.Errorf("%s", b)
 	}
-	for i, file := range textfile.Files(b) {
+	for i, file := range textfile.AllEncodings(b) {
 		if got, errs := all(t, string(file)); !reflect.DeepEqual(got, want) || errs != nil {
 			t.Errorf("form %d: %v %q", i, got, errs)
 		}
@@ -139,7 +139,7 @@ func FuzzRead(f *testing.F) {
 			if err != nil {
 				return
 			}
-			text := Append(nil, rec)
+			text := AppendJSON(nil, rec)
 			again, err := NewReader(bytes.NewReader(text)).Read()
 			if err != nil || !reflect.DeepEqual(again, rec) {
 				t.Fatalf("%+v is written as %s, and read as %+v, %v", rec, text, again, err)
@@ -155,7 +155,7 @@ func FuzzAppend(f *testing.F) {
 			return
 		}
 		rec := &Record{Key: key, Item: unkai.Item{Value: value, Flags: flags, Expiry: expiry}}
-		text := Append(nil, rec)
+		text := AppendJSON(nil, rec)
 		got, err := NewReader(bytes.NewReader(text)).Read()
 		if err != nil || !bytes.Equal(got.Key, key) || !bytes.Equal(got.Value, value) || got.Flags != flags || got.Expiry != expiry || !json.Valid(text) {
 			t.Fatalf("%s is read as %+v, %v", text, got, err)

@@ -13,8 +13,8 @@ import (
 // lastDate is the end of the year 9999, the last time that RFC 3339 can express.
 const lastDate = 253402300799999
 
-// Append appends a record as one line of JSON.
-func Append(b []byte, r *Record) []byte {
+// AppendJSON appends a record as one line of JSON.
+func AppendJSON(b []byte, r *Record) []byte {
 	b = appendText(append(b, '{'), "key", r.Key)
 	b = appendItem(append(b, ','), &r.Item)
 	for i := range r.Siblings {
@@ -32,7 +32,7 @@ func Append(b []byte, r *Record) []byte {
 }
 
 func appendItem(b []byte, it *unkai.Item) []byte {
-	given, value := terms.Cut(it.Value)
+	given, value := terms.SplitRawValue(it.Value)
 	b = appendText(b, "value", value)
 	if len(given) > 0 {
 		b = appendText(append(b, ','), "terms", given)

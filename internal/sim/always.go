@@ -32,7 +32,7 @@ func (w *World) beginCarts() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	n, _ := w.hosts[0].running()
-	if _, err := n.Operator().SetNamespace(ctx, api.NamespaceWish{Do: "set", Prefix: cartPrefix, R: 1, W: w.cfg.Always}); err != nil {
+	if _, err := n.Operator().SetNamespace(ctx, api.NamespaceRequest{Action: "set", Prefix: cartPrefix, R: 1, W: w.cfg.Always}); err != nil {
 		w.fail(fmt.Errorf("set a namespace: %w", err))
 	}
 	w.settle("with a namespace")
@@ -99,10 +99,10 @@ func known(all map[string]causal.Record, disks [2]*Disk) {
 	for _, d := range disks {
 		for _, k := range d.buckets {
 			for key, h := range k.records {
-				if h.spoilt != nil || len(h.record.Tail) == 0 {
+				if h.spoilt != nil || len(h.record.CausalMeta) == 0 {
 					continue
 				}
-				r, err := replica.Causal(&h.record)
+				r, err := replica.DecodeCausal(&h.record)
 				if err != nil {
 					panic(fmt.Errorf("%s is %+v: %w", key, h.record, err)) // it is not damaged
 				}
@@ -132,7 +132,7 @@ func (w *World) destroyed(h *host, only string, disks [2]*Disk) (alone []string)
 			continue
 		}
 		left := rest[key]
-		gone := !slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return !v.Empty })
+		gone := !slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return !v.Tombstone })
 		if all := causal.Merge(left, r); all.Digest() == left.Digest() || gone && len(left.Versions) == 0 {
 			continue
 		}
@@ -151,13 +151,13 @@ func (w *World) siblings(key []byte, it unkai.Item) (values []string, ok bool) {
 		return []string{string(it.Value)}, true
 	}
 	w.later(0, "siblings", func() {
-		flushed := w.newest().Flushed
+		flushed := w.newest().FlushEpoch
 		for _, h := range w.hosts {
 			h.mu.Lock()
 			engines := []*Engine{h.engine, h.kept}
 			h.mu.Unlock()
 			for _, e := range engines {
-				if r := e.sees(string(key)); r.Unique() == it.CAS {
+				if r := e.sees(string(key)); r.CAS() == it.CAS {
 					for _, s := range r.Siblings(nil, flushed) {
 						values = append(values, string(s.Value))
 					}
@@ -178,8 +178,8 @@ func (e *Engine) sees(key string) (r causal.Record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, k := range e.now.buckets {
-		if h, ok := k.records[key]; ok && h.spoilt == nil && len(h.record.Tail) > 0 {
-			r, err := replica.Causal(&h.record)
+		if h, ok := k.records[key]; ok && h.spoilt == nil && len(h.record.CausalMeta) > 0 {
+			r, err := replica.DecodeCausal(&h.record)
 			if err != nil {
 				panic(err) // it is not damaged
 			}
@@ -207,7 +207,7 @@ func (w *World) cartsFlushed(err error) {
 			for _, h := range w.hosts {
 				n, _ := h.running()
 				down := h.life > 0 && !h.empty && n == nil
-				heard = heard && newest != nil && !down && (n == nil || n.Topology().Flushed == newest.Flushed)
+				heard = heard && newest != nil && !down && (n == nil || n.Topology().FlushEpoch == newest.FlushEpoch)
 			}
 		})
 	}

@@ -22,7 +22,7 @@ func (w *World) beginTogether() {
 	clusters := map[uint64]int{}
 	for _, h := range w.hosts[:w.cfg.Nodes] {
 		if n, _ := h.running(); n != nil {
-			clusters[n.Topology().Cluster]++
+			clusters[n.Topology().ClusterID]++
 		}
 	}
 	if len(clusters) != 1 {

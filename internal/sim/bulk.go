@@ -5,7 +5,7 @@ import (
 	"unkai/internal/store"
 )
 
-var _ store.Bulk = (*Engine)(nil)
+var _ store.BulkWriter = (*Engine)(nil)
 
 // WriteNew implements store.Bulk, as little as that asks for: each record becomes durable
 // at a time of its own, and a crash leaves any of them.
@@ -39,5 +39,5 @@ func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, left []int, w *
 func (e *Engine) fits(b unkai.Bucket, t *store.Entry) bool {
 	was, known := e.now.bucket(b).records[string(t.Key)]
 	full := e.full && grows(&was.record, &t.Record)
-	return !known && !full && e.broken() == nil && t.Record.Check() == nil && (!e.disk.Leaves || !e.oneOf(8, "leave", string(t.Key), t.Record.Ballot))
+	return !known && !full && e.broken() == nil && t.Record.Validate() == nil && (!e.disk.Leaves || !e.oneOf(8, "leave", string(t.Key), t.Record.Ballot))
 }

@@ -31,16 +31,16 @@ func TestPowerCutInARun(t *testing.T) {
 			e := sim.Open(disk, seed, nil)
 			told, later, beside := make(ended, 1), make(ended, keys), make(ended, 1)
 			all := newKeys(keys, first)
-			if left := e.WriteNew(0, all, nil, &store.Write{Done: told}); len(left) > 0 {
+			if left := e.WriteNew(0, all, nil, &store.Write{Callback: told}); len(left) > 0 {
 				t.Fatal(left)
 			}
 			for i := range all[:keys/2] {
 				x := &all[i]
 				r := x.Record
 				r.Ballot, r.Promise = second, second
-				e.Write(&store.Write{Hash: x.Hash, Key: x.Key, Expect: first, Promised: first, Record: r, Done: later})
+				e.Write(&store.Write{Hash: x.Hash, Key: x.Key, ExpectedBallot: first, ExpectedPromise: first, Record: r, Callback: later})
 			}
-			e.Write(&store.Write{Hash: keys, Key: []byte(other), Record: all[0].Record, Done: beside})
+			e.Write(&store.Write{Hash: keys, Key: []byte(other), Record: all[0].Record, Callback: beside})
 			if f, err := e.Head(0, 0, all[0].Key); err != nil || !f.Unsynced {
 				t.Errorf("it is durable at once: %+v, %v", f, err)
 			}
@@ -97,7 +97,7 @@ func TestRecordsAreLeftOut(t *testing.T) {
 		e := sim.Open(&sim.Disk{Leaves: true}, 1, nil)
 		told := make(ended, 1)
 		all := newKeys(100, 1<<20)
-		left := e.WriteNew(0, all, nil, &store.Write{Done: told})
+		left := e.WriteNew(0, all, nil, &store.Write{Callback: told})
 		if len(left) == 0 || len(left) > 50 {
 			t.Errorf("%d are left", len(left))
 		}
@@ -122,16 +122,16 @@ func TestAfterARun(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			e := sim.Open(&sim.Disk{}, seed, nil)
 			told, passed := make(ended, 2), make(ended, 1)
-			e.WriteNew(0, newKeys(40, 1<<20), nil, &store.Write{Done: told})
-			e.Barrier(&store.Write{Done: passed})
+			e.WriteNew(0, newKeys(40, 1<<20), nil, &store.Write{Callback: told})
+			e.Barrier(&store.Write{Callback: passed})
 			if err := <-passed; err != nil {
 				t.Error(err)
 			}
 			if len(told) == 0 {
 				t.Errorf("seed %d: a barrier did not wait", seed)
 			}
-			e.WriteNew(1, newKeys(40, 1<<20), nil, &store.Write{Done: told})
-			if err := e.Drop(1); err != nil {
+			e.WriteNew(1, newKeys(40, 1<<20), nil, &store.Write{Callback: told})
+			if err := e.DropBucket(1); err != nil {
 				t.Fatal(err)
 			}
 			d := e.Durable()

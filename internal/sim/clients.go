@@ -153,7 +153,7 @@ func (w *World) client(ctx context.Context, number int) {
 		ends := make([]func(unkai.Result), len(ops))
 		for i := range ops {
 			ops[i] = w.anyOp(r, w.keys.key(number/perKey*keysEach+r.IntN(keysEach)), seen)
-			ends[i] = w.result.History.Begin(number, ops[i])
+			ends[i] = w.result.History.StartOp(number, ops[i])
 		}
 		since := w.flushed()
 		for i, res := range ask(n, gone, ops) {
@@ -252,7 +252,7 @@ func (w *World) readAll() {
 			op := unkai.Op{Key: key, Meta: true}
 			until := time.Now().Add(patience)
 			for {
-				end := w.result.History.Begin(1000+h.number, op)
+				end := w.result.History.StartOp(1000+h.number, op)
 				since := w.flushed()
 				res := ask(n, gone, []unkai.Op{op})[0]
 				end(res)

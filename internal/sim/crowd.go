@@ -56,7 +56,7 @@ func (w *World) crowd() {
 	defer cancel()
 	node, _ := w.hosts[0].running()
 	for from := time.Now(); ; w.later(time.Second, "ask again", func() {}) {
-		_, err := node.Operator().Begin(ctx, api.Wish{Kind: "detach", Nodes: []string{n.ID().String()}})
+		_, err := node.Operator().StartJob(ctx, api.JobRequest{Kind: "detach", Nodes: []string{n.ID().String()}})
 		if err == nil {
 			break
 		}

@@ -73,7 +73,7 @@ type Engine struct {
 	tell     func(order []byte, done func())
 	ran      func() // is told of each run of records
 	cut      func() // and of those that a crash came in between of
-	terms    *store.Terms
+	terms    *store.Indexer
 	versions *store.TermVersions
 }
 
@@ -125,8 +125,8 @@ type written chan struct{}
 // WriteDone implements store.Done.
 func (w written) WriteDone(*store.Write) { w <- struct{}{} }
 
-// Drop implements store.Engine.
-func (e *Engine) Drop(b unkai.Bucket) error {
+// DropBucket implements store.Engine.
+func (e *Engine) DropBucket(b unkai.Bucket) error {
 	return e.durable(func(k *bucket) error {
 		if len(k.records) > 0 || k.floor > 0 || k.watermark != (unkai.Watermark{}) {
 			e.dropped++
@@ -142,15 +142,15 @@ func (e *Engine) drops() int {
 	return e.dropped
 }
 
-// Floor implements store.Engine.
-func (e *Engine) Floor(b unkai.Bucket) unkai.Ballot {
+// MinBallot implements store.Engine.
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.now.bucket(b).floor
 }
 
-// RaiseFloor implements store.Engine.
-func (e *Engine) RaiseFloor(b unkai.Bucket, at unkai.Ballot) error {
+// RaiseMinBallot implements store.Engine.
+func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	return e.await(func(*bucket) error { return nil }, change{bucket: b, about: ofFloor, do: func(d *Disk) {
 		k := d.bucket(b)
 		k.floor = max(k.floor, at)
@@ -181,7 +181,7 @@ func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot)
 			return nil
 		case h.spoilt != nil:
 			return h.damage(own)
-		case !ok || h.record.Ballot != at || len(h.record.Tail) > 0:
+		case !ok || h.record.Ballot != at || len(h.record.CausalMeta) > 0:
 			return store.ErrConflict
 		}
 		floor = max(k.floor, h.record.Promise)
@@ -193,8 +193,8 @@ func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot)
 	}})
 }
 
-// Forget implements store.Engine. As with Purge, the order depends on the keys.
-func (e *Engine) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+// PurgeEventual implements store.Engine. As with Purge, the order depends on the keys.
+func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
 	own := string(key)
 	time.Sleep(1 + time.Duration(hash%(1<<14)))
 	return e.await(func(k *bucket) error {
@@ -202,7 +202,7 @@ func (e *Engine) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised un
 		switch {
 		case h.spoilt != nil:
 			return h.damage(own)
-		case !ok || h.record.Ballot != at || h.record.Promise != promised || len(h.record.Tail) == 0:
+		case !ok || h.record.Ballot != at || h.record.Promise != promised || len(h.record.CausalMeta) == 0:
 			return store.ErrConflict
 		}
 		return nil
@@ -227,7 +227,7 @@ func (e *Engine) Stats() store.Stats {
 			}
 		}
 	}
-	s.Used, s.Full = s.Bytes, e.full
+	s.UsedBytes, s.Full = s.Bytes, e.full
 	return s
 }
 

@@ -15,7 +15,7 @@ import (
 // The simulated disk keeps the contract that the real engines keep.
 func TestEngine(t *testing.T) {
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
-		if opts.Limit != 0 {
+		if opts.LimitBytes != 0 {
 			t.Skip("the simulated disk is never full")
 		}
 		return sim.Open(&sim.Disk{}, 1, nil)
@@ -35,7 +35,7 @@ func (e *engine) write(value string, heal bool) error {
 	if value != "" {
 		r.Tombstone, r.Item = false, unkai.Item{Value: []byte(value), CAS: uint64(b)}
 	}
-	e.Write(&store.Write{Key: []byte("k"), Expect: e.last, Promised: e.last, Heal: heal, Record: r, Done: done})
+	e.Write(&store.Write{Key: []byte("k"), ExpectedBallot: e.last, ExpectedPromise: e.last, ReplaceCorrupt: heal, Record: r, Callback: done})
 	err := <-done
 	if err == nil {
 		e.last = b
@@ -73,16 +73,16 @@ func TestSpoiltRecords(t *testing.T) {
 			if e.Spoil(rng, 0, false, false) != "k" {
 				t.Fatal("it was not spoilt")
 			}
-			if v, err := e.read(); !errors.Is(err, store.ErrDamaged) {
+			if v, err := e.read(); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("it reads %q, %v", v, err)
 			}
 		}
 		for entry, err := range e.Scan(0) {
-			if string(entry.Key) != "k" || !errors.Is(err, store.ErrDamaged) {
+			if string(entry.Key) != "k" || !errors.Is(err, store.ErrCorrupt) {
 				t.Errorf("a scan gives %q, %v", entry.Key, err)
 			}
 		}
-		if err := e.write("w", false); !errors.Is(err, store.ErrDamaged) {
+		if err := e.write("w", false); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("it can be overwritten: %v", err)
 		}
 		if err := e.write("w", true); err != nil {
@@ -92,7 +92,7 @@ func TestSpoiltRecords(t *testing.T) {
 			t.Errorf("what is whole can be healed: %v", err)
 		}
 		e.Spoil(rng, 0, false, true)
-		if _, err := e.read(); !errors.Is(err, store.ErrDamaged) {
+		if _, err := e.read(); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("a value that is damaged reads %v", err)
 		}
 		if f, err := e.Head(0, 0, []byte("k")); f.Record.Ballot != e.last || err != nil {
@@ -107,7 +107,7 @@ func TestSpoiltRecords(t *testing.T) {
 		}
 		e.crash(t)
 		e.Engine = sim.Open(disk, 2, nil)
-		if v, err := e.read(); !errors.Is(err, store.ErrDamaged) {
+		if v, err := e.read(); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("it reads %q, %v", v, err)
 		}
 		e.crash(t)

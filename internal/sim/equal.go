@@ -51,12 +51,12 @@ func (w *World) verify() {
 		if n == nil {
 			continue
 		}
-		run, err := n.Operator().Repair(ctx, api.RepairWish{})
+		run, err := n.Operator().StartRepair(ctx, api.RepairRequest{})
 		for err == nil && run.Running && ctx.Err() == nil {
 			time.Sleep(503 * time.Millisecond)
-			run, err = n.Operator().Repaired(ctx, run.ID)
+			run, err = n.Operator().RepairProgress(ctx, run.ID)
 		}
-		if err != nil || run.Running || run.Equal != buckets || len(run.Unequal) > 0 {
+		if err != nil || run.Running || run.Equal != buckets || len(run.Unrepaired) > 0 {
 			w.fail(fmt.Errorf("a repair by host %d when all is equal: %+v, %w", h.number, run, err))
 		}
 		return
@@ -110,7 +110,7 @@ func (w *World) unequal() string {
 func holds(e *Engine, b unkai.Bucket) (map[string]store.Record, error) {
 	all := map[string]store.Record{}
 	for entry, err := range e.Scan(b) {
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			continue // if others have something of the key, they differ
 		}
 		if err != nil {
@@ -127,7 +127,7 @@ func differ(x, y map[string]store.Record) string {
 	maps.Copy(both, y)
 	for _, key := range slices.Sorted(maps.Keys(both)) {
 		a, b := x[key], y[key]
-		if a.Ballot != b.Ballot || a.Epoch != b.Epoch || a.Tombstone != b.Tombstone || len(a.Tail) > 0 && a.Promise != b.Promise || !bytes.Equal(a.Item.Value, b.Item.Value) {
+		if a.Ballot != b.Ballot || a.Epoch != b.Epoch || a.Tombstone != b.Tombstone || len(a.CausalMeta) > 0 && a.Promise != b.Promise || !bytes.Equal(a.Item.Value, b.Item.Value) {
 			return fmt.Sprintf("%s is %q at %v of epoch %d, and %q at %v of epoch %d", key, a.Item.Value, a.Ballot, a.Epoch, b.Item.Value, b.Ballot, b.Epoch)
 		}
 	}

@@ -37,7 +37,7 @@ func (w *World) flush(h *host) {
 	began := w.flushes.told
 	var ends []func(unkai.Result)
 	for _, key := range w.keys.ahead(agesAhead) {
-		ends = append(ends, w.result.History.Begin(2000+w.flushes.begun, unkai.Op{Kind: unkai.Delete, Key: key}))
+		ends = append(ends, w.result.History.StartOp(2000+w.flushes.begun, unkai.Op{Kind: unkai.Delete, Key: key}))
 	}
 	w.orders.Go(func() {
 		done := make(chan error, 1)

@@ -80,8 +80,8 @@ func (w *World) handOver() {
 			return
 		}
 		top := w.newest()
-		held := top.Attached()
-		wish := api.Wish{Kind: w.hand.Job, Nodes: []string{held[w.bus.rng.IntN(len(held))].ID.String()}}
+		held := top.AttachedNodes()
+		wish := api.JobRequest{Kind: w.hand.Job, Nodes: []string{held[w.bus.rng.IntN(len(held))].ID.String()}}
 		switch w.hand.Job {
 		case "replace":
 			i := slices.IndexFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Recognised })
@@ -132,7 +132,7 @@ func (w *World) watch(e *event) {
 			}
 		}
 	}
-	question := e.name == "question" && len(e.body) > 0 && (e.kind == peer.Copy || e.kind == peer.Repair)
+	question := e.name == "question" && len(e.body) > 0 && (e.kind == peer.MsgTransfer || e.kind == peer.MsgRepair)
 	job := top.Job != nil
 	came("decided", job && any.joining)
 	came("known", job && all.joining)
@@ -162,10 +162,10 @@ func (w *World) again(h *handOver, job int) {
 type set struct{ joining, leaving, strays bool }
 
 func look(t *topology.Topology) (s set) {
-	for i := range t.Sets {
-		s.joining = s.joining || len(t.Sets[i].Joining) > 0
-		s.leaving = s.leaving || len(t.Sets[i].Leaving) > 0
-		s.strays = s.strays || len(t.Sets[i].PendingDelete) > 0
+	for i := range t.ReplicaSets {
+		s.joining = s.joining || len(t.ReplicaSets[i].Joining) > 0
+		s.leaving = s.leaving || len(t.ReplicaSets[i].Leaving) > 0
+		s.strays = s.strays || len(t.ReplicaSets[i].PendingDelete) > 0
 	}
 	return s
 }
@@ -190,9 +190,9 @@ func (w *World) do(deed string, top *topology.Topology) {
 	case "half":
 		w.half()
 	case "cancel":
-		w.steer(w.bus.rng.IntN(len(w.hosts)), api.Order{Do: "cancel"})
+		w.steer(w.bus.rng.IntN(len(w.hosts)), api.JobAction{Action: "cancel"})
 	case "another job":
-		w.ask(w.hand.Step != "forgotten", api.Wish{Kind: string(topology.KindRebalance)})
+		w.ask(w.hand.Step != "forgotten", api.JobRequest{Kind: string(topology.KindRebalance)})
 	case "stall steward":
 		w.stall(victim, 10*time.Second)
 	case "stall leaving": // so that what it has sent arrives when others have gone on
@@ -220,8 +220,8 @@ func (w *World) victim(deed string, top *topology.Topology) *host {
 	case len(ids) > 0 && (deed == "crash steward" || deed == "stall steward" || deed == "isolate steward"):
 		return w.endpointOf(ids[0]).host
 	}
-	for i := range top.Sets {
-		s := &top.Sets[i]
+	for i := range top.ReplicaSets {
+		s := &top.ReplicaSets[i]
 		old, next := s.Replicas, s.Joining
 		if len(s.Leaving) > 0 {
 			old, next = s.Leaving, s.Replicas
@@ -230,7 +230,7 @@ func (w *World) victim(deed string, top *topology.Topology) *host {
 			old, next = slices.Concat(s.PendingDelete, s.Replicas), s.Replicas
 		}
 		for _, seat := range slices.Concat(old, next) {
-			n, ok := top.Seated(seat)
+			n, ok := top.NodeBySeat(seat)
 			was, will := slices.Contains(old, seat), slices.Contains(next, seat)
 			role := (deed == "crash leaving" || deed == "stall leaving") && !will || deed == "crash joining" && !was || deed == "crash staying" && was && will
 			if e := w.endpointOf(n.ID); ok && role && e != nil {
@@ -247,7 +247,7 @@ var errUnclean = errors.New("a second job was not refused as it should be")
 
 // ask has an operator ask for a job, at a node that runs. While another runs, and nothing
 // else goes wrong, it has to be refused.
-func (w *World) ask(running bool, wish api.Wish) {
+func (w *World) ask(running bool, wish api.JobRequest) {
 	for _, i := range w.bus.rng.Perm(len(w.hosts)) {
 		n, gone := w.hosts[i].running()
 		if n == nil {
@@ -257,11 +257,11 @@ func (w *World) ask(running bool, wish api.Wish) {
 		w.orders.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			job, err := n.Operator().Begin(ctx, wish)
+			job, err := n.Operator().StartJob(ctx, wish)
 			// Old copies of an earlier job may still await deletion. The CLI retries then, too.
 			for !running && api.CodeOf(err) == api.CodeCleanupPending && ctx.Err() == nil {
 				time.Sleep(101 * time.Millisecond)
-				job, err = n.Operator().Begin(ctx, wish)
+				job, err = n.Operator().StartJob(ctx, wish)
 			}
 			w.logf("ORDER %+v: %v", wish, err)
 			select {
@@ -284,7 +284,7 @@ func (w *World) ask(running bool, wish api.Wish) {
 }
 
 // steer has an operator give an order at the first node that runs, from one on.
-func (w *World) steer(from int, order api.Order) {
+func (w *World) steer(from int, order api.JobAction) {
 	for i := range w.hosts {
 		n, _ := w.hosts[(from+i)%len(w.hosts)].running()
 		if n == nil {
@@ -293,7 +293,7 @@ func (w *World) steer(from int, order api.Order) {
 		w.orders.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			_, err := n.Operator().Steer(ctx, order)
+			_, err := n.Operator().ControlJob(ctx, order)
 			w.logf("ORDER %+v: %v", order, err)
 		})
 		return

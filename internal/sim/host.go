@@ -58,18 +58,18 @@ func (w *World) start(h *host) {
 	rng := rand.New(rand.NewPCG(seed, uint64(h.number)))
 	var mu sync.Mutex
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
+	cfg.DataDir, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
 	cfg.Log = slog.New(slog.DiscardHandler)
 	if w.cfg.Log != nil {
 		cfg.Log = slog.New(slog.NewTextHandler(w.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("host", h.number)
 	}
 	if h.manual {
-		cfg.Attach = node.Manual
+		cfg.Attach = node.AttachManual
 	}
 	if w.cfg.Zones > 0 {
 		cfg.Zone = zone(h.number % w.cfg.Zones)
 	}
-	cfg.AutoReplace, cfg.Patience = w.cfg.AutoReplace, time.Second
+	cfg.AutoReplace, cfg.MinAutoReplace = w.cfg.AutoReplace, time.Second
 	cfg.Now = func() int64 { return w.now().Add(h.clock()).UnixMilli() }
 	cfg.Rand = func() uint64 {
 		mu.Lock()
@@ -78,7 +78,7 @@ func (w *World) start(h *host) {
 	}
 	disk := h.disk
 	if w.cfg.Memory {
-		cfg.Store, disk = node.Memory, w.blank()
+		cfg.Store, disk = node.StoreMemory, w.blank()
 	}
 	engine := Open(disk, seed, func(order []byte, done func()) {
 		w.bus.send(&event{name: "durable", from: unkai.NodeID(h.number), body: order, plan: func(e *event) {
@@ -93,7 +93,7 @@ func (w *World) start(h *host) {
 	cfg.Engine = engine
 	gone := make(chan struct{})
 	if w.cfg.Always > 0 {
-		cfg.Hints = w.hintsOf(h, seed, gone)
+		cfg.OpenHints = w.hintsOf(h, seed, gone)
 	}
 	if w.cfg.Memory { // as internal/store/memory is
 		cfg.Engine = struct{ store.Engine }{engine}

@@ -17,9 +17,9 @@ func (w *World) release() {
 		if n == nil {
 			continue
 		}
-		for _, order := range []api.Order{{Do: "throttle"}, {Do: "resume"}} {
+		for _, order := range []api.JobAction{{Action: "throttle"}, {Action: "resume"}} {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			_, err := n.Operator().Steer(ctx, order)
+			_, err := n.Operator().ControlJob(ctx, order)
 			cancel()
 			w.logf("ORDER %+v: %v", order, err)
 		}
@@ -31,9 +31,9 @@ func (w *World) release() {
 // refused for now is asked for again.
 func (w *World) complete() {
 	for until := time.Now().Add(patience); ; {
-		var wish api.Wish
+		var wish api.JobRequest
 		w.later(5*time.Second, "complete", func() {
-			if top := w.newest(); top != nil && top.UnderReplicated() > 0 {
+			if top := w.newest(); top != nil && top.CountUnderReplicated() > 0 {
 				wish = w.filling(top)
 			}
 		})
@@ -43,7 +43,7 @@ func (w *World) complete() {
 		var refused error
 		w.later(0, "fill", func() {
 			w.asked(wish, func(ctx context.Context, o api.Operator) error {
-				_, err := o.Begin(ctx, wish)
+				_, err := o.StartJob(ctx, wish)
 				return err
 			}, func(err error) { refused = err })
 		})
@@ -59,8 +59,8 @@ func (w *World) complete() {
 }
 
 // filling is the job that gives sets the members they lack.
-func (w *World) filling(top *topology.Topology) api.Wish {
-	wish := api.Wish{Kind: string(topology.KindAttach)}
+func (w *World) filling(top *topology.Topology) api.JobRequest {
+	wish := api.JobRequest{Kind: string(topology.KindAttach)}
 	for _, n := range top.Nodes {
 		if n.State == topology.Recognised {
 			wish.Nodes = append(wish.Nodes, n.ID.String())

@@ -46,7 +46,7 @@ func newTeller(w *store.Write, key []byte, promise unkai.Ballot, changes int) *t
 
 func tell(w *store.Write, err error) {
 	w.Err = err
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // Crash ends the engine as a loss of power does: of what was not durable the disk has a
@@ -79,7 +79,7 @@ func (e *Engine) Crash() {
 			if c.slow {
 				e.cut()
 			}
-			tell(c.told.w, fmt.Errorf("power was lost: %w", store.ErrBroken))
+			tell(c.told.w, fmt.Errorf("power was lost: %w", store.ErrFailed))
 			c.told.w = nil
 		}
 	}
@@ -233,7 +233,7 @@ func (e *Engine) durable(check func(*bucket) error, b unkai.Bucket, do func(*Dis
 // await does a change, if nothing is to be said against it, and waits until it is durable.
 func (e *Engine) await(check func(*bucket) error, c change) error {
 	done := make(written, 1)
-	w := &store.Write{Done: done}
+	w := &store.Write{Callback: done}
 	e.mu.Lock()
 	err := e.broken()
 	if err == nil {

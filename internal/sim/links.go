@@ -38,11 +38,11 @@ func (w *World) judge() {
 		e.mu.Unlock()
 		slices.Sort(others)
 		for _, id := range others {
-			if id == e.id || w.works(e, id) == e.Alive(id) {
+			if id == e.id || w.works(e, id) == e.IsAlive(id) {
 				continue
 			}
 			wait := time.Duration(50+w.bus.rng.IntN(250)) * time.Millisecond // until it is connected again
-			if e.Alive(id) {
+			if e.IsAlive(id) {
 				o := w.endpointOf(id)
 				if o != nil && !o.dead && w.cfg.Crowd && !slices.ContainsFunc(e.pending, func(q *call) bool { return q.to == id }) {
 					continue // until it is asked for something

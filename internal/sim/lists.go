@@ -35,15 +35,15 @@ func (w *World) lister(ctx context.Context) {
 		ends := make([]func(unkai.Result), len(keys))
 		q, what := unkai.List{Values: true, Limit: 1 + r.IntN(30)}, "list"
 		fulfils := func([]byte) bool { return true }
-		begin := func(key []byte) func(unkai.Result) { return w.result.History.Begin(999, unkai.Op{Key: key}) }
+		begin := func(key []byte) func(unkai.Result) { return w.result.History.StartOp(999, unkai.Op{Key: key}) }
 		if w.cfg.Find && r.IntN(4) > 0 {
 			q.Where, what = question(r, last), "question"
-			conditions, err := terms.ParseAll(q.Where)
+			conditions, err := terms.ParseConditions(q.Where)
 			if err != nil {
 				panic(err) // they are made here
 			}
 			fulfils = conditions[0].Matches
-			begin = func(key []byte) func(unkai.Result) { return w.result.History.BeginQuestion(999, key, fulfils) }
+			begin = func(key []byte) func(unkai.Result) { return w.result.History.StartQuery(999, key, fulfils) }
 		}
 		for i, key := range keys {
 			ends[i] = begin(key)
@@ -90,7 +90,7 @@ func (w *World) beginIndex() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	n, _ := w.hosts[0].running()
-	if _, err := n.Operator().ChangeIndexes(ctx, api.IndexWish{Do: "add", Field: "."}); err != nil {
+	if _, err := n.Operator().ChangeIndexes(ctx, api.IndexRequest{Action: "add", Field: "."}); err != nil {
 		w.fail(fmt.Errorf("add an index: %w", err))
 	}
 	w.settle("with an index")
@@ -106,7 +106,7 @@ func list(ctx context.Context, n *node.Node, gone chan struct{}, q unkai.List) (
 	found := map[string]unkai.Item{}
 	go func() {
 		for {
-			p, err := n.Page(ctx, &q)
+			p, err := n.ListPage(ctx, &q)
 			for i := range p.Keys {
 				key := string(p.Keys[i].Key)
 				if _, twice := found[key]; twice {

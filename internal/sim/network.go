@@ -31,7 +31,7 @@ type endpoint struct {
 	id       unkai.NodeID
 	addr     string
 	run      uint64 // which life of its host
-	handlers [peer.Gossip + 1]peer.Handler
+	handlers [peer.MsgGossip + 1]peer.Handler
 
 	mu      sync.Mutex
 	known   map[unkai.NodeID]string
@@ -54,15 +54,15 @@ var _ peer.Network = (*endpoint)(nil)
 // Handle implements peer.Network.
 func (e *endpoint) Handle(k peer.Kind, h peer.Handler) { e.handlers[k] = h }
 
-// Alive implements peer.Network.
-func (e *endpoint) Alive(id unkai.NodeID) bool {
+// IsAlive implements peer.Network.
+func (e *endpoint) IsAlive(id unkai.NodeID) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.up[id] != 0
 }
 
-// Run implements peer.Network.
-func (e *endpoint) Run(id unkai.NodeID) uint64 {
+// BootID implements peer.Network.
+func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 	if id == e.id {
 		return e.run
 	}
@@ -71,8 +71,8 @@ func (e *endpoint) Run(id unkai.NodeID) uint64 {
 	return e.up[id]
 }
 
-// Know implements peer.Network.
-func (e *endpoint) Know(id unkai.NodeID, addr string) {
+// SetAddr implements peer.Network.
+func (e *endpoint) SetAddr(id unkai.NodeID, addr string) {
 	e.mu.Lock()
 	if addr == "" {
 		delete(e.known, id)
@@ -83,8 +83,8 @@ func (e *endpoint) Know(id unkai.NodeID, addr string) {
 	e.w.bus.send(&event{name: "know", from: e.id, to: id, plan: func(*event) { e.w.judge() }})
 }
 
-// Introduce implements peer.Network.
-func (e *endpoint) Introduce(ctx context.Context, addr string) (unkai.NodeID, error) {
+// Discover implements peer.Network.
+func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
 	type answer struct {
 		id  unkai.NodeID
 		err error
@@ -106,7 +106,7 @@ func (e *endpoint) Introduce(ctx context.Context, addr string) (unkai.NodeID, er
 				told <- answer{id: o.id}
 				return
 			}
-			told <- answer{err: fmt.Errorf("%s: %w", addr, peer.ErrDown)}
+			told <- answer{err: fmt.Errorf("%s: %w", addr, peer.ErrUnreachable)}
 		}
 		e.w.bus.after(e.w.delay(), ev)
 	}})
@@ -124,7 +124,7 @@ func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
 	down := e.dead || e.up[to] == 0
 	e.mu.Unlock()
 	if down {
-		c.Err = peer.ErrDown
+		c.Err = peer.ErrUnreachable
 		c.Done.CallDone(c)
 		return
 	}
@@ -135,7 +135,7 @@ func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
 // depart decides what becomes of a question.
 func (e *endpoint) depart(q *call, ev *event) {
 	if e.dead {
-		e.end(q, nil, peer.ErrDown)
+		e.end(q, nil, peer.ErrUnreachable)
 		return
 	}
 	q.seq = e.w.bus.count
@@ -152,7 +152,7 @@ func (e *endpoint) depart(q *call, ev *event) {
 	}
 	// Only once: what a client asked for is not idempotent, and connections
 	// do not repeat.
-	if ev.kind != peer.Operations && e.w.chance(e.w.weather.Twice) {
+	if ev.kind != peer.MsgOperations && e.w.chance(e.w.weather.Twice) {
 		again := *ev
 		again.name, again.do = "repeated", arrive(false)
 		e.w.bus.after(e.w.delayFrom(e)+time.Duration(e.w.bus.rng.IntN(int(2*time.Second))), &again)
@@ -164,7 +164,7 @@ func (e *endpoint) arrive(q *call, ev *event, answered bool) {
 	o := e.w.endpointOf(q.to)
 	switch {
 	case o == nil || o.dead:
-		e.end(q, nil, peer.ErrLost)
+		e.end(q, nil, peer.ErrConnLost)
 		return
 	case e.w.cut[e.host.number][o.host.number]:
 		return
@@ -174,14 +174,14 @@ func (e *endpoint) arrive(q *call, ev *event, answered bool) {
 		e.w.bus.after(time.Until(o.host.until)+e.w.delay(), &again)
 		return
 	}
-	var to peer.Asker = nobody{}
+	var to peer.Responder = nobody{}
 	if answered {
 		to = asker{o, q}
 	}
 	r := peer.NewRequest(e.id, ev.kind, bytes.Clone(ev.body), to)
 	h := o.handlers[ev.kind]
 	if h == nil {
-		r.Refuse("no handler for this request")
+		r.Reject("no handler for this request")
 		return
 	}
 	go h.Serve(r)
@@ -193,8 +193,8 @@ type asker struct {
 	q  *call
 }
 
-// Answered implements peer.Asker.
-func (a asker) Answered(_ *peer.Request, reply []byte, refused bool) {
+// SendResponse implements peer.Asker.
+func (a asker) SendResponse(_ *peer.Request, reply []byte, refused bool) {
 	e, body := a.of, bytes.Clone(reply)
 	e.w.bus.send(&event{name: "answer", from: e.id, to: a.q.from.id, body: body, of: a.q.seq, plan: func(ev *event) {
 		e.w.bus.sent++
@@ -219,8 +219,8 @@ func (a asker) Answered(_ *peer.Request, reply []byte, refused bool) {
 // nobody wants the answer.
 type nobody struct{}
 
-// Answered implements peer.Asker.
-func (nobody) Answered(*peer.Request, []byte, bool) {}
+// SendResponse implements peer.Asker.
+func (nobody) SendResponse(*peer.Request, []byte, bool) {}
 
 // end tells the caller how its call ended, once.
 func (e *endpoint) end(q *call, reply []byte, err error) {
@@ -240,7 +240,7 @@ func (e *endpoint) end(q *call, reply []byte, err error) {
 func (e *endpoint) lost(to unkai.NodeID) {
 	for _, q := range e.pending {
 		if q.to == to || e.dead {
-			e.w.bus.after(0, &event{name: "lost", from: e.id, to: to, do: func() { e.end(q, nil, peer.ErrLost) }})
+			e.w.bus.after(0, &event{name: "lost", from: e.id, to: to, do: func() { e.end(q, nil, peer.ErrConnLost) }})
 		}
 	}
 }

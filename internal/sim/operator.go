@@ -29,7 +29,7 @@ func (w *World) operate(rest time.Duration) {
 		if top != nil && (top.Job != nil || rest != watching) {
 			w.order(top)
 			next = watching
-		} else if top != nil && slices.ContainsFunc(top.Attached(), func(n topology.Node) bool { return w.endpointOf(n.ID) == nil }) {
+		} else if top != nil && slices.ContainsFunc(top.AttachedNodes(), func(n topology.Node) bool { return w.endpointOf(n.ID) == nil }) {
 			next = worried
 		}
 		w.operate(next)
@@ -52,13 +52,13 @@ func (w *World) order(top *topology.Topology) {
 		w.begin(w.draw(top))
 	case what < 10:
 		lead := w.leader(top)
-		w.give(api.Order{Do: "pause"})
+		w.give(api.JobAction{Action: "pause"})
 		w.before(w.upTo(watching), "depose", func() { w.depose(lead) })
 		w.bus.after(w.upTo(pausing), &event{name: "go on", do: func() { w.resume(lead) }})
 	case what < 13:
-		w.give(api.Order{Do: "cancel"})
+		w.give(api.JobAction{Action: "cancel"})
 	case what < 22:
-		w.give(api.Order{Do: "throttle", Throttle: int64(r.IntN(3)) << 8})
+		w.give(api.JobAction{Action: "throttle", Throttle: int64(r.IntN(3)) << 8})
 	case what < 30:
 		w.begin(w.draw(top))
 	}
@@ -75,7 +75,7 @@ func (w *World) resume(lead unkai.NodeID) {
 		w.did("paused across a change of lead")
 		lead = 0 // it is noted
 	}
-	w.give(api.Order{Do: "resume"})
+	w.give(api.JobAction{Action: "resume"})
 	w.bus.after(watching, &event{name: "go on", do: func() { w.resume(lead) }})
 }
 
@@ -83,7 +83,7 @@ func (w *World) resume(lead unkai.NodeID) {
 type intent struct {
 	name  string
 	share int // of all that are drawn
-	wish  api.Wish
+	wish  api.JobRequest
 	of    [][]topology.Node
 }
 
@@ -99,16 +99,16 @@ func (w *World) draw(top *topology.Topology) intent {
 			dead = append(dead, n)
 		case n.State == topology.Recognised && up:
 			without = append(without, n)
-			if n.Manual {
+			if n.ManualAttach {
 				manual = append(manual, n)
 			}
 		}
 	}
-	wish := func(k topology.Kind) api.Wish { return api.Wish{Kind: string(k)} }
+	wish := func(k topology.ChangeKind) api.JobRequest { return api.JobRequest{Kind: string(k)} }
 	heavy, elsewhere := wish(topology.KindWeigh), wish(topology.KindWeigh)
 	heavy.Weight, elsewhere.Zone = 1+r.IntN(4), new(zone(r.IntN(max(w.cfg.Zones, 1))))
 	intents := []intent{
-		{"nothing", 8, api.Wish{}, nil},
+		{"nothing", 8, api.JobRequest{}, nil},
 		{"attach", 15, wish(topology.KindAttach), [][]topology.Node{without}},
 		{"detach", 10 + 80*min(len(dead), 1), wish(topology.KindDetach), [][]topology.Node{living}},
 		{"detach dead", 30, wish(topology.KindDetach), [][]topology.Node{dead}},
@@ -131,8 +131,8 @@ func (w *World) draw(top *topology.Topology) intent {
 				in.share = 0
 			}
 		}
-		switch n := len(top.History); {
-		case in.name == "rebalance" && n > 0 && top.History[n-1].Outcome == topology.Cancelled:
+		switch n := len(top.JobHistory); {
+		case in.name == "rebalance" && n > 0 && top.JobHistory[n-1].Outcome == topology.JobCancelled:
 			in.share *= 10 // shares are as they fell
 		case in.name == "detach" && len(living) <= 3, in.name == "detach dead" && len(living) < 2, in.name == "rezone" && w.cfg.Zones == 0:
 			in.share = 0 // a crash must not be the last straw
@@ -182,9 +182,9 @@ func (w *World) begin(in intent) {
 	}
 	in.wish.Force = w.chance(500) // what goes to a node that is down waits for it
 	var job api.Job
-	dead := slices.ContainsFunc(w.newest().Attached(), func(n topology.Node) bool { return w.endpointOf(n.ID) == nil })
+	dead := slices.ContainsFunc(w.newest().AttachedNodes(), func(n topology.Node) bool { return w.endpointOf(n.ID) == nil })
 	w.asked(in.wish, func(ctx context.Context, o api.Operator) (err error) {
-		job, err = o.Begin(ctx, in.wish)
+		job, err = o.StartJob(ctx, in.wish)
 		return err
 	}, func(err error) {
 		switch {
@@ -202,25 +202,25 @@ func (w *World) begin(in intent) {
 }
 
 // give steers the job that runs.
-func (w *World) give(o api.Order) {
+func (w *World) give(o api.JobAction) {
 	w.asked(o, func(ctx context.Context, op api.Operator) error {
-		_, err := op.Steer(ctx, o)
+		_, err := op.ControlJob(ctx, o)
 		return err
 	}, func(err error) {
 		if err == nil {
-			w.did(o.Do)
+			w.did(o.Action)
 		}
 	})
 }
 
 // repair asks for all replicas to be compared now, or for those of one bucket.
 func (w *World) repair() {
-	var wish api.RepairWish
+	var wish api.RepairRequest
 	if w.chance(500) {
 		wish.Bucket = new(w.bus.rng.IntN(buckets))
 	}
 	w.asked(wish, func(ctx context.Context, o api.Operator) error {
-		_, err := o.Repair(ctx, wish)
+		_, err := o.StartRepair(ctx, wish)
 		return err
 	}, func(err error) {
 		if err == nil {
@@ -241,7 +241,7 @@ func (w *World) did(what string) {
 // tally notes the jobs that have ended; the cluster remembers the last ones only.
 func (w *World) tally() {
 	if top := w.newest(); top != nil {
-		for _, j := range top.History {
+		for _, j := range top.JobHistory {
 			w.ended[j.ID] = j
 		}
 	}
@@ -258,7 +258,7 @@ func (w *World) name() {
 			name = string(j.Kind)
 		}
 		w.did(fmt.Sprintf("%s: %s", name, j.Outcome))
-		if len(j.Missed) > 0 {
+		if len(j.UnresponsiveNodes) > 0 {
 			w.did("given up for a node's silence")
 		}
 	}

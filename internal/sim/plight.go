@@ -37,11 +37,11 @@ func (w *World) ran(h *host) {
 func (w *World) bereave() bool {
 	spare := slices.IndexFunc(w.hosts, (*host).unused)
 	top := w.newest()
-	if w.cfg.Memory || spare < 0 || top == nil || top.Job != nil || len(top.Attached()) < 3 ||
+	if w.cfg.Memory || spare < 0 || top == nil || top.Job != nil || len(top.AttachedNodes()) < 3 ||
 		slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return w.endpointOf(n.ID) == nil }) {
 		return false
 	}
-	held := top.Attached()
+	held := top.AttachedNodes()
 	h := w.endpointOf(held[w.bus.rng.IntN(len(held))].ID).host
 	w.note("bereaved")
 	w.mend() // nobody is replaced while others are silent too

@@ -14,7 +14,7 @@ import (
 
 func (e *Engine) broken() error {
 	if e.dead {
-		return fmt.Errorf("simulated disk: %w", store.ErrBroken)
+		return fmt.Errorf("simulated disk: %w", store.ErrFailed)
 	}
 	return nil
 }
@@ -23,7 +23,7 @@ func (e *Engine) broken() error {
 func name(b unkai.Bucket, key string) string { return fmt.Sprintf("%d %s", b, key) }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, err := e.find(b, key, false)
@@ -31,10 +31,10 @@ func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.Access) 
 		return f, dst, err
 	}
 	start := len(dst)
-	dst = append(append(dst, f.Record.Item.Value...), f.Record.Tail...)
-	f.Record.Item.Value = dst[start : start+f.Size : start+f.Size]
-	if f.TailSize > 0 {
-		f.Record.Tail = dst[start+f.Size : len(dst) : len(dst)]
+	dst = append(append(dst, f.Record.Item.Value...), f.Record.CausalMeta...)
+	f.Record.Item.Value = dst[start : start+f.ValueLen : start+f.ValueLen]
+	if f.CausalMetaLen > 0 {
+		f.Record.CausalMeta = dst[start+f.ValueLen : len(dst) : len(dst)]
 	}
 	if a != store.NoAccess && f.Record.Ballot != 0 {
 		e.marks[name(b, string(key))] = mark{true, uint32(a)}
@@ -43,30 +43,30 @@ func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.Access) 
 }
 
 // Head implements store.Engine.
-func (e *Engine) Head(b unkai.Bucket, _ uint64, key []byte) (store.Found, error) {
+func (e *Engine) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, err := e.find(b, key, true)
-	f.Record.Item.Value, f.Record.Tail = nil, nil
+	f.Record.Item.Value, f.Record.CausalMeta = nil, nil
 	return f, err
 }
 
 // find gives the record with its own value and tail, or all but those. The lock is held.
-func (e *Engine) find(b unkai.Bucket, key []byte, head bool) (store.Found, error) {
+func (e *Engine) find(b unkai.Bucket, key []byte, head bool) (store.ReadResult, error) {
 	if err := e.broken(); err != nil {
-		return store.Found{}, err
+		return store.ReadResult{}, err
 	}
 	k, ok := e.now.bucket(b).records[string(key)]
 	if !ok {
-		return store.Found{}, nil
+		return store.ReadResult{}, nil
 	}
 	if k.spoilt != nil && (!head || !k.apart) {
-		e.stats.Damaged++
-		return store.Found{}, k.damage(string(key))
+		e.stats.Corrupt++
+		return store.ReadResult{}, k.damage(string(key))
 	}
 	m, unsynced := e.marks[name(b, string(key))], e.unsynced[name(b, string(key))] > 0
-	return store.Found{
-		Record: k.record, Size: len(k.record.Item.Value), TailSize: len(k.record.Tail), Unsynced: unsynced, Fetched: m.fetched, Accessed: m.accessed,
+	return store.ReadResult{
+		Record: k.record, ValueLen: len(k.record.Item.Value), CausalMetaLen: len(k.record.CausalMeta), Unsynced: unsynced, Fetched: m.fetched, LastAccess: m.accessed,
 	}, nil
 }
 
@@ -85,31 +85,31 @@ func (e *Engine) write(w *store.Write) error {
 	if err := e.broken(); err != nil {
 		return err
 	}
-	if err := w.Record.Check(); err != nil {
+	if err := w.Record.Validate(); err != nil {
 		return err
 	}
 	key, b := string(w.Key), w.Bucket
 	was := e.now.bucket(b).records[key]
 	switch old := &was.record; {
-	case w.Heal && was.spoilt == nil:
+	case w.ReplaceCorrupt && was.spoilt == nil:
 		return store.ErrConflict
-	case w.Heal:
+	case w.ReplaceCorrupt:
 	case was.spoilt != nil && !was.apart:
 		return was.damage(key)
-	case old.Ballot != w.Expect || old.Promise != w.Promised:
+	case old.Ballot != w.ExpectedBallot || old.Promise != w.ExpectedPromise:
 		return store.ErrConflict
 	}
-	if e.full && !w.Reserved && grows(&was.record, &w.Record) {
+	if e.full && !w.UseReserve && grows(&was.record, &w.Record) {
 		return fmt.Errorf("simulated disk: %w", store.ErrFull)
 	}
-	e.put(b, w.Hash, key, w.Record, mark{w.Fetched, w.Accessed}, newTeller(w, w.Key, w.Record.Promise, 1), false)
+	e.put(b, w.Hash, key, w.Record, mark{w.Fetched, w.LastAccess}, newTeller(w, w.Key, w.Record.Promise, 1), false)
 	return nil
 }
 
 // put has a record in the place of what there is of a key. The lock is held.
 func (e *Engine) put(b unkai.Bucket, hash uint64, key string, r store.Record, m mark, told *teller, slow bool) {
 	h := held{hash: hash, record: r}
-	h.record.Item.Value, h.record.Tail = bytes.Clone(r.Item.Value), bytes.Clone(r.Tail)
+	h.record.Item.Value, h.record.CausalMeta = bytes.Clone(r.Item.Value), bytes.Clone(r.CausalMeta)
 	if m.accessed == 0 {
 		m.accessed = uint32(time.Now().Unix())
 	}
@@ -117,7 +117,7 @@ func (e *Engine) put(b unkai.Bucket, hash uint64, key string, r store.Record, m 
 	e.stats.Writes++
 	was, there := e.now.bucket(b).records[key]
 	if there && e.terms != nil {
-		e.terms.Outdated(hash, []byte(key))
+		e.terms.OnOutdated(hash, []byte(key))
 	}
 	if was.spoilt != nil || e.unsynced[name(b, key)] > 0 {
 		was.record = store.Record{}

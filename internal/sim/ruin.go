@@ -46,16 +46,16 @@ func (w *World) ruin() {
 // giveUp has an operator who sees that buckets are lost give up what is, as the status
 // says, and again should they be refused.
 func (w *World) giveUp() {
-	wish := api.Wish{Kind: string(topology.KindRebalance), GiveUpLost: true}
+	wish := api.JobRequest{Kind: string(topology.KindRebalance), GiveUpLost: true}
 	for until := time.Now().Add(patience); ; {
 		lost, err := false, error(nil)
 		w.later(3*time.Second, "give up", func() {
 			top := w.newest()
-			if lost = top != nil && top.Lost() > 0; !lost {
+			if lost = top != nil && top.CountLost() > 0; !lost {
 				return
 			}
 			w.asked(wish, func(ctx context.Context, o api.Operator) error {
-				job, err := o.Begin(ctx, wish)
+				job, err := o.StartJob(ctx, wish)
 				if err == nil && job.ID == 0 {
 					return errors.New("nothing was begun")
 				}

@@ -43,11 +43,11 @@ func (w *World) unsettled() string {
 		}
 		top := n.Topology()
 		self, ok := top.Node(n.ID())
-		if !ok || self.State != topology.Attached && (self.State != topology.Recognised || !self.Manual) {
+		if !ok || self.State != topology.Attached && (self.State != topology.Recognised || !self.ManualAttach) {
 			return fmt.Sprintf("host %d is not attached: %+v", h.number, self)
 		}
-		if top.Moving() > 0 || top.Job != nil {
-			return fmt.Sprintf("host %d: %d buckets are migrating, %+v", h.number, top.Moving(), top.Job)
+		if top.CountMigrating() > 0 || top.Job != nil {
+			return fmt.Sprintf("host %d: %d buckets are migrating, %+v", h.number, top.CountMigrating(), top.Job)
 		}
 		if epoch == 0 {
 			epoch = top.Epoch

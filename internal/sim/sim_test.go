@@ -113,13 +113,13 @@ func judge(t *testing.T, r *sim.Result, seed uint64) {
 	if r.Err != nil {
 		t.Error(r.Err)
 	}
-	if v := r.History.Judge(10 * time.Minute); !v.OK {
+	if v := r.History.Check(10 * time.Minute); !v.Linearizable {
 		path := filepath.Join(os.TempDir(), fmt.Sprintf("unkai-world-%d.html", seed))
 		f, err := os.Create(path)
 		if err == nil {
-			err = errors.Join(v.Draw(f), f.Close())
+			err = errors.Join(v.WriteHTML(f), f.Close())
 		}
-		t.Errorf("%d operations are not linearizable (undecided: %v), those of %q; see %s (%v)", r.History.Len(), v.Undecided, r.History.Guilty(time.Second), path, err)
+		t.Errorf("%d operations are not linearizable (undecided: %v), those of %q; see %s (%v)", r.History.Len(), v.TimedOut, r.History.NonLinearizableKeys(time.Second), path, err)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestADiskThatLiesIsFoundOut(t *testing.T) {
 	for s := range uint64(most) {
 		cfg := drawn(s + 1)
 		cfg.Lies, cfg.Memory, cfg.Nodes = true, false, 3
-		if r := run(t, cfg); r.Err != nil || !r.History.Judge(10*time.Minute).OK {
+		if r := run(t, cfg); r.Err != nil || !r.History.Check(10*time.Minute).Linearizable {
 			return
 		}
 	}

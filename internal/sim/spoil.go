@@ -40,7 +40,7 @@ func (h *held) spoil(rng *rand.Rand, key string, apart bool) {
 			bit := from + rng.IntN(end-from)
 			h.spoilt[bit/8] ^= 1 << (bit % 8)
 		}
-		if _, err := store.DecodeRecord([]byte(key), h.spoilt); errors.Is(err, store.ErrDamaged) {
+		if _, err := store.DecodeRecord([]byte(key), h.spoilt); errors.Is(err, store.ErrCorrupt) {
 			return
 		}
 	}
@@ -133,7 +133,7 @@ func (w *World) newest() (top *topology.Topology) {
 // whole reports whether every replica that was lost has been replaced. Only then may
 // another be: what W have acknowledged is safe as long as no more than N-W are lost.
 func (w *World) whole() bool {
-	if w.lost && w.unsettled() == "" && w.newest().UnderReplicated() == 0 {
+	if w.lost && w.unsettled() == "" && w.newest().CountUnderReplicated() == 0 {
 		w.lost = false
 	}
 	return !w.lost
@@ -146,7 +146,7 @@ func (w *World) mayLose() bool {
 		return false
 	}
 	top := w.newest()
-	return top.UnderReplicated() == 0 && !slices.ContainsFunc(top.Sets, func(s topology.Set) bool { return len(s.Replicas) < 3 })
+	return top.CountUnderReplicated() == 0 && !slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Replicas) < 3 })
 }
 
 // spoil damages records of a host, mostly one, and of no bucket of which those of

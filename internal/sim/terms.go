@@ -28,18 +28,18 @@ func (e *Engine) entriesOf(t store.Entry, was store.Record) (all []store.TermEnt
 	if e.terms == nil {
 		return nil
 	}
-	before := e.terms.Of(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: was})
-	added, _ := store.Added(e.terms.Of(nil, t), before, e.terms.Entered(&was))
+	before := e.terms.Extract(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: was})
+	added, _ := store.DiffTerms(e.terms.Extract(nil, t), before, e.terms.IsIndexed(&was))
 	for _, term := range added {
 		x := term.Entry(t.Hash)
-		e.versions.Wrote(&x)
+		e.versions.Increment(&x)
 		all = append(all, x)
 	}
 	return all
 }
 
-// SetTerms implements store.Engine.
-func (e *Engine) SetTerms(f *store.Terms) {
+// SetIndexer implements store.Engine.
+func (e *Engine) SetIndexer(f *store.Indexer) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.terms = f; f != nil && e.versions == nil {
@@ -47,8 +47,8 @@ func (e *Engine) SetTerms(f *store.Terms) {
 	}
 }
 
-// AddTerms implements store.Engine.
-func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
+// BackfillTerms implements store.Engine.
+func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 	var all []store.TermEntry
 	var damaged error
 	err := e.await(func(k *bucket) error {
@@ -68,8 +68,8 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 	return cmp.Or(err, damaged)
 }
 
-// Candidates implements store.Engine: those that a crash would leave.
-func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+// ScanCandidates implements store.Engine: those that a crash would leave.
+func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		e.mu.Lock()
 		err := e.broken()
@@ -78,7 +78,7 @@ func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 		for x := range e.disk.terms {
 			if bytes.Compare(x[:], first[:]) >= 0 && bytes.Compare(x[:], end[:]) <= 0 {
 				c := x.Candidate()
-				c.Version = e.versions.Of(&x)
+				c.Version = e.versions.Get(&x)
 				all = append(all, c)
 			}
 		}
@@ -105,7 +105,7 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 	err = e.await(func(*bucket) error { return nil }, change{about: ofNone, do: func(d *Disk) {
 		left = nil // it is done again when it becomes durable
 		for i := range gone {
-			if x := gone[i].Term.Entry(gone[i].Hash); gone[i].Version == e.versions.Of(&x) {
+			if x := gone[i].Term.Entry(gone[i].Hash); gone[i].Version == e.versions.Get(&x) {
 				delete(d.terms, x)
 			} else {
 				left = append(left, gone[i])
@@ -115,8 +115,8 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 	return left, err
 }
 
-// DropTerms implements store.Engine.
-func (e *Engine) DropTerms(index uint32) error {
+// DropIndex implements store.Engine.
+func (e *Engine) DropIndex(index uint32) error {
 	return e.await(func(*bucket) error { return nil }, change{about: ofNone, do: func(d *Disk) {
 		maps.DeleteFunc(d.terms, func(x store.TermEntry, _ bool) bool { return x.Candidate().Term.Index == index })
 	}})

@@ -32,7 +32,7 @@ func (w *World) judgeCarts() {
 		}
 		known(all, [2]*Disk{held, {}})
 	}
-	flushed := top.Flushed
+	flushed := top.FlushEpoch
 	for _, key := range slices.Sorted(maps.Keys(w.carts.keys)) {
 		r := all[key]
 		items := r.Siblings(nil, flushed)

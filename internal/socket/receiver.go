@@ -10,14 +10,14 @@ import (
 	"syscall"
 )
 
-// Read reads from c into what room gives, and tells came how much that was, until c ends or came
+// ReadLoop reads from c into what room gives, and tells came how much that was, until c ends or came
 // fails. It saves a system call where came reports that something was written to c since: the kernel
 // does not say that a reset has come with the last bytes, and wakes nobody for it again, but then
 // nothing can be written. Whoever closes c waits until came is through, so nobody may do that for
 // whom came may wait.
-func Read(c net.Conn, room func() []byte, came func(n int) (written bool, err error)) error {
+func ReadLoop(c net.Conn, room func() []byte, came func(n int) (written bool, err error)) error {
 	if r := NewReceiver(c); r != nil {
-		return r.Each(room, came)
+		return r.ReadLoop(room, came)
 	}
 	for {
 		n, err := c.Read(room())
@@ -53,8 +53,8 @@ func NewReceiver(c net.Conn) *Receiver {
 	return &Receiver{raw: raw}
 }
 
-// Each is Read for this connection.
-func (r *Receiver) Each(room func() []byte, came func(n int) (written bool, err error)) error {
+// ReadLoop is Read for this connection.
+func (r *Receiver) ReadLoop(room func() []byte, came func(n int) (written bool, err error)) error {
 	var ended error
 	b := room()
 	err := r.raw.Read(func(fd uintptr) bool {

@@ -29,7 +29,7 @@ func TestAllThatIsSentIsRead(t *testing.T) {
 				}()
 				var got []byte
 				b := make([]byte, 7)
-				err := Read(as(mine), func() []byte { return b }, func(n int) (bool, error) {
+				err := ReadLoop(as(mine), func() []byte { return b }, func(n int) (bool, error) {
 					got = append(got, b[:n]...)
 					return false, nil
 				})
@@ -59,13 +59,13 @@ func TestReadingEnds(t *testing.T) {
 		}
 		b := make([]byte, 1)
 		room := func() []byte { return b }
-		if err := Read(as(mine), room, func(int) (bool, error) { return false, enough }); !errors.Is(err, enough) {
+		if err := ReadLoop(as(mine), room, func(int) (bool, error) { return false, enough }); !errors.Is(err, enough) {
 			t.Error(err)
 		}
 		if _, err := theirs.Write([]byte("b")); err != nil {
 			t.Fatal(err)
 		}
-		err := Read(as(mine), room, func(int) (bool, error) {
+		err := ReadLoop(as(mine), room, func(int) (bool, error) {
 			go func() { _ = mine.Close() }()
 			return true, nil
 		})
@@ -101,7 +101,7 @@ func TestAResetBehindTheLastBytesEndsTheReading(t *testing.T) {
 		ended := make(chan error)
 		go func() {
 			b := make([]byte, 7)
-			ended <- Read(mine, func() []byte { return b }, func(n int) (bool, error) {
+			ended <- ReadLoop(mine, func() []byte { return b }, func(n int) (bool, error) {
 				sent, _ := mine.Write(b[:n])
 				return sent > 0, nil
 			})

@@ -39,9 +39,9 @@ func NewSender(c net.Conn) *Sender {
 	return s
 }
 
-// Send tells how much of b was written. Who writes the rest in the usual way waits, or hears why
+// TrySend tells how much of b was written. Who writes the rest in the usual way waits, or hears why
 // there is one. One goroutine at a time may write.
-func (s *Sender) Send(b []byte) int {
+func (s *Sender) TrySend(b []byte) int {
 	if s == nil || len(b) == 0 {
 		return 0
 	}

@@ -20,7 +20,7 @@ func TestWhatIsSentAtOnceArrives(t *testing.T) {
 	all := bytes.Repeat([]byte("0123456789"), 1<<20)
 	sent := 0
 	for n := -1; n != 0; sent += n {
-		n = s.Send(all[sent:])
+		n = s.TrySend(all[sent:])
 	}
 	if sent == 0 || sent == len(all) {
 		t.Fatalf("%d of %d bytes were sent though nobody reads", sent, len(all))
@@ -30,7 +30,7 @@ func TestWhatIsSentAtOnceArrives(t *testing.T) {
 		t.Errorf("others came than were sent: %v", err)
 	}
 	_ = mine.Close()
-	if n := s.Send(all); n != 0 {
+	if n := s.TrySend(all); n != 0 {
 		t.Errorf("%d bytes were sent on a closed connection", n)
 	}
 }

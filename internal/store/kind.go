@@ -31,33 +31,33 @@ func (r *Record) Kind() Kind {
 	}
 }
 
-// MaxTailLen is the length of the longest tail, in bytes: two more values of the greatest
+// MaxCausalMetaLen is the length of the longest tail, in bytes: two more values of the greatest
 // length that can be configured, or those of 16 replicas that were all written apart with
 // 8 MiB each, and what is said about them.
-const MaxTailLen = 2*unkai.MaxValueLen + 1<<20
+const MaxCausalMetaLen = 2*unkai.MaxValueLen + 1<<20
 
 // Len is how long the value and the tail are together, in bytes: siblings' values are in
 // the tail.
-func (r *Record) Len() int { return len(r.Item.Value) + len(r.Tail) }
+func (r *Record) Len() int { return len(r.Item.Value) + len(r.CausalMeta) }
 
-// Check says what is wrong with a record that is to be kept. The error is
-// ErrInvalid, wrapped with the reason.
-func (r *Record) Check() error {
+// Validate says what is wrong with a record that is to be kept. The error is
+// ErrInvalidRecord, wrapped with the reason.
+func (r *Record) Validate() error {
 	switch {
-	case len(r.Tail) > MaxTailLen:
-		return fmt.Errorf("%w: causal metadata of %d bytes exceeds the limit of %d", ErrInvalid, len(r.Tail), MaxTailLen)
-	case len(r.Tail) > 0 && r.Ballot == 0:
-		return fmt.Errorf("%w: causal metadata without an accepted ballot", ErrInvalid)
-	case r.Promise < r.Ballot && len(r.Tail) == 0:
-		return fmt.Errorf("%w: promised ballot %v is below accepted ballot %v", ErrInvalid, r.Promise, r.Ballot)
+	case len(r.CausalMeta) > MaxCausalMetaLen:
+		return fmt.Errorf("%w: causal metadata of %d bytes exceeds the limit of %d", ErrInvalidRecord, len(r.CausalMeta), MaxCausalMetaLen)
+	case len(r.CausalMeta) > 0 && r.Ballot == 0:
+		return fmt.Errorf("%w: causal metadata without an accepted ballot", ErrInvalidRecord)
+	case r.Promise < r.Ballot && len(r.CausalMeta) == 0:
+		return fmt.Errorf("%w: promised ballot %v is below accepted ballot %v", ErrInvalidRecord, r.Promise, r.Ballot)
 	case r.Promise == 0 && r.Ballot == 0:
-		return fmt.Errorf("%w: no ballot and no promise", ErrInvalid)
+		return fmt.Errorf("%w: no ballot and no promise", ErrInvalidRecord)
 	case r.Tombstone && r.Ballot == 0:
-		return fmt.Errorf("%w: tombstone without an accepted ballot", ErrInvalid)
+		return fmt.Errorf("%w: tombstone without an accepted ballot", ErrInvalidRecord)
 	case r.Tombstone || r.Ballot == 0:
 		it := &r.Item
 		if len(it.Value) > 0 || it.Flags != 0 || it.Expiry != 0 || it.CAS != 0 || it.Stale || it.Won {
-			return fmt.Errorf("%w: a tombstone or promise contains an item", ErrInvalid)
+			return fmt.Errorf("%w: a tombstone or promise contains an item", ErrInvalidRecord)
 		}
 	}
 	return nil

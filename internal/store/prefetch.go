@@ -3,10 +3,10 @@ package store
 import "unsafe"
 
 const (
-	// CacheLine is how many bytes a processor fetches from memory together.
-	CacheLine = 64
-	// RecordLines is how many of those most small records touch.
-	RecordLines = 4
+	// CacheLineSize is how many bytes a processor fetches from memory together.
+	CacheLineSize = 64
+	// RecordCacheLines is how many of those most small records touch.
+	RecordCacheLines = 4
 )
 
 // PrefetchLine is PrefetchLines for one.

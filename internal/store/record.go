@@ -90,7 +90,7 @@ func (r *Record) ownCAS() bool { return !r.Tombstone && r.Item.CAS != uint64(r.B
 // EncodedLen is the length of r in the record format, in bytes.
 func EncodedLen(r *Record) int {
 	n := recordFixed + recordSum + r.Len()
-	if len(r.Tail) > 0 {
+	if len(r.CausalMeta) > 0 {
 		n += recordTail
 	}
 	if r.promiseField() == fieldPromise {
@@ -141,18 +141,18 @@ func AppendRecord(dst, key []byte, r *Record) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Item.Expiry))
 	}
 	dst[start+1] = fields
-	if len(r.Tail) > 0 {
+	if len(r.CausalMeta) > 0 {
 		dst[start] = versionTail
-		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(r.Tail)))
+		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(r.CausalMeta)))
 	}
 	dst = append(dst, r.Item.Value...)
-	dst = append(dst, r.Tail...)
+	dst = append(dst, r.CausalMeta...)
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, dst[start:])
 	return binary.LittleEndian.AppendUint32(dst, sum)
 }
 
 // DecodeRecord reads what AppendRecord wrote for the same key. The value and the
-// tail alias b, one behind the other. The error is ErrDamaged, wrapped with what is wrong.
+// tail alias b, one behind the other. The error is ErrCorrupt, wrapped with what is wrong.
 func DecodeRecord(key, b []byte) (r Record, err error) {
 	if err := r.Decode(key, b); err != nil {
 		return Record{}, err
@@ -163,23 +163,23 @@ func DecodeRecord(key, b []byte) (r Record, err error) {
 // Decode is DecodeRecord in place. After an error r says nothing.
 func (r *Record) Decode(key, b []byte) error {
 	if len(b) < recordFixed+recordSum {
-		return fmt.Errorf("%w: too short (%d bytes)", ErrDamaged, len(b))
+		return fmt.Errorf("%w: too short (%d bytes)", ErrCorrupt, len(b))
 	}
 	body := b[:len(b)-recordSum]
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
 	if want := binary.LittleEndian.Uint32(b[len(body):]); sum != want {
-		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrDamaged, sum, want)
+		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrCorrupt, sum, want)
 	}
 	version, fields := b[0], b[1]
 	if version != versionPlain && version != versionTail {
-		return fmt.Errorf("%w: unknown format version %d", ErrDamaged, version)
+		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, version)
 	}
 	rest := r.decodeFixed(body)
 	if len(rest) < optionalLen(version, fields) {
-		return fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrDamaged, len(b), fields)
+		return fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrCorrupt, len(b), fields)
 	}
 	if fields&fieldPromise != 0 && fields&fieldNext != 0 || fields&fieldsOfItem != 0 && (r.Tombstone || r.Ballot == 0) {
-		return fmt.Errorf("%w: fields %#x contradict each other", ErrDamaged, fields)
+		return fmt.Errorf("%w: fields %#x contradict each other", ErrCorrupt, fields)
 	}
 	r.Promise = r.Ballot
 	if fields&fieldNext != 0 {
@@ -205,16 +205,16 @@ func (r *Record) Decode(key, b []byte) error {
 		n := int(binary.LittleEndian.Uint32(rest))
 		value := len(rest) - recordTail - n
 		if n <= 0 || value < 0 {
-			return fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrDamaged, n, len(b))
+			return fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrCorrupt, n, len(b))
 		}
 		rest = rest[recordTail:]
-		r.Tail, rest = rest[value:], rest[:value:value]
+		r.CausalMeta, rest = rest[value:], rest[:value:value]
 	}
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest
 	}
-	if err := r.Check(); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	if err := r.Validate(); err != nil {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return nil
 }
@@ -228,11 +228,11 @@ func (r *Record) decodeFixed(body []byte) []byte {
 	return body[recordFixed:]
 }
 
-// HasTail reports whether an encoded record, of which nothing is verified, has a tail.
-func HasTail(b []byte) bool { return len(b) > 0 && b[0] == versionTail }
+// HasCausalMeta reports whether an encoded record, of which nothing is verified, has a tail.
+func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0] == versionTail }
 
-// PromiseOf is the promise of an encoded record, of which nothing is verified.
-func PromiseOf(b []byte) unkai.Ballot {
+// PeekPromise is the promise of an encoded record, of which nothing is verified.
+func PeekPromise(b []byte) unkai.Ballot {
 	ballot := unkai.Ballot(binary.LittleEndian.Uint64(b[6:]))
 	switch {
 	case b[1]&fieldNext != 0:

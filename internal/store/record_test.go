@@ -26,7 +26,7 @@ func drawRecord(t *rapid.T) Record {
 	if r.Ballot == 0 {
 		r.Tombstone, r.Promise = false, max(r.Promise, 1)
 	} else if rapid.Bool().Draw(t, "always writable") {
-		r.Tail = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "tail")
+		r.CausalMeta = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "tail")
 		r.Promise = unkai.Ballot(rapid.OneOf(rapid.Just(uint64(r.Promise)), rapid.Uint64()).Draw(t, "sum"))
 	}
 	if r.Kind() != KindItem {
@@ -44,7 +44,7 @@ func drawRecord(t *rapid.T) Record {
 }
 
 func equal(a, b Record) bool {
-	return bytes.Equal(a.Item.Value, b.Item.Value) && bytes.Equal(a.Tail, b.Tail) &&
+	return bytes.Equal(a.Item.Value, b.Item.Value) && bytes.Equal(a.CausalMeta, b.CausalMeta) &&
 		a.Ballot == b.Ballot && a.Promise == b.Promise && a.Epoch == b.Epoch && a.Tombstone == b.Tombstone &&
 		a.Item.Flags == b.Item.Flags && a.Item.Expiry == b.Item.Expiry && a.Item.CAS == b.Item.CAS &&
 		a.Item.Stale == b.Item.Stale && a.Item.Won == b.Item.Won
@@ -65,8 +65,8 @@ func TestRecordRoundTrip(t *testing.T) {
 		if len(b) != EncodedLen(&r) || len(b) > r.Len()+MaxRecordOverhead {
 			t.Fatalf("%d bytes long, foretold %d, at most %d", len(b), EncodedLen(&r), r.Len()+MaxRecordOverhead)
 		}
-		if HasTail(b) != (len(r.Tail) > 0) || (b[0] == 1) != (len(r.Tail) == 0) {
-			t.Fatalf("a tail of %d bytes is written as version %d", len(r.Tail), b[0])
+		if HasCausalMeta(b) != (len(r.CausalMeta) > 0) || (b[0] == 1) != (len(r.CausalMeta) == 0) {
+			t.Fatalf("a tail of %d bytes is written as version %d", len(r.CausalMeta), b[0])
 		}
 		got, err := DecodeRecord(key, b)
 		if err != nil {
@@ -75,11 +75,11 @@ func TestRecordRoundTrip(t *testing.T) {
 		if !equal(got, r) {
 			t.Fatalf("read %+v, wrote %+v", got, r)
 		}
-		if p := PromiseOf(b); p != r.Promise {
+		if p := PeekPromise(b); p != r.Promise {
 			t.Fatalf("promise of the encoded record is %v, want %v", p, r.Promise)
 		}
 		refused := func(what string, key, b []byte) {
-			if _, err := DecodeRecord(key, b); !errors.Is(err, ErrDamaged) {
+			if _, err := DecodeRecord(key, b); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("%s: %v, want ErrDamaged", what, err)
 			}
 		}
@@ -123,19 +123,19 @@ var goldens = []struct {
 		},
 	}, "01 7e feffffff 0300050000000000 0400060000000000 4d00000000000000 efbeadde 7b68e5cf8b010000 000d0aff d090bd22"},
 	{"a tail", "k", Record{
-		Ballot: 0x50003, Promise: 0x50003, Epoch: 9, Item: unkai.Item{Value: []byte("value"), CAS: 0x50003}, Tail: []byte("tail"),
+		Ballot: 0x50003, Promise: 0x50003, Epoch: 9, Item: unkai.Item{Value: []byte("value"), CAS: 0x50003}, CausalMeta: []byte("tail"),
 	}, "02 00 09000000 0300050000000000 04000000 76616c7565 7461696c 9d4afa4c"},
 	{"a tail, promised to the same", "k", Record{
-		Ballot: 0x50003, Promise: unkai.Ballot(0x50003).Heir(), Epoch: 9, Item: unkai.Item{CAS: 0x50003}, Tail: []byte("tail"),
+		Ballot: 0x50003, Promise: unkai.Ballot(0x50003).Heir(), Epoch: 9, Item: unkai.Item{CAS: 0x50003}, CausalMeta: []byte("tail"),
 	}, "02 80 09000000 0300050000000000 04000000 7461696c 4cfb7832"},
-	{"tombstone with a tail", "k", Record{Ballot: 0x50003, Epoch: 2, Tombstone: true, Tail: []byte("tail")}, "02 09 02000000 0300050000000000 0000000000000000 04000000 7461696c 06c89e8c"},
+	{"tombstone with a tail", "k", Record{Ballot: 0x50003, Epoch: 2, Tombstone: true, CausalMeta: []byte("tail")}, "02 09 02000000 0300050000000000 0000000000000000 04000000 7461696c 06c89e8c"},
 	{"everything and a tail", "\x00\xff", Record{
 		Ballot: 0x50003, Promise: 0x1122334455, Epoch: 0xfffffffe,
 		Item: unkai.Item{
 			Value: []byte{0, '\r', '\n', 0xff}, Flags: 0xdeadbeef, Expiry: 1_700_000_000_123,
 			CAS: 77, Stale: true, Won: true,
 		},
-		Tail: []byte{0, 0xfe},
+		CausalMeta: []byte{0, 0xfe},
 	}, "02 7e feffffff 0300050000000000 5544332211000000 4d00000000000000 efbeadde 7b68e5cf8b010000 02000000 000d0aff 00fe e59b1e48"},
 }
 
@@ -215,14 +215,14 @@ func TestRecordUnknown(t *testing.T) {
 		}},
 	} {
 		_, err := DecodeRecord(key, seal(key, c.change(bytes.Clone(body))))
-		if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), c.why) {
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), c.why) {
 			t.Errorf("got %v, want ErrDamaged for %s", err, c.why)
 		}
 	}
 }
 
 // FuzzDecodeRecord: whatever the bytes, reading them ends, in a record that is
-// written and read again as itself or in ErrDamaged. With sealed, the checksum
+// written and read again as itself or in ErrCorrupt. With sealed, the checksum
 // is made right first, so that what is behind it is reached too.
 func FuzzDecodeRecord(f *testing.F) {
 	for _, g := range goldens {
@@ -236,12 +236,12 @@ func FuzzDecodeRecord(f *testing.F) {
 		}
 		r, err := DecodeRecord(key, b)
 		if err != nil {
-			if !errors.Is(err, ErrDamaged) {
+			if !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("error %v, want ErrDamaged", err)
 			}
 			return
 		}
-		if err := r.Check(); err != nil {
+		if err := r.Validate(); err != nil {
 			t.Fatal(err)
 		}
 		again, err := DecodeRecord(key, AppendRecord(nil, key, &r))
@@ -255,9 +255,9 @@ func FuzzDecodeRecord(f *testing.F) {
 }
 
 func TestStatsAdd(t *testing.T) {
-	s := Stats{Items: 1, Tombstones: 2, Promises: 12, Bytes: 3, Used: 4, Limit: 5, Damaged: 6, Syncs: 7, Writes: 8, CacheHits: 9, CacheMiss: 10, CacheBytes: 11}
-	s.Add(Stats{Items: 10, Tombstones: 20, Promises: 120, Bytes: 30, Used: 40, Limit: 50, Full: true, Damaged: 60, Syncs: 70, Writes: 80, CacheHits: 90, CacheMiss: 100, CacheBytes: 110})
-	want := Stats{Items: 11, Tombstones: 22, Promises: 132, Bytes: 33, Used: 44, Limit: 55, Full: true, Damaged: 66, Syncs: 77, Writes: 88, CacheHits: 99, CacheMiss: 110, CacheBytes: 121}
+	s := Stats{Items: 1, Tombstones: 2, Promises: 12, Bytes: 3, UsedBytes: 4, LimitBytes: 5, Corrupt: 6, Syncs: 7, Writes: 8, CacheHits: 9, CacheMisses: 10, CacheBytes: 11}
+	s.Add(Stats{Items: 10, Tombstones: 20, Promises: 120, Bytes: 30, UsedBytes: 40, LimitBytes: 50, Full: true, Corrupt: 60, Syncs: 70, Writes: 80, CacheHits: 90, CacheMisses: 100, CacheBytes: 110})
+	want := Stats{Items: 11, Tombstones: 22, Promises: 132, Bytes: 33, UsedBytes: 44, LimitBytes: 55, Full: true, Corrupt: 66, Syncs: 77, Writes: 88, CacheHits: 99, CacheMisses: 110, CacheBytes: 121}
 	if s != want {
 		t.Errorf("sum is %+v, want %+v", s, want)
 	}
@@ -270,7 +270,7 @@ func TestMayBe(t *testing.T) {
 	for _, g := range goldens {
 		good := AppendRecord(nil, key, &g.record)
 		wrong := func(what string, at int, b []byte) {
-			if k, n := MayBe(key, b); k != g.record.Kind() || n != g.record.Len() {
+			if k, n := GuessCorruptRecord(key, b); k != g.record.Kind() || n != g.record.Len() {
 				t.Errorf("%s, %s %d: kind %d of %d bytes", g.name, what, at, k, n)
 			}
 		}
@@ -286,6 +286,6 @@ func TestMayBe(t *testing.T) {
 		}
 	}
 	for n := range 20 {
-		MayBe(key, make([]byte, n)) // and ends, whatever it is given
+		GuessCorruptRecord(key, make([]byte, n)) // and ends, whatever it is given
 	}
 }

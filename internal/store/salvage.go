@@ -1,9 +1,9 @@
 package store
 
-// MayBe is what a damaged record may have been, for the counts and for nothing
+// GuessCorruptRecord is what a damaged record may have been, for the counts and for nothing
 // else. When a single bit in front of the value was flipped, or when all damage
 // is behind, it is exact. The length is that of value and tail.
-func MayBe(key, b []byte) (k Kind, length int) {
+func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	try := append([]byte(nil), b...)
 	for i := range 8 * min(len(try), MaxRecordOverhead-recordSum) {
 		try[i/8] ^= 1 << (i % 8)

@@ -13,8 +13,8 @@ import (
 	"unkai"
 )
 
-// Place is where the record of a key is looked for.
-type Place struct {
+// Location is where the record of a key is looked for.
+type Location struct {
 	Bucket unkai.Bucket
 	Hash   uint64
 }
@@ -22,19 +22,19 @@ type Place struct {
 // Prefetcher is an Engine that can bring many records nearer at once, before each is read.
 type Prefetcher interface {
 	// Prefetch says which records will be read next. It changes nothing but the time that takes.
-	Prefetch(next []Place)
+	Prefetch(next []Location)
 }
 
 // Errors that an Engine returns, wrapped with what was being done.
 var (
-	// ErrDamaged: the record's checksum or format is wrong. The record is
+	// ErrCorrupt: the record's checksum or format is wrong. The record is
 	// unknown, which is not absent: nothing may be concluded from it.
-	ErrDamaged = errors.New("record is corrupt")
+	ErrCorrupt = errors.New("record is corrupt")
 	// ErrConflict: the record does not have the ballot and the promise that the
 	// write expected.
 	ErrConflict = errors.New("record was changed concurrently")
-	// ErrInvalid: the record contradicts itself, see Record.Check.
-	ErrInvalid = errors.New("invalid record")
+	// ErrInvalidRecord: the record contradicts itself, see Record.Check.
+	ErrInvalidRecord = errors.New("invalid record")
 	// ErrFull: the write would grow the store beyond its limit. Reads and
 	// tombstones still work, and growth does again once there is room.
 	ErrFull = errors.New("store is full")
@@ -42,9 +42,9 @@ var (
 	ErrBusy = errors.New("store is overloaded")
 	// ErrClosed: the engine was closed.
 	ErrClosed = errors.New("store is closed")
-	// ErrBroken: the disk failed a write or a sync; what waited is in doubt,
+	// ErrFailed: the disk failed a write or a sync; what waited is in doubt,
 	// and the engine refuses everything from then on.
-	ErrBroken = errors.New("store has failed")
+	ErrFailed = errors.New("store has failed")
 )
 
 // Record is what one replica knows of one key: the state of its acceptor
@@ -61,13 +61,13 @@ type Record struct {
 	// Tombstone: the key was deleted. Item is empty.
 	Tombstone bool
 	Item      unkai.Item
-	// Tail is what the record of an always writable key has beside its item: what it has
+	// CausalMeta is what the record of an always writable key has beside its item: what it has
 	// seen, and siblings. Engines keep it and never look into it. In such a record Ballot
 	// is the newest change that was merged, and Promise a checksum over which ones were:
 	// any number. So a write on condition of both replaces what its writer has seen.
 	// Empty: the key is a strong one. The first release cannot read a record with a tail:
 	// there is none before the level of the cluster is 2 (docs/reference/FORMATS.md).
-	Tail []byte
+	CausalMeta []byte
 }
 
 // Write is one conditional write on its way to being durable. Its owner fills
@@ -76,59 +76,59 @@ type Write struct {
 	Bucket unkai.Bucket
 	Hash   uint64 // the key's, from core/ring; equal keys have equal hashes
 	Key    []byte
-	// Expect and Promised are the ballot and the promise of the record to be
+	// ExpectedBallot and Promised are the ballot and the promise of the record to be
 	// replaced; both 0: there is none.
-	Expect   unkai.Ballot
-	Promised unkai.Ballot
-	// Heal puts the record in the place of a damaged one, whatever that was:
+	ExpectedBallot  unkai.Ballot
+	ExpectedPromise unkai.Ballot
+	// ReplaceCorrupt puts the record in the place of a damaged one, whatever that was:
 	// then Expect and Promised do not count. Where Get finds no damage it is
 	// ErrConflict. What the damaged record promised is forgotten, so who asks
 	// for it must know from elsewhere that nobody relies on it.
-	Heal   bool
-	Record Record
+	ReplaceCorrupt bool
+	Record         Record
 	// Fetched and Accessed are the key's marks of having been read, from this
 	// write on; an Accessed of 0 is the time of the write.
-	Fetched  bool
-	Accessed uint32
-	// Relaxed says that nobody waits for it: it may become durable some milliseconds later, with
+	Fetched    bool
+	LastAccess uint32
+	// LazySync says that nobody waits for it: it may become durable some milliseconds later, with
 	// others.
-	Relaxed bool
-	// Reserved lets the write use part of the space that a full store keeps for deletes. It is for
+	LazySync bool
+	// UseReserve lets the write use part of the space that a full store keeps for deletes. It is for
 	// consensus rounds that reads and deletes depend on.
-	Reserved bool
-	// Done is told once, from any goroutine and perhaps before Engine.Write
+	UseReserve bool
+	// Callback is told once, from any goroutine and perhaps before Engine.Write
 	// returns, and must not block.
-	Done Done
+	Callback WriteCallback
 	// Err, set before Done is told: nil when the record is durable by the
-	// sync policy; else one of this package's errors. After ErrBroken the
+	// sync policy; else one of this package's errors. After ErrFailed the
 	// write is in doubt; after any other it was not applied.
 	Err error
 	// Next is for whoever has the Write, to keep it in a list.
 	Next *Write
 }
 
-// Done hears that a write has ended.
-type Done interface{ WriteDone(*Write) }
+// WriteCallback hears that a write has ended.
+type WriteCallback interface{ WriteDone(*Write) }
 
-// Access says how a read counts for a key's time of last access: the present
+// AccessTime says how a read counts for a key's time of last access: the present
 // in seconds since 1970, or NoAccess to leave it alone.
-type Access uint32
+type AccessTime uint32
 
 // NoAccess leaves the time of last access and the fetched mark alone.
-const NoAccess Access = 0
+const NoAccess AccessTime = 0
 
-// Found is what Engine.Get and Engine.Head tell of a key.
-type Found struct {
-	Record   Record // Value and Tail alias the buffer that Get returned; Head gives neither
-	Size     int    // length of the value, in bytes
-	TailSize int    // and of the tail; 0: there is none
+// ReadResult is what Engine.Get and Engine.Head tell of a key.
+type ReadResult struct {
+	Record        Record // Value and Tail alias the buffer that Get returned; Head gives neither
+	ValueLen      int    // length of the value, in bytes
+	CausalMetaLen int    // and of the tail; 0: there is none
 	// Unsynced: the record was applied but may still be lost. Nobody outside
 	// may be told of it before a Barrier begun after this Get is done.
 	Unsynced bool
 	// Fetched and Accessed are as they were before this Get. The engine
 	// remembers them as well as it can; they are not durable.
-	Fetched  bool
-	Accessed uint32
+	Fetched    bool
+	LastAccess uint32
 }
 
 // Engine keeps the records of one node. All methods are safe for concurrent
@@ -136,17 +136,17 @@ type Found struct {
 type Engine interface {
 	// Get finds the record of a key, appends its value and then its tail to dst and
 	// returns the grown dst. A key without a record gives the zero Record and no error; a
-	// tombstone is a record. Errors: ErrDamaged, ErrBroken.
+	// tombstone is a record. Errors: ErrCorrupt, ErrFailed.
 	//
 	// It sees every Write that has been applied, durable or not: see
 	// Found.Unsynced.
-	Get(b unkai.Bucket, hash uint64, key, dst []byte, a Access) (Found, []byte, error)
+	Get(b unkai.Bucket, hash uint64, key, dst []byte, a AccessTime) (ReadResult, []byte, error)
 
 	// Head is Get without value and tail, and without a trace. It never calls a
 	// damaged record absent; but an engine that keeps long values apart does
 	// not look at them, and may give a record whose value Get would find
 	// damaged.
-	Head(b unkai.Bucket, hash uint64, key []byte) (Found, error)
+	Head(b unkai.Bucket, hash uint64, key []byte) (ReadResult, error)
 
 	// Write applies w if the key's record has the ballot w.Expect and the
 	// promise w.Promised, and tells w.Done when it is durable. Who writes what
@@ -163,7 +163,7 @@ type Engine interface {
 	// Scan passes every record of a bucket, tombstones too, to yield: each key
 	// that had a record throughout exactly once, in an order of the engine's
 	// own. What is passed is valid during the call only. A damaged
-	// record is yielded with ErrDamaged and what it says of its key and hash,
+	// record is yielded with ErrCorrupt and what it says of its key and hash,
 	// which may be damaged too. It holds no lock while yield runs.
 	Scan(b unkai.Bucket) iter.Seq2[Entry, error]
 
@@ -171,15 +171,15 @@ type Engine interface {
 	// whatever is written during the iteration. Close it.
 	Snapshot(b unkai.Bucket) (Snapshot, error)
 
-	// Drop forgets every record of a bucket, its floor and its watermark, durably.
-	Drop(b unkai.Bucket) error
+	// DropBucket forgets every record of a bucket, its floor and its watermark, durably.
+	DropBucket(b unkai.Bucket) error
 
-	// Floor is the ballot below or at which the bucket has forgotten what it
+	// MinBallot is the ballot below or at which the bucket has forgotten what it
 	// accepted: a key without a record must be treated as promised to it.
-	Floor(b unkai.Bucket) unkai.Ballot
+	MinBallot(b unkai.Bucket) unkai.Ballot
 
-	// RaiseFloor raises the floor of a bucket to at least a ballot, durably.
-	RaiseFloor(b unkai.Bucket, at unkai.Ballot) error
+	// RaiseMinBallot raises the floor of a bucket to at least a ballot, durably.
+	RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error
 
 	// Purge removes the record of a key if its ballot is still the given one,
 	// and raises the bucket's floor to at least its promise, in one durable
@@ -189,15 +189,15 @@ type Engine interface {
 	// At 0 it removes a record that only promises, and also a damaged one. Of
 	// that nothing is known, so the floor stays where it is, and the caller
 	// answers for it as with Write.Heal. Damage that cannot be told to be the
-	// key's stays, and with it ErrDamaged.
+	// key's stays, and with it ErrCorrupt.
 	//
 	// A record with a tail is none that it removes: its promise is none.
 	Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error
 
-	// Forget removes the record of a key if it has a tail, and its ballot and promise are
+	// PurgeEventual removes the record of a key if it has a tail, and its ballot and promise are
 	// still the given ones; durably. The floor stays where it is. It reports ErrConflict
 	// when the record has changed, or there is none.
-	Forget(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error
+	PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error
 
 	// Watermark is the one that the bucket was given last; zero: none.
 	Watermark(b unkai.Bucket) unkai.Watermark
@@ -206,28 +206,28 @@ type Engine interface {
 	// applied before is durable.
 	SetWatermark(b unkai.Bucket, w unkai.Watermark) error
 
-	// SetTerms has every record that is applied from now on, however it comes, be found by the
+	// SetIndexer has every record that is applied from now on, however it comes, be found by the
 	// terms that f has for it: they become durable in the same step, if they are not the ones of the
 	// record that it replaces. Where another f was set
-	// before, its writes have ended when SetTerms returns. nil: none. An engine that was just
+	// before, its writes have ended when SetIndexer returns. nil: none. An engine that was just
 	// opened has none, so set them before anything is written.
-	SetTerms(f *Terms)
+	SetIndexer(f *Indexer)
 
-	// AddTerms has the records of a bucket with hashes in a range be found that were applied
-	// before SetTerms; durably. It takes as long as reading them. ErrDamaged: so are all but
+	// BackfillTerms has the records of a bucket with hashes in a range be found that were applied
+	// before SetIndexer; durably. It takes as long as reading them. ErrCorrupt: so are all but
 	// those that could not be read.
-	AddTerms(b unkai.Bucket, r Range) error
+	BackfillTerms(b unkai.Bucket, r HashRange) error
 
-	// Candidates yields the hashes of all keys whose record has, or had, a term from from.Term
+	// ScanCandidates yields the hashes of all keys whose record has, or had, a term from from.Term
 	// to last, in the order of terms and hashes, beginning at from. Of all buckets: the first
 	// bits of a hash tell which. It sees every write that has ended; it holds no lock while
 	// yield runs.
 	//
 	// A record that is replaced, purged or dropped leaves its terms: what replaces it may be
 	// in doubt, and then other replicas count on being told of the old one. They take room
-	// until they are removed. After ErrDamaged some may be missing: SetTerms(nil), and then
-	// DropTerms of all, is what helps.
-	Candidates(from Candidate, last Term) iter.Seq2[Candidate, error]
+	// until they are removed. After ErrCorrupt some may be missing: SetIndexer(nil), and then
+	// DropIndex of all, is what helps.
+	ScanCandidates(from Candidate, last Term) iter.Seq2[Candidate, error]
 
 	// RemoveTerms forgets candidates as Candidates has yielded them, but for those that may
 	// have been written again since: these it gives back. The caller has looked, after they were yielded, at all
@@ -235,9 +235,9 @@ type Engine interface {
 	// earlier one that has. It need not be durable.
 	RemoveTerms(gone []Candidate) (left []Candidate, err error)
 
-	// DropTerms forgets all of an index, durably. What SetTerms was given does not give its
+	// DropIndex forgets all of an index, durably. What SetIndexer was given does not give its
 	// terms any more.
-	DropTerms(index uint32) error
+	DropIndex(index uint32) error
 
 	// Stats are the counters at this moment; cheap.
 	Stats() Stats
@@ -246,26 +246,26 @@ type Engine interface {
 	Close() error
 }
 
-// Range are the hashes from First to Last.
-type Range struct{ First, Last uint64 }
+// HashRange are the hashes from First to Last.
+type HashRange struct{ First, Last uint64 }
 
-// Ranged is an Engine that finds the records of some hashes without a look at the others.
-type Ranged interface {
+// RangeScanner is an Engine that finds the records of some hashes without a look at the others.
+type RangeScanner interface {
 	// ScanRanges is Scan of the records whose hashes are in one of the ranges, in the order of
 	// hashes and keys. The ranges are in order, and do not overlap.
-	ScanRanges(b unkai.Bucket, ranges []Range) iter.Seq2[Entry, error]
+	ScanRanges(b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error]
 }
 
 // ScanRanges scans any engine, as it does it best. Damaged records may be of other hashes, and
 // come at any time.
-func ScanRanges(e Engine, b unkai.Bucket, ranges []Range) iter.Seq2[Entry, error] {
-	if r, ok := e.(Ranged); ok {
+func ScanRanges(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error] {
+	if r, ok := e.(RangeScanner); ok {
 		return r.ScanRanges(b, ranges)
 	}
 	return func(yield func(Entry, error) bool) {
 		var found []Entry
 		for entry, err := range e.Scan(b) {
-			at, in := slices.BinarySearchFunc(ranges, entry.Hash, func(r Range, hash uint64) int { return cmp.Compare(r.First, hash) })
+			at, in := slices.BinarySearchFunc(ranges, entry.Hash, func(r HashRange, hash uint64) int { return cmp.Compare(r.First, hash) })
 			switch {
 			case err != nil:
 				if !yield(entry, err) {
@@ -292,7 +292,7 @@ type Entry struct {
 }
 
 func (e Entry) clone() Entry {
-	e.Key, e.Record.Tail, e.Record.Item.Value = bytes.Clone(e.Key), bytes.Clone(e.Record.Tail), bytes.Clone(e.Record.Item.Value)
+	e.Key, e.Record.CausalMeta, e.Record.Item.Value = bytes.Clone(e.Key), bytes.Clone(e.Record.CausalMeta), bytes.Clone(e.Record.Item.Value)
 	return e
 }
 
@@ -307,19 +307,19 @@ type Snapshot interface {
 // after a crash; each record is one of Items, Tombstones and Promises. One that
 // is damaged may or may not be counted, until it is healed, purged or dropped.
 type Stats struct {
-	Items      int64 // expired ones included
-	Tombstones int64
-	Promises   int64 // records in which nothing was accepted yet
-	Bytes      int64 // of keys, values and tails of Items
-	Used       int64 // bytes taken from the memory or the disk
-	Limit      int64 // bytes it may take; 0: no limit of its own
-	Full       bool  // growth is being refused
-	Damaged    int64 // records found damaged since the start
-	Syncs      int64 // times the disk was asked to make something durable
-	Writes     int64 // writes applied
-	CacheHits  int64 // reads answered without the disk, where there is one
-	CacheMiss  int64
-	CacheBytes int64
+	Items       int64 // expired ones included
+	Tombstones  int64
+	Promises    int64 // records in which nothing was accepted yet
+	Bytes       int64 // of keys, values and tails of Items
+	UsedBytes   int64 // bytes taken from the memory or the disk
+	LimitBytes  int64 // bytes it may take; 0: no limit of its own
+	Full        bool  // growth is being refused
+	Corrupt     int64 // records found damaged since the start
+	Syncs       int64 // times the disk was asked to make something durable
+	Writes      int64 // writes applied
+	CacheHits   int64 // reads answered without the disk, where there is one
+	CacheMisses int64
+	CacheBytes  int64
 }
 
 // Add counts o to s. Full is true if either is.
@@ -328,13 +328,13 @@ func (s *Stats) Add(o Stats) {
 	s.Tombstones += o.Tombstones
 	s.Promises += o.Promises
 	s.Bytes += o.Bytes
-	s.Used += o.Used
-	s.Limit += o.Limit
+	s.UsedBytes += o.UsedBytes
+	s.LimitBytes += o.LimitBytes
 	s.Full = s.Full || o.Full
-	s.Damaged += o.Damaged
+	s.Corrupt += o.Corrupt
 	s.Syncs += o.Syncs
 	s.Writes += o.Writes
 	s.CacheHits += o.CacheHits
-	s.CacheMiss += o.CacheMiss
+	s.CacheMisses += o.CacheMisses
 	s.CacheBytes += o.CacheBytes
 }

@@ -14,8 +14,8 @@ type Term struct {
 	Value [24]byte
 }
 
-// AllTerms are the first and the last that an index can have.
-func AllTerms(index uint32) (first, last Term) {
+// TermBounds are the first and the last that an index can have.
+func TermBounds(index uint32) (first, last Term) {
 	first.Index, last.Index = index, index
 	for i := range last.Value {
 		last.Value[i] = 0xff
@@ -23,43 +23,43 @@ func AllTerms(index uint32) (first, last Term) {
 	return first, last
 }
 
-// Terms says what records can be found by.
-type Terms struct {
-	// Of appends the terms of a record to dst. It is pure and quick, and keeps nothing. Of an
+// Indexer says what records can be found by.
+type Indexer struct {
+	// Extract appends the terms of a record to dst. It is pure and quick, and keeps nothing. Of an
 	// index it always gives the same: what else a record is to be found by is another index.
-	Of func(dst []Term, e Entry) []Term
-	// OfNew returns the same as Of and may count the value. Engines call it for a value that they
+	Extract func(dst []Term, e Entry) []Term
+	// ExtractNew returns the same as Of and may count the value. Engines call it for a value that they
 	// store or index for the first time. nil: Of.
-	OfNew func(dst []Term, e Entry) []Term
-	// Outdated hears of a key whose record may have had terms that the one lacks which is about to take
+	ExtractNew func(dst []Term, e Entry) []Term
+	// OnOutdated hears of a key whose record may have had terms that the one lacks which is about to take
 	// its place, or is purged with them, or was refused after they were entered. It is quick, too: others wait
 	// for a lock.
-	Outdated func(hash uint64, key []byte)
-	// Unentered reports whether an earlier release may have stored a record without the terms that Of
+	OnOutdated func(hash uint64, key []byte)
+	// MayBeUnindexed reports whether an earlier release may have stored a record without the terms that Of
 	// gives. nil: none has.
-	Unentered func(r Record) bool
+	MayBeUnindexed func(r Record) bool
 }
 
-// Append appends the terms of a record, with OfNew if its value is new to the index.
-func (t *Terms) Append(dst []Term, e Entry, isNew bool) []Term {
-	if isNew && t.OfNew != nil {
-		return t.OfNew(dst, e)
+// AppendTerms appends the terms of a record, with ExtractNew if its value is new to the index.
+func (t *Indexer) AppendTerms(dst []Term, e Entry, isNew bool) []Term {
+	if isNew && t.ExtractNew != nil {
+		return t.ExtractNew(dst, e)
 	}
-	return t.Of(dst, e)
+	return t.Extract(dst, e)
 }
 
-// Entered reports whether the terms of a stored record certainly have their entries.
-func (t *Terms) Entered(r *Record) bool { return t.Unentered == nil || !t.Unentered(*r) }
+// IsIndexed reports whether the terms of a stored record certainly have their entries.
+func (t *Indexer) IsIndexed(r *Record) bool { return t.MayBeUnindexed == nil || !t.MayBeUnindexed(*r) }
 
-// MostCompared is how long a value may be for its terms to be compared with those of the one that takes
+// MaxTermDiffLen is how long a value may be for its terms to be compared with those of the one that takes
 // its place: others wait for the lock meanwhile.
-const MostCompared = 4 << 10
+const MaxTermDiffLen = 4 << 10
 
-// Added are those terms of a record that the one it replaces does not have. The others were written with
+// DiffTerms are those terms of a record that the one it replaces does not have. The others were written with
 // that one, or before, and no engine forgets what a record is found by. Most writes leave the fields as
 // they are that have an index. Lists that have changed are compared place by place. It uses terms anew.
 // The lists are the same if nothing is outdated. Unless the replaced ones were entered, all are added.
-func Added[T comparable](terms, replaced []T, entered bool) (added []T, outdated bool) {
+func DiffTerms[T comparable](terms, replaced []T, entered bool) (added []T, outdated bool) {
 	if !entered {
 		return terms, !slices.Equal(terms, replaced)
 	}
@@ -106,8 +106,8 @@ func (t *Term) Entry(hash uint64) (e TermEntry) {
 	return e
 }
 
-// Sum is a checksum.
-func (e *TermEntry) Sum() uint32 { return crc32.Checksum(e[:], castagnoli) }
+// Checksum is a checksum.
+func (e *TermEntry) Checksum() uint32 { return crc32.Checksum(e[:], castagnoli) }
 
 // Candidate is the one that e keeps, without its version.
 func (e *TermEntry) Candidate() (c Candidate) {
@@ -121,18 +121,18 @@ func (e *TermEntry) Candidate() (c Candidate) {
 // knows whether an entry may have been written again since somebody saw it.
 type TermVersions [1 << 18]atomic.Uint32
 
-// Of is the version of an entry. Where there are none, nothing was written.
-func (v *TermVersions) Of(e *TermEntry) uint32 {
+// Get is the version of an entry. Where there are none, nothing was written.
+func (v *TermVersions) Get(e *TermEntry) uint32 {
 	if v == nil {
 		return 0
 	}
-	return v.slot(e.Sum()).Load()
+	return v.slot(e.Checksum()).Load()
 }
 
-// Wrote counts that an entry is written, before anybody can see the record it is for. It gives its
+// Increment counts that an entry is written, before anybody can see the record it is for. It gives its
 // checksum.
-func (v *TermVersions) Wrote(e *TermEntry) (sum uint32) {
-	sum = e.Sum()
+func (v *TermVersions) Increment(e *TermEntry) (sum uint32) {
+	sum = e.Checksum()
 	v.slot(sum).Add(1)
 	return sum
 }

@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// Reader streams a text file as UTF-8. Unlike Decode, it does not validate UTF-8 input.
-func Reader(file io.Reader) io.Reader {
+// NewReader streams a text file as UTF-8. Unlike Decode, it does not validate UTF-8 input.
+func NewReader(file io.Reader) io.Reader {
 	r := bufio.NewReaderSize(file, 64<<10)
 	start, _ := r.Peek(len(mark8)) // an error comes again with the first read
 	switch {

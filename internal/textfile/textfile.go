@@ -45,8 +45,8 @@ func Decode(file []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// Files returns a text in each supported encoding, for tests.
-func Files(text []byte) [][]byte {
+// AllEncodings returns a text in each supported encoding, for tests.
+func AllEncodings(text []byte) [][]byte {
 	files := [][]byte{text, append(bytes.Clone(mark8), text...), bytes.Clone(markLE), bytes.Clone(markBE)}
 	for _, unit := range utf16.Encode([]rune(string(text))) {
 		files[2] = binary.LittleEndian.AppendUint16(files[2], unit)

@@ -10,7 +10,7 @@ import (
 
 func TestDecode(t *testing.T) {
 	const text = "n = 3 # größer, 🎲\r\nzone = 'b'\r\n"
-	for i, file := range Files([]byte(text)) {
+	for i, file := range AllEncodings([]byte(text)) {
 		if got, err := Decode(file); err != nil || string(got) != text {
 			t.Errorf("%d: %q, %v", i, got, err)
 		}
@@ -34,20 +34,20 @@ func TestDecode(t *testing.T) {
 
 func TestReader(t *testing.T) {
 	text := []byte(strings.Repeat("Köln 𝒳 日本\r\n", 2000))
-	for i, file := range Files(text) {
+	for i, file := range AllEncodings(text) {
 		for name, r := range map[string]io.Reader{"whole": bytes.NewReader(file), "by bytes": iotest.OneByteReader(bytes.NewReader(file))} {
-			got, err := io.ReadAll(Reader(r))
+			got, err := io.ReadAll(NewReader(r))
 			if err != nil || !bytes.Equal(got, text) {
 				t.Errorf("form %d, %s: %d bytes of %d, %v", i, name, len(got), len(text), err)
 			}
 		}
 	}
 	for _, half := range []string{"\xff\xfea", "\xff\xfea\x00b", "\xff\xfe\x35\xd8"} {
-		if got, err := io.ReadAll(Reader(strings.NewReader(half))); err == nil {
+		if got, err := io.ReadAll(NewReader(strings.NewReader(half))); err == nil {
 			t.Errorf("%q is %q", half, got)
 		}
 	}
-	if got, err := io.ReadAll(Reader(strings.NewReader(""))); err != nil || len(got) > 0 {
+	if got, err := io.ReadAll(NewReader(strings.NewReader(""))); err != nil || len(got) > 0 {
 		t.Errorf("nothing is %q, %v", got, err)
 	}
 }

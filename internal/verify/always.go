@@ -17,15 +17,15 @@ import (
 	"unkai/internal/check"
 )
 
-// Kept is what Always found.
-type Kept struct {
+// EventualReport is what Always found.
+type EventualReport struct {
 	Counts
-	// Apart says which nodes do not answer like most in the end. Then nothing else is judged.
-	Apart []string
-	// Broken says what is not as promised.
-	Broken []string
-	// Cleanup is set if some test keys could not be deleted. It is valid after an error too.
-	Cleanup error
+	// Diverged says which nodes do not answer like most in the end. Then nothing else is judged.
+	Diverged []string
+	// Violations says what is not as promised.
+	Violations []string
+	// CleanupErr is set if some test keys could not be deleted. It is valid after an error too.
+	CleanupErr error
 }
 
 const (
@@ -40,21 +40,21 @@ const (
 type always struct {
 	run
 	tokens   atomic.Int64
-	carts    [places][]check.Write // mu guards them
+	carts    [places][]check.CartWrite // mu guards them
 	counters [places]struct{ acknowledged, inDoubt atomic.Int64 }
 }
 
-// Always fills carts at the HTTP addresses, and counts at the endpoints if there are any,
+// RunEventual fills carts at the HTTP addresses, and counts at the endpoints if there are any,
 // until the time is over or ctx ends. It waits until all nodes agree, judges what they say,
 // and deletes its keys.
-func Always(ctx context.Context, cfg Config) (k Kept, _ error) {
-	if len(cfg.HTTP) == 0 || cfg.Clients < 1 {
-		return Kept{}, errors.New("verify: no HTTP addresses or no clients")
+func RunEventual(ctx context.Context, cfg Config) (k EventualReport, _ error) {
+	if len(cfg.HTTPAddrs) == 0 || cfg.Clients < 1 {
+		return EventualReport{}, errors.New("verify: no HTTP addresses or no clients")
 	}
 	v := &always{run: run{cfg: cfg}}
-	defer func() { k.Cleanup = v.clean() }()
+	defer func() { k.CleanupErr = v.clean() }()
 	if err := v.zero(); err != nil {
-		return Kept{}, err
+		return EventualReport{}, err
 	}
 	asking, cancel := context.WithTimeout(ctx, cfg.Duration)
 	defer cancel()
@@ -62,15 +62,15 @@ func Always(ctx context.Context, cfg Config) (k Kept, _ error) {
 	for i := range cfg.Clients {
 		wg.Go(func() { v.client(asking, i) })
 	}
-	if cfg.Progress != nil {
+	if cfg.OnProgress != nil {
 		wg.Go(func() { v.progress(asking) })
 	}
 	wg.Wait()
-	k = Kept{Counts: v.now()}
-	if k.Answered == 0 {
+	k = EventualReport{Counts: v.now()}
+	if k.Completed == 0 {
 		return k, fmt.Errorf("no operation completed: %w", v.failure)
 	}
-	k.Apart, k.Broken = v.settle()
+	k.Diverged, k.Violations = v.settle()
 	return k, nil
 }
 
@@ -104,7 +104,7 @@ func (v *always) zero() error {
 }
 
 func (v *always) client(ctx context.Context, number int) {
-	d := newDoor(v.cfg.HTTP[number%len(v.cfg.HTTP)], &v.cfg)
+	d := newDoor(v.cfg.HTTPAddrs[number%len(v.cfg.HTTPAddrs)], &v.cfg)
 	defer d.close()
 	c := &client{cfg: &v.cfg}
 	defer c.close()
@@ -140,7 +140,7 @@ func (v *always) shop(ctx context.Context, d *door, r *rand.Rand, place int) {
 	if !v.count(ctx, &res) {
 		return
 	}
-	w := check.Write{Over: values}
+	w := check.CartWrite{Replaces: values}
 	if tag == "" || r.IntN(20) > 0 {
 		tokens := []string{strconv.FormatInt(v.tokens.Add(1), 10)}
 		for token := range strings.FieldsSeq(strings.Join(values, " ")) {
@@ -162,7 +162,7 @@ func (v *always) shop(ctx context.Context, d *door, r *rand.Rand, place int) {
 // settle looks until all is good, or has had the time to be.
 func (v *always) settle() (apart, broken []string) {
 	good := 0
-	for end := time.Now().Add(v.cfg.Settle); ; time.Sleep(lookEvery) {
+	for end := time.Now().Add(v.cfg.ConvergenceTimeout); ; time.Sleep(lookEvery) {
 		var all map[string][]string
 		if all, apart = v.look(); len(apart) == 0 {
 			broken = v.judge(all)
@@ -178,10 +178,10 @@ func (v *always) settle() (apart, broken []string) {
 
 // look asks all nodes for all keys. It gives the values that most have, and who has others.
 func (v *always) look() (most map[string][]string, apart []string) {
-	nodes := make([]map[string][]string, len(v.cfg.HTTP))
+	nodes := make([]map[string][]string, len(v.cfg.HTTPAddrs))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
-	for i, address := range v.cfg.HTTP {
+	for i, address := range v.cfg.HTTPAddrs {
 		wg.Go(func() {
 			d := newDoor(address, &v.cfg)
 			defer d.close()
@@ -209,7 +209,7 @@ func (v *always) look() (most map[string][]string, apart []string) {
 			votes, most = n, node
 		}
 	}
-	for i, address := range v.cfg.HTTP {
+	for i, address := range v.cfg.HTTPAddrs {
 		if errs[i] != nil {
 			apart = append(apart, fmt.Sprintf("%s did not respond: %v", address, errs[i]))
 			continue
@@ -231,7 +231,7 @@ func (v *always) judge(all map[string][]string) (broken []string) {
 		}
 	}
 	for place := range places {
-		note(v.cart(place), check.Cart(v.carts[place], all[v.cart(place)]))
+		note(v.cart(place), check.VerifyCart(v.carts[place], all[v.cart(place)]))
 		if len(v.cfg.Endpoints) == 0 {
 			continue
 		}
@@ -241,7 +241,7 @@ func (v *always) judge(all map[string][]string) (broken []string) {
 			note(key, []string{fmt.Sprintf("the counter has invalid value %q", all[key])})
 			continue
 		}
-		note(key, check.Count(c.acknowledged.Load(), c.inDoubt.Load(), value))
+		note(key, check.VerifyCounter(c.acknowledged.Load(), c.inDoubt.Load(), value))
 	}
 	return broken
 }

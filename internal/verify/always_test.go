@@ -20,7 +20,7 @@ import (
 // forgets it is found out, and one that does not know what the other does.
 func TestAlways(t *testing.T) {
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Memory = t.TempDir(), node.Memory, 64<<20
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes = t.TempDir(), node.StoreMemory, 64<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	cfg.RequestTimeout, cfg.Log = patience, slog.New(slog.DiscardHandler)
 	n, err := node.Start(t.Context(), cfg)
@@ -32,10 +32,10 @@ func TestAlways(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if _, err := n.Operator().SetNamespace(t.Context(), api.NamespaceWish{Do: "set", Prefix: "cart:", R: 1, W: 1}); err != nil {
+	if _, err := n.Operator().SetNamespace(t.Context(), api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1}); err != nil {
 		t.Fatal(err)
 	}
-	honest := n.HTTP().String()
+	honest := n.HTTPAddr().String()
 	var puts atomic.Int64
 	behind := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: honest})
 	forgetful := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -60,10 +60,10 @@ func TestAlways(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			k, err := verify.Always(ctx, verify.Config{
-				HTTP: c.nodes, Endpoints: []string{n.Listen().String()}, Duration: patience, Clients: 6, Prefix: "cart:" + name, Seed: 1, Timeout: patience,
-				Progress: func(c verify.Counts) {
-					if c.Answered >= 500 {
+			k, err := verify.RunEventual(ctx, verify.Config{
+				HTTPAddrs: c.nodes, Endpoints: []string{n.ClientAddr().String()}, Duration: patience, Clients: 6, Prefix: "cart:" + name, Seed: 1, Timeout: patience,
+				OnProgress: func(c verify.Counts) {
+					if c.Completed >= 500 {
 						stop()
 					}
 				},
@@ -71,7 +71,7 @@ func TestAlways(t *testing.T) {
 			if err != nil || k.NotApplied+k.InDoubt > 0 {
 				t.Fatalf("%+v: %v", k, err)
 			}
-			for _, got := range [][2]string{{strings.Join(k.Apart, "\n"), c.apart}, {strings.Join(k.Broken, "\n"), c.broken}} {
+			for _, got := range [][2]string{{strings.Join(k.Diverged, "\n"), c.apart}, {strings.Join(k.Violations, "\n"), c.broken}} {
 				if !strings.Contains(got[0], got[1]) || (got[0] == "") != (got[1] == "") {
 					t.Errorf("%q and not %q", got[0], got[1])
 				}

@@ -51,7 +51,7 @@ func (v *run) clean() error {
 // clean deletes every key that the run may have written.
 func (v *always) clean() (err error) {
 	keys := v.keys()
-	for _, address := range v.cfg.HTTP {
+	for _, address := range v.cfg.HTTPAddrs {
 		d := newDoor(address, &v.cfg)
 		keys, err = deleteKeys(keys, func(key string) unkai.Result { return d.write(key, "", "") })
 		d.close()

@@ -21,14 +21,14 @@ func TestKeysAreDeletedWhenTheFirstEndpointIsDown(t *testing.T) {
 	defer interrupt()
 	r, err := verify.Run(ctx, verify.Config{
 		Endpoints: []string{closed.Addr().String(), up}, Duration: patience, Clients: 4, Prefix: "v-", Seed: 1, Timeout: patience,
-		Progress: func(c verify.Counts) {
-			if c.Answered >= 100 {
+		OnProgress: func(c verify.Counts) {
+			if c.Completed >= 100 {
 				interrupt()
 			}
 		},
 	})
-	if err != nil || r.Cleanup != nil {
-		t.Fatal(err, r.Cleanup)
+	if err != nil || r.CleanupErr != nil {
+		t.Fatal(err, r.CleanupErr)
 	}
 	c, err := net.Dial("tcp", up)
 	if err != nil {

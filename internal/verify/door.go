@@ -30,7 +30,7 @@ func newDoor(address string, cfg *Config) *door {
 	if cfg.TLS != nil {
 		scheme = "https://"
 	}
-	return &door{scheme + address + "/v1/keys/", t, &http.Client{Transport: t, Timeout: cfg.Timeout}, cfg.Sign}
+	return &door{scheme + address + "/v1/keys/", t, &http.Client{Transport: t, Timeout: cfg.Timeout}, cfg.AddCredentials}
 }
 
 func (d *door) close() { d.transport.CloseIdleConnections() }

@@ -23,12 +23,12 @@ import (
 type Config struct {
 	// Endpoints are asked by the clients in turn, HOST:PORT.
 	Endpoints []string
-	// HTTP are the addresses of nodes at which Always asks for values.
-	HTTP []string
-	// Settle is how long they may take to agree when all is over.
-	Settle   time.Duration
-	Duration time.Duration
-	Clients  int
+	// HTTPAddrs are the addresses of nodes at which Always asks for values.
+	HTTPAddrs []string
+	// ConvergenceTimeout is how long they may take to agree when all is over.
+	ConvergenceTimeout time.Duration
+	Duration           time.Duration
+	Clients            int
 	// Prefix begins each key; nothing else should.
 	Prefix string
 	Seed   uint64
@@ -38,15 +38,15 @@ type Config struct {
 	TLS *tls.Config
 	// Login, if not nil, opens an authenticated connection with dial.
 	Login func(dial func() (net.Conn, error)) (net.Conn, error)
-	// Sign, if not nil, adds credentials to an HTTP request.
-	Sign func(*http.Request)
-	// Progress, if not nil, is told the counts about once a second.
-	Progress func(Counts)
+	// AddCredentials, if not nil, adds credentials to an HTTP request.
+	AddCredentials func(*http.Request)
+	// OnProgress, if not nil, is told the counts about once a second.
+	OnProgress func(Counts)
 }
 
 // Counts is how operations ended.
 type Counts struct {
-	Answered   int64 `json:"answered"`
+	Completed  int64 `json:"answered"`
 	NotApplied int64 `json:"not_applied"`
 	InDoubt    int64 `json:"in_doubt"`
 }
@@ -54,11 +54,11 @@ type Counts struct {
 // Report is what Run found.
 type Report struct {
 	Counts
-	// Failure is the last thing that went wrong with an operation.
-	Failure error
-	Verdict check.Verdict
-	// Cleanup is set if some test keys could not be deleted.
-	Cleanup error
+	// LastErr is the last thing that went wrong with an operation.
+	LastErr error
+	Result  check.Result
+	// CleanupErr is set if some test keys could not be deleted.
+	CleanupErr error
 }
 
 // Clients of one key, and operations on it before another takes its place: more
@@ -99,15 +99,15 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	for i := range cfg.Clients {
 		wg.Go(func() { v.client(ctx, i, i%groups) })
 	}
-	if cfg.Progress != nil {
+	if cfg.OnProgress != nil {
 		wg.Go(func() { v.progress(ctx) })
 	}
 	wg.Wait()
-	r := Report{Counts: v.now(), Failure: v.failure, Cleanup: v.clean()}
-	if r.Answered == 0 {
+	r := Report{Counts: v.now(), LastErr: v.failure, CleanupErr: v.clean()}
+	if r.Completed == 0 {
 		return r, fmt.Errorf("no operation completed: %w", v.failure)
 	}
-	r.Verdict = v.history.Judge(judgeTime)
+	r.Result = v.history.Check(judgeTime)
 	return r, nil
 }
 
@@ -145,7 +145,7 @@ func (v *run) progress(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			v.cfg.Progress(v.now())
+			v.cfg.OnProgress(v.now())
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (v *run) client(ctx context.Context, number, group int) {
 	for ctx.Err() == nil {
 		place := group*keysEach + r.IntN(keysEach)
 		op := anyOp(r, v.key(place), seen)
-		end := v.history.Begin(number, op)
+		end := v.history.StartOp(number, op)
 		res := c.do(&op)
 		end(res)
 		if res.Status == unkai.InDoubt {

@@ -25,7 +25,7 @@ const patience = time.Minute
 func serve(t *testing.T) string {
 	t.Helper()
 	cfg := node.DefaultConfig()
-	cfg.Data, cfg.Store, cfg.Memory = t.TempDir(), node.Memory, 64<<20
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes = t.TempDir(), node.StoreMemory, 64<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", ""
 	cfg.RequestTimeout, cfg.Log = patience, slog.New(slog.DiscardHandler)
 	n, err := node.Start(t.Context(), cfg)
@@ -37,7 +37,7 @@ func serve(t *testing.T) string {
 			t.Error(err)
 		}
 	})
-	return n.Listen().String()
+	return n.ClientAddr().String()
 }
 
 // run asks an endpoint for at least a second, until it is enough.
@@ -47,7 +47,7 @@ func run(t *testing.T, endpoint string, enough func(verify.Counts) bool) verify.
 	defer stop()
 	r, err := verify.Run(ctx, verify.Config{
 		Endpoints: []string{endpoint}, Duration: patience, Clients: 8, Prefix: "v-", Seed: 1, Timeout: patience,
-		Progress: func(c verify.Counts) {
+		OnProgress: func(c verify.Counts) {
 			if enough(c) {
 				stop()
 			}
@@ -60,9 +60,9 @@ func run(t *testing.T, endpoint string, enough func(verify.Counts) bool) verify.
 }
 
 func TestANodeIsLinearizable(t *testing.T) {
-	r := run(t, serve(t), func(c verify.Counts) bool { return c.Answered >= 100 })
-	if !r.Verdict.OK || r.Answered < 100 || r.NotApplied+r.InDoubt > 0 {
-		t.Errorf("%+v: %v", r.Counts, r.Failure)
+	r := run(t, serve(t), func(c verify.Counts) bool { return c.Completed >= 100 })
+	if !r.Result.Linearizable || r.Completed < 100 || r.NotApplied+r.InDoubt > 0 {
+		t.Errorf("%+v: %v", r.Counts, r.LastErr)
 	}
 }
 
@@ -120,11 +120,11 @@ func TestAStaleReadIsFound(t *testing.T) {
 		t.Error(err)
 	}
 	conns.Wait()
-	if r.Verdict.OK || r.Verdict.Undecided {
-		t.Errorf("%d operations with %d stale reads were called linearizable", r.Answered, p.lies.Load())
+	if r.Result.Linearizable || r.Result.TimedOut {
+		t.Errorf("%d operations with %d stale reads were called linearizable", r.Completed, p.lies.Load())
 	}
 	var page strings.Builder
-	if err := r.Verdict.Draw(&page); err != nil || !strings.Contains(page.String(), "<html") {
+	if err := r.Result.WriteHTML(&page); err != nil || !strings.Contains(page.String(), "<html") {
 		t.Errorf("the page: %d bytes, %v", page.Len(), err)
 	}
 }

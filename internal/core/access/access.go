@@ -9,21 +9,21 @@ import (
 	"unkai"
 )
 
-// Right is a set of permissions.
-type Right uint8
+// Permission is a set of permissions.
+type Permission uint8
 
 // The rights.
 const (
-	Read    Right = 1 << iota // what keys hold
-	Write                     // change keys
-	Monitor                   // see how the cluster is, but no keys
-	Operate                   // change the cluster and its users; Monitor goes with it
+	Read    Permission = 1 << iota // what keys hold
+	Write                          // change keys
+	Monitor                        // see how the cluster is, but no keys
+	Operate                        // change the cluster and its users; Monitor goes with it
 )
 
 var rightNames = [...]string{"read", "write", "monitor", "operate"}
 
 // Names are those of the rights.
-func (r Right) Names() []string {
+func (r Permission) Names() []string {
 	out := []string{}
 	for i, name := range rightNames {
 		if r&(1<<i) != 0 {
@@ -34,10 +34,10 @@ func (r Right) Names() []string {
 }
 
 // String joins the names by commas.
-func (r Right) String() string { return strings.Join(r.Names(), ",") }
+func (r Permission) String() string { return strings.Join(r.Names(), ",") }
 
-// ParseRights reads names of rights.
-func ParseRights(names []string) (r Right, err error) {
+// ParsePermissions reads names of rights.
+func ParsePermissions(names []string) (r Permission, err error) {
 next:
 	for _, name := range names {
 		for i, known := range rightNames {
@@ -52,38 +52,38 @@ next:
 }
 
 // MarshalText writes the names.
-func (r Right) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+func (r Permission) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText reads what MarshalText wrote.
-func (r *Right) UnmarshalText(text []byte) (err error) {
-	*r, err = ParseRights(strings.Split(string(text), ","))
+func (r *Permission) UnmarshalText(text []byte) (err error) {
+	*r, err = ParsePermissions(strings.Split(string(text), ","))
 	return err
 }
 
 // Grant is a client's permissions. The zero value allows nothing.
 type Grant struct {
-	Can Right `json:"can"`
+	Permissions Permission `json:"can"`
 	// Prefixes are of the keys that may be read and written; none: all keys.
 	Prefixes [][]byte `json:"prefixes,omitempty"`
 }
 
-// Everything is the grant of an anonymous client while authentication is optional.
-var Everything = Grant{Can: Read | Write | Monitor | Operate}
+// FullAccess is the grant of an anonymous client while authentication is optional.
+var FullAccess = Grant{Permissions: Read | Write | Monitor | Operate}
 
 // Has reports whether all these rights are granted, whatever the keys.
-func (g *Grant) Has(r Right) bool {
-	can := g.Can
+func (g *Grant) Has(r Permission) bool {
+	can := g.Permissions
 	if can&Operate != 0 {
 		can |= Monitor
 	}
 	return can&r == r
 }
 
-// AllKeys reports whether these rights are granted for all keys, also those to come.
-func (g *Grant) AllKeys(r Right) bool { return g.Has(r) && len(g.Prefixes) == 0 }
+// AllowsAllKeys reports whether these rights are granted for all keys, also those to come.
+func (g *Grant) AllowsAllKeys(r Permission) bool { return g.Has(r) && len(g.Prefixes) == 0 }
 
-// Key reports whether these rights are granted for a key, or for all that begin with it.
-func (g *Grant) Key(r Right, key []byte) bool {
+// AllowsKey reports whether these rights are granted for a key, or for all that begin with it.
+func (g *Grant) AllowsKey(r Permission, key []byte) bool {
 	if !g.Has(r) {
 		return false
 	}
@@ -95,10 +95,10 @@ func (g *Grant) Key(r Right, key []byte) bool {
 	return len(g.Prefixes) == 0
 }
 
-// Readable narrows a prefix to the prefixes that may be read. An empty result means all keys, and
+// ReadablePrefixes narrows a prefix to the prefixes that may be read. An empty result means all keys, and
 // false means none. A nil Grant is unrestricted.
-func (g *Grant) Readable(prefix []byte) (prefixes [][]byte, ok bool) {
-	if g == nil || g.Key(Read, prefix) {
+func (g *Grant) ReadablePrefixes(prefix []byte) (prefixes [][]byte, ok bool) {
+	if g == nil || g.AllowsKey(Read, prefix) {
 		if len(prefix) > 0 {
 			prefixes = [][]byte{prefix}
 		}
@@ -114,11 +114,11 @@ func (g *Grant) Readable(prefix []byte) (prefixes [][]byte, ok bool) {
 	return prefixes, len(prefixes) > 0
 }
 
-// Op reports whether an operation is granted.
-func (g *Grant) Op(op *unkai.Op) bool { return g.Key(Needs(op), op.Key) }
+// AllowsOp reports whether an operation is granted.
+func (g *Grant) AllowsOp(op *unkai.Op) bool { return g.AllowsKey(RequiredPermissions(op), op.Key) }
 
-// Needs returns the permissions for an operation: Read if it returns a value, Write if it changes one.
-func Needs(op *unkai.Op) Right {
+// RequiredPermissions returns the permissions for an operation: Read if it returns a value, Write if it changes one.
+func RequiredPermissions(op *unkai.Op) Permission {
 	switch op.Kind {
 	case unkai.Get:
 		if op.Retouch || op.Vivify || op.Recache != 0 {
@@ -131,22 +131,22 @@ func Needs(op *unkai.Op) Right {
 	return Write
 }
 
-// Under translates the grant for a gateway that adds a prefix to every key.
-func (g *Grant) Under(prefix string) Grant {
-	out := Grant{Can: g.Can}
+// StripPrefix translates the grant for a gateway that adds a prefix to every key.
+func (g *Grant) StripPrefix(prefix string) Grant {
+	out := Grant{Permissions: g.Permissions}
 	if len(g.Prefixes) == 0 {
 		return out
 	}
 	for _, own := range g.Prefixes {
 		if bytes.HasPrefix([]byte(prefix), own) {
-			return Grant{Can: g.Can}
+			return Grant{Permissions: g.Permissions}
 		}
 		if rest, ok := bytes.CutPrefix(own, []byte(prefix)); ok {
 			out.Prefixes = append(out.Prefixes, rest)
 		}
 	}
 	if len(out.Prefixes) == 0 {
-		out.Can &^= Read | Write
+		out.Permissions &^= Read | Write
 	}
 	return out
 }

@@ -11,8 +11,8 @@ import (
 	"unkai"
 )
 
-func grant(can Right, prefixes ...string) *Grant {
-	g := &Grant{Can: can}
+func grant(can Permission, prefixes ...string) *Grant {
+	g := &Grant{Permissions: can}
 	for _, p := range prefixes {
 		g.Prefixes = append(g.Prefixes, []byte(p))
 	}
@@ -21,7 +21,7 @@ func grant(can Right, prefixes ...string) *Grant {
 
 // What each operation takes.
 func TestNeeds(t *testing.T) {
-	for want, ops := range map[Right][]unkai.Op{
+	for want, ops := range map[Permission][]unkai.Op{
 		Read:  {{Kind: unkai.Get}, {Kind: unkai.Get, NoValue: true, Compare: true}},
 		Write: {{Kind: unkai.Set}, {Kind: unkai.Add}, {Kind: unkai.Replace}, {Kind: unkai.Append}, {Kind: unkai.Prepend}, {Kind: unkai.Delete}, {Kind: unkai.Touch}},
 		Read | Write: {
@@ -29,7 +29,7 @@ func TestNeeds(t *testing.T) {
 		},
 	} {
 		for _, op := range ops {
-			if got := Needs(&op); got != want {
+			if got := RequiredPermissions(&op); got != want {
 				t.Errorf("%+v: %v, want %v", op, got, want)
 			}
 		}
@@ -43,19 +43,19 @@ func TestGrants(t *testing.T) {
 		got  bool
 		want bool
 	}{
-		{"read a key", cart.Key(Read, []byte("cart:7")), true},
-		{"read another one", cart.Key(Read, []byte("stock:7")), true},
-		{"read a foreign key", cart.Key(Read, []byte("cart")), false},
-		{"write a key", cart.Key(Write, []byte("cart:7")), false},
-		{"read and write a key", cart.Key(Read|Write, []byte("cart:7")), false},
-		{"read all keys", cart.AllKeys(Read), false},
-		{"write all keys", all.AllKeys(Write), true},
+		{"read a key", cart.AllowsKey(Read, []byte("cart:7")), true},
+		{"read another one", cart.AllowsKey(Read, []byte("stock:7")), true},
+		{"read a foreign key", cart.AllowsKey(Read, []byte("cart")), false},
+		{"write a key", cart.AllowsKey(Write, []byte("cart:7")), false},
+		{"read and write a key", cart.AllowsKey(Read|Write, []byte("cart:7")), false},
+		{"read all keys", cart.AllowsAllKeys(Read), false},
+		{"write all keys", all.AllowsAllKeys(Write), true},
 		{"monitor", all.Has(Monitor), false},
 		{"monitor as an operator", grant(Operate).Has(Monitor), true},
 		{"operate as a monitor", grant(Monitor).Has(Operate), false},
-		{"read as an operator", grant(Operate).Key(Read, []byte("k")), false},
-		{"read with no right", none.Key(Read, []byte("k")), false},
-		{"everything", Everything.Has(Read|Write|Monitor|Operate) && Everything.AllKeys(Write), true},
+		{"read as an operator", grant(Operate).AllowsKey(Read, []byte("k")), false},
+		{"read with no right", none.AllowsKey(Read, []byte("k")), false},
+		{"everything", FullAccess.Has(Read|Write|Monitor|Operate) && FullAccess.AllowsAllKeys(Write), true},
 	} {
 		if test.got != test.want {
 			t.Errorf("%s: %v", test.what, test.got)
@@ -66,7 +66,7 @@ func TestGrants(t *testing.T) {
 // A prefix that allows all keys of a gateway does so beside a longer one, in any order.
 func TestUnderTheShorterPrefix(t *testing.T) {
 	for _, prefixes := range [][]string{{"app:cart:", "app:"}, {"app:", "app:cart:"}} {
-		if g := grant(Write, prefixes...).Under("app:"); !g.AllKeys(Write) {
+		if g := grant(Write, prefixes...).StripPrefix("app:"); !g.AllowsAllKeys(Write) {
 			t.Errorf("%q allow %q only", prefixes, g.Prefixes)
 		}
 	}
@@ -79,25 +79,25 @@ func TestUnder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := grant(Read, rapid.SliceOfN(rapid.StringMatching(`[ab]{1,3}`), 0, 3).Draw(t, "prefixes")...)
 		prefix, key := word.Draw(t, "prefix"), word.Draw(t, "key")
-		under := g.Under(prefix)
-		if got, want := under.Key(Read, []byte(key)), g.Key(Read, []byte(prefix+key)); got != want {
+		under := g.StripPrefix(prefix)
+		if got, want := under.AllowsKey(Read, []byte(key)), g.AllowsKey(Read, []byte(prefix+key)); got != want {
 			t.Fatalf("%q: %v under %q, and %v as a whole", key, got, prefix, want)
 		}
 	})
 }
 
 func TestRightsAsText(t *testing.T) {
-	for r := Right(1); r <= Read|Write|Monitor|Operate; r++ {
+	for r := Permission(1); r <= Read|Write|Monitor|Operate; r++ {
 		text, err := json.Marshal(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		var again Right
+		var again Permission
 		if err := json.Unmarshal(text, &again); err != nil || again != r {
 			t.Errorf("%s: %v, %v", text, again, err)
 		}
 	}
-	if _, err := ParseRights([]string{"read", "own"}); err == nil || !strings.Contains(err.Error(), "monitor") {
+	if _, err := ParsePermissions([]string{"read", "own"}); err == nil || !strings.Contains(err.Error(), "monitor") {
 		t.Errorf("%v", err)
 	}
 }
@@ -118,7 +118,7 @@ func TestReadable(t *testing.T) {
 		{grant(Read, "cart:", "card", "stock:"), "cart:7", "[cart:7] true"},
 		{grant(Read, "cart:", "card", "stock:"), "x", "[] false"},
 	} {
-		prefixes, ok := test.grant.Readable([]byte(test.prefix))
+		prefixes, ok := test.grant.ReadablePrefixes([]byte(test.prefix))
 		if got := fmt.Sprintf("%s %v", prefixes, ok); got != test.want {
 			t.Errorf("%+v, %q: %s, want %s", test.grant, test.prefix, got, test.want)
 		}

@@ -7,24 +7,24 @@ import (
 	"unkai/internal/core/command"
 )
 
-// Law is what a change needs to know beside the record.
-type Law struct {
+// Env is what a change needs to know beside the record.
+type Env struct {
 	// Now in milliseconds since 1970.
 	Now int64
-	// MaxValue is the longest value that may result, in bytes.
-	MaxValue int
+	// MaxValueLen is the longest value that may result, in bytes.
+	MaxValueLen int
 	// Dot of the change: never used for this key, above all that the record has
 	// seen and all that this node has promised for the bucket. Each value that the
 	// operation stores beside another one takes the counter before.
 	Dot Dot
 	// Epoch that this node knows: not before that of any node from which it has records.
 	// Flushed is the epoch of the last flush_all.
-	Epoch, Flushed unkai.Epoch
-	// Since is the counter from which on this node's records of the bucket have all
+	Epoch, FlushEpoch unkai.Epoch
+	// CompleteSince is the counter from which on this node's records of the bucket have all
 	// changes that it made of their keys. It rises to the highest counter used when the
 	// process starts, when the node forgets a record of the bucket other than by
 	// Forget, and when its store refuses a change that others may have taken.
-	Since uint64
+	CompleteSince uint64
 	// Clock is the counter that the clock gives now. It is 0 while the cluster's level does not
 	// allow Version.Clock.
 	Clock uint64
@@ -48,9 +48,9 @@ type Outcome struct {
 
 // Apply says what op makes of a record. It does to the winner what command.Apply does
 // to an item; and whatever replaces the winner replaces its siblings, too.
-func (l Law) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
+func (l Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	var few [4]sibling
-	all := r.siblings(few[:0], l.Flushed)
+	all := r.siblings(few[:0], l.FlushEpoch)
 	var old sibling // the zero one: there is nothing
 	if len(all) > 0 {
 		old = all[0]
@@ -59,13 +59,13 @@ func (l Law) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	if slices.ContainsFunc(all, l.expired) {
 		versions, expired = l.expire(r.Versions, all), true
 		left := Record{Versions: versions}
-		if rest := left.siblings(nil, l.Flushed); len(rest) > 0 {
+		if rest := left.siblings(nil, l.FlushEpoch); len(rest) > 0 {
 			all, old = rest, rest[0]
 		} else {
 			all = nil // and command.Apply is shown the winner, which it finds expired
 		}
 	}
-	out, scratch := command.Law{Now: l.Now, CAS: uint64(l.Dot), MaxValue: l.MaxValue}.Apply(old.item, op, scratch)
+	out, scratch := command.Env{Now: l.Now, CAS: uint64(l.Dot), MaxValueLen: l.MaxValueLen}.Apply(old.item, op, scratch)
 	done := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
 	switch {
 	case !done.Changed:
@@ -75,30 +75,30 @@ func (l Law) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	case len(all) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
 		versions = l.retouch(&r.Seen, versions, all, op, out.Item)
 	default:
-		v := Version{Dot: l.Dot, Value: l.Dot, Epoch: l.Epoch, Empty: !out.Item.Exists(), Item: out.Item}
+		v := Version{Dot: l.Dot, ValueDot: l.Dot, Epoch: l.Epoch, Tombstone: !out.Item.Exists(), Item: out.Item}
 		l.stamp(&v, &r.Seen, Attempt(op.Attempt))
 		switch {
-		case v.Empty:
+		case v.Tombstone:
 		case len(all) == 0:
 			v.Counter = l.begin(&r, out.Item.Value)
 		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
 			l.add(&v, &old, &r.Seen, op, &done.Result)
 		}
 		versions = []Version{v}
-		if !v.Empty && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
+		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
 			done.Record = l.several(v, r.Seen, op.Beside)
-			done.Result.Item.CAS = done.Record.Unique()
+			done.Result.Item.CAS = done.Record.CAS()
 			done.Result.Siblings = make([]unkai.Item, len(op.Beside))
 			return done, scratch
 		}
 	}
-	done.Record = Record{Versions: versions, Seen: r.Seen.with(l.Dot, l.Since)}
+	done.Record = Record{Versions: versions, Seen: r.Seen.with(l.Dot, l.CompleteSince)}
 	return done, scratch
 }
 
 // stamp records in a new value when it was written and by which attempt. It adds a retry to seen.
-func (l *Law) stamp(v *Version, seen *Context, a Attempt) {
-	if v.Empty {
+func (l *Env) stamp(v *Version, seen *Context, a Attempt) {
+	if v.Tombstone {
 		return
 	}
 	v.Attempt = a
@@ -111,33 +111,33 @@ func (l *Law) stamp(v *Version, seen *Context, a Attempt) {
 }
 
 // several is a record in which others stand beside the winner.
-func (l *Law) several(winner Version, seen Context, beside []unkai.Item) Record {
+func (l *Env) several(winner Version, seen Context, beside []unkai.Item) Record {
 	versions := make([]Version, 0, len(beside)+1)
 	for i := range beside {
 		it := beside[len(beside)-1-i]
 		dot := unkai.MakeBallot(l.Dot.Counter()-uint64(len(beside)-i), l.Dot.Seat())
 		it.CAS = uint64(dot)
-		v := Version{Dot: dot, Value: dot, Epoch: l.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
-		versions, seen = append(versions, v), seen.with(dot, l.Since)
+		v := Version{Dot: dot, ValueDot: dot, Epoch: l.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
+		versions, seen = append(versions, v), seen.with(dot, l.CompleteSince)
 	}
 	winner.Counter = nil
-	return Record{Versions: append(versions, winner), Seen: seen.with(l.Dot, l.Since)}
+	return Record{Versions: append(versions, winner), Seen: seen.with(l.Dot, l.CompleteSince)}
 }
 
-func (l *Law) expired(s sibling) bool { return s.item.Expiry != 0 && s.item.Expiry <= l.Now }
+func (l *Env) expired(s sibling) bool { return s.item.Expiry != 0 && s.item.Expiry <= l.Now }
 
 // expire puts an empty version in the place of each value that has expired. It is a
 // version of the same value: if that was touched elsewhere it lives on.
-func (l *Law) expire(versions []Version, all []sibling) []Version {
+func (l *Env) expire(versions []Version, all []sibling) []Version {
 	out := make([]Version, 0, len(versions))
 	for len(versions) > 0 {
 		var one []Version
 		one, versions = oneValue(versions)
 		gone := func(v Version) bool {
-			return !v.Empty && slices.ContainsFunc(all, func(s sibling) bool { return l.expired(s) && s.of(&v) })
+			return !v.Tombstone && slices.ContainsFunc(all, func(s sibling) bool { return l.expired(s) && s.of(&v) })
 		}
 		if slices.ContainsFunc(one, gone) {
-			out = append(out, Version{Dot: l.Dot, Value: one[0].Value, Epoch: one[0].Epoch, Empty: true})
+			out = append(out, Version{Dot: l.Dot, ValueDot: one[0].ValueDot, Epoch: one[0].Epoch, Tombstone: true})
 		} else {
 			out = append(out, one...)
 		}
@@ -148,7 +148,7 @@ func (l *Law) expire(versions []Version, all []sibling) []Version {
 // oneValue parts the versions of the first value from the others.
 func oneValue(versions []Version) (one, others []Version) {
 	n := 1
-	for n < len(versions) && versions[n].Value == versions[0].Value {
+	for n < len(versions) && versions[n].ValueDot == versions[0].ValueDot {
 		n++
 	}
 	return versions[:n], versions[n:]
@@ -157,12 +157,12 @@ func oneValue(versions []Version) (one, others []Version) {
 // retouch makes new versions of the values that are read: of the winner with the expiry
 // and the marks of it, of its siblings with the expiry, if op sets one. What is gone
 // stays so, and may be touched elsewhere.
-func (l *Law) retouch(seen *Context, versions []Version, all []sibling, op *unkai.Op, it unkai.Item) []Version {
+func (l *Env) retouch(seen *Context, versions []Version, all []sibling, op *unkai.Op, it unkai.Item) []Version {
 	out := make([]Version, 0, len(versions))
 	for len(versions) > 0 {
 		var value Record
 		value.Versions, versions = oneValue(versions)
-		read := value.siblings(nil, l.Flushed)
+		read := value.siblings(nil, l.FlushEpoch)
 		if len(read) == 0 || !op.Retouch && op.Kind == unkai.Get && !all[0].of(read[0].newest) {
 			out = append(out, value.Versions...)
 			continue
@@ -171,7 +171,7 @@ func (l *Law) retouch(seen *Context, versions []Version, all []sibling, op *unka
 		v.Dot, v.Item, v.Counter = l.Dot, read[0].item, read[0].counter
 		if v.Item.Expiry = it.Expiry; all[0].of(&v) {
 			v.Item.Won = it.Won
-			if v.Counter != nil && all[0].oldest == all[0].newest.Value {
+			if v.Counter != nil && all[0].oldest == all[0].newest.ValueDot {
 				v.Counter = l.touch(v.Counter, seen)
 			}
 		}

@@ -40,8 +40,8 @@ func TestAloneAsMemcached(t *testing.T) {
 		for i := range uint64(20) {
 			now := int64(1000 + i)
 			op, dot := anyOp(rng, now, item.CAS), unkai.MakeBallot(i+1, 1)
-			want, _ := command.Law{Now: now, CAS: uint64(dot), MaxValue: 30}.Apply(item, &op, nil)
-			got, _ := causal.Law{Now: now, MaxValue: 30, Dot: dot, Epoch: 1}.Apply(r, &op, nil)
+			want, _ := command.Env{Now: now, CAS: uint64(dot), MaxValueLen: 30}.Apply(item, &op, nil)
+			got, _ := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1}.Apply(r, &op, nil)
 			if want.Changed {
 				item = want.Item
 			}
@@ -59,7 +59,7 @@ func TestUniqueOfSiblings(t *testing.T) {
 	a, b := sides()
 	a.do(set("one"))
 	b.do(set("two"))
-	ones := a.record.Unique()
+	ones := a.record.CAS()
 	heal(t, a, b)
 	u := a.do(get).Item.CAS
 	cas := func(unique uint64) unkai.Op {
@@ -70,7 +70,7 @@ func TestUniqueOfSiblings(t *testing.T) {
 	if s := a.do(cas(ones)).Status; s != unkai.Exists {
 		t.Errorf("with the unique of one value: %v", s)
 	}
-	if a.do(touch(9000)); a.record.Unique() != u {
+	if a.do(touch(9000)); a.record.CAS() != u {
 		t.Error("a touch has changed the unique")
 	}
 	if s := a.do(cas(u)).Status; s != unkai.OK || len(a.record.Versions) != 1 {
@@ -111,8 +111,8 @@ func TestStoredBesideEachOther(t *testing.T) {
 	restore := set("first")
 	restore.Kind, restore.Beside = unkai.Add, []unkai.Item{{Value: []byte("0"), Flags: 7, Expiry: 9000}, {Value: []byte{}}}
 	a, b := sides(set("old"), del)
-	if res := a.do(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.Unique() {
-		t.Errorf("%+v, and the unique is %d", res, a.record.Unique())
+	if res := a.do(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
+		t.Errorf("%+v, and the unique is %d", res, a.record.CAS())
 	}
 	all := a.record.Siblings(nil, 0)
 	if len(all) != 3 || string(all[0].Value) != "first" || string(all[1].Value) != "0" || all[1].Flags != 7 || all[1].Expiry != 9000 || len(all[2].Value) != 0 {

@@ -15,9 +15,9 @@ func TestAllocations(t *testing.T) {
 	n.do(set("another"))
 	newer := n.record
 	h := newer.Head()
-	tail := newer.AppendTail(nil, &h)
+	tail := newer.AppendCausalMeta(nil, &h)
 	w := unkai.Watermark{Counter: 1, Seat: 9}
-	law := causal.Law{MaxValue: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
+	law := causal.Env{MaxValueLen: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
 	write, look := set("x"), get
 	buf := make([]byte, 0, 100)
 	for name, c := range map[string]struct {
@@ -28,12 +28,12 @@ func TestAllocations(t *testing.T) {
 		"merge":         {0, func() { causal.Merge(older, newer) }},
 		"merge back":    {0, func() { causal.Merge(newer, older) }},
 		"merge same":    {0, func() { causal.Merge(newer, newer) }},
-		"raise":         {0, func() { newer.Above(w) }},
+		"raise":         {0, func() { newer.WithWatermark(w) }},
 		"get":           {0, func() { law.Apply(newer, &look, buf) }},
 		"set":           {2, func() { law.Apply(newer, &write, buf) }},
-		"encode":        {0, func() { h := newer.Head(); newer.AppendTail(buf, &h) }},
+		"encode":        {0, func() { h := newer.Head(); newer.AppendCausalMeta(buf, &h) }},
 		"decode":        {1, func() { _, _ = causal.Decode(h, tail) }},
-		"look to purge": {0, func() { newer.Forget(w, 0) }},
+		"look to purge": {0, func() { newer.Purge(w, 0) }},
 	} {
 		if got := testing.AllocsPerRun(100, c.do); got > c.most {
 			t.Errorf("%s: %v allocations, want %v", name, got, c.most)
@@ -52,7 +52,7 @@ func BenchmarkMerge(b *testing.B) {
 
 func BenchmarkSet(b *testing.B) {
 	n, _ := sides(set("a value"))
-	law := causal.Law{MaxValue: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
+	law := causal.Env{MaxValueLen: 100, Dot: unkai.MakeBallot(1<<30, 1), Epoch: 1}
 	op := set("x")
 	for b.Loop() {
 		law.Apply(n.record, &op, nil)

@@ -19,13 +19,13 @@ type Dot = unkai.Ballot
 // Version is what a change made of a value. Changes of its expiry or its marks
 // make new versions of the same value; all others make a new value.
 type Version struct {
-	Dot   Dot // of the change that made this version
-	Value Dot // of the change that made its value
+	Dot      Dot // of the change that made this version
+	ValueDot Dot // of the change that made its value
 	// Epoch of the value: flush_all removes the values of earlier epochs.
 	Epoch unkai.Epoch
-	// Empty: there is nothing to read; the value was deleted, expired or flushed.
-	Empty bool
-	Item  unkai.Item
+	// Tombstone: there is nothing to read; the value was deleted, expired or flushed.
+	Tombstone bool
+	Item      unkai.Item
 	// Counter of a number that adds up with others of the same origin; or nil.
 	Counter *Counter
 	// Attempt that wrote the value, if a retry may cancel it; or 0.
@@ -36,11 +36,11 @@ type Version struct {
 }
 
 // writtenAt is when the value was written, as a counter.
-func (v *Version) writtenAt() uint64 { return cmp.Or(v.Clock, v.Value.Counter()) }
+func (v *Version) writtenAt() uint64 { return cmp.Or(v.Clock, v.ValueDot.Counter()) }
 
 // emptied is the version without its value.
 func (v *Version) emptied() Version {
-	return Version{Dot: v.Dot, Value: v.Value, Epoch: v.Epoch, Empty: true}
+	return Version{Dot: v.Dot, ValueDot: v.ValueDot, Epoch: v.Epoch, Tombstone: true}
 }
 
 // MaxVersions is how many versions a record can have. Each coordinator adds at most one
@@ -56,8 +56,8 @@ type Record struct {
 	Seen Context
 }
 
-// Newest is the highest dot of all versions.
-func (r *Record) Newest() (d Dot) {
+// MaxDot is the highest dot of all versions.
+func (r *Record) MaxDot() (d Dot) {
 	for i := range r.Versions {
 		d = max(d, r.Versions[i].Dot)
 	}
@@ -75,14 +75,14 @@ func (r *Record) Digest() uint64 {
 	if len(r.Versions) == 0 {
 		return 0
 	}
-	if v := &r.Versions[0]; len(r.Versions) == 1 && v.Dot == v.Value {
+	if v := &r.Versions[0]; len(r.Versions) == 1 && v.Dot == v.ValueDot {
 		return uint64(v.Dot)
 	}
 	h := uint64(len(r.Versions))
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		h = mix(mix(h, uint64(v.Dot)), uint64(v.Value))
-		if v.Empty {
+		h = mix(mix(h, uint64(v.Dot)), uint64(v.ValueDot))
+		if v.Tombstone {
 			h++
 		}
 	}

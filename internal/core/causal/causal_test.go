@@ -23,9 +23,9 @@ type node struct {
 
 func (n *node) do(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
-	out, _ := causal.Law{
-		Now: n.now, MaxValue: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flushed: n.flushed,
-		Clock: n.clock, Since: n.since, Stable: n.stable,
+	out, _ := causal.Env{
+		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, FlushEpoch: n.flushed,
+		Clock: n.clock, CompleteSince: n.since, Stable: n.stable,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
 	return out.Result
@@ -52,7 +52,7 @@ func heal(t *testing.T, a, b *node) {
 		t.Fatalf("%+v and %+v", one, two)
 	}
 	a.record, b.record = one, two
-	if a.get() != b.get() || a.record.Unique() != b.record.Unique() {
+	if a.get() != b.get() || a.record.CAS() != b.record.CAS() {
 		t.Fatalf("%q and %q are read", a.get(), b.get())
 	}
 }
@@ -129,7 +129,7 @@ func TestCountersExpire(t *testing.T) {
 	a.now = 6000
 	a.do(get)
 	h := a.record.Head()
-	if _, err := causal.Decode(h, a.record.AppendTail(nil, &h)); err != nil || len(a.record.Versions) != 2 || !h.Tombstone {
+	if _, err := causal.Decode(h, a.record.AppendCausalMeta(nil, &h)); err != nil || len(a.record.Versions) != 2 || !h.Tombstone {
 		t.Errorf("%v: %+v", err, a.record)
 	}
 }
@@ -137,11 +137,11 @@ func TestCountersExpire(t *testing.T) {
 // Numbers that add up keep the terms that were given with them.
 func TestTermsOfCounters(t *testing.T) {
 	given := func(v string) unkai.Op {
-		return unkai.Op{Kind: unkai.Set, Kept: true, Value: append(terms.AppendGiven(nil, []byte("user=joe")), v...)}
+		return unkai.Op{Kind: unkai.Set, Kept: true, Value: append(terms.AppendExplicit(nil, []byte("user=joe")), v...)}
 	}
 	check := func(n *node, want string) {
 		t.Helper()
-		if got, value := terms.Cut(n.record.Winner(0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
+		if got, value := terms.SplitRawValue(n.record.Winner(0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
 			t.Errorf("%q behind %q, of %d values, want %s", value, got, len(n.record.Siblings(nil, 0)), want)
 		}
 	}

@@ -57,7 +57,7 @@ type round struct {
 
 // rules are what the law asks of nodes. Each of the traps breaks one.
 type rules struct {
-	law          func(*causal.Law)
+	law          func(*causal.Env)
 	wrote        func(*causal.Record, causal.Dot)
 	merged       func(*causal.Record)
 	crashForgets bool // but extends its intervals
@@ -91,7 +91,7 @@ type cluster struct {
 	flushed  unkai.Epoch
 	seats    unkai.Seat
 	round    round
-	rounds   causal.Rounds
+	rounds   causal.WatermarkRounds
 	trace    *line
 	wrong    string
 }
@@ -138,7 +138,7 @@ func (c *cluster) holds(m *member) causal.Record {
 	if c.plain {
 		return m.record
 	}
-	return m.record.Above(m.watermark)
+	return m.record.WithWatermark(m.watermark)
 }
 
 // merge is all that ever happens to what a node holds, but for repair and forgetting.
@@ -172,7 +172,7 @@ func (c *cluster) check(n *member) {
 	}
 	if len(n.record.Versions) > 0 {
 		h := n.record.Head()
-		r, err := causal.Decode(h, n.record.AppendTail(nil, &h))
+		r, err := causal.Decode(h, n.record.AppendCausalMeta(nil, &h))
 		if err != nil || r.Digest() != n.record.Digest() {
 			c.fail("node %d reads %+v, %v; wrote %+v", n.seat, r, err, n.record)
 		}
@@ -223,9 +223,9 @@ func (c *cluster) apply(i int, op unkai.Op, tell func()) bool {
 	}
 	base, seen := causal.Merge(c.holds(n), n.read), n.knows|n.readSeen
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
-	n.used = 1 + max(n.used, base.Seen.Newest(), n.min, c.clock-min(n.late, c.clock))
-	law := causal.Law{
-		Now: c.now - n.slow, MaxValue: 100, Dot: unkai.MakeBallot(n.used, n.seat), Epoch: n.epoch, Flushed: n.flushed, Since: n.since,
+	n.used = 1 + max(n.used, base.Seen.MaxCounter(), n.min, c.clock-min(n.late, c.clock))
+	law := causal.Env{
+		Now: c.now - n.slow, MaxValueLen: 100, Dot: unkai.MakeBallot(n.used, n.seat), Epoch: n.epoch, FlushEpoch: n.flushed, CompleteSince: n.since,
 	}
 	after, delta, changed := c.history.apply(seen, &op, law)
 	if c.law != nil {
@@ -300,12 +300,12 @@ func (c *cluster) deliver(at int) {
 	c.learn(n, m.epoch, m.flushed)
 	switch m.kind {
 	case "copy":
-		if n.damaged || !c.takeOld && !m.record.NewerThan(n.refuses) {
+		if n.damaged || !c.takeOld && !m.record.IsNewerThan(n.refuses) {
 			return
 		}
 		c.log("%d takes a copy of %b", n.seat, m.knows)
 		if !c.copyBelow {
-			n.record = n.record.Above(n.watermark)
+			n.record = n.record.WithWatermark(n.watermark)
 		}
 		c.merge(n, m.record, m.knows)
 	case "hint":
@@ -313,7 +313,7 @@ func (c *cluster) deliver(at int) {
 			return
 		}
 		c.log("%d takes a hint of %b", n.seat, m.knows)
-		n.record = n.record.Above(n.watermark)
+		n.record = n.record.WithWatermark(n.watermark)
 		c.merge(n, m.record, m.knows)
 		if from := &c.members[m.from]; !from.replica && from.knows == m.knows {
 			if c.either() {

@@ -63,8 +63,8 @@ func (c *Context) last(s unkai.Seat) (n uint64) {
 	return n
 }
 
-// Newest is the highest counter in the context.
-func (c *Context) Newest() uint64 {
+// MaxCounter is the highest counter in the context.
+func (c *Context) MaxCounter() uint64 {
 	n := c.Watermark.Counter
 	for _, i := range c.Intervals {
 		n = max(n, i.Last)

@@ -20,12 +20,12 @@ type Counter struct {
 	Origin Dot
 	Base   int64
 	// Entries have what was counted since, in ascending order of (Seat, First).
-	Entries []Entry
+	Entries []CounterEntry
 }
 
-// Entry is what one proposer has added by its dots in an interval. Of two that
+// CounterEntry is what one proposer has added by its dots in an interval. Of two that
 // begin alike the longer one has all that is in the other.
-type Entry struct {
+type CounterEntry struct {
 	Interval
 	Sum int64
 }
@@ -39,7 +39,7 @@ const (
 	maxEntries  = 4096
 )
 
-func compareEntries(a, b Entry) int {
+func compareEntries(a, b CounterEntry) int {
 	return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.First, b.First), cmp.Compare(b.Last, a.Last))
 }
 
@@ -85,14 +85,14 @@ func saturate(a, b uint64) uint64 {
 }
 
 // begin is the counter of a value written where there was none; nil unless it is 0.
-func (l *Law) begin(r *Record, value []byte) *Counter {
-	if _, value = terms.Cut(value); string(value) != "0" {
+func (l *Env) begin(r *Record, value []byte) *Counter {
+	if _, value = terms.SplitRawValue(value); string(value) != "0" {
 		return nil
 	}
-	origin := mix(mix(1, uint64(l.Flushed)), 0)
+	origin := mix(mix(1, uint64(l.FlushEpoch)), 0)
 	for i := range r.Versions {
-		if v := &r.Versions[i]; v.Epoch >= l.Flushed {
-			origin = mix(0, uint64(v.Value))
+		if v := &r.Versions[i]; v.Epoch >= l.FlushEpoch {
+			origin = mix(0, uint64(v.ValueDot))
 		}
 	}
 	return &Counter{Origin: Dot(origin | hashed)}
@@ -100,15 +100,15 @@ func (l *Law) begin(r *Record, value []byte) *Counter {
 
 // add makes v, the outcome of arithmetic on old, a number that adds up with others.
 // One that is too large for that stays plain.
-func (l *Law) add(v *Version, old *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
+func (l *Env) add(v *Version, old *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
 	c := old.counter
 	if c == nil {
 		probe := unkai.Op{Kind: unkai.Increment}
-		out, _ := command.Law{Now: l.Now, MaxValue: l.MaxValue}.Apply(old.item, &probe, nil)
+		out, _ := command.Env{Now: l.Now, MaxValueLen: l.MaxValueLen}.Apply(old.item, &probe, nil)
 		if out.Result.Number > math.MaxInt64 {
 			return
 		}
-		c = &Counter{Origin: old.newest.Value, Base: int64(out.Result.Number)}
+		c = &Counter{Origin: old.newest.ValueDot, Base: int64(out.Result.Number)}
 		if a := old.newest.Attempt; a != 0 { // increments of every attempt at one set add up
 			c.Origin = Dot(mix(2, a.write()) | hashed)
 		}
@@ -124,28 +124,28 @@ func (l *Law) add(v *Version, old *sibling, seen *Context, op *unkai.Op, res *un
 	if v.Counter != nil && total < 0 { // command.Apply was shown 0
 		v.Item.Value = written(total+change, v.Item.Value)
 		res.Number, res.Item = uint64(max(total+change, 0)), v.Item
-		_, res.Item.Value = terms.Cut(v.Item.Value)
+		_, res.Item.Value = terms.SplitRawValue(v.Item.Value)
 		res.Size = len(res.Item.Value)
 	}
 }
 
 // written is a number in the place of a value, behind the terms that were given with that.
 func written(n int64, value []byte) (out []byte) {
-	if given, _ := terms.Cut(value); len(given) > 0 {
-		out = terms.AppendGiven(nil, given)
+	if given, _ := terms.SplitRawValue(value); len(given) > 0 {
+		out = terms.AppendExplicit(nil, given)
 	}
 	return strconv.AppendInt(out, max(n, 0), 10)
 }
 
 // count adds a change to the number, or gives nil where that has no room.
-func (l *Law) count(c *Counter, seen *Context, change int64) *Counter {
+func (l *Env) count(c *Counter, seen *Context, change int64) *Counter {
 	total := c.total()
 	if l.Stable && len(c.Entries) >= foldEntries || change > 0 && total > math.MaxInt64-change {
 		return nil
 	}
 	seat, settled := l.Dot.Seat(), upTo(seen.Watermark, l.Dot.Seat())
-	next := Entry{Interval{seat, l.Dot.Counter(), l.Dot.Counter()}, change}
-	out := make([]Entry, 0, len(c.Entries)+1)
+	next := CounterEntry{Interval{seat, l.Dot.Counter(), l.Dot.Counter()}, change}
+	out := make([]CounterEntry, 0, len(c.Entries)+1)
 	at := 0
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
@@ -168,7 +168,7 @@ func (l *Law) count(c *Counter, seen *Context, change int64) *Counter {
 
 // touch is the counter of a version that leaves the number alone. Its proposer's entry
 // goes on, if it can, so that the next count needs no new one.
-func (l *Law) touch(c *Counter, seen *Context) *Counter {
+func (l *Env) touch(c *Counter, seen *Context) *Counter {
 	for i := len(c.Entries) - 1; i >= 0; i-- {
 		if e := &c.Entries[i]; e.Seat == l.Dot.Seat() {
 			if !l.continues(seen, e.Last) {
@@ -186,7 +186,7 @@ func (l *Law) touch(c *Counter, seen *Context) *Counter {
 // continues reports whether an entry up to last has all that this proposer has ever
 // added: it made no change of the key since, neither one that is known nor one that
 // its node may have forgotten.
-func (l *Law) continues(seen *Context, last uint64) bool {
+func (l *Env) continues(seen *Context, last uint64) bool {
 	last = max(last, upTo(seen.Watermark, l.Dot.Seat()))
-	return l.Since <= last && seen.last(l.Dot.Seat()) <= last
+	return l.CompleteSince <= last && seen.last(l.Dot.Seat()) <= last
 }

@@ -8,10 +8,10 @@ import (
 )
 
 // Decode puts a record together from its head and its tail, whose values it
-// aliases. It takes only what Head and AppendTail make; the error is
+// aliases. It takes only what Head and AppendCausalMeta make; the error is
 // wire.ErrMalformed.
 func Decode(h Head, tail []byte) (Record, error) {
-	in := wire.Read(tail)
+	in := wire.NewReader(tail)
 	marks := in.U8()
 	var extras byte
 	if marks&tailExtras != 0 {
@@ -57,9 +57,9 @@ func Decode(h Head, tail []byte) (Record, error) {
 	}
 	if marks&tailVersions == 0 {
 		v := &one.version[0]
-		*v = Version{Dot: h.Ballot, Value: h.Ballot, Epoch: h.Epoch, Empty: h.Tombstone, Item: h.Item}
+		*v = Version{Dot: h.Ballot, ValueDot: h.Ballot, Epoch: h.Epoch, Tombstone: h.Tombstone, Item: h.Item}
 		if marks&tailValue != 0 {
-			if v.Value = Dot(in.U64()); v.Value == v.Dot {
+			if v.ValueDot = Dot(in.U64()); v.ValueDot == v.Dot {
 				in.Fail()
 			}
 		}
@@ -78,7 +78,7 @@ func Decode(h Head, tail []byte) (Record, error) {
 			r.Versions[i].read(in, &h)
 		}
 	}
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return Record{}, err
 	}
 	if !r.canonical() || !h.equal(r.Head()) {
@@ -89,7 +89,7 @@ func Decode(h Head, tail []byte) (Record, error) {
 
 // atLeastTwo reads the length of a list: a single element is written otherwise.
 func atLeastTwo(in *wire.Reader, size, most int) int {
-	n := in.List(size, most)
+	n := in.ListLen(size, most)
 	if n < 2 {
 		in.Fail()
 		return 0
@@ -104,10 +104,10 @@ func readInterval(in *wire.Reader) Interval {
 }
 
 func (v *Version) read(in *wire.Reader, h *Head) {
-	v.Dot, v.Value, v.Epoch = Dot(in.U64()), Dot(in.U64()), unkai.Epoch(in.U32())
+	v.Dot, v.ValueDot, v.Epoch = Dot(in.U64()), Dot(in.U64()), unkai.Epoch(in.U32())
 	marks := in.U8()
 	if marks&versionEmpty != 0 {
-		v.Empty = true
+		v.Tombstone = true
 		if marks != versionEmpty {
 			in.Fail()
 		}
@@ -126,7 +126,7 @@ func (v *Version) read(in *wire.Reader, h *Head) {
 			in.Fail()
 			return
 		}
-		if v.Item.Value = in.Take(int(n)); bytes.Equal(v.Item.Value, h.Item.Value) {
+		if v.Item.Value = in.Next(int(n)); bytes.Equal(v.Item.Value, h.Item.Value) {
 			in.Fail()
 		}
 	}
@@ -143,13 +143,13 @@ func (v *Version) readStamp(in *wire.Reader, marks byte) {
 	if marks&versionClock != 0 {
 		v.Clock = in.U64()
 	}
-	if got := v.stampMarks(); got != marks&(versionAttempt|versionClock) || got != 0 && v.Empty {
+	if got := v.stampMarks(); got != marks&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
 		in.Fail()
 	}
 }
 
 func readRetries(in *wire.Reader) []Retry {
-	retries := make([]Retry, in.List(retrySize, maxRetries))
+	retries := make([]Retry, in.ListLen(retrySize, maxRetries))
 	for i := range retries {
 		retries[i] = Retry{Attempt(in.U64()), Dot(in.U64())}
 	}
@@ -166,9 +166,9 @@ func readCounter(in *wire.Reader) *Counter {
 		in.Fail()
 		return c
 	}
-	c.Entries = make([]Entry, n)
+	c.Entries = make([]CounterEntry, n)
 	for i := range c.Entries {
-		c.Entries[i] = Entry{readInterval(in), int64(in.U64())}
+		c.Entries[i] = CounterEntry{readInterval(in), int64(in.U64())}
 	}
 	return c
 }
@@ -192,8 +192,8 @@ func (r *Record) canonical() bool {
 	}
 	for n := range r.Versions {
 		v := &r.Versions[n]
-		if r.Seen.Cancels(v.Attempt) || v.Value > v.Dot || v.Value == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.Value) ||
-			v.Empty == v.Item.Exists() || n > 0 && compare(&r.Versions[n-1], v) >= 0 ||
+		if r.Seen.Cancels(v.Attempt) || v.ValueDot > v.Dot || v.ValueDot == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.ValueDot) ||
+			v.Tombstone == v.Item.Exists() || n > 0 && compare(&r.Versions[n-1], v) >= 0 ||
 			v.Counter != nil && !v.Counter.canonical() {
 			return false
 		}

@@ -21,7 +21,7 @@ type Head struct {
 
 // Head of a record that has versions.
 func (r *Record) Head() Head {
-	h := Head{Ballot: r.Newest(), Digest: r.Digest()}
+	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var few [4]sibling
 	if all := r.siblings(few[:0], 0); len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
@@ -89,8 +89,8 @@ const (
 	entrySize    = intervalSize + 8
 )
 
-// AppendTail appends the tail of a record that has versions, given its head.
-func (r *Record) AppendTail(dst []byte, h *Head) []byte {
+// AppendCausalMeta appends the tail of a record that has versions, given its head.
+func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	marks := byte(0)
@@ -133,9 +133,9 @@ func (r *Record) AppendTail(dst []byte, h *Head) []byte {
 		}
 	} else {
 		v := &r.Versions[0]
-		if v.Value != v.Dot {
+		if v.ValueDot != v.Dot {
 			marks |= tailValue
-			dst = wire.AppendU64(dst, uint64(v.Value))
+			dst = wire.AppendU64(dst, uint64(v.ValueDot))
 		}
 		dst = v.appendStamp(dst)
 		if v.Counter != nil {
@@ -156,9 +156,9 @@ func appendInterval(dst []byte, i Interval) []byte {
 }
 
 func (v *Version) append(dst []byte, h *Head) []byte {
-	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Dot)), uint64(v.Value))
+	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Dot)), uint64(v.ValueDot))
 	dst = wire.AppendU32(dst, uint32(v.Epoch))
-	if v.Empty {
+	if v.Tombstone {
 		return append(dst, versionEmpty)
 	}
 	marks := mark(v.Item.Stale, versionStale) | mark(v.Item.Won, versionWon) | v.stampMarks() |

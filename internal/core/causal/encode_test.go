@@ -48,21 +48,21 @@ func written(t testing.TB) map[string]causal.Record {
 	other.do(set("two"))
 	out["ahead of the clock"], out["ahead of the clock, beside a value"] = ahead.record, causal.Merge(ahead.record, other.record)
 	r := out["siblings"]
-	out["watermark"] = r.Above(unkai.Watermark{Counter: unkai.Stride, Seat: 5})
-	out["below the watermark"] = r.Above(unkai.Watermark{Counter: 1 << 40, Seat: 5})
+	out["watermark"] = r.WithWatermark(unkai.Watermark{Counter: unkai.Stride, Seat: 5})
+	out["below the watermark"] = r.WithWatermark(unkai.Watermark{Counter: 1 << 40, Seat: 5})
 	return out
 }
 
 func TestWhatIsWrittenIsRead(t *testing.T) {
 	for name, r := range written(t) {
 		h := r.Head()
-		tail := r.AppendTail([]byte("x"), &h)[1:]
+		tail := r.AppendCausalMeta([]byte("x"), &h)[1:]
 		got, err := causal.Decode(h, tail)
 		if err != nil {
 			t.Errorf("%s: %v\n%+v\n%x", name, err, r, tail)
 			continue
 		}
-		if again := got.Head(); again.Digest != h.Digest || !bytes.Equal(got.AppendTail(nil, &again), tail) {
+		if again := got.Head(); again.Digest != h.Digest || !bytes.Equal(got.AppendCausalMeta(nil, &again), tail) {
 			t.Errorf("%s: read %+v, wrote %+v", name, got, r)
 		}
 		if h.Digest < uint64(h.Ballot) {
@@ -94,7 +94,7 @@ func TestTailGolden(t *testing.T) {
 	} {
 		r := all[g.name]
 		h := r.Head()
-		if got := hex.EncodeToString(r.AppendTail(nil, &h)); got != strings.ReplaceAll(g.tail, " ", "") {
+		if got := hex.EncodeToString(r.AppendCausalMeta(nil, &h)); got != strings.ReplaceAll(g.tail, " ", "") {
 			t.Errorf("%s: %s, want %s", g.name, got, g.tail)
 		}
 	}
@@ -105,7 +105,7 @@ func TestTailGolden(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	for _, r := range written(f) {
 		h := r.Head()
-		f.Add(uint64(h.Ballot), h.Digest, uint32(h.Epoch), h.Tombstone, h.Item.Value, h.Item.Expiry, h.Item.CAS, r.AppendTail(nil, &h))
+		f.Add(uint64(h.Ballot), h.Digest, uint32(h.Epoch), h.Tombstone, h.Item.Value, h.Item.Expiry, h.Item.CAS, r.AppendCausalMeta(nil, &h))
 	}
 	f.Fuzz(func(t *testing.T, ballot, digest uint64, epoch uint32, tombstone bool, value []byte, expiry int64, unique uint64, tail []byte) {
 		h := causal.Head{Ballot: unkai.Ballot(ballot), Digest: digest, Epoch: unkai.Epoch(epoch), Tombstone: tombstone}
@@ -117,7 +117,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		if again := r.AppendTail(nil, &h); !bytes.Equal(again, tail) {
+		if again := r.AppendCausalMeta(nil, &h); !bytes.Equal(again, tail) {
 			t.Fatalf("read %x, wrote %x: %+v", tail, again, r)
 		}
 		if m := causal.Merge(r, r); m.Digest() != digest {

@@ -48,9 +48,9 @@ func mergeVersions(a, b *Record) []Version {
 			j++
 		default: // one that was flushed or canceled may have lost its value on one side only
 			v, w := &a.Versions[i], &b.Versions[j]
-			if w.Empty && !v.Empty {
+			if w.Tombstone && !v.Tombstone {
 				v, all = w, false
-			} else if v.Empty && !w.Empty {
+			} else if v.Tombstone && !w.Tombstone {
 				bll = false
 			}
 			kept = append(kept, v)
@@ -73,16 +73,16 @@ func mergeVersions(a, b *Record) []Version {
 
 // compare is the order of versions in a record.
 func compare(v, w *Version) int {
-	return cmp.Or(cmp.Compare(v.Value, w.Value), cmp.Compare(v.Dot, w.Dot))
+	return cmp.Or(cmp.Compare(v.ValueDot, w.ValueDot), cmp.Compare(v.Dot, w.Dot))
 }
 
 // lacks reports whether v, which r doesn't hold, is news to it.
 func (r *Record) lacks(v *Version) bool {
-	return !r.Seen.Has(v.Dot) && (r.holds(v.Value) || !r.Seen.Has(v.Value))
+	return !r.Seen.Has(v.Dot) && (r.holds(v.ValueDot) || !r.Seen.Has(v.ValueDot))
 }
 
 // holds reports whether there is a version of a value.
 func (r *Record) holds(value Dot) bool {
-	_, found := slices.BinarySearchFunc(r.Versions, value, func(v Version, d Dot) int { return cmp.Compare(v.Value, d) })
+	_, found := slices.BinarySearchFunc(r.Versions, value, func(v Version, d Dot) int { return cmp.Compare(v.ValueDot, d) })
 	return found
 }

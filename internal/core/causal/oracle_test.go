@@ -141,9 +141,9 @@ func (h *history) total(all []value) int64 {
 }
 
 // apply is what op does to what the changes in seen have left.
-func (h *history) apply(seen events, op *unkai.Op, law causal.Law) (after []value, delta int64, changed bool) {
+func (h *history) apply(seen events, op *unkai.Op, law causal.Env) (after []value, delta int64, changed bool) {
 	all, me := h.standing(seen), len(h.changes)
-	for _, g := range h.read(all, law.Flushed) {
+	for _, g := range h.read(all, law.FlushEpoch) {
 		if g.expiry == 0 || g.expiry > law.Now {
 			continue
 		}
@@ -153,7 +153,7 @@ func (h *history) apply(seen events, op *unkai.Op, law causal.Law) (after []valu
 			all = append(all, value{made: me, value: v.value, epoch: v.epoch, empty: true})
 		}
 	}
-	read := h.read(all, law.Flushed)
+	read := h.read(all, law.FlushEpoch)
 	wrote := value{made: me, value: me, epoch: law.Epoch, text: string(op.Value), expiry: op.Expiry}
 	switch {
 	case op.Kind == unkai.Set:

@@ -20,14 +20,14 @@ type sibling struct {
 
 // of reports whether v belongs to the sibling.
 func (s *sibling) of(v *Version) bool {
-	return s.newest.Value == v.Value ||
+	return s.newest.ValueDot == v.ValueDot ||
 		s.counter != nil && v.Counter != nil && s.counter.Origin == v.Counter.Origin
 }
 
 // compare is the order in which siblings are answered, the newest first. The epoch
 // counts more, so that the winner stays the same when others are flushed.
 func (s sibling) compare(o sibling) int {
-	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.written, s.written), cmp.Compare(o.newest.Value, s.newest.Value))
+	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.written, s.written), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
 }
 
 // siblings appends what there is to read, the winner first. What is of an epoch
@@ -37,7 +37,7 @@ func (r *Record) siblings(dst []sibling, flushed unkai.Epoch) []sibling {
 next:
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if v.Empty || v.Epoch < flushed {
+		if v.Tombstone || v.Epoch < flushed {
 			continue
 		}
 		for j := range dst[start:] {
@@ -46,14 +46,14 @@ next:
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.Value, written: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
+		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, written: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
 	}
 	all := dst[start:]
 	if len(all) > 1 {
 		slices.SortFunc(all, sibling.compare)
 	}
 	if len(all) > 1 || len(all) == 1 && len(r.Versions) > 1 {
-		u := r.Unique()
+		u := r.CAS()
 		for i := range all {
 			all[i].item.CAS = u
 		}
@@ -71,7 +71,7 @@ func (s *sibling) join(v *Version) {
 	}
 	if s.counter != nil {
 		s.counter = s.counter.join(v.Counter)
-		if s.oldest != v.Value {
+		if s.oldest != v.ValueDot {
 			it.Value = written(s.counter.total(), it.Value)
 		}
 	}
@@ -82,7 +82,7 @@ func (s *sibling) join(v *Version) {
 // versions; the zero Item if there is none. Its cas unique stands for all siblings.
 func (r *Record) Winner(flushed unkai.Epoch) unkai.Item {
 	if len(r.Versions) == 1 {
-		if v := &r.Versions[0]; !v.Empty && v.Epoch >= flushed {
+		if v := &r.Versions[0]; !v.Tombstone && v.Epoch >= flushed {
 			return v.Item
 		}
 		return unkai.Item{}
@@ -104,19 +104,19 @@ func (r *Record) Siblings(dst []unkai.Item, flushed unkai.Epoch) []unkai.Item {
 	return dst
 }
 
-// Unique is the cas unique of what there is to read: the value's own, or a sum of
+// CAS is the cas unique of what there is to read: the value's own, or a sum of
 // several values. It stands for values, so that a touch leaves it alone; also for
 // flushed ones, so that it doesn't depend on who has heard of that. 0: nothing.
-func (r *Record) Unique() uint64 {
+func (r *Record) CAS() uint64 {
 	var last *Version
 	var h uint64
 	values := 0
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if v.Empty || last != nil && last.Value == v.Value {
+		if v.Tombstone || last != nil && last.ValueDot == v.ValueDot {
 			continue
 		}
-		last, h, values = v, mix(h, uint64(v.Value)), values+1
+		last, h, values = v, mix(h, uint64(v.ValueDot)), values+1
 	}
 	switch values {
 	case 0:
@@ -127,11 +127,11 @@ func (r *Record) Unique() uint64 {
 	return h | hashed
 }
 
-// Several reports whether a tail has more than one version: then there may be siblings.
-func Several(tail []byte) bool { return len(tail) > 0 && tail[0]&tailVersions != 0 }
+// HasMultipleVersions reports whether a tail has more than one version: then there may be siblings.
+func HasMultipleVersions(tail []byte) bool { return len(tail) > 0 && tail[0]&tailVersions != 0 }
 
 // NeedsSweep reports whether a tail may hold more than its head shows to a sweep: siblings that
 // expire, tombstones, or retries.
 func NeedsSweep(tail []byte) bool {
-	return Several(tail) || len(tail) > 1 && tail[0]&tailExtras != 0 && tail[1]&extraRetries != 0
+	return HasMultipleVersions(tail) || len(tail) > 1 && tail[0]&tailExtras != 0 && tail[1]&extraRetries != 0
 }

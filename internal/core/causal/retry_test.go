@@ -70,8 +70,8 @@ func TestCanceledAttemptStaysDeletedAboveWatermark(t *testing.T) {
 	a.do(attempt("v", 0))
 	late := a.record
 	heal(t, a, b)
-	left, _ := b.record.Forget(mark, 0)
-	b.record = causal.Merge(left.Above(mark), late)
+	left, _ := b.record.Purge(mark, 0)
+	b.record = causal.Merge(left.WithWatermark(mark), late)
 	if got := b.values(); len(got) > 0 || len(b.record.Seen.Retries) > 0 {
 		t.Errorf("values are %q and retries %v, want none", got, b.record.Seen.Retries)
 	}

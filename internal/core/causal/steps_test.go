@@ -135,7 +135,7 @@ func (c *cluster) purge(n *member) {
 	if c.purgeAtOnce && c.allEqual() {
 		w = unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15}
 	}
-	if r, changed := n.record.Forget(w, n.flushed); changed {
+	if r, changed := n.record.Purge(w, n.flushed); changed {
 		c.log("%d forgets below %v", n.seat, w)
 		n.record = r
 		c.took(n, 0)
@@ -214,12 +214,12 @@ func (c *cluster) attempt() bool {
 	}
 	r.on = false
 	before := c.rounds
-	w := c.rounds.Done(c.epoch, r.watermark)
+	w := c.rounds.Complete(c.epoch, r.watermark)
 	switch {
 	case c.oneRound:
 		w = r.watermark
 	case c.mayFall:
-		w = before.Done(c.epoch, unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15})
+		w = before.Complete(c.epoch, unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15})
 	}
 	if w != (unkai.Watermark{}) {
 		c.log("all may store %v", w)

@@ -16,10 +16,10 @@ var traps = []struct {
 	{"version vectors", rules{wrote: func(r *causal.Record, d causal.Dot) {
 		r.Seen = r.Seen.Union(causal.Context{Intervals: []causal.Interval{{Seat: d.Seat(), First: 1, Last: d.Counter()}}})
 	}}, ""},
-	{"extend any own interval", rules{law: func(l *causal.Law) { l.Since = 0 }}, ""},
+	{"extend any own interval", rules{law: func(l *causal.Env) { l.CompleteSince = 0 }}, ""},
 	{"extend after a crash", rules{crashForgets: true}, ""},
 	{"a delete without a dot", rules{wrote: func(r *causal.Record, d causal.Dot) {
-		r.Versions = slices.DeleteFunc(slices.Clone(r.Versions), func(v causal.Version) bool { return v.Empty && v.Value == d })
+		r.Versions = slices.DeleteFunc(slices.Clone(r.Versions), func(v causal.Version) bool { return v.Tombstone && v.ValueDot == d })
 	}}, ""},
 	{"purge when all replicas hold the tombstone", rules{purgeAtOnce: true}, ""},
 	{"promises of replicas only", rules{replicasOnly: true}, ""},
@@ -35,16 +35,16 @@ var traps = []struct {
 	{"touch as a plain write", rules{wrote: func(r *causal.Record, d causal.Dot) {
 		r.Versions = slices.Clone(r.Versions)
 		for i := range r.Versions {
-			if v := &r.Versions[i]; v.Dot == d && !v.Empty && len(r.Versions) == 1 {
-				v.Value = d
+			if v := &r.Versions[i]; v.Dot == d && !v.Tombstone && len(r.Versions) == 1 {
+				v.ValueDot = d
 			}
 		}
 	}}, ""},
 	{"expiry as a plain tombstone", rules{wrote: func(r *causal.Record, d causal.Dot) {
 		r.Versions = slices.Clone(r.Versions)
 		for i := range r.Versions {
-			if v := &r.Versions[i]; v.Dot == d && v.Empty && len(r.Versions) == 1 {
-				v.Value = d
+			if v := &r.Versions[i]; v.Dot == d && v.Tombstone && len(r.Versions) == 1 {
+				v.ValueDot = d
 			}
 		}
 	}}, ""},

@@ -29,8 +29,8 @@ func (i Interval) Gap(other Interval) int64 { return max(i.Lo-other.Hi, 0) + min
 // Agrees reports whether the two clocks may be within Tolerance of each other.
 func (i Interval) Agrees(other Interval) bool { return abs(i.Gap(other)) <= Tolerance }
 
-// Precise reports whether the middle of the interval agrees with both ends.
-func (i Interval) Precise() bool { return i.Hi-i.Lo <= 2*Tolerance }
+// IsPrecise reports whether the middle of the interval agrees with both ends.
+func (i Interval) IsPrecise() bool { return i.Hi-i.Lo <= 2*Tolerance }
 
 // Refine combines i with a newer measurement of the same clock. If they contradict each other,
 // the clock has changed and the newer one replaces i.
@@ -72,9 +72,9 @@ func verified(offset int64) Estimate { return Estimate{Point(offset), Verified} 
 
 // Sample is a measurement of another node's clocks.
 type Sample struct {
-	At      int64    // monotonic time at which the measurement started
-	System  Interval // the node's system clock
-	Cluster Estimate // the node's estimate of the cluster time
+	MeasuredAt int64    // monotonic time at which the measurement started
+	System     Interval // the node's system clock
+	Cluster    Estimate // the node's estimate of the cluster time
 }
 
 // State is the cluster time of one process. The zero value knows nothing.
@@ -99,7 +99,7 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 	}
 	// Only clocks that were measured during the dispute may step the time. Otherwise two clocks
 	// that were wrong at different times would look like a majority.
-	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.At <= s.disputedAt })
+	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.MeasuredAt <= s.disputedAt })
 	if next = decide(s.Estimate, own, members, recent); s.Differs(next) {
 		return State{Estimate: next}
 	}
@@ -138,7 +138,7 @@ func decide(held Estimate, own int64, members int, samples []Sample) Estimate {
 		return verified(own)
 	}
 	bounds := findBounds(clocks, majority)
-	if bounds.Precise() {
+	if bounds.IsPrecise() {
 		return verified(bounds.middle())
 	}
 	if held = holdOver(held, own, samples); held.Confidence != Unknown && held.Agrees(bounds) {
@@ -191,7 +191,7 @@ func adopt(own int64, e Estimate) Estimate {
 	switch {
 	case e.Confidence != Verified:
 		return e
-	case !e.Precise():
+	case !e.IsPrecise():
 		return Estimate{e.Interval, Bounded}
 	case e.Agrees(Point(own)):
 		return verified(own)

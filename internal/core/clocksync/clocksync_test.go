@@ -10,7 +10,7 @@ const hour = 3_600_000
 
 func measure(at int64, offsets ...int64) (samples []Sample) {
 	for _, o := range offsets {
-		samples = append(samples, Sample{At: at, System: Point(o)})
+		samples = append(samples, Sample{MeasuredAt: at, System: Point(o)})
 	}
 	return samples
 }

@@ -33,14 +33,14 @@ type Outcome struct {
 	Result unkai.Result
 }
 
-// Law is what the operations need to know beside the item.
-type Law struct {
+// Env is what the operations need to know beside the item.
+type Env struct {
 	// Now in milliseconds since 1970.
 	Now int64
 	// CAS is the cas unique for a changed item, never used for this key before.
 	CAS uint64
-	// MaxValue is the longest value that may result, in bytes.
-	MaxValue int
+	// MaxValueLen is the longest value that may result, in bytes.
+	MaxValueLen int
 }
 
 // Apply says what op makes of old, the zero Item when the key is absent.
@@ -50,18 +50,18 @@ type Law struct {
 // An item that has expired is absent, and finding it so is a change by itself:
 // once anybody was told that it is gone, it must be gone for everybody,
 // whatever their clocks say.
-func (l Law) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
+func (l Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	out := Outcome{Item: old}
-	out.Effect, scratch = l.ApplyTo(&out.Item, op, &out.Result, scratch)
+	out.Effect, scratch = l.ApplyInPlace(&out.Item, op, &out.Result, scratch)
 	if out.Result.Status != unkai.OK {
 		out.Item = unkai.Item{}
 	}
 	return out, scratch
 }
 
-// ApplyTo is Apply in place, for where copies of items and results count: it becomes the item
+// ApplyInPlace is Apply in place, for where copies of items and results count: it becomes the item
 // that shall stand. The bytes of its value are not written to.
-func (l Law) ApplyTo(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+func (l Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	*res = unkai.Result{}
 	res.ExpiryBefore = it.Expiry
 	expired := it.Exists() && it.Expiry != 0 && it.Expiry <= l.Now
@@ -69,7 +69,7 @@ func (l Law) ApplyTo(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []
 		*it = unkai.Item{}
 	}
 	kept := it.Value
-	given, value := terms.Cut(kept)
+	given, value := terms.SplitRawValue(kept)
 	it.Value = value // an operation sees nothing else
 	// Each changes the item only if it says OK.
 	var effect Effect
@@ -93,7 +93,7 @@ func (l Law) ApplyTo(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []
 		return effect, scratch
 	}
 	res.Item, res.Size = *it, len(it.Value)
-	if op.Kept || len(value) < len(kept) || terms.IsMarked(it.Value) {
+	if op.Kept || len(value) < len(kept) || terms.HasMagicPrefix(it.Value) {
 		scratch = keep(it, op, res, kept, given, scratch)
 	}
 	return effect, scratch
@@ -115,42 +115,42 @@ func keep(it *unkai.Item, op *unkai.Op, res *unkai.Result, kept, given, scratch 
 		return scratch
 	case unkai.Set, unkai.Add, unkai.Replace:
 		if op.Kept {
-			_, value := terms.Cut(it.Value)
+			_, value := terms.SplitRawValue(it.Value)
 			res.Size = len(value)
 			return scratch
 		}
 		given = nil
 	default:
 	}
-	if !it.Exists() || len(given) == 0 && !terms.IsMarked(it.Value) {
+	if !it.Exists() || len(given) == 0 && !terms.HasMagicPrefix(it.Value) {
 		return scratch
 	}
 	start := len(scratch)
-	scratch = append(terms.AppendGiven(scratch, given), it.Value...)
+	scratch = append(terms.AppendExplicit(scratch, given), it.Value...)
 	it.Value = scratch[start:len(scratch):len(scratch)]
 	return scratch
 }
 
-// Blind reports whether op's outcome does not depend on what was there.
-func Blind(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
+// IsBlindWrite reports whether op's outcome does not depend on what was there.
+func IsBlindWrite(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
 
-// ReadsOnly reports whether op can never change an item that is neither stale
+// IsReadOnly reports whether op can never change an item that is neither stale
 // nor expired.
-func ReadsOnly(op *unkai.Op) bool {
+func IsReadOnly(op *unkai.Op) bool {
 	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
 }
 
 func refuse(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
 
 // unique is the cas unique for what op leaves behind.
-func (l Law) unique(op *unkai.Op) uint64 {
+func (l Env) unique(op *unkai.Op) uint64 {
 	if op.NewCAS != 0 {
 		return op.NewCAS
 	}
 	return l.CAS
 }
 
-func (l Law) get(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
+func (l Env) get(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
 			return refuse(unkai.Miss)
@@ -184,7 +184,7 @@ func touch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	return unkai.OK, Effect{Changed: it.Expiry != before}
 }
 
-func (l Law) store(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func (l Env) store(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	late := false
 	switch {
 	case op.Kind == unkai.Add:
@@ -210,7 +210,7 @@ func (l Law) store(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	return unkai.OK, replaced
 }
 
-func (l Law) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
+func (l Env) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
 			return refuse(unkai.NotStored)
@@ -221,7 +221,7 @@ func (l Law) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
 		return refuse(unkai.Exists)
 	}
-	if len(it.Value)+len(op.Value) > l.MaxValue {
+	if len(it.Value)+len(op.Value) > l.MaxValueLen {
 		return refuse(unkai.NotStored)
 	}
 	first, second := it.Value, op.Value
@@ -234,7 +234,7 @@ func (l Law) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status
 	return unkai.OK, replaced
 }
 
-func (l Law) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
+func (l Env) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
 	start := len(*scratch)
 	if !it.Exists() {
 		if !op.Vivify {
@@ -309,7 +309,7 @@ func number(v []byte) (uint64, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-func (l Law) remove(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func (l Env) remove(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
 		return refuse(unkai.Miss)
 	}

@@ -15,7 +15,7 @@ import (
 
 const now = 1_000_000
 
-var law = command.Law{Now: now, CAS: 77, MaxValue: 100}
+var law = command.Env{Now: now, CAS: 77, MaxValueLen: 100}
 
 func item(value string) unkai.Item { return unkai.Item{Value: []byte(value), CAS: 5} }
 
@@ -98,7 +98,7 @@ func TestApply(t *testing.T) {
 
 // Terms that were given with a value stay until another one is set, and clients see the value alone.
 func TestGivenTerms(t *testing.T) {
-	behind := func(given, value string) string { return string(terms.AppendGiven(nil, []byte(given))) + value }
+	behind := func(given, value string) string { return string(terms.AppendExplicit(nil, []byte(given))) + value }
 	odd := behind("b=2", "odd") // a value that begins as if it had terms
 	for _, c := range []struct {
 		name        string
@@ -188,11 +188,11 @@ func TestInPlace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want, op := anyItem(t, "old"), anyOp(t)
 		if want.Exists() && rapid.Bool().Draw(t, "terms") {
-			want.Value = append(terms.AppendGiven(nil, []byte("a=b")), want.Value...)
+			want.Value = append(terms.AppendExplicit(nil, []byte("a=b")), want.Value...)
 		}
 		it, res := want, unkai.Result{Number: 7, Won: true, Size: 7}
 		out, _ := law.Apply(want, &op, nil)
-		if law.ApplyTo(&it, &op, &res, nil); out.Changed {
+		if law.ApplyInPlace(&it, &op, &res, nil); out.Changed {
 			want = out.Item
 		}
 		if !same(it, want) || !reflect.DeepEqual(res, out.Result) {
@@ -228,11 +228,11 @@ func TestLaws(t *testing.T) {
 			t.Fatalf("cas unique %d comes from nowhere", out.Item.CAS)
 		case out.Changed && out.Item.Exists() && !bytes.Equal(out.Item.Value, old.Value) && out.Item.CAS == old.CAS:
 			t.Fatal("another value under the same cas unique")
-		case command.Blind(&op) && out.Result.Status != unkai.OK:
+		case command.IsBlindWrite(&op) && out.Result.Status != unkai.OK:
 			t.Fatal("a blind set was refused")
-		case command.ReadsOnly(&op) && out.Changed && !expired && !old.Stale:
+		case command.IsReadOnly(&op) && out.Changed && !expired && !old.Stale:
 			t.Fatal("a read changed a fresh item")
-		case len(out.Item.Value) > max(law.MaxValue, len(old.Value), len(op.Value)):
+		case len(out.Item.Value) > max(law.MaxValueLen, len(old.Value), len(op.Value)):
 			t.Fatal("the value is too long")
 		}
 	})

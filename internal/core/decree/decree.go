@@ -21,8 +21,8 @@ func (b Ballot) Less(c Ballot) bool {
 	return b.Counter < c.Counter || b.Counter == c.Counter && b.Node < c.Node
 }
 
-// Above is a ballot of a node above another ballot.
-func Above(b Ballot, node unkai.NodeID) Ballot { return Ballot{b.Counter + 1, node} }
+// NextBallot is a ballot of a node above another ballot.
+func NextBallot(b Ballot, node unkai.NodeID) Ballot { return Ballot{b.Counter + 1, node} }
 
 // State is what a manager must never forget about the epoch that is being
 // decided. The zero State of an epoch is that of a manager that was asked
@@ -34,8 +34,8 @@ type State struct {
 	Value    []byte      `json:"value,omitempty"` // at Accepted
 }
 
-// For is the state about an epoch: a new one when it was about an earlier.
-func (s State) For(e unkai.Epoch) State {
+// ForEpoch is the state about an epoch: a new one when it was about an earlier.
+func (s State) ForEpoch(e unkai.Epoch) State {
 	if s.Epoch != e {
 		return State{Epoch: e}
 	}
@@ -76,50 +76,50 @@ type Proposer struct {
 	seen     Ballot
 }
 
-// Propose begins an attempt among so many managers, above what was seen.
-func Propose(node unkai.NodeID, managers int, value []byte, seen Ballot) Proposer {
-	return Proposer{Ballot: Above(seen, node), managers: managers, value: value}
+// NewProposer begins an attempt among so many managers, above what was seen.
+func NewProposer(node unkai.NodeID, managers int, value []byte, seen Ballot) Proposer {
+	return Proposer{Ballot: NextBallot(seen, node), managers: managers, value: value}
 }
 
-// Promised counts a manager's promise and what it had accepted before.
-func (p *Proposer) Promised(s State) {
+// RecordPromise counts a manager's promise and what it had accepted before.
+func (p *Proposer) RecordPromise(s State) {
 	p.yes++
 	if p.best.Less(s.Accepted) {
 		p.best, p.value = s.Accepted, s.Value
 	}
 }
 
-// Accepted counts a manager that has accepted.
-func (p *Proposer) Accepted() { p.yes++ }
+// RecordAccept counts a manager that has accepted.
+func (p *Proposer) RecordAccept() { p.yes++ }
 
-// Refused counts a manager that did not do it, or that gave no answer; then
+// RecordReject counts a manager that did not do it, or that gave no answer; then
 // promised is zero.
-func (p *Proposer) Refused(promised Ballot) {
+func (p *Proposer) RecordReject(promised Ballot) {
 	p.no++
 	if p.seen.Less(promised) {
 		p.seen = promised
 	}
 }
 
-// Enough reports whether a majority has agreed.
-func (p *Proposer) Enough() bool { return p.yes >= Majority(p.managers) }
+// HasQuorum reports whether a majority has agreed.
+func (p *Proposer) HasQuorum() bool { return p.yes >= Majority(p.managers) }
 
-// Never reports whether no majority will agree any more.
-func (p *Proposer) Never() bool { return p.managers-p.no < Majority(p.managers) }
+// IsQuorumImpossible reports whether no majority will agree any more.
+func (p *Proposer) IsQuorumImpossible() bool { return p.managers-p.no < Majority(p.managers) }
 
 // Value is what has to be proposed: what a manager had accepted at the highest
 // ballot, else the proposer's own.
 func (p *Proposer) Value() []byte { return p.value }
 
-// Found is the ballot at which a manager had accepted Value; zero: none had accepted
+// AcceptedBallot is the ballot at which a manager had accepted Value; zero: none had accepted
 // anything.
-func (p *Proposer) Found() Ballot { return p.best }
+func (p *Proposer) AcceptedBallot() Ballot { return p.best }
 
-// Propose goes on from promises to accepts.
-func (p *Proposer) Propose() { p.yes, p.no = 0, 0 }
+// StartAccept goes on from promises to accepts.
+func (p *Proposer) StartAccept() { p.yes, p.no = 0, 0 }
 
-// Seen is the highest ballot heard of; the next attempt must be above it.
-func (p *Proposer) Seen() Ballot {
+// MaxBallot is the highest ballot heard of; the next attempt must be above it.
+func (p *Proposer) MaxBallot() Ballot {
 	if p.seen.Less(p.Ballot) {
 		return p.Ballot
 	}

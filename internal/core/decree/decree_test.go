@@ -83,20 +83,20 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 	}
 	switch {
 	case !answered:
-		pr.p.Refused(decree.Ballot{})
+		pr.p.RecordReject(decree.Ballot{})
 	case !ok:
-		pr.p.Refused(before.Promised)
+		pr.p.RecordReject(before.Promised)
 	case pr.accepting:
-		pr.p.Accepted()
+		pr.p.RecordAccept()
 	case x.bug == "ignore":
-		pr.p.Promised(decree.State{})
+		pr.p.RecordPromise(decree.State{})
 	default:
-		pr.p.Promised(before)
+		pr.p.RecordPromise(before)
 	}
-	if x.bug == "minority" && pr.accepting && ok && answered || pr.p.Enough() {
+	if x.bug == "minority" && pr.accepting && ok && answered || pr.p.HasQuorum() {
 		if !pr.accepting {
 			pr.accepting, pr.asked = true, [3]bool{}
-			pr.p.Propose()
+			pr.p.StartAccept()
 			return w
 		}
 		pr.done = true
@@ -108,11 +108,11 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 		w.decided = value
 		return w
 	}
-	if pr.p.Never() || pr.asked == [3]bool{true, true, true} {
+	if pr.p.IsQuorumImpossible() || pr.asked == [3]bool{true, true, true} {
 		pr.tries++
 		pr.done = pr.tries > x.tries
 		pr.accepting, pr.asked = false, [3]bool{}
-		pr.p = decree.Propose(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, pr.p.Seen())
+		pr.p = decree.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, pr.p.MaxBallot())
 	}
 	return w
 }
@@ -121,7 +121,7 @@ func explore(t *testing.T, bug string, proposers, tries, losses int) *explorer {
 	x := &explorer{t: t, bug: bug, seen: map[string]bool{}, tries: tries}
 	w := world{}
 	for i := range proposers {
-		w.proposers = append(w.proposers, proposer{p: decree.Propose(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, decree.Ballot{})})
+		w.proposers = append(w.proposers, proposer{p: decree.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, decree.Ballot{})})
 	}
 	for a := range w.acceptors {
 		w.acceptors[a] = decree.State{Epoch: 2}
@@ -151,10 +151,10 @@ func TestPlantedBugsAreFound(t *testing.T) {
 
 func TestAStateIsAboutOneEpoch(t *testing.T) {
 	s, _ := decree.State{Epoch: 3}.Accept(decree.Ballot{Counter: 5, Node: 1}, []byte("v"))
-	if got := s.For(3); string(got.Value) != "v" {
+	if got := s.ForEpoch(3); string(got.Value) != "v" {
 		t.Errorf("%+v", got)
 	}
-	if got := s.For(4); got.Value != nil || got.Promised != (decree.Ballot{}) || got.Epoch != 4 {
+	if got := s.ForEpoch(4); got.Value != nil || got.Promised != (decree.Ballot{}) || got.Epoch != 4 {
 		t.Errorf("%+v", got)
 	}
 }

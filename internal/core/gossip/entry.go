@@ -18,39 +18,39 @@ const (
 	Dead
 )
 
-// Word is what a member says of itself.
-type Word struct {
-	Epoch  unkai.Epoch // that it knew when it said so
-	Serves bool
-	Full   bool // its store refuses growth
+// Status is what a member says of itself.
+type Status struct {
+	Epoch   unkai.Epoch // that it knew when it said so
+	Serving bool
+	Full    bool // its store refuses growth
 	// Clients are connected to it, about.
 	Clients uint64
-	Place   Place
+	Addr    Address
 }
 
-// Place is where a member is found: see directory.Address. It is empty while it says none.
-type Place struct {
-	Peer, Name   string
-	Told, Before uint64
+// Address is where a member is found: see directory.Address. It is empty while it says none.
+type Address struct {
+	Peer, Name                   string
+	AnnouncedAt, PrevAnnouncedAt uint64
 }
 
 // fits reports whether a place is no longer than one may be.
-func (p *Place) fits() bool { return len(p.Peer) <= maxPlace && len(p.Name) <= maxPlace }
+func (p *Address) fits() bool { return len(p.Peer) <= maxPlace && len(p.Name) <= maxPlace }
 
 // isNews reports whether the others have to hear of a word that was another one before.
-func (w Word) isNews(before Word) bool {
+func (w Status) isNews(before Status) bool {
 	many := w.Clients > 2*before.Clients || 2*w.Clients < before.Clients
-	return many || w.Serves != before.Serves || w.Full != before.Full || w.Place.Peer != before.Place.Peer || w.Place.Name != before.Place.Name
+	return many || w.Serving != before.Serving || w.Full != before.Full || w.Addr.Peer != before.Addr.Peer || w.Addr.Name != before.Addr.Name
 }
 
 // Entry is what is known of a member.
 type Entry struct {
 	ID      unkai.NodeID
-	Run     uint64 // of its process
+	BootID  uint64 // of its process
 	Version uint64 // raised by the member alone; the highest counts
 	State   State
-	By      unkai.NodeID // who accuses it, if one does
-	Word    Word
+	Accuser unkai.NodeID // who accuses it, if one does
+	Status  Status
 }
 
 // maxVersion bounds what is believed, so that it can still rise.
@@ -64,12 +64,12 @@ func (e Entry) merged(o Entry) Entry {
 		if o.Version > e.Version {
 			return o
 		}
-	case o.Run != e.Run:
-		if o.Run > e.Run {
+	case o.BootID != e.BootID:
+		if o.BootID > e.BootID {
 			return o
 		}
-	case o.State == Accused && e.State == Accused && o.By != e.By:
-		e.State, e.By = Suspect, 0
+	case o.State == Accused && e.State == Accused && o.Accuser != e.Accuser:
+		e.State, e.Accuser = Suspect, 0
 	case o.State > e.State:
 		return o
 	}
@@ -81,7 +81,7 @@ func (e *Entry) sum() uint64 {
 	if e.Version == 0 {
 		return 0
 	}
-	return mix(uint64(e.ID) ^ mix(e.Run^mix(e.Version<<2|uint64(e.State))))
+	return mix(uint64(e.ID) ^ mix(e.BootID^mix(e.Version<<2|uint64(e.State))))
 }
 
 // mix is a permutation of 64 bits in which each bit depends on all (splitmix64).
@@ -132,7 +132,7 @@ func (m *message) encode() []byte {
 
 // size is the length of the entry in a message, at most.
 func (e *Entry) size() int {
-	return usualEntry + len(e.Word.Place.Peer) + len(e.Word.Place.Name)
+	return usualEntry + len(e.Status.Addr.Peer) + len(e.Status.Addr.Name)
 }
 
 func bit(set bool, value byte) byte {
@@ -143,22 +143,22 @@ func bit(set bool, value byte) byte {
 }
 
 func (e *Entry) append(b []byte) []byte {
-	b = wire.AppendU64(wire.AppendU64(b, uint64(e.ID)), e.Run)
+	b = wire.AppendU64(wire.AppendU64(b, uint64(e.ID)), e.BootID)
 	b = binary.AppendUvarint(b, e.Version)
-	b = append(b, byte(e.State)|bit(e.Word.Serves, serves)|bit(e.Word.Full, full))
-	b = binary.AppendUvarint(b, uint64(e.Word.Epoch))
-	b = binary.AppendUvarint(b, e.Word.Clients)
-	b = wire.AppendBytes(wire.AppendBytes(b, []byte(e.Word.Place.Peer)), []byte(e.Word.Place.Name))
-	b = binary.AppendUvarint(binary.AppendUvarint(b, e.Word.Place.Told), e.Word.Place.Before)
+	b = append(b, byte(e.State)|bit(e.Status.Serving, serves)|bit(e.Status.Full, full))
+	b = binary.AppendUvarint(b, uint64(e.Status.Epoch))
+	b = binary.AppendUvarint(b, e.Status.Clients)
+	b = wire.AppendBytes(wire.AppendBytes(b, []byte(e.Status.Addr.Peer)), []byte(e.Status.Addr.Name))
+	b = binary.AppendUvarint(binary.AppendUvarint(b, e.Status.Addr.AnnouncedAt), e.Status.Addr.PrevAnnouncedAt)
 	if e.State == Accused {
-		b = wire.AppendU64(b, uint64(e.By))
+		b = wire.AppendU64(b, uint64(e.Accuser))
 	}
 	return b
 }
 
 // decode reads a message of a member.
 func decode(from unkai.NodeID, b []byte) (m message, err error) {
-	r := wire.Read(b)
+	r := wire.NewReader(b)
 	flags := r.U8()
 	m.whole = flags == 1
 	m.epoch, m.sum = unkai.Epoch(r.U32()), r.U64()
@@ -167,15 +167,15 @@ func decode(from unkai.NodeID, b []byte) (m message, err error) {
 	}
 	m.entries = make([]Entry, 0, r.Len()/minEntry)
 	for r.Len() > 0 {
-		e := Entry{ID: unkai.NodeID(r.U64()), Run: r.U64(), Version: r.Uvarint()}
+		e := Entry{ID: unkai.NodeID(r.U64()), BootID: r.U64(), Version: r.Uvarint()}
 		bits, epoch := r.U8(), r.Uvarint()
 		e.State = State(bits & 3)
-		e.Word = Word{Epoch: unkai.Epoch(epoch), Serves: bits&serves != 0, Full: bits&full != 0, Clients: r.Uvarint()}
-		e.Word.Place = Place{Peer: string(r.Bytes()), Name: string(r.Bytes()), Told: r.Uvarint(), Before: r.Uvarint()}
+		e.Status = Status{Epoch: unkai.Epoch(epoch), Serving: bits&serves != 0, Full: bits&full != 0, Clients: r.Uvarint()}
+		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint()}
 		if e.State == Accused {
-			e.By = unkai.NodeID(r.U64())
+			e.Accuser = unkai.NodeID(r.U64())
 		}
-		if e.ID == 0 || e.Version == 0 || e.Version > maxVersion || bits >= 2*full || epoch > 1<<32-1 || e.State == Accused && e.By == 0 || !e.Word.Place.fits() {
+		if e.ID == 0 || e.Version == 0 || e.Version > maxVersion || bits >= 2*full || epoch > 1<<32-1 || e.State == Accused && e.Accuser == 0 || !e.Status.Addr.fits() {
 			r.Fail()
 		}
 		m.entries = append(m.entries, e)
@@ -183,5 +183,5 @@ func decode(from unkai.NodeID, b []byte) (m message, err error) {
 	if len(m.entries) == 0 || m.entries[0].ID != from || m.entries[0].State != Alive {
 		r.Fail()
 	}
-	return m, r.End()
+	return m, r.Finish()
 }

@@ -10,8 +10,8 @@ import (
 
 func entries() []Entry {
 	return []Entry{
-		{ID: 1, Run: 7, Version: 3, Word: Word{Epoch: 1<<32 - 1, Serves: true, Full: true, Clients: 5, Place: Place{"10.0.0.1:11011", "a.example:11011", 1 << 53, 7}}},
-		{ID: 2, Run: 1 << 63, Version: maxVersion, State: Accused, By: 1, Word: Word{Full: true}},
+		{ID: 1, BootID: 7, Version: 3, Status: Status{Epoch: 1<<32 - 1, Serving: true, Full: true, Clients: 5, Addr: Address{"10.0.0.1:11011", "a.example:11011", 1 << 53, 7}}},
+		{ID: 2, BootID: 1 << 63, Version: maxVersion, State: Accused, Accuser: 1, Status: Status{Full: true}},
 		{ID: 1 << 63, Version: 1, State: Suspect},
 		{ID: 9, Version: 1, State: Dead},
 	}
@@ -39,9 +39,9 @@ func FuzzDecode(f *testing.F) {
 	f.Add(m.encode())
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		g := New(Config{Self: 2, Run: 5, First: 1, Rand: func() uint64 { return 0 }})
-		g.Join(1, NewRing([]Member{{ID: 1}, {ID: 2}, {ID: 9}}), 1)
-		answer, err := g.Hear(10, 1, b)
+		g := New(Config{Self: 2, BootID: 5, InitialVersion: 1, Rand: func() uint64 { return 0 }})
+		g.SetMembers(1, NewRing([]Member{{ID: 1}, {ID: 2}, {ID: 9}}), 1)
+		answer, err := g.HandleRequest(10, 1, b)
 		if err != nil {
 			return
 		}
@@ -56,7 +56,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || !bytes.Equal(again.encode(), m.encode()) {
 			t.Errorf("%x is not read as it was written: %v", b, err)
 		}
-		if g.self.State != Alive || g.self.Run != 5 {
+		if g.self.State != Alive || g.self.BootID != 5 {
 			t.Errorf("it lets others say what it is: %+v", g.self.Entry)
 		}
 	})
@@ -68,11 +68,11 @@ func TestEntriesMergeInAnyOrder(t *testing.T) {
 	for _, version := range []uint64{1, 2} {
 		for _, run := range []uint64{1, 2} {
 			for state := Alive; state <= Dead; state++ {
-				e := Entry{ID: 1, Run: run, Version: version, State: state}
+				e := Entry{ID: 1, BootID: run, Version: version, State: state}
 				if state == Accused {
-					e.By = 5
+					e.Accuser = 5
 					all = append(all, e)
-					e.By = 6
+					e.Accuser = 6
 				}
 				all = append(all, e)
 			}
@@ -113,33 +113,33 @@ func TestZonesTakeTurns(t *testing.T) {
 
 // Who talks before the topology is known here in which it is a member, is not forgotten.
 func TestAMemberMaySpeakEarly(t *testing.T) {
-	g := New(Config{Self: 2, Run: 5, First: 1, Rand: func() uint64 { return 0 }})
-	g.Join(1, NewRing([]Member{{ID: 1}, {ID: 2}}), 1)
-	early := Entry{ID: 9, Run: 3, Version: 4, Word: Word{Serves: true}}
-	m := message{entries: []Entry{{ID: 1, Run: 7, Version: 3}, early}}
-	if _, err := g.Hear(10, 1, m.encode()); err != nil {
+	g := New(Config{Self: 2, BootID: 5, InitialVersion: 1, Rand: func() uint64 { return 0 }})
+	g.SetMembers(1, NewRing([]Member{{ID: 1}, {ID: 2}}), 1)
+	early := Entry{ID: 9, BootID: 3, Version: 4, Status: Status{Serving: true}}
+	m := message{entries: []Entry{{ID: 1, BootID: 7, Version: 3}, early}}
+	if _, err := g.HandleRequest(10, 1, m.encode()); err != nil {
 		t.Fatal(err)
 	}
-	if all := g.Changes(); len(all) != 1 || all[0].ID != 1 {
+	if all := g.DrainChanges(); len(all) != 1 || all[0].ID != 1 {
 		t.Errorf("%+v", all)
 	}
-	g.Join(20, NewRing([]Member{{ID: 1}, {ID: 2}, {ID: 9}}), 2)
-	if all := g.Changes(); len(all) != 1 || all[0] != early {
+	g.SetMembers(20, NewRing([]Member{{ID: 1}, {ID: 2}, {ID: 9}}), 2)
+	if all := g.DrainChanges(); len(all) != 1 || all[0] != early {
 		t.Errorf("%+v", all)
 	}
-	if len(g.early) > 0 || g.Changed() {
+	if len(g.early) > 0 || g.HasChanges() {
 		t.Error("it is looked at again")
 	}
 }
 
 // What changes all the time is told when it has changed much.
 func TestNewsOfAWord(t *testing.T) {
-	was := Word{Epoch: 3, Serves: true, Clients: 100, Place: Place{Peer: "a:1", Told: 5}}
-	for want, change := range map[bool][]func(*Word){
-		false: {func(w *Word) { w.Epoch = 4 }, func(w *Word) { w.Clients = 60 }, func(w *Word) { w.Clients = 200 }, func(w *Word) { w.Place.Told = 6 }},
+	was := Status{Epoch: 3, Serving: true, Clients: 100, Addr: Address{Peer: "a:1", AnnouncedAt: 5}}
+	for want, change := range map[bool][]func(*Status){
+		false: {func(w *Status) { w.Epoch = 4 }, func(w *Status) { w.Clients = 60 }, func(w *Status) { w.Clients = 200 }, func(w *Status) { w.Addr.AnnouncedAt = 6 }},
 		true: {
-			func(w *Word) { w.Serves = false }, func(w *Word) { w.Full = true }, func(w *Word) { w.Clients = 0 }, func(w *Word) { w.Clients = 201 },
-			func(w *Word) { w.Place.Peer = "b:1" }, func(w *Word) { w.Place.Name = "b" },
+			func(w *Status) { w.Serving = false }, func(w *Status) { w.Full = true }, func(w *Status) { w.Clients = 0 }, func(w *Status) { w.Clients = 201 },
+			func(w *Status) { w.Addr.Peer = "b:1" }, func(w *Status) { w.Addr.Name = "b" },
 		},
 	} {
 		for i, f := range change {

@@ -60,11 +60,11 @@ type Message struct {
 
 // Config says who a member is.
 type Config struct {
-	Self unkai.NodeID
-	Run  uint64 // of its process
-	// First is the version that it begins with: higher than before if that is possible, as time is.
-	First uint64
-	Rand  func() uint64
+	Self   unkai.NodeID
+	BootID uint64 // of its process
+	// InitialVersion is the version that it begins with: higher than before if that is possible, as time is.
+	InitialVersion uint64
+	Rand           func() uint64
 }
 
 // Gossip is one member's part. It is for one goroutine at a time.
@@ -112,14 +112,14 @@ type member struct {
 // New is a member that knows nobody yet.
 func New(cfg Config) *Gossip {
 	g := &Gossip{cfg: cfg, patience: 1, members: map[unkai.NodeID]*member{}, early: map[unkai.NodeID]Entry{}}
-	g.self = &member{Entry: Entry{ID: cfg.Self, Run: cfg.Run, Version: max(cfg.First, 1)}}
+	g.self = &member{Entry: Entry{ID: cfg.Self, BootID: cfg.BootID, Version: max(cfg.InitialVersion, 1)}}
 	g.members[cfg.Self] = g.self
 	g.sum = g.self.sum()
 	return g
 }
 
-// Join says who the members are, by the topology of an epoch.
-func (g *Gossip) Join(now int64, ring Ring, epoch unkai.Epoch) {
+// SetMembers says who the members are, by the topology of an epoch.
+func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
 	g.epoch, g.stale = epoch, true
 	members := make(map[unkai.NodeID]*member, len(ring)+1)
 	members[g.cfg.Self] = g.self
@@ -149,16 +149,16 @@ func (g *Gossip) Join(now int64, ring Ring, epoch unkai.Epoch) {
 	clear(g.early)
 }
 
-// Say notes what this member says of itself, which is news if it is another word than before.
-func (g *Gossip) Say(w Word) {
-	if w.isNews(g.self.Word) {
+// SetStatus notes what this member says of itself, which is news if it is another word than before.
+func (g *Gossip) SetStatus(w Status) {
+	if w.isNews(g.self.Status) {
 		g.say(w, g.self.Version+1)
 	}
 }
 
 // say is this member's next word, at a higher version.
-func (g *Gossip) say(w Word, version uint64) {
-	g.put(g.self, Entry{ID: g.cfg.Self, Run: g.cfg.Run, Version: version, Word: w}, 0)
+func (g *Gossip) say(w Status, version uint64) {
+	g.put(g.self, Entry{ID: g.cfg.Self, BootID: g.cfg.BootID, Version: version, Status: w}, 0)
 }
 
 // put notes a new entry, which is news.
@@ -176,7 +176,7 @@ func (g *Gossip) put(m *member, e Entry, now int64) {
 	if e.Version != before.Version { // it has said so itself, so it is there
 		m.heard, m.lost = now, 0
 		// Who was accused wrongly may be out of this member's reach alone.
-		m.met = m.met && e.Run == before.Run && before.State == Alive
+		m.met = m.met && e.BootID == before.BootID && before.State == Alive
 	}
 	if !m.queued {
 		m.queued, g.news = true, append(g.news, m)
@@ -200,8 +200,8 @@ func (g *Gossip) learn(e Entry, now int64) {
 		return
 	}
 	if m == g.self {
-		if e.Version < maxVersion && (e.Version > m.Version || e.Version == m.Version && (e.Run != m.Run || e.State != Alive)) {
-			g.say(m.Word, e.Version+1) // it is not dead, or not any more
+		if e.Version < maxVersion && (e.Version > m.Version || e.Version == m.Version && (e.BootID != m.BootID || e.State != Alive)) {
+			g.say(m.Status, e.Version+1) // it is not dead, or not any more
 			g.hurry()
 		}
 		return
@@ -211,11 +211,11 @@ func (g *Gossip) learn(e Entry, now int64) {
 	}
 }
 
-// Changed reports whether there are Changes.
-func (g *Gossip) Changed() bool { return len(g.changed) > 0 }
+// HasChanges reports whether there are Changes.
+func (g *Gossip) HasChanges() bool { return len(g.changed) > 0 }
 
-// Changes are those of the others of whom something new is known since this was asked last.
-func (g *Gossip) Changes() (out []Entry) {
+// DrainChanges are those of the others of whom something new is known since this was asked last.
+func (g *Gossip) DrainChanges() (out []Entry) {
 	for _, m := range g.changed {
 		m.changed = false
 		out = append(out, m.Entry)
@@ -224,8 +224,8 @@ func (g *Gossip) Changes() (out []Entry) {
 	return out
 }
 
-// Friends are those with whom this member talks again and again.
-func (g *Gossip) Friends() []unkai.NodeID {
+// Targets are those with whom this member talks again and again.
+func (g *Gossip) Targets() []unkai.NodeID {
 	out := make([]unkai.NodeID, len(g.told))
 	for i, m := range g.told {
 		out[i] = m.ID
@@ -244,15 +244,15 @@ func (g *Gossip) Entries() []Entry {
 	return out
 }
 
-// Ahead is a member that has told of a newer topology since this was asked last; 0: nobody has.
-func (g *Gossip) Ahead() unkai.NodeID {
+// PopNewerPeer is a member that has told of a newer topology since this was asked last; 0: nobody has.
+func (g *Gossip) PopNewerPeer() unkai.NodeID {
 	id := g.ahead
 	g.ahead = 0
 	return id
 }
 
-// Hear takes a question of another node, and gives the answer.
-func (g *Gossip) Hear(now int64, from unkai.NodeID, question []byte) ([]byte, error) {
+// HandleRequest takes a question of another node, and gives the answer.
+func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, question []byte) ([]byte, error) {
 	q, err := decode(from, question)
 	if err != nil {
 		return nil, err
@@ -279,8 +279,8 @@ func (g *Gossip) Hear(now int64, from unkai.NodeID, question []byte) ([]byte, er
 	return a.encode(), nil
 }
 
-// Answered takes an answer to one of its messages.
-func (g *Gossip) Answered(now int64, from unkai.NodeID, answer []byte) error {
+// HandleResponse takes an answer to one of its messages.
+func (g *Gossip) HandleResponse(now int64, from unkai.NodeID, answer []byte) error {
 	a, err := decode(from, answer)
 	if err == nil {
 		g.take(now, from, &a)
@@ -288,16 +288,16 @@ func (g *Gossip) Answered(now int64, from unkai.NodeID, answer []byte) error {
 	return err
 }
 
-// Failed says that a message had no answer: because there is no connection, or else because none
+// HandleFailure says that a message had no answer: because there is no connection, or else because none
 // came in time, of which silence tells.
-func (g *Gossip) Failed(now int64, to unkai.NodeID, lost bool) {
+func (g *Gossip) HandleFailure(now int64, to unkai.NodeID, lost bool) {
 	if m := g.members[to]; m != nil && lost && m.lost == 0 {
 		m.lost = now
 	}
 }
 
-// Refused says that another node is there that does not take part, as it is starting or stopping.
-func (g *Gossip) Refused(now int64, from unkai.NodeID) {
+// HandleRejection says that another node is there that does not take part, as it is starting or stopping.
+func (g *Gossip) HandleRejection(now int64, from unkai.NodeID) {
 	if m := g.members[from]; m != nil {
 		m.heard, m.lost = now, 0
 	}
@@ -312,7 +312,7 @@ func (g *Gossip) take(now int64, from unkai.NodeID, t *message) *member {
 	for _, e := range t.entries {
 		g.learn(e, now)
 	}
-	m.heard, m.lost, m.met = now, 0, m.Run == t.entries[0].Run
+	m.heard, m.lost, m.met = now, 0, m.BootID == t.entries[0].BootID
 	if t.epoch > g.epoch {
 		g.ahead = from
 	}

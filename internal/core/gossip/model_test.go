@@ -108,9 +108,9 @@ func (m *model) start(p *process) {
 	p.run++
 	p.down, p.paused, p.late = false, false, nil
 	rng := rand.New(rand.NewPCG(m.rng.Uint64(), 0))
-	p.g = New(Config{Self: p.id, Run: p.run<<32 | uint64(p.number), First: uint64(m.now), Rand: rng.Uint64})
-	p.g.Join(m.now, m.ring, 1)
-	p.g.Say(Word{Epoch: 1, Serves: true})
+	p.g = New(Config{Self: p.id, BootID: p.run<<32 | uint64(p.number), InitialVersion: uint64(m.now), Rand: rng.Uint64})
+	p.g.SetMembers(m.now, m.ring, 1)
+	p.g.SetStatus(Status{Epoch: 1, Serving: true})
 	m.wake(p, m.now+m.rng.Int64N(beatEvery))
 }
 
@@ -126,7 +126,7 @@ func (m *model) wake(p *process, at int64) {
 			for _, q := range p.g.Step(m.now) {
 				m.ask(p, q)
 			}
-			m.wake(p, p.g.Next(m.now))
+			m.wake(p, p.g.NextStepAt(m.now))
 		})
 	})
 }
@@ -139,7 +139,7 @@ func (m *model) does(p *process, do func()) {
 		p.late = append(p.late, do)
 	default:
 		do()
-		if next := p.g.Next(m.now); next < p.woken {
+		if next := p.g.NextStepAt(m.now); next < p.woken {
 			m.wake(p, next)
 		}
 	}
@@ -170,7 +170,7 @@ func (m *model) ask(p *process, q Message) {
 	failed := func(d int64, lost bool) {
 		m.after(d, func() {
 			if p.run == run {
-				m.does(p, func() { p.g.Failed(m.now, q.To, lost) })
+				m.does(p, func() { p.g.HandleFailure(m.now, q.To, lost) })
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func (m *model) ask(p *process, q Message) {
 		failed(500, true) // the connection is given up for its silence
 	}
 	m.travels(p, o, q.Body, func() {
-		answer, err := o.g.Hear(m.now, p.id, q.Body)
+		answer, err := o.g.HandleRequest(m.now, p.id, q.Body)
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -190,7 +190,7 @@ func (m *model) ask(p *process, q Message) {
 			if p.run != run {
 				return
 			}
-			if err := p.g.Answered(m.now, o.id, answer); err != nil {
+			if err := p.g.HandleResponse(m.now, o.id, answer); err != nil {
 				m.t.Fatal(err)
 			}
 		})
@@ -250,7 +250,7 @@ func (m *model) never(dead func(*process) bool) func() bool {
 			if p.down || p.paused {
 				continue
 			}
-			for _, e := range p.g.Changes() {
+			for _, e := range p.g.DrainChanges() {
 				if o := m.at[e.ID]; e.State == Dead && !dead(o) {
 					m.t.Errorf("at %d ms node %d takes node %d for dead", m.now, p.number, o.number)
 					return true

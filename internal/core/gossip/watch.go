@@ -36,12 +36,12 @@ func (g *Gossip) Step(now int64) []Message {
 			out = append(out, g.ask(m, now))
 		}
 	}
-	g.due = g.Next(now)
+	g.due = g.NextStepAt(now)
 	return out
 }
 
-// Next is when Step has something to do.
-func (g *Gossip) Next(now int64) int64 {
+// NextStepAt is when Step has something to do.
+func (g *Gossip) NextStepAt(now int64) int64 {
 	next := g.beat
 	if len(g.news) > 0 {
 		next = min(next, max(g.tell, now))
@@ -131,11 +131,11 @@ func (g *Gossip) judge(now int64, out []Message) []Message {
 		if !m.met {
 			p = mostPatience
 		}
-		if m.Version == 0 || m.State >= Suspect || m.State == Accused && m.By == g.cfg.Self || !m.missing(now, p) {
+		if m.Version == 0 || m.State >= Suspect || m.State == Accused && m.Accuser == g.cfg.Self || !m.missing(now, p) {
 			continue
 		}
 		e := m.Entry
-		e.State, e.By = Accused, g.cfg.Self
+		e.State, e.Accuser = Accused, g.cfg.Self
 		g.learn(e, now)
 		out = append(out, g.ask(m, now)) // it hears of it first
 	}

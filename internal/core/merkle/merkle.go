@@ -33,9 +33,9 @@ func DepthFor(records int64) int {
 	return min(bits.Len64(uint64(records/perLeaf))-1, MaxDepth)
 }
 
-// Digest stands for the fact that a key, named by its hash, has the record of a
+// RecordDigest stands for the fact that a key, named by its hash, has the record of a
 // ballot. That determines the record: no ballot is used twice for one key.
-func Digest(hash uint64, b unkai.Ballot) uint64 {
+func RecordDigest(hash uint64, b unkai.Ballot) uint64 {
 	h := bits.RotateLeft64(uint64(b)*0x9e3779b97f4a7c15, 32) ^ hash
 	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
 	h = (h ^ h>>27) * 0x94d049bb133111eb
@@ -66,18 +66,18 @@ func (t *Tree) Records() int64 { return t.records }
 // Root is the sum of everything.
 func (t *Tree) Root() uint64 { return t.root }
 
-// Node is the node of a level under which the keys with that hash are. Level 0 is
+// NodeIndex is the node of a level under which the keys with that hash are. Level 0 is
 // the root's.
-func (t *Tree) Node(hash uint64, level int) uint32 { return Node(hash, uint(t.skip), level) }
+func (t *Tree) NodeIndex(hash uint64, level int) uint32 { return NodeIndex(hash, uint(t.skip), level) }
 
-// Node is Tree.Node, of every tree of a bucket that has skip bits.
-func Node(hash uint64, skip uint, level int) uint32 {
+// NodeIndex is Tree.Node, of every tree of a bucket that has skip bits.
+func NodeIndex(hash uint64, skip uint, level int) uint32 {
 	return uint32(hash << skip >> 1 >> (63 - level))
 }
 
-// Hashes are the first and the last hash below a node, of a bucket whose number is the
+// HashRange are the first and the last hash below a node, of a bucket whose number is the
 // first skip bits of its hashes.
-func Hashes(bucket uint64, skip uint, level int, node uint32) (first, last uint64) {
+func HashRange(bucket uint64, skip uint, level int, node uint32) (first, last uint64) {
 	below := 64 - int(skip) - level
 	first = bucket<<(63-skip)<<1 | uint64(node)<<below
 	return first, first | (1<<below - 1)
@@ -87,17 +87,17 @@ func Hashes(bucket uint64, skip uint, level int, node uint32) (first, last uint6
 // next; 0 is no record.
 func Delta(hash uint64, old, next unkai.Ballot) (d uint64) {
 	if old != 0 {
-		d -= Digest(hash, old)
+		d -= RecordDigest(hash, old)
 	}
 	if next != 0 {
-		d += Digest(hash, next)
+		d += RecordDigest(hash, next)
 	}
 	return d
 }
 
-// Change counts that a key's record of ballot old has given way to that of ballot
+// Update counts that a key's record of ballot old has given way to that of ballot
 // next; 0 is no record.
-func (t *Tree) Change(hash uint64, old, next unkai.Ballot) {
+func (t *Tree) Update(hash uint64, old, next unkai.Ballot) {
 	d := Delta(hash, old, next)
 	if old != 0 {
 		t.records--
@@ -105,12 +105,12 @@ func (t *Tree) Change(hash uint64, old, next unkai.Ballot) {
 	if next != 0 {
 		t.records++
 	}
-	t.leaves[t.Node(hash, int(t.depth))] += d
+	t.leaves[t.NodeIndex(hash, int(t.depth))] += d
 	t.root += d
 }
 
-// Add counts everything that o counts, which has the same depth.
-func (t *Tree) Add(o *Tree) {
+// Merge counts everything that o counts, which has the same depth.
+func (t *Tree) Merge(o *Tree) {
 	for i, s := range o.leaves {
 		t.leaves[i] += s
 	}
@@ -118,8 +118,8 @@ func (t *Tree) Add(o *Tree) {
 	t.records += o.records
 }
 
-// Sum is that of one node of a level, which is none below the leaves.
-func (t *Tree) Sum(level int, node uint32) (sum uint64) {
+// Digest is that of one node of a level, which is none below the leaves.
+func (t *Tree) Digest(level int, node uint32) (sum uint64) {
 	if level == 0 {
 		return t.root
 	}
@@ -130,19 +130,19 @@ func (t *Tree) Sum(level int, node uint32) (sum uint64) {
 	return sum
 }
 
-// Fold makes the tree one of a lesser depth.
-func (t *Tree) Fold(depth int) {
+// Shrink makes the tree one of a lesser depth.
+func (t *Tree) Shrink(depth int) {
 	leaves := make([]uint64, 1<<depth)
 	for i := range leaves {
-		leaves[i] = t.Sum(depth, uint32(i))
+		leaves[i] = t.Digest(depth, uint32(i))
 	}
 	t.leaves, t.depth = leaves, uint8(depth)
 }
 
-// Fit is the depth that the tree should have by now: its own, unless that is too
+// TargetDepth is the depth that the tree should have by now: its own, unless that is too
 // little for what it counts, or so much that it wastes memory. A greater depth takes
 // counting anew, a lesser one only Fold.
-func (t *Tree) Fit() int {
+func (t *Tree) TargetDepth() int {
 	want := DepthFor(t.records)
 	if want > t.Depth() || want < t.Depth()-1 {
 		return want

@@ -27,7 +27,7 @@ func TestChangesAddUp(t *testing.T) {
 			hashes = append(hashes, h)
 		}
 		next := unkai.Ballot(r.Uint64N(4) * r.Uint64())
-		tree.Change(h, held[h], next)
+		tree.Update(h, held[h], next)
 		held[h] = next
 	}
 	for depth := merkle.MinDepth; depth <= 10; depth++ {
@@ -37,25 +37,25 @@ func TestChangesAddUp(t *testing.T) {
 			if i%3 == 0 {
 				part = late
 			}
-			part.Change(h, 0, held[h])
+			part.Update(h, 0, held[h])
 		}
-		counted.Add(late)
+		counted.Merge(late)
 		if counted.Root() != tree.Root() || counted.Records() != tree.Records() {
 			t.Fatalf("depth %d: %d records and root %x, want %d and %x", depth, counted.Records(), counted.Root(), tree.Records(), tree.Root())
 		}
 		for level := 0; level <= min(depth, tree.Depth()); level++ {
 			for node := range uint32(1) << level {
-				if counted.Sum(level, node) != tree.Sum(level, node) {
+				if counted.Digest(level, node) != tree.Digest(level, node) {
 					t.Fatalf("depth %d: level %d, node %d differs", depth, level, node)
 				}
 			}
 		}
 		if depth < tree.Depth() {
 			folded := merkle.New(skip, tree.Depth())
-			folded.Add(tree)
-			folded.Fold(depth)
+			folded.Merge(tree)
+			folded.Shrink(depth)
 			for node := range uint32(1) << depth {
-				if folded.Sum(depth, node) != counted.Sum(depth, node) {
+				if folded.Digest(depth, node) != counted.Digest(depth, node) {
 					t.Fatalf("folded to depth %d: node %d differs", depth, node)
 				}
 			}
@@ -69,14 +69,14 @@ func TestOneDifference(t *testing.T) {
 	a, b := merkle.New(skip, 9), merkle.New(skip, 6)
 	for range 5000 {
 		h, v := hashOf(r), unkai.Ballot(r.Uint64()|1)
-		a.Change(h, 0, v)
-		b.Change(h, 0, v)
+		a.Update(h, 0, v)
+		b.Update(h, 0, v)
 	}
 	h := hashOf(r)
-	b.Change(h, 0, 77)
+	b.Update(h, 0, 77)
 	for level := 0; level <= b.Depth(); level++ {
 		for node := range uint32(1) << level {
-			if differ := a.Sum(level, node) != b.Sum(level, node); differ != (node == a.Node(h, level)) {
+			if differ := a.Digest(level, node) != b.Digest(level, node); differ != (node == a.NodeIndex(h, level)) {
 				t.Fatalf("level %d, node %d: differs %v", level, node, differ)
 			}
 		}
@@ -88,7 +88,7 @@ func TestDigestsDiffer(t *testing.T) {
 	seen := map[uint64]bool{}
 	for h := range uint64(300) {
 		for c := range uint64(300) {
-			d := merkle.Digest(h, unkai.MakeBallot(c*unkai.Stride, unkai.Seat(1+c%3)))
+			d := merkle.RecordDigest(h, unkai.MakeBallot(c*unkai.Stride, unkai.Seat(1+c%3)))
 			if seen[d] {
 				t.Fatalf("hash %d, counter %d: seen before", h, c)
 			}
@@ -109,19 +109,19 @@ func TestDepth(t *testing.T) {
 	}
 	tree := merkle.New(skip, 5)
 	for i := range uint64(320) {
-		if tree.Fit() > 5 {
+		if tree.TargetDepth() > 5 {
 			t.Fatalf("grows at %d records", i)
 		}
-		tree.Change(5<<60|i<<40, 0, 1)
+		tree.Update(5<<60|i<<40, 0, 1)
 	}
-	if tree.Fit() != 6 {
-		t.Errorf("320 records: depth %d", tree.Fit())
+	if tree.TargetDepth() != 6 {
+		t.Errorf("320 records: depth %d", tree.TargetDepth())
 	}
 	for i := range uint64(320 - 40) {
-		tree.Change(5<<60|i<<40, 1, 0)
+		tree.Update(5<<60|i<<40, 1, 0)
 	}
-	if tree.Fit() != 3 {
-		t.Errorf("40 records: depth %d", tree.Fit())
+	if tree.TargetDepth() != 3 {
+		t.Errorf("40 records: depth %d", tree.TargetDepth())
 	}
 }
 
@@ -134,7 +134,7 @@ func BenchmarkChange(b *testing.B) {
 	}
 	i := 0
 	for b.Loop() {
-		tree.Change(hashes[i&1023], 0, unkai.Ballot(i))
+		tree.Update(hashes[i&1023], 0, unkai.Ballot(i))
 		i++
 	}
 }
@@ -148,14 +148,14 @@ func TestHashesBelowANode(t *testing.T) {
 					if n >= 1<<level {
 						continue
 					}
-					first, last := merkle.Hashes(bucket, skip, level, n)
+					first, last := merkle.HashRange(bucket, skip, level, n)
 					for _, hash := range []uint64{first, last, first + (last-first)/2} {
-						if hash>>(64-skip) != bucket || merkle.Node(hash, skip, level) != n {
+						if hash>>(64-skip) != bucket || merkle.NodeIndex(hash, skip, level) != n {
 							t.Errorf("skip %d level %d: %x is not below node %d of bucket %d", skip, level, hash, n, bucket)
 						}
 					}
 					for _, hash := range []uint64{first - 1, last + 1} {
-						if hash>>(64-skip) == bucket && merkle.Node(hash, skip, level) == n {
+						if hash>>(64-skip) == bucket && merkle.NodeIndex(hash, skip, level) == n {
 							t.Errorf("skip %d level %d: %x is below node %d of bucket %d", skip, level, hash, n, bucket)
 						}
 					}

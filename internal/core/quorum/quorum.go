@@ -8,8 +8,8 @@ import "math/bits"
 // has at most 64 members.
 type Mask uint64
 
-// First is the mask of the first n members.
-func First(n int) Mask { return 1<<n - 1 }
+// FirstN is the mask of the first n members.
+func FirstN(n int) Mask { return 1<<n - 1 }
 
 // Has reports whether the i-th member is in m.
 func (m Mask) Has(i int) bool { return m&(1<<i) != 0 }
@@ -23,24 +23,24 @@ func (m Mask) Count() int { return bits.OnesCount64(uint64(m)) }
 // Group is a replica set of which so many must agree. The zero Group needs
 // nobody.
 type Group struct {
-	Members Mask
-	Need    int
+	Members  Mask
+	Required int
 }
 
-func (g Group) enough(yes Mask) bool { return (yes & g.Members).Count() >= g.Need }
+func (g Group) enough(yes Mask) bool { return (yes & g.Members).Count() >= g.Required }
 
-func (g Group) never(no Mask) bool { return (g.Members &^ no).Count() < g.Need }
+func (g Group) never(no Mask) bool { return (g.Members &^ no).Count() < g.Required }
 
 // Rule says whose agreement is enough: that of the present replica set and,
 // while it is being replaced, of the joining one too.
-type Rule struct{ Present, Joining Group }
+type Rule struct{ Current, Joining Group }
 
-// Enough reports whether those who said yes satisfy the rule.
-func (r Rule) Enough(yes Mask) bool { return r.Present.enough(yes) && r.Joining.enough(yes) }
+// IsMet reports whether those who said yes satisfy the rule.
+func (r Rule) IsMet(yes Mask) bool { return r.Current.enough(yes) && r.Joining.enough(yes) }
 
-// Never reports whether the rule can no longer be satisfied once these have
+// IsImpossible reports whether the rule can no longer be satisfied once these have
 // said no.
-func (r Rule) Never(no Mask) bool { return r.Present.never(no) || r.Joining.never(no) }
+func (r Rule) IsImpossible(no Mask) bool { return r.Current.never(no) || r.Joining.never(no) }
 
 // Members are all whose agreement can count.
-func (r Rule) Members() Mask { return r.Present.Members | r.Joining.Members }
+func (r Rule) Members() Mask { return r.Current.Members | r.Joining.Members }

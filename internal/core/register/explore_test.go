@@ -131,7 +131,7 @@ func (x *explorer) key(w *world) uint64 {
 	for i := range w.procs {
 		pr := &w.procs[i]
 		p := &pr.p
-		num(uint64(p.Phase), uint64(p.Ballot), uint64(p.Tally.Yes), uint64(p.Tally.No), uint64(p.Tally.Lost), uint64(p.Tally.Seen), uint64(p.Tally.Best))
+		num(uint64(p.Phase), uint64(p.Ballot), uint64(p.Votes.Yes), uint64(p.Votes.No), uint64(p.Votes.Unknown), uint64(p.Votes.MaxPromised), uint64(p.Votes.MaxAccepted))
 		num(p.Inner()...)
 		num(uint64(len(pr.script)), uint64(pr.now), uint64(pr.letter), uint64(pr.owned), uint64(pr.tries), pr.floor)
 		num(pr.made, pr.before)
@@ -210,9 +210,9 @@ const (
 )
 
 var (
-	everybody = quorum.First(3)
-	ruleW     = quorum.Rule{Present: quorum.Group{Members: everybody, Need: writeQuorum}}
-	ruleP     = quorum.Rule{Present: quorum.Group{Members: everybody, Need: prepareQuorum}}
+	everybody = quorum.FirstN(3)
+	ruleW     = quorum.Rule{Current: quorum.Group{Members: everybody, Required: writeQuorum}}
+	ruleP     = quorum.Rule{Current: quorum.Group{Members: everybody, Required: prepareQuorum}}
 )
 
 // run explores all that can follow.
@@ -297,7 +297,7 @@ func (x *explorer) ways(w *world, l limits) iter.Seq[func() (*world, limits)] {
 // purge forgets a tombstone.
 func (a *acceptor) purge() {
 	a.floor = max(a.floor, a.Promised)
-	a.State, a.value, a.made = register.State{}.Above(a.floor), "", 0
+	a.State, a.value, a.made = register.State{}.WithMinBallot(a.floor), "", 0
 }
 
 // mayPurge reports whether an acceptor holds a tombstone for which all others make up
@@ -352,15 +352,15 @@ func (pr *process) forget() {
 		*pr = process{p: register.Proposer{Seat: p.Seat, Lineage: p.Lineage}, script: pr.script, letter: pr.letter, owned: pr.owned, floor: pr.floor}
 		return
 	case p.Phase != register.Accepting:
-		pr.value, pr.made, pr.result, p.Base, p.Unique = "", 0, "", 0, 0
+		pr.value, pr.made, pr.result, p.BaseCAS, p.CAS = "", 0, "", 0, 0
 	}
 	if p.Phase != register.Confirming {
 		pr.owned = 0
-		if p.Phase == register.Accepting || p.Tally.Yes == 0 {
+		if p.Phase == register.Accepting || p.Votes.Yes == 0 {
 			pr.base, pr.before = "", 0
 		}
 	}
-	p.Tally.At = 0
+	p.Votes.Holder = 0
 }
 
 // nobody waits for the answer to a message.
@@ -372,7 +372,7 @@ func (w *world) awaits(m message) bool {
 		return false
 	}
 	pr := &w.procs[m.from]
-	return pr.now != 0 && pr.poll == m.poll && !pr.p.Tally.Answered().Has(m.to)
+	return pr.now != 0 && pr.poll == m.poll && !pr.p.Votes.Responded().Has(m.to)
 }
 
 // deliver lets a question arrive, and its answer too if that is wanted.
@@ -400,8 +400,8 @@ func (x *explorer) start(w *world, i int) {
 	pr.letter++
 	w.history = append(w.history, op{who: i, kind: pr.now, letter: pr.letter, after: w.done, outcome: '?'})
 	local := &w.accs[i]
-	pr.p.Floor = pr.floor
-	pr.p.Begin(local.State)
+	pr.p.MinCounter = pr.floor
+	pr.p.StartRound(local.State)
 	pr.base, pr.before, pr.tried = local.value, local.made, nil
 	sure := pr.owned != 0 && pr.owned == local.Accepted && local.Promised == pr.owned.Heir()
 	if x.bug == "own everything" {
@@ -416,7 +416,7 @@ func (x *explorer) start(w *world, i int) {
 	case pr.now == deletes && local.Accepted == 0: // is it not there indeed?
 		pr.p.Prepare()
 	case sure:
-		pr.p.ProposeHeir(pr.owned)
+		pr.p.ProposeAtNextBallot(pr.owned)
 		x.apply(pr)
 	default:
 		pr.p.Prepare()
@@ -446,23 +446,23 @@ func (x *explorer) heir(p *register.Proposer) unkai.Ballot {
 // answer counts an answer.
 func (x *explorer) answer(w *world, m message, was register.State, found string, made uint64, ok bool) {
 	pr := &w.procs[m.from]
-	t := &pr.p.Tally
-	best := t.Answered() == 0
+	t := &pr.p.Votes
+	best := t.Responded() == 0
 	switch {
 	case m.phase == register.Confirming:
-		best = best || was.Accepted > t.Best
-		t.Version(m.to, was)
+		best = best || was.Accepted > t.MaxAccepted
+		t.RecordVersion(m.to, was)
 	case m.phase == register.Preparing && ok:
-		best = t.Yes == 0 || was.Accepted > t.Best
+		best = t.Yes == 0 || was.Accepted > t.MaxAccepted
 		floor := w.accs[m.to].floor
 		if x.bug == "nothing is a proof" {
 			floor = 0
 		}
-		t.Promise(m.to, was, floor)
+		t.RecordPromise(m.to, was, floor)
 	case ok:
-		t.Accept(m.to)
+		t.RecordAccept(m.to)
 	default:
-		t.Refuse(m.to, was.Promised)
+		t.RecordReject(m.to, was.Promised)
 	}
 	ignored := m.phase == register.Preparing && x.bug == "ignore what was accepted"
 	if best && ok && m.phase != register.Accepting && !ignored {
@@ -473,10 +473,10 @@ func (x *explorer) answer(w *world, m message, was register.State, found string,
 
 // giveUp lets a process stop waiting for answers.
 func (x *explorer) giveUp(w *world, i int) {
-	t := &w.procs[i].p.Tally
+	t := &w.procs[i].p.Votes
 	for to := range w.accs {
-		if !t.Answered().Has(to) {
-			t.Lose(to)
+		if !t.Responded().Has(to) {
+			t.RecordUnknown(to)
 		}
 	}
 	x.advance(w, i)
@@ -484,7 +484,7 @@ func (x *explorer) giveUp(w *world, i int) {
 
 // apply makes the value to be proposed of the one that was found.
 func (x *explorer) apply(pr *process) {
-	pr.p.Base, pr.p.Unique, pr.made = pr.before, uint64(pr.p.Ballot), uint64(pr.p.Ballot)
+	pr.p.BaseCAS, pr.p.CAS, pr.made = pr.before, uint64(pr.p.Ballot), uint64(pr.p.Ballot)
 	switch pr.now {
 	case appends:
 		pr.value = pr.base + string(pr.letter)
@@ -493,12 +493,12 @@ func (x *explorer) apply(pr *process) {
 	case deletes:
 		pr.value, pr.made = "", 0
 	default:
-		pr.value, pr.made, pr.p.Unique = pr.base, pr.before, 0
+		pr.value, pr.made, pr.p.CAS = pr.base, pr.before, 0
 		if pr.now == touches && pr.base != "" {
 			pr.value += string(pr.letter)
 		}
 		if x.bug == "a touch is another value" {
-			pr.p.Unique = uint64(pr.p.Ballot)
+			pr.p.CAS = uint64(pr.p.Ballot)
 		}
 	}
 	pr.result = pr.value
@@ -513,12 +513,12 @@ func (x *explorer) advance(w *world, i int) {
 		rule = ruleP
 	}
 	if x.bug == "one too few" && p.Phase == register.Accepting {
-		rule.Present.Need--
+		rule.Current.Required--
 	}
 	switch {
-	case rule.Enough(p.Tally.Yes):
+	case rule.IsMet(p.Votes.Yes):
 		x.enough(w, i)
-	case rule.Never(p.Tally.No|p.Tally.Lost) || p.Phase == register.Confirming && p.Tally.Answered() == everybody:
+	case rule.IsImpossible(p.Votes.No|p.Votes.Unknown) || p.Phase == register.Confirming && p.Votes.Responded() == everybody:
 		x.never(w, i)
 	}
 }
@@ -540,13 +540,13 @@ func (x *explorer) enough(w *world, i int) {
 	if x.bug == "ballots alone" {
 		unique = 0
 	}
-	fate, attempt := p.Fate(unique)
-	if fate == register.Unclear && x.bug != "ballots alone" && x.bug != "no memory" {
+	fate, attempt := p.Outcome(unique)
+	if fate == register.OutcomeUnknown && x.bug != "ballots alone" && x.bug != "no memory" {
 		fate, attempt = x.trace(w, p)
 	}
 	switch fate {
-	case register.Unclear:
-		if p.Tally.Answered() != everybody {
+	case register.OutcomeUnknown:
+		if p.Votes.Responded() != everybody {
 			return // who has not answered may know
 		}
 		if x.bug != "try again" {
@@ -554,47 +554,47 @@ func (x *explorer) enough(w *world, i int) {
 			return
 		}
 		fallthrough
-	case register.Nowhere, register.Void:
+	case register.OutcomeNotAccepted, register.OutcomeNotChosen:
 		p.Propose()
 		x.apply(pr)
-	case register.Stands:
+	case register.OutcomeSurvived:
 		pr.value, pr.made, pr.result = pr.base, pr.before, pr.tried[attempt]
 		if x.bug == "the last attempt's answer" {
 			pr.result = pr.tried[len(pr.tried)-1]
 		}
-		p.ProposeAgain(attempt)
+		p.Repropose(attempt)
 	}
 	x.ask(w, i)
 }
 
 // trace asks one proposer after the other where the highest value comes from.
-func (x *explorer) trace(w *world, p *register.Proposer) (register.Fate, int) {
-	for of := p.Tally.Best; of.Seat() != 0; {
+func (x *explorer) trace(w *world, p *register.Proposer) (register.Outcome, int) {
+	for of := p.Votes.MaxAccepted; of.Seat() != 0; {
 		l := w.procs[of.Seat()-1].p.Lineage
 		if x.bug == "any lineage" {
 			l.Since = min(l.Since, of)
 		}
-		if fate, attempt := p.Trace(of, l); fate != register.Unclear || !l.Of(of) || l.Base >= of {
+		if fate, attempt := p.TraceLineage(of, l); fate != register.OutcomeUnknown || !l.Contains(of) || l.Base >= of {
 			return fate, attempt
 		}
 		of = l.Base
 	}
-	return register.Unclear, 0
+	return register.OutcomeUnknown, 0
 }
 
 func (x *explorer) never(w *world, i int) {
 	pr := &w.procs[i]
 	p := &pr.p
-	p.Hopeless(pr.asked, true)
+	p.AbortPhase(pr.asked, true)
 	for len(pr.tried) < p.Attempts() {
 		pr.tried = append(pr.tried[:len(pr.tried):len(pr.tried)], pr.result)
 	}
-	if x.bug == "certain too early" && p.Phase == register.Accepting && p.Tally.Yes == 0 {
+	if x.bug == "certain too early" && p.Phase == register.Accepting && p.Votes.Yes == 0 {
 		x.end(w, i, 'f')
 		return
 	}
 	if pr.tries++; pr.tries > x.limits.tries {
-		if p.Doubt() && pr.now != reads {
+		if p.IsInDoubt() && pr.now != reads {
 			x.end(w, i, '?')
 		} else {
 			x.end(w, i, 'f')

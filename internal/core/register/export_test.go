@@ -14,7 +14,7 @@ func (p *Proposer) Inner() []uint64 {
 	if p.maybe {
 		again |= 2
 	}
-	inner := []uint64{uint64(p.seen), uint64(p.first), p.Floor, uint64(p.Tally.At), uint64(p.held), uint64(p.Tally.Still), uint64(p.Tally.First), uint64(p.Tally.Forgot), again, uint64(p.under), p.Base, p.Unique, uint64(p.Lineage.Since), uint64(p.Lineage.Base)}
+	inner := []uint64{uint64(p.seen), uint64(p.first), p.MinCounter, uint64(p.Votes.Holder), uint64(p.held), uint64(p.Votes.Unchanged), uint64(p.Votes.FirstProposed), uint64(p.Votes.PurgedUpTo), again, uint64(p.under), p.BaseCAS, p.CAS, uint64(p.Lineage.Since), uint64(p.Lineage.Base)}
 	for _, t := range p.tried {
 		inner = append(inner, uint64(t.ballot), t.base, t.unique)
 	}

@@ -36,23 +36,23 @@ const (
 //     again before a prepare quorum has shown what became of it (Fate), and no
 //     result that contradicts it is given before something above it is chosen.
 type Proposer struct {
-	Seat  unkai.Seat
-	Floor uint64 // counters of Seat up to here may have been used
+	Seat       unkai.Seat
+	MinCounter uint64 // counters of Seat up to here may have been used
 	// Epoch of the bucket under which the next phase is asked. It does not fall
 	// within a round.
 	Epoch unkai.Epoch
 
-	// Unique is the cas unique of the value that is proposed if this round has made it, and
+	// CAS is the cas unique of the value that is proposed if this round has made it, and
 	// else 0; Base that of what it was made of, or 0. A unique stands for one value, and for
 	// what leaves it alone (a touch): what came of another has another one.
-	Base, Unique uint64
+	BaseCAS, CAS uint64
 
 	// Lineage of what is proposed. It outlives the round: the next one goes on with it.
 	Lineage Lineage
 
 	Phase  Phase
 	Ballot unkai.Ballot // of the promises or accepts that are asked for
-	Tally  Tally
+	Votes  Votes
 
 	seen unkai.Ballot // the highest promise heard of
 	// first is the lowest ballot of this round at which something may have been
@@ -71,14 +71,14 @@ type attempt struct {
 	base, unique uint64
 }
 
-// Begin starts a round with what one replica holds.
-func (p *Proposer) Begin(local State) {
+// StartRound starts a round with what one replica holds.
+func (p *Proposer) StartRound(local State) {
 	p.seen, p.Ballot, p.first, p.under, p.held, p.again, p.maybe = max(local.Promised, local.Accepted), 0, 0, 0, 0, false, false
-	p.Base, p.Unique, p.tried = 0, 0, p.tried[:0]
+	p.BaseCAS, p.CAS, p.tried = 0, 0, p.tried[:0]
 }
 
-// See takes notice of a ballot, so that the next ones are above it.
-func (p *Proposer) See(b unkai.Ballot) { p.seen = max(p.seen, b) }
+// ObserveBallot takes notice of a ballot, so that the next ones are above it.
+func (p *Proposer) ObserveBallot(b unkai.Ballot) { p.seen = max(p.seen, b) }
 
 // Confirm asks for versions next.
 func (p *Proposer) Confirm() { p.ask(Confirming) }
@@ -86,7 +86,7 @@ func (p *Proposer) Confirm() { p.ask(Confirming) }
 // Prepare asks for promises of a new ballot next.
 func (p *Proposer) Prepare() {
 	p.ask(Preparing)
-	p.Ballot = Above(p.seen, p.Floor, p.Seat)
+	p.Ballot = NextBallot(p.seen, p.MinCounter, p.Seat)
 	p.seen = p.Ballot
 }
 
@@ -96,11 +96,11 @@ func (p *Proposer) Propose() {
 	p.ask(Accepting)
 }
 
-// ProposeAgain asks for accepts next, of the value at the promised base, which is that of an
+// Repropose asks for accepts next, of the value at the promised base, which is that of an
 // attempt, see Fate, or has it in its line, see Trace.
-func (p *Proposer) ProposeAgain(attempt int) {
+func (p *Proposer) Repropose(attempt int) {
 	t := p.tried[attempt]
-	p.Base, p.Unique = t.base, t.unique
+	p.BaseCAS, p.CAS = t.base, t.unique
 	p.inherit()
 	p.ask(Accepting)
 }
@@ -108,14 +108,14 @@ func (p *Proposer) ProposeAgain(attempt int) {
 // ProposeBlind asks for accepts of a value that does not depend on what was
 // there; also where there is but one acceptor.
 func (p *Proposer) ProposeBlind() {
-	p.Ballot = Above(p.seen, p.Floor, p.Seat)
+	p.Ballot = NextBallot(p.seen, p.MinCounter, p.Seat)
 	p.Lineage = Lineage{Since: p.Ballot, Base: p.Ballot, Epoch: p.Epoch} // what is below it nobody knows
 	p.ask(Accepting)
 }
 
-// ProposeHeir asks for accepts of a value on top of what this proposer had
+// ProposeAtNextBallot asks for accepts of a value on top of what this proposer had
 // chosen last at a ballot, with the promises that went with it.
-func (p *Proposer) ProposeHeir(last unkai.Ballot) {
+func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot) {
 	p.Ballot = last.Heir()
 	if p.Lineage.Since == 0 {
 		p.Lineage = Lineage{Since: p.Ballot, Base: last, Epoch: p.Epoch}
@@ -124,25 +124,25 @@ func (p *Proposer) ProposeHeir(last unkai.Ballot) {
 }
 
 func (p *Proposer) ask(phase Phase) {
-	p.Phase, p.Tally = phase, Tally{First: p.first}
+	p.Phase, p.Votes = phase, Votes{FirstProposed: p.first}
 }
 
-// Hopeless ends a phase that can no longer be enough: what comes next has to be
+// AbortPhase ends a phase that can no longer be enough: what comes next has to be
 // above what was heard. Whoever was asked and has not certainly refused may
 // still do what it was asked for; enough says that so many may have that what was
 // proposed would be chosen.
-func (p *Proposer) Hopeless(asked quorum.Mask, enough bool) {
-	p.See(p.Tally.Seen)
-	p.See(p.Ballot)
-	held := asked &^ p.Tally.No
+func (p *Proposer) AbortPhase(asked quorum.Mask, enough bool) {
+	p.ObserveBallot(p.Votes.MaxPromised)
+	p.ObserveBallot(p.Ballot)
+	held := asked &^ p.Votes.No
 	if p.Phase == Accepting && held != 0 {
-		p.See(p.Ballot.Heir()) // whoever accepted it has promised that
+		p.ObserveBallot(p.Ballot.Heir()) // whoever accepted it has promised that
 	}
 	p.maybe = p.maybe || p.Phase == Accepting && enough
 	if p.Phase != Accepting || held == 0 {
 		return
 	}
-	p.tried = append(p.tried, attempt{p.Ballot, p.Base, p.Unique})
+	p.tried = append(p.tried, attempt{p.Ballot, p.BaseCAS, p.CAS})
 	if p.first == 0 {
 		p.first, p.under, p.held = p.Ballot, p.Epoch, held
 	} else {
@@ -153,31 +153,31 @@ func (p *Proposer) Hopeless(asked quorum.Mask, enough bool) {
 // Attempts is how many values were proposed of which something may stand.
 func (p *Proposer) Attempts() int { return len(p.tried) }
 
-// Doubt reports whether something that this round proposed may stand.
-func (p *Proposer) Doubt() bool { return p.first != 0 }
+// IsInDoubt reports whether something that this round proposed may stand.
+func (p *Proposer) IsInDoubt() bool { return p.first != 0 }
 
 // MaybeChosen reports whether so many may have accepted something of this round that it
 // was chosen by that, and seen. Else nobody has seen what is still as it was proposed.
 func (p *Proposer) MaybeChosen() bool { return p.maybe }
 
-// Fate is what became of what a round has proposed without success.
-type Fate uint8
+// Outcome is what became of what a round has proposed without success.
+type Outcome uint8
 
 // The fates.
 const (
-	// Nowhere: no replica accepted anything.
-	Nowhere Fate = iota
-	// Void: nothing was chosen, and will not be once this round has a value
+	// OutcomeNotAccepted: no replica accepted anything.
+	OutcomeNotAccepted Outcome = iota
+	// OutcomeNotChosen: nothing was chosen, and will not be once this round has a value
 	// chosen at the promised ballot, be it the one that stands.
-	Void
-	// Stands: a value that was proposed is the highest; it must be proposed again.
-	Stands
-	// Unclear: something was accepted that may rest on what was proposed, or be in its
+	OutcomeNotChosen
+	// OutcomeSurvived: a value that was proposed is the highest; it must be proposed again.
+	OutcomeSurvived
+	// OutcomeUnknown: something was accepted that may rest on what was proposed, or be in its
 	// place; or it may have been forgotten since.
-	Unclear
+	OutcomeUnknown
 )
 
-// Fate tells it from a prepare quorum's promises, the highest value of which has that cas
+// Outcome tells it from a prepare quorum's promises, the highest value of which has that cas
 // unique; and of what stands which attempt it was, from 0 on.
 //
 // Where ballots do not tell it, uniques may. Every value but the first was made of another:
@@ -185,28 +185,28 @@ const (
 // proposer has found and had accepted. What has a unique that was there before an attempt
 // has not that attempt in its line, or it had a later unique; and what is not in the line
 // of the highest value was not chosen, and is not once something of that line is.
-func (p *Proposer) Fate(unique uint64) (Fate, int) {
+func (p *Proposer) Outcome(unique uint64) (Outcome, int) {
 	fate, last := p.fate(), len(p.tried)-1
 	for i := range p.tried {
-		if p.tried[i].ballot == p.Tally.Best {
-			return Stands, i
+		if p.tried[i].ballot == p.Votes.MaxAccepted {
+			return OutcomeSurvived, i
 		}
 	}
-	if fate != Unclear || unique == 0 {
+	if fate != OutcomeUnknown || unique == 0 {
 		return fate, last
 	}
 	marked, older := true, false
 	for i := last; i >= 0; i-- {
 		if p.tried[i].unique == unique {
-			return Stands, i
+			return OutcomeSurvived, i
 		}
 		marked = marked && p.tried[i].unique != 0
 		older = older || p.tried[i].base == unique
 	}
 	if marked && older {
-		return Void, last
+		return OutcomeNotChosen, last
 	}
-	return Unclear, last
+	return OutcomeUnknown, last
 }
 
 // fate is what ballots tell.
@@ -216,86 +216,86 @@ func (p *Proposer) Fate(unique uint64) (Fate, int) {
 // epochs too (docs/decisions/bucket-migration.md). So who finds only what was accepted before it, under
 // no later epoch, knows that nothing of it was chosen. Under a later epoch a lower ballot
 // may stand in its place.
-func (p *Proposer) fate() Fate {
-	best := p.Tally.Best
+func (p *Proposer) fate() Outcome {
+	best := p.Votes.MaxAccepted
 	switch {
 	case p.first == 0:
-		return Nowhere
-	case best < p.first && p.Tally.Forgot < p.first && p.Tally.Epoch <= p.under:
-		return Void
+		return OutcomeNotAccepted
+	case best < p.first && p.Votes.PurgedUpTo < p.first && p.Votes.Epoch <= p.under:
+		return OutcomeNotChosen
 	case best < p.first:
-		return Unclear
-	case !p.again && p.Epoch == p.under && p.held&^p.Tally.Still == 0:
+		return OutcomeUnknown
+	case !p.again && p.Epoch == p.under && p.held&^p.Votes.Unchanged == 0:
 		// Whoever may hold it has promised nobody anything since, but this round
 		// now: so nobody has seen it.
-		return Void
+		return OutcomeNotChosen
 	}
-	return Unclear
+	return OutcomeUnknown
 }
 
-// Tally is who has answered what in one phase. Members are numbered as in the
+// Votes is who has answered what in one phase. Members are numbered as in the
 // rule that decides when it is enough.
-type Tally struct {
-	Yes  quorum.Mask // promised or accepted; while confirming: hold Best
-	No   quorum.Mask // certainly did not
-	Lost quorum.Mask // may have
-	Seen unkai.Ballot
-	// Best is the ballot of the last thing accepted by those who have answered
+type Votes struct {
+	Yes         quorum.Mask // promised or accepted; while confirming: hold Best
+	No          quorum.Mask // certainly did not
+	Unknown     quorum.Mask // may have
+	MaxPromised unkai.Ballot
+	// MaxAccepted is the ballot of the last thing accepted by those who have answered
 	// (State.After), Epoch when that was, and At the first who holds it.
-	Best  unkai.Ballot
-	Epoch unkai.Epoch
-	At    int
-	// First is what the round proposed before, 0: nothing; Still are those whose
+	MaxAccepted unkai.Ballot
+	Epoch       unkai.Epoch
+	Holder      int
+	// FirstProposed is what the round proposed before, 0: nothing; Still are those whose
 	// state was just what accepting that had left.
-	First unkai.Ballot
-	Still quorum.Mask
-	// Forgot is the ballot up to which somebody who holds nothing may have purged it.
-	Forgot unkai.Ballot
+	FirstProposed unkai.Ballot
+	Unchanged     quorum.Mask
+	// PurgedUpTo is the ballot up to which somebody who holds nothing may have purged it.
+	PurgedUpTo unkai.Ballot
 }
 
-// Version counts what member i holds, as an answer to Confirming.
-func (t *Tally) Version(i int, s State) {
+// RecordVersion counts what member i holds, as an answer to Confirming.
+func (t *Votes) RecordVersion(i int, s State) {
 	switch {
-	case s.After(t.Epoch, t.Best) || t.Yes == 0 && t.No == 0:
+	case s.IsNewerThan(t.Epoch, t.MaxAccepted) || t.Yes == 0 && t.No == 0:
 		t.No |= t.Yes
-		t.Best, t.Epoch, t.At, t.Yes = s.Accepted, s.Epoch, i, quorum.Mask(0).With(i)
-	case s.Accepted == t.Best:
+		t.MaxAccepted, t.Epoch, t.Holder, t.Yes = s.Accepted, s.Epoch, i, quorum.Mask(0).With(i)
+	case s.Accepted == t.MaxAccepted:
 		t.Yes = t.Yes.With(i)
 	default:
 		t.No = t.No.With(i)
 	}
-	t.Seen = max(t.Seen, s.Promised)
+	t.MaxPromised = max(t.MaxPromised, s.Promised)
 }
 
-// Promise counts a promise of member i, which was in that state before, and whose
+// RecordPromise counts a promise of member i, which was in that state before, and whose
 // bucket has forgotten things up to a floor.
-func (t *Tally) Promise(i int, was State, floor unkai.Ballot) {
+func (t *Votes) RecordPromise(i int, was State, floor unkai.Ballot) {
 	if was.Accepted == 0 {
-		t.Forgot = max(t.Forgot, floor)
+		t.PurgedUpTo = max(t.PurgedUpTo, floor)
 	}
-	if t.Yes == 0 || was.After(t.Epoch, t.Best) {
-		t.Best, t.Epoch, t.At = was.Accepted, was.Epoch, i
+	if t.Yes == 0 || was.IsNewerThan(t.Epoch, t.MaxAccepted) {
+		t.MaxAccepted, t.Epoch, t.Holder = was.Accepted, was.Epoch, i
 	}
-	if was.Accepted == t.First && was.Promised == t.First.Heir() {
-		t.Still = t.Still.With(i)
+	if was.Accepted == t.FirstProposed && was.Promised == t.FirstProposed.Heir() {
+		t.Unchanged = t.Unchanged.With(i)
 	}
 	t.Yes = t.Yes.With(i)
 }
 
-// Accept counts that member i has accepted.
-func (t *Tally) Accept(i int) { t.Yes = t.Yes.With(i) }
+// RecordAccept counts that member i has accepted.
+func (t *Votes) RecordAccept(i int) { t.Yes = t.Yes.With(i) }
 
-// Refuse counts that member i did not, because it has promised more.
-func (t *Tally) Refuse(i int, promised unkai.Ballot) {
+// RecordReject counts that member i did not, because it has promised more.
+func (t *Votes) RecordReject(i int, promised unkai.Ballot) {
 	t.No = t.No.With(i)
-	t.Seen = max(t.Seen, promised)
+	t.MaxPromised = max(t.MaxPromised, promised)
 }
 
-// Fail counts that member i certainly did not.
-func (t *Tally) Fail(i int) { t.No = t.No.With(i) }
+// RecordFailure counts that member i certainly did not.
+func (t *Votes) RecordFailure(i int) { t.No = t.No.With(i) }
 
-// Lose counts that member i may have, or not.
-func (t *Tally) Lose(i int) { t.Lost = t.Lost.With(i) }
+// RecordUnknown counts that member i may have, or not.
+func (t *Votes) RecordUnknown(i int) { t.Unknown = t.Unknown.With(i) }
 
-// Answered are all of whom something is known.
-func (t *Tally) Answered() quorum.Mask { return t.Yes | t.No | t.Lost }
+// Responded are all of whom something is known.
+func (t *Votes) Responded() quorum.Mask { return t.Yes | t.No | t.Unknown }

@@ -18,22 +18,22 @@ type State struct {
 	Epoch unkai.Epoch
 }
 
-// After reports whether what s holds comes after what is held at another epoch and
+// IsNewerThan reports whether what s holds comes after what is held at another epoch and
 // ballot: the epoch counts first. A replica that was cut off while the bucket got
 // another replica set may hold a proposal that was never chosen, at a ballot that
 // the others have not heard of and stay below. Whatever was chosen has been
 // accepted under the later epoch before the bucket is read there
 // (topology.Copied), and nothing of an earlier epoch is chosen after that.
-func (s State) After(e unkai.Epoch, b unkai.Ballot) bool {
+func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
 	return s.Epoch > e || s.Epoch == e && s.Accepted > b
 }
 
-// Above raises the state of a key of which nothing is held to its bucket's floor:
+// WithMinBallot raises the state of a key of which nothing is held to its bucket's floor:
 // what the bucket has forgotten up to there counts as promised, so that a late
 // message can neither bring a purged key back nor repeat a cas unique. What is
 // held of a key was accepted above the floor of its time, and what was forgotten
 // since was not of this key.
-func (s State) Above(floor unkai.Ballot) State {
+func (s State) WithMinBallot(floor unkai.Ballot) State {
 	s.Promised = max(s.Promised, floor)
 	return s
 }
@@ -69,8 +69,8 @@ func (s State) Prepare(b unkai.Ballot) (State, bool) {
 	return s, true
 }
 
-// Above is a ballot of a seat above everything seen and above every counter up
+// NextBallot is a ballot of a seat above everything seen and above every counter up
 // to floor, which that seat may have used.
-func Above(seen unkai.Ballot, floor uint64, seat unkai.Seat) unkai.Ballot {
+func NextBallot(seen unkai.Ballot, floor uint64, seat unkai.Seat) unkai.Ballot {
 	return unkai.MakeBallot(max(seen.Counter(), floor)+unkai.Stride, seat)
 }

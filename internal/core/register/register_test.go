@@ -80,11 +80,11 @@ func TestAcceptCarriesTheNextPromise(t *testing.T) {
 // A late message must not bring back what was purged.
 func TestFloorRefusesTheForgotten(t *testing.T) {
 	floor := unkai.MakeBallot(7, 3)
-	s := register.State{}.Above(floor)
+	s := register.State{}.WithMinBallot(floor)
 	if _, ok := s.Accept(unkai.MakeBallot(7, 2), 0); ok {
 		t.Error("accepted below the floor")
 	}
-	if b := register.Above(s.Promised, 0, 1); b <= floor {
+	if b := register.NextBallot(s.Promised, 0, 1); b <= floor {
 		t.Errorf("the next ballot %v is not above the floor %v", b, floor)
 	}
 }
@@ -94,7 +94,7 @@ func TestFloorRefusesTheForgotten(t *testing.T) {
 func TestBallotsLeaveRoom(t *testing.T) {
 	for _, seen := range []unkai.Ballot{0, unkai.MakeBallot(5, 2), unkai.MakeBallot(7*unkai.Stride, 9)} {
 		for _, floor := range []uint64{0, 6, 9 * unkai.Stride} {
-			b := register.Above(seen, floor, 3)
+			b := register.NextBallot(seen, floor, 3)
 			if b.Seat() != 3 || b.Counter() < seen.Counter()+unkai.Stride || b.Counter() < floor+unkai.Stride {
 				t.Errorf("above %v and %d: %v", seen, floor, b)
 			}

@@ -23,10 +23,10 @@ type Node struct {
 	Full bool
 }
 
-// Map gives for each bucket its replica set, in order.
-type Map [][]unkai.NodeID
+// Placement gives for each bucket its replica set, in order.
+type Placement [][]unkai.NodeID
 
-// Place is the map of so many buckets over nodes, with n replicas of each, or as
+// PlaceBuckets is the map of so many buckets over nodes, with n replicas of each, or as
 // many as there are nodes, that is nearest to old (nil: there was none).
 //
 // Each node holds its share, by weight, rounded up or down, so that none is
@@ -41,7 +41,7 @@ type Map [][]unkai.NodeID
 // A new map is that of a hash ring with VirtualNodes positions for each unit of
 // weight (Karger and others 1997), corrected by these bounds. The same input,
 // in whatever order, gives the same map everywhere.
-func Place(buckets, n int, nodes []Node, old Map) Map {
+func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 	nodes = slices.Clone(nodes)
 	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	p := &placing{nodes: nodes, n: min(n, len(nodes)), index: make(map[unkai.NodeID]int, len(nodes))}
@@ -63,7 +63,7 @@ func Place(buckets, n int, nodes []Node, old Map) Map {
 		p.save()
 	}
 	p.order(old)
-	out := make(Map, buckets)
+	out := make(Placement, buckets)
 	for b, set := range p.sets {
 		out[b] = make([]unkai.NodeID, len(set))
 		for k, i := range set {
@@ -107,7 +107,7 @@ func (p *placing) zones() {
 }
 
 // start takes from the old map what may stay.
-func (p *placing) start(buckets int, old Map) {
+func (p *placing) start(buckets int, old Placement) {
 	p.sets, p.kept, p.held = make([][]int, buckets), make([][]int, buckets), make([][]int, buckets)
 	for b := range p.sets {
 		p.sets[b] = make([]int, 0, p.n)

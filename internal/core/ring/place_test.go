@@ -31,7 +31,7 @@ func draw(t *rapid.T, least int) []ring.Node {
 
 type held struct{ replicas, firsts map[unkai.NodeID]int }
 
-func count(m ring.Map) held {
+func count(m ring.Placement) held {
 	h := held{map[unkai.NodeID]int{}, map[unkai.NodeID]int{}}
 	for _, set := range m {
 		for i, n := range set {
@@ -45,7 +45,7 @@ func count(m ring.Map) held {
 }
 
 // check holds a map against what Place promises.
-func check(t interface{ Fatalf(string, ...any) }, m ring.Map, n int, nodes []ring.Node) {
+func check(t interface{ Fatalf(string, ...any) }, m ring.Placement, n int, nodes []ring.Node) {
 	k := min(n, len(nodes))
 	zoneOf, zones := map[unkai.NodeID]string{}, map[string]int{}
 	weight, heaviest := 0, 0
@@ -90,7 +90,7 @@ func check(t interface{ Fatalf(string, ...any) }, m ring.Map, n int, nodes []rin
 }
 
 // moved is how many replicas of b are not where a has them.
-func moved(a, b ring.Map) (n int) {
+func moved(a, b ring.Placement) (n int) {
 	for i := range b {
 		for _, node := range b[i] {
 			if !slices.Contains(a[i], node) {
@@ -106,14 +106,14 @@ func TestPlaceKeepsItsPromises(t *testing.T) {
 		nodes := draw(t, 1)
 		n := rapid.IntRange(1, 5).Draw(t, "n")
 		buckets := rapid.SampledFrom([]int{16, 256, 1024}).Draw(t, "buckets")
-		m := ring.Place(buckets, n, nodes, nil)
+		m := ring.PlaceBuckets(buckets, n, nodes, nil)
 		check(t, m, n, nodes)
-		if again := ring.Place(buckets, n, nodes, m); moved(m, again) != 0 || !slices.EqualFunc(m, again, slices.Equal) {
+		if again := ring.PlaceBuckets(buckets, n, nodes, m); moved(m, again) != 0 || !slices.EqualFunc(m, again, slices.Equal) {
 			t.Fatalf("with nothing changed %d replicas move", moved(m, again))
 		}
 		shuffled := slices.Clone(nodes)
 		rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
-		if other := ring.Place(buckets, n, shuffled, nil); !slices.EqualFunc(m, other, slices.Equal) {
+		if other := ring.PlaceBuckets(buckets, n, shuffled, nil); !slices.EqualFunc(m, other, slices.Equal) {
 			t.Fatalf("the order of the nodes matters")
 		}
 	})
@@ -134,8 +134,8 @@ func TestChangesMoveLittle(t *testing.T) {
 			name     string
 			from, to []ring.Node
 		}{{"add", fewer, nodes}, {"remove", nodes, fewer}} {
-			before := ring.Place(buckets, n, c.from, nil)
-			after := ring.Place(buckets, n, c.to, before)
+			before := ring.PlaceBuckets(buckets, n, c.from, nil)
+			after := ring.PlaceBuckets(buckets, n, c.to, before)
 			check(t, after, n, c.to)
 			// At least what the shares of those who gain differ by.
 			was, is, least := count(before), count(after), 0
@@ -172,7 +172,7 @@ func TestPlaceVectors(t *testing.T) {
 		for i := range c.nodes {
 			nodes = append(nodes, ring.Node{ID: id(i), Weight: 1 + i%2, Zone: fmt.Sprint(i % c.zones)})
 		}
-		if got := xxh3.HashString(fmt.Sprint(ring.Place(1024, c.n, nodes, nil))); got != c.want {
+		if got := xxh3.HashString(fmt.Sprint(ring.PlaceBuckets(1024, c.n, nodes, nil))); got != c.want {
 			t.Errorf("%d nodes: %#x, want %#x", c.nodes, got, c.want)
 		}
 	}
@@ -183,10 +183,10 @@ func BenchmarkPlace200(b *testing.B) {
 	for i := range 200 {
 		nodes = append(nodes, ring.Node{ID: id(i), Weight: 1, Zone: fmt.Sprint(i % 3)})
 	}
-	before := ring.Place(1024, 3, nodes[1:], nil)
+	before := ring.PlaceBuckets(1024, 3, nodes[1:], nil)
 	b.ResetTimer()
 	for b.Loop() {
-		ring.Place(1024, 3, nodes, before)
+		ring.PlaceBuckets(1024, 3, nodes, before)
 	}
 }
 

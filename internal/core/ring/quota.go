@@ -128,7 +128,7 @@ func (p *placing) quotas(buckets int) []int {
 
 // order lets each node be first for its share of buckets. It changes as few
 // firsts as it can.
-func (p *placing) order(old Map) {
+func (p *placing) order(old Placement) {
 	firsts := make([]int, len(p.nodes))
 	for b, set := range p.sets {
 		if old != nil && len(old[b]) > 0 { // who was first stays so, if it is there

@@ -23,13 +23,13 @@ const (
 	MaxBuckets = 65536
 )
 
-// ValidBuckets reports whether a cluster may have n buckets.
-func ValidBuckets(n int) bool {
+// IsValidBucketCount reports whether a cluster may have n buckets.
+func IsValidBucketCount(n int) bool {
 	return n >= MinBuckets && n <= MaxBuckets && n&(n-1) == 0
 }
 
 // NewSpace is the hash space with that seed and number of buckets, for which
-// ValidBuckets must hold.
+// IsValidBucketCount must hold.
 func NewSpace(seed uint64, buckets int) Space {
 	return Space{seed: seed, shift: uint(64 - bits.TrailingZeros(uint(buckets)))}
 }
@@ -40,8 +40,8 @@ func (s Space) Hash(key []byte) uint64 { return xxh3.HashSeed(key, s.seed) }
 // Bucket is the slice of the space in which a hash lies: its upper bits.
 func (s Space) Bucket(hash uint64) unkai.Bucket { return unkai.Bucket(hash >> s.shift) }
 
-// First is the first hash of a bucket.
-func (s Space) First(b unkai.Bucket) uint64 { return uint64(b) << s.shift }
+// FirstHash is the first hash of a bucket.
+func (s Space) FirstHash(b unkai.Bucket) uint64 { return uint64(b) << s.shift }
 
-// Last is the last one.
-func (s Space) Last(b unkai.Bucket) uint64 { return (uint64(b)+1)<<s.shift - 1 }
+// LastHash is the last one.
+func (s Space) LastHash(b unkai.Bucket) uint64 { return (uint64(b)+1)<<s.shift - 1 }

@@ -47,7 +47,7 @@ func TestBucketsShareTheSpace(t *testing.T) {
 
 func TestValidBuckets(t *testing.T) {
 	for n, want := range map[int]bool{0: false, 8: false, 16: true, 1000: false, 1024: true, 65536: true, 131072: false, -16: false} {
-		if ring.ValidBuckets(n) != want {
+		if ring.IsValidBucketCount(n) != want {
 			t.Errorf("%d: %v", n, !want)
 		}
 	}

@@ -17,7 +17,7 @@ func TestChangesOfOneNode(t *testing.T) {
 		for i := range size + 1 {
 			nodes = append(nodes, ring.Node{ID: id(i), Weight: 1})
 		}
-		before := ring.Place(buckets, n, nodes[:size], nil)
+		before := ring.PlaceBuckets(buckets, n, nodes[:size], nil)
 		for _, c := range []struct {
 			name string
 			to   []ring.Node
@@ -25,7 +25,7 @@ func TestChangesOfOneNode(t *testing.T) {
 			if len(c.to) < n {
 				continue // what is left cannot hold three replicas
 			}
-			after := ring.Place(buckets, n, c.to, before)
+			after := ring.PlaceBuckets(buckets, n, c.to, before)
 			was, is := count(before), count(after)
 			least := 0
 			for _, node := range c.to {

@@ -24,11 +24,11 @@ type scalars struct {
 }
 
 // Range are terms from the first to the last, both included.
-type Range struct{ First, Last Value }
+type Range struct{ First, Last Term }
 
-// ParseAll reads conditions that have to hold together, such as user=joe, age>=18 and age<65. One
+// ParseConditions reads conditions that have to hold together, such as user=joe, age>=18 and age<65. One
 // scalar has to be in all ranges that are asked of a field.
-func ParseAll(texts []string) ([]Condition, error) {
+func ParseConditions(texts []string) ([]Condition, error) {
 	if len(texts) > MaxConditions {
 		return nil, fmt.Errorf("too many conditions (%d): the limit is %d", len(texts), MaxConditions)
 	}
@@ -137,7 +137,7 @@ func (r *scalars) has(s *scalar) bool {
 
 // Matches reports whether a value fulfils the condition, by what it holds or the terms given with it.
 func (c *Condition) Matches(kept []byte) bool {
-	given, json := Cut(kept)
+	given, json := SplitRawValue(kept)
 	if c.path.given(given, c.has) {
 		return true
 	}
@@ -157,9 +157,9 @@ func (c *Condition) has(one *scalar) bool {
 	return slices.ContainsFunc(c.ranges, func(r scalars) bool { return r.has(one) })
 }
 
-// Terms are those that a value may have which fulfils the condition: one of them at least.
-func (c *Condition) Terms() []Range {
-	out := []Range{{Many, Many}}
+// TermRanges are those that a value may have which fulfils the condition: one of them at least.
+func (c *Condition) TermRanges() []Range {
+	out := []Range{{OverflowTerm, OverflowTerm}}
 	for i := range c.ranges {
 		t := Range{c.ranges[i].first.term(), c.ranges[i].last.term()}
 		if !c.equal { // the hashes of long ones have no order

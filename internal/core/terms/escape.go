@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// EscapeGiven returns given terms with escape applied to them. escape must write JSON's \uXXXX
+// EscapeExplicit returns given terms with escape applied to them. escape must write JSON's \uXXXX
 // sequences. Those count only inside quotes, so a value that needs one is quoted first.
-func EscapeGiven(given []byte, escape func(string) string) string {
+func EscapeExplicit(given []byte, escape func(string) string) string {
 	if text := string(given); escape(text) == text {
 		return text
 	}

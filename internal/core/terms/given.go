@@ -19,15 +19,17 @@ var mark = [16]byte{0x1c, 0x81, 0xb7, 0xb9, 0x7f, 0x86, 0xdf, 0xa7, 0xaf, 0x46, 
 
 const headLen = len(mark) + 2
 
-// MaxGiven is how many bytes the terms have that are given with a value.
-const MaxGiven = 8 << 10
+// MaxExplicitLen is how many bytes the terms have that are given with a value.
+const MaxExplicitLen = 8 << 10
 
-// IsMarked reports whether a value begins as one does that is kept behind terms.
-func IsMarked(value []byte) bool { return len(value) >= headLen && [len(mark)]byte(value) == mark }
+// HasMagicPrefix reports whether a value begins as one does that is kept behind terms.
+func HasMagicPrefix(value []byte) bool {
+	return len(value) >= headLen && [len(mark)]byte(value) == mark
+}
 
-// Cut parts what is kept into the terms that were given, and the value.
-func Cut(kept []byte) (given, value []byte) {
-	if !IsMarked(kept) {
+// SplitRawValue parts what is kept into the terms that were given, and the value.
+func SplitRawValue(kept []byte) (given, value []byte) {
+	if !HasMagicPrefix(kept) {
 		return nil, kept
 	}
 	n := int(binary.LittleEndian.Uint16(kept[len(mark):]))
@@ -37,18 +39,18 @@ func Cut(kept []byte) (given, value []byte) {
 	return kept[headLen : headLen+n], kept[headLen+n:]
 }
 
-// AppendGiven appends what a value is kept behind.
-func AppendGiven(dst, given []byte) []byte {
+// AppendExplicit appends what a value is kept behind.
+func AppendExplicit(dst, given []byte) []byte {
 	return append(binary.LittleEndian.AppendUint16(append(dst, mark[:]...), uint16(len(given))), given...)
 }
 
-// ParseGiven checks terms such as user=joe, article=17, city="Paris, Texas", in one line or more. A
+// ParseExplicit checks terms such as user=joe, article=17, city="Paris, Texas", in one line or more. A
 // value means what it does in JSON if it is a number, true, false or in quotes, and else it is a text.
-func ParseGiven(lines []string) (given []byte, err error) {
+func ParseExplicit(lines []string) (given []byte, err error) {
 	given = []byte(strings.Trim(strings.Join(lines, ", "), " \t,"))
 	switch {
-	case len(given) > MaxGiven:
-		return nil, fmt.Errorf("too long (%d bytes): the limit is %d", len(given), MaxGiven)
+	case len(given) > MaxExplicitLen:
+		return nil, fmt.Errorf("too long (%d bytes): the limit is %d", len(given), MaxExplicitLen)
 	case !utf8.Valid(given):
 		return nil, errors.New(`not valid UTF-8; use a quoted JSON escape instead, such as "S\u00e3o Paulo" for São Paulo`)
 	case bytes.ContainsFunc(given, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
@@ -119,7 +121,7 @@ func (p Path) given(terms []byte, yield func(*scalar) bool) bool {
 // is reports whether a field of that name is where the path leads.
 func (p Path) is(field []byte) bool {
 	if len(p) == 0 {
-		return string(field) == Itself
+		return string(field) == RootField
 	}
 	for i, key := range p {
 		if i > 0 {

@@ -9,11 +9,11 @@ import (
 // kept is a value as it is kept with these terms.
 func kept(t *testing.T, value string, lines ...string) []byte {
 	t.Helper()
-	given, err := ParseGiven(lines)
+	given, err := ParseExplicit(lines)
 	if err != nil {
 		t.Fatalf("%q: %v", lines, err)
 	}
-	return append(AppendGiven(nil, given), value...)
+	return append(AppendExplicit(nil, given), value...)
 }
 
 // A value is found by the terms that were given with it, as people write them, and by what it holds.
@@ -25,7 +25,7 @@ func TestGivenTerms(t *testing.T) {
 		"address.zip=42": false, "address=0042": false, "add=1": false, "half=1.5": true, ".=itself": true, "none=": true,
 		`article="17"`: false, `paid="true"`: false, "color=red": true, "color=blue": false,
 	} {
-		all, err := ParseAll([]string{condition})
+		all, err := ParseConditions([]string{condition})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -33,8 +33,8 @@ func TestGivenTerms(t *testing.T) {
 		if got := c.Matches(value); got != want {
 			t.Errorf("%s: %v", condition, got)
 		}
-		found := slices.ContainsFunc(c.path.Append(nil, value), func(v Value) bool {
-			return slices.ContainsFunc(c.Terms(), func(r Range) bool {
+		found := slices.ContainsFunc(c.path.AppendTerms(nil, value), func(v Term) bool {
+			return slices.ContainsFunc(c.TermRanges(), func(r Range) bool {
 				return slices.Compare(r.First[:], v[:]) <= 0 && slices.Compare(v[:], r.Last[:]) <= 0
 			})
 		})
@@ -48,9 +48,9 @@ func TestWrongGivenTerms(t *testing.T) {
 	for line, want := range map[string]string{
 		"joe": "use FIELD=VALUE", "user=joe, ann": "quote a value", `user="joe`: "close the quotes", `user="joe" b`: "after the closing quote",
 		"=joe": "a field is required", "user>=joe": "invalid field name", "a b=1": "spaces", "city=S\xe3o Paulo": `S\u00e3o`, "a=b\nc": "control",
-		"a=" + strings.Repeat("x", MaxGiven): "too long", strings.Repeat("a=1,", MaxTerms+1): "too many",
+		"a=" + strings.Repeat("x", MaxExplicitLen): "too long", strings.Repeat("a=1,", MaxTerms+1): "too many",
 	} {
-		if given, err := ParseGiven([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
+		if given, err := ParseExplicit([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.50q: %q, %v", line, given, err)
 		}
 	}
@@ -60,11 +60,11 @@ func TestWrongGivenTerms(t *testing.T) {
 func TestCut(t *testing.T) {
 	odd := string(kept(t, "inner", "a=1"))
 	for _, value := range []string{"", "x", odd, odd[:headLen], odd[:headLen-1]} {
-		if given, got := Cut(kept(t, value, "user=joe")); string(given) != "user=joe" || string(got) != value {
+		if given, got := SplitRawValue(kept(t, value, "user=joe")); string(given) != "user=joe" || string(got) != value {
 			t.Errorf("%q is kept as %q, %q", value, given, got)
 		}
 	}
-	if given, got := Cut([]byte(odd[:headLen+1])); given != nil || string(got) != odd[:headLen+1] {
+	if given, got := SplitRawValue([]byte(odd[:headLen+1])); given != nil || string(got) != odd[:headLen+1] {
 		t.Errorf("what only begins as if it had terms: %q %q", given, got)
 	}
 }
@@ -72,15 +72,15 @@ func TestCut(t *testing.T) {
 func FuzzGiven(f *testing.F) {
 	f.Add(`user=joe, city="Paris, Texas", n=17`, "user")
 	f.Fuzz(func(t *testing.T, line, field string) {
-		given, err := ParseGiven([]string{line})
+		given, err := ParseExplicit([]string{line})
 		if err != nil {
 			return
 		}
-		if again, err := ParseGiven([]string{string(given)}); err != nil || string(again) != string(given) {
+		if again, err := ParseExplicit([]string{string(given)}); err != nil || string(again) != string(given) {
 			t.Errorf("%q is read as %q, and that as %q, %v", line, given, again, err)
 		}
 		if p, err := ParsePath(field); err == nil {
-			p.Append(nil, AppendGiven(nil, given))
+			p.AppendTerms(nil, AppendExplicit(nil, given))
 		}
 	})
 }

@@ -103,7 +103,7 @@ func (s *scalar) compare(o *scalar) int {
 const maxHashed = 1024
 
 // term is what the scalar is found by.
-func (s *scalar) term() (v Value) {
+func (s *scalar) term() (v Term) {
 	v[0] = byte(s.kind)
 	at, held := 1, 0 // held is how much of the text has room
 	switch s.kind {

@@ -18,24 +18,24 @@ const (
 	maxRead = 256 << 10
 )
 
-// Value stands for a scalar, and sorts as it does, as far as its first 16 bytes tell: the other 8
+// Term stands for a scalar, and sorts as it does, as far as its first 16 bytes tell: the other 8
 // are of a hash where these do not hold all of it.
-type Value [24]byte
+type Term [24]byte
 
 const prefixLen = 16
 
-// Many is the term of values that have too many others.
-var Many Value
+// OverflowTerm is the term of values that have too many others.
+var OverflowTerm Term
 
 // Path leads to a field of a JSON value, through objects by their keys; lists on the way stand for
 // all of their elements. An empty one leads to the value itself.
 type Path []string
 
 const (
-	// MaxField is how many bytes the name of a field has at most.
-	MaxField = 200
-	// Itself is the field that is the value itself.
-	Itself = "."
+	// MaxFieldLen is how many bytes the name of a field has at most.
+	MaxFieldLen = 200
+	// RootField is the field that is the value itself.
+	RootField = "."
 )
 
 // ParsePath is the path to a field like user or address.city.
@@ -43,10 +43,10 @@ func ParsePath(field string) (Path, error) {
 	switch {
 	case field == "":
 		return nil, errors.New("a field is required, such as user, address.city, or . for the whole value")
-	case field == Itself:
+	case field == RootField:
 		return Path{}, nil
-	case len(field) > MaxField || !utf8.ValidString(field):
-		return nil, fmt.Errorf("invalid field name of %d bytes: must be at most %d bytes of valid UTF-8", len(field), MaxField)
+	case len(field) > MaxFieldLen || !utf8.ValidString(field):
+		return nil, fmt.Errorf("invalid field name of %d bytes: must be at most %d bytes of valid UTF-8", len(field), MaxFieldLen)
 	case strings.ContainsAny(field, "=<>&") || strings.ContainsFunc(field, func(r rune) bool { return r <= ' ' || r == 0x7f }):
 		return nil, fmt.Errorf("invalid field name %q: must not contain spaces or any of = < > &", field)
 	}
@@ -59,10 +59,10 @@ func ParsePath(field string) (Path, error) {
 	return p, nil
 }
 
-// Append appends the terms that a value has at the end of the path: those that were given with it,
+// AppendTerms appends the terms that a value has at the end of the path: those that were given with it,
 // and what is there if it is JSON. A term may be there twice.
-func (p Path) Append(dst []Value, kept []byte) []Value {
-	given, json := Cut(kept)
+func (p Path) AppendTerms(dst []Term, kept []byte) []Term {
+	given, json := SplitRawValue(kept)
 	if len(given) > 0 {
 		p.given(given, func(s *scalar) bool {
 			dst = append(dst, s.term())
@@ -72,7 +72,7 @@ func (p Path) Append(dst []Value, kept []byte) []Value {
 	s := scan(json, MaxTerms+1)
 	if len(json) > maxRead {
 		if s.space(); s.at < len(s.b) && p.mayBegin(s.b[s.at]) {
-			dst = append(dst, Many)
+			dst = append(dst, OverflowTerm)
 		}
 		return dst
 	}
@@ -80,7 +80,7 @@ func (p Path) Append(dst []Value, kept []byte) []Value {
 	case !ok:
 		return dst
 	case s.n > MaxTerms:
-		return append(dst, Many)
+		return append(dst, OverflowTerm)
 	}
 	for i := range s.n {
 		var buf [64]byte
@@ -90,10 +90,10 @@ func (p Path) Append(dst []Value, kept []byte) []Value {
 	return dst
 }
 
-// IsReadable reports whether an index can read a value: it was stored with terms, or it is JSON
+// IsIndexable reports whether an index can read a value: it was stored with terms, or it is JSON
 // that is nested at most MaxDepth deep.
-func IsReadable(kept []byte) bool {
-	given, json := Cut(kept)
+func IsIndexable(kept []byte) bool {
+	given, json := SplitRawValue(kept)
 	s := scan(json, 0)
 	return len(given) > 0 || s.find(nil)
 }

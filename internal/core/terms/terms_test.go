@@ -271,7 +271,7 @@ func TestConditions(t *testing.T) {
 			sign = "="
 		}
 		field := m.pick(".", "a", ".a")
-		conditions, err := ParseAll([]string{field + sign + of})
+		conditions, err := ParseConditions([]string{field + sign + of})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -297,8 +297,8 @@ func TestConditions(t *testing.T) {
 			continue
 		}
 		hits++
-		if !slices.ContainsFunc(path.Append(nil, value), func(v Value) bool {
-			return slices.ContainsFunc(c.Terms(), func(r Range) bool {
+		if !slices.ContainsFunc(path.AppendTerms(nil, value), func(v Term) bool {
+			return slices.ContainsFunc(c.TermRanges(), func(r Range) bool {
 				return bytes.Compare(r.First[:], v[:]) <= 0 && bytes.Compare(v[:], r.Last[:]) <= 0
 			})
 		}) {
@@ -335,7 +335,7 @@ func TestConditionsTogether(t *testing.T) {
 		{`{"user":"joe"`, "user=joe", false},
 		{`user`, ".=user", false},
 	} {
-		all, err := ParseAll(strings.Fields(c.all))
+		all, err := ParseConditions(strings.Fields(c.all))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -348,25 +348,25 @@ func TestConditionsTogether(t *testing.T) {
 
 func TestWrongConditions(t *testing.T) {
 	for _, text := range []string{"", "user", "=joe", "a..b=1", "age>", "age>=", "on>true", "a b=1", strings.Repeat("a", 300) + "=1"} {
-		if _, err := ParseAll([]string{text}); err == nil {
+		if _, err := ParseConditions([]string{text}); err == nil {
 			t.Errorf("%q was read", text)
 		}
 	}
-	if _, err := ParseAll(slices.Repeat([]string{"a=1"}, MaxConditions+1)); err == nil {
+	if _, err := ParseConditions(slices.Repeat([]string{"a=1"}, MaxConditions+1)); err == nil {
 		t.Error("any number of conditions was read")
 	}
 }
 
 // .NET and PowerShell write one before JSON.
 func TestAByteOrderMarkIsPassedOver(t *testing.T) {
-	all, err := ParseAll([]string{"user=joe"})
+	all, err := ParseConditions([]string{"user=joe"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, spaces := range []int{0, maxRead} {
 		plain := []byte(`{"user":"joe"}` + strings.Repeat(" ", spaces))
 		marked := append([]byte("\ufeff"), plain...)
-		got, want := all[0].path.Append(nil, marked), all[0].path.Append(nil, plain)
+		got, want := all[0].path.AppendTerms(nil, marked), all[0].path.AppendTerms(nil, plain)
 		if len(want) != 1 || !slices.Equal(got, want) || !all[0].Matches(marked) {
 			t.Errorf("%d bytes have the terms %x, want %x; they match: %v", len(marked), got, want, all[0].Matches(marked))
 		}
@@ -376,25 +376,25 @@ func TestAByteOrderMarkIsPassedOver(t *testing.T) {
 // A value with very many scalars, or a very long one, has one term, by which every question finds it.
 func TestManyTerms(t *testing.T) {
 	list := func(n int) []byte { return []byte("[" + strings.Repeat("7,", n-1) + "7]") }
-	if n := len(Path{}.Append(nil, list(MaxTerms))); n != MaxTerms {
+	if n := len(Path{}.AppendTerms(nil, list(MaxTerms))); n != MaxTerms {
 		t.Errorf("%d terms", n)
 	}
-	if got := (Path{}).Append(nil, list(MaxTerms+1)); !slices.Equal(got, []Value{Many}) {
+	if got := (Path{}).AppendTerms(nil, list(MaxTerms+1)); !slices.Equal(got, []Term{OverflowTerm}) {
 		t.Errorf("%x", got)
 	}
 	long := `{"user":"joe","text":"` + strings.Repeat("a", maxRead) + `"}`
-	if got := (Path{"user"}).Append(nil, []byte(long)); !slices.Equal(got, []Value{Many}) {
+	if got := (Path{"user"}).AppendTerms(nil, []byte(long)); !slices.Equal(got, []Term{OverflowTerm}) {
 		t.Errorf("a long value: %x", got)
 	}
 	for _, long := range []string{`"` + strings.Repeat("a", maxRead) + `"`, strings.Repeat("1", maxRead+1), " true" + strings.Repeat(" ", maxRead)} {
-		if got := (Path{}).Append(nil, []byte(long)); !slices.Equal(got, []Value{Many}) {
+		if got := (Path{}).AppendTerms(nil, []byte(long)); !slices.Equal(got, []Term{OverflowTerm}) {
 			t.Errorf("a long value %.5s…: %x", long, got)
 		}
-		if got := (Path{"user"}).Append(nil, []byte(long)); got != nil {
+		if got := (Path{"user"}).AppendTerms(nil, []byte(long)); got != nil {
 			t.Errorf("a long value %.5s…, which has no fields: %x", long, got)
 		}
 	}
-	if got := (Path{"user"}).Append(nil, make([]byte, maxRead+1)); got != nil {
+	if got := (Path{"user"}).AppendTerms(nil, make([]byte, maxRead+1)); got != nil {
 		t.Errorf("a long value that is no JSON: %x", got)
 	}
 }
@@ -402,8 +402,8 @@ func TestManyTerms(t *testing.T) {
 // Reading terms allocates nothing.
 func TestAppendAllocatesNothing(t *testing.T) {
 	value, path := []byte(session), Path{"user"}
-	dst := make([]Value, 0, 4)
-	if n := testing.AllocsPerRun(100, func() { dst = path.Append(dst[:0], value) }); n != 0 || len(dst) != 1 {
+	dst := make([]Term, 0, 4)
+	if n := testing.AllocsPerRun(100, func() { dst = path.AppendTerms(dst[:0], value) }); n != 0 || len(dst) != 1 {
 		t.Errorf("%v allocations for %d terms", n, len(dst))
 	}
 }
@@ -415,9 +415,9 @@ var session = `{"id":"5f2b8e0c-3f4a-4c59-9a53-2f1f0b1f4f5e","cart":[{"sku":"A-10
 func BenchmarkAppend(b *testing.B) {
 	value, path := []byte(session), Path{"user"}
 	b.SetBytes(int64(len(value)))
-	var dst []Value
+	var dst []Term
 	for b.Loop() {
-		dst = path.Append(dst[:0], value)
+		dst = path.AppendTerms(dst[:0], value)
 	}
 }
 
@@ -442,13 +442,13 @@ func FuzzAppend(f *testing.F) {
 			t.Errorf("%q is JSON: %v", value, !json.Valid(value))
 		}
 		if p, err := ParsePath(field); err == nil {
-			p.Append(nil, value)
+			p.AppendTerms(nil, value)
 		}
-		all, err := ParseAll([]string{field, string(value)})
+		all, err := ParseConditions([]string{field, string(value)})
 		for i := range all {
 			if err == nil {
 				all[i].Matches(value)
-				all[i].Terms()
+				all[i].TermRanges()
 			}
 		}
 	})

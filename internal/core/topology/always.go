@@ -6,40 +6,40 @@ import (
 	"unkai"
 )
 
-// HasRegimes reports whether there may be always writable keys.
-func (t *Topology) HasRegimes() bool { return t.lookup != nil }
+// HasNamespaces reports whether there may be always writable keys.
+func (t *Topology) HasNamespaces() bool { return t.lookup != nil }
 
 // hasStrong reports whether there may be strong keys.
 func (t *Topology) hasStrong() bool {
-	return t.Others() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Regime(&ns) == Strong })
+	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Strong })
 }
 
 // owes reports whether a node may have taken changes of always writable keys, while it was cut off,
 // that nobody else has, and the job that runs does not give these up.
 func (t *Topology) owes(id unkai.NodeID) bool {
-	if j := t.Job; j != nil && j.GiveUp && j.Outcome == Running && slices.Contains(j.Nodes, id) {
+	if j := t.Job; j != nil && j.GiveUpLost && j.Outcome == JobRunning && slices.Contains(j.Nodes, id) {
 		return false
 	}
-	return t.HasAlways()
+	return t.HasEventualKeys()
 }
 
-// HasAlways reports whether there may be always writable keys.
-func (t *Topology) HasAlways() bool {
-	return slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Regime(&ns) == AlwaysWritable })
+// HasEventualKeys reports whether there may be always writable keys.
+func (t *Topology) HasEventualKeys() bool {
+	return slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Eventual })
 }
 
-// Owing are the nodes that others have taken the place of, and that stay members until they have
+// HandoffPending are the nodes that others have taken the place of, and that stay members until they have
 // handed over what they may have taken while they were cut off.
-func (t *Topology) Owing() []unkai.NodeID {
-	if t.Job != nil || !t.HasAlways() {
+func (t *Topology) HandoffPending() []unkai.NodeID {
+	if t.Job != nil || !t.HasEventualKeys() {
 		return nil
 	}
-	return t.Departing()
+	return t.DrainedNodes()
 }
 
-// Mixed reports whether there may be both strong and always writable keys.
-func (t *Topology) Mixed() bool {
-	return t.hasStrong() && t.HasAlways()
+// HasMixedModes reports whether there may be both strong and always writable keys.
+func (t *Topology) HasMixedModes() bool {
+	return t.hasStrong() && t.HasEventualKeys()
 }
 
 // anyone is who has to be alive for always writable keys: one node that stays.
@@ -53,31 +53,31 @@ func (t *Topology) anyone() group {
 	return g
 }
 
-// AlwaysWritable reports whether a key is.
-func (t *Topology) AlwaysWritable(key []byte) bool {
-	return t.HasRegimes() && t.Regime(t.Namespace(key)) == AlwaysWritable
+// IsEventual reports whether a key is.
+func (t *Topology) IsEventual(key []byte) bool {
+	return t.HasNamespaces() && t.Mode(t.Namespace(key)) == Eventual
 }
 
-// Wanted is how many nodes are to tell what they know of a key, and how many are to hold a
+// KeyQuorum is how many nodes are to tell what they know of a key, and how many are to hold a
 // change of it, where it is always writable and so many can be reached.
-func (t *Topology) Wanted(key []byte) (r, w int) { return t.quorumOf(t.Namespace(key)) }
+func (t *Topology) KeyQuorum(key []byte) (r, w int) { return t.quorumOf(t.Namespace(key)) }
 
-// Holders is how many of a bucket's present replicas are to hold a change of a strong key before
+// MinWriteReplicas is how many of a bucket's present replicas are to hold a change of a strong key before
 // it is answered, if its namespace asks for more than Route.Write does; else 0.
-func (t *Topology) Holders(key []byte, r *Route) int {
-	if !t.HasRegimes() {
+func (t *Topology) MinWriteReplicas(key []byte, r *Route) int {
+	if !t.HasNamespaces() {
 		return 0
 	}
 	ns := t.Namespace(key)
-	if n := len(r.Present()); ns == nil || n < t.N || ns.W <= r.Write.Present.Need {
+	if n := len(r.CurrentReplicas()); ns == nil || n < t.N || ns.W <= r.Write.Current.Required {
 		return 0
 	}
 	return ns.W
 }
 
-// StandIns are nodes that take changes of a bucket's always writable keys while its replicas
+// Fallbacks are nodes that take changes of a bucket's always writable keys while its replicas
 // are away: the first ones of which ok is true, in an order that is the same everywhere.
-func (t *Topology) StandIns(b unkai.Bucket, most int, ok func(unkai.NodeID) bool) (out []unkai.NodeID) {
+func (t *Topology) Fallbacks(b unkai.Bucket, most int, ok func(unkai.NodeID) bool) (out []unkai.NodeID) {
 	type candidate struct {
 		id     unkai.NodeID
 		weight uint64
@@ -108,5 +108,5 @@ func (t *Topology) StandIns(b unkai.Bucket, most int, ok func(unkai.NodeID) bool
 // their time.
 const stampLevel = 4
 
-// StampsVersions reports whether every node can read causal.Version's Attempt and Clock.
-func (t *Topology) StampsVersions() bool { return t.Level() >= stampLevel }
+// SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
+func (t *Topology) SupportsVersionStamps() bool { return t.FeatureLevel() >= stampLevel }

@@ -42,7 +42,7 @@ func anything(t *rapid.T) {
 		h.holds = append(h.holds, map[unkai.Seat]bool{1: true})
 	}
 	h.becomes(h.top)
-	h.may(h.top.Raise(NewestLevel))
+	h.may(h.top.RaiseFeatureLevel(MaxFeatureLevel))
 	for range rapid.IntRange(1, 4).Draw(t, "more") {
 		h.join()
 	}
@@ -73,11 +73,11 @@ func (h *history) nodes() []unkai.NodeID {
 // victim loses what it holds: in bad times somebody whom a bucket that is due comes from,
 // and one bucket after the other loses its quorum so.
 func (h *history) victim() unkai.NodeID {
-	for b := range h.top.Sets {
-		s := &h.top.Sets[b]
+	for b := range h.top.ReplicaSets {
+		s := &h.top.ReplicaSets[b]
 		from := slices.DeleteFunc(without(s.Replicas, s.Queued), h.top.passed)
 		if h.bad && len(s.Queued) > 0 && len(without(s.Replicas, s.Queued)) > 1 && len(from) > 0 {
-			n, _ := h.top.Seated(from[0])
+			n, _ := h.top.NodeBySeat(from[0])
 			return n.ID
 		}
 	}
@@ -86,22 +86,22 @@ func (h *history) victim() unkai.NodeID {
 
 func (h *history) join() {
 	h.last++
-	next, err := h.top.Join(Node{ID: h.last, Weight: 1 + int(h.last)%2, Manual: h.some(2)})
+	next, err := h.top.Join(Node{ID: h.last, Weight: 1 + int(h.last)%2, ManualAttach: h.some(2)})
 	h.may(next, err)
 }
 
 func (h *history) begin(c Change) {
 	before := h.top
 	var gone []unkai.NodeID
-	if c.GiveUp = (c.Kind == KindDetach || c.Kind == KindRebalance) && h.some(3); c.GiveUp {
+	if c.GiveUpLost = (c.Kind == KindDetach || c.Kind == KindRebalance) && h.some(3); c.GiveUpLost {
 		gone = c.Nodes
 	}
-	next, err := h.top.Begin(c, h.size, 1, gone...)
+	next, err := h.top.StartJob(c, h.size, 1, gone...)
 	if err == nil {
 		next.Job.Auto = h.some(1)
 	}
 	if h.may(next, err); err == nil {
-		h.calm = h.top.Lost() == 0 && h.top.UnderReplicated() == 0 && before.Job == nil
+		h.calm = h.top.CountLost() == 0 && h.top.CountUnderReplicated() == 0 && before.Job == nil
 		h.Logf("%+v: %+v", c, h.top.Job)
 	}
 }
@@ -140,22 +140,22 @@ func (h *history) step() {
 			if h.some(2) { // several have lost it together
 				lost = h.nodes()
 			}
-			next, err := top.Reborn(lost...)
+			next, err := top.StartNewIncarnation(lost...)
 			h.calm = false
 			h.may(next, err)
 		}
 	case 7:
 		if h.some(2) && top.Job != nil && top.Job.Auto {
-			h.may(top.Abandon(top.Awaited()))
-		} else if top.AutoReplaced() != 0 && h.some(1) {
-			h.may(top.Return())
+			h.may(top.AbandonJob(top.AwaitedNodes()))
+		} else if top.AutoReplacedNode() != 0 && h.some(1) {
+			h.may(top.CancelAutoReplace())
 		} else if h.some(2) {
-			h.may(top.Cancel())
+			h.may(top.CancelJob())
 		}
 	case 8:
-		h.may(top.Pause(1))
+		h.may(top.PauseJob(1))
 	case 9:
-		h.may(top.Resume(2))
+		h.may(top.ResumeJob(2))
 	case 10:
 		if h.some(1) {
 			h.becomes(top.Flush())
@@ -163,13 +163,13 @@ func (h *history) step() {
 			h.name()
 		}
 	case 11:
-		var list []Renewal
-		for b := range top.Sets {
+		var list []EpochRenewal
+		for b := range top.ReplicaSets {
 			if h.some(5) {
-				list = append(list, Renewal{unkai.Bucket(b), top.Route(unkai.Bucket(b)).Epoch})
+				list = append(list, EpochRenewal{unkai.Bucket(b), top.Route(unkai.Bucket(b)).Epoch})
 			}
 		}
-		if next, ok := top.Renew(list); ok {
+		if next, ok := top.RenewEpochs(list); ok {
 			h.becomes(next)
 		}
 	case 12:
@@ -189,11 +189,11 @@ func (h *history) step() {
 
 // name changes the namespaces.
 func (h *history) name() {
-	if h.top.RegimeChange() != nil {
+	if h.top.ChangingNamespace() != nil {
 		if h.some(2) {
-			h.may(h.top.CancelRegimeChange())
+			h.may(h.top.CancelModeChange())
 		} else {
-			h.may(h.top.SwitchRegime(counted(&h.top, 0)))
+			h.may(h.top.CommitModeChange(counted(&h.top, 0)))
 		}
 		return
 	}
@@ -222,18 +222,18 @@ func (h *history) proceed(now func() bool, room int, gone ...unkai.NodeID) {
 	}
 	var arrived, heard []unkai.Bucket
 	for b := range unkai.Bucket(h.top.Buckets) {
-		if h.top.Copied(b, seats) && h.top.Serves(b, seats) && now() {
+		if h.top.IsCopied(b, seats) && h.top.CanJoiningSetServe(b, seats) && now() {
 			arrived = append(arrived, b)
 		}
-		if h.top.Released(b, seats) && now() {
+		if h.top.CanRelease(b, seats) && now() {
 			heard = append(heard, b)
 		}
 	}
-	if len(arrived)+len(heard)+len(h.top.Startable(room, gone...)) > 0 {
+	if len(arrived)+len(heard)+len(h.top.StartableBuckets(room, gone...)) > 0 {
 		before := h.top
-		h.becomes(h.top.Proceed(arrived, heard, room, h.size, gone...))
-		for b := range h.top.Sets {
-			if s := &h.top.Sets[b]; joins(s) && !joins(&before.Sets[b]) && !h.brings(s, gone) {
+		h.becomes(h.top.AdvanceMigrations(arrived, heard, room, h.size, gone...))
+		for b := range h.top.ReplicaSets {
+			if s := &h.top.ReplicaSets[b]; joins(s) && !joins(&before.ReplicaSets[b]) && !h.brings(s, gone) {
 				h.Fatalf("bucket %d sets out while %v are gone: %+v", b, gone, s)
 			}
 		}
@@ -246,10 +246,10 @@ func (h *history) proceed(now func() bool, room int, gone ...unkai.NodeID) {
 // brings reports whether a bucket can arrive at its joining set while some are gone: who is
 // left of the present one holds all that was accepted, and the joining one has its quorums and
 // all who are new to the bucket.
-func (h *history) brings(s *Set, gone []unkai.NodeID) bool {
+func (h *history) brings(s *ReplicaSet, gone []unkai.NodeID) bool {
 	left := func(set []unkai.Seat) (n int) {
 		for _, seat := range set {
-			if m, ok := h.top.Seated(seat); ok && !slices.Contains(gone, m.ID) {
+			if m, ok := h.top.NodeBySeat(seat); ok && !slices.Contains(gone, m.ID) {
 				n++
 			}
 		}
@@ -264,8 +264,8 @@ func (h *history) brings(s *Set, gone []unkai.NodeID) bool {
 // stuck is how many buckets are on their way that cannot arrive while some are gone: those
 // take no other's room.
 func (h *history) stuck(top *Topology, gone []unkai.NodeID) (n int) {
-	for b := range top.Sets {
-		if s := &top.Sets[b]; joins(s) && !h.brings(s, gone) {
+	for b := range top.ReplicaSets {
+		if s := &top.ReplicaSets[b]; joins(s) && !h.brings(s, gone) {
 			n++
 		}
 	}
@@ -283,52 +283,54 @@ func (h *history) forget(now func() bool) {
 		}
 	}
 	if len(forgot) > 0 {
-		h.becomes(h.top.Deleted(forgot))
+		h.becomes(h.top.ConfirmDeletes(forgot))
 	}
 }
 
 func (h *history) advance() {
-	if next, ok := h.top.Advance(h.size, 2); ok {
+	if next, ok := h.top.AdvanceJob(h.size, 2); ok {
 		h.becomes(next)
-	} else if next, ok := h.top.Depart(); ok && h.top.Job == nil {
+	} else if next, ok := h.top.RemoveDrained(); ok && h.top.Job == nil {
 		h.becomes(next)
 	}
 }
 
 // rest is that nothing more happens but what the nodes do.
 func (h *history) rest() {
-	if next, err := h.top.Resume(2); err == nil {
+	if next, err := h.top.ResumeJob(2); err == nil {
 		h.becomes(next)
 	}
 	always := func() bool { return true }
 	for _, cancel := range []bool{false, true} {
 		for range 60 {
 			h.proceed(always, 3)
-			if h.top.Moving() == 0 {
+			if h.top.CountMigrating() == 0 {
 				h.forget(always)
 				h.advance()
 			}
 		}
 		switch {
 		case h.top.Job == nil:
-			if h.top.Moving() > 0 && h.top.Lost() == 0 {
-				h.Fatalf("%d buckets are on their way, and there is no job", h.top.Moving())
+			if h.top.CountMigrating() > 0 && h.top.CountLost() == 0 {
+				h.Fatalf("%d buckets are on their way, and there is no job", h.top.CountMigrating())
 			}
 			return
 		case cancel && h.able():
-			h.Fatalf("job %+v was cancelled and does not end: %+v", h.top.Job, h.top.Sets)
+			h.Fatalf("job %+v was cancelled and does not end: %+v", h.top.Job, h.top.ReplicaSets)
 		case cancel:
 			return
-		case h.top.Lost() == 0 && h.able():
-			h.Fatalf("job %+v does not end: %+v, %+v", h.top.Job, h.top.Nodes, h.top.Sets)
+		case h.top.CountLost() == 0 && h.able():
+			h.Fatalf("job %+v does not end: %+v, %+v", h.top.Job, h.top.Nodes, h.top.ReplicaSets)
 		}
-		h.may(h.top.Cancel())
+		h.may(h.top.CancelJob())
 	}
 }
 
 // able reports whether no set has lost its quorums for good.
 func (h *history) able() bool {
-	return !slices.ContainsFunc(h.top.Sets, func(s Set) bool { return !h.top.able(s.Replicas) || len(s.Leaving) > 0 && !h.top.able(s.Leaving) })
+	return !slices.ContainsFunc(h.top.ReplicaSets, func(s ReplicaSet) bool {
+		return !h.top.able(s.Replicas) || len(s.Leaving) > 0 && !h.top.able(s.Leaving)
+	})
 }
 
 // becomes checks what has become of a topology.
@@ -340,26 +342,26 @@ func (h *history) becomes(next Topology) {
 	}
 	h.travels(&before)
 	top := &h.top
-	for b := range top.Sets {
+	for b := range top.ReplicaSets {
 		if err := h.check(&before, b); err != nil {
-			h.Fatalf("bucket %d: %v: %+v, and then %+v of %+v", b, err, before.Sets[b], top.Sets[b], top.Nodes)
+			h.Fatalf("bucket %d: %v: %+v, and then %+v of %+v", b, err, before.ReplicaSets[b], top.ReplicaSets[b], top.Nodes)
 		}
 	}
 	if before.Job != nil && (top.Job == nil || top.Job.ID != before.Job.ID) {
-		if j := top.History[len(top.History)-1]; h.calm && j.Outcome == Done && j.Planned != j.Moved {
-			h.Fatalf("job %+v: planned %+v, moved %+v", j.Change, j.Planned, j.Moved)
+		if j := top.JobHistory[len(top.JobHistory)-1]; h.calm && j.Outcome == JobDone && j.Planned != j.Migrated {
+			h.Fatalf("job %+v: planned %+v, moved %+v", j.Change, j.Planned, j.Migrated)
 		}
 	}
 }
 
 func (h *history) check(before *Topology, b int) error {
 	top := &h.top
-	was, is, holds := &before.Sets[b], &top.Sets[b], h.holds[b]
+	was, is, holds := &before.ReplicaSets[b], &top.ReplicaSets[b], h.holds[b]
 	members := slices.Concat(is.Replicas, is.Joining, is.Leaving)
 	// Of those who go to it, not who keep their places there.
 	come := without(slices.Concat(is.Joining, is.Queued), is.Replicas)
 	for _, seat := range come {
-		switch n, ok := top.Seated(seat); {
+		switch n, ok := top.NodeBySeat(seat); {
 		case !ok:
 			return errors.New("it waits for somebody who has passed")
 		case n.State != Attached:
@@ -386,15 +388,15 @@ func (h *history) check(before *Topology, b int) error {
 		return errors.New("it goes back to an earlier epoch")
 	case is.Epoch < was.Epoch || !same && is.Epoch != top.Epoch:
 		return errors.New("it changes within an epoch")
-	case len(is.Queued) > 0 && (top.Job == nil || top.Job.Outcome != Running):
+	case len(is.Queued) > 0 && (top.Job == nil || top.Job.Outcome != JobRunning):
 		return errors.New("it is due, and no job runs")
-	case len(is.Joining) > 0 && (top.Job == nil || top.Job.Outcome != Running):
+	case len(is.Joining) > 0 && (top.Job == nil || top.Job.Outcome != JobRunning):
 		return errors.New("it is on its way to a joining set, and no job runs")
 	case len(was.Queued) > 0 && len(is.Queued) == 0 && !h.dueWent(was, is):
 		return errors.New("it is not due any more, and has not set out")
 	case len(is.Joining) > 0 && len(was.Joining) == 0 && top.lost(is.Replicas, top.passed):
 		return errors.New("it sets out, and has lost its quorum for good")
-	case len(is.Queued) > 0 && (r.Moving || len(r.Members) != len(is.Replicas)):
+	case len(is.Queued) > 0 && (r.Migrating || len(r.Members) != len(is.Replicas)):
 		return errors.New("it is due, and moves")
 	case len(is.Joining) > 0 && len(was.Joining) == 0 && slices.ContainsFunc(is.Joining, func(s unkai.Seat) bool { return slices.Contains(is.PendingDelete, s) }):
 		return errors.New("it goes to somebody who has yet to delete an old copy")
@@ -405,11 +407,11 @@ func (h *history) check(before *Topology, b int) error {
 // dueWent reports whether there is a reason for a bucket not to be due any more: it has set
 // out, or is where it was to go; its job is over; it has lost its quorum for good; or
 // somebody it was to go to has passed, and the job sends it again.
-func (h *history) dueWent(was, is *Set) bool {
+func (h *history) dueWent(was, is *ReplicaSet) bool {
 	j := h.top.Job
 	switch {
-	case slices.Equal(was.Queued, is.Joining), slices.Equal(was.Queued, is.Replicas), j == nil, j.Outcome != Running:
+	case slices.Equal(was.Queued, is.Joining), slices.Equal(was.Queued, is.Replicas), j == nil, j.Outcome != JobRunning:
 		return true
 	}
-	return h.top.lost(is.Replicas, h.top.passed) || j.Held && slices.ContainsFunc(was.Queued, h.top.passed)
+	return h.top.lost(is.Replicas, h.top.passed) || j.HasDeferred && slices.ContainsFunc(was.Queued, h.top.passed)
 }

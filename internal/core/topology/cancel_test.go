@@ -20,15 +20,15 @@ func itself(t *testing.T, top topology.Topology, c topology.Change) topology.Top
 // come to its end without that one.
 func abandoned(t *testing.T, top topology.Topology, id unkai.NodeID) topology.Topology {
 	t.Helper()
-	if got := top.Awaited(); !slices.Equal(got, []unkai.NodeID{id}) {
+	if got := top.AwaitedNodes(); !slices.Equal(got, []unkai.NodeID{id}) {
 		t.Fatalf("it waits for %v, want %v", got, id)
 	}
-	next, err := top.Abandon([]unkai.NodeID{id}, id)
+	next, err := top.AbandonJob([]unkai.NodeID{id}, id)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for b := range next.Sets {
-		if s := &next.Sets[b]; len(s.Joining)+len(s.Queued) > 0 {
+	for b := range next.ReplicaSets {
+		if s := &next.ReplicaSets[b]; len(s.Joining)+len(s.Queued) > 0 {
 			t.Fatalf("bucket %d goes on: %+v", b, s)
 		}
 	}
@@ -44,24 +44,24 @@ func abandoned(t *testing.T, top topology.Topology, id unkai.NodeID) topology.To
 		}
 		var free []unkai.Bucket
 		for b := range unkai.Bucket(next.Buckets) {
-			if next.Released(b, heard) {
+			if next.CanRelease(b, heard) {
 				free = append(free, b)
 			}
 		}
-		if next.Moving() > 0 {
-			next = next.Proceed(nil, free, 0, nil, id)
-		} else if then, ok := next.Advance(nil, 1); ok {
+		if next.CountMigrating() > 0 {
+			next = next.AdvanceMigrations(nil, free, 0, nil, id)
+		} else if then, ok := next.AdvanceJob(nil, 1); ok {
 			next = then
 		}
 	}
 	if next.Job != nil {
-		t.Fatalf("it has not ended: %+v, %d on their way", next.Job, next.Moving())
+		t.Fatalf("it has not ended: %+v, %d on their way", next.Job, next.CountMigrating())
 	}
-	last := next.History[len(next.History)-1]
-	if last.Outcome != topology.Cancelled || !slices.Equal(last.Missed, []unkai.NodeID{id}) {
+	last := next.JobHistory[len(next.JobHistory)-1]
+	if last.Outcome != topology.JobCancelled || !slices.Equal(last.UnresponsiveNodes, []unkai.NodeID{id}) {
 		t.Errorf("%+v", last)
 	}
-	if j := next.GivenUp(id); j == nil || j.ID != last.ID {
+	if j := next.AbandonedJob(id); j == nil || j.ID != last.ID {
 		t.Errorf("by %+v it was given up, want job %d", j, last.ID)
 	}
 	return next
@@ -76,24 +76,24 @@ func TestANewcomerThatIsMissed(t *testing.T) {
 		for what, at := range map[string]func(topology.Topology) topology.Topology{"due": func(t topology.Topology) topology.Topology { return t }, "joining": sent} {
 			job := at(itself(t, top, c))
 			next := abandoned(t, job, 13)
-			if n, _ := next.Node(13); n.State != topology.Recognised || n.Manual || holds(next, n.Seat) != 0 {
+			if n, _ := next.Node(13); n.State != topology.Recognised || n.ManualAttach || holds(next, n.Seat) != 0 {
 				t.Errorf("%s, %s: %+v", c.Kind, what, n)
 			}
 			if n, _ := next.Node(11); n.State != topology.Attached {
 				t.Errorf("%s, %s: %+v", c.Kind, what, n)
 			}
-			byHand, err := job.Cancel()
-			if n, _ := byHand.Node(13); err != nil || !n.Manual || byHand.Job.Missed != nil {
+			byHand, err := job.CancelJob()
+			if n, _ := byHand.Node(13); err != nil || !n.ManualAttach || byHand.Job.UnresponsiveNodes != nil {
 				t.Errorf("%s, %s, by an operator: %+v, %v", c.Kind, what, n, err)
 			}
 			again := ended(t, begun(t, forgotten(next), c), nil)
-			if j := again.GivenUp(13); j != nil || len(again.Awaited()) != 0 {
+			if j := again.AbandonedJob(13); j != nil || len(again.AwaitedNodes()) != 0 {
 				t.Errorf("it has got its share, and was given up by %+v", j)
 			}
 		}
 	}
 	asked := begun(t, top, attach(13))
-	if next, err := asked.Abandon([]unkai.NodeID{13}); err == nil {
+	if next, err := asked.AbandonJob([]unkai.NodeID{13}); err == nil {
 		t.Errorf("what an operator has asked for: %+v", next.Job)
 	}
 }
@@ -106,39 +106,39 @@ func TestAReplacedNodeReturns(t *testing.T) {
 	for _, c := range []topology.Change{{Kind: topology.KindDetach, Nodes: []unkai.NodeID{11}}, {Kind: topology.KindReplace, Nodes: []unkai.NodeID{11, 14}}} {
 		job := sent(itself(t, top, c))
 		was, _ := job.Node(11)
-		if job.AutoReplaced() != 11 || was.State != topology.Leaving {
-			t.Fatalf("%s: for %v, %+v", c.Kind, job.AutoReplaced(), was)
+		if job.AutoReplacedNode() != 11 || was.State != topology.Leaving {
+			t.Fatalf("%s: for %v, %+v", c.Kind, job.AutoReplacedNode(), was)
 		}
 		var moving []unkai.Bucket
-		for b := range job.Sets {
-			if len(job.Sets[b].Joining) > 0 {
+		for b := range job.ReplicaSets {
+			if len(job.ReplicaSets[b].Joining) > 0 {
 				moving = append(moving, unkai.Bucket(b))
 			}
 		}
 		for _, switched := range []int{0, 3, len(moving)} {
-			some := job.Proceed(moving[:switched], nil, 0, nil)
-			next, err := some.Return()
+			some := job.AdvanceMigrations(moving[:switched], nil, 0, nil)
+			next, err := some.CancelAutoReplace()
 			if err != nil {
 				t.Fatal(err)
 			}
-			if next.AutoReplaced() != 0 {
+			if next.AutoReplacedNode() != 0 {
 				t.Error("it is replaced still")
 			}
 			next = ended(t, next, nil)
 			n, ok := next.Node(11)
-			if kept := holds(next, n.Seat); !ok || n.Manual || n.State == topology.Leaving || kept != len(moving)-switched {
+			if kept := holds(next, n.Seat); !ok || n.ManualAttach || n.State == topology.Leaving || kept != len(moving)-switched {
 				t.Errorf("%s, %d switched: %+v holds %d of %d", c.Kind, switched, n, kept, len(moving))
 			}
-			if heir, _ := next.Node(14); heir.Manual || c.Kind == topology.KindReplace && holds(next, heir.Seat) != switched {
+			if heir, _ := next.Node(14); heir.ManualAttach || c.Kind == topology.KindReplace && holds(next, heir.Seat) != switched {
 				t.Errorf("%s, %d switched: %+v holds %d", c.Kind, switched, heir, holds(next, heir.Seat))
 			}
-			if j := next.History[len(next.History)-1]; j.Returned != 11 || j.Outcome != topology.Cancelled || !j.CutShort() {
+			if j := next.JobHistory[len(next.JobHistory)-1]; j.ReturnedNode != 11 || j.Outcome != topology.JobCancelled || !j.IsAutoCancelled() {
 				t.Errorf("%+v", j)
 			}
 		}
 	}
 	asked := begun(t, top, topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{11}})
-	if next, err := asked.Return(); err == nil {
+	if next, err := asked.CancelAutoReplace(); err == nil {
 		t.Errorf("what an operator has asked for: %+v", next.Job)
 	}
 }
@@ -149,12 +149,12 @@ func TestANewcomerThatIsMissedKeepsItsShare(t *testing.T) {
 	for _, c := range []topology.Change{attach(13), {Kind: topology.KindReplace, Nodes: []unkai.NodeID{11, 13}}} {
 		job := sent(itself(t, top, c))
 		var some []unkai.Bucket
-		for b := range job.Sets {
-			if len(job.Sets[b].Joining) > 0 && len(some) < 3 {
+		for b := range job.ReplicaSets {
+			if len(job.ReplicaSets[b].Joining) > 0 && len(some) < 3 {
 				some = append(some, unkai.Bucket(b))
 			}
 		}
-		next := abandoned(t, job.Proceed(some, nil, 0, nil), 13)
+		next := abandoned(t, job.AdvanceMigrations(some, nil, 0, nil), 13)
 		if n, _ := next.Node(13); n.State != topology.Attached || holds(next, n.Seat) != 3 {
 			t.Errorf("%s: %+v holds %d", c.Kind, n, holds(next, n.Seat))
 		}
@@ -171,17 +171,17 @@ func TestWhoHasToForgetIsAwaited(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	var back []topology.Renewal
-	for b := range top.Sets {
-		if len(top.Sets[b].Joining) > 0 {
-			back = append(back, topology.Renewal{Bucket: unkai.Bucket(b), Epoch: top.Epoch})
+	var back []topology.EpochRenewal
+	for b := range top.ReplicaSets {
+		if len(top.ReplicaSets[b].Joining) > 0 {
+			back = append(back, topology.EpochRenewal{Bucket: unkai.Bucket(b), Epoch: top.Epoch})
 		}
 	}
-	top, _ = top.Renew(back)
-	if top.Moving() != 0 {
-		t.Fatalf("%d move", top.Moving())
+	top, _ = top.RenewEpochs(back)
+	if top.CountMigrating() != 0 {
+		t.Fatalf("%d move", top.CountMigrating())
 	}
-	if _, ok := top.Advance(nil, 1); ok {
+	if _, ok := top.AdvanceJob(nil, 1); ok {
 		t.Fatal("it waits for nobody")
 	}
 	abandoned(t, top, 13)
@@ -191,7 +191,7 @@ func TestWhoHasToForgetIsAwaited(t *testing.T) {
 // and five minutes at most.
 func TestCancelAfter(t *testing.T) {
 	for after, want := range map[int64]int64{0: 300_000, 2000: 2000, 300_001: 300_000} {
-		if got := (&topology.Topology{AutoReplace: after}).CancelAfter(); got != want {
+		if got := (&topology.Topology{AutoReplaceAfter: after}).AutoCancelTimeout(); got != want {
 			t.Errorf("replaced after %d: %d, want %d", after, got, want)
 		}
 	}

@@ -9,22 +9,22 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// Kind is what a change is about.
-type Kind string
+// ChangeKind is what a change is about.
+type ChangeKind string
 
 // The kinds of changes that move buckets.
 const (
-	KindAttach    Kind = "attach"
-	KindDetach    Kind = "detach"
-	KindReplace   Kind = "replace"
-	KindWeigh     Kind = "weigh"
-	KindRebalance Kind = "rebalance"
-	KindReplicas  Kind = "replicas"
+	KindAttach    ChangeKind = "attach"
+	KindDetach    ChangeKind = "detach"
+	KindReplace   ChangeKind = "replace"
+	KindWeigh     ChangeKind = "weigh"
+	KindRebalance ChangeKind = "rebalance"
+	KindReplicas  ChangeKind = "replicas"
 )
 
 // Change is what somebody wants of the nodes.
 type Change struct {
-	Kind Kind `json:"kind"`
+	Kind ChangeKind `json:"kind"`
 	// Nodes that it is about; for replace the old one and the new one.
 	Nodes []unkai.NodeID `json:"nodes,omitempty"`
 	// Weight and Zone of the nodes that are weighed; 0 and nil leave them.
@@ -32,20 +32,20 @@ type Change struct {
 	Zone   *string `json:"zone,omitempty"`
 	// Replicas of each key from then on.
 	Replicas int `json:"replicas,omitempty"`
-	// GiveUp says that what the nodes which are detached hold, and what incarnations
+	// GiveUpLost says that what the nodes which are detached hold, and what incarnations
 	// that have passed held, will never come back: buckets that have lost their
 	// quorum so go on with the replicas that are left. For detach and rebalance.
-	GiveUp bool `json:"give_up,omitempty"`
-	// Full are nodes that have no room for more and get no bucket that they do not hold, as
+	GiveUpLost bool `json:"give_up,omitempty"`
+	// FullNodes are nodes that have no room for more and get no bucket that they do not hold, as
 	// far as others can take it.
-	Full []unkai.NodeID `json:"full,omitempty"`
+	FullNodes []unkai.NodeID `json:"full,omitempty"`
 }
 
 // Apply is the topology in which what a change wants is on its way. Nodes that are
 // gone, as far as somebody can tell, do not become managers while others can.
 func (t *Topology) Apply(c Change, gone ...unkai.NodeID) (Topology, error) {
 	from, given := t, 0
-	if c.GiveUp {
+	if c.GiveUpLost {
 		left, lost, err := t.giveUp(c, gone)
 		if err != nil {
 			return Topology{}, err
@@ -53,7 +53,7 @@ func (t *Topology) Apply(c Change, gone ...unkai.NodeID) (Topology, error) {
 		from, given = &left, lost
 	}
 	next, err := from.apply(c)
-	if err == nil && c.GiveUp {
+	if err == nil && c.GiveUpLost {
 		next.given = given
 		err = next.allHeld()
 	}
@@ -65,7 +65,7 @@ func (t *Topology) Apply(c Change, gone ...unkai.NodeID) (Topology, error) {
 
 func (t *Topology) apply(c Change) (Topology, error) {
 	from := *t
-	from.full = c.Full
+	from.full = c.FullNodes
 	t = &from
 	for i, id := range c.Nodes {
 		if slices.Contains(c.Nodes[:i], id) {
@@ -77,7 +77,7 @@ func (t *Topology) apply(c Change) (Topology, error) {
 		return t.applyAttach(c)
 	case KindDetach:
 		if len(c.Nodes) > 0 {
-			return t.detach(c.Nodes, c.GiveUp)
+			return t.detach(c.Nodes, c.GiveUpLost)
 		}
 	case KindReplace:
 		if len(c.Nodes) == 2 {
@@ -86,7 +86,7 @@ func (t *Topology) apply(c Change) (Topology, error) {
 		return Topology{}, errors.New("topology: specify the node to replace and its replacement")
 	case KindWeigh:
 		if len(c.Nodes) > 0 {
-			return t.Weigh(c)
+			return t.SetWeightAndZone(c)
 		}
 	case KindRebalance:
 		return t.Rebalance()
@@ -98,13 +98,13 @@ func (t *Topology) apply(c Change) (Topology, error) {
 	return Topology{}, fmt.Errorf("topology: specify the nodes to %s", c.Kind)
 }
 
-// ErrMoving says that buckets are on their way already; one change at a time.
-var ErrMoving = errors.New("buckets are already migrating; wait until they finish")
+// ErrMigrating says that buckets are on their way already; one change at a time.
+var ErrMigrating = errors.New("buckets are already migrating; wait until they finish")
 
 // changing is a copy with the next epoch in which buckets may set out.
 func (t *Topology) changing() (Topology, error) {
-	if t.Moving() > 0 {
-		return Topology{}, ErrMoving
+	if t.CountMigrating() > 0 {
+		return Topology{}, ErrMigrating
 	}
 	return t.next(), nil
 }
@@ -133,7 +133,7 @@ func (t *Topology) Attach(ids ...unkai.NodeID) (Topology, error) {
 		if err != nil {
 			return Topology{}, err
 		}
-		n.State, n.Manual = Attached, false
+		n.State, n.ManualAttach = Attached, false
 	}
 	next.move()
 	next.elect(nil)
@@ -156,7 +156,7 @@ func (t *Topology) detach(ids []unkai.NodeID, giveUp bool) (Topology, error) {
 		switch {
 		case err != nil:
 			return Topology{}, err
-		case n.State == Leaving && !giveUp && slices.Contains(t.Owing(), id):
+		case n.State == Leaving && !giveUp && slices.Contains(t.HandoffPending(), id):
 			return Topology{}, fmt.Errorf("topology: node %v is drained, but stays a member until it returns and hands off its writes to "+
 				"always-writable keys; --give-up-lost removes it and discards those writes", id)
 		case n.State == Leaving && !giveUp:
@@ -164,7 +164,7 @@ func (t *Topology) detach(ids []unkai.NodeID, giveUp bool) (Topology, error) {
 		}
 		n.State = Leaving
 	}
-	if len(next.Attached()) == 0 {
+	if len(next.AttachedNodes()) == 0 {
 		return Topology{}, errors.New("topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
 	}
 	next.move()
@@ -193,7 +193,7 @@ func (t *Topology) Replace(old, by unkai.NodeID) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual", by, to.State)
 	}
 	from.State, to.State = Leaving, Attached
-	to.Weight, to.Manual = from.Weight, false
+	to.Weight, to.ManualAttach = from.Weight, false
 	next.handOver(from.Seat, to.Seat)
 	next.elect(nil)
 	return next, nil
@@ -201,18 +201,18 @@ func (t *Topology) Replace(old, by unkai.NodeID) (Topology, error) {
 
 // handOver sends every bucket of one seat on its way to another in its place.
 func (t *Topology) handOver(from, to unkai.Seat) {
-	for b := range t.Sets {
-		if i := slices.Index(t.Sets[b].Replicas, from); i >= 0 {
-			target := slices.Clone(t.Sets[b].Replicas)
+	for b := range t.ReplicaSets {
+		if i := slices.Index(t.ReplicaSets[b].Replicas, from); i >= 0 {
+			target := slices.Clone(t.ReplicaSets[b].Replicas)
 			target[i] = to
 			t.send(b, target)
 		}
 	}
 }
 
-// Weigh is the topology in which nodes have another weight or are in another
+// SetWeightAndZone is the topology in which nodes have another weight or are in another
 // zone, and their shares are by that.
-func (t *Topology) Weigh(c Change) (Topology, error) {
+func (t *Topology) SetWeightAndZone(c Change) (Topology, error) {
 	next, err := t.changing()
 	if err != nil {
 		return Topology{}, err
@@ -250,14 +250,14 @@ func (t *Topology) Rebalance() (Topology, error) {
 func (t *Topology) move() {
 	var nodes []ring.Node
 	seats := map[unkai.NodeID]unkai.Seat{}
-	for _, n := range t.Attached() {
+	for _, n := range t.AttachedNodes() {
 		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(t.full, n.ID)})
 		seats[n.ID] = n.Seat
 	}
 	if len(nodes) == 0 { // all have lost what they held, and have a share to come
 		return
 	}
-	for b, ids := range ring.Place(t.Buckets, t.N, nodes, t.placed()) {
+	for b, ids := range ring.PlaceBuckets(t.Buckets, t.N, nodes, t.placed()) {
 		target := make([]unkai.Seat, len(ids))
 		for i, id := range ids {
 			target[i] = seats[id]
@@ -268,7 +268,7 @@ func (t *Topology) move() {
 
 // send sends a bucket on its way to another set of replicas.
 func (t *Topology) send(b int, target []unkai.Seat) {
-	s := &t.Sets[b]
+	s := &t.ReplicaSets[b]
 	switch {
 	case slices.Equal(s.Replicas, target):
 	case sameMembers(s.Replicas, target):
@@ -277,18 +277,18 @@ func (t *Topology) send(b int, target []unkai.Seat) {
 		t.held++ // it is sent when they have deleted it
 	case !t.anySeated(s.Replicas): // all who held it have lost it
 		s.Replicas, s.Epoch = target, t.Epoch
-	case t.lost(s.Replicas, t.passed): // it would never arrive; see Change.GiveUp
+	case t.lost(s.Replicas, t.passed): // it would never arrive; see Change.GiveUpLost
 	default:
 		s.Joining, s.Epoch = target, t.Epoch
 	}
 }
 
 // placed is the present map. A seat that is nobody's leaves a gap.
-func (t *Topology) placed() ring.Map {
-	m := make(ring.Map, t.Buckets)
-	for b := range t.Sets {
-		for _, seat := range t.Sets[b].Replicas {
-			if n, ok := t.Seated(seat); ok {
+func (t *Topology) placed() ring.Placement {
+	m := make(ring.Placement, t.Buckets)
+	for b := range t.ReplicaSets {
+		for _, seat := range t.ReplicaSets[b].Replicas {
+			if n, ok := t.NodeBySeat(seat); ok {
 				m[b] = append(m[b], n.ID)
 			}
 		}

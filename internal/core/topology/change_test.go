@@ -14,11 +14,11 @@ import (
 // holds as many as it does in after: a minimum-cost flow between the buckets of
 // before and these numbers, got by cancelling negative cycles of after.
 func least(before, after topology.Topology) (n int) {
-	old, now := make([][]unkai.Seat, len(before.Sets)), make([][]unkai.Seat, len(before.Sets))
+	old, now := make([][]unkai.Seat, len(before.ReplicaSets)), make([][]unkai.Seat, len(before.ReplicaSets))
 	for b := range old {
-		old[b], now[b] = before.Sets[b].Replicas, slices.Clone(after.Sets[b].Replicas)
+		old[b], now[b] = before.ReplicaSets[b].Replicas, slices.Clone(after.ReplicaSets[b].Replicas)
 	}
-	for better(old, now, int(after.Seats)) {
+	for better(old, now, int(after.MaxSeat)) {
 	}
 	for b := range old {
 		for _, s := range now[b] {
@@ -99,11 +99,11 @@ func emptied(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, u
 		top = joined(t, top, n)
 		ids = append(ids, id)
 		if r.IntN(3) > 0 || len(ids) == nodes-1 {
-			top = ended(t, begun(t, top, attach(ids[len(top.Attached())-1:]...)), nil)
+			top = ended(t, begun(t, top, attach(ids[len(top.AttachedNodes())-1:]...)), nil)
 		}
 	}
 	lost := ids[r.IntN(len(ids))]
-	next, err := top.Reborn(lost)
+	next, err := top.StartNewIncarnation(lost)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,9 +114,9 @@ func emptied(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, u
 }
 
 // loads are nodes that all say the same, but that some are full.
-func loads(top topology.Topology, full func(unkai.NodeID) bool) (out []topology.Load) {
+func loads(top topology.Topology, full func(unkai.NodeID) bool) (out []topology.NodeLoad) {
 	for _, n := range top.Nodes {
-		out = append(out, topology.Load{Node: n.ID, Alive: true, Bytes: 1000, Used: 1000, Full: full(n.ID)})
+		out = append(out, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: 1000, Used: 1000, Full: full(n.ID)})
 	}
 	return out
 }
@@ -143,7 +143,7 @@ func TestNothingForTheFull(t *testing.T) {
 		full := func(id unkai.NodeID) bool { return id != lost }
 		for _, n := range top.Nodes {
 			if full(n.ID) && r.IntN(2) == 0 { // which makes shares uneven
-				next, err := top.Weigh(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{n.ID}, Weight: 1 + r.IntN(3)})
+				next, err := top.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{n.ID}, Weight: 1 + r.IntN(3)})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -153,7 +153,7 @@ func TestNothingForTheFull(t *testing.T) {
 		c := attach(lost)
 		for _, n := range top.Nodes {
 			if full(n.ID) {
-				c.Full = append(c.Full, n.ID)
+				c.FullNodes = append(c.FullNodes, n.ID)
 			}
 		}
 		p, err := top.Plan(c, loads(top, full))
@@ -163,20 +163,20 @@ func TestNothingForTheFull(t *testing.T) {
 		next := begun(t, top, c)
 		if r.IntN(2) == 0 { // what is sent again goes to the same
 			next = sent(next)
-			if next, err = next.Reborn(lost); err != nil {
+			if next, err = next.StartNewIncarnation(lost); err != nil {
 				t.Fatal(err)
 			}
 		}
 		next = ended(t, next, nil)
-		for b := range next.Sets {
-			for _, seat := range next.Sets[b].Replicas {
-				if n, _ := next.Seated(seat); full(n.ID) && !slices.Contains(top.Sets[b].Replicas, seat) {
+		for b := range next.ReplicaSets {
+			for _, seat := range next.ReplicaSets[b].Replicas {
+				if n, _ := next.NodeBySeat(seat); full(n.ID) && !slices.Contains(top.ReplicaSets[b].Replicas, seat) {
 					t.Fatalf("seed %d: bucket %d comes to node %v, which is full", seed, b, n.ID)
 				}
 			}
 		}
-		if next.UnderReplicated() > 0 {
-			t.Errorf("seed %d: %d buckets are under-replicated", seed, next.UnderReplicated())
+		if next.CountUnderReplicated() > 0 {
+			t.Errorf("seed %d: %d buckets are under-replicated", seed, next.CountUnderReplicated())
 		}
 	}
 }

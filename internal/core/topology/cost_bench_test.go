@@ -31,20 +31,20 @@ func crowded(t testing.TB, nodes, buckets int) Topology {
 	for _, n := range top.Nodes {
 		heard = append(heard, n.Seat)
 	}
-	top = top.Proceed(all(buckets), nil, 0, nil)
-	top = top.Proceed(nil, all(buckets), 0, nil)
+	top = top.AdvanceMigrations(all(buckets), nil, 0, nil)
+	top = top.AdvanceMigrations(nil, all(buckets), 0, nil)
 	forgot := map[unkai.Seat][]unkai.Bucket{}
 	for _, seat := range heard {
 		forgot[seat] = top.PendingDeletes(seat)
 	}
-	top = top.Deleted(forgot)
+	top = top.ConfirmDeletes(forgot)
 	join(unkai.NodeID(nodes + 1))
-	top, err = top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{unkai.NodeID(nodes + 1)}}, nil, 1)
+	top, err = top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{unkai.NodeID(nodes + 1)}}, nil, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	moving := top.Moving()
-	for top.Moving() > moving/2 {
+	moving := top.CountMigrating()
+	for top.CountMigrating() > moving/2 {
 		top = turn(&top)
 	}
 	if err := top.Seal(); err != nil {
@@ -62,7 +62,7 @@ func all(buckets int) (out []unkai.Bucket) {
 
 // turn is the topology when what is on its way has arrived, and was heard of.
 func turn(t *Topology) Topology {
-	return t.Proceed(all(t.Buckets), all(t.Buckets), t.Buckets/16, nil)
+	return t.AdvanceMigrations(all(t.Buckets), all(t.Buckets), t.Buckets/16, nil)
 }
 
 func sizes(b *testing.B, f func(b *testing.B, was, now *Topology)) {
@@ -117,15 +117,15 @@ func BenchmarkWhole(b *testing.B) {
 
 func BenchmarkDelta(b *testing.B) {
 	sizes(b, func(b *testing.B, was, now *Topology) {
-		delta := now.Delta(was)
+		delta := now.EncodeDelta(was)
 		b.Run("make", func(b *testing.B) {
 			for b.Loop() {
-				now.Delta(was)
+				now.EncodeDelta(was)
 			}
 		})
 		b.Run("follow", func(b *testing.B) {
 			for b.Loop() {
-				if _, err := was.Follow(delta); err != nil {
+				if _, err := was.ApplyDelta(delta); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -32,33 +32,33 @@ const (
 
 // Encode is the whole of a sealed topology. It is the same for the same topology.
 func (t *Topology) Encode() []byte {
-	w := writer{t: t, b: make([]byte, 0, len(t.seal.head)+3*len(t.Sets)+64)}
+	w := writer{t: t, b: make([]byte, 0, len(t.seal.head)+3*len(t.ReplicaSets)+64)}
 	w.b = append(w.b, formWhole)
-	w.b = wire.AppendU64(w.b, t.Sum())
+	w.b = wire.AppendU64(w.b, t.Digest())
 	w.b = wire.AppendBytes(w.b, t.seal.head)
-	for b := range t.Sets {
+	for b := range t.ReplicaSets {
 		w.set(b)
 	}
 	return w.b
 }
 
-// Delta is what makes a sealed topology of an earlier one, nil if that is of another kind.
-func (t *Topology) Delta(base *Topology) []byte {
-	if len(base.Sets) != len(t.Sets) || base.Cluster != t.Cluster || base.Epoch >= t.Epoch || base.Seats > t.Seats {
+// EncodeDelta is what makes a sealed topology of an earlier one, nil if that is of another kind.
+func (t *Topology) EncodeDelta(base *Topology) []byte {
+	if len(base.ReplicaSets) != len(t.ReplicaSets) || base.ClusterID != t.ClusterID || base.Epoch >= t.Epoch || base.MaxSeat > t.MaxSeat {
 		return nil
 	}
 	form, head := byte(formDelta), t.seal.head
-	if base.Level() >= patchLevel {
+	if base.FeatureLevel() >= patchLevel {
 		if p := patch(base.seal.head, head); len(p) < len(head) && len(head) <= mostPatched(base.seal.head, p) {
 			form, head = formPatch, p
 		}
 	}
-	changed := t.differ(base.Sets)
+	changed := t.differ(base.ReplicaSets)
 	w := writer{t: t, b: make([]byte, 0, len(head)+4*len(changed)+64)}
 	w.b = append(w.b, form)
 	w.number(uint64(base.Epoch))
-	w.b = wire.AppendU64(w.b, base.Sum())
-	w.b = wire.AppendU64(w.b, t.Sum())
+	w.b = wire.AppendU64(w.b, base.Digest())
+	w.b = wire.AppendU64(w.b, t.Digest())
 	w.b = wire.AppendBytes(w.b, head)
 	w.number(uint64(len(changed)))
 	at := 0
@@ -86,9 +86,9 @@ type ref struct {
 func (w *writer) number(n uint64) { w.b = binary.AppendUvarint(w.b, n) }
 
 func (w *writer) set(b int) {
-	s := &w.t.Sets[b]
+	s := &w.t.ReplicaSets[b]
 	h := s.hash()
-	if r, ok := w.at[h]; ok && w.t.Sets[r.bucket].equal(s) {
+	if r, ok := w.at[h]; ok && w.t.ReplicaSets[r.bucket].equal(s) {
 		w.number(uint64(r.number))
 		return
 	}
@@ -113,8 +113,8 @@ func (w *writer) seats(list []unkai.Seat) {
 
 // Errors of encoded topologies.
 var (
-	// ErrBase says that a delta is not of this topology.
-	ErrBase = errors.New("the delta applies to a different topology")
+	// ErrBaseMismatch says that a delta is not of this topology.
+	ErrBaseMismatch = errors.New("the delta applies to a different topology")
 
 	errSpoiled = errors.New("topology: corrupt encoding")
 	errSum     = errors.New("topology: checksum mismatch")
@@ -143,11 +143,11 @@ func Decode(b []byte) (*Topology, error) {
 		return t, t.Seal()
 	case formWhole:
 	case formDelta, formPatch:
-		return nil, ErrBase
+		return nil, ErrBaseMismatch
 	default:
 		return nil, fmt.Errorf("topology: unknown encoding %d, written by a different release", b[0])
 	}
-	r := reader{Reader: wire.Read(b[1:])}
+	r := reader{Reader: wire.NewReader(b[1:])}
 	sum := r.U64()
 	head := r.Bytes()
 	t, err := decodeHead(head)
@@ -155,24 +155,24 @@ func Decode(b []byte) (*Topology, error) {
 		return nil, err
 	}
 	// Each bucket takes a byte at least: what is allocated is bounded by what came.
-	if !ring.ValidBuckets(t.Buckets) || r.Len() < t.Buckets {
+	if !ring.IsValidBucketCount(t.Buckets) || r.Len() < t.Buckets {
 		return nil, errSpoiled
 	}
-	t.Sets = make([]Set, t.Buckets)
+	t.ReplicaSets = make([]ReplicaSet, t.Buckets)
 	for b := 0; b < t.Buckets && !r.Failed(); b++ {
 		r.set(t, b)
 	}
 	return r.end(t, head, sum, nil, nil)
 }
 
-// Base is the epoch and sum of the topology that a delta is the difference from.
-func Base(delta []byte) (epoch unkai.Epoch, sum uint64, err error) {
+// DeltaBase is the epoch and sum of the topology that a delta is the difference from.
+func DeltaBase(delta []byte) (epoch unkai.Epoch, sum uint64, err error) {
 	_, _, epoch, sum, err = base(delta)
 	return epoch, sum, err
 }
 
 func base(delta []byte) (r reader, form byte, epoch unkai.Epoch, sum uint64, err error) {
-	r.Reader = wire.Read(delta)
+	r.Reader = wire.NewReader(delta)
 	form = r.U8()
 	epoch, sum = unkai.Epoch(r.number(math.MaxUint32)), r.U64()
 	if r.Failed() || form != formDelta && form != formPatch {
@@ -181,15 +181,15 @@ func base(delta []byte) (r reader, form byte, epoch unkai.Epoch, sum uint64, err
 	return r, form, epoch, sum, nil
 }
 
-// Follow is the sealed topology that a delta makes of a sealed one. An error that is
-// ErrBase says that it was made of another.
-func (t *Topology) Follow(delta []byte) (*Topology, error) {
+// ApplyDelta is the sealed topology that a delta makes of a sealed one. An error that is
+// ErrBaseMismatch says that it was made of another.
+func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
 	r, form, epoch, from, err := base(delta)
 	if err != nil {
 		return nil, err
 	}
-	if epoch != t.Epoch || from != t.Sum() {
-		return nil, ErrBase
+	if epoch != t.Epoch || from != t.Digest() {
+		return nil, ErrBaseMismatch
 	}
 	sum := r.U64()
 	head := r.Bytes()
@@ -204,16 +204,16 @@ func (t *Topology) Follow(delta []byte) (*Topology, error) {
 		return nil, err
 	}
 	count := r.number(uint64(r.Len()) / 2) // each takes two bytes at least
-	if next.Epoch <= t.Epoch || next.Cluster != t.Cluster || next.Buckets != t.Buckets || next.Seats < t.Seats {
+	if next.Epoch <= t.Epoch || next.ClusterID != t.ClusterID || next.Buckets != t.Buckets || next.MaxSeat < t.MaxSeat {
 		return nil, errSpoiled
 	}
-	next.Sets = slices.Clone(t.Sets)
-	changed := make([]unkai.Bucket, 0, min(count, uint64(len(t.Sets))))
+	next.ReplicaSets = slices.Clone(t.ReplicaSets)
+	changed := make([]unkai.Bucket, 0, min(count, uint64(len(t.ReplicaSets))))
 	at := uint64(0)
 	for i := range count {
-		gap := r.number(uint64(len(t.Sets)))
+		gap := r.number(uint64(len(t.ReplicaSets)))
 		at += gap
-		if r.Failed() || at >= uint64(len(t.Sets)) || i > 0 && gap == 0 {
+		if r.Failed() || at >= uint64(len(t.ReplicaSets)) || i > 0 && gap == 0 {
 			return nil, errSpoiled
 		}
 		r.set(next, int(at))
@@ -251,18 +251,18 @@ func decodeHead(head []byte) (*Topology, error) {
 	}{plain: (*plain)(t)}); err != nil {
 		return nil, fmt.Errorf("topology: %w", err)
 	}
-	t.Sets = nil
+	t.ReplicaSets = nil
 	return t, nil
 }
 
 // set reads a bucket's.
 func (r *reader) set(t *Topology, b int) {
-	s := &t.Sets[b]
+	s := &t.ReplicaSets[b]
 	if n := r.number(uint64(len(r.came))); n > 0 {
-		*s = t.Sets[r.came[n-1]]
+		*s = t.ReplicaSets[r.came[n-1]]
 		return
 	}
-	*s = Set{Epoch: t.Epoch - unkai.Epoch(r.number(uint64(t.Epoch)))}
+	*s = ReplicaSet{Epoch: t.Epoch - unkai.Epoch(r.number(uint64(t.Epoch)))}
 	for _, list := range s.lists() {
 		*list = r.seats()
 	}
@@ -283,13 +283,13 @@ func (r *reader) seats() []unkai.Seat {
 
 // end is what was read, sealed, if nothing is left over and the sum fits.
 func (r *reader) end(t *Topology, head []byte, sum uint64, was *seal, changed []unkai.Bucket) (*Topology, error) {
-	if r.End() != nil {
+	if r.Finish() != nil {
 		return nil, errSpoiled
 	}
 	if err := t.sealAs(slices.Clone(head), was, changed); err != nil {
 		return nil, err
 	}
-	if t.Sum() != sum {
+	if t.Digest() != sum {
 		return nil, errSum
 	}
 	return t, nil

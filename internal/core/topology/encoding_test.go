@@ -25,7 +25,7 @@ func (h *history) travels(before *Topology) {
 	}
 	top := &h.top
 	again := *top
-	if again.was = nil; again.Seal() != nil || !reflect.DeepEqual(again.routes, top.routes) || again.Sum() != top.Sum() {
+	if again.was = nil; again.Seal() != nil || !reflect.DeepEqual(again.routes, top.routes) || again.Digest() != top.Digest() {
 		h.Fatalf("epoch %d is sealed otherwise by parts than at once", top.Epoch)
 	}
 	whole := top.Encode()
@@ -41,15 +41,15 @@ func (h *history) travels(before *Topology) {
 		if base == nil || base.seal == nil || base.Epoch >= top.Epoch {
 			continue
 		}
-		delta := top.Delta(base)
-		if got, err = base.Follow(delta); err != nil {
+		delta := top.EncodeDelta(base)
+		if got, err = base.ApplyDelta(delta); err != nil {
 			h.Fatalf("from epoch %d to %d: %v", base.Epoch, top.Epoch, err)
 		}
 		h.same(got, whole)
-		if epoch, sum, err := Base(delta); err != nil || epoch != base.Epoch || sum != base.Sum() {
+		if epoch, sum, err := DeltaBase(delta); err != nil || epoch != base.Epoch || sum != base.Digest() {
 			h.Fatalf("its base is %d, %x, %v", epoch, sum, err)
 		}
-		if _, err := got.Follow(delta); !errors.Is(err, ErrBase) {
+		if _, err := got.ApplyDelta(delta); !errors.Is(err, ErrBaseMismatch) {
 			h.Fatalf("it was followed twice: %v", err)
 		}
 	}
@@ -57,7 +57,7 @@ func (h *history) travels(before *Topology) {
 
 // same checks that a topology that has arrived says what the present one does.
 func (h *history) same(got *Topology, whole []byte) {
-	if !bytes.Equal(got.Encode(), whole) || got.Sum() != h.top.Sum() {
+	if !bytes.Equal(got.Encode(), whole) || got.Digest() != h.top.Digest() {
 		h.Fatalf("epoch %d is encoded otherwise when it has arrived", h.top.Epoch)
 	}
 	if !reflect.DeepEqual(got.routes, h.top.routes) {
@@ -83,11 +83,11 @@ func twoTurns(t testing.TB) (was, now *Topology) {
 // A delta is never applied to what it was not made of, though the epoch be the same.
 func TestADeltaIsOfOneTopology(t *testing.T) {
 	was, now := twoTurns(t)
-	delta := now.Delta(was)
+	delta := now.EncodeDelta(was)
 	other := *was
-	other.was, other.Sets = nil, slices.Clone(was.Sets)
-	last := &other.Sets[15]
-	*last = Set{Epoch: last.Epoch, Replicas: []unkai.Seat{4, 1, 2}}
+	other.was, other.ReplicaSets = nil, slices.Clone(was.ReplicaSets)
+	last := &other.ReplicaSets[15]
+	*last = ReplicaSet{Epoch: last.Epoch, Replicas: []unkai.Seat{4, 1, 2}}
 	if err := other.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -102,11 +102,11 @@ func TestADeltaIsOfOneTopology(t *testing.T) {
 		t.Fatal(err)
 	}
 	for what, base := range map[string]*Topology{"another set": &other, "another node": &weighed, "the result": now, "a later one": &later} {
-		if got, err := base.Follow(delta); !errors.Is(err, ErrBase) {
+		if got, err := base.ApplyDelta(delta); !errors.Is(err, ErrBaseMismatch) {
 			t.Errorf("%s: %v, %v", what, got, err)
 		}
 	}
-	if d := was.Delta(now); d != nil {
+	if d := was.EncodeDelta(now); d != nil {
 		t.Error("a delta leads back")
 	}
 	foreign := New(2, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
@@ -115,11 +115,11 @@ func TestADeltaIsOfOneTopology(t *testing.T) {
 		if err := base.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if now.Delta(base) != nil {
+		if now.EncodeDelta(base) != nil {
 			t.Error("a delta leads from one cluster to another")
 		}
 	}
-	if _, err := Decode(delta); !errors.Is(err, ErrBase) {
+	if _, err := Decode(delta); !errors.Is(err, ErrBaseMismatch) {
 		t.Errorf("taken for a whole: %v", err)
 	}
 }
@@ -145,9 +145,9 @@ func TestADamagedEncodingIsRefused(t *testing.T) {
 		}
 	}
 	check("whole", now.Encode(), Decode)
-	check("delta", now.Delta(was), was.Follow)
+	check("delta", now.EncodeDelta(was), was.ApplyDelta)
 	was, now = raised(t, was, now)
-	check("patch", now.Delta(was), was.Follow)
+	check("patch", now.EncodeDelta(was), was.ApplyDelta)
 }
 
 // raised are two topologies as if the cluster had come to the newest level before.
@@ -155,7 +155,7 @@ func raised(t testing.TB, was, now *Topology) (a, b *Topology) {
 	t.Helper()
 	out := [2]Topology{*was, *now}
 	for i := range out {
-		out[i].Raised, out[i].was = NewestLevel, nil
+		out[i].RaisedLevel, out[i].was = MaxFeatureLevel, nil
 		if err := out[i].Seal(); err != nil {
 			t.Fatal(err)
 		}
@@ -196,8 +196,8 @@ func TestALaterHeadIsKept(t *testing.T) {
 	if err := later.sealAs(head, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	got, err := was.Follow(later.Delta(was))
-	if err != nil || got.Sum() != later.Sum() || !bytes.Equal(got.Encode(), later.Encode()) {
+	got, err := was.ApplyDelta(later.EncodeDelta(was))
+	if err != nil || got.Digest() != later.Digest() || !bytes.Equal(got.Encode(), later.Encode()) {
 		t.Errorf("%v, %v", got, err)
 	}
 }
@@ -209,7 +209,7 @@ func TestADeltaIsShort(t *testing.T) {
 	if err := now.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	whole, delta := len(now.Encode()), len(now.Delta(&was))
+	whole, delta := len(now.Encode()), len(now.EncodeDelta(&was))
 	text, err := json.Marshal(&now)
 	if err != nil {
 		t.Fatal(err)
@@ -230,7 +230,7 @@ func TestALengthIsNotBelieved(t *testing.T) {
 		return slices.Concat(append([][]byte{{formWhole}, make([]byte, 8)}, parts...)...)
 	}
 	delta := func(parts ...[]byte) []byte {
-		d := now.Delta(was)
+		d := now.EncodeDelta(was)
 		return slices.Concat(append([][]byte{d[:1+1+8], make([]byte, 8)}, parts...)...)
 	}
 	wide, like := head(`{"epoch":3,"buckets":65536}`), head(string(now.seal.head))
@@ -249,7 +249,7 @@ func TestALengthIsNotBelieved(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err := Decode(b)
-		_, err2 := was.Follow(b)
+		_, err2 := was.ApplyDelta(b)
 		runtime.ReadMemStats(&after)
 		if err == nil || err2 == nil || after.TotalAlloc-before.TotalAlloc > 1<<20 {
 			t.Errorf("%s: %v, %v, %d bytes", what, err, err2, after.TotalAlloc-before.TotalAlloc)
@@ -260,12 +260,12 @@ func TestALengthIsNotBelieved(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	was, now := twoTurns(f)
 	f.Add(now.Encode())
-	f.Add(now.Delta(was))
+	f.Add(now.EncodeDelta(was))
 	high, higher := raised(f, was, now)
-	f.Add(higher.Delta(high))
+	f.Add(higher.EncodeDelta(high))
 	f.Add([]byte(`{"epoch":1}`))
 	with := *now
-	with.Raised, with.Namespaces = NewestLevel, []Namespace{{Prefix: []byte("a\xff"), R: 1, W: 1}, {Prefix: []byte("b"), R: 2, W: 2, Change: &RegimeChange{R: 1, W: 1}}}
+	with.RaisedLevel, with.Namespaces = MaxFeatureLevel, []Namespace{{Prefix: []byte("a\xff"), R: 1, W: 1}, {Prefix: []byte("b"), R: 2, W: 2, Change: &ModeChange{R: 1, W: 1}}}
 	if err := with.Seal(); err != nil {
 		f.Fatal(err)
 	}
@@ -277,24 +277,24 @@ func FuzzDecode(f *testing.F) {
 					t.Errorf("%q belongs to %+v", ns.Prefix, at)
 				}
 			}
-			if again, err := Decode(got.Encode()); err != nil || again.Sum() != got.Sum() {
+			if again, err := Decode(got.Encode()); err != nil || again.Digest() != got.Digest() {
 				t.Errorf("%v: %v", got, err)
 			}
 		}
 		for _, base := range []*Topology{was, high} {
-			if got, err := base.Follow(b); err == nil && (got.Epoch <= base.Epoch || len(got.routes) != 16) {
+			if got, err := base.ApplyDelta(b); err == nil && (got.Epoch <= base.Epoch || len(got.routes) != 16) {
 				t.Errorf("%v", got)
 			}
 		}
-		_, _, _ = Base(b)
+		_, _, _ = DeltaBase(b)
 	})
 }
 
 // Sets that differ by where a list ends, and by the epoch, have
 // different numbers.
 func TestSetsHaveDifferentHashes(t *testing.T) {
-	a := Set{Epoch: 4, Replicas: []unkai.Seat{3, 5, 2}, Joining: []unkai.Seat{4}}
-	b := Set{Epoch: 5, Replicas: []unkai.Seat{3, 5}, Joining: []unkai.Seat{1, 4}}
+	a := ReplicaSet{Epoch: 4, Replicas: []unkai.Seat{3, 5, 2}, Joining: []unkai.Seat{4}}
+	b := ReplicaSet{Epoch: 5, Replicas: []unkai.Seat{3, 5}, Joining: []unkai.Seat{1, 4}}
 	if a.hash() == b.hash() {
 		t.Errorf("%+v and %+v: %x", a, b, a.hash())
 	}
@@ -318,7 +318,7 @@ func TestRecordedEncodings(t *testing.T) {
 		}
 		var got *Topology
 		if want[0] == formDelta {
-			got, err = before.Follow(want)
+			got, err = before.ApplyDelta(want)
 		} else {
 			got, err = Decode(want)
 		}
@@ -331,7 +331,7 @@ func TestRecordedEncodings(t *testing.T) {
 		}
 		out := again.Encode()
 		if want[0] == formDelta {
-			out = again.Delta(before)
+			out = again.EncodeDelta(before)
 		}
 		if !bytes.Equal(out, want) {
 			t.Errorf("%s is encoded otherwise:\n%q\n%q", name, out, want)
@@ -343,10 +343,10 @@ func TestRecordedEncodings(t *testing.T) {
 // A level is raised once, and kept by every change that follows.
 func TestLevel(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if err := top.Seal(); err != nil || top.Level() != OldestLevel || strings.Contains(string(top.Encode()), "level") {
-		t.Fatalf("%d, %v: %s", top.Level(), err, top.Encode())
+	if err := top.Seal(); err != nil || top.FeatureLevel() != MinFeatureLevel || strings.Contains(string(top.Encode()), "level") {
+		t.Fatalf("%d, %v: %s", top.FeatureLevel(), err, top.Encode())
 	}
-	next, err := top.Raise(NewestLevel)
+	next, err := top.RaiseFeatureLevel(MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -355,13 +355,13 @@ func TestLevel(t *testing.T) {
 		t.Fatal(err)
 	}
 	read, err := Decode(next.Encode())
-	if err != nil || read.Level() != NewestLevel {
+	if err != nil || read.FeatureLevel() != MaxFeatureLevel {
 		t.Errorf("%v, %v", read, err)
 	}
-	if _, err := read.Raise(NewestLevel); err == nil {
+	if _, err := read.RaiseFeatureLevel(MaxFeatureLevel); err == nil {
 		t.Error("it was raised to what it is")
 	}
-	if next, err = read.Raise(NewestLevel + 1); err == nil {
+	if next, err = read.RaiseFeatureLevel(MaxFeatureLevel + 1); err == nil {
 		err = next.Seal()
 	}
 	if err == nil || !strings.Contains(err.Error(), "run a newer release") {

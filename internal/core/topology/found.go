@@ -2,9 +2,9 @@ package topology
 
 import "unkai"
 
-// Found is the first topology of a cluster that begins with several nodes: t is that of a
+// Bootstrap is the first topology of a cluster that begins with several nodes: t is that of a
 // cluster of one, before there is any data, and the others get their shares at once.
-func (t *Topology) Found(others ...Node) (Topology, error) {
+func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	next := *t
 	var ids []unkai.NodeID
 	for _, n := range others {
@@ -12,7 +12,7 @@ func (t *Topology) Found(others ...Node) (Topology, error) {
 		if next, err = next.Join(n); err != nil {
 			return Topology{}, err
 		}
-		if !n.Manual {
+		if !n.ManualAttach {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -28,12 +28,12 @@ func (t *Topology) Found(others ...Node) (Topology, error) {
 		all[b] = unkai.Bucket(b)
 	}
 	// There is nothing to copy: each bucket goes from set to set in two steps.
-	for next.Moving() > 0 {
-		next = next.Proceed(all, nil, next.Buckets, nil)
-		next = next.Proceed(nil, all, next.Buckets, nil)
+	for next.CountMigrating() > 0 {
+		next = next.AdvanceMigrations(all, nil, next.Buckets, nil)
+		next = next.AdvanceMigrations(nil, all, next.Buckets, nil)
 	}
-	for b := range next.Sets {
-		next.Sets[b].PendingDelete = nil
+	for b := range next.ReplicaSets {
+		next.ReplicaSets[b].PendingDelete = nil
 	}
 	return next, nil
 }

@@ -15,15 +15,15 @@ func TestFound(t *testing.T) {
 			others = append(others, topology.Node{ID: unkai.NodeID(id), Weight: 1})
 		}
 		one := topology.New(7, 64, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		top, err := one.Found(others...)
+		top, err := one.Bootstrap(others...)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if len(top.Attached()) != size || top.Moving() != 0 || top.AnyPendingDelete() {
-			t.Errorf("%d nodes: %d attached, %d buckets are moving", size, len(top.Attached()), top.Moving())
+		if len(top.AttachedNodes()) != size || top.CountMigrating() != 0 || top.HasPendingDeletes() {
+			t.Errorf("%d nodes: %d attached, %d buckets are moving", size, len(top.AttachedNodes()), top.CountMigrating())
 		}
 		held := map[unkai.NodeID]int{}
 		for b := range top.Buckets {

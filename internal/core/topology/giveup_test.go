@@ -17,26 +17,26 @@ func TestGiveUpWhatIsLost(t *testing.T) {
 	}
 	top.Managers = []unkai.NodeID{3}
 	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}}
-	loads := []Load{{Node: 1}, {Node: 2}, {Node: 3, Alive: true}, {Node: 4, Alive: true}, {Node: 5, Alive: true}}
+	loads := []NodeLoad{{Node: 1}, {Node: 2}, {Node: 3, Alive: true}, {Node: 4, Alive: true}, {Node: 5, Alive: true}}
 	p, err := top.Plan(c, loads)
-	if err != nil || p.During >= 0 || p.GivenUp != 0 {
-		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.During, p.GivenUp, err)
+	if err != nil || p.ToleranceDuring >= 0 || p.GivenUpBuckets != 0 {
+		t.Errorf("without giving up: %d may fail while it runs, %d given up (%v)", p.ToleranceDuring, p.GivenUpBuckets, err)
 	}
-	c.GiveUp = true
-	if p, err = top.Plan(c, loads); err != nil || p.GivenUp != 16 || p.During != 0 {
-		t.Errorf("%d may fail while it runs, %d given up (%v)", p.During, p.GivenUp, err)
+	c.GiveUpLost = true
+	if p, err = top.Plan(c, loads); err != nil || p.GivenUpBuckets != 16 || p.ToleranceDuring != 0 {
+		t.Errorf("%d may fail while it runs, %d given up (%v)", p.ToleranceDuring, p.GivenUpBuckets, err)
 	}
-	next := sealed(t)(top.Begin(c, nil, 1, Away(loads)...))
+	next := sealed(t)(top.StartJob(c, nil, 1, UnreachableNodes(loads)...))
 	if next.Epoch != top.Epoch+1 {
 		t.Errorf("from epoch %d to %d", top.Epoch, next.Epoch)
 	}
-	for b := range next.Sets {
-		if s := next.Sets[b]; !slices.Equal(s.Replicas, []unkai.Seat{3}) || s.Epoch != next.Epoch {
+	for b := range next.ReplicaSets {
+		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []unkai.Seat{3}) || s.Epoch != next.Epoch {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
 	next = run(t, next)
-	next = run(t, sealed(t)(next.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}}, nil, 1)))
+	next = run(t, sealed(t)(next.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}}, nil, 1)))
 	whole(t, next)
 	if len(next.Nodes) != 3 {
 		t.Errorf("%+v", next.Nodes)
@@ -47,20 +47,20 @@ func TestGiveUpWhatIsLost(t *testing.T) {
 func TestGiveUpNoMoreThanThat(t *testing.T) {
 	top := three(t)
 	top = sealed(t)(top.Join(Node{ID: 4, Weight: 1}))
-	one := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}, GiveUp: true}
-	if _, err := top.Begin(one, nil, 1); err == nil {
+	one := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}, GiveUpLost: true}
+	if _, err := top.StartJob(one, nil, 1); err == nil {
 		t.Error("what a node holds that is alive was given up")
 	}
-	if _, err := top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}, GiveUp: true}, nil, 1); err == nil {
+	if _, err := top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{4}, GiveUpLost: true}, nil, 1); err == nil {
 		t.Error("to attach gives something up")
 	}
-	next := sealed(t)(top.Begin(one, nil, 1, 1))
-	for b := range next.Sets {
-		if s := next.Sets[b]; len(s.Replicas) != 3 || !slices.Contains(s.Replicas, 1) {
+	next := sealed(t)(top.StartJob(one, nil, 1, 1))
+	for b := range next.ReplicaSets {
+		if s := next.ReplicaSets[b]; len(s.Replicas) != 3 || !slices.Contains(s.Replicas, 1) {
 			t.Fatalf("bucket %d has its quorum and was cut: %+v", b, s)
 		}
 	}
-	if _, err := next.Begin(Change{Kind: KindRebalance, GiveUp: true}, nil, 1); !errors.Is(err, ErrBusy) {
+	if _, err := next.StartJob(Change{Kind: KindRebalance, GiveUpLost: true}, nil, 1); !errors.Is(err, ErrJobRunning) {
 		t.Error(err)
 	}
 }
@@ -69,17 +69,17 @@ func TestGiveUpNoMoreThanThat(t *testing.T) {
 // out, and nobody has to wait for them.
 func TestGiveUpIncarnationsThatHavePassed(t *testing.T) {
 	top := three(t)
-	top = sealed(t)(top.Reborn(1))
-	top = sealed(t)(top.Reborn(2))
-	top = sealed(t)(top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{1, 2}}, nil, 1))
-	if top.Moving() != 0 || top.Lost() != 16 {
-		t.Fatalf("%d buckets are on a way without an end, %d lost", top.Moving(), top.Lost())
+	top = sealed(t)(top.StartNewIncarnation(1))
+	top = sealed(t)(top.StartNewIncarnation(2))
+	top = sealed(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{1, 2}}, nil, 1))
+	if top.CountMigrating() != 0 || top.CountLost() != 16 {
+		t.Fatalf("%d buckets are on a way without an end, %d lost", top.CountMigrating(), top.CountLost())
 	}
 	top = run(t, top)
 	if top.Job != nil {
 		t.Fatalf("%+v", top.Job)
 	}
-	top = sealed(t)(top.Begin(Change{Kind: KindRebalance, GiveUp: true}, nil, 1))
+	top = sealed(t)(top.StartJob(Change{Kind: KindRebalance, GiveUpLost: true}, nil, 1))
 	whole(t, run(t, top))
 }
 
@@ -91,21 +91,21 @@ func TestGiveUpALeavingSet(t *testing.T) {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	top = sealed(t)(top.Attach(4, 5, 6))
-	for b := range top.Sets {
-		top.Sets[b] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
 	}
-	top.Job, top.Jobs = &Job{ID: 1, Change: Change{Kind: KindRebalance}, Outcome: Cancelled}, 1
-	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}, GiveUp: true}
-	p, err := top.Plan(c, []Load{{Node: 1}, {Node: 2}})
-	if err != nil || p.GivenUp != 0 {
-		t.Errorf("%d buckets may have lost something (%v)", p.GivenUp, err)
+	top.Job, top.LastJobID = &Job{ID: 1, Change: Change{Kind: KindRebalance}, Outcome: JobCancelled}, 1
+	c := Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2}, GiveUpLost: true}
+	p, err := top.Plan(c, []NodeLoad{{Node: 1}, {Node: 2}})
+	if err != nil || p.GivenUpBuckets != 0 {
+		t.Errorf("%d buckets may have lost something (%v)", p.GivenUpBuckets, err)
 	}
-	next := sealed(t)(top.Begin(c, nil, 7, 1, 2))
-	if next.Job.ID != 2 || len(next.History) != 1 || next.History[0].Outcome != Cancelled || next.History[0].Ended != 7 {
-		t.Errorf("%+v, %+v", next.Job, next.History)
+	next := sealed(t)(top.StartJob(c, nil, 7, 1, 2))
+	if next.Job.ID != 2 || len(next.JobHistory) != 1 || next.JobHistory[0].Outcome != JobCancelled || next.JobHistory[0].EndedAt != 7 {
+		t.Errorf("%+v, %+v", next.Job, next.JobHistory)
 	}
-	for b := range next.Sets {
-		if s := next.Sets[b]; len(s.Leaving) > 0 || !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+	for b := range next.ReplicaSets {
+		if s := next.ReplicaSets[b]; len(s.Leaving) > 0 || !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
@@ -117,13 +117,13 @@ func TestGiveUpEverything(t *testing.T) {
 	top := three(t)
 	top = sealed(t)(top.Join(Node{ID: 4, Weight: 1}))
 	top = sealed(t)(top.Attach(4))
-	for b := range top.Sets {
-		top.Sets[b] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
 	}
 	top.Managers = []unkai.NodeID{4}
-	next := sealed(t)(top.Begin(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2, 3}, GiveUp: true}, nil, 1, 1, 2, 3))
-	for b := range next.Sets {
-		if s := next.Sets[b]; !slices.Equal(s.Replicas, []unkai.Seat{4}) || next.Moving() > 0 {
+	next := sealed(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1, 2, 3}, GiveUpLost: true}, nil, 1, 1, 2, 3))
+	for b := range next.ReplicaSets {
+		if s := next.ReplicaSets[b]; !slices.Equal(s.Replicas, []unkai.Seat{4}) || next.CountMigrating() > 0 {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}

@@ -19,54 +19,54 @@ type Health struct {
 	Writes, Reads Tolerance
 	// Zones are those that have a name, and nodes that are alive.
 	Zones []string
-	// Back are the nodes that are away and would help buckets without a quorum to
+	// Recoveries are the nodes that are away and would help buckets without a quorum to
 	// have it again, the ones that help most buckets first.
-	Back []Return
-	// Lost are the buckets that have no quorum even when all nodes are back: too
+	Recoveries []NodeRecovery
+	// LostBuckets are the buckets that have no quorum even when all nodes are back: too
 	// many of their replicas have lost what they held.
-	Lost int
+	LostBuckets int
 	// Managers that there are and that are alive, and how many more of them may
 	// fail before the topology cannot be changed; below 0: it cannot be now.
 	Managers, ManagersAlive, ManagersSpare int
-	// Needed are the nodes that are alive and without which some bucket that is
+	// CriticalNodes are the nodes that are alive and without which some bucket that is
 	// written or read now could not be, by ascending id. Any other one may be
 	// restarted.
-	Needed []unkai.NodeID
+	CriticalNodes []unkai.NodeID
 }
 
 // Tolerance is what one kind of operation survives.
 type Tolerance struct {
-	// Without are the buckets that have no quorum for it now.
-	Without []unkai.Bucket
+	// WithoutQuorum are the buckets that have no quorum for it now.
+	WithoutQuorum []unkai.Bucket
 	// Nodes is how many nodes may fail, whichever they are, before some bucket has
 	// no quorum; -1: some has none now.
 	Nodes int
 	// Zones is the same for whole zones that have a name.
 	Zones int
-	// NeededZones are those whose failure alone stops a bucket that works now.
-	NeededZones []string
+	// CriticalZones are those whose failure alone stops a bucket that works now.
+	CriticalZones []string
 }
 
-// Return is what the return of a node would mean.
-type Return struct {
+// NodeRecovery is what the return of a node would mean.
+type NodeRecovery struct {
 	Node unkai.NodeID
 	// Buckets without a quorum of which it is a replica that is missed.
 	Buckets int
-	// Enough is how many of them would have their quorums again by it alone.
-	Enough int
+	// Recovered is how many of them would have their quorums again by it alone.
+	Recovered int
 }
 
-// MayFail is how many nodes, and how many whole zones, may fail, whichever they are, before some
+// FaultTolerance is how many nodes, and how many whole zones, may fail, whichever they are, before some
 // bucket cannot be read and written; -1: some cannot be now.
-func (h *Health) MayFail() (nodes, zones int) {
+func (h *Health) FaultTolerance() (nodes, zones int) {
 	return min(h.Writes.Nodes, h.Reads.Nodes), min(h.Writes.Zones, h.Reads.Zones)
 }
 
-// Unavailable is how many buckets cannot be written, or not be read, now.
-func (h *Health) Unavailable() int {
-	n := len(h.Writes.Without)
-	for _, b := range h.Reads.Without {
-		if _, too := slices.BinarySearch(h.Writes.Without, b); !too {
+// CountUnavailable is how many buckets cannot be written, or not be read, now.
+func (h *Health) CountUnavailable() int {
+	n := len(h.Writes.WithoutQuorum)
+	for _, b := range h.Reads.WithoutQuorum {
+		if _, too := slices.BinarySearch(h.Writes.WithoutQuorum, b); !too {
 			n++
 		}
 	}
@@ -80,7 +80,7 @@ type group struct {
 }
 
 // groups are who has to be alive for reads and for writes of a set.
-func (t *Topology) groups(s *Set, reads, writes []group) (_, _ []group) {
+func (t *Topology) groups(s *ReplicaSet, reads, writes []group) (_, _ []group) {
 	r, w := t.needs(len(s.Replicas))
 	reads = append(reads, group{s.Replicas, max(r, w)})
 	writes = append(writes, group{s.Replicas, w})
@@ -101,7 +101,7 @@ type examination struct {
 	zone  []int // by seat, into zones; -1: none
 
 	neededNode []bool // by seat
-	missed     []Return
+	missed     []NodeRecovery
 	lost       int
 	counts     []int // of each zone, for one group
 }
@@ -113,9 +113,9 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 	writes, reads := x.tolerance(), x.tolerance()
 	anyone, strong := t.anyone(), t.hasStrong()
 	var forReads, forWrites []group
-	for b := range t.Sets {
+	for b := range t.ReplicaSets {
 		if strong {
-			forReads, forWrites = t.groups(&t.Sets[b], forReads[:0], forWrites[:0])
+			forReads, forWrites = t.groups(&t.ReplicaSets[b], forReads[:0], forWrites[:0])
 		} else {
 			forReads, forWrites = append(forReads[:0], anyone), append(forWrites[:0], anyone)
 		}
@@ -127,18 +127,18 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 		}
 	}
 	h.Writes, h.Reads = writes.result(x), reads.result(x)
-	h.Lost = x.lost
+	h.LostBuckets = x.lost
 	for _, n := range t.Nodes {
 		if x.neededNode[n.Seat] {
-			h.Needed = append(h.Needed, n.ID)
+			h.CriticalNodes = append(h.CriticalNodes, n.ID)
 		}
 		if m := x.missed[n.Seat]; m.Buckets > 0 {
 			m.Node = n.ID
-			h.Back = append(h.Back, m)
+			h.Recoveries = append(h.Recoveries, m)
 		}
 	}
-	slices.SortStableFunc(h.Back, func(a, b Return) int {
-		return cmp.Or(cmp.Compare(b.Enough, a.Enough), cmp.Compare(b.Buckets, a.Buckets))
+	slices.SortStableFunc(h.Recoveries, func(a, b NodeRecovery) int {
+		return cmp.Or(cmp.Compare(b.Recovered, a.Recovered), cmp.Compare(b.Buckets, a.Buckets))
 	})
 	h.Managers = len(t.Managers)
 	for _, id := range t.Managers {
@@ -151,10 +151,10 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 }
 
 func (t *Topology) examine(alive func(unkai.NodeID) bool) *examination {
-	size := int(t.Seats) + 1
+	size := int(t.MaxSeat) + 1
 	x := &examination{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
-		neededNode: make([]bool, size), missed: make([]Return, size),
+		neededNode: make([]bool, size), missed: make([]NodeRecovery, size),
 	}
 	for i := range x.zone {
 		x.zone[i] = -1
@@ -186,7 +186,7 @@ func (x *examination) tolerance() tolerating {
 func (e *tolerating) result(x *examination) Tolerance {
 	for z, needed := range e.needed {
 		if needed {
-			e.NeededZones = append(e.NeededZones, x.zones[z])
+			e.CriticalZones = append(e.CriticalZones, x.zones[z])
 		}
 	}
 	return e.Tolerance
@@ -207,7 +207,7 @@ func (x *examination) spare(g group) int {
 func (x *examination) weigh(e *tolerating, b unkai.Bucket, groups []group) bool {
 	for _, g := range groups {
 		if x.spare(g) < 0 {
-			e.Without = append(e.Without, b)
+			e.WithoutQuorum = append(e.WithoutQuorum, b)
 			e.Nodes, e.Zones = -1, -1
 			return false
 		}
@@ -279,7 +279,7 @@ func (x *examination) miss(lists ...[]group) {
 	for _, s := range away {
 		x.missed[s].Buckets++
 		if most == 1 && x.alone(s, lists) {
-			x.missed[s].Enough++
+			x.missed[s].Recovered++
 		}
 	}
 }

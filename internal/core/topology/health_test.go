@@ -19,20 +19,20 @@ func works(t *Topology, b unkai.Bucket, alive func(unkai.NodeID) bool) (writes, 
 		if id == 0 || !alive(id) {
 			continue
 		}
-		if r.Write.Present.Members.Has(i) {
+		if r.Write.Current.Members.Has(i) {
 			present++
 		}
 		if r.Write.Joining.Members.Has(i) {
 			other++
 		}
 	}
-	writes = present >= r.Write.Present.Need && other >= r.Write.Joining.Need
-	return writes, present >= max(r.Read.Present.Need, r.Write.Present.Need)
+	writes = present >= r.Write.Current.Required && other >= r.Write.Joining.Required
+	return writes, present >= max(r.Read.Current.Required, r.Write.Current.Required)
 }
 
 func allWork(t *Topology, alive func(unkai.NodeID) bool) (writes, reads bool) {
 	writes, reads = true, true
-	for b := range t.Sets {
+	for b := range t.ReplicaSets {
 		w, r := works(t, unkai.Bucket(b), alive)
 		writes, reads = writes && w, reads && r
 	}
@@ -76,17 +76,17 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 		top = next
 	}
 	all := func() (out []unkai.Bucket) {
-		for b := range top.Sets {
+		for b := range top.ReplicaSets {
 			out = append(out, unkai.Bucket(b))
 		}
 		return out
 	}
 	id := unkai.NodeID(10)
 	settle := func() {
-		step(top.Proceed(all(), nil, 1<<16, nothing), nil)
-		step(top.Proceed(nil, all(), 1<<16, nil), nil)
+		step(top.AdvanceMigrations(all(), nil, 1<<16, nothing), nil)
+		step(top.AdvanceMigrations(nil, all(), 1<<16, nil), nil)
 		for _, n := range top.Nodes { // all have forgotten what they had to
-			step(top.Deleted(map[unkai.Seat][]unkai.Bucket{n.Seat: all()}), nil)
+			step(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{n.Seat: all()}), nil)
 		}
 	}
 	for range 3 + r.IntN(12) {
@@ -104,13 +104,13 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 		case 3:
 			step(top.Detach(some))
 		case 4:
-			step(top.Proceed(all()[r.IntN(len(top.Sets)):], nil, 1<<16, nothing), nil)
+			step(top.AdvanceMigrations(all()[r.IntN(len(top.ReplicaSets)):], nil, 1<<16, nothing), nil)
 		case 5:
-			step(top.Proceed(nil, all()[r.IntN(len(top.Sets)):], 1<<16, nil), nil)
+			step(top.AdvanceMigrations(nil, all()[r.IntN(len(top.ReplicaSets)):], 1<<16, nil), nil)
 		case 6:
 			settle()
 		case 7:
-			step(top.Reborn(some))
+			step(top.StartNewIncarnation(some))
 		}
 	}
 	if err := top.Seal(); err != nil {
@@ -150,12 +150,12 @@ func TestHealthIsExact(t *testing.T) {
 		}
 		slices.Sort(zones)
 		unavailable := 0
-		for b := range top.Sets {
+		for b := range top.ReplicaSets {
 			if w, r := works(top, unkai.Bucket(b), alive); !w || !r {
 				unavailable++
 			}
 		}
-		if h.Unavailable() != unavailable || !slices.Equal(h.Zones, zones) {
+		if h.CountUnavailable() != unavailable || !slices.Equal(h.Zones, zones) {
 			fail("%d buckets are unavailable, zones are %v", unavailable, zones)
 		}
 		for k, e := range []Tolerance{h.Writes, h.Reads} {
@@ -164,13 +164,13 @@ func TestHealthIsExact(t *testing.T) {
 				return []bool{writes, reads}[k]
 			}
 			without := []unkai.Bucket(nil)
-			for b := range top.Sets {
+			for b := range top.ReplicaSets {
 				w, r := works(top, unkai.Bucket(b), alive)
 				if ![]bool{w, r}[k] {
 					without = append(without, unkai.Bucket(b))
 				}
 			}
-			if !slices.Equal(without, e.Without) {
+			if !slices.Equal(without, e.WithoutQuorum) {
 				fail("%d: without a quorum %v", k, without)
 			}
 			nodes := atWorst(len(up), func(lost uint) bool {
@@ -196,14 +196,14 @@ func TestHealthIsExact(t *testing.T) {
 			seen[fmt.Sprintf("%d zones %d of %d", k, e.Zones, len(zones))]++
 			for i, z := range zones {
 				stops := false
-				for b := range top.Sets {
+				for b := range top.ReplicaSets {
 					before := [2]bool{}
 					after := before
 					before[0], before[1] = works(top, unkai.Bucket(b), alive)
 					after[0], after[1] = works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && !inZone(id, 1<<i) })
 					stops = stops || before[k] && !after[k]
 				}
-				if stops != slices.Contains(e.NeededZones, z) {
+				if stops != slices.Contains(e.CriticalZones, z) {
 					fail("%d: zone %s stops something: %v", k, z, stops)
 				}
 			}
@@ -221,16 +221,16 @@ func TestHealthIsExact(t *testing.T) {
 func TestShares(t *testing.T) {
 	for seed := range uint64(200) {
 		top := arbitrary(t, rand.New(rand.NewPCG(seed, 4)))
-		shares := top.Shares()
+		shares := top.BucketCounts()
 		ideal := 0.0
 		for i, n := range top.Nodes {
 			held := 0
-			for b := range top.Sets {
+			for b := range top.ReplicaSets {
 				if slices.Contains(top.Route(unkai.Bucket(b)).Members, n.ID) {
 					held++
 				}
 			}
-			if s := shares[i]; s.Present+s.Joining+s.Leaving != held {
+			if s := shares[i]; s.Current+s.Joining+s.Leaving != held {
 				t.Fatalf("seed %d: %+v, and it is in %d sets", seed, s, held)
 			}
 			ideal += shares[i].Ideal
@@ -245,13 +245,13 @@ func checkNeeded(t *testing.T, seed uint64, top *Topology, alive func(unkai.Node
 	t.Helper()
 	for _, n := range top.Nodes {
 		stops := false
-		for b := range top.Sets {
+		for b := range top.ReplicaSets {
 			w, r := works(top, unkai.Bucket(b), alive)
 			w2, r2 := works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && id != n.ID })
 			stops = stops || w && !w2 || r && !r2
 		}
-		if stops != slices.Contains(h.Needed, n.ID) {
-			t.Fatalf("seed %d: without node %v something stops: %v; needed: %v", seed, n.ID, stops, h.Needed)
+		if stops != slices.Contains(h.CriticalNodes, n.ID) {
+			t.Fatalf("seed %d: without node %v something stops: %v; needed: %v", seed, n.ID, stops, h.CriticalNodes)
 		}
 	}
 }
@@ -260,26 +260,26 @@ func checkBack(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID
 	t.Helper()
 	everybody := func(unkai.NodeID) bool { return true }
 	lost := 0
-	for b := range top.Sets {
+	for b := range top.ReplicaSets {
 		if w, r := works(top, unkai.Bucket(b), everybody); !w || !r {
 			lost++
 		}
 	}
-	if h.Lost != lost {
-		t.Fatalf("seed %d: %d buckets are lost, not %d", seed, lost, h.Lost)
+	if h.LostBuckets != lost {
+		t.Fatalf("seed %d: %d buckets are lost, not %d", seed, lost, h.LostBuckets)
 	}
 	for _, n := range top.Nodes {
 		enough := 0
-		for b := range top.Sets {
+		for b := range top.ReplicaSets {
 			w, r := works(top, unkai.Bucket(b), alive)
 			w2, r2 := works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) || id == n.ID })
 			if (!w || !r) && w2 && r2 {
 				enough++
 			}
 		}
-		i := slices.IndexFunc(h.Back, func(r Return) bool { return r.Node == n.ID })
-		if i < 0 && enough > 0 || i >= 0 && (h.Back[i].Enough != enough || h.Back[i].Buckets < max(enough, 1) || alive(n.ID)) {
-			t.Fatalf("seed %d: node %v alone brings %d buckets back: %+v", seed, n.ID, enough, h.Back)
+		i := slices.IndexFunc(h.Recoveries, func(r NodeRecovery) bool { return r.Node == n.ID })
+		if i < 0 && enough > 0 || i >= 0 && (h.Recoveries[i].Recovered != enough || h.Recoveries[i].Buckets < max(enough, 1) || alive(n.ID)) {
+			t.Fatalf("seed %d: node %v alone brings %d buckets back: %+v", seed, n.ID, enough, h.Recoveries)
 		}
 	}
 }
@@ -290,7 +290,7 @@ func TestHealthOfManagers(t *testing.T) {
 	for id := range unkai.NodeID(5) {
 		top.Nodes = append(top.Nodes, Node{ID: id + 1, Seat: unkai.Seat(id + 1), Weight: 1, State: Attached})
 	}
-	top.Seats = 5
+	top.MaxSeat = 5
 	top.Managers = []unkai.NodeID{1, 2, 3, 4, 5}
 	for down, want := range []int{2, 1, 0, -1, -2, -3} {
 		h := top.Health(func(id unkai.NodeID) bool { return int(id) > down })

@@ -29,16 +29,16 @@ const (
 
 // Errors of indexes.
 var (
-	// ErrIndexLevel says that a node of the earlier release may take part still.
-	ErrIndexLevel = errors.New("the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	// ErrIndexesUnsupported says that a node of the earlier release may take part still.
+	ErrIndexesUnsupported = errors.New("the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoIndex says that there is no such index.
 	ErrNoIndex = errors.New("no such index; see 'unkai index list'")
-	// ErrIndexThere says that there is one like that already.
-	ErrIndexThere = errors.New("the index already exists")
+	// ErrIndexExists says that there is one like that already.
+	ErrIndexExists = errors.New("the index already exists")
 )
 
-// KeepsTerms reports whether values may be kept behind terms that clients give with them.
-func (t *Topology) KeepsTerms() bool { return t != nil && t.Level() >= termsLevel }
+// SupportsExplicitTerms reports whether values may be kept behind terms that clients give with them.
+func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLevel() >= termsLevel }
 
 func (t *Topology) findIndex(prefix []byte, field string) int {
 	return slices.IndexFunc(t.Indexes, func(x Index) bool { return x.Field == field && bytes.Equal(x.Prefix, prefix) })
@@ -46,19 +46,19 @@ func (t *Topology) findIndex(prefix []byte, field string) int {
 
 // AddIndex is the topology with another index, whose nodes begin to build it.
 func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
-	x := Index{Number: t.IndexNumbers + 1, Prefix: append([]byte{}, prefix...), Field: field}
+	x := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
 	switch err := x.check(); {
-	case t.Level() < indexLevel:
-		return Topology{}, fmt.Errorf("topology: %w", ErrIndexLevel)
+	case t.FeatureLevel() < indexLevel:
+		return Topology{}, fmt.Errorf("topology: %w", ErrIndexesUnsupported)
 	case err != nil:
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	case t.findIndex(prefix, field) >= 0:
-		return Topology{}, fmt.Errorf("topology: %w", ErrIndexThere)
+		return Topology{}, fmt.Errorf("topology: %w", ErrIndexExists)
 	case len(t.Indexes) == MaxIndexes:
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d indexes", MaxIndexes)
 	}
 	next := t.next()
-	next.Indexes, next.IndexNumbers = append(slices.Clone(t.Indexes), x), x.Number
+	next.Indexes, next.LastIndexNumber = append(slices.Clone(t.Indexes), x), x.Number
 	return next, nil
 }
 
@@ -88,8 +88,8 @@ func (t *Topology) validIndexes() error {
 	if len(t.Indexes) > MaxIndexes {
 		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
 	}
-	if t.IndexNumbers > 0 && t.Level() < indexLevel {
-		return ErrIndexLevel
+	if t.LastIndexNumber > 0 && t.FeatureLevel() < indexLevel {
+		return ErrIndexesUnsupported
 	}
 	last := uint32(0)
 	for i := range t.Indexes {
@@ -97,7 +97,7 @@ func (t *Topology) validIndexes() error {
 		if err := x.check(); err != nil {
 			return err
 		}
-		if x.Number <= last || x.Number > t.IndexNumbers || t.findIndex(x.Prefix, x.Field) != i {
+		if x.Number <= last || x.Number > t.LastIndexNumber || t.findIndex(x.Prefix, x.Field) != i {
 			return fmt.Errorf("index %d is duplicated or out of order", x.Number)
 		}
 		last = x.Number

@@ -8,12 +8,12 @@ import (
 
 func TestIndexes(t *testing.T) {
 	first := New(42, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if _, err := first.AddIndex(nil, "user"); !errors.Is(err, ErrIndexLevel) {
+	if _, err := first.AddIndex(nil, "user"); !errors.Is(err, ErrIndexesUnsupported) {
 		t.Errorf("below the level: %v", err)
 	}
-	top := sealed(t)(first.Raise(indexLevel))
+	top := sealed(t)(first.RaiseFeatureLevel(indexLevel))
 	top = sealed(t)(top.AddIndex([]byte("session:"), "user"))
-	if _, err := top.AddIndex([]byte("session:"), "user"); !errors.Is(err, ErrIndexThere) {
+	if _, err := top.AddIndex([]byte("session:"), "user"); !errors.Is(err, ErrIndexExists) {
 		t.Errorf("twice: %v", err)
 	}
 	top = sealed(t)(top.AddIndex(nil, "address.city"))
@@ -26,7 +26,7 @@ func TestIndexes(t *testing.T) {
 		t.Errorf("a number was used again: %+v", top.Indexes)
 	}
 	read, err := Decode(top.Encode())
-	if err != nil || len(read.Indexes) != 2 || read.IndexNumbers != 3 || read.Sum() != top.Sum() {
+	if err != nil || len(read.Indexes) != 2 || read.LastIndexNumber != 3 || read.Digest() != top.Digest() {
 		t.Errorf("%+v: %v", read, err)
 	}
 	for prefix, field := range map[string]string{"a": "", "b": "x..y", "a b": "x", "c": "x=y"} {
@@ -43,9 +43,9 @@ func TestIndexes(t *testing.T) {
 	for what, wrong := range map[string]func(*Topology){
 		"a number twice":           func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {1, nil, "b"}} },
 		"the same twice":           func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {2, nil, "a"}} },
-		"a number nobody gave out": func(t *Topology) { t.Indexes = []Index{{t.IndexNumbers + 1, nil, "a"}} },
+		"a number nobody gave out": func(t *Topology) { t.Indexes = []Index{{t.LastIndexNumber + 1, nil, "a"}} },
 		"no field":                 func(t *Topology) { t.Indexes = []Index{{1, nil, ""}} },
-		"a level without indexes":  func(t *Topology) { t.Raised = 0 },
+		"a level without indexes":  func(t *Topology) { t.RaisedLevel = 0 },
 	} {
 		next := top.next()
 		if wrong(&next); next.Seal() == nil {

@@ -13,46 +13,46 @@ import (
 type Job struct {
 	ID int `json:"id"`
 	Change
-	Auto    bool   `json:"auto,omitempty"` // nobody has asked for it
-	Begun   int64  `json:"begun"`          // milliseconds since 1970
-	Ended   int64  `json:"ended,omitempty"`
-	Planned Amount `json:"planned"`
-	Moved   Amount `json:"moved"` // so far
-	// Expected is how many milliseconds it was thought to take, without pauses; 0:
+	Auto      bool          `json:"auto,omitempty"` // nobody has asked for it
+	StartedAt int64         `json:"begun"`          // milliseconds since 1970
+	EndedAt   int64         `json:"ended,omitempty"`
+	Planned   MigrationSize `json:"planned"`
+	Migrated  MigrationSize `json:"moved"` // so far
+	// ExpectedMillis is how many milliseconds it was thought to take, without pauses; 0:
 	// nobody knew.
-	Expected int64 `json:"expected,omitempty"`
-	Paused   bool  `json:"paused,omitempty"`
-	// Rested is for how many milliseconds it was paused, and Since when it was last.
-	Rested int64 `json:"rested,omitempty"`
-	Since  int64 `json:"since,omitempty"`
+	ExpectedMillis int64 `json:"expected,omitempty"`
+	Paused         bool  `json:"paused,omitempty"`
+	// PausedFor is for how many milliseconds it was paused, and Since when it was last.
+	PausedFor int64 `json:"rested,omitempty"`
+	PausedAt  int64 `json:"since,omitempty"`
 	// Throttled says that there was a throttle, at least for a while.
-	Throttled bool    `json:"throttled,omitempty"`
-	Outcome   Outcome `json:"outcome,omitempty"` // also while a cancelled job comes to its end
-	// Missed are the silent nodes for which the cluster itself has cancelled it; none: an
+	Throttled bool       `json:"throttled,omitempty"`
+	Outcome   JobOutcome `json:"outcome,omitempty"` // also while a cancelled job comes to its end
+	// UnresponsiveNodes are the silent nodes for which the cluster itself has cancelled it; none: an
 	// operator has.
-	Missed []unkai.NodeID `json:"missed,omitempty"`
-	// Returned is the node for whose death the job had begun by itself, and that was back: the
+	UnresponsiveNodes []unkai.NodeID `json:"missed,omitempty"`
+	// ReturnedNode is the node for whose death the job had begun by itself, and that was back: the
 	// cluster itself has cancelled it. A version that does not know of it takes it for an
 	// operator's word.
-	Returned unkai.NodeID `json:"returned,omitempty"`
-	// Held says that buckets could not set out with the others, because a node
+	ReturnedNode unkai.NodeID `json:"returned,omitempty"`
+	// HasDeferred says that buckets could not set out with the others, because a node
 	// had yet to forget its last time in their sets.
-	Held bool `json:"held,omitempty"`
+	HasDeferred bool `json:"held,omitempty"`
 
-	Before []Node `json:"before,omitempty"` // the nodes it is about, for Cancel
-	Former int    `json:"former,omitempty"` // how many replicas a key had, if it changes that
-	// Passed are the seats that the new node of a replace has had since it began.
-	Passed []unkai.Seat `json:"passed,omitempty"`
+	PrevNodes    []Node `json:"before,omitempty"` // the nodes it is about, for Cancel
+	PrevReplicas int    `json:"former,omitempty"` // how many replicas a key had, if it changes that
+	// RetiredSeats are the seats that the new node of a replace has had since it began.
+	RetiredSeats []unkai.Seat `json:"passed,omitempty"`
 }
 
-// Outcome is how a job ended.
-type Outcome string
+// JobOutcome is how a job ended.
+type JobOutcome string
 
 // The outcomes. A job that runs has none.
 const (
-	Running   Outcome = ""
-	Done      Outcome = "done"
-	Cancelled Outcome = "cancelled"
+	JobRunning   JobOutcome = ""
+	JobDone      JobOutcome = "done"
+	JobCancelled JobOutcome = "cancelled"
 )
 
 // maxHistory is how many jobs that have ended are remembered.
@@ -60,20 +60,20 @@ const maxHistory = 16
 
 // Errors of jobs.
 var (
-	// ErrBusy says that another job is running.
-	ErrBusy = errors.New("only one job can run at a time")
-	// ErrIdle says that none is.
-	ErrIdle = errors.New("topology: no job is running")
-	// ErrForgetting says that a plan cannot be made yet.
-	ErrForgetting = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
+	// ErrJobRunning says that another job is running.
+	ErrJobRunning = errors.New("only one job can run at a time")
+	// ErrNoJob says that none is.
+	ErrNoJob = errors.New("topology: no job is running")
+	// ErrDeletePending says that a plan cannot be made yet.
+	ErrDeletePending = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
 )
 
-// Begin is the topology in which a change is a job that runs. Size gives what a
+// StartJob is the topology in which a change is a job that runs. Size gives what a
 // bucket is thought to hold; nil: nobody knows. For gone see Apply.
-func (t *Topology) Begin(c Change, size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, error) {
-	ending := t.Job != nil && c.GiveUp && t.Job.Outcome == Cancelled // which it may never do otherwise
+func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, error) {
+	ending := t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled // which it may never do otherwise
 	if j := t.Job; j != nil && !ending {
-		return Topology{}, fmt.Errorf("topology: job %d is running (%s): %w", j.ID, j.Kind, ErrBusy)
+		return Topology{}, fmt.Errorf("topology: job %d is running (%s): %w", j.ID, j.Kind, ErrJobRunning)
 	}
 	next, err := t.Apply(c, gone...)
 	if err != nil {
@@ -82,14 +82,14 @@ func (t *Topology) Begin(c Change, size func(unkai.Bucket) int64, now int64, gon
 	if ending {
 		next.end(now)
 	}
-	next.Jobs++
-	next.Job = &Job{ID: next.Jobs, Change: c, Begun: now, Held: next.held > 0}
+	next.LastJobID++
+	next.Job = &Job{ID: next.LastJobID, Change: c, StartedAt: now, HasDeferred: next.held > 0}
 	if c.Kind == KindReplicas {
-		next.Job.Former = t.N
+		next.Job.PrevReplicas = t.N
 	}
 	for _, id := range c.Nodes {
 		if n, ok := t.Node(id); ok {
-			next.Job.Before = append(next.Job.Before, n)
+			next.Job.PrevNodes = append(next.Job.PrevNodes, n)
 		}
 	}
 	next.plan(size)
@@ -101,14 +101,14 @@ func (t *Topology) Begin(c Change, size func(unkai.Bucket) int64, now int64, gon
 // end puts the job to those that have ended.
 func (t *Topology) end(now int64) {
 	j := t.Job
-	if j.Outcome == Running {
-		j.Outcome = Done
+	if j.Outcome == JobRunning {
+		j.Outcome = JobDone
 	}
 	j.rest(now)
-	j.Ended, j.Paused, j.Held, j.Before, j.Passed = now, false, false, nil, nil
-	t.History = append(t.History, *j)
-	if more := len(t.History) - maxHistory; more > 0 {
-		t.History = t.History[more:]
+	j.EndedAt, j.Paused, j.HasDeferred, j.PrevNodes, j.RetiredSeats = now, false, false, nil, nil
+	t.JobHistory = append(t.JobHistory, *j)
+	if more := len(t.JobHistory) - maxHistory; more > 0 {
+		t.JobHistory = t.JobHistory[more:]
 	}
 	t.Job = nil
 }
@@ -116,26 +116,26 @@ func (t *Topology) end(now int64) {
 // running is a copy with the next epoch whose job runs.
 func (t *Topology) running() (Topology, error) {
 	if t.Job == nil {
-		return Topology{}, ErrIdle
+		return Topology{}, ErrNoJob
 	}
-	if t.Job.Outcome != Running {
+	if t.Job.Outcome != JobRunning {
 		return Topology{}, fmt.Errorf("topology: job %d is already %s and is finishing the buckets that have switched replicas", t.Job.ID, t.Job.Outcome)
 	}
 	return t.next(), nil
 }
 
-// Pause is the topology in which no more is brought for the job that runs. What
+// PauseJob is the topology in which no more is brought for the job that runs. What
 // is on its way stays so.
-func (t *Topology) Pause(now int64) (Topology, error) {
+func (t *Topology) PauseJob(now int64) (Topology, error) {
 	next, err := t.running()
 	if err == nil && !next.Job.Paused {
-		next.Job.Paused, next.Job.Since = true, now
+		next.Job.Paused, next.Job.PausedAt = true, now
 	}
 	return next, err
 }
 
-// Resume is the topology in which the job that runs goes on.
-func (t *Topology) Resume(now int64) (Topology, error) {
+// ResumeJob is the topology in which the job that runs goes on.
+func (t *Topology) ResumeJob(now int64) (Topology, error) {
 	next, err := t.running()
 	if err == nil {
 		next.Job.Paused = false
@@ -144,18 +144,18 @@ func (t *Topology) Resume(now int64) (Topology, error) {
 	return next, err
 }
 
-// Advance is the next topology of a job of which nothing is on its way: either
+// AdvanceJob is the next topology of a job of which nothing is on its way: either
 // buckets set out that had to wait, or the job has ended. False: there is no such
 // job, or it still waits. For gone see Apply.
-func (t *Topology) Advance(size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, bool) {
+func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, bool) {
 	j := t.Job
-	if j == nil || t.Moving() > 0 {
+	if j == nil || t.CountMigrating() > 0 {
 		return Topology{}, false
 	}
-	if j.Outcome == Running && (j.Held || t.holdsLeaving()) {
+	if j.Outcome == JobRunning && (j.HasDeferred || t.holdsLeaving()) {
 		return t.resend(size, gone)
 	}
-	next, ok := t.Depart(gone...)
+	next, ok := t.RemoveDrained(gone...)
 	if !ok {
 		next = t.next()
 	}
@@ -170,34 +170,34 @@ func (t *Topology) resend(size func(unkai.Bucket) int64, gone []unkai.NodeID) (T
 	back := next.reattach(gone)
 	if t.Job.Kind == KindReplace {
 		to, _ := next.Node(t.Job.Nodes[1])
-		for _, from := range append(slices.Clone(t.Job.Passed), t.Job.Before[0].Seat) { // the old node may have another by now
+		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) { // the old node may have another by now
 			next.handOver(from, to.Seat)
 		}
 	} else {
-		next.full = t.Job.Full
+		next.full = t.Job.FullNodes
 		next.move()
 	}
 	if back {
 		next.elect(gone)
 	}
 	j := next.Job
-	j.Held = next.held > 0
-	j.Planned = j.Moved // what was dropped is not to come
+	j.HasDeferred = next.held > 0
+	j.Planned = j.Migrated // what was dropped is not to come
 	next.plan(size)
 	next.queue(t)
-	return next, next.Moving() > 0 || !j.Held && t.Job.Held
+	return next, next.CountMigrating() > 0 || !j.HasDeferred && t.Job.HasDeferred
 }
 
-// Back is how many buckets were sent back, or could not set out with the others, and are
+// CountDeferred is how many buckets were sent back, or could not set out with the others, and are
 // sent on their way by the job that runs when nothing else is. For gone see Apply.
-func (t *Topology) Back(gone ...unkai.NodeID) (n int) {
-	if t.Job == nil || t.Job.Outcome != Running || !t.Job.Held {
+func (t *Topology) CountDeferred(gone ...unkai.NodeID) (n int) {
+	if t.Job == nil || t.Job.Outcome != JobRunning || !t.Job.HasDeferred {
 		return 0
 	}
 	then := t.arrived()
 	then, _ = then.resend(nil, gone)
-	for b := range then.Sets {
-		if len(then.Sets[b].Queued) > 0 {
+	for b := range then.ReplicaSets {
+		if len(then.ReplicaSets[b].Queued) > 0 {
 			n++
 		}
 	}
@@ -220,10 +220,10 @@ func (t *Topology) reattach(gone []unkai.NodeID) (any bool) {
 			if from, ok := t.Node(t.Job.Nodes[0]); ok {
 				n.Weight = from.Weight
 			}
-		} else if n.Manual || n.Incarnation == 1 || slices.Contains(gone, n.ID) {
+		} else if n.ManualAttach || n.Incarnation == 1 || slices.Contains(gone, n.ID) {
 			continue
 		}
-		n.State, n.Manual, any = Attached, false, true
+		n.State, n.ManualAttach, any = Attached, false, true
 	}
 	return any
 }
@@ -234,13 +234,13 @@ func (t *Topology) holdsLeaving() bool {
 	return slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving && named[n.Seat] })
 }
 
-// Worked is for how many milliseconds a job that has ended was not paused.
-func (j *Job) Worked() int64 { return j.Ended - j.Begun - j.Rested }
+// ActiveMillis is for how many milliseconds a job that has ended was not paused.
+func (j *Job) ActiveMillis() int64 { return j.EndedAt - j.StartedAt - j.PausedFor }
 
 // rest ends a pause, if there is one.
 func (j *Job) rest(now int64) {
-	if j.Since != 0 {
-		j.Rested, j.Since = j.Rested+max(0, now-j.Since), 0
+	if j.PausedAt != 0 {
+		j.PausedFor, j.PausedAt = j.PausedFor+max(0, now-j.PausedAt), 0
 	}
 }
 
@@ -259,8 +259,8 @@ func (j *Job) guess(size func(unkai.Bucket) int64) func(unkai.Bucket) int64 {
 
 // plan adds what is on its way to the job's plan.
 func (t *Topology) plan(size func(unkai.Bucket) int64) {
-	for b := range t.Sets {
-		if s := &t.Sets[b]; len(s.Joining) > 0 {
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 {
 			t.Job.Planned.add(s, unkai.Bucket(b), size)
 		}
 	}
@@ -269,9 +269,9 @@ func (t *Topology) plan(size func(unkai.Bucket) int64) {
 // expect notes how long the job that begins is thought to take.
 func (t *Topology) expect(size func(unkai.Bucket) int64, gone []unkai.NodeID) {
 	flows, _ := t.flows(size, func(seat unkai.Seat) bool {
-		n, ok := t.Seated(seat)
+		n, ok := t.NodeBySeat(seat)
 		return !ok || slices.Contains(gone, n.ID)
 	})
-	t.Job.Expected, _ = t.lasts(flows)
+	t.Job.ExpectedMillis, _ = t.lasts(flows)
 	t.Job.Throttled = t.Throttle > 0
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func begun(t interface{ Fatal(...any) }, top topology.Topology, c topology.Change) topology.Topology {
-	next, err := top.Begin(c, nil, 1000)
+	next, err := top.StartJob(c, nil, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,9 @@ func begun(t interface{ Fatal(...any) }, top topology.Topology, c topology.Chang
 }
 
 // sent is the topology in which all buckets that have to wait for their turn have set out.
-func sent(top topology.Topology) topology.Topology { return top.Proceed(nil, nil, top.Buckets, nil) }
+func sent(top topology.Topology) topology.Topology {
+	return top.AdvanceMigrations(nil, nil, top.Buckets, nil)
+}
 
 // ended is the topology in which its job has come to its end.
 func ended(t interface{ Fatal(...any) }, top topology.Topology, size func(unkai.Bucket) int64) topology.Topology {
@@ -31,15 +33,15 @@ func ended(t interface{ Fatal(...any) }, top topology.Topology, size func(unkai.
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if top.Moving() > 0 {
-			top = top.Proceed(all(top), all(top), top.Buckets/3, size)
+		if top.CountMigrating() > 0 {
+			top = top.AdvanceMigrations(all(top), all(top), top.Buckets/3, size)
 			continue
 		}
 		top = forgotten(top)
 		if top.Job == nil {
 			return top
 		}
-		next, ok := top.Advance(size, 2000)
+		next, ok := top.AdvanceJob(size, 2000)
 		if !ok {
 			t.Fatal("a job waits for nothing")
 		}
@@ -59,28 +61,28 @@ func attach(ids ...unkai.NodeID) topology.Change {
 
 func TestOneJobAtATime(t *testing.T) {
 	top := begun(t, forgotten(grown(t, first(t, 3, 2, 2), 11, 12, 13)), detach(11))
-	if top.Job.ID != 1 || top.Job.Begun != 1000 || top.Job.Planned.Buckets != top.Moving() || top.Job.Planned.Replicas == 0 {
+	if top.Job.ID != 1 || top.Job.StartedAt != 1000 || top.Job.Planned.Buckets != top.CountMigrating() || top.Job.Planned.Replicas == 0 {
 		t.Fatalf("%+v", top.Job)
 	}
-	if _, err := top.Begin(detach(12), nil, 1); !errors.Is(err, topology.ErrBusy) {
+	if _, err := top.StartJob(detach(12), nil, 1); !errors.Is(err, topology.ErrJobRunning) {
 		t.Error(err)
 	}
-	if _, ok := top.Advance(nil, 1); ok {
+	if _, ok := top.AdvanceJob(nil, 1); ok {
 		t.Error("a job ended while its buckets were on their way")
 	}
 	planned := top.Job.Planned
 	top = ended(t, top, nil)
-	h := top.History
-	if len(h) != 1 || h[0].Outcome != topology.Done || h[0].Moved != planned || h[0].Ended != 2000 || len(top.Nodes) != 3 {
+	h := top.JobHistory
+	if len(h) != 1 || h[0].Outcome != topology.JobDone || h[0].Migrated != planned || h[0].EndedAt != 2000 || len(top.Nodes) != 3 {
 		t.Errorf("%+v", h)
 	}
-	for _, f := range []func() (topology.Topology, error){func() (topology.Topology, error) { return top.Pause(1) }, func() (topology.Topology, error) { return top.Resume(1) }, func() (topology.Topology, error) { return top.Cancel() }} {
-		if _, err := f(); !errors.Is(err, topology.ErrIdle) {
+	for _, f := range []func() (topology.Topology, error){func() (topology.Topology, error) { return top.PauseJob(1) }, func() (topology.Topology, error) { return top.ResumeJob(1) }, func() (topology.Topology, error) { return top.CancelJob() }} {
+		if _, err := f(); !errors.Is(err, topology.ErrNoJob) {
 			t.Error(err)
 		}
 	}
 	for _, c := range []topology.Change{{}, {Kind: "dance"}, detach(), attach(), attach(10), attach(99), {Kind: topology.KindReplace, Nodes: []unkai.NodeID{10}}, {Kind: topology.KindWeigh}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10}}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10}, Weight: 1001}, {Kind: topology.KindWeigh, Nodes: []unkai.NodeID{10, 12, 10}, Weight: 2}, detach(12, 12)} {
-		if _, err := top.Begin(c, nil, 1); err == nil {
+		if _, err := top.StartJob(c, nil, 1); err == nil {
 			t.Errorf("%+v", c)
 		}
 	}
@@ -89,24 +91,24 @@ func TestOneJobAtATime(t *testing.T) {
 		top = ended(t, begun(t, joined(t, top, topology.Node{ID: id, Weight: 1}), attach(id)), nil)
 		top = ended(t, begun(t, top, detach(id)), nil)
 	}
-	if len(top.History) != 16 || top.History[15].ID != 41 {
-		t.Errorf("%d jobs are remembered", len(top.History))
+	if len(top.JobHistory) != 16 || top.JobHistory[15].ID != 41 {
+		t.Errorf("%d jobs are remembered", len(top.JobHistory))
 	}
 }
 
 func TestPauseAndThrottle(t *testing.T) {
 	top := begun(t, grown(t, first(t, 3, 2, 2), 11, 12, 13), detach(11))
-	next, err := top.Pause(1)
-	if err != nil || !next.Job.Paused || top.Job.Paused || next.Moving() != top.Moving() {
+	next, err := top.PauseJob(1)
+	if err != nil || !next.Job.Paused || top.Job.Paused || next.CountMigrating() != top.CountMigrating() {
 		t.Fatal(next.Job, err)
 	}
-	if next, err = next.Resume(2); err != nil || next.Job.Paused {
+	if next, err = next.ResumeJob(2); err != nil || next.Job.Paused {
 		t.Fatal(next.Job, err)
 	}
-	if next, err = next.Limit(1 << 20); err != nil || next.Throttle != 1<<20 {
+	if next, err = next.SetThrottle(1 << 20); err != nil || next.Throttle != 1<<20 {
 		t.Fatal(next.Throttle, err)
 	}
-	if _, err := next.Limit(-1); err == nil {
+	if _, err := next.SetThrottle(-1); err == nil {
 		t.Error("a throttle below nothing")
 	}
 }
@@ -122,33 +124,33 @@ func TestCancelBeforeTheSwitch(t *testing.T) {
 		{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{12}, Weight: 3},
 	} {
 		top := sent(begun(t, start, c))
-		next, err := top.Cancel()
+		next, err := top.CancelJob()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if next.Moving() != 0 {
-			t.Errorf("%s: %d buckets are on their way still", c.Kind, next.Moving())
+		if next.CountMigrating() != 0 {
+			t.Errorf("%s: %d buckets are on their way still", c.Kind, next.CountMigrating())
 		}
-		for b := range next.Sets {
-			if !slices.Equal(sorted(next.Sets[b].Replicas), sorted(start.Sets[b].Replicas)) {
-				t.Fatalf("%s: bucket %d: %+v", c.Kind, b, next.Sets[b])
+		for b := range next.ReplicaSets {
+			if !slices.Equal(sorted(next.ReplicaSets[b].Replicas), sorted(start.ReplicaSets[b].Replicas)) {
+				t.Fatalf("%s: bucket %d: %+v", c.Kind, b, next.ReplicaSets[b])
 			}
-			if moved := len(top.Sets[b].Joining) > 0; moved != (next.Sets[b].Epoch == next.Epoch) {
-				t.Fatalf("%s: bucket %d has epoch %d", c.Kind, b, next.Sets[b].Epoch)
+			if moved := len(top.ReplicaSets[b].Joining) > 0; moved != (next.ReplicaSets[b].Epoch == next.Epoch) {
+				t.Fatalf("%s: bucket %d has epoch %d", c.Kind, b, next.ReplicaSets[b].Epoch)
 			}
 		}
 		for i, n := range next.Nodes {
 			want := start.Nodes[i]
-			want.Manual = n.ID == 14 && c.Kind != topology.KindDetach && c.Kind != topology.KindWeigh
+			want.ManualAttach = n.ID == 14 && c.Kind != topology.KindDetach && c.Kind != topology.KindWeigh
 			if n != want {
 				t.Errorf("%s: %+v, want %+v", c.Kind, n, want)
 			}
 		}
-		if _, err := next.Cancel(); err == nil {
+		if _, err := next.CancelJob(); err == nil {
 			t.Error("cancelled twice")
 		}
-		if next = ended(t, next, nil); next.History[0].Outcome != topology.Cancelled || next.History[0].Moved.Buckets != 0 {
-			t.Errorf("%+v", next.History)
+		if next = ended(t, next, nil); next.JobHistory[0].Outcome != topology.JobCancelled || next.JobHistory[0].Migrated.Buckets != 0 {
+			t.Errorf("%+v", next.JobHistory)
 		}
 	}
 }
@@ -162,13 +164,13 @@ func TestCancelLeavesStrays(t *testing.T) {
 	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
 	top = sent(begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13)))
 	var moving []unkai.Bucket
-	for b := range top.Sets {
-		if len(top.Sets[b].Joining) > 0 {
+	for b := range top.ReplicaSets {
+		if len(top.ReplicaSets[b].Joining) > 0 {
 			moving = append(moving, unkai.Bucket(b))
 		}
 	}
 	for range 2 {
-		next, err := top.Cancel()
+		next, err := top.CancelJob()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -176,27 +178,27 @@ func TestCancelLeavesStrays(t *testing.T) {
 		if got := next.PendingDeletes(n13.Seat); !slices.Equal(got, moving) {
 			t.Fatalf("node 13 has %v to forget, want %v", got, moving)
 		}
-		next, ok := next.Advance(nil, 1)
+		next, ok := next.AdvanceJob(nil, 1)
 		if !ok {
 			t.Fatal("a cancelled job does not end")
 		}
 		top = begun(t, next, attach(13))
-		if !top.Job.Held || top.Moving() > 0 {
-			t.Fatalf("%d buckets set out to a node that has not forgotten them", top.Moving())
+		if !top.Job.HasDeferred || top.CountMigrating() > 0 {
+			t.Fatalf("%d buckets set out to a node that has not forgotten them", top.CountMigrating())
 		}
-		if _, ok := top.Advance(nil, 1); ok {
+		if _, ok := top.AdvanceJob(nil, 1); ok {
 			t.Fatal("the job does not wait")
 		}
 	}
 	n13, _ := top.Node(13)
 	some := len(moving) / 2
-	next := top.Deleted(map[unkai.Seat][]unkai.Bucket{n13.Seat: moving[:some]})
-	next, ok := next.Advance(nil, 1)
-	if !ok || next.Moving() != some || !next.Job.Held {
-		t.Fatalf("%d of %d buckets set out, %+v", next.Moving(), some, next.Job)
+	next := top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{n13.Seat: moving[:some]})
+	next, ok := next.AdvanceJob(nil, 1)
+	if !ok || next.CountMigrating() != some || !next.Job.HasDeferred {
+		t.Fatalf("%d of %d buckets set out, %+v", next.CountMigrating(), some, next.Job)
 	}
-	if next = ended(t, next, nil); next.History[len(next.History)-1].Moved.Buckets != len(moving) {
-		t.Errorf("%+v", next.History)
+	if next = ended(t, next, nil); next.JobHistory[len(next.JobHistory)-1].Migrated.Buckets != len(moving) {
+		t.Errorf("%+v", next.JobHistory)
 	}
 }
 
@@ -204,19 +206,19 @@ func TestCancelLeavesStrays(t *testing.T) {
 func TestStraysOutlastOtherMoves(t *testing.T) {
 	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
 	top = sent(begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13)))
-	next, err := top.Cancel()
+	next, err := top.CancelJob()
 	if err != nil {
 		t.Fatal(err)
 	}
 	n13, _ := next.Node(13)
 	want := next.PendingDeletes(n13.Seat)
-	next, _ = next.Advance(nil, 1)
+	next, _ = next.AdvanceJob(nil, 1)
 	next = sent(begun(t, joined(t, next, topology.Node{ID: 14, Weight: 5}), attach(14)))
-	if next.Moving() == 0 {
+	if next.CountMigrating() == 0 {
 		t.Fatal("nothing moves")
 	}
-	next = next.Proceed(all(next), nil, 1<<16, nil)
-	next = next.Proceed(nil, all(next), 1<<16, nil)
+	next = next.AdvanceMigrations(all(next), nil, 1<<16, nil)
+	next = next.AdvanceMigrations(nil, all(next), 1<<16, nil)
 	if got := next.PendingDeletes(n13.Seat); !slices.Equal(got, want) {
 		t.Errorf("node 13 has %v to forget, want %v", got, want)
 	}
@@ -242,7 +244,7 @@ func TestNothingMovesWithoutNeed(t *testing.T) {
 			}
 			before := top
 			top = ended(t, begun(t, top, c), nil)
-			if moved, least := top.History[len(top.History)-1].Moved.Replicas, least(before, top); moved != least {
+			if moved, least := top.JobHistory[len(top.JobHistory)-1].Migrated.Replicas, least(before, top); moved != least {
 				t.Errorf("%+v: %d replicas moved, at least %d have to", c, moved, least)
 			}
 		}
@@ -255,21 +257,21 @@ func TestCancelInTheMiddle(t *testing.T) {
 	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
 	top = sent(begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13)))
 	var some []unkai.Bucket
-	for b := range top.Sets {
-		if len(top.Sets[b].Joining) > 0 && len(some) < 3 {
+	for b := range top.ReplicaSets {
+		if len(top.ReplicaSets[b].Joining) > 0 && len(some) < 3 {
 			some = append(some, unkai.Bucket(b))
 		}
 	}
-	next := top.Proceed(some, nil, 0, func(unkai.Bucket) int64 { return 10 })
-	next, err := next.Cancel()
+	next := top.AdvanceMigrations(some, nil, 0, func(unkai.Bucket) int64 { return 10 })
+	next, err := next.CancelJob()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := next.Node(13); n.State != topology.Attached || holds(next, n.Seat) == 0 || next.Moving() != 3 {
-		t.Fatalf("%+v, %d on their way", n, next.Moving())
+	if n, _ := next.Node(13); n.State != topology.Attached || holds(next, n.Seat) == 0 || next.CountMigrating() != 3 {
+		t.Fatalf("%+v, %d on their way", n, next.CountMigrating())
 	}
 	next = ended(t, next, nil)
-	if h := next.History[0]; h.Outcome != topology.Cancelled || h.Moved.Buckets != 3 || h.Moved.Bytes != 10*int64(h.Moved.Replicas) {
+	if h := next.JobHistory[0]; h.Outcome != topology.JobCancelled || h.Migrated.Buckets != 3 || h.Migrated.Bytes != 10*int64(h.Migrated.Replicas) {
 		t.Errorf("%+v", h)
 	}
 	next = ended(t, begun(t, next, topology.Change{Kind: topology.KindRebalance}), nil)
@@ -289,25 +291,25 @@ func TestAPlanIsWhatHappens(t *testing.T) {
 		last := unkai.NodeID(1)
 		for range rapid.IntRange(1, 10).Draw(t, "jobs") {
 			c := change(t, &top, &last)
-			loads := []topology.Load{}
+			loads := []topology.NodeLoad{}
 			for _, m := range top.Nodes {
-				loads = append(loads, topology.Load{Node: m.ID, Alive: rapid.IntRange(0, 9).Draw(t, "dead") > 0, Bytes: int64(rapid.IntRange(0, 1<<20).Draw(t, "bytes"))})
+				loads = append(loads, topology.NodeLoad{Node: m.ID, Alive: rapid.IntRange(0, 9).Draw(t, "dead") > 0, Bytes: int64(rapid.IntRange(0, 1<<20).Draw(t, "bytes"))})
 			}
 			plan, err := top.Plan(c, loads)
-			size := top.Sizes(loads)
-			next, berr := top.Begin(c, size, 5, topology.Away(loads)...)
+			size := top.EstimateBucketSizes(loads)
+			next, berr := top.StartJob(c, size, 5, topology.UnreachableNodes(loads)...)
 			if (err == nil) != (berr == nil) {
 				t.Fatalf("%+v: the plan says %v, the job %v", c, err, berr)
 			}
 			if err != nil {
 				continue
 			}
-			sum := topology.Amount{Buckets: plan.Amount.Buckets}
-			for _, f := range plan.Flows {
-				sum.Replicas, sum.Bytes = sum.Replicas+f.Amount.Replicas, sum.Bytes+f.Amount.Bytes
+			sum := topology.MigrationSize{Buckets: plan.Size.Buckets}
+			for _, f := range plan.Transfers {
+				sum.Replicas, sum.Bytes = sum.Replicas+f.Size.Replicas, sum.Bytes+f.Size.Bytes
 			}
-			if sum != plan.Amount || plan.Amount != next.Job.Planned {
-				t.Fatalf("flows %+v, plan %+v, job %+v", sum, plan.Amount, next.Job.Planned)
+			if sum != plan.Size || plan.Size != next.Job.Planned {
+				t.Fatalf("flows %+v, plan %+v, job %+v", sum, plan.Size, next.Job.Planned)
 			}
 			if rapid.IntRange(0, 5).Draw(t, "cancel") == 0 {
 				cancelled(t, &top, next)
@@ -315,23 +317,23 @@ func TestAPlanIsWhatHappens(t *testing.T) {
 			}
 			before := top
 			top = ended(t, next, size)
-			if got := top.History[len(top.History)-1]; got.Moved != plan.Amount {
-				t.Fatalf("planned %+v, moved %+v", plan.Amount, got.Moved)
+			if got := top.JobHistory[len(top.JobHistory)-1]; got.Migrated != plan.Size {
+				t.Fatalf("planned %+v, moved %+v", plan.Size, got.Migrated)
 			}
 			for _, s := range plan.Nodes {
 				m, ok := top.Node(s.Node)
-				if !ok != (s.State == topology.Leaving) || ok && holds(top, m.Seat) != s.After {
+				if !ok != (s.State == topology.Leaving) || ok && holds(top, m.Seat) != s.ReplicasAfter {
 					t.Fatalf("%+v, and it is %+v", s, m)
 				}
 				was, _ := before.Node(s.Node)
-				if holds(before, was.Seat) != s.Before || s.BytesPeak < max(s.BytesBefore, s.BytesAfter) {
+				if holds(before, was.Seat) != s.ReplicasBefore || s.BytesPeak < max(s.BytesBefore, s.BytesAfter) {
 					t.Fatalf("%+v", s)
 				}
-				if d := math.Abs(float64(s.After) - s.Ideal); d > 1 && d > s.Ideal/20 {
+				if d := math.Abs(float64(s.ReplicasAfter) - s.IdealAfter); d > 1 && d > s.IdealAfter/20 {
 					t.Fatalf("%+v", s)
 				}
 			}
-			if got, least := plan.Amount.Replicas, least(before, top); float64(got) > 1.1*float64(least)+1 {
+			if got, least := plan.Size.Replicas, least(before, top); float64(got) > 1.1*float64(least)+1 {
 				t.Fatalf("%s moves %v replicas, at least %d have to", c.Kind, got, least)
 			} else if least > 0 {
 				worst = max(worst, float64(got)/float64(least))
@@ -368,9 +370,9 @@ func change(t *rapid.T, top *topology.Topology, last *unkai.NodeID) topology.Cha
 // cancelled cancels a job after some buckets were switched, and then has the
 // shares made even.
 func cancelled(t *rapid.T, top *topology.Topology, next topology.Topology) {
-	next = next.Proceed(nil, nil, rapid.IntRange(0, next.Buckets).Draw(t, "sent"), nil)
-	next = next.Proceed(all(next)[:rapid.IntRange(0, next.Buckets).Draw(t, "switched")], nil, 0, nil)
-	next, err := next.Cancel()
+	next = next.AdvanceMigrations(nil, nil, rapid.IntRange(0, next.Buckets).Draw(t, "sent"), nil)
+	next = next.AdvanceMigrations(all(next)[:rapid.IntRange(0, next.Buckets).Draw(t, "switched")], nil, 0, nil)
+	next, err := next.CancelJob()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -385,29 +387,29 @@ func cancelled(t *rapid.T, top *topology.Topology, next topology.Topology) {
 
 func TestPlanTellsOfDanger(t *testing.T) {
 	top := grown(t, first(t, 3, 2, 2), 11, 12)
-	top, err := top.Limit(100)
+	top, err := top.SetThrottle(100)
 	if err != nil {
 		t.Fatal(err)
 	}
-	loads := []topology.Load{{Node: 10, Alive: true, Bytes: 1600, Used: 3200, Limit: 3300}, {Node: 11, Alive: true, Bytes: 1600}, {Node: 12}}
+	loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: 1600, Used: 3200, Limit: 3300}, {Node: 11, Alive: true, Bytes: 1600}, {Node: 12}}
 	plan, err := top.Plan(detach(12), loads)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plan.Before != 0 || plan.During != 0 || plan.After != 0 || plan.Waiting != 0 || plan.Amount.Replicas != 0 || plan.Milliseconds != 0 {
+	if plan.ToleranceBefore != 0 || plan.ToleranceDuring != 0 || plan.ToleranceAfter != 0 || plan.WaitingBuckets != 0 || plan.Size.Replicas != 0 || plan.ExpectedMillis != 0 {
 		t.Errorf("two of three: %+v", plan)
 	}
 	loads[1].Alive = false
-	if plan, err = top.Plan(detach(12), loads); err != nil || plan.Waiting != 16 || plan.During != -1 {
+	if plan, err = top.Plan(detach(12), loads); err != nil || plan.WaitingBuckets != 16 || plan.ToleranceDuring != -1 {
 		t.Errorf("one of three: %+v, %v", plan, err)
 	}
 	loads[1].Alive, loads[2].Alive = true, true
 	top = joined(t, top, topology.Node{ID: 13, Weight: 1})
 	top = begun(t, top, attach(13))
 	top = ended(t, top, nil)
-	loads = append(loads, topology.Load{Node: 13, Alive: true, Bytes: 1200})
+	loads = append(loads, topology.NodeLoad{Node: 13, Alive: true, Bytes: 1200})
 	plan, err = top.Plan(detach(11), loads)
-	if err != nil || !reflect.DeepEqual(plan.NoSpace, []unkai.NodeID{10}) || plan.Before != 1 || plan.After != 1 {
+	if err != nil || !reflect.DeepEqual(plan.NoSpace, []unkai.NodeID{10}) || plan.ToleranceBefore != 1 || plan.ToleranceAfter != 1 {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }
@@ -422,7 +424,7 @@ func TestCancelTakesBackItsOwnOnly(t *testing.T) {
 			top.Nodes[i].Weight, top.Nodes[i].Zone = 5, "y" // it has said so itself meanwhile
 		}
 	}
-	next, err := top.Cancel()
+	next, err := top.CancelJob()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -438,22 +440,22 @@ func TestCancelTakesBackItsOwnOnly(t *testing.T) {
 
 func TestReplaceAfter(t *testing.T) {
 	top := first(t, 3, 2, 2)
-	next, err := top.ReplaceAfter(topology.MinAutoReplace)
-	if err != nil || next.AutoReplace != topology.MinAutoReplace || next.Epoch != top.Epoch+1 || next.Seal() != nil {
-		t.Errorf("%+v, %v", next.AutoReplace, err)
+	next, err := top.SetAutoReplace(topology.MinAutoReplace)
+	if err != nil || next.AutoReplaceAfter != topology.MinAutoReplace || next.Epoch != top.Epoch+1 || next.Seal() != nil {
+		t.Errorf("%+v, %v", next.AutoReplaceAfter, err)
 	}
-	if got, err := topology.Decode(next.Encode()); err != nil || got.AutoReplace != topology.MinAutoReplace {
+	if got, err := topology.Decode(next.Encode()); err != nil || got.AutoReplaceAfter != topology.MinAutoReplace {
 		t.Errorf("it arrives as %+v, %v", got, err)
 	}
-	if next, err = next.ReplaceAfter(0); err != nil || next.AutoReplace != 0 {
-		t.Errorf("%+v, %v", next.AutoReplace, err)
+	if next, err = next.SetAutoReplace(0); err != nil || next.AutoReplaceAfter != 0 {
+		t.Errorf("%+v, %v", next.AutoReplaceAfter, err)
 	}
 	for _, silence := range []int64{-1, topology.MinAutoReplace - 1} {
-		if _, err := top.ReplaceAfter(silence); err == nil {
+		if _, err := top.SetAutoReplace(silence); err == nil {
 			t.Errorf("%d milliseconds", silence)
 		}
 		spoiled := next
-		if spoiled.AutoReplace = silence; spoiled.Seal() == nil {
+		if spoiled.AutoReplaceAfter = silence; spoiled.Seal() == nil {
 			t.Errorf("sealed with %d milliseconds", silence)
 		}
 	}

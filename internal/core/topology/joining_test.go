@@ -32,10 +32,10 @@ func TestPromisesMeetTheJoiningSet(t *testing.T) {
 					continue
 				}
 				moving++
-				for promised := quorum.Mask(0); promised <= quorum.First(len(r.Members)); promised++ {
-					for accepted := quorum.Mask(0); accepted <= quorum.First(len(r.Members)); accepted++ {
-						later := quorum.Rule{Present: r.Write.Joining}
-						if r.Prepare.Enough(promised) && later.Enough(accepted) && promised&accepted == 0 {
+				for promised := quorum.Mask(0); promised <= quorum.FirstN(len(r.Members)); promised++ {
+					for accepted := quorum.Mask(0); accepted <= quorum.FirstN(len(r.Members)); accepted++ {
+						later := quorum.Rule{Current: r.Write.Joining}
+						if r.Prepare.IsMet(promised) && later.IsMet(accepted) && promised&accepted == 0 {
 							t.Fatalf("%+v, %d nodes: promises of %b, and %b have accepted", n, id, promised, accepted)
 						}
 					}
@@ -48,9 +48,9 @@ func TestPromisesMeetTheJoiningSet(t *testing.T) {
 			for b := range all {
 				all[b] = unkai.Bucket(b)
 			}
-			for next.Moving() > 0 {
-				next = next.Proceed(all, nil, next.Buckets, nil)
-				next = next.Proceed(nil, all, next.Buckets, nil)
+			for next.CountMigrating() > 0 {
+				next = next.AdvanceMigrations(all, nil, next.Buckets, nil)
+				next = next.AdvanceMigrations(nil, all, next.Buckets, nil)
 			}
 			top = next
 		}

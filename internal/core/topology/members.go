@@ -45,11 +45,11 @@ func (t *Topology) recognise(n Node) error {
 
 // seat gives n a seat that nobody ever had.
 func (t *Topology) seat(n *Node) error {
-	if t.Seats == ^unkai.Seat(0) {
-		return fmt.Errorf("topology: all %d proposer IDs are used up", t.Seats)
+	if t.MaxSeat == ^unkai.Seat(0) {
+		return fmt.Errorf("topology: all %d proposer IDs are used up", t.MaxSeat)
 	}
-	t.Seats++
-	n.Seat = t.Seats
+	t.MaxSeat++
+	n.Seat = t.MaxSeat
 	return nil
 }
 
@@ -70,10 +70,10 @@ func (t *Topology) member(id unkai.NodeID) (*Node, error) {
 	return &t.Nodes[i], nil
 }
 
-// Depart is the topology without the leaving nodes that no set names any more,
+// RemoveDrained is the topology without the leaving nodes that no set names any more,
 // if there are such nodes. Who is gone and may have changes that nobody else has stays.
-func (t *Topology) Depart(gone ...unkai.NodeID) (Topology, bool) {
-	departing := slices.DeleteFunc(t.Departing(), func(id unkai.NodeID) bool { return slices.Contains(gone, id) && t.owes(id) })
+func (t *Topology) RemoveDrained(gone ...unkai.NodeID) (Topology, bool) {
+	departing := slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return slices.Contains(gone, id) && t.owes(id) })
 	if len(departing) == 0 {
 		return Topology{}, false
 	}
@@ -83,15 +83,15 @@ func (t *Topology) Depart(gone ...unkai.NodeID) (Topology, bool) {
 		next.Removed = next.Removed[more:]
 	}
 	next.Nodes = slices.DeleteFunc(next.Nodes, func(n Node) bool { return slices.Contains(departing, n.ID) })
-	for b := range next.Sets { // nobody has their seats any more
-		s := &next.Sets[b]
+	for b := range next.ReplicaSets { // nobody has their seats any more
+		s := &next.ReplicaSets[b]
 		s.PendingDelete = next.pendingDelete(s, nil)
 	}
 	return next, true
 }
 
-// Departing are the leaving nodes that no set names any more.
-func (t *Topology) Departing() (out []unkai.NodeID) {
+// DrainedNodes are the leaving nodes that no set names any more.
+func (t *Topology) DrainedNodes() (out []unkai.NodeID) {
 	if !slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving }) {
 		return nil
 	}
@@ -106,9 +106,9 @@ func (t *Topology) Departing() (out []unkai.NodeID) {
 
 // named tells of each seat whether a set needs it.
 func (t *Topology) named() []bool {
-	named := make([]bool, t.Seats+1)
-	for b := range t.Sets {
-		s := &t.Sets[b]
+	named := make([]bool, t.MaxSeat+1)
+	for b := range t.ReplicaSets {
+		s := &t.ReplicaSets[b]
 		for _, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {
 			for _, seat := range list {
 				named[seat] = true
@@ -118,13 +118,13 @@ func (t *Topology) named() []bool {
 	return named
 }
 
-// ErrUndecidable says that after a change nothing could be decided any more, not
+// ErrTooFewManagers says that after a change nothing could be decided any more, not
 // even to take it back.
-var ErrUndecidable = errors.New("too few managers would be reachable to change the topology")
+var ErrTooFewManagers = errors.New("too few managers would be reachable to change the topology")
 
-// Elect is the topology with other managers in the place of those that gone
+// ElectManagers is the topology with other managers in the place of those that gone
 // names, and as many as its size wants.
-func (t *Topology) Elect(gone ...unkai.NodeID) Topology {
+func (t *Topology) ElectManagers(gone ...unkai.NodeID) Topology {
 	next := t.next()
 	next.elect(gone)
 	return next
@@ -145,7 +145,7 @@ func managers(nodes int) int {
 // zones that have the fewest, by id. It keeps those who are gone when nobody
 // can take their place, and adds others who are as long as they are outvoted.
 func (t *Topology) elect(gone []unkai.NodeID) {
-	nodes := t.Attached()
+	nodes := t.AttachedNodes()
 	want := managers(len(nodes))
 	var chosen []unkai.NodeID
 	zones := map[string]int{}
@@ -190,7 +190,7 @@ func (t *Topology) reelect(before, gone []unkai.NodeID) error {
 		}
 	}
 	if 2*alive <= len(t.Managers) {
-		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(t.Managers), ErrUndecidable)
+		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(t.Managers), ErrTooFewManagers)
 	}
 	return nil
 }

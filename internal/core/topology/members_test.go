@@ -18,17 +18,17 @@ func done(t interface{ Fatal(...any) }, top topology.Topology) topology.Topology
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if top.Moving() > 0 {
-			top = top.Proceed(all(top), nil, 1<<16, nil)
-			top = top.Proceed(nil, all(top), 1<<16, nil)
+		if top.CountMigrating() > 0 {
+			top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
+			top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
 			continue
 		}
 		top = forgotten(top)
 		leaving := slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Leaving })
-		next, ok := top.Depart()
+		next, ok := top.RemoveDrained()
 		if !ok && leaving { // somebody had something left to forget
 			var err error
-			if next, err = top.Apply(topology.Change{Kind: topology.KindRebalance, GiveUp: top.Lost() > 0}); err != nil {
+			if next, err = top.Apply(topology.Change{Kind: topology.KindRebalance, GiveUpLost: top.CountLost() > 0}); err != nil {
 				t.Fatal(err)
 			}
 		} else if !ok {
@@ -46,7 +46,7 @@ func forgotten(top topology.Topology) topology.Topology {
 	for _, n := range top.Nodes {
 		said[n.Seat] = top.PendingDeletes(n.Seat)
 	}
-	return top.Deleted(said)
+	return top.ConfirmDeletes(said)
 }
 
 func joined(t interface{ Fatal(...any) }, top topology.Topology, n topology.Node) topology.Topology {
@@ -59,7 +59,7 @@ func joined(t interface{ Fatal(...any) }, top topology.Topology, n topology.Node
 
 // holds is how many buckets name a seat.
 func holds(top topology.Topology, seat unkai.Seat) (n int) {
-	for _, s := range top.Sets {
+	for _, s := range top.ReplicaSets {
 		if slices.Contains(s.Replicas, seat) {
 			n++
 		}
@@ -69,28 +69,28 @@ func holds(top topology.Topology, seat unkai.Seat) (n int) {
 
 func TestDetach(t *testing.T) {
 	top := grown(t, first(t, 3, 2, 2), 11, 12, 13)
-	seats := top.Seats
+	seats := top.MaxSeat
 	gone, _ := top.Node(11)
 	next, err := top.Detach(11)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := next.Node(11); n.State != topology.Leaving || next.Moving() == 0 || slices.Contains(next.Managers, 11) || len(next.Managers) != 3 {
+	if n, _ := next.Node(11); n.State != topology.Leaving || next.CountMigrating() == 0 || slices.Contains(next.Managers, 11) || len(next.Managers) != 3 {
 		t.Fatalf("%+v, managers %v", n, next.Managers)
 	}
-	if _, ok := next.Depart(); ok {
+	if _, ok := next.RemoveDrained(); ok {
 		t.Error("a node left before its share had arrived elsewhere")
 	}
-	if _, err := next.Attach(11); !errors.Is(err, topology.ErrMoving) {
+	if _, err := next.Attach(11); !errors.Is(err, topology.ErrMigrating) {
 		t.Error(err)
 	}
 	next = done(t, next)
-	if _, ok := next.Node(11); ok || len(next.Nodes) != 3 || holds(next, gone.Seat) != 0 || next.Moving() != 0 {
+	if _, ok := next.Node(11); ok || len(next.Nodes) != 3 || holds(next, gone.Seat) != 0 || next.CountMigrating() != 0 {
 		t.Fatalf("after it: %+v", next.Nodes)
 	}
 	for id, f := range map[unkai.NodeID]func() error{
 		11: func() error { _, err := next.Join(topology.Node{ID: 11, Weight: 1}); return err },
-		1:  func() error { _, err := next.Reborn(11); return err },
+		1:  func() error { _, err := next.StartNewIncarnation(11); return err },
 		2:  func() error { _, err := next.Attach(11); return err },
 	} {
 		if err := f(); !errors.Is(err, topology.ErrRemoved) {
@@ -112,52 +112,52 @@ func TestDetach(t *testing.T) {
 // A node that holds nothing leaves at once; so does one whose new incarnation
 // does not hold anything yet, when others have got what its old one had.
 func TestDetachWhatHoldsNothing(t *testing.T) {
-	top := joined(t, grown(t, first(t, 3, 2, 2), 11, 12), topology.Node{ID: 13, Weight: 1, Manual: true})
+	top := joined(t, grown(t, first(t, 3, 2, 2), 11, 12), topology.Node{ID: 13, Weight: 1, ManualAttach: true})
 	next, err := top.Detach(13)
-	if err != nil || next.Moving() != 0 {
-		t.Fatal(next.Moving(), err)
+	if err != nil || next.CountMigrating() != 0 {
+		t.Fatal(next.CountMigrating(), err)
 	}
 	if next = done(t, next); len(next.Nodes) != 3 {
 		t.Errorf("%+v", next.Nodes)
 	}
-	if next, err = next.Reborn(12); err != nil {
+	if next, err = next.StartNewIncarnation(12); err != nil {
 		t.Fatal(err)
 	}
-	if next, err = next.Detach(12); err != nil || next.Moving() == 0 {
-		t.Fatal(next.Moving(), err)
+	if next, err = next.Detach(12); err != nil || next.CountMigrating() == 0 {
+		t.Fatal(next.CountMigrating(), err)
 	}
-	again, err := next.Reborn(12)
+	again, err := next.StartNewIncarnation(12)
 	if n, _ := again.Node(12); err != nil || n.State != topology.Leaving {
 		t.Errorf("a node that is leaving came back as %v: %v", n.State, err)
 	}
-	if next = done(t, next); len(next.Nodes) != 2 || len(next.Sets[0].Replicas) != 2 {
+	if next = done(t, next); len(next.Nodes) != 2 || len(next.ReplicaSets[0].Replicas) != 2 {
 		t.Errorf("%+v", next.Nodes)
 	}
 }
 
 func TestReplaceMovesNothingElse(t *testing.T) {
 	top := grown(t, first(t, 3, 2, 2), 11, 12, 13)
-	top = joined(t, top, topology.Node{ID: 14, Weight: 7, Manual: true})
+	top = joined(t, top, topology.Node{ID: 14, Weight: 7, ManualAttach: true})
 	old, _ := top.Node(12)
 	by, _ := top.Node(14)
 	next, err := top.Replace(12, 14)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if next.Moving() != holds(top, old.Seat) || slices.Contains(next.Managers, 12) {
-		t.Errorf("%d buckets move, the old node holds %d", next.Moving(), holds(top, old.Seat))
+	if next.CountMigrating() != holds(top, old.Seat) || slices.Contains(next.Managers, 12) {
+		t.Errorf("%d buckets move, the old node holds %d", next.CountMigrating(), holds(top, old.Seat))
 	}
 	next = done(t, next)
-	if n, _ := next.Node(14); n.State != topology.Attached || n.Weight != old.Weight || n.Manual {
+	if n, _ := next.Node(14); n.State != topology.Attached || n.Weight != old.Weight || n.ManualAttach {
 		t.Errorf("%+v", n)
 	}
-	for b := range top.Sets {
-		want := slices.Clone(top.Sets[b].Replicas)
+	for b := range top.ReplicaSets {
+		want := slices.Clone(top.ReplicaSets[b].Replicas)
 		if i := slices.Index(want, old.Seat); i >= 0 {
 			want[i] = by.Seat
 		}
-		if !slices.Equal(next.Sets[b].Replicas, want) {
-			t.Fatalf("bucket %d is at %v, want %v", b, next.Sets[b].Replicas, want)
+		if !slices.Equal(next.ReplicaSets[b].Replicas, want) {
+			t.Fatalf("bucket %d is at %v, want %v", b, next.ReplicaSets[b].Replicas, want)
 		}
 	}
 	if _, ok := next.Node(12); ok {
@@ -179,8 +179,8 @@ func TestStraysDoNotJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	top = top.Proceed(all(top), nil, 1<<16, nil)
-	top = top.Proceed(nil, all(top), 1<<16, nil)
+	top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
 	var strays []unkai.Bucket
 	n11, _ := top.Node(11)
 	if strays = top.PendingDeletes(n11.Seat); len(strays) == 0 {
@@ -191,13 +191,13 @@ func TestStraysDoNotJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, b := range strays {
-		if s := next.Sets[b]; slices.Contains(s.Joining, n11.Seat) {
+		if s := next.ReplicaSets[b]; slices.Contains(s.Joining, n11.Seat) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
-	next = next.Proceed(all(next), nil, 1<<16, nil)
-	next = next.Proceed(nil, all(next), 1<<16, nil)
-	if _, ok := next.Depart(); ok {
+	next = next.AdvanceMigrations(all(next), nil, 1<<16, nil)
+	next = next.AdvanceMigrations(nil, all(next), 1<<16, nil)
+	if _, ok := next.RemoveDrained(); ok {
 		t.Error("a node left that still holds what another could not join")
 	}
 	next = forgotten(next)
@@ -221,7 +221,7 @@ func TestChangesOfAllKinds(t *testing.T) {
 			pick := func(what string) unkai.NodeID {
 				return top.Nodes[rapid.IntRange(0, len(top.Nodes)-1).Draw(t, what)].ID
 			}
-			before := top.Seats
+			before := top.MaxSeat
 			var next topology.Topology
 			var err error
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
@@ -236,16 +236,16 @@ func TestChangesOfAllKinds(t *testing.T) {
 				next = joined(t, top, topology.Node{ID: last, Weight: 1})
 				next, err = next.Replace(pick("old"), last)
 			case 4:
-				next, err = top.Weigh(topology.Change{Nodes: []unkai.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
+				next, err = top.SetWeightAndZone(topology.Change{Nodes: []unkai.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
 			case 5:
-				if next, err = top.Reborn(pick("reborn")); err == nil {
+				if next, err = top.StartNewIncarnation(pick("reborn")); err == nil {
 					next, err = next.Attach(next.Nodes[len(next.Nodes)-1].ID)
 				}
 			}
 			if err != nil {
 				continue
 			}
-			if top = done(t, next); top.Seats < before {
+			if top = done(t, next); top.MaxSeat < before {
 				t.Fatal("seats were taken back")
 			}
 			for _, m := range top.Managers {
@@ -254,8 +254,8 @@ func TestChangesOfAllKinds(t *testing.T) {
 				}
 			}
 		}
-		if top, err := top.Rebalance(); err != nil || top.Moving() > 0 && len(top.Attached()) == len(top.Nodes) {
-			t.Fatalf("%d buckets are not where they belong: %v", top.Moving(), err)
+		if top, err := top.Rebalance(); err != nil || top.CountMigrating() > 0 && len(top.AttachedNodes()) == len(top.Nodes) {
+			t.Fatalf("%d buckets are not where they belong: %v", top.CountMigrating(), err)
 		}
 	})
 }

@@ -9,10 +9,10 @@ import (
 // A bucket moves from one set of replicas to another in these steps: it is queued, copied,
 // switched to the new set, released by the old one, and deleted there (docs/decisions/bucket-migration.md).
 
-// Moving is how many buckets are queued, copied or not released yet.
-func (t *Topology) Moving() (n int) {
-	for b := range t.Sets {
-		if s := &t.Sets[b]; !s.atRest() || len(s.Queued) > 0 {
+// CountMigrating is how many buckets are queued, copied or not released yet.
+func (t *Topology) CountMigrating() (n int) {
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; !s.atRest() || len(s.Queued) > 0 {
 			n++
 		}
 	}
@@ -22,8 +22,8 @@ func (t *Topology) Moving() (n int) {
 // queue has the buckets that this change would copy wait for their turn. One that is
 // at rest as before keeps its epoch; from another something was given up.
 func (t *Topology) queue(before *Topology) {
-	for b := range t.Sets {
-		s, was := &t.Sets[b], &before.Sets[b]
+	for b := range t.ReplicaSets {
+		s, was := &t.ReplicaSets[b], &before.ReplicaSets[b]
 		if len(s.Joining) == 0 {
 			continue
 		}
@@ -38,26 +38,26 @@ func (t *Topology) queue(before *Topology) {
 // Neighbours mostly have the same sender: were they to set out together, the others had nothing to send.
 const scattered = 619
 
-// Startable are the queued buckets that may be copied now, when so many may be at once. Those
+// StartableBuckets are the queued buckets that may be copied now, when so many may be at once. Those
 // whose copies could not be completed while these nodes are gone stay queued, and where they
 // are copied already no other waits for them.
-func (t *Topology) Startable(room int, gone ...unkai.NodeID) (out []unkai.Bucket) {
+func (t *Topology) StartableBuckets(room int, gone ...unkai.NodeID) (out []unkai.Bucket) {
 	if t.Job == nil || t.Job.Paused {
 		return nil
 	}
-	here := make([]bool, t.Seats+1)
+	here := make([]bool, t.MaxSeat+1)
 	for _, n := range t.Nodes {
 		here[n.Seat] = !slices.Contains(gone, n.ID)
 	}
 	away := func(seat unkai.Seat) bool { return !here[seat] }
-	for b := range t.Sets {
-		if s := &t.Sets[b]; len(s.Joining) > 0 && t.arrives(s.Replicas, s.Joining, away) {
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 && t.arrives(s.Replicas, s.Joining, away) {
 			room--
 		}
 	}
-	for i := range t.Sets {
-		b := i * scattered % len(t.Sets)
-		s := &t.Sets[b]
+	for i := range t.ReplicaSets {
+		b := i * scattered % len(t.ReplicaSets)
+		s := &t.ReplicaSets[b]
 		if len(out) < room && len(s.Queued) > 0 && (t.arrives(s.Replicas, s.Queued, away) || t.lost(s.Replicas, t.passed)) {
 			out = append(out, unkai.Bucket(b))
 		}
@@ -82,61 +82,61 @@ func (t *Topology) carries(from, to []unkai.Seat, away func(unkai.Seat) bool) bo
 // and whoever has one would forget it.
 func newcomers(from, to []unkai.Seat) []unkai.Seat { return without(to, from) }
 
-// Spares reports whether a bucket on its way to a joining set arrives there also if a node
+// CanMigrateWithout reports whether a bucket on its way to a joining set arrives there also if a node
 // can do nothing but be there, when all others that hold it do what they are to.
-func (t *Topology) Spares(b unkai.Bucket, id unkai.NodeID) bool {
-	s := &t.Sets[b]
+func (t *Topology) CanMigrateWithout(b unkai.Bucket, id unkai.NodeID) bool {
+	s := &t.ReplicaSets[b]
 	return len(s.Joining) > 0 && t.carries(s.Replicas, s.Joining, func(seat unkai.Seat) bool {
-		n, ok := t.Seated(seat)
+		n, ok := t.NodeBySeat(seat)
 		return !ok || n.ID == id
 	})
 }
 
 // start has queued buckets copied whose turn has come.
 func (t *Topology) start(room int, gone []unkai.NodeID) {
-	for _, b := range t.Startable(room, gone...) {
-		s := &t.Sets[b]
+	for _, b := range t.StartableBuckets(room, gone...) {
+		s := &t.ReplicaSets[b]
 		to := s.Queued
-		if s.Queued = nil; !t.lost(s.Replicas, t.passed) { // else it would never arrive; see Change.GiveUp
+		if s.Queued = nil; !t.lost(s.Replicas, t.passed) { // else it would never arrive; see Change.GiveUpLost
 			s.Joining, s.Epoch = to, t.Epoch
 		}
 	}
 }
 
-// Proceed is the topology in which buckets that are copied are switched to their joining sets,
+// AdvanceMigrations is the topology in which buckets that are copied are switched to their joining sets,
 // those that are released have left their old ones, and queued ones are copied, as long as that
 // are not more than room. Size gives what was brought
 // of a bucket to each new replica, in bytes, for the account of the job; nil: nobody knows;
 // less than none: nobody has counted, and it is taken for as much as the plan has in the mean.
 // For gone see Startable.
-func (t *Topology) Proceed(copied, released []unkai.Bucket, room int, size func(unkai.Bucket) int64, gone ...unkai.NodeID) Topology {
+func (t *Topology) AdvanceMigrations(copied, released []unkai.Bucket, room int, size func(unkai.Bucket) int64, gone ...unkai.NodeID) Topology {
 	next := t.next()
 	for _, b := range copied {
-		if s := &next.Sets[b]; len(s.Joining) > 0 {
+		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
 			if next.Job != nil {
-				next.Job.Moved.add(s, b, next.Job.guess(size))
+				next.Job.Migrated.add(s, b, next.Job.guess(size))
 			}
-			*s = Set{Epoch: next.Epoch, Replicas: s.Joining, Leaving: s.Replicas, PendingDelete: s.PendingDelete}
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Joining, Leaving: s.Replicas, PendingDelete: s.PendingDelete}
 		}
 	}
 	for _, b := range released {
-		if s := &next.Sets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
-			*s = Set{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.pendingDelete(s, s.Leaving)}
+		if s := &next.ReplicaSets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.pendingDelete(s, s.Leaving)}
 		}
 	}
 	next.start(room, gone)
 	return next
 }
 
-// Copied reports whether a bucket may be switched to its joining set, when the replicas of these seats have each said, under the epoch of the
+// IsCopied reports whether a bucket may be switched to its joining set, when the replicas of these seats have each said, under the epoch of the
 // bucket, that of every key what they hold, or something after it, is durable at
 // enough of the joining set.
 //
 // N−W+1 of the present set are needed: those refuse what comes of an older
 // epoch, so fewer than W are left that could accept it, and whatever W ever
 // accepted is among what these hold.
-func (t *Topology) Copied(b unkai.Bucket, settled []unkai.Seat) bool {
-	s := &t.Sets[b]
+func (t *Topology) IsCopied(b unkai.Bucket, settled []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
 	if len(s.Joining) == 0 {
 		return false
 	}
@@ -150,20 +150,20 @@ func (t *Topology) Copied(b unkai.Bucket, settled []unkai.Seat) bool {
 	return said >= len(s.Replicas)-write+1
 }
 
-// Serves reports whether these seats are enough of a bucket's joining set to read
+// CanJoiningSetServe reports whether these seats are enough of a bucket's joining set to read
 // and write it there, and all among them that were not in the present one.
-func (t *Topology) Serves(b unkai.Bucket, present []unkai.Seat) bool {
-	s := &t.Sets[b]
+func (t *Topology) CanJoiningSetServe(b unkai.Bucket, present []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
 	away := func(seat unkai.Seat) bool { return !slices.Contains(present, seat) }
 	return t.spareOf(s.Joining, away) >= 0 && !slices.ContainsFunc(newcomers(s.Replicas, s.Joining), away)
 }
 
-// Released reports whether so many replicas know of the epoch in which a bucket was
+// CanRelease reports whether so many replicas know of the epoch in which a bucket was
 // switched that those who do not can neither answer a read nor accept anything
 // without them: then the leaving set is not needed any more. It is as long as the
 // replicas have lost their quorum for good.
-func (t *Topology) Released(b unkai.Bucket, heard []unkai.Seat) bool {
-	s := &t.Sets[b]
+func (t *Topology) CanRelease(b unkai.Bucket, heard []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
 	return len(s.Leaving) > 0 && t.outnumber(s.Leaving, heard) && (t.able(s.Replicas) || !t.anySeated(s.Leaving))
 }
 
@@ -185,11 +185,11 @@ func (t *Topology) outnumber(set, heard []unkai.Seat) bool {
 	return not < min(read, write)
 }
 
-// Fenced reports whether so many replicas of every bucket have heard of this
+// IsFenced reports whether so many replicas of every bucket have heard of this
 // topology that under an earlier one nothing can be read or written any more.
-func (t *Topology) Fenced(heard []unkai.Seat) bool {
-	for b := range t.Sets {
-		s := &t.Sets[b]
+func (t *Topology) IsFenced(heard []unkai.Seat) bool {
+	for b := range t.ReplicaSets {
+		s := &t.ReplicaSets[b]
 		if !t.outnumber(s.Replicas, heard) || len(s.Joining) > 0 && !t.outnumber(s.Joining, heard) || len(s.Leaving) > 0 && !t.outnumber(s.Leaving, heard) {
 			return false
 		}
@@ -198,10 +198,10 @@ func (t *Topology) Fenced(heard []unkai.Seat) bool {
 }
 
 // pendingDelete are those of a set once those who go hold it no more.
-func (t *Topology) pendingDelete(s *Set, gone []unkai.Seat) (out []unkai.Seat) {
+func (t *Topology) pendingDelete(s *ReplicaSet, gone []unkai.Seat) (out []unkai.Seat) {
 	for _, list := range [][]unkai.Seat{s.PendingDelete, gone} {
 		for _, seat := range list {
-			if _, ok := t.Seated(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
+			if _, ok := t.NodeBySeat(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
 				out = append(out, seat)
 			}
 		}
@@ -211,26 +211,26 @@ func (t *Topology) pendingDelete(s *Set, gone []unkai.Seat) (out []unkai.Seat) {
 
 // PendingDeletes are the buckets of which a seat has yet to delete its copy.
 func (t *Topology) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
-	for b := range t.Sets {
-		if slices.Contains(t.Sets[b].PendingDelete, seat) {
+	for b := range t.ReplicaSets {
+		if slices.Contains(t.ReplicaSets[b].PendingDelete, seat) {
 			out = append(out, unkai.Bucket(b))
 		}
 	}
 	return out
 }
 
-// AnyPendingDelete reports whether some node has a copy left to delete.
-func (t *Topology) AnyPendingDelete() bool {
-	return slices.ContainsFunc(t.Sets, func(s Set) bool { return t.anySeated(s.PendingDelete) })
+// HasPendingDeletes reports whether some node has a copy left to delete.
+func (t *Topology) HasPendingDeletes() bool {
+	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.anySeated(s.PendingDelete) })
 }
 
-// Deleted is the topology in which each seat has deleted its copies of these buckets: it may
+// ConfirmDeletes is the topology in which each seat has deleted its copies of these buckets: it may
 // join them again.
-func (t *Topology) Deleted(buckets map[unkai.Seat][]unkai.Bucket) Topology {
+func (t *Topology) ConfirmDeletes(buckets map[unkai.Seat][]unkai.Bucket) Topology {
 	next := t.next()
 	for seat, list := range buckets {
 		for _, b := range list {
-			s := &next.Sets[b]
+			s := &next.ReplicaSets[b]
 			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x unkai.Seat) bool { return x == seat })
 			if len(s.PendingDelete) == 0 {
 				s.PendingDelete = nil

@@ -20,49 +20,49 @@ type Namespace struct {
 	Siblings bool `json:"siblings,omitempty"`
 	// Change is what its regime changes to: until that is done or cancelled its keys are
 	// neither changed nor handed over, and it has the R and W from before. nil: it stays as it is.
-	Change *RegimeChange `json:"change,omitempty"`
+	Change *ModeChange `json:"change,omitempty"`
 }
 
-// RegimeChange is the change of a namespace from one regime to the other. It takes two steps,
+// ModeChange is the change of a namespace from one regime to the other. It takes two steps,
 // since no key can change with it: SetNamespace or RemoveNamespace, after which every member
-// counts the keys that it holds; and SwitchRegime, or CancelRegimeChange.
-type RegimeChange struct {
+// counts the keys that it holds; and CommitModeChange, or CancelModeChange.
+type ModeChange struct {
 	R int `json:"r"` // afterwards
 	W int `json:"w"`
 	// New and Removed say that there was no such namespace before, or will be none.
 	New     bool `json:"new,omitempty"`
 	Removed bool `json:"removed,omitempty"`
-	// Until is when it has to be cancelled if it is not done, in milliseconds since 1970.
-	Until int64 `json:"until"`
+	// Deadline is when it has to be cancelled if it is not done, in milliseconds since 1970.
+	Deadline int64 `json:"until"`
 }
 
-// Regime is what is promised of a key.
-type Regime string
+// Mode is what is promised of a key.
+type Mode string
 
 // The regimes.
 const (
-	Strong         Regime = "strong"          // one linearizable register
-	AlwaysWritable Regime = "always writable" // takes changes while any node is up, and merges them
+	Strong   Mode = "strong"          // one linearizable register
+	Eventual Mode = "always writable" // takes changes while any node is up, and merges them
 )
 
-// RegimeOf is the regime that N, R and W make.
-func RegimeOf(n, r, w int) Regime {
+// ModeOf is the regime that N, R and W make.
+func ModeOf(n, r, w int) Mode {
 	if r+w > n && w > n/2 {
 		return Strong
 	}
-	return AlwaysWritable
+	return Eventual
 }
 
-// Regime is that of a namespace; of nil, that of keys that have none.
-func (t *Topology) Regime(ns *Namespace) Regime {
+// Mode is that of a namespace; of nil, that of keys that have none.
+func (t *Topology) Mode(ns *Namespace) Mode {
 	if ns == nil {
 		return Strong
 	}
-	return RegimeOf(t.N, ns.R, ns.W)
+	return ModeOf(t.N, ns.R, ns.W)
 }
 
-// Others is the namespace of the keys that have no other; nil: they have none.
-func (t *Topology) Others() *Namespace {
+// DefaultNamespace is the namespace of the keys that have no other; nil: they have none.
+func (t *Topology) DefaultNamespace() *Namespace {
 	if len(t.Namespaces) > 0 && len(t.Namespaces[0].Prefix) == 0 {
 		return &t.Namespaces[0]
 	}
@@ -72,10 +72,10 @@ func (t *Topology) Others() *Namespace {
 // choose gives the keys that have no other namespace these N, R and W. If that makes them always
 // writable, majorities are left for the strong ones that there may come to be.
 func (t *Topology) choose(n, r, w int) {
-	if t.Others() != nil {
+	if t.DefaultNamespace() != nil {
 		t.dropNamespace(0)
 	}
-	if RegimeOf(n, r, w) == AlwaysWritable {
+	if ModeOf(n, r, w) == Eventual {
 		t.Namespaces = slices.Insert(t.Namespaces, 0, Namespace{Prefix: []byte{}, R: r, W: w})
 		r, w = n/2+1, n/2+1
 	}
@@ -94,17 +94,17 @@ const (
 
 // Errors of namespaces.
 var (
-	// ErrRegimeChanging says that the regime of a namespace is being changed already.
-	ErrRegimeChanging = errors.New("a namespace is changing its consistency mode; wait until that change ends")
+	// ErrModeChanging says that the regime of a namespace is being changed already.
+	ErrModeChanging = errors.New("a namespace is changing its consistency mode; wait until that change ends")
 	// ErrReplicasChanging says that N may still become again what it was: with the same R and W
 	// that could be the other regime.
 	ErrReplicasChanging = errors.New("the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
 	// ErrNoNamespace says that there is no such namespace.
 	ErrNoNamespace = errors.New("no such namespace")
-	// ErrLevel says that a node of the earlier release may take part still.
-	ErrLevel = errors.New("the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
-	// ErrNotEmpty says that a namespace has keys, which cannot change their regime.
-	ErrNotEmpty = errors.New("the namespace contains keys: export and delete them, change the namespace, and then import them")
+	// ErrNamespacesUnsupported says that a node of the earlier release may take part still.
+	ErrNamespacesUnsupported = errors.New("the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	// ErrNamespaceNotEmpty says that a namespace has keys, which cannot change their regime.
+	ErrNamespaceNotEmpty = errors.New("the namespace contains keys: export and delete them, change the namespace, and then import them")
 
 	errNoRegimeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
@@ -116,7 +116,7 @@ var (
 // W has accepted is found by those who are asked for promises under another, and no key has to
 // be looked at when W changes.
 func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, error) {
-	if len(prefix) == 0 && t.Others() != nil && r == t.R && w == t.W {
+	if len(prefix) == 0 && t.DefaultNamespace() != nil && r == t.R && w == t.W {
 		return t.RemoveNamespace(prefix, now) // which is the same
 	}
 	ns := Namespace{Prefix: append([]byte{}, prefix...), R: r, W: w}
@@ -137,11 +137,11 @@ func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, e
 	} else {
 		next.Namespaces = slices.Insert(next.Namespaces, at, ns)
 	}
-	if t.Regime(was) == t.Regime(&ns) {
+	if t.Mode(was) == t.Mode(&ns) {
 		next.Namespaces[at] = ns
 		return next, nil
 	}
-	return next.changeRegime(at, was, RegimeChange{R: r, W: w, New: !found, Until: now + regimeChangeLimit})
+	return next.changeRegime(at, was, ModeChange{R: r, W: w, New: !found, Deadline: now + regimeChangeLimit})
 }
 
 // RemoveNamespace is the topology in which the keys with a prefix are as if it had not been
@@ -155,17 +155,17 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
 	}
 	then := t.around(prefix)
-	if t.Regime(then) == t.Regime(&t.Namespaces[at]) {
+	if t.Mode(then) == t.Mode(&t.Namespaces[at]) {
 		next.dropNamespace(at)
 		return next, nil
 	}
 	r, w := t.quorumOf(then)
-	return next.changeRegime(at, &t.Namespaces[at], RegimeChange{R: r, W: w, Removed: true, Until: now + regimeChangeLimit})
+	return next.changeRegime(at, &t.Namespaces[at], ModeChange{R: r, W: w, Removed: true, Deadline: now + regimeChangeLimit})
 }
 
-// ShowSiblings is the topology in which a plain get of a namespace's keys answers all values that
+// SetSiblings is the topology in which a plain get of a namespace's keys answers all values that
 // stand beside each other, or one of them.
-func (t *Topology) ShowSiblings(prefix []byte, all bool) (Topology, error) {
+func (t *Topology) SetSiblings(prefix []byte, all bool) (Topology, error) {
 	next, at, found, err := t.changingNamespace(prefix)
 	if err == nil && !found {
 		err = fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
@@ -180,10 +180,10 @@ func (t *Topology) ShowSiblings(prefix []byte, all bool) (Topology, error) {
 // changingNamespace is a copy with the next epoch whose namespaces may be changed, and where in
 // them a prefix is, or belongs.
 func (t *Topology) changingNamespace(prefix []byte) (next Topology, at int, found bool, err error) {
-	if t.RegimeChange() != nil {
-		return Topology{}, 0, false, fmt.Errorf("topology: %w", ErrRegimeChanging)
+	if t.ChangingNamespace() != nil {
+		return Topology{}, 0, false, fmt.Errorf("topology: %w", ErrModeChanging)
 	}
-	if j := t.Job; j != nil && j.Kind == KindReplicas && j.Outcome == Running {
+	if j := t.Job; j != nil && j.Kind == KindReplicas && j.Outcome == JobRunning {
 		return Topology{}, 0, false, fmt.Errorf("topology: %w", ErrReplicasChanging)
 	}
 	next = t.next()
@@ -195,18 +195,18 @@ func (t *Topology) changingNamespace(prefix []byte) (next Topology, at int, foun
 // changeRegime begins to change the regime of a namespace that was as given, in an epoch of all
 // buckets: what is proposed under an earlier one is refused once a replica has heard of it, and
 // counted if it has not.
-func (t *Topology) changeRegime(at int, was *Namespace, c RegimeChange) (Topology, error) {
-	if t.Moving() > 0 {
-		return Topology{}, ErrMoving
+func (t *Topology) changeRegime(at int, was *Namespace, c ModeChange) (Topology, error) {
+	if t.CountMigrating() > 0 {
+		return Topology{}, ErrMigrating
 	}
 	ns := &t.Namespaces[at]
 	ns.R, ns.W = t.quorumOf(was)
-	ns.Change, t.Regimes = &c, t.Epoch
+	ns.Change, t.ModeEpoch = &c, t.Epoch
 	return *t, nil
 }
 
-// RegimeChange is the namespace of which the regime is being changed; nil: there is none.
-func (t *Topology) RegimeChange() *Namespace {
+// ChangingNamespace is the namespace of which the regime is being changed; nil: there is none.
+func (t *Topology) ChangingNamespace() *Namespace {
 	if i := slices.IndexFunc(t.Namespaces, func(ns Namespace) bool { return ns.Change != nil }); i >= 0 {
 		return &t.Namespaces[i]
 	}
@@ -221,27 +221,27 @@ type KeyCount struct {
 	Keys  int64
 }
 
-// SwitchRegime is the topology in which the regime has changed, if every member has counted no
-// key. An error that is ErrNotEmpty says that it never will be: it has to be cancelled.
+// CommitModeChange is the topology in which the regime has changed, if every member has counted no
+// key. An error that is ErrNamespaceNotEmpty says that it never will be: it has to be cancelled.
 //
 // Nobody can have a key then. Counts made before the change began, or before a bucket last came
 // to another node, are not enough: a key could have gone to one who had counted from one who had
 // not. Repairs bring keys from one replica to another too, but the first one keeps them.
-func (t *Topology) SwitchRegime(counts []KeyCount) (Topology, error) {
-	ns := t.RegimeChange()
+func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
+	ns := t.ChangingNamespace()
 	if ns == nil {
 		return Topology{}, errNoRegimeChange
 	}
-	if t.Moving() > 0 {
-		return Topology{}, ErrMoving
+	if t.CountMigrating() > 0 {
+		return Topology{}, ErrMigrating
 	}
-	since := t.Regimes
-	for b := range t.Sets {
-		since = max(since, t.Sets[b].Epoch)
+	since := t.ModeEpoch
+	for b := range t.ReplicaSets {
+		since = max(since, t.ReplicaSets[b].Epoch)
 	}
 	for _, c := range counts {
 		if c.Keys > 0 {
-			return Topology{}, fmt.Errorf("topology: namespace %q: %w", ns.Prefix, ErrNotEmpty)
+			return Topology{}, fmt.Errorf("topology: namespace %q: %w", ns.Prefix, ErrNamespaceNotEmpty)
 		}
 	}
 	for _, n := range t.Nodes {
@@ -250,13 +250,13 @@ func (t *Topology) SwitchRegime(counts []KeyCount) (Topology, error) {
 		}
 	}
 	next := t.endRegimeChange(ns, !ns.Change.Removed, ns.Change.R, ns.Change.W)
-	next.Regimes = next.Epoch
+	next.ModeEpoch = next.Epoch
 	return next, nil
 }
 
-// CancelRegimeChange is the topology in which all is as before the change of a regime began.
-func (t *Topology) CancelRegimeChange() (Topology, error) {
-	ns := t.RegimeChange()
+// CancelModeChange is the topology in which all is as before the change of a regime began.
+func (t *Topology) CancelModeChange() (Topology, error) {
+	ns := t.ChangingNamespace()
 	if ns == nil {
 		return Topology{}, errNoRegimeChange
 	}
@@ -302,8 +302,8 @@ func (t *Topology) quorumOf(ns *Namespace) (r, w int) {
 // checkNamespace says what is wrong with a namespace that somebody wants, or that is there.
 func (t *Topology) checkNamespace(ns *Namespace) error {
 	switch {
-	case t.Level() < namespaceLevel:
-		return ErrLevel
+	case t.FeatureLevel() < namespaceLevel:
+		return ErrNamespacesUnsupported
 	case len(ns.Prefix) > unkai.MaxKeyLen:
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
@@ -319,7 +319,7 @@ func (t *Topology) checkReplies(prefix []byte, r, w int) error {
 	switch {
 	case r < 1 || r > t.N || w < 1 || w > t.N:
 		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, t.N, r, w)
-	case RegimeOf(t.N, r, w) == Strong && w < t.W:
+	case ModeOf(t.N, r, w) == Strong && w < t.W:
 		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, t.W, w)
 	}
 	return nil
@@ -330,8 +330,8 @@ func (t *Topology) validNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
 		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}
-	if t.Regimes > t.Epoch {
-		return fmt.Errorf("consistency modes changed in future epoch %d", t.Regimes)
+	if t.ModeEpoch > t.Epoch {
+		return fmt.Errorf("consistency modes changed in future epoch %d", t.ModeEpoch)
 	}
 	changing := 0
 	for i := range t.Namespaces {
@@ -345,7 +345,7 @@ func (t *Topology) validNamespaces() error {
 		if ns.Change == nil {
 			continue
 		}
-		if changing++; changing > 1 || RegimeOf(t.N, ns.Change.R, ns.Change.W) == t.Regime(ns) || ns.Change.New && ns.Change.Removed {
+		if changing++; changing > 1 || ModeOf(t.N, ns.Change.R, ns.Change.W) == t.Mode(ns) || ns.Change.New && ns.Change.Removed {
 			return fmt.Errorf("namespace %q has an invalid pending change", ns.Prefix)
 		}
 	}

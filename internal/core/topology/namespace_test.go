@@ -18,14 +18,14 @@ import (
 func named(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top = sealed(t)(top.Raise(namespaceLevel))
+	top = sealed(t)(top.RaiseFeatureLevel(namespaceLevel))
 	var ids []unkai.NodeID
 	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 		ids = append(ids, id)
 	}
 	if len(ids) > 0 {
-		top = run(t, sealed(t)(top.Begin(Change{Kind: KindAttach, Nodes: ids}, nil, 1)))
+		top = run(t, sealed(t)(top.StartJob(Change{Kind: KindAttach, Nodes: ids}, nil, 1)))
 	}
 	return top
 }
@@ -42,8 +42,8 @@ func counted(top *Topology, keys int64) (out []KeyCount) {
 func set(t *testing.T, top Topology, prefix string, r, w int) Topology {
 	t.Helper()
 	top = sealed(t)(top.SetNamespace([]byte(prefix), r, w, 1))
-	if top.RegimeChange() != nil {
-		top = sealed(t)(top.SwitchRegime(counted(&top, 0)))
+	if top.ChangingNamespace() != nil {
+		top = sealed(t)(top.CommitModeChange(counted(&top, 0)))
 	}
 	return top
 }
@@ -107,7 +107,7 @@ func BenchmarkNamespace(b *testing.B) {
 // Keys are strong exactly if whoever reads or writes asks somebody who has taken the last write.
 func TestRegimes(t *testing.T) {
 	some := func(n, size int, yes func(quorum.Mask) bool) bool {
-		for m := range quorum.First(n) + 1 {
+		for m := range quorum.FirstN(n) + 1 {
 			if m.Count() == size && yes(m) {
 				return true
 			}
@@ -121,8 +121,8 @@ func TestRegimes(t *testing.T) {
 					apart := func(m quorum.Mask) bool { return m&wrote == 0 }
 					return some(n, r, apart) || some(n, w, apart)
 				})
-				if misses == (RegimeOf(n, r, w) == Strong) {
-					t.Errorf("%d:%d:%d is %s", n, r, w, RegimeOf(n, r, w))
+				if misses == (ModeOf(n, r, w) == Strong) {
+					t.Errorf("%d:%d:%d is %s", n, r, w, ModeOf(n, r, w))
 				}
 			}
 		}
@@ -133,64 +133,64 @@ func TestRegimes(t *testing.T) {
 // then, by majorities, and the others can become so while there are none.
 func TestAllKeysAlwaysWritable(t *testing.T) {
 	top := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	if err := top.Seal(); !errors.Is(err, ErrLevel) {
+	if err := top.Seal(); !errors.Is(err, ErrNamespacesUnsupported) {
 		t.Errorf("before the upgrade is finished: %v", err)
 	}
-	top = sealed(t)(top.Raise(namespaceLevel))
+	top = sealed(t)(top.RaiseFeatureLevel(namespaceLevel))
 	for id := unkai.NodeID(2); id <= 4; id++ {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top = run(t, sealed(t)(top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1)))
+	top = run(t, sealed(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1)))
 	back, err := Decode(top.Encode())
-	if err != nil || !back.AlwaysWritable([]byte("x")) {
+	if err != nil || !back.IsEventual([]byte("x")) {
 		t.Fatalf("sent to another node: %v", err)
 	}
 	alone := func(id unkai.NodeID) bool { return id == 1 }
 	is := func(top *Topology, key string, always bool, r, w int) {
 		t.Helper()
-		gotR, gotW := top.Wanted([]byte(key))
-		if top.AlwaysWritable([]byte(key)) != always || gotR != r || gotW != w {
-			t.Errorf("%s: %v, %d and %d", key, top.AlwaysWritable([]byte(key)), gotR, gotW)
+		gotR, gotW := top.KeyQuorum([]byte(key))
+		if top.IsEventual([]byte(key)) != always || gotR != r || gotW != w {
+			t.Errorf("%s: %v, %d and %d", key, top.IsEventual([]byte(key)), gotR, gotW)
 		}
 	}
 	is(&top, "x", true, 1, 1)
 	if n, r, w := top.Quorum(); n != 3 || r != 1 || w != 1 {
 		t.Errorf("%d:%d:%d is in effect", n, r, w)
 	}
-	if h := top.Health(alone); h.Unavailable() != 0 || h.Reads.Nodes != 0 || len(h.Needed) != 1 {
+	if h := top.Health(alone); h.CountUnavailable() != 0 || h.Reads.Nodes != 0 || len(h.CriticalNodes) != 1 {
 		t.Errorf("one node is enough: %+v", h)
 	}
-	if h := top.Health(func(unkai.NodeID) bool { return false }); h.Unavailable() != 16 || len(h.Back) != 4 || h.Back[0].Enough != 16 {
+	if h := top.Health(func(unkai.NodeID) bool { return false }); h.CountUnavailable() != 16 || len(h.Recoveries) != 4 || h.Recoveries[0].Recovered != 16 {
 		t.Errorf("and needed: %+v", h)
 	}
 	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []unkai.NodeID{2, 3, 4}}, nil)
-	if err != nil || p.Bared.Buckets != 0 || p.Before != 3 || p.After != 0 {
+	if err != nil || p.Shortfall.Buckets != 0 || p.ToleranceBefore != 3 || p.ToleranceAfter != 0 {
 		t.Errorf("W is 1, and one is left: %+v, %v", p, err)
 	}
 
 	top = set(t, top, "stock:", 2, 2)
 	is(&top, "x", true, 1, 1)
 	is(&top, "stock:1", false, 2, 2)
-	if h := top.Health(alone); h.Unavailable() != 16 {
+	if h := top.Health(alone); h.CountUnavailable() != 16 {
 		t.Errorf("strong keys need two: %+v", h)
 	}
-	if got := top.NamespaceTolerances(alone); len(got) != 1 || got[0].Nodes != 0 || got[0].Regime != AlwaysWritable {
+	if got := top.NamespaceTolerances(alone); len(got) != 1 || got[0].Nodes != 0 || got[0].Mode != Eventual {
 		t.Errorf("%+v", got)
 	}
 	top = set(t, top, "", 1, 2)
 	is(&top, "x", true, 1, 2)
 	top = sealed(t)(top.RemoveNamespace(nil, 1))
-	if top.RegimeChange() == nil {
+	if top.ChangingNamespace() == nil {
 		t.Fatal("keys became strong that may be there")
 	}
-	top = sealed(t)(top.SwitchRegime(counted(&top, 0)))
+	top = sealed(t)(top.CommitModeChange(counted(&top, 0)))
 	is(&top, "x", false, 2, 2)
 }
 
 // One node may change N, R and W, and not what is promised of its keys.
 func TestConfigureKeepsTheRegime(t *testing.T) {
 	always := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	always = sealed(t)(always.Raise(namespaceLevel))
+	always = sealed(t)(always.RaiseFeatureLevel(namespaceLevel))
 	always = set(t, always, "stock:", 2, 2)
 	strong := named(t, 1)
 	for _, c := range []struct {
@@ -202,7 +202,7 @@ func TestConfigureKeepsTheRegime(t *testing.T) {
 		{&always, 5, 1, 1, false}, // of stock:
 		{&strong, 5, 3, 3, true}, {&strong, 3, 1, 1, false},
 	} {
-		next, err := c.top.Configure(c.n, c.r, c.w)
+		next, err := c.top.SetQuorum(c.n, c.r, c.w)
 		if err == nil {
 			err = next.Seal()
 		}
@@ -210,7 +210,7 @@ func TestConfigureKeepsTheRegime(t *testing.T) {
 			t.Errorf("%d:%d:%d: %v", c.n, c.r, c.w, err)
 			continue
 		}
-		if r, w := next.Wanted([]byte("x")); c.ok && (r != c.r || w != c.w || next.N != c.n) {
+		if r, w := next.KeyQuorum([]byte("x")); c.ok && (r != c.r || w != c.w || next.N != c.n) {
 			t.Errorf("%d:%d:%d became %d:%d:%d", c.n, c.r, c.w, next.N, r, w)
 		}
 	}
@@ -222,7 +222,7 @@ func TestSetAtOnce(t *testing.T) {
 	epoch := top.Route(0).Epoch
 	top = sealed(t)(top.SetNamespace([]byte("stock:"), 1, 3, 1))
 	ns := top.Namespace([]byte("stock:7"))
-	if ns == nil || ns.R != 1 || ns.W != 3 || top.Regime(ns) != Strong || top.Namespace([]byte("stock")) != nil {
+	if ns == nil || ns.R != 1 || ns.W != 3 || top.Mode(ns) != Strong || top.Namespace([]byte("stock")) != nil {
 		t.Fatalf("%+v", ns)
 	}
 	top = sealed(t)(top.SetNamespace([]byte("stock:"), 2, 2, 1))
@@ -262,7 +262,7 @@ func TestARegimeChanges(t *testing.T) {
 		before := c.top.Namespace(item)
 		next := sealed(t)(c.step(&c.top))
 		ns := next.Namespace(item)
-		if r, w := c.top.quorumOf(before); ns == nil || ns.Change == nil || ns.R != r || ns.W != w || ns.Change.Until != 5+regimeChangeLimit {
+		if r, w := c.top.quorumOf(before); ns == nil || ns.Change == nil || ns.R != r || ns.W != w || ns.Change.Deadline != 5+regimeChangeLimit {
 			t.Errorf("%s: it changes to %+v from %+v", name, ns, before)
 			continue
 		}
@@ -270,36 +270,36 @@ func TestARegimeChanges(t *testing.T) {
 			t.Errorf("%s: what was begun before is not refused", name)
 		}
 		for _, other := range []step{toWritable, toStrong, remove, func(t *Topology) (Topology, error) { return t.SetNamespace([]byte("x"), 2, 2, 1) }} {
-			if _, err := other(&next); !errors.Is(err, ErrRegimeChanging) {
+			if _, err := other(&next); !errors.Is(err, ErrModeChanging) {
 				t.Errorf("%s: another change meanwhile: %v", name, err)
 			}
 		}
 		old, some := counted(&c.top, 0), counted(&next, 0)
 		some[1].Keys = 1
 		for what, counts := range map[string][]KeyCount{"nobody": nil, "all but one": counted(&next, 0)[1:], "all, before it began,": old} {
-			if _, err := next.SwitchRegime(counts); err == nil || errors.Is(err, ErrNotEmpty) {
+			if _, err := next.CommitModeChange(counts); err == nil || errors.Is(err, ErrNamespaceNotEmpty) {
 				t.Errorf("%s: %s has counted: %v", name, what, err)
 			}
 		}
-		if _, err := next.SwitchRegime(some); !errors.Is(err, ErrNotEmpty) {
+		if _, err := next.CommitModeChange(some); !errors.Is(err, ErrNamespaceNotEmpty) {
 			t.Errorf("%s: one holds a key: %v", name, err)
 		}
-		cancelled := sealed(t)(next.CancelRegimeChange())
+		cancelled := sealed(t)(next.CancelModeChange())
 		if fmt.Sprint(cancelled.Namespaces) != fmt.Sprint(c.top.Namespaces) || (cancelled.Namespaces == nil) != (c.top.Namespaces == nil) {
 			t.Errorf("%s: cancelled it is %+v, and was %+v", name, cancelled.Namespaces, c.top.Namespaces)
 		}
-		done := sealed(t)(next.SwitchRegime(counted(&next, 0)))
-		if r, w := done.quorumOf(done.Namespace(item)); done.RegimeChange() != nil || done.Route(0).Epoch != done.Epoch || c.r > 0 && (r != c.r || w != c.w) {
+		done := sealed(t)(next.CommitModeChange(counted(&next, 0)))
+		if r, w := done.quorumOf(done.Namespace(item)); done.ChangingNamespace() != nil || done.Route(0).Epoch != done.Epoch || c.r > 0 && (r != c.r || w != c.w) {
 			t.Errorf("%s: it became %+v", name, done.Namespaces)
 		}
 		if c.r == 0 && done.Namespaces != nil {
 			t.Errorf("%s: %+v is left", name, done.Namespaces)
 		}
 	}
-	if _, err := base.CancelRegimeChange(); err == nil {
+	if _, err := base.CancelModeChange(); err == nil {
 		t.Error("nothing was cancelled")
 	}
-	if _, err := base.SwitchRegime(nil); err == nil {
+	if _, err := base.CommitModeChange(nil); err == nil {
 		t.Error("nothing was switched")
 	}
 }
@@ -311,17 +311,17 @@ func TestSiblingsAreShown(t *testing.T) {
 	if top.Namespace(cart).Siblings {
 		t.Error("unasked")
 	}
-	top = sealed(t)(top.ShowSiblings(cart, true))
+	top = sealed(t)(top.SetSiblings(cart, true))
 	for _, w := range []int{2, 3, 1} {
 		if top = set(t, top, "cart:", 1, w); !top.Namespace(cart).Siblings || top.Namespace(cart).W != w {
 			t.Errorf("with W=%d: %+v", w, top.Namespace(cart))
 		}
 	}
-	top = sealed(t)(top.ShowSiblings(cart, false))
+	top = sealed(t)(top.SetSiblings(cart, false))
 	if top.Namespace(cart).Siblings {
 		t.Error("they still are")
 	}
-	if _, err := top.ShowSiblings([]byte("c"), true); !errors.Is(err, ErrNoNamespace) {
+	if _, err := top.SetSiblings([]byte("c"), true); !errors.Is(err, ErrNoNamespace) {
 		t.Error(err)
 	}
 }
@@ -352,12 +352,12 @@ func TestNamespacesThatCannotBe(t *testing.T) {
 		t.Errorf("before the upgrade is finished: %v", err)
 	}
 	all := New(1, 16, 3, 1, 3, Node{ID: 1, Weight: 1})
-	all = sealed(t)(all.Raise(namespaceLevel))
+	all = sealed(t)(all.RaiseFeatureLevel(namespaceLevel))
 	if _, err := all.SetNamespace([]byte("stock:"), 2, 2, 1); err == nil || !strings.Contains(err.Error(), "at least the cluster's") {
 		t.Errorf("fewer accept than the cluster's W: %v", err)
 	}
 	one := set(t, top, "cart:", 1, 2)
-	if _, err := one.Configure(2, 1, 2); err == nil {
+	if _, err := one.SetQuorum(2, 1, 2); err == nil {
 		t.Error("another N changes a regime")
 	}
 	for i := range MaxNamespaces {
@@ -373,7 +373,7 @@ func TestNamespacesThatCannotBe(t *testing.T) {
 	for what, list := range map[string][]Namespace{
 		"twice":        {{Prefix: []byte("a"), R: 1, W: 1}, {Prefix: []byte("a"), R: 1, W: 1}},
 		"out of order": {{Prefix: []byte("b"), R: 1, W: 1}, {Prefix: []byte("a"), R: 1, W: 1}},
-		"same regime":  {{Prefix: []byte("a"), R: 1, W: 1, Change: &RegimeChange{R: 1, W: 2}}},
+		"same regime":  {{Prefix: []byte("a"), R: 1, W: 1, Change: &ModeChange{R: 1, W: 2}}},
 	} {
 		bad := top.next()
 		if bad.Namespaces = list; bad.Seal() == nil {
@@ -387,11 +387,11 @@ func TestNamespacesThatCannotBe(t *testing.T) {
 func TestWhoMayHaveChangesStays(t *testing.T) {
 	detach := func(top Topology, giveUp bool, gone ...unkai.NodeID) Topology {
 		t.Helper()
-		top = sealed(t)(top.Begin(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}, GiveUp: giveUp}, nil, 1, gone...))
-		if top.Moving() > 0 {
+		top = sealed(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}, GiveUpLost: giveUp}, nil, 1, gone...))
+		if top.CountMigrating() > 0 {
 			top = sealed(t)(top.arrived(), nil)
 		}
-		next, ok := top.Advance(nil, 1, gone...)
+		next, ok := top.AdvanceJob(nil, 1, gone...)
 		if !ok || next.Job != nil {
 			t.Fatalf("it does not end: %+v", next.Job)
 		}
@@ -410,16 +410,16 @@ func TestWhoMayHaveChangesStays(t *testing.T) {
 		}
 	}
 	top := detach(always, false, 4)
-	if !member(&top) || len(top.Owing()) != 1 || len(top.Attached()) != 3 {
+	if !member(&top) || len(top.HandoffPending()) != 1 || len(top.AttachedNodes()) != 3 {
 		t.Fatalf("it does not stay: %+v", top.Nodes)
 	}
-	if _, ok := top.Depart(4); ok {
+	if _, ok := top.RemoveDrained(4); ok {
 		t.Error("it leaves though it is gone")
 	}
-	if _, err := top.Begin(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--give-up-lost") {
+	if _, err := top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--give-up-lost") {
 		t.Errorf("detached again: %v", err)
 	}
-	if back, ok := top.Depart(); !ok || member(&back) {
+	if back, ok := top.RemoveDrained(); !ok || member(&back) {
 		t.Error("it is back, and stays")
 	}
 	if given := detach(top, true, 4); member(&given) {

@@ -54,7 +54,7 @@ func patch(base, text []byte) (out []byte) {
 
 // patched is what a patch makes of base. It is not much longer than both.
 func patched(base, patch []byte) ([]byte, bool) {
-	r := reader{Reader: wire.Read(patch)}
+	r := reader{Reader: wire.NewReader(patch)}
 	most := mostPatched(base, patch)
 	var out []byte
 	for r.Len() > 0 {
@@ -66,7 +66,7 @@ func patched(base, patch []byte) ([]byte, bool) {
 		}
 		out = append(append(out, base[from:from+length]...), fresh...)
 	}
-	return out, r.End() == nil
+	return out, r.Finish() == nil
 }
 
 func mostPatched(base, patch []byte) int { return min(2*len(base)+len(patch), maxHead) }

@@ -12,7 +12,7 @@ import (
 // In a large cluster a node that joins costs its own description, and not that of all others.
 func TestAJoinNamesOnlyWhoJoins(t *testing.T) {
 	top := New(1, 1024, 3, 2, 2, Node{ID: 1 << 60, Weight: 1})
-	top.Raised = patchLevel
+	top.RaisedLevel = patchLevel
 	for i := range 255 {
 		next, err := top.Join(Node{ID: unkai.NodeID(scatter(uint64(i)) >> 1), Weight: 1, Zone: "a"})
 		if err == nil {
@@ -22,11 +22,11 @@ func TestAJoinNamesOnlyWhoJoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i > 0 {
-			delta := next.Delta(&top)
+			delta := next.EncodeDelta(&top)
 			if len(delta) > 300 {
 				t.Fatalf("node %d joins in %d bytes", i, len(delta))
 			}
-			if got, err := top.Follow(delta); err != nil || got.Sum() != next.Sum() {
+			if got, err := top.ApplyDelta(delta); err != nil || got.Digest() != next.Digest() {
 				t.Fatal(err)
 			}
 		}

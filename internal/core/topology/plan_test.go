@@ -20,20 +20,20 @@ func TestThePlanNamesWhoBrings(t *testing.T) {
 		last := unkai.NodeID(1)
 		for range rapid.IntRange(1, 6).Draw(t, "jobs") {
 			c := change(t, &top, &last)
-			var loads []topology.Load
+			var loads []topology.NodeLoad
 			for _, m := range top.Nodes {
-				loads = append(loads, topology.Load{Node: m.ID, Alive: rapid.IntRange(0, 9).Draw(t, "dead") > 0, Bytes: 64 * 100})
+				loads = append(loads, topology.NodeLoad{Node: m.ID, Alive: rapid.IntRange(0, 9).Draw(t, "dead") > 0, Bytes: 64 * 100})
 			}
-			size := top.Sizes(loads)
+			size := top.EstimateBucketSizes(loads)
 			plan, err := top.Plan(c, loads)
 			if err != nil {
 				continue
 			}
-			job, err := top.Begin(c, size, 1000, topology.Away(loads)...)
+			job, err := top.StartJob(c, size, 1000, topology.UnreachableNodes(loads)...)
 			if err != nil {
 				t.Fatal(err)
 			}
-			gone := topology.Away(loads)
+			gone := topology.UnreachableNodes(loads)
 			on := sent(job)
 			if err := on.Seal(); err != nil {
 				t.Fatal(err)
@@ -44,17 +44,17 @@ func TestThePlanNamesWhoBrings(t *testing.T) {
 				if !r.Joining {
 					continue
 				}
-				present := r.Members[:r.Write.Present.Members.Count()]
-				first, _ := topology.Sender(present, func(id unkai.NodeID) bool { return id != 0 && !slices.Contains(gone, id) })
+				present := r.Members[:r.Write.Current.Members.Count()]
+				first, _ := topology.PickSender(present, func(id unkai.NodeID) bool { return id != 0 && !slices.Contains(gone, id) })
 				for _, to := range r.Members[len(present):] {
 					brings[[2]unkai.NodeID{first, to}] += size(b)
 				}
 			}
-			if len(plan.Flows) != len(brings) {
-				t.Fatalf("%+v, and it is %v", plan.Flows, brings)
+			if len(plan.Transfers) != len(brings) {
+				t.Fatalf("%+v, and it is %v", plan.Transfers, brings)
 			}
-			for _, f := range plan.Flows {
-				if got, ok := brings[[2]unkai.NodeID{f.From, f.To}]; !ok || got != f.Amount.Bytes {
+			for _, f := range plan.Transfers {
+				if got, ok := brings[[2]unkai.NodeID{f.From, f.To}]; !ok || got != f.Size.Bytes {
 					t.Fatalf("%+v, and it is %v", f, brings)
 				}
 			}
@@ -68,72 +68,72 @@ func TestThePlanNamesWhoBrings(t *testing.T) {
 func TestHowLongAJobTakes(t *testing.T) {
 	const each = 1 << 20
 	size := func(unkai.Bucket) int64 { return each }
-	loads := func(top topology.Topology) (out []topology.Load) {
-		for i, s := range top.Shares() {
-			out = append(out, topology.Load{Node: top.Nodes[i].ID, Alive: true, Bytes: int64(s.Present) * each})
+	loads := func(top topology.Topology) (out []topology.NodeLoad) {
+		for i, s := range top.BucketCounts() {
+			out = append(out, topology.NodeLoad{Node: top.Nodes[i].ID, Alive: true, Bytes: int64(s.Current) * each})
 		}
 		return out
 	}
 	top := joined(t, forgotten(grown(t, first(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	top.History = nil
+	top.JobHistory = nil
 	plan := func(c topology.Change) (topology.Plan, int64) {
 		t.Helper()
 		p, err := top.Plan(c, loads(top))
 		if err != nil {
 			t.Fatal(err)
 		}
-		job, err := top.Begin(c, top.Sizes(loads(top)), 1000)
+		job, err := top.StartJob(c, top.EstimateBucketSizes(loads(top)), 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if job.Job.Expected != p.Milliseconds {
-			t.Errorf("the plan says %d ms, the job %d", p.Milliseconds, job.Job.Expected)
+		if job.Job.ExpectedMillis != p.ExpectedMillis {
+			t.Errorf("the plan says %d ms, the job %d", p.ExpectedMillis, job.Job.ExpectedMillis)
 		}
 		most, by := int64(0), map[unkai.NodeID]int64{}
-		for _, f := range p.Flows {
-			by[f.From] += f.Amount.Bytes
+		for _, f := range p.Transfers {
+			by[f.From] += f.Size.Bytes
 			most = max(most, by[f.From])
 		}
 		return p, most
 	}
-	if p, _ := plan(attach(13)); p.Milliseconds != 0 || p.Pace != topology.PaceUnknown {
-		t.Errorf("nobody knows, and it says %d ms by %q", p.Milliseconds, p.Pace)
+	if p, _ := plan(attach(13)); p.ExpectedMillis != 0 || p.EstimateBasis != topology.EstimateUnknown {
+		t.Errorf("nobody knows, and it says %d ms by %q", p.ExpectedMillis, p.EstimateBasis)
 	}
 	free := top
-	top, _ = top.Limit(each)
+	top, _ = top.SetThrottle(each)
 	p, most := plan(attach(13))
-	if p.Milliseconds != most/each*1000 || p.Pace != topology.PaceThrottle || most == 0 || most == p.Amount.Bytes {
-		t.Errorf("%d ms by %q, and one node brings %d of %d", p.Milliseconds, p.Pace, most, p.Amount.Bytes)
+	if p.ExpectedMillis != most/each*1000 || p.EstimateBasis != topology.EstimateFromThrottle || most == 0 || most == p.Size.Bytes {
+		t.Errorf("%d ms by %q, and one node brings %d of %d", p.ExpectedMillis, p.EstimateBasis, most, p.Size.Bytes)
 	}
 	job := begun(t, top, attach(13))
-	if top = ended(t, job, size); top.History[0].Worked() != 1000 || !top.History[0].Throttled {
-		t.Fatalf("%+v", top.History)
+	if top = ended(t, job, size); top.JobHistory[0].ActiveMillis() != 1000 || !top.JobHistory[0].Throttled {
+		t.Fatalf("%+v", top.JobHistory)
 	}
-	if top, _ = top.Limit(0); top.Speed() != 0 {
+	if top, _ = top.SetThrottle(0); top.LastTransferRate() != 0 {
 		t.Error("what was throttled tells how fast it is without")
 	}
 	top = free
 	tiny := ended(t, begun(t, top, attach(13)), func(unkai.Bucket) int64 { return 10 })
-	if tiny.Speed() != 0 {
+	if tiny.LastTransferRate() != 0 {
 		t.Error("a job that moved next to nothing tells how fast others are")
 	}
 	job = begun(t, top, attach(13))
-	job, _ = job.Pause(1100)
-	job, _ = job.Pause(1200) // twice
-	job, _ = job.Resume(1600)
-	job, _ = job.Resume(1700)
+	job, _ = job.PauseJob(1100)
+	job, _ = job.PauseJob(1200) // twice
+	job, _ = job.ResumeJob(1600)
+	job, _ = job.ResumeJob(1700)
 	top = ended(t, job, size)
-	j := top.History[0]
-	if j.Rested != 500 || j.Worked() != 500 || j.Throttled || j.Since != 0 {
+	j := top.JobHistory[0]
+	if j.PausedFor != 500 || j.ActiveMillis() != 500 || j.Throttled || j.PausedAt != 0 {
 		t.Fatalf("%+v", j)
 	}
 	p, _ = plan(detach(13))
-	if want := p.Amount.Bytes * 500 / j.Moved.Bytes; p.Pace != topology.PaceLast || p.Milliseconds < want || p.Milliseconds > want+1 {
-		t.Errorf("%d ms by %q, want %d", p.Milliseconds, p.Pace, want)
+	if want := p.Size.Bytes * 500 / j.Migrated.Bytes; p.EstimateBasis != topology.EstimateFromLastJob || p.ExpectedMillis < want || p.ExpectedMillis > want+1 {
+		t.Errorf("%d ms by %q, want %d", p.ExpectedMillis, p.EstimateBasis, want)
 	}
 	job = begun(t, top, detach(13))
-	job, _ = job.Limit(7)
-	if job, _ = job.Limit(0); !job.Job.Throttled {
+	job, _ = job.SetThrottle(7)
+	if job, _ = job.SetThrottle(0); !job.Job.Throttled {
 		t.Error("that it was throttled for a while is forgotten")
 	}
 }
@@ -141,7 +141,7 @@ func TestHowLongAJobTakes(t *testing.T) {
 // What nobody has counted is taken for as much as the plan has in the mean.
 func TestWhatNobodyCounted(t *testing.T) {
 	top := joined(t, forgotten(grown(t, first(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	job, err := top.Begin(attach(13), func(unkai.Bucket) int64 { return 100 }, 1000)
+	job, err := top.StartJob(attach(13), func(unkai.Bucket) int64 { return 100 }, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestWhatNobodyCounted(t *testing.T) {
 		}
 		return 10
 	})
-	for b, s := range job.Sets {
+	for b, s := range job.ReplicaSets {
 		switch {
 		case len(s.Queued) == 0:
 		case b%2 == 0:
@@ -164,7 +164,7 @@ func TestWhatNobodyCounted(t *testing.T) {
 			some += 10
 		}
 	}
-	if got := top.History[len(top.History)-1].Moved.Bytes; got != int64(some) {
+	if got := top.JobHistory[len(top.JobHistory)-1].Migrated.Bytes; got != int64(some) {
 		t.Errorf("%d bytes have moved, want %d", got, some)
 	}
 }
@@ -173,7 +173,7 @@ func TestWhatNobodyCounted(t *testing.T) {
 // what the others take.
 func TestPlanTellsOfTheStore(t *testing.T) {
 	top := joined(t, forgotten(grown(t, first(t, 2, 1, 2), 11)), topology.Node{ID: 12, Weight: 1})
-	loads := []topology.Load{{Node: 10, Alive: true, Bytes: 16 << 20, Used: 32 << 20}, {Node: 11, Alive: true, Bytes: 16 << 20, Used: 64 << 20}, {Node: 12, Alive: true, Used: 5, Limit: 1 << 20}}
+	loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: 16 << 20, Used: 32 << 20}, {Node: 11, Alive: true, Bytes: 16 << 20, Used: 64 << 20}, {Node: 12, Alive: true, Used: 5, Limit: 1 << 20}}
 	p, err := top.Plan(attach(12), loads)
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestPlanTellsOfTheStore(t *testing.T) {
 			t.Errorf("%+v, want %d and at most %d", s, after, peak)
 		}
 	}
-	if s := p.Nodes[0]; s.IdealBefore != 16 || s.Ideal >= 16 || p.Nodes[2].IdealBefore != 0 {
+	if s := p.Nodes[0]; s.IdealBefore != 16 || s.IdealAfter >= 16 || p.Nodes[2].IdealBefore != 0 {
 		t.Errorf("%+v %+v", s, p.Nodes[2])
 	}
 	if !slices.Equal(p.NoSpace, []unkai.NodeID{12}) {
@@ -203,7 +203,7 @@ func TestPlanTellsOfTheStore(t *testing.T) {
 		{16 << 20, 1 << 40, true, []unkai.NodeID{12}},
 		{0, 0, true, []unkai.NodeID{12}}, // which takes what comes later
 	} {
-		loads := []topology.Load{{Node: 10, Alive: true, Bytes: test.bytes, Full: true}, {Node: 11, Alive: true, Bytes: test.bytes}, {Node: 12, Alive: true, Limit: test.limit, Full: test.full}}
+		loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: test.bytes, Full: true}, {Node: 11, Alive: true, Bytes: test.bytes}, {Node: 12, Alive: true, Limit: test.limit, Full: test.full}}
 		if p, err = top.Plan(attach(12), loads); err != nil || !slices.Equal(p.NoSpace, test.want) {
 			t.Errorf("%+v: %v have too little room, %v", test, p.NoSpace, err)
 		}
@@ -218,17 +218,17 @@ func TestPlanTellsOfZones(t *testing.T) {
 		top = joined(t, top, n)
 	}
 	top = ended(t, begun(t, top, attach(11, 12, 13)), nil)
-	loads := []topology.Load{{Node: 10, Alive: true}, {Node: 11, Alive: true}, {Node: 12, Alive: true}, {Node: 13, Alive: true}}
+	loads := []topology.NodeLoad{{Node: 10, Alive: true}, {Node: 11, Alive: true}, {Node: 12, Alive: true}, {Node: 13, Alive: true}}
 	zone, same := "d", "c"
 	for _, c := range []struct {
 		name   string
 		change topology.Change
-		zones  topology.ZoneSpan
+		zones  topology.ZoneTolerance
 		uneven []unkai.NodeID
 	}{
-		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &zone}, topology.ZoneSpan{Before: 1, During: 1, After: 1}, nil},
-		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &same}, topology.ZoneSpan{Before: 1, During: 0, After: 1}, []unkai.NodeID{10, 11, 12, 13}},
-		{"one zone less", detach(12), topology.ZoneSpan{Before: 1, During: 0, After: 0}, nil},
+		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &zone}, topology.ZoneTolerance{Before: 1, During: 1, After: 1}, nil},
+		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &same}, topology.ZoneTolerance{Before: 1, During: 0, After: 1}, []unkai.NodeID{10, 11, 12, 13}},
+		{"one zone less", detach(12), topology.ZoneTolerance{Before: 1, During: 0, After: 0}, nil},
 	} {
 		plan, err := top.Plan(c.change, loads)
 		if err != nil {
@@ -237,7 +237,7 @@ func TestPlanTellsOfZones(t *testing.T) {
 		if plan.Zones == nil || *plan.Zones != c.zones {
 			t.Errorf("%s: zones that may fail: %+v", c.name, plan.Zones)
 		}
-		uneven := plan.Uneven()
+		uneven := plan.UnevenNodes()
 		if len(uneven) != len(c.uneven) {
 			t.Errorf("%s: uneven are %+v of %+v", c.name, uneven, plan.Nodes)
 			continue
@@ -260,13 +260,13 @@ func TestPlanTellsOfZones(t *testing.T) {
 
 // The name of a zone is one that people can read in a line; one that is not can be changed.
 func TestNamesOfZones(t *testing.T) {
-	for _, good := range []string{"", "rack 7", "Köln-1", "東京", strings.Repeat("z", topology.MaxZone)} {
+	for _, good := range []string{"", "rack 7", "Köln-1", "東京", strings.Repeat("z", topology.MaxZoneLen)} {
 		if err := topology.CheckZone(good); err != nil {
 			t.Errorf("%q: %v", good, err)
 		}
 	}
-	for _, bad := range []string{"a\nb", "a\tb", "\x00", "a\x1b[2Jb", "a\u202eb", "\u200b", "\u2028", "\xff", strings.Repeat("z", topology.MaxZone+1)} {
-		if err := topology.CheckZone(bad); err == nil || topology.CheckZone(err.Error()[:min(len(err.Error()), topology.MaxZone)]) != nil {
+	for _, bad := range []string{"a\nb", "a\tb", "\x00", "a\x1b[2Jb", "a\u202eb", "\u200b", "\u2028", "\xff", strings.Repeat("z", topology.MaxZoneLen+1)} {
+		if err := topology.CheckZone(bad); err == nil || topology.CheckZone(err.Error()[:min(len(err.Error()), topology.MaxZoneLen)]) != nil {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
@@ -279,7 +279,7 @@ func TestNamesOfZones(t *testing.T) {
 		t.Fatal(err)
 	}
 	zone := "ab"
-	next, err := read.Weigh(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{12}, Zone: &zone})
+	next, err := read.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{12}, Zone: &zone})
 	if err != nil {
 		t.Fatal(err)
 	}

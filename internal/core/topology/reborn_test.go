@@ -14,8 +14,8 @@ func three(t *testing.T) Topology {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	top = sealed(t)(top.Attach(2, 3))
-	for b := range top.Sets {
-		top.Sets[b] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{1, 2, 3}}
 	}
 	return sealed(t)(top, nil)
 }
@@ -37,21 +37,21 @@ func sealed(t *testing.T) func(Topology, error) Topology {
 // before the last comes: nothing waits for a seat that has passed.
 func TestAllAreRebornOneByOne(t *testing.T) {
 	top := three(t)
-	top = sealed(t)(top.Reborn(1))
-	top = sealed(t)(top.Reborn(2))
+	top = sealed(t)(top.StartNewIncarnation(1))
+	top = sealed(t)(top.StartNewIncarnation(2))
 	top = sealed(t)(top.Attach(1, 2))
-	top = sealed(t)(top.Reborn(3))
-	if top.Moving() != 0 {
-		t.Fatalf("%d buckets are on their way: %+v", top.Moving(), top.Sets[0])
+	top = sealed(t)(top.StartNewIncarnation(3))
+	if top.CountMigrating() != 0 {
+		t.Fatalf("%d buckets are on their way: %+v", top.CountMigrating(), top.ReplicaSets[0])
 	}
 	all := make([]unkai.Bucket, top.Buckets)
 	for b := range all {
 		all[b] = unkai.Bucket(b)
 	}
-	top = sealed(t)(top.Deleted(map[unkai.Seat][]unkai.Bucket{4: all, 5: all}), nil)
+	top = sealed(t)(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{4: all, 5: all}), nil)
 	top = sealed(t)(top.Attach(1, 2, 3))
-	for b := range top.Sets {
-		if s := top.Sets[b]; len(s.Joining)+len(s.Leaving) > 0 || !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+	for b := range top.ReplicaSets {
+		if s := top.ReplicaSets[b]; len(s.Joining)+len(s.Leaving) > 0 || !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
@@ -62,12 +62,12 @@ func TestAJoiningNodeIsReborn(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1}))
 	top = sealed(t)(top.Attach(2))
-	top = sealed(t)(top.Reborn(2))
-	if r := top.Route(0); r.Moving || len(r.Members) != 1 || r.Epoch != top.Epoch {
+	top = sealed(t)(top.StartNewIncarnation(2))
+	if r := top.Route(0); r.Migrating || len(r.Members) != 1 || r.Epoch != top.Epoch {
 		t.Errorf("%+v", r)
 	}
 	top = sealed(t)(top.Attach(2))
-	if s := top.Sets[0]; !sameMembers(s.Joining, []unkai.Seat{1, 3}) {
+	if s := top.ReplicaSets[0]; !sameMembers(s.Joining, []unkai.Seat{1, 3}) {
 		t.Errorf("%+v", s)
 	}
 }
@@ -81,13 +81,13 @@ func TestALeavingSetIsReborn(t *testing.T) {
 	for b := range all {
 		all[b] = unkai.Bucket(b)
 	}
-	top = sealed(t)(top.Proceed(all, nil, 1<<16, nil), nil)
-	top = sealed(t)(top.Reborn(1))
-	if !top.Released(0, []unkai.Seat{2}) {
-		t.Errorf("%+v waits for a seat that has passed", top.Sets[0])
+	top = sealed(t)(top.AdvanceMigrations(all, nil, 1<<16, nil), nil)
+	top = sealed(t)(top.StartNewIncarnation(1))
+	if !top.CanRelease(0, []unkai.Seat{2}) {
+		t.Errorf("%+v waits for a seat that has passed", top.ReplicaSets[0])
 	}
-	top = sealed(t)(top.Proceed(nil, all, 1<<16, nil), nil)
-	if s := top.Sets[0]; len(s.Leaving) > 0 {
+	top = sealed(t)(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
+	if s := top.ReplicaSets[0]; len(s.Leaving) > 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -96,10 +96,10 @@ func TestALeavingSetIsReborn(t *testing.T) {
 func TestTheLeavingSetStillHasIt(t *testing.T) {
 	top := New(1, 16, 1, 1, 1, Node{ID: 1, Weight: 1})
 	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1}))
-	top.Sets[0] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{2}, Leaving: []unkai.Seat{1}}
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{2}, Leaving: []unkai.Seat{1}}
 	top = sealed(t)(top, nil)
-	top = sealed(t)(top.Reborn(2))
-	if s := top.Sets[0]; !sameMembers(s.Replicas, []unkai.Seat{1}) || len(s.Leaving) > 0 || s.Epoch != top.Epoch {
+	top = sealed(t)(top.StartNewIncarnation(2))
+	if s := top.ReplicaSets[0]; !sameMembers(s.Replicas, []unkai.Seat{1}) || len(s.Leaving) > 0 || s.Epoch != top.Epoch {
 		t.Errorf("%+v", s)
 	}
 }
@@ -111,13 +111,13 @@ func TestTheLeavingSetKeepsTheQuorum(t *testing.T) {
 	for id := unkai.NodeID(4); id <= 6; id++ {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top.Sets[0] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
-	top = sealed(t)(top.Reborn(4))
-	if s := top.Sets[0]; !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
+	top = sealed(t)(top.StartNewIncarnation(4))
+	if s := top.ReplicaSets[0]; !sameMembers(s.Replicas, []unkai.Seat{4, 5, 6}) {
 		t.Fatalf("one is reborn, and the others are a quorum: %+v", s)
 	}
-	top = sealed(t)(top.Reborn(5))
-	if s := top.Sets[0]; !sameMembers(s.Replicas, []unkai.Seat{1, 2, 3}) || len(s.Leaving) > 0 || !sameMembers(s.PendingDelete, []unkai.Seat{6}) || s.Epoch != top.Epoch {
+	top = sealed(t)(top.StartNewIncarnation(5))
+	if s := top.ReplicaSets[0]; !sameMembers(s.Replicas, []unkai.Seat{1, 2, 3}) || len(s.Leaving) > 0 || !sameMembers(s.PendingDelete, []unkai.Seat{6}) || s.Epoch != top.Epoch {
 		t.Errorf("%+v", s)
 	}
 }
@@ -128,11 +128,11 @@ func TestNothingIsReleasedWithoutAQuorum(t *testing.T) {
 	for id := unkai.NodeID(4); id <= 6; id++ {
 		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top.Sets[0] = Set{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
+	top.ReplicaSets[0] = ReplicaSet{Epoch: top.Epoch, Replicas: []unkai.Seat{4, 5, 6}, Leaving: []unkai.Seat{1, 2, 3}}
 	for _, id := range []unkai.NodeID{1, 2, 4, 5} {
-		top = sealed(t)(top.Reborn(id))
+		top = sealed(t)(top.StartNewIncarnation(id))
 	}
-	if s := top.Sets[0]; len(s.Leaving) == 0 || top.Released(0, []unkai.Seat{3, 6}) {
+	if s := top.ReplicaSets[0]; len(s.Leaving) == 0 || top.CanRelease(0, []unkai.Seat{3, 6}) {
 		t.Errorf("%+v is released", s)
 	}
 }
@@ -144,14 +144,14 @@ func TestOneOfTwoIsReborn(t *testing.T) {
 	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1}))
 	top = sealed(t)(top.Attach(2))
 	top = sealed(t)(top.arrived(), nil)
-	top = sealed(t)(top.Reborn(1))
-	for b := range top.Sets {
-		if s := top.Sets[b]; !sameMembers(s.Replicas, []unkai.Seat{2}) || s.Epoch != top.Epoch || top.Lost() > 0 {
+	top = sealed(t)(top.StartNewIncarnation(1))
+	for b := range top.ReplicaSets {
+		if s := top.ReplicaSets[b]; !sameMembers(s.Replicas, []unkai.Seat{2}) || s.Epoch != top.Epoch || top.CountLost() > 0 {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
 	top = sealed(t)(top.Attach(1))
-	if s := top.Sets[0]; !sameMembers(s.Joining, []unkai.Seat{2, 3}) {
+	if s := top.ReplicaSets[0]; !sameMembers(s.Joining, []unkai.Seat{2, 3}) {
 		t.Errorf("%+v", s)
 	}
 }
@@ -178,14 +178,14 @@ func TestWhoIsLeftHoldsAll(t *testing.T) {
 func TestNobodyIsLeftToSendTo(t *testing.T) {
 	top := New(1, 16, 2, 1, 2, Node{ID: 1, Weight: 1})
 	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1}))
-	top = run(t, sealed(t)(top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1)))
-	top = sealed(t)(top.Begin(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}}, nil, 1))
-	top = sealed(t)(top.Reborn(2))
-	top, _ = top.Advance(nil, 2, 2)
-	if top = sealed(t)(top, nil); top.Moving() > 0 || top.Job == nil {
-		t.Fatalf("%d buckets move, %+v", top.Moving(), top.Job)
+	top = run(t, sealed(t)(top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1)))
+	top = sealed(t)(top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{1}}, nil, 1))
+	top = sealed(t)(top.StartNewIncarnation(2))
+	top, _ = top.AdvanceJob(nil, 2, 2)
+	if top = sealed(t)(top, nil); top.CountMigrating() > 0 || top.Job == nil {
+		t.Fatalf("%d buckets move, %+v", top.CountMigrating(), top.Job)
 	}
-	if _, ok := top.Advance(nil, 2, 2); ok {
+	if _, ok := top.AdvanceJob(nil, 2, 2); ok {
 		t.Error("the job does not wait")
 	}
 	back := run(t, top)
@@ -193,8 +193,8 @@ func TestNobodyIsLeftToSendTo(t *testing.T) {
 		t.Errorf("%+v, %+v", back.Job, back.Nodes)
 	}
 	alone := New(1, 16, 1, 1, 1, Node{ID: 1, Weight: 1})
-	alone = sealed(t)(alone.Reborn(1))
-	if alone = sealed(t)(alone.Begin(Change{Kind: KindRebalance}, nil, 1)); alone.Moving() > 0 {
-		t.Errorf("%d buckets move", alone.Moving())
+	alone = sealed(t)(alone.StartNewIncarnation(1))
+	if alone = sealed(t)(alone.StartJob(Change{Kind: KindRebalance}, nil, 1)); alone.CountMigrating() > 0 {
+		t.Errorf("%d buckets move", alone.CountMigrating())
 	}
 }

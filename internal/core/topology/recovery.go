@@ -7,11 +7,11 @@ import (
 	"unkai"
 )
 
-// Reborn is the topology in which nodes have lost what they held: each a new
+// StartNewIncarnation is the topology in which nodes have lost what they held: each a new
 // incarnation under a new seat, which holds nothing yet. Where an old one was
 // a replica it counts as one that does not answer, until the buckets have been
 // brought to the new one (see Attach).
-func (t *Topology) Reborn(ids ...unkai.NodeID) (Topology, error) {
+func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 	next := t.next()
 	for _, id := range ids {
 		i := slices.IndexFunc(next.Nodes, func(n Node) bool { return n.ID == id })
@@ -19,15 +19,15 @@ func (t *Topology) Reborn(ids ...unkai.NodeID) (Topology, error) {
 			return Topology{}, fmt.Errorf("topology: node %v: %w", id, ErrRemoved) // it has been one
 		}
 		n := &next.Nodes[i]
-		if j := next.Job; j != nil && j.Outcome == Running && j.Kind == KindReplace && j.Nodes[1] == id {
-			j.Passed, j.Held = append(slices.Clone(j.Passed), n.Seat), true
+		if j := next.Job; j != nil && j.Outcome == JobRunning && j.Kind == KindReplace && j.Nodes[1] == id {
+			j.RetiredSeats, j.HasDeferred = append(slices.Clone(j.RetiredSeats), n.Seat), true
 		}
 		if err := next.seat(n); err != nil {
 			return Topology{}, err
 		}
 		n.Incarnation++
 		if n.State != Leaving {
-			n.Manual = n.Manual && n.State == Recognised // who had a share gets one again
+			n.ManualAttach = n.ManualAttach && n.State == Recognised // who had a share gets one again
 			n.State = Recognised
 		}
 	}
@@ -43,39 +43,39 @@ func (t *Topology) Reborn(ids ...unkai.NodeID) (Topology, error) {
 // had to accept, those who are left go on.
 func (t *Topology) dropDeadSeats() {
 	drop := func() {
-		if t.Job != nil && t.Job.Outcome == Running {
-			t.Job.Held = true // it sends them again
+		if t.Job != nil && t.Job.Outcome == JobRunning {
+			t.Job.HasDeferred = true // it sends them again
 		}
 	}
-	for b := range t.Sets {
-		s := &t.Sets[b]
+	for b := range t.ReplicaSets {
+		s := &t.ReplicaSets[b]
 		if slices.ContainsFunc(s.Queued, t.passed) {
 			drop()
 			s.Queued = nil
 		}
 		if slices.ContainsFunc(s.Joining, t.passed) {
 			drop()
-			*s = Set{Epoch: t.Epoch, Replicas: s.Replicas, PendingDelete: t.pendingDelete(s, s.Joining)}
+			*s = ReplicaSet{Epoch: t.Epoch, Replicas: s.Replicas, PendingDelete: t.pendingDelete(s, s.Joining)}
 		}
 		none := !t.anySeated(s.Replicas)
 		switch {
 		case none && len(s.Joining)+len(s.Queued) > 0:
-			*s = Set{Epoch: t.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete}
+			*s = ReplicaSet{Epoch: t.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete}
 		case none && t.anySeated(s.Leaving), len(s.Leaving) > 0 && !t.able(s.Replicas) && t.able(s.Leaving):
 			drop()
-			back := Set{Epoch: t.Epoch, Replicas: s.Leaving, PendingDelete: s.PendingDelete}
+			back := ReplicaSet{Epoch: t.Epoch, Replicas: s.Leaving, PendingDelete: s.PendingDelete}
 			back.PendingDelete = t.pendingDelete(&back, s.Replicas)
 			*s = back
 		case s.atRest() && t.lost(s.Replicas, t.passed) && t.whole(s.Replicas, t.passed):
-			*s = Set{Epoch: t.Epoch, Replicas: slices.DeleteFunc(slices.Clone(s.Replicas), t.passed), Queued: s.Queued, PendingDelete: s.PendingDelete}
+			*s = ReplicaSet{Epoch: t.Epoch, Replicas: slices.DeleteFunc(slices.Clone(s.Replicas), t.passed), Queued: s.Queued, PendingDelete: s.PendingDelete}
 		}
 	}
 }
 
-// UnderReplicated is how many buckets have fewer replicas than their sets have places.
-func (t *Topology) UnderReplicated() (n int) {
-	for b := range t.Sets {
-		if slices.ContainsFunc(t.Sets[b].Replicas, t.passed) {
+// CountUnderReplicated is how many buckets have fewer replicas than their sets have places.
+func (t *Topology) CountUnderReplicated() (n int) {
+	for b := range t.ReplicaSets {
+		if slices.ContainsFunc(t.ReplicaSets[b].Replicas, t.passed) {
 			n++
 		}
 	}
@@ -98,11 +98,11 @@ func (t *Topology) whole(set []unkai.Seat, gone func(unkai.Seat) bool) bool {
 	return left > 0 && write-(len(set)-left) >= among
 }
 
-// Lost is how many buckets have lost their quorum for good: only giving up what was
+// CountLost is how many buckets have lost their quorum for good: only giving up what was
 // lost brings them back.
-func (t *Topology) Lost() (n int) {
-	for b := range t.Sets {
-		if s := &t.Sets[b]; t.anySeated(s.Replicas) && t.lost(s.Replicas, t.passed) {
+func (t *Topology) CountLost() (n int) {
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; t.anySeated(s.Replicas) && t.lost(s.Replicas, t.passed) {
 			n++
 		}
 	}
@@ -123,16 +123,16 @@ func (t *Topology) giveUp(c Change, gone []unkai.NodeID) (Topology, int, error) 
 	}
 	next, given := t.next(), 0
 	out := func(seat unkai.Seat) bool {
-		n, ok := t.Seated(seat)
+		n, ok := t.NodeBySeat(seat)
 		return !ok || slices.Contains(c.Nodes, n.ID)
 	}
-	for b := range next.Sets {
-		s := &next.Sets[b]
+	for b := range next.ReplicaSets {
+		s := &next.ReplicaSets[b]
 		if len(s.Joining)+len(s.Queued) > 0 {
-			return Topology{}, 0, fmt.Errorf("topology: first cancel the running job with 'unkai job cancel': %w", ErrMoving)
+			return Topology{}, 0, fmt.Errorf("topology: first cancel the running job with 'unkai job cancel': %w", ErrMigrating)
 		}
 		if len(s.Leaving) > 0 && !next.resolveMove(s, out) {
-			return Topology{}, 0, ErrMoving
+			return Topology{}, 0, ErrMigrating
 		}
 		if !next.lost(s.Replicas, out) {
 			continue
@@ -142,7 +142,7 @@ func (t *Topology) giveUp(c Change, gone []unkai.NodeID) (Topology, int, error) 
 		}
 		was := s.Replicas
 		left := slices.DeleteFunc(slices.Clone(was), out)
-		*s = Set{Epoch: next.Epoch, Replicas: left, PendingDelete: s.PendingDelete} // none: the change gives it others
+		*s = ReplicaSet{Epoch: next.Epoch, Replicas: left, PendingDelete: s.PendingDelete} // none: the change gives it others
 		s.PendingDelete = next.pendingDelete(s, was)
 	}
 	next.Epoch = t.Epoch // what comes of the change is of the next, and the sets are of that
@@ -152,7 +152,7 @@ func (t *Topology) giveUp(c Change, gone []unkai.NodeID) (Topology, int, error) 
 // resolveMove ends the way of a bucket that can never end as it should, with the set of
 // which more is left: what both have accepted either holds. It reports whether there
 // is no other way.
-func (t *Topology) resolveMove(s *Set, out func(unkai.Seat) bool) bool {
+func (t *Topology) resolveMove(s *ReplicaSet, out func(unkai.Seat) bool) bool {
 	now, was := !t.lost(s.Replicas, out), !t.lost(s.Leaving, out)
 	stay, leave := s.Replicas, s.Leaving
 	switch {
@@ -161,49 +161,49 @@ func (t *Topology) resolveMove(s *Set, out func(unkai.Seat) bool) bool {
 	case was, !now && alive(s.Leaving, out) > alive(s.Replicas, out):
 		stay, leave = leave, stay
 	}
-	*s = Set{Epoch: t.Epoch, Replicas: stay, PendingDelete: s.PendingDelete}
+	*s = ReplicaSet{Epoch: t.Epoch, Replicas: stay, PendingDelete: s.PendingDelete}
 	s.PendingDelete = t.pendingDelete(s, leave)
 	return true
 }
 
 // allHeld says whether there is a bucket that nobody holds.
 func (t *Topology) allHeld() error {
-	if slices.ContainsFunc(t.Sets, func(s Set) bool { return len(s.Replicas) == 0 }) {
-		return fmt.Errorf("topology: some buckets have no replica left: %w", ErrForgetting)
+	if slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) == 0 }) {
+		return fmt.Errorf("topology: some buckets have no replica left: %w", ErrDeletePending)
 	}
 	return nil
 }
 
-// Renewal is a bucket in which a replica has forgotten what it promised and accepted of
+// EpochRenewal is a bucket in which a replica has forgotten what it promised and accepted of
 // some keys, and the epoch in which it noticed.
-type Renewal struct {
+type EpochRenewal struct {
 	Bucket unkai.Bucket
 	Epoch  unkai.Epoch
 }
 
-// Renew is the topology in which buckets have the same replicas in a new epoch: what was
+// RenewEpochs is the topology in which buckets have the same replicas in a new epoch: what was
 // begun under the one before, and relies on what was forgotten, is refused from then on
 // (docs/decisions/recovery.md). A bucket on its way to a joining set is sent back, as by Cancel, and
 // goes again when the others have arrived: if too many of those who hold it have forgotten
 // something it would never arrive. Whoever can, should wait for that (Spares): all that was
 // brought of it is forgotten. Buckets that have had a new epoch since, or are leaving a
 // set and will get one, are left alone. It reports false when that is all of them.
-func (t *Topology) Renew(renewals []Renewal) (Topology, bool) {
+func (t *Topology) RenewEpochs(renewals []EpochRenewal) (Topology, bool) {
 	next := t.next()
 	any := false
 	for _, r := range renewals {
-		if int(r.Bucket) >= len(next.Sets) {
+		if int(r.Bucket) >= len(next.ReplicaSets) {
 			continue
 		}
-		s := &next.Sets[r.Bucket]
-		switch running := t.Job != nil && t.Job.Outcome == Running; {
+		s := &next.ReplicaSets[r.Bucket]
+		switch running := t.Job != nil && t.Job.Outcome == JobRunning; {
 		case max(s.Epoch, t.fence()) > r.Epoch:
 			continue
 		case s.atRest():
 			s.Epoch = next.Epoch
 		case len(s.Joining) > 0 && running:
-			*s = Set{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.pendingDelete(s, s.Joining)}
-			next.Job.Held = true
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.pendingDelete(s, s.Joining)}
+			next.Job.HasDeferred = true
 		default:
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 func TestRenew(t *testing.T) {
 	top := grown(t, first(t, 3, 2, 2), 2, 3)
 	was := top.Route(3).Epoch
-	next, ok := top.Renew([]topology.Renewal{{Bucket: 3, Epoch: was}, {Bucket: 5, Epoch: top.Route(5).Epoch - 1}, {Bucket: 60_000, Epoch: was}})
+	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}, {Bucket: 5, Epoch: top.Route(5).Epoch - 1}, {Bucket: 60_000, Epoch: was}})
 	if !ok {
 		t.Fatal("it was not renewed")
 	}
@@ -29,11 +29,11 @@ func TestRenew(t *testing.T) {
 	if next.Route(3).Epoch <= was || next.Epoch != top.Epoch+1 {
 		t.Errorf("epoch %d of %d", next.Route(3).Epoch, next.Epoch)
 	}
-	if _, ok := next.Renew([]topology.Renewal{{Bucket: 3, Epoch: was}}); ok {
+	if _, ok := next.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}}); ok {
 		t.Error("it was renewed twice for the same")
 	}
 	flushed := top.Flush()
-	if _, ok := flushed.Renew([]topology.Renewal{{Bucket: 3, Epoch: was}}); ok {
+	if _, ok := flushed.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}}); ok {
 		t.Error("a flush is a new epoch too")
 	}
 }
@@ -42,10 +42,10 @@ func TestRenew(t *testing.T) {
 func TestRenewLeavesWhatHasArrived(t *testing.T) {
 	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
 	top = sent(begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13)))
-	top = top.Proceed(all(top), nil, 0, nil)
-	for b := range top.Sets {
-		if len(top.Sets[b].Leaving) > 0 {
-			if _, ok := top.Renew([]topology.Renewal{{Bucket: unkai.Bucket(b), Epoch: top.Sets[b].Epoch}}); ok {
+	top = top.AdvanceMigrations(all(top), nil, 0, nil)
+	for b := range top.ReplicaSets {
+		if len(top.ReplicaSets[b].Leaving) > 0 {
+			if _, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: unkai.Bucket(b), Epoch: top.ReplicaSets[b].Epoch}}); ok {
 				t.Fatalf("bucket %d was renewed on its way", b)
 			}
 			return
@@ -60,25 +60,25 @@ func TestRenewSendsBack(t *testing.T) {
 	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
 	top = begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13))
 	planned := top.Job.Planned
-	top = top.Proceed(nil, nil, 1, nil)
-	back := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Joining) > 0 }))
-	waits := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Queued) > 0 }))
-	next, ok := top.Renew([]topology.Renewal{{Bucket: back, Epoch: top.Sets[back].Epoch}, {Bucket: waits, Epoch: top.Sets[waits].Epoch}})
+	top = top.AdvanceMigrations(nil, nil, 1, nil)
+	back := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	waits := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Queued) > 0 }))
+	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: back, Epoch: top.ReplicaSets[back].Epoch}, {Bucket: waits, Epoch: top.ReplicaSets[waits].Epoch}})
 	if !ok {
 		t.Fatal("they were not renewed")
 	}
 	n13, _ := next.Node(13)
-	if s := next.Sets[back]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []unkai.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.Sets[back].Replicas) {
+	if s := next.ReplicaSets[back]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []unkai.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.ReplicaSets[back].Replicas) {
 		t.Errorf("%+v", s)
 	}
-	if s := next.Sets[waits]; s.Epoch != next.Epoch || len(s.Queued) == 0 {
+	if s := next.ReplicaSets[waits]; s.Epoch != next.Epoch || len(s.Queued) == 0 {
 		t.Errorf("%+v", s)
 	}
-	if was, is := top.Back(), next.Back(); was != 0 || is != 1 {
+	if was, is := top.CountDeferred(), next.CountDeferred(); was != 0 || is != 1 {
 		t.Errorf("%d were sent back, and then %d", was, is)
 	}
 	next = ended(t, next, nil)
-	if h := next.History[0]; h.Outcome != topology.Done || h.Moved != planned {
+	if h := next.JobHistory[0]; h.Outcome != topology.JobDone || h.Migrated != planned {
 		t.Errorf("planned %+v: %+v", planned, h)
 	}
 }

@@ -53,7 +53,7 @@ func TestNoKeyChangesItsRegime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{T: t, under: map[unkai.Epoch]int{}, members: map[unkai.NodeID]*member{}, last: 1}
 		top := New(1, 16, 2, 2, 2, Node{ID: 1, Weight: 1})
-		m.becomes(top.Raise(namespaceLevel))
+		m.becomes(top.RaiseFeatureLevel(namespaceLevel))
 		for range 3 {
 			m.join()
 		}
@@ -63,9 +63,9 @@ func TestNoKeyChangesItsRegime(t *testing.T) {
 				n.top = m.top
 			}
 			m.changed++
-			m.becomes(m.top.SwitchRegime(counted(m.top, 0)))
+			m.becomes(m.top.CommitModeChange(counted(m.top, 0)))
 		}
-		m.becomes(m.top.Begin(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, 1))
+		m.becomes(m.top.StartJob(Change{Kind: KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, 1))
 		for range rapid.IntRange(50, 400).Draw(t, "steps") {
 			m.step()
 		}
@@ -118,15 +118,15 @@ func (m *model) step() {
 		}
 	}
 	what := rapid.IntRange(0, 18).Draw(m.T, "what")
-	if m.top.RegimeChange() != nil && rapid.IntRange(0, 2).Draw(m.T, "go on") > 0 { // or it would seldom be done
-		if what = 8; n.top.RegimeChange() == nil {
+	if m.top.ChangingNamespace() != nil && rapid.IntRange(0, 2).Draw(m.T, "go on") > 0 { // or it would seldom be done
+		if what = 8; n.top.ChangingNamespace() == nil {
 			what = 6
 		}
 	}
 	switch what {
 	case 0: // a client writes
 		if key := (held{true, m.under[n.top.Epoch]}); !frozen {
-			if n.top.Regime(n.top.Namespace(modelKey)) == AlwaysWritable && !slices.Contains(route.Members, id) {
+			if n.top.Mode(n.top.Namespace(modelKey)) == Eventual && !slices.Contains(route.Members, id) {
 				n.hint = key
 			}
 			send(key, nil)
@@ -144,7 +144,7 @@ func (m *model) step() {
 	case 6, 7:
 		n.top = m.top
 	case 8, 9, 10, 11:
-		if n.top.RegimeChange() != nil && n.count.Epoch != n.top.Epoch { // it is asked once
+		if n.top.ChangingNamespace() != nil && n.count.Epoch != n.top.Epoch { // it is asked once
 			n.count = KeyCount{Node: id, Epoch: n.top.Epoch}
 			if n.key.here || n.hint.here {
 				n.count.Keys = 1
@@ -157,7 +157,7 @@ func (m *model) step() {
 	case 14, 15:
 		m.proceed()
 	case 16: // the key is deleted, and nothing is on its way
-		if m.top.RegimeChange() == nil {
+		if m.top.ChangingNamespace() == nil {
 			for _, n := range m.members {
 				n.key, n.hint = held{}, held{}
 			}
@@ -168,7 +168,7 @@ func (m *model) step() {
 			m.join()
 		}
 	case 18:
-		if rapid.IntRange(0, 3).Draw(m.T, "lost") == 0 && m.becomes(m.top.Reborn(id)) {
+		if rapid.IntRange(0, 3).Draw(m.T, "lost") == 0 && m.becomes(m.top.StartNewIncarnation(id)) {
 			m.members[id] = &member{top: m.top}
 		}
 	}
@@ -206,9 +206,9 @@ func (m *model) deliver() {
 
 // change begins to change the regime, or no longer wants to.
 func (m *model) change() {
-	if m.top.RegimeChange() != nil {
+	if m.top.ChangingNamespace() != nil {
 		if rapid.IntRange(0, 2).Draw(m.T, "cancel") == 0 {
-			m.becomes(m.top.CancelRegimeChange())
+			m.becomes(m.top.CancelModeChange())
 		}
 		return
 	}
@@ -234,7 +234,7 @@ func (m *model) switchRegime() {
 			counts = append(counts, c)
 		}
 	}
-	next, err := m.top.SwitchRegime(counts)
+	next, err := m.top.CommitModeChange(counts)
 	if err != nil {
 		return
 	}
@@ -249,38 +249,38 @@ func (m *model) switchRegime() {
 
 // move begins a job.
 func (m *model) move(id unkai.NodeID) {
-	kinds := map[State]Kind{Recognised: KindAttach, Attached: KindDetach, Leaving: KindRebalance}
+	kinds := map[NodeState]ChangeKind{Recognised: KindAttach, Attached: KindDetach, Leaving: KindRebalance}
 	n, _ := m.top.Node(id)
 	c := Change{Kind: kinds[n.State], Nodes: []unkai.NodeID{id}}
 	if c.Kind == KindRebalance {
 		c.Nodes = nil
 	}
-	m.becomes(m.top.Begin(c, nil, 1))
+	m.becomes(m.top.StartJob(c, nil, 1))
 }
 
 // proceed brings the bucket forward: what its replicas hold is copied, or what was left
 // elsewhere deleted. A replica that leaves it keeps what is always writable as a hint.
 func (m *model) proceed() {
-	if m.top.Moving() == 0 {
+	if m.top.CountMigrating() == 0 {
 		forgot := map[unkai.Seat][]unkai.Bucket{}
 		for _, n := range m.top.Nodes {
 			if forgot[n.Seat] = m.top.PendingDeletes(n.Seat); slices.Contains(forgot[n.Seat], 0) {
 				o := m.members[n.ID]
-				if o.top = m.top; o.key.here && m.top.Regime(m.top.Namespace(modelKey)) == AlwaysWritable {
+				if o.top = m.top; o.key.here && m.top.Mode(m.top.Namespace(modelKey)) == Eventual {
 					o.hint = o.key
 				}
 				o.key = held{}
 			}
 		}
-		m.becomes(m.top.Deleted(forgot), nil)
-		if next, ok := m.top.Advance(nil, 2); ok {
+		m.becomes(m.top.ConfirmDeletes(forgot), nil)
+		if next, ok := m.top.AdvanceJob(nil, 2); ok {
 			m.becomes(next, nil)
 		}
 		return
 	}
 	if r := m.top.Route(0); r.Joining {
 		var key held
-		for _, id := range r.Present() {
+		for _, id := range r.CurrentReplicas() {
 			if n := m.members[id]; n != nil {
 				if n.top = m.top; n.key.here {
 					key = n.key
@@ -293,5 +293,5 @@ func (m *model) proceed() {
 			}
 		}
 	}
-	m.becomes(m.top.Proceed(all(16), all(16), 16, nil), nil)
+	m.becomes(m.top.AdvanceMigrations(all(16), all(16), 16, nil), nil)
 }

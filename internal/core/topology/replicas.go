@@ -12,7 +12,7 @@ import (
 // that have not heard of the change. So R and W are majorities before and after it: those of a set
 // depend on its own size alone then; see needs.
 func (t *Topology) setReplicas(n int) (Topology, error) {
-	if t.Level() < replicasLevel {
+	if t.FeatureLevel() < replicasLevel {
 		return Topology{}, errors.New("topology: the earlier release cannot change the replication factor: upgrade all nodes, run 'unkai " +
 			"upgrade finish' and try again")
 	}
@@ -25,7 +25,7 @@ func (t *Topology) setReplicas(n int) (Topology, error) {
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
-		if RegimeOf(t.N, ns.R, ns.W) != RegimeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n || ns.Change != nil {
+		if ModeOf(t.N, ns.R, ns.W) != ModeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n || ns.Change != nil {
 			return Topology{}, fmt.Errorf("topology: with %d replicas, R=%d and W=%d would no longer give the same guarantees for %s; first "+
 				"change them with 'unkai namespace'", n, ns.R, ns.W, ns.say())
 		}
@@ -52,14 +52,14 @@ func (ns *Namespace) say() string {
 // replicasBefore gives N back, if the job has changed it: what was switched keeps its size until
 // the next rebalance.
 func (t *Topology) replicasBefore() {
-	if j := t.Job; j.Kind == KindReplicas && j.Former > 0 {
-		t.N, t.R, t.W = j.Former, j.Former/2+1, j.Former/2+1
+	if j := t.Job; j.Kind == KindReplicas && j.PrevReplicas > 0 {
+		t.N, t.R, t.W = j.PrevReplicas, j.PrevReplicas/2+1, j.PrevReplicas/2+1
 	}
 }
 
-// Resized reports whether an operator has chosen N since the cluster began, as far as jobs are
+// HasReplicasJob reports whether an operator has chosen N since the cluster began, as far as jobs are
 // remembered.
-func (t *Topology) Resized() bool {
-	chosen := func(j Job) bool { return j.Kind == KindReplicas && j.Outcome != Cancelled }
-	return t.Job != nil && chosen(*t.Job) || slices.ContainsFunc(t.History, chosen)
+func (t *Topology) HasReplicasJob() bool {
+	chosen := func(j Job) bool { return j.Kind == KindReplicas && j.Outcome != JobCancelled }
+	return t.Job != nil && chosen(*t.Job) || slices.ContainsFunc(t.JobHistory, chosen)
 }

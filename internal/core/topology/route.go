@@ -13,18 +13,18 @@ type Route struct {
 	// Epoch that calls for the bucket carry. It is not the topology's, so that a
 	// change elsewhere stops nothing here.
 	Epoch unkai.Epoch
-	// Since is the epoch in which the set last changed: while it is on its way,
+	// ChangedEpoch is the epoch in which the set last changed: while it is on its way,
 	// only what was accepted before that can do without the joining set.
-	Since unkai.Epoch
+	ChangedEpoch unkai.Epoch
 	// Members are the present replica set in its order, and then those who are
 	// only in the other one. A member that is nobody's present incarnation is 0.
 	Members []unkai.NodeID
 	// Read is how many are asked for the present value, Prepare who must promise,
 	// Write who must accept.
 	Read, Prepare, Write quorum.Rule
-	// Moving says that there is another set, which has to accept too (Write).
+	// Migrating says that there is another set, which has to accept too (Write).
 	// Joining says that it is the one to which the bucket is on its way.
-	Moving, Joining bool
+	Migrating, Joining bool
 
 	seats []unkai.Seat
 }
@@ -32,11 +32,11 @@ type Route struct {
 // Route tells how a bucket is reached. The topology must be sealed.
 func (t *Topology) Route(b unkai.Bucket) *Route { return t.routes[b] }
 
-// Present are the members that are read from.
-func (r *Route) Present() []unkai.NodeID { return r.Members[:r.Write.Present.Members.Count()] }
+// CurrentReplicas are the members that are read from.
+func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
 
-// Holds reports whether a seat belongs to those who accept for the bucket.
-func (r *Route) Holds(s unkai.Seat) bool {
+// HasSeat reports whether a seat belongs to those who accept for the bucket.
+func (r *Route) HasSeat(s unkai.Seat) bool {
 	for _, seat := range r.seats {
 		if seat == s {
 			return true
@@ -45,24 +45,24 @@ func (r *Route) Holds(s unkai.Seat) bool {
 	return false
 }
 
-// Chosen reports whether an item accepted under epoch e is certainly chosen when
+// IsChosen reports whether an item accepted under epoch e is certainly chosen when
 // the members of equal hold that very ballot.
 //
 // What was accepted before the set last changed will be brought to the other set
 // before that is read, or was; what was accepted since must be there already.
-func (r *Route) Chosen(e unkai.Epoch, equal quorum.Mask) bool {
+func (r *Route) IsChosen(e unkai.Epoch, equal quorum.Mask) bool {
 	rule := r.Write
-	if e < r.Since {
+	if e < r.ChangedEpoch {
 		rule.Joining = quorum.Group{}
 	}
-	return rule.Enough(equal)
+	return rule.IsMet(equal)
 }
 
 // Quorum is the effective N, R and W of keys outside of namespaces: with fewer attached nodes
 // than N their number, with majorities if the keys are strong.
 func (t *Topology) Quorum() (n, r, w int) {
-	n = min(t.N, len(t.Attached()))
-	if ns := t.Others(); ns != nil && t.Regime(ns) == AlwaysWritable {
+	n = min(t.N, len(t.AttachedNodes()))
+	if ns := t.DefaultNamespace(); ns != nil && t.Mode(ns) == Eventual {
 		return n, min(n, ns.R), min(n, ns.W)
 	}
 	r, w = t.needs(n)
@@ -87,7 +87,7 @@ func (t *Topology) Seal() error {
 		return fmt.Errorf("topology of epoch %d: %w", t.Epoch, err)
 	}
 	was := t.was
-	if was == nil || len(was.sets) != len(t.Sets) || was.epoch > t.Epoch || was.seats > t.Seats {
+	if was == nil || len(was.sets) != len(t.ReplicaSets) || was.epoch > t.Epoch || was.seats > t.MaxSeat {
 		return t.sealAs(head, nil, nil)
 	}
 	return t.sealAs(head, was, t.differ(was.sets))
@@ -100,7 +100,7 @@ type seal struct {
 	seats        unkai.Seat
 	n, r, w      int
 	nodes        []Node
-	sets         []Set
+	sets         []ReplicaSet
 	routes       []*Route
 	head         []byte // all but the sets, encoded
 	ofSets, sum  uint64 // checksums
@@ -119,7 +119,7 @@ func (t *Topology) sealAs(head []byte, was *seal, changed []unkai.Bucket) error 
 	ofSets := t.route(was, changed)
 	t.lookup = newLookup(t.Namespaces)
 	t.was, t.seal = nil, &seal{
-		t.Epoch, t.fence(), t.Seats, t.N, t.R, t.W, t.Nodes, t.Sets, t.routes,
+		t.Epoch, t.fence(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
 		head, ofSets, scatter(sumHead(head) ^ ofSets),
 	}
 	return nil
@@ -128,14 +128,14 @@ func (t *Topology) sealAs(head []byte, was *seal, changed []unkai.Bucket) error 
 // route makes the routes, and the sum of all sets. Buckets with the same set share a route,
 // and so do topologies that differ elsewhere.
 func (t *Topology) route(was *seal, changed []unkai.Bucket) (sum uint64) {
-	r := router{Topology: t, nodes: make([]unkai.NodeID, int(t.Seats)+1), made: map[uint64]int{}}
+	r := router{Topology: t, nodes: make([]unkai.NodeID, int(t.MaxSeat)+1), made: map[uint64]int{}}
 	for _, n := range t.Nodes {
 		r.nodes[n.Seat] = n.ID
 	}
 	if was == nil || !t.routesLike(was) {
 		t.routes = make([]*Route, t.Buckets)
-		for b := range t.Sets {
-			h := t.Sets[b].hash()
+		for b := range t.ReplicaSets {
+			h := t.ReplicaSets[b].hash()
 			t.routes[b] = r.of(b, h)
 			sum += sumOf(b, h)
 		}
@@ -143,7 +143,7 @@ func (t *Topology) route(was *seal, changed []unkai.Bucket) (sum uint64) {
 	}
 	t.routes, sum = slices.Clone(was.routes), was.ofSets
 	for _, b := range changed {
-		h := t.Sets[b].hash()
+		h := t.ReplicaSets[b].hash()
 		t.routes[b] = r.of(int(b), h)
 		sum += sumOf(int(b), h) - sumOf(int(b), was.sets[b].hash())
 	}
@@ -151,7 +151,7 @@ func (t *Topology) route(was *seal, changed []unkai.Bucket) (sum uint64) {
 }
 
 // fence is the last epoch that all buckets had to be in.
-func (t *Topology) fence() unkai.Epoch { return max(t.Flushed, t.Regimes) }
+func (t *Topology) fence() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch) }
 
 // routesLike reports whether the same set has the same route under both.
 func (t *Topology) routesLike(was *seal) bool {
@@ -168,9 +168,9 @@ type router struct {
 
 // of is the route of a bucket, with the hash of its set.
 func (r *router) of(b int, h uint64) *Route {
-	s := &r.Sets[b]
+	s := &r.ReplicaSets[b]
 	if at, ok := r.made[h]; ok {
-		if r.Sets[at].equal(s) {
+		if r.ReplicaSets[at].equal(s) {
 			return r.routes[at]
 		}
 	} else {
@@ -179,13 +179,13 @@ func (r *router) of(b int, h uint64) *Route {
 	return r.make(s)
 }
 
-func (r *router) make(s *Set) *Route {
+func (r *router) make(s *ReplicaSet) *Route {
 	other := s.Joining
 	if len(other) == 0 {
 		other = s.Leaving // there are not both
 	}
-	out := &Route{Epoch: max(s.Epoch, r.fence()), Since: s.Epoch, Moving: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
-	present := quorum.First(len(s.Replicas))
+	out := &Route{Epoch: max(s.Epoch, r.fence()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
+	present := quorum.FirstN(len(s.Replicas))
 	var joining quorum.Mask
 	for _, seat := range other {
 		at := slices.Index(out.seats, seat)
@@ -201,16 +201,16 @@ func (r *router) make(s *Set) *Route {
 	}
 	n := len(s.Replicas)
 	read, write := r.needs(n)
-	out.Read = quorum.Rule{Present: quorum.Group{Members: present, Need: read}}
-	out.Prepare = quorum.Rule{Present: quorum.Group{Members: present, Need: n - write + 1}}
-	out.Write = quorum.Rule{Present: quorum.Group{Members: present, Need: write}}
-	if out.Moving {
+	out.Read = quorum.Rule{Current: quorum.Group{Members: present, Required: read}}
+	out.Prepare = quorum.Rule{Current: quorum.Group{Members: present, Required: n - write + 1}}
+	out.Write = quorum.Rule{Current: quorum.Group{Members: present, Required: write}}
+	if out.Migrating {
 		_, write := r.needs(len(other))
-		out.Write.Joining = quorum.Group{Members: joining, Need: write}
+		out.Write.Joining = quorum.Group{Members: joining, Required: write}
 		if out.Joining {
 			// What W of the joining set have accepted counts as chosen once the bucket has
 			// switched: who proposes now must have heard of it.
-			out.Prepare.Joining = quorum.Group{Members: joining, Need: len(other) - write + 1}
+			out.Prepare.Joining = quorum.Group{Members: joining, Required: len(other) - write + 1}
 		}
 	}
 	return out

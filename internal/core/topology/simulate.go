@@ -19,15 +19,15 @@ type Layout struct {
 	Add, Remove int
 }
 
-// Step is a change of such a cluster, with the plan for it. The first one, which
+// SimulationStep is a change of such a cluster, with the plan for it. The first one, which
 // places the buckets, moves nothing.
-type Step struct {
+type SimulationStep struct {
 	Name string
 	Plan Plan
 }
 
 // Simulate places the buckets of a layout and carries out its changes.
-func (l Layout) Simulate() ([]Step, error) {
+func (l Layout) Simulate() ([]SimulationStep, error) {
 	if l.Nodes < 1 || l.Add < 0 || l.Remove < 0 || l.Remove >= l.Nodes+l.Add || l.Zones < 0 {
 		return nil, errors.New("topology: at least one node must remain, and counts must not be negative")
 	}
@@ -57,15 +57,15 @@ func (l Layout) Simulate() ([]Step, error) {
 	if t, err = t.at(others); err != nil {
 		return nil, err
 	}
-	steps := []Step{}
+	steps := []SimulationStep{}
 	do := func(name string, c Change) error {
 		p, err := t.Plan(c, nil)
 		if err != nil {
 			return err
 		}
-		steps = append(steps, Step{name, p})
+		steps = append(steps, SimulationStep{name, p})
 		t = p.next.arrived()
-		if next, ok := t.Depart(); ok {
+		if next, ok := t.RemoveDrained(); ok {
 			t = next
 		}
 		return nil
@@ -129,9 +129,9 @@ func (t *Topology) join(l Layout, from, to int) (ids []unkai.NodeID, err error) 
 // nodes too would have them.
 func (t *Topology) at(ids []unkai.NodeID) (Topology, error) {
 	next := t.next()
-	for b := range next.Sets { // held by nobody: placed afresh
-		next.Sets[b].Replicas = []unkai.Seat{next.Seats + 1}
+	for b := range next.ReplicaSets { // held by nobody: placed afresh
+		next.ReplicaSets[b].Replicas = []unkai.Seat{next.MaxSeat + 1}
 	}
-	next.Seats++
+	next.MaxSeat++
 	return next.Attach(ids...)
 }

@@ -21,14 +21,14 @@ func TestSimulate(t *testing.T) {
 			t.Fatalf("%+v: %v", l, err)
 		}
 		want := 1 + min(l.Add, 1) + min(l.Remove, 1)
-		if len(steps) != want || steps[0].Plan.Amount.Replicas != 0 {
-			t.Fatalf("%+v: %d steps, the first moves %+v", l, len(steps), steps[0].Plan.Amount)
+		if len(steps) != want || steps[0].Plan.Size.Replicas != 0 {
+			t.Fatalf("%+v: %d steps, the first moves %+v", l, len(steps), steps[0].Plan.Size)
 		}
 		for i, s := range steps {
 			sum := 0
 			for _, n := range s.Plan.Nodes {
-				sum += n.After
-				if d := math.Abs(float64(n.After) - n.Ideal); l.Zones == 0 && d > 1 && d > n.Ideal/20 {
+				sum += n.ReplicasAfter
+				if d := math.Abs(float64(n.ReplicasAfter) - n.IdealAfter); l.Zones == 0 && d > 1 && d > n.IdealAfter/20 {
 					t.Fatalf("%+v, %s: %+v", l, s.Name, n)
 				}
 			}

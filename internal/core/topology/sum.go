@@ -6,9 +6,9 @@ import (
 	"unkai"
 )
 
-// Sum is a checksum of all that a sealed topology says. Two topologies with the same
+// Digest is a checksum of all that a sealed topology says. Two topologies with the same
 // epoch and sum are the same one.
-func (t *Topology) Sum() uint64 { return t.seal.sum }
+func (t *Topology) Digest() uint64 { return t.seal.sum }
 
 func sumHead(head []byte) uint64 {
 	h := fnv.New64a()
@@ -21,7 +21,7 @@ func sumHead(head []byte) uint64 {
 func sumOf(b int, set uint64) uint64 { return scatter(set + uint64(b)*0x9e3779b97f4a7c15) }
 
 // hash is a number that differs between sets.
-func (s *Set) hash() uint64 {
+func (s *ReplicaSet) hash() uint64 {
 	h := stir(0, uint64(s.Epoch))
 	for _, list := range [...][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
 		h = stir(h, uint64(len(list)))
@@ -48,12 +48,12 @@ func scatter(x uint64) uint64 {
 }
 
 // lists are the seats of a set, by what they are in it.
-func (s *Set) lists() [5]*[]unkai.Seat {
+func (s *ReplicaSet) lists() [5]*[]unkai.Seat {
 	return [...]*[]unkai.Seat{&s.Replicas, &s.Joining, &s.Leaving, &s.Queued, &s.PendingDelete}
 }
 
 // equal reports whether two sets are the same.
-func (s *Set) equal(o *Set) bool {
+func (s *ReplicaSet) equal(o *ReplicaSet) bool {
 	return s.Epoch == o.Epoch && sameSeats(s.Replicas, o.Replicas) && sameSeats(s.Joining, o.Joining) &&
 		sameSeats(s.Leaving, o.Leaving) && sameSeats(s.Queued, o.Queued) && sameSeats(s.PendingDelete, o.PendingDelete)
 }
@@ -75,9 +75,9 @@ func sameSeats(a, b []unkai.Seat) bool {
 }
 
 // differ are the buckets whose sets are others than these, which are as many.
-func (t *Topology) differ(from []Set) (out []unkai.Bucket) {
-	for b := range t.Sets {
-		if !t.Sets[b].equal(&from[b]) {
+func (t *Topology) differ(from []ReplicaSet) (out []unkai.Bucket) {
+	for b := range t.ReplicaSets {
+		if !t.ReplicaSets[b].equal(&from[b]) {
 			out = append(out, unkai.Bucket(b))
 		}
 	}

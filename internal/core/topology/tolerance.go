@@ -10,12 +10,12 @@ import (
 // NamespaceTolerance is what the namespaces with one R and W survive, other ones than the cluster's.
 type NamespaceTolerance struct {
 	Namespaces []*Namespace
-	Regime     Regime
+	Mode       Mode
 	// Nodes and Zones may fail, whichever they are, before some keys cannot be read and
 	// written; -1: some cannot be now. Zones are those that have a name.
 	Nodes, Zones int
-	// Lost is how many nodes may lose what they hold before an acknowledged write can be lost.
-	Lost int
+	// Disks is how many nodes may lose what they hold before an acknowledged write can be lost.
+	Disks int
 }
 
 // NamespaceTolerances are those of all namespaces that have another R and W than the cluster, by their
@@ -37,40 +37,40 @@ func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool) (out []Nam
 }
 
 func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool) NamespaceTolerance {
-	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Regime: t.Regime(ns)}
+	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: t.Mode(ns)}
 	as := *t // whose keys all have that R and W
 	as.Namespaces = nil
 	as.choose(t.N, ns.R, ns.W)
 	_, _, w := as.Quorum()
 	h := as.Health(alive)
-	out.Nodes, out.Zones = h.MayFail()
-	out.Lost = w - 1
+	out.Nodes, out.Zones = h.FaultTolerance()
+	out.Disks = w - 1
 	return out
 }
 
 // worst is the worse of two.
 func (t *NamespaceTolerance) worst(o *NamespaceTolerance) NamespaceTolerance {
 	out := *t
-	out.Nodes, out.Zones, out.Lost = min(t.Nodes, o.Nodes), min(t.Zones, o.Zones), min(t.Lost, o.Lost)
+	out.Nodes, out.Zones, out.Disks = min(t.Nodes, o.Nodes), min(t.Zones, o.Zones), min(t.Disks, o.Disks)
 	return out
 }
 
-// Bared are the buckets that a change leaves with fewer replicas in safe distance from each
+// Shortfall are the buckets that a change leaves with fewer replicas in safe distance from each
 // other than W, as configured, asks for, though they had more. What is acknowledged then may
 // be lost by fewer accidents than W.
-type Bared struct {
+type Shortfall struct {
 	Buckets int
 	// Replicas is how many the one of them has that is left with the fewest accidents to
 	// survive, and Apart how many of these are in safe distance.
-	Replicas, Apart int
+	Replicas, FailureDomains int
 	// W is how many are asked for: the cluster's, or more by this namespace.
 	W         int
 	Namespace *Namespace
 }
 
-// Left says how many replicas the plan leaves where they are too few.
-func (p *Plan) Left() string {
-	whose, left := "each key", p.Bared
+// DescribeShortfall says how many replicas the plan leaves where they are too few.
+func (p *Plan) DescribeShortfall() string {
+	whose, left := "each key", p.Shortfall
 	if left.Buckets < p.next.Buckets {
 		whose = fmt.Sprintf("the keys of %d of %d buckets", left.Buckets, p.next.Buckets)
 	}
@@ -78,10 +78,10 @@ func (p *Plan) Left() string {
 	switch {
 	case left.Replicas == 1:
 		text = whose + " would keep 1 replica"
-	case left.Apart == 1:
+	case left.FailureDomains == 1:
 		text += " in 1 zone"
-	case left.Apart < left.Replicas:
-		text += fmt.Sprintf(" in %d zones", left.Apart)
+	case left.FailureDomains < left.Replicas:
+		text += fmt.Sprintf(" in %d zones", left.FailureDomains)
 	}
 	by := "--w"
 	if left.Namespace != nil && len(left.Namespace.Prefix) > 0 {
@@ -92,8 +92,8 @@ func (p *Plan) Left() string {
 
 // bares is what a change does to the distance of replicas, when after is what comes of it.
 // What it gives up is no replica any more; one that is only away may be back with all it had.
-func (t *Topology) bares(c Change, after *Topology) (out Bared) {
-	if t.Others() == nil {
+func (t *Topology) bares(c Change, after *Topology) (out Shortfall) {
+	if t.DefaultNamespace() == nil {
 		out.W = t.W
 	}
 	for i := range t.Namespaces {
@@ -101,16 +101,16 @@ func (t *Topology) bares(c Change, after *Topology) (out Bared) {
 			out.W, out.Namespace = ns.W, ns
 		}
 	}
-	was := t.places(func(n Node) bool { return !c.GiveUp || !slices.Contains(c.Nodes, n.ID) })
+	was := t.places(func(n Node) bool { return !c.GiveUpLost || !slices.Contains(c.Nodes, n.ID) })
 	is := after.places(func(Node) bool { return true })
-	for b := range t.Sets {
-		_, before := was.count(slices.Concat(t.Sets[b].Replicas, t.Sets[b].Leaving))
-		replicas, apart := is.count(after.Sets[b].Replicas)
+	for b := range t.ReplicaSets {
+		_, before := was.count(slices.Concat(t.ReplicaSets[b].Replicas, t.ReplicaSets[b].Leaving))
+		replicas, apart := is.count(after.ReplicaSets[b].Replicas)
 		if apart >= min(before, out.W) {
 			continue
 		}
-		if out.Buckets++; out.Buckets == 1 || apart < out.Apart || apart == out.Apart && replicas < out.Replicas {
-			out.Replicas, out.Apart = replicas, apart
+		if out.Buckets++; out.Buckets == 1 || apart < out.FailureDomains || apart == out.FailureDomains && replicas < out.Replicas {
+			out.Replicas, out.FailureDomains = replicas, apart
 		}
 	}
 	return out
@@ -121,7 +121,7 @@ func (t *Topology) bares(c Change, after *Topology) (out Bared) {
 type places []int
 
 func (t *Topology) places(holds func(Node) bool) places {
-	out, zones := make(places, t.Seats+1), map[string]int{}
+	out, zones := make(places, t.MaxSeat+1), map[string]int{}
 	for i, n := range t.Nodes {
 		if !holds(n) {
 			continue

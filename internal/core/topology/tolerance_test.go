@@ -62,14 +62,14 @@ func drawCluster(t *rapid.T) Topology {
 		top = top.arrived()
 	}
 	if attached > 0 && rapid.IntRange(0, 3).Draw(t, "reborn") == 0 {
-		top = must(t)(top.Reborn(rapid.SampledFrom(top.Nodes).Draw(t, "who").ID))
+		top = must(t)(top.StartNewIncarnation(rapid.SampledFrom(top.Nodes).Draw(t, "who").ID))
 	}
 	return top
 }
 
 func drawChange(t *rapid.T, top *Topology) (c Change, gone []unkai.NodeID) {
 	node := rapid.SampledFrom(top.Nodes)
-	c.Kind = rapid.SampledFrom([]Kind{KindAttach, KindDetach, KindDetach, KindReplace, KindWeigh, KindRebalance}).Draw(t, "kind")
+	c.Kind = rapid.SampledFrom([]ChangeKind{KindAttach, KindDetach, KindDetach, KindReplace, KindWeigh, KindRebalance}).Draw(t, "kind")
 	if c.Kind != KindRebalance {
 		c.Nodes = []unkai.NodeID{node.Draw(t, "node").ID}
 		if other := node.Draw(t, "other").ID; other != c.Nodes[0] && (c.Kind == KindReplace || rapid.Bool().Draw(t, "two")) {
@@ -83,7 +83,7 @@ func drawChange(t *rapid.T, top *Topology) (c Change, gone []unkai.NodeID) {
 		c.Weight = rapid.IntRange(1, 4).Draw(t, "weight")
 	case c.Kind == KindDetach && rapid.Bool().Draw(t, "dead"):
 		gone = c.Nodes
-		c.GiveUp = rapid.Bool().Draw(t, "give up")
+		c.GiveUpLost = rapid.Bool().Draw(t, "give up")
 	}
 	return c, gone
 }
@@ -96,27 +96,27 @@ func TestAPlanTellsWhoIsLeftWithTooFewReplicas(t *testing.T) {
 	check := func(t *rapid.T) {
 		top := drawCluster(t)
 		c, gone := drawChange(t, &top)
-		loads := make([]Load, len(top.Nodes))
+		loads := make([]NodeLoad, len(top.Nodes))
 		for i, n := range top.Nodes {
-			loads[i] = Load{Node: n.ID, Alive: !slices.Contains(gone, n.ID)}
+			loads[i] = NodeLoad{Node: n.ID, Alive: !slices.Contains(gone, n.ID)}
 		}
 		p, err := top.Plan(c, loads)
 		if err != nil {
 			return
 		}
 		var lost []unkai.NodeID
-		if c.GiveUp {
+		if c.GiveUpLost {
 			lost = c.Nodes
 		}
 		after, buckets, least := p.next.arrived(), 0, len(top.Nodes)
-		for b := range top.Sets {
-			before, now := accidents(&top, top.Sets[b].Replicas, lost), accidents(&after, after.Sets[b].Replicas, nil)
+		for b := range top.ReplicaSets {
+			before, now := accidents(&top, top.ReplicaSets[b].Replicas, lost), accidents(&after, after.ReplicaSets[b].Replicas, nil)
 			if now < min(before, top.W) {
 				buckets, least = buckets+1, min(least, now)
 			}
 		}
-		if p.Bared.Buckets != buckets || buckets > 0 && p.Bared.Apart != least || p.Bared.Replicas < p.Bared.Apart {
-			t.Fatalf("%+v of %+v with W %d: %+v, want %d buckets left with %d", c, top.Nodes, top.W, p.Bared, buckets, least)
+		if p.Shortfall.Buckets != buckets || buckets > 0 && p.Shortfall.FailureDomains != least || p.Shortfall.Replicas < p.Shortfall.FailureDomains {
+			t.Fatalf("%+v of %+v with W %d: %+v, want %d buckets left with %d", c, top.Nodes, top.W, p.Shortfall, buckets, least)
 		}
 		seen[buckets > 0]++
 	}
@@ -142,7 +142,7 @@ func TestWhatTakesTooManyReplicas(t *testing.T) {
 		{"one of two", []string{"", ""}, 0, detach(2), 1, 1},
 		{"one of two, just before another is attached", []string{"", ""}, 1, detach(2), 1, 1},
 		{"one of two, by another in its place", []string{"", ""}, 1, Change{Kind: KindReplace, Nodes: []unkai.NodeID{2, 3}}, 0, 0},
-		{"who is lost with all it held", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []unkai.NodeID{2}, GiveUp: true}, 0, 0},
+		{"who is lost with all it held", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []unkai.NodeID{2}, GiveUpLost: true}, 0, 0},
 		{"who waits", []string{""}, 1, detach(2), 0, 0},
 		{"a second node", []string{""}, 1, Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, 0, 0},
 		{"the weight of the only one", []string{""}, 0, Change{Kind: KindWeigh, Nodes: []unkai.NodeID{1}, Weight: 2}, 0, 0},
@@ -163,17 +163,17 @@ func TestWhatTakesTooManyReplicas(t *testing.T) {
 		}
 		top = must(t)(top.Attach(ids...))
 		top = top.arrived()
-		loads := make([]Load, len(top.Nodes))
+		loads := make([]NodeLoad, len(top.Nodes))
 		for i, n := range top.Nodes {
-			loads[i] = Load{Node: n.ID, Alive: !test.c.GiveUp || !slices.Contains(test.c.Nodes, n.ID)}
+			loads[i] = NodeLoad{Node: n.ID, Alive: !test.c.GiveUpLost || !slices.Contains(test.c.Nodes, n.ID)}
 		}
 		p, err := top.Plan(test.c, loads)
-		want := Bared{Buckets: 16, Replicas: test.replicas, Apart: test.apart, W: 2}
+		want := Shortfall{Buckets: 16, Replicas: test.replicas, FailureDomains: test.apart, W: 2}
 		if test.apart == 0 {
-			want = Bared{W: 2}
+			want = Shortfall{W: 2}
 		}
-		if err != nil || p.Bared != want {
-			t.Errorf("%s: %+v, %v, want %+v", test.name, p.Bared, err, want)
+		if err != nil || p.Shortfall != want {
+			t.Errorf("%s: %+v, %v, want %+v", test.name, p.Shortfall, err, want)
 		}
 	}
 }
@@ -196,27 +196,27 @@ func TestAJoiningSetHasToBeRead(t *testing.T) {
 	}
 	top = sealed(t)(top.Attach(2, 3))
 	top = sealed(t)(top.arrived(), nil)
-	loads := []Load{{Node: 1, Alive: true}, {Node: 2, Alive: true}, {Node: 3, Alive: true}, {Node: 4}}
+	loads := []NodeLoad{{Node: 1, Alive: true}, {Node: 2, Alive: true}, {Node: 3, Alive: true}, {Node: 4}}
 	c := Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}}
 	p, err := top.Plan(c, loads)
-	if err != nil || p.Before != 0 || p.During != -1 || p.After != -1 || p.Waiting != 16 || p.Stopped != 16 {
-		t.Errorf("before %d, while it runs %d, after %d; %d wait, %d stop; %v", p.Before, p.During, p.After, p.Waiting, p.Stopped, err)
+	if err != nil || p.ToleranceBefore != 0 || p.ToleranceDuring != -1 || p.ToleranceAfter != -1 || p.WaitingBuckets != 16 || p.BlockedBuckets != 16 {
+		t.Errorf("before %d, while it runs %d, after %d; %d wait, %d stop; %v", p.ToleranceBefore, p.ToleranceDuring, p.ToleranceAfter, p.WaitingBuckets, p.BlockedBuckets, err)
 	}
-	next := sealed(t)(top.Begin(c, nil, 1))
+	next := sealed(t)(top.StartJob(c, nil, 1))
 	without := func(top *Topology) int {
 		h := top.Health(func(id unkai.NodeID) bool { return id != 4 })
-		return h.Unavailable()
+		return h.CountUnavailable()
 	}
-	rest := sealed(t)(next.Proceed(nil, nil, 16, nil, 4), nil)
+	rest := sealed(t)(next.AdvanceMigrations(nil, nil, 16, nil, 4), nil)
 	if n := without(&rest); n > 0 || setsThat(rest, joins) > 0 || setsThat(rest, due) != 16 {
 		t.Errorf("%d buckets do not work, %d set out, %d wait: all are to wait while 4 is gone", n, setsThat(rest, joins), setsThat(rest, due))
 	}
-	next = sealed(t)(next.Proceed(nil, nil, 16, nil), nil)
+	next = sealed(t)(next.AdvanceMigrations(nil, nil, 16, nil), nil)
 	if n := without(&next); n != 0 {
 		t.Errorf("%d buckets do not work where two of the others accept", n)
 	}
-	if !next.Copied(0, []unkai.Seat{1, 2, 3}) || next.Serves(0, []unkai.Seat{1, 2, 3}) || !next.Serves(0, []unkai.Seat{2, 3, 4}) {
-		t.Errorf("%+v", next.Sets[0])
+	if !next.IsCopied(0, []unkai.Seat{1, 2, 3}) || next.CanJoiningSetServe(0, []unkai.Seat{1, 2, 3}) || !next.CanJoiningSetServe(0, []unkai.Seat{2, 3, 4}) {
+		t.Errorf("%+v", next.ReplicaSets[0])
 	}
 }
 
@@ -233,18 +233,18 @@ func TestPlanTellsWhoIsNewAndAway(t *testing.T) {
 		{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}},
 	} {
 		for _, gone := range []unkai.NodeID{4, 1} {
-			var loads []Load
+			var loads []NodeLoad
 			for _, n := range top.Nodes {
-				loads = append(loads, Load{Node: n.ID, Alive: n.ID != gone})
+				loads = append(loads, NodeLoad{Node: n.ID, Alive: n.ID != gone})
 			}
 			p, err := top.Plan(change, loads)
 			if err != nil {
 				t.Fatal(err)
 			}
-			next := sealed(t)(top.Begin(change, nil, 1, gone))
-			stay := next.Moving() - len(next.Startable(top.Buckets, gone))
-			if p.Stopped != stay || p.Waiting != stay || gone == 4 && stay == 0 {
-				t.Errorf("%s %v without node %d: %d stay where they are, and the plan says %d (%d wait)", change.Kind, change.Nodes, gone, stay, p.Stopped, p.Waiting)
+			next := sealed(t)(top.StartJob(change, nil, 1, gone))
+			stay := next.CountMigrating() - len(next.StartableBuckets(top.Buckets, gone))
+			if p.BlockedBuckets != stay || p.WaitingBuckets != stay || gone == 4 && stay == 0 {
+				t.Errorf("%s %v without node %d: %d stay where they are, and the plan says %d (%d wait)", change.Kind, change.Nodes, gone, stay, p.BlockedBuckets, p.WaitingBuckets)
 			}
 		}
 	}
@@ -262,13 +262,13 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 		if len(got) != 2 || len(got[0].Namespaces) != 2 || string(got[0].Namespaces[1].Prefix) != "view:" {
 			t.Fatalf("%+v", got)
 		}
-		if cart := got[0]; cart.Regime != AlwaysWritable || cart.Nodes != c.writable || cart.Lost != 0 {
+		if cart := got[0]; cart.Mode != Eventual || cart.Nodes != c.writable || cart.Disks != 0 {
 			t.Errorf("without node %d: %+v", c.gone, cart)
 		}
-		if stock := got[1]; stock.Regime != Strong || stock.Nodes != c.strong || stock.Lost != 2 {
+		if stock := got[1]; stock.Mode != Strong || stock.Nodes != c.strong || stock.Disks != 2 {
 			t.Errorf("without node %d: %+v", c.gone, stock)
 		}
-		if n, _ := h.MayFail(); n != c.all {
+		if n, _ := h.FaultTolerance(); n != c.all {
 			t.Errorf("without node %d: %d may fail", c.gone, n)
 		}
 	}
@@ -279,10 +279,10 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 	if cart := p.Namespaces[0]; cart.Before.Nodes != 3 || cart.During.Nodes != 1 || cart.After.Nodes != 1 {
 		t.Errorf("any member takes changes that stays: %+v", cart)
 	}
-	if stock := p.Namespaces[1]; stock.Before.Lost != 2 || stock.During.Lost != 1 || stock.After.Lost != 1 {
+	if stock := p.Namespaces[1]; stock.Before.Disks != 2 || stock.During.Disks != 1 || stock.After.Disks != 1 {
 		t.Errorf("%+v", stock)
 	}
-	if text := p.Left(); text != `each key would keep 2 replicas, fewer than the 3 that namespace "stock:" requires` {
+	if text := p.DescribeShortfall(); text != `each key would keep 2 replicas, fewer than the 3 that namespace "stock:" requires` {
 		t.Error(text)
 	}
 }
@@ -290,7 +290,7 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 // Always writable keys need one living node, in whatever zone.
 func TestZonesOfAlwaysWritableKeys(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1, Zone: "a"})
-	top = sealed(t)(top.Raise(namespaceLevel))
+	top = sealed(t)(top.RaiseFeatureLevel(namespaceLevel))
 	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
 	top = set(t, top, "cart:", 1, 1)
 	zones := func(top *Topology) int {

@@ -33,8 +33,8 @@ func grown(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topology.To
 	if err != nil {
 		t.Fatal(err)
 	}
-	top = top.Proceed(all(top), nil, 1<<16, nil)
-	top = top.Proceed(nil, all(top), 1<<16, nil)
+	top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestQuorumGrowsWithTheCluster(t *testing.T) {
 			t.Errorf("%d nodes: %d:%d:%d is not strong", i+1, n, r, w)
 		}
 		route := top.Route(3)
-		if len(route.Members) != n || route.Write.Present.Need != w || route.Prepare.Present.Need != n-w+1 || route.Joining {
+		if len(route.Members) != n || route.Write.Current.Required != w || route.Prepare.Current.Required != n-w+1 || route.Joining {
 			t.Errorf("%d nodes: %+v", i+1, route)
 		}
 	}
@@ -84,15 +84,15 @@ func TestCheckQuorum(t *testing.T) {
 
 func TestFlushForgetsWhatIsOlder(t *testing.T) {
 	top := first(t, 3, 2, 2)
-	if top.Forgotten(top.Epoch) {
+	if top.IsFlushed(top.Epoch) {
 		t.Error("a new cluster has forgotten something")
 	}
-	later := top.FlushLater(99)
+	later := top.ScheduleFlush(99)
 	next := later.Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if next.Epoch != 3 || next.FlushAt != 0 || !next.Forgotten(2) || next.Forgotten(3) {
+	if next.Epoch != 3 || next.FlushAt != 0 || !next.IsFlushed(2) || next.IsFlushed(3) {
 		t.Errorf("%+v", next)
 	}
 	if e := next.Route(0).Epoch; e != 3 {
@@ -102,7 +102,7 @@ func TestFlushForgetsWhatIsOlder(t *testing.T) {
 
 func TestRebornGetsANewSeatAndHoldsNothing(t *testing.T) {
 	top := grown(t, first(t, 3, 2, 2), 11, 12)
-	next, err := top.Reborn(11)
+	next, err := top.StartNewIncarnation(11)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func TestRebornGetsANewSeatAndHoldsNothing(t *testing.T) {
 	}
 	for b := range next.Buckets {
 		r := next.Route(unkai.Bucket(b))
-		if r.Holds(n.Seat) || !slices.Contains(r.Members, 0) || slices.Contains(r.Members, 11) {
+		if r.HasSeat(n.Seat) || !slices.Contains(r.Members, 0) || slices.Contains(r.Members, 11) {
 			t.Fatalf("bucket %d: %+v", b, r)
 		}
 	}
@@ -126,11 +126,11 @@ func TestRebornGetsANewSeatAndHoldsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if back.Moving() != back.Buckets {
-		t.Errorf("%d buckets are on their way to the new incarnation", back.Moving())
+	if back.CountMigrating() != back.Buckets {
+		t.Errorf("%d buckets are on their way to the new incarnation", back.CountMigrating())
 	}
-	next.Seats = ^unkai.Seat(0)
-	if _, err := next.Reborn(11); err == nil {
+	next.MaxSeat = ^unkai.Seat(0)
+	if _, err := next.StartNewIncarnation(11); err == nil {
 		t.Error("a seat was given out twice")
 	}
 }
@@ -144,8 +144,8 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := top.Node(13); n.State != topology.Recognised || top.Moving() != 0 {
-		t.Fatalf("a node that joined is %v, %d buckets move", n.State, top.Moving())
+	if n, _ := top.Node(13); n.State != topology.Recognised || top.CountMigrating() != 0 {
+		t.Fatalf("a node that joined is %v, %d buckets move", n.State, top.CountMigrating())
 	}
 	top, err = top.Attach(13)
 	if err != nil {
@@ -154,12 +154,12 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := top.Attach(13); !errors.Is(err, topology.ErrMoving) {
+	if _, err := top.Attach(13); !errors.Is(err, topology.ErrMigrating) {
 		t.Errorf("a second change at once: %v", err)
 	}
 	moved := -1
-	for b := range top.Sets {
-		if len(top.Sets[b].Joining) > 0 {
+	for b := range top.ReplicaSets {
+		if len(top.ReplicaSets[b].Joining) > 0 {
 			moved = b
 		}
 	}
@@ -168,45 +168,45 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 	}
 	r := top.Route(unkai.Bucket(moved))
 	n13, _ := top.Node(13)
-	if !r.Joining || len(r.Members) != 4 || r.Members[3] != 13 || !r.Holds(n13.Seat) || r.Epoch != top.Epoch {
+	if !r.Joining || len(r.Members) != 4 || r.Members[3] != 13 || !r.HasSeat(n13.Seat) || r.Epoch != top.Epoch {
 		t.Fatalf("%+v", r)
 	}
 	old := top.Epoch - 1
-	if !r.Chosen(old, 0b0011) || r.Chosen(old, 0b1001) {
+	if !r.IsChosen(old, 0b0011) || r.IsChosen(old, 0b1001) {
 		t.Error("what was there before needs the present set")
 	}
 	stays := r.Write.Joining.Members & 0b0111
-	if r.Chosen(top.Epoch, 0b0111&^stays|stays&-stays) && stays.Count() < 2 {
+	if r.IsChosen(top.Epoch, 0b0111&^stays|stays&-stays) && stays.Count() < 2 {
 		t.Error("what came since was chosen without the joining set")
 	}
-	if !r.Chosen(top.Epoch, 0b1111) {
+	if !r.IsChosen(top.Epoch, 0b1111) {
 		t.Error("everybody is not enough")
 	}
-	seats := top.Sets[moved].Replicas
-	if top.Copied(unkai.Bucket(moved), seats[:1]) || !top.Copied(unkai.Bucket(moved), seats[1:]) || top.Copied(unkai.Bucket(moved), []unkai.Seat{n13.Seat, seats[0]}) {
+	seats := top.ReplicaSets[moved].Replicas
+	if top.IsCopied(unkai.Bucket(moved), seats[:1]) || !top.IsCopied(unkai.Bucket(moved), seats[1:]) || top.IsCopied(unkai.Bucket(moved), []unkai.Seat{n13.Seat, seats[0]}) {
 		t.Error("a bucket has arrived when 2 of the present 3 say so")
 	}
-	joining := top.Sets[moved].Joining
-	next := top.Proceed([]unkai.Bucket{unkai.Bucket(moved)}, nil, 1<<16, nil)
+	joining := top.ReplicaSets[moved].Joining
+	next := top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(moved)}, nil, 1<<16, nil)
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	s, r := next.Sets[moved], next.Route(unkai.Bucket(moved))
-	if !reflect.DeepEqual(s.Replicas, joining) || s.Joining != nil || !reflect.DeepEqual(s.Leaving, seats) || s.Epoch != next.Epoch || r.Joining || !r.Moving {
+	s, r := next.ReplicaSets[moved], next.Route(unkai.Bucket(moved))
+	if !reflect.DeepEqual(s.Replicas, joining) || s.Joining != nil || !reflect.DeepEqual(s.Leaving, seats) || s.Epoch != next.Epoch || r.Joining || !r.Migrating {
 		t.Errorf("after the switch: %+v, %+v", s, r)
 	}
-	if n := r.Read.Present.Members.Count(); n != len(joining) || r.Members[0] == 0 || r.Write.Joining.Need != 2 || next.Moving() != 1+top.Moving()-1 {
+	if n := r.Read.Current.Members.Count(); n != len(joining) || r.Members[0] == 0 || r.Write.Joining.Required != 2 || next.CountMigrating() != 1+top.CountMigrating()-1 {
 		t.Errorf("the new set is not what is read: %+v", r)
 	}
 	// One old replica that has not heard of it cannot do anything; two could.
-	if !next.Released(unkai.Bucket(moved), seats[1:]) || next.Released(unkai.Bucket(moved), seats[:1]) {
+	if !next.CanRelease(unkai.Bucket(moved), seats[1:]) || next.CanRelease(unkai.Bucket(moved), seats[:1]) {
 		t.Error("the leaving set may go when 2 of its 3 know of it")
 	}
-	last := next.Proceed(nil, []unkai.Bucket{unkai.Bucket(moved)}, 1<<16, nil)
+	last := next.AdvanceMigrations(nil, []unkai.Bucket{unkai.Bucket(moved)}, 1<<16, nil)
 	if err := last.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if r := last.Route(unkai.Bucket(moved)); r.Moving || len(r.Members) != 3 || last.Moving() != top.Moving()-1 {
+	if r := last.Route(unkai.Bucket(moved)); r.Migrating || len(r.Members) != 3 || last.CountMigrating() != top.CountMigrating()-1 {
 		t.Errorf("after the release: %+v", r)
 	}
 }
@@ -224,14 +224,14 @@ func TestManagers(t *testing.T) {
 	}
 	four := grown(t, top, 11, 12, 13)
 	gone := four.Managers[1]
-	next := four.Elect(gone)
+	next := four.ElectManagers(gone)
 	if len(next.Managers) != 3 || slices.Contains(next.Managers, gone) {
 		t.Errorf("%v went: %v, before %v", gone, next.Managers, four.Managers)
 	}
-	if again := next.Elect(); !slices.Equal(again.Managers, next.Managers) {
+	if again := next.ElectManagers(); !slices.Equal(again.Managers, next.Managers) {
 		t.Error("managers change without a reason")
 	}
-	if kept := next.Elect(10, 11, 12, 13); len(kept.Managers) != 3 {
+	if kept := next.ElectManagers(10, 11, 12, 13); len(kept.Managers) != 3 {
 		t.Errorf("nobody is left, and the managers are %v", kept.Managers)
 	}
 }
@@ -281,10 +281,10 @@ func TestSealRefuses(t *testing.T) {
 		"heavy":    func(t *topology.Topology) { t.Nodes[0].Weight = 1001 },
 		"weight":   func(t *topology.Topology) { t.Nodes[0].Weight = 0 },
 		"managers": func(t *topology.Topology) { t.Managers = []unkai.NodeID{99} },
-		"sets":     func(t *topology.Topology) { t.Sets = t.Sets[1:] },
-		"replicas": func(t *topology.Topology) { t.Sets[3].Replicas = nil },
-		"twice":    func(t *topology.Topology) { t.Sets[3].Replicas = []unkai.Seat{1, 1} },
-		"flushed":  func(t *topology.Topology) { t.Flushed = 99 },
+		"sets":     func(t *topology.Topology) { t.ReplicaSets = t.ReplicaSets[1:] },
+		"replicas": func(t *topology.Topology) { t.ReplicaSets[3].Replicas = nil },
+		"twice":    func(t *topology.Topology) { t.ReplicaSets[3].Replicas = []unkai.Seat{1, 1} },
+		"flushed":  func(t *topology.Topology) { t.FlushEpoch = 99 },
 		"quorum":   func(t *topology.Topology) { t.R = 1 },
 	} {
 		top := grown(t, first(t, 3, 2, 2), 11, 12)

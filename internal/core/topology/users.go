@@ -16,8 +16,8 @@ import (
 type User struct {
 	Name string `json:"name"`
 	access.Grant
-	// Hash is of the password, by internal/auth; "": a certificate is needed.
-	Hash string `json:"hash,omitempty"`
+	// PasswordHash is of the password, by internal/auth; "": a certificate is needed.
+	PasswordHash string `json:"hash,omitempty"`
 }
 
 const (
@@ -34,8 +34,8 @@ const (
 
 // Errors of users.
 var (
-	// ErrUserLevel says that a node of the earlier release may take part still.
-	ErrUserLevel = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	// ErrUsersUnsupported says that a node of the earlier release may take part still.
+	ErrUsersUnsupported = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoUser says that there is no such user.
 	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator says that nobody could let anybody in any more.
@@ -58,8 +58,8 @@ func (t *Topology) findUser(name string) (int, bool) {
 
 // SetUser is the topology with a user, in the place of the one of that name if there is one.
 func (t *Topology) SetUser(u User) (Topology, error) {
-	if t.Level() < userLevel {
-		return Topology{}, fmt.Errorf("topology: %w", ErrUserLevel)
+	if t.FeatureLevel() < userLevel {
+		return Topology{}, fmt.Errorf("topology: %w", ErrUsersUnsupported)
 	}
 	if err := u.check(); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)
@@ -91,10 +91,10 @@ func (t *Topology) RemoveUser(name string) (Topology, error) {
 	return next, next.checkOperator()
 }
 
-// RequireUsers is the topology in which only users are served, or whoever comes.
-func (t *Topology) RequireUsers(only bool) (Topology, error) {
+// SetAuthRequired is the topology in which only users are served, or whoever comes.
+func (t *Topology) SetAuthRequired(only bool) (Topology, error) {
 	next := t.next()
-	next.UsersOnly = only
+	next.AuthRequired = only
 	if next.checkOperator() != nil {
 		return Topology{}, fmt.Errorf("topology: %w", ErrNoOperator)
 	}
@@ -103,7 +103,7 @@ func (t *Topology) RequireUsers(only bool) (Topology, error) {
 
 // checkOperator is an error if nobody could change the users.
 func (t *Topology) checkOperator() error {
-	if t.UsersOnly && !slices.ContainsFunc(t.Users, func(u User) bool { return u.Has(access.Operate) && u.Hash != "" }) {
+	if t.AuthRequired && !slices.ContainsFunc(t.Users, func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }) {
 		return fmt.Errorf("topology: %w", ErrLastOperator)
 	}
 	return nil
@@ -123,11 +123,11 @@ func (u *User) check() error {
 	case u.Name == "" || len(u.Name) > maxUserName || !utf8.ValidString(u.Name) || strings.HasPrefix(u.Name, "@") ||
 		strings.ContainsFunc(u.Name, func(r rune) bool { return r == ':' || unicode.IsSpace(r) || !unicode.IsPrint(r) }):
 		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUserName)
-	case u.Can == 0:
+	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
 		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
-	case len(u.Hash) > maxHash:
+	case len(u.PasswordHash) > maxHash:
 		return fmt.Errorf("user %q: invalid password hash", u.Name)
 	}
 	return nil
@@ -138,8 +138,8 @@ func (t *Topology) validUsers() error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
-	if (len(t.Users) > 0 || t.UsersOnly) && t.Level() < userLevel {
-		return ErrUserLevel
+	if (len(t.Users) > 0 || t.AuthRequired) && t.FeatureLevel() < userLevel {
+		return ErrUsersUnsupported
 	}
 	for i := range t.Users {
 		if err := t.Users[i].check(); err != nil {

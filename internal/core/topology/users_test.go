@@ -9,8 +9,8 @@ import (
 	"unkai/internal/core/access"
 )
 
-func user(name string, can access.Right) User {
-	return User{Name: name, Grant: access.Grant{Can: can}, Hash: "$"}
+func user(name string, can access.Permission) User {
+	return User{Name: name, Grant: access.Grant{Permissions: can}, PasswordHash: "$"}
 }
 
 // Whoever requires names, or takes a user away: somebody is left who can change that.
@@ -18,13 +18,13 @@ func TestNobodyLocksEverybodyOut(t *testing.T) {
 	top := named(t, 1)
 	top = sealed(t)(top.SetUser(user("app", access.Read)))
 	without := user("cert", access.Operate)
-	without.Hash = ""
+	without.PasswordHash = ""
 	top = sealed(t)(top.SetUser(without))
-	if _, err := top.RequireUsers(true); !errors.Is(err, ErrNoOperator) {
+	if _, err := top.SetAuthRequired(true); !errors.Is(err, ErrNoOperator) {
 		t.Errorf("names are required, and nobody can operate: %v", err)
 	}
 	top = sealed(t)(top.SetUser(user("ops", access.Operate)))
-	top = sealed(t)(top.RequireUsers(true))
+	top = sealed(t)(top.SetAuthRequired(true))
 	if _, err := top.RemoveUser("ops"); !errors.Is(err, ErrLastOperator) {
 		t.Errorf("the last operator is removed: %v", err)
 	}
@@ -32,7 +32,7 @@ func TestNobodyLocksEverybodyOut(t *testing.T) {
 		t.Errorf("the last operator may only read: %v", err)
 	}
 	top = sealed(t)(top.RemoveUser("app"))
-	top = sealed(t)(top.RequireUsers(false))
+	top = sealed(t)(top.SetAuthRequired(false))
 	top = sealed(t)(top.RemoveUser("ops"))
 	top = sealed(t)(top.RemoveUser("cert"))
 	if _, err := top.RemoveUser("ops"); !errors.Is(err, ErrNoUser) || top.Users != nil {
@@ -46,11 +46,11 @@ func TestUsersTravel(t *testing.T) {
 	first = sealed(t)(first.SetUser(user("b", access.Read)))
 	second := sealed(t)(first.SetUser(user("a", access.Write)))
 	third := sealed(t)(second.SetUser(user("b", access.Monitor)))
-	if len(first.Users) != 1 || second.User("b").Can != access.Read || third.User("b").Can != access.Monitor {
+	if len(first.Users) != 1 || second.User("b").Permissions != access.Read || third.User("b").Permissions != access.Monitor {
 		t.Errorf("%+v, %+v, %+v", first.Users, second.Users, third.Users)
 	}
-	got, err := first.Follow(third.Delta(&first))
-	if err != nil || len(got.Users) != 2 || got.User("a").Can != access.Write || got.User("c") != nil {
+	got, err := first.ApplyDelta(third.EncodeDelta(&first))
+	if err != nil || len(got.Users) != 2 || got.User("a").Permissions != access.Write || got.User("c") != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -58,11 +58,11 @@ func TestUsersTravel(t *testing.T) {
 // The earlier release does not know users, and would lose them.
 func TestUsersOfTheEarlierRelease(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	if _, err := top.SetUser(user("app", access.Read)); !errors.Is(err, ErrUserLevel) {
+	if _, err := top.SetUser(user("app", access.Read)); !errors.Is(err, ErrUsersUnsupported) {
 		t.Errorf("%v", err)
 	}
 	top.Users = []User{user("app", access.Read)}
-	if err := top.Seal(); !errors.Is(err, ErrUserLevel) {
+	if err := top.Seal(); !errors.Is(err, ErrUsersUnsupported) {
 		t.Errorf("%v", err)
 	}
 }
@@ -96,7 +96,7 @@ func TestAsManyUsersAsThereCanBe(t *testing.T) {
 	top := named(t, 1)
 	for i := range MaxUsers {
 		u := user(fmt.Sprintf("%0*d", maxUserName, i), access.Read|access.Write|access.Monitor|access.Operate)
-		u.Hash = strings.Repeat("$", maxHash)
+		u.PasswordHash = strings.Repeat("$", maxHash)
 		for range maxPrefixes {
 			u.Prefixes = append(u.Prefixes, []byte(strings.Repeat("p", maxPrefixBytes/maxPrefixes)))
 		}

@@ -15,31 +15,31 @@ func (t *Topology) validate() error {
 	switch {
 	case t.Epoch == 0:
 		return fmt.Errorf("invalid epoch 0")
-	case !ring.ValidBuckets(t.Buckets):
+	case !ring.IsValidBucketCount(t.Buckets):
 		return fmt.Errorf("%d buckets: must be a power of two from %d to %d", t.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	case len(t.Nodes) == 0:
 		return fmt.Errorf("no nodes")
 	case len(t.Managers) == 0:
 		return fmt.Errorf("no managers")
-	case len(t.Sets) != t.Buckets:
-		return fmt.Errorf("%d replica sets for %d buckets", len(t.Sets), t.Buckets)
-	case t.Flushed > t.Epoch:
-		return fmt.Errorf("flushed in future epoch %d", t.Flushed)
-	case len(t.Removed) > maxRemoved || len(t.History) > maxHistory:
-		return fmt.Errorf("the history of %d removed nodes and %d jobs exceeds its limit", len(t.Removed), len(t.History))
-	case t.Level() > NewestLevel:
-		return fmt.Errorf("the cluster has feature level %d, but this release supports only %d; run a newer release", t.Level(), NewestLevel)
+	case len(t.ReplicaSets) != t.Buckets:
+		return fmt.Errorf("%d replica sets for %d buckets", len(t.ReplicaSets), t.Buckets)
+	case t.FlushEpoch > t.Epoch:
+		return fmt.Errorf("flushed in future epoch %d", t.FlushEpoch)
+	case len(t.Removed) > maxRemoved || len(t.JobHistory) > maxHistory:
+		return fmt.Errorf("the history of %d removed nodes and %d jobs exceeds its limit", len(t.Removed), len(t.JobHistory))
+	case t.FeatureLevel() > MaxFeatureLevel:
+		return fmt.Errorf("the cluster has feature level %d, but this release supports only %d; run a newer release", t.FeatureLevel(), MaxFeatureLevel)
 	case t.Throttle < 0:
 		return fmt.Errorf("invalid throttle of %d bytes per second", t.Throttle)
-	case t.AutoReplace != 0 && t.AutoReplace < MinAutoReplace:
-		return fmt.Errorf("invalid auto-replace delay of %d ms", t.AutoReplace)
+	case t.AutoReplaceAfter != 0 && t.AutoReplaceAfter < MinAutoReplace:
+		return fmt.Errorf("invalid auto-replace delay of %d ms", t.AutoReplaceAfter)
 	}
 	for i, n := range t.Nodes {
 		switch {
 		case n.ID == 0 || i > 0 && n.ID <= t.Nodes[i-1].ID:
 			return fmt.Errorf("node %v is out of order", n.ID)
-		case n.Seat == 0 || n.Seat > t.Seats:
-			return fmt.Errorf("node %v has invalid proposer ID %d (%d assigned)", n.ID, n.Seat, t.Seats)
+		case n.Seat == 0 || n.Seat > t.MaxSeat:
+			return fmt.Errorf("node %v has invalid proposer ID %d (%d assigned)", n.ID, n.Seat, t.MaxSeat)
 		case n.Weight < 1 || n.Weight > MaxWeight:
 			return fmt.Errorf("node %v has invalid weight %d", n.ID, n.Weight)
 		}
@@ -52,7 +52,7 @@ func (t *Topology) validate() error {
 	if err := CheckQuorum(t.N, t.R, t.W); err != nil {
 		return err
 	}
-	if RegimeOf(t.N, t.R, t.W) != Strong {
+	if ModeOf(t.N, t.R, t.W) != Strong {
 		return fmt.Errorf("quorums %d:%d:%d do not overlap, which strong keys require", t.N, t.R, t.W)
 	}
 	if err := t.validNamespaces(); err != nil {
@@ -67,22 +67,22 @@ func (t *Topology) validate() error {
 // validSets looks at the sets. One that was valid still is: epochs and seats only grow.
 func (t *Topology) validSets(was *seal, changed []unkai.Bucket) error {
 	if was == nil {
-		for b := range t.Sets {
-			if err := t.validSet(&t.Sets[b]); err != nil {
+		for b := range t.ReplicaSets {
+			if err := t.validSet(&t.ReplicaSets[b]); err != nil {
 				return fmt.Errorf("bucket %d: %w", b, err)
 			}
 		}
 		return nil
 	}
 	for _, b := range changed {
-		if err := t.validSet(&t.Sets[b]); err != nil {
+		if err := t.validSet(&t.ReplicaSets[b]); err != nil {
 			return fmt.Errorf("bucket %d: %w", b, err)
 		}
 	}
 	return nil
 }
 
-func (t *Topology) validSet(s *Set) error {
+func (t *Topology) validSet(s *ReplicaSet) error {
 	if s.Epoch == 0 || s.Epoch > t.Epoch {
 		return fmt.Errorf("the replica set has invalid epoch %d", s.Epoch)
 	}
@@ -97,7 +97,7 @@ func (t *Topology) validSet(s *Set) error {
 			return fmt.Errorf("%d replicas exceed the maximum of %d", len(list), maxReplicas)
 		}
 		for i, seat := range list {
-			if seat == 0 || seat > t.Seats || slices.Contains(list[:i], seat) {
+			if seat == 0 || seat > t.MaxSeat || slices.Contains(list[:i], seat) {
 				return fmt.Errorf("proposer ID %d is invalid or duplicated", seat)
 			}
 		}
@@ -119,16 +119,16 @@ func CheckQuorum(n, r, w int) error {
 	return nil
 }
 
-// MaxZone is how many bytes the name of a zone has at most.
-const MaxZone = 64
+// MaxZoneLen is how many bytes the name of a zone has at most.
+const MaxZoneLen = 64
 
 // CheckZone says what is wrong with the name of a zone that somebody asks for. People
 // read it in tables. A topology may hold any name, so that one is not in the way of its
 // own correction.
 func CheckZone(name string) error {
 	switch {
-	case len(name) > MaxZone:
-		return fmt.Errorf("the zone name is %d bytes long, but the maximum is %d", len(name), MaxZone)
+	case len(name) > MaxZoneLen:
+		return fmt.Errorf("the zone name is %d bytes long, but the maximum is %d", len(name), MaxZoneLen)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
 		return fmt.Errorf("invalid zone name %q: must contain only printable UTF-8 characters", name)
 	}

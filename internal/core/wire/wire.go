@@ -11,8 +11,8 @@ type Reader struct {
 	failed bool
 }
 
-// Read begins to read a message.
-func Read(message []byte) *Reader { return &Reader{b: message} }
+// NewReader begins to read a message.
+func NewReader(message []byte) *Reader { return &Reader{b: message} }
 
 // Fail says that something cannot be.
 func (r *Reader) Fail() { r.failed, r.b = true, nil }
@@ -23,16 +23,16 @@ func (r *Reader) Failed() bool { return r.failed }
 // Len is how many bytes are left.
 func (r *Reader) Len() int { return len(r.b) }
 
-// End is ErrMalformed unless the whole message was read, and nothing beyond.
-func (r *Reader) End() error {
+// Finish is ErrMalformed unless the whole message was read, and nothing beyond.
+func (r *Reader) Finish() error {
 	if r.failed || len(r.b) > 0 {
 		return ErrMalformed
 	}
 	return nil
 }
 
-// Take reads n bytes.
-func (r *Reader) Take(n int) []byte {
+// Next reads n bytes.
+func (r *Reader) Next(n int) []byte {
 	if n < 0 || len(r.b) < n {
 		r.Fail()
 		return nil
@@ -43,11 +43,11 @@ func (r *Reader) Take(n int) []byte {
 }
 
 // Rest reads what is left.
-func (r *Reader) Rest() []byte { return r.Take(len(r.b)) }
+func (r *Reader) Rest() []byte { return r.Next(len(r.b)) }
 
 // U8 reads a byte.
 func (r *Reader) U8() byte {
-	if b := r.Take(1); b != nil {
+	if b := r.Next(1); b != nil {
 		return b[0]
 	}
 	return 0
@@ -55,7 +55,7 @@ func (r *Reader) U8() byte {
 
 // U16 reads 2 bytes.
 func (r *Reader) U16() uint16 {
-	if b := r.Take(2); b != nil {
+	if b := r.Next(2); b != nil {
 		return binary.LittleEndian.Uint16(b)
 	}
 	return 0
@@ -63,7 +63,7 @@ func (r *Reader) U16() uint16 {
 
 // U32 reads 4 bytes.
 func (r *Reader) U32() uint32 {
-	if b := r.Take(4); b != nil {
+	if b := r.Next(4); b != nil {
 		return binary.LittleEndian.Uint32(b)
 	}
 	return 0
@@ -71,7 +71,7 @@ func (r *Reader) U32() uint32 {
 
 // U64 reads 8 bytes.
 func (r *Reader) U64() uint64 {
-	if b := r.Take(8); b != nil {
+	if b := r.Next(8); b != nil {
 		return binary.LittleEndian.Uint64(b)
 	}
 	return 0
@@ -100,7 +100,7 @@ func (r *Reader) Varint() int64 {
 }
 
 // Key reads up to 255 bytes after their number in one byte.
-func (r *Reader) Key() []byte { return r.Take(int(r.U8())) }
+func (r *Reader) Key() []byte { return r.Next(int(r.U8())) }
 
 // Bytes reads bytes after their number as Uvarint; nil if there are none.
 func (r *Reader) Bytes() []byte {
@@ -111,12 +111,12 @@ func (r *Reader) Bytes() []byte {
 	if n == 0 || r.failed {
 		return nil
 	}
-	return r.Take(int(n))
+	return r.Next(int(n))
 }
 
-// List reads the length, in 4 bytes, of a list of at most so many elements that have at
+// ListLen reads the length, in 4 bytes, of a list of at most so many elements that have at
 // least size bytes each. It is no more than fit into what is left.
-func (r *Reader) List(size, most int) int {
+func (r *Reader) ListLen(size, most int) int {
 	n := int(r.U32())
 	if n > most || n > len(r.b)/size {
 		r.Fail()

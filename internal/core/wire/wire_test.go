@@ -20,16 +20,16 @@ func message() []byte {
 func read(r *wire.Reader) (ok bool) {
 	ok = r.U8() == 1 && r.U16() == 2 && r.U32() == 3 && r.U64() == 4 && r.Uvarint() == 500 && r.Varint() == -600
 	ok = string(r.Key()) == "key" && string(r.Bytes()) == "value" && r.Bytes() == nil && ok
-	return r.List(1, 2) == 2 && string(r.Rest()) == "ab" && ok
+	return r.ListLen(1, 2) == 2 && string(r.Rest()) == "ab" && ok
 }
 
 func TestWhatIsAppendedIsRead(t *testing.T) {
-	r := wire.Read(message())
-	if ok := read(r); !ok || r.Len() != 0 || r.Failed() || r.End() != nil {
-		t.Errorf("%v, %d bytes are left, %v", ok, r.Len(), r.End())
+	r := wire.NewReader(message())
+	if ok := read(r); !ok || r.Len() != 0 || r.Failed() || r.Finish() != nil {
+		t.Errorf("%v, %d bytes are left, %v", ok, r.Len(), r.Finish())
 	}
-	r = wire.Read(message())
-	if r.U8(); !errors.Is(r.End(), wire.ErrMalformed) {
+	r = wire.NewReader(message())
+	if r.U8(); !errors.Is(r.Finish(), wire.ErrMalformed) {
 		t.Error("what is left over is not noticed")
 	}
 }
@@ -37,8 +37,8 @@ func TestWhatIsAppendedIsRead(t *testing.T) {
 // A message that was cut gives zeros from there on, and an error at last.
 func TestCutMessages(t *testing.T) {
 	for n := range message() {
-		r := wire.Read(message()[:n])
-		if read(r) || !r.Failed() || r.U64() != 0 || r.Len() != 0 || !errors.Is(r.End(), wire.ErrMalformed) {
+		r := wire.NewReader(message()[:n])
+		if read(r) || !r.Failed() || r.U64() != 0 || r.Len() != 0 || !errors.Is(r.Finish(), wire.ErrMalformed) {
 			t.Errorf("%d bytes of it are read", n)
 		}
 	}
@@ -48,13 +48,13 @@ func TestCutMessages(t *testing.T) {
 func TestLengthsAreBounded(t *testing.T) {
 	huge := bytes.Repeat([]byte{0xff}, 9)
 	for name, f := range map[string]func(r *wire.Reader) int{
-		"list":  func(r *wire.Reader) int { return r.List(1, 1<<40) },
-		"most":  func(r *wire.Reader) int { r.Take(7); return r.List(1, 1) },
+		"list":  func(r *wire.Reader) int { return r.ListLen(1, 1<<40) },
+		"most":  func(r *wire.Reader) int { r.Next(7); return r.ListLen(1, 1) },
 		"bytes": func(r *wire.Reader) int { return len(r.Bytes()) },
 		"key":   func(r *wire.Reader) int { return len(r.Key()) },
-		"take":  func(r *wire.Reader) int { return len(r.Take(-1)) },
+		"take":  func(r *wire.Reader) int { return len(r.Next(-1)) },
 	} {
-		r := wire.Read(append(huge, 1, 2, 0, 0, 0, 7, 7))
+		r := wire.NewReader(append(huge, 1, 2, 0, 0, 0, 7, 7))
 		if n := f(r); n != 0 || !r.Failed() {
 			t.Errorf("%s: %d, %v", name, n, r.Failed())
 		}

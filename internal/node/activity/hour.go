@@ -2,8 +2,8 @@ package activity
 
 import "sync"
 
-// Hour has samples of the last hour. The zero value is ready, and safe for concurrent use.
-type Hour struct {
+// History has samples of the last hour. The zero value is ready, and safe for concurrent use.
+type History struct {
 	mu      sync.Mutex
 	samples []Sample // a ring, once it is full
 	next    int
@@ -22,12 +22,12 @@ type Sample [5]int64
 
 // Samples are those of an hour, the last of which ended then, in milliseconds since 1970.
 type Samples struct {
-	Ended   int64    `json:"ended"`
+	EndedAt int64    `json:"ended"`
 	Samples []Sample `json:"samples"`
 }
 
 // Add adds a sample that has just ended.
-func (h *Hour) Add(s Sample, ended int64) {
+func (h *History) Add(s Sample, ended int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ended = ended
@@ -40,7 +40,7 @@ func (h *Hour) Add(s Sample, ended int64) {
 }
 
 // All are the samples of the last hour, the oldest first.
-func (h *Hour) All() Samples {
+func (h *History) All() Samples {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return Samples{h.ended, append(append([]Sample{}, h.samples[h.next:]...), h.samples[:h.next]...)}

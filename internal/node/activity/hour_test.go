@@ -4,7 +4,7 @@ import "testing"
 
 // An hour of samples is kept, in order.
 func TestHour(t *testing.T) {
-	var h Hour
+	var h History
 	if got := h.All(); got.Samples == nil || len(got.Samples) != 0 {
 		t.Errorf("%+v at first", got)
 	}
@@ -12,8 +12,8 @@ func TestHour(t *testing.T) {
 		h.Add(Sample{i}, 1000*i)
 	}
 	got := h.All()
-	if len(got.Samples) != maxSamples || got.Ended != 1000*(maxSamples+4) {
-		t.Fatalf("%d samples, until %d", len(got.Samples), got.Ended)
+	if len(got.Samples) != maxSamples || got.EndedAt != 1000*(maxSamples+4) {
+		t.Fatalf("%d samples, until %d", len(got.Samples), got.EndedAt)
 	}
 	for i, s := range got.Samples {
 		if s[0] != int64(i+5) {

@@ -14,10 +14,10 @@ import (
 	"unkai"
 )
 
-// Keys estimates how often the hottest keys are asked for. It looks at a sample of the operations,
+// KeyTracker estimates how often the hottest keys are asked for. It looks at a sample of the operations,
 // the smaller the more there are, and counts keys by Space-Saving: the one that is counted least
 // gives its counter to a new one. The zero value is ready, and safe for concurrent use.
-type Keys struct {
+type KeyTracker struct {
 	skip atomic.Uint32 // one operation in skip+1 is counted, a power of two
 
 	mu          sync.Mutex
@@ -58,23 +58,23 @@ const (
 
 var seed = maphash.MakeSeed()
 
-// Ran counts operations that were run.
-func (k *Keys) Ran(ops []unkai.Op) {
+// RecordOps counts operations that were run.
+func (k *KeyTracker) RecordOps(ops []unkai.Op) {
 	skip := k.skip.Load()
 	for i := int(rand.Uint32() & skip); i < len(ops); i += int(skip) + 1 {
 		k.count(ops[i].Key, uint64(skip)+1)
 	}
 }
 
-// Read counts a read at this node's replica that no coordinator of a node has run.
-func (k *Keys) Read(key []byte) {
+// RecordRead counts a read at this node's replica that no coordinator of a node has run.
+func (k *KeyTracker) RecordRead(key []byte) {
 	if skip := k.skip.Load(); rand.Uint32()&skip == 0 {
 		k.count(key, uint64(skip)+1)
 	}
 }
 
 // count counts a key that stands for so many operations.
-func (k *Keys) count(key []byte, operations uint64) {
+func (k *KeyTracker) count(key []byte, operations uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.turn(time.Now())
@@ -86,7 +86,7 @@ func (k *Keys) count(key []byte, operations uint64) {
 }
 
 // turn begins a new window when it is time.
-func (k *Keys) turn(now time.Time) {
+func (k *KeyTracker) turn(now time.Time) {
 	age := now.Sub(k.now.began)
 	if age < window {
 		return
@@ -139,7 +139,7 @@ type HotKey struct {
 }
 
 // Hottest are the hot keys of late, the hottest first.
-func (k *Keys) Hottest() []HotKey {
+func (k *KeyTracker) Hottest() []HotKey {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
@@ -160,11 +160,11 @@ func (k *Keys) Hottest() []HotKey {
 			out = append(out, HotKey{[]byte(key), float64(c.operations) / seconds})
 		}
 	}
-	return Sort(out, maxHot)
+	return TopKeys(out, maxHot)
 }
 
-// Sort has the hottest keys first, and no more than that.
-func Sort(all []HotKey, most int) []HotKey {
+// TopKeys has the hottest keys first, and no more than that.
+func TopKeys(all []HotKey, most int) []HotKey {
 	slices.SortFunc(all, func(a, b HotKey) int { return cmp.Or(cmp.Compare(b.Rate, a.Rate), bytes.Compare(a.Key, b.Key)) })
 	return all[:min(len(all), most)]
 }

@@ -19,10 +19,10 @@ func names(all []HotKey) (out []string) {
 }
 
 // ask asks for keys by batches, each key so many times.
-func ask(k *Keys, times map[string]int) {
+func ask(k *KeyTracker, times map[string]int) {
 	for key, n := range times {
 		for range n {
-			k.Ran([]unkai.Op{{Key: []byte(key)}})
+			k.RecordOps([]unkai.Op{{Key: []byte(key)}})
 		}
 	}
 }
@@ -30,12 +30,12 @@ func ask(k *Keys, times map[string]int) {
 // While there are few operations all are counted.
 func TestFewOperationsAreCountedExactly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var k Keys
+		var k KeyTracker
 		if got := k.Hottest(); got == nil || len(got) != 0 {
 			t.Errorf("%v at first", got)
 		}
 		ask(&k, map[string]int{"a": 20, "b": 40, "c": few - 1})
-		k.Read([]byte("b"))
+		k.RecordRead([]byte("b"))
 		time.Sleep(2 * time.Second)
 		if got := k.Hottest(); fmt.Sprint(names(got)) != "[b a]" || got[0].Rate != 20.5 || got[1].Rate != 10 {
 			t.Errorf("%s", fmt.Sprint(got))
@@ -56,7 +56,7 @@ func TestFewOperationsAreCountedExactly(t *testing.T) {
 // they are; no other one is taken for hot. Meanwhile few operations are looked at.
 func TestHotKeysAreFoundAmongMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var k Keys
+		var k KeyTracker
 		const operations, batch = 1 << 20, 16
 		for i := range operations / batch {
 			ops := make([]unkai.Op, batch)
@@ -67,7 +67,7 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 			if i%2 == 0 {
 				ops[7].Key = []byte("hot")
 			}
-			k.Ran(ops)
+			k.RecordOps(ops)
 		}
 		time.Sleep(time.Second)
 		got := k.Hottest()
@@ -94,7 +94,7 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 func BenchmarkRan(b *testing.B) {
 	for _, batch := range []int{1, 16} {
 		b.Run(fmt.Sprint(batch), func(b *testing.B) {
-			var k Keys
+			var k KeyTracker
 			ops := make([]unkai.Op, batch)
 			for i := range ops {
 				ops[i].Key = fmt.Appendf(nil, "key:%d", i)
@@ -102,7 +102,7 @@ func BenchmarkRan(b *testing.B) {
 			b.ReportAllocs()
 			b.RunParallel(func(p *testing.PB) {
 				for p.Next() {
-					k.Ran(ops)
+					k.RecordOps(ops)
 				}
 			})
 		})

@@ -42,31 +42,31 @@ func (r *round) inFlight() {
 
 // blind reports whether the round's item does not depend on what was there: its
 // first operation stores whatever that was.
-func (r *round) blind() bool { return r.serving != nil && command.Blind(r.serving.op) }
+func (r *round) blind() bool { return r.serving != nil && command.IsBlindWrite(r.serving.op) }
 
 // apply applies the round's tasks one after another to what was found, writes
 // their results, and reports whether anything is to be accepted. The results
 // count when it is, or when what was found is known to be chosen.
-func (c *Coordinator) apply(w *work, r *round, found *store.Found) (changes bool) {
+func (c *Coordinator) apply(w *work, r *round, found *store.ReadResult) (changes bool) {
 	item, flushed := visible(r.top, &found.Record), flushed(r.top, &found.Record)
-	fetched, accessed := found.Fetched, found.Accessed
+	fetched, accessed := found.Fetched, found.LastAccess
 	n := uint64(0)
 	for t := r.serving; t != nil; t = t.next {
 		n++
 	}
 	p := &r.proposer
-	doubt, ballot := p.Doubt(), p.Ballot
-	if p.Base, p.Unique = item.CAS, 0; !Made(r.top, item.CAS) {
-		p.Base = 0
+	doubt, ballot := p.IsInDoubt(), p.Ballot
+	if p.BaseCAS, p.CAS = item.CAS, 0; !IsGeneratedCAS(r.top, item.CAS) {
+		p.BaseCAS = 0
 	}
 	unique := unkai.MakeBallot(ballot.Counter()-n, ballot.Seat()) // each change gets the next
 	free := 0                                                     // the buffer that item does not alias
 	for t := r.serving; t != nil; t = t.next {
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
-		law := command.Law{Now: r.now, CAS: uint64(unique), MaxValue: c.cfg.MaxValue}
+		law := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
 		was, existed := item.CAS, item.Exists()
 		var out command.Effect
-		out, r.scratch[free] = law.ApplyTo(&item, t.op, t.result, r.scratch[free][:0])
+		out, r.scratch[free] = law.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
 		t.result.Flushed = flushed
 		t.mutant = out.Changed || doubt && t.mutant
 		switch {
@@ -83,9 +83,9 @@ func (c *Coordinator) apply(w *work, r *round, found *store.Found) (changes bool
 			}
 			switch {
 			case item.CAS == uint64(unique) || !item.Exists():
-				p.Unique = uint64(unique)
+				p.CAS = uint64(unique)
 			case item.CAS != was: // the client chose it, perhaps one that was there before
-				p.Unique = 0
+				p.CAS = 0
 			}
 			changes, flushed = true, false
 			if len(r.scratch[free]) > 0 {

@@ -40,7 +40,7 @@ func TestWhoIsCutOffLeavesNoDoubt(t *testing.T) {
 		}
 		away = true
 		for _, op := range []unkai.Op{change(key), get(key)} {
-			if res := do(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrAway) {
+			if res := do(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
 				t.Errorf("%s: %v while cut off: status %d, %v", name, op.Kind, res[0].Status, res[0].Err)
 			}
 		}
@@ -83,8 +83,8 @@ func TestACoordinatorLeavesWhileItIsInDoubt(t *testing.T) {
 			for b := range all {
 				all[b] = unkai.Bucket(b)
 			}
-			after = after.Proceed(all, nil, 1<<16, nil)
-			after = after.Proceed(nil, all, 1<<16, nil)
+			after = after.AdvanceMigrations(all, nil, 1<<16, nil)
+			after = after.AdvanceMigrations(nil, all, 1<<16, nil)
 			if err := after.Seal(); err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func TestACoordinatorLeavesWhileItIsInDoubt(t *testing.T) {
 				t.Errorf("it is answered with %v", res)
 			}
 			for _, n := range c.nodes[1:] {
-				if res := do(n, get(key)); short(res[0]) != "ok "+name && !errors.Is(res[0].Err, coordinator.ErrElsewhere) {
+				if res := do(n, get(key)); short(res[0]) != "ok "+name && !errors.Is(res[0].Err, coordinator.ErrNeedsCoordinator) {
 					t.Errorf("afterwards %s: %v", short(res[0]), res[0].Err)
 				}
 			}

@@ -83,8 +83,8 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	top = top.Proceed(all, nil, 1<<16, nil)
-	top = top.Proceed(nil, all, 1<<16, nil)
+	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func (r *remote) send(call *replica.Call, do func(*replica.Local, *replica.Call)
 	arrive := func(after time.Duration, q *replica.Call) {
 		time.Sleep(after)
 		done := make(told, 1)
-		q.Answered = done
+		q.Done = done
 		if !do(r.c.locals[r.to], q) {
 			<-done
 		}
@@ -161,15 +161,15 @@ func (r *remote) send(call *replica.Call, do func(*replica.Local, *replica.Call)
 		case a := <-answer:
 			if !lostBack {
 				time.Sleep(back)
-				call.Status, call.Err, call.Found, call.Seen, call.Epoch, call.Forgot, call.Lineage = a.Status, a.Err, a.Found, a.Seen, a.Epoch, a.Forgot, a.Lineage
-				call.Answered.CallAnswered(call)
+				call.Status, call.Err, call.Found, call.HighestBallot, call.Epoch, call.MinBallot, call.Lineage = a.Status, a.Err, a.Found, a.HighestBallot, a.Epoch, a.MinBallot, a.Lineage
+				call.Done.OnCallDone(call)
 				return
 			}
 			time.Sleep(callTimeout)
 		case <-time.After(callTimeout):
 		}
 		call.Status, call.Err = replica.Unknown, errLost
-		call.Answered.CallAnswered(call)
+		call.Done.OnCallDone(call)
 	}()
 	return false
 }
@@ -177,7 +177,7 @@ func (r *remote) send(call *replica.Call, do func(*replica.Local, *replica.Call)
 func question(call *replica.Call) *replica.Call {
 	q := &replica.Call{
 		Epoch: call.Epoch, Bucket: call.Bucket, Hash: call.Hash, Key: append([]byte(nil), call.Key...), Access: call.Access,
-		NoValue: call.NoValue, Trace: call.Trace, Ballot: call.Ballot, Next: call.Next, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
+		NoValue: call.NoValue, WantLineage: call.WantLineage, Ballot: call.Ballot, NextBallot: call.NextBallot, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
 		Reserved: call.Reserved,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)
@@ -186,7 +186,7 @@ func question(call *replica.Call) *replica.Call {
 
 type told chan struct{}
 
-func (t told) CallAnswered(*replica.Call) { t <- struct{}{} }
+func (t told) OnCallDone(*replica.Call) { t <- struct{}{} }
 
 func (c *cluster) delay() time.Duration {
 	if c.rng.IntN(20) == 0 {
@@ -368,7 +368,7 @@ func TestALeftoverOfAnEarlierEpochDoesNotCount(t *testing.T) {
 		top := c.tops[0].Load()
 		hash := top.Space().Hash([]byte("k"))
 		b := unkai.MakeBallot(1<<40, 3)
-		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte("k"), Done: make(done, 1)}
+		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte("k"), Callback: make(done, 1)}
 		w.Record = store.Record{Ballot: b, Promise: b.Heir(), Epoch: 1, Tombstone: true}
 		c.engines[2].Write(w)
 		if w.Err != nil {
@@ -453,7 +453,7 @@ func TestOthersAreFarAhead(t *testing.T) {
 			done := make(told, 1)
 			q := &replica.Call{
 				Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: []byte("k"),
-				Ballot: unkai.MakeBallot(1<<40, 2), Answered: done,
+				Ballot: unkai.MakeBallot(1<<40, 2), Done: done,
 			}
 			if !c.locals[i].Prepare(q) {
 				<-done
@@ -479,13 +479,13 @@ func TestClusterIsLinearizable(t *testing.T) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			var history check.History
 			synctest.Test(t, func(t *testing.T) { stir(t, s, &history, func(*cluster) {}) })
-			if v := history.Judge(10 * time.Minute); !v.OK {
+			if v := history.Check(10 * time.Minute); !v.Linearizable {
 				path := filepath.Join(os.TempDir(), "unkai-cluster-"+strconv.FormatUint(s, 10)+".html")
 				f, err := os.Create(path)
 				if err == nil {
-					err = errors.Join(v.Draw(f), f.Close())
+					err = errors.Join(v.WriteHTML(f), f.Close())
 				}
-				t.Errorf("%d operations are not linearizable (undecided: %v); see %s (%v)", history.Len(), v.Undecided, path, err)
+				t.Errorf("%d operations are not linearizable (undecided: %v); see %s (%v)", history.Len(), v.TimedOut, path, err)
 			}
 		})
 	}
@@ -530,7 +530,7 @@ func stir(t *testing.T, s uint64, history *check.History, fault func(*cluster)) 
 				if r.IntN(5) == 0 {
 					node = r.IntN(size)
 				}
-				end := history.Begin(client, op)
+				end := history.StartOp(client, op)
 				res := do(c.nodes[node], op)[0]
 				switch res.Status {
 				case unkai.Failed:
@@ -593,7 +593,7 @@ func (c *cluster) move(t *testing.T, r *rand.Rand) {
 		for failed := true; failed; {
 			c.locals[i].WaitForInFlight()
 			var keys [][]byte
-			if err := c.locals[i].Each(0, func(e *store.Entry) bool {
+			if err := c.locals[i].ScanBucket(0, func(e *store.Entry) bool {
 				keys = append(keys, append([]byte(nil), e.Key...))
 				return true
 			}); err != nil {
@@ -603,7 +603,7 @@ func (c *cluster) move(t *testing.T, r *rand.Rand) {
 			pause(50)
 		}
 	}
-	step(current.Proceed(all, nil, 1<<16, nil), nil)
+	step(current.AdvanceMigrations(all, nil, 1<<16, nil), nil)
 	pause(500)
-	step(current.Proceed(nil, all, 1<<16, nil), nil)
+	step(current.AdvanceMigrations(nil, all, 1<<16, nil), nil)
 }

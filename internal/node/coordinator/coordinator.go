@@ -43,7 +43,7 @@ type Config struct {
 	Self  unkai.NodeID
 	Local Replica // this node's
 	// Prefetch tells this node's store which records are read next. Nil: it does not care.
-	Prefetch func([]store.Place)
+	Prefetch func([]store.Location)
 	// Remote is the replica of another node, nil when there is no way to it.
 	// A cluster of one needs none.
 	Remote func(unkai.NodeID) Replica
@@ -51,12 +51,12 @@ type Config struct {
 	Alive func(unkai.NodeID) bool
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
 	Full func(unkai.NodeID) bool
-	// Behind hears of a node that knows a newer topology. It must not block.
-	Behind   func(unkai.NodeID)
-	Topology func() *topology.Topology
-	Now      func() int64  // milliseconds since 1970
-	MaxValue int           // bytes
-	Timeout  time.Duration // for one batch
+	// OnNewerTopology hears of a node that knows a newer topology. It must not block.
+	OnNewerTopology func(unkai.NodeID)
+	Topology        func() *topology.Topology
+	Now             func() int64  // milliseconds since 1970
+	MaxValue        int           // bytes
+	Timeout         time.Duration // for one batch
 	// MinCounter is a counter up to which this node may have used ballots in earlier
 	// lives; Reserve makes durable that it will use them up to another one. Nil:
 	// there was no earlier life and there will be none.
@@ -65,30 +65,30 @@ type Config struct {
 	// Rand gives a random number, which decides how long a round waits before it is
 	// tried again. Nil: that of math/rand.
 	Rand func() uint64
-	// Slow hears of operations that take long. Nil: nobody does.
-	Slow *activity.Slow
+	// SlowLog hears of operations that take long. Nil: nobody does.
+	SlowLog *activity.SlowLog
 }
 
-// ErrMoved says that this node does not hold the key's bucket. Nothing was tried.
-var ErrMoved = errors.New("this node is not a replica of the key")
+// ErrNotReplica says that this node does not hold the key's bucket. Nothing was tried.
+var ErrNotReplica = errors.New("this node is not a replica of the key")
 
-// ErrElsewhere says that what this node's replica holds of a key is not what the others
+// ErrNeedsCoordinator says that what this node's replica holds of a key is not what the others
 // do, and its coordinator, another node, has to sort that out. Only plain reads
 // get it. Nothing was tried.
-var ErrElsewhere = errors.New("the key is being changed; the read must go to its coordinator")
+var ErrNeedsCoordinator = errors.New("the key is being changed; the read must go to its coordinator")
 
-// ErrAway says that this node has reached too few of the key's replicas, where
+// ErrTooFewReplicas says that this node has reached too few of the key's replicas, where
 // another node may reach more. With a result that says so nothing was applied.
-var ErrAway = errors.New("too few replicas of the key are reachable")
+var ErrTooFewReplicas = errors.New("too few replicas of the key are reachable")
 
 var began = time.Now()
 
 // Uptime is for how long this process has run: a clock that nobody sets.
 func Uptime() time.Duration { return time.Since(began) }
 
-// ErrLate says that a change was asked for so long ago that another node may have been asked
+// ErrRequestExpired says that a change was asked for so long ago that another node may have been asked
 // for it, too. Nothing was applied.
-var ErrLate = errors.New("the request expired before it was applied")
+var ErrRequestExpired = errors.New("the request expired before it was applied")
 
 // Why an operation failed without having been applied.
 var (
@@ -140,14 +140,14 @@ type stripe struct {
 
 // New is a coordinator. The hash space of its cluster is fixed from then on.
 func New(cfg Config) *Coordinator {
-	if cfg.Behind == nil {
-		cfg.Behind = func(unkai.NodeID) {}
+	if cfg.OnNewerTopology == nil {
+		cfg.OnNewerTopology = func(unkai.NodeID) {}
 	}
 	if cfg.Reserve == nil {
 		cfg.Reserve = func(uint64) error { return nil }
 	}
-	if cfg.Slow == nil {
-		cfg.Slow = new(activity.Slow)
+	if cfg.SlowLog == nil {
+		cfg.SlowLog = new(activity.SlowLog)
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
@@ -165,8 +165,8 @@ func New(cfg Config) *Coordinator {
 	return c
 }
 
-// Reserve makes durable that a ballot may have been used.
-func (c *Coordinator) Reserve(b unkai.Ballot) error { return c.reserved.use(b) }
+// ReserveBallot makes durable that a ballot may have been used.
+func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.use(b) }
 
 // Stats are the counters at this moment.
 func (c *Coordinator) Stats() Stats {
@@ -190,9 +190,9 @@ func (c *Coordinator) EnsureReplicated(keys [][]byte) error {
 	return c.ensureAll(keys, make([]unkai.Ballot, len(keys)))
 }
 
-// EnsureKey does so with one key, and tells the last ballot that enough replicas have
+// EnsureKeyReplicated does so with one key, and tells the last ballot that enough replicas have
 // promised meanwhile, or zero. None of them has forgotten anything at or above it.
-func (c *Coordinator) EnsureKey(key []byte) (unkai.Ballot, error) {
+func (c *Coordinator) EnsureKeyReplicated(key []byte) (unkai.Ballot, error) {
 	promised := make([]unkai.Ballot, 1)
 	err := c.ensureAll([][]byte{key}, promised)
 	return promised[0], err
@@ -268,7 +268,7 @@ func (c *Coordinator) prefetch(w *work, ops []unkai.Op) {
 	ops = ops[:min(len(ops), prefetched)]
 	for i := range ops {
 		hash := c.space.Hash(ops[i].Key)
-		w.next[i] = store.Place{Bucket: c.space.Bucket(hash), Hash: hash}
+		w.next[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash}
 		store.PrefetchLine(unsafe.Pointer(c.stripe(hash)))
 	}
 	if c.cfg.Prefetch != nil && len(ops) >= fewest {
@@ -282,7 +282,7 @@ const maxLate = 8
 // start answers an operation, or sees to it that it will be answered.
 func (c *Coordinator) start(w *work, t *task) {
 	s := c.stripe(t.hash)
-	if t.ensure == nil && command.ReadsOnly(t.op) && (s.open.Load() == 0 || !s.has(t)) && c.direct(w, t) {
+	if t.ensure == nil && command.IsReadOnly(t.op) && (s.open.Load() == 0 || !s.has(t)) && c.direct(w, t) {
 		return
 	}
 	t.state = waiting
@@ -322,7 +322,7 @@ func (c *Coordinator) alive(id unkai.NodeID) bool {
 
 // manned reports whether enough members of a route are alive for a write.
 func (c *Coordinator) manned(route *topology.Route) bool {
-	return route.Write.Enough(c.living(route))
+	return route.Write.IsMet(c.living(route))
 }
 
 // living are the members of a route that seem to be alive.
@@ -336,16 +336,16 @@ func (c *Coordinator) living(route *topology.Route) (m quorum.Mask) {
 }
 
 // access is how an operation counts as an access of its key.
-func access(op *unkai.Op, now int64) store.Access {
+func access(op *unkai.Op, now int64) store.AccessTime {
 	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
 		return store.NoAccess
 	}
-	return store.Access(now / 1000)
+	return store.AccessTime(now / 1000)
 }
 
 // visible is the item of a record, as far as flushes have left it.
 func visible(top *topology.Topology, r *store.Record) unkai.Item {
-	if r.Tombstone || r.Ballot == 0 || top.Forgotten(r.Epoch) {
+	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(r.Epoch) {
 		return unkai.Item{}
 	}
 	return r.Item
@@ -353,7 +353,7 @@ func visible(top *topology.Topology, r *store.Record) unkai.Item {
 
 // flushed reports whether a record holds an item that a flush has made absent.
 func flushed(top *topology.Topology, r *store.Record) bool {
-	return r.Item.Exists() && !r.Tombstone && top.Forgotten(r.Epoch)
+	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(r.Epoch)
 }
 
 // failure is the result of a call that did not end well.
@@ -363,32 +363,32 @@ func failure(call *replica.Call) unkai.Result {
 		return unkai.Result{Status: unkai.InDoubt, Err: call.Err}
 	case replica.Fenced:
 		return unkai.Result{Status: unkai.Failed, Err: errFenced}
-	case replica.Refused:
+	case replica.Rejected:
 		return unkai.Result{Status: unkai.Failed, Err: errRefused}
 	default:
 		return unkai.Result{Status: unkai.Failed, Err: call.Err}
 	}
 }
 
-// away is an ErrAway that says more.
+// away is an ErrTooFewReplicas that says more.
 type away struct{ error }
 
 // Unwrap is why the replicas were not reached.
 func (a away) Unwrap() error { return a.error }
 
-// Away is an error for which another node has to be asked, and nothing was applied.
-func Away(err error) error { return away{err} }
+// WrapTooFewReplicas is an error for which another node has to be asked, and nothing was applied.
+func WrapTooFewReplicas(err error) error { return away{err} }
 
-// Is makes it an ErrAway.
-func (a away) Is(target error) bool { return target == ErrAway }
+// Is makes it an ErrTooFewReplicas.
+func (a away) Is(target error) bool { return target == ErrTooFewReplicas }
 
 // short says how many of those it needs a poll could not win.
 func (q *poll) short() error {
-	need := max(q.route.Write.Present.Need, q.hold)
+	need := max(q.route.Write.Current.Required, q.hold)
 	if q.err == nil {
 		return errRefused
 	}
-	err := fmt.Errorf("%d of %d replicas are needed: %w", need, q.route.Write.Present.Members.Count(), q.err)
+	err := fmt.Errorf("%d of %d replicas are needed: %w", need, q.route.Write.Current.Members.Count(), q.err)
 	if errors.Is(q.err, store.ErrFull) {
 		return err
 	}

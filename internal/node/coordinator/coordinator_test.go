@@ -149,7 +149,7 @@ func TestAnothersWriteIsNotToldBeforeItIsDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := open(time.Minute)
 		h.engine.setHeld(true)
-		h.engine.Write(&store.Write{Key: []byte("k"), Done: deaf{}, Record: store.Record{
+		h.engine.Write(&store.Write{Key: []byte("k"), Callback: deaf{}, Record: store.Record{
 			Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
 		}})
 		for _, op := range []unkai.Op{get("k"), {Kind: unkai.Add, Key: []byte("k")}} {
@@ -167,7 +167,7 @@ func TestAnothersWriteIsNotToldBeforeItIsDurable(t *testing.T) {
 			if op.Kind == unkai.Get && short(res) != "ok v" || op.Kind == unkai.Add && res.Status != unkai.NotStored {
 				t.Errorf("%v: %s", op.Kind, short(res))
 			}
-			h.engine.Write(&store.Write{Key: []byte("k"), Done: deaf{}, Expect: 77, Promised: 77, Record: store.Record{
+			h.engine.Write(&store.Write{Key: []byte("k"), Callback: deaf{}, ExpectedBallot: 77, ExpectedPromise: 77, Record: store.Record{
 				Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
 			}})
 		}
@@ -458,7 +458,7 @@ func TestBrokenStoreLeavesItInDoubt(t *testing.T) {
 			wg.Go(func() { results[i] = h.do(op)[0] })
 		}
 		synctest.Wait()
-		h.engine.sync(store.ErrBroken)
+		h.engine.sync(store.ErrFailed)
 		wg.Wait()
 		for _, r := range results {
 			if r.Status != unkai.InDoubt {
@@ -471,7 +471,7 @@ func TestBrokenStoreLeavesItInDoubt(t *testing.T) {
 // The operation whose change is not durable has given up; what others saw of it
 // must not be told all the same when the disk then fails.
 func TestNothingOfAnAbandonedChangeIsTold(t *testing.T) {
-	for _, broken := range []error{store.ErrBroken, store.ErrFull} {
+	for _, broken := range []error{store.ErrFailed, store.ErrFull} {
 		synctest.Test(t, func(t *testing.T) {
 			h := open(time.Second)
 			h.do(set("k", "old"))
@@ -492,7 +492,7 @@ func TestNothingOfAnAbandonedChangeIsTold(t *testing.T) {
 			h.engine.setHeld(false)
 			h.engine.sync(broken)
 			<-got
-			if string(res.Item.Value) == "undurable" && errors.Is(broken, store.ErrBroken) {
+			if string(res.Item.Value) == "undurable" && errors.Is(broken, store.ErrFailed) {
 				t.Errorf("%v: told of a change that is not durable: %s", broken, short(res))
 			}
 		})

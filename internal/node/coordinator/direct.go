@@ -26,7 +26,7 @@ func (c *Coordinator) direct(w *work, t *task) bool {
 	}
 	call := w.call
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, false
-	call.Access, call.Buf, call.Answered, call.Tag = access(t.op, w.now), w.batch.Values, w, t.index
+	call.Access, call.Buf, call.Done, call.Tag = access(t.op, w.now), w.batch.Values, w, t.index
 	if !c.cfg.Local.Read(call) {
 		w.call = new(replica.Call) // this one is the replica's until it has answered
 		w.direct++
@@ -50,26 +50,26 @@ func (c *Coordinator) directed(w *work, t *task, top *topology.Topology, call *r
 		w.done(t)
 		return true
 	}
-	law := command.Law{Now: w.now, MaxValue: c.cfg.MaxValue}
+	law := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
 	item := visible(top, &call.Found.Record)
-	if out, _ := law.ApplyTo(&item, t.op, t.result, nil); out.Changed {
+	if out, _ := law.ApplyInPlace(&item, t.op, t.result, nil); out.Changed {
 		*t.result = unkai.Result{}
 		// The round will read again; the key was not read by anybody in between.
-		t.peeked, t.fetched, t.accessed = true, call.Found.Fetched, call.Found.Accessed
+		t.peeked, t.fetched, t.accessed = true, call.Found.Fetched, call.Found.LastAccess
 		return false
 	}
 	if t.op.NoValue {
 		t.result.Item.Value = nil // it is memory of the call, which others get next
 	}
 	t.result.Flushed = flushed(top, &call.Found.Record)
-	t.result.Fetched, t.result.Accessed = call.Found.Fetched, call.Found.Accessed
+	t.result.Fetched, t.result.Accessed = call.Found.Fetched, call.Found.LastAccess
 	t.state = answered
 	w.done(t)
 	return true
 }
 
-// CallAnswered implements replica.Answered for direct reads of the one replica.
-func (w *work) CallAnswered(call *replica.Call) { w.post(event{direct: call}) }
+// OnCallDone implements replica.Answered for direct reads of the one replica.
+func (w *work) OnCallDone(call *replica.Call) { w.post(event{direct: call}) }
 
 // directLate goes on with a direct read that the one replica has answered.
 func (w *work) directLate(call *replica.Call) {
@@ -95,7 +95,7 @@ func (w *work) round(t *task) {
 // reading reports whether a direct read of t's key is under way.
 func (w *work) reading(t *task, started int) bool {
 	for i := range started {
-		if q := &w.tasks[i]; q.hash == t.hash && atomic.LoadUint32(&q.state) == inFlight && command.ReadsOnly(q.op) {
+		if q := &w.tasks[i]; q.hash == t.hash && atomic.LoadUint32(&q.state) == inFlight && command.IsReadOnly(q.op) {
 			return true
 		}
 	}
@@ -108,10 +108,10 @@ func (c *Coordinator) directPoll(w *work, t *task, route *topology.Route) bool {
 	from := c.own(route)
 	away := from < 0
 	if away {
-		from = slices.IndexFunc(route.Present(), c.alive)
+		from = slices.IndexFunc(route.CurrentReplicas(), c.alive)
 	}
 	if from < 0 {
-		*t.result = unkai.Result{Status: unkai.Failed, Err: ErrMoved}
+		*t.result = unkai.Result{Status: unkai.Failed, Err: ErrNotReplica}
 		t.state = answered
 		w.done(t)
 		return true
@@ -129,7 +129,7 @@ func (c *Coordinator) directPoll(w *work, t *task, route *topology.Route) bool {
 
 // sendReads asks members for what they hold of a key: some for the item, the others for its
 // version.
-func (c *Coordinator) sendReads(q *poll, members quorum.Mask, key []byte, hash uint64, a store.Access) bool {
+func (c *Coordinator) sendReads(q *poll, members quorum.Mask, key []byte, hash uint64, a store.AccessTime) bool {
 	bucket := c.space.Bucket(hash)
 	return q.send(members, func(ask *ask) {
 		ask.Epoch, ask.Bucket, ask.Hash, ask.Key = q.route.Epoch, bucket, hash, key
@@ -154,11 +154,11 @@ func (c *Coordinator) sendMore(q *poll, members quorum.Mask) bool {
 // round and round. So the reads of a node go to few others, and share messages; and of a set
 // each is asked as often as it asks.
 func (c *Coordinator) nearest(route *topology.Route, from int) quorum.Mask {
-	all := quorum.First(len(route.Members))
-	if route.Moving {
+	all := quorum.FirstN(len(route.Members))
+	if route.Migrating {
 		return all
 	}
-	need := max(route.Read.Present.Need, route.Write.Present.Need)
+	need := max(route.Read.Current.Required, route.Write.Current.Required)
 	members, dead := quorum.Mask(0).With(from), quorum.Mask(0)
 	for members.Count() < need {
 		rest := all &^ members &^ dead
@@ -220,7 +220,7 @@ func (c *Coordinator) leaveTo(w *work, t *task, route *topology.Route) bool {
 			break
 		}
 	}
-	*t.result = unkai.Result{Status: unkai.Failed, Err: ErrElsewhere}
+	*t.result = unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator}
 	t.state = answered
 	w.done(t)
 	return true
@@ -229,7 +229,7 @@ func (c *Coordinator) leaveTo(w *work, t *task, route *topology.Route) bool {
 // widen asks the members that were not asked, if there are any, and reports
 // whether their answers are to be waited for.
 func (c *Coordinator) widen(w *work, q *poll) bool {
-	rest := quorum.First(len(q.route.Members)) &^ q.asked
+	rest := quorum.FirstN(len(q.route.Members)) &^ q.asked
 	if rest == 0 {
 		return false
 	}

@@ -41,34 +41,34 @@ func (a answers) restore(r *round) {
 
 // fate is what became of what the round has proposed, when enough have promised and best
 // is the highest that they hold; and of what stands which attempt it was.
-func (r *round) fate(best *replica.Call) (register.Fate, int) {
+func (r *round) fate(best *replica.Call) (register.Outcome, int) {
 	item := visible(r.top, &best.Found.Record)
-	fate, attempt := r.proposer.Fate(item.CAS)
+	fate, attempt := r.proposer.Outcome(item.CAS)
 	switch {
-	case fate != register.Stands || !r.top.Forgotten(best.Found.Record.Epoch):
+	case fate != register.OutcomeSurvived || !r.top.IsFlushed(best.Found.Record.Epoch):
 		return fate, attempt
 	case r.proposer.MaybeChosen():
-		return register.Unclear, attempt // if it was, the flush has ended it
+		return register.OutcomeUnknown, attempt // if it was, the flush has ended it
 	}
 	// Nobody has seen it: it comes after the flush, which others may have seen before
 	// this round began.
-	return register.Void, attempt
+	return register.OutcomeNotChosen, attempt
 }
 
 // unclear reports whether those who have answered a poll do not know what became of what
 // the round has proposed.
 func (r *round) unclear(q *poll) bool {
 	p := &r.proposer
-	if p.Phase != register.Preparing || !p.Doubt() || r.serving == nil || !q.route.Prepare.Enough(p.Tally.Yes) {
+	if p.Phase != register.Preparing || !p.IsInDoubt() || r.serving == nil || !q.route.Prepare.IsMet(p.Votes.Yes) {
 		return false
 	}
 	fate, _ := r.fate(q.best())
-	return fate == register.Unclear
+	return fate == register.OutcomeUnknown
 }
 
-// Made reports whether a cas unique may be one that a coordinator has made, and not a
+// IsGeneratedCAS reports whether a cas unique may be one that a coordinator has made, and not a
 // client: what a client chooses it may choose again, above what others have changed since.
-func Made(top *topology.Topology, unique uint64) bool {
+func IsGeneratedCAS(top *topology.Topology, unique uint64) bool {
 	b := unkai.Ballot(unique)
-	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.Seats
+	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
 }

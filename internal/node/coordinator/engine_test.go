@@ -39,17 +39,17 @@ func (e *engine) unsynced(key string) bool {
 	return false
 }
 
-func (e *engine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.Access) (store.Found, []byte, error) {
+func (e *engine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := e.records[string(key)]
 	start := len(dst)
 	dst = append(dst, r.Item.Value...)
 	r.Item.Value = dst[start:]
-	return store.Found{Record: r, Size: len(r.Item.Value), Unsynced: e.unsynced(string(key))}, dst, nil
+	return store.ReadResult{Record: r, ValueLen: len(r.Item.Value), Unsynced: e.unsynced(string(key))}, dst, nil
 }
 
-func (e *engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, error) {
+func (e *engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, _, err := e.Get(b, hash, key, nil, store.NoAccess)
 	f.Record.Item.Value = nil
 	return f, err
@@ -63,9 +63,9 @@ func (e *engine) Write(w *store.Write) {
 		if e.refusal--; e.refusal == 0 {
 			e.refuse = nil
 		}
-	case e.full && !w.Record.Tombstone && (!w.Reserved || !e.reserve):
+	case e.full && !w.Record.Tombstone && (!w.UseReserve || !e.reserve):
 		w.Err = store.ErrFull
-	case old.Ballot != w.Expect || old.Promise != w.Promised:
+	case old.Ballot != w.ExpectedBallot || old.Promise != w.ExpectedPromise:
 		w.Err = fmt.Errorf("%w: has %v", store.ErrConflict, old.Ballot)
 	default:
 		e.writes++
@@ -79,7 +79,7 @@ func (e *engine) Write(w *store.Write) {
 		return
 	}
 	e.mu.Unlock()
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 func (e *engine) hold(w *store.Write) {
@@ -95,7 +95,7 @@ func (e *engine) Barrier(w *store.Write) {
 		return
 	}
 	e.mu.Unlock()
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // sync ends everything that waits, with err.
@@ -106,7 +106,7 @@ func (e *engine) sync(err error) {
 	e.mu.Unlock()
 	for _, w := range waiting {
 		w.Err = err
-		w.Done.WriteDone(w)
+		w.Callback.WriteDone(w)
 	}
 }
 
@@ -130,7 +130,7 @@ func (e *engine) setRefuse(err error, n int) {
 	e.mu.Unlock()
 }
 
-func (e *engine) Floor(unkai.Bucket) unkai.Ballot { return e.floor }
+func (e *engine) MinBallot(unkai.Bucket) unkai.Ballot { return e.floor }
 
 // Scan gives all keys: what asks for it does not mind those of other buckets.
 func (e *engine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {

@@ -85,14 +85,14 @@ func (r *round) grows(old *store.Record) bool {
 }
 
 // mayUseReserve reports whether the round's next request may use reserved space.
-func (r *round) mayUseReserve() bool { return r.reserve && (!r.stores || r.proposer.Doubt()) }
+func (r *round) mayUseReserve() bool { return r.reserve && (!r.stores || r.proposer.IsInDoubt()) }
 
 // restartFull continues a round after a poll in which full replicas refused and no other
 // coordinator interfered.
 func (c *Coordinator) restartFull(w *work, r *round, q *poll) bool {
 	switch p := &r.proposer; {
 	case r.serving == nil:
-	case r.stores && !p.Doubt():
+	case r.stores && !p.IsInDoubt():
 		if p.Phase == register.Preparing && r.serving.next != nil { // reads and deletes must not share the failure
 			c.disown(r)
 			return c.split(w, r)

@@ -138,8 +138,8 @@ func TestFullDisksAreLinearizable(t *testing.T) {
 					}
 				})
 			})
-			if v := history.Judge(10 * time.Minute); !v.OK {
-				t.Errorf("%d operations are not linearizable (undecided: %v)", history.Len(), v.Undecided)
+			if v := history.Check(10 * time.Minute); !v.Linearizable {
+				t.Errorf("%d operations are not linearizable (undecided: %v)", history.Len(), v.TimedOut)
 			}
 		})
 	}

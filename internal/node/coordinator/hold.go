@@ -16,7 +16,7 @@ func (r *round) holders() int {
 		return 0
 	}
 	for t := r.serving; t != nil; t = t.next {
-		if t.mutant && !command.ReadsOnly(t.op) {
+		if t.mutant && !command.IsReadOnly(t.op) {
 			return r.hold
 		}
 	}
@@ -25,15 +25,15 @@ func (r *round) holders() int {
 
 // held reports whether so many are among these members.
 func (q *poll) held(m quorum.Mask) bool {
-	return q.hold == 0 || (m&q.route.Write.Present.Members).Count() >= q.hold
+	return q.hold == 0 || (m&q.route.Write.Current.Members).Count() >= q.hold
 }
 
 // accepted reports whether so many have accepted what was proposed that it can be answered.
-func (q *poll) accepted(yes quorum.Mask) bool { return q.route.Write.Enough(yes) && q.held(yes) }
+func (q *poll) accepted(yes quorum.Mask) bool { return q.route.Write.IsMet(yes) && q.held(yes) }
 
 // unacceptable reports whether it never will be once these have not.
 func (q *poll) unacceptable(not quorum.Mask) bool {
-	return q.route.Write.Never(not) || !q.held(^not)
+	return q.route.Write.IsImpossible(not) || !q.held(^not)
 }
 
 // unheld reports whether fewer than have to hold it seem to be alive.

@@ -14,7 +14,7 @@ import (
 // demand has so many replicas hold a change of the keys with a prefix before it is answered.
 func (c *cluster) demand(t *testing.T, prefix string, w int) {
 	t.Helper()
-	next, err := c.tops[0].Load().Raise(topology.NewestLevel)
+	next, err := c.tops[0].Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
 		next, err = next.SetNamespace([]byte(prefix), 1, w, 0)
 	}
@@ -82,7 +82,7 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	}
 	away = true
 	for _, op := range []unkai.Op{set("k", "2"), incr("k")} {
-		if res := do(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrAway) {
+		if res := do(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("%v: status %d, %v", op.Kind, res[0].Status, res[0].Err)
 		}
 	}

@@ -28,8 +28,8 @@ func (s scripted) later(c *replica.Call, answer func(*replica.Call) time.Duratio
 	time.AfterFunc(after, func() {
 		q := question(c)
 		answer(q)
-		c.Status, c.Err, c.Found, c.Seen = q.Status, q.Err, q.Found, q.Seen
-		c.Answered.CallAnswered(c)
+		c.Status, c.Err, c.Found, c.HighestBallot = q.Status, q.Err, q.Found, q.HighestBallot
+		c.Done.OnCallDone(c)
 	})
 	return false
 }

@@ -49,9 +49,9 @@ func (c *Coordinator) proceed(w *work, r *round) {
 	}
 }
 
-// CallAnswered implements replica.Answered: the round's leader goes on, or, when
+// OnCallDone implements replica.Answered: the round's leader goes on, or, when
 // it has left, somebody new.
-func (r *round) CallAnswered(*replica.Call) { r.wake() }
+func (r *round) OnCallDone(*replica.Call) { r.wake() }
 
 func (r *round) wake() {
 	if !r.leader.post(event{round: r}) {
@@ -65,25 +65,25 @@ func (c *Coordinator) read(w *work, r *round) bool {
 	r.phase = reading
 	r.top, r.now = c.cfg.Topology(), w.time()
 	r.route = r.top.Route(bucket)
-	r.hold = r.top.Holders(r.key, r.route)
+	r.hold = r.top.MinWriteReplicas(r.key, r.route)
 	if r.tries == 0 {
 		r.parts = parts{began: r.now}
 	}
 	call := &r.call
 	if r.self = c.own(r.route); r.self < 0 {
-		call.Status, call.Err = replica.Failed, ErrMoved
+		call.Status, call.Err = replica.Failed, ErrNotReplica
 		return true
 	}
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = r.route.Epoch, bucket, r.hash, r.key, false
-	call.Access, call.Buf, call.Answered = store.NoAccess, call.Buf[:0], r
+	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s := c.stripe(r.hash)
 	s.Lock()
 	for t := r.first; t != nil && call.Access == store.NoAccess; t = t.next {
 		call.Access = access(t.op, r.now)
 	}
-	r.proposer.Floor = max(s.floor, c.cfg.MinCounter, ClockCounter(r.now))
+	r.proposer.MinCounter = max(s.floor, c.cfg.MinCounter, ClockCounter(r.now))
 	if r.self == 0 { // above what one who stood in has just been promised
-		r.proposer.Floor = max(r.proposer.Floor, ClockCounter(r.now)+2*unkai.Stride)
+		r.proposer.MinCounter = max(r.proposer.MinCounter, ClockCounter(r.now)+2*unkai.Stride)
 	}
 	s.Unlock()
 	if c.cfg.Local.Read(call) {
@@ -118,15 +118,15 @@ func (c *Coordinator) found(w *work, r *round) bool {
 	p := &r.proposer
 	self, ok := r.top.Node(c.cfg.Self)
 	if !ok {
-		return c.fail(w, r, unkai.Result{Status: unkai.Failed, Err: ErrMoved})
+		return c.fail(w, r, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
 	}
 	p.Seat, p.Epoch = self.Seat, r.route.Epoch
-	local := register.State{Promised: call.Seen, Accepted: call.Found.Record.Ballot, Epoch: call.Found.Record.Epoch}
+	local := register.State{Promised: call.HighestBallot, Accepted: call.Found.Record.Ballot, Epoch: call.Found.Record.Epoch}
 	if call.Status != replica.OK { // damaged, say: the others have to know
-		local, call.Found = register.State{}, store.Found{}
+		local, call.Found = register.State{}, store.ReadResult{}
 	}
-	p.Begin(local)
-	p.See(r.heard)
+	p.StartRound(local)
+	p.ObserveBallot(r.heard)
 	if r.alone() {
 		return c.foundAlone(w, r)
 	}
@@ -140,7 +140,7 @@ func (c *Coordinator) found(w *work, r *round) bool {
 		return c.prepare(w, r)
 	}
 	if sure {
-		p.ProposeHeir(local.Accepted)
+		p.ProposeAtNextBallot(local.Accepted)
 	} else {
 		p.ProposeBlind()
 	}
@@ -177,7 +177,7 @@ func (c *Coordinator) foundAlone(w *work, r *round) bool {
 	}
 	r.phase = writing
 	call := &r.call
-	call.Ballot, call.Next, call.Item, call.Fetched, call.Accessed = p.Ballot, 0, r.item, r.fetched, r.accessed
+	call.Ballot, call.NextBallot, call.Item, call.Fetched, call.Accessed = p.Ballot, 0, r.item, r.fetched, r.accessed
 	if call.Accessed == 0 {
 		call.Accessed = uint32(r.now / 1000) // or the store would read the clock
 	}
@@ -195,7 +195,7 @@ func (c *Coordinator) written(w *work, r *round) bool {
 		return c.finishRound(w, r)
 	}
 	r.reclaim()
-	if status == replica.Fenced || status == replica.Refused {
+	if status == replica.Fenced || status == replica.Rejected {
 		if r.again() {
 			c.requeue(r, r.serving)
 			return true
@@ -232,7 +232,7 @@ func (r *round) overdue() bool {
 // ask begins a poll of these members. It reports whether it is decided already.
 func (c *Coordinator) ask(w *work, r *round, members quorum.Mask, fill func(*ask)) bool {
 	q := c.poll(w, r.route, r.proposer.Phase)
-	q.round, r.poll, r.phase, q.tally, q.hold = r, q, polling, r.proposer.Tally, r.hold
+	q.round, r.poll, r.phase, q.tally, q.hold = r, q, polling, r.proposer.Votes, r.hold
 	if q.phase == register.Accepting {
 		q.hold = r.holders()
 	}
@@ -246,7 +246,7 @@ func (c *Coordinator) ask(w *work, r *round, members quorum.Mask, fill func(*ask
 	return decided
 }
 
-func (c *Coordinator) everybody(r *round) quorum.Mask { return quorum.First(len(r.route.Members)) }
+func (c *Coordinator) everybody(r *round) quorum.Mask { return quorum.FirstN(len(r.route.Members)) }
 
 // confirm asks whether what this node's replica holds is chosen.
 func (c *Coordinator) confirm(w *work, r *round) bool {
@@ -257,7 +257,7 @@ func (c *Coordinator) confirm(w *work, r *round) bool {
 func (c *Coordinator) prepare(w *work, r *round) bool {
 	r.proposer.Prepare()
 	c.counters.prepared.Add(1)
-	if !r.proposer.Doubt() { // nothing was proposed so far
+	if !r.proposer.IsInDoubt() { // nothing was proposed so far
 		for t := r.serving; t != nil; t = t.next {
 			t.mutant = false
 		}
@@ -283,7 +283,7 @@ func (c *Coordinator) propose(w *work, r *round) bool {
 		s.Unlock()
 	}
 	return c.ask(w, r, c.everybody(r), func(a *ask) {
-		a.Ballot, a.Next, a.Item, a.Fetched, a.Accessed = p.Ballot, p.Ballot.Heir(), r.item, r.fetched, r.accessed
+		a.Ballot, a.NextBallot, a.Item, a.Fetched, a.Accessed = p.Ballot, p.Ballot.Heir(), r.item, r.fetched, r.accessed
 		a.Reserved = r.mayUseReserve()
 	})
 }
@@ -292,7 +292,7 @@ func (c *Coordinator) propose(w *work, r *round) bool {
 func (c *Coordinator) polled(w *work, r *round) bool {
 	q, p := r.poll, &r.proposer
 	q.mu.Lock()
-	p.Tally = q.tally
+	p.Votes = q.tally
 	q.mu.Unlock()
 	r.parts.told(q)
 	r.reclaim()
@@ -312,20 +312,20 @@ func (c *Coordinator) polled(w *work, r *round) bool {
 		if r.readsFull {
 			return c.finishFullRead(w, r, q)
 		}
-		if q.chosen() && p.Tally.Yes.Has(r.self) && p.Tally.Best == r.call.Found.Record.Ballot && !r.unreplicated(q) {
+		if q.chosen() && p.Votes.Yes.Has(r.self) && p.Votes.MaxAccepted == r.call.Found.Record.Ballot && !r.unreplicated(q) {
 			return c.finishRound(w, r)
 		}
 		if q.stale {
 			return c.restart(w, r, q)
 		}
-		p.See(p.Tally.Seen)
+		p.ObserveBallot(p.Votes.MaxPromised)
 		return c.prepare(w, r)
 	case register.Preparing:
-		if q.route.Prepare.Enough(p.Tally.Yes) {
+		if q.route.Prepare.IsMet(p.Votes.Yes) {
 			return c.promised(w, r, q)
 		}
 	default:
-		if q.accepted(p.Tally.Yes) {
+		if q.accepted(p.Votes.Yes) {
 			s := c.stripe(r.hash)
 			s.Lock()
 			s.own(r.hash, r.route.Epoch, p.Ballot, p.Lineage)
@@ -336,9 +336,9 @@ func (c *Coordinator) polled(w *work, r *round) bool {
 			return c.finishRound(w, r)
 		}
 	}
-	p.Hopeless(q.asked, !q.route.Write.Never(p.Tally.No))
+	p.AbortPhase(q.asked, !q.route.Write.IsImpossible(p.Votes.No))
 	r.remember()
-	if q.full != 0 && !q.stale && p.Tally.Seen <= p.Ballot {
+	if q.full != 0 && !q.stale && p.Votes.MaxPromised <= p.Ballot {
 		return c.restartFull(w, r, q)
 	}
 	return c.restart(w, r, q)
@@ -357,31 +357,31 @@ func (c *Coordinator) promised(w *work, r *round, q *poll) bool {
 	case r.serving == nil: // nobody waits any more
 		c.disown(r)
 		return c.finishRound(w, r)
-	case fate == register.Unclear:
+	case fate == register.OutcomeUnknown:
 		return c.trace(w, r, q)
-	case fate == register.Stands:
-		r.item, r.fetched, r.accessed = visible(r.top, &best.Found.Record), best.Found.Fetched, best.Found.Accessed
+	case fate == register.OutcomeSurvived:
+		r.item, r.fetched, r.accessed = visible(r.top, &best.Found.Record), best.Found.Fetched, best.Found.LastAccess
 		r.tried[attempt].restore(r)
 		if r.known(q) {
 			c.disown(r)
 			return c.finishRound(w, r)
 		}
-		p.ProposeAgain(attempt)
+		p.Repropose(attempt)
 		return c.propose(w, r)
 	}
 	p.Propose()
 	// That nobody has it is an answer only if those who say so could answer a read:
 	// fewer may be enough to promise, and the cluster may have gone on without them.
-	absent := q.tally.Best == 0 && r.route.Read.Enough(p.Tally.Yes)
-	if !c.apply(w, r, &best.Found) && !p.Doubt() && (absent || r.route.Chosen(q.tally.Epoch, q.holding())) && !r.unreplicated(q) {
+	absent := q.tally.MaxAccepted == 0 && r.route.Read.IsMet(p.Votes.Yes)
+	if !c.apply(w, r, &best.Found) && !p.IsInDoubt() && (absent || r.route.IsChosen(q.tally.Epoch, q.holding())) && !r.unreplicated(q) {
 		return c.finishRound(w, r)
 	}
-	if !p.Doubt() && c.needsFullReplica(r) && r.grows(&best.Found.Record) {
+	if !p.IsInDoubt() && c.needsFullReplica(r) && r.grows(&best.Found.Record) {
 		c.disown(r)
 		return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
-	if !p.Doubt() && c.unheld(r) {
-		q.hold, q.err = r.hold, ErrAway
+	if !p.IsInDoubt() && c.unheld(r) {
+		q.hold, q.err = r.hold, ErrTooFewReplicas
 		return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: q.short()})
 	}
 	return c.propose(w, r)
@@ -390,7 +390,7 @@ func (c *Coordinator) promised(w *work, r *round, q *poll) bool {
 // known reports whether the highest of what those hold who have promised is chosen, and
 // is where it shall be.
 func (r *round) known(q *poll) bool {
-	return r.route.Chosen(q.tally.Epoch, q.holding()) && q.held(q.holding()) && !r.unreplicated(q)
+	return r.route.IsChosen(q.tally.Epoch, q.holding()) && q.held(q.holding()) && !r.unreplicated(q)
 }
 
 // unreplicated reports whether a task wants what is chosen to be held by this node, and
@@ -398,9 +398,9 @@ func (r *round) known(q *poll) bool {
 func (r *round) unreplicated(q *poll) bool {
 	has := r.self >= 0 && q.holding().Has(r.self)
 	switch {
-	case q.tally.Best == 0 && (has || r.call.Found.Record.Ballot == 0):
+	case q.tally.MaxAccepted == 0 && (has || r.call.Found.Record.Ballot == 0):
 		return false
-	case q.tally.Best != 0 && has && (!r.route.Joining || q.tally.Epoch >= r.route.Since):
+	case q.tally.MaxAccepted != 0 && has && (!r.route.Joining || q.tally.Epoch >= r.route.ChangedEpoch):
 		return false
 	}
 	for t := r.serving; t != nil; t = t.next {
@@ -414,7 +414,7 @@ func (r *round) unreplicated(q *poll) bool {
 // holding are the members that promised and hold the highest version.
 func (q *poll) holding() (m quorum.Mask) {
 	for i := range q.asks {
-		if q.tally.Yes.Has(i) && q.asks[i].Found.Record.Ballot == q.tally.Best {
+		if q.tally.Yes.Has(i) && q.asks[i].Found.Record.Ballot == q.tally.MaxAccepted {
 			m = m.With(i)
 		}
 	}
@@ -424,27 +424,27 @@ func (q *poll) holding() (m quorum.Mask) {
 // restart tries a round again that could not get enough, if that has a chance.
 func (c *Coordinator) restart(w *work, r *round, q *poll) bool {
 	p := &r.proposer
-	r.heard = max(r.heard, p.Tally.Seen)                          // this node's replica may have missed far more than one ballot
-	hopeless := !q.stale && p.Tally.Seen < p.Ballot && !p.Doubt() // nobody was faster: they are away, or full
+	r.heard = max(r.heard, p.Votes.MaxPromised)                              // this node's replica may have missed far more than one ballot
+	hopeless := !q.stale && p.Votes.MaxPromised < p.Ballot && !p.IsInDoubt() // nobody was faster: they are away, or full
 	r.tries++
 	if hopeless || r.tries > maxTries || r.overdue() {
-		if p.Phase == register.Accepting && !p.Doubt() && q.err != nil && !q.stale {
+		if p.Phase == register.Accepting && !p.IsInDoubt() && q.err != nil && !q.stale {
 			return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: q.short()})
 		}
 		return c.giveUp(w, r, q.short())
 	}
 	c.counters.retried.Add(1)
 	r.phase = begin
-	if p.Doubt() {
+	if p.IsInDoubt() {
 		r.phase = retry
 	}
-	rival := p.Tally.Seen > p.Ballot // goes on while this round waits
+	rival := p.Votes.MaxPromised > p.Ballot // goes on while this round waits
 	if r.tries == 1 && (!rival || p.Phase != register.Accepting) {
 		return true
 	}
 	if rival {
-		r.heard = register.Above(r.heard, r.heard.Counter()+unkai.Stride<<min(2*r.tries, 12), p.Seat)
-		p.See(r.heard)
+		r.heard = register.NextBallot(r.heard, r.heard.Counter()+unkai.Stride<<min(2*r.tries, 12), p.Seat)
+		p.ObserveBallot(r.heard)
 	}
 	r.inFlight()
 	time.AfterFunc(c.pause(r), r.wake)
@@ -465,7 +465,7 @@ func (c *Coordinator) reprepare(w *work, r *round) bool {
 	r.reclaim()
 	r.top, r.now = c.cfg.Topology(), c.cfg.Now()
 	r.route = r.top.Route(r.call.Bucket)
-	r.hold = r.top.Holders(r.key, r.route)
+	r.hold = r.top.MinWriteReplicas(r.key, r.route)
 	r.proposer.Epoch = r.route.Epoch
 	r.self = c.own(r.route)
 	return c.prepare(w, r)
@@ -474,7 +474,7 @@ func (c *Coordinator) reprepare(w *work, r *round) bool {
 // giveUp ends a round that could not be brought to its end.
 func (c *Coordinator) giveUp(w *work, r *round, err error) bool {
 	res := unkai.Result{Status: unkai.Failed, Err: err}
-	if r.proposer.Doubt() {
+	if r.proposer.IsInDoubt() {
 		res.Status = unkai.InDoubt
 	}
 	c.disown(r)

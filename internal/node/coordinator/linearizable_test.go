@@ -67,13 +67,13 @@ func TestLinearizable(t *testing.T) {
 	var history check.History
 	synctest.Test(t, func(t *testing.T) { disturb(t, s, &history) })
 	// Outside: virtual time would never let the limit pass.
-	if v := history.Judge(10 * time.Minute); !v.OK {
+	if v := history.Check(10 * time.Minute); !v.Linearizable {
 		path := filepath.Join(os.TempDir(), "unkai-coordinator-"+strconv.FormatUint(s, 10)+".html")
 		f, err := os.Create(path)
 		if err == nil {
-			err = errors.Join(v.Draw(f), f.Close())
+			err = errors.Join(v.WriteHTML(f), f.Close())
 		}
-		t.Errorf("%d operations are not linearizable (undecided: %v); see %s (%v)", history.Len(), v.Undecided, path, err)
+		t.Errorf("%d operations are not linearizable (undecided: %v); see %s (%v)", history.Len(), v.TimedOut, path, err)
 	}
 }
 
@@ -112,7 +112,7 @@ func disturb(t *testing.T, s uint64, history *check.History) {
 				for range 1 + r.IntN(4) {
 					op := anyOp(r, seen)
 					*b.Add() = op
-					ends = append(ends, history.Begin(client, op))
+					ends = append(ends, history.StartOp(client, op))
 				}
 				for len(b.Results) < len(b.Ops) {
 					h.Do(&b)

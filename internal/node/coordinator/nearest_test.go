@@ -27,7 +27,7 @@ func TestWhoIsAskedForARead(t *testing.T) {
 		at := &Coordinator{cfg: Config{Self: c.self, Alive: func(id unkai.NodeID) bool { return !slices.Contains(c.dead, id) }}}
 		for _, members := range []ids{{10, 20, 30}, {30, 20, 10}, {20, 10, 30}} {
 			route := &topology.Route{Members: members}
-			route.Write.Present.Need = c.need
+			route.Write.Current.Required = c.need
 			var got ids
 			for i, id := range members {
 				if at.nearest(route, at.own(route)).Has(i) {

@@ -30,7 +30,7 @@ type poll struct {
 	away  bool
 
 	mu    sync.Mutex
-	tally register.Tally
+	tally register.Votes
 	asked quorum.Mask
 	open  int // asked and not answered
 	// late have answered when it was decided; want are waited for though the others are
@@ -51,8 +51,8 @@ type ask struct {
 	member int
 }
 
-// CallAnswered implements replica.Answered.
-func (a *ask) CallAnswered(*replica.Call) {
+// OnCallDone implements replica.Answered.
+func (a *ask) OnCallDone(*replica.Call) {
 	q := a.poll
 	if q.answered(a) {
 		q.tell()
@@ -92,7 +92,7 @@ func (q *poll) send(members quorum.Mask, fill func(*ask)) (decided bool) {
 			continue
 		}
 		a := &q.asks[i]
-		a.Answered, a.Buf = a, a.Buf[:0]
+		a.Done, a.Buf = a, a.Buf[:0]
 		fill(a)
 		if q.put(a) && q.answered(a) {
 			decided = true
@@ -107,7 +107,7 @@ func (q *poll) put(a *ask) bool {
 	to := q.c.cfg.Local
 	if id != q.c.cfg.Self {
 		if to = q.c.remote(id); to == nil {
-			a.Status, a.Err = replica.Failed, ErrAway
+			a.Status, a.Err = replica.Failed, ErrTooFewReplicas
 			return true
 		}
 	}
@@ -149,25 +149,25 @@ func (q *poll) count(a *ask) {
 		rec := &a.Found.Record
 		switch q.phase {
 		case register.Confirming:
-			t.Version(i, register.State{Promised: a.Seen, Accepted: rec.Ballot, Epoch: rec.Epoch})
+			t.RecordVersion(i, register.State{Promised: a.HighestBallot, Accepted: rec.Ballot, Epoch: rec.Epoch})
 		case register.Preparing:
-			t.Promise(i, register.State{Promised: rec.Promise, Accepted: rec.Ballot, Epoch: rec.Epoch}, a.Forgot)
+			t.RecordPromise(i, register.State{Promised: rec.Promise, Accepted: rec.Ballot, Epoch: rec.Epoch}, a.MinBallot)
 		default:
-			t.Accept(i)
+			t.RecordAccept(i)
 		}
-	case replica.Refused:
-		t.Refuse(i, a.Seen)
+	case replica.Rejected:
+		t.RecordReject(i, a.HighestBallot)
 	case replica.Unknown:
-		t.Lose(i)
+		t.RecordUnknown(i)
 		q.note(a.Err)
 	case replica.Fenced:
-		t.Fail(i)
+		t.RecordFailure(i)
 		q.stale = true
 		if a.Epoch > q.route.Epoch {
-			q.c.cfg.Behind(q.route.Members[i])
+			q.c.cfg.OnNewerTopology(q.route.Members[i])
 		}
 	default:
-		t.Fail(i)
+		t.RecordFailure(i)
 		q.note(a.Err)
 		if errors.Is(a.Err, store.ErrFull) {
 			q.full = q.full.With(i)
@@ -177,7 +177,7 @@ func (q *poll) count(a *ask) {
 
 // note keeps the error that says most.
 func (q *poll) note(err error) {
-	if q.err == nil || errors.Is(q.err, ErrAway) {
+	if q.err == nil || errors.Is(q.err, ErrTooFewReplicas) {
 		q.err = err
 	}
 }
@@ -188,17 +188,17 @@ func (q *poll) decided() bool {
 	case register.Confirming:
 		return q.open == 0 || q.chosen() && (!q.away || q.tally.Yes&q.items != 0)
 	case register.Preparing:
-		if q.open > 0 && q.want&^t.Answered() != 0 {
+		if q.open > 0 && q.want&^t.Responded() != 0 {
 			return false
 		}
-		return q.route.Prepare.Enough(t.Yes) || q.route.Prepare.Never(t.No|t.Lost)
+		return q.route.Prepare.IsMet(t.Yes) || q.route.Prepare.IsImpossible(t.No|t.Unknown)
 	default:
-		return q.accepted(t.Yes) || q.unacceptable(t.No|t.Lost)
+		return q.accepted(t.Yes) || q.unacceptable(t.No|t.Unknown)
 	}
 }
 
 // chosen reports whether the highest version seen is certainly chosen.
-func (q *poll) chosen() bool { return q.route.Chosen(q.tally.Epoch, q.tally.Yes) }
+func (q *poll) chosen() bool { return q.route.IsChosen(q.tally.Epoch, q.tally.Yes) }
 
 // reopen makes a poll that was decided for want of answers wait for more.
 func (q *poll) reopen() {
@@ -221,7 +221,7 @@ func (q *poll) hear(w *work, members quorum.Mask) (heard, open bool) {
 			heard = true
 		}
 	}
-	members &= q.asked &^ q.tally.Answered()
+	members &= q.asked &^ q.tally.Responded()
 	q.late = 0
 	if open = q.open > 0 && members&^q.want != 0; open {
 		q.want, q.over = q.want|members, false
@@ -230,7 +230,7 @@ func (q *poll) hear(w *work, members quorum.Mask) (heard, open bool) {
 }
 
 // best is the answer of the first member that holds the highest version.
-func (q *poll) best() *replica.Call { return &q.asks[q.tally.At].Call }
+func (q *poll) best() *replica.Call { return &q.asks[q.tally.Holder].Call }
 
 // own is this node's member number; -1 when it is none.
 func (c *Coordinator) own(route *topology.Route) int {
@@ -265,7 +265,7 @@ func (q *poll) recycle() {
 	kept := 0
 	for i := range q.asks {
 		a := &q.asks[i]
-		a.Forget()
+		a.Reset()
 		kept += cap(a.Buf)
 	}
 	if kept > maxKept {
@@ -273,6 +273,6 @@ func (q *poll) recycle() {
 	}
 	q.work, q.round, q.task, q.route = nil, nil, nil, nil
 	q.items, q.away, q.full = 0, false, 0
-	q.hold, q.tally, q.asked, q.late, q.want, q.over, q.left, q.err, q.stale = 0, register.Tally{}, 0, 0, 0, false, false, nil, false
+	q.hold, q.tally, q.asked, q.late, q.want, q.over, q.left, q.err, q.stale = 0, register.Votes{}, 0, 0, 0, false, false, nil, false
 	q.c.polls.Put(q)
 }

@@ -40,7 +40,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 			if got := short(res); res.Err == nil && got != want || res.Err != nil && want != "elsewhere" || asked > most {
 				t.Errorf("%q, %v after %d questions; want %q after %d", got, res.Err, asked, want, most)
 			}
-			if res.Err != nil && !errors.Is(res.Err, coordinator.ErrMoved) && !errors.Is(res.Err, coordinator.ErrElsewhere) {
+			if res.Err != nil && !errors.Is(res.Err, coordinator.ErrNotReplica) && !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
 				t.Errorf("nobody else is asked after %v", res.Err)
 			}
 		}
@@ -78,7 +78,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		read("ok v", 2)
 		c.now.Add(2000) // who finds it expired has to make it a tombstone
 		read("elsewhere", 2)
-		if res := do(reader, set(c.ownKey(), "w"))[0]; !errors.Is(res.Err, coordinator.ErrMoved) {
+		if res := do(reader, set(c.ownKey(), "w"))[0]; !errors.Is(res.Err, coordinator.ErrNotReplica) {
 			t.Errorf("a change: %+v", res)
 		}
 		reader = coordinator.New(coordinator.Config{
@@ -98,7 +98,7 @@ type far struct {
 func (f far) Read(c *replica.Call) bool {
 	time.AfterFunc(f.away, func() {
 		if f.Replica.Read(c) {
-			c.Answered.CallAnswered(c)
+			c.Done.OnCallDone(c)
 		}
 	})
 	return false

@@ -245,7 +245,7 @@ func (s *stripe) remove(r *round) {
 
 func (r *round) recycle() {
 	r.leader, r.top, r.route, r.item, r.limit = nil, nil, nil, unkai.Item{}, 0
-	r.call.Forget()
+	r.call.Reset()
 	clear(r.tried)
 	if max(cap(r.call.Buf), cap(r.scratch[0]), cap(r.scratch[1])) > maxKept {
 		r.call, r.scratch = replica.Call{}, [2][]byte{}

@@ -34,14 +34,14 @@ func (w *work) done(t *task) {
 
 // note remembers a task that took long, unless another node will be asked for it.
 func (w *work) note(t *task) {
-	for _, err := range [...]error{ErrMoved, ErrElsewhere, ErrAway, ErrLate} {
+	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired} {
 		if errors.Is(t.result.Err, err) {
 			return
 		}
 	}
 	p, ends := &t.parts, w.c.cfg.Now()
 	since := func(from int64) int64 { return max(0, ends-max(from, w.now)) }
-	out := activity.Parts{Last: p.last, Asked: p.asked}
+	out := activity.Timings{LastNode: p.last, RoundTrips: p.asked}
 	if p.began > w.now {
 		out.Queue = p.began - w.now
 	}
@@ -55,5 +55,5 @@ func (w *work) note(t *task) {
 		out.Replicas = since(p.began)
 	}
 	// By the same clock as its parts, which add up to it.
-	w.c.cfg.Slow.Note(t.op, t.result, time.Duration(max(0, ends-w.now))*time.Millisecond, out)
+	w.c.cfg.SlowLog.Record(t.op, t.result, time.Duration(max(0, ends-w.now))*time.Millisecond, out)
 }

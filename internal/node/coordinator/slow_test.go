@@ -26,8 +26,8 @@ func (l late) later(c *replica.Call, do func(*replica.Call) bool) bool {
 	q := question(c)
 	time.AfterFunc(l.after, func() {
 		do(q)
-		c.Status, c.Err, c.Found, c.Seen = q.Status, q.Err, q.Found, q.Seen
-		c.Answered.CallAnswered(c)
+		c.Status, c.Err, c.Found, c.HighestBallot = q.Status, q.Err, q.Found, q.HighestBallot
+		c.Done.OnCallDone(c)
 	})
 	return false
 }
@@ -37,11 +37,11 @@ func TestSlowOperationsAreExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		wait := map[unkai.NodeID]time.Duration{2: 150 * time.Millisecond, 3: 300 * time.Millisecond}
-		var slow activity.Slow
+		var slow activity.SlowLog
 		var stall time.Duration // the machine stands still before the operation waits
 		node := coordinator.New(coordinator.Config{
 			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
-			Remote: func(to unkai.NodeID) coordinator.Replica { return late{c.locals[to-1], wait[to], stall} }, Slow: &slow,
+			Remote: func(to unkai.NodeID) coordinator.Replica { return late{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
 		})
 		key := c.ownKey()
 		do := func(op unkai.Op, noted bool) {
@@ -65,19 +65,19 @@ func TestSlowOperationsAreExplained(t *testing.T) {
 		stall = 20 * time.Millisecond
 		do(set(key, "fourth"), true)
 		stall = 0
-		slow.SetAbove(400 * time.Millisecond)
+		slow.SetThreshold(400 * time.Millisecond)
 		do(get(key), false)
-		all := slow.Last()
+		all := slow.Recent()
 		if len(all) != 5 {
 			t.Fatalf("%+v", all)
 		}
-		for i, want := range []activity.Operation{
-			{Kind: "set", Took: 170, Parts: activity.Parts{Replicas: 170, Last: 2, Asked: 1}},
-			{Kind: "get", Took: 150, Parts: activity.Parts{Replicas: 150, Last: 2, Asked: 1}},
-			{Kind: "set", Took: 250, Parts: activity.Parts{Queue: 100, Replicas: 150, Last: 2, Asked: 1}},
-			{Kind: "set", Took: 150, Parts: activity.Parts{Replicas: 150, Last: 2, Asked: 1}},
+		for i, want := range []activity.SlowOp{
+			{Kind: "set", Duration: 170, Timings: activity.Timings{Replicas: 170, LastNode: 2, RoundTrips: 1}},
+			{Kind: "get", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
+			{Kind: "set", Duration: 250, Timings: activity.Timings{Queue: 100, Replicas: 150, LastNode: 2, RoundTrips: 1}},
+			{Kind: "set", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
 		} {
-			if got := all[i]; got.Kind != want.Kind || got.Took != want.Took || got.Parts != want.Parts || string(got.Key) != key {
+			if got := all[i]; got.Kind != want.Kind || got.Duration != want.Duration || got.Timings != want.Timings || string(got.Key) != key {
 				t.Errorf("operation %d from the end: %+v, want %+v", i, got, want)
 			}
 		}

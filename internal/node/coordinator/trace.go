@@ -14,9 +14,9 @@ import (
 // trace asks who has proposed what stands what that rests on. It may be what the round has
 // proposed before: then that was done, and others have gone on from there.
 type trace struct {
-	found store.Found  // what stands
-	known bool         // that is chosen
-	of    unkai.Ballot // the lineage of what is asked for: of that, or of what it rests on
+	found store.ReadResult // what stands
+	known bool             // that is chosen
+	of    unkai.Ballot     // the lineage of what is asked for: of that, or of what it rests on
 	poll  *poll
 	asked int // that member
 	hops  int
@@ -40,7 +40,7 @@ func (c *Coordinator) Lineage(hash uint64) register.Lineage {
 
 // trace begins to ask for the lineage of what stands.
 func (c *Coordinator) trace(w *work, r *round, q *poll) bool {
-	t := &trace{found: q.best().Found, of: q.tally.Best, known: r.known(q)}
+	t := &trace{found: q.best().Found, of: q.tally.MaxAccepted, known: r.known(q)}
 	t.found.Record.Item.Value = bytes.Clone(t.found.Record.Item.Value) // of a call that is used again
 	r.trace = t
 	r.traces++
@@ -50,7 +50,7 @@ func (c *Coordinator) trace(w *work, r *round, q *poll) bool {
 // hop asks one coordinator.
 func (c *Coordinator) hop(w *work, r *round) bool {
 	t := r.trace
-	node, ok := r.top.Seated(t.of.Seat())
+	node, ok := r.top.NodeBySeat(t.of.Seat())
 	if t.asked = slices.Index(r.route.Members, node.ID); !ok || t.asked < 0 {
 		return c.untraced(w, r)
 	}
@@ -58,7 +58,7 @@ func (c *Coordinator) hop(w *work, r *round) bool {
 	t.poll.round, r.phase = r, tracing
 	if t.poll.send(quorum.Mask(0).With(t.asked), func(a *ask) {
 		a.Epoch, a.Bucket, a.Hash, a.Key = r.route.Epoch, r.call.Bucket, r.hash, r.key
-		a.Access, a.NoValue, a.Trace = store.NoAccess, true, true
+		a.Access, a.NoValue, a.WantLineage = store.NoAccess, true, true
 	}) {
 		return true
 	}
@@ -81,17 +81,17 @@ func (c *Coordinator) traced(w *work, r *round) bool {
 		return c.finishRound(w, r)
 	}
 	rec := &t.found.Record
-	fate, attempt := p.Trace(t.of, l)
+	fate, attempt := p.TraceLineage(t.of, l)
 	switch {
-	case fate == register.Unclear && l.Of(t.of) && l.Base < t.of && t.hops < maxHops:
+	case fate == register.OutcomeUnknown && l.Contains(t.of) && l.Base < t.of && t.hops < maxHops:
 		t.of = l.Base
 		t.hops++
 		return c.hop(w, r)
-	case fate == register.Void:
+	case fate == register.OutcomeNotChosen:
 		p.Propose()
 		c.apply(w, r, &t.found)
-	case fate == register.Stands && !r.top.Forgotten(rec.Epoch):
-		r.item, r.fetched, r.accessed = rec.Item, t.found.Fetched, t.found.Accessed
+	case fate == register.OutcomeSurvived && !r.top.IsFlushed(rec.Epoch):
+		r.item, r.fetched, r.accessed = rec.Item, t.found.Fetched, t.found.LastAccess
 		if rec.Tombstone {
 			r.item = unkai.Item{}
 		}
@@ -101,7 +101,7 @@ func (c *Coordinator) traced(w *work, r *round) bool {
 			c.disown(r)
 			return c.finishRound(w, r)
 		}
-		p.ProposeAgain(attempt)
+		p.Repropose(attempt)
 	default:
 		return c.untraced(w, r)
 	}

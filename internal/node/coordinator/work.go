@@ -61,7 +61,7 @@ type work struct {
 	now    int64         // when the batch came, in milliseconds since 1970
 	past   bool          // that may be a while ago: an operation was started since
 	large  int           // bytes of the values that it is about, which take their time
-	next   [prefetched]store.Place
+	next   [prefetched]store.Location
 
 	wake   chan struct{}
 	alarm  alarm
@@ -145,7 +145,7 @@ func (w *work) wait(started int) bool {
 	}
 	w.large = max(w.large, stored)
 	w.began = time.Now()
-	slow, limit := w.c.cfg.Slow.Above(), w.c.cfg.Timeout
+	slow, limit := w.c.cfg.SlowLog.Threshold(), w.c.cfg.Timeout
 	hedged := w.direct == 0 || limit <= hedgeAfter
 	// next is how long after that there is something to do, if not all is answered.
 	next := func() time.Duration {
@@ -181,7 +181,7 @@ func (w *work) wait(started int) bool {
 			w.hedge(started)
 			hedged = true
 		}
-		limit = w.c.cfg.Timeout + replica.Allowance(w.large)
+		limit = w.c.cfg.Timeout + replica.ExtraTimeout(w.large)
 		if due = next(); due <= waited {
 			late, due = true, waited+applyGrace
 			w.giveUp(started)
@@ -234,7 +234,7 @@ func (w *work) hedge(started int) {
 		if q == nil {
 			continue
 		}
-		rest := quorum.First(len(q.route.Members)) &^ q.asked
+		rest := quorum.FirstN(len(q.route.Members)) &^ q.asked
 		if rest == 0 {
 			continue
 		}

@@ -32,31 +32,31 @@ const (
 	knownParts = 8
 )
 
-// Copier serves parts. Set the fields, then use it.
-type Copier struct {
+// Server serves parts. Set the fields, then use it.
+type Server struct {
 	*listing.Lister
 }
 
-// Part writes the response to a request. It returns an error for an invalid request, and writes
+// WritePart writes the response to a request. It returns an error for an invalid request, and writes
 // later errors into the response.
-func (c *Copier) Part(ctx context.Context, q *backup.Question, w io.Writer) error {
+func (c *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) error {
 	top := c.Topology()
-	parts := backup.Parts(top.Buckets)
+	parts := backup.PartCount(top.Buckets)
 	if q.Part < 0 || q.Part >= parts {
 		return fmt.Errorf("invalid part %d: the backup has %d parts", q.Part, parts)
 	}
-	defer c.Parts.Add(-1)
-	c.Parts.Add(1)
+	defer c.ActiveBackupParts.Add(-1)
+	c.ActiveBackupParts.Add(1)
 	buffered := bufio.NewWriterSize(w, 64<<10) // changes are many small frames
-	out, err := backup.NewWriter(buffered, &backup.Head{
-		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.Cluster), Part: q.Part, Parts: parts, Prefix: q.Prefix, Began: c.Now(),
+	out, err := backup.NewWriter(buffered, &backup.Header{
+		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.ClusterID), Part: q.Part, Parts: parts, Prefix: q.Prefix, StartedAt: c.Now(),
 	})
-	p := part{Copier: c, Question: q, out: out, send: buffered.Flush}
+	p := part{Server: c, Request: q, out: out, send: buffered.Flush}
 	if err == nil {
 		err = p.write(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
 	}
 	if err != nil {
-		err = out.Fail(err)
+		err = out.CloseWithError(err)
 	} else {
 		err = out.Close(c.Now())
 	}
@@ -65,29 +65,29 @@ func (c *Copier) Part(ctx context.Context, q *backup.Question, w io.Writer) erro
 
 // part is a response in progress.
 type part struct {
-	*Copier
-	*backup.Question
+	*Server
+	*backup.Request
 	out  *backup.Writer
 	send func() error
 }
 
 // write writes the changes in a run of buckets.
 func (p *part) write(ctx context.Context, space ring.Space, first, buckets int) error {
-	if p.From > 0 { // a client that resumes has the digests, and needs all remaining keys
-		return p.list(ctx, []store.Range{{First: p.From, Last: space.Last(unkai.Bucket(first + buckets - 1))}})
+	if p.FirstHash > 0 { // a client that resumes has the digests, and needs all remaining keys
+		return p.list(ctx, []store.HashRange{{First: p.FirstHash, Last: space.LastHash(unkai.Bucket(first + buckets - 1))}})
 	}
 	all, err := p.since(ctx, space, first, buckets)
 	for i := 0; i < len(all) && err == nil; i++ {
-		s := &all[i].Sums
-		err = p.out.Sums(&backup.Sums{Range: backup.Range(s.Hashes), Fence: uint32(s.Fence), Of: s.Of})
+		s := &all[i].Digests
+		err = p.out.WriteDigests(&backup.Digests{Range: backup.Range(s.Hashes), FenceEpoch: uint32(s.FenceEpoch), Values: s.Values})
 	}
 	for i := 0; i < len(all) && err == nil; i++ {
-		err = p.apart(ctx, all[i].Apart)
+		err = p.apart(ctx, all[i].ChangedKeys)
 	}
-	var unknown []store.Range
+	var unknown []store.HashRange
 	for i := 0; i < len(all) && err == nil; i++ {
-		if !all[i].Known {
-			unknown = append(unknown, all[i].Changed...)
+		if !all[i].HasKeys {
+			unknown = append(unknown, all[i].ChangedRanges...)
 			continue
 		}
 		if err = p.list(ctx, unknown); err == nil {
@@ -102,20 +102,20 @@ func (p *part) write(ctx context.Context, space ring.Space, first, buckets int) 
 }
 
 // since finds the changes in each bucket, and stops at the first error.
-func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) ([]listing.Since, error) {
+func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) ([]listing.BucketDiff, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var one sync.Mutex
 	alive := func() error {
 		one.Lock()
 		defer one.Unlock()
-		return errors.Join(p.out.SoFar(0), p.send())
+		return errors.Join(p.out.WriteProgress(0), p.send())
 	}
 	room := knownBytes
-	if p.Parts.Load() > knownParts {
+	if p.ActiveBackupParts.Load() > knownParts {
 		room = 0
 	}
-	all := make([]listing.Since, buckets)
+	all := make([]listing.BucketDiff, buckets)
 	looking := make(chan struct{}, atOnce)
 	var looks sync.WaitGroup
 	for i := range all {
@@ -124,9 +124,9 @@ func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) 
 		}
 		looks.Go(func() {
 			b := unkai.Bucket(first + i)
-			was := before(p.Since, store.Range{First: space.First(b), Last: space.Last(b)})
+			was := before(p.PrevDigests, store.HashRange{First: space.FirstHash(b), Last: space.LastHash(b)})
 			var err error
-			if all[i], err = p.Copier.Since(ctx, b, was, listing.Copy(p.Copy), room/buckets, alive); err != nil {
+			if all[i], err = p.Server.DiffBucket(ctx, b, was, listing.BackupID(p.BackupID), room/buckets, alive); err != nil {
 				stop(err)
 			}
 			<-looking
@@ -137,17 +137,17 @@ func (p *part) since(ctx context.Context, space ring.Space, first, buckets int) 
 }
 
 // before returns the client's digests of a bucket.
-func before(since []backup.Sums, hashes store.Range) *listing.Sums {
+func before(since []backup.Digests, hashes store.HashRange) *listing.Digests {
 	for i := range since {
-		if s := &since[i]; store.Range(s.Range) == hashes {
-			return &listing.Sums{Hashes: hashes, Fence: unkai.Epoch(s.Fence), Of: s.Of}
+		if s := &since[i]; store.HashRange(s.Range) == hashes {
+			return &listing.Digests{Hashes: hashes, FenceEpoch: unkai.Epoch(s.FenceEpoch), Values: s.Values}
 		}
 	}
-	return &listing.Sums{Hashes: hashes}
+	return &listing.Digests{Hashes: hashes}
 }
 
 // apart writes individually changed keys.
-func (p *part) apart(ctx context.Context, from *listing.Apart) error {
+func (p *part) apart(ctx context.Context, from *listing.ChangedKeys) error {
 	for done := from == nil; !done; {
 		var keys []unkai.Listed
 		var err error
@@ -160,19 +160,19 @@ func (p *part) apart(ctx context.Context, from *listing.Apart) error {
 			if !bytes.HasPrefix(k.Key, p.Prefix) {
 				continue
 			}
-			if !p.Kept {
-				listing.Cut(k)
+			if !p.RawValue {
+				listing.StripTerms(k)
 			}
-			if err := p.out.Apart(k, !k.Item.Exists()); err != nil {
+			if err := p.out.WriteChange(k, !k.Item.Exists()); err != nil {
 				return err
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
-		if err := p.Yield(ctx, size); err != nil {
+		if err := p.WaitForThrottle(ctx, size); err != nil {
 			return err
 		}
 		if !done {
-			if err := errors.Join(p.out.SoFar(0), p.send()); err != nil {
+			if err := errors.Join(p.out.WriteProgress(0), p.send()); err != nil {
 				return err
 			}
 		}
@@ -181,10 +181,10 @@ func (p *part) apart(ctx context.Context, from *listing.Apart) error {
 }
 
 // known writes a bucket's changes that are already in memory.
-func (p *part) known(ctx context.Context, s *listing.Since) error {
+func (p *part) known(ctx context.Context, s *listing.BucketDiff) error {
 	keys, size := s.Keys, 0
-	for _, r := range s.Changed {
-		if err := p.out.Range(backup.Range(r)); err != nil {
+	for _, r := range s.ChangedRanges {
+		if err := p.out.WriteRange(backup.Range(r)); err != nil {
 			return err
 		}
 		for ; len(keys) > 0 && keys[0].Hash <= r.Last; keys = keys[1:] {
@@ -192,20 +192,20 @@ func (p *part) known(ctx context.Context, s *listing.Since) error {
 			if k.Hash < r.First || !bytes.HasPrefix(k.Key, p.Prefix) {
 				continue
 			}
-			if !p.Kept {
-				listing.Cut(k)
+			if !p.RawValue {
+				listing.StripTerms(k)
 			}
-			if err := p.out.Key(k); err != nil {
+			if err := p.out.WriteKey(k); err != nil {
 				return err
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
 	}
-	return p.Yield(ctx, size)
+	return p.WaitForThrottle(ctx, size)
 }
 
 // list writes the keys of some ranges.
-func (p *part) list(ctx context.Context, ranges []store.Range) error {
+func (p *part) list(ctx context.Context, ranges []store.HashRange) error {
 	for some := range slices.Chunk(ranges, unkai.MaxOnly) {
 		if err := p.pages(ctx, some); err != nil {
 			return err
@@ -215,8 +215,8 @@ func (p *part) list(ctx context.Context, ranges []store.Range) error {
 }
 
 // pages writes the keys of some ranges, paced to protect client latency, and flushes each page.
-func (p *part) pages(ctx context.Context, ranges []store.Range) error {
-	list := unkai.List{First: ranges[0].First, Last: ranges[len(ranges)-1].Last, Values: true, Siblings: true, Kept: p.Kept, Limit: 1 << 16, Bytes: pageBytes}
+func (p *part) pages(ctx context.Context, ranges []store.HashRange) error {
+	list := unkai.List{First: ranges[0].First, Last: ranges[len(ranges)-1].Last, Values: true, Siblings: true, Kept: p.RawValue, Limit: 1 << 16, Bytes: pageBytes}
 	for _, r := range ranges {
 		list.Only = append(list.Only, [2]uint64{r.First, r.Last})
 	}
@@ -225,14 +225,14 @@ func (p *part) pages(ctx context.Context, ranges []store.Range) error {
 	}
 	begin := func(upTo uint64) error { // the ranges that have begun there
 		for ; len(ranges) > 0 && ranges[0].First <= upTo; ranges = ranges[1:] {
-			if err := p.out.Range(backup.Range(ranges[0])); err != nil {
+			if err := p.out.WriteRange(backup.Range(ranges[0])); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
 	for {
-		page, err := p.Page(ctx, &list)
+		page, err := p.ListPage(ctx, &list)
 		if errors.Is(err, listing.ErrBusy) && exchange.Sleep(ctx, 50*time.Millisecond) {
 			continue
 		}
@@ -245,19 +245,19 @@ func (p *part) pages(ctx context.Context, ranges []store.Range) error {
 			if err := begin(k.Hash); err != nil {
 				return err
 			}
-			if err := p.out.Key(k); err != nil {
+			if err := p.out.WriteKey(k); err != nil {
 				return err
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
-		if err := p.Yield(ctx, size); err != nil {
+		if err := p.WaitForThrottle(ctx, size); err != nil {
 			return err
 		}
 		if page.Done {
 			return begin(math.MaxUint64) // what is left is empty
 		}
 		list.First = page.Next
-		if err := errors.Join(begin(page.Next-1), p.out.SoFar(page.Next), p.send()); err != nil {
+		if err := errors.Join(begin(page.Next-1), p.out.WriteProgress(page.Next), p.send()); err != nil {
 			return err
 		}
 	}

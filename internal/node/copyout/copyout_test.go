@@ -36,7 +36,7 @@ func TestBackups(t *testing.T) {
 				delete(now, key)
 			}
 			b := unkai.Batch{Ops: []unkai.Op{op}}
-			c.Nodes[0].Lister.Read(&b)
+			c.Nodes[0].Lister.RunBatch(&b)
 			if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
 				t.Fatal(b.Results[0])
 			}
@@ -47,13 +47,13 @@ func TestBackups(t *testing.T) {
 				t.Fatal(err)
 			}
 			top := c.Nodes[0].Lister.Topology()
-			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.Cluster), Parts: backup.Parts(buckets), Nodes: []string{"0", "1", "2"}, Patience: time.Minute, Ask: func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
+			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
 				var b bytes.Buffer
-				err := (&copyout.Copier{Lister: c.Nodes[node[0]-'0'].Lister}).Part(ctx, q, &b)
+				err := (&copyout.Server{Lister: c.Nodes[node[0]-'0'].Lister}).WritePart(ctx, q, &b)
 				return io.NopCloser(&b), err
 			}}
-			run := &backup.Run{Source: source, To: to, Workers: 1}
-			if err := errors.Join(run.Do(t.Context()), to.Close()); err != nil {
+			run := &backup.Updater{Source: source, Dir: to, Workers: 1}
+			if err := errors.Join(run.UpdateOnce(t.Context()), to.Close()); err != nil {
 				t.Fatal(err)
 			}
 			_, _, keys, _ = run.Progress()
@@ -62,7 +62,7 @@ func TestBackups(t *testing.T) {
 		for range 1500 {
 			change()
 		}
-		c.Count(t)
+		c.RebuildTrees(t)
 		for round := range 5 {
 			if n := save(); round > 0 && n > int64(len(now)/2) {
 				t.Errorf("round %d: %d of %d keys read for 5 changes", round, n, len(now))
@@ -74,7 +74,7 @@ func TestBackups(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := d.Contents()
+			all := d.NewIterator()
 			found := 0
 			for {
 				k, err := all.Next()
@@ -106,19 +106,19 @@ func TestValuesAloneForEarlierReleases(t *testing.T) {
 		for space.Bucket(space.Hash(key)) != 0 {
 			key = append(key, 'k')
 		}
-		kept := append(terms.AppendGiven(nil, []byte("user=joe")), "value"...)
+		kept := append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
 		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: kept, Kept: true}}}
-		if c.Nodes[0].Lister.Read(&b); b.Results[0].Status != unkai.OK {
+		if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
 			t.Fatal(b.Results[0])
 		}
-		c.Count(t)
-		for _, q := range []backup.Question{{}, {From: 1}, {Kept: true}, {From: 1, Kept: true}} {
+		c.RebuildTrees(t)
+		for _, q := range []backup.Request{{}, {FirstHash: 1}, {RawValue: true}, {FirstHash: 1, RawValue: true}} {
 			want := "value"
-			if q.Kept {
+			if q.RawValue {
 				want = string(kept)
 			}
 			var part bytes.Buffer
-			if err := (&copyout.Copier{Lister: c.Nodes[0].Lister}).Part(t.Context(), &q, &part); err != nil {
+			if err := (&copyout.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &q, &part); err != nil {
 				t.Fatal(err)
 			}
 			r, err := backup.NewReader(&part)
@@ -136,11 +136,11 @@ func TestValuesAloneForEarlierReleases(t *testing.T) {
 func TestMissingReplicasAreToldAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 4096) // 16 for each part
-		c.Nodes[1].Away.Store(true)
-		c.Nodes[2].Away.Store(true)
+		c.Nodes[1].Unreachable.Store(true)
+		c.Nodes[2].Unreachable.Store(true)
 		began := time.Now()
 		var part bytes.Buffer
-		if err := (&copyout.Copier{Lister: c.Nodes[0].Lister}).Part(t.Context(), &backup.Question{}, &part); err != nil {
+		if err := (&copyout.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &backup.Request{}, &part); err != nil {
 			t.Fatal(err)
 		}
 		r, err := backup.NewReader(&part)
@@ -165,20 +165,20 @@ func TestPartsGoOnElsewhere(t *testing.T) {
 			}
 			keys++
 			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: make([]byte, 200_000)}}}
-			if c.Nodes[0].Lister.Read(&b); b.Results[0].Status != unkai.OK {
+			if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
 				t.Fatal(b.Results[0])
 			}
 		}
 		read := func(node int, from uint64) (found []uint64, places []uint64) {
 			var part bytes.Buffer
-			if err := (&copyout.Copier{Lister: c.Nodes[node].Lister}).Part(t.Context(), &backup.Question{From: from}, &part); err != nil {
+			if err := (&copyout.Server{Lister: c.Nodes[node].Lister}).WritePart(t.Context(), &backup.Request{FirstHash: from}, &part); err != nil {
 				t.Fatal(err)
 			}
 			r, err := backup.NewReader(&part)
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.SoFar = func(next uint64) {
+			r.OnProgress = func(next uint64) {
 				if len(found) == 0 || found[len(found)-1] >= next {
 					t.Errorf("up to %x, after %x", next, found)
 				}

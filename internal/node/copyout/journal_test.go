@@ -44,7 +44,7 @@ type world struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), now: map[string]unkai.Item{}}
 	w.Cluster = nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &reads{e, w} })
-	w.set(w.Top.Load().Raise(topology.NewestLevel))
+	w.set(w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
 	return w
 }
 
@@ -52,7 +52,7 @@ func (w *world) set(top topology.Topology, err error) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.Set(w.t, top)
+	w.SetTopology(w.t, top)
 }
 
 // reads counts the records that are read.
@@ -61,12 +61,12 @@ type reads struct {
 	*world
 }
 
-func (r *reads) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (r *reads) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	r.read.Add(1)
 	return r.Engine.Get(b, hash, key, dst, a)
 }
 
-func (r *reads) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (r *reads) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	if r.scanned != nil {
 		r.scanned(b)
 	}
@@ -86,9 +86,9 @@ func (w *world) save(path string) int64 {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	top := w.Top.Load()
-	source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.Cluster), Parts: backup.Parts(top.Buckets), Nodes: []string{"0", "1", "2"}, Patience: time.Minute, Ask: func(ctx context.Context, node string, q *backup.Question) (io.ReadCloser, error) {
-		path, body, err := q.Path()
+	top := w.Topology.Load()
+	source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(top.Buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+		path, body, err := q.Encode()
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +96,7 @@ func (w *world) save(path string) int64 {
 		if err != nil {
 			return nil, err
 		}
-		asked, err := backup.ReadQuestion(u.Query(), bytes.NewReader(body))
+		asked, err := backup.DecodeRequest(u.Query(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
 		}
@@ -104,11 +104,11 @@ func (w *world) save(path string) int64 {
 			w.during()
 		}
 		var b bytes.Buffer
-		err = (&copyout.Copier{Lister: w.Nodes[node[0]-'0'].Lister}).Part(ctx, &asked, &b)
+		err = (&copyout.Server{Lister: w.Nodes[node[0]-'0'].Lister}).WritePart(ctx, &asked, &b)
 		return io.NopCloser(&b), err
 	}}
-	run := &backup.Run{Source: source, To: to, Workers: 1}
-	save := run.Do
+	run := &backup.Updater{Source: source, Dir: to, Workers: 1}
+	save := run.UpdateOnce
 	if w.again {
 		save = run.Update
 	}
@@ -126,7 +126,7 @@ func (w *world) check(path string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	all := d.Contents()
+	all := d.NewIterator()
 	has := map[string]bool{}
 	for {
 		k, err := all.Next()
@@ -163,7 +163,7 @@ func (w *world) change() {
 		op.Expiry = w.Now.Load() + int64(w.rng.IntN(100))
 	}
 	b := unkai.Batch{Ops: []unkai.Op{op}}
-	w.Nodes[0].Lister.Read(&b)
+	w.Nodes[0].Lister.RunBatch(&b)
 	if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
@@ -181,13 +181,13 @@ func (w *world) repair() {
 	}
 	time.Sleep(20 * time.Second)
 	for _, n := range w.Nodes {
-		s := replica.Sweeper{Replica: n.Local, CanPurge: n.CanPurge, Now: w.Now.Load, Expire: func(keys [][]byte) {
+		s := replica.Sweeper{Replica: n.Local, CheckPurge: n.CanPurge, Now: w.Now.Load, Expire: func(keys [][]byte) {
 			for _, k := range keys {
 				b := unkai.Batch{Ops: []unkai.Op{{Key: k}}}
-				n.Lister.Read(&b)
+				n.Lister.RunBatch(&b)
 			}
 		}}
-		for b := range w.Top.Load().Buckets {
+		for b := range w.Topology.Load().Buckets {
 			if err := s.Sweep(ctx, unkai.Bucket(b)); err != nil {
 				w.t.Error(err)
 			}
@@ -208,26 +208,26 @@ func TestDirectoriesFollow(t *testing.T) {
 				for range 600 {
 					w.change()
 				}
-				w.Count(t)
+				w.RebuildTrees(t)
 				for round := range 12 {
 					for range w.rng.IntN(30) {
 						w.change()
 					}
 					for _, n := range w.Nodes {
-						n.Deaf.Store(false)
+						n.DropsReplicaCalls.Store(false)
 					}
 					switch w.rng.IntN(5) {
 					case 0:
 						w.Restart(t, w.rng.IntN(3))
 						if w.rng.IntN(2) == 0 {
-							w.Count(t)
+							w.RebuildTrees(t)
 						}
 					case 1:
-						w.Nodes[w.rng.IntN(3)].Deaf.Store(true)
+						w.Nodes[w.rng.IntN(3)].DropsReplicaCalls.Store(true)
 					case 2:
 						w.repair()
 					case 3:
-						w.Count(t)
+						w.RebuildTrees(t)
 					}
 					w.Now.Add(int64(w.rng.IntN(30)))
 					dir := dirs[w.rng.IntN(2)]
@@ -266,7 +266,7 @@ func TestOnlyChangesAreRead(t *testing.T) {
 		for i := range all {
 			set(i, "value")
 		}
-		w.Count(t)
+		w.RebuildTrees(t)
 		w.again = true
 		w.save(dir)
 		for range 5 {
@@ -304,12 +304,12 @@ func cameAndWent(t *testing.T, copied, forgotten bool) {
 		set(key, "value", 1)
 		w.now[key] = unkai.Item{Value: []byte("value")}
 	}
-	w.Count(t)
+	w.RebuildTrees(t)
 	for _, n := range w.Nodes { // so many parts are read that each is listed
-		n.Lister.Parts.Add(100)
+		n.Lister.ActiveBackupParts.Add(100)
 	}
 	var scans atomic.Int32
-	bucket := w.Call("late").Bucket
+	bucket := w.NewCall("late").Bucket
 	if copied {
 		w.save(dir)
 		// Without its file the part is listed again.
@@ -330,13 +330,13 @@ func cameAndWent(t *testing.T, copied, forgotten bool) {
 	}
 	set("late", "", 3)
 	for _, n := range w.Nodes {
-		s := replica.Sweeper{Replica: n.Local, Now: w.Now.Load, CanPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Gone) []replica.Hold {
-			return make([]replica.Hold, len(gone))
+		s := replica.Sweeper{Replica: n.Local, Now: w.Now.Load, CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
+			return make([]replica.PurgeBlocker, len(gone))
 		}}
 		if err := s.Sweep(t.Context(), bucket); err != nil {
 			t.Fatal(err)
 		}
-		if r := w.Held(t, n, "late"); r.Ballot != 0 {
+		if r := w.StoredRecord(t, n, "late"); r.Ballot != 0 {
 			t.Fatalf("it is not forgotten: %+v", r)
 		}
 	}
@@ -345,7 +345,7 @@ func cameAndWent(t *testing.T, copied, forgotten bool) {
 			w.Restart(t, i)
 		}
 	}
-	w.Count(t)
+	w.RebuildTrees(t)
 	w.save(dir)
 	w.check(dir)
 }

@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// Ballots is the file that remembers up to where this node may have used the
+// BallotFile is the file that remembers up to where this node may have used the
 // counters of ballots, so that no life of it uses one again.
-type Ballots struct{ file File }
+type BallotFile struct{ file File }
 
-// Floor reads it; 0 for a new node.
-func (b Ballots) Floor() (uint64, error) {
+// MinCounter reads it; 0 for a new node.
+func (b BallotFile) MinCounter() (uint64, error) {
 	text, err := b.file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -29,7 +29,7 @@ func (b Ballots) Floor() (uint64, error) {
 }
 
 // Reserve writes it down.
-func (b Ballots) Reserve(upTo uint64) error {
+func (b BallotFile) Reserve(upTo uint64) error {
 	if err := b.file.Save([]byte(strconv.FormatUint(upTo, 10) + "\n")); err != nil {
 		return fmt.Errorf("reserve ballots: %w", err)
 	}

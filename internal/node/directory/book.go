@@ -11,13 +11,13 @@ import (
 	"unkai"
 )
 
-// Book is where nodes are believed to be. It is written down, so that a cluster
+// AddressBook is where nodes are believed to be. It is written down, so that a cluster
 // whose nodes have all been stopped finds itself again.
 //
 // Of this node others remember what it told them last, and it tells more every
 // few seconds. So they know when it comes back with the memory of an earlier
 // time, from an old copy of its directory.
-type Book struct {
+type AddressBook struct {
 	file File
 	self unkai.NodeID
 	name string // of this node, see Address
@@ -33,14 +33,14 @@ type Book struct {
 // Address is where a node said it is. A later word of its own counts more:
 // Told rises with every start of that node, and while it runs.
 type Address struct {
-	Peer string `json:"peer"`
-	Told int64  `json:"told"` // milliseconds since 1970, by that node's clock
-	// Before is what Told was before: who remembers a later one knows of a time that
+	Peer        string `json:"peer"`
+	AnnouncedAt int64  `json:"told"` // milliseconds since 1970, by that node's clock
+	// PrevAnnouncedAt is what Told was before: who remembers a later one knows of a time that
 	// the node has forgotten.
-	Before int64 `json:"before,omitempty"`
-	// Name is a host with a port by which it is found when Peer has changed; "": it has
+	PrevAnnouncedAt int64 `json:"before,omitempty"`
+	// HostPort is a host with a port by which it is found when Peer has changed; "": it has
 	// none, or is of a build that does not tell it.
-	Name string `json:"name,omitempty"`
+	HostPort string `json:"name,omitempty"`
 }
 
 const (
@@ -54,13 +54,13 @@ const (
 	longestName = 253 + len(":65535")
 )
 
-// ErrOlder says that others remember a later time of this node than it does itself.
-var ErrOlder = errors.New("the data directory is an older copy, or two nodes use copies of it: other nodes know a newer state of this node; if only this node uses it, start it again, and it will copy its data from the other nodes")
+// ErrStaleCopy says that others remember a later time of this node than it does itself.
+var ErrStaleCopy = errors.New("the data directory is an older copy, or two nodes use copies of it: other nodes know a newer state of this node; if only this node uses it, start it again, and it will copy its data from the other nodes")
 
 // openBook reads the book of a node and its name; tell hears of every address in it, now and
 // later.
-func openBook(file File, self unkai.NodeID, name string, tell func(unkai.NodeID, string)) (*Book, error) {
-	b := &Book{file: file, self: self, name: name, tell: tell, known: map[unkai.NodeID]Address{}, kept: map[unkai.NodeID]int64{}}
+func openBook(file File, self unkai.NodeID, name string, tell func(unkai.NodeID, string)) (*AddressBook, error) {
+	b := &AddressBook{file: file, self: self, name: name, tell: tell, known: map[unkai.NodeID]Address{}, kept: map[unkai.NodeID]int64{}}
 	text, err := file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		return b, nil
@@ -77,26 +77,26 @@ func openBook(file File, self unkai.NodeID, name string, tell func(unkai.NodeID,
 		if err != nil {
 			return nil, fmt.Errorf("read the peer address book: %w", err)
 		}
-		b.known[id], b.kept[id] = a, a.Told
+		b.known[id], b.kept[id] = a, a.AnnouncedAt
 		b.tell(id, a.Peer)
 	}
 	return b, nil
 }
 
-// Older reports whether others remember a later time of this node than the book.
-func (b *Book) Older() bool {
+// IsStaleCopy reports whether others remember a later time of this node than the book.
+func (b *AddressBook) IsStaleCopy() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.heard > b.known[b.self].Told
+	return b.heard > b.known[b.self].AnnouncedAt
 }
 
-// TellOwn puts in where this node is now. That counts more than what it told
+// AnnounceSelf puts in where this node is now. That counts more than what it told
 // before, even if its clock was set back since.
-func (b *Book) TellOwn(addr string, now int64) error {
+func (b *AddressBook) AnnounceSelf(addr string, now int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// What it has heard of it knows of: then it began anew.
-	before := max(b.known[b.self].Told, b.heard)
+	before := max(b.known[b.self].AnnouncedAt, b.heard)
 	own := Address{addr, max(now, before+1), before, b.name}
 	// Durable before others hear of it.
 	if err := b.save(own); err != nil {
@@ -106,17 +106,17 @@ func (b *Book) TellOwn(addr string, now int64) error {
 	return nil
 }
 
-// KeepOwn is for who may have an older copy of the book, as nobody could be asked: what
+// KeepSelfEntry is for who may have an older copy of the book, as nobody could be asked: what
 // that says of the node itself stays, here and for others, until somebody has compared it.
-func (b *Book) KeepOwn() {
+func (b *AddressBook) KeepSelfEntry() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.told = true
 }
 
-// Learn takes notice of addresses that are newer than those known. Its error may
-// be ErrOlder.
-func (b *Book) Learn(byName map[string]Address) error {
+// Merge takes notice of addresses that are newer than those known. Its error may
+// be ErrStaleCopy.
+func (b *AddressBook) Merge(byName map[string]Address) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	news, older := false, false
@@ -125,43 +125,43 @@ func (b *Book) Learn(byName map[string]Address) error {
 		if err != nil {
 			return err
 		}
-		if a.Told > latestTold {
-			return fmt.Errorf("the address of node %v has an invalid timestamp: %d ms since 1970", id, a.Told)
+		if a.AnnouncedAt > latestTold {
+			return fmt.Errorf("the address of node %v has an invalid timestamp: %d ms since 1970", id, a.AnnouncedAt)
 		}
 		if id == b.self {
-			b.heard = max(b.heard, a.Told)
-			older = b.told && a.Told > b.known[id].Told
+			b.heard = max(b.heard, a.AnnouncedAt)
+			older = b.told && a.AnnouncedAt > b.known[id].AnnouncedAt
 			continue
 		}
 		old, ok := b.known[id]
 		if ok && old == a { // it may have been met under another name since
 			b.tell(id, a.Peer)
 		}
-		if ok && old.Told >= a.Told || a.Peer == "" || !ok && len(b.known) >= maxBook {
+		if ok && old.AnnouncedAt >= a.AnnouncedAt || a.Peer == "" || !ok && len(b.known) >= maxBook {
 			continue
 		}
-		if len(a.Name) > longestName || a.Name == "" && a.Peer == old.Peer { // who told it may not know of names
-			a.Name = old.Name
+		if len(a.HostPort) > longestName || a.HostPort == "" && a.Peer == old.Peer { // who told it may not know of names
+			a.HostPort = old.HostPort
 		}
-		if ok && a.Before != 0 && a.Before < old.Told {
-			a.Told, a.Before = a.Told+1, 0 // so it will hear, and stop: see ErrOlder
+		if ok && a.PrevAnnouncedAt != 0 && a.PrevAnnouncedAt < old.AnnouncedAt {
+			a.AnnouncedAt, a.PrevAnnouncedAt = a.AnnouncedAt+1, 0 // so it will hear, and stop: see ErrStaleCopy
 		}
 		b.known[id] = a
 		b.tell(id, a.Peer)
-		news = news || old.Peer != a.Peer || old.Name != a.Name || a.Told-b.kept[id] > stale
+		news = news || old.Peer != a.Peer || old.HostPort != a.HostPort || a.AnnouncedAt-b.kept[id] > stale
 	}
 	var err error
 	if news {
 		err = b.save(b.known[b.self])
 	}
 	if older {
-		err = errors.Join(err, ErrOlder)
+		err = errors.Join(err, ErrStaleCopy)
 	}
 	return err
 }
 
-// Forget drops a node, which is no member any more.
-func (b *Book) Forget(id unkai.NodeID) {
+// Remove drops a node, which is no member any more.
+func (b *AddressBook) Remove(id unkai.NodeID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.known, id)
@@ -170,7 +170,7 @@ func (b *Book) Forget(id unkai.NodeID) {
 }
 
 // save writes the book down, with this about the node itself.
-func (b *Book) save(own Address) error {
+func (b *AddressBook) save(own Address) error {
 	names := b.names()
 	delete(names, b.self.String())
 	if own != (Address{}) {
@@ -184,12 +184,12 @@ func (b *Book) save(own Address) error {
 		return fmt.Errorf("write the peer address book: %w", err)
 	}
 	for id, a := range b.known {
-		b.kept[id] = a.Told
+		b.kept[id] = a.AnnouncedAt
 	}
 	return nil
 }
 
-func (b *Book) names() map[string]Address {
+func (b *AddressBook) names() map[string]Address {
 	out := make(map[string]Address, len(b.known))
 	for id, a := range b.known {
 		out[id.String()] = a
@@ -198,14 +198,14 @@ func (b *Book) names() map[string]Address {
 }
 
 // All are the addresses known.
-func (b *Book) All() map[string]Address {
+func (b *AddressBook) All() map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.names()
 }
 
-// Of are the addresses of nodes, as far as they are known.
-func (b *Book) Of(ids ...unkai.NodeID) map[string]Address {
+// Lookup are the addresses of nodes, as far as they are known.
+func (b *AddressBook) Lookup(ids ...unkai.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := make(map[string]Address, len(ids))
@@ -217,30 +217,30 @@ func (b *Book) Of(ids ...unkai.NodeID) map[string]Address {
 	return out
 }
 
-// Beyond are the addresses that are not in another book, or newer than there, and in any case
+// NewerThan are the addresses that are not in another book, or newer than there, and in any case
 // that of the node whose book it is: so it hears what is remembered of it.
-func (b *Book) Beyond(other map[string]Address, whose unkai.NodeID) map[string]Address {
+func (b *AddressBook) NewerThan(other map[string]Address, whose unkai.NodeID) map[string]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := map[string]Address{}
 	for id, a := range b.known {
 		name := id.String()
-		if old, ok := other[name]; !ok || old.Told < a.Told || id == whose {
+		if old, ok := other[name]; !ok || old.AnnouncedAt < a.AnnouncedAt || id == whose {
 			out[name] = a
 		}
 	}
 	return out
 }
 
-// Nodes are the nodes whose addresses are known.
-func (b *Book) Nodes() map[unkai.NodeID]Address {
+// AllByID are the nodes whose addresses are known.
+func (b *AddressBook) AllByID() map[unkai.NodeID]Address {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return maps.Clone(b.known)
 }
 
-// Peer is where a node was seen last; "": nobody knows.
-func (b *Book) Peer(id unkai.NodeID) string {
+// PeerAddr is where a node was seen last; "": nobody knows.
+func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.known[id].Peer

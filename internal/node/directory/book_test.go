@@ -21,11 +21,11 @@ func TestBookOfAClockSetBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.TellOwn(life.addr, life.now); err != nil {
+		if err := b.AnnounceSelf(life.addr, life.now); err != nil {
 			t.Fatal(err)
 		}
 		own := b.All()[unkai.NodeID(7).String()]
-		if own.Peer != life.addr || own.Told <= last.Told {
+		if own.Peer != life.addr || own.AnnouncedAt <= last.AnnouncedAt {
 			t.Errorf("%+v after %+v", own, last)
 		}
 		last = own
@@ -36,62 +36,62 @@ func TestBookOfAClockSetBack(t *testing.T) {
 // the memory of an earlier time.
 func TestBookOfAnEarlierTime(t *testing.T) {
 	dir := t.TempDir()
-	open := func(name string) *Book {
+	open := func(name string) *AddressBook {
 		b, err := openBook(File(filepath.Join(dir, name)), 7, "", func(unkai.NodeID, string) {})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return b
 	}
-	own := func(b *Book) map[string]Address {
+	own := func(b *AddressBook) map[string]Address {
 		return map[string]Address{"0000000000000007": b.All()["0000000000000007"]}
 	}
 	b := open("book")
-	if err := b.TellOwn("a:1", 1000); err != nil {
+	if err := b.AnnounceSelf("a:1", 1000); err != nil {
 		t.Fatal(err)
 	}
 	before, err := b.file.Load()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.TellOwn("a:1", 900); err != nil { // it is still there
+	if err := b.AnnounceSelf("a:1", 900); err != nil { // it is still there
 		t.Fatal(err)
 	}
-	if err := b.Learn(own(b)); err != nil || b.Older() {
-		t.Errorf("%v, older %v after what it told itself", err, b.Older())
+	if err := b.Merge(own(b)); err != nil || b.IsStaleCopy() {
+		t.Errorf("%v, older %v after what it told itself", err, b.IsStaleCopy())
 	}
 	if err := File(filepath.Join(dir, "copy")).Save(before); err != nil {
 		t.Fatal(err)
 	}
 	again := open("copy")
-	if err := again.Learn(own(b)); err != nil || !again.Older() {
-		t.Errorf("%v, older %v", err, again.Older())
+	if err := again.Merge(own(b)); err != nil || !again.IsStaleCopy() {
+		t.Errorf("%v, older %v", err, again.IsStaleCopy())
 	}
 	again = open("copy")
-	if err := again.TellOwn("a:1", 5000); err != nil { // nobody could be asked
+	if err := again.AnnounceSelf("a:1", 5000); err != nil { // nobody could be asked
 		t.Fatal(err)
 	}
 	other, err := openBook(File(filepath.Join(dir, "other")), 8, "", func(unkai.NodeID, string) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, told := range []*Book{b, again} {
-		if err := other.Learn(told.All()); err != nil {
+	for _, told := range []*AddressBook{b, again} {
+		if err := other.Merge(told.All()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := again.Learn(other.All()); !errors.Is(err, ErrOlder) {
+	if err := again.Merge(other.All()); !errors.Is(err, ErrStaleCopy) {
 		t.Errorf("%v when it hears of it late", err)
 	}
 	again = open("copy")
-	if err := again.Learn(other.All()); err != nil || !again.Older() {
-		t.Errorf("%v, older %v when it starts once more", err, again.Older())
+	if err := again.Merge(other.All()); err != nil || !again.IsStaleCopy() {
+		t.Errorf("%v, older %v when it starts once more", err, again.IsStaleCopy())
 	}
 	for i := range int64(3) { // it has begun anew
-		if err := again.TellOwn("a:1", 100+i); err != nil {
+		if err := again.AnnounceSelf("a:1", 100+i); err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(other.Learn(again.All()), again.Learn(other.All())); err != nil {
+		if err := errors.Join(other.Merge(again.All()), again.Merge(other.All())); err != nil {
 			t.Error(err)
 		}
 	}
@@ -101,16 +101,16 @@ func TestBookOfAnEarlierTime(t *testing.T) {
 // started, and however long it has been there since.
 func TestBookOfWhoCouldAskNobody(t *testing.T) {
 	dir := t.TempDir()
-	open := func(name string, self unkai.NodeID) *Book { return bookAt(t, filepath.Join(dir, name), self) }
+	open := func(name string, self unkai.NodeID) *AddressBook { return bookAt(t, filepath.Join(dir, name), self) }
 	b, other := open("book", 7), open("other", 8)
-	if err := b.TellOwn("a:1", 1000); err != nil {
+	if err := b.AnnounceSelf("a:1", 1000); err != nil {
 		t.Fatal(err)
 	}
 	old, err := b.file.Load()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(b.TellOwn("a:1", 2000), other.Learn(b.All())); err != nil {
+	if err := errors.Join(b.AnnounceSelf("a:1", 2000), other.Merge(b.All())); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.file.Save(old); err != nil { // the copy is put back
@@ -118,12 +118,12 @@ func TestBookOfWhoCouldAskNobody(t *testing.T) {
 	}
 	for range 3 {
 		b = open("book", 7)
-		b.KeepOwn()
+		b.KeepSelfEntry()
 	}
-	if err := other.Learn(b.All()); err != nil {
+	if err := other.Merge(b.All()); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Learn(other.All()); !errors.Is(err, ErrOlder) {
+	if err := b.Merge(other.All()); !errors.Is(err, ErrStaleCopy) {
 		t.Errorf("it hears %v", err)
 	}
 }
@@ -131,46 +131,46 @@ func TestBookOfWhoCouldAskNobody(t *testing.T) {
 // What it learns of others is no reason to write down that it was there.
 func TestBookOfWhoCouldAskNobodyKeepsWhatItKnew(t *testing.T) {
 	file := File(filepath.Join(t.TempDir(), "book"))
-	open := func() *Book { return bookAt(t, string(file), 7) }
+	open := func() *AddressBook { return bookAt(t, string(file), 7) }
 	b := open()
-	if err := b.TellOwn("a:1", 1000); err != nil {
+	if err := b.AnnounceSelf("a:1", 1000); err != nil {
 		t.Fatal(err)
 	}
 	b = open()
-	b.KeepOwn()
-	if err := b.Learn(map[string]Address{unkai.NodeID(8).String(): {Peer: "b:1", Told: 3000}}); err != nil {
+	b.KeepSelfEntry()
+	if err := b.Merge(map[string]Address{unkai.NodeID(8).String(): {Peer: "b:1", AnnouncedAt: 3000}}); err != nil {
 		t.Fatal(err)
 	}
 	b = open()
-	if _, ok := b.Nodes()[8]; !ok {
+	if _, ok := b.AllByID()[8]; !ok {
 		t.Error("what it learnt was not kept")
 	}
-	err := b.Learn(map[string]Address{unkai.NodeID(7).String(): {Peer: "a:1", Told: 2000}})
-	if err != nil || !b.Older() {
-		t.Errorf("%v, older %v, when it starts again", err, b.Older())
+	err := b.Merge(map[string]Address{unkai.NodeID(7).String(): {Peer: "a:1", AnnouncedAt: 2000}})
+	if err != nil || !b.IsStaleCopy() {
+		t.Errorf("%v, older %v, when it starts again", err, b.IsStaleCopy())
 	}
 }
 
 // Who crashes before another has answered it has not lost anything by that.
 func TestBookOfWhoCouldAskNobodyAndCrashed(t *testing.T) {
 	dir := t.TempDir()
-	open := func(name string, self unkai.NodeID) *Book { return bookAt(t, filepath.Join(dir, name), self) }
+	open := func(name string, self unkai.NodeID) *AddressBook { return bookAt(t, filepath.Join(dir, name), self) }
 	b, other := open("book", 7), open("other", 8)
-	if err := errors.Join(b.TellOwn("a:1", 1000), other.Learn(b.All())); err != nil {
+	if err := errors.Join(b.AnnounceSelf("a:1", 1000), other.Merge(b.All())); err != nil {
 		t.Fatal(err)
 	}
 	b = open("book", 7)
-	b.KeepOwn()
-	if err := other.Learn(b.All()); err != nil { // its hello arrives, and no answer
+	b.KeepSelfEntry()
+	if err := other.Merge(b.All()); err != nil { // its hello arrives, and no answer
 		t.Fatal(err)
 	}
 	b = open("book", 7)
-	if err := b.Learn(other.All()); err != nil || b.Older() {
+	if err := b.Merge(other.All()); err != nil || b.IsStaleCopy() {
 		t.Errorf("it takes itself for an older copy: %v", err)
 	}
 }
 
-func bookAt(t *testing.T, file string, self unkai.NodeID) *Book {
+func bookAt(t *testing.T, file string, self unkai.NodeID) *AddressBook {
 	t.Helper()
 	b, err := openBook(File(file), self, "", func(unkai.NodeID, string) {})
 	if err != nil {
@@ -188,19 +188,19 @@ func TestBookOfNames(t *testing.T) {
 		told Address
 		name string
 	}{
-		{Address{Peer: "10.0.0.1:1", Told: 1000, Name: "n1:1"}, "n1:1"},
-		{Address{Peer: "10.0.0.1:1", Told: 2000}, "n1:1"},
-		{Address{Peer: "10.0.0.2:1", Told: 3000}, ""},
-		{Address{Peer: "10.0.0.2:1", Told: 3001, Name: "n2:1"}, "n2:1"},
+		{Address{Peer: "10.0.0.1:1", AnnouncedAt: 1000, HostPort: "n1:1"}, "n1:1"},
+		{Address{Peer: "10.0.0.1:1", AnnouncedAt: 2000}, "n1:1"},
+		{Address{Peer: "10.0.0.2:1", AnnouncedAt: 3000}, ""},
+		{Address{Peer: "10.0.0.2:1", AnnouncedAt: 3001, HostPort: "n2:1"}, "n2:1"},
 	} {
-		if err := b.Learn(map[string]Address{id.String(): c.told}); err != nil {
+		if err := b.Merge(map[string]Address{id.String(): c.told}); err != nil {
 			t.Fatal(err)
 		}
-		if got := b.Nodes()[id]; got.Name != c.name || got.Peer != c.told.Peer {
+		if got := b.AllByID()[id]; got.HostPort != c.name || got.Peer != c.told.Peer {
 			t.Errorf("%+v after %+v", got, c.told)
 		}
 	}
-	if got := bookAt(t, file, 7).Nodes()[id].Name; got != "n2:1" {
+	if got := bookAt(t, file, 7).AllByID()[id].HostPort; got != "n2:1" {
 		t.Errorf("the file has %q", got)
 	}
 }
@@ -213,14 +213,14 @@ func TestBookBeyondAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	name := func(id unkai.NodeID) string { return id.String() }
-	if err := b.Learn(map[string]Address{name(1): {Peer: "a:1", Told: 10}, name(2): {Peer: "a:2", Told: 10}, name(3): {Peer: "a:3", Told: 10}, name(4): {Peer: "a:4", Told: 10}}); err != nil {
+	if err := b.Merge(map[string]Address{name(1): {Peer: "a:1", AnnouncedAt: 10}, name(2): {Peer: "a:2", AnnouncedAt: 10}, name(3): {Peer: "a:3", AnnouncedAt: 10}, name(4): {Peer: "a:4", AnnouncedAt: 10}}); err != nil {
 		t.Fatal(err)
 	}
-	got := b.Beyond(map[string]Address{name(1): {Peer: "a:1", Told: 10}, name(2): {Peer: "a:2", Told: 9}, name(3): {Peer: "a:3", Told: 11}}, 1)
-	if len(got) != 3 || got[name(1)].Told != 10 || got[name(2)].Told != 10 || got[name(4)].Told != 10 {
+	got := b.NewerThan(map[string]Address{name(1): {Peer: "a:1", AnnouncedAt: 10}, name(2): {Peer: "a:2", AnnouncedAt: 9}, name(3): {Peer: "a:3", AnnouncedAt: 11}}, 1)
+	if len(got) != 3 || got[name(1)].AnnouncedAt != 10 || got[name(2)].AnnouncedAt != 10 || got[name(4)].AnnouncedAt != 10 {
 		t.Errorf("%+v", got)
 	}
-	if got := b.Of(2, 9); len(got) != 1 || got[name(2)].Peer != "a:2" {
+	if got := b.Lookup(2, 9); len(got) != 1 || got[name(2)].Peer != "a:2" {
 		t.Errorf("%+v", got)
 	}
 }

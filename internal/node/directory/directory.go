@@ -187,8 +187,8 @@ func (d *Directory) save() error {
 	return nil
 }
 
-// Raise gives the directory a higher format, if it has not got it already.
-func (d *Directory) Raise(format int) error {
+// RaiseFormat gives the directory a higher format, if it has not got it already.
+func (d *Directory) RaiseFormat(format int) error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
 	before := d.identity.Format
@@ -203,8 +203,8 @@ func (d *Directory) Raise(format int) error {
 	return err
 }
 
-// Node is who the node is.
-func (d *Directory) Node() unkai.NodeID {
+// NodeID is who the node is.
+func (d *Directory) NodeID() unkai.NodeID {
 	id, err := unkai.ParseNodeID(d.identity.Node)
 	if err != nil {
 		panic(err) // checked by identify
@@ -212,36 +212,36 @@ func (d *Directory) Node() unkai.NodeID {
 	return id
 }
 
-// Created reports whether the directory was made a node's when it was opened.
-func (d *Directory) Created() bool { return d.created }
+// IsNew reports whether the directory was made a node's when it was opened.
+func (d *Directory) IsNew() bool { return d.created }
 
-// Topology is the manager's newest topology.
-func (d *Directory) Topology() File { return d.file(topologyFile) }
+// TopologyFile is the manager's newest topology.
+func (d *Directory) TopologyFile() File { return d.file(topologyFile) }
 
-// Decree is what the manager promised about the next topology.
-func (d *Directory) Decree() File { return d.file(decreeFile) }
+// PaxosFile is what the manager promised about the next topology.
+func (d *Directory) PaxosFile() File { return d.file(decreeFile) }
 
-// Beginning is what the node promised about the first topology of a cluster that begins with
+// BootstrapFile is what the node promised about the first topology of a cluster that begins with
 // several nodes.
-func (d *Directory) Beginning() File { return d.file(beginFile) }
+func (d *Directory) BootstrapFile() File { return d.file(beginFile) }
 
-// Ballots are those that may have been used.
-func (d *Directory) Ballots() Ballots { return Ballots{d.file(ballotsFile)} }
+// BallotFile are those that may have been used.
+func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFile)} }
 
-// Indexes are those that were built.
-func (d *Directory) Indexes() File { return d.file(indexesFile) }
+// IndexesFile are those that were built.
+func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
 
-// Mark is what the store was last marked with.
-func (d *Directory) Mark() Mark { return Mark{d.file(markFile)} }
+// GenerationFile is what the store was last marked with.
+func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file(markFile)} }
 
-// Book opens the book of the node, which has a name or ""; tell hears of every address in
+// OpenAddressBook opens the book of the node, which has a name or ""; tell hears of every address in
 // it, now and later.
-func (d *Directory) Book(name string, tell func(unkai.NodeID, string)) (*Book, error) {
-	return openBook(d.file(bookFile), d.Node(), name, tell)
+func (d *Directory) OpenAddressBook(name string, tell func(unkai.NodeID, string)) (*AddressBook, error) {
+	return openBook(d.file(bookFile), d.NodeID(), name, tell)
 }
 
-// Login writes down a name and a password for who can read the directory. A crash may take it.
-func (d *Directory) Login(name, password string) error {
+// WriteLogin writes down a name and a password for who can read the directory. A crash may take it.
+func (d *Directory) WriteLogin(name, password string) error {
 	path := filepath.Join(d.path, loginFile)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -249,11 +249,11 @@ func (d *Directory) Login(name, password string) error {
 	return os.WriteFile(path, []byte(name+":"+password+"\n"), 0o600)
 }
 
-// Store is where the engine keeps what it holds.
-func (d *Directory) Store() string { return filepath.Join(d.path, storeDir) }
+// StorePath is where the engine keeps what it holds.
+func (d *Directory) StorePath() string { return filepath.Join(d.path, storeDir) }
 
-// Hints is where changes of always writable keys are kept for other nodes.
-func (d *Directory) Hints() string { return filepath.Join(d.path, hintsDir) }
+// HintsPath is where changes of always writable keys are kept for other nodes.
+func (d *Directory) HintsPath() string { return filepath.Join(d.path, hintsDir) }
 
 func (d *Directory) file(name string) File { return File(filepath.Join(d.path, name)) }
 

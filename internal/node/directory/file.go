@@ -36,9 +36,9 @@ func (f File) Load() ([]byte, error) {
 
 func sum(b []byte) string { return fmt.Sprintf("%s%08x\n", sumPrefix, crc32.Checksum(b, castagnoli)) }
 
-// ErrUncertain is what Save returns, wrapped, when the new content may be the one that is
+// ErrSaveInDoubt is what Save returns, wrapped, when the new content may be the one that is
 // found after a crash.
-var ErrUncertain = errors.New("may or may not have been saved")
+var ErrSaveInDoubt = errors.New("may or may not have been saved")
 
 // Save replaces the file, durably.
 func (f File) Save(b []byte) error {
@@ -55,7 +55,7 @@ func (f File) Save(b []byte) error {
 		return err
 	}
 	if err := syncDirectory(dir); err != nil {
-		return fmt.Errorf("%w: %w", ErrUncertain, err)
+		return fmt.Errorf("%w: %w", ErrSaveInDoubt, err)
 	}
 	take(dir, len(b))
 	return nil

@@ -14,7 +14,7 @@ func TestFormat(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%d: %v", i, err)
 		}
-		if err := d.Raise(c.raise); err != nil || d.identity.Format != c.want {
+		if err := d.RaiseFormat(c.raise); err != nil || d.identity.Format != c.want {
 			t.Errorf("%d: format %d, %v; want %d", i, d.identity.Format, err, c.want)
 		}
 		if err := d.Close(); err != nil {

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// Mark is the file that remembers what the store was last marked with, so that a
+// GenerationFile is the file that remembers what the store was last marked with, so that a
 // store that was lost, or put back from an older copy, is not taken for the one
 // that made this node's promises.
-type Mark struct{ file File }
+type GenerationFile struct{ file File }
 
-// Last reads it; 0 for a new node.
-func (m Mark) Last() (uint64, error) {
+// Load reads it; 0 for a new node.
+func (m GenerationFile) Load() (uint64, error) {
 	text, err := m.file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -29,15 +29,15 @@ func (m Mark) Last() (uint64, error) {
 	return n, nil
 }
 
-// Marked is an engine that can be marked.
-type Marked interface {
-	Mark() uint64
-	SetMark(uint64) error
+// GenerationStore is an engine that can be marked.
+type GenerationStore interface {
+	Generation() uint64
+	SetGeneration(uint64) error
 }
 
 // Set marks the store, and then notes it: so the store is never behind.
-func (m Mark) Set(e Marked, n uint64) error {
-	if err := e.SetMark(n); err != nil {
+func (m GenerationFile) Set(e GenerationStore, n uint64) error {
+	if err := e.SetGeneration(n); err != nil {
 		return err
 	}
 	if err := m.file.Save([]byte(strconv.FormatUint(n, 10) + "\n")); err != nil {

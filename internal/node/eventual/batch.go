@@ -53,7 +53,7 @@ func newBatch(c *Coordinator) *batch {
 // question is a call of another node, or of this one.
 type question struct {
 	replica.Call
-	known replica.Known
+	known replica.CausalArgs
 	key   []byte // its own: another node may answer when the operation is over
 	w     *batch
 	life  uint64
@@ -70,13 +70,13 @@ func (w *batch) question(t *task, to unkai.NodeID) *question {
 	q.w, q.life, q.t, q.to, q.ask, q.read = w, w.life, t, to, false, false
 	q.key = append(q.key[:0], t.op.Key...)
 	q.Epoch, q.Bucket, q.Hash, q.Key = t.route.Epoch, t.bucket, t.hash, q.key
-	q.Known, q.Answered, q.Buf = &q.known, q, q.Buf[:0]
+	q.Causal, q.Done, q.Buf = &q.known, q, q.Buf[:0]
 	q.Access, q.NoValue, q.Fetched, q.Accessed = store.NoAccess, false, false, 0
 	return q
 }
 
-// CallAnswered implements replica.Answered.
-func (q *question) CallAnswered(*replica.Call) {
+// OnCallDone implements replica.Answered.
+func (q *question) OnCallDone(*replica.Call) {
 	w := q.w
 	w.mu.Lock()
 	mine := q.life == w.life
@@ -95,8 +95,8 @@ func (q *question) CallAnswered(*replica.Call) {
 }
 
 func (q *question) recycle() {
-	q.Forget()
-	q.w, q.t, q.known.Record, q.known.Make = nil, nil, store.Record{}, nil
+	q.Reset()
+	q.w, q.t, q.known.Record, q.known.Mutate = nil, nil, store.Record{}, nil
 	if cap(q.Buf) > maxKept {
 		q.Buf = nil
 	}
@@ -113,7 +113,7 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	self, ok := w.top.Node(c.cfg.Self)
 	if !ok {
 		for len(b.Results) < len(b.Ops) {
-			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.ErrMoved})
+			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica})
 		}
 		w.end()
 		return
@@ -177,14 +177,14 @@ func (w *batch) run(ops []unkai.Op, results []unkai.Result) {
 		}
 	}
 	done := func() bool { return !slices.ContainsFunc(tasks, (*task).waits) }
-	limit := w.c.peerTimeout() + replica.Allowance(large)
+	limit := w.c.peerTimeout() + replica.ExtraTimeout(large)
 	w.wait(limit, done)
 	for _, t := range tasks {
 		t.standIn()
 	}
 	w.wait(limit, done)
 	// What this node is to hold itself is waited for to the end.
-	w.wait(w.c.cfg.Timeout+replica.Allowance(large), func() bool { return !slices.ContainsFunc(tasks, func(t *task) bool { return t.own == pending }) })
+	w.wait(w.c.cfg.Timeout+replica.ExtraTimeout(large), func() bool { return !slices.ContainsFunc(tasks, func(t *task) bool { return t.own == pending }) })
 	for _, t := range tasks {
 		t.finish()
 	}

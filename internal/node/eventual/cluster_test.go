@@ -54,10 +54,10 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 		for b := range top.Buckets {
 			all = append(all, unkai.Bucket(b))
 		}
-		top = top.Proceed(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
-		top = top.Proceed(nil, all, 1<<16, nil)
+		top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
+		top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	}
-	if top, err = top.Raise(topology.NewestLevel); err != nil {
+	if top, err = top.RaiseFeatureLevel(topology.MaxFeatureLevel); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range "abcdefghijklmnopqrstuvwxyz" {
@@ -67,14 +67,14 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 		if top, err = top.SetNamespace([]byte(string(c)), r, w, now()); err != nil {
 			t.Fatal(err)
 		}
-		if top.RegimeChange() == nil {
+		if top.ChangingNamespace() == nil {
 			continue
 		}
 		var counts []topology.KeyCount
 		for _, n := range top.Nodes {
 			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
 		}
-		if top, err = top.SwitchRegime(counts); err != nil {
+		if top, err = top.CommitModeChange(counts); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,14 +102,14 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	}
 	n.store = engine()
 	n.Coordinator = New(Config{
-		Self: id, Local: replica.New(n.store, id, topology), Hints: func() (store.Engine, error) { return engine(), nil }, HintLimit: 1 << 20,
-		Remote:   func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
-		Alive:    func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
-		Behind:   func(unkai.NodeID) {},
-		Topology: topology, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
-		Reserve: func(unkai.Ballot) error { return nil },
+		Self: id, Local: replica.New(n.store, id, topology), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
+		Remote:          func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
+		Alive:           func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
+		OnNewerTopology: func(unkai.NodeID) {},
+		Topology:        topology, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
+		ReserveBallot: func(unkai.Ballot) error { return nil },
 	})
-	if !n.Open() {
+	if !n.OpenHints() {
 		t.Fatal("no hints")
 	}
 	return n
@@ -131,16 +131,16 @@ func (l link) ask(c *replica.Call, do func(*replica.Local, *replica.Call) bool) 
 	}
 	s := replica.Server{Replica: l.to.cfg.Local, Hints: l.to.Hints}
 	if l.to.slow == 0 {
-		return do(s.Keeper(c.Bucket), c)
+		return do(s.ReplicaOrHints(c.Bucket), c)
 	}
 	// What it is sent is its own: the caller may go on meanwhile.
-	known := replica.Known{Record: c.Known.Record, How: c.Known.How, Watermark: c.Known.Watermark}
-	known.Record.Item.Value, known.Record.Tail = bytes.Clone(known.Record.Item.Value), bytes.Clone(known.Record.Tail)
-	mine := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Known: &known}
+	known := replica.CausalArgs{Record: c.Causal.Record, Reason: c.Causal.Reason, Watermark: c.Causal.Watermark}
+	known.Record.Item.Value, known.Record.CausalMeta = bytes.Clone(known.Record.Item.Value), bytes.Clone(known.Record.CausalMeta)
+	mine := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Causal: &known}
 	time.AfterFunc(l.to.slow, func() {
-		do(s.Keeper(c.Bucket), &mine)
-		c.Status, c.Err, c.Found, c.Known.Watermark = mine.Status, mine.Err, mine.Found, known.Watermark
-		c.Answered.CallAnswered(c)
+		do(s.ReplicaOrHints(c.Bucket), &mine)
+		c.Status, c.Err, c.Found, c.Causal.Watermark = mine.Status, mine.Err, mine.Found, known.Watermark
+		c.Done.OnCallDone(c)
 	})
 	return false
 }
@@ -163,7 +163,7 @@ func (c *cluster) cut(ids ...unkai.NodeID) {
 func (c *cluster) first(key string, side int) *node {
 	b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
 	here := func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) == side }
-	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.StandIns(b, 1, here)) {
+	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.Fallbacks(b, 1, here)) {
 		if here(id) {
 			return c.nodes[id-1]
 		}
@@ -215,11 +215,11 @@ func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	known, err := replica.Causal(&f.Record)
+	known, err := replica.DecodeCausal(&f.Record)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, it := range known.Siblings(nil, c.top.Flushed) {
+	for _, it := range known.Siblings(nil, c.top.FlushEpoch) {
 		out = append(out, string(it.Value))
 	}
 	slices.Sort(out)
@@ -231,7 +231,7 @@ func (c *cluster) heal(t *testing.T, keys ...string) {
 	t.Helper()
 	c.cut()
 	for _, n := range c.nodes {
-		n.HandOver(t.Context())
+		n.HandOffHints(t.Context())
 	}
 	for _, key := range keys {
 		if err := c.first(key, 0).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
@@ -254,7 +254,7 @@ func (c *cluster) repair(t *testing.T, side int, keys []string) {
 	t.Helper()
 	began := make([]uint64, len(c.nodes))
 	for i, n := range c.nodes {
-		began[i] = n.Moment()
+		began[i] = n.Timestamp()
 	}
 	for _, key := range keys {
 		if err := c.first(key, side).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
@@ -265,20 +265,20 @@ func (c *cluster) repair(t *testing.T, side int, keys []string) {
 		route := c.top.Route(unkai.Bucket(b))
 		for _, id := range route.Members {
 			if int(c.side[id-1].Load()) == side {
-				c.nodes[id-1].Equal(unkai.Bucket(b), route.Epoch, began[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
+				c.nodes[id-1].OnBucketEqual(unkai.Bucket(b), route.Epoch, began[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
 				break
 			}
 		}
 	}
 }
 
-// Promise and SetWatermark implement Members.
-func (c *cluster) Promise(ctx context.Context, to unkai.NodeID, p *Promise) (Promised, error) {
-	return c.nodes[to-1].OnPromise(ctx, p)
+// RequestPromise and SetWatermark implement Members.
+func (c *cluster) RequestPromise(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) (PromiseResponse, error) {
+	return c.nodes[to-1].HandlePromise(ctx, p)
 }
 
-func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *Promise) error {
-	return c.nodes[to-1].OnWatermark(p)
+func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *WatermarkRequest) error {
+	return c.nodes[to-1].HandleWatermark(p)
 }
 
 // sweep has all nodes remove what nobody can see any more.
@@ -286,7 +286,7 @@ func (c *cluster) sweep(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {
 		s := replica.Sweeper{
-			Replica: n.cfg.Local, Now: n.cfg.Now, Failed: func(_ unkai.Bucket, err error) { t.Error(err) },
+			Replica: n.cfg.Local, Now: n.cfg.Now, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 			Expire: func(keys [][]byte) {
 				var b unkai.Batch
 				for _, k := range keys {

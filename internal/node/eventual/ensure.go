@@ -47,7 +47,7 @@ func (c *Coordinator) ensure(keys [][]byte) error {
 // All have held the same when it was stored, and who joined them has got all of that since.
 func (t *task) catchUp() error {
 	c, w := t.w.c, unkai.Watermark{}
-	if t.route.Moving || t.keeper != c.cfg.Local {
+	if t.route.Migrating || t.keeper != c.cfg.Local {
 		return nil
 	}
 	for _, q := range t.heard {
@@ -64,10 +64,10 @@ func (t *task) mend() {
 	for _, q := range t.heard {
 		switch {
 		case q.Status != replica.OK || !slices.Contains(t.route.Members, q.to):
-		case len(next.Tail) == 0 || q.Found.Record.Promise == next.Promise:
+		case len(next.CausalMeta) == 0 || q.Found.Record.Promise == next.Promise:
 			t.taken = append(t.taken, q.to)
 		default:
-			t.give(q.to, replica.Repaired, q.known.Watermark)
+			t.give(q.to, replica.MergeRepair, q.known.Watermark)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func (t *task) ensured() error {
 		if id == t.w.c.cfg.Self {
 			continue
 		}
-		joins := t.route.Joining && i >= len(t.route.Present())
+		joins := t.route.Joining && i >= len(t.route.CurrentReplicas())
 		if !joins && !t.w.c.alive(id) {
 			continue
 		}

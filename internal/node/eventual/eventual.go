@@ -31,28 +31,28 @@ type Peer interface {
 type Config struct {
 	Self  unkai.NodeID
 	Local *replica.Local // of the buckets that this node holds
-	// Hints opens what keeps changes for buckets that it does not hold, until their replicas
+	// OpenHintStore opens what keeps changes for buckets that it does not hold, until their replicas
 	// have them, up to so many bytes. It is opened when there are always writable keys.
-	Hints     func() (store.Engine, error)
-	HintLimit int64
+	OpenHintStore func() (store.Engine, error)
+	MaxHintBytes  int64
 	// Remote leads to another node.
 	Remote func(unkai.NodeID) Peer
 	Alive  func(unkai.NodeID) bool
 	// RoundTrip is the recent round-trip time to a node; 0 or a nil function: unknown.
 	RoundTrip func(unkai.NodeID) time.Duration
-	// Behind hears of a node that knows a newer topology. It must not block.
-	Behind   func(unkai.NodeID)
-	Topology func() *topology.Topology
-	Now      func() int64  // milliseconds since 1970
-	MaxValue int           // bytes
-	Timeout  time.Duration // for one batch
+	// OnNewerTopology hears of a node that knows a newer topology. It must not block.
+	OnNewerTopology func(unkai.NodeID)
+	Topology        func() *topology.Topology
+	Now             func() int64  // milliseconds since 1970
+	MaxValue        int           // bytes
+	Timeout         time.Duration // for one batch
 	// WriteTime is the best estimate of the time, which orders siblings. Now is only a lower bound,
 	// and far too low while the clock is not verified. Nil: Now is used.
 	WriteTime func() int64
-	// Conflict, if not nil, hears of a read that met several values.
-	Conflict func(key []byte)
-	// Reserve makes durable that a ballot may have been used.
-	Reserve func(unkai.Ballot) error
+	// OnConflict, if not nil, hears of a read that met several values.
+	OnConflict func(key []byte)
+	// ReserveBallot makes durable that a ballot may have been used.
+	ReserveBallot func(unkai.Ballot) error
 	// MinCounter is a counter up to which this node may have used ballots in earlier lives.
 	MinCounter uint64
 	Log        *slog.Logger
@@ -89,11 +89,11 @@ type counters struct{ short, hinted, handed, asked, siblings atomic.Int64 }
 
 // Stats counts what a coordinator did.
 type Stats struct {
-	Short    int64 // changes that fewer nodes hold than were wanted, because no more could be reached
-	Hinted   int64 // changes that were given to nodes that hold no replica
-	Handed   int64 // hints that replicas have taken over
-	Asked    int64 // operations for which the others were asked what they know
-	Siblings int64 // reads that met several values
+	UnderReplicated int64 // changes that fewer nodes hold than were wanted, because no more could be reached
+	Hinted          int64 // changes that were given to nodes that hold no replica
+	HandedOff       int64 // hints that replicas have taken over
+	PeerReads       int64 // operations for which the others were asked what they know
+	SiblingReads    int64 // reads that met several values
 }
 
 // MaxValue is the longest value of an always writable key, in bytes. Its siblings have to fit
@@ -120,10 +120,10 @@ func New(cfg Config) *Coordinator {
 
 // Run does what a coordinator does by itself, from when there are always writable keys until the
 // context ends.
-func (c *Coordinator) Run(ctx context.Context, members Members) {
+func (c *Coordinator) Run(ctx context.Context, members WatermarkClient) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for !c.cfg.Topology().HasRegimes() || !c.Open() {
+	for !c.cfg.Topology().HasNamespaces() || !c.OpenHints() {
 		select {
 		case <-ctx.Done():
 			return
@@ -131,25 +131,25 @@ func (c *Coordinator) Run(ctx context.Context, members Members) {
 		}
 	}
 	var all sync.WaitGroup
-	all.Go(func() { c.Watch(ctx) })
-	all.Go(func() { c.RunHandOver(ctx) })
-	all.Go(func() { c.RunForget(ctx, members) })
+	all.Go(func() { c.WatchPeers(ctx) })
+	all.Go(func() { c.RunHandoff(ctx) })
+	all.Go(func() { c.RunWatermarks(ctx, members) })
 	all.Wait()
 }
 
-// Open opens the hints, and reports whether they are.
-func (c *Coordinator) Open() bool {
+// OpenHints opens the hints, and reports whether they are.
+func (c *Coordinator) OpenHints() bool {
 	if c.hints.Load() != nil {
 		return true
 	}
-	engine, err := c.cfg.Hints()
+	engine, err := c.cfg.OpenHintStore()
 	if err != nil {
 		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err,
 			"hint", "check the disk's health, free space and permissions; this node stores no hints until the store opens")
 		return false
 	}
 	c.kept = engine
-	c.hints.Store(replica.NewHints(engine, c.cfg.Self, c.cfg.Topology, c.cfg.HintLimit))
+	c.hints.Store(replica.NewHints(engine, c.cfg.Self, c.cfg.Topology, c.cfg.MaxHintBytes))
 	return true
 }
 
@@ -173,9 +173,9 @@ func (c *Coordinator) Stats() Stats {
 	return Stats{n.short.Load(), n.hinted.Load(), n.handed.Load(), n.asked.Load(), n.siblings.Load()}
 }
 
-// Forgot says that this node holds nothing of a bucket any more, or that a record of it was
+// OnRecordsDropped says that this node holds nothing of a bucket any more, or that a record of it was
 // damaged: what it changes from now on does not continue what it did before.
-func (c *Coordinator) Forgot(b unkai.Bucket) {
+func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 	at := &c.buckets[b]
 	at.mu.Lock()
 	defer at.mu.Unlock()
@@ -187,7 +187,7 @@ func (c *Coordinator) Forgot(b unkai.Bucket) {
 // promised, and above what it may have done before it forgot. So are the counters before it, for
 // as many values beside it.
 func (c *Coordinator) nextDot(b unkai.Bucket, keeper *replica.Local, seat unkai.Seat, now int64, known *causal.Record, beside int) (dot causal.Dot, since uint64) {
-	n := max(clock(now), known.Newest().Counter()+1, known.Seen.Newest()+1, c.cfg.Local.Passed(b).Counter+1)
+	n := max(clock(now), known.MaxDot().Counter()+1, known.Seen.MaxCounter()+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	at := &c.buckets[b]
 	at.mu.Lock()
 	defer at.mu.Unlock()

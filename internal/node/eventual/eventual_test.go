@@ -73,7 +73,7 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		for _, n := range c.nodes {
-			go n.Watch(ctx)
+			go n.WatchPeers(ctx)
 		}
 		rng := rand.New(rand.NewPCG(1, 2))
 		last := map[string]string{}
@@ -100,7 +100,7 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 			}
 		}
 		for _, n := range c.nodes {
-			if s := n.Stats(); s.Siblings > 0 {
+			if s := n.Stats(); s.SiblingReads > 0 {
 				t.Errorf("node %v: %+v", n.id, s)
 			}
 		}
@@ -126,7 +126,7 @@ func TestReplicasAreAway(t *testing.T) {
 				t.Errorf("%d replicas were left: %q", left, got)
 			}
 			for _, n := range c.nodes {
-				if n.hints.Load().Holds(b) {
+				if n.hints.Load().HasHints(b) {
 					t.Errorf("node %v still has hints", n.id)
 				}
 			}
@@ -189,7 +189,7 @@ func TestSlowReplicaIsNotWaitedFor(t *testing.T) {
 		c := newCluster(t, 3, 1, 1)
 		for b := range unkai.Bucket(c.top.Buckets) {
 			for _, n := range c.nodes {
-				n.Equal(b, c.top.Route(b).Epoch, n.Moment(), true)
+				n.OnBucketEqual(b, c.top.Route(b).Epoch, n.Timestamp(), true)
 			}
 		}
 		slow := c.nodes[2]

@@ -25,32 +25,32 @@ const (
 	promiseLimit = 2 * time.Second
 )
 
-// Promise is what a node is asked for: that nothing of these buckets comes from it any more
+// WatermarkRequest is what a node is asked for: that nothing of these buckets comes from it any more
 // that is covered by a watermark, but what replicas hold.
-type Promise struct {
+type WatermarkRequest struct {
 	Buckets []unkai.Bucket `json:"buckets"`
 	Epochs  []unkai.Epoch  `json:"epochs"`
 	Counter uint64         `json:"counter"`
 	Seat    unkai.Seat     `json:"seat"`
 }
 
-// Promised says for which buckets it is so.
-type Promised struct {
-	Yes []bool `json:"yes"`
+// PromiseResponse says for which buckets it is so.
+type PromiseResponse struct {
+	Granted []bool `json:"yes"`
 }
 
-// Members are the other nodes of the cluster, as far as deletes are concerned.
-type Members interface {
-	// Promise asks a node for a promise.
-	Promise(ctx context.Context, to unkai.NodeID, p *Promise) (Promised, error)
+// WatermarkClient are the other nodes of the cluster, as far as deletes are concerned.
+type WatermarkClient interface {
+	// RequestPromise asks a node for a promise.
+	RequestPromise(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) (PromiseResponse, error)
 	// SetWatermark has a replica store the watermark of buckets.
-	SetWatermark(ctx context.Context, to unkai.NodeID, p *Promise) error
+	SetWatermark(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) error
 }
 
 // forgetting is what the first replica of a bucket remembers of its watermark.
 type forgetting struct {
 	mu     sync.Mutex
-	rounds causal.Rounds
+	rounds causal.WatermarkRounds
 	// The round that goes on: all have promised, and the replicas are to be compared.
 	epoch unkai.Epoch // 0: none does
 	mark  unkai.Watermark
@@ -93,25 +93,25 @@ func (f *inFlight) wait(ctx context.Context) error {
 	return nil
 }
 
-// OnPromise promises what another node asks for, as far as it can be.
-func (c *Coordinator) OnPromise(ctx context.Context, p *Promise) (Promised, error) {
-	if len(p.Buckets) != len(p.Epochs) || p.Counter > replica.HighestFloor {
-		return Promised{}, errPromise
+// HandlePromise promises what another node asks for, as far as it can be.
+func (c *Coordinator) HandlePromise(ctx context.Context, p *WatermarkRequest) (PromiseResponse, error) {
+	if len(p.Buckets) != len(p.Epochs) || p.Counter > replica.MaxPurgedCounter {
+		return PromiseResponse{}, errPromise
 	}
 	// Later lives of this node begin above it.
-	if err := c.cfg.Reserve(unkai.MakeBallot(p.Counter+1, p.Seat)); err != nil {
-		return Promised{}, err
+	if err := c.cfg.ReserveBallot(unkai.MakeBallot(p.Counter+1, p.Seat)); err != nil {
+		return PromiseResponse{}, err
 	}
 	hints := c.hints.Load()
 	if hints == nil {
-		return Promised{}, errPromise // there may be some from before
+		return PromiseResponse{}, errPromise // there may be some from before
 	}
-	out := Promised{Yes: make([]bool, len(p.Buckets))}
+	out := PromiseResponse{Granted: make([]bool, len(p.Buckets))}
 	top, w := c.cfg.Topology(), unkai.Watermark{Counter: p.Counter, Seat: p.Seat}
 	for i, b := range p.Buckets {
-		if out.Yes[i] = int(b) < top.Buckets && top.Route(b).Epoch == p.Epochs[i]; out.Yes[i] {
-			c.cfg.Local.Pass(b, w)
-			hints.Pass(b, w)
+		if out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == p.Epochs[i]; out.Granted[i] {
+			c.cfg.Local.PromiseWatermark(b, w)
+			hints.PromiseWatermark(b, w)
 		}
 	}
 	c.cfg.Local.WaitForInFlight()
@@ -119,18 +119,18 @@ func (c *Coordinator) OnPromise(ctx context.Context, p *Promise) (Promised, erro
 	ctx, cancel := context.WithTimeout(ctx, promiseLimit)
 	defer cancel()
 	if err := c.running.wait(ctx); err != nil {
-		return Promised{}, err
+		return PromiseResponse{}, err
 	}
 	for i, b := range p.Buckets {
-		out.Yes[i] = out.Yes[i] && !hints.Holds(b)
+		out.Granted[i] = out.Granted[i] && !hints.HasHints(b)
 	}
 	return out, nil
 }
 
 var errPromise = errors.New("cannot promise the watermark: the request is invalid or the hint store is closed")
 
-// OnWatermark stores the watermark of buckets.
-func (c *Coordinator) OnWatermark(p *Promise) error {
+// HandleWatermark stores the watermark of buckets.
+func (c *Coordinator) HandleWatermark(p *WatermarkRequest) error {
 	if len(p.Buckets) != len(p.Epochs) {
 		return errPromise
 	}
@@ -146,8 +146,8 @@ func (c *Coordinator) OnWatermark(p *Promise) error {
 	return nil
 }
 
-// RunForget brings watermarks forward until the context ends, where deletes wait for that.
-func (c *Coordinator) RunForget(ctx context.Context, members Members) {
+// RunWatermarks brings watermarks forward until the context ends, where deletes wait for that.
+func (c *Coordinator) RunWatermarks(ctx context.Context, members WatermarkClient) {
 	tick := time.NewTicker(forgetEvery)
 	defer tick.Stop()
 	for {
@@ -155,22 +155,22 @@ func (c *Coordinator) RunForget(ctx context.Context, members Members) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			c.Forget(ctx, members)
+			c.AdvanceWatermarks(ctx, members)
 		}
 	}
 }
 
-// Forget begins rounds for the buckets that need one, and stores the watermarks of those that
+// AdvanceWatermarks begins rounds for the buckets that need one, and stores the watermarks of those that
 // came through.
-func (c *Coordinator) Forget(ctx context.Context, members Members) {
+func (c *Coordinator) AdvanceWatermarks(ctx context.Context, members WatermarkClient) {
 	top := c.cfg.Topology()
 	c.setWatermarks(ctx, top, members)
 	now := clock(c.cfg.Now())
-	p := Promise{Counter: clock(c.cfg.Now() - forgetAge), Seat: top.Seats}
+	p := WatermarkRequest{Counter: clock(c.cfg.Now() - forgetAge), Seat: top.MaxSeat}
 	for b := range c.buckets {
-		if b := unkai.Bucket(b); c.cfg.Local.Empties(b) > 0 && c.leads(top.Route(b)) && !c.forgetting[b].goes(top.Route(b).Epoch) {
+		if b := unkai.Bucket(b); c.cfg.Local.PendingTombstones(b) > 0 && c.leads(top.Route(b)) && !c.forgetting[b].goes(top.Route(b).Epoch) {
 			p.Buckets, p.Epochs = append(p.Buckets, b), append(p.Epochs, top.Route(b).Epoch)
-			if n := c.cfg.Local.NewestEmpty(b); n > now && n <= replica.HighestFloor {
+			if n := c.cfg.Local.MaxTombstoneCounter(b); n > now && n <= replica.MaxPurgedCounter {
 				p.Counter = max(p.Counter, n) // the clock may take hours to get there
 			}
 		}
@@ -179,22 +179,22 @@ func (c *Coordinator) Forget(ctx context.Context, members Members) {
 		return // what is away may hold what was deleted
 	}
 	yes := slices.Repeat([]bool{true}, len(p.Buckets))
-	answers := make([]Promised, len(top.Nodes))
+	answers := make([]PromiseResponse, len(top.Nodes))
 	var all sync.WaitGroup
 	for i, n := range top.Nodes {
 		all.Go(func() {
 			if n.ID == c.cfg.Self {
-				answers[i], _ = c.OnPromise(ctx, &p) // without a yes it is a no
+				answers[i], _ = c.HandlePromise(ctx, &p) // without a yes it is a no
 				return
 			}
-			answers[i], _ = members.Promise(ctx, n.ID, &p)
+			answers[i], _ = members.RequestPromise(ctx, n.ID, &p)
 		})
 	}
 	all.Wait()
 	moment := c.moment.Add(1)
 	for k, b := range p.Buckets {
 		for _, a := range answers {
-			yes[k] = yes[k] && len(a.Yes) == len(yes) && a.Yes[k]
+			yes[k] = yes[k] && len(a.Granted) == len(yes) && a.Granted[k]
 		}
 		if yes[k] {
 			c.forgetting[b].begin(p.Epochs[k], unkai.Watermark{Counter: p.Counter, Seat: p.Seat}, moment)
@@ -205,7 +205,7 @@ func (c *Coordinator) Forget(ctx context.Context, members Members) {
 // leads reports whether this node is the one that sees to the deletes of a bucket: the first
 // replica, when all are there and it stays where it is.
 func (c *Coordinator) leads(route *topology.Route) bool {
-	return !route.Moving && route.Members[0] == c.cfg.Self
+	return !route.Migrating && route.Members[0] == c.cfg.Self
 }
 
 // goes reports whether a round goes on, in that epoch.
@@ -238,7 +238,7 @@ func (f *forgetting) done() (at unkai.Epoch, w unkai.Watermark) {
 	if !f.ready {
 		return 0, w
 	}
-	at, w = f.epoch, f.rounds.Done(f.epoch, f.mark)
+	at, w = f.epoch, f.rounds.Complete(f.epoch, f.mark)
 	f.epoch, f.ready = 0, false
 	if w == (unkai.Watermark{}) {
 		return 0, w
@@ -247,12 +247,12 @@ func (f *forgetting) done() (at unkai.Epoch, w unkai.Watermark) {
 }
 
 // setWatermarks has replicas store the watermarks of rounds that are over.
-func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology, members Members) {
+func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology, members WatermarkClient) {
 	type to struct {
 		node unkai.NodeID
 		mark unkai.Watermark
 	}
-	told := map[to]*Promise{}
+	told := map[to]*WatermarkRequest{}
 	for b := range c.forgetting {
 		at, w := c.forgetting[b].done()
 		route := top.Route(unkai.Bucket(b))
@@ -262,7 +262,7 @@ func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology,
 		for _, id := range route.Members {
 			p := told[to{id, w}]
 			if p == nil {
-				p = &Promise{Counter: w.Counter, Seat: w.Seat}
+				p = &WatermarkRequest{Counter: w.Counter, Seat: w.Seat}
 				told[to{id, w}] = p
 			}
 			p.Buckets, p.Epochs = append(p.Buckets, unkai.Bucket(b)), append(p.Epochs, at)
@@ -272,7 +272,7 @@ func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology,
 	for t, p := range told {
 		all.Go(func() {
 			if t.node == c.cfg.Self {
-				_ = c.OnWatermark(p) // the next round tells it again
+				_ = c.HandleWatermark(p) // the next round tells it again
 				return
 			}
 			_ = members.SetWatermark(ctx, t.node, p)

@@ -34,16 +34,16 @@ func TestDeletesAreForgotten(t *testing.T) {
 		for range 3 {
 			c.sweep(t)
 			for _, n := range c.nodes {
-				n.HandOver(t.Context())
+				n.HandOffHints(t.Context())
 			}
 			for _, n := range c.nodes {
-				n.Forget(t.Context(), c)
+				n.AdvanceWatermarks(t.Context(), c)
 			}
 			c.repair(t, 0, keys)
 			time.Sleep(10 * time.Second)
 		}
 		for _, n := range c.nodes {
-			n.Forget(t.Context(), c)
+			n.AdvanceWatermarks(t.Context(), c)
 		}
 		c.sweep(t)
 		for _, n := range c.nodes {
@@ -54,10 +54,10 @@ func TestDeletesAreForgotten(t *testing.T) {
 		for key, rec := range late {
 			h := c.top.Space().Hash([]byte(key))
 			b := c.top.Space().Bucket(h)
-			for how := replica.Copied; how <= replica.Repaired; how++ {
+			for how := replica.MergeWrite; how <= replica.MergeRepair; how++ {
 				call := replica.Call{
 					Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte(key),
-					Known: &replica.Known{Record: rec, How: how},
+					Causal: &replica.CausalArgs{Record: rec, Reason: how},
 				}
 				c.first(key, 0).cfg.Local.Merge(&call)
 			}
@@ -79,10 +79,10 @@ func TestDeletesWaitForWhoIsAway(t *testing.T) {
 			time.Sleep(time.Minute)
 			c.sweep(t)
 			for _, n := range c.nodes {
-				n.HandOver(t.Context())
+				n.HandOffHints(t.Context())
 			}
 			for _, n := range c.nodes {
-				n.Forget(t.Context(), c)
+				n.AdvanceWatermarks(t.Context(), c)
 			}
 			c.repair(t, 0, []string{"key"})
 		}

@@ -20,8 +20,8 @@ const (
 	handOverBatch = 64
 )
 
-// RunHandOver hands hints over until the context ends.
-func (c *Coordinator) RunHandOver(ctx context.Context) {
+// RunHandoff hands hints over until the context ends.
+func (c *Coordinator) RunHandoff(ctx context.Context) {
 	tick := time.NewTicker(handOverEvery)
 	defer tick.Stop()
 	for {
@@ -29,13 +29,13 @@ func (c *Coordinator) RunHandOver(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			c.HandOver(ctx)
+			c.HandOffHints(ctx)
 		}
 	}
 }
 
-// HandOver gives what this node keeps for others to them, as far as they can be reached.
-func (c *Coordinator) HandOver(ctx context.Context) {
+// HandOffHints gives what this node keeps for others to them, as far as they can be reached.
+func (c *Coordinator) HandOffHints(ctx context.Context) {
 	hints := c.hints.Load()
 	if hints == nil {
 		return
@@ -44,7 +44,7 @@ func (c *Coordinator) HandOver(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if b := unkai.Bucket(b); hints.Holds(b) {
+		if b := unkai.Bucket(b); hints.HasHints(b) {
 			c.handOver(ctx, hints, b)
 		}
 	}
@@ -66,7 +66,7 @@ func (c *Coordinator) handOver(ctx context.Context, hints *replica.Local, b unka
 		all.Wait()
 		some = some[:0]
 	}
-	for e, err := range hints.Known(b) {
+	for e, err := range hints.EventualEntries(b) {
 		if err != nil || ctx.Err() != nil {
 			break // it will be tried again
 		}
@@ -76,15 +76,15 @@ func (c *Coordinator) handOver(ctx context.Context, hints *replica.Local, b unka
 		}
 	}
 	flush()
-	hints.Emptied(b)
+	hints.RefreshHasHints(b)
 }
 
 // handOne hands one hint over, and forgets it if it has not changed meanwhile.
 func (c *Coordinator) handOne(hints *replica.Local, b unkai.Bucket, e *store.Entry) {
 	top := c.cfg.Topology()
 	route := top.Route(b)
-	_, want := top.Wanted(e.Key)
-	want = min(want, len(route.Present()))
+	_, want := top.KeyQuorum(e.Key)
+	want = min(want, len(route.CurrentReplicas()))
 	took := make(answers, len(route.Members))
 	open, have := 0, 0
 	for _, id := range route.Members {
@@ -92,8 +92,8 @@ func (c *Coordinator) handOne(hints *replica.Local, b unkai.Bucket, e *store.Ent
 			continue
 		}
 		call := &replica.Call{
-			Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Answered: took,
-			Known: &replica.Known{Record: e.Record, How: replica.HandedOver},
+			Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: took,
+			Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
 		}
 		merge := c.cfg.Local.Merge
 		if id != c.cfg.Self {
@@ -111,21 +111,21 @@ func (c *Coordinator) handOne(hints *replica.Local, b unkai.Bucket, e *store.Ent
 	if have < max(want, 1) {
 		return
 	}
-	c.Forgot(b)                    // first: nobody may change the key here as if this node had never done so
-	if hints.Forget(b, e) == nil { // else it stays, and is handed over again
+	c.OnRecordsDropped(b)              // first: nobody may change the key here as if this node had never done so
+	if hints.DeleteHint(b, e) == nil { // else it stays, and is handed over again
 		c.counters.handed.Add(1)
 	}
 }
 
-// Keep keeps what this node holds of an always writable key for its replicas.
-func (c *Coordinator) Keep(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error {
+// StoreHint keeps what this node holds of an always writable key for its replicas.
+func (c *Coordinator) StoreHint(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error {
 	hints := c.hints.Load()
 	if hints == nil {
 		return errNoHints
 	}
 	took := make(answers, 1)
 	call := &replica.Call{
-		Epoch: at, Bucket: b, Hash: e.Hash, Key: e.Key, Answered: took, Known: &replica.Known{Record: e.Record, How: replica.HandedOver},
+		Epoch: at, Bucket: b, Hash: e.Hash, Key: e.Key, Done: took, Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
 	}
 	if !hints.Merge(call) {
 		<-took
@@ -138,14 +138,14 @@ func (c *Coordinator) Keep(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
 
 var errNoHints = errors.New("the hint store is unavailable")
 
-// Keeps reports whether this node may have changes that their replicas lack.
-func (c *Coordinator) Keeps() bool {
+// HasHints reports whether this node may have changes that their replicas lack.
+func (c *Coordinator) HasHints() bool {
 	hints := c.hints.Load()
 	if hints == nil {
 		return false
 	}
 	for b := range c.buckets {
-		if hints.Holds(unkai.Bucket(b)) {
+		if hints.HasHints(unkai.Bucket(b)) {
 			return true
 		}
 	}
@@ -155,5 +155,5 @@ func (c *Coordinator) Keeps() bool {
 // answers are those to calls, each of which has one.
 type answers chan *replica.Call
 
-// CallAnswered implements replica.Answered.
-func (a answers) CallAnswered(c *replica.Call) { a <- c }
+// OnCallDone implements replica.Answered.
+func (a answers) OnCallDone(c *replica.Call) { a <- c }

@@ -14,29 +14,29 @@ import (
 // member until it is back and has handed that over.
 func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 	c := nodetest.New(t, 4, 16)
-	top := *c.Top.Load()
+	top := *c.Topology.Load()
 	change := func(next topology.Topology, err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 		top = next
-		c.Set(t, top)
+		c.SetTopology(t, top)
 	}
-	change(top.Raise(topology.NewestLevel))
+	change(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
 	change(top.SetNamespace([]byte("cart:"), 1, 1, 1))
 	var none []topology.KeyCount
-	for _, id := range top.IDs() {
+	for _, id := range top.NodeIDs() {
 		none = append(none, topology.KeyCount{Node: id, Epoch: top.Epoch})
 	}
-	change(top.SwitchRegime(none))
-	c.Count(t)
+	change(top.CommitModeChange(none))
+	c.RebuildTrees(t)
 
 	others, alone := c.Nodes[:3], c.Nodes[3]
 	away := func(alone, others bool) {
-		c.Nodes[3].Away.Store(alone)
+		c.Nodes[3].Unreachable.Store(alone)
 		for _, n := range c.Nodes[:3] {
-			n.Away.Store(others)
+			n.Unreachable.Store(others)
 		}
 	}
 	away(false, true)
@@ -46,7 +46,7 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 		op.Kind, op.Key, op.Value = unkai.Set, fmt.Appendf(nil, "cart:%d", i), []byte("alone")
 	}
 	for len(b.Results) < len(b.Ops) {
-		alone.Always.Do(&b)
+		alone.Eventual.Do(&b)
 	}
 	for i := range b.Results {
 		if b.Results[i].Status != unkai.OK {
@@ -55,31 +55,31 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 	}
 
 	away(true, false)
-	change(top.Begin(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4))
+	change(top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4))
 	var all []unkai.Bucket
 	for b := range unkai.Bucket(top.Buckets) {
 		all = append(all, b)
 	}
 	for _, step := range [][2][]unkai.Bucket{{nil, nil}, {all, nil}, {nil, all}} {
-		change(top.Proceed(step[0], step[1], top.Buckets, nil), nil)
+		change(top.AdvanceMigrations(step[0], step[1], top.Buckets, nil), nil)
 	}
-	next, ok := top.Advance(nil, 2, 4)
+	next, ok := top.AdvanceJob(nil, 2, 4)
 	if !ok || next.Job != nil || len(next.Nodes) != 4 {
 		t.Fatalf("job %+v, nodes %+v", next.Job, next.Nodes)
 	}
 	change(next, nil)
 
 	away(false, false)
-	for until := time.Now().Add(time.Minute); alone.Always.Keeps() || len(c.Movers[3].Forgot()) < top.Buckets; {
+	for until := time.Now().Add(time.Minute); alone.Eventual.HasHints() || len(c.Migrators[3].DroppedBuckets()) < top.Buckets; {
 		if time.Now().After(until) {
 			t.Fatal("it does not hand over what it has")
 		}
-		c.Move(t, 20*time.Millisecond)
-		alone.Always.HandOver(t.Context())
+		c.RunMigrators(t, 20*time.Millisecond)
+		alone.Eventual.HandOffHints(t.Context())
 	}
 	for i := range b.Ops {
 		for _, n := range others {
-			if got := string(c.Held(t, n, string(b.Ops[i].Key)).Item.Value); got != "alone" {
+			if got := string(c.StoredRecord(t, n, string(b.Ops[i].Key)).Item.Value); got != "alone" {
 				t.Errorf("node %v holds %q of %s", n.ID, got, b.Ops[i].Key)
 			}
 		}

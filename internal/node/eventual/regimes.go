@@ -13,12 +13,12 @@ import (
 // Runner runs the operations of a batch that have no result yet, at least one of them.
 type Runner interface{ Do(*unkai.Batch) }
 
-// Regimes runs each operation as the regime of its key has it.
-type Regimes struct {
-	Topology       func() *topology.Topology
-	Strong, Always Runner
-	// Ran, if not nil, hears of operations that were run.
-	Ran func(top *topology.Topology, ops []unkai.Op)
+// Dispatcher runs each operation as the regime of its key has it.
+type Dispatcher struct {
+	Topology         func() *topology.Topology
+	Strong, Eventual Runner
+	// OnOps, if not nil, hears of operations that were run.
+	OnOps func(top *topology.Topology, ops []unkai.Op)
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 )
 
 // newer waits for a newer topology; nil: there is none by then.
-func (r *Regimes) newer(top *topology.Topology, until time.Time) *topology.Topology {
+func (r *Dispatcher) newer(top *topology.Topology, until time.Time) *topology.Topology {
 	for time.Now().Before(until) {
 		if now := r.Topology(); now != top {
 			return now
@@ -40,9 +40,9 @@ func (r *Regimes) newer(top *topology.Topology, until time.Time) *topology.Topol
 }
 
 // Do implements Runner. Of a batch with keys of both regimes it runs parts, one after another.
-func (r *Regimes) Do(b *unkai.Batch) {
+func (r *Dispatcher) Do(b *unkai.Batch) {
 	top := r.Topology()
-	if !top.HasRegimes() {
+	if !top.HasNamespaces() {
 		r.Strong.Do(b)
 		return
 	}
@@ -50,19 +50,19 @@ func (r *Regimes) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) && (len(b.Results) == first || b.Room == 0 || len(b.Values) < b.Room) {
 		at := len(b.Results)
 		ns := top.Namespace(b.Ops[at].Key)
-		if ns != nil && ns.Change != nil && !command.ReadsOnly(&b.Ops[at]) {
+		if ns != nil && ns.Change != nil && !command.IsReadOnly(&b.Ops[at]) {
 			if until.IsZero() {
 				until = time.Now().Add(changeWait)
 			}
 			if top = r.newer(top, until); top == nil {
 				top = r.Topology()
-				b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrRegimeChanging})
+				b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
 			}
 			continue
 		}
-		regime, end := top.Regime(ns), at+1
+		regime, end := top.Mode(ns), at+1
 		for end < len(b.Ops) {
-			if ns := top.Namespace(b.Ops[end].Key); top.Regime(ns) != regime || ns != nil && ns.Change != nil {
+			if ns := top.Namespace(b.Ops[end].Key); top.Mode(ns) != regime || ns != nil && ns.Change != nil {
 				break
 			}
 			end++
@@ -71,30 +71,30 @@ func (r *Regimes) Do(b *unkai.Batch) {
 		if regime == topology.Strong {
 			r.Strong.Do(&part)
 		} else {
-			r.Always.Do(&part)
+			r.Eventual.Do(&part)
 		}
 		b.Results, b.Values = part.Results, part.Values
-		if r.Ran != nil {
-			r.Ran(top, b.Ops[at:len(b.Results)])
+		if r.OnOps != nil {
+			r.OnOps(top, b.Ops[at:len(b.Results)])
 		}
 	}
 }
 
-// Ensurer is a coordinator that makes replicas equal.
-type Ensurer interface {
+// Replicator is a coordinator that makes replicas equal.
+type Replicator interface {
 	Runner
 	EnsureReplicated(keys [][]byte) error
 }
 
 // EnsureReplicated has each key's coordinator see to it that all replicas hold what it has.
-func EnsureReplicated(top *topology.Topology, strong, always Ensurer, keys [][]byte) error {
-	if !top.HasRegimes() {
+func EnsureReplicated(top *topology.Topology, strong, always Replicator, keys [][]byte) error {
+	if !top.HasNamespaces() {
 		return strong.EnsureReplicated(keys)
 	}
 	var of [2][][]byte
 	for _, k := range keys {
 		at := 0
-		if top.AlwaysWritable(k) {
+		if top.IsEventual(k) {
 			at = 1
 		}
 		of[at] = append(of[at], k)

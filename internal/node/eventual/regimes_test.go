@@ -32,7 +32,7 @@ func TestChangesOfTheRegimeAreWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		var top atomic.Pointer[topology.Topology]
-		r := &Regimes{Topology: top.Load, Strong: answering{}, Always: answering{}}
+		r := &Dispatcher{Topology: top.Load, Strong: answering{}, Eventual: answering{}}
 		set := func() unkai.Result {
 			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("d")}, {Kind: unkai.Set, Key: []byte("cart")}}}
 			for len(b.Results) < len(b.Ops) {

@@ -20,7 +20,7 @@ type stalled struct {
 	waits *[]*store.Write // for it
 }
 
-func (e stalled) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e stalled) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	f.Unsynced = *e.on
 	return f, dst, err
@@ -50,13 +50,13 @@ func TestTooLateWhileTheDiskStalls(t *testing.T) {
 		*on = true
 		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Until: math.MinInt64}}}
 		n.Do(&b)
-		if r := b.Results[0]; r.Status != unkai.Failed || !errors.Is(r.Err, coordinator.ErrLate) {
+		if r := b.Results[0]; r.Status != unkai.Failed || !errors.Is(r.Err, coordinator.ErrRequestExpired) {
 			t.Errorf("%+v", r)
 		}
 		if len(*waits) != 1 {
 			t.Fatalf("%d wait for the disk", len(*waits))
 		}
-		(*waits)[0].Done.WriteDone((*waits)[0])
+		(*waits)[0].Callback.WriteDone((*waits)[0])
 		*on = false
 		if got := c.get(t, 0, "key"); got != "value" {
 			t.Errorf("%q", got)
@@ -71,7 +71,7 @@ func TestStalledReadIsNoMiss(t *testing.T) {
 		n, on, _ := c.stall("key")
 		c.set(t, 0, "key", "value")
 		for b := range unkai.Bucket(c.top.Buckets) {
-			n.Equal(b, c.top.Route(b).Epoch, n.Moment(), true)
+			n.OnBucketEqual(b, c.top.Route(b).Epoch, n.Timestamp(), true)
 		}
 		*on = true
 		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("key")}}}
@@ -87,7 +87,7 @@ type full struct{ store.Engine }
 
 func (full) Write(w *store.Write) {
 	w.Err = store.ErrFull
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // A read tells what others know also where that has no room.

@@ -74,14 +74,14 @@ func (t *task) begin(op *unkai.Op, result *unkai.Result) {
 func (t *task) find() {
 	w, c := t.w, t.w.c
 	t.route = w.top.Route(t.bucket)
-	t.readers, t.holding = w.top.Wanted(t.op.Key)
+	t.readers, t.holding = w.top.KeyQuorum(t.op.Key)
 	t.keeper = c.cfg.Local
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
 	}
 	t.keeper = c.hints.Load()
-	if t.keeper == nil || slices.ContainsFunc(t.route.Present(), c.alive) {
-		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrMoved}
+	if t.keeper == nil || slices.ContainsFunc(t.route.CurrentReplicas(), c.alive) {
+		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
 	}
 }
 
@@ -105,7 +105,7 @@ func (w *batch) ask(t *task) bool {
 		}
 	}
 	if !w.ensure {
-		for _, id := range w.top.StandIns(t.bucket, standIns, c.alive) {
+		for _, id := range w.top.Fallbacks(t.bucket, standIns, c.alive) {
 			w.askOne(t, id)
 		}
 	}
@@ -136,12 +136,12 @@ func (t *task) hear(q *question) bool {
 		}
 		if q.Status == replica.OK {
 			t.taken = append(t.taken, q.to)
-		} else if q.Status == replica.Refused && q.known.How == replica.Copied && !t.w.over {
+		} else if q.Status == replica.Rejected && q.known.Reason == replica.MergeWrite && !t.w.over {
 			// It has promised to take nothing so old that comes late. This does not: while the
 			// operation runs, its own node does not promise.
-			t.give(q.to, replica.HandedOver, unkai.Watermark{})
+			t.give(q.to, replica.MergeHandoff, unkai.Watermark{})
 		} else if q.Status == replica.Fenced && q.Epoch > t.route.Epoch {
-			t.w.c.cfg.Behind(q.to)
+			t.w.c.cfg.OnNewerTopology(q.to)
 		}
 		return true
 	}
@@ -153,7 +153,7 @@ func (t *task) hear(q *question) bool {
 	default:
 		t.own, t.err = failed, q.Err
 		if q.Status == replica.Fenced {
-			t.err = coordinator.ErrMoved
+			t.err = coordinator.ErrNotReplica
 		}
 	}
 	return false
@@ -165,7 +165,7 @@ func (t *task) hearKnown(q *question) {
 	if q.Status != replica.OK {
 		return
 	}
-	if known, err := replica.Causal(&q.Found.Record); err == nil {
+	if known, err := replica.DecodeCausal(&q.Found.Record); err == nil {
 		t.told = causal.Merge(t.told, known)
 	}
 }
@@ -192,22 +192,22 @@ func (t *task) read() bool {
 // answer gives a plain read its result, and reports whether the item is to be left alone.
 func (t *task) answer(q *question) bool {
 	rec, item := &q.Found.Record, unkai.Item{}
-	gone := t.w.top.Forgotten(rec.Epoch)
-	if q.Found.TailSize > 0 && !rec.Tombstone && !gone {
+	gone := t.w.top.IsFlushed(rec.Epoch)
+	if q.Found.CausalMetaLen > 0 && !rec.Tombstone && !gone {
 		item = rec.Item
 	}
-	out, _ := command.Law{Now: t.w.now, MaxValue: t.w.c.cfg.MaxValue}.Apply(item, t.op, nil)
+	out, _ := command.Env{Now: t.w.now, MaxValueLen: t.w.c.cfg.MaxValue}.Apply(item, t.op, nil)
 	t.outcome.Result = out.Result
 	res := &t.outcome.Result
 	res.Flushed = gone && rec.Item.Exists()
-	res.Fetched, res.Accessed = q.Found.Fetched, q.Found.Accessed
-	if causal.Several(rec.Tail) && !gone {
-		if known, err := replica.Causal(rec); err == nil {
+	res.Fetched, res.Accessed = q.Found.Fetched, q.Found.LastAccess
+	if causal.HasMultipleVersions(rec.CausalMeta) && !gone {
+		if known, err := replica.DecodeCausal(rec); err == nil {
 			t.outcome.Record = known
 		}
-		if len(t.outcome.Record.Siblings(nil, t.w.top.Flushed)) > 1 {
+		if len(t.outcome.Record.Siblings(nil, t.w.top.FlushEpoch)) > 1 {
 			t.w.c.counters.siblings.Add(1)
-			if met := t.w.c.cfg.Conflict; met != nil {
+			if met := t.w.c.cfg.OnConflict; met != nil {
 				met(t.op.Key)
 			}
 		}
@@ -219,13 +219,13 @@ func (t *task) answer(q *question) bool {
 // apply does the operation to what this node holds.
 func (t *task) apply() {
 	w, c := t.w, t.w.c
-	if !t.asked && command.ReadsOnly(t.op) && t.read() {
+	if !t.asked && command.IsReadOnly(t.op) && t.read() {
 		return
 	}
 	for try := 0; ; try++ {
 		q := w.question(t, 0)
 		t.mine, t.own = q, pending
-		q.known.Make, q.known.Anew, q.Access = t.make, t.answers() > 0, access(t.op, w.now)
+		q.known.Mutate, q.known.ReplaceCorrupt, q.Access = t.make, t.answers() > 0, access(t.op, w.now)
 		w.open++
 		if !t.keeper.Update(&q.Call) {
 			break // it is applied, and what it has said can be told to others
@@ -248,15 +248,15 @@ func (t *task) apply() {
 				w.top, again = top, true
 				t.find()
 			}
-		case errors.Is(q.Err, store.ErrDamaged) && !t.asked:
-			c.Forgot(t.bucket)
+		case errors.Is(q.Err, store.ErrCorrupt) && !t.asked:
+			c.OnRecordsDropped(t.bucket)
 			if again = w.ask(t); again {
 				w.hearOut(t)
 			}
 		}
 		if !again || t.result.Status != unkai.Unanswered {
 			w.answered(q)
-			if command.ReadsOnly(t.op) && t.outcome.Result.Status != unkai.Unanswered {
+			if command.IsReadOnly(t.op) && t.outcome.Result.Status != unkai.Unanswered {
 				t.keepResult() // what others know could not be kept, and can be told
 				t.own, t.err = held, nil
 			}
@@ -305,30 +305,30 @@ func (t *task) awaitsFirstReplica() bool {
 // change is what becomes of the record. It runs under the key's lock.
 func (t *task) change(old causal.Record) (causal.Record, bool) {
 	w, c, q := t.w, t.w.c, t.mine
-	if q.known.Damaged { // the record had changes of this node that other nodes may still hold
-		c.Forgot(t.bucket)
+	if q.known.WasCorrupt { // the record had changes of this node that other nodes may still hold
+		c.OnRecordsDropped(t.bucket)
 	}
 	known := old
 	if t.asked {
 		known = causal.Merge(old, t.told)
 	}
 	if len(known.Versions) > 0 { // else the record may have been lost
-		known = known.Above(t.keeper.Watermark(t.bucket))
+		known = known.WithWatermark(t.keeper.Watermark(t.bucket))
 	}
-	law := causal.Law{
-		Now: w.now, MaxValue: c.cfg.MaxValue, Epoch: t.route.Epoch, Flushed: w.top.Flushed,
+	law := causal.Env{
+		Now: w.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: w.top.FlushEpoch,
 		Stable: t.sure() && c.watch.stable.Load(),
 	}
-	if w.top.StampsVersions() {
+	if w.top.SupportsVersionStamps() {
 		law.Clock = clock(c.cfg.WriteTime())
 	}
 	if !t.w.ensure {
 		if late := t.op.Until; late != 0 && int64(coordinator.Uptime()) > late || known.Seen.Cancels(causal.Attempt(t.op.Attempt)) {
-			t.err = coordinator.ErrLate
+			t.err = coordinator.ErrRequestExpired
 			return old, false
 		}
-		law.Dot, law.Since = c.nextDot(t.bucket, t.keeper, w.self.Seat, w.now, &known, len(t.op.Beside))
-		if t.err = c.cfg.Reserve(law.Dot); t.err != nil {
+		law.Dot, law.CompleteSince = c.nextDot(t.bucket, t.keeper, w.self.Seat, w.now, &known, len(t.op.Beside))
+		if t.err = c.cfg.ReserveBallot(law.Dot); t.err != nil {
 			return old, false
 		}
 		t.outcome, t.scratch = law.Apply(known, t.op, t.scratch[:0])
@@ -337,7 +337,7 @@ func (t *task) change(old causal.Record) (causal.Record, bool) {
 	}
 	next := t.outcome.Record
 	t.written = t.outcome.Changed
-	q.Fetched, q.Accessed = q.Found.Fetched, q.Found.Accessed
+	q.Fetched, q.Accessed = q.Found.Fetched, q.Found.LastAccess
 	res := &t.outcome.Result
 	if !res.Created {
 		res.Fetched, res.Accessed = q.Fetched, q.Accessed
@@ -363,12 +363,12 @@ func (t *task) keepResult() {
 	if t.result.Status != unkai.OK || !t.wantsSiblings() {
 		return
 	}
-	if all := t.outcome.Record.Siblings(nil, t.w.top.Flushed); len(all) > 1 {
+	if all := t.outcome.Record.Siblings(nil, t.w.top.FlushEpoch); len(all) > 1 {
 		t.result.Siblings = all[1:] // the first is the item
 		for i := range t.result.Siblings {
 			it := &t.result.Siblings[i]
 			if !t.op.Kept {
-				_, it.Value = terms.Cut(it.Value)
+				_, it.Value = terms.SplitRawValue(it.Value)
 			}
 			it.Value = t.w.b.Keep(it.Value)
 		}
@@ -382,28 +382,28 @@ func (t *task) wantsSiblings() bool {
 }
 
 // access is how an operation counts as an access of its key.
-func access(op *unkai.Op, now int64) store.Access {
+func access(op *unkai.Op, now int64) store.AccessTime {
 	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
 		return store.NoAccess
 	}
-	return store.Access(now / 1000)
+	return store.AccessTime(now / 1000)
 }
 
 // spread has the other replicas take over what stands now.
 func (t *task) spread() {
 	for _, id := range t.route.Members {
 		if t.w.c.alive(id) {
-			t.give(id, replica.Copied, unkai.Watermark{})
+			t.give(id, replica.MergeWrite, unkai.Watermark{})
 		}
 	}
 }
 
 // give has a node hold what this one does.
-func (t *task) give(id unkai.NodeID, how replica.How, watermark unkai.Watermark) {
+func (t *task) give(id unkai.NodeID, how replica.MergeReason, watermark unkai.Watermark) {
 	w := t.w
 	q := w.question(t, id)
-	q.known.Record, q.known.How, q.known.Watermark = t.mine.known.Record, how, watermark
-	q.known.Relaxed = how == replica.Copied && t.holding <= 1 && !w.ensure // this node holds it
+	q.known.Record, q.known.Reason, q.known.Watermark = t.mine.known.Record, how, watermark
+	q.known.Relaxed = how == replica.MergeWrite && t.holding <= 1 && !w.ensure // this node holds it
 	t.taking++
 	if t.precedes(id) {
 		t.ahead++
@@ -447,8 +447,8 @@ func (t *task) standIn() {
 	if !t.written || t.own == failed || missing <= 0 {
 		return
 	}
-	for _, id := range t.w.top.StandIns(t.bucket, missing, c.alive) {
-		t.give(id, replica.HandedOver, unkai.Watermark{})
+	for _, id := range t.w.top.Fallbacks(t.bucket, missing, c.alive) {
+		t.give(id, replica.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
 	}
 }
@@ -458,18 +458,18 @@ func (t *task) finish() {
 	c := t.w.c
 	switch {
 	case t.err != nil && t.own != failed:
-		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.Away(t.err)}
-	case t.mine == nil || command.ReadsOnly(t.op) && t.own != failed && t.result.Status != unkai.Unanswered:
+		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(t.err)}
+	case t.mine == nil || command.IsReadOnly(t.op) && t.own != failed && t.result.Status != unkai.Unanswered:
 	case t.own == held:
 		if !t.w.ensure && t.written && t.holders() < t.holding {
 			c.counters.short.Add(1)
 		}
-	case t.own == pending && command.ReadsOnly(t.op):
-		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.Away(errSlow)}
+	case t.own == pending && command.IsReadOnly(t.op):
+		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(errSlow)}
 	case t.own == pending:
 		*t.result = unkai.Result{Status: unkai.InDoubt, Err: errSlow}
 	case t.result.Status == unkai.Unanswered || !t.written: // nothing was applied
-		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.Away(t.err)}
+		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(t.err)}
 	default:
 		*t.result = unkai.Result{Status: unkai.InDoubt, Err: t.err}
 	}

@@ -30,8 +30,8 @@ type watch struct {
 	stable    atomic.Bool   // every node has been reachable for stableAfter
 }
 
-// Watch observes the other nodes until the context ends.
-func (c *Coordinator) Watch(ctx context.Context) {
+// WatchPeers observes the other nodes until the context ends.
+func (c *Coordinator) WatchPeers(ctx context.Context) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	wasAlive := map[unkai.NodeID]bool{}
@@ -69,12 +69,12 @@ func (c *Coordinator) Watch(ctx context.Context) {
 // turn changes whenever another node may have taken this node's place.
 func (c *Coordinator) turn() uint32 { return c.watch.turns.Load() + c.cfg.Local.MissedWrites() }
 
-// Moment is the present moment, for Equal.
-func (c *Coordinator) Moment() uint64 { return uint64(c.moment.Load())<<32 | uint64(c.turn()) }
+// Timestamp is the present moment, for Equal.
+func (c *Coordinator) Timestamp() uint64 { return uint64(c.moment.Load())<<32 | uint64(c.turn()) }
 
-// Equal hears that all replicas of a bucket that can be reached hold the same, in an epoch of
+// OnBucketEqual hears that all replicas of a bucket that can be reached hold the same, in an epoch of
 // it, and whether that is all of them. The comparison began at that moment.
-func (c *Coordinator) Equal(b unkai.Bucket, at unkai.Epoch, moment uint64, all bool) {
+func (c *Coordinator) OnBucketEqual(b unkai.Bucket, at unkai.Epoch, moment uint64, all bool) {
 	c.buckets[b].equal.Store(equal(at, uint32(moment)))
 	if all {
 		c.forgetting[b].compared(at, uint32(moment>>32))

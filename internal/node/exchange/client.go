@@ -21,28 +21,28 @@ type Client struct {
 	Topology  func() *topology.Topology
 	Replica   *replica.Local
 	Reachable func(unkai.NodeID) bool
-	// Ask asks another node, within some seconds.
-	Ask func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
+	// Send asks another node, within some seconds.
+	Send func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
 	// EnsureReplicated has a round at each of these keys, after which this node's replica
 	// holds what is chosen.
 	EnsureReplicated func(keys [][]byte) error
-	// Pace has to be waited for whenever something is copied, and is told how it was
+	// Throttle has to be waited for whenever something is copied, and is told how it was
 	// received; nil: nobody's.
-	Pace Pacer
-	Log  *slog.Logger
+	Throttle Throttle
+	Log      *slog.Logger
 
 	Counters Counters
 }
 
-// Pacer keeps what is copied from slowing clients down.
-type Pacer interface {
+// Throttle keeps what is copied from slowing clients down.
+type Throttle interface {
 	// Wait waits until bytes that were copied are within what may be.
 	Wait(ctx context.Context, bytes int) error
-	// Spared tells that bytes were not copied for which somebody began to wait.
-	Spared(bytes int)
-	// Answered tells how long a receiver took for what it was sent, and whether it
+	// Refund tells that bytes were not copied for which somebody began to wait.
+	Refund(bytes int)
+	// RecordResponse tells how long a receiver took for what it was sent, and whether it
 	// has refused it.
-	Answered(took time.Duration, refused bool)
+	RecordResponse(took time.Duration, refused bool)
 }
 
 // Counters count since the start.
@@ -55,22 +55,22 @@ type Counters struct {
 	BytesReceived atomic.Int64 // of answers
 }
 
-// ErrState is what another replica answers that cannot.
-var ErrState = errors.New("the other replica cannot serve this request now")
+// ErrReplicaNotReady is what another replica answers that cannot.
+var ErrReplicaNotReady = errors.New("the other replica cannot serve this request now")
 
-// Exchange asks one node.
-func (c *Client) Exchange(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
+// Call asks one node.
+func (c *Client) Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil { // who has been told to stop asks nothing more
 		return nil, err
 	}
-	reply, err := c.Ask(ctx, to, question)
+	reply, err := c.Send(ctx, to, question)
 	c.Counters.BytesSent.Add(int64(len(question)))
 	c.Counters.BytesReceived.Add(int64(len(reply)))
 	return reply, err
 }
 
-// Replicate has a round at each of these keys, and counts them.
-func (c *Client) Replicate(keys [][]byte) error {
+// ReplicateKeys has a round at each of these keys, and counts them.
+func (c *Client) ReplicateKeys(keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -78,12 +78,12 @@ func (c *Client) Replicate(keys [][]byte) error {
 	return c.EnsureReplicated(keys)
 }
 
-// Yield waits until bytes that were copied slow nobody down.
-func (c *Client) Yield(ctx context.Context, bytes int) error {
-	if c.Pace == nil {
+// WaitForThrottle waits until bytes that were copied slow nobody down.
+func (c *Client) WaitForThrottle(ctx context.Context, bytes int) error {
+	if c.Throttle == nil {
 		return nil
 	}
-	return c.Pace.Wait(ctx, bytes)
+	return c.Throttle.Wait(ctx, bytes)
 }
 
 // InstallResult is what has become of a record that a replica was to take over.
@@ -91,22 +91,22 @@ type InstallResult uint8
 
 // The results of an install.
 const (
-	AlreadyHeld    InstallResult = iota // it is here, or something after it
-	Installed                           // it is here now
-	InstallRefused                      // something higher was promised: it needs a round
-	InstallFailed                       // the store could not, or the epoch has passed; another time
+	AlreadyStored   InstallResult = iota // it is here, or something after it
+	Installed                            // it is here now
+	InstallRejected                      // something higher was promised: it needs a round
+	InstallFailed                        // the store could not, or the epoch has passed; another time
 )
 
-// Result is what has become of a call that installs a record here. It is counted.
-func (c *Client) Result(call *replica.Call) InstallResult {
+// RecordInstall is what has become of a call that installs a record here. It is counted.
+func (c *Client) RecordInstall(call *replica.Call) InstallResult {
 	switch {
 	case call.Status == replica.OK && call.Installed:
 		c.Counters.Installed.Add(1)
 		return Installed
 	case call.Status == replica.OK:
-		return AlreadyHeld
-	case call.Status == replica.Refused:
-		return InstallRefused
+		return AlreadyStored
+	case call.Status == replica.Rejected:
+		return InstallRejected
 	default:
 		c.Counters.Failed.Add(1)
 		return InstallFailed

@@ -61,8 +61,8 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 	synctest.Test(t, func(t *testing.T) {
 		g := nodetest.New(t, 3, 16)
 		note := func(n *nodetest.Node) {
-			ask := n.Ask
-			n.Ask = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+			ask := n.Send
+			n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 				a, err := ask(ctx, to, q)
 				mu.Lock()
 				defer mu.Unlock()
@@ -82,7 +82,7 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 		for _, n := range g.Nodes {
 			g.Accept(t, n, "deleted", "", 1<<20)
 		}
-		g.Count(t)
+		g.RebuildTrees(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		for _, n := range g.Nodes {
@@ -93,10 +93,10 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 		all.Wait()
 		for _, n := range g.Nodes {
 			s := replica.Sweeper{
-				Replica: n.Local, CanPurge: n.CanPurge, Now: g.Now.Load, Expire: func([][]byte) {},
-				Failed: func(_ unkai.Bucket, err error) { t.Error(err) },
+				Replica: n.Local, CheckPurge: n.CanPurge, Now: g.Now.Load, Expire: func([][]byte) {},
+				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 			}
-			if err := s.Sweep(t.Context(), g.Call("deleted").Bucket); err != nil {
+			if err := s.Sweep(t.Context(), g.NewCall("deleted").Bucket); err != nil {
 				t.Error(err)
 			}
 		}
@@ -105,8 +105,8 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 				g.Accept(t, n, fmt.Sprint("long", i), string(bytes.Repeat([]byte("long "), 400)), 1<<20)
 			}
 		}
-		g.Begin(t)
+		g.StartAttach(t)
 		note(g.Nodes[3])
-		g.Move(t, 3*time.Second)
+		g.RunMigrators(t, 3*time.Second)
 	})
 }

@@ -9,9 +9,9 @@ import (
 // throttleLooks is how often who waits looks whether the throttle has changed.
 const throttleLooks = 100 * time.Millisecond
 
-// Throttle keeps what several goroutines send together below a throttle that may
+// RateLimiter keeps what several goroutines send together below a throttle that may
 // change at any time. They go one after the other, as they came. The zero value is ready.
-type Throttle struct {
+type RateLimiter struct {
 	mu           sync.Mutex
 	asked, spent float64 // bytes: of all who came, and as many as were within the throttle
 	at           time.Time
@@ -19,7 +19,7 @@ type Throttle struct {
 
 // Wait waits until so many bytes more have been within the throttle that rate
 // gives: bytes in a second, 0 for any number. It ends when rate or ctx do.
-func (p *Throttle) Wait(ctx context.Context, bytes int, rate func() (int64, error)) error {
+func (p *RateLimiter) Wait(ctx context.Context, bytes int, rate func() (int64, error)) error {
 	var mine float64
 	for first := true; ; first = false {
 		limit, err := rate()
@@ -41,15 +41,15 @@ func (p *Throttle) Wait(ctx context.Context, bytes int, rate func() (int64, erro
 	}
 }
 
-// Spared tells that bytes were not sent after all: nobody need wait for them.
-func (p *Throttle) Spared(bytes int) {
+// Refund tells that bytes were not sent after all: nobody need wait for them.
+func (p *RateLimiter) Refund(bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spent = min(p.asked, p.spent+float64(bytes))
 }
 
 // queue adds bytes, and gives the place of who brings them.
-func (p *Throttle) queue(bytes int, limit int64) float64 {
+func (p *RateLimiter) queue(bytes int, limit int64) float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spend(limit)
@@ -58,7 +58,7 @@ func (p *Throttle) queue(bytes int, limit int64) float64 {
 }
 
 // left is how long it takes until a place is reached.
-func (p *Throttle) left(place float64, limit int64) time.Duration {
+func (p *RateLimiter) left(place float64, limit int64) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spend(limit)
@@ -69,7 +69,7 @@ func (p *Throttle) left(place float64, limit int64) time.Duration {
 }
 
 // spend takes off what the time since it was called last allows for.
-func (p *Throttle) spend(limit int64) {
+func (p *RateLimiter) spend(limit int64) {
 	now := time.Now()
 	if limit == 0 {
 		p.spent = p.asked

@@ -14,7 +14,7 @@ import (
 // once, also for who waits already.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Throttle
+		var p RateLimiter
 		var limit atomic.Int64
 		limit.Store(1000)
 		rate := func() (int64, error) { return limit.Load(), nil }
@@ -48,7 +48,7 @@ func TestPace(t *testing.T) {
 // Who waits ends when it is to stop.
 func TestPaceStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Throttle
+		var p RateLimiter
 		stop := errors.New("stop")
 		began := time.Now()
 		err := p.Wait(t.Context(), 1<<20, func() (int64, error) {
@@ -65,7 +65,7 @@ func TestPaceStops(t *testing.T) {
 		if err := p.Wait(ctx, 1<<20, func() (int64, error) { return 1, nil }); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		p.Spared(2 << 20) // of both
+		p.Refund(2 << 20) // of both
 		began = time.Now()
 		if err := p.Wait(t.Context(), 3, func() (int64, error) { return 1, nil }); err != nil || time.Since(began) > 4*time.Second {
 			t.Errorf("who comes next waits %v, %v", time.Since(began), err)
@@ -76,7 +76,7 @@ func TestPaceStops(t *testing.T) {
 // Many who set out together go one after the other, and not all at the end.
 func TestThrottledGoInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Throttle
+		var p RateLimiter
 		const senders, each, limit = 16, 256 << 10, 1 << 20
 		began, sent := time.Now(), make(chan time.Duration, senders)
 		for range senders {

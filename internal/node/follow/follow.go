@@ -13,11 +13,11 @@ import (
 
 // question asks what has changed since a topology, and waits until something has.
 type question struct {
-	Known json.RawMessage `json:"known,omitempty"` // see manager.Known
-	// Places is the sum of the addresses that the asker knows; 0: of none.
-	Places uint64 `json:"places,omitempty"`
-	// Flush, if not null, has the cluster flushed at that instant instead: see flush_all.
-	Flush *int64 `json:"flush,omitempty"`
+	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.Known
+	// AddrsDigest is the sum of the addresses that the asker knows; 0: of none.
+	AddrsDigest uint64 `json:"places,omitempty"`
+	// FlushAt, if not null, has the cluster flushed at that instant instead: see flush_all.
+	FlushAt *int64 `json:"flush,omitempty"`
 	// List, if not null, asks for a page of keys instead, or how many there are.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
@@ -29,18 +29,18 @@ type question struct {
 
 // answer is empty when nothing has changed for long.
 type answer struct {
-	Since json.RawMessage `json:"since,omitempty"` // see manager.Learned
-	// Places are the addresses of the members by their ids, and Sum is of them all.
-	Places map[string]string `json:"places,omitempty"`
-	Sum    uint64            `json:"sum,omitempty"`
-	// Doubt is why a flush may or may not have been carried out.
-	Doubt string `json:"doubt,omitempty"`
-	// Leaves says that this run of the node is about to end: it is asked nothing more.
-	Leaves uint64 `json:"leaves,omitempty"`
+	Update json.RawMessage `json:"since,omitempty"` // see manager.Learned
+	// Addrs are the addresses of the members by their ids, and Sum is of them all.
+	Addrs       map[string]string `json:"places,omitempty"`
+	AddrsDigest uint64            `json:"sum,omitempty"`
+	// InDoubtReason is why a flush may or may not have been carried out.
+	InDoubtReason string `json:"doubt,omitempty"`
+	// StoppingBootID says that this run of the node is about to end: it is asked nothing more.
+	StoppingBootID uint64 `json:"leaves,omitempty"`
 	// Clock is the node's time; earlier releases omit it. Held is how many milliseconds the
 	// request waited at the node.
-	Clock *clock.Reading `json:"clock,omitempty"`
-	Held  int64          `json:"held,omitempty"`
+	Clock        *clock.Reading `json:"clock,omitempty"`
+	WaitedMillis int64          `json:"held,omitempty"`
 }
 
 const (

@@ -20,8 +20,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// FollowerConfig is what a Follower needs.
-type FollowerConfig struct {
+// WatcherConfig is what a Follower needs.
+type WatcherConfig struct {
 	// Join are addresses of nodes, for when none is known.
 	Join    []string
 	Network Network
@@ -33,13 +33,13 @@ type FollowerConfig struct {
 // Network is that of a gateway.
 type Network interface {
 	peer.Network
-	// Release says that a run of a node is about to end.
-	Release(id unkai.NodeID, run uint64)
+	// MarkStopping says that a run of a node is about to end.
+	MarkStopping(id unkai.NodeID, run uint64)
 }
 
-// Follower knows the cluster's topology without being a member.
-type Follower struct {
-	cfg     FollowerConfig
+// Watcher knows the cluster's topology without being a member.
+type Watcher struct {
+	cfg     WatcherConfig
 	current atomic.Pointer[topology.Topology]
 	first   chan struct{}            // closed when there is a topology
 	hasTime atomic.Bool              // the last measurement of the cluster time was precise
@@ -64,30 +64,30 @@ const (
 	sayEvery = 20
 )
 
-// NewFollower knows no topology yet: Run finds it.
-func NewFollower(cfg FollowerConfig) *Follower {
+// NewWatcher knows no topology yet: Run finds it.
+func NewWatcher(cfg WatcherConfig) *Watcher {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
 	}
-	return &Follower{cfg: cfg, first: make(chan struct{}), places: map[unkai.NodeID]string{}}
+	return &Watcher{cfg: cfg, first: make(chan struct{}), places: map[unkai.NodeID]string{}}
 }
 
 // Topology is the newest that is known; nil before there is one.
-func (f *Follower) Topology() *topology.Topology { return f.current.Load() }
+func (f *Watcher) Topology() *topology.Topology { return f.current.Load() }
 
-// Found is closed when there is a topology.
-func (f *Follower) Found() <-chan struct{} { return f.first }
+// Ready is closed when there is a topology.
+func (f *Watcher) Ready() <-chan struct{} { return f.first }
 
-// Cluster is the id of the cluster; 0: none has been found yet.
-func (f *Follower) Cluster() uint64 {
+// ClusterID is the id of the cluster; 0: none has been found yet.
+func (f *Watcher) ClusterID() uint64 {
 	if top := f.Topology(); top != nil {
-		return top.Cluster
+		return top.ClusterID
 	}
 	return 0
 }
 
 // Run follows the cluster until ctx ends.
-func (f *Follower) Run(ctx context.Context) {
+func (f *Watcher) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	for i := range listeners {
 		all.Go(func() { f.listen(ctx, i == 0) })
@@ -100,7 +100,7 @@ func (f *Follower) Run(ctx context.Context) {
 	all.Wait()
 }
 
-func (f *Follower) listen(ctx context.Context, says bool) {
+func (f *Watcher) listen(ctx context.Context, says bool) {
 	wait := pause
 	for tries := 1; ctx.Err() == nil; tries++ {
 		id := f.take()
@@ -135,12 +135,12 @@ func sleep(ctx context.Context, d time.Duration) {
 
 // take is a node that is connected and that nobody listens to yet; 0: there is none. Any
 // will do, so that followers spread.
-func (f *Follower) take() unkai.NodeID {
+func (f *Watcher) take() unkai.NodeID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var able []unkai.NodeID
 	for id := range f.places {
-		if f.cfg.Network.Alive(id) && !slices.Contains(f.asked, id) {
+		if f.cfg.Network.IsAlive(id) && !slices.Contains(f.asked, id) {
 			able = append(able, id)
 		}
 	}
@@ -152,7 +152,7 @@ func (f *Follower) take() unkai.NodeID {
 	return id
 }
 
-func (f *Follower) give(id unkai.NodeID) {
+func (f *Watcher) give(id unkai.NodeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.asked = slices.DeleteFunc(f.asked, func(x unkai.NodeID) bool { return x == id })
@@ -162,7 +162,7 @@ func (f *Follower) give(id unkai.NodeID) {
 var errAllAsked = errors.New("already subscribed to all connected nodes")
 
 // find looks for nodes at the addresses of Join, unless there is one already.
-func (f *Follower) find(ctx context.Context) error {
+func (f *Watcher) find(ctx context.Context) error {
 	f.mu.Lock()
 	busy := len(f.asked) > 0
 	late := time.Since(f.found) > findEvery
@@ -180,7 +180,7 @@ func (f *Follower) find(ctx context.Context) error {
 	var errs []error
 	for _, addr := range f.cfg.Join {
 		ctx, cancel := context.WithTimeout(ctx, findLimit)
-		id, err := f.cfg.Network.Introduce(ctx, addr)
+		id, err := f.cfg.Network.Discover(ctx, addr)
 		cancel()
 		if err == nil {
 			f.mu.Lock()
@@ -201,22 +201,22 @@ func (f *Follower) find(ctx context.Context) error {
 }
 
 // ask asks a node what has changed, and waits until something has.
-func (f *Follower) ask(ctx context.Context, id unkai.NodeID) error {
+func (f *Watcher) ask(ctx context.Context, id unkai.NodeID) error {
 	top := f.Topology()
-	known, err := manager.Known(top)
+	known, err := manager.EncodeVersion(top)
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
-	q := question{Known: known, Places: f.sum, NoWait: !f.hasTime.Load()}
+	q := question{KnownVersion: known, AddrsDigest: f.sum, NoWait: !f.hasTime.Load()}
 	f.mu.Unlock()
 	sent := f.cfg.Clock.Monotonic()
 	a, err := f.put(ctx, id, q)
 	if err != nil {
 		return err
 	}
-	if a.Leaves != 0 {
-		f.cfg.Network.Release(id, a.Leaves)
+	if a.StoppingBootID != 0 {
+		f.cfg.Network.MarkStopping(id, a.StoppingBootID)
 	}
 	if err := f.learn(top, a, sent); err != nil {
 		return err
@@ -225,12 +225,12 @@ func (f *Follower) ask(ctx context.Context, id unkai.NodeID) error {
 	return nil
 }
 
-func (f *Follower) put(ctx context.Context, id unkai.NodeID, q question) (*answer, error) {
+func (f *Watcher) put(ctx context.Context, id unkai.NodeID, q question) (*answer, error) {
 	text, err := json.Marshal(q)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := peer.AskFor(ctx, askFor, f.cfg.Network, id, peer.Follow, text)
+	reply, err := peer.CallSyncWithTimeout(ctx, askFor, f.cfg.Network, id, peer.MsgWatch, text)
 	if err != nil {
 		return nil, err
 	}
@@ -242,10 +242,10 @@ func (f *Follower) put(ctx context.Context, id unkai.NodeID, q question) (*answe
 }
 
 // learn keeps the newest topology and the time from the reply to a request sent at a monotonic time.
-func (f *Follower) learn(known *topology.Topology, a *answer, sent int64) (err error) {
+func (f *Watcher) learn(known *topology.Topology, a *answer, sent int64) (err error) {
 	next := known
-	if a.Since != nil {
-		if next, err = manager.Learned(known, a.Since); err != nil {
+	if a.Update != nil {
+		if next, err = manager.ApplyUpdate(known, a.Update); err != nil {
 			return err
 		}
 	}
@@ -255,11 +255,11 @@ func (f *Follower) learn(known *topology.Topology, a *answer, sent int64) (err e
 	if next == nil {
 		return nil
 	}
-	if current != nil && current.Cluster != next.Cluster {
+	if current != nil && current.ClusterID != next.ClusterID {
 		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
 	}
 	if a.Clock != nil { // before clients are admitted
-		f.hasTime.Store(f.cfg.Clock.Follow(sent, a.Held, a.Clock))
+		f.hasTime.Store(f.cfg.Clock.SyncToNode(sent, a.WaitedMillis, a.Clock))
 	}
 	if current == nil || current.Epoch < next.Epoch {
 		f.current.Store(next)
@@ -271,42 +271,42 @@ func (f *Follower) learn(known *topology.Topology, a *answer, sent int64) (err e
 }
 
 // move notes where the members are, and forgets who is none any more.
-func (f *Follower) move(a *answer) {
-	if a.Places == nil {
+func (f *Watcher) move(a *answer) {
+	if a.Addrs == nil {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	places := map[unkai.NodeID]string{}
-	for name, addr := range a.Places {
+	for name, addr := range a.Addrs {
 		if id, err := unkai.ParseNodeID(name); err == nil && addr != "" {
 			places[id] = addr
-			f.cfg.Network.Know(id, addr)
+			f.cfg.Network.SetAddr(id, addr)
 		}
 	}
 	for id := range f.places {
 		if places[id] == "" {
-			f.cfg.Network.Know(id, "")
+			f.cfg.Network.SetAddr(id, "")
 		}
 	}
-	f.places, f.sum = places, a.Sum
+	f.places, f.sum = places, a.AddrsDigest
 }
 
 // Flush is flush_all, at an instant in milliseconds since 1970; 0: now. Its error is ErrNotSent
 // when that has certainly not happened.
-func (f *Follower) Flush(at int64) error {
+func (f *Watcher) Flush(at int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), flushLimit)
 	defer cancel()
 	var errs []error
 	for id := range f.known() {
-		if !f.cfg.Network.Alive(id) {
+		if !f.cfg.Network.IsAlive(id) {
 			continue
 		}
-		a, err := f.put(ctx, id, question{Flush: &at})
-		if err == nil && a.Doubt != "" {
-			return errors.New(a.Doubt)
+		a, err := f.put(ctx, id, question{FlushAt: &at})
+		if err == nil && a.InDoubtReason != "" {
+			return errors.New(a.InDoubtReason)
 		}
-		if err == nil || peer.Sent(err) {
+		if err == nil || peer.MayHaveExecuted(err) {
 			return err
 		}
 		errs = append(errs, err)
@@ -319,7 +319,7 @@ const flushLimit = 12 * time.Second
 // ErrNotSent says that no node could be asked.
 var ErrNotSent = errors.New("could not send the flush to any node")
 
-func (f *Follower) known() map[unkai.NodeID]string {
+func (f *Watcher) known() map[unkai.NodeID]string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.places)

@@ -16,8 +16,8 @@ import (
 
 // Lister lists the keys of the cluster.
 type Lister interface {
-	Page(ctx context.Context, q *unkai.List) (unkai.Page, error)
-	Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
 }
 
 // found is the answer to a question with a List. It goes as listsVersion and what encoding/gob makes
@@ -57,9 +57,9 @@ func (s *Server) find(_ unkai.NodeID, body []byte) ([]byte, error) {
 	case q.Stats:
 		a.Stats, err = s.cfg.Stats(ctx)
 	case q.Count:
-		a.Count, err = lister.Count(ctx, q.List.Prefixes)
+		a.Count, err = lister.EstimateCount(ctx, q.List.Prefixes)
 	default:
-		a.Page, err = lister.Page(ctx, q.List)
+		a.Page, err = lister.ListPage(ctx, q.List)
 	}
 	switch {
 	case errors.Is(err, unkai.ErrQuestion):
@@ -78,27 +78,27 @@ func answerOf(a *found) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// Page is a page of a list that a node has made.
-func (f *Follower) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+// ListPage is a page of a list that a node has made.
+func (f *Watcher) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	a, err := f.list(ctx, question{List: q})
 	return a.Page, err
 }
 
-// Count is how many keys there are, as a node has counted them.
-func (f *Follower) Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+// EstimateCount is how many keys there are, as a node has counted them.
+func (f *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	a, err := f.list(ctx, question{List: &unkai.List{Prefixes: prefixes}, Count: true})
 	return a.Count, err
 }
 
 // Stats returns what ServerConfig.Stats returns on a node. A node of an earlier release returns
 // no statistics, and a count of all keys instead.
-func (f *Follower) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
+func (f *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
 	a, err := f.list(ctx, question{List: &unkai.List{}, Count: true, Stats: true})
 	return a.Stats, a.Count, err
 }
 
 // list asks one node after the other until one can say.
-func (f *Follower) list(ctx context.Context, q question) (a found, err error) {
+func (f *Watcher) list(ctx context.Context, q question) (a found, err error) {
 	text, err := json.Marshal(q)
 	if err != nil {
 		return a, err
@@ -107,11 +107,11 @@ func (f *Follower) list(ctx context.Context, q question) (a found, err error) {
 	defer cancel()
 	err = errNobody
 	for id := range f.known() {
-		if !f.cfg.Network.Alive(id) {
+		if !f.cfg.Network.IsAlive(id) {
 			continue
 		}
 		var reply []byte
-		if reply, err = peer.AskFor(ctx, listFor, f.cfg.Network, id, peer.Follow, text); err != nil {
+		if reply, err = peer.CallSyncWithTimeout(ctx, listFor, f.cfg.Network, id, peer.MsgWatch, text); err != nil {
 			if ctx.Err() != nil {
 				return a, err
 			}

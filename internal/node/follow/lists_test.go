@@ -14,11 +14,11 @@ import (
 // catalogue has some keys.
 type catalogue struct{ err error }
 
-func (c catalogue) Page(_ context.Context, q *unkai.List) (unkai.Page, error) {
+func (c catalogue) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
 	return unkai.Page{Keys: []unkai.Listed{{Key: []byte("k\xff"), Hash: 1 << 63, Item: unkai.Item{Value: q.Prefixes[0], CAS: 1<<64 - 1}}}, Next: 7}, c.err
 }
 
-func (c catalogue) Count(context.Context, [][]byte) (unkai.Count, error) {
+func (c catalogue) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
 	return unkai.Count{Keys: 3, Within: 1}, c.err
 }
 
@@ -28,7 +28,7 @@ type wire struct {
 	to map[unkai.NodeID]func(*peer.Request)
 }
 
-func (w *wire) Alive(id unkai.NodeID) bool { return w.to[id] != nil }
+func (w *wire) IsAlive(id unkai.NodeID) bool { return w.to[id] != nil }
 
 func (w *wire) Call(to unkai.NodeID, c *peer.Call) {
 	w.to[to](peer.NewRequest(9, c.Kind, slices.Clone(c.Body), asker{c}))
@@ -36,7 +36,7 @@ func (w *wire) Call(to unkai.NodeID, c *peer.Call) {
 
 type asker struct{ c *peer.Call }
 
-func (a asker) Answered(_ *peer.Request, text []byte, refused bool) {
+func (a asker) SendResponse(_ *peer.Request, text []byte, refused bool) {
 	if a.c.Reply = slices.Clone(text); refused {
 		a.c.Err = &peer.RemoteError{Text: string(text)}
 	}
@@ -47,20 +47,20 @@ func TestWhoFollowsIsToldOfKeys(t *testing.T) {
 	server := func(l Lister) func(*peer.Request) {
 		return NewServer(ServerConfig{Lister: func() Lister { return l }}).Serve
 	}
-	old := func(r *peer.Request) { r.Answer([]byte(`{"since":1}`)) }
+	old := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
 	busy, wrong := server(catalogue{errors.New("busy")}), server(catalogue{unkai.ErrQuestion})
 	ask := func(prefix string, nodes ...func(*peer.Request)) (string, error) {
 		w := &wire{to: map[unkai.NodeID]func(*peer.Request){}}
-		f := NewFollower(FollowerConfig{Network: w})
+		f := NewWatcher(WatcherConfig{Network: w})
 		for i, n := range nodes {
 			w.to[unkai.NodeID(i+1)], f.places[unkai.NodeID(i+1)] = n, "somewhere"
 		}
 		f.places[99] = "away"
-		p, err := f.Page(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}})
+		p, err := f.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}})
 		if err != nil {
 			return "", err
 		}
-		if n, err := f.Count(t.Context(), nil); err != nil || n.Keys != 3 || n.Within != 1 {
+		if n, err := f.EstimateCount(t.Context(), nil); err != nil || n.Keys != 3 || n.Within != 1 {
 			t.Errorf("counted: %+v %v", n, err)
 		}
 		k := p.Keys[0]
@@ -97,7 +97,7 @@ func TestWhoFollowsIsToldOfKeys(t *testing.T) {
 func TestQuestionsForKeysStayAsTheyAre(t *testing.T) {
 	r := &reply{}
 	s := NewServer(ServerConfig{Lister: func() Lister { return catalogue{} }})
-	s.Serve(peer.NewRequest(9, peer.Follow, []byte(`{"list":{"First":9223372036854775808,"Last":0,"Only":[[1,2]],"Prefixes":["eA=="],"Where":["a=1"],"Values":true,"Siblings":true,"Limit":5,"Bytes":6}}`), r))
+	s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte(`{"list":{"First":9223372036854775808,"Last":0,"Only":[[1,2]],"Prefixes":["eA=="],"Where":["a=1"],"Values":true,"Siblings":true,"Limit":5,"Bytes":6}}`), r))
 	s.Close()
 	if r.refused || r.text == "" || r.text[0] != listsVersion {
 		t.Errorf("%+v", r)

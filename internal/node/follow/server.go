@@ -17,18 +17,18 @@ import (
 
 // ServerConfig is what a Server needs.
 type ServerConfig struct {
-	// Since is that of the node's manager.
-	Since func(known json.RawMessage) (json.RawMessage, error)
-	// Places are the addresses of the members, by their ids.
-	Places func() map[string]string
+	// UpdateSince is that of the node's manager.
+	UpdateSince func(known json.RawMessage) (json.RawMessage, error)
+	// MemberAddrs are the addresses of the members, by their ids.
+	MemberAddrs func() map[string]string
 	// Flush is flush_all. After an error that is manager.ErrInDoubt it may have happened.
 	Flush func(at int64) error
 	// Lister lists keys; nil when that is not possible now.
 	Lister func() Lister
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
-	// Run is of this process.
-	Run func() uint64
+	// BootID is of this process.
+	BootID func() uint64
 	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
 	Clock *clock.Clock
 }
@@ -38,7 +38,7 @@ type Server struct {
 	cfg     ServerConfig
 	changed chan struct{}
 	flushes chan struct{} // slots
-	lists   *peer.Limited
+	lists   *peer.LimitedHandler
 	living  context.Context // until Close
 	die     func()
 
@@ -68,13 +68,13 @@ const (
 // NewServer is a Server that answers from when Run runs.
 func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, changed: make(chan struct{}, 1), flushes: make(chan struct{}, maxFlushes), waiting: map[*peer.Request]wait{}}
-	s.lists = peer.NewLimited(s.find)
+	s.lists = peer.NewLimitedHandler(s.find)
 	s.living, s.die = context.WithCancel(context.Background())
 	return s
 }
 
-// Changed has the followers told of the present topology.
-func (s *Server) Changed() {
+// NotifyChange has the followers told of the present topology.
+func (s *Server) NotifyChange() {
 	select {
 	case s.changed <- struct{}{}:
 	default:
@@ -107,9 +107,9 @@ func (s *Server) Run(ctx context.Context) {
 	}
 }
 
-// Leave tells all followers that this process is about to end, and so are those told who
+// AnnounceShutdown tells all followers that this process is about to end, and so are those told who
 // ask later.
-func (s *Server) Leave() { s.tell(true) }
+func (s *Server) AnnounceShutdown() { s.tell(true) }
 
 // Close breaks off the lists that are under way, waits for the flushes, and lets none begin.
 func (s *Server) Close() {
@@ -124,11 +124,11 @@ func (s *Server) Close() {
 func (s *Server) Serve(r *peer.Request) {
 	var q question
 	if err := json.Unmarshal(r.Body, &q); err != nil {
-		r.Refuse("invalid request: " + err.Error())
+		r.Reject("invalid request: " + err.Error())
 		return
 	}
-	if q.Flush != nil {
-		s.flush(r, *q.Flush)
+	if q.FlushAt != nil {
+		s.flush(r, *q.FlushAt)
 		return
 	}
 	if q.List != nil {
@@ -138,7 +138,7 @@ func (s *Server) Serve(r *peer.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.waiting) >= maxWaiting {
-		r.Refuse("this node has too many topology subscribers; try another node")
+		r.Reject("this node has too many topology subscribers; try another node")
 		return
 	}
 	if s.places == nil {
@@ -152,7 +152,7 @@ func (s *Server) flush(r *peer.Request, at int64) {
 	select {
 	case s.flushes <- struct{}{}:
 	default:
-		r.Refuse("too many concurrent flushes; try again")
+		r.Reject("too many concurrent flushes; try again")
 		return
 	}
 	go func() {
@@ -160,11 +160,11 @@ func (s *Server) flush(r *peer.Request, at int64) {
 		var a answer
 		err := s.cfg.Flush(at)
 		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
-			r.Refuse(err.Error()) // another node may be able to
+			r.Reject(err.Error()) // another node may be able to
 			return
 		}
 		if err != nil {
-			a.Doubt = err.Error()
+			a.InDoubtReason = err.Error()
 		}
 		send(r, &a)
 	}()
@@ -188,7 +188,7 @@ func (s *Server) tell(leaves bool) {
 
 // look notes where the members are now. The lock is held.
 func (s *Server) look() {
-	if now := s.cfg.Places(); !maps.Equal(now, s.places) {
+	if now := s.cfg.MemberAddrs(); !maps.Equal(now, s.places) {
 		s.places, s.sum = now, sumOf(now)
 	}
 }
@@ -204,29 +204,29 @@ func sumOf(places map[string]string) uint64 {
 // answer answers one who waits, unless there is nothing to say yet. The lock is held.
 func (s *Server) answer(r *peer.Request, since map[string]json.RawMessage) {
 	w := s.waiting[r]
-	change, ok := since[string(w.Known)]
+	change, ok := since[string(w.KnownVersion)]
 	if !ok {
 		var err error
-		if change, err = s.cfg.Since(w.Known); err != nil {
+		if change, err = s.cfg.UpdateSince(w.KnownVersion); err != nil {
 			delete(s.waiting, r)
-			r.Refuse(err.Error())
+			r.Reject(err.Error())
 			return
 		}
-		since[string(w.Known)] = change
+		since[string(w.KnownVersion)] = change
 	}
-	a := answer{Since: change}
-	if w.Places != s.sum {
-		a.Places, a.Sum = s.places, s.sum
+	a := answer{Update: change}
+	if w.AddrsDigest != s.sum {
+		a.Addrs, a.AddrsDigest = s.places, s.sum
 	}
 	if s.leaves {
-		a.Leaves = s.cfg.Run()
+		a.StoppingBootID = s.cfg.BootID()
 	}
 	needsTime := w.NoWait && s.cfg.Clock != nil || w.steps != s.clockSteps()
-	if a.Since == nil && a.Places == nil && !s.leaves && !needsTime && time.Since(w.since) < holdFor {
+	if a.Update == nil && a.Addrs == nil && !s.leaves && !needsTime && time.Since(w.since) < holdFor {
 		return
 	}
 	if s.cfg.Clock != nil {
-		a.Held, a.Clock = time.Since(w.since).Milliseconds(), s.cfg.Clock.Read()
+		a.WaitedMillis, a.Clock = time.Since(w.since).Milliseconds(), s.cfg.Clock.Read()
 	}
 	delete(s.waiting, r)
 	send(r, &a)
@@ -242,8 +242,8 @@ func (s *Server) clockSteps() uint64 {
 func send(r *peer.Request, a *answer) {
 	text, err := json.Marshal(a)
 	if err != nil {
-		r.Refuse(err.Error())
+		r.Reject(err.Error())
 		return
 	}
-	r.Answer(text)
+	r.Respond(text)
 }

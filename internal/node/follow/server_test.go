@@ -22,8 +22,8 @@ type reply struct {
 	at      time.Time
 }
 
-// Answered implements peer.Asker.
-func (r *reply) Answered(_ *peer.Request, text []byte, refused bool) {
+// SendResponse implements peer.Asker.
+func (r *reply) SendResponse(_ *peer.Request, text []byte, refused bool) {
 	r.text, r.refused, r.at = string(text), refused, time.Now()
 }
 
@@ -37,7 +37,7 @@ type cluster struct {
 
 func (c *cluster) open(t *testing.T) *Server {
 	s := NewServer(ServerConfig{
-		Since: func(known json.RawMessage) (json.RawMessage, error) {
+		UpdateSince: func(known json.RawMessage) (json.RawMessage, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if string(known) == `"x"` {
@@ -48,13 +48,13 @@ func (c *cluster) open(t *testing.T) *Server {
 			}
 			return nil, nil
 		},
-		Places: func() map[string]string {
+		MemberAddrs: func() map[string]string {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return c.places
 		},
-		Flush: func(int64) error { return c.flush },
-		Run:   func() uint64 { return 42 },
+		Flush:  func(int64) error { return c.flush },
+		BootID: func() uint64 { return 42 },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -82,7 +82,7 @@ func put(t *testing.T, s *Server, q question) *reply {
 		t.Fatal(err)
 	}
 	r := &reply{}
-	s.Serve(peer.NewRequest(9, peer.Follow, text, r))
+	s.Serve(peer.NewRequest(9, peer.MsgWatch, text, r))
 	return r
 }
 
@@ -96,26 +96,26 @@ func TestAFollowerWaitsForNews(t *testing.T) {
 		if want := fmt.Sprintf(`{"since":1,"places":{"a":"1"},"sum":%d}`, sumOf(c.places)); first.text != want {
 			t.Fatalf("%s, want %s", first.text, want)
 		}
-		same := question{Known: json.RawMessage("1"), Places: sumOf(c.places)}
+		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
 		waits, began := put(t, s, same), time.Now()
 		pass(20 * time.Second)
 		if waits.text != "" {
 			t.Fatalf("nothing has changed: %s", waits.text)
 		}
 		c.change(func() { c.epoch = 2 })
-		s.Changed()
+		s.NotifyChange()
 		synctest.Wait()
 		if waits.text != `{"since":2}` || time.Since(began) != 20*time.Second {
 			t.Errorf("after %v: %q", time.Since(began), waits.text)
 		}
 		c.change(func() { c.places = map[string]string{"a": "2"} })
-		same.Known = json.RawMessage("2")
+		same.KnownVersion = json.RawMessage("2")
 		waits = put(t, s, same)
 		pass(lookEvery + time.Millisecond)
 		if !strings.Contains(waits.text, `"places":{"a":"2"}`) {
 			t.Errorf("an address has changed: %q", waits.text)
 		}
-		same.Places = sumOf(c.places)
+		same.AddrsDigest = sumOf(c.places)
 		waits = put(t, s, same)
 		pass(holdFor + 2*lookEvery)
 		if waits.text != "{}" || len(s.waiting) != 0 {
@@ -129,9 +129,9 @@ func TestAFollowerHearsThatANodeLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{epoch: 1, places: map[string]string{}}
 		s := c.open(t)
-		same := question{Known: json.RawMessage("1"), Places: sumOf(c.places)}
+		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
 		waits := put(t, s, same)
-		s.Leave()
+		s.AnnounceShutdown()
 		if late := put(t, s, same); waits.text != `{"leaves":42}` || late.text != waits.text {
 			t.Errorf("%q, and later %q", waits.text, late.text)
 		}
@@ -144,15 +144,15 @@ func TestAServerRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{epoch: 1, places: map[string]string{}}
 		s := c.open(t)
-		if r := put(t, s, question{Known: json.RawMessage(`"x"`)}); !r.refused || !strings.Contains(r.text, "what is x") {
+		if r := put(t, s, question{KnownVersion: json.RawMessage(`"x"`)}); !r.refused || !strings.Contains(r.text, "what is x") {
 			t.Errorf("%+v", r)
 		}
 		r := &reply{}
-		s.Serve(peer.NewRequest(9, peer.Follow, []byte("{"), r))
+		s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte("{"), r))
 		if !r.refused || !strings.Contains(r.text, "invalid request") {
 			t.Errorf("%+v", r)
 		}
-		same := question{Known: json.RawMessage("1"), Places: sumOf(c.places)}
+		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
 		for range maxWaiting {
 			put(t, s, same)
 		}
@@ -170,7 +170,7 @@ func TestAServerRefuses(t *testing.T) {
 			{errors.New("not now"), "not now", true}, // it has certainly not happened
 		} {
 			c.flush = test.err
-			r := put(t, s, question{Flush: &at})
+			r := put(t, s, question{FlushAt: &at})
 			synctest.Wait()
 			if r.text != test.text || r.refused != test.refused {
 				t.Errorf("%v: %+v", test.err, r)

@@ -18,15 +18,15 @@ const (
 
 // probeJoinAddresses looks for --join addresses of another cluster, which the gateway might choose
 // at its next start. It ends when every address has answered as a node of the current cluster.
-func (f *Follower) probeJoinAddresses(ctx context.Context) {
+func (f *Watcher) probeJoinAddresses(ctx context.Context) {
 	select {
 	case <-f.first:
 	case <-ctx.Done():
 		return
 	}
 	for pending := f.cfg.Join; len(pending) > 0 && ctx.Err() == nil; sleep(ctx, probeEvery) {
-		errs := peer.Each(ctx, pending, findLimit, func(ctx context.Context, addr string) error {
-			_, err := f.cfg.Network.Introduce(ctx, addr)
+		errs := peer.FanOut(ctx, pending, findLimit, func(ctx context.Context, addr string) error {
+			_, err := f.cfg.Network.Discover(ctx, addr)
 			return err
 		})
 		var failed, foreign []string
@@ -47,7 +47,7 @@ func (f *Follower) probeJoinAddresses(ctx context.Context) {
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
-func (f *Follower) ForeignAddresses() []string {
+func (f *Watcher) ForeignAddresses() []string {
 	if addresses := f.foreign.Load(); addresses != nil {
 		return *addresses
 	}
@@ -55,7 +55,7 @@ func (f *Follower) ForeignAddresses() []string {
 }
 
 // Problem describes what is wrong with the --join addresses, or returns "".
-func (f *Follower) Problem() string {
+func (f *Watcher) Problem() string {
 	addresses := f.ForeignAddresses()
 	if len(addresses) == 0 {
 		return ""

@@ -13,14 +13,14 @@ import (
 // taker is the node to which an operation on an always writable key is brought: the first
 // replica that is alive, for reads too, and without any the first node that can stand in. Those
 // in tried were asked in vain. 0: there is none.
-func (g *Gateway) taker(top *topology.Topology, b unkai.Bucket, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
+func (g *Router) taker(top *topology.Topology, b unkai.Bucket, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
 	ok := func(id unkai.NodeID) bool {
 		return id != 0 && !slices.Contains(tried, id) && (id == g.cfg.Self || alive(id))
 	}
-	if i := slices.IndexFunc(top.Route(b).Present(), ok); i >= 0 {
+	if i := slices.IndexFunc(top.Route(b).CurrentReplicas(), ok); i >= 0 {
 		return top.Route(b).Members[i]
 	}
-	if others := top.StandIns(b, 1, ok); len(others) > 0 {
+	if others := top.Fallbacks(b, 1, ok); len(others) > 0 {
 		return others[0]
 	}
 	return 0
@@ -40,14 +40,14 @@ func (f *fan) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID)
 // operations on always writable keys. Detecting the failure may have used all of its time.
 func (f *fan) extendForFailover(gr *group) {
 	top := f.g.cfg.Topology()
-	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.AlwaysWritable(f.b.Ops[i].Key) }) {
+	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.IsEventual(f.b.Ops[i].Key) }) {
 		f.until, f.extended = f.until.Add(f.g.cfg.Timeout/2), true
 	}
 }
 
 // attempt returns the unkai.Op.Attempt for the next attempt at an operation.
 func (f *fan) attempt(top *topology.Topology, i int) uint64 {
-	if op := &f.b.Ops[i]; op.Kind != unkai.Set || !soon(top, op) || !top.StampsVersions() {
+	if op := &f.b.Ops[i]; op.Kind != unkai.Set || !soon(top, op) || !top.SupportsVersionStamps() {
 		return 0
 	}
 	if f.firstWrite == 0 {

@@ -21,7 +21,7 @@ type lonely struct{}
 
 func (lonely) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrAway)})
+		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)})
 	}
 }
 
@@ -35,13 +35,13 @@ func (m *mesh) Handle(peer.Kind, peer.Handler) {}
 func (m *mesh) Call(to unkai.NodeID, c *peer.Call) {
 	m.asked = append(m.asked, to)
 	m.longest = max(m.longest, c.Timeout)
-	c.Err = peer.ErrDown
+	c.Err = peer.ErrUnreachable
 	c.Done.CallDone(c)
 }
-func (m *mesh) Alive(id unkai.NodeID) bool                                     { return slices.Contains(m.alive, id) }
-func (m *mesh) Run(unkai.NodeID) uint64                                        { return 0 }
-func (m *mesh) Know(unkai.NodeID, string)                                      {}
-func (m *mesh) Introduce(context.Context, string) (id unkai.NodeID, err error) { return 0, nil }
+func (m *mesh) IsAlive(id unkai.NodeID) bool                                  { return slices.Contains(m.alive, id) }
+func (m *mesh) BootID(unkai.NodeID) uint64                                    { return 0 }
+func (m *mesh) SetAddr(unkai.NodeID, string)                                  {}
+func (m *mesh) Discover(context.Context, string) (id unkai.NodeID, err error) { return 0, nil }
 
 // What a coordinator could not do because it reached too few replicas is brought
 // to another one, if one is alive.
@@ -61,7 +61,7 @@ func TestAnotherReplicaMayReachMore(t *testing.T) {
 			if !slices.Equal(m.asked[:min(len(m.asked), len(want))], want) || len(want) == 0 && len(m.asked) > 0 {
 				t.Errorf("%s alive: asked %v", name, m.asked)
 			}
-			if res := b.Results[0]; res.Status != unkai.Failed || len(want) == 0 && !errors.Is(res.Err, coordinator.ErrAway) {
+			if res := b.Results[0]; res.Status != unkai.Failed || len(want) == 0 && !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
 				t.Errorf("%s alive: status %d, %v", name, res.Status, res.Err)
 			}
 		}
@@ -100,7 +100,7 @@ func (d *deferring) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if d.times--; d.times >= 0 {
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrElsewhere}
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -140,8 +140,8 @@ func three(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	top = top.Proceed(all, nil, 1<<16, nil)
-	top = top.Proceed(nil, all, 1<<16, nil)
+	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}

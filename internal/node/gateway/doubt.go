@@ -13,9 +13,9 @@ import (
 // one.
 func repeatable(top *topology.Topology, op *unkai.Op) bool {
 	switch {
-	case command.ReadsOnly(op):
+	case command.IsReadOnly(op):
 		return true
-	case top.AlwaysWritable(op.Key):
+	case top.IsEventual(op.Key):
 		return soon(top, op)
 	}
 	return once(top, op)
@@ -25,7 +25,7 @@ func repeatable(top *topology.Topology, op *unkai.Op) bool {
 // it, if that does not begin it later: it is not over, so it may well come after what others have
 // written meanwhile.
 func soon(top *topology.Topology, op *unkai.Op) bool {
-	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.AlwaysWritable(op.Key)
+	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.IsEventual(op.Key)
 }
 
 // once reports whether an operation is not done twice, however often it is asked for: it is
@@ -33,7 +33,7 @@ func soon(top *topology.Topology, op *unkai.Op) bool {
 func once(top *topology.Topology, op *unkai.Op) bool {
 	switch op.Kind {
 	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
-		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.Made(top, op.CAS)
+		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.IsGeneratedCAS(top, op.CAS)
 	}
 	return false
 }
@@ -43,7 +43,7 @@ func once(top *topology.Topology, op *unkai.Op) bool {
 func (f *fan) take(i int, at unkai.NodeID, res unkai.Result) bool {
 	op, top := &f.b.Ops[i], f.g.cfg.Topology()
 	before, doubt := f.doubts[i]
-	if errors.Is(res.Err, coordinator.ErrLate) { // the same node is asked again, and knows it by now
+	if errors.Is(res.Err, coordinator.ErrRequestExpired) { // the same node is asked again, and knows it by now
 		f.b.Results[i] = before
 		return true
 	}

@@ -20,7 +20,7 @@ import (
 // fan spreads the operations of a batch over the nodes that coordinate them,
 // and gathers the results.
 type fan struct {
-	g      *Gateway
+	g      *Router
 	b      *unkai.Batch
 	groups []*group
 	unused []*group // of earlier batches
@@ -65,23 +65,23 @@ func (gr *group) CallDone(*peer.Call) { gr.fan.ended <- gr }
 // wandering reports whether a result says that another node has to be asked.
 func wandering(r unkai.Result) bool {
 	return r.Err != nil && r.Status == unkai.Failed &&
-		(errors.Is(r.Err, coordinator.ErrMoved) || errors.Is(r.Err, coordinator.ErrElsewhere) || lonely(r))
+		(errors.Is(r.Err, coordinator.ErrNotReplica) || errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lonely(r))
 }
 
 // lonely reports whether a result says that its node reached too few replicas.
 // Others do better only if they are alive.
-func lonely(r unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrAway) }
+func lonely(r unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
 
 // run answers the operations from first to last, but those that have a result
 // already. The batch came at a moment.
-func (f *fan) run(g *Gateway, b *unkai.Batch, first, last int, reads bool, began time.Time) {
+func (f *fan) run(g *Router, b *unkai.Batch, first, last int, reads bool, began time.Time) {
 	stored := 0
 	for i := first; i < last; i++ {
 		stored += len(b.Ops[i].Value)
 	}
 	// Twice what the coordinator waits for longer: the values have to come there first.
 	f.g, f.b, f.reads, f.began = g, b, reads, began
-	f.until = f.began.Add(g.cfg.Timeout + 2*replica.Allowance(stored))
+	f.until = f.began.Add(g.cfg.Timeout + 2*replica.ExtraTimeout(stored))
 	if cap(f.ended) < last-first {
 		f.ended = make(chan *group, last-first)
 	}
@@ -97,7 +97,7 @@ func (f *fan) run(g *Gateway, b *unkai.Batch, first, last int, reads bool, began
 	for round := 0; len(todo) > 0; round++ {
 		todo = f.round(todo, round)
 	}
-	if took := time.Since(f.began); took >= g.cfg.Slow.Above() {
+	if took := time.Since(f.began); took >= g.cfg.SlowLog.Threshold() {
 		f.note(first, last, took)
 	}
 }
@@ -105,14 +105,14 @@ func (f *fan) run(g *Gateway, b *unkai.Batch, first, last int, reads bool, began
 // note remembers an operation that took long though no coordinator says why: then it was the way
 // to the one that has answered last, or several had to be asked.
 func (f *fan) note(first, last int, took time.Duration) {
-	if activity.Noted(f.b.Results[first:last]) {
+	if activity.AnyLogged(f.b.Results[first:last]) {
 		return
 	}
-	p, at := activity.Parts{Away: true}, first
+	p, at := activity.Timings{Forwarded: true}, first
 	if f.latest != nil {
-		p.Last, at = f.latest.to, f.latest.first
+		p.LastNode, at = f.latest.to, f.latest.first
 	}
-	f.g.cfg.Slow.Note(&f.b.Ops[at], &f.b.Results[at], took, p)
+	f.g.cfg.SlowLog.Record(&f.b.Ops[at], &f.b.Results[at], took, p)
 }
 
 // maxKept is how many bytes of buffers a fan keeps for the next batch.
@@ -153,7 +153,7 @@ func (f *fan) judge(id unkai.NodeID) bool {
 			return j.alive
 		}
 	}
-	j := judged{id, f.g.cfg.Network.Alive(id)}
+	j := judged{id, f.g.cfg.Network.IsAlive(id)}
 	f.alive = append(f.alive, j)
 	return j.alive
 }
@@ -190,7 +190,7 @@ func (f *fan) overtaken(i int) bool {
 	op := &f.b.Ops[i]
 	for j := i + 1; j < len(f.b.Results); j++ {
 		later := &f.b.Ops[j]
-		if bytes.Equal(op.Key, later.Key) && !command.ReadsOnly(later) && f.b.Results[j].Status != unkai.Unanswered &&
+		if bytes.Equal(op.Key, later.Key) && !command.IsReadOnly(later) && f.b.Results[j].Status != unkai.Unanswered &&
 			f.b.Results[j].Status != unkai.Failed {
 			return true
 		}
@@ -202,7 +202,7 @@ func (f *fan) overtaken(i int) bool {
 // answered without it. It leaves the reads after the key's next write to that write.
 func (f *fan) repeatReads(gr *group, write int, todo []int) {
 	op := &f.b.Ops[write]
-	if command.ReadsOnly(op) {
+	if command.IsReadOnly(op) {
 		return
 	}
 	for j := write + 1; j < len(f.b.Results); j++ {
@@ -211,7 +211,7 @@ func (f *fan) repeatReads(gr *group, write int, todo []int) {
 		}
 		_, pending := slices.BinarySearch(todo, j)
 		switch {
-		case !command.ReadsOnly(&f.b.Ops[j]):
+		case !command.IsReadOnly(&f.b.Ops[j]):
 			if pending || f.b.Results[j].Status != unkai.Failed {
 				return
 			}
@@ -243,7 +243,7 @@ func (f *fan) round(todo []int, round int) (rest []int) {
 		retry := round > 0 || f.b.Results[i].Status != unkai.Unanswered
 		if retry && f.overtaken(i) {
 			if f.b.Results[i].Status == unkai.Unanswered { // it missed its deadline; see take
-				f.b.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrLate}
+				f.b.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
 			}
 			continue
 		}
@@ -341,7 +341,7 @@ func (f *fan) own(i int) {
 
 // send asks the group's node for what has no result yet.
 func (gr *group) send() {
-	gr.Kind, gr.Done = peer.Operations, gr
+	gr.Kind, gr.Done = peer.MsgOperations, gr
 	gr.Body, gr.sent = append(gr.Body[:0], wireVersion), time.Now()
 	gr.Timeout = max(gr.fan.until.Sub(gr.sent), time.Millisecond)
 	top := gr.fan.g.cfg.Topology()
@@ -349,7 +349,7 @@ func (gr *group) send() {
 	gr.stale = time.Time{}
 	for _, i := range gr.ops {
 		op := &gr.fan.b.Ops[i]
-		if len(op.Beside) > 0 && !top.AlwaysWritable(op.Key) { // it keeps one value
+		if len(op.Beside) > 0 && !top.IsEventual(op.Key) { // it keeps one value
 			one := *op
 			one.Beside, op = nil, &one
 		}
@@ -374,7 +374,7 @@ func (gr *group) gather() (more bool, again []int) {
 	if gr.Err != nil {
 		return false, f.lost(gr)
 	}
-	r := wire.Read(gr.Reply)
+	r := wire.NewReader(gr.Reply)
 	if r.U8() != wireVersion {
 		r.Fail()
 	}
@@ -407,13 +407,13 @@ func (gr *group) gather() (more bool, again []int) {
 // done, or can be done again, is brought to another one. What a node has said of one counts
 // for more than that the next is not there.
 func (f *fan) lost(gr *group) (again []int) {
-	sent, err := peer.Sent(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
+	sent, err := peer.MayHaveExecuted(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
 	if sent && !gr.stale.IsZero() {
-		f.hold = later(f.hold, gr.stale.Add(replica.Allowance(len(gr.Body))))
+		f.hold = later(f.hold, gr.stale.Add(replica.ExtraTimeout(len(gr.Body))))
 	}
 	f.extendForFailover(gr)
 	for _, i := range gr.ops {
-		if sent && !command.ReadsOnly(&f.b.Ops[i]) {
+		if sent && !command.IsReadOnly(&f.b.Ops[i]) {
 			if f.take(i, gr.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
 				again = append(again, i)
 			}

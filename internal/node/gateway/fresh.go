@@ -68,7 +68,7 @@ type remoteClock struct {
 }
 
 // clockOf returns the estimate of a node's clock.
-func (g *Gateway) clockOf(id unkai.NodeID) *remoteClock {
+func (g *Router) clockOf(id unkai.NodeID) *remoteClock {
 	c, ok := g.clocks.Load(id)
 	if !ok {
 		c, _ = g.clocks.LoadOrStore(id, new(remoteClock))

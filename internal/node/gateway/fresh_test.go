@@ -25,7 +25,9 @@ func (c *counting) Do(b *unkai.Batch) {
 // answers are those to requests.
 type answers chan []byte
 
-func (a answers) Answered(_ *peer.Request, reply []byte, _ bool) { a <- append([]byte(nil), reply...) }
+func (a answers) SendResponse(_ *peer.Request, reply []byte, _ bool) {
+	a <- append([]byte(nil), reply...)
+}
 
 // A node that stood still does not begin what another one may have been asked for since; and who
 // asks after a long silence is told the time, and asks again.
@@ -39,8 +41,8 @@ func TestWhatComesTooLateIsNotBegun(t *testing.T) {
 			op := unkai.Op{Kind: unkai.Set, Key: []byte("key")}
 			body := appendOp([]byte{wireVersion}, &op, true, last)
 			time.Sleep(later)
-			s.Serve(peer.NewRequest(1, peer.Operations, body, told))
-			in := wire.Read((<-told)[1:])
+			s.Serve(peer.NewRequest(1, peer.MsgOperations, body, told))
+			in := wire.NewReader((<-told)[1:])
 			var res unkai.Result
 			m := readResult(in, &res)
 			if in.Failed() {
@@ -49,13 +51,13 @@ func TestWhatComesTooLateIsNotBegun(t *testing.T) {
 			return res, m
 		}
 		res, last := ask(0, 0)
-		if !errors.Is(res.Err, coordinator.ErrLate) || local.done > 0 {
+		if !errors.Is(res.Err, coordinator.ErrRequestExpired) || local.done > 0 {
 			t.Errorf("of another run: %+v, done %d times", res, local.done)
 		}
 		if res, _ = ask(last, freshFor/2); res.Status != unkai.OK || local.done != 1 {
 			t.Errorf("soon: %+v, done %d times", res, local.done)
 		}
-		if res, _ = ask(last, freshFor); !errors.Is(res.Err, coordinator.ErrLate) || local.done != 1 {
+		if res, _ = ask(last, freshFor); !errors.Is(res.Err, coordinator.ErrRequestExpired) || local.done != 1 {
 			t.Errorf("late: %+v, done %d times", res, local.done)
 		}
 	})

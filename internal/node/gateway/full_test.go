@@ -17,14 +17,14 @@ type fullReplica struct{}
 
 func (fullReplica) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.Away(store.ErrFull)})
+		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)})
 	}
 }
 
 // A stand-in rejects the write while a replica is reachable. Its error must not hide the cause.
 func TestFullReplicasAreNotReplacedByStandIns(t *testing.T) {
 	three, members := three(t)
-	top, err := three.Raise(topology.NewestLevel)
+	top, err := three.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}

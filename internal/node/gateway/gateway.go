@@ -24,9 +24,9 @@ import (
 // one of them.
 type Coordinator interface{ Do(*unkai.Batch) }
 
-// Gateway is a memcache.Handler. It is safe for concurrent use, each batch
+// Router is a memcache.Handler. It is safe for concurrent use, each batch
 // being one caller's own.
-type Gateway struct {
+type Router struct {
 	cfg     Config
 	space   ring.Space
 	alive   func(unkai.NodeID) bool
@@ -53,8 +53,8 @@ type Config struct {
 	Timeout time.Duration
 	// MaxRunning bounds how many operations run at once, over all connections.
 	MaxRunning int64
-	// Slow hears of operations that take long though their coordinator is quick. Nil: nobody does.
-	Slow *activity.Slow
+	// SlowLog hears of operations that take long though their coordinator is quick. Nil: nobody does.
+	SlowLog *activity.SlowLog
 	// Rand, if not nil, replaces the random number generator.
 	Rand func() uint64
 }
@@ -67,36 +67,36 @@ var (
 )
 
 // New is a gateway. The hash space of its cluster is fixed from then on.
-func New(cfg Config) *Gateway {
-	if cfg.Slow == nil {
-		cfg.Slow = new(activity.Slow)
+func New(cfg Config) *Router {
+	if cfg.SlowLog == nil {
+		cfg.SlowLog = new(activity.SlowLog)
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	g := &Gateway{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.Alive(id) }}
+	g := &Router{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.IsAlive(id) }}
 	g.writes.Store(cfg.Rand())
 	return g
 }
 
 // Stats counts what a gateway did.
 type Stats struct {
-	Running int64 // operations at this moment
-	Refused int64 // operations refused because too many ran
-	Sent    int64 // operations sent to other nodes
-	Retried int64 // operations brought to another node, because the first was not there
+	Running   int64 // operations at this moment
+	Rejected  int64 // operations refused because too many ran
+	Forwarded int64 // operations sent to other nodes
+	Retried   int64 // operations brought to another node, because the first was not there
 }
 
 // Stats are the counters at this moment.
-func (g *Gateway) Stats() Stats {
+func (g *Router) Stats() Stats {
 	return Stats{g.running.Load(), g.refused.Load(), g.sent.Load(), g.retried.Load()}
 }
 
 // Stop makes the gateway refuse what comes from now on. What runs goes on.
-func (g *Gateway) Stop() { g.stopped.Store(true) }
+func (g *Router) Stop() { g.stopped.Store(true) }
 
 // Do answers operations of b that have no result yet, and at least one.
-func (g *Gateway) Do(b *unkai.Batch) {
+func (g *Router) Do(b *unkai.Batch) {
 	n := int64(len(b.Ops) - len(b.Results))
 	if g.stopped.Load() {
 		refuse(b, errStopped)
@@ -128,7 +128,7 @@ func refuse(b *unkai.Batch, err error) {
 const maxValues = 16
 
 // spread answers the operations of b by the coordinators of their keys.
-func (g *Gateway) spread(top *topology.Topology, b *unkai.Batch) {
+func (g *Router) spread(top *topology.Topology, b *unkai.Batch) {
 	first := len(b.Results)
 	last := len(b.Ops)
 	if b.Room > 0 {
@@ -144,7 +144,7 @@ func (g *Gateway) spread(top *topology.Topology, b *unkai.Batch) {
 	// something all go to the coordinators.
 	reads := true
 	for i := first; reads && i < last; i++ {
-		reads = command.ReadsOnly(&b.Ops[i])
+		reads = command.IsReadOnly(&b.Ops[i])
 	}
 	here := reads && last == first+1 && g.near(top, &b.Ops[first])
 	for i := first; !here && g.target(top, &b.Ops[i], nil, reads, g.alive) == g.cfg.Self; {
@@ -174,20 +174,20 @@ func (g *Gateway) spread(top *topology.Topology, b *unkai.Batch) {
 // near reports whether a read that came alone is answered by asking its replicas from here: that
 // is one way less than by its coordinator. Of several each coordinator gets one message, which
 // costs less. And while data is copied, coordinators measure what clients wait for; see pace.
-func (g *Gateway) near(top *topology.Topology, op *unkai.Op) bool {
-	return g.cfg.Local != nil && (top.Job == nil || top.Job.Outcome != topology.Running) && !top.AlwaysWritable(op.Key)
+func (g *Router) near(top *topology.Topology, op *unkai.Op) bool {
+	return g.cfg.Local != nil && (top.Job == nil || top.Job.Outcome != topology.JobRunning) && !top.IsEventual(op.Key)
 }
 
 // target is the node to which an operation is brought: the first replica that is
 // alive, or, for a read, this one if it is a replica. Those in tried were asked
 // in vain. 0: there is none.
-func (g *Gateway) target(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, read bool, alive func(unkai.NodeID) bool) unkai.NodeID {
+func (g *Router) target(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, read bool, alive func(unkai.NodeID) bool) unkai.NodeID {
 	b := g.space.Bucket(g.space.Hash(op.Key))
-	if top.AlwaysWritable(op.Key) {
+	if top.IsEventual(op.Key) {
 		return g.taker(top, b, tried, alive)
 	}
 	route := top.Route(b)
-	present := route.Members[:route.Write.Present.Members.Count()]
+	present := route.Members[:route.Write.Current.Members.Count()]
 	if read && len(tried) == 0 && slices.Contains(present, g.cfg.Self) {
 		return g.cfg.Self
 	}

@@ -53,7 +53,7 @@ func TestOverloadIsRefusedEarly(t *testing.T) {
 	b := batch(3)
 	g.Do(b)
 	refused(t, b, "overloaded")
-	if st := g.Stats(); st.Refused != 3 || st.Running != 8 {
+	if st := g.Stats(); st.Rejected != 3 || st.Running != 8 {
 		t.Errorf("%+v", st)
 	}
 	close(s.release)

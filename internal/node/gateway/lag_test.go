@@ -20,7 +20,7 @@ func (m *mover) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if m.asked++; m.asked <= m.after {
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrMoved}
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -29,7 +29,7 @@ func (m *mover) Do(b *unkai.Batch) {
 // nobody is a network in which no other node can be reached.
 type nobody struct{ peer.Network }
 
-func (nobody) Alive(unkai.NodeID) bool { return false }
+func (nobody) IsAlive(unkai.NodeID) bool { return false }
 
 func (nobody) Call(_ unkai.NodeID, c *peer.Call) {
 	c.Err = errors.New("there is no way to it")

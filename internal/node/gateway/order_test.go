@@ -18,7 +18,7 @@ func (healed) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if len(b.Results) == 0 {
-			r = unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrAway)}
+			r = unkai.Result{Status: unkai.Failed, Err: fmt.Errorf("2 of 3: %w", coordinator.ErrTooFewReplicas)}
 		}
 		b.Results = append(b.Results, r)
 	}
@@ -42,8 +42,8 @@ func TestNothingIsOvertaken(t *testing.T) {
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	top = top.Proceed(all, nil, 1<<16, nil)
-	top = top.Proceed(nil, all, 1<<16, nil)
+	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}

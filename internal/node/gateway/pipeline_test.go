@@ -25,7 +25,7 @@ func (c *oneValue) Do(b *unkai.Batch) {
 		case op.Kind == unkai.Get:
 			r.Item = unkai.Item{Value: []byte(c.value), CAS: 1}
 		case c.full:
-			r = unkai.Result{Status: unkai.Failed, Err: coordinator.Away(store.ErrFull)}
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)}
 		default:
 			c.value = string(op.Value)
 		}
@@ -47,7 +47,7 @@ func (s *servers) Call(to unkai.NodeID, c *peer.Call) {
 func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	t.Helper()
 	three, members := three(t)
-	top, err := three.Raise(topology.NewestLevel)
+	top, err := three.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func (c *lateOnce) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if kind := b.Ops[len(b.Results)].Kind; kind == unkai.Set && !c.missed {
-			c.missed, r = true, unkai.Result{Status: unkai.Failed, Err: coordinator.Away(coordinator.ErrLate)}
+			c.missed, r = true, unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(coordinator.ErrRequestExpired)}
 		} else {
 			c.applied = append(c.applied, kind)
 		}

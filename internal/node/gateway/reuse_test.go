@@ -31,7 +31,7 @@ func (s *served) Call(_ unkai.NodeID, c *peer.Call) {
 
 type replyTo struct{ *peer.Call }
 
-func (c replyTo) Answered(_ *peer.Request, reply []byte, _ bool) {
+func (c replyTo) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 	c.Reply = append(c.Reply[:0], reply...)
 	c.Done.CallDone(c.Call)
 }

@@ -51,7 +51,7 @@ func (s *Server) Serve(q *peer.Request) {
 	}
 	if s.workers.Add(1) > maxWorkers {
 		s.workers.Add(-1)
-		q.Refuse(errOverload.Error())
+		q.Reject(errOverload.Error())
 		return
 	}
 	s.mu.Lock()
@@ -62,14 +62,14 @@ func (s *Server) Serve(q *peer.Request) {
 	}
 	s.workers.Add(-1)
 	if s.closed {
-		q.Refuse(errStopped.Error())
+		q.Reject(errStopped.Error())
 		return
 	}
 	s.held = append(s.held, q)
 }
 
-// Finish waits for what runs, until ctx ends. What comes later is held back until Close.
-func (s *Server) Finish(ctx context.Context) {
+// Drain waits for what runs, until ctx ends. What comes later is held back until Close.
+func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
 	if !s.finished {
 		s.finished = true
@@ -95,9 +95,9 @@ func (s *Server) Close() {
 	s.held = nil
 	s.mu.Unlock()
 	for _, q := range held {
-		q.Refuse(errStopped.Error())
+		q.Reject(errStopped.Error())
 	}
-	s.Finish(context.Background())
+	s.Drain(context.Background())
 }
 
 func (s *Server) work(q *peer.Request) {
@@ -126,11 +126,11 @@ func (s *Server) answer(q *peer.Request, b *unkai.Batch, reply []byte) []byte {
 	b.Reset()
 	b.Room = maxReply
 	if err := readOps(q.Body, b, s.clock); err != nil {
-		q.Refuse(err.Error())
+		q.Reject(err.Error())
 		return reply
 	}
 	if late(b) {
-		refuse(b, coordinator.ErrLate)
+		refuse(b, coordinator.ErrRequestExpired)
 	} else {
 		s.local.Do(b)
 	}
@@ -142,6 +142,6 @@ func (s *Server) answer(q *peer.Request, b *unkai.Batch, reply []byte) []byte {
 		}
 		reply = appendResult(reply, &b.Results[i], m)
 	}
-	q.Answer(reply)
+	q.Respond(reply)
 	return reply
 }

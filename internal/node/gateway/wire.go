@@ -99,11 +99,11 @@ const maxOps = 1024
 
 // readOps reads all operations of a message into b.
 func readOps(msg []byte, b *unkai.Batch, c clock) error {
-	r := wire.Read(msg)
+	r := wire.NewReader(msg)
 	if r.U8() != wireVersion {
 		return wire.ErrMalformed
 	}
-	c.slack = replica.Allowance(len(msg))
+	c.slack = replica.ExtraTimeout(len(msg))
 	for r.Len() > 0 {
 		if len(b.Ops) == maxOps {
 			return wire.ErrMalformed
@@ -144,9 +144,9 @@ func appendResult(dst []byte, res *unkai.Result, m moment) []byte {
 		flag(res.Won, flagWon) | flag(res.WonBefore, flagWonBefore) | flag(res.Fetched, flagFetched) | flag(res.Err != nil, flagError) |
 		flag(res.Flushed, flagFlushed) | flag(len(res.Siblings) > 0, flagHasSiblings) | flag(m != 0, flagTold) | flag(res.Noted, flagNoted)
 	if res.Err != nil {
-		flags |= flag(errors.Is(res.Err, store.ErrFull), flagFull) | flag(errors.Is(res.Err, coordinator.ErrMoved), flagMoved) |
-			flag(errors.Is(res.Err, coordinator.ErrElsewhere), flagElsewhere) | flag(errors.Is(res.Err, coordinator.ErrAway), flagAway) |
-			flag(errors.Is(res.Err, coordinator.ErrLate), flagLate)
+		flags |= flag(errors.Is(res.Err, store.ErrFull), flagFull) | flag(errors.Is(res.Err, coordinator.ErrNotReplica), flagMoved) |
+			flag(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagElsewhere) | flag(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagAway) |
+			flag(errors.Is(res.Err, coordinator.ErrRequestExpired), flagLate)
 	}
 	dst = append(dst, byte(res.Status))
 	dst = binary.AppendUvarint(dst, flags)
@@ -238,13 +238,13 @@ func (e elsewhere) Is(target error) bool {
 	switch target {
 	case store.ErrFull:
 		return e.flags&flagFull != 0
-	case coordinator.ErrMoved:
+	case coordinator.ErrNotReplica:
 		return e.flags&flagMoved != 0
-	case coordinator.ErrElsewhere:
+	case coordinator.ErrNeedsCoordinator:
 		return e.flags&flagElsewhere != 0
-	case coordinator.ErrAway:
+	case coordinator.ErrTooFewReplicas:
 		return e.flags&flagAway != 0
-	case coordinator.ErrLate:
+	case coordinator.ErrRequestExpired:
 		return e.flags&flagLate != 0
 	}
 	return false

@@ -63,18 +63,18 @@ func TestResultsComeThrough(t *testing.T) {
 		{Status: unkai.OK, Item: unkai.Item{Value: []byte("v"), Flags: 1, Expiry: 2, CAS: 3, Stale: true, Won: true}, Size: 4, ExpiryBefore: -5,
 			Number: 6, Created: true, Won: true, WonBefore: true, Fetched: true, Flushed: true, Accessed: 7},
 	} {
-		r := wire.Read(appendResult(nil, &sent, 0))
+		r := wire.NewReader(appendResult(nil, &sent, 0))
 		var got unkai.Result
 		if readResult(r, &got); r.Failed() || r.Len() > 0 || !reflect.DeepEqual(sent, got) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 	}
-	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrMoved, coordinator.ErrElsewhere, coordinator.ErrAway} {
+	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas} {
 		sent := unkai.Result{Status: unkai.Failed, Err: err}
-		r := wire.Read(appendResult(nil, &sent, 0))
+		r := wire.NewReader(appendResult(nil, &sent, 0))
 		var got unkai.Result
 		readResult(r, &got)
-		for _, target := range []error{store.ErrFull, coordinator.ErrMoved, coordinator.ErrElsewhere, coordinator.ErrAway} {
+		for _, target := range []error{store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas} {
 			if errors.Is(got.Err, target) != errors.Is(err, target) {
 				t.Errorf("%v became %v", err, got.Err)
 			}
@@ -104,7 +104,7 @@ func FuzzOperations(f *testing.F) {
 				t.Errorf("%+v became %+v (%v)", b.Ops, c.Ops, err)
 			}
 		}
-		r := wire.Read(msg)
+		r := wire.NewReader(msg)
 		var res unkai.Result
 		readResult(r, &res)
 	})

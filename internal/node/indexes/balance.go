@@ -26,11 +26,11 @@ func (s balance) of(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }
 
 func checksum(t *store.Term, hash uint64) uint16 {
 	e := t.Entry(hash)
-	return uint16(e.Sum()) | 1 // one alone never cancels
+	return uint16(e.Checksum()) | 1 // one alone never cancels
 }
 
 // suspects says of which hashes entries may be outdated, where nobody has noted that.
-func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) bool, error) {
+func (k *Maintainer) suspects(ctx context.Context, ready set) (func(hash uint64) bool, error) {
 	top, stats := k.Topology(), k.Engine.Stats()
 	space := top.Space()
 	// The entries of buckets that have left are suspects anyway, and would spoil all sums.
@@ -40,7 +40,7 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 			return nil, err
 		}
 		for _, err := range k.Engine.Scan(unkai.Bucket(b)) {
-			if err != nil && !errors.Is(err, store.ErrDamaged) {
+			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
 			held[b] = true
@@ -58,7 +58,7 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 	if err != nil {
 		return nil, err
 	}
-	if entries*(int64(k.Seek)+stats.Bytes/max(stats.Items, 1)) <= scanned(&stats) {
+	if entries*(int64(k.SeekCost)+stats.Bytes/max(stats.Items, 1)) <= scanned(&stats) {
 		return func(uint64) bool { return true }, nil // it costs less to look up so few
 	}
 	for i := range held {
@@ -78,10 +78,10 @@ func (k *Keeper) suspects(ctx context.Context, ready set) (func(hash uint64) boo
 	return func(hash uint64) bool { return !held[space.Bucket(hash)] || *sums.of(hash) != 0 }, nil
 }
 
-func (s balance) addRecords(engine store.Engine, ready set, b unkai.Bucket, r store.Range) error {
+func (s balance) addRecords(engine store.Engine, ready set, b unkai.Bucket, r store.HashRange) error {
 	var terms []store.Term
-	for e, err := range store.ScanRanges(engine, b, []store.Range{r}) {
-		if errors.Is(err, store.ErrDamaged) {
+	for e, err := range store.ScanRanges(engine, b, []store.HashRange{r}) {
+		if errors.Is(err, store.ErrCorrupt) {
 			continue // so its entries are suspects
 		} else if err != nil {
 			return err

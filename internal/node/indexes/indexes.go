@@ -27,16 +27,16 @@ import (
 type Config struct {
 	Engine   store.Engine
 	Topology func() *topology.Topology
-	// File remembers what has been built, while the store does.
-	File File
-	// Pace waits until bytes that were read slow nobody down.
-	Pace func(ctx context.Context, bytes int) error
-	// Seek is what it costs to look up one record, as bytes that could be read in order meanwhile.
-	Seek int
-	// Loose says that a loss of power may take from the store what was called durable.
-	Loose bool
+	// StateFile remembers what has been built, while the store does.
+	StateFile File
+	// WaitForThrottle waits until bytes that were read slow nobody down.
+	WaitForThrottle func(ctx context.Context, bytes int) error
+	// SeekCost is what it costs to look up one record, as bytes that could be read in order meanwhile.
+	SeekCost int
+	// RelaxedSync says that a loss of power may take from the store what was called durable.
+	RelaxedSync bool
 	// CanPurge says whether no other replica holds anything earlier than some records.
-	CanPurge func(ctx context.Context, b unkai.Bucket, gone []replica.Gone) []replica.Hold
+	CanPurge func(ctx context.Context, b unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker
 	Log      *slog.Logger
 }
 
@@ -46,11 +46,11 @@ type File interface {
 	Save(b []byte) error
 }
 
-// Keeper keeps the indexes of a node.
-type Keeper struct {
+// Maintainer keeps the indexes of a node.
+type Maintainer struct {
 	Config
 	changed  chan struct{}
-	throttle exchange.Throttle
+	throttle exchange.RateLimiter
 	hurt     atomic.Bool // entries were damaged
 
 	unreadable atomic.Int64
@@ -74,7 +74,7 @@ type Keeper struct {
 // it is kept are found by it, wherever they are.
 type kept struct {
 	topology.Index
-	Built int `json:"built"`
+	BuiltBuckets int `json:"built"`
 }
 
 const (
@@ -97,10 +97,10 @@ type saved struct {
 
 // Open is a Keeper, which keeps from now on what it has kept before. Nothing was written to the
 // engine since that was opened.
-func Open(cfg Config) *Keeper {
-	k := &Keeper{Config: cfg, changed: make(chan struct{}, 1)}
+func Open(cfg Config) *Maintainer {
+	k := &Maintainer{Config: cfg, changed: make(chan struct{}, 1)}
 	var was saved
-	b, err := cfg.File.Load()
+	b, err := cfg.StateFile.Load()
 	if err == nil {
 		err = json.Unmarshal(b, &was)
 	}
@@ -112,7 +112,7 @@ func Open(cfg Config) *Keeper {
 	}
 	if was.Running { // what was built may be lost, however the store syncs by now
 		for i := range k.kept {
-			k.kept[i].Built = 0
+			k.kept[i].BuiltBuckets = 0
 		}
 	}
 	k.set(k.kept)
@@ -120,19 +120,19 @@ func Open(cfg Config) *Keeper {
 }
 
 // Close writes down that all that the engine was given is durable: it was closed.
-func (k *Keeper) Close() error {
+func (k *Maintainer) Close() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.Loose || len(k.kept) == 0 {
+	if !k.RelaxedSync || len(k.kept) == 0 {
 		return nil
 	}
 	return k.saveLocked(false)
 }
 
 // set has the engine note the terms of some indexes.
-func (k *Keeper) set(some []kept) {
+func (k *Maintainer) set(some []kept) {
 	if k.ready = k.ready.prepare(some); len(k.ready) == 0 {
-		k.Engine.SetTerms(nil)
+		k.Engine.SetIndexer(nil)
 		return
 	}
 	if k.touched == nil {
@@ -146,26 +146,26 @@ func (k *Keeper) set(some []kept) {
 		touched.prepare(e.Hash)
 		return all.terms(dst, e)
 	}
-	k.Engine.SetTerms(&store.Terms{
-		Of: of,
-		OfNew: func(dst []store.Term, e store.Entry) []store.Term {
+	k.Engine.SetIndexer(&store.Indexer{
+		Extract: of,
+		ExtractNew: func(dst []store.Term, e store.Entry) []store.Term {
 			out := of(dst, e)
 			if all.has(e.Key) && all.countUnreadable(&e, out[len(dst):]) {
 				k.unreadable.Add(1)
 			}
 			return out
 		},
-		Outdated: func(hash uint64, key []byte) {
+		OnOutdated: func(hash uint64, key []byte) {
 			if all.has(key) {
 				touched.note(hash)
 			}
 		},
-		Unentered: marked,
+		MayBeUnindexed: marked,
 	})
 }
 
-// Changed hears that there is another topology.
-func (k *Keeper) Changed() {
+// NotifyChange hears that there is another topology.
+func (k *Maintainer) NotifyChange() {
 	select {
 	case k.changed <- struct{}{}:
 	default:
@@ -173,7 +173,7 @@ func (k *Keeper) Changed() {
 }
 
 // Run keeps what the topology has, until the context ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Maintainer) Run(ctx context.Context) {
 	var saved time.Time
 	for ctx.Err() == nil {
 		done, err := k.Step(ctx)
@@ -195,7 +195,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // await waits for a change, or for so long if there are indexes.
-func (k *Keeper) await(ctx context.Context, d time.Duration) {
+func (k *Maintainer) await(ctx context.Context, d time.Duration) {
 	var due <-chan time.Time
 	if len(k.kept) > 0 { // only this goroutine changes them
 		t := time.NewTimer(d)
@@ -210,7 +210,7 @@ func (k *Keeper) await(ctx context.Context, d time.Duration) {
 }
 
 // note remembers why it does not go on.
-func (k *Keeper) note(err error) {
+func (k *Maintainer) note(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.why = ""; err != nil {
@@ -219,7 +219,7 @@ func (k *Keeper) note(err error) {
 }
 
 // Step does a part of what there is to do. It is done when there is nothing.
-func (k *Keeper) Step(ctx context.Context) (done bool, err error) {
+func (k *Maintainer) Step(ctx context.Context) (done bool, err error) {
 	if err := k.follow(); err != nil {
 		return false, err
 	}
@@ -237,11 +237,11 @@ func (k *Keeper) Step(ctx context.Context) (done bool, err error) {
 
 // wanted are the indexes that are to be kept, and those that go; changed: they are not the present ones.
 // Only the goroutine of Run may ask.
-func (k *Keeper) wanted() (next, gone []kept, changed bool) {
+func (k *Maintainer) wanted() (next, gone []kept, changed bool) {
 	top := k.Topology()
 	for _, x := range k.kept {
 		there := slices.ContainsFunc(top.Indexes, func(o topology.Index) bool { return o.Number == x.Number })
-		if there || x.Number > top.IndexNumbers { // the topology may be an earlier one
+		if there || x.Number > top.LastIndexNumber { // the topology may be an earlier one
 			next = append(next, x)
 		} else {
 			gone = append(gone, x)
@@ -256,7 +256,7 @@ func (k *Keeper) wanted() (next, gone []kept, changed bool) {
 }
 
 // follow keeps the indexes that the topology has, and no others.
-func (k *Keeper) follow() error {
+func (k *Maintainer) follow() error {
 	next, gone, changed := k.wanted()
 	if !changed {
 		return nil
@@ -279,10 +279,10 @@ func (k *Keeper) follow() error {
 
 // drop forgets what some of the indexes that are kept have, and notes the terms of the rest. That
 // something is missing is written down before.
-func (k *Keeper) drop(some, rest []kept) error {
+func (k *Maintainer) drop(some, rest []kept) error {
 	for i := range k.kept {
 		if slices.ContainsFunc(some, func(x kept) bool { return x.Number == k.kept[i].Number }) {
-			k.kept[i].Built = 0
+			k.kept[i].BuiltBuckets = 0
 		}
 	}
 	if err := k.saveLocked(true); err != nil {
@@ -290,7 +290,7 @@ func (k *Keeper) drop(some, rest []kept) error {
 	}
 	k.set(rest)
 	for _, x := range some {
-		if err := k.Engine.DropTerms(x.Number); err != nil {
+		if err := k.Engine.DropIndex(x.Number); err != nil {
 			return err
 		}
 	}
@@ -298,7 +298,7 @@ func (k *Keeper) drop(some, rest []kept) error {
 }
 
 // renew forgets all indexes, so that they are built anew.
-func (k *Keeper) renew() error {
+func (k *Maintainer) renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.Log.Warn("found corrupt index entries; rebuilding all indexes",
@@ -312,16 +312,16 @@ func (k *Keeper) renew() error {
 	return nil
 }
 
-func (k *Keeper) save() error {
+func (k *Maintainer) save() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.saveLocked(true)
 }
 
-func (k *Keeper) saveLocked(running bool) error {
-	b, err := json.Marshal(saved{k.kept, running && k.Loose})
+func (k *Maintainer) saveLocked(running bool) error {
+	b, err := json.Marshal(saved{k.kept, running && k.RelaxedSync})
 	if err == nil {
-		err = k.File.Save(append(b, '\n'))
+		err = k.StateFile.Save(append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("save the index build state: %w", err)
@@ -329,21 +329,21 @@ func (k *Keeper) saveLocked(running bool) error {
 	return nil
 }
 
-// Built reports whether all that this node holds is found by an index.
-func (k *Keeper) Built(number uint32) bool {
+// IsBuilt reports whether all that this node holds is found by an index.
+func (k *Maintainer) IsBuilt(number uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	i := slices.IndexFunc(k.kept, func(x kept) bool { return x.Number == number })
-	return i >= 0 && k.kept[i].Built == k.Topology().Buckets
+	return i >= 0 && k.kept[i].BuiltBuckets == k.Topology().Buckets
 }
 
 // Candidates is the engine's. Where that is damaged the indexes are built anew.
-func (k *Keeper) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+func (k *Maintainer) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
-		for c, err := range k.Engine.Candidates(from, last) {
-			if errors.Is(err, store.ErrDamaged) {
+		for c, err := range k.Engine.ScanCandidates(from, last) {
+			if errors.Is(err, store.ErrCorrupt) {
 				k.hurt.Store(true)
-				k.Changed()
+				k.NotifyChange()
 			}
 			if !yield(c, err) {
 				return
@@ -356,32 +356,32 @@ func (k *Keeper) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 type Report struct {
 	Epoch   unkai.Epoch `json:"epoch"`
 	Indexes []Progress  `json:"indexes"`
-	// Why it does not go on; "": it does.
-	Why string `json:"why,omitempty"`
+	// LastError it does not go on; "": it does.
+	LastError string `json:"why,omitempty"`
 }
 
 // Progress is how far an index is at a node.
 type Progress struct {
-	Number uint32  `json:"number"`
-	Done   float64 `json:"done"` // from 0 to 1
-	// Left is in how many seconds it will be built, about; 0: nobody knows.
-	Left float64 `json:"left"`
+	Number       uint32  `json:"number"`
+	FractionDone float64 `json:"done"` // from 0 to 1
+	// SecondsLeft is in how many seconds it will be built, about; 0: nobody knows.
+	SecondsLeft float64 `json:"left"`
 	// Unreadable counts the values that the index could not read since this node started.
 	Unreadable int64 `json:"unreadable,omitempty"`
 }
 
-// Unreadable returns how many values under an index this node could not read since it started.
-func (k *Keeper) Unreadable() int64 { return k.unreadable.Load() }
+// UnreadableValues returns how many values under an index this node could not read since it started.
+func (k *Maintainer) UnreadableValues() int64 { return k.unreadable.Load() }
 
 // Report says how far this node is.
-func (k *Keeper) Report() Report {
+func (k *Maintainer) Report() Report {
 	top := k.Topology()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	out := Report{Epoch: top.Epoch, Why: k.why}
+	out := Report{Epoch: top.Epoch, LastError: k.why}
 	for _, x := range k.kept {
 		out.Indexes = append(out.Indexes, Progress{
-			Number: x.Number, Done: float64(x.Built) / float64(top.Buckets), Left: k.each.Seconds() * float64(top.Buckets-x.Built),
+			Number: x.Number, FractionDone: float64(x.BuiltBuckets) / float64(top.Buckets), SecondsLeft: k.each.Seconds() * float64(top.Buckets-x.BuiltBuckets),
 			Unreadable: k.ready.unreadable(x.Number).Load(),
 		})
 	}
@@ -389,12 +389,12 @@ func (k *Keeper) Report() Report {
 }
 
 // build adds the next bucket to those indexes that lack it. It is done when none does.
-func (k *Keeper) build(ctx context.Context) (done bool, err error) {
+func (k *Maintainer) build(ctx context.Context) (done bool, err error) {
 	top := k.Topology()
 	k.mu.Lock()
 	b := top.Buckets
 	for _, x := range k.kept {
-		b = min(b, x.Built)
+		b = min(b, x.BuiltBuckets)
 	}
 	k.mu.Unlock()
 	if b == top.Buckets {
@@ -410,9 +410,9 @@ func (k *Keeper) build(ctx context.Context) (done bool, err error) {
 	k.each = (cmp.Or(k.each, took)*(recent-1) + took) / recent
 	built := false
 	for i := range k.kept { // only this goroutine changes them
-		if x := &k.kept[i]; x.Built == b {
-			x.Built++
-			built = built || x.Built == top.Buckets
+		if x := &k.kept[i]; x.BuiltBuckets == b {
+			x.BuiltBuckets++
+			built = built || x.BuiltBuckets == top.Buckets
 		}
 	}
 	if built {
@@ -422,9 +422,9 @@ func (k *Keeper) build(ctx context.Context) (done bool, err error) {
 }
 
 // bucket reads one, slice by slice, as fast as copying may be.
-func (k *Keeper) bucket(ctx context.Context, top *topology.Topology, b unkai.Bucket) error {
+func (k *Maintainer) bucket(ctx context.Context, top *topology.Topology, b unkai.Bucket) error {
 	for r, bytes := range k.slices(top, b) {
-		if err := k.Engine.AddTerms(b, r); err != nil {
+		if err := k.Engine.BackfillTerms(b, r); err != nil {
 			return err
 		}
 		if err := k.pay(ctx, bytes); err != nil {
@@ -438,16 +438,16 @@ func (k *Keeper) bucket(ctx context.Context, top *topology.Topology, b unkai.Buc
 func scanned(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
 
 // slices are the parts in which a bucket is read, and about how many bytes each has.
-func (k *Keeper) slices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.Range, int] {
-	return func(yield func(store.Range, int) bool) {
+func (k *Maintainer) slices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.HashRange, int] {
+	return func(yield func(store.HashRange, int) bool) {
 		s := k.Engine.Stats()
 		bytes := scanned(&s) / int64(top.Buckets)
 		slices := uint64(min(max(1, bytes/slice), 1<<16))
 		space := top.Space()
-		first, last := space.First(b), space.Last(b)
+		first, last := space.FirstHash(b), space.LastHash(b)
 		width := (last-first)/slices + 1
 		for at := first; ; at += width {
-			r := store.Range{First: at, Last: min(last, at+width-1)}
+			r := store.HashRange{First: at, Last: min(last, at+width-1)}
 			if r.Last < at {
 				r.Last = last
 			}
@@ -459,10 +459,10 @@ func (k *Keeper) slices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.
 }
 
 // pay waits for bytes that were read: as copying does, and as long as the throttle of jobs asks.
-func (k *Keeper) pay(ctx context.Context, bytes int) error {
+func (k *Maintainer) pay(ctx context.Context, bytes int) error {
 	err := k.throttle.Wait(ctx, bytes, func() (int64, error) { return k.Topology().Throttle, nil })
 	if err != nil {
 		return err
 	}
-	return k.Pace(ctx, bytes)
+	return k.WaitForThrottle(ctx, bytes)
 }

@@ -45,7 +45,7 @@ type hurt struct {
 	sought  int  // hashes that were looked up one by one
 }
 
-func (h *hurt) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (h *hurt) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	for _, r := range ranges {
 		if r.First == r.Last {
 			h.sought++
@@ -69,22 +69,22 @@ func (h *hurt) RemoveTerms(gone []store.Candidate) ([]store.Candidate, error) {
 	return h.Engine.RemoveTerms(gone)
 }
 
-func (h *hurt) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+func (h *hurt) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	if h.read++; h.read == 1 {
 		h.durable = h.waited
 	}
 	if h.damaged {
-		return func(yield func(store.Candidate, error) bool) { yield(store.Candidate{}, store.ErrDamaged) }
+		return func(yield func(store.Candidate, error) bool) { yield(store.Candidate{}, store.ErrCorrupt) }
 	}
-	return h.Engine.Candidates(from, last)
+	return h.Engine.ScanCandidates(from, last)
 }
 
-func (h *hurt) DropTerms(index uint32) error {
+func (h *hurt) DropIndex(index uint32) error {
 	if h.full {
 		return store.ErrFull
 	}
 	h.damaged = false
-	return h.Engine.DropTerms(index)
+	return h.Engine.DropIndex(index)
 }
 
 type one struct {
@@ -92,7 +92,7 @@ type one struct {
 	t      *testing.T
 	engine *hurt
 	file   file
-	keeper *indexes.Keeper
+	keeper *indexes.Maintainer
 	behind bool // another replica may hold earlier records
 	paced  int  // how often the keeper has made way for others
 	paid   int  // for how many bytes
@@ -104,11 +104,11 @@ func begin(t *testing.T) *one {
 		o.engine = &hurt{Engine: e}
 		return o.engine
 	})
-	top, err := o.Top.Load().Raise(topology.NewestLevel)
+	top, err := o.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Set(t, top)
+	o.SetTopology(t, top)
 	o.open(false)
 	return o
 }
@@ -118,27 +118,27 @@ const seek = 1 << 20
 // open has another process keep the indexes.
 func (o *one) open(loose bool) {
 	n := o.Nodes[0]
-	may := func(ctx context.Context, b unkai.Bucket, gone []replica.Gone) []replica.Hold {
+	may := func(ctx context.Context, b unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
 		if o.behind {
-			return slices.Repeat([]replica.Hold{{Held: replica.HeldOther}}, len(gone))
+			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica}}, len(gone))
 		}
 		return n.CanPurge(ctx, b, gone)
 	}
 	pace := func(ctx context.Context, bytes int) error {
 		o.paced++
 		o.paid += bytes
-		return n.Yield(ctx, bytes)
+		return n.WaitForThrottle(ctx, bytes)
 	}
-	o.keeper = indexes.Open(indexes.Config{Engine: o.engine, Topology: o.Top.Load, File: &o.file, Loose: loose, Pace: pace, Seek: seek, CanPurge: may, Log: n.Log})
+	o.keeper = indexes.Open(indexes.Config{Engine: o.engine, Topology: o.Topology.Load, StateFile: &o.file, RelaxedSync: loose, WaitForThrottle: pace, SeekCost: seek, CanPurge: may, Log: n.Log})
 }
 
 func (o *one) index(change func(t *topology.Topology) (topology.Topology, error)) {
 	o.t.Helper()
-	top, err := change(o.Top.Load())
+	top, err := change(o.Topology.Load())
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	o.Set(o.t, top)
+	o.SetTopology(o.t, top)
 }
 
 func add(t *topology.Topology) (topology.Topology, error) { return t.AddIndex(nil, "user") }
@@ -156,8 +156,8 @@ func (o *one) build() {
 // entries is how many an index has.
 func (o *one) entries(number uint32) (n int) {
 	o.t.Helper()
-	first, last := store.AllTerms(number)
-	for _, err := range o.engine.Engine.Candidates(store.Candidate{Term: first}, last) {
+	first, last := store.TermBounds(number)
+	for _, err := range o.engine.Engine.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -174,17 +174,17 @@ func TestIndexesFollowTheTopology(t *testing.T) {
 		o.Accept(t, o.Nodes[0], fmt.Sprint("k", i), `{"user":"joe"}`, 1<<20)
 	}
 	o.index(add)
-	if o.keeper.Built(1) {
+	if o.keeper.IsBuilt(1) {
 		t.Error("it is built before anything was done")
 	}
 	o.build()
 	for i := range 5 {
 		o.Accept(t, o.Nodes[0], fmt.Sprint("k", i), `{"user":"ann"}`, 1<<30)
 	}
-	if n := o.entries(1); !o.keeper.Built(1) || n != 25 {
-		t.Errorf("%d entries, built: %v", n, o.keeper.Built(1))
+	if n := o.entries(1); !o.keeper.IsBuilt(1) || n != 25 {
+		t.Errorf("%d entries, built: %v", n, o.keeper.IsBuilt(1))
 	}
-	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 20 || !o.engine.durable {
+	if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != 20 || !o.engine.durable {
 		t.Errorf("%d entries are left of 20 keys, after all was durable: %v: %v", o.entries(1), o.engine.durable, err)
 	}
 	o.index(func(t *topology.Topology) (topology.Topology, error) { return t.RemoveIndex(nil, "user") })
@@ -197,7 +197,7 @@ func TestIndexesFollowTheTopology(t *testing.T) {
 	o.build()
 	o.index(add)
 	o.build()
-	if o.entries(1) != 0 || o.entries(2) != 20 || o.keeper.Built(1) || !o.keeper.Built(2) {
+	if o.entries(1) != 0 || o.entries(2) != 20 || o.keeper.IsBuilt(1) || !o.keeper.IsBuilt(2) {
 		t.Errorf("%d entries of the index that was removed, and %d of the next", o.entries(1), o.entries(2))
 	}
 }
@@ -231,7 +231,7 @@ func TestManyOutdatedEntriesGoAtFullSpeed(t *testing.T) {
 			}
 		}
 		o.paced = 0
-		if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 1000 || (o.paced > 0) != (i == 0) {
+		if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != 1000 || (o.paced > 0) != (i == 0) {
 			t.Errorf("after %d changes %d entries are left, and others were made way for %d times: %v", changes, o.entries(1), o.paced, err)
 		}
 	}
@@ -248,7 +248,7 @@ func TestFirstTidyOfManyKeysMakesWay(t *testing.T) {
 		}
 	}
 	o.paced = 0
-	if err := o.keeper.Tidy(t.Context()); err != nil || o.paced == 0 {
+	if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.paced == 0 {
 		t.Errorf("others were made way for %d times: %v", o.paced, err)
 	}
 }
@@ -268,7 +268,7 @@ func TestFirstTidyLooksUpLittleAndPaysForIt(t *testing.T) {
 	}
 	o.open(false) // it does not know which
 	o.paid = 0
-	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 2*keys-changed {
+	if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != 2*keys-changed {
 		t.Errorf("%d entries are left, want %d: %v", o.entries(1), 2*keys-changed, err)
 	}
 	if n := o.engine.sought; n < changed || n > 3*changed || o.paid < n*seek {
@@ -281,7 +281,7 @@ func TestWhatWasNotEnteredIsWhenItIsWrittenAgain(t *testing.T) {
 	o := begin(t)
 	o.index(add)
 	o.build()
-	o.engine.SetTerms(nil)
+	o.engine.SetIndexer(nil)
 	o.Accept(t, o.Nodes[0], "k", "\ufeff"+`{"user":"joe"}`, 1<<20)
 	o.open(false)
 	o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<30)
@@ -303,7 +303,7 @@ func TestAFailedTidyIsTriedAgain(t *testing.T) {
 		o.index(add)
 		o.build()
 		o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
-		if err := o.engine.Drop(o.Call("k").Bucket); err != nil {
+		if err := o.engine.DropBucket(o.NewCall("k").Bucket); err != nil {
 			t.Fatal(err)
 		}
 		for _, full := range []bool{true, false} {
@@ -331,7 +331,7 @@ func TestASmallIndexIsLookedUp(t *testing.T) {
 	o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
 	o.Accept(t, o.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
 	o.paid = 0
-	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != 1 || o.paid > large {
+	if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != 1 || o.paid > large {
 		t.Errorf("%d entries are left, after %d bytes: %v", o.entries(1), o.paid, err)
 	}
 }
@@ -346,12 +346,12 @@ func TestBucketsThatLeftAreTidiedAlone(t *testing.T) {
 		o.Accept(t, o.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, k), 1<<20)
 	}
 	for b := range unkai.Bucket(12) {
-		if err := o.engine.Drop(b); err != nil {
+		if err := o.engine.DropBucket(b); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stay := int(o.engine.Stats().Items)
-	if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != stay || o.engine.sought != keys-stay {
+	if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != stay || o.engine.sought != keys-stay {
 		t.Errorf("%d entries are left for %d keys, and %d were looked up: %v", o.entries(1), stay, o.engine.sought, err)
 	}
 }
@@ -366,7 +366,7 @@ func TestWhatStaysIsLookedAtAgain(t *testing.T) {
 	o.Accept(t, o.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
 	for i, want := range []int{2, 2, 2, 1} { // the first looks at all
 		o.behind, o.engine.busy = i < 2, i == 2
-		if err := o.keeper.Tidy(t.Context()); err != nil || o.entries(1) != want {
+		if err := o.keeper.CollectGarbage(t.Context()); err != nil || o.entries(1) != want {
 			t.Errorf("%d entries, want %d: %v", o.entries(1), want, err)
 		}
 	}
@@ -381,7 +381,7 @@ func TestWhatWasBuiltIsRemembered(t *testing.T) {
 	} {
 		o.file = nil
 		o.open(c.loose)
-		if len(o.Top.Load().Indexes) == 0 {
+		if len(o.Topology.Load().Indexes) == 0 {
 			o.index(add)
 		}
 		o.build()
@@ -391,8 +391,8 @@ func TestWhatWasBuiltIsRemembered(t *testing.T) {
 			}
 		}
 		o.open(c.next)
-		if o.keeper.Built(1) != c.built {
-			t.Errorf("%+v: it is built: %v", c, o.keeper.Built(1))
+		if o.keeper.IsBuilt(1) != c.built {
+			t.Errorf("%+v: it is built: %v", c, o.keeper.IsBuilt(1))
 		}
 	}
 }
@@ -404,15 +404,15 @@ func TestDamagedIndexesAreBuiltAnew(t *testing.T) {
 	o.build()
 	o.Accept(t, o.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
 	o.engine.damaged = true
-	first, last := store.AllTerms(1)
+	first, last := store.TermBounds(1)
 	for _, err := range o.keeper.Candidates(store.Candidate{Term: first}, last) {
 		if err == nil {
 			t.Error("damage is not told")
 		}
 	}
 	o.build()
-	if o.engine.damaged || !o.keeper.Built(1) || o.entries(1) != 1 {
-		t.Errorf("damaged %v, built %v, %d entries", o.engine.damaged, o.keeper.Built(1), o.entries(1))
+	if o.engine.damaged || !o.keeper.IsBuilt(1) || o.entries(1) != 1 {
+		t.Errorf("damaged %v, built %v, %d entries", o.engine.damaged, o.keeper.IsBuilt(1), o.entries(1))
 	}
 }
 
@@ -420,29 +420,29 @@ func TestDamagedIndexesAreBuiltAnew(t *testing.T) {
 func TestTimeLeftFollowsThePace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 1, 256)
-		top, err := c.Top.Load().Raise(topology.NewestLevel)
+		top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 		if err == nil {
 			top, err = add(&top)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Set(t, top)
+		c.SetTopology(t, top)
 		n, each := c.Nodes[0], 10*time.Second
 		k := indexes.Open(indexes.Config{
-			Engine: n.Engine, Topology: c.Top.Load, File: new(file), CanPurge: n.CanPurge, Log: n.Log,
-			Pace: func(context.Context, int) error { <-time.After(each); return nil },
+			Engine: n.Engine, Topology: c.Topology.Load, StateFile: new(file), CanPurge: n.CanPurge, Log: n.Log,
+			WaitForThrottle: func(context.Context, int) error { <-time.After(each); return nil },
 		})
 		for _, until := range []float64{0.25, 0.5} {
 			var p indexes.Progress
-			for p.Done < until {
+			for p.FractionDone < until {
 				if _, err := k.Step(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				p = k.Report().Indexes[0]
 			}
-			if want := (1 - p.Done) * 256 * each.Seconds(); p.Left < 0.8*want || p.Left > 1.2*want {
-				t.Errorf("at %v for each bucket %.0f s are said to be left, not %.0f", each, p.Left, want)
+			if want := (1 - p.FractionDone) * 256 * each.Seconds(); p.SecondsLeft < 0.8*want || p.SecondsLeft > 1.2*want {
+				t.Errorf("at %v for each bucket %.0f s are said to be left, not %.0f", each, p.SecondsLeft, want)
 			}
 			each /= 10
 		}

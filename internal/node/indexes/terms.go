@@ -48,8 +48,8 @@ func (s set) countUnreadable(e *store.Entry, found []store.Term) bool {
 		return false
 	}
 	// A term proves that the value, or a sibling, was parsed. So most values are parsed only once.
-	parsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value != terms.Many })
-	if parsed || terms.IsReadable(e.Record.Item.Value) {
+	parsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value != terms.OverflowTerm })
+	if parsed || terms.IsIndexable(e.Record.Item.Value) {
 		return false
 	}
 	for i := range s {
@@ -74,7 +74,7 @@ func (s set) terms(dst []store.Term, e store.Entry) []store.Term {
 // marked reports whether a value of a record may have a byte-order mark, with which the third release
 // took it for no JSON.
 func marked(r store.Record) bool {
-	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.Tail, terms.ByteOrderMark)
+	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.CausalMeta, terms.ByteOrderMark)
 }
 
 func (s set) has(key []byte) bool {
@@ -88,10 +88,10 @@ func (s set) has(key []byte) bool {
 
 func (x *index) append(dst []store.Term, r *store.Record) []store.Term {
 	switch {
-	case len(r.Tail) > 0:
-		known, err := replica.Causal(r)
+	case len(r.CausalMeta) > 0:
+		known, err := replica.DecodeCausal(r)
 		if err != nil { // it is damaged, and read whatever is asked
-			return append(dst, store.Term{Index: x.number, Value: terms.Many})
+			return append(dst, store.Term{Index: x.number, Value: terms.OverflowTerm})
 		}
 		for _, it := range known.Siblings(nil, 0) {
 			dst = x.appendValue(dst, it.Value)
@@ -104,8 +104,8 @@ func (x *index) append(dst []store.Term, r *store.Record) []store.Term {
 }
 
 func (x *index) appendValue(dst []store.Term, value []byte) []store.Term {
-	var room [4]terms.Value
-	for _, v := range x.path.Append(room[:0], value) {
+	var room [4]terms.Term
+	for _, v := range x.path.AppendTerms(room[:0], value) {
 		dst = append(dst, store.Term{Index: x.number, Value: v})
 	}
 	return dst

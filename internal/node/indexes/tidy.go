@@ -75,7 +75,7 @@ func (t *touched) has(hash uint64) bool {
 }
 
 // tidy removes entries that are no longer true, if there may be many.
-func (k *Keeper) tidy(ctx context.Context) error {
+func (k *Maintainer) tidy(ctx context.Context) error {
 	if k.touched == nil {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (k *Keeper) tidy(ctx context.Context) error {
 	switch {
 	case !k.left.IsZero() && time.Now().After(k.left):
 		k.tidied, k.left = false, time.Now().Add(leftAfter) // again then, unless this goes well
-		err := k.Tidy(ctx)
+		err := k.CollectGarbage(ctx)
 		if k.tidied {
 			k.left = time.Time{}
 		}
@@ -93,12 +93,12 @@ func (k *Keeper) tidy(ctx context.Context) error {
 	case k.touched.count.Load() < max(tidyLeast, k.entries/8):
 		return nil
 	}
-	return k.Tidy(ctx)
+	return k.CollectGarbage(ctx)
 }
 
-// Tidy removes entries that are no longer true. The first time it compares all with the records, and
+// CollectGarbage removes entries that are no longer true. The first time it compares all with the records, and
 // then looks at those of keys that have lost terms since.
-func (k *Keeper) Tidy(ctx context.Context) error {
+func (k *Maintainer) CollectGarbage(ctx context.Context) error {
 	k.mu.Lock()
 	ready := k.ready
 	k.mu.Unlock()
@@ -127,7 +127,7 @@ func (k *Keeper) Tidy(ctx context.Context) error {
 }
 
 // examineSuspects counts all entries, and examines those of some hashes.
-func (k *Keeper) examineSuspects(ctx context.Context, ready set, suspect func(hash uint64) bool) error {
+func (k *Maintainer) examineSuspects(ctx context.Context, ready set, suspect func(hash uint64) bool) error {
 	var part []store.Candidate
 	err := k.eachEntry(ctx, ready, func(c store.Candidate) {
 		if k.entries++; suspect(c.Hash) {
@@ -149,9 +149,9 @@ func (k *Keeper) examineSuspects(ctx context.Context, ready set, suspect func(ha
 
 // eachEntry visits all entries. After each few thousand it lets go of the store, makes way for clients,
 // and calls between, if there is one.
-func (k *Keeper) eachEntry(ctx context.Context, ready set, visit func(store.Candidate), between func() error) error {
+func (k *Maintainer) eachEntry(ctx context.Context, ready set, visit func(store.Candidate), between func() error) error {
 	for _, x := range ready {
-		first, last := store.AllTerms(x.number)
+		first, last := store.TermBounds(x.number)
 		for from, n := (store.Candidate{Term: first}), readAtOnce; n == readAtOnce; {
 			n = 0
 			for c, err := range k.Candidates(from, last) {
@@ -180,7 +180,7 @@ func (k *Keeper) eachEntry(ctx context.Context, ready set, visit func(store.Cand
 var errChanged = errors.New("the indexes have changed")
 
 // yield makes way for clients after so many bytes were read.
-func (k *Keeper) yield(ctx context.Context, bytes int) error {
+func (k *Maintainer) yield(ctx context.Context, bytes int) error {
 	switch _, _, changed := k.wanted(); {
 	case changed || k.hurt.Load():
 		return errChanged
@@ -188,7 +188,7 @@ func (k *Keeper) yield(ctx context.Context, bytes int) error {
 		// More are outdated than there should be in all: who makes them can wait for the processor.
 		return ctx.Err()
 	}
-	return k.Pace(ctx, bytes)
+	return k.WaitForThrottle(ctx, bytes)
 }
 
 // settled is told when a write is durable.
@@ -198,9 +198,9 @@ func (s settled) WriteDone(w *store.Write) { s <- w.Err }
 
 // settle waits until records are read as they were written last: what was noted of one that is still
 // on its way would be forgotten.
-func (k *Keeper) settle(ctx context.Context) error {
+func (k *Maintainer) settle(ctx context.Context) error {
 	done := make(settled, 1)
-	k.Engine.Barrier(&store.Write{Done: done})
+	k.Engine.Barrier(&store.Write{Callback: done})
 	select {
 	case err := <-done:
 		return err
@@ -211,7 +211,7 @@ func (k *Keeper) settle(ctx context.Context) error {
 
 // examine removes those candidates whose record does not have the term, once no other replica can
 // have an earlier one that has: what is here may be in doubt, and the earlier one still stand.
-func (k *Keeper) examine(ctx context.Context, ready set, part []store.Candidate) error {
+func (k *Maintainer) examine(ctx context.Context, ready set, part []store.Candidate) error {
 	space := k.Topology().Space()
 	slices.SortFunc(part, func(a, b store.Candidate) int { return cmp.Compare(a.Hash, b.Hash) })
 	var gone []store.Candidate
@@ -242,20 +242,20 @@ func (k *Keeper) examine(ctx context.Context, ready set, part []store.Candidate)
 }
 
 // untrue are those candidates of a bucket that can go.
-func (k *Keeper) untrue(ctx context.Context, ready set, b unkai.Bucket, part []store.Candidate) (out []store.Candidate, err error) {
-	var ranges []store.Range
+func (k *Maintainer) untrue(ctx context.Context, ready set, b unkai.Bucket, part []store.Candidate) (out []store.Candidate, err error) {
+	var ranges []store.HashRange
 	for _, c := range part {
 		if n := len(ranges); n == 0 || ranges[n-1].First != c.Hash {
-			ranges = append(ranges, store.Range{First: c.Hash, Last: c.Hash})
+			ranges = append(ranges, store.HashRange{First: c.Hash, Last: c.Hash})
 		}
 	}
 	has := map[store.Candidate]bool{} // without versions
 	stays := map[uint64]bool{}        // hashes
-	var there []replica.Gone
+	var there []replica.Tombstone
 	var terms []store.Term
-	read := len(ranges) * k.Seek
+	read := len(ranges) * k.SeekCost
 	for e, err := range store.ScanRanges(k.Engine, b, ranges) {
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			for _, c := range part {
 				k.touched.again(c.Hash)
 			}
@@ -269,17 +269,17 @@ func (k *Keeper) untrue(ctx context.Context, ready set, b unkai.Bucket, part []s
 		for _, t := range terms {
 			has[store.Candidate{Term: t, Hash: e.Hash}] = true
 		}
-		if len(e.Record.Tail) == 0 && e.Record.Ballot != 0 { // others can always be merged
-			there = append(there, replica.Gone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Epoch: e.Record.Epoch})
+		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 { // others can always be merged
+			there = append(there, replica.Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Epoch: e.Record.Epoch})
 		}
 	}
 	part = slices.DeleteFunc(slices.Clone(part), func(c store.Candidate) bool { return has[store.Candidate{Term: c.Term, Hash: c.Hash}] })
-	there = slices.DeleteFunc(there, func(g replica.Gone) bool {
+	there = slices.DeleteFunc(there, func(g replica.Tombstone) bool {
 		return !slices.ContainsFunc(part, func(c store.Candidate) bool { return c.Hash == g.Hash })
 	})
 	if len(there) > 0 {
 		for i, hold := range k.CanPurge(ctx, b, there) {
-			if hold.Held != replica.NotHeld {
+			if hold.Reason != replica.NotBlocked {
 				stays[there[i].Hash] = true
 				k.touched.again(there[i].Hash)
 			}

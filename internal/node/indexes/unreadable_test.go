@@ -24,7 +24,7 @@ func TestUnreadableValuesAreCounted(t *testing.T) {
 		{nested(terms.MaxDepth, 0), 0},
 		{nested(terms.MaxDepth, 300_000), 0},
 		{`{"other":1}`, 0},
-		{string(terms.AppendGiven(nil, []byte("city=Paris"))) + "not JSON", 0},
+		{string(terms.AppendExplicit(nil, []byte("city=Paris"))) + "not JSON", 0},
 		{nested(terms.MaxDepth+1, 0), 1},
 		{nested(terms.MaxDepth+1, 300_000), 1},
 		{`{"user":"joe"`, 1},
@@ -34,7 +34,7 @@ func TestUnreadableValuesAreCounted(t *testing.T) {
 		o.Accept(t, o.Nodes[0], key, c.value, 1<<20)
 		o.Accept(t, o.Nodes[0], key, `{"user":"ann"}`, 1<<30) // does not count the old value again
 		want += c.unreadable
-		if total, index := o.keeper.Unreadable(), o.keeper.Report().Indexes[0].Unreadable; total != want || index != want {
+		if total, index := o.keeper.UnreadableValues(), o.keeper.Report().Indexes[0].Unreadable; total != want || index != want {
 			t.Fatalf("after value %d: %d in total and %d for the index, want %d", i, total, index, want)
 		}
 	}

@@ -18,7 +18,7 @@ func already(t *topology.Topology, c topology.Change) string {
 	switch {
 	case removed(t, c):
 		return who + ": already removed; nothing to do"
-	case c.GiveUp, t.Job != nil && t.Job.Outcome == topology.Cancelled:
+	case c.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
 		return ""
 	case c.Kind == topology.KindAttach && all(t, c, topology.Attached) && !making(t, c):
 		return who + ": already attached; nothing to do"
@@ -38,7 +38,7 @@ func removed(t *topology.Topology, c topology.Change) bool {
 }
 
 // all reports whether the nodes that a change is about, and there are some, are in a state.
-func all(t *topology.Topology, c topology.Change, want topology.State) bool {
+func all(t *topology.Topology, c topology.Change, want topology.NodeState) bool {
 	return len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool {
 		m, ok := t.Node(id)
 		return !ok || m.State != want
@@ -48,7 +48,7 @@ func all(t *topology.Topology, c topology.Change, want topology.State) bool {
 // making reports whether the running job does what a change wants.
 func making(t *topology.Topology, c topology.Change) bool {
 	j := t.Job
-	if j == nil || j.Outcome != topology.Running {
+	if j == nil || j.Outcome != topology.JobRunning {
 		return false
 	}
 	ours := func(id unkai.NodeID) bool { return slices.Contains(j.Nodes, id) }
@@ -64,8 +64,8 @@ func making(t *topology.Topology, c topology.Change) bool {
 // alreadyPlanned is the plan of what is so already, and why.
 func alreadyPlanned(t *topology.Topology, c topology.Change, why string) api.Plan {
 	out := api.Plan{
-		Kind: string(c.Kind), Nodes: ids(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, Already: why,
-		Flows: []api.Flow{}, Shares: []api.Share{}, Warnings: []string{},
+		Kind: string(c.Kind), Nodes: ids(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: why,
+		Flows: []api.Flow{}, NodeChanges: []api.NodeChange{}, Warnings: []string{},
 	}
 	out.Quorum.Before.N, out.Quorum.Before.R, out.Quorum.Before.W = t.Quorum()
 	out.Quorum.After = out.Quorum.Before

@@ -10,19 +10,19 @@ import (
 
 // farewells tell for whose sake drained nodes are not removed yet.
 func (o *Operator) farewells(top *topology.Topology) (out []string) {
-	if j := top.Job; j.Outcome != topology.Running || j.Held || top.Moving() > 0 {
+	if j := top.Job; j.Outcome != topology.JobRunning || j.HasDeferred || top.CountMigrating() > 0 {
 		return nil
 	}
-	for _, id := range top.Departing() {
-		if c := o.cfg.Nodes.Clients(id); c > 0 && o.cfg.Nodes.Reachable(id) {
-			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", clients(c), id, o.cfg.Farewell.Seconds()))
+	for _, id := range top.DrainedNodes() {
+		if c := o.cfg.Nodes.ClientCount(id); c > 0 && o.cfg.Nodes.IsReachable(id) {
+			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", clients(c), id, o.cfg.DrainTimeout.Seconds()))
 		}
 	}
 	return out
 }
 
 // warnOfClients tells of the clients of nodes that a plan would have removed.
-func (o *Operator) warnOfClients(top *topology.Topology, p *topology.Plan, asked []topology.Load) (out []string) {
+func (o *Operator) warnOfClients(top *topology.Topology, p *topology.Plan, asked []topology.NodeLoad) (out []string) {
 	for i, l := range asked {
 		id := top.Nodes[i].ID
 		if l.Clients == 0 || !takesOut(p, id) {
@@ -32,7 +32,7 @@ func (o *Operator) warnOfClients(top *topology.Topology, p *topology.Plan, asked
 		if l.Clients == 1 {
 			are = "is"
 		}
-		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", clients(l.Clients), are, id, o.cfg.Farewell.Seconds()))
+		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", clients(l.Clients), are, id, o.cfg.DrainTimeout.Seconds()))
 	}
 	return out
 }

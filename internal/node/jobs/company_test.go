@@ -16,21 +16,21 @@ type company struct {
 	peers      map[unkai.NodeID]string
 }
 
-func (c company) Reachable(id unkai.NodeID) bool { return c.here[id] }
+func (c company) IsReachable(id unkai.NodeID) bool { return c.here[id] }
 
-func (c company) Peer(id unkai.NodeID) string { return c.peers[id] }
+func (c company) PeerAddr(id unkai.NodeID) string { return c.peers[id] }
 
-func (c company) Full(id unkai.NodeID) bool { return c.full[id] }
+func (c company) IsFull(id unkai.NodeID) bool { return c.full[id] }
 
-func (company) Clients(unkai.NodeID) int64 { return 0 }
+func (company) ClientCount(unkai.NodeID) int64 { return 0 }
 
-func (company) Loads(_ context.Context, top *topology.Topology) []topology.Load {
-	return make([]topology.Load, len(top.Nodes))
+func (company) FetchLoads(_ context.Context, top *topology.Topology) []topology.NodeLoad {
+	return make([]topology.NodeLoad, len(top.Nodes))
 }
 
-func (company) Slowed(context.Context, *topology.Topology) []api.Slowed { return nil }
+func (company) ThrottledNodes(context.Context, *topology.Topology) []api.ThrottledNode { return nil }
 
-func (company) Ask(context.Context, unkai.NodeID, string, any, any) error {
+func (company) Call(context.Context, unkai.NodeID, string, any, any) error {
 	return errors.New("nobody is asked")
 }
 

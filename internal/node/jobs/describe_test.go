@@ -16,7 +16,7 @@ func TestWhatIsGivenUpIsNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.GivenUp = 3
+	p.GivenUpBuckets = 3
 	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if the lost data can be recovered") {
 		t.Errorf("%q", w)
 	}
@@ -39,23 +39,23 @@ func TestBucketsSentBackAreNamed(t *testing.T) {
 		return slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, " deferred buckets ") })
 	}
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
-	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-	become(top.Proceed(nil, nil, 8, nil), nil)
+	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	become(top.AdvanceMigrations(nil, nil, 8, nil), nil)
 	if said() {
 		t.Errorf("nothing was: %q", waits())
 	}
-	b := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Joining) > 0 }))
-	next, _ := top.Renew([]topology.Renewal{{Bucket: b, Epoch: top.Route(b).Epoch}})
+	b := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	next, _ := top.RenewEpochs([]topology.EpochRenewal{{Bucket: b, Epoch: top.Route(b).Epoch}})
 	become(next, nil)
 	if !said() {
 		t.Errorf("it says nothing while others move: %q", waits())
 	}
-	for top.Moving() > 0 {
+	for top.CountMigrating() > 0 {
 		var all []unkai.Bucket
 		for b := range unkai.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
-		become(top.Proceed(all, all, 16, nil), nil)
+		become(top.AdvanceMigrations(all, all, 16, nil), nil)
 	}
 	if !said() || !slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, "to drop its old copies") }) {
 		t.Errorf("it says nothing when all others have arrived: %q", waits())
@@ -64,19 +64,19 @@ func TestBucketsSentBackAreNamed(t *testing.T) {
 
 // A share that is uneven afterwards is put down to zones only where there are some.
 func TestUnevenSharesAreExplained(t *testing.T) {
-	share := topology.Share{Node: 7, After: 4, Ideal: 10}
+	share := topology.NodeChange{Node: 7, ReplicasAfter: 4, IdealAfter: 10}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for _, c := range []struct {
-		kind  topology.Kind
-		zones *topology.ZoneSpan
+		kind  topology.ChangeKind
+		zones *topology.ZoneTolerance
 		why   string
 	}{
-		{topology.KindReplace, &topology.ZoneSpan{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
+		{topology.KindReplace, &topology.ZoneTolerance{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
 		{topology.KindReplace, nil, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
-		{topology.KindWeigh, &topology.ZoneSpan{}, "replicas must be in different zones, and the zones differ in total weight"},
+		{topology.KindWeigh, &topology.ZoneTolerance{}, "replicas must be in different zones, and the zones differ in total weight"},
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
-		p := topology.Plan{Change: topology.Change{Kind: c.kind}, Nodes: []topology.Share{share}, Zones: c.zones}
+		p := topology.Plan{Change: topology.Change{Kind: c.kind}, Nodes: []topology.NodeChange{share}, Zones: c.zones}
 		want := "node 0000000000000007 will store 40 % of the target for its weight: " + c.why
 		if w := warnings(&top, &p, nil); !slices.Contains(w, want) {
 			t.Errorf("%s, zones %v: %q", c.kind, c.zones, w)

@@ -18,33 +18,33 @@ func TestFewerReplicas(t *testing.T) {
 	become := becoming(t, &top)
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
 	become(top.Join(topology.Node{ID: 3, Weight: 1}))
-	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
-	for b := range top.Sets {
-		s := &top.Sets[b]
-		*s = topology.Set{Epoch: top.Epoch, Replicas: append(s.Joining, s.Queued...)}
+	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
+	for b := range top.ReplicaSets {
+		s := &top.ReplicaSets[b]
+		*s = topology.ReplicaSet{Epoch: top.Epoch, Replicas: append(s.Joining, s.Queued...)}
 	}
-	next, ok := top.Advance(nil, now)
+	next, ok := top.AdvanceJob(nil, now)
 	if !ok || next.Job != nil {
 		t.Fatalf("%+v", next.Job)
 	}
 	become(next, nil)
-	become(top.Begin(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{3}}, nil, now))
-	become(top.Proceed(nil, nil, 16, nil), nil)
-	o.Note(&top)
+	become(top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{3}}, nil, now))
+	become(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+	o.RecordProgress(&top)
 	j := o.describeJob(&top, top.Job)
-	if said := strings.Join(j.Waits, "\n"); j.Progress != 0 || j.Left != 0 || j.Planned.Buckets != 16 || j.Planned.Replicas != 0 || said != "16 buckets to be repaired before their extra replicas are dropped" {
+	if said := strings.Join(j.WaitReasons, "\n"); j.Progress != 0 || j.SecondsLeft != 0 || j.Planned.Buckets != 16 || j.Planned.Replicas != 0 || said != "16 buckets to be repaired before their extra replicas are dropped" {
 		t.Errorf("%+v", j)
 	}
 	now += 1000
-	become(top.Proceed([]unkai.Bucket{0, 1, 2, 3}, nil, 16, nil), nil)
-	if j = o.describeJob(&top, top.Job); j.Progress != 0.25 || j.Left != 3 || !strings.HasPrefix(j.Waits[0], "12 buckets to be repaired") {
+	become(top.AdvanceMigrations([]unkai.Bucket{0, 1, 2, 3}, nil, 16, nil), nil)
+	if j = o.describeJob(&top, top.Job); j.Progress != 0.25 || j.SecondsLeft != 3 || !strings.HasPrefix(j.WaitReasons[0], "12 buckets to be repaired") {
 		t.Errorf("%+v", j)
 	}
-	top.Job.Planned, top.Job.Moved = topology.Amount{}, topology.Amount{}
+	top.Job.Planned, top.Job.Migrated = topology.MigrationSize{}, topology.MigrationSize{}
 	if j = o.describeJob(&top, top.Job); j.Progress != 1 {
 		t.Errorf("nothing moves: %+v", j)
 	}
-	top.Job.Held = true
+	top.Job.HasDeferred = true
 	if j = o.describeJob(&top, top.Job); j.Progress != 0 {
 		t.Errorf("nothing has set out yet: %+v", j)
 	}

@@ -19,7 +19,7 @@ func (o *Operator) find(top *topology.Topology, name string) (unkai.NodeID, erro
 		case name == "":
 		case id == name:
 			return m.ID, nil
-		case o.cfg.Nodes.Peer(m.ID) == name:
+		case o.cfg.Nodes.PeerAddr(m.ID) == name:
 			there = append(there, m.ID)
 		case strings.HasPrefix(id, name):
 			found = append(found, m.ID)
@@ -36,7 +36,7 @@ func (o *Operator) find(top *topology.Topology, name string) (unkai.NodeID, erro
 		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}
 	for _, id := range slices.Backward(top.Removed) {
-		if name != "" && (strings.HasPrefix(id.String(), name) || o.cfg.Nodes.Peer(id) == name) {
+		if name != "" && (strings.HasPrefix(id.String(), name) || o.cfg.Nodes.PeerAddr(id) == name) {
 			return id, nil
 		}
 	}

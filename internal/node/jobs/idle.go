@@ -14,20 +14,20 @@ var errIdle = errors.New("nothing to do")
 
 // idle says that a change which can begin would change nothing: the job that it begins
 // with has nothing to move, and the nodes are what they were. "" when it would.
-func idle(t *topology.Topology, c topology.Change, loads []topology.Load) string {
+func idle(t *topology.Topology, c topology.Change, loads []topology.NodeLoad) string {
 	if c.Kind != topology.KindWeigh && c.Kind != topology.KindRebalance && c.Kind != topology.KindReplicas {
 		return ""
 	}
-	next, err := t.Begin(c, nil, 0, topology.Away(loads)...)
-	if err != nil || next.Job.Held || next.Moving() > 0 || next.N != t.N || !slices.Equal(next.Nodes, t.Nodes) {
+	next, err := t.StartJob(c, nil, 0, topology.UnreachableNodes(loads)...)
+	if err != nil || next.Job.HasDeferred || next.CountMigrating() > 0 || next.N != t.N || !slices.Equal(next.Nodes, t.Nodes) {
 		return ""
 	}
-	for b := range t.Sets {
-		if !slices.Equal(t.Sets[b].Replicas, next.Sets[b].Replicas) {
+	for b := range t.ReplicaSets {
+		if !slices.Equal(t.ReplicaSets[b].Replicas, next.ReplicaSets[b].Replicas) {
 			return ""
 		}
 	}
-	lost := t.Lost()
+	lost := t.CountLost()
 	switch who := "node " + strings.Join(ids(c.Nodes), ", "); {
 	case c.Kind == topology.KindRebalance && lost > 0:
 		return fmt.Sprintf("%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+

@@ -22,17 +22,17 @@ func TestLostBucketsAreNotWhereTheyBelong(t *testing.T) {
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
 	become(top.Join(topology.Node{ID: 3, Weight: 1}))
 	become(top.Attach(2, 3))
-	for b := range top.Sets {
-		top.Sets[b] = topology.Set{Epoch: top.Epoch, Replicas: top.Sets[b].Joining}
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b] = topology.ReplicaSet{Epoch: top.Epoch, Replicas: top.ReplicaSets[b].Joining}
 	}
 	c := topology.Change{Kind: topology.KindRebalance}
 	if why := idle(&top, c, nil); why != "the cluster is already balanced; nothing to do" {
 		t.Errorf("%q", why)
 	}
 	for _, id := range []unkai.NodeID{2, 3} {
-		become(top.Reborn(id))
+		become(top.StartNewIncarnation(id))
 	}
-	if why := idle(&top, c, nil); top.Lost() != 16 || !strings.HasPrefix(why, "16 buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' ") {
-		t.Errorf("%d are lost: %q", top.Lost(), why)
+	if why := idle(&top, c, nil); top.CountLost() != 16 || !strings.HasPrefix(why, "16 buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' ") {
+		t.Errorf("%d are lost: %q", top.CountLost(), why)
 	}
 }

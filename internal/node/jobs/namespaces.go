@@ -22,31 +22,31 @@ import (
 const countLimit = time.Minute
 
 // Namespaces implements api.Operator.
-func (o *Operator) Namespaces(ctx context.Context) (api.Namespaces, error) {
+func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
-		return api.Namespaces{}, ErrNoTopology
+		return api.NamespaceList{}, ErrNoTopology
 	}
 	return o.describeNamespaces(ctx, top), nil
 }
 
 // describeNamespaces adds up what all nodes tell of the namespaces.
-func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.Namespaces {
+func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
 	reports := reportsOf(ctx, o, top, "namespaces", func() *namespaces.Report {
 		r := namespaces.Report{}
-		if c := o.cfg.Counter(); c != nil {
+		if c := o.cfg.KeyCounter(); c != nil {
 			r = c.Report()
 		}
 		return &r
 	})
-	out, sum, oldest := api.Namespaces{N: top.N, Silent: []string{}}, map[string]namespaces.Figures{}, o.cfg.Now()
+	out, sum, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]namespaces.Stats{}, o.cfg.Now()
 	for i, r := range reports {
 		if r == nil {
-			out.Silent = append(out.Silent, top.Nodes[i].ID.String())
+			out.Unresponsive = append(out.Unresponsive, top.Nodes[i].ID.String())
 			continue
 		}
-		oldest = min(oldest, r.Counted)
-		for prefix, f := range r.Figures {
+		oldest = min(oldest, r.CountedAt)
+		for prefix, f := range r.Stats {
 			all := sum[prefix]
 			all.Add(f)
 			sum[prefix] = all
@@ -54,15 +54,15 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 	}
 	if oldest > 0 {
 		ago := float64(o.cfg.Now()-oldest) / 1000
-		out.Counted = &ago
+		out.CountAgeSeconds = &ago
 	}
-	out.Namespaces = DescribeNamespaces(top, api.NewSurvival(top, o.cfg.Nodes.Reachable, o.cfg.Nodes.Full), sum)
+	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull), sum)
 	return out
 }
 
-// OnNamespaces answers another node's question "namespaces".
-func (o *Operator) OnNamespaces(unkai.NodeID, json.RawMessage) (any, error) {
-	c := o.cfg.Counter()
+// HandleNamespaces answers another node's question "namespaces".
+func (o *Operator) HandleNamespaces(unkai.NodeID, json.RawMessage) (any, error) {
+	c := o.cfg.KeyCounter()
 	if c == nil {
 		return nil, errStarting
 	}
@@ -70,7 +70,7 @@ func (o *Operator) OnNamespaces(unkai.NodeID, json.RawMessage) (any, error) {
 }
 
 // DescribeNamespaces are all namespaces, and first all other keys.
-func DescribeNamespaces(top *topology.Topology, s *api.Survival, of map[string]namespaces.Figures) []api.Namespace {
+func DescribeNamespaces(top *topology.Topology, s *api.FaultTolerance, of map[string]namespaces.Stats) []api.Namespace {
 	survives := map[string]int{} // where it is not as of all other keys
 	for _, n := range s.Namespaces {
 		for _, prefix := range n.Prefixes {
@@ -78,48 +78,48 @@ func DescribeNamespaces(top *topology.Topology, s *api.Survival, of map[string]n
 		}
 	}
 	out := make([]api.Namespace, 0, len(top.Namespaces)+1)
-	add := func(to api.Namespace, regime topology.Regime) {
+	add := func(to api.Namespace, regime topology.Mode) {
 		f := of[to.Prefix]
-		to.Keys, to.Bytes, to.Conflicted, to.Operations, to.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
-		to.Regime, to.Survives = string(regime), s.Worst()
+		to.Keys, to.Bytes, to.KeysWithSiblings, to.Operations, to.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
+		to.Mode, to.ToleratedFailures = string(regime), s.ToleratedFailures()
 		if n, ok := survives[to.Prefix]; ok {
-			to.Survives = n
+			to.ToleratedFailures = n
 		}
 		out = append(out, to)
 	}
-	if top.Others() == nil {
-		add(api.Namespace{R: top.R, W: top.W}, top.Regime(nil))
+	if top.DefaultNamespace() == nil {
+		add(api.Namespace{R: top.R, W: top.W}, top.Mode(nil))
 	}
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
-		add(api.Namespace{Prefix: string(ns.Prefix), R: ns.R, W: ns.W, Siblings: ns.Siblings, Changing: ns.Change != nil}, top.Regime(ns))
+		add(api.Namespace{Prefix: string(ns.Prefix), R: ns.R, W: ns.W, Siblings: ns.Siblings, ModeChanging: ns.Change != nil}, top.Mode(ns))
 	}
 	return out
 }
 
 // SetNamespace implements api.Operator.
-func (o *Operator) SetNamespace(ctx context.Context, w api.NamespaceWish) (api.Namespaces, error) {
+func (o *Operator) SetNamespace(ctx context.Context, w api.NamespaceRequest) (api.NamespaceList, error) {
 	top, err := o.setQuorum(ctx, w)
-	if err == nil && w.Do == "set" && w.Siblings != nil {
+	if err == nil && w.Action == "set" && w.Siblings != nil {
 		top, err = o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			next, err := t.ShowSiblings([]byte(w.Prefix), *w.Siblings)
+			next, err := t.SetSiblings([]byte(w.Prefix), *w.Siblings)
 			return next, refusedNamespace(err)
 		})
 	}
 	if err != nil {
-		return api.Namespaces{}, err
+		return api.NamespaceList{}, err
 	}
 	o.known(ctx, top)
 	return o.describeNamespaces(ctx, top), nil
 }
 
 // setQuorum has a namespace have the R and W that are wanted, or not be there.
-func (o *Operator) setQuorum(ctx context.Context, w api.NamespaceWish) (*topology.Topology, error) {
+func (o *Operator) setQuorum(ctx context.Context, w api.NamespaceRequest) (*topology.Topology, error) {
 	change, err := o.namespaceChange(w)
 	if err != nil {
 		return nil, err
 	}
-	top := o.cfg.Managers.Latest(ctx)
+	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return nil, ErrNoTopology
 	}
@@ -128,19 +128,19 @@ func (o *Operator) setQuorum(ctx context.Context, w api.NamespaceWish) (*topolog
 		return nil, err
 	}
 	run, prefix := o.cfg.Now(), []byte(w.Prefix)
-	if next.RegimeChange() != nil { // its keys can still be changed while this is found out
+	if next.ChangingNamespace() != nil { // its keys can still be changed while this is found out
 		limit, cancel := context.WithTimeout(ctx, countLimit)
 		defer cancel()
-		if err := o.empty(limit, top, namespaces.Question{Run: run, Prefix: prefix}); err != nil {
+		if err := o.empty(limit, top, namespaces.CountRequest{ID: run, Prefix: prefix}); err != nil {
 			return nil, err
 		}
 		run = o.cfg.Now()
 	}
 	begun, err := o.decide(ctx, change)
-	if err != nil || begun.RegimeChange() == nil {
+	if err != nil || begun.ChangingNamespace() == nil {
 		return begun, err
 	}
-	ended, err := o.switchRegime(ctx, begun, namespaces.Question{Run: run + 1, Prefix: prefix})
+	ended, err := o.switchRegime(ctx, begun, namespaces.CountRequest{ID: run + 1, Prefix: prefix})
 	if err != nil {
 		return nil, errors.Join(err, o.cancelRegimeChange(ctx, begun))
 	}
@@ -157,11 +157,11 @@ func (o *Operator) known(ctx context.Context, top *topology.Topology) {
 	defer cancel()
 	var all sync.WaitGroup
 	for _, m := range top.Nodes {
-		if !o.cfg.Nodes.Reachable(m.ID) {
+		if !o.cfg.Nodes.IsReachable(m.ID) {
 			continue
 		}
 		all.Go(func() {
-			if _, err := o.askKeys(ctx, m.ID, namespaces.Question{Epoch: top.Epoch, Done: true}); err != nil {
+			if _, err := o.askKeys(ctx, m.ID, namespaces.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
 				o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
 			}
 		})
@@ -170,18 +170,18 @@ func (o *Operator) known(ctx context.Context, top *topology.Topology) {
 }
 
 // namespaceChange is what a wish makes of a topology.
-func (o *Operator) namespaceChange(w api.NamespaceWish) (func(*topology.Topology) (topology.Topology, error), error) {
+func (o *Operator) namespaceChange(w api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
 	prefix := []byte(w.Prefix)
 	switch {
 	case strings.ContainsRune(w.Prefix, utf8.RuneError):
 		return nil, fmt.Errorf("%w: the prefix must be valid UTF-8", api.ErrBadRequest)
-	case w.Do == "remove":
+	case w.Action == "remove":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.RemoveNamespace(prefix, o.cfg.Now())
 			return next, refusedNamespace(err)
 		}, nil
-	case w.Do != "set":
-		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, w.Do)
+	case w.Action != "set":
+		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, w.Action)
 	}
 	return func(t *topology.Topology) (topology.Topology, error) {
 		next, err := t.SetNamespace(prefix, w.R, w.W, o.cfg.Now())
@@ -195,15 +195,15 @@ func refusedNamespace(err error) error {
 		return nil
 	}
 	kind := api.ErrBadRequest
-	if errors.Is(err, topology.ErrMoving) || errors.Is(err, topology.ErrRegimeChanging) || errors.Is(err, topology.ErrReplicasChanging) || errors.Is(err, topology.ErrLevel) {
+	if errors.Is(err, topology.ErrMigrating) || errors.Is(err, topology.ErrModeChanging) || errors.Is(err, topology.ErrReplicasChanging) || errors.Is(err, topology.ErrNamespacesUnsupported) {
 		kind = api.ErrConflict
 	}
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))
 }
 
 // switchRegime ends the change of a regime when no member holds a key of the namespace.
-func (o *Operator) switchRegime(ctx context.Context, begun *topology.Topology, q namespaces.Question) (*topology.Topology, error) {
-	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(begun.RegimeChange().Change.Until-o.cfg.Now())*time.Millisecond))
+func (o *Operator) switchRegime(ctx context.Context, begun *topology.Topology, q namespaces.CountRequest) (*topology.Topology, error) {
+	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(begun.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
 	defer cancel()
 	for top := begun; ; {
 		q.Epoch = top.Epoch
@@ -213,27 +213,27 @@ func (o *Operator) switchRegime(ctx context.Context, begun *topology.Topology, q
 		}
 		again := false
 		next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			if t.RegimeChange() == nil || t.Regimes != begun.Regimes {
+			if t.ChangingNamespace() == nil || t.ModeEpoch != begun.ModeEpoch {
 				return topology.Topology{}, fmt.Errorf("%w: the change timed out and was cancelled", api.ErrConflict)
 			}
 			again = len(t.Nodes) != len(top.Nodes) || t.Epoch != top.Epoch
-			next, err := t.SwitchRegime(counts)
+			next, err := t.CommitModeChange(counts)
 			return next, refusedNamespace(err)
 		})
 		if err == nil || !again || ctx.Err() != nil {
 			return next, err
 		}
-		top = o.cfg.Managers.Latest(ctx) // somebody has joined, or come back
+		top = o.cfg.Managers.LatestTopology(ctx) // somebody has joined, or come back
 	}
 }
 
 // cancelRegimeChange has the namespace be as before. If that fails the steward does so later.
 func (o *Operator) cancelRegimeChange(ctx context.Context, begun *topology.Topology) error {
 	_, err := o.decide(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
-		if t.RegimeChange() == nil || t.Regimes != begun.Regimes {
+		if t.ChangingNamespace() == nil || t.ModeEpoch != begun.ModeEpoch {
 			return topology.Topology{}, errIdle
 		}
-		return t.CancelRegimeChange()
+		return t.CancelModeChange()
 	})
 	if err == nil || errors.Is(err, errIdle) {
 		return nil
@@ -245,8 +245,8 @@ func (o *Operator) cancelRegimeChange(ctx context.Context, begun *topology.Topol
 const lateLimit = 5 * time.Second
 
 // empty is an error if there are keys of a namespace.
-func (o *Operator) empty(ctx context.Context, top *topology.Topology, q namespaces.Question) error {
-	for began := time.Now(); ; q.Run++ {
+func (o *Operator) empty(ctx context.Context, top *topology.Topology, q namespaces.CountRequest) error {
+	for began := time.Now(); ; q.ID++ {
 		counts, err := o.countNone(ctx, top, q)
 		with := 0
 		for _, c := range counts {
@@ -274,11 +274,11 @@ func which(prefix []byte) string {
 }
 
 // countNone has all members count the keys of a namespace, and is an error if one has any.
-func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q namespaces.Question) ([]topology.KeyCount, error) {
+func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q namespaces.CountRequest) ([]topology.KeyCount, error) {
 	for _, m := range top.Nodes {
-		if !o.cfg.Nodes.Reachable(m.ID) {
+		if !o.cfg.Nodes.IsReachable(m.ID) {
 			how := ""
-			if slices.Contains(top.Owing(), m.ID) {
+			if slices.Contains(top.HandoffPending(), m.ID) {
 				how = " --give-up-lost"
 			}
 			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, which(q.Prefix), m.ID, how)
@@ -303,10 +303,10 @@ func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q name
 	return counts, nil
 }
 
-func (o *Operator) countAt(ctx context.Context, id unkai.NodeID, q namespaces.Question) (topology.KeyCount, error) {
+func (o *Operator) countAt(ctx context.Context, id unkai.NodeID, q namespaces.CountRequest) (topology.KeyCount, error) {
 	a, err := o.askKeys(ctx, id, q)
-	if err == nil && a.Why != "" {
-		err = fmt.Errorf("node %v cannot count its keys: %s", id, a.Why)
+	if err == nil && a.Error != "" {
+		err = fmt.Errorf("node %v cannot count its keys: %s", id, a.Error)
 	}
 	return topology.KeyCount{Node: id, Epoch: a.Epoch, Keys: a.Keys}, err
 }
@@ -315,12 +315,12 @@ func (o *Operator) countAt(ctx context.Context, id unkai.NodeID, q namespaces.Qu
 const askAgain = 50 * time.Millisecond
 
 // askKeys waits until a node has answered how many keys of a namespace it holds.
-func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q namespaces.Question) (a namespaces.Question, err error) {
+func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q namespaces.CountRequest) (a namespaces.CountRequest, err error) {
 	for {
 		if id == o.cfg.Self {
 			a, err = o.answerKeys(q)
 		} else {
-			err = o.cfg.Nodes.Ask(ctx, id, "keys", q, &a)
+			err = o.cfg.Nodes.Call(ctx, id, "keys", q, &a)
 		}
 		if err == nil && a.Done {
 			return a, nil
@@ -333,9 +333,9 @@ func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q namespaces.Qu
 	}
 }
 
-// OnKeys answers another node's question "keys".
-func (o *Operator) OnKeys(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q namespaces.Question
+// HandleKeyCount answers another node's question "keys".
+func (o *Operator) HandleKeyCount(_ unkai.NodeID, question json.RawMessage) (any, error) {
+	var q namespaces.CountRequest
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
 	}
@@ -344,10 +344,10 @@ func (o *Operator) OnKeys(_ unkai.NodeID, question json.RawMessage) (any, error)
 
 var errStarting = errors.New("the node is starting")
 
-func (o *Operator) answerKeys(q namespaces.Question) (namespaces.Question, error) {
-	c := o.cfg.Counter()
+func (o *Operator) answerKeys(q namespaces.CountRequest) (namespaces.CountRequest, error) {
+	c := o.cfg.KeyCounter()
 	if c == nil {
 		return q, errStarting
 	}
-	return c.Answer(q)
+	return c.HandleCount(q)
 }

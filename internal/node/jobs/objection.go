@@ -20,7 +20,7 @@ type objection struct{ error }
 func (objection) Is(target error) bool { return target == api.ErrConflict }
 
 // unmeant refuses what nobody can have meant, unless they say that they did.
-func unmeant(t *topology.Topology, c topology.Change, w api.Wish, loads []topology.Load) error {
+func unmeant(t *topology.Topology, c topology.Change, w api.JobRequest, loads []topology.NodeLoad) error {
 	p, err := t.Plan(c, loads)
 	if err != nil {
 		return refusal(t, err)
@@ -37,24 +37,24 @@ func unmeant(t *topology.Topology, c topology.Change, w api.Wish, loads []topolo
 
 // objections are why a plan is not carried out unless somebody says that they want just
 // that: it costs what nobody can have meant to lose.
-func objections(top *topology.Topology, p *topology.Plan, loads []topology.Load) []string {
+func objections(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) []string {
 	out := []string{}
-	if p.Bared.Buckets > 0 {
-		out = append(out, p.Left()+"; "+instead(top, p, loads)+allTheSame)
+	if p.Shortfall.Buckets > 0 {
+		out = append(out, p.DescribeShortfall()+"; "+instead(top, p, loads)+allTheSame)
 	}
-	if p.Stopped > 0 {
-		out = append(out, fmt.Sprintf("%d available buckets cannot move until more of their new replicas are up, so the job would stall; %s", p.Stopped, allTheSame))
+	if p.BlockedBuckets > 0 {
+		out = append(out, fmt.Sprintf("%d available buckets cannot move until more of their new replicas are up, so the job would stall; %s", p.BlockedBuckets, allTheSame))
 	}
 	return out
 }
 
 // instead is what takes nodes out and leaves as many replicas.
-func instead(top *topology.Topology, p *topology.Plan, loads []topology.Load) string {
+func instead(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) string {
 	if p.Kind != topology.KindDetach {
 		return ""
 	}
 	for _, m := range top.Nodes {
-		here := slices.ContainsFunc(loads, func(l topology.Load) bool { return l.Node == m.ID && l.Alive })
+		here := slices.ContainsFunc(loads, func(l topology.NodeLoad) bool { return l.Node == m.ID && l.Alive })
 		if m.State != topology.Recognised || !here || slices.Contains(p.Change.Nodes, m.ID) {
 			continue
 		}

@@ -18,9 +18,9 @@ type lone struct{ top *topology.Topology }
 
 func (l lone) Topology() *topology.Topology { return l.top }
 
-func (l lone) Latest(context.Context) *topology.Topology { return l.top }
+func (l lone) LatestTopology(context.Context) *topology.Topology { return l.top }
 
-func (l lone) Change(_ context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+func (l lone) ChangeTopology(_ context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	next, err := f(l.top)
 	if err == nil {
 		err = next.Seal()
@@ -35,10 +35,10 @@ func (l lone) Change(_ context.Context, f func(*topology.Topology) (topology.Top
 // answering is a company whose nodes say how they are.
 type answering struct{ company }
 
-func (a answering) Loads(_ context.Context, top *topology.Topology) []topology.Load {
-	out := make([]topology.Load, len(top.Nodes))
+func (a answering) FetchLoads(_ context.Context, top *topology.Topology) []topology.NodeLoad {
+	out := make([]topology.NodeLoad, len(top.Nodes))
 	for i, m := range top.Nodes {
-		out[i] = topology.Load{Node: m.ID, Alive: a.here[m.ID]}
+		out[i] = topology.NodeLoad{Node: m.ID, Alive: a.here[m.ID]}
 	}
 	return out
 }
@@ -61,7 +61,7 @@ func office(t *testing.T, attached, waiting int) (*Operator, *topology.Topology)
 		}
 	}
 	if len(ids) > 0 {
-		become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1))
+		become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1))
 		ends(t, &top)
 	}
 	return o, &top
@@ -72,8 +72,8 @@ func ends(t *testing.T, top *topology.Topology) {
 	t.Helper()
 	become := becoming(t, top)
 	for top.Job != nil {
-		if top.Moving() == 0 {
-			next, ok := top.Advance(nil, 2)
+		if top.CountMigrating() == 0 {
+			next, ok := top.AdvanceJob(nil, 2)
 			if !ok {
 				t.Fatalf("%+v", top.Job)
 			}
@@ -84,16 +84,18 @@ func ends(t *testing.T, top *topology.Topology) {
 		for b := range unkai.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
-		become(top.Proceed(all, all, 16, nil), nil)
+		become(top.AdvanceMigrations(all, all, 16, nil), nil)
 	}
 	strays := map[unkai.Seat][]unkai.Bucket{}
 	for _, m := range top.Nodes {
 		strays[m.Seat] = top.PendingDeletes(m.Seat)
 	}
-	become(top.Deleted(strays), nil)
+	become(top.ConfirmDeletes(strays), nil)
 }
 
-func wish(kind string, nodes ...string) api.Wish { return api.Wish{Kind: kind, Nodes: nodes} }
+func wish(kind string, nodes ...string) api.JobRequest {
+	return api.JobRequest{Kind: kind, Nodes: nodes}
+}
 
 // What leaves keys with fewer replicas than W, as configured, is refused unless somebody says
 // force, whether they have looked at the plan or not; the plan says so too, and what to do.
@@ -102,7 +104,7 @@ func TestTooFewReplicasWantForce(t *testing.T) {
 	for _, test := range []struct {
 		name              string
 		attached, waiting int
-		wish              api.Wish
+		wish              api.JobRequest
 		why               string // "": it begins
 	}{
 		{"one of three", 3, 0, wish("detach", three), ""},
@@ -113,14 +115,14 @@ func TestTooFewReplicasWantForce(t *testing.T) {
 		{"the second of two", 1, 1, wish("attach", two), ""},
 	} {
 		o, top := office(t, test.attached, test.waiting)
-		p, err := o.Plan(t.Context(), test.wish)
+		p, err := o.PlanJob(t.Context(), test.wish)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if why := strings.Join(p.Refused, "\n"); !strings.Contains(why, test.why) || (why == "") != (test.why == "") {
+		if why := strings.Join(p.BlockingWarnings, "\n"); !strings.Contains(why, test.why) || (why == "") != (test.why == "") {
 			t.Errorf("%s: the plan says %q", test.name, why)
 		}
-		for _, why := range p.Refused {
+		for _, why := range p.BlockingWarnings {
 			if !slices.Contains(p.Warnings, why) {
 				t.Errorf("%s: who does not know of refusals is told %q", test.name, p.Warnings)
 			}
@@ -130,12 +132,12 @@ func TestTooFewReplicasWantForce(t *testing.T) {
 			if w.Epoch = epoch; test.why == "" {
 				continue
 			}
-			if _, err := o.Begin(t.Context(), w); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), test.why) || top.Job != nil {
+			if _, err := o.StartJob(t.Context(), w); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), test.why) || top.Job != nil {
 				t.Errorf("%s: %v", test.name, err)
 			}
 		}
 		test.wish.Force = test.why != ""
-		if j, err := o.Begin(t.Context(), test.wish); err != nil || top.Job == nil || j.ID != top.Job.ID {
+		if j, err := o.StartJob(t.Context(), test.wish); err != nil || top.Job == nil || j.ID != top.Job.ID {
 			t.Errorf("%s: %+v %v", test.name, j, err)
 		}
 	}
@@ -144,23 +146,23 @@ func TestTooFewReplicasWantForce(t *testing.T) {
 // Who asks for the same twice has made no mistake, whether it is under way or done, and
 // however they call the node.
 func TestTheSameTwice(t *testing.T) {
-	same := func(o *Operator, w api.Wish, job int, says string) {
+	same := func(o *Operator, w api.JobRequest, job int, says string) {
 		t.Helper()
-		p, err := o.Plan(t.Context(), w)
-		if err != nil || !strings.Contains(p.Already, says) {
-			t.Errorf("%+v: %q %v", w, p.Already, err)
+		p, err := o.PlanJob(t.Context(), w)
+		if err != nil || !strings.Contains(p.NoOpReason, says) {
+			t.Errorf("%+v: %q %v", w, p.NoOpReason, err)
 		}
 		if w.Nodes = p.Nodes; w.Kind == "rebalance" {
 			w.Nodes = nil
 		}
-		if j, err := o.Begin(t.Context(), w); err != nil || j.ID != job {
+		if j, err := o.StartJob(t.Context(), w); err != nil || j.ID != job {
 			t.Errorf("%+v: %+v %v", w, j, err)
 		}
 	}
 	four, five := unkai.NodeID(4).String(), unkai.NodeID(5).String()
-	for _, w := range []api.Wish{wish("detach", four), wish("replace", four, five), {Kind: "weigh", Nodes: []string{four}, Weight: 3}} {
+	for _, w := range []api.JobRequest{wish("detach", four), wish("replace", four, five), {Kind: "weigh", Nodes: []string{four}, Weight: 3}} {
 		o, top := office(t, 4, 1)
-		j, err := o.Begin(t.Context(), w)
+		j, err := o.StartJob(t.Context(), w)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,11 +174,11 @@ func TestTheSameTwice(t *testing.T) {
 		for _, name := range []string{four, "10.0.0.4:11011"} {
 			same(o, wish("detach", name), 0, "node "+four+": already removed; nothing to do")
 		}
-		if _, err := o.Plan(t.Context(), wish("weigh", four)); !errors.Is(err, api.ErrBadRequest) {
+		if _, err := o.PlanJob(t.Context(), wish("weigh", four)); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("what has left can be weighed: %v", err)
 		}
-		p, err := o.Plan(t.Context(), wish("detach", four, unkai.NodeID(3).String()))
-		if err != nil || !slices.Equal(p.Nodes, []string{unkai.NodeID(3).String()}) || p.Already != "" {
+		p, err := o.PlanJob(t.Context(), wish("detach", four, unkai.NodeID(3).String()))
+		if err != nil || !slices.Equal(p.Nodes, []string{unkai.NodeID(3).String()}) || p.NoOpReason != "" {
 			t.Errorf("who is left is not taken out: %+v %v", p, err)
 		}
 	}

@@ -36,8 +36,8 @@ type Operator struct {
 func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: cfg} }
 
 // change is what a wish means for the law.
-func (o *Operator) change(top *topology.Topology, w api.Wish) (topology.Change, error) {
-	c := topology.Change{Kind: topology.Kind(w.Kind), Weight: w.Weight, Zone: w.Zone, Replicas: w.Replicas, GiveUp: w.GiveUpLost}
+func (o *Operator) change(top *topology.Topology, w api.JobRequest) (topology.Change, error) {
+	c := topology.Change{Kind: topology.ChangeKind(w.Kind), Weight: w.Weight, Zone: w.Zone, Replicas: w.Replicas, GiveUpLost: w.GiveUpLost}
 	if w.Weight < 0 || w.Weight > topology.MaxWeight {
 		return c, fmt.Errorf("%w: the weight must be from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
 	}
@@ -62,9 +62,9 @@ func (o *Operator) change(top *topology.Topology, w api.Wish) (topology.Change, 
 	return c, nil
 }
 
-// Plan implements api.Operator.
-func (o *Operator) Plan(ctx context.Context, w api.Wish) (api.Plan, error) {
-	top := o.cfg.Managers.Latest(ctx)
+// PlanJob implements api.Operator.
+func (o *Operator) PlanJob(ctx context.Context, w api.JobRequest) (api.Plan, error) {
+	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return api.Plan{}, ErrNoTopology
 	}
@@ -72,7 +72,7 @@ func (o *Operator) Plan(ctx context.Context, w api.Wish) (api.Plan, error) {
 	if err != nil {
 		return api.Plan{}, err
 	}
-	loads := o.cfg.Nodes.Loads(ctx, top)
+	loads := o.cfg.Nodes.FetchLoads(ctx, top)
 	p, err := top.Plan(c, loads)
 	if err != nil {
 		if why := already(top, c); why != "" {
@@ -93,19 +93,19 @@ func (o *Operator) Plan(ctx context.Context, w api.Wish) (api.Plan, error) {
 func refusal(top *topology.Topology, err error) error {
 	text := strings.TrimPrefix(err.Error(), "topology: ")
 	switch j := top.Job; {
-	case errors.Is(err, topology.ErrBusy), errors.Is(err, topology.ErrMoving) && j != nil:
+	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
 		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
-	case errors.Is(err, topology.ErrForgetting):
+	case errors.Is(err, topology.ErrDeletePending):
 		return api.ErrCleanupPending
-	case errors.Is(err, topology.ErrMoving), errors.Is(err, topology.ErrIdle), errors.Is(err, topology.ErrUndecidable):
+	case errors.Is(err, topology.ErrMigrating), errors.Is(err, topology.ErrNoJob), errors.Is(err, topology.ErrTooFewManagers):
 		return fmt.Errorf("%w: %s", api.ErrConflict, text)
 	}
 	return fmt.Errorf("%w: %s", api.ErrBadRequest, text)
 }
 
-// Begin implements api.Operator.
-func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
-	top := o.cfg.Managers.Latest(ctx)
+// StartJob implements api.Operator.
+func (o *Operator) StartJob(ctx context.Context, w api.JobRequest) (api.Job, error) {
+	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return api.Job{}, ErrNoTopology
 	}
@@ -113,7 +113,7 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 	if err != nil {
 		return api.Job{}, err
 	}
-	loads := o.cfg.Nodes.Loads(ctx, top)
+	loads := o.cfg.Nodes.FetchLoads(ctx, top)
 	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if w.Epoch != 0 && uint32(t.Epoch) != w.Epoch && t.Job == nil {
 			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, w.Epoch, t.Epoch)
@@ -124,7 +124,7 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 		if idle(t, c, loads) != "" {
 			return topology.Topology{}, errIdle
 		}
-		next, err := t.Begin(c, t.Sizes(loads), o.cfg.Now(), topology.Away(loads)...)
+		next, err := t.StartJob(c, t.EstimateBucketSizes(loads), o.cfg.Now(), topology.UnreachableNodes(loads)...)
 		if err != nil {
 			err = refusal(t, err)
 		}
@@ -134,7 +134,7 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 		return o.alreadyBegun(top, c), nil
 	}
 	if err != nil {
-		if top := o.cfg.Managers.Latest(ctx); already(top, c) != "" {
+		if top := o.cfg.Managers.LatestTopology(ctx); already(top, c) != "" {
 			return o.alreadyBegun(top, c), nil
 		}
 		return api.Job{}, err
@@ -148,40 +148,40 @@ func (o *Operator) Begin(ctx context.Context, w api.Wish) (api.Job, error) {
 func (o *Operator) decide(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeLimit)
 	defer cancel()
-	return o.cfg.Managers.Change(ctx, f)
+	return o.cfg.Managers.ChangeTopology(ctx, f)
 }
 
 // Jobs implements api.Operator.
-func (o *Operator) Jobs(ctx context.Context) (api.Jobs, error) {
+func (o *Operator) Jobs(ctx context.Context) (api.JobList, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
-		return api.Jobs{}, ErrNoTopology
+		return api.JobList{}, ErrNoTopology
 	}
-	jobs := o.Describe(top)
+	jobs := o.DescribeJobs(top)
 	if jobs.Running != nil {
-		jobs.Running.Slowed = o.cfg.Nodes.Slowed(ctx, top)
+		jobs.Running.Throttled = o.cfg.Nodes.ThrottledNodes(ctx, top)
 	}
 	if k := o.cfg.Indexes(); k != nil {
-		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !k.Built(x.Number) })
+		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !k.IsBuilt(x.Number) })
 	}
 	return jobs, nil
 }
 
-// Steer implements api.Operator.
-func (o *Operator) Steer(ctx context.Context, order api.Order) (api.Jobs, error) {
-	top := o.cfg.Managers.Latest(ctx)
+// ControlJob implements api.Operator.
+func (o *Operator) ControlJob(ctx context.Context, order api.JobAction) (api.JobList, error) {
+	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
-		return api.Jobs{}, ErrNoTopology
+		return api.JobList{}, ErrNoTopology
 	}
 	var away []unkai.NodeID
 	for _, m := range top.Nodes {
-		if !o.cfg.Nodes.Reachable(m.ID) {
+		if !o.cfg.Nodes.IsReachable(m.ID) {
 			away = append(away, m.ID)
 		}
 	}
 	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if order.Job != 0 && (t.Job == nil || t.Job.ID != order.Job) {
-			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, order.Job)
+		if order.JobID != 0 && (t.Job == nil || t.Job.ID != order.JobID) {
+			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, order.JobID)
 		}
 		next, err := o.steer(t, order, away)
 		if err != nil && !errors.Is(err, api.ErrBadRequest) {
@@ -190,34 +190,34 @@ func (o *Operator) Steer(ctx context.Context, order api.Order) (api.Jobs, error)
 		return next, err
 	})
 	if err != nil {
-		return api.Jobs{}, err
+		return api.JobList{}, err
 	}
-	return o.Describe(next), nil
+	return o.DescribeJobs(next), nil
 }
 
-func (o *Operator) steer(t *topology.Topology, order api.Order, away []unkai.NodeID) (topology.Topology, error) {
-	switch now := o.cfg.Now(); order.Do {
+func (o *Operator) steer(t *topology.Topology, order api.JobAction, away []unkai.NodeID) (topology.Topology, error) {
+	switch now := o.cfg.Now(); order.Action {
 	case "pause":
-		return t.Pause(now)
+		return t.PauseJob(now)
 	case "resume":
-		return t.Resume(now)
+		return t.ResumeJob(now)
 	case "cancel":
-		return t.Cancel(away...)
+		return t.CancelJob(away...)
 	case "throttle":
 		if order.Throttle < 0 {
 			return topology.Topology{}, fmt.Errorf("%w: the throttle must be a number of bytes per second, or 0 for no limit", api.ErrBadRequest)
 		}
-		return t.Limit(order.Throttle)
+		return t.SetThrottle(order.Throttle)
 	case "auto-replace":
-		after := order.AutoReplace
-		switch least := o.cfg.Patience; {
+		after := order.AutoReplaceSeconds
+		switch least := o.cfg.MinAutoReplace; {
 		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()):
 			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, least, MaxAutoReplace)
 		case *after == 0:
-			return t.ReplaceAfter(0)
+			return t.SetAutoReplace(0)
 		default: // less could be a pause, or a restart
-			return t.ReplaceAfter(max(int64(*after*1000), least.Milliseconds()))
+			return t.SetAutoReplace(max(int64(*after*1000), least.Milliseconds()))
 		}
 	}
-	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, order.Do)
+	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, order.Action)
 }

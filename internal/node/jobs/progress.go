@@ -15,9 +15,9 @@ const (
 	maxSeen = lately/apart + 2
 )
 
-// Note looks how far the running job is, so that its speed is known. It is for who looks
+// RecordProgress looks how far the running job is, so that its speed is known. It is for who looks
 // now and then.
-func (o *Operator) Note(top *topology.Topology) { o.progress.note(top, o.cfg.Now()) }
+func (o *Operator) RecordProgress(top *topology.Topology) { o.progress.note(top, o.cfg.Now()) }
 
 // progress is how far the running job was lately. The zero value is ready.
 type progress struct {
@@ -38,10 +38,10 @@ type seen struct {
 // work is what a job does: it moves replicas, or, when nobody gets any that he had not
 // held, has buckets do with fewer.
 func work(j *topology.Job) (moved, planned int) {
-	if max(j.Planned.Replicas, j.Moved.Replicas) == 0 {
-		return j.Moved.Buckets, j.Planned.Buckets
+	if max(j.Planned.Replicas, j.Migrated.Replicas) == 0 {
+		return j.Migrated.Buckets, j.Planned.Buckets
 	}
-	return j.Moved.Replicas, j.Planned.Replicas
+	return j.Migrated.Replicas, j.Planned.Replicas
 }
 
 // note looks how far the job is.
@@ -56,13 +56,13 @@ func (p *progress) note(top *topology.Topology, now int64) {
 		p.seen, p.moved, p.before = p.seen[:0], now, now
 		if p.job = 0; j != nil {
 			p.job = j.ID
-			p.seen = append(p.seen, seen{now, moved, j.Moved.Bytes})
+			p.seen = append(p.seen, seen{now, moved, j.Migrated.Bytes})
 		}
 		return
 	}
 	if last := p.seen[len(p.seen)-1]; moved > last.moved && now >= last.at+apart {
 		p.before, p.moved = p.moved, now
-		p.seen = append(p.seen, seen{now, moved, j.Moved.Bytes})
+		p.seen = append(p.seen, seen{now, moved, j.Migrated.Bytes})
 	}
 	for len(p.seen) > 2 && (p.seen[1].at <= now-lately || len(p.seen) > maxSeen) {
 		p.seen = append(p.seen[:0], p.seen[1:]...)
@@ -84,5 +84,5 @@ func (p *progress) speed(j *topology.Job, now int64) (some, bytes float64) {
 		return 0, 0
 	}
 	took := float64(now - from.at)
-	return float64(moved-from.moved) / took, float64(j.Moved.Bytes-from.bytes) / took
+	return float64(moved-from.moved) / took, float64(j.Migrated.Bytes-from.bytes) / took
 }

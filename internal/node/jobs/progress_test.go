@@ -19,8 +19,8 @@ func TestSpeedIsOfLately(t *testing.T) {
 			now += 250
 			p.note(&top, now)
 		}
-		top.Job.Moved.Replicas += replicas
-		top.Job.Moved.Bytes += int64(replicas) * 100
+		top.Job.Migrated.Replicas += replicas
+		top.Job.Migrated.Bytes += int64(replicas) * 100
 		p.note(&top, now)
 		if len(p.seen) > maxSeen || cap(p.seen) > 4*maxSeen {
 			t.Fatalf("%d are kept", len(p.seen))
@@ -45,8 +45,8 @@ func TestSpeedIsOfLately(t *testing.T) {
 	is("slower since", 1)
 	for range 2000 {
 		now += 20
-		top.Job.Moved.Replicas++
-		top.Job.Moved.Bytes += 100
+		top.Job.Migrated.Replicas++
+		top.Job.Migrated.Bytes += 100
 		p.note(&top, now)
 	}
 	is("in many small parts", 50)

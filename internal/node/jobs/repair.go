@@ -20,13 +20,13 @@ import (
 // has its report, if it remembers one.
 type repairQuestion struct {
 	ID      uint64         `json:"id"`
-	Begin   bool           `json:"begin,omitempty"`
+	Start   bool           `json:"begin,omitempty"`
 	Buckets []unkai.Bucket `json:"buckets,omitempty"` // none: all
 	Report  *repair.Report `json:"account,omitempty"`
 }
 
-// OnRepair answers another node's question "repair".
-func (o *Operator) OnRepair(_ unkai.NodeID, question json.RawMessage) (any, error) {
+// HandleRepair answers another node's question "repair".
+func (o *Operator) HandleRepair(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q repairQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
@@ -39,8 +39,8 @@ func (o *Operator) answerRepair(q *repairQuestion) (*repairQuestion, error) {
 	if r == nil {
 		return &repairQuestion{ID: q.ID}, nil
 	}
-	if q.Begin {
-		if err := r.Request(q.ID, q.Buckets); err != nil {
+	if q.Start {
+		if err := r.StartRepair(q.ID, q.Buckets); err != nil {
 			return nil, fmt.Errorf("repair: %w", err)
 		}
 	}
@@ -51,13 +51,13 @@ func (o *Operator) answerRepair(q *repairQuestion) (*repairQuestion, error) {
 	return a, nil
 }
 
-// Repair implements api.Operator.
-func (o *Operator) Repair(ctx context.Context, w api.RepairWish) (api.RepairRun, error) {
+// StartRepair implements api.Operator.
+func (o *Operator) StartRepair(ctx context.Context, w api.RepairRequest) (api.RepairRun, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
 		return api.RepairRun{}, ErrNoTopology
 	}
-	q := repairQuestion{Begin: true}
+	q := repairQuestion{Start: true}
 	if w.Bucket != nil {
 		if *w.Bucket < 0 || *w.Bucket >= top.Buckets {
 			return api.RepairRun{}, fmt.Errorf("%w: the bucket must be from 0 to %d", api.ErrBadRequest, top.Buckets-1)
@@ -65,7 +65,7 @@ func (o *Operator) Repair(ctx context.Context, w api.RepairWish) (api.RepairRun,
 		q.Buckets = []unkai.Bucket{unkai.Bucket(*w.Bucket)}
 	}
 	var err error
-	if q.ID, err = o.cfg.Random(); err != nil {
+	if q.ID, err = o.cfg.NewRepairID(); err != nil {
 		return api.RepairRun{}, fmt.Errorf("generate a repair ID: %w", err)
 	}
 	q.ID |= 1 // 0 means the last one
@@ -73,14 +73,14 @@ func (o *Operator) Repair(ctx context.Context, w api.RepairWish) (api.RepairRun,
 	if own == nil {
 		return api.RepairRun{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)
 	}
-	if err := own.Request(q.ID, q.Buckets); err != nil { // who takes no more stands for all
+	if err := own.StartRepair(q.ID, q.Buckets); err != nil { // who takes no more stands for all
 		return api.RepairRun{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
 	return o.askRepair(ctx, top, q)
 }
 
-// Repaired implements api.Operator.
-func (o *Operator) Repaired(ctx context.Context, id string) (api.RepairRun, error) {
+// RepairProgress implements api.Operator.
+func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
 		return api.RepairRun{}, ErrNoTopology
@@ -97,7 +97,7 @@ func (o *Operator) Repaired(ctx context.Context, id string) (api.RepairRun, erro
 		}
 	}
 	if q.ID == 0 {
-		return api.RepairRun{Unequal: []api.Unequal{}, Silent: []api.Silent{}}, nil
+		return api.RepairRun{Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}, nil
 	}
 	return o.askRepair(ctx, top, q)
 }
@@ -113,16 +113,16 @@ type repairAnswer struct {
 
 // askRepair asks all nodes, this one too, about a repair.
 func (o *Operator) askRepair(ctx context.Context, top *topology.Topology, q repairQuestion) (api.RepairRun, error) {
-	return o.describeRepair(top, q.ID, peer.Each(ctx, top.IDs(), repairLimit, func(ctx context.Context, id unkai.NodeID) repairAnswer {
+	return o.describeRepair(top, q.ID, peer.FanOut(ctx, top.NodeIDs(), repairLimit, func(ctx context.Context, id unkai.NodeID) repairAnswer {
 		a := &repairQuestion{}
 		var err error
 		switch {
 		case id == o.cfg.Self:
 			a, err = o.answerRepair(&repairQuestion{ID: q.ID})
-		case !o.cfg.Nodes.Reachable(id):
+		case !o.cfg.Nodes.IsReachable(id):
 			err = errors.New("the node is unreachable")
 		default:
-			err = o.cfg.Nodes.Ask(ctx, id, "repair", &q, a)
+			err = o.cfg.Nodes.Call(ctx, id, "repair", &q, a)
 		}
 		if err != nil {
 			return repairAnswer{err: err}
@@ -133,26 +133,26 @@ func (o *Operator) askRepair(ctx context.Context, top *topology.Topology, q repa
 
 // describeRepair puts the reports of all nodes together.
 func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []repairAnswer) (api.RepairRun, error) {
-	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unequal: []api.Unequal{}, Silent: []api.Silent{}}
+	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}
 	var about *repair.Report
-	var differed, busy repair.Set
+	var differed, busy repair.BucketSet
 	for i, m := range top.Nodes {
 		a := answers[i]
 		if a.Report == nil {
-			s := api.Silent{Node: m.ID.String(), Alive: o.cfg.Nodes.Reachable(m.ID), Why: "the node has no record of this repair: it restarted or is not serving"}
+			s := api.UnresponsiveNode{Node: m.ID.String(), Alive: o.cfg.Nodes.IsReachable(m.ID), Reason: "the node has no record of this repair: it restarted or is not serving"}
 			if a.err != nil {
-				s.Why = a.err.Error()
+				s.Reason = a.err.Error()
 			}
 			// Who remembers nothing will not go on, either.
 			s.Alive = s.Alive && a.err != nil
-			out.Silent = append(out.Silent, s)
+			out.Unresponsive = append(out.Unresponsive, s)
 			continue
 		}
-		if about == nil || a.Begun < about.Begun {
+		if about == nil || a.StartedAt < about.StartedAt {
 			about = a.Report
 		}
 		out.Running = out.Running || a.Running
-		out.Brought, out.Settled, out.Failed, out.Bytes = out.Brought+a.Sent, out.Settled+a.Rounds, out.Failed+a.Failed, out.Bytes+a.Bytes
+		out.RecordsSent, out.Rounds, out.Failed, out.Bytes = out.RecordsSent+a.Sent, out.Rounds+a.Rounds, out.Failed+a.Failed, out.Bytes+a.Bytes
 		for b := range unkai.Bucket(top.Buckets) {
 			if a.Differed.Has(b) {
 				differed.Add(b)
@@ -162,7 +162,7 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 	if about == nil {
 		return out, fmt.Errorf("%w: no reachable node has a record of repair %s", api.ErrBadRequest, out.ID)
 	}
-	out.Begun, out.Differed = about.Begun, differed.Len()
+	out.StartedAt, out.Differed = about.StartedAt, differed.Len()
 	buckets := about.Buckets
 	if buckets == nil {
 		for b := range unkai.Bucket(top.Buckets) {
@@ -174,20 +174,20 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 		o.describeBucket(top, b, answers, &out, &busy)
 	}
 	out.Busy = busy.Len()
-	for _, u := range out.Unequal {
+	for _, u := range out.Unrepaired {
 		out.Compared += u.Buckets // there is nothing more to be done about them
 	}
 	if out.Compared += out.Equal; out.Buckets > 0 {
 		out.Progress = float64(out.Compared) / float64(out.Buckets)
 	}
 	if out.Running && out.Compared > 0 {
-		out.Left = max(0, float64(o.cfg.Now()-out.Begun)/1000*(1-out.Progress)/out.Progress)
+		out.SecondsLeft = max(0, float64(o.cfg.Now()-out.StartedAt)/1000*(1-out.Progress)/out.Progress)
 	}
 	return out, nil
 }
 
 // describeBucket says what has become of one bucket.
-func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answers []repairAnswer, out *api.RepairRun, busy *repair.Set) {
+func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answers []repairAnswer, out *api.RepairRun, busy *repair.BucketSet) {
 	why := ""
 	for _, a := range answers {
 		switch {
@@ -199,8 +199,8 @@ func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answer
 			}
 			return
 		default:
-			if at := slices.IndexFunc(a.Unequal, func(u repair.Unequal) bool { return u.Buckets.Has(b) }); at >= 0 {
-				why = a.Unequal[at].Why
+			if at := slices.IndexFunc(a.Unrepaired, func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }); at >= 0 {
+				why = a.Unrepaired[at].Reason
 			}
 		}
 	}
@@ -209,18 +209,18 @@ func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answer
 			return
 		}
 		why = "not compared: the responsible node was unreachable or restarted during the repair"
-		if !slices.ContainsFunc(top.Route(b).Members, o.cfg.Nodes.Reachable) {
+		if !slices.ContainsFunc(top.Route(b).Members, o.cfg.Nodes.IsReachable) {
 			why = "no replica is reachable"
 		}
 	}
-	at := slices.IndexFunc(out.Unequal, func(u api.Unequal) bool { return u.Why == why })
+	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == why })
 	if at < 0 {
-		at = len(out.Unequal)
-		out.Unequal = append(out.Unequal, api.Unequal{Why: why})
+		at = len(out.Unrepaired)
+		out.Unrepaired = append(out.Unrepaired, api.UnrepairedBuckets{Reason: why})
 	}
-	u := &out.Unequal[at]
-	if u.Buckets++; len(u.Some) < someBuckets {
-		u.Some = append(u.Some, int(b))
+	u := &out.Unrepaired[at]
+	if u.Buckets++; len(u.Examples) < someBuckets {
+		u.Examples = append(u.Examples, int(b))
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // Who asks for more replicas than there are nodes is told how many are missing.
 func TestReplicasThatWaitForNodes(t *testing.T) {
 	top := topology.New(7, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	top, err := top.Raise(topology.NewestLevel)
+	top, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
 		err = top.Seal()
 	}

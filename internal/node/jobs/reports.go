@@ -22,9 +22,9 @@ func reportsOf[T any](ctx context.Context, o *Operator, top *topology.Topology, 
 		switch {
 		case m.ID == o.cfg.Self:
 			reports[i] = own()
-		case o.cfg.Nodes.Reachable(m.ID):
+		case o.cfg.Nodes.IsReachable(m.ID):
 			all.Go(func() {
-				if r := new(T); o.cfg.Nodes.Ask(ctx, m.ID, question, struct{}{}, r) == nil {
+				if r := new(T); o.cfg.Nodes.Call(ctx, m.ID, question, struct{}{}, r) == nil {
 					reports[i] = r
 				}
 			})

@@ -17,7 +17,7 @@ var losing = []struct{ store, sync, what string }{
 
 // firmness is how well a node keeps what it has acknowledged: an index of losing, or more;
 // below 0: it has not told.
-func firmness(l topology.Load) int {
+func firmness(l topology.NodeLoad) int {
 	if l.Store == "" {
 		return -1
 	}
@@ -31,22 +31,22 @@ func firmness(l topology.Load) int {
 
 // warnOfStores tells of nodes that would get replicas and may lose more than others do: one
 // of those who acknowledge a write may be such a node then.
-func warnOfStores(p *topology.Plan, asked []topology.Load) (out []string) {
+func warnOfStores(p *topology.Plan, asked []topology.NodeLoad) (out []string) {
 	best := -1
-	get := func(s topology.Share) int {
-		i := slices.IndexFunc(asked, func(l topology.Load) bool { return l.Node == s.Node })
+	get := func(s topology.NodeChange) int {
+		i := slices.IndexFunc(asked, func(l topology.NodeLoad) bool { return l.Node == s.Node })
 		if i < 0 {
 			return -1
 		}
 		return firmness(asked[i])
 	}
 	for _, s := range p.Nodes {
-		if s.After > 0 {
+		if s.ReplicasAfter > 0 {
 			best = max(best, get(s))
 		}
 	}
 	for _, s := range p.Nodes {
-		if at := get(s); s.Fresh > 0 && at >= 0 && at < best {
+		if at := get(s); s.NewReplicas > 0 && at >= 0 && at < best {
 			_, _, w := p.Quorum()
 			out = append(out, fmt.Sprintf("node %v can lose %s, unlike other nodes, and may be one of the %d replicas that acknowledge a write", s.Node, losing[at].what, w))
 		}

@@ -33,7 +33,7 @@ func TestPlansTellOfStores(t *testing.T) {
 		{"disk always", "disk off", "recent writes in a power failure (--sync off)"},
 		{"disk always", "disk interval", "recent writes in a power failure (--sync interval)"},
 	} {
-		asked := make([]topology.Load, 2)
+		asked := make([]topology.NodeLoad, 2)
 		for i, s := range []string{test.first, test.second} {
 			asked[i].Node = unkai.NodeID(i + 1)
 			asked[i].Store, asked[i].Sync, _ = strings.Cut(s, " ")

@@ -23,15 +23,15 @@ func (o *Operator) Users(context.Context) (api.Users, error) {
 }
 
 func describeUsers(top *topology.Topology) api.Users {
-	out := api.Users{Required: top.UsersOnly, Users: make([]api.User, 0, len(top.Users)), Hashes: map[string]string{}}
+	out := api.Users{AuthRequired: top.AuthRequired, Users: make([]api.User, 0, len(top.Users)), Hashes: map[string]string{}}
 	for _, u := range top.Users {
-		user := api.User{Name: u.Name, Can: u.Can.Names(), Prefixes: []string{}, Password: u.Hash != ""}
+		user := api.User{Name: u.Name, Permissions: u.Permissions.Names(), Prefixes: []string{}, HasPassword: u.PasswordHash != ""}
 		for _, p := range u.Prefixes {
 			user.Prefixes = append(user.Prefixes, string(p))
 		}
 		out.Users = append(out.Users, user)
-		if u.Hash != "" {
-			out.Hashes[u.Name] = u.Hash
+		if u.PasswordHash != "" {
+			out.Hashes[u.Name] = u.PasswordHash
 		}
 	}
 	return out
@@ -39,7 +39,7 @@ func describeUsers(top *topology.Topology) api.Users {
 
 // ChangeUsers implements api.Operator. All members that can be reached know of the change when
 // it returns.
-func (o *Operator) ChangeUsers(ctx context.Context, w api.UserWish) (api.Users, error) {
+func (o *Operator) ChangeUsers(ctx context.Context, w api.UserRequest) (api.Users, error) {
 	change, err := userChange(w)
 	if err != nil {
 		return api.Users{}, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
@@ -56,11 +56,11 @@ func (o *Operator) ChangeUsers(ctx context.Context, w api.UserWish) (api.Users, 
 }
 
 // userChange is what a wish makes of a topology.
-func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, error), error) {
+func userChange(w api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
 	u := topology.User{Name: w.Name}
 	var err error
-	if w.Do == "add" || w.Do == "allow" {
-		if u.Can, err = access.ParseRights(w.Can); err != nil {
+	if w.Action == "add" || w.Action == "allow" {
+		if u.Permissions, err = access.ParsePermissions(w.Permissions); err != nil {
 			return nil, err
 		}
 		for _, p := range w.Prefixes {
@@ -71,20 +71,20 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 		}
 	}
 	if w.PasswordHash != "" {
-		if w.Do != "add" || w.Password != "" {
+		if w.Action != "add" || w.Password != "" {
 			return nil, errors.New("password_hash is only valid when adding a user without a password field")
 		}
 		if err := auth.ValidateHash(w.PasswordHash); err != nil {
 			return nil, err
 		}
-		u.Hash = w.PasswordHash
+		u.PasswordHash = w.PasswordHash
 	}
-	if w.Do == "password" || w.Do == "add" && w.Password != "" {
-		if u.Hash, err = auth.Hash(w.Password); err != nil {
+	if w.Action == "password" || w.Action == "add" && w.Password != "" {
+		if u.PasswordHash, err = auth.HashPassword(w.Password); err != nil {
 			return nil, err
 		}
 	}
-	switch w.Do {
+	switch w.Action {
 	case "add":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			if t.User(u.Name) != nil {
@@ -99,12 +99,12 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 				return topology.Topology{}, fmt.Errorf("%q: %w", u.Name, topology.ErrNoUser)
 			}
 			next := *old
-			if w.Do == "password" {
-				next.Hash = u.Hash
+			if w.Action == "password" {
+				next.PasswordHash = u.PasswordHash
 				return t.SetUser(next)
 			}
-			if w.Can != nil {
-				next.Can = u.Can
+			if w.Permissions != nil {
+				next.Permissions = u.Permissions
 			}
 			if w.Prefixes != nil {
 				next.Prefixes = u.Prefixes
@@ -114,9 +114,9 @@ func userChange(w api.UserWish) (func(*topology.Topology) (topology.Topology, er
 	case "remove":
 		return func(t *topology.Topology) (topology.Topology, error) { return t.RemoveUser(u.Name) }, nil
 	case "require", "open":
-		return func(t *topology.Topology) (topology.Topology, error) { return t.RequireUsers(w.Do == "require") }, nil
+		return func(t *topology.Topology) (topology.Topology, error) { return t.SetAuthRequired(w.Action == "require") }, nil
 	}
-	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", w.Do)
+	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", w.Action)
 }
 
 // refusedUser tells whether a change makes no sense, or only cannot be now.
@@ -124,7 +124,7 @@ func refusedUser(err error) error {
 	switch {
 	case err == nil || errors.Is(err, api.ErrConflict):
 		return err
-	case errors.Is(err, topology.ErrUserLevel), errors.Is(err, topology.ErrNoOperator), errors.Is(err, topology.ErrLastOperator):
+	case errors.Is(err, topology.ErrUsersUnsupported), errors.Is(err, topology.ErrNoOperator), errors.Is(err, topology.ErrLastOperator):
 		return fmt.Errorf("%w: %s", api.ErrConflict, strings.TrimPrefix(err.Error(), "topology: "))
 	}
 	return fmt.Errorf("%w: %s", api.ErrBadRequest, strings.TrimPrefix(err.Error(), "topology: "))

@@ -22,20 +22,20 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 	become := becoming(t, &top)
 	move := func() {
 		for range 4 {
-			o.Note(&top)
+			o.RecordProgress(&top)
 			now += 1000
-			b := slices.IndexFunc(top.Sets, func(s topology.Set) bool {
+			b := slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
 				return len(s.Joining) > 0 && len(s.Joining) != len(s.Replicas) || len(s.Joining) == 2
 			})
-			become(top.Proceed([]unkai.Bucket{unkai.Bucket(b)}, nil, 16, func(unkai.Bucket) int64 { return 10 }), nil)
+			become(top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(b)}, nil, 16, func(unkai.Bucket) int64 { return 10 }), nil)
 		}
 	}
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
 	become(top.Join(topology.Node{ID: 3, Weight: 1}))
-	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
-	become(top.Proceed(nil, nil, 16, nil), nil)
+	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
+	become(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 	move()
-	if j := o.describeJob(&top, top.Job); j.Left == 0 || j.Rate == 0 || !strings.Contains(strings.Join(j.Waits, "\n"), "to be copied") {
+	if j := o.describeJob(&top, top.Job); j.SecondsLeft == 0 || j.Rate == 0 || !strings.Contains(strings.Join(j.WaitReasons, "\n"), "to be copied") {
 		t.Fatalf("it moves: %+v", j)
 	}
 	for what, test := range map[string]struct {
@@ -46,30 +46,30 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 			"free space on node 0000000000000003 (10.0.0.3:11011), which is full (free up space or run 'unkai job cancel')"},
 		"away":   {func() { c.here[3] = false }, func() { c.here[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
 		"few":    {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "a majority of the managers"},
-		"paused": {func() { become(top.Pause(now)) }, func() { become(top.Resume(now)) }, "the job is paused"},
+		"paused": {func() { become(top.PauseJob(now)) }, func() { become(top.ResumeJob(now)) }, "the job is paused"},
 	} {
 		test.begin()
 		j := o.describeJob(&top, top.Job)
-		if j.Left != 0 || !strings.Contains(strings.Join(j.Waits, "\n"), test.says) {
-			t.Errorf("%s: %v s left, it waits for %q", what, j.Left, j.Waits)
+		if j.SecondsLeft != 0 || !strings.Contains(strings.Join(j.WaitReasons, "\n"), test.says) {
+			t.Errorf("%s: %v s left, it waits for %q", what, j.SecondsLeft, j.WaitReasons)
 		}
 		test.end()
 		if what == "paused" {
 			now += 300
 			move() // it is seen anew
 		}
-		if j := o.describeJob(&top, top.Job); j.Left == 0 || len(j.Waits) > 2 {
-			t.Errorf("after %s: %v s left, it waits for %q", what, j.Left, j.Waits)
+		if j := o.describeJob(&top, top.Job); j.SecondsLeft == 0 || len(j.WaitReasons) > 2 {
+			t.Errorf("after %s: %v s left, it waits for %q", what, j.SecondsLeft, j.WaitReasons)
 		}
 	}
 	c.full[3] = true // everything goes there
-	for _, w := range o.describeJob(&top, top.Job).Waits {
+	for _, w := range o.describeJob(&top, top.Job).WaitReasons {
 		if strings.Contains(w, "12 buckets to be copied") {
 			t.Errorf("what is refused is said to be on its way: %q", w)
 		}
 	}
 	c.full[1] = true // nothing is brought to it
-	if full := Crammed(&top, c.Full); !slices.Equal(full, []unkai.NodeID{3}) {
+	if full := FullReceivers(&top, c.IsFull); !slices.Equal(full, []unkai.NodeID{3}) {
 		t.Errorf("%v are full and get something", full)
 	}
 }
@@ -82,10 +82,10 @@ func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
 	become := becoming(t, &top)
 	become(top.Join(topology.Node{ID: 2, Weight: 1}))
-	become(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
 	says := func(want bool) {
 		t.Helper()
-		text := strings.Join(o.describeJob(&top, top.Job).Waits, "\n")
+		text := strings.Join(o.describeJob(&top, top.Job).WaitReasons, "\n")
 		if !strings.Contains(text, "unreachable replicas of 16 buckets: 0000000000000002 (10.0.0.2:11011)") && !top.Job.Paused {
 			t.Error(text)
 		}
@@ -97,12 +97,12 @@ func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
 	top.Job.Auto = true
 	says(true)
 	c.here[2] = true
-	if text := strings.Join(o.describeJob(&top, top.Job).Waits, "\n"); strings.Contains(text, "automatically") {
+	if text := strings.Join(o.describeJob(&top, top.Job).WaitReasons, "\n"); strings.Contains(text, "automatically") {
 		t.Error(text)
 	}
 	c.here[2] = false
-	become(top.Abandon([]unkai.NodeID{2}))
-	if j := o.describeJob(&top, top.Job); !slices.Equal(j.Missed, []string{"0000000000000002 (10.0.0.2:11011)"}) {
+	become(top.AbandonJob([]unkai.NodeID{2}))
+	if j := o.describeJob(&top, top.Job); !slices.Equal(j.UnresponsiveNodes, []string{"0000000000000002 (10.0.0.2:11011)"}) {
 		t.Errorf("%+v", j)
 	}
 }

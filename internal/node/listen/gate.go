@@ -2,11 +2,11 @@ package listen
 
 import "net"
 
-// Gate is a listener that can refuse connections and keep its address. Listener implements it
+// PausableListener is a listener that can refuse connections and keep its address. Listener implements it
 // with TCP sockets.
-type Gate interface {
+type PausableListener interface {
 	net.Listener
-	Refuse()
-	Admit() error
-	Refuses() bool
+	Pause()
+	Resume() error
+	IsPaused() bool
 }

@@ -30,9 +30,9 @@ type accepted struct {
 	err  error
 }
 
-// At listens at HOST:PORT. Of the addresses that a name has, those of other machines, and
+// Open listens at HOST:PORT. Of the addresses that a name has, those of other machines, and
 // of a kind that this one does not have, are left out.
-func At(address string) (*Listener, error) {
+func Open(address string) (*Listener, error) {
 	hosts, port, err := resolve(context.Background(), address)
 	if err != nil {
 		return nil, err
@@ -193,17 +193,17 @@ func (l *Listener) state() (refuses bool, turn chan struct{}) {
 	return l.refuses, l.turn
 }
 
-// Refuses reports whether connections are refused.
-func (l *Listener) Refuses() bool {
+// IsPaused reports whether connections are refused.
+func (l *Listener) IsPaused() bool {
 	refuses, _ := l.state()
 	return refuses
 }
 
-// Refuse has connections refused as if nobody listened, while the addresses stay taken.
-func (l *Listener) Refuse() { _ = l.set(true) }
+// Pause has connections refused as if nobody listened, while the addresses stay taken.
+func (l *Listener) Pause() { _ = l.set(true) }
 
-// Admit has connections accepted again.
-func (l *Listener) Admit() error { return l.set(false) }
+// Resume has connections accepted again.
+func (l *Listener) Resume() error { return l.set(false) }
 
 func (l *Listener) set(refuses bool) error {
 	l.mu.Lock()

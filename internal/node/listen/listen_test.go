@@ -16,7 +16,7 @@ const patience = time.Minute
 
 func at(t *testing.T, address string) *Listener {
 	t.Helper()
-	l, err := At(address)
+	l, err := Open(address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,14 +61,14 @@ func TestRefuse(t *testing.T) {
 	l := at(t, "127.0.0.1:0")
 	address := l.Addr().String()
 	for range 3 {
-		l.Refuse()
-		l.Refuse()
+		l.Pause()
+		l.Pause()
 		refused(t, address)
 		if other, err := net.Listen("tcp", address); err == nil {
 			_ = other.Close()
 			t.Fatal("another program took the address")
 		}
-		if err := errors.Join(l.Admit(), l.Admit()); err != nil {
+		if err := errors.Join(l.Resume(), l.Resume()); err != nil {
 			t.Fatal(err)
 		}
 		greeted(t, l, address)
@@ -100,7 +100,7 @@ func TestRefuseWithoutTheSystem(t *testing.T) {
 	if !errors.Is(err, unix.ECONNRESET) {
 		t.Error(err)
 	}
-	if err := l.Admit(); err != nil {
+	if err := l.Resume(); err != nil {
 		t.Fatal(err)
 	}
 	greeted(t, l, l.Addr().String())
@@ -160,13 +160,13 @@ func TestLocalhost(t *testing.T) {
 	}
 	_ = six.Close()
 	greeted(t, l, "[::1]:"+port)
-	l.Refuse()
+	l.Pause()
 	refused(t, "[::1]:"+port)
 }
 
 func TestClose(t *testing.T) {
 	l := at(t, "127.0.0.1:0")
-	l.Refuse()
+	l.Pause()
 	accepted := make(chan error, 1)
 	go func() {
 		_, err := l.Accept()
@@ -181,7 +181,7 @@ func TestClose(t *testing.T) {
 	if err := l.Close(); !errors.Is(err, net.ErrClosed) {
 		t.Error(err)
 	}
-	again, err := At(l.Addr().String())
+	again, err := Open(l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,11 +74,11 @@ func patiently(ctx context.Context, do func(context.Context) error) error {
 
 // regimes says which keys can begin with one of these prefixes, or at all.
 func regimes(top *topology.Topology, prefixes [][]byte) (strong, always bool) {
-	if !top.HasRegimes() {
+	if !top.HasNamespaces() {
 		return true, false
 	}
 	note := func(ns *topology.Namespace) {
-		if top.Regime(ns) == topology.Strong {
+		if top.Mode(ns) == topology.Strong {
 			strong = true
 		} else {
 			always = true
@@ -130,9 +130,9 @@ func (p *poll) ask(ctx context.Context, more bool) error {
 
 // next are the members to be asked now.
 func (p *poll) next(more bool) (m quorum.Mask) {
-	present := quorum.First(len(p.route.Present()))
+	present := quorum.FirstN(len(p.route.CurrentReplicas()))
 	need := p.need() - (p.heard & present).Count()
-	all := more || p.always || p.route.Moving
+	all := more || p.always || p.route.Migrating
 	for _, own := range [...]bool{true, false} {
 		for i, id := range p.route.Members {
 			if p.tried.Has(i) || (id == p.Self) != own || id != p.Self && (id == 0 || !p.Reachable(id)) {
@@ -152,14 +152,14 @@ func (p *poll) need() int {
 	if !p.strong {
 		return 1
 	}
-	return max(p.route.Read.Present.Need, p.route.Write.Present.Need)
+	return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
 }
 
 // nearest is who of some gives the values: this node's replica, if it is one of them.
 func (p *poll) nearest(m quorum.Mask) int {
 	at := -1
 	for i, id := range p.route.Members {
-		if m.Has(i) && i < len(p.route.Present()) && (at < 0 || id == p.Self) {
+		if m.Has(i) && i < len(p.route.CurrentReplicas()) && (at < 0 || id == p.Self) {
 			at = i
 		}
 	}
@@ -168,7 +168,7 @@ func (p *poll) nearest(m quorum.Mask) int {
 
 // one asks one replica.
 func (p *poll) one(ctx context.Context, id unkai.NodeID, values bool) ([]byte, error) {
-	q := append(exchange.About(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
+	q := append(exchange.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.exchange(ctx, id, q)
 	if err != nil {
 		if wire.IsMalformed(err) {
@@ -176,11 +176,11 @@ func (p *poll) one(ctx context.Context, id unkai.NodeID, values bool) ([]byte, e
 		}
 		return nil, err
 	}
-	in := wire.Read(reply)
-	switch exchange.State(in.U8()) {
-	case exchange.StateOK:
+	in := wire.NewReader(reply)
+	switch exchange.Status(in.U8()) {
+	case exchange.StatusOK:
 		return in.Rest(), nil
-	case exchange.StateUnknown:
+	case exchange.StatusUnknown:
 		return nil, errDamaged
 	default:
 		return nil, errElsewhere
@@ -190,20 +190,20 @@ func (p *poll) one(ctx context.Context, id unkai.NodeID, values bool) ([]byte, e
 // exchange asks a node, which may be this one.
 func (l *Lister) exchange(ctx context.Context, id unkai.NodeID, q []byte) ([]byte, error) {
 	if id != l.Self {
-		return l.Exchange(ctx, id, q)
+		return l.Call(ctx, id, q)
 	}
-	in := wire.Read(q)
-	return l.Serve(exchange.Kind(in.U8()), in)
+	in := wire.NewReader(q)
+	return l.Handle(exchange.Kind(in.U8()), in)
 }
 
 // lacking says which replicas are missing; nil: enough have answered.
 func (p *poll) lacking() error {
-	have := (p.heard & quorum.First(len(p.route.Present()))).Count()
+	have := (p.heard & quorum.FirstN(len(p.route.CurrentReplicas()))).Count()
 	if have >= p.need() {
 		return nil
 	}
 	var why []error
-	for i, id := range p.route.Present() {
+	for i, id := range p.route.CurrentReplicas() {
 		switch {
 		case p.heard.Has(i):
 		case id == 0:
@@ -215,5 +215,5 @@ func (p *poll) lacking() error {
 		}
 	}
 	return fmt.Errorf("cannot list the keys of bucket %d: %d of its %d replicas must respond, but %d did: %w",
-		p.bucket, p.need(), len(p.route.Present()), have, errors.Join(why...))
+		p.bucket, p.need(), len(p.route.CurrentReplicas()), have, errors.Join(why...))
 }

@@ -17,8 +17,8 @@ import (
 
 // Indexes are those of this node.
 type Indexes interface {
-	// Built reports whether all that this node holds is found by an index.
-	Built(number uint32) bool
+	// IsBuilt reports whether all that this node holds is found by an index.
+	IsBuilt(number uint32) bool
 	// Candidates is store.Engine's.
 	Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error]
 }
@@ -47,7 +47,7 @@ func (l *Lister) serveFind(in *wire.Reader) ([]byte, error) {
 		return nil, errScans
 	}
 	if !l.built(&q) {
-		return []byte{byte(exchange.StateUnknown)}, nil
+		return []byte{byte(exchange.StatusUnknown)}, nil
 	}
 	top := l.Topology()
 	h, read, err := l.gather(&q)
@@ -55,7 +55,7 @@ func (l *Lister) serveFind(in *wire.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("read an index: %w", err)
 	}
 	if !l.built(&q) { // it was dropped meanwhile
-		return []byte{byte(exchange.StateUnknown)}, nil
+		return []byte{byte(exchange.StatusUnknown)}, nil
 	}
 	a := response{epoch: top.Epoch, covered: h.covered, many: h.many}
 	if !h.many {
@@ -76,14 +76,14 @@ func (l *Lister) serveFind(in *wire.Reader) ([]byte, error) {
 	if read > maxReadBytes {
 		ctx, cancel := context.WithTimeout(context.Background(), maxYield)
 		defer cancel()
-		_ = l.Yield(ctx, read) // who comes next waits the longer
+		_ = l.WaitForThrottle(ctx, read) // who comes next waits the longer
 	}
-	return a.append([]byte{byte(exchange.StateOK)}), nil
+	return a.append([]byte{byte(exchange.StatusOK)}), nil
 }
 
 // built reports whether all that is asked for can be found here.
 func (l *Lister) built(q *request) bool {
-	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c wanted) bool { return !l.Indexes.Built(c.index) })
+	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c wanted) bool { return !l.Indexes.IsBuilt(c.index) })
 }
 
 // gather gives the hashes of the keys that may fulfil all conditions, and how many bytes were read
@@ -118,7 +118,7 @@ func (l *Lister) gather(q *request) (best gathered, read int, err error) {
 // worth is how many entries of a range are read for a page of keys. All of them are read again for the next
 // page. So with more of them it costs less to read all keys in their order, of which many are asked for.
 func (l *Lister) worth(limit int) int {
-	all := float64(l.Replica.Stored().Items)
+	all := float64(l.Replica.StoreStats().Items)
 	return max(nameAtOnce, int(math.Sqrt(entriesPerKey*all*float64(limit))))
 }
 
@@ -210,16 +210,16 @@ func (l *Lister) name(n *naming, hashes []uint64) error {
 			return nil
 		}
 		b := space.Bucket(hashes[0])
-		var ranges []store.Range
+		var ranges []store.HashRange
 		for len(hashes) > 0 && len(ranges) < nameAtOnce && space.Bucket(hashes[0]) == b {
-			ranges = append(ranges, store.Range{First: hashes[0], Last: hashes[0]})
+			ranges = append(ranges, store.HashRange{First: hashes[0], Last: hashes[0]})
 			hashes = hashes[1:]
 		}
 		if !slices.Contains(top.Route(b).Members, l.Self) {
 			continue // it is left over
 		}
-		err := l.Replica.Between(b, ranges, n.add)
-		if errors.Is(err, store.ErrDamaged) { // whatever that was, others have to tell
+		err := l.Replica.ScanRanges(b, ranges, n.add)
+		if errors.Is(err, store.ErrCorrupt) { // whatever that was, others have to tell
 			n.lacks = append(n.lacks, b)
 			continue
 		}

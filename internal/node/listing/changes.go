@@ -12,13 +12,13 @@ import (
 	"unkai/internal/store"
 )
 
-// Copy is one that somebody keeps of what the cluster holds.
-type Copy = replica.Copy
+// BackupID is one that somebody keeps of what the cluster holds.
+type BackupID = replica.BackupID
 
 // journalLevel is that of the first release whose nodes note what copies lack.
 const journalLevel = 3
 
-// The question AskChanges has a copy, behind the bucket and its epoch, and goes on like AskKeys. So
+// The question MsgChanges has a copy, behind the bucket and its epoch, and goes on like MsgListKeys. So
 // does the answer, behind a list of 8 hash, 8 by how much that changes the sum: of all changes from
 // the first hash on.
 const copyLen = 8 + 4 + 4
@@ -26,18 +26,18 @@ const copyLen = 8 + 4 + 4
 // leastRoom is for so many bytes of changes that there is always room, or each would be asked for alone.
 const leastRoom = 16 << 10
 
-func appendCopy(b []byte, c Copy) []byte {
+func appendCopy(b []byte, c BackupID) []byte {
 	if c.ID == 0 {
 		return b
 	}
-	return wire.AppendU32(wire.AppendU32(wire.AppendU64(b, c.ID), c.Since), c.Run)
+	return wire.AppendU32(wire.AppendU32(wire.AppendU64(b, c.ID), c.PrevRun), c.Run)
 }
 
-func readCopy(in *wire.Reader) Copy {
+func readCopy(in *wire.Reader) BackupID {
 	if in.Len() < copyLen {
-		return Copy{}
+		return BackupID{}
 	}
-	return Copy{ID: in.U64(), Since: in.U32(), Run: in.U32()}
+	return BackupID{ID: in.U64(), PrevRun: in.U32(), Run: in.U32()}
 }
 
 func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
@@ -46,12 +46,12 @@ func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	changes, known := l.Replica.Changes(b, c)
+	changes, known := l.Replica.ChangedKeys(b, c)
 	if !known {
-		return []byte{byte(exchange.StateUnknown)}, nil
+		return []byte{byte(exchange.StatusUnknown)}, nil
 	}
-	changes = slices.DeleteFunc(changes, func(c replica.Change) bool { return c.Hash < q.hashes.First })
-	out := wire.AppendU32([]byte{byte(exchange.StateOK)}, uint32(len(changes)))
+	changes = slices.DeleteFunc(changes, func(c replica.ChangedKey) bool { return c.Hash < q.hashes.First })
+	out := wire.AppendU32([]byte{byte(exchange.StatusOK)}, uint32(len(changes)))
 	for i := range changes {
 		out = wire.AppendU64(wire.AppendU64(out, changes[i].Hash), changes[i].Delta)
 	}
@@ -62,15 +62,15 @@ func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 			c := &changes[i]
 			e := store.Entry{Hash: c.Hash, Key: []byte(c.Key)}
 			f, value, err := l.Replica.Get(b, e.Hash, e.Key, buf[:0])
-			if errors.Is(err, store.ErrDamaged) {
-				l.Replica.Examine(b, e.Hash, e.Key)
+			if errors.Is(err, store.ErrCorrupt) {
+				l.Replica.CheckRecord(b, e.Hash, e.Key)
 			} else if err != nil {
 				return err
 			}
 			e.Record, buf = f.Record, value
 			e.Record.Tombstone = e.Record.Tombstone || e.Record.Ballot == 0
 			// What has changed again is not what the sums say: nobody else needs to hold it.
-			if !s.add(&e, err != nil || replica.Sum(&f.Record) != c.Last) {
+			if !s.add(&e, err != nil || replica.RecordVersion(&f.Record) != c.LastVersion) {
 				break
 			}
 		}
@@ -79,47 +79,47 @@ func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	return s.answer(out), err
 }
 
-// Apart are keys of a bucket that have changed, each by itself.
-type Apart struct {
+// ChangedKeys are keys of a bucket that have changed, each by itself.
+type ChangedKeys struct {
 	asked
-	copy   Copy
+	copy   BackupID
 	from   int // the member that has noted them
 	room   int
 	same   []*answer // as if all whose sums are known had said what one says
 	deltas []byte
 	page   []byte
 	// told are ranges of hashes that are read as a whole, as far as they are not behind.
-	told []store.Range
+	told []store.HashRange
 }
 
 // apart asks for what a copy lacks. An error: nobody knows that any more.
-func (p *poll) apart(ctx context.Context, c replica.Copy, room int) (*Apart, error) {
-	a := &Apart{asked: asked{poll: p, query: &unkai.List{Values: true, Siblings: true}}, copy: c, room: max(room, leastRoom), from: p.nearest(p.journals)}
+func (p *poll) apart(ctx context.Context, c replica.BackupID, room int) (*ChangedKeys, error) {
+	a := &ChangedKeys{asked: asked{poll: p, query: &unkai.List{Values: true, Siblings: true}}, copy: c, room: max(room, leastRoom), from: p.nearest(p.journals)}
 	if a.from < 0 {
 		return nil, errSilent
 	}
-	for i := range p.route.Present() {
+	for i := range p.route.CurrentReplicas() {
 		if p.heard.Has(i) {
 			a.same = append(a.same, &answer{member: i})
 		}
 	}
 	space := p.top.Space()
-	if err := a.fetch(ctx, store.Range{First: space.First(p.bucket), Last: space.Last(p.bucket)}); err != nil {
+	if err := a.fetch(ctx, store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}); err != nil {
 		return nil, err
 	}
 	return a, nil
 }
 
-func (a *Apart) fetch(ctx context.Context, hashes store.Range) error {
+func (a *ChangedKeys) fetch(ctx context.Context, hashes store.HashRange) error {
 	q := question{hashes: hashes, limit: maxLimit, bytes: min(a.room, maxBytes)}
-	p := a.Lister.poll(exchange.AskChanges, a.bucket, nil, func(bool) []byte { return q.append(appendCopy(nil, a.copy), wantValues|countValues) })
+	p := a.Lister.poll(exchange.MsgChanges, a.bucket, nil, func(bool) []byte { return q.append(appendCopy(nil, a.copy), wantValues|countValues) })
 	p.top, p.route = a.top, a.route
 	reply, err := p.one(ctx, a.route.Members[a.from], false)
 	if err != nil {
 		return err
 	}
-	in := wire.Read(reply)
-	a.deltas = in.Take(16 * in.List(16, in.Len()))
+	in := wire.NewReader(reply)
+	a.deltas = in.Next(16 * in.ListLen(16, in.Len()))
 	a.page = in.Rest()
 	if in.Failed() {
 		return wire.ErrMalformed
@@ -128,16 +128,16 @@ func (a *Apart) fetch(ctx context.Context, hashes store.Range) error {
 }
 
 // add adds to earlier sums what has changed since.
-func (a *Apart) add(to *Sums) {
-	for in := wire.Read(a.deltas); in.Len() > 0; {
+func (a *ChangedKeys) add(to *Digests) {
+	for in := wire.NewReader(a.deltas); in.Len() > 0; {
 		i := to.slice(in.U64())
-		to.Of[i] += in.U64()
+		to.Values[i] += in.U64()
 	}
 }
 
 // Next gives some more keys, in the order of their hashes. Those without an item hold nothing any
 // more.
-func (a *Apart) Next(ctx context.Context) (keys []unkai.Listed, done bool, err error) {
+func (a *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool, err error) {
 	r, err := readAnswer(a.from, a.page)
 	var m merged
 	for ; err == nil && !r.ended; err = r.next() {
@@ -159,9 +159,9 @@ func (a *Apart) Next(ctx context.Context) (keys []unkai.Listed, done bool, err e
 	if err == nil {
 		err = a.ensure(&m)
 	}
-	last := a.top.Space().Last(a.bucket)
+	last := a.top.Space().LastHash(a.bucket)
 	if err != nil || r.covered >= last {
 		return m.keys, true, err
 	}
-	return m.keys, false, a.fetch(ctx, store.Range{First: r.covered + 1, Last: last})
+	return m.keys, false, a.fetch(ctx, store.HashRange{First: r.covered + 1, Last: last})
 }

@@ -16,15 +16,15 @@ const (
 	countTime = 4 * time.Second
 )
 
-// Count says about how many keys begin with one of some prefixes. Hashes spread keys evenly, so
+// EstimateCount says about how many keys begin with one of some prefixes. Hashes spread keys evenly, so
 // a part of the hashes says how many there are in all: it counts from anywhere on until it has
 // enough.
-func (l *Lister) Count(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	until, start := time.Now().Add(countTime), rand.Uint64()|2
 	q := unkai.List{First: start, Prefixes: prefixes}
 	n, end := int64(0), false // end: the last hash was passed
 	for {
-		p, err := l.Page(ctx, &q)
+		p, err := l.ListPage(ctx, &q)
 		if err != nil {
 			return unkai.Count{}, err
 		}

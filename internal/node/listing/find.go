@@ -88,7 +88,7 @@ func (f *finder) indexes(top *topology.Topology) ([]wanted, error) {
 		if x == nil {
 			return nil, missing(top, c.Field, f.query.Prefixes)
 		}
-		out[i] = wanted{index: x.Number, terms: c.Terms()}
+		out[i] = wanted{index: x.Number, terms: c.TermRanges()}
 	}
 	return out, nil
 }
@@ -186,7 +186,7 @@ func (f *finder) readSome(keys []candidate) ([]unkai.Result, error) {
 		op.Key, op.NoBump, op.Siblings, op.Kept = keys[i].key, true, true, true
 	}
 	for len(b.Results) < len(b.Ops) {
-		f.Read(&b)
+		f.RunBatch(&b)
 	}
 	for i := range b.Results {
 		if r := &b.Results[i]; r.Status != unkai.OK && r.Status != unkai.Miss {
@@ -204,7 +204,7 @@ func (f *finder) consider(one *unkai.Listed) {
 			return
 		}
 	}
-	_, value := terms.Cut(one.Item.Value)
+	_, value := terms.SplitRawValue(one.Item.Value)
 	one.Size = len(value)
 	if !f.query.Values {
 		one.Item.Value = nil

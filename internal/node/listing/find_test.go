@@ -61,19 +61,19 @@ func (w *world) anyQuestion() asked {
 // index adds indexes of all fields, which Step has to build.
 func (w *world) index(fields ...string) {
 	w.t.Helper()
-	top := *w.Top.Load()
+	top := *w.Topology.Load()
 	var err error
-	if top.Level() < topology.NewestLevel {
-		if top, err = top.Raise(topology.NewestLevel); err != nil {
+	if top.FeatureLevel() < topology.MaxFeatureLevel {
+		if top, err = top.RaiseFeatureLevel(topology.MaxFeatureLevel); err != nil {
 			w.t.Fatal(err)
 		}
-		w.Set(w.t, top)
+		w.SetTopology(w.t, top)
 	}
 	for _, f := range fields {
-		if top, err = w.Top.Load().AddIndex(nil, f); err != nil {
+		if top, err = w.Topology.Load().AddIndex(nil, f); err != nil {
 			w.t.Fatal(err)
 		}
-		w.Set(w.t, top)
+		w.SetTopology(w.t, top)
 	}
 	w.build()
 }
@@ -120,7 +120,7 @@ func TestQuestionsFindWhatTheModelHolds(t *testing.T) {
 						w.Now.Add(int64(w.rng.IntN(3)))
 						w.change()
 						if w.rng.IntN(100) == 0 {
-							if err := w.Nodes[w.rng.IntN(3)].Indexes.Tidy(t.Context()); err != nil {
+							if err := w.Nodes[w.rng.IntN(3)].Indexes.CollectGarbage(t.Context()); err != nil {
 								t.Fatal(err)
 							}
 						}
@@ -144,12 +144,12 @@ func TestQuestionsFindWhatTheModelHolds(t *testing.T) {
 						some(w.rng.IntN(20))
 						if round == 5 && len(w.Nodes) == 3 {
 							for _, n := range w.Nodes {
-								n.Deaf.Store(false)
+								n.DropsReplicaCalls.Store(false)
 							}
-							w.Begin(t)
+							w.StartAttach(t)
 							w.build()
 						} else if round >= 5 && w.rng.IntN(4) == 0 {
-							w.Move(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
+							w.RunMigrators(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
 							w.advance()
 						}
 					})
@@ -167,9 +167,9 @@ type counting struct {
 	entries atomic.Int64
 }
 
-func (c *counting) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+func (c *counting) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
-		for x, err := range c.Engine.Candidates(from, last) {
+		for x, err := range c.Engine.ScanCandidates(from, last) {
 			if c.entries.Add(1); !yield(x, err) {
 				return
 			}
@@ -193,7 +193,7 @@ func TestBroadQuestionsReadLittleAgain(t *testing.T) {
 		engine.entries.Store(0)
 		found := map[string]bool{}
 		for q := (unkai.List{Where: []string{where}, Limit: 50}); ; {
-			p, err := w.Nodes[0].Lister.Page(t.Context(), &q)
+			p, err := w.Nodes[0].Lister.ListPage(t.Context(), &q)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -222,7 +222,7 @@ func TestPagesDoNotTellOfOthers(t *testing.T) {
 	}
 	pages := func() (all []uint64) {
 		for q := (unkai.List{Where: []string{"user=joe"}, Prefixes: [][]byte{[]byte("mine:")}, Limit: 1}); ; {
-			p, err := w.Nodes[0].Lister.Page(t.Context(), &q)
+			p, err := w.Nodes[0].Lister.ListPage(t.Context(), &q)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -252,14 +252,14 @@ func TestAQuestionInDoubt(t *testing.T) {
 	}
 	w.Accept(t, w.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
 	for _, n := range w.Nodes {
-		if err := n.Indexes.Tidy(t.Context()); err != nil {
+		if err := n.Indexes.CollectGarbage(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.Nodes[0].Deaf.Store(true)
-	w.Nodes[1].Mute.Store(true)
-	w.Nodes[2].Lister.Read = func(b *unkai.Batch) { w.Nodes[2].Coordinator.Do(b) }
-	p, err := w.Nodes[2].Lister.Page(t.Context(), &unkai.List{Where: []string{"user=joe"}})
+	w.Nodes[0].DropsReplicaCalls.Store(true)
+	w.Nodes[1].DropsBucketRPCs.Store(true)
+	w.Nodes[2].Lister.RunBatch = func(b *unkai.Batch) { w.Nodes[2].Coordinator.Do(b) }
+	p, err := w.Nodes[2].Lister.ListPage(t.Context(), &unkai.List{Where: []string{"user=joe"}})
 	if err != nil || len(p.Keys) != 1 {
 		t.Errorf("%d keys are found, %v", len(p.Keys), err)
 	}
@@ -271,7 +271,7 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 		w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
 		w.index()
 		ask := func(prefix string, where ...string) error {
-			_, err := w.Nodes[0].Lister.Page(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
+			_, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
 			return err
 		}
 		for _, c := range [][2]string{{"user=joe", "unkai index add s: user"}, {"a b=c", "invalid field name"}, {"user", "invalid condition"}} {
@@ -279,11 +279,11 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 				t.Errorf("%s: %v", c[0], err)
 			}
 		}
-		top, err := w.Top.Load().AddIndex([]byte("s:"), "user")
+		top, err := w.Topology.Load().AddIndex([]byte("s:"), "user")
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.Set(t, top)
+		w.SetTopology(t, top)
 		if err := ask("s:", "user=joe"); err == nil || !strings.Contains(err.Error(), "still being built") || strings.Contains(err.Error(), "\n") {
 			t.Errorf("while it is being built: %v", err)
 		}

@@ -18,7 +18,7 @@ import (
 //	list of prefixes, each a key
 //	list of conditions:  4  number of the index   list of ranges, each 24 first term and 24 last
 //
-// The answer, behind the state, which is StateUnknown while an index is being built:
+// The answer, behind the state, which is StatusUnknown while an index is being built:
 //
 //	4  epoch of the topology   8  last hash up to which it has all   1  too many to be named
 //	list of the buckets, each 2, for which it does not speak
@@ -61,24 +61,24 @@ func (q *request) append(b []byte) []byte {
 func readRequest(in *wire.Reader) (q request, err error) {
 	q.epoch, q.first, q.last = unkai.Epoch(in.U32()), in.U64(), in.U64()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
-	q.prefixes = make([][]byte, in.List(1, maxPrefixes))
+	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
 	for i := range q.prefixes {
 		q.prefixes[i] = in.Key()
 	}
-	q.conditions = make([]wanted, in.List(8, terms.MaxConditions))
+	q.conditions = make([]wanted, in.ListLen(8, terms.MaxConditions))
 	for i := range q.conditions {
 		c := &q.conditions[i]
 		c.index = in.U32()
-		c.terms = make([]terms.Range, in.List(2*len(terms.Value{}), maxRanges))
+		c.terms = make([]terms.Range, in.ListLen(2*len(terms.Term{}), maxRanges))
 		for k := range c.terms {
-			copy(c.terms[k].First[:], in.Take(len(terms.Value{})))
-			copy(c.terms[k].Last[:], in.Take(len(terms.Value{})))
+			copy(c.terms[k].First[:], in.Next(len(terms.Term{})))
+			copy(c.terms[k].Last[:], in.Next(len(terms.Term{})))
 		}
 	}
 	if len(q.conditions) == 0 || q.limit < 1 || q.last < q.first {
 		in.Fail()
 	}
-	return q, in.End()
+	return q, in.Finish()
 }
 
 // candidate is a key that may be asked for.
@@ -118,24 +118,24 @@ func (a *response) append(b []byte) []byte {
 var errBuilding = errors.New("the index is still being built; run 'unkai index list' to see its progress")
 
 func readResponse(reply []byte) (a response, err error) {
-	in := wire.Read(reply)
-	switch state := exchange.State(in.U8()); state {
-	case exchange.StateOK:
-	case exchange.StateUnknown:
+	in := wire.NewReader(reply)
+	switch state := exchange.Status(in.U8()); state {
+	case exchange.StatusOK:
+	case exchange.StatusUnknown:
 		return a, errBuilding
 	default:
 		return a, fmt.Errorf("state %d: %w", state, wire.ErrMalformed)
 	}
 	a.epoch, a.covered, a.many = unkai.Epoch(in.U32()), in.U64(), in.U8() != 0
-	a.lacks = make([]unkai.Bucket, in.List(2, 1<<16))
+	a.lacks = make([]unkai.Bucket, in.ListLen(2, 1<<16))
 	for i := range a.lacks {
 		a.lacks[i] = unkai.Bucket(in.U16())
 	}
-	a.keys = make([]candidate, in.List(10, in.Len()))
+	a.keys = make([]candidate, in.ListLen(10, in.Len()))
 	for i := range a.keys {
 		a.keys[i] = candidate{hash: in.U64(), size: int(min(in.Uvarint(), unkai.MaxValueLen)), key: in.Key()}
 	}
-	return a, in.End()
+	return a, in.Finish()
 }
 
 // isLacking reports whether the node does not speak for a bucket.

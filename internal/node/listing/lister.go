@@ -22,14 +22,14 @@ import (
 // Lister lists keys. Set the fields, then use it.
 type Lister struct {
 	*exchange.Client
-	// Read runs the operations of a batch that have no result yet, at least one of them, as
+	// RunBatch runs the operations of a batch that have no result yet, at least one of them, as
 	// clients have them run.
-	Read func(*unkai.Batch)
-	Now  func() int64 // milliseconds since 1970
+	RunBatch func(*unkai.Batch)
+	Now      func() int64 // milliseconds since 1970
 	// Indexes are those of this node; nil: it has none.
 	Indexes Indexes
-	// Parts is how many parts of all keys are given out now.
-	Parts atomic.Int64
+	// ActiveBackupParts is how many parts of all keys are given out now.
+	ActiveBackupParts atomic.Int64
 
 	running  atomic.Int64 // pages that are being made
 	scanning atomic.Int64 // questions that are being answered
@@ -62,10 +62,10 @@ const (
 // ErrBusy says that too many pages are being made.
 var ErrBusy = errors.New("too many concurrent key listings; try again")
 
-// Page is the next part of a list: of the keys that match, each of which was there at some moment
+// ListPage is the next part of a list: of the keys that match, each of which was there at some moment
 // during the call, all that were written before it.
-func (l *Lister) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	where, err := terms.ParseAll(q.Where)
+func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	where, err := terms.ParseConditions(q.Where)
 	if err != nil {
 		return unkai.Page{}, fmt.Errorf("%w: %w", unkai.ErrQuestion, err)
 	}
@@ -91,19 +91,19 @@ func (l *Lister) Page(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	}
 	if q.Values && !q.Kept {
 		for i := range page.Keys {
-			Cut(&page.Keys[i])
+			StripTerms(&page.Keys[i])
 		}
 	}
 	return page, err
 }
 
-// Cut leaves the values of a key alone, without what they are kept behind.
-func Cut(one *unkai.Listed) {
-	_, one.Item.Value = terms.Cut(one.Item.Value)
+// StripTerms leaves the values of a key alone, without what they are kept behind.
+func StripTerms(one *unkai.Listed) {
+	_, one.Item.Value = terms.SplitRawValue(one.Item.Value)
 	one.Size = len(one.Item.Value)
 	for i := range one.Siblings {
 		it := &one.Siblings[i]
-		_, it.Value = terms.Cut(it.Value)
+		_, it.Value = terms.SplitRawValue(it.Value)
 	}
 }
 
@@ -146,7 +146,7 @@ func (p *pager) page(ctx context.Context) (unkai.Page, error) {
 			return unkai.Page{Keys: p.out, Next: next}, nil
 		}
 		at = next
-		if at != p.space.First(p.space.Bucket(at)) { // there is more of a bucket
+		if at != p.space.FirstHash(p.space.Bucket(at)) { // there is more of a bucket
 			buckets = 1
 			continue
 		}
@@ -157,10 +157,10 @@ func (p *pager) page(ctx context.Context) (unkai.Page, error) {
 }
 
 // ranges are what is left of the first buckets from a hash on.
-func (p *pager) ranges(at uint64, buckets int) (out []store.Range) {
+func (p *pager) ranges(at uint64, buckets int) (out []store.HashRange) {
 	for len(out) < buckets {
-		last := min(p.query.Last, p.space.Last(p.space.Bucket(at)))
-		out = append(out, store.Range{First: at, Last: last})
+		last := min(p.query.Last, p.space.LastHash(p.space.Bucket(at)))
+		out = append(out, store.HashRange{First: at, Last: last})
 		if last == p.query.Last {
 			break
 		}
@@ -170,9 +170,9 @@ func (p *pager) ranges(at uint64, buckets int) (out []store.Range) {
 }
 
 // only are the ranges within one that the keys have to lie in; nil: anywhere.
-func (p *pager) only(r store.Range) (out []store.Range) {
+func (p *pager) only(r store.HashRange) (out []store.HashRange) {
 	for _, o := range p.query.Only {
-		if o := (store.Range{First: max(o[0], r.First), Last: min(o[1], r.Last)}); o.First <= o.Last {
+		if o := (store.HashRange{First: max(o[0], r.First), Last: min(o[1], r.Last)}); o.First <= o.Last {
 			out = append(out, o)
 		}
 	}
@@ -181,7 +181,7 @@ func (p *pager) only(r store.Range) (out []store.Range) {
 
 // some appends the keys of some ranges, as far as there is room, and gives the hash after the
 // last; 0: that was all.
-func (p *pager) some(ctx context.Context, ranges []store.Range) (next uint64, err error) {
+func (p *pager) some(ctx context.Context, ranges []store.HashRange) (next uint64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	parts, most := make([]part, len(ranges)), min(p.limit, keysAtOnce)

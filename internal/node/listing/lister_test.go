@@ -62,7 +62,7 @@ func (w *world) change() {
 		next.expiry = op.Expiry
 	}
 	b := unkai.Batch{Ops: []unkai.Op{op}}
-	w.Nodes[0].Lister.Read(&b)
+	w.Nodes[0].Lister.RunBatch(&b)
 	if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
@@ -82,7 +82,7 @@ type longest struct {
 	records int
 }
 
-func (l *longest) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (l *longest) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := 0
 		for x, err := range store.ScanRanges(l.Engine, b, ranges) {
@@ -107,7 +107,7 @@ func TestAPageIsReadInParts(t *testing.T) {
 	for i := range keys {
 		w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 	}
-	p, err := w.Nodes[0].Lister.Page(t.Context(), &unkai.List{Limit: keys, Bytes: 16 << 20})
+	p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: keys, Bytes: 16 << 20})
 	if err != nil || len(p.Keys) != keys || engine.records > most {
 		t.Errorf("a page of %d keys: of %d records at once, want %d at most; %v", len(p.Keys), engine.records, most, err)
 	}
@@ -117,19 +117,19 @@ func TestAPageIsReadInParts(t *testing.T) {
 type crowded struct{}
 
 func (crowded) Wait(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() }
-func (crowded) Answered(time.Duration, bool)          {}
-func (crowded) Spared(int)                            {}
+func (crowded) RecordResponse(time.Duration, bool)    {}
+func (crowded) Refund(int)                            {}
 
 // A list that is read in parts does not stand behind all that is copied with each of them.
 func TestAListBesideACopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys, asked = 64_000, 10_000
 		w := &world{t: t, Cluster: nodetest.New(t, 1, 16)}
-		w.Nodes[0].Pace = crowded{}
+		w.Nodes[0].Throttle = crowded{}
 		for i := range keys {
 			w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 		}
-		p, err := w.Nodes[0].Lister.Page(t.Context(), &unkai.List{Limit: asked, Bytes: 16 << 20})
+		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: asked, Bytes: 16 << 20})
 		if err != nil || len(p.Keys) < asked/2 {
 			t.Errorf("a page has %d keys of %d, %v", len(p.Keys), asked, err)
 		}
@@ -139,9 +139,9 @@ func TestAListBesideACopy(t *testing.T) {
 // deafen has one replica at most miss what is written from now on.
 func (w *world) deafen() {
 	for _, n := range w.Nodes {
-		n.Deaf.Store(false)
+		n.DropsReplicaCalls.Store(false)
 	}
-	w.Nodes[w.rng.IntN(3)].Deaf.Store(w.rng.IntN(2) == 0)
+	w.Nodes[w.rng.IntN(3)].DropsReplicaCalls.Store(w.rng.IntN(2) == 0)
 }
 
 // begin remembers what is there when a list begins.
@@ -156,10 +156,10 @@ func (w *world) begin() {
 func (w *world) list(q unkai.List, between func()) (all []unkai.Listed) {
 	for {
 		from := w.Nodes[w.rng.IntN(len(w.Nodes))]
-		for from.Away.Load() {
+		for from.Unreachable.Load() {
 			from = w.Nodes[w.rng.IntN(len(w.Nodes))]
 		}
-		p, err := from.Lister.Page(w.t.Context(), &q)
+		p, err := from.Lister.ListPage(w.t.Context(), &q)
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -238,11 +238,11 @@ func TestListIsWhatTheModelHolds(t *testing.T) {
 						some(w.rng.IntN(20))
 						if round == 3 && len(w.Nodes) == 3 {
 							for _, n := range w.Nodes {
-								n.Deaf.Store(false)
+								n.DropsReplicaCalls.Store(false)
 							}
-							w.Begin(t)
+							w.StartAttach(t)
 						} else if round >= 3 && w.rng.IntN(4) == 0 {
-							w.Move(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
+							w.RunMigrators(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
 							w.advance()
 						}
 					}), prefix)
@@ -255,10 +255,10 @@ func TestListIsWhatTheModelHolds(t *testing.T) {
 // advance has the buckets that were brought switch to their new replicas, and those that switched
 // before leave the old ones.
 func (w *world) advance() {
-	top := w.Top.Load()
+	top := w.Topology.Load()
 	brought := map[unkai.Bucket][]unkai.Seat{}
-	for i, m := range w.Movers {
-		buckets, _ := m.Transferred()
+	for i, m := range w.Migrators {
+		buckets, _ := m.TransferredBuckets()
 		for _, b := range buckets {
 			n, _ := top.Node(w.Nodes[i].ID)
 			brought[b] = append(brought[b], n.Seat)
@@ -266,13 +266,13 @@ func (w *world) advance() {
 	}
 	var copied, released []unkai.Bucket
 	for b := range unkai.Bucket(top.Buckets) {
-		if s := &top.Sets[b]; len(s.Leaving) > 0 && top.Released(b, s.Leaving) {
+		if s := &top.ReplicaSets[b]; len(s.Leaving) > 0 && top.CanRelease(b, s.Leaving) {
 			released = append(released, b)
-		} else if top.Copied(b, brought[b]) {
+		} else if top.IsCopied(b, brought[b]) {
 			copied = append(copied, b)
 		}
 	}
-	w.Set(w.t, top.Proceed(copied, released, top.Buckets, nil))
+	w.SetTopology(w.t, top.AdvanceMigrations(copied, released, top.Buckets, nil))
 	for _, b := range released {
 		for _, n := range w.Nodes {
 			if err := n.Local.Drop(b); err != nil {
@@ -291,7 +291,7 @@ func TestAListTellsNoDoubts(t *testing.T) {
 			w.Accept(t, n, "k", "old", 1<<20)
 		}
 		w.Accept(t, w.Nodes[2], "k", value, 1<<30)
-		p, err := w.Nodes[2].Lister.Page(t.Context(), &unkai.List{Values: true})
+		p, err := w.Nodes[2].Lister.ListPage(t.Context(), &unkai.List{Values: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -299,9 +299,9 @@ func TestAListTellsNoDoubts(t *testing.T) {
 		for _, one := range p.Keys {
 			said = string(one.Item.Value)
 		}
-		w.Nodes[2].Away.Store(true)
+		w.Nodes[2].Unreachable.Store(true)
 		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}}
-		w.Nodes[0].Lister.Read(&b)
+		w.Nodes[0].Lister.RunBatch(&b)
 		if r := b.Results[0]; r.Err != nil || string(r.Item.Value) != said {
 			t.Errorf("%q was listed, and %q is read: %v", said, r.Item.Value, r.Err)
 		}
@@ -310,7 +310,7 @@ func TestAListTellsNoDoubts(t *testing.T) {
 
 // alwaysWritable has all keys with a prefix be that.
 func (w *world) alwaysWritable(prefix string) {
-	top, err := w.Top.Load().Raise(topology.NewestLevel)
+	top, err := w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
 		top, err = top.SetNamespace([]byte(prefix), 1, 1, w.Now.Load())
 	}
@@ -319,12 +319,12 @@ func (w *world) alwaysWritable(prefix string) {
 		counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
 	}
 	if err == nil {
-		top, err = top.SwitchRegime(counts)
+		top, err = top.CommitModeChange(counts)
 	}
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.Set(w.t, top)
+	w.SetTopology(w.t, top)
 }
 
 // Of keys that were written apart a list has what a read tells: all values, the same one first.
@@ -335,7 +335,7 @@ func TestListOfWhatWasWrittenApart(t *testing.T) {
 		keys := map[string]bool{}
 		for who, n := range w.Nodes {
 			for i := range w.Nodes {
-				w.Nodes[i].Away.Store(i != who)
+				w.Nodes[i].Unreachable.Store(i != who)
 			}
 			for i := range 100 {
 				op := unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "cart:", i), Value: fmt.Append(nil, "of ", who)}
@@ -346,16 +346,16 @@ func TestListOfWhatWasWrittenApart(t *testing.T) {
 					continue
 				}
 				b := unkai.Batch{Ops: []unkai.Op{op}}
-				if n.Always.Do(&b); b.Results[0].Err != nil {
+				if n.Eventual.Do(&b); b.Results[0].Err != nil {
 					t.Fatal(b.Results[0].Err)
 				}
 				keys[string(op.Key)] = true
 			}
 		}
 		for _, n := range w.Nodes[:2] { // one is enough to be away: the others are listed
-			n.Away.Store(false)
+			n.Unreachable.Store(false)
 		}
-		w.Nodes[2].Away.Store(true)
+		w.Nodes[2].Unreachable.Store(true)
 		listed := map[string]string{}
 		several := 0
 		for _, one := range w.list(unkai.List{Values: true, Siblings: true, Limit: 7}, func() {}) {
@@ -367,7 +367,7 @@ func TestListOfWhatWasWrittenApart(t *testing.T) {
 		}
 		for key := range keys {
 			b := unkai.Batch{Ops: []unkai.Op{{Key: []byte(key), Siblings: true}}}
-			w.Nodes[0].Lister.Read(&b)
+			w.Nodes[0].Lister.RunBatch(&b)
 			if is := values(&b.Results[0].Item, b.Results[0].Siblings); listed[key] != is {
 				t.Errorf("%q is listed with %q, and holds %q", key, listed[key], is)
 			}
@@ -394,15 +394,15 @@ func TestNodesOfAnEarlierRelease(t *testing.T) {
 	for range 100 {
 		w.change()
 	}
-	earlier, ask := 0, w.Nodes[0].Ask
-	w.Nodes[0].Ask = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-		if exchange.Kind(q[0]) >= exchange.AskKeys && int(to) > 3-earlier {
+	earlier, ask := 0, w.Nodes[0].Send
+	w.Nodes[0].Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+		if exchange.Kind(q[0]) >= exchange.MsgListKeys && int(to) > 3-earlier {
 			return nil, errors.New("refused: " + wire.ErrMalformed.Error())
 		}
 		return ask(ctx, to, q)
 	}
 	for earlier = range 3 {
-		p, err := w.Nodes[0].Lister.Page(t.Context(), &unkai.List{})
+		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{})
 		if earlier < 2 && (err != nil || len(p.Keys) == 0) {
 			t.Errorf("with %d of them: %d keys, %v", earlier, len(p.Keys), err)
 		}

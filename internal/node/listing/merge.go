@@ -31,7 +31,7 @@ type asked struct {
 func (l *Lister) bucket(ctx context.Context, query *unkai.List, q *question) (out part) {
 	out.err = patiently(ctx, func(ctx context.Context) (err error) {
 		a := asked{query: query, last: q.hashes.Last}
-		a.poll = l.poll(exchange.AskKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
+		a.poll = l.poll(exchange.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
 			wanted := byte(0)
 			if query.Values {
 				wanted = countValues
@@ -139,19 +139,19 @@ func (a *asked) judge(answers []*answer, one *unkai.Listed) (there, sure bool) {
 			return false, false
 		}
 	}
-	if a.top.AlwaysWritable(one.Key) {
+	if a.top.IsEventual(one.Key) {
 		return a.judgeAlways(answers, one)
 	}
 	// Records that were flushed, or are left over from when the key was always writable, say
 	// nothing.
 	says := func(r *answer) bool {
-		return r.holds(one) && r.now.marks&markAlways == 0 && !a.top.Forgotten(r.now.epoch)
+		return r.holds(one) && r.now.marks&markAlways == 0 && !a.top.IsFlushed(r.now.epoch)
 	}
 	var last *record
 	item := false // where nobody holds one, none was there when this was asked
 	for _, r := range answers {
 		item = item || says(r) && r.now.marks&markTombstone == 0
-		if says(r) && (last == nil || (register.State{Accepted: r.now.sum, Epoch: r.now.epoch}).After(last.epoch, last.sum)) {
+		if says(r) && (last == nil || (register.State{Accepted: r.now.sum, Epoch: r.now.epoch}).IsNewerThan(last.epoch, last.sum)) {
 			last = &r.now
 		}
 	}
@@ -169,7 +169,7 @@ func (a *asked) judge(answers []*answer, one *unkai.Listed) (there, sure bool) {
 			from = &r.now
 		}
 	}
-	if !a.route.Chosen(last.epoch, same) {
+	if !a.route.IsChosen(last.epoch, same) {
 		return false, false
 	}
 	return a.fill(one, from.items)
@@ -181,7 +181,7 @@ func (a *asked) judgeAlways(answers []*answer, one *unkai.Listed) (there, sure b
 	equal, empty := true, true
 	for _, r := range answers {
 		if !r.holds(one) || r.now.marks&markAlways == 0 {
-			equal = equal && r.member >= len(a.route.Present()) // others get it in a moment
+			equal = equal && r.member >= len(a.route.CurrentReplicas()) // others get it in a moment
 			continue
 		}
 		empty = empty && len(r.now.items) == 0
@@ -245,7 +245,7 @@ func (a *asked) ensure(m *merged) error {
 			op.Kept = a.query.Values
 		}
 		for len(b.Results) < len(b.Ops) {
-			a.Read(&b)
+			a.RunBatch(&b)
 		}
 		for i := range b.Results {
 			one, r := &m.keys[part[i]], &b.Results[i]

@@ -44,37 +44,37 @@ func (l *Lister) Close() {
 	}
 }
 
-// Serve answers another node's question. It waits for this node's disk, and as long as it
+// Handle answers another node's question. It waits for this node's disk, and as long as it
 // takes not to slow clients down.
-func (l *Lister) Serve(k exchange.Kind, in *wire.Reader) ([]byte, error) {
+func (l *Lister) Handle(k exchange.Kind, in *wire.Reader) ([]byte, error) {
 	defer l.serving.Add(-1)
 	l.serving.Add(1)
 	if l.closed.Load() {
 		return nil, errClosed
 	}
-	if k == exchange.AskFind {
+	if k == exchange.MsgQuery {
 		return l.serveFind(in)
 	}
-	b, e := exchange.ReadBucket(in)
+	b, e := exchange.ReadBucketRef(in)
 	if in.Failed() || int(b) >= l.Topology().Buckets {
 		return nil, wire.ErrMalformed
 	}
 	answer := l.serveKeys
 	switch k {
-	case exchange.AskKeys:
-	case exchange.AskKeySums:
+	case exchange.MsgListKeys:
+	case exchange.MsgKeyDigests:
 		answer = l.serveSums
-	case exchange.AskChanges:
+	case exchange.MsgChanges:
 		answer = l.serveChanges
 	default:
 		return nil, wire.ErrMalformed
 	}
 	if !l.holds(b, e) {
-		return []byte{byte(exchange.StateFenced)}, nil
+		return []byte{byte(exchange.StatusFenced)}, nil
 	}
 	out, err := answer(b, in)
 	if err == nil && !l.holds(b, e) { // it may have been dropped meanwhile
-		return []byte{byte(exchange.StateFenced)}, nil
+		return []byte{byte(exchange.StatusFenced)}, nil
 	}
 	return out, err
 }
@@ -86,14 +86,14 @@ func (l *Lister) serveKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	}
 	ranges := q.only
 	if len(ranges) == 0 {
-		ranges = []store.Range{q.hashes}
+		ranges = []store.HashRange{q.hashes}
 	}
 	s := scan{question: q, wanted: wanted}
-	err = l.scan(&s, func() error { return l.Replica.Between(b, ranges, s.add) })
-	if errors.Is(err, store.ErrDamaged) { // whatever that was, others have to tell
-		return []byte{byte(exchange.StateUnknown)}, nil
+	err = l.scan(&s, func() error { return l.Replica.ScanRanges(b, ranges, s.add) })
+	if errors.Is(err, store.ErrCorrupt) { // whatever that was, others have to tell
+		return []byte{byte(exchange.StatusUnknown)}, nil
 	}
-	return s.answer([]byte{byte(exchange.StateOK)}), err
+	return s.answer([]byte{byte(exchange.StatusOK)}), err
 }
 
 // scan has records added to an answer, with regard for clients.
@@ -106,9 +106,9 @@ func (l *Lister) scan(s *scan, read func() error) error {
 	err := read()
 	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/leastRate))
 	defer cancel()
-	_ = l.Yield(ctx, s.read) // who comes next waits the longer
+	_ = l.WaitForThrottle(ctx, s.read) // who comes next waits the longer
 	if err == nil {
-		err = l.Replica.Durable() // what others are told of must not be lost
+		err = l.Replica.Sync() // what others are told of must not be lost
 	}
 	return err
 }
@@ -143,18 +143,18 @@ func (s *scan) add(e *store.Entry, damaged bool) bool {
 	if !matches(e.Key, s.prefixes) {
 		return true
 	}
-	r := record{hash: e.Hash, sum: replica.Sum(&e.Record), epoch: e.Record.Epoch, key: e.Key}
+	r := record{hash: e.Hash, sum: replica.RecordVersion(&e.Record), epoch: e.Record.Epoch, key: e.Key}
 	switch {
 	case damaged:
 		r.marks = markDamaged
-	case len(e.Record.Tail) > 0:
+	case len(e.Record.CausalMeta) > 0:
 		r.marks = markAlways
-		known, err := replica.Causal(&e.Record)
+		known, err := replica.DecodeCausal(&e.Record)
 		if err != nil {
 			r.marks |= markDamaged
 			break
 		}
-		for _, it := range known.Siblings(nil, s.top.Flushed) {
+		for _, it := range known.Siblings(nil, s.top.FlushEpoch) {
 			r.items = append(r.items, item{Item: it, size: len(it.Value)})
 		}
 	case e.Record.Tombstone:
@@ -164,7 +164,7 @@ func (s *scan) add(e *store.Entry, damaged bool) bool {
 	}
 	for i := range r.items {
 		if it := &r.items[i]; s.wanted&wantValues == 0 { // else it says how much follows
-			_, value := terms.Cut(it.Value)
+			_, value := terms.SplitRawValue(it.Value)
 			it.size = len(value)
 		}
 	}

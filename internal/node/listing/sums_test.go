@@ -26,8 +26,8 @@ func TestWhatHasNotChangedNeedNotBeListed(t *testing.T) {
 				for range 400 {
 					w.change()
 				}
-				w.Count(t)
-				was := make([]listing.Sums, 16)
+				w.RebuildTrees(t)
+				was := make([]listing.Digests, 16)
 				kept := map[string]string{}
 				hashes := map[string]uint64{}
 				for round := range 12 {
@@ -37,15 +37,15 @@ func TestWhatHasNotChangedNeedNotBeListed(t *testing.T) {
 					ranges := 0
 					for b := range was {
 						l := w.Nodes[w.rng.IntN(3)].Lister
-						since, err := l.Since(t.Context(), unkai.Bucket(b), &was[b], listing.Copy{}, 0, func() error { return nil })
-						now := since.Sums
+						since, err := l.DiffBucket(t.Context(), unkai.Bucket(b), &was[b], listing.BackupID{}, 0, func() error { return nil })
+						now := since.Digests
 						if seed == 0 { // some that are coarser, too
-							now, err = l.Sums(t.Context(), unkai.Bucket(b), w.rng.IntN(8))
+							now, err = l.FetchDigests(t.Context(), unkai.Bucket(b), w.rng.IntN(8))
 						}
 						if err != nil {
 							t.Fatal(err)
 						}
-						for _, r := range now.Changed(&was[b]) {
+						for _, r := range now.ChangedSince(&was[b]) {
 							ranges++
 							maps.DeleteFunc(kept, func(key, _ string) bool { return hashes[key] >= r.First && hashes[key] <= r.Last })
 							for _, one := range w.list(unkai.List{First: r.First, Last: r.Last, Values: true}, func() {}) {
@@ -90,22 +90,22 @@ func TestWhatHasChangedIsKnown(t *testing.T) {
 					w.change()
 				}
 				w.repair()
-				w.Count(t)
-				var was [16]listing.Sums
+				w.RebuildTrees(t)
+				var was [16]listing.Digests
 				known, keys := 0, 0
 				for range 12 {
 					for b := range was {
 						room := w.rng.IntN(3) * 500 // sometimes too little
-						now, err := w.Nodes[w.rng.IntN(3)].Lister.Since(t.Context(), unkai.Bucket(b), &was[b], listing.Copy{}, room, func() error { return nil })
+						now, err := w.Nodes[w.rng.IntN(3)].Lister.DiffBucket(t.Context(), unkai.Bucket(b), &was[b], listing.BackupID{}, room, func() error { return nil })
 						if err != nil {
 							t.Fatal(err)
 						}
-						was[b] = now.Sums
-						if !now.Known {
+						was[b] = now.Digests
+						if !now.HasKeys {
 							continue
 						}
 						known++
-						for _, r := range now.Changed {
+						for _, r := range now.ChangedRanges {
 							list := w.list(unkai.List{First: r.First, Last: r.Last, Values: true, Siblings: true}, func() {})
 							have := slices.DeleteFunc(slices.Clone(now.Keys), func(k unkai.Listed) bool { return k.Hash < r.First || k.Hash > r.Last })
 							if fmt.Sprint(have) != fmt.Sprint(list) {
@@ -141,17 +141,17 @@ func TestNeighboursNeedNotBeListed(t *testing.T) {
 	for i := range all {
 		set(i, 1<<20)
 	}
-	c.Count(t)
+	c.RebuildTrees(t)
 	lister := c.Nodes[0].Lister
-	var was [16]listing.Sums
-	sums := func(b int) (changed []store.Range) {
+	var was [16]listing.Digests
+	sums := func(b int) (changed []store.HashRange) {
 		alive := 0
-		now, err := lister.Since(t.Context(), unkai.Bucket(b), &was[b], listing.Copy{}, 0, func() error { alive++; return nil })
-		if err != nil || alive == 0 && was[b].Of == nil {
+		now, err := lister.DiffBucket(t.Context(), unkai.Bucket(b), &was[b], listing.BackupID{}, 0, func() error { alive++; return nil })
+		if err != nil || alive == 0 && was[b].Values == nil {
 			t.Fatalf("who waits was told %d times that it goes on: %v", alive, err)
 		}
-		was[b] = now.Sums
-		return now.Changed
+		was[b] = now.Digests
+		return now.ChangedRanges
 	}
 	for b := range was {
 		sums(b)
@@ -164,7 +164,7 @@ func TestNeighboursNeedNotBeListed(t *testing.T) {
 		ranges := sums(b)
 		for i := range all {
 			h := space.Hash([]byte(key(i)))
-			if slices.ContainsFunc(ranges, func(r store.Range) bool { return r.First <= h && h <= r.Last }) {
+			if slices.ContainsFunc(ranges, func(r store.HashRange) bool { return r.First <= h && h <= r.Last }) {
 				again++
 				if i%(all/changes) == 0 {
 					found++
@@ -185,10 +185,10 @@ func (w *world) repair() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var all sync.WaitGroup
 	for _, n := range w.Nodes {
-		n.Deaf.Store(false)
+		n.DropsReplicaCalls.Store(false)
 		all.Go(func() { n.Run(ctx) })
 	}
-	for w.Differ() > 0 {
+	for w.DifferingBuckets() > 0 {
 		time.Sleep(time.Second)
 	}
 	cancel()
@@ -205,11 +205,11 @@ func TestCount(t *testing.T) {
 			c.Accept(t, n, fmt.Sprint("key", i), "value", 1<<20)
 		}
 	}
-	n, err := c.Nodes[2].Lister.Count(t.Context(), [][]byte{[]byte("key")})
+	n, err := c.Nodes[2].Lister.EstimateCount(t.Context(), [][]byte{[]byte("key")})
 	if err != nil || n.Within > all/20 || max(n.Keys-all, all-n.Keys) > 4*n.Within {
 		t.Errorf("%d keys are counted as %+v, %v", all, n, err)
 	}
-	if n, err = c.Nodes[2].Lister.Count(t.Context(), [][]byte{[]byte("key77")}); err != nil || n != (unkai.Count{Keys: 111}) {
+	if n, err = c.Nodes[2].Lister.EstimateCount(t.Context(), [][]byte{[]byte("key77")}); err != nil || n != (unkai.Count{Keys: 111}) {
 		t.Errorf("111 keys are counted as %+v, %v", n, err)
 	}
 }

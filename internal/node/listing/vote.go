@@ -37,7 +37,7 @@ func (f *finder) ask(ctx context.Context, at uint64) (named, error) {
 		epoch: top.Epoch, first: at, last: f.query.Last, conditions: indexes, prefixes: f.query.Prefixes,
 		limit: f.limit + 1, bytes: maxBytes / 4,
 	}
-	question := q.append([]byte{byte(exchange.AskFind)})
+	question := q.append([]byte{byte(exchange.MsgQuery)})
 	v := vote{top: top, heard: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(at), last: top.Space().Bucket(f.query.Last)}
 	v.strong, v.always = regimes(top, f.query.Prefixes)
 
@@ -110,7 +110,7 @@ func (v *vote) failed(id unkai.NodeID, err error) {
 
 // building is how many present replicas will answer when they have the index.
 func (v *vote) building(route *topology.Route) (n int) {
-	for _, id := range route.Present() {
+	for _, id := range route.CurrentReplicas() {
 		if slices.Contains(v.builders, id) {
 			n++
 		}
@@ -134,14 +134,14 @@ func (v *vote) lacking() error {
 		route := v.top.Route(unkai.Bucket(b))
 		need := 1
 		if v.strong {
-			need = max(route.Read.Present.Need, route.Write.Present.Need)
+			need = max(route.Read.Current.Required, route.Write.Current.Required)
 		}
-		if have := (v.heard[b] & quorum.First(len(route.Present()))).Count(); have < need {
+		if have := (v.heard[b] & quorum.FirstN(len(route.CurrentReplicas()))).Count(); have < need {
 			why := cmp.Or(errors.Join(v.errs...), errMoved)
 			if have+v.building(route) >= need {
 				return errBuilding // to wait is enough
 			}
-			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w", b, need, len(route.Present()), have, why)
+			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w", b, need, len(route.CurrentReplicas()), have, why)
 		}
 	}
 	return nil

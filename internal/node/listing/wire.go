@@ -47,13 +47,13 @@ const (
 	// perKey is what a key takes beside itself and its value, about.
 	perKey = 64
 	// maxBefore is more than what a value can be kept behind.
-	maxBefore = 2 * terms.MaxGiven
+	maxBefore = 2 * terms.MaxExplicitLen
 )
 
 // question is what one replica is asked about a bucket.
 type question struct {
-	hashes       store.Range
-	only         []store.Range // within these; nil: all
+	hashes       store.HashRange
+	only         []store.HashRange // within these; nil: all
 	prefixes     [][]byte
 	limit, bytes int
 }
@@ -73,18 +73,18 @@ func (q *question) append(b []byte, wanted byte) []byte {
 }
 
 func readQuestion(in *wire.Reader) (q question, wanted byte, err error) {
-	q.hashes = store.Range{First: in.U64(), Last: in.U64()}
+	q.hashes = store.HashRange{First: in.U64(), Last: in.U64()}
 	wanted = in.U8()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
-	q.prefixes = make([][]byte, in.List(1, maxPrefixes))
+	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
 	for i := range q.prefixes {
 		q.prefixes[i] = in.Key()
 	}
-	q.only = make([]store.Range, in.List(16, unkai.MaxOnly))
+	q.only = make([]store.HashRange, in.ListLen(16, unkai.MaxOnly))
 	for i := range q.only {
-		q.only[i] = store.Range{First: in.U64(), Last: in.U64()}
+		q.only[i] = store.HashRange{First: in.U64(), Last: in.U64()}
 	}
-	return q, wanted, in.End()
+	return q, wanted, in.Finish()
 }
 
 // record is what a replica holds of a key.
@@ -164,7 +164,7 @@ func (r *record) read(in *wire.Reader) {
 			return
 		}
 		if it.size = int(size); it.given {
-			it.Value = in.Take(it.size)
+			it.Value = in.Next(it.size)
 		}
 		r.items = append(r.items, it)
 	}
@@ -181,9 +181,9 @@ type answer struct {
 }
 
 func readAnswer(member int, reply []byte) (*answer, error) {
-	in := wire.Read(reply)
+	in := wire.NewReader(reply)
 	a := &answer{member: member, covered: in.U64(), in: in}
-	a.left = in.List(leastRecord, in.Len())
+	a.left = in.ListLen(leastRecord, in.Len())
 	return a, a.next()
 }
 
@@ -191,7 +191,7 @@ func readAnswer(member int, reply []byte) (*answer, error) {
 func (a *answer) next() error {
 	if a.left == 0 {
 		a.ended = true
-		return a.in.End()
+		return a.in.Finish()
 	}
 	a.left--
 	before := a.now.hash

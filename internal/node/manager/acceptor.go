@@ -21,28 +21,28 @@ const (
 
 // question is what one manager asks another, in JSON: there are few of them.
 type question struct {
-	Do     string        `json:"do"`
+	Action string        `json:"do"`
 	Epoch  unkai.Epoch   `json:"epoch,omitempty"` // the one to be decided
 	Ballot decree.Ballot `json:"ballot"`
 	Value  []byte        `json:"value,omitempty"`
-	// Known is which topology the asker knows; the decided one before Epoch.
-	Known version `json:"known"`
-	// News are for who has said that it does not know that, or of what was decided.
-	News *update `json:"news,omitempty"`
-	// Pass are those whom it is to tell of the news.
-	Pass []unkai.NodeID `json:"pass,omitempty"`
+	// KnownVersion is which topology the asker knows; the decided one before Epoch.
+	KnownVersion version `json:"known"`
+	// Update are for who has said that it does not know that, or of what was decided.
+	Update *update `json:"news,omitempty"`
+	// ForwardTo are those whom it is to tell of the news.
+	ForwardTo []unkai.NodeID `json:"pass,omitempty"`
 }
 
 // answer is what the other says. News are what the asker does not know. Lacks is what
 // the other knows where it has to be told more before it can answer.
 type answer struct {
-	OK    bool         `json:"ok"`
-	State decree.State `json:"state"`
-	News  *update      `json:"news,omitempty"`
-	Lacks *version     `json:"lacks,omitempty"`
-	// Passes says that it tells those in Pass. Earlier releases do not.
-	Passes bool   `json:"passes,omitempty"`
-	Error  string `json:"error,omitempty"`
+	OK              bool         `json:"ok"`
+	State           decree.State `json:"state"`
+	Update          *update      `json:"news,omitempty"`
+	NeedsUpdateFrom *version     `json:"lacks,omitempty"`
+	// Forwarded says that it tells those in Pass. Earlier releases do not.
+	Forwarded bool   `json:"passes,omitempty"`
+	Error     string `json:"error,omitempty"`
 }
 
 // Serve answers a question of another node's manager. What it agrees to is
@@ -65,24 +65,24 @@ func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
 }
 
 func (m *Manager) answer(q question) (a answer) {
-	err := m.apply(q.News)
+	err := m.apply(q.Update)
 	if err == nil {
-		switch q.Do {
+		switch q.Action {
 		case prepare, accept:
 			a, err = m.vote(q)
 		case tell:
-			a.Passes = len(q.Pass) > 0 && q.News != nil && m.spread(q.Pass, q.News, m.current.Load())
+			a.Forwarded = len(q.ForwardTo) > 0 && q.Update != nil && m.spread(q.ForwardTo, q.Update, m.current.Load())
 		case fetch:
 			m.mu.Lock()
-			a.News, err = m.updateFor(q.Known)
+			a.Update, err = m.updateFor(q.KnownVersion)
 			m.mu.Unlock()
 		default:
-			err = fmt.Errorf("unknown request %q", q.Do)
+			err = fmt.Errorf("unknown request %q", q.Action)
 		}
 	}
 	if errors.Is(err, errGap) {
 		known := versionOf(m.current.Load())
-		a.Lacks = &known
+		a.NeedsUpdateFrom = &known
 	}
 	if err != nil {
 		a.Error = err.Error()
@@ -99,7 +99,7 @@ func (m *Manager) promise(next decree.State) error {
 	}
 	text, err := json.Marshal(next)
 	if err == nil {
-		err = m.cfg.Decree.Save(append(text, '\n'))
+		err = m.cfg.PaxosFile.Save(append(text, '\n'))
 	}
 	if err == nil || errors.Is(err, ErrUncertain) {
 		m.state = next // in doubt it may be what stands after a restart; saying less is safe
@@ -119,27 +119,27 @@ func (m *Manager) vote(q question) (answer, error) {
 	t := m.current.Load()
 	switch {
 	case q.Epoch <= t.Epoch:
-		n, err := m.updateFor(q.Known)
-		return answer{News: n}, err
-	case q.Epoch != t.Epoch+1 || q.Known != versionOf(t):
+		n, err := m.updateFor(q.KnownVersion)
+		return answer{Update: n}, err
+	case q.Epoch != t.Epoch+1 || q.KnownVersion != versionOf(t):
 		return answer{}, errGap
 	case !slices.Contains(t.Managers, m.cfg.Self):
 		return answer{}, errStranger
 	}
-	if q.Do == accept {
+	if q.Action == accept {
 		// What is accepted may be chosen, and this manager may be who tells of it.
-		if epoch, sum, err := topology.Base(q.Value); err == nil {
+		if epoch, sum, err := topology.DeltaBase(q.Value); err == nil {
 			if (version{epoch, sum}) != versionOf(t) {
 				return answer{}, errGap
 			}
-			if _, err := t.Follow(q.Value); err != nil {
+			if _, err := t.ApplyDelta(q.Value); err != nil {
 				return answer{}, fmt.Errorf("accept a change of the topology: %w", err)
 			}
 		}
 	}
-	was := m.state.For(q.Epoch)
+	was := m.state.ForEpoch(q.Epoch)
 	next, ok := was.Prepare(q.Ballot)
-	if q.Do == accept {
+	if q.Action == accept {
 		next, ok = was.Accept(q.Ballot, q.Value)
 	}
 	if !ok {
@@ -148,7 +148,7 @@ func (m *Manager) vote(q question) (answer, error) {
 	if err := m.promise(next); err != nil {
 		return answer{}, fmt.Errorf("persist the promise for the next topology: %w", err)
 	}
-	if q.Do == accept {
+	if q.Action == accept {
 		return answer{OK: true}, nil
 	}
 	return answer{OK: true, State: was}, nil

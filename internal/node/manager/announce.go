@@ -26,10 +26,10 @@ func (m *Manager) announce(base *topology.Topology, d *decision) {
 	}
 	n := &update{}
 	for _, s := range d.steps {
-		n.Steps = append(n.Steps, s.made)
+		n.Deltas = append(n.Deltas, s.made)
 	}
-	if len(n.Steps) == 0 {
-		n.Whole = d.value
+	if len(n.Deltas) == 0 {
+		n.Snapshot = d.value
 	}
 	m.spread(others, n, d.next)
 }
@@ -76,17 +76,17 @@ func parts(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
 func (m *Manager) inform(id unkai.NodeID, others []unkai.NodeID, n *update, t *topology.Topology) (passes bool) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Timeout)
 	defer cancel()
-	q := question{Do: tell, News: n, Pass: others}
+	q := question{Action: tell, Update: n, ForwardTo: others}
 	a, err := m.tell(ctx, id, q)
-	if err == nil && a.Lacks != nil {
-		if q.News, err = m.lacking(*a.Lacks, t); err == nil {
+	if err == nil && a.NeedsUpdateFrom != nil {
+		if q.Update, err = m.lacking(*a.NeedsUpdateFrom, t); err == nil {
 			a, err = m.tell(ctx, id, q)
 		}
 	}
 	if err != nil {
 		m.cfg.Log.Debug("failed to send a new topology to a node", "node", id.String(), "epoch", t.Epoch, "err", err)
 	}
-	return err == nil && a.Passes
+	return err == nil && a.Forwarded
 }
 
 func (m *Manager) tell(ctx context.Context, id unkai.NodeID, q question) (answer, error) {
@@ -100,7 +100,7 @@ func (m *Manager) tell(ctx context.Context, id unkai.NodeID, q question) (answer
 // lacking is what somebody has to be told of t who knows an earlier topology.
 func (m *Manager) lacking(known version, t *topology.Topology) (*update, error) {
 	if m.current.Load().Epoch < t.Epoch { // it is not kept here yet
-		return &update{Whole: t.Encode()}, nil
+		return &update{Snapshot: t.Encode()}, nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

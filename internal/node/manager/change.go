@@ -14,11 +14,11 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Change has what f makes of the newest topology decided and returns the result.
+// ChangeTopology has what f makes of the newest topology decided and returns the result.
 // When another change is decided first, f is asked again. It ends with ctx at
 // the latest. An error that is ErrInDoubt leaves open whether the change was
 // decided; after any other it was not. An error of f ends it.
-func (m *Manager) Change(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	select {
 	case m.turn <- struct{}{}:
 		defer func() { <-m.turn }()
@@ -67,17 +67,17 @@ func (m *Manager) Change(ctx context.Context, f func(*topology.Topology) (topolo
 	}
 }
 
-// Pending reports whether this manager has accepted a topology of which it does
+// HasPendingProposal reports whether this manager has accepted a topology of which it does
 // not know whether it was decided.
-func (m *Manager) Pending() bool {
+func (m *Manager) HasPendingProposal() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.state.For(m.current.Load().Epoch+1).Accepted != decree.Ballot{}
+	return m.state.ForEpoch(m.current.Load().Epoch+1).Accepted != decree.Ballot{}
 }
 
-// Finish has a topology decided that somebody has proposed and left, if there
+// FinishProposal has a topology decided that somebody has proposed and left, if there
 // is one, so that it does not come as a surprise much later.
-func (m *Manager) Finish(ctx context.Context) error {
+func (m *Manager) FinishProposal(ctx context.Context) error {
 	select {
 	case m.turn <- struct{}{}:
 		defer func() { <-m.turn }()
@@ -98,7 +98,7 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 	}
 	epoch := base.Epoch + 1
 	m.mu.Lock()
-	p := attempt{base: base, seen: m.state.For(epoch).Promised}
+	p := attempt{base: base, seen: m.state.ForEpoch(epoch).Promised}
 	m.mu.Unlock()
 	offered := false // somebody may have accepted the value
 	var first decree.Ballot
@@ -108,10 +108,10 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 				return false, p.failed(offered, err)
 			}
 		}
-		p.Proposer = decree.Propose(m.cfg.Self, len(base.Managers), value, p.seen)
+		p.Proposer = decree.NewProposer(m.cfg.Self, len(base.Managers), value, p.seen)
 		p.errs = nil
-		newer := m.round(ctx, &p, question{Do: prepare, Epoch: epoch, Ballot: p.Ballot, Known: versionOf(base)})
-		if !newer && p.Enough() {
+		newer := m.round(ctx, &p, question{Action: prepare, Epoch: epoch, Ballot: p.Ballot, KnownVersion: versionOf(base)})
+		if !newer && p.HasQuorum() {
 			best := p.Value()
 			if best == nil {
 				return false, nil
@@ -126,12 +126,12 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 			// have been decided long ago, and what was done since is not undone by it. But
 			// nothing was when this one was offered first; who has the same after that has
 			// found it.
-			found := p.Found()
+			found := p.AcceptedBallot()
 			own := bytes.Equal(best, value) && (offered || found == decree.Ballot{} || found.Node == m.cfg.Self && !found.Less(first))
 			offered = offered || own
-			p.Propose()
-			newer = m.round(ctx, &p, question{Do: accept, Epoch: epoch, Ballot: p.Ballot, Value: best, Known: versionOf(base)})
-			if p.Enough() {
+			p.StartAccept()
+			newer = m.round(ctx, &p, question{Action: accept, Epoch: epoch, Ballot: p.Ballot, Value: best, KnownVersion: versionOf(base)})
+			if p.HasQuorum() {
 				if d == nil || !bytes.Equal(best, value) {
 					if d, err = chosen(base, best); err != nil {
 						return false, fmt.Errorf("apply the committed topology: %w", err)
@@ -140,7 +140,7 @@ func (m *Manager) decide(ctx context.Context, base *topology.Topology, d *decisi
 				return own, m.decided(base, d)
 			}
 		}
-		p.seen = p.Seen()
+		p.seen = p.MaxBallot()
 		if t := m.current.Load(); newer || t.Epoch > base.Epoch {
 			// Decided by another, or by somebody who has found this one's value.
 			t = m.current.Load()
@@ -165,7 +165,7 @@ func (m *Manager) use(epoch unkai.Epoch, b decree.Ballot) error {
 	if err := m.ensurePersisted(); err != nil {
 		return err
 	}
-	next, ok := m.state.For(epoch).Prepare(b)
+	next, ok := m.state.ForEpoch(epoch).Prepare(b)
 	if !ok || m.current.Load().Epoch >= epoch { // somebody else was faster: the others will say so
 		return nil
 	}
@@ -238,7 +238,7 @@ func (m *Manager) round(ctx context.Context, p *attempt, q question) (newer bool
 	if slices.Contains(managers, m.cfg.Self) {
 		replies <- reply{m.cfg.Self, m.answer(q), nil}
 	}
-	for waiting > 0 && !p.Enough() && !p.Never() && !newer {
+	for waiting > 0 && !p.HasQuorum() && !p.IsQuorumImpossible() && !newer {
 		r := <-replies
 		waiting--
 		if r.err == nil && r.a.Error != "" {
@@ -247,20 +247,20 @@ func (m *Manager) round(ctx context.Context, p *attempt, q question) (newer bool
 		switch {
 		case r.err != nil:
 			p.errs = append(p.errs, fmt.Errorf("%v: %w", r.from, r.err))
-			p.Refused(decree.Ballot{})
-		case r.a.News != nil:
-			if err := m.apply(r.a.News); err != nil {
+			p.RecordReject(decree.Ballot{})
+		case r.a.Update != nil:
+			if err := m.apply(r.a.Update); err != nil {
 				p.errs = append(p.errs, err)
-				p.Refused(decree.Ballot{})
+				p.RecordReject(decree.Ballot{})
 				continue
 			}
 			newer = true
 		case !r.a.OK:
-			p.Refused(r.a.State.Promised)
-		case q.Do == prepare:
-			p.Promised(r.a.State)
+			p.RecordReject(r.a.State.Promised)
+		case q.Action == prepare:
+			p.RecordPromise(r.a.State)
 		default:
-			p.Accepted()
+			p.RecordAccept()
 		}
 	}
 	return newer
@@ -274,11 +274,11 @@ func (m *Manager) ask(ctx context.Context, to unkai.NodeID, q question) (answer,
 		return answer{}, err
 	}
 	a, err := m.put(ctx, to, text)
-	if err != nil || a.Lacks == nil {
+	if err != nil || a.NeedsUpdateFrom == nil {
 		return a, err
 	}
 	m.mu.Lock()
-	q.News, err = m.updateFor(*a.Lacks)
+	q.Update, err = m.updateFor(*a.NeedsUpdateFrom)
 	m.mu.Unlock()
 	if err == nil {
 		text, err = json.Marshal(q)
@@ -291,7 +291,7 @@ func (m *Manager) ask(ctx context.Context, to unkai.NodeID, q question) (answer,
 
 // put puts a question that is encoded.
 func (m *Manager) put(ctx context.Context, to unkai.NodeID, text []byte) (answer, error) {
-	reply, err := m.cfg.Network.Ask(ctx, to, text)
+	reply, err := m.cfg.Network.Call(ctx, to, text)
 	if err != nil {
 		return answer{}, err
 	}
@@ -299,7 +299,7 @@ func (m *Manager) put(ctx context.Context, to unkai.NodeID, text []byte) (answer
 	if err := json.Unmarshal(reply, &a); err != nil {
 		return answer{}, err
 	}
-	if a.Error != "" && a.Lacks == nil {
+	if a.Error != "" && a.NeedsUpdateFrom == nil {
 		return answer{}, errors.New(a.Error)
 	}
 	return a, nil

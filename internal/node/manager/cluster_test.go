@@ -57,8 +57,8 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 
 func (c *crowd) start(id unkai.NodeID, first topology.Topology) {
 	m, err := manager.Open(manager.Config{
-		Self: id, Topology: c.files[id][0], Decree: c.files[id][1], Network: wire{c, id}, Now: now,
-		Log: slog.New(slog.DiscardHandler), Changed: func() { c.note(id) }, Timeout: time.Second,
+		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: wire{c, id}, Now: now,
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.note(id) }, Timeout: time.Second,
 		Rand: func() uint64 {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -82,7 +82,7 @@ func (c *crowd) note(id unkai.NodeID) {
 		return
 	}
 	top := m.Topology()
-	text := fmt.Sprint(top.Nodes, top.Managers, top.Flushed)
+	text := fmt.Sprint(top.Nodes, top.Managers, top.FlushEpoch)
 	if was, ok := c.chain[top.Epoch]; ok && was != text {
 		c.t.Errorf("epoch %d was decided twice:\n%s\n%s", top.Epoch, was, text)
 	}
@@ -104,7 +104,7 @@ type wire struct {
 
 var errLost = errors.New("lost")
 
-func (w wire) Ask(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w wire) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 	c := w.c
 	c.mu.Lock()
 	there, back := c.rng.IntN(20), c.rng.IntN(20)
@@ -156,7 +156,7 @@ func TestDuellingProposers(t *testing.T) {
 					for i := range 4 {
 						joins := 100*id + unkai.NodeID(i)
 						ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-						_, err := c.all[id].Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+						_, err := c.all[id].ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 							return t.Join(topology.Node{ID: joins, Weight: 1})
 						})
 						cancel()
@@ -183,7 +183,7 @@ func TestDuellingProposers(t *testing.T) {
 				}
 			}
 			for id, m := range c.all {
-				if err := m.Catch(t.Context(), last); id != last && err != nil {
+				if err := m.FetchTopology(t.Context(), last); id != last && err != nil {
 					t.Error(err)
 				}
 				if m.Topology().Epoch != c.all[last].Topology().Epoch {
@@ -220,7 +220,7 @@ func TestDuellingProposers(t *testing.T) {
 func join(t *testing.T, m *manager.Manager, id unkai.NodeID, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	_, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		return t.Join(topology.Node{ID: id, Weight: 1})
 	})
 	return err
@@ -273,7 +273,7 @@ func TestManagersChange(t *testing.T) {
 		other := c.all[1].Topology().Managers[1]
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		top, err := c.all[other].Change(ctx, func(t *topology.Topology) (topology.Topology, error) { return t.Elect(gone), nil })
+		top, err := c.all[other].ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(gone), nil })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -310,8 +310,8 @@ func TestFinish(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for range 3 { // who finishes something may leave another with it that had nothing
 			for _, m := range c.all {
-				if m.Pending() {
-					if err := m.Finish(t.Context()); err != nil {
+				if m.HasPendingProposal() {
+					if err := m.FinishProposal(t.Context()); err != nil {
 						t.Error(err)
 					}
 				}
@@ -319,7 +319,7 @@ func TestFinish(t *testing.T) {
 		}
 		time.Sleep(time.Second) // what was decided is told
 		for id, m := range c.all {
-			if m.Pending() {
+			if m.HasPendingProposal() {
 				t.Errorf("node %d still does not know what became of a proposal", id)
 			}
 		}

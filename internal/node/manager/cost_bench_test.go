@@ -61,7 +61,7 @@ type direct struct {
 	sent *[2]atomic.Int64 // questions, and bytes with the answers
 }
 
-func (w direct) Ask(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w direct) Call(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 	m := w.all[to]
 	if m == nil {
 		return nil, errLost
@@ -93,14 +93,14 @@ func BenchmarkChange(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			top = top.Proceed(all, nil, 0, nil)
-			top = top.Proceed(nil, all, 0, nil)
+			top = top.AdvanceMigrations(all, nil, 0, nil)
+			top = top.AdvanceMigrations(nil, all, 0, nil)
 			forgot := map[unkai.Seat][]unkai.Bucket{}
 			for seat := unkai.Seat(1); seat <= 6; seat++ {
 				forgot[seat] = top.PendingDeletes(seat)
 			}
-			top = top.Deleted(forgot)
-			if top, err = top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{5, 6}}, nil, 1); err != nil {
+			top = top.ConfirmDeletes(forgot)
+			if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{5, 6}}, nil, 1); err != nil {
 				b.Fatal(err)
 			}
 			top.Managers = []unkai.NodeID{1, 2, 3}
@@ -112,9 +112,9 @@ func BenchmarkChange(b *testing.B) {
 				dir := b.TempDir()
 				first := top
 				m, err := manager.Open(manager.Config{
-					Self: id, Topology: disk{filepath.Join(dir, "t"), &saves}, Decree: disk{filepath.Join(dir, "d"), &saves},
+					Self: id, TopologyFile: disk{filepath.Join(dir, "t"), &saves}, PaxosFile: disk{filepath.Join(dir, "d"), &saves},
 					Network: direct{id, ms, &sent}, Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
-					Changed: func() { mu.Lock(); heard.Broadcast(); mu.Unlock() },
+					OnTopologyChange: func() { mu.Lock(); heard.Broadcast(); mu.Unlock() },
 				}, func() (topology.Topology, error) { return first, nil })
 				if err != nil {
 					b.Fatal(err)
@@ -131,8 +131,8 @@ func BenchmarkChange(b *testing.B) {
 			for b.Loop() {
 				turns++
 				start := time.Now()
-				next, err := ms[1].Change(b.Context(), func(t *topology.Topology) (topology.Topology, error) {
-					return t.Proceed(all, all, buckets/16, nil), nil
+				next, err := ms[1].ChangeTopology(b.Context(), func(t *topology.Topology) (topology.Topology, error) {
+					return t.AdvanceMigrations(all, all, buckets/16, nil), nil
 				})
 				if err != nil {
 					b.Fatal(err)

@@ -24,9 +24,9 @@ const (
 func (m *Manager) Flush(at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, flushLimit)
 	defer cancel()
-	_, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if at > m.earliest() {
-			return t.FlushLater(at), nil
+			return t.ScheduleFlush(at), nil
 		}
 		return t.Flush(), nil
 	})
@@ -72,7 +72,7 @@ func (m *Manager) flushDue() {
 	defer m.running.Done()
 	ctx, cancel := context.WithTimeout(m.ctx, flushLimit)
 	defer cancel()
-	_, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.FlushAt == 0 || t.FlushAt > m.earliest() {
 			return topology.Topology{}, errNotDue
 		}

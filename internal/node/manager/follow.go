@@ -7,9 +7,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Since is what has changed since a topology that a process knows which has no manager of its
+// UpdateSince is what has changed since a topology that a process knows which has no manager of its
 // own, in JSON; nil: nothing. See Learned.
-func (m *Manager) Since(known json.RawMessage) (json.RawMessage, error) {
+func (m *Manager) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
 	var from version
 	if len(known) > 0 {
 		if err := json.Unmarshal(known, &from); err != nil {
@@ -25,28 +25,28 @@ func (m *Manager) Since(known json.RawMessage) (json.RawMessage, error) {
 	return json.Marshal(n)
 }
 
-// Known says for Since which topology somebody knows; nil: none.
-func Known(t *topology.Topology) (json.RawMessage, error) {
+// EncodeVersion says for Since which topology somebody knows; nil: none.
+func EncodeVersion(t *topology.Topology) (json.RawMessage, error) {
 	if t == nil {
 		return nil, nil
 	}
 	return json.Marshal(versionOf(t))
 }
 
-// Learned is the topology after what Since has said to somebody who knows t; nil: none.
-func Learned(t *topology.Topology, since json.RawMessage) (*topology.Topology, error) {
+// ApplyUpdate is the topology after what Since has said to somebody who knows t; nil: none.
+func ApplyUpdate(t *topology.Topology, since json.RawMessage) (*topology.Topology, error) {
 	var n update
 	if err := json.Unmarshal(since, &n); err != nil {
 		return nil, fmt.Errorf("apply a topology: %w", err)
 	}
-	if len(n.Whole) > 0 {
-		return topology.Decode(n.Whole)
+	if len(n.Snapshot) > 0 {
+		return topology.Decode(n.Snapshot)
 	}
 	if t == nil {
 		return nil, errGap
 	}
-	for _, made := range n.Steps {
-		epoch, sum, err := topology.Base(made)
+	for _, made := range n.Deltas {
+		epoch, sum, err := topology.DeltaBase(made)
 		if err != nil {
 			return nil, fmt.Errorf("apply a topology: %w", err)
 		}

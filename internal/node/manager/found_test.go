@@ -30,7 +30,7 @@ func TestAChangeThatAnotherProposesAgain(t *testing.T) {
 		})
 		changed := make(chan error, 1)
 		go func() {
-			_, err := net.all[x].Change(ctx, func(b *topology.Topology) (topology.Topology, error) {
+			_, err := net.all[x].ChangeTopology(ctx, func(b *topology.Topology) (topology.Topology, error) {
 				if _, ok := b.Node(50); ok {
 					return topology.Topology{}, errors.New("somebody else was faster")
 				}
@@ -39,7 +39,7 @@ func TestAChangeThatAnotherProposesAgain(t *testing.T) {
 			changed <- err
 		}()
 		time.Sleep(100 * time.Millisecond)
-		if !net.all[ms[0]].Pending() {
+		if !net.all[ms[0]].HasPendingProposal() {
 			t.Fatal("the first manager has not accepted")
 		}
 		// The second finds it and proposes it again, but only it accepts that.
@@ -49,8 +49,8 @@ func TestAChangeThatAnotherProposesAgain(t *testing.T) {
 		})
 		short, end := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer end()
-		_ = net.all[ms[1]].Finish(short) // which cannot be brought to its end
-		if !net.all[ms[1]].Pending() {
+		_ = net.all[ms[1]].FinishProposal(short) // which cannot be brought to its end
+		if !net.all[ms[1]].HasPendingProposal() {
 			t.Fatal("the second manager has not accepted")
 		}
 		net.let(func(from, to unkai.NodeID, do string) (bool, bool) {

@@ -30,23 +30,23 @@ type File interface {
 
 // Network asks other nodes' managers, for no longer than ctx lasts.
 type Network interface {
-	Ask(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
+	Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
 }
 
 // Config is what a Manager needs.
 type Config struct {
 	Self unkai.NodeID
-	// Topology keeps the newest topology known, Decree what was promised about
+	// TopologyFile keeps the newest topology known, Decree what was promised about
 	// the next one.
-	Topology, Decree File
-	Network          Network
-	Now              func() int64 // milliseconds since 1970
-	Log              *slog.Logger
+	TopologyFile, PaxosFile File
+	Network                 Network
+	Now                     func() int64 // milliseconds since 1970
+	Log                     *slog.Logger
 	// Earliest returns a time that has certainly passed, which decides whether a delayed flush
 	// is due. Nil means Now.
 	Earliest func() int64
-	// Changed is called after every later topology.
-	Changed func()
+	// OnTopologyChange is called after every later topology.
+	OnTopologyChange func()
 	// Rand gives random numbers for waiting before a change is tried again; nil:
 	// those of math/rand.
 	Rand func() uint64
@@ -106,7 +106,7 @@ func Open(cfg Config, first func() (topology.Topology, error)) (*Manager, error)
 }
 
 func (m *Manager) load(first func() (topology.Topology, error)) error {
-	b, err := m.cfg.Topology.Load()
+	b, err := m.cfg.TopologyFile.Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		t, err := first()
 		if err != nil {
@@ -127,7 +127,7 @@ func (m *Manager) load(first func() (topology.Topology, error)) error {
 	m.text = t.Encode()
 	m.current.Store(t)
 	m.since.Store(m.cfg.Now())
-	b, err = m.cfg.Decree.Load()
+	b, err = m.cfg.PaxosFile.Load()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -152,24 +152,24 @@ var errAsked = errors.New("another node is proposing a topology")
 // that it is decided by being kept, and only if nobody has asked this manager for
 // anything yet.
 func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
-	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.Cluster == t.Cluster && !alone {
+	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.ClusterID == t.ClusterID && !alone {
 		return nil
 	}
 	text := t.Encode()
 	m.mu.Lock()
 	old := m.current.Load()
 	switch {
-	case old != nil && old.Cluster != t.Cluster:
+	case old != nil && old.ClusterID != t.ClusterID:
 		m.mu.Unlock()
 		return errForeign
-	case alone && (old.Epoch+1 != t.Epoch || m.state.For(t.Epoch).Promised != decree.Ballot{}):
+	case alone && (old.Epoch+1 != t.Epoch || m.state.ForEpoch(t.Epoch).Promised != decree.Ballot{}):
 		m.mu.Unlock()
 		return errAsked
 	case old != nil && old.Epoch >= t.Epoch:
 		m.mu.Unlock()
 		return nil
 	}
-	err := m.cfg.Topology.Save(text)
+	err := m.cfg.TopologyFile.Save(text)
 	if err != nil {
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
 		if !errors.Is(err, ErrUncertain) {
@@ -187,7 +187,7 @@ func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
 	m.schedule()
 	m.mu.Unlock()
 	if old != nil {
-		m.cfg.Changed()
+		m.cfg.OnTopologyChange()
 	}
 	return err
 }
@@ -199,7 +199,7 @@ func (m *Manager) ensurePersisted() error {
 	if !m.unsure {
 		return nil
 	}
-	if err := m.cfg.Topology.Save(m.text); err != nil {
+	if err := m.cfg.TopologyFile.Save(m.text); err != nil {
 		return fmt.Errorf("rewrite the current topology: %w", err)
 	}
 	m.unsure = false

@@ -58,15 +58,15 @@ func first() (topology.Topology, error) {
 
 func config(f *memory) manager.Config {
 	return manager.Config{
-		Self: 10, Topology: f, Decree: &memory{}, Now: now, Log: slog.New(slog.DiscardHandler),
-		Changed: func() {}, Timeout: time.Second,
+		Self: 10, TopologyFile: f, PaxosFile: &memory{}, Now: now, Log: slog.New(slog.DiscardHandler),
+		OnTopologyChange: func() {}, Timeout: time.Second,
 	}
 }
 
 func open(t *testing.T, f *memory, changed func()) *manager.Manager {
 	t.Helper()
 	cfg := config(f)
-	cfg.Changed = changed
+	cfg.OnTopologyChange = changed
 	m, err := manager.Open(cfg, first)
 	if err != nil {
 		t.Fatal(err)
@@ -80,10 +80,10 @@ func TestFlushIsRememberedAndTold(t *testing.T) {
 	if err := m.Flush(0); err != nil {
 		t.Fatal(err)
 	}
-	if top := m.Topology(); top.Epoch != 2 || !top.Forgotten(1) || changes != 1 {
+	if top := m.Topology(); top.Epoch != 2 || !top.IsFlushed(1) || changes != 1 {
 		t.Errorf("%+v after %d changes", top, changes)
 	}
-	if top := open(t, f, func() {}).Topology(); top.Epoch != 2 || !top.Forgotten(1) {
+	if top := open(t, f, func() {}).Topology(); top.Epoch != 2 || !top.IsFlushed(1) {
 		t.Errorf("after a restart: %+v", top)
 	}
 }
@@ -96,11 +96,11 @@ func TestLateFlushComesInTime(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Second)
-		if m.Topology().Flushed != 0 {
+		if m.Topology().FlushEpoch != 0 {
 			t.Error("flushed too early")
 		}
 		time.Sleep(2 * time.Second)
-		if top := m.Topology(); !top.Forgotten(top.Flushed-1) || top.FlushAt != 0 {
+		if top := m.Topology(); !top.IsFlushed(top.FlushEpoch-1) || top.FlushAt != 0 {
 			t.Errorf("not flushed: %+v", top)
 		}
 	})
@@ -117,13 +117,13 @@ func TestLateFlushSurvivesARestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if m.Topology().Flushed != 0 {
+		if m.Topology().FlushEpoch != 0 {
 			t.Error("a closed manager flushed")
 		}
 		m = open(t, f, func() {})
 		defer func() { _ = m.Close() }()
 		synctest.Wait()
-		if m.Topology().Flushed == 0 {
+		if m.Topology().FlushEpoch == 0 {
 			t.Error("the flush was forgotten")
 		}
 	})
@@ -139,11 +139,11 @@ func TestALaterFlushTakesThePlace(t *testing.T) {
 			}
 		}
 		time.Sleep(30 * time.Second)
-		if m.Topology().Flushed != 0 {
+		if m.Topology().FlushEpoch != 0 {
 			t.Error("the earlier one was carried out")
 		}
 		time.Sleep(31 * time.Second)
-		if m.Topology().Flushed == 0 {
+		if m.Topology().FlushEpoch == 0 {
 			t.Error("the later one was not")
 		}
 	})
@@ -173,12 +173,12 @@ func TestADiskThatFailsWhenAFlushIsDue(t *testing.T) {
 		}
 		f.breakWith(errors.New("no space"))
 		time.Sleep(5 * time.Second)
-		if m.Topology().Flushed != 0 {
+		if m.Topology().FlushEpoch != 0 {
 			t.Error("flushed without writing it down")
 		}
 		f.breakWith(nil)
 		time.Sleep(2 * time.Second)
-		if m.Topology().Flushed == 0 {
+		if m.Topology().FlushEpoch == 0 {
 			t.Error("not tried again")
 		}
 	})
@@ -225,7 +225,7 @@ func TestAFormerFileIsRead(t *testing.T) {
 	}
 	f.b = []byte(former(t, f.b))
 	m = open(t, f, func() {})
-	if top := m.Topology(); top.Epoch != 2 || top.Flushed != 2 {
+	if top := m.Topology(); top.Epoch != 2 || top.FlushEpoch != 2 {
 		t.Errorf("%+v", top)
 	}
 	if err := m.Flush(0); err != nil {
@@ -255,8 +255,8 @@ func TestAVeryLateFlushWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Hour)
-		if n := looks.Load(); n > 100 || m.Topology().Flushed != 0 {
-			t.Errorf("%d looks at the clock; flushed in epoch %d", n, m.Topology().Flushed)
+		if n := looks.Load(); n > 100 || m.Topology().FlushEpoch != 0 {
+			t.Errorf("%d looks at the clock; flushed in epoch %d", n, m.Topology().FlushEpoch)
 		}
 	})
 }

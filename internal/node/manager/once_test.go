@@ -33,7 +33,7 @@ type passageWire struct {
 	from unkai.NodeID
 }
 
-func (w passageWire) Ask(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w passageWire) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 	var head struct {
 		Do string `json:"do"`
 	}
@@ -71,8 +71,8 @@ func passages(t *testing.T, nodes unkai.NodeID) (*passage, topology.Topology) {
 	net := &passage{all: map[unkai.NodeID]*manager.Manager{}}
 	for id := unkai.NodeID(1); id <= nodes; id++ {
 		m, err := manager.Open(manager.Config{
-			Self: id, Topology: &memory{}, Decree: &memory{}, Network: passageWire{net, id}, Now: now,
-			Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second,
+			Self: id, TopologyFile: &memory{}, PaxosFile: &memory{}, Network: passageWire{net, id}, Now: now,
+			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
 			t.Fatal(err)
@@ -105,7 +105,7 @@ func TestABallotIsForOneTopology(t *testing.T) {
 		change := func(at, node unkai.NodeID) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
-			_, err := net.all[at].Change(ctx, func(b *topology.Topology) (topology.Topology, error) {
+			_, err := net.all[at].ChangeTopology(ctx, func(b *topology.Topology) (topology.Topology, error) {
 				return b.Join(topology.Node{ID: node, Weight: 1})
 			})
 			return err
@@ -130,7 +130,7 @@ func TestABallotIsForOneTopology(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		t.Log("finish:", net.all[ms[0]].Finish(ctx))
+		t.Log("finish:", net.all[ms[0]].FinishProposal(ctx))
 		a, b := net.all[x].Topology(), net.all[ms[0]].Topology()
 		_, a50 := a.Node(50)
 		_, b50 := b.Node(50)
@@ -150,7 +150,7 @@ func TestAFlushThatAnotherHasMade(t *testing.T) {
 		if err := net.all[1].Flush(0); err != nil {
 			t.Fatal(err)
 		}
-		first := net.all[1].Topology().Flushed
+		first := net.all[1].Topology().FlushEpoch
 		if heard := net.all[2].Topology().Epoch; heard >= first {
 			t.Fatalf("the second has heard of epoch %d", heard)
 		}
@@ -158,7 +158,7 @@ func TestAFlushThatAnotherHasMade(t *testing.T) {
 		if err := net.all[2].Flush(0); err != nil {
 			t.Fatal(err)
 		}
-		if second := net.all[2].Topology().Flushed; second <= first {
+		if second := net.all[2].Topology().FlushEpoch; second <= first {
 			t.Errorf("flushed in epoch %d, and then in %d", first, second)
 		}
 		time.Sleep(5 * time.Second)
@@ -171,8 +171,8 @@ func TestATopologyThatMayBeForgotten(t *testing.T) {
 	file := &memory{}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	m, err := manager.Open(manager.Config{
-		Self: 1, Topology: file, Decree: &memory{}, Network: nobody{}, Now: now,
-		Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second,
+		Self: 1, TopologyFile: file, PaxosFile: &memory{}, Network: nobody{}, Now: now,
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return first, nil })
 	if err != nil {
 		t.Fatal(err)
@@ -198,4 +198,4 @@ func TestATopologyThatMayBeForgotten(t *testing.T) {
 
 type nobody struct{}
 
-func (nobody) Ask(context.Context, unkai.NodeID, []byte) ([]byte, error) { return nil, errLost }
+func (nobody) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) { return nil, errLost }

@@ -2,9 +2,9 @@ package manager
 
 // Stats counts what a Manager did.
 type Stats struct {
-	Rounds  int64 // times it has asked the managers about the next topology
-	Learned int64 // topologies that have become the present one
-	Since   int64 // when the present one has, or was found at the start; milliseconds since 1970
+	Rounds          int64 // times it has asked the managers about the next topology
+	TopologyChanges int64 // topologies that have become the present one
+	ChangedAt       int64 // when the present one has, or was found at the start; milliseconds since 1970
 }
 
 // Stats are the counters at this moment.

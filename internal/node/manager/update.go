@@ -12,17 +12,17 @@ import (
 
 // version says which topology somebody knows.
 type version struct {
-	Epoch unkai.Epoch `json:"epoch"`
-	Sum   uint64      `json:"sum"`
+	Epoch  unkai.Epoch `json:"epoch"`
+	Digest uint64      `json:"sum"`
 }
 
-func versionOf(t *topology.Topology) version { return version{t.Epoch, t.Sum()} }
+func versionOf(t *topology.Topology) version { return version{t.Epoch, t.Digest()} }
 
 // update has decided topologies for who knows an earlier one: what has changed since, an
 // epoch after the other, or the whole of the newest.
 type update struct {
-	Steps [][]byte `json:"steps,omitempty"`
-	Whole []byte   `json:"whole,omitempty"`
+	Deltas   [][]byte `json:"steps,omitempty"`
+	Snapshot []byte   `json:"whole,omitempty"`
 }
 
 // maxSteps is how many of the last changes are kept for those who have missed some, if
@@ -50,12 +50,12 @@ func (m *Manager) updateFor(known version) (*update, error) {
 	}
 	out := &update{}
 	for _, s := range m.steps {
-		if len(out.Steps) > 0 || s.from == known {
-			out.Steps = append(out.Steps, s.made)
+		if len(out.Deltas) > 0 || s.from == known {
+			out.Deltas = append(out.Deltas, s.made)
 		}
 	}
-	if len(out.Steps) == 0 {
-		return &update{Whole: m.text}, nil
+	if len(out.Deltas) == 0 {
+		return &update{Snapshot: m.text}, nil
 	}
 	return out, nil
 }
@@ -67,16 +67,16 @@ func (m *Manager) apply(n *update) error {
 	}
 	m.learning.Lock()
 	defer m.learning.Unlock()
-	if len(n.Whole) > 0 {
-		t, err := topology.Decode(n.Whole)
+	if len(n.Snapshot) > 0 {
+		t, err := topology.Decode(n.Snapshot)
 		if err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
 		return m.keep(t, nil, false)
 	}
 	t, steps := m.current.Load(), []delta(nil)
-	for _, made := range n.Steps {
-		epoch, sum, err := topology.Base(made)
+	for _, made := range n.Deltas {
+		epoch, sum, err := topology.DeltaBase(made)
 		if err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
@@ -99,7 +99,7 @@ func (m *Manager) apply(n *update) error {
 
 // follow is the topology after another one.
 func follow(base *topology.Topology, value []byte) (*topology.Topology, error) {
-	t, err := base.Follow(value)
+	t, err := base.ApplyDelta(value)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ type decision struct {
 // propose is a decision from whose value any manager that knows base makes next: what has
 // changed, or else the whole. It has been tried.
 func propose(base, next *topology.Topology) (*decision, error) {
-	if value := next.Delta(base); value != nil {
+	if value := next.EncodeDelta(base); value != nil {
 		if d, err := chosen(base, value); err == nil {
 			return d, nil
 		}
@@ -131,7 +131,7 @@ func propose(base, next *topology.Topology) (*decision, error) {
 // chosen is the decision that a value is about.
 func chosen(base *topology.Topology, value []byte) (d *decision, err error) {
 	d = &decision{value: value}
-	if _, _, err := topology.Base(value); err != nil {
+	if _, _, err := topology.DeltaBase(value); err != nil {
 		d.next, err = topology.Decode(value)
 		return d, err
 	}
@@ -158,15 +158,15 @@ func (m *Manager) remember(old *topology.Topology, steps []delta) {
 	m.steps = slices.Clone(m.steps[first:])
 }
 
-// Catch fetches the topology that another node knows.
-func (m *Manager) Catch(ctx context.Context, from unkai.NodeID) error {
+// FetchTopology fetches the topology that another node knows.
+func (m *Manager) FetchTopology(ctx context.Context, from unkai.NodeID) error {
 	known := versionOf(m.current.Load())
 	for {
-		a, err := m.ask(ctx, from, question{Do: fetch, Known: known})
+		a, err := m.ask(ctx, from, question{Action: fetch, KnownVersion: known})
 		if err != nil {
 			return fmt.Errorf("fetch the topology: %w", err)
 		}
-		err = m.apply(a.News)
+		err = m.apply(a.Update)
 		if !errors.Is(err, errGap) || known == (version{}) {
 			return err
 		}

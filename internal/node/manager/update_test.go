@@ -57,7 +57,7 @@ type trioWire struct {
 	from unkai.NodeID
 }
 
-func (w trioWire) Ask(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w trioWire) Call(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 	if w.n.cut[to] || w.n.cut[w.from] {
 		return nil, errLost
 	}
@@ -100,8 +100,8 @@ func newNodes(t *testing.T, n unkai.NodeID) *trio {
 func (c *trio) start(id unkai.NodeID, top topology.Topology) {
 	c.files[id] = &memory{}
 	m, err := manager.Open(manager.Config{
-		Self: id, Topology: c.files[id], Decree: &memory{}, Network: trioWire{c, id}, Now: now,
-		Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second,
+		Self: id, TopologyFile: c.files[id], PaxosFile: &memory{}, Network: trioWire{c, id}, Now: now,
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
 		c.t.Fatal(err)
@@ -161,14 +161,14 @@ func TestWhoMissedChangesIsToldThem(t *testing.T) {
 			}
 			n.cut[3] = false
 			n.took()
-			if err := n.all[3].Catch(t.Context(), 2); err != nil { // who has learned it itself
+			if err := n.all[3].FetchTopology(t.Context(), 2); err != nil { // who has learned it itself
 				t.Fatal(err)
 			}
 			if steps, wholes := n.took(); steps != c.steps || wholes != c.wholes {
 				t.Errorf("missed %d: %d changes and %d wholes were passed", c.missed, steps, wholes)
 			}
 			n.agree()
-			if err := n.all[3].Catch(t.Context(), 2); err != nil {
+			if err := n.all[3].FetchTopology(t.Context(), 2); err != nil {
 				t.Fatal(err)
 			}
 			if steps, wholes := n.took(); steps+wholes > 0 {
@@ -205,7 +205,7 @@ func TestWhoAsksOneBehind(t *testing.T) {
 		n.change()
 		n.cut[3] = false
 		n.took()
-		if err := n.all[2].Catch(t.Context(), 3); err != nil {
+		if err := n.all[2].FetchTopology(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
 		if steps, wholes := n.took(); steps+wholes > 0 || n.all[2].Topology().Epoch != n.all[1].Topology().Epoch {
@@ -254,26 +254,26 @@ func TestAManagerVotesOnWhatItKnows(t *testing.T) {
 		if err := after.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		right, wrong := known{base.Epoch, base.Sum()}, known{base.Epoch, foreign.Sum()}
+		right, wrong := known{base.Epoch, base.Digest()}, known{base.Epoch, foreign.Digest()}
 		for what, q := range map[string]told{
 			"a prepare on another topology": {Do: "prepare", Known: wrong},
-			"an accept on another topology": {Do: "accept", Known: wrong, Value: after.Delta(&foreign)},
-			"a change of another topology":  {Do: "accept", Known: right, Value: after.Delta(&foreign)},
+			"an accept on another topology": {Do: "accept", Known: wrong, Value: after.EncodeDelta(&foreign)},
+			"a change of another topology":  {Do: "accept", Known: right, Value: after.EncodeDelta(&foreign)},
 		} {
 			q.Epoch, q.Ballot = base.Epoch+1, decree.Ballot{Counter: 1, Node: 2}
 			a := n.serve(q)
-			if a.OK || a.Lacks == nil || a.Lacks.Epoch != base.Epoch || n.all[1].Pending() {
+			if a.OK || a.Lacks == nil || a.Lacks.Epoch != base.Epoch || n.all[1].HasPendingProposal() {
 				t.Errorf("%s: %+v", what, a)
 			}
 		}
-		q := told{Do: "accept", Epoch: base.Epoch + 1, Ballot: decree.Ballot{Counter: 1, Node: 2}, Known: right, Value: flushed.Delta(base)}
+		q := told{Do: "accept", Epoch: base.Epoch + 1, Ballot: decree.Ballot{Counter: 1, Node: 2}, Known: right, Value: flushed.EncodeDelta(base)}
 		spoilt := q
 		spoilt.Value = append([]byte(nil), q.Value...)
 		spoilt.Value[len(spoilt.Value)-1] ^= 1
-		if a := n.serve(spoilt); a.OK || n.all[1].Pending() {
+		if a := n.serve(spoilt); a.OK || n.all[1].HasPendingProposal() {
 			t.Errorf("one that nobody could learn: %+v", a)
 		}
-		if a := n.serve(q); !a.OK || !n.all[1].Pending() {
+		if a := n.serve(q); !a.OK || !n.all[1].HasPendingProposal() {
 			t.Errorf("the right one: %+v", a)
 		}
 	})

@@ -218,7 +218,7 @@ func (m *Membership) begin(ctx context.Context, places []place, listened time.Du
 
 // decide has the first topology decided, and returns it if this node is in it.
 func (m *Membership) decide(ctx context.Context, ids []unkai.NodeID, there []*beginAnswer, seen decree.Ballot) (*topology.Topology, error) {
-	first, err := m.cfg.First()
+	first, err := m.cfg.InitialTopology()
 	if err != nil {
 		return nil, err
 	}
@@ -228,32 +228,32 @@ func (m *Membership) decide(ctx context.Context, ids []unkai.NodeID, there []*be
 			others = append(others, a.Node)
 		}
 	}
-	if first, err = first.Found(others...); err != nil {
+	if first, err = first.Bootstrap(others...); err != nil {
 		return nil, err
 	}
 	value, err := json.Marshal(&first)
 	if err != nil {
 		return nil, err
 	}
-	p := decree.Propose(m.cfg.Self.ID, 2*m.cfg.Expect-1, value, seen)
+	p := decree.NewProposer(m.cfg.Self.ID, 2*m.cfg.Expect-1, value, seen)
 	for _, accept := range []bool{false, true} {
 		q := &beginQuestion{Expect: m.cfg.Expect, Ballot: p.Ballot}
 		if accept {
 			q.Topology = p.Value()
-			p.Propose()
+			p.StartAccept()
 		}
 		votes, _, errs := m.ask(ctx, ids, q)
 		for _, a := range votes {
 			switch {
 			case !a.OK:
-				p.Refused(a.State.Promised)
+				p.RecordReject(a.State.Promised)
 			case accept:
-				p.Accepted()
+				p.RecordAccept()
 			default:
-				p.Promised(a.State)
+				p.RecordPromise(a.State)
 			}
 		}
-		if !p.Enough() {
+		if !p.HasQuorum() {
 			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s", m.cfg.Expect, list(errs))
 		}
 	}
@@ -264,7 +264,7 @@ func (m *Membership) decide(ctx context.Context, ids []unkai.NodeID, there []*be
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
 		return nil, errors.New("other nodes are creating the cluster")
 	}
-	m.cfg.Log.Info("created a new cluster", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.Cluster))
+	m.cfg.Log.Info("created a new cluster", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.ClusterID))
 	return top, nil
 }
 
@@ -275,16 +275,16 @@ func (m *Membership) ask(ctx context.Context, ids []unkai.NodeID, q *beginQuesti
 		*beginAnswer
 		err error
 	}
-	for i, a := range peer.Each(ctx, ids, beginTime, func(ctx context.Context, id unkai.NodeID) answer {
+	for i, a := range peer.FanOut(ctx, ids, beginTime, func(ctx context.Context, id unkai.NodeID) answer {
 		if id == m.cfg.Self.ID {
 			a, err := m.vote(q)
 			return answer{a, err}
 		}
 		a := new(beginAnswer)
-		return answer{a, m.Ask(ctx, id, beginName, q, a)}
+		return answer{a, m.Call(ctx, id, beginName, q, a)}
 	}) {
 		if a.err != nil {
-			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], m.book.Peer(ids[i]), a.err))
+			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], m.book.PeerAddr(ids[i]), a.err))
 			continue
 		}
 		there = append(there, a.beginAnswer)

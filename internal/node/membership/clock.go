@@ -23,19 +23,19 @@ func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) 
 	}
 	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
 	// the node does not serve, and is only a counter after its clock was set back.
-	own, ok := reply.Book[id.String()]
+	own, ok := reply.AddressBook[id.String()]
 	if !ok { // the reply omits addresses that this node already has
-		own = m.book.Of(id)[id.String()]
+		own = m.book.Lookup(id)[id.String()]
 	}
-	if reply.readiness(0).serves && own.Told != 0 && own.Told != own.Before+1 {
-		m.cfg.Clock.RecordTimestamp(id, sent, own.Told, announcementAge)
+	if reply.readiness(0).serves && own.AnnouncedAt != 0 && own.AnnouncedAt != own.PrevAnnouncedAt+1 {
+		m.cfg.Clock.RecordTimestamp(id, sent, own.AnnouncedAt, announcementAge)
 	}
 }
 
 // updateClock recomputes the cluster time for the current members.
 func (m *Membership) updateClock() {
 	own := m.manager.Load()
-	m.cfg.Clock.SetMembers(m.cfg.Self.ID, own.Topology().IDs())
+	m.cfg.Clock.SetMembers(m.cfg.Self.ID, own.Topology().NodeIDs())
 	if steps := m.cfg.Clock.Steps(); m.clockSteps.Swap(steps) != steps {
 		own.RescheduleFlush()
 	}
@@ -47,7 +47,7 @@ func (m *Membership) surveyClocks(ctx context.Context, slots chan struct{}, othe
 		return
 	}
 	for i := round % surveyRounds; i < len(others); i += surveyRounds {
-		if id := others[i]; m.Reachable(id) {
+		if id := others[i]; m.IsReachable(id) {
 			try(slots, func() { m.sendHeartbeat(ctx, id, h) })
 		}
 	}

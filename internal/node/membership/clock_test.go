@@ -51,8 +51,8 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 func TestEarlierReleaseIsMeasuredWhenItsReplyOmitsItsAddress(t *testing.T) {
 	m, _ := joined(t, 2)
 	m.updateClock()
-	known := map[string]directory.Address{unkai.NodeID(2).String(): {Peer: "two", Told: m.cfg.Clock.System()}}
-	if err := m.book.Learn(known); err != nil {
+	known := map[string]directory.Address{unkai.NodeID(2).String(): {Peer: "two", AnnouncedAt: m.cfg.Clock.System()}}
+	if err := m.book.Merge(known); err != nil {
 		t.Fatal(err)
 	}
 	m.recordClock(2, m.cfg.Clock.Monotonic(), &heartbeat{})

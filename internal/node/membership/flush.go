@@ -23,10 +23,10 @@ func (m *Membership) Flush(at int64) error {
 		return err
 	}
 	top := own.Topology()
-	ctx, cancel := context.WithTimeout(context.Background(), ChangeLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
 	for {
-		if top.Fenced(m.heardOf(ctx, top)) {
+		if top.IsFenced(m.heardOf(ctx, top)) {
 			return nil
 		}
 		if !sleep(ctx, retryEvery/10) {
@@ -38,12 +38,12 @@ func (m *Membership) Flush(at int64) error {
 // heardOf are the proposer ids of the nodes that know a topology, or a newer one.
 func (m *Membership) heardOf(ctx context.Context, top *topology.Topology) (heard []unkai.Seat) {
 	h := m.heartbeat() // a whole one: the others go by all that it says
-	h.Book = nil
+	h.AddressBook = nil
 	ids := make([]unkai.NodeID, len(top.Nodes))
 	for i, n := range top.Nodes {
 		ids[i] = n.ID
 	}
-	knows := peer.Each(ctx, ids, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
+	knows := peer.FanOut(ctx, ids, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
 		if id == m.cfg.Self.ID {
 			return true
 		}

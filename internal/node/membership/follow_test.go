@@ -25,7 +25,7 @@ type halfDead struct {
 	asked int
 }
 
-func (w *halfDead) Ask(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w *halfDead) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 	w.asked++
 	if to == 3 {
 		return w.third.Serve(1, q), nil
@@ -40,8 +40,8 @@ func TestANewerTopologyIsFetchedFromWhoIsThere(t *testing.T) {
 		net := &halfDead{}
 		open := func(id unkai.NodeID, top topology.Topology) *manager.Manager {
 			m, err := manager.Open(manager.Config{
-				Self: id, Topology: nowhere{}, Decree: nowhere{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
-				Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second,
+				Self: id, TopologyFile: nowhere{}, PaxosFile: nowhere{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
+				Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 			}, func() (topology.Topology, error) { return top, nil })
 			if err != nil {
 				t.Fatal(err)
@@ -60,19 +60,19 @@ func TestANewerTopologyIsFetchedFromWhoIsThere(t *testing.T) {
 			close(stopped)
 		}()
 		for range 3 {
-			m.Behind(2)
+			m.NotifyNewerTopology(2)
 			synctest.Wait()
 		}
 		if net.asked != 1 {
 			t.Errorf("a node that does not answer was asked %d times", net.asked)
 		}
-		m.Behind(3) // just now another is asked
+		m.NotifyNewerTopology(3) // just now another is asked
 		synctest.Wait()
 		if net.asked != 1 {
 			t.Error("two were asked for the same thing")
 		}
 		time.Sleep(fetchAgain)
-		m.Behind(3)
+		m.NotifyNewerTopology(3)
 		synctest.Wait()
 		if e := m.Topology().Epoch; e != 2 {
 			t.Errorf("epoch %d", e)

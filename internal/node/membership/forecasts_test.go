@@ -12,7 +12,7 @@ import (
 func TestForecastsPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f forecasts
-		f.note(2, []api.Prospect{{Node: "x", Do: "replace", Seconds: 9}})
+		f.note(2, []api.Forecast{{Node: "x", Action: "replace", Seconds: 9}})
 		time.Sleep(4 * time.Second)
 		if got := f.of(2); len(got) != 1 || got[0].Seconds != 5 {
 			t.Errorf("%+v", got)

@@ -49,17 +49,17 @@ type gossiper struct {
 
 // keeper is a network that closes connections which nobody uses, and then goes by what others say.
 type keeper interface {
-	Keep([]unkai.NodeID)
-	Presume(id unkai.NodeID, run uint64)
+	KeepConnected([]unkai.NodeID)
+	SetPresumedBootID(id unkai.NodeID, run uint64)
 }
 
 func (g *gossiper) open(m *Membership) {
 	self := m.cfg.Self.ID
 	g.m, g.began, g.early, g.changes = m, time.Now(), make(chan struct{}, 1), make(chan struct{}, 1)
 	g.dead.Store(&map[unkai.NodeID]uint64{})
-	g.state = gossip.New(gossip.Config{Self: self, Run: m.cfg.Network.Run(self), First: uint64(max(1, m.cfg.Clock.System())), Rand: m.cfg.Rand})
+	g.state = gossip.New(gossip.Config{Self: self, BootID: m.cfg.Network.BootID(self), InitialVersion: uint64(max(1, m.cfg.Clock.System())), Rand: m.cfg.Rand})
 	if port, ok := m.network.Network.(keeper); ok {
-		port.Keep([]unkai.NodeID{}) // until this node knows who the others are
+		port.KeepConnected([]unkai.NodeID{}) // until this node knows who the others are
 	}
 }
 
@@ -78,7 +78,7 @@ func (g *gossiper) keep(top *topology.Topology) {
 	}
 	if !g.keeps || (ids == nil) != (g.kept == nil) || !slices.Equal(ids, g.kept) {
 		g.keeps, g.kept = true, ids
-		port.Keep(ids)
+		port.KeepConnected(ids)
 	}
 }
 
@@ -86,12 +86,12 @@ func (g *gossiper) keep(top *topology.Topology) {
 func (g *gossiper) friends() []unkai.NodeID {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.state.Friends()
+	return g.state.Targets()
 }
 
 // gossips reports whether the members of a topology do.
 func gossips(top *topology.Topology) bool {
-	return top != nil && top.Level() >= gossipLevel && len(top.Nodes) > fewNodes
+	return top != nil && top.FeatureLevel() >= gossipLevel && len(top.Nodes) > fewNodes
 }
 
 func (g *gossiper) now() int64 { return time.Since(g.began).Milliseconds() + 1 }
@@ -109,7 +109,7 @@ func (g *gossiper) run(ctx context.Context) {
 		case <-timer.C:
 		}
 		top := g.m.Topology()
-		g.on.Store(gossips(top) && !g.m.Quarantined())
+		g.on.Store(gossips(top) && !g.m.IsQuarantined())
 		if !g.on.Load() {
 			g.keep(top)
 			continue // a new topology, or the next second, comes early
@@ -118,7 +118,7 @@ func (g *gossiper) run(ctx context.Context) {
 		g.keep(top)
 		for _, q := range messages {
 			c := &gossipCall{g: g, to: q.To}
-			c.Kind, c.Body, c.Timeout, c.Done = peer.Gossip, q.Body, gossipWait, c
+			c.Kind, c.Body, c.Timeout, c.Done = peer.MsgGossip, q.Body, gossipWait, c
 			g.m.network.Call(q.To, &c.Call)
 		}
 		g.mu.Lock()
@@ -137,12 +137,12 @@ func (g *gossiper) step(top *topology.Topology) []gossip.Message {
 		for i, n := range top.Nodes {
 			members[i] = gossip.Member{ID: n.ID, Zone: n.Zone}
 		}
-		g.state.Join(g.now(), gossip.NewRing(members), top.Epoch)
+		g.state.SetMembers(g.now(), gossip.NewRing(members), top.Epoch)
 		g.top = top
 	}
 	now := g.now()
 	out := g.state.Step(now)
-	g.next = g.state.Next(now)
+	g.next = g.state.NextStepAt(now)
 	return out
 }
 
@@ -162,10 +162,10 @@ func (g *gossiper) isDead(id unkai.NodeID, run uint64) bool {
 // say notes how this node is, for the others to hear.
 func (g *gossiper) say(h *heartbeat) {
 	g.mu.Lock()
-	own := h.Book[g.m.cfg.Self.ID.String()]
-	g.state.Say(gossip.Word{
-		Epoch: h.Epoch, Serves: *h.Serves, Full: h.Full, Clients: uint64(h.Clients),
-		Place: gossip.Place{Peer: own.Peer, Name: own.Name, Told: uint64(own.Told), Before: uint64(own.Before)},
+	own := h.AddressBook[g.m.cfg.Self.ID.String()]
+	g.state.SetStatus(gossip.Status{
+		Epoch: h.Epoch, Serving: *h.Serving, Full: h.StoreFull, Clients: uint64(h.Clients),
+		Addr: gossip.Address{Peer: own.Peer, Name: own.HostPort, AnnouncedAt: uint64(own.AnnouncedAt), PrevAnnouncedAt: uint64(own.PrevAnnouncedAt)},
 	})
 	g.mu.Unlock()
 	if !g.on.Load() && gossips(g.m.Topology()) {
@@ -194,14 +194,14 @@ func (g *gossiper) follow(ctx context.Context) {
 		case <-g.changes:
 		}
 		g.mu.Lock()
-		for _, e := range g.state.Changes() {
+		for _, e := range g.state.DrainChanges() {
 			waiting[e.ID] = e
 		}
 		g.mu.Unlock()
 		g.learn(waiting, moved)
 		if len(moved) > 0 && time.Since(written) >= learnEvery {
 			written = time.Now()
-			if err := g.m.book.Learn(moved); err != nil {
+			if err := g.m.book.Merge(moved); err != nil {
 				g.m.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err, "hint", diskHint)
 			}
 			clear(moved)
@@ -219,7 +219,7 @@ func (g *gossiper) learn(entries map[unkai.NodeID]gossip.Entry, moved map[string
 	for id, e := range entries {
 		delete(dead, id)
 		if e.State == gossip.Dead {
-			dead[id] = e.Run
+			dead[id] = e.BootID
 		}
 	}
 	maps.DeleteFunc(dead, func(id unkai.NodeID, _ uint64) bool { _, member := top.Node(id); return !member })
@@ -231,23 +231,23 @@ func (g *gossiper) learn(entries map[unkai.NodeID]gossip.Entry, moved map[string
 			continue
 		}
 		// What is known of a run that is over may come when the next one has told where it is.
-		known := g.m.book.Of(id)[id.String()]
-		if p := e.Word.Place; p.Peer != "" && p.Peer != known.Peer && int64(p.Told) > known.Told {
-			moved[id.String()] = directory.Address{Peer: p.Peer, Name: p.Name, Told: int64(p.Told), Before: int64(p.Before)}
-			g.m.network.Know(id, p.Peer)
+		known := g.m.book.Lookup(id)[id.String()]
+		if p := e.Status.Addr; p.Peer != "" && p.Peer != known.Peer && int64(p.AnnouncedAt) > known.AnnouncedAt {
+			moved[id.String()] = directory.Address{Peer: p.Peer, HostPort: p.Name, AnnouncedAt: int64(p.AnnouncedAt), PrevAnnouncedAt: int64(p.PrevAnnouncedAt)}
+			g.m.network.SetAddr(id, p.Peer)
 		}
 		alive := e.State != gossip.Dead
 		if keeps && alive {
-			port.Presume(id, e.Run)
+			port.SetPresumedBootID(id, e.BootID)
 		} else if keeps {
-			port.Presume(id, 0)
+			port.SetPresumedBootID(id, 0)
 		}
 		// That a run serves no more it says by a heartbeat, and another one may have taken its place.
-		if run := g.m.network.Run(id); alive && run != 0 && run != e.Run {
+		if run := g.m.network.BootID(id); alive && run != 0 && run != e.BootID {
 			continue // the connection to the one before has not ended yet
 		}
-		if alive && e.Word.Serves {
-			g.m.noteSaid(id, readiness{run: e.Run, serves: true, epoch: e.Word.Epoch}, e.Word.Full, int64(e.Word.Clients))
+		if alive && e.Status.Serving {
+			g.m.noteSaid(id, readiness{run: e.BootID, serves: true, epoch: e.Status.Epoch}, e.Status.Full, int64(e.Status.Clients))
 		}
 		delete(entries, id)
 	}
@@ -266,13 +266,13 @@ func (c *gossipCall) CallDone(*peer.Call) {
 	g.mu.Lock()
 	switch now := g.now(); {
 	case c.Err == nil:
-		if err := g.state.Answered(now, c.to, c.Reply); err != nil {
+		if err := g.state.HandleResponse(now, c.to, c.Reply); err != nil {
 			g.m.cfg.Log.Debug("received invalid gossip", "node", c.to.String(), "err", err)
 		}
 	case errors.As(c.Err, &refused):
-		g.state.Refused(now, c.to)
+		g.state.HandleRejection(now, c.to)
 	default:
-		g.state.Failed(now, c.to, errors.Is(c.Err, peer.ErrDown) || errors.Is(c.Err, peer.ErrLost))
+		g.state.HandleFailure(now, c.to, errors.Is(c.Err, peer.ErrUnreachable) || errors.Is(c.Err, peer.ErrConnLost))
 	}
 	g.mu.Unlock()
 	g.spread()
@@ -281,24 +281,24 @@ func (c *gossipCall) CallDone(*peer.Call) {
 // Serve implements peer.Handler: it takes the question of another member.
 func (g *gossiper) Serve(q *peer.Request) {
 	g.mu.Lock()
-	answer, err := g.state.Hear(g.now(), q.From, q.Body)
+	answer, err := g.state.HandleRequest(g.now(), q.From, q.Body)
 	g.mu.Unlock()
 	if err != nil {
-		q.Refuse(err.Error())
+		q.Reject(err.Error())
 		return
 	}
-	q.Answer(answer)
+	q.Respond(answer)
 	g.spread()
 }
 
 // spread has the rest of this node know what has changed.
 func (g *gossiper) spread() {
 	g.mu.Lock()
-	changed, ahead := g.state.Changed(), g.state.Ahead()
-	early := g.on.Load() && g.state.Next(g.now()) < g.next
+	changed, ahead := g.state.HasChanges(), g.state.PopNewerPeer()
+	early := g.on.Load() && g.state.NextStepAt(g.now()) < g.next
 	g.mu.Unlock()
 	if ahead != 0 {
-		g.m.Behind(ahead)
+		g.m.NotifyNewerTopology(ahead)
 	}
 	if early {
 		g.wake()

@@ -26,15 +26,15 @@ type port struct {
 }
 
 func (p *port) Handle(kind peer.Kind, h peer.Handler) {
-	if kind == peer.Control {
+	if kind == peer.MsgControl {
 		p.control = h
 	}
 }
-func (p *port) Alive(id unkai.NodeID) bool          { return p.run[id] != 0 }
-func (p *port) Run(id unkai.NodeID) uint64          { return p.run[id] }
-func (p *port) Know(id unkai.NodeID, addr string)   { p.known[id] = addr }
-func (p *port) Presume(id unkai.NodeID, run uint64) { p.presumed[id] = run }
-func (p *port) Keep(ids []unkai.NodeID)             { p.kept, p.keeps = ids, p.keeps+1 }
+func (p *port) IsAlive(id unkai.NodeID) bool                  { return p.run[id] != 0 }
+func (p *port) BootID(id unkai.NodeID) uint64                 { return p.run[id] }
+func (p *port) SetAddr(id unkai.NodeID, addr string)          { p.known[id] = addr }
+func (p *port) SetPresumedBootID(id unkai.NodeID, run uint64) { p.presumed[id] = run }
+func (p *port) KeepConnected(ids []unkai.NodeID)              { p.kept, p.keeps = ids, p.keeps+1 }
 
 // joined is a member of a cluster of so many.
 func joined(t *testing.T, members int) (*Membership, *port) {
@@ -53,15 +53,15 @@ func joined(t *testing.T, members int) (*Membership, *port) {
 		t.Fatal(err)
 	}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.Raised = topology.NewestLevel
+	top.RaisedLevel = topology.MaxFeatureLevel
 	for id := unkai.NodeID(2); len(top.Nodes) < members; id++ {
 		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	own, err := manager.Open(manager.Config{
-		Self: 1, Topology: nowhere{}, Decree: nowhere{}, Network: alone{}, Now: func() int64 { return 5 },
-		Log: slog.New(slog.DiscardHandler), Changed: func() {},
+		Self: 1, TopologyFile: nowhere{}, PaxosFile: nowhere{}, Network: alone{}, Now: func() int64 { return 5 },
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {},
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
 		t.Fatal(err)
@@ -108,11 +108,11 @@ func TestConnectionsStayWhereFewAreLeft(t *testing.T) {
 func TestAnOldAddressIsNoNews(t *testing.T) {
 	m, p := joined(t, 20)
 	const id = "0000000000000002"
-	if err := m.book.Learn(map[string]directory.Address{id: {Peer: "new", Told: 20, Before: 9}}); err != nil {
+	if err := m.book.Merge(map[string]directory.Address{id: {Peer: "new", AnnouncedAt: 20, PrevAnnouncedAt: 9}}); err != nil {
 		t.Fatal(err)
 	}
-	old, moved := gossip.Entry{ID: 2, Run: 7, Version: 1, State: gossip.Accused, By: 3}, map[string]directory.Address{}
-	old.Word.Place = gossip.Place{Peer: "old", Told: 9, Before: 8}
+	old, moved := gossip.Entry{ID: 2, BootID: 7, Version: 1, State: gossip.Accused, Accuser: 3}, map[string]directory.Address{}
+	old.Status.Addr = gossip.Address{Peer: "old", AnnouncedAt: 9, PrevAnnouncedAt: 8}
 	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: old}, moved)
 	if p.known[2] != "new" || len(moved) > 0 {
 		t.Errorf("it is looked for at %q, and %v is to be written down", p.known[2], moved)
@@ -124,7 +124,7 @@ func TestTheDeadAreForgottenWhenTheyAreRemoved(t *testing.T) {
 	m, _ := joined(t, 20)
 	moved := map[string]directory.Address{}
 	m.gossiper.dead.Store(&map[unkai.NodeID]uint64{2: 7, 99: 7})
-	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{98: {ID: 98, Run: 7, Version: 1, State: gossip.Dead}}, moved)
+	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
 	if dead := *m.gossiper.dead.Load(); len(dead) != 1 || dead[2] != 7 {
 		t.Errorf("%v are remembered as dead", dead)
 	}
@@ -135,28 +135,28 @@ func TestWhatIsHeardByGossip(t *testing.T) {
 	m, p := joined(t, 20)
 	m.gossiper.on.Store(true)
 	top, moved := m.Topology(), map[string]directory.Address{}
-	serves := func(id unkai.NodeID) bool { return m.Serves(top)(id) }
-	e := gossip.Entry{ID: 2, Run: 7, Version: 1, Word: gossip.Word{Serves: true, Full: true, Clients: 3, Place: gossip.Place{Peer: "two", Told: 9, Before: 8}}}
+	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
+	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}}}
 	stranger := e
 	stranger.ID = 99
 	left := map[unkai.NodeID]gossip.Entry{2: e, 99: stranger}
 	p.run[2] = 6 // the run before
 	m.gossiper.learn(left, moved)
-	if len(left) != 1 || serves(2) || p.known[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (directory.Address{Peer: "two", Told: 9, Before: 8}) {
+	if len(left) != 1 || serves(2) || p.known[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (directory.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}) {
 		t.Errorf("%+v, %+v, %+v", left, p, moved)
 	}
 	p.run[2] = 7
 	m.gossiper.learn(left, moved)
-	if len(left) > 0 || !serves(2) || !m.Full(2) || m.Clients(2) != 3 {
+	if len(left) > 0 || !serves(2) || !m.IsFull(2) || m.ClientCount(2) != 3 {
 		t.Errorf("%+v, serves %v", left, serves(2))
 	}
 	e.State = gossip.Dead
 	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: e}, moved)
-	if serves(2) || m.Reachable(2) || p.presumed[2] != 0 {
+	if serves(2) || m.IsReachable(2) || p.presumed[2] != 0 {
 		t.Error("a dead node counts as there")
 	}
 	p.run[2] = 8
-	e.State, e.Run = gossip.Alive, 8
+	e.State, e.BootID = gossip.Alive, 8
 	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: e}, moved)
 	if !serves(2) {
 		t.Error("its next run does not count")

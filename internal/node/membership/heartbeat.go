@@ -22,23 +22,23 @@ const heartbeatName = "hello"
 // heartbeat tells what a node knows of where the others are and which topology is
 // the newest, and how it is itself. The answer is the other's.
 type heartbeat struct {
-	Epoch unkai.Epoch                  `json:"epoch"`
-	Book  map[string]directory.Address `json:"book"`
+	Epoch       unkai.Epoch                  `json:"epoch"`
+	AddressBook map[string]directory.Address `json:"book"`
 	// Brief says that Book has only who sends it, and that the answer need not have more than
 	// both of them. Else it has what is missing in Book.
-	Brief bool `json:"brief,omitempty"`
-	Full  bool `json:"full,omitempty"` // its store refuses growth
-	// Run is of its process, and Serves whether that serves already, and still; nil: it is
+	Brief     bool `json:"brief,omitempty"`
+	StoreFull bool `json:"full,omitempty"` // its store refuses growth
+	// BootID is of its process, and Serves whether that serves already, and still; nil: it is
 	// of an earlier build, which does not say.
-	Run    uint64 `json:"run,omitempty"`
-	Serves *bool  `json:"serves,omitempty"`
-	// Ends says that this run serves no more, whatever else of it comes late.
-	Ends bool `json:"ends,omitempty"`
-	// Prospects are what it will do automatically, if it is the leader.
-	Prospects []api.Prospect `json:"prospects,omitempty"`
+	BootID  uint64 `json:"run,omitempty"`
+	Serving *bool  `json:"serves,omitempty"`
+	// Stopping says that this run serves no more, whatever else of it comes late.
+	Stopping bool `json:"ends,omitempty"`
+	// Forecasts are what it will do automatically, if it is the leader.
+	Forecasts []api.Forecast `json:"prospects,omitempty"`
 	// Version is the release that it runs, and Level the highest that it knows; 0: the first.
-	Version string `json:"version,omitempty"`
-	Level   int    `json:"level,omitempty"`
+	Version      string `json:"version,omitempty"`
+	FeatureLevel int    `json:"level,omitempty"`
 	// Clients are connected to it.
 	Clients int64 `json:"clients,omitempty"`
 	// OldGateways, of an earlier release, likewise.
@@ -51,10 +51,10 @@ type heartbeat struct {
 // being of an earlier build, the connected run is taken to serve, as builds like that judge
 // each other.
 func (h *heartbeat) readiness(connected uint64) readiness {
-	if h.Serves == nil {
+	if h.Serving == nil {
 		return readiness{run: connected, serves: true, epoch: h.Epoch}
 	}
-	return readiness{run: h.Run, serves: *h.Serves, last: h.Ends, epoch: h.Epoch}
+	return readiness{run: h.BootID, serves: *h.Serving, last: h.Stopping, epoch: h.Epoch}
 }
 
 const (
@@ -70,7 +70,7 @@ const (
 func (m *Membership) sendHeartbeats(ctx context.Context) {
 	tick := time.NewTicker(heartbeatEvery)
 	defer tick.Stop()
-	slots := make(chan struct{}, peer.AtOnce)
+	slots := make(chan struct{}, peer.MaxConcurrent)
 	strangers := map[unkai.NodeID]time.Time{}
 	for round := 0; ; round++ {
 		top := m.Topology()
@@ -79,7 +79,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		for _, n := range top.Nodes {
 			if n.ID != m.cfg.Self.ID {
 				others = append(others, n.ID)
-				alive := m.network.Alive(n.ID)
+				alive := m.network.IsAlive(n.ID)
 				reached, missing = reached || alive, missing || !alive
 			}
 		}
@@ -100,7 +100,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		whole, brief := sync.OnceValue(m.heartbeat), m.brief()
 		m.gossiper.say(brief)
 		if m.gossiper.on.Load() {
-			for _, c := range m.calls(others, round, len(brief.Prospects) > 0) {
+			for _, c := range m.calls(others, round, len(brief.Forecasts) > 0) {
 				h := brief
 				if c.whole {
 					h = whole()
@@ -114,7 +114,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 			i := after(k, len(others), round)
 			id := others[i]
 			switch calls, tells := turn(i, len(others), round); {
-			case tells || m.Quarantined():
+			case tells || m.IsQuarantined():
 				h := whole()
 				try(slots, func() { m.sendHeartbeat(ctx, id, h) })
 			case calls || m.hasNews(id, brief):
@@ -123,7 +123,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			for range peer.AtOnce {
+			for range peer.MaxConcurrent {
 				slots <- struct{}{}
 			}
 			return
@@ -137,10 +137,10 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 func (m *Membership) touch() {
 	var err error
 	// Others compare what they remember with what this node told before this run.
-	if !m.Quarantined() {
-		err = m.Announce()
+	if !m.IsQuarantined() {
+		err = m.AnnounceAddress()
 	}
-	if err := errors.Join(err, m.cfg.Touch()); err != nil {
+	if err := errors.Join(err, m.cfg.RecordAlive()); err != nil {
 		m.cfg.Log.Warn("failed to record that this node is alive", "err", err, "hint", diskHint)
 	}
 }
@@ -148,7 +148,7 @@ func (m *Membership) touch() {
 // noteSelf has this node know of itself what it tells the others.
 func (m *Membership) noteSelf() {
 	r := m.cfg.Report()
-	m.peers.change(m.cfg.Self.ID, func(p *peerState) { p.full, p.clients, p.oldGateways = r.Full, r.Clients, r.OldGateways })
+	m.peers.change(m.cfg.Self.ID, func(p *peerState) { p.full, p.clients, p.oldGateways = r.StoreFull, r.Clients, r.OldGateways })
 }
 
 // try runs f in a goroutine of its own when there is a slot for it.
@@ -165,9 +165,9 @@ func try(slots chan struct{}, f func()) {
 
 // callAddress sends a heartbeat to whoever is at an address, and says who that is.
 func (m *Membership) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
-	ctx, cancel := context.WithTimeout(ctx, peer.AskLimit)
+	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	id, err := m.network.Introduce(ctx, addr)
+	id, err := m.network.Discover(ctx, addr)
 	if err == nil && id != m.cfg.Self.ID {
 		h := m.brief() // where others gossip all may call, and that tells the rest
 		if !m.gossiper.on.Load() {
@@ -179,19 +179,19 @@ func (m *Membership) callAddress(ctx context.Context, addr string) (unkai.NodeID
 }
 
 func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
-	ctx, cancel := context.WithTimeout(ctx, peer.AskLimit)
+	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	run := m.network.Run(id)
+	run := m.network.BootID(id)
 	a, err := m.exchange(ctx, id, h)
 	if err != nil {
 		return // it is not there now; its connection says so
 	}
 	m.peers.tell(id, h.news(run))
-	if err := m.heard(id, a); errors.Is(err, directory.ErrOlder) {
+	if err := m.heard(id, a); errors.Is(err, directory.ErrStaleCopy) {
 		m.outdated(err)
 	} else if err != nil {
 		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
-	} else if !h.Brief && m.Quarantined() {
+	} else if !h.Brief && m.IsQuarantined() {
 		m.leaveQuarantine(id)
 	}
 }
@@ -200,7 +200,7 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	began, sent := time.Now(), m.cfg.Clock.Monotonic()
 	a := &heartbeat{}
-	if err := m.Ask(ctx, id, heartbeatName, h, a); err != nil {
+	if err := m.Call(ctx, id, heartbeatName, h, a); err != nil {
 		return nil, err
 	}
 	m.recordClock(id, sent, a)
@@ -219,39 +219,39 @@ func (m *Membership) onHeartbeat(from unkai.NodeID, question json.RawMessage) (a
 	if h.Epoch > 0 && m.manager.Load() == nil {
 		m.caller.Store(uint64(from))
 	}
-	if err := m.heard(from, &h); errors.Is(err, directory.ErrOlder) {
+	if err := m.heard(from, &h); errors.Is(err, directory.ErrStaleCopy) {
 		m.outdated(err)
 	} else if err != nil {
 		return nil, err
 	}
 	a := m.brief()
 	a.Brief = false
-	if h.Brief || h.Book == nil {
-		a.Book = m.book.Of(m.cfg.Self.ID, from)
+	if h.Brief || h.AddressBook == nil {
+		a.AddressBook = m.book.Lookup(m.cfg.Self.ID, from)
 	} else {
-		a.Book = m.book.Beyond(h.Book, from)
+		a.AddressBook = m.book.NewerThan(h.AddressBook, from)
 	}
-	m.onlyMembers(a.Book)
+	m.onlyMembers(a.AddressBook)
 	return a, nil
 }
 
 // heartbeat is that of this node at this moment, with all addresses that it knows.
 func (m *Membership) heartbeat() *heartbeat {
 	h := m.brief()
-	h.Book, h.Brief = m.book.All(), false
-	m.onlyMembers(h.Book)
+	h.AddressBook, h.Brief = m.book.All(), false
+	m.onlyMembers(h.AddressBook)
 	return h
 }
 
 // brief is one that tells where this node is, and no other.
 func (m *Membership) brief() *heartbeat {
-	serves := m.cfg.Serving() && !m.Quarantined()
+	serves := m.cfg.IsServing() && !m.IsQuarantined()
 	self := m.cfg.Self.ID
 	own := m.peers.of(self)
-	h := &heartbeat{Book: m.book.Of(self), Brief: true, Full: own.full, Run: m.network.Run(self), Serves: &serves, Ends: m.ends.Load(), Clients: own.clients, OldGateways: own.oldGateways}
-	h.Version, h.Level, h.Clock = m.cfg.Version, topology.NewestLevel, m.cfg.Clock.Read()
+	h := &heartbeat{AddressBook: m.book.Lookup(self), Brief: true, StoreFull: own.full, BootID: m.network.BootID(self), Serving: &serves, Stopping: m.ends.Load(), Clients: own.clients, OldGateways: own.oldGateways}
+	h.Version, h.FeatureLevel, h.Clock = m.cfg.Version, topology.MaxFeatureLevel, m.cfg.Clock.Read()
 	if top := m.Topology(); top != nil {
-		h.Epoch, h.Prospects = top.Epoch, m.forecasts.of(self)
+		h.Epoch, h.Forecasts = top.Epoch, m.forecasts.of(self)
 	}
 	return h
 }
@@ -274,17 +274,17 @@ func foreign(top *topology.Topology, self unkai.NodeID, name string) bool {
 	return !member
 }
 
-// TellAll tells all reachable members that this node ends, and waits until they know.
-func (m *Membership) TellAll(ctx context.Context) {
+// AnnounceShutdown tells all reachable members that this node ends, and waits until they know.
+func (m *Membership) AnnounceShutdown(ctx context.Context) {
 	m.ends.Store(true)
 	var others []unkai.NodeID
-	for _, id := range m.Topology().IDs() {
-		if id != m.cfg.Self.ID && m.network.Alive(id) {
+	for _, id := range m.Topology().NodeIDs() {
+		if id != m.cfg.Self.ID && m.network.IsAlive(id) {
 			others = append(others, id)
 		}
 	}
 	h := m.brief()
-	peer.Each(ctx, others, peer.AskLimit, func(ctx context.Context, id unkai.NodeID) struct{} {
+	peer.FanOut(ctx, others, peer.DefaultCallTimeout, func(ctx context.Context, id unkai.NodeID) struct{} {
 		m.sendHeartbeat(ctx, id, h)
 		return struct{}{}
 	})
@@ -292,14 +292,14 @@ func (m *Membership) TellAll(ctx context.Context) {
 
 // releaser is a network that can be told to ask nothing more of a run of a node; 0: of none.
 type releaser interface {
-	Release(id unkai.NodeID, run uint64)
+	MarkStopping(id unkai.NodeID, run uint64)
 }
 
 // noteReadiness notes what another node says of itself. A run that has served and does no more
 // is about to end: it is asked nothing any more. Should an earlier heartbeat have come late, the
 // next puts that right, and there is none after one that says that the run ends.
 func (m *Membership) noteReadiness(from unkai.NodeID, h *heartbeat) {
-	m.noteSaid(from, h.readiness(m.network.Run(from)), h.Full, h.Clients)
+	m.noteSaid(from, h.readiness(m.network.BootID(from)), h.StoreFull, h.Clients)
 }
 
 func (m *Membership) noteSaid(from unkai.NodeID, said readiness, full bool, clients int64) {
@@ -308,23 +308,23 @@ func (m *Membership) noteSaid(from unkai.NodeID, said readiness, full bool, clie
 	switch {
 	case !ok:
 	case ends:
-		port.Release(from, said.run)
+		port.MarkStopping(from, said.run)
 	case m.peers.of(from).said.serves:
-		port.Release(from, 0)
+		port.MarkStopping(from, 0)
 	}
 }
 
 // heard learns from another node's heartbeat.
 func (m *Membership) heard(from unkai.NodeID, h *heartbeat) error {
 	m.noteReadiness(from, h)
-	m.rebirths.end(from, h.Run)
+	m.rebirths.end(from, h.BootID)
 	if top := m.Topology(); top != nil {
 		if m.leader(top) == from {
-			m.forecasts.note(from, h.Prospects)
+			m.forecasts.note(from, h.Forecasts)
 		}
 		if h.Epoch > top.Epoch {
-			m.Behind(from)
+			m.NotifyNewerTopology(from)
 		}
 	}
-	return m.book.Learn(h.Book)
+	return m.book.Merge(h.AddressBook)
 }

@@ -23,19 +23,19 @@ const joinName = "join"
 type joinQuestion struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
-	// Lost is the incarnation that has lost what it held, if the node knows that.
-	Lost unkai.Incarnation `json:"lost,omitempty"`
-	// Run is of the process that asks; 0: it is of an earlier release, which does not say.
-	Run      uint64             `json:"run,omitempty"`
-	Topology *topology.Topology `json:"topology,omitempty"`
-	Never    string             `json:"never,omitempty"`
+	// LostIncarnation is the incarnation that has lost what it held, if the node knows that.
+	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
+	// BootID is of the process that asks; 0: it is of an earlier release, which does not say.
+	BootID       uint64             `json:"run,omitempty"`
+	Topology     *topology.Topology `json:"topology,omitempty"`
+	RejectReason string             `json:"never,omitempty"`
 }
 
 const (
 	// retryEvery is how long a node waits before it asks again to be let in.
 	retryEvery = 500 * time.Millisecond
-	// ChangeLimit is how long a node tries to have a change of the topology decided.
-	ChangeLimit = 10 * time.Second
+	// ChangeTimeout is how long a node tries to have a change of the topology decided.
+	ChangeTimeout = 10 * time.Second
 	// forEach member a node that asks to be let in waits for others that may come with it: what a new
 	// topology costs grows with their number.
 	forEach      = 4 * time.Millisecond
@@ -47,7 +47,7 @@ const (
 // join asks the nodes that were named to let this one in, again or as a new one, until one
 // has. With --expect nodes that find no cluster begin one.
 func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, error) {
-	m.cfg.Phase("joining")
+	m.cfg.OnPhase("joining")
 	if m.cfg.Expect > 0 {
 		if err := m.voter.open(); err != nil {
 			return nil, err
@@ -71,13 +71,13 @@ func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, 
 		case m.cfg.Expect == 0:
 			errs = append(errs, absent(places, m.cfg.Self.ID)...)
 		case m.voter.refused():
-			m.cfg.Phase("joining: " + errCluster.Error())
+			m.cfg.OnPhase("joining: " + errCluster.Error())
 		default:
 			top, err := m.begin(ctx, places, time.Since(began))
 			if top != nil {
 				return top, nil
 			}
-			m.cfg.Phase("joining: " + err.Error())
+			m.cfg.OnPhase("joining: " + err.Error())
 			errs = []error{err} // that the others are no members either is of no interest
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
@@ -94,7 +94,7 @@ func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, 
 }
 
 func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*topology.Topology, error) {
-	ctx, cancel := context.WithTimeout(ctx, ChangeLimit)
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	h, err := m.exchange(ctx, id, m.heartbeat())
 	if err != nil && !errors.Is(err, errNoAnswer) {
@@ -102,8 +102,8 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 	}
 	if h != nil {
 		err := m.heard(id, h)
-		if again && errors.Is(err, directory.ErrOlder) { // its clock was ahead; it rejoins in any case
-			err = m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
+		if again && errors.Is(err, directory.ErrStaleCopy) { // its clock was ahead; it rejoins in any case
+			err = m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
 		}
 		if err != nil {
 			return nil, err
@@ -127,13 +127,13 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 
 // askToJoin asks a node to have this one become a member, or a new incarnation of one.
 func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuestion) (*topology.Topology, error) {
-	q.Node, q.Run = m.cfg.Self, m.network.Run(m.cfg.Self.ID)
+	q.Node, q.BootID = m.cfg.Self, m.network.BootID(m.cfg.Self.ID)
 	var a joinQuestion
-	err := m.Ask(ctx, id, joinName, q, &a)
+	err := m.Call(ctx, id, joinName, q, &a)
 	switch {
 	case err != nil:
 		return nil, err
-	case a.Never != "":
+	case a.RejectReason != "":
 		return nil, fmt.Errorf("node %v: %w", m.cfg.Self.ID, topology.ErrRemoved)
 	case a.Topology == nil:
 		return nil, fmt.Errorf("node %v returned no topology", id)
@@ -153,7 +153,7 @@ func (m *Membership) onJoin(from unkai.NodeID, question json.RawMessage) (any, e
 	a := &joinQuestion{Node: q.Node, Topology: top}
 	switch {
 	case errors.Is(err, topology.ErrRemoved):
-		a.Never = err.Error()
+		a.RejectReason = err.Error()
 	case err != nil:
 		return nil, err
 	}
@@ -177,17 +177,17 @@ func (m *Membership) admit(q *joinQuestion) (*topology.Topology, error) {
 		return nil, fmt.Errorf("the contacted node is not a member yet")
 	}
 	// Not for longer than the node that asks waits for an answer: its question may have waited, too.
-	ctx, cancel := context.WithTimeout(context.Background(), peer.AskLimit-peer.MaxWait)
+	ctx, cancel := context.WithTimeout(context.Background(), peer.DefaultCallTimeout-peer.MaxQueueWait)
 	defer cancel()
 	if n, ok := known.Node(node.ID); ok && q.Rejoin {
 		// Who cannot say what it has lost may be let in by another meanwhile, and serve.
-		return m.bear(ctx, node.ID, cmp.Or(q.Lost, n.Incarnation), q.Run)
+		return m.bear(ctx, node.ID, cmp.Or(q.LostIncarnation, n.Incarnation), q.BootID)
 	}
 	defer m.joining.add(node)()
 	if err := m.gather(ctx); err != nil {
 		return nil, err
 	}
-	top, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, ok := t.Node(node.ID); ok && q.Rejoin {
 			return topology.Topology{}, errors.New("the node's membership has just changed; try again")
 		}

@@ -37,7 +37,7 @@ func (slow) Save([]byte) error {
 // alone is a network without other nodes.
 type alone struct{}
 
-func (alone) Ask(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+func (alone) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) {
 	return nil, errors.New("nobody is there")
 }
 
@@ -48,8 +48,8 @@ func TestJoinsThatComeTogetherAreOneChange(t *testing.T) {
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 		top.Removed = []unkai.NodeID{99}
 		own, err := manager.Open(manager.Config{
-			Self: 1, Topology: slow{}, Decree: slow{}, Now: func() int64 { return time.Now().UnixMilli() },
-			Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second, Network: alone{},
+			Self: 1, TopologyFile: slow{}, PaxosFile: slow{}, Now: func() int64 { return time.Now().UnixMilli() },
+			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: alone{},
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
 			t.Fatal(err)
@@ -85,7 +85,7 @@ type told struct {
 	answers, refusals []string
 }
 
-func (a *told) Answered(_ *peer.Request, reply []byte, refused bool) {
+func (a *told) SendResponse(_ *peer.Request, reply []byte, refused bool) {
 	a.Lock()
 	defer a.Unlock()
 	if refused {
@@ -101,28 +101,28 @@ func TestManyWaitAtOneManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 250
 		m, p := joined(t, many+1)
-		m.Answer("same", func(unkai.NodeID, json.RawMessage) (any, error) { return true, nil })
+		m.Handle("same", func(unkai.NodeID, json.RawMessage) (any, error) { return true, nil })
 		before := m.Topology().Epoch
 		var joins, others told
 		for id := unkai.NodeID(2); id <= many+1; id++ {
-			text, err := json.Marshal(map[string]any{joinName: joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, Lost: 1}})
+			text, err := json.Marshal(map[string]any{joinName: joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.control.Serve(peer.NewRequest(id, peer.Control, text, &joins))
+			p.control.Serve(peer.NewRequest(id, peer.MsgControl, text, &joins))
 		}
-		p.control.Serve(peer.NewRequest(2, peer.Control, []byte(`{"same":1}`), &others))
+		p.control.Serve(peer.NewRequest(2, peer.MsgControl, []byte(`{"same":1}`), &others))
 		synctest.Wait()
 		if len(others.answers) != 1 {
 			t.Error("another question waits for them")
 		}
-		time.Sleep(peer.AskLimit)
+		time.Sleep(peer.DefaultCallTimeout)
 		synctest.Wait()
 		if len(joins.answers) != many || m.Topology().Epoch > before+2 {
 			t.Errorf("%d of %d are let in by %d topologies, and others told %.3q", len(joins.answers), many, m.Topology().Epoch-before, joins.refusals)
 		}
-		m.CloseQuestions()
-		p.control.Serve(peer.NewRequest(2, peer.Control, []byte(`{"join":{}}`), &others))
+		m.CloseHandlers()
+		p.control.Serve(peer.NewRequest(2, peer.MsgControl, []byte(`{"join":{}}`), &others))
 		if len(others.answers) != 1 || len(others.refusals) != 1 {
 			t.Error("a node that stops lets others in")
 		}

@@ -26,38 +26,38 @@ type Config struct {
 	Version string
 	// Address is where other nodes find this one.
 	Address func() string
-	// Name is a host with a port by which others look this node up when its address has
+	// Hostname is a host with a port by which others look this node up when its address has
 	// changed; "": it has none.
-	Name string
+	Hostname string
 	// Join names nodes of the cluster to join, by their addresses for other nodes.
 	Join []string
 	// Expect is how many of these begin a cluster where there is none; 0: they only join.
 	Expect int
-	// Lookup gives all addresses of a name with a port; nil: names have one each.
-	Lookup func(ctx context.Context, name string) []string
+	// Resolve gives all addresses of a name with a port; nil: names have one each.
+	Resolve func(ctx context.Context, name string) []string
 	// Restored has the node go on with an older copy of its data directory.
 	Restored bool
-	// First makes the topology of a cluster that begins with this node.
-	First func() (topology.Topology, error)
-	// Data names the directory in messages.
-	Data    string
+	// InitialTopology makes the topology of a cluster that begins with this node.
+	InitialTopology func() (topology.Topology, error)
+	// DataDir names the directory in messages.
+	DataDir string
 	Dir     *directory.Directory
 	Network peer.Network
-	// Ready reports whether this node serves clients, and Serving whether it answers other
+	// IsReady reports whether this node serves clients, and Serving whether it answers other
 	// nodes: when it stops, it does so for longer.
-	Ready, Serving func() bool
+	IsReady, IsServing func() bool
 	// Report is what else it tells the others with its heartbeats; it is asked for only while
 	// Run runs.
 	Report func() Report
-	// Touch notes in the store that this node is still there.
-	Touch func() error
-	// Changed hears of every topology after the first.
-	Changed func(*topology.Topology)
-	// Phase hears what the node waits for before it is a member.
-	Phase func(string)
-	// Failed hears why the node cannot go on: it was removed, or its directory is an older
+	// RecordAlive notes in the store that this node is still there.
+	RecordAlive func() error
+	// OnTopologyChange hears of every topology after the first.
+	OnTopologyChange func(*topology.Topology)
+	// OnPhase hears what the node waits for before it is a member.
+	OnPhase func(string)
+	// OnFailure hears why the node cannot go on: it was removed, or its directory is an older
 	// copy.
-	Failed func(error)
+	OnFailure func(error)
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock
 	Rand  func() uint64 // nil: that of math/rand
@@ -66,8 +66,8 @@ type Config struct {
 
 // Report is what a node says of itself.
 type Report struct {
-	Full    bool  // its store refuses growth
-	Clients int64 // connected to it
+	StoreFull bool  // its store refuses growth
+	Clients   int64 // connected to it
 	// OldGateways are connected to it, too, and of an earlier release.
 	OldGateways int
 }
@@ -76,13 +76,13 @@ type Report struct {
 type Membership struct {
 	cfg           Config
 	network       quarantine
-	book          *directory.Book
+	book          *directory.AddressBook
 	manager       atomic.Pointer[manager.Manager]
 	peers         peerTable
 	forecasts     forecasts
 	gossiper      gossiper
 	questions     questions
-	decrees       *peer.Limited
+	decrees       *peer.LimitedHandler
 	voter         voter
 	joining       joining
 	rebirths      rebirths
@@ -104,22 +104,22 @@ func New(cfg Config) (*Membership, error) {
 	m := &Membership{cfg: cfg, newer: make(chan unkai.NodeID, 1)}
 	m.network.Network = cfg.Network
 	m.rebirths.turn = make(chan struct{}, 1)
-	m.questions.limited, m.questions.joins = peer.NewLimited(m.questions.answer), make(chan struct{}, maxJoins)
-	m.decrees = peer.NewLimited(m.serveManagers)
-	m.Answer(heartbeatName, m.onHeartbeat)
-	m.Answer(joinName, m.onJoin)
-	m.Answer(beginName, m.onBegin)
-	m.voter.file = cfg.Dir.Beginning()
-	m.network.Handle(peer.Control, &m.questions)
-	m.network.Handle(peer.Topology, m.decrees)
+	m.questions.limited, m.questions.joins = peer.NewLimitedHandler(m.questions.answer), make(chan struct{}, maxJoins)
+	m.decrees = peer.NewLimitedHandler(m.serveManagers)
+	m.Handle(heartbeatName, m.onHeartbeat)
+	m.Handle(joinName, m.onJoin)
+	m.Handle(beginName, m.onBegin)
+	m.voter.file = cfg.Dir.BootstrapFile()
+	m.network.Handle(peer.MsgControl, &m.questions)
+	m.network.Handle(peer.MsgTopology, m.decrees)
 	m.gossiper.open(m)
-	m.network.Handle(peer.Gossip, &m.gossiper)
+	m.network.Handle(peer.MsgGossip, &m.gossiper)
 	// Who is let in may ask at once: the addresses have to be there.
 	m.loadClusterID()
 	var err error
-	m.book, err = cfg.Dir.Book(cfg.Name, func(id unkai.NodeID, addr string) {
+	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
 		if id != cfg.Self.ID {
-			m.network.Know(id, addr)
+			m.network.SetAddr(id, addr)
 		}
 	})
 	return m, err
@@ -128,10 +128,10 @@ func New(cfg Config) (*Membership, error) {
 // Network is that of the other nodes, which is still while this node is in quarantine.
 func (m *Membership) Network() peer.Network { return &m.network }
 
-// Cluster is the id of the cluster; 0: this node is in none yet.
-func (m *Membership) Cluster() uint64 {
+// ClusterID is the id of the cluster; 0: this node is in none yet.
+func (m *Membership) ClusterID() uint64 {
 	if top := m.Topology(); top != nil {
-		return top.Cluster
+		return top.ClusterID
 	}
 	return m.storedCluster.Load()
 }
@@ -149,8 +149,8 @@ func (m *Membership) Run(ctx context.Context) {
 	all.Wait()
 }
 
-// CloseQuestions waits for the answers that are being made, and lets none begin.
-func (m *Membership) CloseQuestions() {
+// CloseHandlers waits for the answers that are being made, and lets none begin.
+func (m *Membership) CloseHandlers() {
 	m.questions.close()
 	m.decrees.Close()
 }
@@ -163,18 +163,18 @@ func (m *Membership) Close() error {
 	return nil
 }
 
-// Peer is where a node was seen last; "": unknown.
-func (m *Membership) Peer(id unkai.NodeID) string { return m.book.Peer(id) }
+// PeerAddr is where a node was seen last; "": unknown.
+func (m *Membership) PeerAddr(id unkai.NodeID) string { return m.book.PeerAddr(id) }
 
-// Reachable reports whether a node answers; this one does.
-func (m *Membership) Reachable(id unkai.NodeID) bool {
+// IsReachable reports whether a node answers; this one does.
+func (m *Membership) IsReachable(id unkai.NodeID) bool {
 	return id == m.cfg.Self.ID || id != 0 && m.run(id) != 0
 }
 
 // run is which run of another node is there; 0: none, as far as is known. Requests go by the
 // connections alone.
 func (m *Membership) run(id unkai.NodeID) uint64 {
-	run := m.network.Run(id)
+	run := m.network.BootID(id)
 	if m.gossiper.isDead(id, run) {
 		return 0
 	}
@@ -182,7 +182,7 @@ func (m *Membership) run(id unkai.NodeID) uint64 {
 }
 
 // Forecasts are what the leader will do automatically, as far as it has told.
-func (m *Membership) Forecasts() []api.Prospect {
+func (m *Membership) Forecasts() []api.Forecast {
 	top := m.Topology()
 	if top == nil {
 		return nil
@@ -190,5 +190,5 @@ func (m *Membership) Forecasts() []api.Prospect {
 	return m.forecasts.of(m.leader(top))
 }
 
-// Forecast notes what this node will do automatically as the leader.
-func (m *Membership) Forecast(list []api.Prospect) { m.forecasts.note(m.cfg.Self.ID, list) }
+// SetForecasts notes what this node will do automatically as the leader.
+func (m *Membership) SetForecasts(list []api.Forecast) { m.forecasts.note(m.cfg.Self.ID, list) }

@@ -125,36 +125,36 @@ func (m *Membership) forgetStrangers(top *topology.Topology, since map[unkai.Nod
 			since[id] = time.Now()
 		case time.Since(at) > forgetAfter:
 			delete(since, id)
-			m.book.Forget(id)
+			m.book.Remove(id)
 		}
 	}
 }
 
-// Full reports whether a node's store refuses growth, as last reported.
-func (m *Membership) Full(id unkai.NodeID) bool { return m.peers.of(id).full }
+// IsFull reports whether a node's store refuses growth, as last reported.
+func (m *Membership) IsFull(id unkai.NodeID) bool { return m.peers.of(id).full }
 
-// Clients is how many clients a node has, as last reported.
-func (m *Membership) Clients(id unkai.NodeID) int64 { return m.peers.of(id).clients }
+// ClientCount is how many clients a node has, as last reported.
+func (m *Membership) ClientCount(id unkai.NodeID) int64 { return m.peers.of(id).clients }
 
-// RoundTrip is how long a node takes to answer a heartbeat, the mean of the last few; 0:
+// RoundTripTime is how long a node takes to answer a heartbeat, the mean of the last few; 0:
 // unknown.
-func (m *Membership) RoundTrip(id unkai.NodeID) time.Duration { return m.peers.of(id).trip }
+func (m *Membership) RoundTripTime(id unkai.NodeID) time.Duration { return m.peers.of(id).trip }
 
-// Serves tells which nodes answer, and hold what this topology says that they hold. A
+// ServingFunc tells which nodes answer, and hold what this topology says that they hold. A
 // connection alone says less: it is there as soon as a process is, which may have lost
 // everything. This node counts as one of them.
-func (m *Membership) Serves(top *topology.Topology) func(unkai.NodeID) bool {
+func (m *Membership) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	return func(id unkai.NodeID) bool {
 		return id == m.cfg.Self.ID || id != 0 && m.peers.serves(id, m.run(id), top.Epoch)
 	}
 }
 
-// InService is Serves, but for this node, which may be starting or stopping, too.
-func (m *Membership) InService(top *topology.Topology) func(unkai.NodeID) bool {
-	others := m.Serves(top)
+// InServiceFunc is Serves, but for this node, which may be starting or stopping, too.
+func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
+	others := m.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
 		if id == m.cfg.Self.ID {
-			return m.cfg.Ready()
+			return m.cfg.IsReady()
 		}
 		return others(id)
 	}
@@ -163,5 +163,5 @@ func (m *Membership) InService(top *topology.Topology) func(unkai.NodeID) bool {
 // leader is the node that brings jobs forward, as far as this one knows; 0: no manager is
 // reachable.
 func (m *Membership) leader(top *topology.Topology) unkai.NodeID {
-	return top.Leader(m.InService(top), m.Reachable)
+	return top.Leader(m.InServiceFunc(top), m.IsReachable)
 }

@@ -48,11 +48,11 @@ func TestReadinessIsOfOneRun(t *testing.T) {
 // Who is of an earlier build says nothing of that, and counts as there while it is connected.
 func TestWhoSaysNothingCountsByItsConnection(t *testing.T) {
 	for text, want := range map[string]readiness{
-		`{"epoch":5,"book":null}`:                                 {run: 7, serves: true, epoch: 5},
-		`{"epoch":5,"book":null,"run":6,"serves":false}`:          {run: 6, epoch: 5},
-		`{"epoch":5,"book":null,"run":6,"serves":true}`:           {run: 6, serves: true, epoch: 5},
-		`{"epoch":5,"book":null,"serves":false}`:                  {epoch: 5}, // it waits to be vouched for
-		string(encoded(t, &heartbeat{Run: 6, Serves: new(bool)})): {run: 6},
+		`{"epoch":5,"book":null}`:                                     {run: 7, serves: true, epoch: 5},
+		`{"epoch":5,"book":null,"run":6,"serves":false}`:              {run: 6, epoch: 5},
+		`{"epoch":5,"book":null,"run":6,"serves":true}`:               {run: 6, serves: true, epoch: 5},
+		`{"epoch":5,"book":null,"serves":false}`:                      {epoch: 5}, // it waits to be vouched for
+		string(encoded(t, &heartbeat{BootID: 6, Serving: new(bool)})): {run: 6},
 	} {
 		var h heartbeat
 		if err := json.Unmarshal([]byte(text), &h); err != nil {
@@ -70,17 +70,17 @@ type connected struct {
 	runs map[unkai.NodeID]uint64
 }
 
-// Alive implements peer.Network.
-func (c connected) Alive(id unkai.NodeID) bool { return c.runs[id] != 0 }
+// IsAlive implements peer.Network.
+func (c connected) IsAlive(id unkai.NodeID) bool { return c.runs[id] != 0 }
 
-// Run implements peer.Network.
-func (c connected) Run(id unkai.NodeID) uint64 { return c.runs[id] }
+// BootID implements peer.Network.
+func (c connected) BootID(id unkai.NodeID) uint64 { return c.runs[id] }
 
 // A manager that is connected and does not serve leaves the lead to the next one, and so
 // does this node itself. Where nobody has said that it serves, the connections tell.
 func TestTheLeadIsOfWhoServes(t *testing.T) {
 	ready := false
-	m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, Ready: func() bool { return ready }}}
+	m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }}}
 	m.network.Network = connected{runs: map[unkai.NodeID]uint64{1: 11, 3: 13}}
 	top := &topology.Topology{Epoch: 5, Managers: []unkai.NodeID{1, 2, 3}}
 	leads := func(want unkai.NodeID) {
@@ -94,7 +94,7 @@ func TestTheLeadIsOfWhoServes(t *testing.T) {
 	leads(3)
 	ready = true
 	leads(2)
-	m.peers.heartbeat(1, (&heartbeat{Epoch: 5, Run: 11, Serves: new(bool)}).readiness(11), false, 0)
+	m.peers.heartbeat(1, (&heartbeat{Epoch: 5, BootID: 11, Serving: new(bool)}).readiness(11), false, 0)
 	leads(2) // its store is being opened
 	m.peers.heartbeat(1, (&heartbeat{Epoch: 5}).readiness(11), false, 0)
 	leads(1) // it is of an earlier build
@@ -115,8 +115,8 @@ func encoded(t *testing.T, h *heartbeat) []byte {
 // Who was removed is not dialled for ever, and who joins has time to.
 func TestStrangersAreForgotten(t *testing.T) {
 	m, p := joined(t, 3)
-	book := map[string]directory.Address{"0000000000000002": {Peer: "two", Told: 1}, "0000000000000063": {Peer: "stranger", Told: 1}}
-	if err := m.book.Learn(book); err != nil {
+	book := map[string]directory.Address{"0000000000000002": {Peer: "two", AnnouncedAt: 1}, "0000000000000063": {Peer: "stranger", AnnouncedAt: 1}}
+	if err := m.book.Merge(book); err != nil {
 		t.Fatal(err)
 	}
 	since := map[unkai.NodeID]time.Time{}
@@ -128,10 +128,10 @@ func TestStrangersAreForgotten(t *testing.T) {
 	}
 	since[0x63] = time.Now().Add(-forgetAfter - time.Second)
 	m.forgetStrangers(m.Topology(), since)
-	if p.known[0x63] != "" || m.book.Peer(0x63) != "" || p.known[2] != "two" || m.book.Peer(2) != "two" || len(since) > 0 {
+	if p.known[0x63] != "" || m.book.PeerAddr(0x63) != "" || p.known[2] != "two" || m.book.PeerAddr(2) != "two" || len(since) > 0 {
 		t.Errorf("%v are known, %v noted", p.known, since)
 	}
-	if err := m.book.Learn(book); err != nil || p.known[0x63] != "stranger" {
+	if err := m.book.Merge(book); err != nil || p.known[0x63] != "stranger" {
 		t.Errorf("it tells its address again: %v, %v are known", err, p.known)
 	}
 }
@@ -140,8 +140,8 @@ func TestStrangersAreForgotten(t *testing.T) {
 func TestTheLastMemberForgetsTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, p := joined(t, 1)
-		m.cfg.Report, m.cfg.Touch, m.cfg.Serving = func() Report { return Report{} }, func() error { return nil }, func() bool { return true }
-		if err := m.book.Learn(map[string]directory.Address{"0000000000000063": {Peer: "stranger", Told: 1}}); err != nil {
+		m.cfg.Report, m.cfg.RecordAlive, m.cfg.IsServing = func() Report { return Report{} }, func() error { return nil }, func() bool { return true }
+		if err := m.book.Merge(map[string]directory.Address{"0000000000000063": {Peer: "stranger", AnnouncedAt: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 2*forgetAfter)

@@ -24,15 +24,15 @@ const seekLimit = 2 * time.Second
 
 // seek finds out who is at the places that --join names. Names are looked up each time.
 func (m *Membership) seek(ctx context.Context) []place {
-	return peer.Each(ctx, m.cfg.Join, seekLimit, func(ctx context.Context, name string) place {
+	return peer.FanOut(ctx, m.cfg.Join, seekLimit, func(ctx context.Context, name string) place {
 		type found struct {
 			id  unkai.NodeID
 			err error
 		}
 		p := place{name: name}
 		var errs []error
-		for _, f := range peer.Each(ctx, m.lookup(ctx, name), seekLimit, func(ctx context.Context, addr string) found {
-			id, err := m.network.Introduce(ctx, addr)
+		for _, f := range peer.FanOut(ctx, m.lookup(ctx, name), seekLimit, func(ctx context.Context, addr string) found {
+			id, err := m.network.Discover(ctx, addr)
 			return found{id, err}
 		}) {
 			if f.err != nil {
@@ -50,8 +50,8 @@ func (m *Membership) seek(ctx context.Context) []place {
 
 // lookup is the name itself where it has one address.
 func (m *Membership) lookup(ctx context.Context, name string) []string {
-	if m.cfg.Lookup != nil {
-		if all := m.cfg.Lookup(ctx, name); len(all) > 1 {
+	if m.cfg.Resolve != nil {
+		if all := m.cfg.Resolve(ctx, name); len(all) > 1 {
 			return all
 		}
 	}
@@ -80,7 +80,7 @@ func (m *Membership) whereWas(places []place, id unkai.NodeID) string {
 			return p.name
 		}
 	}
-	return m.book.Peer(id)
+	return m.book.PeerAddr(id)
 }
 
 // absent says why a place is of no help.

@@ -22,28 +22,28 @@ type quarantine struct {
 
 // Call implements peer.Network.
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
-	if c.Kind != peer.Control && q.on.Load() {
-		c.Reply, c.Err = c.Reply[:0], peer.ErrDown
+	if c.Kind != peer.MsgControl && q.on.Load() {
+		c.Reply, c.Err = c.Reply[:0], peer.ErrUnreachable
 		c.Done.CallDone(c)
 		return
 	}
 	q.Network.Call(to, c)
 }
 
-// Alive implements peer.Network.
-func (q *quarantine) Alive(id unkai.NodeID) bool { return !q.on.Load() && q.Network.Alive(id) }
+// IsAlive implements peer.Network.
+func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.on.Load() && q.Network.IsAlive(id) }
 
-// Run implements peer.Network.
-func (q *quarantine) Run(id unkai.NodeID) uint64 {
+// BootID implements peer.Network.
+func (q *quarantine) BootID(id unkai.NodeID) uint64 {
 	if q.on.Load() {
 		return 0
 	}
-	return q.Network.Run(id)
+	return q.Network.BootID(id)
 }
 
 // Handle implements peer.Network.
 func (q *quarantine) Handle(kind peer.Kind, h peer.Handler) {
-	if kind != peer.Control {
+	if kind != peer.MsgControl {
 		h = &quarantined{q, h}
 	}
 	q.Network.Handle(kind, h)
@@ -58,15 +58,15 @@ type quarantined struct {
 // Serve implements peer.Handler.
 func (h *quarantined) Serve(r *peer.Request) {
 	if h.q.on.Load() {
-		r.Refuse(ErrQuarantined.Error())
+		r.Reject(ErrQuarantined.Error())
 		return
 	}
 	h.to.Serve(r)
 }
 
-// Quarantined reports whether this node waits for another to say that its data directory
+// IsQuarantined reports whether this node waits for another to say that its data directory
 // is current.
-func (m *Membership) Quarantined() bool { return m.network.on.Load() }
+func (m *Membership) IsQuarantined() bool { return m.network.on.Load() }
 
 // leaveQuarantine has this node take part, now that another has said which version of its
 // data it last saw, or there is no other.
@@ -84,7 +84,7 @@ func (m *Membership) leaveQuarantine(by unkai.NodeID) {
 
 // announceSelf notes where and when this node is, for the others to hear.
 func (m *Membership) announceSelf() bool {
-	err := m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System())
+	err := m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
 	if err != nil {
 		m.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err, "hint", diskHint)
 	}

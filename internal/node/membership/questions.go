@@ -15,7 +15,7 @@ import (
 // questions are those between nodes that are not about data: JSON objects with one key,
 // the name of the question. The answer has the same key.
 type questions struct {
-	limited *peer.Limited
+	limited *peer.LimitedHandler
 	joins   chan struct{} // holds one for each node that waits to be let in
 	answers map[string]answer
 }
@@ -36,13 +36,13 @@ func (q *questions) Serve(r *peer.Request) {
 			defer func() { <-q.joins }()
 			reply, err := q.answer(r.From, r.Body)
 			if err != nil {
-				r.Refuse(err.Error())
+				r.Reject(err.Error())
 				return
 			}
-			r.Answer(reply)
+			r.Respond(reply)
 		}()
 	default:
-		r.Refuse("too many join requests, or this node is stopping; try again")
+		r.Reject("too many join requests, or this node is stopping; try again")
 	}
 }
 
@@ -56,8 +56,8 @@ func (q *questions) close() {
 
 type answer func(from unkai.NodeID, question json.RawMessage) (any, error)
 
-// Answer has the questions of a name answered by f. It is used before the network starts.
-func (m *Membership) Answer(name string, f func(from unkai.NodeID, question json.RawMessage) (any, error)) {
+// Handle has the questions of a name answered by f. It is used before the network starts.
+func (m *Membership) Handle(name string, f func(from unkai.NodeID, question json.RawMessage) (any, error)) {
 	if m.questions.answers == nil {
 		m.questions.answers = map[string]answer{}
 	}
@@ -86,13 +86,13 @@ func (q *questions) answer(from unkai.NodeID, text []byte) ([]byte, error) {
 // errNoAnswer is of a node that knows no such question, or has nothing to say to it.
 var errNoAnswer = errors.New("empty response")
 
-// Ask asks another node the question of a name, and waits for the answer.
-func (m *Membership) Ask(ctx context.Context, to unkai.NodeID, name string, question, answer any) error {
+// Call asks another node the question of a name, and waits for the answer.
+func (m *Membership) Call(ctx context.Context, to unkai.NodeID, name string, question, answer any) error {
 	text, err := json.Marshal(map[string]any{name: question})
 	if err != nil {
 		return fmt.Errorf("encode a request to node %v: %w", to, err)
 	}
-	reply, err := peer.Ask(ctx, &m.network, to, peer.Control, text)
+	reply, err := peer.CallSync(ctx, &m.network, to, peer.MsgControl, text)
 	if err != nil {
 		return err
 	}

@@ -44,8 +44,8 @@ func TestMessagesAreThoseOfTheFirstRelease(t *testing.T) {
 		heartbeatName: {
 			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4}`,
 			&heartbeat{
-				Epoch: 5, Book: map[string]directory.Address{"00000000000000a1": {Peer: "127.0.0.1:1", Told: 7, Before: 6}}, Full: true, Run: 9, Serves: &serves,
-				Prospects: []api.Prospect{{Node: "n", Do: "replace", Seconds: 3}}, Clients: 4,
+				Epoch: 5, AddressBook: map[string]directory.Address{"00000000000000a1": {Peer: "127.0.0.1:1", AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: &serves,
+				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
 			}, &heartbeat{},
 		},
 		joinName: {

@@ -55,9 +55,9 @@ func (m *Membership) bear(ctx context.Context, id unkai.NodeID, lost unkai.Incar
 		return m.Topology(), nil
 	}
 	var all []*rebirth
-	top, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, member := t.Node(id); !member {
-			return t.Reborn(id) // says that it was removed, so that it does not ask for ever
+			return t.StartNewIncarnation(id) // says that it was removed, so that it does not ask for ever
 		}
 		if all = m.rebirths.due(t); !slices.Contains(all, w) {
 			return topology.Topology{}, errEnded
@@ -68,7 +68,7 @@ func (m *Membership) bear(ctx context.Context, id unkai.NodeID, lost unkai.Incar
 				ids = append(ids, w.id)
 			}
 		}
-		return t.Reborn(ids...)
+		return t.StartNewIncarnation(ids...)
 	})
 	if err != nil {
 		return nil, err

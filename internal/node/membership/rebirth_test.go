@@ -25,8 +25,8 @@ func judging(t *testing.T, nodes unkai.NodeID) *Membership {
 		}
 	}
 	own, err := manager.Open(manager.Config{
-		Self: 1, Topology: slow{}, Decree: slow{}, Now: func() int64 { return time.Now().UnixMilli() },
-		Log: slog.New(slog.DiscardHandler), Changed: func() {}, Timeout: time.Second, Network: alone{},
+		Self: 1, TopologyFile: slow{}, PaxosFile: slow{}, Now: func() int64 { return time.Now().UnixMilli() },
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: alone{},
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestRebirthsThatComeTogetherAreOneChange(t *testing.T) {
 		var all sync.WaitGroup
 		for id := unkai.NodeID(11); id <= 26; id++ {
 			all.Go(func() {
-				top, err := m.admit(&joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, Lost: 1})
+				top, err := m.admit(&joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
 				if err != nil {
 					t.Error(err)
 				} else if n, _ := top.Node(id); n.Incarnation != 2 {
@@ -134,7 +134,7 @@ func TestAWishThatWasFulfilledElsewhere(t *testing.T) {
 			late <- err
 		}()
 		synctest.Wait() // it waits for others
-		if _, err := m.Change(t.Context(), func(t *topology.Topology) (topology.Topology, error) { return t.Reborn(7) }); err != nil {
+		if _, err := m.ChangeTopology(t.Context(), func(t *topology.Topology) (topology.Topology, error) { return t.StartNewIncarnation(7) }); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-late; !errors.Is(err, errEnded) || m.incarnation(7) != 2 {
@@ -148,25 +148,25 @@ func TestAWishThatWasFulfilledElsewhere(t *testing.T) {
 func TestAWishEndsWithItsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _ := joined(t, 40)
-		m.cfg.Ready = func() bool { return true }
+		m.cfg.IsReady = func() bool { return true }
 		wish := func(run uint64) chan error {
 			done := make(chan error, 1)
 			go func() {
-				_, err := m.admit(&joinQuestion{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, Lost: 1, Run: run})
+				_, err := m.admit(&joinQuestion{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, LostIncarnation: 1, BootID: run})
 				done <- err
 			}()
 			synctest.Wait() // it waits for others
 			return done
 		}
 		late := wish(5)
-		if err := m.heard(7, &heartbeat{Run: 6}); err != nil {
+		if err := m.heard(7, &heartbeat{BootID: 6}); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-late; err == nil || m.incarnation(7) != 1 {
 			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
 		}
 		asks := wish(6)
-		if err := m.heard(7, &heartbeat{Run: 6}); err != nil {
+		if err := m.heard(7, &heartbeat{BootID: 6}); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-asks; err != nil || m.incarnation(7) != 2 {

@@ -25,9 +25,9 @@ const (
 	checkEvery = 50 * time.Millisecond
 )
 
-// Enter makes this node a member: of the cluster that it was in, of one that it joins, or
+// EnterCluster makes this node a member: of the cluster that it was in, of one that it joins, or
 // of a new one. It returns when there is a topology with this node in it.
-func (m *Membership) Enter(ctx context.Context) error {
+func (m *Membership) EnterCluster(ctx context.Context) error {
 	if err := m.checkDirectory(ctx); err != nil {
 		return err
 	}
@@ -41,46 +41,48 @@ func (m *Membership) Enter(ctx context.Context) error {
 	return nil
 }
 
-// Stale reports whether the data directory is an older copy: what its store holds has to
+// IsStale reports whether the data directory is an older copy: what its store holds has to
 // be dropped. Then Announce.
-func (m *Membership) Stale() bool { return m.stale }
+func (m *Membership) IsStale() bool { return m.stale }
 
-// Announce tells the others where this node is, once it holds nothing that is stale.
-func (m *Membership) Announce() error { return m.book.TellOwn(m.cfg.Address(), m.cfg.Clock.System()) }
+// AnnounceAddress tells the others where this node is, once it holds nothing that is stale.
+func (m *Membership) AnnounceAddress() error {
+	return m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
+}
 
 // checkDirectory asks the others which version of this node's data they last saw, and notes
 // whether its directory is an older copy. A node that nobody has seen yet does not ask.
 func (m *Membership) checkDirectory(ctx context.Context) error {
-	if _, err := os.Stat(string(m.cfg.Dir.Topology())); err != nil {
-		return m.Announce()
+	if _, err := os.Stat(string(m.cfg.Dir.TopologyFile())); err != nil {
+		return m.AnnounceAddress()
 	}
-	m.cfg.Phase("checking with other nodes whether the data directory is current")
+	m.cfg.OnPhase("checking with other nodes whether the data directory is current")
 	others := len(m.others()) + len(m.cfg.Join)
 	asked := others == 0 || m.askAll(ctx)
 	if !asked && m.cfg.Restored {
-		m.cfg.Log.Warn("cannot verify that the data directory is current; continuing because of --restored", "data", m.cfg.Data,
+		m.cfg.Log.Warn("cannot verify that the data directory is current; continuing because of --restored", "data", m.cfg.DataDir,
 			"hint", "if the directory is an old copy, later acknowledged writes may be lost; omit --restored at the next start")
 	} else if !asked {
 		m.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
 			"hint", "start another node; if all addresses have changed, pass a new one with --join; if no node with "+
 				"newer data will ever return, start each remaining node once with --restored")
 		m.network.on.Store(true)
-		m.book.KeepOwn()
+		m.book.KeepSelfEntry()
 		return nil
 	}
-	if m.stale = m.book.Older(); m.stale && m.cfg.Restored {
+	if m.stale = m.book.IsStaleCopy(); m.stale && m.cfg.Restored {
 		m.warnRestored()
 		m.stale = false
 	}
 	if m.stale {
-		m.cfg.Log.Warn("the data directory is an older copy: this node rejoins empty and copies its data from the other nodes", "data", m.cfg.Data)
+		m.cfg.Log.Warn("the data directory is an older copy: this node rejoins empty and copies its data from the other nodes", "data", m.cfg.DataDir)
 		return nil // it tells where it is when it has
 	}
-	return m.Announce()
+	return m.AnnounceAddress()
 }
 
 func (m *Membership) warnRestored() {
-	m.cfg.Log.Warn("the data directory is an older copy; continuing because of --restored", "data", m.cfg.Data,
+	m.cfg.Log.Warn("the data directory is an older copy; continuing because of --restored", "data", m.cfg.DataDir,
 		"hint", "writes acknowledged after the copy was made may be lost; omit --restored at the next start")
 }
 
@@ -88,7 +90,7 @@ func (m *Membership) warnRestored() {
 // to go on with an older copy.
 func (m *Membership) outdated(err error) {
 	if !m.cfg.Restored {
-		m.cfg.Failed(err)
+		m.cfg.OnFailure(err)
 		return
 	}
 	m.warnRestored()
@@ -106,7 +108,7 @@ func (m *Membership) askAll(ctx context.Context) bool {
 		known = append(known, func(context.Context) (unkai.NodeID, error) { return id, nil })
 	}
 	for _, addr := range append(m.names(), m.cfg.Join...) {
-		named = append(named, func(ctx context.Context) (unkai.NodeID, error) { return m.network.Introduce(ctx, addr) })
+		named = append(named, func(ctx context.Context) (unkai.NodeID, error) { return m.network.Discover(ctx, addr) })
 	}
 	return m.askAny(ctx, known) || m.askAny(ctx, named) // all addresses may have changed
 }
@@ -116,7 +118,7 @@ func (m *Membership) askAny(ctx context.Context, nodes []find) bool {
 	defer cancel()
 	var all sync.WaitGroup
 	var answered atomic.Bool
-	slots := make(chan struct{}, peer.AtOnce)
+	slots := make(chan struct{}, peer.MaxConcurrent)
 	for i, who := range nodes {
 		slots <- struct{}{}
 		all.Go(func() {
@@ -148,7 +150,7 @@ func (m *Membership) askOne(ctx context.Context, who find, whole bool) bool {
 		return false // it is not there, or not yet
 	}
 	if !whole {
-		maps.DeleteFunc(h.Book, func(name string, _ directory.Address) bool { return name != m.cfg.Self.ID.String() })
+		maps.DeleteFunc(h.AddressBook, func(name string, _ directory.Address) bool { return name != m.cfg.Self.ID.String() })
 	}
 	if err := m.heard(id, h); err != nil {
 		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
@@ -158,10 +160,10 @@ func (m *Membership) askOne(ctx context.Context, who find, whole bool) bool {
 
 // names are what the other members call themselves that cannot be reached.
 func (m *Membership) names() (out []string) {
-	top, known := m.Topology(), m.book.Nodes()
+	top, known := m.Topology(), m.book.AllByID()
 	for _, id := range m.others() {
-		name := known[id].Name
-		if name != "" && !m.network.Alive(id) && !slices.Contains(out, name) && (top == nil || slices.Contains(top.IDs(), id)) {
+		name := known[id].HostPort
+		if name != "" && !m.network.IsAlive(id) && !slices.Contains(out, name) && (top == nil || slices.Contains(top.NodeIDs(), id)) {
 			out = append(out, name)
 		}
 	}
@@ -179,13 +181,13 @@ func (m *Membership) unknown() []string {
 // and may be the only ones left that can report a newer topology.
 func (m *Membership) withoutLiveMembers(addresses []string) []string {
 	top, taken := m.Topology(), map[string]bool{}
-	for id, a := range m.book.Nodes() {
+	for id, a := range m.book.AllByID() {
 		isMember := true
 		if top != nil {
 			_, isMember = top.Node(id)
 		}
-		if id == m.cfg.Self.ID || isMember && m.network.Alive(id) {
-			taken[a.Peer], taken[a.Name] = true, true
+		if id == m.cfg.Self.ID || isMember && m.network.IsAlive(id) {
+			taken[a.Peer], taken[a.HostPort] = true, true
 		}
 	}
 	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
@@ -193,7 +195,7 @@ func (m *Membership) withoutLiveMembers(addresses []string) []string {
 
 // others are the other nodes whose addresses are known, in the order of their ids.
 func (m *Membership) others() []unkai.NodeID {
-	ids := slices.Sorted(maps.Keys(m.book.Nodes()))
+	ids := slices.Sorted(maps.Keys(m.book.AllByID()))
 	return slices.DeleteFunc(ids, func(id unkai.NodeID) bool { return id == m.cfg.Self.ID })
 }
 
@@ -203,7 +205,7 @@ const waitsToRejoin = "waiting for the managers to start a new incarnation of th
 // Others decide it: this node's own manager has forgotten what it promised, and
 // answers nobody until it knows of that decision.
 func (m *Membership) rejoinStale(ctx context.Context, own *manager.Manager) error {
-	m.cfg.Phase(waitsToRejoin)
+	m.cfg.OnPhase(waitsToRejoin)
 	for {
 		var errs []error
 		var caught []unkai.NodeID
@@ -236,22 +238,22 @@ func (m *Membership) rejoinStale(ctx context.Context, own *manager.Manager) erro
 
 // rejoinAt asks one node. It reports also whether that has told its topology.
 func (m *Membership) rejoinAt(ctx context.Context, own *manager.Manager, id unkai.NodeID) (heard bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, ChangeLimit)
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	if err := own.Catch(ctx, id); err != nil {
+	if err := own.FetchTopology(ctx, id); err != nil {
 		return false, err
 	}
 	known, _ := own.Topology().Node(m.cfg.Self.ID)
-	top, err := m.askToJoin(ctx, id, joinQuestion{Rejoin: true, Lost: known.Incarnation})
+	top, err := m.askToJoin(ctx, id, joinQuestion{Rejoin: true, LostIncarnation: known.Incarnation})
 	if err != nil {
 		return true, err
 	}
 	// It is decided. Were a lost message taken for a refusal, another incarnation would begin.
 	for own.Topology().Epoch < top.Epoch {
 		limited, cancel := context.WithTimeout(ctx, checkLimit)
-		err := own.Catch(limited, id)
+		err := own.FetchTopology(limited, id)
 		cancel()
-		if err != nil && (!m.network.Alive(id) || !sleep(ctx, checkEvery)) {
+		if err != nil && (!m.network.IsAlive(id) || !sleep(ctx, checkEvery)) {
 			return true, err
 		}
 	}
@@ -264,16 +266,16 @@ func (m *Membership) Rejoin(ctx context.Context) error {
 	if len(m.Topology().Nodes) == 1 {
 		return nil // nobody else relies on what it promised
 	}
-	m.cfg.Phase(waitsToRejoin)
-	for m.Quarantined() { // its directory may be older, too, and its manager with it
+	m.cfg.OnPhase(waitsToRejoin)
+	for m.IsQuarantined() { // its directory may be older, too, and its manager with it
 		if !m.askAll(ctx) {
 			if !sleep(ctx, retryEvery) {
 				return ctx.Err()
 			}
 			continue
 		}
-		if m.book.Older() {
-			return directory.ErrOlder
+		if m.book.IsStaleCopy() {
+			return directory.ErrStaleCopy
 		}
 		m.leaveQuarantine(m.cfg.Self.ID)
 	}
@@ -299,7 +301,7 @@ func (m *Membership) beReborn(ctx context.Context) error {
 			if id == self {
 				break
 			}
-			if !m.network.Alive(id) {
+			if !m.network.IsAlive(id) {
 				continue
 			}
 			_, err := m.rejoinAt(ctx, own, id)
@@ -309,7 +311,7 @@ func (m *Membership) beReborn(ctx context.Context) error {
 			m.cfg.Log.Info("a manager did not start a new incarnation of this node; trying the next", "node", id.String(), "err", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, ChangeLimit)
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	_, err := m.bear(ctx, self, 0, 0)
 	return err
@@ -322,11 +324,11 @@ func (m *Membership) WarnAddressReused() {
 	if n, ok := top.Node(self); !ok || n.State != topology.Recognised {
 		return
 	}
-	where := m.book.Nodes()
+	where := m.book.AllByID()
 	for _, n := range top.Nodes {
-		if n.ID != self && n.State == topology.Attached && where[n.ID].Peer == m.cfg.Address() && !m.network.Alive(n.ID) {
+		if n.ID != self && n.State == topology.Attached && where[n.ID].Peer == m.cfg.Address() && !m.network.IsAlive(n.ID) {
 			m.cfg.Log.Warn("new empty node has the address of an existing member",
-				"data", m.cfg.Data, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
+				"data", m.cfg.DataDir, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
 				"hint", "if the old disk is lost, run 'unkai replace OLD NEW'; otherwise stop this node and start the old one with its data directory")
 		}
 	}

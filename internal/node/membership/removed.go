@@ -22,7 +22,7 @@ type drain struct{ seen atomic.Uint64 } // twice the epoch, and one more if it w
 // epoch has noted it before: the next one may be that in which the node was removed.
 func (d *drain) note(top *topology.Topology, id unkai.NodeID) {
 	next := uint64(top.Epoch) << 1
-	if slices.Contains(top.Departing(), id) {
+	if slices.Contains(top.DrainedNodes(), id) {
 		next++
 	}
 	for old := d.seen.Load(); next > old && !d.seen.CompareAndSwap(old, next); {
@@ -40,10 +40,10 @@ func (m *Membership) checkMembership(top *topology.Topology) {
 		return
 	}
 	if m.drained.done() {
-		m.cfg.Failed(fmt.Errorf("node %v: %w: %w", self, ErrDrained, topology.ErrRemoved))
+		m.cfg.OnFailure(fmt.Errorf("node %v: %w: %w", self, ErrDrained, topology.ErrRemoved))
 		return
 	}
-	m.cfg.Failed(fmt.Errorf("node %v: %w", self, topology.ErrRemoved))
+	m.cfg.OnFailure(fmt.Errorf("node %v: %w", self, topology.ErrRemoved))
 }
 
 // Epoch is what this node tells others that it has come to; 0: there is no topology yet.

@@ -19,7 +19,7 @@ func TestWhoWasDrainedKnowsIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	removed, ok := leaving.Depart()
+	removed, ok := leaving.RemoveDrained()
 	if !ok {
 		t.Fatal("it does not leave")
 	}
@@ -33,7 +33,7 @@ func TestWhoWasDrainedKnowsIt(t *testing.T) {
 		{"dead meanwhile", []*topology.Topology{&member, &removed}, false},
 	} {
 		var got error
-		m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, Failed: func(err error) { got = err }}}
+		m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, OnFailure: func(err error) { got = err }}}
 		for _, top := range c.seen {
 			m.checkMembership(top)
 		}

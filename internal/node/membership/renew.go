@@ -7,12 +7,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Renew has buckets get a new epoch, in which this node has forgotten something.
-func (m *Membership) Renew(ctx context.Context, renewals []topology.Renewal) error {
-	ctx, cancel := context.WithTimeout(ctx, ChangeLimit)
+// RenewEpochs has buckets get a new epoch, in which this node has forgotten something.
+func (m *Membership) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	next, err := m.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		next, ok := t.Renew(renewals)
+	next, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		next, ok := t.RenewEpochs(renewals)
 		if !ok {
 			return topology.Topology{}, errNothing
 		}

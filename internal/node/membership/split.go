@@ -23,12 +23,12 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 // loadClusterID reads the cluster ID from the data directory before the manager is open. Without
 // it the node would accept the answer of another cluster's node about whether its data is current.
 func (m *Membership) loadClusterID() {
-	text, err := m.cfg.Dir.Topology().Load()
+	text, err := m.cfg.Dir.TopologyFile().Load()
 	if err != nil {
 		return // the node is new, or opening the manager reports the error
 	}
 	if top, err := topology.Decode(text); err == nil {
-		m.storedCluster.Store(top.Cluster)
+		m.storedCluster.Store(top.ClusterID)
 	}
 }
 
@@ -46,14 +46,14 @@ func (m *Membership) probeJoinAddresses(ctx context.Context) {
 		for _, name := range m.withoutLiveMembers(slices.Clone(m.cfg.Join)) {
 			addresses = append(addresses, m.lookup(ctx, name)...)
 		}
-		probes := peer.Each(ctx, addresses, peer.AskLimit, func(ctx context.Context, addr string) (p probe) {
+		probes := peer.FanOut(ctx, addresses, peer.DefaultCallTimeout, func(ctx context.Context, addr string) (p probe) {
 			switch id := known[addr]; {
-			case m.Reachable(id):
+			case m.IsReachable(id):
 				p.id = id
 			case m.cfg.Expect > 0:
 				p.id, p.err = m.callAddress(ctx, addr)
 			default:
-				p.id, p.err = m.network.Introduce(ctx, addr)
+				p.id, p.err = m.network.Discover(ctx, addr)
 			}
 			return p
 		})
@@ -81,7 +81,7 @@ func (m *Membership) setForeign(addresses []string) {
 	switch before := m.ForeignAddresses(); {
 	case slices.Equal(before, addresses):
 	case len(addresses) > 0:
-		m.cfg.Log.Error("a --join address belongs to another cluster", "addresses", list(addresses), "data", m.cfg.Data, "hint", mergeHint)
+		m.cfg.Log.Error("a --join address belongs to another cluster", "addresses", list(addresses), "data", m.cfg.DataDir, "hint", mergeHint)
 	default:
 		m.cfg.Log.Info("no other cluster answers at the --join addresses any more")
 	}
@@ -96,10 +96,12 @@ func (m *Membership) ForeignAddresses() []string {
 	return nil
 }
 
-// Outnumbered reports whether --join leads to at least as many nodes of other clusters as this
+// IsOutnumbered reports whether --join leads to at least as many nodes of other clusters as this
 // cluster has members. Clients should then not be sent here. One stale address does not take a
 // larger cluster out of service.
-func (m *Membership) Outnumbered() bool { return len(m.ForeignAddresses()) >= len(m.Topology().Nodes) }
+func (m *Membership) IsOutnumbered() bool {
+	return len(m.ForeignAddresses()) >= len(m.Topology().Nodes)
+}
 
 // Problem describes what is wrong with this node although it serves, or returns "".
 func (m *Membership) Problem() string {
@@ -107,5 +109,5 @@ func (m *Membership) Problem() string {
 	if len(addresses) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", list(addresses), m.cfg.Data, mergeHint)
+	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", list(addresses), m.cfg.DataDir, mergeHint)
 }

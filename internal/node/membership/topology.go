@@ -19,15 +19,15 @@ import (
 
 // enter finds the topology: on disk, or by joining a cluster, or as the first of one.
 func (m *Membership) enter(ctx context.Context) error {
-	file := m.cfg.Dir.Topology()
-	first := m.cfg.First
+	file := m.cfg.Dir.TopologyFile()
+	first := m.cfg.InitialTopology
 	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
-		if _, err := os.Stat(m.cfg.Dir.Store()); err == nil {
-			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", m.cfg.Data, filepath.Base(string(file)))
+		if _, err := os.Stat(m.cfg.Dir.StorePath()); err == nil {
+			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", m.cfg.DataDir, filepath.Base(string(file)))
 		}
 		if len(m.cfg.Join) > 0 {
 			// A node that is not new has lost what it held and decided, if it was a member.
-			top, err := m.join(ctx, !m.cfg.Dir.Created() && !m.voter.voted())
+			top, err := m.join(ctx, !m.cfg.Dir.IsNew() && !m.voter.voted())
 			if err != nil {
 				return err
 			}
@@ -35,8 +35,8 @@ func (m *Membership) enter(ctx context.Context) error {
 		}
 	}
 	own, err := manager.Open(manager.Config{
-		Self: m.cfg.Self.ID, Topology: managed{file}, Decree: managed{m.cfg.Dir.Decree()}, Network: asker{m},
-		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, Changed: m.changed, Rand: m.cfg.Rand, Timeout: time.Second,
+		Self: m.cfg.Self.ID, TopologyFile: managed{file}, PaxosFile: managed{m.cfg.Dir.PaxosFile()}, Network: asker{m},
+		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.changed, Rand: m.cfg.Rand, Timeout: time.Second,
 	}, first)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (m *Membership) enter(ctx context.Context) error {
 	m.manager.Store(own)
 	top := own.Topology()
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
-		return fmt.Errorf("%s: node %v: %w", m.cfg.Data, m.cfg.Self.ID, topology.ErrRemoved)
+		return fmt.Errorf("%s: node %v: %w", m.cfg.DataDir, m.cfg.Self.ID, topology.ErrRemoved)
 	}
 	m.drained.note(top, m.cfg.Self.ID)
 	m.gossiper.keep(top)
@@ -70,7 +70,7 @@ func (m *Membership) changed() {
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
 	m.gossiper.wake()
-	m.cfg.Changed(top)
+	m.cfg.OnTopologyChange(top)
 	m.checkMembership(top)
 }
 
@@ -82,22 +82,22 @@ func (m *Membership) Topology() *topology.Topology {
 	return nil
 }
 
-// Latest is the newest topology that this node and the managers know, as far as
+// LatestTopology is the newest topology that this node and the managers know, as far as
 // they answer: an operator at one node must not be told what is over, or not begun,
 // because it has not heard of what was decided at another. Nil before there is one.
-func (m *Membership) Latest(ctx context.Context) *topology.Topology {
+func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
 	top := m.Topology()
 	if top == nil {
 		return nil
 	}
 	var others []unkai.NodeID
 	for _, id := range top.Managers {
-		if id != m.cfg.Self.ID && m.network.Alive(id) {
+		if id != m.cfg.Self.ID && m.network.IsAlive(id) {
 			others = append(others, id)
 		}
 	}
-	peer.Each(ctx, others, time.Second, func(ctx context.Context, id unkai.NodeID) error {
-		err := m.manager.Load().Catch(ctx, id)
+	peer.FanOut(ctx, others, time.Second, func(ctx context.Context, id unkai.NodeID) error {
+		err := m.manager.Load().FetchTopology(ctx, id)
 		if err != nil {
 			m.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
 		}
@@ -106,40 +106,42 @@ func (m *Membership) Latest(ctx context.Context) *topology.Topology {
 	return m.Topology()
 }
 
-// Change has the managers decide what f makes of the newest topology; this node may be the
+// ChangeTopology has the managers decide what f makes of the newest topology; this node may be the
 // only one.
-func (m *Membership) Change(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
-	if m.Quarantined() {
+func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+	if m.IsQuarantined() {
 		return nil, ErrQuarantined
 	}
-	return m.manager.Load().Change(ctx, f)
+	return m.manager.Load().ChangeTopology(ctx, f)
 }
 
-// Pending reports whether a topology was proposed and not decided yet; then Finish has it
+// HasPendingProposal reports whether a topology was proposed and not decided yet; then Finish has it
 // decided.
-func (m *Membership) Pending() bool { return m.manager.Load().Pending() }
+func (m *Membership) HasPendingProposal() bool { return m.manager.Load().HasPendingProposal() }
 
-// Finish has a proposed topology decided.
-func (m *Membership) Finish(ctx context.Context) error { return m.manager.Load().Finish(ctx) }
+// FinishProposal has a proposed topology decided.
+func (m *Membership) FinishProposal(ctx context.Context) error {
+	return m.manager.Load().FinishProposal(ctx)
+}
 
-// Since is what has changed since a topology that a follower knows; see manager.Known.
-func (m *Membership) Since(known json.RawMessage) (json.RawMessage, error) {
+// UpdateSince is what has changed since a topology that a follower knows; see manager.Known.
+func (m *Membership) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
 	own := m.manager.Load()
 	if own == nil {
 		return nil, errNoMember
 	}
-	return own.Since(known)
+	return own.UpdateSince(known)
 }
 
-// Places are the addresses of the members, by their ids.
-func (m *Membership) Places() map[string]string {
+// MemberAddrs are the addresses of the members, by their ids.
+func (m *Membership) MemberAddrs() map[string]string {
 	top := m.Topology()
 	if top == nil {
 		return nil
 	}
 	out := make(map[string]string, len(top.Nodes))
 	for _, n := range top.Nodes {
-		if addr := m.book.Peer(n.ID); addr != "" {
+		if addr := m.book.PeerAddr(n.ID); addr != "" {
 			out[n.ID.String()] = addr
 		}
 	}
@@ -148,11 +150,11 @@ func (m *Membership) Places() map[string]string {
 
 var errNoMember = errors.New("this node is not a member yet")
 
-// Decisions counts what this node's manager did.
-func (m *Membership) Decisions() manager.Stats { return m.manager.Load().Stats() }
+// ManagerStats counts what this node's manager did.
+func (m *Membership) ManagerStats() manager.Stats { return m.manager.Load().Stats() }
 
-// Behind notes that another node has a newer topology, which is then fetched.
-func (m *Membership) Behind(from unkai.NodeID) {
+// NotifyNewerTopology notes that another node has a newer topology, which is then fetched.
+func (m *Membership) NotifyNewerTopology(from unkai.NodeID) {
 	select {
 	case m.newer <- from:
 	default: // one is being fetched; if that is not new enough it will be noticed
@@ -193,9 +195,9 @@ func (m *Membership) followTopology(ctx context.Context) {
 }
 
 func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
-	ctx, cancel := context.WithTimeout(ctx, peer.AskLimit)
+	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	if err := m.manager.Load().Catch(ctx, from); err != nil {
+	if err := m.manager.Load().FetchTopology(ctx, from); err != nil {
 		m.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
 }
@@ -212,9 +214,9 @@ func (m *Membership) serveManagers(from unkai.NodeID, question []byte) ([]byte, 
 // asker lets the manager ask other nodes.
 type asker struct{ m *Membership }
 
-// Ask implements manager.Network.
-func (a asker) Ask(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
-	return peer.Ask(ctx, &a.m.network, to, peer.Topology, question)
+// Call implements manager.Network.
+func (a asker) Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
+	return peer.CallSync(ctx, &a.m.network, to, peer.MsgTopology, question)
 }
 
 // managed is a file of the manager's, which has an error of its own for what may not have
@@ -225,7 +227,7 @@ type managed struct{ directory.File }
 func (f managed) Save(b []byte) error { return translated(f.File.Save(b)) }
 
 func translated(err error) error {
-	if errors.Is(err, directory.ErrUncertain) {
+	if errors.Is(err, directory.ErrSaveInDoubt) {
 		return uncertain{err}
 	}
 	return err

@@ -12,7 +12,7 @@ import (
 // What may not have been saved is uncertain to the manager, and nothing else is.
 func TestTheManagerHearsWhatIsUncertain(t *testing.T) {
 	disk := errors.New("the disk is gone")
-	unsure := fmt.Errorf("%w: %w", directory.ErrUncertain, disk)
+	unsure := fmt.Errorf("%w: %w", directory.ErrSaveInDoubt, disk)
 	err := translated(unsure)
 	if !errors.Is(err, manager.ErrUncertain) || !errors.Is(err, disk) || err.Error() != unsure.Error() {
 		t.Errorf("%v", err)

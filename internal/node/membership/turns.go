@@ -43,7 +43,7 @@ func (m *Membership) calls(others []unkai.NodeID, round int, foretold bool) (out
 		out = append(out, call{friends[round%len(friends)], round/len(friends)%wholeSeldom == 0})
 	}
 	if foretold {
-		n := min((len(others)+foretells-1)/foretells, peer.AtOnce-1) // there is a slot for each
+		n := min((len(others)+foretells-1)/foretells, peer.MaxConcurrent-1) // there is a slot for each
 		for i := range n {
 			out = append(out, call{to: others[(round*n+i)%len(others)]})
 		}
@@ -53,7 +53,7 @@ func (m *Membership) calls(others []unkai.NodeID, round int, foretold bool) (out
 
 // after is who comes k-th of n others in a round. Each round begins where the last one had no slot
 // left: what the leader will do is news for all again and again.
-func after(k, n, round int) int { return (k + round*peer.AtOnce) % n }
+func after(k, n, round int) int { return (k + round*peer.MaxConcurrent) % n }
 
 // news is what others have to know of this node soon, and to which run of them it was told.
 type news struct {
@@ -64,7 +64,7 @@ type news struct {
 }
 
 func (h *heartbeat) news(run uint64) news {
-	return news{run: run, serves: h.Serves != nil && *h.Serves, ends: h.Ends, full: h.Full, prospects: len(h.Prospects) > 0}
+	return news{run: run, serves: h.Serving != nil && *h.Serving, ends: h.Stopping, full: h.StoreFull, prospects: len(h.Forecasts) > 0}
 }
 
 // tell notes what a node was told.
@@ -76,7 +76,7 @@ func (t *peerTable) tell(id unkai.NodeID, n news) {
 // twice, for what was said before may have come later. What this node will do by itself is told
 // again and again, as it comes nearer.
 func (m *Membership) hasNews(id unkai.NodeID, h *heartbeat) bool {
-	run := m.network.Run(id)
+	run := m.network.BootID(id)
 	n := h.news(run)
-	return run != 0 && (len(h.Prospects) > 0 || m.peers.of(id).told != [2]news{n, n})
+	return run != 0 && (len(h.Forecasts) > 0 || m.peers.of(id).told != [2]news{n, n})
 }

@@ -40,8 +40,8 @@ func TestEveryNodeHasItsTurn(t *testing.T) {
 func TestNobodyIsLeftWithoutASlot(t *testing.T) {
 	for n := 1; n < 300; n++ {
 		had := map[int]bool{}
-		for round := range (n + peer.AtOnce - 1) / peer.AtOnce {
-			for k := range min(n, peer.AtOnce) {
+		for round := range (n + peer.MaxConcurrent - 1) / peer.MaxConcurrent {
+			for k := range min(n, peer.MaxConcurrent) {
 				had[after(k, n, 7+round)] = true
 			}
 		}
@@ -60,9 +60,9 @@ func TestAllHearWhatTheLeaderWillDo(t *testing.T) {
 		for i := range others {
 			others[i] = unkai.NodeID(i + 1)
 		}
-		for round := range max(foretells, n/(peer.AtOnce-1)+1) {
+		for round := range max(foretells, n/(peer.MaxConcurrent-1)+1) {
 			calls := m.calls(others, 7+round, true)
-			for _, c := range calls[:min(len(calls), peer.AtOnce)] {
+			for _, c := range calls[:min(len(calls), peer.MaxConcurrent)] {
 				heard[c.to] = true
 			}
 		}
@@ -77,7 +77,7 @@ func TestNewsDoNotWait(t *testing.T) {
 	m := &Membership{}
 	m.network.Network = connected{runs: map[unkai.NodeID]uint64{2: 12}}
 	serves := true
-	h := &heartbeat{Serves: new(bool)}
+	h := &heartbeat{Serving: new(bool)}
 	expect := func(id unkai.NodeID, want bool) {
 		t.Helper()
 		if got := m.hasNews(id, h); got != want {
@@ -96,15 +96,15 @@ func TestNewsDoNotWait(t *testing.T) {
 	expect(2, false)
 	h.Clients, h.Epoch = 5, 7
 	expect(2, false)
-	h.Serves = &serves
+	h.Serving = &serves
 	tell()
-	h.Full = true
+	h.StoreFull = true
 	tell()
 	expect(2, false)
 	m.network.Network = connected{runs: map[unkai.NodeID]uint64{2: 13}}
 	expect(2, true) // another run, which has heard nothing yet
 	m.network.Network = connected{runs: map[unkai.NodeID]uint64{2: 12}}
-	h.Prospects = []api.Prospect{{Node: "n"}}
+	h.Forecasts = []api.Forecast{{Node: "n"}}
 	tell()
 	expect(2, true) // it has come nearer
 }

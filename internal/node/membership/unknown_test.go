@@ -15,7 +15,7 @@ func TestConnectedNonMemberIsStillCalled(t *testing.T) {
 	m, p := joined(t, 3)
 	m.cfg.Join = []string{"member:1", "newcomer:1"}
 	p.run[member], p.run[newcomer] = 1, 1
-	if err := m.book.Learn(map[string]directory.Address{
+	if err := m.book.Merge(map[string]directory.Address{
 		member.String(): {Peer: "member:1"}, newcomer.String(): {Peer: "newcomer:1"},
 	}); err != nil {
 		t.Fatal(err)

@@ -15,31 +15,31 @@ import (
 	"unkai/internal/store"
 )
 
-// Question asks a node how many keys of a namespace it holds, be they only kept for others. It
+// CountRequest asks a node how many keys of a namespace it holds, be they only kept for others. It
 // is asked again, with the same Run, until the answer is Done.
-type Question struct {
-	Run    int64  `json:"run"`
+type CountRequest struct {
+	ID     int64  `json:"run"`
 	Prefix []byte `json:"prefix"`
 	// Epoch from which on it is to count; in the answer that under which it has.
 	Epoch unkai.Epoch `json:"epoch"`
 	Keys  int64       `json:"keys"` // at least, if they are Most
 	// Done, in a question: nothing is to be counted, but the node has to have come to Epoch.
-	Done bool   `json:"done"`
-	Why  string `json:"why,omitempty"` // it cannot count them now
+	Done  bool   `json:"done"`
+	Error string `json:"why,omitempty"` // it cannot count them now
 }
 
-// Most is up to how many keys are counted to tell whether there are any.
-const Most = 10_000
+// MaxCount is up to how many keys are counted to tell whether there are any.
+const MaxCount = 10_000
 
 // Config is what a Counter needs. All of it is wanted.
 type Config struct {
 	Replica  *replica.Local
 	Hints    func() *replica.Local // nil while there are none
 	Topology func() *topology.Topology
-	// Mine reports whether this node is the first that answers for a bucket.
-	Mine   func(unkai.Bucket) bool
-	Writes func() int64 // to the store, so far
-	Now    func() int64 // milliseconds since 1970
+	// IsCoordinator reports whether this node is the first that answers for a bucket.
+	IsCoordinator func(unkai.Bucket) bool
+	Writes        func() int64 // to the store, so far
+	Now           func() int64 // milliseconds since 1970
 }
 
 // Counter counts keys and operations.
@@ -49,7 +49,7 @@ type Counter struct {
 	traffic traffic
 
 	mu    sync.Mutex
-	asked Question // last, with what is known of the answer
+	asked CountRequest // last, with what is known of the answer
 	begin chan struct{}
 }
 
@@ -58,9 +58,9 @@ func New(cfg Config) *Counter { return &Counter{Config: cfg, begin: make(chan st
 
 var errBehind = errors.New("this node has not reached that epoch yet")
 
-// Answer answers a question, or has the answer be found. Who asks another one takes the place
+// HandleCount answers a question, or has the answer be found. Who asks another one takes the place
 // of who asked before.
-func (c *Counter) Answer(q Question) (Question, error) {
+func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 	if c.Topology().Epoch < q.Epoch {
 		return q, errBehind
 	}
@@ -69,10 +69,10 @@ func (c *Counter) Answer(q Question) (Question, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked.Run == q.Run && bytes.Equal(c.asked.Prefix, q.Prefix) && c.asked.Epoch >= q.Epoch {
+	if c.asked.ID == q.ID && bytes.Equal(c.asked.Prefix, q.Prefix) && c.asked.Epoch >= q.Epoch {
 		return c.asked, nil
 	}
-	c.asked = Question{Run: q.Run, Prefix: q.Prefix, Epoch: q.Epoch}
+	c.asked = CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: q.Epoch}
 	select {
 	case c.begin <- struct{}{}:
 	default:
@@ -103,8 +103,8 @@ func (c *Counter) Run(ctx context.Context) {
 	}
 }
 
-func (q *Question) same(o *Question) bool {
-	return q.Run == o.Run && q.Epoch == o.Epoch && bytes.Equal(q.Prefix, o.Prefix)
+func (q *CountRequest) same(o *CountRequest) bool {
+	return q.ID == o.ID && q.Epoch == o.Epoch && bytes.Equal(q.Prefix, o.Prefix)
 }
 
 // stopping: what was counted until then says nothing of the rest.
@@ -114,21 +114,21 @@ const stopping = "the node is stopping"
 const hintsOpen = 100 * time.Millisecond
 
 // stillAsked reports whether nobody has asked anything else.
-func (c *Counter) stillAsked(q *Question) bool {
+func (c *Counter) stillAsked(q *CountRequest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.asked.same(q)
 }
 
 // count counts the keys that a namespace has here, or would have.
-func (c *Counter) count(ctx context.Context, q Question) Question {
+func (c *Counter) count(ctx context.Context, q CountRequest) CountRequest {
 	top := c.Topology()
-	a := Question{Run: q.Run, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
-	places := []*replica.Local{c.Replica}      // first: what it lets go of is kept as a hint before
-	for top.HasRegimes() && c.Hints() == nil { // they are about to be opened
+	a := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
+	places := []*replica.Local{c.Replica}         // first: what it lets go of is kept as a hint before
+	for top.HasNamespaces() && c.Hints() == nil { // they are about to be opened
 		select {
 		case <-ctx.Done():
-			a.Why = stopping
+			a.Error = stopping
 			return a
 		case <-time.After(hintsOpen):
 		}
@@ -142,21 +142,21 @@ func (c *Counter) count(ctx context.Context, q Question) Question {
 	for _, place := range places {
 		place.WaitForInFlight() // what was admitted under an earlier topology
 		for b := range top.Buckets {
-			err := place.Visible(unkai.Bucket(b), c.Now(), func(key []byte, _ int, _ bool) bool {
+			err := place.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte, _ int, _ bool) bool {
 				if belongs(top, key, q.Prefix) {
 					a.Keys++
 				}
-				return a.Keys < Most
+				return a.Keys < MaxCount
 			})
 			switch {
-			case errors.Is(err, store.ErrDamaged):
-				a.Why = "the node has corrupt records that must be restored first"
+			case errors.Is(err, store.ErrCorrupt):
+				a.Error = "the node has corrupt records that must be restored first"
 			case err != nil:
-				a.Why = err.Error()
+				a.Error = err.Error()
 			case ctx.Err() != nil:
-				a.Why = stopping
+				a.Error = stopping
 			}
-			if a.Keys == Most || a.Why != "" || !c.stillAsked(&q) {
+			if a.Keys == MaxCount || a.Error != "" || !c.stillAsked(&q) {
 				return a
 			}
 		}

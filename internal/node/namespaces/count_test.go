@@ -22,16 +22,16 @@ func TestWhoStopsHasNotCounted(t *testing.T) {
 	t.Cleanup(func() { _ = e.Close() })
 	now := func() *topology.Topology { return &top }
 	c := New(Config{Replica: replica.New(e, 1, now), Hints: func() *replica.Local { return nil }, Topology: now, Now: func() int64 { return 1 }})
-	q := Question{Run: 1, Prefix: []byte("cart:")}
-	if _, err := c.Answer(q); err != nil {
+	q := CountRequest{ID: 1, Prefix: []byte("cart:")}
+	if _, err := c.HandleCount(q); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if a := c.count(ctx, q); a.Why != "" {
+	if a := c.count(ctx, q); a.Error != "" {
 		t.Errorf("%+v", a)
 	}
 	cancel()
-	if a := c.count(ctx, q); a.Why == "" {
+	if a := c.count(ctx, q); a.Error == "" {
 		t.Errorf("%+v", a)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"unkai/internal/store"
 )
 
-// Figures are what there is and happens of a namespace. Keys are those that this node is the
+// Stats are what there is and happens of a namespace. Keys are those that this node is the
 // first to answer for, so that the figures of all nodes add up to the cluster's.
-type Figures struct {
+type Stats struct {
 	Keys       int64 `json:"keys"`
 	Bytes      int64 `json:"bytes"`
 	Siblings   int64 `json:"siblings"` // keys with several values
@@ -24,7 +24,7 @@ type Figures struct {
 }
 
 // Add adds those of another node.
-func (f *Figures) Add(o Figures) {
+func (f *Stats) Add(o Stats) {
 	f.Keys += o.Keys
 	f.Bytes += o.Bytes
 	f.Siblings += o.Siblings
@@ -34,9 +34,9 @@ func (f *Figures) Add(o Figures) {
 
 // Report are the figures of all namespaces by their prefixes; "": those of all other keys.
 type Report struct {
-	Figures map[string]Figures `json:"figures"`
-	// Counted is when the keys were, in milliseconds since 1970; 0: they have yet to be.
-	Counted int64 `json:"counted"`
+	Stats map[string]Stats `json:"figures"`
+	// CountedAt is when the keys were, in milliseconds since 1970; 0: they have yet to be.
+	CountedAt int64 `json:"counted"`
 }
 
 const (
@@ -50,7 +50,7 @@ const (
 
 // tally is what was counted last.
 type tally struct {
-	of map[string]Figures
+	of map[string]Stats
 	at int64
 }
 
@@ -64,14 +64,14 @@ func (c *Counter) runTally(ctx context.Context) {
 	var last moment
 	for rest(ctx, tallyEvery) {
 		top := c.Topology()
-		if !top.HasRegimes() {
+		if !top.HasNamespaces() {
 			c.last.Store(nil)
 			last = moment{}
 			continue
 		}
 		now := moment{epoch: top.Epoch, writes: c.Writes()}
 		for b := range top.Buckets {
-			if c.Mine(unkai.Bucket(b)) {
+			if c.IsCoordinator(unkai.Bucket(b)) {
 				now.mine++
 			}
 		}
@@ -83,7 +83,7 @@ func (c *Counter) runTally(ctx context.Context) {
 
 // tally counts all keys once, and reports whether it has.
 func (c *Counter) tally(ctx context.Context, top *topology.Topology) bool {
-	out := tally{map[string]Figures{}, c.Now()}
+	out := tally{map[string]Stats{}, c.Now()}
 	began := time.Now()
 	breathe := func() bool {
 		if worked := time.Since(began); worked >= tallyBreath {
@@ -94,10 +94,10 @@ func (c *Counter) tally(ctx context.Context, top *topology.Topology) bool {
 	}
 	for b := range top.Buckets {
 		b := unkai.Bucket(b)
-		if !c.Mine(b) {
+		if !c.IsCoordinator(b) {
 			continue
 		}
-		err := c.Replica.Visible(b, out.at, func(key []byte, size int, several bool) bool {
+		err := c.Replica.ScanVisible(b, out.at, func(key []byte, size int, several bool) bool {
 			prefix := prefixOf(top, key)
 			f := out.of[string(prefix)]
 			f.Keys++
@@ -108,7 +108,7 @@ func (c *Counter) tally(ctx context.Context, top *topology.Topology) bool {
 			out.of[string(prefix)] = f
 			return breathe()
 		})
-		if !breathe() || err != nil && !errors.Is(err, store.ErrDamaged) { // what is damaged is restored, and counted then
+		if !breathe() || err != nil && !errors.Is(err, store.ErrCorrupt) { // what is damaged is restored, and counted then
 			return false
 		}
 	}
@@ -168,8 +168,8 @@ func (t *traffic) at(top *topology.Topology, prefix []byte) *counts {
 	return c
 }
 
-// Ran notes operations that this node has run.
-func (c *Counter) Ran(top *topology.Topology, ops []unkai.Op) {
+// RecordOps notes operations that this node has run.
+func (c *Counter) RecordOps(top *topology.Topology, ops []unkai.Op) {
 	for len(ops) > 0 {
 		prefix, n := prefixOf(top, ops[0].Key), 1
 		for n < len(ops) && string(prefixOf(top, ops[n].Key)) == string(prefix) {
@@ -180,24 +180,24 @@ func (c *Counter) Ran(top *topology.Topology, ops []unkai.Op) {
 	}
 }
 
-// Conflict notes a read that met several values.
-func (c *Counter) Conflict(key []byte) {
+// RecordConflict notes a read that met several values.
+func (c *Counter) RecordConflict(key []byte) {
 	top := c.Topology()
 	c.traffic.at(top, prefixOf(top, key)).conflicts.Add(1)
 }
 
 // Report is what is known of the namespaces at this node.
 func (c *Counter) Report() Report {
-	out := Report{Figures: map[string]Figures{}}
+	out := Report{Stats: map[string]Stats{}}
 	if last := c.last.Load(); last != nil {
-		maps.Copy(out.Figures, last.of)
-		out.Counted = last.at
+		maps.Copy(out.Stats, last.of)
+		out.CountedAt = last.at
 	}
 	if m := c.traffic.of.Load(); m != nil {
 		for prefix, n := range *m {
-			f := out.Figures[prefix]
+			f := out.Stats[prefix]
 			f.Operations, f.Conflicts = n.operations.Load(), n.conflicts.Load()
-			out.Figures[prefix] = f
+			out.Stats[prefix] = f
 		}
 	}
 	return out

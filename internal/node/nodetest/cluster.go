@@ -30,30 +30,30 @@ import (
 
 // Cluster is some nodes that hold all keys, and what is between them.
 type Cluster struct {
-	Top    atomic.Pointer[topology.Topology]
-	Nodes  []*Node
-	Movers []*transfer.Mover // theirs
-	Bytes  atomic.Int64
-	Asked  atomic.Int64 // questions of those who compare
-	Now    atomic.Int64
-	Wrap   func(store.Engine) store.Engine // of the next node; nil: none
+	Topology   atomic.Pointer[topology.Topology]
+	Nodes      []*Node
+	Migrators  []*transfer.Migrator // theirs
+	Bytes      atomic.Int64
+	Requests   atomic.Int64 // questions of those who compare
+	Now        atomic.Int64
+	WrapEngine func(store.Engine) store.Engine // of the next node; nil: none
 }
 
 // Node is one of them. What it does by itself has to be run.
 type Node struct {
 	*repair.Repairer
-	ID          unkai.NodeID
-	Engine      store.Engine
-	Local       *replica.Local
-	Coordinator *coordinator.Coordinator
-	Always      *eventual.Coordinator // of always writable keys
-	Lister      *listing.Lister
-	Indexes     *indexes.Keeper
-	Away        atomic.Bool
-	Deaf        atomic.Bool // to coordinators only
-	Mute        atomic.Bool // seems to be alive, and does not answer who compares
-	// Lossy, if any, is called when the answer to an accept of this node gets lost.
-	Lossy atomic.Pointer[func()]
+	ID                unkai.NodeID
+	Engine            store.Engine
+	Local             *replica.Local
+	Coordinator       *coordinator.Coordinator
+	Eventual          *eventual.Coordinator // of always writable keys
+	Lister            *listing.Lister
+	Indexes           *indexes.Maintainer
+	Unreachable       atomic.Bool
+	DropsReplicaCalls atomic.Bool // to coordinators only
+	DropsBucketRPCs   atomic.Bool // seems to be alive, and does not answer who compares
+	// OnLostAccept, if any, is called when the answer to an accept of this node gets lost.
+	OnLostAccept atomic.Pointer[func()]
 }
 
 // New is a cluster of so many nodes; wrap puts something around the engine of each.
@@ -61,7 +61,7 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 	t.Helper()
 	c := &Cluster{}
 	if len(wrap) > 0 {
-		c.Wrap = wrap[0]
+		c.WrapEngine = wrap[0]
 	}
 	c.Now.Store(1_000_000)
 	top := topology.New(42, buckets, size, size/2+1, size/2+1, topology.Node{ID: 1, Weight: 1})
@@ -81,22 +81,22 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 	for b := range buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	top = top.Proceed(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
-	top = top.Proceed(nil, all, 1<<16, nil)
-	c.Set(t, top)
+	top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
+	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
+	c.SetTopology(t, top)
 	for i := range size {
 		c.add(t, unkai.NodeID(i+1), buckets)
 	}
 	return c
 }
 
-// Set gives all nodes another topology.
-func (c *Cluster) Set(t testing.TB, top topology.Topology) {
+// SetTopology gives all nodes another topology.
+func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 	t.Helper()
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	c.Top.Store(&top)
+	c.Topology.Store(&top)
 }
 
 func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
@@ -107,14 +107,14 @@ func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
 	}
 	t.Cleanup(func() { _ = e.Close() })
 	n := &Node{ID: id, Engine: e}
-	if c.Wrap != nil {
-		n.Engine = c.Wrap(n.Engine)
+	if c.WrapEngine != nil {
+		n.Engine = c.WrapEngine(n.Engine)
 	}
-	n.Local = replica.New(n.Engine, id, c.Top.Load)
+	n.Local = replica.New(n.Engine, id, c.Topology.Load)
 	n.Coordinator = coordinator.New(coordinator.Config{
-		Self: id, Local: n.Local, Topology: c.Top.Load, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		Self: id, Local: n.Local, Topology: c.Topology.Load, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
-		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Away.Load() },
+		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
 	n.Local.Lineage = n.Coordinator.Lineage
 	kept, err := memory.Open(memory.Config{Buckets: buckets})
@@ -122,57 +122,57 @@ func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = kept.Close() })
-	n.Always = eventual.New(eventual.Config{
-		Self: id, Local: n.Local, Hints: func() (store.Engine, error) { return kept, nil }, HintLimit: 1 << 20, Topology: c.Top.Load, Now: c.Now.Load,
-		MaxValue: 1 << 20, Timeout: time.Second, Behind: func(unkai.NodeID) {}, Reserve: n.Coordinator.Reserve,
+	n.Eventual = eventual.New(eventual.Config{
+		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return kept, nil }, MaxHintBytes: 1 << 20, Topology: c.Topology.Load, Now: c.Now.Load,
+		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
-		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Away.Load() },
+		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
-	if !n.Always.Open() {
+	if !n.Eventual.OpenHints() {
 		t.Fatal("no hints")
 	}
 	same := func(_ context.Context, to unkai.NodeID, sum uint64) (bool, error) {
-		if n.Away.Load() || c.Nodes[to-1].Away.Load() || c.Nodes[to-1].Mute.Load() {
+		if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
 			return false, errAway
 		}
-		c.Asked.Add(1)
-		return c.Nodes[to-1].OnSame(id, sum), nil
+		c.Requests.Add(1)
+		return c.Nodes[to-1].HandlePairDigest(id, sum), nil
 	}
-	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, Equal: n.Always.Equal, Moment: n.Always.Moment, Same: same, Client: &exchange.Client{
-		Self: id, Topology: c.Top.Load, Replica: n.Local,
+	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: same, Client: &exchange.Client{
+		Self: id, Topology: c.Topology.Load, Replica: n.Local,
 		EnsureReplicated: func(keys [][]byte) error {
-			return eventual.EnsureReplicated(c.Top.Load(), n.Coordinator, n.Always, keys)
+			return eventual.EnsureReplicated(c.Topology.Load(), n.Coordinator, n.Eventual, keys)
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
-		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Away.Load() },
-		Ask: func(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-			if n.Away.Load() || c.Nodes[to-1].Away.Load() || c.Nodes[to-1].Mute.Load() {
+		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
+		Send: func(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+			if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
 				return nil, errAway
 			}
-			c.Asked.Add(1)
+			c.Requests.Add(1)
 			c.Bytes.Add(int64(len(q)))
-			a, err := c.Answer(to, slices.Clone(q))
+			a, err := c.Dispatch(to, slices.Clone(q))
 			c.Bytes.Add(int64(len(a)))
 			return a, err
 		},
 	}}
 	n.Indexes = indexes.Open(indexes.Config{
-		Engine: n.Engine, Topology: c.Top.Load, File: &file{}, Pace: n.Yield, CanPurge: n.CanPurge, Log: n.Log,
+		Engine: n.Engine, Topology: c.Topology.Load, StateFile: &file{}, WaitForThrottle: n.WaitForThrottle, CanPurge: n.CanPurge, Log: n.Log,
 	})
-	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, Read: c.read, Indexes: n.Indexes}
+	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.read, Indexes: n.Indexes}
 	c.Nodes = append(c.Nodes, n)
-	c.Movers = append(c.Movers, &transfer.Mover{Client: n.Client, Buckets: n.Local, Keep: n.Always.Keep})
+	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, StoreHint: n.Eventual.StoreHint})
 }
 
 // Restart has a node begin anew with what it has stored.
 func (c *Cluster) Restart(t testing.TB, i int) {
 	t.Helper()
-	wrap, e, last := c.Wrap, c.Nodes[i].Engine, len(c.Nodes)
-	c.Wrap = func(store.Engine) store.Engine { return e }
-	c.add(t, c.Nodes[i].ID, c.Top.Load().Buckets)
-	c.Wrap = wrap
-	c.Nodes[i], c.Movers[i] = c.Nodes[last], c.Movers[last]
-	c.Nodes, c.Movers = c.Nodes[:last], c.Movers[:last]
+	wrap, e, last := c.WrapEngine, c.Nodes[i].Engine, len(c.Nodes)
+	c.WrapEngine = func(store.Engine) store.Engine { return e }
+	c.add(t, c.Nodes[i].ID, c.Topology.Load().Buckets)
+	c.WrapEngine = wrap
+	c.Nodes[i], c.Migrators[i] = c.Nodes[last], c.Migrators[last]
+	c.Nodes, c.Migrators = c.Nodes[:last], c.Migrators[:last]
 }
 
 // file is one in memory.
@@ -192,20 +192,20 @@ func (f *file) Save(b []byte) error {
 	return nil
 }
 
-// Answer has a node answer a question about replicas.
-func (c *Cluster) Answer(to unkai.NodeID, question []byte) ([]byte, error) {
-	return exchange.Serve(question, c.Nodes[to-1].Lister.Serve, c.Movers[to-1].Serve, c.Nodes[to-1].Serve)
+// Dispatch has a node answer a question about replicas.
+func (c *Cluster) Dispatch(to unkai.NodeID, question []byte) ([]byte, error) {
+	return exchange.Dispatch(question, c.Nodes[to-1].Lister.Handle, c.Migrators[to-1].Handle, c.Nodes[to-1].Handle)
 }
 
 // read runs operations as a gateway does: at the first replica of each key that is there.
 func (c *Cluster) read(b *unkai.Batch) {
-	top := c.Top.Load()
+	top := c.Topology.Load()
 	for len(b.Results) < len(b.Ops) {
 		op := b.Ops[len(b.Results)]
 		one := unkai.Batch{Ops: []unkai.Op{op}}
 		for _, id := range top.Route(top.Space().Bucket(top.Space().Hash(op.Key))).Members {
-			if n := c.Nodes[id-1]; !n.Away.Load() {
-				(&eventual.Regimes{Topology: c.Top.Load, Strong: n.Coordinator, Always: n.Always}).Do(&one)
+			if n := c.Nodes[id-1]; !n.Unreachable.Load() {
+				(&eventual.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Do(&one)
 				break
 			}
 		}
@@ -222,7 +222,7 @@ var errAway = errors.New("away")
 type link struct{ from, to *Node }
 
 func (l link) ask(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
-	if l.from.Away.Load() || l.to.Away.Load() || l.to.Deaf.Load() {
+	if l.from.Unreachable.Load() || l.to.Unreachable.Load() || l.to.DropsReplicaCalls.Load() {
 		c.Status, c.Err = replica.Failed, errAway
 		return true
 	}
@@ -234,28 +234,28 @@ func (l link) Merge(c *replica.Call) bool { return l.askKnown(c, (*replica.Local
 func (l link) Fetch(c *replica.Call) bool { return l.askKnown(c, (*replica.Local).Fetch) }
 
 func (l link) askKnown(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
-	s := replica.Server{Replica: l.to.Local, Hints: l.to.Always.Hints}
-	return l.ask(c, func(_ *replica.Local, c *replica.Call) bool { return do(s.Keeper(c.Bucket), c) })
+	s := replica.Server{Replica: l.to.Local, Hints: l.to.Eventual.Hints}
+	return l.ask(c, func(_ *replica.Local, c *replica.Call) bool { return do(s.ReplicaOrHints(c.Bucket), c) })
 }
 
 func (l link) Read(c *replica.Call) bool    { return l.ask(c, (*replica.Local).Read) }
 func (l link) Prepare(c *replica.Call) bool { return l.ask(c, (*replica.Local).Prepare) }
 func (l link) Accept(c *replica.Call) bool {
 	done := l.ask(c, (*replica.Local).Accept)
-	if lost := l.from.Lossy.Load(); lost != nil {
+	if lost := l.from.OnLostAccept.Load(); lost != nil {
 		c.Status, c.Err = replica.Unknown, errAway
 		(*lost)()
 	}
 	return done
 }
 
-// Count has all nodes know what their buckets sum up to.
-func (c *Cluster) Count(t testing.TB) {
+// RebuildTrees has all nodes know what their buckets sum up to.
+func (c *Cluster) RebuildTrees(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		for b := range c.Top.Load().Buckets {
-			if n.Local.Unfit(unkai.Bucket(b)) {
-				if err := n.Local.Count(t.Context(), unkai.Bucket(b)); err != nil {
+		for b := range c.Topology.Load().Buckets {
+			if n.Local.NeedsRebuild(unkai.Bucket(b)) {
+				if err := n.Local.RebuildTree(t.Context(), unkai.Bucket(b)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -263,9 +263,9 @@ func (c *Cluster) Count(t testing.TB) {
 	}
 }
 
-// Call is a question about a key, to be asked directly.
-func (c *Cluster) Call(key string) *replica.Call {
-	top := c.Top.Load()
+// NewCall is a question about a key, to be asked directly.
+func (c *Cluster) NewCall(key string) *replica.Call {
+	top := c.Topology.Load()
 	hash := top.Space().Hash([]byte(key))
 	b := top.Space().Bucket(hash)
 	return &replica.Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte(key)}
@@ -274,7 +274,7 @@ func (c *Cluster) Call(key string) *replica.Call {
 // Accept has one replica accept a value, or a tombstone if it is "".
 func (c *Cluster) Accept(t testing.TB, n *Node, key, value string, b unkai.Ballot) replica.Status {
 	t.Helper()
-	q := c.Call(key)
+	q := c.NewCall(key)
 	q.Ballot = b
 	if value != "" {
 		q.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
@@ -285,10 +285,10 @@ func (c *Cluster) Accept(t testing.TB, n *Node, key, value string, b unkai.Ballo
 	return q.Status
 }
 
-// Held is what a node holds of a key.
-func (c *Cluster) Held(t testing.TB, n *Node, key string) store.Record {
+// StoredRecord is what a node holds of a key.
+func (c *Cluster) StoredRecord(t testing.TB, n *Node, key string) store.Record {
 	t.Helper()
-	q := c.Call(key)
+	q := c.NewCall(key)
 	f, _, err := n.Local.Get(q.Bucket, q.Hash, q.Key, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -296,11 +296,11 @@ func (c *Cluster) Held(t testing.TB, n *Node, key string) store.Record {
 	return f.Record
 }
 
-// Differ is how many buckets are not equal at all replicas.
-func (c *Cluster) Differ() (n int) {
-	for b := range unkai.Bucket(c.Top.Load().Buckets) {
+// DifferingBuckets is how many buckets are not equal at all replicas.
+func (c *Cluster) DifferingBuckets() (n int) {
+	for b := range unkai.Bucket(c.Topology.Load().Buckets) {
 		for _, o := range c.Nodes[1:] {
-			if o.Local.Tree(b).Root != c.Nodes[0].Local.Tree(b).Root {
+			if o.Local.TreeInfo(b).Root != c.Nodes[0].Local.TreeInfo(b).Root {
 				n++
 				break
 			}
@@ -309,8 +309,8 @@ func (c *Cluster) Differ() (n int) {
 	return n
 }
 
-// Do does operations at a coordinator.
-func Do(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
+// RunOps does operations at a coordinator.
+func RunOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
 	for len(b.Results) < len(b.Ops) {
 		c.Do(&b)
@@ -318,27 +318,27 @@ func Do(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	return b.Results
 }
 
-// Begin has a fourth node join and every bucket that it shall hold set out.
-func (c *Cluster) Begin(t *testing.T) {
+// StartAttach has a fourth node join and every bucket that it shall hold set out.
+func (c *Cluster) StartAttach(t *testing.T) {
 	t.Helper()
-	top, err := c.Top.Load().Join(topology.Node{ID: 4, Weight: 1})
+	top, err := c.Topology.Load().Join(topology.Node{ID: 4, Weight: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Set(t, top)
+	c.SetTopology(t, top)
 	c.add(t, 4, top.Buckets)
-	if top, err = top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1); err != nil {
+	if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1); err != nil {
 		t.Fatal(err)
 	}
-	c.Set(t, top.Proceed(nil, nil, top.Buckets, nil))
+	c.SetTopology(t, top.AdvanceMigrations(nil, nil, top.Buckets, nil))
 }
 
-// Move runs the movers for so long.
-func (c *Cluster) Move(t *testing.T, d time.Duration) {
+// RunMigrators runs the movers for so long.
+func (c *Cluster) RunMigrators(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
-	for _, m := range c.Movers {
+	for _, m := range c.Migrators {
 		all.Go(func() { m.Run(ctx) })
 	}
 	time.Sleep(d)
@@ -346,9 +346,9 @@ func (c *Cluster) Move(t *testing.T, d time.Duration) {
 	all.Wait()
 }
 
-// Moving are the buckets on their way.
-func (c *Cluster) Moving() (out []unkai.Bucket) {
-	top := c.Top.Load()
+// MigratingBuckets are the buckets on their way.
+func (c *Cluster) MigratingBuckets() (out []unkai.Bucket) {
+	top := c.Topology.Load()
 	for b := range unkai.Bucket(top.Buckets) {
 		if top.Route(b).Joining {
 			out = append(out, b)
@@ -357,14 +357,14 @@ func (c *Cluster) Moving() (out []unkai.Bucket) {
 	return out
 }
 
-// Honest checks that of what each node has said to be transferred enough of the joining
+// CheckTransferred checks that of what each node has said to be transferred enough of the joining
 // set hold at least as much, and gives how many have said it of all buckets.
-func (c *Cluster) Honest(t *testing.T) (said int) {
+func (c *Cluster) CheckTransferred(t *testing.T) (said int) {
 	t.Helper()
-	top := c.Top.Load()
-	for i, m := range c.Movers[:3] {
-		buckets, _ := m.Transferred()
-		if slices.Equal(buckets, c.Moving()) {
+	top := c.Topology.Load()
+	for i, m := range c.Migrators[:3] {
+		buckets, _ := m.TransferredBuckets()
+		if slices.Equal(buckets, c.MigratingBuckets()) {
 			said++
 		}
 		for _, b := range buckets {
@@ -373,11 +373,11 @@ func (c *Cluster) Honest(t *testing.T) (said int) {
 					t.Fatal(err)
 				}
 				have := 0
-				for _, seat := range top.Sets[b].Joining {
-					n, _ := top.Seated(seat)
+				for _, seat := range top.ReplicaSets[b].Joining {
+					n, _ := top.NodeBySeat(seat)
 					f, _, err := c.Nodes[n.ID-1].Local.Get(b, e.Hash, e.Key, nil)
 					was := register.State{Accepted: e.Record.Ballot, Epoch: e.Record.Epoch}
-					if err == nil && !was.After(f.Record.Epoch, f.Record.Ballot) {
+					if err == nil && !was.IsNewerThan(f.Record.Epoch, f.Record.Ballot) {
 						have++
 					}
 				}

@@ -31,8 +31,8 @@ const (
 	unit  = 10 // 2^10 ns: a microsecond, or so
 )
 
-// Batch is one that has begun.
-type Batch struct {
+// BatchTimer is one that has begun.
+type BatchTimer struct {
 	stripe uint32
 	kind   kind
 	began  time.Duration // since base
@@ -41,9 +41,9 @@ type Batch struct {
 // base is there because to tell a time by it takes one look at a clock, and to tell the date two.
 var base = time.Now()
 
-// Begin notes that a batch has begun, which may write something.
-func (l *Latencies) Begin(mayWrite bool) Batch {
-	b := Batch{stripe: rand.Uint32() % uint32(len(l.stripes)), kind: reads, began: time.Since(base)}
+// Start notes that a batch has begun, which may write something.
+func (l *Latencies) Start(mayWrite bool) BatchTimer {
+	b := BatchTimer{stripe: rand.Uint32() % uint32(len(l.stripes)), kind: reads, began: time.Since(base)}
 	if mayWrite {
 		b.kind = writes
 	}
@@ -52,7 +52,7 @@ func (l *Latencies) Begin(mayWrite bool) Batch {
 }
 
 // End counts how long a batch took, and tells it.
-func (l *Latencies) End(b Batch) time.Duration {
+func (l *Latencies) End(b BatchTimer) time.Duration {
 	s, took := &l.stripes[b.stripe], time.Since(base)-b.began
 	s.counts[b.kind][slot(took)].Add(1)
 	s.open.Add(-1)

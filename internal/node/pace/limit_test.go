@@ -365,12 +365,12 @@ func TestSlots(t *testing.T) {
 // Counting costs no memory.
 func TestCountingAllocatesNothing(t *testing.T) {
 	var l Latencies
-	if n := testing.AllocsPerRun(100, func() { l.End(l.Begin(true)) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { l.End(l.Start(true)) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
-	l.End(l.Begin(false))
+	l.End(l.Start(false))
 	before := l.all(writes)
-	b := l.Begin(true)
+	b := l.Start(true)
 	if l.open() != 1 {
 		t.Error("who waits is not counted")
 	}
@@ -416,7 +416,7 @@ func BenchmarkCounting(b *testing.B) {
 	var l Latencies
 	b.RunParallel(func(p *testing.PB) {
 		for p.Next() {
-			l.End(l.Begin(true))
+			l.End(l.Start(true))
 		}
 	})
 }

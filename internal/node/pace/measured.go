@@ -8,36 +8,36 @@ import (
 	"unkai/internal/node/activity"
 )
 
-// Measured is a coordinator at which it is seen what clients wait: those of this node, and
+// MeasuredCoordinator is a coordinator at which it is seen what clients wait: those of this node, and
 // those of others whose keys are coordinated here. Set the fields, then use it.
-type Measured struct {
+type MeasuredCoordinator struct {
 	Coordinator interface{ Do(*unkai.Batch) }
 	Latencies   interface {
-		Begin(mayWrite bool) Batch
-		End(Batch) time.Duration
+		Start(mayWrite bool) BatchTimer
+		End(BatchTimer) time.Duration
 	}
-	// Ran hears of the operations that were run.
-	Ran func([]unkai.Op)
-	// Slow hears of batches that took long though the coordinator does not say why.
-	Slow *activity.Slow
+	// OnOps hears of the operations that were run.
+	OnOps func([]unkai.Op)
+	// SlowLog hears of batches that took long though the coordinator does not say why.
+	SlowLog *activity.SlowLog
 }
 
 // Do has the coordinator answer a batch.
-func (m *Measured) Do(b *unkai.Batch) {
+func (m *MeasuredCoordinator) Do(b *unkai.Batch) {
 	first := len(b.Results)
 	wrote := false
 	for i := first; i < len(b.Ops) && !wrote; i++ {
-		wrote = !command.ReadsOnly(&b.Ops[i])
+		wrote = !command.IsReadOnly(&b.Ops[i])
 	}
 	b.Last = 0
-	began := m.Latencies.Begin(wrote)
+	began := m.Latencies.Start(wrote)
 	m.Coordinator.Do(b)
-	if took := m.Latencies.End(began); took >= m.Slow.Above() && !activity.Noted(b.Results[first:]) {
-		p := activity.Parts{Last: b.Last} // its timer came late, say, as on a machine without a processor to spare
-		if p.Last != 0 {
+	if took := m.Latencies.End(began); took >= m.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
+		p := activity.Timings{LastNode: b.Last} // its timer came late, say, as on a machine without a processor to spare
+		if p.LastNode != 0 {
 			p.Replicas = took.Milliseconds()
 		}
-		m.Slow.Note(&b.Ops[first], &b.Results[first], took, p)
+		m.SlowLog.Record(&b.Ops[first], &b.Results[first], took, p)
 	}
-	m.Ran(b.Ops[first:len(b.Results)])
+	m.OnOps(b.Ops[first:len(b.Results)])
 }

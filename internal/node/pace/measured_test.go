@@ -23,13 +23,13 @@ func (coordinates) Do(b *unkai.Batch) {
 // What took long is remembered once, also where the coordinator has not seen that.
 func TestSlowBatchesAreRememberedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var slow activity.Slow
-		m := &Measured{Coordinator: coordinates{}, Latencies: new(Latencies), Ran: func([]unkai.Op) {}, Slow: &slow}
+		var slow activity.SlowLog
+		m := &MeasuredCoordinator{Coordinator: coordinates{}, Latencies: new(Latencies), OnOps: func([]unkai.Op) {}, SlowLog: &slow}
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
 			m.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("k")}, {Kind: kind}}})
 		}
-		got := slow.Last()
-		if len(got) != 1 || got[0].Kind != "get" || got[0].Took != 200 || got[0].Parts != (activity.Parts{Replicas: 200, Last: 7}) {
+		got := slow.Recent()
+		if len(got) != 1 || got[0].Kind != "get" || got[0].Duration != 200 || got[0].Timings != (activity.Timings{Replicas: 200, LastNode: 7}) {
 			t.Errorf("%+v", got)
 		}
 	})

@@ -10,13 +10,13 @@ import (
 // Pacer has those who copy wait so long that a limit is kept. Set the fields, then
 // Run; without Run there is no limit.
 type Pacer struct {
-	// Moving reports whether buckets are on their way anywhere in the cluster.
-	Moving func() bool
-	// Receivers asks those to whom this node brings buckets their ReportedRatio, and
+	// Migrating reports whether buckets are on their way anywhere in the cluster.
+	Migrating func() bool
+	// PollReceivers asks those to whom this node brings buckets their ReportedRatio, and
 	// gives the highest; nil: there are none.
-	Receivers func(ctx context.Context) float64
-	Latencies Latencies
-	recent    recent
+	PollReceivers func(ctx context.Context) float64
+	Latencies     Latencies
+	recent        recent
 
 	slow  atomic.Bool // a receiver was, since the last sample
 	reads atomic.Bool // somebody has read who does not wait for a coordinator, since then
@@ -49,19 +49,19 @@ const (
 
 // State is how fast may be copied, and why.
 type State struct {
-	Rate         int64 // bytes a second, of all that this node copies; 0: any number, or none
-	Speed        int64 // bytes a second that it does
+	RateLimit    int64 // bytes a second, of all that this node copies; 0: any number, or none
+	Throughput   int64 // bytes a second that it does
 	LatencyRatio float64
-	Slow         bool // a receiver waits for its disk
+	SlowReceiver bool // a receiver waits for its disk
 }
 
 // State is that at this moment.
 func (p *Pacer) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := State{Speed: int64(p.speed)}
+	s := State{Throughput: int64(p.speed)}
 	if p.speed > slowRate/2 { // else it is not the limit that holds anything
-		s.Rate, s.LatencyRatio, s.Slow = int64(p.limit.rate), p.limit.ratio(), p.limit.slow()
+		s.RateLimit, s.LatencyRatio, s.SlowReceiver = int64(p.limit.rate), p.limit.ratio(), p.limit.slow()
 	}
 	return s
 }
@@ -85,16 +85,16 @@ func (p *Pacer) HasClients() bool {
 	return !p.asked.IsZero() && time.Since(p.asked) < idleAfter
 }
 
-// Asked tells that there are clients, whose waiting is not measured here.
-func (p *Pacer) Asked() {
+// RecordClientRead tells that there are clients, whose waiting is not measured here.
+func (p *Pacer) RecordClientRead() {
 	if !p.reads.Load() { // all cores would write to it
 		p.reads.Store(true)
 	}
 }
 
-// Answered tells how long a receiver took for what it was brought, and whether it
+// RecordResponse tells how long a receiver took for what it was brought, and whether it
 // has refused it.
-func (p *Pacer) Answered(took time.Duration, refused bool) {
+func (p *Pacer) RecordResponse(took time.Duration, refused bool) {
 	if took > patience || refused {
 		p.slow.Store(true)
 	}
@@ -122,8 +122,8 @@ func (p *Pacer) Wait(ctx context.Context, bytes int) error {
 	}
 }
 
-// Spared tells that bytes were not copied after all: nobody need wait for them.
-func (p *Pacer) Spared(bytes int) {
+// Refund tells that bytes were not copied after all: nobody need wait for them.
+func (p *Pacer) Refund(bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.paid = min(p.queued, p.paid+float64(bytes))
@@ -169,10 +169,10 @@ func (p *Pacer) Run(ctx context.Context) {
 			continue
 		}
 		began, counted = now, all
-		s.job, s.slow = p.Moving(), p.slow.Swap(false)
+		s.job, s.slow = p.Migrating(), p.slow.Swap(false)
 		paid, remote, interval = p.update(&s, paid), 0, minInterval
-		if s.job && p.Receivers != nil && now.Sub(polled) >= askEvery {
-			polled, remote = now, p.Receivers(ctx) // for the next sample, whose time it takes
+		if s.job && p.PollReceivers != nil && now.Sub(polled) >= askEvery {
+			polled, remote = now, p.PollReceivers(ctx) // for the next sample, whose time it takes
 		}
 		if !s.copying || s.count() == 0 && s.speed == 0 {
 			interval = maxInterval // an idle node hardly wakes

@@ -14,8 +14,8 @@ import (
 func at(t *testing.T, p *Pacer, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		if p.Moving == nil {
-			p.Moving = func() bool { return true }
+		if p.Migrating == nil {
+			p.Migrating = func() bool { return true }
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
@@ -38,7 +38,7 @@ func clients(p *Pacer, wait func() time.Duration) (stop func()) {
 				return
 			case <-tick.C:
 				all.Go(func() {
-					b := p.Latencies.Begin(true)
+					b := p.Latencies.Start(true)
 					time.Sleep(wait())
 					p.Latencies.End(b)
 				})
@@ -69,7 +69,7 @@ func TestWaitWithoutClients(t *testing.T) {
 func TestWaitWithClients(t *testing.T) {
 	var p Pacer
 	var moving atomic.Bool
-	p.Moving = moving.Load
+	p.Migrating = moving.Load
 	at(t, &p, func(t *testing.T) {
 		stop := clients(&p, func() time.Duration {
 			if moving.Load() {
@@ -105,7 +105,7 @@ func TestWaitWithClients(t *testing.T) {
 		if n := copied.Load() - before; n < 9*minRate || n > 10*minRate+4*64<<10 {
 			t.Errorf("%d bytes in 10 s at the floor", n)
 		}
-		if s := p.State(); s.Rate != minRate || s.LatencyRatio < 2.5 || s.LatencyRatio > 3.5 || s.Slow || s.Speed < minRate*8/10 {
+		if s := p.State(); s.RateLimit != minRate || s.LatencyRatio < 2.5 || s.LatencyRatio > 3.5 || s.SlowReceiver || s.Throughput < minRate*8/10 {
 			t.Errorf("%+v", s)
 		}
 		if told := p.ReportedRatio(); told < 2.5 {
@@ -113,7 +113,7 @@ func TestWaitWithClients(t *testing.T) {
 		}
 		stop()
 		time.Sleep(3 * time.Second)
-		if s := p.State(); s.Rate != 0 {
+		if s := p.State(); s.RateLimit != 0 {
 			t.Errorf("the clients have gone: %+v", s)
 		}
 		close(quit)
@@ -156,7 +156,7 @@ func TestWaitEnds(t *testing.T) {
 func TestReceivers(t *testing.T) {
 	var p Pacer
 	var asked atomic.Int64
-	p.Receivers = func(context.Context) float64 { asked.Add(1); return 4 }
+	p.PollReceivers = func(context.Context) float64 { asked.Add(1); return 4 }
 	at(t, &p, func(t *testing.T) {
 		copied := func(d time.Duration) {
 			for until := time.Now().Add(d); time.Now().Before(until); time.Sleep(time.Millisecond) {
@@ -166,17 +166,17 @@ func TestReceivers(t *testing.T) {
 			}
 		}
 		copied(3*maxInterval + minInterval)
-		if s := p.State(); asked.Load() < 3 || s.LatencyRatio != 4 || s.Rate == 0 {
+		if s := p.State(); asked.Load() < 3 || s.LatencyRatio != 4 || s.RateLimit == 0 {
 			t.Errorf("asked %d times: %+v", asked.Load(), s)
 		}
-		p.Answered(patience, false)
+		p.RecordResponse(patience, false)
 		copied(maxInterval + minInterval)
-		if p.State().Slow {
+		if p.State().SlowReceiver {
 			t.Error("a receiver is slow that was not")
 		}
-		p.Answered(patience+1, false)
+		p.RecordResponse(patience+1, false)
 		copied(maxInterval + minInterval)
-		if !p.State().Slow {
+		if !p.State().SlowReceiver {
 			t.Error("a receiver is not slow that was")
 		}
 	})
@@ -193,7 +193,7 @@ func TestWhatIsSpared(t *testing.T) {
 			if err := p.Wait(ctx, minRate); !errors.Is(err, context.Canceled) {
 				t.Fatal(err)
 			}
-			p.Spared(minRate)
+			p.Refund(minRate)
 		}
 		began := time.Now()
 		if err := p.Wait(t.Context(), minRate); err != nil {
@@ -208,7 +208,7 @@ func TestWhatIsSpared(t *testing.T) {
 // Lists and backups move no buckets, and are held all the same: what clients wait because of
 // them does not become the baseline.
 func TestCopyingWithoutAJob(t *testing.T) {
-	p := Pacer{Moving: func() bool { return false }}
+	p := Pacer{Migrating: func() bool { return false }}
 	at(t, &p, func(t *testing.T) {
 		var latency atomic.Int64
 		latency.Store(int64(3 * time.Millisecond))
@@ -220,7 +220,7 @@ func TestCopyingWithoutAJob(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if s := p.State(); s.Rate != minRate || s.LatencyRatio < 2.5 {
+		if s := p.State(); s.RateLimit != minRate || s.LatencyRatio < 2.5 {
 			t.Errorf("%+v", s)
 		}
 	})

@@ -11,7 +11,7 @@ func TestRecent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Pacer{}
 		wait := func(mayWrite bool, took time.Duration) {
-			b := p.Latencies.Begin(mayWrite)
+			b := p.Latencies.Start(mayWrite)
 			time.Sleep(took)
 			p.Latencies.End(b)
 		}
@@ -21,14 +21,14 @@ func TestRecent(t *testing.T) {
 		}
 		wait(true, 20*time.Millisecond)
 		for range 2 { // whoever asks changes nothing for the next one
-			read, write := p.Recent()
-			if read.Batches != 200 || !near(read.Slowest, time.Millisecond) || write.Batches != 1 || !near(write.Slowest, 20*time.Millisecond) {
+			read, write := p.RecentLatency()
+			if read.Batches != 200 || !near(read.P99, time.Millisecond) || write.Batches != 1 || !near(write.P99, 20*time.Millisecond) {
 				t.Errorf("reads %+v, writes %+v", read, write)
 			}
 		}
 		time.Sleep(markEvery)
 		wait(false, 3*time.Millisecond)
-		if read, write := p.Recent(); read.Batches != 1 || !near(read.Slowest, 3*time.Millisecond) || write != (Waited{}) {
+		if read, write := p.RecentLatency(); read.Batches != 1 || !near(read.P99, 3*time.Millisecond) || write != (LatencyStats{}) {
 			t.Errorf("later: reads %+v, writes %+v", read, write)
 		}
 	})

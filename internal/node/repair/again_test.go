@@ -14,20 +14,20 @@ func TestRepairedIsVerifiedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 200 {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
 		}
-		c.Nodes[2].Away.Store(true)
+		c.Nodes[2].Unreachable.Store(true)
 		for i := range 200 {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
 		}
-		c.Nodes[2].Away.Store(false)
-		c.Count(t)
-		if c.Differ() != 16 {
-			t.Fatalf("only %d buckets differ", c.Differ())
+		c.Nodes[2].Unreachable.Store(false)
+		c.RebuildTrees(t)
+		if c.DifferingBuckets() != 16 {
+			t.Fatalf("only %d buckets differ", c.DifferingBuckets())
 		}
 		c.pass(t)
 		for b := range unkai.Bucket(16) {
-			leader := c.Nodes[c.Top.Load().Route(b).Members[0]-1]
+			leader := c.Nodes[c.Topology.Load().Route(b).Members[0]-1]
 			if leader.Verified(b) == 0 {
 				t.Errorf("bucket %d is not known to be equal", b)
 			}

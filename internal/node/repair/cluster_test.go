@@ -18,7 +18,7 @@ func newCluster(t testing.TB, size, buckets int, wrap ...func(store.Engine) stor
 func (c *cluster) pass(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		if !n.Away.Load() {
+		if !n.Unreachable.Load() {
 			n.Pass(t.Context())
 		}
 	}

@@ -36,7 +36,7 @@ type session struct {
 	top   *topology.Topology
 	who   []unkai.NodeID
 	bytes atomic.Int64 // exchanged since it rested last
-	pace  exchange.Throttle
+	pace  exchange.RateLimiter
 	// What was sent, had a round and could not be taken over, and exchanged, in all.
 	tally struct{ sent, rounds, failed, bytes atomic.Int64 }
 }
@@ -151,23 +151,23 @@ func (s *session) sums(ctx context.Context, level int, nodes []uint32) ([][]uint
 	out := make([][]uint64, len(s.who))
 	err := s.everyone(ctx, func(w int) error {
 		if w == 0 {
-			sums, ok := s.Replica.Sums(nil, s.bucket, level, slices.Values(nodes))
+			sums, ok := s.Replica.AppendDigests(nil, s.bucket, level, slices.Values(nodes))
 			if !ok {
-				return exchange.ErrState
+				return exchange.ErrReplicaNotReady
 			}
 			out[0] = sums
 			return nil
 		}
 		for part := range slices.Chunk(nodes, maxNodes) {
-			in, err := s.askOne(ctx, s.who[w], appendNodes(s.about(exchange.AskSums), level, part))
+			in, err := s.askOne(ctx, s.who[w], appendNodes(s.about(exchange.MsgDigests), level, part))
 			if err != nil {
 				return err
 			}
-			n := in.List(8, maxNodes)
+			n := in.ListLen(8, maxNodes)
 			for range n {
 				out[w] = append(out[w], in.U64())
 			}
-			if err := in.End(); err != nil || n != len(part) {
+			if err := in.Finish(); err != nil || n != len(part) {
 				return errors.Join(wire.ErrMalformed, err)
 			}
 		}
@@ -176,7 +176,9 @@ func (s *session) sums(ctx context.Context, level int, nodes []uint32) ([][]uint
 	return out, err
 }
 
-func (s *session) about(a exchange.Kind) []byte { return exchange.About(a, s.bucket, s.route.Epoch) }
+func (s *session) about(a exchange.Kind) []byte {
+	return exchange.NewRequest(a, s.bucket, s.route.Epoch)
+}
 
 // everyone does something for each replica at once, and then rests for what was
 // exchanged.
@@ -188,7 +190,7 @@ func (s *session) everyone(ctx context.Context, do func(w int) error) error {
 	}
 	wg.Wait()
 	bytes := int(s.bytes.Swap(0))
-	err := errors.Join(s.Yield(ctx, bytes), s.pace.Wait(ctx, bytes, s.rate))
+	err := errors.Join(s.WaitForThrottle(ctx, bytes), s.pace.Wait(ctx, bytes, s.rate))
 	return errors.Join(append(errs, err)...)
 }
 
@@ -213,23 +215,23 @@ func (s *session) lists(ctx context.Context, leaves []uint32) ([]list, error) {
 	err := s.everyone(ctx, func(w int) error {
 		out[w].held = map[string]version{}
 		if w == 0 {
-			out[0].forgot = s.Replica.Forgot(s.bucket)
-			err := s.Replica.Under(s.bucket, s.depth, setOf(leaves), func(e *store.Entry) bool {
-				out[0].held[string(e.Key)] = version{e.Hash, replica.Sum(&e.Record), e.Record.Epoch, e.Record.Tombstone}
+			out[0].forgot = s.Replica.DurableMinBallot(s.bucket)
+			err := s.Replica.ScanSubtrees(s.bucket, s.depth, setOf(leaves), func(e *store.Entry) bool {
+				out[0].held[string(e.Key)] = version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone}
 				return true
 			})
-			return errors.Join(err, s.Replica.Durable())
+			return errors.Join(err, s.Replica.Sync())
 		}
-		in, err := s.askOne(ctx, s.who[w], appendNodes(s.about(exchange.AskList), s.depth, leaves))
+		in, err := s.askOne(ctx, s.who[w], appendNodes(s.about(exchange.MsgListVersions), s.depth, leaves))
 		if err != nil {
 			return err
 		}
 		out[w].forgot = unkai.Ballot(in.U64())
-		for range in.List(22, maxList) {
+		for range in.ListLen(22, maxList) {
 			v, key := readVersion(in)
 			out[w].held[string(key)] = v
 		}
-		return in.End()
+		return in.Finish()
 	})
 	return out, err
 }

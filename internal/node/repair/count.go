@@ -46,11 +46,11 @@ func (r *Repairer) count(ctx context.Context) bool {
 	worked := time.Duration(0)
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
-		if !slices.Contains(top.Route(bucket).Members, r.Self) || !r.Replica.Unfit(bucket) {
+		if !slices.Contains(top.Route(bucket).Members, r.Self) || !r.Replica.NeedsRebuild(bucket) {
 			continue
 		}
 		began := time.Now()
-		err := r.Replica.Count(ctx, bucket)
+		err := r.Replica.RebuildTree(ctx, bucket)
 		switch {
 		case ctx.Err() != nil:
 			return false

@@ -17,7 +17,7 @@ func (r *Repairer) serveInstall(in *wire.Reader, b unkai.Bucket, at unkai.Epoch)
 		return nil, err
 	}
 	results := r.install(calls)
-	out := wire.AppendU32([]byte{byte(exchange.StateOK)}, uint32(len(results)))
+	out := wire.AppendU32([]byte{byte(exchange.StatusOK)}, uint32(len(results)))
 	for _, f := range results {
 		out = append(out, byte(f))
 	}
@@ -26,7 +26,7 @@ func (r *Repairer) serveInstall(in *wire.Reader, b unkai.Bucket, at unkai.Epoch)
 
 // readInstallations reads a list of records that are to be installed, to the message's end.
 func readInstallations(in *wire.Reader, space ring.Space, b unkai.Bucket, at unkai.Epoch, most int) ([]replica.Call, error) {
-	calls := make([]replica.Call, in.List(18, most))
+	calls := make([]replica.Call, in.ListLen(18, most))
 	for i := range calls {
 		e, err := readEntry(in, space, b)
 		if err != nil {
@@ -34,20 +34,20 @@ func readInstallations(in *wire.Reader, space ring.Space, b unkai.Bucket, at unk
 		}
 		calls[i] = e.installation(b, at)
 	}
-	return calls, in.End()
+	return calls, in.Finish()
 }
 
 // installations waits for the answers that were not there at once.
 type installations struct{ sync.WaitGroup }
 
-// CallAnswered implements replica.Answered.
-func (a *installations) CallAnswered(*replica.Call) { a.Done() }
+// OnCallDone implements replica.Answered.
+func (a *installations) OnCallDone(*replica.Call) { a.Done() }
 
 // install has this node's replica install records, which share its syncs.
 func (r *Repairer) install(calls []replica.Call) []exchange.InstallResult {
 	var open installations
 	for i := range calls {
-		calls[i].Answered = &open
+		calls[i].Done = &open
 		open.Add(1)
 		if r.Replica.Install(&calls[i]) {
 			open.Done()
@@ -60,21 +60,21 @@ func (r *Repairer) install(calls []replica.Call) []exchange.InstallResult {
 func (r *Repairer) results(calls []replica.Call) []exchange.InstallResult {
 	results := make([]exchange.InstallResult, len(calls))
 	for i := range calls {
-		results[i] = r.Result(&calls[i])
+		results[i] = r.RecordInstall(&calls[i])
 	}
 	return results
 }
 
 func (r *Repairer) serveReplicate(in *wire.Reader) ([]byte, error) {
-	keys := make([][]byte, in.List(1, maxKeys))
+	keys := make([][]byte, in.ListLen(1, maxKeys))
 	for i := range keys {
 		keys[i] = in.Key()
 	}
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	if err := r.Replicate(keys); err != nil {
+	if err := r.ReplicateKeys(keys); err != nil {
 		return nil, fmt.Errorf("run consensus for records that could not be installed: %w", err)
 	}
-	return []byte{byte(exchange.StateOK)}, nil
+	return []byte{byte(exchange.StatusOK)}, nil
 }

@@ -45,7 +45,7 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 		switch {
 		case !ok:
 			if l.purged {
-				purged[merkle.Node(l.version.hash, uint(bits.TrailingZeros(uint(s.top.Buckets))), s.depth)] = struct{}{}
+				purged[merkle.NodeIndex(l.version.hash, uint(bits.TrailingZeros(uint(s.top.Buckets))), s.depth)] = struct{}{}
 			}
 		case l.chosen:
 			sent[l.from] = append(sent[l.from], l)
@@ -67,16 +67,16 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 
 // lack says who lacks what of a key, if anybody does.
 func (s *session) lack(lists []list, key string) (lack, bool) {
-	if s.top.AlwaysWritable([]byte(key)) {
+	if s.top.IsEventual([]byte(key)) {
 		return differ(lists, key)
 	}
 	l := lack{key: key, from: -1}
 	for w := range lists {
 		v, ok := lists[w].held[key]
-		if !ok || s.top.Forgotten(v.epoch) {
+		if !ok || s.top.IsFlushed(v.epoch) {
 			continue
 		}
-		if l.from < 0 || (register.State{Accepted: v.ballot, Epoch: v.epoch}).After(l.version.epoch, l.version.ballot) {
+		if l.from < 0 || (register.State{Accepted: v.ballot, Epoch: v.epoch}).IsNewerThan(l.version.epoch, l.version.ballot) {
 			l.version, l.from = v, w
 		}
 	}
@@ -96,7 +96,7 @@ func (s *session) lack(lists []list, key string) (lack, bool) {
 		}
 	}
 	route := s.route
-	l.chosen = route.Chosen(l.version.epoch, holders(route, same))
+	l.chosen = route.IsChosen(l.version.epoch, holders(route, same))
 	return l, l.lacking != 0
 }
 
@@ -150,7 +150,7 @@ func (s *session) spread(ctx context.Context, entries []entry, lacks []lack) err
 			switch f {
 			case exchange.Installed:
 				s.tally.sent.Add(1)
-			case exchange.InstallRefused:
+			case exchange.InstallRejected:
 				rounds = append(rounds, given[i].key)
 			case exchange.InstallFailed:
 				s.tally.failed.Add(1)
@@ -185,7 +185,7 @@ func (s *session) fetch(ctx context.Context, from int, lacks []lack) (got []entr
 }
 
 func (s *session) fetchFrom(ctx context.Context, from unkai.NodeID, space ring.Space, wanted []want) ([]entry, error) {
-	q := wire.AppendU32(s.about(exchange.AskRecords), uint32(len(wanted)))
+	q := wire.AppendU32(s.about(exchange.MsgFetchRecords), uint32(len(wanted)))
 	for _, w := range wanted {
 		q = wire.AppendKey(wire.AppendU64(wire.AppendU64(q, w.hash), uint64(w.ballot)), w.key)
 	}
@@ -193,13 +193,13 @@ func (s *session) fetchFrom(ctx context.Context, from unkai.NodeID, space ring.S
 	if err != nil {
 		return nil, err
 	}
-	got := make([]entry, in.List(17, maxKeys))
+	got := make([]entry, in.ListLen(17, maxKeys))
 	for i := range got {
 		if got[i], err = readEntry(in, space, s.bucket); err != nil {
 			return nil, err
 		}
 	}
-	return got, in.End()
+	return got, in.Finish()
 }
 
 // give has one replica install records, and tells what became of each.
@@ -212,7 +212,7 @@ func (s *session) give(ctx context.Context, w int, given []*entry) (results []ex
 		return s.install(calls), nil
 	}
 	for len(given) > 0 {
-		q := s.about(exchange.AskInstall)
+		q := s.about(exchange.MsgInstall)
 		at := len(q)
 		q = wire.AppendU32(q, 0)
 		n := 0
@@ -225,7 +225,7 @@ func (s *session) give(ctx context.Context, w int, given []*entry) (results []ex
 		if err != nil {
 			return results, err
 		}
-		if in.List(1, maxKeys) != n {
+		if in.ListLen(1, maxKeys) != n {
 			return results, wire.ErrMalformed
 		}
 		for range n {
@@ -244,10 +244,10 @@ func (s *session) give(ctx context.Context, w int, given []*entry) (results []ex
 func (s *session) replicateAt(ctx context.Context, w int, keys [][]byte) error {
 	s.tally.rounds.Add(int64(len(keys)))
 	if w == 0 {
-		return s.Replicate(keys)
+		return s.ReplicateKeys(keys)
 	}
 	for part := range slices.Chunk(keys, maxReplicated) {
-		q := wire.AppendU32(s.about(exchange.AskReplicate), uint32(len(part)))
+		q := wire.AppendU32(s.about(exchange.MsgReplicate), uint32(len(part)))
 		for _, key := range part {
 			q = wire.AppendKey(q, key)
 		}

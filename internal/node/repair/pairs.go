@@ -53,7 +53,7 @@ func (p *pairs) update(top *topology.Topology, self unkai.NodeID) {
 	}
 	p.epoch, p.all = top.Epoch, nil
 	for b := range top.Buckets {
-		present := top.Route(unkai.Bucket(b)).Present()
+		present := top.Route(unkai.Bucket(b)).CurrentReplicas()
 		if !slices.Contains(present, self) {
 			continue
 		}
@@ -76,8 +76,8 @@ func (r *Repairer) sum(top *topology.Topology, p *pair) (sum uint64, known bool)
 	h := fnv.New64a()
 	var b [14]byte
 	for _, bucket := range p.buckets {
-		t := r.Replica.Tree(bucket)
-		if !t.Known || t.Blind {
+		t := r.Replica.TreeInfo(bucket)
+		if !t.Built || t.SkippedCorrupt {
 			return 0, false
 		}
 		binary.LittleEndian.PutUint16(b[:], uint16(bucket))
@@ -88,9 +88,9 @@ func (r *Repairer) sum(top *topology.Topology, p *pair) (sum uint64, known bool)
 	return h.Sum64(), true
 }
 
-// OnSame tells another node whether that is the sum of what both hold. If it is not, this one looks
+// HandlePairDigest tells another node whether that is the sum of what both hold. If it is not, this one looks
 // too: the other may have what this one has missed.
-func (r *Repairer) OnSame(from unkai.NodeID, sum uint64) bool {
+func (r *Repairer) HandlePairDigest(from unkai.NodeID, sum uint64) bool {
 	top := r.Topology()
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()
@@ -132,7 +132,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
 	for i, p := range asked {
 		wg.Go(func() {
 			var err error
-			if same[i], err = r.Same(ctx, p.with, sums[i]); err != nil {
+			if same[i], err = r.ComparePairDigest(ctx, p.with, sums[i]); err != nil {
 				r.Log.Debug("failed to compare digests with a node", "node", p.with.String(), "err", err)
 			}
 		})
@@ -150,15 +150,15 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
 
 // unlike are the comparisons that have to go on because it is not known that all hold the same.
 func (r *Repairer) unlike(ctx context.Context, top *topology.Topology, looks []comparison) []comparison {
-	if r.Same == nil {
+	if r.ComparePairDigest == nil {
 		return looks
 	}
 	r.comparePairs(ctx, top)
 	var out, same []comparison
 	r.pairs.mu.Lock()
 	for _, l := range looks {
-		equal, asked := !l.wanted && len(l.route.Present()) > 1, false // who is alone need not ask
-		for _, id := range l.route.Present() {
+		equal, asked := !l.wanted && len(l.route.CurrentReplicas()) > 1, false // who is alone need not ask
+		for _, id := range l.route.CurrentReplicas() {
 			if id == r.Self {
 				continue
 			}

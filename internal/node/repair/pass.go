@@ -19,7 +19,7 @@ type comparison struct {
 	most   int64 // records of the one who has most
 	all    bool  // nobody was away
 	keys   int64 // that were found to differ
-	mine   replica.Tree
+	mine   replica.TreeInfo
 
 	moment   uint64 // when it began
 	wanted   bool   // somebody waits for it
@@ -70,8 +70,8 @@ func (r *Repairer) pass(ctx context.Context, wanted bool) {
 
 // found notes what a comparison has found.
 func (r *Repairer) found(l *comparison, equal bool) {
-	if r.Equal != nil && l.mine.Known && (!l.differ || l.same) && l.err == nil && !l.mine.Blind {
-		r.Equal(l.bucket, l.route.Epoch, l.moment, l.all)
+	if r.OnBucketEqual != nil && l.mine.Built && (!l.differ || l.same) && l.err == nil && !l.mine.SkippedCorrupt {
+		r.OnBucketEqual(l.bucket, l.route.Epoch, l.moment, l.all)
 	}
 	r.requests.note(l, equal)
 	now := r.Now()
@@ -104,7 +104,7 @@ func (r *Repairer) looks(top *topology.Topology, only bool) []comparison {
 		}
 		l := r.look(unkai.Bucket(b), route)
 		l.wanted, l.thorough = wanted, thorough
-		if !l.mine.Known {
+		if !l.mine.Built {
 			l.lacks(counting, r.Self)
 			r.found(&l, false)
 			continue
@@ -118,13 +118,13 @@ func (r *Repairer) looks(top *topology.Topology, only bool) []comparison {
 // look begins the comparison of a bucket with what this node holds of it.
 func (r *Repairer) look(b unkai.Bucket, route *topology.Route) comparison {
 	moment := r.moment()
-	t := r.Replica.Tree(b)
+	t := r.Replica.TreeInfo(b)
 	return comparison{bucket: b, route: route, all: true, mine: t, depth: t.Depth, most: t.Records, moment: moment}
 }
 
 func (r *Repairer) moment() uint64 {
-	if r.Moment == nil {
+	if r.Timestamp == nil {
 		return 0
 	}
-	return r.Moment()
+	return r.Timestamp()
 }

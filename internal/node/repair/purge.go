@@ -15,20 +15,20 @@ import (
 // of the bucket durably hold nothing of the key that comes before them, and never will again.
 // None may be while one of them does not answer in the bucket's present epoch, or the bucket
 // is on its way. Of the others it says what they wait for.
-func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, gone []replica.Gone) []replica.Hold {
-	all := func(h replica.Held, id unkai.NodeID) []replica.Hold {
-		return slices.Repeat([]replica.Hold{{Held: h, Node: id}}, len(gone))
+func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
+	all := func(h replica.BlockReason, id unkai.NodeID) []replica.PurgeBlocker {
+		return slices.Repeat([]replica.PurgeBlocker{{Reason: h, Node: id}}, len(gone))
 	}
 	route := r.Topology().Route(b)
-	if route.Moving || !slices.Contains(route.Members, r.Self) {
-		return all(replica.HeldMove, 0)
+	if route.Migrating || !slices.Contains(route.Members, r.Self) {
+		return all(replica.BlockedByMigration, 0)
 	}
 	for _, id := range route.Members {
 		if id == 0 {
-			return all(replica.HeldLost, 0)
+			return all(replica.BlockedByLostReplica, 0)
 		}
 		if id != r.Self && !r.Reachable(id) {
-			return all(replica.HeldAway, id) // do not ask the others in vain
+			return all(replica.BlockedByUnreachable, id) // do not ask the others in vain
 		}
 	}
 	answers := make([][]bool, len(route.Members))
@@ -40,17 +40,17 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, gone []replica.
 	}
 	wg.Wait()
 	if r.Topology().Route(b).Epoch != route.Epoch {
-		return all(replica.HeldMove, 0)
+		return all(replica.BlockedByMigration, 0)
 	}
-	level := all(replica.NotHeld, 0)
+	level := all(replica.NotBlocked, 0)
 	for i, id := range route.Members {
 		for k := range level {
 			switch {
-			case id == r.Self || level[k].Held != replica.NotHeld:
+			case id == r.Self || level[k].Reason != replica.NotBlocked:
 			case k >= len(answers[i]):
-				level[k] = replica.Hold{Held: replica.HeldSilent, Node: id}
+				level[k] = replica.PurgeBlocker{Reason: replica.BlockedByUnresponsive, Node: id}
 			case !answers[i][k]:
-				level[k] = replica.Hold{Held: replica.HeldOther, Node: id}
+				level[k] = replica.PurgeBlocker{Reason: replica.BlockedByStaleReplica, Node: id}
 			}
 		}
 	}
@@ -58,14 +58,14 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, gone []replica.
 }
 
 // askPurge asks one replica; what it does not answer is missing at the end.
-func (r *Repairer) askPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, gone []replica.Gone) (level []bool) {
+func (r *Repairer) askPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, gone []replica.Tombstone) (level []bool) {
 	for part := range slices.Chunk(gone, maxKeys) {
-		q := wire.AppendU32(exchange.About(exchange.AskPurge, b, e), uint32(len(part)))
+		q := wire.AppendU32(exchange.NewRequest(exchange.MsgCanPurge, b, e), uint32(len(part)))
 		for _, g := range part {
 			q = wire.AppendKey(wire.AppendU32(wire.AppendU64(wire.AppendU64(q, g.Hash), uint64(g.Ballot)), uint32(g.Epoch)), g.Key)
 		}
-		reply, err := r.Exchange(ctx, to, q)
-		if err != nil || len(reply) != 1+len(part) || exchange.State(reply[0]) != exchange.StateOK {
+		reply, err := r.Call(ctx, to, q)
+		if err != nil || len(reply) != 1+len(part) || exchange.Status(reply[0]) != exchange.StatusOK {
 			return level // it does not hold the bucket in this epoch, or is away: another time
 		}
 		for _, yes := range reply[1:] {
@@ -76,14 +76,14 @@ func (r *Repairer) askPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket
 }
 
 func (r *Repairer) servePurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
-	gone := make([]replica.Gone, in.List(21, maxKeys))
+	gone := make([]replica.Tombstone, in.ListLen(21, maxKeys))
 	for i := range gone {
-		gone[i] = replica.Gone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
+		gone[i] = replica.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
 	}
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	out := []byte{byte(exchange.StateOK)}
+	out := []byte{byte(exchange.StatusOK)}
 	for i := range gone {
 		level := byte(0)
 		if r.Replica.CanPurge(b, &gone[i]) {
@@ -91,7 +91,7 @@ func (r *Repairer) servePurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 		}
 		out = append(out, level)
 	}
-	if err := r.Replica.Durable(); err != nil { // the one who asks will rely on it
+	if err := r.Replica.Sync(); err != nil { // the one who asks will rely on it
 		return nil, err
 	}
 	return out, nil

@@ -14,10 +14,10 @@ import (
 func (c *cluster) sweep(t testing.TB, n *nodetest.Node) {
 	t.Helper()
 	s := replica.Sweeper{
-		Replica: n.Local, CanPurge: n.CanPurge, Now: func() int64 { return c.Now.Load() },
-		Expire: func([][]byte) {}, Failed: func(_ unkai.Bucket, err error) { t.Error(err) },
+		Replica: n.Local, CheckPurge: n.CanPurge, Now: func() int64 { return c.Now.Load() },
+		Expire: func([][]byte) {}, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 	}
-	for b := range c.Top.Load().Buckets {
+	for b := range c.Topology.Load().Buckets {
 		if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +50,7 @@ func (c *cluster) wantTombstones(t testing.TB, want ...int64) {
 func (c *cluster) wantGone(t testing.TB, key string) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		r := nodetest.Do(n.Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})[0]
+		r := nodetest.RunOps(n.Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})[0]
 		if r.Status != unkai.Miss {
 			t.Errorf("%s at node %v: %+v", key, n.ID, r)
 		}
@@ -62,26 +62,26 @@ func remove(key string) unkai.Op { return unkai.Op{Kind: unkai.Delete, Key: []by
 // Nothing of the messages that were sent before a purge can bring a key back.
 func TestPurgedEverywhere(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	nodetest.Do(c.Nodes[0].Coordinator, set("k", "v"))
-	was := c.Held(t, c.Nodes[0], "k")
-	nodetest.Do(c.Nodes[0].Coordinator, remove("k"))
-	gone := c.Held(t, c.Nodes[0], "k")
+	nodetest.RunOps(c.Nodes[0].Coordinator, set("k", "v"))
+	was := c.StoredRecord(t, c.Nodes[0], "k")
+	nodetest.RunOps(c.Nodes[0].Coordinator, remove("k"))
+	gone := c.StoredRecord(t, c.Nodes[0], "k")
 	c.sweepAll(t)
 	c.wantTombstones(t, 0, 0, 0)
 	for _, n := range c.Nodes {
 		for _, b := range []unkai.Ballot{was.Ballot, was.Ballot.Heir(), gone.Ballot - 1} {
-			if s := c.Accept(t, n, "k", "late", b); s != replica.Refused {
+			if s := c.Accept(t, n, "k", "late", b); s != replica.Rejected {
 				t.Errorf("node %v: an accept of %v came after the purge of %v: %d", n.ID, b, gone.Ballot, s)
 			}
 		}
-		late := c.Call("k")
-		late.Ballot, late.Under, late.Item = was.Ballot, was.Epoch, was.Item
-		if n.Local.Install(late); late.Status != replica.Refused {
+		late := c.NewCall("k")
+		late.Ballot, late.RecordEpoch, late.Item = was.Ballot, was.Epoch, was.Item
+		if n.Local.Install(late); late.Status != replica.Rejected {
 			t.Errorf("node %v: installed what was purged: %+v", n.ID, late)
 		}
 	}
 	c.wantGone(t, "k")
-	if r := nodetest.Do(c.Nodes[2].Coordinator, set("k", "again"))[0]; r.Status != unkai.OK {
+	if r := nodetest.RunOps(c.Nodes[2].Coordinator, set("k", "again"))[0]; r.Status != unkai.OK {
 		t.Errorf("%+v", r)
 	}
 }
@@ -90,22 +90,22 @@ func TestPurgedEverywhere(t *testing.T) {
 func TestNoPurgeWhileOneIsAway(t *testing.T) {
 	c := newCluster(t, 3, 16)
 	for i := range 50 {
-		nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
+		nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
 	}
-	c.Nodes[2].Away.Store(true)
+	c.Nodes[2].Unreachable.Store(true)
 	for i := range 50 {
-		nodetest.Do(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
+		nodetest.RunOps(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
 	}
 	c.sweepAll(t)
 	c.wantTombstones(t, 50, 50, 0)
-	c.Nodes[2].Away.Store(false)
-	c.Nodes[2].Mute.Store(true)
+	c.Nodes[2].Unreachable.Store(false)
+	c.Nodes[2].DropsBucketRPCs.Store(true)
 	c.sweepAll(t)
 	c.wantTombstones(t, 50, 50, 0)
-	c.Nodes[2].Mute.Store(false)
+	c.Nodes[2].DropsBucketRPCs.Store(false)
 	c.sweepAll(t) // it holds what was deleted
 	c.wantTombstones(t, 50, 50, 0)
-	c.Count(t)
+	c.RebuildTrees(t)
 	c.pass(t)
 	c.wantTombstones(t, 50, 50, 50)
 	c.sweepAll(t)
@@ -119,8 +119,8 @@ func TestNoPurgeWhileOneIsAway(t *testing.T) {
 // forgotten, and they can forget it too.
 func TestOnePurgesFirst(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	c.Count(t)
-	nodetest.Do(c.Nodes[0].Coordinator, set("k", "v"), remove("k"), set("other", "v"), remove("other"))
+	c.RebuildTrees(t)
+	nodetest.RunOps(c.Nodes[0].Coordinator, set("k", "v"), remove("k"), set("other", "v"), remove("other"))
 	c.sweep(t, c.Nodes[1])
 	c.wantTombstones(t, 2, 0, 2)
 	c.pass(t)
@@ -151,14 +151,14 @@ func TestPurgeNeedsAFloorWhereNothingIs(t *testing.T) {
 // A bucket on its way forgets nothing.
 func TestNoPurgeOnTheWay(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	nodetest.Do(c.Nodes[0].Coordinator, set("k", "v"), remove("k"))
-	top := *c.Top.Load()
+	nodetest.RunOps(c.Nodes[0].Coordinator, set("k", "v"), remove("k"))
+	top := *c.Topology.Load()
 	top.Epoch++
-	top.Sets = append(top.Sets[:0:0], top.Sets...)
-	for b := range top.Sets {
-		top.Sets[b].Epoch, top.Sets[b].Joining = top.Epoch, top.Sets[b].Replicas
+	top.ReplicaSets = append(top.ReplicaSets[:0:0], top.ReplicaSets...)
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Epoch, top.ReplicaSets[b].Joining = top.Epoch, top.ReplicaSets[b].Replicas
 	}
-	c.Set(t, top)
+	c.SetTopology(t, top)
 	c.sweepAll(t)
 	c.wantTombstones(t, 1, 1, 1)
 }
@@ -166,9 +166,9 @@ func TestNoPurgeOnTheWay(t *testing.T) {
 // Records that only promise go at once, and the promises stay.
 func TestPromisesAreSwept(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	c.Nodes[1].Away.Store(true) // nobody has to be asked
+	c.Nodes[1].Unreachable.Store(true) // nobody has to be asked
 	promise := unkai.MakeBallot(7*unkai.Stride, 2)
-	p := c.Call("k")
+	p := c.NewCall("k")
 	p.Ballot = promise
 	if c.Nodes[0].Local.Prepare(p); p.Status != replica.OK {
 		t.Fatalf("%+v", p)
@@ -177,7 +177,7 @@ func TestPromisesAreSwept(t *testing.T) {
 	if s := c.Nodes[0].Engine.Stats(); s.Promises != 0 {
 		t.Errorf("%+v", s)
 	}
-	if s := c.Accept(t, c.Nodes[0], "k", "v", promise-1); s != replica.Refused {
+	if s := c.Accept(t, c.Nodes[0], "k", "v", promise-1); s != replica.Rejected {
 		t.Errorf("accepted what was promised not to be: %d", s)
 	}
 	if s := c.Accept(t, c.Nodes[0], "k", "v", promise); s != replica.OK {
@@ -189,14 +189,14 @@ func TestPromisesAreSwept(t *testing.T) {
 // there was none because there is nothing left: it was seen, deleted and forgotten.
 func TestNothingIsNoProof(t *testing.T) {
 	c := newCluster(t, 3, 16)
-	nodetest.Do(c.Nodes[0].Coordinator, set("k", "1"))
+	nodetest.RunOps(c.Nodes[0].Coordinator, set("k", "1"))
 	first := c.Nodes[0]
 	meanwhile := func() {
-		first.Lossy.Store(nil)
-		if r := nodetest.Do(c.Nodes[1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte("k")})[0]; string(r.Item.Value) != "2" {
+		first.OnLostAccept.Store(nil)
+		if r := nodetest.RunOps(c.Nodes[1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte("k")})[0]; string(r.Item.Value) != "2" {
 			t.Fatalf("the other accepts have not arrived: %+v", r)
 		}
-		nodetest.Do(c.Nodes[1].Coordinator, remove("k"))
+		nodetest.RunOps(c.Nodes[1].Coordinator, remove("k"))
 		c.sweepAll(t)
 		c.wantTombstones(t, 0, 0, 0)
 	}
@@ -206,8 +206,8 @@ func TestNothingIsNoProof(t *testing.T) {
 			meanwhile()
 		}
 	}
-	first.Lossy.Store(&lossy)
-	r := nodetest.Do(first.Coordinator, unkai.Op{Kind: unkai.Increment, Key: []byte("k"), Delta: 1})[0]
+	first.OnLostAccept.Store(&lossy)
+	r := nodetest.RunOps(first.Coordinator, unkai.Op{Kind: unkai.Increment, Key: []byte("k"), Delta: 1})[0]
 	if r.Status != unkai.InDoubt {
 		t.Errorf("somebody has seen what it did, and it says %+v", r)
 	}
@@ -219,8 +219,8 @@ func TestPurgedByOneIsEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 50 {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
-			nodetest.Do(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
 		}
 		c.sweep(t, c.Nodes[1])
 		c.wantTombstones(t, 50, 0, 50)
@@ -252,20 +252,20 @@ func TestPurgedByOneHidesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 50 {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
-			nodetest.Do(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("k", i), "v"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, remove(fmt.Sprint("k", i)))
 		}
 		c.sweep(t, c.Nodes[1])
-		c.Nodes[1].Away.Store(true)
-		nodetest.Do(c.Nodes[0].Coordinator, set("missed", "v"))
-		c.Nodes[1].Away.Store(false)
+		c.Nodes[1].Unreachable.Store(true)
+		nodetest.RunOps(c.Nodes[0].Coordinator, set("missed", "v"))
+		c.Nodes[1].Unreachable.Store(false)
 		stop := c.run(t)
 		defer stop()
 		c.request(t, 9, nil)
 		if equal, all := c.ended(t, 9); equal.Len() != 16 {
 			t.Errorf("%+v", all)
 		}
-		if r := c.Held(t, c.Nodes[1], "missed"); r.Ballot == 0 {
+		if r := c.StoredRecord(t, c.Nodes[1], "missed"); r.Ballot == 0 {
 			t.Error("what one replica missed was not sent to it")
 		}
 	})

@@ -23,13 +23,13 @@ import (
 type Repairer struct {
 	*exchange.Client
 	Now func() int64 // milliseconds since 1970
-	// Equal hears that all replicas of a bucket that can be reached hold the same, and whether
+	// OnBucketEqual hears that all replicas of a bucket that can be reached hold the same, and whether
 	// that is all of them. The comparison began at a moment that Moment gave. Both may be nil.
-	Equal  func(b unkai.Bucket, at unkai.Epoch, moment uint64, all bool)
-	Moment func() uint64
-	// Same asks another node whether the sum of all that it holds with this one is the same; see
-	// OnSame. Of one that cannot say it reports false. Nil: nobody can be asked.
-	Same func(ctx context.Context, to unkai.NodeID, sum uint64) (bool, error)
+	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, moment uint64, all bool)
+	Timestamp     func() uint64
+	// ComparePairDigest asks another node whether the sum of all that it holds with this one is the same; see
+	// HandlePairDigest. Of one that cannot say it reports false. Nil: nobody can be asked.
+	ComparePairDigest func(ctx context.Context, to unkai.NodeID, sum uint64) (bool, error)
 
 	once     sync.Once
 	verified []verified
@@ -111,7 +111,7 @@ func (r *Repairer) idle(ctx context.Context, worked time.Duration, tick <-chan t
 // leads reports whether it is this node that compares a bucket: the first present
 // replica that is alive.
 func (r *Repairer) leads(route *topology.Route) bool {
-	for _, id := range route.Present() {
+	for _, id := range route.CurrentReplicas() {
 		if id == r.Self {
 			return true
 		}
@@ -124,23 +124,23 @@ func (r *Repairer) leads(route *topology.Route) bool {
 
 // askOne asks one node about one bucket; the rest of its answer is returned.
 func (s *session) askOne(ctx context.Context, to unkai.NodeID, q []byte) (*wire.Reader, error) {
-	reply, err := s.Exchange(ctx, to, q)
+	reply, err := s.Call(ctx, to, q)
 	s.bytes.Add(int64(len(q) + len(reply)))
 	s.tally.bytes.Add(int64(len(q) + len(reply)))
 	if err != nil {
 		return nil, err
 	}
-	in := wire.Read(reply)
-	switch exchange.State(in.U8()) {
-	case exchange.StateOK:
+	in := wire.NewReader(reply)
+	switch exchange.Status(in.U8()) {
+	case exchange.StatusOK:
 		if !in.Failed() {
 			return in, nil
 		}
 		return nil, wire.ErrMalformed
-	case exchange.StateTooLarge:
+	case exchange.StatusTooLarge:
 		return nil, errTooLarge
 	default:
-		return nil, exchange.ErrState
+		return nil, exchange.ErrReplicaNotReady
 	}
 }
 

@@ -21,8 +21,8 @@ func TestReplicasBecomeEqual(t *testing.T) {
 		for seed := range uint64(10) {
 			c := newCluster(t, 3, 16)
 			all := c.differInEveryWay(t, rand.New(rand.NewPCG(seed, 1)), 2000)
-			c.Count(t)
-			if c.Differ() == 0 {
+			c.RebuildTrees(t)
+			if c.DifferingBuckets() == 0 {
 				t.Fatal("they do not differ")
 			}
 			for range 3 {
@@ -57,7 +57,7 @@ func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[str
 			}
 			for range r.IntN(3) {
 				b := unkai.MakeBallot(1+r.Uint64N(1<<30), unkai.Seat(1+r.IntN(3)))
-				v := version{c.Call(key).Epoch, b, fmt.Sprint(name, b)}
+				v := version{c.NewCall(key).Epoch, b, fmt.Sprint(name, b)}
 				if r.IntN(3) == 0 {
 					v.value = ""
 				}
@@ -68,20 +68,20 @@ func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[str
 				}
 			}
 			if r.IntN(4) == 0 {
-				p := c.Call(key)
+				p := c.NewCall(key)
 				p.Ballot = unkai.MakeBallot(1+r.Uint64N(1<<31), 3)
 				c.Nodes[r.IntN(3)].Local.Prepare(p)
 			}
 		}
 	}
 	accept("old")
-	top := *c.Top.Load()
+	top := *c.Topology.Load()
 	top.Epoch++
-	top.Sets = append(top.Sets[:0:0], top.Sets...)
-	for b := range top.Sets {
-		top.Sets[b].Epoch = top.Epoch
+	top.ReplicaSets = append(top.ReplicaSets[:0:0], top.ReplicaSets...)
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Epoch = top.Epoch
 	}
-	c.Set(t, top)
+	c.SetTopology(t, top)
 	accept("new")
 	return all
 }
@@ -90,13 +90,13 @@ func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[str
 // that comes before what was chosen, or was never there.
 func (c *cluster) checkEqual(t *testing.T, all map[string]made) {
 	t.Helper()
-	if n := c.Differ(); n != 0 {
+	if n := c.DifferingBuckets(); n != 0 {
 		t.Errorf("%d buckets still differ", n)
 	}
 	for key, made := range all {
-		first := c.Held(t, c.Nodes[0], key)
+		first := c.StoredRecord(t, c.Nodes[0], key)
 		for _, n := range c.Nodes[1:] {
-			if got := c.Held(t, n, key); got.Ballot != first.Ballot || string(got.Item.Value) != string(first.Item.Value) {
+			if got := c.StoredRecord(t, n, key); got.Ballot != first.Ballot || string(got.Item.Value) != string(first.Item.Value) {
 				t.Errorf("%s is %q at %v here and %q at %v there", key, first.Item.Value, first.Ballot, got.Item.Value, got.Ballot)
 			}
 		}
@@ -114,7 +114,7 @@ func (c *cluster) checkEqual(t *testing.T, all map[string]made) {
 }
 
 func after(v version, e unkai.Epoch, b unkai.Ballot) bool {
-	return register.State{Accepted: v.ballot, Epoch: v.epoch}.After(e, b)
+	return register.State{Accepted: v.ballot, Epoch: v.epoch}.IsNewerThan(e, b)
 }
 
 func set(key, value string) unkai.Op {
@@ -128,33 +128,33 @@ func TestComingBack(t *testing.T) {
 		c := newCluster(t, 3, 256)
 		const keys = 10_000
 		for i := range 2 * keys {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
 		}
 		stop := c.run(t)
 		defer stop()
 		time.Sleep(5 * time.Second)
 		away := c.Nodes[2]
-		away.Away.Store(true)
+		away.Unreachable.Store(true)
 		for i := range keys {
-			nodetest.Do(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
 		}
 		time.Sleep(5 * time.Second)
-		if c.Differ() == 0 {
+		if c.DifferingBuckets() == 0 {
 			t.Fatal("it has missed nothing")
 		}
 		bytes, back := c.Bytes.Load(), time.Now().UnixMilli()
-		away.Away.Store(false)
+		away.Unreachable.Store(false)
 		time.Sleep(5 * time.Second)
-		if n := c.Differ(); n != 0 {
+		if n := c.DifferingBuckets(); n != 0 {
 			t.Errorf("%d buckets still differ", n)
 		}
 		for i := range keys {
-			if v := c.Held(t, away, fmt.Sprint("key", i)).Item.Value; string(v) != "after" {
+			if v := c.StoredRecord(t, away, fmt.Sprint("key", i)).Item.Value; string(v) != "after" {
 				t.Fatalf("key%d is %q", i, v)
 			}
 		}
 		t.Logf("%d bytes were exchanged", c.Bytes.Load()-bytes)
-		at := c.Nodes[c.Top.Load().Route(0).Members[0]-1].Verified(0)
+		at := c.Nodes[c.Topology.Load().Route(0).Members[0]-1].Verified(0)
 		if at < back {
 			t.Errorf("bucket 0 was verified %d ms before the return, and not since", back-at)
 		}

@@ -13,45 +13,45 @@ import (
 // Report is how far a repair that was asked for has come at one node, and what was
 // found in the buckets that this node compares.
 type Report struct {
-	ID      uint64 `json:"id"`
-	Begun   int64  `json:"begun"` // milliseconds since 1970
-	Running bool   `json:"running"`
+	ID        uint64 `json:"id"`
+	StartedAt int64  `json:"begun"` // milliseconds since 1970
+	Running   bool   `json:"running"`
 	// Buckets are those that it is about; nil: all.
 	Buckets []unkai.Bucket `json:"buckets,omitempty"`
 	// Equal are those found equal at all their replicas. Of them Busy were written to
 	// whenever they were looked at: what differed was repaired.
-	Equal    Set       `json:"equal,omitempty"`
-	Busy     Set       `json:"busy,omitempty"`
-	Unequal  []Unequal `json:"unequal,omitempty"`
-	Differed Set       `json:"differed,omitempty"` // at first
-	Sent     int64     `json:"brought"`            // records taken over by who lacked them
-	Rounds   int64     `json:"settled"`            // keys that needed a round
-	Failed   int64     `json:"failed"`             // records that a store could not take over
-	Bytes    int64     `json:"bytes"`              // exchanged
+	Equal      BucketSet           `json:"equal,omitempty"`
+	Busy       BucketSet           `json:"busy,omitempty"`
+	Unrepaired []UnrepairedBuckets `json:"unequal,omitempty"`
+	Differed   BucketSet           `json:"differed,omitempty"` // at first
+	Sent       int64               `json:"brought"`            // records taken over by who lacked them
+	Rounds     int64               `json:"settled"`            // keys that needed a round
+	Failed     int64               `json:"failed"`             // records that a store could not take over
+	Bytes      int64               `json:"bytes"`              // exchanged
 }
 
-// Unequal are buckets that could not be found equal, and why not.
-type Unequal struct {
-	Why     string `json:"why"`
-	Buckets Set    `json:"buckets"`
+// UnrepairedBuckets are buckets that could not be found equal, and why not.
+type UnrepairedBuckets struct {
+	Reason  string    `json:"why"`
+	Buckets BucketSet `json:"buckets"`
 }
 
-// Set is a set of buckets, a bit for each.
-type Set []byte
+// BucketSet is a set of buckets, a bit for each.
+type BucketSet []byte
 
 // Add adds a bucket.
-func (s *Set) Add(b unkai.Bucket) {
+func (s *BucketSet) Add(b unkai.Bucket) {
 	if at := int(b) / 8; at >= len(*s) {
-		*s = append(*s, make(Set, at+1-len(*s))...)
+		*s = append(*s, make(BucketSet, at+1-len(*s))...)
 	}
 	(*s)[b/8] |= 1 << (b % 8)
 }
 
 // Has reports whether a bucket is in it.
-func (s Set) Has(b unkai.Bucket) bool { return int(b)/8 < len(s) && s[b/8]&(1<<(b%8)) != 0 }
+func (s BucketSet) Has(b unkai.Bucket) bool { return int(b)/8 < len(s) && s[b/8]&(1<<(b%8)) != 0 }
 
 // Len is how many there are.
-func (s Set) Len() (n int) {
+func (s BucketSet) Len() (n int) {
 	for _, x := range s {
 		n += bits.OnesCount8(x)
 	}
@@ -110,13 +110,13 @@ type requests struct {
 	all []*request
 }
 
-// Request has buckets compared now, those of them that this node compares; nil: all.
+// StartRepair has buckets compared now, those of them that this node compares; nil: all.
 // Its report is kept until some others have come after it. To ask for one that is
 // there already does nothing.
-func (r *Repairer) Request(id uint64, buckets []unkai.Bucket) error {
+func (r *Repairer) StartRepair(id uint64, buckets []unkai.Bucket) error {
 	r.init()
 	d := &request{
-		report: Report{ID: id, Begun: r.Now(), Running: true, Buckets: buckets}, began: time.Now(), open: make([]attempt, len(r.verified)),
+		report: Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets}, began: time.Now(), open: make([]attempt, len(r.verified)),
 	}
 	for i := range d.open {
 		d.open[i].open = buckets == nil
@@ -156,9 +156,9 @@ func (r *Repairer) Report(id uint64) (Report, bool) {
 	for _, d := range slices.Backward(s.all) {
 		if id == 0 || d.report.ID == id {
 			a := d.report
-			a.Equal, a.Busy, a.Differed, a.Unequal = slices.Clone(a.Equal), slices.Clone(a.Busy), slices.Clone(a.Differed), slices.Clone(a.Unequal)
-			for i := range a.Unequal {
-				a.Unequal[i].Buckets = slices.Clone(a.Unequal[i].Buckets)
+			a.Equal, a.Busy, a.Differed, a.Unrepaired = slices.Clone(a.Equal), slices.Clone(a.Busy), slices.Clone(a.Differed), slices.Clone(a.Unrepaired)
+			for i := range a.Unrepaired {
+				a.Unrepaired[i].Buckets = slices.Clone(a.Unrepaired[i].Buckets)
 			}
 			return a, true
 		}
@@ -220,16 +220,16 @@ func (s *requests) note(l *comparison, equal bool) {
 }
 
 func (a *Report) unequal(b unkai.Bucket, why string) {
-	at := slices.IndexFunc(a.Unequal, func(u Unequal) bool { return u.Why == why })
-	if at < 0 && len(a.Unequal) == maxWhys {
+	at := slices.IndexFunc(a.Unrepaired, func(u UnrepairedBuckets) bool { return u.Reason == why })
+	if at < 0 && len(a.Unrepaired) == maxWhys {
 		at = maxWhys - 1
-		a.Unequal[at].Why = "several reasons"
+		a.Unrepaired[at].Reason = "several reasons"
 	}
 	if at < 0 {
-		at = len(a.Unequal)
-		a.Unequal = append(a.Unequal, Unequal{Why: why})
+		at = len(a.Unrepaired)
+		a.Unrepaired = append(a.Unrepaired, UnrepairedBuckets{Reason: why})
 	}
-	a.Unequal[at].Buckets.Add(b)
+	a.Unrepaired[at].Buckets.Add(b)
 }
 
 // reason is why the replicas were not found equal, if they were not.

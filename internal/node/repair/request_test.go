@@ -16,8 +16,8 @@ import (
 func (c *cluster) request(t *testing.T, id uint64, buckets []unkai.Bucket) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		if !n.Away.Load() {
-			if err := n.Request(id, buckets); err != nil {
+		if !n.Unreachable.Load() {
+			if err := n.StartRepair(id, buckets); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -25,7 +25,7 @@ func (c *cluster) request(t *testing.T, id uint64, buckets []unkai.Bucket) {
 }
 
 // ended waits until a repair has ended everywhere, and puts the reports together.
-func (c *cluster) ended(t *testing.T, id uint64) (equal repair.Set, all []repair.Report) {
+func (c *cluster) ended(t *testing.T, id uint64) (equal repair.BucketSet, all []repair.Report) {
 	t.Helper()
 	for range 100 * 60 * 20 {
 		all = all[:0]
@@ -44,7 +44,7 @@ func (c *cluster) ended(t *testing.T, id uint64) (equal repair.Set, all []repair
 		if a.Running {
 			t.Fatalf("it does not end: %+v", a)
 		}
-		for b := range unkai.Bucket(c.Top.Load().Buckets) {
+		for b := range unkai.Bucket(c.Topology.Load().Buckets) {
 			if a.Equal.Has(b) {
 				equal.Add(b)
 			}
@@ -72,8 +72,8 @@ func TestRequest(t *testing.T) {
 		for _, a := range all {
 			sum.Sent, sum.Rounds, sum.Failed, sum.Bytes = sum.Sent+a.Sent, sum.Rounds+a.Rounds, sum.Failed+a.Failed, sum.Bytes+a.Bytes
 			differed += a.Differed.Len()
-			if len(a.Unequal) > 0 {
-				t.Errorf("%+v", a.Unequal)
+			if len(a.Unrepaired) > 0 {
+				t.Errorf("%+v", a.Unrepaired)
 			}
 		}
 		if sum.Sent == 0 || sum.Rounds == 0 || sum.Failed != 0 || sum.Bytes == 0 || differed != 16 {
@@ -92,7 +92,7 @@ func TestRequestHasNoPause(t *testing.T) {
 		before := c.Nodes[0].Stats().Compared
 		c.request(t, 1, []unkai.Bucket{3, 5})
 		synctest.Wait()
-		equal, _ := repair.Set(nil), 0
+		equal, _ := repair.BucketSet(nil), 0
 		for _, n := range c.Nodes {
 			a, _ := n.Report(1)
 			for b := range unkai.Bucket(16) {
@@ -120,7 +120,7 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 		for i := range 500 {
 			c.Accept(t, c.Nodes[i%2], fmt.Sprint("key", i), "here", unkai.MakeBallot(5, 1))
 		}
-		c.Nodes[2].Away.Store(true)
+		c.Nodes[2].Unreachable.Store(true)
 		stop := c.run(t)
 		defer stop()
 		c.request(t, 1, nil)
@@ -130,10 +130,10 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 		}
 		n := 0
 		for _, a := range all {
-			for _, u := range a.Unequal {
+			for _, u := range a.Unrepaired {
 				n += u.Buckets.Len()
-				if !strings.Contains(u.Why, "0000000000000003 is unreachable") {
-					t.Errorf("%q", u.Why)
+				if !strings.Contains(u.Reason, "0000000000000003 is unreachable") {
+					t.Errorf("%q", u.Reason)
 				}
 			}
 		}
@@ -141,11 +141,11 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 			t.Errorf("%d buckets are reported: %+v", n, all)
 		}
 		for b := range unkai.Bucket(16) {
-			if c.Nodes[0].Local.Tree(b).Root != c.Nodes[1].Local.Tree(b).Root {
+			if c.Nodes[0].Local.TreeInfo(b).Root != c.Nodes[1].Local.TreeInfo(b).Root {
 				t.Errorf("bucket %d differs at those that are there", b)
 			}
 		}
-		c.Nodes[2].Away.Store(false)
+		c.Nodes[2].Unreachable.Store(false)
 		c.request(t, 2, nil)
 		if equal, all := c.ended(t, 2); equal.Len() != 16 {
 			t.Errorf("%+v", all)
@@ -157,7 +157,7 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 func TestRequestOfAMuteReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		c.Nodes[1].Mute.Store(true)
+		c.Nodes[1].DropsBucketRPCs.Store(true)
 		stop := c.run(t)
 		defer stop()
 		c.request(t, 1, nil)
@@ -166,9 +166,9 @@ func TestRequestOfAMuteReplica(t *testing.T) {
 			t.Errorf("it was not waited for: %+v", a)
 		}
 		_, all := c.ended(t, 1)
-		for _, u := range all[0].Unequal {
-			if !strings.Contains(u.Why, "0000000000000002 did not respond") {
-				t.Errorf("%q", u.Why)
+		for _, u := range all[0].Unrepaired {
+			if !strings.Contains(u.Reason, "0000000000000002 did not respond") {
+				t.Errorf("%q", u.Reason)
 			}
 		}
 	})
@@ -178,7 +178,7 @@ func TestRequestOfAMuteReplica(t *testing.T) {
 func TestRequestUnderWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		c.Count(t)
+		c.RebuildTrees(t)
 		stop := c.run(t)
 		defer stop()
 		began := time.Now()
@@ -217,23 +217,23 @@ func TestRequestsAreBounded(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		n := c.Nodes[0]
 		for id := range uint64(4) {
-			if err := n.Request(id+1, nil); err != nil {
+			if err := n.StartRepair(id+1, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := n.Request(4, nil); err != nil {
+		if err := n.StartRepair(4, nil); err != nil {
 			t.Errorf("the same once more: %v", err)
 		}
-		if err := n.Request(5, nil); err == nil {
+		if err := n.StartRepair(5, nil); err == nil {
 			t.Error("a fifth was taken")
 		}
-		if err := n.Request(6, []unkai.Bucket{16}); err == nil {
+		if err := n.StartRepair(6, []unkai.Bucket{16}); err == nil {
 			t.Error("a bucket that does not exist was taken")
 		}
 		stop := c.run(t)
 		defer stop()
 		c.ended(t, 4)
-		if err := n.Request(5, nil); err != nil {
+		if err := n.StartRepair(5, nil); err != nil {
 			t.Error(err)
 		}
 		if _, ok := n.Report(1); ok {

@@ -20,9 +20,9 @@ type Restorer struct {
 	Replica  *replica.Local
 	// EnsureReplicated has a round at a key, and tells which ballot was promised for that.
 	EnsureReplicated func(key []byte) (unkai.Ballot, error)
-	// Renew has buckets get a new epoch.
-	Renew func(ctx context.Context, r []topology.Renewal) error
-	Log   *slog.Logger
+	// RenewEpochs has buckets get a new epoch.
+	RenewEpochs func(ctx context.Context, r []topology.EpochRenewal) error
+	Log         *slog.Logger
 
 	due    time.Time // when a new epoch may be asked for
 	pause  time.Duration
@@ -77,13 +77,13 @@ func (h *Restorer) Step(ctx context.Context) {
 		h.due, h.pause, h.at, h.moves = time.Time{}, 0, 0, nil
 		return
 	}
-	if h.Replica.TooManyCorrupt() && !h.warned {
+	if h.Replica.HasTooManyCorrupt() && !h.warned {
 		h.warned = true
 		h.Log.Error("too many corrupt records to restore individually", "records", len(corrupt),
 			"hint", "stop the node, replace the disk or empty its store, and restart it")
 	}
 	top := h.Topology()
-	var renewals []topology.Renewal
+	var renewals []topology.EpochRenewal
 	var ready []replica.CorruptKey
 	moves := map[unkai.Bucket]move{}
 	for _, w := range corrupt {
@@ -93,7 +93,7 @@ func (h *Restorer) Step(ctx context.Context) {
 			ready = append(ready, w)
 		case route.Joining && h.arrives(top, w.Bucket, moves): // and then has a new epoch
 		case len(renewals) == 0 || renewals[len(renewals)-1].Bucket != w.Bucket:
-			renewals = append(renewals, topology.Renewal{Bucket: w.Bucket, Epoch: w.Epoch})
+			renewals = append(renewals, topology.EpochRenewal{Bucket: w.Bucket, Epoch: w.Epoch})
 		}
 	}
 	h.moves = moves
@@ -107,15 +107,15 @@ func (h *Restorer) Step(ctx context.Context) {
 // way, and notes that in moves.
 func (h *Restorer) arrives(top *topology.Topology, b unkai.Bucket, moves map[unkai.Bucket]move) bool {
 	m, ok := h.moves[b]
-	if since := top.Route(b).Since; !ok || m.since != since {
+	if since := top.Route(b).ChangedEpoch; !ok || m.since != since {
 		m = move{since, time.Now()}
 	}
 	moves[b] = m
-	return time.Since(m.seen) < restoreMoves && top.Spares(b, h.Self)
+	return time.Since(m.seen) < restoreMoves && top.CanMigrateWithout(b, h.Self)
 }
 
 // renew asks for a new epoch, when it is time.
-func (h *Restorer) renew(ctx context.Context, renewals []topology.Renewal) {
+func (h *Restorer) renew(ctx context.Context, renewals []topology.EpochRenewal) {
 	now := time.Now()
 	if h.due.IsZero() {
 		h.due = now.Add(restoreGather)
@@ -125,7 +125,7 @@ func (h *Restorer) renew(ctx context.Context, renewals []topology.Renewal) {
 	}
 	h.pause = min(max(2*h.pause, restorePause), restoreRare)
 	h.due = now.Add(h.pause)
-	if err := h.Renew(ctx, renewals); err != nil && ctx.Err() == nil {
+	if err := h.RenewEpochs(ctx, renewals); err != nil && ctx.Err() == nil {
 		h.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 	}

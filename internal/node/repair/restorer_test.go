@@ -42,28 +42,28 @@ func (f *failing) is(key []byte) bool {
 	return f.bad[string(key)]
 }
 
-func (f *failing) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (f *failing) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	if f.is(key) {
-		return store.Found{}, dst, store.ErrDamaged
+		return store.ReadResult{}, dst, store.ErrCorrupt
 	}
 	return f.Engine.Get(b, hash, key, dst, a)
 }
 
-func (f *failing) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, error) {
+func (f *failing) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	if f.is(key) {
-		return store.Found{}, store.ErrDamaged
+		return store.ReadResult{}, store.ErrCorrupt
 	}
 	return f.Engine.Head(b, hash, key)
 }
 
 func (f *failing) Write(w *store.Write) {
 	switch bad := f.is(w.Key); {
-	case bad != w.Heal:
+	case bad != w.ReplaceCorrupt:
 		w.Err = store.ErrConflict
 		if bad {
-			w.Err = store.ErrDamaged
+			w.Err = store.ErrCorrupt
 		}
-		w.Done.WriteDone(w)
+		w.Callback.WriteDone(w)
 		return
 	case bad:
 		old, err := f.Engine.Head(w.Bucket, w.Hash, w.Key)
@@ -73,7 +73,7 @@ func (f *failing) Write(w *store.Write) {
 		f.mu.Lock()
 		delete(f.bad, string(w.Key))
 		f.mu.Unlock()
-		w.Heal, w.Expect, w.Promised = false, old.Record.Ballot, old.Record.Promise
+		w.ReplaceCorrupt, w.ExpectedBallot, w.ExpectedPromise = false, old.Record.Ballot, old.Record.Promise
 	}
 	f.Engine.Write(w)
 }
@@ -94,7 +94,7 @@ func (f *failing) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range f.Engine.Scan(b) {
 			if f.is(e.Key) {
-				e, err = store.Entry{Hash: e.Hash, Key: e.Key}, store.ErrDamaged
+				e, err = store.Entry{Hash: e.Hash, Key: e.Key}, store.ErrCorrupt
 				if f.nameless {
 					e = store.Entry{}
 				}
@@ -111,7 +111,7 @@ type hurt struct {
 	*cluster
 	*failing
 	restorer *repair.Restorer
-	renewed  []topology.Renewal
+	renewed  []topology.EpochRenewal
 	asked    int
 }
 
@@ -128,13 +128,13 @@ func newHurt(t *testing.T, size, who int) *hurt {
 	})
 	n := h.Nodes[who-1]
 	h.restorer = &repair.Restorer{
-		Self: n.ID, Topology: h.Top.Load, Replica: n.Local, EnsureReplicated: n.Coordinator.EnsureKey, Log: n.Log,
-		Renew: func(_ context.Context, r []topology.Renewal) error {
+		Self: n.ID, Topology: h.Topology.Load, Replica: n.Local, EnsureReplicated: n.Coordinator.EnsureKeyReplicated, Log: n.Log,
+		RenewEpochs: func(_ context.Context, r []topology.EpochRenewal) error {
 			h.asked++
-			next, ok := h.Top.Load().Renew(r)
+			next, ok := h.Topology.Load().RenewEpochs(r)
 			if ok {
 				h.renewed = append(h.renewed, r...)
-				h.Set(t, next)
+				h.SetTopology(t, next)
 			}
 			return nil
 		},
@@ -161,14 +161,14 @@ func TestDamageIsRestored(t *testing.T) {
 			for i := range 60 {
 				key := fmt.Sprint("key", i)
 				keys = append(keys, key)
-				nodetest.Do(h.Nodes[0].Coordinator, set(key, "everywhere"))
+				nodetest.RunOps(h.Nodes[0].Coordinator, set(key, "everywhere"))
 				if i%2 == 0 { // the last value is chosen by the damaged one and one other
-					third.Deaf.Store(true)
-					nodetest.Do(other.Coordinator, set(key, "chosen"))
-					third.Deaf.Store(false)
+					third.DropsReplicaCalls.Store(true)
+					nodetest.RunOps(other.Coordinator, set(key, "chosen"))
+					third.DropsReplicaCalls.Store(false)
 				}
 			}
-			h.Count(t)
+			h.RebuildTrees(t)
 			h.Now.Store(1_800_000_000_000) // ballots rise with the clock
 			h.damage(keys...)
 			want := func(i int) string {
@@ -179,8 +179,8 @@ func TestDamageIsRestored(t *testing.T) {
 			}
 			check := func(when string) {
 				for i, key := range keys {
-					first := h.Top.Load().Route(h.Call(key).Bucket).Members[0]
-					r := nodetest.Do(h.Nodes[first-1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})
+					first := h.Topology.Load().Route(h.NewCall(key).Bucket).Members[0]
+					r := nodetest.RunOps(h.Nodes[first-1].Coordinator, unkai.Op{Kind: unkai.Get, Key: []byte(key)})
 					if string(r[0].Item.Value) != want(i) {
 						t.Fatalf("%s %s is %q (%v), want %q", when, key, r[0].Item.Value, r[0].Err, want(i))
 					}
@@ -188,28 +188,28 @@ func TestDamageIsRestored(t *testing.T) {
 			}
 			check("before it is restored")
 			for _, key := range keys { // not each question comes to this replica
-				n.Local.Read(h.Call(key))
+				n.Local.Read(h.NewCall(key))
 			}
-			if got := n.Local.Corrupt(); got != 60 {
+			if got := n.Local.CorruptCount(); got != 60 {
 				t.Errorf("%d keys are known to be damaged", got)
 			}
 			h.restores(t, 5*time.Second)
-			if len(h.bad) > 0 || n.Local.Corrupt() != 0 || n.Local.Restored() != 60 {
-				t.Errorf("%d records are still damaged; %d known, %d restored", len(h.bad), n.Local.Corrupt(), n.Local.Restored())
+			if len(h.bad) > 0 || n.Local.CorruptCount() != 0 || n.Local.RestoredCount() != 60 {
+				t.Errorf("%d records are still damaged; %d known, %d restored", len(h.bad), n.Local.CorruptCount(), n.Local.RestoredCount())
 			}
 			check("afterwards")
 			for i, key := range keys {
-				if got := h.Held(t, n, key); string(got.Item.Value) != want(i) {
+				if got := h.StoredRecord(t, n, key); string(got.Item.Value) != want(i) {
 					t.Errorf("its replica holds %q of %s, want %q", got.Item.Value, key, want(i))
 				}
 			}
 			if h.asked != 1 || len(h.renewed) > 16 {
 				t.Errorf("the managers were asked %d times, for %d buckets", h.asked, len(h.renewed))
 			}
-			h.Count(t)
+			h.RebuildTrees(t)
 			h.pass(t)
 			h.pass(t)
-			if d := h.Differ(); d != 0 {
+			if d := h.DifferingBuckets(); d != 0 {
 				t.Errorf("%d buckets differ", d)
 			}
 		}
@@ -224,10 +224,10 @@ func TestDamageIsNotWrittenOver(t *testing.T) {
 		h := newHurt(t, 3, 2)
 		n := h.Nodes[1]
 		promised := unkai.MakeBallot(1<<40, 3)
-		p := h.Call("k")
+		p := h.NewCall("k")
 		p.Ballot = promised
 		n.Local.Prepare(p)
-		late := h.Call("k")
+		late := h.NewCall("k")
 		late.Ballot, late.Item = promised, unkai.Item{Value: []byte("late"), CAS: 1}
 		h.damage("k")
 		low := unkai.MakeBallot(1<<30, 1)
@@ -247,7 +247,7 @@ func TestDamageIsNotWrittenOver(t *testing.T) {
 			}
 			late.Epoch = p.Epoch
 		}
-		q := h.Call("k")
+		q := h.NewCall("k")
 		q.Ballot = low
 		if n.Local.Prepare(q); q.Status != replica.Failed {
 			t.Errorf("it promises, %v, without knowing what it has accepted", q.Status)
@@ -264,20 +264,20 @@ func TestDamageThatComesAndGoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHurt(t, 3, 2)
 		n := h.Nodes[1]
-		nodetest.Do(h.Nodes[0].Coordinator, set("k", "v"))
-		held := h.Held(t, n, "k").Promise.Counter()
+		nodetest.RunOps(h.Nodes[0].Coordinator, set("k", "v"))
+		held := h.StoredRecord(t, n, "k").Promise.Counter()
 		h.damage("k")
-		read := h.Call("k")
+		read := h.NewCall("k")
 		n.Local.Read(read)
 		h.mu.Lock()
 		clear(h.bad)
 		h.mu.Unlock()
-		next, ok := h.Top.Load().Renew([]topology.Renewal{{Bucket: read.Bucket, Epoch: read.Epoch}})
+		next, ok := h.Topology.Load().RenewEpochs([]topology.EpochRenewal{{Bucket: read.Bucket, Epoch: read.Epoch}})
 		if !ok {
 			t.Fatal("not renewed")
 		}
-		h.Set(t, next)
-		p := h.Call("k")
+		h.SetTopology(t, next)
+		p := h.NewCall("k")
 		p.Ballot = unkai.MakeBallot(held+1<<20, 3)
 		if n.Local.Prepare(p); p.Status != replica.OK {
 			t.Fatalf("%v %v", p.Status, p.Err)
@@ -297,19 +297,19 @@ func TestDamageOfWhatNobodyElseHolds(t *testing.T) {
 			h := newHurt(t, size, 2)
 			n := h.Nodes[1]
 			h.Accept(t, n, "k", "alone", unkai.MakeBallot(1<<20, 2))
-			nodetest.Do(h.Nodes[0].Coordinator, set("both", "v"))
+			nodetest.RunOps(h.Nodes[0].Coordinator, set("both", "v"))
 			h.damage("k", "both")
 			for _, key := range []string{"k", "both"} {
-				n.Local.Read(h.Call(key))
+				n.Local.Read(h.NewCall(key))
 			}
 			h.restores(t, 5*time.Second)
-			if len(h.bad) > 0 || n.Local.Corrupt() != 0 {
+			if len(h.bad) > 0 || n.Local.CorruptCount() != 0 {
 				t.Errorf("of %d: still damaged: %v", size, h.bad)
 			}
-			if got := h.Held(t, n, "k"); got.Item.Exists() {
+			if got := h.StoredRecord(t, n, "k"); got.Item.Exists() {
 				t.Errorf("of %d: it holds %q", size, got.Item.Value)
 			}
-			if got := h.Held(t, n, "both"); string(got.Item.Value) != "v" {
+			if got := h.StoredRecord(t, n, "both"); string(got.Item.Value) != "v" {
 				t.Errorf("of %d: it holds %q", size, got.Item.Value)
 			}
 		}
@@ -325,7 +325,7 @@ func TestRenewalsAreRare(t *testing.T) {
 		for i := range 1200 {
 			key := fmt.Sprint("key", i)
 			h.damage(key)
-			n.Local.Read(h.Call(key))
+			n.Local.Read(h.NewCall(key))
 			h.restorer.Step(t.Context())
 			time.Sleep(time.Second)
 		}
@@ -352,32 +352,32 @@ func TestDamageOnTheWay(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHurt(t, c.size, 1)
-				nodetest.Do(h.Nodes[0].Coordinator, set("k", "v"))
+				nodetest.RunOps(h.Nodes[0].Coordinator, set("k", "v"))
 				become := func(next topology.Topology, err error) {
 					t.Helper()
 					if err != nil {
 						t.Fatal(err)
 					}
-					h.Set(t, next)
+					h.SetTopology(t, next)
 				}
-				top := h.Top.Load
+				top := h.Topology.Load
 				become(top().Join(topology.Node{ID: 9, Weight: 1}))
-				become(top().Begin(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{1, 9}}, nil, 1))
-				become(top().Proceed(nil, nil, 16, nil), nil)
+				become(top().StartJob(topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{1, 9}}, nil, 1))
+				become(top().AdvanceMigrations(nil, nil, 16, nil), nil)
 				h.damage("k")
-				k := h.Call("k")
+				k := h.NewCall("k")
 				h.Nodes[0].Local.Read(k)
-				if h.Nodes[0].Local.Corrupt() != 1 || !top().Route(k.Bucket).Joining {
-					t.Fatalf("%d corrupt keys, %+v", h.Nodes[0].Local.Corrupt(), top().Sets[k.Bucket])
+				if h.Nodes[0].Local.CorruptCount() != 1 || !top().Route(k.Bucket).Joining {
+					t.Fatalf("%d corrupt keys, %+v", h.Nodes[0].Local.CorruptCount(), top().ReplicaSets[k.Bucket])
 				}
 				h.restores(t, max(c.back/2, 30*time.Second)*4/5)
 				if c.back > 10*time.Second && h.asked > 0 || c.arrives && h.asked > 0 {
-					t.Errorf("it was sent back: %+v", top().Sets[k.Bucket])
+					t.Errorf("it was sent back: %+v", top().ReplicaSets[k.Bucket])
 				}
 				if c.arrives {
 					tried := false // to restore it
 					h.restorer.EnsureReplicated = func([]byte) (unkai.Ballot, error) { tried = true; return 0, errors.New("not now") }
-					become(top().Proceed([]unkai.Bucket{k.Bucket}, nil, 16, nil), nil)
+					become(top().AdvanceMigrations([]unkai.Bucket{k.Bucket}, nil, 16, nil), nil)
 					h.restores(t, 5*time.Second)
 					if h.asked > 0 || !tried {
 						t.Errorf("%d new epochs were asked for; restored: %v", h.asked, tried)
@@ -385,7 +385,7 @@ func TestDamageOnTheWay(t *testing.T) {
 					return
 				}
 				h.restores(t, c.back)
-				if s := top().Sets[k.Bucket]; len(s.Joining) > 0 || h.asked == 0 {
+				if s := top().ReplicaSets[k.Bucket]; len(s.Joining) > 0 || h.asked == 0 {
 					t.Errorf("it does not arrive and is not sent back: %+v", s)
 				}
 			})
@@ -400,11 +400,11 @@ func TestScrub(t *testing.T) {
 		n := h.Nodes[1]
 		long := string(make([]byte, 64<<10))
 		for i := range 320 { // 20 MiB
-			nodetest.Do(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), long))
+			nodetest.RunOps(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), long))
 		}
-		h.Count(t)
+		h.RebuildTrees(t)
 		h.damage("key7", "key300")
-		s := &replica.Scrubber{Replica: n.Local, Failed: func(b unkai.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
+		s := &replica.Scrubber{Replica: n.Local, OnError: func(b unkai.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
 		began := time.Now()
 		for b := range unkai.Bucket(16) {
 			if err := s.Scrub(t.Context(), b, 0); err != nil {
@@ -414,8 +414,8 @@ func TestScrub(t *testing.T) {
 		if took := time.Since(began); took < 19*time.Second/8 || took > 20*time.Second/2 {
 			t.Errorf("as fast as it can, 20 MiB take %v", took)
 		}
-		if got := s.Stats(); got.Damaged != 2 || got.Records < 320 || n.Local.Corrupt() != 2 {
-			t.Errorf("%+v, %d keys are known to be damaged", got, n.Local.Corrupt())
+		if got := s.Stats(); got.Corrupt != 2 || got.Records < 320 || n.Local.CorruptCount() != 2 {
+			t.Errorf("%+v, %d keys are known to be damaged", got, n.Local.CorruptCount())
 		}
 		h.restores(t, 5*time.Second)
 		if len(h.bad) > 0 {
@@ -430,7 +430,7 @@ func TestScrub(t *testing.T) {
 			t.Errorf("%d records in half of the time", got)
 		}
 		time.Sleep(40 * time.Hour)
-		if got := s.Stats(); got.Passes != 1 || got.Damaged != 2 {
+		if got := s.Stats(); got.Passes != 1 || got.Corrupt != 2 {
 			t.Errorf("%+v", got)
 		}
 		cancel()
@@ -444,28 +444,28 @@ func TestScrubOfWhatHasNoName(t *testing.T) {
 		h := newHurt(t, 3, 2)
 		n := h.Nodes[1]
 		for i := range 50 {
-			nodetest.Do(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "v"))
+			nodetest.RunOps(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "v"))
 		}
-		h.Count(t)
+		h.RebuildTrees(t)
 		h.Now.Store(1_800_000_000_000) // ballots rise with the clock
 		h.damage("key7")
 		h.nameless = true
 		s := &replica.Scrubber{Replica: n.Local}
-		b := h.Call("key7").Bucket
+		b := h.NewCall("key7").Bucket
 		if err := s.Scrub(t.Context(), b, 0); err != nil {
 			t.Fatal(err)
 		}
-		if !n.Local.Unfit(b) {
+		if !n.Local.NeedsRebuild(b) {
 			t.Fatal("the tree still tells of what is damaged")
 		}
-		h.Count(t)
+		h.RebuildTrees(t)
 		for range 8 {
 			h.pass(t)
 			h.restores(t, time.Second)
-			h.Count(t)
+			h.RebuildTrees(t)
 		}
-		if len(h.bad) > 0 || n.Local.Corrupt() != 0 || h.Differ() != 0 {
-			t.Errorf("%v, %d buckets differ", h.bad, h.Differ())
+		if len(h.bad) > 0 || n.Local.CorruptCount() != 0 || h.DifferingBuckets() != 0 {
+			t.Errorf("%v, %d buckets differ", h.bad, h.DifferingBuckets())
 		}
 	})
 }
@@ -477,27 +477,27 @@ func TestDamageHoldsUpNoBucket(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHurt(t, 3, 2)
 			for i := range 200 {
-				nodetest.Do(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "value"))
+				nodetest.RunOps(h.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "value"))
 			}
-			h.Count(t)
+			h.RebuildTrees(t)
 			h.damage(fmt.Sprint("key", 7), fmt.Sprint("key", 8), fmt.Sprint("key", 9))
 			if started {
-				h.Nodes[1].Local = replica.New(h.failing, 2, h.Top.Load)
+				h.Nodes[1].Local = replica.New(h.failing, 2, h.Topology.Load)
 				h.Nodes[1].Replica = h.Nodes[1].Local
-				h.Count(t)
+				h.RebuildTrees(t)
 			}
-			h.Begin(t)
-			h.Move(t, 5*time.Second)
+			h.StartAttach(t)
+			h.RunMigrators(t, 5*time.Second)
 			said := 0
-			for _, m := range h.Movers[:3] {
-				if transferred, _ := m.Transferred(); slices.Equal(transferred, h.Moving()) {
+			for _, m := range h.Migrators[:3] {
+				if transferred, _ := m.TransferredBuckets(); slices.Equal(transferred, h.MigratingBuckets()) {
 					said++
 				}
 			}
 			if said < 2 {
 				t.Errorf("%d of 3 replicas have transferred everything", said)
 			}
-			if h.Nodes[1].Local.Corrupt() == 0 {
+			if h.Nodes[1].Local.CorruptCount() == 0 {
 				t.Error("nobody has noted what is damaged")
 			}
 		})
@@ -508,16 +508,16 @@ func TestDamageHoldsUpNoBucket(t *testing.T) {
 func TestDamagedTombstoneIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHurt(t, 3, 2)
-		nodetest.Do(h.Nodes[0].Coordinator, set("k", "v"))
-		nodetest.Do(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
-		was := h.Held(t, h.Nodes[0], "k")
+		nodetest.RunOps(h.Nodes[0].Coordinator, set("k", "v"))
+		nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
+		was := h.StoredRecord(t, h.Nodes[0], "k")
 		h.damage("k")
-		c := h.Call("k")
-		gone := []replica.Gone{{Hash: c.Hash, Key: c.Key, Ballot: was.Ballot, Epoch: was.Epoch}}
-		if level := h.Nodes[0].CanPurge(t.Context(), c.Bucket, gone); level[0].Held != replica.HeldOther {
+		c := h.NewCall("k")
+		gone := []replica.Tombstone{{Hash: c.Hash, Key: c.Key, Ballot: was.Ballot, Epoch: was.Epoch}}
+		if level := h.Nodes[0].CanPurge(t.Context(), c.Bucket, gone); level[0].Reason != replica.BlockedByStaleReplica {
 			t.Errorf("it waits for %+v", level[0])
 		}
-		if got := h.Nodes[1].Local.Corrupt(); got != 1 {
+		if got := h.Nodes[1].Local.CorruptCount(); got != 1 {
 			t.Errorf("%d keys are known to be damaged", got)
 		}
 	})
@@ -530,24 +530,24 @@ func TestDamageBelowTheFloor(t *testing.T) {
 		h := newHurt(t, 3, 2)
 		n := h.Nodes[1]
 		for _, key := range []string{"kept", "gone"} {
-			nodetest.Do(h.Nodes[0].Coordinator, set(key, "v"))
+			nodetest.RunOps(h.Nodes[0].Coordinator, set(key, "v"))
 			if key == "gone" {
-				nodetest.Do(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+				nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
 			}
-			h.Count(t)
-			c := h.Call(key)
+			h.RebuildTrees(t)
+			c := h.NewCall(key)
 			high := unkai.MakeBallot(1<<40, 1)
 			done := make(chan error, 1)
-			h.Engine.Write(&store.Write{Bucket: c.Bucket, Hash: 1, Key: []byte("other"), Record: store.Record{Promise: high}, Done: told(done)})
+			h.Engine.Write(&store.Write{Bucket: c.Bucket, Hash: 1, Key: []byte("other"), Record: store.Record{Promise: high}, Callback: told(done)})
 			if err := errors.Join(<-done, h.Purge(c.Bucket, 1, []byte("other"), 0)); err != nil {
 				t.Fatal(err)
 			}
 			h.damage(key)
 			n.Local.Read(c)
 			h.restores(t, 5*time.Second)
-			want := h.Held(t, h.Nodes[0], key)
-			if got := h.Held(t, n, key); n.Local.Corrupt() != 0 || got.Ballot != want.Ballot || got.Tombstone != want.Tombstone {
-				t.Errorf("%s: %d are known to be damaged, and it is %+v, want %+v", key, n.Local.Corrupt(), got, want)
+			want := h.StoredRecord(t, h.Nodes[0], key)
+			if got := h.StoredRecord(t, n, key); n.Local.CorruptCount() != 0 || got.Ballot != want.Ballot || got.Tombstone != want.Tombstone {
+				t.Errorf("%s: %d are known to be damaged, and it is %+v, want %+v", key, n.Local.CorruptCount(), got, want)
 			}
 		}
 	})
@@ -561,29 +561,29 @@ func TestDamagedTombstoneLeavesItsFloor(t *testing.T) {
 		for size := 2; size <= 3; size++ {
 			h := newHurt(t, size, 2)
 			n := h.Nodes[1]
-			nodetest.Do(h.Nodes[0].Coordinator, set("k", "v"))
-			nodetest.Do(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
-			c := h.Call("k")
+			nodetest.RunOps(h.Nodes[0].Coordinator, set("k", "v"))
+			nodetest.RunOps(h.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: []byte("k")})
+			c := h.NewCall("k")
 			var floor unkai.Ballot
 			for _, o := range h.Nodes {
 				if o == n {
 					continue
 				}
-				if err := o.Engine.Purge(c.Bucket, c.Hash, c.Key, h.Held(t, o, "k").Ballot); err != nil {
+				if err := o.Engine.Purge(c.Bucket, c.Hash, c.Key, h.StoredRecord(t, o, "k").Ballot); err != nil {
 					t.Fatal(err)
 				}
-				floor = max(floor, o.Engine.Floor(c.Bucket))
+				floor = max(floor, o.Engine.MinBallot(c.Bucket))
 			}
 			h.damage("k")
 			n.Local.Read(c)
 			h.restores(t, 5*time.Second)
-			if n.Local.Corrupt() != 0 {
+			if n.Local.CorruptCount() != 0 {
 				t.Fatalf("of %d: it is still damaged", size)
 			}
-			if err := h.Purge(c.Bucket, c.Hash, c.Key, h.Held(t, n, "k").Ballot); err != nil {
+			if err := h.Purge(c.Bucket, c.Hash, c.Key, h.StoredRecord(t, n, "k").Ballot); err != nil {
 				t.Fatal(err)
 			}
-			if got := h.Floor(c.Bucket); floor == 0 || got < floor {
+			if got := h.MinBallot(c.Bucket); floor == 0 || got < floor {
 				t.Errorf("of %d: forgotten up to %v where it was damaged, and up to %v elsewhere", size, got, floor)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 
 // root is what another replica says of a bucket.
 type root struct {
-	state   exchange.State
+	state   exchange.Status
 	depth   int
 	sum     uint64
 	records int64
@@ -24,7 +24,7 @@ func (r *Repairer) compareRoots(ctx context.Context, looks []comparison) {
 	shared := map[unkai.NodeID][]int{}
 	var order []unkai.NodeID
 	for i := range looks {
-		for _, id := range looks[i].route.Present() {
+		for _, id := range looks[i].route.CurrentReplicas() {
 			if id == r.Self {
 				continue
 			}
@@ -51,10 +51,10 @@ func (r *Repairer) compareRoots(ctx context.Context, looks []comparison) {
 			case k >= len(answers[n]):
 				l.lacks(foreign, id)
 				continue
-			case answers[n][k].state == exchange.StateUnknown:
+			case answers[n][k].state == exchange.StatusUnknown:
 				l.lacks(counting, id)
 				continue
-			case answers[n][k].state != exchange.StateOK || answers[n][k].depth < merkle.MinDepth || answers[n][k].depth > merkle.MaxDepth:
+			case answers[n][k].state != exchange.StatusOK || answers[n][k].depth < merkle.MinDepth || answers[n][k].depth > merkle.MaxDepth:
 				l.lacks(foreign, id)
 				continue
 			}
@@ -77,7 +77,7 @@ func (r *Repairer) again(ctx context.Context, looks []comparison) {
 	}
 	r.compareRoots(ctx, repaired)
 	for i := range repaired {
-		if l := &repaired[i]; l.all && l.mine.Known && !l.differ {
+		if l := &repaired[i]; l.all && l.mine.Built && !l.differ {
 			r.found(l, true)
 		}
 	}
@@ -86,19 +86,19 @@ func (r *Repairer) again(ctx context.Context, looks []comparison) {
 func (r *Repairer) askRoots(ctx context.Context, id unkai.NodeID, looks []comparison, which []int) []root {
 	out := make([]root, 0, len(which))
 	for part := range slices.Chunk(which, exchange.MaxBuckets) {
-		q := append(make([]byte, 0, 1+exchange.BucketLen*len(part)), byte(exchange.AskRoots))
+		q := append(make([]byte, 0, 1+exchange.BucketRefLen*len(part)), byte(exchange.MsgRoots))
 		for _, i := range part {
-			q = exchange.AppendBucket(q, looks[i].bucket, looks[i].route.Epoch)
+			q = exchange.AppendBucketRef(q, looks[i].bucket, looks[i].route.Epoch)
 		}
-		reply, err := r.Exchange(ctx, id, q)
+		reply, err := r.Call(ctx, id, q)
 		if err != nil {
 			return out
 		}
-		in := wire.Read(reply)
+		in := wire.NewReader(reply)
 		for range part {
-			out = append(out, root{exchange.State(in.U8()), int(in.U8()), in.U64(), int64(in.U32())})
+			out = append(out, root{exchange.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())})
 		}
-		if in.End() != nil {
+		if in.Finish() != nil {
 			return out[:len(out)-len(part)]
 		}
 	}

@@ -12,31 +12,31 @@ import (
 	"unkai/internal/store"
 )
 
-// Serve answers another node's question. It may wait for this node's disk, and for
+// Handle answers another node's question. It may wait for this node's disk, and for
 // other nodes.
-func (r *Repairer) Serve(k exchange.Kind, in *wire.Reader) ([]byte, error) {
-	if k == exchange.AskRoots {
+func (r *Repairer) Handle(k exchange.Kind, in *wire.Reader) ([]byte, error) {
+	if k == exchange.MsgRoots {
 		return r.serveRoots(in)
 	}
-	b, e := exchange.ReadBucket(in)
+	b, e := exchange.ReadBucketRef(in)
 	if in.Failed() || int(b) >= r.Topology().Buckets {
 		return nil, wire.ErrMalformed
 	}
 	if !r.holds(b, e) {
-		return []byte{byte(exchange.StateFenced)}, nil
+		return []byte{byte(exchange.StatusFenced)}, nil
 	}
 	switch k {
-	case exchange.AskSums:
+	case exchange.MsgDigests:
 		return r.serveSums(in, b)
-	case exchange.AskList:
+	case exchange.MsgListVersions:
 		return r.serveList(in, b)
-	case exchange.AskRecords:
+	case exchange.MsgFetchRecords:
 		return r.serveRecords(in, b)
-	case exchange.AskInstall:
+	case exchange.MsgInstall:
 		return r.serveInstall(in, b, e)
-	case exchange.AskReplicate:
+	case exchange.MsgReplicate:
 		return r.serveReplicate(in)
-	case exchange.AskPurge:
+	case exchange.MsgCanPurge:
 		return r.servePurge(in, b)
 	default:
 		return nil, wire.ErrMalformed
@@ -46,7 +46,7 @@ func (r *Repairer) Serve(k exchange.Kind, in *wire.Reader) ([]byte, error) {
 // holds reports whether this node is a present replica of a bucket in that epoch.
 func (r *Repairer) holds(b unkai.Bucket, e unkai.Epoch) bool {
 	route := r.Topology().Route(b)
-	return route.Epoch == e && slices.Contains(route.Present(), r.Self)
+	return route.Epoch == e && slices.Contains(route.CurrentReplicas(), r.Self)
 }
 
 // rootLen is the length of what is said of a root.
@@ -54,18 +54,18 @@ const rootLen = 14
 
 func (r *Repairer) serveRoots(in *wire.Reader) ([]byte, error) {
 	buckets := r.Topology().Buckets
-	out := make([]byte, 0, min(in.Len()/exchange.BucketLen, exchange.MaxBuckets)*rootLen)
+	out := make([]byte, 0, min(in.Len()/exchange.BucketRefLen, exchange.MaxBuckets)*rootLen)
 	for n := 0; in.Len() > 0; n++ {
-		b, e := exchange.ReadBucket(in)
+		b, e := exchange.ReadBucketRef(in)
 		if in.Failed() || int(b) >= buckets || n >= exchange.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
-		t, s := r.Replica.Tree(b), exchange.StateOK
+		t, s := r.Replica.TreeInfo(b), exchange.StatusOK
 		switch {
 		case !r.holds(b, e):
-			s = exchange.StateFenced
-		case !t.Known:
-			s = exchange.StateUnknown
+			s = exchange.StatusFenced
+		case !t.Built:
+			s = exchange.StatusUnknown
 		}
 		out = wire.AppendU32(wire.AppendU64(append(out, byte(s), byte(t.Depth)), t.Root), uint32(t.Records))
 	}
@@ -78,7 +78,7 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 		in.Fail()
 		level = 0
 	}
-	nodes = make([]uint32, in.List(4, maxNodes))
+	nodes = make([]uint32, in.ListLen(4, maxNodes))
 	for i := range nodes {
 		nodes[i] = in.U32()
 	}
@@ -87,14 +87,14 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 
 func (r *Repairer) serveSums(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	level, nodes := readNodes(in)
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	sums, ok := r.Replica.Sums(nil, b, level, slices.Values(nodes))
+	sums, ok := r.Replica.AppendDigests(nil, b, level, slices.Values(nodes))
 	if !ok {
-		return []byte{byte(exchange.StateUnknown)}, nil
+		return []byte{byte(exchange.StatusUnknown)}, nil
 	}
-	out := wire.AppendU32([]byte{byte(exchange.StateOK)}, uint32(len(sums)))
+	out := wire.AppendU32([]byte{byte(exchange.StatusOK)}, uint32(len(sums)))
 	for _, s := range sums {
 		out = wire.AppendU64(out, s)
 	}
@@ -103,14 +103,14 @@ func (r *Repairer) serveSums(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 
 func (r *Repairer) serveList(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	level, nodes := readNodes(in)
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
 	const head = 1 + 8
-	out := wire.AppendU32(wire.AppendU64([]byte{byte(exchange.StateOK)}, uint64(r.Replica.Forgot(b))), 0)
+	out := wire.AppendU32(wire.AppendU64([]byte{byte(exchange.StatusOK)}, uint64(r.Replica.DurableMinBallot(b))), 0)
 	n := uint32(0)
-	err := r.Replica.Under(b, level, setOf(nodes), func(e *store.Entry) bool {
-		out = appendVersion(out, e.Key, &version{e.Hash, replica.Sum(&e.Record), e.Record.Epoch, e.Record.Tombstone})
+	err := r.Replica.ScanSubtrees(b, level, setOf(nodes), func(e *store.Entry) bool {
+		out = appendVersion(out, e.Key, &version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone})
 		n++
 		return len(out) < maxList
 	})
@@ -118,9 +118,9 @@ func (r *Repairer) serveList(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 		return nil, err
 	}
 	if len(out) >= maxList {
-		return []byte{byte(exchange.StateTooLarge)}, nil
+		return []byte{byte(exchange.StatusTooLarge)}, nil
 	}
-	if err := r.Replica.Durable(); err != nil { // what others are told of must not be lost
+	if err := r.Replica.Sync(); err != nil { // what others are told of must not be lost
 		return nil, err
 	}
 	copy(out[head:], wire.AppendU32(nil, n))
@@ -136,18 +136,18 @@ func setOf(nodes []uint32) map[uint32]struct{} {
 }
 
 func (r *Repairer) serveRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
-	wanted := make([]want, in.List(17, maxKeys))
+	wanted := make([]want, in.ListLen(17, maxKeys))
 	for i := range wanted {
 		wanted[i].hash, wanted[i].ballot, wanted[i].key = in.U64(), unkai.Ballot(in.U64()), in.Key()
 	}
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
 	entries, err := r.records(b, wanted)
 	if err != nil {
 		return nil, err
 	}
-	out := wire.AppendU32([]byte{byte(exchange.StateOK)}, uint32(len(entries)))
+	out := wire.AppendU32([]byte{byte(exchange.StatusOK)}, uint32(len(entries)))
 	for i := range entries {
 		out = appendEntry(out, &entries[i])
 	}
@@ -171,7 +171,7 @@ func (r *Repairer) records(b unkai.Bucket, wanted []want) ([]entry, error) {
 			break
 		}
 		f, _, err := r.Replica.Get(b, w.hash, w.key, nil)
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			continue
 		}
 		if err != nil {
@@ -180,8 +180,8 @@ func (r *Repairer) records(b unkai.Bucket, wanted []want) ([]entry, error) {
 		if f.Record.Ballot != w.ballot {
 			continue
 		}
-		out = append(out, entry{w.hash, w.key, f.Record, f.Fetched, f.Accessed})
-		size += len(w.key) + f.Size + store.MaxRecordOverhead
+		out = append(out, entry{w.hash, w.key, f.Record, f.Fetched, f.LastAccess})
+		size += len(w.key) + f.ValueLen + store.MaxRecordOverhead
 	}
 	return out, nil
 }

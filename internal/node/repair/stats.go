@@ -31,23 +31,23 @@ type counters struct {
 
 // Stats counts what was compared and repaired since the start.
 type Stats struct {
-	Compared int64 // buckets compared by this node with all other replicas
-	Differed int64 // of those, not equal at the first look
-	Counted  int64 // buckets counted anew
+	Compared     int64 // buckets compared by this node with all other replicas
+	Differed     int64 // of those, not equal at the first look
+	TreesRebuilt int64 // buckets counted anew
 	// Unreconciled is how many keys were not equal everywhere when their buckets were
 	// looked at last, as far as this node compares them.
 	Unreconciled int64
-	// Oldest is when the bucket was last found equal at all its replicas for which
+	// OldestVerifiedAt is when the bucket was last found equal at all its replicas for which
 	// that is longest ago, among those that this node compares; 0: all of them just
 	// were, or there is none. In milliseconds since 1970.
-	Oldest int64
-	Bucket unkai.Bucket // which that is
+	OldestVerifiedAt int64
+	OldestBucket     unkai.Bucket // which that is
 }
 
 // Stats are the counters at this moment.
 func (r *Repairer) Stats() Stats {
 	r.init()
-	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load(), Counted: r.stats.counted.Load()}
+	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load(), TreesRebuilt: r.stats.counted.Load()}
 	top := r.Topology()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
@@ -58,12 +58,12 @@ func (r *Repairer) Stats() Stats {
 		v.mu.Lock()
 		s.Unreconciled += v.differ
 		if at := max(v.at, v.first); v.first != 0 && at < oldest {
-			oldest, s.Bucket = at, unkai.Bucket(b)
+			oldest, s.OldestBucket = at, unkai.Bucket(b)
 		}
 		v.mu.Unlock()
 	}
 	if oldest != math.MaxInt64 {
-		s.Oldest = oldest
+		s.OldestVerifiedAt = oldest
 	}
 	return s
 }

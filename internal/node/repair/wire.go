@@ -106,12 +106,12 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 	e.fetched = in.U8()&markFetched != 0
 	e.accessed = in.U32()
 	e.key = in.Key()
-	raw := in.Take(int(in.U32()))
+	raw := in.Next(int(in.U32()))
 	if in.Failed() || len(e.key) == 0 || len(e.key) > unkai.MaxKeyLen || e.hash != space.Hash(e.key) || space.Bucket(e.hash) != b {
 		return e, wire.ErrMalformed
 	}
 	if e.record, err = store.DecodeRecord(e.key, raw); err == nil {
-		err = replica.CheckReach(e.record.Ballot, e.record.Promise)
+		err = replica.ValidateBallots(e.record.Ballot, e.record.Promise)
 	}
 	return e, err
 }
@@ -120,6 +120,6 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 func (e *entry) installation(b unkai.Bucket, at unkai.Epoch) replica.Call {
 	return replica.Call{
 		Epoch: at, Bucket: b, Hash: e.hash, Key: e.key, Ballot: e.record.Ballot, Item: e.record.Item,
-		Under: e.record.Epoch, Fetched: e.fetched, Accessed: e.accessed,
+		RecordEpoch: e.record.Epoch, Fetched: e.fetched, Accessed: e.accessed,
 	}
 }

@@ -15,11 +15,11 @@ func TestRecordsOutOfReach(t *testing.T) {
 	space, key := ring.NewSpace(7, 16), []byte("key")
 	hash := space.Hash(key)
 	for ballot, believed := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(1, 1):                    true,
-		unkai.MakeBallot(replica.HighestFloor, 1): true,
-		unkai.MakeBallot(1<<48-1, 1):              false,
+		unkai.MakeBallot(1, 1):                        true,
+		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
+		unkai.MakeBallot(1<<48-1, 1):                  false,
 	} {
-		in := wire.Read(appendEntry(nil, &entry{hash: hash, key: key, record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}}))
+		in := wire.NewReader(appendEntry(nil, &entry{hash: hash, key: key, record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}}))
 		if _, err := readEntry(in, space, space.Bucket(hash)); (err == nil) != believed {
 			t.Errorf("ballot %v: %v", ballot, err)
 		}

@@ -17,8 +17,8 @@ import (
 // bulkMost is how many records are installed together, under the locks of all their keys.
 const bulkMost = 256
 
-// Installation is that many records are being installed.
-type Installation struct {
+// BulkInstall is that many records are being installed.
+type BulkInstall struct {
 	r         *Local
 	bucket    unkai.Bucket
 	epoch     unkai.Epoch
@@ -35,8 +35,8 @@ type Installation struct {
 // where this replica holds nothing of most of their keys. It puts them into the order of
 // hashes and keys, and does not wait for the disk. Keys and values must stay until Wait has
 // returned.
-func (r *Local) InstallAll(b unkai.Bucket, at unkai.Epoch, entries []store.Entry) *Installation {
-	a := &Installation{r: r, bucket: b, epoch: at}
+func (r *Local) InstallAll(b unkai.Bucket, at unkai.Epoch, entries []store.Entry) *BulkInstall {
+	a := &BulkInstall{r: r, bucket: b, epoch: at}
 	if !slices.IsSortedFunc(entries, inOrder) { // they come from a store of another kind
 		slices.SortFunc(entries, inOrder)
 	}
@@ -55,7 +55,7 @@ func inOrder(a, b store.Entry) int {
 // Wait waits until all that was installed is durable. It tells how many records were installed
 // together, and gives the calls of the others, answered. The error is the store's: it may
 // have lost what was installed together.
-func (a *Installation) Wait() (installed int, others []*Call, err error) {
+func (a *BulkInstall) Wait() (installed int, others []*Call, err error) {
 	a.open.Wait()
 	if a.err != nil {
 		return 0, a.others, fmt.Errorf("install: %w", a.err)
@@ -64,7 +64,7 @@ func (a *Installation) Wait() (installed int, others []*Call, err error) {
 }
 
 // WriteDone implements store.Done.
-func (a *Installation) WriteDone(w *store.Write) {
+func (a *BulkInstall) WriteDone(w *store.Write) {
 	if w.Err != nil {
 		a.mu.Lock()
 		a.err = errors.Join(a.err, w.Err)
@@ -73,12 +73,12 @@ func (a *Installation) WriteDone(w *store.Write) {
 	a.open.Done()
 }
 
-// CallAnswered implements Answered.
-func (a *Installation) CallAnswered(*Call) { a.open.Done() }
+// OnCallDone implements Answered.
+func (a *BulkInstall) OnCallDone(*Call) { a.open.Done() }
 
 // part installs records as if there were nothing of their keys, and one by one those for
 // which that is not so, as the engine says then.
-func (a *Installation) part(entries []store.Entry) {
+func (a *BulkInstall) part(entries []store.Entry) {
 	from := len(a.others)
 	a.together(entries)
 	for _, c := range a.others[from:] {
@@ -90,18 +90,18 @@ func (a *Installation) part(entries []store.Entry) {
 }
 
 // singly notes that a record has to be looked at by itself.
-func (a *Installation) singly(t *store.Entry) {
+func (a *BulkInstall) singly(t *store.Entry) {
 	c := &Call{
 		Epoch: a.epoch, Bucket: a.bucket, Hash: t.Hash, Key: t.Key,
-		Ballot: t.Record.Ballot, Item: t.Record.Item, Under: t.Record.Epoch, Answered: a,
+		Ballot: t.Record.Ballot, Item: t.Record.Item, RecordEpoch: t.Record.Epoch, Done: a,
 	}
-	if len(t.Record.Tail) > 0 {
-		c.Known = &Known{Record: t.Record, How: Repaired} // from who had no watermark yet
+	if len(t.Record.CausalMeta) > 0 {
+		c.Causal = &CausalArgs{Record: t.Record, Reason: MergeRepair} // from who had no watermark yet
 	}
 	a.others = append(a.others, c)
 }
 
-func (a *Installation) together(entries []store.Entry) {
+func (a *BulkInstall) together(entries []store.Entry) {
 	r, b := a.r, a.bucket
 	locked := r.lockAll(entries)
 	defer r.unlockAll(&locked)
@@ -112,7 +112,7 @@ func (a *Installation) together(entries []store.Entry) {
 		}
 		return
 	}
-	floor := r.engine.Floor(b) // nothing is purged from here on, which would raise it
+	floor := r.engine.MinBallot(b) // nothing is purged from here on, which would raise it
 	fit := entries[:0]
 	for i := range entries {
 		switch ok := a.fit(&entries[i], floor); {
@@ -123,24 +123,24 @@ func (a *Installation) together(entries []store.Entry) {
 		}
 	}
 	a.open.Add(1)
-	a.left = store.WriteNew(r.engine, b, fit, a.left[:0], &store.Write{Done: a})
+	a.left = store.WriteNew(r.engine, b, fit, a.left[:0], &store.Write{Callback: a})
 	t.bulkDone(fit, a.left)
 	a.count(fit)
 }
 
 // nothing is what is found of a key that has no record.
-var nothing store.Found
+var nothing store.ReadResult
 
 // fit makes of an entry the record that is to be written if there is nothing of its key.
-func (a *Installation) fit(t *store.Entry, floor unkai.Ballot) bool {
-	if len(t.Record.Tail) > 0 {
+func (a *BulkInstall) fit(t *store.Entry, floor unkai.Ballot) bool {
+	if len(t.Record.CausalMeta) > 0 {
 		if a.r.engine.Watermark(a.bucket) == (unkai.Watermark{}) {
 			return true // it is as good here as there
 		}
 		a.singly(t)
 		return false
 	}
-	a.probe.Ballot, a.probe.Under, a.probe.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
+	a.probe.Ballot, a.probe.RecordEpoch, a.probe.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
 	rec, status := a.r.installed(&a.probe, &nothing, floor)
 	if status != Pending {
 		a.singly(t)
@@ -151,7 +151,7 @@ func (a *Installation) fit(t *store.Entry, floor unkai.Ballot) bool {
 }
 
 // count goes through what was written, and what was not. The keys' locks are held.
-func (a *Installation) count(entries []store.Entry) {
+func (a *BulkInstall) count(entries []store.Entry) {
 	left := a.left
 	for i := range entries {
 		t := &entries[i]

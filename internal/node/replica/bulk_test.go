@@ -35,7 +35,7 @@ func (h *house) installAll(t *testing.T, keys []string, at unkai.Epoch, of func(
 		c := h.call(key)
 		of(c)
 		entries[i] = store.Entry{Hash: c.Hash, Key: c.Key, Record: store.Record{
-			Ballot: c.Ballot, Promise: c.Ballot, Epoch: c.Under, Tombstone: !c.Item.Exists(), Item: c.Item,
+			Ballot: c.Ballot, Promise: c.Ballot, Epoch: c.RecordEpoch, Tombstone: !c.Item.Exists(), Item: c.Item,
 		}}
 	}
 	installed, others, err := h.InstallAll(h.call(keys[0]).Bucket, at, entries).Wait()
@@ -59,7 +59,7 @@ func TestInstallAllIsInstallOfEach(t *testing.T) {
 		const bucket = 3
 		keys := h.of(bucket, 700)
 		for _, x := range []*house{h, one} {
-			if err := x.Count(t.Context(), bucket); err != nil {
+			if err := x.RebuildTree(t.Context(), bucket); err != nil {
 				t.Fatal(err)
 			}
 			r := rand.New(rand.NewPCG(5, 6))
@@ -81,29 +81,29 @@ func TestInstallAllIsInstallOfEach(t *testing.T) {
 					}
 				}
 			}
-			if err := x.Count(t.Context(), bucket); err != nil { // purges that nobody saw
+			if err := x.RebuildTree(t.Context(), bucket); err != nil { // purges that nobody saw
 				t.Fatal(err)
 			}
 		}
 		r := rand.New(rand.NewPCG(7, 8))
 		var singly []*replica.Call
 		many := h.installAll(t, keys, 1, func(c *replica.Call) {
-			c.Ballot, c.Under = ballot(uint64(10+r.IntN(40))), 1
+			c.Ballot, c.RecordEpoch = ballot(uint64(10+r.IntN(40))), 1
 			if r.IntN(5) > 0 {
 				c.Item = unkai.Item{Value: []byte("after"), CAS: uint64(c.Ballot)}
 			}
 			s := one.call(string(c.Key))
-			s.Ballot, s.Under, s.Item = c.Ballot, c.Under, c.Item
+			s.Ballot, s.RecordEpoch, s.Item = c.Ballot, c.RecordEpoch, c.Item
 			singly = append(singly, wait(s, one.Install))
 		})
 		statuses := map[string]int{}
 		for i, c := range singly {
 			m := many[keys[i]]
 			if m == nil {
-				m = &replica.Call{Status: replica.OK, Installed: true, Seen: c.Ballot}
+				m = &replica.Call{Status: replica.OK, Installed: true, HighestBallot: c.Ballot}
 			}
-			if m.Status != c.Status || m.Installed != c.Installed || m.Seen != c.Seen {
-				t.Errorf("%s at %v: %d, %v, %v; by itself %d, %v, %v", keys[i], c.Ballot, m.Status, m.Installed, m.Seen, c.Status, c.Installed, c.Seen)
+			if m.Status != c.Status || m.Installed != c.Installed || m.HighestBallot != c.HighestBallot {
+				t.Errorf("%s at %v: %d, %v, %v; by itself %d, %v, %v", keys[i], c.Ballot, m.Status, m.Installed, m.HighestBallot, c.Status, c.Installed, c.HighestBallot)
 			}
 			statuses[fmt.Sprint(c.Status, c.Installed)]++
 			f, v, err := h.engine.Get(bucket, c.Hash, c.Key, nil, 0)
@@ -115,7 +115,7 @@ func TestInstallAllIsInstallOfEach(t *testing.T) {
 		if len(statuses) < 3 || len(many) < 100 || len(keys)-len(many) < 100 {
 			t.Errorf("not all that can happen has happened: %v", statuses)
 		}
-		if a, b := h.Tree(bucket), one.Tree(bucket); a.Root != b.Root || a.Records != b.Records || a.Root != h.scanned(t, bucket, 3).Root() {
+		if a, b := h.TreeInfo(bucket), one.TreeInfo(bucket); a.Root != b.Root || a.Records != b.Records || a.Root != h.scanned(t, bucket, 3).Root() {
 			t.Errorf("the tree is %+v, by itself %+v", a, b)
 		}
 	})
@@ -126,7 +126,7 @@ func TestInstallAllBesideOthers(t *testing.T) {
 	houses(t, func(t *testing.T, h *house) {
 		const bucket = 3
 		keys := h.of(bucket, 2000)
-		if err := h.Count(t.Context(), bucket); err != nil {
+		if err := h.RebuildTree(t.Context(), bucket); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -149,20 +149,20 @@ func TestInstallAllBesideOthers(t *testing.T) {
 		})
 		others.Go(func() {
 			for ctx.Err() == nil {
-				if err := h.Count(ctx, bucket); err != nil && ctx.Err() == nil {
+				if err := h.RebuildTree(ctx, bucket); err != nil && ctx.Err() == nil {
 					t.Error(err)
 				}
 			}
 		})
 		for round := range uint64(3) {
 			h.installAll(t, keys, 1, func(c *replica.Call) {
-				c.Ballot, c.Under = ballot(1000*round+10), 1
+				c.Ballot, c.RecordEpoch = ballot(1000*round+10), 1
 				c.Item = unkai.Item{Value: []byte("x"), CAS: uint64(c.Ballot)}
 			})
 		}
 		cancel()
 		others.Wait()
-		if got, want := h.Tree(bucket), h.scanned(t, bucket, 3).Root(); !got.Known || got.Root != want {
+		if got, want := h.TreeInfo(bucket), h.scanned(t, bucket, 3).Root(); !got.Built || got.Root != want {
 			t.Errorf("the tree is %+v, and should have the root %x", got, want)
 		}
 	})
@@ -198,7 +198,7 @@ func TestNothingIsPurgedBeneathInstallAll(t *testing.T) {
 		}
 	}
 	h.installAll(t, keys, 1, func(c *replica.Call) {
-		c.Ballot, c.Under, c.Item = ballot(10), 1, unkai.Item{Value: []byte("old"), CAS: uint64(ballot(10))}
+		c.Ballot, c.RecordEpoch, c.Item = ballot(10), 1, unkai.Item{Value: []byte("old"), CAS: uint64(ballot(10))}
 	})
 	if c := h.read(t, keys[9]); c.Found.Record.Ballot != ballot(50) || !c.Found.Record.Tombstone {
 		t.Errorf("after the delete there is %+v", c.Found.Record)
@@ -212,7 +212,7 @@ func TestNothingIsPurgedBeneathInstallAll(t *testing.T) {
 func TestInstallAllIsFenced(t *testing.T) {
 	houses(t, func(t *testing.T, h *house) {
 		keys := h.of(3, 10)
-		others := h.installAll(t, keys, 9, func(c *replica.Call) { c.Ballot, c.Under = ballot(10), 1 })
+		others := h.installAll(t, keys, 9, func(c *replica.Call) { c.Ballot, c.RecordEpoch = ballot(10), 1 })
 		for _, key := range keys {
 			if c := others[key]; c == nil || c.Status != replica.Fenced {
 				t.Errorf("%s: %+v", key, c)
@@ -242,7 +242,7 @@ func TestInstallAllOrders(t *testing.T) {
 	h := openOver(t, &ordered{memoryEngine(t), t})
 	keys := h.of(3, 600)
 	rand.New(rand.NewPCG(1, 2)).Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
-	if others := h.installAll(t, keys, 1, func(c *replica.Call) { c.Ballot, c.Under = ballot(10), 1 }); len(others) > 0 {
+	if others := h.installAll(t, keys, 1, func(c *replica.Call) { c.Ballot, c.RecordEpoch = ballot(10), 1 }); len(others) > 0 {
 		t.Errorf("%d are installed by themselves", len(others))
 	}
 }

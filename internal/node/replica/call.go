@@ -17,8 +17,8 @@ const (
 	Pending Status = iota
 	// OK: the record was read, or the value was accepted and is durable.
 	OK
-	// Refused: Call.Seen has been promised or accepted, which is higher.
-	Refused
+	// Rejected: Call.Seen has been promised or accepted, which is higher.
+	Rejected
 	// Fenced: for the replica the bucket is in another epoch, which is Call.Epoch
 	// now, or not its to hold; ask again under the topology that says so.
 	Fenced
@@ -39,42 +39,42 @@ type Call struct {
 	// Of a Read or a Prepare: where to append the value; of a Read also how it
 	// counts as an access, and whether the value is not wanted at all.
 	Buf     []byte
-	Access  store.Access
+	Access  store.AccessTime
 	NoValue bool
 
 	// Of a Read: whether the lineage of what the replica's node has proposed is wanted.
-	Trace bool
+	WantLineage bool
 
 	// Of a Prepare: the ballot to be promised. Of an Accept: the ballot, the
 	// promise that goes with it (0: none), the item (the zero Item is a
 	// tombstone), and the marks of having been read that it begins with; see
 	// store.Write.
-	Ballot   unkai.Ballot
-	Next     unkai.Ballot
-	Item     unkai.Item
-	Fetched  bool
-	Accessed uint32
+	Ballot     unkai.Ballot
+	NextBallot unkai.Ballot
+	Item       unkai.Item
+	Fetched    bool
+	Accessed   uint32
 
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
 	// Of an Install: the epoch under which the record was accepted.
-	Under unkai.Epoch
+	RecordEpoch unkai.Epoch
 
-	// Known is there for always writable keys only.
-	Known *Known
+	// Causal is there for always writable keys only.
+	Causal *CausalArgs
 
-	// Answered hears of an answer that was not there when the method returned.
-	Answered Answered
+	// Done hears of an answer that was not there when the method returned.
+	Done DoneHandler
 	// Tag is the caller's own.
 	Tag int
 
 	// The answer.
-	Status Status
-	Found  store.Found  // of a Read; of a Prepare what was accepted before it
-	Seen   unkai.Ballot // the highest ballot promised or accepted
-	Forgot unkai.Ballot // of a Prepare: the bucket's floor
-	Err    error
+	Status        Status
+	Found         store.ReadResult // of a Read; of a Prepare what was accepted before it
+	HighestBallot unkai.Ballot     // the highest ballot promised or accepted
+	MinBallot     unkai.Ballot     // of a Prepare: the bucket's floor
+	Err           error
 	// Lineage, of a Read with Trace; zero: nothing is known of it.
 	Lineage register.Lineage
 	// Installed: an Install that was OK has changed something.
@@ -85,16 +85,16 @@ type Call struct {
 	stage   atomic.Uint32
 }
 
-// Forget lets go of what the call was about, so that one that is kept for later
+// Reset lets go of what the call was about, so that one that is kept for later
 // keeps no key or value of others; Buf stays.
-func (c *Call) Forget() {
-	c.Key, c.Item, c.Found, c.Err, c.write, c.Trace, c.Known = nil, unkai.Item{}, store.Found{}, nil, store.Write{}, false, nil
+func (c *Call) Reset() {
+	c.Key, c.Item, c.Found, c.Err, c.write, c.WantLineage, c.Causal = nil, unkai.Item{}, store.ReadResult{}, nil, store.Write{}, false, nil
 	c.Reserved = false
 }
 
-// Answered is told, from any goroutine, that a call has its answer. It must not
+// DoneHandler is told, from any goroutine, that a call has its answer. It must not
 // block.
-type Answered interface{ CallAnswered(*Call) }
+type DoneHandler interface{ OnCallDone(*Call) }
 
 // applied reports whether the engine, which has just returned, has applied the
 // call's write. If it has not, it has said so by now; a store that breaks later
@@ -122,7 +122,7 @@ func (c *Call) fail(s Status, err error) bool {
 
 func (c *Call) finish() {
 	if !c.stage.CompareAndSwap(stageStarted, stageDone) {
-		c.Answered.CallAnswered(c)
+		c.Done.OnCallDone(c)
 	}
 }
 
@@ -161,7 +161,7 @@ func (a *acceptance) WriteDone(w *store.Write) {
 	if c.Status == OK && w.Key != nil { // else it was a barrier
 		c.replica.expect(w.Bucket, &w.Record)
 	}
-	if c.Status != OK && c.Known != nil {
+	if c.Status != OK && c.Causal != nil {
 		c.replica.missed.Add(1)
 	}
 	c.finish()

@@ -82,7 +82,7 @@ func (r *Local) clearCorrupt(b unkai.Bucket, key []byte) {
 // The key's lock is held, and the call has been admitted. If it may not yet, that the
 // record is damaged is noted.
 func (r *Local) mayReplace(c *Call, err error) bool {
-	if !errors.Is(err, store.ErrDamaged) {
+	if !errors.Is(err, store.ErrCorrupt) {
 		return false
 	}
 	w := &r.corrupt
@@ -113,18 +113,18 @@ func (r *Local) CorruptKeys() []CorruptKey {
 	return out
 }
 
-// TooManyCorrupt reports whether more keys are damaged than can be restored one by one.
-func (r *Local) TooManyCorrupt() bool {
+// HasTooManyCorrupt reports whether more keys are damaged than can be restored one by one.
+func (r *Local) HasTooManyCorrupt() bool {
 	r.corrupt.mu.Lock()
 	defer r.corrupt.mu.Unlock()
 	return r.corrupt.full
 }
 
-// Corrupt is how many keys are known to be damaged.
-func (r *Local) Corrupt() int64 { return r.corrupt.count.Load() }
+// CorruptCount is how many keys are known to be damaged.
+func (r *Local) CorruptCount() int64 { return r.corrupt.count.Load() }
 
-// Restored is how many damaged records have given way to others.
-func (r *Local) Restored() int64 { return r.corrupt.restored.Load() }
+// RestoredCount is how many damaged records have given way to others.
+func (r *Local) RestoredCount() int64 { return r.corrupt.restored.Load() }
 
 // restored notes that a damaged record has given way to another. The key's lock is held.
 // What the tree has counted of it nobody knows, so the bucket has to be counted anew.
@@ -143,8 +143,8 @@ func (r *Local) clearBucket(b unkai.Bucket) {
 	delete(w.found, b)
 }
 
-// Examine looks at a key that may be damaged, and notes it if it is.
-func (r *Local) Examine(b unkai.Bucket, hash uint64, key []byte) {
+// CheckRecord looks at a key that may be damaged, and notes it if it is.
+func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 	c := Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch}
 	l := r.lockOf(&c)
 	defer l.Unlock()
@@ -152,7 +152,7 @@ func (r *Local) Examine(b unkai.Bucket, hash uint64, key []byte) {
 		return
 	}
 	// The whole record, its value too.
-	if _, _, err := r.engine.Get(b, hash, key, nil, store.NoAccess); errors.Is(err, store.ErrDamaged) {
+	if _, _, err := r.engine.Get(b, hash, key, nil, store.NoAccess); errors.Is(err, store.ErrCorrupt) {
 		r.markCorrupt(b, key, c.Epoch)
 	} else if err == nil {
 		r.clearCorrupt(b, key)
@@ -186,8 +186,8 @@ func (r *Local) ReplaceWithEmpty(w CorruptKey, hash uint64, at unkai.Epoch, prom
 	}
 	done := make(durable, 1)
 	write := store.Write{
-		Bucket: w.Bucket, Hash: hash, Key: c.Key, Heal: true, Done: done,
-		Record: store.Record{Promise: max(r.engine.Floor(w.Bucket), promised, 1)},
+		Bucket: w.Bucket, Hash: hash, Key: c.Key, ReplaceCorrupt: true, Callback: done,
+		Record: store.Record{Promise: max(r.engine.MinBallot(w.Bucket), promised, 1)},
 	}
 	r.engine.Write(&write)
 	told := true

@@ -17,14 +17,14 @@ var errForgotten = errors.New("the bucket was dropped during the scan")
 // purgesEnd is how often it is looked whether a bucket's purges are through.
 const purgesEnd = time.Millisecond
 
-// Count counts a bucket anew, beside whatever is written, and has its sums known
+// RebuildTree counts a bucket anew, beside whatever is written, and has its sums known
 // from then on. If somebody else is counting it, nothing happens.
-func (r *Local) Count(ctx context.Context, b unkai.Bucket) error {
-	return r.CountTo(ctx, b, 0)
+func (r *Local) RebuildTree(ctx context.Context, b unkai.Bucket) error {
+	return r.RebuildTreeToDepth(ctx, b, 0)
 }
 
-// CountTo is Count of a bucket whose tree shall have at least a depth.
-func (r *Local) CountTo(ctx context.Context, b unkai.Bucket, least int) error {
+// RebuildTreeToDepth is Count of a bucket whose tree shall have at least a depth.
+func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, least int) error {
 	t := &r.trees[b]
 	if least > 0 && t.deepen(r.skip(), least) {
 		return nil
@@ -37,7 +37,7 @@ func (r *Local) CountTo(ctx context.Context, b unkai.Bucket, least int) error {
 	t.mu.Lock()
 	life := t.life
 	if t.known {
-		depth = t.sums.Fit()
+		depth = t.sums.TargetDepth()
 	}
 	t.mu.Unlock()
 	depth = max(depth, least)
@@ -101,7 +101,7 @@ func (r *Local) count(ctx context.Context, s store.Snapshot, last map[string]out
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			blind = true // nobody knows what it was; the others will see that it is not here
 			continue
 		}
@@ -109,18 +109,18 @@ func (r *Local) count(ctx context.Context, s store.Snapshot, last map[string]out
 			return err
 		}
 		if _, ok := last[string(e.Key)]; !ok {
-			sum.Change(e.Hash, 0, Sum(&e.Record))
+			sum.Update(e.Hash, 0, RecordVersion(&e.Record))
 		}
 	}
 	for _, o := range last {
-		sum.Change(o.hash, 0, o.ballot)
+		sum.Update(o.hash, 0, o.ballot)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if life != t.life || t.later == nil {
 		return errForgotten
 	}
-	sum.Add(t.later)
+	sum.Merge(t.later)
 	t.sums, t.known, t.later, t.blind = *sum, true, nil, blind
 	t.notes()
 	return nil

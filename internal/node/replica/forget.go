@@ -11,7 +11,7 @@ import (
 // seeKnown decides what is to be done about the record of an always writable key. What is
 // below the bucket's watermark need not be asked for.
 func (w *sweep) seeKnown(e *store.Entry) {
-	held, err := Causal(&e.Record)
+	held, err := DecodeCausal(&e.Record)
 	if err != nil {
 		return // unknown is not for us to remove
 	}
@@ -31,28 +31,28 @@ func (w *sweep) seeKnown(e *store.Entry) {
 		w.expired = append(w.expired, slices.Clone(e.Key))
 		return
 	}
-	left, changed := held.Forget(r.engine.Watermark(w.bucket), w.top.Flushed)
+	left, changed := held.Purge(r.engine.Watermark(w.bucket), w.top.FlushEpoch)
 	switch {
 	case len(left.Versions) == 0:
 		w.husks = append(w.husks, goneKnown(e))
 	case changed:
-		r.trim(w.bucket, e.Hash, slices.Clone(e.Key), w.top.Flushed)
+		r.trim(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpoch)
 	}
-	if n := countAwaiting(left.Above(r.engine.Watermark(w.bucket))); n > 0 {
-		w.empties, w.newest = w.empties+n, max(w.newest, left.Newest().Counter())
+	if n := countAwaiting(left.WithWatermark(r.engine.Watermark(w.bucket))); n > 0 {
+		w.empties, w.newest = w.empties+n, max(w.newest, left.MaxDot().Counter())
 		w.remember(1)
 	}
 }
 
-func goneKnown(e *store.Entry) Gone {
-	return Gone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, digest: e.Record.Promise}
+func goneKnown(e *store.Entry) Tombstone {
+	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, digest: e.Record.Promise}
 }
 
 // countAwaiting counts the tombstones and retries of a record, which wait for a watermark.
 func countAwaiting(r causal.Record) int64 {
 	n := int64(len(r.Seen.Retries))
 	for i := range r.Versions {
-		if r.Versions[i].Empty {
+		if r.Versions[i].Tombstone {
 			n++
 		}
 	}
@@ -61,9 +61,9 @@ func countAwaiting(r causal.Record) int64 {
 
 // trim leaves out of a record what nobody has to know any more.
 func (r *Local) trim(b unkai.Bucket, hash uint64, key []byte, flushed unkai.Epoch) {
-	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Answered: nobody{}}
-	c.Known = &Known{Make: func(held causal.Record) (causal.Record, bool) {
-		left, changed := held.Forget(r.engine.Watermark(b), flushed)
+	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: nobody{}}
+	c.Causal = &CausalArgs{Mutate: func(held causal.Record) (causal.Record, bool) {
+		left, changed := held.Purge(r.engine.Watermark(b), flushed)
 		return left, changed && len(left.Versions) > 0
 	}}
 	r.Update(c) // what fails is tried again by the next sweep
@@ -72,13 +72,13 @@ func (r *Local) trim(b unkai.Bucket, hash uint64, key []byte, flushed unkai.Epoc
 // nobody waits for an answer.
 type nobody struct{}
 
-// CallAnswered implements Answered.
-func (nobody) CallAnswered(*Call) {}
+// OnCallDone implements Answered.
+func (nobody) OnCallDone(*Call) {}
 
-// Empties is how many deletes and expired items of always writable keys a bucket had when it
+// PendingTombstones is how many deletes and expired items of always writable keys a bucket had when it
 // was swept last, which wait for a watermark.
-func (r *Local) Empties(b unkai.Bucket) int64 { return r.empties[b].Load() }
+func (r *Local) PendingTombstones(b unkai.Bucket) int64 { return r.empties[b].Load() }
 
-// NewestEmpty is the highest counter of those records. It may be hours ahead of the clock: a
+// MaxTombstoneCounter is the highest counter of those records. It may be hours ahead of the clock: a
 // node that has started again begins above all that it may have used before.
-func (r *Local) NewestEmpty(b unkai.Bucket) uint64 { return r.newest[b].Load() }
+func (r *Local) MaxTombstoneCounter(b unkai.Bucket) uint64 { return r.newest[b].Load() }

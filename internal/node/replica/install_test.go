@@ -10,7 +10,7 @@ import (
 func (h *house) install(t *testing.T, key, value string, b unkai.Ballot, under unkai.Epoch) *replica.Call {
 	t.Helper()
 	c := h.call(key)
-	c.Ballot, c.Under = b, under
+	c.Ballot, c.RecordEpoch = b, under
 	if value != "" {
 		c.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
 	}
@@ -52,7 +52,7 @@ func TestInstall(t *testing.T) {
 	if h.Prepare(p); p.Status != replica.OK {
 		t.Fatalf("%+v", p)
 	}
-	if c := h.install(t, "k", "b", ballot(19), 2); c.Status != replica.Refused || c.Seen != ballot(20) {
+	if c := h.install(t, "k", "b", ballot(19), 2); c.Status != replica.Rejected || c.HighestBallot != ballot(20) {
 		t.Errorf("below a promise: %+v", c)
 	}
 	want("k", "a", ballot(5), 2)
@@ -63,7 +63,7 @@ func TestInstall(t *testing.T) {
 		t.Errorf("a tombstone: %+v", c)
 	}
 	old := h.call("k")
-	old.Epoch, old.Ballot, old.Under = 1, ballot(30), 1
+	old.Epoch, old.Ballot, old.RecordEpoch = 1, ballot(30), 1
 	if h.Install(old); old.Status != replica.Fenced {
 		t.Errorf("under the bucket's old epoch: %+v", old)
 	}
@@ -75,9 +75,9 @@ func TestInstallOfAnEarlierEpoch(t *testing.T) {
 	h := open(t)
 	top := *h.top.Load()
 	top.Epoch = 3
-	top.Sets = append(top.Sets[:0:0], top.Sets...)
-	for b := range top.Sets {
-		top.Sets[b].Epoch = 3
+	top.ReplicaSets = append(top.ReplicaSets[:0:0], top.ReplicaSets...)
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Epoch = 3
 	}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestInstallOfAnEarlierEpoch(t *testing.T) {
 		t.Errorf("of an earlier epoch, with a higher ballot: %+v", c)
 	}
 	h.install(t, "l", "a", ballot(90), 2)
-	if c := h.install(t, "l", "b", ballot(80), 3); c.Status != replica.Refused {
+	if c := h.install(t, "l", "b", ballot(80), 3); c.Status != replica.Rejected {
 		t.Errorf("of a later epoch, below what was promised: %+v", c)
 	}
 }

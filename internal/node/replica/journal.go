@@ -10,11 +10,11 @@ import (
 	"unkai/internal/core/merkle"
 )
 
-// Copy is one that somebody keeps of what the cluster holds, and brings up to date run by run.
-type Copy struct {
-	ID    uint64 // 0: nobody does
-	Since uint32 // the run that has read the bucket before
-	Run   uint32 // the one that reads it now
+// BackupID is one that somebody keeps of what the cluster holds, and brings up to date run by run.
+type BackupID struct {
+	ID      uint64 // 0: nobody does
+	PrevRun uint32 // the run that has read the bucket before
+	Run     uint32 // the one that reads it now
 }
 
 const (
@@ -32,12 +32,12 @@ const (
 	fewChanged  = 64
 )
 
-// Change is what has become of a key between two looks at its bucket's sums.
-type Change struct {
-	Key   string
-	Hash  uint64
-	Delta uint64       // by how much that changes the sum
-	Last  unkai.Ballot // what its record counts as (see Sum), or 0. Where a purge has met a write that may be wrong
+// ChangedKey is what has become of a key between two looks at its bucket's sums.
+type ChangedKey struct {
+	Key         string
+	Hash        uint64
+	Delta       uint64       // by how much that changes the sum
+	LastVersion unkai.Ballot // what its record counts as (see Sum), or 0. Where a purge has met a write that may be wrong
 }
 
 // journal has the changes of a bucket that copies lack. The tree's lock is held.
@@ -56,7 +56,7 @@ type lacking struct {
 }
 
 type changes struct {
-	of   map[string]*Change
+	of   map[string]*ChangedKey
 	size int64
 }
 
@@ -67,14 +67,14 @@ func (j *journal) note(hash uint64, key []byte, old, next unkai.Ballot, records 
 	for _, c := range j.copies {
 		one := c.open.of[string(key)]
 		if one == nil {
-			one = &Change{Key: string(key), Hash: hash}
+			one = &ChangedKey{Key: string(key), Hash: hash}
 			c.open.of[one.Key] = one
 			size := int64(len(key) + perChange)
 			c.open.size += size
 			j.held.Add(size)
 		}
 		one.Delta += delta
-		one.Last = next
+		one.LastVersion = next
 	}
 	j.copies = slices.DeleteFunc(j.copies, func(c *lacking) bool {
 		return int64(len(c.open.of)) > fewChanged+records/mostChanged && j.forget(c.open, c.closed...)
@@ -100,14 +100,14 @@ func (j *journal) forget(open *changes, closed ...*changes) bool {
 }
 
 // read notes that a copy is being brought up to date, and reports whether all is known that it lacks.
-func (j *journal) read(c Copy) (known bool) {
-	next := &lacking{id: c.ID, since: c.Since, run: c.Run, open: &changes{of: map[string]*Change{}}}
+func (j *journal) read(c BackupID) (known bool) {
+	next := &lacking{id: c.ID, since: c.PrevRun, run: c.Run, open: &changes{of: map[string]*ChangedKey{}}}
 	if i := slices.IndexFunc(j.copies, func(o *lacking) bool { return o.id == c.ID }); i >= 0 {
 		was := j.copies[i]
 		switch {
-		case c.Since == was.run:
+		case c.PrevRun == was.run:
 			next.closed = []*changes{was.open}
-		case c.Since == was.since && len(was.closed) > 0 && len(was.closed) < maxRuns: // that run had nothing to keep, or was interrupted
+		case c.PrevRun == was.since && len(was.closed) > 0 && len(was.closed) < maxRuns: // that run had nothing to keep, or was interrupted
 			if next.closed = was.closed; len(was.open.of) > 0 {
 				next.closed = append(slices.Clip(was.closed), was.open)
 			}
@@ -134,10 +134,10 @@ func (t *tree) endJournal() {
 	t.journal = nil
 }
 
-// Copied gives the sums of a bucket, of at most 2^level slices; none: they are not known. What
+// StartBackup gives the sums of a bucket, of at most 2^level slices; none: they are not known. What
 // changes from then on is noted for who keeps a copy. It reports whether Changes has all that this
 // lacks.
-func (r *Local) Copied(b unkai.Bucket, level int, c Copy) (sums []uint64, known bool) {
+func (r *Local) StartBackup(b unkai.Bucket, level int, c BackupID) (sums []uint64, known bool) {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -147,7 +147,7 @@ func (r *Local) Copied(b unkai.Bucket, level int, c Copy) (sums []uint64, known 
 	level = min(level, t.sums.Depth())
 	sums = make([]uint64, 1<<level)
 	for n := range sums {
-		sums[n] = t.sums.Sum(level, uint32(n))
+		sums[n] = t.sums.Digest(level, uint32(n))
 	}
 	if c.ID == 0 {
 		return sums, false
@@ -159,16 +159,16 @@ func (r *Local) Copied(b unkai.Bucket, level int, c Copy) (sums []uint64, known 
 	return sums, t.journal.read(c)
 }
 
-// Changes are those between the two runs of a copy, in the order of hashes and keys. A key that is as
+// ChangedKeys are those between the two runs of a copy, in the order of hashes and keys. A key that is as
 // it was belongs to them: the copy may have it as it was between. It reports false if they are not known
 // any more.
-func (r *Local) Changes(b unkai.Bucket, c Copy) (all []Change, known bool) {
+func (r *Local) ChangedKeys(b unkai.Bucket, c BackupID) (all []ChangedKey, known bool) {
 	t := &r.trees[b]
 	t.mu.Lock()
 	var closed []*changes
 	if t.journal != nil {
 		for _, o := range t.journal.copies {
-			if o.id == c.ID && o.since == c.Since && o.run == c.Run {
+			if o.id == c.ID && o.since == c.PrevRun && o.run == c.Run {
 				closed = o.closed
 			}
 		}
@@ -180,7 +180,7 @@ func (r *Local) Changes(b unkai.Bucket, c Copy) (all []Change, known bool) {
 		}
 	}
 	// Later ones come later.
-	slices.SortStableFunc(all, func(a, b Change) int { return cmp.Or(cmp.Compare(a.Hash, b.Hash), strings.Compare(a.Key, b.Key)) })
+	slices.SortStableFunc(all, func(a, b ChangedKey) int { return cmp.Or(cmp.Compare(a.Hash, b.Hash), strings.Compare(a.Key, b.Key)) })
 	out := all[:0]
 	for _, one := range all {
 		if n := len(out); n > 0 && out[n-1].Key == one.Key {

@@ -47,11 +47,11 @@ func TestJournalHasWhatCopiesLack(t *testing.T) {
 			runs++
 			id := rng.IntN(len(copies))
 			was := &copies[id]
-			c := Copy{ID: uint64(id + 1), Since: was.run, Run: runs}
-			sums, ok := r.Copied(0, 0, c)
+			c := BackupID{ID: uint64(id + 1), PrevRun: was.run, Run: runs}
+			sums, ok := r.StartBackup(0, 0, c)
 			if ok {
 				known++
-				changes, ok := r.Changes(0, c)
+				changes, ok := r.ChangedKeys(0, c)
 				if !ok {
 					t.Fatalf("seed %d: what was known is forgotten", seed)
 				}
@@ -62,10 +62,10 @@ func TestJournalHasWhatCopiesLack(t *testing.T) {
 					if _, err := fmt.Sscanf(one.Key, "key%d", &i); err != nil {
 						t.Fatal(err)
 					}
-					if (then[i] == one.Last) != (one.Delta == 0) {
-						t.Errorf("seed %d: %s was %v and is %v, which changes the sum by %d", seed, one.Key, then[i], one.Last, one.Delta)
+					if (then[i] == one.LastVersion) != (one.Delta == 0) {
+						t.Errorf("seed %d: %s was %v and is %v, which changes the sum by %d", seed, one.Key, then[i], one.LastVersion, one.Delta)
 					}
-					if then[i] = one.Last; one.Last == 0 {
+					if then[i] = one.LastVersion; one.LastVersion == 0 {
 						delete(then, i)
 					}
 				}
@@ -100,7 +100,7 @@ func TestJournalIsBounded(t *testing.T) {
 	if set(r, 0, 8000, 0, 1); tree.journal != nil || r.journals.Load() != 0 {
 		t.Fatal("something is noted, and nobody keeps a copy")
 	}
-	r.Copied(0, merkle.MaxDepth, Copy{ID: 1, Run: 1})
+	r.StartBackup(0, merkle.MaxDepth, BackupID{ID: 1, Run: 1})
 	for range 100 { // the same ones again and again
 		set(r, 0, 1000, 1, 2)
 		set(r, 0, 1000, 2, 1)
@@ -112,7 +112,7 @@ func TestJournalIsBounded(t *testing.T) {
 		t.Errorf("a quarter has changed, and is noted in %d bytes", r.journals.Load())
 	}
 	for id := range uint64(10) {
-		r.Copied(0, 0, Copy{ID: id + 1, Run: 1})
+		r.StartBackup(0, 0, BackupID{ID: id + 1, Run: 1})
 	}
 	if n := len(tree.journal.copies); n != maxCopies {
 		t.Errorf("%d copies", n)

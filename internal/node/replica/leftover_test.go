@@ -27,17 +27,17 @@ func leftOvers(t *testing.T) (*Local, store.Engine, func(ballot uint64) *Call) {
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
 	known := causal.Record{
-		Versions: []causal.Version{{Dot: unkai.MakeBallot(500, 1), Value: unkai.MakeBallot(400, 1), Epoch: 1, Empty: true}},
+		Versions: []causal.Version{{Dot: unkai.MakeBallot(500, 1), ValueDot: unkai.MakeBallot(400, 1), Epoch: 1, Tombstone: true}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 400, Last: 500}}},
 	}
-	rec, _ := Knows(&known, nil)
+	rec, _ := EncodeCausal(&known, nil)
 	done := make(durable, 1)
-	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte("key"), Record: rec, Done: done})
+	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte("key"), Record: rec, Callback: done})
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
 	return New(e, 1, func() *topology.Topology { return &top }), e, func(ballot uint64) *Call {
-		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Answered: nobody{}, Ballot: unkai.MakeBallot(ballot, 1)}
+		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: nobody{}, Ballot: unkai.MakeBallot(ballot, 1)}
 	}
 }
 
@@ -55,7 +55,7 @@ func TestPromisesOverLeftOvers(t *testing.T) {
 	}
 	late := call(90_000)
 	late.Item = unkai.Item{Value: []byte("late"), CAS: uint64(late.Ballot)}
-	if r.Accept(late); late.Status != Refused {
+	if r.Accept(late); late.Status != Rejected {
 		t.Errorf("accepted below what was promised: %v %v", late.Status, late.Err)
 	}
 }
@@ -66,10 +66,10 @@ func TestLeftOversAreCounted(t *testing.T) {
 	c := call(100_000)
 	sum := func(r *Local) []uint64 {
 		t.Helper()
-		if err := r.CountTo(t.Context(), c.Bucket, 0); err != nil {
+		if err := r.RebuildTreeToDepth(t.Context(), c.Bucket, 0); err != nil {
 			t.Fatal(err)
 		}
-		sums, ok := r.Sums(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+		sums, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
 		if !ok {
 			t.Fatal("not known")
 		}
@@ -80,7 +80,7 @@ func TestLeftOversAreCounted(t *testing.T) {
 	if r.Accept(c); c.Status != OK {
 		t.Fatalf("%v %v", c.Status, c.Err)
 	}
-	kept, ok := r.Sums(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+	kept, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
 	if fresh := sum(New(e, 1, r.topology)); !ok || !slices.Equal(kept, fresh) {
 		t.Errorf("kept %x, and counted anew %x", kept, fresh)
 	}

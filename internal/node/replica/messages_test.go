@@ -21,27 +21,27 @@ func TestMessagesStayAsTheyAre(t *testing.T) {
 			"010300000009004d000000000000000105000000016b"},
 		{askPrepare, &Call{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), Ballot: 8},
 			"020300000009004d000000000000000000000000016b0800000000000000"},
-		{askAccept, &Call{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("key"), Ballot: 8, Next: 9, Fetched: true, Accessed: 12, Item: item},
+		{askAccept, &Call{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("key"), Ballot: 8, NextBallot: 9, Fetched: true, Accessed: 12, Item: item},
 			"0303000000ffff4d00000000000000020c000000036b65790800000000000000090000000000000007630000000000000004000000ffffffffffffffff76616c7565"},
 	} {
 		if got := hex.EncodeToString(appendQuestion(nil, test.a, test.c)); got != test.want {
 			t.Errorf("question %d is %s, was %s", test.a, got, test.want)
 		}
 	}
-	found := store.Found{Fetched: true, Accessed: 5, Size: 5, Record: store.Record{Ballot: 7, Promise: 8, Epoch: 2, Item: item}}
-	gone := store.Found{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
+	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{Ballot: 7, Promise: 8, Epoch: 2, Item: item}}
+	gone := store.ReadResult{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
 	for _, test := range []struct {
 		a    asked
 		c    *Call
 		want string
 	}{
-		{askRead, &Call{Status: OK, Seen: 8, Found: found},
+		{askRead, &Call{Status: OK, HighestBallot: 8, Found: found},
 			"01000000000800000000000000020500000005000000070000000000000008000000000000000200000007630000000000000004000000ffffffffffffffff76616c7565"},
-		{askPrepare, &Call{Status: OK, Seen: 8, Found: gone, Forgot: 6},
+		{askPrepare, &Call{Status: OK, HighestBallot: 8, Found: gone, MinBallot: 6},
 			"0100000000080000000000000004000000000000000007000000000000000700000000000000020000000600000000000000000000000000000000000000000000000000000000"},
-		{askAccept, &Call{Status: OK, Seen: 8},
+		{askAccept, &Call{Status: OK, HighestBallot: 8},
 			"0100000000080000000000000000"},
-		{askAccept, &Call{Status: Refused, Seen: 88},
+		{askAccept, &Call{Status: Rejected, HighestBallot: 88},
 			"0200000000580000000000000000"},
 		{askPrepare, &Call{Status: Fenced, Epoch: 12},
 			"030c000000000000000000000000"},

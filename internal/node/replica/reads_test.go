@@ -22,7 +22,7 @@ func (d desk) Call(_ unkai.NodeID, c *peer.Call) {
 
 type answers struct{ c *peer.Call }
 
-func (a answers) Answered(_ *peer.Request, reply []byte, refused bool) {
+func (a answers) SendResponse(_ *peer.Request, reply []byte, refused bool) {
 	if a.c.Reply = append(a.c.Reply[:0], reply...); refused {
 		a.c.Err = &peer.RemoteError{Text: string(reply)}
 	}
@@ -42,7 +42,7 @@ func TestGatewaysOnlyRead(t *testing.T) {
 	defer func() { _ = engine.Close() }()
 	asked := 0
 	local := replica.New(engine, 1, func() *topology.Topology { return &top })
-	remotes := &replica.Remotes{Kind: peer.Reads, Network: desk{to: &replica.Server{Replica: local, Asked: func(*replica.Call) { asked++ }}}}
+	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: desk{to: &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { asked++ }}}}
 	for name, c := range map[string]struct {
 		ask   func(*replica.Remote, *replica.Call) bool
 		trace bool
@@ -52,8 +52,8 @@ func TestGatewaysOnlyRead(t *testing.T) {
 		"prepare": {(*replica.Remote).Prepare, false, replica.Failed}, "accept": {(*replica.Remote).Accept, false, replica.Failed},
 		"fetch": {(*replica.Remote).Fetch, false, replica.Failed},
 	} {
-		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, Next: 1<<30 + 1, Trace: c.trace}
-		if !c.ask(remotes.Of(1), call) || call.Status != c.want {
+		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, NextBallot: 1<<30 + 1, WantLineage: c.trace}
+		if !c.ask(remotes.Get(1), call) || call.Status != c.want {
 			t.Errorf("%s: %v, %v", name, call.Status, call.Err)
 		}
 	}

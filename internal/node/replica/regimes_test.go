@@ -20,7 +20,7 @@ func (h *house) becomes(t *testing.T, next topology.Topology, err error) {
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	h.Changed(&next)
+	h.OnTopologyChange(&next)
 }
 
 // A replica takes no change of a key whose regime is being changed, and none by the rules of the
@@ -35,9 +35,9 @@ func TestReplicaKeepsToTheRegime(t *testing.T) {
 	writable := func() *replica.Call {
 		dot++
 		c := h.call("cart:1")
-		c.Known = &replica.Known{Make: func(held causal.Record) (causal.Record, bool) {
+		c.Causal = &replica.CausalArgs{Mutate: func(held causal.Record) (causal.Record, bool) {
 			op := unkai.Op{Kind: unkai.Set, Key: c.Key, Value: []byte("writable")}
-			law := causal.Law{Now: 1, MaxValue: 1 << 20, Epoch: c.Epoch, Dot: ballot(dot)}
+			law := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: ballot(dot)}
 			out, _ := law.Apply(held, &op, nil)
 			return out.Record, true
 		}}
@@ -48,10 +48,10 @@ func TestReplicaKeepsToTheRegime(t *testing.T) {
 	}
 	brought := func(c *replica.Call) *replica.Call {
 		old := h.call("cart:1")
-		if c.Known != nil {
-			old.Known = &replica.Known{Record: c.Known.Record, How: replica.Repaired}
+		if c.Causal != nil {
+			old.Causal = &replica.CausalArgs{Record: c.Causal.Record, Reason: replica.MergeRepair}
 		} else {
-			old.Ballot, old.Item, old.Under = c.Ballot, c.Item, c.Epoch
+			old.Ballot, old.Item, old.RecordEpoch = c.Ballot, c.Item, c.Epoch
 		}
 		if !h.Install(old) {
 			t.Fatal("a memory store answers at once")
@@ -61,14 +61,14 @@ func TestReplicaKeepsToTheRegime(t *testing.T) {
 	change := func() {
 		t.Helper()
 		for _, c := range []*replica.Call{strong(), writable()} {
-			if c.Status != replica.Failed || !errors.Is(c.Err, replica.ErrRegimeChanging) {
+			if c.Status != replica.Failed || !errors.Is(c.Err, replica.ErrModeChanging) {
 				t.Errorf("while the regime changes: %v, %v", c.Status, c.Err)
 			}
 		}
 		if c := h.accept(t, "stock:1", "x", ballot(dot), 0); c.Status != replica.OK {
 			t.Errorf("another key: %v, %v", c.Status, c.Err)
 		}
-		next, err := h.top.Load().SwitchRegime([]topology.KeyCount{{Node: 1, Epoch: h.top.Load().Epoch}})
+		next, err := h.top.Load().CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: h.top.Load().Epoch}})
 		h.becomes(t, next, err)
 	}
 	var expired []string
@@ -91,7 +91,7 @@ func TestReplicaKeepsToTheRegime(t *testing.T) {
 		}
 	}
 	before := strong()
-	next, err := h.top.Load().Raise(topology.NewestLevel)
+	next, err := h.top.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	h.becomes(t, next, err)
 	next, err = h.top.Load().SetNamespace([]byte("cart:"), 1, 1, 1)
 	h.becomes(t, next, err)

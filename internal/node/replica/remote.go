@@ -26,8 +26,8 @@ const (
 	slowest   = 4 << 20
 )
 
-// Allowance is how much longer something may take that stores so many bytes.
-func Allowance(bytes int) time.Duration {
+// ExtraTimeout is how much longer something may take that stores so many bytes.
+func ExtraTimeout(bytes int) time.Duration {
 	return time.Duration(max(bytes-largeFrom, 0)) * (time.Second / slowest)
 }
 
@@ -61,7 +61,7 @@ func (r *Remote) ask(a asked, c *Call) bool {
 	t := trips.Get().(*trip)
 	t.asked, t.call, t.to = a, c, r.to
 	t.Body = appendQuestion(t.Body[:0], a, c)
-	t.Kind, t.Timeout, t.Done = r.kind, r.timeout+Allowance(len(t.Body)), t
+	t.Kind, t.Timeout, t.Done = r.kind, r.timeout+ExtraTimeout(len(t.Body)), t
 	c.stage.Store(stageStarted)
 	r.network.Call(r.to, &t.Call)
 	return c.told()
@@ -79,7 +79,7 @@ func (t *trip) CallDone(*peer.Call) {
 	}
 	if err != nil {
 		c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", t.to, err)
-		if t.asked != askRead && t.asked != askFetch && peer.Sent(err) {
+		if t.asked != askRead && t.asked != askFetch && peer.MayHaveExecuted(err) {
 			c.Status = Unknown
 		}
 	}
@@ -96,17 +96,17 @@ type Server struct {
 	Replica *Local
 	// Hints is what this node keeps for buckets of which it is no replica; nil: nothing yet.
 	Hints func() *Local
-	// Behind hears of a node that knows a newer topology. It must not block.
-	Behind func(unkai.NodeID)
-	// Asked, if not nil, is for gateways: they may read, and it hears what one asks for.
-	Asked func(*Call)
+	// OnNewerTopology hears of a node that knows a newer topology. It must not block.
+	OnNewerTopology func(unkai.NodeID)
+	// OnGatewayRead, if not nil, is for gateways: they may read, and it hears what one asks for.
+	OnGatewayRead func(*Call)
 }
 
 // errReadOnly is for a gateway that wants more.
 var errReadOnly = errors.New("a gateway may only read from a replica")
 
-// Keeper is who answers for the always writable keys of a bucket.
-func (s *Server) Keeper(b unkai.Bucket) *Local {
+// ReplicaOrHints is who answers for the always writable keys of a bucket.
+func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
 	if s.Hints == nil || s.Replica.member(s.Replica.topology().Route(b)) {
 		return s.Replica
 	}
@@ -129,21 +129,21 @@ var visits = sync.Pool{New: func() any { return new(visit) }}
 func (s *Server) Serve(q *peer.Request) {
 	v := visits.Get().(*visit)
 	v.request = q
-	v.Answered, v.Buf, v.Item = v, v.Buf[:0], unkai.Item{}
+	v.Done, v.Buf, v.Item = v, v.Buf[:0], unkai.Item{}
 	a, err := readQuestion(q.Body, &v.Call)
 	if err == nil && int(v.Bucket) >= s.Replica.topology().Buckets {
 		err = wire.ErrMalformed
 	}
-	if s.Asked != nil && (a != askRead || v.Trace) {
+	if s.OnGatewayRead != nil && (a != askRead || v.WantLineage) {
 		err = cmp.Or(err, errReadOnly)
 	}
 	if err != nil {
-		q.Refuse(err.Error())
+		q.Reject(err.Error())
 		v.recycle()
 		return
 	}
-	if s.Asked != nil {
-		s.Asked(&v.Call)
+	if s.OnGatewayRead != nil {
+		s.OnGatewayRead(&v.Call)
 	}
 	v.asked = a
 	epoch := v.Epoch
@@ -154,26 +154,26 @@ func (s *Server) Serve(q *peer.Request) {
 	case askPrepare:
 		now = s.Replica.Prepare(&v.Call)
 	case askMerge:
-		now = s.Keeper(v.Bucket).Merge(&v.Call)
+		now = s.ReplicaOrHints(v.Bucket).Merge(&v.Call)
 	case askFetch:
-		now = s.Keeper(v.Bucket).Fetch(&v.Call)
+		now = s.ReplicaOrHints(v.Bucket).Fetch(&v.Call)
 	default:
 		now = s.Replica.Accept(&v.Call)
 	}
 	if !now {
 		return
 	}
-	if v.Status == Fenced && epoch > v.Epoch && s.Behind != nil {
-		s.Behind(q.From)
+	if v.Status == Fenced && epoch > v.Epoch && s.OnNewerTopology != nil {
+		s.OnNewerTopology(q.From)
 	}
-	v.CallAnswered(&v.Call)
+	v.OnCallDone(&v.Call)
 }
 
-// CallAnswered implements Answered.
-func (v *visit) CallAnswered(*Call) {
+// OnCallDone implements Answered.
+func (v *visit) OnCallDone(*Call) {
 	buf := answers.Get().(*[]byte)
 	*buf = appendAnswer((*buf)[:0], v.asked, &v.Call)
-	v.request.Answer(*buf)
+	v.request.Respond(*buf)
 	if cap(*buf) <= maxTripKept {
 		answers.Put(buf)
 	}
@@ -184,7 +184,7 @@ var answers = sync.Pool{New: func() any { return new([]byte) }}
 
 func (v *visit) recycle() {
 	v.request = nil
-	v.Forget()
+	v.Reset()
 	if cap(v.Buf) > maxTripKept {
 		v.Buf = nil
 	}

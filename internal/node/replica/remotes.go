@@ -18,11 +18,11 @@ type Remotes struct {
 	made sync.Map // unkai.NodeID → *Remote
 }
 
-// Of is the replica of a node.
-func (r *Remotes) Of(id unkai.NodeID) *Remote {
+// Get is the replica of a node.
+func (r *Remotes) Get(id unkai.NodeID) *Remote {
 	if known, ok := r.made.Load(id); ok {
 		return known.(*Remote)
 	}
-	made, _ := r.made.LoadOrStore(id, &Remote{network: r.Network, to: id, timeout: r.Timeout, kind: cmp.Or(r.Kind, peer.Replica)})
+	made, _ := r.made.LoadOrStore(id, &Remote{network: r.Network, to: id, timeout: r.Timeout, kind: cmp.Or(r.Kind, peer.MsgReplica)})
 	return made.(*Remote)
 }

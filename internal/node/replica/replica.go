@@ -34,7 +34,7 @@ type Local struct {
 	journals atomic.Int64    // what these have noted for copies, in bytes
 	passed   []atomic.Uint64 // per bucket: the watermark that was promised, as a ballot
 	empties  []atomic.Int64  // per bucket: see Empties
-	newest   []atomic.Uint64 // per bucket: see NewestEmpty
+	newest   []atomic.Uint64 // per bucket: see MaxTombstoneCounter
 	swept    atomic.Uint32   // the epoch of the last change for which all buckets are swept
 	missed   atomic.Uint32   // see MissedWrites
 	corrupt  corruptKeys
@@ -59,7 +59,7 @@ type counters struct{ refused, fenced, failed, purged atomic.Int64 }
 
 // Stats counts what a replica did beyond the usual: calls refused for their
 // ballot or their epoch, records it could not read, and records purged.
-type Stats struct{ Refused, Fenced, Failed, Purged int64 }
+type Stats struct{ Rejected, Fenced, Failed, Purged int64 }
 
 // New is the replica of a node, which keeps its records in engine.
 func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) *Local {
@@ -71,12 +71,12 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) 
 		passed: make([]atomic.Uint64, buckets), empties: make([]atomic.Int64, buckets),
 		newest: make([]atomic.Uint64, buckets),
 	}
-	if s := engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Damaged > 0 {
+	if s := engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
 		for b := range r.due {
 			r.due[b].Store(unswept)
 		}
 	}
-	r.swept.Store(uint32(max(now.Flushed, now.Regimes)))
+	r.swept.Store(uint32(max(now.FlushEpoch, now.ModeEpoch)))
 	return r
 }
 
@@ -104,11 +104,11 @@ func (r *Local) MissedWrites() uint32 { return r.missed.Load() }
 // Read asks for the record of a key and reports whether the answer is there
 // already; otherwise c.Answered hears of it. What it answers is durable.
 func (r *Local) Read(c *Call) bool {
-	c.Status, c.Err, c.Seen, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
+	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
 	if !r.admit(c) {
 		return true
 	}
-	if c.Trace && r.Lineage != nil {
+	if c.WantLineage && r.Lineage != nil {
 		c.Lineage = r.Lineage(c.Hash)
 	}
 	start := len(c.Buf)
@@ -120,16 +120,16 @@ func (r *Local) Read(c *Call) bool {
 	}
 	if err != nil {
 		r.counters.failed.Add(1)
-		if errors.Is(err, store.ErrDamaged) {
-			r.Examine(c.Bucket, c.Hash, c.Key)
+		if errors.Is(err, store.ErrCorrupt) {
+			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
 		return c.fail(Failed, fmt.Errorf("read: %w", err))
 	}
-	if c.Known == nil && f.TailSize > 0 {
+	if c.Causal == nil && f.CausalMetaLen > 0 {
 		*f, buf = leftOver(f), buf[:start]
 	}
 	c.Buf = buf
-	c.Seen = state(f, r.engine.Floor(c.Bucket)).Promised
+	c.HighestBallot = state(f, r.engine.MinBallot(c.Bucket)).Promised
 	if !f.Unsynced {
 		c.Status = OK
 		return true
@@ -138,12 +138,12 @@ func (r *Local) Read(c *Call) bool {
 	// needs memory of its own.
 	own := append([]byte(nil), buf[start:]...)
 	c.Found.Record.Item.Value, c.Buf = own, own
-	if f.TailSize > 0 && len(own) > 0 {
-		n := len(own) - f.TailSize
-		c.Found.Record.Item.Value, c.Found.Record.Tail = own[:n:n], own[n:]
+	if f.CausalMetaLen > 0 && len(own) > 0 {
+		n := len(own) - f.CausalMetaLen
+		c.Found.Record.Item.Value, c.Found.Record.CausalMeta = own[:n:n], own[n:]
 	}
 	c.stage.Store(stageStarted)
-	c.write = store.Write{Done: (*barrier)(c)}
+	c.write = store.Write{Callback: (*barrier)(c)}
 	r.engine.Barrier(&c.write)
 	return c.told()
 }
@@ -165,7 +165,7 @@ const conflictRetries = 8
 func (r *Local) retry(c *Call, change func(*Local, *Call) bool) bool {
 	start := len(c.Buf)
 	for try := 0; ; try++ {
-		c.Status, c.Err, c.Seen, c.replica, c.Buf = Pending, nil, 0, r, c.Buf[:start]
+		c.Status, c.Err, c.HighestBallot, c.replica, c.Buf = Pending, nil, 0, r, c.Buf[:start]
 		done := change(r, c)
 		if !done || c.Status != Failed || try == conflictRetries || !errors.Is(c.Err, store.ErrConflict) {
 			return done
@@ -188,19 +188,19 @@ func (r *Local) prepare(c *Call) bool {
 		return c.fail(Failed, fmt.Errorf("prepare: %w", err))
 	}
 	c.Found, c.Buf = f, buf
-	if f.TailSize > 0 {
+	if f.CausalMetaLen > 0 {
 		c.Found, c.Buf = leftOver(&f), buf[:start]
 	}
-	c.Forgot = r.engine.Floor(c.Bucket)
-	s, ok := state(&c.Found, c.Forgot).Prepare(c.Ballot)
+	c.MinBallot = r.engine.MinBallot(c.Bucket)
+	s, ok := state(&c.Found, c.MinBallot).Prepare(c.Ballot)
 	if !ok {
 		l.Unlock()
 		return r.refuse(c, s.Promised)
 	}
-	c.Seen = s.Promised
+	c.HighestBallot = s.Promised
 	rec := c.Found.Record
 	rec.Promise = s.Promised
-	return r.write(c, l, &f, rec, f.Fetched, f.Accessed, false)
+	return r.write(c, l, &f, rec, f.Fetched, f.LastAccess, false)
 }
 
 func (r *Local) accept(c *Call) bool {
@@ -216,21 +216,21 @@ func (r *Local) accept(c *Call) bool {
 		r.counters.failed.Add(1)
 		return c.fail(Failed, fmt.Errorf("accept: %w", err))
 	}
-	floor := r.engine.Floor(c.Bucket)
+	floor := r.engine.MinBallot(c.Bucket)
 	if restore {
 		floor = 0 // it counts only for keys without a record
 	}
 	old := state(&f, floor)
-	s, ok := old.Accept(c.Ballot, c.Next)
+	s, ok := old.Accept(c.Ballot, c.NextBallot)
 	if !ok {
 		l.Unlock()
 		return r.refuse(c, old.Promised)
 	}
-	c.Seen = s.Promised
+	c.HighestBallot = s.Promised
 	if s == old { // the same message again; what it said may still be on its way to the disk
 		l.Unlock()
 		c.stage.Store(stageStarted)
-		c.write = store.Write{Done: (*acceptance)(c)}
+		c.write = store.Write{Callback: (*acceptance)(c)}
 		r.engine.Barrier(&c.write)
 		return c.told()
 	}
@@ -241,12 +241,12 @@ func (r *Local) accept(c *Call) bool {
 
 // write replaces a record under its lock, and gives the lock back. To restore is to
 // replace a damaged one; see corruptKeys.
-func (r *Local) write(c *Call, l *lock, f *store.Found, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
+func (r *Local) write(c *Call, l *lock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
 	c.stage.Store(stageStarted)
 	c.write = store.Write{
-		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, Expect: f.Record.Ballot, Promised: f.Record.Promise,
-		Fetched: fetched, Accessed: accessed, Record: rec, Done: (*acceptance)(c), Heal: restore, Reserved: c.Reserved,
-		Relaxed: c.Known != nil && c.Known.Make == nil && c.Known.Relaxed,
+		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, ExpectedBallot: f.Record.Ballot, ExpectedPromise: f.Record.Promise,
+		Fetched: fetched, LastAccess: accessed, Record: rec, Callback: (*acceptance)(c), ReplaceCorrupt: restore, UseReserve: c.Reserved,
+		LazySync: c.Causal != nil && c.Causal.Mutate == nil && c.Causal.Relaxed,
 	}
 	r.engine.Write(&c.write)
 	switch applied := c.applied(); {
@@ -255,11 +255,11 @@ func (r *Local) write(c *Call, l *lock, f *store.Found, rec store.Record, fetche
 		r.restored(c)
 	default:
 		r.clearCorrupt(c.Bucket, c.Key)
-		old := Sum(&f.Record)
-		if f.TailSize > 0 {
+		old := RecordVersion(&f.Record)
+		if f.CausalMetaLen > 0 {
 			old = f.Record.Promise // Head gives no tail
 		}
-		if next := Sum(&rec); old != next {
+		if next := RecordVersion(&rec); old != next {
 			r.trees[c.Bucket].change(c.Hash, c.Key, old, next)
 		}
 	}
@@ -269,16 +269,16 @@ func (r *Local) write(c *Call, l *lock, f *store.Found, rec store.Record, fetche
 
 // leftOver is what a strong key has whose record is left over from when it was always writable:
 // nothing, but that this may not be durable yet.
-func leftOver(f *store.Found) store.Found { return store.Found{Unsynced: f.Unsynced} }
+func leftOver(f *store.ReadResult) store.ReadResult { return store.ReadResult{Unsynced: f.Unsynced} }
 
-func state(f *store.Found, floor unkai.Ballot) register.State {
-	if f.TailSize > 0 {
+func state(f *store.ReadResult, floor unkai.Ballot) register.State {
+	if f.CausalMetaLen > 0 {
 		left := leftOver(f)
 		f = &left
 	}
 	s := register.State{Promised: f.Record.Promise, Accepted: f.Record.Ballot, Epoch: f.Record.Epoch}
 	if s.Accepted == 0 {
-		s = s.Above(floor)
+		s = s.WithMinBallot(floor)
 	}
 	return s
 }
@@ -315,7 +315,7 @@ func (r *Local) Drop(b unkai.Bucket) error {
 		return nil
 	}
 	t := &r.trees[b]
-	if err := r.engine.Drop(b); err != nil {
+	if err := r.engine.DropBucket(b); err != nil {
 		t.forget()
 		return fmt.Errorf("drop bucket %d: %w", b, err)
 	}
@@ -327,7 +327,7 @@ func (r *Local) Drop(b unkai.Bucket) error {
 
 func (r *Local) refuse(c *Call, promised unkai.Ballot) bool {
 	r.counters.refused.Add(1)
-	c.Status, c.Seen = Refused, promised
+	c.Status, c.HighestBallot = Rejected, promised
 	return true
 }
 

@@ -89,14 +89,14 @@ func TestAcceptorsLaw(t *testing.T) {
 	if c := h.accept(t, "k", "a", ballot(5), 0); c.Status != replica.OK {
 		t.Fatalf("%+v", c)
 	}
-	if c := h.accept(t, "k", "late", ballot(4), 0); c.Status != replica.Refused || c.Seen != ballot(5) {
-		t.Errorf("a lower ballot: status %d, seen %v", c.Status, c.Seen)
+	if c := h.accept(t, "k", "late", ballot(4), 0); c.Status != replica.Rejected || c.HighestBallot != ballot(5) {
+		t.Errorf("a lower ballot: status %d, seen %v", c.Status, c.HighestBallot)
 	}
 	if c := h.accept(t, "k", "a", ballot(5), 0); c.Status != replica.OK {
 		t.Errorf("the same message again: %d", c.Status)
 	}
-	if c := h.read(t, "k"); string(c.Buf) != "a" || c.Seen != ballot(5) {
-		t.Errorf("%q, seen %v", c.Buf, c.Seen)
+	if c := h.read(t, "k"); string(c.Buf) != "a" || c.HighestBallot != ballot(5) {
+		t.Errorf("%q, seen %v", c.Buf, c.HighestBallot)
 	}
 }
 
@@ -119,17 +119,17 @@ func TestPrepare(t *testing.T) {
 		t.Fatalf("%+v", c)
 	}
 	for _, key := range []string{"new", "k"} {
-		if c := h.accept(t, key, "late", ballot(2), 0); c.Status != replica.Refused {
+		if c := h.accept(t, key, "late", ballot(2), 0); c.Status != replica.Rejected {
 			t.Errorf("%s: accepted below the promise: %d", key, c.Status)
 		}
-		if c := prepare(key, ballot(3)); c.Status != replica.Refused {
+		if c := prepare(key, ballot(3)); c.Status != replica.Rejected {
 			t.Errorf("%s: promised less than before: %d", key, c.Status)
 		}
 	}
-	if c := h.read(t, "k"); string(c.Buf) != "a" || c.Seen != ballot(7) {
-		t.Errorf("%q, seen %v", c.Buf, c.Seen)
+	if c := h.read(t, "k"); string(c.Buf) != "a" || c.HighestBallot != ballot(7) {
+		t.Errorf("%q, seen %v", c.Buf, c.HighestBallot)
 	}
-	if c := h.read(t, "new"); c.Found.Record.Ballot != 0 || c.Seen != ballot(3) {
+	if c := h.read(t, "new"); c.Found.Record.Ballot != 0 || c.HighestBallot != ballot(3) {
 		t.Errorf("%+v", c.Found)
 	}
 	if c := h.accept(t, "new", "b", ballot(3), 0); c.Status != replica.OK {
@@ -162,18 +162,18 @@ func TestFence(t *testing.T) {
 
 func (h *house) sweeper(now int64, may bool, expired *[]string) *replica.Sweeper {
 	return &replica.Sweeper{
-		Replica: h.Local, Now: func() int64 { return now }, CanPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Gone) []replica.Hold {
+		Replica: h.Local, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
 			if may {
-				return make([]replica.Hold, len(gone))
+				return make([]replica.PurgeBlocker, len(gone))
 			}
-			return slices.Repeat([]replica.Hold{{Held: replica.HeldOther, Node: 1}}, len(gone))
+			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica, Node: 1}}, len(gone))
 		},
 		Expire: func(keys [][]byte) {
 			for _, k := range keys {
 				*expired = append(*expired, string(k))
 			}
 		},
-		Failed: func(unkai.Bucket, error) {},
+		OnError: func(unkai.Bucket, error) {},
 	}
 }
 
@@ -200,22 +200,22 @@ func TestPurgeLeavesAFloor(t *testing.T) {
 	if s := h.engine.Stats(); s.Tombstones != 100 || s.Items != 100 {
 		t.Fatalf("purged although it may not: %+v", s)
 	}
-	if w := s.Waiting(); len(w) != 1 || w[0].Held != replica.HeldOther || w[0].Node != 1 || w[0].Items != 100 || w[0].Bytes < 100*6 {
+	if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != replica.BlockedByStaleReplica || w[0].Node != 1 || w[0].Items != 100 || w[0].Bytes < 100*6 {
 		t.Errorf("what waits is said to be %+v", w)
 	}
-	s.CanPurge = h.sweeper(0, true, nil).CanPurge
+	s.CheckPurge = h.sweeper(0, true, nil).CheckPurge
 	h.sweepAll(t, s)
-	if w := s.Waiting(); len(w) > 0 {
+	if w := s.BlockedTombstones(); len(w) > 0 {
 		t.Errorf("nothing waits any more but %+v", w)
 	}
 	if s := h.engine.Stats(); s.Tombstones != 0 || s.Items != 100 || h.Stats().Purged != 100 {
 		t.Fatalf("%+v, %+v", s, h.Stats())
 	}
-	if c := h.accept(t, "gone7", "late", ballot(1), 0); c.Status != replica.Refused {
+	if c := h.accept(t, "gone7", "late", ballot(1), 0); c.Status != replica.Rejected {
 		t.Error("a late message brought a purged key back")
 	}
-	if c := h.read(t, "gone7"); c.Seen < ballot(9) {
-		t.Errorf("the next ballot would be after %v only, and %v was used", c.Seen, ballot(9))
+	if c := h.read(t, "gone7"); c.HighestBallot < ballot(9) {
+		t.Errorf("the next ballot would be after %v only, and %v was used", c.HighestBallot, ballot(9))
 	}
 	if c := h.accept(t, "gone7", "new", ballot(10), 0); c.Status != replica.OK {
 		t.Errorf("a new write is refused: %+v", c)
@@ -263,20 +263,20 @@ func TestEachLeavesTheFloorAboveTheFlushed(t *testing.T) {
 	b := h.call("old").Bucket
 	each := func() {
 		t.Helper()
-		if err := h.Each(b, func(*store.Entry) bool { return true }); err != nil {
+		if err := h.ScanBucket(b, func(*store.Entry) bool { return true }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if each(); h.Floor(b) != 0 {
-		t.Errorf("the floor is %v before the flush", h.Floor(b))
+	if each(); h.MinBallot(b) != 0 {
+		t.Errorf("the floor is %v before the flush", h.MinBallot(b))
 	}
 	next := h.top.Load().Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	if each(); h.Floor(b) < ballot(5) {
-		t.Errorf("the floor is %v", h.Floor(b))
+	if each(); h.MinBallot(b) < ballot(5) {
+		t.Errorf("the floor is %v", h.MinBallot(b))
 	}
 }
 
@@ -299,7 +299,7 @@ func TestPurgeBesideWrites(t *testing.T) {
 	}()
 	highest := unkai.Ballot(0)
 	for i := range uint64(20_000) {
-		seen := h.read(t, "k").Seen
+		seen := h.read(t, "k").HighestBallot
 		if seen < highest {
 			t.Fatalf("ballots went back from %v to %v", highest, seen)
 		}

@@ -17,8 +17,8 @@ import (
 // was. Set the fields, then Run.
 type Scrubber struct {
 	Replica *Local
-	// Failed hears of a bucket that could not be read to its end.
-	Failed func(unkai.Bucket, error)
+	// OnError hears of a bucket that could not be read to its end.
+	OnError func(unkai.Bucket, error)
 
 	records, passes, found, bucket atomic.Int64
 }
@@ -36,17 +36,17 @@ const (
 	scrubNames = 256
 )
 
-// Scrubbed is how far a Scrubber is.
-type Scrubbed struct {
+// ScrubStats is how far a Scrubber is.
+type ScrubStats struct {
 	Records int64 // read since the start
 	Passes  int64 // through the whole store
-	Damaged int64 // of the records, found damaged
+	Corrupt int64 // of the records, found damaged
 	Bucket  int64 // that is being read
 }
 
 // Stats are the counters at this moment.
-func (s *Scrubber) Stats() Scrubbed {
-	return Scrubbed{s.records.Load(), s.passes.Load(), s.found.Load(), s.bucket.Load()}
+func (s *Scrubber) Stats() ScrubStats {
+	return ScrubStats{s.records.Load(), s.passes.Load(), s.found.Load(), s.bucket.Load()}
 }
 
 // Run reads until the context ends.
@@ -69,7 +69,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 			return
 		}
 		if err != nil && ctx.Err() == nil {
-			s.Failed(unkai.Bucket(b), err)
+			s.OnError(unkai.Bucket(b), err)
 		}
 	}
 }
@@ -81,14 +81,14 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, within time.Durati
 		return nil
 	}
 	st := r.engine.Stats()
-	size := (st.Used + st.Bytes) / int64(len(r.trees)) // of a bucket, about
+	size := (st.UsedBytes + st.Bytes) / int64(len(r.trees)) // of a bucket, about
 	pause := min(max(time.Duration(float64(within)*scrubPart/float64(max(size, scrubPart))), scrubLeast), scrubMost)
 	var names []named
 	unnamed, read := false, 0
 	for e, err := range r.engine.Scan(b) {
 		s.records.Add(1)
 		switch {
-		case errors.Is(err, store.ErrDamaged):
+		case errors.Is(err, store.ErrCorrupt):
 			s.found.Add(1)
 			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(names) < scrubNames {
 				names = append(names, named{hash, slices.Clone(e.Key)})
@@ -109,7 +109,7 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, within time.Durati
 		return ctx.Err()
 	}
 	for _, n := range names {
-		r.Examine(b, n.hash, n.key)
+		r.CheckRecord(b, n.hash, n.key)
 	}
 	if unnamed {
 		// What it was, the others know: counted anew, the bucket differs from theirs.

@@ -26,19 +26,19 @@ type Sweeper struct {
 	// Expire asks the coordinator for the keys, none of them empty, as a read
 	// would: who finds an item expired makes it a tombstone.
 	Expire func(keys [][]byte)
-	// Mine reports whether it is this node that should see to a bucket's expired
+	// ShouldExpire reports whether it is this node that should see to a bucket's expired
 	// items; another one does it else. Nil: it is.
-	Mine func(unkai.Bucket) bool
-	// CanPurge says of which tombstones of a bucket all other replicas have something that
+	ShouldExpire func(unkai.Bucket) bool
+	// CheckPurge says of which tombstones of a bucket all other replicas have something that
 	// makes up for them, so that they may be forgotten, and what the others wait for;
 	// see docs/decisions/deletes-and-expiration.md.
-	CanPurge func(ctx context.Context, b unkai.Bucket, gone []Gone) []Hold
+	CheckPurge func(ctx context.Context, b unkai.Bucket, gone []Tombstone) []PurgeBlocker
 	// Alive reports whether a node seems to be; nil: all are.
 	Alive func(unkai.NodeID) bool
 	// Now is the clock, in milliseconds since 1970.
 	Now func() int64
-	// Failed hears of a bucket that could not be swept; it is tried again.
-	Failed func(unkai.Bucket, error)
+	// OnError hears of a bucket that could not be swept; it is tried again.
+	OnError func(unkai.Bucket, error)
 
 	waiting waiting
 }
@@ -60,7 +60,7 @@ const (
 // expect notes when a record just written will want a sweep of its bucket.
 func (r *Local) expect(b unkai.Bucket, rec *store.Record) {
 	due := dueOf(rec)
-	if r.topology().Forgotten(rec.Epoch) { // another replica has not swept since the flush
+	if r.topology().IsFlushed(rec.Epoch) { // another replica has not swept since the flush
 		due = 1
 	}
 	if due != 0 {
@@ -70,7 +70,7 @@ func (r *Local) expect(b unkai.Bucket, rec *store.Record) {
 
 // dueOf is when a sweep has something to do about a record, 0 for never.
 func dueOf(rec *store.Record) int64 {
-	if rec.Tombstone || rec.Ballot == 0 || causal.NeedsSweep(rec.Tail) {
+	if rec.Tombstone || rec.Ballot == 0 || causal.NeedsSweep(rec.CausalMeta) {
 		return 1
 	}
 	return rec.Item.Expiry
@@ -89,11 +89,11 @@ func lower(v *atomic.Int64, to int64) {
 	}
 }
 
-// Changed hears of a new topology. After a flush every bucket is due, and when a regime has
+// OnTopologyChange hears of a new topology. After a flush every bucket is due, and when a regime has
 // changed: they leave records that nobody can see. After other changes none is, since a sweep
 // reads all records.
-func (r *Local) Changed(top *topology.Topology) {
-	if e := uint32(max(top.Flushed, top.Regimes)); r.swept.Swap(e) == e {
+func (r *Local) OnTopologyChange(top *topology.Topology) {
+	if e := uint32(max(top.FlushEpoch, top.ModeEpoch)); r.swept.Swap(e) == e {
 		return
 	}
 	for b := range r.due {
@@ -121,7 +121,7 @@ func (s *Sweeper) Run(ctx context.Context) {
 			}
 			vain, err := s.sweep(ctx, unkai.Bucket(b))
 			if err != nil && ctx.Err() == nil {
-				s.Failed(unkai.Bucket(b), err)
+				s.OnError(unkai.Bucket(b), err)
 			}
 			if wait[b] = min(2*wait[b], sweepLater); !vain || wait[b] == 0 {
 				wait[b] = sweepAgain
@@ -145,8 +145,8 @@ func rest(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Gone is a record of something that is not there any more.
-type Gone struct {
+// Tombstone is a record of something that is not there any more.
+type Tombstone struct {
 	Hash   uint64
 	Key    []byte
 	Ballot unkai.Ballot // 0: it only promises
@@ -156,7 +156,7 @@ type Gone struct {
 	digest unkai.Ballot
 }
 
-func (g *Gone) summed() unkai.Ballot { return max(g.Ballot, g.digest) }
+func (g *Tombstone) summed() unkai.Ballot { return max(g.Ballot, g.digest) }
 
 // Sweep goes through one bucket once.
 func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
@@ -168,7 +168,7 @@ func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
 func (s *Sweeper) sweep(ctx context.Context, b unkai.Bucket) (vain bool, err error) {
 	due := &s.Replica.due[b]
 	due.Store(0) // what is written from here on notes itself again, and so does a flush
-	w := sweep{Sweeper: s, bucket: b, waits: map[Hold]Waits{}, top: s.Replica.topology(), now: s.Now(), mine: s.Mine == nil || s.Mine(b)}
+	w := sweep{Sweeper: s, bucket: b, waits: map[PurgeBlocker]BlockedTombstones{}, top: s.Replica.topology(), now: s.Now(), mine: s.ShouldExpire == nil || s.ShouldExpire(b)}
 	err = w.scan(ctx)
 	s.waiting.set(b, w.waits)
 	s.Replica.newest[b].Store(w.newest)
@@ -192,11 +192,11 @@ type sweep struct {
 	mine    bool
 	again   int64 // when to come again, 1: soon; 0: no need
 	expired [][]byte
-	dead    []Gone // tombstones: others have to be asked
-	husks   []Gone // what only promises, and what was flushed: they need not be
-	kept    int    // tombstones that could not be forgotten
-	forgot  int    // and that were
-	waits   map[Hold]Waits
+	dead    []Tombstone // tombstones: others have to be asked
+	husks   []Tombstone // what only promises, and what was flushed: they need not be
+	kept    int         // tombstones that could not be forgotten
+	forgot  int         // and that were
+	waits   map[PurgeBlocker]BlockedTombstones
 	// Of always writable keys: how many deletes wait for a watermark, and the newest of them.
 	empties int64
 	newest  uint64
@@ -210,7 +210,7 @@ func (w *sweep) remember(at int64) {
 
 func (w *sweep) scan(ctx context.Context) error {
 	for e, err := range w.Replica.engine.Scan(w.bucket) {
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			continue // unknown is not for us to remove
 		}
 		if err != nil {
@@ -227,19 +227,19 @@ func (w *sweep) scan(ctx context.Context) error {
 // see decides what is to be done about a record.
 func (w *sweep) see(e *store.Entry) {
 	rec := &e.Record
-	gone := func() Gone {
-		return Gone{
+	gone := func() Tombstone {
+		return Tombstone{
 			Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: rec.Ballot, Epoch: rec.Epoch,
 			size: len(e.Key) + store.EncodedLen(rec),
 		}
 	}
 	switch {
-	case len(rec.Tail) > 0 && !w.top.AlwaysWritable(e.Key): // left over from when the key was
+	case len(rec.CausalMeta) > 0 && !w.top.IsEventual(e.Key): // left over from when the key was
 		w.husks = append(w.husks, goneKnown(e))
-	case len(rec.Tail) > 0:
+	case len(rec.CausalMeta) > 0:
 		w.seeKnown(e)
-	case rec.Promise.Counter() > HighestFloor: // nobody would take such a floor over
-	case rec.Ballot == 0 || w.top.Forgotten(rec.Epoch) || w.top.AlwaysWritable(e.Key):
+	case rec.Promise.Counter() > MaxPurgedCounter: // nobody would take such a floor over
+	case rec.Ballot == 0 || w.top.IsFlushed(rec.Epoch) || w.top.IsEventual(e.Key):
 		w.husks = append(w.husks, gone())
 	case rec.Tombstone:
 		w.dead = append(w.dead, gone())
@@ -269,9 +269,9 @@ func (w *sweep) flush(ctx context.Context, least int) error {
 	if len(w.dead) < least {
 		return ctx.Err()
 	}
-	var forget []Gone
-	for i, hold := range w.CanPurge(ctx, w.bucket, w.dead) {
-		if hold.Held == NotHeld {
+	var forget []Tombstone
+	for i, hold := range w.CheckPurge(ctx, w.bucket, w.dead) {
+		if hold.Reason == NotBlocked {
 			forget = append(forget, w.dead[i])
 		} else {
 			count(w.waits, hold, 1, int64(w.dead[i].size))
@@ -286,7 +286,7 @@ func (w *sweep) flush(ctx context.Context, least int) error {
 }
 
 // purge forgets records, many at once, since each waits for the disk.
-func (w *sweep) purge(ctx context.Context, gone []Gone) error {
+func (w *sweep) purge(ctx context.Context, gone []Tombstone) error {
 	purges, ctx := errgroup.WithContext(ctx)
 	purges.SetLimit(purgesAtOnce)
 	for i := range gone {
@@ -299,7 +299,7 @@ func (w *sweep) purge(ctx context.Context, gone []Gone) error {
 }
 
 // purge forgets a record, unless it has changed since.
-func (r *Local) purge(b unkai.Bucket, v *Gone) error {
+func (r *Local) purge(b unkai.Bucket, v *Tombstone) error {
 	t := &r.trees[b]
 	if !t.mayPurge() {
 		lower(&r.due[b], 1) // the next sweep will
@@ -307,7 +307,7 @@ func (r *Local) purge(b unkai.Bucket, v *Gone) error {
 	}
 	var err error
 	if v.digest != 0 {
-		err = r.engine.Forget(b, v.Hash, v.Key, v.Ballot, v.digest)
+		err = r.engine.PurgeEventual(b, v.Hash, v.Key, v.Ballot, v.digest)
 	} else {
 		err = r.engine.Purge(b, v.Hash, v.Key, v.Ballot)
 	}
@@ -323,4 +323,4 @@ func (r *Local) purge(b unkai.Bucket, v *Gone) error {
 }
 
 // isInDoubt reports whether a write that ended with err may have been applied.
-func isInDoubt(err error) bool { return errors.Is(err, store.ErrBroken) }
+func isInDoubt(err error) bool { return errors.Is(err, store.ErrFailed) }

@@ -65,7 +65,9 @@ func TestWhoMayNotPurgeNowComesAgain(t *testing.T) {
 	}
 	s := &Sweeper{
 		Replica: r, Now: func() int64 { return 0 },
-		CanPurge: func(_ context.Context, _ unkai.Bucket, gone []Gone) []Hold { return make([]Hold, len(gone)) },
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
+			return make([]PurgeBlocker, len(gone))
+		},
 	}
 	sweep := func() {
 		t.Helper()
@@ -96,8 +98,8 @@ func TestDropForgetsWhatIsCorrupt(t *testing.T) {
 	r.due[3].Store(unswept)
 	r.due[5].Store(unswept)
 	r.markCorrupt(3, []byte("key"), 1)
-	if err := r.Drop(3); err != nil || r.Corrupt() != 0 {
-		t.Errorf("%v, %d corrupt keys", err, r.Corrupt())
+	if err := r.Drop(3); err != nil || r.CorruptCount() != 0 {
+		t.Errorf("%v, %d corrupt keys", err, r.CorruptCount())
 	}
 	// Nor is there anything to sweep. Of what a sweep has seen before the next one tells.
 	r.due[4].Store(1)
@@ -116,13 +118,15 @@ func TestNoFloorOutOfReach(t *testing.T) {
 	r := New(e, 1, func() *topology.Topology { return &top })
 	s := &Sweeper{
 		Replica: r, Now: func() int64 { return 0 },
-		CanPurge: func(_ context.Context, _ unkai.Bucket, gone []Gone) []Hold { return make([]Hold, len(gone)) },
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
+			return make([]PurgeBlocker, len(gone))
+		},
 	}
 	for _, c := range []struct {
 		key     string
 		counter uint64
 		forgot  bool
-	}{{"low", HighestFloor, true}, {"high", HighestFloor + 1, false}} {
+	}{{"low", MaxPurgedCounter, true}, {"high", MaxPurgedCounter + 1, false}} {
 		hash := top.Space().Hash([]byte(c.key))
 		call := &Call{Epoch: top.Epoch, Bucket: top.Space().Bucket(hash), Hash: hash, Key: []byte(c.key), Ballot: unkai.MakeBallot(c.counter, 1)}
 		if !r.Accept(call) || call.Status != OK {
@@ -131,7 +135,7 @@ func TestNoFloorOutOfReach(t *testing.T) {
 		if err := s.Sweep(t.Context(), call.Bucket); err != nil {
 			t.Fatal(err)
 		}
-		if floor := e.Floor(call.Bucket); (floor != 0) != c.forgot {
+		if floor := e.MinBallot(call.Bucket); (floor != 0) != c.forgot {
 			t.Errorf("%s: the floor is %v", c.key, floor)
 		}
 	}
@@ -156,22 +160,22 @@ func TestWhoComesBackIsNotWaitedForAnyLonger(t *testing.T) {
 		var alive atomic.Bool
 		s := &Sweeper{
 			Replica: r, Now: func() int64 { return 1 << 40 }, Alive: func(id unkai.NodeID) bool { return id != 2 || alive.Load() },
-			CanPurge: func(_ context.Context, _ unkai.Bucket, gone []Gone) []Hold {
+			CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
 				if alive.Load() {
-					return make([]Hold, len(gone))
+					return make([]PurgeBlocker, len(gone))
 				}
-				return slices.Repeat([]Hold{{HeldAway, 2}}, len(gone))
+				return slices.Repeat([]PurgeBlocker{{BlockedByUnreachable, 2}}, len(gone))
 			},
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() { s.Run(ctx); close(ended) }()
 		time.Sleep(10*sweepLater + sweepAgain) // as rarely as can be, and not just before a sweep
-		if w := s.Waiting(); len(w) != 1 || w[0].Hold != (Hold{HeldAway, 2}) || w[0].Items != 1 {
+		if w := s.BlockedTombstones(); len(w) != 1 || w[0].PurgeBlocker != (PurgeBlocker{BlockedByUnreachable, 2}) || w[0].Items != 1 {
 			t.Errorf("while it is away: %+v", w)
 		}
 		alive.Store(true)
-		if w := s.Waiting(); len(w) != 1 || w[0].Held != HeldSoon {
+		if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != BlockedUntilSweep {
 			t.Errorf("when it is back: %+v", w)
 		}
 		time.Sleep(sweepAgain + 2*sweepEvery)
@@ -201,8 +205,8 @@ func threeNodes(t *testing.T) *topology.Topology {
 	for b := range all {
 		all[b] = unkai.Bucket(b)
 	}
-	top = top.Proceed(all, nil, len(all), nil)
-	top = top.Proceed(nil, all, len(all), nil)
+	top = top.AdvanceMigrations(all, nil, len(all), nil)
+	top = top.AdvanceMigrations(nil, all, len(all), nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +218,7 @@ func TestAFlushIsNoticedOnce(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	r := New(empty(t), 1, func() *topology.Topology { return &top })
 	flushed := top.Flush()
-	limited, err := flushed.Limit(1000)
+	limited, err := flushed.SetThrottle(1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +228,7 @@ func TestAFlushIsNoticedOnce(t *testing.T) {
 		due bool
 	}{{&top, false}, {&flushed, true}, {&flushed, false}, {&limited, false}, {&again, true}} {
 		r.due[3].Store(0)
-		if r.Changed(c.top); (r.due[3].Load() != 0) != c.due {
+		if r.OnTopologyChange(c.top); (r.due[3].Load() != 0) != c.due {
 			t.Errorf("%d: epoch %d: %v", i, c.top.Epoch, !c.due)
 		}
 	}
@@ -243,7 +247,7 @@ func TestWhatComesFlushedIsSwept(t *testing.T) {
 		r.due[3].Store(0)
 		r.expect(3, &store.Record{Ballot: 1, Promise: 1, Epoch: c.accepted, Item: unkai.Item{CAS: 1}})
 		if due := r.due[3].Load() != 0; due != c.due {
-			t.Errorf("of epoch %d after a flush in %d: due %v", c.accepted, top.Flushed, due)
+			t.Errorf("of epoch %d after a flush in %d: due %v", c.accepted, top.FlushEpoch, due)
 		}
 	}
 }

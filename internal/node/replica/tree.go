@@ -45,10 +45,10 @@ type outcome struct {
 	ballot unkai.Ballot
 }
 
-// Sum is what a record counts as: replicas that hold records with the same one hold the
+// RecordVersion is what a record counts as: replicas that hold records with the same one hold the
 // same.
-func Sum(r *store.Record) unkai.Ballot {
-	if len(r.Tail) > 0 {
+func RecordVersion(r *store.Record) unkai.Ballot {
+	if len(r.CausalMeta) > 0 {
 		return r.Promise // the digest of all that it has
 	}
 	return r.Ballot
@@ -64,7 +64,7 @@ func (t *tree) change(hash uint64, key []byte, old, next unkai.Ballot) {
 // count is change under the tree's lock.
 func (t *tree) count(hash uint64, key []byte, old, next unkai.Ballot) {
 	if t.known {
-		t.sums.Change(hash, old, next)
+		t.sums.Update(hash, old, next)
 	}
 	if t.noting {
 		t.note(hash, key, old, next)
@@ -76,7 +76,7 @@ func (t *tree) note(hash uint64, key []byte, old, next unkai.Ballot) {
 	if t.last != nil {
 		t.last[string(key)] = outcome{hash, next}
 	} else if t.later != nil {
-		t.later.Change(hash, old, next)
+		t.later.Update(hash, old, next)
 	}
 	if t.journal != nil && !t.journal.note(hash, key, old, next, t.sums.Records()) {
 		t.journal = nil
@@ -123,12 +123,12 @@ func (t *tree) bulkDone(entries []store.Entry, left []int) {
 			continue
 		}
 		e := &entries[i]
-		t.count(e.Hash, e.Key, 0, Sum(&e.Record))
+		t.count(e.Hash, e.Key, 0, RecordVersion(&e.Record))
 	}
 }
 
 // purged ends a purge, which has removed the record or not.
-func (t *tree) purged(v *Gone, removed bool) {
+func (t *tree) purged(v *Tombstone, removed bool) {
 	if removed {
 		t.change(v.Hash, v.Key, v.summed(), 0)
 	}
@@ -171,29 +171,29 @@ func (t *tree) deepen(skip uint, least int) bool {
 	return true
 }
 
-// Tree is a look at the sums of a bucket.
-type Tree struct {
-	Known   bool // if not, ask again when the bucket has been counted
-	Blind   bool // the sums are without records that were damaged when it was counted
-	Depth   int
-	Records int64
-	Root    uint64
+// TreeInfo is a look at the sums of a bucket.
+type TreeInfo struct {
+	Built          bool // if not, ask again when the bucket has been counted
+	SkippedCorrupt bool // the sums are without records that were damaged when it was counted
+	Depth          int
+	Records        int64
+	Root           uint64
 }
 
-// Tree looks at a bucket's sums.
-func (r *Local) Tree(b unkai.Bucket) Tree {
+// TreeInfo looks at a bucket's sums.
+func (r *Local) TreeInfo(b unkai.Bucket) TreeInfo {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.known {
-		return Tree{}
+		return TreeInfo{}
 	}
-	return Tree{Known: true, Blind: t.blind, Depth: t.sums.Depth(), Records: t.sums.Records(), Root: t.sums.Root()}
+	return TreeInfo{Built: true, SkippedCorrupt: t.blind, Depth: t.sums.Depth(), Records: t.sums.Records(), Root: t.sums.Root()}
 }
 
-// Sums appends the sums of nodes of a level of a bucket's tree. It reports false
+// AppendDigests appends the sums of nodes of a level of a bucket's tree. It reports false
 // when that is not known, or not so deep.
-func (r *Local) Sums(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
+func (r *Local) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -204,23 +204,23 @@ func (r *Local) Sums(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uin
 		if n >= 1<<level {
 			return dst, false
 		}
-		dst = append(dst, t.sums.Sum(level, n))
+		dst = append(dst, t.sums.Digest(level, n))
 	}
 	return dst, true
 }
 
-// Unfit reports whether a bucket has to be counted: because its sums are not known,
+// NeedsRebuild reports whether a bucket has to be counted: because its sums are not known,
 // or because it has outgrown them.
-func (r *Local) Unfit(b unkai.Bucket) bool {
+func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.known {
 		return true
 	}
-	fit := t.sums.Fit()
+	fit := t.sums.TargetDepth()
 	if fit < t.sums.Depth() {
-		t.sums.Fold(fit)
+		t.sums.Shrink(fit)
 	}
 	return fit > t.sums.Depth()
 }

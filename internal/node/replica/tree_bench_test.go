@@ -31,7 +31,7 @@ func BenchmarkTreeWrites(b *testing.B) {
 	for name, engine := range map[string]func() (store.Engine, error){
 		"memory": func() (store.Engine, error) { return memory.Open(memory.Config{Buckets: benchBuckets}) },
 		"disk": func() (store.Engine, error) {
-			return disk.Open(disk.Config{Dir: b.TempDir() + "/store", Buckets: benchBuckets, Sync: disk.Always, Cache: 64 << 20, Log: slog.New(slog.DiscardHandler)})
+			return disk.Open(disk.Config{Dir: b.TempDir() + "/store", Buckets: benchBuckets, Sync: disk.SyncAlways, CacheBytes: 64 << 20, Log: slog.New(slog.DiscardHandler)})
 		},
 	} {
 		b.Run(name, func(b *testing.B) {
@@ -46,7 +46,7 @@ func BenchmarkTreeWrites(b *testing.B) {
 			write(without)
 			write(with)
 			for k := range unkai.Bucket(benchBuckets) {
-				if err := with.Count(b.Context(), k); err != nil {
+				if err := with.RebuildTree(b.Context(), k); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -103,7 +103,7 @@ const window = 256
 // given gives back calls that have been answered.
 type given chan *Call
 
-func (g given) CallAnswered(c *Call) { g <- c }
+func (g given) OnCallDone(c *Call) { g <- c }
 
 // acceptMany accepts so many values of 100 bytes for keys that come again.
 func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
@@ -117,7 +117,7 @@ func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
 		both.Go(func() {
 			free := make(given, window)
 			for range window {
-				free <- &Call{Key: make([]byte, 12), Answered: free}
+				free <- &Call{Key: make([]byte, 12), Done: free}
 			}
 			value := make([]byte, 100)
 			for i := half; i < n; i += 2 {
@@ -192,15 +192,15 @@ func BenchmarkTreeMemory(b *testing.B) {
 				for range records {
 					hash = hash*6364136223846793005 + 1442695040888963407
 					mixed := (hash ^ hash>>32) * 0x94d049bb133111eb
-					trees[mixed>>54].sums.Change(mixed, 0, unkai.Ballot(hash|1))
+					trees[mixed>>54].sums.Update(mixed, 0, unkai.Ballot(hash|1))
 				}
 				outgrown := 0
 				for k := range trees { // as the next count would make them
-					if fit := trees[k].sums.Fit(); fit > trees[k].sums.Depth() {
+					if fit := trees[k].sums.TargetDepth(); fit > trees[k].sums.Depth() {
 						trees[k].sums = *merkle.New(10, fit)
 						outgrown++
 					} else if fit < trees[k].sums.Depth() {
-						trees[k].sums.Fold(fit)
+						trees[k].sums.Shrink(fit)
 					}
 				}
 				b.ReportMetric(float64(heap()-before)/float64(records), "B/record")

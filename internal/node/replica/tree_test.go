@@ -22,7 +22,7 @@ import (
 func houses(t *testing.T, run func(*testing.T, *house)) {
 	t.Run("memory", func(t *testing.T) { run(t, open(t)) })
 	t.Run("disk", func(t *testing.T) {
-		e, err := disk.Open(disk.Config{Dir: t.TempDir() + "/store", Buckets: buckets, Sync: disk.Off, Cache: 8 << 20})
+		e, err := disk.Open(disk.Config{Dir: t.TempDir() + "/store", Buckets: buckets, Sync: disk.SyncOff, CacheBytes: 8 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,12 +32,12 @@ func houses(t *testing.T, run func(*testing.T, *house)) {
 
 type heard chan struct{}
 
-func (h heard) CallAnswered(*replica.Call) { close(h) }
+func (h heard) OnCallDone(*replica.Call) { close(h) }
 
 // wait asks something and waits for the answer.
 func wait(c *replica.Call, ask func(*replica.Call) bool) *replica.Call {
 	h := make(heard)
-	c.Answered = h
+	c.Done = h
 	if !ask(c) {
 		<-h
 	}
@@ -57,7 +57,7 @@ func (h *house) scanned(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
 		if err != nil {
 			t.Fatal(err)
 		}
-		tree.Change(e.Hash, 0, e.Record.Ballot)
+		tree.Update(e.Hash, 0, e.Record.Ballot)
 	}
 	return tree
 }
@@ -65,15 +65,15 @@ func (h *house) scanned(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
 func (h *house) checkTrees(t *testing.T) {
 	t.Helper()
 	for b := range unkai.Bucket(buckets) {
-		tree := h.Tree(b)
-		if !tree.Known {
+		tree := h.TreeInfo(b)
+		if !tree.Built {
 			t.Fatalf("bucket %d is not known", b)
 		}
 		want := h.scanned(t, b, tree.Depth)
 		if tree.Root != want.Root() || tree.Records != want.Records() {
 			t.Errorf("bucket %d: %d records and %x, a scan says %d and %x", b, tree.Records, tree.Root, want.Records(), want.Root())
 		}
-		sums, ok := h.Sums(nil, b, tree.Depth, func(yield func(uint32) bool) {
+		sums, ok := h.AppendDigests(nil, b, tree.Depth, func(yield func(uint32) bool) {
 			for n := range uint32(1) << tree.Depth {
 				if !yield(n) {
 					return
@@ -84,7 +84,7 @@ func (h *house) checkTrees(t *testing.T) {
 			t.Fatalf("bucket %d: no leaves", b)
 		}
 		for n, s := range sums {
-			if s != want.Sum(tree.Depth, uint32(n)) {
+			if s != want.Digest(tree.Depth, uint32(n)) {
 				t.Errorf("bucket %d: leaf %d differs from a scan", b, n)
 			}
 		}
@@ -96,7 +96,7 @@ func (h *house) checkTrees(t *testing.T) {
 func TestTreeIsWhatAScanSays(t *testing.T) {
 	houses(t, func(t *testing.T, h *house) {
 		for b := range unkai.Bucket(buckets) {
-			if err := h.Count(t.Context(), b); err != nil {
+			if err := h.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -132,7 +132,7 @@ func TestTreeIsWhatAScanSays(t *testing.T) {
 		})
 		for range 40 {
 			for b := range unkai.Bucket(buckets) {
-				if err := h.Count(ctx, b); err != nil {
+				if err := h.RebuildTree(ctx, b); err != nil {
 					t.Error(err)
 				}
 			}
@@ -163,16 +163,16 @@ func TestRefusedWriteIsNotCounted(t *testing.T) {
 	h.acceptWait(t, "k", ballot(1))
 	c := h.call("k")
 	b := c.Bucket
-	if err := h.Count(t.Context(), b); err != nil {
+	if err := h.RebuildTree(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
-	before := h.Tree(b)
+	before := h.TreeInfo(b)
 	h.engine.(*refusing).refuse.Store(true)
 	c.Ballot, c.Item = ballot(2), unkai.Item{CAS: 2}
 	if wait(c, h.Accept); c.Status != replica.Failed {
 		t.Fatalf("%+v", c)
 	}
-	if got := h.Tree(b); got != before {
+	if got := h.TreeInfo(b); got != before {
 		t.Errorf("%+v, before it %+v", got, before)
 	}
 }
@@ -189,14 +189,14 @@ func (e *refusing) Write(w *store.Write) {
 		return
 	}
 	w.Err = store.ErrFull
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // A tree grows with its bucket, and takes at most two bytes for each record.
 func TestTreeGrows(t *testing.T) {
 	h := open(t)
 	for b := range unkai.Bucket(buckets) {
-		if err := h.Count(t.Context(), b); err != nil {
+		if err := h.RebuildTree(t.Context(), b); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -205,13 +205,13 @@ func TestTreeGrows(t *testing.T) {
 	}
 	grown := 0
 	for b := range unkai.Bucket(buckets) {
-		if h.Unfit(b) {
+		if h.NeedsRebuild(b) {
 			grown++
-			if err := h.Count(t.Context(), b); err != nil {
+			if err := h.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if tree := h.Tree(b); int64(8)<<tree.Depth > 2*tree.Records || h.Unfit(b) {
+		if tree := h.TreeInfo(b); int64(8)<<tree.Depth > 2*tree.Records || h.NeedsRebuild(b) {
 			t.Errorf("bucket %d: depth %d for %d records", b, tree.Depth, tree.Records)
 		}
 	}
@@ -228,7 +228,7 @@ func TestDroppedBucketHoldsNothing(t *testing.T) { houses(t, dropOne) }
 func dropOne(t *testing.T, h *house) {
 	h.acceptWait(t, "k", ballot(1))
 	b := h.call("k").Bucket
-	if err := h.Count(t.Context(), b); err != nil {
+	if err := h.RebuildTree(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
 	top := topology.New(7, buckets, 3, 2, 2, topology.Node{ID: 2, Weight: 1})
@@ -241,14 +241,14 @@ func dropOne(t *testing.T, h *house) {
 		t.Fatal(err)
 	}
 	h.top.Store(mine)
-	if tree := h.Tree(b); !tree.Known || tree.Records != 0 || tree.Root != 0 {
+	if tree := h.TreeInfo(b); !tree.Built || tree.Records != 0 || tree.Root != 0 {
 		t.Errorf("%+v", tree)
 	}
-	if err := h.CountTo(t.Context(), b, 7); err != nil {
+	if err := h.RebuildTreeToDepth(t.Context(), b, 7); err != nil {
 		t.Fatal(err)
 	}
 	h.acceptWait(t, "k", ballot(2))
-	if tree, want := h.Tree(b), h.scanned(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
+	if tree, want := h.TreeInfo(b), h.scanned(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
 		t.Errorf("%+v, and should have the root %x", tree, want.Root())
 	}
 }
@@ -256,7 +256,7 @@ func dropOne(t *testing.T, h *house) {
 func TestTreeAllocatesNothing(t *testing.T) {
 	h := open(t)
 	c := h.call("k")
-	if err := h.Count(t.Context(), c.Bucket); err != nil {
+	if err := h.RebuildTree(t.Context(), c.Bucket); err != nil {
 		t.Fatal(err)
 	}
 	n := uint64(0)
@@ -312,7 +312,7 @@ func BenchmarkAccept(b *testing.B) {
 
 func countAll(b *testing.B, r *replica.Local) {
 	for i := range 1024 {
-		if err := r.Count(context.Background(), unkai.Bucket(i)); err != nil {
+		if err := r.RebuildTree(context.Background(), unkai.Bucket(i)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -332,11 +332,11 @@ func TestSnapshotAmidAWrite(t *testing.T) {
 			h.acceptWait(t, "k", ballot(i+1))
 		}()
 		<-e.applied
-		if err := h.Count(t.Context(), b); err != nil {
+		if err := h.RebuildTree(t.Context(), b); err != nil {
 			t.Fatal(err)
 		}
 		<-done
-		if tree := h.Tree(b); tree.Records != 1 || tree.Root != h.scanned(t, b, tree.Depth).Root() {
+		if tree := h.TreeInfo(b); tree.Records != 1 || tree.Root != h.scanned(t, b, tree.Depth).Root() {
 			t.Fatalf("round %d: %+v", i, tree)
 		}
 	}

@@ -12,65 +12,65 @@ import (
 	"unkai/internal/store"
 )
 
-// Known is what a call has beside its key when that is always writable. Such keys have no
+// CausalArgs is what a call has beside its key when that is always writable. Such keys have no
 // promises: whatever two nodes know of one can be merged; see docs/decisions/always-writable-keys.md.
-type Known struct {
+type CausalArgs struct {
 	// Record is what the caller brings to a Merge, and what stands after an Update. It may
 	// alias the call's Buf.
 	Record store.Record
-	// How a Merge comes to be, and the watermark that this replica had when it was found to
+	// Reason a Merge comes to be, and the watermark that this replica had when it was found to
 	// lack what a Repair brings; a Fetch tells it.
-	How       How
+	Reason    MergeReason
 	Watermark unkai.Watermark
 	// Relaxed says that nobody waits for a Merge: enough others hold what it brings.
 	Relaxed bool
 
-	// Make says what shall stand, given what is held; false: that may stay. It runs under the
+	// Mutate says what shall stand, given what is held; false: that may stay. It runs under the
 	// key's lock and must not block. Nil: the two are merged.
-	Make func(held causal.Record) (causal.Record, bool)
-	// Anew: what is damaged here may be replaced; the others have told what they know.
+	Mutate func(held causal.Record) (causal.Record, bool)
+	// ReplaceCorrupt: what is damaged here may be replaced; the others have told what they know.
 	// Damaged is that it was.
-	Anew, Damaged bool
+	ReplaceCorrupt, WasCorrupt bool
 
 	tail []byte
 }
 
-// How a record comes to be brought.
-type How uint8
+// MergeReason a record comes to be brought.
+type MergeReason uint8
 
 // The ways.
 const (
-	Copied     How = iota // its node has just changed it
-	HandedOver            // its node kept it for the replicas
-	Repaired              // its node is a replica, and this one was found to lack it
+	MergeWrite   MergeReason = iota // its node has just changed it
+	MergeHandoff                    // its node kept it for the replicas
+	MergeRepair                     // its node is a replica, and this one was found to lack it
 )
 
-// Knows is the record of an always writable key as engines have it. Its value and its tail
+// EncodeCausal is the record of an always writable key as engines have it. Its value and its tail
 // may alias the buffer that is returned.
-func Knows(r *causal.Record, buf []byte) (store.Record, []byte) {
+func EncodeCausal(r *causal.Record, buf []byte) (store.Record, []byte) {
 	if len(r.Versions) == 0 {
 		return store.Record{}, buf
 	}
 	h := r.Head()
 	start := len(buf)
-	buf = r.AppendTail(buf, &h)
+	buf = r.AppendCausalMeta(buf, &h)
 	return store.Record{
 		Ballot: h.Ballot, Promise: unkai.Ballot(h.Digest), Epoch: h.Epoch, Tombstone: h.Tombstone,
-		Item: h.Item, Tail: buf[start:len(buf):len(buf)],
+		Item: h.Item, CausalMeta: buf[start:len(buf):len(buf)],
 	}, buf
 }
 
-// Causal is what such a record says; nothing if it is that of a strong key, which is left
+// DecodeCausal is what such a record says; nothing if it is that of a strong key, which is left
 // over from when the key was one.
-func Causal(r *store.Record) (causal.Record, error) {
-	if len(r.Tail) == 0 {
+func DecodeCausal(r *store.Record) (causal.Record, error) {
+	if len(r.CausalMeta) == 0 {
 		return causal.Record{}, nil
 	}
 	known, err := causal.Decode(causal.Head{
 		Ballot: r.Ballot, Digest: uint64(r.Promise), Epoch: r.Epoch, Tombstone: r.Tombstone, Item: r.Item,
-	}, r.Tail)
+	}, r.CausalMeta)
 	if err != nil {
-		return known, fmt.Errorf("%w: %w", store.ErrDamaged, err)
+		return known, fmt.Errorf("%w: %w", store.ErrCorrupt, err)
 	}
 	return known, nil
 }
@@ -83,19 +83,19 @@ func (r *Local) Update(c *Call) bool { return r.retry(c, (*Local).update) }
 
 func (r *Local) update(c *Call) bool {
 	l := r.lockOf(c)
-	if !r.admitChange(c, topology.AlwaysWritable, c.Known.Make == nil && c.Known.How != Copied) {
+	if !r.admitChange(c, topology.Eventual, c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite) {
 		l.Unlock()
 		return true
 	}
-	k := c.Known
+	k := c.Causal
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	held := causal.Record{}
 	if err == nil {
-		held, err = Causal(&f.Record)
+		held, err = DecodeCausal(&f.Record)
 	}
-	anew := err != nil && k.Anew && errors.Is(err, store.ErrDamaged)
-	if k.Damaged = anew; anew {
-		f, held = store.Found{}, causal.Record{}
+	anew := err != nil && k.ReplaceCorrupt && errors.Is(err, store.ErrCorrupt)
+	if k.WasCorrupt = anew; anew {
+		f, held = store.ReadResult{}, causal.Record{}
 	} else if err != nil {
 		_ = r.mayReplace(c, err)
 		l.Unlock()
@@ -104,11 +104,11 @@ func (r *Local) update(c *Call) bool {
 	}
 	c.Found, c.Buf = f, buf
 	next, changed := held, false
-	if k.Make != nil {
-		next, changed = k.Make(held)
+	if k.Mutate != nil {
+		next, changed = k.Mutate(held)
 	} else if next, changed, err = r.merge(c, held); err != nil {
 		l.Unlock()
-		return c.fail(Refused, err)
+		return c.fail(Rejected, err)
 	}
 	if !changed && (!anew || len(next.Versions) == 0) {
 		k.Record = f.Record
@@ -118,11 +118,11 @@ func (r *Local) update(c *Call) bool {
 			return true
 		}
 		c.stage.Store(stageStarted)
-		c.write = store.Write{Done: (*acceptance)(c)}
+		c.write = store.Write{Callback: (*acceptance)(c)}
 		r.engine.Barrier(&c.write)
 		return c.told()
 	}
-	k.Record, k.tail = Knows(&next, k.tail[:0])
+	k.Record, k.tail = EncodeCausal(&next, k.tail[:0])
 	if r.hints {
 		if r.engine.Stats().Bytes > r.limit {
 			l.Unlock()
@@ -136,7 +136,7 @@ func (r *Local) update(c *Call) bool {
 // Merge takes over what another node knows of an always writable key. It is answered like an
 // Update; Refused if that comes too late.
 func (r *Local) Merge(c *Call) bool {
-	c.Known.Make = nil
+	c.Causal.Mutate = nil
 	return r.Update(c)
 }
 
@@ -145,28 +145,28 @@ var errLate = errors.New("the write arrived too late: a later delete may already
 
 // merge is what held and the brought record say together.
 func (r *Local) merge(c *Call, held causal.Record) (causal.Record, bool, error) {
-	brought, err := Causal(&c.Known.Record)
+	brought, err := DecodeCausal(&c.Causal.Record)
 	if err != nil {
 		return held, false, err
 	}
 	mark := r.engine.Watermark(c.Bucket)
-	switch c.Known.How {
-	case Copied:
-		if !brought.NewerThan(r.Passed(c.Bucket)) {
+	switch c.Causal.Reason {
+	case MergeWrite:
+		if !brought.IsNewerThan(r.PromisedWatermark(c.Bucket)) {
 			return held, false, errLate
 		}
-		held = held.Above(mark) // what is old of it may have been deleted
-	case HandedOver:
-		held = held.Above(mark)
-	case Repaired:
-		if mark != c.Known.Watermark {
+		held = held.WithWatermark(mark) // what is old of it may have been deleted
+	case MergeHandoff:
+		held = held.WithWatermark(mark)
+	case MergeRepair:
+		if mark != c.Causal.Watermark {
 			return held, false, errLate
 		}
 	}
 	next := causal.Merge(held, brought)
 	// What others have yet to forget, and this replica has forgotten, need not come back.
 	if len(held.Versions) == 0 {
-		if left, _ := next.Forget(mark, r.topology().Flushed); len(left.Versions) == 0 {
+		if left, _ := next.Purge(mark, r.topology().FlushEpoch); len(left.Versions) == 0 {
 			return held, false, nil
 		}
 	}
@@ -176,18 +176,18 @@ func (r *Local) merge(c *Call, held causal.Record) (causal.Record, bool, error) 
 // Fetch is a Read of all that this replica knows of an always writable key, its siblings
 // too. What it answers is durable.
 func (r *Local) Fetch(c *Call) bool {
-	if c.Known == nil {
-		c.Known = new(Known)
+	if c.Causal == nil {
+		c.Causal = new(CausalArgs)
 	}
-	c.Known.Watermark = r.engine.Watermark(c.Bucket) // before the record: a purge comes after it
+	c.Causal.Watermark = r.engine.Watermark(c.Bucket) // before the record: a purge comes after it
 	c.NoValue = false
 	return r.Read(c)
 }
 
-// Pass promises that copies of changes are refused from now on that have nothing above a
+// PromiseWatermark promises that copies of changes are refused from now on that have nothing above a
 // watermark: they come so late that what has replaced them may be forgotten. See
 // WaitForInFlight for those that are being merged.
-func (r *Local) Pass(b unkai.Bucket, w unkai.Watermark) {
+func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
 	next := uint64(unkai.MakeBallot(w.Counter, w.Seat))
 	for {
 		old := r.passed[b].Load()
@@ -197,8 +197,8 @@ func (r *Local) Pass(b unkai.Bucket, w unkai.Watermark) {
 	}
 }
 
-// Passed is the last watermark that was promised for a bucket.
-func (r *Local) Passed(b unkai.Bucket) unkai.Watermark {
+// PromisedWatermark is the last watermark that was promised for a bucket.
+func (r *Local) PromisedWatermark(b unkai.Bucket) unkai.Watermark {
 	at := unkai.Ballot(r.passed[b].Load())
 	return unkai.Watermark{Counter: at.Counter(), Seat: at.Seat()}
 }
@@ -218,29 +218,29 @@ func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	return nil
 }
 
-// Holds reports whether there may be hints for a bucket.
-func (r *Local) Holds(b unkai.Bucket) bool { return r.filled[b].Load() }
+// HasHints reports whether there may be hints for a bucket.
+func (r *Local) HasHints(b unkai.Bucket) bool { return r.filled[b].Load() }
 
-// Emptied notes that there are no hints for a bucket, if that is so.
-func (r *Local) Emptied(b unkai.Bucket) {
+// RefreshHasHints notes that there are no hints for a bucket, if that is so.
+func (r *Local) RefreshHasHints(b unkai.Bucket) {
 	r.filled[b].Store(false) // what is kept from here on says so again
 	r.WaitForInFlight()      // what has said so before is there now
 	for _, err := range r.engine.Scan(b) {
-		if err == nil || !errors.Is(err, store.ErrDamaged) {
+		if err == nil || !errors.Is(err, store.ErrCorrupt) {
 			r.filled[b].Store(true)
 			return
 		}
 	}
 }
 
-// Known passes the records of always writable keys of a bucket, which stay as they are.
-func (r *Local) Known(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+// EventualEntries passes the records of always writable keys of a bucket, which stay as they are.
+func (r *Local) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range r.engine.Scan(b) {
-			if errors.Is(err, store.ErrDamaged) || err == nil && len(e.Record.Tail) == 0 {
+			if errors.Is(err, store.ErrCorrupt) || err == nil && len(e.Record.CausalMeta) == 0 {
 				continue
 			}
-			e.Key, e.Record.Tail = slices.Clone(e.Key), slices.Clone(e.Record.Tail)
+			e.Key, e.Record.CausalMeta = slices.Clone(e.Key), slices.Clone(e.Record.CausalMeta)
 			e.Record.Item.Value = slices.Clone(e.Record.Item.Value)
 			if !yield(e, err) {
 				return
@@ -249,10 +249,10 @@ func (r *Local) Known(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// Forget removes the record of an always writable key, unless it has changed. ErrConflict: it
+// DeleteHint removes the record of an always writable key, unless it has changed. ErrConflict: it
 // has, or is none.
-func (r *Local) Forget(b unkai.Bucket, e *store.Entry) error {
-	if err := r.engine.Forget(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
+func (r *Local) DeleteHint(b unkai.Bucket, e *store.Entry) error {
+	if err := r.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
 		return fmt.Errorf("delete a hint: %w", err)
 	}
 	return nil

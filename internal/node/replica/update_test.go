@@ -15,7 +15,7 @@ import (
 // unsynced has every record look as if it was not durable yet.
 type unsynced struct{ store.Engine }
 
-func (e unsynced) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e unsynced) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	f.Unsynced = true
 	return f, dst, err
@@ -36,17 +36,17 @@ func TestFetchWhatIsNotDurable(t *testing.T) {
 	b := top.Space().Bucket(hash)
 	d := unkai.MakeBallot(5, 1)
 	call := func() *Call {
-		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Buf: []byte("before"), Known: new(Known), Answered: nobody{}}
+		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Buf: []byte("before"), Causal: new(CausalArgs), Done: nobody{}}
 	}
 	c := call()
-	c.Known.Make = func(causal.Record) (causal.Record, bool) {
-		v := causal.Version{Dot: d, Value: d, Epoch: 1, Item: unkai.Item{Value: []byte("value"), CAS: uint64(d)}}
+	c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
+		v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: unkai.Item{Value: []byte("value"), CAS: uint64(d)}}
 		return causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 5, Last: 5}}}}, true
 	}
 	r.Update(c)
 	c = call()
 	r.Fetch(c)
-	known, err := Causal(&c.Found.Record)
+	known, err := DecodeCausal(&c.Found.Record)
 	if err != nil || string(known.Winner(0).Value) != "value" {
 		t.Errorf("%+v, %v", known, err)
 	}
@@ -55,7 +55,7 @@ func TestFetchWhatIsNotDurable(t *testing.T) {
 // alwaysWritable has the keys that begin with k be so.
 func alwaysWritable(t *testing.T, top topology.Topology) topology.Topology {
 	t.Helper()
-	top.Raised, top.Namespaces = topology.NewestLevel, []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
+	top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -79,13 +79,13 @@ func TestLateCopiesReviveNothing(t *testing.T) {
 	var late causal.Record
 	for _, n := range []uint64{5, 15} {
 		d := unkai.MakeBallot(n, unkai.Seat(n))
-		v := causal.Version{Dot: d, Value: d, Epoch: top.Route(b).Epoch, Item: unkai.Item{Value: []byte{byte(n)}, CAS: uint64(d)}}
+		v := causal.Version{Dot: d, ValueDot: d, Epoch: top.Route(b).Epoch, Item: unkai.Item{Value: []byte{byte(n)}, CAS: uint64(d)}}
 		late = causal.Merge(late, causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: unkai.Seat(n), First: n, Last: n}}}})
 	}
-	rec, _ := Knows(&late, nil)
-	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Known: &Known{Record: rec}, Answered: nobody{}}
+	rec, _ := EncodeCausal(&late, nil)
+	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: nobody{}}
 	r.Merge(c)
-	known, err := Causal(&c.Known.Record)
+	known, err := DecodeCausal(&c.Causal.Record)
 	if all := known.Siblings(nil, 0); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
 		t.Errorf("%v %v: %+v, %v", c.Status, c.Err, all, err)
 	}
@@ -101,7 +101,7 @@ func (e tornScan) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for each, err := range e.Engine.Scan(b) {
 			if string(each.Key) == e.key {
-				each.Record, err = store.Record{}, store.ErrDamaged
+				each.Record, err = store.Record{}, store.ErrCorrupt
 			}
 			if !yield(each, err) {
 				return
@@ -125,16 +125,16 @@ func TestDamageHoldsNothingBack(t *testing.T) {
 		d := unkai.MakeBallot(5+i, 1)
 		hash := top.Space().Hash(key)
 		b := top.Space().Bucket(hash)
-		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Known: new(Known), Answered: nobody{}}
-		c.Known.Make = func(causal.Record) (causal.Record, bool) {
-			v := causal.Version{Dot: d, Value: d, Epoch: 1, Item: unkai.Item{Value: key, CAS: uint64(d)}}
+		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Causal: new(CausalArgs), Done: nobody{}}
+		c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
+			v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: unkai.Item{Value: key, CAS: uint64(d)}}
 			return causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 5 + i, Last: 5 + i}}}}, true
 		}
 		r.Update(c)
 	}
 	var seen []string
 	for b := range top.Buckets {
-		if err := r.Merged(unkai.Bucket(b), func(e *store.Entry) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
+		if err := r.ScanEventual(unkai.Bucket(b), func(e *store.Entry) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
 			t.Fatal(err)
 		}
 	}

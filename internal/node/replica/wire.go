@@ -67,7 +67,7 @@ func appendQuestion(dst []byte, a asked, c *Call) []byte {
 	if c.NoValue && a != askAccept {
 		marks |= markNoValue
 	}
-	if a == askRead && c.Trace {
+	if a == askRead && c.WantLineage {
 		marks |= markTrace
 	}
 	if c.Reserved && (a == askPrepare || a == askAccept) {
@@ -90,19 +90,19 @@ func appendQuestion(dst []byte, a asked, c *Call) []byte {
 	case askRead, askFetch:
 		return dst
 	case askMerge:
-		how := byte(c.Known.How)
-		if c.Known.Relaxed {
+		how := byte(c.Causal.Reason)
+		if c.Causal.Relaxed {
 			how |= markRelaxed
 		}
-		dst = appendWatermark(append(dst, how), c.Known.Watermark)
-		return store.AppendRecord(dst, c.Key, &c.Known.Record)
+		dst = appendWatermark(append(dst, how), c.Causal.Watermark)
+		return store.AppendRecord(dst, c.Key, &c.Causal.Record)
 	default:
 	}
 	dst = wire.AppendU64(dst, uint64(c.Ballot))
 	if a == askPrepare {
 		return dst
 	}
-	dst = wire.AppendU64(dst, uint64(c.Next))
+	dst = wire.AppendU64(dst, uint64(c.NextBallot))
 	return appendItem(dst, &c.Item)
 }
 
@@ -143,7 +143,7 @@ func readItem(r *wire.Reader) (it unkai.Item) {
 
 // readQuestion reads a question into c. Key and value alias b.
 func readQuestion(b []byte, c *Call) (asked, error) {
-	r := wire.Read(b)
+	r := wire.NewReader(b)
 	a := asked(r.U8())
 	c.Epoch = unkai.Epoch(r.U32())
 	c.Bucket = unkai.Bucket(r.U16())
@@ -156,15 +156,15 @@ func readQuestion(b []byte, c *Call) (asked, error) {
 	var ballot, next unkai.Ballot
 	switch a {
 	case askRead, askFetch:
-		c.Access, c.Trace = store.Access(access), a == askRead && marks&markTrace != 0
+		c.Access, c.WantLineage = store.AccessTime(access), a == askRead && marks&markTrace != 0
 	case askMerge:
 		how := r.U8()
-		c.Known = &Known{How: How(how &^ markRelaxed), Relaxed: how&markRelaxed != 0, Watermark: readWatermark(r)}
-		if c.Known.How > Repaired {
+		c.Causal = &CausalArgs{Reason: MergeReason(how &^ markRelaxed), Relaxed: how&markRelaxed != 0, Watermark: readWatermark(r)}
+		if c.Causal.Reason > MergeRepair {
 			r.Fail()
 		}
 		if !r.Failed() {
-			return a, readKnown(r.Rest(), c.Key, &c.Known.Record)
+			return a, readKnown(r.Rest(), c.Key, &c.Causal.Record)
 		}
 	case askPrepare:
 		ballot = unkai.Ballot(r.U64())
@@ -175,13 +175,13 @@ func readQuestion(b []byte, c *Call) (asked, error) {
 	default:
 		r.Fail()
 	}
-	if r.End() != nil || len(c.Key) == 0 || len(c.Key) > unkai.MaxKeyLen || (a == askPrepare || a == askAccept) && ballot == 0 {
+	if r.Finish() != nil || len(c.Key) == 0 || len(c.Key) > unkai.MaxKeyLen || (a == askPrepare || a == askAccept) && ballot == 0 {
 		return 0, wire.ErrMalformed
 	}
-	if err := CheckReach(ballot, next); err != nil {
+	if err := ValidateBallots(ballot, next); err != nil {
 		return 0, err
 	}
-	c.Ballot, c.Next = ballot, next
+	c.Ballot, c.NextBallot = ballot, next
 	return a, nil
 }
 
@@ -191,7 +191,7 @@ const maxErrorText = 200
 func appendAnswer(dst []byte, a asked, c *Call) []byte {
 	dst = append(dst, byte(c.Status))
 	dst = wire.AppendU32(dst, uint32(c.Epoch))
-	dst = wire.AppendU64(dst, uint64(c.Seen))
+	dst = wire.AppendU64(dst, uint64(c.HighestBallot))
 	marks := byte(0)
 	if c.Err != nil {
 		if errors.Is(c.Err, store.ErrFull) {
@@ -210,25 +210,25 @@ func appendAnswer(dst []byte, a asked, c *Call) []byte {
 	if f.Record.Tombstone {
 		marks |= markTombstone
 	}
-	traced := a == askRead && c.Trace
+	traced := a == askRead && c.WantLineage
 	if traced {
 		marks |= markTrace
 	}
 	dst = append(dst, marks)
-	dst = wire.AppendU32(dst, f.Accessed)
+	dst = wire.AppendU32(dst, f.LastAccess)
 	if a == askFetch {
-		dst = appendWatermark(dst, c.Known.Watermark)
-		if f.TailSize == 0 {
+		dst = appendWatermark(dst, c.Causal.Watermark)
+		if f.CausalMetaLen == 0 {
 			return dst
 		}
 		return store.AppendRecord(dst, c.Key, &f.Record)
 	}
-	dst = wire.AppendU32(dst, uint32(f.Size))
+	dst = wire.AppendU32(dst, uint32(f.ValueLen))
 	dst = wire.AppendU64(dst, uint64(f.Record.Ballot))
 	dst = wire.AppendU64(dst, uint64(f.Record.Promise))
 	dst = wire.AppendU32(dst, uint32(f.Record.Epoch))
 	if a == askPrepare {
-		dst = wire.AppendU64(dst, uint64(c.Forgot))
+		dst = wire.AppendU64(dst, uint64(c.MinBallot))
 	}
 	if traced {
 		dst = wire.AppendU64(dst, uint64(c.Lineage.Since))
@@ -240,17 +240,17 @@ func appendAnswer(dst []byte, a asked, c *Call) []byte {
 
 // readAnswer reads an answer into c; values are appended to c.Buf.
 func readAnswer(b []byte, a asked, c *Call) error {
-	r := wire.Read(b)
+	r := wire.NewReader(b)
 	c.Status = Status(r.U8())
 	epoch, seen := unkai.Epoch(r.U32()), unkai.Ballot(r.U64())
 	marks := r.U8()
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
 		return wire.ErrMalformed
 	}
-	if err := CheckReach(seen); err != nil {
+	if err := ValidateBallots(seen); err != nil {
 		return err
 	}
-	c.Seen = seen
+	c.HighestBallot = seen
 	if c.Status == Fenced {
 		c.Epoch = epoch
 	}
@@ -265,9 +265,9 @@ func readAnswer(b []byte, a asked, c *Call) error {
 	if a == askAccept || a == askMerge || c.Status != OK {
 		return nil
 	}
-	f := store.Found{Fetched: marks&markFetched != 0, Accessed: r.U32()}
+	f := store.ReadResult{Fetched: marks&markFetched != 0, LastAccess: r.U32()}
 	if a == askFetch {
-		c.Known.Watermark = readWatermark(r)
+		c.Causal.Watermark = readWatermark(r)
 		if r.Failed() {
 			return wire.ErrMalformed
 		}
@@ -279,7 +279,7 @@ func readAnswer(b []byte, a asked, c *Call) error {
 		c.Buf = append(c.Buf, r.Rest()...)
 		return readKnown(c.Buf[start:], c.Key, &c.Found.Record)
 	}
-	f.Size = int(r.U32())
+	f.ValueLen = int(r.U32())
 	f.Record.Ballot, f.Record.Promise = unkai.Ballot(r.U64()), unkai.Ballot(r.U64())
 	f.Record.Epoch, f.Record.Tombstone = unkai.Epoch(r.U32()), marks&markTombstone != 0
 	var forgot unkai.Ballot
@@ -294,11 +294,11 @@ func readAnswer(b []byte, a asked, c *Call) error {
 	if r.Failed() {
 		return wire.ErrMalformed
 	}
-	if err := CheckReach(f.Record.Ballot, f.Record.Promise, forgot); err != nil {
+	if err := ValidateBallots(f.Record.Ballot, f.Record.Promise, forgot); err != nil {
 		return err
 	}
 	if a == askPrepare {
-		c.Forgot = forgot
+		c.MinBallot = forgot
 	}
 	c.Lineage = lineage
 	start := len(c.Buf)
@@ -333,11 +333,11 @@ func readWatermark(r *wire.Reader) unkai.Watermark {
 // readKnown reads the record of an always writable key that another node tells of.
 func readKnown(b, key []byte, to *store.Record) error {
 	rec, err := store.DecodeRecord(key, b)
-	if err == nil && len(rec.Tail) == 0 {
+	if err == nil && len(rec.CausalMeta) == 0 {
 		err = wire.ErrMalformed
 	}
 	if err == nil {
-		err = CheckReach(rec.Ballot)
+		err = ValidateBallots(rec.Ballot)
 	}
 	*to = rec
 	return err

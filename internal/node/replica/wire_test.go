@@ -15,9 +15,9 @@ func calls() []*Call {
 	return []*Call{
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), Access: 5},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true},
-		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true, Trace: true},
-		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, Next: 9, Reserved: true},
-		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, Next: 9, Fetched: true, Accessed: 12,
+		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true, WantLineage: true},
+		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, NextBallot: 9, Reserved: true},
+		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, NextBallot: 9, Fetched: true, Accessed: 12,
 			Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}},
 	}
 }
@@ -47,19 +47,19 @@ func TestQuestionsComeThrough(t *testing.T) {
 }
 
 func TestAnswersComeThrough(t *testing.T) {
-	found := store.Found{Fetched: true, Accessed: 5, Size: 5, Record: store.Record{
+	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{
 		Ballot: 7, Promise: 8, Epoch: 2, Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},
 	}}
-	gone := store.Found{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
+	gone := store.ReadResult{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
 	for _, sent := range []*Call{
-		{Status: OK, Seen: 8, Found: found},
-		{Status: OK, Seen: 8, Found: gone},
-		{Status: OK, Seen: 8},
-		{Status: OK, Seen: 8, Found: found, Trace: true, Lineage: register.Lineage{Since: 5, Base: 4, Epoch: 3}},
-		{Status: Refused, Seen: 88},
+		{Status: OK, HighestBallot: 8, Found: found},
+		{Status: OK, HighestBallot: 8, Found: gone},
+		{Status: OK, HighestBallot: 8},
+		{Status: OK, HighestBallot: 8, Found: found, WantLineage: true, Lineage: register.Lineage{Since: 5, Base: 4, Epoch: 3}},
+		{Status: Rejected, HighestBallot: 88},
 		{Status: Fenced, Epoch: 12},
 		{Status: Failed, Err: errors.New("no")},
-		{Status: Unknown, Err: store.ErrBroken},
+		{Status: Unknown, Err: store.ErrFailed},
 		{Status: Failed, Err: store.ErrFull},
 	} {
 		got := new(Call)
@@ -68,7 +68,7 @@ func TestAnswersComeThrough(t *testing.T) {
 			t.Errorf("%+v: %v", sent, err)
 			continue
 		}
-		if got.Status != sent.Status || got.Seen != sent.Seen || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) || got.Lineage != sent.Lineage {
+		if got.Status != sent.Status || got.HighestBallot != sent.HighestBallot || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) || got.Lineage != sent.Lineage {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 		if (got.Err == nil) != (sent.Err == nil) || sent.Err != nil && got.Err.Error() != sent.Err.Error() ||
@@ -89,25 +89,25 @@ func TestBallotsOutOfReach(t *testing.T) {
 			call  Call
 		}{
 			{askPrepare, Call{Key: []byte("k"), Ballot: high}},
-			{askAccept, Call{Key: []byte("k"), Ballot: high, Next: high}},
-			{askAccept, Call{Key: []byte("k"), Ballot: low, Next: high}},
+			{askAccept, Call{Key: []byte("k"), Ballot: high, NextBallot: high}},
+			{askAccept, Call{Key: []byte("k"), Ballot: low, NextBallot: high}},
 		} {
-			if _, err := readQuestion(appendQuestion(nil, q.asked, &q.call), used); !errors.Is(err, errTooHigh) || used.Ballot != 0 || used.Next != 0 {
-				t.Errorf("asked %d for %v, %v: %v", q.asked, q.call.Ballot, q.call.Next, err)
+			if _, err := readQuestion(appendQuestion(nil, q.asked, &q.call), used); !errors.Is(err, errTooHigh) || used.Ballot != 0 || used.NextBallot != 0 {
+				t.Errorf("asked %d for %v, %v: %v", q.asked, q.call.Ballot, q.call.NextBallot, err)
 			}
 		}
 		for _, a := range []*Call{
-			{Status: Refused, Seen: high},
-			{Status: OK, Found: store.Found{Record: store.Record{Ballot: low, Promise: high}}},
-			{Status: OK, Found: store.Found{Record: store.Record{Ballot: high, Promise: low}}},
-			{Status: OK, Forgot: high},
+			{Status: Rejected, HighestBallot: high},
+			{Status: OK, Found: store.ReadResult{Record: store.Record{Ballot: low, Promise: high}}},
+			{Status: OK, Found: store.ReadResult{Record: store.Record{Ballot: high, Promise: low}}},
+			{Status: OK, MinBallot: high},
 		} {
-			if err := readAnswer(appendAnswer(nil, askPrepare, a), askPrepare, used); !errors.Is(err, errTooHigh) || used.Seen != 0 || used.Forgot != 0 {
-				t.Errorf("answer %+v, %v, %v: %v", a.Found.Record, a.Seen, a.Forgot, err)
+			if err := readAnswer(appendAnswer(nil, askPrepare, a), askPrepare, used); !errors.Is(err, errTooHigh) || used.HighestBallot != 0 || used.MinBallot != 0 {
+				t.Errorf("answer %+v, %v, %v: %v", a.Found.Record, a.HighestBallot, a.MinBallot, err)
 			}
 		}
 	}
-	q := Call{Key: []byte("k"), Ballot: last, Next: last}
+	q := Call{Key: []byte("k"), Ballot: last, NextBallot: last}
 	if _, err := readQuestion(appendQuestion(nil, askAccept, &q), new(Call)); err != nil {
 		t.Error(err)
 	}

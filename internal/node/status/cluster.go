@@ -14,40 +14,40 @@ import (
 )
 
 // Nodes implements api.Cluster.
-func (s *Status) Nodes(ctx context.Context) (api.Nodes, error) {
+func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
-		return api.Nodes{}, jobs.ErrNoTopology
+		return api.NodeList{}, jobs.ErrNoTopology
 	}
-	out := api.Nodes{
-		Cluster: fmt.Sprintf("%016x", top.Cluster), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Moving: top.Moving(),
-		Survival: api.NewSurvival(top, m.Serves(top), m.Full), Answering: answering(top, m.Serves(top)),
+	out := api.NodeList{
+		Cluster: fmt.Sprintf("%016x", top.ClusterID), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Migrating: top.CountMigrating(),
+		FaultTolerance: api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), LiveReplicas: answering(top, m.ServingFunc(top)),
 	}
 	if s.Port != nil {
-		out.Gateways = s.Port.Gateways()
+		out.Gateways = s.Port.GatewayCount()
 	}
 	out.Quorum.N, out.Quorum.R, out.Quorum.W = top.Quorum()
 	for _, id := range top.Managers {
 		out.Managers = append(out.Managers, id.String())
 	}
-	out.Survives, out.Unavailable = out.Survival.Worst(), out.Survival.Unavailable
-	all := s.Jobs.Describe(top)
-	out.Job, out.AutoReplace = all.Running, all.AutoReplace
-	out.Nodes = peer.Each(ctx, top.IDs(), askLimit, s.node)
+	out.ToleratedFailures, out.Unavailable = out.FaultTolerance.ToleratedFailures(), out.FaultTolerance.Unavailable
+	all := s.Jobs.DescribeJobs(top)
+	out.Job, out.AutoReplaceSeconds = all.Running, all.AutoReplaceSeconds
+	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), askLimit, s.node)
 	coordinates := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
 		coordinates[top.Route(unkai.Bucket(b)).Members[0]]++
 	}
-	shares, forecasts, links := top.Shares(), m.Forecasts(), s.links(top)
+	shares, forecasts, links := top.BucketCounts(), m.Forecasts(), s.links(top)
 	for i, member := range top.Nodes {
 		n := &out.Nodes[i]
-		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.Manual
-		n.Incarnation, n.Manager, n.Coordinates = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinates[member.ID]
+		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach
+		n.Incarnation, n.Manager, n.CoordinatedBuckets = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinates[member.ID]
 		held := shares[i]
-		n.Replicas, n.Present, n.Joining, n.Leaving, n.Ideal = held.Present+held.Joining+held.Leaving, held.Present, held.Joining, held.Leaving, held.Ideal
-		if at := slices.IndexFunc(forecasts, func(p api.Prospect) bool { return p.Node == n.ID }); at >= 0 {
-			n.Prospect = &forecasts[at]
+		n.Replicas, n.Present, n.Joining, n.Leaving, n.IdealReplicas = held.Current+held.Joining+held.Leaving, held.Current, held.Joining, held.Leaving, held.Ideal
+		if at := slices.IndexFunc(forecasts, func(p api.Forecast) bool { return p.Node == n.ID }); at >= 0 {
+			n.Forecast = &forecasts[at]
 		}
 		if at := slices.IndexFunc(links, func(l api.Link) bool { return l.Node == n.ID }); at >= 0 {
 			n.Link = &links[at]
@@ -56,11 +56,11 @@ func (s *Status) Nodes(ctx context.Context) (api.Nodes, error) {
 	return out, nil
 }
 
-func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []api.Answering) {
+func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
 	buckets := make([]int, len(top.Nodes)+1) // by how many answer
 	for b := range top.Buckets {
 		n := 0
-		for _, id := range top.Route(unkai.Bucket(b)).Present() {
+		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
 			if serves(id) {
 				n++
 			}
@@ -69,15 +69,15 @@ func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []ap
 	}
 	for n, some := range buckets {
 		if some > 0 {
-			out = append(out, api.Answering{Replicas: n, Buckets: some})
+			out = append(out, api.LiveReplicaCount{Replicas: n, Buckets: some})
 		}
 	}
 	return out
 }
 
 // node is what a node says of itself, or why it does not.
-func (s *Status) node(ctx context.Context, id unkai.NodeID) api.Node {
-	n := api.Node{ID: id.String(), Peer: s.Members.Peer(id)}
+func (s *Reporter) node(ctx context.Context, id unkai.NodeID) api.Node {
+	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id)}
 	r, err := s.Members.ask(ctx, id)
 	if err != nil {
 		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // which is said beside it

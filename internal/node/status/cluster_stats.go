@@ -10,8 +10,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// StoreFigures are the figures behind "stats", of one node or of the whole cluster.
-type StoreFigures struct {
+// StoreStats are the figures behind "stats", of one node or of the whole cluster.
+type StoreStats struct {
 	// In a cluster these count each key once, not once per replica.
 	Items      int64 `json:"items"`
 	Tombstones int64 `json:"tombstones"`
@@ -20,10 +20,10 @@ type StoreFigures struct {
 	Limit      int64 `json:"limit"` // 0: none
 
 	// In a cluster these are sums over the nodes that responded.
-	Full        int64 `json:"full"` // stores
-	Damaged     int64 `json:"damaged"`
-	DamagedKeys int64 `json:"damaged_keys"`
-	Healed      int64 `json:"healed"`
+	FullStores  int64 `json:"full"` // stores
+	Corrupt     int64 `json:"damaged"`
+	CorruptKeys int64 `json:"damaged_keys"`
+	Restored    int64 `json:"healed"`
 	Syncs       int64 `json:"syncs"`
 	Expired     int64 `json:"expired"`
 	Shared      int64 `json:"shared"`
@@ -33,28 +33,28 @@ type StoreFigures struct {
 
 // ClusterStats is what a gateway needs from a node to answer "stats".
 type ClusterStats struct {
-	Total StoreFigures `json:"total"`
+	Total StoreStats `json:"total"`
 	// General and Cluster are lines of "stats" and "stats cluster" that hold for the whole cluster.
-	General Figures `json:"general"`
-	Cluster Figures `json:"cluster"`
+	General StatLines `json:"general"`
+	Cluster StatLines `json:"cluster"`
 }
 
-func (p *Parts) storeFigures() StoreFigures {
+func (p *Components) storeFigures() StoreStats {
 	e, c := p.Engine.Stats(), p.Coordinator.Stats()
-	f := StoreFigures{
-		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.Used, Limit: e.Limit,
-		Damaged: e.Damaged, DamagedKeys: int64(p.Replica.Corrupt()), Healed: p.Replica.Restored(), Syncs: e.Syncs,
-		Expired: c.Expired, Shared: c.Shared, Timeouts: c.Timeouts, Siblings: p.Always.Stats().Siblings,
+	f := StoreStats{
+		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes,
+		Corrupt: e.Corrupt, CorruptKeys: int64(p.Replica.CorruptCount()), Restored: p.Replica.RestoredCount(), Syncs: e.Syncs,
+		Expired: c.Expired, Shared: c.Shared, Timeouts: c.Timeouts, Siblings: p.Eventual.Stats().SiblingReads,
 	}
 	if e.Full {
-		f.Full = 1
+		f.FullStores = 1
 	}
 	return f
 }
 
 var errNotServing = errors.New("this node is starting or stopping")
 
-func (n *Nodes) onStats(unkai.NodeID, json.RawMessage) (any, error) {
+func (n *Members) onStats(unkai.NodeID, json.RawMessage) (any, error) {
 	p := n.self.serving()
 	if p == nil {
 		return nil, errNotServing
@@ -63,25 +63,25 @@ func (n *Nodes) onStats(unkai.NodeID, json.RawMessage) (any, error) {
 }
 
 // ClusterStats collects the figures of all reachable nodes and returns a ClusterStats as JSON.
-func (s *Status) ClusterStats(ctx context.Context) ([]byte, error) {
+func (s *Reporter) ClusterStats(ctx context.Context) ([]byte, error) {
 	m := s.Members
 	p, top := m.self.serving(), m.Topology()
 	if p == nil || top == nil {
 		return nil, errNotServing
 	}
-	nodes := peer.Each(ctx, top.IDs(), askLimit, func(ctx context.Context, id unkai.NodeID) *StoreFigures {
-		var f StoreFigures
+	nodes := peer.FanOut(ctx, top.NodeIDs(), askLimit, func(ctx context.Context, id unkai.NodeID) *StoreStats {
+		var f StoreStats
 		if id == m.self.ID {
 			f = p.storeFigures()
-		} else if !m.Reachable(id) || m.Ask(ctx, id, "stats", struct{}{}, &f) != nil {
+		} else if !m.IsReachable(id) || m.Call(ctx, id, "stats", struct{}{}, &f) != nil {
 			return nil // sumFigures extrapolates from the other nodes
 		}
 		return &f
 	})
 	replicas := 0
-	for i, share := range top.Shares() {
+	for i, share := range top.BucketCounts() {
 		if nodes[i] != nil {
-			replicas += share.Present + share.Leaving
+			replicas += share.Current + share.Leaving
 		}
 	}
 	if replicas == 0 {
@@ -95,7 +95,7 @@ func (s *Status) ClusterStats(ctx context.Context) ([]byte, error) {
 
 // sumFigures adds up the nodes that responded. Keys are spread evenly over buckets, so scale,
 // the number of buckets divided by the bucket replicas on those nodes, counts each key once.
-func sumFigures(nodes []*StoreFigures, scale float64) (sum StoreFigures) {
+func sumFigures(nodes []*StoreStats, scale float64) (sum StoreStats) {
 	unlimited := false
 	for _, f := range nodes {
 		if f == nil {
@@ -107,10 +107,10 @@ func sumFigures(nodes []*StoreFigures, scale float64) (sum StoreFigures) {
 		sum.Bytes += f.Bytes
 		sum.Used += f.Used
 		sum.Limit += f.Limit
-		sum.Full += f.Full
-		sum.Damaged += f.Damaged
-		sum.DamagedKeys += f.DamagedKeys
-		sum.Healed += f.Healed
+		sum.FullStores += f.FullStores
+		sum.Corrupt += f.Corrupt
+		sum.CorruptKeys += f.CorruptKeys
+		sum.Restored += f.Restored
 		sum.Syncs += f.Syncs
 		sum.Expired += f.Expired
 		sum.Shared += f.Shared

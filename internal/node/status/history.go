@@ -14,12 +14,12 @@ import (
 	"unkai/internal/peer"
 )
 
-// Count takes a sample of what clients do, again and again until ctx ends.
-func (p *Parts) Count(ctx context.Context, now func() int64) {
+// RunSampler takes a sample of what clients do, again and again until ctx ends.
+func (p *Components) RunSampler(ctx context.Context, now func() int64) {
 	tick := time.NewTicker(activity.SampleSeconds * time.Second)
 	defer tick.Stop()
 	var before activity.Sample
-	var mark pace.Mark
+	var mark pace.LatencyCursor
 	for {
 		select {
 		case <-ctx.Done():
@@ -30,15 +30,15 @@ func (p *Parts) Count(ctx context.Context, now func() int64) {
 		for i := range counted {
 			s[i] = max(0, counted[i]-before[i]) // stats reset begins them anew
 		}
-		reads, writes := p.Pacer.Since(&mark)
-		s[3], s[4] = reads.Slowest.Microseconds(), writes.Slowest.Microseconds()
-		p.Hour.Add(s, now())
+		reads, writes := p.Throttle.LatencySince(&mark)
+		s[3], s[4] = reads.P99.Microseconds(), writes.P99.Microseconds()
+		p.History.Add(s, now())
 		before = counted
 	}
 }
 
 // counted are the reads, writes and failures of clients since the start.
-func (p *Parts) counted() (s activity.Sample) {
+func (p *Components) counted() (s activity.Sample) {
 	if p.Clients == nil {
 		return s
 	}
@@ -50,11 +50,11 @@ func (p *Parts) counted() (s activity.Sample) {
 	return s
 }
 
-func (n *Nodes) onHour(unkai.NodeID, json.RawMessage) (any, error) { return n.hour(), nil }
+func (n *Members) onHour(unkai.NodeID, json.RawMessage) (any, error) { return n.hour(), nil }
 
-func (n *Nodes) hour() activity.Samples {
+func (n *Members) hour() activity.Samples {
 	if p := n.self.serving(); p != nil {
-		return p.Hour.All()
+		return p.History.All()
 	}
 	return activity.Samples{}
 }
@@ -67,7 +67,7 @@ type history struct {
 }
 
 // History implements api.Cluster.
-func (s *Status) History(ctx context.Context) (api.History, error) {
+func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
@@ -78,23 +78,23 @@ func (s *Status) History(ctx context.Context) (api.History, error) {
 	if time.Since(s.history.at) < activity.SampleSeconds*time.Second/2 {
 		return s.history.told, nil
 	}
-	out, ids := api.History{Seconds: activity.SampleSeconds, Nodes: []api.NodeHistory{}}, top.IDs()
-	for i, a := range peer.Each(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *activity.Samples {
+	out, ids := api.History{SampleSeconds: activity.SampleSeconds, Nodes: []api.NodeHistory{}}, top.NodeIDs()
+	for i, a := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *activity.Samples {
 		if id == m.self.ID {
 			a := m.hour()
 			return &a
 		}
 		a := &activity.Samples{}
-		if m.Ask(ctx, id, "hour", struct{}{}, a) != nil {
+		if m.Call(ctx, id, "hour", struct{}{}, a) != nil {
 			return nil
 		}
 		return a
 	}) {
 		if a == nil {
-			out.Silent = append(out.Silent, ids[i].String())
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue
 		}
-		n := api.NodeHistory{Node: ids[i].String(), Ended: a.Ended}
+		n := api.NodeHistory{Node: ids[i].String(), EndedAt: a.EndedAt}
 		for at, to := range [...]*[]int64{&n.Reads, &n.Writes, &n.Failures, &n.ReadP99, &n.WriteP99} {
 			*to = make([]int64, len(a.Samples))
 			for j := range a.Samples {

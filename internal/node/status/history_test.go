@@ -29,29 +29,29 @@ func (refuses) Do(b *unkai.Batch) {
 // Each sample has what was counted and measured since the one before.
 func TestSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Parts{Pacer: &pace.Pacer{}, Clients: memcache.New(memcache.Config{Handler: refuses{}, Now: func() int64 { return 0 }})}
+		p := &Components{Throttle: &pace.Pacer{}, Clients: memcache.New(memcache.Config{Handler: refuses{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go p.Count(ctx, func() int64 { return time.Now().UnixMilli() })
+		go p.RunSampler(ctx, func() int64 { return time.Now().UnixMilli() })
 		do := func(times int, kind unkai.Kind) {
 			for range times {
 				x := p.Clients.NewSession()
 				x.Do(&unkai.Op{Kind: kind, Key: []byte("k")})
-				x.End()
+				x.Close()
 			}
 		}
 		time.Sleep(time.Second)
 		do(3, unkai.Get)
 		do(2, unkai.Set)
 		do(1, unkai.Delete)
-		b := p.Pacer.Latencies.Begin(true)
+		b := p.Throttle.Latencies.Start(true)
 		time.Sleep(20 * time.Millisecond)
-		p.Pacer.Latencies.End(b)
+		p.Throttle.Latencies.End(b)
 		time.Sleep(activity.SampleSeconds * time.Second)
 		do(7, unkai.Get)
 		time.Sleep(activity.SampleSeconds * time.Second)
-		got := p.Hour.All()
-		if len(got.Samples) != 2 || got.Ended != time.Now().Add(-1020*time.Millisecond).UnixMilli() {
+		got := p.History.All()
+		if len(got.Samples) != 2 || got.EndedAt != time.Now().Add(-1020*time.Millisecond).UnixMilli() {
 			t.Fatalf("%+v", got)
 		}
 		first, second := got.Samples[0], got.Samples[1]

@@ -16,35 +16,35 @@ import (
 const maxHot = 32
 
 // hot are the hottest keys of this node: the answer to "hot".
-func (n *Nodes) hot() []activity.HotKey {
+func (n *Members) hot() []activity.HotKey {
 	if p := n.self.serving(); p != nil {
 		return p.HotKeys.Hottest()
 	}
 	return []activity.HotKey{}
 }
 
-func (n *Nodes) onHot(unkai.NodeID, json.RawMessage) (any, error) { return n.hot(), nil }
+func (n *Members) onHot(unkai.NodeID, json.RawMessage) (any, error) { return n.hot(), nil }
 
-// Hot implements api.Cluster.
-func (s *Status) Hot(ctx context.Context) (api.HotKeys, error) {
+// HotKeys implements api.Cluster.
+func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
 		return api.HotKeys{}, jobs.ErrNoTopology
 	}
 	out, rates := api.HotKeys{Keys: []api.HotKey{}}, map[string]float64{}
-	ids := top.IDs()
-	for i, keys := range peer.Each(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) (keys []activity.HotKey) {
+	ids := top.NodeIDs()
+	for i, keys := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) (keys []activity.HotKey) {
 		if id == m.self.ID {
 			return m.hot()
 		}
-		if m.Ask(ctx, id, "hot", struct{}{}, &keys) != nil {
+		if m.Call(ctx, id, "hot", struct{}{}, &keys) != nil {
 			return nil
 		}
 		return keys
 	}) {
 		if keys == nil {
-			out.Silent = append(out.Silent, ids[i].String())
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 		}
 		for _, k := range keys {
 			rates[string(k.Key)] += k.Rate
@@ -54,7 +54,7 @@ func (s *Status) Hot(ctx context.Context) (api.HotKeys, error) {
 	for key, rate := range rates {
 		all = append(all, activity.HotKey{Key: []byte(key), Rate: rate})
 	}
-	for _, k := range activity.Sort(all, maxHot) {
+	for _, k := range activity.TopKeys(all, maxHot) {
 		where, err := s.Locate(k.Key)
 		if err != nil {
 			return out, err

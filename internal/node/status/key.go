@@ -15,7 +15,7 @@ import (
 )
 
 // Locate implements api.Cluster.
-func (s *Status) Locate(key []byte) (api.Location, error) {
+func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	top := s.Members.Topology()
 	if top == nil {
 		return api.Location{}, jobs.ErrNoTopology
@@ -28,9 +28,9 @@ func (s *Status) Locate(key []byte) (api.Location, error) {
 	r := top.Route(bucket)
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
 	for i, id := range r.Members {
-		if r.Write.Present.Members.Has(i) {
+		if r.Write.Current.Members.Has(i) {
 			out.Replicas = append(out.Replicas, id.String())
-			if out.Coordinator == "" && s.Members.Reachable(id) {
+			if out.Coordinator == "" && s.Members.IsReachable(id) {
 				out.Coordinator = id.String()
 			}
 		}
@@ -42,15 +42,15 @@ func (s *Status) Locate(key []byte) (api.Location, error) {
 }
 
 // Explain implements api.Cluster.
-func (s *Status) Explain(ctx context.Context, key []byte) (api.Explanation, error) {
+func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, error) {
 	where, err := s.Locate(key)
 	if err != nil {
 		return api.Explanation{}, err
 	}
 	top := s.Members.Topology()
-	held := peer.Each(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, askLimit,
-		func(ctx context.Context, id unkai.NodeID) api.Held { return s.held(ctx, top, id, key) })
-	return api.Explanation{Location: where, Held: held, AlwaysWritable: top.AlwaysWritable(key)}, nil
+	held := peer.FanOut(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, askLimit,
+		func(ctx context.Context, id unkai.NodeID) api.ReplicaState { return s.held(ctx, top, id, key) })
+	return api.Explanation{Location: where, States: held, AlwaysWritable: top.IsEventual(key)}, nil
 }
 
 var valueSum = crc32.MakeTable(crc32.Castagnoli)
@@ -62,15 +62,15 @@ type keyReader interface {
 }
 
 // held is what one replica holds of a key.
-func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.Held {
-	out := api.Held{Node: id.String()}
+func (s *Reporter) held(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.ReplicaState {
+	out := api.ReplicaState{Node: id.String()}
 	var to keyReader
-	switch own := s.Members.self.Parts(); {
+	switch own := s.Members.self.Components(); {
 	case id == 0:
 		out.Error = "the replica was lost"
 		return out
 	case id != s.Members.self.ID:
-		to = s.Remotes.Of(id)
+		to = s.Remotes.Get(id)
 	case own == nil:
 		out.Error = "this node is starting"
 		return out
@@ -80,10 +80,10 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 	hash := top.Space().Hash(key)
 	bucket := top.Space().Bucket(hash)
 	done := make(answered)
-	c := &replica.Call{Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: key, Answered: done}
+	c := &replica.Call{Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: key, Done: done}
 	read := to.Read
-	if top.AlwaysWritable(key) {
-		read, c.Known = to.Fetch, new(replica.Known)
+	if top.IsEventual(key) {
+		read, c.Causal = to.Fetch, new(replica.CausalArgs)
 	}
 	if !read(c) {
 		select {
@@ -102,18 +102,18 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.Forgotten(rec.Epoch)
+	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.IsFlushed(rec.Epoch)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
 	out.Size, out.Checksum = describeValue(rec.Item.Value)
-	known, err := replica.Causal(rec)
+	known, err := replica.DecodeCausal(rec)
 	if err != nil {
-		return api.Held{Node: out.Node, Error: err.Error()}
+		return api.ReplicaState{Node: out.Node, Error: err.Error()}
 	}
 	for _, v := range known.Versions {
-		version := api.Version{
-			ID: v.Dot.String(), Tombstone: v.Empty, Flushed: top.Forgotten(v.Epoch), Counter: v.Counter != nil,
+		version := api.KeyVersion{
+			ID: v.Dot.String(), Tombstone: v.Tombstone, Flushed: top.IsFlushed(v.Epoch), Counter: v.Counter != nil,
 			Flags: v.Item.Flags, Expiry: v.Item.Expiry,
 		}
 		version.Size, version.Checksum = describeValue(v.Item.Value)
@@ -124,11 +124,11 @@ func (s *Status) held(ctx context.Context, top *topology.Topology, id unkai.Node
 
 // describeValue returns the size and the checksum of a stored value, without its index terms.
 func describeValue(stored []byte) (size int, checksum string) {
-	_, value := terms.Cut(stored)
+	_, value := terms.SplitRawValue(stored)
 	return len(value), fmt.Sprintf("%08x", crc32.Checksum(value, valueSum))
 }
 
 type answered chan struct{}
 
-// CallAnswered implements replica.Answered.
-func (a answered) CallAnswered(*replica.Call) { close(a) }
+// OnCallDone implements replica.Answered.
+func (a answered) OnCallDone(*replica.Call) { close(a) }

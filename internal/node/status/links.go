@@ -8,9 +8,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// Links are the ways to other nodes, in their order. Trip is how long a node takes to answer;
+// LinkStats are the ways to other nodes, in their order. Trip is how long a node takes to answer;
 // port may be nil.
-func Links(others []unkai.NodeID, reachable func(unkai.NodeID) bool, trip func(unkai.NodeID) time.Duration, port *peer.Port) []api.Link {
+func LinkStats(others []unkai.NodeID, reachable func(unkai.NodeID) bool, trip func(unkai.NodeID) time.Duration, port *peer.Transport) []api.Link {
 	var out []api.Link
 	at := map[unkai.NodeID]int{}
 	for i, id := range others {
@@ -24,13 +24,13 @@ func Links(others []unkai.NodeID, reachable func(unkai.NodeID) bool, trip func(u
 	if port == nil {
 		return out
 	}
-	for _, c := range port.Connections() {
+	for _, c := range port.ConnStats() {
 		i, ok := at[c.Node]
 		if !ok {
 			continue // not a member, or not yet
 		}
 		l := &out[i]
-		l.Open, l.Waiting, l.Calls, l.Refused, l.Timeouts, l.Lost = c.Open, c.Waiting, c.Calls, c.Refused, c.Timeouts, c.Lost
+		l.InFlight, l.QueuedBytes, l.Calls, l.Rejected, l.Timeouts, l.Lost = c.InFlight, c.QueuedBytes, c.Calls, c.Rejected, c.Timeouts, c.Lost
 		l.Connects, l.BytesIn, l.BytesOut = c.Connects, c.BytesIn, c.BytesOut
 	}
 	return out

@@ -18,13 +18,13 @@ func TestMessagesOfTheFirstRelease(t *testing.T) {
 		{
 			`{"state":"FULL: it refuses growth","items":7,"bytes":300,"used":4096,"limit":8192,"full":true,"connections":2,"epoch":9,"store":"disk","sync":"always","listen":"127.0.0.1:11211","http":"off","away":[3]}`,
 			&report{}, &report{
-				Load: topology.Load{
-					Bytes: 300, Used: 4096, Limit: 8192, Full: true, Clients: 2, Store: "disk", Sync: "always", Away: []unkai.NodeID{3},
+				NodeLoad: topology.NodeLoad{
+					Bytes: 300, Used: 4096, Limit: 8192, Full: true, Clients: 2, Store: "disk", Sync: "always", Unreachable: []unkai.NodeID{3},
 				},
 				State: "FULL: it refuses growth", Items: 7, Epoch: 9, Listen: "127.0.0.1:11211", HTTP: "off",
 			},
 		},
-		{`{"rate":1048576,"strain":1.5,"slow":true,"told":2.5}`, &copying{}, &copying{Rate: 1 << 20, Strain: 1.5, Slow: true, Told: 2.5}},
+		{`{"rate":1048576,"strain":1.5,"slow":true,"told":2.5}`, &copying{}, &copying{Rate: 1 << 20, LatencyRatio: 1.5, SlowReceiver: true, ReportedRatio: 2.5}},
 	} {
 		if err := json.Unmarshal([]byte(test.recorded), test.got); err != nil || !reflect.DeepEqual(test.got, test.want) {
 			t.Errorf("%s is taken for %+v: %v", test.recorded, test.got, err)

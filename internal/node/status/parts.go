@@ -21,83 +21,83 @@ import (
 	"unkai/internal/store"
 )
 
-// Parts are the components of a node that have something to tell.
-type Parts struct {
+// Components are the components of a node that have something to tell.
+type Components struct {
 	Engine      store.Engine
 	Replica     *replica.Local
 	Coordinator *coordinator.Coordinator
-	Always      *eventual.Coordinator // of always writable keys
-	Counter     *namespaces.Counter
+	Eventual    *eventual.Coordinator // of always writable keys
+	KeyCounter  *namespaces.Counter
 	Repairer    *repair.Repairer
-	Mover       *transfer.Mover
+	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
-	Indexes     *indexes.Keeper
+	Indexes     *indexes.Maintainer
 	Sweeper     *replica.Sweeper
 	Scrubber    *replica.Scrubber
-	Pacer       *pace.Pacer
-	Steward     *steward.Steward
-	Gateway     *gateway.Gateway
+	Throttle    *pace.Pacer
+	Controller  *steward.Controller
+	Router      *gateway.Router
 	Clients     *memcache.Server // nil: there is none
-	HotKeys     activity.Keys
-	Slow        activity.Slow
-	Hour        activity.Hour
+	HotKeys     activity.KeyTracker
+	SlowLog     activity.SlowLog
+	History     activity.History
 }
 
 // always is what the node does for always writable keys.
-func (p *Parts) always() *api.AlwaysWritable {
-	s := p.Always.Stats()
-	out := &api.AlwaysWritable{Short: s.Short, Hinted: s.Hinted, Handed: s.Handed, Asked: s.Asked}
-	if hints := p.Always.Hints(); hints != nil {
-		kept := hints.Stored()
+func (p *Components) always() *api.EventualStats {
+	s := p.Eventual.Stats()
+	out := &api.EventualStats{UnderReplicated: s.UnderReplicated, Hinted: s.Hinted, HandedOff: s.HandedOff, PeerReads: s.PeerReads}
+	if hints := p.Eventual.Hints(); hints != nil {
+		kept := hints.StoreStats()
 		out.Hints, out.HintBytes = kept.Items+kept.Tombstones, kept.Bytes
 	}
 	return out
 }
 
 // connections is how many clients there are.
-func (p *Parts) connections() int64 {
+func (p *Components) connections() int64 {
 	if p.Clients == nil {
 		return 0
 	}
-	return p.Clients.Connections()
+	return p.Clients.OpenConnections()
 }
 
-// Operations is what became of the operations that a gateway took.
-func Operations(g *gateway.Gateway) api.Operations {
+// RouterStats is what became of the operations that a gateway took.
+func RouterStats(g *gateway.Router) api.OperationStats {
 	s := g.Stats()
-	return api.Operations{Running: s.Running, Refused: s.Refused, Sent: s.Sent, Rerouted: s.Retried}
+	return api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
 }
 
-func (p *Parts) operations() api.Operations {
-	out, c := Operations(p.Gateway), p.Coordinator.Stats()
-	out.Prepared, out.Hedged, out.Moved = c.Prepared, c.Hedged, p.Mover.Moved()
+func (p *Components) operations() api.OperationStats {
+	out, c := RouterStats(p.Router), p.Coordinator.Stats()
+	out.Prepared, out.Hedged, out.KeysTransferred = c.Prepared, c.Hedged, p.Migrator.TransferredRecords()
 	return out
 }
 
 // repair is what comparing replicas has come to.
-func (p *Parts) repair(now int64) admin.Repair {
+func (p *Components) repair(now int64) admin.RepairStats {
 	r, records, scrub := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
-	out := admin.Repair{
-		Unreconciled: r.Unreconciled, Compared: r.Compared, Differed: r.Differed, Adopted: records.Installed.Load(), Brought: records.Sent.Load(),
-		Settled: records.Rounds.Load(), Failed: records.Failed.Load(), Bytes: records.BytesSent.Load() + records.BytesReceived.Load(), Purged: p.Replica.Stats().Purged,
-		Wounds: p.Replica.Corrupt(), Healed: p.Replica.Restored(), Waits: waits(p.Sweeper.Waiting()),
-		Scrubbed: scrub.Records, Scrubs: scrub.Passes, ScrubDamaged: scrub.Damaged,
+	out := admin.RepairStats{
+		Unreconciled: r.Unreconciled, Equal: r.Compared, Different: r.Differed, RecordsInstalled: records.Installed.Load(), RecordsSent: records.Sent.Load(),
+		Rounds: records.Rounds.Load(), Failed: records.Failed.Load(), Bytes: records.BytesSent.Load() + records.BytesReceived.Load(), Purged: p.Replica.Stats().Purged,
+		CorruptKeys: p.Replica.CorruptCount(), Restored: p.Replica.RestoredCount(), PurgeBacklog: waits(p.Sweeper.BlockedTombstones()),
+		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt,
 	}
-	if r.Oldest != 0 {
-		bucket := int(r.Bucket)
-		out.Bucket = &bucket
-		out.Oldest = max(0, time.Duration(now-r.Oldest)*time.Millisecond)
+	if r.OldestVerifiedAt != 0 {
+		bucket := int(r.OldestBucket)
+		out.OldestBucket = &bucket
+		out.OldestAge = max(0, time.Duration(now-r.OldestVerifiedAt)*time.Millisecond)
 	}
 	return out
 }
 
 // waits names what tombstones wait for.
-func waits(all []replica.Waits) (out []api.Waits) {
+func waits(all []replica.BlockedTombstones) (out []api.PurgeBacklog) {
 	for _, w := range all {
-		why := map[replica.Held]string{
-			replica.HeldAway: "away", replica.HeldSilent: "silent", replica.HeldOther: "different", replica.HeldMove: "moving", replica.HeldLost: "lost", replica.HeldSoon: "due",
-		}[w.Held]
-		to := api.Waits{Why: why, Items: w.Items, Bytes: w.Bytes}
+		why := map[replica.BlockReason]string{
+			replica.BlockedByUnreachable: "away", replica.BlockedByUnresponsive: "silent", replica.BlockedByStaleReplica: "different", replica.BlockedByMigration: "moving", replica.BlockedByLostReplica: "lost", replica.BlockedUntilSweep: "due",
+		}[w.Reason]
+		to := api.PurgeBacklog{Reason: why, Items: w.Items, Bytes: w.Bytes}
 		if w.Node != 0 {
 			to.Node = w.Node.String()
 		}

@@ -17,8 +17,8 @@ import (
 
 // slow is the question and the answer of that name.
 type slow struct {
-	Above      time.Duration        `json:"above,omitempty"` // of a question: from now on, unless it is 0
-	Operations []activity.Operation `json:"operations,omitempty"`
+	Threshold  time.Duration     `json:"above,omitempty"` // of a question: from now on, unless it is 0
+	Operations []activity.SlowOp `json:"operations,omitempty"`
 }
 
 const (
@@ -28,18 +28,18 @@ const (
 	maxSlow = 64
 )
 
-func (n *Nodes) slow(q slow) (*slow, error) {
+func (n *Members) slow(q slow) (*slow, error) {
 	p := n.self.serving()
 	if p == nil {
 		return nil, fmt.Errorf("not ready: %s", n.self.Phase())
 	}
-	if q.Above != 0 {
-		p.Slow.SetAbove(max(q.Above, leastSlow))
+	if q.Threshold != 0 {
+		p.SlowLog.SetThreshold(max(q.Threshold, leastSlow))
 	}
-	return &slow{p.Slow.Above(), p.Slow.Last()}, nil
+	return &slow{p.SlowLog.Threshold(), p.SlowLog.Recent()}, nil
 }
 
-func (n *Nodes) onSlow(_ unkai.NodeID, question json.RawMessage) (any, error) {
+func (n *Members) onSlow(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	var q slow
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
@@ -47,56 +47,56 @@ func (n *Nodes) onSlow(_ unkai.NodeID, question json.RawMessage) (any, error) {
 	return n.slow(q)
 }
 
-// Slow implements api.Cluster.
-func (s *Status) Slow(ctx context.Context, above time.Duration) (api.Slow, error) {
+// SlowOperations implements api.Cluster.
+func (s *Reporter) SlowOperations(ctx context.Context, above time.Duration) (api.SlowLog, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
-		return api.Slow{}, jobs.ErrNoTopology
+		return api.SlowLog{}, jobs.ErrNoTopology
 	}
 	if above != 0 && above < leastSlow {
-		return api.Slow{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, above, leastSlow)
+		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, above, leastSlow)
 	}
-	out, ids := api.Slow{Operations: []api.SlowOperation{}}, top.IDs()
-	for i, a := range peer.Each(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *slow {
+	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
+	for i, a := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *slow {
 		if id == m.self.ID {
-			a, _ := m.slow(slow{Above: above})
+			a, _ := m.slow(slow{Threshold: above})
 			return a
 		}
 		a := &slow{}
-		if m.Ask(ctx, id, "slow", slow{Above: above}, a) != nil {
+		if m.Call(ctx, id, "slow", slow{Threshold: above}, a) != nil {
 			return nil
 		}
 		return a
 	}) {
 		if a == nil {
-			out.Silent = append(out.Silent, ids[i].String())
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue
 		}
 		if ids[i] == m.self.ID {
-			out.Above = a.Above.Seconds()
+			out.ThresholdSeconds = a.Threshold.Seconds()
 		}
 		for j := range a.Operations {
 			out.Operations = append(out.Operations, slowOperation(ids[i], &a.Operations[j]))
 		}
 	}
-	slices.SortStableFunc(out.Operations, func(a, b api.SlowOperation) int { return cmp.Compare(b.Ended, a.Ended) })
+	slices.SortStableFunc(out.Operations, func(a, b api.SlowOperation) int { return cmp.Compare(b.EndedAt, a.EndedAt) })
 	out.Operations = out.Operations[:min(len(out.Operations), maxSlow)]
 	return out, nil
 }
 
-func slowOperation(node unkai.NodeID, o *activity.Operation) api.SlowOperation {
+func slowOperation(node unkai.NodeID, o *activity.SlowOp) api.SlowOperation {
 	seconds := func(ms int64) float64 { return float64(ms) / 1000 }
 	out := api.SlowOperation{
-		Ended: o.At, Node: node.String(), Kind: o.Kind, Key: string(o.Key), Seconds: seconds(o.Took), Queue: seconds(o.Queue),
-		Store: seconds(o.Store), Replicas: seconds(o.Replicas), Asked: o.Asked, Failed: o.Error, InDoubt: o.InDoubt,
+		EndedAt: o.EndedAt, Node: node.String(), Kind: o.Kind, Key: string(o.Key), Seconds: seconds(o.Duration), QueueSeconds: seconds(o.Queue),
+		StoreSeconds: seconds(o.Store), ReplicaSeconds: seconds(o.Replicas), RoundTrips: o.RoundTrips, Error: o.Error, InDoubt: o.InDoubt,
 	}
 	switch {
-	case o.Last == 0:
-	case o.Away:
-		out.Coordinator = o.Last.String()
+	case o.LastNode == 0:
+	case o.Forwarded:
+		out.Coordinator = o.LastNode.String()
 	default:
-		out.Last = o.Last.String()
+		out.SlowestReplica = o.LastNode.String()
 	}
 	return out
 }

@@ -18,18 +18,18 @@ import (
 	"unkai/internal/peer"
 )
 
-// Status tells how a node and its cluster are. Set the fields, then use it.
-type Status struct {
-	Members *Nodes
+// Reporter tells how a node and its cluster are. Set the fields, then use it.
+type Reporter struct {
+	Members *Members
 	Jobs    *jobs.Operator
-	Port    *peer.Port // for other nodes; nil: they are reached otherwise
+	Port    *peer.Transport // for other nodes; nil: they are reached otherwise
 	Remotes *replica.Remotes
 	// Address is where other nodes find this one.
 	Address func() string
-	// Refuses is why new clients are refused though this node takes part; else "".
-	Refuses  func() string
-	Version  string
-	MaxConns int
+	// RejectReason is why new clients are refused though this node takes part; else "".
+	RejectReason func() string
+	Version      string
+	MaxConns     int
 	// Settings are what stats settings shows of the configuration.
 	Settings []memcache.Stat
 	Clock    *clock.Clock
@@ -37,68 +37,68 @@ type Status struct {
 	history history
 }
 
-// Unready is why the node does not serve, or "".
-func (n *Nodes) Unready() string {
-	if why := n.self.Phase(); why != "" || !n.Quarantined() {
+// NotReadyReason is why the node does not serve, or "".
+func (n *Members) NotReadyReason() string {
+	if why := n.self.Phase(); why != "" || !n.IsQuarantined() {
 		return why
 	}
 	return membership.ErrQuarantined.Error()
 }
 
 // Snapshot is what the node says of itself.
-func (s *Status) Snapshot() admin.Snapshot {
+func (s *Reporter) Snapshot() admin.Snapshot {
 	m, self := s.Members, &s.Members.self
 	out := admin.Snapshot{
 		Version: s.Version, Uptime: time.Duration(s.Clock.Monotonic()) * time.Millisecond, Node: self.ID,
-		Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP, Kind: self.Store, Sync: self.Sync, State: m.Unready(),
+		Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP, StoreKind: self.Store, Sync: self.Sync, State: m.NotReadyReason(),
 	}
 	if out.State != "" {
 		return out
 	}
-	p, top := self.Parts(), m.Topology()
+	p, top := self.Components(), m.Topology()
 	node, _ := top.Node(self.ID)
-	out.Problem, out.Refuses, out.Zone = m.Problem(), s.Refuses(), node.Zone
+	out.Problem, out.RejectReason, out.Zone = m.Problem(), s.RejectReason(), node.Zone
 	out.Clock, out.ForeignAddresses = s.Clock.Status(), m.ForeignAddresses()
-	if out.Refuses == "" && m.Outnumbered() {
-		out.Refuses = out.Problem
+	if out.RejectReason == "" && m.IsOutnumbered() {
+		out.RejectReason = out.Problem
 	}
 	out.Incarnation, out.Epoch, out.Buckets = node.Incarnation, top.Epoch, top.Buckets
 	out.N, out.R, out.W = top.Quorum()
-	all := s.Jobs.Describe(top)
-	out.Job, out.AutoReplace, out.Prospects = all.Running, all.AutoReplace, m.Forecasts()
+	all := s.Jobs.DescribeJobs(top)
+	out.Job, out.AutoReplaceSeconds, out.Forecasts = all.Running, all.AutoReplaceSeconds, m.Forecasts()
 	out.Store, out.MaxConns = p.Engine.Stats(), s.MaxConns
 	if p.Clients != nil {
 		out.Clients = p.Clients.Stats()
 	}
-	out.Survival, out.Links = api.NewSurvival(top, m.Serves(top), m.Full), s.links(top)
-	out.Deciding, out.Operations, out.Repair = s.deciding(p, top), p.operations(), p.repair(s.Clock.Now())
-	if top.HasRegimes() {
-		out.Namespaces, out.Always = jobs.DescribeNamespaces(top, out.Survival, p.Counter.Report().Figures), p.always()
+	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.links(top)
+	out.Manager, out.Operations, out.Repair = s.deciding(p, top), p.operations(), p.repair(s.Clock.Now())
+	if top.HasNamespaces() {
+		out.Namespaces, out.Eventual = jobs.DescribeNamespaces(top, out.FaultTolerance, p.KeyCounter.Report().Stats), p.always()
 	}
-	out.UnreadableValues = p.Indexes.Unreadable()
+	out.UnreadableValues = p.Indexes.UnreadableValues()
 	c := p.Coordinator.Stats()
-	out.Rounds = admin.Rounds{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
-	reads, writes := p.Pacer.Recent()
-	out.Latencies = api.Latencies{Reads: api.NewLatency(reads.Batches, reads.Slowest), Writes: api.NewLatency(writes.Batches, writes.Slowest)}
-	now := p.Pacer.State()
-	out.Copying = admin.Copying{Speed: now.Speed, Limit: now.Rate, Strain: now.LatencyRatio}
-	if out.Job != nil && now.Rate > 0 {
-		out.Job.Slowed = []api.Slowed{{Node: self.ID.String(), Rate: now.Rate, Strain: now.LatencyRatio, Disk: now.Slow && len(jobs.Crammed(top, m.Full)) == 0}}
+	out.Rounds = admin.RoundStats{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
+	reads, writes := p.Throttle.RecentLatency()
+	out.Latencies = api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
+	now := p.Throttle.State()
+	out.Throttle = admin.ThrottleStats{Throughput: now.Throughput, Limit: now.RateLimit, LatencyRatio: now.LatencyRatio}
+	if out.Job != nil && now.RateLimit > 0 {
+		out.Job.Throttled = []api.ThrottledNode{{Node: self.ID.String(), Rate: now.RateLimit, LatencyRatio: now.LatencyRatio, SlowDisk: now.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
 	}
 	return out
 }
 
 // links are the ways to the other members, by ascending id.
-func (s *Status) links(top *topology.Topology) []api.Link {
-	others := slices.DeleteFunc(top.IDs(), func(id unkai.NodeID) bool { return id == s.Members.self.ID })
-	return Links(others, s.Members.Reachable, s.Members.RoundTrip, s.Port)
+func (s *Reporter) links(top *topology.Topology) []api.Link {
+	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Members.self.ID })
+	return LinkStats(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
 }
 
 // deciding is what the node does as a manager.
-func (s *Status) deciding(p *Parts, top *topology.Topology) api.Deciding {
-	d, leads := s.Members.Decisions(), p.Steward.Works()
-	return api.Deciding{
-		Manager: slices.Contains(top.Managers, s.Members.self.ID), Lead: leads != 0, Leads: leads,
-		Rounds: d.Rounds, Learned: d.Learned, Since: d.Since,
+func (s *Reporter) deciding(p *Components, top *topology.Topology) api.ManagerStatus {
+	d, leads := s.Members.ManagerStats(), p.Controller.LeaderSince()
+	return api.ManagerStatus{
+		IsManager: slices.Contains(top.Managers, s.Members.self.ID), IsLeader: leads != 0, LeaderSince: leads,
+		Rounds: d.Rounds, TopologyChanges: d.TopologyChanges, TopologyChangedAt: d.ChangedAt,
 	}
 }

@@ -17,9 +17,9 @@ func TestWhoStays(t *testing.T) {
 		want          bool
 	}{
 		{"it has nothing", &report{Epoch: epoch}, false, true, false},
-		{"it has clients", &report{Epoch: epoch, Load: topology.Load{Clients: 1}}, false, false, true},
-		{"it has had clients for long", &report{Epoch: epoch, Load: topology.Load{Clients: 1}}, true, true, false},
-		{"it has changes of its own", &report{Epoch: epoch, Keeps: true}, true, true, true},
+		{"it has clients", &report{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, false, false, true},
+		{"it has had clients for long", &report{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, true, true, false},
+		{"it has changes of its own", &report{Epoch: epoch, HandoffPending: true}, true, true, true},
 		{"it has not heard of it", &report{Epoch: epoch - 1}, false, false, true},
 		{"it has not heard of it for long", &report{Epoch: epoch - 1}, true, false, false},
 		{"it has not heard that it is to hand over", &report{Epoch: epoch - 1}, true, true, true},

@@ -17,14 +17,14 @@ type alone struct{ top *topology.Topology }
 // Topology implements Managers.
 func (a alone) Topology() *topology.Topology { return a.top }
 
-// Pending implements Managers.
-func (a alone) Pending() bool { return false }
+// HasPendingProposal implements Managers.
+func (a alone) HasPendingProposal() bool { return false }
 
-// Finish implements Managers.
-func (a alone) Finish(context.Context) error { return nil }
+// FinishProposal implements Managers.
+func (a alone) FinishProposal(context.Context) error { return nil }
 
-// Change implements Managers.
-func (a alone) Change(_ context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+// ChangeTopology implements Managers.
+func (a alone) ChangeTopology(_ context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	next, err := f(a.top)
 	if err != nil {
 		return nil, err
@@ -36,22 +36,22 @@ func (a alone) Change(_ context.Context, f func(*topology.Topology) (topology.To
 // begins has a job begin by itself, of which so many buckets are switched.
 func (w *watcher) begins(c topology.Change, switched int) {
 	w.t.Helper()
-	next, err := w.top.Begin(c, nil, 1)
+	next, err := w.top.StartJob(c, nil, 1)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	next.Job.Auto = true
-	next = next.Proceed(nil, nil, switched, nil)
+	next = next.AdvanceMigrations(nil, nil, switched, nil)
 	var arrived []unkai.Bucket
-	for b := range next.Sets {
-		if len(next.Sets[b].Joining) > 0 {
+	for b := range next.ReplicaSets {
+		if len(next.ReplicaSets[b].Joining) > 0 {
 			arrived = append(arrived, unkai.Bucket(b))
 		}
 	}
 	if len(arrived) != switched {
 		w.t.Fatalf("%d have set out, want %d", len(arrived), switched)
 	}
-	w.top = next.Proceed(arrived, nil, 0, nil)
+	w.top = next.AdvanceMigrations(arrived, nil, 0, nil)
 	if err := w.top.Seal(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -79,16 +79,16 @@ func (w *watcher) ends() {
 	next := w.top
 	for next.Job != nil {
 		var free []unkai.Bucket
-		for b := range next.Sets {
-			if len(next.Sets[b].Leaving) > 0 {
+		for b := range next.ReplicaSets {
+			if len(next.ReplicaSets[b].Leaving) > 0 {
 				free = append(free, unkai.Bucket(b))
 			}
 		}
 		if len(free) > 0 {
-			next = next.Proceed(nil, free, 0, nil)
+			next = next.AdvanceMigrations(nil, free, 0, nil)
 			continue
 		}
-		ended, ok := next.Advance(nil, w.cfg.Now())
+		ended, ok := next.AdvanceJob(nil, w.cfg.Now())
 		if !ok {
 			w.t.Fatalf("it does not end: %+v", next.Job)
 		}
@@ -98,7 +98,7 @@ func (w *watcher) ends() {
 	for _, m := range next.Nodes {
 		strays[m.Seat] = next.PendingDeletes(m.Seat)
 	}
-	w.top = next.Deleted(strays) // in time
+	w.top = next.ConfirmDeletes(strays) // in time
 	if err := w.top.Seal(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func (w *watcher) ends() {
 func (w *watcher) returns(id unkai.NodeID) {
 	w.c.alive[id] = true
 	for _, l := range w.c.says {
-		l.Away = slices.DeleteFunc(l.Away, func(away unkai.NodeID) bool { return away == id })
+		l.Unreachable = slices.DeleteFunc(l.Unreachable, func(away unkai.NodeID) bool { return away == id })
 	}
 	w.watch(&w.top)
 }
@@ -126,13 +126,13 @@ func TestAJobOfItsOwnIsGivenUp(t *testing.T) {
 		want time.Duration // at least; 0: never
 	}{
 		{"after as long as a dead node is waited for", func(w *watcher) { w.dies(5) }, 5 * time.Second},
-		{"after five minutes", func(w *watcher) { w.top.AutoReplace = 0; w.dies(5) }, 5 * time.Minute},
-		{"after five minutes at most", func(w *watcher) { w.top.AutoReplace = 1000 * 3600; w.dies(5) }, 5 * time.Minute},
+		{"after five minutes", func(w *watcher) { w.top.AutoReplaceAfter = 0; w.dies(5) }, 5 * time.Minute},
+		{"after five minutes at most", func(w *watcher) { w.top.AutoReplaceAfter = 1000 * 3600; w.dies(5) }, 5 * time.Minute},
 		{"not while it is there", func(*watcher) {}, 0},
 		{"not for another node", func(w *watcher) { w.dies(3) }, 0},
 		{"not when it is paused", func(w *watcher) { w.dies(5); w.top.Job.Paused = true }, 0},
 		{"not what an operator wants", func(w *watcher) { w.dies(5); w.top.Job.Auto = false }, 0},
-		{"not twice", func(w *watcher) { w.dies(5); w.top.Job.Outcome = topology.Cancelled }, 0},
+		{"not twice", func(w *watcher) { w.dies(5); w.top.Job.Outcome = topology.JobCancelled }, 0},
 		{"not when nothing can be decided", func(w *watcher) { w.dies(2); w.dies(3); w.dies(5) }, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestAJobOfItsOwnIsGivenUp(t *testing.T) {
 					return
 				}
 				m, _ := w.top.Node(5)
-				if j := lastJob(&w.top); m.State != topology.Recognised || m.Manual || !slices.Equal(j.Missed, []unkai.NodeID{5}) {
+				if j := lastJob(&w.top); m.State != topology.Recognised || m.ManualAttach || !slices.Equal(j.UnresponsiveNodes, []unkai.NodeID{5}) {
 					t.Errorf("%+v, %+v", m, j)
 				}
 				want := "cannot be attached automatically: job 2 was cancelled because the node was unreachable; it receives its buckets when it returns"
@@ -236,13 +236,13 @@ func TestTheRestOfAShare(t *testing.T) {
 func TestGapsOfWhoWasGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := gaping(t)
-		w.top.Nodes[3].Manual = false
+		w.top.Nodes[3].ManualAttach = false
 		if c, _, ok := w.rereplication(t.Context(), &w.top); ok {
 			t.Fatalf("though it will be attached: %+v", c)
 		}
 		w.begins(attach(4), 0)
 		w.dies(4)
-		if w.abandons(time.Minute) == 0 || w.top.UnderReplicated() == 0 {
+		if w.abandons(time.Minute) == 0 || w.top.CountUnderReplicated() == 0 {
 			t.Fatal("it waits")
 		}
 		if _, _, ok := w.rereplication(t.Context(), &w.top); !ok {

@@ -22,20 +22,20 @@ func TestTheDeadNodeIsNotAwaited(t *testing.T) {
 		way := w.onTheirWay()
 		w.proceeds(way[1:], nil)
 		w.proceeds(nil, w.leaving())
-		next, ok := w.top.Renew([]topology.Renewal{{Bucket: way[0], Epoch: w.top.Epoch}}) // it was damaged, and 5 has to forget it
-		if !ok || next.Moving() > 0 || !next.Job.Held {
-			t.Fatalf("%v, %d on their way: %+v", ok, next.Moving(), next.Job)
+		next, ok := w.top.RenewEpochs([]topology.EpochRenewal{{Bucket: way[0], Epoch: w.top.Epoch}}) // it was damaged, and 5 has to forget it
+		if !ok || next.CountMigrating() > 0 || !next.Job.HasDeferred {
+			t.Fatalf("%v, %d on their way: %+v", ok, next.CountMigrating(), next.Job)
 		}
 		w.top = next
 		if err := w.top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if awaited := w.top.Awaited(); !slices.Equal(awaited, []unkai.NodeID{5}) {
+		if awaited := w.top.AwaitedNodes(); !slices.Equal(awaited, []unkai.NodeID{5}) {
 			t.Errorf("%v are awaited", awaited)
 		}
 		w.watch(&w.top)
 		if w.abandon(t.Context(), &w.top) {
-			t.Errorf("it is cancelled for the sake of %v", w.top.Job.Missed)
+			t.Errorf("it is cancelled for the sake of %v", w.top.Job.UnresponsiveNodes)
 		}
 	})
 }
@@ -44,7 +44,7 @@ func TestTheDeadNodeIsNotAwaited(t *testing.T) {
 func TestTheOtherNewcomerGetsItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watching(t, 4, 2)
-		next, err := w.top.Begin(attach(5, 6), nil, 1)
+		next, err := w.top.StartJob(attach(5, 6), nil, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestTheOtherNewcomerGetsItsShare(t *testing.T) {
 		w.top = next
 		w.proceeds(nil, nil)
 		five, six := w.seat(5), w.seat(6)
-		one := slices.IndexFunc(w.top.Sets, func(s topology.Set) bool {
+		one := slices.IndexFunc(w.top.ReplicaSets, func(s topology.ReplicaSet) bool {
 			return slices.Contains(s.Joining, six) && !slices.Contains(s.Joining, five)
 		})
 		w.proceeds([]unkai.Bucket{unkai.Bucket(one)}, nil)
@@ -61,7 +61,7 @@ func TestTheOtherNewcomerGetsItsShare(t *testing.T) {
 			t.Fatal("it waits")
 		}
 		if _, _, ok := w.rereplication(t.Context(), &w.top); !ok {
-			t.Errorf("nothing begins: %+v", w.top.Shares())
+			t.Errorf("nothing begins: %+v", w.top.BucketCounts())
 		}
 	})
 }
@@ -94,15 +94,15 @@ func (w *watcher) seat(id unkai.NodeID) unkai.Seat {
 
 func (w *watcher) proceeds(arrived, heard []unkai.Bucket) {
 	w.t.Helper()
-	w.top = w.top.Proceed(arrived, heard, 100, nil)
+	w.top = w.top.AdvanceMigrations(arrived, heard, 100, nil)
 	if err := w.top.Seal(); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
 func (w *watcher) leaving() (out []unkai.Bucket) {
-	for b := range w.top.Sets {
-		if len(w.top.Sets[b].Leaving) > 0 {
+	for b := range w.top.ReplicaSets {
+		if len(w.top.ReplicaSets[b].Leaving) > 0 {
 			out = append(out, unkai.Bucket(b))
 		}
 	}
@@ -110,8 +110,8 @@ func (w *watcher) leaving() (out []unkai.Bucket) {
 }
 
 func (w *watcher) onTheirWay() (out []unkai.Bucket) {
-	for b := range w.top.Sets {
-		if len(w.top.Sets[b].Joining) > 0 {
+	for b := range w.top.ReplicaSets {
+		if len(w.top.ReplicaSets[b].Joining) > 0 {
 			out = append(out, unkai.Bucket(b))
 		}
 	}

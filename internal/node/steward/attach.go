@@ -24,18 +24,18 @@ func waitForMore(joined int) time.Duration {
 
 // attach gives nodes that have joined their share, when no other has come for a
 // while and it can do no harm.
-func (s *Steward) attach(ctx context.Context, top *topology.Topology) bool {
+func (s *Controller) attach(ctx context.Context, top *topology.Topology) bool {
 	c, loads, ok := s.attachment(ctx, top)
 	return ok && s.begin(ctx, top, c, loads)
 }
 
 // attachment is the change that does, when its time has come.
-func (s *Steward) attachment(ctx context.Context, top *topology.Topology) (topology.Change, []topology.Load, bool) {
+func (s *Controller) attachment(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
 	now := time.Now()
 	var ready []unkai.NodeID
 	latest := time.Time{}
 	for _, m := range top.Nodes {
-		if m.State != topology.Recognised || m.Manual || !s.cfg.Nodes.Reachable(m.ID) {
+		if m.State != topology.Recognised || m.ManualAttach || !s.cfg.Nodes.IsReachable(m.ID) {
 			delete(s.joined, m.ID)
 			continue
 		}
@@ -78,20 +78,20 @@ func (s *Steward) attachment(ctx context.Context, top *topology.Topology) (topol
 // they must not: some buckets would leave a replica that is alive for a new one,
 // and be without a quorum should that go too, as one does that starts anew every
 // half minute. Others that are full need not get anything.
-func (s *Steward) mayAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.Load, error) {
-	for _, m := range top.Attached() {
-		if !s.cfg.Nodes.Reachable(m.ID) {
+func (s *Controller) mayAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.NodeLoad, error) {
+	for _, m := range top.AttachedNodes() {
+		if !s.cfg.Nodes.IsReachable(m.ID) {
 			return c, nil, fmt.Errorf("node %v is unreachable, and moving buckets off live replicas now would risk their quorum; restart, "+
 				"detach or replace that node, or run 'unkai attach'", m.ID)
 		}
 	}
-	loads := s.cfg.Nodes.Loads(ctx, top)
+	loads := s.cfg.Nodes.FetchLoads(ctx, top)
 	c, plan, err := excludingFull(top, c, loads)
 	switch {
 	case err != nil:
 		return c, nil, err
-	case plan.Stopped > 0:
-		return c, nil, fmt.Errorf("%d buckets cannot move until more of their new replicas are up", plan.Stopped)
+	case plan.BlockedBuckets > 0:
+		return c, nil, fmt.Errorf("%d buckets cannot move until more of their new replicas are up", plan.BlockedBuckets)
 	case len(plan.NoSpace) > 0:
 		return c, nil, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
 	}
@@ -101,14 +101,14 @@ func (s *Steward) mayAttach(ctx context.Context, top *topology.Topology, c topol
 // excludingFull is a change in which nodes get nothing that have no room for it and that it is not
 // about, as far as others can take it, and its plan. A bucket that goes to one of them need
 // not keep all others from going where they should.
-func excludingFull(top *topology.Topology, c topology.Change, loads []topology.Load) (topology.Change, topology.Plan, error) {
+func excludingFull(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, topology.Plan, error) {
 	for {
 		plan, err := top.Plan(c, loads)
 		if err != nil || len(plan.NoSpace) == 0 || slices.ContainsFunc(plan.NoSpace, func(id unkai.NodeID) bool {
-			return slices.Contains(c.Nodes, id) || slices.Contains(c.Full, id)
+			return slices.Contains(c.Nodes, id) || slices.Contains(c.FullNodes, id)
 		}) {
 			return c, plan, err
 		}
-		c.Full = slices.Concat(c.Full, plan.NoSpace)
+		c.FullNodes = slices.Concat(c.FullNodes, plan.NoSpace)
 	}
 }

@@ -12,15 +12,15 @@ import (
 // cancels has a job begin by itself, and an operator cancel it: the topology after it.
 func (w *watcher) cancels(c topology.Change) {
 	w.t.Helper()
-	next, err := w.top.Begin(c, nil, 1)
+	next, err := w.top.StartJob(c, nil, 1)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	next.Job.Auto = true
-	if next, err = next.Cancel(); err != nil {
+	if next, err = next.CancelJob(); err != nil {
 		w.t.Fatal(err)
 	}
-	next, ok := next.Advance(nil, 1)
+	next, ok := next.AdvanceJob(nil, 1)
 	if !ok || next.Job != nil {
 		w.t.Fatalf("%+v", next.Job)
 	}
@@ -49,12 +49,12 @@ func TestACancelledReplacement(t *testing.T) {
 func gaping(t *testing.T) *watcher {
 	t.Helper()
 	w := watching(t, 4, 0)
-	next, err := w.top.Reborn(4)
+	next, err := w.top.StartNewIncarnation(4)
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.top = next
-	w.top.Nodes[3].Manual = true
+	w.top.Nodes[3].ManualAttach = true
 	return w
 }
 
@@ -68,7 +68,7 @@ func TestACancelledMend(t *testing.T) {
 			t.Fatal("the gaps are left")
 		}
 		w.cancels(c)
-		if c, _, ok := w.rereplication(t.Context(), &w.top); ok || w.top.UnderReplicated() == 0 {
+		if c, _, ok := w.rereplication(t.Context(), &w.top); ok || w.top.CountUnderReplicated() == 0 {
 			t.Errorf("it begins again: %+v", c)
 		}
 	})

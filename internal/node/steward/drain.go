@@ -18,25 +18,25 @@ const stayLimit = 5 * time.Second
 // nothing; or has not handed over all changes of always writable keys. It is a member until then, so
 // it goes on following the topology and passing on what it is asked. Nobody waits for those that are
 // gone, which it names, too.
-func (s *Steward) awaitDrained(ctx context.Context, top *topology.Topology) (gone []unkai.NodeID, stay bool) {
+func (s *Controller) awaitDrained(ctx context.Context, top *topology.Topology) (gone []unkai.NodeID, stay bool) {
 	drained := s.drained(top)
-	gone = slices.DeleteFunc(slices.Clone(drained), s.cfg.Nodes.Reachable)
-	late := time.Since(s.stayed) >= s.cfg.DrainGrace
-	if late && !top.HasRegimes() {
+	gone = slices.DeleteFunc(slices.Clone(drained), s.cfg.Nodes.IsReachable)
+	late := time.Since(s.stayed) >= s.cfg.DrainTimeout
+	if late && !top.HasNamespaces() {
 		return gone, false
 	}
 	here := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool { return slices.Contains(gone, id) })
-	return gone, slices.Contains(peer.Each(ctx, here, stayLimit, func(ctx context.Context, id unkai.NodeID) bool {
-		return s.cfg.Nodes.Stays(ctx, id, top.Epoch, late)
+	return gone, slices.Contains(peer.FanOut(ctx, here, stayLimit, func(ctx context.Context, id unkai.NodeID) bool {
+		return s.cfg.Nodes.IsStillDraining(ctx, id, top.Epoch, late)
 	}), true)
 }
 
 // drained are the nodes that are to be removed when nothing else moves any more. Every
 // steward notes since when, whether it works or not, so that who comes to work goes on with
 // the count of the one before.
-func (s *Steward) drained(top *topology.Topology) []unkai.NodeID {
-	drained := top.Departing()
-	if len(drained) > 0 && top.Moving() > 0 {
+func (s *Controller) drained(top *topology.Topology) []unkai.NodeID {
+	drained := top.DrainedNodes()
+	if len(drained) > 0 && top.CountMigrating() > 0 {
 		drained = nil // not yet
 	}
 	if !slices.Equal(drained, s.emptied) {

@@ -30,7 +30,7 @@ func leaving(t *testing.T, id unkai.NodeID) *topology.Topology {
 func TestEachLeaverMayStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaving := func(id unkai.NodeID) *topology.Topology { return leaving(t, id) }
-		s := New(Config{DrainGrace: time.Minute})
+		s := New(Config{DrainTimeout: time.Minute})
 		for id := unkai.NodeID(2); id < 5; id++ {
 			top := leaving(id)
 			s.cfg.Nodes = company{self: id}
@@ -59,10 +59,10 @@ func TestEachLeaverMayStay(t *testing.T) {
 func TestAFarewellGoesOnWithAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top := leaving(t, 2)
-		s := New(Config{DrainGrace: time.Minute, Nodes: company{self: 2}})
+		s := New(Config{DrainTimeout: time.Minute, Nodes: company{self: 2}})
 		before := *top
-		before.Sets = slices.Clone(top.Sets)
-		before.Sets[0].Queued = []unkai.Seat{1}
+		before.ReplicaSets = slices.Clone(top.ReplicaSets)
+		before.ReplicaSets[0].Queued = []unkai.Seat{1}
 		for range 40 { // the job is not over
 			s.watch(&before)
 			time.Sleep(time.Second)

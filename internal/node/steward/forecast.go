@@ -13,7 +13,7 @@ import (
 
 // forecast is what this steward will do by itself, and why it does not now. It goes by what
 // the last step has found.
-func (s *Steward) forecast(top *topology.Topology) (out []api.Prospect) {
+func (s *Controller) forecast(top *topology.Topology) (out []api.Forecast) {
 	hindered := s.hindered(top)
 	dead := s.onlyDead(top)
 	var by unkai.NodeID
@@ -27,28 +27,28 @@ func (s *Steward) forecast(top *topology.Topology) (out []api.Prospect) {
 		}
 	}
 	for _, m := range top.Nodes {
-		p := api.Prospect{Node: m.ID.String()}
+		p := api.Forecast{Node: m.ID.String()}
 		since, silent := s.silent[m.ID]
 		switch {
-		case m.State == topology.Attached && silent && top.AutoReplace > 0:
-			p.Do = "replace"
-			p.Seconds = (Patience(top) - time.Since(since)).Seconds()
+		case m.State == topology.Attached && silent && top.AutoReplaceAfter > 0:
+			p.Action = "replace"
+			p.Seconds = (AutoReplaceDelay(top) - time.Since(since)).Seconds()
 			if p.Seconds <= 0 {
-				p.Seconds, p.Why = 0, cmp.Or(hindered, s.refused)
+				p.Seconds, p.BlockedReason = 0, cmp.Or(hindered, s.refused)
 			}
 			if m.ID == dead && by != 0 {
-				p.By = by.String()
+				p.Replacement = by.String()
 			}
-		case m.State == topology.Recognised && !m.Manual && !silent:
-			p.Do = "attach"
+		case m.State == topology.Recognised && !m.ManualAttach && !silent:
+			p.Action = "attach"
 			p.Seconds = max(0, (waitForMore(len(s.joined)) - time.Since(latest)).Seconds())
 			if m.ID == by {
-				p.Seconds, p.Why = 0, fmt.Sprintf("it is reserved to replace node %v", dead)
-			} else if p.Why = cmp.Or(hindered, s.waiting); p.Why != "" {
+				p.Seconds, p.BlockedReason = 0, fmt.Sprintf("it is reserved to replace node %v", dead)
+			} else if p.BlockedReason = cmp.Or(hindered, s.waiting); p.BlockedReason != "" {
 				p.Seconds = 0
 			}
-		case m.State == topology.Recognised && !m.Manual && s.givenUp(top, m.ID) != nil:
-			p.Do, p.Why = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", s.givenUp(top, m.ID).ID)
+		case m.State == topology.Recognised && !m.ManualAttach && s.givenUp(top, m.ID) != nil:
+			p.Action, p.BlockedReason = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", s.givenUp(top, m.ID).ID)
 		default:
 			continue
 		}
@@ -58,7 +58,7 @@ func (s *Steward) forecast(top *topology.Topology) (out []api.Prospect) {
 }
 
 // hindered is why the steward begins nothing by itself now, whatever it is; "": it does.
-func (s *Steward) hindered(top *topology.Topology) string {
+func (s *Controller) hindered(top *topology.Topology) string {
 	switch alive := s.managersHere(top); {
 	case 2*alive <= len(top.Managers):
 		return fmt.Sprintf("only %d of %d managers are reachable, which is not a majority", alive, len(top.Managers))
@@ -71,9 +71,9 @@ func (s *Steward) hindered(top *topology.Topology) string {
 }
 
 // managersHere is how many managers answer.
-func (s *Steward) managersHere(top *topology.Topology) (n int) {
+func (s *Controller) managersHere(top *topology.Topology) (n int) {
 	for _, id := range top.Managers {
-		if s.cfg.Nodes.Reachable(id) {
+		if s.cfg.Nodes.IsReachable(id) {
 			n++
 		}
 	}
@@ -82,12 +82,12 @@ func (s *Steward) managersHere(top *topology.Topology) (n int) {
 
 // onlyDead is the only node with a share that is silent, if it is to be replaced some time;
 // else 0.
-func (s *Steward) onlyDead(top *topology.Topology) (dead unkai.NodeID) {
+func (s *Controller) onlyDead(top *topology.Topology) (dead unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if _, silent := s.silent[m.ID]; !silent || m.State != topology.Attached {
 			continue
 		}
-		if dead != 0 || top.AutoReplace == 0 {
+		if dead != 0 || top.AutoReplaceAfter == 0 {
 			return 0
 		}
 		dead = m.ID

@@ -15,7 +15,7 @@ func (w *watcher) foreseen(id unkai.NodeID, d time.Duration) string {
 	w.first(d)
 	for _, p := range w.forecast(&w.top) {
 		if p.Node == id.String() {
-			return p.Say()
+			return p.Describe()
 		}
 	}
 	return ""
@@ -25,7 +25,7 @@ func (w *watcher) foreseen(id unkai.NodeID, d time.Duration) string {
 func TestForesight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watching(t, 3, 2)
-		w.top.Nodes[4].Manual = true
+		w.top.Nodes[4].ManualAttach = true
 		says := func(id unkai.NodeID, d time.Duration, want string) {
 			t.Helper()
 			if got := w.foreseen(id, d); got != want {
@@ -38,7 +38,7 @@ func TestForesight(t *testing.T) {
 		w.c.says[4].Limit = 1001
 		says(4, 2*time.Second, "cannot be attached automatically: node 0000000000000004 has too little free space for the data it would receive")
 		w.top.Job = &topology.Job{ID: 7, Change: topology.Change{Kind: topology.KindWeigh}}
-		if got := w.forecast(&w.top)[0].Why; got != "job 7 (weigh) must end first" {
+		if got := w.forecast(&w.top)[0].BlockedReason; got != "job 7 (weigh) must end first" {
 			t.Error(got)
 		}
 		w.top.Job = nil
@@ -50,7 +50,7 @@ func TestForesight(t *testing.T) {
 		says(4, 0, "cannot be attached automatically: it is reserved to replace node 0000000000000003")
 		w.c.says[4].Limit = 1001
 		says(3, time.Minute, "cannot be replaced automatically: node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space for the data it would receive; only 2 nodes would remain, too few for 3 replicas of each key; node 0000000000000005 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000005'")
-		w.top.AutoReplace = 0
+		w.top.AutoReplaceAfter = 0
 		says(3, time.Second, "")
 		says(4, 0, "cannot be attached automatically: node 0000000000000003 is unreachable, and moving buckets off live replicas now would risk their quorum; restart, detach or replace that node, or run 'unkai attach'")
 		w.top.Managers = []unkai.NodeID{1, 2, 3}

@@ -15,9 +15,9 @@ type overview struct {
 	underReplicated bool
 }
 
-func (s *Steward) overview(top *topology.Topology) *overview {
+func (s *Controller) overview(top *topology.Topology) *overview {
 	if s.seen.of != top || s.seen.epoch != top.Epoch {
-		s.seen = overview{of: top, epoch: top.Epoch, moving: top.Moving(), deletes: top.AnyPendingDelete(), underReplicated: top.UnderReplicated() > 0}
+		s.seen = overview{of: top, epoch: top.Epoch, moving: top.CountMigrating(), deletes: top.HasPendingDeletes(), underReplicated: top.CountUnderReplicated() > 0}
 	}
 	return &s.seen
 }

@@ -31,14 +31,14 @@ const (
 // proceed has buckets switched to their joining sets when enough of their present replicas
 // have copied them, released by their leaving sets when enough of these know of it, and others
 // copied in their place.
-func (s *Steward) proceed(ctx context.Context, top *topology.Topology) {
+func (s *Controller) proceed(ctx context.Context, top *topology.Topology) {
 	said := map[unkai.Bucket][]unkai.Seat{}
 	bytes := weights{}
 	var heard []unkai.Seat
 	answers := s.ask(ctx, top, top.Nodes)
 	for seat, a := range answers {
 		heard = append(heard, seat)
-		for i, b := range a.Buckets {
+		for i, b := range a.Copied {
 			said[b] = append(said[b], seat)
 			if i < len(a.Bytes) {
 				bytes.note(b, a.Bytes[i])
@@ -49,18 +49,18 @@ func (s *Steward) proceed(ctx context.Context, top *topology.Topology) {
 	under := 0 // way
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
-		if !top.Route(bucket).Moving {
+		if !top.Route(bucket).Migrating {
 			continue
 		}
 		under++
-		if top.Copied(bucket, said[bucket]) && top.Serves(bucket, heard) {
+		if top.IsCopied(bucket, said[bucket]) && top.CanJoiningSetServe(bucket, heard) {
 			copied = append(copied, bucket)
 		}
-		if top.Released(bucket, heard) {
+		if top.CanRelease(bucket, heard) {
 			released = append(released, bucket)
 		}
 	}
-	clients, silent, gone := crowd(top, answers, s.cfg.Nodes.Reachable)
+	clients, silent, gone := crowd(top, answers, s.cfg.Nodes.IsReachable)
 	if silent && under == 0 && time.Since(s.since) < turnHear {
 		return // until it is known who waits
 	}
@@ -69,21 +69,21 @@ func (s *Steward) proceed(ctx context.Context, top *topology.Topology) {
 		room = max(turnLeast, top.Buckets/turnPart)
 	}
 	ready := len(copied) + len(released)
-	if s.early(top.Buckets, ready, under, clients) || ready+len(top.Startable(room, gone...)) == 0 {
+	if s.early(top.Buckets, ready, under, clients) || ready+len(top.StartableBuckets(room, gone...)) == 0 {
 		return // for more
 	}
 	s.change(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {
-		return t.Proceed(copied, released, room, bytes.of, gone...), nil
+		return t.AdvanceMigrations(copied, released, room, bytes.of, gone...), nil
 	})
 }
 
 // crowd tells whether some node has clients, whether one that is there has not said so or
 // otherwise, and which are not there.
-func crowd(top *topology.Topology, answers map[unkai.Seat]*Settled, here func(unkai.NodeID) bool) (clients, silent bool, gone []unkai.NodeID) {
+func crowd(top *topology.Topology, answers map[unkai.Seat]*TransferProgress, here func(unkai.NodeID) bool) (clients, silent bool, gone []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		switch a, ok := answers[m.Seat]; {
 		case ok:
-			clients = clients || a.Clients
+			clients = clients || a.HasClients
 		case here(m.ID):
 			silent = true
 		default:
@@ -95,7 +95,7 @@ func crowd(top *topology.Topology, answers map[unkai.Seat]*Settled, here func(un
 
 // early reports whether a change for those of the buckets under way that are ready should
 // wait for others: each costs every node some work.
-func (s *Steward) early(buckets, ready, under int, clients bool) bool {
+func (s *Controller) early(buckets, ready, under int, clients bool) bool {
 	since := time.Since(s.since)
 	switch {
 	case since < time.Duration(buckets)*turnEach:
@@ -108,26 +108,26 @@ func (s *Steward) early(buckets, ready, under int, clients bool) bool {
 	return since < partsAfter
 }
 
-// Settled is which buckets on their way a node has settled, and what it has forgotten of
+// TransferProgress is which buckets on their way a node has settled, and what it has forgotten of
 // those that it holds no more.
-type Settled struct {
-	Epoch   unkai.Epoch    `json:"epoch"` // the node's topology is of
-	Buckets []unkai.Bucket `json:"buckets"`
-	Bytes   []int64        `json:"bytes"` // of each of them; less than none: not counted
-	Forgot  []unkai.Bucket `json:"forgot,omitempty"`
-	Clients bool           `json:"clients,omitempty"` // wait at that node, or did a moment ago
+type TransferProgress struct {
+	Epoch      unkai.Epoch    `json:"epoch"` // the node's topology is of
+	Copied     []unkai.Bucket `json:"buckets"`
+	Bytes      []int64        `json:"bytes"` // of each of them; less than none: not counted
+	Dropped    []unkai.Bucket `json:"forgot,omitempty"`
+	HasClients bool           `json:"clients,omitempty"` // wait at that node, or did a moment ago
 }
 
 // ask asks those of some nodes that have heard of a topology what they have
 // settled and forgotten.
-func (s *Steward) ask(ctx context.Context, top *topology.Topology, nodes []topology.Node) map[unkai.Seat]*Settled {
+func (s *Controller) ask(ctx context.Context, top *topology.Topology, nodes []topology.Node) map[unkai.Seat]*TransferProgress {
 	ids := make([]unkai.NodeID, len(nodes))
 	for i, m := range nodes {
 		ids[i] = m.ID
 	}
-	out := map[unkai.Seat]*Settled{}
-	for i, a := range peer.Each(ctx, ids, lookLimit, func(ctx context.Context, id unkai.NodeID) *Settled {
-		return s.cfg.Nodes.Settled(ctx, id, top.Epoch)
+	out := map[unkai.Seat]*TransferProgress{}
+	for i, a := range peer.FanOut(ctx, ids, lookLimit, func(ctx context.Context, id unkai.NodeID) *TransferProgress {
+		return s.cfg.Nodes.FetchTransferProgress(ctx, id, top.Epoch)
 	}) {
 		if a != nil { // else it will be asked again
 			out[nodes[i].Seat] = a

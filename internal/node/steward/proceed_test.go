@@ -20,13 +20,13 @@ func TestWhoSaysNothingMayHaveClients(t *testing.T) {
 	}
 	here := func(id unkai.NodeID) bool { return id != 3 }
 	for _, c := range []struct {
-		answers         map[unkai.Seat]*Settled
+		answers         map[unkai.Seat]*TransferProgress
 		clients, silent bool
 	}{
-		{map[unkai.Seat]*Settled{1: {}}, false, true},
-		{map[unkai.Seat]*Settled{1: {}, 2: {}}, false, false},
-		{map[unkai.Seat]*Settled{1: {Clients: true}}, true, true},
-		{map[unkai.Seat]*Settled{1: {}, 2: {Clients: true}}, true, false},
+		{map[unkai.Seat]*TransferProgress{1: {}}, false, true},
+		{map[unkai.Seat]*TransferProgress{1: {}, 2: {}}, false, false},
+		{map[unkai.Seat]*TransferProgress{1: {HasClients: true}}, true, true},
+		{map[unkai.Seat]*TransferProgress{1: {}, 2: {HasClients: true}}, true, false},
 	} {
 		clients, silent, gone := crowd(&top, c.answers, here)
 		if clients != c.clients || silent != c.silent || !slices.Equal(gone, []unkai.NodeID{3}) {

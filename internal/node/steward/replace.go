@@ -15,7 +15,7 @@ import (
 
 // replaceDead has others hold what a node held that has been silent for as long as the
 // cluster waits: one that has just joined, or all that are there.
-func (s *Steward) replaceDead(ctx context.Context, top *topology.Topology) {
+func (s *Controller) replaceDead(ctx context.Context, top *topology.Topology) {
 	if c, loads, ok := s.replacement(ctx, top); ok {
 		s.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", ids(c.Nodes), "silent_for", time.Since(s.silent[c.Nodes[0]]).Round(time.Second))
 		s.begin(ctx, top, c, loads)
@@ -24,39 +24,39 @@ func (s *Steward) replaceDead(ctx context.Context, top *topology.Topology) {
 
 // dead are the nodes with a share that have been silent for longer than the cluster
 // waits, if it does.
-func (s *Steward) dead(top *topology.Topology) []unkai.NodeID {
-	if top.AutoReplace == 0 {
+func (s *Controller) dead(top *topology.Topology) []unkai.NodeID {
+	if top.AutoReplaceAfter == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(s.silentFor(top, Patience(top)), func(id unkai.NodeID) bool {
+	return slices.DeleteFunc(s.silentFor(top, AutoReplaceDelay(top)), func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Attached
 	})
 }
 
-// Patience is how long a node may be silent before it counts as dead.
-func Patience(top *topology.Topology) time.Duration {
-	return time.Duration(top.AutoReplace) * time.Millisecond
+// AutoReplaceDelay is how long a node may be silent before it counts as dead.
+func AutoReplaceDelay(top *topology.Topology) time.Duration {
+	return time.Duration(top.AutoReplaceAfter) * time.Millisecond
 }
 
 // raiseReplaceAfter has a cluster wait for longer before it replaces dead nodes, where it was
 // told a time that a pause or a restart may take. It reports whether that changed anything.
-func (s *Steward) raiseReplaceAfter(ctx context.Context, top *topology.Topology) bool {
-	if top.AutoReplace == 0 || Patience(top) >= s.cfg.Patience {
+func (s *Controller) raiseReplaceAfter(ctx context.Context, top *topology.Topology) bool {
+	if top.AutoReplaceAfter == 0 || AutoReplaceDelay(top) >= s.cfg.MinAutoReplace {
 		return false
 	}
 	done := s.change(ctx, top, "auto-replace", func(t *topology.Topology) (topology.Topology, error) {
-		return t.ReplaceAfter(s.cfg.Patience.Milliseconds())
+		return t.SetAutoReplace(s.cfg.MinAutoReplace.Milliseconds())
 	})
 	if done {
-		s.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", Patience(top), "after", s.cfg.Patience)
+		s.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", AutoReplaceDelay(top), "after", s.cfg.MinAutoReplace)
 	}
 	return done
 }
 
 // replacement is the change that replaces a dead node, if there is one and it is certainly
 // a help: when one node is dead, and no more, nobody reaches it, and there is room.
-func (s *Steward) replacement(ctx context.Context, top *topology.Topology) (topology.Change, []topology.Load, bool) {
+func (s *Controller) replacement(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
 	dead := s.dead(top)
 	if len(dead) == 0 {
 		s.refused = ""
@@ -67,7 +67,7 @@ func (s *Steward) replacement(ctx context.Context, top *topology.Topology) (topo
 		return topology.Change{}, nil, false
 	}
 	defer s.replace.start(time.Now())
-	loads := s.cfg.Nodes.Loads(ctx, top)
+	loads := s.cfg.Nodes.FetchLoads(ctx, top)
 	err := s.certain(top, dead, loads)
 	if err == nil {
 		var c topology.Change
@@ -86,13 +86,13 @@ func (s *Steward) replacement(ctx context.Context, top *topology.Topology) (topo
 
 // certain says why these nodes, which this one does not reach, may not be dead, or not be
 // the only ones.
-func (s *Steward) certain(top *topology.Topology, dead []unkai.NodeID, said []topology.Load) error {
+func (s *Controller) certain(top *topology.Topology, dead []unkai.NodeID, said []topology.NodeLoad) error {
 	for i, l := range said {
 		switch m := top.Nodes[i]; {
 		case l.Alive || slices.Contains(dead, m.ID):
 		case m.State == topology.Recognised && s.givenUp(top, m.ID) != nil:
 			// It was there when the other one was found dead, or died alone.
-		case slices.Contains(top.Owing(), m.ID):
+		case slices.Contains(top.HandoffPending(), m.ID):
 			// Others have taken its place.
 		case m.State == topology.Recognised:
 			return fmt.Errorf("node %v, which is empty, is also unreachable; restart it or run 'unkai detach'", m.ID)
@@ -115,13 +115,13 @@ func (s *Steward) certain(top *topology.Topology, dead []unkai.NodeID, said []to
 
 // successor is the change by which others hold what a dead node held: one node in its
 // place, so that nothing else moves, or all that are left.
-func (s *Steward) successor(top *topology.Topology, dead unkai.NodeID, loads []topology.Load) (topology.Change, error) {
+func (s *Controller) successor(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, error) {
 	c, why := s.pickReplacement(top, dead, loads)
 	if c.Kind != "" {
 		return c, nil
 	}
 	c = topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{dead}}
-	if left := len(top.Attached()) - 1; left < top.N {
+	if left := len(top.AttachedNodes()) - 1; left < top.N {
 		why = append(why, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key", left, top.N))
 	} else if c, err := mayReplace(top, c, loads); err != nil {
 		why = append(why, err.Error())
@@ -129,7 +129,7 @@ func (s *Steward) successor(top *topology.Topology, dead unkai.NodeID, loads []t
 		return c, nil
 	}
 	for _, m := range top.Nodes {
-		if m.State == topology.Recognised && m.Manual && s.cfg.Nodes.Reachable(m.ID) {
+		if m.State == topology.Recognised && m.ManualAttach && s.cfg.Nodes.IsReachable(m.ID) {
 			why = append(why, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'", m.ID, dead, m.ID))
 		}
 	}
@@ -145,7 +145,7 @@ type chosen struct {
 
 // pickReplacement is the change by which one node takes the place of a dead one: the first of the
 // spares that can. None: why not. It is what is done, and what is forecast.
-func (s *Steward) pickReplacement(top *topology.Topology, dead unkai.NodeID, loads []topology.Load) (topology.Change, []string) {
+func (s *Controller) pickReplacement(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, []string) {
 	var why []string
 	s.chosen = chosen{dead: dead, spares: s.spares(top, dead), at: time.Now()}
 	for _, by := range s.chosen.spares {
@@ -166,7 +166,7 @@ const chooseEvery = 10 * time.Second
 
 // choose looks who would take the place of a node that is silent, if nobody else is, so that
 // it can be forecast.
-func (s *Steward) choose(ctx context.Context, top *topology.Topology) {
+func (s *Controller) choose(ctx context.Context, top *topology.Topology) {
 	dead := s.onlyDead(top)
 	if dead == 0 || len(s.spares(top, dead)) == 0 {
 		s.chosen = chosen{}
@@ -175,12 +175,12 @@ func (s *Steward) choose(ctx context.Context, top *topology.Topology) {
 	if dead == s.chosen.dead && slices.Equal(s.chosen.spares, s.spares(top, dead)) && time.Since(s.chosen.at) < chooseEvery {
 		return
 	}
-	s.pickReplacement(top, dead, s.cfg.Nodes.Loads(ctx, top))
+	s.pickReplacement(top, dead, s.cfg.Nodes.FetchLoads(ctx, top))
 }
 
 // spares are the nodes that would be attached by themselves, were nobody dead: those in
 // the zone of the dead one first.
-func (s *Steward) spares(top *topology.Topology, dead unkai.NodeID) (out []unkai.NodeID) {
+func (s *Controller) spares(top *topology.Topology, dead unkai.NodeID) (out []unkai.NodeID) {
 	old, _ := top.Node(dead)
 	far := map[unkai.NodeID]int{} // for looking up only
 	for _, m := range top.Nodes {
@@ -196,17 +196,17 @@ func (s *Steward) spares(top *topology.Topology, dead unkai.NodeID) (out []unkai
 }
 
 // mayReplace is the change as it may replace a dead node by itself, or why it must not.
-func mayReplace(top *topology.Topology, c topology.Change, loads []topology.Load) (topology.Change, error) {
+func mayReplace(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, error) {
 	c, plan, err := excludingFull(top, c, loads)
 	switch {
 	case err != nil:
 		return c, err
-	case plan.Before < 0 || plan.During < 0:
-		return c, fmt.Errorf("%d buckets have lost too many replicas to be copied", plan.Waiting)
-	case plan.After < 0 || plan.Stopped > 0:
+	case plan.ToleranceBefore < 0 || plan.ToleranceDuring < 0:
+		return c, fmt.Errorf("%d buckets have lost too many replicas to be copied", plan.WaitingBuckets)
+	case plan.ToleranceAfter < 0 || plan.BlockedBuckets > 0:
 		return c, errors.New("some buckets would have no quorum afterwards")
-	case plan.Bared.Buckets > 0: // a zone that is silent may only be cut off
-		return c, errors.New(plan.Left())
+	case plan.Shortfall.Buckets > 0: // a zone that is silent may only be cut off
+		return c, errors.New(plan.DescribeShortfall())
 	case len(plan.NoSpace) > 0:
 		return c, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
 	}

@@ -15,7 +15,7 @@ import (
 // watcher is the steward of node 1 among others, each of which holds a thousand bytes
 // and reaches all that are alive.
 type watcher struct {
-	*Steward
+	*Controller
 	t   *testing.T
 	c   company
 	top topology.Topology
@@ -23,7 +23,7 @@ type watcher struct {
 
 func watching(t *testing.T, attached, recognised int) *watcher {
 	t.Helper()
-	w := &watcher{t: t, c: company{self: 1, alive: map[unkai.NodeID]bool{}, says: map[unkai.NodeID]*topology.Load{}}}
+	w := &watcher{t: t, c: company{self: 1, alive: map[unkai.NodeID]bool{}, says: map[unkai.NodeID]*topology.NodeLoad{}}}
 	w.top = topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var ids []unkai.NodeID
 	for i := 2; i <= attached+recognised; i++ {
@@ -37,26 +37,26 @@ func watching(t *testing.T, attached, recognised int) *watcher {
 			ids = append(ids, id)
 		}
 	}
-	next, err := w.top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1)
+	next, err := w.top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for b := range next.Sets {
-		s := &next.Sets[b]
-		*s = topology.Set{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued)}
+	for b := range next.ReplicaSets {
+		s := &next.ReplicaSets[b]
+		*s = topology.ReplicaSet{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued)}
 	}
 	var ok bool
-	if next, ok = next.Advance(nil, 1); !ok || next.Job != nil {
+	if next, ok = next.AdvanceJob(nil, 1); !ok || next.Job != nil {
 		t.Fatalf("%+v", next.Job)
 	}
 	w.top = next
-	if w.top, err = next.ReplaceAfter(5000); err != nil {
+	if w.top, err = next.SetAutoReplace(5000); err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range w.top.Nodes {
-		w.c.alive[m.ID], w.c.says[m.ID] = true, &topology.Load{Node: m.ID, Alive: true, Bytes: 1000, Used: 1000, Limit: 100_000}
+		w.c.alive[m.ID], w.c.says[m.ID] = true, &topology.NodeLoad{Node: m.ID, Alive: true, Bytes: 1000, Used: 1000, Limit: 100_000}
 	}
-	w.Steward = New(Config{Self: 1, Nodes: w.c, Managers: alone{&w.top}, Log: slog.New(slog.DiscardHandler), Now: func() int64 { return time.Now().UnixMilli() }})
+	w.Controller = New(Config{Self: 1, Nodes: w.c, Managers: alone{&w.top}, Log: slog.New(slog.DiscardHandler), Now: func() int64 { return time.Now().UnixMilli() }})
 	return w
 }
 
@@ -64,7 +64,7 @@ func watching(t *testing.T, attached, recognised int) *watcher {
 func (w *watcher) dies(id unkai.NodeID) {
 	w.c.alive[id] = false
 	for _, l := range w.c.says {
-		l.Away = append(l.Away, id)
+		l.Unreachable = append(l.Unreachable, id)
 	}
 }
 
@@ -76,9 +76,9 @@ func (w *watcher) first(d time.Duration) (c topology.Change, after time.Duration
 	}
 	for began := time.Now(); time.Since(began) < d; time.Sleep(lookEvery) {
 		w.watch(&w.top)
-		for _, next := range []func() (topology.Change, []topology.Load, bool){
-			func() (topology.Change, []topology.Load, bool) { return w.attachment(w.t.Context(), &w.top) },
-			func() (topology.Change, []topology.Load, bool) { return w.replacement(w.t.Context(), &w.top) },
+		for _, next := range []func() (topology.Change, []topology.NodeLoad, bool){
+			func() (topology.Change, []topology.NodeLoad, bool) { return w.attachment(w.t.Context(), &w.top) },
+			func() (topology.Change, []topology.NodeLoad, bool) { return w.replacement(w.t.Context(), &w.top) },
 		} {
 			if c, _, ok := next(); ok {
 				return c, time.Since(began)
@@ -98,7 +98,7 @@ func (w *watcher) refuses(why string) {
 	}
 }
 
-func (w *watcher) does(kind topology.Kind, nodes ...unkai.NodeID) time.Duration {
+func (w *watcher) does(kind topology.ChangeKind, nodes ...unkai.NodeID) time.Duration {
 	w.t.Helper()
 	c, after := w.first(time.Minute)
 	if c.Kind != kind || !slices.Equal(c.Nodes, nodes) {
@@ -122,7 +122,7 @@ func TestReplacements(t *testing.T) {
 		}},
 		{"never, where that is not wanted", 4, 0, func(w *watcher) {
 			w.dies(4)
-			w.top.AutoReplace = 0
+			w.top.AutoReplaceAfter = 0
 			w.refuses("")
 		}},
 		{"no room among those who are left", 4, 0, func(w *watcher) {
@@ -132,7 +132,7 @@ func TestReplacements(t *testing.T) {
 		}},
 		{"somebody reaches it", 4, 0, func(w *watcher) {
 			w.dies(4)
-			w.c.says[2].Away = nil
+			w.c.says[2].Unreachable = nil
 			w.refuses("node 0000000000000002 can still reach it")
 		}},
 		{"another is silent", 5, 0, func(w *watcher) {
@@ -189,27 +189,27 @@ func TestReplacements(t *testing.T) {
 		}},
 		{"somebody reaches it, with a spare", 3, 1, func(w *watcher) {
 			w.dies(3)
-			w.c.says[4].Away = nil
+			w.c.says[4].Unreachable = nil
 			w.refuses("node 0000000000000004 can still reach it")
 		}},
 		{"the spare waits for an operator", 3, 1, func(w *watcher) {
-			w.top.Nodes[3].Manual = true
+			w.top.Nodes[3].ManualAttach = true
 			w.dies(3)
 			w.refuses("too few for 3 replicas of each key; node 0000000000000004 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000004'")
 		}},
 		{"others have taken the place of one that may have changes of its own", 5, 0, func(w *watcher) {
-			w.top.Raised = topology.NewestLevel
+			w.top.RaisedLevel = topology.MaxFeatureLevel
 			w.top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
-			next, err := w.top.Begin(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
+			next, err := w.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
 			if err != nil {
 				w.t.Fatal(err)
 			}
-			for b := range next.Sets {
-				if s := &next.Sets[b]; len(s.Joining)+len(s.Queued) > 0 {
-					*s = topology.Set{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued)}
+			for b := range next.ReplicaSets {
+				if s := &next.ReplicaSets[b]; len(s.Joining)+len(s.Queued) > 0 {
+					*s = topology.ReplicaSet{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued)}
 				}
 			}
-			w.top, _ = next.Advance(nil, 1, 5)
+			w.top, _ = next.AdvanceJob(nil, 1, 5)
 			w.dies(5)
 			w.dies(4)
 			w.does(topology.KindDetach, 4)
@@ -265,7 +265,7 @@ func TestAttachmentsThatWait(t *testing.T) {
 		w.c.says[4].Limit, w.c.says[4].Full = 0, true
 		w.refuses("node 0000000000000004 has too little free space")
 		w.c.says[4].Limit, w.c.says[4].Full = 100_000, false
-		w.top.AutoReplace = 0
+		w.top.AutoReplaceAfter = 0
 		w.dies(2)
 		w.refuses("node 0000000000000002 is unreachable")
 		w.c.alive[2] = true
@@ -281,24 +281,24 @@ func TestAttachmentsThatWait(t *testing.T) {
 func TestAShortPatienceIsRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watching(t, 4, 0)
-		w.cfg.Patience = 30 * time.Second
+		w.cfg.MinAutoReplace = 30 * time.Second
 		w.dies(4)
 		for range 2 {
 			w.watch(&w.top)
 			w.step(t.Context(), &w.top)
 			time.Sleep(lookEvery)
 		}
-		if w.top.AutoReplace != 30_000 {
-			t.Fatalf("after %d ms", w.top.AutoReplace)
+		if w.top.AutoReplaceAfter != 30_000 {
+			t.Fatalf("after %d ms", w.top.AutoReplaceAfter)
 		}
 		if after := w.does(topology.KindDetach, 4); after < 29*time.Second {
 			t.Errorf("replaced after %v", after)
 		}
 		epoch := w.top.Epoch
 		for _, after := range []int64{0, 30_000, 60_000} {
-			w.top.AutoReplace = after
-			if w.raiseReplaceAfter(t.Context(), &w.top); w.top.Epoch != epoch || w.top.AutoReplace != after {
-				t.Errorf("%d ms become %d", after, w.top.AutoReplace)
+			w.top.AutoReplaceAfter = after
+			if w.raiseReplaceAfter(t.Context(), &w.top); w.top.Epoch != epoch || w.top.AutoReplaceAfter != after {
+				t.Errorf("%d ms become %d", after, w.top.AutoReplaceAfter)
 			}
 		}
 	})

@@ -19,7 +19,7 @@ func TestANodeThatIsBackKeepsItsPlace(t *testing.T) {
 		name     string
 		c        topology.Change
 		switched int
-		then     topology.Kind
+		then     topology.ChangeKind
 	}{
 		{"detach, nothing moved", detach, 0, ""},
 		{"detach, half done", detach, 4, topology.KindRebalance},
@@ -39,7 +39,7 @@ func TestANodeThatIsBackKeepsItsPlace(t *testing.T) {
 				w.returns(4)
 				w.step(t.Context(), &w.top)
 				j := w.top.Job
-				if j == nil || j.Outcome != topology.Cancelled || j.Returned != 4 {
+				if j == nil || j.Outcome != topology.JobCancelled || j.ReturnedNode != 4 {
 					t.Fatalf("it goes on: %+v", j)
 				}
 				w.ends()
@@ -66,12 +66,12 @@ func TestWhoSaysThatANodeIsBack(t *testing.T) {
 		is   func(w *watcher)
 		want bool
 	}{
-		{"another node", func(w *watcher) { w.c.says[2].Away = nil }, true},
+		{"another node", func(w *watcher) { w.c.says[2].Unreachable = nil }, true},
 		{"nobody", func(*watcher) {}, false},
 		{"this one, which sees it start", func(w *watcher) { w.c.opens = 4; w.cfg.Nodes = w.c; w.returns(4) }, false},
 		{"this one, of a job that is paused", func(w *watcher) { w.top.Job.Paused = true; w.returns(4) }, true},
 		{"this one, of what an operator wants", func(w *watcher) { w.top.Job.Auto = false; w.returns(4) }, false},
-		{"this one, of what is cancelled", func(w *watcher) { w.top.Job.Outcome = topology.Cancelled; w.returns(4) }, false},
+		{"this one, of what is cancelled", func(w *watcher) { w.top.Job.Outcome = topology.JobCancelled; w.returns(4) }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -23,7 +23,7 @@ const unwatched = 4*lookEvery + lookLimit
 
 // watch notes since when nodes have been silent. Every steward does, whether it
 // works or not, so that it knows nothing out of date when it comes to work.
-func (s *Steward) watch(top *topology.Topology) {
+func (s *Controller) watch(top *topology.Topology) {
 	now := time.Now()
 	if now.Sub(s.watched) > unwatched {
 		clear(s.silent)
@@ -34,7 +34,7 @@ func (s *Steward) watch(top *topology.Topology) {
 	s.heed(top)
 	s.drained(top)
 	for _, m := range top.Nodes {
-		if s.cfg.Nodes.Reachable(m.ID) {
+		if s.cfg.Nodes.IsReachable(m.ID) {
 			delete(s.silent, m.ID)
 		} else if _, ok := s.silent[m.ID]; !ok {
 			s.silent[m.ID] = now
@@ -49,13 +49,13 @@ func (s *Steward) watch(top *topology.Topology) {
 
 // heed has nodes waited for anew when an operator has cancelled the job that replaced them
 // by itself: else the next one would begin at once. When the cluster has, it may.
-func (s *Steward) heed(top *topology.Topology) {
+func (s *Controller) heed(top *topology.Topology) {
 	j := lastJob(top)
 	if j == nil || j.ID == s.heeded {
 		return
 	}
 	s.heeded = j.ID
-	if j.Auto && j.Outcome == topology.Cancelled && !j.CutShort() {
+	if j.Auto && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled() {
 		for _, id := range j.Nodes {
 			delete(s.silent, id)
 		}
@@ -64,14 +64,14 @@ func (s *Steward) heed(top *topology.Topology) {
 
 // lastJob is the one that has ended last; nil: none is remembered.
 func lastJob(top *topology.Topology) *topology.Job {
-	if len(top.History) == 0 {
+	if len(top.JobHistory) == 0 {
 		return nil
 	}
-	return &top.History[len(top.History)-1]
+	return &top.JobHistory[len(top.JobHistory)-1]
 }
 
 // silentFor are the nodes that have been silent for longer than that.
-func (s *Steward) silentFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
+func (s *Controller) silentFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if since, ok := s.silent[m.ID]; ok && time.Since(since) > d {
 			ids = append(ids, m.ID)
@@ -82,13 +82,13 @@ func (s *Steward) silentFor(top *topology.Topology, d time.Duration) (ids []unka
 
 // replaceManagers elects others in the place of managers that have been silent
 // for long.
-func (s *Steward) replaceManagers(ctx context.Context, top *topology.Topology) {
+func (s *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
 	gone := s.silentFor(top, managerGone)
 	if len(gone) == 0 {
 		return
 	}
-	if next := top.Elect(gone...); slices.Equal(next.Managers, top.Managers) {
+	if next := top.ElectManagers(gone...); slices.Equal(next.Managers, top.Managers) {
 		return
 	}
-	s.change(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.Elect(gone...), nil })
+	s.change(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(gone...), nil })
 }

@@ -14,25 +14,25 @@ import (
 type company struct {
 	self  unkai.NodeID
 	alive map[unkai.NodeID]bool
-	says  map[unkai.NodeID]*topology.Load
+	says  map[unkai.NodeID]*topology.NodeLoad
 	opens unkai.NodeID // it is alive, and does not serve yet
 }
 
-// Reachable implements Nodes.
-func (c company) Reachable(id unkai.NodeID) bool { return id == c.self || c.alive[id] }
+// IsReachable implements Nodes.
+func (c company) IsReachable(id unkai.NodeID) bool { return id == c.self || c.alive[id] }
 
-// InService implements Nodes: who is alive does, but for one that starts.
-func (c company) InService(*topology.Topology) func(unkai.NodeID) bool {
-	return func(id unkai.NodeID) bool { return c.Reachable(id) && id != c.opens }
+// InServiceFunc implements Nodes: who is alive does, but for one that starts.
+func (c company) InServiceFunc(*topology.Topology) func(unkai.NodeID) bool {
+	return func(id unkai.NodeID) bool { return c.IsReachable(id) && id != c.opens }
 }
 
-// Loads implements Nodes: who is alive says how it is.
-func (c company) Loads(_ context.Context, top *topology.Topology) []topology.Load {
-	out := make([]topology.Load, len(top.Nodes))
+// FetchLoads implements Nodes: who is alive says how it is.
+func (c company) FetchLoads(_ context.Context, top *topology.Topology) []topology.NodeLoad {
+	out := make([]topology.NodeLoad, len(top.Nodes))
 	for i, m := range top.Nodes {
 		switch l := c.says[m.ID]; {
 		case m.ID == c.self:
-			out[i] = topology.Load{Node: m.ID, Alive: true}
+			out[i] = topology.NodeLoad{Node: m.ID, Alive: true}
 		case l != nil && c.alive[m.ID]:
 			out[i] = *l
 		default:
@@ -42,11 +42,13 @@ func (c company) Loads(_ context.Context, top *topology.Topology) []topology.Loa
 	return out
 }
 
-// Settled implements Nodes.
-func (c company) Settled(context.Context, unkai.NodeID, unkai.Epoch) *Settled { return nil }
+// FetchTransferProgress implements Nodes.
+func (c company) FetchTransferProgress(context.Context, unkai.NodeID, unkai.Epoch) *TransferProgress {
+	return nil
+}
 
-// Stays implements Nodes.
-func (c company) Stays(_ context.Context, _ unkai.NodeID, _ unkai.Epoch, late bool) bool {
+// IsStillDraining implements Nodes.
+func (c company) IsStillDraining(_ context.Context, _ unkai.NodeID, _ unkai.Epoch, late bool) bool {
 	return !late
 }
 

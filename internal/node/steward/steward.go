@@ -34,12 +34,12 @@ var errNothing = errors.New("nothing to change")
 // changeLimit is how long it tries to have a change decided.
 const changeLimit = 10 * time.Second
 
-// Steward brings the topology forward: it attaches nodes that have joined, and
+// Controller brings the topology forward: it attaches nodes that have joined, and
 // takes each job to its end. Every node has one, and that of the first manager
 // that serves works; all that it needs to know is in the topology. Should two work at
 // once, for a moment or because they do not see the same nodes, the managers decide one
 // change after the other all the same, each made of the one before.
-type Steward struct {
+type Controller struct {
 	cfg     Config
 	joined  map[unkai.NodeID]time.Time // recognised, and alive since
 	silent  map[unkai.NodeID]time.Time // not alive since
@@ -62,11 +62,11 @@ type Steward struct {
 	works   atomic.Int64 // see Works
 }
 
-// Works is since when it is this steward that brings the topology forward, in milliseconds
+// LeaderSince is since when it is this steward that brings the topology forward, in milliseconds
 // since 1970; 0: it is another one.
-func (s *Steward) Works() int64 { return s.works.Load() }
+func (s *Controller) LeaderSince() int64 { return s.works.Load() }
 
-func (s *Steward) note(works bool) {
+func (s *Controller) note(works bool) {
 	switch since := s.works.Load(); {
 	case works && since == 0:
 		s.works.Store(s.cfg.Now())
@@ -76,12 +76,12 @@ func (s *Steward) note(works bool) {
 }
 
 // New makes one that has seen nothing.
-func New(cfg Config) *Steward {
-	return &Steward{cfg: cfg, joined: map[unkai.NodeID]time.Time{}, silent: map[unkai.NodeID]time.Time{}, changed: make(chan struct{}, 1)}
+func New(cfg Config) *Controller {
+	return &Controller{cfg: cfg, joined: map[unkai.NodeID]time.Time{}, silent: map[unkai.NodeID]time.Time{}, changed: make(chan struct{}, 1)}
 }
 
-// Changed tells of a new topology, and that a node was lost or is back. It does not block.
-func (s *Steward) Changed() {
+// NotifyChange tells of a new topology, and that a node was lost or is back. It does not block.
+func (s *Controller) NotifyChange() {
 	select {
 	case s.changed <- struct{}{}:
 	default:
@@ -90,7 +90,7 @@ func (s *Steward) Changed() {
 
 // Run looks at the topology now and then, and works when it is this node's turn, until
 // ctx ends.
-func (s *Steward) Run(ctx context.Context) {
+func (s *Controller) Run(ctx context.Context) {
 	// Never at the very moment of a greeting, which tells what it has found: in the
 	// simulation either would come first now and then.
 	next := time.NewTimer(lookEvery + time.Millisecond)
@@ -113,12 +113,12 @@ func (s *Steward) Run(ctx context.Context) {
 		if top.Epoch != s.epoch || s.since.IsZero() {
 			s.epoch, s.since = top.Epoch, time.Now()
 		}
-		works := top.Leader(s.cfg.Nodes.InService(top), s.cfg.Nodes.Reachable) == s.cfg.Self
-		s.cfg.Looks(top)
+		works := top.Leader(s.cfg.Nodes.InServiceFunc(top), s.cfg.Nodes.IsReachable) == s.cfg.Self
+		s.cfg.OnPoll(top)
 		s.note(works)
 		if works {
 			s.step(ctx, top)
-			s.cfg.Forecasts(s.forecast(s.cfg.Managers.Topology()))
+			s.cfg.OnForecasts(s.forecast(s.cfg.Managers.Topology()))
 		} else {
 			clear(s.joined) // of which only who works keeps count
 		}
@@ -136,7 +136,7 @@ func (s *Steward) Run(ctx context.Context) {
 }
 
 // pause is after what time to look again.
-func (s *Steward) pause(top *topology.Topology) time.Duration {
+func (s *Controller) pause(top *topology.Topology) time.Duration {
 	switch {
 	case s.overview(top).moving == 0 && !s.overview(top).deletes && (top.Job == nil || top.Job.Paused):
 		return lookEvery
@@ -147,18 +147,18 @@ func (s *Steward) pause(top *topology.Topology) time.Duration {
 }
 
 // idle reports whether nothing has to be done or waited for.
-func (s *Steward) idle(top *topology.Topology) bool {
+func (s *Controller) idle(top *topology.Topology) bool {
 	v := s.overview(top)
-	return v.moving == 0 && !v.deletes && !v.underReplicated && top.Job == nil && top.RegimeChange() == nil && len(s.silent) == 0 &&
-		top.Epoch == s.epoch && !s.cfg.Managers.Pending() &&
+	return v.moving == 0 && !v.deletes && !v.underReplicated && top.Job == nil && top.ChangingNamespace() == nil && len(s.silent) == 0 &&
+		top.Epoch == s.epoch && !s.cfg.Managers.HasPendingProposal() &&
 		!slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State != topology.Attached })
 }
 
-func (s *Steward) step(ctx context.Context, top *topology.Topology) {
-	if s.cfg.Managers.Pending() {
+func (s *Controller) step(ctx context.Context, top *topology.Topology) {
+	if s.cfg.Managers.HasPendingProposal() {
 		ctx, cancel := context.WithTimeout(ctx, changeLimit)
 		defer cancel()
-		if err := s.cfg.Managers.Finish(ctx); err != nil {
+		if err := s.cfg.Managers.FinishProposal(ctx); err != nil {
 			s.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err, "hint", managersHint)
 		}
 		return
@@ -185,8 +185,8 @@ func (s *Steward) step(ctx context.Context, top *topology.Topology) {
 
 // advance takes a job of which nothing is on its way forward, which mostly is to
 // its end.
-func (s *Steward) advance(ctx context.Context, top *topology.Topology) {
-	next, ok := top.Advance(nil, 0)
+func (s *Controller) advance(ctx context.Context, top *topology.Topology) {
+	next, ok := top.AdvanceJob(nil, 0)
 	if !ok {
 		return // it waits
 	}
@@ -197,16 +197,16 @@ func (s *Steward) advance(ctx context.Context, top *topology.Topology) {
 			return
 		}
 	}
-	loads := s.cfg.Nodes.Loads(ctx, top)
-	size := top.Sizes(loads)
-	gone = slices.Concat(gone, topology.Away(loads))
+	loads := s.cfg.Nodes.FetchLoads(ctx, top)
+	size := top.EstimateBucketSizes(loads)
+	gone = slices.Concat(gone, topology.UnreachableNodes(loads))
 	var owing []unkai.NodeID
 	if s.change(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
-		next, ok := t.Advance(size, s.cfg.Now(), gone...)
+		next, ok := t.AdvanceJob(size, s.cfg.Now(), gone...)
 		if !ok {
 			return topology.Topology{}, errNothing
 		}
-		owing = next.Owing()
+		owing = next.HandoffPending()
 		return next, nil
 	}) && len(owing) > 0 {
 		s.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", ids(owing),
@@ -217,17 +217,17 @@ func (s *Steward) advance(ctx context.Context, top *topology.Topology) {
 
 // deleted notes who has deleted its copies of buckets that others hold.
 // It reports whether that changed anything.
-func (s *Steward) deleted(ctx context.Context, top *topology.Topology) bool {
+func (s *Controller) deleted(ctx context.Context, top *topology.Topology) bool {
 	if !s.overview(top).deletes {
 		return false
 	}
 	deleted := map[unkai.Seat][]unkai.Bucket{}
 	late := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
-		return !s.cfg.Nodes.Reachable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
+		return !s.cfg.Nodes.IsReachable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
 	})
 	for seat, a := range s.ask(ctx, top, late) {
-		if len(a.Forgot) > 0 {
-			deleted[seat] = a.Forgot
+		if len(a.Dropped) > 0 {
+			deleted[seat] = a.Dropped
 		}
 	}
 	told := 0
@@ -242,21 +242,21 @@ func (s *Steward) deleted(ctx context.Context, top *topology.Topology) bool {
 		return false
 	}
 	return s.change(ctx, top, "record deleted bucket copies", func(t *topology.Topology) (topology.Topology, error) {
-		return t.Deleted(deleted), nil
+		return t.ConfirmDeletes(deleted), nil
 	})
 }
 
 // depart lets nodes leave that have nothing left.
-func (s *Steward) depart(ctx context.Context, top *topology.Topology) bool {
-	if len(top.Departing()) == 0 {
+func (s *Controller) depart(ctx context.Context, top *topology.Topology) bool {
+	if len(top.DrainedNodes()) == 0 {
 		return false
 	}
 	gone, stay := s.awaitDrained(ctx, top)
-	if _, ok := top.Depart(gone...); stay || !ok {
+	if _, ok := top.RemoveDrained(gone...); stay || !ok {
 		return false
 	}
 	return s.change(ctx, top, "remove nodes", func(t *topology.Topology) (topology.Topology, error) {
-		next, ok := t.Depart(gone...)
+		next, ok := t.RemoveDrained(gone...)
 		if !ok {
 			return topology.Topology{}, errNothing
 		}
@@ -265,14 +265,14 @@ func (s *Steward) depart(ctx context.Context, top *topology.Topology) bool {
 }
 
 // begin begins a job that nobody has asked for.
-func (s *Steward) begin(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.Load) bool {
-	size := top.Sizes(loads)
-	if len(c.Full) > 0 {
-		s.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", ids(c.Full),
+func (s *Controller) begin(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.NodeLoad) bool {
+	size := top.EstimateBucketSizes(loads)
+	if len(c.FullNodes) > 0 {
+		s.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", ids(c.FullNodes),
 			"hint", "free up space on them, then run 'unkai rebalance'")
 	}
 	return s.change(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {
-		next, err := t.Begin(c, size, s.cfg.Now(), topology.Away(loads)...)
+		next, err := t.StartJob(c, size, s.cfg.Now(), topology.UnreachableNodes(loads)...)
 		if err == nil {
 			next.Job.Auto = true
 		}
@@ -282,10 +282,10 @@ func (s *Steward) begin(ctx context.Context, top *topology.Topology, c topology.
 
 // change has what f makes of a topology, unless there is a newer one: then it is
 // time to look again. It reports whether it was decided.
-func (s *Steward) change(ctx context.Context, top *topology.Topology, what string, f func(*topology.Topology) (topology.Topology, error)) bool {
+func (s *Controller) change(ctx context.Context, top *topology.Topology, what string, f func(*topology.Topology) (topology.Topology, error)) bool {
 	ctx, cancel := context.WithTimeout(ctx, changeLimit)
 	defer cancel()
-	next, err := s.cfg.Managers.Change(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	next, err := s.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.Epoch != top.Epoch {
 			return topology.Topology{}, errNothing
 		}
@@ -300,7 +300,7 @@ func (s *Steward) change(ctx context.Context, top *topology.Topology, what strin
 		if notable(top, next) {
 			level = slog.LevelInfo
 		}
-		s.cfg.Log.Log(ctx, level, "topology changed", "change", what, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.Moving(), "managers", len(next.Managers))
+		s.cfg.Log.Log(ctx, level, "topology changed", "change", what, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.CountMigrating(), "managers", len(next.Managers))
 	}
 	return err == nil
 }

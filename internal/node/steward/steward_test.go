@@ -19,12 +19,12 @@ func TestStewardLooksSoonWhileSomethingMoves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &Steward{epoch: 3, since: time.Now()}
+		s := &Controller{epoch: 3, since: time.Now()}
 		early := func() bool { return s.early(16, 15, 16, false) }
 		if d := s.pause(&top); d != lookEvery {
 			t.Errorf("at rest: %v", d)
 		}
-		if top, err = top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1); err != nil {
+		if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1); err != nil {
 			t.Fatal(err)
 		}
 		if d := s.pause(&top); d != lookSoon || !early() {
@@ -54,10 +54,10 @@ func TestStewardLooksSoonWhileSomethingMoves(t *testing.T) {
 			t.Errorf("a minute later: %v, early %v", d, early())
 		}
 		s.since = time.Now()
-		if top, err = top.Pause(1); err != nil {
+		if top, err = top.PauseJob(1); err != nil {
 			t.Fatal(err)
 		}
-		top.Sets = nil // nothing moves
+		top.ReplicaSets = nil // nothing moves
 		if d := s.pause(&top); d != lookEvery {
 			t.Errorf("paused: %v", d)
 		}
@@ -81,13 +81,13 @@ func TestNotableChanges(t *testing.T) {
 		top = next
 	}
 	then(top.Join(topology.Node{ID: 2, Weight: 1}))
-	then(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	then(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
 	for range 3 {
-		then(top.Limit(5))
-		then(top.Proceed(nil, nil, 1, nil), nil)
+		then(top.SetThrottle(5))
+		then(top.AdvanceMigrations(nil, nil, 1, nil), nil)
 	}
-	top.Sets = nil // nothing moves
-	next, _ := top.Advance(nil, 2)
+	top.ReplicaSets = nil // nothing moves
+	next, _ := top.AdvanceJob(nil, 2)
 	then(next, nil)
 	if !slices.Equal(told, []int{0, 1, 8}) {
 		t.Errorf("told: %v", told)

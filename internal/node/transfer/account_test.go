@@ -19,8 +19,8 @@ import (
 func (g *growing) counted(t *testing.T) (most map[unkai.Bucket]int64, not int) {
 	t.Helper()
 	most = map[unkai.Bucket]int64{}
-	for _, m := range g.Movers[:3] {
-		buckets, held := m.Transferred()
+	for _, m := range g.Migrators[:3] {
+		buckets, held := m.TransferredBuckets()
 		for i, b := range buckets {
 			if held[i] < 0 {
 				not++
@@ -35,11 +35,11 @@ func (g *growing) counted(t *testing.T) (most map[unkai.Bucket]int64, not int) {
 // already; who only looked after another one says that it has not counted.
 func TestWhatIsThereAlreadyIsCounted(t *testing.T) {
 	grow(t, 500, func(t *testing.T, g *growing) {
-		g.Begin(t)
-		g.Move(t, 3*time.Second)
+		g.StartAttach(t)
+		g.RunMigrators(t, 3*time.Second)
 		before, not := g.counted(t)
-		if not != 2*len(g.Moving()) || len(before) != len(g.Moving()) {
-			t.Fatalf("of %d buckets two replicas have not counted, and it is %d", len(g.Moving()), not)
+		if not != 2*len(g.MigratingBuckets()) || len(before) != len(g.MigratingBuckets()) {
+			t.Fatalf("of %d buckets two replicas have not counted, and it is %d", len(g.MigratingBuckets()), not)
 		}
 		for b, n := range before {
 			want := int64(0)
@@ -54,9 +54,9 @@ func TestWhatIsThereAlreadyIsCounted(t *testing.T) {
 			}
 		}
 		for i, n := range g.Nodes { // as after a crash of all
-			g.Movers[i] = &transfer.Mover{Client: n.Client, Buckets: n.Local}
+			g.Migrators[i] = &transfer.Migrator{Client: n.Client, Buckets: n.Local}
 		}
-		g.Move(t, 3*time.Second)
+		g.RunMigrators(t, 3*time.Second)
 		after, _ := g.counted(t)
 		for b, n := range before {
 			if after[b] != n {
@@ -72,50 +72,50 @@ func TestThePlanIsHowItIsSent(t *testing.T) {
 	grow(t, 0, func(t *testing.T, g *growing) {
 		const keys, each, throttle = 2000, 1000, 10_000
 		for i := range keys {
-			nodetest.Do(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
+			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
 		}
-		pre, err := g.Top.Load().Join(topology.Node{ID: 4, Weight: 1})
+		pre, err := g.Topology.Load().Join(topology.Node{ID: 4, Weight: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if pre, err = pre.Limit(throttle); err != nil {
+		if pre, err = pre.SetThrottle(throttle); err != nil {
 			t.Fatal(err)
 		}
-		loads := []topology.Load{{Node: 4, Alive: true}}
+		loads := []topology.NodeLoad{{Node: 4, Alive: true}}
 		for _, n := range g.Nodes {
-			loads = append(loads, topology.Load{Node: n.ID, Alive: true, Bytes: n.Engine.Stats().Bytes})
+			loads = append(loads, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: n.Engine.Stats().Bytes})
 		}
 		plan, err := pre.Plan(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, loads)
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.Begin(t)
-		top, err := g.Top.Load().Limit(throttle)
+		g.StartAttach(t)
+		top, err := g.Topology.Load().SetThrottle(throttle)
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.Set(t, top)
+		g.SetTopology(t, top)
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
-		for _, m := range g.Movers {
+		for _, m := range g.Migrators {
 			all.Go(func() { m.Run(ctx) })
 		}
-		g.Nodes[3].Mute.Store(true) // it has not heard of anything yet
+		g.Nodes[3].DropsBucketRPCs.Store(true) // it has not heard of anything yet
 		time.Sleep(700 * time.Millisecond)
-		g.Nodes[3].Mute.Store(false)
+		g.Nodes[3].DropsBucketRPCs.Store(false)
 		began := time.Now()
-		for g.Honest(t) < 3 && time.Since(began) < time.Hour {
+		for g.CheckTransferred(t) < 3 && time.Since(began) < time.Hour {
 			time.Sleep(time.Second)
 		}
 		took := time.Since(began)
 		cancel()
 		all.Wait()
-		if want := time.Duration(plan.Milliseconds) * time.Millisecond; math.Abs(float64(took-want)) > 0.2*float64(want) {
+		if want := time.Duration(plan.ExpectedMillis) * time.Millisecond; math.Abs(float64(took-want)) > 0.2*float64(want) {
 			t.Errorf("it took %v, and the plan says %v", took, want)
 		}
 		said := map[unkai.NodeID]int64{}
-		for _, f := range plan.Flows {
-			said[f.From] += f.Amount.Bytes
+		for _, f := range plan.Transfers {
+			said[f.From] += f.Size.Bytes
 		}
 		for _, n := range g.Nodes {
 			got := n.Counters.Sent.Load() * (each + 7)
@@ -123,6 +123,6 @@ func TestThePlanIsHowItIsSent(t *testing.T) {
 				t.Errorf("node %v has sent %d bytes, and the plan says %d", n.ID, got, said[n.ID])
 			}
 		}
-		t.Logf("it took %v; %+v", took, plan.Flows)
+		t.Logf("it took %v; %+v", took, plan.Transfers)
 	})
 }

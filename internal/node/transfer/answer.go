@@ -30,32 +30,32 @@ import (
 //
 //	record:          1  length, and the key   length as a varint, and a record in the store's format
 
-// Serve answers another node's question. It may wait for this node's disk.
-func (m *Mover) Serve(k exchange.Kind, in *wire.Reader) ([]byte, error) {
+// Handle answers another node's question. It may wait for this node's disk.
+func (m *Migrator) Handle(k exchange.Kind, in *wire.Reader) ([]byte, error) {
 	switch k {
-	case exchange.AskPending:
+	case exchange.MsgPending:
 		return m.servePending(in)
-	case exchange.AskSummary:
+	case exchange.MsgSummary:
 		return m.serveSummaries(in)
 	}
-	b, e := exchange.ReadBucket(in)
+	b, e := exchange.ReadBucketRef(in)
 	if in.Failed() || int(b) >= m.Topology().Buckets {
 		return nil, wire.ErrMalformed
 	}
 	// A replica of either set may be asked.
 	if route := m.Topology().Route(b); route.Epoch != e || !slices.Contains(route.Members, m.Self) {
-		return []byte{byte(exchange.StateFenced)}, nil
+		return []byte{byte(exchange.StatusFenced)}, nil
 	}
 	switch k {
-	case exchange.AskSurvey:
+	case exchange.MsgLevelDigests:
 		return m.serveSurvey(in, b)
-	case exchange.AskWatermark:
+	case exchange.MsgWatermark:
 		return m.serveWatermark(in, b)
-	case exchange.AskPurgedUpTo:
+	case exchange.MsgMinBallot:
 		return m.servePurgedUpTo(in, b)
-	case exchange.AskTransfer:
+	case exchange.MsgTransfer:
 		return m.serveTransfer(in, b, e)
-	case exchange.AskTransferPacked:
+	case exchange.MsgTransferCompressed:
 		return m.servePacked(in, b, e)
 	default:
 		return nil, wire.ErrMalformed

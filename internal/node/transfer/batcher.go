@@ -39,7 +39,7 @@ func (p *batcher) add(whom quorum.Mask, e *store.Entry) (full bool) {
 			if p.to[i] == nil {
 				p.to[i] = (*messages.Get().(*[]byte))[:0]
 			}
-			p.to[i] = wire.AppendU32(append(append(p.to[i], exchange.About(exchange.AskTransfer, p.b, p.route.Epoch)...), noSums), 0)
+			p.to[i] = wire.AppendU32(append(append(p.to[i], exchange.NewRequest(exchange.MsgTransfer, p.b, p.route.Epoch)...), noSums), 0)
 		}
 		p.to[i] = appendRecord(p.to[i], e)
 		p.count[i]++
@@ -74,9 +74,9 @@ func (p *batcher) send(ctx context.Context, last bool) error {
 			continue
 		}
 		if last && c.heard != nil {
-			q[exchange.AboutLen] = byte(c.heard.level)
+			q[exchange.HeaderLen] = byte(c.heard.level)
 		}
-		copy(q[exchange.AboutLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
+		copy(q[exchange.HeaderLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
 		wg.Go(func() {
 			began := time.Now()
 			room := messages.Get().(*[]byte)
@@ -84,19 +84,19 @@ func (p *batcher) send(ctx context.Context, last bool) error {
 			if pays {
 				q = packed
 			}
-			reply, err := c.Exchange(ctx, c.route.Members[i], q)
+			reply, err := c.Call(ctx, c.route.Members[i], q)
 			if err == nil && cap(packed) <= keptMessage { // else it may be on its way still
 				*room = packed
 				messages.Put(room)
 			}
-			in := wire.Read(reply)
-			st, refused := exchange.State(in.U8()), in.U8() != 0
+			in := wire.NewReader(reply)
+			st, refused := exchange.Status(in.U8()), in.U8() != 0
 			c.answered(time.Since(began), err == nil && !in.Failed() && refused)
 			switch {
 			case err != nil:
 				errs[i] = err
-			case in.Failed() || st != exchange.StateOK:
-				errs[i] = exchange.ErrState
+			case in.Failed() || st != exchange.StatusOK:
+				errs[i] = exchange.ErrReplicaNotReady
 			case refused:
 				errs[i] = errNotInstalled
 			default:

@@ -17,7 +17,7 @@ import (
 // them, and all that are alive if that can be had. It comes last, since nothing that is
 // missing below a floor can be installed any more, only by a round.
 func (c *sender) sendPurgedUpTo(ctx context.Context) error {
-	floor := c.Replica.Floor(c.b)
+	floor := c.Replica.MinBallot(c.b)
 	if floor == 0 {
 		return nil
 	}
@@ -36,7 +36,7 @@ func (c *sender) sendPurgedUpTo(ctx context.Context) error {
 			have = have.With(i)
 		}
 	}
-	if enough := (quorum.Rule{Present: c.route.Write.Joining}); !enough.Enough(have) {
+	if enough := (quorum.Rule{Current: c.route.Write.Joining}); !enough.IsMet(have) {
 		return fmt.Errorf("send the bucket's minimum ballot: %w", errors.Join(errs...))
 	}
 	return nil
@@ -52,9 +52,9 @@ func (c *sender) raisePurgedUpTo(ctx context.Context, to unkai.NodeID, floor unk
 	if to == 0 || !c.Reachable(to) {
 		return errNobody
 	}
-	reply, err := c.Exchange(ctx, to, wire.AppendU64(exchange.About(exchange.AskPurgedUpTo, c.b, c.route.Epoch), uint64(floor)))
-	if err == nil && (len(reply) != 1 || exchange.State(reply[0]) != exchange.StateOK) {
-		err = exchange.ErrState
+	reply, err := c.Call(ctx, to, wire.AppendU64(exchange.NewRequest(exchange.MsgMinBallot, c.b, c.route.Epoch), uint64(floor)))
+	if err == nil && (len(reply) != 1 || exchange.Status(reply[0]) != exchange.StatusOK) {
+		err = exchange.ErrReplicaNotReady
 	}
 	return err
 }
@@ -62,16 +62,16 @@ func (c *sender) raisePurgedUpTo(ctx context.Context, to unkai.NodeID, floor unk
 // errTooHigh: what was forgotten is higher than ballots ever become.
 var errTooHigh = errors.New("ballot out of range")
 
-func (m *Mover) servePurgedUpTo(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) servePurgedUpTo(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	floor := unkai.Ballot(in.U64())
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	if floor.Counter() > replica.HighestFloor {
+	if floor.Counter() > replica.MaxPurgedCounter {
 		return nil, fmt.Errorf("apply minimum ballot %v to bucket %d: %w", floor, b, errTooHigh)
 	}
-	if err := m.Replica.RaiseFloor(b, floor); err != nil {
+	if err := m.Replica.RaiseMinBallot(b, floor); err != nil {
 		return nil, err
 	}
-	return []byte{byte(exchange.StateOK)}, nil
+	return []byte{byte(exchange.StatusOK)}, nil
 }

@@ -16,12 +16,12 @@ import (
 // handOver has what this node alone may hold of a bucket's always writable keys kept for the
 // replicas, before the bucket is forgotten here. With W=1 it may be the only one that has taken
 // the last changes.
-func (m *Mover) handOver(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
+func (m *Migrator) handOver(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
 	t, err := m.known(ctx, b, 0)
 	if err != nil || t.Records == 0 {
 		return err
 	}
-	here := slices.IndexFunc(route.Present(), func(id unkai.NodeID) bool { return id != 0 && m.Reachable(id) })
+	here := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.Reachable(id) })
 	if here < 0 {
 		return errNobody
 	}
@@ -39,9 +39,9 @@ func (m *Mover) handOver(ctx context.Context, b unkai.Bucket, route *topology.Ro
 	}
 	var failed error
 	skip := m.skip()
-	err = m.Replica.Merged(b, func(e *store.Entry) bool {
-		if n := merkle.Node(e.Hash, skip, level); ours[n] != theirs[n] {
-			failed = m.Keep(b, route.Epoch, e)
+	err = m.Replica.ScanEventual(b, func(e *store.Entry) bool {
+		if n := merkle.NodeIndex(e.Hash, skip, level); ours[n] != theirs[n] {
+			failed = m.StoreHint(b, route.Epoch, e)
 		}
 		return failed == nil
 	})
@@ -61,25 +61,25 @@ func (c *sender) sendWatermark(ctx context.Context) error {
 	if w == (unkai.Watermark{}) {
 		return nil
 	}
-	q := wire.AppendU16(wire.AppendU64(exchange.About(exchange.AskWatermark, c.b, c.route.Epoch), w.Counter), uint16(w.Seat))
+	q := wire.AppendU16(wire.AppendU64(exchange.NewRequest(exchange.MsgWatermark, c.b, c.route.Epoch), w.Counter), uint16(w.Seat))
 	for i, id := range c.route.Members {
 		if !newcomers(c.route).Has(i) || id == c.Self {
 			continue
 		}
-		if reply, err := c.Exchange(ctx, id, q); err != nil || len(reply) != 1 || exchange.State(reply[0]) != exchange.StateOK {
+		if reply, err := c.Call(ctx, id, q); err != nil || len(reply) != 1 || exchange.Status(reply[0]) != exchange.StatusOK {
 			return fmt.Errorf("send the watermark: %w", errNobody)
 		}
 	}
 	return nil
 }
 
-func (m *Mover) serveWatermark(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) serveWatermark(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	w := unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())}
-	if err := in.End(); err != nil {
+	if err := in.Finish(); err != nil {
 		return nil, err
 	}
 	if err := m.Replica.SetWatermark(b, w); err != nil {
 		return nil, err
 	}
-	return []byte{byte(exchange.StateOK)}, nil
+	return []byte{byte(exchange.StatusOK)}, nil
 }

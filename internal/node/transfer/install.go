@@ -20,7 +20,7 @@ const minRecord = 1 + 1 + 1 + 18
 // appendRecord appends a record that a job sends, without its promise.
 func appendRecord(b []byte, e *store.Entry) []byte {
 	rec := e.Record
-	if len(rec.Tail) == 0 {
+	if len(rec.CausalMeta) == 0 {
 		rec.Promise = rec.Ballot
 	}
 	b = binary.AppendUvarint(wire.AppendKey(b, e.Key), uint64(store.EncodedLen(&rec)))
@@ -29,7 +29,7 @@ func appendRecord(b []byte, e *store.Entry) []byte {
 
 // readRecords reads such records to the message's end, as entry does.
 func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.Bucket) ([]store.Entry, error) {
-	n := in.List(minRecord, maxBatch/minRecord+1)
+	n := in.ListLen(minRecord, maxBatch/minRecord+1)
 	dst = slices.Grow(dst, n)
 	for range n {
 		key := in.Key()
@@ -40,18 +40,18 @@ func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.B
 		}
 		rec, err := store.DecodeRecord(key, raw)
 		if err == nil {
-			err = replica.CheckReach(rec.Ballot)
+			err = replica.ValidateBallots(rec.Ballot)
 		}
 		if err != nil {
 			return dst, err
 		}
 		dst = append(dst, store.Entry{Hash: hash, Key: key, Record: rec})
 	}
-	return dst, in.End()
+	return dst, in.Finish()
 }
 
 // servePacked does what serveTransfer does with records that are compressed.
-func (m *Mover) servePacked(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
+func (m *Migrator) servePacked(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
 	room := messages.Get().(*[]byte)
 	defer messages.Put(room)
 	body, err := unpack(*room, in.Rest())
@@ -61,11 +61,11 @@ func (m *Mover) servePacked(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]
 	if cap(body) <= keptMessage {
 		*room = body
 	}
-	return m.serveTransfer(wire.Read(body), b, at)
+	return m.serveTransfer(wire.NewReader(body), b, at)
 }
 
 // serveTransfer takes over records that a present replica knows to be chosen.
-func (m *Mover) serveTransfer(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
+func (m *Migrator) serveTransfer(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
 	level := in.U8()
 	if level > maxLevel && level != noSums {
 		return nil, wire.ErrMalformed
@@ -92,12 +92,12 @@ func (m *Mover) serveTransfer(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) (
 	for _, c := range others {
 		// So is what is damaged here: it is restored when the bucket has arrived, and W of
 		// the others hold it by then.
-		if m.Result(c) == exchange.InstallFailed && !errors.Is(c.Err, store.ErrDamaged) {
+		if m.RecordInstall(c) == exchange.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt) {
 			failed = 1
 		}
 	}
 	sums, err := reported()
-	return append([]byte{byte(exchange.StateOK), failed}, sums...), err
+	return append([]byte{byte(exchange.StatusOK), failed}, sums...), err
 }
 
 // entriesOf keeps the memory of records that are taken over.
@@ -105,13 +105,13 @@ var entriesOf = sync.Pool{New: func() any { return new([]store.Entry) }}
 
 // report begins to tell what this replica holds of a bucket, and gives what waits until
 // that is durable.
-func (m *Mover) report(b unkai.Bucket, level byte) func() ([]byte, error) {
+func (m *Migrator) report(b unkai.Bucket, level byte) func() ([]byte, error) {
 	if level == noSums {
 		return func() ([]byte, error) { return nil, nil }
 	}
 	for n := int(level); n >= 0; n-- {
-		if sums, ok := m.Replica.Sums(nil, b, n, nodesOf(n)); ok {
-			durable := m.Replica.BeginDurable()
+		if sums, ok := m.Replica.AppendDigests(nil, b, n, nodesOf(n)); ok {
+			durable := m.Replica.StartSync()
 			return func() ([]byte, error) { return appendSums(nil, n, sums), durable() }
 		}
 	}

@@ -34,7 +34,7 @@ func TestSent(t *testing.T) {
 		}
 	}
 	message = slices.Concat(wire.AppendU32(nil, uint32(len(records))), message)
-	got, err := readRecords(wire.Read(message), nil, space, 0)
+	got, err := readRecords(wire.NewReader(message), nil, space, 0)
 	if err != nil || len(got) != len(records) {
 		t.Fatal(len(got), err)
 	}
@@ -47,16 +47,16 @@ func TestSent(t *testing.T) {
 		}
 	}
 	for n := range message {
-		if _, err := readRecords(wire.Read(message[:n]), nil, space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrDamaged) {
+		if _, err := readRecords(wire.NewReader(message[:n]), nil, space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("%d bytes of it: %v", n, err)
 		}
 		spoilt := slices.Clone(message)
 		spoilt[n] ^= 4
-		if _, err := readRecords(wire.Read(spoilt), nil, space, 0); err == nil {
+		if _, err := readRecords(wire.NewReader(spoilt), nil, space, 0); err == nil {
 			t.Fatalf("with byte %d spoilt it is believed", n)
 		}
 	}
-	if _, err := readRecords(wire.Read(message), nil, space, 1); !errors.Is(err, wire.ErrMalformed) {
+	if _, err := readRecords(wire.NewReader(message), nil, space, 1); !errors.Is(err, wire.ErrMalformed) {
 		t.Errorf("records of another bucket: %v", err)
 	}
 }
@@ -64,9 +64,9 @@ func TestSent(t *testing.T) {
 // Nobody is told the sums of a deeper level than may be asked for at once.
 func TestSumsWithTheLastMessageAreBounded(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	r := Mover{Client: &exchange.Client{Topology: func() *topology.Topology { return &top }}}
+	r := Migrator{Client: &exchange.Client{Topology: func() *topology.Topology { return &top }}}
 	for _, level := range []byte{maxLevel + 1, noSums - 1} {
-		if _, err := r.serveTransfer(wire.Read(wire.AppendU32([]byte{level}, 0)), 0, 1); !errors.Is(err, wire.ErrMalformed) {
+		if _, err := r.serveTransfer(wire.NewReader(wire.AppendU32([]byte{level}, 0)), 0, 1); !errors.Is(err, wire.ErrMalformed) {
 			t.Errorf("level %d: %v", level, err)
 		}
 	}
@@ -76,11 +76,11 @@ func TestSumsWithTheLastMessageAreBounded(t *testing.T) {
 func TestRecordsOutOfReach(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for ballot, believed := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(replica.HighestFloor, 1): true,
-		unkai.MakeBallot(1<<48-1, 1):              false,
+		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
+		unkai.MakeBallot(1<<48-1, 1):                  false,
 	} {
 		message := appendRecord(wire.AppendU32(nil, 1), &store.Entry{Key: []byte("key"), Record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}})
-		if _, err := readRecords(wire.Read(message), nil, top.Space(), 0); (err == nil) != believed {
+		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != believed {
 			t.Errorf("ballot %v: %v", ballot, err)
 		}
 	}

@@ -17,22 +17,22 @@ import (
 	"unkai/internal/store"
 )
 
-// Mover sees, for every bucket on its way of which this node is a present
+// Migrator sees, for every bucket on its way of which this node is a present
 // replica, that what this node holds of each key, or something after it, is held
 // durably by enough of the joining set; see docs/decisions/bucket-migration.md. When
 // enough present replicas have (topology.Copied), the bucket can be switched.
 // Set the fields, then Run.
-type Mover struct {
+type Migrator struct {
 	*exchange.Client
 	// Buckets are those of this node's replica.
-	Buckets Buckets
-	// Keep keeps the record of an always writable key for the replicas of its bucket.
-	Keep func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
+	Buckets LocalBuckets
+	// StoreHint keeps the record of an always writable key for the replicas of its bucket.
+	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
 
 	changed     chan struct{}
 	once        sync.Once
 	transferred sync.Map // unkai.Bucket → arrival
-	pace        exchange.Throttle
+	pace        exchange.RateLimiter
 	mu          sync.Mutex
 	dropped     []unkai.Epoch             // of the set under which each bucket was last forgotten
 	failed      map[unkai.Bucket]failure  // buckets that could not be sent
@@ -49,8 +49,8 @@ type Mover struct {
 	send     func(ctx context.Context, b unkai.Bucket, since unkai.Epoch) (int64, error) // nil: the real one
 }
 
-// Buckets is what a Mover needs of a replica beside its records.
-type Buckets interface {
+// LocalBuckets is what a Mover needs of a replica beside its records.
+type LocalBuckets interface {
 	// WaitForInFlight waits for what was admitted under an earlier topology.
 	WaitForInFlight()
 	// Drop forgets a bucket that the node does not hold.
@@ -99,12 +99,12 @@ func lasts(notes *map[unkai.Bucket]first, b unkai.Bucket, since unkai.Epoch) boo
 	return f.over
 }
 
-func (m *Mover) init() {
+func (m *Migrator) init() {
 	m.once.Do(func() { m.changed, m.ended = make(chan struct{}, 1), make(chan struct{}, 1) })
 }
 
-// Changed tells of a new topology. It does not block.
-func (m *Mover) Changed() {
+// NotifyChange tells of a new topology. It does not block.
+func (m *Migrator) NotifyChange() {
 	m.init()
 	select {
 	case m.changed <- struct{}{}:
@@ -112,8 +112,8 @@ func (m *Mover) Changed() {
 	}
 }
 
-// Moved is how many records were sent, or had a round, since the start.
-func (m *Mover) Moved() int64 { return m.records.Load() }
+// TransferredRecords is how many records were sent, or had a round, since the start.
+func (m *Migrator) TransferredRecords() int64 { return m.records.Load() }
 
 // notCounted is for the bytes of a bucket that this node found to be there already, when
 // it looked after another one had sent it.
@@ -134,10 +134,10 @@ type failure struct {
 	pause time.Duration
 }
 
-// Transferred are the buckets on their way that this node has transferred, under the
+// TransferredBuckets are the buckets on their way that this node has transferred, under the
 // epoch in which they set out, and the bytes that it holds of each; less than none:
 // it has not counted them.
-func (m *Mover) Transferred() (buckets []unkai.Bucket, bytes []int64) {
+func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) {
 	top := m.Topology()
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
@@ -145,7 +145,7 @@ func (m *Mover) Transferred() (buckets []unkai.Bucket, bytes []int64) {
 		if !r.Joining {
 			continue
 		}
-		if a, ok := m.transferred.Load(bucket); ok && a.(arrival).since == r.Since {
+		if a, ok := m.transferred.Load(bucket); ok && a.(arrival).since == r.ChangedEpoch {
 			buckets, bytes = append(buckets, bucket), append(bytes, a.(arrival).bytes)
 		}
 	}
@@ -153,27 +153,27 @@ func (m *Mover) Transferred() (buckets []unkai.Bucket, bytes []int64) {
 }
 
 // transferBucket sends one bucket that has set out in an epoch.
-func (m *Mover) transferBucket(ctx context.Context, b unkai.Bucket, since unkai.Epoch) (bytes int64, err error) {
+func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, since unkai.Epoch) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)
 	if _, err := m.allowed(b, since); err != nil {
 		return 0, err
 	}
-	if route.Since != since || !slices.Contains(route.Present(), m.Self) {
+	if route.ChangedEpoch != since || !slices.Contains(route.CurrentReplicas(), m.Self) {
 		return 0, errStopped
 	}
 	allowed := func() (int64, error) { return m.allowed(b, since) }
 	c := &sender{
-		Mover: m, b: b, route: route, skip: m.skip(), allowed: allowed,
+		Migrator: m, b: b, route: route, skip: m.skip(), allowed: allowed,
 		spend: func(ctx context.Context, n int) error {
 			// What is not sent is spared, or nothing would be for a while when the job goes on.
-			if err := m.Yield(ctx, n); err != nil {
-				m.Pace.Spared(n)
+			if err := m.WaitForThrottle(ctx, n); err != nil {
+				m.Throttle.Refund(n)
 				return err
 			}
 			err := m.pace.Wait(ctx, n, allowed)
 			if err != nil {
-				m.pace.Spared(n)
+				m.pace.Refund(n)
 			}
 			return err
 		},
@@ -189,21 +189,21 @@ func (m *Mover) transferBucket(ctx context.Context, b unkai.Bucket, since unkai.
 }
 
 // skip is how many bits of a hash tell the bucket.
-func (m *Mover) skip() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }
+func (m *Migrator) skip() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }
 
-// Pending reports whether this node has a bucket to send and has not tried in vain for long.
-func (m *Mover) Pending(b unkai.Bucket) bool {
+// IsPending reports whether this node has a bucket to send and has not tried in vain for long.
+func (m *Migrator) IsPending(b unkai.Bucket) bool {
 	r := m.Topology().Route(b)
-	if !r.Joining || !slices.Contains(r.Present(), m.Self) {
+	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 		return false
 	}
-	if a, ok := m.transferred.Load(b); ok && a.(arrival).since == r.Since {
+	if a, ok := m.transferred.Load(b); ok && a.(arrival).since == r.ChangedEpoch {
 		return false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.stuck[b]
-	return f.since != r.Since || !f.over
+	return f.since != r.ChangedEpoch || !f.over
 }
 
 // errStopped: the bucket is to stay where it is, for now.
@@ -211,9 +211,9 @@ var errStopped = errors.New("the job is paused or the bucket is no longer migrat
 
 // allowed is how many bytes in a second may be sent, 0 for any number; or an
 // error when the bucket is not to be sent now.
-func (m *Mover) allowed(b unkai.Bucket, since unkai.Epoch) (int64, error) {
+func (m *Migrator) allowed(b unkai.Bucket, since unkai.Epoch) (int64, error) {
 	top := m.Topology()
-	if r := top.Route(b); !r.Joining || r.Since != since || top.Job != nil && top.Job.Paused {
+	if r := top.Route(b); !r.Joining || r.ChangedEpoch != since || top.Job != nil && top.Job.Paused {
 		return 0, errStopped
 	}
 	return top.Throttle, nil
@@ -221,23 +221,23 @@ func (m *Mover) allowed(b unkai.Bucket, since unkai.Epoch) (int64, error) {
 
 // forget drops the buckets that this node held under an earlier topology, or
 // may have held before it was started, and holds no more.
-func (m *Mover) forget(ctx context.Context, top *topology.Topology) {
+func (m *Migrator) forget(ctx context.Context, top *topology.Topology) {
 	m.mu.Lock()
 	if m.dropped == nil {
 		m.dropped = make([]unkai.Epoch, top.Buckets)
 	}
 	m.mu.Unlock()
-	if top.HasRegimes() {
+	if top.HasNamespaces() {
 		m.Buckets.WaitForInFlight() // what was taken before is handed over, too
 	}
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))
 		// The epoch, since the node may have held it under one that was not seen here.
-		if slices.Contains(r.Members, m.Self) || m.dropped[b] == r.Since {
+		if slices.Contains(r.Members, m.Self) || m.dropped[b] == r.ChangedEpoch {
 			continue
 		}
 		var err error
-		if top.HasRegimes() && m.Keep != nil {
+		if top.HasNamespaces() && m.StoreHint != nil {
 			err = m.handOver(ctx, unkai.Bucket(b), r)
 		}
 		if err == nil {
@@ -248,29 +248,29 @@ func (m *Mover) forget(ctx context.Context, top *topology.Topology) {
 			continue
 		}
 		m.mu.Lock()
-		m.dropped[b] = r.Since
+		m.dropped[b] = r.ChangedEpoch
 		m.mu.Unlock()
 	}
 }
 
 // forgotten reports whether this node has nothing left to forget, and nothing is on its way: then
 // only a new topology brings something to do.
-func (m *Mover) forgotten() bool {
+func (m *Migrator) forgotten() bool {
 	top := m.Topology()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))
-		if r.Joining || !slices.Contains(r.Members, m.Self) && m.dropped[b] != r.Since {
+		if r.Joining || !slices.Contains(r.Members, m.Self) && m.dropped[b] != r.ChangedEpoch {
 			return false
 		}
 	}
 	return m.dropped != nil
 }
 
-// Forgot are the buckets of which this node had something left to forget, and
+// DroppedBuckets are the buckets of which this node had something left to forget, and
 // has.
-func (m *Mover) Forgot() (out []unkai.Bucket) {
+func (m *Migrator) DroppedBuckets() (out []unkai.Bucket) {
 	top := m.Topology()
 	self, ok := top.Node(m.Self)
 	if !ok {
@@ -282,7 +282,7 @@ func (m *Mover) Forgot() (out []unkai.Bucket) {
 		return nil
 	}
 	for _, b := range top.PendingDeletes(self.Seat) {
-		if m.dropped[b] == top.Route(b).Since {
+		if m.dropped[b] == top.Route(b).ChangedEpoch {
 			out = append(out, b)
 		}
 	}

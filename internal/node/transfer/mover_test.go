@@ -35,11 +35,11 @@ func (k *keeper) Drop(b unkai.Bucket) error {
 }
 
 // moving is a mover at node 1 of a cluster, and how to give it another topology.
-func moving(t *testing.T, k *keeper, send func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error)) (*Mover, func(topology.Topology, error) topology.Topology) {
+func moving(t *testing.T, k *keeper, send func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error)) (*Migrator, func(topology.Topology, error) topology.Topology) {
 	t.Helper()
 	var mu sync.Mutex
 	var now *topology.Topology
-	m := &Mover{Buckets: k, send: send, Client: &exchange.Client{Self: 1, Log: slog.New(slog.DiscardHandler), Topology: func() *topology.Topology {
+	m := &Migrator{Buckets: k, send: send, Client: &exchange.Client{Self: 1, Log: slog.New(slog.DiscardHandler), Topology: func() *topology.Topology {
 		mu.Lock()
 		defer mu.Unlock()
 		return now
@@ -81,24 +81,24 @@ func TestForgetWhatWasNeverSeen(t *testing.T) {
 	if len(k.dropped) != 16 {
 		t.Error("buckets are forgotten again and again")
 	}
-	top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{1}}, nil, 1))
-	top = give(top.Proceed(nil, nil, 16, nil), nil)
-	held := top.Moving()
-	top = give(top.Cancel()) // the mover has not looked meanwhile
-	if got := m.Forgot(); len(got) > 0 {
+	top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{1}}, nil, 1))
+	top = give(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+	held := top.CountMigrating()
+	top = give(top.CancelJob()) // the mover has not looked meanwhile
+	if got := m.DroppedBuckets(); len(got) > 0 {
 		t.Errorf("%v were forgotten before anybody looked", got)
 	}
 	k.err = errors.New("the disk does not answer")
 	m.work(t.Context())
-	if got := m.Forgot(); len(got) > 0 {
+	if got := m.DroppedBuckets(); len(got) > 0 {
 		t.Errorf("%v were not forgotten", got)
 	}
 	k.err = nil
 	m.work(t.Context())
-	if got := m.Forgot(); len(got) != held || len(k.dropped) != 16+held {
+	if got := m.DroppedBuckets(); len(got) != held || len(k.dropped) != 16+held {
 		t.Errorf("%d of %d buckets were forgotten, %d dropped", len(got), held, len(k.dropped)-16)
 	}
-	if top = give(top.Deleted(map[unkai.Seat][]unkai.Bucket{2: m.Forgot()}), nil); top.AnyPendingDelete() {
+	if top = give(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{2: m.DroppedBuckets()}), nil); top.HasPendingDeletes() {
 		t.Error("there is more to forget")
 	}
 }
@@ -117,27 +117,27 @@ func TestPausedJobsSendNothing(t *testing.T) {
 	})
 	top := give(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 	top = give(top.Join(topology.Node{ID: 2, Weight: 1}))
-	top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-	top = give(top.Proceed(nil, nil, 16, nil), nil)
-	top = give(top.Pause(1))
+	top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	top = give(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+	top = give(top.PauseJob(1))
 	m.work(t.Context())
 	m.running.Wait()
-	if buckets, _ := m.Transferred(); transferred != 0 || len(buckets) != 0 {
+	if buckets, _ := m.TransferredBuckets(); transferred != 0 || len(buckets) != 0 {
 		t.Errorf("%d buckets were sent for a paused job", transferred)
 	}
-	top = give(top.Resume(2))
+	top = give(top.ResumeJob(2))
 	m.work(t.Context())
 	m.running.Wait()
-	buckets, bytes := m.Transferred()
-	if len(buckets) != top.Moving() || transferred != len(buckets) || slices.ContainsFunc(bytes, func(n int64) bool { return n != 30 }) {
+	buckets, bytes := m.TransferredBuckets()
+	if len(buckets) != top.CountMigrating() || transferred != len(buckets) || slices.ContainsFunc(bytes, func(n int64) bool { return n != 30 }) {
 		t.Errorf("%v, %v, %d buckets", buckets, bytes, transferred)
 	}
-	top = give(top.Cancel())
-	next, _ := top.Advance(nil, 2)
+	top = give(top.CancelJob())
+	next, _ := top.AdvanceJob(nil, 2)
 	top = give(next, nil)
-	top = give(top.Deleted(map[unkai.Seat][]unkai.Bucket{2: all()}), nil)
+	top = give(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{2: all()}), nil)
 	give(top.Attach(2))
-	if buckets, _ := m.Transferred(); len(buckets) != 0 {
+	if buckets, _ := m.TransferredBuckets(); len(buckets) != 0 {
 		t.Errorf("%v were transferred in an earlier epoch", buckets)
 	}
 }
@@ -172,30 +172,30 @@ func TestASlowOneHoldsNobodyUp(t *testing.T) {
 		for id := unkai.NodeID(2); id < 30; id++ { // so that two are sent at once
 			top = give(top.Join(topology.Node{ID: id, Weight: 1}))
 		}
-		top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1))
-		top = give(top.Proceed(nil, nil, 4, nil), nil)
+		top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3, 4}}, nil, 1))
+		top = give(top.AdvanceMigrations(nil, nil, 4, nil), nil)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { m.Run(ctx) })
 		arrived := func() []unkai.Bucket {
 			time.Sleep(2 * longTurn)
 			synctest.Wait()
-			transferred, _ := m.Transferred()
+			transferred, _ := m.TransferredBuckets()
 			return transferred
 		}
-		for left := top.Moving(); left > 1; {
+		for left := top.CountMigrating(); left > 1; {
 			transferred := arrived()
 			if len(transferred) == 0 {
 				t.Errorf("%d buckets are left, and nothing is sent", left)
 				break
 			}
-			top = give(top.Proceed(transferred, transferred, 4, nil), nil)
-			top = give(top.Proceed(nil, transferred, 4, nil), nil)
-			left = top.Moving()
-			m.Changed()
+			top = give(top.AdvanceMigrations(transferred, transferred, 4, nil), nil)
+			top = give(top.AdvanceMigrations(nil, transferred, 4, nil), nil)
+			left = top.CountMigrating()
+			m.NotifyChange()
 		}
 		if close(answer); len(arrived()) != 1 {
-			t.Errorf("the slow one has not arrived: %+v", top.Sets[slow])
+			t.Errorf("the slow one has not arrived: %+v", top.ReplicaSets[slow])
 		}
 		stop()
 		running.Wait()
@@ -233,8 +233,8 @@ func TestFailuresAreTriedAgainInAWhile(t *testing.T) {
 		})
 		top := give(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 		top = give(top.Join(topology.Node{ID: 2, Weight: 1}))
-		top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-		give(top.Proceed(nil, nil, 16, nil), nil)
+		top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+		give(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { m.Run(ctx) })
@@ -261,35 +261,35 @@ func TestOthersArePatientForAWhile(t *testing.T) {
 		fails := true
 		m, give := moving(t, &keeper{}, func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) {
 			if fails {
-				return 0, exchange.ErrState
+				return 0, exchange.ErrReplicaNotReady
 			}
 			return 1, nil
 		})
 		top := give(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 		top = give(top.Join(topology.Node{ID: 2, Weight: 1}))
-		top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-		top = give(top.Proceed(nil, nil, 16, nil), nil)
-		b := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Joining) > 0 }))
+		top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+		top = give(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+		b := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
 		try := func() {
 			m.work(t.Context())
 			m.running.Wait()
 		}
 		for range 5 {
 			try()
-			if !m.Pending(b) {
+			if !m.IsPending(b) {
 				t.Fatal("what fails at first is left to others")
 			}
 			time.Sleep(lenience / 10)
 		}
 		time.Sleep(10 * lenience) // in which others were sent
-		if !m.Pending(b) {
+		if !m.IsPending(b) {
 			t.Error("what was not tried again is left to others")
 		}
 		try()
-		if m.Pending(b) {
+		if m.IsPending(b) {
 			t.Error("what fails for long is not left to others")
 		}
-		if m.mu.Lock(); !lasts(&m.stuck, b, top.Route(b).Since) || lasts(&m.stuck, b, top.Route(b).Since+1) {
+		if m.mu.Lock(); !lasts(&m.stuck, b, top.Route(b).ChangedEpoch) || lasts(&m.stuck, b, top.Route(b).ChangedEpoch+1) {
 			t.Error("what set out anew is not tried anew")
 		}
 		m.mu.Unlock()
@@ -301,22 +301,22 @@ func TestWhoIsBehindSaysSo(t *testing.T) {
 	m, give := moving(t, &keeper{}, nil)
 	top := give(topology.New(9, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1}), nil)
 	top = give(top.Join(topology.Node{ID: 2, Weight: 1}))
-	top = give(top.Begin(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-	top = give(top.Proceed(nil, nil, 16, nil), nil)
-	on := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Joining) > 0 }))
-	off := unkai.Bucket(slices.IndexFunc(top.Sets, func(s topology.Set) bool { return len(s.Joining) == 0 }))
+	top = give(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	top = give(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+	on := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	off := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) == 0 }))
 	for _, test := range []struct {
 		b           unkai.Bucket
 		later       int // the epoch in which who asks knows it
 		transferred bool
 		want        prospect
 	}{{off, 0, false, none}, {on, 0, false, pending}, {off, 1, false, behind}, {on, 1, false, behind}, {on, -1, false, none}, {on, 0, true, none}} {
-		since := top.Route(test.b).Since
+		since := top.Route(test.b).ChangedEpoch
 		if test.transferred {
 			m.transferred.Store(test.b, arrival{since, 1})
 		}
 		epoch := unkai.Epoch(int(top.Route(test.b).Epoch) + test.later)
-		out, err := m.servePending(wire.Read(exchange.AppendBucket(nil, test.b, epoch)))
+		out, err := m.servePending(wire.NewReader(exchange.AppendBucketRef(nil, test.b, epoch)))
 		if err != nil || len(out) != 1 || prospect(out[0]) != test.want {
 			t.Errorf("%+v: %v, %v", test, out, err)
 		}
@@ -334,16 +334,16 @@ func TestOthersAreAskedForAllBuckets(t *testing.T) {
 	for b := range 2*exchange.MaxBuckets + 1 {
 		list, which = append(list, departure{bucket: unkai.Bucket(b)}), append(which, b)
 	}
-	m := &Mover{Client: &exchange.Client{Ask: func(_ context.Context, _ unkai.NodeID, q []byte) (reply []byte, _ error) {
+	m := &Migrator{Client: &exchange.Client{Send: func(_ context.Context, _ unkai.NodeID, q []byte) (reply []byte, _ error) {
 		n := (len(q) - 1) / 6
 		if n > exchange.MaxBuckets {
 			t.Errorf("asked for %d at once", n)
 		}
 		for range n {
-			if exchange.Kind(q[0]) == exchange.AskPending {
+			if exchange.Kind(q[0]) == exchange.MsgPending {
 				reply = append(reply, byte(pending))
 			} else {
-				reply = wire.AppendU64(wire.AppendU64(append(reply, byte(exchange.StateOK)), 7), 8)
+				reply = wire.AppendU64(wire.AppendU64(append(reply, byte(exchange.StatusOK)), 7), 8)
 			}
 		}
 		return reply, nil

@@ -19,23 +19,23 @@ func TestNothingIsTransferredWithoutTheNewcomer(t *testing.T) {
 	for name, after := range map[string]int64{"away from the start": 0, "dies halfway": 40} {
 		t.Run(name, func(t *testing.T) {
 			grow(t, 300, func(t *testing.T, g *growing) {
-				g.Begin(t)
+				g.StartAttach(t)
 				newcomer := g.Nodes[3]
-				newcomer.Away.Store(after == 0)
+				newcomer.Unreachable.Store(after == 0)
 				var taken atomic.Int64
 				newcomer.Engine.(*scanned).write = func(*store.Write) {
 					if taken.Add(1) == after {
-						newcomer.Away.Store(true)
+						newcomer.Unreachable.Store(true)
 					}
 				}
-				g.Move(t, 5*time.Second)
-				if !newcomer.Away.Load() {
+				g.RunMigrators(t, 5*time.Second)
+				if !newcomer.Unreachable.Load() {
 					t.Fatalf("it took over %d records and lives", taken.Load())
 				}
 				g.whole(t)
-				newcomer.Away.Store(false)
-				g.Move(t, 5*time.Second)
-				if said := g.Honest(t); said != 3 {
+				newcomer.Unreachable.Store(false)
+				g.RunMigrators(t, 5*time.Second)
+				if said := g.CheckTransferred(t); said != 3 {
 					t.Errorf("%d of 3 replicas have transferred everything when it is back", said)
 				}
 				g.whole(t)
@@ -48,20 +48,20 @@ func TestNothingIsTransferredWithoutTheNewcomer(t *testing.T) {
 // nothing of that. It is sent all the same, before anybody says that a bucket is transferred.
 func TestTheNewcomerIsSentWhatWasChosenWithoutIt(t *testing.T) {
 	grow(t, 300, func(t *testing.T, g *growing) {
-		g.Begin(t)
+		g.StartAttach(t)
 		newcomer := g.Nodes[3]
 		for _, when := range []string{"before anything was sent", "when all was"} {
-			newcomer.Away.Store(true)
+			newcomer.Unreachable.Store(true)
 			for i := range 100 {
-				nodetest.Do(g.Nodes[i%3].Coordinator,
+				nodetest.RunOps(g.Nodes[i%3].Coordinator,
 					unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte(when)},
 					unkai.Op{Kind: unkai.Delete, Key: key(100 + i)},
 					unkai.Op{Kind: unkai.Set, Key: fmt.Append(key(i), when), Value: []byte("new")})
 			}
-			g.Move(t, 2*time.Second)
-			newcomer.Away.Store(false)
-			g.Move(t, 5*time.Second)
-			if said := g.Honest(t); said != 3 {
+			g.RunMigrators(t, 2*time.Second)
+			newcomer.Unreachable.Store(false)
+			g.RunMigrators(t, 5*time.Second)
+			if said := g.CheckTransferred(t); said != 3 {
 				t.Errorf("%s: %d of 3 replicas have transferred everything", when, said)
 			}
 			g.whole(t)
@@ -74,8 +74,8 @@ func TestTheNewcomerIsSentWhatWasChosenWithoutIt(t *testing.T) {
 // the others did.
 func (g *growing) whole(t *testing.T) {
 	t.Helper()
-	for i, m := range g.Movers[:3] {
-		buckets, _ := m.Transferred()
+	for i, m := range g.Migrators[:3] {
+		buckets, _ := m.TransferredBuckets()
 		for _, b := range buckets {
 			for e, err := range g.Nodes[i].Engine.Scan(b) {
 				if err != nil {

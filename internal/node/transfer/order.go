@@ -15,13 +15,13 @@ import (
 
 // first is the present replica of a bucket, if it is another one, that sends it to the
 // joining set before this one looks.
-func (m *Mover) first(r *topology.Route) (unkai.NodeID, bool) {
-	id, ok := topology.Sender(r.Present(), func(id unkai.NodeID) bool { return id == m.Self || id != 0 && m.Reachable(id) })
+func (m *Migrator) first(r *topology.Route) (unkai.NodeID, bool) {
+	id, ok := topology.PickSender(r.CurrentReplicas(), func(id unkai.NodeID) bool { return id == m.Self || id != 0 && m.Reachable(id) })
 	return id, ok && id != m.Self
 }
 
 // wait takes those departures out that other present replicas are about to send.
-func (m *Mover) wait(ctx context.Context, top *topology.Topology, todo []departure) (now []departure) {
+func (m *Migrator) wait(ctx context.Context, top *topology.Topology, todo []departure) (now []departure) {
 	others := map[unkai.NodeID][]departure{}
 	for _, d := range todo {
 		if id, ok := m.first(top.Route(d.bucket)); ok {
@@ -54,13 +54,13 @@ const (
 
 // askPending asks another replica which buckets it is about to send. Of those of which it
 // says nothing it sends none.
-func (m *Mover) askPending(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, said map[unkai.Bucket]prospect) {
+func (m *Migrator) askPending(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, said map[unkai.Bucket]prospect) {
 	for part := range slices.Chunk(list, exchange.MaxBuckets) {
-		q := []byte{byte(exchange.AskPending)}
+		q := []byte{byte(exchange.MsgPending)}
 		for _, d := range part {
-			q = exchange.AppendBucket(q, d.bucket, top.Route(d.bucket).Epoch)
+			q = exchange.AppendBucketRef(q, d.bucket, top.Route(d.bucket).Epoch)
 		}
-		reply, err := m.Exchange(ctx, to, q)
+		reply, err := m.Call(ctx, to, q)
 		if err != nil {
 			return
 		}
@@ -70,11 +70,11 @@ func (m *Mover) askPending(ctx context.Context, to unkai.NodeID, top *topology.T
 	}
 }
 
-func (m *Mover) servePending(in *wire.Reader) ([]byte, error) {
+func (m *Migrator) servePending(in *wire.Reader) ([]byte, error) {
 	var out []byte
 	top := m.Topology()
 	for in.Len() > 0 {
-		b, e := exchange.ReadBucket(in)
+		b, e := exchange.ReadBucketRef(in)
 		if in.Failed() || int(b) >= top.Buckets || len(out) >= exchange.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
@@ -82,7 +82,7 @@ func (m *Mover) servePending(in *wire.Reader) ([]byte, error) {
 		switch at := top.Route(b).Epoch; {
 		case at < e:
 			p = behind
-		case at == e && m.Pending(b):
+		case at == e && m.IsPending(b):
 			p = pending
 		}
 		out = append(out, byte(p))
@@ -93,14 +93,14 @@ func (m *Mover) servePending(in *wire.Reader) ([]byte, error) {
 // sameContent takes those departures out of which all that join, and are alive or were no
 // replicas before, hold durably just what this node does, and have forgotten as much: it
 // has transferred them. One question to each tells it of all.
-func (m *Mover) sameContent(ctx context.Context, top *topology.Topology, todo []departure) (left []departure) {
-	own := make([]replica.Tree, len(todo))
+func (m *Migrator) sameContent(ctx context.Context, top *topology.Topology, todo []departure) (left []departure) {
+	own := make([]replica.TreeInfo, len(todo))
 	same := make([]quorum.Mask, len(todo))
 	want := make([]quorum.Mask, len(todo))
 	joining := map[unkai.NodeID][]int{}
 	for i, d := range todo {
 		route := top.Route(d.bucket)
-		own[i] = m.Replica.Tree(d.bucket)
+		own[i] = m.Replica.TreeInfo(d.bucket)
 		for j, id := range route.Members {
 			switch {
 			case !route.Write.Joining.Members.Has(j):
@@ -109,27 +109,27 @@ func (m *Mover) sameContent(ctx context.Context, top *topology.Topology, todo []
 			case id != 0 && m.Reachable(id):
 				want[i] = want[i].With(j)
 				joining[id] = append(joining[id], i)
-			case !route.Write.Present.Members.Has(j):
+			case !route.Write.Current.Members.Has(j):
 				want[i] = want[i].With(j)
 			}
 		}
 	}
-	if err := m.Replica.Durable(); err != nil {
+	if err := m.Replica.Sync(); err != nil {
 		return todo // who sends them will say so
 	}
 	for _, id := range slices.Sorted(maps.Keys(joining)) {
 		which := joining[id]
 		for n, r := range m.askSummaries(ctx, id, top, todo, which) {
-			if i := which[n]; r.known && r.root == own[i].Root && r.floor >= m.Replica.Floor(todo[i].bucket) {
+			if i := which[n]; r.known && r.root == own[i].Root && r.floor >= m.Replica.MinBallot(todo[i].bucket) {
 				same[i] = same[i].With(slices.Index(top.Route(todo[i].bucket).Members, id))
 			}
 		}
 	}
 	for i, d := range todo {
 		route := top.Route(d.bucket)
-		rule := quorum.Rule{Present: route.Write.Joining}
-		seen := route.Since == d.since && own[i].Known && !own[i].Blind && !m.Replica.Tree(d.bucket).Blind
-		if _, err := m.allowed(d.bucket, d.since); err == nil && seen && same[i] == want[i] && rule.Enough(same[i]) {
+		rule := quorum.Rule{Current: route.Write.Joining}
+		seen := route.ChangedEpoch == d.since && own[i].Built && !own[i].SkippedCorrupt && !m.Replica.TreeInfo(d.bucket).SkippedCorrupt
+		if _, err := m.allowed(d.bucket, d.since); err == nil && seen && same[i] == want[i] && rule.IsMet(same[i]) {
 			m.transferred.Store(d.bucket, arrival{d.since, notCounted})
 		} else {
 			left = append(left, d)
@@ -147,39 +147,39 @@ type bucketSummary struct {
 
 // askSummaries asks another member about some buckets; of those that it does not answer for
 // nothing is known.
-func (m *Mover) askSummaries(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, which []int) (out []bucketSummary) {
+func (m *Migrator) askSummaries(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, which []int) (out []bucketSummary) {
 	for part := range slices.Chunk(which, exchange.MaxBuckets) {
-		q := []byte{byte(exchange.AskSummary)}
+		q := []byte{byte(exchange.MsgSummary)}
 		for _, i := range part {
-			q = exchange.AppendBucket(q, list[i].bucket, top.Route(list[i].bucket).Epoch)
+			q = exchange.AppendBucketRef(q, list[i].bucket, top.Route(list[i].bucket).Epoch)
 		}
-		reply, err := m.Exchange(ctx, to, q)
+		reply, err := m.Call(ctx, to, q)
 		if err != nil || len(reply) != 17*len(part) {
 			return out
 		}
-		for in := wire.Read(reply); in.Len() > 0; {
-			out = append(out, bucketSummary{exchange.State(in.U8()) == exchange.StateOK, in.U64(), unkai.Ballot(in.U64())})
+		for in := wire.NewReader(reply); in.Len() > 0; {
+			out = append(out, bucketSummary{exchange.Status(in.U8()) == exchange.StatusOK, in.U64(), unkai.Ballot(in.U64())})
 		}
 	}
 	return out
 }
 
-func (m *Mover) serveSummaries(in *wire.Reader) ([]byte, error) {
+func (m *Migrator) serveSummaries(in *wire.Reader) ([]byte, error) {
 	var out []byte
 	top := m.Topology()
 	for n := 0; in.Len() > 0; n++ {
-		b, e := exchange.ReadBucket(in)
+		b, e := exchange.ReadBucketRef(in)
 		if in.Failed() || int(b) >= top.Buckets || n >= exchange.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
-		t, s := m.Replica.Tree(b), exchange.StateOK
+		t, s := m.Replica.TreeInfo(b), exchange.StatusOK
 		switch route := top.Route(b); {
 		case route.Epoch != e || !slices.Contains(route.Members, m.Self):
-			s = exchange.StateFenced
-		case !t.Known:
-			s = exchange.StateUnknown
+			s = exchange.StatusFenced
+		case !t.Built:
+			s = exchange.StatusUnknown
 		}
-		out = wire.AppendU64(wire.AppendU64(append(out, byte(s)), t.Root), uint64(m.Replica.Forgot(b)))
+		out = wire.AppendU64(wire.AppendU64(append(out, byte(s)), t.Root), uint64(m.Replica.DurableMinBallot(b)))
 	}
-	return out, m.Replica.Durable() // what it holds must not be lost
+	return out, m.Replica.Sync() // what it holds must not be lost
 }

@@ -30,7 +30,7 @@ const (
 	maxUnpacked = unkai.MaxValueLen + 1<<20
 )
 
-// pack compresses a message of AskTransfer into dst, as one of AskTransferPacked. False: it does
+// pack compresses a message of MsgTransfer into dst, as one of MsgTransferCompressed. False: it does
 // not pay, and the message is to be sent as it is.
 func (p *packing) pack(dst, message []byte) ([]byte, bool) {
 	if len(message) < packFrom {
@@ -41,20 +41,20 @@ func (p *packing) pack(dst, message []byte) ([]byte, bool) {
 			return dst, false
 		}
 	}
-	body := message[exchange.AboutLen:]
-	need := exchange.AboutLen + s2.MaxEncodedLen(len(body))
+	body := message[exchange.HeaderLen:]
+	need := exchange.HeaderLen + s2.MaxEncodedLen(len(body))
 	if cap(dst) < need {
 		dst = make([]byte, need)
 	}
 	dst = dst[:need]
-	copy(dst, message[:exchange.AboutLen])
-	dst[0] = byte(exchange.AskTransferPacked)
-	packed := s2.Encode(dst[exchange.AboutLen:], body)
+	copy(dst, message[:exchange.HeaderLen])
+	dst[0] = byte(exchange.MsgTransferCompressed)
+	packed := s2.Encode(dst[exchange.HeaderLen:], body)
 	if len(packed) > len(body)-len(body)/packPays {
 		p.skip.Store(packSkip)
 		return dst, false
 	}
-	return dst[:exchange.AboutLen+len(packed)], true
+	return dst[:exchange.HeaderLen+len(packed)], true
 }
 
 // unpack is what was in a message, in dst if there is room.

@@ -21,7 +21,7 @@ func noise(n int) []byte {
 func TestPackingComesBack(t *testing.T) {
 	var p packing
 	for _, n := range []int{0, 100, packFrom, 100 << 10, maxBatch + 1<<20} {
-		m := append(exchange.About(exchange.AskTransfer, 7, 9), bytes.Repeat([]byte("records "), n/8)...)
+		m := append(exchange.NewRequest(exchange.MsgTransfer, 7, 9), bytes.Repeat([]byte("records "), n/8)...)
 		packed, pays := p.pack(nil, m)
 		if pays != (len(m) >= packFrom) {
 			t.Errorf("%d bytes: %v", len(m), pays)
@@ -29,11 +29,11 @@ func TestPackingComesBack(t *testing.T) {
 		if !pays {
 			continue
 		}
-		if len(packed) > len(m)/2 || exchange.Kind(packed[0]) != exchange.AskTransferPacked || !bytes.Equal(packed[1:exchange.AboutLen], m[1:exchange.AboutLen]) {
-			t.Errorf("%d bytes became %d: % x", len(m), len(packed), packed[:exchange.AboutLen])
+		if len(packed) > len(m)/2 || exchange.Kind(packed[0]) != exchange.MsgTransferCompressed || !bytes.Equal(packed[1:exchange.HeaderLen], m[1:exchange.HeaderLen]) {
+			t.Errorf("%d bytes became %d: % x", len(m), len(packed), packed[:exchange.HeaderLen])
 		}
-		if body, err := unpack(nil, packed[exchange.AboutLen:]); err != nil || !bytes.Equal(body, m[exchange.AboutLen:]) {
-			t.Errorf("%d bytes came back as %d, %v", len(m)-exchange.AboutLen, len(body), err)
+		if body, err := unpack(nil, packed[exchange.HeaderLen:]); err != nil || !bytes.Equal(body, m[exchange.HeaderLen:]) {
+			t.Errorf("%d bytes came back as %d, %v", len(m)-exchange.HeaderLen, len(body), err)
 		}
 	}
 }
@@ -41,8 +41,8 @@ func TestPackingComesBack(t *testing.T) {
 // What does not compress is sent as it is, and only now and then looked at again.
 func TestPackingHasToPay(t *testing.T) {
 	var p packing
-	m := append(exchange.About(exchange.AskTransfer, 7, 9), noise(64<<10)...)
-	same := append(exchange.About(exchange.AskTransfer, 7, 9), make([]byte, 64<<10)...)
+	m := append(exchange.NewRequest(exchange.MsgTransfer, 7, 9), noise(64<<10)...)
+	same := append(exchange.NewRequest(exchange.MsgTransfer, 7, 9), make([]byte, 64<<10)...)
 	for round := range 3 {
 		if _, pays := p.pack(nil, m); pays {
 			t.Fatal("noise is sent compressed")
@@ -75,7 +75,7 @@ func BenchmarkPack(b *testing.B) {
 	for name, m := range map[string][]byte{"noise": noise(maxBatch), "text": bytes.Repeat([]byte("some text that comes again, "), maxBatch/28)} {
 		b.Run(name, func(b *testing.B) {
 			var room []byte
-			m := append(exchange.About(exchange.AskTransfer, 7, 9), m...)
+			m := append(exchange.NewRequest(exchange.MsgTransfer, 7, 9), m...)
 			b.SetBytes(int64(len(m)))
 			for b.Loop() {
 				room, _ = new(packing).pack(room, m)

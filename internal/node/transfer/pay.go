@@ -40,8 +40,8 @@ func (c *sender) pay(ctx context.Context, bytes int) error {
 }
 
 // answered tells how a receiver took what it was sent.
-func (m *Mover) answered(took time.Duration, refused bool) {
-	if m.Pace != nil {
-		m.Pace.Answered(took, refused)
+func (m *Migrator) answered(took time.Duration, refused bool) {
+	if m.Throttle != nil {
+		m.Throttle.RecordResponse(took, refused)
 	}
 }

@@ -29,9 +29,9 @@ func (p *patient) Wait(ctx context.Context, _ int) error {
 	return ctx.Err()
 }
 
-func (p *patient) Answered(time.Duration, bool) {}
+func (p *patient) RecordResponse(time.Duration, bool) {}
 
-func (p *patient) Spared(int) {
+func (p *patient) Refund(int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spared++
@@ -41,20 +41,20 @@ func (p *patient) Spared(int) {
 // node stops.
 func TestWhoWaitsLeavesWithTheJob(t *testing.T) {
 	for name, end := range map[string]func(g *growing) (topology.Topology, error){
-		"paused":    func(g *growing) (topology.Topology, error) { return g.Top.Load().Pause(1) },
-		"cancelled": func(g *growing) (topology.Topology, error) { return g.Top.Load().Cancel() },
+		"paused":    func(g *growing) (topology.Topology, error) { return g.Topology.Load().PauseJob(1) },
+		"cancelled": func(g *growing) (topology.Topology, error) { return g.Topology.Load().CancelJob() },
 		"stopped":   nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			grow(t, 300, func(t *testing.T, g *growing) {
-				g.Begin(t)
+				g.StartAttach(t)
 				p := &patient{}
 				for _, n := range g.Nodes {
-					n.Pace = p
+					n.Throttle = p
 				}
 				ctx, stop := context.WithCancel(t.Context())
 				var all sync.WaitGroup
-				for _, m := range g.Movers {
+				for _, m := range g.Migrators {
 					all.Go(func() { m.Run(ctx) })
 				}
 				time.Sleep(3 * time.Second)
@@ -77,7 +77,7 @@ func TestWhoWaitsLeavesWithTheJob(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					g.Set(t, top)
+					g.SetTopology(t, top)
 					most = 100 * time.Millisecond
 					time.Sleep(time.Second)
 				}

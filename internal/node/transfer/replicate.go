@@ -15,11 +15,11 @@ import (
 
 // newcomers are the members that join a bucket's replicas and were none.
 func newcomers(r *topology.Route) quorum.Mask {
-	return r.Write.Joining.Members &^ r.Write.Present.Members
+	return r.Write.Joining.Members &^ r.Write.Current.Members
 }
 
 // misses reports whether a newcomer to a bucket is away.
-func (m *Mover) misses(route *topology.Route) bool {
+func (m *Migrator) misses(route *topology.Route) bool {
 	fresh := newcomers(route)
 	for i, id := range route.Members {
 		if fresh.Has(i) && id != m.Self && (id == 0 || !m.Reachable(id)) {
@@ -54,8 +54,8 @@ func (c *sender) replicateNodes(ctx context.Context, s *survey, nodes []uint32) 
 		batched, waiting = nil, 0
 		return failed == nil
 	}
-	err := c.Replica.Each(c.b, func(e *store.Entry) bool {
-		n := merkle.Node(e.Hash, c.skip, s.level)
+	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
+		n := merkle.NodeIndex(e.Hash, c.skip, s.level)
 		if _, ok := slices.BinarySearch(nodes, n); !ok {
 			return true
 		}
@@ -78,7 +78,7 @@ func (c *sender) replicateKeys(ctx context.Context, batched []openKey) error {
 	for i := range batched {
 		keys[i] = batched[i].key
 	}
-	if err := c.Replicate(keys); err != nil {
+	if err := c.ReplicateKeys(keys); err != nil {
 		return err
 	}
 	c.heard = nil // there are no more looks
@@ -90,7 +90,7 @@ func (c *sender) replicateKeys(ctx context.Context, batched []openKey) error {
 			continue
 		}
 		f, _, err := c.Replica.Get(c.b, u.hash, u.key, nil)
-		if errors.Is(err, store.ErrDamaged) {
+		if errors.Is(err, store.ErrCorrupt) {
 			continue // the restorer's
 		}
 		if err != nil {

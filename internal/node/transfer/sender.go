@@ -19,7 +19,7 @@ import (
 // sender sends what this node holds of a bucket on its way to the replicas that
 // join it; see docs/decisions/bucket-migration.md.
 type sender struct {
-	*Mover
+	*Migrator
 	b     unkai.Bucket
 	route *topology.Route
 	skip  uint
@@ -58,7 +58,7 @@ func (c *sender) transfer(ctx context.Context) error {
 		return err
 	}
 	all := c.route.Write
-	s, err := c.survey(ctx, c.b, c.route, all.Present.Members|all.Joining.Members, min(t.Depth, maxLevel))
+	s, err := c.survey(ctx, c.b, c.route, all.Current.Members|all.Joining.Members, min(t.Depth, maxLevel))
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (c *sender) transfer(ctx context.Context) error {
 		return err
 	}
 	differ := c.differing(s, nodesOf(s.level))
-	if len(differ) == 0 && !t.Blind && !c.Replica.Tree(c.b).Blind {
+	if len(differ) == 0 && !t.SkippedCorrupt && !c.Replica.TreeInfo(c.b).SkippedCorrupt {
 		c.bytes = c.weigh() // it was sent before, by this node or another one
 		return nil          // the sums know all that this node has accepted
 	}
@@ -114,9 +114,9 @@ func (c *sender) complete(s *survey) error {
 // differing are those of some nodes below which a joining replica that is alive may
 // not hold what this one does, or too few of them do.
 func (c *sender) differing(s *survey, nodes iter.Seq[uint32]) (out []uint32) {
-	enough := quorum.Rule{Present: c.route.Write.Joining}
+	enough := quorum.Rule{Current: c.route.Write.Joining}
 	for n := range nodes {
-		if m := s.equal(n); c.lacking(s, m) != 0 || !enough.Enough(m) {
+		if m := s.equal(n); c.lacking(s, m) != 0 || !enough.IsMet(m) {
 			out = append(out, n)
 		}
 	}
@@ -139,15 +139,15 @@ func (c *sender) lacking(s *survey, m quorum.Mask) (lack quorum.Mask) {
 // what has come to this replica since has the epoch of the bucket or, if it was
 // installed, was chosen too.
 func (c *sender) sendChosen(ctx context.Context, s *survey) error {
-	old := quorum.Rule{Present: c.route.Write.Present}
+	old := quorum.Rule{Current: c.route.Write.Current}
 	c.heard = newSurvey(c.Self, c.route, s.level)
 	p := c.newBatcher()
 	var failed error
-	err := c.Replica.Each(c.b, func(e *store.Entry) bool {
+	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
 		c.bytes += int64(len(e.Key) + len(e.Record.Item.Value))
-		m := s.equal(merkle.Node(e.Hash, c.skip, s.level))
+		m := s.equal(merkle.NodeIndex(e.Hash, c.skip, s.level))
 		lack := c.lacking(s, m)
-		if lack == 0 || len(e.Record.Tail) == 0 && (e.Record.Epoch >= c.route.Since || !old.Enough(m)) {
+		if lack == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= c.route.ChangedEpoch || !old.IsMet(m)) {
 			return true
 		}
 		c.moved++
@@ -165,7 +165,7 @@ func (c *sender) sendChosen(ctx context.Context, s *survey) error {
 
 // weigh is what this node holds of a bucket that is there already, in bytes.
 func (c *sender) weigh() (bytes int64) {
-	err := c.Replica.Each(c.b, func(e *store.Entry) bool {
+	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
 		bytes += int64(len(e.Key) + len(e.Record.Item.Value))
 		return true
 	})

@@ -24,10 +24,10 @@ type growing struct{ *nodetest.Cluster }
 // nobodyWaits has all replicas look for themselves, whatever the others are about to send.
 func (g *growing) nobodyWaits() {
 	for _, n := range g.Nodes {
-		ask := n.Ask
-		n.Ask = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+		ask := n.Send
+		n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 			a, err := ask(ctx, to, q)
-			if q[0] == byte(exchange.AskPending) {
+			if q[0] == byte(exchange.MsgPending) {
 				clear(a)
 			}
 			return a, err
@@ -41,7 +41,7 @@ func grow(t *testing.T, keys int, test func(*testing.T, *growing)) {
 			return &scanned{e, func(unkai.Bucket) {}, func(*store.Write) {}}
 		})}
 		for i := range keys {
-			nodetest.Do(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
+			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
 		}
 		test(t, g)
 	})
@@ -51,9 +51,9 @@ func grow(t *testing.T, keys int, test func(*testing.T, *growing)) {
 func (g *growing) surveys(of unkai.NodeID) *atomic.Int64 {
 	count := new(atomic.Int64)
 	for _, n := range g.Nodes {
-		ask := n.Ask
-		n.Ask = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-			if to == of && q[0] == byte(exchange.AskSurvey) {
+		ask := n.Send
+		n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+			if to == of && q[0] == byte(exchange.MsgLevelDigests) {
 				count.Add(1)
 			}
 			return ask(ctx, to, q)
@@ -67,14 +67,14 @@ func key(i int) []byte { return fmt.Appendf(nil, "key%d", i) }
 // What is chosen is sent as it is, without a round, and by one replica only.
 func TestWhatIsChosenIsSentInBulk(t *testing.T) {
 	grow(t, 500, func(t *testing.T, g *growing) {
-		nodetest.Do(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: key(7)})
-		g.Begin(t)
+		nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: key(7)})
+		g.StartAttach(t)
 		surveys := g.surveys(4)
-		g.Move(t, 3*time.Second)
-		if n := surveys.Load(); int(n) != len(g.Moving()) { // the rest comes with the last answer
-			t.Errorf("the joining node was asked for its sums %d times, for %d buckets", n, len(g.Moving()))
+		g.RunMigrators(t, 3*time.Second)
+		if n := surveys.Load(); int(n) != len(g.MigratingBuckets()) { // the rest comes with the last answer
+			t.Errorf("the joining node was asked for its sums %d times, for %d buckets", n, len(g.MigratingBuckets()))
 		}
-		if said := g.Honest(t); said != 3 {
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 		var sent, rounds, installed int64
@@ -83,7 +83,7 @@ func TestWhatIsChosenIsSentInBulk(t *testing.T) {
 			sent, rounds, installed = sent+s.Sent.Load(), rounds+s.Rounds.Load(), installed+s.Installed.Load()
 		}
 		held := int64(0)
-		for _, b := range g.Moving() {
+		for _, b := range g.MigratingBuckets() {
 			for e, err := range g.Nodes[3].Engine.Scan(b) {
 				was, _, _ := g.Nodes[0].Local.Get(b, e.Hash, e.Key, nil)
 				if err != nil || e.Record.Ballot != was.Record.Ballot || e.Record.Epoch != was.Record.Epoch || e.Record.Tombstone != was.Record.Tombstone {
@@ -103,26 +103,26 @@ func TestWhatIsChosenIsSentInBulk(t *testing.T) {
 func TestCoarseSumsAreAskedForAgain(t *testing.T) {
 	const send, packed = 9, 13
 	grow(t, 500, func(t *testing.T, g *growing) {
-		g.Begin(t)
+		g.StartAttach(t)
 		surveys := g.surveys(4)
 		for _, n := range g.Nodes[:3] {
-			b := g.Moving()[0]
-			if err := n.Local.CountTo(t.Context(), b, 6); err != nil {
+			b := g.MigratingBuckets()[0]
+			if err := n.Local.RebuildTreeToDepth(t.Context(), b, 6); err != nil {
 				t.Fatal(err)
 			}
-			ask := n.Ask
-			n.Ask = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+			ask := n.Send
+			n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 				if to == 4 && (q[0] == send || q[0] == packed) {
-					g.Nodes[3].Local.Unfit(b) // which folds it
+					g.Nodes[3].Local.NeedsRebuild(b) // which folds it
 				}
 				return ask(ctx, to, q)
 			}
 		}
-		g.Move(t, 3*time.Second)
-		if n := surveys.Load(); int(n) != len(g.Moving())+1 {
-			t.Errorf("the joining node was asked for its sums %d times, for %d buckets, one of them folded", n, len(g.Moving()))
+		g.RunMigrators(t, 3*time.Second)
+		if n := surveys.Load(); int(n) != len(g.MigratingBuckets())+1 {
+			t.Errorf("the joining node was asked for its sums %d times, for %d buckets, one of them folded", n, len(g.MigratingBuckets()))
 		}
-		if said := g.Honest(t); said != 3 {
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 	})
@@ -132,18 +132,18 @@ func TestCoarseSumsAreAskedForAgain(t *testing.T) {
 // what becomes of it.
 func TestWhatIsNotChosenIsNotSent(t *testing.T) {
 	grow(t, 50, func(t *testing.T, g *growing) {
-		old := g.Top.Load().Epoch
+		old := g.Topology.Load().Epoch
 		for i := range 100 {
 			g.Accept(t, g.Nodes[i%3], fmt.Sprint("lone", i), "once", 1<<40)
 		}
-		g.Begin(t)
-		g.Move(t, 5*time.Second)
-		if said := g.Honest(t); said != 3 {
+		g.StartAttach(t)
+		g.RunMigrators(t, 5*time.Second)
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 		seen := 0
 		for i := range 100 {
-			r := g.Held(t, g.Nodes[3], fmt.Sprint("lone", i))
+			r := g.StoredRecord(t, g.Nodes[3], fmt.Sprint("lone", i))
 			if r.Ballot != 0 {
 				seen++
 			}
@@ -161,10 +161,10 @@ func TestWhatIsNotChosenIsNotSent(t *testing.T) {
 // round by which the newcomer is sent it, which gives it another ballot, nor after it.
 func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 	grow(t, 50, func(t *testing.T, g *growing) {
-		g.Begin(t)
+		g.StartAttach(t)
 		var on []string // their way
 		for i := range 300 {
-			if key := fmt.Sprint("lone", i); slices.Contains(g.Moving(), g.Call(key).Bucket) {
+			if key := fmt.Sprint("lone", i); slices.Contains(g.MigratingBuckets(), g.NewCall(key).Bucket) {
 				on = append(on, key)
 			}
 		}
@@ -197,9 +197,9 @@ func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 				sentLate.Add(1)
 			}
 		}
-		g.Move(t, 5*time.Second)
-		for i, m := range g.Movers[:3] {
-			if buckets, _ := m.Transferred(); !slices.Equal(buckets, g.Moving()) {
+		g.RunMigrators(t, 5*time.Second)
+		for i, m := range g.Migrators[:3] {
+			if buckets, _ := m.TransferredBuckets(); !slices.Equal(buckets, g.MigratingBuckets()) {
 				t.Errorf("node %d has transferred %v", i+1, buckets)
 			}
 		}
@@ -208,7 +208,7 @@ func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 		}
 		seen := 0
 		for _, key := range on {
-			if g.Held(t, g.Nodes[3], key).Ballot != 0 {
+			if g.StoredRecord(t, g.Nodes[3], key).Ballot != 0 {
 				seen++
 			}
 		}
@@ -250,7 +250,7 @@ func TestWrittenDuringTheCopy(t *testing.T) {
 			return
 		}
 		for i := range 300 {
-			if key := fmt.Sprint("key", i); g.Call(key).Bucket == b {
+			if key := fmt.Sprint("key", i); g.NewCall(key).Bucket == b {
 				g.Accept(t, n, key, "new", late)
 				wrote[b]++
 			}
@@ -258,7 +258,7 @@ func TestWrittenDuringTheCopy(t *testing.T) {
 	}
 	grow(t, 300, func(t *testing.T, all *growing) {
 		g = all
-		g.Begin(t)
+		g.StartAttach(t)
 		for _, n := range g.Nodes[:3] {
 			n.Engine.(*scanned).before = func(b unkai.Bucket) { write(t, n, b) }
 		}
@@ -267,9 +267,9 @@ func TestWrittenDuringTheCopy(t *testing.T) {
 				t.Errorf("%q was sent", w.Key)
 			}
 		}
-		g.Move(t, 10*time.Second)
-		if said := g.Honest(t); said != 3 || len(wrote) != len(g.Moving()) {
-			t.Errorf("%d of 3 replicas have transferred everything, and something was written in %d of %d buckets", said, len(wrote), len(g.Moving()))
+		g.RunMigrators(t, 10*time.Second)
+		if said := g.CheckTransferred(t); said != 3 || len(wrote) != len(g.MigratingBuckets()) {
+			t.Errorf("%d of 3 replicas have transferred everything, and something was written in %d of %d buckets", said, len(wrote), len(g.MigratingBuckets()))
 		}
 	})
 }
@@ -277,32 +277,32 @@ func TestWrittenDuringTheCopy(t *testing.T) {
 // A job that is paused while buckets are sent stops that, and goes on later.
 func TestPauseStopsTheCopy(t *testing.T) {
 	grow(t, 300, func(t *testing.T, g *growing) {
-		g.Begin(t)
+		g.StartAttach(t)
 		var once sync.Once
 		for _, n := range g.Nodes[:3] {
 			n.Engine.(*scanned).before = func(unkai.Bucket) {
 				once.Do(func() {
-					top, err := g.Top.Load().Pause(1)
+					top, err := g.Topology.Load().PauseJob(1)
 					if err != nil {
 						t.Error(err)
 					}
-					g.Set(t, top)
+					g.SetTopology(t, top)
 				})
 			}
 		}
-		g.Move(t, 3*time.Second)
-		for i, m := range g.Movers[:3] {
-			if buckets, _ := m.Transferred(); len(buckets) > 0 {
+		g.RunMigrators(t, 3*time.Second)
+		for i, m := range g.Migrators[:3] {
+			if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
 				t.Errorf("node %d has transferred %v for a paused job", i+1, buckets)
 			}
 		}
-		top, err := g.Top.Load().Resume(2)
+		top, err := g.Topology.Load().ResumeJob(2)
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.Set(t, top)
-		g.Move(t, 3*time.Second)
-		if said := g.Honest(t); said != 3 {
+		g.SetTopology(t, top)
+		g.RunMigrators(t, 3*time.Second)
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 	})
@@ -318,13 +318,13 @@ type slow struct {
 
 type slowDone struct {
 	e    *slow
-	done store.Done
+	done store.WriteCallback
 }
 
 func (d slowDone) WriteDone(w *store.Write) {
 	d.e.mu.Lock()
 	defer d.e.mu.Unlock()
-	w.Done = d.done
+	w.Callback = d.done
 	if d.e.told {
 		d.done.WriteDone(w)
 		return
@@ -332,8 +332,8 @@ func (d slowDone) WriteDone(w *store.Write) {
 	d.e.held = append(d.e.held, func() { d.done.WriteDone(w) })
 }
 
-func (e *slow) Write(w *store.Write)   { w.Done = slowDone{e, w.Done}; e.Engine.Write(w) }
-func (e *slow) Barrier(w *store.Write) { w.Done = slowDone{e, w.Done}; e.Engine.Barrier(w) }
+func (e *slow) Write(w *store.Write)   { w.Callback = slowDone{e, w.Callback}; e.Engine.Write(w) }
+func (e *slow) Barrier(w *store.Write) { w.Callback = slowDone{e, w.Callback}; e.Engine.Barrier(w) }
 
 func (e *slow) sync() {
 	e.mu.Lock()
@@ -348,20 +348,20 @@ func (e *slow) sync() {
 func TestNothingIsTransferredBeforeItIsDurable(t *testing.T) {
 	grow(t, 300, func(t *testing.T, g *growing) {
 		disk := &slow{}
-		g.Wrap = func(e store.Engine) store.Engine { disk.Engine = e; return disk }
-		g.Begin(t)
+		g.WrapEngine = func(e store.Engine) store.Engine { disk.Engine = e; return disk }
+		g.StartAttach(t)
 		g.nobodyWaits()
 		go func() {
 			time.Sleep(5 * time.Second)
-			for i, m := range g.Movers[:3] {
-				if buckets, _ := m.Transferred(); len(buckets) > 0 {
+			for i, m := range g.Migrators[:3] {
+				if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
 					t.Errorf("node %d has transferred %v, and the joining replica's disk has done nothing", i+1, buckets)
 				}
 			}
 			disk.sync()
 		}()
-		g.Move(t, 10*time.Second)
-		if said := g.Honest(t); said != 3 {
+		g.RunMigrators(t, 10*time.Second)
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 	})
@@ -372,20 +372,20 @@ func TestNothingIsTransferredBeforeItIsDurable(t *testing.T) {
 func TestSumsWaitForTheDisk(t *testing.T) {
 	grow(t, 300, func(t *testing.T, g *growing) {
 		disk := &slow{}
-		g.Wrap = func(e store.Engine) store.Engine { disk.Engine = e; return onlyBarriers{disk} }
-		g.Begin(t)
+		g.WrapEngine = func(e store.Engine) store.Engine { disk.Engine = e; return onlyBarriers{disk} }
+		g.StartAttach(t)
 		g.nobodyWaits()
 		go func() {
 			time.Sleep(5 * time.Second)
-			for i, m := range g.Movers[:3] {
-				if buckets, _ := m.Transferred(); len(buckets) > 0 {
+			for i, m := range g.Migrators[:3] {
+				if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
 					t.Errorf("node %d has transferred %v, and the joining replica may lose what its sums tell of", i+1, buckets)
 				}
 			}
 			disk.sync()
 		}()
-		g.Move(t, 10*time.Second)
-		if said := g.Honest(t); said != 3 {
+		g.RunMigrators(t, 10*time.Second)
+		if said := g.CheckTransferred(t); said != 3 {
 			t.Errorf("%d of 3 replicas have transferred everything", said)
 		}
 	})
@@ -420,7 +420,7 @@ func (e *torn) tear(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, er
 	return func(yield func(store.Entry, error) bool) {
 		for t, err := range all {
 			if e.key != "" && string(t.Key) == e.key {
-				t.Record, err = store.Record{}, store.ErrDamaged
+				t.Record, err = store.Record{}, store.ErrCorrupt
 			}
 			if !yield(t, err) {
 				return
@@ -435,27 +435,27 @@ func TestWhatWasDamagedBeforeIsNotTransferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &growing{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &torn{Engine: e} })}
 		for i := range 200 {
-			nodetest.Do(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
+			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
 		}
-		g.Begin(t)
+		g.StartAttach(t)
 		lone := 0
-		for !slices.Contains(g.Moving(), g.Call(fmt.Sprint("lone", lone)).Bucket) {
+		for !slices.Contains(g.MigratingBuckets(), g.NewCall(fmt.Sprint("lone", lone)).Bucket) {
 			lone++
 		}
 		name := fmt.Sprint("lone", lone)
-		b := g.Call(name).Bucket
+		b := g.NewCall(name).Bucket
 		for _, n := range g.Nodes[:3] {
 			n.Engine.(*torn).key = name
 		}
 		g.Accept(t, g.Nodes[2], name, "once", 1<<40)
 		for _, n := range g.Nodes[:3] {
-			if err := n.Local.Count(t.Context(), b); err != nil {
+			if err := n.Local.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}
-		g.Move(t, 5*time.Second)
-		for i, m := range g.Movers[:3] {
-			if buckets, _ := m.Transferred(); slices.Contains(buckets, b) != (i < 2) || len(buckets) < len(g.Moving())-1 {
+		g.RunMigrators(t, 5*time.Second)
+		for i, m := range g.Migrators[:3] {
+			if buckets, _ := m.TransferredBuckets(); slices.Contains(buckets, b) != (i < 2) || len(buckets) < len(g.MigratingBuckets())-1 {
 				t.Errorf("node %d has transferred %v; in bucket %d it has a damaged record: %v", i+1, buckets, b, i == 2)
 			}
 		}

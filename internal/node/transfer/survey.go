@@ -55,13 +55,13 @@ func newSurvey(self unkai.NodeID, route *topology.Route, level int) *survey {
 
 // survey asks those of a bucket's members in who for their sums. Who should answer and
 // does not is an error only where it joins: of the present ones fewer may be enough.
-func (m *Mover) survey(ctx context.Context, b unkai.Bucket, route *topology.Route, who quorum.Mask, level int) (*survey, error) {
+func (m *Migrator) survey(ctx context.Context, b unkai.Bucket, route *topology.Route, who quorum.Mask, level int) (*survey, error) {
 	return m.surveyBut(ctx, b, route, who, level, nil)
 }
 
 // surveyBut is survey without a question to those who have answered already, at that level:
 // of a tree that was folded while it held little there is a deeper one to be had.
-func (m *Mover) surveyBut(ctx context.Context, b unkai.Bucket, route *topology.Route, who quorum.Mask, level int, heard *survey) (*survey, error) {
+func (m *Migrator) surveyBut(ctx context.Context, b unkai.Bucket, route *topology.Route, who quorum.Mask, level int, heard *survey) (*survey, error) {
 	s := newSurvey(m.Self, route, level)
 	levels, errs := s.levels, make([]error, len(s.sums))
 	var wg sync.WaitGroup
@@ -93,14 +93,14 @@ func (m *Mover) surveyBut(ctx context.Context, b unkai.Bucket, route *topology.R
 	return s, nil
 }
 
-func (m *Mover) askSurvey(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int) (int, []uint64, error) {
-	reply, err := m.Exchange(ctx, to, append(exchange.About(exchange.AskSurvey, b, e), byte(level)))
+func (m *Migrator) askSurvey(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int) (int, []uint64, error) {
+	reply, err := m.Call(ctx, to, append(exchange.NewRequest(exchange.MsgLevelDigests, b, e), byte(level)))
 	if err != nil {
 		return 0, nil, err
 	}
-	in := wire.Read(reply)
-	if st := exchange.State(in.U8()); st != exchange.StateOK {
-		return 0, nil, exchange.ErrState
+	in := wire.NewReader(reply)
+	if st := exchange.Status(in.U8()); st != exchange.StatusOK {
+		return 0, nil, exchange.ErrReplicaNotReady
 	}
 	return readSums(in, level)
 }
@@ -119,11 +119,11 @@ func appendSums(b []byte, level int, sums []uint64) []byte {
 // readSums reads those of a level, or of one further up, to the message's end.
 func readSums(in *wire.Reader, level int) (int, []uint64, error) {
 	at := int(in.U8())
-	sums := make([]uint64, in.List(8, 1<<maxLevel))
+	sums := make([]uint64, in.ListLen(8, 1<<maxLevel))
 	for i := range sums {
 		sums[i] = in.U64()
 	}
-	if err := in.End(); err != nil || at > level || len(sums) != 1<<at {
+	if err := in.Finish(); err != nil || at > level || len(sums) != 1<<at {
 		return 0, nil, errors.Join(wire.ErrMalformed, err)
 	}
 	return at, sums, nil
@@ -138,9 +138,9 @@ func (s *survey) read(member int, in *wire.Reader) (err error) {
 	return err
 }
 
-func (m *Mover) serveSurvey(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) serveSurvey(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	level := int(in.U8())
-	if err := in.End(); err != nil || level > maxLevel {
+	if err := in.Finish(); err != nil || level > maxLevel {
 		return nil, errors.Join(wire.ErrMalformed, err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), surveyLimit)
@@ -149,7 +149,7 @@ func (m *Mover) serveSurvey(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return appendSums([]byte{byte(exchange.StateOK)}, at, sums), nil
+	return appendSums([]byte{byte(exchange.StatusOK)}, at, sums), nil
 }
 
 const (
@@ -162,16 +162,16 @@ const (
 // known looks at the sums of a bucket once they are known. Where it holds so little
 // that it costs nothing, its tree has a level then: who has just joined holds next to
 // nothing, and will hold much.
-func (m *Mover) known(ctx context.Context, b unkai.Bucket, level int) (replica.Tree, error) {
+func (m *Migrator) known(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
 	for {
-		t := m.Replica.Tree(b)
-		if t.Known && (t.Depth >= level || t.Records > 8<<level) {
+		t := m.Replica.TreeInfo(b)
+		if t.Built && (t.Depth >= level || t.Records > 8<<level) {
 			return t, nil
 		}
-		if err := m.Replica.CountTo(ctx, b, level); err != nil {
+		if err := m.Replica.RebuildTreeToDepth(ctx, b, level); err != nil {
 			return t, err
 		}
-		if t = m.Replica.Tree(b); t.Known {
+		if t = m.Replica.TreeInfo(b); t.Built {
 			return t, nil
 		}
 		if !exchange.Sleep(ctx, countAgain) { // somebody else is counting it
@@ -182,19 +182,19 @@ func (m *Mover) known(ctx context.Context, b unkai.Bucket, level int) (replica.T
 
 // sumUp are the sums of all nodes of a level of this node's tree, or of one further
 // up. What they sum is durable.
-func (m *Mover) sumUp(ctx context.Context, b unkai.Bucket, level int) (int, []uint64, error) {
+func (m *Migrator) sumUp(ctx context.Context, b unkai.Bucket, level int) (int, []uint64, error) {
 	if _, err := m.known(ctx, b, level); err != nil {
 		return 0, nil, err
 	}
 	for ; level >= 0; level-- {
-		if sums, ok := m.Replica.Sums(nil, b, level, nodesOf(level)); ok {
+		if sums, ok := m.Replica.AppendDigests(nil, b, level, nodesOf(level)); ok {
 			if !slices.ContainsFunc(sums, func(s uint64) bool { return s != 0 }) {
 				return level, sums, nil // who holds nothing does not hold anything durably
 			}
-			return level, sums, m.Replica.Durable()
+			return level, sums, m.Replica.Sync()
 		}
 	}
-	return 0, nil, exchange.ErrState
+	return 0, nil, exchange.ErrReplicaNotReady
 }
 
 // nodesOf are all nodes of a level.

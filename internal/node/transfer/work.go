@@ -11,7 +11,7 @@ import (
 )
 
 // Run works until the context ends.
-func (m *Mover) Run(ctx context.Context) {
+func (m *Migrator) Run(ctx context.Context) {
 	m.init()
 	defer m.running.Wait()
 	for wait := turn; ctx.Err() == nil; {
@@ -49,7 +49,7 @@ type departure struct {
 // work begins what the topology asks for, as far as it can be done now, and does not wait
 // for the end of it: a joining replica may be slow, and others set out meanwhile. It reports
 // whether there are buckets that another replica is to send first.
-func (m *Mover) work(ctx context.Context) (pending bool) {
+func (m *Migrator) work(ctx context.Context) (pending bool) {
 	m.init()
 	top := m.Topology()
 	m.forget(ctx, top)
@@ -85,25 +85,25 @@ func (m *Mover) work(ctx context.Context) (pending bool) {
 // departures are the buckets that this node has not transferred and does not send yet, without
 // those that have failed just now. What it had transferred is looked at again when a newcomer
 // was away since: it lacks what clients wrote meanwhile.
-func (m *Mover) departures(top *topology.Topology) (todo []departure) {
+func (m *Migrator) departures(top *topology.Topology) (todo []departure) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
 		r := top.Route(bucket)
-		if !r.Joining || !slices.Contains(r.Present(), m.Self) {
+		if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 			continue
 		}
 		_, under := m.under[bucket]
 		f := m.failed[bucket]
-		if under || f.since == r.Since && time.Now().Before(f.again) {
+		if under || f.since == r.ChangedEpoch && time.Now().Before(f.again) {
 			continue
 		}
 		if m.send == nil && m.misses(r) {
 			m.transferred.Delete(bucket)
 		}
-		if a, ok := m.transferred.Load(bucket); !ok || a.(arrival).since != r.Since {
-			todo = append(todo, departure{bucket, r.Since, slices.Index(r.Members, m.Self)})
+		if a, ok := m.transferred.Load(bucket); !ok || a.(arrival).since != r.ChangedEpoch {
+			todo = append(todo, departure{bucket, r.ChangedEpoch, slices.Index(r.Members, m.Self)})
 		}
 	}
 	return todo
@@ -111,7 +111,7 @@ func (m *Mover) departures(top *topology.Topology) (todo []departure) {
 
 // begin begins to send buckets, not too many at once. It reports false when no more is to
 // be sent now.
-func (m *Mover) begin(ctx context.Context, todo []departure) bool {
+func (m *Migrator) begin(ctx context.Context, todo []departure) bool {
 	top := m.Topology()
 	for _, d := range todo {
 		if !m.place(ctx, d.bucket) {
@@ -135,7 +135,7 @@ func (m *Mover) begin(ctx context.Context, todo []departure) bool {
 
 // place waits until there is room for one more bucket, and takes it. It reports false when
 // the context has ended before.
-func (m *Mover) place(ctx context.Context, b unkai.Bucket) bool {
+func (m *Migrator) place(ctx context.Context, b unkai.Bucket) bool {
 	for {
 		m.mu.Lock()
 		free := len(m.under) < max(2, atOnce/max(1, len(m.Topology().Nodes)-1))
@@ -157,7 +157,7 @@ func (m *Mover) place(ctx context.Context, b unkai.Bucket) bool {
 	}
 }
 
-func (m *Mover) leave(b unkai.Bucket) {
+func (m *Migrator) leave(b unkai.Bucket) {
 	m.mu.Lock()
 	delete(m.under, b)
 	m.mu.Unlock()
@@ -168,7 +168,7 @@ func (m *Mover) leave(b unkai.Bucket) {
 }
 
 // one tries to send one bucket.
-func (m *Mover) one(ctx context.Context, b unkai.Bucket, since unkai.Epoch) {
+func (m *Migrator) one(ctx context.Context, b unkai.Bucket, since unkai.Epoch) {
 	send := m.send
 	if send == nil {
 		send = m.transferBucket
@@ -195,7 +195,7 @@ func (m *Mover) one(ctx context.Context, b unkai.Bucket, since unkai.Epoch) {
 
 // tell says how many buckets could not be sent since the last time, in one line: there
 // may be thousands. It reports whether some could not, and whether some are being sent.
-func (m *Mover) tell() (failed, busy bool) {
+func (m *Migrator) tell() (failed, busy bool) {
 	m.mu.Lock()
 	n, last := m.failures, m.last
 	m.failures, m.last = 0, nil

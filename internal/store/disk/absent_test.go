@@ -21,7 +21,7 @@ func TestANewKeyIsSearchedForOnce(t *testing.T) {
 	if f, err := e.Head(0, 1, key); err != nil || f.Record.Ballot != 0 {
 		t.Fatal(f, err)
 	}
-	e.Write(&store.Write{Hash: 1, Key: key, Record: crashRecord("new", 1<<16), Done: done})
+	e.Write(&store.Write{Hash: 1, Key: key, Record: crashRecord("new", 1<<16), Callback: done})
 	if err := done.wait(); err != nil || searches != 1 {
 		t.Errorf("%d searches: %v", searches, err)
 	}
@@ -30,12 +30,12 @@ func TestANewKeyIsSearchedForOnce(t *testing.T) {
 // What was absent is found once it is there, though the cache does not have it; and so is
 // another key of the same hash.
 func TestAbsenceEnds(t *testing.T) {
-	for name, write := range map[string]func(*Engine, store.Entry, store.Done){
-		"alone": func(e *Engine, x store.Entry, done store.Done) {
-			e.Write(&store.Write{Hash: x.Hash, Key: x.Key, Record: x.Record, Done: done})
+	for name, write := range map[string]func(*Engine, store.Entry, store.WriteCallback){
+		"alone": func(e *Engine, x store.Entry, done store.WriteCallback) {
+			e.Write(&store.Write{Hash: x.Hash, Key: x.Key, Record: x.Record, Callback: done})
 		},
-		"in a run": func(e *Engine, x store.Entry, done store.Done) {
-			e.WriteNew(0, []store.Entry{x}, nil, &store.Write{Done: done})
+		"in a run": func(e *Engine, x store.Entry, done store.WriteCallback) {
+			e.WriteNew(0, []store.Entry{x}, nil, &store.Write{Callback: done})
 		},
 	} {
 		e := mustOpen(t, small(vfs.NewMem()))
@@ -50,7 +50,7 @@ func TestAbsenceEnds(t *testing.T) {
 			t.Fatal("it is there before it is written")
 		}
 		rec, done := crashRecord("key", 1<<16), newWaiter()
-		rec.Item.Value = make([]byte, e.cfg.Cache/shardCount) // too much for the cache
+		rec.Item.Value = make([]byte, e.cfg.CacheBytes/shardCount) // too much for the cache
 		write(e, store.Entry{Hash: 1, Key: []byte("key"), Record: rec}, done)
 		if err := done.wait(); err != nil {
 			t.Fatal(err)

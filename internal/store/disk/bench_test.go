@@ -47,19 +47,19 @@ func noise(n int) []byte {
 }
 
 // loaded is a store of n records of 100 bytes.
-func loaded(b *testing.B, n int, cache int64, policy Sync) *Engine {
-	e := mustOpen(b, Config{Dir: b.TempDir(), Cache: cache, Reserve: 1, Log: silent, Sync: policy})
+func loaded(b *testing.B, n int, cache int64, policy SyncPolicy) *Engine {
+	e := mustOpen(b, Config{Dir: b.TempDir(), CacheBytes: cache, ReserveBytes: 1, Log: silent, Sync: policy})
 	b.Cleanup(func() { mustClose(b, e) })
 	all := noise(1 << 16)
 	var key []byte
 	writes := make([]store.Write, 4096)
 	for i := range writes {
-		writes[i].Done = make(signal, 1)
+		writes[i].Callback = make(signal, 1)
 	}
 	for i := range n + len(writes) {
 		w := &writes[i%len(writes)]
 		if i >= len(writes) && i-len(writes) < n {
-			<-w.Done.(signal)
+			<-w.Callback.(signal)
 			if w.Err != nil {
 				b.Fatal(w.Err)
 			}
@@ -98,7 +98,7 @@ func cpu(b *testing.B) func() {
 
 func BenchmarkGetCached(b *testing.B) {
 	const n = 100_000
-	e := loaded(b, n, 256<<20, Off)
+	e := loaded(b, n, 256<<20, SyncOff)
 	defer cpu(b)()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
@@ -118,7 +118,7 @@ func BenchmarkGetCached(b *testing.B) {
 
 func BenchmarkGetUncached(b *testing.B) {
 	const n = 1_000_000
-	e := loaded(b, n, 64<<20, Off)
+	e := loaded(b, n, 64<<20, SyncOff)
 	if err := errors.Join(e.db.Flush(), e.db.Compact(b.Context(), []byte{0}, []byte{255}, false)); err != nil {
 		b.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func BenchmarkGetUncached(b *testing.B) {
 // BenchmarkGetAbsent asks for keys that are not there, as a first write does.
 func BenchmarkGetAbsent(b *testing.B) {
 	const n = 1_000_000
-	e := loaded(b, n, 64<<20, Off)
+	e := loaded(b, n, 64<<20, SyncOff)
 	if err := errors.Join(e.db.Flush(), e.db.Compact(b.Context(), []byte{0}, []byte{255}, false)); err != nil {
 		b.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func BenchmarkGetAbsent(b *testing.B) {
 func BenchmarkSyncedWriters(b *testing.B) {
 	for _, writers := range []int{1, 64, 256, 1024} {
 		b.Run(fmt.Sprint(writers), func(b *testing.B) {
-			benchWriters(b, loaded(b, 100_000, 256<<20, Always), writers, 100_000)
+			benchWriters(b, loaded(b, 100_000, 256<<20, SyncAlways), writers, 100_000)
 		})
 	}
 }
@@ -182,7 +182,7 @@ func benchWriters(b *testing.B, e *Engine, writers, keys int) {
 	b.ReportAllocs()
 	parallel(writers, b.N, func(worker, n int) {
 		done := make(signal, 1)
-		w := &store.Write{Done: done}
+		w := &store.Write{Callback: done}
 		var key []byte
 		x := uint64(worker)
 		for range n {
@@ -191,7 +191,7 @@ func benchWriters(b *testing.B, e *Engine, writers, keys int) {
 			i := (x>>33)%uint64(keys/writers)*uint64(writers) + uint64(worker)
 			key, w.Bucket, w.Hash = benchKey(key, i)
 			old := ballots[i].Load()
-			w.Key, w.Expect, w.Promised, w.Record = key, unkai.Ballot(old), unkai.Ballot(old), benchRecord(unkai.Ballot(old+1<<16), all[x>>48:][:100])
+			w.Key, w.ExpectedBallot, w.ExpectedPromise, w.Record = key, unkai.Ballot(old), unkai.Ballot(old), benchRecord(unkai.Ballot(old+1<<16), all[x>>48:][:100])
 			ballots[i].Store(old + 1<<16)
 			e.Write(w)
 			<-done
@@ -210,9 +210,9 @@ func BenchmarkSyncedTerms(b *testing.B) {
 	for _, writers := range []int{1, 64, 1024} {
 		for _, terms := range []int{0, 1} {
 			b.Run(fmt.Sprintf("writers=%d/terms=%d", writers, terms), func(b *testing.B) {
-				e := loaded(b, 100_000, 256<<20, Always)
+				e := loaded(b, 100_000, 256<<20, SyncAlways)
 				if terms > 0 {
-					e.SetTerms(byValue)
+					e.SetIndexer(byValue)
 				}
 				benchWriters(b, e, writers, 100_000)
 			})
@@ -226,7 +226,7 @@ func BenchmarkPebbleWriters(b *testing.B) {
 	for _, writers := range []int{1, 64, 256} {
 		b.Run(fmt.Sprint(writers), func(b *testing.B) {
 			const keys = 100_000
-			e := loaded(b, keys, 256<<20, Always)
+			e := loaded(b, keys, 256<<20, SyncAlways)
 			v := noise(100)
 			defer cpu(b)()
 			b.ReportAllocs()

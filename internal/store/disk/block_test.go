@@ -32,7 +32,7 @@ func TestLongBlocksAreCheckedFirst(t *testing.T) {
 		values[fmt.Sprintf("plain %d", size)] = bytes.Repeat([]byte("plain text "), size/11+1)[:size]
 	}
 	for key, value := range values {
-		w := store.Write{Bucket: bucket, Hash: testHash(key), Key: []byte(key), Record: benchRecord(1<<16, value), Done: d}
+		w := store.Write{Bucket: bucket, Hash: testHash(key), Key: []byte(key), Record: benchRecord(1<<16, value), Callback: d}
 		e.Write(&w)
 		if err := d.wait(); err != nil {
 			t.Fatal(err)
@@ -61,7 +61,7 @@ func TestLongBlocksAreCheckedFirst(t *testing.T) {
 		switch {
 		case key != hurt && (err != nil || !bytes.Equal(v, value)):
 			t.Errorf("%s is read as %d bytes: %v", key, len(v), err)
-		case key == hurt && (!errors.Is(err, store.ErrDamaged) || !pebble.IsCorruptionError(err) || !strings.Contains(err.Error(), "the block at")):
+		case key == hurt && (!errors.Is(err, store.ErrCorrupt) || !pebble.IsCorruptionError(err) || !strings.Contains(err.Error(), "the block at")):
 			t.Errorf("%s, which is damaged, is read as %d bytes: %v", key, len(v), err)
 		}
 	}

@@ -100,7 +100,7 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 		size += len(r.data)
 	}
 	// Under a weak policy the log may lose what the tables follow on, and syncs are dear.
-	if size < g.many || e.cfg.Sync != Always || g.crowded.Load() {
+	if size < g.many || e.cfg.Sync != SyncAlways || g.crowded.Load() {
 		return runs, sum, nil
 	}
 	// What was dropped or purged there and is in a memtable still goes before a table: the
@@ -153,7 +153,7 @@ func (e *Engine) bring(runs []*run, before counts) (rest []*run, sum counts, err
 	e.clearStray()
 	switch {
 	case e.broken.Load():
-		return nil, counts{}, store.ErrBroken
+		return nil, counts{}, store.ErrFailed
 	case isFull(err):
 		e.warn("no disk space for an SSTable", "err", err, "hint", "free some disk space")
 		e.space.look()

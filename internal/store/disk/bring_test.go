@@ -79,7 +79,7 @@ func writeNext(e *Engine, l *ledger, key string) {
 	l.written[key] = next
 	e.Write(&store.Write{
 		Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-		Expect: old, Promised: old, Record: crashRecord(key, next), Done: l,
+		ExpectedBallot: old, ExpectedPromise: old, Record: crashRecord(key, next), Callback: l,
 	})
 }
 
@@ -97,7 +97,7 @@ func bringSome(e *Engine, l *ledger) {
 
 // bringPart notes of which keys nothing was written: it is told of the rest only.
 func bringPart(e *Engine, l *ledger, b unkai.Bucket, part []store.Entry, d bringing) {
-	left := e.WriteNew(b, part, nil, &store.Write{Done: d})
+	left := e.WriteNew(b, part, nil, &store.Write{Callback: d})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range left {
@@ -289,7 +289,7 @@ func testTablesFail(t *testing.T, p *trap, whole bool, bring func(*Engine, *ledg
 	p.armed.Store(true)
 	bring(e, l)
 	d := newWaiter()
-	e.Barrier(&store.Write{Done: d})
+	e.Barrier(&store.Write{Callback: d})
 	err := d.wait()
 	p.armed.Store(false)
 	if whole && (err != nil || e.broken.Load()) {
@@ -298,7 +298,7 @@ func testTablesFail(t *testing.T, p *trap, whole bool, bring func(*Engine, *ledg
 	if s := stray(t, mem); whole && len(s) > 0 {
 		t.Errorf("left over: %v", s)
 	}
-	if err := e.Close(); e.broken.Load() != errors.Is(err, store.ErrBroken) { // background work may have broken it
+	if err := e.Close(); e.broken.Load() != errors.Is(err, store.ErrFailed) { // background work may have broken it
 		t.Error(err)
 	}
 	e = mustOpen(t, small(mem))
@@ -315,10 +315,10 @@ func TestTablesAndDrops(t *testing.T) {
 	e := eager(mustOpen(t, small(mem)))
 	for range 3 {
 		all, d := brought(l, 3, 0, 50)
-		if left := e.WriteNew(3, all, nil, &store.Write{Done: d}); len(left) > 0 {
+		if left := e.WriteNew(3, all, nil, &store.Write{Callback: d}); len(left) > 0 {
 			t.Fatal(left)
 		}
-		if err := e.Drop(3); err != nil {
+		if err := e.DropBucket(3); err != nil {
 			t.Fatal(err)
 		}
 		if st := e.Stats(); st.Items+st.Tombstones+st.Bytes != 0 {
@@ -327,7 +327,7 @@ func TestTablesAndDrops(t *testing.T) {
 		checkCounts(t, e)
 	}
 	all, d := brought(l, 3, 0, 50)
-	e.WriteNew(3, all, nil, &store.Write{Done: d})
+	e.WriteNew(3, all, nil, &store.Write{Callback: d})
 	barrier(t, e)
 	crashed := mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, e)
@@ -352,7 +352,7 @@ func TestTablesCountTombstones(t *testing.T) {
 		}
 		all = append(all, store.Entry{Hash: hash, Key: []byte("k"), Record: rec})
 	}
-	e.WriteNew(1, all, nil, &store.Write{Done: done})
+	e.WriteNew(1, all, nil, &store.Write{Callback: done})
 	if w := <-done; w.Err != nil || e.tables.made.Load() == 0 {
 		t.Fatal(w.Err, e.tables.made.Load())
 	}
@@ -378,7 +378,7 @@ func TestTablesStay(t *testing.T) {
 		for i := range n {
 			all = append(all, store.Entry{Hash: from + i*step, Key: []byte("k"), Record: benchRecord(at, []byte("v"))})
 		}
-		if left := e.WriteNew(b, all, nil, &store.Write{Done: done}); len(left) > 0 {
+		if left := e.WriteNew(b, all, nil, &store.Write{Callback: done}); len(left) > 0 {
 			t.Fatal(left)
 		}
 	}
@@ -399,7 +399,7 @@ func TestTablesStay(t *testing.T) {
 	group(2, func() { bring(1, 1000, 1, 100); bring(2, 1000, 1, 100) }, 2)                // bucket 2 begins there
 	group(2, func() { bring(1, 5000, 10, 100); bring(1, 5005, 10, 100); bring(6, 0, 1, 100) }, 3)
 	group(0, func() { bring(6, 1<<40, 1, 0) }, 1)
-	e.Write(&store.Write{Bucket: 4, Hash: 500, Key: []byte("k"), Record: benchRecord(at, nil), Done: done})
+	e.Write(&store.Write{Bucket: 4, Hash: 500, Key: []byte("k"), Record: benchRecord(at, nil), Callback: done})
 	<-done
 	group(1, func() { bring(4, 600, 1, 100); bring(4, 499, 2, 2) }, 2) // the second has it among its own
 	m := e.db.Metrics()
@@ -416,7 +416,7 @@ func TestTablesNotMade(t *testing.T) {
 		"little of a bucket": func(e *Engine) { e.tables.least = 1 << 20 },
 		"little at all":      func(e *Engine) { e.tables.many = 1 << 20 },
 		"crowded":            func(e *Engine) { e.tables.spared.Store(-smallTables - 1); e.used() },
-		"weak policy":        func(e *Engine) { e.cfg.Sync = Interval },
+		"weak policy":        func(e *Engine) { e.cfg.Sync = SyncInterval },
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := eager(mustOpen(t, small(vfs.NewMem())))
@@ -452,7 +452,7 @@ func TestTablesBesideUnreadable(t *testing.T) {
 		e := eager(mustOpen(t, small(mem)))
 		for _, b := range []unkai.Bucket{5, 6} { // who opens the store looks at the last
 			all, d := brought(l, b, 0, 50)
-			e.WriteNew(b, all, nil, &store.Write{Done: d})
+			e.WriteNew(b, all, nil, &store.Write{Callback: d})
 			barrier(t, e)
 		}
 		mustClose(t, e)
@@ -475,7 +475,7 @@ func TestTablesBesideUnreadable(t *testing.T) {
 		held(e, func() {
 			for _, b := range c.to {
 				all, d := brought(l, b, 0, 50)
-				if left := e.WriteNew(b, all, nil, &store.Write{Done: d}); len(left) > 0 {
+				if left := e.WriteNew(b, all, nil, &store.Write{Callback: d}); len(left) > 0 {
 					t.Error(left)
 				}
 			}
@@ -514,24 +514,24 @@ func TestTablesFindBadAndFull(t *testing.T) {
 	b := &badAndFull{}
 	e := eager(mustOpen(t, small(errorfs.Wrap(vfs.NewMem(), b))))
 	done := make(toldTo, 3)
-	e.Write(&store.Write{Bucket: 4, Hash: 1, Key: []byte("k"), Record: benchRecord(1<<16, nil), Done: done})
+	e.Write(&store.Write{Bucket: 4, Hash: 1, Key: []byte("k"), Record: benchRecord(1<<16, nil), Callback: done})
 	<-done
 	b.armed.Store(true)
 	held(e, func() {
 		for _, bucket := range []unkai.Bucket{3, 5} {
 			all, _ := brought(newLedger(), bucket, 0, 50)
-			e.WriteNew(bucket, all, nil, &store.Write{Done: done})
+			e.WriteNew(bucket, all, nil, &store.Write{Callback: done})
 		}
 	})
 	for range 2 {
-		if w := <-done; !errors.Is(w.Err, store.ErrBroken) {
+		if w := <-done; !errors.Is(w.Err, store.ErrFailed) {
 			t.Error(w.Err)
 		}
 	}
 	if n := b.n.Load(); n != 2 {
 		t.Errorf("%d tables were synced", n)
 	}
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
 	}
 }
@@ -547,12 +547,12 @@ func TestTablesWaitForNoFlush(t *testing.T) {
 	defer p.armed.Store(false) // or the store would not close
 	limit := time.Now().Add(time.Minute)
 	for i := 0; i < 8 || !p.sprung.Load() && time.Now().Before(limit); i++ { // flushes take their time
-		if err := e.Drop(3); err != nil {
+		if err := e.DropBucket(3); err != nil {
 			t.Fatal(err)
 		}
 		all, _ := brought(newLedger(), 3, 0, 50)
 		done := make(toldTo, 1)
-		if left := e.WriteNew(3, all, nil, &store.Write{Done: done}); len(left) > 0 {
+		if left := e.WriteNew(3, all, nil, &store.Write{Callback: done}); len(left) > 0 {
 			t.Fatal(left)
 		}
 		select {
@@ -579,7 +579,7 @@ func TestTablesCountedAtTheEnd(t *testing.T) {
 			all, _ = brought(newLedger(), 5, 0, 50)
 		}
 		done := make(toldTo, 1)
-		e.WriteNew(unkai.Bucket(all[0].Hash%storetest.Buckets), all, nil, &store.Write{Done: done})
+		e.WriteNew(unkai.Bucket(all[0].Hash%storetest.Buckets), all, nil, &store.Write{Callback: done})
 		<-done
 		if crash {
 			left := mem.CrashClone(vfs.CrashCloneCfg{})

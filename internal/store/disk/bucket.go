@@ -15,10 +15,10 @@ import (
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] { return e.ScanRanges(b, whole) }
 
 // whole is every hash.
-var whole = []store.Range{{First: 0, Last: math.MaxUint64}}
+var whole = []store.HashRange{{First: 0, Last: math.MaxUint64}}
 
 // ScanRanges implements store.Ranged.
-func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		s, err := e.snapshot(b)
 		if err != nil {
@@ -71,7 +71,7 @@ func (s *snapshot) Close() error { return s.view.Close() }
 
 // walk yields the records of a bucket, those of some ranges of hashes, in the order of
 // hashes and keys.
-func (e *Engine) walk(r pebble.Reader, b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (e *Engine) walk(r pebble.Reader, b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		from, to := bucketRange(b)
 		it, err := r.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
@@ -85,7 +85,7 @@ func (e *Engine) walk(r pebble.Reader, b unkai.Bucket, ranges []store.Range) ite
 			key = appendRecordKey(key[:0], b, r.First, nil)
 			for it.SeekGE(key); it.Valid(); it.Next() {
 				if e.broken.Load() {
-					yield(store.Entry{}, store.ErrBroken)
+					yield(store.Entry{}, store.ErrFailed)
 					return
 				}
 				if hash, _, ok := splitRecordKey(it.Key()); ok && hash > r.Last {
@@ -106,7 +106,7 @@ func (e *Engine) walk(r pebble.Reader, b unkai.Bucket, ranges []store.Range) ite
 func (e *Engine) entry(it *pebble.Iterator) (store.Entry, error) {
 	hash, key, ok := splitRecordKey(it.Key())
 	if !ok {
-		return store.Entry{}, e.damage(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrDamaged, len(it.Key())))
+		return store.Entry{}, e.damage(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrCorrupt, len(it.Key())))
 	}
 	raw, err := it.ValueAndErr()
 	if err != nil {

@@ -20,7 +20,7 @@ const (
 	bulkTries = 3
 )
 
-var _ store.Bulk = (*Engine)(nil)
+var _ store.BulkWriter = (*Engine)(nil)
 
 // WriteNew implements store.Bulk. New keys that come in the pebble's order need one
 // iterator together in place of a search each, and go to the batch as they are. What was
@@ -107,7 +107,7 @@ func (k *bulk) sort() {
 		t := &k.entries[i]
 		g := &k.glances[i]
 		g.mixed = mix(k.bucket, t.Hash)
-		if len(t.Key) > maxKeyLength || t.Record.Check() != nil {
+		if len(t.Key) > maxKeyLength || t.Record.Validate() != nil {
 			g.fate = fateKnown
 		}
 		k.ends[shardOf(g.mixed)]++

@@ -26,13 +26,13 @@ func TestWrittenBeneathWriteNew(t *testing.T) {
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}
 	done := make(toldTo, 2)
-	first := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec(2), Done: done}
+	first := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec(2), Callback: done}
 	e.loaded = func() {
 		e.loaded = nil
 		e.Write(first)
 	}
 	all := []store.Entry{{Hash: 1, Key: []byte("k"), Record: rec(1)}, {Hash: 2, Key: []byte("k"), Record: rec(1)}}
-	left := e.WriteNew(1, all, nil, &store.Write{Done: done})
+	left := e.WriteNew(1, all, nil, &store.Write{Callback: done})
 	for range 2 {
 		if w := <-done; w.Err != nil {
 			t.Error(w.Err)
@@ -57,11 +57,11 @@ func TestWriteNewBeneathWrite(t *testing.T) {
 	done := make(toldTo, 2)
 	e.loaded = func() {
 		e.loaded = nil
-		if left := e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec}}, nil, &store.Write{Done: done}); len(left) > 0 {
+		if left := e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec}}, nil, &store.Write{Callback: done}); len(left) > 0 {
 			t.Error(left)
 		}
 	}
-	w := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec, Done: done}
+	w := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec, Callback: done}
 	e.Write(w)
 	for range 2 {
 		<-done
@@ -85,7 +85,7 @@ func TestWriteNewIsDurable(t *testing.T) {
 		all = append(all, store.Entry{Hash: hash, Key: []byte("k"), Record: rec})
 	}
 	done := make(toldTo, 1)
-	if left := e.WriteNew(1, all, nil, &store.Write{Done: done}); len(left) > 0 {
+	if left := e.WriteNew(1, all, nil, &store.Write{Callback: done}); len(left) > 0 {
 		t.Fatal(left)
 	}
 	if w := <-done; w.Err != nil {
@@ -131,8 +131,8 @@ func TestLaterThanWriteNew(t *testing.T) {
 	}()
 	<-began // nothing is committed now
 	d := looksAtOnce{e, make(chan unkai.Ballot, 1)}
-	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec(1)}}, nil, &store.Write{Done: make(toldTo, 1)})
-	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Expect: rec(1).Ballot, Promised: rec(1).Ballot, Record: rec(2), Done: d})
+	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec(1)}}, nil, &store.Write{Callback: make(toldTo, 1)})
+	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: rec(1).Ballot, ExpectedPromise: rec(1).Ballot, Record: rec(2), Callback: d})
 	close(release)
 	if b := <-d.found; b != rec(2).Ballot {
 		t.Errorf("it is at %v again", b)
@@ -151,12 +151,12 @@ func TestWriteNewIsCountedAtOnce(t *testing.T) {
 	<-began // nothing is committed now
 	at, done := unkai.MakeBallot(1, 1), make(toldTo, 2)
 	item := store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: []byte("v"), CAS: uint64(at)}}
-	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: item}, {Hash: 3, Key: []byte("k"), Record: item}}, nil, &store.Write{Done: done})
+	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: item}, {Hash: 3, Key: []byte("k"), Record: item}}, nil, &store.Write{Callback: done})
 	if st := e.Stats(); st.Items != 2 || st.Bytes != 4 || st.Writes != 2 {
 		t.Errorf("%+v", st)
 	}
 	gone := store.Record{Ballot: at + 1, Promise: at + 1, Tombstone: true}
-	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Expect: at, Promised: at, Record: gone, Done: done})
+	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: at, ExpectedPromise: at, Record: gone, Callback: done})
 	for range 2 {
 		if st := e.Stats(); st.Items != 1 || st.Tombstones != 1 || st.Bytes != 2 {
 			t.Errorf("%+v", st)
@@ -186,7 +186,7 @@ func TestWriteNewIsBounded(t *testing.T) {
 		for i := range all {
 			all[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: make([]byte, value), CAS: uint64(at)}}}
 		}
-		return e.WriteNew(b, all, nil, &store.Write{Done: done})
+		return e.WriteNew(b, all, nil, &store.Write{Callback: done})
 	}
 	bring(0, 10)
 	if n := e.waiting.Load(); n < 40*bulkMost || n > 80*bulkMost {
@@ -226,18 +226,18 @@ func TestWriteNewInDoubt(t *testing.T) {
 			e := mustOpen(t, small(errorfs.Wrap(vfs.NewMem(), p)))
 			after := before(e, p)
 			done := make(toldTo, 2)
-			e.WriteNew(1, all, nil, &store.Write{Done: done})
+			e.WriteNew(1, all, nil, &store.Write{Callback: done})
 			after()
-			if w := <-done; !errors.Is(w.Err, store.ErrBroken) {
+			if w := <-done; !errors.Is(w.Err, store.ErrFailed) {
 				t.Error(w.Err)
 			}
-			if left := e.WriteNew(1, all, nil, &store.Write{Done: done}); len(left) != 1 {
+			if left := e.WriteNew(1, all, nil, &store.Write{Callback: done}); len(left) != 1 {
 				t.Error("a broken store takes something")
 			}
 			if w := <-done; w.Err != nil {
 				t.Error("what was refused is in doubt:", w.Err)
 			}
-			if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+			if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 				t.Error(err)
 			}
 			if len(done) > 0 {

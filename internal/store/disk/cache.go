@@ -87,7 +87,7 @@ func (t cacheEntry) size() int             { return int(binary.LittleEndian.Uint
 func (t cacheEntry) recordLen() int        { return int(binary.LittleEndian.Uint32(t[4:])) }
 func (t cacheEntry) hash() uint64          { return binary.LittleEndian.Uint64(t[8:]) }
 func (t cacheEntry) ballot() unkai.Ballot  { return unkai.Ballot(binary.LittleEndian.Uint64(t[16:])) }
-func (t cacheEntry) promise() unkai.Ballot { return store.PromiseOf(t.record()) }
+func (t cacheEntry) promise() unkai.Ballot { return store.PeekPromise(t.record()) }
 func (t cacheEntry) gen() uint32           { return binary.LittleEndian.Uint32(t[24:]) }
 func (t cacheEntry) accessed() uint32      { return binary.LittleEndian.Uint32(t[28:]) }
 func (t cacheEntry) setAccessed(at uint32) { binary.LittleEndian.PutUint32(t[28:], at) }

@@ -33,7 +33,7 @@ func tell(w *store.Write, err error) (told int) {
 	for ; w != nil; told++ {
 		next := w.Next
 		w.Next, w.Err = nil, err
-		w.Done.WriteDone(w)
+		w.Callback.WriteDone(w)
 		w = next
 	}
 	return told
@@ -294,7 +294,7 @@ func (e *Engine) once(b *pebble.Batch) error {
 	e.space.wrote(int64(b.Len()))
 	err := e.db.Apply(b, pebble.Sync)
 	if e.broken.Load() {
-		return store.ErrBroken
+		return store.ErrFailed
 	}
 	if err != nil {
 		return fmt.Errorf("writing to the WAL: %w", err)
@@ -317,6 +317,6 @@ func (e *Engine) exclusive(f func() error) error {
 	case err := <-j.done:
 		return err
 	case <-e.brokenDown:
-		return store.ErrBroken
+		return store.ErrFailed
 	}
 }

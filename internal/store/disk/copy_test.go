@@ -42,7 +42,7 @@ func benchCopy(b *testing.B, size, buckets, records, many int, dropped bool) {
 	for b.Loop() {
 		b.StopTimer()
 		cfg := small(nil)
-		cfg.Dir, cfg.Cache, cfg.Buckets = b.TempDir(), 64<<20, 1024
+		cfg.Dir, cfg.CacheBytes, cfg.Buckets = b.TempDir(), 64<<20, 1024
 		e := mustOpen(b, cfg)
 		e.tables.many = many
 		if dropped {
@@ -116,7 +116,7 @@ func copyBucket(b *testing.B, e *Engine, k unkai.Bucket, records, size int, valu
 	done := make(toldTo, 1)
 	for len(all) > 0 {
 		n := min(len(all), message/(size+60))
-		_ = e.WriteNew(k, all[:n], nil, &store.Write{Done: done}) // a few are to be written one by one
+		_ = e.WriteNew(k, all[:n], nil, &store.Write{Callback: done}) // a few are to be written one by one
 		if w := <-done; w.Err != nil {
 			b.Error(w.Err)
 		}

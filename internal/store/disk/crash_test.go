@@ -71,7 +71,7 @@ func (l *ledger) drop(e *Engine, b unkai.Bucket) error {
 		}
 	}
 	l.mu.Unlock()
-	if err := e.Drop(b); err != nil {
+	if err := e.DropBucket(b); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -106,7 +106,7 @@ func testHash(key string) uint64 {
 func crashRecord(key string, b unkai.Ballot) store.Record {
 	r := store.Record{Ballot: b, Promise: b, Epoch: 7}
 	if b.Counter()%4 == 0 {
-		r.Tail = fmt.Appendf(nil, "the tail of %s@%v", key, b)
+		r.CausalMeta = fmt.Appendf(nil, "the tail of %s@%v", key, b)
 	}
 	if b.Counter()%3 == 0 {
 		r.Tombstone = true
@@ -138,14 +138,14 @@ func scrawl(e *Engine, l *ledger, rng *rand.Rand) {
 	h := testHash(key)
 	e.Write(&store.Write{
 		Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-		Expect: old, Promised: old, Record: crashRecord(key, b), Done: l,
+		ExpectedBallot: old, ExpectedPromise: old, Record: crashRecord(key, b), Callback: l,
 	})
 }
 
 func barrier(t testing.TB, e *Engine) {
 	t.Helper()
 	d := newWaiter()
-	e.Barrier(&store.Write{Done: d})
+	e.Barrier(&store.Write{Callback: d})
 	if err := d.wait(); err != nil {
 		t.Fatal(err)
 	}
@@ -167,8 +167,8 @@ func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Bal
 		}
 		if got != 0 {
 			want := crashRecord(key, got)
-			if string(f.Record.Item.Value) != string(want.Item.Value) || string(f.Record.Tail) != string(want.Tail) || f.Record.Tombstone != want.Tombstone {
-				t.Errorf("%s at %v has the value %.40q and the tail %q", key, got, f.Record.Item.Value, f.Record.Tail)
+			if string(f.Record.Item.Value) != string(want.Item.Value) || string(f.Record.CausalMeta) != string(want.CausalMeta) || f.Record.Tombstone != want.Tombstone {
+				t.Errorf("%s at %v has the value %.40q and the tail %q", key, got, f.Record.Item.Value, f.Record.CausalMeta)
 			}
 		}
 	}
@@ -196,19 +196,19 @@ func checkCounts(t *testing.T, e *Engine) {
 // TestPowerCut cuts the power at many moments, with some of what was not synced
 // on the disk and some not.
 func TestPowerCut(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval, Off} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) { testPowerCut(t, policy) })
 	}
 }
 
-func testPowerCut(t *testing.T, policy Sync) {
+func testPowerCut(t *testing.T, policy SyncPolicy) {
 	for seed := range rounds(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
 		for range 1 + rng.IntN(3) { // lives
 			cfg := small(mem)
-			cfg.Sync, cfg.Interval = policy, time.Millisecond
+			cfg.Sync, cfg.SyncInterval = policy, time.Millisecond
 			e := mustOpen(t, cfg)
 			scribble(t, e, l, rng, 1+rng.IntN(200))
 			if rng.IntN(3) == 0 {
@@ -218,7 +218,7 @@ func testPowerCut(t *testing.T, policy Sync) {
 				scribble(t, e, l, rng, rng.IntN(100))
 			}
 			acked := l.snapshot()
-			if policy != Always {
+			if policy != SyncAlways {
 				clear(acked) // what this policy promises is tested elsewhere
 			}
 			crashed := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
@@ -255,13 +255,13 @@ func testPowerCut(t *testing.T, policy Sync) {
 // the system is all there, and that is all that was acknowledged, whatever the
 // policy.
 func TestKill(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval, Off} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			for seed := range rounds(20, 5) {
 				rng := rand.New(rand.NewPCG(uint64(seed), 1))
 				mem := vfs.NewCrashableMem()
 				cfg := small(mem)
-				cfg.Sync, cfg.Interval = policy, time.Hour
+				cfg.Sync, cfg.SyncInterval = policy, time.Hour
 				e := mustOpen(t, cfg)
 				l := newLedger()
 				scribble(t, e, l, rng, 1+rng.IntN(300))
@@ -282,7 +282,7 @@ func TestKill(t *testing.T) {
 func TestInterval(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	cfg := small(mem)
-	cfg.Sync, cfg.Interval = Interval, time.Hour
+	cfg.Sync, cfg.SyncInterval = SyncInterval, time.Hour
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	l := newLedger()
@@ -315,7 +315,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 		for i := range 20 {
 			s := step{unkai.MakeBallot(uint64(i+1), 2), fmt.Appendf(nil, "k%d", i)}
 			d := newWaiter()
-			e.Write(&store.Write{Bucket: bucket, Hash: 5, Key: s.key, Done: d, Record: store.Record{Ballot: s.ballot, Promise: s.ballot, Tombstone: true}})
+			e.Write(&store.Write{Bucket: bucket, Hash: 5, Key: s.key, Callback: d, Record: store.Record{Ballot: s.ballot, Promise: s.ballot, Tombstone: true}})
 			if err := d.wait(); err != nil {
 				t.Fatal(err)
 			}
@@ -330,7 +330,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 		}
 		mustClose(t, e)
 		e = mustOpen(t, small(crashed))
-		if got, want := e.Floor(bucket), purged[len(purged)-1].ballot; got < want {
+		if got, want := e.MinBallot(bucket), purged[len(purged)-1].ballot; got < want {
 			t.Errorf("seed %d: floor is %v, want %v", seed, got, want)
 		}
 		if st := e.Stats(); st.Items != 0 || st.Tombstones != 0 {
@@ -422,7 +422,7 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 				d.keys = append(d.keys, string(x.Key))
 				l.written[string(x.Key)] = first
 			}
-			if left := e.WriteNew(b, all, nil, &store.Write{Done: d}); len(left) > 0 {
+			if left := e.WriteNew(b, all, nil, &store.Write{Callback: d}); len(left) > 0 {
 				t.Fatal(left)
 			}
 			if rng.IntN(3) == 0 {
@@ -433,8 +433,8 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 				for n := uint64(2); rng.IntN(3) > 0; n++ {
 					next := unkai.MakeBallot(n, 1)
 					e.Write(&store.Write{
-						Bucket: b, Hash: x.Hash, Key: x.Key, Expect: l.written[key], Promised: l.written[key],
-						Record: crashRecord(key, next), Done: l,
+						Bucket: b, Hash: x.Hash, Key: x.Key, ExpectedBallot: l.written[key], ExpectedPromise: l.written[key],
+						Record: crashRecord(key, next), Callback: l,
 					})
 					l.written[key] = next
 				}
@@ -465,7 +465,7 @@ func TestGapInLog(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		cfg := small(mem)
-		cfg.Sync = Off
+		cfg.Sync = SyncOff
 		e := mustOpen(t, cfg)
 		l := newLedger()
 		for range 20 {
@@ -496,7 +496,7 @@ func TestPowerCutWithPromises(t *testing.T) {
 			b := unkai.MakeBallot(uint64(n+1), 1)
 			d := newWaiter()
 			e.Write(&store.Write{
-				Bucket: 3, Hash: 5, Key: []byte(key), Promised: promised[key], Record: store.Record{Promise: b}, Done: d,
+				Bucket: 3, Hash: 5, Key: []byte(key), ExpectedPromise: promised[key], Record: store.Record{Promise: b}, Callback: d,
 			})
 			if err := d.wait(); err != nil {
 				t.Fatal(err)

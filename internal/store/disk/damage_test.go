@@ -22,7 +22,7 @@ func TestDamagedRecord(t *testing.T) {
 	r := benchRecord(1<<16, []byte("a value of some length"))
 	r.Item.Flags, r.Item.Expiry = 5, 99
 	testDamagedRecord(t, r)
-	r.Promise, r.Tail = 7, []byte("tail")
+	r.Promise, r.CausalMeta = 7, []byte("tail")
 	testDamagedRecord(t, r)
 }
 
@@ -44,31 +44,31 @@ func testDamagedRecord(t *testing.T, r store.Record) {
 		}
 		for range 2 { // not remembered as something else either
 			f, v, err := e.Get(bucket, hash, key, []byte("before"), 1)
-			if !errors.Is(err, store.ErrDamaged) || f.Record.Ballot != 0 || string(v) != "before" {
+			if !errors.Is(err, store.ErrCorrupt) || f.Record.Ballot != 0 || string(v) != "before" {
 				t.Fatalf("byte %d: get gives %v %q %v", i, f.Record, v, err)
 			}
 		}
 		d := newWaiter()
 		for _, expect := range []store.Record{{}, r} {
-			e.Write(&store.Write{Bucket: bucket, Hash: hash, Key: key, Expect: expect.Ballot, Promised: expect.Promise, Record: benchRecord(2<<16, nil), Done: d})
-			if err := d.wait(); !errors.Is(err, store.ErrDamaged) {
+			e.Write(&store.Write{Bucket: bucket, Hash: hash, Key: key, ExpectedBallot: expect.Ballot, ExpectedPromise: expect.Promise, Record: benchRecord(2<<16, nil), Callback: d})
+			if err := d.wait(); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("byte %d: write over it gives %v", i, err)
 			}
 		}
 		seen := 0
 		for en, err := range e.Scan(bucket) {
 			seen++
-			if !errors.Is(err, store.ErrDamaged) || string(en.Key) != "k" || en.Hash != hash {
+			if !errors.Is(err, store.ErrCorrupt) || string(en.Key) != "k" || en.Hash != hash {
 				t.Fatalf("byte %d: scan gives %v %v", i, en, err)
 			}
 		}
 		if seen != 1 {
 			t.Fatalf("byte %d: scan gives %d records", i, seen)
 		}
-		if e.Stats().Damaged == 0 {
+		if e.Stats().Corrupt == 0 {
 			t.Error("not counted")
 		}
-		if left := e.WriteNew(bucket, []store.Entry{{Hash: hash, Key: key, Record: r}}, nil, &store.Write{Done: d}); len(left) != 1 || d.wait() != nil {
+		if left := e.WriteNew(bucket, []store.Entry{{Hash: hash, Key: key, Record: r}}, nil, &store.Write{Callback: d}); len(left) != 1 || d.wait() != nil {
 			t.Errorf("byte %d: it was taken for nothing", i)
 		}
 		mustClose(t, e)
@@ -84,7 +84,7 @@ func TestHeal(t *testing.T) {
 	tombstone := store.Record{Ballot: 3 << 16, Promise: 4 << 16, Tombstone: true}
 	promise := store.Record{Promise: 7<<16 | 1}
 	tailed := item
-	tailed.Promise, tailed.Tail = 1<<63, []byte("tail")
+	tailed.Promise, tailed.CausalMeta = 1<<63, []byte("tail")
 	type hurt struct {
 		key  []byte
 		was  store.Record
@@ -103,7 +103,7 @@ func TestHeal(t *testing.T) {
 	e := mustOpen(t, small(mem))
 	d := newWaiter()
 	write := func(w store.Write) error {
-		w.Bucket, w.Hash, w.Done = bucket, testHash(string(w.Key)), d
+		w.Bucket, w.Hash, w.Callback = bucket, testHash(string(w.Key)), d
 		e.Write(&w)
 		return d.wait()
 	}
@@ -122,11 +122,11 @@ func TestHeal(t *testing.T) {
 	healed := benchRecord(9<<16, []byte("from another replica"))
 	for i, h := range all {
 		hash := testHash(string(h.key))
-		if _, err := e.Head(bucket, hash, h.key); !errors.Is(err, store.ErrDamaged) {
+		if _, err := e.Head(bucket, hash, h.key); !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("%s: head gives %v", h.key, err)
 		}
 		if i%2 == 0 {
-			if err := e.Purge(bucket, hash, h.key, h.was.Ballot+1); !errors.Is(err, store.ErrDamaged) {
+			if err := e.Purge(bucket, hash, h.key, h.was.Ballot+1); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("%s: purge at a ballot gives %v", h.key, err)
 			}
 			if err := e.Purge(bucket, hash, h.key, 0); err != nil {
@@ -137,19 +137,19 @@ func TestHeal(t *testing.T) {
 			}
 			continue
 		}
-		if err := write(store.Write{Key: h.key, Record: healed, Heal: true}); err != nil {
+		if err := write(store.Write{Key: h.key, Record: healed, ReplaceCorrupt: true}); err != nil {
 			t.Fatalf("%s: healing gives %v", h.key, err)
 		}
 		f, v, err := e.Get(bucket, hash, h.key, nil, 1)
 		if err != nil || f.Record.Ballot != 9<<16 || string(v) != "from another replica" {
 			t.Fatalf("%s: after healing there is %+v %q, %v", h.key, f, v, err)
 		}
-		if err := write(store.Write{Key: h.key, Record: healed, Heal: true}); !errors.Is(err, store.ErrConflict) {
+		if err := write(store.Write{Key: h.key, Record: healed, ReplaceCorrupt: true}); !errors.Is(err, store.ErrConflict) {
 			t.Fatalf("%s: healing what is well gives %v", h.key, err)
 		}
 	}
-	if e.Floor(bucket) != 0 {
-		t.Errorf("the floor is %v, of what nobody knows", e.Floor(bucket))
+	if e.MinBallot(bucket) != 0 {
+		t.Errorf("the floor is %v, of what nobody knows", e.MinBallot(bucket))
 	}
 	checkCounts(t, e)
 	mustClose(t, e)
@@ -164,7 +164,7 @@ func TestDamagedInCache(t *testing.T) {
 	defer mustClose(t, e)
 	key := []byte("k")
 	d := newWaiter()
-	e.Write(&store.Write{Bucket: 1, Hash: 9, Key: key, Record: benchRecord(1<<16, []byte("value")), Done: d})
+	e.Write(&store.Write{Bucket: 1, Hash: 9, Key: key, Record: benchRecord(1<<16, []byte("value")), Callback: d})
 	if err := d.wait(); err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func testDamagedTable(t *testing.T, together bool) {
 	e := eager(mustOpen(t, small(mem)))
 	const n = 2000
 	d := make(waiter, n+1)
-	e.Write(&store.Write{Bucket: 4, Hash: 1, Key: []byte("other"), Record: benchRecord(1<<16, noise(9)), Done: d})
+	e.Write(&store.Write{Bucket: 4, Hash: 1, Key: []byte("other"), Record: benchRecord(1<<16, noise(9)), Callback: d})
 	told := n + 1
 	var all []store.Entry
 	for i := range n {
@@ -201,13 +201,13 @@ func testDamagedTable(t *testing.T, together bool) {
 			all = append(all, store.Entry{Hash: h, Key: key, Record: benchRecord(1<<16, noise(100))})
 			continue
 		}
-		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, noise(100)), Done: d})
+		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, noise(100)), Callback: d})
 	}
 	if together {
 		told = 2
 		slices.SortFunc(all, func(x, y store.Entry) int { return cmp.Compare(x.Hash, y.Hash) })
 		held(e, func() {
-			if left := e.WriteNew(3, all, nil, &store.Write{Done: d}); len(left) > 0 {
+			if left := e.WriteNew(3, all, nil, &store.Write{Callback: d}); len(left) > 0 {
 				t.Fatal(left)
 			}
 		})
@@ -260,7 +260,7 @@ func testDamagedTable(t *testing.T, together bool) {
 			key := fmt.Appendf(nil, "key-%d", i)
 			f, v, err := e.Get(3, testHash(string(key)), key, nil, 0)
 			switch {
-			case errors.Is(err, store.ErrDamaged):
+			case errors.Is(err, store.ErrCorrupt):
 				unknown++
 			case err != nil:
 				t.Fatal(err)
@@ -272,7 +272,7 @@ func testDamagedTable(t *testing.T, together bool) {
 			t.Errorf("round %d: %d of %d are unknown", round, unknown, n)
 		}
 		healOne(t, e, n)
-		hit += e.Stats().Damaged
+		hit += e.Stats().Corrupt
 		scanned, failed := 0, 0
 		for _, err := range e.Scan(3) {
 			if err != nil {
@@ -295,14 +295,14 @@ func testDamagedTable(t *testing.T, together bool) {
 // heal is what one does with a damaged bucket: drop it, and fill it again.
 func heal(t *testing.T, e *Engine) {
 	t.Helper()
-	if err := e.Drop(3); err != nil {
+	if err := e.DropBucket(3); err != nil {
 		t.Fatalf("drop of a damaged bucket: %v", err)
 	}
 	if st := e.Stats(); st.Items != 1 || st.Bytes != int64(len("other")+9) {
 		t.Errorf("after the drop %+v", st)
 	}
 	d := newWaiter()
-	if left := e.WriteNew(3, []store.Entry{{Hash: 8, Key: []byte("k"), Record: benchRecord(1<<16, nil)}}, nil, &store.Write{Done: d}); len(left) > 0 || d.wait() != nil {
+	if left := e.WriteNew(3, []store.Entry{{Hash: 8, Key: []byte("k"), Record: benchRecord(1<<16, nil)}}, nil, &store.Write{Callback: d}); len(left) > 0 || d.wait() != nil {
 		t.Errorf("left are %v", left)
 	}
 	checkCounts(t, e)
@@ -319,11 +319,11 @@ func healOne(t *testing.T, e *Engine, n int) {
 	for i := range n {
 		key := fmt.Appendf(nil, "key-%d", i)
 		hash := testHash(string(key))
-		if _, err := e.Head(3, hash, key); !errors.Is(err, store.ErrDamaged) {
+		if _, err := e.Head(3, hash, key); !errors.Is(err, store.ErrCorrupt) {
 			continue
 		}
 		d := newWaiter()
-		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(2<<16, noise(10)), Heal: true, Done: d})
+		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(2<<16, noise(10)), ReplaceCorrupt: true, Callback: d})
 		if err := d.wait(); err != nil {
 			t.Fatalf("healing %s: %v", key, err)
 		}
@@ -331,7 +331,7 @@ func healOne(t *testing.T, e *Engine, n int) {
 		s.mu.Lock()
 		s.cache.remove(s.cache.find(name{mix(3, hash), e.gens[3].Load(), 3}, key))
 		s.mu.Unlock()
-		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(3<<16, nil), Done: d})
+		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(3<<16, nil), Callback: d})
 		if err := d.wait(); !errors.Is(err, store.ErrConflict) {
 			t.Fatalf("a write over the healed %s: %v", key, err)
 		}
@@ -352,7 +352,7 @@ func TestDropOfADamagedBucket(t *testing.T) {
 	d := make(waiter, 3*n)
 	for i := range 3 * n {
 		key := fmt.Appendf(nil, "key-%d", i)
-		e.Write(&store.Write{Bucket: unkai.Bucket(i % 3), Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, noise(100)), Done: d})
+		e.Write(&store.Write{Bucket: unkai.Bucket(i % 3), Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, noise(100)), Callback: d})
 	}
 	for range 3 * n {
 		if err := d.wait(); err != nil {
@@ -376,9 +376,9 @@ func TestDropOfADamagedBucket(t *testing.T) {
 		if err != nil {
 			continue // it was the index of all blocks
 		}
-		if _, err := e.count(1); errors.Is(err, store.ErrDamaged) {
+		if _, err := e.count(1); errors.Is(err, store.ErrCorrupt) {
 			dropped++
-			if err := e.Drop(1); err != nil {
+			if err := e.DropBucket(1); err != nil {
 				t.Errorf("byte %d: drop: %v", at, err)
 			}
 		}

@@ -27,45 +27,45 @@ import (
 // FS is the file system that a store is kept on, so that tests can bring their own.
 type FS = vfs.FS
 
-// Sync says when a write counts as durable.
-type Sync uint8
+// SyncPolicy says when a write counts as durable.
+type SyncPolicy uint8
 
 const (
-	// Always: when the disk has it. Nothing that was acknowledged is lost.
-	Always Sync = iota
-	// Interval: when the system has it; the disk has it within Config.Interval.
+	// SyncAlways: when the disk has it. Nothing that was acknowledged is lost.
+	SyncAlways SyncPolicy = iota
+	// SyncInterval: when the system has it; the disk has it within Config.Interval.
 	// A power cut loses what was written during the last interval; the end of
 	// the process loses nothing.
-	Interval
-	// Off: when the system has it, which writes it to the disk when it likes.
+	SyncInterval
+	// SyncOff: when the system has it, which writes it to the disk when it likes.
 	// A power cut may lose all writes since the log was last changed; the end
 	// of the process loses nothing.
-	Off
+	SyncOff
 )
 
-// String is the name of the policy as ParseSync reads it.
-func (s Sync) String() string { return [...]string{"always", "interval", "off"}[s] }
+// String is the name of the policy as ParseSyncPolicy reads it.
+func (s SyncPolicy) String() string { return [...]string{"always", "interval", "off"}[s] }
 
-// ParseSync reads "always", "interval" or "off".
-func ParseSync(name string) (Sync, error) {
-	for s := Always; s <= Off; s++ {
+// ParseSyncPolicy reads "always", "interval" or "off".
+func ParseSyncPolicy(name string) (SyncPolicy, error) {
+	for s := SyncAlways; s <= SyncOff; s++ {
 		if s.String() == name {
 			return s, nil
 		}
 	}
-	return Always, fmt.Errorf("invalid sync policy %q: must be always, interval or off", name)
+	return SyncAlways, fmt.Errorf("invalid sync policy %q: must be always, interval or off", name)
 }
 
 // Errors of Open.
 var (
 	// ErrInUse: another process has the store open.
 	ErrInUse = errors.New("the store is already open in this or another process")
-	// ErrForeign: the directory holds something else.
-	ErrForeign = errors.New("the directory is not empty and does not contain an Unkai store")
-	// ErrFormat: a newer version wrote the store.
-	ErrFormat = errors.New("the store was written by a newer version")
-	// ErrBuckets: the store was made for another number of buckets.
-	ErrBuckets = errors.New("the store has a different number of buckets")
+	// ErrNotAStore: the directory holds something else.
+	ErrNotAStore = errors.New("the directory is not empty and does not contain an Unkai store")
+	// ErrNewerFormat: a newer version wrote the store.
+	ErrNewerFormat = errors.New("the store was written by a newer version")
+	// ErrBucketCountMismatch: the store was made for another number of buckets.
+	ErrBucketCountMismatch = errors.New("the store has a different number of buckets")
 )
 
 // Config says where a store is and how it is kept. Only Dir is needed.
@@ -77,21 +77,21 @@ type Config struct {
 	// Buckets of the cluster, fixed when the store is made. 0: unkai.DefaultBuckets.
 	Buckets int
 	// Sync policy, and how often with Interval; 0: a second.
-	Sync     Sync
-	Interval time.Duration
-	// Cache is how many bytes records and blocks in memory may take together.
+	Sync         SyncPolicy
+	SyncInterval time.Duration
+	// CacheBytes is how many bytes records and blocks in memory may take together.
 	// 0: 256 MiB.
-	Cache int64
-	// Reserve is how many bytes of the disk are kept free: with less, growth is
+	CacheBytes int64
+	// ReserveBytes is how many bytes of the disk are kept free: with less, growth is
 	// refused. 0: a hundredth of the disk, and at least 256 MiB or, of a small
 	// disk, a quarter.
-	Reserve int64
+	ReserveBytes int64
 	// Log; nil: slog.Default.
 	Log *slog.Logger
-	// Failed is told, once and on a goroutine of its own, when the store broke:
+	// OnFailure is told, once and on a goroutine of its own, when the store broke:
 	// the disk failed, or did not answer a read for ten seconds. Who waits for
 	// that read goes on waiting.
-	Failed func(error)
+	OnFailure func(error)
 	// Now, in milliseconds since 1970; nil: the clock.
 	Now func() int64
 }
@@ -105,11 +105,11 @@ func (c *Config) fill() {
 	if c.Buckets == 0 {
 		c.Buckets = unkai.DefaultBuckets
 	}
-	if c.Interval <= 0 {
-		c.Interval = defaultInterval
+	if c.SyncInterval <= 0 {
+		c.SyncInterval = defaultInterval
 	}
-	if c.Cache <= 0 {
-		c.Cache = defaultCache
+	if c.CacheBytes <= 0 {
+		c.CacheBytes = defaultCache
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
@@ -150,7 +150,7 @@ type Engine struct {
 	gates   []atomic.Pointer[gate]
 	runs    runs
 
-	terms    atomic.Pointer[store.Terms]        // nil: none
+	terms    atomic.Pointer[store.Indexer]      // nil: none
 	versions atomic.Pointer[store.TermVersions] // nil: there never were any
 	hurt     atomic.Bool                        // some terms could not be read
 
@@ -201,8 +201,8 @@ var _ store.Engine = (*Engine)(nil)
 // Stats implements store.Engine.
 func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
-		Used: e.space.usage.Load(), Limit: e.space.limit.Load(), Full: e.space.full.Load(),
-		Damaged: e.damaged.Load(), Syncs: e.syncs.Load(),
+		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
+		Corrupt: e.damaged.Load(), Syncs: e.syncs.Load(),
 	}
 	c := *e.adjust.Load()
 	for i := range e.shards {
@@ -211,7 +211,7 @@ func (e *Engine) Stats() store.Stats {
 		c.add(s.counts)
 		st.Writes += s.writes
 		st.CacheHits += s.hits
-		st.CacheMiss += s.miss
+		st.CacheMisses += s.miss
 		st.CacheBytes += int64(s.cache.used)
 		s.mu.Unlock()
 	}
@@ -240,7 +240,7 @@ func (e *Engine) Close() error {
 	close(e.quiet)
 	if e.broken.Load() {
 		<-e.failed
-		err = errors.Join(store.ErrBroken, err)
+		err = errors.Join(store.ErrFailed, err)
 	} else if err == nil {
 		err = e.unmark()
 	}

@@ -39,9 +39,9 @@ func (e *Engine) pass(s *shard, b unkai.Bucket) {
 	}
 }
 
-// Drop implements store.Engine. Writes to the bucket wait for its end. Where there is
+// DropBucket implements store.Engine. Writes to the bucket wait for its end. Where there is
 // nothing it writes nothing: tables that come there go where they stay.
-func (e *Engine) Drop(b unkai.Bucket) error {
+func (e *Engine) DropBucket(b unkai.Bucket) error {
 	err := e.stay()
 	if err == nil {
 		defer e.background.Done()
@@ -72,11 +72,11 @@ func (e *Engine) drop(b unkai.Bucket) error {
 		return err
 	}
 	held, err := e.count(b)
-	damaged := errors.Is(err, store.ErrDamaged)
+	damaged := errors.Is(err, store.ErrCorrupt)
 	switch {
 	case err != nil && !damaged:
 		return err
-	case !damaged && held == counts{} && e.Floor(b) == 0 && e.marks[b].Load() == nil:
+	case !damaged && held == counts{} && e.MinBallot(b) == 0 && e.marks[b].Load() == nil:
 		return nil
 	}
 	return e.exclusive(func() error { return e.remove(b, held, damaged) })
@@ -127,14 +127,14 @@ func (e *Engine) shift(by func(*counts)) {
 	e.adjust.Store(&c)
 }
 
-// count counts the records of a bucket that can be read. With ErrDamaged there
+// count counts the records of a bucket that can be read. With ErrCorrupt there
 // may be more.
 func (e *Engine) count(b unkai.Bucket) (counts, error) {
 	var c counts
 	var damaged error
 	for rec, err := range e.walk(e.db, b, whole) {
 		switch {
-		case errors.Is(err, store.ErrDamaged):
+		case errors.Is(err, store.ErrCorrupt):
 			damaged = err
 		case err != nil:
 			return c, err
@@ -151,7 +151,7 @@ func (e *Engine) countOthers(but unkai.Bucket) (counts, error) {
 	for i := range e.cfg.Buckets {
 		if b := unkai.Bucket(i); b != but {
 			c, err := e.count(b)
-			if err != nil && !errors.Is(err, store.ErrDamaged) {
+			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return sum, err
 			}
 			sum.add(c)

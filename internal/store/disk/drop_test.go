@@ -19,7 +19,7 @@ import (
 
 func mustDrop(t testing.TB, e *Engine, b unkai.Bucket) {
 	t.Helper()
-	if err := e.Drop(b); err != nil {
+	if err := e.DropBucket(b); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -31,7 +31,7 @@ func TestDropOfNothing(t *testing.T) {
 	key, at := []byte("k"), unkai.MakeBallot(1, 1)
 	write := func(t *testing.T, e *Engine, r store.Record) {
 		d := newWaiter()
-		e.Write(&store.Write{Bucket: bucket, Hash: 7, Key: key, Record: r, Done: d})
+		e.Write(&store.Write{Bucket: bucket, Hash: 7, Key: key, Record: r, Callback: d})
 		if err := d.wait(); err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestDropOfNothing(t *testing.T) {
 		{"a tombstone", func(t *testing.T, e *Engine) { write(t, e, store.Record{Ballot: at, Promise: at, Tombstone: true}) }, true},
 		{"a promise", func(t *testing.T, e *Engine) { write(t, e, store.Record{Promise: at}) }, true},
 		{"a floor", func(t *testing.T, e *Engine) {
-			if err := e.RaiseFloor(bucket, at); err != nil {
+			if err := e.RaiseMinBallot(bucket, at); err != nil {
 				t.Fatal(err)
 			}
 		}, true},
@@ -85,7 +85,7 @@ func TestDropOfNothing(t *testing.T) {
 			for x, err := range e.Scan(bucket) {
 				t.Errorf("left is %+v, %v", x, err)
 			}
-			if f := e.Floor(bucket); f != 0 {
+			if f := e.MinBallot(bucket); f != 0 {
 				t.Errorf("left is the floor %v", f)
 			}
 			checkCounts(t, e)
@@ -106,11 +106,11 @@ func TestDropAfterWrites(t *testing.T) {
 			all, d := brought(l, 3, 0, 50)
 			dropped := make(chan error, 1)
 			held(e, func() {
-				if left := e.WriteNew(3, all[1:], nil, &store.Write{Done: d}); len(left) > 0 {
+				if left := e.WriteNew(3, all[1:], nil, &store.Write{Callback: d}); len(left) > 0 {
 					t.Error(left)
 				}
-				e.Write(&store.Write{Bucket: 3, Hash: all[0].Hash, Key: all[0].Key, Record: all[0].Record, Done: l})
-				go func() { dropped <- e.Drop(3) }()
+				e.Write(&store.Write{Bucket: 3, Hash: all[0].Hash, Key: all[0].Key, Record: all[0].Record, Callback: l})
+				go func() { dropped <- e.DropBucket(3) }()
 				for e.gates[3].Load() == nil && len(dropped) == 0 {
 					runtime.Gosched()
 				}
@@ -152,9 +152,9 @@ func TestDropAfterRaisedFloor(t *testing.T) {
 		ended := make(chan error, 2)
 		var seen unkai.Ballot
 		held(e, func() {
-			go func() { ended <- e.RaiseFloor(3, at) }()
+			go func() { ended <- e.RaiseMinBallot(3, at) }()
 			queued(1)
-			go func() { ended <- e.exclusive(func() error { seen = e.Floor(3); return nil }) }()
+			go func() { ended <- e.exclusive(func() error { seen = e.MinBallot(3); return nil }) }()
 			queued(2)
 		})
 		for range 2 {
@@ -191,7 +191,7 @@ func TestDropHoldsNobodyUp(t *testing.T) {
 	mem, l := vfs.NewMem(), newLedger()
 	e := eager(mustOpen(t, small(mem)))
 	all, d := brought(l, 3, 0, 50)
-	e.WriteNew(3, all, nil, &store.Write{Done: d})
+	e.WriteNew(3, all, nil, &store.Write{Callback: d})
 	barrier(t, e)
 	mustClose(t, e)
 	e = mustOpen(t, small(errorfs.Wrap(mem, s)))
@@ -199,9 +199,9 @@ func TestDropHoldsNobodyUp(t *testing.T) {
 	settled(e)
 	s.armed.Store(true)
 	dropped, into, beside := make(chan error, 1), newWaiter(), newWaiter()
-	go func() { dropped <- e.Drop(3) }()
+	go func() { dropped <- e.DropBucket(3) }()
 	<-s.reading
-	e.Write(&store.Write{Bucket: 9, Hash: 1, Key: []byte("k"), Record: benchRecord(1<<16, nil), Done: beside})
+	e.Write(&store.Write{Bucket: 9, Hash: 1, Key: []byte("k"), Record: benchRecord(1<<16, nil), Callback: beside})
 	select {
 	case err := <-beside:
 		if err != nil {
@@ -210,7 +210,7 @@ func TestDropHoldsNobodyUp(t *testing.T) {
 	case <-time.After(time.Minute): // it is for ever
 		t.Error("a write elsewhere waits for it")
 	}
-	go e.Write(&store.Write{Bucket: 3, Hash: all[0].Hash, Key: all[0].Key, Record: benchRecord(1<<16, nil), Done: into})
+	go e.Write(&store.Write{Bucket: 3, Hash: all[0].Hash, Key: all[0].Key, Record: benchRecord(1<<16, nil), Callback: into})
 	if len(dropped) > 0 {
 		t.Error("it was not looked at")
 	}
@@ -230,14 +230,14 @@ func TestDropBesideWrites(t *testing.T) {
 	defer mustClose(t, e)
 	key, old, d := []byte("k"), unkai.MakeBallot(1, 1), newWaiter()
 	for range rounds(2000, 400) {
-		e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Record: benchRecord(old, key), Done: d})
+		e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Record: benchRecord(old, key), Callback: d})
 		if err := d.wait(); err != nil {
 			t.Fatal(err)
 		}
 		dropped := make(chan error, 1)
-		go func() { dropped <- e.Drop(3) }()
+		go func() { dropped <- e.DropBucket(3) }()
 		for at := old; len(dropped) == 0; at += 1 << 16 {
-			e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Expect: at, Promised: at, Record: benchRecord(at+1<<16, key), Done: d})
+			e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, ExpectedBallot: at, ExpectedPromise: at, Record: benchRecord(at+1<<16, key), Callback: d})
 			if err := d.wait(); errors.Is(err, store.ErrConflict) {
 				break
 			} else if err != nil {
@@ -270,7 +270,7 @@ func BenchmarkDrop(b *testing.B) {
 	})
 	b.Run("large", func(b *testing.B) {
 		cfg := small(nil)
-		cfg.Dir, cfg.Cache = b.TempDir(), 64<<20
+		cfg.Dir, cfg.CacheBytes = b.TempDir(), 64<<20
 		e := mustOpen(b, cfg)
 		defer mustClose(b, e)
 		var waited time.Duration
@@ -301,7 +301,7 @@ func writesElsewhere(b *testing.B, e *Engine, stop *atomic.Bool) (longest time.D
 	for n := uint64(1); !stop.Load(); n++ {
 		began := time.Now()
 		at := e.Stats().Writes
-		e.Write(&store.Write{Bucket: 2, Hash: n, Key: copyKey(2, uint64(at)<<20|n), Record: benchRecord(1<<16, nil), Done: d})
+		e.Write(&store.Write{Bucket: 2, Hash: n, Key: copyKey(2, uint64(at)<<20|n), Record: benchRecord(1<<16, nil), Callback: d})
 		if err := d.wait(); err != nil {
 			b.Error(err)
 		}

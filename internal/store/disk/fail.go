@@ -17,7 +17,7 @@ import (
 func (e *Engine) stopped() error {
 	switch {
 	case e.broken.Load():
-		return store.ErrBroken
+		return store.ErrFailed
 	case e.closing.Load():
 		return store.ErrClosed
 	}
@@ -38,7 +38,7 @@ func (e *Engine) fail(err error) {
 	// Not from here: those who wait may call back, and this goroutine may hold
 	// anything.
 	go func() {
-		cause := fmt.Errorf("%w: %w", store.ErrBroken, err)
+		cause := fmt.Errorf("%w: %w", store.ErrFailed, err)
 		for i := range e.shards {
 			s := &e.shards[i]
 			s.mu.Lock()
@@ -59,8 +59,8 @@ func (e *Engine) fail(err error) {
 		tell(underway, cause)
 		e.wake()
 		close(e.failed)
-		if e.cfg.Failed != nil {
-			e.cfg.Failed(cause) // which may close the store
+		if e.cfg.OnFailure != nil {
+			e.cfg.OnFailure(cause) // which may close the store
 		}
 	}()
 }
@@ -164,9 +164,9 @@ func (e *Engine) damage(key []byte, err error) error {
 // unknown, as if it were damaged.
 func (e *Engine) unreadable(key []byte, err error) error {
 	if e.broken.Load() {
-		return fmt.Errorf("reading a record: %w", store.ErrBroken)
+		return fmt.Errorf("reading a record: %w", store.ErrFailed)
 	}
-	return e.damage(key, fmt.Errorf("%w: %w", store.ErrDamaged, err))
+	return e.damage(key, fmt.Errorf("%w: %w", store.ErrCorrupt, err))
 }
 
 // warn logs, one line each second; the rest are counted.

@@ -100,7 +100,7 @@ func testFault(t *testing.T, p *trap) {
 	mem := vfs.NewCrashableMem()
 	told := make(chan error, 2)
 	cfg := small(errorfs.Wrap(mem, p))
-	cfg.Failed = func(err error) { told <- err }
+	cfg.OnFailure = func(err error) { told <- err }
 	e := mustOpen(t, cfg)
 	p.armed.Store(true)
 	rng := rand.New(rand.NewPCG(uint64(p.at), 9))
@@ -117,7 +117,7 @@ func testFault(t *testing.T, p *trap) {
 		h := testHash(key)
 		e.Write(&store.Write{
 			Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-			Expect: old, Promised: old, Record: crashRecord(key, b), Done: done,
+			ExpectedBallot: old, ExpectedPromise: old, Record: crashRecord(key, b), Callback: done,
 		})
 		if failure = done.wait(); failure == nil {
 			acked[key] = b
@@ -132,24 +132,24 @@ func testFault(t *testing.T, p *trap) {
 		}
 	}
 	if failure != nil {
-		if !errors.Is(failure, store.ErrBroken) {
+		if !errors.Is(failure, store.ErrFailed) {
 			t.Errorf("a write failed with %v", failure)
 		}
-		if err := <-told; !errors.Is(err, store.ErrBroken) {
+		if err := <-told; !errors.Is(err, store.ErrFailed) {
 			t.Errorf("the owner was told %v", err)
 		}
 		// Everything ends, and with the same word.
-		e.Write(&store.Write{Key: []byte("k"), Record: benchRecord(1<<16, nil), Done: done})
+		e.Write(&store.Write{Key: []byte("k"), Record: benchRecord(1<<16, nil), Callback: done})
 		barred := make(waiter, 1)
-		e.Barrier(&store.Write{Done: barred})
+		e.Barrier(&store.Write{Callback: barred})
 		_, _, get := e.Get(0, 1, []byte("k"), nil, 0)
 		_, snap := e.Snapshot(0)
 		_, head := e.Head(0, 1, []byte("k"))
 		for what, err := range map[string]error{
 			"write": done.wait(), "barrier": barred.wait(), "get": get, "head": head, "snapshot": snap,
-			"drop": e.Drop(1), "purge": e.Purge(0, 1, []byte("k"), 0), "close": e.Close(),
+			"drop": e.DropBucket(1), "purge": e.Purge(0, 1, []byte("k"), 0), "close": e.Close(),
 		} {
-			if !errors.Is(err, store.ErrBroken) {
+			if !errors.Is(err, store.ErrFailed) {
 				t.Errorf("%s of a broken store: %v", what, err)
 			}
 		}
@@ -192,7 +192,7 @@ func TestFullAtEveryWrite(t *testing.T) {
 				for range 10 {
 					scrawl(e, l, rng)
 				}
-				e.Barrier(&store.Write{Done: d})
+				e.Barrier(&store.Write{Callback: d})
 				mu.Unlock()
 				if d.wait() != nil {
 					return
@@ -226,7 +226,7 @@ func TestFullAtEveryWrite(t *testing.T) {
 			mu.Unlock()
 			err := e.Close()
 			<-done
-			if err != nil && !errors.Is(err, store.ErrBroken) {
+			if err != nil && !errors.Is(err, store.ErrFailed) {
 				t.Errorf("close: %v", err)
 			}
 			p.armed.Store(false)
@@ -314,7 +314,7 @@ func TestFaultUnderLoad(t *testing.T) {
 				h := testHash(key)
 				e.Write(&store.Write{
 					Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-					Record: crashRecord(key, unkai.MakeBallot(1, 1)), Done: d,
+					Record: crashRecord(key, unkai.MakeBallot(1, 1)), Callback: d,
 				})
 				if err := d.wait(); err != nil {
 					ended <- err
@@ -324,11 +324,11 @@ func TestFaultUnderLoad(t *testing.T) {
 		}()
 	}
 	for range writers {
-		if err := <-ended; !errors.Is(err, store.ErrBroken) {
+		if err := <-ended; !errors.Is(err, store.ErrFailed) {
 			t.Error(err)
 		}
 	}
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Errorf("close: %v", err)
 	}
 }
@@ -367,11 +367,11 @@ func TestShortWrite(t *testing.T) {
 	acked := l.snapshot()
 	short.armed.Store(true)
 	d := newWaiter()
-	e.Write(&store.Write{Key: []byte("torn"), Hash: testHash("torn"), Record: crashRecord("torn", 1<<16), Done: d})
-	if err := d.wait(); !errors.Is(err, store.ErrBroken) {
+	e.Write(&store.Write{Key: []byte("torn"), Hash: testHash("torn"), Record: crashRecord("torn", 1<<16), Callback: d})
+	if err := d.wait(); !errors.Is(err, store.ErrFailed) {
 		t.Fatalf("a torn write ended with %v", err)
 	}
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Errorf("close: %v", err)
 	}
 	for _, percent := range []int{0, 100} {
@@ -413,12 +413,12 @@ func TestFull(t *testing.T) {
 	}
 	free(5 * reserve)
 	cfg := small(mem)
-	cfg.Reserve = reserve
+	cfg.ReserveBytes = reserve
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	d := newWaiter()
 	write := func(key string, expect unkai.Ballot, r store.Record) error {
-		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), Expect: expect, Promised: expect, Record: r, Done: d})
+		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d})
 		return d.wait()
 	}
 	value := func(ballot unkai.Ballot, n int) store.Record {
@@ -451,7 +451,7 @@ func TestFull(t *testing.T) {
 	if f, _, err := e.Get(0, testHash("k"), []byte("k"), nil, 0); err != nil || f.Record.Ballot != 2 {
 		t.Errorf("a read: %v %v", f.Record.Ballot, err)
 	}
-	if left := e.WriteNew(1, []store.Entry{{Key: []byte("i"), Record: value(1, 1)}}, nil, &store.Write{Done: d}); len(left) != 1 || d.wait() != nil {
+	if left := e.WriteNew(1, []store.Entry{{Key: []byte("i"), Record: value(1, 1)}}, nil, &store.Write{Callback: d}); len(left) != 1 || d.wait() != nil {
 		t.Error("new records at once were written")
 	}
 	if !e.Stats().Full {
@@ -482,15 +482,15 @@ func TestFailedMayClose(t *testing.T) {
 	closed := make(chan error, 1)
 	var e *Engine
 	cfg := small(errorfs.Wrap(vfs.NewMem(), p))
-	cfg.Failed = func(error) { closed <- e.Close() }
+	cfg.OnFailure = func(error) { closed <- e.Close() }
 	e = mustOpen(t, cfg)
 	p.armed.Store(true)
 	d := newWaiter()
-	e.Write(&store.Write{Key: []byte("k"), Record: benchRecord(1<<16, nil), Done: d})
-	if err := d.wait(); !errors.Is(err, store.ErrBroken) {
+	e.Write(&store.Write{Key: []byte("k"), Record: benchRecord(1<<16, nil), Callback: d})
+	if err := d.wait(); !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
 	}
-	if err := <-closed; !errors.Is(err, store.ErrBroken) {
+	if err := <-closed; !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
 	}
 }

@@ -59,7 +59,7 @@ func (k *tenant) write(keys []string, record func(unkai.Ballot) store.Record) (e
 			h := testHash(key)
 			k.e.Write(&store.Write{
 				Bucket: unkai.Bucket(h % storetest.Buckets), Hash: h, Key: []byte(key),
-				Expect: old, Promised: old, Record: record(unkai.MakeBallot(old.Counter()+1, 1)), Done: done,
+				ExpectedBallot: old, ExpectedPromise: old, Record: record(unkai.MakeBallot(old.Counter()+1, 1)), Callback: done,
 			})
 		}
 		for range part {
@@ -84,7 +84,7 @@ func (k *tenant) remove(key string) error {
 	bucket := unkai.Bucket(h % storetest.Buckets)
 	d := newWaiter()
 	k.e.Write(&store.Write{
-		Bucket: bucket, Hash: h, Key: []byte(key), Expect: old, Promised: old, Done: d,
+		Bucket: bucket, Hash: h, Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Callback: d,
 		Record: store.Record{Ballot: b, Promise: b, Tombstone: true},
 	})
 	if err := d.wait(); err != nil {
@@ -151,7 +151,7 @@ func TestCountsWhatItTakes(t *testing.T) {
 			return fmt.Errorf("logs take %d bytes of %d", logs, d.size)
 		}
 		takes := d.taken - int64(e.space.ballast.bytes())
-		if used := e.Stats().Used; used < takes-1<<20 || used > takes+1<<20 {
+		if used := e.Stats().UsedBytes; used < takes-1<<20 || used > takes+1<<20 {
 			return fmt.Errorf("it says that it takes %d, and takes %d", used, takes)
 		}
 		return nil
@@ -263,7 +263,7 @@ func TestTailsOnAFullDisk(t *testing.T) {
 	write := func(value, tail int) error {
 		return k.write([]string{"k"}, func(b unkai.Ballot) store.Record {
 			r := benchRecord(b, noise(value))
-			r.Tail = noise(tail)
+			r.CausalMeta = noise(tail)
 			return r
 		})
 	}
@@ -278,7 +278,7 @@ func TestTailsOnAFullDisk(t *testing.T) {
 		t.Errorf("a longer value with a shorter tail: %v", err)
 	}
 	if err := k.write([]string{"k"}, func(b unkai.Ballot) store.Record {
-		return store.Record{Ballot: b, Promise: b, Tombstone: true, Tail: noise(200)}
+		return store.Record{Ballot: b, Promise: b, Tombstone: true, CausalMeta: noise(200)}
 	}); err != nil {
 		t.Errorf("a delete: %v", err)
 	}
@@ -338,7 +338,7 @@ func TestWhatAClosingNeeds(t *testing.T) {
 	if !e.broken.Load() {
 		t.Error("it waits for room for ever")
 	}
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
 	}
 }
@@ -356,7 +356,7 @@ func TestWhatAnOpeningNeeds(t *testing.T) {
 	if !e.broken.Load() {
 		t.Error("a flush found no room, and the store waits for it")
 	}
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Error(err)
 	}
 }

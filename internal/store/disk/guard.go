@@ -27,7 +27,7 @@ type guardFS struct {
 	dir    string
 	broken *atomic.Bool
 	fail   func(error)
-	policy Sync
+	policy SyncPolicy
 	syncs  *atomic.Int64 // of logs
 	reads  reads
 	hurry  atomic.Bool // tables are written without rests

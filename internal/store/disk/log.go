@@ -148,7 +148,7 @@ func (l *logFile) SyncTo(n int64) (full bool, err error) {
 }
 
 func (l *logFile) SyncData() error {
-	if l.g.policy != Always {
+	if l.g.policy != SyncAlways {
 		return nil
 	}
 	if err := l.do("writing", l.pad); err != nil {
@@ -206,7 +206,7 @@ func (l *logFile) Close() error {
 }
 
 func (l *logFile) flush() error {
-	if l.g.policy == Always {
+	if l.g.policy == SyncAlways {
 		return nil
 	}
 	l.mu.Lock()

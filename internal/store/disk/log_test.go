@@ -76,7 +76,7 @@ func writeEach(t *testing.T, e *Engine, n, size int) {
 		key, done := strconv.Itoa(i), newWaiter()
 		rec := crashRecord(key, 1<<16)
 		rec.Tombstone, rec.Item = false, unkai.Item{Value: make([]byte, size), CAS: 1}
-		e.Write(&store.Write{Hash: testHash(key), Key: []byte(key), Record: rec, Done: done})
+		e.Write(&store.Write{Hash: testHash(key), Key: []byte(key), Record: rec, Callback: done})
 		if err := done.wait(); err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +135,7 @@ func (f preallocateFile) Preallocate(offset, n int64) error {
 func TestPeriodicSyncExcludesPreallocation(t *testing.T) {
 	fs := &preallocateFS{FS: newSmallDisk(vfs.NewMem(), 16<<20)}
 	cfg := small(fs)
-	cfg.Sync, cfg.Interval, cfg.Reserve = Interval, time.Hour, 0
+	cfg.Sync, cfg.SyncInterval, cfg.ReserveBytes = SyncInterval, time.Hour, 0
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	var calls atomic.Int64

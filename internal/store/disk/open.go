@@ -104,8 +104,8 @@ func (e *Engine) open() error {
 	if err != nil {
 		return err
 	}
-	reserve := uint64(e.cfg.Reserve)
-	if e.cfg.Reserve <= 0 {
+	reserve := uint64(e.cfg.ReserveBytes)
+	if e.cfg.ReserveBytes <= 0 {
 		reserve = defaultReserve(e.fs, dir)
 	}
 	ballast, err := openBallast(e.fs, dir, reserve)
@@ -142,13 +142,13 @@ func (e *Engine) open() error {
 	if err := e.readMark(); err != nil {
 		return err
 	}
-	if e.cfg.Sync == Always {
+	if e.cfg.Sync == SyncAlways {
 		if err := e.unmark(); err != nil {
 			return err
 		}
 	}
 	for i := range e.shards {
-		if e.shards[i].cache, err = newCache(int(e.cfg.Cache / 4 * 3 / shardCount)); err != nil {
+		if e.shards[i].cache, err = newCache(int(e.cfg.CacheBytes / 4 * 3 / shardCount)); err != nil {
 			return err
 		}
 		e.indexes[i] = e.shards[i].cache.index
@@ -160,8 +160,8 @@ func (e *Engine) open() error {
 	e.space.relieve, e.space.rewrite = e.relieve, e.rewrite
 	e.guard.waits.Store(true)
 	e.background.Go(func() { e.space.run(e.done) })
-	if e.cfg.Sync == Interval {
-		e.background.Go(func() { e.guard.logs.syncEvery(e.cfg.Interval, e.done) })
+	if e.cfg.Sync == SyncInterval {
+		e.background.Go(func() { e.guard.logs.syncEvery(e.cfg.SyncInterval, e.done) })
 	}
 	go e.commitLoop()
 	go e.watchReads(e.quiet)
@@ -201,7 +201,7 @@ func (e *Engine) inspect() (fresh bool, err error) {
 	}
 	for _, n := range names {
 		if !ours(n) {
-			return false, fmt.Errorf("%w: found %q", ErrForeign, n)
+			return false, fmt.Errorf("%w: found %q", ErrNotAStore, n)
 		}
 	}
 	return true, nil
@@ -229,7 +229,7 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	// for them it would keep no block at all.
 	size := sizesFor(e.fs, e.cfg.Dir)
 	e.guard.logs.ahead = int64(size.memTable / 8)
-	blocks := pebble.NewCache(e.cfg.Cache/4 + memTables*int64(size.memTable))
+	blocks := pebble.NewCache(e.cfg.CacheBytes/4 + memTables*int64(size.memTable))
 	defer blocks.Unref()
 	o := &pebble.Options{
 		FS:                          e.guard,
@@ -266,7 +266,7 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 		e.tables.reading = o.MakeReaderOptions()
 	}
 	if err == nil && e.broken.Load() {
-		err = errors.Join(store.ErrBroken, db.Close())
+		err = errors.Join(store.ErrFailed, db.Close())
 		db = nil
 	}
 	return db, err
@@ -297,10 +297,10 @@ func (e *Engine) readMeta(fresh bool) error {
 		return fmt.Errorf("reading the format version: %w", errMeta)
 	}
 	if got := binary.LittleEndian.Uint16(v); got != formatVersion {
-		return fmt.Errorf("%w: format %d, but this version supports %d", ErrFormat, got, formatVersion)
+		return fmt.Errorf("%w: format %d, but this version supports %d", ErrNewerFormat, got, formatVersion)
 	}
 	if got := int(binary.LittleEndian.Uint32(v[2:])); got != e.cfg.Buckets {
-		return fmt.Errorf("%w: %d, but %d are configured", ErrBuckets, got, e.cfg.Buckets)
+		return fmt.Errorf("%w: %d, but %d are configured", ErrBucketCountMismatch, got, e.cfg.Buckets)
 	}
 	if err := e.readCounts(); err != nil {
 		return err
@@ -327,13 +327,13 @@ func (e *Engine) readMark() error {
 	return nil
 }
 
-// Mark is the number last given to SetMark, as far as the store has kept it. A
+// Generation is the number last given to SetGeneration, as far as the store has kept it. A
 // store with an earlier one than it was given is an older copy, or has lost
 // something.
-func (e *Engine) Mark() uint64 { return e.mark.Load() }
+func (e *Engine) Generation() uint64 { return e.mark.Load() }
 
-// SetMark keeps a number, durably by the sync policy.
-func (e *Engine) SetMark(n uint64) error {
+// SetGeneration keeps a number, durably by the sync policy.
+func (e *Engine) SetGeneration(n uint64) error {
 	b := e.db.NewBatch()
 	if err := b.Set(markKey, seal(markKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
@@ -345,8 +345,8 @@ func (e *Engine) SetMark(n uint64) error {
 	return nil
 }
 
-// Fresh reports whether there was no store when this one was opened.
-func (e *Engine) Fresh() bool { return e.fresh }
+// IsNew reports whether there was no store when this one was opened.
+func (e *Engine) IsNew() bool { return e.fresh }
 
 // initMeta makes an empty pebble a store.
 func (e *Engine) initMeta(fresh bool) error {
@@ -360,7 +360,7 @@ func (e *Engine) initMeta(fresh bool) error {
 			return fmt.Errorf("checking for an existing store: %w", err)
 		}
 		if some {
-			return ErrForeign
+			return ErrNotAStore
 		}
 	}
 	v := binary.LittleEndian.AppendUint16(nil, formatVersion)

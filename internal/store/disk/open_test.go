@@ -31,7 +31,7 @@ func TestOpenOtherBuckets(t *testing.T) {
 	cfg := small(vfs.NewMem())
 	mustClose(t, mustOpen(t, cfg))
 	cfg.Buckets *= 2
-	if _, err := Open(cfg); !errors.Is(err, ErrBuckets) || !strings.Contains(err.Error(), "16, but 32 are configured") {
+	if _, err := Open(cfg); !errors.Is(err, ErrBucketCountMismatch) || !strings.Contains(err.Error(), "16, but 32 are configured") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -45,7 +45,7 @@ func TestOpenNewerFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
-	if _, err := Open(cfg); !errors.Is(err, ErrFormat) {
+	if _, err := Open(cfg); !errors.Is(err, ErrNewerFormat) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -57,7 +57,7 @@ func TestOpenForeign(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(cfg.Dir, "thesis.txt"), []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(cfg); !errors.Is(err, ErrForeign) {
+		if _, err := Open(cfg); !errors.Is(err, ErrNotAStore) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -70,19 +70,19 @@ func TestOpenForeign(t *testing.T) {
 		if err := errors.Join(db.Set([]byte("a"), []byte("b"), pebble.Sync), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(cfg); !errors.Is(err, ErrForeign) {
+		if _, err := Open(cfg); !errors.Is(err, ErrNotAStore) {
 			t.Errorf("got %v", err)
 		}
 	})
 }
 
 func TestParseSync(t *testing.T) {
-	for _, s := range []Sync{Always, Interval, Off} {
-		if got, err := ParseSync(s.String()); got != s || err != nil {
+	for _, s := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
+		if got, err := ParseSyncPolicy(s.String()); got != s || err != nil {
 			t.Errorf("%v: %v %v", s, got, err)
 		}
 	}
-	if _, err := ParseSync("never"); err == nil {
+	if _, err := ParseSyncPolicy("never"); err == nil {
 		t.Error("never is a policy")
 	}
 }

@@ -65,8 +65,8 @@ func (p *pending) add(n name, w *store.Write, terms []store.TermEntry, accessed 
 		mixed: n.mixed, hash: w.Hash, bucket: w.Bucket, kind: w.Record.Kind(),
 		ballot: w.Record.Ballot, promise: w.Record.Promise, accessed: accessed, fetched: w.Fetched, length: uint32(w.Record.Len()),
 	}
-	if w.Accessed != 0 {
-		t.accessed = w.Accessed
+	if w.LastAccess != 0 {
+		t.accessed = w.LastAccess
 	}
 	t.key = uint32(len(p.data))
 	p.data = append(p.data, w.Key...)

@@ -8,11 +8,11 @@ import (
 
 // Prefetch implements store.Prefetcher: first for the places in the index of the record cache,
 // then, when those are there, for the records. It finds nothing out: Get looks once more.
-func (e *Engine) Prefetch(keys []store.Place) {
+func (e *Engine) Prefetch(keys []store.Location) {
 	for _, k := range keys {
 		mixed := mix(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]
-		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.pend)/store.CacheLine)+1)
+		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.pend)/store.CacheLineSize)+1)
 		store.PrefetchLine(unsafe.Pointer(&e.indexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.indexes[0])-1)]))
 	}
 	for _, k := range keys {
@@ -20,7 +20,7 @@ func (e *Engine) Prefetch(keys []store.Place) {
 		s := &e.shards[shardOf(mixed)]
 		s.mu.Lock()
 		if b := s.cache.candidate(uint32(mixed)); len(b) > 0 {
-			store.PrefetchLines(unsafe.Pointer(&b[0]), store.RecordLines)
+			store.PrefetchLines(unsafe.Pointer(&b[0]), store.RecordCacheLines)
 		}
 		s.mu.Unlock()
 	}
@@ -33,7 +33,7 @@ func (c *cache) candidate(tag uint32) []byte {
 		return nil
 	}
 	home := int(tag & uint32(len(c.index)-1))
-	for i, v := range c.index[home:min(home+store.CacheLine/8, len(c.index))] {
+	for i, v := range c.index[home:min(home+store.CacheLineSize/8, len(c.index))] {
 		switch {
 		case v == 0:
 			return nil

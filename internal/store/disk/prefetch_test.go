@@ -16,16 +16,16 @@ import (
 func TestPrefetchChangesNothing(t *testing.T) {
 	e := mustOpen(t, small(vfs.NewMem()))
 	const keys = 2000
-	places := make([]store.Place, keys)
+	places := make([]store.Location, keys)
 	for i := range places {
-		places[i] = store.Place{Bucket: unkai.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
+		places[i] = store.Location{Bucket: unkai.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
 	}
 	e.Prefetch(places) // there is nothing yet
 	d := newWaiter()
 	for i := range keys / 2 {
 		e.Write(&store.Write{
 			Bucket: places[i].Bucket, Hash: places[i].Hash, Key: fmt.Append(nil, i),
-			Record: benchRecord(1<<16, fmt.Appendf(nil, "value %d", i)), Done: d,
+			Record: benchRecord(1<<16, fmt.Appendf(nil, "value %d", i)), Callback: d,
 		})
 		if err := d.wait(); err != nil {
 			t.Fatal(err)
@@ -33,7 +33,7 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	}
 	before := e.Stats()
 	e.Prefetch(places)
-	if after := e.Stats(); after.CacheHits != before.CacheHits || after.CacheMiss != before.CacheMiss {
+	if after := e.Stats(); after.CacheHits != before.CacheHits || after.CacheMisses != before.CacheMisses {
 		t.Errorf("%+v, and it was %+v", after, before)
 	}
 	for i, p := range places {

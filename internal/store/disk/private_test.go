@@ -26,7 +26,7 @@ func eachFile(t *testing.T, dir string, visit func(path string, mode fs.FileMode
 
 func TestFilesArePrivate(t *testing.T) {
 	cfg := small(nil)
-	cfg.Dir, cfg.Sync, cfg.Reserve = filepath.Join(filesystem(t), "store"), Interval, 1<<20
+	cfg.Dir, cfg.Sync, cfg.ReserveBytes = filepath.Join(filesystem(t), "store"), SyncInterval, 1<<20
 	checkPrivate := func(path string, mode fs.FileMode) {
 		if mode&0o077 != 0 {
 			t.Errorf("%s has mode %v", path, mode)

@@ -21,7 +21,7 @@ import (
 // for a durable one.
 func TestNoStaleReads(t *testing.T) {
 	cfg := small(vfs.NewMem())
-	cfg.Cache = 1 // the smallest there is
+	cfg.CacheBytes = 1 // the smallest there is
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	const keys, writers, readers = 24, 4, 4
@@ -40,7 +40,7 @@ func TestNoStaleReads(t *testing.T) {
 					r := benchRecord(unkai.Ballot(n<<16), binary.LittleEndian.AppendUint64(filler[:len(filler):len(filler)], n))
 					e.Write(&store.Write{
 						Bucket: unkai.Bucket(k % storetest.Buckets), Hash: h, Key: fmt.Append(nil, k),
-						Expect: unkai.Ballot((n - 1) << 16), Promised: unkai.Ballot((n - 1) << 16), Record: r, Done: d,
+						ExpectedBallot: unkai.Ballot((n - 1) << 16), ExpectedPromise: unkai.Ballot((n - 1) << 16), Record: r, Callback: d,
 					})
 					applied[k].Store(n)
 					if err := d.wait(); err != nil {
@@ -79,7 +79,7 @@ func TestNoStaleReads(t *testing.T) {
 	wg.Wait()
 	stop.Store(true)
 	rg.Wait()
-	if st := e.Stats(); st.CacheMiss == 0 {
+	if st := e.Stats(); st.CacheMisses == 0 {
 		t.Error("the cache was never missed: nothing was tested")
 	}
 }
@@ -95,17 +95,17 @@ func TestSlowRead(t *testing.T) {
 	}{
 		{"write", func(e *Engine) error {
 			d := newWaiter()
-			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, Expect: 1 << 16, Promised: 1 << 16, Record: benchRecord(2<<16, []byte("new")), Done: d})
+			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, ExpectedBallot: 1 << 16, ExpectedPromise: 1 << 16, Record: benchRecord(2<<16, []byte("new")), Callback: d})
 			return d.wait()
 		}, 2 << 16},
 		{"purge", func(e *Engine) error { return e.Purge(1, 4, key, 1<<16) }, 0},
-		{"drop", func(e *Engine) error { return e.Drop(1) }, 0},
+		{"drop", func(e *Engine) error { return e.DropBucket(1) }, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := vfs.NewMem()
 			e := mustOpen(t, small(mem))
 			d := newWaiter()
-			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, Record: benchRecord(1<<16, []byte("old")), Done: d})
+			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, Record: benchRecord(1<<16, []byte("old")), Callback: d})
 			if err := d.wait(); err != nil {
 				t.Fatal(err)
 			}
@@ -138,13 +138,13 @@ func TestSlowRead(t *testing.T) {
 				if !overtaken {
 					overtaken = true
 					w := newWaiter()
-					e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, Expect: c.want, Promised: c.want, Record: benchRecord(3<<16, nil), Done: w})
+					e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, ExpectedBallot: c.want, ExpectedPromise: c.want, Record: benchRecord(3<<16, nil), Callback: w})
 					if err := w.wait(); err != nil {
 						t.Error(err)
 					}
 				}
 			}
-			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, Expect: c.want, Promised: c.want, Record: benchRecord(4<<16, nil), Done: d})
+			e.Write(&store.Write{Bucket: 1, Hash: 4, Key: key, ExpectedBallot: c.want, ExpectedPromise: c.want, Record: benchRecord(4<<16, nil), Callback: d})
 			if err := d.wait(); !errors.Is(err, store.ErrConflict) {
 				t.Errorf("two writes replaced the same record: %v", err)
 			}
@@ -185,7 +185,7 @@ func (f *heldFile) SyncData() error {
 func TestUnsynced(t *testing.T) {
 	held := &heldFS{FS: vfs.NewCrashableMem()}
 	cfg := small(held)
-	cfg.Cache = 1
+	cfg.CacheBytes = 1
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	gate := make(chan struct{})
@@ -193,7 +193,7 @@ func TestUnsynced(t *testing.T) {
 
 	first, second, barred := newWaiter(), newWaiter(), newWaiter()
 	write := func(d waiter, expect unkai.Ballot, r store.Record) {
-		e.Write(&store.Write{Bucket: 1, Hash: 4, Key: []byte("k"), Expect: expect, Promised: expect, Record: r, Done: d})
+		e.Write(&store.Write{Bucket: 1, Hash: 4, Key: []byte("k"), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d})
 	}
 	look := func(ballot unkai.Ballot, unsynced bool) {
 		t.Helper()
@@ -214,7 +214,7 @@ func TestUnsynced(t *testing.T) {
 	if err := second.wait(); !errors.Is(err, store.ErrConflict) {
 		t.Fatalf("a write against what is pending: %v", err)
 	}
-	e.Barrier(&store.Write{Done: barred})
+	e.Barrier(&store.Write{Callback: barred})
 	if len(first)+len(second)+len(barred) != 0 {
 		t.Fatal("something is durable that is not")
 	}
@@ -239,7 +239,7 @@ func TestBackPressure(t *testing.T) {
 	const n = 2 * maxWaiting >> 20
 	d := make(waiter, n)
 	for i := range n {
-		e.Write(&store.Write{Hash: uint64(i), Key: fmt.Append(nil, i), Record: benchRecord(1<<16, value), Done: d})
+		e.Write(&store.Write{Hash: uint64(i), Key: fmt.Append(nil, i), Record: benchRecord(1<<16, value), Callback: d})
 	}
 	busy := len(d)
 	for range busy {
@@ -271,10 +271,10 @@ func TestAllocs(t *testing.T) {
 	defer mustClose(t, e)
 	key, value := []byte("some-key"), make([]byte, 100)
 	d := newWaiter()
-	w := &store.Write{Bucket: 1, Hash: 4, Key: key, Done: d}
+	w := &store.Write{Bucket: 1, Hash: 4, Key: key, Callback: d}
 	ballot := unkai.Ballot(0)
 	write := func() {
-		w.Expect, w.Promised, w.Record = ballot, ballot, benchRecord(ballot+1<<16, value)
+		w.ExpectedBallot, w.ExpectedPromise, w.Record = ballot, ballot, benchRecord(ballot+1<<16, value)
 		ballot += 1 << 16
 		e.Write(w)
 		if err := d.wait(); err != nil {

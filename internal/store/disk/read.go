@@ -11,7 +11,7 @@ import (
 )
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (f store.Found, _ []byte, err error) {
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (f store.ReadResult, _ []byte, err error) {
 	mixed := mix(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	start := len(dst)
@@ -19,20 +19,20 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		s.mu.Lock()
 		if err := e.stopped(); err != nil {
 			s.mu.Unlock()
-			return store.Found{}, dst, fmt.Errorf("reading a record: %w", err)
+			return store.ReadResult{}, dst, fmt.Errorf("reading a record: %w", err)
 		}
 		// The generation is read under the lock: a drop that is done was
 		// counted before.
 		n := name{mixed, e.gens[b].Load(), b}
 		if p, t := s.pending(n, key); t != nil {
-			f.Unsynced, f.Fetched, f.Accessed = true, t.fetched, t.accessed
+			f.Unsynced, f.Fetched, f.LastAccess = true, t.fetched, t.accessed
 			if a != store.NoAccess {
 				t.fetched, t.accessed = true, uint32(a)
 			}
 			s.hits++
 			if t.purge() {
 				s.mu.Unlock()
-				return store.Found{Unsynced: true}, dst, nil
+				return store.ReadResult{Unsynced: true}, dst, nil
 			}
 			dst = append(dst, p.recordOf(t)...)
 			s.mu.Unlock()
@@ -49,7 +49,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		}
 		if slot := s.cache.find(n, key); slot >= 0 {
 			t := s.cache.at(slot)
-			f.Fetched, f.Accessed = t.has(markFetched), t.accessed()
+			f.Fetched, f.LastAccess = t.has(markFetched), t.accessed()
 			if a != store.NoAccess {
 				t.mark(markFetched|markRecent, true)
 				t.setAccessed(uint32(a))
@@ -71,7 +71,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		if s.absent.has(n, key) {
 			s.hits++
 			s.mu.Unlock()
-			return store.Found{}, dst, nil
+			return store.ReadResult{}, dst, nil
 		}
 		s.miss++
 		version, unlikely := s.versions[versionOf(mixed)], s.lacked
@@ -95,7 +95,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		}
 		if err != nil || !ok {
 			s.mu.Unlock()
-			return store.Found{}, dst[:start], err
+			return store.ReadResult{}, dst[:start], err
 		}
 		if e.stopped() == nil {
 			s.cache.put(n, key, dst[start:], about{
@@ -105,12 +105,12 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		}
 		s.mu.Unlock()
 		dst = contents(&rec, dst, start)
-		return store.Found{Record: rec, Size: len(rec.Item.Value), TailSize: len(rec.Tail)}, dst, nil
+		return store.ReadResult{Record: rec, ValueLen: len(rec.Item.Value), CausalMetaLen: len(rec.CausalMeta)}, dst, nil
 	}
 }
 
 // Head implements store.Engine. It verifies all of the record.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.Found, _ error) {
+func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.ReadResult, _ error) {
 	mixed := mix(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	s.mu.Lock()
@@ -119,23 +119,23 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.Found, _
 		var raw []byte
 		known := true
 		if p, t := s.pending(n, key); t != nil {
-			f, raw = store.Found{Unsynced: true, Fetched: t.fetched, Accessed: t.accessed}, p.recordOf(t)
+			f, raw = store.ReadResult{Unsynced: true, Fetched: t.fetched, LastAccess: t.accessed}, p.recordOf(t)
 			if t.purge() {
 				s.hits++
 				s.mu.Unlock()
-				return store.Found{Unsynced: true}, nil
+				return store.ReadResult{Unsynced: true}, nil
 			}
 		} else if rec := e.runs.find(b, hash, key); rec != nil {
-			f, raw = store.Found{Unsynced: true}, rec
+			f, raw = store.ReadResult{Unsynced: true}, rec
 		} else if slot := s.cache.find(n, key); slot >= 0 {
 			t := s.cache.at(slot)
-			f, raw = store.Found{Fetched: t.has(markFetched), Accessed: t.accessed()}, t.record()
+			f, raw = store.ReadResult{Fetched: t.has(markFetched), LastAccess: t.accessed()}, t.record()
 		} else {
 			known = false
 		}
 		if known && f.Record.Decode(key, raw) == nil {
-			f.Size, f.TailSize = len(f.Record.Item.Value), len(f.Record.Tail)
-			f.Record.Item.Value, f.Record.Tail = nil, nil
+			f.ValueLen, f.CausalMetaLen = len(f.Record.Item.Value), len(f.Record.CausalMeta)
+			f.Record.Item.Value, f.Record.CausalMeta = nil, nil
 			s.hits++
 			s.mu.Unlock()
 			return f, nil
@@ -144,7 +144,7 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.Found, _
 	s.mu.Unlock()
 	buf := e.scratch.Get().(*[]byte)
 	f, raw, err := e.Get(b, hash, key, (*buf)[:0], store.NoAccess)
-	f.Record.Item.Value, f.Record.Tail = nil, nil
+	f.Record.Item.Value, f.Record.CausalMeta = nil, nil
 	if cap(raw) <= keepData {
 		*buf = raw[:0]
 	}
@@ -153,12 +153,12 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.Found, _
 }
 
 // found decodes the record at dst[start:] into f, and leaves only its value and its tail there.
-func (e *Engine) found(f *store.Found, key, dst []byte, start int) ([]byte, error) {
+func (e *Engine) found(f *store.ReadResult, key, dst []byte, start int) ([]byte, error) {
 	if err := f.Record.Decode(key, dst[start:]); err != nil {
-		*f = store.Found{}
+		*f = store.ReadResult{}
 		return dst[:start], e.damage(key, err)
 	}
-	f.Size, f.TailSize = len(f.Record.Item.Value), len(f.Record.Tail)
+	f.ValueLen, f.CausalMetaLen = len(f.Record.Item.Value), len(f.Record.CausalMeta)
 	return contents(&f.Record, dst, start), nil
 }
 
@@ -166,10 +166,10 @@ func (e *Engine) found(f *store.Found, key, dst []byte, start int) ([]byte, erro
 func contents(r *store.Record, dst []byte, start int) []byte {
 	end := start + copy(dst[start:], r.Item.Value)
 	r.Item.Value = dst[start:end:end]
-	if len(r.Tail) > 0 { // it is behind the value, which has not come that far
+	if len(r.CausalMeta) > 0 { // it is behind the value, which has not come that far
 		tail := end
-		end += copy(dst[tail:], r.Tail)
-		r.Tail = dst[tail:end:end]
+		end += copy(dst[tail:], r.CausalMeta)
+		r.CausalMeta = dst[tail:end:end]
 	}
 	return dst[:end]
 }
@@ -268,10 +268,10 @@ func (e *Engine) current(s *shard, w *store.Write, mixed uint64) (name, state, e
 
 func (e *Engine) loadState(w *store.Write) (state, error) {
 	buf := e.scratch.Get().(*[]byte)
-	rec, raw, _, err := e.load(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.Expect == 0)
+	rec, raw, _, err := e.load(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
 	st := stateOf(&rec)
-	if err != nil && len(raw) > 0 && (w.Heal || w.Record.Kind() == store.KindNone) {
-		st.kind, st.length = store.MayBe(w.Key, raw)
+	if err != nil && len(raw) > 0 && (w.ReplaceCorrupt || w.Record.Kind() == store.KindNone) {
+		st.kind, st.length = store.GuessCorruptRecord(w.Key, raw)
 	}
 	if cap(raw) <= keepData {
 		*buf = raw[:0]

@@ -48,12 +48,12 @@ func hang(t *testing.T) (e *Engine, gate chan struct{}, told chan error) {
 	fs := &hangFS{FS: vfs.NewMem()}
 	cfg := small(fs)
 	told = make(chan error, 1)
-	cfg.Failed = func(err error) { told <- err }
+	cfg.OnFailure = func(err error) { told <- err }
 	e = mustOpen(t, cfg)
 	const n = 2000
 	d := make(waiter, n)
 	for i := range uint64(n) {
-		e.Write(&store.Write{Bucket: 1, Hash: i, Key: []byte("k"), Record: benchRecord(1<<16, noise(100)), Done: d})
+		e.Write(&store.Write{Bucket: 1, Hash: i, Key: []byte("k"), Record: benchRecord(1<<16, noise(100)), Callback: d})
 	}
 	for range n {
 		if err := d.wait(); err != nil {
@@ -87,7 +87,7 @@ func TestHungRead(t *testing.T) {
 		e, gate, told := hang(t)
 		began := time.Now()
 		held := read(e)
-		if err := <-told; !errors.Is(err, store.ErrBroken) || !errors.Is(err, errHung) {
+		if err := <-told; !errors.Is(err, store.ErrFailed) || !errors.Is(err, errHung) {
 			t.Errorf("told %v", err)
 		}
 		if d := time.Since(began); d < hungRead || d > hungRead+2*lookEvery {
@@ -96,9 +96,9 @@ func TestHungRead(t *testing.T) {
 		_, _, get := e.Get(1, 1001, []byte("other"), nil, 0)
 		_, head := e.Head(1, 5, []byte("other"))
 		d := newWaiter()
-		e.Write(&store.Write{Bucket: 1, Hash: 5, Key: []byte("other"), Record: benchRecord(1<<16, nil), Done: d})
-		for what, err := range map[string]error{"get": get, "head": head, "write": d.wait(), "drop": e.Drop(1), "close": e.Close()} {
-			if !errors.Is(err, store.ErrBroken) {
+		e.Write(&store.Write{Bucket: 1, Hash: 5, Key: []byte("other"), Record: benchRecord(1<<16, nil), Callback: d})
+		for what, err := range map[string]error{"get": get, "head": head, "write": d.wait(), "drop": e.DropBucket(1), "close": e.Close()} {
+			if !errors.Is(err, store.ErrFailed) {
 				t.Errorf("%s of a store on a disk that hangs: %v", what, err)
 			}
 		}
@@ -106,7 +106,7 @@ func TestHungRead(t *testing.T) {
 			t.Error("nothing was held")
 		}
 		close(gate)
-		if err := <-held; err != nil && !errors.Is(err, store.ErrBroken) {
+		if err := <-held; err != nil && !errors.Is(err, store.ErrFailed) {
 			t.Error(err)
 		}
 		if err := e.db.Close(); err != nil {
@@ -124,7 +124,7 @@ func TestCloseBehindHungRead(t *testing.T) {
 		}, true)
 	})
 	t.Run("drop", func(t *testing.T) {
-		testCloseBehindHungRead(t, func(e *Engine) error { return e.Drop(1) }, false)
+		testCloseBehindHungRead(t, func(e *Engine) error { return e.DropBucket(1) }, false)
 	})
 }
 
@@ -137,7 +137,7 @@ func testCloseBehindHungRead(t *testing.T, hold func(*Engine) error, committer b
 		if len(held) > 0 {
 			t.Error("nothing is held")
 		}
-		if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+		if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 			t.Errorf("close gives %v", err)
 		}
 		if err := <-told; !errors.Is(err, errHung) {
@@ -146,7 +146,7 @@ func testCloseBehindHungRead(t *testing.T, hold func(*Engine) error, committer b
 		if !committer {
 			close(gate)
 		}
-		if err := <-held; !errors.Is(err, store.ErrBroken) {
+		if err := <-held; !errors.Is(err, store.ErrFailed) {
 			t.Errorf("who was held hears %v", err)
 		}
 		if committer { // then nobody has closed the pebble
@@ -176,7 +176,7 @@ func TestCloseBehindHungCompaction(t *testing.T) {
 		if len(ended) != 0 {
 			t.Fatal("nothing hangs")
 		}
-		if err := e.Close(); !errors.Is(err, errHung) || !errors.Is(err, store.ErrBroken) {
+		if err := e.Close(); !errors.Is(err, errHung) || !errors.Is(err, store.ErrFailed) {
 			t.Errorf("close gives %v", err)
 		}
 		if err := <-told; !errors.Is(err, errHung) {

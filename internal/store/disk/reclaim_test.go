@@ -44,8 +44,8 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			defer mustClose(t, e)
 			eventually(t, func() error {
 				e.space.look()
-				if s := e.Stats(); s.Full || s.Used > 6<<20 {
-					return fmt.Errorf("full=%t with %d bytes used", s.Full, s.Used)
+				if s := e.Stats(); s.Full || s.UsedBytes > 6<<20 {
+					return fmt.Errorf("full=%t with %d bytes used", s.Full, s.UsedBytes)
 				}
 				return nil
 			})
@@ -64,7 +64,7 @@ func TestReservedWritesOnAFullDisk(t *testing.T) {
 	defer mustClose(t, e)
 	done := newWaiter()
 	write := func(key string, expect unkai.Ballot, r store.Record, reserved bool) error {
-		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), Expect: expect, Promised: expect, Record: r, Reserved: reserved, Done: done})
+		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, UseReserve: reserved, Callback: done})
 		return done.wait()
 	}
 	item := benchRecord(1, noise(1000))

@@ -42,7 +42,7 @@ func (e *Engine) prepareLog() error {
 	if err := e.checkNewestWAL(); err != nil {
 		return err
 	}
-	if e.cfg.Sync == Always {
+	if e.cfg.Sync == SyncAlways {
 		return nil
 	}
 	if err := e.writeFile(e.fs.PathJoin(e.cfg.Dir, unsyncedFile), e.boot); err != nil {

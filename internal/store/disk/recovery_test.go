@@ -29,7 +29,7 @@ const killedRecords = 40
 func kill(t *testing.T, e *Engine) *killedStore {
 	t.Helper()
 	e.fail(errors.New("killed"))
-	if err := e.Close(); !errors.Is(err, store.ErrBroken) {
+	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Fatal(err)
 	}
 	return copyStore(t, e.cfg)
@@ -47,7 +47,7 @@ func copyStore(t *testing.T, from Config) *killedStore {
 }
 
 // writeAndKill writes killedRecords records, each as one WAL record, and kills the store.
-func writeAndKill(t *testing.T, policy Sync, firstWAL bool) *killedStore {
+func writeAndKill(t *testing.T, policy SyncPolicy, firstWAL bool) *killedStore {
 	t.Helper()
 	cfg := small(nil)
 	cfg.Dir, cfg.Sync = filesystem(t), policy
@@ -145,7 +145,7 @@ func skipWithoutBootID(t *testing.T) {
 
 func TestCorruptWALIsRefused(t *testing.T) {
 	skipWithoutBootID(t)
-	for _, policy := range []Sync{Always, Interval, Off} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		for _, first := range []bool{true, false} {
 			t.Run(fmt.Sprint(policy, "/first=", first), func(t *testing.T) {
 				intact := writeAndKill(t, policy, first)
@@ -169,7 +169,7 @@ func TestCorruptWALIsRefused(t *testing.T) {
 }
 
 func TestCorruptLastRecordIsReported(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval} {
 		intact := writeAndKill(t, policy, false)
 		for _, change := range []func([]byte) []byte{
 			flipBit(-1, 0), flipBit(-1, 6), flipBit(-1, 7), flipBit(-1, 500),
@@ -184,9 +184,9 @@ func TestCorruptLastRecordIsReported(t *testing.T) {
 }
 
 func TestCorruptLastRecordOfAClosedWALIsRefused(t *testing.T) {
-	k := writeAndKill(t, Interval, false)
+	k := writeAndKill(t, SyncInterval, false)
 	e := mustOpen(t, k.cfg)
-	if err := e.SetMark(7); err != nil {
+	if err := e.SetGeneration(7); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
@@ -196,7 +196,7 @@ func TestCorruptLastRecordOfAClosedWALIsRefused(t *testing.T) {
 
 // After a reboot a gap may be a page that was never synced.
 func TestGapAfterPowerFailureIsReported(t *testing.T) {
-	k := writeAndKill(t, Interval, false)
+	k := writeAndKill(t, SyncInterval, false)
 	k.edit(unsyncedFile, func([]byte) []byte { return []byte("another boot") })
 	if items := k.mustWarn(k.edit("*.log", flipBit(10, 500))); items != 10 {
 		t.Errorf("%d items are left", items)
@@ -204,7 +204,7 @@ func TestGapAfterPowerFailureIsReported(t *testing.T) {
 }
 
 func TestIntactWALIsNotReported(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval} {
 		cfg := small(nil)
 		cfg.Dir, cfg.Sync = filesystem(t), policy
 		e := mustOpen(t, cfg)
@@ -262,11 +262,11 @@ func TestCorruptManifestIsRefused(t *testing.T) {
 }
 
 func TestKeptFilesAreLimited(t *testing.T) {
-	k := writeAndKill(t, Always, true)
+	k := writeAndKill(t, SyncAlways, true)
 	for range 5 {
 		k.edit("*.log", flipBit(-1, 25))
 		e := mustOpen(t, k.cfg)
-		if err := e.SetMark(1); err != nil {
+		if err := e.SetGeneration(1); err != nil {
 			t.Fatal(err)
 		}
 		k = kill(t, e)

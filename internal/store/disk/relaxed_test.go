@@ -20,12 +20,12 @@ func TestRelaxedWritesShareASync(t *testing.T) {
 	write := func(relaxed bool) waiter {
 		t.Helper()
 		n++
-		w := &store.Write{Hash: uint64(n), Key: fmt.Append(nil, n), Record: benchRecord(1<<16, []byte("v")), Relaxed: relaxed, Done: newWaiter()}
+		w := &store.Write{Hash: uint64(n), Key: fmt.Append(nil, n), Record: benchRecord(1<<16, []byte("v")), LazySync: relaxed, Callback: newWaiter()}
 		e.Write(w)
 		if _, _, err := e.Get(0, w.Hash, w.Key, nil, 1); err != nil {
 			t.Fatal(err)
 		}
-		return w.Done.(waiter)
+		return w.Callback.(waiter)
 	}
 	heard := func(what string, all ...waiter) {
 		t.Helper()
@@ -39,7 +39,7 @@ func TestRelaxedWritesShareASync(t *testing.T) {
 		"another write": func() { heard("it", write(false)) },
 		"a barrier": func() {
 			d := newWaiter()
-			e.Barrier(&store.Write{Done: d})
+			e.Barrier(&store.Write{Callback: d})
 			heard("it", d)
 		},
 		"its own time": func() {

@@ -83,7 +83,7 @@ func damaged(t *testing.T, part float64) (e *Engine, put func(b unkai.Bucket, of
 		d := make(waiter, n)
 		for i := range n {
 			key := fmt.Appendf(nil, "%s-%d", of, i)
-			e.Write(&store.Write{Bucket: b, Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, noise(100)), Done: d})
+			e.Write(&store.Write{Bucket: b, Hash: testHash(string(key)), Key: key, Record: benchRecord(1<<16, noise(100)), Callback: d})
 		}
 		for range n {
 			if err := d.wait(); err != nil {

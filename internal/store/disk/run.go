@@ -74,7 +74,7 @@ func (d *runDone) end(err error) {
 	if err := d.err.Load(); err != nil {
 		d.w.Err = *err
 	}
-	d.w.Done.WriteDone(d.w)
+	d.w.Callback.WriteDone(d.w)
 }
 
 // runs are those that are not durable yet.

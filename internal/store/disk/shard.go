@@ -77,19 +77,19 @@ type state struct {
 }
 
 func stateOf(r *store.Record) state {
-	return state{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.Tail) > 0, nil}
+	return state{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, nil}
 }
 
 // known is the state of a key, where memory has it.
 func (s *shard) known(n name, key []byte) (state, bool) {
 	if p, t := s.pending(n, key); t != nil {
 		raw := p.recordOf(t)
-		return state{t.ballot, t.promise, t.kind, int(t.length), store.HasTail(raw), raw}, true
+		return state{t.ballot, t.promise, t.kind, int(t.length), store.HasCausalMeta(raw), raw}, true
 	}
 	if slot := s.cache.find(n, key); slot >= 0 {
 		t := s.cache.at(slot)
 		raw := t.record()
-		return state{t.ballot(), t.promise(), t.kind(), t.length(), store.HasTail(raw), raw}, true
+		return state{t.ballot(), t.promise(), t.kind(), t.length(), store.HasCausalMeta(raw), raw}, true
 	}
 	return state{}, false
 }

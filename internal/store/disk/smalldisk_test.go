@@ -179,6 +179,6 @@ func (f *openSmallFile) Preallocate(at, n int64) error {
 // on gives a store a disk, of which it reserves what it usually does.
 func on(d *smallDisk) Config {
 	cfg := small(d)
-	cfg.Reserve = 0
+	cfg.ReserveBytes = 0
 	return cfg
 }

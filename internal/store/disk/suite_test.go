@@ -20,11 +20,11 @@ func small(fs FS) Config {
 	if fs != nil {
 		fs = inSteps{fs}
 	}
-	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, Cache: 8 << 20, Reserve: 1, Log: silent}
+	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: silent}
 }
 
 // rounds returns all in the full test tier and quick otherwise.
-func rounds(all, quick int) int { return storetest.Rounds(all, quick) }
+func rounds(all, quick int) int { return storetest.Iterations(all, quick) }
 
 // stride is the step of a sweep that injects a fault at every operation in the full test tier.
 func stride(quick int) int64 { return int64(rounds(1, quick)) }
@@ -75,13 +75,13 @@ func mustClose(t testing.TB, e *Engine) {
 }
 
 func TestSuite(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval, Off} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			if int(policy) >= rounds(3, 1) {
 				t.Skip("only the WAL syncs differ; set UNKAI_FULL=1 to run it")
 			}
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
-				if opts.Limit != 0 {
+				if opts.LimitBytes != 0 {
 					t.Skip("the limit of this engine is the disk's")
 				}
 				cfg := small(vfs.NewMem())
@@ -95,7 +95,7 @@ func TestSuite(t *testing.T) {
 // TestSuiteTables makes tables of all that is written together.
 func TestSuiteTables(t *testing.T) {
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
-		if opts.Limit != 0 {
+		if opts.LimitBytes != 0 {
 			t.Skip("the limit of this engine is the disk's")
 		}
 		return eager(mustOpen(t, small(vfs.NewMem())))
@@ -104,8 +104,8 @@ func TestSuiteTables(t *testing.T) {
 
 // TestSuiteWithTails does so with records of always writable keys.
 func TestSuiteWithTails(t *testing.T) {
-	storetest.Run(t, storetest.WithTails(func(t *testing.T, opts storetest.Options) store.Engine {
-		if opts.Limit != 0 {
+	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
+		if opts.LimitBytes != 0 {
 			t.Skip("the limit of this engine is the disk's")
 		}
 		return eager(mustOpen(t, small(vfs.NewMem())))
@@ -114,7 +114,7 @@ func TestSuiteWithTails(t *testing.T) {
 
 func TestSuiteRealFiles(t *testing.T) {
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
-		if opts.Limit != 0 {
+		if opts.LimitBytes != 0 {
 			t.Skip("the limit of this engine is the disk's")
 		}
 		cfg := small(nil)
@@ -124,7 +124,7 @@ func TestSuiteRealFiles(t *testing.T) {
 }
 
 func TestSuiteDurable(t *testing.T) {
-	for _, policy := range []Sync{Always, Interval, Off} {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			storetest.RunDurable(t, func(t *testing.T) func(t *testing.T) store.Engine {
 				cfg := small(nil)

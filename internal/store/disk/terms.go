@@ -15,7 +15,7 @@ import (
 
 // found is a record's terms, and what they are by.
 type found struct {
-	by      *store.Terms
+	by      *store.Indexer
 	entries []store.TermEntry
 }
 
@@ -25,26 +25,26 @@ func (f *found) add(hash uint64, key []byte, r *store.Record, isNew bool) {
 		return
 	}
 	var room [4]store.Term
-	for _, t := range f.by.Append(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}, isNew) {
+	for _, t := range f.by.AppendTerms(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}, isNew) {
 		f.entries = append(f.entries, t.Entry(hash))
 	}
 }
 
 // without leaves out what the record that is replaced is found by, too. The lock of its shard is held.
 func (f *found) without(w *store.Write, old state) {
-	if f.by == nil || old.kind != store.KindItem && !old.tail && !w.Heal {
+	if f.by == nil || old.kind != store.KindItem && !old.tail && !w.ReplaceCorrupt {
 		return
 	}
 	outdated := true
-	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MostCompared {
+	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MaxTermDiffLen {
 		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // else that memory was damaged
 			was := found{by: f.by}
 			was.add(w.Hash, w.Key, &r, false)
-			f.entries, outdated = store.Added(f.entries, was.entries, f.by.Entered(&r))
+			f.entries, outdated = store.DiffTerms(f.entries, was.entries, f.by.IsIndexed(&r))
 		}
 	}
 	if outdated {
-		f.by.Outdated(w.Hash, w.Key)
+		f.by.OnOutdated(w.Hash, w.Key)
 	}
 }
 
@@ -54,7 +54,7 @@ func (e *Engine) wrote(entries []store.TermEntry) {
 		return
 	}
 	for i, v := 0, e.versions.Load(); i < len(entries); i++ {
-		v.Wrote(&entries[i])
+		v.Increment(&entries[i])
 	}
 }
 
@@ -70,8 +70,8 @@ func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 	return nil
 }
 
-// SetTerms implements store.Engine.
-func (e *Engine) SetTerms(f *store.Terms) {
+// SetIndexer implements store.Engine.
+func (e *Engine) SetIndexer(f *store.Indexer) {
 	if f != nil {
 		e.versions.CompareAndSwap(nil, new(store.TermVersions))
 	}
@@ -82,8 +82,8 @@ func (e *Engine) SetTerms(f *store.Terms) {
 // termsAtOnce is how many entries are written or removed as one batch.
 const termsAtOnce = 4 << 10
 
-// AddTerms implements store.Engine.
-func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
+// BackfillTerms implements store.Engine.
+func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 	f := found{by: e.terms.Load()}
 	flush := func() error {
 		return e.exclusive(func() error {
@@ -103,7 +103,7 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 		})
 	}
 	var damaged, err error
-	for t, bad := range e.ScanRanges(b, []store.Range{r}) {
+	for t, bad := range e.ScanRanges(b, []store.HashRange{r}) {
 		if bad != nil {
 			damaged = bad
 			continue
@@ -118,7 +118,7 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 		err = flush()
 	}
 	if errors.Is(err, errTerms) {
-		return e.AddTerms(b, r)
+		return e.BackfillTerms(b, r)
 	}
 	if err := errors.Join(err, damaged); err != nil {
 		return fmt.Errorf("indexing bucket %d: %w", b, err)
@@ -129,8 +129,8 @@ func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
 // errTerms: other terms were set while those of records were asked for.
 var errTerms = errors.New("the indexes changed during the operation")
 
-// Candidates implements store.Engine.
-func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+// ScanCandidates implements store.Engine.
+func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		first, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
 		it, err := e.db.NewIter(&pebble.IterOptions{
@@ -147,7 +147,7 @@ func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 				break
 			}
 			c := x.Candidate()
-			c.Version = e.versions.Load().Of(&x)
+			c.Version = e.versions.Load().Get(&x)
 			if !yield(c, nil) {
 				return
 			}
@@ -171,7 +171,7 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 			for i := range some {
 				// What is written from now on is in a later group.
 				x := some[i].Term.Entry(some[i].Hash)
-				if some[i].Version != e.versions.Load().Of(&x) {
+				if some[i].Version != e.versions.Load().Get(&x) {
 					left = append(left, some[i])
 					continue
 				}
@@ -190,9 +190,9 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 	return left, nil
 }
 
-// DropTerms implements store.Engine.
-func (e *Engine) DropTerms(index uint32) error {
-	first, last := store.AllTerms(index)
+// DropIndex implements store.Engine.
+func (e *Engine) DropIndex(index uint32) error {
+	first, last := store.TermBounds(index)
 	low, high := first.Entry(0), last.Entry(math.MaxUint64)
 	from, to := appendTermKey(nil, &low), append(appendTermKey(nil, &high), 0)
 	err := e.exclusive(func() error {

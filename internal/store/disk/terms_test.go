@@ -17,8 +17,8 @@ import (
 )
 
 // byValue has a record be found by the beginning of its value.
-var byValue = &store.Terms{
-	Of: func(dst []store.Term, x store.Entry) []store.Term {
+var byValue = &store.Indexer{
+	Extract: func(dst []store.Term, x store.Entry) []store.Term {
 		if len(x.Record.Item.Value) == 0 {
 			return dst
 		}
@@ -26,15 +26,15 @@ var byValue = &store.Terms{
 		copy(t.Value[:], x.Record.Item.Value)
 		return append(dst, t)
 	},
-	Outdated: func(uint64, []byte) {},
+	OnOutdated: func(uint64, []byte) {},
 }
 
 // termsOf are the candidates of the index, by what they say.
 func termsOf(t *testing.T, e *Engine) map[store.TermEntry]store.Candidate {
 	t.Helper()
-	first, last := store.AllTerms(1)
+	first, last := store.TermBounds(1)
 	all := map[store.TermEntry]store.Candidate{}
-	for c, err := range e.Candidates(store.Candidate{Term: first}, last) {
+	for c, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func holds(t *testing.T, e *Engine) map[store.TermEntry]bool {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, term := range byValue.Of(nil, x) {
+			for _, term := range byValue.Extract(nil, x) {
 				all[term.Entry(x.Hash)] = true
 			}
 		}
@@ -82,7 +82,7 @@ func TestPowerCutWithTerms(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 11))
 		mem := vfs.NewCrashableMem()
 		cfg := small(mem)
-		cfg.Sync = Sync(seed % 3)
+		cfg.Sync = SyncPolicy(seed % 3)
 		e := mustOpen(t, cfg)
 		if rng.IntN(2) == 0 {
 			eager(e)
@@ -92,14 +92,14 @@ func TestPowerCutWithTerms(t *testing.T) {
 			scribble(t, e, l, rng, rng.IntN(100))
 			b := unkai.Bucket(rng.IntN(storetest.Buckets))
 			all, d := brought(l, b, 1000*rng.IntN(1000), 20)
-			e.WriteNew(b, all, nil, &store.Write{Done: d})
+			e.WriteNew(b, all, nil, &store.Write{Callback: d})
 		}
-		if cfg.Sync == Always && rng.IntN(3) == 0 { // the index is made later
+		if cfg.Sync == SyncAlways && rng.IntN(3) == 0 { // the index is made later
 			some()
 		}
-		e.SetTerms(byValue)
+		e.SetIndexer(byValue)
 		for b := range unkai.Bucket(storetest.Buckets) {
-			if err := e.AddTerms(b, store.Range{Last: math.MaxUint64}); err != nil {
+			if err := e.BackfillTerms(b, store.HashRange{Last: math.MaxUint64}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -129,13 +129,13 @@ func TestPowerCutWithTerms(t *testing.T) {
 func TestDamagedTerms(t *testing.T) {
 	mem := vfs.NewMem()
 	e := mustOpen(t, small(mem))
-	e.SetTerms(byValue)
+	e.SetIndexer(byValue)
 	const n = 2000
 	d := make(waiter, n)
 	for i := range n {
 		key := fmt.Appendf(nil, "key-%d", i)
 		h := testHash(string(key))
-		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, noise(100 + i)[i:]), Done: d})
+		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, noise(100 + i)[i:]), Callback: d})
 	}
 	for range n {
 		if err := d.wait(); err != nil {
@@ -173,20 +173,20 @@ func TestDamagedTerms(t *testing.T) {
 		switch {
 		case damaged == nil && found != n:
 			t.Errorf("round %d: %d of %d are found, and nothing is said", round, found, n)
-		case damaged != nil && !errors.Is(damaged, store.ErrDamaged):
+		case damaged != nil && !errors.Is(damaged, store.ErrCorrupt):
 			t.Error(damaged)
 		case damaged != nil:
 			told++
-			e.SetTerms(nil)
-			if err := e.DropTerms(1); err != nil {
+			e.SetIndexer(nil)
+			if err := e.DropIndex(1); err != nil {
 				t.Fatal(err)
 			}
 			if found, err := findAll(e); found > 0 || err != nil {
 				t.Errorf("round %d: %d are found after the drop, %v", round, found, err)
 			}
-			e.SetTerms(byValue)
-			if err := e.AddTerms(3, store.Range{Last: math.MaxUint64}); err != nil {
-				if !errors.Is(err, store.ErrDamaged) {
+			e.SetIndexer(byValue)
+			if err := e.BackfillTerms(3, store.HashRange{Last: math.MaxUint64}); err != nil {
+				if !errors.Is(err, store.ErrCorrupt) {
 					t.Fatal(err)
 				}
 				break
@@ -207,8 +207,8 @@ func TestDamagedTerms(t *testing.T) {
 
 // findAll counts all candidates of the index.
 func findAll(e *Engine) (n int, err error) {
-	first, last := store.AllTerms(1)
-	for _, err := range e.Candidates(store.Candidate{Term: first}, last) {
+	first, last := store.TermBounds(1)
+	for _, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			return n, err
 		}

@@ -35,7 +35,7 @@ func (n *noLinks) MaybeError(op errorfs.Op) error {
 func bringGroup(t *testing.T, e *Engine, l *ledger, b unkai.Bucket, i int) {
 	t.Helper()
 	all, d := brought(l, b, 1000*i, 20)
-	if left := e.WriteNew(b, all, nil, &store.Write{Done: d}); len(left) > 0 {
+	if left := e.WriteNew(b, all, nil, &store.Write{Callback: d}); len(left) > 0 {
 		t.Fatal(left)
 	}
 	barrier(t, e)

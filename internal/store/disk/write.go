@@ -19,24 +19,24 @@ const (
 
 // Write implements store.Engine.
 func (e *Engine) Write(w *store.Write) {
-	err := w.Record.Check()
+	err := w.Record.Validate()
 	if err == nil {
 		err = e.apply(w, replace)
 	}
 	if err != nil {
 		w.Err = fmt.Errorf("writing a record: %w", err)
-		w.Done.WriteDone(w)
+		w.Callback.WriteDone(w)
 	}
 }
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
-	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, Expect: at}, purge)
+	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at}, purge)
 }
 
-// Forget implements store.Engine.
-func (e *Engine) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
-	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, Expect: at, Promised: promised}, forget)
+// PurgeEventual implements store.Engine.
+func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, forget)
 }
 
 // change is what becomes of a record.
@@ -51,7 +51,7 @@ const (
 // erase has a record go, durably.
 func (e *Engine) erase(w *store.Write, c change) error {
 	done := newWaiter()
-	w.Done = done
+	w.Callback = done
 	err := e.apply(w, c)
 	if err == nil {
 		err = done.wait()
@@ -69,7 +69,7 @@ func (e *Engine) apply(w *store.Write, c change) error {
 	}
 	terms := found{by: e.terms.Load()}
 	if c == replace {
-		terms.add(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.Expect)
+		terms.add(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
 	}
 	mixed := mix(w.Bucket, w.Hash)
 	now := uint32(e.cfg.Now() / 1000)
@@ -80,7 +80,7 @@ func (e *Engine) apply(w *store.Write, c change) error {
 	switch {
 	case err == nil:
 		err = e.admit(w, c, old)
-	case errors.Is(err, store.ErrDamaged) && (w.Heal || c == purge && w.Expect == 0):
+	case errors.Is(err, store.ErrCorrupt) && (w.ReplaceCorrupt || c == purge && w.ExpectedBallot == 0):
 		err = e.mayWrite(w, old)
 	}
 	if err != nil {
@@ -108,7 +108,7 @@ func (e *Engine) apply(w *store.Write, c change) error {
 		e.replaced.Add(int64(len(w.Key) + old.length + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
-	if w.Relaxed && e.waiting.Load() < e.space.waiting()/2 {
+	if w.LazySync && e.waiting.Load() < e.space.waiting()/2 {
 		e.relaxed.wake()
 	} else {
 		e.wake()
@@ -126,16 +126,16 @@ func (e *Engine) admit(w *store.Write, c change, old state) error {
 		return err
 	}
 	switch {
-	case w.Heal:
+	case w.ReplaceCorrupt:
 		return fmt.Errorf("%w: the record to restore is not corrupt", store.ErrConflict)
-	case w.Expect != old.ballot:
-		return fmt.Errorf("%w: accepted ballot is %v, expected %v", store.ErrConflict, old.ballot, w.Expect)
+	case w.ExpectedBallot != old.ballot:
+		return fmt.Errorf("%w: accepted ballot is %v, expected %v", store.ErrConflict, old.ballot, w.ExpectedBallot)
 	case c != replace && old.kind == store.KindNone:
 		return fmt.Errorf("%w: the record does not exist", store.ErrConflict)
 	case c != replace && old.tail != (c == forget):
 		return fmt.Errorf("%w: the record belongs to the other consistency mode", store.ErrConflict)
-	case c != purge && w.Promised != old.promise:
-		return fmt.Errorf("%w: promised ballot is %v, expected %v", store.ErrConflict, old.promise, w.Promised)
+	case c != purge && w.ExpectedPromise != old.promise:
+		return fmt.Errorf("%w: promised ballot is %v, expected %v", store.ErrConflict, old.promise, w.ExpectedPromise)
 	}
 	return e.mayWrite(w, old)
 }
@@ -151,7 +151,7 @@ func (e *Engine) mayWrite(w *store.Write, old state) error {
 	if err := e.space.admitAny(); err != nil {
 		return err
 	}
-	if w.Reserved {
+	if w.UseReserve {
 		return e.space.admitReserved(int64(w.Record.Len() - old.length))
 	}
 	switch w.Record.Kind() {
@@ -174,11 +174,11 @@ func (e *Engine) raiseFloor(b unkai.Bucket, at unkai.Ballot) {
 	}
 }
 
-// Floor implements store.Engine.
-func (e *Engine) Floor(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
+// MinBallot implements store.Engine.
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
 
-// RaiseFloor implements store.Engine.
-func (e *Engine) RaiseFloor(b unkai.Bucket, at unkai.Ballot) error {
+// RaiseMinBallot implements store.Engine.
+func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	err := e.exclusive(func() error {
 		batch := e.db.NewBatch()
 		key := floorKey(b)
@@ -204,7 +204,7 @@ func (e *Engine) Barrier(w *store.Write) {
 	if err := e.stopped(); err != nil {
 		e.mu.Unlock()
 		w.Err = fmt.Errorf("waiting for the disk: %w", err)
-		w.Done.WriteDone(w)
+		w.Callback.WriteDone(w)
 		return
 	}
 	if e.barriers.last == nil {

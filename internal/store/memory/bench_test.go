@@ -53,7 +53,7 @@ const loadPromise = 2 << 16
 // load writes n items with values of size bytes.
 func load(tb testing.TB, e *Engine, n, size int) {
 	key := make([]byte, 16)
-	w := store.Write{Key: key, Done: quiet{}}
+	w := store.Write{Key: key, Callback: quiet{}}
 	w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
 	w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
 	for i := range n {
@@ -89,7 +89,7 @@ func BenchmarkOverhead(b *testing.B) {
 			e := open(b, Config{Buckets: benchBuckets})
 			load(b, e, n, size)
 			b.ReportMetric(float64(resident(b)-before)/float64(n)-size-16, "overheadB/item")
-			b.ReportMetric(float64(e.Stats().Used)/float64(n)-size-16, "countedB/item")
+			b.ReportMetric(float64(e.Stats().UsedBytes)/float64(n)-size-16, "countedB/item")
 			if err := e.Close(); err != nil {
 				b.Fatal(err)
 			}
@@ -180,7 +180,7 @@ func BenchmarkWrite(b *testing.B) {
 			b.ResetTimer()
 			b.RunParallel(func(pb *testing.PB) {
 				key := make([]byte, 16)
-				w := &store.Write{Key: key, Done: quiet{}, Expect: 1 << 16, Promised: loadPromise}
+				w := &store.Write{Key: key, Callback: quiet{}, ExpectedBallot: 1 << 16, ExpectedPromise: loadPromise}
 				w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
 				w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
 				for i := seed.Add(1 << 40); pb.Next(); i++ {
@@ -203,7 +203,7 @@ func BenchmarkCopy(b *testing.B) {
 		b.StopTimer()
 		e := open(b, Config{Buckets: benchBuckets})
 		key := make([]byte, 16)
-		w := store.Write{Key: key, Done: quiet{}, Record: store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}}
+		w := store.Write{Key: key, Callback: quiet{}, Record: store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}}
 		w.Record.Item = unkai.Item{Value: make([]byte, 100), CAS: 1 << 16}
 		b.StartTimer()
 		for i := range n {
@@ -231,7 +231,7 @@ func BenchmarkGetPipelined(b *testing.B) {
 		b.Run(fmt.Sprintf("together=%v", together), func(b *testing.B) {
 			const depth = 16
 			var keys [depth][16]byte
-			var places [depth]store.Place
+			var places [depth]store.Location
 			dst := make([]byte, 0, 100)
 			seed := uint64(1)
 			for i := 0; i < b.N; i += depth {
@@ -261,11 +261,11 @@ func BenchmarkWriteTerms(b *testing.B) {
 			e := open(b, Config{Buckets: benchBuckets})
 			defer func() { _ = e.Close() }()
 			if name != "none" {
-				e.SetTerms(byValue)
+				e.SetIndexer(byValue)
 			}
 			key := make([]byte, 16)
 			value := make([]byte, 100)
-			w := &store.Write{Key: key, Done: quiet{}}
+			w := &store.Write{Key: key, Callback: quiet{}}
 			w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1, Item: unkai.Item{Value: value, CAS: 1 << 16}}
 			write := func(i int, term uint64) {
 				w.Hash, w.Bucket = benchKey(key, i)
@@ -277,7 +277,7 @@ func BenchmarkWriteTerms(b *testing.B) {
 			for i := range n {
 				write(i, mix(uint64(i)))
 			}
-			w.Expect, w.Promised = 1<<16, loadPromise
+			w.ExpectedBallot, w.ExpectedPromise = 1<<16, loadPromise
 			b.ReportAllocs()
 			b.ResetTimer()
 			var from, to syscall.Rusage // a busy machine hardly changes this

@@ -2,9 +2,9 @@ package memory
 
 import "unkai"
 
-// Drop implements store.Engine. All is forgotten at one moment; the slots are given back
+// DropBucket implements store.Engine. All is forgotten at one moment; the slots are given back
 // after that, table by table.
-func (e *Engine) Drop(b unkai.Bucket) error {
+func (e *Engine) DropBucket(b unkai.Bucket) error {
 	parts, first := e.bucketParts(b)
 	type index struct {
 		dir   []table

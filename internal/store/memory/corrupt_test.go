@@ -23,7 +23,7 @@ func putNew(t testing.TB, e *Engine, b unkai.Bucket, key []byte, value []byte) {
 // write is a write of an ordinary record.
 func write(b unkai.Bucket, key []byte, expect, ballot unkai.Ballot, value []byte) *store.Write {
 	return &store.Write{
-		Bucket: b, Hash: hashOf(key), Key: key, Expect: expect, Promised: expect, Done: quiet{},
+		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Callback: quiet{},
 		Record: store.Record{
 			Ballot: ballot, Promise: ballot, Epoch: 1,
 			Item: unkai.Item{Value: value, CAS: uint64(ballot)},
@@ -60,7 +60,7 @@ func get(e *Engine, b unkai.Bucket, key []byte) (store.Record, error) {
 func TestFlippedBits(t *testing.T) {
 	for _, size := range []int{0, 5, 100, 20_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			e := open(t, Config{Buckets: 1, Limit: MinLimit})
+			e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
 			defer func() { _ = e.Close() }()
 			key := []byte("the key")
 			value := make([]byte, size)
@@ -79,13 +79,13 @@ func TestFlippedBits(t *testing.T) {
 				for i := 0; i < len(mem)*8; i += step {
 					tables := *at.t
 					mem[i/8] ^= 1 << (i % 8)
-					before := e.Stats().Damaged
+					before := e.Stats().Corrupt
 					r, err := get(e, 0, key)
-					after := e.Stats().Damaged
+					after := e.Stats().Corrupt
 					// Head may miss damage of a long value, and nothing else.
 					f, headErr := e.Head(0, hashOf(key), key)
 					if (headErr == nil) != (err == nil) && (headErr != nil || what != "a piece") ||
-						headErr == nil && (f.Record.Ballot != 1<<16 || f.Size != size) {
+						headErr == nil && (f.Record.Ballot != 1<<16 || f.ValueLen != size) {
 						t.Errorf("bit %d of %s: get gives %v, head %+v, %v", i, what, err, f, headErr)
 					}
 					scanned := 0
@@ -93,7 +93,7 @@ func TestFlippedBits(t *testing.T) {
 						if err == nil && string(en.Key) == string(key) && string(en.Record.Item.Value) != string(value) {
 							t.Errorf("bit %d of %s: the scan has another value", i, what)
 						}
-						if err != nil && !errors.Is(err, store.ErrDamaged) {
+						if err != nil && !errors.Is(err, store.ErrCorrupt) {
 							t.Errorf("bit %d of %s: the scan fails with %v", i, what, err)
 						}
 						scanned++
@@ -104,7 +104,7 @@ func TestFlippedBits(t *testing.T) {
 					mem[i/8] ^= 1 << (i % 8)
 					*at.t = tables // it remembers damage
 					switch {
-					case errors.Is(err, store.ErrDamaged):
+					case errors.Is(err, store.ErrCorrupt):
 						if after == before {
 							t.Fatalf("bit %d of %s: damage is not counted", i, what)
 						}
@@ -138,7 +138,7 @@ func le32(b []byte) uint32 {
 // TestDamagedStaysUnknown: a record whose entry in the index was damaged is
 // still unknown, and not absent, after its table has grown and was cut up.
 func TestDamagedStaysUnknown(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: MinLimit})
+	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	key := []byte("the key")
 	putNew(t, e, 0, key, nil)
@@ -149,30 +149,30 @@ func TestDamagedStaysUnknown(t *testing.T) {
 		k := fmt.Append(nil, i)
 		w := write(0, k, 0, 1<<16, nil)
 		// Near the damage a write is refused; elsewhere it works.
-		if e.Write(w); w.Err != nil && !errors.Is(w.Err, store.ErrDamaged) {
+		if e.Write(w); w.Err != nil && !errors.Is(w.Err, store.ErrCorrupt) {
 			t.Fatal(w.Err)
 		}
 		if i%1000 == 0 {
-			if r, err := get(e, 0, key); !errors.Is(err, store.ErrDamaged) {
+			if r, err := get(e, 0, key); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("after %d writes: ballot %v, error %v", i, r.Ballot, err)
 			}
 		}
 	}
 	w := write(0, key, 0, 1<<16, nil)
-	if e.Write(w); !errors.Is(w.Err, store.ErrDamaged) {
+	if e.Write(w); !errors.Is(w.Err, store.ErrCorrupt) {
 		t.Errorf("a write over it: %v", w.Err)
 	}
-	if err := e.Purge(0, hashOf(key), key, 1<<16); !errors.Is(err, store.ErrDamaged) {
+	if err := e.Purge(0, hashOf(key), key, 1<<16); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("a purge of it: %v", err)
 	}
 	told := false
 	for _, err := range e.Scan(0) {
-		told = told || errors.Is(err, store.ErrDamaged)
+		told = told || errors.Is(err, store.ErrCorrupt)
 	}
 	if !told {
 		t.Error("a scan does not tell of it")
 	}
-	if err := e.Drop(0); err != nil {
+	if err := e.DropBucket(0); err != nil {
 		t.Fatal(err)
 	}
 	if r, err := get(e, 0, key); err != nil || r.Ballot != 0 {
@@ -186,7 +186,7 @@ func TestDamagedStaysUnknown(t *testing.T) {
 // A scan of some hashes does not look at their neighbours: what is damaged there is told of where it
 // is its turn.
 func TestScanOfARangeLeavesItsNeighbours(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: MinLimit})
+	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	var keys [][]byte
 	for i := range 500 {
@@ -201,7 +201,7 @@ func TestScanOfARangeLeavesItsNeighbours(t *testing.T) {
 	}
 	for i := 0; i < len(keys); i += 2 {
 		h, found := hashOf(keys[i]), 0
-		for en, err := range e.ScanRanges(0, []store.Range{{First: h, Last: h}}) {
+		for en, err := range e.ScanRanges(0, []store.HashRange{{First: h, Last: h}}) {
 			if found++; err != nil || string(en.Key) != string(keys[i]) {
 				t.Fatalf("%s: %s, %v", keys[i], en.Key, err)
 			}

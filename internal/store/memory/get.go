@@ -9,7 +9,7 @@ import (
 
 // Head implements store.Engine. Of a value in pieces it does not see whether it
 // is as it was written.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.Found, _ error) {
+func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.ReadResult, _ error) {
 	p, s, tag := e.locate(b, hash)
 	s.mu.Lock()
 	at, f := s.find(p, tag, b, key)
@@ -18,17 +18,17 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.Foun
 	}
 	s.mu.Unlock()
 	if f == unknown {
-		return store.Found{}, unreadable(key)
+		return store.ReadResult{}, unreadable(key)
 	}
 	return found, nil
 }
 
 // tell fills in what the head knows. In place: to copy it would cost as much.
-func (h *head) tell(f *store.Found) {
+func (h *head) tell(f *store.ReadResult) {
 	h.decode(&f.Record)
-	f.TailSize = h.tailLen()
-	f.Size = h.length - f.TailSize
-	f.Fetched, f.Accessed = h.slot[atFetched] != 0, binary.LittleEndian.Uint32(h.slot[atAccessed:])
+	f.CausalMetaLen = h.tailLen()
+	f.ValueLen = h.length - f.CausalMetaLen
+	f.Fetched, f.LastAccess = h.slot[atFetched] != 0, binary.LittleEndian.Uint32(h.slot[atAccessed:])
 }
 
 func unreadable(key []byte) error {
@@ -36,16 +36,16 @@ func unreadable(key []byte) error {
 }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (found store.Found, _ []byte, _ error) {
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (found store.ReadResult, _ []byte, _ error) {
 	p, s, tag := e.locate(b, hash)
 	s.mu.Lock()
 	at, f := s.find(p, tag, b, key)
 	if f != present {
 		s.mu.Unlock()
 		if f == unknown {
-			return store.Found{}, dst, unreadable(key)
+			return store.ReadResult{}, dst, unreadable(key)
 		}
-		return store.Found{}, dst, nil
+		return store.ReadResult{}, dst, nil
 	}
 	h := &at.head
 	h.tell(&found)
@@ -57,7 +57,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 	if !h.inPieces() {
 		dst = append(dst, h.contents()...)
 		s.mu.Unlock()
-		separate(&found.Record, dst[start:], found.TailSize)
+		separate(&found.Record, dst[start:], found.CausalMetaLen)
 		return found, dst, nil
 	}
 	// A long value is copied without the lock.
@@ -71,8 +71,8 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 	}
 	s.mu.Unlock()
 	if !ok {
-		return store.Found{}, dst, damaged(key, "checksum mismatch in the value")
+		return store.ReadResult{}, dst, damaged(key, "checksum mismatch in the value")
 	}
-	separate(&found.Record, dst[start:], found.TailSize)
+	separate(&found.Record, dst[start:], found.CausalMetaLen)
 	return found, dst, nil
 }

@@ -18,9 +18,9 @@ type hurt struct {
 
 func newHurt(t *testing.T, r store.Record) *hurt {
 	t.Helper()
-	h := &hurt{Engine: open(t, Config{Buckets: 1, Limit: MinLimit}), key: []byte("the key"), other: []byte("another key")}
+	h := &hurt{Engine: open(t, Config{Buckets: 1, LimitBytes: MinLimit}), key: []byte("the key"), other: []byte("another key")}
 	putNew(t, h.Engine, 0, h.other, []byte("its value"))
-	w := &store.Write{Hash: hashOf(h.key), Key: h.key, Record: r, Done: quiet{}}
+	w := &store.Write{Hash: hashOf(h.key), Key: h.key, Record: r, Callback: quiet{}}
 	if h.Write(w); w.Err != nil {
 		t.Fatal(w.Err)
 	}
@@ -42,7 +42,7 @@ func (h *hurt) check(t *testing.T) (damaged bool) {
 	var c counts
 	for en, err := range h.Scan(0) {
 		switch {
-		case errors.Is(err, store.ErrDamaged):
+		case errors.Is(err, store.ErrCorrupt):
 			damaged = true
 		case err != nil:
 			t.Fatal(err)
@@ -54,7 +54,7 @@ func (h *hurt) check(t *testing.T) (damaged bool) {
 	if got := (counts{st.Items, st.Tombstones, st.Promises, st.Bytes}); got != c {
 		t.Fatalf("counts are %+v, a scan finds %+v", got, c)
 	}
-	if f, err := h.Head(0, hashOf(h.other), h.other); err != nil || f.Size != len("its value") {
+	if f, err := h.Head(0, hashOf(h.other), h.other); err != nil || f.ValueLen != len("its value") {
 		t.Fatalf("the other key has %+v, %v", f, err)
 	}
 	return damaged
@@ -62,7 +62,7 @@ func (h *hurt) check(t *testing.T) (damaged bool) {
 
 func (h *hurt) heal(value []byte) error {
 	w := write(0, h.key, 0, 9<<16, value)
-	w.Heal = true
+	w.ReplaceCorrupt = true
 	h.Write(w)
 	return w.Err
 }
@@ -72,7 +72,7 @@ func (h *hurt) heal(value []byte) error {
 func TestHeal(t *testing.T) {
 	tailed := func(value, tail int) store.Record {
 		r := write(0, nil, 0, 1<<16, make([]byte, value)).Record
-		r.Promise, r.Tail = 1<<63, make([]byte, tail)
+		r.Promise, r.CausalMeta = 1<<63, make([]byte, tail)
 		return r
 	}
 	records := map[string]store.Record{
@@ -85,7 +85,7 @@ func TestHeal(t *testing.T) {
 	for name, r := range records {
 		for place, mem := range newHurt(t, r).places {
 			t.Run(name+", "+place, func(t *testing.T) {
-				step := (1 + len(mem)/200*31) * storetest.Rounds(1, 7)
+				step := (1 + len(mem)/200*31) * storetest.Iterations(1, 7)
 				for bit := 0; bit < 8*len(mem); bit += step {
 					testHeal(t, r, place, bit)
 					if t.Failed() {
@@ -132,14 +132,14 @@ func testHeal(t *testing.T, r store.Record, place string, bit int) {
 	switch {
 	case before == nil:
 	case place == "entry":
-		if !errors.Is(err, store.ErrDamaged) || !errors.Is(after, store.ErrDamaged) {
+		if !errors.Is(err, store.ErrCorrupt) || !errors.Is(after, store.ErrCorrupt) {
 			t.Errorf("purge gives %v, and then there is %+v, %v", err, f, after)
 		}
 	case err != nil || after != nil || f.Record.Kind() != store.KindNone:
 		t.Errorf("purge gives %v, and then there is %+v, %v", err, f, after)
 	}
-	if len(r.Tail) > 0 && h.Floor(0) != 0 {
-		t.Errorf("purge of an always writable key raised the floor to %v", h.Floor(0))
+	if len(r.CausalMeta) > 0 && h.MinBallot(0) != 0 {
+		t.Errorf("purge of an always writable key raised the floor to %v", h.MinBallot(0))
 	}
 	h.check(t)
 }
@@ -149,23 +149,23 @@ func TestDamagedAlone(t *testing.T) {
 	h := newHurt(t, write(0, nil, 0, 1<<16, nil).Record)
 	defer func() { _ = h.Close() }()
 	h.places["entry"][7] ^= 1
-	if err := h.Purge(0, hashOf(h.key), h.key, 0); !errors.Is(err, store.ErrDamaged) {
+	if err := h.Purge(0, hashOf(h.key), h.key, 0); !errors.Is(err, store.ErrCorrupt) {
 		t.Fatal(err)
 	}
 	if err := h.Purge(0, hashOf(h.other), h.other, 1<<16); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := get(h.Engine, 0, h.key); !errors.Is(err, store.ErrDamaged) {
+	if _, err := get(h.Engine, 0, h.key); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("unknown became %v", err)
 	}
 	some := false
 	for _, err := range h.Scan(0) {
-		some = some || errors.Is(err, store.ErrDamaged)
+		some = some || errors.Is(err, store.ErrCorrupt)
 	}
 	if !some {
 		t.Error("a scan finds nothing")
 	}
-	if err := h.Drop(0); err != nil {
+	if err := h.DropBucket(0); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := get(h.Engine, 0, h.key); err != nil {

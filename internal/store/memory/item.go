@@ -119,7 +119,7 @@ func layoutOf(key []byte, r *store.Record) layout {
 	if r.Item.Expiry != 0 {
 		f |= fieldExpiry
 	}
-	if len(r.Tail) > 0 {
+	if len(r.CausalMeta) > 0 {
 		f |= fieldTail
 	}
 	size := fixedLen + int(optional[f]) + len(key)
@@ -171,7 +171,7 @@ func encode(slot []byte, l layout, w *store.Write, accessed uint32) {
 		at += 8
 	}
 	if l.fields&fieldTail != 0 {
-		le.PutUint32(slot[at:], uint32(len(r.Tail)))
+		le.PutUint32(slot[at:], uint32(len(r.CausalMeta)))
 		at += 4
 	}
 	if l.fields&fieldPieces != 0 {
@@ -179,7 +179,7 @@ func encode(slot []byte, l layout, w *store.Write, accessed uint32) {
 	} else {
 		at += copy(slot[at:], key)
 		at += copy(slot[at:], r.Item.Value)
-		copy(slot[at:], r.Tail)
+		copy(slot[at:], r.CausalMeta)
 	}
 	le.PutUint32(slot[atSum:], sum(b, slot, l.size))
 }
@@ -211,7 +211,7 @@ func (h *head) parse(mem []byte) bool {
 	h.keyAt = fixedLen + int(optional[h.fields])
 	var size int
 	if h.fields&fieldPieces != 0 {
-		if h.length > unkai.MaxValueLen+store.MaxTailLen {
+		if h.length > unkai.MaxValueLen+store.MaxCausalMetaLen {
 			return false
 		}
 		h.keyAt += 4 + 4*pieces(h.length)
@@ -299,7 +299,7 @@ func (h *head) decode(r *store.Record) {
 func separate(r *store.Record, contents []byte, tail int) {
 	if tail > 0 {
 		n := len(contents) - tail
-		r.Tail, contents = contents[n:], contents[:n:n]
+		r.CausalMeta, contents = contents[n:], contents[:n:n]
 	}
 	r.Item.Value = contents
 }

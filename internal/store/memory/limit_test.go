@@ -37,19 +37,19 @@ func purgeAll(t *testing.T, e *Engine, keys [][]byte, at unkai.Ballot) {
 // TestMemoryMoves: what short values leave, long ones can use, and back.
 func TestMemoryMoves(t *testing.T) {
 	const limit = 8 << 20
-	e := open(t, Config{Buckets: 1, Limit: limit})
+	e := open(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()
 	for _, size := range []int{0, 100, 1000, 10_000, 20_000, 300_000, 100, 0} {
 		keys := fillUp(t, e, "k", size)
-		if st := e.Stats(); st.Used > limit {
-			t.Errorf("values of %d bytes: %d bytes are used", size, st.Used)
+		if st := e.Stats(); st.UsedBytes > limit {
+			t.Errorf("values of %d bytes: %d bytes are used", size, st.UsedBytes)
 		}
 		if sum := len(keys) * size; size > 0 && sum < limit*55/100 {
 			t.Errorf("values of %d bytes: only %d bytes fit", size, sum)
 		}
 		purgeAll(t, e, keys, 1<<16)
-		if st := e.Stats(); st.Used != 0 || st.Full {
-			t.Errorf("values of %d bytes: all purged, %d bytes are used", size, st.Used)
+		if st := e.Stats(); st.UsedBytes != 0 || st.Full {
+			t.Errorf("values of %d bytes: all purged, %d bytes are used", size, st.UsedBytes)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestAtTheLimit(t *testing.T) {
 	for _, size := range []int{60, 1000, 30_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			const limit = 8 << 20
-			e := open(t, Config{Buckets: 1, Limit: limit})
+			e := open(t, Config{Buckets: 1, LimitBytes: limit})
 			defer func() { _ = e.Close() }()
 			keys := fillUp(t, e, "k", size)
 			if size < maxSlot/2 {
@@ -76,8 +76,8 @@ func TestAtTheLimit(t *testing.T) {
 			if e.Write(w); w.Err != nil {
 				t.Errorf("delete of an unknown key: %v", w.Err)
 			}
-			if st := e.Stats(); st.Used > limit {
-				t.Errorf("%d bytes are used", st.Used)
+			if st := e.Stats(); st.UsedBytes > limit {
+				t.Errorf("%d bytes are used", st.UsedBytes)
 			}
 			// Deletes work even while a snapshot keeps all that was.
 			sn, err := e.Snapshot(0)
@@ -112,7 +112,7 @@ func TestAtTheLimit(t *testing.T) {
 				t.Fatal(err)
 			}
 			purgeAll(t, e, keys, 3<<16)
-			if st := e.Stats(); st.Used > 10*pageSize || st.Full {
+			if st := e.Stats(); st.UsedBytes > 10*pageSize || st.Full {
 				t.Errorf("after all was purged: %+v", st)
 			}
 		})

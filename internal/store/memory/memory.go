@@ -52,8 +52,8 @@ func (full) MemcacheText() string { return "out of memory storing object" }
 
 // Config of an Engine.
 type Config struct {
-	Buckets int   // a power of two, at most 65,536
-	Limit   int64 // bytes of records and index together; 0: none
+	Buckets    int   // a power of two, at most 65,536
+	LimitBytes int64 // bytes of records and index together; 0: none
 	// Now is the clock for the time of last access, in milliseconds since
 	// 1970; nil: the system's.
 	Now func() int64
@@ -69,14 +69,14 @@ type Engine struct {
 	perBucket  int
 	floors     []atomic.Uint64
 	watermarks []atomic.Pointer[unkai.Watermark] // nil: none
-	terms      atomic.Pointer[store.Terms]       // nil: none
+	terms      atomic.Pointer[store.Indexer]     // nil: none
 
 	closed atomic.Bool
 }
 
 var (
-	_ store.Engine = (*Engine)(nil)
-	_ store.Ranged = (*Engine)(nil)
+	_ store.Engine       = (*Engine)(nil)
+	_ store.RangeScanner = (*Engine)(nil)
 )
 
 // Open makes an empty engine.
@@ -84,16 +84,16 @@ func Open(cfg Config) (*Engine, error) {
 	if cfg.Buckets < 1 || cfg.Buckets > maxBuckets || bits.OnesCount(uint(cfg.Buckets)) != 1 {
 		return nil, fmt.Errorf("memory: invalid bucket count %d: must be a power of two, at most %d", cfg.Buckets, maxBuckets)
 	}
-	if cfg.Limit != 0 && cfg.Limit < MinLimit {
-		return nil, fmt.Errorf("memory: invalid limit of %d bytes: must be at least %d, or 0 for no limit", cfg.Limit, MinLimit)
+	if cfg.LimitBytes != 0 && cfg.LimitBytes < MinLimit {
+		return nil, fmt.Errorf("memory: invalid limit of %d bytes: must be at least %d, or 0 for no limit", cfg.LimitBytes, MinLimit)
 	}
 	shards := maxShards
-	for cfg.Limit != 0 && shards > 1 && cfg.Limit/int64(shards) < limitPerShard {
+	for cfg.LimitBytes != 0 && shards > 1 && cfg.LimitBytes/int64(shards) < limitPerShard {
 		shards /= 2
 	}
 	e := &Engine{
 		now:        cfg.Now,
-		pool:       newPool(cfg.Limit),
+		pool:       newPool(cfg.LimitBytes),
 		shards:     make([]shard, shards),
 		parts:      make([]part, max(shards, cfg.Buckets)),
 		perBucket:  max(1, shards/cfg.Buckets),
@@ -150,8 +150,8 @@ func (e *Engine) unlock(b unkai.Bucket) {
 	}
 }
 
-// Floor implements store.Engine.
-func (e *Engine) Floor(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
+// MinBallot implements store.Engine.
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
 
 // Watermark implements store.Engine.
 func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
@@ -170,7 +170,7 @@ func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 // Barrier implements store.Engine: what is applied is as durable as it gets.
 func (e *Engine) Barrier(w *store.Write) {
 	w.Err = nil
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 // Stats implements store.Engine.
@@ -182,12 +182,12 @@ func (e *Engine) Stats() store.Stats {
 		s.mu.Lock()
 		c.add(s.counts)
 		st.Writes += s.writes
-		st.Damaged += s.damaged
+		st.Corrupt += s.damaged
 		s.mu.Unlock()
 	}
 	st.Items, st.Tombstones, st.Promises, st.Bytes = c.items, c.tombstones, c.promises, c.bytes
-	st.Used, st.Full = e.pool.usage()
-	st.Limit = e.pool.limit
+	st.UsedBytes, st.Full = e.pool.usage()
+	st.LimitBytes = e.pool.limit
 	return st
 }
 
@@ -201,5 +201,5 @@ func (e *Engine) Close() error {
 
 // damaged is the error of a record that cannot be read.
 func damaged(key []byte, why string) error {
-	return fmt.Errorf("memory: key %q: %w: %s", key, store.ErrDamaged, why)
+	return fmt.Errorf("memory: key %q: %w: %s", key, store.ErrCorrupt, why)
 }

@@ -24,15 +24,15 @@ func TestEngine(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"16 parts for each bucket": {Buckets: 16},
 		"4 buckets for each shard": {Buckets: 1024},
-		"large tables":             {Buckets: 64, Limit: 512 << 20},
+		"large tables":             {Buckets: 64, LimitBytes: 512 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 				cfg := cfg
-				if opts.Limit != 0 {
-					cfg.Limit = opts.Limit
+				if opts.LimitBytes != 0 {
+					cfg.LimitBytes = opts.LimitBytes
 				}
-				if opts.Exact {
+				if opts.ExactBuckets {
 					cfg.Buckets = storetest.Buckets
 				}
 				return open(t, cfg)
@@ -42,15 +42,15 @@ func TestEngine(t *testing.T) {
 }
 
 func TestEngineWithTails(t *testing.T) {
-	storetest.Run(t, storetest.WithTails(func(t *testing.T, opts storetest.Options) store.Engine {
-		return open(t, Config{Buckets: 16, Limit: opts.Limit})
+	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
+		return open(t, Config{Buckets: 16, LimitBytes: opts.LimitBytes})
 	}))
 }
 
 func TestConfig(t *testing.T) {
 	for _, cfg := range []Config{
 		{}, {Buckets: -1}, {Buckets: 3}, {Buckets: 1 << 17},
-		{Buckets: 16, Limit: -1}, {Buckets: 16, Limit: MinLimit - 1},
+		{Buckets: 16, LimitBytes: -1}, {Buckets: 16, LimitBytes: MinLimit - 1},
 	} {
 		if e, err := Open(cfg); err == nil {
 			t.Errorf("%+v was accepted", cfg)
@@ -107,7 +107,7 @@ func TestSizes(t *testing.T) {
 // TestManyKeys: tables grow, are cut up, shrink and go, and nothing is lost;
 // what is purged is given back to the last page.
 func TestManyKeys(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: 64 << 20})
+	e := open(t, Config{Buckets: 1, LimitBytes: 64 << 20})
 	defer func() { _ = e.Close() }()
 	const n = 120_000
 	key := func(i int) []byte { return fmt.Append(nil, "k", i) }
@@ -172,15 +172,15 @@ func TestManyKeys(t *testing.T) {
 		}
 		verify()
 	}
-	if st := e.Stats(); st.Used != 0 {
-		t.Errorf("%d bytes are in use by an empty engine", st.Used)
+	if st := e.Stats(); st.UsedBytes != 0 {
+		t.Errorf("%d bytes are in use by an empty engine", st.UsedBytes)
 	}
 }
 
 // TestSameHash: more keys with one hash than a table can hold are refused, and
 // harm nobody.
 func TestSameHash(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: 64 << 20})
+	e := open(t, Config{Buckets: 1, LimitBytes: 64 << 20})
 	defer func() { _ = e.Close() }()
 	n := 0
 	for ; n < maxTable+10; n++ {
@@ -205,7 +205,7 @@ func TestSameHash(t *testing.T) {
 // TestPinsEnd: readers that overlap without end do not keep for ever what was
 // overwritten.
 func TestPinsEnd(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: MinLimit})
+	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	key := []byte("k")
 	value := make([]byte, 100_000)
@@ -231,8 +231,8 @@ func TestPinsEnd(t *testing.T) {
 	if err := older.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if st := e.Stats(); st.Used > 10*pageSize {
-		t.Errorf("%d bytes are in use for one value", st.Used)
+	if st := e.Stats(); st.UsedBytes > 10*pageSize {
+		t.Errorf("%d bytes are in use for one value", st.UsedBytes)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestAllocations(t *testing.T) {
 		if e.Write(w); w.Err != nil {
 			t.Fatal(w.Err)
 		}
-		w.Expect, w.Promised = 1<<16, 1<<16
+		w.ExpectedBallot, w.ExpectedPromise = 1<<16, 1<<16
 		if n := testing.AllocsPerRun(1000, func() { e.Write(w) }); n != 0 || w.Err != nil {
 			t.Errorf("a write of %d bytes allocates %v times, error %v", size, n, w.Err)
 		}
@@ -268,11 +268,11 @@ func TestAccessed(t *testing.T) {
 	key := []byte("k")
 	putNew(t, e, 0, key, nil)
 	f, _, err := e.Get(0, hashOf(key), key, nil, 2_000_000_000)
-	if err != nil || f.Accessed != 1_234_567_890 || f.Fetched {
+	if err != nil || f.LastAccess != 1_234_567_890 || f.Fetched {
 		t.Errorf("after a write: %+v, %v", f, err)
 	}
 	f, _, err = e.Get(0, hashOf(key), key, nil, store.NoAccess)
-	if err != nil || f.Accessed != 2_000_000_000 || !f.Fetched {
+	if err != nil || f.LastAccess != 2_000_000_000 || !f.Fetched {
 		t.Errorf("after a read: %+v, %v", f, err)
 	}
 }
@@ -296,7 +296,7 @@ func TestNextPromiseIsFree(t *testing.T) {
 // key, find their place in one slot.
 func TestLongestRecord(t *testing.T) {
 	r := write(0, nil, 0, 1<<16, make([]byte, unkai.MaxValueLen)).Record
-	r.Tail, r.Promise = make([]byte, store.MaxTailLen), 1
+	r.CausalMeta, r.Promise = make([]byte, store.MaxCausalMetaLen), 1
 	r.Item.Flags, r.Item.Expiry, r.Item.CAS = 1, 1, 1
 	if l := layoutOf(make([]byte, unkai.MaxKeyLen), &r); l.size > maxSlot {
 		t.Errorf("it takes %d bytes of %d", l.size, maxSlot)

@@ -12,7 +12,7 @@ const prefetchAtOnce = 16
 
 // Prefetch implements store.Prefetcher: first for the locks, then for the places in the index, then, when
 // those are there, for the records. It finds nothing out: Get looks once more.
-func (e *Engine) Prefetch(keys []store.Place) {
+func (e *Engine) Prefetch(keys []store.Location) {
 	for len(keys) > 0 {
 		n := min(len(keys), prefetchAtOnce)
 		for _, k := range keys[:n] {
@@ -32,7 +32,7 @@ func (e *Engine) Prefetch(keys []store.Place) {
 			p, s, tag := e.locate(k.Bucket, k.Hash)
 			s.mu.Lock()
 			if m := s.candidate(p, tag); len(m) > 0 {
-				store.PrefetchLines(unsafe.Pointer(&m[0]), store.RecordLines)
+				store.PrefetchLines(unsafe.Pointer(&m[0]), store.RecordCacheLines)
 			}
 			s.mu.Unlock()
 		}
@@ -48,7 +48,7 @@ func (s *shard) candidate(p *part, tag uint32) []byte {
 		return nil
 	}
 	es := s.entries(t)
-	for _, e := range es[t.home(tag):min(t.home(tag)+store.CacheLine/8, len(es))] {
+	for _, e := range es[t.home(tag):min(t.home(tag)+store.CacheLineSize/8, len(es))] {
 		switch {
 		case e == 0:
 			return nil

@@ -11,12 +11,12 @@ import (
 func TestPrefetchChangesNothing(t *testing.T) {
 	e := open(t, Config{Buckets: 16})
 	t.Cleanup(func() { _ = e.Close() })
-	var places []store.Place
+	var places []store.Location
 	var keys [][]byte
 	for i := range 2000 {
 		key := fmt.Appendf(nil, "key %d", i)
 		hash := hashOf(key)
-		keys, places = append(keys, key), append(places, store.Place{Bucket: 3, Hash: hash})
+		keys, places = append(keys, key), append(places, store.Location{Bucket: 3, Hash: hash})
 	}
 	e.Prefetch(places) // there is nothing yet
 	for i, key := range keys[:1000] {

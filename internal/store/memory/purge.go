@@ -14,8 +14,8 @@ func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot)
 	return e.purge(b, hash, key, purge{ballot: at})
 }
 
-// Forget implements store.Engine.
-func (e *Engine) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+// PurgeEventual implements store.Engine.
+func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
 	return e.purge(b, hash, key, purge{ballot: at, promise: promised, tail: true})
 }
 
@@ -66,8 +66,8 @@ func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
 	return nil
 }
 
-// RaiseFloor implements store.Engine.
-func (e *Engine) RaiseFloor(b unkai.Bucket, at unkai.Ballot) error {
+// RaiseMinBallot implements store.Engine.
+func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	e.raiseFloor(b, uint64(at))
 	return nil
 }

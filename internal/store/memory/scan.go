@@ -73,7 +73,7 @@ func (e *Engine) scan(sc *scanner, b unkai.Bucket, from, to position, yield func
 }
 
 // ScanRanges implements store.Ranged.
-func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
 		for _, r := range ranges {

@@ -66,7 +66,7 @@ func (s *shard) check(l *leaf) {
 
 // found is a record's terms, and what they are by.
 type found struct {
-	by   *store.Terms
+	by   *store.Indexer
 	list []store.Term
 	was  []store.Term // of the record that is replaced
 }
@@ -75,7 +75,7 @@ type found struct {
 func (e *Engine) termsOf(f *found, hash uint64, key []byte, r *store.Record, isNew bool) {
 	f.list = f.list[:0]
 	if f.by = e.terms.Load(); f.by != nil {
-		f.list = f.by.Append(f.list, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
+		f.list = f.by.AppendTerms(f.list, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
 	}
 }
 
@@ -85,24 +85,24 @@ func (f *found) without(w *store.Write, old *head) {
 	switch {
 	case f.by == nil || old.slot != nil && old.kind() != store.KindItem && old.tailLen() == 0:
 		return
-	case old.slot == nil || len(f.list) == 0 || old.inPieces() || old.length > store.MostCompared:
-		f.by.Outdated(w.Hash, w.Key)
+	case old.slot == nil || len(f.list) == 0 || old.inPieces() || old.length > store.MaxTermDiffLen:
+		f.by.OnOutdated(w.Hash, w.Key)
 		return
 	}
 	var r store.Record
 	old.decode(&r)
 	separate(&r, old.contents(), old.tailLen())
-	f.was = f.by.Of(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
+	f.was = f.by.Extract(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
 	outdated := false
-	if f.list, outdated = store.Added(f.list, f.was, f.by.Entered(&r)); outdated {
-		f.by.Outdated(w.Hash, w.Key)
+	if f.list, outdated = store.DiffTerms(f.list, f.was, f.by.IsIndexed(&r)); outdated {
+		f.by.OnOutdated(w.Hash, w.Key)
 	}
 }
 
 // outdated tells of a key whose record is about to go. The lock of its shard is held.
 func (e *Engine) outdated(hash uint64, key []byte) {
 	if by := e.terms.Load(); by != nil {
-		by.Outdated(hash, key)
+		by.OnOutdated(hash, key)
 	}
 }
 
@@ -112,8 +112,8 @@ var noTerms found
 // founds are for those who write records that have terms.
 var founds = sync.Pool{New: func() any { return new(found) }}
 
-// SetTerms implements store.Engine.
-func (e *Engine) SetTerms(f *store.Terms) {
+// SetIndexer implements store.Engine.
+func (e *Engine) SetIndexer(f *store.Indexer) {
 	e.terms.Store(f)
 	for i := range e.shards { // who has the lock may be writing by what was
 		e.shards[i].mu.Lock()
@@ -294,12 +294,12 @@ func (s *shard) dropLeaf(at int) {
 	s.leaves = slices.Delete(s.leaves, at, at+1)
 }
 
-// AddTerms implements store.Engine.
-func (e *Engine) AddTerms(b unkai.Bucket, r store.Range) error {
+// BackfillTerms implements store.Engine.
+func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 	f := founds.Get().(*found)
 	defer founds.Put(f)
 	var damaged error
-	for t, err := range e.ScanRanges(b, []store.Range{r}) {
+	for t, err := range e.ScanRanges(b, []store.HashRange{r}) {
 		if err != nil {
 			damaged = err
 			continue
@@ -327,8 +327,8 @@ const (
 	mostCandidates  = 512
 )
 
-// Candidates implements store.Engine.
-func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+// ScanCandidates implements store.Engine.
+func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		next, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
 		var all []kept
@@ -343,7 +343,7 @@ func (e *Engine) Candidates(from store.Candidate, last store.Term) iter.Seq2[sto
 				spoilt := s.spoilt
 				s.mu.Unlock()
 				if spoilt {
-					yield(store.Candidate{}, fmt.Errorf("memory: reading an index: %w", store.ErrDamaged))
+					yield(store.Candidate{}, fmt.Errorf("memory: reading an index: %w", store.ErrCorrupt))
 					return
 				}
 				if len(all)-before == n && bytes.Compare(all[len(all)-1].TermEntry[:], whole[:]) < 0 {
@@ -408,8 +408,8 @@ func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, er
 	return left, nil
 }
 
-// DropTerms implements store.Engine.
-func (e *Engine) DropTerms(index uint32) error {
+// DropIndex implements store.Engine.
+func (e *Engine) DropIndex(index uint32) error {
 	for i := range e.shards {
 		s := &e.shards[i]
 		s.mu.Lock()
@@ -429,7 +429,7 @@ func (s *shard) dropTerms(index uint32) {
 	if len(s.leaves) == 0 {
 		return
 	}
-	first, last := store.AllTerms(index)
+	first, last := store.TermBounds(index)
 	from, to := first.Entry(0), last.Entry(math.MaxUint64)
 	begin := s.leafOf(&from)
 	end := begin

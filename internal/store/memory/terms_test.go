@@ -14,19 +14,19 @@ import (
 )
 
 // byValue has a record be found by the beginning of its value.
-var byValue = &store.Terms{
-	Of: func(dst []store.Term, x store.Entry) []store.Term {
+var byValue = &store.Indexer{
+	Extract: func(dst []store.Term, x store.Entry) []store.Term {
 		term := store.Term{Index: 1}
 		copy(term.Value[:], x.Record.Item.Value)
 		return append(dst, term)
 	},
-	Outdated: func(uint64, []byte) {},
+	OnOutdated: func(uint64, []byte) {},
 }
 
 // termsIn counts what can be found.
 func termsIn(e *Engine) (n int, err error) {
-	first, last := store.AllTerms(1)
-	for _, err := range e.Candidates(store.Candidate{Term: first}, last) {
+	first, last := store.TermBounds(1)
+	for _, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			return n, err
 		}
@@ -38,9 +38,9 @@ func termsIn(e *Engine) (n int, err error) {
 // TestDamagedTerms: whichever bit is flipped, nobody is told that less is found; not even when leaves
 // were cut and joined since. To drop the index, and to make it again, is all that it takes.
 func TestDamagedTerms(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: 8 * limitPerShard})
+	e := open(t, Config{Buckets: 1, LimitBytes: 8 * limitPerShard})
 	defer func() { _ = e.Close() }()
-	e.SetTerms(byValue)
+	e.SetIndexer(byValue)
 	n := 3 * leafEntries * len(e.shards)
 	put := func(from, to int) {
 		for i := from; i < to; i++ {
@@ -57,24 +57,24 @@ func TestDamagedTerms(t *testing.T) {
 		if round%2 == 1 {
 			put(n*(round+1), n*(round+2))
 		}
-		if found, err := termsIn(e); !errors.Is(err, store.ErrDamaged) {
+		if found, err := termsIn(e); !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("round %d: %d are found, %v", round, found, err)
 		}
-		e.SetTerms(nil)
-		if err := e.DropTerms(1); err != nil {
+		e.SetIndexer(nil)
+		if err := e.DropIndex(1); err != nil {
 			t.Fatal(err)
 		}
 		if found, err := termsIn(e); found > 0 || err != nil {
 			t.Fatalf("round %d: %d are found after the drop, %v", round, found, err)
 		}
 		if round%2 == 1 {
-			if err := e.Drop(0); err != nil {
+			if err := e.DropBucket(0); err != nil {
 				t.Fatal(err)
 			}
 			put(0, n)
 		}
-		e.SetTerms(byValue)
-		if err := e.AddTerms(0, store.Range{Last: math.MaxUint64}); err != nil {
+		e.SetIndexer(byValue)
+		if err := e.BackfillTerms(0, store.HashRange{Last: math.MaxUint64}); err != nil {
 			t.Fatal(err)
 		}
 		if found, err := termsIn(e); found != n || err != nil {
@@ -87,13 +87,13 @@ func TestDamagedTerms(t *testing.T) {
 func TestTermsAllocateNothing(t *testing.T) {
 	e := open(t, Config{Buckets: 1})
 	defer func() { _ = e.Close() }()
-	e.SetTerms(byValue)
+	e.SetIndexer(byValue)
 	w := write(0, []byte("k"), 0, 1<<16, []byte("joe"))
 	if n := testing.AllocsPerRun(100, func() {
 		if e.Write(w); w.Err != nil {
 			t.Fatal(w.Err)
 		}
-		w.Expect, w.Promised = w.Record.Ballot, w.Record.Promise
+		w.ExpectedBallot, w.ExpectedPromise = w.Record.Ballot, w.Record.Promise
 	}); n >= 1 {
 		t.Errorf("%v allocations", n)
 	}
@@ -102,9 +102,9 @@ func TestTermsAllocateNothing(t *testing.T) {
 // TestTermsAtTheLimit: terms take from the same memory as records, and give it back.
 func TestTermsAtTheLimit(t *testing.T) {
 	const limit = 8 << 20
-	e := open(t, Config{Buckets: 1, Limit: limit})
+	e := open(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()
-	e.SetTerms(byValue)
+	e.SetIndexer(byValue)
 	key, value := []byte("k"), make([]byte, 8)
 	at, terms := unkai.Ballot(0), 0
 	for ; ; terms++ { // each leaves its own
@@ -119,31 +119,31 @@ func TestTermsAtTheLimit(t *testing.T) {
 		at += 1 << 16
 	}
 	st := e.Stats()
-	if want := limit / int(unsafe.Sizeof(kept{})) / 2; st.Used > limit || !st.Full || terms < want {
-		t.Errorf("after %d terms %d bytes are used, want at least %d", terms, st.Used, want)
+	if want := limit / int(unsafe.Sizeof(kept{})) / 2; st.UsedBytes > limit || !st.Full || terms < want {
+		t.Errorf("after %d terms %d bytes are used, want at least %d", terms, st.UsedBytes, want)
 	}
 	w := write(0, key, at, at+1<<16, nil)
 	w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
 	if e.Write(w); w.Err != nil {
 		t.Errorf("delete: %v", w.Err)
 	}
-	if err := e.DropTerms(1); err != nil {
+	if err := e.DropIndex(1); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.Drop(0); err != nil {
+	if err := e.DropBucket(0); err != nil {
 		t.Fatal(err)
 	}
-	if st := e.Stats(); st.Used != 0 || st.Full {
-		t.Errorf("all is dropped, and %d bytes are used", st.Used)
+	if st := e.Stats(); st.UsedBytes != 0 || st.Full {
+		t.Errorf("all is dropped, and %d bytes are used", st.UsedBytes)
 	}
 }
 
 // A value that is too long to be compared enters its terms each time. That takes no room.
 func TestKnownTermsAtTheLimit(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: 8 << 20})
+	e := open(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
-	e.SetTerms(byValue)
-	key, value, at := []byte("k"), make([]byte, store.MostCompared+1), unkai.Ballot(0)
+	e.SetIndexer(byValue)
+	key, value, at := []byte("k"), make([]byte, store.MaxTermDiffLen+1), unkai.Ballot(0)
 	put := func(n uint64) error {
 		binary.BigEndian.PutUint64(value, n)
 		w := write(0, key, at, at+1<<16, value)
@@ -159,7 +159,7 @@ func TestKnownTermsAtTheLimit(t *testing.T) {
 	var seen []store.Candidate
 	term := store.Term{Index: 1}
 	binary.BigEndian.PutUint64(term.Value[:], n)
-	for c, err := range e.Candidates(store.Candidate{Term: term}, term) {
+	for c, err := range e.ScanCandidates(store.Candidate{Term: term}, term) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -178,10 +178,10 @@ func TestKnownTermsAtTheLimit(t *testing.T) {
 
 // Nobody looks for entries without a record unless their keys are told.
 func TestTermsWithoutRecordAreTold(t *testing.T) {
-	e := open(t, Config{Buckets: 1, Limit: 8 << 20})
+	e := open(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
 	heard := map[uint64]bool{}
-	e.SetTerms(&store.Terms{Of: byValue.Of, Outdated: func(hash uint64, _ []byte) { heard[hash] = true }})
+	e.SetIndexer(&store.Indexer{Extract: byValue.Extract, OnOutdated: func(hash uint64, _ []byte) { heard[hash] = true }})
 	keys := fillUp(t, e, "k", 10_000)
 	if n, err := termsIn(e); n != len(keys)+1 || err != nil {
 		t.Fatalf("%d entries of %d keys and one that was refused: %v", n, len(keys), err)
@@ -199,9 +199,9 @@ func TestTermsWithoutRecordAreTold(t *testing.T) {
 func TestTermsEndDuringWrite(t *testing.T) {
 	e := open(t, Config{Buckets: 1})
 	defer func() { _ = e.Close() }()
-	e.SetTerms(&store.Terms{Of: func(dst []store.Term, x store.Entry) []store.Term {
-		e.SetTerms(nil)
-		return byValue.Of(dst, x)
+	e.SetIndexer(&store.Indexer{Extract: func(dst []store.Term, x store.Entry) []store.Term {
+		e.SetIndexer(nil)
+		return byValue.Extract(dst, x)
 	}})
 	putNew(t, e, 0, []byte("k"), []byte("joe"))
 	if n, err := termsIn(e); n != 0 || err != nil {

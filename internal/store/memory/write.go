@@ -12,11 +12,11 @@ import (
 // Write implements store.Engine. Done is told before it returns.
 func (e *Engine) Write(w *store.Write) {
 	w.Err = e.write(w)
-	w.Done.WriteDone(w)
+	w.Callback.WriteDone(w)
 }
 
 func (e *Engine) write(w *store.Write) error {
-	if err := w.Record.Check(); err != nil {
+	if err := w.Record.Validate(); err != nil {
 		return fmt.Errorf("memory: write of %q: %w", w.Key, err)
 	}
 	if e.terms.Load() == nil {
@@ -27,10 +27,10 @@ func (e *Engine) write(w *store.Write) error {
 	f := founds.Get().(*found)
 	defer founds.Put(f)
 	for {
-		e.termsOf(f, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.Expect)
+		e.termsOf(f, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
 		err := e.writeFound(w, f)
 		if err == errFull && len(f.list) > 0 { //nolint:errorlint // it is ours
-			f.by.Outdated(w.Hash, w.Key) // they may have been entered
+			f.by.OnOutdated(w.Hash, w.Key) // they may have been entered
 		}
 		if err != errTerms { //nolint:errorlint // it is ours
 			return err
@@ -42,7 +42,7 @@ func (e *Engine) write(w *store.Write) error {
 func (e *Engine) writeFound(w *store.Write, terms *found) error {
 	p, s, tag := e.locate(w.Bucket, w.Hash)
 	l := layoutOf(w.Key, &w.Record)
-	accessed := w.Accessed
+	accessed := w.LastAccess
 	if accessed == 0 {
 		accessed = uint32(e.now() / 1000)
 	}
@@ -54,9 +54,9 @@ func (e *Engine) writeFound(w *store.Write, terms *found) error {
 	}
 	r := toGrow
 	switch {
-	case w.Record.Tombstone || w.Reserved && w.Record.Ballot == w.Expect: // a delete, or its promise
+	case w.Record.Tombstone || w.UseReserve && w.Record.Ballot == w.ExpectedBallot: // a delete, or its promise
 		r = toDelete
-	case w.Reserved:
+	case w.UseReserve:
 		r = toRepair
 	}
 	if l.fields&fieldPieces != 0 {
@@ -100,7 +100,7 @@ func (e *Engine) writeFound(w *store.Write, terms *found) error {
 
 // expected reports whether the write may go ahead.
 func (s *shard) expected(w *store.Write, at *place, f finding) error {
-	if w.Heal {
+	if w.ReplaceCorrupt {
 		if f == unknown || f == present && !s.whole(&at.head) {
 			return nil
 		}
@@ -113,7 +113,7 @@ func (s *shard) expected(w *store.Write, at *place, f finding) error {
 	case present:
 		ballot, promise = at.head.ballot(), at.head.promise()
 	}
-	if ballot != w.Expect || promise != w.Promised {
+	if ballot != w.ExpectedBallot || promise != w.ExpectedPromise {
 		return errConflict
 	}
 	return nil
@@ -224,7 +224,7 @@ func (v *view) fillLong(loc uint32, l layout, w *store.Write, accessed uint32) {
 	le := binary.LittleEndian
 	slot := v.at(loc)
 	at := l.piecesAt()
-	value, tail := w.Record.Item.Value, w.Record.Tail
+	value, tail := w.Record.Item.Value, w.Record.CausalMeta
 	le.PutUint32(slot[at:], crc32.Update(crc32.Checksum(value, castagnoli), castagnoli, tail))
 	for len(value)+len(tail) > 0 {
 		at += 4

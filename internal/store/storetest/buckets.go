@@ -31,7 +31,7 @@ func collect(t tester, seq iter.Seq2[store.Entry, error]) contents {
 			t.Fatalf("key %s was scanned with hash %x, want %x", show(en.Key), en.Hash, hashOf(en.Key))
 		}
 		r := en.Record
-		r.Item.Value, r.Tail = bytes.Clone(r.Item.Value), bytes.Clone(r.Tail)
+		r.Item.Value, r.CausalMeta = bytes.Clone(r.Item.Value), bytes.Clone(r.CausalMeta)
 		m[string(en.Key)] = r
 	}
 	return m
@@ -104,7 +104,7 @@ func counts(t tester, e store.Engine, buckets ...contents) {
 	}
 }
 
-func testScan(t *testing.T, open Open) {
+func testScan(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	same(t, "empty bucket", collect(t, e.Scan(3)), nil)
 	m := fill(t, e, 3, 3000)
@@ -130,7 +130,7 @@ func testScan(t *testing.T, open Open) {
 }
 
 // testScanHoldsNoLock uses the engine, the bucket and the key during a scan.
-func testScanHoldsNoLock(t *testing.T, open Open) {
+func testScanHoldsNoLock(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	m := fill(t, e, 3, 300)
 	n := 0
@@ -158,7 +158,7 @@ func testScanHoldsNoLock(t *testing.T, open Open) {
 
 // testScanWhileWritten: while keys come, go and change their length, those
 // that stay are scanned exactly once, and no key twice.
-func testScanWhileWritten(t *testing.T, open Open) {
+func testScanWhileWritten(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	stay := fill(t, e, 3, 400)
 	stop := make(chan struct{})
@@ -214,7 +214,7 @@ func churn(e store.Engine, b unkai.Bucket, stay contents, stop <-chan struct{}) 
 }
 
 // testSnapshot: a snapshot is not touched by anything that comes after it.
-func testSnapshot(t *testing.T, open Open) {
+func testSnapshot(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	m := fill(t, e, 3, 1000)
 	snap := func() store.Snapshot {
@@ -259,7 +259,7 @@ func testSnapshot(t *testing.T, open Open) {
 	if err := s3.Close(); err != nil { // without having been used
 		t.Fatal(err)
 	}
-	if err := e.Drop(3); err != nil {
+	if err := e.DropBucket(3); err != nil {
 		t.Fatal(err)
 	}
 	again := fill(t, e, 3, 50)
@@ -294,7 +294,7 @@ func testSnapshot(t *testing.T, open Open) {
 
 // testSnapshotOfOneMoment: one writer writes the keys in rounds, one after the
 // other, so at no moment is a key ahead of an earlier one, or two rounds behind.
-func testSnapshotOfOneMoment(t *testing.T, open Open) {
+func testSnapshotOfOneMoment(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const keys = 60
 	for i := range keys {
@@ -342,7 +342,7 @@ func testSnapshotOfOneMoment(t *testing.T, open Open) {
 	}
 }
 
-func testDrop(t *testing.T, open Open) {
+func testDrop(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	fill(t, e, 3, 500)
 	other := fill(t, e, 2, 20)
@@ -352,10 +352,10 @@ func testDrop(t *testing.T, open Open) {
 	if err := e.Purge(3, hashOf(k), k, at(8)); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.Drop(3); err != nil {
+	if err := e.DropBucket(3); err != nil {
 		t.Fatalf("drop: %v", err)
 	}
-	if f := e.Floor(3); f != 0 {
+	if f := e.MinBallot(3); f != 0 {
 		t.Errorf("the floor is %v after a drop", f)
 	}
 	same(t, "the dropped bucket", collect(t, e.Scan(3)), nil)
@@ -363,12 +363,12 @@ func testDrop(t *testing.T, open Open) {
 	same(t, "the bucket below", collect(t, e.Scan(2)), other)
 	same(t, "the bucket above", collect(t, e.Scan(4)), another)
 	counts(t, e, other, another)
-	if err := e.Drop(9); err != nil {
+	if err := e.DropBucket(9); err != nil {
 		t.Errorf("drop of an empty bucket: %v", err)
 	}
 	m := fill(t, e, 3, 30)
 	same(t, "the bucket, filled again", collect(t, e.Scan(3)), m)
-	if err := e.Drop(3); err != nil {
+	if err := e.DropBucket(3); err != nil {
 		t.Fatal(err)
 	}
 	if left := writeNew(t, e, 3, entries(m)); len(left) > 0 {
@@ -377,7 +377,7 @@ func testDrop(t *testing.T, open Open) {
 	same(t, "the bucket, filled at once", collect(t, e.Scan(3)), m)
 }
 
-func testPurge(t *testing.T, open Open) {
+func testPurge(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	m := fill(t, e, 3, 40)
 	purge := func(key []byte, b unkai.Ballot) error { return e.Purge(3, hashOf(key), key, b) }
@@ -390,7 +390,7 @@ func testPurge(t *testing.T, open Open) {
 			t.Errorf("purge of %s at %v: %v, want ErrConflict", c.key, c.at, err)
 		}
 	}
-	if f := e.Floor(3); f != 0 {
+	if f := e.MinBallot(3); f != 0 {
 		t.Errorf("a refused purge raised the floor to %v", f)
 	}
 	same(t, "the bucket", collect(t, e.Scan(3)), m)
@@ -403,8 +403,8 @@ func testPurge(t *testing.T, open Open) {
 			t.Fatalf("purge of %s: %v", key, err)
 		}
 		delete(m, string(key))
-		if floor = max(floor, b); e.Floor(3) != floor {
-			t.Errorf("the floor is %v, want %v", e.Floor(3), floor)
+		if floor = max(floor, b); e.MinBallot(3) != floor {
+			t.Errorf("the floor is %v, want %v", e.MinBallot(3), floor)
 		}
 		want(t, e, 3, key, store.Record{})
 		if err := purge(key, b); !errors.Is(err, store.ErrConflict) {
@@ -416,12 +416,12 @@ func testPurge(t *testing.T, open Open) {
 	// A purged key can be written like one never heard of.
 	put(t, e, 3, keyN(9), 0, item(at(77), "back"))
 	want(t, e, 3, keyN(9), item(at(77), "back"))
-	if f := e.Floor(3); f != floor {
+	if f := e.MinBallot(3); f != floor {
 		t.Errorf("a write moved the floor to %v", f)
 	}
 	for at, want := range map[unkai.Ballot]unkai.Ballot{floor - 1: floor, floor + 9: floor + 9} {
-		if err := e.RaiseFloor(3, at); err != nil || e.Floor(3) < want {
-			t.Errorf("the floor raised to %v is %v, want %v (%v)", at, e.Floor(3), want, err)
+		if err := e.RaiseMinBallot(3, at); err != nil || e.MinBallot(3) < want {
+			t.Errorf("the floor raised to %v is %v, want %v (%v)", at, e.MinBallot(3), want, err)
 		}
 	}
 }

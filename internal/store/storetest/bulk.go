@@ -30,7 +30,7 @@ func inOrder(es []store.Entry) {
 func writeNew(t tester, e store.Engine, b unkai.Bucket, es []store.Entry) (left []int) {
 	t.Helper()
 	d := make(done, 1)
-	left = store.WriteNew(e, b, es, nil, &store.Write{Done: d})
+	left = store.WriteNew(e, b, es, nil, &store.Write{Callback: d})
 	if w := <-d; w.Err != nil {
 		t.Fatalf("writing what is new: %v", w.Err)
 	}
@@ -39,7 +39,7 @@ func writeNew(t tester, e store.Engine, b unkai.Bucket, es []store.Entry) (left 
 
 // Of many records at once those are written of whose keys there is none: also where some
 // come twice, or out of order.
-func testWriteNew(t *testing.T, open Open) {
+func testWriteNew(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	r := rand.New(rand.NewPCG(1, 2))
 	held := [3]map[string]store.Record{{}, {}, {}}
@@ -70,7 +70,7 @@ func testWriteNew(t *testing.T, open Open) {
 			some = some || was
 		}
 		if round == 30 { // what is known of a key before and after
-			if err := e.Drop(1); err != nil {
+			if err := e.DropBucket(1); err != nil {
 				t.Fatal(err)
 			}
 			clear(held[1])
@@ -107,7 +107,7 @@ func testWriteNew(t *testing.T, open Open) {
 
 // Whoever reads and writes what has just been written, and need not be durable yet, finds
 // it; and what is written then is what stays.
-func testWriteNewThenWrite(t *testing.T, open Open) {
+func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const keys, rounds = 300, 20
 	for round := range rounds {
@@ -118,7 +118,7 @@ func testWriteNewThenWrite(t *testing.T, open Open) {
 		}
 		inOrder(es)
 		d := make(done, 1+keys)
-		if left := store.WriteNew(e, b, es, nil, &store.Write{Done: d}); len(left) > 0 {
+		if left := store.WriteNew(e, b, es, nil, &store.Write{Callback: d}); len(left) > 0 {
 			t.Fatal(left)
 		}
 		var ws []*store.Write
@@ -129,18 +129,18 @@ func testWriteNewThenWrite(t *testing.T, open Open) {
 					t.Fatalf("%q, %+v, %v", v, f, err)
 				}
 			case 1:
-				if f, err := e.Head(b, x.Hash, x.Key); err != nil || f.Record.Ballot != at(1) || f.Size != 3 {
+				if f, err := e.Head(b, x.Hash, x.Key); err != nil || f.Record.Ballot != at(1) || f.ValueLen != 3 {
 					t.Fatalf("%+v, %v", f, err)
 				}
 			}
-			w := &store.Write{Bucket: b, Hash: x.Hash, Key: x.Key, Expect: at(1), Promised: at(1), Record: item(at(2), "newer"), Done: d}
+			w := &store.Write{Bucket: b, Hash: x.Hash, Key: x.Key, ExpectedBallot: at(1), ExpectedPromise: at(1), Record: item(at(2), "newer"), Callback: d}
 			if i%5 == 0 {
 				w.Record = tombstone(at(2))
 			}
 			ws = append(ws, w)
 			e.Write(w)
 		}
-		if left := store.WriteNew(e, b, es, nil, &store.Write{Done: make(done, 1)}); len(left) != keys {
+		if left := store.WriteNew(e, b, es, nil, &store.Write{Callback: make(done, 1)}); len(left) != keys {
 			t.Fatalf("only %d are left", len(left))
 		}
 		for range 1 + keys {
@@ -169,7 +169,7 @@ func testWriteNewThenWrite(t *testing.T, open Open) {
 
 // Of those who write a key that has no record, some of them many keys at once, one is
 // the first, and the others hear of it.
-func testWriteNewRaces(t *testing.T, open Open) {
+func testWriteNewRaces(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const keys, writers = 600, 4
 	var won [writers][keys]bool
@@ -186,7 +186,7 @@ func testWriteNewRaces(t *testing.T, open Open) {
 			if i%2 == 0 {
 				for at := 0; at < keys; at += 50 {
 					d := make(done, 1)
-					left := store.WriteNew(e, 3, es[at:at+50], nil, &store.Write{Done: d})
+					left := store.WriteNew(e, 3, es[at:at+50], nil, &store.Write{Callback: d})
 					if w := <-d; w.Err != nil {
 						t.Error(w.Err)
 					}
@@ -200,7 +200,7 @@ func testWriteNewRaces(t *testing.T, open Open) {
 			ws := make([]*store.Write, keys)
 			for n := range es {
 				x := &es[(n*7)%keys]
-				ws[(n*7)%keys] = &store.Write{Bucket: 3, Hash: x.Hash, Key: x.Key, Record: x.Record, Done: d}
+				ws[(n*7)%keys] = &store.Write{Bucket: 3, Hash: x.Hash, Key: x.Key, Record: x.Record, Callback: d}
 				e.Write(ws[(n*7)%keys])
 			}
 			for range keys {

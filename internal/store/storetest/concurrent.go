@@ -14,7 +14,7 @@ import (
 )
 
 // testUnsynced: what a Get saw unsynced is durable after a barrier.
-func testUnsynced(t *testing.T, open Open) {
+func testUnsynced(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	d := make(done, 1000)
 	k := []byte("k")
@@ -46,7 +46,7 @@ func testUnsynced(t *testing.T, open Open) {
 }
 
 // testOrder: writes on one key need not wait for each other, and end in order.
-func testOrder(t *testing.T, open Open) {
+func testOrder(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const writes = 500
 	d := make(done, 2*writes)
@@ -71,7 +71,7 @@ func testOrder(t *testing.T, open Open) {
 }
 
 // testCounters: reading and writing conditionally in a loop loses nothing.
-func testCounters(t *testing.T, open Open) {
+func testCounters(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const (
 		workers = 8
@@ -129,7 +129,7 @@ func count(e store.Engine, seat unkai.Seat, keys, rounds int) error {
 
 // testRaces calls everything at once; what it says, it says by the race
 // detector and by records that hold together.
-func testRaces(t *testing.T, open Open) {
+func testRaces(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const workers, rounds, keys = 6, 150, 40
 	var wg sync.WaitGroup
@@ -181,7 +181,7 @@ func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys in
 		}
 		return nil
 	}
-	f, _, err := e.Get(b, hashOf(key), key, nil, store.Access(n))
+	f, _, err := e.Get(b, hashOf(key), key, nil, store.AccessTime(n))
 	if err != nil {
 		return err
 	}
@@ -223,9 +223,9 @@ func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys in
 		return s.Close()
 	case 4:
 		e.Stats()
-		e.Floor(b)
+		e.MinBallot(b)
 		if rng.IntN(8) == 0 {
-			return e.Drop(b)
+			return e.DropBucket(b)
 		}
 	default:
 		r := item(next, "")

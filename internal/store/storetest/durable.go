@@ -61,14 +61,14 @@ func (m *model) live(t tester, e store.Engine, life int) {
 		}
 		if i%3 == 0 && r.Ballot != 0 {
 			r.Promise = unkai.Ballot(uint64(i) << (i % 60)) // some number
-			r.Tail = m.bytes(1 + i*i%20_000)
+			r.CausalMeta = m.bytes(1 + i*i%20_000)
 		}
 		putOver(t, e, unkai.Bucket(b), key, old, r)
 		m.buckets[b][string(key)] = r
 	}
 	m.mark(t, e, life%2, unkai.Watermark{Counter: m.clock, Seat: unkai.Seat(life)})
 	if life%2 == 1 {
-		if err := e.Drop(2); err != nil {
+		if err := e.DropBucket(2); err != nil {
 			t.Fatalf("drop: %v", err)
 		}
 		if left := writeNew(t, e, 2, entries(m.buckets[0])); len(left) > 0 {

@@ -10,11 +10,11 @@ import (
 
 // testFull: an engine at its limit refuses growth, still reads and deletes,
 // and takes writes again once there is room.
-func testFull(t *testing.T, open Open) {
+func testFull(t *testing.T, open OpenFunc) {
 	const limit, size = 32 << 20, 1000
-	e := begin(t, open, Options{Limit: limit})
-	if s := e.Stats(); s.Limit != limit || s.Full {
-		t.Fatalf("limit is %d, full is %v; want %d, false", s.Limit, s.Full, limit)
+	e := begin(t, open, Options{LimitBytes: limit})
+	if s := e.Stats(); s.LimitBytes != limit || s.Full {
+		t.Fatalf("limit is %d, full is %v; want %d, false", s.LimitBytes, s.Full, limit)
 	}
 	bucket := func(i int) unkai.Bucket { return unkai.Bucket(i % Buckets) }
 	record := func(i int) store.Record {
@@ -70,7 +70,7 @@ func testFull(t *testing.T, open Open) {
 		t.Errorf("%d items fit at first, and then only %d", n, again)
 	}
 	for b := range unkai.Bucket(Buckets) {
-		if err := e.Drop(b); err != nil {
+		if err := e.DropBucket(b); err != nil {
 			t.Fatalf("drop: %v", err)
 		}
 	}

@@ -43,7 +43,7 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 	}
 	if rapid.IntRange(0, 2).Draw(t, "always writable") == 0 {
 		r.Promise = unkai.Ballot(rapid.Uint64().Draw(t, "sum"))
-		r.Tail = m.bytes(rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 100_000)).Draw(t, "tail"))
+		r.CausalMeta = m.bytes(rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 100_000)).Draw(t, "tail"))
 	}
 	if kind == 0 {
 		r.Tombstone = true
@@ -81,8 +81,8 @@ func (m *model) purge(t tester, e store.Engine, b int, k []byte) {
 	t.Helper()
 	r, bucket, hash := m.buckets[b][string(k)], unkai.Bucket(b), hashOf(k)
 	purge := func() error { return e.Purge(bucket, hash, k, r.Ballot) }
-	forget := func() error { return e.Forget(bucket, hash, k, r.Ballot, r.Promise) }
-	if len(r.Tail) > 0 {
+	forget := func() error { return e.PurgeEventual(bucket, hash, k, r.Ballot, r.Promise) }
+	if len(r.CausalMeta) > 0 {
 		purge, forget = forget, purge
 	} else {
 		m.floors[b] = max(m.floors[b], r.Promise)
@@ -106,7 +106,7 @@ func (m *model) mark(t tester, e store.Engine, b int, w unkai.Watermark) {
 }
 
 // testModel: whatever is done in whatever order, the engine has what the model has.
-func testModel(t *testing.T, open Open) {
+func testModel(t *testing.T, open OpenFunc) {
 	checkProperty(t, func(rt *rapid.T) {
 		e := open(t, Options{})
 		defer shut(t, e)
@@ -161,7 +161,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 		},
 		"drop": func(t *rapid.T) {
 			b := bucket.Draw(t, "bucket")
-			if err := e.Drop(unkai.Bucket(b)); err != nil {
+			if err := e.DropBucket(unkai.Bucket(b)); err != nil {
 				t.Fatalf("drop: %v", err)
 			}
 			m.buckets[b], m.floors[b], m.marks[b] = contents{}, 0, unkai.Watermark{}
@@ -211,7 +211,7 @@ func (m *model) compare(t tester, e store.Engine) {
 		for _, k := range sortedKeys(m.buckets[b]) {
 			want(t, e, unkai.Bucket(b), []byte(k), m.buckets[b][k])
 		}
-		if f := e.Floor(unkai.Bucket(b)); f != m.floors[b] {
+		if f := e.MinBallot(unkai.Bucket(b)); f != m.floors[b] {
 			t.Fatalf("the floor of bucket %d is %v, want %v", b, f, m.floors[b])
 		}
 		if w := e.Watermark(unkai.Bucket(b)); w != m.marks[b] {

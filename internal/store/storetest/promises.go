@@ -11,10 +11,10 @@ import (
 
 // testHead: what Head tells is what Get tells, but for the value, and it leaves
 // no trace.
-func testHead(t *testing.T, open Open) {
+func testHead(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k := []byte("k")
-	if f := head(t, e, 0, k); f.Unsynced || f.Fetched || f.Size != 0 {
+	if f := head(t, e, 0, k); f.Unsynced || f.Fetched || f.ValueLen != 0 {
 		t.Errorf("head of an absent key: %+v", f)
 	}
 	d := make(done, 1)
@@ -33,8 +33,8 @@ func testHead(t *testing.T, open Open) {
 	if err != nil || f.Fetched {
 		t.Errorf("head left a fetched mark (%v)", err)
 	}
-	if f := head(t, e, 0, k); !f.Fetched || f.Accessed != 1_000_000_007 {
-		t.Errorf("head after a read: fetched %v, accessed %d", f.Fetched, f.Accessed)
+	if f := head(t, e, 0, k); !f.Fetched || f.LastAccess != 1_000_000_007 {
+		t.Errorf("head after a read: fetched %v, accessed %d", f.Fetched, f.LastAccess)
 	}
 	for i, n := range []int{0, 1, 100, 9000, 70_000, 3 << 20} {
 		r := item(at(uint64(i+1)), string(make([]byte, n)))
@@ -51,7 +51,7 @@ func testHead(t *testing.T, open Open) {
 
 // testPromises: a promise for a key never heard of is a record, and is neither
 // an item nor a tombstone.
-func testPromises(t *testing.T, open Open) {
+func testPromises(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	m := contents{}
 	promise := func(n uint64) store.Record { return store.Record{Promise: at(n), Epoch: 4} }
@@ -76,7 +76,7 @@ func testPromises(t *testing.T, open Open) {
 	if left := writeNew(t, e, 3, entries(contents{string(keyN(0)): item(at(1), "v")})); len(left) != 1 {
 		t.Error("a promise was taken for nothing")
 	}
-	if err := e.Drop(4); err != nil {
+	if err := e.DropBucket(4); err != nil {
 		t.Fatal(err)
 	}
 	// Promised higher, accepted, deleted.
@@ -100,7 +100,7 @@ func testPromises(t *testing.T, open Open) {
 		if i == 0 {
 			floor = at(90)
 		}
-		if got := e.Floor(3); got != floor {
+		if got := e.MinBallot(3); got != floor {
 			t.Errorf("the floor is %v, want %v", got, floor)
 		}
 	}
@@ -111,7 +111,7 @@ func testPromises(t *testing.T, open Open) {
 		t.Fatal(err)
 	}
 	delete(m, string(keyN(2)))
-	if got := e.Floor(3); got != at(120) {
+	if got := e.MinBallot(3); got != at(120) {
 		t.Errorf("the floor is %v, and %v was promised", got, at(120))
 	}
 	counts(t, e, m)
@@ -121,7 +121,7 @@ func testPromises(t *testing.T, open Open) {
 }
 
 // testPromised: a write that expects another promise changes nothing.
-func testPromised(t *testing.T, open Open) {
+func testPromised(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	for i, stands := range []store.Record{
 		{},
@@ -156,7 +156,7 @@ func testPromised(t *testing.T, open Open) {
 
 // testInvalid: a record that contradicts itself is refused, and not kept to be
 // found damaged later.
-func testInvalid(t *testing.T, open Open) {
+func testInvalid(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k := []byte("k")
 	low := item(at(5), "v")
@@ -169,7 +169,7 @@ func testInvalid(t *testing.T, open Open) {
 		{Promise: at(5), Item: unkai.Item{CAS: 1}},
 		{Ballot: at(5), Promise: at(5), Tombstone: true, Item: unkai.Item{Won: true}},
 	} {
-		if err := try(e, newWrite(0, k, 0, r, nil)); !errors.Is(err, store.ErrInvalid) {
+		if err := try(e, newWrite(0, k, 0, r, nil)); !errors.Is(err, store.ErrInvalidRecord) {
 			t.Errorf("write of record %d: %v, want ErrInvalid", i, err)
 		}
 		if left := writeNew(t, e, 1, entries(contents{"k": r})); len(left) != 1 {
@@ -180,7 +180,7 @@ func testInvalid(t *testing.T, open Open) {
 }
 
 // testHealWell: what is not damaged is not healed.
-func testHealWell(t *testing.T, open Open) {
+func testHealWell(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	for i, r := range []store.Record{{}, {Promise: at(3)}, item(at(3), "v"), item(at(3), string(make([]byte, 100_000))), tombstone(at(3))} {
 		k := keyN(i)
@@ -188,7 +188,7 @@ func testHealWell(t *testing.T, open Open) {
 			put(t, e, 0, k, 0, r)
 		}
 		w := over(0, k, r, item(at(9), "must not be seen"))
-		w.Heal = true
+		w.ReplaceCorrupt = true
 		if err := try(e, w); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("record %d: %v, want ErrConflict", i, err)
 		}

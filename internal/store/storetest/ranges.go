@@ -11,7 +11,7 @@ import (
 
 // testScanRanges: what is scanned of some ranges is what a scan of everything shows of
 // them, in whatever way the engine does it.
-func testScanRanges(t *testing.T, open Open) {
+func testScanRanges(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	all := fill(t, e, 3, 300)
 	fill(t, e, 2, 20)
@@ -29,10 +29,10 @@ func testScanRanges(t *testing.T, open Open) {
 		if bounds = slices.Compact(bounds); len(bounds)%2 == 1 {
 			bounds = append(bounds, math.MaxUint64)
 		}
-		var ranges []store.Range
+		var ranges []store.HashRange
 		want := contents{}
 		for i := 0; i < len(bounds); i += 2 {
-			ranges = append(ranges, store.Range{First: bounds[i], Last: bounds[i+1]})
+			ranges = append(ranges, store.HashRange{First: bounds[i], Last: bounds[i+1]})
 			for k, rec := range all {
 				if h := hashOf([]byte(k)); h >= bounds[i] && h <= bounds[i+1] {
 					want[k] = rec
@@ -41,7 +41,7 @@ func testScanRanges(t *testing.T, open Open) {
 		}
 		same(t, "some ranges", collect(t, store.ScanRanges(e, 3, ranges)), want)
 	}
-	for _, err := range store.ScanRanges(e, 3, []store.Range{{First: 0, Last: math.MaxUint64}}) {
+	for _, err := range store.ScanRanges(e, 3, []store.HashRange{{First: 0, Last: math.MaxUint64}}) {
 		if err != nil {
 			t.Fatal(err)
 		}

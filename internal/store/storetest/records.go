@@ -12,7 +12,7 @@ import (
 	"unkai/internal/store"
 )
 
-func testAbsent(t *testing.T, open Open) {
+func testAbsent(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	dst := []byte("before")
 	f, out, err := e.Get(0, hashOf([]byte("k")), []byte("k"), dst, 1)
@@ -22,7 +22,7 @@ func testAbsent(t *testing.T, open Open) {
 	if d := diff(f.Record, store.Record{}); d != "" {
 		t.Errorf("get of an absent key: %s", d)
 	}
-	if f.Unsynced || f.Fetched || f.Accessed != 0 {
+	if f.Unsynced || f.Fetched || f.LastAccess != 0 {
 		t.Errorf("get of an absent key: %+v", f)
 	}
 	if string(out) != "before" {
@@ -31,13 +31,13 @@ func testAbsent(t *testing.T, open Open) {
 	if s := e.Stats(); s.Items != 0 || s.Tombstones != 0 || s.Bytes != 0 {
 		t.Errorf("an empty engine counts %+v", s)
 	}
-	if b := e.Floor(0); b != 0 {
+	if b := e.MinBallot(0); b != 0 {
 		t.Errorf("the floor of a new bucket is %v", b)
 	}
 }
 
 // testFields stores records with every mix of the fields.
-func testFields(t *testing.T, open Open) {
+func testFields(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	n := 0
 	for mix := range 1 << 8 {
@@ -85,7 +85,7 @@ func testFields(t *testing.T, open Open) {
 	want(t, e, 1, key, item(at(9), "accepted"))
 }
 
-func testKeys(t *testing.T, open Open) {
+func testKeys(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	var keys [][]byte
 	for c := range 256 {
@@ -106,14 +106,14 @@ func testKeys(t *testing.T, open Open) {
 }
 
 // testValues goes through the lengths of values, growing and shrinking one key.
-func testValues(t *testing.T, open Open) {
+func testValues(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	lens := []int{0, 1, 2, 7, 8, 9, 63, 64, 100, 1000, 4000, 4096, 5000}
-	for n := 8 << 10; n <= Rounds(1<<20, 128<<10); n *= 2 {
+	for n := 8 << 10; n <= Iterations(1<<20, 128<<10); n *= 2 {
 		lens = append(lens, n-300, n-1, n, n+1, n*3/2)
 	}
 	lens = append(lens, 1<<20+17, 3_000_001)
-	value := make([]byte, Rounds(unkai.MaxValueLen, 4<<20))
+	value := make([]byte, Iterations(unkai.MaxValueLen, 4<<20))
 	rng := rand.NewChaCha8([32]byte{1})
 	if _, err := rng.Read(value); err != nil {
 		t.Fatal(err)
@@ -157,7 +157,7 @@ func testValues(t *testing.T, open Open) {
 }
 
 // testConditional: a write that expects another ballot changes nothing.
-func testConditional(t *testing.T, open Open) {
+func testConditional(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k := []byte("k")
 	refuse := func(expect unkai.Ballot, stands store.Record) {
@@ -207,7 +207,7 @@ func testConditional(t *testing.T, open Open) {
 
 // testCopies: the buffers of a write are the caller's again when Write returns,
 // and a value read stays what it was.
-func testCopies(t *testing.T, open Open) {
+func testCopies(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	d := make(done, 10)
 	key, value := []byte("key"), []byte("value")
@@ -231,7 +231,7 @@ func testCopies(t *testing.T, open Open) {
 }
 
 // testCollisions: keys with equal hashes are different keys all the same.
-func testCollisions(t *testing.T, open Open) {
+func testCollisions(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	const n = 300
 	for _, hash := range []uint64{0, 1, math.MaxUint64, 0x1234_5678_9abc_def0} {
@@ -284,7 +284,7 @@ func testCollisions(t *testing.T, open Open) {
 }
 
 // testSeparateBuckets: a bucket and a key name a record, not a key alone.
-func testSeparateBuckets(t *testing.T, open Open) {
+func testSeparateBuckets(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k := []byte("the same")
 	for b := range unkai.Bucket(Buckets) {
@@ -307,7 +307,7 @@ func testSeparateBuckets(t *testing.T, open Open) {
 		if b == 6 {
 			floor = at(7)
 		}
-		if got := e.Floor(b); got != floor {
+		if got := e.MinBallot(b); got != floor {
 			t.Errorf("floor of bucket %d is %v, want %v", b, got, floor)
 		}
 	}
@@ -315,11 +315,11 @@ func testSeparateBuckets(t *testing.T, open Open) {
 
 // testAccess: the time of last access and the fetched mark, as far as an
 // engine has to keep them.
-func testAccess(t *testing.T, open Open) {
+func testAccess(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k := []byte("k")
 	put(t, e, 0, k, 0, item(at(1), "v"))
-	read := func(a store.Access) store.Found {
+	read := func(a store.AccessTime) store.ReadResult {
 		t.Helper()
 		f, _, err := e.Get(0, hashOf(k), k, nil, a)
 		if err != nil {
@@ -334,8 +334,8 @@ func testAccess(t *testing.T, open Open) {
 		t.Error("NoAccess left a fetched mark")
 	}
 	f := read(store.NoAccess)
-	if !f.Fetched || f.Accessed != 1_000_000_007 {
-		t.Errorf("after a read: fetched %v, accessed %d", f.Fetched, f.Accessed)
+	if !f.Fetched || f.LastAccess != 1_000_000_007 {
+		t.Errorf("after a read: fetched %v, accessed %d", f.Fetched, f.LastAccess)
 	}
 	put(t, e, 0, k, at(1), item(at(2), "w"))
 	if read(store.NoAccess).Fetched {

@@ -10,8 +10,8 @@ import (
 
 func isFullTier() bool { return os.Getenv("UNKAI_FULL") == "1" }
 
-// Rounds returns all in the full test tier, and quick otherwise or with -short.
-func Rounds(all, quick int) int {
+// Iterations returns all in the full test tier, and quick otherwise or with -short.
+func Iterations(all, quick int) int {
 	if isFullTier() && !testing.Short() {
 		return all
 	}

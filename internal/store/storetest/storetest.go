@@ -13,22 +13,22 @@ const Buckets = 16
 
 // Options of an engine to be tested.
 type Options struct {
-	// Limit on what the engine may take, in bytes; 0: none. An engine whose
+	// LimitBytes on what the engine may take, in bytes; 0: none. An engine whose
 	// limit is not a number of bytes skips the test from open, with a reason.
-	Limit int64
-	// Exact: the engine has no more than Buckets buckets, so that the first bits of a hash tell
+	LimitBytes int64
+	// ExactBuckets: the engine has no more than Buckets buckets, so that the first bits of a hash tell
 	// which one it belongs to, as they do in a cluster.
-	Exact bool
+	ExactBuckets bool
 }
 
-// Open makes an empty engine with at least Buckets buckets. The suite closes it.
-type Open func(t *testing.T, opts Options) store.Engine
+// OpenFunc makes an empty engine with at least Buckets buckets. The suite closes it.
+type OpenFunc func(t *testing.T, opts Options) store.Engine
 
 // Run tests everything of the contract that one life of an engine can show.
-func Run(t *testing.T, open Open) {
+func Run(t *testing.T, open OpenFunc) {
 	for _, c := range []struct {
 		name string
-		test func(*testing.T, Open)
+		test func(*testing.T, OpenFunc)
 	}{
 		{"Absent", testAbsent},
 		{"Fields", testFields},
@@ -75,7 +75,7 @@ func Run(t *testing.T, open Open) {
 }
 
 // begin opens an engine that is closed when the test ends.
-func begin(t *testing.T, open Open, opts Options) store.Engine {
+func begin(t *testing.T, open OpenFunc, opts Options) store.Engine {
 	t.Helper()
 	e := open(t, opts)
 	t.Cleanup(func() { shut(t, e) })

@@ -13,13 +13,13 @@ import (
 // tailed is a record with a tail: the promise may be any number.
 func tailed(b, promise unkai.Ballot, value, tail string) store.Record {
 	r := item(b, value)
-	r.Promise, r.Tail = promise, []byte(tail)
+	r.Promise, r.CausalMeta = promise, []byte(tail)
 	return r
 }
 
 // testTails: a record has its tail next to its value, whatever their lengths, and its
 // promise is any number.
-func testTails(t *testing.T, open Open) {
+func testTails(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	noise := func(n int, seed byte) []byte {
 		b := make([]byte, n)
@@ -34,7 +34,7 @@ func testTails(t *testing.T, open Open) {
 	m := contents{}
 	for n := range 2 * len(lens) * len(lens) {
 		r := item(at(uint64(n+1)), "")
-		r.Item.Value, r.Tail = noise(lens[n%len(lens)], 1), noise(lens[n/len(lens)%len(lens)], 2)
+		r.Item.Value, r.CausalMeta = noise(lens[n%len(lens)], 1), noise(lens[n/len(lens)%len(lens)], 2)
 		if r.Promise = promises[n%len(promises)]; n%7 == 0 {
 			r.Promise = r.Ballot.Heir()
 		}
@@ -44,7 +44,7 @@ func testTails(t *testing.T, open Open) {
 		if n%11 == 0 {
 			r.Tombstone, r.Item = true, unkai.Item{}
 		}
-		if len(r.Tail) == 0 {
+		if len(r.CausalMeta) == 0 {
 			r.Promise = r.Ballot
 		}
 		putOver(t, e, 1, one, was, r)
@@ -53,11 +53,11 @@ func testTails(t *testing.T, open Open) {
 		put(t, e, 1, keyN(n), 0, r)
 		m[string(keyN(n))] = r
 		f, out, err := e.Get(1, hashOf(one), one, []byte("before"), store.NoAccess)
-		if err != nil || string(out) != "before"+string(r.Item.Value)+string(r.Tail) {
+		if err != nil || string(out) != "before"+string(r.Item.Value)+string(r.CausalMeta) {
 			t.Fatalf("get appended %d bytes to dst, want %d (%v)", len(out)-len("before"), r.Len(), err)
 		}
 		_ = append(f.Record.Item.Value, "more"...)
-		if !bytes.Equal(f.Record.Tail, r.Tail) {
+		if !bytes.Equal(f.Record.CausalMeta, r.CausalMeta) {
 			t.Fatal("who appends to the value overwrites the tail")
 		}
 	}
@@ -73,11 +73,11 @@ func testTails(t *testing.T, open Open) {
 	}
 	counts(t, e, m, m)
 	for i, r := range []store.Record{
-		{Promise: at(5), Tail: []byte("t")},
-		{Ballot: at(5), Tombstone: true, Item: unkai.Item{CAS: 1}, Tail: []byte("t")},
-		{Ballot: at(5), Promise: at(5), Item: unkai.Item{CAS: 1}, Tail: make([]byte, store.MaxTailLen+1)},
+		{Promise: at(5), CausalMeta: []byte("t")},
+		{Ballot: at(5), Tombstone: true, Item: unkai.Item{CAS: 1}, CausalMeta: []byte("t")},
+		{Ballot: at(5), Promise: at(5), Item: unkai.Item{CAS: 1}, CausalMeta: make([]byte, store.MaxCausalMetaLen+1)},
 	} {
-		if err := try(e, newWrite(0, one, 0, r, nil)); !errors.Is(err, store.ErrInvalid) {
+		if err := try(e, newWrite(0, one, 0, r, nil)); !errors.Is(err, store.ErrInvalidRecord) {
 			t.Errorf("write of record %d: %v, want ErrInvalid", i, err)
 		}
 	}
@@ -85,10 +85,10 @@ func testTails(t *testing.T, open Open) {
 
 // testForget: a record with a tail goes on condition of all that it says, and leaves the
 // floor alone; and Purge and Forget do not take each other's records.
-func testForget(t *testing.T, open Open) {
+func testForget(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	k, high := []byte("k"), unkai.Ballot(math.MaxUint64)
-	forget := func(at, promised unkai.Ballot) error { return e.Forget(3, hashOf(k), k, at, promised) }
+	forget := func(at, promised unkai.Ballot) error { return e.PurgeEventual(3, hashOf(k), k, at, promised) }
 	refused := func(what string, err error, stands store.Record) {
 		t.Helper()
 		if !errors.Is(err, store.ErrConflict) {
@@ -103,7 +103,7 @@ func testForget(t *testing.T, open Open) {
 	refused("forget of a strong key", forget(at(1), at(1)), strong)
 	for _, r := range []store.Record{
 		tailed(at(5), high, "v", "tail"), tailed(at(6), 0, "", "tail"), tailed(at(7), at(7), string(make([]byte, 90_000)), "t"),
-		{Ballot: at(9), Promise: 7, Tombstone: true, Tail: []byte("tail")},
+		{Ballot: at(9), Promise: 7, Tombstone: true, CausalMeta: []byte("tail")},
 	} {
 		for _, synced := range []bool{false, true} {
 			putOver(t, e, 3, k, get(t, e, 3, k), r)
@@ -118,7 +118,7 @@ func testForget(t *testing.T, open Open) {
 				t.Fatalf("forget: %v", err)
 			}
 			want(t, e, 3, k, store.Record{})
-			if f := e.Floor(3); f != 0 {
+			if f := e.MinBallot(3); f != 0 {
 				t.Fatalf("it raised the floor to %v", f)
 			}
 			counts(t, e)
@@ -127,7 +127,7 @@ func testForget(t *testing.T, open Open) {
 }
 
 // testWatermark: a bucket has the watermark that it was given last, until it is dropped.
-func testWatermark(t *testing.T, open Open) {
+func testWatermark(t *testing.T, open OpenFunc) {
 	e := begin(t, open, Options{})
 	is := func(b unkai.Bucket, w unkai.Watermark) {
 		t.Helper()
@@ -152,11 +152,11 @@ func testWatermark(t *testing.T, open Open) {
 		t.Fatal(err)
 	}
 	is(3, unkai.Watermark{Counter: 7, Seat: 8})
-	if e.Floor(3) != at(1) || e.Floor(4) != 0 {
-		t.Errorf("the floors are %v and %v", e.Floor(3), e.Floor(4))
+	if e.MinBallot(3) != at(1) || e.MinBallot(4) != 0 {
+		t.Errorf("the floors are %v and %v", e.MinBallot(3), e.MinBallot(4))
 	}
 	for _, b := range []unkai.Bucket{3, 4} { // the latter has nothing else
-		if err := e.Drop(b); err != nil {
+		if err := e.DropBucket(b); err != nil {
 			t.Fatal(err)
 		}
 		is(b, unkai.Watermark{})

@@ -25,7 +25,7 @@ func words(dst []store.Term, e store.Entry) []store.Term {
 }
 
 // byWords are those, and nobody hears what is outdated.
-var byWords = &store.Terms{Of: words, Outdated: func(uint64, []byte) {}}
+var byWords = &store.Indexer{Extract: words, OnOutdated: func(uint64, []byte) {}}
 
 // word is the term of one.
 func word(w string) store.Term {
@@ -49,11 +49,11 @@ type entry struct {
 // candidates are all that an engine has of two indexes.
 func candidates(t tester, e store.Engine) map[entry]store.Candidate {
 	t.Helper()
-	first, _ := store.AllTerms(1)
-	_, last := store.AllTerms(2)
+	first, _ := store.TermBounds(1)
+	_, last := store.TermBounds(2)
 	all := map[entry]store.Candidate{}
 	var before store.TermEntry
-	for c, err := range e.Candidates(store.Candidate{Term: first}, last) {
+	for c, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			t.Fatalf("candidates: %v", err)
 		}
@@ -108,15 +108,15 @@ func allFound(t tester, e store.Engine) {
 
 // clean removes what is no longer true, as the contract has it.
 func clean(e store.Engine) error {
-	first, _ := store.AllTerms(1)
-	_, last := store.AllTerms(2)
+	first, _ := store.TermBounds(1)
+	_, last := store.TermBounds(2)
 	var gone []store.Candidate
-	for c, err := range e.Candidates(store.Candidate{Term: first}, last) {
+	for c, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			return err
 		}
 		has := false
-		for x, err := range store.ScanRanges(e, home(c.Hash), []store.Range{{First: c.Hash, Last: c.Hash}}) {
+		for x, err := range store.ScanRanges(e, home(c.Hash), []store.HashRange{{First: c.Hash, Last: c.Hash}}) {
 			if err != nil {
 				return err
 			}
@@ -135,13 +135,13 @@ func colliding(n int) uint64 { return hashOf(keyN(n / 2)) }
 
 // testTerms: whatever happens to records, each is found by each of its terms, and who asks hears when one
 // of them is outdated.
-func testTerms(t *testing.T, open Open) {
+func testTerms(t *testing.T, open OpenFunc) {
 	checkProperty(t, func(rt *rapid.T) {
-		e := open(t, Options{Exact: true})
+		e := open(t, Options{ExactBuckets: true})
 		defer shut(t, e)
 		heard := map[string]uint64{}
-		terms := &store.Terms{Of: words, Outdated: func(hash uint64, key []byte) { heard[string(key)] = hash }}
-		e.SetTerms(terms)
+		terms := &store.Indexer{Extract: words, OnOutdated: func(hash uint64, key []byte) { heard[string(key)] = hash }}
+		e.SetIndexer(terms)
 		m := newModel()
 		held := map[int]store.Record{}
 		key := rapid.IntRange(0, 11)
@@ -182,8 +182,8 @@ func testTerms(t *testing.T, open Open) {
 				var err error
 				switch {
 				case r.Kind() == store.KindNone:
-				case len(r.Tail) > 0:
-					err = e.Forget(home(colliding(n)), colliding(n), keyN(n), r.Ballot, r.Promise)
+				case len(r.CausalMeta) > 0:
+					err = e.PurgeEventual(home(colliding(n)), colliding(n), keyN(n), r.Ballot, r.Promise)
 				default:
 					err = e.Purge(home(colliding(n)), colliding(n), keyN(n), r.Ballot)
 				}
@@ -201,7 +201,7 @@ func testTerms(t *testing.T, open Open) {
 					}
 				}
 				inOrder(all)
-				if err := e.Drop(b); err != nil {
+				if err := e.DropBucket(b); err != nil {
 					t.Fatalf("drop: %v", err)
 				}
 				if rapid.Bool().Draw(t, "cleaned") {
@@ -214,19 +214,19 @@ func testTerms(t *testing.T, open Open) {
 				}
 			},
 			"index": func(t *rapid.T) {
-				e.SetTerms(nil)
+				e.SetIndexer(nil)
 				for i := range uint32(2) {
-					if err := e.DropTerms(i + 1); err != nil {
+					if err := e.DropIndex(i + 1); err != nil {
 						t.Fatalf("dropping terms: %v", err)
 					}
 				}
 				if has := candidates(t, e); len(has) > 0 {
 					t.Fatalf("%d candidates are left of dropped indexes", len(has))
 				}
-				e.SetTerms(terms)
+				e.SetIndexer(terms)
 				for n := 0; n < 12; n += 2 {
 					h := colliding(n)
-					if err := e.AddTerms(home(h), store.Range{First: h, Last: h}); err != nil {
+					if err := e.BackfillTerms(home(h), store.HashRange{First: h, Last: h}); err != nil {
 						t.Fatalf("adding terms: %v", err)
 					}
 				}
@@ -242,9 +242,9 @@ func testTerms(t *testing.T, open Open) {
 }
 
 // testCandidates: they are what is asked for, in order, from wherever one goes on.
-func testCandidates(t *testing.T, open Open) {
-	e := begin(t, open, Options{Exact: true})
-	e.SetTerms(byWords)
+func testCandidates(t *testing.T, open OpenFunc) {
+	e := begin(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(byWords)
 	const keys = 700
 	for i := range keys {
 		h := hashOf(keyN(i))
@@ -265,7 +265,7 @@ func testCandidates(t *testing.T, open Open) {
 		t.Fatalf("there are %d candidates, want %d", len(all), 2*keys)
 	}
 	ask := func(from store.Candidate, last store.Term, most int) (got []entry, next store.Candidate) {
-		for c, err := range e.Candidates(from, last) {
+		for c, err := range e.ScanCandidates(from, last) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -304,9 +304,9 @@ func testCandidates(t *testing.T, open Open) {
 }
 
 // testTermsLeft: what was written again since it was seen stays, and that is said.
-func testTermsLeft(t *testing.T, open Open) {
-	e := begin(t, open, Options{Exact: true})
-	e.SetTerms(byWords)
+func testTermsLeft(t *testing.T, open OpenFunc) {
+	e := begin(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(byWords)
 	held := store.Record{}
 	put := func(n uint64, text string) {
 		t.Helper()
@@ -331,9 +331,9 @@ func testTermsLeft(t *testing.T, open Open) {
 
 // testTermsThatStay: what a record is found by already is not written with the next one, and is found all
 // the same; but it is where something else was there between them.
-func testTermsThatStay(t *testing.T, open Open) {
-	e := begin(t, open, Options{Exact: true})
-	e.SetTerms(byWords)
+func testTermsThatStay(t *testing.T, open OpenFunc) {
+	e := begin(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(byWords)
 	b, hash, held := home(hashOf(keyN(0))), hashOf(keyN(0)), store.Record{}
 	put := func(n uint64, r store.Record) map[entry]store.Candidate {
 		t.Helper()
@@ -355,18 +355,18 @@ func testTermsThatStay(t *testing.T, open Open) {
 		t.Error("what is found by a term again has not written it")
 	}
 	allFound(t, e)
-	e.SetTerms(nil)
+	e.SetIndexer(nil)
 	put(5, item(at(5), "unentered"))
-	e.SetTerms(&store.Terms{Of: words, Outdated: byWords.Outdated, Unentered: func(store.Record) bool { return true }})
+	e.SetIndexer(&store.Indexer{Extract: words, OnOutdated: byWords.OnOutdated, MayBeUnindexed: func(store.Record) bool { return true }})
 	put(6, item(at(6), "unentered"))
 	allFound(t, e)
 }
 
 // testTermsRaces: a write that has ended is found, while others write, and while what is no
 // longer true is removed, and everything is indexed anew.
-func testTermsRaces(t *testing.T, open Open) {
-	e := begin(t, open, Options{Exact: true})
-	e.SetTerms(byWords)
+func testTermsRaces(t *testing.T, open OpenFunc) {
+	e := begin(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(byWords)
 	const workers, keys, rounds = 4, 6, 60
 	stop := make(chan struct{})
 	var cleaner, writers sync.WaitGroup
@@ -376,8 +376,8 @@ func testTermsRaces(t *testing.T, open Open) {
 				t.Error(err)
 				return
 			}
-			e.SetTerms(byWords)
-			if err := e.AddTerms(home(hashOf(keyN(0))), store.Range{Last: math.MaxUint64}); err != nil {
+			e.SetIndexer(byWords)
+			if err := e.BackfillTerms(home(hashOf(keyN(0))), store.HashRange{Last: math.MaxUint64}); err != nil {
 				t.Error(err)
 				return
 			}
@@ -435,7 +435,7 @@ func testReopenTerms(t *testing.T, open func(t *testing.T) store.Engine) {
 	for life := range 4 {
 		e := open(t)
 		allFound(t, e)
-		e.SetTerms(byWords)
+		e.SetIndexer(byWords)
 		fillWords(t, e, held, life)
 		shut(t, e)
 	}
@@ -443,7 +443,7 @@ func testReopenTerms(t *testing.T, open func(t *testing.T) store.Engine) {
 
 // named reports whether a hash is a candidate for a term.
 func named(e store.Engine, term store.Term, hash uint64) bool {
-	for c, err := range e.Candidates(store.Candidate{Term: term, Hash: hash}, term) {
+	for c, err := range e.ScanCandidates(store.Candidate{Term: term, Hash: hash}, term) {
 		return err == nil && c.Hash == hash
 	}
 	return false

@@ -12,9 +12,9 @@ import (
 	"unkai/internal/store"
 )
 
-// WithTails has an engine keep a tail with every record that was accepted, of which those
+// WithCausalMeta has an engine keep a tail with every record that was accepted, of which those
 // who use it know nothing: so the suite tests records with tails as it tests all others.
-func WithTails(open Open) Open {
+func WithCausalMeta(open OpenFunc) OpenFunc {
 	return func(t *testing.T, opts Options) store.Engine { return withTails{open(t, opts)} }
 }
 
@@ -33,9 +33,9 @@ func ownTailOf(key []byte, b unkai.Ballot) []byte {
 
 // dress gives a record its tail. One that cannot be stays as it is.
 func dress(key []byte, r store.Record) store.Record {
-	if r.Ballot != 0 && r.Check() == nil {
+	if r.Ballot != 0 && r.Validate() == nil {
 		r.Promise ^= veil
-		r.Tail = append(bytes.Clone(r.Tail), ownTailOf(key, r.Ballot)...)
+		r.CausalMeta = append(bytes.Clone(r.CausalMeta), ownTailOf(key, r.Ballot)...)
 	}
 	return r
 }
@@ -45,34 +45,34 @@ func undress(key []byte, r *store.Record) error {
 	if r.Ballot == 0 {
 		return nil
 	}
-	own := len(r.Tail) - ownTail
-	if own < 0 || !bytes.Equal(r.Tail[own:], ownTailOf(key, r.Ballot)) {
-		return fmt.Errorf("key %s has the tail %s", show(key), show(r.Tail))
+	own := len(r.CausalMeta) - ownTail
+	if own < 0 || !bytes.Equal(r.CausalMeta[own:], ownTailOf(key, r.Ballot)) {
+		return fmt.Errorf("key %s has the tail %s", show(key), show(r.CausalMeta))
 	}
 	r.Promise ^= veil
-	if r.Tail = r.Tail[:own:own]; own == 0 {
-		r.Tail = nil
+	if r.CausalMeta = r.CausalMeta[:own:own]; own == 0 {
+		r.CausalMeta = nil
 	}
 	return nil
 }
 
 // Get implements store.Engine.
-func (e withTails) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Access) (store.Found, []byte, error) {
+func (e withTails) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	if err == nil && f.Record.Ballot != 0 {
 		err = undress(key, &f.Record)
-		f.TailSize -= ownTail
+		f.CausalMetaLen -= ownTail
 		dst = dst[:len(dst)-ownTail]
 	}
 	return f, dst, err
 }
 
 // Head implements store.Engine.
-func (e withTails) Head(b unkai.Bucket, hash uint64, key []byte) (store.Found, error) {
+func (e withTails) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, err := e.Engine.Head(b, hash, key)
 	if f.Record.Ballot != 0 {
 		f.Record.Promise ^= veil
-		f.TailSize -= ownTail
+		f.CausalMetaLen -= ownTail
 	}
 	return f, err
 }
@@ -86,15 +86,15 @@ type dressed struct {
 // WriteDone implements store.Done.
 func (d *dressed) WriteDone(w *store.Write) {
 	d.of.Err = w.Err
-	d.of.Done.WriteDone(d.of)
+	d.of.Callback.WriteDone(d.of)
 }
 
 // Write implements store.Engine.
 func (e withTails) Write(w *store.Write) {
 	d := &dressed{*w, w}
-	d.Done, d.Record = d, dress(w.Key, w.Record)
-	if w.Expect != 0 {
-		d.Promised ^= veil
+	d.Callback, d.Record = d, dress(w.Key, w.Record)
+	if w.ExpectedBallot != 0 {
+		d.ExpectedPromise ^= veil
 	}
 	e.Engine.Write(&d.Write)
 }
@@ -127,7 +127,7 @@ func (e withTails) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 }
 
 // ScanRanges implements store.Ranged.
-func (e withTails) ScanRanges(b unkai.Bucket, ranges []store.Range) iter.Seq2[store.Entry, error] {
+func (e withTails) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return undressed(store.ScanRanges(e.Engine, b, ranges))
 }
 
@@ -149,22 +149,22 @@ func (e withTails) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballo
 	switch {
 	case err != nil || f.Record.Ballot == 0:
 		return errors.Join(err, e.Engine.Purge(b, hash, key, at))
-	case f.Record.Ballot != at || f.TailSize > 0:
+	case f.Record.Ballot != at || f.CausalMetaLen > 0:
 		return store.ErrConflict
 	}
-	if err := e.Engine.Forget(b, hash, key, at, f.Record.Promise^veil); err != nil {
+	if err := e.Engine.PurgeEventual(b, hash, key, at, f.Record.Promise^veil); err != nil {
 		return err
 	}
-	return e.RaiseFloor(b, f.Record.Promise)
+	return e.RaiseMinBallot(b, f.Record.Promise)
 }
 
-// Forget implements store.Engine.
-func (e withTails) Forget(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
+// PurgeEventual implements store.Engine.
+func (e withTails) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
 	f, err := e.Head(b, hash, key)
-	if err != nil || f.TailSize == 0 {
+	if err != nil || f.CausalMetaLen == 0 {
 		return errors.Join(err, store.ErrConflict)
 	}
-	return e.Engine.Forget(b, hash, key, at, promised^veil)
+	return e.Engine.PurgeEventual(b, hash, key, at, promised^veil)
 }
 
 // Stats implements store.Engine.

@@ -56,13 +56,13 @@ func tombstone(b unkai.Ballot) store.Record {
 // newWrite is a write over a record without a promise of its own, whose Done is
 // told to d.
 func newWrite(b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record, d done) *store.Write {
-	return &store.Write{Bucket: b, Hash: hashOf(key), Key: key, Expect: expect, Promised: expect, Record: r, Done: d}
+	return &store.Write{Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d}
 }
 
 // over is a write over that record.
 func over(b unkai.Bucket, key []byte, was, r store.Record) *store.Write {
 	w := newWrite(b, key, was.Ballot, r, nil)
-	w.Promised = was.Promise
+	w.ExpectedPromise = was.Promise
 	return w
 }
 
@@ -70,7 +70,7 @@ func over(b unkai.Bucket, key []byte, was, r store.Record) *store.Write {
 // overloaded engine is asked again.
 func try(e store.Engine, w *store.Write) error {
 	d := make(done, 2) // room for a second call, which is a fault
-	w.Done = d
+	w.Callback = d
 	for {
 		w.Err = nil
 		e.Write(w)
@@ -102,7 +102,7 @@ func putOver(t tester, e store.Engine, b unkai.Bucket, key []byte, was, r store.
 func barrier(t tester, e store.Engine) {
 	t.Helper()
 	d := make(done, 2)
-	w := &store.Write{Done: d}
+	w := &store.Write{Callback: d}
 	e.Barrier(w)
 	<-d
 	if w.Err != nil {
@@ -117,9 +117,9 @@ func get(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Record {
 	if err != nil {
 		t.Fatalf("get of %s: %v", show(key), err)
 	}
-	if f.Size != len(f.Record.Item.Value) || f.TailSize != len(f.Record.Tail) {
+	if f.ValueLen != len(f.Record.Item.Value) || f.CausalMetaLen != len(f.Record.CausalMeta) {
 		t.Fatalf("get of %s: the sizes are %d and %d, of %d and %d bytes",
-			show(key), f.Size, f.TailSize, len(f.Record.Item.Value), len(f.Record.Tail))
+			show(key), f.ValueLen, f.CausalMetaLen, len(f.Record.Item.Value), len(f.Record.CausalMeta))
 	}
 	return f.Record
 }
@@ -131,17 +131,17 @@ func want(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.Record) 
 		t.Fatalf("bucket %d, key %s: %s", b, show(key), d)
 	}
 	h := head(t, e, b, key)
-	if h.Record.Item.Value != nil || h.Record.Tail != nil || h.Size != len(r.Item.Value) || h.TailSize != len(r.Tail) {
+	if h.Record.Item.Value != nil || h.Record.CausalMeta != nil || h.ValueLen != len(r.Item.Value) || h.CausalMetaLen != len(r.CausalMeta) {
 		t.Fatalf("bucket %d, key %s: head gives %d bytes and the sizes %d and %d, want nil, %d and %d",
-			b, show(key), h.Record.Len(), h.Size, h.TailSize, len(r.Item.Value), len(r.Tail))
+			b, show(key), h.Record.Len(), h.ValueLen, h.CausalMetaLen, len(r.Item.Value), len(r.CausalMeta))
 	}
-	r.Item.Value, r.Tail = nil, nil
+	r.Item.Value, r.CausalMeta = nil, nil
 	if d := diff(h.Record, r); d != "" {
 		t.Fatalf("bucket %d, key %s, head: %s", b, show(key), d)
 	}
 }
 
-func head(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Found {
+func head(t tester, e store.Engine, b unkai.Bucket, key []byte) store.ReadResult {
 	t.Helper()
 	f, err := e.Head(b, hashOf(key), key)
 	if err != nil {
@@ -172,8 +172,8 @@ func diff(got, want store.Record) string {
 	case got.Item.Stale != want.Item.Stale || got.Item.Won != want.Item.Won:
 		return fmt.Sprintf("stale, won are %v, %v, want %v, %v",
 			got.Item.Stale, got.Item.Won, want.Item.Stale, want.Item.Won)
-	case !bytes.Equal(got.Tail, want.Tail):
-		return fmt.Sprintf("tail is %s, want %s", show(got.Tail), show(want.Tail))
+	case !bytes.Equal(got.CausalMeta, want.CausalMeta):
+		return fmt.Sprintf("tail is %s, want %s", show(got.CausalMeta), show(want.CausalMeta))
 	}
 	return ""
 }
