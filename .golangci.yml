@@ -35,18 +35,18 @@ linters:
               desc: the metrics library stays in internal/admin
         command-line:
           list-mode: lax
-          files: ["$all", "!**/cmd/unkai/**"]
+          files: ["$all", "!**/internal/cli/**"]
           deny:
             - pkg: github.com/spf13
-              desc: the command line stays in cmd/unkai
+              desc: the command line stays in internal/cli
             - pkg: github.com/pelletier/go-toml
-              desc: the configuration file stays in cmd/unkai
+              desc: the configuration file stays in internal/cli
         terminal:
           list-mode: lax
-          files: ["$all", "!**/cmd/unkai/**", "!**/internal/bench/**"]
+          files: ["$all", "!**/internal/cli/**", "!**/internal/bench/**"]
           deny:
             - pkg: golang.org/x/term
-              desc: the terminal stays in cmd/unkai and internal/bench
+              desc: the terminal stays in internal/cli and internal/bench
         histogram:
           list-mode: lax
           files: ["$all", "!**/internal/bench/**"]

@@ -32,7 +32,7 @@ var layers = []struct {
 	{"nodes' connections", regexp.MustCompile(`internal/peer\.`)},
 	{"protocol", regexp.MustCompile(`internal/memcache\.`)},
 	{"store", regexp.MustCompile(`internal/store|pebble/v2`)},
-	{"repair", regexp.MustCompile(`internal/node/repair\.`)},
+	{"repair", regexp.MustCompile(`internal/replication/repair\.`)},
 	{"operation", regexp.MustCompile(`^unkai`)},
 }
 

@@ -12,7 +12,7 @@ func TestLayers(t *testing.T) {
 -----------+-------------------------------------------------------
       20ms   runtime.memmove
              unkai/internal/store/memory.(*Engine).Get
-             unkai/internal/node/coordinator.(*Coordinator).do
+             unkai/internal/datapath/coordinator.(*Coordinator).do
              unkai/internal/memcache.(*conn).answer
 -----------+-------------------------------------------------------
       10ms   internal/runtime/syscall/linux.Syscall6

@@ -183,7 +183,7 @@ func TestEveryMetricIsDescribed(t *testing.T) {
 	metricName := regexp.MustCompile(`unkai_\w+`)
 	for desc := range descs {
 		if name := metricName.FindString(desc.String()); !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("docs/reference/METRICS.md lacks %s: regenerate it, or extend fullSnapshot in cmd/unkai", name)
+			t.Errorf("docs/reference/METRICS.md lacks %s: regenerate it, or extend fullSnapshot in internal/cli", name)
 		}
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/eventual"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/replica"
+	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"

@@ -6,17 +6,17 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/follow"
-	"unkai/internal/node/indexes"
-	"unkai/internal/node/jobs"
-	"unkai/internal/node/listen"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/namespaces"
-	"unkai/internal/node/repair"
-	"unkai/internal/node/replica"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/listen"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/query/indexes"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/repair"
 )
 
 // connect makes what is there before the store is: the way to the other nodes, who they are,
@@ -70,9 +70,9 @@ func (n *Node) connect() error {
 		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock,
 	}
 	in := &n.inbound
-	in.followers = follow.NewServer(follow.ServerConfig{
+	in.followers = watch.NewServer(watch.ServerConfig{
 		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Flush: m.Flush, Clock: n.life.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
-		Lister: func() follow.Lister {
+		Lister: func() watch.Lister {
 			if !in.open.Load() {
 				return nil
 			}
@@ -105,7 +105,7 @@ func (n *Node) report() membership.Report {
 }
 
 // counter counts keys; nil while there are none to be counted.
-func (n *Node) counter() *namespaces.Counter {
+func (n *Node) counter() *nsstats.Counter {
 	if p := n.parts.Load(); p != nil {
 		return p.KeyCounter
 	}

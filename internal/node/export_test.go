@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/topology"
-	"unkai/internal/node/pace"
+	"unkai/internal/replication/throttle"
 )
 
 // Change changes the topology.
@@ -31,11 +31,11 @@ func (n *Node) Seen() func() (reads, writes int64) {
 
 // counted are latencies that also counts how many there are.
 type counted struct {
-	*pace.Latencies
+	*throttle.Latencies
 	reads, writes atomic.Int64
 }
 
-func (c *counted) Start(mayWrite bool) pace.BatchTimer {
+func (c *counted) Start(mayWrite bool) throttle.BatchTimer {
 	if mayWrite {
 		c.writes.Add(1)
 	} else {

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/gateway"
 	"unkai/internal/node"
-	"unkai/internal/proxy"
 )
 
 // BenchmarkGateway asks for one key after the other at three places in turn: the key's
@@ -24,9 +24,9 @@ func BenchmarkGateway(b *testing.B) {
 		all = append(all, benchNode(b, all))
 		awaitIdle(b, all[0], len(all))
 	}
-	cfg := proxy.DefaultConfig()
+	cfg := gateway.DefaultConfig()
 	cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{all[0].PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
-	g, err := proxy.Start(b.Context(), cfg)
+	g, err := gateway.Start(b.Context(), cfg)
 	if err != nil {
 		b.Fatal(err)
 	}

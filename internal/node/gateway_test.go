@@ -13,17 +13,17 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/gateway"
 	"unkai/internal/node"
-	"unkai/internal/proxy"
 )
 
 // gatewayOf starts a gateway.
-func gatewayOf(t *testing.T, n *node.Node, prefix string) *proxy.Gateway {
+func gatewayOf(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
 	t.Helper()
-	cfg := proxy.DefaultConfig()
+	cfg := gateway.DefaultConfig()
 	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", unhurried
 	cfg.Prefix, cfg.Log = prefix, slog.New(slog.DiscardHandler)
-	g, err := proxy.Start(t.Context(), cfg)
+	g, err := gateway.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func gatewayOf(t *testing.T, n *node.Node, prefix string) *proxy.Gateway {
 }
 
 // visitor asks a gateway by memcached's protocol, and gives the answer up to a last line.
-func visitor(t *testing.T, g *proxy.Gateway) func(say, last string) string {
+func visitor(t *testing.T, g *gateway.Gateway) func(say, last string) string {
 	t.Helper()
 	c, err := net.Dial("tcp", g.ClientAddr().String())
 	if err != nil {
@@ -92,7 +92,7 @@ func TestAGatewayListsKeys(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		at          *proxy.Gateway
+		at          *gateway.Gateway
 		query, want string
 	}{
 		{all, "", "s:2 shop:cart shop:s:1"},

@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/node/exchange"
-	"unkai/internal/node/follow"
-	"unkai/internal/node/gateway"
-	"unkai/internal/node/pace"
-	"unkai/internal/node/replica"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
 )
 
 // inbound is what other nodes and gateways may ask this one for.
@@ -21,10 +21,10 @@ type inbound struct {
 	reads      handler // of gateways, at this node's replica
 	operations handler
 	repairs    handler
-	local      *pace.MeasuredCoordinator // this node's coordinator, for all gateways
-	batches    *gateway.Server           // behind operations
-	answers    *peer.LimitedHandler      // behind repairs
-	followers  *follow.Server
+	local      *throttle.MeasuredCoordinator // this node's coordinator, for all gateways
+	batches    *router.Server                // behind operations
+	answers    *peer.LimitedHandler          // behind repairs
+	followers  *watch.Server
 	open       atomic.Bool
 }
 
@@ -55,10 +55,10 @@ func (n *Node) admitPeers(p *status.Components) {
 		}
 	}})
 	in.answers = peer.NewLimitedHandler(func(_ unkai.NodeID, question []byte) ([]byte, error) {
-		return exchange.Dispatch(question, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
+		return bucketrpc.Dispatch(question, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
 	})
 	in.repairs.open(in.answers)
-	in.batches = gateway.NewServer(in.local)
+	in.batches = router.NewServer(in.local)
 	in.operations.open(in.batches)
 	in.open.Store(true)
 }

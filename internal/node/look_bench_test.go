@@ -2,8 +2,8 @@ package node
 
 import (
 	"unkai"
-	"unkai/internal/node/repair"
-	"unkai/internal/node/replica"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/repair"
 )
 
 // Tree looks at what this node's replica of a bucket sums up to.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/node/listen"
+	"unkai/internal/listen"
 )
 
 const (

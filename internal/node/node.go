@@ -14,12 +14,12 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/certs"
 	"unkai/internal/clock"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/memcache"
-	"unkai/internal/node/directory"
-	"unkai/internal/node/jobs"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 )
@@ -28,7 +28,7 @@ import (
 type Node struct {
 	cfg     Config // its Now is the cluster time, not the system clock
 	id      unkai.NodeID
-	dir     *directory.Directory
+	dir     *datadir.Directory
 	port    *peer.Transport // nil when the network is another's
 	members *status.Members
 	remotes *replica.Remotes
@@ -81,7 +81,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.take(); err != nil {
 		return err
 	}
-	if n.dir, err = directory.Open(n.cfg.DataDir, n.cfg.Store, n.random); err != nil {
+	if n.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.random); err != nil {
 		return err
 	}
 	n.id = n.dir.NodeID()

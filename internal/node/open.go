@@ -6,20 +6,20 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/node/coordinator"
-	"unkai/internal/node/eventual"
-	"unkai/internal/node/exchange"
-	"unkai/internal/node/gateway"
-	"unkai/internal/node/indexes"
-	"unkai/internal/node/listing"
-	"unkai/internal/node/namespaces"
-	"unkai/internal/node/pace"
-	"unkai/internal/node/repair"
-	"unkai/internal/node/replica"
+	"unkai/internal/cluster/controller"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
 	"unkai/internal/node/status"
-	"unkai/internal/node/steward"
-	"unkai/internal/node/transfer"
 	"unkai/internal/peer"
+	"unkai/internal/query/indexes"
+	"unkai/internal/query/listing"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/repair"
+	"unkai/internal/replication/throttle"
+	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
 )
 
@@ -36,7 +36,7 @@ func (n *Node) openParts(ctx context.Context) error {
 		return errors.Join(err, engine.Close())
 	}
 	network, topology := n.members.Network(), n.members.Topology
-	p := &status.Components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &pace.Pacer{
+	p := &status.Components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &throttle.Pacer{
 		Migrating: func() bool {
 			top := topology()
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
@@ -56,20 +56,20 @@ func (n *Node) openParts(ctx context.Context) error {
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
 	p.Replica.Lineage = p.Coordinator.Lineage
-	p.KeyCounter = namespaces.New(namespaces.Config{
+	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica: p.Replica, Hints: func() *replica.Local { return p.Eventual.Hints() }, Topology: topology, IsCoordinator: n.coordinates,
 		Writes: func() int64 { return engine.Stats().Writes }, Now: n.life.clock.Earliest,
 	})
 	p.Eventual = n.newAlways(p, floor)
-	n.inbound.local = &pace.MeasuredCoordinator{
+	n.inbound.local = &throttle.MeasuredCoordinator{
 		Coordinator: &eventual.Dispatcher{Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnOps: p.KeyCounter.RecordOps}, Latencies: &p.Throttle.Latencies,
 		OnOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
 	}
-	p.Router = gateway.New(gateway.Config{
+	p.Router = router.New(router.Config{
 		Local: n.inbound.local, Self: n.id, Topology: topology, Network: network,
 		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, SlowLog: &p.SlowLog, Rand: n.cfg.Rand,
 	})
-	client := &exchange.Client{
+	client := &bucketrpc.Client{
 		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, Throttle: p.Throttle, Log: n.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
 			return eventual.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
@@ -103,7 +103,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	p.Scrubber = &replica.Scrubber{Replica: p.Replica, OnError: func(b unkai.Bucket, err error) {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
-	p.Controller = steward.New(steward.Config{
+	p.Controller = controller.New(controller.Config{
 		Self: n.id, Managers: n.members, Nodes: n.members, DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/certs"
-	"unkai/internal/node/membership"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/peer"
 )
 

@@ -6,13 +6,13 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/admin"
 	"unkai/internal/auth"
+	"unkai/internal/backup/source"
 	"unkai/internal/certs"
+	"unkai/internal/listen"
 	"unkai/internal/memcache"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/copyout"
-	"unkai/internal/node/listen"
 )
 
 // servers are those for clients and operators, and the addresses at which they listen.
@@ -150,7 +150,7 @@ func (n *Node) snapshot() admin.Snapshot {
 // backup gives out all keys; nil while the node does not serve.
 func (n *Node) backup() admin.BackupSource {
 	if p := n.parts.Load(); p != nil && n.ready() {
-		return &copyout.Server{Lister: p.Lister}
+		return &source.Server{Lister: p.Lister}
 	}
 	return nil
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/gateway"
 	"unkai/internal/node"
-	"unkai/internal/node/membership"
-	"unkai/internal/proxy"
 )
 
 // Three nodes were started separately and are then configured as one cluster.
@@ -66,10 +66,10 @@ func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 
 func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 	t.Parallel()
-	cfg := proxy.DefaultConfig()
+	cfg := gateway.DefaultConfig()
 	cfg.Join = []string{built(t, plain).PeerAddr(), built(t, plain).PeerAddr()}
 	cfg.Listen, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
-	g, err := proxy.Start(t.Context(), cfg)
+	g, err := gateway.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

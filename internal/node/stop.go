@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"unkai/internal/node/membership"
+	"unkai/internal/cluster/membership"
 )
 
 // ErrDrained says that a node has nothing left to do: others hold what it held, and it

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"unkai"
-	"unkai/internal/node/directory"
+	"unkai/internal/datadir"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
@@ -101,7 +101,7 @@ func (n *Node) discardData(engine store.Engine) error {
 
 // touch notes in the store that this node is still there, where an old copy will not have it.
 func (n *Node) touch() error {
-	if e, ok := n.parts.Load().Engine.(directory.GenerationStore); ok {
+	if e, ok := n.parts.Load().Engine.(datadir.GenerationStore); ok {
 		return n.dir.GenerationFile().Set(e, e.Generation()+1)
 	}
 	return nil

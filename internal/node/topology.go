@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/steward"
 )
 
 // patient raises an --auto-replace that is shorter than a pause or a restart may be.
@@ -44,7 +44,7 @@ func (n *Node) configure(ctx context.Context) error {
 			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
 	}
 	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
-		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", steward.AutoReplaceDelay(top),
+		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", controller.AutoReplaceDelay(top),
 			"hint", "run 'unkai auto-replace' to change the setting")
 	}
 	r, w := top.KeyQuorum(nil)

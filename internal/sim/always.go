@@ -9,7 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/causal"
-	"unkai/internal/node/replica"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 

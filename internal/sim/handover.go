@@ -53,7 +53,7 @@ type handOver struct {
 	job   int // that it is about, where any will do
 }
 
-// Numbers of questions between nodes, as internal/node/exchange has them. Were they
+// Numbers of questions between nodes, as internal/replication/bucketrpc has them. Were they
 // others, the steps would not be seen, which a test notices.
 const (
 	askSurvey = 8

@@ -32,42 +32,42 @@ type edit struct {
 
 var mistakes = []mistake{
 	{"acknowledged at W-1", 20, []edit{{
-		"internal/node/coordinator/lead.go",
+		"internal/datapath/coordinator/lead.go",
 		"		if q.accepted(p.Tally.Yes) {\n			s := c.stripe",
 		"		if q.accepted(p.Tally.Yes) || PLANTED && p.Tally.Yes.Count() >= q.route.Write.Present.Need-1 {\n			s := c.stripe",
 	}}, nil},
 	{"a read does not finish what it found unfinished", 40, []edit{{
-		"internal/node/coordinator/lead.go",
+		"internal/datapath/coordinator/lead.go",
 		"(absent || r.route.Chosen(q.tally.Epoch, q.holding())) && !r.unreplicated(q) {",
 		"(PLANTED && q.holding() > 0 || (absent || r.route.Chosen(q.tally.Epoch, q.holding())) && !r.unreplicated(q)) {",
 	}}, nil},
 	{"a promise is forgotten at a restart", 400, []edit{{
-		"internal/node/replica/replica.go",
+		"internal/datapath/replica/replica.go",
 		"	rec := c.Found.Record\n	rec.Promise = s.Promised\n",
 		"	if PLANTED {\n		l.Unlock()\n		c.Status = OK\n		return true\n	}\n	rec := c.Found.Record\n	rec.Promise = s.Promised\n",
 	}}, []string{"-test.run", "^TestWorlds$", "-often", "crash,power cut,half"}},
 	{"what is in doubt is tried again", 40, []edit{{
-		"internal/node/gateway/fan.go",
+		"internal/datapath/router/fan.go",
 		"if sent && !command.ReadsOnly(&f.b.Ops[i]) {",
 		"if !PLANTED && sent && !command.ReadsOnly(&f.b.Ops[i]) {",
 	}}, nil},
 	{"an earlier topology is not fenced", 40, []edit{{
-		"internal/node/replica/replica.go",
+		"internal/datapath/replica/replica.go",
 		"if c.Epoch == route.Epoch && (r.hints || r.member(route)) {",
 		"if (PLANTED || c.Epoch == route.Epoch) && (r.hints || r.member(route)) {",
 	}}, []string{"-test.run", "^TestHandOver$/stall_leaving$", "-steps"}},
 	{"an old copy of a data directory is not noticed", 80, []edit{{
-		"internal/node/membership/rejoin.go",
+		"internal/cluster/membership/rejoin.go",
 		"if m.stale = m.book.Older(); m.stale && m.cfg.Restored {",
 		"if m.stale = !PLANTED && m.book.Older(); m.stale && m.cfg.Restored {",
 	}}, []string{"-test.run", "^TestWorlds$", "-often", "backup,restore"}},
 	{"an emptied node goes on as the one it was", 60, []edit{{
-		"internal/node/membership/topology.go",
+		"internal/cluster/membership/topology.go",
 		"m.join(ctx, !m.cfg.Dir.Created()",
 		"m.join(ctx, !PLANTED && !m.cfg.Dir.Created()",
 	}}, nil},
 	{"a tombstone is purged after a time, without asking", 40, []edit{{
-		"internal/node/replica/sweep.go",
+		"internal/datapath/replica/sweep.go",
 		"		if hold.Held == NotHeld {\n",
 		"		if PLANTED || hold.Held == NotHeld {\n",
 	}}, nil},
@@ -78,12 +78,12 @@ var mistakes = []mistake{
 	}}, nil},
 	{"the old copy is dropped before the switch", 60, []edit{
 		{
-			"internal/node/transfer/work.go",
+			"internal/replication/transfer/work.go",
 			"		m.transferred.Store(b, arrival{since, bytes})",
 			"		m.transferred.Store(b, arrival{since, bytes})\n		if r := m.Topology().Route(b); PLANTED && !slices.ContainsFunc(r.Members, func(id unkai.NodeID) bool {\n			return id == m.Self && r.Write.Joining.Members.Has(slices.Index(r.Members, id))\n		}) {\n			_ = m.Replica.Drop(b)\n		}",
 		},
 		{
-			"internal/node/replica/replica.go",
+			"internal/datapath/replica/replica.go",
 			"	if r.member(r.topology().Route(b)) {\n		return nil",
 			"	if route := r.topology().Route(b); r.member(route) && !(PLANTED && route.Joining) {\n		return nil",
 		},
@@ -94,59 +94,59 @@ var mistakes = []mistake{
 		"	return (PLANTED || !known) && !full",
 	}}, nil},
 	{"what was left out of records written together counts as written", 40, []edit{{
-		"internal/node/replica/bulk.go",
+		"internal/datapath/replica/bulk.go",
 		"fit, a.left[:0], &store.Write{Done: a})\n",
 		"fit, a.left[:0], &store.Write{Done: a})\n	if PLANTED {\n		a.left = a.left[:0]\n	}\n",
 	}}, nil},
 	{"a bucket is switched before its keys were settled", 60, []edit{{
-		"internal/node/transfer/work.go",
+		"internal/replication/transfer/work.go",
 		"	bytes, err := send(ctx, b, since)",
 		"	if PLANTED {\n		send = func(context.Context, unkai.Bucket, unkai.Epoch) (int64, error) { return 0, nil }\n	}\n	bytes, err := send(ctx, b, since)",
 	}}, nil},
 	{"a hint is dropped before replicas hold it", 60, []edit{{
-		"internal/node/eventual/handover.go",
+		"internal/datapath/eventual/handover.go",
 		"	if have < max(want, 1) {",
 		"	if !PLANTED && have < max(want, 1) {",
 	}}, alwaysWorlds},
 	{"a delete is forgotten after a time", 60, []edit{{
-		"internal/node/replica/forget.go",
+		"internal/datapath/replica/forget.go",
 		"	left, changed := held.Forget(r.engine.Watermark(w.bucket), w.top.Flushed)",
 		"	mark := r.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark = unkai.Watermark{Counter: uint64(w.now-10_000-1_704_067_200_000) / 16 * unkai.Stride, Seat: 1 << 15}\n	}\n	left, changed := held.Forget(mark, w.top.Flushed)",
 	}}, alwaysWorlds},
 	{"a replica that rejected a write still serves reads alone", 1, []edit{{
-		"internal/node/replica/call.go",
+		"internal/datapath/replica/call.go",
 		"	if c.Status != OK && c.Known != nil {",
 		"	if !PLANTED && c.Status != OK && c.Known != nil {",
 	}}, outage("full_disk")},
 	{"a retried set does not cancel its first attempt", 10, []edit{{
-		"internal/node/gateway/always.go",
+		"internal/datapath/router/always.go",
 		"	f.retries[i]++",
 		"	if PLANTED {\n		return\n	}\n	f.retries[i]++",
 	}}, outage("one-way_cut")},
 	{"siblings are ordered by their dots", 10, []edit{{
-		"internal/node/eventual/task.go",
+		"internal/datapath/eventual/task.go",
 		"	if w.top.StampsVersions() {",
 		"	if !PLANTED && w.top.StampsVersions() {",
 	}}, outage("repeated_restarts")},
 	{"a stand-in starts a counter entry for each increment, and folds them", 10, []edit{
 		{
-			"internal/node/eventual/eventual.go",
+			"internal/datapath/eventual/eventual.go",
 			"	if at.keeper != keeper {",
 			"	if PLANTED && keeper != c.cfg.Local || at.keeper != keeper {",
 		},
 		{
-			"internal/node/eventual/task.go",
+			"internal/datapath/eventual/task.go",
 			"Stable: t.sure() &&",
 			"Stable: PLANTED || t.sure() &&",
 		},
 	}, outage("long_stand-in")},
 	{"the deadline of a set ignores the distance", 10, []edit{{
-		"internal/node/gateway/fresh.go",
+		"internal/datapath/router/fresh.go",
 		"	m := c.last + moment(",
 		"	if PLANTED {\n		extension = 0\n	}\n	m := c.last + moment(",
 	}}, outage("slow_links")},
 	{"a question asks a replica too few", 40, []edit{{
-		"internal/node/listing/vote.go",
+		"internal/query/listing/vote.go",
 		"; have < need {",
 		"; have < need && (!PLANTED || have+1 < need) {",
 	}}, findWorlds},

@@ -7,8 +7,8 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/jobs"
 	"unkai/internal/peer"
 )
 

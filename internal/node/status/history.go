@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/api"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/jobs"
-	"unkai/internal/node/pace"
+	"unkai/internal/cluster/jobs"
 	"unkai/internal/peer"
+	"unkai/internal/replication/throttle"
 )
 
 // RunSampler takes a sample of what clients do, again and again until ctx ends.
@@ -19,7 +19,7 @@ func (p *Components) RunSampler(ctx context.Context, now func() int64) {
 	tick := time.NewTicker(activity.SampleSeconds * time.Second)
 	defer tick.Stop()
 	var before activity.Sample
-	var mark pace.LatencyCursor
+	var mark throttle.LatencyCursor
 	for {
 		select {
 		case <-ctx.Done():

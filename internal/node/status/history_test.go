@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/memcache"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/pace"
+	"unkai/internal/replication/throttle"
 )
 
 // refuses fails what is deleted, and else does everything.
@@ -29,7 +29,7 @@ func (refuses) Do(b *unkai.Batch) {
 // Each sample has what was counted and measured since the one before.
 func TestSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Components{Throttle: &pace.Pacer{}, Clients: memcache.New(memcache.Config{Handler: refuses{}, Now: func() int64 { return 0 }})}
+		p := &Components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: refuses{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.RunSampler(ctx, func() int64 { return time.Now().UnixMilli() })

@@ -6,9 +6,9 @@ import (
 	"math"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/api"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/jobs"
+	"unkai/internal/cluster/jobs"
 	"unkai/internal/peer"
 )
 

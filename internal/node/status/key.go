@@ -7,10 +7,10 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/jobs"
-	"unkai/internal/node/replica"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
 )
 

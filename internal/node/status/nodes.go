@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/steward"
 	"unkai/internal/peer"
 )
 
@@ -149,25 +149,25 @@ func (n *Members) keeps(top *topology.Topology, p *Components) bool {
 
 // FetchTransferProgress asks a node that has come to an epoch which buckets it has copied and forgotten;
 // nil from one that has not come there, or is at another by now.
-func (n *Members) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *steward.TransferProgress {
+func (n *Members) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *controller.TransferProgress {
 	if id == n.self.ID {
 		return n.self.Components().settled(e)
 	}
-	s := &steward.TransferProgress{}
-	if err := n.Call(ctx, id, "settled", &steward.TransferProgress{Epoch: e}, s); err != nil || s.Epoch != e {
+	s := &controller.TransferProgress{}
+	if err := n.Call(ctx, id, "settled", &controller.TransferProgress{Epoch: e}, s); err != nil || s.Epoch != e {
 		return nil
 	}
 	return s
 }
 
-func (p *Components) settled(e unkai.Epoch) *steward.TransferProgress {
-	s := &steward.TransferProgress{Epoch: e, Dropped: p.Migrator.DroppedBuckets(), HasClients: p.Throttle.HasClients()}
+func (p *Components) settled(e unkai.Epoch) *controller.TransferProgress {
+	s := &controller.TransferProgress{Epoch: e, Dropped: p.Migrator.DroppedBuckets(), HasClients: p.Throttle.HasClients()}
 	s.Copied, s.Bytes = p.Migrator.TransferredBuckets()
 	return s
 }
 
 func (n *Members) onSettled(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q steward.TransferProgress
+	var q controller.TransferProgress
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
 	}

@@ -3,21 +3,21 @@ package status
 import (
 	"time"
 
+	"unkai/internal/activity"
 	"unkai/internal/admin"
 	"unkai/internal/api"
+	"unkai/internal/cluster/controller"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
 	"unkai/internal/memcache"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/coordinator"
-	"unkai/internal/node/eventual"
-	"unkai/internal/node/gateway"
-	"unkai/internal/node/indexes"
-	"unkai/internal/node/listing"
-	"unkai/internal/node/namespaces"
-	"unkai/internal/node/pace"
-	"unkai/internal/node/repair"
-	"unkai/internal/node/replica"
-	"unkai/internal/node/steward"
-	"unkai/internal/node/transfer"
+	"unkai/internal/query/indexes"
+	"unkai/internal/query/listing"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/repair"
+	"unkai/internal/replication/throttle"
+	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
 )
 
@@ -27,16 +27,16 @@ type Components struct {
 	Replica     *replica.Local
 	Coordinator *coordinator.Coordinator
 	Eventual    *eventual.Coordinator // of always writable keys
-	KeyCounter  *namespaces.Counter
+	KeyCounter  *nsstats.Counter
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
 	Indexes     *indexes.Maintainer
 	Sweeper     *replica.Sweeper
 	Scrubber    *replica.Scrubber
-	Throttle    *pace.Pacer
-	Controller  *steward.Controller
-	Router      *gateway.Router
+	Throttle    *throttle.Pacer
+	Controller  *controller.Controller
+	Router      *router.Router
 	Clients     *memcache.Server // nil: there is none
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
@@ -63,7 +63,7 @@ func (p *Components) connections() int64 {
 }
 
 // RouterStats is what became of the operations that a gateway took.
-func RouterStats(g *gateway.Router) api.OperationStats {
+func RouterStats(g *router.Router) api.OperationStats {
 	s := g.Stats()
 	return api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
 }

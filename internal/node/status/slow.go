@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/api"
-	"unkai/internal/node/activity"
-	"unkai/internal/node/jobs"
+	"unkai/internal/cluster/jobs"
 	"unkai/internal/peer"
 )
 

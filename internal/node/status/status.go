@@ -10,11 +10,11 @@ import (
 	"unkai/internal/admin"
 	"unkai/internal/api"
 	"unkai/internal/clock"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/memcache"
-	"unkai/internal/node/jobs"
-	"unkai/internal/node/membership"
-	"unkai/internal/node/replica"
 	"unkai/internal/peer"
 )
 

@@ -1,0 +1,63 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+)
+
+func (o *outside) autoReplaceCommand() *cobra.Command {
+	return o.askingFor(0, &cobra.Command{
+		Use:   "auto-replace DURATION|off",
+		Short: "Configure automatic replacement of dead nodes",
+		Long: "Re-replicate a node's data automatically after the node has been unreachable\n" +
+			"for DURATION. \"off\" disables this. The minimum is 30 seconds, because a restart\n" +
+			"can take that long.\n\n" +
+			"If an empty node has joined, it replaces the dead node. Otherwise the data is\n" +
+			"spread over the remaining nodes. If the node returns before the job ends, the\n" +
+			"job is cancelled and the node keeps its buckets.\n\n" +
+			"The cluster does not replace a node when several nodes are down, when any node\n" +
+			"can still reach it, when space is short, or when fewer than N nodes would\n" +
+			"remain (N is the replication factor). 'unkai status' shows the reason.\n\n" +
+			"The setting applies to the whole cluster and takes effect immediately. You can\n" +
+			"send it to any node.",
+		Example: "  unkai auto-replace 30m\n  unkai auto-replace off",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		after := 0.0
+		if args[0] != off {
+			d, err := time.ParseDuration(args[0])
+			if err != nil {
+				return usageError{fmt.Errorf("invalid duration %q: must be a duration such as 30m, or %s", args[0], off)}
+			}
+			after = d.Seconds()
+		}
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		var j api.JobList
+		body, err := post(ctx, address, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}, &j)
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			return o.print("%s", body)
+		}
+		raised := ""
+		if after > 0 && j.AutoReplaceSeconds > after {
+			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
+		}
+		return o.print("automatic replacement of dead nodes: %s\n%s", autoReplace(j.AutoReplaceSeconds), raised)
+	})
+}
+
+// autoReplace says when nodes that are silent are replaced.
+func autoReplace(seconds float64) string {
+	if seconds == 0 {
+		return "off"
+	}
+	return fmt.Sprintf("after %v", time.Duration(seconds*float64(time.Second)))
+}

@@ -1,0 +1,222 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+)
+
+const (
+	// backupWorkers is the number of parts that are read at once.
+	backupWorkers  = 3
+	backupPatience = time.Minute
+)
+
+func (o *outside) backupCommand() *cobra.Command {
+	var b backupOptions
+	var cmd *cobra.Command
+	cmd = o.askingFor(0, &cobra.Command{
+		Use:   "backup DIR",
+		Short: "Create or update an online backup",
+		Long: `Copy the cluster's keys, namespaces, indexes, users and settings to a directory
+while the cluster runs. Each key is saved as it was at some time during the
+backup. If DIR is -, the backup goes to standard output as one stream.
+
+If DIR already has a backup, the command checks every file, rereads corrupt
+parts, and otherwise reads only what changed. An interrupted update leaves a
+restorable backup; run the same command to resume. To keep the previous version,
+first run 'cp -al DIR OLDER', which uses no extra space.
+
+The command requires the operate permission. A backup contains password hashes
+and is not encrypted. The exit code is 1 if the backup is incomplete.`,
+		Example: `  unkai backup /backup/unkai
+  unkai backup /backup/carts --prefix cart: --throttle 20MiB
+  (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
+		Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], describePrefix(cmd, b.prefix)
+		return o.backup(ctx, &b)
+	})
+	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
+	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
+	return cmd
+}
+
+type backupOptions struct {
+	address, path, prefix string
+	scope                 string // the prefix and its origin, for the summary
+	throttle              size
+	asJSON                bool
+}
+
+// describePrefix returns a summary line for --prefix. The line names the environment variable,
+// which may have been set for a gateway on the same host.
+func describePrefix(cmd *cobra.Command, prefix string) string {
+	switch {
+	case prefix == "":
+		return ""
+	case cmd.Flags().Changed("prefix"):
+		return fmt.Sprintf("only keys with prefix %q\n", prefix)
+	}
+	return fmt.Sprintf("only keys with prefix %q, because %s is set\n", prefix, variable("prefix"))
+}
+
+// remotePath matches URLs and scp targets.
+var remotePath = regexp.MustCompile(`^[^/]+:/|^[^/@:]+@[^/:]+:|^(s3|gs):`)
+
+// saved is the JSON summary of a backup. Its names are released.
+type saved struct {
+	Keys    int64   `json:"keys"`  // read from the cluster; an update skips unchanged keys
+	Bytes   int64   `json:"bytes"` // of those keys
+	Seconds float64 `json:"seconds"`
+	Prefix  string  `json:"prefix,omitempty"`
+	// Repaired lists the damaged files that this run replaced.
+	Repaired []backup.Problem `json:"repaired,omitempty"`
+	// UsersWithoutHash lists the users that a restore cannot recreate.
+	UsersWithoutHash []string `json:"users_without_hash,omitempty"`
+}
+
+func (o *outside) backup(ctx context.Context, b *backupOptions) error {
+	out, isFile := o.out.(*os.File)
+	switch {
+	case b.path == "-" && isFile && isTerminal(out):
+		return usageError{errors.New("standard output is a terminal: redirect it, or name a directory")}
+	case b.path == "-" && b.asJSON:
+		return usageError{errors.New("json: cannot be used with -, because the backup goes to standard output")}
+	case remotePath.MatchString(b.path):
+		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
+	}
+	ctx, left, release := o.watching(ctx)
+	defer release()
+	from, err := o.cluster(ctx, b.address, int64(b.throttle))
+	if err != nil {
+		return err
+	}
+	settings, err := readSettings(ctx, from.Nodes)
+	if err != nil {
+		return fmt.Errorf("read the cluster's settings: %w", err)
+	}
+	if b.path == "-" {
+		err = o.writeStream(ctx, b, from, settings)
+	} else {
+		err = o.updateDirectory(ctx, b, from, settings)
+	}
+	switch {
+	case err == nil:
+		return checkHashes(settings)
+	case ctx.Err() != nil && b.path == "-":
+		return left("interrupted: the stream is incomplete")
+	case ctx.Err() != nil:
+		return left("interrupted: run the same command to resume")
+	}
+	return err
+}
+
+func (o *outside) writeStream(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
+	if out, ok := o.out.(*os.File); ok { // the shell usually creates a file that all users can read
+		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
+			if err := out.Chmod(0o600); err != nil {
+				o.hint("other users may be able to read the backup: %v", err)
+			}
+		}
+	}
+	o.complain("%s", b.scope)
+	return from.WriteStream(ctx, o.out, []byte(b.prefix), settings)
+}
+
+func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
+	to, err := backup.Open(b.path, true)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, to.Close()) }()
+	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
+	began, done := time.Now(), make(chan error, 1)
+	go func() { done <- run.Update(ctx) }()
+	for waiting := true; waiting; {
+		select {
+		case err = <-done:
+			waiting = false
+		case <-time.After(awaitEvery):
+			o.redraw(backupProgress(run, time.Since(began)))
+		}
+	}
+	o.redraw("")
+	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
+	}
+	_, _, keys, bytes := run.Progress()
+	a := saved{keys, bytes, time.Since(began).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
+	for _, p := range a.Repaired {
+		o.complain("%s\n", fold("repaired "+p.String(), "  "))
+	}
+	if b.asJSON {
+		return o.printJSON(a)
+	}
+	return o.print("%s read, %s, in %s\n%s%s", several(int(a.Keys), "key"), amount(a.Bytes), span(a.Seconds), b.scope, describeSettings(settings))
+}
+
+func backupProgress(r *backup.Updater, took time.Duration) string {
+	done, parts, keys, bytes := r.Progress()
+	part := float64(done) / float64(max(1, parts))
+	line := fmt.Sprintf("%s  %d keys, %s per second", bar(part), keys, amount(int64(float64(bytes)/took.Seconds())))
+	if done > 0 {
+		line += ", " + span(took.Seconds()*(1-part)/part) + " left"
+	}
+	return line
+}
+
+// cluster returns a backup source that uses the node at address and the nodes that it knows.
+func (o *outside) cluster(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
+	var all api.NodeList
+	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
+		return nil, err
+	}
+	s := &backup.Source{
+		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
+		RetryTimeout: backupPatience, Limiter: &backup.RateLimiter{Rate: throttle},
+	}
+	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+		path, body, err := q.Encode()
+		if err != nil {
+			return nil, err
+		}
+		return stream(ctx, node, path, body)
+	}
+	return s, nil
+}
+
+// stream sends a request and returns the body of a long response.
+func stream(ctx context.Context, address, path string, body []byte) (io.ReadCloser, error) {
+	resp, err := request(ctx, http.MethodPost, address, path, body)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	why, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
+	if err != nil {
+		return nil, unanswered(address, err)
+	}
+	_, err = understood(address, resp.StatusCode, why, nil, nil)
+	switch resp.StatusCode {
+	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
+		err = backup.PermanentError{Err: err}
+	}
+	return nil, err
+}

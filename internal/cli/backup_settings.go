@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+	"unkai/internal/core/topology"
+)
+
+// readSettings reads the cluster's settings from the first node that exports all of them. Nodes
+// of older releases omit password hashes.
+func readSettings(ctx context.Context, nodes []string) (best *backup.Settings, firstErr error) {
+	for _, address := range nodes {
+		s, err := readNodeSettings(ctx, address)
+		if err != nil {
+			firstErr = cmp.Or(firstErr, err)
+			continue
+		}
+		if best = s; len(s.UsersWithoutHash()) == 0 {
+			break
+		}
+	}
+	if best == nil {
+		return nil, firstErr
+	}
+	return best, nil
+}
+
+func readNodeSettings(ctx context.Context, address string) (*backup.Settings, error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	var (
+		users      api.UserExport
+		namespaces api.NamespaceList
+		indexes    api.IndexList
+		jobs       api.JobList
+	)
+	_, err := page(ctx, address, usersPage+"?password_hashes=1", &users)
+	if err == nil {
+		_, err = page(ctx, address, "/v1/namespaces", &namespaces)
+	}
+	if err == nil {
+		_, err = page(ctx, address, "/v1/indexes", &indexes)
+	}
+	if err == nil {
+		_, err = page(ctx, address, "/v1/jobs", &jobs)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := &backup.Settings{N: namespaces.N, Throttle: jobs.Throttle, AutoReplace: jobs.AutoReplaceSeconds, AuthRequired: users.AuthRequired}
+	for _, ns := range namespaces.Namespaces {
+		if ns.Prefix == "" {
+			s.R, s.W = ns.R, ns.W
+		}
+		if majority := s.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings {
+			continue // the default
+		}
+		s.Namespaces = append(s.Namespaces, backup.Namespace{
+			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(s.N, ns.R, ns.W),
+		})
+	}
+	for _, x := range indexes.Indexes {
+		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
+	}
+	for _, u := range users.Users.Users {
+		s.Users = append(s.Users, backup.User{Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, HasPassword: u.HasPassword, PasswordHash: users.PasswordHashes[u.Name]})
+	}
+	return s, nil
+}
+
+func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
+
+// checkHashes returns an error if a restore could not recreate some users.
+func checkHashes(s *backup.Settings) error {
+	names := s.UsersWithoutHash()
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
+		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", printable(strings.Join(names, ", ")))
+}
+
+// describeSettings returns a summary line.
+func describeSettings(s *backup.Settings) string {
+	indexes, auth := fmt.Sprint(len(s.Indexes), " indexes"), "authentication not required"
+	if len(s.Indexes) == 1 {
+		indexes = "1 index"
+	}
+	if s.AuthRequired {
+		auth = "authentication required"
+	}
+	return fmt.Sprintf("settings: %s, %s, %s, %s\n", several(len(s.Namespaces), "namespace"), indexes, several(len(s.Users), "user"), auth)
+}

@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"unkai"
+	"unkai/internal/backup"
+	"unkai/internal/migrate/records"
+)
+
+func (o *outside) exportCommand() *cobra.Command {
+	return o.askingFor(0, &cobra.Command{
+		Use:   "export [PREFIX]",
+		Short: "Export keys as JSON Lines",
+		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
+'unkai import json' reads this format. The export is not a snapshot: each key
+has a value that it held at some time during the export.`,
+		Example: `  unkai export > keys.jsonl
+  unkai export cart: | jq -r .key`,
+		Args: cobra.MaximumNArgs(1),
+	}, func(ctx context.Context, address string, _ bool, args []string) error {
+		ctx, left, release := o.watching(ctx)
+		defer release()
+		from, err := o.cluster(ctx, address, 0)
+		if err != nil {
+			return err
+		}
+		q := backup.Request{}
+		if len(args) > 0 {
+			q.Prefix = []byte(args[0])
+		}
+		to := &exported{w: bufio.NewWriterSize(o.out, 1<<18)}
+		for ; q.Part < from.Parts && err == nil; q.Part++ {
+			err = from.FetchPart(ctx, q, to)
+		}
+		err = errors.Join(err, to.w.Flush())
+		if ctx.Err() != nil {
+			return left("interrupted: the export is incomplete")
+		}
+		return err
+	})
+}
+
+// exported writes keys as JSON Lines.
+type exported struct {
+	w    *bufio.Writer
+	line []byte
+}
+
+func (e *exported) WriteDigests(*backup.Digests) error { return nil }
+
+func (e *exported) WriteRange(backup.Range) error { return nil }
+
+func (e *exported) WriteKey(k *unkai.Listed) error {
+	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
+	if _, err := e.w.Write(e.line); err != nil {
+		return fmt.Errorf("write output: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"unkai/internal/node"
+)
+
+func TestOpenFiles(t *testing.T) {
+	const need = 1000
+	for _, test := range []struct {
+		name      string
+		cur, max  uint64
+		mayRaise  uint64 // the highest hard limit that the system gives
+		wantError bool
+		want      uint64 // soft limit after
+		spare     int    // of 300
+	}{
+		{"enough", 2000, 2000, 0, false, 2000, 300},
+		{"exactly enough", need, need, 0, false, need, 0},
+		{"a few more", need + 7, need + 7, 0, false, need + 7, 7},
+		{"the soft limit can be raised", 500, 2000, 2000, false, need, 300},
+		{"the hard limit can be raised", 500, 500, 4000, false, need, 300},
+		{"it cannot", 500, 500, 500, true, 500, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			now := syscall.Rlimit{Cur: test.cur, Max: test.max}
+			l := fileLimit{
+				get: func(l *syscall.Rlimit) error { *l = now; return nil },
+				set: func(l *syscall.Rlimit) error {
+					if l.Max > test.mayRaise || l.Cur > l.Max {
+						return syscall.EPERM
+					}
+					now = *l
+					return nil
+				},
+			}
+			err := l.raise(need)
+			if (err != nil) != test.wantError || now.Cur != test.want {
+				t.Fatalf("%v, the limit is %d", err, now.Cur)
+			}
+			if err != nil && !strings.Contains(err.Error(), "ulimit -n 1000") {
+				t.Errorf("%q does not say what to do", err)
+			}
+			if n := l.spare(need, 300); n != test.spare {
+				t.Errorf("%d may be open beside them, want %d", n, test.spare)
+			}
+		})
+	}
+}
+
+func TestFilesNeeded(t *testing.T) {
+	var cfg node.Config
+	cfg.Store, cfg.MaxConns = node.StoreMemory, 100
+	inMemory := filesNeeded(&cfg)
+	cfg.Store = node.StoreDisk
+	if onDisk := filesNeeded(&cfg); inMemory <= 100 || onDisk < inMemory+1000 {
+		t.Errorf("%d files in memory, %d on disk", inMemory, onDisk)
+	}
+}

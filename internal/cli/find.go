@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+func (o *outside) findCommand() *cobra.Command {
+	values := false
+	cmd := o.askingFor(0, &cobra.Command{
+		Use:   "find PREFIX FIELD=VALUE...",
+		Short: "Query keys by indexed fields",
+		Long: "List the keys that start with PREFIX and whose JSON values match all\n" +
+			"conditions. An empty prefix ('') selects all keys.\n\n" +
+			"A condition is FIELD=VALUE, or uses >, >=, < or <= instead of =. Quote < and >\n" +
+			"to protect them from the shell. Write a nested field as user.name. An array\n" +
+			"matches if any of its elements matches.\n\n" +
+			"Each field needs a secondary index; see 'unkai index add'. For strong keys, a\n" +
+			"query sees every write acknowledged before it started, and never returns\n" +
+			"deleted or expired keys.\n\n" +
+			"The output has the same format as 'unkai keys'. --values adds the values.",
+		Example: "  unkai find session: user=joe\n  unkai find cart: 'total>=100' 'total<200' --values\n  unkai find '' city=Kyoto --json",
+		Args:    cobra.MinimumNArgs(2),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		query, where := url.Values{"prefix": {args[0]}}, ""
+		o.hintPrefix(args[0])
+		if values {
+			query.Set("values", "true")
+		}
+		for _, condition := range args[1:] {
+			sign := strings.IndexAny(condition, "=<>")
+			if sign < 0 {
+				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
+			}
+			if strings.HasPrefix(condition[sign:], "==") {
+				o.hint("use a single =; %s matches a string that starts with =", printable(condition))
+			}
+			if !strings.HasPrefix(condition, ".") { // else it may be a word that means something else there
+				condition = "." + condition
+			}
+			where += "&" + url.QueryEscape(condition)
+		}
+		return o.listKeys(ctx, address, query, where, asJSON)
+	})
+	cmd.Flags().BoolVar(&values, "values", false, "print each key's value after the key")
+	return cmd
+}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/backup"
+	"unkai/internal/migrate/kumofs"
+	"unkai/internal/migrate/loader"
+	"unkai/internal/node"
+)
+
+const importKept = `
+
+Existing keys are not changed unless you pass --overwrite. Your application can
+therefore write to Unkai during the import, and the command is safe to repeat.
+
+To tolerate a node failure, pass a gateway or several nodes in --endpoint.
+The exit code is 1 unless every unexpired record was stored or already existed.`
+
+func (o *outside) importCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "import",
+		Short: "Import keys from memcached, kumofs or JSON Lines",
+		Long:  `Import keys from a running memcached, kumofs data files or JSON Lines.` + importKept,
+		Example: `  unkai import memcached 10.0.0.9:11211
+  unkai import kumofs --flags server1.tch server2.tch server3.tch
+  unkai import json keys.jsonl`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(o.importMemcached(), o.importKumofs(), o.importJSON())
+	return cmd
+}
+
+func (o *outside) importMemcached() *cobra.Command {
+	return o.importing(&cobra.Command{
+		Use:   "memcached HOST:PORT",
+		Short: "Import keys from a running memcached",
+		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
+TTLs. Keys that expire or are deleted there during the import are skipped.` + importKept,
+		Example: `  unkai import memcached 10.0.0.9:11211
+  unkai import memcached 10.0.0.9:11211 --endpoint 10.0.0.1:11211,10.0.0.2:11211`,
+		Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (source, error) {
+		if slices.Contains(cfg.Endpoints, args[0]) {
+			return nil, usageError{errors.New("endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
+		}
+		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
+			return nil, err
+		}
+		m, err := loader.OpenMemcached(ctx, loader.DialConfig{}, args[0])
+		if errors.Is(err, syscall.ECONNREFUSED) { // the usual hint, to start a node, would mislead
+			return nil, fmt.Errorf("no memcached is listening at %s (connection refused)", args[0])
+		}
+		if err != nil {
+			return nil, err
+		}
+		return &fromMemcached{m}, nil
+	})
+}
+
+func (o *outside) importKumofs() *cobra.Command {
+	var from kumofs.Options
+	cmd := o.importing(&cobra.Command{
+		Use:   "kumofs FILE…",
+		Short: "Import keys from kumofs data files",
+		Long: `Import the data files (.tch) of a kumofs cluster. Pass the files of all servers:
+the latest change of each key wins, even if it was a delete. Use backups
+(kumoctl backup) or the files of stopped servers. The files are not modified.
+
+The files do not record the options of kumo-gateway. Pass --flags if it ran with
+-F, and --expire if it ran with -E. Check the result with --print first.` + importKept,
+		Example: `  unkai import kumofs --flags --print server1.tch | head
+  unkai import kumofs --flags server1.tch server2.tch server3.tch`,
+		Args: cobra.MinimumNArgs(1),
+	}, func(_ context.Context, _ *loader.Config, args []string) (source, error) {
+		r, err := kumofs.Open(args, from)
+		if err != nil {
+			return nil, err
+		}
+		if r.Warning != "" {
+			o.complain("%s\n", fold("Warning: "+r.Warning, "  "))
+		}
+		return &fromKumofs{r}, nil
+	})
+	f := cmd.Flags()
+	f.BoolVar(&from.HasFlags, "flags", false, "kumo-gateway ran with client flags (-F, --memproto-save-flag)")
+	f.BoolVar(&from.HasExpiry, "expire", false, "kumo-gateway ran with TTLs (-E, --memproto-save-expire)")
+	f.StringVar(&from.Prefix, "key-prefix", "", "key prefix of kumo-gateway (-k), to remove")
+	return cmd
+}
+
+func (o *outside) importJSON() *cobra.Command {
+	return o.importing(&cobra.Command{
+		Use:   "json FILE…",
+		Short: "Import keys from JSON Lines",
+		Long: `Import JSON Lines files; - reads standard input. Each line is one record:
+
+  {"key":"cart:7","value":"2 apples","flags":0,"expires":"2030-01-31T12:00:00Z"}
+
+Only key and value are required. For binary data use key_base64 or value_base64.
+expires also accepts seconds since 1970. If a key appears more than once, its
+first line wins, or with --overwrite its last. Expired lines are skipped.` + importKept,
+		Example: `  unkai import json keys.jsonl
+  zcat keys.jsonl.gz | unkai import json -`,
+		Args: cobra.MinimumNArgs(1),
+	}, func(_ context.Context, _ *loader.Config, args []string) (source, error) {
+		return openLines(args, o.in)
+	})
+}
+
+// importing adds the flags and the run function that all imports share.
+func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (source, error)) *cobra.Command {
+	cfg := loader.Config{Endpoints: []string{node.DefaultConfig().Listen}}
+	var show, asJSON bool
+	var throttle size
+	f := cmd.Flags()
+	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "nodes or gateways to write to, `HOST:PORT`")
+	f.BoolVar(&cfg.Overwrite, "overwrite", false, "replace existing keys")
+	f.Var(&throttle, "throttle", "maximum bytes per second, such as 20MiB")
+	f.BoolVar(&show, "print", false, "print the records as JSON Lines and store nothing")
+	f.BoolVar(&asJSON, "json", false, "print the summary as JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if _, err := settle(f, o.env); err != nil {
+			return usageError{err}
+		}
+		if len(cfg.Endpoints) == 0 {
+			return usageError{errors.New("endpoint: at least one address is required")}
+		}
+		if err := checkAddresses("endpoint", node.DefaultConfig().Listen, cfg.Endpoints...); err != nil {
+			return err
+		}
+		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
+			return err
+		}
+		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
+			return err
+		}
+		ctx, left, release := o.watching(cmd.Context())
+		defer release()
+		from, err := open(ctx, &cfg, args)
+		if err != nil {
+			return err
+		}
+		if show {
+			return errors.Join(o.printRecords(from), from.Close())
+		}
+		return hungUp(errors.Join(o.bringIn(ctx, left, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
+	}
+	return o.introduced(cmd)
+}

@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/node"
+)
+
+// An operator adds an index to a node that has keys, asks by it, and removes it.
+func TestIndexesOfARealNode(t *testing.T) {
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 16<<20
+	cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+	n, err := node.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := n.Stop(context.Background()); err != nil {
+			t.Error(err)
+		}
+	}()
+	b := unkai.Batch{Ops: []unkai.Op{
+		{Kind: unkai.Set, Key: []byte("s:1"), Value: []byte(`{"user":"joe","count":3}`)},
+		{Kind: unkai.Set, Key: []byte("s:2"), Value: []byte(`{"user":"ann","count":5}`)},
+	}}
+	for len(b.Results) < len(b.Ops) {
+		n.Do(&b)
+	}
+	run := func(want int, args ...string) (out, complaint string) {
+		t.Helper()
+		s := newStage()
+		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
+			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
+		}
+		return s.out.String(), s.err.String()
+	}
+	out, _ := run(exitOK, "index", "list")
+	has(t, "list", out, "no indexes")
+	_, said := run(exitFailed, "find", "s:", "user=joe")
+	has(t, "find without an index", said, "unkai index add s: user")
+	out, _ = run(exitOK, "index", "add", "s:", "user", "--wait")
+	has(t, "add", out, "s:", "user", "yes")
+	run(exitConflict, "index", "add", "s:", "user")
+	run(exitOK, "index", "add", "", "count", "--wait")
+	for _, c := range []struct{ args, want string }{
+		{"s:|user=joe", "s:1\n"},
+		{"s:|count>3", "s:2\n"},
+		{"s:|count>=3|count<5|user=joe|--values", `s:1 {"user":"joe","count":3}` + "\n"},
+		{"s:|user=bob", ""},
+		{"|count=5", "s:2\n"},
+	} {
+		if out, _ = run(exitOK, append([]string{"find"}, strings.Split(c.args, "|")...)...); out != c.want {
+			t.Errorf("find %s prints %q, want %q", c.args, out, c.want)
+		}
+	}
+	// What other tools have taught people to write is answered as it stands, and with a hint.
+	for _, c := range []struct {
+		code       int
+		args, hint string
+	}{
+		{exitOK, "keys|s:*", "not a pattern"},
+		{exitOK, "keys|s:*|--count", "not a pattern"},
+		{exitOK, "find|s:|user==joe", "use a single ="},
+		{exitFailed, "find|s:|user!=joe", "!= is not supported"},
+		{exitOK, "index|add|t:|$.name", "not a JSONPath"},
+		{exitOK, "index|add|t:|items[0]", "not a JSONPath"},
+		{exitOK, "keys|t:", ""},
+		{exitOK, "find|s:|user=bob", ""},
+	} {
+		_, said := run(c.code, strings.Split(c.args, "|")...)
+		if said = strings.Join(strings.Fields(said), " "); !strings.Contains(said, c.hint) || c.hint == "" && said != "" {
+			t.Errorf("%s says %q, want %q", c.args, said, c.hint)
+		}
+	}
+	run(exitUsage, "find", "s:", "joe")
+	run(exitUsage, "index", "remove", "s:", "user") // nobody can be asked
+	out, _ = run(exitOK, "index", "remove", "s:", "user", "--yes", "--json")
+	if strings.Contains(out, `"user"`) || !strings.Contains(out, `"count"`) {
+		t.Errorf("remove prints %s", out)
+	}
+	run(exitUsage, "index", "remove", "s:", "user", "--yes")
+
+	// One that is held back says why, and who looks for jobs hears of it.
+	run(exitOK, "job", "throttle", "1")
+	for i := range 2000 { // so that each bucket has some bytes to wait for
+		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
+	}
+	for len(b.Results) < len(b.Ops) {
+		n.Do(&b)
+	}
+	run(exitOK, "index", "add", "u:", "user")
+	out, _ = run(exitOK, "index", "list")
+	has(t, "list", out, "unkai job throttle 0")
+	out, _ = run(exitOK, "jobs")
+	has(t, "jobs", out, "an index is being built")
+}

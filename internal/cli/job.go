@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+)
+
+func (o *outside) jobCommand() *cobra.Command {
+	job := &cobra.Command{
+		Use:   "job",
+		Short: "Pause, resume, cancel or throttle the running job",
+		Long: "Pause, resume, cancel or throttle the running job. You can send these commands\n" +
+			"to any node.\n\n" +
+			"Pass the job ID from 'unkai jobs' to avoid acting on another job that started\n" +
+			"automatically. Without an ID, the command shows the running job and, on a\n" +
+			"terminal, asks for confirmation.",
+		Example: "  unkai job pause\n  unkai job throttle 20MiB\n  unkai job cancel 7",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	for _, c := range []struct{ use, short, long, example string }{
+		{"pause [ID]", "Pause the running job", "Stop copying data until the job is resumed. Buckets that are migrating stay in\n" +
+			"that state: writes to them still go to both the old and the new replicas.", "  unkai job pause"},
+		{"resume [ID]", "Resume a paused job", "Resume a paused job.", "  unkai job resume"},
+		{"cancel [ID]", "Cancel the running job", "Cancel the running job. Buckets that have not finished migrating stay on their\n" +
+			"old replicas. Buckets that have finished stay on their new replicas, and nodes\n" +
+			"that received any stay attached.\n\n" +
+			"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
+			"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
+	} {
+		job.AddCommand(o.askingFor(0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
+			func(ctx context.Context, address string, asJSON bool, args []string) error {
+				order := api.JobAction{Action: strings.Fields(c.use)[0]}
+				var err error
+				if len(args) == 0 {
+					order.JobID, err = o.meant(ctx, address, order.Action, asJSON)
+				} else if order.JobID, err = strconv.Atoi(args[0]); err != nil || order.JobID < 1 {
+					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
+				}
+				if err != nil {
+					return err
+				}
+				return o.steer(ctx, address, order, asJSON)
+			}))
+	}
+	job.AddCommand(o.askingFor(0, &cobra.Command{
+		Use: "throttle RATE", Short: "Limit how fast each node copies data",
+		Long: "Limit each node to copying RATE bytes per second, such as 20MiB. 0 removes the\n" +
+			"limit. The limit takes effect immediately and also applies to later jobs.",
+		Example: "  unkai job throttle 20MiB\n  unkai job throttle 0", Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		order := api.JobAction{Action: "throttle"}
+		if err := (*size)(&order.Throttle).Set(args[0]); err != nil {
+			return usageError{err}
+		}
+		return o.steer(ctx, address, order, asJSON)
+	}))
+	return job
+}
+
+// meant is the job that runs, once whoever is at the terminal has agreed to it.
+func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (int, error) {
+	var all api.JobList
+	if _, err := o.within(ctx, address, "/v1/jobs", &all); err != nil {
+		return 0, err
+	}
+	j := all.Running
+	switch {
+	case j == nil:
+		return 0, conflict{errors.New("no job is running")}
+	case asJSON:
+		return j.ID, nil
+	}
+	by := ""
+	if j.Auto {
+		by = ", which started automatically"
+	}
+	what := fmt.Sprintf("%s job %d, %s%s", do, j.ID, about(j), by)
+	if !o.terminal {
+		return j.ID, o.print("%s\n", what)
+	}
+	return j.ID, o.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")
+}
+
+func (o *outside) steer(ctx context.Context, address string, order api.JobAction, asJSON bool) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	var j api.JobList
+	body, err := post(ctx, address, "/v1/job", order, &j)
+	if err != nil {
+		return err
+	}
+	if asJSON {
+		return o.print("%s", body)
+	}
+	j.Ended = nil
+	before, next := "", ""
+	switch {
+	case order.Action == "cancel":
+		next = afterCancel
+	case order.Action == "throttle" && j.Throttle == 0:
+		before = "throttle: none\n"
+	}
+	return o.print("%s%s%s", before, describeJobs(&j, nil, false), next)
+}

@@ -1,0 +1,179 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai"
+	"unkai/internal/api"
+)
+
+func (o *outside) locateCommand() *cobra.Command {
+	return o.asking(&cobra.Command{
+		Use:   "locate KEY…",
+		Short: "Show which nodes store a key",
+		Long: "Show the bucket of each key, its replicas in preference order, and the replica\n" +
+			"that currently coordinates it.",
+		Example: `  unkai locate cart:7
+  unkai locate cart:7 cart:8 --json`,
+		Args: cobra.MinimumNArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, keys []string) error {
+		if err := checkKeys(keys); err != nil {
+			return err
+		}
+		all := make([]api.Location, len(keys))
+		for i, key := range keys {
+			if _, err := page(ctx, address, "/v1/locate?key="+url.QueryEscape(key), &all[i]); err != nil {
+				return err
+			}
+		}
+		if asJSON {
+			return o.printJSON(all)
+		}
+		called := o.names(ctx, address)
+		var b strings.Builder
+		for i := range all {
+			b.WriteString(describeLocation(&all[i], called))
+		}
+		return o.print("%s", b.String())
+	})
+}
+
+// checkKeys says which of the arguments can be no key.
+func checkKeys(args []string) error {
+	for _, key := range args {
+		if n := len(key); n == 0 || n > unkai.MaxKeyLen {
+			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d", cut(key, 20), n, unkai.MaxKeyLen)}
+		}
+	}
+	return nil
+}
+
+// describeLocation names a key's replicas, in order.
+func describeLocation(l *api.Location, called names) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: bucket %d\n", printable(l.Key), l.Bucket)
+	t := newTable()
+	replicas := slices.Concat(l.Replicas, l.Joining)
+	for i, id := range replicas {
+		if slices.Contains(replicas[:i], id) {
+			continue
+		}
+		role := ""
+		switch {
+		case id == l.Coordinator:
+			role = "  coordinator"
+		case i >= len(l.Replicas):
+			role = "  joining"
+		}
+		if len(l.Joining) > 0 && !slices.Contains(l.Joining, id) {
+			role += "  leaving"
+		}
+		t.row("  " + called.of(id) + role)
+	}
+	b.WriteString(t.String())
+	if l.Coordinator == "" {
+		b.WriteString("  no replica is reachable\n")
+	}
+	return b.String()
+}
+
+func (o *outside) explainCommand() *cobra.Command {
+	return o.asking(&cobra.Command{
+		Use:   "explain KEY",
+		Short: "Show each replica's version of a key",
+		Long: "Show each replica's version of a key: the Paxos ballots that it has accepted\n" +
+			"and promised, the expiration time and a checksum.\n\n" +
+			"DIFFERS marks a replica that does not have the highest accepted ballot. It has\n" +
+			"missed a write, or the write is still in flight.",
+		Example: "  unkai explain cart:7",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		if err := checkKeys(args); err != nil {
+			return err
+		}
+		var e api.Explanation
+		body, err := page(ctx, address, "/v1/explain?key="+url.QueryEscape(args[0]), &e)
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			return o.print("%s", body)
+		}
+		called := o.names(ctx, address)
+		e.Coordinator = called.of(e.Coordinator)
+		for i := range e.States {
+			e.States[i].Node = called.of(e.States[i].Node)
+		}
+		if e.AlwaysWritable {
+			return o.print("%s", describeVersions(&e))
+		}
+		return o.print("%s", describeHeld(&e))
+	})
+}
+
+// newest is the highest ballot that a replica holds.
+func newest(held []api.ReplicaState) string {
+	var best string
+	var counter, seat uint64
+	for _, h := range held {
+		var c, s uint64
+		if _, err := fmt.Sscanf(h.Ballot, "%d.%d", &c, &s); err == nil && (c > counter || c == counter && s > seat) {
+			best, counter, seat = h.Ballot, c, s
+		}
+	}
+	return best
+}
+
+func describeHeld(e *api.Explanation) string {
+	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", cut(printable(e.Key), 60), e.Bucket, e.Epoch, orDash(e.Coordinator))
+	t, best := newTable(), newest(e.States)
+	t.row("NODE", "STORES", "BALLOT", "PROMISED")
+	var notes []string // each version once: replicas that hold the same ballot hold the same
+	for _, h := range e.States {
+		if h.Error != "" {
+			t.row(h.Node, "unknown", "-", "-")
+			notes = append(notes, h.Node+": "+h.Error)
+			continue
+		}
+		holds, mark := "nothing", ""
+		switch {
+		case h.Flushed:
+			holds = "flushed"
+		case h.Tombstone:
+			holds = "a tombstone"
+		case h.Exists:
+			holds = "an item"
+		}
+		if h.Ballot != best && best != "" {
+			mark = "  DIFFERS"
+		}
+		t.row(h.Node, holds, h.Ballot, h.Promise+mark)
+		if about := aboutHeld(&h); about != "" && !slices.Contains(notes, about) {
+			notes = append(notes, about)
+		}
+	}
+	text := fold(head, "  ") + t.String()
+	for _, note := range notes {
+		text += "\n" + fold(printable(note), "  ") + "\n"
+	}
+	return text
+}
+
+// aboutHeld is all that there is to say of what a replica holds.
+func aboutHeld(h *api.ReplicaState) string {
+	if !h.Exists && !h.Tombstone && !h.Flushed {
+		return ""
+	}
+	expires := "never expires"
+	if h.Expiry != 0 {
+		expires = "expires " + time.UnixMilli(h.Expiry).UTC().Format(time.RFC3339)
+	}
+	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s", h.Ballot, several(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
+}

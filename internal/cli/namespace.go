@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+)
+
+// countTimeout is how long a command waits for a cluster in which all nodes count their keys.
+const countTimeout = 3 * time.Minute
+
+func (o *outside) namespaceCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "namespace",
+		Short: "Set the consistency mode of a key prefix",
+		Long: "Set the consistency mode of the keys that start with a prefix (a namespace). If\n" +
+			"several prefixes match a key, the longest one applies.\n\n" +
+			"The namespace's read quorum (R) and write quorum (W) select the mode:\n" +
+			"  strong           Linearizable. Requests need a quorum of the key's replicas.\n" +
+			"  always writable  Eventually consistent. Writes succeed while any node is\n" +
+			"                   reachable, and conflicting writes are merged later.",
+		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace list",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(o.setNamespaceCommand(), o.listNamespacesCommand(), o.removeNamespaceCommand())
+	return cmd
+}
+
+func (o *outside) listNamespacesCommand() *cobra.Command {
+	return o.asking(&cobra.Command{
+		Use:   "list",
+		Short: "List namespaces",
+		Long: "List the namespaces with their key counts, their consistency modes, and the\n" +
+			"number of node failures that each tolerates.\n\n" +
+			"Nodes count keys periodically while namespaces exist, so the counts can lag.\n" +
+			"--json adds the age of the counts, and the numbers of operations and conflicts.",
+		Example: "  unkai namespace list\n  unkai namespace list --json",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		var all api.NamespaceList
+		body, err := page(ctx, address, namespacesPage, &all)
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			return o.print("%s", body)
+		}
+		return o.print("%s", describeNamespaces(&all))
+	})
+}
+
+const namespacesPage = "/v1/namespaces"
+
+func (o *outside) setNamespaceCommand() *cobra.Command {
+	wish, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
+	var cmd *cobra.Command
+	cmd = o.askingFor(0, &cobra.Command{
+		Use:   "set PREFIX",
+		Short: "Set the read and write quorums of a key prefix",
+		Long: "Set the read quorum (R) and write quorum (W) of the keys that start with\n" +
+			"PREFIX. An empty prefix ('') selects all keys that have no other namespace.\n\n" +
+			"Keys are strong (linearizable) if R+W > N and W > N/2, where N is the\n" +
+			"replication factor. A W above the cluster's stores each write on more replicas\n" +
+			"before it is acknowledged.\n\n" +
+			"Otherwise keys are always writable (eventually consistent). --r 1 --w 1 has the\n" +
+			"lowest latency. With --w 2, a write survives the loss of one disk.\n\n" +
+			"To change the mode, the namespace must contain no keys and all nodes must be\n" +
+			"up. Checking this takes seconds, or minutes with many millions of keys per\n" +
+			"node. The exit code is 3 if the namespace has keys or cannot be changed now.",
+		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n  unkai namespace set '' --r 1 --w 1",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		if wish.Prefix = args[0]; wish.R == 0 || wish.W == 0 {
+			return usageError{errors.New("both --r and --w are required")}
+		}
+		if !yes {
+			var all api.NamespaceList
+			if _, err := o.within(ctx, address, namespacesPage, &all); err != nil {
+				return err
+			}
+			if loosens(&all, &wish) {
+				which := "keys that start with " + printable(wish.Prefix)
+				if wish.Prefix == "" {
+					which = "all keys that have no other namespace"
+				}
+				question := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
+				if err := o.confirm(question); err != nil {
+					return err
+				}
+			}
+		}
+		if cmd.Flags().Changed("siblings") {
+			wish.Siblings = &siblings
+		}
+		return o.changeNamespace(ctx, address, asJSON, &wish)
+	})
+	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
+	cmd.Flags().IntVar(&wish.R, "r", 0, "read quorum: replicas that a read consults")
+	cmd.Flags().IntVar(&wish.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// loosens reports whether a wish makes keys always writable that are not.
+func loosens(all *api.NamespaceList, w *api.NamespaceRequest) bool {
+	for _, ns := range all.Namespaces {
+		if ns.Prefix == w.Prefix && ns.Mode == string(topology.Eventual) {
+			return false
+		}
+	}
+	return topology.ModeOf(all.N, w.R, w.W) == topology.Eventual
+}
+
+func (o *outside) removeNamespaceCommand() *cobra.Command {
+	return o.askingFor(0, &cobra.Command{
+		Use:   "remove PREFIX",
+		Short: "Remove a namespace",
+		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
+			"prefix, or of the cluster. If that changes their consistency mode, the\n" +
+			"namespace must contain no keys, as for 'unkai namespace set'.",
+		Example: "  unkai namespace remove cart:",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		return o.changeNamespace(ctx, address, asJSON, &api.NamespaceRequest{Action: "remove", Prefix: args[0]})
+	})
+}
+
+func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bool, w *api.NamespaceRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	var all api.NamespaceList
+	body, err := post(ctx, address, namespacesPage, w, &all)
+	if err != nil {
+		return err
+	}
+	if asJSON {
+		return o.print("%s", body)
+	}
+	return o.print("%s", describeNamespaces(&all))
+}
+
+func describeNamespaces(all *api.NamespaceList) string {
+	t := newTable()
+	t.row("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
+	for _, ns := range all.Namespaces {
+		prefix, regime := ns.Prefix, ns.Mode
+		if prefix == "" {
+			prefix = "(others)"
+		}
+		if ns.ModeChanging {
+			regime += " (changing)"
+		}
+		if ns.Siblings {
+			regime += ", get returns siblings"
+		}
+		keys, bytes := "-", "-"
+		if all.CountAgeSeconds != nil {
+			keys, bytes = strconv.FormatInt(ns.Keys, 10), amount(ns.Bytes)
+		}
+		t.row(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, regime)
+	}
+	text := t.String()
+	if len(all.Unresponsive) > 0 {
+		text += "the counts omit the keys of these unreachable nodes: " + strings.Join(all.Unresponsive, " ") + "\n"
+	}
+	return text
+}

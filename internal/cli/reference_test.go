@@ -1,0 +1,223 @@
+package cli
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"unkai/internal/admin"
+	"unkai/internal/api"
+)
+
+const (
+	updateCommand = "go test ./internal/cli -run TestReferenceDocs -update"
+	// generatedMarker ends the hand-written part of a reference page.
+	generatedMarker = "<!-- The rest of this page is generated. Edit the Go source, then run: " + updateCommand + " -->\n"
+)
+
+// TestReferenceDocs checks that the generated part of each reference page matches the program.
+// With -update it rewrites that part.
+func TestReferenceDocs(t *testing.T) {
+	for name, generate := range map[string]func(*testing.T) string{
+		"CLI.md":           generateCommands,
+		"CONFIGURATION.md": generateSettings,
+		"METRICS.md":       generateMetrics,
+		"LOG-MESSAGES.md":  generateLogMessages,
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join("..", "..", "docs", "reference", name)
+			page, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			intro, got, ok := strings.Cut(string(page), generatedMarker)
+			if !ok {
+				t.Fatalf("%s lacks the line %s", path, generatedMarker)
+			}
+			switch want := generate(t); {
+			case got == want || t.Failed():
+			case *update:
+				if err := os.WriteFile(path, []byte(intro+generatedMarker+want), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			default:
+				t.Errorf("docs/reference/%s is out of date; run: %s", name, updateCommand)
+			}
+		})
+	}
+}
+
+// formatHeader starts a section that holds one table.
+func formatHeader(title string, columns ...string) string {
+	return "\n## " + title + "\n\n" + formatRow(columns...) + strings.Repeat("|---", len(columns)) + "|\n"
+}
+
+func formatRow(cells ...string) string {
+	row := "|"
+	for _, cell := range cells {
+		row += " " + strings.ReplaceAll(strings.Join(strings.Fields(cell), " "), "|", `\|`) + " |"
+	}
+	return row + "\n"
+}
+
+// formatCode returns a comma-separated list of code spans.
+func formatCode(words ...string) string {
+	if list := strings.Join(words, "`, `"); list != "" {
+		return "`" + list + "`"
+	}
+	return ""
+}
+
+var quotedCommand = regexp.MustCompile(`'(unkai [^']*)'`)
+
+// formatText converts program text to Markdown.
+func formatText(text string) string {
+	return quotedCommand.ReplaceAllString(text, "`$1`")
+}
+
+// generateCommands returns an index of all commands, followed by the help of each.
+func generateCommands(t *testing.T) string {
+	var index, sections string
+	var describe func(cmd *cobra.Command)
+	describe = func(cmd *cobra.Command) {
+		name := cmd.CommandPath()
+		var help bytes.Buffer
+		cmd.SetOut(&help)
+		if err := cmd.Help(); err != nil {
+			t.Fatal(err)
+		}
+		index += formatRow(fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-")), formatText(cmd.Short))
+		sections += fmt.Sprintf("\n## %s\n\n```text\n%s```\n", name, &help)
+		for _, sub := range cmd.Commands() {
+			if sub.IsAvailableCommand() {
+				describe(sub)
+			}
+		}
+	}
+	commands := (&outside{}).rootCommand().Commands()
+	for _, group := range rootGroups {
+		index += formatHeader(group.title, "Command", "Description")
+		for _, name := range group.names {
+			if i := slices.IndexFunc(commands, func(c *cobra.Command) bool { return c.Name() == name }); i >= 0 {
+				describe(commands[i])
+				commands = slices.Delete(slices.Clone(commands), i, i+1)
+			}
+		}
+	}
+	for _, cmd := range commands {
+		if cmd.IsAvailableCommand() {
+			t.Errorf("%s is not in rootGroups", cmd.CommandPath())
+		}
+	}
+	return index + sections
+}
+
+func generateSettings(*testing.T) string {
+	o := &outside{}
+	return formatSettings("Node settings", o.serveCommand()) + formatSettings("Gateway settings", o.gatewayCommand())
+}
+
+func formatSettings(title string, cmd *cobra.Command) string {
+	table := formatHeader(title, "Flag", "Environment variable", "TOML key", "Default", "Meaning")
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
+		key, meaning := f.Name, formatText(f.Usage)
+		if key == configFlag {
+			key = ""
+		}
+		switch value := f.Value.(type) {
+		case choice:
+			meaning += ". Values: " + formatCode(value.of...)
+		case pflag.SliceValue:
+			meaning += ". Takes a list"
+		}
+		table += formatRow(formatCode("--"+f.Name), formatCode(variable(f.Name)), formatCode(key), formatCode(strings.Trim(f.DefValue, "[]")), meaning)
+	})
+	return table
+}
+
+// fullSnapshot returns the snapshot of a node that exports every metric.
+func fullSnapshot() admin.Snapshot {
+	return admin.Snapshot{
+		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: admin.RepairStats{PurgeBacklog: []api.PurgeBacklog{{}}},
+		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
+	}
+}
+
+func generateMetrics(t *testing.T) string {
+	ofNode := scrapeMetrics(t, fullSnapshot())
+	ofGateway := scrapeMetrics(t, admin.Snapshot{Gateway: true, Links: []api.Link{{}}})
+	all := maps.Clone(ofGateway)
+	maps.Copy(all, ofNode)
+	table := formatHeader("All metrics", "Name", "Type", "Labels", "Exported by", "Description")
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		by := "both"
+		if ofGateway[name] == nil {
+			by = "node"
+		} else if ofNode[name] == nil {
+			by = "gateway"
+		}
+		m := all[name]
+		table += formatRow(formatCode(name), m.kind, formatCode(m.labels...), by, formatText(m.help))
+	}
+	return table
+}
+
+type metricFamily struct {
+	kind, help string
+	labels     []string
+}
+
+// scrapeMetrics returns the unkai_ metrics, by name, of a process that is in the given state.
+func scrapeMetrics(t *testing.T, state admin.Snapshot) map[string]*metricFamily {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := admin.New(admin.Config{Snapshot: func() admin.Snapshot { return state }, Log: slog.New(slog.DiscardHandler)})
+	served := make(chan error, 1)
+	go func() { served <- s.Serve(l) }()
+	defer func() {
+		if err := errors.Join(s.Shutdown(t.Context()), <-served); err != nil {
+			t.Error(err)
+		}
+	}()
+	response, err := http.Get("http://" + l.Addr().String() + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	body, err := io.ReadAll(response.Body)
+	if err := errors.Join(err, response.Body.Close()); err != nil {
+		t.Fatal(err)
+	}
+	family := regexp.MustCompile(`# HELP (unkai_\S+) (.*)\n# TYPE \S+ (.*)\n(.*)`)
+	label := regexp.MustCompile(`(\w+)="`)
+	families := map[string]*metricFamily{}
+	for _, match := range family.FindAllStringSubmatch(string(body), -1) {
+		m := &metricFamily{help: match[2], kind: match[3]}
+		for _, l := range label.FindAllStringSubmatch(match[4], -1) {
+			m.labels = append(m.labels, l[1])
+		}
+		families[match[1]] = m
+	}
+	if len(families) == 0 {
+		t.Fatalf("no metrics in the response: %s", body)
+	}
+	return families
+}

@@ -1,0 +1,297 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"unkai/internal/admin"
+	"unkai/internal/api"
+	"unkai/internal/bench"
+	"unkai/internal/memcache"
+	"unkai/internal/node"
+)
+
+// released has all names that programs outside of this repository may use.
+const released = "testdata/released.txt"
+
+// keepIt says how an old name goes on beside a new one, by the first word of its line.
+var keepIt = map[string]string{
+	"command":  "the old name stays as one of the Aliases of the new command",
+	"flag":     "the old flag stays on the same variable, with MarkDeprecated",
+	"variable": "it goes with its flag, which stays on the same variable, with MarkDeprecated",
+	"toml":     "it goes with its flag, which stays on the same variable, with MarkDeprecated",
+	"exit":     "a new meaning gets a number of its own",
+	"route":    "the old route is answered by the same handler",
+	"json":     "rename the field of Go alone; where the key itself must change, give both",
+	"metric":   "rename the variable of Go alone; where the name itself must change, give both",
+	"stats":    "give both names",
+	"file":     "a directory of an earlier release has to open: read the old name, too",
+}
+
+// What a release had works in every later one. New names are free to change until they are
+// released: then -update adds them. It takes none away.
+func TestReleasedNames(t *testing.T) {
+	now := map[string]bool{}
+	add := func(format string, args ...any) { now[fmt.Sprintf(format, args...)] = true }
+	commandNames(add)
+	jsonNames(add)
+	adminNames(t, add)
+	nodeNames(t, add)
+
+	text, err := os.ReadFile(released)
+	if err != nil && !*update {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSuffix(line, "\n")
+		if now[line] {
+			continue
+		}
+		kind, _, _ := strings.Cut(line, " ")
+		t.Errorf("released, and gone: %s\n\tprograms use it: %s. If no release had it, take the line out of %s", line, keepIt[kind], released)
+		now[line] = true
+	}
+	if *update {
+		text := strings.Join(slices.Sorted(maps.Keys(now)), "\n") + "\n"
+		if err := os.WriteFile(released, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// commandNames are those of commands and their settings, and the exit codes.
+func commandNames(add func(string, ...any)) {
+	var walk func(cmd *cobra.Command, above string)
+	walk = func(cmd *cobra.Command, above string) {
+		for _, name := range append([]string{cmd.Name()}, cmd.Aliases...) {
+			command := strings.TrimSpace(above + " " + name)
+			add("command %s", command)
+			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+				add("flag %s --%s", command, f.Name)
+				if c, ok := f.Value.(choice); ok {
+					for _, value := range c.of {
+						add("flag %s --%s=%s", command, f.Name, value)
+					}
+				}
+			})
+			for _, sub := range cmd.Commands() {
+				walk(sub, command)
+			}
+			if !readsEnvironment(strings.Fields(command)[1:]) {
+				continue
+			}
+			for _, name := range settingNames(cmd.Flags()) {
+				add("variable %s %s", command, variable(name))
+				if cmd.Flags().Lookup(configFlag) != nil {
+					add("toml %s %s", command, name)
+				}
+			}
+			if cmd.Flags().Lookup(configFlag) != nil {
+				add("variable %s %s", command, variable(configFlag))
+			}
+		}
+	}
+	walk((&outside{}).rootCommand(), "")
+	for name, code := range map[string]int{
+		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
+		"unequal": exitUnequal, "removed": exitRemoved, "signal": exitSignal,
+	} {
+		add("exit %d %s", code, name)
+	}
+}
+
+// readsEnvironment reports whether flags of a command can be given as variables. It is
+// called, and stopped when it asks for one.
+func readsEnvironment(command []string) (reads bool) {
+	if len(command) > 0 && command[0] == "bench" {
+		return false // it would begin
+	}
+	defer func() { reads = recover() != nil }()
+	o := &outside{in: strings.NewReader(""), out: io.Discard, err: io.Discard, env: func(string) (string, bool) { panic("it does") }}
+	for range 3 { // until the arguments are as many as it wants
+		o.run(command)
+		command = append(command, "1")
+	}
+	return false
+}
+
+// jsonNames are the keys of what is asked for and answered.
+func jsonNames(add func(string, ...any)) {
+	for where, v := range map[string]any{
+		"GET /v1/status": api.Status{}, "GET /v1/nodes": api.NodeList{}, "GET /v1/locate": api.Location{},
+		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.KeyPage{}, "GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.JobList{}, "GET /v1/repair": api.RepairRun{},
+		"POST /v1/plan": api.Plan{}, "POST /v1/jobs": api.Job{}, "POST /v1/job": api.JobList{}, "POST /v1/repair": api.RepairRun{},
+		"body of POST /v1/plan": api.JobRequest{}, "body of POST /v1/jobs": api.JobRequest{}, "body of POST /v1/job": api.JobAction{},
+		"GET /v1/upgrade": api.UpgradeStatus{}, "POST /v1/upgrade": api.UpgradeStatus{}, "body of POST /v1/upgrade": api.FinishUpgradeRequest{},
+		"body of POST /v1/repair": api.RepairRequest{},
+		"GET /v1/indexes":         api.IndexList{}, "POST /v1/indexes": api.IndexList{}, "body of POST /v1/indexes": api.IndexRequest{},
+		"GET /v1/namespaces": api.NamespaceList{}, "POST /v1/namespaces": api.NamespaceList{}, "body of POST /v1/namespaces": api.NamespaceRequest{},
+		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
+		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
+		// These print JSON of their own; other commands print a page's.
+		"unkai keys": api.Key{}, "unkai version": build{}, "unkai verify": verified{}, "unkai placement simulate": []simulated{},
+		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": imported{}, "unkai restore": imported{}, "unkai backup": saved{},
+	} {
+		keysOf(reflect.TypeOf(v), "", func(key, kind string) { add("json %s: %s %s", where, key, kind) })
+	}
+}
+
+// keysOf names every value below a type, like survival.away[], and what it is.
+func keysOf(t reflect.Type, at string, add func(key, kind string)) {
+	switch t.Kind() {
+	case reflect.Pointer:
+		keysOf(t.Elem(), at, add)
+	case reflect.Slice:
+		keysOf(t.Elem(), at+"[]", add)
+	case reflect.Map:
+		keysOf(t.Elem(), at+"{}", add)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			switch {
+			case f.Anonymous && name == "":
+				keysOf(f.Type, at, add)
+			case f.IsExported() && name != "-":
+				keysOf(f.Type, strings.TrimPrefix(at+"."+cmp.Or(name, f.Name), "."), add)
+			}
+		}
+	case reflect.String:
+		add(at, "text")
+	case reflect.Bool:
+		add(at, "bool")
+	default:
+		add(at, "number")
+	}
+}
+
+// adminNames are routes and metrics: those of a node that has one of everything.
+func adminNames(t *testing.T, add func(string, ...any)) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := admin.New(admin.Config{
+		Cluster:  struct{ api.ClusterInspector }{}, // its pages are known, and not asked for
+		Clients:  func() *memcache.Server { return nil },
+		Snapshot: fullSnapshot,
+		Log:      slog.New(slog.DiscardHandler),
+	})
+	served := make(chan error, 1)
+	go func() { served <- s.Serve(l) }()
+	defer func() {
+		if err := errors.Join(s.Shutdown(t.Context()), <-served); err != nil {
+			t.Error(err)
+		}
+	}()
+	ask := func(method, path string) (http.Header, string) {
+		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+l.Addr().String()+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(w.Body)
+		if err := errors.Join(err, w.Body.Close()); err != nil {
+			t.Fatal(err)
+		}
+		return w.Header, string(body)
+	}
+	_, index := ask(http.MethodGet, "/")
+	for _, path := range regexp.MustCompile(`(?m)^/\S*`).FindAllString(index, -1) {
+		h, _ := ask(http.MethodOptions, path) // no page has that, so the answer says which there are
+		for method := range strings.SplitSeq(h.Get("Allow"), ", ") {
+			if method != http.MethodHead { // goes with GET
+				add("route %s %s", method, path)
+			}
+		}
+	}
+	_, metrics := ask(http.MethodGet, "/metrics")
+	for line := range strings.Lines(metrics) {
+		if name, _, _ := strings.Cut(line, " "); strings.HasPrefix(name, "unkai_") {
+			add("metric %s", name)
+		}
+	}
+}
+
+// nodeNames are those of stats, and of the files that a node keeps.
+func nodeNames(t *testing.T, add func(string, ...any)) {
+	start := func(change func(*node.Config)) *node.Node {
+		cfg := node.DefaultConfig()
+		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 8<<20, "a"
+		cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+		cfg.Log, cfg.Attach = slog.New(slog.DiscardHandler), node.AttachManual
+		change(&cfg)
+		n, err := node.Start(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	stop := func(n *node.Node) {
+		if err := n.Stop(context.Background()); err != nil {
+			t.Error(err)
+		}
+	}
+	var data string
+	one := start(func(cfg *node.Config) { data = cfg.DataDir })
+	defer stop(one)
+	// A job for one that is away goes on until the figures of it have been seen.
+	two := start(func(cfg *node.Config) { cfg.Join = []string{one.PeerAddr()} })
+	stop(two)
+	if _, err := one.Operator().StartJob(t.Context(), api.JobRequest{Kind: "attach", Nodes: []string{two.ID().String()}, Force: true}); err != nil {
+		t.Fatal(err)
+	}
+	for _, section := range []string{"", "settings", "items", "slabs", "cluster", "peers"} {
+		command := strings.TrimSpace("stats " + section)
+		for _, name := range statsOf(t, one.ClientAddr().String(), command) {
+			add("%s %s", command, strings.Replace(name, two.ID().String(), "NODE", 1))
+		}
+	}
+	files, err := os.ReadDir(data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range files {
+		add("file %s", f.Name())
+	}
+}
+
+// statsOf are the names of one section.
+func statsOf(t *testing.T, address, command string) (names []string) {
+	c, err := net.Dial("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	if _, err := fmt.Fprintf(c, "%s\r\n", command); err != nil {
+		t.Fatal(err)
+	}
+	for s := bufio.NewScanner(c); s.Scan() && s.Text() != "END"; {
+		words := strings.Fields(s.Text())
+		if len(words) < 2 || words[0] != "STAT" {
+			t.Fatalf("%s: %q", command, s.Text())
+		}
+		names = append(names, words[1])
+	}
+	return names
+}

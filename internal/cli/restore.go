@@ -1,0 +1,243 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/backup"
+	"unkai/internal/migrate/loader"
+	"unkai/internal/migrate/records"
+)
+
+type restoreOptions struct {
+	prefix, http                 string
+	dryRun, keysOnly, allowStale bool
+}
+
+// errDryRunPassed ends a successful dry run before anything is stored.
+var errDryRunPassed = errors.New("dry run passed")
+
+func (o *outside) restoreCommand() *cobra.Command {
+	var r restoreOptions
+	var cmd *cobra.Command
+	cmd = o.importing(&cobra.Command{
+		Use:   "restore BACKUP",
+		Short: "Restore keys and settings from a backup",
+		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
+by 'unkai backup -', or - for standard input.
+
+The command first creates missing namespaces, indexes, users and settings, which
+requires the operate permission. It never changes an existing namespace or user.
+If the backed-up cluster required authentication, the target requires it before
+the first key is stored. With --prefix, only the namespaces and indexes for that
+prefix are created.
+
+Existing keys are kept unless you pass --overwrite, so you can repeat the
+command after an interruption. Expired keys are skipped.
+
+Every file is checked against the backup's manifest. If the backup is corrupt,
+the command restores what is readable, names the bad files, and exits with
+code 1. --dry-run runs the same checks without connecting to a cluster.`,
+		Example: `  unkai restore /backup/unkai --dry-run
+  unkai restore /backup/unkai --endpoint 10.0.0.1:11211 --login ops.login
+  unkai restore /backup/unkai --prefix cart: --overwrite
+  zstdcat unkai.zst | unkai restore -`,
+		Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (source, error) {
+		return o.startRestore(ctx, cmd, &r, cfg, args[0])
+	})
+	f := cmd.Flags()
+	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
+	f.StringVar(&r.http, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
+	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
+	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
+	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := run(cmd, args); !errors.Is(err, errDryRunPassed) {
+			return err
+		}
+		return nil
+	}
+	return cmd
+}
+
+// startRestore opens a backup and restores its settings. The caller stores the keys.
+func (o *outside) startRestore(ctx context.Context, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (source, error) {
+	from, err := o.openBackup(path)
+	if err != nil {
+		return nil, err
+	}
+	from.prefix, from.AllowStale = r.prefix, r.allowStale
+	o.complain("%s", describePrefix(cmd, r.prefix))
+	o.describeBackup(from.Iterator)
+	if r.keysOnly {
+		from.Settings = nil
+	}
+	isSet := func(flag string) bool { return cmd.Flags().Lookup(flag).Value.String() == "true" }
+	switch {
+	case r.dryRun:
+		if err := errors.Join(o.checkBackup(ctx, from, isSet("json")), from.Close()); err != nil {
+			return nil, err
+		}
+		return nil, errDryRunPassed
+	case isSet("print"):
+	case from.Settings != nil:
+		from.target = &restoreTarget{o: o, cfg: cfg, address: r.http, prefix: r.prefix}
+		if err := from.target.restoreSettings(ctx, from.Iterator); err != nil {
+			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
+		}
+	}
+	return from, nil
+}
+
+func (o *outside) openBackup(path string) (*fromBackup, error) {
+	if path == "-" {
+		if in, ok := o.in.(*os.File); ok && isTerminal(in) {
+			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
+		}
+		return &fromBackup{Iterator: backup.NewStreamIterator("standard input", o.in), path: "standard input"}, nil
+	}
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && remotePath.MatchString(path):
+		return nil, usageError{fmt.Errorf("%q is not a local path: pipe a download command, such as 'aws s3 cp URL -', into 'unkai restore -'", path)}
+	case err != nil:
+		return nil, err
+	case info.IsDir():
+		d, err := backup.Open(path, false)
+		if err != nil {
+			return nil, err
+		}
+		return &fromBackup{Iterator: d.NewIterator(), path: path}, nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return &fromBackup{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
+}
+
+// describeBackup prints what an operator may not expect of a backup.
+func (o *outside) describeBackup(c *backup.Iterator) {
+	if len(c.Prefix) > 0 {
+		o.hint("this backup contains only keys with prefix %q", c.Prefix)
+	}
+	if c.Interrupted {
+		o.hint("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
+	}
+	if c.Cluster != "" && (c.Settings == nil || c.Settings.ManifestLost) {
+		o.hint("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
+	}
+	for _, name := range c.Ignored {
+		o.hint("ignoring %s, which the manifest does not list", name)
+	}
+}
+
+// fromBackup is the source of a restore.
+type fromBackup struct {
+	*backup.Iterator
+	path, prefix string
+	file         *os.File       // of a saved stream
+	target       *restoreTarget // nil if no settings are restored
+
+	damage *backup.CorruptionError
+}
+
+// Read implements source. It leaves damage for Close to report, so that all readable keys are stored.
+func (b *fromBackup) Read() (*records.Record, error) {
+	for {
+		k, err := b.Next()
+		if errors.As(err, &b.damage) {
+			return nil, io.EOF
+		}
+		if err != nil {
+			return nil, err
+		}
+		if strings.HasPrefix(string(k.Key), b.prefix) {
+			return &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings}, nil
+		}
+	}
+}
+
+// Progress implements source.
+func (b *fromBackup) Progress() (done, all int64) {
+	part, parts := b.Iterator.Progress()
+	return int64(part), int64(parts)
+}
+
+// Lacks implements source.
+func (b *fromBackup) Lacks(a *imported) {
+	if b.damage != nil {
+		a.Problems = b.damage.Problems
+	}
+}
+
+// Close implements source. It returns an error for everything that was not restored.
+func (b *fromBackup) Close() error {
+	errs := []error{b.Iterator.Close()}
+	if b.file != nil {
+		errs = append(errs, b.file.Close())
+	}
+	if b.target != nil {
+		errs = append(errs, b.target.finish())
+	}
+	if b.damage == nil {
+		return errors.Join(errs...)
+	}
+	for _, p := range b.damage.Problems {
+		errs = append(errs, errors.New(printable(p.File)+": "+printable(p.Reason)))
+	}
+	if n := b.damage.SkippedFiles; n > 0 {
+		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", several(n, "intact file")))
+	}
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", printable(b.path)))...)
+}
+
+// checked is the JSON summary of a dry run.
+type checked struct {
+	Keys     int              `json:"keys"` // readable, including expired ones
+	Problems []backup.Problem `json:"problems"`
+}
+
+// checkBackup reads a whole backup and prints a summary.
+func (o *outside) checkBackup(ctx context.Context, from *fromBackup, asJSON bool) (err error) {
+	result := checked{Problems: []backup.Problem{}}
+	var drawn time.Time
+	for began := time.Now(); ; result.Keys++ {
+		if _, err = from.Read(); err != nil {
+			break
+		}
+		if now := time.Now(); now.Sub(drawn) > importLooks {
+			if drawn = now; ctx.Err() != nil {
+				return errors.New("interrupted: the backup was not fully checked")
+			}
+			done, all := from.Progress()
+			o.redraw(fmt.Sprintf("%s  %d keys, %.0f per second", bar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(began).Seconds()))
+		}
+	}
+	if o.redraw(""); !errors.Is(err, io.EOF) {
+		return err
+	}
+	summary := several(result.Keys, "key") + ", no damage found\n"
+	if from.damage != nil {
+		result.Problems = from.damage.Problems
+		summary = fmt.Sprintf("%s readable, %s found\n", several(result.Keys, "key"), several(len(result.Problems), "problem"))
+	}
+	var incomplete error
+	if s := from.Settings; s != nil && !s.ManifestLost {
+		summary, incomplete = summary+describeSettings(s), checkHashes(s)
+	}
+	if asJSON {
+		return errors.Join(o.printJSON(result), incomplete)
+	}
+	return errors.Join(o.print("%s", summary), incomplete)
+}

@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+)
+
+// restoreSettings creates the settings that the target lacks. It returns an error if the keys must
+// not be restored, because they would get another consistency mode or lose their password
+// protection. Other failures go to t.skipped.
+func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterator) error {
+	want := selectSettings(from.Settings, string(from.Prefix), t.prefix)
+	if want.ManifestLost {
+		return t.checkAuth(ctx, want, false)
+	}
+	admin, cluster, err := t.connect(ctx)
+	var have *backup.Settings
+	if err == nil {
+		have, err = readNodeSettings(admin, t.address)
+	}
+	if err != nil && t.isCluster(ctx, from.Cluster) {
+		t.o.hint("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
+		return nil
+	}
+	if err != nil {
+		err = fmt.Errorf("cannot restore the backup's settings: %w", err)
+		if len(want.Namespaces) > 0 {
+			return err
+		}
+		if len(want.Indexes)+len(want.Users) > 0 || want.Throttle != 0 || want.AutoReplace != 0 {
+			t.skipped = append(t.skipped, err)
+		}
+		return t.checkAuth(ctx, want, false)
+	}
+	if err := t.restoreNamespaces(admin, want, have); err != nil {
+		return err
+	}
+	t.restoreIndexes(admin, want, have)
+	if cluster == from.Cluster {
+		t.noteOwnChanges(want, have)
+		return t.checkAuth(ctx, have, true)
+	}
+	t.restoreJobSettings(admin, want, have)
+	if complete := t.restoreUsers(admin, want, have); complete && want.AuthRequired && !have.AuthRequired && t.prefix == "" {
+		if err := t.requireAuth(ctx, admin); err != nil {
+			return err
+		}
+		have.AuthRequired = true
+	}
+	return t.checkAuth(ctx, want, have.AuthRequired)
+}
+
+// selectSettings returns the settings that apply to the restored keys. A restore with its own
+// prefix is partial, and leaves users and cluster-wide settings alone.
+func selectSettings(all *backup.Settings, backupPrefix, restorePrefix string) *backup.Settings {
+	s, prefix := *all, backupPrefix
+	if restorePrefix != "" {
+		s.Users, s.Throttle, s.AutoReplace = nil, 0, 0
+		if len(restorePrefix) > len(prefix) {
+			prefix = restorePrefix
+		}
+	}
+	s.Namespaces = nil
+	for _, ns := range all.Namespaces { // sorted, so enclosing namespaces come first, the innermost last
+		if strings.HasPrefix(prefix, ns.Prefix) {
+			s.Namespaces = []backup.Namespace{ns}
+		} else if strings.HasPrefix(ns.Prefix, prefix) {
+			s.Namespaces = append(s.Namespaces, ns)
+		}
+	}
+	s.Indexes = slices.DeleteFunc(slices.Clone(all.Indexes), func(x backup.Index) bool {
+		return !strings.HasPrefix(prefix, x.Prefix) && !strings.HasPrefix(x.Prefix, prefix)
+	})
+	return &s
+}
+
+func describeNamespace(ns backup.Namespace) string {
+	name, mode := fmt.Sprintf("namespace %q", ns.Prefix), "strong"
+	if ns.Prefix == "" {
+		name = "the default namespace"
+	}
+	if ns.AlwaysWritable {
+		mode = "always writable"
+	}
+	if ns.Siblings {
+		mode += ", siblings"
+	}
+	return fmt.Sprintf("%s (%s, R=%d, W=%d)", name, mode, ns.R, ns.W)
+}
+
+// restoreNamespaces creates the missing namespaces, unless any namespace conflicts with the target.
+func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
+	if want.N != have.N {
+		t.o.hint("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", several(want.N, "replica"), have.N)
+	}
+	if isAlwaysWritable(have.N, have.R, have.W) && !isAlwaysWritable(want.N, want.R, want.W) {
+		t.o.hint("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
+	}
+	var missing []backup.Namespace
+	var conflicts []error
+	for _, saved := range want.Namespaces {
+		ns, fits := fitNamespace(saved, have)
+		switch i := slices.IndexFunc(have.Namespaces, func(h backup.Namespace) bool { return h.Prefix == ns.Prefix }); {
+		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
+			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", describeNamespace(saved), describeNamespace(have.Namespaces[i])))
+		case i >= 0 && have.Namespaces[i] != ns:
+			t.o.hint("keeping %s; the backup has %s", describeNamespace(have.Namespaces[i]), describeNamespace(saved))
+		case i >= 0:
+		case !fits:
+			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", describeNamespace(saved)))
+		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings:
+		default:
+			if missing = append(missing, ns); ns != saved {
+				t.o.hint("%s needs other quorums in this cluster", describeNamespace(saved))
+			}
+		}
+	}
+	if len(conflicts) > 0 {
+		return errors.Join(conflicts...)
+	}
+	for _, ns := range missing {
+		wish := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
+		if ns.Siblings {
+			wish.Siblings = &ns.Siblings
+		}
+		if err := change(ctx, t, describeNamespace(ns), "/v1/namespaces", wish, &api.NamespaceList{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fitNamespace adjusts R and W so that a namespace keeps its mode under the target's replication
+// factor. It returns false if no quorums can.
+func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespace, bool) {
+	n, leastW := target.N, target.N/2+1
+	if !isAlwaysWritable(n, target.R, target.W) {
+		leastW = target.W // strong keys may not use a smaller W than the cluster
+	}
+	switch {
+	case ns.R <= n && ns.W <= n && isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable && (ns.AlwaysWritable || ns.W >= leastW):
+	case ns.AlwaysWritable:
+		ns.R, ns.W = 1, 1
+	default:
+		ns.R, ns.W = n/2+1, leastW
+	}
+	return ns, isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable
+}
+
+func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
+	var now api.IndexList
+	for _, x := range want.Indexes {
+		if slices.Contains(have.Indexes, x) {
+			continue
+		}
+		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
+		if err := change(ctx, t, what, "/v1/indexes", api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}, &now); err != nil {
+			t.skipped = append(t.skipped, err)
+		}
+	}
+	// An index on an empty cluster is built at once. Then queries work as soon as the restore ends.
+	built := len(now.Indexes) == 0 || pollUntil(ctx, func() bool {
+		_, err := t.o.within(ctx, t.address, "/v1/indexes", &now)
+		return err == nil && !slices.ContainsFunc(now.Indexes, func(x api.Index) bool { return x.Progress < 1 })
+	})
+	if !built {
+		t.o.hint("indexes are still being built; 'unkai index list' shows their progress")
+	}
+}
+
+// restoreJobSettings sets the job throttle and automatic replacement, if they are off in the target.
+func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *backup.Settings) {
+	for _, s := range []struct {
+		what                 string
+		saved, isSet, differ bool
+		order                api.JobAction
+	}{
+		{
+			fmt.Sprintf("the job throttle (%s per second)", amount(want.Throttle)),
+			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
+			api.JobAction{Action: "throttle", Throttle: want.Throttle},
+		},
+		{
+			fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second))),
+			want.AutoReplace != 0, have.AutoReplace != 0, want.AutoReplace != have.AutoReplace,
+			api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace},
+		},
+	} {
+		switch {
+		case !s.saved || !s.differ:
+		case s.isSet:
+			t.o.hint("not restoring %s, because the cluster has its own value", s.what)
+		default:
+			if err := change(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
+				t.skipped = append(t.skipped, err)
+			}
+		}
+	}
+}
+
+// noteOwnChanges reports what a restore into the backed-up cluster leaves alone. An operator has
+// changed these settings since the backup, and a removed user must not return by accident.
+func (t *restoreTarget) noteOwnChanges(want, have *backup.Settings) {
+	var changed []string
+	for _, u := range want.Users {
+		if findUser(have, u.Name) == nil {
+			changed = append(changed, fmt.Sprintf("user %q", u.Name))
+		}
+	}
+	if want.AuthRequired && !have.AuthRequired {
+		changed = append(changed, "required authentication")
+	}
+	if want.Throttle != 0 && have.Throttle == 0 {
+		changed = append(changed, "the job throttle")
+	}
+	if want.AutoReplace != 0 && have.AutoReplace == 0 {
+		changed = append(changed, "auto-replace")
+	}
+	if len(changed) > 0 {
+		t.o.hint("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
+	}
+}

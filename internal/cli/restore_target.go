@@ -1,0 +1,227 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/migrate/loader"
+)
+
+// restoreTarget is the cluster that a backup's settings are restored into.
+type restoreTarget struct {
+	o       *outside
+	cfg     *loader.Config
+	address string // HTTP address of one of its nodes
+	prefix  string // as in --prefix
+
+	skipped []error      // settings that could not be restored, and that the keys do not depend on
+	cleanUp func() error // removes the temporary user; nil if there is none
+}
+
+// finish cleans up, and returns an error if some settings were not restored.
+func (t *restoreTarget) finish() error {
+	if t.cleanUp != nil {
+		t.skipped = append(t.skipped, t.cleanUp())
+	}
+	return errors.Join(t.skipped...)
+}
+
+// change sends a change to the target and reports it. Its error is plain text, because a rejected
+// setting is not a usage error of restore.
+func change[Request, Response any](ctx context.Context, t *restoreTarget, what, path string, request Request, response *Response) error {
+	ctx, cancel := context.WithTimeout(ctx, restoreChangeTimeout)
+	defer cancel()
+	if _, err := post(ctx, t.address, path, request, response); err != nil {
+		return fmt.Errorf("cannot restore %s: %s", what, err.Error())
+	}
+	t.o.complain("%s\n", fold("restored "+what, "  "))
+	return nil
+}
+
+// restoreChangeTimeout allows for a namespace change, for which every node counts its keys.
+const restoreChangeTimeout = 3 * time.Minute
+
+// withoutLogin returns a context whose HTTP requests carry no credentials.
+func withoutLogin(ctx context.Context) context.Context {
+	return context.WithValue(ctx, loginKey{}, nil)
+}
+
+// connect finds the HTTP address of the cluster behind the endpoints. It returns the cluster's ID
+// and the context for requests. It never guesses an address, which could be another cluster's.
+func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster string, err error) {
+	var stats map[string]string
+	for _, endpoint := range t.cfg.Endpoints {
+		if stats, err = t.readStats(ctx, endpoint); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return ctx, "", err
+	}
+	prefix, isGateway := stats["prefix"]
+	switch {
+	case prefix != "":
+		return ctx, "", fmt.Errorf("the gateway adds prefix %q to all keys, so the backup's settings would not apply to them", prefix)
+	case t.address != "":
+	case isGateway || stats["http"] == "" || stats["http"] == off:
+		return ctx, "", errors.New("the endpoint does not lead to a node's HTTP address: pass one with --http")
+	default:
+		t.address = stats["http"]
+	}
+	// On an open cluster, --login may name a user that this restore has yet to create.
+	if l, given := loginOf(ctx); given && !l.singleNode() {
+		var users api.Users
+		_, err := t.o.within(withoutLogin(ctx), t.address, usersPage, &users)
+		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
+			ctx = withoutLogin(ctx)
+		}
+	}
+	var all api.NodeList
+	if _, err := t.o.within(ctx, t.address, "/v1/nodes", &all); err != nil {
+		return ctx, "", err
+	}
+	same := stats["unkai_cluster"] == all.Cluster
+	if stats["unkai_cluster"] == "" { // an older release, whose gateways cannot be checked
+		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
+	}
+	if !same {
+		return ctx, "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.address, variable("http"))
+	}
+	return ctx, all.Cluster, nil
+}
+
+// isCluster reports whether the endpoints belong to the cluster with that ID. It needs no permission.
+func (t *restoreTarget) isCluster(ctx context.Context, id string) bool {
+	for _, endpoint := range t.cfg.Endpoints {
+		if stats, _, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n"); err == nil {
+			return stats["unkai_cluster"] == id
+		}
+	}
+	return false
+}
+
+var errLoginRequired = errors.New("the cluster requires authentication: pass --login")
+
+// requestStatsWithLogin is requestStats, and logs in if the endpoint requires it.
+func (t *restoreTarget) requestStatsWithLogin(ctx context.Context, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+	dial := endpointDialer(ctx, endpoint, t.cfg.TLS)
+	stats, remote, err = requestStats(dial, requests...)
+	if errors.Is(err, errLoginRequired) && t.cfg.Login != nil {
+		return requestStats(func() (net.Conn, error) { return t.cfg.Login(dial) }, requests...)
+	}
+	return stats, remote, err
+}
+
+// readStats returns an endpoint's general statistics and settings.
+// The value of "http" is an address that this machine can use, or empty.
+func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[string]string, error) {
+	stats, remote, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n", "stats settings\r\n")
+	if err != nil {
+		return nil, hungUp(fmt.Errorf("%s: %w", endpoint, err), t.cfg.TLS)
+	}
+	if t.cfg.TLS != nil { // the certificate is valid for this name
+		remote = endpoint
+	}
+	host, port, err := net.SplitHostPort(stats["http"])
+	switch {
+	case err != nil || loopback(stats["http"]) && !loopback(remote):
+		stats["http"] = ""
+	case host == "" || net.ParseIP(host).IsUnspecified():
+		host, _, _ = net.SplitHostPort(remote) // the connection succeeded, so it is valid
+		stats["http"] = net.JoinHostPort(host, port)
+	}
+	return stats, nil
+}
+
+func endpointDialer(ctx context.Context, endpoint string, by *tls.Config) func() (net.Conn, error) {
+	return func() (net.Conn, error) {
+		d := &net.Dialer{Timeout: statusTimeout}
+		if by != nil {
+			return (&tls.Dialer{NetDialer: d, Config: by}).DialContext(ctx, "tcp", endpoint)
+		}
+		return d.DialContext(ctx, "tcp", endpoint)
+	}
+}
+
+// requestStats sends stats requests on a new connection, and returns the merged replies.
+func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[string]string, remote string, err error) {
+	c, err := dial()
+	if err != nil {
+		return nil, "", err
+	}
+	defer c.Close()
+	if err := c.SetDeadline(time.Now().Add(statusTimeout)); err != nil {
+		return nil, "", err
+	}
+	stats = map[string]string{}
+	lines := bufio.NewScanner(io.LimitReader(c, 1<<20))
+	for _, request := range requests {
+		if _, err := io.WriteString(c, request); err != nil {
+			return nil, "", err
+		}
+		for {
+			if !lines.Scan() {
+				return nil, "", cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
+			}
+			line := lines.Text()
+			if line == "END" {
+				break
+			}
+			if strings.HasPrefix(line, "CLIENT_ERROR unauthenticated") {
+				return nil, "", errLoginRequired
+			}
+			stat, ok := strings.CutPrefix(line, "STAT ")
+			if !ok {
+				return nil, "", fmt.Errorf("%s failed: %q", strings.TrimSpace(request), line)
+			}
+			name, value, _ := strings.Cut(stat, " ")
+			stats[name] = value
+		}
+	}
+	return stats, c.RemoteAddr().String(), nil
+}
+
+// probeAuth connects to each endpoint without credentials. It returns an endpoint that accepts
+// such a client, if any, and whether some endpoint rejects it.
+func (t *restoreTarget) probeAuth(ctx context.Context) (open string, rejected bool) {
+	by := t.cfg.TLS
+	if by != nil { // a client certificate may identify a user
+		by = by.Clone()
+		by.Certificates, by.GetClientCertificate = nil, nil
+	}
+	for _, endpoint := range t.cfg.Endpoints {
+		_, _, err := requestStats(endpointDialer(ctx, endpoint, by), "stats\r\n")
+		if err == nil {
+			return endpoint, rejected
+		}
+		rejected = rejected || errors.Is(err, errLoginRequired)
+	}
+	return "", rejected
+}
+
+// settleLimit is how long restore waits for gateways to require authentication, and for indexes.
+const settleLimit = 10 * time.Second
+
+// pollUntil calls done until it returns true, for at most settleLimit.
+func pollUntil(ctx context.Context, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, settleLimit)
+	defer cancel()
+	for !done() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	return true
+}

@@ -1,0 +1,337 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+	"unkai/internal/gateway"
+	"unkai/internal/node"
+)
+
+// runExpecting runs a command, checks its exit code, and returns stdout and stderr on one line.
+func runExpecting(t *testing.T, code int, args ...string) string {
+	t.Helper()
+	s := newStage()
+	got := s.run(args...)
+	text := strings.Join(strings.Fields(s.out.String()+" "+s.err.String()), " ")
+	if got != code {
+		t.Fatalf("%q: exit code %d, want %d: %s", args, got, code, text)
+	}
+	return text
+}
+
+func httpOf(n *node.Node) string     { return "--http=" + n.HTTPAddr().String() }
+func endpointOf(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
+
+func writePrivate(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// addLogin adds a user and returns the --login flag for it.
+func addLogin(t *testing.T, n *node.Node, name, password string, can ...string) string {
+	t.Helper()
+	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserRequest{Action: "add", Name: name, Permissions: can, Password: password}); err != nil {
+		t.Fatal(err)
+	}
+	return "--login=" + writePrivate(t, name+":"+password+"\n")
+}
+
+func changeUser(t *testing.T, n *node.Node, do, name string) {
+	t.Helper()
+	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserRequest{Action: do, Name: name}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func usersOf(t *testing.T, n *node.Node) string {
+	t.Helper()
+	all, err := n.Operator().Users(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := fmt.Sprint("required=", all.AuthRequired)
+	for _, u := range all.Users {
+		text += " " + u.Name + ":" + strings.Join(u.Permissions, ",")
+	}
+	return text
+}
+
+func TestRestoreSettings(t *testing.T) {
+	source, dir := oneNode(t), filepath.Join(t.TempDir(), "backup")
+	runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=1", "--w=1", "--yes", httpOf(source))
+	runExpecting(t, exitOK, "index", "add", "user:", "city", httpOf(source))
+	runExpecting(t, exitOK, "auto-replace", "30m", httpOf(source))
+	runExpecting(t, exitOK, "job", "throttle", "5MiB", httpOf(source))
+	told(t, source.ClientAddr().String(), "ms cart:1 23 V\r\n3 5 0\r\none\r\n2 6 0\r\ntw\r\n\r\nadd cart:n 0 0 1\r\n0\r\nincr cart:n 7\r\nset user:1 0 0 15\r\n{\"city\":\"Oslo\"}\r\nmn", "MN")
+	ops, app := addLogin(t, source, "ops", "secret1", "read", "write", "operate"), addLogin(t, source, "app", "secret2", "read", "write")
+	reader := addLogin(t, source, "reader", "secret3", "read", "monitor")
+	changeUser(t, source, "require", "")
+	has(t, "summary", runExpecting(t, exitOK, "backup", dir, httpOf(source), ops), "1 namespace, 1 index, 3 users, authentication required")
+	stream := writePrivate(t, func() string {
+		s := newStage()
+		if code := s.run("backup", "-", httpOf(source), ops); code != exitOK {
+			t.Fatal(s.err.String())
+		}
+		return s.out.String()
+	}())
+	keys, users := printed(t, "export", httpOf(source), ops), usersOf(t, source)
+	if len(keys) != 3 || !strings.Contains(keys[0], "siblings") {
+		t.Fatal(keys)
+	}
+	settingsOf := func(n *node.Node) string {
+		s, err := readNodeSettings(withLoginOf(t, "ops", "secret1"), n.HTTPAddr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprintf("%+v", *s)
+	}
+	noKeys := func(t *testing.T, n *node.Node) {
+		t.Helper()
+		if got := runExpecting(t, exitOK, "export", httpOf(n)); got != "" {
+			t.Errorf("keys were restored: %s", got)
+		}
+	}
+
+	for name, args := range map[string][]string{"without login": {dir}, "operator": {dir, ops}, "application user and stream": {stream, app}} {
+		t.Run(name, func(t *testing.T) {
+			target := oneNode(t)
+			runExpecting(t, exitOK, append([]string{"restore", endpointOf(target)}, args...)...)
+			runExpecting(t, exitOK, "restore", dir, endpointOf(target), ops) // a repeated restore changes nothing
+			if got := printed(t, "export", httpOf(target), ops); !slices.Equal(got, keys) {
+				t.Errorf("keys %q, want %q", got, keys)
+			}
+			if got, want := settingsOf(target), settingsOf(source); got != want {
+				t.Errorf("settings %s, want %s", got, want)
+			}
+			has(t, "query", runExpecting(t, exitOK, "find", "user:", "city=Oslo", httpOf(target), app), "user:1")
+			has(t, "counter", told(t, target.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\nincr cart:n 1\r\nmn", "MN"), "\r\n8\r\n")
+		})
+	}
+	t.Run("bad login changes no access", func(t *testing.T) {
+		target := oneNode(t)
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--login", writePrivate(t, "ops:wrong")), "cannot log in")
+		noKeys(t, target)
+	})
+	t.Run("existing users are kept", func(t *testing.T) {
+		target := oneNode(t)
+		own, writer := addLogin(t, target, "ops", "other", "write", "operate"), addLogin(t, target, "app", "other", "write", "monitor")
+		changeUser(t, target, "require", "")
+		before := usersOf(t, target)
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), writer), "--keys-only")
+		if got := usersOf(t, target); got != before {
+			t.Errorf("a user without the operate permission changed the users: %s", got)
+		}
+		has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(target), own, "--overwrite"), `keeping user "app"`)
+		if got := usersOf(t, target); got != before+" reader:read,monitor" {
+			t.Error(got)
+		}
+	})
+	t.Run("prefix", func(t *testing.T) {
+		target := oneNode(t)
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--prefix=cart:"), "required authentication")
+		noKeys(t, target)
+		own := addLogin(t, target, "own", "other", "read", "write", "operate")
+		changeUser(t, target, "require", "")
+		text := runExpecting(t, exitOK, "restore", dir, endpointOf(target), "--prefix=cart:", own)
+		if got := printed(t, "export", httpOf(target), own); !slices.Equal(got, keys[:2]) || strings.Contains(text, "index") || strings.Contains(usersOf(t, target), "app") {
+			t.Errorf("%q: %s", got, text)
+		}
+	})
+	t.Run("conflicting namespace", func(t *testing.T) {
+		target := oneNode(t)
+		runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=2", "--w=3", "--yes", httpOf(target))
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target)), `the backup has namespace "cart:"`)
+		noKeys(t, target)
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--keys-only"), "siblings")
+	})
+	t.Run("HTTP address of another cluster", func(t *testing.T) {
+		target, other := oneNode(t), oneNode(t)
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), httpOf(other)), "different clusters")
+		noKeys(t, target)
+	})
+	t.Run("gateway", func(t *testing.T) {
+		target, cfg := oneNode(t), gateway.DefaultConfig()
+		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
+		gateway, err := gateway.Start(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() {
+			if err := gateway.Stop(context.Background()); err != nil {
+				t.Error(err)
+			}
+		}()
+		endpoint := "--endpoint=" + gateway.ClientAddr().String()
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint), "--http")
+		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint, httpOf(source), ops), "different clusters")
+		noKeys(t, target)
+		runExpecting(t, exitOK, "restore", dir, endpoint, httpOf(target))
+		if got := printed(t, "export", httpOf(target), ops); !slices.Equal(got, keys) || usersOf(t, target) != users {
+			t.Errorf("keys %q, users %s", got, usersOf(t, target))
+		}
+	})
+	t.Run("lost manifests", func(t *testing.T) {
+		target, damaged := oneNode(t), filepath.Join(t.TempDir(), "copy")
+		if err := os.CopyFS(damaged, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"backup.json", "backup.copy.json"} {
+			if err := os.Remove(filepath.Join(damaged, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		has(t, "error", runExpecting(t, exitFailed, "restore", damaged, endpointOf(target)), "required authentication")
+		noKeys(t, target)
+	})
+	t.Run("hashes are private", func(t *testing.T) {
+		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpOf(source), reader)
+		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTPAddr().String(), usersPage+"?password_hashes=1", nil)
+		if err != nil || status != http.StatusForbidden {
+			t.Errorf("%d %s %v", status, body, err)
+		}
+		if text := runExpecting(t, exitOK, "user", "list", "--json", httpOf(source), ops); strings.Contains(text, "$2a$") {
+			t.Error(text)
+		}
+		names, err := filepath.Glob(filepath.Join(dir, "*"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range append(names, dir) {
+			if info, err := os.Stat(name); err != nil || info.Mode().Perm()&0o077 != 0 {
+				t.Errorf("%s: %v, %v", name, info.Mode(), err)
+			}
+		}
+	})
+	t.Run("removed user stays removed", func(t *testing.T) {
+		changeUser(t, source, "remove", "reader")
+		for _, overwrite := range []string{"--overwrite=false", "--overwrite"} {
+			has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(source), ops, overwrite), `user "reader"`)
+			if got := usersOf(t, source); strings.Contains(got, "reader") {
+				t.Errorf("%s: %s", overwrite, got)
+			}
+		}
+	})
+	t.Run("original cluster needs only the write permission", func(t *testing.T) {
+		for _, args := range [][]string{{app}, {app, httpOf(source)}} {
+			told(t, source.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
+			has(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointOf(source)}, args...)...), "stored 1 key", "restoring only keys")
+		}
+	})
+}
+
+func withLoginOf(t *testing.T, name, password string) context.Context {
+	return context.WithValue(t.Context(), loginKey{}, &login{name: name, password: password})
+}
+
+// A namespace keeps its mode in a cluster with another replication factor.
+func TestFitNamespace(t *testing.T) {
+	for _, c := range []struct {
+		r, w, n      int
+		always       bool
+		wantR, wantW int
+		fits         bool
+	}{{2, 2, 3, true, 1, 1, true}, {2, 2, 5, false, 3, 3, true}, {3, 5, 3, false, 2, 2, true}, {1, 2, 5, true, 1, 2, true}, {1, 1, 1, true, 1, 1, false}} {
+		got, fits := fitNamespace(backup.Namespace{R: c.r, W: c.w, AlwaysWritable: c.always}, &backup.Settings{N: c.n, R: c.n/2 + 1, W: c.n/2 + 1})
+		if got.R != c.wantR || got.W != c.wantW || fits != c.fits {
+			t.Errorf("%+v: got %+v, %v", c, got, fits)
+		}
+	}
+}
+
+// A restore stores the readable parts of a damaged backup, and the next backup repairs it.
+func TestRestoreDamagedBackup(t *testing.T) {
+	source, target, dir := oneNode(t), oneNode(t), filepath.Join(t.TempDir(), "backup")
+	var sets strings.Builder
+	for i := range 500 {
+		fmt.Fprintf(&sets, "set k%d 0 0 1 noreply\r\nv\r\n", i)
+	}
+	told(t, source.ClientAddr().String(), sets.String()+"mn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpOf(source))
+	parts, err := filepath.Glob(filepath.Join(dir, "part-*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.Truncate(parts[1], 0), os.Remove(parts[3]), os.Link(parts[4], parts[3]), os.Remove(filepath.Join(dir, "backup.json"))); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"restore", dir, "--dry-run"}, {"restore", dir, "--print"}, {"restore", dir, endpointOf(target)}} {
+		has(t, "output", runExpecting(t, exitFailed, args...), filepath.Base(parts[1])+": empty", filepath.Base(parts[3])+": contains part 4", "backup.json: missing")
+	}
+	has(t, "JSON output", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--json"), `"problems"`, `"`+filepath.Base(parts[1])+`"`)
+	if n := len(printed(t, "export", httpOf(target))); n < 350 || n >= 500 {
+		t.Errorf("%d of 500 keys were restored from 14 of 16 parts", n)
+	}
+	has(t, "output", runExpecting(t, exitOK, "backup", dir, httpOf(source)), "repaired "+filepath.Base(parts[1]))
+	has(t, "output", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "500 keys, no damage found")
+}
+
+func TestBackupArguments(t *testing.T) {
+	n := oneNode(t)
+	told(t, n.ClientAddr().String(), "set a:1 0 0 1\r\nv\r\nset b:1 0 0 1\r\nv\r\nmn", "MN")
+	t.Chdir(t.TempDir())
+	for _, path := range []string{"s3://bucket/x", "user@host:backups", "host:/backups"} {
+		has(t, "error", runExpecting(t, exitUsage, "backup", path, httpOf(n)), "unkai backup -")
+		has(t, "error", runExpecting(t, exitUsage, "restore", path), "unkai restore -")
+	}
+	s := newStage()
+	s.env = map[string]string{"UNKAI_PREFIX": "a:"}
+	if code := s.run("backup", "2030-01-01T10:00", httpOf(n)); code != exitOK {
+		t.Fatal(s.err.String())
+	}
+	has(t, "summary", s.out.String(), `only keys with prefix "a:", because UNKAI_PREFIX is set`)
+	s = newStage()
+	s.env = map[string]string{"UNKAI_DRY_RUN": "true"}
+	if code := s.run("restore", "2030-01-01T10:00", endpointOf(n)); code != exitOK {
+		t.Fatal(s.err.String())
+	}
+	has(t, "output", s.out.String()+s.err.String(), "1 key, no damage found", `only keys with prefix "a:"`)
+	for _, text := range []string{"", "\x28\xb5\x2f\xfd compressed"} {
+		path := writePrivate(t, text)
+		has(t, "error", runExpecting(t, exitFailed, "restore", path, endpointOf(n)), path)
+	}
+}
+
+// The server's clock decides which keys have expired, not the clock of the machine that restores.
+func TestRestoreUsesServerTime(t *testing.T) {
+	start := func() *node.Node {
+		cfg := node.DefaultConfig()
+		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
+		cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+		cfg.Now = func() int64 { return time.Now().Add(-24 * time.Hour).UnixMilli() }
+		n, err := node.Start(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := n.Stop(context.Background()); err != nil {
+				t.Error(err)
+			}
+		})
+		return n
+	}
+	source, target, dir := start(), start(), t.TempDir()
+	told(t, source.ClientAddr().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpOf(source))
+	runExpecting(t, exitOK, "restore", dir, endpointOf(target))
+	var ttl int
+	reply := told(t, target.ClientAddr().String(), "mg k t\r\nmn", "MN")
+	if _, err := fmt.Sscanf(reply, "HD t%d", &ttl); err != nil || ttl < 3000 || ttl > 3602 {
+		t.Errorf("%q: %v", reply, err)
+	}
+}

@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+)
+
+func findUser(s *backup.Settings, name string) *backup.User {
+	if i := slices.IndexFunc(s.Users, func(u backup.User) bool { return u.Name == name }); i >= 0 {
+		return &s.Users[i]
+	}
+	return nil
+}
+
+// restoreUsers adds the missing users, and reports whether all of them exist now. It never changes
+// an existing user, so it cannot undo a password change or lock out the user that runs it.
+func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Settings) (complete bool) {
+	before := len(t.skipped)
+	for _, u := range want.Users {
+		switch old := findUser(have, u.Name); {
+		case old != nil:
+			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
+			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
+				t.o.hint("keeping user %q, whose password or permissions differ from the backup", u.Name)
+			}
+		case u.LacksHash():
+			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
+		default:
+			wish := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
+			err := change(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, printable(strings.Join(u.Permissions, ","))), usersPage, wish, &api.Users{})
+			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
+				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.address)
+			}
+			if err != nil {
+				t.skipped = append(t.skipped, err)
+			}
+		}
+	}
+	return len(t.skipped) == before
+}
+
+// requireAuth makes an open cluster require authentication, after making sure that this restore
+// can still store keys. The context ctx has the command's credentials, and admin may not.
+func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
+	var users api.Users
+	if _, err := t.o.within(admin, t.address, usersPage, &users); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
+		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
+	}
+	var err error
+	if l, given := loginOf(ctx); given {
+		err = t.checkLogin(ctx, l, users.Users)
+	} else {
+		err = t.addTemporaryUser(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return change(admin, t, "required authentication", usersPage, api.UserRequest{Action: "require"}, &users)
+}
+
+// checkLogin returns an error unless the command's credentials are valid and may write.
+func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.User) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	status, _, err := ask(ctx, http.MethodGet, t.address, "/v1/status", nil)
+	switch {
+	case err != nil:
+		return err
+	case status != http.StatusOK && status != http.StatusForbidden:
+		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.name, http.StatusText(status))
+	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.name && !slices.Contains(u.Permissions, "write") }):
+		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.name)
+	}
+	return nil
+}
+
+// addTemporaryUser creates the user that stores the keys when no login was given. This grants
+// nothing new, because a client of an open cluster has every permission. The password exists only
+// in this process, and the user needs the operate permission to remove itself.
+func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
+	l := &login{name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), password: rand.Text(), warnNoUsers: func() {}}
+	send := func(ctx context.Context, wish api.UserRequest) error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+		defer cancel()
+		_, err := post(ctx, t.address, usersPage, wish, &api.Users{})
+		return err
+	}
+	t.o.hint("using temporary user %s, which is removed at the end", l.name)
+	if err := send(ctx, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
+		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
+	}
+	t.cfg.Login = l.connect
+	t.cleanUp = func() error {
+		if err := send(context.WithValue(ctx, loginKey{}, l), api.UserRequest{Action: "remove", Name: l.name}); err != nil {
+			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.name, err.Error())
+		}
+		return nil
+	}
+	return nil
+}
+
+// checkAuth returns an error if the backed-up cluster required authentication and the endpoints
+// may not. The argument confirmed means that a node has reported that the target requires it.
+func (t *restoreTarget) checkAuth(ctx context.Context, want *backup.Settings, confirmed bool) error {
+	if !want.AuthRequired {
+		return nil
+	}
+	open, rejected := t.probeAuth(ctx)
+	if confirmed && open != "" { // a gateway learns of the change after the nodes
+		pollUntil(ctx, func() bool {
+			open, rejected = t.probeAuth(ctx)
+			return open == ""
+		})
+	}
+	switch {
+	case open != "":
+		return fmt.Errorf("the backed-up cluster required authentication, but %s would serve the keys without it: add users and run 'unkai user require' first", open)
+	case !confirmed && !rejected:
+		return errors.New("the backed-up cluster required authentication, and no endpoint confirms that this cluster does")
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/certs"
+	"unkai/internal/node"
+)
+
+// off closes the side door.
+const off = "off"
+
+// heapBesideCache is how large the Go heap of a disk node may grow beside its
+// quarter of the cache before the collector works harder, in bytes. The record
+// cache is not on that heap.
+const heapBesideCache = 448 << 20
+
+func (o *outside) serveCommand() *cobra.Command {
+	cfg := node.DefaultConfig()
+	logs := defaultLogging
+	maxValue := size(cfg.MaxValue)
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a storage node",
+		Long: "Run a storage node. On SIGTERM or SIGINT, the node finishes the requests it has\n" +
+			"accepted, flushes its data and exits with code 0. A second signal exits\n" +
+			"immediately.\n\n" +
+			"You can also set each flag with an environment variable (UNKAI_MAX_VALUE for\n" +
+			"--max-value) or in the TOML file given by --config (max-value = \"4MiB\"). Flags\n" +
+			"override variables, and variables override the file. Sizes are in bytes or have\n" +
+			"a unit, such as 512k, 64MiB or 1GB (all powers of 1024).",
+		Example: "  # A durable node for local clients, with its data in ./unkai-data\n" +
+			"  unkai serve\n\n" +
+			"  # A dedicated data directory and a larger read cache\n" +
+			"  unkai serve --data /var/lib/unkai --cache 4GiB\n\n" +
+			"  # An in-memory node: faster, but empty after a restart\n" +
+			"  unkai serve --store memory --memory 8GiB\n\n" +
+			"  # Join the cluster of an existing node\n" +
+			"  unkai serve --data /var/lib/unkai2 --join 10.0.0.1:11011 --peer 10.0.0.2:11011\n\n" +
+			"  # Create a cluster: run the same command on three machines, in any order\n" +
+			"  unkai serve --peer :11011 --join db1:11011,db2:11011,db3:11011 --expect 3\n\n" +
+			"  # Read settings from the environment or from a file\n" +
+			"  UNKAI_STORE=memory UNKAI_MEMORY=8GiB unkai serve\n" +
+			"  unkai serve --config /etc/unkai.toml",
+		Args: cobra.NoArgs,
+	}
+	f := cmd.Flags()
+	f.SortFlags = false
+	f.String(configFlag, "", "TOML configuration file")
+	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
+	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
+	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
+	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
+	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
+	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
+	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
+	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
+	serveTLS(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
+	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
+	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
+	offer(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
+	f.BoolVar(&cfg.Restored, "restored", false, "skip the check that the data directory is current. Use it for one start, on every remaining node, "+
+		"and only if no node with newer data will ever return. Writes missing from these directories are lost")
+	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
+	offer(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
+	offer(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
+	f.Var((*size)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
+	f.Var((*size)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
+	f.Var(&maxValue, "max-value", "maximum size of a value")
+	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
+	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
+	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time to respond to an operation")
+	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
+	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
+	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
+	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
+	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal and JSON otherwise", "auto", "text", "json")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		from, err := settle(f, o.env)
+		if err != nil {
+			return usageError{err}
+		}
+		cfg.MaxValue = int(maxValue)
+		if cfg.HTTP == off {
+			cfg.HTTP = ""
+		}
+		if err := cfg.Validate(); err != nil {
+			return usageError{from.blame(err)}
+		}
+		log, err := logs.open(o.err, o.terminal)
+		if err != nil {
+			return usageError{fmt.Errorf("log-level: %w", err)}
+		}
+		cfg.Log, cfg.Version = log, version
+		if err := ownFileLimit.raise(filesNeeded(&cfg)); err != nil {
+			return err
+		}
+		cfg.MaxGateways = ownFileLimit.spare(filesNeeded(&cfg), cfg.MaxGateways)
+		file := configPath(f, o.env)
+		if file == "" {
+			file = "none"
+		}
+		log.Info("starting", "version", thisBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
+		warn(log, &cfg)
+		if own, _ := o.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && own == "" {
+			debug.SetMemoryLimit(cfg.CacheBytes/4 + heapBesideCache)
+		}
+		return o.serve(log, func(ctx context.Context) (running, error) { return o.start(ctx, cfg) }, func(n running) {
+			warnOpen(log, &cfg, n)
+			o.greet(n, &cfg.TLS, logs.forPeople(o.terminal), log)
+		})
+	}
+	return cmd
+}
+
+// warn says what the settings give up.
+func warn(log *slog.Logger, cfg *node.Config) {
+	switch {
+	case cfg.Store == node.StoreMemory:
+		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.MemoryBytes).String(),
+			"hint", "use --store disk with a new data directory to keep data across restarts")
+	case cfg.Sync == "interval":
+		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
+			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
+	case cfg.Sync == "off":
+		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
+			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
+	}
+	if !loopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
+		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
+			"hint", "set --peer-key, or require peer certificates with --tls-ca")
+	}
+}
+
+// warnOpen says who may do everything.
+func warnOpen(log *slog.Logger, cfg *node.Config, n running) {
+	if own, ok := n.(interface{ AuthRequired() bool }); ok && own.AuthRequired() {
+		return
+	}
+	const closes = "run 'unkai user add' and then 'unkai user require'"
+	if !loopback(cfg.Listen) {
+		log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", cfg.Listen, "hint", closes)
+	}
+	if cfg.HTTP != "" && !loopback(cfg.HTTP) {
+		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)
+	}
+}

@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+)
+
+func (o *outside) upgradeCommand() *cobra.Command {
+	upgrade := o.asking(&cobra.Command{
+		Use:   "upgrade",
+		Short: "Show or finish a rolling upgrade",
+		Long: "Show the release of each node and the remaining steps of a rolling upgrade.\n\n" +
+			"Nodes of this release and the previous one work in one cluster. To upgrade,\n" +
+			"restart the nodes one at a time with the new binary. You can roll back the same\n" +
+			"way until you run 'unkai upgrade finish'.",
+		Example: "  unkai upgrade\n  unkai upgrade finish",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		var u api.UpgradeStatus
+		body, err := page(ctx, address, "/v1/upgrade", &u)
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			return o.print("%s", body)
+		}
+		return o.print("%s", describeUpgrade(&u))
+	})
+	upgrade.AddCommand(o.finishCommand())
+	return upgrade
+}
+
+func (o *outside) finishCommand() *cobra.Command {
+	var yes bool
+	cmd := o.askingFor(0, &cobra.Command{
+		Use:   "finish",
+		Short: "Finish an upgrade, which prevents a rollback",
+		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +
+			"roll back. The cluster may then use formats that the earlier release cannot\n" +
+			"read. A node of that release can no longer join the cluster or open its data\n" +
+			"directories.\n\n" +
+			"The exit code is 3 if a node is unreachable or still runs the earlier release.",
+		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		if asJSON && !yes {
+			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
+		}
+		var u api.UpgradeStatus
+		if _, err := o.within(ctx, address, "/v1/upgrade", &u); err != nil {
+			return err
+		}
+		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
+		if !asJSON && (!ready || !yes) {
+			if err := o.print("%s", describeUpgrade(&u)); err != nil {
+				return err
+			}
+		}
+		if ready && !yes {
+			if err := o.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
+				return err
+			}
+		}
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		var after api.UpgradeStatus
+		body, err := post(ctx, address, "/v1/upgrade", api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}, &after)
+		switch {
+		case err != nil:
+			return err
+		case asJSON:
+			return o.print("%s", body)
+		case u.FeatureLevel == u.NextLevel:
+			return nil // as was said
+		}
+		return o.print("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
+	})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// describeUpgrade says what the nodes run, and what is to be done next.
+func describeUpgrade(u *api.UpgradeStatus) string {
+	t := newTable()
+	t.row("NODE", "PEER", "RELEASE")
+	old := 0
+	for _, n := range u.Nodes {
+		release := n.Version
+		switch {
+		case n.FeatureLevel == 0:
+			release = "unreachable"
+		case n.FeatureLevel < u.NextLevel:
+			release = strings.TrimSpace("earlier " + n.Version)
+			old++
+		}
+		t.row(n.Node, n.Peer, release)
+	}
+	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
+	switch missing := u.Blockers(); {
+	case len(missing) > 0 && old > 0:
+		next = fmt.Sprintf("%d of %d nodes run an earlier release: restart them one at a time with the new\n"+
+			"binary. You can roll back the same way", old, len(u.Nodes))
+	case len(missing) > 0:
+		next = strings.Join(missing, "\n")
+	case u.FeatureLevel == u.NextLevel:
+		next = "no upgrade is pending"
+	}
+	return fmt.Sprintf("%s\n%s\n", t, next)
+}

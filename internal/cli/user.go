@@ -1,0 +1,299 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+)
+
+const usersPage = "/v1/users"
+
+func (o *outside) userCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "user",
+		Short: "Manage users, permissions and authentication",
+		Long: `A user has a name, a password or client certificate, and permissions. Until you
+run 'unkai user require', clients that do not log in have all permissions. See
+docs/SECURITY.md for how clients log in.`,
+		Example: `  unkai user add ops --can operate,read,write --save ops.login
+  unkai user add app --can read,write --prefix cart: --save app.login
+  unkai user require`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(
+		o.addUserCommand(), o.allowCommand(), o.passwordCommand(), o.listUsersCommand(), o.removeUserCommand(), o.requireCommand(), o.openCommand(),
+	)
+	return cmd
+}
+
+const permissionsHelp = "permissions: read, write, monitor, operate\n(operate changes the cluster and its users)"
+
+// rejectEmptyFlags rejects a flag such as --prefix "$UNSET", which would otherwise mean its default.
+func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := cmd.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "[]") {
+			return usageError{fmt.Errorf("%s: the value is empty", name)}
+		}
+	}
+	return nil
+}
+
+func (o *outside) addUserCommand() *cobra.Command {
+	w := api.UserRequest{Action: "add"}
+	var password passwordFlags
+	var certificate bool
+	cmd := &cobra.Command{
+		Use:   "add NAME",
+		Short: "Add a user and print its password",
+		Long: `Add a user and print NAME:PASSWORD, the format of a --login file. The password
+is generated on this machine. The cluster stores only its bcrypt hash.
+
+With --save the login goes to a private file instead, and the command is safe to
+repeat. A shell redirection is not: it empties the file before the command runs.`,
+		Example: "  unkai user add app --can read,write --prefix cart: --save app.login\n  unkai user add prometheus --can monitor --save prometheus.login",
+		Args:    cobra.ExactArgs(1),
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) (err error) {
+		w.Name = args[0]
+		if err := rejectEmptyFlags(cmd, "can", "prefix", "password-file", "save"); err != nil {
+			return err
+		}
+		switch {
+		case !certificate:
+			err = o.setPassword(ctx, address, asJSON, &w, password)
+		case password != passwordFlags{}:
+			return usageError{errors.New("certificate: cannot be combined with --password-file or --save")}
+		default:
+			var all *api.Users
+			if all, err = o.changeUsers(ctx, address, &w); err == nil && asJSON {
+				err = o.printJSON(all)
+			}
+		}
+		if err == nil && !cmd.Flags().Changed("can") {
+			o.complain("No --can was given, so %s has the permissions %s.\n", w.Name, strings.Join(w.Permissions, ","))
+		}
+		return err
+	})
+	cmd.Flags().StringSliceVar(&w.Permissions, "can", []string{"read", "write"}, permissionsHelp)
+	cmd.Flags().StringSliceVar(&w.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
+	password.register(cmd)
+	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
+	return cmd
+}
+
+func (o *outside) passwordCommand() *cobra.Command {
+	var password passwordFlags
+	cmd := &cobra.Command{
+		Use:   "passwd NAME",
+		Short: "Change a user's password and print it",
+		Long: `Change a user's password and print NAME:PASSWORD. Clients that logged in with
+the old password must log in again. To rotate a password without downtime, add a
+second user, switch the application to it, and remove the first.
+
+If you lose the operator's password, use the file "login" in a node's data
+directory with --login. Only that node accepts it.`,
+		Example: "  unkai user passwd app --save app.login\n  unkai user passwd ops --login /var/lib/unkai/login",
+		Args:    cobra.ExactArgs(1),
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		if err := rejectEmptyFlags(cmd, "password-file", "save"); err != nil {
+			return err
+		}
+		return o.setPassword(ctx, address, asJSON, &api.UserRequest{Action: "password", Name: args[0]}, password)
+	})
+	password.register(cmd)
+	return cmd
+}
+
+func (o *outside) allowCommand() *cobra.Command {
+	var can, prefixes []string
+	var allKeys bool
+	cmd := &cobra.Command{
+		Use:   "allow NAME",
+		Short: "Change a user's permissions",
+		Long: `Change a user's permissions, key prefixes or both. Each flag replaces the
+current setting. A setting that is not on the command line stays unchanged. The
+change also applies to open connections.`,
+		Example: "  unkai user allow app --can read\n  unkai user allow app --prefix cart:,stock:\n  unkai user allow app --all-keys",
+		Args:    cobra.ExactArgs(1),
+	}
+	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		// The environment is ignored: UNKAI_PREFIX may be set for a gateway.
+		given := cmd.Flags().Changed
+		allKeys = allKeys && given("all-keys")
+		if err := rejectEmptyFlags(cmd, "can", "prefix"); err != nil {
+			return err
+		}
+		switch {
+		case allKeys && given("prefix"):
+			return usageError{errors.New("all-keys: cannot be combined with --prefix")}
+		case !allKeys && !given("prefix") && !given("can"):
+			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
+		}
+		// Nodes of earlier releases reset an omitted field, so the request always has both.
+		user, err := fetchUser(ctx, address, args[0])
+		if err != nil {
+			return err
+		}
+		w := api.UserRequest{Action: "allow", Name: user.Name, Permissions: user.Permissions, Prefixes: user.Prefixes}
+		if given("can") {
+			w.Permissions = can
+		}
+		if given("prefix") {
+			w.Prefixes = prefixes
+		} else if allKeys {
+			w.Prefixes = []string{}
+		}
+		return o.showUsers(ctx, address, asJSON, &w)
+	})
+	cmd.Flags().StringSliceVar(&can, "can", nil, permissionsHelp)
+	cmd.Flags().StringSliceVar(&prefixes, "prefix", nil, "limit read and write to keys with these prefixes")
+	cmd.Flags().BoolVar(&allKeys, "all-keys", false, "give access to all keys instead of only to some prefixes")
+	return cmd
+}
+
+// fetchUser fetches one user from a node.
+func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
+	var all api.Users
+	if _, err := page(ctx, address, usersPage, &all); err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
+	if i < 0 {
+		return nil, usageError{fmt.Errorf("%q: there is no such user", name)}
+	}
+	return &all.Users[i], nil
+}
+
+func (o *outside) removeUserCommand() *cobra.Command {
+	return o.askingFor(changeTimeout, &cobra.Command{
+		Use:     "remove NAME",
+		Short:   "Remove a user",
+		Long:    "Remove a user. Its open connections lose all permissions.",
+		Example: "  unkai user remove app",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "remove", Name: args[0]})
+	})
+}
+
+func (o *outside) requireCommand() *cobra.Command {
+	yes := false
+	cmd := o.askingFor(0, &cobra.Command{
+		Use:   "require",
+		Short: "Require clients to authenticate",
+		Long: `Reject memcached and HTTP clients that do not authenticate. Only /healthz and
+/readyz stay open. Afterwards, unkai commands need --login.
+
+This does not protect the peer port. Start nodes with --peer-key or --tls-ca.
+
+The exit code is 3 if no user has both a password and the operate permission.`,
+		Example: "  unkai user require",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		if !yes {
+			if err := o.confirm("Reject all clients that do not authenticate?"); err != nil {
+				return err
+			}
+		}
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "require"})
+	})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
+	return cmd
+}
+
+func (o *outside) openCommand() *cobra.Command {
+	return o.askingFor(changeTimeout, &cobra.Command{
+		Use:     "open",
+		Short:   "Stop requiring authentication",
+		Long:    "Undo 'unkai user require'. Clients that do not log in have all permissions.",
+		Example: "  unkai user open",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "open"})
+	})
+}
+
+func (o *outside) listUsersCommand() *cobra.Command {
+	return o.asking(&cobra.Command{
+		Use:     "list",
+		Short:   "List users and their permissions",
+		Long:    "List the users, their permissions, and whether anonymous clients are accepted.",
+		Example: "  unkai user list",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+		var all api.Users
+		body, err := page(ctx, address, usersPage, &all)
+		if err != nil {
+			return err
+		}
+		o.warnOpenPeerPort(&all)
+		if asJSON {
+			return o.print("%s", body)
+		}
+		return o.print("%s", describeUsers(&all))
+	})
+}
+
+// changeUsers applies a change and warns if permissions can still be bypassed.
+func (o *outside) changeUsers(ctx context.Context, address string, w *api.UserRequest) (*api.Users, error) {
+	all := &api.Users{}
+	if _, err := post(ctx, address, usersPage, w, all); err != nil {
+		return nil, err
+	}
+	if !all.AuthRequired && w.Action != "open" && len(all.Users) > 0 {
+		o.complain("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
+	}
+	if w.Action == "require" {
+		o.warnOpenPeerPort(all)
+	}
+	return all, nil
+}
+
+func (o *outside) warnOpenPeerPort(all *api.Users) {
+	if all.AuthRequired && all.OpenPeerPort {
+		o.complain(`Warning: nodes do not authenticate each other. Any process that can reach a
+peer port can join as a node or gateway and read or change all keys. Restart
+all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
+`)
+	}
+}
+
+func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w *api.UserRequest) error {
+	all, err := o.changeUsers(ctx, address, w)
+	switch {
+	case err != nil:
+		return err
+	case asJSON:
+		return o.printJSON(all)
+	}
+	return o.print("%s", describeUsers(all))
+}
+
+func describeUsers(all *api.Users) string {
+	t := newTable()
+	t.row("USER", "PERMISSIONS", "KEYS", "LOGIN")
+	for _, u := range all.Users {
+		keys, by := strings.Join(u.Prefixes, " "), "password"
+		if len(u.Prefixes) == 0 {
+			keys = "all"
+		}
+		if !u.HasPassword {
+			by = "certificate"
+		}
+		t.row(u.Name, strings.Join(u.Permissions, ","), keys, by)
+	}
+	if !all.AuthRequired {
+		t.row("(anonymous)", "all", "all", "-")
+	}
+	return t.String()
+}

@@ -1,0 +1,181 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/node"
+	"unkai/internal/verify"
+)
+
+// maxVerifyClients keeps the judge's work within minutes.
+const maxVerifyClients = 64
+
+func (o *outside) verifyCommand() *cobra.Command {
+	cfg := verify.Config{Duration: 10 * time.Second, Clients: 12, Timeout: 5 * time.Second}
+	var asJSON bool
+	var namespace string
+	report := "unkai-verify.html"
+	cmd := &cobra.Command{
+		Use:   "verify",
+		Short: "Test a running cluster's consistency guarantees",
+		Long: "Run a mix of operations from concurrent clients against a cluster, and check\n" +
+			"that the history is linearizable: each operation must appear to take effect at\n" +
+			"one instant between its request and its response. During the run, you can kill\n" +
+			"or pause nodes and partition the network.\n\n" +
+			"Rejected operations and operations with an unknown outcome are not violations.\n" +
+			"The test keys start with unkai-verify- and a random number, and are deleted at\n" +
+			"the end.\n\n" +
+			"The exit code is 0 if the history is linearizable. Otherwise it is 1, and the\n" +
+			"command writes an HTML report of the violation (--report).\n\n" +
+			"With --namespace PREFIX ('' for keys without a namespace), the command checks\n" +
+			"always-writable (eventually consistent) keys instead. Clients update shopping\n" +
+			"carts through the --http addresses, and increment counters through --endpoints\n" +
+			"if you set it. Restore all nodes and the network when the run ends. The check\n" +
+			"fails with exit code 1 unless:\n" +
+			"  - all nodes return the same values within 30 seconds,\n" +
+			"  - every acknowledged write is present, or was replaced by a client that had\n" +
+			"    read it, and\n" +
+			"  - no replaced or deleted value has reappeared.",
+		Example: "  unkai verify\n" +
+			"  unkai verify --endpoints 10.0.0.1:11211,10.0.0.2:11211 --duration 1m\n" +
+			"  unkai verify --namespace cart: --http 10.0.0.1:11080,10.0.0.2:11080",
+		Args: cobra.NoArgs,
+	}
+	f := cmd.Flags()
+	f.SortFlags = false
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test")
+	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
+	f.StringSliceVar(&cfg.HTTPAddrs, "http", []string{node.DefaultConfig().HTTP}, "HTTP addresses of the nodes to test, with --namespace")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
+	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "total number of concurrent clients")
+	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
+	f.Uint64Var(&cfg.Seed, "seed", 0, "random seed for the operations; 0 picks a new seed")
+	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
+	f.BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		given, err := settle(f, o.env)
+		if err != nil {
+			return usageError{err}
+		}
+		switch {
+		case cfg.Duration <= 0 || cfg.Timeout <= 0:
+			return usageError{errors.New("--duration and --timeout must be greater than 0")}
+		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
+			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
+		}
+		if err := checkAddresses("endpoints", node.DefaultConfig().Listen, cfg.Endpoints...); err != nil {
+			return err
+		}
+		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
+			return err
+		}
+		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
+			return err
+		}
+		if cfg.AddCredentials, err = httpLogin(cmd.Context(), cfg.HTTPAddrs); err != nil {
+			return err
+		}
+		if cfg.Seed == 0 {
+			cfg.Seed = rand.Uint64()
+		}
+		if given["namespace"] != "" {
+			if given["endpoints"] == "" {
+				cfg.Endpoints = nil
+			}
+			return o.verifyNamespace(cmd.Context(), cfg, namespace, asJSON)
+		}
+		return hungUp(o.verify(cmd.Context(), cfg, report, asJSON), cfg.TLS)
+	}
+	return o.introduced(cmd)
+}
+
+// verified is the JSON of a verification.
+type verified struct {
+	verify.Counts
+	Linearizable bool   `json:"linearizable"`
+	Undecided    bool   `json:"undecided"` // the judge ran out of time
+	Seed         uint64 `json:"seed"`
+	Report       string `json:"report,omitempty"`
+}
+
+// verifying is a context that ends with a signal, to judge what there is so far. It has cfg
+// tell how far it is, and its keys begin with a name of their own.
+func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool) (context.Context, func()) {
+	signals, unheard := o.signals()
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		select {
+		case <-signals:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
+	if o.terminal && !asJSON {
+		cfg.OnProgress = func(c verify.Counts) {
+			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
+		}
+	}
+	return ctx, func() { cancel(); unheard() }
+}
+
+func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, asJSON bool) error {
+	ctx, release := o.verifying(ctx, &cfg, asJSON)
+	defer release()
+	r, err := verify.Run(ctx, cfg)
+	if cfg.OnProgress != nil {
+		o.complain("\n")
+	}
+	if r.CleanupErr != nil {
+		o.hint("%v", r.CleanupErr)
+	}
+	if err != nil {
+		return err
+	}
+	out := verified{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
+	if !r.Result.Linearizable && !r.Result.TimedOut {
+		if err := draw(r, report); err != nil {
+			return err
+		}
+		out.Report = report
+	}
+	if asJSON {
+		b, err := json.MarshalIndent(out, "", "  ")
+		if err != nil {
+			return fmt.Errorf("encode the result: %w", err)
+		}
+		if err := o.print("%s\n", b); err != nil {
+			return err
+		}
+	} else if err := o.print("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
+		return err
+	}
+	switch {
+	case r.Result.Linearizable && !asJSON:
+		return o.print("linearizable: one order of the operations explains every response\n")
+	case r.Result.Linearizable:
+		return nil
+	case r.Result.TimedOut:
+		return errors.New("the linearizability check timed out; use fewer --clients or a shorter --duration")
+	}
+	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace", report)
+}
+
+func draw(r verify.Report, path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
+	}
+	if err := errors.Join(r.Result.WriteHTML(f), f.Close()); err != nil {
+		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
+	}
+	return nil
+}

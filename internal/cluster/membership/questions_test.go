@@ -1,0 +1,64 @@
+package membership
+
+import (
+	"encoding/json"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+)
+
+// A node joins for itself, and changes no other one's weight.
+func TestNobodyJoinsForAnother(t *testing.T) {
+	question, err := json.Marshal(joinQuestion{Node: topology.Node{ID: 2, Weight: 9}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := (&Membership{}).onJoin(3, question); err == nil || !strings.Contains(err.Error(), "join request for another node") {
+		t.Error(err)
+	}
+	if _, err := (&Membership{}).onJoin(2, question); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
+		t.Error(err)
+	}
+}
+
+// Gateways reach a node before it is a member.
+func TestANodeThatStartsFlushesNothing(t *testing.T) {
+	if err := (&Membership{}).Flush(0); !errors.Is(err, errNoMember) {
+		t.Error(err)
+	}
+}
+
+// Nodes of the first release understand these messages, and send them.
+func TestMessagesAreThoseOfTheFirstRelease(t *testing.T) {
+	serves := true
+	for name, c := range map[string]struct {
+		text  string
+		value any
+		again any
+	}{
+		heartbeatName: {
+			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4}`,
+			&heartbeat{
+				Epoch: 5, AddressBook: map[string]datadir.Address{"00000000000000a1": {Peer: "127.0.0.1:1", AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: &serves,
+				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
+			}, &heartbeat{},
+		},
+		joinName: {
+			`{"node":{"id":161,"incarnation":0,"seat":0,"state":"recognised","weight":2,"zone":"z"},"reborn":true}`,
+			&joinQuestion{Node: topology.Node{ID: 161, Weight: 2, Zone: "z"}, Rejoin: true}, &joinQuestion{},
+		},
+	} {
+		text, err := json.Marshal(c.value)
+		if err != nil || string(text) != c.text {
+			t.Errorf("%s: %s, want %s (%v)", name, text, c.text, err)
+		}
+		if err := json.Unmarshal([]byte(c.text), c.again); err != nil || !reflect.DeepEqual(c.again, c.value) {
+			t.Errorf("%s: %+v, want %+v (%v)", name, c.again, c.value, err)
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai/internal/peer"
+)
+
+const (
+	probeEvery  = 30 * time.Second
+	foreignHint = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
+)
+
+// probeJoinAddresses looks for --join addresses of another cluster, which the gateway might choose
+// at its next start. It ends when every address has answered as a node of the current cluster.
+func (f *Watcher) probeJoinAddresses(ctx context.Context) {
+	select {
+	case <-f.first:
+	case <-ctx.Done():
+		return
+	}
+	for pending := f.cfg.Join; len(pending) > 0 && ctx.Err() == nil; sleep(ctx, probeEvery) {
+		errs := peer.FanOut(ctx, pending, findLimit, func(ctx context.Context, addr string) error {
+			_, err := f.cfg.Network.Discover(ctx, addr)
+			return err
+		})
+		var failed, foreign []string
+		for i, err := range errs {
+			if err != nil {
+				failed = append(failed, pending[i])
+			}
+			if errors.Is(err, peer.ErrOtherCluster) {
+				foreign = append(foreign, pending[i])
+			}
+		}
+		if len(foreign) > 0 && !slices.Equal(foreign, f.ForeignAddresses()) {
+			f.cfg.Log.Error("a --join address belongs to another cluster", "addresses", strings.Join(foreign, ", "), "hint", foreignHint)
+		}
+		f.foreign.Store(&foreign)
+		pending = failed
+	}
+}
+
+// ForeignAddresses returns the --join addresses at which a node of another cluster answers.
+func (f *Watcher) ForeignAddresses() []string {
+	if addresses := f.foreign.Load(); addresses != nil {
+		return *addresses
+	}
+	return nil
+}
+
+// Problem describes what is wrong with the --join addresses, or returns "".
+func (f *Watcher) Problem() string {
+	addresses := f.ForeignAddresses()
+	if len(addresses) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("--join leads to another cluster at %s: %s", strings.Join(addresses, ", "), foreignHint)
+}

@@ -1,0 +1,304 @@
+package eventual
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/store/memory"
+)
+
+// cluster is some nodes without a network. Those of different sides do not reach each other.
+type cluster struct {
+	top   *topology.Topology
+	nodes []*node
+	side  []atomic.Int32 // by node
+}
+
+type node struct {
+	*Coordinator
+	id    unkai.NodeID
+	slow  time.Duration // until its answers come
+	store *memory.Engine
+}
+
+var errCut = errors.New("cut off")
+
+// newCluster has so many nodes, of which three hold each key. R and W are those of most keys.
+func newCluster(t *testing.T, size, r, w int) *cluster {
+	t.Helper()
+	top := topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	var ids []unkai.NodeID
+	for id := unkai.NodeID(2); int(id) <= size; id++ {
+		var err error
+		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, id)
+	}
+	top, err := top.Attach(ids...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		var all []unkai.Bucket
+		for b := range top.Buckets {
+			all = append(all, unkai.Bucket(b))
+		}
+		top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
+		top = top.AdvanceMigrations(nil, all, 1<<16, nil)
+	}
+	if top, err = top.RaiseFeatureLevel(topology.MaxFeatureLevel); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range "abcdefghijklmnopqrstuvwxyz" {
+		if c == 's' {
+			continue // for strong keys
+		}
+		if top, err = top.SetNamespace([]byte(string(c)), r, w, now()); err != nil {
+			t.Fatal(err)
+		}
+		if top.ChangingNamespace() == nil {
+			continue
+		}
+		var counts []topology.KeyCount
+		for _, n := range top.Nodes {
+			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
+		}
+		if top, err = top.CommitModeChange(counts); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	c := &cluster{top: &top, side: make([]atomic.Int32, size)}
+	for i := range size {
+		c.nodes = append(c.nodes, c.open(t, unkai.NodeID(i+1)))
+	}
+	return c
+}
+
+func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
+	t.Helper()
+	n := &node{id: id}
+	topology := func() *topology.Topology { return c.top }
+	engine := func() *memory.Engine {
+		e, err := memory.Open(memory.Config{Buckets: c.top.Buckets})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = e.Close() })
+		return e
+	}
+	n.store = engine()
+	n.Coordinator = New(Config{
+		Self: id, Local: replica.New(n.store, id, topology), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
+		Remote:          func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
+		Alive:           func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
+		OnNewerTopology: func(unkai.NodeID) {},
+		Topology:        topology, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
+		ReserveBallot: func(unkai.Ballot) error { return nil },
+	})
+	if !n.OpenHints() {
+		t.Fatal("no hints")
+	}
+	return n
+}
+
+// now is some decades after the beginning of virtual time: no earlier clock is believed.
+func now() int64 { return time.Now().AddDate(30, 0, 0).UnixMilli() }
+
+// link is a node as another one reaches it.
+type link struct {
+	*cluster
+	from, to *node
+}
+
+func (l link) ask(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
+	if l.side[l.from.id-1].Load() != l.side[l.to.id-1].Load() {
+		c.Status, c.Err = replica.Failed, errCut
+		return true
+	}
+	s := replica.Server{Replica: l.to.cfg.Local, Hints: l.to.Hints}
+	if l.to.slow == 0 {
+		return do(s.ReplicaOrHints(c.Bucket), c)
+	}
+	// What it is sent is its own: the caller may go on meanwhile.
+	known := replica.CausalArgs{Record: c.Causal.Record, Reason: c.Causal.Reason, Watermark: c.Causal.Watermark}
+	known.Record.Item.Value, known.Record.CausalMeta = bytes.Clone(known.Record.Item.Value), bytes.Clone(known.Record.CausalMeta)
+	mine := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Causal: &known}
+	time.AfterFunc(l.to.slow, func() {
+		do(s.ReplicaOrHints(c.Bucket), &mine)
+		c.Status, c.Err, c.Found, c.Causal.Watermark = mine.Status, mine.Err, mine.Found, known.Watermark
+		c.Done.OnCallDone(c)
+	})
+	return false
+}
+
+func (l link) Merge(c *replica.Call) bool { return l.ask(c, (*replica.Local).Merge) }
+func (l link) Fetch(c *replica.Call) bool { return l.ask(c, (*replica.Local).Fetch) }
+
+// cut makes two sides, one of them these nodes.
+func (c *cluster) cut(ids ...unkai.NodeID) {
+	for i := range c.side {
+		on := int32(0)
+		if slices.Contains(ids, unkai.NodeID(i+1)) {
+			on = 1
+		}
+		c.side[i].Store(on)
+	}
+}
+
+// first is who coordinates a key for those on a side.
+func (c *cluster) first(key string, side int) *node {
+	b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
+	here := func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) == side }
+	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.Fallbacks(b, 1, here)) {
+		if here(id) {
+			return c.nodes[id-1]
+		}
+	}
+	return nil
+}
+
+// do has the key's coordinator on a side do something.
+func (c *cluster) do(t *testing.T, side int, op unkai.Op) unkai.Result {
+	t.Helper()
+	b := unkai.Batch{Ops: []unkai.Op{op}}
+	c.first(string(op.Key), side).Do(&b)
+	if err := b.Results[0].Err; err != nil {
+		t.Errorf("%v %s: %v", op.Kind, op.Key, err)
+	}
+	return b.Results[0]
+}
+
+func (c *cluster) set(t *testing.T, side int, key, value string) {
+	t.Helper()
+	if r := c.do(t, side, unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}); r.Status != unkai.OK {
+		t.Errorf("set %s: %v", key, r.Status)
+	}
+}
+
+func (c *cluster) get(t *testing.T, side int, key string) string {
+	t.Helper()
+	r := c.do(t, side, unkai.Op{Key: []byte(key)})
+	if r.Status == unkai.Miss {
+		return "(none)"
+	}
+	return string(r.Item.Value)
+}
+
+func (c *cluster) count(t *testing.T, side int, key string, delta uint64) uint64 {
+	t.Helper()
+	r := c.do(t, side, unkai.Op{Kind: unkai.Increment, Key: []byte(key), Delta: delta})
+	if r.Status != unkai.OK {
+		t.Errorf("incr %s: %v", key, r.Status)
+	}
+	return r.Number
+}
+
+// siblings are the values that stand beside each other at a node.
+func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
+	t.Helper()
+	h := c.top.Space().Hash([]byte(key))
+	f, _, err := n.cfg.Local.Get(c.top.Space().Bucket(h), h, []byte(key), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	known, err := replica.DecodeCausal(&f.Record)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, it := range known.Siblings(nil, c.top.FlushEpoch) {
+		out = append(out, string(it.Value))
+	}
+	slices.Sort(out)
+	return out
+}
+
+// heal ends a partition, and makes the replicas of some keys equal.
+func (c *cluster) heal(t *testing.T, keys ...string) {
+	t.Helper()
+	c.cut()
+	for _, n := range c.nodes {
+		n.HandOffHints(t.Context())
+	}
+	for _, key := range keys {
+		if err := c.first(key, 0).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
+			t.Error(err)
+		}
+		b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
+		var all []string
+		for _, id := range c.top.Route(b).Members {
+			all = append(all, fmt.Sprint(c.siblings(t, c.nodes[id-1], key)))
+		}
+		if slices.Sort(all); all[0] != all[len(all)-1] {
+			t.Errorf("replicas of %s differ: %v", key, all)
+		}
+	}
+}
+
+// repair does what the repairer does on a side: it makes the replicas of these keys equal,
+// and tells the coordinators that.
+func (c *cluster) repair(t *testing.T, side int, keys []string) {
+	t.Helper()
+	began := make([]uint64, len(c.nodes))
+	for i, n := range c.nodes {
+		began[i] = n.Timestamp()
+	}
+	for _, key := range keys {
+		if err := c.first(key, side).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
+			t.Error(err)
+		}
+	}
+	for b := range c.top.Buckets {
+		route := c.top.Route(unkai.Bucket(b))
+		for _, id := range route.Members {
+			if int(c.side[id-1].Load()) == side {
+				c.nodes[id-1].OnBucketEqual(unkai.Bucket(b), route.Epoch, began[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
+				break
+			}
+		}
+	}
+}
+
+// RequestPromise and SetWatermark implement Members.
+func (c *cluster) RequestPromise(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) (PromiseResponse, error) {
+	return c.nodes[to-1].HandlePromise(ctx, p)
+}
+
+func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *WatermarkRequest) error {
+	return c.nodes[to-1].HandleWatermark(p)
+}
+
+// sweep has all nodes remove what nobody can see any more.
+func (c *cluster) sweep(t *testing.T) {
+	t.Helper()
+	for _, n := range c.nodes {
+		s := replica.Sweeper{
+			Replica: n.cfg.Local, Now: n.cfg.Now, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+			Expire: func(keys [][]byte) {
+				var b unkai.Batch
+				for _, k := range keys {
+					b.Add().Key = k
+				}
+				n.Do(&b)
+			},
+		}
+		for b := range c.top.Buckets {
+			if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+}

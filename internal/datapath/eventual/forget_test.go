@@ -1,0 +1,105 @@
+package eventual
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// Deleted and expired keys leave nothing behind, and what comes late does not bring them back.
+func TestDeletesAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, 1, 1)
+		var keys []string
+		late := map[string]store.Record{} // copies on their way, from before the delete
+		for i := range 40 {
+			key := fmt.Sprint("key", i)
+			keys = append(keys, key)
+			op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte("value")}
+			if i%2 == 1 {
+				op.Expiry = now() + time.Minute.Milliseconds()
+			}
+			c.do(t, 0, op)
+			late[key] = c.record(t, c.first(key, 0), key)
+			if i%2 == 0 {
+				c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+			}
+		}
+		time.Sleep(2 * time.Minute)
+		for range 3 {
+			c.sweep(t)
+			for _, n := range c.nodes {
+				n.HandOffHints(t.Context())
+			}
+			for _, n := range c.nodes {
+				n.AdvanceWatermarks(t.Context(), c)
+			}
+			c.repair(t, 0, keys)
+			time.Sleep(10 * time.Second)
+		}
+		for _, n := range c.nodes {
+			n.AdvanceWatermarks(t.Context(), c)
+		}
+		c.sweep(t)
+		for _, n := range c.nodes {
+			if s := n.store.Stats(); s.Items+s.Tombstones > 0 {
+				t.Errorf("node %v keeps %+v", n.id, s)
+			}
+		}
+		for key, rec := range late {
+			h := c.top.Space().Hash([]byte(key))
+			b := c.top.Space().Bucket(h)
+			for how := replica.MergeWrite; how <= replica.MergeRepair; how++ {
+				call := replica.Call{
+					Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte(key),
+					Causal: &replica.CausalArgs{Record: rec, Reason: how},
+				}
+				c.first(key, 0).cfg.Local.Merge(&call)
+			}
+			if got := c.get(t, 0, key); got != "(none)" {
+				t.Errorf("%s came back: %q", key, got)
+			}
+		}
+	})
+}
+
+// A node that is away may still bring what was deleted, so nothing is forgotten.
+func TestDeletesWaitForWhoIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, 1, 1)
+		c.set(t, 0, "key", "value")
+		c.cut(c.first("key", 0).id)
+		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")})
+		for range 5 {
+			time.Sleep(time.Minute)
+			c.sweep(t)
+			for _, n := range c.nodes {
+				n.HandOffHints(t.Context())
+			}
+			for _, n := range c.nodes {
+				n.AdvanceWatermarks(t.Context(), c)
+			}
+			c.repair(t, 0, []string{"key"})
+		}
+		c.heal(t, "key")
+		if got := c.get(t, 0, "key"); got != "(none)" {
+			t.Errorf("it came back: %q", got)
+		}
+	})
+}
+
+// record is what a node holds of a key.
+func (c *cluster) record(t *testing.T, n *node, key string) store.Record {
+	t.Helper()
+	h := c.top.Space().Hash([]byte(key))
+	f, _, err := n.cfg.Local.Get(c.top.Space().Bucket(h), h, []byte(key), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f.Record
+}

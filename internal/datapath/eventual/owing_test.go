@@ -1,0 +1,87 @@
+package eventual_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/nodetest"
+)
+
+// What a node has taken while it was alone is not lost when the others go on without it: it stays a
+// member until it is back and has handed that over.
+func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
+	c := nodetest.New(t, 4, 16)
+	top := *c.Topology.Load()
+	change := func(next topology.Topology, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		top = next
+		c.SetTopology(t, top)
+	}
+	change(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
+	change(top.SetNamespace([]byte("cart:"), 1, 1, 1))
+	var none []topology.KeyCount
+	for _, id := range top.NodeIDs() {
+		none = append(none, topology.KeyCount{Node: id, Epoch: top.Epoch})
+	}
+	change(top.CommitModeChange(none))
+	c.RebuildTrees(t)
+
+	others, alone := c.Nodes[:3], c.Nodes[3]
+	away := func(alone, others bool) {
+		c.Nodes[3].Unreachable.Store(alone)
+		for _, n := range c.Nodes[:3] {
+			n.Unreachable.Store(others)
+		}
+	}
+	away(false, true)
+	var b unkai.Batch
+	for i := range 100 {
+		op := b.Add()
+		op.Kind, op.Key, op.Value = unkai.Set, fmt.Appendf(nil, "cart:%d", i), []byte("alone")
+	}
+	for len(b.Results) < len(b.Ops) {
+		alone.Eventual.Do(&b)
+	}
+	for i := range b.Results {
+		if b.Results[i].Status != unkai.OK {
+			t.Fatalf("%+v", b.Results[i])
+		}
+	}
+
+	away(true, false)
+	change(top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4))
+	var all []unkai.Bucket
+	for b := range unkai.Bucket(top.Buckets) {
+		all = append(all, b)
+	}
+	for _, step := range [][2][]unkai.Bucket{{nil, nil}, {all, nil}, {nil, all}} {
+		change(top.AdvanceMigrations(step[0], step[1], top.Buckets, nil), nil)
+	}
+	next, ok := top.AdvanceJob(nil, 2, 4)
+	if !ok || next.Job != nil || len(next.Nodes) != 4 {
+		t.Fatalf("job %+v, nodes %+v", next.Job, next.Nodes)
+	}
+	change(next, nil)
+
+	away(false, false)
+	for until := time.Now().Add(time.Minute); alone.Eventual.HasHints() || len(c.Migrators[3].DroppedBuckets()) < top.Buckets; {
+		if time.Now().After(until) {
+			t.Fatal("it does not hand over what it has")
+		}
+		c.RunMigrators(t, 20*time.Millisecond)
+		alone.Eventual.HandOffHints(t.Context())
+	}
+	for i := range b.Ops {
+		for _, n := range others {
+			if got := string(c.StoredRecord(t, n, string(b.Ops[i].Key)).Item.Value); got != "alone" {
+				t.Errorf("node %v holds %q of %s", n.ID, got, b.Ops[i].Key)
+			}
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package router
+
+import (
+	"encoding/hex"
+	"errors"
+	"testing"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// Messages between gateways are those of earlier releases, byte for byte.
+func TestMessagesStayAsTheyAre(t *testing.T) {
+	op := unkai.Op{
+		Kind: unkai.Set, Key: []byte("key"), Value: []byte("value"), Flags: 300, CAS: 1 << 40, NewCAS: 5, Delta: 6, Initial: 7,
+		Expiry: -1, VivifyExpiry: 300, Recache: 2, Compare: true, Vivify: true, Retouch: true, RecacheLast: true,
+		Invalidate: true, DropValue: true, Meta: true, NoValue: true, NoBump: true,
+	}
+	if got, want := hex.EncodeToString(appendOp([]byte{wireVersion}, &op, false, 0)), "0102ff03036b65790576616c7565ac0280808080802005060701d80404"; got != want {
+		t.Errorf("an operation is %s, was %s", got, want)
+	}
+	for _, test := range []struct {
+		res  unkai.Result
+		want string
+	}{
+		{unkai.Result{
+			Status: unkai.OK, Item: unkai.Item{Value: []byte("value"), CAS: 1 << 40, Flags: 300, Expiry: -1, Stale: true, Won: true},
+			Size: 5, Number: 6, Accessed: 7, ExpiryBefore: 300, Created: true, Won: true, WonBefore: true, Fetched: true,
+		}, "013f0576616c7565808080808020ac0205060701d804"},
+		{unkai.Result{Status: unkai.InDoubt, Err: errors.New("no")}, "0840026e6f0000000000000000"},
+		{unkai.Result{Status: unkai.Failed, Err: store.ErrFull}, "07c0010d73746f72652069732066756c6c0000000000000000"},
+	} {
+		if got := hex.EncodeToString(appendResult(nil, &test.res, 0)); got != test.want {
+			t.Errorf("a result is %s, was %s", got, test.want)
+		}
+	}
+}

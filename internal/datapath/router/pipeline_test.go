@@ -1,0 +1,120 @@
+package router_test
+
+import (
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+	"unkai/internal/store"
+)
+
+// oneValue is a coordinator of one key. If it is full, it rejects sets and still answers gets.
+type oneValue struct {
+	value string
+	full  bool
+}
+
+func (c *oneValue) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		r := unkai.Result{Status: unkai.OK}
+		switch op := &b.Ops[len(b.Results)]; {
+		case op.Kind == unkai.Get:
+			r.Item = unkai.Item{Value: []byte(c.value), CAS: 1}
+		case c.full:
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(store.ErrFull)}
+		default:
+			c.value = string(op.Value)
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+// servers is a network with one server per node.
+type servers struct {
+	mesh
+	of map[unkai.NodeID]*router.Server
+}
+
+func (s *servers) Call(to unkai.NodeID, c *peer.Call) {
+	s.of[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
+}
+
+// threeAlwaysWritable is three with an always-writable key.
+func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+	t.Helper()
+	three, members := three(t)
+	top, err := three.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	return &top, members
+}
+
+// Each node also rejects the first request, because the router does not know its clock yet.
+func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
+	top, members := threeAlwaysWritable(t)
+	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
+		network := &servers{mesh{alive: members}, map[unkai.NodeID]*router.Server{}}
+		for i, id := range members {
+			network.of[id] = router.NewServer(&oneValue{"old", i < full})
+			t.Cleanup(network.of[id].Close)
+		}
+		g := router.New(router.Config{
+			Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+			Topology: func() *topology.Topology { return top },
+		})
+		b := batch(5) // get, set, get, set, get
+		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
+		b.Ops[3].Kind, b.Ops[3].Value = unkai.Set, []byte("b")
+		g.Do(b)
+		for i, value := range want {
+			if res := b.Results[2*i]; string(res.Item.Value) != value {
+				t.Errorf("%d full replicas: get %d returned %q, %v; want %q", full, i, res.Item.Value, res.Err, value)
+			}
+		}
+	}
+}
+
+// lateOnce is a coordinator that misses the deadline of its first set.
+type lateOnce struct {
+	missed  bool
+	applied []unkai.Kind
+}
+
+func (c *lateOnce) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		r := unkai.Result{Status: unkai.OK}
+		if kind := b.Ops[len(b.Results)].Kind; kind == unkai.Set && !c.missed {
+			c.missed, r = true, unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(coordinator.ErrRequestExpired)}
+		} else {
+			c.applied = append(c.applied, kind)
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+// Repeating the set would erase the increment that the client sent after it.
+func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
+	top, members := threeAlwaysWritable(t)
+	node := new(lateOnce)
+	network := &served{mesh{alive: members}, router.NewServer(node)}
+	defer network.server.Close()
+	g := router.New(router.Config{
+		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+		Topology: func() *topology.Topology { return top },
+	})
+	b := batch(2)
+	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Increment
+	g.Do(b)
+	if len(node.applied) != 1 || b.Results[0].Status != unkai.Failed || b.Results[1].Status != unkai.OK {
+		t.Errorf("applied %v; set has status %d, incr %d", node.applied, b.Results[0].Status, b.Results[1].Status)
+	}
+}

@@ -1,0 +1,259 @@
+package kumofs
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/migrate/records"
+)
+
+// The files in testdata were written by Tokyo Cabinet 1.4.48 of Debian, as three servers of kumofs
+// leave them: with old replicas, deleted keys and free blocks. One has 64-bit offsets, one these
+// and compressed values.
+func servers(t testing.TB) (paths []string) {
+	paths, err := filepath.Glob("testdata/server*.tch")
+	if err != nil || len(paths) != 3 {
+		t.Fatal(paths, err)
+	}
+	return paths
+}
+
+var kept = Options{HasFlags: true, HasExpiry: true}
+
+func read(t testing.TB, o Options, paths ...string) (map[string]records.Record, Counts) {
+	t.Helper()
+	r, err := Open(paths, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := r.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	out := map[string]records.Record{}
+	for {
+		rec, err := r.Read()
+		if errors.Is(err, io.EOF) {
+			return out, r.Counts
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		// What is damaged may keep one file from finding what it still has.
+		if _, twice := out[string(rec.Key)]; twice && r.Counts.CorruptBytes == 0 {
+			t.Errorf("%q is there twice", rec.Key)
+		}
+		out[string(rec.Key)] = *rec
+	}
+}
+
+// latest is what the clients of those servers last knew.
+func latest() map[string]records.Record {
+	out := map[string]records.Record{}
+	for i := range 40 {
+		key := fmt.Sprintf("key:%d", i)
+		if i == 5 {
+			key = "kéy 日\xff"
+		} else if i%13 == 0 || i%4 == 3 {
+			continue // deleted
+		}
+		it := unkai.Item{Value: []byte(fmt.Sprintf("value of %d %s", i, strings.Repeat("x", i*7%50))), Flags: uint32(i % 3)}
+		if i%2 == 0 {
+			it.Expiry = int64(4000000000+i) * 1000
+		}
+		out[key] = records.Record{Key: []byte(key), Item: it}
+	}
+	return out
+}
+
+func TestServersTogether(t *testing.T) {
+	want := latest()
+	got, counts := read(t, kept, servers(t)...)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%d items, want %d: %+v", len(got), len(want), got)
+	}
+	if counts.Deleted != 9 || counts.Superseded == 0 || counts.Mismatched != 0 || counts.CorruptBytes != 0 {
+		t.Errorf("%+v", counts)
+	}
+	prefixed := kept
+	prefixed.Prefix = "key:"
+	got, counts = read(t, prefixed, servers(t)...)
+	if _, ok := got["1"]; !ok || len(got) != len(want)-1 || counts.Mismatched != 3 {
+		t.Errorf("without the prefix %d, %+v", len(got), counts)
+	}
+	got, _ = read(t, Options{}, servers(t)...)
+	if v := got["key:2"].Value; !bytes.HasPrefix(v, []byte("\xee\x6b\x28\x02\x00\x02value of 2 ")) {
+		t.Errorf("as it is kept: %q", v)
+	}
+}
+
+// swapped is a file as Tokyo Cabinet writes it where it does not swap its numbers.
+func swapped(t testing.TB, file []byte) []byte {
+	tb, err := openTable(bytes.NewReader(file), int64(len(file)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := bytes.Clone(file)
+	swap := func(at int64, n int) {
+		for i := range n / 2 {
+			a, b := at+int64(i), at+int64(n-1-i)
+			out[a], out[b] = out[b], out[a]
+		}
+	}
+	for at := int64(40); at < 72; at += 8 {
+		swap(at, 8)
+	}
+	for i := range int64(tb.buckets) {
+		swap(headerSize+i*int64(tb.width()), tb.width())
+	}
+	for at := tb.first; at < tb.end; {
+		b, err := tb.block(&tb.ahead, at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if b.free {
+			swap(at+1, 4)
+		} else {
+			swap(at+2, tb.width())
+			swap(at+2+int64(tb.width()), tb.width())
+			swap(at+2+2*int64(tb.width()), 2)
+		}
+		at += b.size
+	}
+	return out
+}
+
+func TestLittleEndian(t *testing.T) {
+	var paths []string
+	for _, path := range servers(t) {
+		file, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		path = filepath.Join(t.TempDir(), filepath.Base(path))
+		if err := os.WriteFile(path, swapped(t, file), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		paths = append(paths, path)
+	}
+	if got, _ := read(t, kept, paths...); !reflect.DeepEqual(got, latest()) {
+		t.Errorf("%+v", got)
+	}
+}
+
+// One file is damaged somewhere, or ends too early: the others have what it lacks, and what was
+// deleted does not come back.
+func TestDamaged(t *testing.T) {
+	paths := servers(t)
+	file, err := os.ReadFile(paths[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := latest()
+	first := int(binary.BigEndian.Uint64(file[64:]))
+	paths[0] = filepath.Join(t.TempDir(), "damaged.tch")
+	for at := first; at < len(file); at += 197 {
+		for what, damaged := range map[string][]byte{
+			"cut":   file[:at],
+			"holed": append(append(bytes.Clone(file[:at]), make([]byte, min(40, len(file)-at))...), file[min(len(file), at+40):]...),
+		} {
+			if err := os.WriteFile(paths[0], damaged, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			got, counts := read(t, kept, paths...)
+			for key := range got {
+				if _, ok := want[key]; !ok && what == "cut" {
+					t.Errorf("%s at %d: %q is back", what, at, key)
+				}
+			}
+			for key := range want {
+				if _, ok := got[key]; !ok {
+					t.Errorf("%s at %d: %q is lost", what, at, key)
+				}
+			}
+			if what == "cut" && counts.CorruptBytes == 0 {
+				t.Errorf("%s at %d: nobody says so", what, at)
+			}
+		}
+	}
+}
+
+func TestOtherFiles(t *testing.T) {
+	file, err := os.ReadFile(servers(t)[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	with := func(at int, b byte) []byte {
+		other := bytes.Clone(file)
+		other[at] = b
+		return other
+	}
+	for want, file := range map[string][]byte{
+		"not a Tokyo Cabinet database": []byte("SQLite format 3\x00"), "not a hash database": with(32, 1),
+		"compressed by bzip2": with(36, optOther&4), "most of the file is missing": file[:300],
+	} {
+		path := filepath.Join(t.TempDir(), "file")
+		if err := os.WriteFile(path, file, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Open([]string{path}, Options{}); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
+			t.Errorf("%s: %v", want, err)
+		}
+	}
+}
+
+func TestLater(t *testing.T) {
+	at := func(seconds, count uint64) uint64 { return seconds<<32 | count }
+	for _, x := range []struct {
+		a, b uint64
+		want bool
+	}{
+		{at(100, 1), at(90, 9), true},
+		{at(103, 1), at(100, 9), false}, // their clocks may differ
+		{at(100, 9), at(103, 1), true},
+		{at(100, 5), at(100, 1<<23), true}, // it has begun anew
+		{at(100, 5), at(100, 5), false},
+	} {
+		if later(x.a, x.b) != x.want {
+			t.Errorf("%x, %x", x.a, x.b)
+		}
+	}
+}
+
+func FuzzFile(f *testing.F) {
+	for _, path := range servers(f) {
+		file, err := os.ReadFile(path)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(file)
+		f.Add(swapped(f, file))
+	}
+	f.Fuzz(func(t *testing.T, file []byte) {
+		tb, err := openTable(bytes.NewReader(file), int64(len(file)))
+		if err != nil {
+			return
+		}
+		r := Reader{o: kept, files: []*os.File{nil}, tables: []*table{tb}}
+		for n := 0; ; n++ {
+			if _, err := r.Read(); errors.Is(err, io.EOF) {
+				return
+			} else if err != nil {
+				t.Fatal(err)
+			}
+			if n > len(file) {
+				t.Fatal("there is no end")
+			}
+		}
+	})
+}

@@ -1,0 +1,214 @@
+// Package loader bulk-loads records into a cluster over the memcached protocol, and reads all items
+// of a running memcached.
+package loader
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"hash/maphash"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/migrate/records"
+)
+
+const (
+	batchItems = 128
+	batchBytes = 256 << 10
+	// maxExamples is how many rejected keys are remembered.
+	maxExamples = 10
+)
+
+// DialConfig describes how to connect.
+type DialConfig struct {
+	TLS *tls.Config
+	// Login, if not nil, opens an authenticated connection with dial.
+	Login func(dial func() (net.Conn, error)) (net.Conn, error)
+}
+
+// Config configures a Loader.
+type Config struct {
+	DialConfig
+	Endpoints []string // each can store every key; the next is tried when one fails
+	// Overwrite replaces existing keys.
+	Overwrite   bool
+	Connections int
+	// RetryTimeout is how long the Loader retries without any success.
+	RetryTimeout time.Duration
+}
+
+// Counts are the outcomes of the records that were added to a Loader.
+type Counts struct {
+	Stored   int64 `json:"stored"`
+	Existing int64 `json:"kept"`    // the key existed and was left unchanged
+	Expired  int64 `json:"expired"` // before they could be stored
+	Rejected int64 `json:"refused"`
+	Bytes    int64 `json:"bytes"` // of the stored keys and values
+
+	// These are included in Stored.
+	WithoutSiblings int64 `json:"several"`  // stored without their siblings
+	WithoutTerms    int64 `json:"no_terms"` // stored without their index terms
+	ExpiryExtended  int64 `json:"extended"` // expire in February 2106 instead of between 2100 and then
+}
+
+// Total returns the number of records that have an outcome.
+func (c *Counts) Total() int64 { return c.Stored + c.Existing + c.Expired + c.Rejected }
+
+// Incomplete returns the number of records that were rejected or stored only in part.
+func (c *Counts) Incomplete() int64 { return c.Rejected + c.WithoutSiblings + c.WithoutTerms }
+
+// Rejection is the reason why a record was permanently rejected.
+type Rejection struct {
+	Key    []byte
+	Reason string
+}
+
+// Loader stores records. Records with the same key are stored in the order in which they were added.
+// A Loader is used by one goroutine.
+type Loader struct {
+	cfg     Config
+	ctx     context.Context
+	fail    context.CancelCauseFunc
+	clock   ServerClock
+	seed    maphash.Seed
+	workers []*worker // a key's hash selects its worker
+	free    sync.Pool
+	running sync.WaitGroup
+
+	stored, kept, expired, bytes, several, noTerms, extended atomic.Int64
+
+	progress atomic.Int64 // time of the last success, as a duration since started
+	started  time.Time
+	known    support
+
+	mu       sync.Mutex
+	refused  int64
+	examples []Rejection
+}
+
+// New starts a Loader. It fails if no endpoint responds.
+func New(ctx context.Context, cfg Config) (*Loader, error) {
+	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now()}
+	l.free.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
+	for i := range cfg.Connections {
+		l.workers = append(l.workers, &worker{l: l, at: i, queue: make(chan *batch, 1)})
+	}
+	if err := l.workers[0].connect(ctx, &l.clock); err != nil {
+		return nil, err
+	}
+	l.ctx, l.fail = context.WithCancelCause(ctx)
+	for _, w := range l.workers {
+		l.running.Go(w.run)
+	}
+	return l, nil
+}
+
+// Clock returns the clock of the cluster.
+func (l *Loader) Clock() ServerClock { return l.clock }
+
+// Add queues a record, which is stored before Close returns. It blocks while the queue is full.
+func (l *Loader) Add(r *records.Record) error {
+	switch n := len(r.Key); {
+	case n == 0 || n > unkai.MaxKeyLen:
+		l.refuse(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
+		return l.err()
+	case len(r.Value) > unkai.MaxValueLen:
+		l.refuse(r.Key, "the value is too large")
+		return l.err()
+	}
+	hash := maphash.Bytes(l.seed, r.Key)
+	w := l.workers[hash%uint64(len(l.workers))]
+	if w.filling != nil {
+		// A retry can reorder the records of a batch, so a batch has each key only once.
+		if _, repeated := w.filling.keys[hash]; repeated {
+			if err := l.flush(w); err != nil {
+				return err
+			}
+		}
+	}
+	if w.filling == nil {
+		w.filling = l.free.Get().(*batch)
+	}
+	w.filling.keys[hash] = struct{}{}
+	w.filling.add(r, l.cfg.Overwrite, l.supportFor(r))
+	if len(w.filling.items) < batchItems && len(w.filling.bytes) < batchBytes {
+		return l.err()
+	}
+	return l.flush(w)
+}
+
+// flush hands a worker the batch that was collected for it.
+func (l *Loader) flush(w *worker) error {
+	if b := w.filling; b != nil {
+		w.filling = nil
+		select {
+		case w.queue <- b:
+		case <-l.ctx.Done():
+		}
+	}
+	return l.err()
+}
+
+// Close waits until every record has an outcome, or the Loader has failed.
+func (l *Loader) Close() error {
+	for _, w := range l.workers {
+		_ = l.flush(w) // l.err returns the error again below
+		close(w.queue)
+	}
+	l.running.Wait()
+	err := l.err()
+	l.fail(nil)
+	return err
+}
+
+func (l *Loader) err() error {
+	if l.ctx.Err() == nil {
+		return nil
+	}
+	return context.Cause(l.ctx)
+}
+
+// Counts returns the outcomes so far. It is safe for concurrent use.
+func (l *Loader) Counts() Counts {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return Counts{
+		Stored: l.stored.Load(), Existing: l.kept.Load(), Expired: l.expired.Load(), Rejected: l.refused, Bytes: l.bytes.Load(),
+		WithoutSiblings: l.several.Load(), WithoutTerms: l.noTerms.Load(), ExpiryExtended: l.extended.Load(),
+	}
+}
+
+// Rejections returns the first few rejected records.
+func (l *Loader) Rejections() []Rejection {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.examples
+}
+
+func (l *Loader) refuse(key []byte, why string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.refused++
+	if len(l.examples) < maxExamples {
+		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), why})
+	}
+}
+
+// dial connects to a server and logs in.
+func (s *DialConfig) dial(ctx context.Context, endpoint string) (net.Conn, error) {
+	dial := func() (net.Conn, error) {
+		d := &net.Dialer{Timeout: 5 * time.Second}
+		if s.TLS != nil {
+			return (&tls.Dialer{NetDialer: d, Config: s.TLS}).DialContext(ctx, "tcp", endpoint)
+		}
+		return d.DialContext(ctx, "tcp", endpoint)
+	}
+	if s.Login == nil {
+		return dial()
+	}
+	return s.Login(dial)
+}

@@ -1,0 +1,82 @@
+package loader
+
+import (
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"unkai/internal/migrate/records"
+)
+
+func TestLastRecordOfAKeyWinsDespiteRetries(t *testing.T) {
+	s := &shelf{held: map[string]string{}, answer: func(n int, _ string) (string, bool) {
+		if n%7 == 0 {
+			return "SERVER_ERROR not applied: busy", false
+		}
+		return "", false
+	}}
+	endpoint, _ := s.serve(t)
+	const keys = 200
+	var all []*records.Record
+	for i := range keys {
+		all = append(all, record(fmt.Sprint("k", i), "first"))
+	}
+	for i := range keys {
+		all = append(all, record(fmt.Sprint("k", i), "last"))
+	}
+	for i := range 10 {
+		all = append(all, record(fmt.Sprint("adjacent", i), "first"), record(fmt.Sprint("adjacent", i), "last"))
+	}
+	if _, err := load(t, Config{Endpoints: []string{endpoint}, Overwrite: true}, all...); err != nil {
+		t.Fatal(err)
+	}
+	for key, value := range s.held {
+		if value != "|last" {
+			t.Errorf("%s = %q", key, value)
+		}
+	}
+	if len(s.held) != keys+10 {
+		t.Errorf("%d keys were stored", len(s.held))
+	}
+}
+
+func TestServerClockDecidesExpiry(t *testing.T) {
+	for skew, stored := range map[time.Duration]int64{-time.Hour: 2, 0: 1, time.Hour: 0} {
+		s := &shelf{held: map[string]string{}, skew: skew}
+		endpoint, _ := s.serve(t)
+		past, future := record("past", "v"), record("future", "v")
+		past.Expiry, future.Expiry = time.Now().Add(-30*time.Minute).UnixMilli(), time.Now().Add(30*time.Minute).UnixMilli()
+		l, err := load(t, Config{Endpoints: []string{endpoint}}, past, future)
+		if c := l.Counts(); err != nil || c.Stored != stored || c.Expired != 2-stored {
+			t.Errorf("server clock off by %v: %+v, %v", skew, c, err)
+		}
+	}
+}
+
+func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
+	m, err := OpenMemcached(t.Context(), DialConfig{}, old(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	m.UseClock(ServerClock{time.Now().Add(time.Hour), time.Now()})
+	if rec, err := m.Read(); err != nil || rec.Expiry != 0 {
+		t.Fatalf("key without a TTL: %+v, %v", rec, err)
+	}
+	rec, err := m.Read()
+	if err != nil || time.UnixMilli(rec.Expiry).Sub(time.Unix(1893456000, 0)).Round(time.Hour) != time.Hour {
+		t.Errorf("key with a TTL: %+v, %v", rec, err)
+	}
+}
+
+func TestWireSeconds(t *testing.T) {
+	for expiry, want := range map[int64]int64{
+		0: 0, 1893456000001: 1893456001, gapStart * 1000: gapStart - 1, gapStart*1000 + 1: afterGap,
+		math.MaxUint32 * 1000: afterGap, 5680281600000: 5680281600, math.MaxInt64: math.MaxInt64/1000 + 1,
+	} {
+		if got := wireSeconds(expiry); got != want {
+			t.Errorf("wireSeconds(%d) = %d, want %d", expiry, got, want)
+		}
+	}
+}

@@ -1,0 +1,25 @@
+package repair_test
+
+import (
+	"testing"
+
+	"unkai/internal/nodetest"
+	"unkai/internal/store"
+)
+
+// cluster is one whose replicas are compared.
+type cluster struct{ *nodetest.Cluster }
+
+func newCluster(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engine) *cluster {
+	t.Helper()
+	return &cluster{nodetest.New(t, size, buckets, wrap...)}
+}
+
+func (c *cluster) pass(t testing.TB) {
+	t.Helper()
+	for _, n := range c.Nodes {
+		if !n.Unreachable.Load() {
+			n.Pass(t.Context())
+		}
+	}
+}

@@ -1,0 +1,180 @@
+package repair_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/register"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/nodetest"
+)
+
+// Replicas that differ in every way become equal, and what each key has at last is
+// what came last.
+func TestReplicasBecomeEqual(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for seed := range uint64(10) {
+			c := newCluster(t, 3, 16)
+			all := c.differInEveryWay(t, rand.New(rand.NewPCG(seed, 1)), 2000)
+			c.RebuildTrees(t)
+			if c.DifferingBuckets() == 0 {
+				t.Fatal("they do not differ")
+			}
+			for range 3 {
+				c.pass(t)
+			}
+			c.checkEqual(t, all)
+			if n := &c.Nodes[0].Counters; n.Installed.Load()+n.Sent.Load() == 0 || n.Rounds.Load() == 0 {
+				t.Errorf("seed %d: %d records taken over, %d sent, %d rounds", seed, n.Installed.Load(), n.Sent.Load(), n.Rounds.Load())
+			}
+		}
+	})
+}
+
+// made is what was accepted of one key: by how many replicas each version.
+type made map[version]int
+
+type version struct {
+	epoch  unkai.Epoch
+	ballot unkai.Ballot
+	value  string
+}
+
+// differInEveryWay has replicas accept and promise different things.
+func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[string]made {
+	t.Helper()
+	all := map[string]made{}
+	accept := func(name string) {
+		for i := range keys {
+			key := fmt.Sprint("key", i)
+			if all[key] == nil {
+				all[key] = made{}
+			}
+			for range r.IntN(3) {
+				b := unkai.MakeBallot(1+r.Uint64N(1<<30), unkai.Seat(1+r.IntN(3)))
+				v := version{c.NewCall(key).Epoch, b, fmt.Sprint(name, b)}
+				if r.IntN(3) == 0 {
+					v.value = ""
+				}
+				for _, n := range c.Nodes {
+					if r.IntN(3) > 0 && c.Accept(t, n, key, v.value, b) == replica.OK {
+						all[key][v]++
+					}
+				}
+			}
+			if r.IntN(4) == 0 {
+				p := c.NewCall(key)
+				p.Ballot = unkai.MakeBallot(1+r.Uint64N(1<<31), 3)
+				c.Nodes[r.IntN(3)].Local.Prepare(p)
+			}
+		}
+	}
+	accept("old")
+	top := *c.Topology.Load()
+	top.Epoch++
+	top.ReplicaSets = append(top.ReplicaSets[:0:0], top.ReplicaSets...)
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Epoch = top.Epoch
+	}
+	c.SetTopology(t, top)
+	accept("new")
+	return all
+}
+
+// checkEqual complains about keys that are not equal everywhere, or have something
+// that comes before what was chosen, or was never there.
+func (c *cluster) checkEqual(t *testing.T, all map[string]made) {
+	t.Helper()
+	if n := c.DifferingBuckets(); n != 0 {
+		t.Errorf("%d buckets still differ", n)
+	}
+	for key, made := range all {
+		first := c.StoredRecord(t, c.Nodes[0], key)
+		for _, n := range c.Nodes[1:] {
+			if got := c.StoredRecord(t, n, key); got.Ballot != first.Ballot || string(got.Item.Value) != string(first.Item.Value) {
+				t.Errorf("%s is %q at %v here and %q at %v there", key, first.Item.Value, first.Ballot, got.Item.Value, got.Ballot)
+			}
+		}
+		known, chosen := false, false
+		for v, n := range made {
+			known, chosen = known || v.value == string(first.Item.Value), chosen || n >= 2
+			if n >= 2 && after(v, first.Epoch, first.Ballot) {
+				t.Errorf("%s is %q at %v of epoch %d, and %q was chosen at %v of epoch %d", key, first.Item.Value, first.Ballot, first.Epoch, v.value, v.ballot, v.epoch)
+			}
+		}
+		if !known && (chosen || first.Item.Exists()) {
+			t.Errorf("%s is %q, which nobody wrote", key, first.Item.Value)
+		}
+	}
+}
+
+func after(v version, e unkai.Epoch, b unkai.Ballot) bool {
+	return register.State{Accepted: v.ballot, Epoch: v.epoch}.IsNewerThan(e, b)
+}
+
+func set(key, value string) unkai.Op {
+	return unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}
+}
+
+// A node that was away gets what it missed within seconds of its return, by being
+// compared, and nothing else is sent.
+func TestComingBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 256)
+		const keys = 10_000
+		for i := range 2 * keys {
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
+		}
+		stop := c.run(t)
+		defer stop()
+		time.Sleep(5 * time.Second)
+		away := c.Nodes[2]
+		away.Unreachable.Store(true)
+		for i := range keys {
+			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
+		}
+		time.Sleep(5 * time.Second)
+		if c.DifferingBuckets() == 0 {
+			t.Fatal("it has missed nothing")
+		}
+		bytes, back := c.Bytes.Load(), time.Now().UnixMilli()
+		away.Unreachable.Store(false)
+		time.Sleep(5 * time.Second)
+		if n := c.DifferingBuckets(); n != 0 {
+			t.Errorf("%d buckets still differ", n)
+		}
+		for i := range keys {
+			if v := c.StoredRecord(t, away, fmt.Sprint("key", i)).Item.Value; string(v) != "after" {
+				t.Fatalf("key%d is %q", i, v)
+			}
+		}
+		t.Logf("%d bytes were exchanged", c.Bytes.Load()-bytes)
+		at := c.Nodes[c.Topology.Load().Route(0).Members[0]-1].Verified(0)
+		if at < back {
+			t.Errorf("bucket 0 was verified %d ms before the return, and not since", back-at)
+		}
+	})
+}
+
+// run lets all nodes compare by themselves.
+func (c *cluster) run(t *testing.T) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{}, len(c.Nodes))
+	for _, n := range c.Nodes {
+		go func() {
+			n.Run(ctx)
+			done <- struct{}{}
+		}()
+	}
+	return func() {
+		cancel()
+		for range c.Nodes {
+			<-done
+		}
+	}
+}

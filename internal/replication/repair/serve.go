@@ -1,0 +1,187 @@
+package repair
+
+import (
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+// Handle answers another node's question. It may wait for this node's disk, and for
+// other nodes.
+func (r *Repairer) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
+	if k == bucketrpc.MsgRoots {
+		return r.serveRoots(in)
+	}
+	b, e := bucketrpc.ReadBucketRef(in)
+	if in.Failed() || int(b) >= r.Topology().Buckets {
+		return nil, wire.ErrMalformed
+	}
+	if !r.holds(b, e) {
+		return []byte{byte(bucketrpc.StatusFenced)}, nil
+	}
+	switch k {
+	case bucketrpc.MsgDigests:
+		return r.serveSums(in, b)
+	case bucketrpc.MsgListVersions:
+		return r.serveList(in, b)
+	case bucketrpc.MsgFetchRecords:
+		return r.serveRecords(in, b)
+	case bucketrpc.MsgInstall:
+		return r.serveInstall(in, b, e)
+	case bucketrpc.MsgReplicate:
+		return r.serveReplicate(in)
+	case bucketrpc.MsgCanPurge:
+		return r.servePurge(in, b)
+	default:
+		return nil, wire.ErrMalformed
+	}
+}
+
+// holds reports whether this node is a present replica of a bucket in that epoch.
+func (r *Repairer) holds(b unkai.Bucket, e unkai.Epoch) bool {
+	route := r.Topology().Route(b)
+	return route.Epoch == e && slices.Contains(route.CurrentReplicas(), r.Self)
+}
+
+// rootLen is the length of what is said of a root.
+const rootLen = 14
+
+func (r *Repairer) serveRoots(in *wire.Reader) ([]byte, error) {
+	buckets := r.Topology().Buckets
+	out := make([]byte, 0, min(in.Len()/bucketrpc.BucketRefLen, bucketrpc.MaxBuckets)*rootLen)
+	for n := 0; in.Len() > 0; n++ {
+		b, e := bucketrpc.ReadBucketRef(in)
+		if in.Failed() || int(b) >= buckets || n >= bucketrpc.MaxBuckets {
+			return nil, wire.ErrMalformed
+		}
+		t, s := r.Replica.TreeInfo(b), bucketrpc.StatusOK
+		switch {
+		case !r.holds(b, e):
+			s = bucketrpc.StatusFenced
+		case !t.Built:
+			s = bucketrpc.StatusUnknown
+		}
+		out = wire.AppendU32(wire.AppendU64(append(out, byte(s), byte(t.Depth)), t.Root), uint32(t.Records))
+	}
+	return out, nil
+}
+
+// readNodes reads a level and nodes of it.
+func readNodes(in *wire.Reader) (level int, nodes []uint32) {
+	if level = int(in.U8()); level > merkle.MaxDepth {
+		in.Fail()
+		level = 0
+	}
+	nodes = make([]uint32, in.ListLen(4, maxNodes))
+	for i := range nodes {
+		nodes[i] = in.U32()
+	}
+	return level, nodes
+}
+
+func (r *Repairer) serveSums(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	level, nodes := readNodes(in)
+	if err := in.Finish(); err != nil {
+		return nil, err
+	}
+	sums, ok := r.Replica.AppendDigests(nil, b, level, slices.Values(nodes))
+	if !ok {
+		return []byte{byte(bucketrpc.StatusUnknown)}, nil
+	}
+	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(sums)))
+	for _, s := range sums {
+		out = wire.AppendU64(out, s)
+	}
+	return out, nil
+}
+
+func (r *Repairer) serveList(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	level, nodes := readNodes(in)
+	if err := in.Finish(); err != nil {
+		return nil, err
+	}
+	const head = 1 + 8
+	out := wire.AppendU32(wire.AppendU64([]byte{byte(bucketrpc.StatusOK)}, uint64(r.Replica.DurableMinBallot(b))), 0)
+	n := uint32(0)
+	err := r.Replica.ScanSubtrees(b, level, setOf(nodes), func(e *store.Entry) bool {
+		out = appendVersion(out, e.Key, &version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone})
+		n++
+		return len(out) < maxList
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(out) >= maxList {
+		return []byte{byte(bucketrpc.StatusTooLarge)}, nil
+	}
+	if err := r.Replica.Sync(); err != nil { // what others are told of must not be lost
+		return nil, err
+	}
+	copy(out[head:], wire.AppendU32(nil, n))
+	return out, nil
+}
+
+func setOf(nodes []uint32) map[uint32]struct{} {
+	set := make(map[uint32]struct{}, len(nodes))
+	for _, n := range nodes {
+		set[n] = struct{}{}
+	}
+	return set
+}
+
+func (r *Repairer) serveRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	wanted := make([]want, in.ListLen(17, maxKeys))
+	for i := range wanted {
+		wanted[i].hash, wanted[i].ballot, wanted[i].key = in.U64(), unkai.Ballot(in.U64()), in.Key()
+	}
+	if err := in.Finish(); err != nil {
+		return nil, err
+	}
+	entries, err := r.records(b, wanted)
+	if err != nil {
+		return nil, err
+	}
+	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(entries)))
+	for i := range entries {
+		out = appendEntry(out, &entries[i])
+	}
+	return out, nil
+}
+
+// want names a record.
+type want struct {
+	hash   uint64
+	ballot unkai.Ballot
+	key    []byte
+}
+
+// records are those of the wanted that this node still holds, as far as they fit in a
+// message; the first always does.
+func (r *Repairer) records(b unkai.Bucket, wanted []want) ([]entry, error) {
+	var out []entry
+	size := 0
+	for _, w := range wanted {
+		if size >= maxRecords {
+			break
+		}
+		f, _, err := r.Replica.Get(b, w.hash, w.key, nil)
+		if errors.Is(err, store.ErrCorrupt) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if f.Record.Ballot != w.ballot {
+			continue
+		}
+		out = append(out, entry{w.hash, w.key, f.Record, f.Fetched, f.LastAccess})
+		size += len(w.key) + f.ValueLen + store.MaxRecordOverhead
+	}
+	return out, nil
+}

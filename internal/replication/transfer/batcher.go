@@ -1,0 +1,127 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/wire"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+// batcher are the records that a bucket's joining replicas are sent next.
+type batcher struct {
+	*sender
+	to    [][]byte // a message to each member
+	count []int    // of the records in it
+}
+
+func (c *sender) newBatcher() *batcher {
+	return &batcher{sender: c, to: make([][]byte, len(c.route.Members)), count: make([]int, len(c.route.Members))}
+}
+
+// keptMessage is how long a message may be whose memory is kept.
+const keptMessage = 4 * maxBatch
+
+// messages keeps the memory of messages for the next bucket.
+var messages = sync.Pool{New: func() any { return new([]byte) }}
+
+// add adds a record for some members, and reports whether it is time to send.
+func (p *batcher) add(whom quorum.Mask, e *store.Entry) (full bool) {
+	for i := range p.to {
+		if !whom.Has(i) {
+			continue
+		}
+		if p.count[i] == 0 {
+			if p.to[i] == nil {
+				p.to[i] = (*messages.Get().(*[]byte))[:0]
+			}
+			p.to[i] = wire.AppendU32(append(append(p.to[i], bucketrpc.NewRequest(bucketrpc.MsgTransfer, p.b, p.route.Epoch)...), noSums), 0)
+		}
+		p.to[i] = appendRecord(p.to[i], e)
+		p.count[i]++
+		full = full || len(p.to[i]) >= maxBatch
+	}
+	return full
+}
+
+// errNotInstalled: a joining replica could not take over a record.
+var errNotInstalled = errors.New("a joining replica could not store all the records it was sent")
+
+// send sends each member its records when their turn has come, and waits until they are durable
+// there. With the last of them it asks for sums, if there is a level to ask for.
+func (p *batcher) send(ctx context.Context, last bool) error {
+	c := p.sender
+	size := 0
+	for i := range p.to {
+		if p.count[i] > 0 {
+			size += len(p.to[i])
+		}
+	}
+	if size == 0 {
+		return nil
+	}
+	if err := c.pay(ctx, size); err != nil {
+		return err
+	}
+	errs := make([]error, len(p.to))
+	var wg sync.WaitGroup
+	for i, q := range p.to {
+		if p.count[i] == 0 {
+			continue
+		}
+		if last && c.heard != nil {
+			q[bucketrpc.HeaderLen] = byte(c.heard.level)
+		}
+		copy(q[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
+		wg.Go(func() {
+			began := time.Now()
+			room := messages.Get().(*[]byte)
+			packed, pays := c.packing.pack(*room, q)
+			if pays {
+				q = packed
+			}
+			reply, err := c.Call(ctx, c.route.Members[i], q)
+			if err == nil && cap(packed) <= keptMessage { // else it may be on its way still
+				*room = packed
+				messages.Put(room)
+			}
+			in := wire.NewReader(reply)
+			st, refused := bucketrpc.Status(in.U8()), in.U8() != 0
+			c.answered(time.Since(began), err == nil && !in.Failed() && refused)
+			switch {
+			case err != nil:
+				errs[i] = err
+			case in.Failed() || st != bucketrpc.StatusOK:
+				errs[i] = bucketrpc.ErrReplicaNotReady
+			case refused:
+				errs[i] = errNotInstalled
+			default:
+				c.Counters.Sent.Add(int64(p.count[i]))
+				if last && c.heard != nil {
+					errs[i] = c.heard.read(i, in)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	for i := range p.to {
+		p.to[i], p.count[i] = p.to[i][:0], 0
+	}
+	return errors.Join(errs...)
+}
+
+// done gives the messages' memory back, unless one may be on its way still.
+func (p *batcher) done(failed error) {
+	if failed != nil {
+		return
+	}
+	for _, q := range p.to {
+		if cap(q) > 0 && cap(q) <= keptMessage {
+			messages.Put(&q)
+		}
+	}
+}
