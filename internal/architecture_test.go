@@ -23,12 +23,13 @@ type row struct {
 	alone []string
 }
 
-// belongsToAll are libraries that stand for the operating system.
-var belongsToAll = []string{"golang.org/x/sys", "golang.org/x/term"}
+// belongsToAll lists extensions of the standard library, which any package outside core may import.
+var belongsToAll = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.org/x/term", "golang.org/x/time"}
 
 // impure are what a law may not know: the world, time, chance and waiting.
 var impure = []string{
 	"bufio", "context", "crypto", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
+	"golang.org/x", module + "/internal/wait",
 }
 
 func readTable(t *testing.T) map[string]row {
@@ -143,7 +144,7 @@ func TestImportsGoDownwards(t *testing.T) {
 		for _, path := range imports(s) {
 			to, ours := strings.CutPrefix(path, module+"/")
 			switch {
-			case path == module:
+			case path == module, to == "internal/wait":
 			case ours:
 				if !slices.Contains(table[s.pkg].may, to) {
 					t.Errorf("%s: %s may not import %s", s.path, s.pkg, to)

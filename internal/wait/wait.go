@@ -1,0 +1,49 @@
+// Package wait provides a cancellable sleep, exponential backoff and a wake-up signal.
+package wait
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep pauses for d. It returns the context's error if the context ends first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-t.C:
+		return nil
+	}
+}
+
+// Backoff produces delays that double from Min to Max. It is not safe for concurrent use.
+type Backoff struct {
+	Min, Max time.Duration
+	last     time.Duration
+}
+
+// Next returns the delay before the next retry.
+func (b *Backoff) Next() time.Duration {
+	b.last = min(max(2*b.last, b.Min), b.Max)
+	return b.last
+}
+
+// Reset makes the next delay Min again.
+func (b *Backoff) Reset() { b.last = 0 }
+
+// Signal wakes one goroutine that receives from it. Notifications that arrive while the goroutine
+// is busy merge into one, so none is lost and no sender blocks.
+type Signal chan struct{}
+
+// NewSignal returns a Signal with no pending notification.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Notify wakes the receiver, now or at its next receive.
+func (s Signal) Notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}

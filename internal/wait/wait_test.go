@@ -1,0 +1,43 @@
+package wait
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestSleepEndsWithTimerOrContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		start := time.Now()
+		if err := Sleep(ctx, 2*time.Second); err != nil || time.Since(start) != 2*time.Second {
+			t.Errorf("first sleep returned %v after %v, want nil after 2s", err, time.Since(start))
+		}
+		if err := Sleep(ctx, 2*time.Second); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 3*time.Second {
+			t.Errorf("second sleep returned %v after %v, want the deadline after 3s", err, time.Since(start))
+		}
+	})
+}
+
+func TestBackoffDoublesUpToMax(t *testing.T) {
+	b := Backoff{Min: 2, Max: 9}
+	got := []time.Duration{b.Next(), b.Next(), b.Next(), b.Next(), b.Next()}
+	b.Reset()
+	got = append(got, b.Next())
+	if want := []time.Duration{2, 4, 8, 9, 9, 2}; !slices.Equal(got, want) {
+		t.Errorf("delays = %v, want %v", got, want)
+	}
+}
+
+func TestSignalMergesNotifications(t *testing.T) {
+	s := NewSignal()
+	s.Notify()
+	s.Notify()
+	if len(s) != 1 {
+		t.Errorf("%d pending notifications, want 1", len(s))
+	}
+}
