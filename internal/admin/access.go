@@ -25,7 +25,7 @@ func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Per
 	case grant == nil || grant.Has(needs) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
 		return nil // before the users are known whoever comes may see what the node waits for, but no profile
 	case !s.cfg.Authenticator.Ready():
-		return &refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State}
+		return new(s.notReady())
 	}
 	return &refusal{api.CodePermissionDenied, "permission denied: you may not " + needs.String()}
 }

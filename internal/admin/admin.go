@@ -5,7 +5,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -43,9 +42,9 @@ const (
 
 // Config is what the server needs.
 type Config struct {
-	// Snapshot is asked for every page, on any goroutine, from New until
-	// Shutdown has returned: also while the node is starting or stopping.
-	Snapshot func() Snapshot
+	// Status is called concurrently from New until Shutdown has returned, also while the
+	// process starts or stops.
+	Status func() api.Status
 	// Cluster is asked likewise. Without Cluster and Operator there are no pages for them.
 	Cluster api.ClusterInspector
 	// Operator does what is asked for.
@@ -137,7 +136,7 @@ const clusterIndex = `
 `
 
 func (s *Server) routes() http.Handler {
-	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Snapshot), promhttp.HandlerOpts{
+	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxScrapes,
 		ErrorLog:            slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
 	})
@@ -211,28 +210,29 @@ func (s *Server) routes() http.Handler {
 // ready says whether clients should be sent here. A full store still reads and
 // deletes, so it is ready, and says so.
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
-	now := s.cfg.Snapshot()
+	now := s.cfg.Status()
 	switch {
-	case now.State != "" || now.RejectReason != "":
-		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.State, now.RejectReason)})
-	case now.Store.Full:
+	case !now.Ready || now.RejectReason != "":
+		s.fail(w, refusal{api.CodeNotReady, "not ready: " + cmp.Or(now.RejectReason, now.State)})
+	case now.Store != nil && now.Store.Full:
 		s.text(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
-	case now.problem() != "":
-		s.text(w, http.StatusOK, "ready; "+now.problem()+"\n")
+	case now.Problem != "":
+		s.text(w, http.StatusOK, "ready; "+now.Problem+"\n")
 	default:
 		s.text(w, http.StatusOK, "ready\n")
 	}
 }
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
-	now := s.cfg.Snapshot()
-	b, err := json.MarshalIndent(now.status(), "", "  ")
-	if err != nil {
-		s.cfg.Log.Error("failed to encode the status as JSON", "err", err, "hint", bugHint)
-		s.fail(w, refusal{api.CodeInternal, "failed to encode the status as JSON"})
-		return
+	s.answer(w, func() (any, error) { return s.cfg.Status(), nil })
+}
+
+// notReady returns the response to a request that needs a serving process.
+func (s *Server) notReady() refusal {
+	if now := s.cfg.Status(); !now.Ready {
+		return refusal{api.CodeNotReady, "not ready: " + now.State}
 	}
-	s.writeJSON(w, b)
+	return refusal{api.CodeNotReady, "not ready: starting"}
 }
 
 // writeJSON sends encoded JSON. It escapes the control characters that encoding/json leaves raw.

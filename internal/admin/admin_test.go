@@ -20,27 +20,25 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/core/topology"
-	"unkai/internal/memcache"
-	"unkai/internal/store"
+	"unkai/internal/stats"
 )
 
-// serving is a snapshot in which every figure differs.
-func serving() Snapshot {
-	return Snapshot{
-		Version: "1.2.3", Uptime: 90500 * time.Millisecond, Node: 0xabc,
-		Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3",
-		StoreKind: "disk", Sync: "always",
-		Zone: "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, N: 3, R: 2, W: 2,
-		Store: store.Stats{
-			Items: 10, Tombstones: 11, Bytes: 12, UsedBytes: 13, LimitBytes: 14, Corrupt: 15,
+// serving returns a status in which every figure differs.
+func serving() api.Status {
+	return api.Status{
+		Ready: true, State: "serving", Version: "1.2.3", Uptime: 90.5, Node: "0000000000000abc",
+		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
+		StoreKind: "disk", Sync: "always", Clock: &api.ClockStatus{},
+		Zone: "z1", Incarnation: 4, Epoch: 5, Buckets: 1024, Quorum: &api.Quorum{N: 3, R: 2, W: 2},
+		Store: &api.StoreStatus{
+			Kind: "disk", Sync: "always", Items: 10, Tombstones: 11, Bytes: 12, Used: 13, Limit: 14, Corrupt: 15,
 			Syncs: 16, Writes: 17, CacheHits: 18, CacheMisses: 19, CacheBytes: 20,
 		},
-		Clients: memcache.Stats{
-			OpenConnections: 21, TotalConnections: 23, RejectedConnections: 24, IdleKicks: 34, Panics: 35, NoMemory: 36, Failures: 37, FailureCloses: 107, InDoubt: 39, BufferBytes: 38,
-			Commands: map[string]int64{"bytes_read": 25, "bytes_written": 26, "cmd_get": 55, "get_hits": 27, "get_misses": 28, "cas_badval": 29},
+		Clients: &api.ClientsStatus{
+			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24, IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, FailureCloses: 107, InDoubt: 39, BufferBytes: 38,
+			Counts: map[string]int64{"bytes_read": 25, "bytes_written": 26, "cmd_get": 55, "get_hits": 27, "get_misses": 28, "cas_badval": 29},
 		},
-		MaxConns: 22,
-		Rounds:   RoundStats{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
+		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
 		FaultTolerance: &api.FaultTolerance{
 			Writes: api.Tolerance{Nodes: 40, WithoutQuorum: 41}, Reads: api.Tolerance{Nodes: 42, WithoutQuorum: 43}, Buckets: 44, Migrating: 45,
 			Unreachable: []string{"a", "b"}, CriticalNodes: []string{}, Managers: api.ManagerQuorum{Nodes: []string{"a", "b", "c"}, Alive: 46}, RestartSafe: true,
@@ -49,24 +47,24 @@ func serving() Snapshot {
 			Node: "0000000000000def", Up: true, RoundTrip: 0.5, InFlight: 50, QueuedBytes: 51, Calls: 52, Rejected: 53,
 			Timeouts: 54, Lost: 55, Connects: 56, BytesIn: 57, BytesOut: 58,
 		}},
-		Manager:    api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
-		Throttle:   ThrottleStats{Throughput: 110, Limit: 111, LatencyRatio: 1.5},
-		Operations: api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76},
-		Latencies:  api.Latencies{Reads: api.NewLatency(77, 78*time.Millisecond)},
-		Repair: RepairStats{
-			Unreconciled: 90, OldestAge: 91 * time.Second, OldestBucket: new(int), Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96, Failed: 97, Bytes: 98, Purged: 99, CorruptKeys: 100, Restored: 101, Scrubbed: 102, ScrubPasses: 103, ScrubCorrupt: 104,
+		Manager:    &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
+		Throttle:   api.ThrottleStatus{Throughput: 110, Limit: 111, LatencyRatio: 1.5},
+		Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76},
+		Latencies:  &api.Latencies{Reads: api.NewLatency(77, 78*time.Millisecond)},
+		Repair: &api.RepairStatus{
+			Unreconciled: 90, OldestSeconds: 91, OldestBucket: new(int), Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96, Failed: 97, Bytes: 98, Purged: 99, CorruptKeys: 100, Restored: 101, Scrubbed: 102, ScrubPasses: 103, ScrubCorrupt: 104,
 			PurgeBacklog: []api.PurgeBacklog{{Reason: "away", Node: "a", Items: 105, Bytes: 106}},
 		},
-		AutoReplaceSeconds: 86.5, Forecasts: []api.Forecast{{Node: "a", Action: "replace", Replacement: "b", Seconds: 87.5, BlockedReason: "c"}},
+		AutoReplaceSeconds: new(86.5), Forecasts: []api.Forecast{{Node: "a", Action: "replace", Replacement: "b", Seconds: 87.5, BlockedReason: "c"}},
 		Job: &api.Job{Planned: api.MigrationSize{Replicas: 80, Bytes: 81}, Migrated: api.MigrationSize{Replicas: 82, Bytes: 83}, SecondsLeft: 84.5, Rate: 85.5},
 	}
 }
 
-func newServer(s func() Snapshot) *Server {
-	return New(Config{Snapshot: s, Cluster: lonely{}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
+func newServer(s func() api.Status) *Server {
+	return New(Config{Status: s, Cluster: lonely{}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
 }
 
-func always(s Snapshot) func() Snapshot { return func() Snapshot { return s } }
+func always(s api.Status) func() api.Status { return func() api.Status { return s } }
 
 func ask(s *Server, method, path string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
@@ -79,15 +77,15 @@ func TestHealth(t *testing.T) {
 	full.Store.Full = true
 	for _, test := range []struct {
 		name     string
-		snapshot Snapshot
+		snapshot api.Status
 		path     string
 		code     int
 		says     string
 	}{
 		{"serving", serving(), "/healthz", 200, "ok"},
 		{"serving", serving(), "/readyz", 200, "ready\n"},
-		{"starting", Snapshot{State: "starting"}, "/healthz", 200, "ok"},
-		{"starting", Snapshot{State: "starting"}, "/readyz", 503, "not ready: starting"},
+		{"starting", api.Status{State: "starting"}, "/healthz", 200, "ok"},
+		{"starting", api.Status{State: "starting"}, "/readyz", 503, "not ready: starting"},
 		{"full", full, "/readyz", 200, "more space are rejected"},
 	} {
 		w := ask(newServer(always(test.snapshot)), "GET", test.path)
@@ -100,7 +98,7 @@ func TestHealth(t *testing.T) {
 // Before a node knows who may do what it says what it waits for, and nothing of its inside.
 func TestPagesBeforeTheUsersAreKnown(t *testing.T) {
 	guard := auth.New(auth.Config{Topology: func() *topology.Topology { return nil }, LocalPassword: "secret"})
-	s := New(Config{Snapshot: always(Snapshot{State: "joining"}), Authenticator: guard, Log: slog.New(slog.DiscardHandler)})
+	s := New(Config{Status: always(api.Status{State: "joining"}), Authenticator: guard, Log: slog.New(slog.DiscardHandler)})
 	for path, code := range map[string]int{"/v1/status": 200, "/metrics": 200, "/debug/pprof/": 503, "/debug/pprof/cmdline": 503} {
 		if w := ask(s, "GET", path); w.Code != code {
 			t.Errorf("%s: %d", path, w.Code)
@@ -157,9 +155,8 @@ func TestStatus(t *testing.T) {
 	if err := d.Decode(&got); err != nil {
 		t.Fatalf("%v\n%s", err, w.Body)
 	}
-	after := serving().AutoReplaceSeconds
 	want := api.Status{
-		AutoReplaceSeconds: &after, Forecasts: serving().Forecasts,
+		Clock: &api.ClockStatus{}, AutoReplaceSeconds: new(86.5), Forecasts: serving().Forecasts,
 		Ready: true, State: "serving", Version: "1.2.3", Uptime: 90.5, Node: "0000000000000abc",
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		Latencies: &api.Latencies{Reads: &api.Latency{Batches: 77, P99: 0.078}},
@@ -171,7 +168,7 @@ func TestStatus(t *testing.T) {
 		Clients: &api.ClientsStatus{
 			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24,
 			IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, InDoubt: 39, BufferBytes: 38,
-			Counts: serving().Clients.Commands,
+			Counts: serving().Clients.Counts,
 		},
 		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
 		Job:    serving().Job, Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76}, FaultTolerance: serving().FaultTolerance,
@@ -187,8 +184,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestStatusWhileStarting(t *testing.T) {
-	s := serving()
-	s.State = "starting"
+	s := stats.NewStatus("1.2.3", 0, "starting", nil)
 	w := ask(newServer(always(s)), "GET", "/v1/status")
 	var got map[string]any
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
@@ -219,7 +215,7 @@ func listen(t *testing.T, s *Server) (string, <-chan error) {
 func TestServeAndShutdown(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
 	var calls atomic.Int64
-	s := newServer(func() Snapshot {
+	s := newServer(func() api.Status {
 		if calls.Add(1) == 1 {
 			close(asked)
 			<-answer
@@ -277,7 +273,7 @@ func TestShutdownBeforeServe(t *testing.T) {
 
 func TestShutdownCutsOff(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
-	s := newServer(func() Snapshot { close(asked); <-answer; return serving() })
+	s := newServer(func() api.Status { close(asked); <-answer; return serving() })
 	addr, served := listen(t, s)
 	c, err := net.Dial("tcp", addr)
 	if err != nil {

@@ -33,7 +33,7 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	}
 	from := s.cfg.Backup()
 	if from == nil {
-		s.fail(w, refusal{api.CodeNotReady, "not ready: " + s.cfg.Snapshot().State})
+		s.fail(w, s.notReady())
 		return
 	}
 	s.deadlines(w, partSilence, partSilence)

@@ -15,7 +15,7 @@ import (
 
 // No page in a browser gets all keys, whatever name it has made to point here.
 func TestNoBrowserCopiesKeys(t *testing.T) {
-	s := New(Config{Snapshot: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource {
+	s := New(Config{Status: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource {
 		t.Error("a page is answered")
 		return nil
 	}})
@@ -42,7 +42,7 @@ func (s slowly) WritePart(_ context.Context, _ *backup.Request, w io.Writer) err
 // However little there is of a part, it is sent at once: it says that the node is at work.
 func TestPartsAreSentAtOnce(t *testing.T) {
 	b := slowly{make(chan struct{})}
-	s := New(Config{Snapshot: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
+	s := New(Config{Status: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
 	addr, served := listen(t, s)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0", http.NoBody)
 	if err != nil {

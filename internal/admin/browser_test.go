@@ -93,7 +93,7 @@ func TestPageInABrowser(t *testing.T) {
 		{3, 0, &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ 10.0.0.3:11011", "12 buckets: 2 of 3", "&lt;b&gt;c"}},
 		{256, 256, &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{">1m2s<", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "10.0.0.256:11011: up", "&lt;b&gt;c"}},
 	} {
-		s := New(Config{Snapshot: always(serving()), Cluster: crowd{nodes: c.nodes, job: c.job}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
+		s := New(Config{Status: always(serving()), Cluster: crowd{nodes: c.nodes, job: c.job}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
 		web := httptest.NewServer(s.http.Handler)
 		page := inBrowser(t, web.URL)
 		web.Close()

@@ -25,7 +25,7 @@ func send(s *Server, method, path, body string, header ...string) *httptest.Resp
 
 // The codes are spelled out because they are released names.
 func TestErrorsHaveCodes(t *testing.T) {
-	cluster, starting := newServer(always(serving())), newServer(always(Snapshot{State: "starting"}))
+	cluster, starting := newServer(always(serving())), newServer(always(api.Status{State: "starting"}))
 	keys, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
 		return map[string]unkai.Result{
 			"missing": {Status: unkai.Miss},

@@ -19,7 +19,7 @@ func TestNamesThatLeadHere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(Config{Snapshot: always(serving()), Cluster: lonely{}, Operator: lonely{}, Hosts: []string{"Node1.Example:11080", "store"}, Log: slog.New(slog.DiscardHandler)})
+	s := New(Config{Status: always(serving()), Cluster: lonely{}, Operator: lonely{}, Hosts: []string{"Node1.Example:11080", "store"}, Log: slog.New(slog.DiscardHandler)})
 	at := func(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 11080} }
 	for _, test := range []struct {
 		host string

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"io"
 	"net/http"
@@ -105,7 +104,7 @@ func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return refusal{api.CodeNotReady, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
+		return s.notReady()
 	}
 	maxKey, maxValue := clients.Limits()
 	op, err := operation(r, key, maxKey)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/terms"
 	"unkai/internal/memcache"
 	"unkai/internal/store"
@@ -28,7 +29,7 @@ func withKeys(t *testing.T, f doing) (*Server, *memcache.Server, string) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	clients := memcache.New(memcache.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
-	s := New(Config{Snapshot: always(serving()), Clients: func() *memcache.Server { return clients }, Log: log})
+	s := New(Config{Status: always(serving()), Clients: func() *memcache.Server { return clients }, Log: log})
 	addr, served := listen(t, s)
 	t.Cleanup(func() {
 		if err := errors.Join(s.Shutdown(context.Background()), <-served); err != nil {
@@ -142,7 +143,7 @@ func TestTooManyRequestsForKeys(t *testing.T) {
 // While nothing can be asked, that is said.
 func TestKeysOfANodeThatStarts(t *testing.T) {
 	s := New(Config{
-		Snapshot: always(Snapshot{State: "starting"}), Clients: func() *memcache.Server { return nil }, Log: slog.New(slog.DiscardHandler),
+		Status: always(api.Status{State: "starting"}), Clients: func() *memcache.Server { return nil }, Log: slog.New(slog.DiscardHandler),
 	})
 	if w := ask(s, "GET", keysPath+"k"); w.Code != 503 || !strings.Contains(w.Body.String(), "starting") || w.Header().Get("Retry-After") == "" {
 		t.Errorf("%d %s", w.Code, w.Body)

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -31,7 +30,7 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return refusal{api.CodeNotReady, "not ready: " + cmp.Or(s.cfg.Snapshot().State, "starting")}
+		return s.notReady()
 	}
 	lister := clients.Lister()
 	grant, no := s.grant(w, r)

@@ -9,58 +9,48 @@ import (
 // clusterMetrics are the figures without labels about the cluster, and about what
 // became of operations in it.
 var clusterMetrics = []metric{
-	gauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Buckets) }),
-	gauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Migrating) }),
-	gauge("buckets_without_write_quorum", "Buckets that have too few available replicas to accept writes.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Writes.WithoutQuorum) }),
-	gauge("buckets_without_read_quorum", "Buckets that have too few available replicas to serve reads.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Reads.WithoutQuorum) }),
-	gauge("survives_writes_nodes", "Further node failures that the cluster tolerates with every bucket writable, or -1 if a bucket is already unwritable.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Writes.Nodes) }),
-	gauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Reads.Nodes) }),
-	gauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *Snapshot) int64 { return flag(s.FaultTolerance.RestartSafe) }),
-	gauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *Snapshot) int64 { return int64(len(s.FaultTolerance.Unreachable)) }),
+	gauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Buckets) }),
+	gauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Migrating) }),
+	gauge("buckets_without_write_quorum", "Buckets that have too few available replicas to accept writes.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Writes.WithoutQuorum) }),
+	gauge("buckets_without_read_quorum", "Buckets that have too few available replicas to serve reads.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Reads.WithoutQuorum) }),
+	gauge("survives_writes_nodes", "Further node failures that the cluster tolerates with every bucket writable, or -1 if a bucket is already unwritable.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Writes.Nodes) }),
+	gauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Reads.Nodes) }),
+	gauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *api.Status) int64 { return flag(s.FaultTolerance.RestartSafe) }),
+	gauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Unreachable)) }),
 
-	gauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *Snapshot) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),
-	gauge("managers_alive", "Managers that are reachable from this node.", func(s *Snapshot) int64 { return int64(s.FaultTolerance.Managers.Alive) }),
-	gauge("manager", "1 if this node is a manager (it votes on the cluster topology), else 0.", func(s *Snapshot) int64 { return flag(s.Manager.IsManager) }),
-	gauge("manager_lead", "1 if this node is the leader of the managers and advances jobs, else 0.", func(s *Snapshot) int64 { return flag(s.Manager.IsLeader) }),
-	counter("manager_rounds", "Paxos rounds that this node started to decide the next topology.", func(s *Snapshot) int64 { return s.Manager.Rounds }),
-	counter("topologies", "Topology versions that this node has adopted.", func(s *Snapshot) int64 { return s.Manager.TopologyChanges }),
+	gauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),
+	gauge("managers_alive", "Managers that are reachable from this node.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Managers.Alive) }),
+	gauge("manager", "1 if this node is a manager (it votes on the cluster topology), else 0.", func(s *api.Status) int64 { return flag(s.Manager.IsManager) }),
+	gauge("manager_lead", "1 if this node is the leader of the managers and advances jobs, else 0.", func(s *api.Status) int64 { return flag(s.Manager.IsLeader) }),
+	counter("manager_rounds", "Paxos rounds that this node started to decide the next topology.", func(s *api.Status) int64 { return s.Manager.Rounds }),
+	counter("topologies", "Topology versions that this node has adopted.", func(s *api.Status) int64 { return s.Manager.TopologyChanges }),
 
-	counter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *Snapshot) int64 { return s.Operations.KeysTransferred }),
-	gauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *Snapshot) int64 { return flag(s.Job != nil) }),
-	gauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *Snapshot) int64 { return s.job().Planned.Bytes }),
-	gauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *Snapshot) int64 { return s.job().Migrated.Bytes }),
-	gauge("job_planned_replicas", "Bucket replicas that the running job plans to move.", func(s *Snapshot) int64 { return int64(s.job().Planned.Replicas) }),
-	gauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *Snapshot) int64 { return int64(s.job().Migrated.Replicas) }),
+	counter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *api.Status) int64 { return s.Operations.KeysTransferred }),
+	gauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *api.Status) int64 { return flag(s.Job != nil) }),
+	gauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *api.Status) int64 { return runningJob(s).Planned.Bytes }),
+	gauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *api.Status) int64 { return runningJob(s).Migrated.Bytes }),
+	gauge("job_planned_replicas", "Bucket replicas that the running job plans to move.", func(s *api.Status) int64 { return int64(runningJob(s).Planned.Replicas) }),
+	gauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *api.Status) int64 { return int64(runningJob(s).Migrated.Replicas) }),
 
-	gauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *Snapshot) int64 { return s.Throttle.Throughput }),
-	gauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *Snapshot) int64 { return s.Throttle.Limit }),
+	gauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *api.Status) int64 { return s.Throttle.Throughput }),
+	gauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *api.Status) int64 { return s.Throttle.Limit }),
 
-	counter("rounds_prepared", "Consensus rounds that needed a Paxos prepare phase.", func(s *Snapshot) int64 { return s.Operations.Prepared }),
-	counter("reads_hedged", "Reads sent to more replicas than the read quorum requires (hedged reads).", func(s *Snapshot) int64 { return s.Operations.Hedged }),
+	counter("rounds_prepared", "Consensus rounds that needed a Paxos prepare phase.", func(s *api.Status) int64 { return s.Operations.Prepared }),
+	counter("reads_hedged", "Reads sent to more replicas than the read quorum requires (hedged reads).", func(s *api.Status) int64 { return s.Operations.Hedged }),
+
+	gauge("epoch_since_seconds", "Unix time at which this node adopted the current topology.", func(s *api.Status) float64 { return float64(s.Manager.TopologyChangedAt) / 1000 }),
+	gauge("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader.", func(s *api.Status) float64 { return float64(s.Manager.LeaderSince) / 1000 }),
+	gauge("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load.", func(s *api.Status) float64 { return s.Throttle.LatencyRatio }),
+	gauge("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds.", func(s *api.Status) float64 { return runningJob(s).Rate }),
+	gauge("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown.", func(s *api.Status) float64 { return runningJob(s).SecondsLeft }),
 }
 
-// job is the one that runs, or one of nothing.
-func (s *Snapshot) job() *api.Job {
+// runningJob returns the running job, or an empty one.
+func runningJob(s *api.Status) *api.Job {
 	if s.Job == nil {
 		return &api.Job{}
 	}
 	return s.Job
-}
-
-// timeMetrics are the figures in seconds.
-var timeMetrics = []struct {
-	desc  *prometheus.Desc
-	value func(*Snapshot) float64
-}{
-	{plain("epoch_since_seconds", "Unix time at which this node adopted the current topology."), func(s *Snapshot) float64 { return float64(s.Manager.TopologyChangedAt) / 1000 }},
-	{plain("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader."), func(s *Snapshot) float64 { return float64(s.Manager.LeaderSince) / 1000 }},
-	{plain("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load."), func(s *Snapshot) float64 { return s.Throttle.LatencyRatio }},
-	{plain("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds."), func(s *Snapshot) float64 { return s.job().Rate }},
-	{plain("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown."), func(s *Snapshot) float64 { return s.job().SecondsLeft }},
-}
-
-func plain(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc("unkai_"+name, help, nil, nil)
 }
 
 var (

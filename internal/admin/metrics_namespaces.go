@@ -42,27 +42,16 @@ var namespaceMetrics = []namespaceMetric{
 
 // alwaysMetrics are there while there are always writable keys.
 var alwaysMetrics = []metric{
-	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *Snapshot) int64 { return s.Eventual.Hints }),
-	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *Snapshot) int64 { return s.Eventual.HintBytes }),
-	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *Snapshot) int64 { return s.Eventual.Hinted }),
-	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *Snapshot) int64 { return s.Eventual.HandedOff }),
-	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *Snapshot) int64 { return s.Eventual.UnderReplicated }),
+	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *api.Status) int64 { return s.Eventual.Hints }),
+	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *api.Status) int64 { return s.Eventual.HintBytes }),
+	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *api.Status) int64 { return s.Eventual.Hinted }),
+	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *api.Status) int64 { return s.Eventual.HandedOff }),
+	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *api.Status) int64 { return s.Eventual.UnderReplicated }),
 }
 
-func describeNamespaces(ch chan<- *prometheus.Desc) {
-	for _, m := range namespaceMetrics {
-		ch <- m.desc
-	}
-	for _, m := range alwaysMetrics {
-		ch <- m.desc
-	}
-}
-
-func collectNamespaces(s *Snapshot, ch chan<- prometheus.Metric) {
+func collectNamespaces(s *api.Status, ch chan<- prometheus.Metric) {
 	if s.Eventual != nil {
-		for _, m := range alwaysMetrics {
-			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(m.value(s)))
-		}
+		collectMetrics(ch, s, alwaysMetrics)
 	}
 	for _, m := range namespaceMetrics {
 		rest := int64(0)

@@ -11,11 +11,12 @@ import (
 // However many namespaces there are, and whatever their prefixes, the figures can be read, and
 // add up.
 func TestNamespaceLabelsAreBounded(t *testing.T) {
-	s := Snapshot{FaultTolerance: &api.FaultTolerance{}, Eventual: &api.EventualStats{Hints: 3}, Namespaces: []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}}
+	s := serving()
+	s.Eventual, s.Namespaces = &api.EventualStats{Hints: 3}, []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}
 	for i := range 997 {
 		s.Namespaces = append(s.Namespaces, api.Namespace{Prefix: fmt.Sprintf("c%03d:", i), Keys: 1})
 	}
-	all, err := newRegistry(func() Snapshot { return s }).Gather()
+	all, err := newRegistry(func() api.Status { return s }).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}

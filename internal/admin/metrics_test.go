@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"unkai/internal/memcache"
+	"unkai/internal/stats"
 )
 
 var (
@@ -128,11 +129,11 @@ func TestMetrics(t *testing.T) {
 // that exist.
 func TestEveryCountHasAName(t *testing.T) {
 	s := serving()
-	s.Clients = memcache.New(memcache.Config{Now: func() int64 { return 0 }}).Stats()
-	for name := range s.Clients.Commands {
-		s.Clients.Commands[name] = -1
+	s.Clients = stats.Clients(memcache.New(memcache.Config{Now: func() int64 { return 0 }}), 0)
+	for name := range s.Clients.Counts {
+		s.Clients.Counts[name] = -1
 		samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
-		s.Clients.Commands[name] = 0
+		s.Clients.Counts[name] = 0
 		found := 0
 		for _, v := range samples {
 			if v == -1 {
@@ -144,7 +145,7 @@ func TestEveryCountHasAName(t *testing.T) {
 		}
 	}
 	for _, l := range labelled {
-		if _, ok := s.Clients.Commands[l.count]; !ok {
+		if _, ok := s.Clients.Counts[l.count]; !ok {
 			t.Errorf("nothing is counted as %s", l.count)
 		}
 	}
@@ -153,7 +154,7 @@ func TestEveryCountHasAName(t *testing.T) {
 // A node that starts or stops has no figures; zeros would look like a loss.
 func TestMetricsWhileStarting(t *testing.T) {
 	s := serving()
-	s.State = "starting"
+	s.Ready, s.State = false, "starting"
 	samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
 	for name, v := range samples {
 		if !strings.HasPrefix(name, "unkai_") || strings.HasPrefix(name, "unkai_info{") {
@@ -183,7 +184,7 @@ func TestEveryMetricIsDescribed(t *testing.T) {
 	metricName := regexp.MustCompile(`unkai_\w+`)
 	for desc := range descs {
 		if name := metricName.FindString(desc.String()); !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("docs/reference/METRICS.md lacks %s: regenerate it, or extend fullSnapshot in internal/cli", name)
+			t.Errorf("docs/reference/METRICS.md lacks %s: regenerate it, or extend fullStatus in internal/cli", name)
 		}
 	}
 }

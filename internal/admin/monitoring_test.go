@@ -21,7 +21,7 @@ func allSeries(t *testing.T) series {
 	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
 	all := series{"up": {}} // which Prometheus makes
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
-	for _, s := range []Snapshot{node, gateway} {
+	for _, s := range []api.Status{node, gateway} {
 		samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
 		for sample := range samples {
 			name, labels, _ := strings.Cut(sample, "{")

@@ -40,6 +40,7 @@ type OperationStats struct {
 	Prepared        int64 `json:"prepared"` // rounds that had to ask for promises
 	Hedged          int64 `json:"hedged"`   // reads for which more replicas were asked than needed
 	KeysTransferred int64 `json:"moved"`    // keys brought to other replicas
+	SiblingReads    int64 `json:"-"`        // reads that found siblings
 }
 
 // seconds is d as JSON has it.

@@ -44,6 +44,22 @@ type Status struct {
 	Links      []Link         `json:"links,omitempty"` // to the other members
 	Manager    *ManagerStatus `json:"deciding,omitempty"`
 	Repair     *RepairStatus  `json:"repair,omitempty"`
+
+	// The remaining fields are for /readyz and the metrics only.
+
+	// RejectReason is why new clients should use another node although this one is ready, or "".
+	RejectReason string `json:"-"`
+	// StoreKind and Sync are known before Store is.
+	StoreKind, Sync string         `json:"-"`
+	Throttle        ThrottleStatus `json:"-"`
+}
+
+// ThrottleStatus describes how fast a node copies records to other nodes.
+type ThrottleStatus struct {
+	Throughput   int64   // bytes in the last second
+	Limit        int64   // bytes per second, or 0 without a limit
+	LatencyRatio float64 // client latency relative to before the copying, or 0 without clients
+	SlowReceiver bool
 }
 
 // Addresses say where a node listens; empty: nowhere.
@@ -57,6 +73,7 @@ type Addresses struct {
 type TLSStatus struct {
 	Certificate string `json:"certificate"` // for whom it is
 	Expires     string `json:"expires"`     // RFC 3339
+	ExpiresUnix int64  `json:"-"`
 	Problem     string `json:"problem,omitempty"`
 }
 
@@ -104,6 +121,8 @@ type StoreStatus struct {
 	CacheHits   int64  `json:"cache_hits"`
 	CacheMisses int64  `json:"cache_misses"`
 	CacheBytes  int64  `json:"cache_bytes"`
+	// UnreadableValues counts the values that a secondary index could not read.
+	UnreadableValues int64 `json:"-"`
 }
 
 // ClientsStatus is the front door's part of a Status.
@@ -115,6 +134,7 @@ type ClientsStatus struct {
 	IdleClosed     int64 `json:"idle_closed"`
 	Failures       int64 `json:"failures"`
 	InDoubt        int64 `json:"in_doubt"` // of the failures
+	FailureCloses  int64 `json:"-"`        // connections closed to signal a failure
 	NoMemory       int64 `json:"no_memory"`
 	Panics         int64 `json:"panics"`
 	BufferBytes    int64 `json:"buffer_bytes"`
@@ -141,6 +161,9 @@ type RepairStatus struct {
 	Restored         int64          `json:"healed"`       // damaged records that gave way to others
 	Purged           int64          `json:"purged"`       // records of what is gone, forgotten
 	PurgeBacklog     []PurgeBacklog `json:"waits"`        // tombstones that cannot be forgotten yet
+	Scrubbed         int64          `json:"-"`            // records checked by the background scrub
+	ScrubPasses      int64          `json:"-"`            // complete passes of the scrub
+	ScrubCorrupt     int64          `json:"-"`            // corrupt records found by the scrub
 }
 
 // RoundsStatus is the coordinator's part of a Status.

@@ -152,17 +152,21 @@ func formatSettings(title string, cmd *cobra.Command) string {
 	return table
 }
 
-// fullSnapshot returns the snapshot of a node that exports every metric.
-func fullSnapshot() admin.Snapshot {
-	return admin.Snapshot{
-		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: admin.RepairStats{PurgeBacklog: []api.PurgeBacklog{{}}},
+// fullStatus returns the status of a node that exports every metric.
+func fullStatus() api.Status {
+	return api.Status{
+		Ready: true, Clock: &api.ClockStatus{}, Clients: &api.ClientsStatus{}, Operations: &api.OperationStats{},
+		Store: &api.StoreStatus{}, Rounds: &api.RoundsStatus{}, Manager: &api.ManagerStatus{},
+		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
 	}
 }
 
 func generateMetrics(t *testing.T) string {
-	ofNode := scrapeMetrics(t, fullSnapshot())
-	ofGateway := scrapeMetrics(t, admin.Snapshot{Gateway: true, Links: []api.Link{{}}})
+	ofNode := scrapeMetrics(t, fullStatus())
+	gatewayStatus := fullStatus()
+	gatewayStatus.Gateway = true
+	ofGateway := scrapeMetrics(t, gatewayStatus)
 	all := maps.Clone(ofGateway)
 	maps.Copy(all, ofNode)
 	table := formatHeader("All metrics", "Name", "Type", "Labels", "Exported by", "Description")
@@ -185,12 +189,12 @@ type metricFamily struct {
 }
 
 // scrapeMetrics returns the unkai_ metrics, by name, of a process that is in the given state.
-func scrapeMetrics(t *testing.T, state admin.Snapshot) map[string]*metricFamily {
+func scrapeMetrics(t *testing.T, state api.Status) map[string]*metricFamily {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := admin.New(admin.Config{Snapshot: func() admin.Snapshot { return state }, Log: slog.New(slog.DiscardHandler)})
+	s := admin.New(admin.Config{Status: func() api.Status { return state }, Log: slog.New(slog.DiscardHandler)})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	defer func() {

@@ -189,10 +189,10 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 		t.Fatal(err)
 	}
 	s := admin.New(admin.Config{
-		Cluster:  struct{ api.ClusterInspector }{}, // its pages are known, and not asked for
-		Clients:  func() *memcache.Server { return nil },
-		Snapshot: fullSnapshot,
-		Log:      slog.New(slog.DiscardHandler),
+		Cluster: struct{ api.ClusterInspector }{}, // its pages are known, and not asked for
+		Clients: func() *memcache.Server { return nil },
+		Status:  fullStatus,
+		Log:     slog.New(slog.DiscardHandler),
 	})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()

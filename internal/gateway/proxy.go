@@ -12,7 +12,6 @@ import (
 	"net"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -26,6 +25,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
 	"unkai/internal/memcache"
 	"unkai/internal/peer"
@@ -48,21 +48,17 @@ type Config struct {
 	TLS certs.Settings
 	// Prefix is put before each key, unseen by clients.
 	Prefix string
-	// As those of a node.
-	MaxValue       int
-	MaxConns       int
-	IdleTimeout    time.Duration
-	RequestTimeout time.Duration
-	Version        string
-	Log            *slog.Logger
+	lifecycle.ClientLimits
+	Version string
+	Log     *slog.Logger
 }
 
 // DefaultConfig is what a gateway does when it is told nothing but whom to join.
 func DefaultConfig() Config {
 	return Config{
 		Listen: "127.0.0.1:11211", HTTP: "127.0.0.1:11080",
-		TLS:      certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
-		MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second,
+		TLS:          certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
+		ClientLimits: lifecycle.DefaultClientLimits(),
 	}
 }
 
@@ -85,11 +81,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, badMode, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
 	bad(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	bad(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
-	bad(c.MaxValue < 1<<10 || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, 1<<10, unkai.MaxValueLen)
-	bad(c.MaxConns < 1, "max-connections: %d is less than 1", c.MaxConns)
-	bad(c.IdleTimeout < 0, "idle-timeout: %v is negative", c.IdleTimeout)
-	bad(c.RequestTimeout < 10*time.Millisecond, "request-timeout: %v is less than 10ms", c.RequestTimeout)
-	return errors.Join(errs...)
+	return errors.Join(append(errs, c.ClientLimits.Validate())...)
 }
 
 func isHostPort(addr string) bool {
@@ -117,20 +109,8 @@ type Gateway struct {
 	certs    *certs.Store // nil: there are none
 
 	clusterStats *statsCache
-
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-	stops   atomic.Bool
-	done    chan struct{}
-	failed  chan error
-	err     atomic.Pointer[error]
+	life         *lifecycle.Process
 }
-
-// spoken begins the answer to the command version; see node.
-const spoken = "1.6.18-unkai-"
-
-// opsPerConn is how many operations of a connection may run at once, on average.
-const opsPerConn = 64
 
 // Start opens a gateway. It listens for clients from when it has found the cluster: until then
 // they are refused, and go on to another server. When ctx ends before that, it gives up.
@@ -139,31 +119,19 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 		return nil, err
 	}
 	p := newProxy(cfg)
-	if err := p.start(ctx); err != nil {
+	if err := p.life.Start(ctx, p.open); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
 func newProxy(cfg Config) *Gateway {
-	return &Gateway{cfg: cfg, began: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache(), done: make(chan struct{}), failed: make(chan error, 1)}
+	p := &Gateway{cfg: cfg, began: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	p.life = lifecycle.New(lifecycle.Config{Close: p.close, OnFailure: p.logFailure, Log: cfg.Log})
+	return p
 }
 
-// start opens all. Only then what fails stops the gateway: nothing is closed while it is being
-// opened.
-func (p *Gateway) start(ctx context.Context) error {
-	run, cancel := context.WithCancel(context.Background())
-	p.cancel = cancel
-	if err := p.open(ctx, run); err != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		return errors.Join(err, p.Stop(ctx))
-	}
-	go p.watch()
-	return nil
-}
-
-func (p *Gateway) open(ctx, run context.Context) (err error) {
+func (p *Gateway) open(ctx context.Context) (err error) {
 	if p.certs, err = certs.Open(p.cfg.TLS, p.cfg.Log); err != nil {
 		return err
 	}
@@ -210,13 +178,13 @@ func (p *Gateway) open(ctx, run context.Context) (err error) {
 	p.guard = auth.New(auth.Config{Topology: p.follower.Topology, Prefix: p.cfg.Prefix})
 	p.openClients()
 	p.openAdmin()
-	p.running.Go(func() { p.follower.Run(run) })
-	p.running.Go(func() { p.clusterStats.run(run, p.fetchStats) })
+	p.life.Go(p.follower.Run)
+	p.life.Go(func(ctx context.Context) { p.clusterStats.run(ctx, p.fetchStats) })
 	select {
 	case <-p.follower.Ready():
 	case <-ctx.Done():
 		return ctx.Err()
-	case err := <-p.failed:
+	case err := <-p.life.Failed():
 		return err
 	}
 	if err := admit(); err != nil {
@@ -241,11 +209,11 @@ func (p *Gateway) open(ctx, run context.Context) (err error) {
 	}
 	p.gateway.Store(router.New(router.Config{
 		Local: reader, Self: self, Topology: p.follower.Topology, Network: p.port,
-		Timeout: p.cfg.RequestTimeout, MaxRunning: int64(p.cfg.MaxConns) * opsPerConn,
+		Timeout: p.cfg.RequestTimeout, MaxRunning: p.cfg.MaxRunning(),
 	}))
-	p.running.Go(func() {
+	p.life.Go(func(context.Context) {
 		if err := p.clients.Serve(served); err != nil {
-			p.fail(fmt.Errorf("serve memcached clients: %w", err))
+			p.life.Fail(fmt.Errorf("serve memcached clients: %w", err))
 		}
 	})
 	top := p.follower.Topology()
@@ -285,7 +253,7 @@ func (p *Gateway) protect(c *peer.Config) error {
 func (p *Gateway) openClients() {
 	p.clients = memcache.New(memcache.Config{
 		Handler: p, FlushAll: p.flush, Stats: p.stats, Now: p.clock.Now, Log: p.cfg.Log,
-		Version: spoken + p.cfg.Version, MaxConns: p.cfg.MaxConns, MaxValueLen: p.cfg.MaxValue, IdleTimeout: p.cfg.IdleTimeout,
+		Version: lifecycle.VersionPrefix + p.cfg.Version, MaxConns: p.cfg.MaxConns, MaxValueLen: p.cfg.MaxValue, IdleTimeout: p.cfg.IdleTimeout,
 		MaxKeyLen: unkai.MaxKeyLen - len(p.cfg.Prefix), Guard: p.guard, Lister: (*lister)(p),
 		SupportsTerms: func() bool { return p.follower.Topology().SupportsExplicitTerms() },
 	})
@@ -330,28 +298,8 @@ func (p *Gateway) flush(at int64) error {
 	return err
 }
 
-// fail says, from any goroutine, that the gateway cannot go on.
-func (p *Gateway) fail(err error) {
-	select {
-	case p.failed <- err:
-	default: // it is stopping already
-	}
-}
-
-// watch stops the gateway when a part of it has failed.
-func (p *Gateway) watch() {
-	select {
-	case <-p.done:
-		return
-	case err := <-p.failed:
-		p.err.Store(&err)
-		p.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := p.Stop(ctx); err != nil {
-		p.cfg.Log.Error("graceful shutdown failed", "err", err)
-	}
+func (p *Gateway) logFailure(err error) {
+	p.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
 }
 
 // ClientAddr is the address for memcached clients.
@@ -366,36 +314,28 @@ func (p *Gateway) HTTPAddr() net.Addr {
 }
 
 // Done is closed when the gateway has stopped, and then Err says why, if nobody wanted it to.
-func (p *Gateway) Done() <-chan struct{} { return p.done }
+func (p *Gateway) Done() <-chan struct{} { return p.life.Done() }
 
 // Err says why the gateway stopped; nil after an orderly stop.
-func (p *Gateway) Err() error {
-	if err := p.err.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
+func (p *Gateway) Err() error { return p.life.Err() }
 
 // Stop answers what was accepted and releases everything. It waits for connections until ctx
 // ends, and then closes them.
-func (p *Gateway) Stop(ctx context.Context) error {
+func (p *Gateway) Stop(ctx context.Context) error { return p.life.Stop(ctx) }
+
+func (p *Gateway) close(ctx context.Context) error {
 	var errs []error
-	if p.stops.CompareAndSwap(false, true) {
-		if p.clients != nil {
-			errs = append(errs, p.clients.Shutdown(ctx))
-		}
-		if p.gateway.Load() == nil && p.listen != nil { // nobody serves it
-			errs = append(errs, p.listen.Close())
-		}
-		p.cancel()
-		p.running.Wait()
-		if p.port != nil {
-			errs = append(errs, p.port.Close())
-		}
-		errs = append(errs, p.closeAdmin())
-		p.certs.Close()
-		close(p.done)
+	if p.clients != nil {
+		errs = append(errs, p.clients.Shutdown(ctx))
 	}
-	<-p.done
+	if p.gateway.Load() == nil && p.listen != nil { // the memcached server does not own the listener yet
+		errs = append(errs, p.listen.Close())
+	}
+	p.life.StopTasks()
+	if p.port != nil {
+		errs = append(errs, p.port.Close())
+	}
+	errs = append(errs, p.closeAdmin())
+	p.certs.Close()
 	return errors.Join(errs...)
 }

@@ -17,8 +17,8 @@ func TestAPartFailsDuringTheStart(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{silent.Addr().String()}, "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	p, broken := newProxy(cfg), errors.New("broken")
-	p.fail(broken)
-	if err := p.start(t.Context()); !errors.Is(err, broken) {
+	p.life.Fail(broken)
+	if err := p.life.Start(t.Context(), p.open); !errors.Is(err, broken) {
 		t.Errorf("it started, or gave up for another reason: %v", err)
 	}
 	<-p.Done()

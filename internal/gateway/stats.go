@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai"
 	"unkai/internal/memcache"
-	"unkai/internal/node/status"
+	"unkai/internal/stats"
+	"unkai/internal/wait"
 )
 
 const (
@@ -23,19 +23,19 @@ const (
 
 // statsCache fetches the cluster's figures on demand. Concurrent clients share one fetch.
 type statsCache struct {
-	wake chan struct{}
+	wake wait.Signal
 
 	mu     sync.Mutex
-	latest *status.ClusterStats // nil until a fetch has succeeded
-	next   chan struct{}        // closed when the fetch that starts next has ended
+	latest *stats.Cluster // nil until a fetch has succeeded
+	next   chan struct{}  // closed when the fetch that starts next has ended
 }
 
 func newStatsCache() *statsCache {
-	return &statsCache{wake: make(chan struct{}, 1), next: make(chan struct{})}
+	return &statsCache{wake: wait.NewSignal(), next: make(chan struct{})}
 }
 
 // run serves get until ctx ends. fetch returns nil when it fails.
-func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *status.ClusterStats) {
+func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *stats.Cluster) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -46,9 +46,9 @@ func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *statu
 		done := c.next
 		c.next = make(chan struct{})
 		c.mu.Unlock()
-		if stats := fetch(ctx); stats != nil {
+		if fetched := fetch(ctx); fetched != nil {
 			c.mu.Lock()
-			c.latest = stats
+			c.latest = fetched
 			c.mu.Unlock()
 		}
 		close(done)
@@ -56,66 +56,56 @@ func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *statu
 }
 
 // get returns current figures if they arrive in time, else the previous ones, else nil.
-func (c *statsCache) get() *status.ClusterStats {
+func (c *statsCache) get() *stats.Cluster {
 	c.mu.Lock()
-	done, wait := c.next, staleAfter
+	done, timeout := c.next, staleAfter
 	if c.latest == nil {
-		wait = firstFetchWait
+		timeout = firstFetchWait
 	}
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	c.wake.Notify()
 	select {
 	case <-done:
-	case <-time.After(wait):
+	case <-time.After(timeout):
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.latest
 }
 
-func (p *Gateway) fetchStats(ctx context.Context) *status.ClusterStats {
+func (p *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	text, count, err := p.follower.Stats(ctx)
-	stats := &status.ClusterStats{Total: status.StoreStats{Items: count.Keys}}
+	out := &stats.Cluster{Total: stats.Store{Items: count.Keys}}
 	if err == nil && text != nil {
-		err = json.Unmarshal(text, stats)
+		err = json.Unmarshal(text, out)
 	}
 	if err != nil {
 		p.cfg.Log.Debug("failed to fetch the cluster's statistics", "err", err)
 		return nil
 	}
-	return stats
+	return out
 }
 
 // stats returns the gateway's part of a section of the memcached command "stats". Figures about
 // stored data are the cluster's; they are left out until a node has reported them.
 func (p *Gateway) stats(section string) ([]memcache.Stat, bool) {
-	var out status.StatLines
+	var out stats.Lines
 	switch top := p.follower.Topology(); section {
 	case "":
 		if cluster := p.clusterStats.get(); cluster != nil {
 			out.AddStore(&cluster.Total)
 			out = append(out, cluster.General...)
 		}
-		o := status.RouterStats(p.gateway.Load())
-		out.AddProcess(p.id, top, &o)
+		out.AddProcess(p.id, top, stats.Operations(p.gateway.Load()))
 		out.Add("unkai_nodes_away", len(top.Nodes)-p.reached())
 	case "settings":
 		if cluster := p.clusterStats.get(); cluster != nil {
 			out.Add("maxbytes", cluster.Total.Limit)
 		}
-		out.Add("maxconns", p.cfg.MaxConns)
-		out.Add("item_size_max", p.cfg.MaxValue)
-		out.Add("idle_timeout", int(p.cfg.IdleTimeout.Seconds()))
-		out.Add("inter", p.cfg.Listen)
-		out.Add("evictions", "off")
-		out.Add("cas_enabled", "yes")
+		out.AddLimits(&p.cfg.ClientLimits, p.cfg.Listen)
 		out.Add("prefix", p.cfg.Prefix)
-		out.Add("request_timeout_ms", p.cfg.RequestTimeout.Milliseconds())
 		out.Add("buckets", top.Buckets)
 		out.Add("http", addrOf(p.http))
 	case "items":
@@ -131,7 +121,7 @@ func (p *Gateway) stats(section string) ([]memcache.Stat, bool) {
 			out = append(out, cluster.Cluster...)
 		}
 	case "peers":
-		out.AddPeers(status.LinkStats(top.NodeIDs(), p.port.IsAlive, func(unkai.NodeID) time.Duration { return 0 }, p.port))
+		out.AddPeers(stats.Links(top.NodeIDs(), p.port.IsAlive, nil, p.port))
 	default:
 		return nil, false
 	}

@@ -5,22 +5,22 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai/internal/node/status"
+	"unkai/internal/stats"
 )
 
 func TestStatsCacheFallsBackToPreviousFigures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, replies := newStatsCache(), make(chan *status.ClusterStats, 1)
-		go c.run(t.Context(), func(ctx context.Context) *status.ClusterStats {
+		c, replies := newStatsCache(), make(chan *stats.Cluster, 1)
+		go c.run(t.Context(), func(ctx context.Context) *stats.Cluster {
 			select {
-			case stats := <-replies:
-				return stats
+			case reply := <-replies:
+				return reply
 			case <-ctx.Done():
 				return nil
 			}
 		})
-		first, second := new(status.ClusterStats), new(status.ClusterStats)
-		for i, step := range []struct{ fetched, want *status.ClusterStats }{{nil, nil}, {first, first}, {second, second}, {nil, second}} {
+		first, second := new(stats.Cluster), new(stats.Cluster)
+		for i, step := range []struct{ fetched, want *stats.Cluster }{{nil, nil}, {first, first}, {second, second}, {nil, second}} {
 			replies <- step.fetched
 			if got := c.get(); got != step.want {
 				t.Errorf("step %d: got %p, want %p", i, got, step.want)

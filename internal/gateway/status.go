@@ -3,16 +3,16 @@ package gateway
 import (
 	"time"
 
-	"unkai"
 	"unkai/internal/admin"
+	"unkai/internal/api"
 	"unkai/internal/certs"
 	"unkai/internal/memcache"
-	"unkai/internal/node/status"
+	"unkai/internal/stats"
 )
 
 func (p *Gateway) openAdmin() {
 	if p.http != nil {
-		p.admin = admin.Start(p.certs.WrapListener(p.http, certs.PortHTTP, admin.MaxConns), admin.Config{Snapshot: p.snapshot, Clients: p.server, Authenticator: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.fail)
+		p.admin = admin.Start(p.certs.WrapListener(p.http, certs.PortHTTP, admin.MaxConns), admin.Config{Status: p.status, Clients: p.server, Authenticator: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.life.Fail)
 	}
 }
 
@@ -37,7 +37,7 @@ func (p *Gateway) closeAdmin() error {
 // state is why the gateway does not serve, or "".
 func (p *Gateway) state() string {
 	switch {
-	case p.stops.Load():
+	case p.life.IsStopping():
 		return "stopping"
 	case p.gateway.Load() == nil:
 		return "looking for the cluster"
@@ -57,19 +57,19 @@ func (p *Gateway) reached() (n int) {
 	return n
 }
 
-func (p *Gateway) snapshot() admin.Snapshot {
-	s := admin.Snapshot{
-		Gateway: true, Version: p.cfg.Version, Uptime: time.Since(p.began), HTTP: addrOf(p.http), Listen: p.cfg.Listen, State: p.state(), TLS: p.certs.Status(),
-	}
-	if s.State != "" {
+// status returns the gateway's status for /v1/status and the metrics.
+func (p *Gateway) status() api.Status {
+	s := stats.NewStatus(p.cfg.Version, time.Since(p.began), p.state(), p.certs.Status())
+	s.Gateway, s.Addresses = true, api.Addresses{Listen: p.cfg.Listen, HTTP: addrOf(p.http)}
+	if !s.Ready {
 		return s
 	}
 	top := p.follower.Topology()
-	s.Clock, s.Problem, s.ForeignAddresses = p.clock.Status(), p.follower.Problem(), p.follower.ForeignAddresses()
-	s.Epoch, s.Buckets = top.Epoch, top.Buckets
-	s.N, s.R, s.W = top.Quorum()
-	s.Clients, s.MaxConns = p.clients.Stats(), p.cfg.MaxConns
-	s.Operations = status.RouterStats(p.gateway.Load())
-	s.Links = status.LinkStats(top.NodeIDs(), p.port.IsAlive, func(unkai.NodeID) time.Duration { return 0 }, p.port)
+	n, r, w := top.Quorum()
+	s.Epoch, s.Buckets, s.Quorum = uint32(top.Epoch), top.Buckets, &api.Quorum{N: n, R: r, W: w}
+	s.Clock, s.ForeignAddresses = new(p.clock.Status()), p.follower.ForeignAddresses()
+	s.Problem = stats.JoinProblems(p.follower.Problem(), &s)
+	s.Clients, s.Operations = stats.Clients(p.clients, p.cfg.MaxConns), stats.Operations(p.gateway.Load())
+	s.Links = stats.Links(top.NodeIDs(), p.port.IsAlive, nil, p.port)
 	return s
 }

@@ -62,7 +62,7 @@ func (a *admission) run(ctx context.Context) {
 		case <-tick.C:
 		}
 		if err := a.review(); err != nil {
-			a.n.life.fail(err)
+			a.n.life.Fail(err)
 			return
 		}
 		tick.Reset(a.pause())

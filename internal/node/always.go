@@ -56,7 +56,7 @@ func (n *Node) openHints() (store.Engine, error) {
 		return nil, err
 	}
 	return disk.Open(disk.Config{
-		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCache, Log: n.cfg.Log, OnFailure: n.life.fail, Now: n.cfg.Now,
+		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCache, Log: n.cfg.Log, OnFailure: n.life.Fail, Now: n.cfg.Now,
 	})
 }
 

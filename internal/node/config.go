@@ -14,9 +14,10 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
+	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
-	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/stats"
 	"unkai/internal/store"
 )
 
@@ -103,17 +104,9 @@ type Storage struct {
 
 // Limits bound what clients may ask for.
 type Limits struct {
-	// MaxValue is the longest value, in bytes.
-	MaxValue int
-	// MaxConns bounds the client connections.
-	MaxConns int
+	lifecycle.ClientLimits
 	// MaxGateways bounds the connections of gateways, of which each has one or two.
 	MaxGateways int
-	// IdleTimeout closes silent connections; 0: never.
-	IdleTimeout time.Duration
-	// RequestTimeout is how long an operation may take before its client gets
-	// an error.
-	RequestTimeout time.Duration
 }
 
 // Environment is what a node has of the world.
@@ -160,7 +153,7 @@ func DefaultConfig() Config {
 		Addresses:     Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
 		ClusterConfig: ClusterConfig{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, FeatureLevel: topology.MaxFeatureLevel, MinAutoReplace: restart, DrainTimeout: farewell},
 		Storage:       Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
-		Limits:        Limits{MaxValue: 1 << 20, MaxConns: 1024, MaxGateways: 4096, RequestTimeout: 2 * time.Second},
+		Limits:        Limits{ClientLimits: lifecycle.DefaultClientLimits(), MaxGateways: 4096},
 		Environment: Environment{
 			Log: slog.Default(),
 			Now: func() int64 { return time.Now().UnixMilli() },
@@ -170,10 +163,8 @@ func DefaultConfig() Config {
 
 // The least that works.
 const (
-	minCache          = 8 << 20
-	minMemory         = 8 << 20
-	minValue          = 1 << 10
-	minRequestTimeout = 10 * time.Millisecond
+	minCache  = 8 << 20
+	minMemory = 8 << 20
 )
 
 // The most that is sensible.
@@ -210,10 +201,7 @@ func (c *Config) Validate() error {
 	bad(!ring.IsValidBucketCount(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	bad(c.CacheBytes < minCache, "cache: %d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	bad(c.MemoryBytes < minMemory, "memory: %d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
-	bad(c.MaxValue < minValue || c.MaxValue > unkai.MaxValueLen, "max-value: %d is not from %d to %d bytes", c.MaxValue, minValue, unkai.MaxValueLen)
-	bad(c.MaxConns < 1, "max-connections: %d is less than 1", c.MaxConns)
-	bad(c.IdleTimeout < 0, "idle-timeout: %v is negative", c.IdleTimeout)
-	bad(c.RequestTimeout < minRequestTimeout, "request-timeout: %v is less than %v", c.RequestTimeout, minRequestTimeout)
+	errs = append(errs, c.ClientLimits.Validate())
 	like := DefaultConfig()
 	for _, a := range []struct{ name, addr, like string }{{"listen", c.Listen, like.Listen}, {"peer", c.Peer, like.Peer}, {"http", c.HTTP, like.HTTP}} {
 		if a.addr == "" && (a.name == "http" || a.name == "listen" && c.Network != nil) {
@@ -228,19 +216,13 @@ func (c *Config) Validate() error {
 }
 
 // settings are what stats settings shows.
-func (c *Config) settings() (out status.StatLines) {
-	out.Add("maxconns", c.MaxConns)
-	out.Add("item_size_max", c.MaxValue)
-	out.Add("idle_timeout", int(c.IdleTimeout.Seconds()))
-	out.Add("inter", c.Listen)
-	out.Add("evictions", "off")
-	out.Add("cas_enabled", "yes")
+func (c *Config) settings() (out stats.Lines) {
+	out.AddLimits(&c.ClientLimits, c.Listen)
 	out.Add("data", c.DataDir)
 	out.Add("store", c.Store)
 	out.Add("sync", c.Sync)
 	out.Add("cache", c.CacheBytes)
 	out.Add("memory", c.MemoryBytes)
-	out.Add("request_timeout_ms", c.RequestTimeout.Milliseconds())
 	out.Add("n", c.N)
 	out.Add("r", c.R)
 	out.Add("w", c.W)

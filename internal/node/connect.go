@@ -40,7 +40,7 @@ func (n *Node) connect() error {
 	m, err := membership.New(membership.Config{
 		Resolve: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.firstTopology,
 		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
-		OnPhase: n.life.setPhase, OnFailure: n.life.fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
+		OnPhase: n.life.setPhase, OnFailure: n.life.Fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (n *Node) connect() error {
 	m.Handle("same", n.onSame)
 	n.status = &status.Reporter{
 		Members: n.members, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
-		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock,
+		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock, Certs: n.servers.certs,
 	}
 	in := &n.inbound
 	in.followers = watch.NewServer(watch.ServerConfig{

@@ -69,8 +69,8 @@ func TestAPartFailsDuringTheStart(t *testing.T) {
 		}
 		n := newNode(cfg)
 		broken := errors.New("broken")
-		n.life.fail(broken)
-		if err := n.start(t.Context()); err != nil {
+		n.life.Fail(broken)
+		if err := n.life.Start(t.Context(), n.open); err != nil {
 			t.Fatal(err)
 		}
 		<-n.Done()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"net"
 	"sync/atomic"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/lifecycle"
 	"unkai/internal/memcache"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
@@ -47,7 +47,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := newNode(cfg)
-	if err := n.start(ctx); err != nil {
+	if err := n.life.Start(ctx, n.open); err != nil {
 		return nil, err
 	}
 	return n, nil
@@ -57,20 +57,10 @@ func newNode(cfg Config) *Node {
 	n := &Node{cfg: cfg}
 	n.life.clock = clock.New(cfg.Now, cfg.Log)
 	n.cfg.Now = n.life.clock.Now
-	n.life.done, n.life.failed = make(chan struct{}), make(chan error, 1)
+	n.life.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
 	n.life.setPhase("starting")
 	n.servers.admission.n = n
 	return n
-}
-
-func (n *Node) start(ctx context.Context) error {
-	if err := n.open(ctx); err != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), failStop)
-		defer cancel()
-		return errors.Join(err, n.Stop(ctx))
-	}
-	go n.watch()
-	return nil
 }
 
 // open opens the components in their order, and then serves.

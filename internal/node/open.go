@@ -67,7 +67,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	}
 	p.Router = router.New(router.Config{
 		Local: n.inbound.local, Self: n.id, Topology: topology, Network: network,
-		Timeout: n.cfg.RequestTimeout, MaxRunning: int64(n.cfg.MaxConns) * opsPerConn, SlowLog: &p.SlowLog, Rand: n.cfg.Rand,
+		Timeout: n.cfg.RequestTimeout, MaxRunning: n.cfg.MaxRunning(), SlowLog: &p.SlowLog, Rand: n.cfg.Rand,
 	})
 	client := &bucketrpc.Client{
 		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, Throttle: p.Throttle, Log: n.cfg.Log,
@@ -116,8 +116,6 @@ func (n *Node) openParts(ctx context.Context) error {
 
 // run starts what a node does by itself.
 func (n *Node) run(p *status.Components) {
-	ctx, cancel := context.WithCancel(context.Background())
-	n.life.cancel = cancel
 	n.serveMemcache()
 	restorer := &repair.Restorer{
 		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: ensureKey(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
@@ -130,7 +128,7 @@ func (n *Node) run(p *status.Components) {
 		func(ctx context.Context) { p.Eventual.Run(ctx, deletes{n.members.Membership}) },
 		func(ctx context.Context) { p.RunSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
-		n.life.running.Go(func() {
+		n.life.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)
 			run(ctx)
 		})

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/auth"
 	"unkai/internal/backup/source"
 	"unkai/internal/certs"
+	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
 	"unkai/internal/memcache"
 )
@@ -24,15 +25,6 @@ type servers struct {
 	admin              *admin.RunningServer
 	admission          admission
 }
-
-// opsPerConn is how many operations of a connection may run at once, on average
-// over all that may be open, before the gateway refuses: half of what each may
-// pipeline.
-const opsPerConn = 64
-
-// spoken begins the answer to the command version: clients read off it which
-// commands they may use, so it names the memcached whose protocol this is.
-const spoken = "1.6.18-unkai-"
 
 // take takes the addresses: one that is in use should be known before anything else is
 // touched, and readiness can be asked for while the store opens.
@@ -76,7 +68,7 @@ func (n *Node) newMemcache() *memcache.Server {
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
 		Handler: n, FlushAll: n.Flush, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
-		Version: spoken + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
+		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
 		Guard: n.servers.guard, OnFailure: n.failed, Lister: n,
 		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
 	})
@@ -95,9 +87,9 @@ func (n *Node) failed(op *unkai.Op, res *unkai.Result) {
 // an error for "not found".
 func (n *Node) serveMemcache() {
 	if s := &n.servers; s.memcache != nil {
-		n.life.running.Go(func() {
+		n.life.Go(func(context.Context) {
 			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
-				n.life.fail(fmt.Errorf("serve memcached clients: %w", err))
+				n.life.Fail(fmt.Errorf("serve memcached clients: %w", err))
 			}
 		})
 	}
@@ -137,14 +129,8 @@ func (n *Node) AuthRequired() bool { return n.servers.guard.AuthRequired() }
 // openAdmin opens the server for operators, if there is to be one.
 func (n *Node) openAdmin() {
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Snapshot: n.snapshot, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Authenticator: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Authenticator: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.Fail)
 	}
-}
-
-func (n *Node) snapshot() admin.Snapshot {
-	s := n.status.Snapshot()
-	s.TLS = n.servers.certs.Status()
-	return s
 }
 
 // backup gives out all keys; nil while the node does not serve.

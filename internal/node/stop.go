@@ -15,29 +15,20 @@ var ErrDrained = membership.ErrDrained
 // node's clients leave, and until then it is a node like any other; then the other nodes do,
 // see depart; then what runs is finished, and all is closed. It waits for connections until
 // ctx ends, and then closes them. Only the first call does anything; the others wait for it.
-func (n *Node) Stop(ctx context.Context) error {
-	var err error
-	if n.life.stops.CompareAndSwap(false, true) {
-		n.life.setPhase("stopping")
-		if n.Err() != nil {
-			n.inbound.operations.close() // others do better
-		}
-		err = errors.Join(n.servers.closeClients(ctx), n.close(ctx))
-		close(n.life.done)
-	}
-	<-n.life.done
-	return err
-}
+func (n *Node) Stop(ctx context.Context) error { return n.life.Stop(ctx) }
 
 // close releases what open has opened, the last first.
 func (n *Node) close(ctx context.Context) error {
-	var errs []error
+	n.life.setPhase("stopping")
+	if n.Err() != nil {
+		n.inbound.operations.close() // let healthy nodes coordinate instead
+	}
+	errs := []error{n.servers.closeClients(ctx)}
 	parts := n.parts.Load()
 	if parts != nil {
 		parts.Router.Stop()
-		n.life.cancel()
 	}
-	n.life.running.Wait()
+	n.life.StopTasks()
 	n.depart(ctx)
 	n.inbound.close()
 	if n.members != nil {

@@ -1,10 +1,7 @@
 package status
 
 import (
-	"time"
-
 	"unkai/internal/activity"
-	"unkai/internal/admin"
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/datapath/coordinator"
@@ -18,6 +15,7 @@ import (
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/replication/transfer"
+	"unkai/internal/stats"
 	"unkai/internal/store"
 )
 
@@ -43,17 +41,6 @@ type Components struct {
 	History     activity.History
 }
 
-// always is what the node does for always writable keys.
-func (p *Components) always() *api.EventualStats {
-	s := p.Eventual.Stats()
-	out := &api.EventualStats{UnderReplicated: s.UnderReplicated, Hinted: s.Hinted, HandedOff: s.HandedOff, PeerReads: s.PeerReads}
-	if hints := p.Eventual.Hints(); hints != nil {
-		kept := hints.StoreStats()
-		out.Hints, out.HintBytes = kept.Items+kept.Tombstones, kept.Bytes
-	}
-	return out
-}
-
 // connections is how many clients there are.
 func (p *Components) connections() int64 {
 	if p.Clients == nil {
@@ -62,46 +49,54 @@ func (p *Components) connections() int64 {
 	return p.Clients.OpenConnections()
 }
 
-// RouterStats is what became of the operations that a gateway took.
-func RouterStats(g *router.Router) api.OperationStats {
-	s := g.Stats()
-	return api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
+// FillStatus sets the parts of a status that come from the counters of the components.
+func (p *Components) FillStatus(out *api.Status) {
+	e, c, ev, copying := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()
+	reads, writes := p.Throttle.RecentLatency()
+	out.Store = &api.StoreStatus{
+		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes, Full: e.Full, Corrupt: e.Corrupt,
+		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
+		UnreadableValues: p.Indexes.UnreadableValues(),
+	}
+	out.Clients = stats.Clients(p.Clients, 0)
+	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
+	out.Operations = stats.Operations(p.Router)
+	out.Latencies = &api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
+	out.Eventual = &api.EventualStats{UnderReplicated: ev.UnderReplicated, Hinted: ev.Hinted, HandedOff: ev.HandedOff, PeerReads: ev.PeerReads}
+	out.Manager = &api.ManagerStatus{LeaderSince: p.Controller.LeaderSince()}
+	out.Repair = p.repairStatus()
+	out.Throttle = api.ThrottleStatus{Throughput: copying.Throughput, Limit: copying.RateLimit, LatencyRatio: copying.LatencyRatio, SlowReceiver: copying.SlowReceiver}
+	o := out.Operations
+	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
+	if hints := p.Eventual.Hints(); hints != nil {
+		h := hints.StoreStats()
+		out.Eventual.Hints, out.Eventual.HintBytes = h.Items+h.Tombstones, h.Bytes
+	}
 }
 
-func (p *Components) operations() api.OperationStats {
-	out, c := RouterStats(p.Router), p.Coordinator.Stats()
-	out.Prepared, out.Hedged, out.KeysTransferred = c.Prepared, c.Hedged, p.Migrator.TransferredRecords()
-	return out
-}
-
-// repair is what comparing replicas has come to.
-func (p *Components) repair(now int64) admin.RepairStats {
+func (p *Components) repairStatus() *api.RepairStatus {
 	r, records, scrub := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
-	out := admin.RepairStats{
+	out := &api.RepairStatus{
 		Unreconciled: r.Unreconciled, Equal: r.Compared, Different: r.Differed, RecordsInstalled: records.Installed.Load(), RecordsSent: records.Sent.Load(),
 		Rounds: records.Rounds.Load(), Failed: records.Failed.Load(), Bytes: records.BytesSent.Load() + records.BytesReceived.Load(), Purged: p.Replica.Stats().Purged,
-		CorruptKeys: p.Replica.CorruptCount(), Restored: p.Replica.RestoredCount(), PurgeBacklog: waits(p.Sweeper.BlockedTombstones()),
+		CorruptKeys: p.Replica.CorruptCount(), Restored: p.Replica.RestoredCount(), PurgeBacklog: []api.PurgeBacklog{},
 		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt,
 	}
 	if r.OldestVerifiedAt != 0 {
-		bucket := int(r.OldestBucket)
-		out.OldestBucket = &bucket
-		out.OldestAge = max(0, time.Duration(now-r.OldestVerifiedAt)*time.Millisecond)
+		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, p.Repairer.Now()-r.OldestVerifiedAt))/1000
+	}
+	for _, b := range p.Sweeper.BlockedTombstones() {
+		backlog := api.PurgeBacklog{Reason: blockReasons[b.Reason], Items: b.Items, Bytes: b.Bytes}
+		if b.Node != 0 {
+			backlog.Node = b.Node.String()
+		}
+		out.PurgeBacklog = append(out.PurgeBacklog, backlog)
 	}
 	return out
 }
 
-// waits names what tombstones wait for.
-func waits(all []replica.BlockedTombstones) (out []api.PurgeBacklog) {
-	for _, w := range all {
-		why := map[replica.BlockReason]string{
-			replica.BlockedByUnreachable: "away", replica.BlockedByUnresponsive: "silent", replica.BlockedByStaleReplica: "different", replica.BlockedByMigration: "moving", replica.BlockedByLostReplica: "lost", replica.BlockedUntilSweep: "due",
-		}[w.Reason]
-		to := api.PurgeBacklog{Reason: why, Items: w.Items, Bytes: w.Bytes}
-		if w.Node != 0 {
-			to.Node = w.Node.String()
-		}
-		out = append(out, to)
-	}
-	return out
+// blockReasons are the released names of the reasons why tombstones cannot be purged.
+var blockReasons = map[replica.BlockReason]string{
+	replica.BlockedByUnreachable: "away", replica.BlockedByUnresponsive: "silent", replica.BlockedByStaleReplica: "different",
+	replica.BlockedByMigration: "moving", replica.BlockedByLostReplica: "lost", replica.BlockedUntilSweep: "due",
 }

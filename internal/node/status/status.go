@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/admin"
 	"unkai/internal/api"
+	"unkai/internal/certs"
 	"unkai/internal/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
@@ -16,6 +16,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/memcache"
 	"unkai/internal/peer"
+	"unkai/internal/stats"
 )
 
 // Reporter tells how a node and its cluster are. Set the fields, then use it.
@@ -33,6 +34,7 @@ type Reporter struct {
 	// Settings are what stats settings shows of the configuration.
 	Settings []memcache.Stat
 	Clock    *clock.Clock
+	Certs    *certs.Store // nil without TLS
 
 	history history
 }
@@ -45,60 +47,53 @@ func (n *Members) NotReadyReason() string {
 	return membership.ErrQuarantined.Error()
 }
 
-// Snapshot is what the node says of itself.
-func (s *Reporter) Snapshot() admin.Snapshot {
+// Status returns the node's status for /v1/status and the metrics.
+func (s *Reporter) Status() api.Status {
 	m, self := s.Members, &s.Members.self
-	out := admin.Snapshot{
-		Version: s.Version, Uptime: time.Duration(s.Clock.Monotonic()) * time.Millisecond, Node: self.ID,
-		Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP, StoreKind: self.Store, Sync: self.Sync, State: m.NotReadyReason(),
-	}
-	if out.State != "" {
+	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, m.NotReadyReason(), s.Certs.Status())
+	out.Node, out.StoreKind, out.Sync = self.ID.String(), self.Store, self.Sync
+	out.Addresses = api.Addresses{Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP}
+	if !out.Ready {
 		return out
 	}
-	p, top := self.Components(), m.Topology()
+	top := m.Topology()
+	s.fillLocal(&out, top)
 	node, _ := top.Node(self.ID)
-	out.Problem, out.RejectReason, out.Zone = m.Problem(), s.RejectReason(), node.Zone
-	out.Clock, out.ForeignAddresses = s.Clock.Status(), m.ForeignAddresses()
-	if out.RejectReason == "" && m.IsOutnumbered() {
-		out.RejectReason = out.Problem
+	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
+	n, r, w := top.Quorum()
+	out.Quorum = &api.Quorum{N: n, R: r, W: w}
+	out.Clock, out.ForeignAddresses = new(s.Clock.Status()), m.ForeignAddresses()
+	problem := m.Problem()
+	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.IsOutnumbered() {
+		out.RejectReason = problem
 	}
-	out.Incarnation, out.Epoch, out.Buckets = node.Incarnation, top.Epoch, top.Buckets
-	out.N, out.R, out.W = top.Quorum()
+	out.Problem = stats.JoinProblems(problem, &out)
 	all := s.Jobs.DescribeJobs(top)
-	out.Job, out.AutoReplaceSeconds, out.Forecasts = all.Running, all.AutoReplaceSeconds, m.Forecasts()
-	out.Store, out.MaxConns = p.Engine.Stats(), s.MaxConns
-	if p.Clients != nil {
-		out.Clients = p.Clients.Stats()
-	}
+	out.Job, out.AutoReplaceSeconds, out.Forecasts = all.Running, &all.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.links(top)
-	out.Manager, out.Operations, out.Repair = s.deciding(p, top), p.operations(), p.repair(s.Clock.Now())
 	if top.HasNamespaces() {
-		out.Namespaces, out.Eventual = jobs.DescribeNamespaces(top, out.FaultTolerance, p.KeyCounter.Report().Stats), p.always()
+		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, self.Components().KeyCounter.Report().Stats)
+	} else {
+		out.Eventual = nil
 	}
-	out.UnreadableValues = p.Indexes.UnreadableValues()
-	c := p.Coordinator.Stats()
-	out.Rounds = admin.RoundStats{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
-	reads, writes := p.Throttle.RecentLatency()
-	out.Latencies = api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
-	now := p.Throttle.State()
-	out.Throttle = admin.ThrottleStats{Throughput: now.Throughput, Limit: now.RateLimit, LatencyRatio: now.LatencyRatio}
-	if out.Job != nil && now.RateLimit > 0 {
-		out.Job.Throttled = []api.ThrottledNode{{Node: self.ID.String(), Rate: now.RateLimit, LatencyRatio: now.LatencyRatio, SlowDisk: now.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
+	if t := &out.Throttle; out.Job != nil && t.Limit > 0 {
+		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
 	}
 	return out
+}
+
+// fillLocal sets the parts of a status that count this node's own work. The components must be open.
+func (s *Reporter) fillLocal(out *api.Status, top *topology.Topology) {
+	self := &s.Members.self
+	self.Components().FillStatus(out)
+	out.Store.Kind, out.Store.Sync, out.Clients.MaxConnections = self.Store, self.Sync, s.MaxConns
+	m, counters := out.Manager, s.Members.ManagerStats()
+	m.IsManager, m.IsLeader = slices.Contains(top.Managers, self.ID), m.LeaderSince != 0
+	m.Rounds, m.TopologyChanges, m.TopologyChangedAt = counters.Rounds, counters.TopologyChanges, counters.ChangedAt
 }
 
 // links are the ways to the other members, by ascending id.
 func (s *Reporter) links(top *topology.Topology) []api.Link {
 	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Members.self.ID })
-	return LinkStats(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
-}
-
-// deciding is what the node does as a manager.
-func (s *Reporter) deciding(p *Components, top *topology.Topology) api.ManagerStatus {
-	d, leads := s.Members.ManagerStats(), p.Controller.LeaderSince()
-	return api.ManagerStatus{
-		IsManager: slices.Contains(top.Managers, s.Members.self.ID), IsLeader: leads != 0, LeaderSince: leads,
-		Rounds: d.Rounds, TopologyChanges: d.TopologyChanges, TopologyChangedAt: d.ChangedAt,
-	}
+	return stats.Links(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
 }

@@ -1,0 +1,55 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"unkai"
+)
+
+// VersionPrefix starts the reply to the memcached command "version". Clients derive the commands
+// they may use from it, so it names the memcached release whose protocol Unkai implements.
+const VersionPrefix = "1.6.18-unkai-"
+
+const (
+	minValue          = 1 << 10
+	minRequestTimeout = 10 * time.Millisecond
+	// opsPerConn is the average number of operations in flight that each allowed connection may
+	// have. It is half of what one connection may pipeline.
+	opsPerConn = 64
+)
+
+// ClientLimits are the limits that a node or gateway puts on its clients.
+type ClientLimits struct {
+	MaxValue       int           // maximum size of a value in bytes
+	MaxConns       int           // maximum number of client connections
+	IdleTimeout    time.Duration // closes idle connections; 0 disables it
+	RequestTimeout time.Duration // fails an operation that takes longer
+}
+
+// DefaultClientLimits returns the default limits.
+func DefaultClientLimits() ClientLimits {
+	return ClientLimits{MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second}
+}
+
+// MaxRunning returns the number of operations in flight above which the router rejects new ones.
+func (l *ClientLimits) MaxRunning() int64 { return int64(l.MaxConns) * opsPerConn }
+
+// Validate returns an error for each invalid limit. Each error starts with the name of its flag.
+func (l *ClientLimits) Validate() error {
+	var errs []error
+	if l.MaxValue < minValue || l.MaxValue > unkai.MaxValueLen {
+		errs = append(errs, fmt.Errorf("max-value: %d is not from %d to %d bytes", l.MaxValue, minValue, unkai.MaxValueLen))
+	}
+	if l.MaxConns < 1 {
+		errs = append(errs, fmt.Errorf("max-connections: %d is less than 1", l.MaxConns))
+	}
+	if l.IdleTimeout < 0 {
+		errs = append(errs, fmt.Errorf("idle-timeout: %v is negative", l.IdleTimeout))
+	}
+	if l.RequestTimeout < minRequestTimeout {
+		errs = append(errs, fmt.Errorf("request-timeout: %v is less than %v", l.RequestTimeout, minRequestTimeout))
+	}
+	return errors.Join(errs...)
+}
