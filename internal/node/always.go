@@ -1,12 +1,7 @@
 package node
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
-
 	"unkai"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
@@ -85,45 +80,3 @@ func (h held) Drop(b unkai.Bucket) error {
 	h.always.OnRecordsDropped(b)
 	return h.Local.Drop(b)
 }
-
-// deletes asks the other nodes what has to be known before deletes can be forgotten.
-type deletes struct{ *membership.Membership }
-
-// RequestPromise implements eventual.Members.
-func (d deletes) RequestPromise(ctx context.Context, to unkai.NodeID, p *eventual.WatermarkRequest) (out eventual.PromiseResponse, err error) {
-	err = d.Call(ctx, to, "promise", p, &out)
-	return out, err
-}
-
-// SetWatermark implements eventual.Members.
-func (d deletes) SetWatermark(ctx context.Context, to unkai.NodeID, p *eventual.WatermarkRequest) error {
-	var done bool
-	return d.Call(ctx, to, "watermark", p, &done)
-}
-
-func (n *Node) onPromise(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	p, always, err := n.readPromise(question)
-	if err != nil {
-		return nil, err
-	}
-	return always.HandlePromise(context.Background(), p) // it bounds that itself
-}
-
-func (n *Node) onWatermark(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	p, always, err := n.readPromise(question)
-	if err != nil {
-		return nil, err
-	}
-	return true, always.HandleWatermark(p)
-}
-
-func (n *Node) readPromise(question json.RawMessage) (*eventual.WatermarkRequest, *eventual.Coordinator, error) {
-	parts := n.parts.Load()
-	if parts == nil {
-		return nil, nil, errNotOpen
-	}
-	p := new(eventual.WatermarkRequest)
-	return p, parts.Eventual, json.Unmarshal(question, p)
-}
-
-var errNotOpen = errors.New("this node is starting")

@@ -2,10 +2,9 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"sync/atomic"
 
-	"unkai"
+	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/watch"
@@ -14,6 +13,7 @@ import (
 	"unkai/internal/listen"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
@@ -37,9 +37,10 @@ func (n *Node) connect() error {
 	if n.port != nil {
 		lookup = listen.Lookup
 	}
+	n.rpc = rpc.NewEndpoint(n.id, network)
 	m, err := membership.New(membership.Config{
 		Resolve: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.firstTopology,
-		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
+		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.rpc, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
 		OnPhase: n.life.setPhase, OnFailure: n.life.Fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 	})
 	if err != nil {
@@ -52,21 +53,17 @@ func (n *Node) connect() error {
 	if self.Store == StoreDisk {
 		self.Sync = n.cfg.Sync
 	}
-	n.members = status.NewMembers(m, self)
+	n.members = m
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
-		Self: n.id, Managers: m, Nodes: n.members, Upgrades: m, Repairer: n.repairer, KeyCounter: n.counter, Indexes: n.indexes, NewRepairID: n.random,
+		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.rpc, FetchLoads: controller.Client{Members: m, RPC: n.rpc}.FetchLoads,
+		Repairer: n.repairer, KeyCounter: n.counter, Indexes: n.indexes, NewRepairID: n.random,
 		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 	})
-	m.Handle("repair", n.jobs.HandleRepair)
-	m.Handle("keys", n.jobs.HandleKeyCount)
-	m.Handle("namespaces", n.jobs.HandleNamespaces)
-	m.Handle("indexes", n.jobs.HandleIndexes)
-	m.Handle("promise", n.onPromise)
-	m.Handle("watermark", n.onWatermark)
-	m.Handle("same", n.onSame)
+	n.jobs.RegisterHandlers()
+	n.registerHandlers()
 	n.status = &status.Reporter{
-		Members: n.members, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
+		Members: status.NewMembers(m, n.rpc, self), Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
 		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock, Certs: n.servers.certs,
 	}
 	in := &n.inbound
@@ -118,19 +115,6 @@ func (n *Node) indexes() *indexes.Maintainer {
 		return p.Indexes
 	}
 	return nil
-}
-
-// onSame tells another node whether it holds the same as this one.
-func (n *Node) onSame(from unkai.NodeID, question json.RawMessage) (any, error) {
-	r := n.repairer()
-	if r == nil {
-		return nil, errNotOpen
-	}
-	var sum uint64
-	if err := json.Unmarshal(question, &sum); err != nil {
-		return nil, err
-	}
-	return r.HandlePairDigest(from, sum), nil
 }
 
 // repairer compares replicas; nil while it does not.

@@ -22,6 +22,7 @@ import (
 	"unkai/internal/memcache"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // Node is one running node.
@@ -30,7 +31,8 @@ type Node struct {
 	id      unkai.NodeID
 	dir     *datadir.Directory
 	port    *peer.Transport // nil when the network is another's
-	members *status.Members
+	rpc     *rpc.Endpoint
+	members *membership.Membership
 	remotes *replica.Remotes
 	jobs    *jobs.Operator
 	status  *status.Reporter

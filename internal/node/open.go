@@ -41,7 +41,9 @@ func (n *Node) openParts(ctx context.Context) error {
 			top := topology()
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
-		PollReceivers: n.members.ReceiverLatencyRatio,
+		PollReceivers: func(ctx context.Context) float64 {
+			return throttle.FetchReceiverRatio(ctx, n.rpc, topology(), n.id, n.members.IsReachable)
+		},
 	}}
 	var prefetch func([]store.Location)
 	if e, ok := engine.(store.Prefetcher); ok {
@@ -82,7 +84,7 @@ func (n *Node) openParts(ctx context.Context) error {
 		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, sum uint64) (same bool, err error) {
 			if n.port == nil || n.port.SupportsSharedDigest(to) {
-				err = n.members.Call(ctx, to, "same", sum, &same)
+				same, err = repair.PairDigestMethod.Call(ctx, n.rpc, to, sum)
 			}
 			return same, err
 		},
@@ -104,7 +106,8 @@ func (n *Node) openParts(ctx context.Context) error {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
 	p.Controller = controller.New(controller.Config{
-		Self: n.id, Managers: n.members, Nodes: n.members, DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
+		Self: n.id, Managers: n.members, Nodes: controller.Client{Members: n.members, RPC: n.rpc},
+		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
 	p.Clients = n.newMemcache()
@@ -125,7 +128,7 @@ func (n *Node) run(p *status.Components) {
 	for i, run := range []func(context.Context){
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.followers.Run, p.Controller.Run,
-		func(ctx context.Context) { p.Eventual.Run(ctx, deletes{n.members.Membership}) },
+		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.rpc}) },
 		func(ctx context.Context) { p.RunSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
 		n.life.Go(func(ctx context.Context) {

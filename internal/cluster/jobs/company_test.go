@@ -1,13 +1,11 @@
 package jobs
 
 import (
-	"context"
-	"errors"
 	"testing"
 
 	"unkai"
-	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer"
 )
 
 // company are nodes of which some are there, and some full. They have no clients.
@@ -24,14 +22,14 @@ func (c company) IsFull(id unkai.NodeID) bool { return c.full[id] }
 
 func (company) ClientCount(unkai.NodeID) int64 { return 0 }
 
-func (company) FetchLoads(_ context.Context, top *topology.Topology) []topology.NodeLoad {
-	return make([]topology.NodeLoad, len(top.Nodes))
-}
+// offline is a network on which every call fails.
+type offline struct{ peer.Network }
 
-func (company) ThrottledNodes(context.Context, *topology.Topology) []api.ThrottledNode { return nil }
+func (offline) Handle(peer.Kind, peer.Handler) {}
 
-func (company) Call(context.Context, unkai.NodeID, string, any, any) error {
-	return errors.New("nobody is asked")
+func (offline) Call(_ unkai.NodeID, c *peer.Call) {
+	c.Err = peer.ErrUnreachable
+	c.Done.CallDone(c)
 }
 
 // becoming is what makes a topology the next one, sealed, if there is no error.

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
@@ -33,13 +34,6 @@ type Nodes interface {
 	// as it has told.
 	IsFull(id unkai.NodeID) bool
 	ClientCount(id unkai.NodeID) int64
-	// FetchLoads asks all how they are, for a second at most, and answers in the order of the
-	// topology.
-	FetchLoads(ctx context.Context, top *topology.Topology) []topology.NodeLoad
-	// ThrottledNodes asks all which of them bring less than they could.
-	ThrottledNodes(ctx context.Context, top *topology.Topology) []api.ThrottledNode
-	// Call asks another node the question of a name.
-	Call(ctx context.Context, to unkai.NodeID, name string, question, answer any) error
 }
 
 // Upgrades are to a new release, of the whole cluster; see api.Operator.
@@ -54,6 +48,9 @@ type Config struct {
 	Managers Managers
 	Nodes    Nodes
 	Upgrades Upgrades
+	RPC      *rpc.Endpoint
+	// FetchLoads returns the loads of all nodes in topology order. It takes at most a second.
+	FetchLoads func(ctx context.Context, top *topology.Topology) []topology.NodeLoad
 	// Repairer is this node's; nil while it does not compare replicas.
 	Repairer func() *repair.Repairer
 	// KeyCounter counts this node's keys; nil while they are not open.

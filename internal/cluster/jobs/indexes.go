@@ -2,16 +2,15 @@ package jobs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 )
 
@@ -63,14 +62,7 @@ func refusedIndex(err error) error {
 
 // describeIndexes asks all nodes how far they are.
 func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) api.IndexList {
-	reports := reportsOf(ctx, o, top, "indexes", func() *indexes.Report {
-		k := o.cfg.Indexes()
-		if k == nil {
-			return nil
-		}
-		r := k.Report()
-		return &r
-	})
+	reports := indexesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out := api.IndexList{Indexes: make([]api.Index, len(top.Indexes)), Unresponsive: []string{}}
 	told := 0
 	for i, r := range reports {
@@ -100,13 +92,4 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 		}
 	}
 	return out
-}
-
-// HandleIndexes answers another node's question "indexes".
-func (o *Operator) HandleIndexes(unkai.NodeID, json.RawMessage) (any, error) {
-	k := o.cfg.Indexes()
-	if k == nil {
-		return nil, errStarting
-	}
-	return k.Report(), nil
 }

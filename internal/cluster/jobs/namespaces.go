@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
 )
 
@@ -32,13 +32,7 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 
 // describeNamespaces adds up what all nodes tell of the namespaces.
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
-	reports := reportsOf(ctx, o, top, "namespaces", func() *nsstats.Report {
-		r := nsstats.Report{}
-		if c := o.cfg.KeyCounter(); c != nil {
-			r = c.Report()
-		}
-		return &r
-	})
+	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out, sum, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]nsstats.Stats{}, o.cfg.Now()
 	for i, r := range reports {
 		if r == nil {
@@ -58,15 +52,6 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 	}
 	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull), sum)
 	return out
-}
-
-// HandleNamespaces answers another node's question "namespaces".
-func (o *Operator) HandleNamespaces(unkai.NodeID, json.RawMessage) (any, error) {
-	c := o.cfg.KeyCounter()
-	if c == nil {
-		return nil, errStarting
-	}
-	return c.Report(), nil
 }
 
 // DescribeNamespaces are all namespaces, and first all other keys.
@@ -317,11 +302,7 @@ const askAgain = 50 * time.Millisecond
 // askKeys waits until a node has answered how many keys of a namespace it holds.
 func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q nsstats.CountRequest) (a nsstats.CountRequest, err error) {
 	for {
-		if id == o.cfg.Self {
-			a, err = o.answerKeys(q)
-		} else {
-			err = o.cfg.Nodes.Call(ctx, id, "keys", q, &a)
-		}
+		a, err = keyCountMethod.Call(ctx, o.cfg.RPC, id, q)
 		if err == nil && a.Done {
 			return a, nil
 		}
@@ -331,23 +312,4 @@ func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q nsstats.Count
 		case <-time.After(askAgain):
 		}
 	}
-}
-
-// HandleKeyCount answers another node's question "keys".
-func (o *Operator) HandleKeyCount(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q nsstats.CountRequest
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	return o.answerKeys(q)
-}
-
-var errStarting = errors.New("the node is starting")
-
-func (o *Operator) answerKeys(q nsstats.CountRequest) (nsstats.CountRequest, error) {
-	c := o.cfg.KeyCounter()
-	if c == nil {
-		return q, errStarting
-	}
-	return c.HandleCount(q)
 }

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
 )
 
 // lone decides alone.
@@ -49,7 +50,7 @@ func office(t *testing.T, attached, waiting int) (*Operator, *topology.Topology)
 	t.Helper()
 	c := answering{company{here: map[unkai.NodeID]bool{1: true}, full: map[unkai.NodeID]bool{}, peers: map[unkai.NodeID]string{}}}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	o := New(Config{Managers: lone{&top}, Nodes: c, Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler)})
+	o := New(Config{Managers: lone{&top}, Nodes: c, FetchLoads: c.FetchLoads, RPC: rpc.NewEndpoint(0, offline{}), Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler)})
 	become := becoming(t, &top)
 	var ids []unkai.NodeID
 	for i := 2; i <= attached+waiting; i++ {

@@ -72,7 +72,7 @@ func (o *Operator) PlanJob(ctx context.Context, w api.JobRequest) (api.Plan, err
 	if err != nil {
 		return api.Plan{}, err
 	}
-	loads := o.cfg.Nodes.FetchLoads(ctx, top)
+	loads := o.cfg.FetchLoads(ctx, top)
 	p, err := top.Plan(c, loads)
 	if err != nil {
 		if why := already(top, c); why != "" {
@@ -113,7 +113,7 @@ func (o *Operator) StartJob(ctx context.Context, w api.JobRequest) (api.Job, err
 	if err != nil {
 		return api.Job{}, err
 	}
-	loads := o.cfg.Nodes.FetchLoads(ctx, top)
+	loads := o.cfg.FetchLoads(ctx, top)
 	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if w.Epoch != 0 && uint32(t.Epoch) != w.Epoch && t.Job == nil {
 			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, w.Epoch, t.Epoch)
@@ -159,7 +159,7 @@ func (o *Operator) Jobs(ctx context.Context) (api.JobList, error) {
 	}
 	jobs := o.DescribeJobs(top)
 	if jobs.Running != nil {
-		jobs.Running.Throttled = o.cfg.Nodes.ThrottledNodes(ctx, top)
+		jobs.Running.Throttled = o.fetchThrottledNodes(ctx, top)
 	}
 	if k := o.cfg.Indexes(); k != nil {
 		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !k.IsBuilt(x.Number) })

@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,16 +24,7 @@ type repairQuestion struct {
 	Report  *repair.Report `json:"account,omitempty"`
 }
 
-// HandleRepair answers another node's question "repair".
-func (o *Operator) HandleRepair(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q repairQuestion
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	return o.answerRepair(&q)
-}
-
-func (o *Operator) answerRepair(q *repairQuestion) (*repairQuestion, error) {
+func (o *Operator) handleRepair(_ unkai.NodeID, q repairQuestion) (*repairQuestion, error) {
 	r := o.cfg.Repairer()
 	if r == nil {
 		return &repairQuestion{ID: q.ID}, nil
@@ -114,16 +104,13 @@ type repairAnswer struct {
 // askRepair asks all nodes, this one too, about a repair.
 func (o *Operator) askRepair(ctx context.Context, top *topology.Topology, q repairQuestion) (api.RepairRun, error) {
 	return o.describeRepair(top, q.ID, peer.FanOut(ctx, top.NodeIDs(), repairLimit, func(ctx context.Context, id unkai.NodeID) repairAnswer {
-		a := &repairQuestion{}
-		var err error
-		switch {
-		case id == o.cfg.Self:
-			a, err = o.answerRepair(&repairQuestion{ID: q.ID})
-		case !o.cfg.Nodes.IsReachable(id):
-			err = errors.New("the node is unreachable")
-		default:
-			err = o.cfg.Nodes.Call(ctx, id, "repair", &q, a)
+		req := q
+		if id == o.cfg.Self {
+			req.Start = false // StartRepair has started it here
+		} else if !o.cfg.Nodes.IsReachable(id) {
+			return repairAnswer{err: errors.New("the node is unreachable")}
 		}
+		a, err := repairMethod.Call(ctx, o.cfg.RPC, id, req)
 		if err != nil {
 			return repairAnswer{err: err}
 		}

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // With --expect E and the same --join, nodes that find no cluster begin one, together: its first
@@ -23,8 +24,9 @@ import (
 // before it is given. Any two groups of E have a node in common, as fewer than 2E are named, so
 // there is one first topology. See docs/decisions/topology.md.
 
+const bootstrapMethod rpc.Method[*beginQuestion, *beginAnswer] = "begin"
+
 const (
-	beginName = "begin"
 	// listenFor is how long a node listens before it takes part: a cluster that there is
 	// already calls it, should all nodes have lost their disks that --join names.
 	listenFor = 5 * time.Second
@@ -157,15 +159,7 @@ func readTopology(text []byte) (*topology.Topology, error) {
 	return top, top.Seal()
 }
 
-func (m *Membership) onBegin(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q beginQuestion
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	return m.vote(&q)
-}
-
-func (m *Membership) vote(q *beginQuestion) (*beginAnswer, error) {
+func (m *Membership) vote(_ unkai.NodeID, q *beginQuestion) (*beginAnswer, error) {
 	switch {
 	case m.cfg.Expect == 0:
 		return nil, errors.New("this node was started without --expect")
@@ -276,12 +270,8 @@ func (m *Membership) ask(ctx context.Context, ids []unkai.NodeID, q *beginQuesti
 		err error
 	}
 	for i, a := range peer.FanOut(ctx, ids, beginTime, func(ctx context.Context, id unkai.NodeID) answer {
-		if id == m.cfg.Self.ID {
-			a, err := m.vote(q)
-			return answer{a, err}
-		}
-		a := new(beginAnswer)
-		return answer{a, m.Call(ctx, id, beginName, q, a)}
+		a, err := bootstrapMethod.Call(ctx, m.cfg.RPC, id, q)
+		return answer{a, err}
 	}) {
 		if a.err != nil {
 			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], m.book.PeerAddr(ids[i]), a.err))

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/wait"
 )
 
 // Flush makes everything stored so far absent, everywhere, at an instant in milliseconds
@@ -29,7 +30,7 @@ func (m *Membership) Flush(at int64) error {
 		if top.IsFenced(m.heardOf(ctx, top)) {
 			return nil
 		}
-		if !sleep(ctx, retryEvery/10) {
+		if wait.Sleep(ctx, retryEvery/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // port notes what it is told.
@@ -46,7 +47,7 @@ func joined(t *testing.T, members int) (*Membership, *port) {
 	t.Cleanup(func() { _ = dir.Close() })
 	p := &port{run: map[unkai.NodeID]uint64{}, known: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
 	m, err := New(Config{
-		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p,
+		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p, RPC: rpc.NewEndpoint(1, p),
 		Clock: clock.New(func() int64 { return 5 }, slog.New(slog.DiscardHandler)), Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

@@ -2,9 +2,7 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -15,9 +13,10 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
-const heartbeatName = "hello"
+const heartbeatMethod rpc.Method[*heartbeat, *heartbeat] = "hello"
 
 // heartbeat tells what a node knows of where the others are and which topology is
 // the newest, and how it is itself. The answer is the other's.
@@ -199,8 +198,8 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 // exchange sends a heartbeat and returns that of the other node.
 func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	began, sent := time.Now(), m.cfg.Clock.Monotonic()
-	a := &heartbeat{}
-	if err := m.Call(ctx, id, heartbeatName, h, a); err != nil {
+	a, err := heartbeatMethod.CallRemote(ctx, m.cfg.RPC, id, h)
+	if err != nil {
 		return nil, err
 	}
 	m.recordClock(id, sent, a)
@@ -208,18 +207,14 @@ func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat
 	return a, nil
 }
 
-func (m *Membership) onHeartbeat(from unkai.NodeID, question json.RawMessage) (any, error) {
-	var h heartbeat
-	if err := json.Unmarshal(question, &h); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
+func (m *Membership) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	if h.Clock != nil {
 		m.cfg.Clock.RecordRequest(from, h.Clock)
 	}
 	if h.Epoch > 0 && m.manager.Load() == nil {
 		m.caller.Store(uint64(from))
 	}
-	if err := m.heard(from, &h); errors.Is(err, datadir.ErrStaleCopy) {
+	if err := m.heard(from, h); errors.Is(err, datadir.ErrStaleCopy) {
 		m.outdated(err)
 	} else if err != nil {
 		return nil, err

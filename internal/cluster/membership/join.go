@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,9 +13,15 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/wait"
 )
 
-const joinName = "join"
+const joinMethod rpc.Method[joinQuestion, *joinQuestion] = "join"
+
+// maxJoins limits the join requests that wait for a topology change. It exceeds the number of
+// nodes in a large cluster, because all of them may restart together.
+const maxJoins = 1024
 
 // joinQuestion asks for a node to become a member, or a new incarnation of one. The
 // answer holds the topology in which the node is, or why it never will be.
@@ -97,7 +102,7 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	h, err := m.exchange(ctx, id, m.heartbeat())
-	if err != nil && !errors.Is(err, errNoAnswer) {
+	if err != nil && !errors.Is(err, rpc.ErrEmptyResponse) {
 		return nil, err
 	}
 	if h != nil {
@@ -128,8 +133,7 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 // askToJoin asks a node to have this one become a member, or a new incarnation of one.
 func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuestion) (*topology.Topology, error) {
 	q.Node, q.BootID = m.cfg.Self, m.network.BootID(m.cfg.Self.ID)
-	var a joinQuestion
-	err := m.Call(ctx, id, joinName, q, &a)
+	a, err := joinMethod.CallRemote(ctx, m.cfg.RPC, id, q)
 	switch {
 	case err != nil:
 		return nil, err
@@ -141,11 +145,7 @@ func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuest
 	return a.Topology, nil
 }
 
-func (m *Membership) onJoin(from unkai.NodeID, question json.RawMessage) (any, error) {
-	var q joinQuestion
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
+func (m *Membership) onJoin(from unkai.NodeID, q joinQuestion) (*joinQuestion, error) {
 	if q.Node.ID != from {
 		return nil, fmt.Errorf("node %v sent a join request for another node", from)
 	}
@@ -204,7 +204,7 @@ func (m *Membership) admit(q *joinQuestion) (*topology.Topology, error) {
 
 // gather waits in a large cluster for others who may want the same.
 func (m *Membership) gather(ctx context.Context) error {
-	if n := len(m.Topology().Nodes); n > fewNodes && !sleep(ctx, min(time.Duration(n)*forEach, maxGathering)) {
+	if n := len(m.Topology().Nodes); n > fewNodes && wait.Sleep(ctx, min(time.Duration(n)*forEach, maxGathering)) != nil {
 		return ctx.Err()
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // A node that joins is not let in with a zone that would break a line, should it not have
@@ -101,11 +102,11 @@ func TestManyWaitAtOneManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 250
 		m, p := joined(t, many+1)
-		m.Handle("same", func(unkai.NodeID, json.RawMessage) (any, error) { return true, nil })
+		rpc.Method[int, bool]("same").Handle(m.cfg.RPC, func(unkai.NodeID, int) (bool, error) { return true, nil })
 		before := m.Topology().Epoch
 		var joins, others told
 		for id := unkai.NodeID(2); id <= many+1; id++ {
-			text, err := json.Marshal(map[string]any{joinName: joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}})
+			text, err := json.Marshal(map[string]any{string(joinMethod): joinQuestion{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +122,7 @@ func TestManyWaitAtOneManager(t *testing.T) {
 		if len(joins.answers) != many || m.Topology().Epoch > before+2 {
 			t.Errorf("%d of %d are let in by %d topologies, and others told %.3q", len(joins.answers), many, m.Topology().Epoch-before, joins.refusals)
 		}
-		m.CloseHandlers()
+		m.cfg.RPC.Close()
 		p.control.Serve(peer.NewRequest(2, peer.MsgControl, []byte(`{"join":{}}`), &others))
 		if len(others.answers) != 1 || len(others.refusals) != 1 {
 			t.Error("a node that stops lets others in")

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // Config is what a Membership needs.
@@ -43,6 +44,8 @@ type Config struct {
 	DataDir string
 	Dir     *datadir.Directory
 	Network peer.Network
+	// RPC carries heartbeats, joins and bootstrap votes.
+	RPC *rpc.Endpoint
 	// IsReady reports whether this node serves clients, and Serving whether it answers other
 	// nodes: when it stops, it does so for longer.
 	IsReady, IsServing func() bool
@@ -81,7 +84,6 @@ type Membership struct {
 	peers         peerTable
 	forecasts     forecasts
 	gossiper      gossiper
-	questions     questions
 	decrees       *peer.LimitedHandler
 	voter         voter
 	joining       joining
@@ -104,13 +106,11 @@ func New(cfg Config) (*Membership, error) {
 	m := &Membership{cfg: cfg, newer: make(chan unkai.NodeID, 1)}
 	m.network.Network = cfg.Network
 	m.rebirths.turn = make(chan struct{}, 1)
-	m.questions.limited, m.questions.joins = peer.NewLimitedHandler(m.questions.answer), make(chan struct{}, maxJoins)
 	m.decrees = peer.NewLimitedHandler(m.serveManagers)
-	m.Handle(heartbeatName, m.onHeartbeat)
-	m.Handle(joinName, m.onJoin)
-	m.Handle(beginName, m.onBegin)
+	heartbeatMethod.Handle(cfg.RPC, m.onHeartbeat)
+	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.onJoin)
+	bootstrapMethod.Handle(cfg.RPC, m.vote)
 	m.voter.file = cfg.Dir.BootstrapFile()
-	m.network.Handle(peer.MsgControl, &m.questions)
 	m.network.Handle(peer.MsgTopology, m.decrees)
 	m.gossiper.open(m)
 	m.network.Handle(peer.MsgGossip, &m.gossiper)
@@ -149,11 +149,8 @@ func (m *Membership) Run(ctx context.Context) {
 	all.Wait()
 }
 
-// CloseHandlers waits for the answers that are being made, and lets none begin.
-func (m *Membership) CloseHandlers() {
-	m.questions.close()
-	m.decrees.Close()
-}
+// CloseHandlers rejects new requests from other nodes' managers and waits for the running ones.
+func (m *Membership) CloseHandlers() { m.decrees.Close() }
 
 // Close ends the manager.
 func (m *Membership) Close() error {

@@ -14,10 +14,7 @@ import (
 
 // A node joins for itself, and changes no other one's weight.
 func TestNobodyJoinsForAnother(t *testing.T) {
-	question, err := json.Marshal(joinQuestion{Node: topology.Node{ID: 2, Weight: 9}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	question := joinQuestion{Node: topology.Node{ID: 2, Weight: 9}}
 	if _, err := (&Membership{}).onJoin(3, question); err == nil || !strings.Contains(err.Error(), "join request for another node") {
 		t.Error(err)
 	}
@@ -41,14 +38,14 @@ func TestMessagesAreThoseOfTheFirstRelease(t *testing.T) {
 		value any
 		again any
 	}{
-		heartbeatName: {
+		string(heartbeatMethod): {
 			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4}`,
 			&heartbeat{
 				Epoch: 5, AddressBook: map[string]datadir.Address{"00000000000000a1": {Peer: "127.0.0.1:1", AnnouncedAt: 7, PrevAnnouncedAt: 6}}, StoreFull: true, BootID: 9, Serving: &serves,
 				Forecasts: []api.Forecast{{Node: "n", Action: "replace", Seconds: 3}}, Clients: 4,
 			}, &heartbeat{},
 		},
-		joinName: {
+		string(joinMethod): {
 			`{"node":{"id":161,"incarnation":0,"seat":0,"state":"recognised","weight":2,"zone":"z"},"reborn":true}`,
 			&joinQuestion{Node: topology.Node{ID: 161, Weight: 2, Zone: "z"}, Rejoin: true}, &joinQuestion{},
 		},

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/wait"
 )
 
 const (
@@ -124,7 +125,7 @@ func (m *Membership) askAny(ctx context.Context, nodes []find) bool {
 		all.Go(func() {
 			defer func() { <-slots }()
 			for !m.askOne(ctx, who, i < fewNodes) {
-				if !sleep(ctx, checkEvery) {
+				if wait.Sleep(ctx, checkEvery) != nil {
 					return
 				}
 			}
@@ -230,7 +231,7 @@ func (m *Membership) rejoinStale(ctx context.Context, own *manager.Manager) erro
 		}
 		m.cfg.Log.Warn("cannot start a new incarnation of this node yet; retrying", "err", errors.Join(errs...),
 			"hint", "start the other nodes; if no node with newer data will ever return, start each remaining node once with --restored")
-		if !sleep(ctx, retryEvery) {
+		if wait.Sleep(ctx, retryEvery) != nil {
 			return ctx.Err()
 		}
 	}
@@ -253,7 +254,7 @@ func (m *Membership) rejoinAt(ctx context.Context, own *manager.Manager, id unka
 		limited, cancel := context.WithTimeout(ctx, checkLimit)
 		err := own.FetchTopology(limited, id)
 		cancel()
-		if err != nil && (!m.network.IsAlive(id) || !sleep(ctx, checkEvery)) {
+		if err != nil && (!m.network.IsAlive(id) || wait.Sleep(ctx, checkEvery) != nil) {
 			return true, err
 		}
 	}
@@ -269,7 +270,7 @@ func (m *Membership) Rejoin(ctx context.Context) error {
 	m.cfg.OnPhase(waitsToRejoin)
 	for m.IsQuarantined() { // its directory may be older, too, and its manager with it
 		if !m.askAll(ctx) {
-			if !sleep(ctx, retryEvery) {
+			if wait.Sleep(ctx, retryEvery) != nil {
 				return ctx.Err()
 			}
 			continue
@@ -286,7 +287,7 @@ func (m *Membership) Rejoin(ctx context.Context) error {
 		}
 		m.cfg.Log.Warn("failed to report this node's data loss to the managers; retrying", "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
-		if !sleep(ctx, retryEvery) {
+		if wait.Sleep(ctx, retryEvery) != nil {
 			return errors.Join(ctx.Err(), err)
 		}
 	}

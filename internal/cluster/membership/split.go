@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/wait"
 )
 
 // probeEvery is often enough for nodes that listen before they create a cluster; see listenFor.
@@ -69,7 +70,7 @@ func (m *Membership) probeJoinAddresses(ctx context.Context) {
 			}
 		}
 		m.setForeign(foreign)
-		if !sleep(ctx, probeEvery) {
+		if wait.Sleep(ctx, probeEvery) != nil {
 			return
 		}
 	}

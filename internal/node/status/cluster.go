@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -78,7 +79,7 @@ func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []ap
 // node is what a node says of itself, or why it does not.
 func (s *Reporter) node(ctx context.Context, id unkai.NodeID) api.Node {
 	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id)}
-	r, err := s.Members.ask(ctx, id)
+	r, err := controller.ReportMethod.Call(ctx, s.Members.rpc, id, controller.NodeReport{})
 	if err != nil {
 		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // which is said beside it
 		return n

@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"unkai"
-	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // StoreStats are the figures behind "stats", of one node or of the whole cluster.
@@ -54,12 +54,12 @@ func (p *Components) storeFigures() StoreStats {
 
 var errNotServing = errors.New("this node is starting or stopping")
 
-func (n *Members) onStats(unkai.NodeID, json.RawMessage) (any, error) {
+func (n *Members) handleStats(unkai.NodeID, rpc.Empty) (*StoreStats, error) {
 	p := n.self.serving()
 	if p == nil {
 		return nil, errNotServing
 	}
-	return p.storeFigures(), nil
+	return new(p.storeFigures()), nil
 }
 
 // ClusterStats collects the figures of all reachable nodes and returns a ClusterStats as JSON.
@@ -69,15 +69,8 @@ func (s *Reporter) ClusterStats(ctx context.Context) ([]byte, error) {
 	if p == nil || top == nil {
 		return nil, errNotServing
 	}
-	nodes := peer.FanOut(ctx, top.NodeIDs(), askLimit, func(ctx context.Context, id unkai.NodeID) *StoreStats {
-		var f StoreStats
-		if id == m.self.ID {
-			f = p.storeFigures()
-		} else if !m.IsReachable(id) || m.Call(ctx, id, "stats", struct{}{}, &f) != nil {
-			return nil // sumFigures extrapolates from the other nodes
-		}
-		return &f
-	})
+	// sumFigures extrapolates for the nodes that do not respond.
+	nodes := statsMethod.CallAll(ctx, m.rpc, top.NodeIDs(), m.IsReachable, askLimit, rpc.Empty{})
 	replicas := 0
 	for i, share := range top.BucketCounts() {
 		if nodes[i] != nil {

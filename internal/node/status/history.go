@@ -2,7 +2,6 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"sync"
 	"time"
 
@@ -10,7 +9,7 @@ import (
 	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/replication/throttle"
 )
 
@@ -50,13 +49,11 @@ func (p *Components) counted() (s activity.Sample) {
 	return s
 }
 
-func (n *Members) onHour(unkai.NodeID, json.RawMessage) (any, error) { return n.hour(), nil }
-
-func (n *Members) hour() activity.Samples {
+func (n *Members) handleHistory(unkai.NodeID, rpc.Empty) (*activity.Samples, error) {
 	if p := n.self.serving(); p != nil {
-		return p.History.All()
+		return new(p.History.All()), nil
 	}
-	return activity.Samples{}
+	return &activity.Samples{}, nil
 }
 
 // history is what was told last, so that nodes are asked once however many look.
@@ -79,17 +76,7 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 		return s.history.told, nil
 	}
 	out, ids := api.History{SampleSeconds: activity.SampleSeconds, Nodes: []api.NodeHistory{}}, top.NodeIDs()
-	for i, a := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *activity.Samples {
-		if id == m.self.ID {
-			a := m.hour()
-			return &a
-		}
-		a := &activity.Samples{}
-		if m.Call(ctx, id, "hour", struct{}{}, a) != nil {
-			return nil
-		}
-		return a
-	}) {
+	for i, a := range historyMethod.CallAll(ctx, m.rpc, ids, nil, askLimit, rpc.Empty{}) {
 		if a == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue

@@ -2,28 +2,24 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"math"
 
 	"unkai"
 	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // maxHot is how many keys of the whole cluster are told.
 const maxHot = 32
 
-// hot are the hottest keys of this node: the answer to "hot".
-func (n *Members) hot() []activity.HotKey {
+func (n *Members) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
 	if p := n.self.serving(); p != nil {
-		return p.HotKeys.Hottest()
+		return p.HotKeys.Hottest(), nil
 	}
-	return []activity.HotKey{}
+	return []activity.HotKey{}, nil
 }
-
-func (n *Members) onHot(unkai.NodeID, json.RawMessage) (any, error) { return n.hot(), nil }
 
 // HotKeys implements api.Cluster.
 func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
@@ -34,15 +30,7 @@ func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	}
 	out, rates := api.HotKeys{Keys: []api.HotKey{}}, map[string]float64{}
 	ids := top.NodeIDs()
-	for i, keys := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) (keys []activity.HotKey) {
-		if id == m.self.ID {
-			return m.hot()
-		}
-		if m.Call(ctx, id, "hot", struct{}{}, &keys) != nil {
-			return nil
-		}
-		return keys
-	}) {
+	for i, keys := range hotKeysMethod.CallAll(ctx, m.rpc, ids, nil, askLimit, rpc.Empty{}) {
 		if keys == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 		}

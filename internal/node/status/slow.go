@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/peer"
 )
 
 // slow is the question and the answer of that name.
@@ -28,7 +26,7 @@ const (
 	maxSlow = 64
 )
 
-func (n *Members) slow(q slow) (*slow, error) {
+func (n *Members) handleSlowLog(_ unkai.NodeID, q slow) (*slow, error) {
 	p := n.self.serving()
 	if p == nil {
 		return nil, fmt.Errorf("not ready: %s", n.self.Phase())
@@ -37,14 +35,6 @@ func (n *Members) slow(q slow) (*slow, error) {
 		p.SlowLog.SetThreshold(max(q.Threshold, leastSlow))
 	}
 	return &slow{p.SlowLog.Threshold(), p.SlowLog.Recent()}, nil
-}
-
-func (n *Members) onSlow(_ unkai.NodeID, question json.RawMessage) (any, error) {
-	var q slow
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	return n.slow(q)
 }
 
 // SlowOperations implements api.Cluster.
@@ -58,17 +48,7 @@ func (s *Reporter) SlowOperations(ctx context.Context, above time.Duration) (api
 		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, above, leastSlow)
 	}
 	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
-	for i, a := range peer.FanOut(ctx, ids, askLimit, func(ctx context.Context, id unkai.NodeID) *slow {
-		if id == m.self.ID {
-			a, _ := m.slow(slow{Threshold: above})
-			return a
-		}
-		a := &slow{}
-		if m.Call(ctx, id, "slow", slow{Threshold: above}, a) != nil {
-			return nil
-		}
-		return a
-	}) {
+	for i, a := range slowLogMethod.CallAll(ctx, m.rpc, ids, nil, askLimit, slow{Threshold: above}) {
 		if a == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue

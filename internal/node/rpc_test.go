@@ -1,4 +1,4 @@
-package status
+package node
 
 import (
 	"encoding/json"
@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/cluster/controller"
 	"unkai/internal/core/topology"
+	"unkai/internal/replication/throttle"
 )
 
 // What nodes of the first release say of themselves is understood, and said the same way.
@@ -17,14 +19,14 @@ func TestMessagesOfTheFirstRelease(t *testing.T) {
 	}{
 		{
 			`{"state":"FULL: it refuses growth","items":7,"bytes":300,"used":4096,"limit":8192,"full":true,"connections":2,"epoch":9,"store":"disk","sync":"always","listen":"127.0.0.1:11211","http":"off","away":[3]}`,
-			&report{}, &report{
+			&controller.NodeReport{}, &controller.NodeReport{
 				NodeLoad: topology.NodeLoad{
 					Bytes: 300, Used: 4096, Limit: 8192, Full: true, Clients: 2, Store: "disk", Sync: "always", Unreachable: []unkai.NodeID{3},
 				},
 				State: "FULL: it refuses growth", Items: 7, Epoch: 9, Listen: "127.0.0.1:11211", HTTP: "off",
 			},
 		},
-		{`{"rate":1048576,"strain":1.5,"slow":true,"told":2.5}`, &copying{}, &copying{Rate: 1 << 20, LatencyRatio: 1.5, SlowReceiver: true, ReportedRatio: 2.5}},
+		{`{"rate":1048576,"strain":1.5,"slow":true,"told":2.5}`, &throttle.Report{}, &throttle.Report{Rate: 1 << 20, LatencyRatio: 1.5, SlowReceiver: true, ReportedRatio: 2.5}},
 	} {
 		if err := json.Unmarshal([]byte(test.recorded), test.got); err != nil || !reflect.DeepEqual(test.got, test.want) {
 			t.Errorf("%s is taken for %+v: %v", test.recorded, test.got, err)

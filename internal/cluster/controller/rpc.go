@@ -1,0 +1,85 @@
+package controller
+
+import (
+	"context"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
+)
+
+// Every node serves these methods for the controller.
+const (
+	// ReportMethod returns a node's state and load. The request is an empty report.
+	ReportMethod rpc.Method[NodeReport, *NodeReport] = "load"
+	// ProgressMethod returns a node's transfer progress. It fails if the node has not reached the
+	// epoch in the request.
+	ProgressMethod rpc.Method[TransferProgress, *TransferProgress] = "settled"
+)
+
+// loadTimeout limits FetchLoads.
+const loadTimeout = time.Second
+
+// NodeReport is the state and load of one node.
+type NodeReport struct {
+	topology.NodeLoad
+	State  string `json:"state"` // why the node is not serving normally; empty if it is
+	Items  int64  `json:"items"`
+	Epoch  uint32 `json:"epoch"`
+	Listen string `json:"listen"`
+	HTTP   string `json:"http"`
+	// HandoffPending means that the node has always-writable records that other nodes still need.
+	HandoffPending bool `json:"keeps,omitempty"`
+}
+
+// Members is this node's view of the cluster.
+type Members interface {
+	Topology() *topology.Topology
+	IsReachable(id unkai.NodeID) bool
+	InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
+}
+
+// Client implements Nodes with calls to the members.
+type Client struct {
+	Members
+	RPC *rpc.Endpoint
+}
+
+// FetchLoads implements Nodes.
+func (c Client) FetchLoads(ctx context.Context, top *topology.Topology) []topology.NodeLoad {
+	ids := top.NodeIDs()
+	loads := make([]topology.NodeLoad, len(ids))
+	for i, r := range ReportMethod.CallAll(ctx, c.RPC, ids, nil, loadTimeout, NodeReport{}) {
+		if r != nil {
+			loads[i] = r.NodeLoad
+		}
+		loads[i].Node, loads[i].Alive = ids[i], r != nil
+	}
+	return loads
+}
+
+// FetchTransferProgress implements Nodes.
+func (c Client) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *TransferProgress {
+	p, err := ProgressMethod.Call(ctx, c.RPC, id, TransferProgress{Epoch: e})
+	if err != nil || p.Epoch != e {
+		return nil
+	}
+	return p
+}
+
+// IsStillDraining implements Nodes.
+func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, late bool) bool {
+	r, _ := ReportMethod.Call(ctx, c.RPC, id, NodeReport{}) // nil on failure; the next poll retries
+	return r.isDraining(e, late, c.Topology().HasNamespaces())
+}
+
+// isDraining reports whether a drained node must remain a member; r is nil if it did not respond.
+// If always-writable keys may exist, a node that has not reached the epoch must remain even after
+// the drain timeout, because it does not know yet that it has to hand off its records.
+func (r *NodeReport) isDraining(e unkai.Epoch, late, hasNamespaces bool) bool {
+	if r == nil || r.Epoch < uint32(e) {
+		return !late || hasNamespaces
+	}
+	return r.HandoffPending || !late && r.Clients > 0
+}

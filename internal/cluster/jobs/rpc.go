@@ -1,0 +1,66 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/query/indexes"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/throttle"
+)
+
+const (
+	repairMethod     rpc.Method[repairQuestion, *repairQuestion]            = "repair"
+	keyCountMethod   rpc.Method[nsstats.CountRequest, nsstats.CountRequest] = "keys"
+	namespacesMethod rpc.Method[rpc.Empty, *nsstats.Report]                 = "namespaces"
+	indexesMethod    rpc.Method[rpc.Empty, *indexes.Report]                 = "indexes"
+)
+
+// reportTimeout limits the wait for namespace and index reports.
+const reportTimeout = time.Second
+
+var errStarting = errors.New("the node is starting")
+
+// RegisterHandlers serves the calls of other nodes' Operators. It must be called before the
+// network starts.
+func (o *Operator) RegisterHandlers() {
+	repairMethod.Handle(o.cfg.RPC, o.handleRepair)
+	keyCountMethod.Handle(o.cfg.RPC, func(_ unkai.NodeID, req nsstats.CountRequest) (nsstats.CountRequest, error) {
+		if c := o.cfg.KeyCounter(); c != nil {
+			return c.HandleCount(req)
+		}
+		return req, errStarting
+	})
+	namespacesMethod.Handle(o.cfg.RPC, func(from unkai.NodeID, _ rpc.Empty) (*nsstats.Report, error) {
+		if c := o.cfg.KeyCounter(); c != nil {
+			return new(c.Report()), nil
+		}
+		if from == o.cfg.Self { // a starting node does not list itself as unresponsive
+			return &nsstats.Report{}, nil
+		}
+		return nil, errStarting
+	})
+	indexesMethod.Handle(o.cfg.RPC, func(unkai.NodeID, rpc.Empty) (*indexes.Report, error) {
+		if m := o.cfg.Indexes(); m != nil {
+			return new(m.Report()), nil
+		}
+		return nil, errStarting
+	})
+}
+
+// fetchThrottledNodes returns the nodes whose transfers are rate limited.
+func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Topology) (out []api.ThrottledNode) {
+	ids := top.NodeIDs()
+	full := len(FullReceivers(top, o.cfg.Nodes.IsFull)) > 0 // a full receiver rejects transfers; its disk is not slow
+	for i, r := range throttle.FetchReports(ctx, o.cfg.RPC, ids, o.cfg.Nodes.IsReachable) {
+		if r != nil && r.Rate > 0 {
+			out = append(out, api.ThrottledNode{Node: ids[i].String(), Rate: r.Rate, LatencyRatio: r.LatencyRatio, SlowDisk: r.SlowReceiver && !full})
+		}
+	}
+	return out
+}

@@ -1,0 +1,29 @@
+package eventual
+
+import (
+	"context"
+
+	"unkai"
+	"unkai/internal/peer/rpc"
+)
+
+const (
+	// PromiseMethod calls Coordinator.HandlePromise on a node.
+	PromiseMethod rpc.Method[*WatermarkRequest, PromiseResponse] = "promise"
+	// WatermarkMethod calls Coordinator.HandleWatermark on a node. The response is always true.
+	WatermarkMethod rpc.Method[*WatermarkRequest, bool] = "watermark"
+)
+
+// RPCClient implements WatermarkClient with calls to other nodes.
+type RPCClient struct{ RPC *rpc.Endpoint }
+
+// RequestPromise implements WatermarkClient.
+func (c RPCClient) RequestPromise(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) (PromiseResponse, error) {
+	return PromiseMethod.Call(ctx, c.RPC, to, req)
+}
+
+// SetWatermark implements WatermarkClient.
+func (c RPCClient) SetWatermark(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) error {
+	_, err := WatermarkMethod.Call(ctx, c.RPC, to, req)
+	return err
+}

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/datapath/eventual"
+	"unkai/internal/replication/repair"
+	"unkai/internal/replication/throttle"
+)
+
+var errNotOpen = errors.New("this node is starting")
+
+// registerHandlers serves the methods of components that open after the network has started.
+func (n *Node) registerHandlers() {
+	controller.ReportMethod.Handle(n.rpc, n.handleReport)
+	controller.ProgressMethod.Handle(n.rpc, n.handleProgress)
+	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
+		if p := n.parts.Load(); p != nil {
+			return p.Throttle.Report(), nil
+		}
+		return &throttle.Report{}, nil
+	})
+	repair.PairDigestMethod.Handle(n.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
+		if r := n.repairer(); r != nil {
+			return r.HandlePairDigest(from, digest), nil
+		}
+		return false, errNotOpen
+	})
+	eventual.PromiseMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
+		if p := n.parts.Load(); p != nil {
+			return p.Eventual.HandlePromise(context.Background(), req) // it has its own timeout
+		}
+		return eventual.PromiseResponse{}, errNotOpen
+	})
+	eventual.WatermarkMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
+		if p := n.parts.Load(); p != nil {
+			return true, p.Eventual.HandleWatermark(req)
+		}
+		return false, errNotOpen
+	})
+}
+
+func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
+	r := &controller.NodeReport{State: n.life.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
+	if r.Store = n.cfg.Store; r.Store == StoreDisk {
+		r.Sync = n.cfg.Sync
+	}
+	if top := n.members.Topology(); top != nil {
+		r.Epoch = uint32(n.members.Epoch())
+		for _, m := range top.Nodes {
+			if !n.members.IsReachable(m.ID) {
+				r.Unreachable = append(r.Unreachable, m.ID)
+			}
+		}
+	}
+	// Read the topology again: it must be at least as new as the reported epoch.
+	p, top := n.serving(), n.members.Topology()
+	if p == nil {
+		r.HandoffPending = top != nil && top.HasNamespaces() // unknown until the store is open
+		return r, nil
+	}
+	if self, ok := top.Node(n.id); ok && top.HasNamespaces() {
+		r.HandoffPending = p.Eventual.HasHints() || len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat))
+	}
+	s := p.Engine.Stats()
+	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full
+	if p.Clients != nil {
+		r.Clients = p.Clients.OpenConnections()
+	}
+	switch {
+	case n.members.IsQuarantined():
+		r.State = membership.ErrQuarantined.Error()
+	case s.Full:
+		r.State = "FULL: rejects writes that need more space"
+	default:
+		r.State = n.members.Problem()
+	}
+	return r, nil
+}
+
+func (n *Node) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
+	top, p := n.members.Topology(), n.parts.Load()
+	if top == nil || p == nil || top.Epoch < req.Epoch {
+		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
+	}
+	resp := &controller.TransferProgress{Epoch: top.Epoch, Dropped: p.Migrator.DroppedBuckets(), HasClients: p.Throttle.HasClients()}
+	resp.Copied, resp.Bytes = p.Migrator.TransferredBuckets()
+	return resp, nil
+}

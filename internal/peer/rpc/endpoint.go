@@ -1,0 +1,88 @@
+package rpc
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// Endpoint sends and serves the calls of one node.
+type Endpoint struct {
+	self     unkai.NodeID
+	network  peer.Network
+	handlers map[string]func(from unkai.NodeID, body json.RawMessage) ([]byte, error)
+	shared   *peer.LimitedHandler // runs the methods that have no pool
+	pools    []pool
+}
+
+// pool limits the concurrent requests of one blocking method.
+type pool struct {
+	method string
+	prefix []byte // of every request of the method
+	slots  chan struct{}
+}
+
+// NewEndpoint returns an Endpoint that serves the network's control messages.
+// It must be called before the network starts.
+func NewEndpoint(self unkai.NodeID, network peer.Network) *Endpoint {
+	e := &Endpoint{self: self, network: network, handlers: map[string]func(unkai.NodeID, json.RawMessage) ([]byte, error){}}
+	e.shared = peer.NewLimitedHandler(e.dispatch)
+	network.Handle(peer.MsgControl, e)
+	return e
+}
+
+// Serve implements peer.Handler.
+func (e *Endpoint) Serve(r *peer.Request) {
+	for _, p := range e.pools {
+		if bytes.HasPrefix(r.Body, p.prefix) {
+			e.serveInPool(p, r)
+			return
+		}
+	}
+	e.shared.Serve(r)
+}
+
+func (e *Endpoint) serveInPool(p pool, r *peer.Request) {
+	select {
+	case p.slots <- struct{}{}:
+		go func() {
+			defer func() { <-p.slots }()
+			resp, err := e.dispatch(r.From, r.Body)
+			if err != nil {
+				r.Reject(err.Error())
+				return
+			}
+			r.Respond(resp)
+		}()
+	default:
+		r.Reject("too many " + p.method + " requests, or this node is stopping; try again")
+	}
+}
+
+// dispatch runs the handler of the method that a request names.
+func (e *Endpoint) dispatch(from unkai.NodeID, request []byte) ([]byte, error) {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(request, &fields); err != nil {
+		return nil, fmt.Errorf("invalid request: %w", err)
+	}
+	for method, body := range fields {
+		if handle := e.handlers[method]; handle != nil {
+			return handle(from, body)
+		}
+	}
+	return nil, errors.New("unknown request")
+}
+
+// Close rejects new requests from other nodes and waits for the running ones.
+func (e *Endpoint) Close() {
+	e.shared.Close()
+	for _, p := range e.pools {
+		for range cap(p.slots) {
+			p.slots <- struct{}{}
+		}
+	}
+}
