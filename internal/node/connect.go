@@ -37,10 +37,10 @@ func (n *Node) connect() error {
 	if n.port != nil {
 		lookup = listen.Lookup
 	}
-	n.rpc = rpc.NewEndpoint(n.id, network)
+	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
 	m, err := membership.New(membership.Config{
 		Resolve: lookup, Self: n.self(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerName(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.firstTopology,
-		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.rpc, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
+		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.inbound.rpc, IsReady: n.ready, IsServing: n.inbound.open.Load, Report: n.report, RecordAlive: n.touch, OnTopologyChange: n.topologyChanged,
 		OnPhase: n.life.setPhase, OnFailure: n.life.Fail, Clock: n.life.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 	})
 	if err != nil {
@@ -56,14 +56,14 @@ func (n *Node) connect() error {
 	n.members = m
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
-		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.rpc, FetchLoads: controller.Client{Members: m, RPC: n.rpc}.FetchLoads,
+		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.inbound.rpc, FetchLoads: controller.Client{Members: m, RPC: n.inbound.rpc}.FetchLoads,
 		Repairer: n.repairer, KeyCounter: n.counter, Indexes: n.indexes, NewRepairID: n.random,
 		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 	})
 	n.jobs.RegisterHandlers()
 	n.registerHandlers()
 	n.status = &status.Reporter{
-		Members: status.NewMembers(m, n.rpc, self), Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
+		Members: status.NewMembers(m, n.inbound.rpc, self), Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
 		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock, Certs: n.servers.certs,
 	}
 	in := &n.inbound

@@ -11,12 +11,14 @@ import (
 	"unkai/internal/datapath/router"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
 )
 
 // inbound is what other nodes and gateways may ask this one for.
 type inbound struct {
+	rpc        *rpc.Endpoint // also sends this node's calls
 	replicas   handler
 	reads      handler // of gateways, at this node's replica
 	operations handler

@@ -22,7 +22,6 @@ import (
 	"unkai/internal/memcache"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
-	"unkai/internal/peer/rpc"
 )
 
 // Node is one running node.
@@ -31,7 +30,6 @@ type Node struct {
 	id      unkai.NodeID
 	dir     *datadir.Directory
 	port    *peer.Transport // nil when the network is another's
-	rpc     *rpc.Endpoint
 	members *membership.Membership
 	remotes *replica.Remotes
 	jobs    *jobs.Operator

@@ -42,7 +42,7 @@ func (n *Node) openParts(ctx context.Context) error {
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
 		PollReceivers: func(ctx context.Context) float64 {
-			return throttle.FetchReceiverRatio(ctx, n.rpc, topology(), n.id, n.members.IsReachable)
+			return throttle.FetchReceiverRatio(ctx, n.inbound.rpc, topology(), n.id, n.members.IsReachable)
 		},
 	}}
 	var prefetch func([]store.Location)
@@ -84,7 +84,7 @@ func (n *Node) openParts(ctx context.Context) error {
 		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, sum uint64) (same bool, err error) {
 			if n.port == nil || n.port.SupportsSharedDigest(to) {
-				same, err = repair.PairDigestMethod.Call(ctx, n.rpc, to, sum)
+				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, sum)
 			}
 			return same, err
 		},
@@ -106,7 +106,7 @@ func (n *Node) openParts(ctx context.Context) error {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
 	p.Controller = controller.New(controller.Config{
-		Self: n.id, Managers: n.members, Nodes: controller.Client{Members: n.members, RPC: n.rpc},
+		Self: n.id, Managers: n.members, Nodes: controller.Client{Members: n.members, RPC: n.inbound.rpc},
 		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
@@ -128,7 +128,7 @@ func (n *Node) run(p *status.Components) {
 	for i, run := range []func(context.Context){
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.followers.Run, p.Controller.Run,
-		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.rpc}) },
+		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
 		func(ctx context.Context) { p.RunSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
 		n.life.Go(func(ctx context.Context) {

@@ -17,27 +17,27 @@ var errNotOpen = errors.New("this node is starting")
 
 // registerHandlers serves the methods of components that open after the network has started.
 func (n *Node) registerHandlers() {
-	controller.ReportMethod.Handle(n.rpc, n.handleReport)
-	controller.ProgressMethod.Handle(n.rpc, n.handleProgress)
-	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
+	controller.ReportMethod.Handle(n.inbound.rpc, n.handleReport)
+	controller.ProgressMethod.Handle(n.inbound.rpc, n.handleProgress)
+	throttle.ReportMethod.Handle(n.inbound.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
 		if p := n.parts.Load(); p != nil {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
 	})
-	repair.PairDigestMethod.Handle(n.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
+	repair.PairDigestMethod.Handle(n.inbound.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
 		if r := n.repairer(); r != nil {
 			return r.HandlePairDigest(from, digest), nil
 		}
 		return false, errNotOpen
 	})
-	eventual.PromiseMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
+	eventual.PromiseMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
 		if p := n.parts.Load(); p != nil {
 			return p.Eventual.HandlePromise(context.Background(), req) // it has its own timeout
 		}
 		return eventual.PromiseResponse{}, errNotOpen
 	})
-	eventual.WatermarkMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
+	eventual.WatermarkMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
 		if p := n.parts.Load(); p != nil {
 			return true, p.Eventual.HandleWatermark(req)
 		}

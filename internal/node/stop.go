@@ -32,7 +32,7 @@ func (n *Node) close(ctx context.Context) error {
 	n.depart(ctx)
 	n.inbound.close()
 	if n.members != nil {
-		n.rpc.Close()
+		n.inbound.rpc.Close()
 		n.members.CloseHandlers()
 	}
 	if n.port != nil {
