@@ -17,8 +17,8 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/core/ring"
 	"unkai/internal/query/listing"
-	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 const (
@@ -233,7 +233,7 @@ func (p *part) pages(ctx context.Context, ranges []store.HashRange) error {
 	}
 	for {
 		page, err := p.ListPage(ctx, &list)
-		if errors.Is(err, listing.ErrBusy) && bucketrpc.Sleep(ctx, 50*time.Millisecond) {
+		if errors.Is(err, listing.ErrBusy) && wait.Sleep(ctx, 50*time.Millisecond) == nil {
 			continue
 		}
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
 )
 
@@ -50,7 +50,7 @@ type File interface {
 type Maintainer struct {
 	Config
 	changed  chan struct{}
-	throttle bucketrpc.RateLimiter
+	throttle throttle.RateLimiter
 	hurt     atomic.Bool // entries were damaged
 
 	unreadable atomic.Int64

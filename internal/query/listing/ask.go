@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"unkai"
@@ -12,6 +11,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/wait"
 )
 
 const (
@@ -66,7 +66,7 @@ func patiently(ctx context.Context, do func(context.Context) error) error {
 		if err != nil && before != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return before // this try was cut short, and tells less
 		}
-		if before = err; err == nil || errors.Is(err, errEarlier) || errors.Is(err, unkai.ErrQuestion) || !bucketrpc.Sleep(ctx, again) {
+		if before = err; err == nil || errors.Is(err, errEarlier) || errors.Is(err, unkai.ErrQuestion) || wait.Sleep(ctx, again) != nil {
 			return err
 		}
 	}
@@ -111,13 +111,10 @@ func (p *poll) ask(ctx context.Context, more bool) error {
 		if more || !p.valued {
 			values = p.nearest(members)
 		}
-		var wg sync.WaitGroup
-		for i, id := range p.route.Members {
-			if members.Has(i) {
-				wg.Go(func() { p.replies[i], p.errs[i] = p.one(ctx, id, i == values) })
-			}
-		}
-		wg.Wait()
+		bucketrpc.CallReplicas(p.route.Members, members, func(i int, id unkai.NodeID) error {
+			p.replies[i], p.errs[i] = p.one(ctx, id, i == values)
+			return nil // p.errs also keeps the errors of earlier calls
+		})
 		for i := range p.replies {
 			if members.Has(i) && p.errs[i] == nil {
 				p.heard = p.heard.With(i)

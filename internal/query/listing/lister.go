@@ -17,6 +17,7 @@ import (
 	"unkai/internal/core/terms"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // Lister lists keys. Set the fields, then use it.
@@ -71,7 +72,7 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	}
 	for begun := time.Now(); l.running.Add(1) > maxPages; {
 		l.running.Add(-1)
-		if time.Since(begun) > maxWait || !bucketrpc.Sleep(ctx, again) {
+		if time.Since(begun) > maxWait || wait.Sleep(ctx, again) != nil {
 			return unkai.Page{}, ErrBusy
 		}
 	}

@@ -112,15 +112,3 @@ func (c *Client) RecordInstall(call *replica.Call) InstallResult {
 		return InstallFailed
 	}
 }
-
-// Sleep waits for so long. It reports false when the context has ended before.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
-}

@@ -5,16 +5,18 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 const (
@@ -36,7 +38,7 @@ type session struct {
 	top   *topology.Topology
 	who   []unkai.NodeID
 	bytes atomic.Int64 // exchanged since it rested last
-	pace  bucketrpc.RateLimiter
+	pace  throttle.RateLimiter
 	// What was sent, had a round and could not be taken over, and exchanged, in all.
 	tally struct{ sent, rounds, failed, bytes atomic.Int64 }
 }
@@ -52,7 +54,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.Topology, l *
 	if err != nil || len(leaves) == 0 {
 		return err == nil, err
 	}
-	if !bucketrpc.Sleep(ctx, secondLook) {
+	if wait.Sleep(ctx, secondLook) != nil {
 		return false, ctx.Err()
 	}
 	second, err := s.sums(ctx, l.depth, leaves)
@@ -183,12 +185,7 @@ func (s *session) about(a bucketrpc.Kind) []byte {
 // everyone does something for each replica at once, and then rests for what was
 // exchanged.
 func (s *session) everyone(ctx context.Context, do func(w int) error) error {
-	errs := make([]error, len(s.who))
-	var wg sync.WaitGroup
-	for w := range s.who {
-		wg.Go(func() { errs[w] = do(w) })
-	}
-	wg.Wait()
+	errs := bucketrpc.CallReplicas(s.who, quorum.FirstN(len(s.who)), func(w int, _ unkai.NodeID) error { return do(w) })
 	bytes := int(s.bytes.Swap(0))
 	err := errors.Join(s.WaitForThrottle(ctx, bytes), s.pace.Wait(ctx, bytes, s.rate))
 	return errors.Join(append(errs, err)...)

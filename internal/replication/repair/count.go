@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 	"time"
-	"unkai/internal/replication/bucketrpc"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 // for what is being repaired.
 func (r *Repairer) keepCounted(ctx context.Context) {
 	// Ahead of the first pass.
-	if !bucketrpc.Sleep(ctx, passEvery/7) {
+	if wait.Sleep(ctx, passEvery/7) != nil {
 		return
 	}
 	tick := time.NewTicker(passEvery)
@@ -61,7 +61,7 @@ func (r *Repairer) count(ctx context.Context) bool {
 		if worked += time.Since(began); worked < countFor {
 			continue
 		}
-		if !bucketrpc.Sleep(ctx, worked/restShare) {
+		if wait.Sleep(ctx, worked/restShare) != nil {
 			return false
 		}
 		worked = 0

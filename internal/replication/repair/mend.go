@@ -29,7 +29,7 @@ type lack struct {
 // holds a tombstone that others have purged, or might as well have.
 func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[uint32]struct{}) error {
 	lists, err := s.lists(ctx, leaves)
-	if errors.Is(err, errTooLarge) && len(leaves) > 1 {
+	if errors.Is(err, bucketrpc.ErrTooLarge) && len(leaves) > 1 {
 		half := len(leaves) / 2
 		return errors.Join(s.repairLeaves(ctx, leaves[:half], purged), s.repairLeaves(ctx, leaves[half:], purged))
 	}

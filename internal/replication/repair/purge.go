@@ -3,9 +3,9 @@ package repair
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"unkai"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -32,13 +32,12 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, gone []replica.
 		}
 	}
 	answers := make([][]bool, len(route.Members))
-	var wg sync.WaitGroup
-	for i, id := range route.Members {
+	bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) error {
 		if id != r.Self {
-			wg.Go(func() { answers[i] = r.askPurge(ctx, id, b, route.Epoch, gone) })
+			answers[i] = r.askPurge(ctx, id, b, route.Epoch, gone)
 		}
-	}
-	wg.Wait()
+		return nil // a failed call leaves its answers short
+	})
 	if r.Topology().Route(b).Epoch != route.Epoch {
 		return all(replica.BlockedByMigration, 0)
 	}

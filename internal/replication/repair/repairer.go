@@ -4,7 +4,6 @@ package repair
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/wait"
 )
 
 // Repairer makes replicas equal. Each node goes round the buckets of which it is the
@@ -36,8 +36,8 @@ type Repairer struct {
 	stats    counters
 	requests requests
 	pairs    pairs
-	wake     chan struct{} // somebody waits for a repair
-	led      int           // how many buckets this node compared at most
+	wake     wait.Signal // somebody waits for a repair
+	led      int         // how many buckets this node compared at most
 }
 
 const (
@@ -52,7 +52,7 @@ const (
 func (r *Repairer) init() {
 	r.once.Do(func() {
 		r.verified = make([]verified, r.Topology().Buckets)
-		r.wake = make(chan struct{}, 1)
+		r.wake = wait.NewSignal()
 	})
 }
 
@@ -63,7 +63,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	counting.Go(func() { r.keepCounted(ctx) })
 	defer counting.Wait()
 	// Not at the moment at which everything else that looks every second does.
-	if !bucketrpc.Sleep(ctx, passEvery*2/7) {
+	if wait.Sleep(ctx, passEvery*2/7) != nil {
 		return
 	}
 	tick := time.NewTicker(passEvery)
@@ -79,7 +79,7 @@ func (r *Repairer) Run(ctx context.Context) {
 		}
 		r.review()
 		switch pending := r.requests.pending(); {
-		case pending && !bucketrpc.Sleep(ctx, requestPause), !pending && !r.idle(ctx, time.Since(began), tick.C):
+		case pending && wait.Sleep(ctx, requestPause) != nil, !pending && !r.idle(ctx, time.Since(began), tick.C):
 			return
 		case !pending && r.requests.pending():
 			full = time.Now() // first what is waited for
@@ -127,24 +127,8 @@ func (s *session) askOne(ctx context.Context, to unkai.NodeID, q []byte) (*wire.
 	reply, err := s.Call(ctx, to, q)
 	s.bytes.Add(int64(len(q) + len(reply)))
 	s.tally.bytes.Add(int64(len(q) + len(reply)))
-	if err != nil {
-		return nil, err
-	}
-	in := wire.NewReader(reply)
-	switch bucketrpc.Status(in.U8()) {
-	case bucketrpc.StatusOK:
-		if !in.Failed() {
-			return in, nil
-		}
-		return nil, wire.ErrMalformed
-	case bucketrpc.StatusTooLarge:
-		return nil, errTooLarge
-	default:
-		return nil, bucketrpc.ErrReplicaNotReady
-	}
+	return bucketrpc.CheckResponse(reply, err)
 }
-
-var errTooLarge = errors.New("the other replica's response is too large")
 
 // holders is the mask of those of a route's members.
 func holders(route *topology.Route, ids []unkai.NodeID) (m quorum.Mask) {

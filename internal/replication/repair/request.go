@@ -141,10 +141,7 @@ func (r *Repairer) StartRepair(id uint64, buckets []unkai.Bucket) error {
 		s.all = slices.Delete(s.all, oldest, oldest+1)
 	}
 	s.all = append(s.all, d)
-	select {
-	case r.wake <- struct{}{}:
-	default: // it will look anyway
-	}
+	r.wake.Notify()
 	return nil
 }
 

@@ -2,12 +2,10 @@ package repair
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"unkai"
 	"unkai/internal/core/merkle"
-	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -84,23 +82,13 @@ func (r *Repairer) again(ctx context.Context, looks []comparison) {
 }
 
 func (r *Repairer) askRoots(ctx context.Context, id unkai.NodeID, looks []comparison, which []int) []root {
-	out := make([]root, 0, len(which))
-	for part := range slices.Chunk(which, bucketrpc.MaxBuckets) {
-		q := append(make([]byte, 0, 1+bucketrpc.BucketRefLen*len(part)), byte(bucketrpc.MsgRoots))
-		for _, i := range part {
-			q = bucketrpc.AppendBucketRef(q, looks[i].bucket, looks[i].route.Epoch)
-		}
-		reply, err := r.Call(ctx, id, q)
-		if err != nil {
-			return out
-		}
-		in := wire.NewReader(reply)
-		for range part {
-			out = append(out, root{bucketrpc.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())})
-		}
-		if in.Finish() != nil {
-			return out[:len(out)-len(part)]
-		}
+	const entryLen = 1 + 1 + 8 + 4
+	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, entryLen, which, func(i int) (unkai.Bucket, unkai.Epoch) {
+		return looks[i].bucket, looks[i].route.Epoch
+	})
+	out := make([]root, in.Len()/entryLen)
+	for i := range out {
+		out[i] = root{bucketrpc.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())}
 	}
 	return out
 }

@@ -17,6 +17,7 @@ type Pacer struct {
 	PollReceivers func(ctx context.Context) float64
 	Latencies     Latencies
 	recent        recent
+	queue         RateLimiter // enforces limit.rate; its lock is acquired after mu
 
 	slow  atomic.Bool // a receiver was, since the last sample
 	reads atomic.Bool // somebody has read who does not wait for a coordinator, since then
@@ -25,9 +26,6 @@ type Pacer struct {
 	limit limit
 	speed float64   // bytes a second, a mean over a second
 	asked time.Time // by clients, last
-	// The queue, in bytes since the start: each waits until its own are paid for, and those before.
-	queued, paid float64
-	paidAt       time.Time
 }
 
 const (
@@ -104,50 +102,15 @@ func (p *Pacer) RecordResponse(took time.Duration, refused bool) {
 // ends. Who leaves early has copied them all the same, unless it says that they were Spared:
 // whoever comes later waits until they are paid for.
 func (p *Pacer) Wait(ctx context.Context, bytes int) error {
-	p.mu.Lock()
-	p.pay() // by those who came before
-	p.queued += float64(bytes)
-	mine := p.queued
-	p.mu.Unlock()
-	for {
-		left := p.left(mine)
-		if left <= 0 {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(min(left, minInterval)): // the rate may change
-		}
-	}
+	return p.queue.waitInQueue(ctx, bytes, time.Millisecond, func() (int64, error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return int64(p.limit.rate), nil
+	})
 }
 
 // Refund tells that bytes were not copied after all: nobody need wait for them.
-func (p *Pacer) Refund(bytes int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.paid = min(p.queued, p.paid+float64(bytes))
-}
-
-// left is how long it takes until so much is paid for.
-func (p *Pacer) left(mine float64) time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.pay(); mine <= p.paid {
-		return 0
-	}
-	return max(time.Millisecond, time.Duration((mine-p.paid)/p.limit.rate*float64(time.Second)))
-}
-
-// pay advances the queue to this moment. The lock is held.
-func (p *Pacer) pay() {
-	now := time.Now()
-	p.paid += now.Sub(p.paidAt).Seconds() * p.limit.rate
-	if p.limit.rate == 0 || p.paid > p.queued {
-		p.paid = p.queued
-	}
-	p.paidAt = now
-}
+func (p *Pacer) Refund(bytes int) { p.queue.Refund(bytes) }
 
 // Run samples what clients wait and adjusts the limit, until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
@@ -185,13 +148,13 @@ func (p *Pacer) Run(ctx context.Context) {
 func (p *Pacer) update(s *sample, paid float64) float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.pay()
-	s.speed = (p.paid - paid) / s.lasted.Seconds()
+	_, released := p.queue.advance(int64(p.limit.rate), 0)
+	s.speed = (released - paid) / s.lasted.Seconds()
 	p.speed += (s.speed - p.speed) * min(1, s.lasted.Seconds())
 	s.copying = s.job || p.speed > trickle
 	p.limit.update(s)
 	if p.reads.Swap(false) || p.limit.clients {
 		p.asked = time.Now()
 	}
-	return p.paid
+	return released
 }

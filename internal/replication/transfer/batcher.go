@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -54,64 +55,63 @@ var errNotInstalled = errors.New("a joining replica could not store all the reco
 // send sends each member its records when their turn has come, and waits until they are durable
 // there. With the last of them it asks for sums, if there is a level to ask for.
 func (p *batcher) send(ctx context.Context, last bool) error {
-	c := p.sender
+	var receivers quorum.Mask
 	size := 0
 	for i := range p.to {
 		if p.count[i] > 0 {
-			size += len(p.to[i])
+			receivers, size = receivers.With(i), size+len(p.to[i])
 		}
 	}
 	if size == 0 {
 		return nil
 	}
-	if err := c.pay(ctx, size); err != nil {
+	if err := p.pay(ctx, size); err != nil {
 		return err
 	}
-	errs := make([]error, len(p.to))
-	var wg sync.WaitGroup
-	for i, q := range p.to {
-		if p.count[i] == 0 {
-			continue
-		}
-		if last && c.heard != nil {
-			q[bucketrpc.HeaderLen] = byte(c.heard.level)
-		}
-		copy(q[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
-		wg.Go(func() {
-			began := time.Now()
-			room := messages.Get().(*[]byte)
-			packed, pays := c.packing.pack(*room, q)
-			if pays {
-				q = packed
-			}
-			reply, err := c.Call(ctx, c.route.Members[i], q)
-			if err == nil && cap(packed) <= keptMessage { // else it may be on its way still
-				*room = packed
-				messages.Put(room)
-			}
-			in := wire.NewReader(reply)
-			st, refused := bucketrpc.Status(in.U8()), in.U8() != 0
-			c.answered(time.Since(began), err == nil && !in.Failed() && refused)
-			switch {
-			case err != nil:
-				errs[i] = err
-			case in.Failed() || st != bucketrpc.StatusOK:
-				errs[i] = bucketrpc.ErrReplicaNotReady
-			case refused:
-				errs[i] = errNotInstalled
-			default:
-				c.Counters.Sent.Add(int64(p.count[i]))
-				if last && c.heard != nil {
-					errs[i] = c.heard.read(i, in)
-				}
-			}
-		})
-	}
-	wg.Wait()
+	errs := bucketrpc.CallReplicas(p.route.Members, receivers, func(i int, id unkai.NodeID) error {
+		return p.sendMessage(ctx, i, id, last && p.heard != nil)
+	})
 	for i := range p.to {
 		p.to[i], p.count[i] = p.to[i][:0], 0
 	}
 	return errors.Join(errs...)
+}
+
+// sendMessage sends member i its pending records. With wantDigests it also stores the member's
+// digests in p.heard.
+func (p *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, wantDigests bool) error {
+	request := p.to[i]
+	if wantDigests {
+		request[bucketrpc.HeaderLen] = byte(p.heard.level)
+	}
+	copy(request[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
+	start := time.Now()
+	buf := messages.Get().(*[]byte)
+	packed, compressed := p.packing.pack(*buf, request)
+	if compressed {
+		request = packed
+	}
+	response, err := p.Call(ctx, id, request)
+	if err == nil && cap(packed) <= keptMessage { // after an error the buffer may still be in flight
+		*buf = packed
+		messages.Put(buf)
+	}
+	in, err := bucketrpc.CheckResponse(response, err)
+	rejected := err == nil && in.U8() != 0
+	p.answered(time.Since(start), rejected)
+	switch {
+	case err != nil:
+		return err
+	case in.Failed():
+		return wire.ErrMalformed
+	case rejected:
+		return errNotInstalled
+	}
+	p.Counters.Sent.Add(int64(p.count[i]))
+	if wantDigests {
+		return p.heard.read(i, in)
+	}
+	return nil
 }
 
 // done gives the messages' memory back, unless one may be on its way still.

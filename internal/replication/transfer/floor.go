@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"unkai"
 	"unkai/internal/core/quorum"
@@ -22,14 +21,7 @@ func (c *sender) sendPurgedUpTo(ctx context.Context) error {
 		return nil
 	}
 	members := c.route.Write.Joining.Members
-	errs := make([]error, len(c.route.Members))
-	var wg sync.WaitGroup
-	for i, id := range c.route.Members {
-		if members.Has(i) {
-			wg.Go(func() { errs[i] = c.raisePurgedUpTo(ctx, id, floor) })
-		}
-	}
-	wg.Wait()
+	errs := bucketrpc.CallReplicas(c.route.Members, members, func(_ int, id unkai.NodeID) error { return c.raisePurgedUpTo(ctx, id, floor) })
 	var have quorum.Mask
 	for i, err := range errs {
 		if members.Has(i) && err == nil {
@@ -52,11 +44,11 @@ func (c *sender) raisePurgedUpTo(ctx context.Context, to unkai.NodeID, floor unk
 	if to == 0 || !c.Reachable(to) {
 		return errNobody
 	}
-	reply, err := c.Call(ctx, to, wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgMinBallot, c.b, c.route.Epoch), uint64(floor)))
-	if err == nil && (len(reply) != 1 || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK) {
-		err = bucketrpc.ErrReplicaNotReady
+	in, err := bucketrpc.CheckResponse(c.Call(ctx, to, wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgMinBallot, c.b, c.route.Epoch), uint64(floor))))
+	if err != nil {
+		return err
 	}
-	return err
+	return in.Finish()
 }
 
 // errTooHigh: what was forgotten is higher than ballots ever become.

@@ -66,7 +66,7 @@ func (c *sender) sendWatermark(ctx context.Context) error {
 		if !newcomers(c.route).Has(i) || id == c.Self {
 			continue
 		}
-		if reply, err := c.Call(ctx, id, q); err != nil || len(reply) != 1 || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK {
+		if in, err := bucketrpc.CheckResponse(c.Call(ctx, id, q)); err != nil || in.Len() > 0 {
 			return fmt.Errorf("send the watermark: %w", errNobody)
 		}
 	}

@@ -14,7 +14,9 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // Migrator sees, for every bucket on its way of which this node is a present
@@ -29,18 +31,15 @@ type Migrator struct {
 	// StoreHint keeps the record of an always writable key for the replicas of its bucket.
 	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
 
-	changed     chan struct{}
-	once        sync.Once
-	transferred sync.Map // unkai.Bucket → arrival
-	pace        bucketrpc.RateLimiter
-	mu          sync.Mutex
-	dropped     []unkai.Epoch             // of the set under which each bucket was last forgotten
-	failed      map[unkai.Bucket]failure  // buckets that could not be sent
-	stuck       map[unkai.Bucket]first    // when they could not be sent first
-	awaited     map[unkai.Bucket]first    // when another node was first found to be behind
-	under       map[unkai.Bucket]struct{} // way: they are being sent
-	ended       chan struct{}             // one of them is not any more
-	running     sync.WaitGroup            // for them
+	once    sync.Once
+	changed wait.Signal    // the topology changed
+	ended   wait.Signal    // a sender goroutine ended
+	running sync.WaitGroup // the sender goroutines
+	pace    throttle.RateLimiter
+
+	mu      sync.Mutex
+	states  []bucketState // by bucket; nil until the first pass
+	sending int           // the number of buckets being sent
 	// Since the last look: how many could not be sent, and why one could not.
 	failures int
 	last     error
@@ -76,40 +75,14 @@ const (
 	lenience = time.Second
 )
 
-// first is when something was so of a bucket first, since it set out, and whether it was
-// so still after more time than others are patient.
-type first struct {
-	since unkai.Epoch
-	at    time.Time
-	over  bool
-}
-
-// lasts notes that something is so of a bucket, and reports whether it has been for that
-// long. The mover's lock is held.
-func lasts(notes *map[unkai.Bucket]first, b unkai.Bucket, since unkai.Epoch) bool {
-	if *notes == nil {
-		*notes = map[unkai.Bucket]first{}
-	}
-	f := (*notes)[b]
-	if f.since != since {
-		f = first{since: since, at: time.Now()}
-	}
-	f.over = time.Since(f.at) >= lenience
-	(*notes)[b] = f
-	return f.over
-}
-
 func (m *Migrator) init() {
-	m.once.Do(func() { m.changed, m.ended = make(chan struct{}, 1), make(chan struct{}, 1) })
+	m.once.Do(func() { m.changed, m.ended = wait.NewSignal(), wait.NewSignal() })
 }
 
 // NotifyChange tells of a new topology. It does not block.
 func (m *Migrator) NotifyChange() {
 	m.init()
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+	m.changed.Notify()
 }
 
 // TransferredRecords is how many records were sent, or had a round, since the start.
@@ -118,21 +91,6 @@ func (m *Migrator) TransferredRecords() int64 { return m.records.Load() }
 // notCounted is for the bytes of a bucket that this node found to be there already, when
 // it looked after another one had sent it.
 const notCounted = -1
-
-// arrival is that a bucket was transferred: the epoch in which it had set out, and
-// the bytes that this node holds of it.
-type arrival struct {
-	since unkai.Epoch
-	bytes int64
-}
-
-// failure is that a bucket could not be sent: the epoch in which it had set out, when it
-// may be tried again, and how long that is after the last time.
-type failure struct {
-	since unkai.Epoch
-	again time.Time
-	pause time.Duration
-}
 
 // TransferredBuckets are the buckets on their way that this node has transferred, under the
 // epoch in which they set out, and the bytes that it holds of each; less than none:
@@ -145,8 +103,8 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 		if !r.Joining {
 			continue
 		}
-		if a, ok := m.transferred.Load(bucket); ok && a.(arrival).since == r.ChangedEpoch {
-			buckets, bytes = append(buckets, bucket), append(bytes, a.(arrival).bytes)
+		if s := m.migrationOf(bucket, r.ChangedEpoch); s.transferred {
+			buckets, bytes = append(buckets, bucket), append(bytes, s.bytes)
 		}
 	}
 	return buckets, bytes
@@ -197,13 +155,8 @@ func (m *Migrator) IsPending(b unkai.Bucket) bool {
 	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 		return false
 	}
-	if a, ok := m.transferred.Load(b); ok && a.(arrival).since == r.ChangedEpoch {
-		return false
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	f := m.stuck[b]
-	return f.since != r.ChangedEpoch || !f.over
+	s := m.migrationOf(b, r.ChangedEpoch)
+	return !s.transferred && !s.stuck
 }
 
 // errStopped: the bucket is to stay where it is, for now.
@@ -223,8 +176,8 @@ func (m *Migrator) allowed(b unkai.Bucket, since unkai.Epoch) (int64, error) {
 // may have held before it was started, and holds no more.
 func (m *Migrator) forget(ctx context.Context, top *topology.Topology) {
 	m.mu.Lock()
-	if m.dropped == nil {
-		m.dropped = make([]unkai.Epoch, top.Buckets)
+	if m.states == nil {
+		m.states = make([]bucketState, top.Buckets)
 	}
 	m.mu.Unlock()
 	if top.HasNamespaces() {
@@ -233,7 +186,7 @@ func (m *Migrator) forget(ctx context.Context, top *topology.Topology) {
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))
 		// The epoch, since the node may have held it under one that was not seen here.
-		if slices.Contains(r.Members, m.Self) || m.dropped[b] == r.ChangedEpoch {
+		if slices.Contains(r.Members, m.Self) || m.states[b].droppedEpoch == r.ChangedEpoch {
 			continue
 		}
 		var err error
@@ -248,7 +201,7 @@ func (m *Migrator) forget(ctx context.Context, top *topology.Topology) {
 			continue
 		}
 		m.mu.Lock()
-		m.dropped[b] = r.ChangedEpoch
+		m.states[b].droppedEpoch = r.ChangedEpoch
 		m.mu.Unlock()
 	}
 }
@@ -261,11 +214,11 @@ func (m *Migrator) forgotten() bool {
 	defer m.mu.Unlock()
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))
-		if r.Joining || !slices.Contains(r.Members, m.Self) && m.dropped[b] != r.ChangedEpoch {
+		if r.Joining || !slices.Contains(r.Members, m.Self) && m.states[b].droppedEpoch != r.ChangedEpoch {
 			return false
 		}
 	}
-	return m.dropped != nil
+	return m.states != nil
 }
 
 // DroppedBuckets are the buckets of which this node had something left to forget, and
@@ -278,11 +231,11 @@ func (m *Migrator) DroppedBuckets() (out []unkai.Bucket) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.dropped == nil {
+	if m.states == nil {
 		return nil
 	}
 	for _, b := range top.PendingDeletes(self.Seat) {
-		if m.dropped[b] == top.Route(b).ChangedEpoch {
+		if m.states[b].droppedEpoch == top.Route(b).ChangedEpoch {
 			out = append(out, b)
 		}
 	}

@@ -289,10 +289,9 @@ func TestOthersArePatientForAWhile(t *testing.T) {
 		if m.IsPending(b) {
 			t.Error("what fails for long is not left to others")
 		}
-		if m.mu.Lock(); !lasts(&m.stuck, b, top.Route(b).ChangedEpoch) || lasts(&m.stuck, b, top.Route(b).ChangedEpoch+1) {
+		if since := top.Route(b).ChangedEpoch; !m.migrationOf(b, since).stuck || m.migrationOf(b, since+1).stuck {
 			t.Error("what set out anew is not tried anew")
 		}
-		m.mu.Unlock()
 	})
 }
 
@@ -313,7 +312,8 @@ func TestWhoIsBehindSaysSo(t *testing.T) {
 	}{{off, 0, false, none}, {on, 0, false, pending}, {off, 1, false, behind}, {on, 1, false, behind}, {on, -1, false, none}, {on, 0, true, none}} {
 		since := top.Route(test.b).ChangedEpoch
 		if test.transferred {
-			m.transferred.Store(test.b, arrival{since, 1})
+			m.states = make([]bucketState, top.Buckets)
+			m.states[test.b].migration = migration{since: since, transferred: true, bytes: 1}
 		}
 		epoch := unkai.Epoch(int(top.Route(test.b).Epoch) + test.later)
 		out, err := m.servePending(wire.NewReader(bucketrpc.AppendBucketRef(nil, test.b, epoch)))

@@ -36,7 +36,7 @@ func (m *Migrator) wait(ctx context.Context, top *topology.Topology, todo []depa
 	defer m.mu.Unlock()
 	for _, d := range todo {
 		p := said[d.bucket]
-		if p == none || p == behind && lasts(&m.awaited, d.bucket, d.since) {
+		if p == none || p == behind && hasLasted(&m.states[d.bucket].behindSince) {
 			now = append(now, d)
 		}
 	}
@@ -55,18 +55,11 @@ const (
 // askPending asks another replica which buckets it is about to send. Of those of which it
 // says nothing it sends none.
 func (m *Migrator) askPending(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, said map[unkai.Bucket]prospect) {
-	for part := range slices.Chunk(list, bucketrpc.MaxBuckets) {
-		q := []byte{byte(bucketrpc.MsgPending)}
-		for _, d := range part {
-			q = bucketrpc.AppendBucketRef(q, d.bucket, top.Route(d.bucket).Epoch)
-		}
-		reply, err := m.Call(ctx, to, q)
-		if err != nil {
-			return
-		}
-		for i, yes := range reply[:min(len(reply), len(part))] {
-			said[part[i].bucket] = prospect(yes)
-		}
+	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(d departure) (unkai.Bucket, unkai.Epoch) {
+		return d.bucket, top.Route(d.bucket).Epoch
+	})
+	for i, p := range in.Rest() {
+		said[list[i].bucket] = prospect(p)
 	}
 }
 
@@ -130,7 +123,7 @@ func (m *Migrator) sameContent(ctx context.Context, top *topology.Topology, todo
 		rule := quorum.Rule{Current: route.Write.Joining}
 		seen := route.ChangedEpoch == d.since && own[i].Built && !own[i].SkippedCorrupt && !m.Replica.TreeInfo(d.bucket).SkippedCorrupt
 		if _, err := m.allowed(d.bucket, d.since); err == nil && seen && same[i] == want[i] && rule.IsMet(same[i]) {
-			m.transferred.Store(d.bucket, arrival{d.since, notCounted})
+			m.markTransferred(d.bucket, notCounted)
 		} else {
 			left = append(left, d)
 		}
@@ -148,18 +141,12 @@ type bucketSummary struct {
 // askSummaries asks another member about some buckets; of those that it does not answer for
 // nothing is known.
 func (m *Migrator) askSummaries(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []departure, which []int) (out []bucketSummary) {
-	for part := range slices.Chunk(which, bucketrpc.MaxBuckets) {
-		q := []byte{byte(bucketrpc.MsgSummary)}
-		for _, i := range part {
-			q = bucketrpc.AppendBucketRef(q, list[i].bucket, top.Route(list[i].bucket).Epoch)
-		}
-		reply, err := m.Call(ctx, to, q)
-		if err != nil || len(reply) != 17*len(part) {
-			return out
-		}
-		for in := wire.NewReader(reply); in.Len() > 0; {
-			out = append(out, bucketSummary{bucketrpc.Status(in.U8()) == bucketrpc.StatusOK, in.U64(), unkai.Ballot(in.U64())})
-		}
+	const entryLen = 1 + 8 + 8
+	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, which, func(i int) (unkai.Bucket, unkai.Epoch) {
+		return list[i].bucket, top.Route(list[i].bucket).Epoch
+	})
+	for in.Len() > 0 {
+		out = append(out, bucketSummary{bucketrpc.Status(in.U8()) == bucketrpc.StatusOK, in.U64(), unkai.Ballot(in.U64())})
 	}
 	return out
 }

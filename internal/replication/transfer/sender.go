@@ -12,8 +12,8 @@ import (
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
-	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // sender sends what this node holds of a bucket on its way to the replicas that
@@ -78,7 +78,7 @@ func (c *sender) transfer(ctx context.Context) error {
 			return nil
 		}
 		// Not all buckets at one moment: their rounds would get in each other's way.
-		if look > 0 && !bucketrpc.Sleep(ctx, lookAgain+time.Duration(c.b)*time.Microsecond) {
+		if look > 0 && wait.Sleep(ctx, lookAgain+time.Duration(c.b)*time.Microsecond) != nil {
 			return ctx.Err()
 		}
 		level := s.level

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"sync"
 	"time"
 
 	"unkai"
@@ -14,6 +13,7 @@ import (
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/wait"
 )
 
 // maxLevel is the deepest level of a tree that is asked for at once, 512 KiB.
@@ -63,19 +63,18 @@ func (m *Migrator) survey(ctx context.Context, b unkai.Bucket, route *topology.R
 // of a tree that was folded while it held little there is a deeper one to be had.
 func (m *Migrator) surveyBut(ctx context.Context, b unkai.Bucket, route *topology.Route, who quorum.Mask, level int, heard *survey) (*survey, error) {
 	s := newSurvey(m.Self, route, level)
-	levels, errs := s.levels, make([]error, len(s.sums))
-	var wg sync.WaitGroup
-	for i, id := range route.Members {
+	levels := s.levels
+	errs := bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) (err error) {
 		switch {
 		case i == s.self:
-			wg.Go(func() { levels[i], s.sums[i], errs[i] = m.sumUp(ctx, b, level) })
+			levels[i], s.sums[i], err = m.sumUp(ctx, b, level)
 		case heard != nil && heard.sums[i] != nil && heard.levels[i] == level:
 			levels[i], s.sums[i] = heard.levels[i], heard.sums[i]
 		case id != 0 && who.Has(i) && m.Reachable(id):
-			wg.Go(func() { levels[i], s.sums[i], errs[i] = m.askSurvey(ctx, id, b, route.Epoch, level) })
+			levels[i], s.sums[i], err = m.askSurvey(ctx, id, b, route.Epoch, level)
 		}
-	}
-	wg.Wait()
+		return err
+	})
 	for i, err := range errs {
 		if err != nil && (i == s.self || route.Write.Joining.Members.Has(i)) {
 			return nil, err
@@ -94,13 +93,9 @@ func (m *Migrator) surveyBut(ctx context.Context, b unkai.Bucket, route *topolog
 }
 
 func (m *Migrator) askSurvey(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int) (int, []uint64, error) {
-	reply, err := m.Call(ctx, to, append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level)))
+	in, err := bucketrpc.CheckResponse(m.Call(ctx, to, append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level))))
 	if err != nil {
 		return 0, nil, err
-	}
-	in := wire.NewReader(reply)
-	if st := bucketrpc.Status(in.U8()); st != bucketrpc.StatusOK {
-		return 0, nil, bucketrpc.ErrReplicaNotReady
 	}
 	return readSums(in, level)
 }
@@ -174,7 +169,7 @@ func (m *Migrator) known(ctx context.Context, b unkai.Bucket, level int) (replic
 		if t = m.Replica.TreeInfo(b); t.Built {
 			return t, nil
 		}
-		if !bucketrpc.Sleep(ctx, countAgain) { // somebody else is counting it
+		if wait.Sleep(ctx, countAgain) != nil { // somebody else is counting it
 			return t, ctx.Err()
 		}
 	}

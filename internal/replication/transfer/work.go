@@ -8,32 +8,33 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/wait"
 )
 
 // Run works until the context ends.
 func (m *Migrator) Run(ctx context.Context) {
 	m.init()
 	defer m.running.Wait()
-	for wait := turn; ctx.Err() == nil; {
+	for interval := turn; ctx.Err() == nil; {
 		pending := m.work(ctx)
 		switch failed, busy := m.tell(); {
 		case pending || busy:
-			wait = min(2*wait, longTurn)
+			interval = min(2*interval, longTurn)
 		case failed:
-			wait = min(2*wait, look)
+			interval = min(2*interval, look)
 		case m.forgotten():
-			wait = lookIdle
+			interval = lookIdle
 		default:
-			wait = look
+			interval = look
 		}
-		tick := time.NewTimer(wait)
+		tick := time.NewTimer(interval)
 		select {
 		case <-ctx.Done():
 			tick.Stop()
 			return
 		case <-m.changed:
 			tick.Stop()
-			wait = turn
+			interval = turn
 		case <-tick.C:
 		}
 	}
@@ -94,15 +95,20 @@ func (m *Migrator) departures(top *topology.Topology) (todo []departure) {
 		if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 			continue
 		}
-		_, under := m.under[bucket]
-		f := m.failed[bucket]
-		if under || f.since == r.ChangedEpoch && time.Now().Before(f.again) {
+		s := &m.states[b]
+		if s.sending {
+			continue
+		}
+		if s.since != r.ChangedEpoch {
+			s.migration = migration{since: r.ChangedEpoch, backoff: wait.Backoff{Min: turn, Max: look}}
+		}
+		if time.Now().Before(s.retryAt) {
 			continue
 		}
 		if m.send == nil && m.misses(r) {
-			m.transferred.Delete(bucket)
+			s.transferred = false
 		}
-		if a, ok := m.transferred.Load(bucket); !ok || a.(arrival).since != r.ChangedEpoch {
+		if !s.transferred {
 			todo = append(todo, departure{bucket, r.ChangedEpoch, slices.Index(r.Members, m.Self)})
 		}
 	}
@@ -138,12 +144,10 @@ func (m *Migrator) begin(ctx context.Context, todo []departure) bool {
 func (m *Migrator) place(ctx context.Context, b unkai.Bucket) bool {
 	for {
 		m.mu.Lock()
-		free := len(m.under) < max(2, atOnce/max(1, len(m.Topology().Nodes)-1))
-		if m.under == nil {
-			m.under = map[unkai.Bucket]struct{}{}
-		}
+		free := m.sending < max(2, atOnce/max(1, len(m.Topology().Nodes)-1))
 		if free {
-			m.under[b] = struct{}{}
+			m.states[b].sending = true
+			m.sending++
 		}
 		m.mu.Unlock()
 		if free {
@@ -159,12 +163,10 @@ func (m *Migrator) place(ctx context.Context, b unkai.Bucket) bool {
 
 func (m *Migrator) leave(b unkai.Bucket) {
 	m.mu.Lock()
-	delete(m.under, b)
+	m.states[b].sending = false
+	m.sending--
 	m.mu.Unlock()
-	select {
-	case m.ended <- struct{}{}:
-	default:
-	}
+	m.ended.Notify()
 }
 
 // one tries to send one bucket.
@@ -175,20 +177,13 @@ func (m *Migrator) one(ctx context.Context, b unkai.Bucket, since unkai.Epoch) {
 	}
 	bytes, err := send(ctx, b, since)
 	if err == nil {
-		m.transferred.Store(b, arrival{since, bytes})
+		m.markTransferred(b, bytes)
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.failed == nil {
-		m.failed = map[unkai.Bucket]failure{}
-	}
-	pause := turn
-	if f := m.failed[b]; f.since == since {
-		pause = min(2*f.pause, look)
-	}
-	m.failed[b] = failure{since, time.Now().Add(pause), pause}
-	lasts(&m.stuck, b, since)
+	s := &m.states[b]
+	s.retryAt, s.stuck = time.Now().Add(s.backoff.Next()), hasLasted(&s.failingSince)
 	m.failures++
 	m.last = fmt.Errorf("bucket %d: %w", b, err)
 }
@@ -199,7 +194,7 @@ func (m *Migrator) tell() (failed, busy bool) {
 	m.mu.Lock()
 	n, last := m.failures, m.last
 	m.failures, m.last = 0, nil
-	busy = len(m.under) > 0
+	busy = m.sending > 0
 	m.mu.Unlock()
 	if n > 0 {
 		m.Log.Debug("failed to send buckets to their new replicas; retrying", "buckets", n, "one", last)

@@ -1,4 +1,4 @@
-package bucketrpc
+package throttle
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 
 // What several send together stays below the throttle, and a new one counts at
 // once, also for who waits already.
-func TestPace(t *testing.T) {
+func TestRateLimiterAppliesNewRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p RateLimiter
 		var limit atomic.Int64
@@ -39,14 +39,14 @@ func TestPace(t *testing.T) {
 		if err := p.Wait(t.Context(), 1<<20, rate); err != nil || time.Since(began) > 1200*time.Millisecond {
 			t.Errorf("a throttle that is lifted was heard after %v: %v", time.Since(began), err)
 		}
-		if err := p.Wait(t.Context(), 1<<40, rate); err != nil || p.spent != p.asked {
-			t.Errorf("without a throttle something is owed: %v, %v", p.asked-p.spent, err)
+		if err := p.Wait(t.Context(), 1<<40, rate); err != nil || p.released != p.queued {
+			t.Errorf("without a throttle something is owed: %v, %v", p.queued-p.released, err)
 		}
 	})
 }
 
 // Who waits ends when it is to stop.
-func TestPaceStops(t *testing.T) {
+func TestRateLimiterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p RateLimiter
 		stop := errors.New("stop")
@@ -89,7 +89,7 @@ func TestThrottledGoInTurn(t *testing.T) {
 		}
 		for i := range senders {
 			due := time.Duration(i+1) * time.Second * each / limit
-			if at := <-sent; at < due || at > due+throttleLooks {
+			if at := <-sent; at < due || at > due+ratePollInterval {
 				t.Errorf("the %dth was sent after %v, not %v", i+1, at, due)
 			}
 		}

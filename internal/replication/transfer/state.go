@@ -1,0 +1,55 @@
+package transfer
+
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/wait"
+)
+
+// bucketState is the Migrator's state of one bucket. Migrator.mu guards it.
+type bucketState struct {
+	droppedEpoch unkai.Epoch // the route's ChangedEpoch when the bucket was last dropped here
+	sending      bool        // a goroutine is sending the bucket
+	migration
+}
+
+// migration is this node's progress in one migration of a bucket. Only departures replaces it, and
+// never while the bucket is being sent, so a sender always updates its own migration.
+type migration struct {
+	since       unkai.Epoch // the epoch in which the migration started
+	transferred bool
+	bytes       int64 // the size of the local copy once transferred, or notCounted
+
+	backoff      wait.Backoff
+	retryAt      time.Time
+	failingSince time.Time
+	stuck        bool      // an attempt failed at least lenience after the first failure
+	behindSince  time.Time // when the preferred sender first reported an older topology
+}
+
+// migrationOf returns the progress of the bucket's migration that started in the given epoch. The
+// result is zero if this node has not worked on that migration.
+func (m *Migrator) migrationOf(b unkai.Bucket, since unkai.Epoch) migration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.states == nil || m.states[b].since != since {
+		return migration{}
+	}
+	return m.states[b].migration
+}
+
+// markTransferred records that the joining replicas have this node's copy of a bucket.
+func (m *Migrator) markTransferred(b unkai.Bucket, bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.states[b].transferred, m.states[b].bytes = true, bytes
+}
+
+// hasLasted reports whether a condition has lasted for lenience. The first call sets start.
+func hasLasted(start *time.Time) bool {
+	if start.IsZero() {
+		*start = time.Now()
+	}
+	return time.Since(*start) >= lenience
+}
