@@ -1,8 +1,11 @@
 package auth
 
 import (
+	"maps"
 	"net/netip"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -14,28 +17,25 @@ const (
 	others       = "others"
 )
 
-// tries is when the wrong passwords of each address are forgotten.
-type tries map[string]time.Time
+// tries holds a token bucket for each address with recent failed logins.
+type tries map[string]*rate.Limiter
 
-// may reports whether an address may try one more.
+// may reports whether an address may try another password.
 func (t tries) may(from string, now time.Time) bool {
-	return t[t.key(from)].Sub(now) <= (burst-1)*refill
+	limiter := t[t.key(from)]
+	return limiter == nil || limiter.TokensAt(now) >= 1
 }
 
-// failed counts a wrong one.
+// failed records a failed login. Concurrent failures may overdraw the address's tokens.
 func (t tries) failed(from string, now time.Time) {
 	if len(t) >= maxAddresses {
-		for addr, until := range t {
-			if !until.After(now) {
-				delete(t, addr)
-			}
-		}
+		maps.DeleteFunc(t, func(_ string, l *rate.Limiter) bool { return l.TokensAt(now) >= burst })
 	}
 	key := t.key(from)
-	if t[key].Before(now) {
-		t[key] = now
+	if t[key] == nil {
+		t[key] = rate.NewLimiter(rate.Every(refill), burst)
 	}
-	t[key] = t[key].Add(refill)
+	t[key].ReserveN(now, 1)
 }
 
 func (t tries) key(from string) string {
