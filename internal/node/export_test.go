@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/activity"
 	"unkai/internal/core/topology"
-	"unkai/internal/replication/throttle"
 )
 
 // Change changes the topology.
@@ -31,11 +31,11 @@ func (n *Node) Seen() func() (reads, writes int64) {
 
 // counted are latencies that also counts how many there are.
 type counted struct {
-	*throttle.Latencies
+	*activity.Latencies
 	reads, writes atomic.Int64
 }
 
-func (c *counted) Start(mayWrite bool) throttle.BatchTimer {
+func (c *counted) Start(mayWrite bool) activity.BatchTimer {
 	if mayWrite {
 		c.writes.Add(1)
 	} else {

@@ -13,7 +13,6 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/replication/bucketrpc"
-	"unkai/internal/replication/throttle"
 )
 
 // inbound is what other nodes and gateways may ask this one for.
@@ -23,9 +22,9 @@ type inbound struct {
 	reads      handler // of gateways, at this node's replica
 	operations handler
 	repairs    handler
-	local      *throttle.MeasuredCoordinator // this node's coordinator, for all gateways
-	batches    *router.Server                // behind operations
-	answers    *peer.LimitedHandler          // behind repairs
+	local      *router.Dispatcher   // this node's coordinator, for all gateways
+	batches    *router.Server       // behind operations
+	answers    *peer.LimitedHandler // behind repairs
 	followers  *watch.Server
 	open       atomic.Bool
 }

@@ -63,9 +63,9 @@ func (n *Node) openParts(ctx context.Context) error {
 		Writes: func() int64 { return engine.Stats().Writes }, Now: n.life.clock.Earliest,
 	})
 	p.Eventual = n.newAlways(p, floor)
-	n.inbound.local = &throttle.MeasuredCoordinator{
-		Coordinator: &eventual.Dispatcher{Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnOps: p.KeyCounter.RecordOps}, Latencies: &p.Throttle.Latencies,
-		OnOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
+	n.inbound.local = &router.Dispatcher{
+		Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnNamespaceOps: p.KeyCounter.RecordOps,
+		Latencies: &p.Throttle.Latencies, OnClientOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
 	}
 	p.Router = router.New(router.Config{
 		Local: n.inbound.local, Self: n.id, Topology: topology, Network: network,
@@ -74,7 +74,7 @@ func (n *Node) openParts(ctx context.Context) error {
 	client := &bucketrpc.Client{
 		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, Throttle: p.Throttle, Log: n.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
-			return eventual.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
+			return router.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
 		},
 		Send: func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
 			return peer.CallSync(ctx, network, to, peer.MsgRepair, question)
@@ -163,6 +163,6 @@ func (n *Node) expire(keys [][]byte) {
 		op.Key, op.NoValue, op.NoBump = k, true, true
 	}
 	for len(b.Results) < len(b.Ops) {
-		n.inbound.local.Coordinator.Do(&b)
+		n.inbound.local.Dispatch(&b)
 	}
 }

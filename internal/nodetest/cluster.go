@@ -19,6 +19,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
 	"unkai/internal/replication/bucketrpc"
@@ -141,7 +142,7 @@ func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
 	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: same, Client: &bucketrpc.Client{
 		Self: id, Topology: c.Topology.Load, Replica: n.Local,
 		EnsureReplicated: func(keys [][]byte) error {
-			return eventual.EnsureReplicated(c.Topology.Load(), n.Coordinator, n.Eventual, keys)
+			return router.EnsureReplicated(c.Topology.Load(), n.Coordinator, n.Eventual, keys)
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
@@ -205,7 +206,7 @@ func (c *Cluster) read(b *unkai.Batch) {
 		one := unkai.Batch{Ops: []unkai.Op{op}}
 		for _, id := range top.Route(top.Space().Bucket(top.Space().Hash(op.Key))).Members {
 			if n := c.Nodes[id-1]; !n.Unreachable.Load() {
-				(&eventual.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Do(&one)
+				(&router.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&one)
 				break
 			}
 		}

@@ -3,7 +3,11 @@
 // docs/decisions/pacing.md.
 package throttle
 
-import "time"
+import (
+	"time"
+
+	"unkai/internal/activity"
+)
 
 const (
 	// Clients' p99 may double. The rate falls before it has, since that is seen late.
@@ -26,16 +30,18 @@ const (
 // sample is what happened in one interval.
 type sample struct {
 	lasted  time.Duration
-	batches [kinds]tally // of clients, that have ended
-	waiting bool         // some have not
-	copying bool         // on this node or another
-	job     bool         // buckets are what is copied
-	speed   float64      // bytes a second that this node copied
-	remote  float64      // the highest latency ratio of a receiver; 0: none told any
-	slow    bool         // a receiver took long for a message, or refused it
+	batches [activity.BatchKinds]activity.Histogram // of clients, that have ended
+	waiting bool                                    // some have not
+	copying bool                                    // on this node or another
+	job     bool                                    // buckets are what is copied
+	speed   float64                                 // bytes a second that this node copied
+	remote  float64                                 // the highest latency ratio of a receiver; 0: none told any
+	slow    bool                                    // a receiver took long for a message, or refused it
 }
 
-func (s *sample) count() int { return s.batches[reads].count() + s.batches[writes].count() }
+func (s *sample) count() int {
+	return s.batches[activity.Reads].Count() + s.batches[activity.Writes].Count()
+}
 
 // limit finds the copy rate by slow start, additive increase and multiplicative decrease.
 // It has no clock and no lock. The zero value is ready.
@@ -46,7 +52,7 @@ type limit struct {
 	clients bool
 	// Reads and writes are judged apart: they differ several times over, and their mix changes
 	// with a job, during which gateways read by way of coordinators.
-	tails  [kinds]tail
+	tails  [activity.BatchKinds]tail
 	own    float64 // the higher of their ratios; 0: unknown
 	remote float64 // that of receivers
 
@@ -86,7 +92,7 @@ func (l *limit) update(s *sample) {
 func (l *limit) measure(s *sample) (now float64) {
 	l.clients = s.count() >= fewBatches || l.clients && s.waiting // also if none gets an answer
 	l.own = 0
-	for k := range kinds {
+	for k := range activity.BatchKinds {
 		now = max(now, l.tails[k].add(s, k, l.rate))
 		l.own = max(l.own, l.tails[k].ratio)
 	}

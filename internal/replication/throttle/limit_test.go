@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"unkai/internal/activity"
 )
 
 // worst is by how much the p99 may grow.
@@ -73,7 +75,7 @@ func (w *world) run(d time.Duration, copying bool) {
 			if noise && i < n*3/100 {
 				took *= 5
 			}
-			s.batches[writes][slot(took)]++
+			s.batches[activity.Writes][activity.LatencySlot(took)]++
 			if copying {
 				w.all++
 				if took > worst*w.alone {
@@ -81,7 +83,7 @@ func (w *world) run(d time.Duration, copying bool) {
 				}
 			}
 		}
-		s.batches[reads][0] += uint32(w.reads * int(look/time.Millisecond) / 1000)
+		s.batches[activity.Reads][0] += uint32(w.reads * int(look/time.Millisecond) / 1000)
 		if s.lasted += look; s.lasted >= maxInterval || copying && s.count() >= enough {
 			s.copying, s.speed = copying, w.moved/s.lasted.Seconds()
 			s.job = copying && !w.lists
@@ -343,44 +345,6 @@ func TestSlowReceiver(t *testing.T) {
 	}
 }
 
-// Each duration is in the slot that holds it.
-func TestSlots(t *testing.T) {
-	for d := time.Microsecond; d < 8*time.Second; d += d/50 + 1 {
-		if got := within(slot(d)); float64(got) < 0.93*float64(d) && d > 10*time.Microsecond || float64(got) > 1.07*float64(d) && d > 10*time.Microsecond {
-			t.Fatalf("%v is counted as %v", d, got)
-		}
-	}
-	var c tally
-	for i := range 1000 {
-		c[slot(time.Duration(i+1)*time.Millisecond)]++
-	}
-	if p := c.slowest(); p < 920*time.Millisecond || p > 1060*time.Millisecond {
-		t.Errorf("the slowest hundredth of 1 ms to 1 s takes %v", p)
-	}
-	if slot(-1) != 0 || slot(1<<62) != slots-1 {
-		t.Error("what cannot be is not counted")
-	}
-}
-
-// Counting costs no memory.
-func TestCountingAllocatesNothing(t *testing.T) {
-	var l Latencies
-	if n := testing.AllocsPerRun(100, func() { l.End(l.Start(true)) }); n != 0 {
-		t.Errorf("%v allocations", n)
-	}
-	l.End(l.Start(false))
-	before := l.all(writes)
-	b := l.Start(true)
-	if l.open() != 1 {
-		t.Error("who waits is not counted")
-	}
-	l.End(b)
-	now := l.all(writes)
-	if d := now.since(&before); d.count() != 1 || before.count() != 101 || l.open() != 0 {
-		t.Errorf("%d since, %d before", d.count(), before.count())
-	}
-}
-
 // Clients of whom none gets an answer are there.
 func TestNobodyIsAnswered(t *testing.T) {
 	w := newWorld(t)
@@ -403,20 +367,10 @@ func TestNothingIsCopied(t *testing.T) {
 	before := w.limit.rate
 	for range 200 {
 		s := sample{lasted: minInterval, copying: true}
-		s.batches[writes][slot(5*w.alone)] = 100
+		s.batches[activity.Writes][activity.LatencySlot(5*w.alone)] = 100
 		w.limit.update(&s)
 	}
 	if r := w.limit.rate; r < before || w.limit.ratio() < worst {
 		t.Errorf("%.0f is %.0f now, at a latency ratio of %v", before, r, w.limit.ratio())
 	}
-}
-
-// BenchmarkCounting is what it costs to see what a batch takes.
-func BenchmarkCounting(b *testing.B) {
-	var l Latencies
-	b.RunParallel(func(p *testing.PB) {
-		for p.Next() {
-			l.End(l.Start(true))
-		}
-	})
 }

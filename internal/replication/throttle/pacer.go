@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/activity"
 )
 
 // Pacer has those who copy wait so long that a limit is kept. Set the fields, then
@@ -15,7 +17,7 @@ type Pacer struct {
 	// PollReceivers asks those to whom this node brings buckets their ReportedRatio, and
 	// gives the highest; nil: there are none.
 	PollReceivers func(ctx context.Context) float64
-	Latencies     Latencies
+	Latencies     activity.Latencies
 	recent        recent
 	queue         RateLimiter // enforces limit.rate; its lock is acquired after mu
 
@@ -114,7 +116,7 @@ func (p *Pacer) Refund(bytes int) { p.queue.Refund(bytes) }
 
 // Run samples what clients wait and adjusts the limit, until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
-	var counted [kinds]tally
+	var counted [activity.BatchKinds]activity.Histogram
 	var paid, remote float64
 	began, polled := time.Now(), time.Now()
 	for interval := maxInterval; ; {
@@ -123,10 +125,10 @@ func (p *Pacer) Run(ctx context.Context) {
 			return
 		case <-time.After(interval):
 		}
-		now, all := time.Now(), [kinds]tally{p.Latencies.all(reads), p.Latencies.all(writes)}
-		s := sample{lasted: now.Sub(began), waiting: p.Latencies.open() > 0, remote: remote}
-		for k := range kinds {
-			s.batches[k] = all[k].since(&counted[k])
+		now, all := time.Now(), [activity.BatchKinds]activity.Histogram{p.Latencies.Snapshot(activity.Reads), p.Latencies.Snapshot(activity.Writes)}
+		s := sample{lasted: now.Sub(began), waiting: p.Latencies.InFlight() > 0, remote: remote}
+		for k := range activity.BatchKinds {
+			s.batches[k] = all[k].Since(&counted[k])
 		}
 		if s.count() < enough && s.lasted < maxInterval {
 			continue

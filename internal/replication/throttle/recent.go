@@ -3,6 +3,8 @@ package throttle
 import (
 	"sync"
 	"time"
+
+	"unkai/internal/activity"
 )
 
 // LatencyStats is how long clients' batches of one kind took.
@@ -19,24 +21,26 @@ type recent struct {
 
 type mark struct {
 	at  time.Time
-	all [kinds]tally
+	all [activity.BatchKinds]activity.Histogram
 }
 
 // LatencyCursor is what was counted up to a moment; the zero value is the start.
-type LatencyCursor struct{ all [kinds]tally }
+type LatencyCursor struct {
+	all [activity.BatchKinds]activity.Histogram
+}
 
 // LatencySince tells how long clients waited since a mark, which is put at this moment.
 func (p *Pacer) LatencySince(m *LatencyCursor) (read, write LatencyStats) {
-	var out [kinds]LatencyStats
-	for k := range kinds {
-		now := p.Latencies.all(k)
-		t := now.since(&m.all[k])
-		if n := t.count(); n > 0 {
-			out[k] = LatencyStats{n, t.slowest()}
+	var out [activity.BatchKinds]LatencyStats
+	for k := range activity.BatchKinds {
+		now := p.Latencies.Snapshot(k)
+		t := now.Since(&m.all[k])
+		if n := t.Count(); n > 0 {
+			out[k] = LatencyStats{n, t.P99()}
 		}
 		m.all[k] = now
 	}
-	return out[reads], out[writes]
+	return out[activity.Reads], out[activity.Writes]
 }
 
 // markEvery is for how long is looked back at least, by who asks again and again.
@@ -46,8 +50,8 @@ const markEvery = 5 * time.Second
 // has asked before, if that is longer ago.
 func (p *Pacer) RecentLatency() (read, write LatencyStats) {
 	now := mark{at: time.Now()}
-	for k := range kinds {
-		now.all[k] = p.Latencies.all(k)
+	for k := range activity.BatchKinds {
+		now.all[k] = p.Latencies.Snapshot(k)
 	}
 	r := &p.recent
 	r.mu.Lock()
@@ -55,12 +59,12 @@ func (p *Pacer) RecentLatency() (read, write LatencyStats) {
 	if now.at.Sub(r.marks[1].at) >= markEvery {
 		r.marks = [2]mark{r.marks[1], now}
 	}
-	var out [kinds]LatencyStats
-	for k := range kinds {
-		t := now.all[k].since(&r.marks[0].all[k])
-		if n := t.count(); n > 0 {
-			out[k] = LatencyStats{n, t.slowest()}
+	var out [activity.BatchKinds]LatencyStats
+	for k := range activity.BatchKinds {
+		t := now.all[k].Since(&r.marks[0].all[k])
+		if n := t.Count(); n > 0 {
+			out[k] = LatencyStats{n, t.P99()}
 		}
 	}
-	return out[reads], out[writes]
+	return out[activity.Reads], out[activity.Writes]
 }

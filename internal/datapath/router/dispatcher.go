@@ -1,0 +1,133 @@
+package router
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+)
+
+// Dispatcher runs the operations that this node coordinates, for its own clients and for other
+// routers. It passes each operation to the strong or the eventual coordinator, according to the
+// key's consistency mode. Set the fields before use; Dispatch needs only the first group.
+type Dispatcher struct {
+	Topology         func() *topology.Topology
+	Strong, Eventual Coordinator
+	// OnNamespaceOps, if not nil, receives completed operations while the cluster has namespaces.
+	OnNamespaceOps func(top *topology.Topology, ops []unkai.Op)
+
+	Latencies interface {
+		Start(mayWrite bool) activity.BatchTimer
+		End(activity.BatchTimer) time.Duration
+	}
+	// OnClientOps receives the operations that Do has completed.
+	OnClientOps func([]unkai.Op)
+	// SlowLog receives slow batches that the coordinator has not logged itself.
+	SlowLog *activity.SlowLog
+}
+
+const (
+	// modeChangeTimeout is how long a write waits for its namespace's mode change to finish. A change
+	// is quick if there are few keys, and other nodes learn of it shortly afterwards.
+	modeChangeTimeout = time.Second
+	modePollInterval  = 5 * time.Millisecond
+)
+
+// Do implements Coordinator. It dispatches a client's batch and records its latency.
+func (d *Dispatcher) Do(b *unkai.Batch) {
+	first := len(b.Results)
+	mayWrite := false
+	for i := first; i < len(b.Ops) && !mayWrite; i++ {
+		mayWrite = !command.IsReadOnly(&b.Ops[i])
+	}
+	b.Last = 0
+	timer := d.Latencies.Start(mayWrite)
+	d.Dispatch(b)
+	if latency := d.Latencies.End(timer); latency >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
+		// The coordinator misses a slow batch if its timer fires late, as on an overloaded machine.
+		timings := activity.Timings{LastNode: b.Last}
+		if timings.LastNode != 0 {
+			timings.Replicas = latency.Milliseconds()
+		}
+		d.SlowLog.Record(&b.Ops[first], &b.Results[first], latency, timings)
+	}
+	d.OnClientOps(b.Ops[first:len(b.Results)])
+}
+
+// Dispatch runs at least one operation that has no result yet, and records no latency. It splits a
+// batch with keys of both modes into parts, and runs them in order.
+func (d *Dispatcher) Dispatch(b *unkai.Batch) {
+	top := d.Topology()
+	if !top.HasNamespaces() {
+		d.Strong.Do(b)
+		return
+	}
+	first, deadline := len(b.Results), time.Time{}
+	for len(b.Results) < len(b.Ops) && (len(b.Results) == first || b.Room == 0 || len(b.Values) < b.Room) {
+		start := len(b.Results)
+		ns := top.Namespace(b.Ops[start].Key)
+		if ns != nil && ns.Change != nil && !command.IsReadOnly(&b.Ops[start]) {
+			if deadline.IsZero() {
+				deadline = time.Now().Add(modeChangeTimeout)
+			}
+			if top = d.waitForNewTopology(top, deadline); top == nil {
+				top = d.Topology()
+				b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
+			}
+			continue
+		}
+		mode, end := top.Mode(ns), start+1
+		for end < len(b.Ops) {
+			if ns := top.Namespace(b.Ops[end].Key); top.Mode(ns) != mode || ns != nil && ns.Change != nil {
+				break
+			}
+			end++
+		}
+		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values, Room: b.Room}
+		if mode == topology.Strong {
+			d.Strong.Do(&part)
+		} else {
+			d.Eventual.Do(&part)
+		}
+		b.Results, b.Values = part.Results, part.Values
+		if d.OnNamespaceOps != nil {
+			d.OnNamespaceOps(top, b.Ops[start:len(b.Results)])
+		}
+	}
+}
+
+// waitForNewTopology returns the topology that replaces top, or nil if none arrives by the deadline.
+func (d *Dispatcher) waitForNewTopology(top *topology.Topology, deadline time.Time) *topology.Topology {
+	for time.Now().Before(deadline) {
+		if current := d.Topology(); current != top {
+			return current
+		}
+		time.Sleep(modePollInterval)
+	}
+	return nil
+}
+
+// Replicator is a coordinator that can bring all replicas of some keys up to date.
+type Replicator interface {
+	EnsureReplicated(keys [][]byte) error
+}
+
+// EnsureReplicated passes each key to the Replicator for its consistency mode.
+func EnsureReplicated(top *topology.Topology, strong, eventual Replicator, keys [][]byte) error {
+	if !top.HasNamespaces() {
+		return strong.EnsureReplicated(keys)
+	}
+	var strongKeys, eventualKeys [][]byte
+	for _, k := range keys {
+		if top.IsEventual(k) {
+			eventualKeys = append(eventualKeys, k)
+		} else {
+			strongKeys = append(strongKeys, k)
+		}
+	}
+	return errors.Join(strong.EnsureReplicated(strongKeys), eventual.EnsureReplicated(eventualKeys))
+}
