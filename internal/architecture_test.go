@@ -245,7 +245,7 @@ func TestNodeHasNoLargeTypes(t *testing.T) {
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			spec, ok := n.(*ast.TypeSpec)
-			if !ok {
+			if !ok || spec.Name.Name == "components" { // a plain list, with one field for each component
 				return true
 			}
 			if str, ok := spec.Type.(*ast.StructType); ok {

@@ -5,14 +5,13 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/node/status"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
 )
 
 // newAlways makes the coordinator of always writable keys.
-func (n *Node) newAlways(p *status.Components, floor uint64) *eventual.Coordinator {
+func (n *Node) newAlways(p *components, floor uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
 		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
@@ -60,7 +59,7 @@ const hintCache = 1 << 20
 
 // ensureKey has all replicas of a key hold the same, and tells which ballot was promised for
 // that if it is a strong one.
-func ensureKey(p *status.Components, top func() *topology.Topology) func([]byte) (unkai.Ballot, error) {
+func ensureKey(p *components, top func() *topology.Topology) func([]byte) (unkai.Ballot, error) {
 	return func(key []byte) (unkai.Ballot, error) {
 		if top().IsEventual(key) {
 			return 0, p.Eventual.EnsureReplicated([][]byte{key})

@@ -215,6 +215,14 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// syncPolicy returns the sync policy in effect, or "" for a memory store.
+func (c *Config) syncPolicy() string {
+	if c.Store == StoreDisk {
+		return c.Sync
+	}
+	return ""
+}
+
 // settings are what stats settings shows.
 func (c *Config) settings() (out stats.Lines) {
 	out.AddLimits(&c.ClientLimits, c.Listen)

@@ -47,12 +47,6 @@ func (n *Node) connect() error {
 		return err
 	}
 	opened.Store(m)
-	self := status.LocalNode{
-		ID: n.id, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Phase: n.life.Phase, Components: n.parts.Load,
-	}
-	if self.Store == StoreDisk {
-		self.Sync = n.cfg.Sync
-	}
 	n.members = m
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
@@ -63,9 +57,11 @@ func (n *Node) connect() error {
 	n.jobs.RegisterHandlers()
 	n.registerHandlers()
 	n.status = &status.Reporter{
-		Members: status.NewMembers(m, n.inbound.rpc, self), Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Address: n.peerAddress, RejectReason: n.refuses,
-		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, Settings: n.cfg.settings(), Clock: n.life.clock, Certs: n.servers.certs,
+		Self: n.id, Version: n.cfg.Version, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Sync: n.cfg.syncPolicy(), Settings: n.cfg.settings(),
+		Members: m, RPC: n.inbound.rpc, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Clock: n.life.clock, Certs: n.servers.certs,
+		Address: n.peerAddress, Phase: n.life.Phase, RejectReason: n.refuses, Sources: n.statusSources,
 	}
+	n.status.RegisterHandlers()
 	in := &n.inbound
 	in.followers = watch.NewServer(watch.ServerConfig{
 		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Flush: m.Flush, Clock: n.life.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },

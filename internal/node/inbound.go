@@ -9,7 +9,6 @@ import (
 	"unkai/internal/cluster/watch"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
-	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/replication/bucketrpc"
@@ -46,7 +45,7 @@ func (h *handler) open(to peer.Handler) { h.to.Store(&to) }
 func (h *handler) close() { h.to.Store(nil) }
 
 // admitPeers lets the other nodes in.
-func (n *Node) admitPeers(p *status.Components) {
+func (n *Node) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
 	in.reads.open(&replica.Server{Replica: p.Replica, OnGatewayRead: func(c *replica.Call) {

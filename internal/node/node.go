@@ -34,7 +34,7 @@ type Node struct {
 	remotes *replica.Remotes
 	jobs    *jobs.Operator
 	status  *status.Reporter
-	parts   atomic.Pointer[status.Components] // nil until all are open
+	parts   atomic.Pointer[components] // nil until all are open
 	inbound inbound
 	servers servers
 	life    life
@@ -111,7 +111,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 }
 
 // serving are the components of a node that neither starts nor stops; else nil.
-func (n *Node) serving() *status.Components {
+func (n *Node) serving() *components {
 	if n.life.Phase() != "" {
 		return nil
 	}

@@ -11,7 +11,6 @@ import (
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
-	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
@@ -36,7 +35,7 @@ func (n *Node) openParts(ctx context.Context) error {
 		return errors.Join(err, engine.Close())
 	}
 	network, topology := n.members.Network(), n.members.Topology
-	p := &status.Components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &throttle.Pacer{
+	p := &components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &throttle.Pacer{
 		Migrating: func() bool {
 			top := topology()
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
@@ -118,7 +117,7 @@ func (n *Node) openParts(ctx context.Context) error {
 }
 
 // run starts what a node does by itself.
-func (n *Node) run(p *status.Components) {
+func (n *Node) run(p *components) {
 	n.serveMemcache()
 	restorer := &repair.Restorer{
 		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: ensureKey(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
@@ -129,7 +128,7 @@ func (n *Node) run(p *status.Components) {
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.followers.Run, p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
-		func(ctx context.Context) { p.RunSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
+		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
 		n.life.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)

@@ -47,9 +47,7 @@ func (n *Node) registerHandlers() {
 
 func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{State: n.life.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
-	if r.Store = n.cfg.Store; r.Store == StoreDisk {
-		r.Sync = n.cfg.Sync
-	}
+	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
 		r.Epoch = uint32(n.members.Epoch())
 		for _, m := range top.Nodes {

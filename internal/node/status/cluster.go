@@ -35,7 +35,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	out.ToleratedFailures, out.Unavailable = out.FaultTolerance.ToleratedFailures(), out.FaultTolerance.Unavailable
 	all := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds = all.Running, all.AutoReplaceSeconds
-	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), askLimit, s.node)
+	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), callTimeout, s.node)
 	coordinates := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
 		coordinates[top.Route(unkai.Bucket(b)).Members[0]]++
@@ -79,7 +79,7 @@ func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []ap
 // node is what a node says of itself, or why it does not.
 func (s *Reporter) node(ctx context.Context, id unkai.NodeID) api.Node {
 	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id)}
-	r, err := controller.ReportMethod.Call(ctx, s.Members.rpc, id, controller.NodeReport{})
+	r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 	if err != nil {
 		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // which is said beside it
 		return n

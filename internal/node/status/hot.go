@@ -14,8 +14,8 @@ import (
 // maxHot is how many keys of the whole cluster are told.
 const maxHot = 32
 
-func (n *Members) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
-	if p := n.self.serving(); p != nil {
+func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
+	if p := s.servingSources(); p != nil {
 		return p.HotKeys.Hottest(), nil
 	}
 	return []activity.HotKey{}, nil
@@ -23,14 +23,13 @@ func (n *Members) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, err
 
 // HotKeys implements api.Cluster.
 func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
-	m := s.Members
-	top := m.Topology()
+	top := s.Members.Topology()
 	if top == nil {
 		return api.HotKeys{}, jobs.ErrNoTopology
 	}
 	out, rates := api.HotKeys{Keys: []api.HotKey{}}, map[string]float64{}
 	ids := top.NodeIDs()
-	for i, keys := range hotKeysMethod.CallAll(ctx, m.rpc, ids, nil, askLimit, rpc.Empty{}) {
+	for i, keys := range hotKeysMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
 		if keys == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 		}

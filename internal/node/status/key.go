@@ -48,7 +48,7 @@ func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, er
 		return api.Explanation{}, err
 	}
 	top := s.Members.Topology()
-	held := peer.FanOut(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, askLimit,
+	held := peer.FanOut(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, callTimeout,
 		func(ctx context.Context, id unkai.NodeID) api.ReplicaState { return s.held(ctx, top, id, key) })
 	return api.Explanation{Location: where, States: held, AlwaysWritable: top.IsEventual(key)}, nil
 }
@@ -65,11 +65,11 @@ type keyReader interface {
 func (s *Reporter) held(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.ReplicaState {
 	out := api.ReplicaState{Node: id.String()}
 	var to keyReader
-	switch own := s.Members.self.Components(); {
+	switch own := s.Sources(); {
 	case id == 0:
 		out.Error = "the replica was lost"
 		return out
-	case id != s.Members.self.ID:
+	case id != s.Self:
 		to = s.Remotes.Get(id)
 	case own == nil:
 		out.Error = "this node is starting"

@@ -26,10 +26,10 @@ const (
 	maxSlow = 64
 )
 
-func (n *Members) handleSlowLog(_ unkai.NodeID, q slow) (*slow, error) {
-	p := n.self.serving()
+func (s *Reporter) handleSlowLog(_ unkai.NodeID, q slow) (*slow, error) {
+	p := s.servingSources()
 	if p == nil {
-		return nil, fmt.Errorf("not ready: %s", n.self.Phase())
+		return nil, fmt.Errorf("not ready: %s", s.Phase())
 	}
 	if q.Threshold != 0 {
 		p.SlowLog.SetThreshold(max(q.Threshold, leastSlow))
@@ -39,8 +39,7 @@ func (n *Members) handleSlowLog(_ unkai.NodeID, q slow) (*slow, error) {
 
 // SlowOperations implements api.Cluster.
 func (s *Reporter) SlowOperations(ctx context.Context, above time.Duration) (api.SlowLog, error) {
-	m := s.Members
-	top := m.Topology()
+	top := s.Members.Topology()
 	if top == nil {
 		return api.SlowLog{}, jobs.ErrNoTopology
 	}
@@ -48,12 +47,12 @@ func (s *Reporter) SlowOperations(ctx context.Context, above time.Duration) (api
 		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, above, leastSlow)
 	}
 	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
-	for i, a := range slowLogMethod.CallAll(ctx, m.rpc, ids, nil, askLimit, slow{Threshold: above}) {
+	for i, a := range slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slow{Threshold: above}) {
 		if a == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue
 		}
-		if ids[i] == m.self.ID {
+		if ids[i] == s.Self {
 			out.ThresholdSeconds = a.Threshold.Seconds()
 		}
 		for j := range a.Operations {

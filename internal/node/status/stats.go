@@ -12,18 +12,18 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 	var out stats.Lines
 	var local api.Status
 	top := s.Members.Topology()
-	s.fillLocal(&local, top)
-	switch store := stats.Store(s.Members.self.Components().storeFigures()); section {
+	s.Sources().FillStatus(&local)
+	switch store := storeStats(&local); section {
 	case "":
 		out.AddStore(&store)
 		survival := s.addHealth(&out, top)
 		out.Add("unkai_nodes_away", len(survival.Unreachable))
-		out.AddProcess(s.Members.self.ID, top, local.Operations)
+		out.AddProcess(s.Self, top, local.Operations)
 	case "settings":
 		out.Add("maxbytes", store.Limit)
 		out = append(out, s.Settings...)
 		out.Add("buckets", top.Buckets)
-		out.Add("http", s.Members.self.HTTP)
+		out.Add("http", s.HTTP)
 	case "items":
 		out.AddItems(&store)
 	case "slabs":
@@ -42,7 +42,7 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 // addHealth adds the lines of "stats" that a gateway copies from a node.
 func (s *Reporter) addHealth(out *stats.Lines, top *topology.Topology) *api.FaultTolerance {
 	survival := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
-	out.Add("kai_store", s.Members.self.Store)
+	out.Add("kai_store", s.Store)
 	out.Add("unkai_survives", survival.ToleratedFailures())
 	out.Add("unkai_unavailable_buckets", survival.Unavailable)
 	out.Add("unkai_moving_buckets", survival.Migrating)
@@ -90,6 +90,3 @@ func addRole(f *stats.Lines, d *api.ManagerStatus, o *api.OperationStats) {
 	f.Add("rounds_prepared", o.Prepared)
 	f.Add("reads_hedged", o.Hedged)
 }
-
-// StatLines are lines of "stats".
-type StatLines = stats.Lines

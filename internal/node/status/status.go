@@ -1,5 +1,5 @@
-// Package status answers how a process and its cluster are: to operators, to monitors, and to
-// whoever asks for memcached's stats.
+// Package status builds the reports of a node about itself and its cluster, for the admin API, the
+// metrics and the memcached command "stats".
 package status
 
 import (
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/certs"
 	"unkai/internal/clock"
@@ -16,32 +17,75 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/memcache"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/query/nsstats"
 	"unkai/internal/stats"
 )
 
-// Reporter tells how a node and its cluster are. Set the fields, then use it.
+// Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
 type Reporter struct {
-	Members *Members
-	Jobs    *jobs.Operator
-	Port    *peer.Transport // for other nodes; nil: they are reached otherwise
-	Remotes *replica.Remotes
-	// Address is where other nodes find this one.
-	Address func() string
-	// RejectReason is why new clients are refused though this node takes part; else "".
-	RejectReason func() string
+	Self         unkai.NodeID
 	Version      string
-	MaxConns     int
-	// Settings are what stats settings shows of the configuration.
-	Settings []memcache.Stat
-	Clock    *clock.Clock
-	Certs    *certs.Store // nil without TLS
+	Listen, HTTP string          // addresses, or "off"
+	Store, Sync  string          // storage engine and sync policy
+	Settings     []memcache.Stat // the configuration, for "stats settings"
+
+	Members *membership.Membership
+	RPC     *rpc.Endpoint
+	Jobs    *jobs.Operator
+	Port    *peer.Transport // nil on a simulated network
+	Remotes *replica.Remotes
+	Clock   *clock.Clock
+	Certs   *certs.Store // nil without TLS
+
+	Address      func() string   // the address for other nodes
+	Phase        func() string   // why a starting or stopping node does not serve, or ""
+	RejectReason func() string   // why a running node rejects new clients, or ""
+	Sources      func() *Sources // nil until the store is open
 
 	history history
 }
 
-// NotReadyReason is why the node does not serve, or "".
-func (n *Members) NotReadyReason() string {
-	if why := n.self.Phase(); why != "" || !n.IsQuarantined() {
+// Sources is what reports read from a node whose store is open.
+type Sources struct {
+	// FillStatus sets the parts of a status that count the node's own work.
+	FillStatus func(*api.Status)
+	Replica    *replica.Local
+	KeyCounter *nsstats.Counter
+	HotKeys    *activity.KeyTracker
+	SlowLog    *activity.SlowLog
+	History    *activity.History
+}
+
+const (
+	statsMethod   rpc.Method[rpc.Empty, *stats.Store]      = "stats"
+	hotKeysMethod rpc.Method[rpc.Empty, []activity.HotKey] = "hot"
+	slowLogMethod rpc.Method[slow, *slow]                  = "slow"
+	historyMethod rpc.Method[rpc.Empty, *activity.Samples] = "hour"
+)
+
+// callTimeout is how long a report waits for other nodes.
+const callTimeout = time.Second
+
+// RegisterHandlers serves this node's part of the reports that other nodes build.
+func (s *Reporter) RegisterHandlers() {
+	statsMethod.Handle(s.RPC, s.handleStats)
+	hotKeysMethod.Handle(s.RPC, s.handleHotKeys)
+	slowLogMethod.Handle(s.RPC, s.handleSlowLog)
+	historyMethod.Handle(s.RPC, s.handleHistory)
+}
+
+// servingSources returns the sources, or nil while the node starts or stops.
+func (s *Reporter) servingSources() *Sources {
+	if s.Phase() != "" {
+		return nil
+	}
+	return s.Sources()
+}
+
+// notReadyReason returns why the node does not serve, or "".
+func (s *Reporter) notReadyReason() string {
+	if why := s.Phase(); why != "" || !s.Members.IsQuarantined() {
 		return why
 	}
 	return membership.ErrQuarantined.Error()
@@ -49,16 +93,16 @@ func (n *Members) NotReadyReason() string {
 
 // Status returns the node's status for /v1/status and the metrics.
 func (s *Reporter) Status() api.Status {
-	m, self := s.Members, &s.Members.self
-	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, m.NotReadyReason(), s.Certs.Status())
-	out.Node, out.StoreKind, out.Sync = self.ID.String(), self.Store, self.Sync
-	out.Addresses = api.Addresses{Listen: self.Listen, Peer: s.Address(), HTTP: self.HTTP}
+	m := s.Members
+	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, s.notReadyReason(), s.Certs.Status())
+	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
+	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP}
 	if !out.Ready {
 		return out
 	}
-	top := m.Topology()
-	s.fillLocal(&out, top)
-	node, _ := top.Node(self.ID)
+	top, sources := m.Topology(), s.Sources()
+	sources.FillStatus(&out)
+	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
 	n, r, w := top.Quorum()
 	out.Quorum = &api.Quorum{N: n, R: r, W: w}
@@ -72,7 +116,7 @@ func (s *Reporter) Status() api.Status {
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = all.Running, &all.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.links(top)
 	if top.HasNamespaces() {
-		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, self.Components().KeyCounter.Report().Stats)
+		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, sources.KeyCounter.Report().Stats)
 	} else {
 		out.Eventual = nil
 	}
@@ -82,18 +126,8 @@ func (s *Reporter) Status() api.Status {
 	return out
 }
 
-// fillLocal sets the parts of a status that count this node's own work. The components must be open.
-func (s *Reporter) fillLocal(out *api.Status, top *topology.Topology) {
-	self := &s.Members.self
-	self.Components().FillStatus(out)
-	out.Store.Kind, out.Store.Sync, out.Clients.MaxConnections = self.Store, self.Sync, s.MaxConns
-	m, counters := out.Manager, s.Members.ManagerStats()
-	m.IsManager, m.IsLeader = slices.Contains(top.Managers, self.ID), m.LeaderSince != 0
-	m.Rounds, m.TopologyChanges, m.TopologyChangedAt = counters.Rounds, counters.TopologyChanges, counters.ChangedAt
-}
-
 // links are the ways to the other members, by ascending id.
 func (s *Reporter) links(top *topology.Topology) []api.Link {
-	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Members.self.ID })
+	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Self })
 	return stats.Links(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
 }

@@ -1,6 +1,8 @@
-package status
+package node
 
 import (
+	"slices"
+
 	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
@@ -9,6 +11,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/memcache"
+	"unkai/internal/node/status"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
 	"unkai/internal/query/nsstats"
@@ -19,8 +22,8 @@ import (
 	"unkai/internal/store"
 )
 
-// Components are the components of a node that have something to tell.
-type Components struct {
+// components are the parts of a node that need an open store. openParts creates them.
+type components struct {
 	Engine      store.Engine
 	Replica     *replica.Local
 	Coordinator *coordinator.Coordinator
@@ -41,30 +44,37 @@ type Components struct {
 	History     activity.History
 }
 
-// connections is how many clients there are.
-func (p *Components) connections() int64 {
-	if p.Clients == nil {
-		return 0
+// statusSources returns what the status reporter reads, or nil until the components are open.
+func (n *Node) statusSources() *status.Sources {
+	p := n.parts.Load()
+	if p == nil {
+		return nil
 	}
-	return p.Clients.OpenConnections()
+	return &status.Sources{FillStatus: n.fillStatus, Replica: p.Replica, KeyCounter: p.KeyCounter, HotKeys: &p.HotKeys, SlowLog: &p.SlowLog, History: &p.History}
 }
 
-// FillStatus sets the parts of a status that come from the counters of the components.
-func (p *Components) FillStatus(out *api.Status) {
+// fillStatus copies the counters of the components into a status.
+func (n *Node) fillStatus(out *api.Status) {
+	p, m := n.parts.Load(), n.members.ManagerStats()
+	leaderSince := p.Controller.LeaderSince()
 	e, c, ev, copying := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()
 	reads, writes := p.Throttle.RecentLatency()
 	out.Store = &api.StoreStatus{
+		Kind: n.cfg.Store, Sync: n.cfg.syncPolicy(),
 		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes, Full: e.Full, Corrupt: e.Corrupt,
 		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
 		UnreadableValues: p.Indexes.UnreadableValues(),
 	}
-	out.Clients = stats.Clients(p.Clients, 0)
+	out.Clients = stats.Clients(p.Clients, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Operations = stats.Operations(p.Router)
 	out.Latencies = &api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
 	out.Eventual = &api.EventualStats{UnderReplicated: ev.UnderReplicated, Hinted: ev.Hinted, HandedOff: ev.HandedOff, PeerReads: ev.PeerReads}
-	out.Manager = &api.ManagerStatus{LeaderSince: p.Controller.LeaderSince()}
-	out.Repair = p.repairStatus()
+	out.Manager = &api.ManagerStatus{
+		IsManager: slices.Contains(n.members.Topology().Managers, n.id), IsLeader: leaderSince != 0, LeaderSince: leaderSince,
+		Rounds: m.Rounds, TopologyChanges: m.TopologyChanges, TopologyChangedAt: m.ChangedAt,
+	}
+	out.Repair = p.repairStatus(n.cfg.Now())
 	out.Throttle = api.ThrottleStatus{Throughput: copying.Throughput, Limit: copying.RateLimit, LatencyRatio: copying.LatencyRatio, SlowReceiver: copying.SlowReceiver}
 	o := out.Operations
 	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
@@ -74,7 +84,7 @@ func (p *Components) FillStatus(out *api.Status) {
 	}
 }
 
-func (p *Components) repairStatus() *api.RepairStatus {
+func (p *components) repairStatus(now int64) *api.RepairStatus {
 	r, records, scrub := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
 	out := &api.RepairStatus{
 		Unreconciled: r.Unreconciled, Equal: r.Compared, Different: r.Differed, RecordsInstalled: records.Installed.Load(), RecordsSent: records.Sent.Load(),
@@ -83,7 +93,7 @@ func (p *Components) repairStatus() *api.RepairStatus {
 		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt,
 	}
 	if r.OldestVerifiedAt != 0 {
-		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, p.Repairer.Now()-r.OldestVerifiedAt))/1000
+		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, now-r.OldestVerifiedAt))/1000
 	}
 	for _, b := range p.Sweeper.BlockedTombstones() {
 		backlog := api.PurgeBacklog{Reason: blockReasons[b.Reason], Items: b.Items, Bytes: b.Bytes}

@@ -1,4 +1,4 @@
-package status
+package node
 
 import (
 	"context"
@@ -13,10 +13,10 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
-// refuses fails what is deleted, and else does everything.
-type refuses struct{}
+// failDeletes is a handler that fails deletes and accepts all other operations.
+type failDeletes struct{}
 
-func (refuses) Do(b *unkai.Batch) {
+func (failDeletes) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if b.Ops[len(b.Results)].Kind == unkai.Delete {
@@ -29,10 +29,10 @@ func (refuses) Do(b *unkai.Batch) {
 // Each sample has what was counted and measured since the one before.
 func TestSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: refuses{}, Now: func() int64 { return 0 }})}
+		p := &components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go p.RunSampler(ctx, func() int64 { return time.Now().UnixMilli() })
+		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() })
 		do := func(times int, kind unkai.Kind) {
 			for range times {
 				x := p.Clients.NewSession()
