@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/command"
 )
 
-// anyOp makes up an operation, with any flags, on an item of which the unique is known.
-func anyOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
+// randomOp returns an operation with random flags for an item with the given CAS unique.
+func randomOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
 	maybe := func() bool { return rng.IntN(3) == 0 }
 	expiry := func() int64 { return [...]int64{0, now + 1, now + 5, now - 1}[rng.IntN(4)] }
 	op := unkai.Op{
@@ -31,15 +31,15 @@ func anyOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
 	return op
 }
 
-// A key that one node changes behaves as in memcached, whatever the command and its flags.
-func TestAloneAsMemcached(t *testing.T) {
+// A key that only one node changes behaves as in memcached for every command and flag.
+func TestSingleNodeMatchesMemcached(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var r causal.Record
 		var item unkai.Item
 		for i := range uint64(20) {
 			now := int64(1000 + i)
-			op, dot := anyOp(rng, now, item.CAS), unkai.MakeBallot(i+1, 1)
+			op, dot := randomOp(rng, now, item.CAS), unkai.MakeBallot(i+1, 1)
 			want, _ := command.Env{Now: now, CAS: uint64(dot), MaxValueLen: 30}.Apply(item, &op, nil)
 			got, _ := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1}.Apply(r, &op, nil)
 			if want.Changed {
@@ -54,81 +54,79 @@ func TestAloneAsMemcached(t *testing.T) {
 	}
 }
 
-// The unique that a client gets stands for all values that it was told of.
-func TestUniqueOfSiblings(t *testing.T) {
-	a, b := sides()
-	a.do(set("one"))
-	b.do(set("two"))
-	ones := a.record.CAS()
-	heal(t, a, b)
-	u := a.do(get).Item.CAS
+func TestCASCoversAllSiblings(t *testing.T) {
+	a, b := partitionedPair()
+	a.applyOp(set("one"))
+	b.applyOp(set("two"))
+	singleCAS := a.record.CAS()
+	mergeBothWays(t, a, b)
+	u := a.applyOp(get).Item.CAS
 	cas := func(unique uint64) unkai.Op {
 		op := set("both")
 		op.Compare, op.CAS = true, unique
 		return op
 	}
-	if s := a.do(cas(ones)).Status; s != unkai.Exists {
+	if s := a.applyOp(cas(singleCAS)).Status; s != unkai.Exists {
 		t.Errorf("with the unique of one value: %v", s)
 	}
-	if a.do(touch(9000)); a.record.CAS() != u {
+	if a.applyOp(touch(9000)); a.record.CAS() != u {
 		t.Error("a touch has changed the unique")
 	}
-	if s := a.do(cas(u)).Status; s != unkai.OK || len(a.record.Versions) != 1 {
+	if s := a.applyOp(cas(u)).Status; s != unkai.OK || len(a.record.Versions) != 1 {
 		t.Errorf("with the unique of both: %v, %+v", s, a.record)
 	}
-	if s := a.do(cas(u)).Status; s != unkai.Exists {
+	if s := a.applyOp(cas(u)).Status; s != unkai.Exists {
 		t.Errorf("with that unique again: %v", s)
 	}
-	if heal(t, a, b); a.get() != "both" || len(a.record.Siblings(nil, 0)) != 1 {
-		t.Errorf("after healing there is %+v", a.record)
+	if mergeBothWays(t, a, b); a.winnerValue() != "both" || len(a.record.Siblings(nil, 0)) != 1 {
+		t.Errorf("after the merge: %+v", a.record)
 	}
 }
 
-// What was written before a flush is gone for everybody who has heard of it, also where it
-// stands beside something newer.
-func TestFlush(t *testing.T) {
-	a, b := sides(set("old"))
-	b.do(set("older side"))
-	a.epoch, a.flushed = 2, 2
-	if a.get() != "" || a.do(get).Status != unkai.Miss {
-		t.Errorf("%q is read after the flush", a.get())
+// A node that knows of a flush hides older values, even those with a newer sibling.
+func TestFlushHidesOlderSiblings(t *testing.T) {
+	a, b := partitionedPair(set("old"))
+	b.applyOp(set("older side"))
+	a.epoch, a.flushEpoch = 2, 2
+	if a.winnerValue() != "" || a.applyOp(get).Status != unkai.Miss {
+		t.Errorf("%q is read after the flush", a.winnerValue())
 	}
-	a.do(set("new"))
-	b.do(set("older side again"))
-	b.epoch, b.flushed = 2, 2
-	heal(t, a, b)
+	a.applyOp(set("new"))
+	b.applyOp(set("older side again"))
+	b.epoch, b.flushEpoch = 2, 2
+	mergeBothWays(t, a, b)
 	if all := a.record.Siblings(nil, 2); len(all) != 1 || string(all[0].Value) != "new" {
-		t.Errorf("%+v are read", all)
+		t.Errorf("got siblings %+v, want only the new value", all)
 	}
 	if h := a.record.Head(); string(h.Item.Value) != "new" || h.Epoch != 2 {
 		t.Errorf("the head is %+v", h)
 	}
 }
 
-// Values that are stored at once stand beside each other as if two sides had written them, and the
-// first is what get answers. A write replaces them all; one that knew nothing of them none.
-func TestStoredBesideEachOther(t *testing.T) {
+// Values stored by one operation are siblings, and a get returns the first. A later write replaces
+// them all. A concurrent write replaces none.
+func TestOneOperationStoresSiblings(t *testing.T) {
 	restore := set("first")
 	restore.Kind, restore.Beside = unkai.Add, []unkai.Item{{Value: []byte("0"), Flags: 7, Expiry: 9000}, {Value: []byte{}}}
-	a, b := sides(set("old"), del)
-	if res := a.do(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
+	a, b := partitionedPair(set("old"), del)
+	if res := a.applyOp(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
 		t.Errorf("%+v, and the unique is %d", res, a.record.CAS())
 	}
 	all := a.record.Siblings(nil, 0)
 	if len(all) != 3 || string(all[0].Value) != "first" || string(all[1].Value) != "0" || all[1].Flags != 7 || all[1].Expiry != 9000 || len(all[2].Value) != 0 {
 		t.Fatalf("%+v", all)
 	}
-	if s := a.do(restore).Status; s != unkai.NotStored || len(a.record.Versions) != 3 {
-		t.Errorf("where they are: %v, %+v", s, a.record)
+	if s := a.applyOp(restore).Status; s != unkai.NotStored || len(a.record.Versions) != 3 {
+		t.Errorf("add to an existing key: %v, %+v", s, a.record)
 	}
 	before := a.record
-	b.do(set("other"))
-	heal(t, a, b)
-	if n := len(a.record.Siblings(nil, 0)); n != 4 || a.get() != "other" {
-		t.Errorf("%d values, and %q is read", n, a.get())
+	b.applyOp(set("other"))
+	mergeBothWays(t, a, b)
+	if n := len(a.record.Siblings(nil, 0)); n != 4 || a.winnerValue() != "other" {
+		t.Errorf("%d values, and %q is read", n, a.winnerValue())
 	}
-	a.do(set("new"))
+	a.applyOp(set("new"))
 	if late := causal.Merge(a.record, before); len(late.Siblings(nil, 0)) != 1 {
-		t.Errorf("they come back: %+v", late)
+		t.Errorf("the replaced siblings reappeared: %+v", late)
 	}
 }

@@ -8,52 +8,52 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// node makes changes as a coordinator does, with what it holds.
+// node applies operations to its record as a coordinator does.
 type node struct {
-	seat    unkai.Seat
-	counter *uint64 // shared by all: each dot is above those before
-	record  causal.Record
-	now     int64
-	epoch   unkai.Epoch
-	flushed unkai.Epoch
-	clock   uint64 // see causal.Law
-	since   uint64
-	stable  bool
+	seat          unkai.Seat
+	counter       *uint64 // Shared by all nodes, so that dots increase
+	record        causal.Record
+	now           int64
+	epoch         unkai.Epoch
+	flushEpoch    unkai.Epoch
+	clock         uint64 // See causal.Env
+	completeSince uint64
+	stable        bool
 }
 
-func (n *node) do(op unkai.Op) unkai.Result {
+func (n *node) applyOp(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
 	out, _ := causal.Env{
-		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, FlushEpoch: n.flushed,
-		Clock: n.clock, CompleteSince: n.since, Stable: n.stable,
+		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, FlushEpoch: n.flushEpoch,
+		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
 	return out.Result
 }
 
-func (n *node) get() string { return string(n.record.Winner(n.flushed).Value) }
+func (n *node) winnerValue() string { return string(n.record.Winner(n.flushEpoch).Value) }
 
-// sides are two nodes that know the same of a key and are cut off from each other.
-func sides(before ...unkai.Op) (a, b *node) {
+// partitionedPair returns two partitioned nodes that start with the same record.
+func partitionedPair(before ...unkai.Op) (a, b *node) {
 	a = &node{seat: 1, counter: new(uint64), now: 1000, epoch: 1}
 	for _, op := range before {
-		a.do(op)
+		a.applyOp(op)
 	}
 	other := *a
 	other.seat = 2
 	return a, &other
 }
 
-// heal merges both ways and checks that it makes no difference.
-func heal(t *testing.T, a, b *node) {
+// mergeBothWays merges the records in both orders and checks that the results agree.
+func mergeBothWays(t *testing.T, a, b *node) {
 	t.Helper()
 	one, two := causal.Merge(a.record, b.record), causal.Merge(b.record, a.record)
 	if one.Digest() != two.Digest() {
 		t.Fatalf("%+v and %+v", one, two)
 	}
 	a.record, b.record = one, two
-	if a.get() != b.get() || a.record.CAS() != b.record.CAS() {
-		t.Fatalf("%q and %q are read", a.get(), b.get())
+	if a.winnerValue() != b.winnerValue() || a.record.CAS() != b.record.CAS() {
+		t.Fatalf("the nodes read %q and %q", a.winnerValue(), b.winnerValue())
 	}
 }
 
@@ -70,8 +70,8 @@ var (
 	del = unkai.Op{Kind: unkai.Delete}
 )
 
-// What each side does while they are apart, and what is read after that.
-func TestBothSides(t *testing.T) {
+// Each case lists the operations before and during a partition, and the merged result.
+func TestMergeAfterPartition(t *testing.T) {
 	type ops = []unkai.Op
 	add := func(v string) unkai.Op { return unkai.Op{Kind: unkai.Add, Value: []byte(v)} }
 	for _, c := range []struct {
@@ -93,73 +93,73 @@ func TestBothSides(t *testing.T) {
 		{"both count", ops{set("10")}, ops{incr(5), incr(1)}, ops{incr(20), decr(3), incr(7)}, "40", 1},
 		{"both begin to count", nil, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
 		{"and after a delete", ops{set("7"), del}, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
-		{"both take what is there once", ops{set("10")}, ops{decr(8)}, ops{decr(8)}, "0", 1},
+		{"both decrement past zero", ops{set("10")}, ops{decr(8)}, ops{decr(8)}, "0", 1},
 		{"one sets, the other counts", ops{set("10")}, ops{incr(1)}, ops{set("5")}, "5", 2},
 		{"both count beyond 64 bits", ops{set("18446744073709551615")}, ops{incr(1)}, ops{incr(2)}, "1                   ", 2},
 		{"a touched counter counts on", ops{set("1"), incr(1)}, ops{touch(7000), incr(1)}, ops{incr(1), touch(8000)}, "4", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, b := sides(c.before...)
+			a, b := partitionedPair(c.before...)
 			for _, op := range c.a {
-				a.do(op)
+				a.applyOp(op)
 			}
 			for _, op := range c.b {
-				b.do(op)
+				b.applyOp(op)
 			}
-			heal(t, a, b)
-			if got, n := a.get(), len(a.record.Siblings(nil, 0)); got != c.want || n != c.values {
-				t.Errorf("%q is read, of %d values; want %q of %d", got, n, c.want, c.values)
+			mergeBothWays(t, a, b)
+			if got, n := a.winnerValue(), len(a.record.Siblings(nil, 0)); got != c.want || n != c.values {
+				t.Errorf("got %q with %d values, want %q with %d", got, n, c.want, c.values)
 			}
 		})
 	}
 }
 
-// Numbers that add up expire together, once for each, also where one had before.
+// The values of a merged counter expire together, with one tombstone each, even after an earlier
+// expiration.
 func TestCountersExpire(t *testing.T) {
-	a, b := sides(set("5"), touch(2000))
-	a.do(incr(1))
-	b.do(incr(2))
-	heal(t, a, b)
+	a, b := partitionedPair(set("5"), touch(2000))
+	a.applyOp(incr(1))
+	b.applyOp(incr(2))
+	mergeBothWays(t, a, b)
 	a.now = 3000
-	b.do(touch(5000))
-	a.do(get)
-	if heal(t, a, b); a.get() != "8" {
-		t.Fatalf("%q is read after a touch", a.get())
+	b.applyOp(touch(5000))
+	a.applyOp(get)
+	if mergeBothWays(t, a, b); a.winnerValue() != "8" {
+		t.Fatalf("%q is read after a touch", a.winnerValue())
 	}
 	a.now = 6000
-	a.do(get)
+	a.applyOp(get)
 	h := a.record.Head()
 	if _, err := causal.Decode(h, a.record.AppendCausalMeta(nil, &h)); err != nil || len(a.record.Versions) != 2 || !h.Tombstone {
 		t.Errorf("%v: %+v", err, a.record)
 	}
 }
 
-// Numbers that add up keep the terms that were given with them.
-func TestTermsOfCounters(t *testing.T) {
-	given := func(v string) unkai.Op {
+func TestCountersKeepIndexTerms(t *testing.T) {
+	setWithTerms := func(v string) unkai.Op {
 		return unkai.Op{Kind: unkai.Set, Kept: true, Value: append(terms.AppendExplicit(nil, []byte("user=joe")), v...)}
 	}
 	check := func(n *node, want string) {
 		t.Helper()
 		if got, value := terms.SplitRawValue(n.record.Winner(0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
-			t.Errorf("%q behind %q, of %d values, want %s", value, got, len(n.record.Siblings(nil, 0)), want)
+			t.Errorf("got %q with terms %q and %d values, want %s", value, got, len(n.record.Siblings(nil, 0)), want)
 		}
 	}
-	a, b := sides(given("5"))
-	a.do(decr(5))
-	b.do(decr(3))
-	heal(t, a, b)
+	a, b := partitionedPair(setWithTerms("5"))
+	a.applyOp(decr(5))
+	b.applyOp(decr(3))
+	mergeBothWays(t, a, b)
 	check(a, "0")
-	if r := a.do(incr(9)); r.Number != 6 || r.Size != 1 || string(r.Item.Value) != "6" {
+	if r := a.applyOp(incr(9)); r.Number != 6 || r.Size != 1 || string(r.Item.Value) != "6" {
 		t.Errorf("%+v", r)
 	}
 	check(a, "6")
 
-	a, b = sides()
+	a, b = partitionedPair()
 	for _, n := range []*node{a, b} {
-		n.do(given("0"))
-		n.do(incr(2))
+		n.applyOp(setWithTerms("0"))
+		n.applyOp(incr(2))
 	}
-	heal(t, a, b)
+	mergeBothWays(t, a, b)
 	check(b, "4")
 }

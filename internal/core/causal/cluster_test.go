@@ -8,263 +8,261 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// member is a node of the model, and what it knows of the one key that there is.
+// member is a node of the model, with its state of the model's single key.
 type member struct {
-	seat    unkai.Seat
-	used    uint64 // the highest counter of its dots
-	late    uint64 // by how much its counters are behind
-	slow    int64  // and its clock
-	since   uint64
-	run     int    // of its process
-	min     uint64 // counter above which it has promised to stay
-	refuses unkai.Watermark
-	epoch   unkai.Epoch
-	flushed unkai.Epoch
+	seat          unkai.Seat
+	maxCounter    uint64 // Highest counter of its dots
+	counterLag    uint64
+	clockLag      int64
+	completeSince uint64
+	bootID        int
+	minCounter    uint64 // Its promise: new dots are above this counter
+	rejectBelow   unkai.Watermark
+	epoch         unkai.Epoch
+	flushEpoch    unkai.Epoch
 
 	replica   bool
-	watermark unkai.Watermark // of a replica
-	damaged   bool            // its record is unknown
-	record    causal.Record   // of a replica; of another node a hint
-	knows     events
+	watermark unkai.Watermark // Replicas only
+	corrupt   bool
+	record    causal.Record // A hint if the node is not a replica
+	seen      changeSet
 
-	read     causal.Record // what others told it for a change that is under way
-	readSeen events
+	read     causal.Record // Read from other nodes for an in-flight change
+	readSeen changeSet
 	reading  bool
 }
 
-// message is on its way, and stays so: it may come late, twice or never.
+// message is in flight. It may arrive late, twice or never.
 type message struct {
-	kind     string
-	from, to int
-	run      int
-	epoch    unkai.Epoch
-	flushed  unkai.Epoch
-	record   causal.Record
-	knows    events
-	receiver unkai.Watermark // that the receiver had when it was compared
-	stored   unkai.Watermark
+	kind       string
+	from, to   int
+	bootID     int
+	epoch      unkai.Epoch
+	flushEpoch unkai.Epoch
+	record     causal.Record
+	seen       changeSet
+	receiver   unkai.Watermark // The receiver's watermark at the time of the comparison
+	stored     unkai.Watermark
 }
 
-// round is one attempt to bring the watermark forward.
+// round is one attempt to advance the watermark.
 type round struct {
-	on        bool
+	active    bool
 	epoch     unkai.Epoch
 	watermark unkai.Watermark
-	promised  events // members
-	compared  events // replicas, with the first one
-	told      events // replicas, by the first one
+	promised  changeSet // Members that have promised
+	pulled    changeSet // Replicas merged into the first replica
+	pushed    changeSet // Replicas that have merged the first replica's record
 }
 
-// rules are what the law asks of nodes. Each of the traps breaks one.
+// rules selects bugs to inject. The zero value is the correct protocol.
 type rules struct {
-	law          func(*causal.Env)
-	wrote        func(*causal.Record, causal.Dot)
-	merged       func(*causal.Record)
-	crashForgets bool // but extends its intervals
-	hurries      bool // to promise
-	purgeAtOnce  bool
-	replicasOnly bool
-	takeOld      bool
-	mayFall      bool // the watermark, from one round to the next
-	anySeat      bool
-	oneRound     bool
-	lackIsGone   bool
-	lateRepairs  bool
-	tellNothing  bool
-	copyBelow    bool
+	editEnv               func(*causal.Env)
+	onWrite               func(*causal.Record, causal.Dot)
+	onMerge               func(*causal.Record)
+	extendAfterCrash      bool
+	promiseEarly          bool
+	purgeAtOnce           bool
+	replicasOnly          bool
+	acceptOldCopies       bool
+	allowLowerRound       bool // A round may be lower than the previous one
+	anySeat               bool
+	oneRound              bool
+	missingIsDeleted      bool
+	lateRepairs           bool
+	replicateAbsence      bool
+	mergeWithoutWatermark bool
 }
 
 type cluster struct {
 	history
 	rules
-	choose   func(n int) int
-	unstored bool // the next change
-	either   func() bool
-	plain    bool
-	calm     int // how much more seldom epochs change
-	members  []member
-	net      []*message
-	clock    uint64
-	counting bool // more than anything else
-	now      int64
-	epoch    unkai.Epoch
-	flushed  unkai.Epoch
-	seats    unkai.Seat
-	round    round
-	rounds   causal.WatermarkRounds
-	trace    *line
-	wrong    string
+	choose            func(n int) int
+	failNextStore     bool
+	flipCoin          func() bool
+	skipWatermark     bool
+	epochChangeRarity int
+	members           []member
+	net               []*message
+	clock             uint64
+	counting          bool // Most operations are arithmetic
+	now               int64
+	epoch             unkai.Epoch
+	flushEpoch        unkai.Epoch
+	seats             unkai.Seat
+	round             round
+	rounds            causal.WatermarkRounds
+	trace             *traceLine
+	violation         string
 }
 
 func newCluster(replicas, others int, r rules, choose func(int) int) *cluster {
-	c := &cluster{rules: r, choose: choose, either: func() bool { return choose(2) > 0 }, calm: 1 + 20*choose(2), counting: choose(3) == 0, plain: r.copyBelow || choose(2) > 0, clock: 10, now: 1000, epoch: 1}
+	c := &cluster{rules: r, choose: choose, flipCoin: func() bool { return choose(2) > 0 }, epochChangeRarity: 1 + 20*choose(2), counting: choose(3) == 0, skipWatermark: r.mergeWithoutWatermark || choose(2) > 0, clock: 10, now: 1000, epoch: 1}
 	for i := range replicas + others {
 		c.seats++
-		c.members = append(c.members, member{seat: c.seats, epoch: 1, replica: i < replicas, late: uint64(choose(3)) * 4, slow: int64(choose(4))})
+		c.members = append(c.members, member{seat: c.seats, epoch: 1, replica: i < replicas, counterLag: uint64(choose(3)) * 4, clockLag: int64(choose(4))})
 	}
 	return c
 }
 
-func (c *cluster) log(format string, args ...any) {
-	c.trace = &line{c.trace, format, args}
+func (c *cluster) logEvent(format string, args ...any) {
+	c.trace = &traceLine{c.trace, format, args}
 }
 
-// line of a trace: most are never read.
-type line struct {
-	before *line
+// traceLine is formatted lazily, because most traces are never printed.
+type traceLine struct {
+	prev   *traceLine
 	format string
 	args   []any
 }
 
-// story is all that has happened.
-func (c *cluster) story() string {
-	all := c.wrong
-	for l := c.trace; l != nil; l = l.before {
+func (c *cluster) formatTrace() string {
+	all := c.violation
+	for l := c.trace; l != nil; l = l.prev {
 		all = fmt.Sprintf(l.format, l.args...) + "\n" + all
 	}
 	return all
 }
 
-// fail notes the first thing that is wrong.
-func (c *cluster) fail(format string, args ...any) {
-	if c.wrong == "" {
-		c.wrong = fmt.Sprintf(format, args...)
+// recordViolation keeps the first violation.
+func (c *cluster) recordViolation(format string, args ...any) {
+	if c.violation == "" {
+		c.violation = fmt.Sprintf(format, args...)
 	}
 }
 
-// holds is what a node goes by. Only for what comes from coordinators it has to be above the
-// watermark.
-func (c *cluster) holds(m *member) causal.Record {
-	if c.plain {
+// effectiveRecord returns the record that a node uses. The watermark is optional here; it is
+// required only when merging a record from a coordinator.
+func (c *cluster) effectiveRecord(m *member) causal.Record {
+	if c.skipWatermark {
 		return m.record
 	}
 	return m.record.WithWatermark(m.watermark)
 }
 
-// merge is all that ever happens to what a node holds, but for repair and forgetting.
-func (c *cluster) merge(n *member, r causal.Record, knows events) {
-	merged := causal.Merge(c.holds(n), r)
-	if merged.Digest() != n.record.Digest() || c.either() { // else it needs not be stored
+// mergeRecord is the only way a node's record changes, apart from repair and purging.
+func (c *cluster) mergeRecord(n *member, r causal.Record, incoming changeSet) {
+	merged := causal.Merge(c.effectiveRecord(n), r)
+	if merged.Digest() != n.record.Digest() || c.flipCoin() { // Storing an equivalent record is optional
 		n.record = merged
 	}
-	if c.merged != nil {
-		c.merged(&n.record)
+	if c.onMerge != nil {
+		c.onMerge(&n.record)
 	}
-	c.took(n, knows)
+	c.markSeen(n, incoming)
 }
 
-// took says that n has seen more, and holds a record of that.
-func (c *cluster) took(n *member, knows events) {
-	n.knows |= knows
+// markSeen records that n's record now reflects the incoming changes.
+func (c *cluster) markSeen(n *member, incoming changeSet) {
+	n.seen |= incoming
 	if len(n.record.Versions) == 0 {
 		n.record = causal.Record{}
 		if !n.replica {
-			n.knows = 0
+			n.seen = 0
 		}
 	}
-	c.check(n)
+	c.checkMember(n)
 }
 
-// check compares what a node shows with what there should be.
-func (c *cluster) check(n *member) {
-	if n.damaged {
+// checkMember compares a node's record with the reference model.
+func (c *cluster) checkMember(n *member) {
+	if n.corrupt {
 		return
 	}
 	if len(n.record.Versions) > 0 {
 		h := n.record.Head()
 		r, err := causal.Decode(h, n.record.AppendCausalMeta(nil, &h))
 		if err != nil || r.Digest() != n.record.Digest() {
-			c.fail("node %d reads %+v, %v; wrote %+v", n.seat, r, err, n.record)
+			c.recordViolation("node %d reads %+v, %v; wrote %+v", n.seat, r, err, n.record)
 		}
 		n.record = r
 	}
-	if want, got := c.expects(n.knows, n.flushed), shows(&n.record, n.flushed); got != want {
-		c.fail("node %d shows %q, want %q\n%+v\nknows %b, void %b", n.seat, got, want, n.record, n.knows, c.void)
+	if want, got := c.expectedSiblings(n.seen, n.flushEpoch), actualSiblings(&n.record, n.flushEpoch); got != want {
+		c.recordViolation("node %d returns %q, want %q\n%+v\nseen %b, void %b", n.seat, got, want, n.record, n.seen, c.void)
 	}
 }
 
-func (c *cluster) learn(n *member, epoch, flushed unkai.Epoch) {
+func (c *cluster) learnEpoch(n *member, epoch, flushEpoch unkai.Epoch) {
 	if epoch > n.epoch {
-		n.epoch, n.flushed = epoch, max(n.flushed, flushed)
+		n.epoch, n.flushEpoch = epoch, max(n.flushEpoch, flushEpoch)
 	}
 }
 
-func (c *cluster) send(kind string, from, to int) {
+func (c *cluster) sendRecord(kind string, from, to int) {
 	f, t := &c.members[from], &c.members[to]
 	c.net = append(c.net, &message{
-		kind: kind, from: from, to: to, run: t.run, epoch: f.epoch, flushed: f.flushed,
-		record: c.holds(f), knows: f.knows, receiver: t.watermark,
+		kind: kind, from: from, to: to, bootID: t.bootID, epoch: f.epoch, flushEpoch: f.flushEpoch,
+		record: c.effectiveRecord(f), seen: f.seen, receiver: t.watermark,
 	})
 }
 
-// others are the members but one, in an order that is chosen.
-func (c *cluster) other(than int) int {
-	return (than + 1 + c.choose(len(c.members)-1)) % len(c.members)
+// otherMember picks any member other than except.
+func (c *cluster) otherMember(except int) int {
+	return (except + 1 + c.choose(len(c.members)-1)) % len(c.members)
 }
 
-// ask has a node read what another holds, for a change that it will make some time.
-func (c *cluster) ask(i, other int) bool {
+// readFrom makes node i read another node's record for a later change.
+func (c *cluster) readFrom(i, other int) bool {
 	n, from := &c.members[i], &c.members[other]
-	if !from.replica || from.damaged {
+	if !from.replica || from.corrupt {
 		return false
 	}
-	c.learn(n, from.epoch, from.flushed)
-	n.read, n.readSeen, n.reading = causal.Merge(n.read, c.holds(from)), n.readSeen|from.knows, true
-	c.log("%d reads at %d", n.seat, from.seat)
+	c.learnEpoch(n, from.epoch, from.flushEpoch)
+	n.read, n.readSeen, n.reading = causal.Merge(n.read, c.effectiveRecord(from)), n.readSeen|from.seen, true
+	c.logEvent("%d reads at %d", n.seat, from.seat)
 	return true
 }
 
-// apply has a node change the key, with what it holds and what it has read, and tell
-// others.
-func (c *cluster) apply(i int, op unkai.Op, tell func()) bool {
+// applyOp makes node i change the key, based on its own record and the ones it has read. It then
+// calls replicate.
+func (c *cluster) applyOp(i int, op unkai.Op, replicate func()) bool {
 	n := &c.members[i]
-	if n.damaged || len(c.changes) == 64 {
+	if n.corrupt || len(c.changes) == 64 {
 		return false
 	}
-	base, seen := causal.Merge(c.holds(n), n.read), n.knows|n.readSeen
+	base, seen := causal.Merge(c.effectiveRecord(n), n.read), n.seen|n.readSeen
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
-	n.used = 1 + max(n.used, base.Seen.MaxCounter(), n.min, c.clock-min(n.late, c.clock))
-	law := causal.Env{
-		Now: c.now - n.slow, MaxValueLen: 100, Dot: unkai.MakeBallot(n.used, n.seat), Epoch: n.epoch, FlushEpoch: n.flushed, CompleteSince: n.since,
+	n.maxCounter = 1 + max(n.maxCounter, base.Seen.MaxCounter(), n.minCounter, c.clock-min(n.counterLag, c.clock))
+	env := causal.Env{
+		Now: c.now - n.clockLag, MaxValueLen: 100, Dot: unkai.MakeBallot(n.maxCounter, n.seat), Epoch: n.epoch, FlushEpoch: n.flushEpoch, CompleteSince: n.completeSince,
 	}
-	after, delta, changed := c.history.apply(seen, &op, law)
-	if c.law != nil {
-		c.law(&law)
+	after, delta, changed := c.history.applyOp(seen, &op, env)
+	if c.editEnv != nil {
+		c.editEnv(&env)
 	}
-	out, _ := law.Apply(base, &op, nil)
-	c.log("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, law.Dot, seen, out.Result.Status)
+	out, _ := env.Apply(base, &op, nil)
+	c.logEvent("%d does %v %q %d until %d at %v, having seen %b: %+v", n.seat, op.Kind, op.Value, op.Delta, op.Expiry, env.Dot, seen, out.Result.Status)
 	if changed != out.Changed {
-		c.fail("node %d: changed is %v, want %v", n.seat, out.Changed, changed)
+		c.recordViolation("node %d: changed is %v, want %v", n.seat, out.Changed, changed)
 	}
-	if c.wrong != "" || !changed {
+	if c.violation != "" || !changed {
 		return true
 	}
-	if c.wrote != nil {
-		c.wrote(&out.Record, law.Dot)
+	if c.onWrite != nil {
+		c.onWrite(&out.Record, env.Dot)
 	}
-	me := len(c.changes)
-	if after[0].counts && op.Kind == unkai.Set {
-		// Where counting begins depends on what is forgotten.
+	index := len(c.changes)
+	if after[0].isCounter && op.Kind == unkai.Set {
+		// The counter's origin depends on which versions were purged.
 		after[0].origin = fmt.Sprint("instead of ", out.Record.Versions[0].Counter.Origin)
 	}
-	c.changes = append(c.changes, &change{dot: law.Dot, seen: seen, after: after, delta: delta, acked: true})
+	c.changes = append(c.changes, &change{dot: env.Dot, seen: seen, after: after, delta: delta, acked: true})
 	before := *n
 	n.record = out.Record
-	c.took(n, seen|1<<me)
-	tell()
-	if c.unstored || c.choose(8) == 7 { // its store refuses, or it crashes before the sync
-		c.changes[me].acked = false
-		c.log("%d has not stored it", n.seat)
+	c.markSeen(n, seen|1<<index)
+	replicate()
+	if c.failNextStore || c.choose(8) == 7 { // The store rejects the write, or the node crashes before the fsync
+		c.changes[index].acked = false
+		c.logEvent("%d has not stored it", n.seat)
 		*n = before
-		if !c.crashForgets {
-			n.since = n.used
+		if !c.extendAfterCrash {
+			n.completeSince = n.maxCounter
 		}
 	}
 	return true
 }
 
-// op is any.
-func (c *cluster) op() unkai.Op {
+func (c *cluster) randomOp() unkai.Op {
 	if c.counting && c.choose(8) > 0 {
 		return [...]unkai.Op{incr(1 << len(c.changes) % (1 << 40)), decr(3), touch(c.now + int64(c.choose(4)))}[c.choose(3)]
 	}
@@ -288,83 +286,82 @@ func (c *cluster) op() unkai.Op {
 	}
 }
 
-func (c *cluster) deliver(at int) {
+func (c *cluster) deliverMessage(at int) {
 	m := c.net[at]
 	if c.choose(4) > 0 {
 		c.net = slices.Delete(slices.Clone(c.net), at, at+1)
 	}
 	n := &c.members[m.to]
-	if m.run != n.run {
+	if m.bootID != n.bootID {
 		return
 	}
-	c.learn(n, m.epoch, m.flushed)
+	c.learnEpoch(n, m.epoch, m.flushEpoch)
 	switch m.kind {
 	case "copy":
-		if n.damaged || !c.takeOld && !m.record.IsNewerThan(n.refuses) {
+		if n.corrupt || !c.acceptOldCopies && !m.record.IsNewerThan(n.rejectBelow) {
 			return
 		}
-		c.log("%d takes a copy of %b", n.seat, m.knows)
-		if !c.copyBelow {
+		c.logEvent("%d takes a copy of %b", n.seat, m.seen)
+		if !c.mergeWithoutWatermark {
 			n.record = n.record.WithWatermark(n.watermark)
 		}
-		c.merge(n, m.record, m.knows)
+		c.mergeRecord(n, m.record, m.seen)
 	case "hint":
-		if n.damaged || !n.replica {
+		if n.corrupt || !n.replica {
 			return
 		}
-		c.log("%d takes a hint of %b", n.seat, m.knows)
+		c.logEvent("%d takes a hint of %b", n.seat, m.seen)
 		n.record = n.record.WithWatermark(n.watermark)
-		c.merge(n, m.record, m.knows)
-		if from := &c.members[m.from]; !from.replica && from.knows == m.knows {
-			if c.either() {
-				from.forget()
-				c.log("%d forgets its hint", from.seat)
+		c.mergeRecord(n, m.record, m.seen)
+		if from := &c.members[m.from]; !from.replica && from.seen == m.seen {
+			if c.flipCoin() {
+				from.dropRecord()
+				c.logEvent("%d forgets its hint", from.seat)
 			}
 		}
 	case "repair":
 		if !n.replica || m.epoch != n.epoch || !c.lateRepairs && m.receiver != n.watermark {
 			return
 		}
-		c.log("%d is repaired with %b", n.seat, m.knows)
-		c.repair(n, m.record, m.knows)
+		c.logEvent("%d is repaired with %b", n.seat, m.seen)
+		c.repairReplica(n, m.record, m.seen)
 	case "watermark":
-		if n.replica && m.epoch == n.epoch && !n.damaged {
-			if c.store(n, m.stored); c.either() {
-				c.purge(n)
+		if n.replica && m.epoch == n.epoch && !n.corrupt {
+			if c.storeWatermark(n, m.stored); c.flipCoin() {
+				c.purgeRecord(n)
 			}
 		}
 	}
 }
 
-// forget drops the record of a node.
-func (m *member) forget() {
-	m.record, m.knows, m.since = causal.Record{}, 0, m.used
+func (m *member) dropRecord() {
+	m.record, m.seen, m.completeSince = causal.Record{}, 0, m.maxCounter
 }
 
-// repair gives a replica what another one holds. That it holds nothing isn't told.
-func (c *cluster) repair(n *member, r causal.Record, knows events) {
-	if len(r.Versions) == 0 && !n.damaged && !c.tellNothing {
-		c.took(n, knows)
+// repairReplica sends another replica's record to n. The absence of a record is not replicated.
+func (c *cluster) repairReplica(n *member, r causal.Record, incoming changeSet) {
+	if len(r.Versions) == 0 && !n.corrupt && !c.replicateAbsence {
+		c.markSeen(n, incoming)
 		return
 	}
-	if len(n.record.Versions) == 0 && !c.lackIsGone {
-		n.record, n.damaged = r, false
-		c.took(n, knows)
+	if len(n.record.Versions) == 0 && !c.missingIsDeleted {
+		n.record, n.corrupt = r, false
+		c.markSeen(n, incoming)
 		return
 	}
-	n.damaged = false
-	c.merge(n, r, knows)
+	n.corrupt = false
+	c.mergeRecord(n, r, incoming)
 }
 
-func (c *cluster) store(n *member, w unkai.Watermark) {
+func (c *cluster) storeWatermark(n *member, w unkai.Watermark) {
 	if n.watermark = n.watermark.Max(w); n.watermark != w {
 		return
 	}
-	c.log("%d stores watermark %v", n.seat, w)
+	c.logEvent("%d stores watermark %v", n.seat, w)
 	for e := range c.changes {
-		if d := c.changes[e].dot; w.Covers(d) && !n.knows.has(e) && !c.void.has(e) {
+		if d := c.changes[e].dot; w.Covers(d) && !n.seen.has(e) && !c.void.has(e) {
 			if c.changes[e].acked {
-				c.fail("node %d has not seen change %d below its watermark", n.seat, e)
+				c.recordViolation("node %d has not seen change %d below its watermark", n.seat, e)
 			}
 			c.void |= 1 << e
 		}

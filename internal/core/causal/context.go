@@ -7,30 +7,29 @@ import (
 	"unkai"
 )
 
-// Interval is a run of one proposer's dots: all of them from First to Last.
+// Interval is all dots of one proposer from First to Last, inclusive.
 type Interval struct {
 	Seat        unkai.Seat
 	First, Last uint64 // counters
 }
 
-// upTo is the counter up to which a watermark covers all dots of a seat.
-func upTo(w unkai.Watermark, s unkai.Seat) uint64 {
+// coveredCounter returns the counter up to which w covers the dots of seat s.
+func coveredCounter(w unkai.Watermark, s unkai.Seat) uint64 {
 	if s > w.Seat {
 		return 0
 	}
 	return w.Counter
 }
 
-// Context is a set of dots: those below the watermark, and intervals, in ascending
-// order and apart from each other and from the watermark.
+// Context is a causal context: the set of dots covered by the watermark or by an interval. The
+// intervals are sorted, do not overlap or adjoin, and lie above the watermark.
 //
-// It is no version vector, which would have one number for each proposer. A node
-// forgets keys when it has handed them over; what it writes afterwards must not
-// claim what it wrote before.
+// A version vector, with one counter per proposer, would be unsafe. A node drops a key after hinted
+// handoff, and its later writes must not claim to have seen its earlier ones.
 type Context struct {
 	Watermark unkai.Watermark
 	Intervals []Interval
-	// Retries are the changes above the watermark that repeated a write, in ascending order.
+	// Retries lists the changes above the watermark that retried a write, in ascending order.
 	Retries []Retry
 }
 
@@ -53,8 +52,8 @@ func (c *Context) Has(d Dot) bool {
 	return found
 }
 
-// last is the highest counter of a seat above the watermark; 0: there is none.
-func (c *Context) last(s unkai.Seat) (n uint64) {
+// lastCounter returns the highest counter of seat s above the watermark, or 0.
+func (c *Context) lastCounter(s unkai.Seat) (n uint64) {
 	for _, i := range c.Intervals {
 		if i.Seat == s {
 			n = i.Last
@@ -63,7 +62,7 @@ func (c *Context) last(s unkai.Seat) (n uint64) {
 	return n
 }
 
-// MaxCounter is the highest counter in the context.
+// MaxCounter returns the highest counter in the context.
 func (c *Context) MaxCounter() uint64 {
 	n := c.Watermark.Counter
 	for _, i := range c.Intervals {
@@ -72,53 +71,53 @@ func (c *Context) MaxCounter() uint64 {
 	return n
 }
 
-// raise brings the watermark up to w, if it is lower.
-func (c Context) raise(w unkai.Watermark) Context {
+// withWatermark returns c with its watermark raised to at least w.
+func (c Context) withWatermark(w unkai.Watermark) Context {
 	if w.Max(c.Watermark) == c.Watermark {
 		return c
 	}
 	c.Watermark, c.Retries = w, retriesAbove(c.Retries, w)
-	below := func(i Interval) bool { return i.First <= upTo(w, i.Seat) }
+	below := func(i Interval) bool { return i.First <= coveredCounter(w, i.Seat) }
 	if !slices.ContainsFunc(c.Intervals, below) {
 		return c
 	}
 	all := c.Intervals
 	c.Intervals = nil
 	for _, i := range all {
-		if i.First = max(i.First, upTo(w, i.Seat)+1); i.First <= i.Last {
+		if i.First = max(i.First, coveredCounter(w, i.Seat)+1); i.First <= i.Last {
 			c.Intervals = append(c.Intervals, i)
 		}
 	}
 	return c
 }
 
-// Union has what is in either.
+// Union returns the union of c and d.
 func (c Context) Union(d Context) Context {
-	c, d = c.raise(d.Watermark), d.raise(c.Watermark)
+	c, d = c.withWatermark(d.Watermark), d.withWatermark(c.Watermark)
 	c.Retries = unionRetries(c.Retries, d.Retries)
 	d.Retries = c.Retries
 	a, b := c.Intervals, d.Intervals
 	switch {
-	case include(a, b):
+	case containsAll(a, b):
 		return c
-	case include(b, a):
+	case containsAll(b, a):
 		return d
 	}
 	c.Intervals = make([]Interval, 0, len(a)+len(b))
 	for len(a) > 0 || len(b) > 0 {
 		if len(b) == 0 || len(a) > 0 && (a[0].Seat < b[0].Seat || a[0].Seat == b[0].Seat && a[0].First <= b[0].First) {
-			c.add(a[0])
+			c.mergeInterval(a[0])
 			a = a[1:]
 		} else {
-			c.add(b[0])
+			c.mergeInterval(b[0])
 			b = b[1:]
 		}
 	}
 	return c
 }
 
-// include reports whether all of b is in a.
-func include(a, b []Interval) bool {
+// containsAll reports whether a covers every interval of b.
+func containsAll(a, b []Interval) bool {
 	for _, i := range b {
 		for len(a) > 0 && (a[0].Seat < i.Seat || a[0].Seat == i.Seat && a[0].Last < i.First) {
 			a = a[1:]
@@ -130,8 +129,9 @@ func include(a, b []Interval) bool {
 	return true
 }
 
-// add appends an interval that begins no earlier than the others.
-func (c *Context) add(i Interval) {
+// mergeInterval appends i or extends the last interval with it. i must not start before the
+// existing intervals.
+func (c *Context) mergeInterval(i Interval) {
 	if n := len(c.Intervals); n > 0 && c.Intervals[n-1].Seat == i.Seat && i.First <= c.Intervals[n-1].Last+1 {
 		c.Intervals[n-1].Last = max(c.Intervals[n-1].Last, i.Last)
 		return
@@ -139,15 +139,15 @@ func (c *Context) add(i Interval) {
 	c.Intervals = append(c.Intervals, i)
 }
 
-// with adds a new dot, above all in the context. It goes on with its proposer's
-// interval if that ends at since or later: see Law.Since.
-func (c Context) with(d Dot, since uint64) Context {
+// withDot returns c with d added; d must be above every dot in c. It extends the proposer's last
+// interval if that adjoins d or ends at or after completeSince (see Env.CompleteSince).
+func (c Context) withDot(d Dot, completeSince uint64) Context {
 	s, n := d.Seat(), d.Counter()
 	at := 0
 	for at < len(c.Intervals) && c.Intervals[at].Seat <= s {
 		at++
 	}
-	if at > 0 && c.Intervals[at-1].Seat == s && c.Intervals[at-1].Last+1 >= min(since+1, n) {
+	if at > 0 && c.Intervals[at-1].Seat == s && c.Intervals[at-1].Last+1 >= min(completeSince+1, n) {
 		c.Intervals = slices.Clone(c.Intervals)
 		c.Intervals[at-1].Last = n
 		return c

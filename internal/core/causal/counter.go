@@ -11,29 +11,28 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// Counter is what a number has to know so that it adds up with others that began
-// from the same one.
+// Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
-	// Origin is the change that made the plain number Base, from which counting
-	// began. Where a plain 0 was written and there was no value, it is what stood
-	// there instead, so that counters begun on both sides of a partition are one.
+	// Origin is the change that wrote Base, the plain number from which counting started. If a 0
+	// was written to an absent key, Origin is derived from the key's previous state instead, so
+	// that counters started on both sides of a partition merge.
 	Origin Dot
 	Base   int64
-	// Entries have what was counted since, in ascending order of (Seat, First).
+	// Entries holds the changes since Base, sorted by (Seat, First).
 	Entries []CounterEntry
 }
 
-// CounterEntry is what one proposer has added by its dots in an interval. Of two that
-// begin alike the longer one has all that is in the other.
+// CounterEntry is the sum that one proposer added with the dots of an interval. Of two entries with
+// the same start, the longer includes the shorter.
 type CounterEntry struct {
 	Interval
 	Sum int64
 }
 
-// A counter has one entry for each proposer, and another for each time that the proposer
-// restarted or forgot the key. With too many entries it becomes a plain number, from which a new
-// count begins. Increments that another node holds at that moment become a sibling and do not add
-// up. So a counter waits for Law.Stable from foldEntries on, and gives up only at maxEntries.
+// A counter has one entry per proposer, and another for each time that the proposer restarted or
+// dropped the key. With too many entries it collapses into a plain number. Increments that another
+// node holds at that moment become a sibling and do not add up. So from foldEntries on, a counter
+// collapses only if Env.Stable is set; at maxEntries it collapses regardless.
 const (
 	foldEntries = 255
 	maxEntries  = 4096
@@ -43,8 +42,8 @@ func compareEntries(a, b CounterEntry) int {
 	return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.First, b.First), cmp.Compare(b.Last, a.Last))
 }
 
-// join has the latest of each entry.
-func (c *Counter) join(o *Counter) *Counter {
+// mergedWith returns a counter with the latest version of each entry in c and o.
+func (c *Counter) mergedWith(o *Counter) *Counter {
 	all := slices.Concat(c.Entries, o.Entries)
 	slices.SortFunc(all, compareEntries)
 	out := all[:0]
@@ -56,15 +55,15 @@ func (c *Counter) join(o *Counter) *Counter {
 	return &Counter{Origin: c.Origin, Base: c.Base, Entries: out}
 }
 
-// total is the number, negative where both sides have taken from it what it had
-// once. It is the same in whatever order entries came, also beyond 64 bits.
+// total returns the counter's value. It is negative if concurrent decrements exceeded the value.
+// The result does not depend on the order of the entries, even on overflow.
 func (c *Counter) total() int64 {
 	up, down := uint64(0), uint64(0)
 	add := func(n int64) {
 		if n >= 0 {
-			up = saturate(up, uint64(n))
+			up = saturatingAdd(up, uint64(n))
 		} else {
-			down = saturate(down, -uint64(n))
+			down = saturatingAdd(down, -uint64(n))
 		}
 	}
 	add(c.Base)
@@ -77,87 +76,88 @@ func (c *Counter) total() int64 {
 	return -int64(min(down-up, math.MaxInt64))
 }
 
-func saturate(a, b uint64) uint64 {
+func saturatingAdd(a, b uint64) uint64 {
 	if a > math.MaxUint64-b {
 		return math.MaxUint64
 	}
 	return a + b
 }
 
-// begin is the counter of a value written where there was none; nil unless it is 0.
-func (l *Env) begin(r *Record, value []byte) *Counter {
+// newZeroCounter returns the counter for a value written to an absent key, or nil if the value is
+// not "0".
+func (env *Env) newZeroCounter(r *Record, value []byte) *Counter {
 	if _, value = terms.SplitRawValue(value); string(value) != "0" {
 		return nil
 	}
-	origin := mix(mix(1, uint64(l.FlushEpoch)), 0)
+	origin := mixHash(mixHash(1, uint64(env.FlushEpoch)), 0)
 	for i := range r.Versions {
-		if v := &r.Versions[i]; v.Epoch >= l.FlushEpoch {
-			origin = mix(0, uint64(v.ValueDot))
+		if v := &r.Versions[i]; v.Epoch >= env.FlushEpoch {
+			origin = mixHash(0, uint64(v.ValueDot))
 		}
 	}
-	return &Counter{Origin: Dot(origin | hashed)}
+	return &Counter{Origin: Dot(origin | hashBit)}
 }
 
-// add makes v, the outcome of arithmetic on old, a number that adds up with others.
-// One that is too large for that stays plain.
-func (l *Env) add(v *Version, old *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
-	c := old.counter
+// applyArithmetic attaches a counter to v, the result of an incr or decr on winner. A number that
+// does not fit in an int64 stays plain.
+func (env *Env) applyArithmetic(v *Version, winner *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
+	c := winner.counter
 	if c == nil {
 		probe := unkai.Op{Kind: unkai.Increment}
-		out, _ := command.Env{Now: l.Now, MaxValueLen: l.MaxValueLen}.Apply(old.item, &probe, nil)
+		out, _ := command.Env{Now: env.Now, MaxValueLen: env.MaxValueLen}.Apply(winner.item, &probe, nil)
 		if out.Result.Number > math.MaxInt64 {
 			return
 		}
-		c = &Counter{Origin: old.newest.ValueDot, Base: int64(out.Result.Number)}
-		if a := old.newest.Attempt; a != 0 { // increments of every attempt at one set add up
-			c.Origin = Dot(mix(2, a.write()) | hashed)
+		c = &Counter{Origin: winner.newest.ValueDot, Base: int64(out.Result.Number)}
+		if a := winner.newest.Attempt; a != 0 { // increments of every attempt at one set add up
+			c.Origin = Dot(mixHash(2, a.writeID()) | hashBit)
 		}
 	}
 	if op.Delta > math.MaxInt64 {
 		return
 	}
-	total, change := c.total(), int64(op.Delta)
+	total, delta := c.total(), int64(op.Delta)
 	if op.Kind == unkai.Decrement {
-		change = -min(change, max(total, 0))
+		delta = -min(delta, max(total, 0))
 	}
-	v.Counter = l.count(c, seen, change)
-	if v.Counter != nil && total < 0 { // command.Apply was shown 0
-		v.Item.Value = written(total+change, v.Item.Value)
-		res.Number, res.Item = uint64(max(total+change, 0)), v.Item
+	v.Counter = env.addDelta(c, seen, delta)
+	if v.Counter != nil && total < 0 { // command.Env.Apply saw 0, so correct its result
+		v.Item.Value = formatNumber(total+delta, v.Item.Value)
+		res.Number, res.Item = uint64(max(total+delta, 0)), v.Item
 		_, res.Item.Value = terms.SplitRawValue(v.Item.Value)
 		res.Size = len(res.Item.Value)
 	}
 }
 
-// written is a number in the place of a value, behind the terms that were given with that.
-func written(n int64, value []byte) (out []byte) {
-	if given, _ := terms.SplitRawValue(value); len(given) > 0 {
-		out = terms.AppendExplicit(nil, given)
+// formatNumber returns max(n, 0) as a raw value with the explicit index terms of value.
+func formatNumber(n int64, value []byte) (out []byte) {
+	if explicit, _ := terms.SplitRawValue(value); len(explicit) > 0 {
+		out = terms.AppendExplicit(nil, explicit)
 	}
 	return strconv.AppendInt(out, max(n, 0), 10)
 }
 
-// count adds a change to the number, or gives nil where that has no room.
-func (l *Env) count(c *Counter, seen *Context, change int64) *Counter {
+// addDelta returns c with delta added, or nil if the counter must collapse into a plain number.
+func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	total := c.total()
-	if l.Stable && len(c.Entries) >= foldEntries || change > 0 && total > math.MaxInt64-change {
+	if env.Stable && len(c.Entries) >= foldEntries || delta > 0 && total > math.MaxInt64-delta {
 		return nil
 	}
-	seat, settled := l.Dot.Seat(), upTo(seen.Watermark, l.Dot.Seat())
-	next := CounterEntry{Interval{seat, l.Dot.Counter(), l.Dot.Counter()}, change}
+	seat, covered := env.Dot.Seat(), coveredCounter(seen.Watermark, env.Dot.Seat())
+	next := CounterEntry{Interval{seat, env.Dot.Counter(), env.Dot.Counter()}, delta}
 	out := make([]CounterEntry, 0, len(c.Entries)+1)
 	at := 0
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
-		// No node will ever know more of what is below the watermark.
-		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= settled+1 {
+		// Entries below the watermark are final and can be combined.
+		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= covered+1 {
 			out[n-1].Last, out[n-1].Sum = e.Last, out[n-1].Sum+e.Sum
 		} else {
 			out = append(out, e)
 		}
 	}
-	if n := len(out); n > 0 && out[n-1].Seat == seat && l.continues(seen, out[n-1].Last) {
-		out[n-1].Last, out[n-1].Sum = next.Last, out[n-1].Sum+change
+	if n := len(out); n > 0 && out[n-1].Seat == seat && env.canExtendEntry(seen, out[n-1].Last) {
+		out[n-1].Last, out[n-1].Sum = next.Last, out[n-1].Sum+delta
 	} else if len(out)+len(c.Entries)-at >= maxEntries {
 		return nil
 	} else {
@@ -166,27 +166,27 @@ func (l *Env) count(c *Counter, seen *Context, change int64) *Counter {
 	return &Counter{Origin: c.Origin, Base: c.Base, Entries: append(out, c.Entries[at:]...)}
 }
 
-// touch is the counter of a version that leaves the number alone. Its proposer's entry
-// goes on, if it can, so that the next count needs no new one.
-func (l *Env) touch(c *Counter, seen *Context) *Counter {
+// extendEntry returns the counter for a touched version. It extends this proposer's entry over the
+// new dot if possible, so that the next increment needs no new entry.
+func (env *Env) extendEntry(c *Counter, seen *Context) *Counter {
 	for i := len(c.Entries) - 1; i >= 0; i-- {
-		if e := &c.Entries[i]; e.Seat == l.Dot.Seat() {
-			if !l.continues(seen, e.Last) {
+		if e := &c.Entries[i]; e.Seat == env.Dot.Seat() {
+			if !env.canExtendEntry(seen, e.Last) {
 				return c
 			}
 			out := *c
 			out.Entries = slices.Clone(c.Entries)
-			out.Entries[i].Last = l.Dot.Counter()
+			out.Entries[i].Last = env.Dot.Counter()
 			return &out
 		}
 	}
 	return c
 }
 
-// continues reports whether an entry up to last has all that this proposer has ever
-// added: it made no change of the key since, neither one that is known nor one that
-// its node may have forgotten.
-func (l *Env) continues(seen *Context, last uint64) bool {
-	last = max(last, upTo(seen.Watermark, l.Dot.Seat()))
-	return l.CompleteSince <= last && seen.last(l.Dot.Seat()) <= last
+// canExtendEntry reports whether an entry that ends at last includes all of this proposer's
+// additions. That holds if the proposer has made no later change to the key, including one that its
+// node may have dropped.
+func (env *Env) canExtendEntry(seen *Context, last uint64) bool {
+	last = max(last, coveredCounter(seen.Watermark, env.Dot.Seat()))
+	return env.CompleteSince <= last && seen.lastCounter(env.Dot.Seat()) <= last
 }

@@ -7,44 +7,44 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Decode puts a record together from its head and its tail, whose values it
-// aliases. It takes only what Head and AppendCausalMeta make; the error is
-// wire.ErrMalformed.
-func Decode(h Head, tail []byte) (Record, error) {
-	in := wire.NewReader(tail)
-	marks := in.U8()
+// Decode rebuilds a record from its head and causal metadata. The record's values alias both. It
+// accepts only the canonical output of Head and AppendCausalMeta, and returns wire.ErrMalformed
+// otherwise.
+func Decode(h Head, meta []byte) (Record, error) {
+	in := wire.NewReader(meta)
+	flags := in.U8()
 	var extras byte
-	if marks&tailExtras != 0 {
+	if flags&metaExtras != 0 {
 		if extras = in.U8(); extras == 0 || extras&^(extraRetries|versionAttempt|versionClock) != 0 {
 			in.Fail()
 		}
 	}
-	// The usual record has one of each, in one piece of memory.
-	one := new(struct {
+	// Most records have one version and one interval, so allocate them together.
+	single := new(struct {
 		version  [1]Version
 		interval [1]Interval
 	})
 	var r Record
-	if marks&tailWatermark != 0 {
+	if flags&metaWatermark != 0 {
 		w := unkai.Ballot(in.U64())
 		r.Seen.Watermark = unkai.Watermark{Counter: w.Counter(), Seat: w.Seat()}
 		if w == 0 {
 			in.Fail()
 		}
 	}
-	switch marks & (tailNewest | tailInterval | tailIntervals) {
+	switch flags & (metaNewestDot | metaInterval | metaIntervals) {
 	case 0:
-	case tailNewest:
-		one.interval[0] = only(h.Ballot)
-		r.Seen.Intervals = one.interval[:]
-	case tailInterval:
-		one.interval[0] = readInterval(in)
-		r.Seen.Intervals = one.interval[:]
-		if one.interval[0] == only(h.Ballot) {
+	case metaNewestDot:
+		single.interval[0] = dotInterval(h.Ballot)
+		r.Seen.Intervals = single.interval[:]
+	case metaInterval:
+		single.interval[0] = readInterval(in)
+		r.Seen.Intervals = single.interval[:]
+		if single.interval[0] == dotInterval(h.Ballot) {
 			in.Fail()
 		}
-	case tailIntervals:
-		n := atLeastTwo(in, intervalSize, in.Len())
+	case metaIntervals:
+		n := readListLen(in, intervalSize, in.Len())
 		r.Seen.Intervals = make([]Interval, n)
 		for i := range r.Seen.Intervals {
 			r.Seen.Intervals[i] = readInterval(in)
@@ -55,41 +55,41 @@ func Decode(h Head, tail []byte) (Record, error) {
 	if extras&extraRetries != 0 {
 		r.Seen.Retries = readRetries(in)
 	}
-	if marks&tailVersions == 0 {
-		v := &one.version[0]
+	if flags&metaVersions == 0 {
+		v := &single.version[0]
 		*v = Version{Dot: h.Ballot, ValueDot: h.Ballot, Epoch: h.Epoch, Tombstone: h.Tombstone, Item: h.Item}
-		if marks&tailValue != 0 {
+		if flags&metaValueDot != 0 {
 			if v.ValueDot = Dot(in.U64()); v.ValueDot == v.Dot {
 				in.Fail()
 			}
 		}
 		v.readStamp(in, extras)
-		if marks&tailCounter != 0 {
+		if flags&metaCounter != 0 {
 			v.Counter = readCounter(in)
 		}
-		r.Versions = one.version[:]
+		r.Versions = single.version[:]
 	} else {
-		if marks&(tailValue|tailCounter) != 0 || extras&^extraRetries != 0 {
+		if flags&(metaValueDot|metaCounter) != 0 || extras&^extraRetries != 0 {
 			in.Fail()
 		}
-		n := atLeastTwo(in, versionSize, MaxVersions)
+		n := readListLen(in, versionSize, MaxVersions)
 		r.Versions = make([]Version, n)
 		for i := range r.Versions {
-			r.Versions[i].read(in, &h)
+			r.Versions[i].decodeFrom(in, &h)
 		}
 	}
 	if err := in.Finish(); err != nil {
 		return Record{}, err
 	}
-	if !r.canonical() || !h.equal(r.Head()) {
+	if !r.isCanonical() || !h.isEqual(r.Head()) {
 		return Record{}, wire.ErrMalformed
 	}
 	return r, nil
 }
 
-// atLeastTwo reads the length of a list: a single element is written otherwise.
-func atLeastTwo(in *wire.Reader, size, most int) int {
-	n := in.ListLen(size, most)
+// readListLen reads a list length of at least 2. Single elements use a different encoding.
+func readListLen(in *wire.Reader, size, limit int) int {
+	n := in.ListLen(size, limit)
 	if n < 2 {
 		in.Fail()
 		return 0
@@ -103,24 +103,24 @@ func readInterval(in *wire.Reader) Interval {
 	return Interval{first.Seat(), first.Counter(), last | uint64(in.U16())<<32}
 }
 
-func (v *Version) read(in *wire.Reader, h *Head) {
+func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	v.Dot, v.ValueDot, v.Epoch = Dot(in.U64()), Dot(in.U64()), unkai.Epoch(in.U32())
-	marks := in.U8()
-	if marks&versionEmpty != 0 {
+	flags := in.U8()
+	if flags&versionTombstone != 0 {
 		v.Tombstone = true
-		if marks != versionEmpty {
+		if flags != versionTombstone {
 			in.Fail()
 		}
 		return
 	}
-	if marks >= versionClock<<1 {
+	if flags >= versionClock<<1 {
 		in.Fail()
 	}
 	v.Item = unkai.Item{
 		Flags: in.U32(), Expiry: int64(in.U64()), CAS: in.U64(), Value: h.Item.Value,
-		Stale: marks&versionStale != 0, Won: marks&versionWon != 0,
+		Stale: flags&versionStale != 0, Won: flags&versionWon != 0,
 	}
-	if marks&versionInHead == 0 {
+	if flags&versionInHead == 0 {
 		n := in.U32()
 		if uint64(n) > uint64(in.Len()) {
 			in.Fail()
@@ -130,20 +130,20 @@ func (v *Version) read(in *wire.Reader, h *Head) {
 			in.Fail()
 		}
 	}
-	v.readStamp(in, marks)
-	if marks&versionCounter != 0 {
+	v.readStamp(in, flags)
+	if flags&versionCounter != 0 {
 		v.Counter = readCounter(in)
 	}
 }
 
-func (v *Version) readStamp(in *wire.Reader, marks byte) {
-	if marks&versionAttempt != 0 {
+func (v *Version) readStamp(in *wire.Reader, flags byte) {
+	if flags&versionAttempt != 0 {
 		v.Attempt = Attempt(in.U64())
 	}
-	if marks&versionClock != 0 {
+	if flags&versionClock != 0 {
 		v.Clock = in.U64()
 	}
-	if got := v.stampMarks(); got != marks&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
+	if got := v.stampFlags(); got != flags&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
 		in.Fail()
 	}
 }
@@ -173,10 +173,10 @@ func readCounter(in *wire.Reader) *Counter {
 	return c
 }
 
-// canonical reports whether everything is in its order and has its place.
-func (r *Record) canonical() bool {
+// isCanonical reports whether the record is sorted and satisfies its invariants.
+func (r *Record) isCanonical() bool {
 	for n, i := range r.Seen.Intervals {
-		if i.First > i.Last || i.First <= upTo(r.Seen.Watermark, i.Seat) {
+		if i.First > i.Last || i.First <= coveredCounter(r.Seen.Watermark, i.Seat) {
 			return false
 		}
 		if n > 0 {
@@ -193,15 +193,15 @@ func (r *Record) canonical() bool {
 	for n := range r.Versions {
 		v := &r.Versions[n]
 		if r.Seen.Cancels(v.Attempt) || v.ValueDot > v.Dot || v.ValueDot == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.ValueDot) ||
-			v.Tombstone == v.Item.Exists() || n > 0 && compare(&r.Versions[n-1], v) >= 0 ||
-			v.Counter != nil && !v.Counter.canonical() {
+			v.Tombstone == v.Item.Exists() || n > 0 && compareVersions(&r.Versions[n-1], v) >= 0 ||
+			v.Counter != nil && !v.Counter.isCanonical() {
 			return false
 		}
 	}
 	return true
 }
 
-func (c *Counter) canonical() bool {
+func (c *Counter) isCanonical() bool {
 	for n, e := range c.Entries {
 		if e.First > e.Last || n > 0 && compareEntries(c.Entries[n-1], e) >= 0 {
 			return false
@@ -210,7 +210,7 @@ func (c *Counter) canonical() bool {
 	return true
 }
 
-func (h *Head) equal(o Head) bool {
+func (h *Head) isEqual(o Head) bool {
 	return h.Ballot == o.Ballot && h.Digest == o.Digest && h.Epoch == o.Epoch && h.Tombstone == o.Tombstone &&
 		bytes.Equal(h.Item.Value, o.Item.Value) && h.Item.CAS == o.Item.CAS && h.Item.Flags == o.Item.Flags &&
 		h.Item.Expiry == o.Item.Expiry && h.Item.Stale == o.Item.Stale && h.Item.Won == o.Item.Won

@@ -7,23 +7,22 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Head is what a store keeps of a record as of any other. The rest is the tail, which
-// get needs not read.
+// Head is the part of a record that the store keeps in the same form as for a strong key. The rest
+// is the causal metadata, which a get need not read.
 type Head struct {
-	Ballot unkai.Ballot // the newest dot
+	Ballot unkai.Ballot // The newest dot
 	Digest uint64       // see Record.Digest; never below Ballot
-	// Epoch of the winner. What is of an epoch before the last flush_all is gone, with
-	// all that is in the tail.
+	// Epoch is the winner's epoch. If it precedes the last flush_all, every version is flushed.
 	Epoch     unkai.Epoch
 	Tombstone bool
-	Item      unkai.Item // the winner
+	Item      unkai.Item // The winner
 }
 
-// Head of a record that has versions.
+// Head returns the head of a record, which must have versions.
 func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
-	var few [4]sibling
-	if all := r.siblings(few[:0], 0); len(all) > 0 {
+	var buf [4]sibling
+	if all := r.appendSiblings(buf[:0], 0); len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}
@@ -34,46 +33,47 @@ func (r *Record) Head() Head {
 	return h
 }
 
-// The tail. Integers are little-endian; a dot takes 8 bytes, as does a watermark, and
-// an interval 14: its first dot and the counter of the last. Equal records have equal
-// bytes.
+// Flags in the first byte of the causal metadata.
 //
-//	1    marks: which parts follow
-//	1    more marks, if there are extras; from cluster level 4 on
-//	8    watermark
-//	14   interval; or 4 bytes and so many of them; or none, if it is the newest dot
-//	     4 bytes and so many retries, if there are any:
-//	8+8    attempt, dot
-//	     the only version, apart from what is in the head:
-//	8      dot of its value, if it isn't the newest
-//	8+8    attempt, clock, each unless it is 0
-//	...    counter
-//	     or 4 bytes and so many versions:
-//	8+8    dot, value
-//	4+1    epoch, marks
-//	4+8+8  flags, expiry, unique, unless it is empty; and then
-//	4+...  value, if it isn't the head's
-//	8+8    attempt, clock, each unless it is 0
-//	...    counter
+// Integers are little-endian. A dot or watermark takes 8 bytes. An interval takes 14: its first dot
+// and its last counter. Equal records have equal encodings.
 //
-// A counter is its origin and base, 8 bytes each, and after 2 bytes so many entries: an
-// interval, and 8 for the sum.
+//	1      flags: which fields follow
+//	1      extra flags, if any (feature level 4 and later)
+//	8      watermark
+//	14     one interval; or a 4-byte count and the intervals; omitted if just the newest dot
+//	4      number of retries, if any; for each:
+//	8+8      attempt, dot
+//	       for a single version, the fields that are not in the head:
+//	8        value dot, unless it is the newest dot
+//	8+8      attempt, clock; each omitted if 0
+//	...      counter
+//	4      or the number of versions; for each:
+//	8+8      dot, value dot
+//	4+1      epoch, flags; a tombstone ends here
+//	4+8+8    client flags, expiration time, CAS unique
+//	4+...    value, unless it equals the head's
+//	8+8      attempt, clock; each omitted if 0
+//	...      counter
+//
+// A counter is its origin and base (8 bytes each), a 2-byte count, and the entries. An entry is an
+// interval and an 8-byte sum.
 const (
-	tailWatermark = 1 << iota
-	tailNewest
-	tailInterval
-	tailIntervals
-	tailValue
-	tailCounter
-	tailVersions
-	tailExtras
+	metaWatermark = 1 << iota
+	metaNewestDot
+	metaInterval
+	metaIntervals
+	metaValueDot
+	metaCounter
+	metaVersions
+	metaExtras
 )
 
-// The second byte of marks has extraRetries, and versionAttempt and versionClock of the only version.
+// The extra flags hold extraRetries and, for a single version, versionAttempt and versionClock.
 const extraRetries = 1
 
 const (
-	versionEmpty = 1 << iota
+	versionTombstone = 1 << iota
 	versionStale
 	versionWon
 	versionCounter
@@ -89,31 +89,32 @@ const (
 	entrySize    = intervalSize + 8
 )
 
-// AppendCausalMeta appends the tail of a record that has versions, given its head.
+// AppendCausalMeta appends the causal metadata of a record with head h. The record must have
+// versions.
 func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
-	at := len(dst)
+	flagsPos := len(dst)
 	dst = append(dst, 0)
-	marks := byte(0)
-	extras := mark(len(r.Seen.Retries) > 0, extraRetries)
+	flags := byte(0)
+	extras := flagIf(len(r.Seen.Retries) > 0, extraRetries)
 	if len(r.Versions) == 1 {
-		extras |= r.Versions[0].stampMarks()
+		extras |= r.Versions[0].stampFlags()
 	}
 	if extras != 0 {
-		marks |= tailExtras
+		flags |= metaExtras
 		dst = append(dst, extras)
 	}
 	if w := r.Seen.Watermark; w != (unkai.Watermark{}) {
-		marks |= tailWatermark
+		flags |= metaWatermark
 		dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))
 	}
 	switch all := r.Seen.Intervals; {
-	case len(all) == 1 && all[0] == only(h.Ballot):
-		marks |= tailNewest
+	case len(all) == 1 && all[0] == dotInterval(h.Ballot):
+		flags |= metaNewestDot
 	case len(all) == 1:
-		marks |= tailInterval
+		flags |= metaInterval
 		dst = appendInterval(dst, all[0])
 	case len(all) > 1:
-		marks |= tailIntervals
+		flags |= metaIntervals
 		dst = wire.AppendU32(dst, uint32(len(all)))
 		for _, i := range all {
 			dst = appendInterval(dst, i)
@@ -126,57 +127,57 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 		}
 	}
 	if len(r.Versions) > 1 {
-		marks |= tailVersions
+		flags |= metaVersions
 		dst = wire.AppendU32(dst, uint32(len(r.Versions)))
 		for i := range r.Versions {
-			dst = r.Versions[i].append(dst, h)
+			dst = r.Versions[i].appendTo(dst, h)
 		}
 	} else {
 		v := &r.Versions[0]
 		if v.ValueDot != v.Dot {
-			marks |= tailValue
+			flags |= metaValueDot
 			dst = wire.AppendU64(dst, uint64(v.ValueDot))
 		}
 		dst = v.appendStamp(dst)
 		if v.Counter != nil {
-			marks |= tailCounter
-			dst = v.Counter.append(dst)
+			flags |= metaCounter
+			dst = v.Counter.appendTo(dst)
 		}
 	}
-	dst[at] = marks
+	dst[flagsPos] = flags
 	return dst
 }
 
-// only is the interval of one dot.
-func only(d Dot) Interval { return Interval{d.Seat(), d.Counter(), d.Counter()} }
+// dotInterval returns the interval that contains only d.
+func dotInterval(d Dot) Interval { return Interval{d.Seat(), d.Counter(), d.Counter()} }
 
 func appendInterval(dst []byte, i Interval) []byte {
 	dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(i.First, i.Seat)))
 	return wire.AppendU16(wire.AppendU32(dst, uint32(i.Last)), uint16(i.Last>>32))
 }
 
-func (v *Version) append(dst []byte, h *Head) []byte {
+func (v *Version) appendTo(dst []byte, h *Head) []byte {
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Dot)), uint64(v.ValueDot))
 	dst = wire.AppendU32(dst, uint32(v.Epoch))
 	if v.Tombstone {
-		return append(dst, versionEmpty)
+		return append(dst, versionTombstone)
 	}
-	marks := mark(v.Item.Stale, versionStale) | mark(v.Item.Won, versionWon) | v.stampMarks() |
-		mark(v.Counter != nil, versionCounter) | mark(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
-	dst = wire.AppendU32(append(dst, marks), v.Item.Flags)
+	flags := flagIf(v.Item.Stale, versionStale) | flagIf(v.Item.Won, versionWon) | v.stampFlags() |
+		flagIf(v.Counter != nil, versionCounter) | flagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
+	dst = wire.AppendU32(append(dst, flags), v.Item.Flags)
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Item.Expiry)), v.Item.CAS)
-	if marks&versionInHead == 0 {
+	if flags&versionInHead == 0 {
 		dst = append(wire.AppendU32(dst, uint32(len(v.Item.Value))), v.Item.Value...)
 	}
 	dst = v.appendStamp(dst)
 	if v.Counter != nil {
-		dst = v.Counter.append(dst)
+		dst = v.Counter.appendTo(dst)
 	}
 	return dst
 }
 
-func (v *Version) stampMarks() byte {
-	return mark(v.Attempt != 0, versionAttempt) | mark(v.Clock != 0, versionClock)
+func (v *Version) stampFlags() byte {
+	return flagIf(v.Attempt != 0, versionAttempt) | flagIf(v.Clock != 0, versionClock)
 }
 
 func (v *Version) appendStamp(dst []byte) []byte {
@@ -189,14 +190,14 @@ func (v *Version) appendStamp(dst []byte) []byte {
 	return dst
 }
 
-func mark(set bool, m byte) byte {
+func flagIf(set bool, m byte) byte {
 	if set {
 		return m
 	}
 	return 0
 }
 
-func (c *Counter) append(dst []byte) []byte {
+func (c *Counter) appendTo(dst []byte) []byte {
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(c.Origin)), uint64(c.Base))
 	dst = wire.AppendU16(dst, uint16(len(c.Entries)))
 	for _, e := range c.Entries {

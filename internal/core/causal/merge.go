@@ -5,22 +5,22 @@ import (
 	"slices"
 )
 
-// Merge is what two nodes know together. It is associative, commutative and
-// idempotent, so that records may come late, twice and in any order.
+// Merge combines two records of a key. It is associative, commutative and idempotent, so records
+// may arrive late, twice and in any order.
 //
-// A version that only one side holds stays if the other hasn't seen its dot. But if
-// the other has seen the value and holds no version of it, the value was replaced or
-// deleted, and a change of its expiry doesn't bring it back.
+// A version that only one side holds survives if the other side has not seen its dot. The exception
+// is a value that the other side has seen and holds no version of. That value was replaced or
+// deleted, and a touch does not resurrect it.
 func Merge(a, b Record) Record {
 	r := Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
-	r.emptyCanceled()
+	r.tombstoneCanceled()
 	return r
 }
 
-// mergeVersions makes a new list only if the result is neither side's.
+// mergeVersions allocates a new list only if the result differs from both inputs.
 func mergeVersions(a, b *Record) []Version {
-	var few [8]*Version
-	kept, all, bll := few[:0], true, true // all of a, all of b, and nothing else
+	var buf [8]*Version
+	kept, equalsA, equalsB := buf[:0], true, true
 	for i, j := 0, 0; i < len(a.Versions) || j < len(b.Versions); {
 		order := 0
 		switch {
@@ -29,29 +29,29 @@ func mergeVersions(a, b *Record) []Version {
 		case i == len(a.Versions):
 			order = 1
 		default:
-			order = compare(&a.Versions[i], &b.Versions[j])
+			order = compareVersions(&a.Versions[i], &b.Versions[j])
 		}
 		switch {
 		case order < 0:
-			if b.lacks(&a.Versions[i]) {
-				kept, bll = append(kept, &a.Versions[i]), false
+			if b.isNewVersion(&a.Versions[i]) {
+				kept, equalsB = append(kept, &a.Versions[i]), false
 			} else {
-				all = false
+				equalsA = false
 			}
 			i++
 		case order > 0:
-			if a.lacks(&b.Versions[j]) {
-				kept, all = append(kept, &b.Versions[j]), false
+			if a.isNewVersion(&b.Versions[j]) {
+				kept, equalsA = append(kept, &b.Versions[j]), false
 			} else {
-				bll = false
+				equalsB = false
 			}
 			j++
-		default: // one that was flushed or canceled may have lost its value on one side only
+		default: // A flushed or canceled version may be a tombstone on one side only
 			v, w := &a.Versions[i], &b.Versions[j]
 			if w.Tombstone && !v.Tombstone {
-				v, all = w, false
+				v, equalsA = w, false
 			} else if v.Tombstone && !w.Tombstone {
-				bll = false
+				equalsB = false
 			}
 			kept = append(kept, v)
 			i++
@@ -59,9 +59,9 @@ func mergeVersions(a, b *Record) []Version {
 		}
 	}
 	switch {
-	case all:
+	case equalsA:
 		return a.Versions
-	case bll:
+	case equalsB:
 		return b.Versions
 	}
 	out := make([]Version, len(kept))
@@ -71,18 +71,17 @@ func mergeVersions(a, b *Record) []Version {
 	return out
 }
 
-// compare is the order of versions in a record.
-func compare(v, w *Version) int {
+func compareVersions(v, w *Version) int {
 	return cmp.Or(cmp.Compare(v.ValueDot, w.ValueDot), cmp.Compare(v.Dot, w.Dot))
 }
 
-// lacks reports whether v, which r doesn't hold, is news to it.
-func (r *Record) lacks(v *Version) bool {
-	return !r.Seen.Has(v.Dot) && (r.holds(v.ValueDot) || !r.Seen.Has(v.ValueDot))
+// isNewVersion reports whether r should adopt v, which it does not hold.
+func (r *Record) isNewVersion(v *Version) bool {
+	return !r.Seen.Has(v.Dot) && (r.hasValue(v.ValueDot) || !r.Seen.Has(v.ValueDot))
 }
 
-// holds reports whether there is a version of a value.
-func (r *Record) holds(value Dot) bool {
+// hasValue reports whether r holds any version of the value.
+func (r *Record) hasValue(value Dot) bool {
 	_, found := slices.BinarySearchFunc(r.Versions, value, func(v Version, d Dot) int { return cmp.Compare(v.ValueDot, d) })
 	return found
 }

@@ -11,51 +11,51 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// set of changes, by their numbers. The model remembers for each change all that it had
-// seen, and nobody forgets anything: it knows neither contexts nor watermarks.
-type events uint64
+// changeSet is a set of change indexes. The reference model records everything that each change had
+// seen and never purges, so it needs no contexts or watermarks.
+type changeSet uint64
 
-func (s events) has(e int) bool { return s>>e&1 != 0 }
+func (s changeSet) has(e int) bool { return s>>e&1 != 0 }
 
-// change is one that was made, with what it had seen and what it left.
+// change is an applied operation, with the changes it had seen and the versions it left.
 type change struct {
 	dot   causal.Dot
-	seen  events
+	seen  changeSet
 	after []value
-	delta int64 // by arithmetic
+	delta int64 // Of an incr or decr
 	acked bool
 }
 
-// value is a version, as the model has it.
+// value is a version in the reference model.
 type value struct {
-	made, value int // changes
-	epoch       unkai.Epoch
-	empty       bool
-	text        string
-	expiry      int64
-	// A number: where counting began, from what, and by which changes.
-	counts  bool
-	origin  string
-	base    int64
-	counted events
+	madeBy, value int // Indexes of the changes that created the version and its value
+	epoch         unkai.Epoch
+	tombstone     bool
+	text          string
+	expiry        int64
+	// For a counter: its origin, its base, and the changes that it includes.
+	isCounter bool
+	origin    string
+	base      int64
+	counted   changeSet
 }
 
-// history is all that ever happened to a key.
+// history holds every change of the key.
 type history struct {
 	changes []*change
-	void    events // never acknowledged, and passed by a watermark
+	void    changeSet // Never acknowledged, and below a watermark
 }
 
-// standing is what is left of what the changes in s have written: what no change has
-// replaced that had seen it.
-func (h *history) standing(s events) (out []value) {
+// survivingVersions returns the versions written by the changes in s that no change in s has seen
+// and replaced.
+func (h *history) survivingVersions(s changeSet) (out []value) {
 	s &^= h.void
 	for e := range h.changes {
 		if !s.has(e) {
 			continue
 		}
 		for _, v := range h.changes[e].after {
-			if v.made == e && !h.replaced(v, s) {
+			if v.madeBy == e && !h.isReplaced(v, s) {
 				out = append(out, v)
 			}
 		}
@@ -63,14 +63,14 @@ func (h *history) standing(s events) (out []value) {
 	return out
 }
 
-func (h *history) replaced(v value, s events) bool {
+func (h *history) isReplaced(v value, s changeSet) bool {
 	for f := range h.changes {
 		if !s.has(f) {
 			continue
 		}
 		c := h.changes[f]
-		same := func(w value) bool { return w.made == v.made && w.value == v.value }
-		if c.seen.has(v.made) && !slices.ContainsFunc(c.after, same) {
+		same := func(w value) bool { return w.madeBy == v.madeBy && w.value == v.value }
+		if c.seen.has(v.madeBy) && !slices.ContainsFunc(c.after, same) {
 			return true
 		}
 		if c.seen.has(v.value) && !slices.ContainsFunc(c.after, func(w value) bool { return w.value == v.value }) {
@@ -80,7 +80,7 @@ func (h *history) replaced(v value, s events) bool {
 	return false
 }
 
-// group is what is read as one.
+// group is the versions that read as one sibling.
 type group struct {
 	values []value
 	newest value
@@ -89,14 +89,14 @@ type group struct {
 	expiry int64
 }
 
-func (h *history) read(all []value, flushed unkai.Epoch) (out []group) {
+func (h *history) groupSiblings(all []value, flushEpoch unkai.Epoch) (out []group) {
 	for _, v := range all {
-		if v.empty || v.epoch < flushed {
+		if v.tombstone || v.epoch < flushEpoch {
 			continue
 		}
 		at := slices.IndexFunc(out, func(g group) bool {
 			return slices.ContainsFunc(g.values, func(w value) bool {
-				return w.value == v.value || w.counts && v.counts && w.origin == v.origin
+				return w.value == v.value || w.isCounter && v.isCounter && w.origin == v.origin
 			})
 		})
 		if at < 0 {
@@ -115,7 +115,7 @@ func (h *history) read(all []value, flushed unkai.Epoch) (out []group) {
 	}
 	for i := range out {
 		g := &out[i]
-		if g.text = g.newest.text; g.newest.counts {
+		if g.text = g.newest.text; g.newest.isCounter {
 			g.text = fmt.Sprint(max(h.total(g.values), 0))
 		}
 	}
@@ -127,7 +127,7 @@ func (h *history) read(all []value, flushed unkai.Epoch) (out []group) {
 
 // total counts every change once.
 func (h *history) total(all []value) int64 {
-	var counted events
+	var counted changeSet
 	for _, v := range all {
 		counted |= v.counted
 	}
@@ -140,30 +140,30 @@ func (h *history) total(all []value) int64 {
 	return n
 }
 
-// apply is what op does to what the changes in seen have left.
-func (h *history) apply(seen events, op *unkai.Op, law causal.Env) (after []value, delta int64, changed bool) {
-	all, me := h.standing(seen), len(h.changes)
-	for _, g := range h.read(all, law.FlushEpoch) {
-		if g.expiry == 0 || g.expiry > law.Now {
+// applyOp applies op to the versions that survive the changes in seen.
+func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env) (after []value, delta int64, changed bool) {
+	all, index := h.survivingVersions(seen), len(h.changes)
+	for _, g := range h.groupSiblings(all, env.FlushEpoch) {
+		if g.expiry == 0 || g.expiry > env.Now {
 			continue
 		}
 		changed = true
 		for _, v := range g.values {
 			all = slices.DeleteFunc(all, func(w value) bool { return w.value == v.value })
-			all = append(all, value{made: me, value: v.value, epoch: v.epoch, empty: true})
+			all = append(all, value{madeBy: index, value: v.value, epoch: v.epoch, tombstone: true})
 		}
 	}
-	read := h.read(all, law.FlushEpoch)
-	wrote := value{made: me, value: me, epoch: law.Epoch, text: string(op.Value), expiry: op.Expiry}
+	read := h.groupSiblings(all, env.FlushEpoch)
+	written := value{madeBy: index, value: index, epoch: env.Epoch, text: string(op.Value), expiry: op.Expiry}
 	switch {
 	case op.Kind == unkai.Set:
-		if len(read) == 0 && wrote.text == "0" {
-			wrote.counts = true
+		if len(read) == 0 && written.text == "0" {
+			written.isCounter = true
 		}
 	case op.Kind == unkai.Get || len(read) == 0:
 		return all, 0, changed
 	case op.Kind == unkai.Delete:
-		wrote.empty, wrote.text = true, ""
+		written.tombstone, written.text = true, ""
 	case op.Kind == unkai.Touch:
 		if read[0].expiry == op.Expiry {
 			return all, 0, changed
@@ -171,9 +171,9 @@ func (h *history) apply(seen events, op *unkai.Op, law causal.Env) (after []valu
 		for _, g := range read {
 			for _, v := range g.values {
 				same := func(w value) bool { return w.value == v.value }
-				if i := slices.IndexFunc(all, same); all[i].made != me {
+				if i := slices.IndexFunc(all, same); all[i].madeBy != index {
 					all = slices.DeleteFunc(all, same)
-					v.made, v.expiry = me, op.Expiry
+					v.madeBy, v.expiry = index, op.Expiry
 					all = append(all, v)
 				}
 			}
@@ -185,37 +185,37 @@ func (h *history) apply(seen events, op *unkai.Op, law causal.Env) (after []valu
 		if err != nil {
 			return all, 0, changed
 		}
-		wrote.counts, wrote.origin, wrote.base = true, fmt.Sprint("from ", g.newest.value), n
+		written.isCounter, written.origin, written.base = true, fmt.Sprint("from ", g.newest.value), n
 		raw := n
-		if g.newest.counts {
+		if g.newest.isCounter {
 			raw = h.total(g.values)
-			wrote.origin, wrote.base = g.newest.origin, g.newest.base
+			written.origin, written.base = g.newest.origin, g.newest.base
 			for _, v := range g.values {
-				wrote.counted |= v.counted
+				written.counted |= v.counted
 			}
 		}
 		delta = int64(op.Delta)
 		if op.Kind == unkai.Decrement {
 			delta = -min(delta, max(raw, 0))
 		}
-		wrote.counted |= 1 << me
-		wrote.text, wrote.expiry = fmt.Sprint(max(raw+delta, 0)), g.expiry
+		written.counted |= 1 << index
+		written.text, written.expiry = fmt.Sprint(max(raw+delta, 0)), g.expiry
 	}
-	return []value{wrote}, delta, true
+	return []value{written}, delta, true
 }
 
-// expects is what should be read by who has seen s, and shows what is.
-func (h *history) expects(s events, flushed unkai.Epoch) string {
+// expectedSiblings formats the siblings that a node must return after seeing s.
+func (h *history) expectedSiblings(s changeSet, flushEpoch unkai.Epoch) string {
 	var b strings.Builder
-	for _, g := range h.read(h.standing(s), flushed) {
+	for _, g := range h.groupSiblings(h.survivingVersions(s), flushEpoch) {
 		fmt.Fprintf(&b, "%s until %d; ", g.text, g.expiry)
 	}
 	return b.String()
 }
 
-func shows(r *causal.Record, flushed unkai.Epoch) string {
+func actualSiblings(r *causal.Record, flushEpoch unkai.Epoch) string {
 	var b strings.Builder
-	for _, it := range r.Siblings(nil, flushed) {
+	for _, it := range r.Siblings(nil, flushEpoch) {
 		fmt.Fprintf(&b, "%s until %d; ", strings.TrimRight(string(it.Value), " "), it.Expiry)
 	}
 	return b.String()

@@ -7,106 +7,103 @@ import (
 	"unkai"
 )
 
-// sibling is what stands beside others: a value in all its versions, or a counter
-// with all the values that add up to it.
+// sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
-	newest  *Version // by Value, then Dot
-	oldest  Dot      // Value of the first: another one if several values add up
-	written uint64   // the latest Version.writtenAt
-	epoch   unkai.Epoch
-	item    unkai.Item
-	counter *Counter // all entries; nil if it is no counter
+	newest    *Version // By ValueDot, then Dot
+	oldest    Dot      // First ValueDot; differs from newest's if several values add up
+	writtenAt uint64   // the latest Version.writtenAt
+	epoch     unkai.Epoch
+	item      unkai.Item
+	counter   *Counter // Merged entries; nil if the value is not a counter
 }
 
-// of reports whether v belongs to the sibling.
-func (s *sibling) of(v *Version) bool {
+// hasVersion reports whether v belongs to the sibling.
+func (s *sibling) hasVersion(v *Version) bool {
 	return s.newest.ValueDot == v.ValueDot ||
 		s.counter != nil && v.Counter != nil && s.counter.Origin == v.Counter.Origin
 }
 
-// compare is the order in which siblings are answered, the newest first. The epoch
-// counts more, so that the winner stays the same when others are flushed.
+// compare orders siblings newest first. The epoch takes precedence, so that the winner stays the
+// same when others are flushed.
 func (s sibling) compare(o sibling) int {
-	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.written, s.written), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
+	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.writtenAt, s.writtenAt), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
 }
 
-// siblings appends what there is to read, the winner first. What is of an epoch
-// before flushed is gone.
-func (r *Record) siblings(dst []sibling, flushed unkai.Epoch) []sibling {
+// appendSiblings appends the live siblings, winner first. It skips values from before flushEpoch.
+func (r *Record) appendSiblings(dst []sibling, flushEpoch unkai.Epoch) []sibling {
 	start := len(dst)
 next:
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if v.Tombstone || v.Epoch < flushed {
+		if v.Tombstone || v.Epoch < flushEpoch {
 			continue
 		}
 		for j := range dst[start:] {
-			if s := &dst[start+j]; s.of(v) {
-				s.join(v)
+			if s := &dst[start+j]; s.hasVersion(v) {
+				s.addVersion(v)
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, written: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
+		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
 	}
 	all := dst[start:]
 	if len(all) > 1 {
 		slices.SortFunc(all, sibling.compare)
 	}
 	if len(all) > 1 || len(all) == 1 && len(r.Versions) > 1 {
-		u := r.CAS()
+		cas := r.CAS()
 		for i := range all {
-			all[i].item.CAS = u
+			all[i].item.CAS = cas
 		}
 	}
 	return dst
 }
 
-// join adds a version, newer than those before. The latest expiry counts: whoever
-// set it was told that the value stays until then.
-func (s *sibling) join(v *Version) {
+// addVersion adds a version that sorts after the previous ones. The latest expiration time wins,
+// because the client that set it expects the value to last that long.
+func (s *sibling) addVersion(v *Version) {
 	it := v.Item
 	it.Won = it.Won || s.item.Won
 	if it.Expiry != 0 && (s.item.Expiry == 0 || s.item.Expiry > it.Expiry) {
 		it.Expiry = s.item.Expiry
 	}
 	if s.counter != nil {
-		s.counter = s.counter.join(v.Counter)
+		s.counter = s.counter.mergedWith(v.Counter)
 		if s.oldest != v.ValueDot {
-			it.Value = written(s.counter.total(), it.Value)
+			it.Value = formatNumber(s.counter.total(), it.Value)
 		}
 	}
-	s.newest, s.written, s.epoch, s.item = v, max(s.written, v.writtenAt()), max(s.epoch, v.Epoch), it
+	s.newest, s.writtenAt, s.epoch, s.item = v, max(s.writtenAt, v.writtenAt()), max(s.epoch, v.Epoch), it
 }
 
-// Winner is the item that get answers, the same at every node that holds the same
-// versions; the zero Item if there is none. Its cas unique stands for all siblings.
-func (r *Record) Winner(flushed unkai.Epoch) unkai.Item {
+// Winner returns the item that a get returns, or the zero Item. Nodes with the same versions pick
+// the same winner. Its CAS unique covers all siblings.
+func (r *Record) Winner(flushEpoch unkai.Epoch) unkai.Item {
 	if len(r.Versions) == 1 {
-		if v := &r.Versions[0]; !v.Tombstone && v.Epoch >= flushed {
+		if v := &r.Versions[0]; !v.Tombstone && v.Epoch >= flushEpoch {
 			return v.Item
 		}
 		return unkai.Item{}
 	}
-	var few [4]sibling
-	if all := r.siblings(few[:0], flushed); len(all) > 0 {
+	var buf [4]sibling
+	if all := r.appendSiblings(buf[:0], flushEpoch); len(all) > 0 {
 		return all[0].item
 	}
 	return unkai.Item{}
 }
 
-// Siblings appends all items that stand beside each other, the winner first, each
-// with the unique that stands for all.
-func (r *Record) Siblings(dst []unkai.Item, flushed unkai.Epoch) []unkai.Item {
-	var few [4]sibling
-	for _, s := range r.siblings(few[:0], flushed) {
+// Siblings appends all live items, winner first. Each has the CAS unique that covers them all.
+func (r *Record) Siblings(dst []unkai.Item, flushEpoch unkai.Epoch) []unkai.Item {
+	var buf [4]sibling
+	for _, s := range r.appendSiblings(buf[:0], flushEpoch) {
 		dst = append(dst, s.item)
 	}
 	return dst
 }
 
-// CAS is the cas unique of what there is to read: the value's own, or a sum of
-// several values. It stands for values, so that a touch leaves it alone; also for
-// flushed ones, so that it doesn't depend on who has heard of that. 0: nothing.
+// CAS returns the record's CAS unique: that of its only value, a hash of several values, or 0 if
+// there is none. It depends on values and not versions, so a touch does not change it. It includes
+// flushed values, so it does not depend on whether the node knows of the flush.
 func (r *Record) CAS() uint64 {
 	var last *Version
 	var h uint64
@@ -116,7 +113,7 @@ func (r *Record) CAS() uint64 {
 		if v.Tombstone || last != nil && last.ValueDot == v.ValueDot {
 			continue
 		}
-		last, h, values = v, mix(h, uint64(v.ValueDot)), values+1
+		last, h, values = v, mixHash(h, uint64(v.ValueDot)), values+1
 	}
 	switch values {
 	case 0:
@@ -124,14 +121,14 @@ func (r *Record) CAS() uint64 {
 	case 1:
 		return last.Item.CAS
 	}
-	return h | hashed
+	return h | hashBit
 }
 
-// HasMultipleVersions reports whether a tail has more than one version: then there may be siblings.
-func HasMultipleVersions(tail []byte) bool { return len(tail) > 0 && tail[0]&tailVersions != 0 }
+// HasMultipleVersions reports whether causal metadata has several versions, which may be siblings.
+func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&metaVersions != 0 }
 
-// NeedsSweep reports whether a tail may hold more than its head shows to a sweep: siblings that
-// expire, tombstones, or retries.
-func NeedsSweep(tail []byte) bool {
-	return HasMultipleVersions(tail) || len(tail) > 1 && tail[0]&tailExtras != 0 && tail[1]&extraRetries != 0
+// NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not
+// show: expiring siblings, tombstones or retries.
+func NeedsSweep(meta []byte) bool {
+	return HasMultipleVersions(meta) || len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
 }

@@ -18,17 +18,17 @@ type Attempt uint64
 
 const attemptBits = 8
 
-// NewAttempt returns the ID of an attempt at a write that was attempted earlier times before.
-// It uses the low 56 bits of write.
+// NewAttempt returns the ID of an attempt at a write, given the number of earlier attempts. It uses
+// the low 56 bits of write.
 func NewAttempt(write uint64, earlier uint8) Attempt {
 	return Attempt(write<<attemptBits | uint64(earlier))
 }
 
-func (a Attempt) write() uint64 { return uint64(a >> attemptBits) }
+func (a Attempt) writeID() uint64 { return uint64(a >> attemptBits) }
 
 func (a Attempt) isRetry() bool { return uint8(a) > 0 }
 
-// Retry says that the change Dot repeated a write, and cancels the earlier attempts at it.
+// Retry records that the change Dot retried a write and cancels the earlier attempts.
 type Retry struct {
 	Attempt Attempt
 	Dot     Dot
@@ -45,7 +45,7 @@ func compareRetries(a, b Retry) int {
 // Cancels reports whether the context has a later attempt at the same write.
 func (c *Context) Cancels(a Attempt) bool {
 	return a != 0 && slices.ContainsFunc(c.Retries, func(r Retry) bool {
-		return r.Attempt.write() == a.write() && r.Attempt > a
+		return r.Attempt.writeID() == a.writeID() && r.Attempt > a
 	})
 }
 
@@ -63,8 +63,8 @@ func unionRetries(a, b []Retry) []Retry {
 	return all[max(0, len(all)-maxRetries):]
 }
 
-// retriesAbove leaves out the retries that a watermark covers. Every replica has merged their
-// earlier attempts by then; see the invariant in forget.go.
+// retriesAbove omits the retries that w covers. Every replica has merged their earlier attempts by
+// then; see the invariant in purge.go.
 func retriesAbove(retries []Retry, w unkai.Watermark) []Retry {
 	isCovered := func(r Retry) bool { return w.Covers(r.Dot) }
 	if !slices.ContainsFunc(retries, isCovered) {
@@ -76,9 +76,9 @@ func retriesAbove(retries []Retry, w unkai.Watermark) []Retry {
 	return nil
 }
 
-// emptyCanceled replaces the values of canceled attempts with tombstones. A tombstone changes the
-// digest, so repair carries it to every replica, and it stays until a watermark covers its dot.
-func (r *Record) emptyCanceled() {
+// tombstoneCanceled replaces the values of canceled attempts with tombstones. A tombstone changes
+// the digest, so repair carries it to every replica, and it stays until a watermark covers its dot.
+func (r *Record) tombstoneCanceled() {
 	isCanceled := func(v Version) bool { return r.Seen.Cancels(v.Attempt) }
 	if len(r.Seen.Retries) == 0 || !slices.ContainsFunc(r.Versions, isCanceled) {
 		return
@@ -86,7 +86,7 @@ func (r *Record) emptyCanceled() {
 	r.Versions = slices.Clone(r.Versions)
 	for i, v := range r.Versions {
 		if isCanceled(v) {
-			r.Versions[i] = v.emptied()
+			r.Versions[i] = v.asTombstone()
 		}
 	}
 }

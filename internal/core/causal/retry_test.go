@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// attempt is a set of one particular write, which was attempted earlier times before.
+// attempt returns a set for one fixed write, given the number of earlier attempts.
 func attempt(v string, earlier uint8) unkai.Op {
 	op := set(v)
 	op.Attempt = uint64(causal.NewAttempt(42, earlier))
@@ -17,7 +17,7 @@ func attempt(v string, earlier uint8) unkai.Op {
 }
 
 func (n *node) values() (out []string) {
-	for _, it := range n.record.Siblings(nil, n.flushed) {
+	for _, it := range n.record.Siblings(nil, n.flushEpoch) {
 		out = append(out, string(it.Value))
 	}
 	return out
@@ -44,15 +44,15 @@ func TestRetryCancelsEarlierAttempts(t *testing.T) {
 		{"increments of both attempts add up", ops{first, incr(1)}, ops{retry, incr(10)}, []string{"16"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, b := sides(set("old"))
+			a, b := partitionedPair(set("old"))
 			for _, op := range c.a {
-				a.do(op)
+				a.applyOp(op)
 			}
 			late := a.record
 			for _, op := range c.b {
-				b.do(op)
+				b.applyOp(op)
 			}
-			heal(t, a, b)
+			mergeBothWays(t, a, b)
 			a.record = causal.Merge(a.record, late)
 			if got := a.values(); !slices.Equal(got, c.want) {
 				t.Errorf("values are %q, want %q", got, c.want)
@@ -63,26 +63,26 @@ func TestRetryCancelsEarlierAttempts(t *testing.T) {
 
 // The watermark may cover a retry and not the higher dot of its first attempt.
 func TestCanceledAttemptStaysDeletedAboveWatermark(t *testing.T) {
-	a, b := sides()
-	b.do(attempt("v", 1))
-	b.do(del)
-	mark := unkai.Watermark{Counter: *b.counter, Seat: 2}
-	a.do(attempt("v", 0))
+	a, b := partitionedPair()
+	b.applyOp(attempt("v", 1))
+	b.applyOp(del)
+	watermark := unkai.Watermark{Counter: *b.counter, Seat: 2}
+	a.applyOp(attempt("v", 0))
 	late := a.record
-	heal(t, a, b)
-	left, _ := b.record.Purge(mark, 0)
-	b.record = causal.Merge(left.WithWatermark(mark), late)
+	mergeBothWays(t, a, b)
+	purged, _ := b.record.Purge(watermark, 0)
+	b.record = causal.Merge(purged.WithWatermark(watermark), late)
 	if got := b.values(); len(got) > 0 || len(b.record.Seen.Retries) > 0 {
 		t.Errorf("values are %q and retries %v, want none", got, b.record.Seen.Retries)
 	}
 }
 
 func TestRetriesAreBounded(t *testing.T) {
-	a, _ := sides()
+	a, _ := partitionedPair()
 	for write := range uint64(1500) {
 		op := set("v")
 		op.Attempt = uint64(causal.NewAttempt(write, 1))
-		a.do(op)
+		a.applyOp(op)
 	}
 	if n := len(a.record.Seen.Retries); n != 1024 || !a.record.Seen.Cancels(causal.NewAttempt(1499, 0)) {
 		t.Errorf("the context has %d retries, want the newest 1024", n)
@@ -90,14 +90,14 @@ func TestRetriesAreBounded(t *testing.T) {
 }
 
 // A restart moves a node's counters ahead of its clock.
-func TestLaterWriteWinsWhateverItsDot(t *testing.T) {
-	restarted, other := sides()
+func TestLaterWriteWinsDespiteLowerDot(t *testing.T) {
+	restarted, other := partitionedPair()
 	restarted.counter, restarted.clock = new(uint64(1<<30)), 100*unkai.Stride
 	*other.counter, other.clock = 200*unkai.Stride, 201*unkai.Stride
-	restarted.do(set("older"))
-	restarted.do(touch(9000))
-	other.do(set("newer"))
-	heal(t, restarted, other)
+	restarted.applyOp(set("older"))
+	restarted.applyOp(touch(9000))
+	other.applyOp(set("newer"))
+	mergeBothWays(t, restarted, other)
 	if got := other.values(); !slices.Equal(got, []string{"newer", "older"}) {
 		t.Errorf("values are %q", got)
 	}
@@ -106,19 +106,19 @@ func TestLaterWriteWinsWhateverItsDot(t *testing.T) {
 // Each restart adds an entry to a counter.
 func TestCounterWithManyEntries(t *testing.T) {
 	const restarts = 300
-	a, b := sides(set("0"))
+	a, b := partitionedPair(set("0"))
 	for range restarts {
-		a.since = *a.counter + 1
-		a.do(incr(1))
+		a.completeSince = *a.counter + 1
+		a.applyOp(incr(1))
 	}
-	b.do(incr(1000))
-	heal(t, a, b)
+	b.applyOp(incr(1000))
+	mergeBothWays(t, a, b)
 	if got := a.values(); !slices.Equal(got, []string{strconv.Itoa(restarts + 1000)}) {
 		t.Errorf("values after a partition are %q", got)
 	}
 	a.stable = true
-	a.do(incr(1))
-	if v := a.record.Versions[0]; v.Counter != nil || a.get() != strconv.Itoa(restarts+1001) {
-		t.Errorf("a stable node leaves %q with counter %v, want a plain number", a.get(), v.Counter)
+	a.applyOp(incr(1))
+	if v := a.record.Versions[0]; v.Counter != nil || a.winnerValue() != strconv.Itoa(restarts+1001) {
+		t.Errorf("a stable node leaves %q with counter %v, want a plain number", a.winnerValue(), v.Counter)
 	}
 }

@@ -5,151 +5,150 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// step does anything that can happen next.
-func (c *cluster) step() {
+func (c *cluster) randomStep() {
 	i := c.choose(len(c.members))
 	n := &c.members[i]
 	kind := c.choose(20)
-	if kind == 18 && c.choose(c.calm) > 0 {
+	if kind == 18 && c.choose(c.epochChangeRarity) > 0 {
 		return
 	}
 	switch kind {
 	case 0, 1, 2, 3:
-		c.apply(i, c.op(), func() {
+		c.applyOp(i, c.randomOp(), func() {
 			for range c.choose(3) {
-				c.send("copy", i, c.other(i))
+				c.sendRecord("copy", i, c.otherMember(i))
 			}
 		})
 	case 4, 5:
-		c.ask(i, c.other(i))
+		c.readFrom(i, c.otherMember(i))
 	case 6, 7, 8:
 		if len(c.net) > 0 {
-			c.deliver(c.choose(len(c.net)))
+			c.deliverMessage(c.choose(len(c.net)))
 		}
 	case 9:
-		c.handOver(i)
+		c.sendHint(i)
 	case 10:
-		c.compare(i)
+		c.sendRepair(i)
 	case 11, 12, 13, 14:
-		c.bringForward()
+		c.advanceWatermark()
 	case 15:
-		c.purge(n)
+		c.purgeRecord(n)
 	case 16:
 		c.clock += uint64(c.choose(6))
 		c.now += int64(c.choose(3))
 	case 17:
-		c.crash(n)
+		c.crashNode(n)
 	case 18:
-		c.seldom(i)
+		c.changeEpoch(i)
 	case 19:
-		c.learn(n, c.epoch, c.flushed)
+		c.learnEpoch(n, c.epoch, c.flushEpoch)
 	}
 }
 
-func (c *cluster) seldom(i int) {
+func (c *cluster) changeEpoch(i int) {
 	n := &c.members[i]
 	switch c.choose(4) {
 	case 0:
 		c.epoch++
-		c.flushed = c.epoch
-		c.learn(n, c.epoch, c.flushed)
-		c.log("%d flushes in epoch %d", n.seat, c.epoch)
+		c.flushEpoch = c.epoch
+		c.learnEpoch(n, c.epoch, c.flushEpoch)
+		c.logEvent("%d flushes in epoch %d", n.seat, c.epoch)
 	case 1:
-		c.damage(n)
+		c.corruptRecord(n)
 	case 2:
-		c.rejoin(n)
+		c.rejoinNode(n)
 	case 3:
-		c.move(i, c.other(i))
+		c.replaceReplica(i, c.otherMember(i))
 	}
 }
 
-// handOver sends a hint to a replica.
-func (c *cluster) handOver(i int) {
+// sendHint hands a hint off to another node.
+func (c *cluster) sendHint(i int) {
 	if n := &c.members[i]; !n.replica && len(n.record.Versions) > 0 {
-		c.send("hint", i, c.other(i))
+		c.sendRecord("hint", i, c.otherMember(i))
 	}
 }
 
-// compare has a replica send what another one lacks.
-func (c *cluster) compare(i int) {
-	n, j := &c.members[i], c.other(i)
-	if o := &c.members[j]; n.replica && o.replica && !n.damaged && (o.damaged || n.record.Digest() != o.record.Digest()) {
-		c.send("repair", i, j)
+// sendRepair makes replica i send its record to a replica that differs.
+func (c *cluster) sendRepair(i int) {
+	n, j := &c.members[i], c.otherMember(i)
+	if o := &c.members[j]; n.replica && o.replica && !n.corrupt && (o.corrupt || n.record.Digest() != o.record.Digest()) {
+		c.sendRecord("repair", i, j)
 	}
 }
 
-func (c *cluster) crash(n *member) {
-	c.log("%d crashes", n.seat)
-	n.run++
-	n.refuses = unkai.Watermark{}
+func (c *cluster) crashNode(n *member) {
+	c.logEvent("%d crashes", n.seat)
+	n.bootID++
+	n.rejectBelow = unkai.Watermark{}
 	n.read, n.readSeen, n.reading = causal.Record{}, 0, false
-	if !c.crashForgets {
-		n.since = n.used
+	if !c.extendAfterCrash {
+		n.completeSince = n.maxCounter
 	}
 }
 
-// damage makes a record unreadable of which others have all.
-func (c *cluster) damage(n *member) {
+// corruptRecord makes n's record unreadable, if another replica has seen all of its changes.
+func (c *cluster) corruptRecord(n *member) {
 	for i := range c.members {
-		if o := &c.members[i]; o != n && n.replica && o.replica && !n.damaged && !o.damaged && n.knows&^o.knows == 0 {
+		if o := &c.members[i]; o != n && n.replica && o.replica && !n.corrupt && !o.corrupt && n.seen&^o.seen == 0 {
 			c.epoch++
-			c.learn(n, c.epoch, c.flushed)
-			c.log("%d finds its record damaged, in epoch %d", n.seat, c.epoch)
-			n.forget()
-			n.damaged = true
+			c.learnEpoch(n, c.epoch, c.flushEpoch)
+			c.logEvent("%d finds its record corrupt, in epoch %d", n.seat, c.epoch)
+			n.dropRecord()
+			n.corrupt = true
 			return
 		}
 	}
 }
 
-// rejoin has a node without data begin anew, as another one with a slow clock.
-func (c *cluster) rejoin(n *member) {
+// rejoinNode restarts a node without data as a new incarnation with a slow clock.
+func (c *cluster) rejoinNode(n *member) {
 	if n.replica || len(n.record.Versions) > 0 {
 		return
 	}
 	c.seats++
 	c.epoch++
-	c.log("%d rejoins as %d in epoch %d", n.seat, c.seats, c.epoch)
-	*n = member{seat: c.seats, run: n.run + 1, epoch: c.epoch, flushed: c.flushed, late: 1 << 40}
+	c.logEvent("%d rejoins as %d in epoch %d", n.seat, c.seats, c.epoch)
+	*n = member{seat: c.seats, bootID: n.bootID + 1, epoch: c.epoch, flushEpoch: c.flushEpoch, counterLag: 1 << 40}
 }
 
-// move puts a node in the place of a replica, which keeps a hint of what it had.
-func (c *cluster) move(from, to int) {
+// replaceReplica migrates the key to another node. The former replica keeps its record as a hint.
+func (c *cluster) replaceReplica(from, to int) {
 	f, t := &c.members[from], &c.members[to]
-	if !f.replica || f.damaged || t.replica {
+	if !f.replica || f.corrupt || t.replica {
 		return
 	}
 	c.epoch++
-	c.log("%d takes the place of %d in epoch %d", t.seat, f.seat, c.epoch)
-	hint, knows := t.record, t.knows
-	t.forget()
-	t.replica, t.record, t.knows, t.watermark = true, f.record, f.knows, f.watermark
-	f.replica, f.record, f.watermark, f.since = false, c.holds(f), unkai.Watermark{}, f.used
-	c.learn(t, c.epoch, c.flushed)
-	c.took(f, 0)
-	c.merge(t, hint, knows)
+	c.logEvent("%d takes the place of %d in epoch %d", t.seat, f.seat, c.epoch)
+	hint, hintSeen := t.record, t.seen
+	t.dropRecord()
+	t.replica, t.record, t.seen, t.watermark = true, f.record, f.seen, f.watermark
+	f.replica, f.record, f.watermark, f.completeSince = false, c.effectiveRecord(f), unkai.Watermark{}, f.maxCounter
+	c.learnEpoch(t, c.epoch, c.flushEpoch)
+	c.markSeen(f, 0)
+	c.mergeRecord(t, hint, hintSeen)
 }
 
-func (c *cluster) purge(n *member) {
+func (c *cluster) purgeRecord(n *member) {
 	w := n.watermark
-	if c.purgeAtOnce && c.allEqual() {
+	if c.purgeAtOnce && c.areReplicasEqual() {
 		w = unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15}
 	}
-	if r, changed := n.record.Purge(w, n.flushed); changed {
-		c.log("%d forgets below %v", n.seat, w)
+	if r, changed := n.record.Purge(w, n.flushEpoch); changed {
+		c.logEvent("%d purges below %v", n.seat, w)
 		n.record = r
-		c.took(n, 0)
+		c.markSeen(n, 0)
 	}
 }
 
-func (c *cluster) allEqual() bool {
+func (c *cluster) areReplicasEqual() bool {
 	var first *member
 	for i := range c.members {
 		if n := &c.members[i]; n.replica {
 			if first == nil {
 				first = n
 			}
-			if n.damaged || n.record.Digest() != first.record.Digest() {
+			if n.corrupt || n.record.Digest() != first.record.Digest() {
 				return false
 			}
 		}
@@ -157,21 +156,21 @@ func (c *cluster) allEqual() bool {
 	return true
 }
 
-// bringForward does the next steps of a round, of which any may have to wait.
-func (c *cluster) bringForward() {
-	for c.attempt() && c.choose(8) > 0 {
+// advanceWatermark runs some steps of a watermark round, until one has to wait.
+func (c *cluster) advanceWatermark() {
+	for c.stepWatermarkRound() && c.choose(8) > 0 {
 	}
 }
 
-func (c *cluster) attempt() bool {
+func (c *cluster) stepWatermarkRound() bool {
 	r := &c.round
-	if !r.on || r.epoch != c.epoch {
+	if !r.active || r.epoch != c.epoch {
 		w := unkai.Watermark{Counter: c.clock - min(c.clock, uint64(c.choose(6))), Seat: c.seats}
 		if c.anySeat {
 			w.Seat = 1 << 15
 		}
-		*r = round{on: true, epoch: c.epoch, watermark: w}
-		c.log("a round for %v", w)
+		*r = round{active: true, epoch: c.epoch, watermark: w}
+		c.logEvent("a round for %v", w)
 	}
 	var all, replicas []int
 	for i := range c.members {
@@ -182,8 +181,8 @@ func (c *cluster) attempt() bool {
 	if c.replicasOnly {
 		all = replicas
 	}
-	missing := func(of []int, done events) (out []int) {
-		for _, i := range of {
+	missing := func(members []int, done changeSet) (out []int) {
+		for _, i := range members {
 			if !done.has(i) {
 				out = append(out, i)
 			}
@@ -191,77 +190,77 @@ func (c *cluster) attempt() bool {
 		return out
 	}
 	f := &c.members[replicas[0]]
-	if left := missing(all, r.promised); len(left) > 0 {
-		i := left[c.choose(len(left))]
+	if pending := missing(all, r.promised); len(pending) > 0 {
+		i := pending[c.choose(len(pending))]
 		n := &c.members[i]
-		c.learn(n, c.epoch, c.flushed)
-		n.min = max(n.min, r.watermark.Counter)
-		n.refuses = n.refuses.Max(r.watermark)
-		if n.damaged || n.reading && !c.hurries || !n.replica && len(n.record.Versions) > 0 {
+		c.learnEpoch(n, c.epoch, c.flushEpoch)
+		n.minCounter = max(n.minCounter, r.watermark.Counter)
+		n.rejectBelow = n.rejectBelow.Max(r.watermark)
+		if n.corrupt || n.reading && !c.promiseEarly || !n.replica && len(n.record.Versions) > 0 {
 			return false
 		}
-		c.log("%d promises %v", n.seat, r.watermark)
+		c.logEvent("%d promises %v", n.seat, r.watermark)
 		r.promised |= 1 << i
 		return true
 	}
-	if left := missing(replicas, r.compared); len(left) > 0 {
-		i := left[c.choose(len(left))]
-		return c.equalize(f, &c.members[i], &r.compared, i)
+	if pending := missing(replicas, r.pulled); len(pending) > 0 {
+		i := pending[c.choose(len(pending))]
+		return c.syncReplica(f, &c.members[i], &r.pulled, i)
 	}
-	if left := missing(replicas, r.told); len(left) > 0 {
-		i := left[c.choose(len(left))]
-		return c.equalize(&c.members[i], f, &r.told, i)
+	if pending := missing(replicas, r.pushed); len(pending) > 0 {
+		i := pending[c.choose(len(pending))]
+		return c.syncReplica(&c.members[i], f, &r.pushed, i)
 	}
-	r.on = false
+	r.active = false
 	before := c.rounds
 	w := c.rounds.Complete(c.epoch, r.watermark)
 	switch {
 	case c.oneRound:
 		w = r.watermark
-	case c.mayFall:
+	case c.allowLowerRound:
 		w = before.Complete(c.epoch, unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15})
 	}
 	if w != (unkai.Watermark{}) {
-		c.log("all may store %v", w)
+		c.logEvent("all may store %v", w)
 		for _, j := range replicas {
-			if n := &c.members[j]; !n.damaged && c.choose(3) > 0 {
-				if c.store(n, w); c.either() {
-					c.purge(n)
+			if n := &c.members[j]; !n.corrupt && c.choose(3) > 0 {
+				if c.storeWatermark(n, w); c.flipCoin() {
+					c.purgeRecord(n)
 				}
 				continue
 			}
-			c.send("watermark", replicas[0], j)
+			c.sendRecord("watermark", replicas[0], j)
 			c.net[len(c.net)-1].stored = w
 		}
 	}
 	return true
 }
 
-// equalize gives a replica what another one holds, if they differ.
-func (c *cluster) equalize(to, from *member, done *events, i int) bool {
-	if to.damaged || from.damaged {
+// syncReplica merges from's record into to's if they differ.
+func (c *cluster) syncReplica(to, from *member, done *changeSet, i int) bool {
+	if to.corrupt || from.corrupt {
 		return false
 	}
 	if *done |= 1 << i; to.record.Digest() == from.record.Digest() {
-		c.took(to, from.knows)
+		c.markSeen(to, from.seen)
 	} else {
-		c.repair(to, c.holds(from), from.knows)
+		c.repairReplica(to, c.effectiveRecord(from), from.seen)
 	}
-	c.log("%d has all that %d knows", to.seat, from.seat)
+	c.logEvent("%d has all that %d knows", to.seat, from.seat)
 	return true
 }
 
-// heal ends all faults, and says what is wrong then.
-func (c *cluster) heal() string {
-	c.log("the end")
+// healAndCheck ends all faults, lets the replicas converge, and returns any violation.
+func (c *cluster) healAndCheck() string {
+	c.logEvent("the end")
 	c.net = nil
 	for i := range c.members {
 		n := &c.members[i]
-		c.crash(n)
-		c.learn(n, c.epoch, c.flushed)
+		c.crashNode(n)
+		c.learnEpoch(n, c.epoch, c.flushEpoch)
 	}
 	first := 0
-	for !c.members[first].replica || c.members[first].damaged {
+	for !c.members[first].replica || c.members[first].corrupt {
 		first++
 	}
 	f := &c.members[first]
@@ -270,44 +269,44 @@ func (c *cluster) heal() string {
 			n := &c.members[i]
 			switch {
 			case !n.replica:
-				c.merge(f, n.record, n.knows)
-				n.forget()
-			case n.damaged || len(n.record.Versions) == 0 || len(f.record.Versions) == 0:
-				if !n.damaged && len(f.record.Versions) == 0 {
-					c.repair(f, c.holds(n), n.knows)
+				c.mergeRecord(f, n.record, n.seen)
+				n.dropRecord()
+			case n.corrupt || len(n.record.Versions) == 0 || len(f.record.Versions) == 0:
+				if !n.corrupt && len(f.record.Versions) == 0 {
+					c.repairReplica(f, c.effectiveRecord(n), n.seen)
 				}
-				c.repair(n, c.holds(f), f.knows)
+				c.repairReplica(n, c.effectiveRecord(f), f.seen)
 			default:
-				c.merge(f, c.holds(n), n.knows)
-				c.merge(n, c.holds(f), f.knows)
+				c.mergeRecord(f, c.effectiveRecord(n), n.seen)
+				c.mergeRecord(n, c.effectiveRecord(f), f.seen)
 			}
 		}
 	}
-	var acked events
+	var acked changeSet
 	for e := range c.changes {
 		if c.changes[e].acked {
 			acked |= 1 << e
 		}
 	}
 	for i := range c.members {
-		if n := &c.members[i]; n.replica && acked&^n.knows != 0 {
-			c.fail("node %d never saw %b", n.seat, acked&^n.knows)
+		if n := &c.members[i]; n.replica && acked&^n.seen != 0 {
+			c.recordViolation("node %d never saw %b", n.seat, acked&^n.seen)
 		}
 	}
-	if !c.allEqual() {
-		c.fail("the replicas differ")
+	if !c.areReplicasEqual() {
+		c.recordViolation("the replicas differ")
 	}
 	c.clock = 1 << 30
 	for range 3 {
 		for i := range c.members {
 			if n := &c.members[i]; n.replica {
-				c.store(n, unkai.Watermark{Counter: c.clock, Seat: c.seats})
-				c.purge(n)
-				if r := &n.record; len(r.Siblings(nil, n.flushed)) == 0 && len(r.Versions) > 0 {
-					c.fail("node %d keeps what is gone: %+v", n.seat, r)
+				c.storeWatermark(n, unkai.Watermark{Counter: c.clock, Seat: c.seats})
+				c.purgeRecord(n)
+				if r := &n.record; len(r.Siblings(nil, n.flushEpoch)) == 0 && len(r.Versions) > 0 {
+					c.recordViolation("node %d did not purge a deleted record: %+v", n.seat, r)
 				}
 			}
 		}
 	}
-	return c.wrong
+	return c.violation
 }

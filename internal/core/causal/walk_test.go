@@ -9,16 +9,16 @@ import (
 	"unkai/internal/testenv"
 )
 
-// walk is one random history; wrong if the law doesn't hold.
-func walk(seed uint64, r rules) (wrong string, c *cluster) {
+// runRandomHistory runs one random history and returns its first violation, if any.
+func runRandomHistory(seed uint64, r rules) (violation string, c *cluster) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	c = newCluster(2+rng.IntN(2), 1+rng.IntN(2), r, rng.IntN)
 	for range 20 + rng.IntN(120) {
-		if c.step(); c.wrong != "" {
-			return c.wrong, c
+		if c.randomStep(); c.violation != "" {
+			return c.violation, c
 		}
 	}
-	return c.heal(), c
+	return c.healAndCheck(), c
 }
 
 func TestRandomHistories(t *testing.T) {
@@ -27,21 +27,20 @@ func TestRandomHistories(t *testing.T) {
 		n = 1000
 	}
 	for seed := range n {
-		if wrong, c := walk(uint64(seed), rules{}); wrong != "" {
-			t.Fatalf("seed %d: %s", seed, c.story())
+		if violation, c := runRandomHistory(uint64(seed), rules{}); violation != "" {
+			t.Fatalf("seed %d: %s", seed, c.formatTrace())
 		}
 	}
 }
 
-// Whatever three nodes know of a key, it makes no difference in which order it is merged,
-// and how often.
+// Merge is commutative, associative and idempotent on records from random histories.
 func TestMergeInAnyOrder(t *testing.T) {
 	same := func(a, b causal.Record) bool { return a.Digest() == b.Digest() && reflect.DeepEqual(a.Seen, b.Seen) }
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		c := newCluster(2, 2, rules{}, rng.IntN)
 		for range 10 + rng.IntN(60) {
-			c.step()
+			c.randomStep()
 		}
 		x, y, z := c.members[0].record, c.members[1].record, c.members[2].record
 		xy, yz := causal.Merge(x, y), causal.Merge(y, z)

@@ -1,6 +1,6 @@
-// Package command is the law of what an operation does to an item. The server,
-// the tests against memcached and the linearizability model all use this one
-// function, so that they cannot disagree.
+// Package command defines the effect of each operation on an item as a pure function. The server,
+// the memcached compatibility tests and the linearizability model all use it, so they cannot
+// disagree.
 package command
 
 import (
@@ -12,105 +12,102 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// Effect is what an operation has done to an item.
+// Effect describes how an operation changed an item.
 type Effect struct {
-	// Changed says that the item is not what was there: it must be written, and
-	// the result holds only when it has been.
+	// Changed means that the item must be written before the result is valid.
 	Changed bool
-	// Replaced says that the change put a new item in the place of the old one:
-	// the marks of having been read begin anew.
+	// Replaced means that a new item replaced the old one, which resets the fetched flag and the
+	// last access time.
 	Replaced bool
 }
 
 var replaced = Effect{Changed: true, Replaced: true}
 
-// Outcome is what Apply decided.
+// Outcome is the result of Apply.
 type Outcome struct {
-	// Item that shall stand if it has changed; the zero Item: the key shall be absent. Its
-	// Value may alias the old value, the operation's, or the scratch buffer.
+	// Item is the item to store if Changed is set. The zero Item deletes the key. Its Value may
+	// alias the old value, the operation's value or the scratch buffer.
 	Item unkai.Item
 	Effect
 	Result unkai.Result
 }
 
-// Env is what the operations need to know beside the item.
+// Env holds the inputs of an operation other than the item.
 type Env struct {
-	// Now in milliseconds since 1970.
+	// Now is the current time in Unix milliseconds.
 	Now int64
-	// CAS is the cas unique for a changed item, never used for this key before.
+	// CAS is the CAS unique for a changed item. It must be new for this key.
 	CAS uint64
-	// MaxValueLen is the longest value that may result, in bytes.
+	// MaxValueLen is the maximum length of a resulting value, in bytes.
 	MaxValueLen int
 }
 
-// Apply says what op makes of old, the zero Item when the key is absent.
-// Scratch may be used for a new value; the grown buffer is returned, for the
-// next call.
+// Apply applies op to old, which is the zero Item if the key is absent. It may append a new value
+// to scratch, and returns the buffer for reuse.
 //
-// An item that has expired is absent, and finding it so is a change by itself:
-// once anybody was told that it is gone, it must be gone for everybody,
-// whatever their clocks say.
-func (l Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
+// An expired item is absent, and finding one counts as a change. Once one client has seen the miss,
+// all clients must see it, regardless of the nodes' clocks.
+func (env Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	out := Outcome{Item: old}
-	out.Effect, scratch = l.ApplyInPlace(&out.Item, op, &out.Result, scratch)
+	out.Effect, scratch = env.ApplyInPlace(&out.Item, op, &out.Result, scratch)
 	if out.Result.Status != unkai.OK {
 		out.Item = unkai.Item{}
 	}
 	return out, scratch
 }
 
-// ApplyInPlace is Apply in place, for where copies of items and results count: it becomes the item
-// that shall stand. The bytes of its value are not written to.
-func (l Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+// ApplyInPlace is like Apply but updates it and res in place to avoid copies. It does not modify
+// the bytes of the old value.
+func (env Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	*res = unkai.Result{}
 	res.ExpiryBefore = it.Expiry
-	expired := it.Exists() && it.Expiry != 0 && it.Expiry <= l.Now
+	expired := it.Exists() && it.Expiry != 0 && it.Expiry <= env.Now
 	if expired {
 		*it = unkai.Item{}
 	}
-	kept := it.Value
-	given, value := terms.SplitRawValue(kept)
-	it.Value = value // an operation sees nothing else
-	// Each changes the item only if it says OK.
+	raw := it.Value
+	explicit, value := terms.SplitRawValue(raw)
+	it.Value = value // Operations see the value without its index terms
+	// Each function changes the item only if it returns OK.
 	var effect Effect
 	switch op.Kind {
 	case unkai.Get:
-		res.Status, effect = l.get(it, op, res)
+		res.Status, effect = env.applyGet(it, op, res)
 	case unkai.Touch:
-		res.Status, effect = touch(it, op)
+		res.Status, effect = applyTouch(it, op)
 	case unkai.Set, unkai.Add, unkai.Replace:
-		res.Status, effect = l.store(it, op)
+		res.Status, effect = env.applyStore(it, op)
 	case unkai.Append, unkai.Prepend:
-		res.Status, effect = l.extend(it, op, &scratch)
+		res.Status, effect = env.applyConcat(it, op, &scratch)
 	case unkai.Increment, unkai.Decrement:
-		res.Status, effect = l.count(it, op, res, &scratch)
+		res.Status, effect = env.applyArithmetic(it, op, res, &scratch)
 	default:
-		res.Status, effect = l.remove(it, op)
+		res.Status, effect = env.applyDelete(it, op)
 	}
 	effect.Changed = effect.Changed || expired
 	if res.Status != unkai.OK {
-		it.Value = kept
+		it.Value = raw
 		return effect, scratch
 	}
 	res.Item, res.Size = *it, len(it.Value)
-	if op.Kept || len(value) < len(kept) || terms.HasMagicPrefix(it.Value) {
-		scratch = keep(it, op, res, kept, given, scratch)
+	if op.Kept || len(value) < len(raw) || terms.HasMagicPrefix(it.Value) {
+		scratch = restoreTerms(it, op, res, raw, explicit, scratch)
 	}
 	return effect, scratch
 }
 
-// keep makes of the value that shall stand what is kept: behind the terms that the client gave with
-// it. They stay until another value is set, as the flags do.
-func keep(it *unkai.Item, op *unkai.Op, res *unkai.Result, kept, given, scratch []byte) []byte {
+// restoreTerms converts it.Value back to a raw value by prefixing the explicit index terms. Like
+// the flags, the terms stay until a new value is set.
+func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit, scratch []byte) []byte {
 	switch op.Kind {
 	case unkai.Get, unkai.Touch:
-		if it.Value = kept; op.Kept && op.Kind == unkai.Get {
-			res.Item.Value = kept
+		if it.Value = raw; op.Kept && op.Kind == unkai.Get {
+			res.Item.Value = raw
 		}
 		return scratch
 	case unkai.Delete:
 		if it.Exists() && !op.DropValue {
-			it.Value = kept
+			it.Value = raw
 		}
 		return scratch
 	case unkai.Set, unkai.Add, unkai.Replace:
@@ -119,19 +116,19 @@ func keep(it *unkai.Item, op *unkai.Op, res *unkai.Result, kept, given, scratch 
 			res.Size = len(value)
 			return scratch
 		}
-		given = nil
+		explicit = nil
 	default:
 	}
-	if !it.Exists() || len(given) == 0 && !terms.HasMagicPrefix(it.Value) {
+	if !it.Exists() || len(explicit) == 0 && !terms.HasMagicPrefix(it.Value) {
 		return scratch
 	}
 	start := len(scratch)
-	scratch = append(terms.AppendExplicit(scratch, given), it.Value...)
+	scratch = append(terms.AppendExplicit(scratch, explicit), it.Value...)
 	it.Value = scratch[start:len(scratch):len(scratch)]
 	return scratch
 }
 
-// IsBlindWrite reports whether op's outcome does not depend on what was there.
+// IsBlindWrite reports whether op's outcome is independent of the existing item.
 func IsBlindWrite(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
 
 // IsReadOnly reports whether op can never change an item that is neither stale
@@ -140,22 +137,22 @@ func IsReadOnly(op *unkai.Op) bool {
 	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
 }
 
-func refuse(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
+func reject(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
 
-// unique is the cas unique for what op leaves behind.
-func (l Env) unique(op *unkai.Op) uint64 {
+// newCAS returns the CAS unique for the item that op writes.
+func (env Env) newCAS(op *unkai.Op) uint64 {
 	if op.NewCAS != 0 {
 		return op.NewCAS
 	}
-	return l.CAS
+	return env.CAS
 }
 
-func (l Env) get(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
+func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
-			return refuse(unkai.Miss)
+			return reject(unkai.Miss)
 		}
-		*it = unkai.Item{CAS: l.unique(op), Expiry: op.VivifyExpiry, Won: true}
+		*it = unkai.Item{CAS: env.newCAS(op), Expiry: op.VivifyExpiry, Won: true}
 		res.Created, res.Won = true, true
 		return unkai.OK, replaced
 	}
@@ -175,54 +172,54 @@ func (l Env) get(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.Status,
 	return unkai.OK, Effect{Changed: wins || it.Expiry != before}
 }
 
-func touch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func applyTouch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
-		return refuse(unkai.Miss)
+		return reject(unkai.Miss)
 	}
 	before := it.Expiry
 	it.Expiry = op.Expiry
 	return unkai.OK, Effect{Changed: it.Expiry != before}
 }
 
-func (l Env) store(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
-	late := false
+func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+	outdated := false
 	switch {
 	case op.Kind == unkai.Add:
 		if it.Exists() {
-			return refuse(unkai.NotStored)
+			return reject(unkai.NotStored)
 		}
 	case op.Compare:
 		if !it.Exists() {
-			return refuse(unkai.Miss)
+			return reject(unkai.Miss)
 		}
-		if late = op.CAS != it.CAS; late && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
-			return refuse(unkai.Exists)
+		if outdated = op.CAS != it.CAS; outdated && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
+			return reject(unkai.Exists)
 		}
 	case op.Kind == unkai.Replace:
 		if !it.Exists() {
-			return refuse(unkai.NotStored)
+			return reject(unkai.NotStored)
 		}
 	}
-	it.Value, it.Flags, it.CAS, it.Stale = op.Value, op.Flags, l.unique(op), late
-	if !late { // a late value takes only the place of the value
+	it.Value, it.Flags, it.CAS, it.Stale = op.Value, op.Flags, env.newCAS(op), outdated
+	if !outdated { // An outdated write keeps the win flag and the expiration time
 		it.Won, it.Expiry = false, op.Expiry
 	}
 	return unkai.OK, replaced
 }
 
-func (l Env) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
+func (env Env) applyConcat(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status, Effect) {
 	if !it.Exists() {
 		if !op.Vivify {
-			return refuse(unkai.NotStored)
+			return reject(unkai.NotStored)
 		}
-		*it = unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: l.unique(op)}
+		*it = unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
 		return unkai.OK, replaced
 	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
-		return refuse(unkai.Exists)
+		return reject(unkai.Exists)
 	}
-	if len(it.Value)+len(op.Value) > l.MaxValueLen {
-		return refuse(unkai.NotStored)
+	if len(it.Value)+len(op.Value) > env.MaxValueLen {
+		return reject(unkai.NotStored)
 	}
 	first, second := it.Value, op.Value
 	if op.Kind == unkai.Prepend {
@@ -230,30 +227,30 @@ func (l Env) extend(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai.Status
 	}
 	start := len(*scratch)
 	*scratch = append(append(*scratch, first...), second...)
-	*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Flags: it.Flags, Expiry: it.Expiry, CAS: l.unique(op)}
+	*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Flags: it.Flags, Expiry: it.Expiry, CAS: env.newCAS(op)}
 	return unkai.OK, replaced
 }
 
-func (l Env) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
+func (env Env) applyArithmetic(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
 	start := len(*scratch)
 	if !it.Exists() {
 		if !op.Vivify {
-			return refuse(unkai.Miss)
+			return reject(unkai.Miss)
 		}
 		*scratch = strconv.AppendUint(*scratch, op.Initial, 10)
-		*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Expiry: op.VivifyExpiry, CAS: l.unique(op)}
+		*it = unkai.Item{Value: slices.Clip((*scratch)[start:]), Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
 		res.Number, res.Created = op.Initial, true
 		return unkai.OK, replaced
 	}
-	if len(it.Value) == 0 { // memcached looks at this first
-		return refuse(unkai.NotNumber)
+	if len(it.Value) == 0 { // memcached checks this before the CAS unique
+		return reject(unkai.NotNumber)
 	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
-		return refuse(unkai.Exists)
+		return reject(unkai.Exists)
 	}
-	n, ok := number(it.Value)
+	n, ok := parseNumber(it.Value)
 	if !ok {
-		return refuse(unkai.NotNumber)
+		return reject(unkai.NotNumber)
 	}
 	if op.Kind == unkai.Increment {
 		n += op.Delta
@@ -261,7 +258,7 @@ func (l Env) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]b
 		n -= min(op.Delta, n)
 	}
 	*scratch = strconv.AppendUint(*scratch, n, 10)
-	it.CAS = l.unique(op)
+	it.CAS = env.newCAS(op)
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}
@@ -269,7 +266,7 @@ func (l Env) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]b
 	if grown {
 		it.Stale, it.Won = false, false
 	}
-	// As in memcached a shorter number keeps the length of the older one.
+	// As in memcached, a shorter number is padded to the old length.
 	for len(*scratch)-start < len(it.Value) {
 		*scratch = append(*scratch, ' ')
 	}
@@ -277,10 +274,10 @@ func (l Env) count(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]b
 	return unkai.OK, Effect{Changed: true, Replaced: grown}
 }
 
-// number reads a value as memcached does, that is as strtoull does: white
-// space, a sign, digits, and then the end, white space or a zero byte. A minus
-// is taken where the negated number wraps around to a positive one.
-func number(v []byte) (uint64, bool) {
+// parseNumber parses a value as memcached does with strtoull: white space, a sign, digits, and then
+// the end, white space or a zero byte. A minus sign is valid if the negated number wraps around to
+// a positive one.
+func parseNumber(v []byte) (uint64, bool) {
 	i := 0
 	for i < len(v) && isSpace(v[i]) {
 		i++
@@ -309,12 +306,12 @@ func number(v []byte) (uint64, bool) {
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-func (l Env) remove(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
+func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
-		return refuse(unkai.Miss)
+		return reject(unkai.Miss)
 	}
 	if op.Compare && op.CAS != it.CAS {
-		return refuse(unkai.Exists)
+		return reject(unkai.Exists)
 	}
 	if !op.Invalidate && !op.DropValue {
 		*it = unkai.Item{}
@@ -323,7 +320,7 @@ func (l Env) remove(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if op.DropValue {
 		*it = unkai.Item{}
 	}
-	it.CAS = l.unique(op)
+	it.CAS = env.newCAS(op)
 	if op.Retouch {
 		it.Expiry = op.Expiry
 	}

@@ -15,58 +15,58 @@ import (
 
 const now = 1_000_000
 
-var law = command.Env{Now: now, CAS: 77, MaxValueLen: 100}
+var env = command.Env{Now: now, CAS: 77, MaxValueLen: 100}
 
 func item(value string) unkai.Item { return unkai.Item{Value: []byte(value), CAS: 5} }
 
-// What memcached 1.6 answers, as observed on one.
+// The expected results were observed on memcached 1.6.
 func TestApply(t *testing.T) {
 	stale := unkai.Item{Value: []byte("99"), CAS: 5, Stale: true}
 	won := unkai.Item{Value: []byte("99"), CAS: 5, Stale: true, Won: true}
 	for _, c := range []struct {
-		name   string
-		old    unkai.Item
-		op     unkai.Op
-		status unkai.Status
-		item   unkai.Item // that stands afterwards
-		same   bool       // nothing changed
+		name      string
+		old       unkai.Item
+		op        unkai.Op
+		status    unkai.Status
+		item      unkai.Item // Item after the operation
+		unchanged bool
 	}{
-		{name: "get of nothing", status: unkai.Miss, same: true},
-		{name: "get", old: item("x"), status: unkai.OK, item: item("x"), same: true},
-		{name: "get of the expired removes it", old: unkai.Item{CAS: 5, Expiry: now}, status: unkai.Miss},
-		{name: "get of what expires later", old: unkai.Item{CAS: 5, Expiry: now + 1}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 1}, same: true},
+		{name: "get of a missing key", status: unkai.Miss, unchanged: true},
+		{name: "get", old: item("x"), status: unkai.OK, item: item("x"), unchanged: true},
+		{name: "get removes an expired item", old: unkai.Item{CAS: 5, Expiry: now}, status: unkai.Miss},
+		{name: "get of an item that expires later", old: unkai.Item{CAS: 5, Expiry: now + 1}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 1}, unchanged: true},
 		{name: "gat", old: item("x"), op: unkai.Op{Retouch: true, Expiry: 9}, status: unkai.OK, item: unkai.Item{Value: []byte("x"), CAS: 5, Expiry: 9}},
 		{name: "touch keeps the cas unique", old: item("x"), op: unkai.Op{Kind: unkai.Touch, Expiry: 9}, status: unkai.OK, item: unkai.Item{Value: []byte("x"), CAS: 5, Expiry: 9}},
-		{name: "touch of nothing", op: unkai.Op{Kind: unkai.Touch, Expiry: 9}, status: unkai.Miss, same: true},
-		{name: "classic get of the stale hands out nothing", old: stale, status: unkai.OK, item: stale, same: true},
-		{name: "first meta get of the stale wins", old: stale, op: unkai.Op{Meta: true}, status: unkai.OK, item: won},
-		{name: "second meta get of the stale does not", old: won, op: unkai.Op{Meta: true}, status: unkai.OK, item: won, same: true},
-		{name: "recache of what lives long", old: unkai.Item{CAS: 5, Expiry: now + 10}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 10}, same: true},
-		{name: "recache of what expires sooner wins", old: unkai.Item{CAS: 5, Expiry: now + 9}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 9, Won: true}},
-		{name: "recache of the eternal", old: item("x"), op: unkai.Op{Meta: true, Recache: math.MaxInt64}, status: unkai.OK, item: item("x"), same: true},
+		{name: "touch of a missing key", op: unkai.Op{Kind: unkai.Touch, Expiry: 9}, status: unkai.Miss, unchanged: true},
+		{name: "classic get of a stale item does not win", old: stale, status: unkai.OK, item: stale, unchanged: true},
+		{name: "first meta get of a stale item wins", old: stale, op: unkai.Op{Meta: true}, status: unkai.OK, item: won},
+		{name: "second meta get of a stale item does not win", old: won, op: unkai.Op{Meta: true}, status: unkai.OK, item: won, unchanged: true},
+		{name: "recache of a long-lived item", old: unkai.Item{CAS: 5, Expiry: now + 10}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 10}, unchanged: true},
+		{name: "recache of an item that expires sooner wins", old: unkai.Item{CAS: 5, Expiry: now + 9}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 9, Won: true}},
+		{name: "recache of an item without expiration", old: item("x"), op: unkai.Op{Meta: true, Recache: math.MaxInt64}, status: unkai.OK, item: item("x"), unchanged: true},
 		{name: "vivify", op: unkai.Op{Meta: true, Vivify: true, VivifyExpiry: 8, Retouch: true, Expiry: 9}, status: unkai.OK, item: unkai.Item{CAS: 77, Expiry: 8, Won: true}},
 
 		{name: "set", op: unkai.Op{Kind: unkai.Set, Value: []byte("v"), Flags: 3}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), Flags: 3, CAS: 77}},
 		{name: "set over the stale", old: won, op: unkai.Op{Kind: unkai.Set, Value: []byte("v")}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 77}},
 		{name: "set with a chosen unique", op: unkai.Op{Kind: unkai.Set, Value: []byte("v"), NewCAS: 1234}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 1234}},
 		{name: "add to nothing", op: unkai.Op{Kind: unkai.Add, Value: []byte("v")}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 77}},
-		{name: "add to something", old: item("x"), op: unkai.Op{Kind: unkai.Add}, status: unkai.NotStored, same: true},
+		{name: "add to something", old: item("x"), op: unkai.Op{Kind: unkai.Add}, status: unkai.NotStored, unchanged: true},
 		{name: "add to the expired", old: unkai.Item{CAS: 5, Expiry: 1}, op: unkai.Op{Kind: unkai.Add, Value: []byte("v")}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 77}},
-		{name: "replace nothing", op: unkai.Op{Kind: unkai.Replace}, status: unkai.NotStored, same: true},
+		{name: "replace nothing", op: unkai.Op{Kind: unkai.Replace}, status: unkai.NotStored, unchanged: true},
 		{name: "replace the expired removes it", old: unkai.Item{CAS: 5, Expiry: 1}, op: unkai.Op{Kind: unkai.Replace}, status: unkai.NotStored},
 		{name: "cas", old: item("x"), op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 5, Value: []byte("v")}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 77}},
-		{name: "cas that lost", old: item("x"), op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 4}, status: unkai.Exists, same: true},
-		{name: "cas of nothing", op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 4}, status: unkai.Miss, same: true},
-		{name: "replace with cas of nothing", op: unkai.Op{Kind: unkai.Replace, Compare: true, CAS: 4}, status: unkai.Miss, same: true},
+		{name: "cas that lost", old: item("x"), op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 4}, status: unkai.Exists, unchanged: true},
+		{name: "cas of nothing", op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 4}, status: unkai.Miss, unchanged: true},
+		{name: "replace with cas of nothing", op: unkai.Op{Kind: unkai.Replace, Compare: true, CAS: 4}, status: unkai.Miss, unchanged: true},
 		{name: "late cas that may be stale", old: unkai.Item{Value: []byte("x"), CAS: 5, Expiry: now + 9, Won: true}, op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 4, Invalidate: true, Value: []byte("v"), Expiry: now + 1}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), CAS: 77, Stale: true, Won: true, Expiry: now + 9}},
-		{name: "early cas is never stale", old: item("x"), op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 6, Invalidate: true}, status: unkai.Exists, same: true},
+		{name: "early cas is never stale", old: item("x"), op: unkai.Op{Kind: unkai.Set, Compare: true, CAS: 6, Invalidate: true}, status: unkai.Exists, unchanged: true},
 
 		{name: "append", old: unkai.Item{Value: []byte("x"), Flags: 3, Expiry: now + 9, CAS: 5}, op: unkai.Op{Kind: unkai.Append, Value: []byte("y"), Flags: 8}, status: unkai.OK, item: unkai.Item{Value: []byte("xy"), Flags: 3, Expiry: now + 9, CAS: 77}},
 		{name: "prepend", old: item("x"), op: unkai.Op{Kind: unkai.Prepend, Value: []byte("y")}, status: unkai.OK, item: unkai.Item{Value: []byte("yx"), CAS: 77}},
-		{name: "append to nothing", op: unkai.Op{Kind: unkai.Append, Value: []byte("y")}, status: unkai.NotStored, same: true},
+		{name: "append to nothing", op: unkai.Op{Kind: unkai.Append, Value: []byte("y")}, status: unkai.NotStored, unchanged: true},
 		{name: "append to nothing that vivifies", op: unkai.Op{Kind: unkai.Append, Value: []byte("y"), Vivify: true, VivifyExpiry: 9}, status: unkai.OK, item: unkai.Item{Value: []byte("y"), CAS: 77, Expiry: 9}},
-		{name: "append too much", old: item("x"), op: unkai.Op{Kind: unkai.Append, Value: make([]byte, 100)}, status: unkai.NotStored, same: true},
-		{name: "append with another unique", old: item("x"), op: unkai.Op{Kind: unkai.Append, Compare: true, CAS: 9}, status: unkai.Exists, same: true},
+		{name: "append too much", old: item("x"), op: unkai.Op{Kind: unkai.Append, Value: make([]byte, 100)}, status: unkai.NotStored, unchanged: true},
+		{name: "append with another unique", old: item("x"), op: unkai.Op{Kind: unkai.Append, Compare: true, CAS: 9}, status: unkai.Exists, unchanged: true},
 
 		{name: "incr", old: item("9"), op: unkai.Op{Kind: unkai.Increment, Delta: 1}, status: unkai.OK, item: unkai.Item{Value: []byte("10"), CAS: 77}},
 		{name: "incr wraps and keeps the length", old: item("18446744073709551615"), op: unkai.Op{Kind: unkai.Increment, Delta: 2}, status: unkai.OK, item: unkai.Item{Value: []byte("1                   "), CAS: 77}},
@@ -74,84 +74,86 @@ func TestApply(t *testing.T) {
 		{name: "decr stops at 0", old: item("5"), op: unkai.Op{Kind: unkai.Decrement, Delta: 6}, status: unkai.OK, item: unkai.Item{Value: []byte("0"), CAS: 77}},
 		{name: "incr of the same length leaves the marks", old: won, op: unkai.Op{Kind: unkai.Decrement, Delta: 1}, status: unkai.OK, item: unkai.Item{Value: []byte("98"), CAS: 77, Stale: true, Won: true}},
 		{name: "incr that grows clears them", old: won, op: unkai.Op{Kind: unkai.Increment, Delta: 1}, status: unkai.OK, item: unkai.Item{Value: []byte("100"), CAS: 77}},
-		{name: "incr of nothing", op: unkai.Op{Kind: unkai.Increment}, status: unkai.Miss, same: true},
+		{name: "incr of nothing", op: unkai.Op{Kind: unkai.Increment}, status: unkai.Miss, unchanged: true},
 		{name: "incr that vivifies", op: unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 13, VivifyExpiry: 8}, status: unkai.OK, item: unkai.Item{Value: []byte("13"), CAS: 77, Expiry: 8}},
-		{name: "incr of a word", old: item("x"), op: unkai.Op{Kind: unkai.Increment}, status: unkai.NotNumber, same: true},
+		{name: "incr of a word", old: item("x"), op: unkai.Op{Kind: unkai.Increment}, status: unkai.NotNumber, unchanged: true},
 
 		{name: "delete", old: item("x"), op: unkai.Op{Kind: unkai.Delete}, status: unkai.OK},
-		{name: "delete nothing", op: unkai.Op{Kind: unkai.Delete}, status: unkai.Miss, same: true},
-		{name: "delete with another unique", old: item("x"), op: unkai.Op{Kind: unkai.Delete, Compare: true, CAS: 9}, status: unkai.Exists, same: true},
+		{name: "delete nothing", op: unkai.Op{Kind: unkai.Delete}, status: unkai.Miss, unchanged: true},
+		{name: "delete with another unique", old: item("x"), op: unkai.Op{Kind: unkai.Delete, Compare: true, CAS: 9}, status: unkai.Exists, unchanged: true},
 		{name: "invalidate", old: won, op: unkai.Op{Kind: unkai.Delete, Invalidate: true, Retouch: true, Expiry: 9}, status: unkai.OK, item: unkai.Item{Value: []byte("99"), CAS: 77, Stale: true, Expiry: 9}},
 		{name: "drop the value", old: item("x"), op: unkai.Op{Kind: unkai.Delete, DropValue: true}, status: unkai.OK, item: unkai.Item{CAS: 77}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			out, _ := law.Apply(c.old, &c.op, nil)
-			if out.Result.Status != c.status || out.Changed == c.same {
-				t.Fatalf("status %d, changed %v; want %d, %v", out.Result.Status, out.Changed, c.status, !c.same)
+			out, _ := env.Apply(c.old, &c.op, nil)
+			if out.Result.Status != c.status || out.Changed == c.unchanged {
+				t.Fatalf("status %d, changed %v; want %d, %v", out.Result.Status, out.Changed, c.status, !c.unchanged)
 			}
-			if out.Changed && !same(out.Item, c.item) {
-				t.Fatalf("leaves %+v, want %+v", out.Item, c.item)
+			if out.Changed && !itemsEqual(out.Item, c.item) {
+				t.Fatalf("got item %+v, want %+v", out.Item, c.item)
 			}
 		})
 	}
 }
 
-// Terms that were given with a value stay until another one is set, and clients see the value alone.
-func TestGivenTerms(t *testing.T) {
-	behind := func(given, value string) string { return string(terms.AppendExplicit(nil, []byte(given))) + value }
-	odd := behind("b=2", "odd") // a value that begins as if it had terms
+// Explicit index terms stay until a new value is set. Clients see only the value.
+func TestExplicitTermsArePreserved(t *testing.T) {
+	withTerms := func(explicit, value string) string {
+		return string(terms.AppendExplicit(nil, []byte(explicit))) + value
+	}
+	prefixed := withTerms("b=2", "odd") // A value that starts with the magic prefix
 	for _, c := range []struct {
-		name        string
-		old         string
-		op          unkai.Op
-		kept, shown string
+		name             string
+		old              string
+		op               unkai.Op
+		stored, returned string
 	}{
-		{"get", behind("a=1", "9"), unkai.Op{}, "", "9"},
-		{"get as it is kept", behind("a=1", "9"), unkai.Op{Kept: true}, "", behind("a=1", "9")},
-		{"gat", behind("a=1", "9"), unkai.Op{Retouch: true, Expiry: now + 9}, behind("a=1", "9"), "9"},
-		{"touch", behind("a=1", "9"), unkai.Op{Kind: unkai.Touch, Expiry: now + 9}, behind("a=1", "9"), "9"},
-		{"append", behind("a=1", "9"), unkai.Op{Kind: unkai.Append, Value: []byte("0")}, behind("a=1", "90"), "90"},
-		{"prepend", behind("a=1", "9"), unkai.Op{Kind: unkai.Prepend, Value: []byte("1")}, behind("a=1", "19"), "19"},
-		{"incr", behind("a=1", "9"), unkai.Op{Kind: unkai.Increment, Delta: 1}, behind("a=1", "10"), "10"},
-		{"invalidate", behind("a=1", "9"), unkai.Op{Kind: unkai.Delete, Invalidate: true}, behind("a=1", "9"), "9"},
-		{"drop the value", behind("a=1", "9"), unkai.Op{Kind: unkai.Delete, DropValue: true}, "", ""},
-		{"delete", behind("a=1", "9"), unkai.Op{Kind: unkai.Delete}, "", ""},
-		{"set", behind("a=1", "9"), unkai.Op{Kind: unkai.Set, Value: []byte("8")}, "8", "8"},
-		{"set with others", behind("a=1", "9"), unkai.Op{Kind: unkai.Set, Value: []byte(behind("b=2", "8")), Kept: true}, behind("b=2", "8"), "8"},
-		{"set of an odd value", "9", unkai.Op{Kind: unkai.Set, Value: []byte(odd)}, behind("", odd), odd},
-		{"append to an odd value", behind("", odd), unkai.Op{Kind: unkai.Append, Value: []byte("!")}, behind("", odd+"!"), odd + "!"},
-		{"get of an odd value", behind("", odd), unkai.Op{}, "", odd},
+		{"get", withTerms("a=1", "9"), unkai.Op{}, "", "9"},
+		{"get as it is kept", withTerms("a=1", "9"), unkai.Op{Kept: true}, "", withTerms("a=1", "9")},
+		{"gat", withTerms("a=1", "9"), unkai.Op{Retouch: true, Expiry: now + 9}, withTerms("a=1", "9"), "9"},
+		{"touch", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Touch, Expiry: now + 9}, withTerms("a=1", "9"), "9"},
+		{"append", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Append, Value: []byte("0")}, withTerms("a=1", "90"), "90"},
+		{"prepend", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Prepend, Value: []byte("1")}, withTerms("a=1", "19"), "19"},
+		{"incr", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Increment, Delta: 1}, withTerms("a=1", "10"), "10"},
+		{"invalidate", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Delete, Invalidate: true}, withTerms("a=1", "9"), "9"},
+		{"drop the value", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Delete, DropValue: true}, "", ""},
+		{"delete", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Delete}, "", ""},
+		{"set", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Set, Value: []byte("8")}, "8", "8"},
+		{"set with others", withTerms("a=1", "9"), unkai.Op{Kind: unkai.Set, Value: []byte(withTerms("b=2", "8")), Kept: true}, withTerms("b=2", "8"), "8"},
+		{"set of an odd value", "9", unkai.Op{Kind: unkai.Set, Value: []byte(prefixed)}, withTerms("", prefixed), prefixed},
+		{"append to an odd value", withTerms("", prefixed), unkai.Op{Kind: unkai.Append, Value: []byte("!")}, withTerms("", prefixed+"!"), prefixed + "!"},
+		{"get of an odd value", withTerms("", prefixed), unkai.Op{}, "", prefixed},
 	} {
-		out, _ := law.Apply(item(c.old), &c.op, nil)
-		if string(out.Item.Value) != c.kept && out.Changed || out.Result.Status != unkai.OK || out.Result.Size != len(c.shown) && !c.op.Kept {
-			t.Errorf("%s: %q is kept, want %q; %+v", c.name, out.Item.Value, c.kept, out.Result)
+		out, _ := env.Apply(item(c.old), &c.op, nil)
+		if string(out.Item.Value) != c.stored && out.Changed || out.Result.Status != unkai.OK || out.Result.Size != len(c.returned) && !c.op.Kept {
+			t.Errorf("%s: stored %q, want %q; %+v", c.name, out.Item.Value, c.stored, out.Result)
 		}
-		if got := out.Result.Item.Value; c.op.Kind == unkai.Get && string(got) != c.shown {
-			t.Errorf("%s: %q, want %q", c.name, got, c.shown)
+		if got := out.Result.Item.Value; c.op.Kind == unkai.Get && string(got) != c.returned {
+			t.Errorf("%s: %q, want %q", c.name, got, c.returned)
 		}
 	}
 }
 
-func same(a, b unkai.Item) bool {
+func itemsEqual(a, b unkai.Item) bool {
 	return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.Expiry == b.Expiry && a.CAS == b.CAS && a.Stale == b.Stale && a.Won == b.Won
 }
 
-// What memcached takes for a number, as observed on one.
-func TestNumbers(t *testing.T) {
+// The expected results were observed on memcached.
+func TestNumberParsing(t *testing.T) {
 	for value, want := range map[string]string{
 		"0": "1", "18446744073709551615": "0", " 12": "13", "12 ": "13", "1 2": "2", "1\x002": "2", "1\v2": "2",
 		"007": "8", "0000000000000000000000001": "2", "+12": "13", " -9223372036854775900": "9223372036854775717", "-0": "1",
 	} {
 		old := unkai.Item{Value: []byte(value), CAS: 1}
-		out, _ := law.Apply(old, &unkai.Op{Kind: unkai.Increment, Delta: 1}, nil)
+		out, _ := env.Apply(old, &unkai.Op{Kind: unkai.Increment, Delta: 1}, nil)
 		if got := string(bytes.TrimRight(out.Item.Value, " ")); out.Result.Status != unkai.OK || got != want {
 			t.Errorf("%q + 1 is %q (status %d), want %q", value, got, out.Result.Status, want)
 		}
 	}
 	for _, value := range []string{"", " ", "-", " - ", "--1", "-1", " -12", "1a2", "18446744073709551616", "100000000000000000000", "x"} {
 		old := unkai.Item{Value: []byte(value), CAS: 1}
-		if out, _ := law.Apply(old, &unkai.Op{Kind: unkai.Increment, Delta: 1}, nil); out.Result.Status != unkai.NotNumber {
-			t.Errorf("%q is taken for a number: %d", value, out.Result.Number)
+		if out, _ := env.Apply(old, &unkai.Op{Kind: unkai.Increment, Delta: 1}, nil); out.Result.Status != unkai.NotNumber {
+			t.Errorf("%q was parsed as the number %d", value, out.Result.Number)
 		}
 	}
 }
@@ -182,68 +184,68 @@ func anyOp(t *rapid.T) unkai.Op {
 	}
 }
 
-// In place an operation leaves the item that shall stand, also when it is refused, and nothing of an
-// earlier result.
-func TestInPlace(t *testing.T) {
+// ApplyInPlace leaves the correct item even if it rejects the operation, and overwrites the
+// previous result completely.
+func TestApplyInPlaceMatchesApply(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want, op := anyItem(t, "old"), anyOp(t)
 		if want.Exists() && rapid.Bool().Draw(t, "terms") {
 			want.Value = append(terms.AppendExplicit(nil, []byte("a=b")), want.Value...)
 		}
 		it, res := want, unkai.Result{Number: 7, Won: true, Size: 7}
-		out, _ := law.Apply(want, &op, nil)
-		if law.ApplyInPlace(&it, &op, &res, nil); out.Changed {
+		out, _ := env.Apply(want, &op, nil)
+		if env.ApplyInPlace(&it, &op, &res, nil); out.Changed {
 			want = out.Item
 		}
-		if !same(it, want) || !reflect.DeepEqual(res, out.Result) {
+		if !itemsEqual(it, want) || !reflect.DeepEqual(res, out.Result) {
 			t.Fatalf("%+v and %+v, want %+v and %+v", it, res, want, out.Result)
 		}
 	})
 }
 
-// What holds for every operation on every item.
-func TestLaws(t *testing.T) {
+// These invariants hold for every operation on every item.
+func TestApplyInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		old, op := anyItem(t, "old"), anyOp(t)
-		kept := unkai.Item{Value: bytes.Clone(old.Value)}
+		original := unkai.Item{Value: bytes.Clone(old.Value)}
 		scratch := []byte("before")
-		out, grown := law.Apply(old, &op, scratch)
+		out, grown := env.Apply(old, &op, scratch)
 		expired := old.Exists() && old.Expiry != 0 && old.Expiry <= now
 		switch {
-		case !bytes.Equal(kept.Value, old.Value):
+		case !bytes.Equal(original.Value, old.Value):
 			t.Fatal("the old value was overwritten")
 		case string(grown[:6]) != "before":
 			t.Fatal("scratch was overwritten")
 		case out.Result.Status == unkai.Unanswered:
-			t.Fatal("no answer")
+			t.Fatal("the result has no status")
 		case expired && !out.Changed:
-			t.Fatal("an expired item was left standing")
-		case !expired && !out.Changed && !same(out.Item, old) && out.Result.Status == unkai.OK:
-			t.Fatal("changed, and did not say so")
+			t.Fatal("an expired item was not removed")
+		case !expired && !out.Changed && !itemsEqual(out.Item, old) && out.Result.Status == unkai.OK:
+			t.Fatal("the item changed, but Changed is false")
 		case out.Changed && out.Result.Status != unkai.OK && !expired:
 			t.Fatal("changed although the operation was refused")
 		case out.Changed && op.Kind != unkai.Delete && out.Result.Status == unkai.OK && !out.Item.Exists():
 			t.Fatal("removed the item")
-		case out.Item.Exists() && out.Item.CAS != old.CAS && out.Item.CAS != law.CAS:
-			t.Fatalf("cas unique %d comes from nowhere", out.Item.CAS)
+		case out.Item.Exists() && out.Item.CAS != old.CAS && out.Item.CAS != env.CAS:
+			t.Fatalf("unexpected CAS unique %d", out.Item.CAS)
 		case out.Changed && out.Item.Exists() && !bytes.Equal(out.Item.Value, old.Value) && out.Item.CAS == old.CAS:
 			t.Fatal("another value under the same cas unique")
 		case command.IsBlindWrite(&op) && out.Result.Status != unkai.OK:
 			t.Fatal("a blind set was refused")
 		case command.IsReadOnly(&op) && out.Changed && !expired && !old.Stale:
 			t.Fatal("a read changed a fresh item")
-		case len(out.Item.Value) > max(law.MaxValueLen, len(old.Value), len(op.Value)):
+		case len(out.Item.Value) > max(env.MaxValueLen, len(old.Value), len(op.Value)):
 			t.Fatal("the value is too long")
 		}
 	})
 }
 
-// Who was told that a key is gone can be told from who found it expired.
+// ExpiryBefore distinguishes an expired key from a missing one.
 func TestExpiryBefore(t *testing.T) {
 	for _, expiry := range []int64{0, 1, now, now + 1} {
 		old := unkai.Item{CAS: 5, Expiry: expiry}
 		for _, op := range []unkai.Op{{}, {Kind: unkai.Touch, Expiry: 9}, {Retouch: true, Expiry: 9}, {Vivify: true, VivifyExpiry: 9}} {
-			if out, _ := law.Apply(old, &op, nil); out.Result.ExpiryBefore != expiry {
+			if out, _ := env.Apply(old, &op, nil); out.Result.ExpiryBefore != expiry {
 				t.Errorf("%+v: %d, want %d", op, out.Result.ExpiryBefore, expiry)
 			}
 		}
@@ -256,7 +258,7 @@ func TestApplyDoesNotAllocate(t *testing.T) {
 	ops := []unkai.Op{{}, {Kind: unkai.Set, Value: []byte("v")}, {Kind: unkai.Increment, Delta: 1}, {Kind: unkai.Append, Value: []byte("v")}, {Kind: unkai.Delete}}
 	if n := testing.AllocsPerRun(100, func() {
 		for i := range ops {
-			_, scratch = law.Apply(old, &ops[i], scratch[:0])
+			_, scratch = env.Apply(old, &ops[i], scratch[:0])
 		}
 	}); n != 0 {
 		t.Errorf("%v allocations", n)

@@ -6,9 +6,9 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// Every pair of quorums that must meet does, in every strong setting, and a rule
-// is hopeless exactly when no further reply could satisfy it.
-func TestEveryReplyPattern(t *testing.T) {
+// In every strong configuration, a write quorum intersects all write and prepare quorums. A rule is
+// impossible exactly when no further response can satisfy it.
+func TestQuorumsIntersect(t *testing.T) {
 	for n := 1; n <= 5; n++ {
 		for w := n/2 + 1; w <= n; w++ {
 			all := quorum.FirstN(n)
@@ -16,14 +16,14 @@ func TestEveryReplyPattern(t *testing.T) {
 			prepare := quorum.Rule{Current: quorum.Group{Members: all, Required: n - w + 1}}
 			for a := quorum.Mask(0); a <= all; a++ {
 				if write.IsMet(a) != !write.IsImpossible(all&^a) {
-					t.Fatalf("n=%d w=%d: %b is neither enough nor hopeless, or both", n, w, a)
+					t.Fatalf("n=%d w=%d: IsMet and IsImpossible disagree on %b", n, w, a)
 				}
 				for b := quorum.Mask(0); b <= all; b++ {
 					if write.IsMet(a) && prepare.IsMet(b) && a&b == 0 {
 						t.Fatalf("n=%d w=%d: a write at %b is not seen by a prepare at %b", n, w, a, b)
 					}
 					if write.IsMet(a) && write.IsMet(b) && a&b == 0 {
-						t.Fatalf("n=%d w=%d: writes at %b and %b do not meet", n, w, a, b)
+						t.Fatalf("n=%d w=%d: write quorums %b and %b do not intersect", n, w, a, b)
 					}
 				}
 			}
@@ -42,11 +42,11 @@ func TestBothSetsMustAgree(t *testing.T) {
 		enough bool
 	}{{0b0011, false}, {0b0110, true}, {0b1001, false}, {0b1011, true}, {0b1010, false}, {0b1111, true}, {0, false}} {
 		if got := r.IsMet(c.yes); got != c.enough {
-			t.Errorf("%04b: enough is %v", c.yes, got)
+			t.Errorf("IsMet(%04b) = %v", c.yes, got)
 		}
 	}
 	if !r.IsImpossible(0b1100) || r.IsImpossible(0b1000) || !r.IsImpossible(0b0011) {
-		t.Error("never is wrong")
+		t.Error("IsImpossible returned a wrong result")
 	}
 	if r.Members() != 0b1111 {
 		t.Errorf("members are %b", r.Members())

@@ -17,106 +17,104 @@ import (
 	"unkai/internal/testenv"
 )
 
-// The explorer tries every interleaving of a few proposers and three acceptors.
-// A question may arrive at any time, also long after its proposer has gone on,
-// or twice, or never, and its answer may get lost; a proposer may give up
-// waiting. (An answer that is merely slow is one that gets lost: it arrives
-// when the others have decided the phase.) A value is the list of the operations
-// that made it, so that a lost, repeated or reordered operation shows.
+// The explorer is a model checker that tries every interleaving of a few proposers and three
+// acceptors. A request may be delayed, duplicated or lost, its response may be lost, and a proposer
+// may time out. A slow response is modeled as a lost one, because it arrives after the phase is
+// decided. A value lists the operations that produced it, which exposes a lost, repeated or
+// reordered operation.
 
-// act is what an operation does: append its letter, set it alone, delete, read, or touch:
-// append its letter to what is there, which keeps its cas unique.
-// What is deleted is an empty value, which acceptors purge when they may.
-type act byte
+// opKind is the kind of an operation. An append adds its letter to the value, and a set replaces
+// the value with it. A touch adds its letter to an existing value and keeps the CAS unique. A
+// delete stores an empty value, which acceptors may purge.
+type opKind byte
 
 const (
-	appends act = 'a'
-	sets    act = 's'
-	deletes act = 'd'
-	reads   act = 'r'
-	touches act = 't'
+	opAppend opKind = 'a'
+	opSet    opKind = 's'
+	opDelete opKind = 'd'
+	opRead   opKind = 'r'
+	opTouch  opKind = 't'
 )
 
 type acceptor struct {
 	register.State
-	value string
-	made  uint64 // the cas unique of value
-	floor unkai.Ballot
+	value     string
+	cas       uint64 // CAS unique of value
+	minBallot unkai.Ballot
 }
 
-// message is a question on its way.
+// message is a request in flight.
 type message struct {
 	from, to int
-	poll     int // the phase of the proposer that asked
+	phaseSeq int // Identifies the sender's phase
 	phase    register.Phase
 	ballot   unkai.Ballot
 	next     unkai.Ballot
 	value    string
-	made     uint64
+	cas      uint64
 }
 
 type process struct {
-	p      register.Proposer
-	script string // operations to come
-	now    act    // under way; 0: none
-	letter byte
-	poll   int
-	asked  quorum.Mask
-	value  string   // that is being proposed
-	made   uint64   // its cas unique
-	base   string   // the highest that was found
-	before uint64   // its cas unique
-	tried  []string // the results of attempts
-	result string   // what the operation makes of what it found: value, until somebody touches that
-	owned  unkai.Ballot
-	tries  int
-	floor  uint64
+	p              register.Proposer
+	script         string // Remaining operations
+	current        opKind // 0 if no operation is running
+	letter         byte
+	phaseSeq       int
+	sent           quorum.Mask
+	value          string // Value being proposed
+	cas            uint64
+	base           string // Highest value found
+	baseCAS        uint64
+	attemptResults []string
+	result         string // The operation's result; equals value unless another process touched it
+	owned          unkai.Ballot
+	tries          int
+	minCounter     uint64
 }
 
-// op is what a client sees of an operation. When two began or ended matters only where one
-// was done before the other began.
+// op is an operation as its client sees it. Timing matters only where one operation finished before
+// another started.
 type op struct {
-	who     int
-	kind    act
+	process int
+	kind    opKind
 	letter  byte
-	after   letters // those that were done when it began
-	result  string  // of what was done: the value after it
-	outcome byte    // 'k' done, 'f' certainly not, '?' in doubt or under way
+	after   letterSet // Operations that finished before this one started
+	result  string    // Value after a successful operation
+	outcome byte      // 'k' succeeded, 'f' not applied, '?' in doubt or running
 }
 
-// letters is a set of operations.
-type letters uint64
+// letterSet is a set of operations, one bit per letter.
+type letterSet uint64
 
-func (l letters) with(letter byte) letters { return l | 1<<(letter-'A') }
+func (l letterSet) with(letter byte) letterSet { return l | 1<<(letter-'A') }
 
-// says reports whether an operation may have done or seen anything.
-func (o *op) says() bool { return o.outcome == 'k' || o.outcome == '?' && o.kind != reads }
+// isRelevant reports whether the operation may have changed or observed the value.
+func (o *op) isRelevant() bool { return o.outcome == 'k' || o.outcome == '?' && o.kind != opRead }
 
-type world struct {
+type model struct {
 	accs    [3]acceptor
 	procs   []process
 	net     []message
 	history []op
-	done    letters
+	done    letterSet
 }
 
-// clone is a copy of a world, in the memory of one that is done with if there is any.
-func (x *explorer) clone(w *world) *world {
-	c := new(world)
+// clone copies w, reusing a spare model if there is one.
+func (x *explorer) clone(w *model) *model {
+	c := new(model)
 	if last := len(x.spare) - 1; last >= 0 {
 		c, x.spare = x.spare[last], x.spare[:last]
 	}
 	c.accs, c.done = w.accs, w.done
 	c.procs, c.net, c.history = append(c.procs[:0], w.procs...), append(c.net[:0], w.net...), append(c.history[:0], w.history...)
 	for i := range c.procs {
-		c.procs[i].p.Part()
+		c.procs[i].p.CloneAttempts()
 	}
 	return c
 }
 
-// key tells worlds apart, but for what two of them have in common by chance in
-// 64 bits.
-func (x *explorer) key(w *world) uint64 {
+// hashState identifies a model state, barring 64-bit hash collisions.
+func (x *explorer) hashState(w *model) uint64 {
 	b := x.buf[:0]
 	num := func(n ...uint64) {
 		for _, n := range n {
@@ -125,24 +123,24 @@ func (x *explorer) key(w *world) uint64 {
 	}
 	text := func(s string) { num(uint64(len(s))); b = append(b, s...) }
 	for _, a := range w.accs {
-		num(uint64(a.Promised), uint64(a.Accepted), uint64(a.floor), a.made)
+		num(uint64(a.Promised), uint64(a.Accepted), uint64(a.minBallot), a.cas)
 		text(a.value)
 	}
 	for i := range w.procs {
 		pr := &w.procs[i]
 		p := &pr.p
 		num(uint64(p.Phase), uint64(p.Ballot), uint64(p.Votes.Yes), uint64(p.Votes.No), uint64(p.Votes.Unknown), uint64(p.Votes.MaxPromised), uint64(p.Votes.MaxAccepted))
-		num(p.Inner()...)
-		num(uint64(len(pr.script)), uint64(pr.now), uint64(pr.letter), uint64(pr.owned), uint64(pr.tries), pr.floor)
-		num(pr.made, pr.before)
+		num(p.Fingerprint()...)
+		num(uint64(len(pr.script)), uint64(pr.current), uint64(pr.letter), uint64(pr.owned), uint64(pr.tries), pr.minCounter)
+		num(pr.cas, pr.baseCAS)
 		text(pr.value)
 		text(pr.result)
 		text(pr.base)
-		for _, v := range pr.tried {
+		for _, v := range pr.attemptResults {
 			text(v)
 		}
 		for _, o := range w.history {
-			if o.who == i && o.says() {
+			if o.process == i && o.isRelevant() {
 				num(uint64(o.letter), uint64(o.outcome), uint64(o.after))
 				text(o.result)
 			}
@@ -152,7 +150,7 @@ func (x *explorer) key(w *world) uint64 {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to), cmp.Compare(a.ballot, b.ballot), cmp.Compare(a.phase, b.phase))
 	})
 	for _, m := range w.net {
-		num(uint64(m.from+1), uint64(m.to), uint64(m.phase), uint64(m.ballot), uint64(m.next), m.made)
+		num(uint64(m.from+1), uint64(m.to), uint64(m.phase), uint64(m.ballot), uint64(m.next), m.cas)
 		text(m.value)
 	}
 	x.buf = b
@@ -162,38 +160,38 @@ func (x *explorer) key(w *world) uint64 {
 var keySeed = maphash.MakeSeed()
 
 type explorer struct {
-	t        *testing.T
-	seen     map[uint64]budgets
-	spare    []*world
-	buf      []byte
-	limits   limits
-	bug      string
-	bad      string
-	finished int
-	doubts   int
-	began    string // what there was at first
+	t         *testing.T
+	seen      map[uint64]budgets
+	spare     []*model
+	buf       []byte
+	limits    limits
+	bug       string
+	violation string
+	finished  int
+	doubts    int
+	initial   string // Initial value
 }
 
 type limits struct {
-	silent int // answers that get lost, in a run
-	giveUp int // phases in which a proposer stops waiting
-	twice  int // questions that arrive again
-	purges int // tombstones forgotten
-	tries  int // rounds of an operation before it fails
+	lostResponses int // Per execution
+	timeouts      int // Phases in which a proposer stops waiting
+	duplicates    int // Requests delivered twice
+	purges        int // Tombstones purged
+	tries         int // Rounds before an operation fails
 }
 
 // budgets is a set of limits, one bit each.
 type budgets uint64
 
-// within is the set of what may be left to spend where l is: whatever goes wrong with less
-// does with more, too.
-func (l limits) within() (all, self budgets) {
+// budgetMasks returns the set of all limits up to l, and the bit of l itself. Exploring a state
+// with l also covers every smaller limit.
+func (l limits) budgetMasks() (all, self budgets) {
 	bit := 0
-	for silent := range 2 {
-		for giveUp := range 2 {
-			for twice := range 2 {
+	for lost := range 2 {
+		for timeouts := range 2 {
+			for duplicates := range 2 {
 				for purges := range 4 {
-					if silent <= l.silent && giveUp <= l.giveUp && twice <= l.twice && purges <= l.purges {
+					if lost <= l.lostResponses && timeouts <= l.timeouts && duplicates <= l.duplicates && purges <= l.purges {
 						all, self = all|1<<bit, 1<<bit
 					}
 					bit++
@@ -210,291 +208,290 @@ const (
 )
 
 var (
-	everybody = quorum.FirstN(3)
-	ruleW     = quorum.Rule{Current: quorum.Group{Members: everybody, Required: writeQuorum}}
-	ruleP     = quorum.Rule{Current: quorum.Group{Members: everybody, Required: prepareQuorum}}
+	allAcceptors = quorum.FirstN(3)
+	writeRule    = quorum.Rule{Current: quorum.Group{Members: allAcceptors, Required: writeQuorum}}
+	prepareRule  = quorum.Rule{Current: quorum.Group{Members: allAcceptors, Required: prepareQuorum}}
 )
 
-// run explores all that can follow.
-func (x *explorer) run(w *world, l limits) {
-	if x.bad != "" {
+// run explores all states reachable from w.
+func (x *explorer) run(w *model, l limits) {
+	if x.violation != "" {
 		return
 	}
-	w.forget()
-	key := x.key(w)
-	all, self := l.within()
+	w.normalizeState()
+	key := x.hashState(w)
+	all, self := l.budgetMasks()
 	if x.seen[key]&self != 0 {
 		return
 	}
 	x.seen[key] |= all
-	if w.idle() {
-		x.finish(w)
+	if w.isIdle() {
+		x.checkHistory(w)
 		return
 	}
-	for way := range x.ways(w, l) {
-		next, l := way()
+	for step := range x.transitions(w, l) {
+		next, l := step()
 		x.run(next, l)
 		x.spare = append(x.spare, next)
 	}
 }
 
-// idle reports whether nobody has anything left to do.
-func (w *world) idle() bool {
-	return !slices.ContainsFunc(w.procs, func(pr process) bool { return pr.now != 0 || pr.script != "" })
+// isIdle reports whether all processes have finished.
+func (w *model) isIdle() bool {
+	return !slices.ContainsFunc(w.procs, func(pr process) bool { return pr.current != 0 || pr.script != "" })
 }
 
-// ways are all that can happen next.
-func (x *explorer) ways(w *world, l limits) iter.Seq[func() (*world, limits)] {
-	return func(yield func(func() (*world, limits)) bool) {
-		way := func(spend func(*limits), do func(*world)) bool {
-			return yield(func() (*world, limits) {
+// transitions yields every possible next step.
+func (x *explorer) transitions(w *model, l limits) iter.Seq[func() (*model, limits)] {
+	return func(yield func(func() (*model, limits)) bool) {
+		step := func(spend func(*limits), do func(*model)) bool {
+			return yield(func() (*model, limits) {
 				next, l := x.clone(w), l
 				spend(&l)
 				do(next)
 				return next, l
 			})
 		}
-		arrive := func(i int, answer, stays bool) func(*world) {
-			return func(w *world) {
+		arrive := func(i int, respond, duplicate bool) func(*model) {
+			return func(w *model) {
 				m := w.net[i]
-				if !stays {
+				if !duplicate {
 					w.net = slices.Delete(w.net, i, i+1)
 				}
-				x.deliver(w, m, answer)
+				x.deliverMessage(w, m, respond)
 			}
 		}
-		// What costs nothing comes first, so that most worlds are met with much left to spend.
+		// Fault-free steps come first, so most states are first reached with a large budget.
 		free := func(*limits) {}
 		for i := range w.net {
-			if !way(free, arrive(i, true, false)) {
+			if !step(free, arrive(i, true, false)) {
 				return
 			}
 		}
 		for i, pr := range w.procs {
-			if pr.now == 0 && pr.script != "" && !way(free, func(w *world) { x.start(w, i) }) {
+			if pr.current == 0 && pr.script != "" && !step(free, func(w *model) { x.startOp(w, i) }) {
 				return
 			}
 		}
 		for i := range w.accs {
-			if l.purges > 0 && x.mayPurge(w, i) && !way(func(l *limits) { l.purges-- }, func(w *world) { w.accs[i].purge() }) {
+			if l.purges > 0 && x.canPurge(w, i) && !step(func(l *limits) { l.purges-- }, func(w *model) { w.accs[i].purge() }) {
 				return
 			}
 		}
 		for i, pr := range w.procs {
-			if l.giveUp > 0 && pr.now != 0 && !way(func(l *limits) { l.giveUp-- }, func(w *world) { x.giveUp(w, i) }) {
+			if l.timeouts > 0 && pr.current != 0 && !step(func(l *limits) { l.timeouts-- }, func(w *model) { x.timeOutPhase(w, i) }) {
 				return
 			}
 		}
 		for i, m := range w.net {
-			if l.silent > 0 && w.awaits(m) && !way(func(l *limits) { l.silent-- }, arrive(i, false, false)) ||
-				l.twice > 0 && !way(func(l *limits) { l.twice-- }, arrive(i, true, true)) {
+			if l.lostResponses > 0 && w.isAwaited(m) && !step(func(l *limits) { l.lostResponses-- }, arrive(i, false, false)) ||
+				l.duplicates > 0 && !step(func(l *limits) { l.duplicates-- }, arrive(i, true, true)) {
 				return
 			}
 		}
 	}
 }
 
-// purge forgets a tombstone.
+// purge removes a tombstone.
 func (a *acceptor) purge() {
-	a.floor = max(a.floor, a.Promised)
-	a.State, a.value, a.made = register.State{}.WithMinBallot(a.floor), "", 0
+	a.minBallot = max(a.minBallot, a.Promised)
+	a.State, a.value, a.cas = register.State{}.WithMinBallot(a.minBallot), "", 0
 }
 
-// mayPurge reports whether an acceptor holds a tombstone for which all others make up
-// (docs/decisions/deletes-and-expiration.md).
-func (x *explorer) mayPurge(w *world, i int) bool {
+// canPurge reports whether acceptor i holds a tombstone that the state of the other acceptors makes
+// redundant (docs/decisions/deletes-and-expiration.md).
+func (x *explorer) canPurge(w *model, i int) bool {
 	t := &w.accs[i]
 	if t.Accepted == 0 || t.value != "" {
 		return false
 	}
 	for _, a := range w.accs {
-		level := a.Accepted >= t.Accepted || a.Accepted == 0 && a.Promised >= t.Accepted
+		caughtUp := a.Accepted >= t.Accepted || a.Accepted == 0 && a.Promised >= t.Accepted
 		switch x.bug {
 		case "purge alone":
-			level = true
+			caughtUp = true
 		case "nothing is enough":
-			level = level || a.Accepted == 0
+			caughtUp = caughtUp || a.Accepted == 0
 		}
-		if !level {
+		if !caughtUp {
 			return false
 		}
 	}
 	return true
 }
 
-// forget takes out of a world what can do nothing any more, and what nobody will look at
-// again: worlds that differ in that only are one.
-func (w *world) forget() {
+// normalizeState removes messages and fields that can no longer have an effect, so that equivalent
+// states hash equally.
+func (w *model) normalizeState() {
 	w.net = slices.DeleteFunc(w.net, func(m message) bool {
 		a := &w.accs[m.to]
-		if w.awaits(m) {
+		if w.isAwaited(m) {
 			return false
 		}
 		return m.phase == register.Confirming || m.ballot < a.Promised || m.ballot == a.Promised && m.phase == register.Preparing || m.ballot == a.Accepted
 	})
 	for i := range w.net {
-		if m := &w.net[i]; !w.awaits(*m) {
-			m.from, m.poll = nobody, 0
+		if m := &w.net[i]; !w.isAwaited(*m) {
+			m.from, m.phaseSeq = noSender, 0
 		}
 	}
 	for i := range w.procs {
-		w.procs[i].forget()
+		w.procs[i].normalizeState()
 	}
 }
 
-func (pr *process) forget() {
+func (pr *process) normalizeState() {
 	p := &pr.p
 	switch {
-	case pr.now == 0 && pr.script == "":
+	case pr.current == 0 && pr.script == "":
 		*pr = process{p: register.Proposer{Seat: p.Seat, Lineage: p.Lineage}}
 		return
-	case pr.now == 0:
-		*pr = process{p: register.Proposer{Seat: p.Seat, Lineage: p.Lineage}, script: pr.script, letter: pr.letter, owned: pr.owned, floor: pr.floor}
+	case pr.current == 0:
+		*pr = process{p: register.Proposer{Seat: p.Seat, Lineage: p.Lineage}, script: pr.script, letter: pr.letter, owned: pr.owned, minCounter: pr.minCounter}
 		return
 	case p.Phase != register.Accepting:
-		pr.value, pr.made, pr.result, p.BaseCAS, p.CAS = "", 0, "", 0, 0
+		pr.value, pr.cas, pr.result, p.BaseCAS, p.CAS = "", 0, "", 0, 0
 	}
 	if p.Phase != register.Confirming {
 		pr.owned = 0
 		if p.Phase == register.Accepting || p.Votes.Yes == 0 {
-			pr.base, pr.before = "", 0
+			pr.base, pr.baseCAS = "", 0
 		}
 	}
 	p.Votes.Holder = 0
 }
 
-// nobody waits for the answer to a message.
-const nobody = -1
+// noSender marks a message whose response no process waits for.
+const noSender = -1
 
-// awaits reports whether somebody waits for the answer to a question.
-func (w *world) awaits(m message) bool {
-	if m.from == nobody {
+// isAwaited reports whether the sender of m still waits for its response.
+func (w *model) isAwaited(m message) bool {
+	if m.from == noSender {
 		return false
 	}
 	pr := &w.procs[m.from]
-	return pr.now != 0 && pr.poll == m.poll && !pr.p.Votes.Responded().Has(m.to)
+	return pr.current != 0 && pr.phaseSeq == m.phaseSeq && !pr.p.Votes.Responded().Has(m.to)
 }
 
-// deliver lets a question arrive, and its answer too if that is wanted.
-func (x *explorer) deliver(w *world, m message, answer bool) {
+// deliverMessage delivers a request and, if respond is set, its response.
+func (x *explorer) deliverMessage(w *model, m message, respond bool) {
 	a := &w.accs[m.to]
-	was, found, made, ok := a.State, a.value, a.made, true
+	prev, found, cas, ok := a.State, a.value, a.cas, true
 	switch m.phase {
 	case register.Confirming:
 	case register.Preparing:
 		a.State, ok = a.Prepare(m.ballot)
 	case register.Accepting:
-		if a.State, ok = a.Accept(m.ballot, m.next); ok && a.State != was {
-			a.value, a.made = m.value, m.made
+		if a.State, ok = a.Accept(m.ballot, m.next); ok && a.State != prev {
+			a.value, a.cas = m.value, m.cas
 		}
 	}
-	if answer && w.awaits(m) {
-		x.answer(w, m, was, found, made, ok)
+	if respond && w.isAwaited(m) {
+		x.recordResponse(w, m, prev, found, cas, ok)
 	}
 }
 
-// start begins the next operation of a process, at the replica beside it.
-func (x *explorer) start(w *world, i int) {
+// startOp starts the next operation of process i from its local acceptor's state.
+func (x *explorer) startOp(w *model, i int) {
 	pr := &w.procs[i]
-	pr.now, pr.script, pr.tries = act(pr.script[0]), pr.script[1:], 0
+	pr.current, pr.script, pr.tries = opKind(pr.script[0]), pr.script[1:], 0
 	pr.letter++
-	w.history = append(w.history, op{who: i, kind: pr.now, letter: pr.letter, after: w.done, outcome: '?'})
+	w.history = append(w.history, op{process: i, kind: pr.current, letter: pr.letter, after: w.done, outcome: '?'})
 	local := &w.accs[i]
-	pr.p.MinCounter = pr.floor
+	pr.p.MinCounter = pr.minCounter
 	pr.p.StartRound(local.State)
-	pr.base, pr.before, pr.tried = local.value, local.made, nil
-	sure := pr.owned != 0 && pr.owned == local.Accepted && local.Promised == pr.owned.Heir()
+	pr.base, pr.baseCAS, pr.attemptResults = local.value, local.cas, nil
+	ownsKey := pr.owned != 0 && pr.owned == local.Accepted && local.Promised == pr.owned.Heir()
 	if x.bug == "own everything" {
-		sure = local.Promised.Seat() == pr.p.Seat
+		ownsKey = local.Promised.Seat() == pr.p.Seat
 	}
 	switch {
-	case pr.now == reads:
+	case pr.current == opRead:
 		pr.p.Confirm()
-	case pr.now == sets:
+	case pr.current == opSet:
 		pr.p.ProposeBlind()
-		x.apply(pr)
-	case pr.now == deletes && local.Accepted == 0: // is it not there indeed?
+		x.applyOp(pr)
+	case pr.current == opDelete && local.Accepted == 0: // Check that the key is really absent
 		pr.p.Prepare()
-	case sure:
+	case ownsKey:
 		pr.p.ProposeAtNextBallot(pr.owned)
-		x.apply(pr)
+		x.applyOp(pr)
 	default:
 		pr.p.Prepare()
 	}
-	x.ask(w, i)
+	x.sendRequests(w, i)
 }
 
-func (x *explorer) ask(w *world, i int) {
+func (x *explorer) sendRequests(w *model, i int) {
 	pr := &w.procs[i]
-	pr.poll++
-	pr.asked = everybody
+	pr.phaseSeq++
+	pr.sent = allAcceptors
 	for to := range w.accs {
 		w.net = append(w.net, message{
-			from: i, to: to, poll: pr.poll, phase: pr.p.Phase, ballot: pr.p.Ballot,
-			next: x.heir(&pr.p), value: pr.value, made: pr.made,
+			from: i, to: to, phaseSeq: pr.phaseSeq, phase: pr.p.Phase, ballot: pr.p.Ballot,
+			next: x.nextBallot(&pr.p), value: pr.value, cas: pr.cas,
 		})
 	}
 }
 
-func (x *explorer) heir(p *register.Proposer) unkai.Ballot {
+func (x *explorer) nextBallot(p *register.Proposer) unkai.Ballot {
 	if p.Phase != register.Accepting {
 		return 0
 	}
 	return p.Ballot.Heir()
 }
 
-// answer counts an answer.
-func (x *explorer) answer(w *world, m message, was register.State, found string, made uint64, ok bool) {
+func (x *explorer) recordResponse(w *model, m message, prev register.State, found string, cas uint64, ok bool) {
 	pr := &w.procs[m.from]
 	t := &pr.p.Votes
 	best := t.Responded() == 0
 	switch {
 	case m.phase == register.Confirming:
-		best = best || was.Accepted > t.MaxAccepted
-		t.RecordVersion(m.to, was)
+		best = best || prev.Accepted > t.MaxAccepted
+		t.RecordVersion(m.to, prev)
 	case m.phase == register.Preparing && ok:
-		best = t.Yes == 0 || was.Accepted > t.MaxAccepted
-		floor := w.accs[m.to].floor
+		best = t.Yes == 0 || prev.Accepted > t.MaxAccepted
+		minBallot := w.accs[m.to].minBallot
 		if x.bug == "nothing is a proof" {
-			floor = 0
+			minBallot = 0
 		}
-		t.RecordPromise(m.to, was, floor)
+		t.RecordPromise(m.to, prev, minBallot)
 	case ok:
 		t.RecordAccept(m.to)
 	default:
-		t.RecordReject(m.to, was.Promised)
+		t.RecordReject(m.to, prev.Promised)
 	}
 	ignored := m.phase == register.Preparing && x.bug == "ignore what was accepted"
 	if best && ok && m.phase != register.Accepting && !ignored {
-		pr.base, pr.before = found, made
+		pr.base, pr.baseCAS = found, cas
 	}
-	x.advance(w, m.from)
+	x.checkQuorum(w, m.from)
 }
 
-// giveUp lets a process stop waiting for answers.
-func (x *explorer) giveUp(w *world, i int) {
+// timeOutPhase makes process i stop waiting for responses.
+func (x *explorer) timeOutPhase(w *model, i int) {
 	t := &w.procs[i].p.Votes
 	for to := range w.accs {
 		if !t.Responded().Has(to) {
 			t.RecordUnknown(to)
 		}
 	}
-	x.advance(w, i)
+	x.checkQuorum(w, i)
 }
 
-// apply makes the value to be proposed of the one that was found.
-func (x *explorer) apply(pr *process) {
-	pr.p.BaseCAS, pr.p.CAS, pr.made = pr.before, uint64(pr.p.Ballot), uint64(pr.p.Ballot)
-	switch pr.now {
-	case appends:
+// applyOp derives the value to propose from the base value.
+func (x *explorer) applyOp(pr *process) {
+	pr.p.BaseCAS, pr.p.CAS, pr.cas = pr.baseCAS, uint64(pr.p.Ballot), uint64(pr.p.Ballot)
+	switch pr.current {
+	case opAppend:
 		pr.value = pr.base + string(pr.letter)
-	case sets:
+	case opSet:
 		pr.value = string(pr.letter)
-	case deletes:
-		pr.value, pr.made = "", 0
+	case opDelete:
+		pr.value, pr.cas = "", 0
 	default:
-		pr.value, pr.made, pr.p.CAS = pr.base, pr.before, 0
-		if pr.now == touches && pr.base != "" {
+		pr.value, pr.cas, pr.p.CAS = pr.base, pr.baseCAS, 0
+		if pr.current == opTouch && pr.base != "" {
 			pr.value += string(pr.letter)
 		}
 		if x.bug == "a touch is another value" {
@@ -504,108 +501,108 @@ func (x *explorer) apply(pr *process) {
 	pr.result = pr.value
 }
 
-// advance does what the phase's answers allow.
-func (x *explorer) advance(w *world, i int) {
+// checkQuorum ends the phase if its responses decide it.
+func (x *explorer) checkQuorum(w *model, i int) {
 	pr := &w.procs[i]
 	p := &pr.p
-	rule := ruleW
+	rule := writeRule
 	if p.Phase == register.Preparing {
-		rule = ruleP
+		rule = prepareRule
 	}
 	if x.bug == "one too few" && p.Phase == register.Accepting {
 		rule.Current.Required--
 	}
 	switch {
 	case rule.IsMet(p.Votes.Yes):
-		x.enough(w, i)
-	case rule.IsImpossible(p.Votes.No|p.Votes.Unknown) || p.Phase == register.Confirming && p.Votes.Responded() == everybody:
-		x.never(w, i)
+		x.onQuorum(w, i)
+	case rule.IsImpossible(p.Votes.No|p.Votes.Unknown) || p.Phase == register.Confirming && p.Votes.Responded() == allAcceptors:
+		x.onQuorumFailure(w, i)
 	}
 }
 
-func (x *explorer) enough(w *world, i int) {
+func (x *explorer) onQuorum(w *model, i int) {
 	pr := &w.procs[i]
 	p := &pr.p
 	switch p.Phase {
 	case register.Confirming:
 		pr.result = pr.base
-		x.end(w, i, 'k')
+		x.finishOp(w, i, 'k')
 		return
 	case register.Accepting:
 		pr.owned = p.Ballot
-		x.end(w, i, 'k')
+		x.finishOp(w, i, 'k')
 		return
 	}
-	unique := pr.before
+	unique := pr.baseCAS
 	if x.bug == "ballots alone" {
 		unique = 0
 	}
-	fate, attempt := p.Outcome(unique)
-	if fate == register.OutcomeUnknown && x.bug != "ballots alone" && x.bug != "no memory" {
-		fate, attempt = x.trace(w, p)
+	outcome, attempt := p.Outcome(unique)
+	if outcome == register.OutcomeUnknown && x.bug != "ballots alone" && x.bug != "no memory" {
+		outcome, attempt = x.traceLineage(w, p)
 	}
-	switch fate {
+	switch outcome {
 	case register.OutcomeUnknown:
-		if p.Votes.Responded() != everybody {
-			return // who has not answered may know
+		if p.Votes.Responded() != allAcceptors {
+			return // The remaining acceptor may resolve the doubt
 		}
 		if x.bug != "try again" {
-			x.end(w, i, '?')
+			x.finishOp(w, i, '?')
 			return
 		}
 		fallthrough
 	case register.OutcomeNotAccepted, register.OutcomeNotChosen:
 		p.Propose()
-		x.apply(pr)
+		x.applyOp(pr)
 	case register.OutcomeSurvived:
-		pr.value, pr.made, pr.result = pr.base, pr.before, pr.tried[attempt]
+		pr.value, pr.cas, pr.result = pr.base, pr.baseCAS, pr.attemptResults[attempt]
 		if x.bug == "the last attempt's answer" {
-			pr.result = pr.tried[len(pr.tried)-1]
+			pr.result = pr.attemptResults[len(pr.attemptResults)-1]
 		}
 		p.Repropose(attempt)
 	}
-	x.ask(w, i)
+	x.sendRequests(w, i)
 }
 
-// trace asks one proposer after the other where the highest value comes from.
-func (x *explorer) trace(w *world, p *register.Proposer) (register.Outcome, int) {
-	for of := p.Votes.MaxAccepted; of.Seat() != 0; {
-		l := w.procs[of.Seat()-1].p.Lineage
+// traceLineage follows the lineage of the highest value from proposer to proposer.
+func (x *explorer) traceLineage(w *model, p *register.Proposer) (register.Outcome, int) {
+	for ballot := p.Votes.MaxAccepted; ballot.Seat() != 0; {
+		l := w.procs[ballot.Seat()-1].p.Lineage
 		if x.bug == "any lineage" {
-			l.Since = min(l.Since, of)
+			l.Since = min(l.Since, ballot)
 		}
-		if fate, attempt := p.TraceLineage(of, l); fate != register.OutcomeUnknown || !l.Contains(of) || l.Base >= of {
-			return fate, attempt
+		if outcome, attempt := p.TraceLineage(ballot, l); outcome != register.OutcomeUnknown || !l.Contains(ballot) || l.Base >= ballot {
+			return outcome, attempt
 		}
-		of = l.Base
+		ballot = l.Base
 	}
 	return register.OutcomeUnknown, 0
 }
 
-func (x *explorer) never(w *world, i int) {
+func (x *explorer) onQuorumFailure(w *model, i int) {
 	pr := &w.procs[i]
 	p := &pr.p
-	p.AbortPhase(pr.asked, true)
-	for len(pr.tried) < p.Attempts() {
-		pr.tried = append(pr.tried[:len(pr.tried):len(pr.tried)], pr.result)
+	p.AbortPhase(pr.sent, true)
+	for len(pr.attemptResults) < p.Attempts() {
+		pr.attemptResults = append(pr.attemptResults[:len(pr.attemptResults):len(pr.attemptResults)], pr.result)
 	}
 	if x.bug == "certain too early" && p.Phase == register.Accepting && p.Votes.Yes == 0 {
-		x.end(w, i, 'f')
+		x.finishOp(w, i, 'f')
 		return
 	}
 	if pr.tries++; pr.tries > x.limits.tries {
-		if p.IsInDoubt() && pr.now != reads {
-			x.end(w, i, '?')
+		if p.IsInDoubt() && pr.current != opRead {
+			x.finishOp(w, i, '?')
 		} else {
-			x.end(w, i, 'f')
+			x.finishOp(w, i, 'f')
 		}
 		return
 	}
 	p.Prepare()
-	x.ask(w, i)
+	x.sendRequests(w, i)
 }
 
-func (x *explorer) end(w *world, i int, outcome byte) {
+func (x *explorer) finishOp(w *model, i int, outcome byte) {
 	pr := &w.procs[i]
 	if outcome != 'k' {
 		pr.owned = 0
@@ -613,32 +610,32 @@ func (x *explorer) end(w *world, i int, outcome byte) {
 	if outcome == '?' {
 		x.doubts++
 	}
-	pr.floor = max(pr.floor, pr.p.Ballot.Counter())
+	pr.minCounter = max(pr.minCounter, pr.p.Ballot.Counter())
 	o := &w.history[slices.IndexFunc(w.history, func(o op) bool { return o.letter == pr.letter })]
 	if o.outcome = outcome; outcome == 'k' {
 		o.result, w.done = pr.result, w.done.with(pr.letter)
 	}
-	pr.now = 0
+	pr.current = 0
 	if x.bug == "forget a promise" {
 		a := &w.accs[i]
 		a.Promised = a.Accepted
 	}
 }
 
-// finish judges a history when nothing can happen any more.
-func (x *explorer) finish(w *world) {
+// checkHistory checks the history of a finished execution.
+func (x *explorer) checkHistory(w *model) {
 	x.finished++
-	if !linearizable(x.began, w.history) {
-		x.bad = describe(w.history)
+	if !isLinearizable(x.initial, w.history) {
+		x.violation = formatHistory(w.history)
 	}
 }
 
-func describe(history []op) string {
+func formatHistory(history []op) string {
 	var b strings.Builder
 	for _, o := range history {
 		fmt.Fprintf(&b, "%c (%c) %c %q", o.letter, o.kind, o.outcome, o.result)
 		for _, before := range history {
-			if o.after&letters(0).with(before.letter) != 0 {
+			if o.after&letterSet(0).with(before.letter) != 0 {
 				fmt.Fprintf(&b, " after %c", before.letter)
 			}
 		}
@@ -647,35 +644,35 @@ func describe(history []op) string {
 	return b.String()
 }
 
-// linearizable tries every order of the operations.
-func linearizable(value string, left []op) bool {
-	var must letters
-	for _, o := range left {
+// isLinearizable tries every order of the operations.
+func isLinearizable(value string, remaining []op) bool {
+	var required letterSet
+	for _, o := range remaining {
 		if o.outcome == 'k' {
-			must = must.with(o.letter)
+			required = required.with(o.letter)
 		}
 	}
-	if must == 0 {
+	if required == 0 {
 		return true
 	}
-	for i, o := range left {
-		if o.after&must != 0 || !o.says() {
+	for i, o := range remaining {
+		if o.after&required != 0 || !o.isRelevant() {
 			continue
 		}
 		after := value
 		switch o.kind {
-		case appends:
+		case opAppend:
 			after += string(o.letter)
-		case sets:
+		case opSet:
 			after = string(o.letter)
-		case deletes:
+		case opDelete:
 			after = ""
-		case touches:
+		case opTouch:
 			if value != "" {
 				after += string(o.letter)
 			}
 		}
-		if (o.outcome != 'k' || o.result == after) && linearizable(after, slices.Delete(slices.Clone(left), i, i+1)) {
+		if (o.outcome != 'k' || o.result == after) && isLinearizable(after, slices.Delete(slices.Clone(remaining), i, i+1)) {
 			return true
 		}
 	}
@@ -685,7 +682,7 @@ func linearizable(value string, left []op) bool {
 func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {
 	t.Helper()
 	x := &explorer{t: t, seen: map[uint64]budgets{}, limits: l, bug: bug}
-	w := &world{}
+	w := &model{}
 	for i, s := range scripts {
 		w.procs = append(w.procs, process{p: register.Proposer{Seat: unkai.Seat(i + 1)}, script: s, letter: byte('A' + 10*i)})
 	}
@@ -693,51 +690,50 @@ func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {
 	return x
 }
 
-// rest skips what takes long where it would say nothing more: nothing here is concurrent, so the
-// race detector need not see it.
-func rest(t *testing.T) {
+// skipIfShort skips a slow test with -short. These tests have no concurrency, so they need not run
+// under the race detector.
+func skipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("takes a while; runs without -short")
+		t.Skip("slow; skipped with -short")
 	}
 }
 
-var exhaustive = flag.Bool("exhaustive", false, "also explore what takes minutes")
+var exhaustive = flag.Bool("exhaustive", false, "also explore the configurations that take minutes")
 
-func TestEveryInterleaving(t *testing.T) {
-	rest(t)
+func TestEveryInterleavingIsLinearizable(t *testing.T) {
+	skipIfShort(t)
 	for _, c := range []struct {
 		scripts []string
 		limits  limits
 		skip    bool
 	}{
-		{[]string{"a", "a"}, limits{silent: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
-		{[]string{"s", "a"}, limits{giveUp: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
-		{[]string{"s", "r"}, limits{silent: 1, giveUp: 1, twice: 1, tries: 1}, false},
-		{[]string{"a", "r"}, limits{silent: 1, giveUp: 1, tries: 1}, false},
-		{[]string{"a", "d"}, limits{giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
-		{[]string{"a", "da"}, limits{giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
-		{[]string{"a", "rd"}, limits{silent: 1, giveUp: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "a"}, limits{lostResponses: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
+		{[]string{"s", "a"}, limits{timeouts: 1, tries: 1}, !testenv.IsFull() && !*exhaustive},
+		{[]string{"s", "r"}, limits{lostResponses: 1, timeouts: 1, duplicates: 1, tries: 1}, false},
+		{[]string{"a", "r"}, limits{lostResponses: 1, timeouts: 1, tries: 1}, false},
+		{[]string{"a", "d"}, limits{timeouts: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "da"}, limits{timeouts: 1, purges: 3, tries: 1}, !*exhaustive},
+		{[]string{"a", "rd"}, limits{lostResponses: 1, timeouts: 1, purges: 3, tries: 1}, !*exhaustive},
 		{[]string{"a", "a"}, limits{tries: 2}, !*exhaustive},
 		{[]string{"aa", "a"}, limits{tries: 1}, !*exhaustive},
-		{[]string{"a", "a"}, limits{silent: 1, giveUp: 1, twice: 1, tries: 1}, !*exhaustive},
-		{[]string{"s", "ar"}, limits{silent: 1, giveUp: 1, tries: 1}, !*exhaustive},
+		{[]string{"a", "a"}, limits{lostResponses: 1, timeouts: 1, duplicates: 1, tries: 1}, !*exhaustive},
+		{[]string{"s", "ar"}, limits{lostResponses: 1, timeouts: 1, tries: 1}, !*exhaustive},
 	} {
 		if c.skip {
 			continue
 		}
 		x := explore(t, "", c.limits, c.scripts...)
 		t.Logf("%v %+v: %d states, %d ends, %d doubts", c.scripts, c.limits, len(x.seen), x.finished, x.doubts)
-		if x.bad != "" {
-			t.Fatalf("%v: %s", c.scripts, x.bad)
+		if x.violation != "" {
+			t.Fatalf("%v: %s", c.scripts, x.violation)
 		}
 	}
 }
 
-// The explorer finds each of these mistakes.
 func TestPlantedBugsAreFound(t *testing.T) {
-	rest(t)
-	some := limits{silent: 1, giveUp: 1, tries: 1}
+	skipIfShort(t)
+	some := limits{lostResponses: 1, timeouts: 1, tries: 1}
 	for _, c := range []struct {
 		bug     string
 		limits  limits
@@ -752,66 +748,66 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	} {
 		t.Run(c.bug, func(t *testing.T) {
 			x := explore(t, c.bug, c.limits, c.scripts...)
-			if x.bad == "" {
+			if x.violation == "" {
 				t.Errorf("not found in %d states", len(x.seen))
 			} else {
-				t.Logf("after %d states: %s", len(x.seen), x.bad)
+				t.Logf("after %d states: %s", len(x.seen), x.violation)
 			}
 		})
 	}
 }
 
-// From here on, too, nothing can go wrong, unless with a mistake about purging.
-func TestPurging(t *testing.T) {
-	rest(t)
-	for bug, at := range map[string]func(*explorer) *world{
-		"purge alone": func(*explorer) *world { // one has missed the delete
-			w := deleted()
+// Each starting state is safe with the correct purge rules and unsafe with a planted bug.
+func TestTombstonePurgeIsSafe(t *testing.T) {
+	skipIfShort(t)
+	for bug, setup := range map[string]func(*explorer) *model{
+		"purge alone": func(*explorer) *model { // One acceptor missed the delete
+			w := modelAfterDelete()
 			w.accs[2].State, w.accs[2].value = register.State{Promised: 5 << 20, Accepted: 5 << 20}, "X"
 			return w
 		},
-		"nothing is enough": func(*explorer) *world { // one gets late what was deleted
-			w := deleted()
-			w.procs = append(w.procs, process{poll: 1})
+		"nothing is enough": func(*explorer) *model { // One acceptor receives the deleted value late
+			w := modelAfterDelete()
+			w.procs = append(w.procs, process{phaseSeq: 1})
 			w.net = []message{{from: 1, to: 2, phase: register.Accepting, ballot: 5 << 20, value: "X"}}
 			return w
 		},
-		"nothing is a proof": func(x *explorer) *world { // one does not know that it was chosen
-			w := &world{procs: []process{
+		"nothing is a proof": func(x *explorer) *model { // A proposer does not know that its value was chosen
+			w := &model{procs: []process{
 				{p: register.Proposer{Seat: 1}, script: "a", letter: 'A'},
 				{p: register.Proposer{Seat: 2}, script: "dr", letter: 'K'},
 			}}
-			x.start(w, 0)
-			for _, answer := range []bool{true, false} { // promises, and then accepts that are not answered
+			x.startOp(w, 0)
+			for _, respond := range []bool{true, false} { // Deliver the prepares, then the accepts without responses
 				for _, m := range w.net {
-					x.deliver(w, m, answer)
+					x.deliverMessage(w, m, respond)
 				}
-				w.net = slices.DeleteFunc(w.net, func(m message) bool { return m.poll < w.procs[0].poll || !answer })
+				w.net = slices.DeleteFunc(w.net, func(m message) bool { return m.phaseSeq < w.procs[0].phaseSeq || !respond })
 			}
-			x.giveUp(w, 0)
-			w.history, w.done = append(w.history, op{who: 1, kind: reads, letter: 'R', result: "B", outcome: 'k'}), w.done.with('R')
+			x.timeOutPhase(w, 0)
+			w.history, w.done = append(w.history, op{process: 1, kind: opRead, letter: 'R', result: "B", outcome: 'k'}), w.done.with('R')
 			return w
 		},
 	} {
 		for _, planted := range []string{"", bug} {
 			if planted == "" && bug == "nothing is a proof" && !*exhaustive {
-				continue // that takes half a minute
+				continue // Takes half a minute
 			}
 			l := limits{purges: 3, tries: 2}
 			x := &explorer{t: t, seen: map[uint64]budgets{}, limits: l, bug: planted}
-			x.run(at(x), l)
-			t.Logf("%q: %d states, %d ends: %s", planted, len(x.seen), x.finished, x.bad)
-			if (x.bad != "") != (planted != "") || x.finished == 0 && planted == "" {
-				t.Errorf("with mistake %q: %q", planted, x.bad)
+			x.run(setup(x), l)
+			t.Logf("%q: %d states, %d ends: %s", planted, len(x.seen), x.finished, x.violation)
+			if (x.violation != "") != (planted != "") || x.finished == 0 && planted == "" {
+				t.Errorf("with planted bug %q: %q", planted, x.violation)
 			}
 		}
 	}
 }
 
-// deleted is a world in which two acceptors hold a tombstone and the third nothing,
-// and somebody is about to read.
-func deleted() *world {
-	w := &world{procs: []process{{p: register.Proposer{Seat: 1}, script: "r", letter: 'A'}}}
+// modelAfterDelete returns a model in which two acceptors hold a tombstone, the third holds
+// nothing, and a process is about to read.
+func modelAfterDelete() *model {
+	w := &model{procs: []process{{p: register.Proposer{Seat: 1}, script: "r", letter: 'A'}}}
 	for i := range 2 {
 		w.accs[i].State = register.State{Promised: 6 << 20, Accepted: 6 << 20}
 	}

@@ -2,21 +2,21 @@ package register
 
 import "slices"
 
-// Part gives a copy of a proposer memory of its own.
-func (p *Proposer) Part() { p.tried = slices.Clone(p.tried) }
+// CloneAttempts stops a copied Proposer from sharing memory with the original.
+func (p *Proposer) CloneAttempts() { p.attempts = slices.Clone(p.attempts) }
 
-// Inner is what else tells proposers apart.
-func (p *Proposer) Inner() []uint64 {
-	again := uint64(0)
-	if p.again {
-		again = 1
+// Fingerprint returns the remaining state that distinguishes two proposers.
+func (p *Proposer) Fingerprint() []uint64 {
+	flags := uint64(0)
+	if p.failedAgain {
+		flags = 1
 	}
-	if p.maybe {
-		again |= 2
+	if p.maybeChosen {
+		flags |= 2
 	}
-	inner := []uint64{uint64(p.seen), uint64(p.first), p.MinCounter, uint64(p.Votes.Holder), uint64(p.held), uint64(p.Votes.Unchanged), uint64(p.Votes.FirstProposed), uint64(p.Votes.PurgedUpTo), again, uint64(p.under), p.BaseCAS, p.CAS, uint64(p.Lineage.Since), uint64(p.Lineage.Base)}
-	for _, t := range p.tried {
-		inner = append(inner, uint64(t.ballot), t.base, t.unique)
+	fields := []uint64{uint64(p.maxSeen), uint64(p.firstBallot), p.MinCounter, uint64(p.Votes.Holder), uint64(p.firstHolders), uint64(p.Votes.Unchanged), uint64(p.Votes.FirstProposed), uint64(p.Votes.PurgedUpTo), flags, uint64(p.firstEpoch), p.BaseCAS, p.CAS, uint64(p.Lineage.Since), uint64(p.Lineage.Base)}
+	for _, t := range p.attempts {
+		fields = append(fields, uint64(t.ballot), t.baseCAS, t.cas)
 	}
-	return inner
+	return fields
 }

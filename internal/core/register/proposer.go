@@ -5,297 +5,289 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// Phase is what a proposer asks the replicas for.
+// Phase identifies the request that a proposer sends to the replicas.
 type Phase uint8
 
-// The phases. A round begins with the state of one replica, and each phase may
-// be left out or repeated.
+// A round starts from the state of one replica. It may skip or repeat any phase.
 const (
-	// Confirming asks for versions: is what one replica holds chosen?
+	// Confirming reads the replicas' versions to check that a value is chosen.
 	Confirming Phase = iota
-	// Preparing asks for promises, and for what was accepted before.
+	// Preparing is Paxos phase 1: it collects promises and previously accepted values.
 	Preparing
-	// Accepting asks for a value to be accepted.
+	// Accepting is Paxos phase 2: it proposes a value.
 	Accepting
 )
 
-// Proposer is one coordinator's round at one key. The zero Proposer with a Seat
-// is ready for Begin.
+// Proposer holds the state of one coordinator's round on one key. A zero Proposer with Seat set is
+// ready for StartRound.
 //
-// Safety rests on these:
-//   - A ballot is used for one value only. The seat is the proposer's own, one
-//     proposer has one round at a key at a time, and Floor is above every
-//     counter of rounds that did not end well and of earlier lives.
-//   - A value that depends on what was there is proposed at a ballot that a
-//     prepare quorum has promised, on top of the highest value that quorum had
-//     accepted (Lamport's P2c): by a phase of promises, by the promises that came
-//     with the proposer's own last accept, or because there is one acceptor.
-//   - A value that does not depend on it (blind) needs no promise: it may be put
-//     behind any value of a lower ballot.
-//   - What was proposed and may have been accepted by somebody is not proposed
-//     again before a prepare quorum has shown what became of it (Fate), and no
-//     result that contradicts it is given before something above it is chosen.
+// Safety depends on these rules:
+//   - A ballot is used for only one value. Each proposer has its own seat and runs one round per
+//     key at a time. MinCounter covers the counters of failed rounds and of earlier process runs.
+//   - A value that depends on the previous one is proposed at a ballot that a prepare quorum has
+//     promised, and is derived from the highest value that quorum had accepted (Lamport's P2c). The
+//     promises come from phase 1 or are piggybacked on the proposer's last accept. A single
+//     acceptor needs none.
+//   - A blind write needs no promise, because it may follow any value with a lower ballot.
+//   - A failed proposal that a replica may have accepted is not retried until a prepare quorum has
+//     shown its Outcome. No result that contradicts it is returned until a value with a higher
+//     ballot is chosen.
 type Proposer struct {
 	Seat       unkai.Seat
-	MinCounter uint64 // counters of Seat up to here may have been used
-	// Epoch of the bucket under which the next phase is asked. It does not fall
-	// within a round.
+	MinCounter uint64 // Counters up to this one may already have been used with Seat
+	// Epoch is the bucket epoch for the next phase. It never decreases within a round.
 	Epoch unkai.Epoch
 
-	// CAS is the cas unique of the value that is proposed if this round has made it, and
-	// else 0; Base that of what it was made of, or 0. A unique stands for one value, and for
-	// what leaves it alone (a touch): what came of another has another one.
+	// CAS is the CAS unique of the proposed value if this round generated it, or else 0. BaseCAS is
+	// the unique of the value it was derived from, or 0. A unique identifies one value: a touch
+	// keeps it, and any other change gets a new one.
 	BaseCAS, CAS uint64
 
-	// Lineage of what is proposed. It outlives the round: the next one goes on with it.
+	// Lineage describes the proposed value. It carries over to the next round.
 	Lineage Lineage
 
 	Phase  Phase
-	Ballot unkai.Ballot // of the promises or accepts that are asked for
+	Ballot unkai.Ballot // Ballot of the current prepare or accept
 	Votes  Votes
 
-	seen unkai.Ballot // the highest promise heard of
-	// first is the lowest ballot of this round at which something may have been
-	// accepted by somebody; 0: none.
-	first unkai.Ballot
-	under unkai.Epoch // first was proposed under it
-	held  quorum.Mask // who may have accepted it
-	again bool        // something was proposed without success after it
-	maybe bool        // some of that may have been chosen, as far as it is known who has it
-	tried []attempt   // all of that, in order
+	maxSeen unkai.Ballot // Highest promise observed
+	// firstBallot is the lowest ballot of this round that a replica may have accepted, or 0 if
+	// there is none.
+	firstBallot  unkai.Ballot
+	firstEpoch   unkai.Epoch // Epoch in which firstBallot was proposed
+	firstHolders quorum.Mask // Replicas that may have accepted firstBallot
+	failedAgain  bool        // Another proposal failed after firstBallot
+	maybeChosen  bool        // A write quorum may have accepted one of the attempts
+	attempts     []attempt   // Oldest first
 }
 
-// attempt is a value that was proposed without success.
+// attempt is a failed proposal that some replica may have accepted.
 type attempt struct {
 	ballot       unkai.Ballot
-	base, unique uint64
+	baseCAS, cas uint64
 }
 
-// StartRound starts a round with what one replica holds.
+// StartRound starts a round from the state of one replica.
 func (p *Proposer) StartRound(local State) {
-	p.seen, p.Ballot, p.first, p.under, p.held, p.again, p.maybe = max(local.Promised, local.Accepted), 0, 0, 0, 0, false, false
-	p.BaseCAS, p.CAS, p.tried = 0, 0, p.tried[:0]
+	p.maxSeen, p.Ballot, p.firstBallot, p.firstEpoch, p.firstHolders, p.failedAgain, p.maybeChosen = max(local.Promised, local.Accepted), 0, 0, 0, 0, false, false
+	p.BaseCAS, p.CAS, p.attempts = 0, 0, p.attempts[:0]
 }
 
-// ObserveBallot takes notice of a ballot, so that the next ones are above it.
-func (p *Proposer) ObserveBallot(b unkai.Ballot) { p.seen = max(p.seen, b) }
+// ObserveBallot records b so that later ballots are higher.
+func (p *Proposer) ObserveBallot(b unkai.Ballot) { p.maxSeen = max(p.maxSeen, b) }
 
-// Confirm asks for versions next.
-func (p *Proposer) Confirm() { p.ask(Confirming) }
+// Confirm starts the Confirming phase.
+func (p *Proposer) Confirm() { p.startPhase(Confirming) }
 
-// Prepare asks for promises of a new ballot next.
+// Prepare starts phase 1 with a new ballot.
 func (p *Proposer) Prepare() {
-	p.ask(Preparing)
-	p.Ballot = NextBallot(p.seen, p.MinCounter, p.Seat)
-	p.seen = p.Ballot
+	p.startPhase(Preparing)
+	p.Ballot = NextBallot(p.maxSeen, p.MinCounter, p.Seat)
+	p.maxSeen = p.Ballot
 }
 
-// Propose asks for accepts next, of a new value on top of the promised base.
+// Propose starts phase 2 for a new value derived from the highest value found in phase 1.
 func (p *Proposer) Propose() {
-	p.inherit()
-	p.ask(Accepting)
+	p.updateLineage()
+	p.startPhase(Accepting)
 }
 
-// Repropose asks for accepts next, of the value at the promised base, which is that of an
-// attempt, see Fate, or has it in its line, see Trace.
+// Repropose starts phase 2 for the highest value found in phase 1. That value is the given attempt
+// (see Outcome) or is derived from it (see TraceLineage).
 func (p *Proposer) Repropose(attempt int) {
-	t := p.tried[attempt]
-	p.BaseCAS, p.CAS = t.base, t.unique
-	p.inherit()
-	p.ask(Accepting)
+	t := p.attempts[attempt]
+	p.BaseCAS, p.CAS = t.baseCAS, t.cas
+	p.updateLineage()
+	p.startPhase(Accepting)
 }
 
-// ProposeBlind asks for accepts of a value that does not depend on what was
-// there; also where there is but one acceptor.
+// ProposeBlind starts phase 2 without promises. It is for a value that does not depend on the
+// previous one, or for a key with a single acceptor.
 func (p *Proposer) ProposeBlind() {
-	p.Ballot = NextBallot(p.seen, p.MinCounter, p.Seat)
-	p.Lineage = Lineage{Since: p.Ballot, Base: p.Ballot, Epoch: p.Epoch} // what is below it nobody knows
-	p.ask(Accepting)
+	p.Ballot = NextBallot(p.maxSeen, p.MinCounter, p.Seat)
+	p.Lineage = Lineage{Since: p.Ballot, Base: p.Ballot, Epoch: p.Epoch} // The preceding value is unknown
+	p.startPhase(Accepting)
 }
 
-// ProposeAtNextBallot asks for accepts of a value on top of what this proposer had
-// chosen last at a ballot, with the promises that went with it.
+// ProposeAtNextBallot starts phase 2 for a value derived from the one that this proposer got chosen
+// at ballot last. It uses the promises piggybacked on that accept.
 func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot) {
 	p.Ballot = last.Heir()
 	if p.Lineage.Since == 0 {
 		p.Lineage = Lineage{Since: p.Ballot, Base: last, Epoch: p.Epoch}
 	}
-	p.ask(Accepting)
+	p.startPhase(Accepting)
 }
 
-func (p *Proposer) ask(phase Phase) {
-	p.Phase, p.Votes = phase, Votes{FirstProposed: p.first}
+func (p *Proposer) startPhase(phase Phase) {
+	p.Phase, p.Votes = phase, Votes{FirstProposed: p.firstBallot}
 }
 
-// AbortPhase ends a phase that can no longer be enough: what comes next has to be
-// above what was heard. Whoever was asked and has not certainly refused may
-// still do what it was asked for; enough says that so many may have that what was
-// proposed would be chosen.
-func (p *Proposer) AbortPhase(asked quorum.Mask, enough bool) {
+// AbortPhase ends a phase that can no longer reach a quorum. Later ballots are higher than any it
+// observed. Every replica in sent that has not definitely rejected the request may still execute
+// it. mayHaveQuorum reports whether those replicas are enough to choose the value.
+func (p *Proposer) AbortPhase(sent quorum.Mask, mayHaveQuorum bool) {
 	p.ObserveBallot(p.Votes.MaxPromised)
 	p.ObserveBallot(p.Ballot)
-	held := asked &^ p.Votes.No
-	if p.Phase == Accepting && held != 0 {
-		p.ObserveBallot(p.Ballot.Heir()) // whoever accepted it has promised that
+	holders := sent &^ p.Votes.No
+	if p.Phase == Accepting && holders != 0 {
+		p.ObserveBallot(p.Ballot.Heir()) // A replica that accepted it also promised the next ballot
 	}
-	p.maybe = p.maybe || p.Phase == Accepting && enough
-	if p.Phase != Accepting || held == 0 {
+	p.maybeChosen = p.maybeChosen || p.Phase == Accepting && mayHaveQuorum
+	if p.Phase != Accepting || holders == 0 {
 		return
 	}
-	p.tried = append(p.tried, attempt{p.Ballot, p.BaseCAS, p.CAS})
-	if p.first == 0 {
-		p.first, p.under, p.held = p.Ballot, p.Epoch, held
+	p.attempts = append(p.attempts, attempt{p.Ballot, p.BaseCAS, p.CAS})
+	if p.firstBallot == 0 {
+		p.firstBallot, p.firstEpoch, p.firstHolders = p.Ballot, p.Epoch, holders
 	} else {
-		p.again = true
+		p.failedAgain = true
 	}
 }
 
-// Attempts is how many values were proposed of which something may stand.
-func (p *Proposer) Attempts() int { return len(p.tried) }
+// Attempts returns the number of failed proposals that a replica may have accepted.
+func (p *Proposer) Attempts() int { return len(p.attempts) }
 
-// IsInDoubt reports whether something that this round proposed may stand.
-func (p *Proposer) IsInDoubt() bool { return p.first != 0 }
+// IsInDoubt reports whether a failed proposal of this round may still take effect.
+func (p *Proposer) IsInDoubt() bool { return p.firstBallot != 0 }
 
-// MaybeChosen reports whether so many may have accepted something of this round that it
-// was chosen by that, and seen. Else nobody has seen what is still as it was proposed.
-func (p *Proposer) MaybeChosen() bool { return p.maybe }
+// MaybeChosen reports whether a write quorum may have accepted a failed proposal of this round. If
+// not, no reader has seen a value that still has its original ballot.
+func (p *Proposer) MaybeChosen() bool { return p.maybeChosen }
 
-// Outcome is what became of what a round has proposed without success.
+// Outcome is the result of a round's failed proposals.
 type Outcome uint8
 
-// The fates.
+// The possible outcomes.
 const (
-	// OutcomeNotAccepted: no replica accepted anything.
+	// OutcomeNotAccepted means that no replica accepted a proposal.
 	OutcomeNotAccepted Outcome = iota
-	// OutcomeNotChosen: nothing was chosen, and will not be once this round has a value
-	// chosen at the promised ballot, be it the one that stands.
+	// OutcomeNotChosen means that no proposal was chosen. None can be once this round gets any
+	// value chosen at the promised ballot.
 	OutcomeNotChosen
-	// OutcomeSurvived: a value that was proposed is the highest; it must be proposed again.
+	// OutcomeSurvived means that a proposal is the highest value and must be proposed again.
 	OutcomeSurvived
-	// OutcomeUnknown: something was accepted that may rest on what was proposed, or be in its
-	// place; or it may have been forgotten since.
+	// OutcomeUnknown means that a later value may be derived from a proposal or may have replaced
+	// it, or that the proposal may have been purged.
 	OutcomeUnknown
 )
 
-// Outcome tells it from a prepare quorum's promises, the highest value of which has that cas
-// unique; and of what stands which attempt it was, from 0 on.
+// Outcome determines the outcome from the promises of a prepare quorum. cas is the CAS unique of
+// the highest value found. With OutcomeSurvived, the second result is the index of the attempt.
 //
-// Where ballots do not tell it, uniques may. Every value but the first was made of another:
-// those it came of are its line. What has the unique of an attempt is that, which another
-// proposer has found and had accepted. What has a unique that was there before an attempt
-// has not that attempt in its line, or it had a later unique; and what is not in the line
-// of the highest value was not chosen, and is not once something of that line is.
-func (p *Proposer) Outcome(unique uint64) (Outcome, int) {
-	fate, last := p.fate(), len(p.tried)-1
-	for i := range p.tried {
-		if p.tried[i].ballot == p.Votes.MaxAccepted {
+// CAS uniques can decide cases that ballots cannot. A value with an attempt's unique is that
+// attempt, re-proposed by another proposer. A value with a unique that predates an attempt is not
+// derived from that attempt, or it would have a later unique. An attempt that is not an ancestor of
+// the highest value was not chosen, and cannot be once that value or a descendant is chosen.
+func (p *Proposer) Outcome(cas uint64) (Outcome, int) {
+	outcome, last := p.outcomeFromBallots(), len(p.attempts)-1
+	for i := range p.attempts {
+		if p.attempts[i].ballot == p.Votes.MaxAccepted {
 			return OutcomeSurvived, i
 		}
 	}
-	if fate != OutcomeUnknown || unique == 0 {
-		return fate, last
+	if outcome != OutcomeUnknown || cas == 0 {
+		return outcome, last
 	}
-	marked, older := true, false
+	allHaveCAS, isBase := true, false
 	for i := last; i >= 0; i-- {
-		if p.tried[i].unique == unique {
+		if p.attempts[i].cas == cas {
 			return OutcomeSurvived, i
 		}
-		marked = marked && p.tried[i].unique != 0
-		older = older || p.tried[i].base == unique
+		allHaveCAS = allHaveCAS && p.attempts[i].cas != 0
+		isBase = isBase || p.attempts[i].baseCAS == cas
 	}
-	if marked && older {
+	if allHaveCAS && isBase {
 		return OutcomeNotChosen, last
 	}
 	return OutcomeUnknown, last
 }
 
-// fate is what ballots tell.
+// outcomeFromBallots determines the outcome from ballots and epochs alone.
 //
-// What was chosen comes after what was proposed, or is that, until it is forgotten; and
-// every prepare quorum finds it, or the floor up to which it was forgotten, under later
-// epochs too (docs/decisions/bucket-migration.md). So who finds only what was accepted before it, under
-// no later epoch, knows that nothing of it was chosen. Under a later epoch a lower ballot
-// may stand in its place.
-func (p *Proposer) fate() Outcome {
-	best := p.Votes.MaxAccepted
+// If a proposal was chosen, every prepare quorum finds it, a later value, or a minimum ballot left
+// by its purge. This also holds in later epochs (docs/decisions/bucket-migration.md). So if the
+// quorum holds only lower ballots from no later epoch, the proposal was not chosen. A lower ballot
+// from a later epoch may have replaced it.
+func (p *Proposer) outcomeFromBallots() Outcome {
+	highest := p.Votes.MaxAccepted
 	switch {
-	case p.first == 0:
+	case p.firstBallot == 0:
 		return OutcomeNotAccepted
-	case best < p.first && p.Votes.PurgedUpTo < p.first && p.Votes.Epoch <= p.under:
+	case highest < p.firstBallot && p.Votes.PurgedUpTo < p.firstBallot && p.Votes.Epoch <= p.firstEpoch:
 		return OutcomeNotChosen
-	case best < p.first:
+	case highest < p.firstBallot:
 		return OutcomeUnknown
-	case !p.again && p.Epoch == p.under && p.held&^p.Votes.Unchanged == 0:
-		// Whoever may hold it has promised nobody anything since, but this round
-		// now: so nobody has seen it.
+	case !p.failedAgain && p.Epoch == p.firstEpoch && p.firstHolders&^p.Votes.Unchanged == 0:
+		// No replica that may hold the proposal has promised a ballot to another proposer since, so
+		// no other proposer has seen it.
 		return OutcomeNotChosen
 	}
 	return OutcomeUnknown
 }
 
-// Votes is who has answered what in one phase. Members are numbered as in the
-// rule that decides when it is enough.
+// Votes records the responses of one phase. Members are numbered as in the phase's quorum.Rule.
 type Votes struct {
-	Yes         quorum.Mask // promised or accepted; while confirming: hold Best
-	No          quorum.Mask // certainly did not
-	Unknown     quorum.Mask // may have
+	Yes         quorum.Mask // Promised or accepted; when confirming, hold MaxAccepted
+	No          quorum.Mask // Definitely did not
+	Unknown     quorum.Mask // May have promised or accepted
 	MaxPromised unkai.Ballot
-	// MaxAccepted is the ballot of the last thing accepted by those who have answered
-	// (State.After), Epoch when that was, and At the first who holds it.
+	// MaxAccepted and Epoch identify the newest version in the responses (see State.IsNewerThan).
+	// Holder is the first member that reported it.
 	MaxAccepted unkai.Ballot
 	Epoch       unkai.Epoch
 	Holder      int
-	// FirstProposed is what the round proposed before, 0: nothing; Still are those whose
-	// state was just what accepting that had left.
+	// FirstProposed is the ballot of the round's first failed proposal, or 0. Unchanged holds the
+	// members whose state has not changed since they accepted it.
 	FirstProposed unkai.Ballot
 	Unchanged     quorum.Mask
-	// PurgedUpTo is the ballot up to which somebody who holds nothing may have purged it.
+	// PurgedUpTo is the highest ballot that a member without a record may have purged.
 	PurgedUpTo unkai.Ballot
 }
 
-// RecordVersion counts what member i holds, as an answer to Confirming.
-func (t *Votes) RecordVersion(i int, s State) {
+// RecordVersion records member i's response in the Confirming phase.
+func (v *Votes) RecordVersion(i int, s State) {
 	switch {
-	case s.IsNewerThan(t.Epoch, t.MaxAccepted) || t.Yes == 0 && t.No == 0:
-		t.No |= t.Yes
-		t.MaxAccepted, t.Epoch, t.Holder, t.Yes = s.Accepted, s.Epoch, i, quorum.Mask(0).With(i)
-	case s.Accepted == t.MaxAccepted:
-		t.Yes = t.Yes.With(i)
+	case s.IsNewerThan(v.Epoch, v.MaxAccepted) || v.Yes == 0 && v.No == 0:
+		v.No |= v.Yes
+		v.MaxAccepted, v.Epoch, v.Holder, v.Yes = s.Accepted, s.Epoch, i, quorum.Mask(0).With(i)
+	case s.Accepted == v.MaxAccepted:
+		v.Yes = v.Yes.With(i)
 	default:
-		t.No = t.No.With(i)
+		v.No = v.No.With(i)
 	}
-	t.MaxPromised = max(t.MaxPromised, s.Promised)
+	v.MaxPromised = max(v.MaxPromised, s.Promised)
 }
 
-// RecordPromise counts a promise of member i, which was in that state before, and whose
-// bucket has forgotten things up to a floor.
-func (t *Votes) RecordPromise(i int, was State, floor unkai.Ballot) {
-	if was.Accepted == 0 {
-		t.PurgedUpTo = max(t.PurgedUpTo, floor)
+// RecordPromise records a promise from member i. prev is the member's state before the promise, and
+// minBallot is the ballot up to which its bucket has purged records.
+func (v *Votes) RecordPromise(i int, prev State, minBallot unkai.Ballot) {
+	if prev.Accepted == 0 {
+		v.PurgedUpTo = max(v.PurgedUpTo, minBallot)
 	}
-	if t.Yes == 0 || was.IsNewerThan(t.Epoch, t.MaxAccepted) {
-		t.MaxAccepted, t.Epoch, t.Holder = was.Accepted, was.Epoch, i
+	if v.Yes == 0 || prev.IsNewerThan(v.Epoch, v.MaxAccepted) {
+		v.MaxAccepted, v.Epoch, v.Holder = prev.Accepted, prev.Epoch, i
 	}
-	if was.Accepted == t.FirstProposed && was.Promised == t.FirstProposed.Heir() {
-		t.Unchanged = t.Unchanged.With(i)
+	if prev.Accepted == v.FirstProposed && prev.Promised == v.FirstProposed.Heir() {
+		v.Unchanged = v.Unchanged.With(i)
 	}
-	t.Yes = t.Yes.With(i)
+	v.Yes = v.Yes.With(i)
 }
 
-// RecordAccept counts that member i has accepted.
-func (t *Votes) RecordAccept(i int) { t.Yes = t.Yes.With(i) }
+// RecordAccept records that member i accepted the value.
+func (v *Votes) RecordAccept(i int) { v.Yes = v.Yes.With(i) }
 
-// RecordReject counts that member i did not, because it has promised more.
-func (t *Votes) RecordReject(i int, promised unkai.Ballot) {
-	t.No = t.No.With(i)
-	t.MaxPromised = max(t.MaxPromised, promised)
+// RecordReject records that member i rejected the request because it promised a higher ballot.
+func (v *Votes) RecordReject(i int, promised unkai.Ballot) {
+	v.No = v.No.With(i)
+	v.MaxPromised = max(v.MaxPromised, promised)
 }
 
-// RecordFailure counts that member i certainly did not.
-func (t *Votes) RecordFailure(i int) { t.No = t.No.With(i) }
+// RecordFailure records that member i definitely did not execute the request.
+func (v *Votes) RecordFailure(i int) { v.No = v.No.With(i) }
 
-// RecordUnknown counts that member i may have, or not.
-func (t *Votes) RecordUnknown(i int) { t.Unknown = t.Unknown.With(i) }
+// RecordUnknown records that member i may or may not have executed the request.
+func (v *Votes) RecordUnknown(i int) { v.Unknown = v.Unknown.With(i) }
 
-// Responded are all of whom something is known.
-func (t *Votes) Responded() quorum.Mask { return t.Yes | t.No | t.Unknown }
+// Responded returns the members that have a recorded response.
+func (v *Votes) Responded() quorum.Mask { return v.Yes | v.No | v.Unknown }

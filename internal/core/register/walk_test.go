@@ -11,38 +11,38 @@ import (
 	"unkai/internal/core/register"
 )
 
-// walk goes one way of all, to its end.
-func (x *explorer) walk(w *world, l limits, r *rand.Rand) {
-	for x.bad == "" {
-		w.forget()
-		ways := slices.Collect(x.ways(w, l))
-		if len(ways) == 0 {
-			x.finish(w)
+// walk follows one random execution to its end.
+func (x *explorer) walk(w *model, l limits, r *rand.Rand) {
+	for x.violation == "" {
+		w.normalizeState()
+		steps := slices.Collect(x.transitions(w, l))
+		if len(steps) == 0 {
+			x.checkHistory(w)
 			return
 		}
-		w, l = ways[r.IntN(len(ways))]()
+		w, l = steps[r.IntN(len(steps))]()
 	}
 }
 
-var walks = flag.Int("walks", 2_000, "how many random ways to go, of each kind")
+var walks = flag.Int("walks", 2_000, "number of random walks per configuration")
 
-// wander goes random ways with more attempts than can be explored, and reports the first
-// that went wrong.
-func wander(t *testing.T, bug string, n int, scripts ...string) *explorer {
+// runRandomWalks runs n random executions, with more retries and faults than exhaustive search can
+// cover. It stops at the first violation.
+func runRandomWalks(t *testing.T, bug string, n int, scripts ...string) *explorer {
 	t.Helper()
-	x := &explorer{t: t, bug: bug, limits: limits{tries: 4}, began: "x"}
+	x := &explorer{t: t, bug: bug, limits: limits{tries: 4}, initial: "x"}
 	for seed := range uint64(n) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		w := &world{}
+		w := &model{}
 		for i := range w.accs {
-			w.accs[i] = acceptor{State: register.State{Promised: 1 << 20, Accepted: 1 << 20}, value: "x", made: 1 << 20}
+			w.accs[i] = acceptor{State: register.State{Promised: 1 << 20, Accepted: 1 << 20}, value: "x", cas: 1 << 20}
 		}
 		for i, s := range scripts {
 			w.procs = append(w.procs, process{p: register.Proposer{Seat: unkai.Seat(i + 1)}, script: s, letter: byte('A' + 10*i)})
 		}
-		x.walk(w, limits{silent: 3, giveUp: 3, twice: 2, purges: 2}, r)
-		if x.bad != "" {
-			x.bad = fmt.Sprintf("walk %d: %s", seed, x.bad)
+		x.walk(w, limits{lostResponses: 3, timeouts: 3, duplicates: 2, purges: 2}, r)
+		if x.violation != "" {
+			x.violation = fmt.Sprintf("walk %d: %s", seed, x.violation)
 			break
 		}
 	}
@@ -50,14 +50,14 @@ func wander(t *testing.T, bug string, n int, scripts ...string) *explorer {
 }
 
 func TestWalks(t *testing.T) {
-	rest(t)
+	skipIfShort(t)
 	for _, scripts := range [][]string{{"a", "a"}, {"at", "t"}, {"t", "ta"}, {"sa", "rd"}, {"ta", "dr"}, {"a", "a", "a"}, {"at", "ta", "rs"}} {
 		doubts := 0
-		for _, bug := range []string{"ballots alone", "no memory", ""} { // the first two are no mistakes, but know less
-			x := wander(t, bug, *walks, scripts...)
+		for _, bug := range []string{"ballots alone", "no memory", ""} { // The first two are safe but resolve fewer doubts
+			x := runRandomWalks(t, bug, *walks, scripts...)
 			t.Logf("%v %q: %d ends, %d doubts", scripts, bug, x.finished, x.doubts)
-			if x.bad != "" {
-				t.Errorf("%v: %s", scripts, x.bad)
+			if x.violation != "" {
+				t.Errorf("%v: %s", scripts, x.violation)
 			}
 			if bug == "" && x.doubts > doubts {
 				t.Errorf("%v: %d doubts, and %d by ballots alone", scripts, x.doubts, doubts)
@@ -67,7 +67,6 @@ func TestWalks(t *testing.T) {
 	}
 }
 
-// Random ways find these mistakes.
 func TestWalksFindPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		bug     string
@@ -82,10 +81,10 @@ func TestWalksFindPlantedBugs(t *testing.T) {
 		{"purge alone", []string{"ta", "dr"}},
 	} {
 		t.Run(c.bug, func(t *testing.T) {
-			if x := wander(t, c.bug, 200_000, c.scripts...); x.bad == "" {
-				t.Errorf("not found on %d ways", x.finished)
+			if x := runRandomWalks(t, c.bug, 200_000, c.scripts...); x.violation == "" {
+				t.Errorf("not found in %d walks", x.finished)
 			} else {
-				t.Log(x.bad)
+				t.Log(x.violation)
 			}
 		})
 	}

@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// alarm calls rouse for who waits. To set a timer can take a system call, which interrupts who waits
-// for the network; and what waits next mostly waits for longer. So an alarm that is set goes off, and
-// is set again only if it has, or would go off too late.
+// alarm calls onFire after a delay. Setting a timer can cost a system call that interrupts the
+// network poller, and the next deadline is usually later than the current one. So an alarm is never
+// stopped, and is reset only if it has fired or would fire too late.
 type alarm struct {
-	rouse func()
-	timer *time.Timer
-	at    atomic.Int64 // when it goes off, by Uptime; 0: it has
+	onFire  func()
+	timer   *time.Timer
+	firesAt atomic.Int64 // Uptime at which the timer fires; 0 if it has fired
 }
 
-// set sees to it that rouse is called within so long, and perhaps before. One goroutine at a time
-// may call it.
-func (a *alarm) set(within time.Duration) {
-	at := int64(Uptime() + within)
-	if set := a.at.Load(); set != 0 && set <= at {
+// scheduleWithin ensures that onFire is called after maxDelay or earlier. It is not safe for
+// concurrent use.
+func (a *alarm) scheduleWithin(maxDelay time.Duration) {
+	at := int64(Uptime() + maxDelay)
+	if current := a.firesAt.Load(); current != 0 && current <= at {
 		return
 	}
-	a.at.Store(at)
+	a.firesAt.Store(at)
 	if a.timer != nil {
-		a.timer.Reset(within)
+		a.timer.Reset(maxDelay)
 		return
 	}
-	a.timer = time.AfterFunc(within, func() {
-		a.at.Store(0)
-		a.rouse()
+	a.timer = time.AfterFunc(maxDelay, func() {
+		a.firesAt.Store(0)
+		a.onFire()
 	})
 }

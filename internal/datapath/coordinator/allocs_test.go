@@ -9,11 +9,10 @@ import (
 	"unkai"
 )
 
-// Under the race detector sync.Pool forgets at random, so this is for builds
-// without it.
+// This test is excluded from race builds, in which sync.Pool drops items at random.
 func TestHotPathDoesNotAllocate(t *testing.T) {
-	h := open(time.Minute)
-	h.do(set("k", "value"))
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "value"))
 	b := unkai.Batch{Ops: []unkai.Op{get("k"), get("absent"), get("k")}}
 	if n := testing.AllocsPerRun(100, func() {
 		b.Results, b.Values = b.Results[:0], b.Values[:0]

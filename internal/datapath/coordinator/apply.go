@@ -8,114 +8,114 @@ import (
 	"unkai/internal/store"
 )
 
-// take makes the tasks that wait the round's.
-func (c *Coordinator) take(r *round) {
-	limit := r.limit
+// dequeueTasks moves queued tasks to r.serving, up to the round's limit.
+func (c *Coordinator) dequeueTasks(r *round) {
+	limit := r.taskLimit
 	if limit == 0 {
-		limit = maxShared
+		limit = maxTasksPerRound
 	}
-	s := c.stripe(r.hash)
+	s := c.stripeFor(r.hash)
 	s.Lock()
 	defer s.Unlock()
-	r.serving = r.first
+	r.serving = r.queueHead
 	last := (*task)(nil)
-	for t, n := r.first, 0; t != nil && n < limit; t, n = t.next, n+1 {
-		atomic.StoreUint32(&t.state, applying)
+	for t, n := r.queueHead, 0; t != nil && n < limit; t, n = t.next, n+1 {
+		atomic.StoreUint32(&t.state, taskApplying)
 		last = t
 	}
 	if last == nil || last.next == nil {
-		r.first, r.last = nil, nil
-		r.limit = 0
+		r.queueHead, r.queueTail = nil, nil
+		r.taskLimit = 0
 	} else {
-		r.first, last.next = last.next, nil
+		r.queueHead, last.next = last.next, nil
 	}
 }
 
-// inFlight marks the tasks as waiting for replicas. The replicas have copied
-// what they need. They may answer at any moment, but to this goroutine, so the
-// tasks can still be marked.
-func (r *round) inFlight() {
+// markInFlight marks the tasks as waiting for replicas, which lets their batches abandon them. It
+// is safe to call after sending: the replicas have copied what they need, and this goroutine
+// handles their responses.
+func (r *round) markInFlight() {
 	for t := r.serving; t != nil; t = t.next {
-		atomic.StoreUint32(&t.state, inFlight)
+		atomic.StoreUint32(&t.state, taskInFlight)
 	}
 }
 
-// blind reports whether the round's item does not depend on what was there: its
-// first operation stores whatever that was.
-func (r *round) blind() bool { return r.serving != nil && command.IsBlindWrite(r.serving.op) }
+// isBlindWrite reports whether the round's first operation overwrites the item without depending on
+// it.
+func (r *round) isBlindWrite() bool { return r.serving != nil && command.IsBlindWrite(r.serving.op) }
 
-// apply applies the round's tasks one after another to what was found, writes
-// their results, and reports whether anything is to be accepted. The results
-// count when it is, or when what was found is known to be chosen.
-func (c *Coordinator) apply(w *work, r *round, found *store.ReadResult) (changes bool) {
-	item, flushed := visible(r.top, &found.Record), flushed(r.top, &found.Record)
+// applyTasks applies the round's tasks to found in order, writes their results and sets r.item. It
+// reports whether the item changed. The results are valid only once r.item is chosen or, if nothing
+// changed, once found is known to be chosen.
+func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (changed bool) {
+	item, flushed := visibleItem(r.top, &found.Record), isFlushedItem(r.top, &found.Record)
 	fetched, accessed := found.Fetched, found.LastAccess
 	n := uint64(0)
 	for t := r.serving; t != nil; t = t.next {
 		n++
 	}
 	p := &r.proposer
-	doubt, ballot := p.IsInDoubt(), p.Ballot
+	inDoubt, ballot := p.IsInDoubt(), p.Ballot
 	if p.BaseCAS, p.CAS = item.CAS, 0; !IsGeneratedCAS(r.top, item.CAS) {
 		p.BaseCAS = 0
 	}
-	unique := unkai.MakeBallot(ballot.Counter()-n, ballot.Seat()) // each change gets the next
-	free := 0                                                     // the buffer that item does not alias
+	unique := unkai.MakeBallot(ballot.Counter()-n, ballot.Seat()) // Each task gets the next unique, up to ballot
+	free := 0                                                     // Index of the scratch buffer that item does not alias
 	for t := r.serving; t != nil; t = t.next {
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
-		law := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
-		was, existed := item.CAS, item.Exists()
-		var out command.Effect
-		out, r.scratch[free] = law.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
+		env := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
+		oldCAS, existed := item.CAS, item.Exists()
+		var effect command.Effect
+		effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
 		t.result.Flushed = flushed
-		t.mutant = out.Changed || doubt && t.mutant
+		t.modified = effect.Changed || inDoubt && t.modified
 		switch {
 		case t.result.Created:
-		case t.peeked:
+		case t.hasSavedAccess:
 			t.result.Fetched, t.result.Accessed = t.fetched, t.accessed
 		default:
 			t.result.Fetched, t.result.Accessed = fetched, accessed
 		}
-		t.keepValue(w)
-		if out.Changed {
+		t.copyResultValue(w)
+		if effect.Changed {
 			if existed && !item.Exists() && t.op.Kind != unkai.Delete {
 				c.counters.expired.Add(1)
 			}
 			switch {
 			case item.CAS == uint64(unique) || !item.Exists():
 				p.CAS = uint64(unique)
-			case item.CAS != was: // the client chose it, perhaps one that was there before
+			case item.CAS != oldCAS: // The client chose the unique, so it may repeat an old one
 				p.CAS = 0
 			}
-			changes, flushed = true, false
+			changed, flushed = true, false
 			if len(r.scratch[free]) > 0 {
 				free = 1 - free
 			}
 		}
-		if out.Replaced {
+		if effect.Replaced {
 			fetched, accessed = false, 0
 		}
-		if a := access(t.op, r.now); a != store.NoAccess && t.result.Status == unkai.OK {
+		if a := accessTime(t.op, r.now); a != store.NoAccess && t.result.Status == unkai.OK {
 			fetched, accessed = true, uint32(a)
 		}
 	}
 	r.item, r.fetched, r.accessed = item, fetched, accessed
-	r.stores = changes && item.Exists()
-	w.large = max(w.large, len(item.Value)) // which may be much more than was sent
-	if changes && n > 1 {
+	r.storesValue = changed && item.Exists()
+	w.valueBytes = max(w.valueBytes, len(item.Value)) // The value may be much larger than the request
+	if changed && n > 1 {
 		c.counters.shared.Add(int64(n - 1))
 	}
-	return changes
+	return changed
 }
 
-// keepValue gives the value of a Get memory of its own, or of its batch when
-// that is the leader's.
-func (t *task) keepValue(leader *work) {
+// copyResultValue copies the value of a Get out of the round's buffers, into the batch if the task
+// belongs to the leader and into new memory otherwise. It clears the value of any other result.
+func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	switch {
 	case t.op.Kind != unkai.Get || t.op.NoValue || len(v) == 0:
-	case t.work == leader:
+	case t.worker == leader:
 		b := leader.batch
 		start := len(b.Values)
 		b.Values = append(b.Values, v...)

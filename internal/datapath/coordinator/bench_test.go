@@ -8,7 +8,7 @@ import (
 	"unkai"
 )
 
-// The price of the rooms: the store below is a plain map.
+// BenchmarkDo measures the overhead of the coordinator and the replica over a plain map.
 func BenchmarkDo(b *testing.B) {
 	for _, c := range []struct {
 		name string
@@ -20,7 +20,7 @@ func BenchmarkDo(b *testing.B) {
 	} {
 		for _, depth := range []int{1, 16} {
 			b.Run(c.name+"/"+strconv.Itoa(depth), func(b *testing.B) {
-				h := open(time.Minute)
+				h := newSingleNode(time.Minute)
 				batch := unkai.Batch{}
 				for i := range depth {
 					*batch.Add() = c.op("key" + strconv.Itoa(i))

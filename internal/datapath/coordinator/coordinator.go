@@ -1,11 +1,3 @@
-// Package coordinator runs operations on keys. For each key it keeps one round
-// going: a round reads the key's state, applies every operation that waits by
-// then, in order, and has the result accepted once. Nothing is locked while a
-// round waits for replicas, and many waiting operations share one round.
-//
-// A round runs in the goroutine of one of the operations it serves, its leader;
-// when it ends the next waiting operation leads the next round. Replicas that
-// answer at once cost no goroutine switch at all.
 package coordinator
 
 import (
@@ -29,86 +21,85 @@ import (
 	"unkai/internal/store"
 )
 
-// Replica is one holder of a key. Each method reports whether the answer is in
-// the call already; otherwise the call's Answered hears of it, in bounded time
-// unless the replica is in this process.
+// Replica is one replica of a key. Each method reports whether the call completed synchronously.
+// Otherwise the replica notifies Call.Done later; a remote replica does so within a bounded time.
 type Replica interface {
 	Read(*replica.Call) bool
 	Prepare(*replica.Call) bool
 	Accept(*replica.Call) bool
 }
 
-// Config is what a coordinator needs.
+// Config configures a Coordinator.
 type Config struct {
 	Self  unkai.NodeID
-	Local Replica // this node's
-	// Prefetch tells this node's store which records are read next. Nil: it does not care.
+	Local Replica // This node's replica
+	// Prefetch tells the local store which records will be read next. It may be nil.
 	Prefetch func([]store.Location)
-	// Remote is the replica of another node, nil when there is no way to it.
-	// A cluster of one needs none.
+	// Remote returns another node's replica, or nil if there is no connection to it. A single-node
+	// cluster may leave it unset.
 	Remote func(unkai.NodeID) Replica
-	// Alive reports whether a node is worth asking first. Nil: all are.
+	// Alive reports whether a node appears reachable. If nil, all nodes do.
 	Alive func(unkai.NodeID) bool
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
 	Full func(unkai.NodeID) bool
-	// OnNewerTopology hears of a node that knows a newer topology. It must not block.
+	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	Topology        func() *topology.Topology
-	Now             func() int64  // milliseconds since 1970
+	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // bytes
 	Timeout         time.Duration // for one batch
-	// MinCounter is a counter up to which this node may have used ballots in earlier
-	// lives; Reserve makes durable that it will use them up to another one. Nil:
-	// there was no earlier life and there will be none.
+	// MinCounter is the highest ballot counter that this node may have used before it restarted.
+	// Reserve persists a new upper bound on the counters in use. It may be nil if the node never
+	// restarts.
 	MinCounter uint64
 	Reserve    func(counter uint64) error
-	// Rand gives a random number, which decides how long a round waits before it is
-	// tried again. Nil: that of math/rand.
+	// Rand seeds the jitter of the retry backoff. The default is math/rand.
 	Rand func() uint64
-	// SlowLog hears of operations that take long. Nil: nobody does.
+	// SlowLog records slow operations. It may be nil.
 	SlowLog *activity.SlowLog
 }
 
-// ErrNotReplica says that this node does not hold the key's bucket. Nothing was tried.
+// ErrNotReplica means that this node does not store the key's bucket. The operation was not
+// attempted.
 var ErrNotReplica = errors.New("this node is not a replica of the key")
 
-// ErrNeedsCoordinator says that what this node's replica holds of a key is not what the others
-// do, and its coordinator, another node, has to sort that out. Only plain reads
-// get it. Nothing was tried.
+// ErrNeedsCoordinator means that the replicas of a key differ and that another node, the key's
+// coordinator, must resolve them. Only plain reads return it. Nothing was applied.
 var ErrNeedsCoordinator = errors.New("the key is being changed; the read must go to its coordinator")
 
-// ErrTooFewReplicas says that this node has reached too few of the key's replicas, where
-// another node may reach more. With a result that says so nothing was applied.
+// ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
+// reach more. Nothing was applied.
 var ErrTooFewReplicas = errors.New("too few replicas of the key are reachable")
 
-var began = time.Now()
+var processStart = time.Now()
 
-// Uptime is for how long this process has run: a clock that nobody sets.
-func Uptime() time.Duration { return time.Since(began) }
+// Uptime returns the time since the process started, on the monotonic clock.
+func Uptime() time.Duration { return time.Since(processStart) }
 
-// ErrRequestExpired says that a change was asked for so long ago that another node may have been asked
-// for it, too. Nothing was applied.
+// ErrRequestExpired means that a write request is so old that its sender may have retried it on
+// another node. Nothing was applied.
 var ErrRequestExpired = errors.New("the request expired before it was applied")
 
-// Why an operation failed without having been applied.
+// Reasons for which an operation fails.
 var (
-	errTimeout = errors.New("the replicas did not respond in time")
-	errFenced  = errors.New("the topology keeps changing; try again")
-	errRefused = errors.New("another coordinator changed the key concurrently; try again")
-	errUnclear = errors.New("another coordinator took over before the write was confirmed")
+	errTimeout        = errors.New("the replicas did not respond in time")
+	errFenced         = errors.New("the topology keeps changing; try again")
+	errContended      = errors.New("another coordinator changed the key concurrently; try again")
+	errOutcomeUnknown = errors.New("another coordinator took over before the write was confirmed")
 )
 
-// Coordinator is safe for concurrent use; a batch is one goroutine's.
+// Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
+// to one goroutine.
 type Coordinator struct {
-	cfg      Config
-	space    ring.Space
-	stripes  [4096]stripe
-	works    sync.Pool
-	rounds   sync.Pool
-	polls    sync.Pool
-	reserved reservation
-	full     atomic.Pointer[fullNodes]
-	salt     uint64 // tells the waits of one coordinator from those of others
+	cfg            Config
+	space          ring.Space
+	stripes        [4096]stripe
+	workerPool     sync.Pool
+	roundPool      sync.Pool
+	quorumCallPool sync.Pool
+	reserved       reservation
+	fullCache      atomic.Pointer[fullNodes]
+	salt           uint64 // Makes the backoff jitter differ between coordinators
 
 	counters counters
 }
@@ -117,28 +108,28 @@ type counters struct {
 	shared, expired, retried, timeouts, prepared, hedged atomic.Int64
 }
 
-// Stats counts what a coordinator did beyond the usual, so that the usual need
-// not touch a counter that all cores share.
+// Stats counts uncommon events only, so that the fast path does not update a counter that all cores
+// share.
 type Stats struct {
 	Shared   int64 // operations that another operation's round served
-	Expired  int64 // items found expired and made tombstones
-	Retried  int64 // rounds begun again under a newer epoch or ballot
-	Timeouts int64 // operations that got no answer in time
-	Prepared int64 // rounds that had to ask for promises
-	Hedged   int64 // reads for which more replicas were asked than needed
+	Expired  int64 // expired items replaced by tombstones
+	Retried  int64 // rounds retried with a newer epoch or ballot
+	Timeouts int64 // operations that timed out
+	Prepared int64 // rounds that ran phase 1
+	Hedged   int64 // reads sent to extra replicas after a delay
 }
 
 // stripe holds the rounds of the keys that hash to it.
 type stripe struct {
 	sync.Mutex
-	open  atomic.Int32 // len(rounds), to be read without the lock
-	head  *round
-	owned *[ownedPerStripe]owned
-	floor uint64 // counters up to here may have been used for its keys
-	_     [24]byte
+	numRounds  atomic.Int32 // Length of the rounds list; readable without the lock
+	rounds     *round
+	ownedKeys  *[ownedPerStripe]ownedKey
+	minCounter uint64 // Ballot counters up to this one may have been used for the stripe's keys
+	_          [24]byte
 }
 
-// New is a coordinator. The hash space of its cluster is fixed from then on.
+// New returns a coordinator. The cluster's hash space must not change afterwards.
 func New(cfg Config) *Coordinator {
 	if cfg.OnNewerTopology == nil {
 		cfg.OnNewerTopology = func(unkai.NodeID) {}
@@ -153,22 +144,22 @@ func New(cfg Config) *Coordinator {
 		cfg.Rand = rand.Uint64
 	}
 	c := &Coordinator{
-		cfg:    cfg,
-		salt:   cfg.Rand(),
-		space:  cfg.Topology().Space(),
-		works:  sync.Pool{New: func() any { return newWork() }},
-		rounds: sync.Pool{New: func() any { return new(round) }},
-		polls:  sync.Pool{New: func() any { return new(poll) }},
+		cfg:            cfg,
+		salt:           cfg.Rand(),
+		space:          cfg.Topology().Space(),
+		workerPool:     sync.Pool{New: func() any { return newWorker() }},
+		roundPool:      sync.Pool{New: func() any { return new(round) }},
+		quorumCallPool: sync.Pool{New: func() any { return new(quorumCall) }},
 	}
-	c.reserved.save = cfg.Reserve
+	c.reserved.persist = cfg.Reserve
 	c.reserved.upTo.Store(cfg.MinCounter)
 	return c
 }
 
-// ReserveBallot makes durable that a ballot may have been used.
-func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.use(b) }
+// ReserveBallot persists that ballot b may have been used.
+func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.reserveBallot(b) }
 
-// Stats are the counters at this moment.
+// Stats returns the current counters.
 func (c *Coordinator) Stats() Stats {
 	n := &c.counters
 	return Stats{
@@ -177,21 +168,20 @@ func (c *Coordinator) Stats() Stats {
 	}
 }
 
-// Do answers the operations of b that have no result yet, in order, and at
-// least one of them; it stops early when the values of the answers have filled
-// b.Room.
-func (c *Coordinator) Do(b *unkai.Batch) { c.do(b, nil) }
+// Do runs the operations of b that have no result yet, in order. It completes at least one, and
+// stops early when the returned values fill b.Room.
+func (c *Coordinator) Do(b *unkai.Batch) { c.runBatch(b, nil) }
 
-// EnsureReplicated sees to it that what is chosen for these keys is held by this node's replica,
-// and by both sets of replicas of their buckets where one set is taking the place of
-// the other. It reports the first key's error, if there is one; then it is to be
-// tried again.
+// EnsureReplicated ensures that the chosen value of each key is stored on the local replica and,
+// during a migration, on a quorum of both replica sets. It returns the error of the first key that
+// failed; the caller should then retry.
 func (c *Coordinator) EnsureReplicated(keys [][]byte) error {
 	return c.ensureAll(keys, make([]unkai.Ballot, len(keys)))
 }
 
-// EnsureKeyReplicated does so with one key, and tells the last ballot that enough replicas have
-// promised meanwhile, or zero. None of them has forgotten anything at or above it.
+// EnsureKeyReplicated is EnsureReplicated for one key. It also returns the last ballot that a
+// prepare quorum promised during the call, or zero. No member of that quorum has purged a record at
+// or above that ballot.
 func (c *Coordinator) EnsureKeyReplicated(key []byte) (unkai.Ballot, error) {
 	promised := make([]unkai.Ballot, 1)
 	err := c.ensureAll([][]byte{key}, promised)
@@ -205,7 +195,7 @@ func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 		op.Key, op.NoValue, op.NoBump = k, true, true
 	}
 	for len(b.Results) < len(b.Ops) {
-		c.do(&b, promised)
+		c.runBatch(&b, promised)
 	}
 	for i := range b.Results {
 		if err := b.Results[i].Err; err != nil {
@@ -215,93 +205,94 @@ func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 	return nil
 }
 
-// do is Do; where ensure is not nil it ensures that what is chosen is replicated, and each key's ballot goes there.
-func (c *Coordinator) do(b *unkai.Batch, ensure []unkai.Ballot) {
+// runBatch implements Do. If ensure is not nil, it also replicates each key as EnsureReplicated
+// does and stores the key's promised ballot in ensure.
+func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 	first := len(b.Results)
 	n := len(b.Ops) - first
 	if n <= 0 {
 		return
 	}
-	w := c.works.Get().(*work)
-	w.begin(c, b, n)
+	w := c.workerPool.Get().(*worker)
+	w.startBatch(c, b, n)
 	b.Results = slices.Grow(b.Results, n)[:first+n]
 	started := 0
-	late := 0 // reads whose values will come, and count when it is too late
-	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && late < maxLate) {
-		if started%prefetched == 0 {
-			c.prefetch(w, b.Ops[first+started:])
+	pendingReads := 0 // Pending reads, whose values are not yet counted against b.Room
+	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && pendingReads < maxPendingReads) {
+		if started%prefetchSize == 0 {
+			c.prefetchRecords(w, b.Ops[first+started:])
 		}
 		t, op := &w.tasks[started], &b.Ops[first+started]
 		result := &b.Results[first+started]
 		*result = unkai.Result{}
-		t.op, t.hash, t.work, t.result, t.index = op, w.next[started%prefetched].Hash, w, result, started
+		t.op, t.hash, t.worker, t.result, t.index = op, w.locations[started%prefetchSize].Hash, w, result, started
 		if ensure != nil {
 			t.ensure = &ensure[first+started]
 		}
-		if w.direct > 0 && w.reading(t, started) {
-			break // a direct read of the key may yet become a round, and must come first
+		if w.directReads > 0 && w.hasPendingRead(t, started) {
+			break // An earlier direct read of the key may still need a round, and must run first
 		}
 		started++
-		open := w.open
-		w.open++
-		c.start(w, t)
-		w.past = true
-		if w.open > open && op.Kind == unkai.Get && !op.NoValue {
-			late++
+		pendingBefore := w.pendingTasks
+		w.pendingTasks++
+		c.startTask(w, t)
+		w.nowIsStale = true
+		if w.pendingTasks > pendingBefore && op.Kind == unkai.Get && !op.NoValue {
+			pendingReads++
 		}
 	}
 	b.Results = b.Results[:first+started]
-	if w.open > 0 && !w.wait(started) {
-		return // rounds still point to w: it goes to the collector with the last of them
+	if w.pendingTasks > 0 && !w.waitForTasks(started) {
+		return // Rounds may still refer to w, so it must not be reused
 	}
-	w.end()
-	c.works.Put(w)
+	w.releaseBatch()
+	c.workerPool.Put(w)
 }
 
 const (
-	prefetched = 16 // records that are prefetched together
-	fewest     = 4  // for which that pays
+	prefetchSize = 16 // Records prefetched together
+	minPrefetch  = 4  // Smallest group worth prefetching
 )
 
-// prefetch finds the places of the next keys, and has what is there fetched from memory.
-func (c *Coordinator) prefetch(w *work, ops []unkai.Op) {
-	ops = ops[:min(len(ops), prefetched)]
+// prefetchRecords hashes the next keys and prefetches their stripes and records into the CPU cache.
+func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
+	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
 		hash := c.space.Hash(ops[i].Key)
-		w.next[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash}
-		store.PrefetchLine(unsafe.Pointer(c.stripe(hash)))
+		w.locations[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash}
+		store.PrefetchLine(unsafe.Pointer(c.stripeFor(hash)))
 	}
-	if c.cfg.Prefetch != nil && len(ops) >= fewest {
-		c.cfg.Prefetch(w.next[:len(ops)])
+	if c.cfg.Prefetch != nil && len(ops) >= minPrefetch {
+		c.cfg.Prefetch(w.locations[:len(ops)])
 	}
 }
 
-// maxLate bounds how many reads of a batch with limited room wait at once.
-const maxLate = 8
+// maxPendingReads limits the concurrent reads of a batch that has a Room limit.
+const maxPendingReads = 8
 
-// start answers an operation, or sees to it that it will be answered.
-func (c *Coordinator) start(w *work, t *task) {
-	s := c.stripe(t.hash)
-	if t.ensure == nil && command.IsReadOnly(t.op) && (s.open.Load() == 0 || !s.has(t)) && c.direct(w, t) {
+// startTask starts an operation as a direct read if possible, and otherwise queues it for a round.
+func (c *Coordinator) startTask(w *worker, t *task) {
+	s := c.stripeFor(t.hash)
+	if t.ensure == nil && command.IsReadOnly(t.op) && (s.numRounds.Load() == 0 || !s.hasRound(t)) && c.startDirectRead(w, t) {
 		return
 	}
-	t.state = waiting
-	if r := c.join(s, t); r != nil {
-		c.lead(w, r)
+	t.state = taskQueued
+	if r := c.joinRound(s, t); r != nil {
+		c.leadRound(w, r)
 	}
 }
 
-func (c *Coordinator) stripe(hash uint64) *stripe { return &c.stripes[hash%uint64(len(c.stripes))] }
+func (c *Coordinator) stripeFor(hash uint64) *stripe { return &c.stripes[hash%uint64(len(c.stripes))] }
 
-// has reports whether a round is open for t's key.
-func (s *stripe) has(t *task) bool {
+// hasRound reports whether a round is running for t's key.
+func (s *stripe) hasRound(t *task) bool {
 	s.Lock()
 	defer s.Unlock()
-	return s.find(t) != nil
+	return s.findRound(t) != nil
 }
 
-func (s *stripe) find(t *task) *round {
-	for r := s.head; r != nil; r = r.next {
+func (s *stripe) findRound(t *task) *round {
+	for r := s.rounds; r != nil; r = r.next {
 		if r.hash == t.hash && bytes.Equal(r.key, t.op.Key) {
 			return r
 		}
@@ -309,88 +300,89 @@ func (s *stripe) find(t *task) *round {
 	return nil
 }
 
-func (c *Coordinator) remote(id unkai.NodeID) Replica {
+func (c *Coordinator) remoteReplica(id unkai.NodeID) Replica {
 	if id == 0 || c.cfg.Remote == nil {
 		return nil
 	}
 	return c.cfg.Remote(id)
 }
 
-func (c *Coordinator) alive(id unkai.NodeID) bool {
+func (c *Coordinator) isAlive(id unkai.NodeID) bool {
 	return id != 0 && (c.cfg.Alive == nil || c.cfg.Alive(id))
 }
 
-// manned reports whether enough members of a route are alive for a write.
-func (c *Coordinator) manned(route *topology.Route) bool {
-	return route.Write.IsMet(c.living(route))
+// hasLiveQuorum reports whether the live members of a route form a write quorum.
+func (c *Coordinator) hasLiveQuorum(route *topology.Route) bool {
+	return route.Write.IsMet(c.liveMembers(route))
 }
 
-// living are the members of a route that seem to be alive.
-func (c *Coordinator) living(route *topology.Route) (m quorum.Mask) {
+// liveMembers returns the members of a route that appear to be alive.
+func (c *Coordinator) liveMembers(route *topology.Route) (m quorum.Mask) {
 	for i, id := range route.Members {
-		if id == c.cfg.Self || c.alive(id) {
+		if id == c.cfg.Self || c.isAlive(id) {
 			m = m.With(i)
 		}
 	}
 	return m
 }
 
-// access is how an operation counts as an access of its key.
-func access(op *unkai.Op, now int64) store.AccessTime {
+// accessTime returns the last access time that op sets on its key, or store.NoAccess.
+func accessTime(op *unkai.Op, now int64) store.AccessTime {
 	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
 		return store.NoAccess
 	}
 	return store.AccessTime(now / 1000)
 }
 
-// visible is the item of a record, as far as flushes have left it.
-func visible(top *topology.Topology, r *store.Record) unkai.Item {
+// visibleItem returns the item of a record, or the zero Item if it is deleted or flushed.
+func visibleItem(top *topology.Topology, r *store.Record) unkai.Item {
 	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(r.Epoch) {
 		return unkai.Item{}
 	}
 	return r.Item
 }
 
-// flushed reports whether a record holds an item that a flush has made absent.
-func flushed(top *topology.Topology, r *store.Record) bool {
+// isFlushedItem reports whether a record holds an item that flush_all has hidden.
+func isFlushedItem(top *topology.Topology, r *store.Record) bool {
 	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(r.Epoch)
 }
 
-// failure is the result of a call that did not end well.
-func failure(call *replica.Call) unkai.Result {
+// failureResult converts a failed replica call to a result.
+func failureResult(call *replica.Call) unkai.Result {
 	switch call.Status {
 	case replica.Unknown:
 		return unkai.Result{Status: unkai.InDoubt, Err: call.Err}
 	case replica.Fenced:
 		return unkai.Result{Status: unkai.Failed, Err: errFenced}
 	case replica.Rejected:
-		return unkai.Result{Status: unkai.Failed, Err: errRefused}
+		return unkai.Result{Status: unkai.Failed, Err: errContended}
 	default:
 		return unkai.Result{Status: unkai.Failed, Err: call.Err}
 	}
 }
 
-// away is an ErrTooFewReplicas that says more.
-type away struct{ error }
+// tooFewReplicasError is an ErrTooFewReplicas with a cause.
+type tooFewReplicasError struct{ error }
 
-// Unwrap is why the replicas were not reached.
-func (a away) Unwrap() error { return a.error }
+// Unwrap returns the cause.
+func (e tooFewReplicasError) Unwrap() error { return e.error }
 
-// WrapTooFewReplicas is an error for which another node has to be asked, and nothing was applied.
-func WrapTooFewReplicas(err error) error { return away{err} }
+// WrapTooFewReplicas makes err match ErrTooFewReplicas: nothing was applied, and the caller should
+// try another node.
+func WrapTooFewReplicas(err error) error { return tooFewReplicasError{err} }
 
-// Is makes it an ErrTooFewReplicas.
-func (a away) Is(target error) bool { return target == ErrTooFewReplicas }
+// Is reports whether target is ErrTooFewReplicas.
+func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewReplicas }
 
-// short says how many of those it needs a poll could not win.
-func (q *poll) short() error {
-	need := max(q.route.Write.Current.Required, q.hold)
+// quorumError returns the error for a call that did not reach its quorum.
+func (q *quorumCall) quorumError() error {
+	required := max(q.route.Write.Current.Required, q.minReplicas)
 	if q.err == nil {
-		return errRefused
+		return errContended
 	}
-	err := fmt.Errorf("%d of %d replicas are needed: %w", need, q.route.Write.Current.Members.Count(), q.err)
+	err := fmt.Errorf("%d of %d replicas are needed: %w", required, q.route.Write.Current.Members.Count(), q.err)
 	if errors.Is(q.err, store.ErrFull) {
 		return err
 	}
-	return away{err}
+	return tooFewReplicasError{err}
 }

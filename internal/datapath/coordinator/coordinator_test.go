@@ -20,16 +20,16 @@ import (
 
 const self unkai.NodeID = 1
 
-// house is a coordinator over one replica.
-type house struct {
+// singleNode is a coordinator with one replica.
+type singleNode struct {
 	*coordinator.Coordinator
-	engine *engine
+	engine *fakeEngine
 	top    atomic.Pointer[topology.Topology]
 	now    atomic.Int64
 }
 
-func open(timeout time.Duration) *house {
-	h := &house{engine: newEngine()}
+func newSingleNode(timeout time.Duration) *singleNode {
+	h := &singleNode{engine: newFakeEngine()}
 	top := topology.New(42, 16, 3, 2, 2, topology.Node{ID: self, Weight: 1})
 	if err := top.Seal(); err != nil {
 		panic(err)
@@ -43,7 +43,7 @@ func open(timeout time.Duration) *house {
 	return h
 }
 
-func (h *house) do(ops ...unkai.Op) []unkai.Result {
+func (h *singleNode) runOps(ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
 	for len(b.Results) < len(b.Ops) {
 		h.Do(&b)
@@ -61,11 +61,11 @@ func incr(key string) unkai.Op {
 	return unkai.Op{Kind: unkai.Increment, Key: []byte(key), Delta: 1, Vivify: true, Initial: 1}
 }
 
-func TestBatchIsAnsweredInOrder(t *testing.T) {
-	h := open(time.Second)
-	res := h.do(get("k"), set("k", "a"), get("k"), incr("n"), incr("n"), get("n"), unkai.Op{Kind: unkai.Delete, Key: []byte("k")}, get("k"))
+func TestBatchRunsInOrder(t *testing.T) {
+	h := newSingleNode(time.Second)
+	res := h.runOps(get("k"), set("k", "a"), get("k"), incr("n"), incr("n"), get("n"), unkai.Op{Kind: unkai.Delete, Key: []byte("k")}, get("k"))
 	for i, want := range []string{"miss", "ok", "ok a", "ok", "ok", "ok 2", "ok", "miss"} {
-		if got := short(res[i]); got != want {
+		if got := formatResult(res[i]); got != want {
 			t.Errorf("operation %d: %q, want %q", i, got, want)
 		}
 	}
@@ -74,7 +74,7 @@ func TestBatchIsAnsweredInOrder(t *testing.T) {
 	}
 }
 
-func short(r unkai.Result) string {
+func formatResult(r unkai.Result) string {
 	switch r.Status {
 	case unkai.OK:
 		if len(r.Item.Value) > 0 {
@@ -87,25 +87,25 @@ func short(r unkai.Result) string {
 	return fmt.Sprintf("%d %v", r.Status, r.Err)
 }
 
-// The same batch while nothing is durable before all is waiting: one round
-// serves the operations on one key, and the answers are the same.
-func TestBatchOnASlowDisk(t *testing.T) {
+// While the first writes wait for an fsync, later operations on the same key queue and share one
+// round.
+func TestBatchSharesRoundOnSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.engine.setManualSync(true)
 		var res []unkai.Result
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			res = h.do(set("k", "a"), get("k"), set("l", "b"), incr("n"), incr("n"), incr("n"), get("n"))
+			res = h.runOps(set("k", "a"), get("k"), set("l", "b"), incr("n"), incr("n"), incr("n"), get("n"))
 		}()
 		for range 2 {
 			synctest.Wait()
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 		}
 		<-done
 		for i, want := range []string{"ok", "ok a", "ok", "ok", "ok", "ok", "ok 3"} {
-			if got := short(res[i]); got != want {
+			if got := formatResult(res[i]); got != want {
 				t.Errorf("operation %d: %q, want %q", i, got, want)
 			}
 		}
@@ -115,71 +115,69 @@ func TestBatchOnASlowDisk(t *testing.T) {
 	})
 }
 
-func TestNothingIsToldBeforeItIsDurable(t *testing.T) {
+func TestResponsesWaitForFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.engine.setHeld(true)
-		var told atomic.Int32
+		h := newSingleNode(time.Minute)
+		h.engine.setManualSync(true)
+		var completed atomic.Int32
 		for _, op := range []unkai.Op{set("k", "a"), get("k"), get("k")} {
 			go func() {
-				h.do(op)
-				told.Add(1)
+				h.runOps(op)
+				completed.Add(1)
 			}()
 			synctest.Wait()
 		}
-		if n := told.Load(); n != 0 {
-			t.Fatalf("%d operations were answered before the sync", n)
+		if n := completed.Load(); n != 0 {
+			t.Fatalf("%d operations completed before the sync", n)
 		}
-		h.engine.sync(nil)
+		h.engine.syncWrites(nil)
 		synctest.Wait()
-		if n := told.Load(); n != 3 {
-			t.Fatalf("%d of 3 operations were answered after the sync", n)
+		if n := completed.Load(); n != 3 {
+			t.Fatalf("%d of 3 operations completed after the sync", n)
 		}
 	})
 }
 
-// deaf hears how a write ended and does not care.
-type deaf struct{}
+type noopCallback struct{}
 
-func (deaf) WriteDone(*store.Write) {}
+func (noopCallback) WriteDone(*store.Write) {}
 
-// What another coordinator has had accepted is read here before the disk has
-// it: that must not be told either.
-func TestAnothersWriteIsNotToldBeforeItIsDurable(t *testing.T) {
+// A read must also wait for the fsync of a value that another coordinator wrote.
+func TestReadWaitsForOtherCoordinatorsFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.engine.setHeld(true)
-		h.engine.Write(&store.Write{Key: []byte("k"), Callback: deaf{}, Record: store.Record{
+		h := newSingleNode(time.Minute)
+		h.engine.setManualSync(true)
+		h.engine.Write(&store.Write{Key: []byte("k"), Callback: noopCallback{}, Record: store.Record{
 			Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
 		}})
 		for _, op := range []unkai.Op{get("k"), {Kind: unkai.Add, Key: []byte("k")}} {
 			var res unkai.Result
 			done := make(chan struct{})
-			go func() { defer close(done); res = h.do(op)[0] }()
+			go func() { defer close(done); res = h.runOps(op)[0] }()
 			synctest.Wait()
 			select {
 			case <-done:
-				t.Errorf("%v was answered before the sync: %s", op.Kind, short(res))
+				t.Errorf("%v completed before the sync: %s", op.Kind, formatResult(res))
 			default:
 			}
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 			<-done
-			if op.Kind == unkai.Get && short(res) != "ok v" || op.Kind == unkai.Add && res.Status != unkai.NotStored {
-				t.Errorf("%v: %s", op.Kind, short(res))
+			if op.Kind == unkai.Get && formatResult(res) != "ok v" || op.Kind == unkai.Add && res.Status != unkai.NotStored {
+				t.Errorf("%v: %s", op.Kind, formatResult(res))
 			}
-			h.engine.Write(&store.Write{Key: []byte("k"), Callback: deaf{}, ExpectedBallot: 77, ExpectedPromise: 77, Record: store.Record{
+			h.engine.Write(&store.Write{Key: []byte("k"), Callback: noopCallback{}, ExpectedBallot: 77, ExpectedPromise: 77, Record: store.Record{
 				Ballot: 77, Promise: 77, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: 77},
 			}})
 		}
-		h.engine.sync(nil)
+		h.engine.syncWrites(nil)
 	})
 }
 
-func TestCountersLoseNothing(t *testing.T) {
-	for _, held := range []bool{false, true} {
-		t.Run("slow disk "+strconv.FormatBool(held), func(t *testing.T) {
-			h := open(time.Minute)
-			h.engine.setHeld(held)
+func TestConcurrentIncrementsAreNotLost(t *testing.T) {
+	for _, slowDisk := range []bool{false, true} {
+		t.Run("slow disk "+strconv.FormatBool(slowDisk), func(t *testing.T) {
+			h := newSingleNode(time.Minute)
+			h.engine.setManualSync(slowDisk)
 			stop := make(chan struct{})
 			syncer := make(chan struct{})
 			go func() {
@@ -187,7 +185,7 @@ func TestCountersLoseNothing(t *testing.T) {
 				for {
 					select {
 					case <-h.engine.arrived:
-						h.engine.sync(nil)
+						h.engine.syncWrites(nil)
 					case <-stop:
 						return
 					}
@@ -198,9 +196,9 @@ func TestCountersLoseNothing(t *testing.T) {
 			for c := range clients {
 				wg.Go(func() {
 					for i := range each {
-						for _, r := range h.do(incr("hot"), incr("warm"+strconv.Itoa(c%4)), get("hot"), set("own"+strconv.Itoa(c), strconv.Itoa(i))) {
+						for _, r := range h.runOps(incr("hot"), incr("warm"+strconv.Itoa(c%4)), get("hot"), set("own"+strconv.Itoa(c), strconv.Itoa(i))) {
 							if r.Status != unkai.OK {
-								t.Errorf("client %d: %v", c, short(r))
+								t.Errorf("client %d: %v", c, formatResult(r))
 							}
 						}
 					}
@@ -209,29 +207,28 @@ func TestCountersLoseNothing(t *testing.T) {
 			wg.Wait()
 			close(stop)
 			<-syncer
-			h.engine.setHeld(false)
-			if got := short(h.do(get("hot"))[0]); got != fmt.Sprintf("ok %d", clients*each) {
+			h.engine.setManualSync(false)
+			if got := formatResult(h.runOps(get("hot"))[0]); got != fmt.Sprintf("ok %d", clients*each) {
 				t.Errorf("counted %s, want %d", got, clients*each)
 			}
-			if h.Stats().Shared == 0 && held {
+			if h.Stats().Shared == 0 && slowDisk {
 				t.Error("no round was shared")
 			}
 		})
 	}
 }
 
-// Who saw a cas unique and changes the item finds it unchanged or learns of
-// somebody else's change; nobody is told of a change that was only their own.
-func TestCASIsNeverFalse(t *testing.T) {
-	h := open(time.Minute)
-	h.do(set("k", "0"))
+// Concurrent read-modify-write loops must count every successful CAS exactly once.
+func TestConcurrentCASLosesNoUpdate(t *testing.T) {
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "0"))
 	const clients, each = 16, 100
 	var lost, won atomic.Int64
 	var wg sync.WaitGroup
 	for range clients {
 		wg.Go(func() {
 			for n := 0; n < each; {
-				r := h.do(get("k"))[0]
+				r := h.runOps(get("k"))[0]
 				v, err := strconv.Atoi(string(r.Item.Value))
 				if err != nil {
 					t.Error(err)
@@ -239,7 +236,7 @@ func TestCASIsNeverFalse(t *testing.T) {
 				}
 				op := set("k", strconv.Itoa(v+1))
 				op.Compare, op.CAS = true, r.Item.CAS
-				switch s := h.do(op)[0].Status; s {
+				switch s := h.runOps(op)[0].Status; s {
 				case unkai.OK:
 					won.Add(1)
 					n++
@@ -253,23 +250,22 @@ func TestCASIsNeverFalse(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if got := short(h.do(get("k"))[0]); got != fmt.Sprintf("ok %d", clients*each) {
+	if got := formatResult(h.runOps(get("k"))[0]); got != fmt.Sprintf("ok %d", clients*each) {
 		t.Errorf("%s after %d successes and %d refusals", got, won.Load(), lost.Load())
 	}
 }
 
-// Every operation that changes an item gets a cas unique of its own, also when
-// a round serves many, or a value read between two of them could be replaced by
-// somebody who never saw the second.
-func TestSharedRoundsGiveUniqueUniques(t *testing.T) {
-	h := open(time.Minute)
+// Every change in a shared round needs its own CAS unique. Otherwise a client that read between two
+// changes could overwrite the second without having seen it.
+func TestSharedRoundsAssignDistinctCASUniques(t *testing.T) {
+	h := newSingleNode(time.Minute)
 	seen := map[uint64]bool{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for range 16 {
 		wg.Go(func() {
 			for range 100 {
-				r := h.do(incr("k"))[0]
+				r := h.runOps(incr("k"))[0]
 				mu.Lock()
 				if seen[r.Item.CAS] {
 					t.Errorf("cas unique %d was given twice", r.Item.CAS)
@@ -282,56 +278,56 @@ func TestSharedRoundsGiveUniqueUniques(t *testing.T) {
 	wg.Wait()
 }
 
-func TestExpiryNeverFlipsBack(t *testing.T) {
-	h := open(time.Minute)
+func TestExpirationSurvivesClockRollback(t *testing.T) {
+	h := newSingleNode(time.Minute)
 	op := set("k", "v")
 	op.Expiry = 2_000_000
-	h.do(op)
-	if got := short(h.do(get("k"))[0]); got != "ok v" {
+	h.runOps(op)
+	if got := formatResult(h.runOps(get("k"))[0]); got != "ok v" {
 		t.Fatal(got)
 	}
 	h.now.Store(2_000_000)
-	if got := short(h.do(get("k"))[0]); got != "miss" {
+	if got := formatResult(h.runOps(get("k"))[0]); got != "miss" {
 		t.Fatal(got)
 	}
-	h.now.Store(1_000_000) // somebody set the clock back
-	if got := short(h.do(get("k"))[0]); got != "miss" {
+	h.now.Store(1_000_000) // Set the clock back
+	if got := formatResult(h.runOps(get("k"))[0]); got != "miss" {
 		t.Error("the key came back")
 	}
 	if !h.engine.records["k"].Tombstone {
-		t.Error("no tombstone stands for the expired key")
+		t.Error("the expired key has no tombstone")
 	}
 }
 
-func TestFlushForgets(t *testing.T) {
-	h := open(time.Minute)
-	h.do(set("k", "v"), set("n", "5"))
+func TestFlushHidesItems(t *testing.T) {
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "v"), set("n", "5"))
 	next := h.top.Load().Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	for i, got := range h.do(get("k"), unkai.Op{Kind: unkai.Increment, Key: []byte("n"), Delta: 1}, set("k", "w"), get("k")) {
-		if want := []string{"miss", "miss", "ok", "ok w"}[i]; short(got) != want {
-			t.Errorf("operation %d: %s, want %s", i, short(got), want)
+	for i, got := range h.runOps(get("k"), unkai.Op{Kind: unkai.Increment, Key: []byte("n"), Delta: 1}, set("k", "w"), get("k")) {
+		if want := []string{"miss", "miss", "ok", "ok w"}[i]; formatResult(got) != want {
+			t.Errorf("operation %d: %s, want %s", i, formatResult(got), want)
 		}
 	}
 }
 
-// The epoch changes between the coordinator's look at it and the replica's.
-func TestStaleEpochIsAskedAgain(t *testing.T) {
-	h := open(time.Minute)
-	h.do(set("k", "v"))
+// The epoch changes after the coordinator reads it and before the replica checks it.
+func TestStaleEpochIsRetried(t *testing.T) {
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "v"))
 	stale := h.top.Load()
 	next := stale.Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	looks := 0
+	lookups := 0
 	c := coordinator.New(coordinator.Config{
 		Local: replica.New(h.engine, self, func() *topology.Topology { return &next }), Self: self,
 		Topology: func() *topology.Topology {
-			if looks++; looks%3 != 0 {
+			if lookups++; lookups%3 != 0 {
 				return stale
 			}
 			return &next
@@ -339,89 +335,86 @@ func TestStaleEpochIsAskedAgain(t *testing.T) {
 		Now: h.now.Load, MaxValue: 1 << 20, Timeout: time.Minute,
 	})
 	h.Coordinator = c
-	for i, got := range h.do(get("k"), set("k", "w"), get("k")) {
-		if want := []string{"miss", "ok", "ok w"}[i]; short(got) != want {
-			t.Errorf("operation %d: %s, want %s", i, short(got), want)
+	for i, got := range h.runOps(get("k"), set("k", "w"), get("k")) {
+		if want := []string{"miss", "ok", "ok w"}[i]; formatResult(got) != want {
+			t.Errorf("operation %d: %s, want %s", i, formatResult(got), want)
 		}
 	}
 	if c.Stats().Retried == 0 {
-		t.Error("nothing was asked again")
+		t.Error("no round was retried")
 	}
 }
 
-func TestRefusedWriteIsNotApplied(t *testing.T) {
-	h := open(time.Minute)
-	h.do(set("k", "v"))
-	h.engine.setRefuse(store.ErrFull, 0)
-	for _, r := range h.do(set("k", "w"), incr("n")) {
+func TestRejectedWriteIsNotApplied(t *testing.T) {
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "v"))
+	h.engine.rejectWrites(store.ErrFull, 0)
+	for _, r := range h.runOps(set("k", "w"), incr("n")) {
 		if r.Status != unkai.Failed || !errors.Is(r.Err, store.ErrFull) {
-			t.Errorf("%s", short(r))
+			t.Errorf("%s", formatResult(r))
 		}
 	}
-	if got := short(h.do(get("k"))[0]); got != "ok v" {
+	if got := formatResult(h.runOps(get("k"))[0]); got != "ok v" {
 		t.Error(got)
 	}
 }
 
-// One operation of a shared round is refused by the store; the ones behind it
-// are tried without it.
-func TestOneRefusalDoesNotFailTheRest(t *testing.T) {
+// When the store rejects one operation of a shared round, the others are retried without it.
+func TestRejectedWriteDoesNotFailSharedRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.do(set("k", "v"))
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.runOps(set("k", "v"))
+		h.engine.setManualSync(true)
 		results := make([]string, 4)
 		var wg sync.WaitGroup
 		for i, op := range []unkai.Op{set("k", "a"), set("k", "b"), get("k"), get("k")} {
-			wg.Go(func() { results[i] = short(h.do(op)[0]) })
+			wg.Go(func() { results[i] = formatResult(h.runOps(op)[0]) })
 			synctest.Wait()
 		}
-		h.engine.setRefuse(store.ErrFull, 0) // of the second round, which all others share
-		h.engine.sync(nil)
+		h.engine.rejectWrites(store.ErrFull, 0) // Fails the second round, which the other operations share
+		h.engine.syncWrites(nil)
 		wg.Wait()
 		if results[0] != "ok" || results[2] != "ok a" || results[3] != "ok a" {
 			t.Errorf("%q", results)
 		}
 		if results[1] == "ok" {
-			t.Error("a refused set was answered as if it had been stored")
+			t.Error("a rejected set was reported as stored")
 		}
 	})
 }
 
-// A delete that shares a round with a set for which there is no room is done all
-// the same.
-func TestADeleteIsNotBlamedForASet(t *testing.T) {
+func TestDeleteSucceedsInRoundWithRejectedSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.do(set("k", "v"))
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.runOps(set("k", "v"))
+		h.engine.setManualSync(true)
 		results := make([]unkai.Result, 3)
 		var wg sync.WaitGroup
 		for i, op := range []unkai.Op{set("k", "a"), {Kind: unkai.Delete, Key: []byte("k")}, set("k", "b")} {
-			wg.Go(func() { results[i] = h.do(op)[0] })
+			wg.Go(func() { results[i] = h.runOps(op)[0] })
 			synctest.Wait()
 		}
-		h.engine.fill() // the second round has the delete and the second set
+		h.engine.markFull() // the second round has the delete and the second set
 		for range 3 {
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 			synctest.Wait()
 		}
 		wg.Wait()
 		if results[0].Status != unkai.OK || results[1].Status != unkai.OK {
-			t.Errorf("the first set: %s, the delete: %s", short(results[0]), short(results[1]))
+			t.Errorf("the first set: %s, the delete: %s", formatResult(results[0]), formatResult(results[1]))
 		}
 		if results[2].Status != unkai.Failed || !errors.Is(results[2].Err, store.ErrFull) {
-			t.Errorf("the set for which there is no room: %s", short(results[2]))
+			t.Errorf("the set on a full store: %s", formatResult(results[2]))
 		}
 	})
 }
 
-// A read that turns out to need a round, because what it was waiting for has
-// expired, comes before a later set of its batch all the same.
-func TestALateReadKeepsItsPlace(t *testing.T) {
+// A direct read that finds an expired item needs a round. It must still run before a later set of
+// the same batch.
+func TestReadThatFallsBackToRoundKeepsOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.engine.setManualSync(true)
 		other := coordinator.New(coordinator.Config{
 			Local: replica.New(h.engine, self, h.top.Load), Self: self, Topology: h.top.Load,
 			Now: h.now.Load, MaxValue: 1 << 20, Timeout: time.Minute,
@@ -436,64 +429,64 @@ func TestALateReadKeepsItsPlace(t *testing.T) {
 		synctest.Wait()
 		h.now.Add(5000)
 		var res []unkai.Result
-		wg.Go(func() { res = h.do(get("k"), set("k", "new"), get("k")) })
+		wg.Go(func() { res = h.runOps(get("k"), set("k", "new"), get("k")) })
 		for range 4 {
 			synctest.Wait()
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 		}
 		wg.Wait()
-		if short(res[0]) != "miss" || short(res[1]) != "ok" || short(res[2]) != "ok new" {
-			t.Errorf("%s, %s, %s", short(res[0]), short(res[1]), short(res[2]))
+		if formatResult(res[0]) != "miss" || formatResult(res[1]) != "ok" || formatResult(res[2]) != "ok new" {
+			t.Errorf("%s, %s, %s", formatResult(res[0]), formatResult(res[1]), formatResult(res[2]))
 		}
 	})
 }
 
-func TestBrokenStoreLeavesItInDoubt(t *testing.T) {
+func TestStoreFailureLeavesWriteInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.engine.setManualSync(true)
 		results := make([]unkai.Result, 2)
 		var wg sync.WaitGroup
 		for i, op := range []unkai.Op{set("k", "a"), set("l", "b")} {
-			wg.Go(func() { results[i] = h.do(op)[0] })
+			wg.Go(func() { results[i] = h.runOps(op)[0] })
 		}
 		synctest.Wait()
-		h.engine.sync(store.ErrFailed)
+		h.engine.syncWrites(store.ErrFailed)
 		wg.Wait()
 		for _, r := range results {
 			if r.Status != unkai.InDoubt {
-				t.Errorf("%s", short(r))
+				t.Errorf("%s", formatResult(r))
 			}
 		}
 	})
 }
 
-// The operation whose change is not durable has given up; what others saw of it
-// must not be told all the same when the disk then fails.
-func TestNothingOfAnAbandonedChangeIsTold(t *testing.T) {
-	for _, broken := range []error{store.ErrFailed, store.ErrFull} {
+// A set times out before its value is durable. If the disk then fails, a read in the same round
+// must not return that value.
+func TestAbandonedUnsyncedWriteIsNotReturned(t *testing.T) {
+	for _, syncErr := range []error{store.ErrFailed, store.ErrFull} {
 		synctest.Test(t, func(t *testing.T) {
-			h := open(time.Second)
-			h.do(set("k", "old"))
-			h.engine.setHeld(true)
-			go h.do(set("k", "first"))
+			h := newSingleNode(time.Second)
+			h.runOps(set("k", "old"))
+			h.engine.setManualSync(true)
+			go h.runOps(set("k", "first"))
 			synctest.Wait()
 			set2 := make(chan struct{})
-			go func() { h.do(set("k", "undurable")); close(set2) }()
+			go func() { h.runOps(set("k", "undurable")); close(set2) }()
 			synctest.Wait()
 			time.Sleep(900 * time.Millisecond)
 			var res unkai.Result
 			got := make(chan struct{})
-			go func() { res = h.do(get("k"))[0]; close(got) }()
+			go func() { res = h.runOps(get("k"))[0]; close(got) }()
 			synctest.Wait()
-			h.engine.sync(nil) // the next round serves the set and the get together
+			h.engine.syncWrites(nil) // the next round serves the set and the get together
 			synctest.Wait()
 			<-set2
-			h.engine.setHeld(false)
-			h.engine.sync(broken)
+			h.engine.setManualSync(false)
+			h.engine.syncWrites(syncErr)
 			<-got
-			if string(res.Item.Value) == "undurable" && errors.Is(broken, store.ErrFailed) {
-				t.Errorf("%v: told of a change that is not durable: %s", broken, short(res))
+			if string(res.Item.Value) == "undurable" && errors.Is(syncErr, store.ErrFailed) {
+				t.Errorf("%v: read returned a value that is not durable: %s", syncErr, formatResult(res))
 			}
 		})
 	}
@@ -502,9 +495,9 @@ func TestNothingOfAnAbandonedChangeIsTold(t *testing.T) {
 func TestManyAppendsNeedLittleMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Minute)
-		h.do(set("k", string(make([]byte, 100_000))))
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Minute)
+		h.runOps(set("k", string(make([]byte, 100_000))))
+		h.engine.setManualSync(true)
 		b := unkai.Batch{}
 		*b.Add() = set("k", string(make([]byte, 100_000)))
 		for range 500 {
@@ -515,7 +508,7 @@ func TestManyAppendsNeedLittleMemory(t *testing.T) {
 		go func() { h.Do(&b); close(done) }()
 		for range 2 {
 			synctest.Wait()
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 		}
 		<-done
 		runtime.ReadMemStats(&after)
@@ -528,16 +521,16 @@ func TestManyAppendsNeedLittleMemory(t *testing.T) {
 	}
 }
 
-// A disk that hangs: operations end in time, with the right word for what may
-// have happened, and everything goes on when the disk does.
+// While the disk hangs, operations time out as failed or in doubt. The key is usable again when the
+// disk recovers.
 func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := open(time.Second)
-		h.engine.setHeld(true)
+		h := newSingleNode(time.Second)
+		h.engine.setManualSync(true)
 		results := make([]unkai.Result, 4)
 		var wg sync.WaitGroup
 		for i, op := range []unkai.Op{set("k", "a"), set("k", "b"), get("k"), set("other", "x")} {
-			wg.Go(func() { results[i] = h.do(op)[0] })
+			wg.Go(func() { results[i] = h.runOps(op)[0] })
 			synctest.Wait()
 		}
 		start := time.Now()
@@ -547,26 +540,25 @@ func TestTimeouts(t *testing.T) {
 		}
 		for i, want := range []unkai.Status{unkai.InDoubt, unkai.Failed, unkai.Failed, unkai.InDoubt} {
 			if results[i].Status != want {
-				t.Errorf("operation %d: %s, want status %d", i, short(results[i]), want)
+				t.Errorf("operation %d: %s, want status %d", i, formatResult(results[i]), want)
 			}
 		}
-		// The rounds they left behind end, and the key is free again.
-		h.engine.setHeld(false)
-		h.engine.sync(nil)
+		// The abandoned rounds finish and release the key.
+		h.engine.setManualSync(false)
+		h.engine.syncWrites(nil)
 		synctest.Wait()
-		if got := short(h.do(get("k"))[0]); got != "ok a" {
+		if got := formatResult(h.runOps(get("k"))[0]); got != "ok a" {
 			t.Error(got)
 		}
-		if got := short(h.do(set("k", "c"))[0]); got != "ok" {
+		if got := formatResult(h.runOps(set("k", "c"))[0]); got != "ok" {
 			t.Error(got)
 		}
 	})
 }
 
-// What stores much takes its time, and has more of it: also where little is appended to
-// much. What is small has no more than before.
-func TestLargeValuesHaveMoreTime(t *testing.T) {
-	const large = 900 << 10 // as much as this coordinator lets an append make
+// A large value extends the timeout, even if the request is a small append. A small value does not.
+func TestLargeValuesExtendTimeout(t *testing.T) {
+	const large = 900 << 10 // Close to the limit for an append
 	grown := unkai.Op{Kind: unkai.Append, Key: []byte("k"), Value: []byte("b")}
 	for _, c := range []struct {
 		name  string
@@ -576,40 +568,40 @@ func TestLargeValuesHaveMoreTime(t *testing.T) {
 	}{
 		{"a large value", set("k", string(make([]byte, large))), 1100 * time.Millisecond, unkai.OK},
 		{"a very large one", set("k", string(make([]byte, 32<<20))), 8 * time.Second, unkai.OK},
-		{"a large one that never comes", set("k", string(make([]byte, large))), 2 * time.Second, unkai.InDoubt},
+		{"a large one that times out", set("k", string(make([]byte, large))), 2 * time.Second, unkai.InDoubt},
 		{"grown to a large one", grown, 1100 * time.Millisecond, unkai.OK},
 		{"a small one", set("k", "b"), 1100 * time.Millisecond, unkai.InDoubt},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := open(time.Second)
-				h.do(set("k", string(make([]byte, large))))
-				h.engine.setHeld(true)
+				h := newSingleNode(time.Second)
+				h.runOps(set("k", string(make([]byte, large))))
+				h.engine.setManualSync(true)
 				go func() {
 					time.Sleep(c.after)
-					h.engine.setHeld(false)
-					h.engine.sync(nil)
+					h.engine.setManualSync(false)
+					h.engine.syncWrites(nil)
 				}()
-				if got := h.do(c.op)[0]; got.Status != c.want {
-					t.Errorf("%s, want status %d", short(got), c.want)
+				if got := h.runOps(c.op)[0]; got.Status != c.want {
+					t.Errorf("%s, want status %d", formatResult(got), c.want)
 				}
-				time.Sleep(10 * time.Second) // what is late arrives
+				time.Sleep(10 * time.Second) // Let the delayed sync run
 			})
 		})
 	}
 }
 
-func TestRoomStopsEarly(t *testing.T) {
-	h := open(time.Minute)
+func TestBatchStopsAtRoomLimit(t *testing.T) {
+	h := newSingleNode(time.Minute)
 	value := string(make([]byte, 1000))
 	b := unkai.Batch{Room: 2500}
 	for i := range 10 {
-		h.do(set(strconv.Itoa(i), value))
+		h.runOps(set(strconv.Itoa(i), value))
 		b.Add().Key = []byte(strconv.Itoa(i))
 	}
 	h.Do(&b)
 	if len(b.Results) != 3 {
-		t.Fatalf("%d answers in room for 2.5 values", len(b.Results))
+		t.Fatalf("got %d results with space for 2.5 values, want 3", len(b.Results))
 	}
 	for len(b.Results) < len(b.Ops) {
 		b.Values = b.Values[:0]
@@ -617,7 +609,7 @@ func TestRoomStopsEarly(t *testing.T) {
 	}
 	for i, r := range b.Results[8:] {
 		if r.Status != unkai.OK || r.Size != 1000 {
-			t.Errorf("operation %d: %s", i, short(r))
+			t.Errorf("operation %d: %s", i, formatResult(r))
 		}
 	}
 }

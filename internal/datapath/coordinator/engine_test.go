@@ -9,28 +9,28 @@ import (
 	"unkai/internal/store"
 )
 
-// engine is the plainest store there can be. When it is held, writes become
-// durable only when the test says so. What is not asked for here it does not have.
-type engine struct {
+// fakeEngine is a minimal in-memory store. With manualSync, writes become durable only when the
+// test calls syncWrites. It implements only the methods that these tests need.
+type fakeEngine struct {
 	store.Engine
-	mu      sync.Mutex
-	records map[string]store.Record
-	full    bool
-	reserve bool // a full store still accepts reserved writes
-	floor   unkai.Ballot
-	held    bool
-	waiting []*store.Write
-	refuse  error // what the next writes fail with
-	refusal int   // how many of them; 0: all
-	writes  int
-	arrived chan struct{} // told of every write and barrier that is held
+	mu          sync.Mutex
+	records     map[string]store.Record
+	full        bool
+	reserve     bool // a full store still accepts reserved writes
+	minBallot   unkai.Ballot
+	manualSync  bool
+	waiting     []*store.Write
+	rejectErr   error // Error for the next writes
+	rejectCount int   // Writes left to reject; 0 means all
+	writes      int
+	arrived     chan struct{} // Signaled for each queued write and barrier
 }
 
-func newEngine() *engine {
-	return &engine{records: map[string]store.Record{}, arrived: make(chan struct{}, 1<<16)}
+func newFakeEngine() *fakeEngine {
+	return &fakeEngine{records: map[string]store.Record{}, arrived: make(chan struct{}, 1<<16)}
 }
 
-func (e *engine) unsynced(key string) bool {
+func (e *fakeEngine) isUnsynced(key string) bool {
 	for _, w := range e.waiting {
 		if string(w.Key) == key {
 			return true
@@ -39,29 +39,29 @@ func (e *engine) unsynced(key string) bool {
 	return false
 }
 
-func (e *engine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *fakeEngine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := e.records[string(key)]
 	start := len(dst)
 	dst = append(dst, r.Item.Value...)
 	r.Item.Value = dst[start:]
-	return store.ReadResult{Record: r, ValueLen: len(r.Item.Value), Unsynced: e.unsynced(string(key))}, dst, nil
+	return store.ReadResult{Record: r, ValueLen: len(r.Item.Value), Unsynced: e.isUnsynced(string(key))}, dst, nil
 }
 
-func (e *engine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+func (e *fakeEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, _, err := e.Get(b, hash, key, nil, store.NoAccess)
 	f.Record.Item.Value = nil
 	return f, err
 }
 
-func (e *engine) Write(w *store.Write) {
+func (e *fakeEngine) Write(w *store.Write) {
 	e.mu.Lock()
 	switch old := e.records[string(w.Key)]; {
-	case e.refuse != nil:
-		w.Err = e.refuse
-		if e.refusal--; e.refusal == 0 {
-			e.refuse = nil
+	case e.rejectErr != nil:
+		w.Err = e.rejectErr
+		if e.rejectCount--; e.rejectCount == 0 {
+			e.rejectErr = nil
 		}
 	case e.full && !w.Record.Tombstone && (!w.UseReserve || !e.reserve):
 		w.Err = store.ErrFull
@@ -73,33 +73,33 @@ func (e *engine) Write(w *store.Write) {
 		r.Item.Value = append([]byte(nil), r.Item.Value...)
 		e.records[string(w.Key)] = r
 	}
-	if w.Err == nil && e.held {
+	if w.Err == nil && e.manualSync {
 		w.Key = append([]byte(nil), w.Key...)
-		e.hold(w)
+		e.queueAndUnlock(w)
 		return
 	}
 	e.mu.Unlock()
 	w.Callback.WriteDone(w)
 }
 
-func (e *engine) hold(w *store.Write) {
+func (e *fakeEngine) queueAndUnlock(w *store.Write) {
 	e.waiting = append(e.waiting, w)
 	e.mu.Unlock()
 	e.arrived <- struct{}{}
 }
 
-func (e *engine) Barrier(w *store.Write) {
+func (e *fakeEngine) Barrier(w *store.Write) {
 	e.mu.Lock()
 	if len(e.waiting) > 0 {
-		e.hold(w)
+		e.queueAndUnlock(w)
 		return
 	}
 	e.mu.Unlock()
 	w.Callback.WriteDone(w)
 }
 
-// sync ends everything that waits, with err.
-func (e *engine) sync(err error) {
+// syncWrites completes all queued writes with err.
+func (e *fakeEngine) syncWrites(err error) {
 	e.mu.Lock()
 	waiting := e.waiting
 	e.waiting = nil
@@ -110,30 +110,30 @@ func (e *engine) sync(err error) {
 	}
 }
 
-// fill makes every write fail that is not a delete.
-func (e *engine) fill() {
+// markFull makes every write except a delete fail.
+func (e *fakeEngine) markFull() {
 	e.mu.Lock()
 	e.full = true
 	e.mu.Unlock()
 }
 
-func (e *engine) setHeld(held bool) {
+func (e *fakeEngine) setManualSync(manual bool) {
 	e.mu.Lock()
-	e.held = held
+	e.manualSync = manual
 	e.mu.Unlock()
 }
 
-// setRefuse makes the next n writes fail with err; 0: all.
-func (e *engine) setRefuse(err error, n int) {
+// rejectWrites makes the next n writes fail with err, or all writes if n is 0.
+func (e *fakeEngine) rejectWrites(err error, n int) {
 	e.mu.Lock()
-	e.refuse, e.refusal = err, n
+	e.rejectErr, e.rejectCount = err, n
 	e.mu.Unlock()
 }
 
-func (e *engine) MinBallot(unkai.Bucket) unkai.Ballot { return e.floor }
+func (e *fakeEngine) MinBallot(unkai.Bucket) unkai.Ballot { return e.minBallot }
 
-// Scan gives all keys: what asks for it does not mind those of other buckets.
-func (e *engine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
+// Scan returns the keys of all buckets, which its callers tolerate.
+func (e *fakeEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var all []store.Entry
@@ -149,6 +149,6 @@ func (e *engine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-func (e *engine) Stats() store.Stats { return store.Stats{} }
+func (e *fakeEngine) Stats() store.Stats { return store.Stats{} }
 
-func (e *engine) Close() error { return nil }
+func (e *fakeEngine) Close() error { return nil }

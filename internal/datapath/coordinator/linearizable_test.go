@@ -19,19 +19,18 @@ import (
 
 var seed = flag.Uint64("seed", 1, "the first seed of random operations; 0: a new one each time")
 
-// first is that seed. The same commit has the same operations each time, unless somebody asks
-// for others.
-func first() uint64 {
+// firstSeed returns the -seed flag. The default is fixed, so runs are reproducible.
+func firstSeed() uint64 {
 	if *seed == 0 {
 		return rand.Uint64()
 	}
 	return *seed
 }
 
-// anyOp draws an operation on one of a few keys. Seen are cas uniques that the
-// client was told, by key. It compares with those, and with uniques that it was
-// not told: one of them may be that of an item in doubt.
-func anyOp(r *rand.Rand, seen map[string]uint64) unkai.Op {
+// randomOp returns an operation on one of a few keys. seen holds the last CAS unique that the
+// client received for each key. A CAS uses that unique or a nearby one, which may belong to an
+// in-doubt item.
+func randomOp(r *rand.Rand, seen map[string]uint64) unkai.Op {
 	op := unkai.Op{Key: []byte("k" + strconv.Itoa(r.IntN(10))), Value: []byte(strconv.Itoa(r.IntN(1000)))}
 	op.Kind = []unkai.Kind{
 		unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend,
@@ -59,14 +58,14 @@ func anyOp(r *rand.Rand, seen map[string]uint64) unkai.Op {
 	return op
 }
 
-// Random operations of many clients on few keys, batched, over a disk that is
-// slow, refuses and hangs, must look as if each key were one register.
+// Batches of random operations on a few keys must be linearizable on a disk that is slow, rejects
+// writes and hangs.
 func TestLinearizable(t *testing.T) {
-	s := first()
+	s := firstSeed()
 	t.Logf("replay with -run TestLinearizable -seed %d", s)
 	var history check.History
-	synctest.Test(t, func(t *testing.T) { disturb(t, s, &history) })
-	// Outside: virtual time would never let the limit pass.
+	synctest.Test(t, func(t *testing.T) { runWithDiskFaults(t, s, &history) })
+	// Check outside the synctest bubble, where the time limit could never expire.
 	if v := history.Check(10 * time.Minute); !v.Linearizable {
 		path := filepath.Join(os.TempDir(), "unkai-coordinator-"+strconv.FormatUint(s, 10)+".html")
 		f, err := os.Create(path)
@@ -77,10 +76,10 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-func disturb(t *testing.T, s uint64, history *check.History) {
+func runWithDiskFaults(t *testing.T, s uint64, history *check.History) {
 	const timeout = time.Second
-	h := open(timeout)
-	h.engine.setHeld(true)
+	h := newSingleNode(timeout)
+	h.engine.setManualSync(true)
 	stop, syncer := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(syncer)
@@ -89,16 +88,16 @@ func disturb(t *testing.T, s uint64, history *check.History) {
 			select {
 			case <-h.engine.arrived:
 			case <-stop:
-				h.engine.sync(nil)
+				h.engine.syncWrites(nil)
 				return
 			}
 			switch {
 			case n%20 == 19:
-				time.Sleep(2 * timeout) // in virtual time: the disk hangs, and all give up
+				time.Sleep(2 * timeout) // The disk hangs until all operations time out
 			case r.IntN(20) == 0:
-				h.engine.setRefuse(store.ErrFull, 3)
+				h.engine.rejectWrites(store.ErrFull, 3)
 			}
-			h.engine.sync(nil)
+			h.engine.syncWrites(nil)
 		}
 	}()
 	var wg sync.WaitGroup
@@ -110,7 +109,7 @@ func disturb(t *testing.T, s uint64, history *check.History) {
 				var b unkai.Batch
 				var ends []func(unkai.Result)
 				for range 1 + r.IntN(4) {
-					op := anyOp(r, seen)
+					op := randomOp(r, seen)
 					*b.Add() = op
 					ends = append(ends, history.StartOp(client, op))
 				}
@@ -133,6 +132,6 @@ func disturb(t *testing.T, s uint64, history *check.History) {
 	close(stop)
 	<-syncer
 	if st := h.Stats(); st.Shared == 0 || st.Timeouts == 0 {
-		t.Errorf("the run was too tame: %+v", st)
+		t.Errorf("the run had no shared rounds or no timeouts: %+v", st)
 	}
 }

@@ -10,157 +10,153 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// round is what goes on at one key. Its leader's goroutine has it to itself,
-// but for what the stripe's lock guards.
+// round holds the queue and the CASPaxos state of one key. Only its leader's goroutine accesses it,
+// except for the fields that the stripe's lock guards.
 type round struct {
 	c    *Coordinator
 	hash uint64
 	key  []byte
-	// Under the stripe's lock: the stripe's list, and the tasks that wait.
-	next        *round
-	first, last *task
+	// Guarded by the stripe's lock: the stripe's list of rounds, and the queued tasks.
+	next                 *round
+	queueHead, queueTail *task
 
-	// The leader's.
-	leader  *work
-	serving *task // in order
-	phase   phase
-	tries   int
-	heard   unkai.Ballot // the highest ballot that a try of it was refused for
-	limit   int          // how many tasks it may serve at once; 0: maxShared
-	top     *topology.Topology
-	route   *topology.Route
-	self    int   // this node's member number
-	hold    int   // how many replicas are to hold a change, if more than the route asks for
-	now     int64 // milliseconds since 1970
-	until   time.Time
-	// call reads at this node's replica, and in a cluster of one also writes.
-	call     replica.Call
-	proposer register.Proposer
-	lineage  register.Lineage // that others can ask for
-	poll     *poll
-	trace    *trace
-	traces   int
-	tried    []answers // of the proposer's attempts
-	parts    parts
-	// See full.go.
-	stores    bool // the tasks have produced a new value, not a tombstone
-	reserve   bool // full replicas have refused once
-	readsFull bool // the poll asks only the full replicas
-	// What the tasks have made of the key, to be accepted.
+	// Owned by the leader.
+	leader      *worker
+	serving     *task // List of the tasks in this round, in order
+	step        roundStep
+	tries       int
+	maxRejected unkai.Ballot // Highest ballot that caused a rejection
+	taskLimit   int          // Maximum tasks per round; 0 means maxTasksPerRound
+	top         *topology.Topology
+	route       *topology.Route
+	self        int   // This node's index in route.Members, or -1; 0 is the primary
+	minReplicas int   // Replicas that must accept a write, if more than a write quorum; else 0
+	now         int64 // Unix milliseconds
+	deadline    time.Time
+	// call reads from the local replica, and writes to it if it is the only one.
+	call       replica.Call
+	proposer   register.Proposer
+	lineage    register.Lineage // Last lineage published to other coordinators
+	quorumCall *quorumCall
+	trace      *lineageTrace
+	traces     int
+	attempts   []attemptResults // One entry per attempt of the proposer
+	timings    timings
+	// See full_replicas.go.
+	storesValue   bool // the tasks have produced a new value, not a tombstone
+	useReserve    bool // full replicas have rejected a request once
+	readsFullOnly bool // the quorum call reads only the full replicas
+	// The item to propose and its access metadata.
 	item     unkai.Item
 	fetched  bool
 	accessed uint32
-	// Two buffers for new values: the item may alias one while the next value
-	// is made in the other, so that many appends need no more than two values.
+	// scratch holds new values. The item may alias one buffer while the next value is built in the
+	// other, so any number of appends needs only two.
 	scratch [2][]byte
 }
 
-// phase is what a round does next, when its leader hears of it.
-type phase uint8
+// roundStep is what a round does when its leader next runs it.
+type roundStep uint8
 
 const (
-	begin   phase = iota // read the key's state
-	reading              // the state is there
-	writing              // the one replica has answered to the accept
-	polling              // the poll is decided
-	retry                // look for what became of a proposal
-	tracing              // the lineage of what stands is there
+	stepStart        roundStep = iota // Read the local replica
+	stepLocalRead                     // Handle the local read
+	stepLocalAccept                   // Handle the accept of the only replica
+	stepQuorumResult                  // Handle a decided quorum call
+	stepRetryPrepare                  // Run phase 1 to resolve a failed proposal
+	stepLineage                       // Handle a lineage response
 )
 
 const (
-	// maxTries bounds how often a round begins again under a newer epoch or
-	// ballot.
+	// maxTries limits the retries of a round with a newer epoch or ballot.
 	maxTries = 16
-	// maxShared bounds how many operations one round serves, and so how long
-	// one leader works for others. Each finds a cas unique of its own below the
-	// round's ballot.
-	maxShared = unkai.Stride
-	// maxKept is how large a buffer a pooled round keeps, in bytes.
-	maxKept = 64 << 10
+	// maxTasksPerRound limits how long a leader works for other batches. It also leaves each task
+	// its own CAS unique in the stride below the round's ballot.
+	maxTasksPerRound = unkai.Stride
+	// maxPooledBytes is the largest buffer that a pooled round or quorum call keeps.
+	maxPooledBytes = 64 << 10
 )
 
-// join puts a task in the queue of its key, and returns the key's round if it
-// is new: then the caller must lead it.
-func (c *Coordinator) join(s *stripe, t *task) *round {
+// joinRound queues a task for its key. If the key had no round, it returns a new one, which the
+// caller must lead.
+func (c *Coordinator) joinRound(s *stripe, t *task) *round {
 	s.Lock()
 	defer s.Unlock()
-	r := s.find(t)
+	r := s.findRound(t)
 	if r != nil {
-		r.push(t)
+		r.enqueueTask(t)
 		return nil
 	}
-	r = c.rounds.Get().(*round)
+	r = c.roundPool.Get().(*round)
 	r.c, r.hash, r.key = c, t.hash, append(r.key[:0], t.op.Key...)
-	r.first, r.last = t, t
-	r.next, s.head = s.head, r
-	s.open.Add(1)
+	r.queueHead, r.queueTail = t, t
+	r.next, s.rounds = s.rounds, r
+	s.numRounds.Add(1)
 	return r
 }
 
-// push puts a task at the end of the queue, under the stripe's lock.
-func (r *round) push(t *task) {
-	if r.last == nil {
-		r.first = t
+// enqueueTask appends t to the queue. The caller holds the stripe's lock.
+func (r *round) enqueueTask(t *task) {
+	if r.queueTail == nil {
+		r.queueHead = t
 	} else {
-		r.last.next = t
+		r.queueTail.next = t
 	}
-	r.last = t
+	r.queueTail = t
 }
 
-// withdraw takes a waiting task out of its queue, and reports whether it was
-// in one.
-func (c *Coordinator) withdraw(t *task) bool {
-	s := c.stripe(t.hash)
+// withdrawTask removes t from its queue and marks it abandoned. It reports whether t was queued.
+func (c *Coordinator) withdrawTask(t *task) bool {
+	s := c.stripeFor(t.hash)
 	s.Lock()
 	defer s.Unlock()
-	if atomic.LoadUint32(&t.state) != waiting {
+	if atomic.LoadUint32(&t.state) != taskQueued {
 		return false
 	}
-	r := s.find(t)
+	r := s.findRound(t)
 	if r == nil {
 		return false
 	}
-	var before *task
-	for q := r.first; q != nil; before, q = q, q.next {
-		if q != t {
+	var prev *task
+	for cur := r.queueHead; cur != nil; prev, cur = cur, cur.next {
+		if cur != t {
 			continue
 		}
-		if before == nil {
-			r.first = t.next
+		if prev == nil {
+			r.queueHead = t.next
 		} else {
-			before.next = t.next
+			prev.next = t.next
 		}
-		if r.last == t {
-			r.last = before
+		if r.queueTail == t {
+			r.queueTail = prev
 		}
-		atomic.StoreUint32(&t.state, abandoned)
+		atomic.StoreUint32(&t.state, taskAbandoned)
 		return true
 	}
 	return false
 }
 
-// adopt gives a round whose leader has left a goroutine that sees it through.
-// There are as many as calls that replicas have not answered in time.
-func (c *Coordinator) adopt(r *round) {
-	w := newWork()
-	w.c, w.led, w.past, r.leader = c, 1, true, w
+// adoptRound starts a goroutine to finish a round whose leader has detached. The number of these
+// goroutines is bounded by the number of overdue replica calls.
+func (c *Coordinator) adoptRound(r *round) {
+	w := newWorker()
+	w.c, w.roundsLed, w.nowIsStale, r.leader = c, 1, true, w
 	go func() {
-		c.proceed(w, r)
-		for w.led > 0 {
+		c.runRound(w, r)
+		for w.roundsLed > 0 {
 			<-w.wake
-			for _, e := range w.take() {
-				w.see(e)
+			for _, e := range w.drainEvents() {
+				w.handleEvent(e)
 			}
 		}
 	}()
 }
 
-// reclaim makes the tasks in flight the leader's again, and forgets those that
-// were abandoned.
-func (r *round) reclaim() {
+// reclaimTasks moves in-flight tasks back to taskApplying and drops the abandoned ones.
+func (r *round) reclaimTasks() {
 	var last *task
 	for t := r.serving; t != nil; t = t.next {
-		if atomic.LoadUint32(&t.state) == applying || atomic.CompareAndSwapUint32(&t.state, inFlight, applying) {
+		if atomic.LoadUint32(&t.state) == taskApplying || atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskApplying) {
 			last = t
 			continue
 		}
@@ -172,83 +168,83 @@ func (r *round) reclaim() {
 	}
 }
 
-// requeue puts tasks that the leader has back at the head of the queue.
-func (c *Coordinator) requeue(r *round, t *task) {
+// requeueTasks puts the list t, which the leader holds, back at the head of the queue.
+func (c *Coordinator) requeueTasks(r *round, t *task) {
 	if t == nil {
 		return
 	}
-	s := c.stripe(r.hash)
+	s := c.stripeFor(r.hash)
 	s.Lock()
 	defer s.Unlock()
 	first, last := t, t
-	for q := t; q != nil; last, q = q, q.next {
-		atomic.StoreUint32(&q.state, waiting)
+	for cur := t; cur != nil; last, cur = cur, cur.next {
+		atomic.StoreUint32(&cur.state, taskQueued)
 	}
-	last.next = r.first
-	if r.first == nil {
-		r.last = last
+	last.next = r.queueHead
+	if r.queueHead == nil {
+		r.queueTail = last
 	}
-	r.first = first
+	r.queueHead = first
 	if r.serving == t {
 		r.serving = nil
 	}
 }
 
-// finishRound tells the tasks of a round that they are answered, and ends it: the
-// next that waits leads the next round. It reports whether that is w.
-func (c *Coordinator) finishRound(w *work, r *round) bool {
+// finishRound completes the round's tasks. If more tasks are queued, the worker of the first one
+// leads the next round. finishRound reports whether that worker is w.
+func (c *Coordinator) finishRound(w *worker, r *round) bool {
 	for t := r.serving; t != nil; {
-		next := t.next // t is its batch's again once it is answered
+		next := t.next // A completed task belongs to its batch again
 		t.next = nil
-		owner := t.work
-		if atomic.CompareAndSwapUint32(&t.state, applying, answered) || atomic.CompareAndSwapUint32(&t.state, inFlight, answered) {
-			t.parts = r.parts
+		owner := t.worker
+		if atomic.CompareAndSwapUint32(&t.state, taskApplying, taskDone) || atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskDone) {
+			t.timings = r.timings
 			if owner == w {
-				w.done(t)
+				w.onTaskDone(t)
 			} else {
-				owner.post(event{task: t})
+				owner.postEvent(event{task: t})
 			}
 		}
 		t = next
 	}
 	r.serving = nil
-	s := c.stripe(r.hash)
+	s := c.stripeFor(r.hash)
 	s.Lock()
-	if r.first == nil {
-		s.remove(r)
+	if r.queueHead == nil {
+		s.removeRound(r)
 		s.Unlock()
-		w.led--
-		r.recycle()
+		w.roundsLed--
+		r.returnToPool()
 		return false
 	}
-	leader := r.first.work
+	leader := r.queueHead.worker
 	s.Unlock()
-	r.renew()
+	r.resetForNewTasks()
 	if leader == w {
 		return true
 	}
-	w.led--
-	if !leader.post(event{round: r}) {
-		c.adopt(r)
+	w.roundsLed--
+	if !leader.postEvent(event{round: r}) {
+		c.adoptRound(r)
 	}
 	return false
 }
 
-func (s *stripe) remove(r *round) {
-	at := &s.head
-	for *at != r {
-		at = &(*at).next
+func (s *stripe) removeRound(r *round) {
+	link := &s.rounds
+	for *link != r {
+		link = &(*link).next
 	}
-	*at, r.next = r.next, nil
-	s.open.Add(-1)
+	*link, r.next = r.next, nil
+	s.numRounds.Add(-1)
 }
 
-func (r *round) recycle() {
-	r.leader, r.top, r.route, r.item, r.limit = nil, nil, nil, unkai.Item{}, 0
+func (r *round) returnToPool() {
+	r.leader, r.top, r.route, r.item, r.taskLimit = nil, nil, nil, unkai.Item{}, 0
 	r.call.Reset()
-	clear(r.tried)
-	if max(cap(r.call.Buf), cap(r.scratch[0]), cap(r.scratch[1])) > maxKept {
+	clear(r.attempts)
+	if max(cap(r.call.Buf), cap(r.scratch[0]), cap(r.scratch[1])) > maxPooledBytes {
 		r.call, r.scratch = replica.Call{}, [2][]byte{}
 	}
-	r.c.rounds.Put(r)
+	r.c.roundPool.Put(r)
 }

@@ -14,7 +14,7 @@ import (
 // because a round must finish it and cannot. Three rules keep reads and deletes available:
 //
 //  1. If no write quorum has free space, a value that grows is rejected before any replica sees it.
-//     Other values ask for promises first, which a replica without any space rejects.
+//     Other values run phase 1 first, which a replica without any space rejects.
 //  2. A read, a delete or an in-doubt write that fails on full replicas is retried once with access
 //     to their reserved space.
 //  3. If that fails too, a read returns the version on which the full replicas agree, provided
@@ -37,8 +37,8 @@ func (fullError) MemcacheText() string { return "out of memory storing object" }
 
 // fullNodes caches Config.Full, so that writes take no lock for it.
 type fullNodes struct {
-	at  int64 // milliseconds since 1970
-	ids []unkai.NodeID
+	updatedAt int64 // Unix milliseconds
+	ids       []unkai.NodeID
 }
 
 const fullNodesTTL = 50 // milliseconds
@@ -48,15 +48,15 @@ func (c *Coordinator) fullMembers(r *round) (m quorum.Mask) {
 	if c.cfg.Full == nil {
 		return 0
 	}
-	full := c.full.Load()
-	if full == nil || max(r.now-full.at, full.at-r.now) > fullNodesTTL {
-		full = &fullNodes{at: r.now}
+	full := c.fullCache.Load()
+	if full == nil || max(r.now-full.updatedAt, full.updatedAt-r.now) > fullNodesTTL {
+		full = &fullNodes{updatedAt: r.now}
 		for i := range r.top.Nodes {
 			if id := r.top.Nodes[i].ID; c.cfg.Full(id) {
 				full.ids = append(full.ids, id)
 			}
 		}
-		c.full.Store(full)
+		c.fullCache.Store(full)
 	}
 	for i, id := range r.route.Members {
 		if slices.Contains(full.ids, id) {
@@ -68,63 +68,65 @@ func (c *Coordinator) fullMembers(r *round) (m quorum.Mask) {
 
 // needsFullReplica reports whether the round's new value can be chosen only with a full replica.
 func (c *Coordinator) needsFullReplica(r *round) bool {
-	if !r.stores {
+	if !r.storesValue {
 		return false
 	}
 	full := c.fullMembers(r)
 	if full == 0 {
 		return false
 	}
-	q, living := poll{route: r.route, hold: r.holders()}, c.living(r.route)
-	return q.accepted(living) && !q.accepted(living&^full)
+	q, live := quorumCall{route: r.route, minReplicas: r.requiredReplicas()}, c.liveMembers(r.route)
+	return q.isAccepted(live) && !q.isAccepted(live&^full)
 }
 
-// grows reports whether the round's value needs more space than the record that it replaces.
-func (r *round) grows(old *store.Record) bool {
+// needsMoreSpace reports whether the round's value is larger than the record it replaces.
+func (r *round) needsMoreSpace(old *store.Record) bool {
 	return old.Kind() != store.KindItem || len(r.item.Value) > len(old.Item.Value)
 }
 
-// mayUseReserve reports whether the round's next request may use reserved space.
-func (r *round) mayUseReserve() bool { return r.reserve && (!r.stores || r.proposer.IsInDoubt()) }
-
-// restartFull continues a round after a poll in which full replicas refused and no other
-// coordinator interfered.
-func (c *Coordinator) restartFull(w *work, r *round, q *poll) bool {
-	switch p := &r.proposer; {
-	case r.serving == nil:
-	case r.stores && !p.IsInDoubt():
-		if p.Phase == register.Preparing && r.serving.next != nil { // reads and deletes must not share the failure
-			c.disown(r)
-			return c.split(w, r)
-		}
-	case !r.reserve:
-		r.reserve = true
-		return c.prepare(w, r)
-	case r.changesNothing():
-		r.readsFull = true
-		p.Confirm()
-		return c.ask(w, r, q.full, func(*ask) {})
-	}
-	return c.restart(w, r, q)
+// canUseReserve reports whether the round's next request may use reserved space.
+func (r *round) canUseReserve() bool {
+	return r.useReserve && (!r.storesValue || r.proposer.IsInDoubt())
 }
 
-// changesNothing reports whether no task has proposed a change or asks for a repair.
-func (r *round) changesNothing() bool {
+// retryOnFullReplicas continues a round after full replicas rejected a request and no other
+// coordinator interfered.
+func (c *Coordinator) retryOnFullReplicas(w *worker, r *round, q *quorumCall) bool {
+	switch p := &r.proposer; {
+	case r.serving == nil:
+	case r.storesValue && !p.IsInDoubt():
+		if p.Phase == register.Preparing && r.serving.next != nil { // reads and deletes must not share the failure
+			c.releaseOwnership(r)
+			return c.splitRound(w, r)
+		}
+	case !r.useReserve:
+		r.useReserve = true
+		return c.sendPrepare(w, r)
+	case r.isReadOnly():
+		r.readsFullOnly = true
+		p.Confirm()
+		return c.startQuorumCall(w, r, q.full, func(*request) {})
+	}
+	return c.retryOrAbort(w, r, q)
+}
+
+// isReadOnly reports whether no task has proposed a change or requested replication.
+func (r *round) isReadOnly() bool {
 	for t := r.serving; t != nil; t = t.next {
-		if t.mutant || t.ensure != nil {
+		if t.modified || t.ensure != nil {
 			return false
 		}
 	}
 	return true
 }
 
-// finishFullRead answers from the full replicas alone. That is linearizable for the same reason
-// as a direct read that cannot reach the others: if a write quorum still holds one version after
-// the read began, no later version was chosen before it.
-func (c *Coordinator) finishFullRead(w *work, r *round, q *poll) bool {
-	c.disown(r)
-	if q.chosen() && !q.stale && !c.apply(w, r, &q.asks[bits.TrailingZeros64(uint64(q.tally.Yes))].Found) {
+// finishFullRead serves a read from the full replicas alone. That is linearizable for the same
+// reason as a direct read: if a write quorum still holds one version after the read started, no
+// later version was chosen before it.
+func (c *Coordinator) finishFullRead(w *worker, r *round, q *quorumCall) bool {
+	c.releaseOwnership(r)
+	if q.isChosen() && !q.fenced && !c.applyTasks(w, r, &q.requests[bits.TrailingZeros64(uint64(q.votes.Yes))].Found) {
 		return c.finishRound(w, r)
 	}
-	return c.refused(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
+	return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 }

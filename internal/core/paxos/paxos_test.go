@@ -9,9 +9,9 @@ import (
 	"unkai/internal/testenv"
 )
 
-// world is three managers and some proposers at one epoch; every interleaving of
-// their messages is tried, each arriving or getting lost.
-type world struct {
+// model is three managers and some proposers in one epoch. The explorer tries every interleaving of
+// their messages, each of which arrives or is lost.
+type model struct {
 	acceptors [3]paxos.State
 	proposers []proposer
 	decided   string
@@ -21,22 +21,22 @@ type proposer struct {
 	p         paxos.Proposer
 	accepting bool
 	tries     int
-	asked     [3]bool // by this phase
+	sent      [3]bool // In the current phase
 	done      bool
 }
 
 type explorer struct {
-	t       *testing.T
-	bug     string
-	seen    map[string]bool
-	tries   int
-	bad     string
-	decided int
+	t         *testing.T
+	bug       string
+	seen      map[string]bool
+	tries     int
+	violation string
+	decided   int
 }
 
-func (x *explorer) run(w world, losses int) {
+func (x *explorer) run(w model, losses int) {
 	key := fmt.Sprint(w, losses)
-	if x.bad != "" || x.seen[key] {
+	if x.violation != "" || x.seen[key] {
 		return
 	}
 	x.seen[key] = true
@@ -46,17 +46,17 @@ func (x *explorer) run(w world, losses int) {
 			continue
 		}
 		for a := range w.acceptors {
-			if pr.asked[a] {
+			if pr.sent[a] {
 				continue
 			}
-			x.run(x.step(w, i, a, true, true), losses)
+			x.run(x.deliverRequest(w, i, a, true, true), losses)
 			if losses > 0 {
-				x.run(x.step(w, i, a, false, false), losses-1)
-				x.run(x.step(w, i, a, true, false), losses-1)
+				x.run(x.deliverRequest(w, i, a, false, false), losses-1)
+				x.run(x.deliverRequest(w, i, a, true, false), losses-1)
 			}
 		}
 	}
-	for a := range w.acceptors { // a manager starts again, with what it wrote down
+	for a := range w.acceptors { // Planted bug: a manager restarts and loses its promise
 		if x.bug == "forget" && w.acceptors[a].Promised != w.acceptors[a].Accepted {
 			next := w
 			next.proposers = append([]proposer(nil), w.proposers...)
@@ -66,12 +66,11 @@ func (x *explorer) run(w world, losses int) {
 	}
 }
 
-// step brings a proposer's question to a manager, and its answer back, if they
-// arrive.
-func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
+// deliverRequest sends proposer i's request to manager a. The request or the response may be lost.
+func (x *explorer) deliverRequest(w model, i, a int, arrives, responds bool) model {
 	w.proposers = append([]proposer(nil), w.proposers...)
 	pr := &w.proposers[i]
-	pr.asked[a] = true
+	pr.sent[a] = true
 	before := w.acceptors[a]
 	ok := false
 	if arrives {
@@ -82,7 +81,7 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 		}
 	}
 	switch {
-	case !answered:
+	case !responds:
 		pr.p.RecordReject(paxos.Ballot{})
 	case !ok:
 		pr.p.RecordReject(before.Promised)
@@ -93,9 +92,9 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 	default:
 		pr.p.RecordPromise(before)
 	}
-	if x.bug == "minority" && pr.accepting && ok && answered || pr.p.HasQuorum() {
+	if x.bug == "minority" && pr.accepting && ok && responds || pr.p.HasQuorum() {
 		if !pr.accepting {
-			pr.accepting, pr.asked = true, [3]bool{}
+			pr.accepting, pr.sent = true, [3]bool{}
 			pr.p.StartAccept()
 			return w
 		}
@@ -103,15 +102,15 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 		value := string(pr.p.Value())
 		x.decided++
 		if w.decided != "" && w.decided != value {
-			x.bad = fmt.Sprintf("%q and %q were decided", w.decided, value)
+			x.violation = fmt.Sprintf("%q and %q were decided", w.decided, value)
 		}
 		w.decided = value
 		return w
 	}
-	if pr.p.IsQuorumImpossible() || pr.asked == [3]bool{true, true, true} {
+	if pr.p.IsQuorumImpossible() || pr.sent == [3]bool{true, true, true} {
 		pr.tries++
 		pr.done = pr.tries > x.tries
-		pr.accepting, pr.asked = false, [3]bool{}
+		pr.accepting, pr.sent = false, [3]bool{}
 		pr.p = paxos.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, pr.p.MaxBallot())
 	}
 	return w
@@ -119,7 +118,7 @@ func (x *explorer) step(w world, i, a int, arrives, answered bool) world {
 
 func explore(t *testing.T, bug string, proposers, tries, losses int) *explorer {
 	x := &explorer{t: t, bug: bug, seen: map[string]bool{}, tries: tries}
-	w := world{}
+	w := model{}
 	for i := range proposers {
 		w.proposers = append(w.proposers, proposer{p: paxos.NewProposer(unkai.NodeID(i+1), 3, []byte{byte('a' + i)}, paxos.Ballot{})})
 	}
@@ -135,21 +134,21 @@ func TestOneValueIsDecided(t *testing.T) {
 	for _, c := range testenv.ByTier(cases[:1], cases) {
 		x := explore(t, "", c.proposers, c.tries, c.losses)
 		t.Logf("%+v: %d states, decided %d times", c, len(x.seen), x.decided)
-		if x.bad != "" || x.decided == 0 {
-			t.Errorf("%+v: %s", c, x.bad)
+		if x.violation != "" || x.decided == 0 {
+			t.Errorf("%+v: %s", c, x.violation)
 		}
 	}
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
 	for _, bug := range []string{"forget", "ignore", "minority"} {
-		if x := explore(t, bug, 2, 1, 1); x.bad == "" {
+		if x := explore(t, bug, 2, 1, 1); x.violation == "" {
 			t.Errorf("%s: not found in %d states", bug, len(x.seen))
 		}
 	}
 }
 
-func TestAStateIsAboutOneEpoch(t *testing.T) {
+func TestForEpochResetsState(t *testing.T) {
 	s, _ := paxos.State{Epoch: 3}.Accept(paxos.Ballot{Counter: 5, Node: 1}, []byte("v"))
 	if got := s.ForEpoch(3); string(got.Value) != "v" {
 		t.Errorf("%+v", got)

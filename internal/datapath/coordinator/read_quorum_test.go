@@ -8,8 +8,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A node asks the same others whatever their order in a key's set, and no dead one while it need not.
-func TestWhoIsAskedForARead(t *testing.T) {
+// The choice does not depend on the order of the members, and avoids dead ones if possible.
+func TestPickReadQuorum(t *testing.T) {
 	type ids = []unkai.NodeID
 	for _, c := range []struct {
 		self       unkai.NodeID
@@ -24,18 +24,18 @@ func TestWhoIsAskedForARead(t *testing.T) {
 		{10, 2, ids{20, 30}, ids{10, 20, 30}},
 		{20, 3, nil, ids{10, 20, 30}},
 	} {
-		at := &Coordinator{cfg: Config{Self: c.self, Alive: func(id unkai.NodeID) bool { return !slices.Contains(c.dead, id) }}}
+		coord := &Coordinator{cfg: Config{Self: c.self, Alive: func(id unkai.NodeID) bool { return !slices.Contains(c.dead, id) }}}
 		for _, members := range []ids{{10, 20, 30}, {30, 20, 10}, {20, 10, 30}} {
 			route := &topology.Route{Members: members}
 			route.Write.Current.Required = c.need
 			var got ids
 			for i, id := range members {
-				if at.nearest(route, at.own(route)).Has(i) {
+				if coord.pickReadQuorum(route, coord.selfIndex(route)).Has(i) {
 					got = append(got, id)
 				}
 			}
 			if slices.Sort(got); !slices.Equal(got, c.want) {
-				t.Errorf("%+v, of %v: asks %v", c, members, got)
+				t.Errorf("%+v, members %v: got %v", c, members, got)
 			}
 		}
 	}

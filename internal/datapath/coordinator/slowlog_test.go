@@ -11,19 +11,19 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// late is a remote replica that answers after some time.
-type late struct {
+// slowReplica blocks its caller for stall and responds after a further delay.
+type slowReplica struct {
 	*replica.Local
 	after, stall time.Duration
 }
 
-func (l late) Read(c *replica.Call) bool    { return l.later(c, l.Local.Read) }
-func (l late) Prepare(c *replica.Call) bool { return l.later(c, l.Local.Prepare) }
-func (l late) Accept(c *replica.Call) bool  { return l.later(c, l.Local.Accept) }
+func (l slowReplica) Read(c *replica.Call) bool    { return l.respondLater(c, l.Local.Read) }
+func (l slowReplica) Prepare(c *replica.Call) bool { return l.respondLater(c, l.Local.Prepare) }
+func (l slowReplica) Accept(c *replica.Call) bool  { return l.respondLater(c, l.Local.Accept) }
 
-func (l late) later(c *replica.Call, do func(*replica.Call) bool) bool {
+func (l slowReplica) respondLater(c *replica.Call, do func(*replica.Call) bool) bool {
 	time.Sleep(l.stall)
-	q := question(c)
+	q := cloneCall(c)
 	time.AfterFunc(l.after, func() {
 		do(q)
 		c.Status, c.Err, c.Found, c.HighestBallot = q.Status, q.Err, q.Found, q.HighestBallot
@@ -32,35 +32,35 @@ func (l late) later(c *replica.Call, do func(*replica.Call) bool) bool {
 	return false
 }
 
-// What takes long is remembered with where its time went, and what is quick is not.
-func TestSlowOperationsAreExplained(t *testing.T) {
+// The slow log records slow operations with their timings, and omits fast ones.
+func TestSlowLogRecordsTimings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		wait := map[unkai.NodeID]time.Duration{2: 150 * time.Millisecond, 3: 300 * time.Millisecond}
 		var slow activity.SlowLog
-		var stall time.Duration // the machine stands still before the operation waits
+		var stall time.Duration // Simulates a pause before the operation starts to wait
 		node := coordinator.New(coordinator.Config{
 			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
-			Remote: func(to unkai.NodeID) coordinator.Replica { return late{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
+			Remote: func(to unkai.NodeID) coordinator.Replica { return slowReplica{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
 		})
-		key := c.ownKey()
-		do := func(op unkai.Op, noted bool) {
+		key := c.keyOfFirstNode()
+		do := func(op unkai.Op, wantLogged bool) {
 			t.Helper()
 			b := unkai.Batch{Ops: []unkai.Op{op}}
 			node.Do(&b)
-			if r := b.Results[0]; r.Err != nil || r.Noted != noted {
+			if r := b.Results[0]; r.Err != nil || r.Noted != wantLogged {
 				t.Errorf("%v: %+v", op.Kind, r)
 			}
 		}
 		do(set(key, "first"), true)
-		var behind = make(chan struct{})
+		var queuedDone = make(chan struct{})
 		go func() {
 			time.Sleep(50 * time.Millisecond)
 			do(set(key, "third"), true)
-			close(behind)
+			close(queuedDone)
 		}()
 		do(set(key, "second"), true)
-		<-behind
+		<-queuedDone
 		do(get(key), true)
 		stall = 20 * time.Millisecond
 		do(set(key, "fourth"), true)
@@ -81,6 +81,6 @@ func TestSlowOperationsAreExplained(t *testing.T) {
 				t.Errorf("operation %d from the end: %+v, want %+v", i, got, want)
 			}
 		}
-		time.Sleep(time.Second) // the last replicas answer
+		time.Sleep(time.Second) // Let the last replicas respond
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/store"
 )
 
-func (e *engine) setFull(full, reserve bool) {
+func (e *fakeEngine) setFull(full, reserve bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.full, e.reserve = full, reserve
@@ -24,18 +24,18 @@ func withFullCluster(t *testing.T, test func(t *testing.T, c *cluster, key strin
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, seed, 0)
-			c.prompt = true
-			key := c.ownKey()
-			c.expect(t, 0, set(key, "old"), "ok")
+			c.noTimeouts = true
+			key := c.keyOfFirstNode()
+			c.expectResult(t, 0, set(key, "old"), "ok")
 			test(t, c, key)
 		})
 	}
 }
 
-// expect runs an operation at a node and waits until all its messages have arrived.
-func (c *cluster) expect(t *testing.T, node int, op unkai.Op, want string) {
+// expectResult runs an operation at a node and waits until all its messages have arrived.
+func (c *cluster) expectResult(t *testing.T, node int, op unkai.Op, want string) {
 	t.Helper()
-	if got := short(do(c.nodes[node], op)[0]); got != want {
+	if got := formatResult(runOps(c.nodes[node], op)[0]); got != want {
 		t.Errorf("operation %d at node %d: %s, want %s", op.Kind, node, got, want)
 	}
 	time.Sleep(time.Second)
@@ -43,9 +43,9 @@ func (c *cluster) expect(t *testing.T, node int, op unkai.Op, want string) {
 
 func (c *cluster) expectReadAndDelete(t *testing.T, key, want string) {
 	t.Helper()
-	c.expect(t, 0, get(key), want)
-	c.expect(t, 1, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}, "ok")
-	c.expect(t, 0, get(key), "miss")
+	c.expectResult(t, 0, get(key), want)
+	c.expectResult(t, 1, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}, "ok")
+	c.expectResult(t, 0, get(key), "miss")
 }
 
 func TestFullQuorumRejectsWritesEarly(t *testing.T) {
@@ -57,8 +57,8 @@ func TestFullQuorumRejectsWritesEarly(t *testing.T) {
 					c.reportedFull[i].Store(true)
 				}
 				c.now.Add(1000)
-				if res := do(c.nodes[0], set(key, value))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
-					t.Errorf("set: %s", short(res))
+				if res := runOps(c.nodes[0], set(key, value))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+					t.Errorf("set: %s", formatResult(res))
 				}
 				c.expectReadAndDelete(t, key, "ok old")
 			})
@@ -70,7 +70,7 @@ func TestFullQuorumFinishesAnInDoubtWrite(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[1].setFull(true, true)
 		c.engines[2].setFull(true, true)
-		c.expect(t, 0, set(key, "new"), "ok")
+		c.expectResult(t, 0, set(key, "new"), "ok")
 		c.expectReadAndDelete(t, key, "ok new")
 	})
 }
@@ -79,28 +79,28 @@ func TestFullQuorumWithoutReserveServesReads(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[1].setFull(true, false)
 		c.engines[2].setFull(true, false)
-		if res := do(c.nodes[0], set(key, "new"))[0]; res.Status != unkai.InDoubt {
-			t.Errorf("set: %s", short(res))
+		if res := runOps(c.nodes[0], set(key, "new"))[0]; res.Status != unkai.InDoubt {
+			t.Errorf("set: %s", formatResult(res))
 		}
 		for range 3 {
-			c.expect(t, 0, get(key), "ok old")
+			c.expectResult(t, 0, get(key), "ok old")
 		}
 	})
 }
 
-// The disks filled one after the other, so no two replicas hold the same version.
+// The disks fill one at a time, so no two replicas hold the same version.
 func TestFullQuorumWithThreeVersionsServesReads(t *testing.T) {
 	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
 		c.engines[2].setFull(true, false)
-		c.expect(t, 0, set(key, "acknowledged"), "ok")
+		c.expectResult(t, 0, set(key, "acknowledged"), "ok")
 		c.engines[1].setFull(true, false)
-		if res := do(c.nodes[0], set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
-			t.Errorf("set: %s", short(res))
+		if res := runOps(c.nodes[0], set(key, "in doubt"))[0]; res.Status != unkai.InDoubt {
+			t.Errorf("set: %s", formatResult(res))
 		}
 		time.Sleep(time.Second)
 		c.engines[1].setFull(true, true)
 		c.engines[2].setFull(true, true)
-		got := short(do(c.nodes[0], get(key))[0])
+		got := formatResult(runOps(c.nodes[0], get(key))[0])
 		if got != "ok acknowledged" && got != "ok in doubt" {
 			t.Errorf("get: %s", got)
 		}
@@ -114,8 +114,8 @@ func TestOneFullReplicaKeepsItsReserve(t *testing.T) {
 		c.engines[0].setFull(true, true)
 		c.reportedFull[0].Store(true)
 		c.now.Add(1000)
-		c.expect(t, 0, set(key, "a longer value"), "ok")
-		c.expect(t, 0, get(key), "ok a longer value")
+		c.expectResult(t, 0, set(key, "a longer value"), "ok")
+		c.expectResult(t, 0, get(key), "ok a longer value")
 		if got := c.engines[0].records[key].Item.Value; string(got) != "old" {
 			t.Errorf("the full replica holds %q", got)
 		}
@@ -124,12 +124,12 @@ func TestOneFullReplicaKeepsItsReserve(t *testing.T) {
 
 func TestFullDisksAreLinearizable(t *testing.T) {
 	for i := range uint64(4) {
-		s := first() + i
+		s := firstSeed() + i
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			var history check.History
 			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(s, 9))
-				stir(t, s, &history, func(c *cluster) {
+				runRandomWorkload(t, s, &history, func(c *cluster) {
 					c.now.Add(100)
 					for i, e := range c.engines {
 						full := r.IntN(3) == 0

@@ -13,10 +13,9 @@ type step struct {
 	ballot unkai.Ballot
 }
 
-// Every sequence of messages, duplicates and late ones included, keeps what an
-// acceptor has said: nothing below a promise is accepted, a promise never
-// falls, and nothing is accepted twice.
-func TestAcceptorKeepsItsWord(t *testing.T) {
+// For every message sequence, including duplicate and delayed messages, an acceptor accepts nothing
+// below its promise, never lowers the promise, and applies no accept twice.
+func TestAcceptorKeepsPromises(t *testing.T) {
 	var steps []step
 	for counter := uint64(1); counter <= 2; counter++ {
 		for seat := unkai.Seat(1); seat <= 2; seat++ {
@@ -46,7 +45,7 @@ func TestAcceptorKeepsItsWord(t *testing.T) {
 			case !ok && next != s:
 				t.Fatalf("%v refused %+v and changed to %v", s, m, next)
 			case next.Promised < s.Promised || next.Accepted < s.Accepted:
-				t.Fatalf("%v forgot by %+v: %v", s, m, next)
+				t.Fatalf("%v moved backward on %+v: %v", s, m, next)
 			case ok && m.ballot < s.Promised:
 				t.Fatalf("%v broke its promise for %+v", s, m)
 			case ok && m.accept && m.ballot == s.Accepted && next != s:
@@ -64,42 +63,41 @@ func TestAcceptorKeepsItsWord(t *testing.T) {
 }
 
 func TestAcceptCarriesTheNextPromise(t *testing.T) {
-	mine, next := unkai.MakeBallot(3, 1), unkai.MakeBallot(4, 1)
-	s, ok := register.State{}.Accept(mine, next)
-	if !ok || s.Promised != next || s.Accepted != mine {
+	ballot, next := unkai.MakeBallot(3, 1), unkai.MakeBallot(4, 1)
+	s, ok := register.State{}.Accept(ballot, next)
+	if !ok || s.Promised != next || s.Accepted != ballot {
 		t.Fatalf("%v, %v", s, ok)
 	}
 	if _, ok := s.Accept(unkai.MakeBallot(3, 2), 0); ok {
-		t.Error("another's ballot below the promise was accepted")
+		t.Error("accepted another proposer's ballot below the promise")
 	}
 	if _, ok := s.Accept(next, 0); !ok {
 		t.Error("the promised ballot was refused")
 	}
 }
 
-// A late message must not bring back what was purged.
-func TestFloorRefusesTheForgotten(t *testing.T) {
-	floor := unkai.MakeBallot(7, 3)
-	s := register.State{}.WithMinBallot(floor)
+// A delayed message must not resurrect a purged key.
+func TestMinBallotRejectsPurgedBallots(t *testing.T) {
+	lowerBound := unkai.MakeBallot(7, 3)
+	s := register.State{}.WithMinBallot(lowerBound)
 	if _, ok := s.Accept(unkai.MakeBallot(7, 2), 0); ok {
-		t.Error("accepted below the floor")
+		t.Error("accepted below the minimum ballot")
 	}
-	if b := register.NextBallot(s.Promised, 0, 1); b <= floor {
-		t.Errorf("the next ballot %v is not above the floor %v", b, floor)
+	if b := register.NextBallot(s.Promised, 0, 1); b <= lowerBound {
+		t.Errorf("next ballot %v is not above the minimum ballot %v", b, lowerBound)
 	}
 }
 
-// The ballots of one seat are so far apart that the uniques of a round's changes
-// find room between them, whatever was seen.
-func TestBallotsLeaveRoom(t *testing.T) {
+// The gap between ballots leaves space for the CAS uniques of a round's changes.
+func TestBallotsAreOneStrideApart(t *testing.T) {
 	for _, seen := range []unkai.Ballot{0, unkai.MakeBallot(5, 2), unkai.MakeBallot(7*unkai.Stride, 9)} {
-		for _, floor := range []uint64{0, 6, 9 * unkai.Stride} {
-			b := register.NextBallot(seen, floor, 3)
-			if b.Seat() != 3 || b.Counter() < seen.Counter()+unkai.Stride || b.Counter() < floor+unkai.Stride {
-				t.Errorf("above %v and %d: %v", seen, floor, b)
+		for _, lowerBound := range []uint64{0, 6, 9 * unkai.Stride} {
+			b := register.NextBallot(seen, lowerBound, 3)
+			if b.Seat() != 3 || b.Counter() < seen.Counter()+unkai.Stride || b.Counter() < lowerBound+unkai.Stride {
+				t.Errorf("above %v and %d: %v", seen, lowerBound, b)
 			}
 			if h := b.Heir(); h.Seat() != 3 || h.Counter() != b.Counter()+unkai.Stride {
-				t.Errorf("the heir of %v is %v", b, h)
+				t.Errorf("the next ballot after %v is %v", b, h)
 			}
 		}
 	}

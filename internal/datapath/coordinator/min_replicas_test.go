@@ -11,8 +11,8 @@ import (
 	"unkai/internal/datapath/coordinator"
 )
 
-// demand has so many replicas hold a change of the keys with a prefix before it is answered.
-func (c *cluster) demand(t *testing.T, prefix string, w int) {
+// setNamespaceW requires writes to keys with the prefix to reach w replicas.
+func (c *cluster) setNamespaceW(t *testing.T, prefix string, w int) {
 	t.Helper()
 	next, err := c.tops[0].Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
@@ -29,17 +29,17 @@ func (c *cluster) demand(t *testing.T, prefix string, w int) {
 	}
 }
 
-// A namespace with a W above the cluster's: what is acknowledged is held by so many replicas, also
-// where some of them answered too late or had promised more to somebody else.
-func TestANamespaceMayAskForMoreReplicas(t *testing.T) {
+// If a namespace's W exceeds the cluster's, an acknowledged write is on that many replicas, even if
+// some responded late or had promised a higher ballot.
+func TestNamespaceWriteReachesRequiredReplicas(t *testing.T) {
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, seed, 0.1)
-			c.demand(t, "k", 3)
+			c.setNamespaceW(t, "k", 3)
 			acknowledged := 0
 			for i := range 60 {
-				// Now and then by another one, which takes the key over.
-				res := do(c.nodes[i/7%3], incr("k"))[0]
+				// Switch coordinators every few operations.
+				res := runOps(c.nodes[i/7%3], incr("k"))[0]
 				if res.Status != unkai.OK {
 					continue
 				}
@@ -56,41 +56,41 @@ func TestANamespaceMayAskForMoreReplicas(t *testing.T) {
 			if acknowledged < 40 {
 				t.Errorf("seed %d: %d of 60 changes were acknowledged", seed, acknowledged)
 			}
-			time.Sleep(10 * time.Second) // what is late arrives
+			time.Sleep(10 * time.Second) // Let delayed messages arrive
 		})
 	}
 }
 
-// Where too few replicas are alive for that a change is refused, and certainly not applied; reads
-// are answered, and so are changes of other keys.
+// With too few live replicas for the namespace, a write is definitely not applied. Reads, and
+// writes to other keys, succeed.
 func TestTooFewReplicasForANamespace(t *testing.T) {
 	c := newCluster(t, 1, 0)
-	c.demand(t, "k", 3)
-	away := false
+	c.setNamespaceW(t, "k", 3)
+	down := false
 	node := coordinator.New(coordinator.Config{
 		Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
-		Alive: func(id unkai.NodeID) bool { return id != 3 || !away },
+		Alive: func(id unkai.NodeID) bool { return id != 3 || !down },
 		Remote: func(id unkai.NodeID) coordinator.Replica {
-			if id == 3 && away {
+			if id == 3 && down {
 				return nil
 			}
-			return c.nearby(id)
+			return c.localReplica(id)
 		},
 	})
-	if res := do(node, set("k", "1"), set("other", "1")); res[0].Status != unkai.OK || res[1].Status != unkai.OK {
+	if res := runOps(node, set("k", "1"), set("other", "1")); res[0].Status != unkai.OK || res[1].Status != unkai.OK {
 		t.Fatal(res)
 	}
-	away = true
+	down = true
 	for _, op := range []unkai.Op{set("k", "2"), incr("k")} {
-		if res := do(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
+		if res := runOps(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
 			t.Errorf("%v: status %d, %v", op.Kind, res[0].Status, res[0].Err)
 		}
 	}
-	if res := do(node, get("k"), incr("other")); short(res[0]) != "ok 1" || res[1].Status != unkai.OK {
-		t.Errorf("%s, %s", short(res[0]), short(res[1]))
+	if res := runOps(node, get("k"), incr("other")); formatResult(res[0]) != "ok 1" || res[1].Status != unkai.OK {
+		t.Errorf("%s, %s", formatResult(res[0]), formatResult(res[1]))
 	}
-	away = false
-	if res := do(node, incr("k"), get("k")); short(res[1]) != "ok 2" {
-		t.Errorf("with all of them back: %s", short(res[1]))
+	down = false
+	if res := runOps(node, incr("k"), get("k")); formatResult(res[1]) != "ok 2" {
+		t.Errorf("after the replica returned: %s", formatResult(res[1]))
 	}
 }

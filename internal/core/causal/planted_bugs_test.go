@@ -1,0 +1,98 @@
+package causal_test
+
+import (
+	"slices"
+	"testing"
+
+	"unkai/internal/core/causal"
+)
+
+// plantedBugs are tempting but unsafe simplifications of the protocol.
+var plantedBugs = []struct {
+	name   string
+	rules  rules
+	config string // Name of a configuration; empty means random histories
+}{
+	{"version vectors", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+		r.Seen = r.Seen.Union(causal.Context{Intervals: []causal.Interval{{Seat: d.Seat(), First: 1, Last: d.Counter()}}})
+	}}, ""},
+	{"extend any own interval", rules{editEnv: func(l *causal.Env) { l.CompleteSince = 0 }}, ""},
+	{"extend after a crash", rules{extendAfterCrash: true}, ""},
+	{"a delete without a dot", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+		r.Versions = slices.DeleteFunc(slices.Clone(r.Versions), func(v causal.Version) bool { return v.Tombstone && v.ValueDot == d })
+	}}, ""},
+	{"purge when all replicas hold the tombstone", rules{purgeAtOnce: true}, ""},
+	{"promises of replicas only", rules{replicasOnly: true}, ""},
+	{"promise before what is under way has ended", rules{promiseEarly: true}, "an expiry beside a touch elsewhere"},
+	{"promise, but take old copies", rules{acceptOldCopies: true}, "a copy of what its writer has lost"},
+	{"a second round below the first", rules{allowLowerRound: true}, "a watermark that falls"},
+	{"no proposer limit", rules{anySeat: true}, ""},
+	{"one round is enough", rules{oneRound: true}, "an expiry beside a touch elsewhere"},
+	{"nothing here means deleted", rules{missingIsDeleted: true}, "a delete beside a write elsewhere"},
+	{"tell others that there is nothing", rules{replicateAbsence: true}, "replicas that have forgotten are compared"},
+	{"merge copies without the watermark", rules{mergeWithoutWatermark: true}, "a delete beside a touch elsewhere"},
+	{"install late repairs", rules{lateRepairs: true}, "a repair that comes late"},
+	{"touch as a plain write", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+		r.Versions = slices.Clone(r.Versions)
+		for i := range r.Versions {
+			if v := &r.Versions[i]; v.Dot == d && !v.Tombstone && len(r.Versions) == 1 {
+				v.ValueDot = d
+			}
+		}
+	}}, ""},
+	{"expiry as a plain tombstone", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+		r.Versions = slices.Clone(r.Versions)
+		for i := range r.Versions {
+			if v := &r.Versions[i]; v.Dot == d && v.Tombstone && len(r.Versions) == 1 {
+				v.ValueDot = d
+			}
+		}
+	}}, ""},
+	{"one epoch for a record with siblings", rules{onMerge: func(r *causal.Record) {
+		r.Versions = slices.Clone(r.Versions)
+		for i := range r.Versions {
+			for _, v := range r.Versions {
+				r.Versions[i].Epoch = max(r.Versions[i].Epoch, v.Epoch)
+			}
+		}
+	}}, ""},
+	{"one counter entry for each node", rules{onWrite: func(r *causal.Record, d causal.Dot) {
+		r.Versions = slices.Clone(r.Versions)
+		for i := range r.Versions {
+			if v := &r.Versions[i]; v.Counter != nil {
+				c := *v.Counter
+				c.Entries = nil
+				for _, e := range v.Counter.Entries {
+					if n := len(c.Entries); n > 0 && c.Entries[n-1].Seat == e.Seat {
+						c.Entries[n-1].Last, c.Entries[n-1].Sum = e.Last, c.Entries[n-1].Sum+e.Sum
+					} else {
+						c.Entries = append(c.Entries, e)
+					}
+				}
+				v.Counter = &c
+			}
+		}
+	}}, ""},
+}
+
+func TestPlantedBugsAreFound(t *testing.T) {
+	for _, bug := range plantedBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			for _, cfg := range configurations {
+				if cfg.name == bug.config {
+					if violation, _ := cfg.explore(bug.rules); violation == nil {
+						t.Error("the bug was not detected")
+					}
+					return
+				}
+			}
+			for seed := range uint64(100000) {
+				if violation, _ := runRandomHistory(seed, bug.rules); violation != "" {
+					t.Logf("seed %d: %s", seed, violation)
+					return
+				}
+			}
+			t.Error("the bug was not detected")
+		})
+	}
+}

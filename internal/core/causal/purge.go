@@ -1,0 +1,105 @@
+package causal
+
+import "unkai"
+
+// Tombstones are purged below a per-bucket watermark that all replicas store. One replica advances
+// it in rounds:
+//
+//   1. It picks a counter that is a few seconds old, and the highest existing seat.
+//   2. Every cluster member promises that its new dots will be higher, even after a crash. Until
+//     its process exits, it rejects copies that contain nothing newer (IsNewerThan). It then waits
+//     for its in-flight changes and confirms that it has no hints for the bucket.
+//   3. All replicas are compared, and differences are merged durably.
+//   4. WatermarkRounds.Complete returns the watermark that the replicas may store.
+//
+// A missing response, a hint or a new epoch aborts the round, which is harmless.
+//
+// Invariant: every change below the watermark has been merged by every replica, or was never
+// acknowledged and will never be seen. The same holds for every change made without having seen it.
+
+// WatermarkRounds is the state of the replica that advances the watermark.
+type WatermarkRounds struct {
+	epoch    unkai.Epoch
+	compared unkai.Watermark
+}
+
+// Complete ends a round for w that ran within one bucket epoch. It returns the watermark that all
+// replicas may store: that of the previous round, or zero if the epoch changed or w is lower. A
+// change made during the previous round may be based on a record from before the comparison, and
+// only this round has waited for it.
+func (r *WatermarkRounds) Complete(epoch unkai.Epoch, w unkai.Watermark) unkai.Watermark {
+	prev := *r
+	*r = WatermarkRounds{epoch, w}
+	if prev.epoch != epoch || w.Max(prev.compared) != w {
+		return unkai.Watermark{}
+	}
+	return prev.compared
+}
+
+// IsNewerThan reports whether the record has a version that w does not cover. A node that has
+// promised w rejects other copies, which are so delayed that the replicas have moved past them. It
+// still accepts hints and repairs.
+func (r *Record) IsNewerThan(w unkai.Watermark) bool {
+	for i := range r.Versions {
+		if !w.Covers(r.Versions[i].Dot) {
+			return true
+		}
+	}
+	return false
+}
+
+// WithWatermark returns r with the bucket's watermark w added to its context. For a replica without
+// a record, the result treats everything below w as deleted, so a late hint cannot resurrect a
+// value.
+//
+// However, a replica may lack a record because it lost it, and other replicas may not have the
+// watermark yet. So the absence of a record is never replicated, and repair installs another
+// replica's record unchanged unless the watermark has risen since the comparison.
+func (r Record) WithWatermark(w unkai.Watermark) Record {
+	r.Seen = r.Seen.withWatermark(w)
+	return r
+}
+
+// Purge removes the tombstones and flushed values that are no longer needed, given the bucket's
+// watermark and the epoch of the last flush_all. It reports whether the record changed. The caller
+// must delete a record that has no versions left. Replicas purge without coordination.
+func (r Record) Purge(w unkai.Watermark, flushEpoch unkai.Epoch) (Record, bool) {
+	purgeable, hasLive := 0, false
+	for i := range r.Versions {
+		v := &r.Versions[i]
+		switch {
+		case !v.Tombstone && v.Epoch >= flushEpoch:
+			hasLive = true
+		case w.Covers(v.Dot):
+			purgeable++
+		}
+	}
+	out := r.WithWatermark(w)
+	if purgeable == len(r.Versions) {
+		if len(out.Seen.Intervals) == 0 {
+			return Record{}, true
+		}
+		purgeable = 0 // The record replaced a change that may still arrive
+	}
+	// Free the space of flushed values immediately.
+	shouldStrip := func(v *Version) bool { return !hasLive && !v.Tombstone }
+	changed := purgeable > 0
+	for i := range r.Versions {
+		changed = changed || shouldStrip(&r.Versions[i])
+	}
+	if !changed {
+		return r, false
+	}
+	out.Versions = make([]Version, 0, len(r.Versions)-purgeable)
+	for _, v := range r.Versions {
+		dead := v.Tombstone || v.Epoch < flushEpoch
+		switch {
+		case purgeable > 0 && dead && w.Covers(v.Dot):
+			continue
+		case shouldStrip(&v):
+			v = v.asTombstone()
+		}
+		out.Versions = append(out.Versions, v)
+	}
+	return out, true
+}

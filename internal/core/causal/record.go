@@ -1,0 +1,96 @@
+// Package causal implements the records of always-writable (eventually consistent) keys, a variant
+// of dotted version vectors. Any node may change such a key, so changes can be concurrent. A record
+// keeps every version that has not been replaced, and a causal context of the changes it has seen.
+// Data moves between nodes only through Merge. See docs/decisions/always-writable-keys.md.
+//
+// Records share slices, which must never be modified.
+package causal
+
+import (
+	"cmp"
+
+	"unkai"
+)
+
+// Dot identifies one change of a key. It is a ballot that is used once and is higher than any its
+// coordinator has seen for the key.
+type Dot = unkai.Ballot
+
+// Version is one state of a value. A change of the expiration time or the win flag creates a new
+// version of the same value. Any other change creates a new value.
+type Version struct {
+	Dot      Dot // The change that created this version
+	ValueDot Dot // The change that created its value
+	// Epoch is the epoch in which the value was written. flush_all removes values of earlier
+	// epochs.
+	Epoch unkai.Epoch
+	// Tombstone means that the value was deleted, has expired or was flushed.
+	Tombstone bool
+	Item      unkai.Item
+	// Counter is the CRDT state of a number, or nil. Counters with the same origin add up.
+	Counter *Counter
+	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0.
+	Attempt Attempt
+	// Clock is the write time as a ballot counter, or 0 if ValueDot is close to that time. A
+	// restart moves a node's counters hours ahead, so dots alone cannot order siblings.
+	Clock uint64
+}
+
+// writtenAt returns the write time as a ballot counter.
+func (v *Version) writtenAt() uint64 { return cmp.Or(v.Clock, v.ValueDot.Counter()) }
+
+func (v *Version) asTombstone() Version {
+	return Version{Dot: v.Dot, ValueDot: v.ValueDot, Epoch: v.Epoch, Tombstone: true}
+}
+
+// MaxVersions is the maximum number of versions in a record. Each partitioned coordinator adds at
+// most one, so the limit should never be reached. Callers must reject a merge that exceeds it.
+const MaxVersions = 4096
+
+// Record is one node's state of a key. A record without versions is equivalent to no record.
+type Record struct {
+	// Versions is sorted by (ValueDot, Dot).
+	Versions []Version
+	// Seen holds the dots of the versions and of every change they replaced.
+	Seen Context
+}
+
+// MaxDot returns the highest dot of the record's versions.
+func (r *Record) MaxDot() (d Dot) {
+	for i := range r.Versions {
+		d = max(d, r.Versions[i].Dot)
+	}
+	return d
+}
+
+// hashBit distinguishes hashes from dots. Counters that follow the clock stay below it.
+const hashBit = 1 << 63
+
+// Digest identifies the record's versions. Records with equal digests are equivalent: their
+// contexts can differ only by changes that no longer matter. The digest is usually the newest dot,
+// and otherwise higher.
+func (r *Record) Digest() uint64 {
+	if len(r.Versions) == 0 {
+		return 0
+	}
+	if v := &r.Versions[0]; len(r.Versions) == 1 && v.Dot == v.ValueDot {
+		return uint64(v.Dot)
+	}
+	h := uint64(len(r.Versions))
+	for i := range r.Versions {
+		v := &r.Versions[i]
+		h = mixHash(mixHash(h, uint64(v.Dot)), uint64(v.ValueDot))
+		if v.Tombstone {
+			h++
+		}
+	}
+	return h | hashBit
+}
+
+// mixHash adds n to hash h, using the SplitMix64 finalizer.
+func mixHash(h, n uint64) uint64 {
+	h = (h ^ n) + 0x9e3779b97f4a7c15
+	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
+	h = (h ^ h>>27) * 0x94d049bb133111eb
+	return h ^ h>>31
+}

@@ -1,0 +1,68 @@
+// Package register implements the CASPaxos register (Rystsov 2018) behind each strong
+// (linearizable) key, with flexible quorums (Howard, Malkhi and Spiegelman 2016). The acceptor and
+// the proposer are pure state machines without clock, disk or network, so tests can explore every
+// interleaving of a small configuration.
+package register
+
+import "unkai"
+
+// State is the state that an acceptor must persist for a key, apart from the value.
+//
+// Invariant: Accepted ≤ Promised.
+type State struct {
+	Promised unkai.Ballot // Lower ballots are rejected
+	Accepted unkai.Ballot // Ballot of the stored value; 0 if there is none
+	// Epoch is the epoch in which the value was accepted. The caller of Accept sets it.
+	Epoch unkai.Epoch
+}
+
+// IsNewerThan reports whether the value in s is newer than one accepted in epoch e at ballot b. The
+// epoch takes precedence. A replica that was partitioned while its bucket migrated may hold an
+// unchosen proposal with a higher ballot than the others have seen. The order is sound because
+// every chosen value is accepted in the later epoch before reads switch to it (topology.Copied),
+// and nothing is chosen in an earlier epoch after that.
+func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
+	return s.Epoch > e || s.Epoch == e && s.Accepted > b
+}
+
+// WithMinBallot treats the bucket's minimum ballot as promised for a key without a record. A
+// delayed message then cannot resurrect a purged key or repeat a CAS unique. A key with a record
+// does not need this: it was accepted above the minimum ballot at the time, and later purges were
+// of other keys.
+func (s State) WithMinBallot(minBallot unkai.Ballot) State {
+	s.Promised = max(s.Promised, minBallot)
+	return s
+}
+
+// Accept returns the acceptor's state after accepting ballot b, and whether it accepts (phase 2;
+// Rystsov 2018, §2.2). The accept also promises ballot next to the same proposer. This is enough
+// for the next change, because a write quorum is a prepare quorum when W > N/2.
+//
+// A ballot equal to the promise belongs to the promised proposer. A ballot is never used for two
+// values, so an already accepted ballot is a duplicate message. It succeeds without a change,
+// unless another proposer has since received a promise.
+func (s State) Accept(b, next unkai.Ballot) (State, bool) {
+	switch {
+	case b == 0:
+		return s, false
+	case b == s.Accepted:
+		return s, s.Promised == max(b, next)
+	case b < s.Promised:
+		return s, false
+	}
+	return State{Promised: max(b, next), Accepted: b}, true
+}
+
+// Prepare returns the acceptor's state after promising ballot b, and whether it promises (phase 1).
+func (s State) Prepare(b unkai.Ballot) (State, bool) {
+	if b <= s.Promised {
+		return s, false
+	}
+	s.Promised = b
+	return s, true
+}
+
+// NextBallot returns a ballot for seat whose counter is above both that of seen and minCounter.
+func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Ballot {
+	return unkai.MakeBallot(max(seen.Counter(), minCounter)+unkai.Stride, seat)
+}

@@ -1,0 +1,124 @@
+package coordinator
+
+import (
+	"math/bits"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/register"
+	"unkai/internal/store"
+)
+
+// ownedKey is a cache entry for a key whose last value this coordinator got chosen. The replicas
+// that accepted the value also promised the next ballot, so the next change can skip phase 1. An
+// evicted entry costs one round trip. The stripe's lock guards the entries.
+type ownedKey struct {
+	hash   uint64
+	ballot unkai.Ballot
+	epoch  unkai.Epoch
+	// lineage describes the last value proposed for the key, even if it was not chosen.
+	lineage register.Lineage
+}
+
+const ownedPerStripe = 32
+
+func (s *stripe) slotFor(hash uint64) *ownedKey {
+	if s.ownedKeys == nil {
+		s.ownedKeys = new([ownedPerStripe]ownedKey)
+	}
+	return &s.ownedKeys[bits.RotateLeft64(hash, 24)%ownedPerStripe]
+}
+
+// recordChosen records that ballot b was chosen. The caller holds the stripe's lock.
+func (s *stripe) recordChosen(hash uint64, e unkai.Epoch, b unkai.Ballot, l register.Lineage) {
+	*s.slotFor(hash) = ownedKey{hash, b, e, l}
+}
+
+// recordLineage records the lineage of a value that is about to be proposed. The caller holds the
+// stripe's lock.
+func (s *stripe) recordLineage(hash uint64, l register.Lineage) {
+	o := s.slotFor(hash)
+	if o.hash != hash {
+		*o = ownedKey{hash: hash}
+	}
+	o.lineage = l
+}
+
+// lineageOf returns the key's recorded lineage, or the zero Lineage.
+func (s *stripe) lineageOf(hash uint64) register.Lineage {
+	if s.ownedKeys == nil {
+		return register.Lineage{}
+	}
+	if o := s.slotFor(hash); o.hash == hash {
+		return o.lineage
+	}
+	return register.Lineage{}
+}
+
+// clearOwnership drops the key's piggybacked promise. It also raises minCounter to b's counter,
+// because the local replica may have no record that b was used.
+func (s *stripe) clearOwnership(hash uint64, b unkai.Ballot) {
+	if o := s.slotFor(hash); o.hash == hash {
+		o.ballot = 0
+	}
+	s.minCounter = max(s.minCounter, b.Counter())
+}
+
+// ownsKey reports whether the local replica holds the value that this coordinator last got chosen,
+// with the piggybacked promise intact.
+func (s *stripe) ownsKey(hash uint64, e unkai.Epoch, local register.State) bool {
+	if s.ownedKeys == nil {
+		return false
+	}
+	o := s.slotFor(hash)
+	return o.ballot != 0 && o.hash == hash && o.ballot == local.Accepted && o.epoch == e && local.Promised == o.ballot.Heir()
+}
+
+// hasOtherCoordinator reports whether the record's latest ballot belongs to a different seat.
+func hasOtherCoordinator(rec *store.Record, seat unkai.Seat) bool {
+	last := max(rec.Ballot, rec.Promise)
+	return last != 0 && last.Seat() != seat
+}
+
+// ClockCounter returns a ballot counter that grows with the time now, in Unix milliseconds. If
+// clocks roughly agree, a coordinator whose replica missed another coordinator's recent ballots
+// still outbids them on its first try. Safety does not depend on it.
+func ClockCounter(now int64) uint64 {
+	const (
+		origin      = 1_704_067_200_000 // 2024-01-01 in Unix milliseconds
+		msPerStride = 16
+		maxCounter  = 1 << 47 // Half of the counter range, however wrong the clock is
+	)
+	return min(uint64(max(now-origin, 0))/msPerStride*unkai.Stride, maxCounter)
+}
+
+// reservation persists an upper bound on the ballot counters in use, so that a restarted node never
+// repeats one.
+type reservation struct {
+	upTo    atomic.Uint64
+	mu      sync.Mutex
+	persist func(uint64) error
+}
+
+// reserveStep is the number of counters reserved at a time. It is large enough that even a hot key
+// rarely waits for the disk.
+const reserveStep = 1 << 20 * unkai.Stride
+
+// reserveBallot extends the reservation if it does not cover b's counter.
+func (r *reservation) reserveBallot(b unkai.Ballot) error {
+	if b.Counter() <= r.upTo.Load() {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if b.Counter() <= r.upTo.Load() {
+		return nil
+	}
+	next := b.Counter() + reserveStep
+	if err := r.persist(next); err != nil {
+		return err
+	}
+	r.upTo.Store(next)
+	return nil
+}

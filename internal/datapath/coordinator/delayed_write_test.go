@@ -1,0 +1,64 @@
+package coordinator_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+)
+
+// When a partition heals, a coordinator applies the writes it had queued. They overwrite newer
+// values unless they are conditional (docs/CONSISTENCY.md).
+func TestDelayedWriteChecksItsCondition(t *testing.T) {
+	for name, c := range map[string]struct {
+		compare bool
+		status  unkai.Status
+		value   string
+	}{
+		"set": {false, unkai.OK, "late"},
+		"cas": {true, unkai.Exists, "newer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cl := newCluster(t, 3, 0)
+				key := cl.keyOfFirstNode()
+				first := runOps(cl.nodes[0], set(key, "first"))[0]
+				if first.Status != unkai.OK {
+					t.Fatal(first)
+				}
+				cl.isolateFirstNode(true)
+				before, late := set(key, "before"), set(key, "late")
+				before.Compare, before.CAS = c.compare, first.Item.CAS
+				late.Compare, late.CAS = c.compare, first.Item.CAS
+				result := make(chan unkai.Result, 1)
+				go runOps(cl.nodes[0], before) // The late write queues behind this one
+				synctest.Wait()
+				go func() { result <- runOps(cl.nodes[0], late)[0] }()
+				time.Sleep(250 * time.Millisecond)
+				newer := set(key, "newer")
+				newer.Compare, newer.CAS = c.compare, first.Item.CAS
+				if res := runOps(cl.nodes[1], newer)[0]; res.Status != unkai.OK {
+					t.Fatal(res)
+				}
+				cl.isolateFirstNode(false)
+				if res := <-result; res.Status != c.status {
+					t.Errorf("the delayed write returned %v", res)
+				}
+				if res := runOps(cl.nodes[1], unkai.Op{Key: []byte(key)})[0]; string(res.Item.Value) != c.value {
+					t.Errorf("got value %q, want %q", res.Item.Value, c.value)
+				}
+				time.Sleep(10 * time.Second) // Let delayed messages arrive
+			})
+		})
+	}
+}
+
+// isolateFirstNode partitions node 1 from the others, or reconnects it.
+func (c *cluster) isolateFirstNode(isolated bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := 1; i < clusterSize; i++ {
+		c.cut[0][i], c.cut[i][0] = isolated, isolated
+	}
+}

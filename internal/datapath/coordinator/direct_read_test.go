@@ -1,0 +1,134 @@
+package coordinator_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+type unresponsiveReplica struct{ coordinator.Replica }
+
+func (unresponsiveReplica) Read(*replica.Call) bool { return false }
+
+// A node without a replica reads from the remote replicas. It redirects to the coordinator any read
+// that needs more than one request per replica.
+func TestReadingWithoutAReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		var requests int
+		var unresponsive, dead unkai.NodeID
+		reader := coordinator.New(coordinator.Config{
+			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Alive: func(id unkai.NodeID) bool { return id != dead },
+			Remote: func(id unkai.NodeID) coordinator.Replica {
+				if requests++; id == unresponsive {
+					return unresponsiveReplica{}
+				}
+				return c.localReplica(id)
+			},
+		})
+		read := func(want string, maxRequests int) {
+			t.Helper()
+			requests = 0
+			res := runOps(reader, get(c.keyOfFirstNode()))[0]
+			if got := formatResult(res); res.Err == nil && got != want || res.Err != nil && want != "elsewhere" || requests > maxRequests {
+				t.Errorf("got %q, %v after %d requests; want %q after at most %d", got, res.Err, requests, want, maxRequests)
+			}
+			if res.Err != nil && !errors.Is(res.Err, coordinator.ErrNotReplica) && !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
+				t.Errorf("got %v, want an error that redirects the read", res.Err)
+			}
+		}
+		read("miss", 2)
+		put := set(c.keyOfFirstNode(), "v")
+		put.Expiry = c.now.Load() + 1000
+		if res := runOps(c.nodes[0], put)[0]; res.Status != unkai.OK {
+			t.Fatal(res)
+		}
+		time.Sleep(time.Second) // all three hold it
+		read("ok v", 2)
+		members := c.tops[0].Load().Route(0).Members
+		for _, id := range members { // The hedged reads also return the item
+			unresponsive = id
+			read("ok v", 3)
+		}
+		unresponsive = 0
+		dead = members[0]
+		read("ok v", 2)
+		dead = 0
+		c.mu.Lock()
+		c.cut[0] = [clusterSize]bool{false, true, true, true}
+		c.mu.Unlock()
+		if res := runOps(c.nodes[0], set(c.keyOfFirstNode(), "half"))[0]; res.Status != unkai.InDoubt {
+			t.Fatal(res)
+		}
+		read("elsewhere", 3) // Only one replica has the value, so it may not be chosen
+		c.mu.Lock()
+		c.cut[0] = [clusterSize]bool{}
+		c.mu.Unlock()
+		if res := runOps(c.nodes[0], put)[0]; res.Status != unkai.OK {
+			t.Fatal(res)
+		}
+		time.Sleep(time.Second)
+		read("ok v", 2)
+		c.now.Add(2000) // Reading an expired item must write a tombstone
+		read("elsewhere", 2)
+		if res := runOps(reader, set(c.keyOfFirstNode(), "w"))[0]; !errors.Is(res.Err, coordinator.ErrNotReplica) {
+			t.Errorf("a change: %+v", res)
+		}
+		reader = coordinator.New(coordinator.Config{
+			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Alive: func(unkai.NodeID) bool { return false }, Remote: c.localReplica,
+		})
+		read("elsewhere", 0)
+	})
+}
+
+// distantReplica delays each read by latency.
+type distantReplica struct {
+	coordinator.Replica
+	latency time.Duration
+}
+
+func (f distantReplica) Read(c *replica.Call) bool {
+	time.AfterFunc(f.latency, func() {
+		if f.Replica.Read(c) {
+			c.Done.OnCallDone(c)
+		}
+	})
+	return false
+}
+
+// A gateway reads from all needed replicas in parallel. Its read takes one round trip, like the
+// coordinator's, and saves the client the hop to the coordinator.
+func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		if res := runOps(c.nodes[0], set(c.keyOfFirstNode(), "v"))[0]; res.Status != unkai.OK {
+			t.Fatal(res)
+		}
+		time.Sleep(time.Second) // all three hold it
+		const trip = 10 * time.Millisecond
+		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
+		reader := coordinator.New(coordinator.Config{
+			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Alive: func(unkai.NodeID) bool { return true }, Remote: distant,
+		})
+		owner := coordinator.New(coordinator.Config{
+			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second, Remote: distant,
+		})
+		for name, node := range map[string]*coordinator.Coordinator{"a node without a replica": reader, "the coordinator": owner} {
+			start := time.Now()
+			if got := formatResult(runOps(node, get(c.keyOfFirstNode()))[0]); got != "ok v" {
+				t.Errorf("%s reads %q", name, got)
+			}
+			if elapsed := time.Since(start); elapsed != trip {
+				t.Errorf("%s waits %v, not %v", name, elapsed, trip)
+			}
+		}
+	})
+}

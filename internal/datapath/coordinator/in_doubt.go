@@ -1,0 +1,74 @@
+package coordinator
+
+import (
+	"unkai"
+	"unkai/internal/core/register"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+)
+
+// attemptResults holds the results that a round's tasks return if one attempt takes effect.
+type attemptResults []taskResult
+
+type taskResult struct {
+	task     *task
+	result   unkai.Result
+	modified bool
+}
+
+// saveAttemptResults saves the tasks' results if the proposer has recorded a new attempt.
+func (r *round) saveAttemptResults() {
+	if len(r.attempts) == r.proposer.Attempts() {
+		return
+	}
+	var results attemptResults
+	for t := r.serving; t != nil; t = t.next {
+		results = append(results, taskResult{task: t, result: *t.result, modified: t.modified})
+	}
+	r.attempts = append(r.attempts, results)
+}
+
+// restoreTo gives the round's remaining tasks the results of the attempt that survived.
+func (a attemptResults) restoreTo(r *round) {
+	for t := r.serving; t != nil; t = t.next {
+		for i := range a {
+			if a[i].task == t {
+				*t.result, t.modified = a[i].result, t.modified || a[i].modified
+			}
+		}
+	}
+}
+
+// proposalOutcome returns the outcome of the round's failed proposals and the index of the
+// surviving attempt. highest is the response with the newest version in a prepare quorum.
+func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
+	item := visibleItem(r.top, &highest.Found.Record)
+	outcome, attempt := r.proposer.Outcome(item.CAS)
+	switch {
+	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(highest.Found.Record.Epoch):
+		return outcome, attempt
+	case r.proposer.MaybeChosen():
+		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it
+	}
+	// No reader has seen the value, so apply the operations again after the flush. Other clients
+	// may have observed the flush before this round started.
+	return register.OutcomeNotChosen, attempt
+}
+
+// isOutcomeUnknown reports whether q reached a prepare quorum that cannot determine the outcome of
+// the round's failed proposals.
+func (r *round) isOutcomeUnknown(q *quorumCall) bool {
+	p := &r.proposer
+	if p.Phase != register.Preparing || !p.IsInDoubt() || r.serving == nil || !q.route.Prepare.IsMet(p.Votes.Yes) {
+		return false
+	}
+	outcome, _ := r.proposalOutcome(q.highestResponse())
+	return outcome == register.OutcomeUnknown
+}
+
+// IsGeneratedCAS reports whether a coordinator may have generated the CAS unique. A unique that a
+// client chose does not identify a version, because the client may reuse it after later changes.
+func IsGeneratedCAS(top *topology.Topology, unique uint64) bool {
+	b := unkai.Ballot(unique)
+	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
+}

@@ -1,0 +1,112 @@
+package coordinator_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+)
+
+// A coordinator that sees too few live replicas proposes nothing. The operation is definitely not
+// applied and can be retried on another node.
+func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
+	for name, change := range map[string]func(string) unkai.Op{"set": func(k string) unkai.Op { return set(k, "v") }, "incr": incr} {
+		c := newCluster(t, 1, 0)
+		top := c.tops[0].Load()
+		partitioned := false
+		node := coordinator.New(coordinator.Config{
+			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+			Alive: func(id unkai.NodeID) bool { return id == 1 || !partitioned },
+			Remote: func(id unkai.NodeID) coordinator.Replica {
+				if partitioned {
+					return nil
+				}
+				return c.localReplica(id)
+			},
+		})
+		key := ""
+		for i := 0; key == ""; i++ {
+			k := string(rune('a' + i))
+			space := top.Space()
+			if top.Route(space.Bucket(space.Hash([]byte(k)))).Members[0] == 1 {
+				key = k
+			}
+		}
+		if res := runOps(node, set(key, "1")); res[0].Status != unkai.OK { // The node now owns the key
+			t.Fatal(res[0])
+		}
+		partitioned = true
+		for _, op := range []unkai.Op{change(key), get(key)} {
+			if res := runOps(node, op); res[0].Status != unkai.Failed || !errors.Is(res[0].Err, coordinator.ErrTooFewReplicas) {
+				t.Errorf("%s: %v while partitioned: status %d, %v", name, op.Kind, res[0].Status, res[0].Err)
+			}
+		}
+		partitioned = false
+		if res := runOps(node, get(key)); formatResult(res[0]) != "ok 1" {
+			t.Errorf("%s: afterwards %s", name, formatResult(res[0]))
+		}
+	}
+}
+
+// A NoValue result must not alias the replica call's buffer, which is reused while the response is
+// written.
+func TestNoValueReadReturnsNoValue(t *testing.T) {
+	c := newCluster(t, 1, 0)
+	key := c.keyOfFirstNode()
+	head := get(key)
+	head.NoValue = true
+	res := runOps(c.nodes[0], set(key, "v"))
+	if res = append(res, runOps(c.nodes[0], head)...); res[0].Status != unkai.OK || res[1].Status != unkai.OK || res[1].Size != 1 || res[1].Item.Value != nil {
+		t.Errorf("%+v", res)
+	}
+}
+
+// Only the coordinator accepts a write before the bucket migrates to other nodes. The coordinator
+// must finish the write although it is no longer a replica.
+func TestFormerReplicaResolvesInDoubtWrite(t *testing.T) {
+	for name, change := range map[string]func(string) unkai.Op{"2": incr, "new": func(k string) unkai.Op { return set(k, "new") }} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClusterOf(t, 1, 0, 2, 3, 4)
+			key, after := c.keyOfFirstNode(), *c.tops[0].Load()
+			if res := runOps(c.nodes[0], set(key, "1")); res[0].Status != unkai.OK {
+				t.Fatal(res[0])
+			}
+			time.Sleep(time.Second)
+			after, err := after.Detach(1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all := make([]unkai.Bucket, after.Buckets)
+			for b := range all {
+				all[b] = unkai.Bucket(b)
+			}
+			after = after.AdvanceMigrations(all, nil, 1<<16, nil)
+			after = after.AdvanceMigrations(nil, all, 1<<16, nil)
+			if err := after.Seal(); err != nil {
+				t.Fatal(err)
+			}
+			for i := 1; i < clusterSize; i++ {
+				c.tops[i].Store(&after)
+			}
+			result := make(chan unkai.Result)
+			go func() { result <- runOps(c.nodes[0], change(key))[0] }()
+			synctest.Wait()
+			c.tops[0].Store(&after)
+			if res := <-result; res.Status != unkai.OK {
+				t.Errorf("got %v, want OK", res)
+			}
+			for _, n := range c.nodes[1:] {
+				if res := runOps(n, get(key)); formatResult(res[0]) != "ok "+name && !errors.Is(res[0].Err, coordinator.ErrNeedsCoordinator) {
+					t.Errorf("afterwards %s: %v", formatResult(res[0]), res[0].Err)
+				}
+			}
+			time.Sleep(10 * time.Second) // Let delayed messages arrive
+		})
+	}
+}
+
+// localReplica returns a node's replica without the simulated network.
+func (c *cluster) localReplica(id unkai.NodeID) coordinator.Replica { return c.locals[id-1] }

@@ -1,0 +1,61 @@
+package coordinator
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+)
+
+// timings records where a round spent its time, for the slow log. Times are in Unix milliseconds.
+// They cost an extra clock read only if the local read was asynchronous.
+type timings struct {
+	startedAt  int64
+	readAt     int64 // When the local read completed; 0 if it was synchronous
+	lastNode   unkai.NodeID
+	roundTrips int
+}
+
+// readPending is the value of readAt while the local read is in flight.
+const readPending = -1
+
+// recordRoundTrip counts a decided quorum call and records the node that decided it.
+func (tm *timings) recordRoundTrip(q *quorumCall) {
+	tm.lastNode, tm.roundTrips = q.route.Members[q.lastResponder], tm.roundTrips+1
+}
+
+// onTaskDone accounts for a completed task of w's batch.
+func (w *worker) onTaskDone(t *task) {
+	w.pendingTasks--
+	w.batch.Last = t.timings.lastNode
+	if w.slow {
+		w.logSlowTask(t)
+	}
+}
+
+// logSlowTask adds t to the slow log, unless it will be retried on another node.
+func (w *worker) logSlowTask(t *task) {
+	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired} {
+		if errors.Is(t.result.Err, err) {
+			return
+		}
+	}
+	tm, end := &t.timings, w.c.cfg.Now()
+	since := func(from int64) int64 { return max(0, end-max(from, w.now)) }
+	out := activity.Timings{LastNode: tm.lastNode, RoundTrips: tm.roundTrips}
+	if tm.startedAt > w.now {
+		out.Queue = tm.startedAt - w.now
+	}
+	switch {
+	case tm.roundTrips == 0 && t.result.Err != nil: // The task's progress is unknown
+	case tm.roundTrips == 0:
+		out.Store = since(tm.startedAt)
+	case tm.readAt > 0:
+		out.Store, out.Replicas = since(tm.startedAt)-since(tm.readAt), since(tm.readAt)
+	default:
+		out.Replicas = since(tm.startedAt)
+	}
+	// Use the same clock for the total, so that the timings add up to it.
+	w.c.cfg.SlowLog.Record(t.op, t.result, time.Duration(max(0, end-w.now))*time.Millisecond, out)
+}

@@ -1,0 +1,275 @@
+package coordinator
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+// task is one operation of a batch. op and result point into the batch, so a leader may access them
+// only in state taskApplying.
+type task struct {
+	op         *unkai.Op
+	result     *unkai.Result
+	worker     *worker
+	hash       uint64
+	index      int
+	state      uint32 // Atomic once another goroutine can reach the task
+	next       *task
+	quorumCall *quorumCall // Set during a direct read from several replicas
+	modified   bool        // The task changed the item in its round
+	// ensure is set for EnsureReplicated tasks. It receives the promised ballot.
+	ensure *unkai.Ballot
+
+	// Access metadata saved by a direct read that fell back to a round.
+	hasSavedAccess, fetched bool
+	accessed                uint32
+
+	timings timings // Set when the task completes
+}
+
+// Task states. On timeout, a batch may abandon a queued task, or an in-flight task, whose change is
+// then in doubt. It may not abandon a task that a leader is applying.
+const (
+	taskQueued    uint32 = iota // In a round's queue, under the stripe's lock
+	taskApplying                // A leader is reading op and writing result
+	taskInFlight                // Waiting for replicas; op and result are not accessed
+	taskDone                    // The result is final
+	taskAbandoned               // The batch has timed out
+)
+
+// worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines reach
+// it only through postEvent and wake.
+type worker struct {
+	c            *Coordinator
+	batch        *unkai.Batch
+	tasks        []task // Zero until started
+	pendingTasks int
+	roundsLed    int
+	directReads  int           // Direct reads in flight
+	call         *replica.Call // For the next direct read of a key with a single replica
+	waitStart    time.Time
+	slow         bool  // The batch has exceeded the slow log threshold
+	now          int64 // When the batch arrived, in Unix milliseconds
+	nowIsStale   bool  // An operation has started since now was read
+	valueBytes   int   // Size of the values involved, which extends the timeout
+	locations    [prefetchSize]store.Location
+
+	wake     wait.Signal
+	alarm    alarm
+	mu       sync.Mutex
+	detached bool // The goroutine no longer handles events
+	events   []event
+	drained  []event
+}
+
+// event is a notification for a worker. Exactly one field is set.
+type event struct {
+	round      *round        // Resume or start leading this round
+	task       *task         // Another goroutine completed this task
+	directRead *replica.Call // A key's only replica responded to a direct read
+	quorumCall *quorumCall   // This call is decided
+}
+
+func newWorker() *worker {
+	w := &worker{wake: wait.NewSignal(), call: new(replica.Call)}
+	w.alarm.onFire = w.wake.Notify
+	return w
+}
+
+func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
+	w.c, w.batch, w.pendingTasks, w.roundsLed, w.directReads, w.now, w.valueBytes, w.slow, w.nowIsStale = c, b, 0, 0, 0, c.cfg.Now(), 0, false, false
+	if cap(w.tasks) < n {
+		w.tasks = make([]task, n)
+	}
+	w.tasks = w.tasks[:n]
+}
+
+// currentTime returns the time in Unix milliseconds. The first operation of a batch reuses w.now to
+// save a clock read.
+func (w *worker) currentTime() int64 {
+	if w.nowIsStale {
+		return w.c.cfg.Now()
+	}
+	return w.now
+}
+
+// releaseBatch clears w's references to the batch, so that a pooled worker retains no connection's
+// memory.
+func (w *worker) releaseBatch() {
+	clear(w.tasks)
+	w.batch, w.call.Buf, w.call.Key, w.call.Found.Record.Item.Value = nil, nil, nil, nil
+}
+
+// postEvent queues an event for w. It returns false if w has detached.
+func (w *worker) postEvent(e event) bool {
+	w.mu.Lock()
+	if w.detached {
+		w.mu.Unlock()
+		return false
+	}
+	w.events = append(w.events, e)
+	w.mu.Unlock()
+	w.wake.Notify()
+	return true
+}
+
+// drainEvents returns the queued events. The slice is valid until the next call.
+func (w *worker) drainEvents() []event {
+	w.mu.Lock()
+	w.drained, w.events = w.events, w.drained[:0]
+	w.mu.Unlock()
+	return w.drained
+}
+
+// waitForTasks handles events until all tasks are complete, and hedges reads and times out tasks
+// along the way. It returns false if w has detached; other goroutines may then still refer to w.
+func (w *worker) waitForTasks(started int) bool {
+	requestBytes := 0
+	for i := range started {
+		requestBytes += len(w.tasks[i].op.Value)
+	}
+	w.valueBytes = max(w.valueBytes, requestBytes)
+	w.waitStart = time.Now()
+	slowThreshold, timeout := w.c.cfg.SlowLog.Threshold(), w.c.cfg.Timeout
+	hedged := w.directReads == 0 || timeout <= hedgeAfter
+	// nextDeadline returns the time from waitStart to the next hedge, slow threshold or timeout.
+	nextDeadline := func() time.Duration {
+		at := timeout
+		if !hedged {
+			at = min(at, hedgeAfter)
+		}
+		if !w.slow {
+			at = min(at, slowThreshold)
+		}
+		return at
+	}
+	deadline, timedOut := nextDeadline(), false
+	for {
+		for _, e := range w.drainEvents() {
+			w.handleEvent(e)
+		}
+		if w.pendingTasks == 0 {
+			if timedOut || w.directReads > 0 {
+				w.detach()
+				return false
+			}
+			return true
+		}
+		waited := time.Since(w.waitStart)
+		if waited < deadline {
+			w.alarm.scheduleWithin(deadline - waited)
+			<-w.wake
+			continue
+		}
+		w.slow = waited >= slowThreshold
+		if !hedged && waited >= hedgeAfter {
+			w.hedgeReads(started)
+			hedged = true
+		}
+		timeout = w.c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes)
+		if deadline = nextDeadline(); deadline <= waited {
+			timedOut, deadline = true, waited+applyGrace
+			w.timeOutTasks(started)
+		}
+	}
+}
+
+// hedgeAfter is how long a direct read waits before it also reads from the remaining replicas.
+const hedgeAfter = 25 * time.Millisecond
+
+// applyGrace is how long a timed-out batch waits for a leader to finish applying one of its tasks
+// before it checks again.
+const applyGrace = 5 * time.Millisecond
+
+func (w *worker) handleEvent(e event) {
+	switch {
+	case e.quorumCall != nil && e.quorumCall.round != nil:
+		w.c.runRound(w, e.quorumCall.round)
+	case e.quorumCall != nil:
+		w.onQuorumRead(e.quorumCall)
+	case e.round != nil && e.round.leader == w:
+		w.c.runRound(w, e.round)
+	case e.round != nil:
+		w.c.leadRound(w, e.round)
+	case e.task != nil:
+		w.onTaskDone(e.task)
+	default:
+		w.onSingleReplicaRead(e.directRead)
+	}
+}
+
+// onQuorumRead handles a direct read whose quorum call is decided.
+func (w *worker) onQuorumRead(q *quorumCall) {
+	t := q.task
+	if atomic.LoadUint32(&t.state) == taskAbandoned {
+		w.directReads--
+		q.release()
+		return
+	}
+	if !w.finishQuorumRead(q) {
+		w.fallBackToRound(t)
+	}
+}
+
+// hedgeReads sends the pending direct reads to the remaining replicas.
+func (w *worker) hedgeReads(started int) {
+	for i := range started {
+		q := w.tasks[i].quorumCall
+		if q == nil {
+			continue
+		}
+		remaining := quorum.FirstN(len(q.route.Members)) &^ q.sent
+		if remaining == 0 {
+			continue
+		}
+		w.c.counters.hedged.Add(1)
+		if w.c.sendExtraReads(q, remaining) {
+			w.onQuorumRead(q)
+		}
+	}
+}
+
+// timeOutTasks fails all queued and in-flight tasks with errTimeout.
+func (w *worker) timeOutTasks(started int) {
+	for i := range started {
+		t := &w.tasks[i]
+		switch {
+		case w.c.withdrawTask(t):
+			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
+		case atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskAbandoned):
+			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
+			if t.modified {
+				t.result.Status = unkai.InDoubt
+			}
+		default:
+			continue // Done, or a leader is applying it
+		}
+		w.c.counters.timeouts.Add(1)
+		w.onTaskDone(t)
+	}
+}
+
+// detach stops w from receiving events. New goroutines adopt the rounds that it leads.
+func (w *worker) detach() {
+	w.mu.Lock()
+	w.detached = true
+	unhandled := w.events
+	w.mu.Unlock()
+	for _, e := range unhandled {
+		switch {
+		case e.round != nil:
+			w.c.adoptRound(e.round)
+		case e.quorumCall != nil && e.quorumCall.round != nil:
+			w.c.adoptRound(e.quorumCall.round)
+		case e.quorumCall != nil:
+			e.quorumCall.release()
+		}
+	}
+}
