@@ -5,12 +5,12 @@ import "unkai"
 // Tombstones are purged below a per-bucket watermark that all replicas store. One replica advances
 // it in rounds:
 //
-//   1. It picks a counter that is a few seconds old, and the highest existing seat.
-//   2. Every cluster member promises that its new dots will be higher, even after a crash. Until
+//  1. It picks a counter that is a few seconds old, and the highest existing seat.
+//  2. Every cluster member promises that its new dots will be higher, even after a crash. Until
 //     its process exits, it rejects copies that contain nothing newer (IsNewerThan). It then waits
 //     for its in-flight changes and confirms that it has no hints for the bucket.
-//   3. All replicas are compared, and differences are merged durably.
-//   4. WatermarkRounds.Complete returns the watermark that the replicas may store.
+//  3. All replicas are compared, and differences are merged durably.
+//  4. WatermarkRounds.Complete returns the watermark that the replicas may store.
 //
 // A missing response, a hint or a new epoch aborts the round, which is harmless.
 //

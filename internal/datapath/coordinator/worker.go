@@ -45,7 +45,7 @@ const (
 )
 
 // worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines reach
-// it only through postEvent and wake.
+// it only through postEvent.
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
