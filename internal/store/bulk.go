@@ -7,68 +7,69 @@ import (
 	"unkai"
 )
 
-// BulkWriter is an Engine to which many new records at once cost less than one by one.
+// BulkWriter is an Engine that writes many new records more cheaply together than one at a time.
 type BulkWriter interface {
-	// WriteNew writes records of one bucket, in the order of their hashes and keys, those
-	// of whose keys there is none. It appends to left, in their order, the indexes of the others, and of
-	// what it could not write for another reason: Write says which. w.Done is told once
-	// what was written is durable; only w.Done and w.Err are used. An error is ErrFailed,
-	// and what was written is in doubt. Keys, values and tails are copied before it returns. It
-	// does not wait for the disk.
-	WriteNew(b unkai.Bucket, entries []Entry, left []int, w *Write) []int
+	// WriteNew writes those entries whose keys have no record yet. The entries belong to one bucket
+	// and are sorted by hash and key. WriteNew appends to skipped, in order, the indexes of the
+	// entries that it did not write for any reason; Engine.Write reports the reason.
+	//
+	// It copies keys and records, and returns without waiting for the disk. It calls w.Callback
+	// once the written records are durable. Only w.Callback and w.Err are used. The only error is
+	// ErrFailed, which leaves the writes in doubt.
+	WriteNew(b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int
 }
 
-// WriteNew writes to any engine, as it does it best.
-func WriteNew(e Engine, b unkai.Bucket, entries []Entry, left []int, w *Write) []int {
+// WriteNew implements BulkWriter.WriteNew for any engine. It falls back to single writes.
+func WriteNew(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
 	if bulk, ok := e.(BulkWriter); ok {
-		return bulk.WriteNew(b, entries, left, w)
+		return bulk.WriteNew(b, entries, skipped, w)
 	}
-	all := &together{w: w}
-	all.open.Store(1)
+	group := &writeGroup{w: w}
+	group.pending.Store(1)
 	for i := range entries {
-		t := &entries[i]
-		one := &single{all: all}
-		one.Write = Write{Bucket: b, Hash: t.Hash, Key: t.Key, Record: t.Record, Callback: one}
-		all.open.Add(1)
-		e.Write(&one.Write)
-		if one.ended.Load() && one.Err != nil {
-			left = append(left, i)
+		entry := &entries[i]
+		member := &groupMember{group: group}
+		member.Write = Write{Bucket: b, Hash: entry.Hash, Key: entry.Key, Record: entry.Record, Callback: member}
+		group.pending.Add(1)
+		e.Write(&member.Write)
+		if member.completed.Load() && member.Err != nil {
+			skipped = append(skipped, i)
 		}
 	}
-	all.end()
-	return left
+	group.release()
+	return skipped
 }
 
-// together ends a Write when all its parts have ended.
-type together struct {
-	w     *Write
-	open  atomic.Int64
-	broke atomic.Pointer[error]
+// writeGroup completes w when all of its members have completed.
+type writeGroup struct {
+	w       *Write
+	pending atomic.Int64
+	failure atomic.Pointer[error]
 }
 
-func (a *together) end() {
-	if a.open.Add(-1) > 0 {
+func (g *writeGroup) release() {
+	if g.pending.Add(-1) > 0 {
 		return
 	}
-	a.w.Next, a.w.Err = nil, nil
-	if err := a.broke.Load(); err != nil {
-		a.w.Err = *err
+	g.w.Next, g.w.Err = nil, nil
+	if err := g.failure.Load(); err != nil {
+		g.w.Err = *err
 	}
-	a.w.Callback.WriteDone(a.w)
+	g.w.Callback.WriteDone(g.w)
 }
 
-// single is one of them.
-type single struct {
+// groupMember is one write of a writeGroup.
+type groupMember struct {
 	Write
-	all   *together
-	ended atomic.Bool
+	group     *writeGroup
+	completed atomic.Bool
 }
 
-// WriteDone implements Done.
-func (s *single) WriteDone(w *Write) {
+// WriteDone implements WriteCallback.
+func (s *groupMember) WriteDone(w *Write) {
 	if errors.Is(w.Err, ErrFailed) {
-		s.all.broke.Store(&w.Err)
+		s.group.failure.Store(&w.Err)
 	}
-	s.ended.Store(true)
-	s.all.end()
+	s.completed.Store(true)
+	s.group.release()
 }

@@ -6,18 +6,18 @@ import (
 	"unkai"
 )
 
-// Kind is what a record holds.
+// Kind classifies a record by its content.
 type Kind uint8
 
 // The kinds of records.
 const (
-	KindNone    Kind = iota // the key was never heard of, or is forgotten
-	KindPromise             // nothing was accepted yet
+	KindNone    Kind = iota // The key has no record: it was never written, or was purged
+	KindPromise             // The record has a promise but no accepted value
 	KindTombstone
 	KindItem
 )
 
-// Kind of the record.
+// Kind returns the kind of the record.
 func (r *Record) Kind() Kind {
 	switch {
 	case r.Tombstone:
@@ -31,17 +31,14 @@ func (r *Record) Kind() Kind {
 	}
 }
 
-// MaxCausalMetaLen is the length of the longest tail, in bytes: two more values of the greatest
-// length that can be configured, or those of 16 replicas that were all written apart with
-// 8 MiB each, and what is said about them.
+// MaxCausalMetaLen is the maximum length of Record.CausalMeta, in bytes. It fits two siblings of
+// the largest configurable size, or concurrent 8 MiB values from 16 replicas, plus their metadata.
 const MaxCausalMetaLen = 2*unkai.MaxValueLen + 1<<20
 
-// Len is how long the value and the tail are together, in bytes: siblings' values are in
-// the tail.
+// Len returns the combined length in bytes of the value and CausalMeta, which holds the siblings.
 func (r *Record) Len() int { return len(r.Item.Value) + len(r.CausalMeta) }
 
-// Validate says what is wrong with a record that is to be kept. The error is
-// ErrInvalidRecord, wrapped with the reason.
+// Validate checks that the record may be stored. Its errors wrap ErrInvalidRecord.
 func (r *Record) Validate() error {
 	switch {
 	case len(r.CausalMeta) > MaxCausalMetaLen:

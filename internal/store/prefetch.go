@@ -3,11 +3,11 @@ package store
 import "unsafe"
 
 const (
-	// CacheLineSize is how many bytes a processor fetches from memory together.
+	// CacheLineSize is the size of a CPU cache line, in bytes.
 	CacheLineSize = 64
-	// RecordCacheLines is how many of those most small records touch.
+	// RecordCacheLines is the number of cache lines that a typical small record spans.
 	RecordCacheLines = 4
 )
 
-// PrefetchLine is PrefetchLines for one.
+// PrefetchLine prefetches a single cache line.
 func PrefetchLine(at unsafe.Pointer) { PrefetchLines(at, 1) }

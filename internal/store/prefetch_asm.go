@@ -4,8 +4,8 @@ package store
 
 import "unsafe"
 
-// PrefetchLines asks the processor for n lines of memory, one at least, and does not wait for them.
-// Any address will do: it cannot fault.
+// PrefetchLines asks the CPU to load n cache lines, at least one, and does not wait for them. It
+// cannot fault, so any address is safe.
 //
 //go:noescape
 func PrefetchLines(at unsafe.Pointer, n int)

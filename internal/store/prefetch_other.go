@@ -4,4 +4,5 @@ package store
 
 import "unsafe"
 
+// PrefetchLines does nothing on this architecture.
 func PrefetchLines(unsafe.Pointer, int) {}

@@ -8,33 +8,33 @@ import (
 	"unkai"
 )
 
-// The format of a record, versions 1 and 2. Integers are little-endian.
+// The record format, versions 1 and 2. Integers are little-endian.
 //
-//	byte  0      version: 2 if there is a tail, else 1
-//	byte  1      fields: which of the optional parts follow, and the marks
-//	4     2      epoch
-//	8     6      ballot
-//	8            promise, if it is neither the ballot nor the next of its seat
-//	8            cas unique, if it is not the ballot
-//	4            flags, if not 0
-//	8            expiry, if not 0
-//	4            length of the tail, which is not 0   } version 2 only
-//	...          value
-//	...          tail                                 }
-//	4            crc32c over the key and all the above
+//	size  field
+//	1     version: 2 if there is causal metadata, else 1
+//	1     field bits: the optional fields that follow, and boolean attributes
+//	4     epoch
+//	8     ballot
+//	8     promise, unless it equals the ballot or the seat's next ballot
+//	8     CAS unique, unless it equals the ballot
+//	4     flags, unless 0
+//	8     expiration time, unless 0
+//	4     length of the causal metadata, never 0 (version 2 only)
+//	...   value
+//	...   causal metadata (version 2 only)
+//	4     CRC-32C of the key and all of the above
 //
-// A reader refuses a version it does not know, and fields that contradict each
-// other: the record is then unknown, and never absent.
+// The decoder rejects unknown versions and contradictory fields. Such a record is corrupt, never
+// absent.
 const (
-	versionPlain = 1 // the first release reads nothing else
-	versionTail  = 2
-	recordFixed  = 14
-	recordTail   = 4 // bytes for the length of the tail
-	recordSum    = 4
+	versionPlain     = 1 // The only version that the first release can read
+	versionCausal    = 2
+	recordHeaderSize = 14
+	causalLenSize    = 4
+	checksumSize     = 4
 
-	// MaxRecordOverhead is how much longer an encoded record can be than its value
-	// and its tail.
-	MaxRecordOverhead = recordFixed + 8 + 8 + 4 + 8 + recordTail + recordSum
+	// MaxRecordOverhead is the maximum number of bytes that encoding adds to Record.Len.
+	MaxRecordOverhead = recordHeaderSize + 8 + 8 + 4 + 8 + causalLenSize + checksumSize
 )
 
 const (
@@ -45,58 +45,58 @@ const (
 	fieldCAS
 	fieldFlags
 	fieldExpiry
-	fieldNext // the promise is the next ballot of the same seat
+	fieldNextBallot // the promise is the next ballot of the same seat
 
-	fieldsOfItem = fieldStale | fieldWon | fieldCAS | fieldFlags | fieldExpiry
+	itemFields = fieldStale | fieldWon | fieldCAS | fieldFlags | fieldExpiry
 )
 
-// promiseField says how the promise is kept.
+// promiseField returns the field bit that encodes the promise, or 0 if it equals the ballot.
 func (r *Record) promiseField() byte {
 	switch {
 	case r.Promise == r.Ballot:
 		return 0
 	case r.Promise == r.Ballot.Heir():
-		return fieldNext
+		return fieldNextBallot
 	default:
 		return fieldPromise
 	}
 }
 
-// optional are the fields that take room, in their order.
-var optional = [...]struct {
-	mark byte
-	n    int
+// optionalFields lists the field bits that are followed by data, in encoding order.
+var optionalFields = [...]struct {
+	bit  byte
+	size int
 }{{fieldPromise, 8}, {fieldCAS, 8}, {fieldFlags, 4}, {fieldExpiry, 8}}
 
-// optionalLen is the length of what is between the fixed part and the value.
+// optionalLen returns the number of bytes between the header and the value.
 func optionalLen(version, fields byte) (n int) {
-	for _, f := range optional {
-		if fields&f.mark != 0 {
-			n += f.n
+	for _, f := range optionalFields {
+		if fields&f.bit != 0 {
+			n += f.size
 		}
 	}
-	if version == versionTail {
-		n += recordTail
+	if version == versionCausal {
+		n += causalLenSize
 	}
 	return n
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ownCAS reports whether the cas unique is not the ballot and has to be kept:
-// after a touch, or when a client chose it. A tombstone has none.
-func (r *Record) ownCAS() bool { return !r.Tombstone && r.Item.CAS != uint64(r.Ballot) }
+// hasOwnCAS reports whether the CAS unique differs from the ballot and must be stored. That happens
+// after a touch, or when a client chose it. A tombstone has no CAS unique.
+func (r *Record) hasOwnCAS() bool { return !r.Tombstone && r.Item.CAS != uint64(r.Ballot) }
 
-// EncodedLen is the length of r in the record format, in bytes.
+// EncodedLen returns the length of r in the record format, in bytes.
 func EncodedLen(r *Record) int {
-	n := recordFixed + recordSum + r.Len()
+	n := recordHeaderSize + checksumSize + r.Len()
 	if len(r.CausalMeta) > 0 {
-		n += recordTail
+		n += causalLenSize
 	}
 	if r.promiseField() == fieldPromise {
 		n += 8
 	}
-	if r.ownCAS() {
+	if r.hasOwnCAS() {
 		n += 8
 	}
 	if r.Item.Flags != 0 {
@@ -108,8 +108,8 @@ func EncodedLen(r *Record) int {
 	return n
 }
 
-// AppendRecord appends r in the record format. The checksum covers the key, so
-// that a record found under another key is known to be damaged.
+// AppendRecord appends the encoding of r to dst. The checksum covers the key, so a record that is
+// found under the wrong key is detected as corrupt.
 func AppendRecord(dst, key []byte, r *Record) []byte {
 	start := len(dst)
 	fields := r.promiseField()
@@ -128,7 +128,7 @@ func AppendRecord(dst, key []byte, r *Record) []byte {
 	if fields&fieldPromise != 0 {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Promise))
 	}
-	if r.ownCAS() {
+	if r.hasOwnCAS() {
 		fields |= fieldCAS
 		dst = binary.LittleEndian.AppendUint64(dst, r.Item.CAS)
 	}
@@ -142,17 +142,17 @@ func AppendRecord(dst, key []byte, r *Record) []byte {
 	}
 	dst[start+1] = fields
 	if len(r.CausalMeta) > 0 {
-		dst[start] = versionTail
+		dst[start] = versionCausal
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(r.CausalMeta)))
 	}
 	dst = append(dst, r.Item.Value...)
 	dst = append(dst, r.CausalMeta...)
-	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, dst[start:])
-	return binary.LittleEndian.AppendUint32(dst, sum)
+	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, dst[start:])
+	return binary.LittleEndian.AppendUint32(dst, checksum)
 }
 
-// DecodeRecord reads what AppendRecord wrote for the same key. The value and the
-// tail alias b, one behind the other. The error is ErrCorrupt, wrapped with what is wrong.
+// DecodeRecord decodes a record that AppendRecord encoded for the same key. The value and the
+// causal metadata alias adjacent parts of b. Errors wrap ErrCorrupt.
 func DecodeRecord(key, b []byte) (r Record, err error) {
 	if err := r.Decode(key, b); err != nil {
 		return Record{}, err
@@ -160,29 +160,29 @@ func DecodeRecord(key, b []byte) (r Record, err error) {
 	return r, nil
 }
 
-// Decode is DecodeRecord in place. After an error r says nothing.
+// Decode is like DecodeRecord but decodes into r. After an error, r is undefined.
 func (r *Record) Decode(key, b []byte) error {
-	if len(b) < recordFixed+recordSum {
+	if len(b) < recordHeaderSize+checksumSize {
 		return fmt.Errorf("%w: too short (%d bytes)", ErrCorrupt, len(b))
 	}
-	body := b[:len(b)-recordSum]
-	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
-	if want := binary.LittleEndian.Uint32(b[len(body):]); sum != want {
-		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrCorrupt, sum, want)
+	body := b[:len(b)-checksumSize]
+	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
+	if want := binary.LittleEndian.Uint32(b[len(body):]); checksum != want {
+		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrCorrupt, checksum, want)
 	}
 	version, fields := b[0], b[1]
-	if version != versionPlain && version != versionTail {
+	if version != versionPlain && version != versionCausal {
 		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, version)
 	}
-	rest := r.decodeFixed(body)
+	rest := r.decodeHeader(body)
 	if len(rest) < optionalLen(version, fields) {
 		return fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrCorrupt, len(b), fields)
 	}
-	if fields&fieldPromise != 0 && fields&fieldNext != 0 || fields&fieldsOfItem != 0 && (r.Tombstone || r.Ballot == 0) {
+	if fields&fieldPromise != 0 && fields&fieldNextBallot != 0 || fields&itemFields != 0 && (r.Tombstone || r.Ballot == 0) {
 		return fmt.Errorf("%w: fields %#x contradict each other", ErrCorrupt, fields)
 	}
 	r.Promise = r.Ballot
-	if fields&fieldNext != 0 {
+	if fields&fieldNextBallot != 0 {
 		r.Promise = r.Ballot.Heir()
 	}
 	if !r.Tombstone {
@@ -201,14 +201,14 @@ func (r *Record) Decode(key, b []byte) error {
 	if fields&fieldExpiry != 0 {
 		r.Item.Expiry, rest = int64(binary.LittleEndian.Uint64(rest)), rest[8:]
 	}
-	if version == versionTail {
+	if version == versionCausal {
 		n := int(binary.LittleEndian.Uint32(rest))
-		value := len(rest) - recordTail - n
-		if n <= 0 || value < 0 {
+		valueLen := len(rest) - causalLenSize - n
+		if n <= 0 || valueLen < 0 {
 			return fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrCorrupt, n, len(b))
 		}
-		rest = rest[recordTail:]
-		r.CausalMeta, rest = rest[value:], rest[:value:value]
+		rest = rest[causalLenSize:]
+		r.CausalMeta, rest = rest[valueLen:], rest[:valueLen:valueLen]
 	}
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest
@@ -219,26 +219,27 @@ func (r *Record) Decode(key, b []byte) error {
 	return nil
 }
 
-// decodeFixed reads the part that every record has, and leaves the rest.
-func (r *Record) decodeFixed(body []byte) []byte {
+// decodeHeader resets r, decodes the fixed-size header and returns the remaining bytes.
+func (r *Record) decodeHeader(body []byte) []byte {
 	*r = Record{}
 	r.Epoch = unkai.Epoch(binary.LittleEndian.Uint32(body[2:]))
 	r.Ballot = unkai.Ballot(binary.LittleEndian.Uint64(body[6:]))
 	r.Tombstone = body[1]&fieldTombstone != 0
-	return body[recordFixed:]
+	return body[recordHeaderSize:]
 }
 
-// HasCausalMeta reports whether an encoded record, of which nothing is verified, has a tail.
-func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0] == versionTail }
+// HasCausalMeta reports whether an encoded record has causal metadata. It does not verify the
+// record.
+func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0] == versionCausal }
 
-// PeekPromise is the promise of an encoded record, of which nothing is verified.
+// PeekPromise returns the promise of an encoded record. It does not verify the record.
 func PeekPromise(b []byte) unkai.Ballot {
 	ballot := unkai.Ballot(binary.LittleEndian.Uint64(b[6:]))
 	switch {
-	case b[1]&fieldNext != 0:
+	case b[1]&fieldNextBallot != 0:
 		return ballot.Heir()
-	case b[1]&fieldPromise != 0 && len(b) >= recordFixed+8:
-		return unkai.Ballot(binary.LittleEndian.Uint64(b[recordFixed:]))
+	case b[1]&fieldPromise != 0 && len(b) >= recordHeaderSize+8:
+		return unkai.Ballot(binary.LittleEndian.Uint64(b[recordHeaderSize:]))
 	default:
 		return ballot
 	}

@@ -14,7 +14,7 @@ import (
 	"unkai"
 )
 
-// drawRecord makes up any record that the contract allows.
+// drawRecord generates an arbitrary valid record.
 func drawRecord(t *rapid.T) Record {
 	r := Record{
 		Ballot:    unkai.Ballot(rapid.Uint64().Draw(t, "ballot")),
@@ -43,15 +43,15 @@ func drawRecord(t *rapid.T) Record {
 	return r
 }
 
-func equal(a, b Record) bool {
+func recordsEqual(a, b Record) bool {
 	return bytes.Equal(a.Item.Value, b.Item.Value) && bytes.Equal(a.CausalMeta, b.CausalMeta) &&
 		a.Ballot == b.Ballot && a.Promise == b.Promise && a.Epoch == b.Epoch && a.Tombstone == b.Tombstone &&
 		a.Item.Flags == b.Item.Flags && a.Item.Expiry == b.Item.Expiry && a.Item.CAS == b.Item.CAS &&
 		a.Item.Stale == b.Item.Stale && a.Item.Won == b.Item.Won
 }
 
-// TestRecordRoundTrip: what is read is what was written, its length is what
-// was foretold, and under another key or with any bit changed it is damaged.
+// A record decodes to what was encoded and has the predicted length. A flipped bit, truncation or a
+// different key makes it corrupt.
 func TestRecordRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := drawRecord(t)
@@ -59,43 +59,43 @@ func TestRecordRoundTrip(t *testing.T) {
 		before := rapid.SliceOfN(rapid.Byte(), 0, 10).Draw(t, "before")
 		out := AppendRecord(bytes.Clone(before), key, &r)
 		if !bytes.HasPrefix(out, before) {
-			t.Fatal("what was in dst has changed")
+			t.Fatal("AppendRecord changed the existing content of dst")
 		}
 		b := out[len(before):]
 		if len(b) != EncodedLen(&r) || len(b) > r.Len()+MaxRecordOverhead {
-			t.Fatalf("%d bytes long, foretold %d, at most %d", len(b), EncodedLen(&r), r.Len()+MaxRecordOverhead)
+			t.Fatalf("got %d bytes, want %d and at most %d", len(b), EncodedLen(&r), r.Len()+MaxRecordOverhead)
 		}
 		if HasCausalMeta(b) != (len(r.CausalMeta) > 0) || (b[0] == 1) != (len(r.CausalMeta) == 0) {
-			t.Fatalf("a tail of %d bytes is written as version %d", len(r.CausalMeta), b[0])
+			t.Fatalf("a record with %d bytes of causal metadata has version %d", len(r.CausalMeta), b[0])
 		}
 		got, err := DecodeRecord(key, b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !equal(got, r) {
+		if !recordsEqual(got, r) {
 			t.Fatalf("read %+v, wrote %+v", got, r)
 		}
 		if p := PeekPromise(b); p != r.Promise {
 			t.Fatalf("promise of the encoded record is %v, want %v", p, r.Promise)
 		}
-		refused := func(what string, key, b []byte) {
+		wantCorrupt := func(what string, key, b []byte) {
 			if _, err := DecodeRecord(key, b); !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("%s: %v, want ErrDamaged", what, err)
+				t.Fatalf("%s: got %v, want ErrCorrupt", what, err)
 			}
 		}
 		bit := rapid.IntRange(0, len(b)*8-1).Draw(t, "bit")
 		b[bit/8] ^= 1 << (bit % 8)
-		refused("a flipped bit", key, b)
+		wantCorrupt("a flipped bit", key, b)
 		b[bit/8] ^= 1 << (bit % 8)
-		refused("cut", key, b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")])
+		wantCorrupt("cut", key, b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")])
 		other := bytes.Clone(key)
 		other[0] ^= 1
-		refused("another key", other, b)
+		wantCorrupt("another key", other, b)
 	})
 }
 
-// goldens are records as they are written. They stay, whatever comes: data on
-// disk looks like this, and the first release reads version 1.
+// goldens are encoded records. They must never change: existing data uses this format, and the
+// first release reads version 1.
 var goldens = []struct {
 	name   string
 	key    string
@@ -154,37 +154,36 @@ func TestRecordGolden(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !equal(r, g.record) {
+			if !recordsEqual(r, g.record) {
 				t.Errorf("read %+v, want %+v", r, g.record)
 			}
 		})
 	}
 }
 
-// seal appends the right checksum to the body of a record.
-func seal(key, body []byte) []byte {
+// appendChecksum returns a copy of a record's body with the correct checksum appended.
+func appendChecksum(key, body []byte) []byte {
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
 	return binary.LittleEndian.AppendUint32(bytes.Clone(body), sum)
 }
 
-// TestRecordUnknown: what a later version may write is refused, though its
-// checksum is right.
-func TestRecordUnknown(t *testing.T) {
+// The decoder rejects unknown versions and contradictory fields even if the checksum is correct.
+func TestDecodeRejectsUnknownFormats(t *testing.T) {
 	key := []byte("k")
 	r := Record{Ballot: 2 << 16, Promise: 2 << 16, Item: unkai.Item{CAS: 2 << 16}}
 	good := AppendRecord(nil, key, &r)
-	body := good[:len(good)-recordSum]
-	if _, err := DecodeRecord(key, seal(key, body)); err != nil {
-		t.Fatalf("the record itself: %v", err)
+	body := good[:len(good)-checksumSize]
+	if _, err := DecodeRecord(key, appendChecksum(key, body)); err != nil {
+		t.Fatalf("decoding the unmodified record: %v", err)
 	}
 	for _, c := range []struct {
-		why    string
-		change func(b []byte) []byte
+		wantErr string
+		change  func(b []byte) []byte
 	}{
 		{"version", func(b []byte) []byte { b[0] = 3; return b }},
 		{"version", func(b []byte) []byte { b[0] = 0; return b }},
 		{"contradict", func(b []byte) []byte {
-			b[1] |= fieldPromise | fieldNext
+			b[1] |= fieldPromise | fieldNextBallot
 			return append(b, 255, 255, 255, 0, 0, 0, 0, 0)
 		}},
 		{"contradict", func(b []byte) []byte { b[1] |= fieldTombstone | fieldStale; return b }},
@@ -199,57 +198,60 @@ func TestRecordUnknown(t *testing.T) {
 			return append(b, "\x01\x00\x01\x00\x00\x00\x00\x00value"...)
 		}},
 		{"no ballot and no promise", func(b []byte) []byte { clear(b[6:14]); return b }},
-		{"below", func(b []byte) []byte { copy(b[6:14], "\xff\xff\xff\xff\xff\xff\xff\xff"); b[1] |= fieldNext; return b }},
+		{"below", func(b []byte) []byte {
+			copy(b[6:14], "\xff\xff\xff\xff\xff\xff\xff\xff")
+			b[1] |= fieldNextBallot
+			return b
+		}},
 		{"too short", func(b []byte) []byte { b[1] |= fieldPromise; return append(b, 1, 2, 3, 4, 5, 6, 7) }},
 		{"too short", func(b []byte) []byte { b[1] |= fieldFlags | fieldExpiry; return append(b, 1, 2, 3, 4, 5) }},
 		{"below", func(b []byte) []byte { b[1] |= fieldPromise; return append(b, 1, 0, 0, 0, 0, 0, 0, 0) }},
-		{"too short", func(b []byte) []byte { return b[:recordFixed-1] }},
+		{"too short", func(b []byte) []byte { return b[:recordHeaderSize-1] }},
 		{"too short", func(b []byte) []byte { b[0] = 2; return append(b, 1, 0, 0) }},
 		{"metadata length 0 ", func(b []byte) []byte { b[0] = 2; return append(b, 0, 0, 0, 0, 'v') }},
 		{"metadata length 2 ", func(b []byte) []byte { b[0] = 2; return append(b, 2, 0, 0, 0, 't') }},
 		{"metadata length 4294967295 ", func(b []byte) []byte { b[0] = 2; return append(b, 255, 255, 255, 255, 't') }},
 		{"without an accepted ballot", func(b []byte) []byte {
-			b[0], b[1] = 2, b[1]|fieldNext
+			b[0], b[1] = 2, b[1]|fieldNextBallot
 			clear(b[6:14])
 			return append(b, 1, 0, 0, 0, 't')
 		}},
 	} {
-		_, err := DecodeRecord(key, seal(key, c.change(bytes.Clone(body))))
-		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), c.why) {
-			t.Errorf("got %v, want ErrDamaged for %s", err, c.why)
+		_, err := DecodeRecord(key, appendChecksum(key, c.change(bytes.Clone(body))))
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("got %v, want ErrCorrupt for %s", err, c.wantErr)
 		}
 	}
 }
 
-// FuzzDecodeRecord: whatever the bytes, reading them ends, in a record that is
-// written and read again as itself or in ErrCorrupt. With sealed, the checksum
-// is made right first, so that what is behind it is reached too.
+// FuzzDecodeRecord checks that any input either fails with ErrCorrupt or decodes to a record that
+// round-trips. fixChecksum lets the fuzzer reach the code after the checksum test.
 func FuzzDecodeRecord(f *testing.F) {
 	for _, g := range goldens {
 		b := AppendRecord(nil, []byte(g.key), &g.record)
 		f.Add([]byte(g.key), b, false)
-		f.Add([]byte(g.key), b[:len(b)-recordSum], true)
+		f.Add([]byte(g.key), b[:len(b)-checksumSize], true)
 	}
-	f.Fuzz(func(t *testing.T, key, b []byte, sealed bool) {
-		if sealed {
-			b = seal(key, b)
+	f.Fuzz(func(t *testing.T, key, b []byte, fixChecksum bool) {
+		if fixChecksum {
+			b = appendChecksum(key, b)
 		}
 		r, err := DecodeRecord(key, b)
 		if err != nil {
 			if !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("error %v, want ErrDamaged", err)
+				t.Fatalf("got %v, want ErrCorrupt", err)
 			}
 			return
 		}
 		if err := r.Validate(); err != nil {
 			t.Fatal(err)
 		}
-		again, err := DecodeRecord(key, AppendRecord(nil, key, &r))
+		decoded, err := DecodeRecord(key, AppendRecord(nil, key, &r))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !equal(again, r) {
-			t.Fatalf("read %+v, wrote it, and read %+v", r, again)
+		if !recordsEqual(decoded, r) {
+			t.Fatalf("read %+v, wrote it, and read %+v", r, decoded)
 		}
 	})
 }
@@ -263,13 +265,12 @@ func TestStatsAdd(t *testing.T) {
 	}
 }
 
-// TestMayBe: of a record with one flipped bit, or with a damaged value, it is
-// known what it was.
-func TestMayBe(t *testing.T) {
+// GuessCorruptRecord recovers the kind and length after one flipped bit or a corrupt value.
+func TestGuessCorruptRecord(t *testing.T) {
 	key := []byte("k")
 	for _, g := range goldens {
 		good := AppendRecord(nil, key, &g.record)
-		wrong := func(what string, at int, b []byte) {
+		checkGuess := func(what string, at int, b []byte) {
 			if k, n := GuessCorruptRecord(key, b); k != g.record.Kind() || n != g.record.Len() {
 				t.Errorf("%s, %s %d: kind %d of %d bytes", g.name, what, at, k, n)
 			}
@@ -277,15 +278,15 @@ func TestMayBe(t *testing.T) {
 		for i := range 8 * len(good) {
 			b := bytes.Clone(good)
 			b[i/8] ^= 1 << (i % 8)
-			wrong("bit", i, b)
+			checkGuess("bit", i, b)
 		}
-		for i := len(good) - recordSum - g.record.Len(); i < len(good)-1; i++ {
+		for i := len(good) - checksumSize - g.record.Len(); i < len(good)-1; i++ {
 			b := bytes.Clone(good)
 			b[i], b[i+1] = b[i]^0x55, b[i+1]^0xaa
-			wrong("byte", i, b)
+			checkGuess("byte", i, b)
 		}
 	}
 	for n := range 20 {
-		GuessCorruptRecord(key, make([]byte, n)) // and ends, whatever it is given
+		GuessCorruptRecord(key, make([]byte, n)) // Must not panic on short input
 	}
 }

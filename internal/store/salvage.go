@@ -1,23 +1,23 @@
 package store
 
-// GuessCorruptRecord is what a damaged record may have been, for the counts and for nothing
-// else. When a single bit in front of the value was flipped, or when all damage
-// is behind, it is exact. The length is that of value and tail.
+// GuessCorruptRecord estimates the kind and Record.Len of a corrupt record. Use the result only for
+// statistics. It is exact if a single bit before the value was flipped, or if all corruption is in
+// or after the value.
 func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
-	try := append([]byte(nil), b...)
-	for i := range 8 * min(len(try), MaxRecordOverhead-recordSum) {
-		try[i/8] ^= 1 << (i % 8)
-		if r, err := DecodeRecord(key, try); err == nil {
+	candidate := append([]byte(nil), b...)
+	for i := range 8 * min(len(candidate), MaxRecordOverhead-checksumSize) {
+		candidate[i/8] ^= 1 << (i % 8)
+		if r, err := DecodeRecord(key, candidate); err == nil {
 			return r.Kind(), r.Len()
 		}
-		try[i/8] ^= 1 << (i % 8)
+		candidate[i/8] ^= 1 << (i % 8)
 	}
-	// Then it is what it says.
-	if len(b) < recordFixed+recordSum {
+	// No single bit flip restores the record, so trust its header.
+	if len(b) < recordHeaderSize+checksumSize {
 		return KindItem, 0
 	}
 	var r Record
-	rest := r.decodeFixed(b[:len(b)-recordSum])
+	rest := r.decodeHeader(b[:len(b)-checksumSize])
 	r.Promise = max(r.Ballot, 1)
 	return r.Kind(), max(0, len(rest)-optionalLen(b[0], b[1]))
 }

@@ -7,14 +7,14 @@ import (
 	"sync/atomic"
 )
 
-// Term is what a record can be found by: the number of an index, and a value whose order is
-// that of what it stands for. Engines compare terms and know nothing else of them.
+// Term is a secondary index key: an index number and an order-preserving encoding of the indexed
+// value. Engines only compare terms.
 type Term struct {
 	Index uint32
 	Value [24]byte
 }
 
-// TermBounds are the first and the last that an index can have.
+// TermBounds returns the lowest and highest possible terms of an index.
 func TermBounds(index uint32) (first, last Term) {
 	first.Index, last.Index = index, index
 	for i := range last.Value {
@@ -23,20 +23,20 @@ func TermBounds(index uint32) (first, last Term) {
 	return first, last
 }
 
-// Indexer says what records can be found by.
+// Indexer derives index terms from records.
 type Indexer struct {
-	// Extract appends the terms of a record to dst. It is pure and quick, and keeps nothing. Of an
-	// index it always gives the same: what else a record is to be found by is another index.
+	// Extract appends a record's terms to dst. It must be pure and fast, and must not retain its
+	// arguments. Its output for an index must never change; different terms require a new index.
 	Extract func(dst []Term, e Entry) []Term
-	// ExtractNew returns the same as Of and may count the value. Engines call it for a value that they
-	// store or index for the first time. nil: Of.
+	// ExtractNew returns the same terms as Extract and may also update counters. Engines call it
+	// for a value that they store or index for the first time. If it is nil, they call Extract.
 	ExtractNew func(dst []Term, e Entry) []Term
-	// OnOutdated hears of a key whose record may have had terms that the one lacks which is about to take
-	// its place, or is purged with them, or was refused after they were entered. It is quick, too: others wait
-	// for a lock.
+	// OnOutdated is called for a key that may have stale index entries: its record is being
+	// replaced by one with other terms, or is purged, or was rejected after its terms were written.
+	// It runs under a lock, so it must be fast.
 	OnOutdated func(hash uint64, key []byte)
-	// MayBeUnindexed reports whether an earlier release may have stored a record without the terms that Of
-	// gives. nil: none has.
+	// MayBeUnindexed reports whether an earlier release may have stored r without the terms that
+	// Extract returns. If it is nil, all records are indexed.
 	MayBeUnindexed func(r Record) bool
 }
 
@@ -48,19 +48,22 @@ func (t *Indexer) AppendTerms(dst []Term, e Entry, isNew bool) []Term {
 	return t.Extract(dst, e)
 }
 
-// IsIndexed reports whether the terms of a stored record certainly have their entries.
+// IsIndexed reports whether a stored record is certain to have its index entries.
 func (t *Indexer) IsIndexed(r *Record) bool { return t.MayBeUnindexed == nil || !t.MayBeUnindexed(*r) }
 
-// MaxTermDiffLen is how long a value may be for its terms to be compared with those of the one that takes
-// its place: others wait for the lock meanwhile.
+// MaxTermDiffLen is the maximum length of a replaced value whose terms are compared with the new
+// value's. The comparison runs under a lock.
 const MaxTermDiffLen = 4 << 10
 
-// DiffTerms are those terms of a record that the one it replaces does not have. The others were written with
-// that one, or before, and no engine forgets what a record is found by. Most writes leave the fields as
-// they are that have an index. Lists that have changed are compared place by place. It uses terms anew.
-// The lists are the same if nothing is outdated. Unless the replaced ones were entered, all are added.
-func DiffTerms[T comparable](terms, replaced []T, entered bool) (added []T, outdated bool) {
-	if !entered {
+// DiffTerms returns the terms of a new record that must be written, and whether entries of the
+// replaced record may now be stale. It compares the lists position by position and reuses the
+// memory of terms.
+//
+// Unchanged terms, the common case, need no write because engines never remove entries on their
+// own. If the replaced record was not indexed, all terms are returned. If outdated is false, the
+// lists are equal.
+func DiffTerms[T comparable](terms, replaced []T, wasIndexed bool) (added []T, outdated bool) {
+	if !wasIndexed {
 		return terms, !slices.Equal(terms, replaced)
 	}
 	added = terms[:0]
@@ -72,15 +75,15 @@ func DiffTerms[T comparable](terms, replaced []T, entered bool) (added []T, outd
 	return added, len(added) > 0 || len(replaced) > len(terms)
 }
 
-// Candidate says that a key with that hash has a term, or had it.
+// Candidate is an index match: a key with this hash has the term, or once had it.
 type Candidate struct {
 	Term Term
 	Hash uint64
-	// Version is for Engine.RemoveTerms.
+	// Version lets Engine.RemoveTerms detect that the entry was written again.
 	Version uint32
 }
 
-// Next is the least candidate behind c: where Engine.Candidates goes on.
+// Next returns the lowest candidate after c, at which Engine.ScanCandidates can resume.
 func (c Candidate) Next() Candidate {
 	c.Version = 0
 	if c.Hash++; c.Hash != 0 {
@@ -95,10 +98,10 @@ func (c Candidate) Next() Candidate {
 	return c
 }
 
-// TermEntry is a candidate as engines keep it: in an order that is that of its bytes.
+// TermEntry is the stored form of a candidate. Its byte order is the candidate order.
 type TermEntry [4 + 24 + 8]byte
 
-// Entry of a term and a hash.
+// Entry returns the index entry for the term and a hash.
 func (t *Term) Entry(hash uint64) (e TermEntry) {
 	binary.BigEndian.PutUint32(e[:], t.Index)
 	copy(e[4:], t.Value[:])
@@ -106,10 +109,10 @@ func (t *Term) Entry(hash uint64) (e TermEntry) {
 	return e
 }
 
-// Checksum is a checksum.
+// Checksum returns the CRC-32C of the entry.
 func (e *TermEntry) Checksum() uint32 { return crc32.Checksum(e[:], castagnoli) }
 
-// Candidate is the one that e keeps, without its version.
+// Candidate decodes the entry. The result has no version.
 func (e *TermEntry) Candidate() (c Candidate) {
 	c.Term.Index = binary.BigEndian.Uint32(e[:])
 	copy(c.Term.Value[:], e[4:])
@@ -117,11 +120,11 @@ func (e *TermEntry) Candidate() (c Candidate) {
 	return c
 }
 
-// TermVersions count how often entries were written, by some bits of a checksum. So an engine
-// knows whether an entry may have been written again since somebody saw it.
+// TermVersions counts writes of index entries, in slots chosen by checksum. An engine uses it to
+// detect that an entry may have been written again since it was scanned.
 type TermVersions [1 << 18]atomic.Uint32
 
-// Get is the version of an entry. Where there are none, nothing was written.
+// Get returns the version of an entry, or 0 if v is nil.
 func (v *TermVersions) Get(e *TermEntry) uint32 {
 	if v == nil {
 		return 0
@@ -129,12 +132,12 @@ func (v *TermVersions) Get(e *TermEntry) uint32 {
 	return v.slot(e.Checksum()).Load()
 }
 
-// Increment counts that an entry is written, before anybody can see the record it is for. It gives its
-// checksum.
-func (v *TermVersions) Increment(e *TermEntry) (sum uint32) {
-	sum = e.Checksum()
-	v.slot(sum).Add(1)
-	return sum
+// Increment counts a write of an entry and returns the entry's checksum. Call it before the entry's
+// record becomes visible.
+func (v *TermVersions) Increment(e *TermEntry) (checksum uint32) {
+	checksum = e.Checksum()
+	v.slot(checksum).Add(1)
+	return checksum
 }
 
-func (v *TermVersions) slot(sum uint32) *atomic.Uint32 { return &v[sum%uint32(len(v))] }
+func (v *TermVersions) slot(checksum uint32) *atomic.Uint32 { return &v[checksum%uint32(len(v))] }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mapArena takes n zero bytes from the system and not from the Go heap: the
-// collector neither scans nor counts them, and pages are only taken when used.
+// mapArena allocates n zeroed bytes outside the Go heap. The garbage collector neither scans nor
+// counts them, and the OS commits pages only on first use.
 func mapArena(n int) ([]byte, error) {
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {

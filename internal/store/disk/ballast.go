@@ -11,54 +11,53 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ballast is room on the disk that the store keeps for itself, in files that nobody reads.
-// When others have filled the disk, what makes room again needs some first: the log of a
-// delete, a flush, a compaction. It is given up a file at a time, and taken back when there
-// is room.
+// ballast reserves disk space in files that are never read. When another process fills the disk,
+// freeing space needs some space first: for the WAL record of a delete, a flush and a compaction.
+// The store releases the ballast one file at a time and refills it when space is free.
 type ballast struct {
-	fs         vfs.FS
-	dir        string
-	each, want int64 // bytes: of a file that is made, and of all
+	fs               vfs.FS
+	dir              string
+	fileSize, target int64 // Size of a new file and desired total size, in bytes
 
 	mu    sync.Mutex
-	files []int64      // what they take; they are numbered from 0
-	held  atomic.Int64 // the sum
+	files []int64      // Allocated bytes per file; files are numbered from 0
+	total atomic.Int64 // Sum of files
 }
 
 const (
-	ballastFile  = "ballast-"
-	ballastFiles = 32
-	mostBallast  = 128 << 20
-	leastBallast = 16 << 10 // of a file: there are not too many then
+	ballastPrefix      = "ballast-"
+	ballastFiles       = 32
+	maxBallastSize     = 128 << 20
+	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
 
-// openBallast finds what there is. It is half of what is reserved of the disk, so that as
-// much fits into the store as without it.
+// openBallast finds the existing ballast files. The ballast is half of the reserve and counts as
+// free space, so it does not reduce the store's capacity.
 func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	const block = 4 << 10
 	b := &ballast{fs: fs, dir: dir}
-	b.each = int64(min(reserve/2, mostBallast) / ballastFiles / block * block)
-	b.want = b.each * ballastFiles
+	b.fileSize = int64(min(reserve/2, maxBallastSize) / ballastFiles / block * block)
+	b.target = b.fileSize * ballastFiles
 	names, err := fs.List(dir)
 	if err != nil {
 		return nil, fmt.Errorf("listing ballast files: %w", err)
 	}
-	there := map[string]bool{}
+	unclaimed := map[string]bool{}
 	for _, name := range names {
-		if strings.HasPrefix(name, ballastFile) {
-			there[fs.PathJoin(dir, name)] = true
+		if strings.HasPrefix(name, ballastPrefix) {
+			unclaimed[fs.PathJoin(dir, name)] = true
 		}
 	}
 	for {
-		path := b.path(len(b.files))
-		n, whole := b.takes(path)
-		if !there[path] || !whole || b.held.Load()+n > b.want+b.each {
+		path := b.filePath(len(b.files))
+		n, fullyAllocated := b.statFile(path)
+		if !unclaimed[path] || !fullyAllocated || b.total.Load()+n > b.target+b.fileSize {
 			break
 		}
-		delete(there, path)
-		b.add(n)
+		delete(unclaimed, path)
+		b.addFile(n)
 	}
-	for path := range there { // of a copy, which has no blocks for them, or of a larger disk
+	for path := range unclaimed { // Sparse files from a directory copy, or excess from a larger disk
 		if err := fs.Remove(path); err != nil {
 			return nil, fmt.Errorf("removing a ballast file: %w", err)
 		}
@@ -66,43 +65,43 @@ func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	return b, nil
 }
 
-func (b *ballast) path(n int) string { return b.fs.PathJoin(b.dir, ballastFile+strconv.Itoa(n)) }
+func (b *ballast) filePath(n int) string { return b.fs.PathJoin(b.dir, ballastPrefix+strconv.Itoa(n)) }
 
-// takes is how many bytes of the disk a file gives back when it is removed, and whether that
-// is all of it.
-func (b *ballast) takes(path string) (n int64, whole bool) {
+// statFile returns the number of bytes that removing a file would free, and whether that covers the
+// file's whole length.
+func (b *ballast) statFile(path string) (n int64, fullyAllocated bool) {
 	f, err := b.fs.Stat(path)
 	if err != nil {
 		return 0, false
 	}
-	n = takes(f)
+	n = reclaimableBytes(f)
 	return n, n > 0 && n >= f.Size()
 }
 
-// add counts a file. The lock is held, or nobody else knows of b.
-func (b *ballast) add(n int64) {
+// addFile records a ballast file of n bytes. The caller holds b.mu or has exclusive access.
+func (b *ballast) addFile(n int64) {
 	b.files = append(b.files, n)
-	b.held.Add(n)
+	b.total.Add(n)
 }
 
-// bytes is how much is held.
-func (b *ballast) bytes() uint64 { return uint64(b.held.Load()) }
+func (b *ballast) size() uint64 { return uint64(b.total.Load()) }
 
-// least is how much has to be left, here or on the disk, for anything to be written: the rest
-// is for flushes and compactions, after which there is more.
-func (b *ballast) least() uint64 { return uint64(b.want / 4) }
+// minFree returns the free space, including the ballast, below which all writes are rejected. The
+// remainder is for flushes and compactions, which free more space.
+func (b *ballast) minFree() uint64 { return uint64(b.target / 4) }
 
-// give gives up a file, if more than a part of what there should be is left.
-func (b *ballast) give(keep int64) bool {
+// releaseFile removes one ballast file and reports whether it did. If keepDivisor is positive, it
+// removes nothing once the ballast has shrunk to target/keepDivisor.
+func (b *ballast) releaseFile(keepDivisor int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.files) - 1
-	if n < 0 || keep > 0 && b.held.Load() <= b.want/keep || b.fs.Remove(b.path(n)) != nil {
+	if n < 0 || keepDivisor > 0 && b.total.Load() <= b.target/keepDivisor || b.fs.Remove(b.filePath(n)) != nil {
 		return false
 	}
-	b.held.Add(-b.files[n])
+	b.total.Add(-b.files[n])
 	b.files = b.files[:n]
-	// Some file systems have the room only when that is on the disk.
+	// Some file systems free the space only after the directory is fsynced.
 	if d, err := b.fs.OpenDir(b.dir); err == nil {
 		_ = d.Sync()
 		_ = d.Close()
@@ -110,24 +109,24 @@ func (b *ballast) give(keep int64) bool {
 	return true
 }
 
-// inherit takes a file that is to be removed, and reports whether it did. Others, who wait
-// for room as well, would be quicker.
-func (b *ballast) inherit(path string) bool {
-	if b.held.Load() >= b.want {
+// adoptFile turns an obsolete file into ballast and reports whether it did. If the file were
+// removed instead, another process could take its space first.
+func (b *ballast) adoptFile(path string) bool {
+	if b.total.Load() >= b.target {
 		return false
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n, _ := b.takes(path)
-	if n < leastBallast || b.held.Load()+n > b.want+b.each || b.fs.Rename(path, b.path(len(b.files))) != nil {
+	n, _ := b.statFile(path)
+	if n < minBallastFileSize || b.total.Load()+n > b.target+b.fileSize || b.fs.Rename(path, b.filePath(len(b.files))) != nil {
 		return false
 	}
-	b.add(n)
+	b.addFile(n)
 	return true
 }
 
-// save takes back what is left of a file that was given up.
-func (b *ballast) save() {
+// reclaimRemainder reserves the space that a write left over from a released file.
+func (b *ballast) reclaimRemainder() {
 	const block = 4 << 10
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -135,36 +134,38 @@ func (b *ballast) save() {
 	if err != nil {
 		return
 	}
-	n := min(b.each, b.want-b.held.Load(), int64(d.AvailBytes)) / block * block
-	if n < leastBallast {
+	n := min(b.fileSize, b.target-b.total.Load(), int64(d.AvailBytes)) / block * block
+	if n < minBallastFileSize {
 		return
 	}
-	path := b.path(len(b.files))
-	if _, err := b.make(path, n); err != nil {
+	path := b.filePath(len(b.files))
+	if _, err := b.createFile(path, n); err != nil {
 		_ = b.fs.Remove(path)
 		return
 	}
-	b.add(n)
+	b.addFile(n)
 }
 
-// take takes back what is missing, of so many bytes that are free.
-func (b *ballast) take(free uint64) error {
+// refill creates missing ballast files within the given number of free bytes. It stops after a file
+// that had to be written in full.
+func (b *ballast) refill(free uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for quick := true; quick && b.held.Load()+b.each <= b.want && free >= 2*uint64(b.each); free -= uint64(b.each) {
-		path := b.path(len(b.files))
+	for preallocated := true; preallocated && b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize); free -= uint64(b.fileSize) {
+		path := b.filePath(len(b.files))
 		var err error
-		if quick, err = b.make(path, b.each); err != nil {
+		if preallocated, err = b.createFile(path, b.fileSize); err != nil {
 			_ = b.fs.Remove(path)
 			return fmt.Errorf("creating a ballast file: %w", err)
 		}
-		b.add(b.each)
+		b.addFile(b.fileSize)
 	}
 	return nil
 }
 
-// make makes a file for which the disk has all blocks, and reports whether that was quick.
-func (b *ballast) make(path string, n int64) (quick bool, err error) {
+// createFile creates a fully allocated file of n bytes. It reports whether preallocation was
+// enough.
+func (b *ballast) createFile(path string, n int64) (preallocated bool, err error) {
 	f, err := b.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return false, err
@@ -176,21 +177,21 @@ func (b *ballast) make(path string, n int64) (quick bool, err error) {
 	}()
 	err = f.Preallocate(0, n)
 	if err == nil {
-		_, err = f.WriteAt([]byte{0}, n-1) // it is seen how long it is
+		_, err = f.WriteAt([]byte{0}, n-1) // Sets the file's length
 	}
-	if isFull(err) {
+	if isDiskFull(err) {
 		return true, err
 	}
-	if _, whole := b.takes(path); err == nil && whole {
+	if _, fullyAllocated := b.statFile(path); err == nil && fullyAllocated {
 		return true, nil
 	}
-	// This file system gives no room ahead of time. It may compress, too.
-	part := make([]byte, 64<<10)
-	for at := int64(0); at < n; at += int64(len(part)) {
-		for i := range part {
-			part[i] = byte(rand.Uint32())
+	// The file system cannot preallocate. It may also compress, so write random data.
+	chunk := make([]byte, 64<<10)
+	for at := int64(0); at < n; at += int64(len(chunk)) {
+		for i := range chunk {
+			chunk[i] = byte(rand.Uint32())
 		}
-		if _, err := f.WriteAt(part[:min(int64(len(part)), n-at)], at); err != nil {
+		if _, err := f.WriteAt(chunk[:min(int64(len(chunk)), n-at)], at); err != nil {
 			return false, err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/store"
 )
 
-// benchKey is the i-th key, its bucket and its hash.
+// benchKey returns the i-th key, its bucket and its hash.
 func benchKey(dst []byte, i uint64) ([]byte, unkai.Bucket, uint64) {
 	h := (i + 1) * 0x9e3779b97f4a7c15
 	h ^= h >> 29
@@ -33,8 +33,8 @@ func benchRecord(b unkai.Ballot, value []byte) store.Record {
 	return r
 }
 
-// noise is a value that does not compress.
-func noise(n int) []byte {
+// incompressibleBytes returns n deterministic pseudorandom bytes.
+func incompressibleBytes(n int) []byte {
 	b := make([]byte, n+8)
 	x := uint64(88172645463325252)
 	for i := 0; i < n; i += 8 {
@@ -46,40 +46,40 @@ func noise(n int) []byte {
 	return b[:n]
 }
 
-// loaded is a store of n records of 100 bytes.
-func loaded(b *testing.B, n int, cache int64, policy SyncPolicy) *Engine {
-	e := mustOpen(b, Config{Dir: b.TempDir(), CacheBytes: cache, ReserveBytes: 1, Log: silent, Sync: policy})
+// openPopulated returns a store with n records of 100 bytes.
+func openPopulated(b *testing.B, n int, cache int64, policy SyncPolicy) *Engine {
+	e := mustOpen(b, Config{Dir: b.TempDir(), CacheBytes: cache, ReserveBytes: 1, Log: discardLog, Sync: policy})
 	b.Cleanup(func() { mustClose(b, e) })
-	all := noise(1 << 16)
+	data := incompressibleBytes(1 << 16)
 	var key []byte
 	writes := make([]store.Write, 4096)
 	for i := range writes {
-		writes[i].Callback = make(signal, 1)
+		writes[i].Callback = make(doneSignal, 1)
 	}
 	for i := range n + len(writes) {
 		w := &writes[i%len(writes)]
 		if i >= len(writes) && i-len(writes) < n {
-			<-w.Callback.(signal)
+			<-w.Callback.(doneSignal)
 			if w.Err != nil {
 				b.Fatal(w.Err)
 			}
 		}
 		if i < n {
 			key, w.Bucket, w.Hash = benchKey(key, uint64(i))
-			w.Key, w.Record = key, benchRecord(1<<16, all[i%(1<<15):][:100])
+			w.Key, w.Record = key, benchRecord(1<<16, data[i%(1<<15):][:100])
 			e.Write(w)
 		}
 	}
 	return e
 }
 
-// signal is a Done that only says that one more is done.
-type signal chan struct{}
+// doneSignal is a store.WriteCallback that only signals completion.
+type doneSignal chan struct{}
 
-func (d signal) WriteDone(*store.Write) { d <- struct{}{} }
+func (d doneSignal) WriteDone(*store.Write) { d <- struct{}{} }
 
-// cpu reports what an operation costs in processor time, all threads together.
-func cpu(b *testing.B) func() {
+// measureCPU returns a function that reports the CPU time per operation, over all threads.
+func measureCPU(b *testing.B) func() {
 	b.Helper()
 	used := func() time.Duration {
 		var u syscall.Rusage
@@ -98,8 +98,8 @@ func cpu(b *testing.B) func() {
 
 func BenchmarkGetCached(b *testing.B) {
 	const n = 100_000
-	e := loaded(b, n, 256<<20, SyncOff)
-	defer cpu(b)()
+	e := openPopulated(b, n, 256<<20, SyncOff)
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		var key []byte
@@ -118,11 +118,11 @@ func BenchmarkGetCached(b *testing.B) {
 
 func BenchmarkGetUncached(b *testing.B) {
 	const n = 1_000_000
-	e := loaded(b, n, 64<<20, SyncOff)
+	e := openPopulated(b, n, 64<<20, SyncOff)
 	if err := errors.Join(e.db.Flush(), e.db.Compact(b.Context(), []byte{0}, []byte{255}, false)); err != nil {
 		b.Fatal(err)
 	}
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		var key []byte
@@ -139,14 +139,14 @@ func BenchmarkGetUncached(b *testing.B) {
 	})
 }
 
-// BenchmarkGetAbsent asks for keys that are not there, as a first write does.
+// BenchmarkGetAbsent reads missing keys, as the first write of a key does.
 func BenchmarkGetAbsent(b *testing.B) {
 	const n = 1_000_000
-	e := loaded(b, n, 64<<20, SyncOff)
+	e := openPopulated(b, n, 64<<20, SyncOff)
 	if err := errors.Join(e.db.Flush(), e.db.Compact(b.Context(), []byte{0}, []byte{255}, false)); err != nil {
 		b.Fatal(err)
 	}
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		var key []byte
@@ -165,33 +165,33 @@ func BenchmarkGetAbsent(b *testing.B) {
 func BenchmarkSyncedWriters(b *testing.B) {
 	for _, writers := range []int{1, 64, 256, 1024} {
 		b.Run(fmt.Sprint(writers), func(b *testing.B) {
-			benchWriters(b, loaded(b, 100_000, 256<<20, SyncAlways), writers, 100_000)
+			benchWriters(b, openPopulated(b, 100_000, 256<<20, SyncAlways), writers, 100_000)
 		})
 	}
 }
 
-// benchWriters lets each of the writers wait for its own write, as connections do.
+// benchWriters runs writers that each wait for their own write, as connections do.
 func benchWriters(b *testing.B, e *Engine, writers, keys int) {
-	all := noise(1<<16 + 100)
+	data := incompressibleBytes(1<<16 + 100)
 	ballots := make([]atomic.Uint64, keys)
 	for i := range ballots {
 		ballots[i].Store(1 << 16)
 	}
 	syncs := e.Stats().Syncs
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
-	parallel(writers, b.N, func(worker, n int) {
-		done := make(signal, 1)
+	runWorkers(writers, b.N, func(worker, n int) {
+		done := make(doneSignal, 1)
 		w := &store.Write{Callback: done}
 		var key []byte
 		x := uint64(worker)
 		for range n {
 			x = x*6364136223846793005 + 1442695040888963407
-			// Each worker has keys of its own.
+			// Each worker has its own keys.
 			i := (x>>33)%uint64(keys/writers)*uint64(writers) + uint64(worker)
 			key, w.Bucket, w.Hash = benchKey(key, i)
 			old := ballots[i].Load()
-			w.Key, w.ExpectedBallot, w.ExpectedPromise, w.Record = key, unkai.Ballot(old), unkai.Ballot(old), benchRecord(unkai.Ballot(old+1<<16), all[x>>48:][:100])
+			w.Key, w.ExpectedBallot, w.ExpectedPromise, w.Record = key, unkai.Ballot(old), unkai.Ballot(old), benchRecord(unkai.Ballot(old+1<<16), data[x>>48:][:100])
 			ballots[i].Store(old + 1<<16)
 			e.Write(w)
 			<-done
@@ -204,13 +204,12 @@ func benchWriters(b *testing.B, e *Engine, writers, keys int) {
 	b.ReportMetric(float64(b.N)/float64(e.Stats().Syncs-syncs), "writes/sync")
 }
 
-// BenchmarkSyncedTerms is BenchmarkSyncedWriters with records that are found by a part of their
-// value.
+// BenchmarkSyncedTerms is BenchmarkSyncedWriters with an index on a prefix of the value.
 func BenchmarkSyncedTerms(b *testing.B) {
 	for _, writers := range []int{1, 64, 1024} {
 		for _, terms := range []int{0, 1} {
 			b.Run(fmt.Sprintf("writers=%d/terms=%d", writers, terms), func(b *testing.B) {
-				e := loaded(b, 100_000, 256<<20, SyncAlways)
+				e := openPopulated(b, 100_000, 256<<20, SyncAlways)
 				if terms > 0 {
 					e.SetIndexer(byValue)
 				}
@@ -220,17 +219,17 @@ func BenchmarkSyncedTerms(b *testing.B) {
 	}
 }
 
-// BenchmarkPebbleWriters is the same without our group commit: every writer has
-// a batch of its own, and the pebble groups them.
+// BenchmarkPebbleWriters is the baseline without this package's group commit. Each writer has its
+// own batch, and Pebble groups them.
 func BenchmarkPebbleWriters(b *testing.B) {
 	for _, writers := range []int{1, 64, 256} {
 		b.Run(fmt.Sprint(writers), func(b *testing.B) {
 			const keys = 100_000
-			e := loaded(b, keys, 256<<20, SyncAlways)
-			v := noise(100)
-			defer cpu(b)()
+			e := openPopulated(b, keys, 256<<20, SyncAlways)
+			v := incompressibleBytes(100)
+			defer measureCPU(b)()
 			b.ReportAllocs()
-			parallel(writers, b.N, func(worker, n int) {
+			runWorkers(writers, b.N, func(worker, n int) {
 				var key, pkey, rec []byte
 				x := uint64(worker)
 				for i := range n {
@@ -251,8 +250,8 @@ func BenchmarkPebbleWriters(b *testing.B) {
 	}
 }
 
-// parallel shares n operations between workers.
-func parallel(workers, n int, f func(worker, n int)) {
+// runWorkers divides n operations among concurrent workers.
+func runWorkers(workers, n int, f func(worker, n int)) {
 	done := make(chan struct{})
 	for i := range workers {
 		share := n / workers

@@ -13,176 +13,175 @@ import (
 )
 
 const (
-	// bulkMost is how many records share one look at the pebble, and become one run.
-	bulkMost = 256
-	// bulkTries is how often it is looked again at records whose versions have changed:
-	// mostly something else has, which shares them.
-	bulkTries = 3
+	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator.
+	maxRunEntries = 256
+	// maxRunAttempts limits the attempts for keys whose version counter changed during the lookup.
+	// The cause is usually another key that shares the counter.
+	maxRunAttempts = 3
 )
 
 var _ store.BulkWriter = (*Engine)(nil)
 
-// WriteNew implements store.Bulk. New keys that come in the pebble's order need one
-// iterator together in place of a search each, and go to the batch as they are. What was
-// written is not put into the cache: it would drive out what is read.
-func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, left []int, w *store.Write) []int {
-	t := &runDone{w: w}
-	t.open.Store(1)
+// WriteNew implements store.BulkWriter. Sorted new keys share one iterator instead of needing a
+// lookup each, and go into the batch without further sorting. They bypass the cache so that they do
+// not evict records that clients read.
+func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	completion := &runCompletion{w: w}
+	completion.pending.Store(1)
 	for at := 0; at < len(entries); {
 		n := 1
-		for at+n < len(entries) && n < bulkMost && inOrder(&entries[at+n-1], &entries[at+n]) {
+		for at+n < len(entries) && n < maxRunEntries && isOrdered(&entries[at+n-1], &entries[at+n]) {
 			n++
 		}
-		left = e.writeRun(b, entries[at:at+n], at, left, t)
+		skipped = e.writeRun(b, entries[at:at+n], at, skipped, completion)
 		at += n
 	}
-	e.wake()
-	t.end(nil)
-	return left
+	e.wakeCommitter()
+	completion.finishRun(nil)
+	return skipped
 }
 
-func inOrder(a, b *store.Entry) bool {
+func isOrdered(a, b *store.Entry) bool {
 	return a.Hash < b.Hash || a.Hash == b.Hash && bytes.Compare(a.Key, b.Key) < 0
 }
 
-// glance is what was seen of a key without its shard's lock held on to.
-type glance struct {
+// keyProbe is what a runBuilder last observed of a key. It may be stale once the shard is unlocked.
+type keyProbe struct {
 	mixed   uint64
 	version uint32
-	fate    fate
+	outcome probeOutcome
 }
 
-// fate is what becomes of a record of a run.
-type fate uint8
+// probeOutcome is the state of one entry in a runBuilder.
+type probeOutcome uint8
 
 const (
-	fateNew     fate = iota // nothing was seen
-	fateKnown               // there is something of its key, or may be
-	fateChanged             // something was applied since it was looked at
-	fateWritten             // it is in a run
+	outcomeAbsent  probeOutcome = iota // No record was found
+	outcomeSkipped                     // The key has or may have a record, or the entry is invalid
+	outcomeRetry                       // The key's version counter changed after the lookup
+	outcomeWritten                     // The entry is in a run
 )
 
-// bulk is what it takes to write one run.
-type bulk struct {
+// runBuilder holds the scratch state for writing one run.
+type runBuilder struct {
 	e       *Engine
 	bucket  unkai.Bucket
 	entries []store.Entry
-	glances [bulkMost]glance
-	order   [bulkMost]uint8 // of the entries, by their shards
-	ends    [shardCount]int // of each shard's part of order
+	probes  [maxRunEntries]keyProbe
+	order   [maxRunEntries]uint8 // Entry indexes, grouped by shard
+	ends    [shardCount]int      // End of each shard's section of order
 }
 
-// writeRun writes keys of one bucket, in the pebble's order, of which mostly there is
-// nothing yet. As in current, who finds a key's version unchanged knows that what
-// was seen of it holds.
-func (e *Engine) writeRun(b unkai.Bucket, entries []store.Entry, first int, left []int, t *runDone) []int {
-	k := bulks.Get().(*bulk)
-	*k = bulk{e: e, bucket: b, entries: entries}
-	k.sort()
-	for range bulkTries {
-		k.look()
-		if err := k.lookUp(); err != nil {
-			break // what is damaged, and what not, is found one by one
+// writeRun writes sorted, mostly new keys of one bucket. As in currentState, a lookup made without
+// the shard's lock is valid if the key's version counter has not changed.
+func (e *Engine) writeRun(b unkai.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion) []int {
+	rb := runBuilderPool.Get().(*runBuilder)
+	*rb = runBuilder{e: e, bucket: b, entries: entries}
+	rb.groupByShard()
+	for range maxRunAttempts {
+		rb.probeMemory()
+		if err := rb.probePebble(); err != nil {
+			break // The caller's single writes will find out which keys are corrupt
 		}
-		if !k.apply(t) {
+		if !rb.applyRun(completion) {
 			break
 		}
 	}
 	for i := range entries {
-		if k.glances[i].fate != fateWritten {
-			left = append(left, first+i)
+		if rb.probes[i].outcome != outcomeWritten {
+			skipped = append(skipped, first+i)
 		}
 	}
-	k.entries = nil
-	bulks.Put(k)
-	return left
+	rb.entries = nil
+	runBuilderPool.Put(rb)
+	return skipped
 }
 
-// bulks keeps their memory: it is too much for a stack.
-var bulks = sync.Pool{New: func() any { return new(bulk) }}
+// runBuilderPool recycles runBuilders, which are too large for the stack.
+var runBuilderPool = sync.Pool{New: func() any { return new(runBuilder) }}
 
-// sort puts the entries in the order of their shards.
-func (k *bulk) sort() {
-	for i := range k.entries {
-		t := &k.entries[i]
-		g := &k.glances[i]
-		g.mixed = mix(k.bucket, t.Hash)
-		if len(t.Key) > maxKeyLength || t.Record.Validate() != nil {
-			g.fate = fateKnown
+// groupByShard fills order and ends with a counting sort, and marks invalid entries as skipped.
+func (rb *runBuilder) groupByShard() {
+	for i := range rb.entries {
+		entry := &rb.entries[i]
+		probe := &rb.probes[i]
+		probe.mixed = mixHash(rb.bucket, entry.Hash)
+		if len(entry.Key) > maxKeyLength || entry.Record.Validate() != nil {
+			probe.outcome = outcomeSkipped
 		}
-		k.ends[shardOf(g.mixed)]++
+		rb.ends[shardOf(probe.mixed)]++
 	}
-	sum := 0
-	for i := range k.ends {
-		k.ends[i], sum = sum, sum+k.ends[i]
+	offset := 0
+	for i := range rb.ends {
+		rb.ends[i], offset = offset, offset+rb.ends[i]
 	}
-	for i := range k.entries {
-		at := &k.ends[shardOf(k.glances[i].mixed)]
-		k.order[*at] = uint8(i)
+	for i := range rb.entries {
+		at := &rb.ends[shardOf(rb.probes[i].mixed)]
+		rb.order[*at] = uint8(i)
 		*at++
 	}
 }
 
-// part are the entries of a shard.
-func (k *bulk) part(shard int) []uint8 {
+// shardEntries returns the indexes of the entries that belong to a shard.
+func (rb *runBuilder) shardEntries(shard int) []uint8 {
 	from := 0
 	if shard > 0 {
-		from = k.ends[shard-1]
+		from = rb.ends[shard-1]
 	}
-	return k.order[from:k.ends[shard]]
+	return rb.order[from:rb.ends[shard]]
 }
 
-// look notes the versions of the keys that are not written yet, and what memory has of
-// them; what the cache has, the pebble has too.
-func (k *bulk) look() {
-	for i := range k.e.shards {
-		part := k.part(i)
-		if len(part) == 0 {
+// probeMemory records the version counters of the remaining keys and skips keys with pending
+// writes. It ignores the cache, because Pebble has every cached record.
+func (rb *runBuilder) probeMemory() {
+	for i := range rb.e.shards {
+		indexes := rb.shardEntries(i)
+		if len(indexes) == 0 {
 			continue
 		}
-		s := &k.e.shards[i]
+		s := &rb.e.shards[i]
 		s.mu.Lock()
-		gen := k.e.gens[k.bucket].Load()
-		for _, at := range part {
-			g, t := &k.glances[at], &k.entries[at]
-			if g.fate == fateChanged {
-				g.fate = fateNew
+		gen := rb.e.bucketGens[rb.bucket].Load()
+		for _, at := range indexes {
+			probe, entry := &rb.probes[at], &rb.entries[at]
+			if probe.outcome == outcomeRetry {
+				probe.outcome = outcomeAbsent
 			}
-			if g.fate != fateNew {
+			if probe.outcome != outcomeAbsent {
 				continue
 			}
-			g.version = s.versions[versionOf(g.mixed)]
-			if _, p := s.pending(name{g.mixed, gen, k.bucket}, t.Key); p != nil || k.e.runs.find(k.bucket, t.Hash, t.Key) != nil {
-				g.fate = fateKnown
+			probe.version = s.versions[versionSlot(probe.mixed)]
+			if _, p := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key); p != nil || rb.e.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
+				probe.outcome = outcomeSkipped
 			}
 		}
 		s.mu.Unlock()
 	}
 }
 
-// lookUp finds out which of the keys the pebble knows.
-func (k *bulk) lookUp() (err error) {
-	e := k.e
-	if e.loaded != nil {
-		defer e.loaded()
+// probePebble skips the keys that have a record in Pebble.
+func (rb *runBuilder) probePebble() (err error) {
+	e := rb.e
+	if e.testHookLoaded != nil {
+		defer e.testHookLoaded()
 	}
-	first, last := &k.entries[0], &k.entries[len(k.entries)-1]
-	bounds := appendRecordKey(make([]byte, 0, 2*(recordKeyFixed+maxKeyLength)+1), k.bucket, first.Hash, first.Key)
+	first, last := &rb.entries[0], &rb.entries[len(rb.entries)-1]
+	bounds := appendRecordKey(make([]byte, 0, 2*(recordKeyPrefixLen+maxKeyLength)+1), rb.bucket, first.Hash, first.Key)
 	n := len(bounds)
-	bounds = append(appendRecordKey(bounds, k.bucket, last.Hash, last.Key), 0)
+	bounds = append(appendRecordKey(bounds, rb.bucket, last.Hash, last.Key), 0)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: bounds[:n], UpperBound: bounds[n:]})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
-	var room [recordKeyFixed + maxKeyLength]byte
+	var keyBuf [recordKeyPrefixLen + maxKeyLength]byte
 	valid := it.First()
-	for i := range k.entries {
+	for i := range rb.entries {
 		if !valid {
 			break
 		}
-		t := &k.entries[i]
-		key := appendRecordKey(room[:0], k.bucket, t.Hash, t.Key)
+		entry := &rb.entries[i]
+		key := appendRecordKey(keyBuf[:0], rb.bucket, entry.Hash, entry.Key)
 		c := bytes.Compare(it.Key(), key)
 		if c < 0 {
 			valid = it.SeekGE(key)
@@ -191,106 +190,107 @@ func (k *bulk) lookUp() (err error) {
 				c = bytes.Compare(it.Key(), key)
 			}
 		}
-		if valid && c == 0 && k.glances[i].fate == fateNew {
-			k.glances[i].fate = fateKnown
+		if valid && c == 0 && rb.probes[i].outcome == outcomeAbsent {
+			rb.probes[i].outcome = outcomeSkipped
 		}
 	}
 	return it.Error()
 }
 
-// apply makes a run of the keys of which nothing was seen, and nothing has come since. It
-// reports whether there are others that should be looked at again.
-func (k *bulk) apply(t *runDone) (again bool) {
-	r := k.encode()
+// applyRun applies the keys that are still absent as one run. It reports whether other keys should
+// be probed again.
+func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
+	r := rb.encodeRun()
 	if len(r.entries) == 0 {
 		return false
 	}
-	e := k.e
+	e := rb.e
 	for i := range e.shards {
-		if len(k.part(i)) > 0 {
-			e.shards[i].mu.Lock() // in their order
+		if len(rb.shardEntries(i)) > 0 {
+			e.shards[i].mu.Lock() // Lock order: ascending shard index
 		}
 	}
-	if e.mayRun(r) {
-		again = k.changed(r)
+	if e.canApplyRun(r) {
+		retry = rb.removeChanged(r)
 		if len(r.entries) > 0 {
-			k.count(r)
-			t.open.Add(1)
-			r.told = t
-			e.runs.add(r)
+			rb.markApplied(r)
+			completion.pending.Add(1)
+			r.completion = completion
+			e.runs.addRun(r)
 		}
 	}
 	for i := range e.shards {
-		if len(k.part(i)) > 0 {
+		if len(rb.shardEntries(i)) > 0 {
 			e.shards[i].mu.Unlock()
 		}
 	}
-	return again
+	return retry
 }
 
-// encode makes a run of the entries of whose keys nothing was seen.
-func (k *bulk) encode() *run {
+// encodeRun builds a run from the entries whose keys were absent.
+func (rb *runBuilder) encodeRun() *sortedRun {
 	size, n := 0, 0
-	for i := range k.entries {
-		if t := &k.entries[i]; k.glances[i].fate == fateNew {
-			size += recordKeyFixed + len(t.Key) + store.EncodedLen(&t.Record)
+	for i := range rb.entries {
+		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
+			size += recordKeyPrefixLen + len(entry.Key) + store.EncodedLen(&entry.Record)
 			n++
 		}
 	}
-	r := &run{bucket: k.bucket, entries: make([]runEntry, 0, n), data: make([]byte, 0, size), found: found{by: k.e.terms.Load()}}
-	for i := range k.entries {
-		t := &k.entries[i]
-		if k.glances[i].fate != fateNew {
+	r := &sortedRun{bucket: rb.bucket, entries: make([]runEntry, 0, n), data: make([]byte, 0, size), found: termSet{indexer: rb.e.indexer.Load()}}
+	for i := range rb.entries {
+		entry := &rb.entries[i]
+		if rb.probes[i].outcome != outcomeAbsent {
 			continue
 		}
-		x := runEntry{hash: t.Hash, index: uint8(i), key: uint32(len(r.data))}
-		r.data = appendRecordKey(r.data, k.bucket, t.Hash, t.Key)
+		x := runEntry{hash: entry.Hash, index: uint8(i), key: uint32(len(r.data))}
+		r.data = appendRecordKey(r.data, rb.bucket, entry.Hash, entry.Key)
 		x.record = uint32(len(r.data))
-		r.data = store.AppendRecord(r.data, t.Key, &t.Record)
+		r.data = store.AppendRecord(r.data, entry.Key, &entry.Record)
 		x.end = uint32(len(r.data))
-		r.found.add(t.Hash, t.Key, &t.Record, true)
-		r.grows = r.grows || t.Record.Kind() != store.KindTombstone
+		r.found.addRecord(entry.Hash, entry.Key, &entry.Record, true)
+		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}
 	return r
 }
 
-// mayRun says whether there is room for r. The locks of its shards are held.
-func (e *Engine) mayRun(r *run) bool {
-	return e.stopped() == nil && r.found.by == e.terms.Load() && e.gates[r.bucket].Load() == nil && e.waiting.Load() < e.space.waiting() &&
-		e.space.admitAny() == nil && (!r.grows || e.space.admit(true) == nil)
+// canApplyRun reports whether the engine accepts r now. The caller holds the locks of r's shards.
+func (e *Engine) canApplyRun(r *sortedRun) bool {
+	return e.checkOpen() == nil && r.found.indexer == e.indexer.Load() && e.dropGates[r.bucket].Load() == nil && e.pendingBytes.Load() < e.space.pendingLimit() &&
+		e.space.admitAny() == nil && (!r.grows || e.space.admitValue(true) == nil)
 }
 
-// changed takes those records out of a run in whose place something may have been applied
-// since they were looked at, and reports whether there are any. The shards' locks are held.
-func (k *bulk) changed(r *run) bool {
-	all := len(r.entries)
+// removeChanged removes from r the keys that may have been written since they were probed, and
+// reports whether there were any. The caller holds the locks of r's shards.
+func (rb *runBuilder) removeChanged(r *sortedRun) bool {
+	before := len(r.entries)
 	r.entries = slices.DeleteFunc(r.entries, func(x runEntry) bool {
-		g := &k.glances[x.index]
-		if g.version == k.e.shards[shardOf(g.mixed)].versions[versionOf(g.mixed)] {
+		probe := &rb.probes[x.index]
+		if probe.version == rb.e.shards[shardOf(probe.mixed)].versions[versionSlot(probe.mixed)] {
 			return false
 		}
-		g.fate = fateChanged
+		probe.outcome = outcomeRetry
 		return true
 	})
-	return len(r.entries) < all
+	return len(r.entries) < before
 }
 
-// count counts the records of a run as applied. Their shards' locks are held.
-func (k *bulk) count(r *run) {
+// markApplied updates versions and counters for r's records. The caller holds the locks of r's
+// shards.
+func (rb *runBuilder) markApplied(r *sortedRun) {
 	for i := range r.entries {
 		at := r.entries[i].index
-		g, t := &k.glances[at], &k.entries[at]
-		g.fate = fateWritten
-		s := &k.e.shards[shardOf(g.mixed)]
-		s.applied(g.mixed)
+		probe, entry := &rb.probes[at], &rb.entries[at]
+		probe.outcome = outcomeWritten
+		s := &rb.e.shards[shardOf(probe.mixed)]
+		s.invalidateLookups(probe.mixed)
 		s.writes++
-		c := countOfEntry(t)
+		c := countOfEntry(entry)
 		s.counts.add(c)
-		s.taken.add(c) // with the run
+		s.committedCounts.add(c) // The run carries these counts into its commit group
 		r.counts.add(c)
 	}
-	k.e.wrote(r.found.entries)
+	rb.e.bumpTermVersions(r.found.entries)
 	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.found.entries)*termKeySize)
-	k.e.waiting.Add(r.weight)
+	rb.e.pendingBytes.Add(r.weight)
 }

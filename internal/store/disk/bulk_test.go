@@ -12,34 +12,33 @@ import (
 	"unkai/internal/store"
 )
 
-type toldTo chan *store.Write
+type writeChan chan *store.Write
 
-func (d toldTo) WriteDone(w *store.Write) { d <- w }
+func (d writeChan) WriteDone(w *store.Write) { d <- w }
 
-// What is written to a key after many have looked whether it is there, and before they
-// are applied, is not lost.
-func TestWrittenBeneathWriteNew(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+// A write that lands between WriteNew's lookup and its apply step is not overwritten.
+func TestWriteNewSkipsKeyWrittenDuringLookup(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	rec := func(n uint64) store.Record {
 		b := unkai.MakeBallot(n, 1)
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}
-	done := make(toldTo, 2)
+	done := make(writeChan, 2)
 	first := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec(2), Callback: done}
-	e.loaded = func() {
-		e.loaded = nil
+	e.testHookLoaded = func() {
+		e.testHookLoaded = nil
 		e.Write(first)
 	}
-	all := []store.Entry{{Hash: 1, Key: []byte("k"), Record: rec(1)}, {Hash: 2, Key: []byte("k"), Record: rec(1)}}
-	left := e.WriteNew(1, all, nil, &store.Write{Callback: done})
+	entries := []store.Entry{{Hash: 1, Key: []byte("k"), Record: rec(1)}, {Hash: 2, Key: []byte("k"), Record: rec(1)}}
+	skipped := e.WriteNew(1, entries, nil, &store.Write{Callback: done})
 	for range 2 {
 		if w := <-done; w.Err != nil {
 			t.Error(w.Err)
 		}
 	}
-	if len(left) != 1 || left[0] != 1 {
-		t.Error(left)
+	if len(skipped) != 1 || skipped[0] != 1 {
+		t.Error(skipped)
 	}
 	for hash, want := range map[uint64]store.Record{1: rec(1), 2: rec(2)} {
 		if f, err := e.Head(1, hash, []byte("k")); err != nil || f.Record.Ballot != want.Ballot {
@@ -48,17 +47,17 @@ func TestWrittenBeneathWriteNew(t *testing.T) {
 	}
 }
 
-// The other way round: of what is written beneath a look at the pebble, also the look knows.
-func TestWriteNewBeneathWrite(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+// A Write conflicts with a record that WriteNew applies during its Pebble lookup.
+func TestWriteConflictsWithWriteNewDuringLookup(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	at := unkai.MakeBallot(1, 1)
 	rec := store.Record{Ballot: at, Promise: at, Tombstone: true}
-	done := make(toldTo, 2)
-	e.loaded = func() {
-		e.loaded = nil
-		if left := e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec}}, nil, &store.Write{Callback: done}); len(left) > 0 {
-			t.Error(left)
+	done := make(writeChan, 2)
+	e.testHookLoaded = func() {
+		e.testHookLoaded = nil
+		if skipped := e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec}}, nil, &store.Write{Callback: done}); len(skipped) > 0 {
+			t.Error(skipped)
 		}
 	}
 	w := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec, Callback: done}
@@ -71,92 +70,90 @@ func TestWriteNewBeneathWrite(t *testing.T) {
 	}
 }
 
-// What was written is there after a power cut, once that was said, and is counted.
+// Acknowledged records survive a power failure and are counted.
 func TestWriteNewIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	e := mustOpen(t, small(fs))
+	e := mustOpen(t, testConfig(fs))
 	at := unkai.MakeBallot(1, 1)
-	var all []store.Entry
+	var entries []store.Entry
 	for hash := range uint64(1000) {
 		rec := store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: []byte("v"), CAS: uint64(at)}}
 		if hash%10 == 0 {
 			rec = store.Record{Ballot: at, Promise: at, Tombstone: true}
 		}
-		all = append(all, store.Entry{Hash: hash, Key: []byte("k"), Record: rec})
+		entries = append(entries, store.Entry{Hash: hash, Key: []byte("k"), Record: rec})
 	}
-	done := make(toldTo, 1)
-	if left := e.WriteNew(1, all, nil, &store.Write{Callback: done}); len(left) > 0 {
-		t.Fatal(left)
+	done := make(writeChan, 1)
+	if skipped := e.WriteNew(1, entries, nil, &store.Write{Callback: done}); len(skipped) > 0 {
+		t.Fatal(skipped)
 	}
 	if w := <-done; w.Err != nil {
 		t.Fatal(w.Err)
 	}
-	cut := fs.CrashClone(vfs.CrashCloneCfg{})
+	crashed := fs.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, e)
-	e = mustOpen(t, small(cut))
+	e = mustOpen(t, testConfig(crashed))
 	defer mustClose(t, e)
 	if st := e.Stats(); st.Items != 900 || st.Tombstones != 100 || st.Bytes != 1800 {
 		t.Errorf("%+v", st)
 	}
-	for _, x := range all {
+	for _, x := range entries {
 		if f, err := e.Head(1, x.Hash, x.Key); err != nil || f.Record.Ballot != at || f.Unsynced {
 			t.Fatalf("%d: %+v, %v", x.Hash, f, err)
 		}
 	}
 }
 
-// looksAtOnce looks at a key as soon as it hears that a write is durable.
-type looksAtOnce struct {
+// readOnCompletion reads a key from inside the callback of its write.
+type readOnCompletion struct {
 	e     *Engine
 	found chan unkai.Ballot
 }
 
-func (d looksAtOnce) WriteDone(w *store.Write) {
+func (d readOnCompletion) WriteDone(w *store.Write) {
 	f, _ := d.e.Head(w.Bucket, w.Hash, w.Key)
 	d.found <- f.Record.Ballot
 }
 
-// When a record of a run and what has come after it become durable together, the record is
-// not seen again.
-func TestLaterThanWriteNew(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+// If a run's record and its replacement commit in one group, the old record does not reappear.
+func TestOverwrittenRunRecordDoesNotReappear(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	rec := func(n uint64) store.Record {
 		b := unkai.MakeBallot(n, 1)
 		return store.Record{Ballot: b, Promise: b, Tombstone: true}
 	}
-	began, release := make(chan struct{}), make(chan struct{})
+	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.exclusive(func() error { close(began); <-release; return nil })
+		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
-	<-began // nothing is committed now
-	d := looksAtOnce{e, make(chan unkai.Ballot, 1)}
-	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec(1)}}, nil, &store.Write{Callback: make(toldTo, 1)})
+	<-paused // The committer is now blocked
+	d := readOnCompletion{e, make(chan unkai.Ballot, 1)}
+	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec(1)}}, nil, &store.Write{Callback: make(writeChan, 1)})
 	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: rec(1).Ballot, ExpectedPromise: rec(1).Ballot, Record: rec(2), Callback: d})
 	close(release)
 	if b := <-d.found; b != rec(2).Ballot {
-		t.Errorf("it is at %v again", b)
+		t.Errorf("got the old ballot %v", b)
 	}
 }
 
-// What is applied is counted, as what is written by itself is, before it is durable; and just
-// once when it is.
-func TestWriteNewIsCountedAtOnce(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+// Like single writes, runs are counted when they are applied, and not again when they are durable.
+func TestWriteNewIsCountedWhenApplied(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
-	began, release := make(chan struct{}), make(chan struct{})
+	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.exclusive(func() error { close(began); <-release; return nil })
+		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
-	<-began // nothing is committed now
-	at, done := unkai.MakeBallot(1, 1), make(toldTo, 2)
+	<-paused // The committer is now blocked
+	at, done := unkai.MakeBallot(1, 1), make(writeChan, 2)
 	item := store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: []byte("v"), CAS: uint64(at)}}
 	e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: item}, {Hash: 3, Key: []byte("k"), Record: item}}, nil, &store.Write{Callback: done})
 	if st := e.Stats(); st.Items != 2 || st.Bytes != 4 || st.Writes != 2 {
 		t.Errorf("%+v", st)
 	}
-	gone := store.Record{Ballot: at + 1, Promise: at + 1, Tombstone: true}
-	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: at, ExpectedPromise: at, Record: gone, Callback: done})
+	tombstone := store.Record{Ballot: at + 1, Promise: at + 1, Tombstone: true}
+	e.Write(&store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), ExpectedBallot: at, ExpectedPromise: at, Record: tombstone, Callback: done})
 	for range 2 {
 		if st := e.Stats(); st.Items != 1 || st.Tombstones != 1 || st.Bytes != 2 {
 			t.Errorf("%+v", st)
@@ -170,78 +167,79 @@ func TestWriteNewIsCountedAtOnce(t *testing.T) {
 	}
 }
 
-// What waits in runs is bounded, and by what it takes: what a job brings must not have the
-// writes of clients refused sooner than need be.
+// Pending runs are bounded by their actual size, so a bucket transfer does not cause client writes
+// to be rejected earlier than necessary.
 func TestWriteNewIsBounded(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
-	began, release := make(chan struct{}), make(chan struct{})
+	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.exclusive(func() error { close(began); <-release; return nil })
+		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
-	<-began // nothing is committed now
-	at, done := unkai.MakeBallot(1, 1), make(toldTo, 100)
-	bring := func(b unkai.Bucket, value int) (left []int) {
-		all := make([]store.Entry, bulkMost)
-		for i := range all {
-			all[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: make([]byte, value), CAS: uint64(at)}}}
+	<-paused // The committer is now blocked
+	at, done := unkai.MakeBallot(1, 1), make(writeChan, 100)
+	writeRun := func(b unkai.Bucket, value int) (skipped []int) {
+		entries := make([]store.Entry, maxRunEntries)
+		for i := range entries {
+			entries[i] = store.Entry{Hash: uint64(i), Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Item: unkai.Item{Value: make([]byte, value), CAS: uint64(at)}}}
 		}
-		return e.WriteNew(b, all, nil, &store.Write{Callback: done})
+		return e.WriteNew(b, entries, nil, &store.Write{Callback: done})
 	}
-	bring(0, 10)
-	if n := e.waiting.Load(); n < 40*bulkMost || n > 80*bulkMost {
-		t.Errorf("%d records with values of 10 bytes weigh %d", bulkMost, n)
+	writeRun(0, 10)
+	if n := e.pendingBytes.Load(); n < 40*maxRunEntries || n > 80*maxRunEntries {
+		t.Errorf("%d records with values of 10 bytes weigh %d", maxRunEntries, n)
 	}
 	b := unkai.Bucket(1)
-	for len(bring(b, 40<<10)) == 0 {
+	for len(writeRun(b, 40<<10)) == 0 {
 		b++
 	}
-	if n := e.waiting.Load(); n < maxWaiting || n > maxWaiting+bulkMost<<16 {
-		t.Errorf("%d bytes wait", n)
+	if n := e.pendingBytes.Load(); n < maxPendingBytes || n > maxPendingBytes+maxRunEntries<<16 {
+		t.Errorf("%d bytes are pending", n)
 	}
 	close(release)
-	barrier(t, e)
-	if n := e.waiting.Load(); n != 0 {
-		t.Errorf("%d bytes wait still", n)
+	mustBarrier(t, e)
+	if n := e.pendingBytes.Load(); n != 0 {
+		t.Errorf("got %d pending bytes, want 0", n)
 	}
 }
 
-// When the store breaks, who waits hears so once, whether the disk has begun or not.
+// When the store fails, a pending WriteNew completes exactly once, whether it is queued or in
+// flight.
 func TestWriteNewInDoubt(t *testing.T) {
 	at := unkai.MakeBallot(1, 1)
-	all := []store.Entry{{Hash: 2, Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Tombstone: true}}}
-	for name, before := range map[string]func(*Engine, *trap) (after func()){
-		"under way": func(_ *Engine, p *trap) func() { p.armed.Store(true); return func() {} },
-		"gathering": func(e *Engine, _ *trap) func() {
-			began, release := make(chan struct{}), make(chan struct{})
+	entries := []store.Entry{{Hash: 2, Key: []byte("k"), Record: store.Record{Ballot: at, Promise: at, Tombstone: true}}}
+	for name, before := range map[string]func(*Engine, *faultInjector) (after func()){
+		"in flight": func(_ *Engine, p *faultInjector) func() { p.armed.Store(true); return func() {} },
+		"queued": func(e *Engine, _ *faultInjector) func() {
+			paused, release := make(chan struct{}), make(chan struct{})
 			go func() {
-				_ = e.exclusive(func() error { close(began); <-release; return nil })
+				_ = e.runExclusive(func() error { close(paused); <-release; return nil })
 			}()
-			<-began
+			<-paused
 			return func() { e.fail(syscall.EIO); close(release) }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := &trap{kinds: syncs, at: 1, lasts: true, err: syscall.EIO}
-			e := mustOpen(t, small(errorfs.Wrap(vfs.NewMem(), p)))
+			p := &faultInjector{matches: isSyncOp, at: 1, persistent: true, err: syscall.EIO}
+			e := mustOpen(t, testConfig(errorfs.Wrap(vfs.NewMem(), p)))
 			after := before(e, p)
-			done := make(toldTo, 2)
-			e.WriteNew(1, all, nil, &store.Write{Callback: done})
+			done := make(writeChan, 2)
+			e.WriteNew(1, entries, nil, &store.Write{Callback: done})
 			after()
 			if w := <-done; !errors.Is(w.Err, store.ErrFailed) {
 				t.Error(w.Err)
 			}
-			if left := e.WriteNew(1, all, nil, &store.Write{Callback: done}); len(left) != 1 {
-				t.Error("a broken store takes something")
+			if skipped := e.WriteNew(1, entries, nil, &store.Write{Callback: done}); len(skipped) != 1 {
+				t.Error("a failed store accepted a record")
 			}
 			if w := <-done; w.Err != nil {
-				t.Error("what was refused is in doubt:", w.Err)
+				t.Error("a skipped write is in doubt:", w.Err)
 			}
 			if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 				t.Error(err)
 			}
 			if len(done) > 0 {
-				t.Error("told again")
+				t.Error("the callback ran twice")
 			}
 		})
 	}

@@ -10,55 +10,54 @@ import (
 	"unkai/internal/store"
 )
 
-// cache keeps records that were read or written lately, in the format they
-// have on disk. It is a ring of bytes, filled at the tail and emptied at the
-// head, where a record that was read since it was put there is moved to the
-// tail once more; and an index over it. It holds no pointers and never
-// allocates. Its owner holds a lock.
+// cache holds recently used records in their on-disk format. It is a ring buffer with a hash index.
+// Entries are added at the tail and evicted at the head. An entry that was read since it was added
+// gets a second chance at the tail. The cache holds no pointers and never allocates. The shard's
+// lock guards it.
 //
-// An entry, in multiples of 8 bytes; integers are little-endian:
+// Entries are padded to a multiple of 8 bytes. Integers are little-endian:
 //
-//	4  size of the entry; the top bit: nothing but filling up to the ring's end
-//	4  length of the record
+//	4  entry size; the top bit marks padding up to the end of the ring
+//	4  record length
 //	8  mixed hash
 //	8  ballot
-//	4  generation of the bucket
-//	4  time of last access
-//	4  length of value and tail
+//	4  bucket generation
+//	4  last-access time
+//	4  length of the value and causal metadata
 //	2  bucket
-//	1  length of the key
-//	1  marks
+//	1  key length
+//	1  flags
 //	   key, record
 type cache struct {
-	memory []byte   // what index and ring are cut from
-	index  []uint64 // upper half: of the hash; lower half: offset/8+1; 0: free
+	memory []byte   // Backs index and ring
+	index  []uint64 // High half: hash tag; low half: offset/8+1; 0 if free
 	ring   []byte
-	head   int // the oldest entry
-	tail   int // where the next one goes
-	used   int // bytes from head to tail
-	live   int // entries in the index
+	head   int // Offset of the oldest entry
+	tail   int // Offset of the next entry
+	used   int // Bytes from head to tail
+	live   int // Entries in the index
 }
 
 const (
-	entryHeader = 40
-	entryFiller = 1 << 31
+	entryHeaderSize = 40
+	entryPaddingBit = 1 << 31
 )
 
 const (
-	markDead    = 1 << iota // replaced; its bytes wait for the head
-	markRecent              // read since it was put at the tail
-	markFetched             // read since it was written
+	flagDead    = 1 << iota // Removed; the space is reclaimed at the head
+	flagRecent              // Read since it was placed at the tail
+	flagFetched             // Read since it was written
 	// The upper two bits are the kind of the record.
 )
 
-// chances is how many entries one insertion may move to the tail before it
-// drops the next whatever its marks.
-const chances = 8
+// maxSecondChances is the number of entries that one insertion may move to the tail. After that, it
+// evicts entries regardless of their flags.
+const maxSecondChances = 8
 
-// newCache takes about n bytes.
+// newCache returns a cache that uses about n bytes.
 func newCache(n int) (cache, error) {
 	n = max(n, 8<<10)
-	slots := 1 << (bits.Len(uint(n/64)) - 1) // an eighth of n at most; seldom full by entries of 128 B and more
+	slots := 1 << (bits.Len(uint(n/64)) - 1) // At most n/8 bytes; rarely fills up if entries are 128 B or larger
 	ring := (n - 8*slots) &^ 7
 	m, err := mapArena(8*slots + ring)
 	if err != nil {
@@ -83,64 +82,68 @@ func (c *cache) close() error {
 // cacheEntry is a view of one entry of the ring.
 type cacheEntry []byte
 
-func (t cacheEntry) size() int             { return int(binary.LittleEndian.Uint32(t) &^ entryFiller) }
-func (t cacheEntry) recordLen() int        { return int(binary.LittleEndian.Uint32(t[4:])) }
-func (t cacheEntry) hash() uint64          { return binary.LittleEndian.Uint64(t[8:]) }
-func (t cacheEntry) ballot() unkai.Ballot  { return unkai.Ballot(binary.LittleEndian.Uint64(t[16:])) }
-func (t cacheEntry) promise() unkai.Ballot { return store.PeekPromise(t.record()) }
-func (t cacheEntry) gen() uint32           { return binary.LittleEndian.Uint32(t[24:]) }
-func (t cacheEntry) accessed() uint32      { return binary.LittleEndian.Uint32(t[28:]) }
-func (t cacheEntry) setAccessed(at uint32) { binary.LittleEndian.PutUint32(t[28:], at) }
-func (t cacheEntry) length() int           { return int(binary.LittleEndian.Uint32(t[32:])) }
-func (t cacheEntry) bucket() unkai.Bucket  { return unkai.Bucket(binary.LittleEndian.Uint16(t[36:])) }
-func (t cacheEntry) keyLen() int           { return int(t[38]) }
-func (t cacheEntry) has(mark byte) bool    { return t[39]&mark != 0 }
-func (t cacheEntry) kind() store.Kind      { return store.Kind(t[39] >> 6) }
-func (t cacheEntry) key() []byte           { return t[entryHeader : entryHeader+t.keyLen()] }
-func (t cacheEntry) record() []byte {
-	from := entryHeader + t.keyLen()
-	return t[from : from+t.recordLen()]
+func (ent cacheEntry) size() int      { return int(binary.LittleEndian.Uint32(ent) &^ entryPaddingBit) }
+func (ent cacheEntry) recordLen() int { return int(binary.LittleEndian.Uint32(ent[4:])) }
+func (ent cacheEntry) hash() uint64   { return binary.LittleEndian.Uint64(ent[8:]) }
+func (ent cacheEntry) ballot() unkai.Ballot {
+	return unkai.Ballot(binary.LittleEndian.Uint64(ent[16:]))
+}
+func (ent cacheEntry) promise() unkai.Ballot   { return store.PeekPromise(ent.record()) }
+func (ent cacheEntry) gen() uint32             { return binary.LittleEndian.Uint32(ent[24:]) }
+func (ent cacheEntry) lastAccess() uint32      { return binary.LittleEndian.Uint32(ent[28:]) }
+func (ent cacheEntry) setLastAccess(at uint32) { binary.LittleEndian.PutUint32(ent[28:], at) }
+func (ent cacheEntry) payloadLen() int         { return int(binary.LittleEndian.Uint32(ent[32:])) }
+func (ent cacheEntry) bucket() unkai.Bucket {
+	return unkai.Bucket(binary.LittleEndian.Uint16(ent[36:]))
+}
+func (ent cacheEntry) keyLen() int            { return int(ent[38]) }
+func (ent cacheEntry) hasFlag(flag byte) bool { return ent[39]&flag != 0 }
+func (ent cacheEntry) kind() store.Kind       { return store.Kind(ent[39] >> 6) }
+func (ent cacheEntry) key() []byte            { return ent[entryHeaderSize : entryHeaderSize+ent.keyLen()] }
+func (ent cacheEntry) record() []byte {
+	from := entryHeaderSize + ent.keyLen()
+	return ent[from : from+ent.recordLen()]
 }
 
-func (t cacheEntry) mark(m byte, on bool) {
+func (ent cacheEntry) setFlag(flag byte, on bool) {
 	if on {
-		t[39] |= m
+		ent[39] |= flag
 	} else {
-		t[39] &^= m
+		ent[39] &^= flag
 	}
 }
 
-// name is what an entry is found by.
-type name struct {
-	mixed  uint64 // hash and bucket, well mixed
-	gen    uint32 // of the bucket
+// keyID identifies a key in a shard's hash tables, together with the key's bytes.
+type keyID struct {
+	mixed  uint64 // See mixHash
+	gen    uint32 // Generation of the bucket
 	bucket unkai.Bucket
 }
 
-// about is what is put into an entry beside its bytes.
-type about struct {
-	ballot   unkai.Ballot
-	kind     store.Kind
-	length   int // of value and tail
-	accessed uint32
-	fetched  bool
+// entryMeta is the metadata that a cache entry stores with its record.
+type entryMeta struct {
+	ballot     unkai.Ballot
+	kind       store.Kind
+	payloadLen int // store.Record.Len
+	lastAccess uint32
+	fetched    bool
 }
 
-// find gives the slot of the entry, or -1.
-func (c *cache) find(n name, key []byte) int {
+// findSlot returns the index slot of a key's entry, or -1.
+func (c *cache) findSlot(id keyID, key []byte) int {
 	if len(c.index) == 0 {
 		return -1
 	}
-	tag := uint32(n.mixed)
+	tag := uint32(id.mixed)
 	mask := uint32(len(c.index) - 1)
 	for i := tag & mask; c.index[i] != 0; i = (i + 1) & mask {
 		if uint32(c.index[i]>>32) != tag {
 			continue
 		}
-		t := c.at(int(i))
-		if t.hash() == n.mixed && t.bucket() == n.bucket && bytes.Equal(t.key(), key) {
-			if t.gen() != n.gen { // of a bucket that was dropped since
-				c.remove(int(i))
+		ent := c.entryAt(int(i))
+		if ent.hash() == id.mixed && ent.bucket() == id.bucket && bytes.Equal(ent.key(), key) {
+			if ent.gen() != id.gen { // The bucket was dropped since
+				c.removeSlot(int(i))
 				return -1
 			}
 			return int(i)
@@ -149,57 +152,58 @@ func (c *cache) find(n name, key []byte) int {
 	return -1
 }
 
-// at is the entry of a slot.
-func (c *cache) at(slot int) cacheEntry {
+func (c *cache) entryAt(slot int) cacheEntry {
 	return cacheEntry(c.ring[(c.index[slot]&(1<<32-1)-1)<<3:])
 }
 
-// put keeps a record, in place of what was there for its key.
-func (c *cache) put(n name, key, record []byte, a about) {
-	size := (entryHeader + len(key) + len(record) + 7) &^ 7
-	slot := c.find(n, key)
+// putRecord caches a record and replaces the key's previous entry. Very large records are not
+// cached.
+func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
+	size := (entryHeaderSize + len(key) + len(record) + 7) &^ 7
+	slot := c.findSlot(id, key)
 	if slot >= 0 {
-		if t := c.at(slot); t.size() == size {
-			c.fill(t, n, key, record, a, size)
+		if ent := c.entryAt(slot); ent.size() == size {
+			c.writeEntry(ent, id, key, record, meta, size)
 			return
 		}
-		c.remove(slot)
+		c.removeSlot(slot)
 	}
 	if size > len(c.ring)/4 {
 		return
 	}
 	for c.live >= len(c.index)/8*7 {
-		c.evict(false)
+		c.evictHead(false)
 	}
-	off := c.room(size)
-	c.fill(cacheEntry(c.ring[off:]), n, key, record, a, size)
-	c.link(n.mixed, off)
+	off := c.allocEntry(size)
+	c.writeEntry(cacheEntry(c.ring[off:]), id, key, record, meta, size)
+	c.addToIndex(id.mixed, off)
 }
 
-func (c *cache) fill(t cacheEntry, n name, key, record []byte, a about, size int) {
-	binary.LittleEndian.PutUint32(t, uint32(size))
-	binary.LittleEndian.PutUint32(t[4:], uint32(len(record)))
-	binary.LittleEndian.PutUint64(t[8:], n.mixed)
-	binary.LittleEndian.PutUint64(t[16:], uint64(a.ballot))
-	binary.LittleEndian.PutUint32(t[24:], n.gen)
-	binary.LittleEndian.PutUint32(t[28:], a.accessed)
-	binary.LittleEndian.PutUint32(t[32:], uint32(a.length))
-	binary.LittleEndian.PutUint16(t[36:], uint16(n.bucket))
-	t[38], t[39] = byte(len(key)), byte(a.kind)<<6
-	t.mark(markFetched, a.fetched)
-	copy(t[entryHeader:], key)
-	copy(t[entryHeader+len(key):], record)
+func (c *cache) writeEntry(ent cacheEntry, id keyID, key, record []byte, meta entryMeta, size int) {
+	binary.LittleEndian.PutUint32(ent, uint32(size))
+	binary.LittleEndian.PutUint32(ent[4:], uint32(len(record)))
+	binary.LittleEndian.PutUint64(ent[8:], id.mixed)
+	binary.LittleEndian.PutUint64(ent[16:], uint64(meta.ballot))
+	binary.LittleEndian.PutUint32(ent[24:], id.gen)
+	binary.LittleEndian.PutUint32(ent[28:], meta.lastAccess)
+	binary.LittleEndian.PutUint32(ent[32:], uint32(meta.payloadLen))
+	binary.LittleEndian.PutUint16(ent[36:], uint16(id.bucket))
+	ent[38], ent[39] = byte(len(key)), byte(meta.kind)<<6
+	ent.setFlag(flagFetched, meta.fetched)
+	copy(ent[entryHeaderSize:], key)
+	copy(ent[entryHeaderSize+len(key):], record)
 }
 
-// remove drops the entry of a slot; its bytes are taken back at the head.
-func (c *cache) remove(slot int) {
-	c.at(slot).mark(markDead, true)
-	c.unlink(slot)
+// removeSlot removes a slot's entry. Its space is reclaimed when the head reaches it.
+func (c *cache) removeSlot(slot int) {
+	c.entryAt(slot).setFlag(flagDead, true)
+	c.removeFromIndex(slot)
 }
 
-// room makes size bytes free at the tail, takes them and says where they are.
-func (c *cache) room(size int) int {
-	moves := chances
+// allocEntry evicts entries until size bytes are free at the tail, claims them and returns their
+// offset.
+func (c *cache) allocEntry(size int) int {
+	moves := maxSecondChances
 	for {
 		if c.used == 0 {
 			c.head, c.tail = 0, 0
@@ -207,9 +211,9 @@ func (c *cache) room(size int) int {
 		free := c.head - c.tail
 		if c.tail > c.head || c.used == 0 {
 			free = len(c.ring) - c.tail
-			if free < size { // go on at the start of the ring
+			if free < size { // Pad to the end and wrap around
 				if free > 0 {
-					binary.LittleEndian.PutUint32(c.ring[c.tail:], uint32(free)|entryFiller)
+					binary.LittleEndian.PutUint32(c.ring[c.tail:], uint32(free)|entryPaddingBit)
 					c.used += free
 				}
 				c.tail = 0
@@ -217,15 +221,15 @@ func (c *cache) room(size int) int {
 			}
 		}
 		if free >= size {
-			return c.take(size)
+			return c.advanceTail(size)
 		}
-		if c.evict(moves > 0) {
+		if c.evictHead(moves > 0) {
 			moves--
 		}
 	}
 }
 
-func (c *cache) take(size int) int {
+func (c *cache) advanceTail(size int) int {
 	off := c.tail
 	c.used += size
 	if c.tail += size; c.tail == len(c.ring) {
@@ -234,35 +238,35 @@ func (c *cache) take(size int) int {
 	return off
 }
 
-// evict takes the head's bytes back. With spare, an entry that was read lately
-// goes to the tail instead, and it reports true.
-func (c *cache) evict(spare bool) bool {
+// evictHead reclaims the entry at the head. With secondChance, it moves a recently read entry to
+// the tail instead and returns true.
+func (c *cache) evictHead(secondChance bool) bool {
 	off := c.head
-	t := cacheEntry(c.ring[off:])
-	size := t.size()
-	filler := binary.LittleEndian.Uint32(t)&entryFiller != 0
+	ent := cacheEntry(c.ring[off:])
+	size := ent.size()
+	isPadding := binary.LittleEndian.Uint32(ent)&entryPaddingBit != 0
 	c.used -= size
 	if c.head += size; c.head == len(c.ring) {
 		c.head = 0
 	}
-	if filler || t.has(markDead) {
+	if isPadding || ent.hasFlag(flagDead) {
 		return false
 	}
-	slot := c.slotOf(t.hash(), off)
-	hash := t.hash()
-	c.unlink(slot)
-	// It moves only where that needs no more room: not over the ring's end.
-	if !spare || !t.has(markRecent) || len(c.ring)-c.tail < size {
+	slot := c.slotOf(ent.hash(), off)
+	hash := ent.hash()
+	c.removeFromIndex(slot)
+	// Move the entry only if it fits without wrapping, which would need extra space.
+	if !secondChance || !ent.hasFlag(flagRecent) || len(c.ring)-c.tail < size {
 		return false
 	}
-	t.mark(markRecent, false)
-	to := c.take(size)
+	ent.setFlag(flagRecent, false)
+	to := c.advanceTail(size)
 	copy(c.ring[to:to+size], c.ring[off:off+size]) // they may overlap
-	c.link(hash, to)
+	c.addToIndex(hash, to)
 	return true
 }
 
-func (c *cache) link(mixed uint64, off int) {
+func (c *cache) addToIndex(mixed uint64, off int) {
 	tag := uint32(mixed)
 	mask := uint32(len(c.index) - 1)
 	i := tag & mask
@@ -283,9 +287,9 @@ func (c *cache) slotOf(mixed uint64, off int) int {
 	return int(i)
 }
 
-// unlink frees a slot and moves those behind it up, so that no search for them
-// ends at the hole.
-func (c *cache) unlink(slot int) {
+// removeFromIndex frees a slot and shifts later slots back, so that linear probing still finds
+// them.
+func (c *cache) removeFromIndex(slot int) {
 	mask := uint32(len(c.index) - 1)
 	hole := uint32(slot)
 	for i := (hole + 1) & mask; c.index[i] != 0; i = (i + 1) & mask {

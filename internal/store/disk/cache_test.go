@@ -9,7 +9,7 @@ import (
 	"unkai"
 )
 
-// TestCacheModel: a cache may forget, and must not be wrong.
+// The cache may evict a record, but never returns a wrong one.
 func TestCacheModel(t *testing.T) {
 	for seed := range 8 {
 		rng := rand.New(rand.NewPCG(uint64(seed), 0))
@@ -28,34 +28,34 @@ func TestCacheModel(t *testing.T) {
 			i := rng.IntN(300)
 			key := fmt.Appendf(nil, "key-%d", i)
 			// Few hashes, so that they collide.
-			n := name{mix(0, uint64(i%97)), gen, 0}
+			n := keyID{mixHash(0, uint64(i%97)), gen, 0}
 			switch op := rng.IntN(20); {
 			case op < 8:
 				w := want{bytes.Repeat([]byte{byte(step)}, rng.IntN(300)), unkai.Ballot(step)}
-				c.put(n, key, w.value, about{ballot: w.ballot, length: len(w.value), accessed: uint32(step)})
+				c.putRecord(n, key, w.value, entryMeta{ballot: w.ballot, payloadLen: len(w.value), lastAccess: uint32(step)})
 				model[i] = w
 			case op < 9:
-				if slot := c.find(n, key); slot >= 0 {
-					c.remove(slot)
+				if slot := c.findSlot(n, key); slot >= 0 {
+					c.removeSlot(slot)
 				}
 				delete(model, i)
 			case op < 10 && rng.IntN(200) == 0:
 				gen++ // the bucket is dropped
 				clear(model)
 			default:
-				slot := c.find(n, key)
+				slot := c.findSlot(n, key)
 				if slot < 0 {
 					continue
 				}
 				hits++
-				e := c.at(slot)
-				e.mark(markRecent, true)
+				e := c.entryAt(slot)
+				e.setFlag(flagRecent, true)
 				w, ok := model[i]
 				if !ok {
-					t.Fatalf("seed %d, step %d: %s was removed and is there", seed, step, key)
+					t.Fatalf("seed %d, step %d: found %s after its removal", seed, step, key)
 				}
 				if !bytes.Equal(e.record(), w.value) || e.ballot() != w.ballot || !bytes.Equal(e.key(), key) {
-					t.Fatalf("seed %d, step %d: %s is another", seed, step, key)
+					t.Fatalf("seed %d, step %d: wrong entry for %s", seed, step, key)
 				}
 			}
 			if c.used > len(c.ring) || c.live > len(c.index) {
@@ -63,7 +63,7 @@ func TestCacheModel(t *testing.T) {
 			}
 		}
 		if hits == 0 {
-			t.Error("nothing was ever found")
+			t.Error("no lookup hit the cache")
 		}
 		if err := c.close(); err != nil {
 			t.Error(err)
@@ -71,21 +71,21 @@ func TestCacheModel(t *testing.T) {
 	}
 }
 
-// TestCacheSecondChance: what is read stays while others pass through.
+// A record that keeps being read stays cached while others are evicted.
 func TestCacheSecondChance(t *testing.T) {
 	c, err := newCache(64 << 10)
 	if err != nil {
 		t.Fatal(err)
 	}
-	hot := name{mix(0, 1<<40), 0, 0}
-	c.put(hot, []byte("hot"), make([]byte, 100), about{})
+	hot := keyID{mixHash(0, 1<<40), 0, 0}
+	c.putRecord(hot, []byte("hot"), make([]byte, 100), entryMeta{})
 	for i := range 10_000 {
-		c.put(name{mix(0, uint64(i)), 0, 0}, fmt.Append(nil, i), make([]byte, 100), about{})
-		slot := c.find(hot, []byte("hot"))
+		c.putRecord(keyID{mixHash(0, uint64(i)), 0, 0}, fmt.Append(nil, i), make([]byte, 100), entryMeta{})
+		slot := c.findSlot(hot, []byte("hot"))
 		if slot < 0 {
-			t.Fatalf("gone after %d others", i)
+			t.Fatalf("the hot key was evicted after %d insertions", i)
 		}
-		c.at(slot).mark(markRecent, true)
+		c.entryAt(slot).setFlag(flagRecent, true)
 	}
 	if err := c.close(); err != nil {
 		t.Error(err)

@@ -14,55 +14,55 @@ import (
 	"unkai/internal/store"
 )
 
-// keepBatch is how much memory is kept for the next group: that of one into which
-// buckets are being brought. To grow anew is to copy it all twice.
-const keepBatch = 16 << 20
+// maxRetainedBatch is how much batch memory is kept for the next commit group. It fits a group
+// during a bucket transfer, because regrowing the batch copies everything twice.
+const maxRetainedBatch = 16 << 20
 
-// job is something that only the committer may do, between two groups: then
-// everything applied before is durable, and nothing else is under way.
-type job struct {
+// exclusiveOp is a function that the committer runs between two commit groups. At that point, all
+// writes applied before the op was queued are durable and no batch is in flight.
+type exclusiveOp struct {
 	run  func() error
 	done chan error
 }
 
-// writeList is a list of writes by their Next.
+// writeList is a list of writes linked through Next.
 type writeList struct{ first, last *store.Write }
 
-// tell ends all writes of a list, and counts them. Who hears it may use the write again at once.
-func tell(w *store.Write, err error) (told int) {
-	for ; w != nil; told++ {
+// completeWrites runs each write's callback and returns the number of writes. A callback may reuse
+// its Write, so Next is read before the call.
+func completeWrites(w *store.Write, err error) (n int) {
+	for ; w != nil; n++ {
 		next := w.Next
 		w.Next, w.Err = nil, err
 		w.Callback.WriteDone(w)
 		w = next
 	}
-	return told
+	return n
 }
 
-// wake tells the committer that there is something to do. When it has been
-// told already, this costs next to nothing.
-func (e *Engine) wake() {
+// wakeCommitter notifies the committer of new work. It is cheap if a notification is already
+// pending.
+func (e *Engine) wakeCommitter() {
 	select {
-	case e.awake <- struct{}{}:
+	case e.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// commitLoop writes one group after the other until the engine is closed. While
-// one is on its way to the disk the next one gathers; so groups are as large as
-// the load asks for, and a lone write waits for nobody.
+// commitLoop is the committer goroutine. The next group accumulates while the current one is
+// written, so the group size follows the load and a lone write is not delayed.
 func (e *Engine) commitLoop() {
-	defer close(e.committed)
+	defer close(e.committerDone)
 	for {
-		<-e.awake                     // after each thing that is to be done there is one
-		draining := e.draining.Load() // then nothing more comes
-		for e.commit() && draining {
+		<-e.wakeup                    // Every new piece of work is followed by a notification
+		draining := e.draining.Load() // If set, no more work arrives
+		for e.commitGroup() && draining {
 		}
-		if e.broken.Load() {
+		if e.hasFailed.Load() {
 			return
 		}
 		if draining {
-			if err := e.settleCounts(); err != nil {
+			if err := e.finalizeCounts(); err != nil {
 				e.fail(err)
 			}
 			return
@@ -70,101 +70,99 @@ func (e *Engine) commitLoop() {
 	}
 }
 
-// commit makes durable what has gathered, and then runs the jobs that came
-// before. It reports false when there was nothing to do.
-func (e *Engine) commit() bool {
-	e.delay.wait(&e.waiting)
-	e.gatherMore()
+// commitGroup makes the accumulated writes durable, then completes the barriers and runs the
+// exclusive ops that were queued before. It returns false if there was no work or the store failed.
+func (e *Engine) commitGroup() bool {
+	e.delay.awaitWriters(&e.pendingBytes)
+	e.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
-	defer e.space.garbage.Add(e.replaced.Swap(0))
-	// First what waits for the disk, then what it waits for: every write that
-	// came before is in the group.
+	defer e.space.garbage.Add(e.replacedBytes.Swap(0))
+	// Take the barriers and ops before the writes, so that the group includes every write that
+	// precedes them.
 	e.mu.Lock()
-	barriers, jobs := e.barriers.first, e.jobs
-	e.barriers, e.jobs, e.underway = writeList{}, nil, barriers
+	barriers, ops := e.barriers.first, e.exclusiveOps
+	e.barriers, e.exclusiveOps, e.inFlightBarriers = writeList{}, nil, barriers
 	e.mu.Unlock()
-	e.relaxed.taken()
-	group := e.dirty.Swap(0)
-	runs := e.runs.some()
-	if group == 0 && !runs && barriers == nil && len(jobs) == 0 {
+	e.lazySync.disarmTimer()
+	dirtyShards := e.dirtyShards.Swap(0)
+	hasRuns := e.runs.hasQueued()
+	if dirtyShards == 0 && !hasRuns && barriers == nil && len(ops) == 0 {
 		return false
 	}
-	if group != 0 || runs {
-		began := time.Now()
-		e.space.pace(e.brokenDown)
-		if err := e.writeGroup(group); err != nil {
+	if dirtyShards != 0 || hasRuns {
+		start := time.Now()
+		e.space.throttleCommit(e.failedCh)
+		if err := e.writeGroup(dirtyShards); err != nil {
 			e.fail(err)
 			return false
 		}
-		e.delay.at = time.Now()
-		e.delay.took = e.delay.at.Sub(began)
+		e.delay.lastCommit = time.Now()
+		e.delay.lastDuration = e.delay.lastCommit.Sub(start)
 	}
-	if w := e.takeUnderway(); w != nil {
-		tell(w, nil)
+	if w := e.takeInFlightBarriers(); w != nil {
+		completeWrites(w, nil)
 	}
-	for _, j := range jobs {
-		j.done <- j.run()
+	for _, op := range ops {
+		op.done <- op.run()
 	}
 	return true
 }
 
-// gatherMore lets those who were just told, and whoever else can run, add to
-// the group, for as long as it grows. On an idle machine this takes no time; on
-// a busy one it makes groups half as large again, and there the processor is
-// what counts.
-func (e *Engine) gatherMore() {
-	have := e.waiting.Load()
+// yieldToWriters lets runnable goroutines add to the group for as long as it grows. This is free on
+// an idle machine. On a busy one it makes groups about 50% larger, which saves CPU time.
+func (e *Engine) yieldToWriters() {
+	previous := e.pendingBytes.Load()
 	for range 3 {
 		runtime.Gosched()
-		now := e.waiting.Load()
-		if now == have {
+		current := e.pendingBytes.Load()
+		if current == previous {
 			return
 		}
-		have = now
+		previous = current
 	}
 }
 
-// takeUnderway gives the barriers of this group, to whoever asks first.
-func (e *Engine) takeUnderway() *store.Write {
+// takeInFlightBarriers returns the current group's barriers, unless fail has already taken them.
+func (e *Engine) takeInFlightBarriers() *store.Write {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	w := e.underway
-	e.underway = nil
+	w := e.inFlightBarriers
+	e.inFlightBarriers = nil
 	return w
 }
 
-// writeGroup writes what has gathered in the shards of the mask as one batch,
-// and tells everybody once it is durable.
+// writeGroup writes the queued runs and the pending writes of the shards in mask as one batch. It
+// completes the writes once the batch is durable.
 func (e *Engine) writeGroup(mask uint64) error {
 	b := e.batch
 	b.Reset()
-	e.purged = e.purged[:0]
+	e.purgedBuckets = e.purgedBuckets[:0]
 	before := e.total
 	for m := mask; m != 0; m &= m - 1 {
 		s := &e.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		e.total.add(s.take())
+		e.total.add(s.startCommit())
 		s.mu.Unlock()
 	}
-	// After the shards: whatever has come after a record of a run is in its group, or in a
-	// later one. And before them in the batch: it is what stays.
-	runs, brought, err := e.bring(e.runs.take(), before)
+	// Take the runs after the shards, so that a write that replaces a run's record is never in an
+	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
+	runs, ingested, err := e.ingestRuns(e.runs.startCommit(), before)
 	if err != nil {
 		return err
 	}
-	e.total.add(brought)
+	e.total.add(ingested)
 	for _, r := range runs {
 		if err := r.appendTo(b); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 		e.total.add(r.counts)
 	}
-	if err := e.encode(b, mask); err != nil {
+	if err := e.encodeGroup(b, mask); err != nil {
 		return err
 	}
-	for _, bucket := range e.purged {
-		key := floorKey(bucket)
-		if err := b.Set(key, sealNumber(key, e.floors[bucket].Load()), nil); err != nil {
+	for _, bucket := range e.purgedBuckets {
+		key := minBallotKey(bucket)
+		if err := b.Set(key, encodeMetaUint64(key, e.minBallots[bucket].Load()), nil); err != nil {
 			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
 		}
 	}
@@ -172,115 +170,114 @@ func (e *Engine) writeGroup(mask uint64) error {
 		if err := e.putCounts(b); err != nil {
 			return err
 		}
-		if err := e.once(b); err != nil {
+		if err := e.commitBatch(b); err != nil {
 			return err
 		}
 	}
-	e.delay.weight, e.delay.writes = 0, 0
-	e.runs.landed() // first: what is in the shards came later
+	e.delay.lastWeight, e.delay.lastWrites = 0, 0
+	e.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
 	for m := mask; m != 0; m &= m - 1 {
 		s := &e.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		w, sum := s.settle(e.gens)
+		w, weight := s.finishCommit(e.bucketGens)
 		s.mu.Unlock()
-		e.waiting.Add(-sum)
-		e.delay.weight += sum
-		e.delay.writes += tell(w, nil)
+		e.pendingBytes.Add(-weight)
+		e.delay.lastWeight += weight
+		e.delay.lastWrites += completeWrites(w, nil)
 	}
-	for _, r := range e.runs.told() {
-		e.waiting.Add(-r.weight)
-		r.told.end(nil)
+	for _, r := range e.runs.takeInFlight() {
+		e.pendingBytes.Add(-r.weight)
+		r.completion.finishRun(nil)
 	}
 	return nil
 }
 
-// placed is a live entry of a group: its place in the order of the keys, as far as that goes into
-// a number, and where it is.
-type placed struct {
-	place uint64
-	shard uint32
-	entry uint32
+// sortedEntry refers to a live pending entry of a group. sortKey is a prefix of its Pebble key.
+type sortedEntry struct {
+	sortKey uint64
+	shard   uint32
+	entry   uint32
 }
 
-// keepOrder is for how many entries memory is kept.
-const keepOrder = 64 << 10
+// maxRetainedSortEntries limits the sort buffer that is kept between groups.
+const maxRetainedSortEntries = 64 << 10
 
-// order is what has gathered in the shards of the mask in the order of its keys. Then the pebble
-// finds the place of each in its skip list beside the one before.
-func (e *Engine) order(mask uint64) []placed {
-	all := e.placed[:0]
+// sortGroup returns the in-flight entries of the shards in mask in key order. Pebble can then
+// insert each one into its skip list next to the previous one.
+func (e *Engine) sortGroup(mask uint64) []sortedEntry {
+	all := e.sortBuf[:0]
 	for m := mask; m != 0; m &= m - 1 {
 		s := bits.TrailingZeros64(m)
-		entries := e.shards[s].flight().entries
+		entries := e.shards[s].inFlightBuffer().entries
 		for i := range entries {
-			if t := &entries[i]; !t.dead { // as a whole it must not be read: who gets it marks it
-				all = append(all, placed{uint64(t.bucket)<<48 | t.hash>>16, uint32(s), uint32(i)})
+			if entry := &entries[i]; !entry.dead { // Do not copy the entry: Get updates its access fields concurrently
+				all = append(all, sortedEntry{uint64(entry.bucket)<<48 | entry.hash>>16, uint32(s), uint32(i)})
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b placed) int { return cmp.Compare(a.place, b.place) })
-	if e.placed = nil; cap(all) <= keepOrder {
-		e.placed = all
+	slices.SortFunc(all, func(a, b sortedEntry) int { return cmp.Compare(a.sortKey, b.sortKey) })
+	if e.sortBuf = nil; cap(all) <= maxRetainedSortEntries {
+		e.sortBuf = all
 	}
 	return all
 }
 
-// encode appends what has gathered in the shards of the mask to the batch. Nobody changes the
-// bytes of a group under way.
-func (e *Engine) encode(b *pebble.Batch, mask uint64) error {
-	for _, at := range e.order(mask) {
-		p := e.shards[at.shard].flight()
-		t := &p.entries[at.entry]
-		key := p.keyOf(t)
+// encodeGroup appends the in-flight writes of the shards in mask to the batch. It needs no lock,
+// because the bytes of an in-flight group are immutable.
+func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
+	for _, ref := range e.sortGroup(mask) {
+		p := e.shards[ref.shard].inFlightBuffer()
+		entry := &p.entries[ref.entry]
+		key := p.keyOf(entry)
 		var op *pebble.DeferredBatchOp
-		if t.purge() {
-			op = b.DeleteDeferred(recordKeyFixed + len(key))
-			e.notePurged(t.bucket) // where it had a tail, the floor is written as it was
+		if entry.isPurge() {
+			op = b.DeleteDeferred(recordKeyPrefixLen + len(key))
+			e.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
 		} else {
-			if t.kind == store.KindTombstone && !e.space.removed.Load() {
-				e.space.removed.Store(true)
+			if entry.kind == store.KindTombstone && !e.space.hasDeletes.Load() {
+				e.space.hasDeletes.Store(true)
 			}
-			rec := p.recordOf(t)
-			op = b.SetDeferred(recordKeyFixed+len(key), len(rec))
+			rec := p.recordOf(entry)
+			op = b.SetDeferred(recordKeyPrefixLen+len(key), len(rec))
 			copy(op.Value, rec)
 		}
-		appendRecordKey(op.Key[:0], t.bucket, t.hash, key)
+		appendRecordKey(op.Key[:0], entry.bucket, entry.hash, key)
 		if err := op.Finish(); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}
 	for m := mask; m != 0; m &= m - 1 {
-		if err := appendTerms(b, e.shards[bits.TrailingZeros64(m)].flight().terms); err != nil {
+		if err := appendTerms(b, e.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (e *Engine) notePurged(b unkai.Bucket) {
-	e.space.removed.Store(true)
-	for _, have := range e.purged {
-		if have == b {
+func (e *Engine) recordPurge(b unkai.Bucket) {
+	e.space.hasDeletes.Store(true)
+	for _, purged := range e.purgedBuckets {
+		if purged == b {
 			return
 		}
 	}
-	e.purged = append(e.purged, b)
+	e.purgedBuckets = append(e.purgedBuckets, b)
 }
 
-// settleCounts leaves the counts in full, as every version of the store knows them.
-func (e *Engine) settleCounts() error {
-	if !e.tables.expected || e.broken.Load() {
+// finalizeCounts replaces provisional counts with the plain format, which every release can read.
+func (e *Engine) finalizeCounts() error {
+	if !e.ingest.countsProvisional || e.hasFailed.Load() {
 		return nil
 	}
 	b := e.db.NewBatch()
 	if err := e.putCounts(b); err != nil {
 		return err
 	}
-	return e.once(b)
+	return e.commitBatch(b)
 }
 
 func (e *Engine) putCounts(b *pebble.Batch) error {
-	e.tables.expected = false
+	e.ingest.countsProvisional = false
 	e.countsBuf = e.total.appendTo(e.countsBuf[:0])
 	if err := b.Set(countsKey, e.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)
@@ -288,12 +285,12 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 	return nil
 }
 
-// once writes one batch and returns when it is durable by the sync policy. What
-// failed meanwhile was hidden from the pebble: see guardFS.
-func (e *Engine) once(b *pebble.Batch) error {
-	e.space.wrote(int64(b.Len()))
+// commitBatch writes a batch and waits until it is durable under the sync policy. guardFS hides I/O
+// errors from Pebble, so it also checks whether the store has failed.
+func (e *Engine) commitBatch(b *pebble.Batch) error {
+	e.space.recordWritten(int64(b.Len()))
 	err := e.db.Apply(b, pebble.Sync)
-	if e.broken.Load() {
+	if e.hasFailed.Load() {
 		return store.ErrFailed
 	}
 	if err != nil {
@@ -302,21 +299,21 @@ func (e *Engine) once(b *pebble.Batch) error {
 	return nil
 }
 
-// exclusive runs f between two groups and gives its error.
-func (e *Engine) exclusive(f func() error) error {
-	j := job{run: f, done: make(chan error, 1)}
+// runExclusive runs f on the committer between two commit groups and returns its error.
+func (e *Engine) runExclusive(f func() error) error {
+	op := exclusiveOp{run: f, done: make(chan error, 1)}
 	e.mu.Lock()
-	if err := e.stopped(); err != nil {
+	if err := e.checkOpen(); err != nil {
 		e.mu.Unlock()
 		return err
 	}
-	e.jobs = append(e.jobs, j)
+	e.exclusiveOps = append(e.exclusiveOps, op)
 	e.mu.Unlock()
-	e.wake()
+	e.wakeCommitter()
 	select {
-	case err := <-j.done:
+	case err := <-op.done:
 		return err
-	case <-e.brokenDown:
+	case <-e.failedCh:
 		return store.ErrFailed
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"unkai/internal/store"
 )
 
-// counts are the totals that are kept beside the records, in the same batches.
+// counts holds record totals. They are written in the same batches as the records.
 type counts struct {
 	items, tombstones, promises int64
-	bytes                       int64 // of keys, values and tails of items
+	bytes                       int64 // Size of the keys, values and causal metadata of items
 }
 
-// countOf counts one record, whose key, value and tail have n bytes.
+// countOf returns the counts for one record whose key, value and causal metadata total n bytes.
 func countOf(k store.Kind, n int) counts {
 	switch k {
 	case store.KindItem:
@@ -31,8 +31,8 @@ func countOf(k store.Kind, n int) counts {
 	}
 }
 
-func countOfEntry(t *store.Entry) counts {
-	return countOf(t.Record.Kind(), len(t.Key)+t.Record.Len())
+func countOfEntry(entry *store.Entry) counts {
+	return countOf(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())
 }
 
 func (c *counts) add(o counts) {
@@ -49,18 +49,19 @@ func (c *counts) sub(o counts) {
 	c.bytes -= o.bytes
 }
 
-// appendTo appends the sealed value of countsKey.
+// appendTo appends the checksummed value of countsKey.
 func (c *counts) appendTo(dst []byte) []byte {
 	start := len(dst)
 	dst = c.appendPlain(dst)
-	return append(dst[:start], seal(countsKey, dst[start:])...)
+	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
-// appendExpecting appends the same with what is to be added if the store holds a record of key.
-func appendExpecting(dst []byte, now, more counts, key []byte) []byte {
+// appendProvisionalCounts is like appendTo, but adds a delta that applies only if key exists in
+// Pebble.
+func appendProvisionalCounts(dst []byte, current, delta counts, key []byte) []byte {
 	start := len(dst)
-	dst = append(more.appendPlain(now.appendPlain(dst)), key...)
-	return append(dst[:start], seal(countsKey, dst[start:])...)
+	dst = append(delta.appendPlain(current.appendPlain(dst)), key...)
+	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
 func (c *counts) appendPlain(dst []byte) []byte {
@@ -72,21 +73,22 @@ func (c *counts) appendPlain(dst []byte) []byte {
 
 const countsSize = 32
 
-// decode reads what appendTo or appendExpecting wrote.
-func (c *counts) decode(sealed []byte) (more counts, key []byte, err error) {
-	v, err := unseal(countsKey, sealed)
+// decode decodes the output of appendTo or appendProvisionalCounts. key is nil if there is no
+// delta.
+func (c *counts) decode(stored []byte) (delta counts, key []byte, err error) {
+	v, err := stripChecksum(countsKey, stored)
 	if err != nil {
-		return more, nil, err
+		return delta, nil, err
 	}
 	if len(v) != countsSize && len(v) <= 2*countsSize {
-		return more, nil, errMeta
+		return delta, nil, errCorruptMeta
 	}
 	c.decodePlain(v)
 	if len(v) > countsSize {
-		more.decodePlain(v[countsSize:])
+		delta.decodePlain(v[countsSize:])
 		key = v[2*countsSize:]
 	}
-	return more, key, nil
+	return delta, key, nil
 }
 
 func (c *counts) decodePlain(v []byte) {
@@ -95,7 +97,7 @@ func (c *counts) decodePlain(v []byte) {
 	}
 }
 
-// readCounts reads what the store counted last.
+// readCounts loads the stored counts and resolves a provisional delta.
 func (e *Engine) readCounts() error {
 	v, closer, err := e.db.Get(countsKey)
 	if err != nil {
@@ -105,28 +107,28 @@ func (e *Engine) readCounts() error {
 	if err := closer.Close(); err != nil {
 		return fmt.Errorf("reading record counts: %w", err)
 	}
-	sum, key, err := e.total.decode(v)
+	delta, key, err := e.total.decode(v)
 	if err != nil {
 		return fmt.Errorf("reading record counts: %w", err)
 	}
-	e.tables.expected = key != nil
+	e.ingest.countsProvisional = key != nil
 	if key != nil {
-		there, err := e.holds(key)
+		ingested, err := e.wasIngested(key)
 		if err != nil {
 			return fmt.Errorf("reading record counts: %w", err)
 		}
-		if there {
-			e.total.add(sum)
+		if ingested {
+			e.total.add(delta)
 		}
 	}
 	total := e.total
-	e.adjust.Store(&total)
+	e.baseCounts.Store(&total)
 	return nil
 }
 
-// holds reports whether there is a record of a key with which a table was to begin. Where that
-// cannot be read, the pebble knows without a look at its tables where they begin.
-func (e *Engine) holds(key []byte) (bool, error) {
+// wasIngested reports whether the SSTable that starts with key was ingested. If the key is
+// unreadable, it consults the SSTable bounds in Pebble's metadata.
+func (e *Engine) wasIngested(key []byte) (bool, error) {
 	_, closer, err := e.db.Get(key)
 	switch {
 	case err == nil:

@@ -17,25 +17,25 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-// ledger is what a crash may not take back: for every key the last ballot that
-// was acknowledged, and the last that was written.
+// ledger records the last acknowledged and the last written ballot of each key. After a crash, a
+// key's ballot must lie between the two.
 type ledger struct {
-	mu      sync.Mutex
-	acked   map[string]unkai.Ballot
-	written map[string]unkai.Ballot
-	gone    map[string]unkai.Ballot // what was written of keys that a drop took or may have taken
-	dropped map[string]bool         // those of them whose drop has ended
-	failed  error
+	mu       sync.Mutex
+	acked    map[string]unkai.Ballot
+	written  map[string]unkai.Ballot
+	dropping map[string]unkai.Ballot // Last written ballot of keys whose drop has started
+	dropped  map[string]bool         // Keys whose drop has completed
+	failed   error
 }
 
 func newLedger() *ledger {
 	return &ledger{
 		acked: map[string]unkai.Ballot{}, written: map[string]unkai.Ballot{},
-		gone: map[string]unkai.Ballot{}, dropped: map[string]bool{},
+		dropping: map[string]unkai.Ballot{}, dropped: map[string]bool{},
 	}
 }
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (l *ledger) WriteDone(w *store.Write) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,12 +43,12 @@ func (l *ledger) WriteDone(w *store.Write) {
 		l.failed = w.Err
 		return
 	}
-	if _, gone := l.gone[string(w.Key)]; !gone {
+	if _, isDropping := l.dropping[string(w.Key)]; !isDropping {
 		l.acked[string(w.Key)] = max(l.acked[string(w.Key)], w.Record.Ballot)
 	}
 }
 
-func (l *ledger) snapshot() map[string]unkai.Ballot {
+func (l *ledger) copyAcked() map[string]unkai.Ballot {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := make(map[string]unkai.Ballot, len(l.acked))
@@ -58,14 +58,14 @@ func (l *ledger) snapshot() map[string]unkai.Ballot {
 	return m
 }
 
-// drop drops a bucket. Its keys are not written again.
-func (l *ledger) drop(e *Engine, b unkai.Bucket) error {
+// dropBucket drops a bucket and updates the ledger. Its keys must not be written again.
+func (l *ledger) dropBucket(e *Engine, b unkai.Bucket) error {
 	var keys []string
 	l.mu.Lock()
 	for key, last := range l.written {
 		if unkai.Bucket(testHash(key)%storetest.Buckets) == b {
 			keys = append(keys, key)
-			l.gone[key] = last
+			l.dropping[key] = last
 			delete(l.acked, key)
 			delete(l.written, key)
 		}
@@ -82,15 +82,15 @@ func (l *ledger) drop(e *Engine, b unkai.Bucket) error {
 	return nil
 }
 
-// ever is the last that was written of all keys; of those that are dropped there is nothing.
-func (l *ledger) ever(dropped map[string]bool) map[string]unkai.Ballot {
-	all := maps.Clone(l.written)
-	for key, last := range l.gone {
-		if all[key] = last; dropped[key] {
-			all[key] = 0
+// maxBallots returns the highest ballot that each key may have: 0 for keys in dropped.
+func (l *ledger) maxBallots(dropped map[string]bool) map[string]unkai.Ballot {
+	ballots := maps.Clone(l.written)
+	for key, last := range l.dropping {
+		if ballots[key] = last; dropped[key] {
+			ballots[key] = 0
 		}
 	}
-	return all
+	return ballots
 }
 
 func testHash(key string) uint64 {
@@ -101,8 +101,8 @@ func testHash(key string) uint64 {
 	return h
 }
 
-// crashRecord is the record of a key at a ballot: every third is a tombstone, every
-// fourth has a tail.
+// crashRecord derives a record from a key and a ballot. Every third is a tombstone, and every
+// fourth has causal metadata.
 func crashRecord(key string, b unkai.Ballot) store.Record {
 	r := store.Record{Ballot: b, Promise: b, Epoch: 7}
 	if b.Counter()%4 == 0 {
@@ -119,18 +119,18 @@ func crashRecord(key string, b unkai.Ballot) store.Record {
 	return r
 }
 
-// scribble writes n records to random keys, one after the other for each key.
-func scribble(t testing.TB, e *Engine, l *ledger, rng *rand.Rand, n int) {
+// writeRandomKeys writes n records to random keys, with occasional barriers.
+func writeRandomKeys(t testing.TB, e *Engine, l *ledger, rng *rand.Rand, n int) {
 	for range n {
-		scrawl(e, l, rng)
+		writeRandomKey(e, l, rng)
 		if rng.IntN(20) == 0 {
-			barrier(t, e)
+			mustBarrier(t, e)
 		}
 	}
 }
 
-// scrawl writes one record, and does not wait for it.
-func scrawl(e *Engine, l *ledger, rng *rand.Rand) {
+// writeRandomKey writes one record without waiting for it.
+func writeRandomKey(e *Engine, l *ledger, rng *rand.Rand) {
 	key := fmt.Sprintf("key-%d", rng.IntN(50))
 	old := l.written[key]
 	b := unkai.MakeBallot(old.Counter()+1, 1)
@@ -142,7 +142,7 @@ func scrawl(e *Engine, l *ledger, rng *rand.Rand) {
 	})
 }
 
-func barrier(t testing.TB, e *Engine) {
+func mustBarrier(t testing.TB, e *Engine) {
 	t.Helper()
 	d := newWaiter()
 	e.Barrier(&store.Write{Callback: d})
@@ -151,7 +151,8 @@ func barrier(t testing.TB, e *Engine) {
 	}
 }
 
-// checkSurvivors compares a store with what had to survive.
+// checkSurvivors checks that each key has an intact record between its acknowledged and written
+// ballots.
 func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Ballot) {
 	t.Helper()
 	for key, last := range written {
@@ -163,19 +164,19 @@ func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Bal
 		}
 		got := f.Record.Ballot
 		if got < acked[key] || got > last {
-			t.Errorf("%s is at %v; acknowledged was %v, written %v", key, got, acked[key], last)
+			t.Errorf("%s: got ballot %v, want between %v (acknowledged) and %v (written)", key, got, acked[key], last)
 		}
 		if got != 0 {
 			want := crashRecord(key, got)
 			if string(f.Record.Item.Value) != string(want.Item.Value) || string(f.Record.CausalMeta) != string(want.CausalMeta) || f.Record.Tombstone != want.Tombstone {
-				t.Errorf("%s at %v has the value %.40q and the tail %q", key, got, f.Record.Item.Value, f.Record.CausalMeta)
+				t.Errorf("%s at %v has value %.40q and causal metadata %q", key, got, f.Record.Item.Value, f.Record.CausalMeta)
 			}
 		}
 	}
 	checkCounts(t, e)
 }
 
-// checkCounts compares the counts with a scan of everything.
+// checkCounts compares the record counts with a full scan.
 func checkCounts(t *testing.T, e *Engine) {
 	t.Helper()
 	var c counts
@@ -193,8 +194,7 @@ func checkCounts(t *testing.T, e *Engine) {
 	}
 }
 
-// TestPowerCut cuts the power at many moments, with some of what was not synced
-// on the disk and some not.
+// TestPowerCut simulates power failures that keep a random part of the unsynced data.
 func TestPowerCut(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) { testPowerCut(t, policy) })
@@ -202,34 +202,34 @@ func TestPowerCut(t *testing.T) {
 }
 
 func testPowerCut(t *testing.T, policy SyncPolicy) {
-	for seed := range rounds(60, 8) {
+	for seed := range iterations(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
-		for range 1 + rng.IntN(3) { // lives
-			cfg := small(mem)
+		for range 1 + rng.IntN(3) { // Consecutive crashes
+			cfg := testConfig(mem)
 			cfg.Sync, cfg.SyncInterval = policy, time.Millisecond
 			e := mustOpen(t, cfg)
-			scribble(t, e, l, rng, 1+rng.IntN(200))
+			writeRandomKeys(t, e, l, rng, 1+rng.IntN(200))
 			if rng.IntN(3) == 0 {
 				if err := e.db.Flush(); err != nil {
 					t.Fatal(err)
 				}
-				scribble(t, e, l, rng, rng.IntN(100))
+				writeRandomKeys(t, e, l, rng, rng.IntN(100))
 			}
-			acked := l.snapshot()
+			acked := l.copyAcked()
 			if policy != SyncAlways {
-				clear(acked) // what this policy promises is tested elsewhere
+				clear(acked) // Other tests cover the guarantees of weak policies
 			}
 			crashed := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
-			barrier(t, e)
+			mustBarrier(t, e)
 			mustClose(t, e)
 			if l.failed != nil {
 				t.Fatal(l.failed)
 			}
-			again := small(crashed)
-			again.Sync = policy
-			e, err := Open(again)
+			reopenCfg := testConfig(crashed)
+			reopenCfg.Sync = policy
+			e, err := Open(reopenCfg)
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
@@ -251,26 +251,25 @@ func testPowerCut(t *testing.T, policy SyncPolicy) {
 	}
 }
 
-// TestKill ends the process, as far as the files can tell: what was handed to
-// the system is all there, and that is all that was acknowledged, whatever the
-// policy.
-func TestKill(t *testing.T) {
+// A process crash keeps everything that the OS has received. That includes all acknowledged writes,
+// under every sync policy.
+func TestProcessCrashKeepsAcknowledgedWrites(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
-			for seed := range rounds(20, 5) {
+			for seed := range iterations(20, 5) {
 				rng := rand.New(rand.NewPCG(uint64(seed), 1))
 				mem := vfs.NewCrashableMem()
-				cfg := small(mem)
+				cfg := testConfig(mem)
 				cfg.Sync, cfg.SyncInterval = policy, time.Hour
 				e := mustOpen(t, cfg)
 				l := newLedger()
-				scribble(t, e, l, rng, 1+rng.IntN(300))
-				acked := l.snapshot()
-				dead := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rng})
+				writeRandomKeys(t, e, l, rng, 1+rng.IntN(300))
+				acked := l.copyAcked()
+				killed := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rng})
 				mustClose(t, e)
-				again := small(dead)
-				again.Sync = policy
-				e = mustOpen(t, again)
+				reopenCfg := testConfig(killed)
+				reopenCfg.Sync = policy
+				e = mustOpen(t, reopenCfg)
 				checkSurvivors(t, e, acked, l.written)
 				mustClose(t, e)
 			}
@@ -278,32 +277,31 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestInterval: what the interval says is kept by a power cut.
-func TestInterval(t *testing.T) {
+// Under SyncInterval, writes survive a power failure once the periodic fsync has run.
+func TestPeriodicSyncSurvivesPowerCut(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	cfg := small(mem)
+	cfg := testConfig(mem)
 	cfg.Sync, cfg.SyncInterval = SyncInterval, time.Hour
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	l := newLedger()
 	rng := rand.New(rand.NewPCG(1, 2))
-	scribble(t, e, l, rng, 100)
-	barrier(t, e)
-	acked := l.snapshot()
-	e.guard.logs.sync() // what the ticker does
-	again := small(mem.CrashClone(vfs.CrashCloneCfg{}))
-	r := mustOpen(t, again)
+	writeRandomKeys(t, e, l, rng, 100)
+	mustBarrier(t, e)
+	acked := l.copyAcked()
+	e.guard.wals.syncAll() // Simulates the ticker
+	reopenCfg := testConfig(mem.CrashClone(vfs.CrashCloneCfg{}))
+	r := mustOpen(t, reopenCfg)
 	checkSurvivors(t, r, acked, l.written)
 	mustClose(t, r)
 }
 
-// TestPowerCutWithPurges: a purged record and the floor that was raised for it
-// go together.
+// A purge and the raise of the minimum ballot are atomic.
 func TestPowerCutWithPurges(t *testing.T) {
-	for seed := range rounds(40, 10) {
+	for seed := range iterations(40, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 3))
 		mem := vfs.NewCrashableMem()
-		e := mustOpen(t, small(mem))
+		e := mustOpen(t, testConfig(mem))
 		const bucket = 3
 		type step struct {
 			ballot unkai.Ballot
@@ -329,32 +327,31 @@ func TestPowerCutWithPurges(t *testing.T) {
 			}
 		}
 		mustClose(t, e)
-		e = mustOpen(t, small(crashed))
+		e = mustOpen(t, testConfig(crashed))
 		if got, want := e.MinBallot(bucket), purged[len(purged)-1].ballot; got < want {
-			t.Errorf("seed %d: floor is %v, want %v", seed, got, want)
+			t.Errorf("seed %d: got minimum ballot %v, want at least %v", seed, got, want)
 		}
 		if st := e.Stats(); st.Items != 0 || st.Tombstones != 0 {
-			t.Errorf("seed %d: %+v is left", seed, st)
+			t.Errorf("seed %d: got %+v, want no records", seed, st)
 		}
 		checkCounts(t, e)
 		mustClose(t, e)
 	}
 }
 
-// TestPowerCutWithWatermark: where a watermark is, there is all that was applied before;
-// and where it was acknowledged, there it is.
+// An acknowledged watermark survives. If a watermark survives, so do all writes applied before it.
 func TestPowerCutWithWatermark(t *testing.T) {
-	for seed := range rounds(60, 10) {
+	for seed := range iterations(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 7))
 		mem := vfs.NewCrashableMem()
-		e := mustOpen(t, small(mem))
+		e := mustOpen(t, testConfig(mem))
 		l := newLedger()
-		mark := unkai.Watermark{Counter: uint64(seed + 1), Seat: 9}
+		watermark := unkai.Watermark{Counter: uint64(seed + 1), Seat: 9}
 		for range rng.IntN(100) {
-			scrawl(e, l, rng)
+			writeRandomKey(e, l, rng)
 		}
 		set := make(chan error, 1)
-		go func() { set <- e.SetWatermark(3, mark) }()
+		go func() { set <- e.SetWatermark(3, watermark) }()
 		acknowledged := seed%2 == 0
 		if acknowledged {
 			if err := <-set; err != nil {
@@ -368,9 +365,9 @@ func TestPowerCutWithWatermark(t *testing.T) {
 			}
 		}
 		mustClose(t, e)
-		e = mustOpen(t, small(crashed))
+		e = mustOpen(t, testConfig(crashed))
 		switch e.Watermark(3) {
-		case mark:
+		case watermark:
 			checkSurvivors(t, e, l.written, l.written)
 		case unkai.Watermark{}:
 			if acknowledged {
@@ -383,52 +380,52 @@ func TestPowerCutWithWatermark(t *testing.T) {
 	}
 }
 
-// bringing notes that all keys of a run are acknowledged.
-type bringing struct {
+// runAcker records the completion of all keys of a run in a ledger.
+type runAcker struct {
 	l    *ledger
 	keys []string
 }
 
-func (d bringing) WriteDone(w *store.Write) {
+func (d runAcker) WriteDone(w *store.Write) {
 	for _, key := range d.keys {
 		d.l.WriteDone(&store.Write{Key: []byte(key), Record: crashRecord(key, unkai.MakeBallot(1, 1)), Err: w.Err})
 	}
 }
 
-// TestPowerCutWithWriteNew: what is written together, and what comes in its place before the
-// disk has it, are there as they were acknowledged, the later one of them, and counted once.
+// Records from WriteNew, and writes that replace them before they are durable, survive in order and
+// are counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	for seed := range rounds(60, 8) {
+	for seed := range iterations(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
-		e := mustOpen(t, small(mem))
+		e := mustOpen(t, testConfig(mem))
 		if seed%2 == 0 {
-			eager(e)
+			alwaysIngest(e)
 		}
 		l := newLedger()
 		first := unkai.MakeBallot(1, 1)
 		for round := range 1 + rng.IntN(30) {
 			b := unkai.Bucket(rng.IntN(storetest.Buckets))
-			var all []store.Entry
-			for i := 0; len(all) < 20; i++ {
+			var entries []store.Entry
+			for i := 0; len(entries) < 20; i++ {
 				key := fmt.Sprint("new-", round, "-", i)
 				if h := testHash(key); unkai.Bucket(h%storetest.Buckets) == b {
-					all = append(all, store.Entry{Hash: h, Key: []byte(key), Record: crashRecord(key, first)})
+					entries = append(entries, store.Entry{Hash: h, Key: []byte(key), Record: crashRecord(key, first)})
 				}
 			}
-			slices.SortFunc(all, func(a, b store.Entry) int { return cmp.Compare(a.Hash, b.Hash) })
-			d := bringing{l: l}
-			for _, x := range all {
+			slices.SortFunc(entries, func(a, b store.Entry) int { return cmp.Compare(a.Hash, b.Hash) })
+			d := runAcker{l: l}
+			for _, x := range entries {
 				d.keys = append(d.keys, string(x.Key))
 				l.written[string(x.Key)] = first
 			}
-			if left := e.WriteNew(b, all, nil, &store.Write{Callback: d}); len(left) > 0 {
-				t.Fatal(left)
+			if skipped := e.WriteNew(b, entries, nil, &store.Write{Callback: d}); len(skipped) > 0 {
+				t.Fatal(skipped)
 			}
 			if rng.IntN(3) == 0 {
-				barrier(t, e)
+				mustBarrier(t, e)
 			}
-			for _, x := range all {
+			for _, x := range entries {
 				key := string(x.Key)
 				for n := uint64(2); rng.IntN(3) > 0; n++ {
 					next := unkai.MakeBallot(n, 1)
@@ -439,17 +436,17 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 					l.written[key] = next
 				}
 			}
-			scribble(t, e, l, rng, rng.IntN(20))
+			writeRandomKeys(t, e, l, rng, rng.IntN(20))
 		}
-		acked := l.snapshot()
+		acked := l.copyAcked()
 		crashed := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
-		barrier(t, e)
-		checkSurvivors(t, e, l.snapshot(), l.written)
+		mustBarrier(t, e)
+		checkSurvivors(t, e, l.copyAcked(), l.written)
 		mustClose(t, e)
 		if l.failed != nil {
 			t.Fatal(l.failed)
 		}
-		e = mustOpen(t, small(crashed))
+		e = mustOpen(t, testConfig(crashed))
 		checkSurvivors(t, e, acked, l.written)
 		mustClose(t, e)
 		if t.Failed() {
@@ -458,23 +455,23 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 	}
 }
 
-// TestGapInLog: a power cut under a weak policy may leave later parts of the
-// log without earlier ones. The store opens with what is before the gap.
-func TestGapInLog(t *testing.T) {
-	for seed := range rounds(20, 4) {
+// Under a weak sync policy, a power failure may leave a gap in the WAL. The store opens with the
+// writes before the gap.
+func TestOpenWithGapInWAL(t *testing.T) {
+	for seed := range iterations(20, 4) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
-		cfg := small(mem)
+		cfg := testConfig(mem)
 		cfg.Sync = SyncOff
 		e := mustOpen(t, cfg)
 		l := newLedger()
 		for range 20 {
-			scribble(t, e, l, rng, 200)
-			barrier(t, e)
+			writeRandomKeys(t, e, l, rng, 200)
+			mustBarrier(t, e)
 		}
-		again := small(mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 90, RNG: rng}))
+		reopenCfg := testConfig(mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 90, RNG: rng}))
 		mustClose(t, e)
-		e, err := Open(again)
+		e, err := Open(reopenCfg)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -483,13 +480,12 @@ func TestGapInLog(t *testing.T) {
 	}
 }
 
-// TestPowerCutWithPromises: what was promised for keys that hold nothing is
-// still promised, and counted as that.
+// Promise-only records survive a power failure and are counted as promises.
 func TestPowerCutWithPromises(t *testing.T) {
-	for seed := range rounds(20, 5) {
+	for seed := range iterations(20, 5) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()
-		e := mustOpen(t, small(mem))
+		e := mustOpen(t, testConfig(mem))
 		promised := map[string]unkai.Ballot{}
 		for n := range 1 + rng.IntN(30) {
 			key := fmt.Sprint(rng.IntN(8))
@@ -510,7 +506,7 @@ func TestPowerCutWithPromises(t *testing.T) {
 		}
 		crashed := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
 		mustClose(t, e)
-		e = mustOpen(t, small(crashed))
+		e = mustOpen(t, testConfig(crashed))
 		for key, b := range promised {
 			f, err := e.Head(3, 5, []byte(key))
 			if err != nil || f.Record.Promise != b || f.Record.Ballot != 0 {

@@ -1,11 +1,3 @@
-// Package disk is the durable engine: records in a pebble, an LSM tree, behind
-// a group commit and a cache of our own.
-//
-// A write is applied at once to memory, where every reader sees it marked as
-// unsynced, and becomes durable together with all that gathered meanwhile: one
-// batch, one sync. The counts of records and the floors of the buckets are
-// written in the same batches, so that they are exact after a crash. Where many new
-// records come together, they become tables of the LSM without that detour.
 package disk
 
 import (
@@ -24,29 +16,27 @@ import (
 	"unkai/internal/store"
 )
 
-// FS is the file system that a store is kept on, so that tests can bring their own.
+// FS is the file system that holds a store. Tests substitute their own.
 type FS = vfs.FS
 
-// SyncPolicy says when a write counts as durable.
+// SyncPolicy determines when a write counts as durable.
 type SyncPolicy uint8
 
 const (
-	// SyncAlways: when the disk has it. Nothing that was acknowledged is lost.
+	// SyncAlways fsyncs a write before acknowledging it. No acknowledged write is lost.
 	SyncAlways SyncPolicy = iota
-	// SyncInterval: when the system has it; the disk has it within Config.Interval.
-	// A power cut loses what was written during the last interval; the end of
-	// the process loses nothing.
+	// SyncInterval acknowledges a write once the OS has it, and fsyncs every Config.SyncInterval. A
+	// power failure loses the last interval's writes. A process crash loses nothing.
 	SyncInterval
-	// SyncOff: when the system has it, which writes it to the disk when it likes.
-	// A power cut may lose all writes since the log was last changed; the end
-	// of the process loses nothing.
+	// SyncOff acknowledges a write once the OS has it, and leaves writeback to the OS. A power
+	// failure may lose all writes since the last WAL rotation. A process crash loses nothing.
 	SyncOff
 )
 
-// String is the name of the policy as ParseSyncPolicy reads it.
+// String returns the name that ParseSyncPolicy accepts.
 func (s SyncPolicy) String() string { return [...]string{"always", "interval", "off"}[s] }
 
-// ParseSyncPolicy reads "always", "interval" or "off".
+// ParseSyncPolicy parses "always", "interval" or "off".
 func ParseSyncPolicy(name string) (SyncPolicy, error) {
 	for s := SyncAlways; s <= SyncOff; s++ {
 		if s.String() == name {
@@ -56,60 +46,60 @@ func ParseSyncPolicy(name string) (SyncPolicy, error) {
 	return SyncAlways, fmt.Errorf("invalid sync policy %q: must be always, interval or off", name)
 }
 
-// Errors of Open.
+// Errors that Open returns.
 var (
-	// ErrInUse: another process has the store open.
+	// ErrInUse means that the store is already open.
 	ErrInUse = errors.New("the store is already open in this or another process")
-	// ErrNotAStore: the directory holds something else.
+	// ErrNotAStore means that the directory contains other data.
 	ErrNotAStore = errors.New("the directory is not empty and does not contain an Unkai store")
-	// ErrNewerFormat: a newer version wrote the store.
+	// ErrNewerFormat means that a newer release wrote the store.
 	ErrNewerFormat = errors.New("the store was written by a newer version")
-	// ErrBucketCountMismatch: the store was made for another number of buckets.
+	// ErrBucketCountMismatch means that the store was created with a different number of buckets.
 	ErrBucketCountMismatch = errors.New("the store has a different number of buckets")
 )
 
-// Config says where a store is and how it is kept. Only Dir is needed.
+// Config configures a store. Only Dir is required.
 type Config struct {
-	// Dir holds the store, and nothing else. It is made when it is not there.
+	// Dir holds the store and nothing else. Open creates it if necessary.
 	Dir string
-	// FS; nil: the real one.
+	// FS defaults to the operating system's file system.
 	FS FS
-	// Buckets of the cluster, fixed when the store is made. 0: unkai.DefaultBuckets.
+	// Buckets is the cluster's bucket count, fixed when the store is created. The default is
+	// unkai.DefaultBuckets.
 	Buckets int
-	// Sync policy, and how often with Interval; 0: a second.
+	// Sync is the sync policy. SyncInterval applies to the policy of that name and defaults to one
+	// second.
 	Sync         SyncPolicy
 	SyncInterval time.Duration
-	// CacheBytes is how many bytes records and blocks in memory may take together.
-	// 0: 256 MiB.
+	// CacheBytes is the combined size of the record cache and the block cache. The default is 256
+	// MiB.
 	CacheBytes int64
-	// ReserveBytes is how many bytes of the disk are kept free: with less, growth is
-	// refused. 0: a hundredth of the disk, and at least 256 MiB or, of a small
-	// disk, a quarter.
+	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
+	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64
-	// Log; nil: slog.Default.
+	// Log defaults to slog.Default.
 	Log *slog.Logger
-	// OnFailure is told, once and on a goroutine of its own, when the store broke:
-	// the disk failed, or did not answer a read for ten seconds. Who waits for
-	// that read goes on waiting.
+	// OnFailure is called once, on its own goroutine, after a disk error or a read that stalled for
+	// ten seconds. The caller of a stalled read remains blocked.
 	OnFailure func(error)
-	// Now, in milliseconds since 1970; nil: the clock.
+	// Now returns the time in Unix milliseconds. It defaults to the system clock.
 	Now func() int64
 }
 
 const (
-	defaultCache    = 256 << 20
-	defaultInterval = time.Second
+	defaultCacheBytes   = 256 << 20
+	defaultSyncInterval = time.Second
 )
 
-func (c *Config) fill() {
+func (c *Config) setDefaults() {
 	if c.Buckets == 0 {
 		c.Buckets = unkai.DefaultBuckets
 	}
 	if c.SyncInterval <= 0 {
-		c.SyncInterval = defaultInterval
+		c.SyncInterval = defaultSyncInterval
 	}
 	if c.CacheBytes <= 0 {
-		c.CacheBytes = defaultCache
+		c.CacheBytes = defaultCacheBytes
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
@@ -119,81 +109,81 @@ func (c *Config) fill() {
 	}
 }
 
-// Engine is a store on disk. It implements store.Engine.
+// Engine implements store.Engine on top of Pebble.
 type Engine struct {
-	cfg    Config
-	log    *slog.Logger
-	fs     vfs.FS
-	guard  *guardFS // fs as the pebble sees it
-	health func()   // stops the watch over slow disks
-	boot   []byte   // see bootID
-	lock   *pebble.Lock
-	db     *pebble.DB
-	space  *space
-	relief <-chan struct{} // the last flush for the sake of room; nil: none yet
+	cfg              Config
+	log              *slog.Logger
+	fs               vfs.FS
+	guard            *guardFS // Wraps fs for Pebble
+	stopHealthChecks func()
+	bootID           []byte
+	lock             *pebble.Lock
+	db               *pebble.DB
+	space            *spaceMonitor
+	reclaimFlush     <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
 
-	// For rewrite.
-	passes    int // over all keys that remain, including the one in progress
-	rewriting atomic.Bool
-	rewritten []byte          // the pass has reached this key
-	living    context.Context // until the store is closed
-	die       func()
+	// State of rewriteNextRange.
+	rewritePasses int // Remaining passes over all keys, including the current one
+	rewriting     atomic.Bool
+	rewriteCursor []byte          // Key that the current pass has reached
+	ctx           context.Context // Canceled by Close
+	cancel        func()
 
-	mark  atomic.Uint64
-	fresh bool
+	generation atomic.Uint64
+	isNew      bool
 
-	shards  [shardCount]shard
-	indexes [shardCount][]uint64 // where their caches have them: for Prefetch, and never read
-	floors  []atomic.Uint64      // by bucket, as the next three
-	marks   []atomic.Pointer[unkai.Watermark]
-	gens    []atomic.Uint32 // counts drops: what is cached of an older one is void
-	gates   []atomic.Pointer[gate]
-	runs    runs
+	shards       [shardCount]shard
+	cacheIndexes [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
+	minBallots   []atomic.Uint64      // Indexed by bucket, as are the next three
+	watermarks   []atomic.Pointer[unkai.Watermark]
+	bucketGens   []atomic.Uint32 // Incremented by a drop, which invalidates cached records
+	dropGates    []atomic.Pointer[dropGate]
+	runs         runSet
 
-	terms    atomic.Pointer[store.Indexer]      // nil: none
-	versions atomic.Pointer[store.TermVersions] // nil: there never were any
-	hurt     atomic.Bool                        // some terms could not be read
+	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
+	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set
+	indexCorrupt atomic.Bool                        // Some index entries were unreadable
 
-	dirty    atomic.Uint64 // shards in which something gathers
-	waiting  atomic.Int64  // weight of all writes that wait
-	replaced atomic.Int64  // bytes of the records that those writes replace
+	dirtyShards   atomic.Uint64 // Bit set of the shards with queued writes
+	pendingBytes  atomic.Int64  // Weight of all writes that are not durable yet
+	replacedBytes atomic.Int64  // Size of the records that those writes replace
 
-	mu       sync.Mutex // for what the committer takes over
-	barriers writeList
-	underway *store.Write // barriers of the group under way
-	jobs     []job
-	awake    chan struct{}
-	relaxed  relaxed
-	delay    *commitDelay
+	mu               sync.Mutex // Guards barriers, inFlightBarriers and exclusiveOps
+	barriers         writeList
+	inFlightBarriers *store.Write // Barriers of the group being committed
+	exclusiveOps     []exclusiveOp
+	wakeup           chan struct{}
+	lazySync         lazySyncTimer
+	delay            *commitDelay
 
-	// The committer's own.
-	batch     *pebble.Batch
-	placed    []placed // see order
-	total     counts
-	countsBuf []byte
-	purged    []unkai.Bucket
-	tables    tables
+	// Only the committer uses these fields.
+	batch         *pebble.Batch
+	sortBuf       []sortedEntry // Reused by sortGroup
+	total         counts
+	countsBuf     []byte
+	purgedBuckets []unkai.Bucket
+	ingest        ingester
 
-	adjust     atomic.Pointer[counts] // at the start, and by drops
-	syncs      atomic.Int64
-	damaged    atomic.Int64
-	warnings   limiter
-	retries    retries
-	scratch    sync.Pool // *[]byte
-	broken     atomic.Bool
-	cause      error       // why, once brokenDown is closed
-	loaded     func()      // of tests: called when a record was read, before it is believed
-	stuck      atomic.Bool // the pebble will not end: see Fatalf, watchReads
-	patient    atomic.Bool // the flush under way began when it could wait for room
-	closing    atomic.Bool
-	draining   atomic.Bool
-	brokenDown chan struct{} // closed when broken
-	failed     chan struct{} // closed when everybody was told so
-	done       chan struct{} // ends the background work
-	committed  chan struct{} // closed when the committer has ended
-	hung       chan struct{} // closed when the disk did not answer a read for long
-	quiet      chan struct{} // closed when nothing reads any more
-	background sync.WaitGroup
+	baseCounts     atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
+	syncs          atomic.Int64
+	corruptRecords atomic.Int64
+	warnings       logLimiter
+	backoff        compactionBackoff
+	scratch        sync.Pool // *[]byte
+	hasFailed      atomic.Bool
+	failure        error       // Valid once failedCh is closed
+	testHookLoaded func()      // Called after a Pebble lookup, before its result is validated
+	pebbleStuck    atomic.Bool // Pebble cannot be closed; see Fatalf and watchReads
+	flushMayWait   atomic.Bool // The current flush started while waiting for space was allowed
+	closing        atomic.Bool
+	draining       atomic.Bool
+	failedCh       chan struct{} // Closed when the store fails
+	writesAborted  chan struct{} // Closed when fail has completed all pending writes
+	done           chan struct{} // Closed to stop the background goroutines
+	committerDone  chan struct{} // Closed when the committer exits
+	readStalled    chan struct{} // Closed when a disk read has stalled
+	stopReadWatch  chan struct{} // Closed when no more reads can happen
+	background     sync.WaitGroup
 }
 
 var _ store.Engine = (*Engine)(nil)
@@ -202,16 +192,16 @@ var _ store.Engine = (*Engine)(nil)
 func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
 		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
-		Corrupt: e.damaged.Load(), Syncs: e.syncs.Load(),
+		Corrupt: e.corruptRecords.Load(), Syncs: e.syncs.Load(),
 	}
-	c := *e.adjust.Load()
+	c := *e.baseCounts.Load()
 	for i := range e.shards {
 		s := &e.shards[i]
 		s.mu.Lock()
 		c.add(s.counts)
 		st.Writes += s.writes
 		st.CacheHits += s.hits
-		st.CacheMisses += s.miss
+		st.CacheMisses += s.misses
 		st.CacheBytes += int64(s.cache.used)
 		s.mu.Unlock()
 	}
@@ -219,65 +209,65 @@ func (e *Engine) Stats() store.Stats {
 	return st
 }
 
-// Close implements store.Engine. Of a broken store it leaves on the disk what
-// is there. When the disk does not answer, it ends without giving back files and
-// lock, which somebody may be using still.
+// Close implements store.Engine. It leaves the files of a failed store unchanged. If the disk is
+// stalled, it returns without releasing the files and the directory lock, which may still be in
+// use.
 func (e *Engine) Close() error {
 	if !e.closing.CompareAndSwap(false, true) {
 		return fmt.Errorf("closing the store: %w", store.ErrClosed)
 	}
-	e.guard.waits.Store(false)
-	e.fence()
+	e.guard.waitForSpace.Store(false)
+	e.fenceWriters()
 	e.draining.Store(true)
-	e.wake()
+	e.wakeCommitter()
 	select {
-	case <-e.committed:
-	case <-e.brokenDown:
+	case <-e.committerDone:
+	case <-e.failedCh:
 	}
 	close(e.done)
-	e.die()
+	e.cancel()
 	err := e.closePebble()
-	close(e.quiet)
-	if e.broken.Load() {
-		<-e.failed
+	close(e.stopReadWatch)
+	if e.hasFailed.Load() {
+		<-e.writesAborted
 		err = errors.Join(store.ErrFailed, err)
 	} else if err == nil {
-		err = e.unmark()
+		err = e.removeUnsyncedMarker()
 	}
-	if !e.stuck.Load() { // else it may write still
+	if !e.pebbleStuck.Load() { // A stuck Pebble may still write
 		err = errors.Join(err, e.lock.Close())
 	}
-	err = errors.Join(err, e.release())
-	e.health()
+	err = errors.Join(err, e.freeCaches())
+	e.stopHealthChecks()
 	if err != nil {
 		return fmt.Errorf("closing the store: %w", err)
 	}
 	return nil
 }
 
-// closePebble waits for all that goes on in the background, and closes the
-// pebble; but it does not wait for a disk that does not answer.
+// closePebble waits for all background work and closes Pebble. It gives up if a disk read stalls.
 func (e *Engine) closePebble() error {
-	if e.stuck.Load() {
+	if e.pebbleStuck.Load() {
 		return nil
 	}
 	closed := make(chan error, 1)
 	go func() {
-		<-e.committed
+		<-e.committerDone
 		e.background.Wait()
-		e.guard.hurry.Store(true)
+		e.guard.unthrottled.Store(true)
 		closed <- e.db.Close()
 	}()
 	select {
 	case err := <-closed:
 		return err
-	case <-e.hung:
-		return errHung
+	case <-e.readStalled:
+		return errReadStalled
 	}
 }
 
-// fence waits until whoever passed a check under a lock has done what it allowed.
-func (e *Engine) fence() {
+// fenceWriters waits for every goroutine that currently holds a shard's lock or e.mu. Afterwards,
+// no goroutine is still acting on a check that it made before the call.
+func (e *Engine) fenceWriters() {
 	for i := range e.shards {
 		e.shards[i].mu.Lock()
 		e.shards[i].mu.Unlock() //nolint:staticcheck // to have had it is the point
@@ -286,8 +276,8 @@ func (e *Engine) fence() {
 	e.mu.Unlock() //nolint:staticcheck // as above
 }
 
-// release gives the caches' memory back.
-func (e *Engine) release() error {
+// freeCaches releases the memory of the shards' caches.
+func (e *Engine) freeCaches() error {
 	var err error
 	for i := range e.shards {
 		s := &e.shards[i]

@@ -8,45 +8,46 @@ import (
 	"unkai/internal/store"
 )
 
-// gate stands before a bucket that is dropped.
-type gate struct {
-	opened chan struct{} // closed when it is gone
+// dropGate blocks writes to a bucket while the bucket is being dropped.
+type dropGate struct {
+	opened chan struct{} // Closed when the gate is removed
 }
 
-// shut puts a gate before a bucket and waits for the writes that were let in.
-// The caller opens it.
-func (e *Engine) shut(b unkai.Bucket) (open func()) {
-	g := &gate{opened: make(chan struct{})}
-	for !e.gates[b].CompareAndSwap(nil, g) {
-		if other := e.gates[b].Load(); other != nil {
+// blockBucket blocks new writes to a bucket and waits until admitted writes are applied. The caller
+// must call unblock.
+func (e *Engine) blockBucket(b unkai.Bucket) (unblock func()) {
+	g := &dropGate{opened: make(chan struct{})}
+	for !e.dropGates[b].CompareAndSwap(nil, g) {
+		if other := e.dropGates[b].Load(); other != nil {
 			<-other.opened
 		}
 	}
-	e.fence()
+	e.fenceWriters()
 	return func() {
-		e.gates[b].Store(nil)
+		e.dropGates[b].Store(nil)
 		close(g.opened)
 	}
 }
 
-// pass waits until nobody drops a bucket. The shard's lock is held, and let go meanwhile: until
-// the caller gives it back, the bucket's generation holds.
-func (e *Engine) pass(s *shard, b unkai.Bucket) {
-	for g := e.gates[b].Load(); g != nil; g = e.gates[b].Load() {
+// awaitDrop waits until the bucket is not being dropped. The caller holds s.mu, which awaitDrop
+// releases while it waits. The bucket's generation then stays valid until the caller unlocks s.mu.
+func (e *Engine) awaitDrop(s *shard, b unkai.Bucket) {
+	for g := e.dropGates[b].Load(); g != nil; g = e.dropGates[b].Load() {
 		s.mu.Unlock()
 		<-g.opened
 		s.mu.Lock()
 	}
 }
 
-// DropBucket implements store.Engine. Writes to the bucket wait for its end. Where there is
-// nothing it writes nothing: tables that come there go where they stay.
+// DropBucket implements store.Engine. Writes to the bucket block until it returns. For an empty
+// bucket it writes no range deletion, so SSTables ingested later can go straight to the lowest
+// level.
 func (e *Engine) DropBucket(b unkai.Bucket) error {
-	err := e.stay()
+	err := e.delayClose()
 	if err == nil {
 		defer e.background.Done()
-		defer e.shut(b)()
-		err = e.drop(b)
+		defer e.blockBucket(b)()
+		err = e.countAndDeleteBucket(b)
 	}
 	if err != nil {
 		return fmt.Errorf("dropping bucket %d: %w", b, err)
@@ -54,108 +55,106 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 	return nil
 }
 
-// stay has whoever closes the store wait for the caller, who counts itself out.
-func (e *Engine) stay() error {
+// delayClose makes Close wait until the caller calls e.background.Done.
+func (e *Engine) delayClose() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	err := e.stopped()
+	err := e.checkOpen()
 	if err == nil {
 		e.background.Add(1)
 	}
 	return err
 }
 
-// drop counts what there is while others write elsewhere. The gate is shut: once what was
-// let in before is in the pebble, the bucket stays as it is.
-func (e *Engine) drop(b unkai.Bucket) error {
-	if err := e.exclusive(func() error { return nil }); err != nil {
+// countAndDeleteBucket counts a blocked bucket's records and then deletes them. Writes to other
+// buckets continue during the count.
+func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
+	// Wait until the admitted writes are in Pebble. After that, the bucket cannot change.
+	if err := e.runExclusive(func() error { return nil }); err != nil {
 		return err
 	}
-	held, err := e.count(b)
-	damaged := errors.Is(err, store.ErrCorrupt)
+	bucketCounts, err := e.countBucket(b)
+	corrupt := errors.Is(err, store.ErrCorrupt)
 	switch {
-	case err != nil && !damaged:
+	case err != nil && !corrupt:
 		return err
-	case !damaged && held == counts{} && e.MinBallot(b) == 0 && e.marks[b].Load() == nil:
+	case !corrupt && bucketCounts == counts{} && e.MinBallot(b) == 0 && e.watermarks[b].Load() == nil:
 		return nil
 	}
-	return e.exclusive(func() error { return e.remove(b, held, damaged) })
+	return e.runExclusive(func() error { return e.deleteBucket(b, bucketCounts, corrupt) })
 }
 
-// remove runs between two groups.
-func (e *Engine) remove(b unkai.Bucket, gone counts, damaged bool) error {
-	if damaged {
-		// What cannot be read cannot be counted; what stays can.
-		rest, err := e.countOthers(b)
+// deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
+func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) error {
+	if corrupt {
+		// The corrupt bucket cannot be counted, so count all the others.
+		remaining, err := e.countOtherBuckets(b)
 		if err != nil {
 			return err
 		}
-		gone = e.total
-		gone.sub(rest)
+		dropped = e.total
+		dropped.sub(remaining)
 	}
 	from, to := bucketRange(b)
 	batch := e.db.NewBatch()
-	e.total.sub(gone)
+	e.total.sub(dropped)
 	if err := errors.Join(
 		batch.DeleteRange(from, to, nil),
-		batch.Delete(floorKey(b), nil),
+		batch.Delete(minBallotKey(b), nil),
 		e.dropWatermark(batch, b),
 		e.putCounts(batch),
 	); err != nil {
-		e.total.add(gone)
+		e.total.add(dropped)
 		return err
 	}
-	if err := e.once(batch); err != nil {
+	if err := e.commitBatch(batch); err != nil {
 		return err
 	}
-	e.space.garbage.Add(gone.bytes)
-	e.space.removed.Store(true)
-	e.shift(func(c *counts) { c.sub(gone) })
-	e.floors[b].Store(0)
-	e.marks[b].Store(nil)
-	e.gens[b].Add(1)
-	if damaged {
-		return e.excise(from, to)
+	e.space.garbage.Add(dropped.bytes)
+	e.space.hasDeletes.Store(true)
+	e.updateBaseCounts(func(c *counts) { c.sub(dropped) })
+	e.minBallots[b].Store(0)
+	e.watermarks[b].Store(nil)
+	e.bucketGens[b].Add(1)
+	if corrupt {
+		return e.exciseRange(from, to)
 	}
 	return nil
 }
 
-// shift changes the counts that no shard knows of.
-func (e *Engine) shift(by func(*counts)) {
-	c := *e.adjust.Load()
-	by(&c)
-	e.adjust.Store(&c)
+func (e *Engine) updateBaseCounts(update func(*counts)) {
+	c := *e.baseCounts.Load()
+	update(&c)
+	e.baseCounts.Store(&c)
 }
 
-// count counts the records of a bucket that can be read. With ErrCorrupt there
-// may be more.
-func (e *Engine) count(b unkai.Bucket) (counts, error) {
+// countBucket counts a bucket's readable records. After ErrCorrupt, the bucket may hold more.
+func (e *Engine) countBucket(b unkai.Bucket) (counts, error) {
 	var c counts
-	var damaged error
-	for rec, err := range e.walk(e.db, b, whole) {
+	var corruptErr error
+	for rec, err := range e.iterateRecords(e.db, b, allHashes) {
 		switch {
 		case errors.Is(err, store.ErrCorrupt):
-			damaged = err
+			corruptErr = err
 		case err != nil:
 			return c, err
 		default:
 			c.add(countOfEntry(&rec))
 		}
 	}
-	return c, damaged
+	return c, corruptErr
 }
 
-// countOthers counts the records of all buckets but one.
-func (e *Engine) countOthers(but unkai.Bucket) (counts, error) {
-	var sum counts
+func (e *Engine) countOtherBuckets(except unkai.Bucket) (counts, error) {
+	var total counts
 	for i := range e.cfg.Buckets {
-		if b := unkai.Bucket(i); b != but {
-			c, err := e.count(b)
+		if b := unkai.Bucket(i); b != except {
+			c, err := e.countBucket(b)
 			if err != nil && !errors.Is(err, store.ErrCorrupt) {
-				return sum, err
+				return total, err
 			}
-			sum.add(c)
+			total.add(c)
 		}
 	}
-	return sum, nil
+	return total, nil
 }

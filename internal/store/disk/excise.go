@@ -12,21 +12,21 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// excise takes a range, of which nothing is needed, out of the tables: no compaction has to read
-// what is damaged there. It runs between two groups.
+// exciseRange cuts a deleted key range out of the SSTables, so that no compaction has to read
+// corrupt blocks in it. It must run in runExclusive.
 //
-// The pebble looks for the keys next to the range, and takes a side of a table for empty where it
-// cannot read them: the records there would be gone. So a range whose neighbours are in a damaged
-// block stays.
-func (e *Engine) excise(from, to []byte) error {
+// Pebble reads the keys next to the range. If it cannot, it treats that side of the SSTable as
+// empty and loses its records. exciseRange therefore does nothing if a neighboring key is in a
+// corrupt block.
+func (e *Engine) exciseRange(from, to []byte) error {
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to))
 	if err != nil {
 		return fmt.Errorf("removing corrupt blocks: %w", err)
 	}
 	for _, tables := range levels {
 		for i := range tables {
-			if err := e.besides(&tables[i], from, to); err != nil {
-				e.warn("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
+			if err := e.checkNeighbors(&tables[i], from, to); err != nil {
+				e.logWarning("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
 				return nil
 			}
 		}
@@ -37,14 +37,14 @@ func (e *Engine) excise(from, to []byte) error {
 	return nil
 }
 
-// besides reads the keys of a table next to a range.
-func (e *Engine) besides(t *pebble.SSTableInfo, from, to []byte) (err error) {
+// checkNeighbors verifies that an SSTable's keys on both sides of a range are readable.
+func (e *Engine) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err error) {
 	left, right := bytes.Compare(t.Smallest.UserKey, from) < 0, bytes.Compare(t.Largest.UserKey, to) >= 0
 	if !left && !right {
 		return nil
 	}
 	f, err := e.fs.Open(e.fs.PathJoin(e.cfg.Dir, t.BackingSSTNum.String()+".sst"), vfs.RandomReadsOption)
-	if errors.Is(err, fs.ErrNotExist) { // compacted meanwhile, and so read
+	if errors.Is(err, fs.ErrNotExist) { // A compaction has read the SSTable successfully and removed it
 		return nil
 	}
 	if err != nil {
@@ -54,7 +54,7 @@ func (e *Engine) besides(t *pebble.SSTableInfo, from, to []byte) (err error) {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	r, err := sstable.NewReader(context.Background(), source, e.tables.reading)
+	r, err := sstable.NewReader(context.Background(), source, e.ingest.readerOptions)
 	if err != nil {
 		return errors.Join(err, source.Close())
 	}

@@ -13,10 +13,10 @@ import (
 	"unkai/internal/store"
 )
 
-// stopped says why nothing is done any more.
-func (e *Engine) stopped() error {
+// checkOpen returns ErrFailed or ErrClosed if the engine no longer accepts operations.
+func (e *Engine) checkOpen() error {
 	switch {
-	case e.broken.Load():
+	case e.hasFailed.Load():
 		return store.ErrFailed
 	case e.closing.Load():
 		return store.ErrClosed
@@ -24,173 +24,169 @@ func (e *Engine) stopped() error {
 	return nil
 }
 
-// fail breaks the store: what waits is in doubt, whatever comes is refused, and
-// the owner is told. It may be called from inside the pebble, under its locks,
-// and again and again.
+// fail stops the store. Pending writes complete as in doubt, later operations are rejected, and
+// Config.OnFailure is called. fail is idempotent and may be called under Pebble's locks.
 func (e *Engine) fail(err error) {
-	if !e.broken.CompareAndSwap(false, true) {
+	if !e.hasFailed.CompareAndSwap(false, true) {
 		return
 	}
 	e.log.Error("the store has stopped after a disk failure", "err", err,
 		"hint", "check the disk and the kernel log, then restart the node; if the disk is lost, run 'unkai replace OLD NEW'")
-	e.cause = err
-	close(e.brokenDown)
-	// Not from here: those who wait may call back, and this goroutine may hold
-	// anything.
+	e.failure = err
+	close(e.failedCh)
+	// Use a new goroutine: callbacks may re-enter the engine, and the caller may hold any lock.
 	go func() {
 		cause := fmt.Errorf("%w: %w", store.ErrFailed, err)
 		for i := range e.shards {
 			s := &e.shards[i]
 			s.mu.Lock()
-			// A list is taken once, here or by the committer.
-			flight, gather := s.flight().abandon(), s.gather().abandon()
+			// Each list is taken only once, here or by the committer.
+			inFlight, queued := s.inFlightBuffer().takeWrites(), s.activeBuffer().takeWrites()
 			s.mu.Unlock()
-			tell(flight, cause)
-			tell(gather, cause)
+			completeWrites(inFlight, cause)
+			completeWrites(queued, cause)
 		}
-		for _, r := range e.runs.abandon() {
-			r.told.end(cause)
+		for _, r := range e.runs.takeAll() {
+			r.completion.finishRun(cause)
 		}
 		e.mu.Lock()
-		waiting, underway := e.barriers.first, e.underway
-		e.barriers, e.underway = writeList{}, nil
+		queuedBarriers, inFlightBarriers := e.barriers.first, e.inFlightBarriers
+		e.barriers, e.inFlightBarriers = writeList{}, nil
 		e.mu.Unlock()
-		tell(waiting, cause)
-		tell(underway, cause)
-		e.wake()
-		close(e.failed)
+		completeWrites(queuedBarriers, cause)
+		completeWrites(inFlightBarriers, cause)
+		e.wakeCommitter()
+		close(e.writesAborted)
 		if e.cfg.OnFailure != nil {
-			e.cfg.OnFailure(cause) // which may close the store
+			e.cfg.OnFailure(cause) // May call Close
 		}
 	}()
 }
 
-// pebbleLog is the logger of the pebble. What is fatal to it breaks the store,
-// and not the process.
-type pebbleLog struct{ e *Engine }
+// pebbleLogger is Pebble's logger. A fatal Pebble error stops the store but not the process.
+type pebbleLogger struct{ e *Engine }
 
-func (l pebbleLog) Infof(format string, args ...any) {
+func (l pebbleLogger) Infof(format string, args ...any) {
 	l.e.log.Debug(strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
 
-func (l pebbleLog) Errorf(format string, args ...any) {
-	if l.e.stopped() == nil {
+func (l pebbleLogger) Errorf(format string, args ...any) {
+	if l.e.checkOpen() == nil {
 		l.e.log.Warn("the storage engine reported an error", "err", strings.TrimSpace(fmt.Sprintf(format, args...)),
 			"hint", diskHint)
 	}
 }
 
-// Fatalf must not return. Errors of the disk do not get this far, see guardFS;
-// what does is the pebble's own doing. Ending the goroutine runs what it
-// deferred, so that nobody waits for its locks; the pebble is not used again.
-func (l pebbleLog) Fatalf(format string, args ...any) {
-	l.e.stuck.Store(true)
+// Fatalf must not return. guardFS intercepts disk errors, so only Pebble's internal errors get
+// here. Goexit runs the deferred calls, which release Pebble's locks. Pebble is not used
+// afterwards.
+func (l pebbleLogger) Fatalf(format string, args ...any) {
+	l.e.pebbleStuck.Store(true)
 	l.e.fail(fmt.Errorf(format, args...))
 	runtime.Goexit()
 }
 
 const corruptBlockHint = "check the disk; to remove the block, stop this node, empty its store directory and restart it"
 
-// listener hears from the pebble's background work.
-func (e *Engine) listener() *pebble.EventListener {
-	e.retries.done = e.done
+func (e *Engine) newEventListener() *pebble.EventListener {
+	e.backoff.done = e.done
 	return &pebble.EventListener{
-		BackgroundError: e.backgroundError,
-		FlushBegin:      func(pebble.FlushInfo) { e.patient.Store(e.guard.waits.Load()) },
-		FlushEnd:        e.flushed,
-		CompactionBegin: func(info pebble.CompactionInfo) { e.retries.begin(&info) },
-		TableCreated:    func(info pebble.TableCreateInfo) { e.retries.write(info.JobID) },
-		CompactionEnd:   func(info pebble.CompactionInfo) { e.retries.end(&info) },
+		BackgroundError: e.onBackgroundError,
+		FlushBegin:      func(pebble.FlushInfo) { e.flushMayWait.Store(e.guard.waitForSpace.Load()) },
+		FlushEnd:        e.onFlushEnd,
+		CompactionBegin: func(info pebble.CompactionInfo) { e.backoff.onCompactionBegin(&info) },
+		TableCreated:    func(info pebble.TableCreateInfo) { e.backoff.onTableCreated(info.JobID) },
+		CompactionEnd:   func(info pebble.CompactionInfo) { e.backoff.onCompactionEnd(&info) },
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
-			details, _, _ := strings.Cut(info.String(), "\n") // what follows is where in the program
-			e.warn("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
+			details, _, _ := strings.Cut(info.String(), "\n") // Drop the stack trace
+			e.logWarning("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
 				"details", details)
 		},
 		DiskSlow: func(info pebble.DiskSlowInfo) {
-			e.warn("the disk is slow", "details", info.String(), "hint", "check the disk's health and other load on it")
+			e.logWarning("the disk is slow", "details", info.String(), "hint", "check the disk's health and other load on it")
 		},
 	}
 }
 
-// backgroundError hears that a flush or a compaction failed. A full disk may be
-// emptied again and a bad block is healed elsewhere; after anything else there
-// is no reason to believe the disk.
-func (e *Engine) backgroundError(err error) {
+// onBackgroundError handles a failed flush or compaction. A full disk and a corrupt block are
+// recoverable. Any other error stops the store.
+func (e *Engine) onBackgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case pebble.IsCorruptionError(err):
-		e.warn("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // it is tried again: see retries
-	case isFull(err):
-		e.warn("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
-		e.space.look()
-		time.Sleep(retryPause) // the pebble tries again at once
+		e.logWarning("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // Pebble retries; see compactionBackoff
+	case isDiskFull(err):
+		e.logWarning("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
+		e.space.requestSample()
+		time.Sleep(backgroundRetryDelay) // Pebble retries immediately
 	default:
 		e.fail(fmt.Errorf("flush or compaction: %w", err))
-		time.Sleep(retryPause)
+		time.Sleep(backgroundRetryDelay)
 	}
 }
 
-// flushed hears how a flush ended. One that finds no room is tried again and again; a store
-// that is being opened or closed does not wait for that, but tries each that has begun since.
-func (e *Engine) flushed(info pebble.FlushInfo) {
-	if !isFull(info.Err) || e.guard.waits.Load() || e.patient.Load() {
+// onFlushEnd handles a flush that ran out of space. Pebble retries such a flush forever, which
+// would block Open or Close. During those, the store fails instead, but only for a flush that
+// started after waiting was disabled.
+func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
+	if !isDiskFull(info.Err) || e.guard.waitForSpace.Load() || e.flushMayWait.Load() {
 		return
 	}
 	select {
-	case <-e.committed: // it is in the log
+	case <-e.committerDone: // The data is safe in the WAL
 	default:
 		e.fail(fmt.Errorf("writing an SSTable: %w", info.Err))
 	}
 }
 
-// starves hears that the log waits for room.
-func (e *Engine) starves() {
-	e.warn("the disk is full and the space reserved for deletes is used up", "hint", "free some disk space; writes wait until then")
-	e.space.look()
+// onOutOfSpace is called while a write to a critical file, such as the WAL, waits for free space.
+func (e *Engine) onOutOfSpace() {
+	e.logWarning("the disk is full and the space reserved for deletes is used up", "hint", "free some disk space; writes wait until then")
+	e.space.requestSample()
 }
 
-// retryPause is short: this is told under the pebble's lock.
-const retryPause = 20 * time.Millisecond
+// backgroundRetryDelay is short because onBackgroundError runs under Pebble's lock.
+const backgroundRetryDelay = 20 * time.Millisecond
 
-// damage counts and logs a damaged record, and gives the error for it.
-func (e *Engine) damage(key []byte, err error) error {
-	e.damaged.Add(1)
-	e.warn("found a corrupt record", "key", string(key), "err", err,
+// reportCorrupt counts and logs a corrupt record, and returns the error for the caller.
+func (e *Engine) reportCorrupt(key []byte, err error) error {
+	e.corruptRecords.Add(1)
+	e.logWarning("found a corrupt record", "key", string(key), "err", err,
 		"hint", "check the disk; the record is restored automatically if another replica has it")
 	return fmt.Errorf("reading a record: %w", err)
 }
 
-// unreadable is the error for a record that the disk did not give. It is
-// unknown, as if it were damaged.
-func (e *Engine) unreadable(key []byte, err error) error {
-	if e.broken.Load() {
+// reportReadError returns the error for a record that Pebble could not read. Unless the store has
+// failed, it treats the record as corrupt.
+func (e *Engine) reportReadError(key []byte, err error) error {
+	if e.hasFailed.Load() {
 		return fmt.Errorf("reading a record: %w", store.ErrFailed)
 	}
-	return e.damage(key, fmt.Errorf("%w: %w", store.ErrCorrupt, err))
+	return e.reportCorrupt(key, fmt.Errorf("%w: %w", store.ErrCorrupt, err))
 }
 
-// warn logs, one line each second; the rest are counted.
-func (e *Engine) warn(msg string, args ...any) {
+// logWarning logs at most one warning per second and counts the suppressed ones.
+func (e *Engine) logWarning(msg string, args ...any) {
 	if !e.warnings.allow() {
 		return
 	}
-	if n := e.warnings.unsaid.Swap(0); n > 0 {
+	if n := e.warnings.suppressed.Swap(0); n > 0 {
 		args = append(args, "suppressed", n)
 	}
 	e.log.Warn(msg, args...)
 }
 
-// limiter lets one line pass each second.
-type limiter struct {
-	last   atomic.Int64
-	unsaid atomic.Int64
+// logLimiter allows one log line per second.
+type logLimiter struct {
+	last       atomic.Int64
+	suppressed atomic.Int64
 }
 
-func (l *limiter) allow() bool {
+func (l *logLimiter) allow() bool {
 	now := time.Now().UnixNano()
 	last := l.last.Load()
 	if now-last < int64(time.Second) || !l.last.CompareAndSwap(last, now) {
-		l.unsaid.Add(1)
+		l.suppressed.Add(1)
 		return false
 	}
 	return true

@@ -20,33 +20,32 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-// trap fails the n-th operation of some kinds, and all of them from then on if
-// it lasts.
-type trap struct {
-	kinds  func(errorfs.Op) bool
-	at     int64
-	lasts  bool
-	err    error
-	passed atomic.Int64
-	armed  atomic.Bool
-	sprung atomic.Bool
+// faultInjector fails the at-th matching operation, and all later ones if it is persistent.
+type faultInjector struct {
+	matches    func(errorfs.Op) bool
+	at         int64
+	persistent bool
+	err        error
+	seen       atomic.Int64
+	armed      atomic.Bool
+	fired      atomic.Bool
 }
 
-func (p *trap) String() string { return "trap" }
+func (p *faultInjector) String() string { return "fault injector" }
 
-func (p *trap) MaybeError(op errorfs.Op) error {
-	if !p.armed.Load() || !p.kinds(op) {
+func (p *faultInjector) MaybeError(op errorfs.Op) error {
+	if !p.armed.Load() || !p.matches(op) {
 		return nil
 	}
-	n := p.passed.Add(1)
-	if n == p.at || p.lasts && n > p.at {
-		p.sprung.Store(true)
+	n := p.seen.Add(1)
+	if n == p.at || p.persistent && n > p.at {
+		p.fired.Store(true)
 		return p.err
 	}
 	return nil
 }
 
-func syncs(op errorfs.Op) bool {
+func isSyncOp(op errorfs.Op) bool {
 	switch op.Kind {
 	case errorfs.OpFileSync, errorfs.OpFileSyncData:
 		return true
@@ -54,40 +53,42 @@ func syncs(op errorfs.Op) bool {
 	return false
 }
 
-func fileWrites(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite }
+func isFileWriteOp(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite }
 
-func anyWrite(op errorfs.Op) bool { return op.Kind.ReadOrWrite() == errorfs.OpIsWrite }
+func isWriteOp(op errorfs.Op) bool { return op.Kind.ReadOrWrite() == errorfs.OpIsWrite }
 
-func manifests(op errorfs.Op) bool { return anyWrite(op) && strings.Contains(op.Path, "MANIFEST") }
+func isManifestWriteOp(op errorfs.Op) bool {
+	return isWriteOp(op) && strings.Contains(op.Path, "MANIFEST")
+}
 
-// TestFaults lets every write, and every sync, of a small workload fail in its
-// turn. Each write ends; what was acknowledged is there; the owner is told.
+// TestFaults fails each write and each fsync of a small workload in turn. Every write completes,
+// acknowledged writes survive, and OnFailure is called.
 func TestFaults(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		kinds func(errorfs.Op) bool
-		err   error
-		every int64
+		name    string
+		matches func(errorfs.Op) bool
+		err     error
+		step    int64
 	}{
-		{"EIO on sync", syncs, syscall.EIO, 1},
-		{"EIO on write", fileWrites, syscall.EIO, 1},
-		{"ENOSPC on sync", syncs, syscall.ENOSPC, 1},
-		{"EIO on anything", anyWrite, syscall.EIO, 3},
-		{"EIO on manifest", manifests, syscall.EIO, 1},
+		{"EIO on sync", isSyncOp, syscall.EIO, 1},
+		{"EIO on write", isFileWriteOp, syscall.EIO, 1},
+		{"ENOSPC on sync", isSyncOp, syscall.ENOSPC, 1},
+		{"EIO on anything", isWriteOp, syscall.EIO, 3},
+		{"EIO on manifest", isManifestWriteOp, syscall.EIO, 1},
 	} {
-		for _, lasts := range []bool{false, true} {
+		for _, persistent := range []bool{false, true} {
 			name := c.name
-			if lasts {
-				name += ", lasting"
+			if persistent {
+				name += ", persistent"
 			}
 			t.Run(name, func(t *testing.T) {
-				for at := int64(1); ; at += c.every * stride(3) {
-					p := &trap{kinds: c.kinds, at: at, lasts: lasts, err: c.err}
+				for at := int64(1); ; at += c.step * faultStride(3) {
+					p := &faultInjector{matches: c.matches, at: at, persistent: persistent, err: c.err}
 					testFault(t, p)
 					if t.Failed() {
-						t.Fatalf("at the %dth", at)
+						t.Fatalf("failed at operation %d", at)
 					}
-					if !p.sprung.Load() {
+					if !p.fired.Load() {
 						return
 					}
 				}
@@ -96,11 +97,11 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-func testFault(t *testing.T, p *trap) {
+func testFault(t *testing.T, p *faultInjector) {
 	mem := vfs.NewCrashableMem()
-	told := make(chan error, 2)
-	cfg := small(errorfs.Wrap(mem, p))
-	cfg.OnFailure = func(err error) { told <- err }
+	failures := make(chan error, 2)
+	cfg := testConfig(errorfs.Wrap(mem, p))
+	cfg.OnFailure = func(err error) { failures <- err }
 	e := mustOpen(t, cfg)
 	p.armed.Store(true)
 	rng := rand.New(rand.NewPCG(uint64(p.at), 9))
@@ -123,10 +124,10 @@ func testFault(t *testing.T, p *trap) {
 			acked[key] = b
 		}
 		if i == 11 && failure == nil {
-			// A flush, for the tables and the manifest. It does not come back
-			// when the disk fails for good.
+			// Flush to exercise SSTables and the manifest. The call may never return if the fault
+			// is persistent.
 			go func() {
-				defer func() { _ = recover() }() // it may come so late that the store is closed
+				defer func() { _ = recover() }() // The store may already be closed
 				_, _ = e.db.AsyncFlush()
 			}()
 		}
@@ -135,49 +136,48 @@ func testFault(t *testing.T, p *trap) {
 		if !errors.Is(failure, store.ErrFailed) {
 			t.Errorf("a write failed with %v", failure)
 		}
-		if err := <-told; !errors.Is(err, store.ErrFailed) {
-			t.Errorf("the owner was told %v", err)
+		if err := <-failures; !errors.Is(err, store.ErrFailed) {
+			t.Errorf("OnFailure got %v, want ErrFailed", err)
 		}
-		// Everything ends, and with the same word.
+		// Every operation returns ErrFailed.
 		e.Write(&store.Write{Key: []byte("k"), Record: benchRecord(1<<16, nil), Callback: done})
-		barred := make(waiter, 1)
-		e.Barrier(&store.Write{Callback: barred})
+		barrierDone := make(waiter, 1)
+		e.Barrier(&store.Write{Callback: barrierDone})
 		_, _, get := e.Get(0, 1, []byte("k"), nil, 0)
 		_, snap := e.Snapshot(0)
 		_, head := e.Head(0, 1, []byte("k"))
-		for what, err := range map[string]error{
-			"write": done.wait(), "barrier": barred.wait(), "get": get, "head": head, "snapshot": snap,
+		for op, err := range map[string]error{
+			"write": done.wait(), "barrier": barrierDone.wait(), "get": get, "head": head, "snapshot": snap,
 			"drop": e.DropBucket(1), "purge": e.Purge(0, 1, []byte("k"), 0), "close": e.Close(),
 		} {
 			if !errors.Is(err, store.ErrFailed) {
-				t.Errorf("%s of a broken store: %v", what, err)
+				t.Errorf("%s on a failed store: %v", op, err)
 			}
 		}
-		if len(told) != 0 {
-			t.Error("the owner was told twice")
+		if len(failures) != 0 {
+			t.Error("OnFailure was called twice")
 		}
-	} else if err := e.Close(); err != nil && !p.sprung.Load() {
+	} else if err := e.Close(); err != nil && !p.fired.Load() {
 		t.Errorf("close: %v", err)
 	}
 	p.armed.Store(false)
-	r := mustOpen(t, small(mem.CrashClone(vfs.CrashCloneCfg{})))
+	r := mustOpen(t, testConfig(mem.CrashClone(vfs.CrashCloneCfg{})))
 	checkSurvivors(t, r, acked, written)
 	mustClose(t, r)
 }
 
-// TestFullAtEveryWrite has the disk full from the n-th write on, and without a ballast. The
-// store waits, and loses nothing: when there is room again it goes on; when it is closed, or
-// the power fails, what was acknowledged is there when it is opened again.
+// The disk is full from the n-th write on, with no ballast. The store waits and resumes when space
+// is free. Acknowledged writes survive a Close or a power failure during the wait.
 func TestFullAtEveryWrite(t *testing.T) {
 	for at := int64(1); ; at++ {
-		// What a sync did not bring to the disk is lost: it breaks the store, see TestFaults.
-		p := &trap{kinds: func(op errorfs.Op) bool { return anyWrite(op) && !syncs(op) }, at: at, lasts: true, err: syscall.ENOSPC}
+		// Skip fsyncs: a failed fsync loses data and stops the store. See TestFaults.
+		p := &faultInjector{matches: func(op errorfs.Op) bool { return isWriteOp(op) && !isSyncOp(op) }, at: at, persistent: true, err: syscall.ENOSPC}
 		mem := vfs.NewCrashableMem()
-		e := mustOpen(t, small(errorfs.Wrap(mem, p)))
+		e := mustOpen(t, testConfig(errorfs.Wrap(mem, p)))
 		p.armed.Store(true)
 		l := newLedger()
 		done := make(chan struct{})
-		var mu sync.Mutex // who closes a store lets nobody begin anything
+		var mu sync.Mutex // No operation may start after Close
 		stop := false
 		go func() {
 			defer close(done)
@@ -190,33 +190,33 @@ func TestFullAtEveryWrite(t *testing.T) {
 					return
 				}
 				for range 10 {
-					scrawl(e, l, rng)
+					writeRandomKey(e, l, rng)
 				}
 				e.Barrier(&store.Write{Callback: d})
 				mu.Unlock()
 				if d.wait() != nil {
 					return
 				}
-				if i == 1 && e.stay() == nil {
+				if i == 1 && e.delayClose() == nil {
 					_, _ = e.db.AsyncFlush()
 					e.background.Done()
 				}
 			}
 		}()
-		for ended := false; !ended && !p.sprung.Load(); {
+		for ended := false; !ended && !p.fired.Load(); {
 			select {
 			case <-done:
 				ended = true
 			case <-time.After(time.Millisecond):
 			}
 		}
-		acked := l.snapshot()
-		cut := mem.CrashClone(vfs.CrashCloneCfg{})
-		again := at%2 == 0
-		if again {
+		acked := l.copyAcked()
+		crashed := mem.CrashClone(vfs.CrashCloneCfg{})
+		freeSpace := at%2 == 0
+		if freeSpace {
 			p.armed.Store(false)
 			<-done
-			if err := e.db.Flush(); err != nil { // what found no room is over then
+			if err := e.db.Flush(); err != nil { // Waits out the flush that ran out of space
 				t.Error(err)
 			}
 			mustClose(t, e)
@@ -231,78 +231,78 @@ func TestFullAtEveryWrite(t *testing.T) {
 			}
 			p.armed.Store(false)
 		}
-		if again && l.failed != nil {
+		if freeSpace && l.failed != nil {
 			t.Errorf("a write failed with %v", l.failed)
 		}
-		for _, left := range []vfs.FS{cut, mem} {
-			if left == vfs.FS(mem) {
-				acked = l.snapshot()
+		for _, fs := range []vfs.FS{crashed, mem} {
+			if fs == vfs.FS(mem) {
+				acked = l.copyAcked()
 			}
-			r := mustOpen(t, small(left))
+			r := mustOpen(t, testConfig(fs))
 			checkSurvivors(t, r, acked, l.written)
 			mustClose(t, r)
 		}
 		if t.Failed() {
-			t.Fatalf("at the %dth", at)
+			t.Fatalf("failed at operation %d", at)
 		}
-		if !p.sprung.Load() {
+		if !p.fired.Load() {
 			return
 		}
 	}
 }
 
-// TestFaultsInOpen lets every write fail in its turn while a store is opened, a new one or
-// one that a crash has left behind: it opens, or says why not, and opens later.
+// TestFaultsInOpen fails each write of Open in turn, for a new and a crashed store. Open succeeds
+// or returns the cause, and a later Open succeeds.
 func TestFaultsInOpen(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	e := mustOpen(t, small(mem))
+	e := mustOpen(t, testConfig(mem))
 	l := newLedger()
-	scribble(t, e, l, rand.New(rand.NewPCG(1, 1)), 200)
-	barrier(t, e)
-	left := mem.CrashClone(vfs.CrashCloneCfg{})
+	writeRandomKeys(t, e, l, rand.New(rand.NewPCG(1, 1)), 200)
+	mustBarrier(t, e)
+	crashed := mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, e)
 	for _, c := range []struct {
 		name string
 		from *vfs.MemFS
 		l    *ledger
-	}{{"a new one", vfs.NewCrashableMem(), newLedger()}, {"after a crash", left, l}} {
+	}{{"a new one", vfs.NewCrashableMem(), newLedger()}, {"after a crash", crashed, l}} {
 		for _, fault := range []error{syscall.EIO, syscall.ENOSPC} {
 			t.Run(fmt.Sprint(c.name, ", ", fault), func(t *testing.T) { testFaultsInOpen(t, c.from, c.l, fault) })
 		}
 	}
 }
 
-func testFaultsInOpen(t *testing.T, left *vfs.MemFS, l *ledger, fault error) {
-	for at := int64(1); ; at += stride(3) {
-		p := &trap{kinds: anyWrite, at: at, lasts: at%2 == 0, err: fault}
+func testFaultsInOpen(t *testing.T, crashed *vfs.MemFS, l *ledger, fault error) {
+	for at := int64(1); ; at += faultStride(3) {
+		p := &faultInjector{matches: isWriteOp, at: at, persistent: at%2 == 0, err: fault}
 		p.armed.Store(true)
-		mem := left.CrashClone(vfs.CrashCloneCfg{})
-		e, err := Open(small(errorfs.Wrap(mem, p)))
+		mem := crashed.CrashClone(vfs.CrashCloneCfg{})
+		e, err := Open(testConfig(errorfs.Wrap(mem, p)))
 		if err == nil {
-			_ = e.Close() // it may break only now
+			_ = e.Close() // The fault may fire only now
 		} else if !errors.Is(err, fault) {
-			t.Errorf("it does not say why: %v", err)
+			t.Errorf("the error does not wrap the fault: %v", err)
 		}
-		sprung := p.sprung.Load()
+		fired := p.fired.Load()
 		p.armed.Store(false)
 		for _, mem := range []*vfs.MemFS{mem.CrashClone(vfs.CrashCloneCfg{}), mem} {
-			e := mustOpen(t, small(mem))
+			e := mustOpen(t, testConfig(mem))
 			checkSurvivors(t, e, l.acked, l.written)
 			mustClose(t, e)
 		}
 		if t.Failed() {
-			t.Fatalf("at the %dth", at)
+			t.Fatalf("failed at operation %d", at)
 		}
-		if !sprung {
+		if !fired {
 			return
 		}
 	}
 }
 
-// TestFaultUnderLoad breaks the disk while many wait: each is told, once.
+// When the disk fails under many concurrent writers, each of them gets ErrFailed.
 func TestFaultUnderLoad(t *testing.T) {
-	p := &trap{kinds: syncs, at: 20, lasts: true, err: syscall.EIO}
-	e := mustOpen(t, small(errorfs.Wrap(vfs.NewCrashableMem(), p)))
+	p := &faultInjector{matches: isSyncOp, at: 20, persistent: true, err: syscall.EIO}
+	e := mustOpen(t, testConfig(errorfs.Wrap(vfs.NewCrashableMem(), p)))
 	p.armed.Store(true)
 	const writers = 16
 	ended := make(chan error, writers)
@@ -333,7 +333,7 @@ func TestFaultUnderLoad(t *testing.T) {
 	}
 }
 
-// shortFS writes half of what it is given, once.
+// shortFS writes only half of one buffer and returns EIO.
 type shortFS struct {
 	vfs.FS
 	armed atomic.Bool
@@ -360,11 +360,11 @@ func (f *shortFile) Write(p []byte) (int, error) {
 func TestShortWrite(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	short := &shortFS{FS: mem}
-	e := mustOpen(t, small(short))
+	e := mustOpen(t, testConfig(short))
 	l := newLedger()
-	scribble(t, e, l, rand.New(rand.NewPCG(1, 1)), 50)
-	barrier(t, e)
-	acked := l.snapshot()
+	writeRandomKeys(t, e, l, rand.New(rand.NewPCG(1, 1)), 50)
+	mustBarrier(t, e)
+	acked := l.copyAcked()
 	short.armed.Store(true)
 	d := newWaiter()
 	e.Write(&store.Write{Key: []byte("torn"), Hash: testHash("torn"), Record: crashRecord("torn", 1<<16), Callback: d})
@@ -375,7 +375,7 @@ func TestShortWrite(t *testing.T) {
 		t.Errorf("close: %v", err)
 	}
 	for _, percent := range []int{0, 100} {
-		r := mustOpen(t, small(mem.CrashClone(vfs.CrashCloneCfg{
+		r := mustOpen(t, testConfig(mem.CrashClone(vfs.CrashCloneCfg{
 			UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(1, 1)),
 		})))
 		checkSurvivors(t, r, acked, l.written)
@@ -383,19 +383,18 @@ func TestShortWrite(t *testing.T) {
 	}
 }
 
-// TestNoRoomAhead: a log that cannot have all its room at once is written all the same.
-func TestNoRoomAhead(t *testing.T) {
-	ahead := &trap{kinds: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFilePreallocate }, at: 1, lasts: true, err: syscall.ENOSPC}
-	ahead.armed.Store(true)
-	cfg := small(errorfs.Wrap(vfs.Default, ahead)) // in memory nothing is
+func TestWALWorksWithoutPreallocation(t *testing.T) {
+	injector := &faultInjector{matches: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFilePreallocate }, at: 1, persistent: true, err: syscall.ENOSPC}
+	injector.armed.Store(true)
+	cfg := testConfig(errorfs.Wrap(vfs.Default, injector)) // The in-memory file system does not preallocate
 	cfg.Dir = filepath.Join(t.TempDir(), "store")
 	e := mustOpen(t, cfg)
 	l := newLedger()
-	scribble(t, e, l, rand.New(rand.NewPCG(1, 1)), 50)
-	barrier(t, e)
-	acked := l.snapshot()
-	if !ahead.sprung.Load() {
-		t.Error("nothing was asked for ahead of time")
+	writeRandomKeys(t, e, l, rand.New(rand.NewPCG(1, 1)), 50)
+	mustBarrier(t, e)
+	acked := l.copyAcked()
+	if !injector.fired.Load() {
+		t.Error("the WAL never preallocated")
 	}
 	mustClose(t, e)
 	cfg.FS = vfs.Default
@@ -404,15 +403,15 @@ func TestNoRoomAhead(t *testing.T) {
 	mustClose(t, e)
 }
 
-// TestFull: little free disk refuses growth and nothing else, and it passes.
-func TestFull(t *testing.T) {
+// Low disk space rejects only writes that need more space, until space is free again.
+func TestFullDiskRejectsOnlyGrowth(t *testing.T) {
 	mem := vfs.NewMem()
 	const reserve = 8 << 20
-	free := func(n uint64) { // with the ballast
+	setFree := func(n uint64) { // n includes the ballast
 		mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: n - reserve/2, TotalBytes: 10 * reserve})
 	}
-	free(5 * reserve)
-	cfg := small(mem)
+	setFree(5 * reserve)
+	cfg := testConfig(mem)
 	cfg.ReserveBytes = reserve
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
@@ -428,11 +427,11 @@ func TestFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e.Stats().Full {
-		t.Error("full with room")
+		t.Error("Full = true with enough free space")
 	}
 
-	free(reserve - 1)
-	e.space.sample()
+	setFree(reserve - 1)
+	e.space.sampleDisk()
 	if err := write("new", 0, value(1, 1)); !errors.Is(err, store.ErrFull) {
 		t.Errorf("a new record: %v", err)
 	}
@@ -440,7 +439,7 @@ func TestFull(t *testing.T) {
 		t.Errorf("a longer value: %v", err)
 	}
 	if err := write("k", 1, value(2, 100)); err != nil {
-		t.Errorf("a value as long: %v", err)
+		t.Errorf("a value of the same length: %v", err)
 	}
 	if err := write("gone", 0, store.Record{Ballot: 1, Promise: 1, Tombstone: true}); err != nil {
 		t.Errorf("a tombstone: %v", err)
@@ -451,37 +450,36 @@ func TestFull(t *testing.T) {
 	if f, _, err := e.Get(0, testHash("k"), []byte("k"), nil, 0); err != nil || f.Record.Ballot != 2 {
 		t.Errorf("a read: %v %v", f.Record.Ballot, err)
 	}
-	if left := e.WriteNew(1, []store.Entry{{Key: []byte("i"), Record: value(1, 1)}}, nil, &store.Write{Callback: d}); len(left) != 1 || d.wait() != nil {
-		t.Error("new records at once were written")
+	if skipped := e.WriteNew(1, []store.Entry{{Key: []byte("i"), Record: value(1, 1)}}, nil, &store.Write{Callback: d}); len(skipped) != 1 || d.wait() != nil {
+		t.Error("WriteNew wrote records to a full store")
 	}
 	if !e.Stats().Full {
-		t.Error("not full")
+		t.Error("Full = false, want true")
 	}
 
-	free(reserve / 2) // now even a value as long is too much for the log
-	e.space.sample()
+	setFree(reserve / 2) // Now even a value of the same length is rejected
+	e.space.sampleDisk()
 	if err := write("k", 2, value(3, 100)); !errors.Is(err, store.ErrFull) {
-		t.Errorf("a value as long with nearly nothing left: %v", err)
+		t.Errorf("a value of the same length at half the reserve: %v", err)
 	}
 
-	free(reserve + reserve/8) // not enough to begin again
-	e.space.sample()
+	setFree(reserve + reserve/8) // Not enough for writes to resume
+	e.space.sampleDisk()
 	if err := write("new", 0, value(1, 1)); !errors.Is(err, store.ErrFull) {
 		t.Errorf("growth within the hysteresis: %v", err)
 	}
-	free(2 * reserve)
-	// Nobody calls sample now: it is seen by itself.
+	setFree(2 * reserve)
+	// The background sampler must notice the free space.
 	for write("new", 0, value(1, 1)) != nil {
 	}
 	checkCounts(t, e)
 }
 
-// TestFailedMayClose: who is told that the store broke may close it there.
-func TestFailedMayClose(t *testing.T) {
-	p := &trap{kinds: syncs, at: 1, err: syscall.EIO}
+func TestOnFailureMayCloseStore(t *testing.T) {
+	p := &faultInjector{matches: isSyncOp, at: 1, err: syscall.EIO}
 	closed := make(chan error, 1)
 	var e *Engine
-	cfg := small(errorfs.Wrap(vfs.NewMem(), p))
+	cfg := testConfig(errorfs.Wrap(vfs.NewMem(), p))
 	cfg.OnFailure = func(error) { closed <- e.Close() }
 	e = mustOpen(t, cfg)
 	p.armed.Store(true)

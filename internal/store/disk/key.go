@@ -9,46 +9,46 @@ import (
 	"unkai/internal/store"
 )
 
-// What pebble sees. Records of one bucket are one range of keys, in the order
-// of their hashes; keys whose hashes collide stay apart, as the key itself
-// ends the pebble key.
+// The layout of Pebble keys. A bucket's records form one key range, ordered by hash. The user key
+// is the suffix, so keys with colliding hashes remain distinct.
 //
-//	1 | name                                what the store knows of itself
-//	2 | bucket, 2 B | hash, 8 B | key       a record
-//	3 | index, 4 B | value, 24 B | hash     a term of a record with that hash
+//	1 | name                                store metadata
+//	2 | bucket, 2 B | hash, 8 B | key       record
+//	3 | index, 4 B | value, 24 B | hash     index entry for a record with that hash
 //
-// Integers in keys are big-endian, so that their order is that of the bytes.
+// Integers in keys are big-endian, so byte order equals numeric order.
 const (
 	metaSpace   = 1
 	recordSpace = 2
 	termSpace   = 3
 
-	recordKeyFixed = 1 + 2 + 8
-	termKeySize    = 1 + len(store.TermEntry{})
+	recordKeyPrefixLen = 1 + 2 + 8
+	termKeySize        = 1 + len(store.TermEntry{})
 )
 
 var (
-	formatKey = metaKey("format")
-	countsKey = metaKey("counts")
-	markKey   = metaKey("mark")
+	formatKey     = metaKey("format")
+	countsKey     = metaKey("counts")
+	generationKey = metaKey("mark")
 )
 
 func metaKey(name string) []byte { return append([]byte{metaSpace}, name...) }
 
-// floorKey holds the floor of a bucket; floorSpace is before all of them.
-func floorKey(b unkai.Bucket) []byte { return binary.BigEndian.AppendUint16(floorSpace(), uint16(b)) }
-
-func floorSpace() []byte { return metaKey("floor") }
-
-// watermarkKey and watermarkSpace are the same for watermarks.
-func watermarkKey(b unkai.Bucket) []byte {
-	return binary.BigEndian.AppendUint16(watermarkSpace(), uint16(b))
+// minBallotKey returns the key of a bucket's minimum ballot.
+func minBallotKey(b unkai.Bucket) []byte {
+	return binary.BigEndian.AppendUint16(minBallotPrefix(), uint16(b))
 }
 
-func watermarkSpace() []byte { return metaKey("watermark") }
+func minBallotPrefix() []byte { return metaKey("floor") }
 
-// after is the end of the range of all keys that begin with prefix.
-func after(prefix []byte) []byte {
+func watermarkKey(b unkai.Bucket) []byte {
+	return binary.BigEndian.AppendUint16(watermarkPrefix(), uint16(b))
+}
+
+func watermarkPrefix() []byte { return metaKey("watermark") }
+
+// prefixEnd returns the exclusive upper bound of the keys that start with prefix.
+func prefixEnd(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	for i := len(end) - 1; i >= 0; i-- {
 		end[i]++
@@ -66,12 +66,12 @@ func appendRecordKey(dst []byte, b unkai.Bucket, hash uint64, key []byte) []byte
 	return append(dst, key...)
 }
 
-// splitRecordKey takes a pebble key of a record apart; key aliases p.
+// splitRecordKey parses a record's Pebble key. key aliases p.
 func splitRecordKey(p []byte) (hash uint64, key []byte, ok bool) {
-	if len(p) < recordKeyFixed || p[0] != recordSpace {
+	if len(p) < recordKeyPrefixLen || p[0] != recordSpace {
 		return 0, nil, false
 	}
-	return binary.BigEndian.Uint64(p[3:]), p[recordKeyFixed:], true
+	return binary.BigEndian.Uint64(p[3:]), p[recordKeyPrefixLen:], true
 }
 
 func appendTermKey(dst []byte, e *store.TermEntry) []byte {
@@ -86,31 +86,31 @@ func splitTermKey(p []byte) (e store.TermEntry, ok bool) {
 	return e, true
 }
 
-// bucketRange is the range of the records of a bucket.
+// bucketRange returns the half-open key range of a bucket's records.
 func bucketRange(b unkai.Bucket) (from, to []byte) {
 	from = binary.BigEndian.AppendUint16([]byte{recordSpace}, uint16(b))
-	return from, after(from)
+	return from, prefixEnd(from)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-var errMeta = errors.New("checksum mismatch")
+var errCorruptMeta = errors.New("checksum mismatch")
 
-// seal ends what the store writes of itself with a checksum over key and value.
-func seal(key, value []byte) []byte {
-	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
-	return binary.LittleEndian.AppendUint32(value, sum)
+// appendChecksum appends a checksum of key and value to a metadata value.
+func appendChecksum(key, value []byte) []byte {
+	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
+	return binary.LittleEndian.AppendUint32(value, checksum)
 }
 
-// unseal gives the value back, if it is the one that was sealed for key.
-func unseal(key, sealed []byte) ([]byte, error) {
-	n := len(sealed) - 4
+// stripChecksum verifies the checksum that appendChecksum added and returns the value without it.
+func stripChecksum(key, stored []byte) ([]byte, error) {
+	n := len(stored) - 4
 	if n < 0 {
-		return nil, errMeta
+		return nil, errCorruptMeta
 	}
-	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, sealed[:n])
-	if binary.LittleEndian.Uint32(sealed[n:]) != sum {
-		return nil, errMeta
+	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, stored[:n])
+	if binary.LittleEndian.Uint32(stored[n:]) != checksum {
+		return nil, errCorruptMeta
 	}
-	return sealed[:n], nil
+	return stored[:n], nil
 }

@@ -19,63 +19,62 @@ import (
 	"unkai/internal/store"
 )
 
-// formatVersion is the layout of keys and values; a store of a higher one is
-// refused.
+// formatVersion is the version of the key and value layout. Open rejects a store with a higher one.
 const formatVersion = 1
 
-// Open opens the store in cfg.Dir, or makes one there.
+// Open opens the store in cfg.Dir, and creates it if necessary.
 func Open(cfg Config) (*Engine, error) {
-	cfg.fill()
+	cfg.setDefaults()
 	e := &Engine{
 		cfg: cfg,
 		log: cfg.Log.With("store", cfg.Dir),
 
-		floors: make([]atomic.Uint64, cfg.Buckets),
-		marks:  make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
-		gens:   make([]atomic.Uint32, cfg.Buckets),
-		gates:  make([]atomic.Pointer[gate], cfg.Buckets),
-		runs:   runs{of: make([]atomic.Pointer[[]*run], cfg.Buckets)},
+		minBallots: make([]atomic.Uint64, cfg.Buckets),
+		watermarks: make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
+		bucketGens: make([]atomic.Uint32, cfg.Buckets),
+		dropGates:  make([]atomic.Pointer[dropGate], cfg.Buckets),
+		runs:       runSet{byBucket: make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)},
 
-		awake:      make(chan struct{}, 1),
-		delay:      newCommitDelay(),
-		brokenDown: make(chan struct{}),
-		failed:     make(chan struct{}),
-		done:       make(chan struct{}),
-		committed:  make(chan struct{}),
-		hung:       make(chan struct{}),
-		quiet:      make(chan struct{}),
+		wakeup:        make(chan struct{}, 1),
+		delay:         newCommitDelay(),
+		failedCh:      make(chan struct{}),
+		writesAborted: make(chan struct{}),
+		done:          make(chan struct{}),
+		committerDone: make(chan struct{}),
+		readStalled:   make(chan struct{}),
+		stopReadWatch: make(chan struct{}),
 	}
 	e.scratch.New = func() any { return new([]byte) }
-	e.adjust.Store(new(counts))
-	e.relaxed.open(e.wake)
+	e.baseCounts.Store(new(counts))
+	e.lazySync.initTimer(e.wakeCommitter)
 	if cfg.Buckets < 1 || cfg.Buckets > 1<<16 {
 		return nil, fmt.Errorf("opening the store: invalid bucket count %d: must be from 1 to %d", cfg.Buckets, 1<<16)
 	}
 	base := cfg.FS
 	if base == nil {
-		base, e.boot = privateFS{vfs.Default}, bootID()
+		base, e.bootID = privateFS{vfs.Default}, readBootID()
 		if err := makePrivate(cfg.Dir); err != nil {
 			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
 		}
 	}
-	watched, closer := vfs.WithDiskHealthChecks(base, slowDisk, nil, func(i vfs.DiskSlowInfo) {
-		e.warn("the disk is slow", "details", i.String(), "hint", "check the disk's health and other load on it")
+	watched, closer := vfs.WithDiskHealthChecks(base, slowDiskThreshold, nil, func(i vfs.DiskSlowInfo) {
+		e.logWarning("the disk is slow", "details", i.String(), "hint", "check the disk's health and other load on it")
 	})
-	e.fs, e.health = watched, func() { _ = closer.Close() }
-	if err := e.open(); err != nil {
-		if e.broken.Load() {
-			<-e.brokenDown
-			err = errors.Join(err, e.cause)
+	e.fs, e.stopHealthChecks = watched, func() { _ = closer.Close() }
+	if err := e.openStore(); err != nil {
+		if e.hasFailed.Load() {
+			<-e.failedCh
+			err = errors.Join(err, e.failure)
 		}
-		return nil, fmt.Errorf("opening the store in %s: %w", cfg.Dir, errors.Join(err, e.undo()))
+		return nil, fmt.Errorf("opening the store in %s: %w", cfg.Dir, errors.Join(err, e.cleanUpFailedOpen()))
 	}
 	return e, nil
 }
 
-const slowDisk = 5 * time.Second
+const slowDiskThreshold = 5 * time.Second
 
-// undo gives back what a failed Open has taken.
-func (e *Engine) undo() error {
+// cleanUpFailedOpen releases the resources that a failed Open acquired.
+func (e *Engine) cleanUpFailedOpen() error {
 	var err error
 	if e.db != nil {
 		err = e.db.Close()
@@ -83,13 +82,13 @@ func (e *Engine) undo() error {
 	if e.lock != nil {
 		err = errors.Join(err, e.lock.Close())
 	}
-	e.health()
-	return errors.Join(err, e.release())
+	e.stopHealthChecks()
+	return errors.Join(err, e.freeCaches())
 }
 
-func (e *Engine) open() error {
+func (e *Engine) openStore() error {
 	dir := e.cfg.Dir
-	if err := makeDir(e.fs, dir); err != nil {
+	if err := createDir(e.fs, dir); err != nil {
 		return err
 	}
 	lock, err := pebble.LockDirectory(dir, e.fs)
@@ -100,7 +99,7 @@ func (e *Engine) open() error {
 		return fmt.Errorf("%w (%w)", ErrInUse, err)
 	}
 	e.lock = lock
-	fresh, err := e.inspect()
+	isNew, err := e.inspectDir()
 	if err != nil {
 		return err
 	}
@@ -112,38 +111,38 @@ func (e *Engine) open() error {
 	if err != nil {
 		return err
 	}
-	e.space = &space{
+	e.space = &spaceMonitor{
 		fs: e.fs, dir: dir, reserve: reserve, ballast: ballast,
-		used: e.used, warn: e.log.Warn, ask: make(chan struct{}, 1),
+		samplePebble: e.samplePebble, warn: e.log.Warn, wakeup: make(chan struct{}, 1),
 	}
 
 	e.guard = &guardFS{
-		FS: e.fs, dir: dir, broken: &e.broken, fail: e.fail,
-		policy: e.cfg.Sync, syncs: &e.syncs, asked: e.retries.room,
-		ballast: ballast, starves: e.starves,
+		FS: e.fs, dir: dir, hasFailed: &e.hasFailed, fail: e.fail,
+		policy: e.cfg.Sync, syncs: &e.syncs, onDiskUsage: e.backoff.onDiskUsage,
+		ballast: ballast, onOutOfSpace: e.onOutOfSpace,
 	}
 
-	e.guard.hurry.Store(true) // until it is open
+	e.guard.unthrottled.Store(true) // Until the first space sample
 
 	start := time.Now()
-	if err := e.clearIncoming(); err != nil {
+	if err := e.removeIncomingTables(); err != nil {
 		return err
 	}
-	if err := e.prepareLog(); err != nil {
+	if err := e.prepareWAL(); err != nil {
 		return err
 	}
 	if e.db, err = e.openPebble(); err != nil {
 		return err
 	}
-	if err := e.readMeta(fresh); err != nil {
+	if err := e.readMeta(isNew); err != nil {
 		return err
 	}
-	e.fresh = fresh
-	if err := e.readMark(); err != nil {
+	e.isNew = isNew
+	if err := e.readGeneration(); err != nil {
 		return err
 	}
 	if e.cfg.Sync == SyncAlways {
-		if err := e.unmark(); err != nil {
+		if err := e.removeUnsyncedMarker(); err != nil {
 			return err
 		}
 	}
@@ -151,27 +150,27 @@ func (e *Engine) open() error {
 		if e.shards[i].cache, err = newCache(int(e.cfg.CacheBytes / 4 * 3 / shardCount)); err != nil {
 			return err
 		}
-		e.indexes[i] = e.shards[i].cache.index
+		e.cacheIndexes[i] = e.shards[i].cache.index
 	}
-	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(keepBatch))
-	e.space.sample()
-	e.living, e.die = context.WithCancel(context.Background())
-	e.space.garbage.Store(e.space.usage.Load()) // unknown after a restart, so assume the most
-	e.space.relieve, e.space.rewrite = e.relieve, e.rewrite
-	e.guard.waits.Store(true)
+	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch))
+	e.space.sampleDisk()
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+	e.space.garbage.Store(e.space.usage.Load()) // Unknown after a restart, so assume the maximum
+	e.space.flushDeletes, e.space.rewriteNextRange = e.flushDeletes, e.rewriteNextRange
+	e.guard.waitForSpace.Store(true)
 	e.background.Go(func() { e.space.run(e.done) })
 	if e.cfg.Sync == SyncInterval {
-		e.background.Go(func() { e.guard.logs.syncEvery(e.cfg.SyncInterval, e.done) })
+		e.background.Go(func() { e.guard.wals.syncLoop(e.cfg.SyncInterval, e.done) })
 	}
 	go e.commitLoop()
-	go e.watchReads(e.quiet)
+	go e.watchReads(e.stopReadWatch)
 	e.log.Info("opened the store", "items", e.total.items, "tombstones", e.total.tombstones, "promises", e.total.promises,
 		"bytes", e.total.bytes, "sync", e.cfg.Sync.String(), "took", time.Since(start))
 	return nil
 }
 
-// makeDir makes a directory that is still there after a power cut.
-func makeDir(fsys vfs.FS, dir string) error {
+// createDir durably creates a directory.
+func createDir(fsys vfs.FS, dir string) error {
 	if err := fsys.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("creating the directory: %w", err)
 	}
@@ -185,9 +184,9 @@ func makeDir(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// inspect says whether the directory holds no store yet, and refuses one that
-// holds something else.
-func (e *Engine) inspect() (fresh bool, err error) {
+// inspectDir reports whether the directory has no store yet. It rejects a directory with other
+// data.
+func (e *Engine) inspectDir() (isNew bool, err error) {
 	desc, err := pebble.Peek(e.cfg.Dir, e.fs)
 	if err != nil {
 		return false, fmt.Errorf("checking for an existing store: %w", err)
@@ -200,15 +199,15 @@ func (e *Engine) inspect() (fresh bool, err error) {
 		return false, fmt.Errorf("checking for an existing store: %w", err)
 	}
 	for _, n := range names {
-		if !ours(n) {
+		if !isLeftoverFile(n) {
 			return false, fmt.Errorf("%w: found %q", ErrNotAStore, n)
 		}
 	}
 	return true, nil
 }
 
-// ours are the files that a store leaves which was never made in full.
-func ours(file string) bool {
+// isLeftoverFile reports whether an interrupted store creation may have left the file.
+func isLeftoverFile(file string) bool {
 	for _, p := range []string{"LOCK", "MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile} {
 		if strings.HasPrefix(file, p) {
 			return true
@@ -218,83 +217,84 @@ func ours(file string) bool {
 }
 
 const (
-	memTables  = 4
-	blockSize  = 4 << 10
-	indexSize  = 256 << 10 // one index for each table
-	bitsPerKey = 10
+	maxMemTables    = 4
+	blockSize       = 4 << 10
+	indexBlockSize  = 256 << 10 // Large enough for one index block per SSTable
+	bloomBitsPerKey = 10
 )
 
 func (e *Engine) openPebble() (*pebble.DB, error) {
-	// The pebble takes the memtables out of the cache of blocks; without room
-	// for them it would keep no block at all.
-	size := sizesFor(e.fs, e.cfg.Dir)
-	e.guard.logs.ahead = int64(size.memTable / 8)
-	blocks := pebble.NewCache(e.cfg.CacheBytes/4 + memTables*int64(size.memTable))
-	defer blocks.Unref()
+	// Pebble charges the memtables to the block cache. Without extra space for them it would cache
+	// no blocks.
+	size := sizesForDir(e.fs, e.cfg.Dir)
+	e.guard.wals.preallocSize = int64(size.memTable / 8)
+	blockCache := pebble.NewCache(e.cfg.CacheBytes/4 + maxMemTables*int64(size.memTable))
+	defer blockCache.Unref()
 	o := &pebble.Options{
 		FS:                          e.guard,
 		Lock:                        e.lock,
-		Cache:                       blocks,
-		FormatMajorVersion:          pebble.FormatValueSeparation, // which the first release can read
-		Logger:                      pebbleLog{e},
-		EventListener:               e.listener(),
+		Cache:                       blockCache,
+		FormatMajorVersion:          pebble.FormatValueSeparation, // The first release can read this format
+		Logger:                      pebbleLogger{e},
+		EventListener:               e.newEventListener(),
 		MemTableSize:                size.memTable,
-		MemTableStopWritesThreshold: memTables,
-		L0StopWritesThreshold:       1000, // bounded by the memtables; stopping would hang
-		LBaseMaxBytes:               size.level,
+		MemTableStopWritesThreshold: maxMemTables,
+		L0StopWritesThreshold:       1000, // The memtables bound L0; a write stall would hang
+		LBaseMaxBytes:               size.baseLevel,
 		MaxManifestFileSize:         size.manifest,
-		CompactionConcurrencyRange:  e.compactions,
+		CompactionConcurrencyRange:  e.compactionConcurrency,
 		FlushDelayDeleteRange:       10 * time.Second,
 	}
 	for i := range o.Levels {
 		o.TargetFileSizes[i] = size.table << (i / 3)
 		o.Levels[i].BlockSize = blockSize
-		o.Levels[i].IndexBlockSize = indexSize
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bitsPerKey)
+		o.Levels[i].IndexBlockSize = indexBlockSize
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 	}
-	if size != usualSizes {
-		o.Cleaner = noReuse{}
+	if size != defaultSizes {
+		o.Cleaner = noRecycleCleaner{}
 	}
-	// A table may find its place between two records of another one.
+	// Let an ingested SSTable split an existing one.
 	o.Experimental.IngestSplit = func() bool { return true }
 	o.EnsureDefaults()
 	db, err := pebble.Open(e.cfg.Dir, o)
 	if err == nil {
-		e.tables.least, e.tables.many, e.tables.size = leastTable, manyTables, size.table
-		e.tables.buffers = newTableBuffers()
-		e.tables.options = o.MakeWriterOptions(len(o.Levels)-1, db.TableFormat())
-		e.tables.reading = o.MakeReaderOptions()
+		e.ingest.minTableBytes, e.ingest.minIngestBytes, e.ingest.targetFileSize = minIngestTableSize, minIngestSize, size.table
+		e.ingest.buffers = newTableBuffers()
+		e.ingest.writerOptions = o.MakeWriterOptions(len(o.Levels)-1, db.TableFormat())
+		e.ingest.readerOptions = o.MakeReaderOptions()
 	}
-	if err == nil && e.broken.Load() {
+	if err == nil && e.hasFailed.Load() {
 		err = errors.Join(store.ErrFailed, db.Close())
 		db = nil
 	}
 	return db, err
 }
 
-// compactions is how many there may be at once: each takes room until it has ended.
-func (e *Engine) compactions() (least, most int) {
+// compactionConcurrency limits concurrent compactions. Each one needs extra disk space until it
+// finishes.
+func (e *Engine) compactionConcurrency() (lower, upper int) {
 	if e.space.full.Load() {
 		return 1, 1
 	}
 	return 1, max(1, runtime.GOMAXPROCS(0)/2)
 }
 
-// readMeta reads what the store knows of itself, or writes it into a new one.
-func (e *Engine) readMeta(fresh bool) error {
+// readMeta loads the store's metadata, or initializes it in a new store.
+func (e *Engine) readMeta(isNew bool) error {
 	v, closer, err := e.db.Get(formatKey)
 	if errors.Is(err, pebble.ErrNotFound) {
-		return e.initMeta(fresh)
+		return e.initMeta(isNew)
 	}
 	if err != nil {
 		return fmt.Errorf("reading the format version: %w", err)
 	}
-	v, err = unseal(formatKey, append([]byte(nil), v...))
+	v, err = stripChecksum(formatKey, append([]byte(nil), v...))
 	if err := errors.Join(err, closer.Close()); err != nil {
 		return fmt.Errorf("reading the format version: %w", err)
 	}
 	if len(v) < 6 {
-		return fmt.Errorf("reading the format version: %w", errMeta)
+		return fmt.Errorf("reading the format version: %w", errCorruptMeta)
 	}
 	if got := binary.LittleEndian.Uint16(v); got != formatVersion {
 		return fmt.Errorf("%w: format %d, but this version supports %d", ErrNewerFormat, got, formatVersion)
@@ -305,90 +305,89 @@ func (e *Engine) readMeta(fresh bool) error {
 	if err := e.readCounts(); err != nil {
 		return err
 	}
-	return errors.Join(e.readFloors(), e.readWatermarks())
+	return errors.Join(e.readMinBallots(), e.readWatermarks())
 }
 
-func (e *Engine) readMark() error {
-	v, closer, err := e.db.Get(markKey)
+func (e *Engine) readGeneration() error {
+	v, closer, err := e.db.Get(generationKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("reading the store generation: %w", err)
 	}
-	v, err = unseal(markKey, append([]byte(nil), v...))
+	v, err = stripChecksum(generationKey, append([]byte(nil), v...))
 	if err = errors.Join(err, closer.Close()); err == nil && len(v) != 8 {
-		err = errMeta
+		err = errCorruptMeta
 	}
 	if err != nil {
 		return fmt.Errorf("reading the store generation: %w", err)
 	}
-	e.mark.Store(binary.LittleEndian.Uint64(v))
+	e.generation.Store(binary.LittleEndian.Uint64(v))
 	return nil
 }
 
-// Generation is the number last given to SetGeneration, as far as the store has kept it. A
-// store with an earlier one than it was given is an older copy, or has lost
-// something.
-func (e *Engine) Generation() uint64 { return e.mark.Load() }
+// Generation returns the last number stored by SetGeneration. If it is lower than the caller
+// expects, the store is an older copy or has lost data.
+func (e *Engine) Generation() uint64 { return e.generation.Load() }
 
-// SetGeneration keeps a number, durably by the sync policy.
+// SetGeneration stores a generation number, durably under the sync policy.
 func (e *Engine) SetGeneration(n uint64) error {
 	b := e.db.NewBatch()
-	if err := b.Set(markKey, seal(markKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
+	if err := b.Set(generationKey, appendChecksum(generationKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
 	}
-	if err := e.exclusive(func() error { return e.once(b) }); err != nil {
+	if err := e.runExclusive(func() error { return e.commitBatch(b) }); err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
 	}
-	e.mark.Store(n)
+	e.generation.Store(n)
 	return nil
 }
 
-// IsNew reports whether there was no store when this one was opened.
-func (e *Engine) IsNew() bool { return e.fresh }
+// IsNew reports whether Open created the store.
+func (e *Engine) IsNew() bool { return e.isNew }
 
-// initMeta makes an empty pebble a store.
-func (e *Engine) initMeta(fresh bool) error {
-	if !fresh {
+// initMeta writes the initial metadata. It rejects a Pebble database that already contains keys.
+func (e *Engine) initMeta(isNew bool) error {
+	if !isNew {
 		it, err := e.db.NewIter(nil)
 		if err != nil {
 			return fmt.Errorf("checking for an existing store: %w", err)
 		}
-		some := it.First()
+		hasKeys := it.First()
 		if err := it.Close(); err != nil {
 			return fmt.Errorf("checking for an existing store: %w", err)
 		}
-		if some {
+		if hasKeys {
 			return ErrNotAStore
 		}
 	}
 	v := binary.LittleEndian.AppendUint16(nil, formatVersion)
 	v = binary.LittleEndian.AppendUint32(v, uint32(e.cfg.Buckets))
 	b := e.db.NewBatch()
-	if err := b.Set(formatKey, seal(formatKey, v), nil); err != nil {
+	if err := b.Set(formatKey, appendChecksum(formatKey, v), nil); err != nil {
 		return fmt.Errorf("writing the format version: %w", err)
 	}
 	if err := e.putCounts(b); err != nil {
 		return err
 	}
-	return e.once(b)
+	return e.commitBatch(b)
 }
 
-func (e *Engine) readFloors() error {
-	return e.eachMeta(floorSpace(), func(b unkai.Bucket, key, sealed []byte) error {
-		n, err := unsealNumber(key, sealed)
+func (e *Engine) readMinBallots() error {
+	return e.forEachBucketMeta(minBallotPrefix(), func(b unkai.Bucket, key, stored []byte) error {
+		n, err := decodeMetaUint64(key, stored)
 		if err != nil {
 			return fmt.Errorf("reading the minimum ballot of bucket %d: %w", b, err)
 		}
-		e.floors[b].Store(n)
+		e.minBallots[b].Store(n)
 		return nil
 	})
 }
 
-// eachMeta calls f for every key that is prefix and a bucket.
-func (e *Engine) eachMeta(prefix []byte, f func(b unkai.Bucket, key, value []byte) error) error {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
+// forEachBucketMeta calls f for every key that consists of prefix and a bucket number.
+func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, value []byte) error) error {
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err != nil {
 		return fmt.Errorf("reading %q: %w", prefix[1:], err)
 	}
@@ -408,28 +407,29 @@ func (e *Engine) eachMeta(prefix []byte, f func(b unkai.Bucket, key, value []byt
 	return nil
 }
 
-// used asks the pebble how much room it takes, and how much of that only until what it does has
-// ended. It hurries its background work where that lags or where it makes room.
-func (e *Engine) used() (all, passing int64) {
+// samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
+// file deletions will free. It also disables throttling while background work is behind or the disk
+// is full, and updates ingester.tooManyTables.
+func (e *Engine) samplePebble() (total, transient int64) {
 	m := e.db.Metrics()
-	e.guard.hurry.Store(lags(m) || e.space.full.Load())
-	e.tables.crowded.Store(crowded(m, e.tables.size, e.tables.spared.Load()))
-	// The pebble knows how long its logs are, but not what they take.
-	all = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.logs.bytes()
-	return all, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize)
+	e.guard.unthrottled.Store(isBackgroundBehind(m) || e.space.full.Load())
+	e.ingest.tooManyTables.Store(hasTooManyTables(m, e.ingest.targetFileSize, e.ingest.extraTables.Load()))
+	// Pebble knows the length of its WAL files but not their preallocated size.
+	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()
+	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize)
 }
 
-func sealNumber(key []byte, n uint64) []byte {
-	return seal(key, binary.LittleEndian.AppendUint64(nil, n))
+func encodeMetaUint64(key []byte, n uint64) []byte {
+	return appendChecksum(key, binary.LittleEndian.AppendUint64(nil, n))
 }
 
-func unsealNumber(key, sealed []byte) (uint64, error) {
-	v, err := unseal(key, sealed)
+func decodeMetaUint64(key, stored []byte) (uint64, error) {
+	v, err := stripChecksum(key, stored)
 	if err != nil {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, errMeta
+		return 0, errCorruptMeta
 	}
 	return binary.LittleEndian.Uint64(v), nil
 }

@@ -14,7 +14,7 @@ import (
 
 func TestOpenTwice(t *testing.T) {
 	for name, fs := range map[string]FS{"files": nil, "memory": vfs.NewMem()} {
-		cfg := small(fs)
+		cfg := testConfig(fs)
 		if fs == nil {
 			cfg.Dir = t.TempDir()
 		}
@@ -27,8 +27,8 @@ func TestOpenTwice(t *testing.T) {
 	}
 }
 
-func TestOpenOtherBuckets(t *testing.T) {
-	cfg := small(vfs.NewMem())
+func TestOpenRejectsDifferentBucketCount(t *testing.T) {
+	cfg := testConfig(vfs.NewMem())
 	mustClose(t, mustOpen(t, cfg))
 	cfg.Buckets *= 2
 	if _, err := Open(cfg); !errors.Is(err, ErrBucketCountMismatch) || !strings.Contains(err.Error(), "16, but 32 are configured") {
@@ -37,11 +37,11 @@ func TestOpenOtherBuckets(t *testing.T) {
 }
 
 func TestOpenNewerFormat(t *testing.T) {
-	cfg := small(vfs.NewMem())
+	cfg := testConfig(vfs.NewMem())
 	e := mustOpen(t, cfg)
 	v := binary.LittleEndian.AppendUint16(nil, formatVersion+1)
 	v = binary.LittleEndian.AppendUint32(v, uint32(cfg.Buckets))
-	if err := e.db.Set(formatKey, seal(formatKey, v), pebble.Sync); err != nil {
+	if err := e.db.Set(formatKey, appendChecksum(formatKey, v), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
@@ -50,9 +50,9 @@ func TestOpenNewerFormat(t *testing.T) {
 	}
 }
 
-func TestOpenForeign(t *testing.T) {
+func TestOpenRejectsOtherData(t *testing.T) {
 	t.Run("files", func(t *testing.T) {
-		cfg := small(nil)
+		cfg := testConfig(nil)
 		cfg.Dir = t.TempDir()
 		if err := os.WriteFile(filepath.Join(cfg.Dir, "thesis.txt"), []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
@@ -61,9 +61,9 @@ func TestOpenForeign(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
-	t.Run("a pebble", func(t *testing.T) {
-		cfg := small(vfs.NewMem())
-		db, err := pebble.Open(cfg.Dir, &pebble.Options{FS: cfg.FS, Logger: pebbleLog{&Engine{log: silent}}})
+	t.Run("another Pebble database", func(t *testing.T) {
+		cfg := testConfig(vfs.NewMem())
+		db, err := pebble.Open(cfg.Dir, &pebble.Options{FS: cfg.FS, Logger: pebbleLogger{&Engine{log: discardLog}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,13 +76,13 @@ func TestOpenForeign(t *testing.T) {
 	})
 }
 
-func TestParseSync(t *testing.T) {
+func TestParseSyncPolicy(t *testing.T) {
 	for _, s := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		if got, err := ParseSyncPolicy(s.String()); got != s || err != nil {
 			t.Errorf("%v: %v %v", s, got, err)
 		}
 	}
 	if _, err := ParseSyncPolicy("never"); err == nil {
-		t.Error("never is a policy")
+		t.Error("ParseSyncPolicy accepted an invalid name")
 	}
 }

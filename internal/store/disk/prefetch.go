@@ -6,29 +6,29 @@ import (
 	"unkai/internal/store"
 )
 
-// Prefetch implements store.Prefetcher: first for the places in the index of the record cache,
-// then, when those are there, for the records. It finds nothing out: Get looks once more.
+// Prefetch implements store.Prefetcher. It prefetches the record cache's index slots in a first
+// pass, and the records in a second. Get still does its own lookup.
 func (e *Engine) Prefetch(keys []store.Location) {
 	for _, k := range keys {
-		mixed := mix(k.Bucket, k.Hash)
+		mixed := mixHash(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]
-		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.pend)/store.CacheLineSize)+1)
-		store.PrefetchLine(unsafe.Pointer(&e.indexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.indexes[0])-1)]))
+		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.buffers)/store.CacheLineSize)+1)
+		store.PrefetchLine(unsafe.Pointer(&e.cacheIndexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.cacheIndexes[0])-1)]))
 	}
 	for _, k := range keys {
-		mixed := mix(k.Bucket, k.Hash)
+		mixed := mixHash(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]
 		s.mu.Lock()
-		if b := s.cache.candidate(uint32(mixed)); len(b) > 0 {
+		if b := s.cache.guessEntry(uint32(mixed)); len(b) > 0 {
 			store.PrefetchLines(unsafe.Pointer(&b[0]), store.RecordCacheLines)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// candidate is the ring from the first entry with a tag on, if that is near where the search for
-// it begins.
-func (c *cache) candidate(tag uint32) []byte {
+// guessEntry returns the ring from the first entry with the tag, if that entry is near its home
+// slot.
+func (c *cache) guessEntry(tag uint32) []byte {
 	if len(c.index) == 0 {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (c *cache) candidate(tag uint32) []byte {
 		case v == 0:
 			return nil
 		case uint32(v>>32) == tag:
-			return c.at(home + i)
+			return c.entryAt(home + i)
 		}
 	}
 	return nil

@@ -11,20 +11,20 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-// Whatever is asked for beforehand, there or not, is found as before, and nothing else changes;
-// also after the end.
+// Prefetch does not change results or counters, whether or not the keys exist. It is safe after
+// Close.
 func TestPrefetchChangesNothing(t *testing.T) {
-	e := mustOpen(t, small(vfs.NewMem()))
+	e := mustOpen(t, testConfig(vfs.NewMem()))
 	const keys = 2000
-	places := make([]store.Location, keys)
-	for i := range places {
-		places[i] = store.Location{Bucket: unkai.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
+	locations := make([]store.Location, keys)
+	for i := range locations {
+		locations[i] = store.Location{Bucket: unkai.Bucket(i % storetest.Buckets), Hash: uint64(i) << 20}
 	}
-	e.Prefetch(places) // there is nothing yet
+	e.Prefetch(locations) // The store is still empty
 	d := newWaiter()
 	for i := range keys / 2 {
 		e.Write(&store.Write{
-			Bucket: places[i].Bucket, Hash: places[i].Hash, Key: fmt.Append(nil, i),
+			Bucket: locations[i].Bucket, Hash: locations[i].Hash, Key: fmt.Append(nil, i),
 			Record: benchRecord(1<<16, fmt.Appendf(nil, "value %d", i)), Callback: d,
 		})
 		if err := d.wait(); err != nil {
@@ -32,11 +32,11 @@ func TestPrefetchChangesNothing(t *testing.T) {
 		}
 	}
 	before := e.Stats()
-	e.Prefetch(places)
+	e.Prefetch(locations)
 	if after := e.Stats(); after.CacheHits != before.CacheHits || after.CacheMisses != before.CacheMisses {
-		t.Errorf("%+v, and it was %+v", after, before)
+		t.Errorf("got %+v, want %+v", after, before)
 	}
-	for i, p := range places {
+	for i, p := range locations {
 		f, _, err := e.Get(p.Bucket, p.Hash, fmt.Append(nil, i), nil, store.NoAccess)
 		want := ""
 		if i < keys/2 {
@@ -47,5 +47,5 @@ func TestPrefetchChangesNothing(t *testing.T) {
 		}
 	}
 	mustClose(t, e)
-	e.Prefetch(places)
+	e.Prefetch(locations)
 }

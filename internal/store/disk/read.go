@@ -11,203 +11,203 @@ import (
 )
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (f store.ReadResult, _ []byte, err error) {
-	mixed := mix(b, hash)
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (result store.ReadResult, _ []byte, err error) {
+	mixed := mixHash(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	start := len(dst)
 	for {
 		s.mu.Lock()
-		if err := e.stopped(); err != nil {
+		if err := e.checkOpen(); err != nil {
 			s.mu.Unlock()
 			return store.ReadResult{}, dst, fmt.Errorf("reading a record: %w", err)
 		}
-		// The generation is read under the lock: a drop that is done was
-		// counted before.
-		n := name{mixed, e.gens[b].Load(), b}
-		if p, t := s.pending(n, key); t != nil {
-			f.Unsynced, f.Fetched, f.LastAccess = true, t.fetched, t.accessed
+		// Read the generation under the lock, so that it reflects every completed drop.
+		id := keyID{mixed, e.bucketGens[b].Load(), b}
+		if p, entry := s.findPending(id, key); entry != nil {
+			result.Unsynced, result.Fetched, result.LastAccess = true, entry.fetched, entry.lastAccess
 			if a != store.NoAccess {
-				t.fetched, t.accessed = true, uint32(a)
+				entry.fetched, entry.lastAccess = true, uint32(a)
 			}
 			s.hits++
-			if t.purge() {
+			if entry.isPurge() {
 				s.mu.Unlock()
 				return store.ReadResult{Unsynced: true}, dst, nil
 			}
-			dst = append(dst, p.recordOf(t)...)
+			dst = append(dst, p.recordOf(entry)...)
 			s.mu.Unlock()
-			dst, err = e.found(&f, key, dst, start)
-			return f, dst, err
+			dst, err = e.decodeResult(&result, key, dst, start)
+			return result, dst, err
 		}
-		if rec := e.runs.find(b, hash, key); rec != nil {
+		if rec := e.runs.findRecord(b, hash, key); rec != nil {
 			s.hits++
 			dst = append(dst, rec...)
 			s.mu.Unlock()
-			f.Unsynced = true
-			dst, err = e.found(&f, key, dst, start)
-			return f, dst, err
+			result.Unsynced = true
+			dst, err = e.decodeResult(&result, key, dst, start)
+			return result, dst, err
 		}
-		if slot := s.cache.find(n, key); slot >= 0 {
-			t := s.cache.at(slot)
-			f.Fetched, f.LastAccess = t.has(markFetched), t.accessed()
+		if slot := s.cache.findSlot(id, key); slot >= 0 {
+			entry := s.cache.entryAt(slot)
+			result.Fetched, result.LastAccess = entry.hasFlag(flagFetched), entry.lastAccess()
 			if a != store.NoAccess {
-				t.mark(markFetched|markRecent, true)
-				t.setAccessed(uint32(a))
+				entry.setFlag(flagFetched|flagRecent, true)
+				entry.setLastAccess(uint32(a))
 			}
 			s.hits++
-			dst = append(dst, t.record()...)
+			dst = append(dst, entry.record()...)
 			s.mu.Unlock()
-			if dst, err = e.found(&f, key, dst, start); err == nil {
-				return f, dst, nil
+			if dst, err = e.decodeResult(&result, key, dst, start); err == nil {
+				return result, dst, nil
 			}
-			// Memory was damaged; the disk may have it still.
+			// The cached copy is corrupt. Evict it and retry from disk.
 			s.mu.Lock()
-			if slot := s.cache.find(n, key); slot >= 0 {
-				s.cache.remove(slot)
+			if slot := s.cache.findSlot(id, key); slot >= 0 {
+				s.cache.removeSlot(slot)
 			}
 			s.mu.Unlock()
 			continue
 		}
-		if s.absent.has(n, key) {
+		if s.absent.hasKey(id, key) {
 			s.hits++
 			s.mu.Unlock()
 			return store.ReadResult{}, dst, nil
 		}
-		s.miss++
-		version, unlikely := s.versions[versionOf(mixed)], s.lacked
+		s.misses++
+		version, expectMiss := s.versions[versionSlot(mixed)], s.lastLookupMissed
 		s.mu.Unlock()
 
+		// The key is not in memory. Read it from Pebble without the lock.
 		var rec store.Record
 		var ok bool
-		rec, dst, ok, err = e.load(b, hash, key, dst, unlikely)
+		rec, dst, ok, err = e.loadRecord(b, hash, key, dst, expectMiss)
 
 		s.mu.Lock()
-		// Everything applied before the versions were read was in the pebble.
-		// Where one was applied since, what was found may be older, or not
-		// durable: look again.
-		if version != s.versions[versionOf(mixed)] || n.gen != e.gens[b].Load() {
+		// Pebble had every write that was applied before version was read. After a later write, the
+		// result may be stale or not durable, so retry.
+		if version != s.versions[versionSlot(mixed)] || id.gen != e.bucketGens[b].Load() {
 			s.mu.Unlock()
 			dst = dst[:start]
 			continue
 		}
-		if s.lacked = err == nil && !ok; s.lacked {
-			s.absent.add(n, key)
+		if s.lastLookupMissed = err == nil && !ok; s.lastLookupMissed {
+			s.absent.addKey(id, key)
 		}
 		if err != nil || !ok {
 			s.mu.Unlock()
 			return store.ReadResult{}, dst[:start], err
 		}
-		if e.stopped() == nil {
-			s.cache.put(n, key, dst[start:], about{
-				ballot: rec.Ballot, kind: rec.Kind(), length: rec.Len(),
-				accessed: uint32(a), fetched: a != store.NoAccess,
+		if e.checkOpen() == nil {
+			s.cache.putRecord(id, key, dst[start:], entryMeta{
+				ballot: rec.Ballot, kind: rec.Kind(), payloadLen: rec.Len(),
+				lastAccess: uint32(a), fetched: a != store.NoAccess,
 			})
 		}
 		s.mu.Unlock()
-		dst = contents(&rec, dst, start)
+		dst = compactPayload(&rec, dst, start)
 		return store.ReadResult{Record: rec, ValueLen: len(rec.Item.Value), CausalMetaLen: len(rec.CausalMeta)}, dst, nil
 	}
 }
 
-// Head implements store.Engine. It verifies all of the record.
-func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (f store.ReadResult, _ error) {
-	mixed := mix(b, hash)
+// Head implements store.Engine. It verifies the whole record, including the value.
+func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (result store.ReadResult, _ error) {
+	mixed := mixHash(b, hash)
 	s := &e.shards[shardOf(mixed)]
 	s.mu.Lock()
-	n := name{mixed, e.gens[b].Load(), b}
-	if e.stopped() == nil {
+	id := keyID{mixed, e.bucketGens[b].Load(), b}
+	if e.checkOpen() == nil {
 		var raw []byte
-		known := true
-		if p, t := s.pending(n, key); t != nil {
-			f, raw = store.ReadResult{Unsynced: true, Fetched: t.fetched, LastAccess: t.accessed}, p.recordOf(t)
-			if t.purge() {
+		inMemory := true
+		if p, entry := s.findPending(id, key); entry != nil {
+			result, raw = store.ReadResult{Unsynced: true, Fetched: entry.fetched, LastAccess: entry.lastAccess}, p.recordOf(entry)
+			if entry.isPurge() {
 				s.hits++
 				s.mu.Unlock()
 				return store.ReadResult{Unsynced: true}, nil
 			}
-		} else if rec := e.runs.find(b, hash, key); rec != nil {
-			f, raw = store.ReadResult{Unsynced: true}, rec
-		} else if slot := s.cache.find(n, key); slot >= 0 {
-			t := s.cache.at(slot)
-			f, raw = store.ReadResult{Fetched: t.has(markFetched), LastAccess: t.accessed()}, t.record()
+		} else if rec := e.runs.findRecord(b, hash, key); rec != nil {
+			result, raw = store.ReadResult{Unsynced: true}, rec
+		} else if slot := s.cache.findSlot(id, key); slot >= 0 {
+			entry := s.cache.entryAt(slot)
+			result, raw = store.ReadResult{Fetched: entry.hasFlag(flagFetched), LastAccess: entry.lastAccess()}, entry.record()
 		} else {
-			known = false
+			inMemory = false
 		}
-		if known && f.Record.Decode(key, raw) == nil {
-			f.ValueLen, f.CausalMetaLen = len(f.Record.Item.Value), len(f.Record.CausalMeta)
-			f.Record.Item.Value, f.Record.CausalMeta = nil, nil
+		if inMemory && result.Record.Decode(key, raw) == nil {
+			result.ValueLen, result.CausalMetaLen = len(result.Record.Item.Value), len(result.Record.CausalMeta)
+			result.Record.Item.Value, result.Record.CausalMeta = nil, nil
 			s.hits++
 			s.mu.Unlock()
-			return f, nil
+			return result, nil
 		}
 	}
 	s.mu.Unlock()
 	buf := e.scratch.Get().(*[]byte)
-	f, raw, err := e.Get(b, hash, key, (*buf)[:0], store.NoAccess)
-	f.Record.Item.Value, f.Record.CausalMeta = nil, nil
-	if cap(raw) <= keepData {
+	result, raw, err := e.Get(b, hash, key, (*buf)[:0], store.NoAccess)
+	result.Record.Item.Value, result.Record.CausalMeta = nil, nil
+	if cap(raw) <= maxRetainedBytes {
 		*buf = raw[:0]
 	}
 	e.scratch.Put(buf)
-	return f, err
+	return result, err
 }
 
-// found decodes the record at dst[start:] into f, and leaves only its value and its tail there.
-func (e *Engine) found(f *store.ReadResult, key, dst []byte, start int) ([]byte, error) {
-	if err := f.Record.Decode(key, dst[start:]); err != nil {
-		*f = store.ReadResult{}
-		return dst[:start], e.damage(key, err)
+// decodeResult decodes the record at dst[start:] into result, and leaves only its value and causal
+// metadata there.
+func (e *Engine) decodeResult(result *store.ReadResult, key, dst []byte, start int) ([]byte, error) {
+	if err := result.Record.Decode(key, dst[start:]); err != nil {
+		*result = store.ReadResult{}
+		return dst[:start], e.reportCorrupt(key, err)
 	}
-	f.ValueLen, f.CausalMetaLen = len(f.Record.Item.Value), len(f.Record.CausalMeta)
-	return contents(&f.Record, dst, start), nil
+	result.ValueLen, result.CausalMetaLen = len(result.Record.Item.Value), len(result.Record.CausalMeta)
+	return compactPayload(&result.Record, dst, start), nil
 }
 
-// contents moves value and tail of r, which are in dst[start:], to dst[start].
-func contents(r *store.Record, dst []byte, start int) []byte {
+// compactPayload moves r's value and causal metadata, which alias dst[start:], to the start of that
+// slice.
+func compactPayload(r *store.Record, dst []byte, start int) []byte {
 	end := start + copy(dst[start:], r.Item.Value)
 	r.Item.Value = dst[start:end:end]
-	if len(r.CausalMeta) > 0 { // it is behind the value, which has not come that far
-		tail := end
-		end += copy(dst[tail:], r.CausalMeta)
-		r.CausalMeta = dst[tail:end:end]
+	if len(r.CausalMeta) > 0 { // It follows the value, so moving the value did not overwrite it
+		metaStart := end
+		end += copy(dst[metaStart:], r.CausalMeta)
+		r.CausalMeta = dst[metaStart:end:end]
 	}
 	return dst[:end]
 }
 
-// load reads a record from the pebble and appends it, encoded, to dst, also if it
-// is damaged. Where there is probably none, unlikely makes that cheap to find out.
-func (e *Engine) load(b unkai.Bucket, hash uint64, key, dst []byte, unlikely bool) (store.Record, []byte, bool, error) {
-	if e.loaded != nil {
-		defer e.loaded()
+// loadRecord reads a record from Pebble and appends its encoding to dst, even if it is corrupt.
+// expectMiss selects a lookup that is cheaper for an absent key.
+func (e *Engine) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expectMiss bool) (store.Record, []byte, bool, error) {
+	if e.testHookLoaded != nil {
+		defer e.testHookLoaded()
 	}
 	start := len(dst)
 	dst = appendRecordKey(dst, b, hash, key)
-	find := e.get
-	if unlikely {
-		find = e.seek
+	find := e.getValue
+	if expectMiss {
+		find = e.seekValue
 	}
 	dst, ok, err := find(dst, start)
-	if err != nil && unlikely {
-		// A record that was healed hides what is damaged underneath, but not
-		// from seek, which looks everywhere.
+	if err != nil && expectMiss {
+		// A restored record shadows a corrupt block below it, but seekValue reads all levels.
 		dst = appendRecordKey(dst[:start], b, hash, key)
-		dst, ok, err = e.get(dst, start)
+		dst, ok, err = e.getValue(dst, start)
 	}
 	if err != nil {
-		return store.Record{}, dst[:start], false, e.unreadable(key, err)
+		return store.Record{}, dst[:start], false, e.reportReadError(key, err)
 	}
 	if !ok {
 		return store.Record{}, dst[:start], false, nil
 	}
 	rec, err := store.DecodeRecord(key, dst[start:])
 	if err != nil {
-		return store.Record{}, dst, false, e.damage(key, err)
+		return store.Record{}, dst, false, e.reportCorrupt(key, err)
 	}
 	return rec, dst, true, nil
 }
 
-// get replaces the pebble key in dst[start:] by its value.
-func (e *Engine) get(dst []byte, start int) ([]byte, bool, error) {
+// getValue replaces the Pebble key in dst[start:] with its value.
+func (e *Engine) getValue(dst []byte, start int) ([]byte, bool, error) {
 	raw, closer, err := e.db.Get(dst[start:])
 	if errors.Is(err, pebble.ErrNotFound) {
 		return dst, false, nil
@@ -221,9 +221,9 @@ func (e *Engine) get(dst []byte, start int) ([]byte, bool, error) {
 
 var withFilters = pebble.IterOptions{UseL6Filters: true}
 
-// seek does as get does. It costs more for a key that is there; but one that is
-// not needs no block of the last level, where most blocks are, as get does.
-func (e *Engine) seek(dst []byte, start int) ([]byte, bool, error) {
+// seekValue is like getValue but also uses the Bloom filters of the last level, which has most
+// blocks. It is slower for an existing key, but reads no data block there for an absent key.
+func (e *Engine) seekValue(dst []byte, start int) ([]byte, bool, error) {
 	it, err := e.db.NewIter(&withFilters)
 	if err != nil {
 		return dst, false, err
@@ -235,47 +235,47 @@ func (e *Engine) seek(dst []byte, start int) ([]byte, bool, error) {
 	return dst, ok, errors.Join(it.Error(), it.Close())
 }
 
-// current is the state of the record that w would replace. The shard's lock is held; it is let
-// go while the pebble is asked, or the bucket dropped.
-func (e *Engine) current(s *shard, w *store.Write, mixed uint64) (name, state, error) {
+// currentState returns the state of the record that w would replace. The caller holds s.mu, which
+// currentState releases while it reads from Pebble or waits for a drop.
+func (e *Engine) currentState(s *shard, w *store.Write, mixed uint64) (keyID, recordState, error) {
 	for {
-		e.pass(s, w.Bucket)
-		n := name{mixed, e.gens[w.Bucket].Load(), w.Bucket}
-		if st, ok := s.known(n, w.Key); ok {
-			return n, st, nil
+		e.awaitDrop(s, w.Bucket)
+		id := keyID{mixed, e.bucketGens[w.Bucket].Load(), w.Bucket}
+		if state, ok := s.stateInMemory(id, w.Key); ok {
+			return id, state, nil
 		}
-		if raw := e.runs.find(w.Bucket, w.Hash, w.Key); raw != nil {
+		if raw := e.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil {
 			rec, err := store.DecodeRecord(w.Key, raw)
 			if err != nil {
-				err = e.damage(w.Key, err)
+				err = e.reportCorrupt(w.Key, err)
 			}
-			return n, stateOf(&rec), err
+			return id, stateOf(&rec), err
 		}
-		if s.absent.has(n, w.Key) {
-			return n, state{}, nil
+		if s.absent.hasKey(id, w.Key) {
+			return id, recordState{}, nil
 		}
-		s.miss++
-		version := s.versions[versionOf(mixed)]
+		s.misses++
+		version := s.versions[versionSlot(mixed)]
 		s.mu.Unlock()
-		st, err := e.loadState(w)
+		state, err := e.loadState(w)
 		s.mu.Lock()
-		e.pass(s, w.Bucket)
-		if version == s.versions[versionOf(mixed)] && n.gen == e.gens[w.Bucket].Load() {
-			return n, st, err
+		e.awaitDrop(s, w.Bucket)
+		if version == s.versions[versionSlot(mixed)] && id.gen == e.bucketGens[w.Bucket].Load() {
+			return id, state, err
 		}
 	}
 }
 
-func (e *Engine) loadState(w *store.Write) (state, error) {
+func (e *Engine) loadState(w *store.Write) (recordState, error) {
 	buf := e.scratch.Get().(*[]byte)
-	rec, raw, _, err := e.load(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
-	st := stateOf(&rec)
+	rec, raw, _, err := e.loadRecord(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
+	state := stateOf(&rec)
 	if err != nil && len(raw) > 0 && (w.ReplaceCorrupt || w.Record.Kind() == store.KindNone) {
-		st.kind, st.length = store.GuessCorruptRecord(w.Key, raw)
+		state.kind, state.payloadLen = store.GuessCorruptRecord(w.Key, raw)
 	}
-	if cap(raw) <= keepData {
+	if cap(raw) <= maxRetainedBytes {
 		*buf = raw[:0]
 	}
 	e.scratch.Put(buf)
-	return st, err
+	return state, err
 }

@@ -19,15 +19,15 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			d := newSmallDisk(vfs.NewMem(), 64<<20)
-			e := mustOpen(t, on(d))
-			k := newTenant(t, e)
-			if err := k.set("k", 8<<20, 10_000); err != nil {
+			e := mustOpen(t, configOnDisk(d))
+			client := newTestClient(t, e)
+			if err := client.setValues("k", 8<<20, 10_000); err != nil {
 				t.Fatal(err)
 			}
 			if err := e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 				t.Fatal(err)
 			}
-			if err := k.write(slices.Collect(maps.Keys(k.kept)), func(b unkai.Ballot) store.Record {
+			if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b unkai.Ballot) store.Record {
 				return store.Record{Ballot: b, Promise: b, Tombstone: true}
 			}); err != nil {
 				t.Fatal(err)
@@ -36,46 +36,47 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			if restart {
 				mustClose(t, e)
 			}
-			d.left(7 << 20) // with the ballast of 8 MiB, just below the reserve of 16 MiB
+			d.setFreeBytes(7 << 20) // with the ballast of 8 MiB, just below the reserve of 16 MiB
 			if restart {
-				e = mustOpen(t, on(d))
-				k.e = e
+				e = mustOpen(t, configOnDisk(d))
+				client.e = e
 			}
 			defer mustClose(t, e)
 			eventually(t, func() error {
-				e.space.look()
+				e.space.requestSample()
 				if s := e.Stats(); s.Full || s.UsedBytes > 6<<20 {
 					return fmt.Errorf("full=%t with %d bytes used", s.Full, s.UsedBytes)
 				}
 				return nil
 			})
-			if err := k.set("new", 100_000, 1000); errors.Is(err, store.ErrFull) {
+			if err := client.setValues("new", 100_000, 1000); errors.Is(err, store.ErrFull) {
 				t.Error(err)
 			}
-			k.check()
+			client.checkAll()
 		})
 	}
 }
 
-// Reserved writes work on a disk that others have filled, and leave most of the ballast to deletes.
+// Reserved writes work on a disk that another process has filled, and leave most of the ballast to
+// deletes.
 func TestReservedWritesOnAFullDisk(t *testing.T) {
 	d := newSmallDisk(vfs.NewMem(), 64<<20)
-	e := mustOpen(t, on(d))
+	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)
 	done := newWaiter()
 	write := func(key string, expect unkai.Ballot, r store.Record, reserved bool) error {
 		e.Write(&store.Write{Key: []byte(key), Hash: testHash(key), ExpectedBallot: expect, ExpectedPromise: expect, Record: r, UseReserve: reserved, Callback: done})
 		return done.wait()
 	}
-	item := benchRecord(1, noise(1000))
+	item := benchRecord(1, incompressibleBytes(1000))
 	if err := write("k", 0, item, false); err != nil {
 		t.Fatal(err)
 	}
-	d.left(0)
+	d.setFreeBytes(0)
 	promised := item
 	promised.Promise = 2
 	eventually(t, func() error {
-		if e.space.look(); !e.space.tight.Load() || e.space.spare.Load() > 2<<20 {
+		if e.space.requestSample(); !e.space.rejectValues.Load() || e.space.spare.Load() > 2<<20 {
 			return errors.New("the store has not noticed the full disk")
 		}
 		return nil
@@ -86,7 +87,7 @@ func TestReservedWritesOnAFullDisk(t *testing.T) {
 	if err := errors.Join(write("k", 1, promised, true), write("new", 0, item, true)); err != nil {
 		t.Error(err)
 	}
-	if err := write("large", 0, benchRecord(1, noise(3<<20)), true); !errors.Is(err, store.ErrFull) {
+	if err := write("large", 0, benchRecord(1, incompressibleBytes(3<<20)), true); !errors.Is(err, store.ErrFull) {
 		t.Errorf("a value larger than a quarter of the ballast: %v", err)
 	}
 }

@@ -24,8 +24,8 @@ const (
 	maxCutFiles = 3
 )
 
-// bootID identifies this boot of the operating system. It is empty where that is unknown.
-func bootID() []byte {
+// readBootID returns the ID of this boot of the operating system, or nil if it is unknown.
+func readBootID() []byte {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return nil
@@ -33,9 +33,9 @@ func bootID() []byte {
 	return id
 }
 
-// prepareLog checks the manifest and the newest WAL before Pebble reads them, and marks the WAL
-// as unsynced if the sync policy is weak.
-func (e *Engine) prepareLog() error {
+// prepareWAL checks the manifest and the newest WAL before Pebble reads them, and marks the WAL as
+// unsynced if the sync policy is weak.
+func (e *Engine) prepareWAL() error {
 	if err := e.checkManifest(); err != nil {
 		return err
 	}
@@ -45,17 +45,17 @@ func (e *Engine) prepareLog() error {
 	if e.cfg.Sync == SyncAlways {
 		return nil
 	}
-	if err := e.writeFile(e.fs.PathJoin(e.cfg.Dir, unsyncedFile), e.boot); err != nil {
+	if err := e.writeFile(e.fs.PathJoin(e.cfg.Dir, unsyncedFile), e.bootID); err != nil {
 		return fmt.Errorf("marking the WAL as unsynced: %w", err)
 	}
 	return e.syncDir()
 }
 
-// unmark says that the log is whole and that no sync of it is skipped.
-func (e *Engine) unmark() error {
+// removeUnsyncedMarker records that the WAL is complete and that no fsync of it is skipped.
+func (e *Engine) removeUnsyncedMarker() error {
 	marker := e.fs.PathJoin(e.cfg.Dir, unsyncedFile)
 	if _, err := e.fs.Stat(marker); err != nil {
-		return nil // there is none
+		return nil // There is no marker
 	}
 	if err := e.fs.Remove(marker); err != nil {
 		return fmt.Errorf("removing the UNSYNCED marker: %w", err)
@@ -77,7 +77,7 @@ func (e *Engine) mayHaveGaps() (bool, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return len(boot) == 0 || !bytes.Equal(boot, e.boot), err
+	return len(boot) == 0 || !bytes.Equal(boot, e.bootID), err
 }
 
 func (e *Engine) checkManifest() error {
@@ -92,7 +92,7 @@ func (e *Engine) checkManifest() error {
 	}
 	end := recordFile{data: data}.findEnd()
 	if end.continued {
-		return e.corruptFile(path, end)
+		return e.corruptFileError(path, end)
 	}
 	return e.dropTail(path, data, end)
 }
@@ -128,7 +128,7 @@ func (e *Engine) checkNewestWAL() error {
 	}
 	end := recordFile{data, uint32(newest)}.findEnd()
 	if end.continued && !gaps {
-		return fmt.Errorf("%w; to start without the writes after that offset, truncate the file to %d bytes", e.corruptFile(path, end), end.intact)
+		return fmt.Errorf("%w; to start without the writes after that offset, truncate the file to %d bytes", e.corruptFileError(path, end), end.intact)
 	}
 	return e.dropTail(path, data, end)
 }
@@ -141,7 +141,7 @@ func (e *Engine) checkOlderWAL(path string, number uint64) error {
 		return err
 	}
 	if end := (recordFile{data, uint32(number)}).findEnd(); !end.closed && end.intact+end.dropped > 0 {
-		return e.corruptFile(path, end)
+		return e.corruptFileError(path, end)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func walNumber(name string) (uint64, bool) {
 	return number, ok && err == nil
 }
 
-func (e *Engine) corruptFile(path string, end fileEnd) error {
+func (e *Engine) corruptFileError(path string, end fileEnd) error {
 	return fmt.Errorf("%s is corrupt at offset %d, and acknowledged writes would be lost; "+
 		"check the disk, then move %s away so that the node copies its data from other replicas, or restore a backup", path, end.intact, e.cfg.Dir)
 }
@@ -163,18 +163,18 @@ func (e *Engine) dropTail(path string, data []byte, end fileEnd) error {
 	if end.dropped == 0 {
 		return nil
 	}
-	kept, part := path+cutSuffix, path+".dbtmp"
-	if err := e.pruneCutFiles(kept); err != nil {
+	keptPath, tempPath := path+cutSuffix, path+".dbtmp"
+	if err := e.pruneCutFiles(keptPath); err != nil {
 		return err
 	}
-	e.log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", end.intact, "dropped_bytes", end.dropped, "kept", kept,
+	e.log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", end.intact, "dropped_bytes", end.dropped, "kept", keptPath,
 		"hint", "this is expected after a crash or power failure; otherwise check the disk, because acknowledged writes may be lost")
-	err := e.writeFile(part, data[:end.intact])
+	err := e.writeFile(tempPath, data[:end.intact])
 	if err == nil {
-		err = e.guard.inRoom(kept, func() error { return vfs.LinkOrCopy(e.fs, path, kept) })
+		err = e.guard.retryOnFullDisk(keptPath, func() error { return vfs.LinkOrCopy(e.fs, path, keptPath) })
 	}
 	if err == nil {
-		err = e.guard.Rename(part, path)
+		err = e.guard.Rename(tempPath, path)
 	}
 	if err != nil {
 		return fmt.Errorf("truncating %s: %w", path, err)

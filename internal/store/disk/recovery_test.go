@@ -25,8 +25,8 @@ type killedStore struct {
 
 const killedRecords = 40
 
-// kill stops a store without another write to its files.
-func kill(t *testing.T, e *Engine) *killedStore {
+// killStore stops a store without another write to its files.
+func killStore(t *testing.T, e *Engine) *killedStore {
 	t.Helper()
 	e.fail(errors.New("killed"))
 	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
@@ -38,7 +38,7 @@ func kill(t *testing.T, e *Engine) *killedStore {
 func copyStore(t *testing.T, from Config) *killedStore {
 	t.Helper()
 	k := &killedStore{t: t, cfg: from}
-	k.cfg.Dir = filepath.Join(filesystem(t), "store")
+	k.cfg.Dir = filepath.Join(fastTempDir(t), "store")
 	k.cfg.Log = slog.New(slog.NewTextHandler(&k.logged, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if err := os.CopyFS(k.cfg.Dir, os.DirFS(from.Dir)); err != nil {
 		t.Fatal(err)
@@ -49,17 +49,17 @@ func copyStore(t *testing.T, from Config) *killedStore {
 // writeAndKill writes killedRecords records, each as one WAL record, and kills the store.
 func writeAndKill(t *testing.T, policy SyncPolicy, firstWAL bool) *killedStore {
 	t.Helper()
-	cfg := small(nil)
-	cfg.Dir, cfg.Sync = filesystem(t), policy
+	cfg := testConfig(nil)
+	cfg.Dir, cfg.Sync = fastTempDir(t), policy
 	if !firstWAL {
 		mustClose(t, mustOpen(t, cfg))
 	}
 	e := mustOpen(t, cfg)
 	writeEach(t, e, killedRecords, 1000)
-	return kill(t, e)
+	return killStore(t, e)
 }
 
-func (k *killedStore) files(pattern string) []string {
+func (k *killedStore) globFiles(pattern string) []string {
 	k.t.Helper()
 	names, err := filepath.Glob(filepath.Join(k.cfg.Dir, pattern))
 	if err != nil {
@@ -68,10 +68,10 @@ func (k *killedStore) files(pattern string) []string {
 	return names
 }
 
-// edit changes the newest file that matches the pattern, and returns its name and content.
-func (k *killedStore) edit(pattern string, change func([]byte) []byte) (name string, data []byte) {
+// editFile changes the newest file that matches the pattern, and returns its name and content.
+func (k *killedStore) editFile(pattern string, change func([]byte) []byte) (name string, data []byte) {
 	k.t.Helper()
-	path := slices.Max(k.files(pattern))
+	path := slices.Max(k.globFiles(pattern))
 	data, err := os.ReadFile(path)
 	if err == nil {
 		data = change(data)
@@ -108,9 +108,9 @@ func flipBit(record, offset int) func([]byte) []byte {
 	}
 }
 
-func (k *killedStore) mustRefuse(name string) {
+func (k *killedStore) mustFailToOpen(name string) {
 	k.t.Helper()
-	for range 2 { // a refusal leaves the evidence in place
+	for range 2 { // A failed Open leaves the corrupt file in place
 		e, err := Open(k.cfg)
 		if err == nil {
 			defer mustClose(k.t, e)
@@ -143,7 +143,7 @@ func skipWithoutBootID(t *testing.T) {
 	}
 }
 
-func TestCorruptWALIsRefused(t *testing.T) {
+func TestCorruptWALIsRejected(t *testing.T) {
 	skipWithoutBootID(t)
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		for _, first := range []bool{true, false} {
@@ -154,15 +154,15 @@ func TestCorruptWALIsRefused(t *testing.T) {
 				for _, offset := range []int{0, 4, 6, 7, 500} {
 					for _, record := range []int{10, -2} {
 						k := copyStore(t, intact.cfg)
-						name, _ := k.edit("*.log", flipBit(record, offset))
-						k.mustRefuse(name)
+						name, _ := k.editFile("*.log", flipBit(record, offset))
+						k.mustFailToOpen(name)
 					}
 				}
-				name, _ := intact.edit("*.log", func(data []byte) []byte {
+				name, _ := intact.editFile("*.log", func(data []byte) []byte {
 					clear(data[4096:8192])
 					return data
 				})
-				intact.mustRefuse(name)
+				intact.mustFailToOpen(name)
 			})
 		}
 	}
@@ -176,79 +176,79 @@ func TestCorruptLastRecordIsReported(t *testing.T) {
 			func(data []byte) []byte { return data[:slices.Max(recordOffsets(data))+100] },
 		} {
 			k := copyStore(t, intact.cfg)
-			if items := k.mustWarn(k.edit("*.log", change)); items != killedRecords-1 {
+			if items := k.mustWarn(k.editFile("*.log", change)); items != killedRecords-1 {
 				t.Errorf("%d items are left", items)
 			}
 		}
 	}
 }
 
-func TestCorruptLastRecordOfAClosedWALIsRefused(t *testing.T) {
+func TestCorruptLastRecordOfClosedWALIsRejected(t *testing.T) {
 	k := writeAndKill(t, SyncInterval, false)
 	e := mustOpen(t, k.cfg)
 	if err := e.SetGeneration(7); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
-	name, _ := k.edit("*.log", flipBit(0, 25))
-	k.mustRefuse(name)
+	name, _ := k.editFile("*.log", flipBit(0, 25))
+	k.mustFailToOpen(name)
 }
 
 // After a reboot a gap may be a page that was never synced.
 func TestGapAfterPowerFailureIsReported(t *testing.T) {
 	k := writeAndKill(t, SyncInterval, false)
-	k.edit(unsyncedFile, func([]byte) []byte { return []byte("another boot") })
-	if items := k.mustWarn(k.edit("*.log", flipBit(10, 500))); items != 10 {
+	k.editFile(unsyncedFile, func([]byte) []byte { return []byte("another boot") })
+	if items := k.mustWarn(k.editFile("*.log", flipBit(10, 500))); items != 10 {
 		t.Errorf("%d items are left", items)
 	}
 }
 
 func TestIntactWALIsNotReported(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval} {
-		cfg := small(nil)
-		cfg.Dir, cfg.Sync = filesystem(t), policy
+		cfg := testConfig(nil)
+		cfg.Dir, cfg.Sync = fastTempDir(t), policy
 		e := mustOpen(t, cfg)
-		tenant := newTenant(t, e)
+		client := newTestClient(t, e)
 		for round := range 4 { // later rounds overwrite a part of a recycled WAL
 			if err := e.db.Flush(); err != nil {
 				t.Fatal(err)
 			}
-			if err := tenant.set("k", 200_000>>round, 1000); err != nil {
+			if err := client.setValues("k", 200_000>>round, 1000); err != nil {
 				t.Fatal(err)
 			}
 		}
-		k := kill(t, e)
-		tenant.e = mustOpen(t, k.cfg)
-		tenant.check()
-		mustClose(t, tenant.e)
-		if k.logged.Len() > 0 || len(k.files("*.cut")) > 0 {
-			t.Errorf("%v: kept %v, logged %q", policy, k.files("*.cut"), &k.logged)
+		k := killStore(t, e)
+		client.e = mustOpen(t, k.cfg)
+		client.checkAll()
+		mustClose(t, client.e)
+		if k.logged.Len() > 0 || len(k.globFiles("*.cut")) > 0 {
+			t.Errorf("%v: kept %v, logged %q", policy, k.globFiles("*.cut"), &k.logged)
 		}
 	}
 }
 
-func TestTruncatedOlderWALIsRefused(t *testing.T) {
-	held := &tableFS{vfs.Default, make(chan struct{})}
-	cfg := small(held)
-	cfg.Dir = filesystem(t)
+func TestTruncatedOlderWALIsRejected(t *testing.T) {
+	fs := &blockTablesFS{vfs.Default, make(chan struct{})}
+	cfg := testConfig(fs)
+	cfg.Dir = fastTempDir(t)
 	e := mustOpen(t, cfg)
 	writeEach(t, e, killedRecords, 1000)
 	if _, err := e.db.AsyncFlush(); err != nil {
 		t.Fatal(err)
 	}
 	e.fail(errors.New("killed before the flush"))
-	close(held.release)
-	k := kill(t, e)
-	name, _ := k.edit(filepath.Base(slices.Min(k.files("*.log"))), func(data []byte) []byte { return data[:recordOffsets(data)[10]] })
-	k.mustRefuse(name)
+	close(fs.release)
+	k := killStore(t, e)
+	name, _ := k.editFile(filepath.Base(slices.Min(k.globFiles("*.log"))), func(data []byte) []byte { return data[:recordOffsets(data)[10]] })
+	k.mustFailToOpen(name)
 }
 
-func TestCorruptManifestIsRefused(t *testing.T) {
-	cfg := small(nil)
-	cfg.Dir = filesystem(t)
+func TestCorruptManifestIsRejected(t *testing.T) {
+	cfg := testConfig(nil)
+	cfg.Dir = fastTempDir(t)
 	e := mustOpen(t, cfg)
 	for i := range 3 {
-		if err := newTenant(t, e).set(fmt.Sprint("k", i), 10_000, 1000); err != nil {
+		if err := newTestClient(t, e).setValues(fmt.Sprint("k", i), 10_000, 1000); err != nil {
 			t.Fatal(err)
 		}
 		if err := e.db.Flush(); err != nil {
@@ -257,21 +257,21 @@ func TestCorruptManifestIsRefused(t *testing.T) {
 	}
 	mustClose(t, e)
 	k := copyStore(t, cfg)
-	name, _ := k.edit("MANIFEST-*", flipBit(-2, 10))
-	k.mustRefuse(name)
+	name, _ := k.editFile("MANIFEST-*", flipBit(-2, 10))
+	k.mustFailToOpen(name)
 }
 
 func TestKeptFilesAreLimited(t *testing.T) {
 	k := writeAndKill(t, SyncAlways, true)
 	for range 5 {
-		k.edit("*.log", flipBit(-1, 25))
+		k.editFile("*.log", flipBit(-1, 25))
 		e := mustOpen(t, k.cfg)
 		if err := e.SetGeneration(1); err != nil {
 			t.Fatal(err)
 		}
-		k = kill(t, e)
+		k = killStore(t, e)
 	}
-	if kept := k.files("*.cut"); len(kept) != 3 {
+	if kept := k.globFiles("*.cut"); len(kept) != 3 {
 		t.Errorf("kept %v", kept)
 	}
 }

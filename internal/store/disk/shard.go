@@ -8,139 +8,137 @@ import (
 	"unkai/internal/store"
 )
 
-// shardCount is how many locks share the keys; shards are numbered by the bits
-// of one word.
+// shardCount is 64 so that a set of shards fits in one word.
 const shardCount = 64
 
-// shard is an equal part of the keys: what of them is not durable yet, and
-// what of them is in the cache.
+// shard holds the pending writes and cached records for one part of the key space.
 type shard struct {
-	// What each read touches comes first, and is prefetched.
+	// The fields that every read uses come first, and are prefetched.
 	mu   sync.Mutex
 	hits int64
-	// filters have a bit set for each key in pend, by its hash: most reads need not look there.
+	// filters has one bit per key in each buffer, chosen by hash. Most reads can skip the buffers.
 	filters [2]uint64
 	cache   cache
 
-	pend   [2]pending
-	turn   int // pend[turn] gathers; the other is of the group under way, or empty
-	counts counts
-	taken  counts // what of counts is in a group already
-	writes int64
-	miss   int64
-	// versions count what was applied, by some bits of the hash. Who looked a
-	// key up in the pebble without the lock knows by them whether what it found
-	// still holds.
+	buffers         [2]writeBuffer
+	active          int // buffers[active] takes new writes; the other is in flight or empty
+	counts          counts
+	committedCounts counts // The part of counts that commit groups have already taken
+	writes          int64
+	misses          int64
+	// versions counts applied writes, in slots chosen by hash. A goroutine that reads Pebble
+	// without the lock uses it to detect that the result is stale.
 	versions [256]uint32
-	absent   absences
-	// lacked says that the last search found nothing. The next one probably will not either.
-	lacked bool
+	absent   negativeCache
+	// lastLookupMissed predicts that the next Pebble lookup will also find nothing.
+	lastLookupMissed bool
 
 	_ [64]byte
 }
 
-// mix spreads hash and bucket over all bits, whatever hash the caller uses.
-func mix(b unkai.Bucket, hash uint64) uint64 {
+// mixHash spreads the hash and the bucket over all 64 bits, even if the caller's hash is weak.
+func mixHash(b unkai.Bucket, hash uint64) uint64 {
 	x := (hash ^ uint64(b)<<48) * 0x9e3779b97f4a7c15
 	x ^= x >> 32
 	return x * 0xd6e8feb86659fd93
 }
 
-func shardOf(mixed uint64) int     { return int(mixed >> 58) }
-func versionOf(mixed uint64) uint8 { return uint8(mixed >> 50) }
-func filterOf(mixed uint64) uint64 { return 1 << (mixed >> 44 % 64) }
+func shardOf(mixed uint64) int       { return int(mixed >> 58) }
+func versionSlot(mixed uint64) uint8 { return uint8(mixed >> 50) }
+func filterBit(mixed uint64) uint64  { return 1 << (mixed >> 44 % 64) }
 
-func (s *shard) gather() *pending { return &s.pend[s.turn] }
-func (s *shard) flight() *pending { return &s.pend[1-s.turn] }
+func (s *shard) activeBuffer() *writeBuffer   { return &s.buffers[s.active] }
+func (s *shard) inFlightBuffer() *writeBuffer { return &s.buffers[1-s.active] }
 
-// pending finds the entry of a key that is not durable yet, the latest.
-func (s *shard) pending(n name, key []byte) (*pending, *pendingEntry) {
-	if (s.filters[0]|s.filters[1])&filterOf(n.mixed) == 0 {
+// findPending returns a key's newest write that is not yet durable, or nil.
+func (s *shard) findPending(id keyID, key []byte) (*writeBuffer, *pendingEntry) {
+	if (s.filters[0]|s.filters[1])&filterBit(id.mixed) == 0 {
 		return nil, nil
 	}
-	if t := s.gather().find(n, key); t != nil {
-		return s.gather(), t
+	if entry := s.activeBuffer().findEntry(id, key); entry != nil {
+		return s.activeBuffer(), entry
 	}
-	if t := s.flight().find(n, key); t != nil {
-		return s.flight(), t
+	if entry := s.inFlightBuffer().findEntry(id, key); entry != nil {
+		return s.inFlightBuffer(), entry
 	}
 	return nil, nil
 }
 
-// state is what a write has to know of the record that it replaces.
-type state struct {
+// recordState is what a write needs to know about the record that it replaces.
+type recordState struct {
 	ballot, promise unkai.Ballot
 	kind            store.Kind
-	length          int // of value and tail
-	tail            bool
-	raw             []byte // the record, where memory has it and as long as the lock is held
+	payloadLen      int // store.Record.Len
+	hasCausalMeta   bool
+	raw             []byte // The encoded record if it is in memory; valid while the shard is locked
 }
 
-func stateOf(r *store.Record) state {
-	return state{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, nil}
+func stateOf(r *store.Record) recordState {
+	return recordState{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, nil}
 }
 
-// known is the state of a key, where memory has it.
-func (s *shard) known(n name, key []byte) (state, bool) {
-	if p, t := s.pending(n, key); t != nil {
-		raw := p.recordOf(t)
-		return state{t.ballot, t.promise, t.kind, int(t.length), store.HasCausalMeta(raw), raw}, true
+// stateInMemory returns a key's state if it is in a write buffer or the cache.
+func (s *shard) stateInMemory(id keyID, key []byte) (recordState, bool) {
+	if p, entry := s.findPending(id, key); entry != nil {
+		raw := p.recordOf(entry)
+		return recordState{entry.ballot, entry.promise, entry.kind, int(entry.payloadLen), store.HasCausalMeta(raw), raw}, true
 	}
-	if slot := s.cache.find(n, key); slot >= 0 {
-		t := s.cache.at(slot)
-		raw := t.record()
-		return state{t.ballot(), t.promise(), t.kind(), t.length(), store.HasCausalMeta(raw), raw}, true
+	if slot := s.cache.findSlot(id, key); slot >= 0 {
+		entry := s.cache.entryAt(slot)
+		raw := entry.record()
+		return recordState{entry.ballot(), entry.promise(), entry.kind(), entry.payloadLen(), store.HasCausalMeta(raw), raw}, true
 	}
-	return state{}, false
+	return recordState{}, false
 }
 
-// applied ends what was known of a key from the pebble.
-func (s *shard) applied(mixed uint64) {
-	s.versions[versionOf(mixed)]++
-	s.absent.forget(mixed)
+// invalidateLookups invalidates running and negatively cached Pebble lookups of a key.
+func (s *shard) invalidateLookups(mixed uint64) {
+	s.versions[versionSlot(mixed)]++
+	s.absent.invalidateKey(mixed)
 }
 
-// append applies a write that was admitted, and counts what it changes.
-func (s *shard) append(n name, w *store.Write, terms []store.TermEntry, old state, now uint32) {
-	s.counts.sub(countOf(old.kind, len(w.Key)+old.length))
+// applyWrite queues an admitted write and updates the counts.
+func (s *shard) applyWrite(id keyID, w *store.Write, terms []store.TermEntry, old recordState, now uint32) {
+	s.counts.sub(countOf(old.kind, len(w.Key)+old.payloadLen))
 	s.counts.add(countOf(w.Record.Kind(), len(w.Key)+w.Record.Len()))
 	s.writes++
-	s.applied(n.mixed)
-	s.filters[s.turn] |= filterOf(n.mixed)
-	s.gather().add(n, w, terms, now)
+	s.invalidateLookups(id.mixed)
+	s.filters[s.active] |= filterBit(id.mixed)
+	s.activeBuffer().addWrite(id, w, terms, now)
 }
 
-// take makes what has gathered the group under way, and gives what it changed.
-func (s *shard) take() counts {
-	s.turn = 1 - s.turn
+// startCommit swaps the buffers, which puts the queued writes in flight, and returns their count
+// delta.
+func (s *shard) startCommit() counts {
+	s.active = 1 - s.active
 	delta := s.counts
-	delta.sub(s.taken)
-	s.taken = s.counts
+	delta.sub(s.committedCounts)
+	s.committedCounts = s.counts
 	return delta
 }
 
-// settle moves what has become durable into the cache, and gives the writes to
-// be told and their weight.
-func (s *shard) settle(gens []atomic.Uint32) (*store.Write, int64) {
-	p := s.flight()
+// finishCommit moves the now durable records into the cache. It returns the writes to complete and
+// their weight.
+func (s *shard) finishCommit(bucketGens []atomic.Uint32) (*store.Write, int64) {
+	p := s.inFlightBuffer()
 	for i := range p.entries {
-		t := &p.entries[i]
-		if t.dead {
+		entry := &p.entries[i]
+		if entry.dead {
 			continue
 		}
-		n, key := name{t.mixed, gens[t.bucket].Load(), t.bucket}, p.keyOf(t)
-		if s.gather().find(n, key) != nil {
-			continue // it is replaced already; that one will come here
+		id, key := keyID{entry.mixed, bucketGens[entry.bucket].Load(), entry.bucket}, p.keyOf(entry)
+		if s.activeBuffer().findEntry(id, key) != nil {
+			continue // A newer write is queued and will update the cache
 		}
-		if !t.purge() {
-			s.cache.put(n, key, p.recordOf(t), about{
-				ballot: t.ballot, kind: t.kind, length: int(t.length),
-				accessed: t.accessed, fetched: t.fetched,
+		if !entry.isPurge() {
+			s.cache.putRecord(id, key, p.recordOf(entry), entryMeta{
+				ballot: entry.ballot, kind: entry.kind, payloadLen: int(entry.payloadLen),
+				lastAccess: entry.lastAccess, fetched: entry.fetched,
 			})
-		} else if slot := s.cache.find(n, key); slot >= 0 {
-			s.cache.remove(slot)
+		} else if slot := s.cache.findSlot(id, key); slot >= 0 {
+			s.cache.removeSlot(slot)
 		}
 	}
-	s.filters[1-s.turn] = 0
+	s.filters[1-s.active] = 0
 	return p.reset()
 }

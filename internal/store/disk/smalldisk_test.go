@@ -8,74 +8,74 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// smallDisk is a disk in memory that can be full. What is written takes whole blocks,
-// what is asked for ahead of time is taken, and others may take the rest.
+// smallDisk is an in-memory disk with a fixed size. Writes and preallocations use whole blocks, and
+// a simulated other process can use the rest.
 type smallDisk struct {
 	vfs.FS
 	size int64
 
-	mu     sync.Mutex
-	others int64
-	taken  int64 // by files
-	files  map[string]*smallFile
-	refuse func(name string) bool // finds it full though it is not
-	greedy bool                   // others take at once what files give back, but for ballast
+	mu           sync.Mutex
+	usedByOthers int64
+	usedByFiles  int64
+	files        map[string]*smallFile
+	failAlloc    func(name string) bool // Forces ENOSPC for a file
+	greedy       bool                   // The other process takes all freed space, except that of ballast files
 }
 
-// smallFile is what a file takes, under all its names.
+// smallFile is the allocation of a file, shared by its hard links.
 type smallFile struct {
-	takes int64
-	names int
+	allocated int64
+	links     int
 }
 
-const block = 4 << 10
+const smallDiskBlockSize = 4 << 10
 
 func newSmallDisk(fs vfs.FS, size int64) *smallDisk {
 	return &smallDisk{FS: fs, size: size, files: map[string]*smallFile{}}
 }
 
-// left has others take all but n bytes, or give back what they have.
-func (d *smallDisk) left(n int64) {
+// setFreeBytes adjusts the other process's usage so that up to n bytes are free.
+func (d *smallDisk) setFreeBytes(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.others = max(0, d.size-d.taken-n)
+	d.usedByOthers = max(0, d.size-d.usedByFiles-n)
 }
 
-func (d *smallDisk) free() int64 {
+func (d *smallDisk) freeBytes() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.size - d.others - d.taken
+	return d.size - d.usedByOthers - d.usedByFiles
 }
 
-// take has a file take what it needs for so many bytes, or as many as there are.
-func (d *smallDisk) take(name string, f *smallFile, bytes int64) (fits int64, err error) {
+// growFile allocates blocks for a file of the given length, or as many as are free.
+func (d *smallDisk) growFile(name string, f *smallFile, bytes int64) (fits int64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.refuse != nil && d.refuse(name) {
-		return f.takes, syscall.ENOSPC
+	if d.failAlloc != nil && d.failAlloc(name) {
+		return f.allocated, syscall.ENOSPC
 	}
-	more := (bytes+block-1)/block*block - f.takes
-	if room := d.size - d.others - d.taken; more > room {
-		more, err = max(0, room/block*block), syscall.ENOSPC
+	more := (bytes+smallDiskBlockSize-1)/smallDiskBlockSize*smallDiskBlockSize - f.allocated
+	if free := d.size - d.usedByOthers - d.usedByFiles; more > free {
+		more, err = max(0, free/smallDiskBlockSize*smallDiskBlockSize), syscall.ENOSPC
 	}
 	if more > 0 {
-		f.takes += more
-		d.taken += more
+		f.allocated += more
+		d.usedByFiles += more
 	}
-	return f.takes, err
+	return f.allocated, err
 }
 
-// forget has a name name nothing. The lock is held.
-func (d *smallDisk) forget(name string) {
+// unlinkName removes one link to a file. The caller holds d.mu.
+func (d *smallDisk) unlinkName(name string) {
 	f := d.files[name]
 	if f == nil {
 		return
 	}
 	delete(d.files, name)
-	if f.names--; f.names == 0 {
-		d.taken -= f.takes
-		if d.greedy && !strings.Contains(name, ballastFile) {
-			d.others += f.takes
+	if f.links--; f.links == 0 {
+		d.usedByFiles -= f.allocated
+		if d.greedy && !strings.Contains(name, ballastPrefix) {
+			d.usedByOthers += f.allocated
 		}
 	}
 }
@@ -87,8 +87,8 @@ func (d *smallDisk) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.forget(name)
-	d.files[name] = &smallFile{names: 1}
+	d.unlinkName(name)
+	d.files[name] = &smallFile{links: 1}
 	return &openSmallFile{File: f, d: d, name: name, f: d.files[name]}, nil
 }
 
@@ -99,7 +99,7 @@ func (d *smallDisk) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vf
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.forget(name)
+	d.unlinkName(name)
 	d.files[name] = d.files[old]
 	delete(d.files, old)
 	return &openSmallFile{File: f, d: d, name: name, f: d.files[name]}, nil
@@ -111,7 +111,7 @@ func (d *smallDisk) Link(old, name string) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.files[name] = d.files[old]
-		d.files[name].names++
+		d.files[name].links++
 	}
 	return err
 }
@@ -121,7 +121,7 @@ func (d *smallDisk) Rename(old, name string) error {
 	if err == nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.forget(name)
+		d.unlinkName(name)
 		d.files[name] = d.files[old]
 		delete(d.files, old)
 	}
@@ -133,13 +133,13 @@ func (d *smallDisk) Remove(name string) error {
 	if err == nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.forget(name)
+		d.unlinkName(name)
 	}
 	return err
 }
 
 func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	free := uint64(max(0, d.free()))
+	free := uint64(max(0, d.freeBytes()))
 	return vfs.DiskUsage{AvailBytes: free, TotalBytes: uint64(d.size), UsedBytes: uint64(d.size) - free}, nil
 }
 
@@ -152,7 +152,7 @@ type openSmallFile struct {
 }
 
 func (f *openSmallFile) Write(p []byte) (int, error) {
-	fits, full := f.d.take(f.name, f.f, f.end+int64(len(p)))
+	fits, full := f.d.growFile(f.name, f.f, f.end+int64(len(p)))
 	if full != nil {
 		p = p[:min(int64(len(p)), max(0, fits-f.end))]
 	}
@@ -165,20 +165,20 @@ func (f *openSmallFile) Write(p []byte) (int, error) {
 }
 
 func (f *openSmallFile) WriteAt(p []byte, at int64) (int, error) {
-	if _, err := f.d.take(f.name, f.f, at+int64(len(p))); err != nil {
+	if _, err := f.d.growFile(f.name, f.f, at+int64(len(p))); err != nil {
 		return 0, err
 	}
 	return f.File.WriteAt(p, at)
 }
 
 func (f *openSmallFile) Preallocate(at, n int64) error {
-	_, err := f.d.take(f.name, f.f, at+n)
+	_, err := f.d.growFile(f.name, f.f, at+n)
 	return err
 }
 
-// on gives a store a disk, of which it reserves what it usually does.
-func on(d *smallDisk) Config {
-	cfg := small(d)
+// configOnDisk returns a test configuration for d with the default reserve.
+func configOnDisk(d *smallDisk) Config {
+	cfg := testConfig(d)
 	cfg.ReserveBytes = 0
 	return cfg
 }

@@ -11,190 +11,189 @@ import (
 	"unkai/internal/store"
 )
 
-// space watches how much of the disk is free. It looks now and then, and after
-// every few megabytes written; the answer is ready when a write asks.
-type space struct {
-	fs      vfs.FS
-	dir     string
-	reserve uint64
-	used    func() (all, passing int64)
-	warn    func(string, ...any)
-	relieve func() // gives back the room of what was removed
-	rewrite func() // does so with what compactions leave alone
-	ballast *ballast
+// spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
+// and after every few megabytes written, so a write never waits for a sample.
+type spaceMonitor struct {
+	fs               vfs.FS
+	dir              string
+	reserve          uint64
+	samplePebble     func() (total, transient int64)
+	warn             func(string, ...any)
+	flushDeletes     func()
+	rewriteNextRange func()
+	ballast          *ballast
 
-	full    atomic.Bool  // growth is refused
-	tight   atomic.Bool  // every value is refused
-	out     atomic.Bool  // everything is refused
-	short   atomic.Int64 // of that, in percent
-	free    atomic.Int64 // bytes, including the ballast
-	spare   atomic.Int64 // bytes by which reserved writes may still grow the store
-	garbage atomic.Int64 // estimated bytes replaced or deleted since the last rewrite began
-	usage   atomic.Int64
-	limit   atomic.Int64
-	written atomic.Int64
-	removed atomic.Bool // something was, since relief was last sought
-	ask     chan struct{}
-	since   time.Time // when there was room for anything
+	full         atomic.Bool  // Writes that need more space are rejected
+	rejectValues atomic.Bool  // All values are rejected, even those that do not grow
+	rejectAll    atomic.Bool  // All writes are rejected, including deletes
+	pressure     atomic.Int64 // Closeness to rejectAll, from 0 to 100
+	free         atomic.Int64 // Bytes, including the ballast
+	spare        atomic.Int64 // Bytes by which reserved writes may still grow the store
+	garbage      atomic.Int64 // Estimated bytes replaced or deleted since the last rewrite started
+	usage        atomic.Int64
+	limit        atomic.Int64
+	written      atomic.Int64
+	hasDeletes   atomic.Bool // Data was deleted since the last flushDeletes
+	wakeup       chan struct{}
+	lastAboveMin time.Time // When free space was last at least ballast.minFree
 }
 
 const (
-	spacePeriod = 250 * time.Millisecond
-	spaceBytes  = 16 << 20
-	minReserve  = 256 << 20
+	spaceSampleInterval = 250 * time.Millisecond
+	spaceSampleBytes    = 16 << 20
+	minReserve          = 256 << 20
 
-	pause      = 50 * time.Millisecond // of a group of writes, with hardly any room
-	mostPauses = 20                    // with none
+	throttleStep     = 50 * time.Millisecond // Delay of a commit group at full pressure
+	maxThrottleSteps = 20                    // Limit on consecutive delays at full pressure
 )
 
-// admit says whether a value may be written; grows: it needs more room than
-// what it replaces.
-func (p *space) admit(grows bool) error {
-	if p.full.Load() && (grows || p.tight.Load()) {
-		return fmt.Errorf("%w: less than %d bytes of disk are free", store.ErrFull, p.reserve)
+// admitValue returns ErrFull if a value may not be written. grows means that it needs more space
+// than the record that it replaces.
+func (m *spaceMonitor) admitValue(grows bool) error {
+	if m.full.Load() && (grows || m.rejectValues.Load()) {
+		return fmt.Errorf("%w: less than %d bytes of disk are free", store.ErrFull, m.reserve)
 	}
 	return nil
 }
 
 // admitReserved admits a write that may use the reserve. Growth stops where deletes would have to
 // be slowed down.
-func (p *space) admitReserved(growth int64) error {
-	if !p.full.Load() {
+func (m *spaceMonitor) admitReserved(growth int64) error {
+	if !m.full.Load() {
 		return nil
 	}
-	if growth > 0 && p.spare.Add(-growth) < 0 {
-		p.spare.Add(growth)
-		return p.admit(true)
+	if growth > 0 && m.spare.Add(-growth) < 0 {
+		m.spare.Add(growth)
+		return m.admitValue(true)
 	}
-	p.removed.Store(true) // a flush frees the WAL that this write uses
+	m.hasDeletes.Store(true) // a flush frees the WAL that this write uses
 	return nil
 }
 
-// missing is how many more bytes must be free before all writes resume.
-func (p *space) missing() int64 { return int64(p.reserve+p.reserve/4) - p.free.Load() }
+// shortfall returns how many more bytes must be free before all writes resume.
+func (m *spaceMonitor) shortfall() int64 { return int64(m.reserve+m.reserve/4) - m.free.Load() }
 
-// pace has who writes wait when room gets short, so that compactions, which make some, keep up
-// with many deletes.
-func (p *space) pace(done <-chan struct{}) {
-	for range mostPauses {
-		short := p.short.Load()
-		if short == 0 {
+// throttleCommit delays a commit group when space is low, so that compactions keep up with deletes.
+func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
+	for range maxThrottleSteps {
+		pressure := m.pressure.Load()
+		if pressure == 0 {
 			return
 		}
-		t := time.NewTimer(time.Duration(short) * pause / 100)
+		t := time.NewTimer(time.Duration(pressure) * throttleStep / 100)
 		select {
 		case <-t.C:
 		case <-done:
 		}
 		t.Stop()
-		if short < 100 {
+		if pressure < 100 {
 			return
 		}
 	}
 }
 
-// waiting is how much may wait for the disk. When others fill that meanwhile, the ballast has
-// to do for what was admitted: on a small disk it is less, and least when room is short.
-func (p *space) waiting() int64 {
-	switch most := p.ballast.want; {
-	case most == 0:
-		return maxWaiting
-	case p.short.Load() > 0:
-		return most / 8
+// pendingLimit returns the maximum of Engine.pendingBytes. The ballast must fit all admitted writes
+// if another process fills the disk. The limit is therefore lower on a small disk, and lowest when
+// space is low.
+func (m *spaceMonitor) pendingLimit() int64 {
+	switch target := m.ballast.target; {
+	case target == 0:
+		return maxPendingBytes
+	case m.pressure.Load() > 0:
+		return target / 8
 	default:
-		return min(maxWaiting, most/2)
+		return min(maxPendingBytes, target/2)
 	}
 }
 
-// admitAny says whether anything may be written.
-func (p *space) admitAny() error {
-	if p.out.Load() {
+// admitAny returns ErrFull if no write at all is allowed.
+func (m *spaceMonitor) admitAny() error {
+	if m.rejectAll.Load() {
 		return fmt.Errorf("%w: the space reserved for deletes is used up", store.ErrFull)
 	}
 	return nil
 }
 
-// wrote counts bytes on their way to the disk.
-func (p *space) wrote(n int64) {
-	if p.written.Add(n) > min(spaceBytes, max(1<<20, int64(p.reserve/16))) {
-		p.written.Store(0)
-		p.look()
+// recordWritten counts bytes that are about to be written, and requests a sample after enough of
+// them.
+func (m *spaceMonitor) recordWritten(n int64) {
+	if m.written.Add(n) > min(spaceSampleBytes, max(1<<20, int64(m.reserve/16))) {
+		m.written.Store(0)
+		m.requestSample()
 	}
 }
 
-// look asks for a look soon.
-func (p *space) look() {
+func (m *spaceMonitor) requestSample() {
 	select {
-	case p.ask <- struct{}{}:
+	case m.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// run looks until done is closed.
-func (p *space) run(done <-chan struct{}) {
-	t := time.NewTicker(spacePeriod)
+// run samples the disk, and reclaims space while it is full, until done is closed.
+func (m *spaceMonitor) run(done <-chan struct{}) {
+	t := time.NewTicker(spaceSampleInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-done:
 			return
 		case <-t.C:
-		case <-p.ask:
+		case <-m.wakeup:
 		}
-		p.sample()
-		if p.full.Load() && p.removed.Swap(false) {
-			p.relieve()
+		m.sampleDisk()
+		if m.full.Load() && m.hasDeletes.Swap(false) {
+			m.flushDeletes()
 		}
-		if p.full.Load() {
-			p.rewrite()
+		if m.full.Load() {
+			m.rewriteNextRange()
 		}
 	}
 }
 
-// sample looks at the disk. A quarter more than the reserve must be free before
-// growth is allowed again, so that it does not come and go.
-func (p *space) sample() {
-	used, passing := p.used()
-	p.usage.Store(used)
-	d, err := p.fs.GetDiskUsage(p.dir)
+// sampleDisk measures free space and updates the admission state. A full store accepts all writes
+// again only at 1.25 times the reserve, which prevents flapping.
+func (m *spaceMonitor) sampleDisk() {
+	used, transient := m.samplePebble()
+	m.usage.Store(used)
+	d, err := m.fs.GetDiskUsage(m.dir)
 	if err != nil {
 		if !errors.Is(err, vfs.ErrUnsupported) {
-			p.warn("failed to read disk usage", "err", err, "hint", "check that the data directory is still mounted and readable")
+			m.warn("failed to read disk usage", "err", err, "hint", "check that the data directory is still mounted and readable")
 		}
 		return
 	}
-	free := d.AvailBytes + p.ballast.bytes()
-	p.free.Store(int64(free))
-	p.limit.Store(max(0, used+int64(free)-int64(p.reserve)))
-	was := p.full.Load()
+	free := d.AvailBytes + m.ballast.size()
+	m.free.Store(int64(free))
+	m.limit.Store(max(0, used+int64(free)-int64(m.reserve)))
+	wasFull := m.full.Load()
 	switch {
-	case free < p.reserve:
-		p.full.Store(true)
-	case free >= p.reserve+p.reserve/4:
-		p.full.Store(false)
+	case free < m.reserve:
+		m.full.Store(true)
+	case free >= m.reserve+m.reserve/4:
+		m.full.Store(false)
 	}
-	p.tight.Store(free <= p.reserve/2)
-	least, lasting := int64(p.ballast.least()), int64(free)+passing
-	if lasting >= least {
-		p.since = time.Now()
+	m.rejectValues.Store(free <= m.reserve/2)
+	minFree, available := int64(m.ballast.minFree()), int64(free)+transient
+	if available >= minFree {
+		m.lastAboveMin = time.Now()
 	}
-	p.out.Store(lasting < least/2 || time.Since(p.since) > mostPauses*pause)
-	p.spare.Store(lasting - 3*least)
-	p.short.Store(min(100, 50*max(0, 3*least-lasting)/max(1, least)))
-	switch now := p.full.Load(); {
-	case now && !was:
-		p.warn("the disk is full; rejecting writes that need more space", "free", free, "reserve", p.reserve,
+	m.rejectAll.Store(available < minFree/2 || time.Since(m.lastAboveMin) > maxThrottleSteps*throttleStep)
+	m.spare.Store(available - 3*minFree)
+	m.pressure.Store(min(100, 50*max(0, 3*minFree-available)/max(1, minFree)))
+	switch isFull := m.full.Load(); {
+	case isFull && !wasFull:
+		m.warn("the disk is full; rejecting writes that need more space", "free", free, "reserve", m.reserve,
 			"hint", "delete keys or free some disk space")
-	case was && !now:
-		p.warn("the disk has space again; accepting all writes", "free", free, "reserve", p.reserve)
+	case wasFull && !isFull:
+		m.warn("the disk has space again; accepting all writes", "free", free, "reserve", m.reserve)
 	}
-	if err := p.ballast.take(d.AvailBytes); err != nil && !isFull(err) {
-		p.warn("failed to reserve disk space for deletes", "err", err, "hint", diskHint)
+	if err := m.ballast.refill(d.AvailBytes); err != nil && !isDiskFull(err) {
+		m.warn("failed to reserve disk space for deletes", "err", err, "hint", diskHint)
 	}
 }
 
-// defaultReserve is a hundredth of the disk, and at least what flushes and
-// compactions need.
+// defaultReserve returns 1% of the disk, but at least the space that flushes and compactions need.
 func defaultReserve(fs vfs.FS, dir string) uint64 {
 	d, err := fs.GetDiskUsage(dir)
 	if err != nil {

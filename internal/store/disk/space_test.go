@@ -8,28 +8,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tableFS lets no table be made until it is released.
-type tableFS struct {
+// blockTablesFS blocks the creation of SSTables until release is closed.
+type blockTablesFS struct {
 	vfs.FS
 	release chan struct{}
 }
 
-func (h *tableFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (h *blockTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasSuffix(name, ".sst") {
 		<-h.release
 	}
 	return h.FS.Create(name, c)
 }
 
-// While the disk is slow, room is sought by one flush, and not by one log after the
-// other, each of which takes room.
-func TestReliefTakesOneLog(t *testing.T) {
-	held := &tableFS{vfs.NewMem(), make(chan struct{})}
-	cfg := small(held)
+// On a slow disk, flushDeletes starts only one flush at a time, because each flush creates a WAL
+// file that uses space.
+func TestFlushDeletesCreatesOneWALAtATime(t *testing.T) {
+	fs := &blockTablesFS{vfs.NewMem(), make(chan struct{})}
+	cfg := testConfig(fs)
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
-	logs := func() (n int) {
-		names, err := held.List(cfg.Dir)
+	countWALs := func() (n int) {
+		names, err := fs.List(cfg.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,23 +41,23 @@ func TestReliefTakesOneLog(t *testing.T) {
 		return n
 	}
 	l, rng := newLedger(), rand.New(rand.NewPCG(1, 1))
-	before := logs()
+	before := countWALs()
 	for range 5 {
-		scribble(t, e, l, rng, 5)
-		barrier(t, e)
-		e.relieve()
+		writeRandomKeys(t, e, l, rng, 5)
+		mustBarrier(t, e)
+		e.flushDeletes()
 	}
-	if n := logs() - before; n != 1 {
-		t.Errorf("%d logs more", n)
+	if n := countWALs() - before; n != 1 {
+		t.Errorf("got %d new WAL files, want 1", n)
 	}
-	if !e.space.removed.Load() {
-		t.Error("it is not tried again")
+	if !e.space.hasDeletes.Load() {
+		t.Error("no retry is scheduled")
 	}
-	close(held.release)
-	<-e.relief
-	first := e.relief
-	e.relieve()
-	if e.relief == first {
-		t.Error("it is not tried when the first is done")
+	close(fs.release)
+	<-e.reclaimFlush
+	first := e.reclaimFlush
+	e.flushDeletes()
+	if e.reclaimFlush == first {
+		t.Error("no new flush started after the first one finished")
 	}
 }

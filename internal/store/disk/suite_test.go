@@ -12,39 +12,39 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-// silent is a log that nobody reads.
-var silent = slog.New(slog.NewTextHandler(io.Discard, nil))
+var discardLog = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-// small is a configuration for tests, with everything in memory.
-func small(fs FS) Config {
+// testConfig returns a configuration for a small store.
+func testConfig(fs FS) Config {
 	if fs != nil {
-		fs = inSteps{fs}
+		fs = twoStepReuseFS{fs}
 	}
-	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: silent}
+	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog}
 }
 
-// rounds returns all in the full test tier and quick otherwise.
-func rounds(all, quick int) int { return storetest.Iterations(all, quick) }
+// iterations returns all in the full test tier and quick otherwise.
+func iterations(all, quick int) int { return storetest.Iterations(all, quick) }
 
-// stride is the step of a sweep that injects a fault at every operation in the full test tier.
-func stride(quick int) int64 { return int64(rounds(1, quick)) }
+// faultStride returns the step between injected faults: 1 in the full test tier and quick
+// otherwise.
+func faultStride(quick int) int64 { return int64(iterations(1, quick)) }
 
-// inSteps takes a file for another one in two steps. The pebble's file system in memory does so
-// under a lock that it takes twice, and stands still for ever when it is copied in between.
-type inSteps struct{ vfs.FS }
+// twoStepReuseFS implements ReuseForWrite as a rename and an open. Pebble's in-memory version takes
+// a lock twice, and deadlocks if the file system is cloned in between.
+type twoStepReuseFS struct{ vfs.FS }
 
-func (s inSteps) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (s twoStepReuseFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := s.Rename(old, name); err != nil {
 		return nil, err
 	}
 	return s.OpenReadWrite(name, c)
 }
 
-func (s inSteps) Unwrap() vfs.FS { return s.FS }
+func (s twoStepReuseFS) Unwrap() vfs.FS { return s.FS }
 
-// filesystem is a directory of the system's, in memory where there is one: the suites write one
-// record after the other, and a real disk has to be waited for each time.
-func filesystem(t *testing.T) string {
+// fastTempDir returns a real directory, on tmpfs if possible. The suites write one record at a
+// time, and would wait for a physical disk on each write.
+func fastTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "unkai-store-")
 	if err != nil {
@@ -77,14 +77,14 @@ func mustClose(t testing.TB, e *Engine) {
 func TestSuite(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
-			if int(policy) >= rounds(3, 1) {
+			if int(policy) >= iterations(3, 1) {
 				t.Skip("only the WAL syncs differ; set UNKAI_FULL=1 to run it")
 			}
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 				if opts.LimitBytes != 0 {
-					t.Skip("the limit of this engine is the disk's")
+					t.Skip("this engine is limited only by the disk")
 				}
-				cfg := small(vfs.NewMem())
+				cfg := testConfig(vfs.NewMem())
 				cfg.Sync = policy
 				return mustOpen(t, cfg)
 			})
@@ -92,33 +92,33 @@ func TestSuite(t *testing.T) {
 	}
 }
 
-// TestSuiteTables makes tables of all that is written together.
-func TestSuiteTables(t *testing.T) {
+// TestSuiteWithIngestion runs the suite with every run ingested as an SSTable.
+func TestSuiteWithIngestion(t *testing.T) {
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
-			t.Skip("the limit of this engine is the disk's")
+			t.Skip("this engine is limited only by the disk")
 		}
-		return eager(mustOpen(t, small(vfs.NewMem())))
+		return alwaysIngest(mustOpen(t, testConfig(vfs.NewMem())))
 	})
 }
 
-// TestSuiteWithTails does so with records of always writable keys.
-func TestSuiteWithTails(t *testing.T) {
+// TestSuiteWithCausalMeta does the same with records of always-writable keys.
+func TestSuiteWithCausalMeta(t *testing.T) {
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
-			t.Skip("the limit of this engine is the disk's")
+			t.Skip("this engine is limited only by the disk")
 		}
-		return eager(mustOpen(t, small(vfs.NewMem())))
+		return alwaysIngest(mustOpen(t, testConfig(vfs.NewMem())))
 	}))
 }
 
 func TestSuiteRealFiles(t *testing.T) {
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
-			t.Skip("the limit of this engine is the disk's")
+			t.Skip("this engine is limited only by the disk")
 		}
-		cfg := small(nil)
-		cfg.Dir = filesystem(t)
+		cfg := testConfig(nil)
+		cfg.Dir = fastTempDir(t)
 		return mustOpen(t, cfg)
 	})
 }
@@ -127,8 +127,8 @@ func TestSuiteDurable(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			storetest.RunDurable(t, func(t *testing.T) func(t *testing.T) store.Engine {
-				cfg := small(nil)
-				cfg.Dir = filesystem(t)
+				cfg := testConfig(nil)
+				cfg.Dir = fastTempDir(t)
 				cfg.Sync = policy
 				return func(t *testing.T) store.Engine { return mustOpen(t, cfg) }
 			})

@@ -13,47 +13,48 @@ import (
 	"unkai/internal/store"
 )
 
-// found is a record's terms, and what they are by.
-type found struct {
-	by      *store.Indexer
+// termSet holds index entries and the indexer that produced them.
+type termSet struct {
+	indexer *store.Indexer
 	entries []store.TermEntry
 }
 
-// add appends the terms of a record to those of others.
-func (f *found) add(hash uint64, key []byte, r *store.Record, isNew bool) {
-	if f.by == nil {
+// addRecord appends the index entries of a record.
+func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
+	if ts.indexer == nil {
 		return
 	}
-	var room [4]store.Term
-	for _, t := range f.by.AppendTerms(room[:0], store.Entry{Hash: hash, Key: key, Record: *r}, isNew) {
-		f.entries = append(f.entries, t.Entry(hash))
+	var buf [4]store.Term
+	for _, t := range ts.indexer.AppendTerms(buf[:0], store.Entry{Hash: hash, Key: key, Record: *r}, isNew) {
+		ts.entries = append(ts.entries, t.Entry(hash))
 	}
 }
 
-// without leaves out what the record that is replaced is found by, too. The lock of its shard is held.
-func (f *found) without(w *store.Write, old state) {
-	if f.by == nil || old.kind != store.KindItem && !old.tail && !w.ReplaceCorrupt {
+// removeUnchanged drops the entries that the replaced record already has, and calls OnOutdated if
+// old entries may become stale. The caller holds the shard's lock.
+func (ts *termSet) removeUnchanged(w *store.Write, old recordState) {
+	if ts.indexer == nil || old.kind != store.KindItem && !old.hasCausalMeta && !w.ReplaceCorrupt {
 		return
 	}
 	outdated := true
-	if len(f.entries) > 0 && old.raw != nil && old.length <= store.MaxTermDiffLen {
-		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // else that memory was damaged
-			was := found{by: f.by}
-			was.add(w.Hash, w.Key, &r, false)
-			f.entries, outdated = store.DiffTerms(f.entries, was.entries, f.by.IsIndexed(&r))
+	if len(ts.entries) > 0 && old.raw != nil && old.payloadLen <= store.MaxTermDiffLen {
+		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // On error, the copy in memory is corrupt
+			oldTerms := termSet{indexer: ts.indexer}
+			oldTerms.addRecord(w.Hash, w.Key, &r, false)
+			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))
 		}
 	}
 	if outdated {
-		f.by.OnOutdated(w.Hash, w.Key)
+		ts.indexer.OnOutdated(w.Hash, w.Key)
 	}
 }
 
-// wrote counts entries that are about to be written. Nobody sees the records yet.
-func (e *Engine) wrote(entries []store.TermEntry) {
+// bumpTermVersions increments the versions of entries. Call it before their records become visible.
+func (e *Engine) bumpTermVersions(entries []store.TermEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	for i, v := 0, e.versions.Load(); i < len(entries); i++ {
+	for i, v := 0, e.termVersions.Load(); i < len(entries); i++ {
 		v.Increment(&entries[i])
 	}
 }
@@ -73,61 +74,61 @@ func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 // SetIndexer implements store.Engine.
 func (e *Engine) SetIndexer(f *store.Indexer) {
 	if f != nil {
-		e.versions.CompareAndSwap(nil, new(store.TermVersions))
+		e.termVersions.CompareAndSwap(nil, new(store.TermVersions))
 	}
-	e.terms.Store(f)
-	e.fence()
+	e.indexer.Store(f)
+	e.fenceWriters()
 }
 
-// termsAtOnce is how many entries are written or removed as one batch.
-const termsAtOnce = 4 << 10
+// termBatchSize is the number of index entries that one batch writes or removes.
+const termBatchSize = 4 << 10
 
 // BackfillTerms implements store.Engine.
 func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
-	f := found{by: e.terms.Load()}
+	ts := termSet{indexer: e.indexer.Load()}
 	flush := func() error {
-		return e.exclusive(func() error {
-			if f.by != e.terms.Load() {
-				return errTerms
+		return e.runExclusive(func() error {
+			if ts.indexer != e.indexer.Load() {
+				return errIndexerChanged
 			}
-			if err := e.space.admit(true); err != nil {
+			if err := e.space.admitValue(true); err != nil {
 				return err
 			}
-			e.wrote(f.entries)
+			e.bumpTermVersions(ts.entries)
 			batch := e.db.NewBatch()
-			if err := appendTerms(batch, f.entries); err != nil {
+			if err := appendTerms(batch, ts.entries); err != nil {
 				return err
 			}
-			f.entries = f.entries[:0]
-			return e.once(batch)
+			ts.entries = ts.entries[:0]
+			return e.commitBatch(batch)
 		})
 	}
-	var damaged, err error
-	for t, bad := range e.ScanRanges(b, []store.HashRange{r}) {
-		if bad != nil {
-			damaged = bad
+	var scanErr, err error
+	for t, entryErr := range e.ScanRanges(b, []store.HashRange{r}) {
+		if entryErr != nil {
+			scanErr = entryErr
 			continue
 		}
-		if f.add(t.Hash, t.Key, &t.Record, true); len(f.entries) >= termsAtOnce {
+		if ts.addRecord(t.Hash, t.Key, &t.Record, true); len(ts.entries) >= termBatchSize {
 			if err = flush(); err != nil {
 				break
 			}
 		}
 	}
-	if err == nil && len(f.entries) > 0 {
+	if err == nil && len(ts.entries) > 0 {
 		err = flush()
 	}
-	if errors.Is(err, errTerms) {
+	if errors.Is(err, errIndexerChanged) {
 		return e.BackfillTerms(b, r)
 	}
-	if err := errors.Join(err, damaged); err != nil {
+	if err := errors.Join(err, scanErr); err != nil {
 		return fmt.Errorf("indexing bucket %d: %w", b, err)
 	}
 	return nil
 }
 
-// errTerms: other terms were set while those of records were asked for.
-var errTerms = errors.New("the indexes changed during the operation")
+// errIndexerChanged means that SetIndexer was called while terms were being extracted.
+var errIndexerChanged = errors.New("the indexes changed during the operation")
 
 // ScanCandidates implements store.Engine.
 func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
@@ -137,17 +138,17 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 			LowerBound: appendTermKey(nil, &first), UpperBound: append(appendTermKey(nil, &end), 0),
 		})
 		if err != nil {
-			yield(store.Candidate{}, e.unreadable(nil, err))
+			yield(store.Candidate{}, e.reportReadError(nil, err))
 			return
 		}
-		defer func() { _ = it.Close() }() // its error is seen below
+		defer func() { _ = it.Close() }() // it.Error is checked below
 		for it.First(); it.Valid(); it.Next() {
-			x, ok := splitTermKey(it.Key())
-			if e.broken.Load() || !ok {
+			entry, ok := splitTermKey(it.Key())
+			if e.hasFailed.Load() || !ok {
 				break
 			}
-			c := x.Candidate()
-			c.Version = e.versions.Load().Get(&x)
+			c := entry.Candidate()
+			c.Version = e.termVersions.Load().Get(&entry)
 			if !yield(c, nil) {
 				return
 			}
@@ -157,37 +158,37 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 			err = fmt.Errorf("index entry has invalid key length %d", len(it.Key()))
 		}
 		if err != nil {
-			e.hurt.Store(true)
-			yield(store.Candidate{}, e.unreadable(nil, err))
+			e.indexCorrupt.Store(true)
+			yield(store.Candidate{}, e.reportReadError(nil, err))
 		}
 	}
 }
 
-// RemoveTerms implements store.Engine. Writes wait for some of the entries at a time, not for all.
-func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, err error) {
-	for some := range slices.Chunk(gone, termsAtOnce) {
-		err := e.exclusive(func() error {
+// RemoveTerms implements store.Engine. It works in batches, so that writes can commit in between.
+func (e *Engine) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate, err error) {
+	for chunk := range slices.Chunk(stale, termBatchSize) {
+		err := e.runExclusive(func() error {
 			batch := e.db.NewBatch()
-			for i := range some {
-				// What is written from now on is in a later group.
-				x := some[i].Term.Entry(some[i].Hash)
-				if some[i].Version != e.versions.Load().Get(&x) {
-					left = append(left, some[i])
+			for i := range chunk {
+				// An entry that is written after this check is in a later commit group.
+				entry := chunk[i].Term.Entry(chunk[i].Hash)
+				if chunk[i].Version != e.termVersions.Load().Get(&entry) {
+					skipped = append(skipped, chunk[i])
 					continue
 				}
-				if err := batch.Delete(appendTermKey(nil, &x), nil); err != nil {
+				if err := batch.Delete(appendTermKey(nil, &entry), nil); err != nil {
 					return err
 				}
 			}
 			e.space.garbage.Add(int64(batch.Len()))
-			e.space.removed.Store(true)
-			return e.once(batch)
+			e.space.hasDeletes.Store(true)
+			return e.commitBatch(batch)
 		})
 		if err != nil {
 			return nil, fmt.Errorf("removing index entries: %w", err)
 		}
 	}
-	return left, nil
+	return skipped, nil
 }
 
 // DropIndex implements store.Engine.
@@ -195,16 +196,16 @@ func (e *Engine) DropIndex(index uint32) error {
 	first, last := store.TermBounds(index)
 	low, high := first.Entry(0), last.Entry(math.MaxUint64)
 	from, to := appendTermKey(nil, &low), append(appendTermKey(nil, &high), 0)
-	err := e.exclusive(func() error {
+	err := e.runExclusive(func() error {
 		batch := e.db.NewBatch()
 		if err := batch.DeleteRange(from, to, nil); err != nil {
 			return err
 		}
-		e.space.removed.Store(true)
-		if err := e.once(batch); err != nil || !e.hurt.Load() {
+		e.space.hasDeletes.Store(true)
+		if err := e.commitBatch(batch); err != nil || !e.indexCorrupt.Load() {
 			return err
 		}
-		return e.excise(from, to)
+		return e.exciseRange(from, to)
 	})
 	if err != nil {
 		return fmt.Errorf("dropping index %d: %w", index, err)

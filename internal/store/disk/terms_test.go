@@ -16,7 +16,7 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-// byValue has a record be found by the beginning of its value.
+// byValue indexes a record by the prefix of its value.
 var byValue = &store.Indexer{
 	Extract: func(dst []store.Term, x store.Entry) []store.Term {
 		if len(x.Record.Item.Value) == 0 {
@@ -29,8 +29,8 @@ var byValue = &store.Indexer{
 	OnOutdated: func(uint64, []byte) {},
 }
 
-// termsOf are the candidates of the index, by what they say.
-func termsOf(t *testing.T, e *Engine) map[store.TermEntry]store.Candidate {
+// storedEntries returns the index's candidates, keyed by entry.
+func storedEntries(t *testing.T, e *Engine) map[store.TermEntry]store.Candidate {
 	t.Helper()
 	first, last := store.TermBounds(1)
 	all := map[store.TermEntry]store.Candidate{}
@@ -43,8 +43,8 @@ func termsOf(t *testing.T, e *Engine) map[store.TermEntry]store.Candidate {
 	return all
 }
 
-// holds is what the records of a store are to be found by.
-func holds(t *testing.T, e *Engine) map[store.TermEntry]bool {
+// expectedEntries returns the index entries that the store's records require.
+func expectedEntries(t *testing.T, e *Engine) map[store.TermEntry]bool {
 	t.Helper()
 	all := map[store.TermEntry]bool{}
 	for b := range unkai.Bucket(storetest.Buckets) {
@@ -60,42 +60,42 @@ func holds(t *testing.T, e *Engine) map[store.TermEntry]bool {
 	return all
 }
 
-// tidy removes the terms that no record has, as the contract has it.
-func tidy(t *testing.T, e *Engine) {
+// removeStaleEntries removes the index entries that no record needs.
+func removeStaleEntries(t *testing.T, e *Engine) {
 	t.Helper()
-	all := termsOf(t, e)
-	for x := range holds(t, e) {
+	all := storedEntries(t, e)
+	for x := range expectedEntries(t, e) {
 		delete(all, x)
 	}
-	var gone []store.Candidate
+	var stale []store.Candidate
 	for _, c := range all {
-		gone = append(gone, c)
+		stale = append(stale, c)
 	}
-	if _, err := e.RemoveTerms(gone); err != nil {
+	if _, err := e.RemoveTerms(stale); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestPowerCutWithTerms: whatever records a power cut leaves, each is found by what it holds.
+// Every record that survives a power failure has its index entries.
 func TestPowerCutWithTerms(t *testing.T) {
-	for seed := range rounds(90, 15) {
+	for seed := range iterations(90, 15) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 11))
 		mem := vfs.NewCrashableMem()
-		cfg := small(mem)
+		cfg := testConfig(mem)
 		cfg.Sync = SyncPolicy(seed % 3)
 		e := mustOpen(t, cfg)
 		if rng.IntN(2) == 0 {
-			eager(e)
+			alwaysIngest(e)
 		}
 		l := newLedger()
-		some := func() {
-			scribble(t, e, l, rng, rng.IntN(100))
+		writeSome := func() {
+			writeRandomKeys(t, e, l, rng, rng.IntN(100))
 			b := unkai.Bucket(rng.IntN(storetest.Buckets))
-			all, d := brought(l, b, 1000*rng.IntN(1000), 20)
+			all, d := newRunEntries(l, b, 1000*rng.IntN(1000), 20)
 			e.WriteNew(b, all, nil, &store.Write{Callback: d})
 		}
-		if cfg.Sync == SyncAlways && rng.IntN(3) == 0 { // the index is made later
-			some()
+		if cfg.Sync == SyncAlways && rng.IntN(3) == 0 { // Some records predate the index
+			writeSome()
 		}
 		e.SetIndexer(byValue)
 		for b := range unkai.Bucket(storetest.Buckets) {
@@ -103,39 +103,39 @@ func TestPowerCutWithTerms(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		some()
+		writeSome()
 		cut := make(chan *vfs.MemFS)
-		percent, at := rng.IntN(101), rand.New(rand.NewPCG(uint64(seed), 12))
-		go func() { cut <- mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: at}) }()
-		tidy(t, e)
-		some()
+		percent, crashRNG := rng.IntN(101), rand.New(rand.NewPCG(uint64(seed), 12))
+		go func() { cut <- mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: crashRNG}) }()
+		removeStaleEntries(t, e)
+		writeSome()
 		crashed := <-cut
-		barrier(t, e)
+		mustBarrier(t, e)
 		mustClose(t, e)
 		cfg.FS = crashed
 		e = mustOpen(t, cfg)
-		has := termsOf(t, e)
-		for x := range holds(t, e) {
-			if _, ok := has[x]; !ok {
-				t.Errorf("seed %d: nothing is found by %q", seed, bytes.TrimRight(x[4:28], "\x00"))
+		stored := storedEntries(t, e)
+		for x := range expectedEntries(t, e) {
+			if _, ok := stored[x]; !ok {
+				t.Errorf("seed %d: the index entry for %q is missing", seed, bytes.TrimRight(x[4:28], "\x00"))
 			}
 		}
 		mustClose(t, e)
 	}
 }
 
-// TestDamagedTerms: where bits of a table are flipped, nobody is told that less is found. To drop
-// the index, and to make it again, is all that it takes, if the records can be read.
-func TestDamagedTerms(t *testing.T) {
+// Corrupt index entries cause an error, never a silently shorter result. Dropping and rebuilding
+// the index repairs it if the records are readable.
+func TestCorruptIndexIsDetectedAndRebuilt(t *testing.T) {
 	mem := vfs.NewMem()
-	e := mustOpen(t, small(mem))
+	e := mustOpen(t, testConfig(mem))
 	e.SetIndexer(byValue)
 	const n = 2000
 	d := make(waiter, n)
 	for i := range n {
 		key := fmt.Appendf(nil, "key-%d", i)
 		h := testHash(string(key))
-		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, noise(100 + i)[i:]), Callback: d})
+		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, incompressibleBytes(100 + i)[i:]), Callback: d})
 	}
 	for range n {
 		if err := d.wait(); err != nil {
@@ -150,39 +150,39 @@ func TestDamagedTerms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := 0
-	for round := 0; round < 40; round += int(stride(3)) {
-		hurt := vfs.NewMem()
-		if ok, err := vfs.Clone(mem, hurt, "store", "store", vfs.CloneSync); err != nil || !ok {
+	detected := 0
+	for round := 0; round < 40; round += int(faultStride(3)) {
+		corruptFS := vfs.NewMem()
+		if ok, err := vfs.Clone(mem, corruptFS, "store", "store", vfs.CloneSync); err != nil || !ok {
 			t.Fatal(ok, err)
 		}
 		for _, name := range names {
 			if !strings.HasSuffix(name, ".sst") {
 				continue
 			}
-			data, err := hurt.UnsafeGetFileDataBuffer("store/" + name)
+			data, err := corruptFS.UnsafeGetFileDataBuffer("store/" + name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(data) > 4<<10 { // else it is what the store knows of itself
-				data[len(data)/2+len(data)*4/10*round/40] ^= 1 << (round % 8) // terms are behind the records
+			if len(data) > 4<<10 { // Smaller SSTables hold only metadata
+				data[len(data)/2+len(data)*4/10*round/40] ^= 1 << (round % 8) // Index entries follow the records
 			}
 		}
-		e := mustOpen(t, small(hurt))
-		found, damaged := findAll(e)
+		e := mustOpen(t, testConfig(corruptFS))
+		found, scanErr := countCandidates(e)
 		switch {
-		case damaged == nil && found != n:
-			t.Errorf("round %d: %d of %d are found, and nothing is said", round, found, n)
-		case damaged != nil && !errors.Is(damaged, store.ErrCorrupt):
-			t.Error(damaged)
-		case damaged != nil:
-			told++
+		case scanErr == nil && found != n:
+			t.Errorf("round %d: found %d of %d candidates without an error", round, found, n)
+		case scanErr != nil && !errors.Is(scanErr, store.ErrCorrupt):
+			t.Error(scanErr)
+		case scanErr != nil:
+			detected++
 			e.SetIndexer(nil)
 			if err := e.DropIndex(1); err != nil {
 				t.Fatal(err)
 			}
-			if found, err := findAll(e); found > 0 || err != nil {
-				t.Errorf("round %d: %d are found after the drop, %v", round, found, err)
+			if found, err := countCandidates(e); found > 0 || err != nil {
+				t.Errorf("round %d: found %d candidates after the drop, %v", round, found, err)
 			}
 			e.SetIndexer(byValue)
 			if err := e.BackfillTerms(3, store.HashRange{Last: math.MaxUint64}); err != nil {
@@ -191,22 +191,21 @@ func TestDamagedTerms(t *testing.T) {
 				}
 				break
 			}
-			if found, err := findAll(e); found != n || err != nil {
-				t.Errorf("round %d: %d are found again, %v", round, found, err)
+			if found, err := countCandidates(e); found != n || err != nil {
+				t.Errorf("round %d: found %d candidates after the rebuild, %v", round, found, err)
 			}
 			if err := e.db.Compact(t.Context(), []byte{0}, []byte{255}, false); err != nil {
-				t.Errorf("compaction after that: %v", err)
+				t.Errorf("compaction after the rebuild: %v", err)
 			}
 		}
 		mustClose(t, e)
 	}
-	if told < 3 {
-		t.Errorf("terms were damaged %d times", told)
+	if detected < 3 {
+		t.Errorf("detected corruption %d times, want at least 3", detected)
 	}
 }
 
-// findAll counts all candidates of the index.
-func findAll(e *Engine) (n int, err error) {
+func countCandidates(e *Engine) (n int, err error) {
 	first, last := store.TermBounds(1)
 	for _, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {

@@ -8,20 +8,19 @@ import (
 	"unkai/internal/store"
 )
 
-// What may wait for the disk, in bytes; beyond it writes are refused with
-// ErrBusy. It is enough for ten thousand connections with sixteen small writes
-// each, or for every one of them to send a few kilobytes.
+// Writes fail with ErrBusy once maxPendingBytes are waiting for the disk. The limit fits 10,000
+// connections with 16 small writes, or a few kilobytes, each.
 const (
-	maxWaiting   = 64 << 20
-	writeWeight  = 200 // of a write beside its key, value and tail
-	maxKeyLength = 255
+	maxPendingBytes = 64 << 20
+	writeOverhead   = 200 // Bytes charged per write in addition to its key and record
+	maxKeyLength    = 255
 )
 
 // Write implements store.Engine.
 func (e *Engine) Write(w *store.Write) {
 	err := w.Record.Validate()
 	if err == nil {
-		err = e.apply(w, replace)
+		err = e.applyWrite(w, opReplace)
 	}
 	if err != nil {
 		w.Err = fmt.Errorf("writing a record: %w", err)
@@ -31,28 +30,28 @@ func (e *Engine) Write(w *store.Write) {
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
-	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at}, purge)
+	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at}, opPurge)
 }
 
 // PurgeEventual implements store.Engine.
 func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
-	return e.erase(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, forget)
+	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, opPurgeEventual)
 }
 
-// change is what becomes of a record.
-type change uint8
+// writeOp is the type of change that a write makes.
+type writeOp uint8
 
 const (
-	replace change = iota
-	purge          // it goes, and the floor keeps its promise
-	forget         // it goes, with its tail
+	opReplace       writeOp = iota
+	opPurge                 // Removes a strong record and raises the minimum ballot to its promise
+	opPurgeEventual         // Removes a record that has causal metadata
 )
 
-// erase has a record go, durably.
-func (e *Engine) erase(w *store.Write, c change) error {
+// purgeRecord removes a record and waits until the removal is durable.
+func (e *Engine) purgeRecord(w *store.Write, op writeOp) error {
 	done := newWaiter()
 	w.Callback = done
-	err := e.apply(w, c)
+	err := e.applyWrite(w, op)
 	if err == nil {
 		err = done.wait()
 	}
@@ -62,67 +61,70 @@ func (e *Engine) erase(w *store.Write, c change) error {
 	return nil
 }
 
-// apply puts w into the group that gathers, or says why it cannot be.
-func (e *Engine) apply(w *store.Write, c change) error {
+// applyWrite checks w's conditions and queues it for the next commit group. After an error, w was
+// not applied and its callback is not called.
+func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if len(w.Key) > maxKeyLength {
 		return fmt.Errorf("key of %d bytes is longer than %d", len(w.Key), maxKeyLength)
 	}
-	terms := found{by: e.terms.Load()}
-	if c == replace {
-		terms.add(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
+	terms := termSet{indexer: e.indexer.Load()}
+	if op == opReplace {
+		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
 	}
-	mixed := mix(w.Bucket, w.Hash)
+	mixed := mixHash(w.Bucket, w.Hash)
 	now := uint32(e.cfg.Now() / 1000)
-	i := shardOf(mixed)
-	s := &e.shards[i]
+	shardIndex := shardOf(mixed)
+	s := &e.shards[shardIndex]
 	s.mu.Lock()
-	n, old, err := e.current(s, w, mixed)
+	id, old, err := e.currentState(s, w, mixed)
 	switch {
 	case err == nil:
-		err = e.admit(w, c, old)
-	case errors.Is(err, store.ErrCorrupt) && (w.ReplaceCorrupt || c == purge && w.ExpectedBallot == 0):
-		err = e.mayWrite(w, old)
+		err = e.admitWrite(w, op, old)
+	case errors.Is(err, store.ErrCorrupt) && (w.ReplaceCorrupt || op == opPurge && w.ExpectedBallot == 0):
+		err = e.checkCapacity(w, old)
 	}
 	if err != nil {
 		s.mu.Unlock()
 		return err
 	}
-	if terms.by != e.terms.Load() {
+	// SetIndexer ran after the terms were extracted, so start again.
+	if terms.indexer != e.indexer.Load() {
 		s.mu.Unlock()
-		return e.apply(w, c)
+		return e.applyWrite(w, op)
 	}
-	terms.without(w, old)
-	e.wrote(terms.entries)
-	if c == purge {
-		// Raised before the record is seen to be gone. That a group may write
-		// it before the purge itself is on the safe side.
-		e.raiseFloor(w.Bucket, old.promise)
+	terms.removeUnchanged(w, old)
+	e.bumpTermVersions(terms.entries)
+	if op == opPurge {
+		// Raise the minimum ballot before readers see that the record is gone. It is safe if an
+		// earlier group persists it before the purge.
+		e.publishMinBallot(w.Bucket, old.promise)
 	}
 	w.Err = nil
-	e.delay.came(e.waiting.Add(weight(w, terms.entries)))
-	s.append(n, w, terms.entries, old, now)
-	if bit := uint64(1) << i; e.dirty.Load()&bit == 0 {
-		e.dirty.Or(bit)
+	e.delay.onWrite(e.pendingBytes.Add(pendingWeight(w, terms.entries)))
+	s.applyWrite(id, w, terms.entries, old, now)
+	if bit := uint64(1) << shardIndex; e.dirtyShards.Load()&bit == 0 {
+		e.dirtyShards.Or(bit)
 	}
 	if old.kind != store.KindNone {
-		e.replaced.Add(int64(len(w.Key) + old.length + store.MaxRecordOverhead))
+		e.replacedBytes.Add(int64(len(w.Key) + old.payloadLen + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
-	if w.LazySync && e.waiting.Load() < e.space.waiting()/2 {
-		e.relaxed.wake()
+	if w.LazySync && e.pendingBytes.Load() < e.space.pendingLimit()/2 {
+		e.lazySync.armTimer()
 	} else {
-		e.wake()
+		e.wakeCommitter()
 	}
 	return nil
 }
 
-func weight(w *store.Write, terms []store.TermEntry) int64 {
-	return int64(len(w.Key) + w.Record.Len() + len(terms)*termKeySize + writeWeight)
+// pendingWeight returns a write's contribution to Engine.pendingBytes.
+func pendingWeight(w *store.Write, terms []store.TermEntry) int64 {
+	return int64(len(w.Key) + w.Record.Len() + len(terms)*termKeySize + writeOverhead)
 }
 
-// admit says whether w may replace old. The shard's lock is held.
-func (e *Engine) admit(w *store.Write, c change, old state) error {
-	if err := e.stopped(); err != nil {
+// admitWrite returns an error if w may not replace old. The caller holds the shard's lock.
+func (e *Engine) admitWrite(w *store.Write, op writeOp, old recordState) error {
+	if err := e.checkOpen(); err != nil {
 		return err
 	}
 	switch {
@@ -130,42 +132,44 @@ func (e *Engine) admit(w *store.Write, c change, old state) error {
 		return fmt.Errorf("%w: the record to restore is not corrupt", store.ErrConflict)
 	case w.ExpectedBallot != old.ballot:
 		return fmt.Errorf("%w: accepted ballot is %v, expected %v", store.ErrConflict, old.ballot, w.ExpectedBallot)
-	case c != replace && old.kind == store.KindNone:
+	case op != opReplace && old.kind == store.KindNone:
 		return fmt.Errorf("%w: the record does not exist", store.ErrConflict)
-	case c != replace && old.tail != (c == forget):
+	case op != opReplace && old.hasCausalMeta != (op == opPurgeEventual):
 		return fmt.Errorf("%w: the record belongs to the other consistency mode", store.ErrConflict)
-	case c != purge && w.ExpectedPromise != old.promise:
+	case op != opPurge && w.ExpectedPromise != old.promise:
 		return fmt.Errorf("%w: promised ballot is %v, expected %v", store.ErrConflict, old.promise, w.ExpectedPromise)
 	}
-	return e.mayWrite(w, old)
+	return e.checkCapacity(w, old)
 }
 
-// mayWrite says whether there is room for w. The shard's lock is held.
-func (e *Engine) mayWrite(w *store.Write, old state) error {
-	if err := e.stopped(); err != nil {
+// checkCapacity returns an error if the store has no capacity for w. The caller holds the shard's
+// lock.
+func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
+	if err := e.checkOpen(); err != nil {
 		return err
 	}
-	if e.waiting.Load() >= e.space.waiting() {
+	if e.pendingBytes.Load() >= e.space.pendingLimit() {
 		return store.ErrBusy
 	}
 	if err := e.space.admitAny(); err != nil {
 		return err
 	}
 	if w.UseReserve {
-		return e.space.admitReserved(int64(w.Record.Len() - old.length))
+		return e.space.admitReserved(int64(w.Record.Len() - old.payloadLen))
 	}
 	switch w.Record.Kind() {
 	case store.KindItem:
-		return e.space.admit(old.kind != store.KindItem || w.Record.Len() > old.length)
+		return e.space.admitValue(old.kind != store.KindItem || w.Record.Len() > old.payloadLen)
 	case store.KindPromise:
-		return e.space.admit(old.kind == store.KindNone)
+		return e.space.admitValue(old.kind == store.KindNone)
 	default:
 		return nil
 	}
 }
 
-func (e *Engine) raiseFloor(b unkai.Bucket, at unkai.Ballot) {
-	f := &e.floors[b]
+// publishMinBallot raises a bucket's minimum ballot in memory.
+func (e *Engine) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
+	f := &e.minBallots[b]
 	for {
 		old := f.Load()
 		if old >= uint64(at) || f.CompareAndSwap(old, uint64(at)) {
@@ -175,20 +179,20 @@ func (e *Engine) raiseFloor(b unkai.Bucket, at unkai.Ballot) {
 }
 
 // MinBallot implements store.Engine.
-func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.minBallots[b].Load()) }
 
 // RaiseMinBallot implements store.Engine.
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
-	err := e.exclusive(func() error {
+	err := e.runExclusive(func() error {
 		batch := e.db.NewBatch()
-		key := floorKey(b)
-		if err := batch.Set(key, sealNumber(key, max(e.floors[b].Load(), uint64(at))), nil); err != nil {
+		key := minBallotKey(b)
+		if err := batch.Set(key, encodeMetaUint64(key, max(e.minBallots[b].Load(), uint64(at))), nil); err != nil {
 			return err
 		}
-		if err := e.once(batch); err != nil {
+		if err := e.commitBatch(batch); err != nil {
 			return err
 		}
-		e.raiseFloor(b, at) // no earlier: who asks for it relies on it; and before a drop
+		e.publishMinBallot(b, at) // Publish only when durable, and before a drop can run
 		return nil
 	})
 	if err != nil {
@@ -201,7 +205,7 @@ func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 func (e *Engine) Barrier(w *store.Write) {
 	w.Next, w.Err = nil, nil
 	e.mu.Lock()
-	if err := e.stopped(); err != nil {
+	if err := e.checkOpen(); err != nil {
 		e.mu.Unlock()
 		w.Err = fmt.Errorf("waiting for the disk: %w", err)
 		w.Callback.WriteDone(w)
@@ -214,15 +218,15 @@ func (e *Engine) Barrier(w *store.Write) {
 	}
 	e.barriers.last = w
 	e.mu.Unlock()
-	e.wake()
+	e.wakeCommitter()
 }
 
-// waiter is a Done for one who waits.
+// waiter is a store.WriteCallback that a goroutine can block on.
 type waiter chan error
 
 func newWaiter() waiter { return make(waiter, 1) }
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (d waiter) WriteDone(w *store.Write) { d <- w.Err }
 
 func (d waiter) wait() error { return <-d }

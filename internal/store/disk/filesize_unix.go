@@ -1,0 +1,19 @@
+//go:build unix
+
+package disk
+
+import (
+	"os"
+	"syscall"
+)
+
+// reclaimableBytes returns the disk space that removing a file would free.
+func reclaimableBytes(f os.FileInfo) int64 {
+	if s, ok := f.Sys().(*syscall.Stat_t); ok {
+		if s.Nlink > 1 {
+			return 0
+		}
+		return int64(s.Blocks) * 512
+	}
+	return f.Size()
+}

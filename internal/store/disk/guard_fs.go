@@ -1,0 +1,284 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// guardFS is the file system that Pebble uses.
+//
+// Pebble exits the process if it cannot write its WAL or manifest, and that cannot be intercepted.
+// guardFS therefore hides such errors. The first one fails the store. From then on, every operation
+// appears to succeed but does not reach the disk. This is safe because a failed store acknowledges
+// nothing, and it lets Pebble close normally. SSTable errors are passed on, because Pebble retries
+// with a new file.
+//
+// guardFS also implements the sync policy (walFile) and throttles background work (throttledFile).
+type guardFS struct {
+	vfs.FS
+	dir         string
+	hasFailed   *atomic.Bool
+	fail        func(error)
+	policy      SyncPolicy
+	syncs       *atomic.Int64 // Number of WAL fsyncs
+	reads       readTracker
+	unthrottled atomic.Bool // Disables the throttling of SSTable writes
+	onDiskUsage func()      // Called by GetDiskUsage; may be nil
+
+	ballast      *ballast    // May be nil
+	waitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
+	onOutOfSpace func()      // Called before each such wait
+
+	// checkWAL verifies a WAL before Pebble replays it. Only Pebble knows which ones it needs.
+	checkWAL func(path string, number uint64) error
+
+	wals walSet
+}
+
+// isCritical reports whether an I/O error on a file must stop the store. That applies to the
+// store's directory and everything in it except SSTables and blob files.
+func (g *guardFS) isCritical(name string) bool {
+	if name != g.dir && g.PathDir(name) != g.dir {
+		return false
+	}
+	return !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob")
+}
+
+// filterError returns the error that Pebble should see. An error on a critical file fails the store
+// and is hidden.
+func (g *guardFS) filterError(op, name string, err error) error {
+	if err == nil || g.hasFailed.Load() {
+		return nil
+	}
+	if g.isCritical(name) {
+		g.fail(fmt.Errorf("%s %s: %w", op, name, err))
+		return nil
+	}
+	return err
+}
+
+// Create implements vfs.FS. After a failure it returns a placeholder.
+func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if g.hasFailed.Load() {
+		return &guardFile{g: g, name: name}, nil
+	}
+	f, err := g.FS.Create(name, c)
+	for keepDivisor := g.ballastKeepDivisor(name, c); g.freeSpaceForRetry(name, keepDivisor, err); {
+		f, err = g.FS.Create(name, c)
+	}
+	return g.wrapFile("creating", "", name, c, f, err)
+}
+
+// ReuseForWrite implements vfs.FS. After a failure it returns a placeholder.
+func (g *guardFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if g.hasFailed.Load() {
+		return &guardFile{g: g, name: newname}, nil
+	}
+	f, err := g.FS.ReuseForWrite(oldname, newname, c)
+	return g.wrapFile("creating", oldname, newname, c, f, err)
+}
+
+// OpenDir implements vfs.FS. After a failure it returns a placeholder.
+func (g *guardFS) OpenDir(name string) (vfs.File, error) {
+	if g.hasFailed.Load() {
+		return &guardFile{g: g, name: name}, nil
+	}
+	f, err := g.FS.OpenDir(name)
+	return g.wrapFile("opening", "", name, vfs.WriteCategoryUnspecified, f, err)
+}
+
+// Link implements vfs.FS.
+func (g *guardFS) Link(oldname, newname string) error {
+	if g.hasFailed.Load() {
+		return nil
+	}
+	return g.filterError("linking", newname, g.retryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) }))
+}
+
+// Rename implements vfs.FS.
+func (g *guardFS) Rename(oldname, newname string) error {
+	if g.hasFailed.Load() {
+		return nil
+	}
+	return g.filterError("renaming", newname, g.retryOnFullDisk(newname, func() error { return g.FS.Rename(oldname, newname) }))
+}
+
+// Remove implements vfs.FS. It may keep the file as ballast. A failed removal does not stop the
+// store.
+func (g *guardFS) Remove(name string) error {
+	if g.hasFailed.Load() {
+		return nil
+	}
+	g.wals.onRemove(name)
+	if g.ballast != nil && g.PathDir(name) == g.dir && !isIncoming(g.PathBase(name)) && g.ballast.adoptFile(name) {
+		return nil
+	}
+	return g.FS.Remove(name)
+}
+
+// RemoveAll implements vfs.FS.
+func (g *guardFS) RemoveAll(name string) error {
+	if g.hasFailed.Load() {
+		return nil
+	}
+	return g.FS.RemoveAll(name)
+}
+
+// GetDiskUsage implements vfs.FS.
+func (g *guardFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	if g.onDiskUsage != nil {
+		g.onDiskUsage()
+	}
+	return g.FS.GetDiskUsage(path)
+}
+
+// Unwrap returns the underlying file system.
+func (g *guardFS) Unwrap() vfs.FS { return g.FS }
+
+// wrapFile wraps the result of opening a file for writing, according to the file's type.
+func (g *guardFS) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		if err := g.filterError(op, name, err); err != nil {
+			return nil, err
+		}
+		return &guardFile{g: g, name: name}, nil
+	}
+	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
+	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir && !isIncoming(g.PathBase(name)) {
+		return &throttledFile{guardFile: file}, nil
+	}
+	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {
+		return &file, nil
+	}
+	return g.wals.addFile(file, recycled), nil
+}
+
+// guardFile is a file opened for writing. It discards writes once the store has failed.
+type guardFile struct {
+	vfs.File    // Nil for a placeholder
+	g           *guardFS
+	name        string
+	keepDivisor int64 // See ballastKeepDivisor
+	offset      int64 // Bytes written by Write
+}
+
+// runGuarded runs fn unless the store has failed, and filters its error.
+func (f *guardFile) runGuarded(op string, fn func() error) error {
+	if f.isDiscarding() {
+		return nil
+	}
+	return f.g.filterError(op, f.name, fn())
+}
+
+func (f *guardFile) isDiscarding() bool { return f.File == nil || f.g.hasFailed.Load() }
+
+func (f *guardFile) Write(p []byte) (int, error) {
+	if f.isDiscarding() {
+		return len(p), nil
+	}
+	n, err := f.File.Write(p)
+	if isDiskFull(err) {
+		n, err = f.resumeWrite(p, n, err)
+	}
+	f.offset += int64(n)
+	if err == nil {
+		return n, nil
+	}
+	if err := f.g.filterError("writing", f.name, err); err != nil {
+		return n, err
+	}
+	return len(p), nil
+}
+
+func (f *guardFile) Sync() error {
+	return f.runGuarded("syncing", func() error { return f.File.Sync() })
+}
+
+func (f *guardFile) SyncData() error {
+	return f.runGuarded("syncing", func() error { return f.File.SyncData() })
+}
+
+func (f *guardFile) SyncTo(n int64) (full bool, err error) {
+	err = f.runGuarded("syncing", func() error {
+		full, err = f.File.SyncTo(n)
+		return err
+	})
+	return full, err
+}
+
+// Preallocate does not fail the store on an error. A later write reports the lack of space.
+func (f *guardFile) Preallocate(offset, n int64) error {
+	if f.isDiscarding() {
+		return nil
+	}
+	return f.File.Preallocate(offset, n)
+}
+
+func (f *guardFile) Stat() (vfs.FileInfo, error) {
+	if f.File == nil {
+		return placeholderInfo{}, nil
+	}
+	return f.File.Stat()
+}
+
+func (f *guardFile) Prefetch(offset, n int64) error {
+	if f.File == nil {
+		return nil
+	}
+	return f.File.Prefetch(offset, n)
+}
+
+func (f *guardFile) Fd() uintptr {
+	if f.File == nil {
+		return vfs.InvalidFd
+	}
+	return f.File.Fd()
+}
+
+// Close closes the file even if the store has failed.
+func (f *guardFile) Close() error {
+	if f.File == nil {
+		return nil
+	}
+	return f.g.filterError("closing", f.name, f.File.Close())
+}
+
+var errPlaceholderFile = errors.New("the file was not created because the store has failed")
+
+func (f *guardFile) Read(p []byte) (int, error) {
+	if f.File == nil {
+		return 0, errPlaceholderFile
+	}
+	return f.File.Read(p)
+}
+
+func (f *guardFile) ReadAt(p []byte, off int64) (int, error) {
+	if f.File == nil {
+		return 0, errPlaceholderFile
+	}
+	return f.File.ReadAt(p, off)
+}
+
+func (f *guardFile) WriteAt(p []byte, off int64) (int, error) {
+	if f.isDiscarding() {
+		return len(p), nil
+	}
+	return f.File.WriteAt(p, off)
+}
+
+// placeholderInfo is the vfs.FileInfo of a file that was never created.
+type placeholderInfo struct{}
+
+func (placeholderInfo) Name() string           { return "" }
+func (placeholderInfo) Size() int64            { return 0 }
+func (placeholderInfo) Mode() os.FileMode      { return 0 }
+func (placeholderInfo) ModTime() time.Time     { return time.Time{} }
+func (placeholderInfo) IsDir() bool            { return false }
+func (placeholderInfo) Sys() any               { return nil }
+func (placeholderInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }

@@ -1,0 +1,41 @@
+package disk
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// lazySyncDelay is how long a LazySync write may wait to share an fsync with other writes. A
+// Barrier ends the wait.
+const lazySyncDelay = 5 * time.Millisecond
+
+// lazySyncTimer wakes the committer shortly after the first queued LazySync write.
+type lazySyncTimer struct {
+	delay time.Duration
+	armed atomic.Bool
+	timer *time.Timer
+}
+
+func (t *lazySyncTimer) initTimer(wake func()) {
+	t.delay = lazySyncDelay
+	t.timer = time.AfterFunc(time.Hour, func() {
+		t.armed.Store(false) // Clear first, so that any later write rearms the timer
+		wake()
+	})
+	t.timer.Stop()
+}
+
+// disarmTimer is called before the committer takes the queued writes. A write that found the timer
+// armed was queued before this call, so it is part of the group.
+func (t *lazySyncTimer) disarmTimer() {
+	if t.armed.Load() {
+		t.timer.Stop()
+		t.armed.Store(false)
+	}
+}
+
+func (t *lazySyncTimer) armTimer() {
+	if t.armed.CompareAndSwap(false, true) {
+		t.timer.Reset(t.delay)
+	}
+}

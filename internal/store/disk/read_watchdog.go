@@ -1,0 +1,127 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// A stalled disk read blocks its caller and cannot be canceled. A watchdog detects it and fails the
+// store, so that all other operations return an error.
+const (
+	// readStallTimeout is twice the threshold for a slow write, so that a disk that is merely
+	// overloaded does not stop the store.
+	readStallTimeout   = 2 * slowDiskThreshold
+	stallCheckInterval = time.Second
+)
+
+var errReadStalled = errors.New("a disk read is stalled")
+
+// readSlots is the number of reads that can be tracked at once. Further reads are untracked, but a
+// stalled disk also blocks tracked ones.
+const readSlots = 64
+
+// readTracker records the file reads in progress, each under a unique ID.
+type readTracker struct {
+	lastID atomic.Uint64
+	slots  [readSlots]atomic.Uint64 // Read ID, or 0 if free
+}
+
+// startRead registers a read and returns the slot to pass to finishRead, or -1 if none is free.
+func (r *readTracker) startRead() (slot int) {
+	n := r.lastID.Add(1)
+	for i := range uint64(8) {
+		slot = int((n + i) % readSlots)
+		if r.slots[slot].CompareAndSwap(0, n) {
+			return slot
+		}
+	}
+	return -1
+}
+
+func (r *readTracker) finishRead(slot int) {
+	if slot >= 0 {
+		r.slots[slot].Store(0)
+	}
+}
+
+// stallDetector counts the consecutive checks that saw the same read. It counts checks instead of
+// elapsed time, so that a paused process is not mistaken for a stalled disk.
+type stallDetector [readSlots]struct {
+	readID uint64
+	checks int
+}
+
+// checkStalled runs one check and reports whether a read has been in progress for readStallTimeout.
+func (detector *stallDetector) checkStalled(r *readTracker) bool {
+	for i := range detector {
+		seen := &detector[i]
+		switch n := r.slots[i].Load(); {
+		case n == 0 || n != seen.readID:
+			seen.readID, seen.checks = n, 0
+		default:
+			if seen.checks++; seen.checks >= int(readStallTimeout/stallCheckInterval) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// watchReads fails the store if a disk read stalls. It runs until done is closed.
+func (e *Engine) watchReads(done <-chan struct{}) {
+	var detector stallDetector
+	t := time.NewTicker(stallCheckInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-t.C:
+		}
+		if detector.checkStalled(&e.guard.reads) {
+			e.pebbleStuck.Store(true)
+			e.fail(fmt.Errorf("%w for %v", errReadStalled, readStallTimeout))
+			close(e.readStalled)
+			return
+		}
+	}
+}
+
+// Open opens a file for reading.
+func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if number, ok := walNumber(g.PathBase(name)); ok && g.checkWAL != nil {
+		if err := g.checkWAL(name, number); err != nil {
+			return nil, err
+		}
+	}
+	defer g.reads.finishRead(g.reads.startRead())
+	f, err := g.FS.Open(name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	if strings.HasSuffix(name, ".sst") {
+		return &tableReader{trackedFile{f, &g.reads}, name}, nil
+	}
+	return &trackedFile{f, &g.reads}, nil
+}
+
+// trackedFile registers its reads with a readTracker.
+type trackedFile struct {
+	vfs.File
+	reads *readTracker
+}
+
+func (f *trackedFile) Read(p []byte) (int, error) {
+	defer f.reads.finishRead(f.reads.startRead())
+	return f.File.Read(p)
+}
+
+func (f *trackedFile) ReadAt(p []byte, off int64) (int, error) {
+	defer f.reads.finishRead(f.reads.startRead())
+	return f.File.ReadAt(p, off)
+}

@@ -1,0 +1,172 @@
+package disk
+
+import (
+	"bytes"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// sortedRun holds new records of one bucket, in Pebble key order, that are applied but not yet
+// durable. A later write to one of its keys goes to a shard's writeBuffer, which readers check
+// first.
+//
+// A run is queued before its shards are unlocked. A later write to one of its keys is therefore in
+// the same commit group or a later one. Within a group, runs are written first.
+type sortedRun struct {
+	bucket     unkai.Bucket
+	entries    []runEntry
+	data       []byte // Pebble key and record of each entry
+	found      termSet
+	counts     counts
+	weight     int64 // Contribution to Engine.pendingBytes
+	grows      bool  // Contains records other than tombstones
+	completion *runCompletion
+}
+
+type runEntry struct {
+	hash             uint64
+	key, record, end uint32 // offsets in data
+	index            uint8  // Position in runBuilder.entries
+}
+
+const runEntrySize = int(unsafe.Sizeof(runEntry{}))
+
+func (r *sortedRun) keyOf(x *runEntry) []byte    { return r.data[x.key:x.record] }
+func (r *sortedRun) recordOf(x *runEntry) []byte { return r.data[x.record:x.end] }
+
+func (r *sortedRun) firstKey() []byte { return r.keyOf(&r.entries[0]) }
+func (r *sortedRun) lastKey() []byte  { return r.keyOf(&r.entries[len(r.entries)-1]) }
+
+// findRecord returns a key's encoded record, or nil.
+func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
+	i := sort.Search(len(r.entries), func(i int) bool { return r.entries[i].hash >= hash })
+	for ; i < len(r.entries) && r.entries[i].hash == hash; i++ {
+		if x := &r.entries[i]; bytes.Equal(r.keyOf(x)[recordKeyPrefixLen:], key) {
+			return r.recordOf(x)
+		}
+	}
+	return nil
+}
+
+// runCompletion completes a WriteNew call when all of its runs have completed.
+type runCompletion struct {
+	pending atomic.Int64
+	err     atomic.Pointer[error]
+	w       *store.Write
+}
+
+func (d *runCompletion) finishRun(err error) {
+	if err != nil {
+		d.err.Store(&err)
+	}
+	if d.pending.Add(-1) > 0 {
+		return
+	}
+	d.w.Next, d.w.Err = nil, nil
+	if err := d.err.Load(); err != nil {
+		d.w.Err = *err
+	}
+	d.w.Callback.WriteDone(d.w)
+}
+
+// runSet holds the runs that are not yet durable.
+type runSet struct {
+	byBucket []atomic.Pointer[[]*sortedRun] // Copy-on-write; readers hold a shard's lock
+
+	mu       sync.Mutex // Acquired after the shards' locks
+	queued   []*sortedRun
+	inFlight []*sortedRun // Part of the group being committed
+}
+
+// findRecord returns a key's encoded record from any run, or nil. The caller holds the lock of the
+// key's shard.
+func (r *runSet) findRecord(b unkai.Bucket, hash uint64, key []byte) []byte {
+	all := r.byBucket[b].Load()
+	if all == nil {
+		return nil
+	}
+	for _, run := range *all {
+		if rec := run.findRecord(hash, key); rec != nil {
+			return rec
+		}
+	}
+	return nil
+}
+
+// addRun makes a run visible and queues it. The caller holds the locks of its shards.
+func (r *runSet) addRun(run *sortedRun) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []*sortedRun
+	if old := r.byBucket[run.bucket].Load(); old != nil {
+		all = *old
+	}
+	all = append(slices.Clip(all), run)
+	r.byBucket[run.bucket].Store(&all)
+	r.queued = append(r.queued, run)
+}
+
+func (r *runSet) hasQueued() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.queued) > 0
+}
+
+// startCommit moves the queued runs to inFlight and returns them.
+func (r *runSet) startCommit() []*sortedRun {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.inFlight, r.queued = r.queued, nil
+	return r.inFlight
+}
+
+// unpublishInFlight hides the in-flight runs from readers, once Pebble has their records.
+func (r *runSet) unpublishInFlight() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, run := range r.inFlight {
+		all := slices.DeleteFunc(slices.Clone(*r.byBucket[run.bucket].Load()), func(o *sortedRun) bool { return o == run })
+		if len(all) == 0 {
+			r.byBucket[run.bucket].Store(nil)
+		} else {
+			r.byBucket[run.bucket].Store(&all)
+		}
+	}
+}
+
+// takeInFlight removes and returns the in-flight runs, unless takeAll has already taken them.
+func (r *runSet) takeInFlight() []*sortedRun {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := r.inFlight
+	r.inFlight = nil
+	return out
+}
+
+// takeAll removes and returns all runs, so that the committer does not complete them too.
+func (r *runSet) takeAll() []*sortedRun {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := slices.Concat(r.inFlight, r.queued)
+	r.inFlight, r.queued = nil, nil
+	return out
+}
+
+// appendTo appends the records to a batch.
+func (r *sortedRun) appendTo(b *pebble.Batch) error {
+	for i := range r.entries {
+		x := &r.entries[i]
+		if err := b.Set(r.keyOf(x), r.recordOf(x), nil); err != nil {
+			return err
+		}
+	}
+	return appendTerms(b, r.found.entries)
+}

@@ -1,7 +1,0 @@
-//go:build !unix
-
-package disk
-
-import "os"
-
-func takes(f os.FileInfo) int64 { return f.Size() }

@@ -1,0 +1,135 @@
+package disk
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// BenchmarkCopy transfers buckets into an empty store as a joining node does. Buckets are written
+// concurrently, and each waits for one message to be durable before the next. It compares batches
+// through the WAL with ingestion.
+func BenchmarkCopy(b *testing.B) {
+	for _, shape := range []struct{ size, buckets, records int }{{100, 512, 800}, {4000, 512, 40}, {100, 32, 8000}} {
+		for _, mode := range []string{"batches", "tables", "dropped"} {
+			b.Run(fmt.Sprintf("%dx%dx%dB/%s", shape.buckets, shape.records, shape.size, mode), func(b *testing.B) {
+				minIngestBytes := minIngestSize
+				if mode == "batches" {
+					minIngestBytes = math.MaxInt
+				}
+				benchCopy(b, shape.size, shape.buckets, shape.records, minIngestBytes, mode == "dropped")
+			})
+		}
+	}
+}
+
+// transferMessageSize is the number of bytes that a joining node writes at a time.
+const transferMessageSize = 256 << 10
+
+// benchCopy runs one case. If dropped is set, it first drops all buckets, as a new node does.
+func benchCopy(b *testing.B, size, buckets, records, minIngestBytes int, dropped bool) {
+	value := incompressibleBytes(size + 1<<16)
+	var cpuTime time.Duration
+	var written, ingested, lowest, files, groups int64
+	for b.Loop() {
+		b.StopTimer()
+		cfg := testConfig(nil)
+		cfg.Dir, cfg.CacheBytes, cfg.Buckets = b.TempDir(), 64<<20, 1024
+		e := mustOpen(b, cfg)
+		e.ingest.minIngestBytes = minIngestBytes
+		if dropped {
+			for bucket := range cfg.Buckets {
+				mustDrop(b, e, unkai.Bucket(bucket))
+			}
+		}
+		start := processCPUTime()
+		b.StartTimer()
+		var next atomic.Int64
+		var wg sync.WaitGroup
+		for range 48 {
+			wg.Go(func() {
+				for {
+					bucket := next.Add(1) - 1
+					if bucket >= int64(buckets) {
+						return
+					}
+					copyBucket(b, e, unkai.Bucket(bucket), records, size, value)
+				}
+			})
+		}
+		wg.Wait()
+		b.StopTimer()
+		if err := e.db.Flush(); err != nil { // Include the cost of the deferred flush
+			b.Fatal(err)
+		}
+		m := e.db.Metrics()
+		mustClose(b, e) // Waits for background work
+		cpuTime += processCPUTime() - start
+		written += int64(m.WAL.BytesWritten)
+		groups += int64(m.Ingest.Count)
+		for i := range m.Levels {
+			l := &m.Levels[i]
+			written += int64(l.TableBytesFlushed + l.TableBytesCompacted + l.TableBytesIngested)
+			ingested += int64(l.TableBytesIngested)
+			files += l.TablesCount
+		}
+		lowest += int64(m.Levels[len(m.Levels)-1].TableBytesIngested)
+		b.StartTimer()
+	}
+	n := float64(b.N) * float64(buckets) * float64(records)
+	rec := benchRecord(1<<16, value[:size])
+	bytes := n * float64(recordKeyPrefixLen+len(copyKey(0, 0))+store.EncodedLen(&rec))
+	b.ReportMetric(float64(cpuTime)/n, "cpu-ns/record")
+	b.ReportMetric(float64(written)/bytes, "write-amp")
+	b.ReportMetric(float64(ingested)/bytes, "in-tables")
+	b.ReportMetric(float64(lowest)/bytes, "in-lowest")
+	b.ReportMetric(float64(files)/float64(b.N), "tables")
+	b.ReportMetric(float64(groups)/float64(b.N), "ingests")
+	b.ReportMetric(n/b.Elapsed().Seconds(), "records/s")
+}
+
+func copyKey(bucket unkai.Bucket, i uint64) []byte {
+	return fmt.Appendf(nil, "key-%05d-%07d", bucket, i)
+}
+
+func copyBucket(b *testing.B, e *Engine, bucket unkai.Bucket, records, size int, value []byte) {
+	var entries []store.Entry
+	for i := range uint64(records) {
+		var en store.Entry
+		en.Key = copyKey(bucket, i)
+		en.Hash = testHash(string(en.Key))
+		en.Record = benchRecord(1<<16, value[en.Hash%(1<<16):][:size])
+		entries = append(entries, en)
+	}
+	slices.SortFunc(entries, func(x, y store.Entry) int {
+		if isOrdered(&x, &y) {
+			return -1
+		}
+		return 1
+	})
+	done := make(writeChan, 1)
+	for len(entries) > 0 {
+		n := min(len(entries), transferMessageSize/(size+60))
+		_ = e.WriteNew(bucket, entries[:n], nil, &store.Write{Callback: done}) // Ignore the few skipped entries
+		if w := <-done; w.Err != nil {
+			b.Error(w.Err)
+		}
+		entries = entries[n:]
+	}
+}
+
+func processCPUTime() time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		panic(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}

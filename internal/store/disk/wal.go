@@ -1,0 +1,226 @@
+package disk
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// walSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
+type walSet struct {
+	preallocSize int64 // Bytes that a WAL preallocates at a time
+
+	mu        sync.Mutex
+	open      map[*walFile]struct{}
+	allocated map[string]int64 // Disk space by file name
+}
+
+// addFile starts tracking a new WAL. recycled is the name of the file that it reuses, or "".
+func (s *walSet) addFile(f guardFile, recycled string) *walFile {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open == nil {
+		s.open, s.allocated = map[*walFile]struct{}{}, map[string]int64{}
+	}
+	l := &walFile{guardFile: f, allocated: s.allocated[recycled]}
+	if recycled != "" && !f.isDiscarding() {
+		if info, err := f.Stat(); err == nil { // Without the length, padWithZeros only writes unnecessary zeros
+			l.length = info.Size()
+		}
+	}
+	delete(s.allocated, recycled)
+	s.open[l] = struct{}{}
+	s.allocated[l.name] = l.allocated
+	return l
+}
+
+func (s *walSet) setAllocated(name string, size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, ok := s.allocated[name]; ok {
+		s.allocated[name] = size
+	}
+}
+
+func (s *walSet) onClose(l *walFile) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, l)
+}
+
+func (s *walSet) onRemove(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.allocated, name)
+}
+
+// diskUsage returns the disk space of all WAL files, in bytes.
+func (s *walSet) diskUsage() (sum int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, n := range s.allocated {
+		sum += n
+	}
+	return sum
+}
+
+// syncAll fsyncs the open WAL files.
+func (s *walSet) syncAll() {
+	s.mu.Lock()
+	var open []*walFile
+	for l := range s.open {
+		open = append(open, l)
+	}
+	s.mu.Unlock()
+	for _, l := range open {
+		_ = l.syncIfDirty() // guardFS has already handled the error
+	}
+}
+
+// syncLoop calls syncAll at every interval until done is closed.
+func (s *walSet) syncLoop(interval time.Duration, done <-chan struct{}) {
+	t := time.NewTicker(interval)
+	defer t.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-t.C:
+			s.syncAll()
+		}
+	}
+}
+
+// walFile is an open WAL file. Under a policy weaker than SyncAlways it ignores Pebble's sync
+// calls, and fsyncs only periodically or when it is closed. Pebble still writes every group to the
+// OS, so a process crash loses nothing.
+type walFile struct {
+	guardFile
+	written, allocated int64 // Bytes written and preallocated
+	synced             int64 // Value of written at the last fsync
+	length             int64 // File length, including padding and recycled content; see padWithZeros
+	noSpace            bool  // Preallocation or padding has failed
+
+	// mu keeps the periodic sync apart from Pebble's own calls. The health-checking file system
+	// panics when two operations on one file overlap.
+	mu     sync.Mutex
+	dirty  bool
+	closed bool
+}
+
+// Preallocate does nothing. Pebble would preallocate the maximum size for every WAL, but most are
+// flushed before they reach it.
+func (l *walFile) Preallocate(int64, int64) error { return nil }
+
+func (l *walFile) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.growAllocation(len(p))
+	l.dirty = true
+	return l.guardFile.Write(p)
+}
+
+// growAllocation preallocates space for n more bytes, so that the file system need not allocate on
+// every write. A failure is harmless: the write itself reports a lack of space.
+func (l *walFile) growAllocation(n int) {
+	l.written += int64(n)
+	if l.written <= l.allocated {
+		return
+	}
+	from := l.allocated
+	l.allocated = max(l.written, from+l.g.wals.preallocSize)
+	l.noSpace = l.guardFile.Preallocate(from, l.allocated-from) != nil
+	l.g.wals.setAllocated(l.name, l.allocated)
+}
+
+func (l *walFile) Sync() error { return l.SyncData() }
+
+func (l *walFile) SyncTo(n int64) (full bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.guardFile.SyncTo(n)
+}
+
+func (l *walFile) SyncData() error {
+	if l.g.policy != SyncAlways {
+		return nil
+	}
+	if err := l.runGuarded("writing", l.padWithZeros); err != nil {
+		return err
+	}
+	l.g.syncs.Add(1)
+	return l.guardFile.SyncData()
+}
+
+const (
+	// maxPaddedGroup is the largest group for which writing the bytes twice is cheaper than
+	// fsyncing a file that has grown.
+	maxPaddedGroup = 64 << 10
+	// maxPadding is the approximate maximum number of zero bytes that one fsync waits for.
+	maxPadding = 256 << 10
+)
+
+// zeros is small because the kernel would cache a large write as one unit and process all of it on
+// every fsync.
+var zeros [16 << 10]byte
+
+// padWithZeros writes zeros after a small group that extended the file. Later groups overwrite
+// them, so their fsyncs need not update the file's metadata, which would double the latency. Pebble
+// treats zeros as the end of the newest WAL, and older WALs end with a trailer.
+func (l *walFile) padWithZeros() error {
+	group := l.written - l.synced
+	l.synced = l.written
+	if l.written <= l.length || group > maxPaddedGroup || l.noSpace {
+		return nil
+	}
+	const piece = int64(len(zeros))
+	end := min((l.written+min(l.written, maxPadding))/piece*piece+piece, l.allocated)
+	for l.length = l.written; l.length < end; {
+		n, err := l.File.WriteAt(zeros[:min(piece-l.length%piece, end-l.length)], l.length)
+		if isDiskFull(err) {
+			l.noSpace = true
+			return nil
+		} else if err != nil {
+			return err
+		}
+		l.length += int64(n)
+	}
+	return nil
+}
+
+// Close fsyncs and closes the file. Recovery treats gaps in any WAL but the newest as corruption.
+func (l *walFile) Close() error {
+	err := l.syncIfDirty()
+	l.mu.Lock()
+	l.closed = true
+	l.mu.Unlock()
+	l.g.wals.onClose(l)
+	return errors.Join(err, l.guardFile.Close())
+}
+
+func (l *walFile) syncIfDirty() error {
+	if l.g.policy == SyncAlways {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed || !l.dirty {
+		return nil
+	}
+	l.dirty = false
+	l.g.syncs.Add(1)
+	return l.guardFile.SyncData()
+}
+
+// noRecycleCleaner makes Pebble delete obsolete WAL files instead of keeping five, of any size, for
+// recycling. Pebble disables recycling for a cleaner that needs the contents of files.
+type noRecycleCleaner struct {
+	pebble.DeleteCleaner // Provides Clean
+	needsFileContents
+}
+
+// needsFileContents embeds ArchiveCleaner one level deeper, so that only its marker method is
+// promoted.
+type needsFileContents struct{ pebble.ArchiveCleaner }
