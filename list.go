@@ -2,57 +2,58 @@ package unkai
 
 import "errors"
 
-// ErrQuestion says that nobody can answer what a List asks for, however often it is asked.
+// ErrQuestion reports that a List is invalid. Retrying the same List cannot succeed.
 var ErrQuestion = errors.New("invalid query")
 
-// MaxOnly is how many ranges a List can be about.
+// MaxOnly is the maximum number of hash ranges in List.Only.
 const MaxOnly = 1024
 
-// List asks for keys, in the order of their hashes. Hashes belong to a cluster for good, so a
-// list goes on where it was, whatever nodes come and go.
+// List is a request for one page of keys, in hash order. A key's hash is fixed for the life of a
+// cluster, so a listing can resume at a hash even after nodes join or leave.
 type List struct {
-	// First and Last are the hashes between which the keys lie, both included. Last 0: the
-	// last of all.
+	// First and Last are the inclusive bounds of the hashes to list. A Last of 0 means no upper
+	// bound.
 	First, Last uint64
-	// Only are the first and the last hashes of ranges between these, in order and without
-	// overlaps, up to MaxOnly: the keys lie in one of them. None: anywhere.
+	// Only restricts the listing to these inclusive hash ranges, unless it is empty. The ranges
+	// must be sorted, disjoint and between First and Last. There can be at most MaxOnly.
 	Only [][2]uint64
-	// Prefixes are what the keys begin with, one of them; none: all keys.
+	// Prefixes restricts the listing to keys with one of these prefixes, unless it is empty.
 	Prefixes [][]byte
-	// Where are conditions on fields of their JSON values, which all hold, such as user=joe and
-	// age>=18. Each field has to have an index.
+	// Where lists conditions on fields of JSON values, such as user=joe and age>=18. A key must
+	// satisfy all of them. Each field must have a secondary index.
 	Where []string
-	// Values asks for the values too, Siblings for all that stand beside each other where the
-	// keys are always writable.
+	// Values requests each key's value. Siblings also requests the conflicting versions of
+	// always-writable keys.
 	Values, Siblings bool
-	// Kept asks for them as they are kept, see Op.
+	// Kept requests raw values, including their index terms. See Op.Kept.
 	Kept bool
-	// Limit is how many keys a page has at most, and Bytes how many bytes of keys and values;
-	// 0: as many as is good. One key always has room.
+	// Limit is the maximum number of keys in a page, and Bytes is the maximum total size of its
+	// keys and values. Zero selects a default. The first key is returned even if it exceeds Bytes.
 	Limit, Bytes int
 }
 
-// Page is a part of a list. It may be empty though others follow.
+// Page is the response to a List. A page can be empty even though more pages follow.
 type Page struct {
 	Keys []Listed
-	// Next is the hash with which the next page begins, unless this is the last one.
+	// Next is the hash at which the next page starts. It is unused if Done marks this as the last
+	// page.
 	Next uint64
 	Done bool
 }
 
-// Listed is a key with what it holds.
+// Listed is one key of a Page, with its item.
 type Listed struct {
 	Key  []byte
 	Hash uint64
-	Item Item // its Value only if it was asked for
-	Size int  // of the value, in bytes, also where that is not given
-	// Siblings are the items that stand beside Item, if they were asked for.
+	Item Item // Item.Value is set only if List.Values was set
+	Size int  // Value size in bytes, even if the value is omitted
+	// Siblings are the versions that conflict with Item, if List.Siblings was set.
 	Siblings []Item
 }
 
-// Count is how many keys there are, about.
+// Count is an exact or estimated number of keys.
 type Count struct {
 	Keys int64
-	// Within is by how much that may be wrong, 19 times in 20; 0: all were counted.
+	// Within is the margin of error of Keys at 95% confidence, or 0 if Keys is exact.
 	Within int64
 }

@@ -1,178 +1,177 @@
 package unkai
 
-// Kind is what an Op does to its key.
+// Kind is the type of an Op.
 type Kind uint8
 
-// The kinds. Get, Touch and Delete carry no value.
+// The kinds of operation. Get, Touch and Delete do not use Op.Value.
 const (
-	Get       Kind = iota // answer the item; with Retouch, Recache or Vivify also change it
-	Touch                 // change the expiry
-	Set                   // store whatever was there
-	Add                   // store if the key is absent
-	Replace               // store if the key is present
-	Append                // add Value behind the present one
-	Prepend               // add Value before the present one
-	Increment             // add Delta to a decimal number
-	Decrement             // subtract Delta from it, never below 0
-	Delete                // remove, or with Invalidate mark stale
-	Kinds                 // how many kinds there are
+	Get       Kind = iota // Return the item; Retouch, Recache and Vivify can also modify it
+	Touch                 // Change the expiration time
+	Set                   // Store Value, overwriting any existing item
+	Add                   // Store Value only if the key is absent
+	Replace               // Store Value only if the key is present
+	Append                // Add Value after the existing value
+	Prepend               // Add Value before the existing value
+	Increment             // Add Delta to a decimal number
+	Decrement             // Subtract Delta from a decimal number, stopping at 0
+	Delete                // Remove the item, or mark it stale if Invalidate is set
+	Kinds                 // The number of kinds
 )
 
-// String is the name of the kind as metrics and logs use it.
+// String returns the name of the kind as it appears in metrics and logs.
 func (k Kind) String() string {
 	return [...]string{"get", "touch", "set", "add", "replace", "append", "prepend", "incr", "decr", "delete"}[k]
 }
 
-// Op is one operation on one key. The classic commands and the meta commands
-// are both written as Ops, so that they mix safely. Times are absolute
-// milliseconds since 1970, and 0 is never.
+// Op is one operation on one key. Both the classic memcached commands and the meta commands (mg,
+// ms, md, ma) are translated to Ops, so clients can mix them safely. Unless noted otherwise, times
+// are Unix milliseconds and 0 means never.
 //
-// Key and Value belong to the caller again when the operation is done.
+// The caller may reuse the memory of Key and Value once the operation has completed.
 type Op struct {
 	Kind  Kind
 	Key   []byte
 	Value []byte
 	Flags uint32
 
-	// Expiry of what is stored; of a Get or a Delete only with Retouch.
+	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
 
-	// Compare makes a change conditional on the cas unique being CAS. To a Get it
-	// says that the client has the value that belongs to CAS.
+	// Compare makes a write a compare-and-swap: it applies only if the item's CAS unique equals
+	// CAS. For a Get, Compare means that the client already has the value with that CAS unique.
 	Compare bool
 	CAS     uint64
 
-	// NewCAS, if not 0, is the cas unique of the result (meta flag E).
+	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
 	NewCAS uint64
 
-	// Delta of Increment and Decrement.
+	// Delta is the operand of Increment and Decrement.
 	Delta uint64
 
-	// Vivify creates the item when it is absent: a Get an empty one, an
-	// Append or Prepend its Value, arithmetic Initial; always with VivifyExpiry.
+	// Vivify creates the item if it is absent, with the expiration time VivifyExpiry. Get creates
+	// an empty item, Append and Prepend store Value, and Increment and Decrement store Initial.
 	Vivify       bool
 	VivifyExpiry int64
 	Initial      uint64
 
-	// Retouch sets Expiry on a Get (gat, mg T), arithmetic (ma T) or an
+	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
 	// invalidating Delete (md I T).
 	Retouch bool
 
-	// Recache, if not 0, makes a Get win the right to renew an item that
-	// expires before that moment (mg R); with RecacheLast by the expiry that
-	// Retouch sets.
+	// Recache, if not 0, lets a Get win the right to recache an item that expires before this time
+	// (mg R). RecacheLast makes that check use the expiration time that Retouch sets.
 	Recache     int64
 	RecacheLast bool
 
-	// Invalidate makes a Delete mark the item stale instead of removing it
-	// (md I), and a compared Set with an older cas unique store its value as
-	// stale (ms I).
+	// Invalidate makes a Delete mark the item stale instead of removing it (md I). It also makes a
+	// compare-and-swap Set with an older CAS unique store its value as stale (ms I).
 	Invalidate bool
 
-	// DropValue makes a Delete keep the item but empty it (md x).
+	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
 
-	// Meta says that a Get came by the meta protocol: only there a stale item
-	// hands out the right to renew it.
+	// Meta marks a Get from the meta protocol. Only such a Get can win the right to recache a stale
+	// item.
 	Meta bool
 
-	// Until is when it is too late to begin a change of an always writable key: then another node
-	// may have been asked for it. In nanoseconds of this process's uptime; 0: never.
+	// Until is the deadline for starting a write to an always-writable key. After it, the write may
+	// already have been retried on another node. It is in nanoseconds of this process's uptime, and
+	// 0 means no deadline.
 	Until int64
 
-	// Attempt identifies one attempt at a Set of an always writable key that may be retried at
-	// another node. The router assigns it; 0: the Set is not retried.
+	// Attempt identifies one attempt at a Set of an always-writable key that may be retried on
+	// another node. The router assigns it. It is 0 if the Set is never retried.
 	Attempt uint64
 
-	// NoValue says that the caller does not want the value of a Get.
+	// NoValue omits the value from the result of a Get.
 	NoValue bool
 
-	// Siblings says that a Get wants all values that stand beside each other, where the key is
-	// always writable.
+	// Siblings makes a Get of an always-writable key return all conflicting versions.
 	Siblings bool
 
-	// Kept says that the value of a Set, an Add or a Replace, and that which a Get answers, is as it
-	// is kept: behind the terms that a client gave with it, see internal/core/terms. Others see the
-	// value alone.
+	// Kept makes Set, Add, Replace and Get use the raw value: the index terms that a client
+	// supplied, followed by the value (see internal/core/terms). Without Kept, a client sees only
+	// the value.
 	Kept bool
 
-	// Beside are values that a Set or an Add stores beside Value, where the key is always writable,
-	// as a backup has them: in the order in which a Get answers them, and as they are kept.
+	// Beside lists siblings that a Set or Add of an always-writable key stores along with Value,
+	// for example to restore a backup. They are raw values, in the order in which a Get returns
+	// them.
 	Beside []Item
 
-	// NoBump leaves the time of last access alone (mg without u is a bump).
+	// NoBump leaves the item's last access time unchanged (mg u).
 	NoBump bool
 }
 
-// Status is how an operation ended.
+// Status is the outcome of an operation.
 type Status uint8
 
-// The outcomes. Failed and InDoubt come with Result.Err.
+// The outcomes of an operation. Failed and InDoubt also set Result.Err.
 const (
-	Unanswered Status = iota // not done yet
-	OK                       // hit, stored, touched, deleted, counted
-	Miss                     // no such item
-	Exists                   // the cas unique was another
-	NotStored                // a condition of add, replace, append or prepend failed
-	NotNumber                // arithmetic on something that is not a number
-	TooLarge                 // the result would exceed the limit for values
-	Failed                   // certainly not applied: Err says why
-	InDoubt                  // may or may not have been applied: Err says why
+	Unanswered Status = iota // Not completed yet
+	OK                       // Found, stored, touched, deleted, incremented or decremented
+	Miss                     // The item does not exist
+	Exists                   // The item's CAS unique did not match
+	NotStored                // The precondition of Add, Replace, Append or Prepend failed
+	NotNumber                // Increment or Decrement of a value that is not a number
+	TooLarge                 // The result would exceed the maximum value size
+	Failed                   // Failed and certainly had no effect ("not applied")
+	InDoubt                  // Failed, but may have taken effect ("in doubt")
 )
 
-// Result is the answer to an Op.
+// Result is the response to an Op.
 type Result struct {
 	Status Status
-	// Noted says that it was slow, and that a node remembers where its time went.
+	// Noted is true if a node has already recorded this operation in its log of slow operations.
 	Noted bool
-	// Item after the operation: of a Get what it found, of a change what
-	// stands now. Its Value is set for a Get only, and only until the batch is
-	// used again.
+	// Item is the item that a Get found, or the item after a write. Item.Value is set only for a
+	// Get, and is valid only until the batch is reused.
 	Item Item
-	// Siblings are the items that stand beside Item, if they were asked for. Their values are
-	// as Item's. After a change with Beside they have none.
+	// Siblings are the versions that conflict with Item, if Op.Siblings was set. Their values are
+	// valid as long as Item.Value. After a write with Op.Beside they have no values.
 	Siblings []Item
-	// Size of the item's value in bytes, also where the value is not given.
+	// Size is the size of the item's value in bytes, even if the value is omitted.
 	Size int
-	// ExpiryBefore is the expiry the item had before the operation, also where
-	// that had passed and the operation saw no item.
+	// ExpiryBefore is the item's expiration time before the operation. It is set even if the item
+	// had expired and the operation treated it as absent.
 	ExpiryBefore int64
-	// Flushed says that there was an item, until a flush_all.
+	// Flushed is true if the key had an item that a flush_all invalidated.
 	Flushed bool
-	// Number after arithmetic.
+	// Number is the result of Increment or Decrement.
 	Number uint64
-	// Created says that Vivify made the item.
+	// Created is true if Op.Vivify created the item.
 	Created bool
-	// Won says that this client shall renew the item; WonBefore that another
-	// one was told so earlier.
+	// Won is true if this client won the right to recache the item. WonBefore is true if another
+	// client had already won it.
 	Won, WonBefore bool
-	// Fetched says the item was read before; Accessed is when, in seconds
-	// since 1970. Both are one node's memory, not part of the item.
+	// Fetched is true if the item was read before, and Accessed is the last access time in Unix
+	// seconds. One node tracks both in memory; they are not stored with the item.
 	Fetched  bool
 	Accessed uint32
-	// Err of a Failed or InDoubt operation.
+	// Err is the cause of a Failed or InDoubt status.
 	Err error
 }
 
-// Batch is what a connection has read so far, to be answered in order. Ops on
-// one key take effect in their order; Ops on different keys are independent.
+// Batch is a sequence of operations, typically the pipelined requests of one connection, and their
+// results in the same order. Ops on the same key take effect in order. Ops on different keys are
+// independent.
 //
-// The zero value is ready; reuse it with Reset. It is used by one goroutine at
-// a time.
+// The zero value is an empty batch, and Reset prepares a batch for reuse. A Batch is not safe for
+// concurrent use.
 type Batch struct {
 	Ops     []Op
 	Results []Result
-	// Room is how many bytes of values the results may take together before
-	// the batch stops early; 0: no limit. One value always has room.
+	// Room is a soft limit on the size of Values in bytes. Execution stops early once it is
+	// reached, but always returns at least one result. Zero means no limit.
 	Room int
-	// Values holds the values of Results.
+	// Values is the buffer that backs the values in Results.
 	Values []byte
-	// Last is the node that was waited for last, if any was.
+	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
 }
 
-// Add returns a new, zero Op at the end of the batch, to be filled in before
-// the next call.
+// Add appends a zero Op to the batch and returns a pointer to it. The caller must fill it in before
+// the next call to Add.
 func (b *Batch) Add() *Op {
 	if len(b.Ops) < cap(b.Ops) {
 		b.Ops = b.Ops[:len(b.Ops)+1]
@@ -183,7 +182,7 @@ func (b *Batch) Add() *Op {
 	return &b.Ops[len(b.Ops)-1]
 }
 
-// Keep copies a value into the batch's memory.
+// Keep copies v into b.Values and returns the copy.
 func (b *Batch) Keep(v []byte) []byte {
 	if len(v) == 0 {
 		return v
@@ -193,7 +192,7 @@ func (b *Batch) Keep(v []byte) []byte {
 	return b.Values[start:len(b.Values):len(b.Values)]
 }
 
-// Reset empties the batch and keeps its memory.
+// Reset empties the batch but keeps its buffers for reuse.
 func (b *Batch) Reset() {
 	b.Ops = b.Ops[:0]
 	b.Results = b.Results[:0]

@@ -1,5 +1,14 @@
-// Package unkai holds the words of the system as types: what the rooms of the
-// house pass to each other. It imports nothing and decides nothing.
+// Package unkai defines the types shared by all parts of Unkai, a replicated, durable key-value
+// store that speaks the memcached protocol. It depends on no other package of the module. It is not
+// a client library: clients use the memcached protocol or HTTP.
+//
+// The types fall into three groups:
+//   - Op, Result, Batch and Item describe operations on single keys.
+//   - List, Page and Count describe key listings and index queries.
+//   - NodeID, Epoch, Bucket, Seat and Ballot identify nodes, topology versions, partitions and
+//     Paxos proposals.
+//
+// See docs/internals/ARCHITECTURE.md for a map of the code.
 package unkai
 
 import (
@@ -7,26 +16,26 @@ import (
 	"strconv"
 )
 
-// Limits of the client protocol, the same for every node of every cluster.
+// Limits and defaults that are the same in every cluster.
 const (
-	// MaxKeyLen is the length of the longest key, in bytes, as in memcached.
+	// MaxKeyLen is the maximum key length in bytes, as in memcached.
 	MaxKeyLen = 250
-	// MaxValueLen is the most that the limit for values can be configured to, in bytes.
+	// MaxValueLen is the upper bound of the configurable value size limit, in bytes.
 	MaxValueLen = 64 << 20
-	// MaxBeside is how many values one operation may store beside another one.
+	// MaxBeside is the maximum number of siblings in Op.Beside.
 	MaxBeside = 255
-	// DefaultBuckets is how many buckets a new cluster cuts its hash space into.
+	// DefaultBuckets is the default number of buckets in a new cluster.
 	DefaultBuckets = 1024
 )
 
-// NodeID names a node for good: chosen at random when its data directory is
-// created. Addresses are hints; identity is the id. Zero is no node.
+// NodeID permanently identifies a node, even if its address changes. It is chosen at random when
+// the node's data directory is created. Zero means no node.
 type NodeID uint64
 
-// String is the id as 16 hexadecimal digits.
+// String formats the ID as 16 hexadecimal digits.
 func (id NodeID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 
-// ParseNodeID reads what String wrote.
+// ParseNodeID parses the output of NodeID.String.
 func ParseNodeID(s string) (NodeID, error) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || len(s) != 16 || n == 0 {
@@ -35,58 +44,59 @@ func ParseNodeID(s string) (NodeID, error) {
 	return NodeID(n), nil
 }
 
-// Incarnation rises whenever a node's disk or memory was lost, restored or
-// emptied: what an earlier incarnation promised, this one has forgotten.
+// Incarnation counts a node's lives. It increases whenever the node's data is lost, restored or
+// wiped, because the node then no longer remembers its earlier Paxos promises.
 type Incarnation uint32
 
-// Epoch numbers the versions of the topology, from 1 on.
+// Epoch is the version number of the cluster topology. The first epoch is 1.
 type Epoch uint32
 
-// Bucket is an equal slice of the hash space: the unit of placement,
-// synchronisation and transfer. A cluster has a fixed power of two of them, at
+// Bucket is the index of a partition: one of the equal ranges of the hash space. It is the unit of
+// placement, repair and transfer. The number of buckets in a cluster is a fixed power of two, at
 // most 65,536.
 type Bucket uint16
 
-// Seat is the short name of one incarnation of one node inside ballots. The
-// topology hands seats out and never hands one out twice, so that a ballot of
-// 64 bits still orders by (counter, node id, incarnation). Zero is nobody's.
+// Seat is the Paxos proposer ID of one incarnation of one node. It stands in for the node ID and
+// the incarnation, so that a Ballot fits in 64 bits. The topology assigns seats and never reuses
+// one. Zero is never assigned.
 type Seat uint16
 
-// Ballot orders everything that ever happens to one key: a counter in the upper
-// 48 bits, the Seat of the coordinator in the lower 16. Two coordinators cannot
-// make the same ballot, and one never makes the same ballot twice for one key.
-// Zero is before every ballot.
+// Ballot is a Paxos proposal number, which orders all changes to one key. The upper 48 bits are a
+// counter and the lower 16 are the coordinator's Seat. Two coordinators therefore never use the
+// same ballot, and a coordinator never reuses a ballot for the same key. Zero sorts before every
+// real ballot.
 type Ballot uint64
 
-// MakeBallot is the ballot with that counter, of that seat.
+// MakeBallot returns the ballot with the given counter and seat.
 func MakeBallot(counter uint64, s Seat) Ballot { return Ballot(counter<<16 | uint64(s)) }
 
-// Counter is the ballot's position in time.
+// Counter returns the ballot's counter, a logical timestamp.
 func (b Ballot) Counter() uint64 { return uint64(b) >> 16 }
 
-// Seat says who proposed it.
+// Seat returns the seat of the ballot's proposer.
 func (b Ballot) Seat() Seat { return Seat(b) }
 
-// Stride is by how much the counters of one seat's ballots for one key rise.
-// Between them is room for the cas uniques of the changes that share a round.
+// Stride is the step between a seat's successive ballot counters for one key. The counters in
+// between supply the CAS uniques of the writes that share a round.
 const Stride = 1024
 
-// Heir is the promise that goes with an accept at b: the ballot of the same
-// seat's next round.
+// Heir returns the ballot of the same seat's next round. A replica that accepts at b also promises
+// b.Heir(), so that the next round can skip the prepare phase.
 func (b Ballot) Heir() Ballot { return MakeBallot(b.Counter()+Stride, b.Seat()) }
 
-// Watermark covers all ballots of always writable keys up to a counter, by the seats up to one:
-// every replica of a bucket has merged what its watermark covers. It rises only, and each covers
-// those before.
+// Watermark is a per-bucket bound on the ballots of always-writable keys. It covers the ballots
+// whose counter and seat are both at most its own. Every replica of the bucket has merged the
+// writes that it covers. A watermark only advances, and it covers everything that earlier
+// watermarks covered.
 type Watermark struct {
 	Counter uint64
 	Seat    Seat
 }
 
-// Covers reports whether a ballot is below the watermark.
+// Covers reports whether b is at or below the watermark.
 func (w Watermark) Covers(b Ballot) bool { return b.Counter() <= w.Counter && b.Seat() <= w.Seat }
 
-// Max is the higher one.
+// Max returns the higher of the two watermarks.
 func (w Watermark) Max(o Watermark) Watermark {
 	if o.Counter > w.Counter || o.Counter == w.Counter && o.Seat > w.Seat {
 		return o
@@ -94,20 +104,18 @@ func (w Watermark) Max(o Watermark) Watermark {
 	return w
 }
 
-// String is counter.seat.
+// String formats the ballot as "counter.seat".
 func (b Ballot) String() string { return fmt.Sprintf("%d.%d", b.Counter(), b.Seat()) }
 
-// Item is what a key holds: all that a client can see of it. Stale and Won
-// belong to the meta protocol: the value is outdated, and one client has been
-// told to renew it.
+// Item is the client-visible state of a key: its value and metadata.
 type Item struct {
 	Value  []byte
 	Flags  uint32
-	Expiry int64  // absolute, in milliseconds since 1970; 0: never
-	CAS    uint64 // the cas unique: never used twice for one key; 0: no item
-	Stale  bool
-	Won    bool
+	Expiry int64  // Expiration time in Unix milliseconds; 0 means never
+	CAS    uint64 // CAS unique, never reused for the same key; 0 if there is no item
+	Stale  bool   // The value was invalidated (meta protocol)
+	Won    bool   // A client has won the right to recache the item (meta protocol)
 }
 
-// Exists reports whether there is an item at all.
+// Exists reports whether the key has an item.
 func (it *Item) Exists() bool { return it.CAS != 0 }

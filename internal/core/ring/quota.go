@@ -2,136 +2,137 @@ package ring
 
 import "slices"
 
-// part is one of those among whom something is divided by weight.
-type part struct {
-	weight, least, most int
-	prefer              int // what it holds: who has more than its share keeps it first
+// claim is a zone's or a node's claim to a share of the replicas.
+type claim struct {
+	weight, minShare, maxShare int
+	current                    int // Replicas held now; a claim above its share is rounded up first
 }
 
-// divide gives each part its share of total by weight, rounded up or down,
-// within its bounds. The bounds must allow it.
-func divide(total int, parts []part) []int {
-	out := make([]int, len(parts))
-	fixed := make([]bool, len(parts))
+// apportion divides total among claims by weight, rounding each share up or down within its bounds.
+// The bounds must permit a solution.
+func apportion(total int, claims []claim) []int {
+	out := make([]int, len(claims))
+	fixed := make([]bool, len(claims))
 	for {
-		left, weight := total, 0
-		for i, p := range parts {
+		remaining, weight := total, 0
+		for i, p := range claims {
 			if fixed[i] {
-				left -= out[i]
+				remaining -= out[i]
 			} else {
 				weight += p.weight
 			}
 		}
-		// Fix all who are beyond a bound, those below the least first: what they
-		// take makes the others' shares smaller.
+		// Clamp the claims that are out of bounds. Minimums come first, because they reduce the
+		// other shares.
 		again := false
-		for i, p := range parts {
-			if !fixed[i] && left*p.weight < p.least*weight {
-				out[i], fixed[i], again = p.least, true, true
+		for i, p := range claims {
+			if !fixed[i] && remaining*p.weight < p.minShare*weight {
+				out[i], fixed[i], again = p.minShare, true, true
 			}
 		}
 		if again {
 			continue
 		}
-		for i, p := range parts {
-			if !fixed[i] && left*p.weight > p.most*weight {
-				out[i], fixed[i], again = p.most, true, true
+		for i, p := range claims {
+			if !fixed[i] && remaining*p.weight > p.maxShare*weight {
+				out[i], fixed[i], again = p.maxShare, true, true
 			}
 		}
 		if again {
 			continue
 		}
-		var open []int
-		rest := left
-		for i, p := range parts {
+		var roundable []int
+		remainder := remaining
+		for i, p := range claims {
 			if !fixed[i] {
-				out[i] = left * p.weight / weight
-				rest -= out[i]
-				if out[i] < p.most && left*p.weight%weight != 0 {
-					open = append(open, i)
+				out[i] = remaining * p.weight / weight
+				remainder -= out[i]
+				if out[i] < p.maxShare && remaining*p.weight%weight != 0 {
+					roundable = append(roundable, i)
 				}
 			}
 		}
-		// Who has just its share comes last: it need not be given anything at all.
-		more := func(i int) (whole bool, by int) {
-			by = parts[i].prefer - out[i]
-			return by == 0, by
+		// A claim that already holds exactly its share is rounded up last, because it needs no move
+		// at all.
+		surplus := func(i int) (exact bool, diff int) {
+			diff = claims[i].current - out[i]
+			return diff == 0, diff
 		}
-		slices.SortStableFunc(open, func(a, b int) int {
-			wholeA, byA := more(a)
-			wholeB, byB := more(b)
-			if wholeA != wholeB {
-				if wholeB {
+		slices.SortStableFunc(roundable, func(a, b int) int {
+			exactA, diffA := surplus(a)
+			exactB, diffB := surplus(b)
+			if exactA != exactB {
+				if exactB {
 					return -1
 				}
 				return 1
 			}
-			return byB - byA
+			return diffB - diffA
 		})
-		for _, i := range open {
-			if rest > 0 {
+		for _, i := range roundable {
+			if remainder > 0 {
 				out[i]++
-				rest--
+				remainder--
 			}
 		}
-		for i := range parts { // rounding has hit a bound: whoever has room
-			for rest > 0 && out[i] < parts[i].most {
+		for i := range claims { // If rounding hit a bound, give the rest to any claim with capacity.
+			for remainder > 0 && out[i] < claims[i].maxShare {
 				out[i]++
-				rest--
+				remainder--
 			}
 		}
 		return out
 	}
 }
 
-// bound is how many replicas a node can hold.
-func (p *placing) bound(i, buckets int) int {
+// maxReplicas returns how many replicas node i can hold.
+func (p *placer) maxReplicas(i, buckets int) int {
 	if p.nodes[i].Full {
 		return p.count[i]
 	}
 	return buckets
 }
 
-// quotas is how many replicas each node shall hold: first the zones divide them,
-// then the nodes of each zone.
-func (p *placing) quotas(buckets int) []int {
-	zones := make([]part, p.inAll)
-	members := make([][]int, p.inAll)
+// computeQuotas returns how many replicas each node should hold. It apportions them first among the
+// zones and then among the nodes of each zone.
+func (p *placer) computeQuotas(buckets int) []int {
+	zones := make([]claim, p.zoneCount)
+	members := make([][]int, p.zoneCount)
 	for i, n := range p.nodes {
 		z := p.zone[i]
 		zones[z].weight += n.Weight
-		zones[z].prefer += p.count[i]
+		zones[z].current += p.count[i]
 		members[z] = append(members[z], i)
 	}
 	for z := range zones {
-		most := 0
+		capacity := 0
 		for _, i := range members[z] {
-			most += p.bound(i, buckets)
+			capacity += p.maxReplicas(i, buckets)
 		}
-		zones[z].most = min(most, p.most*buckets)
-		if p.inAll <= p.n {
-			zones[z].least = min(most, buckets)
+		zones[z].maxShare = min(capacity, p.maxPerZone*buckets)
+		if p.zoneCount <= p.n {
+			zones[z].minShare = min(capacity, buckets)
 		}
 	}
 	out := make([]int, len(p.nodes))
-	for z, total := range divide(buckets*p.n, zones) {
-		parts := make([]part, len(members[z]))
+	for z, total := range apportion(buckets*p.n, zones) {
+		claims := make([]claim, len(members[z]))
 		for k, i := range members[z] {
-			parts[k] = part{weight: p.nodes[i].Weight, most: p.bound(i, buckets), prefer: p.count[i]}
+			claims[k] = claim{weight: p.nodes[i].Weight, maxShare: p.maxReplicas(i, buckets), current: p.count[i]}
 		}
-		for k, q := range divide(total, parts) {
+		for k, q := range apportion(total, claims) {
 			out[members[z][k]] = q
 		}
 	}
 	return out
 }
 
-// order lets each node be first for its share of buckets. It changes as few
-// firsts as it can.
-func (p *placing) order(old Placement) {
-	firsts := make([]int, len(p.nodes))
+// balancePrimaries makes each node the primary for its share of the buckets, changing as few
+// primaries as possible.
+func (p *placer) balancePrimaries(old Placement) {
+	primaries := make([]int, len(p.nodes))
 	for b, set := range p.sets {
-		if old != nil && len(old[b]) > 0 { // who was first stays so, if it is there
+		if old != nil && len(old[b]) > 0 { // Keep the old primary if it is still a replica.
 			if i, ok := p.index[old[b][0]]; ok {
 				if k := slices.Index(set, i); k > 0 {
 					copy(set[1:k+1], set[:k])
@@ -139,25 +140,25 @@ func (p *placing) order(old Placement) {
 				}
 			}
 		}
-		firsts[set[0]]++
+		primaries[set[0]]++
 	}
 	want := make([]int, len(p.nodes))
 	for i := range want {
-		want[i] = (p.count[i] + p.n - 1) / p.n // each of its replicas is first as often as others
+		want[i] = (p.count[i] + p.n - 1) / p.n // One in n of its replicas, rounded up
 	}
-	p.lead = make([][]int, len(p.nodes))
+	p.primaryOf = make([][]int, len(p.nodes))
 	for b, set := range p.sets {
-		p.lead[set[0]] = append(p.lead[set[0]], b)
+		p.primaryOf[set[0]] = append(p.primaryOf[set[0]], b)
 	}
 	for i := range p.nodes {
-		for firsts[i] > want[i] && p.passOn(i, firsts, want) {
+		for primaries[i] > want[i] && p.shedPrimary(i, primaries, want) {
 		}
 	}
 }
 
-// passOn lets node i be first for one bucket less, by a chain of nodes each of
-// which takes over from the one before, until one has room.
-func (p *placing) passOn(i int, firsts, want []int) bool {
+// shedPrimary makes node i the primary of one bucket fewer. It searches breadth-first for a chain
+// of nodes, each taking a bucket from the previous one, that ends at a node below its target.
+func (p *placer) shedPrimary(i int, primaries, want []int) bool {
 	reached := make([]*hop, len(p.nodes))
 	reached[i] = &hop{-1, -1}
 	queue := make([]int, 1, len(p.nodes))
@@ -165,19 +166,19 @@ func (p *placing) passOn(i int, firsts, want []int) bool {
 	for found := 1; len(queue) > 0; {
 		u := queue[0]
 		queue = queue[1:]
-		if firsts[u] < want[u] {
-			firsts[i]--
-			firsts[u]++
+		if primaries[u] < want[u] {
+			primaries[i]--
+			primaries[u]++
 			for h := reached[u]; h.from >= 0; h = reached[u] {
-				set := p.sets[h.at]
+				set := p.sets[h.bucket]
 				k := slices.Index(set, u)
 				set[0], set[k] = set[k], set[0]
-				p.leads(h.from, u, h.at)
+				p.movePrimary(h.from, u, h.bucket)
 				u = h.from
 			}
 			return true
 		}
-		for _, b := range p.lead[u] {
+		for _, b := range p.primaryOf[u] {
 			if found == len(p.nodes) {
 				break
 			}
@@ -193,10 +194,10 @@ func (p *placing) passOn(i int, firsts, want []int) bool {
 	return false
 }
 
-// leads notes that another node is first for a bucket now.
-func (p *placing) leads(before, now, bucket int) {
-	at, _ := slices.BinarySearch(p.lead[before], bucket)
-	p.lead[before] = slices.Delete(p.lead[before], at, at+1)
-	at, _ = slices.BinarySearch(p.lead[now], bucket)
-	p.lead[now] = slices.Insert(p.lead[now], at, bucket)
+// movePrimary updates primaryOf after the primary of bucket has changed.
+func (p *placer) movePrimary(from, to, bucket int) {
+	pos, _ := slices.BinarySearch(p.primaryOf[from], bucket)
+	p.primaryOf[from] = slices.Delete(p.primaryOf[from], pos, pos+1)
+	pos, _ = slices.BinarySearch(p.primaryOf[to], bucket)
+	p.primaryOf[to] = slices.Insert(p.primaryOf[to], pos, bucket)
 }

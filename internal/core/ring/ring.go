@@ -1,4 +1,5 @@
-// Package ring is the law of where a key belongs: its hash, and its bucket.
+// Package ring maps keys to buckets (Space) and buckets to nodes (PlaceBuckets). Both mappings are
+// deterministic, so all nodes compute the same result.
 package ring
 
 import (
@@ -9,15 +10,15 @@ import (
 	"unkai"
 )
 
-// Space is a cluster's hash space: 64 bits, seeded, cut into a power of two of
-// buckets. Both are fixed for the cluster's life, and so is this mapping: it is
-// a format, on disk and between nodes. The zero Space is of no use.
+// Space is a cluster's seeded 64-bit hash space, divided into a power-of-two number of buckets. The
+// seed, the bucket count and the hash function must never change, because stored data and peers
+// depend on them. The zero Space is not usable.
 type Space struct {
 	seed  uint64
 	shift uint
 }
 
-// The least and the most buckets of a cluster.
+// Bounds on the number of buckets in a cluster.
 const (
 	MinBuckets = 16
 	MaxBuckets = 65536
@@ -28,20 +29,19 @@ func IsValidBucketCount(n int) bool {
 	return n >= MinBuckets && n <= MaxBuckets && n&(n-1) == 0
 }
 
-// NewSpace is the hash space with that seed and number of buckets, for which
-// IsValidBucketCount must hold.
+// NewSpace returns a hash space. buckets must satisfy IsValidBucketCount.
 func NewSpace(seed uint64, buckets int) Space {
 	return Space{seed: seed, shift: uint(64 - bits.TrailingZeros(uint(buckets)))}
 }
 
-// Hash is the key's place in the space.
+// Hash returns the hash of key.
 func (s Space) Hash(key []byte) uint64 { return xxh3.HashSeed(key, s.seed) }
 
-// Bucket is the slice of the space in which a hash lies: its upper bits.
+// Bucket returns the bucket of a hash, which is given by its upper bits.
 func (s Space) Bucket(hash uint64) unkai.Bucket { return unkai.Bucket(hash >> s.shift) }
 
-// FirstHash is the first hash of a bucket.
+// FirstHash returns the lowest hash in bucket b.
 func (s Space) FirstHash(b unkai.Bucket) uint64 { return uint64(b) << s.shift }
 
-// LastHash is the last one.
+// LastHash returns the highest hash in bucket b.
 func (s Space) LastHash(b unkai.Bucket) uint64 { return (uint64(b)+1)<<s.shift - 1 }

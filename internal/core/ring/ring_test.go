@@ -7,7 +7,7 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// Where a key lies is a format: these must never change.
+// Stored data depends on these hashes and buckets, so they must never change.
 func TestHashIsFrozen(t *testing.T) {
 	for _, c := range []struct {
 		seed   uint64
@@ -27,7 +27,7 @@ func TestHashIsFrozen(t *testing.T) {
 	}
 }
 
-func TestBucketsShareTheSpace(t *testing.T) {
+func TestBucketsDivideSpaceEvenly(t *testing.T) {
 	for n := ring.MinBuckets; n <= ring.MaxBuckets; n *= 2 {
 		s := ring.NewSpace(1, n)
 		if first, last := s.Bucket(0), s.Bucket(^uint64(0)); first != 0 || int(last) != n-1 {
@@ -45,7 +45,7 @@ func TestBucketsShareTheSpace(t *testing.T) {
 	}
 }
 
-func TestValidBuckets(t *testing.T) {
+func TestIsValidBucketCount(t *testing.T) {
 	for n, want := range map[int]bool{0: false, 8: false, 16: true, 1000: false, 1024: true, 65536: true, 131072: false, -16: false} {
 		if ring.IsValidBucketCount(n) != want {
 			t.Errorf("%d: %v", n, !want)

@@ -8,141 +8,139 @@ import (
 	"unkai"
 )
 
-// CancelJob is the topology in which the buckets that were not switched yet stay
-// where they are. Those that were stay where they went: their new replicas hold
-// what was accepted since. The nodes are again what they were, except that one
-// which holds buckets by now stays attached, with less than its share.
+// CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
+// the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted
+// since. The job's nodes return to their earlier state, except that a node that now holds buckets
+// stays attached, with less than its share. See Apply for dead.
 //
-// Nothing is lost by dropping a joining set. As long as a bucket is joining, every
-// promise is asked of the present set and everything accepted needs W of it: it
-// has been a register of its own all the time, and the joining set only made it
-// harder to have something chosen. For gone see Apply.
-func (t *Topology) CancelJob(gone ...unkai.NodeID) (Topology, error) { return t.cancel(nil, 0, gone) }
+// Dropping a joining set loses nothing. While a bucket has one, every prepare and accept still
+// needs a quorum of the current set. The current set is therefore a complete register, and the
+// joining set only added a condition for choosing a value.
+func (t *Topology) CancelJob(dead ...unkai.NodeID) (Topology, error) {
+	return t.cancelJob(nil, 0, dead)
+}
 
-// cancel does it for an operator, or, when nodes are missed or one has returned, for the
-// cluster itself.
-func (t *Topology) cancel(missed []unkai.NodeID, returned unkai.NodeID, gone []unkai.NodeID) (Topology, error) {
-	next, err := t.running()
+// cancelJob implements CancelJob. The cancellation is automatic if unresponsive or returned is set.
+func (t *Topology) cancelJob(unresponsive []unkai.NodeID, returned unkai.NodeID, dead []unkai.NodeID) (Topology, error) {
+	next, err := t.cloneWithRunningJob()
 	if err != nil {
 		return Topology{}, err
 	}
 	for b := range next.ReplicaSets {
 		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
-			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.pendingDelete(s, s.Joining)}
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining)}
 		} else {
 			s.Queued = nil
 		}
 	}
-	next.replicasBefore()
-	named, itself := next.named(), len(missed) > 0 || returned != 0
-	for _, was := range next.Job.PrevNodes {
-		n, err := next.member(was.ID)
+	next.restoreReplicationFactor()
+	referenced, automatic := next.referencedSeats(), len(unresponsive) > 0 || returned != 0
+	for _, prev := range next.Job.PrevNodes {
+		n, err := next.mutableNode(prev.ID)
 		if err != nil {
-			continue // it had nothing and has left
+			continue // The node held nothing and was removed.
 		}
-		next.Job.takeBack(n, &was)
-		if was.State == Recognised && n.State == Recognised && !next.Job.attaches(n.ID) {
-			continue // it was weighed, and has its share to come as before
+		next.Job.restoreWeightAndZone(n, &prev)
+		if prev.State == Recognised && n.State == Recognised && !next.Job.isAttaching(n.ID) {
+			continue // The job only reweighted the node, which still awaits its share.
 		}
-		if n.State = Recognised; named[n.Seat] {
+		if n.State = Recognised; referenced[n.Seat] {
 			n.State = Attached
 		}
-		// Or it would be attached again at once. One that is missed has to be back first.
-		n.ManualAttach = n.State == Recognised && was.State == Recognised && (!itself || was.ManualAttach)
+		// Without ManualAttach, the node would be attached again immediately. After an automatic
+		// cancellation that is not needed, because an unresponsive node must return first.
+		n.ManualAttach = n.State == Recognised && prev.State == Recognised && (!automatic || prev.ManualAttach)
 	}
 	if len(next.AttachedNodes()) == 0 {
 		return Topology{}, fmt.Errorf("topology: cancelling would leave no node attached, because nodes lost their data and this job "+
 			"reattaches them; let the job finish, and resume it if it is paused: %w", ErrTooFewManagers)
 	}
 	next.Job.Outcome, next.Job.Paused, next.Job.HasDeferred = JobCancelled, false, false
-	next.Job.UnresponsiveNodes, next.Job.ReturnedNode = missed, returned
-	return next, next.reelect(t.Managers, gone)
+	next.Job.UnresponsiveNodes, next.Job.ReturnedNode = unresponsive, returned
+	return next, next.reelectManagers(t.Managers, dead)
 }
 
-// takeBack gives a node the weight and zone that it had, unless it has others by now
-// than the job gave it.
-func (j *Job) takeBack(n, was *Node) {
-	given := *was
+// restoreWeightAndZone resets n's weight and zone to those of prev, unless something other than the
+// job has changed them since.
+func (j *Job) restoreWeightAndZone(n, prev *Node) {
+	assigned := *prev
 	switch j.Kind {
 	case KindWeigh:
 		if j.Weight > 0 {
-			given.Weight = j.Weight
+			assigned.Weight = j.Weight
 		}
 		if j.Zone != nil {
-			given.Zone = *j.Zone
+			assigned.Zone = *j.Zone
 		}
 	case KindReplace:
 		if n.ID == j.Nodes[1] {
-			given.Weight = j.PrevNodes[0].Weight
+			assigned.Weight = j.PrevNodes[0].Weight
 		}
 	}
-	if n.Weight == given.Weight {
-		n.Weight = was.Weight
+	if n.Weight == assigned.Weight {
+		n.Weight = prev.Weight
 	}
-	if n.Zone == given.Zone {
-		n.Zone = was.Zone
+	if n.Zone == assigned.Zone {
+		n.Zone = prev.Zone
 	}
 }
 
-// attaches reports whether a node gets a share by the job that it did not have.
-func (j *Job) attaches(id unkai.NodeID) bool {
+// isAttaching reports whether the job gives node id its first buckets.
+func (j *Job) isAttaching(id unkai.NodeID) bool {
 	return j.Kind == KindAttach || j.Kind == KindReplace && j.Nodes[1] == id
 }
 
-// maxCancelAfter is the longest that a job which nobody has asked for waits for a node that
-// is silent, in milliseconds: five minutes.
-const maxCancelAfter = 5 * 60 * 1000
+// maxAutoCancelTimeout is the upper bound of AutoCancelTimeout, in milliseconds.
+const maxAutoCancelTimeout = 5 * 60 * 1000
 
-// AutoCancelTimeout is for how many milliseconds a job that nobody has asked for waits for a node
-// that is to get buckets and is silent: as long as for any node before another takes its
-// place, if that is wanted, but not for long, since such a node holds nothing yet that
-// would have to be brought back.
+// AutoCancelTimeout returns how many milliseconds an automatic job waits for an unresponsive node
+// that is to receive buckets. It is the auto-replace delay, if one is set, but at most five
+// minutes: such a node holds no data yet, so giving up on it is cheap.
 func (t *Topology) AutoCancelTimeout() int64 {
 	if t.AutoReplaceAfter == 0 {
-		return maxCancelAfter
+		return maxAutoCancelTimeout
 	}
-	return min(t.AutoReplaceAfter, maxCancelAfter)
+	return min(t.AutoReplaceAfter, maxAutoCancelTimeout)
 }
 
-// AwaitedNodes are the nodes for each of which the job that runs waits should it be away: those
-// to whom some bucket comes, or is due to come, that were no replicas of it before; and when
-// nothing else is left to do, those with a share who have to delete old copies before
-// they can be sent more. Who has none is sent nothing.
+// AwaitedNodes returns the nodes whose failure would block the running job. These are the new
+// replicas of migrating and queued buckets. When only deferred buckets are left, they also include
+// the attached nodes that must delete old copies before they can receive more.
 func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 	if t.Job == nil {
 		return nil
 	}
-	wanted, deletes := make([]bool, t.MaxSeat+1), make([]bool, t.MaxSeat+1)
-	last := t.Job.HasDeferred && t.CountMigrating() == 0
+	isReceiving, isDeleting := make([]bool, t.MaxSeat+1), make([]bool, t.MaxSeat+1)
+	onlyDeferredLeft := t.Job.HasDeferred && t.CountMigrating() == 0
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]
-		for _, seat := range newcomers(s.Replicas, slices.Concat(s.Joining, s.Queued)) {
-			wanted[seat] = true
+		for _, seat := range addedReplicas(s.Replicas, slices.Concat(s.Joining, s.Queued)) {
+			isReceiving[seat] = true
 		}
 		for _, seat := range s.PendingDelete {
-			deletes[seat] = last
+			isDeleting[seat] = onlyDeferredLeft
 		}
 	}
 	for _, n := range t.Nodes {
-		if wanted[n.Seat] || deletes[n.Seat] && n.State == Attached {
+		if isReceiving[n.Seat] || isDeleting[n.Seat] && n.State == Attached {
 			out = append(out, n.ID)
 		}
 	}
 	return out
 }
 
-// AbandonJob is Cancel by the cluster itself, of a job that nobody has asked for, since it waits
-// for these nodes in vain. Nobody has said that they are not wanted: who holds nothing gets
-// its share when it is back, as when it joined. For gone see Apply.
-func (t *Topology) AbandonJob(missed []unkai.NodeID, gone ...unkai.NodeID) (Topology, error) {
+// AbandonJob cancels an automatic job because it timed out waiting for the unresponsive nodes.
+// Unlike after CancelJob, a node that holds nothing is still attached automatically when it
+// returns. See Apply for dead.
+func (t *Topology) AbandonJob(unresponsive []unkai.NodeID, dead ...unkai.NodeID) (Topology, error) {
 	if t.Job != nil && !t.Job.Auto {
 		return Topology{}, errors.New("topology: an operator started this job, so only an operator can cancel it")
 	}
-	return t.cancel(missed, 0, gone)
+	return t.cancelJob(unresponsive, 0, dead)
 }
 
-// AutoReplacedNode is the node for whose death the job that runs has begun by itself, which takes
-// away what it holds; 0: there is none.
+// AutoReplacedNode returns the dead node that the running automatic job detaches or replaces, or 0
+// if there is no such job.
 func (t *Topology) AutoReplacedNode() unkai.NodeID {
 	j := t.Job
 	if j == nil || !j.Auto || j.Outcome != JobRunning || j.Kind != KindDetach && j.Kind != KindReplace {
@@ -151,23 +149,23 @@ func (t *Topology) AutoReplacedNode() unkai.NodeID {
 	return j.Nodes[0]
 }
 
-// CancelAutoReplace is Cancel by the cluster itself, of the job that has begun for the death of a node
-// which is back. That one keeps what was not switched, and who was to take its place gets a
-// share as when it joined. For gone see Apply.
-func (t *Topology) CancelAutoReplace(gone ...unkai.NodeID) (Topology, error) {
-	back := t.AutoReplacedNode()
-	if back == 0 {
+// CancelAutoReplace cancels an automatic replacement because the dead node has returned. That node
+// keeps the buckets that have not switched, and its replacement is attached like any new node. See
+// Apply for dead.
+func (t *Topology) CancelAutoReplace(dead ...unkai.NodeID) (Topology, error) {
+	returned := t.AutoReplacedNode()
+	if returned == 0 {
 		return Topology{}, errors.New("topology: no automatic replacement is running")
 	}
-	return t.cancel(nil, back, gone)
+	return t.cancelJob(nil, returned, dead)
 }
 
-// IsAutoCancelled reports whether the cluster itself has cancelled the job, so that nodes may lack a
-// part of their share that nobody has refused them.
+// IsAutoCancelled reports whether the cluster, not an operator, cancelled the job. Nodes may then
+// lack buckets that they should still receive.
 func (j *Job) IsAutoCancelled() bool { return len(j.UnresponsiveNodes) > 0 || j.ReturnedNode != 0 }
 
-// AbandonedJob is the job that the cluster has cancelled by itself since it waited for a node in
-// vain, if no job was about that node since; nil: there is none.
+// AbandonedJob returns the job that was abandoned because node id was unresponsive. It returns nil
+// if there is none, or if a later job involved that node.
 func (t *Topology) AbandonedJob(id unkai.NodeID) *Job {
 	for i := len(t.JobHistory) - 1; i >= 0; i-- {
 		switch j := &t.JobHistory[i]; {

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// ChangeKind is what a change is about.
+// ChangeKind is the type of a Change.
 type ChangeKind string
 
 // The kinds of changes that move buckets.
@@ -22,50 +22,50 @@ const (
 	KindReplicas  ChangeKind = "replicas"
 )
 
-// Change is what somebody wants of the nodes.
+// Change is a request to change the cluster's nodes or data placement.
 type Change struct {
 	Kind ChangeKind `json:"kind"`
-	// Nodes that it is about; for replace the old one and the new one.
+	// Nodes are the affected nodes. For KindReplace they are the old node and the new node.
 	Nodes []unkai.NodeID `json:"nodes,omitempty"`
-	// Weight and Zone of the nodes that are weighed; 0 and nil leave them.
+	// Weight and Zone are the new values for KindWeigh. Zero and nil mean unchanged.
 	Weight int     `json:"weight,omitempty"`
 	Zone   *string `json:"zone,omitempty"`
-	// Replicas of each key from then on.
+	// Replicas is the new replication factor for KindReplicas.
 	Replicas int `json:"replicas,omitempty"`
-	// GiveUpLost says that what the nodes which are detached hold, and what incarnations
-	// that have passed held, will never come back: buckets that have lost their
-	// quorum so go on with the replicas that are left. For detach and rebalance.
+	// GiveUpLost declares the data of the detached nodes and of past incarnations permanently lost.
+	// Buckets that lack a quorum as a result continue with their remaining replicas. It is valid
+	// for KindDetach and KindRebalance.
 	GiveUpLost bool `json:"give_up,omitempty"`
-	// FullNodes are nodes that have no room for more and get no bucket that they do not hold, as
-	// far as others can take it.
+	// FullNodes are out of space. They receive no new buckets if other nodes can take them.
 	FullNodes []unkai.NodeID `json:"full,omitempty"`
 }
 
-// Apply is the topology in which what a change wants is on its way. Nodes that are
-// gone, as far as somebody can tell, do not become managers while others can.
-func (t *Topology) Apply(c Change, gone ...unkai.NodeID) (Topology, error) {
-	from, given := t, 0
+// Apply returns the next topology, in which the migrations that c requires have started. The dead
+// nodes are those that the caller believes to be down. They are chosen as managers only if no other
+// node can be.
+func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
+	from, givenUp := t, 0
 	if c.GiveUpLost {
-		left, lost, err := t.giveUp(c, gone)
+		remaining, lost, err := t.giveUpLostReplicas(c, dead)
 		if err != nil {
 			return Topology{}, err
 		}
-		from, given = &left, lost
+		from, givenUp = &remaining, lost
 	}
-	next, err := from.apply(c)
+	next, err := from.applyChange(c)
 	if err == nil && c.GiveUpLost {
-		next.given = given
-		err = next.allHeld()
+		next.givenUpBuckets = givenUp
+		err = next.checkAllBucketsHaveReplicas()
 	}
-	if err != nil || len(gone) == 0 {
+	if err != nil || len(dead) == 0 {
 		return next, err
 	}
-	return next, next.reelect(t.Managers, gone)
+	return next, next.reelectManagers(t.Managers, dead)
 }
 
-func (t *Topology) apply(c Change) (Topology, error) {
+func (t *Topology) applyChange(c Change) (Topology, error) {
 	from := *t
-	from.full = c.FullNodes
+	from.fullNodes = c.FullNodes
 	t = &from
 	for i, id := range c.Nodes {
 		if slices.Contains(c.Nodes[:i], id) {
@@ -77,7 +77,7 @@ func (t *Topology) apply(c Change) (Topology, error) {
 		return t.applyAttach(c)
 	case KindDetach:
 		if len(c.Nodes) > 0 {
-			return t.detach(c.Nodes, c.GiveUpLost)
+			return t.detachNodes(c.Nodes, c.GiveUpLost)
 		}
 	case KindReplace:
 		if len(c.Nodes) == 2 {
@@ -91,22 +91,22 @@ func (t *Topology) apply(c Change) (Topology, error) {
 	case KindRebalance:
 		return t.Rebalance()
 	case KindReplicas:
-		return t.setReplicas(c.Replicas)
+		return t.setReplicationFactor(c.Replicas)
 	default:
 		return Topology{}, fmt.Errorf("topology: unknown kind of change %q", c.Kind)
 	}
 	return Topology{}, fmt.Errorf("topology: specify the nodes to %s", c.Kind)
 }
 
-// ErrMigrating says that buckets are on their way already; one change at a time.
+// ErrMigrating reports that a change must wait because buckets are still migrating.
 var ErrMigrating = errors.New("buckets are already migrating; wait until they finish")
 
-// changing is a copy with the next epoch in which buckets may set out.
-func (t *Topology) changing() (Topology, error) {
+// cloneForMigration is like cloneNext, but fails with ErrMigrating if any bucket is migrating.
+func (t *Topology) cloneForMigration() (Topology, error) {
 	if t.CountMigrating() > 0 {
 		return Topology{}, ErrMigrating
 	}
-	return t.next(), nil
+	return t.cloneNext(), nil
 }
 
 func (t *Topology) applyAttach(c Change) (Topology, error) {
@@ -121,38 +121,37 @@ func (t *Topology) applyAttach(c Change) (Topology, error) {
 	return t.Attach(c.Nodes...)
 }
 
-// Attach is the topology in which these nodes get their share: the buckets that
-// come to them are on their way.
+// Attach starts migrating a share of the buckets to the given nodes.
 func (t *Topology) Attach(ids ...unkai.NodeID) (Topology, error) {
-	next, err := t.changing()
+	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
 	}
 	for _, id := range ids {
-		n, err := next.member(id)
+		n, err := next.mutableNode(id)
 		if err != nil {
 			return Topology{}, err
 		}
 		n.State, n.ManualAttach = Attached, false
 	}
-	next.move()
-	next.elect(nil)
+	next.migrateToPlacement()
+	next.chooseManagers(nil)
 	return next, nil
 }
 
-// Detach is the topology in which these nodes give their share away. Where they
-// are alive they serve until it has arrived; where they are not, the other
-// replicas bring it. A node that has nothing left can Depart.
-func (t *Topology) Detach(ids ...unkai.NodeID) (Topology, error) { return t.detach(ids, false) }
+// Detach starts migrating all buckets off the given nodes. A live node keeps serving until its
+// buckets have migrated. The buckets of a dead node are copied from the other replicas.
+// RemoveDrained then removes the nodes.
+func (t *Topology) Detach(ids ...unkai.NodeID) (Topology, error) { return t.detachNodes(ids, false) }
 
-// detach also takes nodes that are leaving already, if what these have is given up.
-func (t *Topology) detach(ids []unkai.NodeID, giveUp bool) (Topology, error) {
-	next, err := t.changing()
+// detachNodes implements Detach. With giveUp, it also accepts nodes that are already leaving.
+func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error) {
+	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
 	}
 	for _, id := range ids {
-		n, err := next.member(id)
+		n, err := next.mutableNode(id)
 		switch {
 		case err != nil:
 			return Topology{}, err
@@ -167,53 +166,52 @@ func (t *Topology) detach(ids []unkai.NodeID, giveUp bool) (Topology, error) {
 	if len(next.AttachedNodes()) == 0 {
 		return Topology{}, errors.New("topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
 	}
-	next.move()
-	next.elect(nil)
+	next.migrateToPlacement()
+	next.chooseManagers(nil)
 	return next, nil
 }
 
-// Replace is the topology in which a node that holds nothing yet takes over all
-// that another one holds, and its weight. No other bucket moves.
-func (t *Topology) Replace(old, by unkai.NodeID) (Topology, error) {
-	next, err := t.changing()
+// Replace starts migrating all buckets of old to an empty replacement node, which also inherits its
+// weight. No other bucket moves.
+func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
+	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
 	}
-	from, err := next.member(old)
+	from, err := next.mutableNode(old)
 	if err != nil {
 		return Topology{}, err
 	}
-	to, err := next.member(by)
+	to, err := next.mutableNode(replacement)
 	switch {
 	case err != nil:
 		return Topology{}, err
 	case from.State != Attached:
 		return Topology{}, fmt.Errorf("topology: node %v is %v; only an attached node can be replaced", old, from.State)
 	case to.State != Recognised:
-		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual", by, to.State)
+		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual", replacement, to.State)
 	}
 	from.State, to.State = Leaving, Attached
 	to.Weight, to.ManualAttach = from.Weight, false
-	next.handOver(from.Seat, to.Seat)
-	next.elect(nil)
+	next.reassignBuckets(from.Seat, to.Seat)
+	next.chooseManagers(nil)
 	return next, nil
 }
 
-// handOver sends every bucket of one seat on its way to another in its place.
-func (t *Topology) handOver(from, to unkai.Seat) {
+// reassignBuckets starts migrating every bucket of seat from to seat to.
+func (t *Topology) reassignBuckets(from, to unkai.Seat) {
 	for b := range t.ReplicaSets {
 		if i := slices.Index(t.ReplicaSets[b].Replicas, from); i >= 0 {
 			target := slices.Clone(t.ReplicaSets[b].Replicas)
 			target[i] = to
-			t.send(b, target)
+			t.startMigration(b, target)
 		}
 	}
 }
 
-// SetWeightAndZone is the topology in which nodes have another weight or are in another
-// zone, and their shares are by that.
+// SetWeightAndZone changes the weight or zone of c.Nodes and starts the resulting migrations.
 func (t *Topology) SetWeightAndZone(c Change) (Topology, error) {
-	next, err := t.changing()
+	next, err := t.cloneForMigration()
 	if err != nil {
 		return Topology{}, err
 	}
@@ -221,7 +219,7 @@ func (t *Topology) SetWeightAndZone(c Change) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: the weight must be from 1 to %d, not %d", MaxWeight, c.Weight)
 	}
 	for _, id := range c.Nodes {
-		n, err := next.member(id)
+		n, err := next.mutableNode(id)
 		if err != nil {
 			return Topology{}, err
 		}
@@ -232,59 +230,60 @@ func (t *Topology) SetWeightAndZone(c Change) (Topology, error) {
 			n.Zone = *c.Zone
 		}
 	}
-	next.move()
+	next.migrateToPlacement()
 	return next, nil
 }
 
-// Rebalance is the topology in which every bucket is on its way to where the
-// placement wants it.
+// Rebalance starts migrating every bucket that is not at its intended placement.
 func (t *Topology) Rebalance() (Topology, error) {
-	next, err := t.changing()
+	next, err := t.cloneForMigration()
 	if err == nil {
-		next.move()
+		next.migrateToPlacement()
 	}
 	return next, err
 }
 
-// move sends every bucket on its way to where the placement wants it.
-func (t *Topology) move() {
+// migrateToPlacement computes the intended placement and starts migrating the buckets that differ
+// from it.
+func (t *Topology) migrateToPlacement() {
 	var nodes []ring.Node
 	seats := map[unkai.NodeID]unkai.Seat{}
 	for _, n := range t.AttachedNodes() {
-		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(t.full, n.ID)})
+		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(t.fullNodes, n.ID)})
 		seats[n.ID] = n.Seat
 	}
-	if len(nodes) == 0 { // all have lost what they held, and have a share to come
+	if len(nodes) == 0 { // All nodes have lost their data and await reattachment.
 		return
 	}
-	for b, ids := range ring.PlaceBuckets(t.Buckets, t.N, nodes, t.placed()) {
+	for b, ids := range ring.PlaceBuckets(t.Buckets, t.N, nodes, t.currentPlacement()) {
 		target := make([]unkai.Seat, len(ids))
 		for i, id := range ids {
 			target[i] = seats[id]
 		}
-		t.send(b, target)
+		t.startMigration(b, target)
 	}
 }
 
-// send sends a bucket on its way to another set of replicas.
-func (t *Topology) send(b int, target []unkai.Seat) {
+// startMigration starts migrating bucket b to target. It skips the copy if there is nothing to
+// copy, and leaves the bucket unchanged if the migration is not possible yet.
+func (t *Topology) startMigration(b int, target []unkai.Seat) {
 	s := &t.ReplicaSets[b]
 	switch {
 	case slices.Equal(s.Replicas, target):
-	case sameMembers(s.Replicas, target):
-		s.Replicas = target // another coordinator, and nothing else
+	case hasSameMembers(s.Replicas, target):
+		s.Replicas = target // Only the order, and so the coordinator, changes.
 	case slices.ContainsFunc(s.PendingDelete, func(seat unkai.Seat) bool { return slices.Contains(target, seat) }):
-		t.held++ // it is sent when they have deleted it
-	case !t.anySeated(s.Replicas): // all who held it have lost it
+		t.deferredBuckets++ // Retried after the target has deleted its old copy.
+	case !t.hasActiveSeat(s.Replicas): // All replicas have lost their data.
 		s.Replicas, s.Epoch = target, t.Epoch
-	case t.lost(s.Replicas, t.passed): // it would never arrive; see Change.GiveUpLost
+	case t.isQuorumLost(s.Replicas, t.isRetired): // The copy could never finish; see Change.GiveUpLost.
 	default:
 		s.Joining, s.Epoch = target, t.Epoch
 	}
 }
 
-// placed is the present map. A seat that is nobody's leaves a gap.
-func (t *Topology) placed() ring.Placement {
+// currentPlacement returns each bucket's current replicas as node IDs, omitting retired seats.
+func (t *Topology) currentPlacement() ring.Placement {
 	m := make(ring.Placement, t.Buckets)
 	for b := range t.ReplicaSets {
 		for _, seat := range t.ReplicaSets[b].Replicas {
@@ -296,7 +295,7 @@ func (t *Topology) placed() ring.Placement {
 	return m
 }
 
-func sameMembers(a, b []unkai.Seat) bool {
+func hasSameMembers(a, b []unkai.Seat) bool {
 	if len(a) != len(b) {
 		return false
 	}
@@ -308,8 +307,8 @@ func sameMembers(a, b []unkai.Seat) bool {
 	return true
 }
 
-// without are the seats of a that b does not have.
-func without(a, b []unkai.Seat) (out []unkai.Seat) {
+// subtractSeats returns the seats of a that are not in b.
+func subtractSeats(a, b []unkai.Seat) (out []unkai.Seat) {
 	for _, s := range a {
 		if !slices.Contains(b, s) {
 			out = append(out, s)

@@ -10,18 +10,17 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// least is how many replicas have to move, whatever is done, so that each seat
-// holds as many as it does in after: a minimum-cost flow between the buckets of
-// before and these numbers, got by cancelling negative cycles of after.
-func least(before, after topology.Topology) (n int) {
-	old, now := make([][]unkai.Seat, len(before.ReplicaSets)), make([][]unkai.Seat, len(before.ReplicaSets))
+// minMoves returns the minimum number of replica moves that gives each seat as many replicas as it
+// has in after. It solves a minimum-cost flow problem by canceling negative cycles.
+func minMoves(before, after topology.Topology) (n int) {
+	old, cur := make([][]unkai.Seat, len(before.ReplicaSets)), make([][]unkai.Seat, len(before.ReplicaSets))
 	for b := range old {
-		old[b], now[b] = before.ReplicaSets[b].Replicas, slices.Clone(after.ReplicaSets[b].Replicas)
+		old[b], cur[b] = before.ReplicaSets[b].Replicas, slices.Clone(after.ReplicaSets[b].Replicas)
 	}
-	for better(old, now, int(after.MaxSeat)) {
+	for cancelNegativeCycle(old, cur, int(after.MaxSeat)) {
 	}
 	for b := range old {
-		for _, s := range now[b] {
+		for _, s := range cur[b] {
 			if !slices.Contains(old[b], s) {
 				n++
 			}
@@ -30,29 +29,29 @@ func least(before, after topology.Topology) (n int) {
 	return n
 }
 
-// better lets seats pass buckets around in a circle so that fewer are moved,
-// unless there is no such circle.
-func better(old, now [][]unkai.Seat, seats int) bool {
-	const far = 1 << 20
+// cancelNegativeCycle passes buckets around one cycle of seats to save moves. It returns false if
+// there is no such cycle.
+func cancelNegativeCycle(old, cur [][]unkai.Seat, seats int) bool {
+	const infinite = 1 << 20
 	cost := func(b int, s unkai.Seat) int {
 		if slices.Contains(old[b], s) {
 			return 0
 		}
 		return 1
 	}
-	price := make([][]int, seats+1) // of giving one bucket of the first to the second
-	which := make([][]int, seats+1)
+	price := make([][]int, seats+1) // price[u][v] is the cost of giving a bucket of u to v.
+	bucket := make([][]int, seats+1)
 	for u := range price {
-		price[u], which[u] = make([]int, seats+1), make([]int, seats+1)
+		price[u], bucket[u] = make([]int, seats+1), make([]int, seats+1)
 		for v := range price[u] {
-			price[u][v] = far
+			price[u][v] = infinite
 		}
 	}
-	for b := range now {
-		for _, u := range now[b] {
+	for b := range cur {
+		for _, u := range cur[b] {
 			for v := 1; v <= seats; v++ {
-				if p := cost(b, unkai.Seat(v)) - cost(b, u); p < price[u][v] && !slices.Contains(now[b], unkai.Seat(v)) {
-					price[u][v], which[u][v] = p, b
+				if p := cost(b, unkai.Seat(v)) - cost(b, u); p < price[u][v] && !slices.Contains(cur[b], unkai.Seat(v)) {
+					price[u][v], bucket[u][v] = p, b
 				}
 			}
 		}
@@ -63,7 +62,7 @@ func better(old, now [][]unkai.Seat, seats int) bool {
 		last = 0
 		for u := 1; u <= seats; u++ {
 			for v := 1; v <= seats; v++ {
-				if price[u][v] < far && dist[u]+price[u][v] < dist[v] {
+				if price[u][v] < infinite && dist[u]+price[u][v] < dist[v] {
 					dist[v], from[v], last = dist[u]+price[u][v], u, v
 				}
 			}
@@ -77,7 +76,7 @@ func better(old, now [][]unkai.Seat, seats int) bool {
 	}
 	for v := last; ; {
 		u := from[v]
-		set := now[which[u][v]]
+		set := cur[bucket[u][v]]
 		set[slices.Index(set, unkai.Seat(u))] = unkai.Seat(v)
 		if v = u; v == last {
 			return true
@@ -85,21 +84,20 @@ func better(old, now [][]unkai.Seat, seats int) bool {
 	}
 }
 
-// emptied is a cluster of so many nodes in so many zones, to which some have come and of
-// which some have gone, and one of whose nodes has lost what it held just now.
-func emptied(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, unkai.NodeID) {
+// newClusterWithWipedNode grows a cluster in random steps and then makes one node lose its data.
+func newClusterWithWipedNode(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, unkai.NodeID) {
 	t.Helper()
-	top := first(t, 3, 2, 2)
+	top := newSingleNode(t, 3, 2, 2)
 	var ids []unkai.NodeID
 	for id := unkai.NodeID(11); len(ids) < nodes-1; id++ {
 		n := topology.Node{ID: id, Weight: 1}
 		if zones > 0 {
 			n.Zone = fmt.Sprint(int(id) % zones)
 		}
-		top = joined(t, top, n)
+		top = mustJoin(t, top, n)
 		ids = append(ids, id)
 		if r.IntN(3) > 0 || len(ids) == nodes-1 {
-			top = ended(t, begun(t, top, attach(ids[len(top.AttachedNodes())-1:]...)), nil)
+			top = mustFinishJob(t, mustStartJob(t, top, attachChange(ids[len(top.AttachedNodes())-1:]...)), nil)
 		}
 	}
 	lost := ids[r.IntN(len(ids))]
@@ -113,36 +111,33 @@ func emptied(t *testing.T, r *rand.Rand, nodes, zones int) (topology.Topology, u
 	return next, lost
 }
 
-// loads are nodes that all say the same, but that some are full.
-func loads(top topology.Topology, full func(unkai.NodeID) bool) (out []topology.NodeLoad) {
+// uniformLoads returns loads that differ only in whether the node is full.
+func uniformLoads(top topology.Topology, isFull func(unkai.NodeID) bool) (out []topology.NodeLoad) {
 	for _, n := range top.Nodes {
-		out = append(out, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: 1000, Used: 1000, Full: full(n.ID)})
+		out = append(out, topology.NodeLoad{Node: n.ID, Alive: true, Bytes: 1000, Used: 1000, Full: isFull(n.ID)})
 	}
 	return out
 }
 
-// A node that has lost what it held gets that again, and no other gets anything: they may be
-// full.
-func TestARefillIsForOneNode(t *testing.T) {
+// Refilling a wiped node must move nothing to the other nodes, which may be full.
+func TestRefillMovesDataOnlyToWipedNode(t *testing.T) {
 	for seed := range uint64(120) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		top, lost := emptied(t, r, 4+r.IntN(6), 0)
-		p, err := top.Plan(attach(lost), loads(top, func(id unkai.NodeID) bool { return id != lost }))
+		top, lost := newClusterWithWipedNode(t, r, 4+r.IntN(6), 0)
+		p, err := top.Plan(attachChange(lost), uniformLoads(top, func(id unkai.NodeID) bool { return id != lost }))
 		if err != nil || len(p.NoSpace) > 0 {
-			t.Errorf("seed %d, %d nodes: no room at %v, %v", seed, len(top.Nodes), p.NoSpace, err)
+			t.Errorf("seed %d, %d nodes: NoSpace = %v, err = %v", seed, len(top.Nodes), p.NoSpace, err)
 		}
 	}
 }
 
-// Nodes that are to get nothing get nothing, whatever a change does, as far as others can
-// take it.
-func TestNothingForTheFull(t *testing.T) {
+func TestFullNodesReceiveNoBuckets(t *testing.T) {
 	for seed := range uint64(120) {
 		r := rand.New(rand.NewPCG(seed, 4))
-		top, lost := emptied(t, r, 4+r.IntN(6), r.IntN(5))
-		full := func(id unkai.NodeID) bool { return id != lost }
+		top, lost := newClusterWithWipedNode(t, r, 4+r.IntN(6), r.IntN(5))
+		isFull := func(id unkai.NodeID) bool { return id != lost }
 		for _, n := range top.Nodes {
-			if full(n.ID) && r.IntN(2) == 0 { // which makes shares uneven
+			if isFull(n.ID) && r.IntN(2) == 0 { // Make the shares uneven.
 				next, err := top.SetWeightAndZone(topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{n.ID}, Weight: 1 + r.IntN(3)})
 				if err != nil {
 					t.Fatal(err)
@@ -150,28 +145,28 @@ func TestNothingForTheFull(t *testing.T) {
 				top.Nodes = next.Nodes
 			}
 		}
-		c := attach(lost)
+		c := attachChange(lost)
 		for _, n := range top.Nodes {
-			if full(n.ID) {
+			if isFull(n.ID) {
 				c.FullNodes = append(c.FullNodes, n.ID)
 			}
 		}
-		p, err := top.Plan(c, loads(top, full))
+		p, err := top.Plan(c, uniformLoads(top, isFull))
 		if err != nil || len(p.NoSpace) > 0 {
-			t.Errorf("seed %d: no room at %v, %v", seed, p.NoSpace, err)
+			t.Errorf("seed %d: NoSpace = %v, err = %v", seed, p.NoSpace, err)
 		}
-		next := begun(t, top, c)
-		if r.IntN(2) == 0 { // what is sent again goes to the same
-			next = sent(next)
+		next := mustStartJob(t, top, c)
+		if r.IntN(2) == 0 { // Retried migrations must avoid full nodes too.
+			next = startAllQueued(next)
 			if next, err = next.StartNewIncarnation(lost); err != nil {
 				t.Fatal(err)
 			}
 		}
-		next = ended(t, next, nil)
+		next = mustFinishJob(t, next, nil)
 		for b := range next.ReplicaSets {
 			for _, seat := range next.ReplicaSets[b].Replicas {
-				if n, _ := next.NodeBySeat(seat); full(n.ID) && !slices.Contains(top.ReplicaSets[b].Replicas, seat) {
-					t.Fatalf("seed %d: bucket %d comes to node %v, which is full", seed, b, n.ID)
+				if n, _ := next.NodeBySeat(seat); isFull(n.ID) && !slices.Contains(top.ReplicaSets[b].Replicas, seat) {
+					t.Fatalf("seed %d: bucket %d moved to full node %v", seed, b, n.ID)
 				}
 			}
 		}

@@ -13,235 +13,235 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A topology is sent and kept in one of two forms (docs/decisions/topology.md):
+// A topology is sent and stored in one of three formats (see docs/decisions/topology.md):
 //
-//	whole   1, sum of it, head, a set for each bucket
-//	delta   2, epoch and sum of its base, sum of the result, head, number of buckets
-//	        that differ, and of each how far it is from the one before, and its set
-//	patch   3, and as delta, but with a patch of its base's head
+//	full    1, digest, head, one replica set per bucket
+//	delta   2, base epoch, base digest, result digest, head, number of changed buckets,
+//	        and for each the distance from the previous one and its replica set
+//	patch   3, then as delta, but with a patch against the base's head
 //
-// The head is everything but the sets, as JSON, after its length. A set is a number: 0,
-// after which the set itself follows, or which of those that have followed it is. Sums are
-// 8 bytes, other numbers as varints.
+// The head is length-prefixed JSON of everything except the replica sets. A replica set is either 0
+// followed by a literal set, or the 1-based index of an earlier literal. Digests are 8 bytes and
+// other numbers are varints.
 const (
-	formWhole = 1
-	formDelta = 2
-	formPatch = 3
-	formText  = '{' // JSON; what was written before there were others
+	formatFull  = 1
+	formatDelta = 2
+	formatPatch = 3
+	formatJSON  = '{' // The original format, which is still read
 )
 
-// Encode is the whole of a sealed topology. It is the same for the same topology.
+// Encode returns the full encoding of a sealed topology. The encoding is deterministic.
 func (t *Topology) Encode() []byte {
-	w := writer{t: t, b: make([]byte, 0, len(t.seal.head)+3*len(t.ReplicaSets)+64)}
-	w.b = append(w.b, formWhole)
+	w := encoder{t: t, b: make([]byte, 0, len(t.seal.head)+3*len(t.ReplicaSets)+64)}
+	w.b = append(w.b, formatFull)
 	w.b = wire.AppendU64(w.b, t.Digest())
 	w.b = wire.AppendBytes(w.b, t.seal.head)
 	for b := range t.ReplicaSets {
-		w.set(b)
+		w.writeSet(b)
 	}
 	return w.b
 }
 
-// EncodeDelta is what makes a sealed topology of an earlier one, nil if that is of another kind.
+// EncodeDelta encodes the difference between base and t, which must both be sealed. It returns nil
+// if base cannot be an earlier version of t.
 func (t *Topology) EncodeDelta(base *Topology) []byte {
 	if len(base.ReplicaSets) != len(t.ReplicaSets) || base.ClusterID != t.ClusterID || base.Epoch >= t.Epoch || base.MaxSeat > t.MaxSeat {
 		return nil
 	}
-	form, head := byte(formDelta), t.seal.head
+	format, head := byte(formatDelta), t.seal.head
 	if base.FeatureLevel() >= patchLevel {
-		if p := patch(base.seal.head, head); len(p) < len(head) && len(head) <= mostPatched(base.seal.head, p) {
-			form, head = formPatch, p
+		if p := makePatch(base.seal.head, head); len(p) < len(head) && len(head) <= maxPatchedSize(base.seal.head, p) {
+			format, head = formatPatch, p
 		}
 	}
-	changed := t.differ(base.ReplicaSets)
-	w := writer{t: t, b: make([]byte, 0, len(head)+4*len(changed)+64)}
-	w.b = append(w.b, form)
-	w.number(uint64(base.Epoch))
+	changed := t.changedBuckets(base.ReplicaSets)
+	w := encoder{t: t, b: make([]byte, 0, len(head)+4*len(changed)+64)}
+	w.b = append(w.b, format)
+	w.writeUvarint(uint64(base.Epoch))
 	w.b = wire.AppendU64(w.b, base.Digest())
 	w.b = wire.AppendU64(w.b, t.Digest())
 	w.b = wire.AppendBytes(w.b, head)
-	w.number(uint64(len(changed)))
-	at := 0
+	w.writeUvarint(uint64(len(changed)))
+	bucket := 0
 	for _, b := range changed {
-		w.number(uint64(int(b) - at))
-		at = int(b)
-		w.set(at)
+		w.writeUvarint(uint64(int(b) - bucket))
+		bucket = int(b)
+		w.writeSet(bucket)
 	}
 	return w.b
 }
 
-type writer struct {
-	t    *Topology
-	b    []byte
-	sets int            // that have followed
-	at   map[uint64]ref // by hash
+type encoder struct {
+	t            *Topology
+	b            []byte
+	literalCount int               // Number of literal sets written
+	literals     map[uint64]setRef // By hash of the set
 }
 
-// ref is a set that has followed.
-type ref struct {
-	number int // from 1
-	bucket int // of which it is
+// setRef refers to a replica set that was already written as a literal.
+type setRef struct {
+	number int // 1-based index among the literals
+	bucket int // A bucket that has this set
 }
 
-func (w *writer) number(n uint64) { w.b = binary.AppendUvarint(w.b, n) }
+func (w *encoder) writeUvarint(n uint64) { w.b = binary.AppendUvarint(w.b, n) }
 
-func (w *writer) set(b int) {
+func (w *encoder) writeSet(b int) {
 	s := &w.t.ReplicaSets[b]
 	h := s.hash()
-	if r, ok := w.at[h]; ok && w.t.ReplicaSets[r.bucket].equal(s) {
-		w.number(uint64(r.number))
+	if r, ok := w.literals[h]; ok && w.t.ReplicaSets[r.bucket].equal(s) {
+		w.writeUvarint(uint64(r.number))
 		return
 	}
-	if w.at == nil {
-		w.at = map[uint64]ref{}
+	if w.literals == nil {
+		w.literals = map[uint64]setRef{}
 	}
-	w.sets++
-	w.at[h] = ref{w.sets, b}
-	w.number(0)
-	w.number(uint64(w.t.Epoch - s.Epoch))
-	for _, list := range s.lists() {
-		w.seats(*list)
+	w.literalCount++
+	w.literals[h] = setRef{w.literalCount, b}
+	w.writeUvarint(0)
+	w.writeUvarint(uint64(w.t.Epoch - s.Epoch))
+	for _, list := range s.seatLists() {
+		w.writeSeats(*list)
 	}
 }
 
-func (w *writer) seats(list []unkai.Seat) {
-	w.number(uint64(len(list)))
+func (w *encoder) writeSeats(list []unkai.Seat) {
+	w.writeUvarint(uint64(len(list)))
 	for _, seat := range list {
-		w.number(uint64(seat))
+		w.writeUvarint(uint64(seat))
 	}
 }
 
 // Errors of encoded topologies.
 var (
-	// ErrBaseMismatch says that a delta is not of this topology.
+	// ErrBaseMismatch reports that a delta was encoded against a different topology.
 	ErrBaseMismatch = errors.New("the delta applies to a different topology")
 
-	errSpoiled = errors.New("topology: corrupt encoding")
-	errSum     = errors.New("topology: checksum mismatch")
+	errCorrupt        = errors.New("topology: corrupt encoding")
+	errDigestMismatch = errors.New("topology: checksum mismatch")
 )
 
-// How long everything but the sets may be, and a whole topology as text.
+// Size limits in bytes for the head and for a topology in formatJSON.
 const (
-	maxHead = 4 << 20
-	maxText = 16 << 20
+	maxHeadSize = 4 << 20
+	maxJSONSize = 16 << 20
 )
 
-// Decode is the topology, sealed, of which b is the whole.
+// Decode decodes a full encoding and returns the sealed topology.
 func Decode(b []byte) (*Topology, error) {
 	if len(b) == 0 {
-		return nil, errSpoiled
+		return nil, errCorrupt
 	}
 	switch b[0] {
-	case formText:
+	case formatJSON:
 		t := new(Topology)
-		if len(b) > maxText {
-			return nil, errSpoiled
+		if len(b) > maxJSONSize {
+			return nil, errCorrupt
 		}
 		if err := json.Unmarshal(b, t); err != nil {
 			return nil, fmt.Errorf("topology: %w", err)
 		}
 		return t, t.Seal()
-	case formWhole:
-	case formDelta, formPatch:
+	case formatFull:
+	case formatDelta, formatPatch:
 		return nil, ErrBaseMismatch
 	default:
 		return nil, fmt.Errorf("topology: unknown encoding %d, written by a different release", b[0])
 	}
-	r := reader{Reader: wire.NewReader(b[1:])}
-	sum := r.U64()
+	r := decoder{Reader: wire.NewReader(b[1:])}
+	digest := r.U64()
 	head := r.Bytes()
 	t, err := decodeHead(head)
 	if err != nil {
 		return nil, err
 	}
-	// Each bucket takes a byte at least: what is allocated is bounded by what came.
+	// Each bucket needs at least one byte, so the input size bounds the allocation.
 	if !ring.IsValidBucketCount(t.Buckets) || r.Len() < t.Buckets {
-		return nil, errSpoiled
+		return nil, errCorrupt
 	}
 	t.ReplicaSets = make([]ReplicaSet, t.Buckets)
 	for b := 0; b < t.Buckets && !r.Failed(); b++ {
-		r.set(t, b)
+		r.readSet(t, b)
 	}
-	return r.end(t, head, sum, nil, nil)
+	return r.finishAndSeal(t, head, digest, nil, nil)
 }
 
-// DeltaBase is the epoch and sum of the topology that a delta is the difference from.
-func DeltaBase(delta []byte) (epoch unkai.Epoch, sum uint64, err error) {
-	_, _, epoch, sum, err = base(delta)
-	return epoch, sum, err
+// DeltaBase returns the epoch and digest of the topology that delta applies to.
+func DeltaBase(delta []byte) (epoch unkai.Epoch, digest uint64, err error) {
+	_, _, epoch, digest, err = readDeltaHeader(delta)
+	return epoch, digest, err
 }
 
-func base(delta []byte) (r reader, form byte, epoch unkai.Epoch, sum uint64, err error) {
+func readDeltaHeader(delta []byte) (r decoder, format byte, epoch unkai.Epoch, digest uint64, err error) {
 	r.Reader = wire.NewReader(delta)
-	form = r.U8()
-	epoch, sum = unkai.Epoch(r.number(math.MaxUint32)), r.U64()
-	if r.Failed() || form != formDelta && form != formPatch {
-		return r, 0, 0, 0, errSpoiled
+	format = r.U8()
+	epoch, digest = unkai.Epoch(r.readUvarint(math.MaxUint32)), r.U64()
+	if r.Failed() || format != formatDelta && format != formatPatch {
+		return r, 0, 0, 0, errCorrupt
 	}
-	return r, form, epoch, sum, nil
+	return r, format, epoch, digest, nil
 }
 
-// ApplyDelta is the sealed topology that a delta makes of a sealed one. An error that is
-// ErrBaseMismatch says that it was made of another.
+// ApplyDelta applies delta to the sealed topology t and returns the sealed result. It returns
+// ErrBaseMismatch if t is not the delta's base.
 func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
-	r, form, epoch, from, err := base(delta)
+	r, format, epoch, baseDigest, err := readDeltaHeader(delta)
 	if err != nil {
 		return nil, err
 	}
-	if epoch != t.Epoch || from != t.Digest() {
+	if epoch != t.Epoch || baseDigest != t.Digest() {
 		return nil, ErrBaseMismatch
 	}
-	sum := r.U64()
+	digest := r.U64()
 	head := r.Bytes()
-	if form == formPatch {
+	if format == formatPatch {
 		var ok bool
-		if head, ok = patched(t.seal.head, head); !ok {
-			return nil, errSpoiled
+		if head, ok = applyPatch(t.seal.head, head); !ok {
+			return nil, errCorrupt
 		}
 	}
 	next, err := decodeHead(head)
 	if err != nil {
 		return nil, err
 	}
-	count := r.number(uint64(r.Len()) / 2) // each takes two bytes at least
+	count := r.readUvarint(uint64(r.Len()) / 2) // Each changed bucket needs at least two bytes.
 	if next.Epoch <= t.Epoch || next.ClusterID != t.ClusterID || next.Buckets != t.Buckets || next.MaxSeat < t.MaxSeat {
-		return nil, errSpoiled
+		return nil, errCorrupt
 	}
 	next.ReplicaSets = slices.Clone(t.ReplicaSets)
 	changed := make([]unkai.Bucket, 0, min(count, uint64(len(t.ReplicaSets))))
-	at := uint64(0)
+	bucket := uint64(0)
 	for i := range count {
-		gap := r.number(uint64(len(t.ReplicaSets)))
-		at += gap
-		if r.Failed() || at >= uint64(len(t.ReplicaSets)) || i > 0 && gap == 0 {
-			return nil, errSpoiled
+		gap := r.readUvarint(uint64(len(t.ReplicaSets)))
+		bucket += gap
+		if r.Failed() || bucket >= uint64(len(t.ReplicaSets)) || i > 0 && gap == 0 {
+			return nil, errCorrupt
 		}
-		r.set(next, int(at))
-		changed = append(changed, unkai.Bucket(at))
+		r.readSet(next, int(bucket))
+		changed = append(changed, unkai.Bucket(bucket))
 	}
-	return r.end(next, head, sum, t.seal, changed)
+	return r.finishAndSeal(next, head, digest, t.seal, changed)
 }
 
-// reader takes an encoding apart.
-type reader struct {
+type decoder struct {
 	*wire.Reader
-	came []unkai.Bucket // of the sets that have followed
+	literals []unkai.Bucket // The bucket of each literal set read so far
 }
 
-// number is one that is not larger than most.
-func (r *reader) number(most uint64) uint64 {
+// readUvarint reads a varint and fails the decoder if it exceeds limit.
+func (r *decoder) readUvarint(limit uint64) uint64 {
 	n := r.Uvarint()
-	if n > most {
+	if n > limit {
 		r.Fail()
 		return 0
 	}
 	return n
 }
 
-// decodeHead is a topology without its sets.
+// decodeHead decodes a topology without its replica sets.
 func decodeHead(head []byte) (*Topology, error) {
-	if len(head) == 0 || len(head) > maxHead {
-		return nil, errSpoiled
+	if len(head) == 0 || len(head) > maxHeadSize {
+		return nil, errCorrupt
 	}
 	t := new(Topology)
 	type plain Topology
@@ -255,51 +255,52 @@ func decodeHead(head []byte) (*Topology, error) {
 	return t, nil
 }
 
-// set reads a bucket's.
-func (r *reader) set(t *Topology, b int) {
+// readSet reads the replica set of bucket b into t.
+func (r *decoder) readSet(t *Topology, b int) {
 	s := &t.ReplicaSets[b]
-	if n := r.number(uint64(len(r.came))); n > 0 {
-		*s = t.ReplicaSets[r.came[n-1]]
+	if n := r.readUvarint(uint64(len(r.literals))); n > 0 {
+		*s = t.ReplicaSets[r.literals[n-1]]
 		return
 	}
-	*s = ReplicaSet{Epoch: t.Epoch - unkai.Epoch(r.number(uint64(t.Epoch)))}
-	for _, list := range s.lists() {
-		*list = r.seats()
+	*s = ReplicaSet{Epoch: t.Epoch - unkai.Epoch(r.readUvarint(uint64(t.Epoch)))}
+	for _, list := range s.seatLists() {
+		*list = r.readSeats()
 	}
-	r.came = append(r.came, unkai.Bucket(b))
+	r.literals = append(r.literals, unkai.Bucket(b))
 }
 
-func (r *reader) seats() []unkai.Seat {
-	n := r.number(uint64(r.Len())) // each takes a byte at least
+func (r *decoder) readSeats() []unkai.Seat {
+	n := r.readUvarint(uint64(r.Len())) // Each seat needs at least one byte.
 	if n == 0 {
 		return nil
 	}
 	out := make([]unkai.Seat, n)
 	for i := range out {
-		out[i] = unkai.Seat(r.number(math.MaxUint16))
+		out[i] = unkai.Seat(r.readUvarint(math.MaxUint16))
 	}
 	return out
 }
 
-// end is what was read, sealed, if nothing is left over and the sum fits.
-func (r *reader) end(t *Topology, head []byte, sum uint64, was *seal, changed []unkai.Bucket) (*Topology, error) {
+// finishAndSeal checks that all input was consumed, seals t and verifies its digest.
+func (r *decoder) finishAndSeal(t *Topology, head []byte, digest uint64, prev *sealState, changed []unkai.Bucket) (*Topology, error) {
 	if r.Finish() != nil {
-		return nil, errSpoiled
+		return nil, errCorrupt
 	}
-	if err := t.sealAs(slices.Clone(head), was, changed); err != nil {
+	if err := t.sealFrom(slices.Clone(head), prev, changed); err != nil {
 		return nil, err
 	}
-	if t.Digest() != sum {
-		return nil, errSum
+	if t.Digest() != digest {
+		return nil, errDigestMismatch
 	}
 	return t, nil
 }
 
-// encodeHead is all but the sets, as text: it is short, and may come to say more.
+// encodeHead encodes everything except the replica sets. It uses JSON because the head is small and
+// may gain fields.
 func (t *Topology) encodeHead() ([]byte, error) {
 	type plain Topology
 	return json.Marshal(struct {
 		*plain
-		Sets *struct{} `json:"sets,omitempty"` // in the place of the others
+		Sets *struct{} `json:"sets,omitempty"` // Shadows ReplicaSets
 	}{plain: (*plain)(t)})
 }

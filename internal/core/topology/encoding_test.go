@@ -16,28 +16,27 @@ import (
 	"unkai"
 )
 
-// travels checks that what has become of a topology arrives elsewhere as it is: whole, and as
-// the difference from the one before and from an older one. What was made by parts is what
-// is made at once.
-func (h *history) travels(before *Topology) {
-	if !h.some(3) { // it takes a while
+// checkEncodings checks that the current topology survives a round trip in full and as a delta from
+// two older ones. It also checks that incremental and full sealing agree.
+func (h *randomCluster) checkEncodings(before *Topology) {
+	if !h.drawChance(3) { // The check is slow.
 		return
 	}
 	top := &h.top
 	again := *top
-	if again.was = nil; again.Seal() != nil || !reflect.DeepEqual(again.routes, top.routes) || again.Digest() != top.Digest() {
-		h.Fatalf("epoch %d is sealed otherwise by parts than at once", top.Epoch)
+	if again.prevSeal = nil; again.Seal() != nil || !reflect.DeepEqual(again.routes, top.routes) || again.Digest() != top.Digest() {
+		h.Fatalf("epoch %d: incremental and full sealing differ", top.Epoch)
 	}
-	whole := top.Encode()
-	got, err := Decode(whole)
+	full := top.Encode()
+	got, err := Decode(full)
 	if err != nil {
 		h.Fatal(err)
 	}
-	h.same(got, whole)
-	if h.far == nil || h.some(2) {
-		defer func() { h.far = got }()
+	h.checkDecoded(got, full)
+	if h.lagging == nil || h.drawChance(2) {
+		defer func() { h.lagging = got }()
 	}
-	for _, base := range []*Topology{before, h.far} {
+	for _, base := range []*Topology{before, h.lagging} {
 		if base == nil || base.seal == nil || base.Epoch >= top.Epoch {
 			continue
 		}
@@ -45,69 +44,69 @@ func (h *history) travels(before *Topology) {
 		if got, err = base.ApplyDelta(delta); err != nil {
 			h.Fatalf("from epoch %d to %d: %v", base.Epoch, top.Epoch, err)
 		}
-		h.same(got, whole)
-		if epoch, sum, err := DeltaBase(delta); err != nil || epoch != base.Epoch || sum != base.Digest() {
-			h.Fatalf("its base is %d, %x, %v", epoch, sum, err)
+		h.checkDecoded(got, full)
+		if epoch, digest, err := DeltaBase(delta); err != nil || epoch != base.Epoch || digest != base.Digest() {
+			h.Fatalf("DeltaBase() = %d, %x, %v", epoch, digest, err)
 		}
 		if _, err := got.ApplyDelta(delta); !errors.Is(err, ErrBaseMismatch) {
-			h.Fatalf("it was followed twice: %v", err)
+			h.Fatalf("applying the delta twice: got %v, want ErrBaseMismatch", err)
 		}
 	}
 }
 
-// same checks that a topology that has arrived says what the present one does.
-func (h *history) same(got *Topology, whole []byte) {
-	if !bytes.Equal(got.Encode(), whole) || got.Digest() != h.top.Digest() {
-		h.Fatalf("epoch %d is encoded otherwise when it has arrived", h.top.Epoch)
+// checkDecoded checks that got equals the current topology.
+func (h *randomCluster) checkDecoded(got *Topology, full []byte) {
+	if !bytes.Equal(got.Encode(), full) || got.Digest() != h.top.Digest() {
+		h.Fatalf("epoch %d: encoding differs after a round trip", h.top.Epoch)
 	}
 	if !reflect.DeepEqual(got.routes, h.top.routes) {
-		h.Fatalf("epoch %d has other routes when it has arrived", h.top.Epoch)
+		h.Fatalf("epoch %d: routes differ after a round trip", h.top.Epoch)
 	}
 	a, err := json.Marshal(got)
 	b, err2 := json.Marshal(&h.top)
 	if err != nil || err2 != nil || !bytes.Equal(a, b) {
-		h.Fatalf("epoch %d is\n%s when it has arrived, and was\n%s", h.top.Epoch, a, b)
+		h.Fatalf("epoch %d after a round trip: got\n%s\nwant\n%s", h.top.Epoch, a, b)
 	}
 }
 
-// twoTurns is a topology of 16 buckets on its way, and the next one.
-func twoTurns(t testing.TB) (was, now *Topology) {
-	a := crowded(t, 4, 16)
-	b := turn(&a)
+// consecutiveTopologies returns a migrating 16-bucket topology and its successor.
+func consecutiveTopologies(t testing.TB) (prev, cur *Topology) {
+	a := newMidMigration(t, 4, 16)
+	b := advanceWave(&a)
 	if err := b.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	return &a, &b
 }
 
-// A delta is never applied to what it was not made of, though the epoch be the same.
-func TestADeltaIsOfOneTopology(t *testing.T) {
-	was, now := twoTurns(t)
-	delta := now.EncodeDelta(was)
-	other := *was
-	other.was, other.ReplicaSets = nil, slices.Clone(was.ReplicaSets)
+// A delta is rejected by any other topology, even one with the same epoch.
+func TestDeltaAppliesOnlyToItsBase(t *testing.T) {
+	prev, cur := consecutiveTopologies(t)
+	delta := cur.EncodeDelta(prev)
+	other := *prev
+	other.prevSeal, other.ReplicaSets = nil, slices.Clone(prev.ReplicaSets)
 	last := &other.ReplicaSets[15]
 	*last = ReplicaSet{Epoch: last.Epoch, Replicas: []unkai.Seat{4, 1, 2}}
 	if err := other.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	weighed := *was
-	weighed.was, weighed.Nodes = nil, slices.Clone(was.Nodes)
+	weighed := *prev
+	weighed.prevSeal, weighed.Nodes = nil, slices.Clone(prev.Nodes)
 	weighed.Nodes[0].Weight = 7
 	if err := weighed.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	later := now.Flush()
+	later := cur.Flush()
 	if err := later.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	for what, base := range map[string]*Topology{"another set": &other, "another node": &weighed, "the result": now, "a later one": &later} {
+	for name, base := range map[string]*Topology{"another set": &other, "another node": &weighed, "the result": cur, "a later one": &later} {
 		if got, err := base.ApplyDelta(delta); !errors.Is(err, ErrBaseMismatch) {
-			t.Errorf("%s: %v, %v", what, got, err)
+			t.Errorf("%s: %v, %v", name, got, err)
 		}
 	}
-	if d := was.EncodeDelta(now); d != nil {
-		t.Error("a delta leads back")
+	if d := prev.EncodeDelta(cur); d != nil {
+		t.Error("got a delta to an earlier epoch")
 	}
 	foreign := New(2, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	wide := New(1, 32, 3, 2, 2, Node{ID: 1, Weight: 1})
@@ -115,47 +114,47 @@ func TestADeltaIsOfOneTopology(t *testing.T) {
 		if err := base.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		if now.EncodeDelta(base) != nil {
-			t.Error("a delta leads from one cluster to another")
+		if cur.EncodeDelta(base) != nil {
+			t.Error("got a delta between different clusters")
 		}
 	}
 	if _, err := Decode(delta); !errors.Is(err, ErrBaseMismatch) {
-		t.Errorf("taken for a whole: %v", err)
+		t.Errorf("Decode(delta): got %v, want ErrBaseMismatch", err)
 	}
 }
 
-// Whatever one bit is turned, or wherever it is cut off: nothing comes of it.
-func TestADamagedEncodingIsRefused(t *testing.T) {
-	was, now := twoTurns(t)
-	check := func(what string, b []byte, read func([]byte) (*Topology, error)) {
+// Every single-bit flip and every truncation is detected.
+func TestCorruptEncodingIsRejected(t *testing.T) {
+	prev, cur := consecutiveTopologies(t)
+	check := func(name string, b []byte, read func([]byte) (*Topology, error)) {
 		for i := range b {
 			if got, err := read(b[:i]); err == nil {
-				t.Fatalf("%s: %d bytes of %d are enough: %v", what, i, len(b), got)
+				t.Fatalf("%s: decoded %d of %d bytes: %v", name, i, len(b), got)
 			}
 			for bit := range 8 {
 				bad := slices.Clone(b)
 				bad[i] ^= 1 << bit
 				if _, err := read(bad); err == nil {
-					t.Fatalf("%s: bit %d of byte %d was turned, and nobody sees it", what, bit, i)
+					t.Fatalf("%s: flipping bit %d of byte %d was not detected", name, bit, i)
 				}
 			}
 		}
 		if _, err := read(append(slices.Clone(b), 0)); err == nil {
-			t.Errorf("%s: there is more of it", what)
+			t.Errorf("%s: a trailing byte was not detected", name)
 		}
 	}
-	check("whole", now.Encode(), Decode)
-	check("delta", now.EncodeDelta(was), was.ApplyDelta)
-	was, now = raised(t, was, now)
-	check("patch", now.EncodeDelta(was), was.ApplyDelta)
+	check("full", cur.Encode(), Decode)
+	check("delta", cur.EncodeDelta(prev), prev.ApplyDelta)
+	prev, cur = atMaxFeatureLevel(t, prev, cur)
+	check("patch", cur.EncodeDelta(prev), prev.ApplyDelta)
 }
 
-// raised are two topologies as if the cluster had come to the newest level before.
-func raised(t testing.TB, was, now *Topology) (a, b *Topology) {
+// atMaxFeatureLevel returns sealed copies of two topologies at MaxFeatureLevel.
+func atMaxFeatureLevel(t testing.TB, prev, cur *Topology) (a, b *Topology) {
 	t.Helper()
-	out := [2]Topology{*was, *now}
+	out := [2]Topology{*prev, *cur}
 	for i := range out {
-		out[i].RaisedLevel, out[i].was = MaxFeatureLevel, nil
+		out[i].RaisedLevel, out[i].prevSeal = MaxFeatureLevel, nil
 		if err := out[i].Seal(); err != nil {
 			t.Fatal(err)
 		}
@@ -163,108 +162,106 @@ func raised(t testing.TB, was, now *Topology) (a, b *Topology) {
 	return &out[0], &out[1]
 }
 
-// What was written before there were other forms is read.
-func TestTextIsRead(t *testing.T) {
-	_, now := twoTurns(t)
-	text, err := json.Marshal(now)
+func TestDecodeLegacyJSON(t *testing.T) {
+	_, cur := consecutiveTopologies(t)
+	text, err := json.Marshal(cur)
 	if err != nil {
 		t.Fatal(err)
 	}
 	got, err := Decode(append(text, '\n'))
-	if err != nil || !bytes.Equal(got.Encode(), now.Encode()) {
+	if err != nil || !bytes.Equal(got.Encode(), cur.Encode()) {
 		t.Errorf("%v, %v", got, err)
 	}
 	if _, err := Decode([]byte{9, 9, 9}); err == nil {
-		t.Error("a form of which nobody knows")
+		t.Error("decoded an unknown format")
 	}
 }
 
-// What another version adds to the head stays in it, and is no reason to take a topology
-// for another.
-func TestALaterHeadIsKept(t *testing.T) {
-	was, now := twoTurns(t)
-	var more map[string]any
-	if err := json.Unmarshal(now.seal.head, &more); err != nil {
+// Fields that a later release adds to the head are preserved and do not change the digest in
+// transit.
+func TestUnknownHeadFieldsArePreserved(t *testing.T) {
+	prev, cur := consecutiveTopologies(t)
+	var fields map[string]any
+	if err := json.Unmarshal(cur.seal.head, &fields); err != nil {
 		t.Fatal(err)
 	}
-	more["colour"] = "blue"
-	later := *now
-	head, err := json.Marshal(more)
+	fields["colour"] = "blue"
+	later := *cur
+	head, err := json.Marshal(fields)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := later.sealAs(head, nil, nil); err != nil {
+	if err := later.sealFrom(head, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	got, err := was.ApplyDelta(later.EncodeDelta(was))
+	got, err := prev.ApplyDelta(later.EncodeDelta(prev))
 	if err != nil || got.Digest() != later.Digest() || !bytes.Equal(got.Encode(), later.Encode()) {
 		t.Errorf("%v, %v", got, err)
 	}
 }
 
-// A turn of one part of all buckets costs what that part does, and not what all do.
-func TestADeltaIsShort(t *testing.T) {
-	was := crowded(t, 4, 4096)
-	now := turn(&was)
-	if err := now.Seal(); err != nil {
+// A delta's size depends on the changed buckets, not on all buckets.
+func TestDeltaIsSmall(t *testing.T) {
+	prev := newMidMigration(t, 4, 4096)
+	cur := advanceWave(&prev)
+	if err := cur.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	whole, delta := len(now.Encode()), len(now.EncodeDelta(&was))
-	text, err := json.Marshal(&now)
+	full, delta := len(cur.Encode()), len(cur.EncodeDelta(&prev))
+	text, err := json.Marshal(&cur)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if delta*2 > whole || whole*10 > len(text) {
-		t.Errorf("a delta of %d bytes, %d for the whole, %d as text", delta, whole, len(text))
+	if delta*2 > full || full*10 > len(text) {
+		t.Errorf("sizes: delta %d, full %d, JSON %d", delta, full, len(text))
 	}
 }
 
-// What says that it is long, and is not, takes no memory.
-func TestALengthIsNotBelieved(t *testing.T) {
-	was, now := twoTurns(t)
-	much := binary.AppendUvarint(nil, 1<<40)
+func TestBogusLengthDoesNotAllocate(t *testing.T) {
+	prev, cur := consecutiveTopologies(t)
+	huge := binary.AppendUvarint(nil, 1<<40)
 	head := func(text string) []byte {
 		return append(binary.AppendUvarint(make([]byte, 0, 64), uint64(len(text))), text...)
 	}
-	whole := func(parts ...[]byte) []byte {
-		return slices.Concat(append([][]byte{{formWhole}, make([]byte, 8)}, parts...)...)
+	full := func(parts ...[]byte) []byte {
+		return slices.Concat(append([][]byte{{formatFull}, make([]byte, 8)}, parts...)...)
 	}
 	delta := func(parts ...[]byte) []byte {
-		d := now.EncodeDelta(was)
+		d := cur.EncodeDelta(prev)
 		return slices.Concat(append([][]byte{d[:1+1+8], make([]byte, 8)}, parts...)...)
 	}
-	wide, like := head(`{"epoch":3,"buckets":65536}`), head(string(now.seal.head))
-	for what, b := range map[string][]byte{
-		"a head":            whole(much),
-		"buckets":           whole(wide),
-		"buckets, and some": whole(wide, make([]byte, 1000)),
-		"replicas":          whole(head(`{"epoch":3,"buckets":16}`), []byte{0, 0}, much, make([]byte, 100)),
-		"no seats":          whole(head(`{"epoch":3,"buckets":4096}`), []byte{0, 9}, make([]byte, 5000)),
-		"differences":       delta(like, much),
-		"more than buckets": delta(like, []byte{200, 1}, bytes.Repeat([]byte{0}, 500)),
-		"a far bucket":      delta(like, []byte{1}, much),
-		"seats":             delta(like, []byte{1, 0, 0, 0}, much),
+	wide, validHead := head(`{"epoch":3,"buckets":65536}`), head(string(cur.seal.head))
+	for name, b := range map[string][]byte{
+		"a head":            full(huge),
+		"buckets":           full(wide),
+		"buckets, and some": full(wide, make([]byte, 1000)),
+		"replicas":          full(head(`{"epoch":3,"buckets":16}`), []byte{0, 0}, huge, make([]byte, 100)),
+		"no seats":          full(head(`{"epoch":3,"buckets":4096}`), []byte{0, 9}, make([]byte, 5000)),
+		"differences":       delta(validHead, huge),
+		"more than buckets": delta(validHead, []byte{200, 1}, bytes.Repeat([]byte{0}, 500)),
+		"a far bucket":      delta(validHead, []byte{1}, huge),
+		"seats":             delta(validHead, []byte{1, 0, 0, 0}, huge),
 		"text":              append([]byte(`{"epoch":1,"nodes":[`), bytes.Repeat([]byte("{},"), 3<<20)...),
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err := Decode(b)
-		_, err2 := was.ApplyDelta(b)
+		_, err2 := prev.ApplyDelta(b)
 		runtime.ReadMemStats(&after)
 		if err == nil || err2 == nil || after.TotalAlloc-before.TotalAlloc > 1<<20 {
-			t.Errorf("%s: %v, %v, %d bytes", what, err, err2, after.TotalAlloc-before.TotalAlloc)
+			t.Errorf("%s: %v, %v, %d bytes", name, err, err2, after.TotalAlloc-before.TotalAlloc)
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	was, now := twoTurns(f)
-	f.Add(now.Encode())
-	f.Add(now.EncodeDelta(was))
-	high, higher := raised(f, was, now)
+	prev, cur := consecutiveTopologies(f)
+	f.Add(cur.Encode())
+	f.Add(cur.EncodeDelta(prev))
+	high, higher := atMaxFeatureLevel(f, prev, cur)
 	f.Add(higher.EncodeDelta(high))
 	f.Add([]byte(`{"epoch":1}`))
-	with := *now
+	with := *cur
 	with.RaisedLevel, with.Namespaces = MaxFeatureLevel, []Namespace{{Prefix: []byte("a\xff"), R: 1, W: 1}, {Prefix: []byte("b"), R: 2, W: 2, Change: &ModeChange{R: 1, W: 1}}}
 	if err := with.Seal(); err != nil {
 		f.Fatal(err)
@@ -281,7 +278,7 @@ func FuzzDecode(f *testing.F) {
 				t.Errorf("%v: %v", got, err)
 			}
 		}
-		for _, base := range []*Topology{was, high} {
+		for _, base := range []*Topology{prev, high} {
 			if got, err := base.ApplyDelta(b); err == nil && (got.Epoch <= base.Epoch || len(got.routes) != 16) {
 				t.Errorf("%v", got)
 			}
@@ -290,8 +287,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// Sets that differ by where a list ends, and by the epoch, have
-// different numbers.
+// The hash must depend on the list boundaries and on the epoch.
 func TestSetsHaveDifferentHashes(t *testing.T) {
 	a := ReplicaSet{Epoch: 4, Replicas: []unkai.Seat{3, 5, 2}, Joining: []unkai.Seat{4}}
 	b := ReplicaSet{Epoch: 5, Replicas: []unkai.Seat{3, 5}, Joining: []unkai.Seat{1, 4}}
@@ -300,10 +296,10 @@ func TestSetsHaveDifferentHashes(t *testing.T) {
 	}
 }
 
-// Releases read what others send and keep. The file has a cluster from its first epoch on, whole
-// or as the difference from the line before, as the first release encoded it (commit a458ef8);
-// and from "level" on, as the one did that brought the level. To decode and encode it gives the
-// same bytes. Lines may be added, and never changed.
+// The encoding must stay compatible across releases. The file records a cluster from its first
+// epoch, in full or as a delta from the previous line. The first release (commit a458ef8) wrote the
+// lines up to "level", and the release that introduced feature levels wrote the rest. Decoding and
+// re-encoding must give the same bytes. Add lines, but never change them.
 func TestRecordedEncodings(t *testing.T) {
 	text, err := os.ReadFile("testdata/encoded.txt")
 	if err != nil {
@@ -317,7 +313,7 @@ func TestRecordedEncodings(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got *Topology
-		if want[0] == formDelta {
+		if want[0] == formatDelta {
 			got, err = before.ApplyDelta(want)
 		} else {
 			got, err = Decode(want)
@@ -325,23 +321,23 @@ func TestRecordedEncodings(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		again := *got // whose head is encoded anew
+		again := *got // Seal re-encodes the head.
 		if err := again.Seal(); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		out := again.Encode()
-		if want[0] == formDelta {
+		if want[0] == formatDelta {
 			out = again.EncodeDelta(before)
 		}
 		if !bytes.Equal(out, want) {
-			t.Errorf("%s is encoded otherwise:\n%q\n%q", name, out, want)
+			t.Errorf("%s: got\n%q\nwant\n%q", name, out, want)
 		}
 		before = got
 	}
 }
 
-// A level is raised once, and kept by every change that follows.
-func TestLevel(t *testing.T) {
+// The feature level can only rise, and later changes preserve it.
+func TestFeatureLevel(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil || top.FeatureLevel() != MinFeatureLevel || strings.Contains(string(top.Encode()), "level") {
 		t.Fatalf("%d, %v: %s", top.FeatureLevel(), err, top.Encode())
@@ -359,12 +355,12 @@ func TestLevel(t *testing.T) {
 		t.Errorf("%v, %v", read, err)
 	}
 	if _, err := read.RaiseFeatureLevel(MaxFeatureLevel); err == nil {
-		t.Error("it was raised to what it is")
+		t.Error("raised the feature level to its current value")
 	}
 	if next, err = read.RaiseFeatureLevel(MaxFeatureLevel + 1); err == nil {
 		err = next.Seal()
 	}
 	if err == nil || !strings.Contains(err.Error(), "run a newer release") {
-		t.Errorf("a level that nobody knows: %v", err)
+		t.Errorf("unsupported feature level: got error %v", err)
 	}
 }

@@ -7,132 +7,131 @@ import (
 	"unkai"
 )
 
-// Health is what a cluster does and survives while some of its nodes are alive.
+// Health describes the cluster's availability and fault tolerance for a given set of live nodes.
 //
-// A read needs as many of a bucket's present replicas as R and W ask for: R have
-// to answer, and what W of them hold is known to be chosen. A write needs W of
-// them, and while a bucket is on its way W of its other set too. What was
-// written meanwhile may need the other set for reads as well.
+// A read needs max(R, W) of a bucket's current replicas: R must respond, and a value is known to be
+// chosen only if W hold it. A write needs W of them, and during a migration also W of the other
+// set. Reading a value written during the migration may need the other set too.
 //
-// That is so of strong keys. It tells of always writable ones if there can be no others.
+// These rules apply to strong keys. Health describes always-writable keys only if the cluster has
+// no strong keys.
 type Health struct {
 	Writes, Reads Tolerance
-	// Zones are those that have a name, and nodes that are alive.
+	// Zones are the named zones that have a live node.
 	Zones []string
-	// Recoveries are the nodes that are away and would help buckets without a quorum to
-	// have it again, the ones that help most buckets first.
+	// Recoveries are the down nodes whose return would help buckets regain a quorum, most helpful
+	// first.
 	Recoveries []NodeRecovery
-	// LostBuckets are the buckets that have no quorum even when all nodes are back: too
-	// many of their replicas have lost what they held.
+	// LostBuckets counts the buckets that would lack a quorum even if all nodes returned, because
+	// too many replicas have lost their data.
 	LostBuckets int
-	// Managers that there are and that are alive, and how many more of them may
-	// fail before the topology cannot be changed; below 0: it cannot be now.
+	// Managers and ManagersAlive count all managers and live managers. ManagersSpare is how many
+	// more can fail before the topology can no longer change. It is negative if that is already so.
 	Managers, ManagersAlive, ManagersSpare int
-	// CriticalNodes are the nodes that are alive and without which some bucket that is
-	// written or read now could not be, by ascending id. Any other one may be
-	// restarted.
+	// CriticalNodes are the live nodes whose failure would make an available bucket unreadable or
+	// unwritable, sorted by ID. Any one other node can be restarted safely.
 	CriticalNodes []unkai.NodeID
 }
 
-// Tolerance is what one kind of operation survives.
+// Tolerance is the fault tolerance of either reads or writes.
 type Tolerance struct {
-	// WithoutQuorum are the buckets that have no quorum for it now.
+	// WithoutQuorum lists the buckets that currently lack a quorum.
 	WithoutQuorum []unkai.Bucket
-	// Nodes is how many nodes may fail, whichever they are, before some bucket has
-	// no quorum; -1: some has none now.
+	// Nodes is how many arbitrary nodes can fail without any bucket losing its quorum. It is -1 if
+	// a bucket already lacks one.
 	Nodes int
-	// Zones is the same for whole zones that have a name.
+	// Zones is like Nodes, but counts failures of entire named zones.
 	Zones int
-	// CriticalZones are those whose failure alone stops a bucket that works now.
+	// CriticalZones are the zones whose failure alone would make a bucket unavailable.
 	CriticalZones []string
 }
 
-// NodeRecovery is what the return of a node would mean.
+// NodeRecovery describes the effect of a down node's return.
 type NodeRecovery struct {
 	Node unkai.NodeID
-	// Buckets without a quorum of which it is a replica that is missed.
+	// Buckets counts the buckets without a quorum that are missing this node.
 	Buckets int
-	// Recovered is how many of them would have their quorums again by it alone.
+	// Recovered is how many of them would regain their quorums through this node alone.
 	Recovered int
 }
 
-// FaultTolerance is how many nodes, and how many whole zones, may fail, whichever they are, before some
-// bucket cannot be read and written; -1: some cannot be now.
+// FaultTolerance returns how many arbitrary nodes, or entire zones, can fail while every bucket
+// stays readable and writable. Both are -1 if a bucket is already unavailable.
 func (h *Health) FaultTolerance() (nodes, zones int) {
 	return min(h.Writes.Nodes, h.Reads.Nodes), min(h.Writes.Zones, h.Reads.Zones)
 }
 
-// CountUnavailable is how many buckets cannot be written, or not be read, now.
+// CountUnavailable returns the number of buckets that are currently unreadable or unwritable.
 func (h *Health) CountUnavailable() int {
 	n := len(h.Writes.WithoutQuorum)
 	for _, b := range h.Reads.WithoutQuorum {
-		if _, too := slices.BinarySearch(h.Writes.WithoutQuorum, b); !too {
+		if _, counted := slices.BinarySearch(h.Writes.WithoutQuorum, b); !counted {
 			n++
 		}
 	}
 	return n
 }
 
-// group is a set of seats of which so many have to be alive.
-type group struct {
-	seats []unkai.Seat
-	need  int
+// quorumGroup is a set of seats and the number of them that must be alive.
+type quorumGroup struct {
+	seats    []unkai.Seat
+	required int
 }
 
-// groups are who has to be alive for reads and for writes of a set.
-func (t *Topology) groups(s *ReplicaSet, reads, writes []group) (_, _ []group) {
-	r, w := t.needs(len(s.Replicas))
-	reads = append(reads, group{s.Replicas, max(r, w)})
-	writes = append(writes, group{s.Replicas, w})
+// appendQuorumGroups appends the quorums that reads and writes of s require.
+func (t *Topology) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
+	r, w := t.quorumSizes(len(s.Replicas))
+	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})
+	writes = append(writes, quorumGroup{s.Replicas, w})
 	for _, other := range [...][]unkai.Seat{s.Joining, s.Leaving} {
 		if len(other) > 0 {
-			_, w := t.needs(len(other))
-			writes = append(writes, group{other, w})
+			_, w := t.quorumSizes(len(other))
+			writes = append(writes, quorumGroup{other, w})
 		}
 	}
 	return reads, writes
 }
 
-// examination is the work of one Health.
-type examination struct {
-	nodes []Node // by seat; of a seat that is nobody's the zero Node
-	alive []bool // by seat
+// healthCheck holds the working state of one call to Health.
+type healthCheck struct {
+	nodes []Node // By seat; the zero Node for a retired seat
+	alive []bool // By seat
 	zones []string
-	zone  []int // by seat, into zones; -1: none
+	zone  []int // Index into zones by seat, or -1
 
-	neededNode []bool // by seat
-	missed     []NodeRecovery
-	lost       int
-	counts     []int // of each zone, for one group
+	criticalNodes []bool // By seat
+	recoveries    []NodeRecovery
+	lostBuckets   int
+	zoneCounts    []int // Scratch space: a group's live members in each zone
 }
 
-// Health tells what the cluster survives when these nodes are alive.
+// Health computes availability and fault tolerance, given which nodes are alive.
 func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
-	x := t.examine(alive)
-	h := Health{Zones: x.zones}
-	writes, reads := x.tolerance(), x.tolerance()
-	anyone, strong := t.anyone(), t.hasStrong()
-	var forReads, forWrites []group
+	hc := t.newHealthCheck(alive)
+	h := Health{Zones: hc.zones}
+	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
+	anyNode, strong := t.eventualQuorumGroup(), t.hasStrongKeys()
+	var readGroups, writeGroups []quorumGroup
 	for b := range t.ReplicaSets {
 		if strong {
-			forReads, forWrites = t.groups(&t.ReplicaSets[b], forReads[:0], forWrites[:0])
+			readGroups, writeGroups = t.appendQuorumGroups(&t.ReplicaSets[b], readGroups[:0], writeGroups[:0])
 		} else {
-			forReads, forWrites = append(forReads[:0], anyone), append(forWrites[:0], anyone)
+			readGroups, writeGroups = append(readGroups[:0], anyNode), append(writeGroups[:0], anyNode)
 		}
 		bucket := unkai.Bucket(b)
-		writable := x.weigh(&writes, bucket, forWrites)
-		readable := x.weigh(&reads, bucket, forReads)
+		writable := hc.checkBucket(&writes, bucket, writeGroups)
+		readable := hc.checkBucket(&reads, bucket, readGroups)
 		if !writable || !readable {
-			x.miss(forReads, forWrites)
+			hc.recordUnavailable(readGroups, writeGroups)
 		}
 	}
-	h.Writes, h.Reads = writes.result(x), reads.result(x)
-	h.LostBuckets = x.lost
+	h.Writes, h.Reads = writes.buildTolerance(hc), reads.buildTolerance(hc)
+	h.LostBuckets = hc.lostBuckets
 	for _, n := range t.Nodes {
-		if x.neededNode[n.Seat] {
+		if hc.criticalNodes[n.Seat] {
 			h.CriticalNodes = append(h.CriticalNodes, n.ID)
 		}
-		if m := x.missed[n.Seat]; m.Buckets > 0 {
+		if m := hc.recoveries[n.Seat]; m.Buckets > 0 {
 			m.Node = n.ID
 			h.Recoveries = append(h.Recoveries, m)
 		}
@@ -150,145 +149,146 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 	return h
 }
 
-func (t *Topology) examine(alive func(unkai.NodeID) bool) *examination {
+func (t *Topology) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
 	size := int(t.MaxSeat) + 1
-	x := &examination{
+	hc := &healthCheck{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
-		neededNode: make([]bool, size), missed: make([]NodeRecovery, size),
+		criticalNodes: make([]bool, size), recoveries: make([]NodeRecovery, size),
 	}
-	for i := range x.zone {
-		x.zone[i] = -1
+	for i := range hc.zone {
+		hc.zone[i] = -1
 	}
 	for _, n := range t.Nodes {
-		x.nodes[n.Seat], x.alive[n.Seat] = n, alive(n.ID)
-		if n.Zone != "" && x.alive[n.Seat] && !slices.Contains(x.zones, n.Zone) {
-			x.zones = append(x.zones, n.Zone)
+		hc.nodes[n.Seat], hc.alive[n.Seat] = n, alive(n.ID)
+		if n.Zone != "" && hc.alive[n.Seat] && !slices.Contains(hc.zones, n.Zone) {
+			hc.zones = append(hc.zones, n.Zone)
 		}
 	}
-	slices.Sort(x.zones)
+	slices.Sort(hc.zones)
 	for _, n := range t.Nodes {
-		x.zone[n.Seat] = slices.Index(x.zones, n.Zone)
+		hc.zone[n.Seat] = slices.Index(hc.zones, n.Zone)
 	}
-	x.counts = make([]int, len(x.zones))
-	return x
+	hc.zoneCounts = make([]int, len(hc.zones))
+	return hc
 }
 
-// tolerating is a Tolerance that is being found.
-type tolerating struct {
+type toleranceBuilder struct {
 	Tolerance
-	needed []bool // zones
+	isCriticalZone []bool // Indexed like healthCheck.zones
 }
 
-func (x *examination) tolerance() tolerating {
-	return tolerating{Tolerance{Nodes: len(x.nodes), Zones: len(x.zones)}, make([]bool, len(x.zones))}
+func (hc *healthCheck) newToleranceBuilder() toleranceBuilder {
+	return toleranceBuilder{Tolerance{Nodes: len(hc.nodes), Zones: len(hc.zones)}, make([]bool, len(hc.zones))}
 }
 
-func (e *tolerating) result(x *examination) Tolerance {
-	for z, needed := range e.needed {
-		if needed {
-			e.CriticalZones = append(e.CriticalZones, x.zones[z])
+func (tb *toleranceBuilder) buildTolerance(hc *healthCheck) Tolerance {
+	for z, critical := range tb.isCriticalZone {
+		if critical {
+			tb.CriticalZones = append(tb.CriticalZones, hc.zones[z])
 		}
 	}
-	return e.Tolerance
+	return tb.Tolerance
 }
 
-// spare is how many of a group may fail.
-func (x *examination) spare(g group) int {
-	spare := -g.need
+// countSpare returns how many more members of g can fail. It is negative if g lacks its quorum.
+func (hc *healthCheck) countSpare(g quorumGroup) int {
+	spare := -g.required
 	for _, s := range g.seats {
-		if x.alive[s] {
+		if hc.alive[s] {
 			spare++
 		}
 	}
 	return spare
 }
 
-// weigh notes what one bucket survives, and reports whether it has its quorum.
-func (x *examination) weigh(e *tolerating, b unkai.Bucket, groups []group) bool {
+// checkBucket lowers tb to the fault tolerance of bucket b, and reports whether b has all its
+// quorums.
+func (hc *healthCheck) checkBucket(tb *toleranceBuilder, b unkai.Bucket, groups []quorumGroup) bool {
 	for _, g := range groups {
-		if x.spare(g) < 0 {
-			e.WithoutQuorum = append(e.WithoutQuorum, b)
-			e.Nodes, e.Zones = -1, -1
+		if hc.countSpare(g) < 0 {
+			tb.WithoutQuorum = append(tb.WithoutQuorum, b)
+			tb.Nodes, tb.Zones = -1, -1
 			return false
 		}
 	}
 	for _, g := range groups {
-		spare := x.spare(g)
-		e.Nodes = min(e.Nodes, spare)
+		spare := hc.countSpare(g)
+		tb.Nodes = min(tb.Nodes, spare)
 		if spare == 0 {
 			for _, s := range g.seats {
-				x.neededNode[s] = x.neededNode[s] || x.alive[s]
+				hc.criticalNodes[s] = hc.criticalNodes[s] || hc.alive[s]
 			}
 		}
-		x.weighZones(e, g, spare)
+		hc.checkZones(tb, g, spare)
 	}
 	return true
 }
 
-// weighZones notes how many zones may fail before a group has no quorum: the
-// ones with most of its members first.
-func (x *examination) weighZones(e *tolerating, g group, spare int) {
-	if len(x.zones) == 0 {
+// checkZones lowers tb to the number of zone failures that g tolerates. In the worst case, the
+// zones with the most members fail first.
+func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int) {
+	if len(hc.zones) == 0 {
 		return
 	}
-	clear(x.counts)
+	clear(hc.zoneCounts)
 	for _, s := range g.seats {
-		if z := x.zone[s]; z >= 0 && x.alive[s] {
-			x.counts[z]++
+		if z := hc.zone[s]; z >= 0 && hc.alive[s] {
+			hc.zoneCounts[z]++
 		}
 	}
-	for z, n := range x.counts {
-		e.needed[z] = e.needed[z] || n > spare
+	for z, n := range hc.zoneCounts {
+		tb.isCriticalZone[z] = tb.isCriticalZone[z] || n > spare
 	}
-	slices.SortFunc(x.counts, func(a, b int) int { return b - a })
-	for fail, n := range x.counts {
+	slices.SortFunc(hc.zoneCounts, func(a, b int) int { return b - a })
+	for failedZones, n := range hc.zoneCounts {
 		if spare -= n; spare < 0 {
-			e.Zones = min(e.Zones, fail)
+			tb.Zones = min(tb.Zones, failedZones)
 			return
 		}
 	}
 }
 
-// miss notes who could bring a bucket back that has no quorum.
-func (x *examination) miss(lists ...[]group) {
-	var away []unkai.Seat
+// recordUnavailable records which down nodes could help a bucket regain its quorums, and whether
+// the bucket is lost.
+func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
+	var down []unkai.Seat
 	lost := false
-	most := 0 // that are missing in one group
+	maxMissing := 0 // The largest shortfall of any group
 	for _, groups := range lists {
 		for _, g := range groups {
-			spare := x.spare(g)
+			spare := hc.countSpare(g)
 			if spare >= 0 {
 				continue
 			}
-			most = max(most, -spare)
-			there := 0
+			maxMissing = max(maxMissing, -spare)
+			canReturn := 0
 			for _, s := range g.seats {
-				if x.nodes[s].ID != 0 && !x.alive[s] {
-					there++
-					if !slices.Contains(away, s) {
-						away = append(away, s)
+				if hc.nodes[s].ID != 0 && !hc.alive[s] {
+					canReturn++
+					if !slices.Contains(down, s) {
+						down = append(down, s)
 					}
 				}
 			}
-			lost = lost || there+spare < 0
+			lost = lost || canReturn+spare < 0
 		}
 	}
 	if lost {
-		x.lost++
+		hc.lostBuckets++
 	}
-	for _, s := range away {
-		x.missed[s].Buckets++
-		if most == 1 && x.alone(s, lists) {
-			x.missed[s].Recovered++
+	for _, s := range down {
+		hc.recoveries[s].Buckets++
+		if maxMissing == 1 && hc.canRecoverAlone(s, lists) {
+			hc.recoveries[s].Recovered++
 		}
 	}
 }
 
-// alone reports whether every group would have its quorum if that seat was alive.
-func (x *examination) alone(s unkai.Seat, lists [][]group) bool {
+// canRecoverAlone reports whether every group would have its quorum if seat s were alive.
+func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool {
 	for _, groups := range lists {
 		for _, g := range groups {
-			if spare := x.spare(g); spare < -1 || spare == -1 && !slices.Contains(g.seats, s) {
+			if spare := hc.countSpare(g); spare < -1 || spare == -1 && !slices.Contains(g.seats, s) {
 				return false
 			}
 		}
@@ -296,16 +296,16 @@ func (x *examination) alone(s unkai.Seat, lists [][]group) bool {
 	return true
 }
 
-// spareOf is how many more replicas of a set may fail before it is without its quorums; less
-// than none: it is now.
-func (t *Topology) spareOf(set []unkai.Seat, dead func(unkai.Seat) bool) int {
-	read, write := t.needs(len(set))
-	return alive(set, dead) - max(read, write)
+// countSpareReplicas returns how many more replicas of set can fail before it loses its read or
+// write quorum. It is negative if the set already has.
+func (t *Topology) countSpareReplicas(set []unkai.Seat, isDead func(unkai.Seat) bool) int {
+	read, write := t.quorumSizes(len(set))
+	return countAlive(set, isDead) - max(read, write)
 }
 
-func alive(seats []unkai.Seat, dead func(unkai.Seat) bool) (n int) {
+func countAlive(seats []unkai.Seat, isDead func(unkai.Seat) bool) (n int) {
 	for _, s := range seats {
-		if !dead(s) {
+		if !isDead(s) {
 			n++
 		}
 	}

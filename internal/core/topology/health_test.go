@@ -10,56 +10,56 @@ import (
 	"unkai"
 )
 
-// works says by the routes, which is how coordinators count, whether each bucket
-// is written and read.
-func works(t *Topology, b unkai.Bucket, alive func(unkai.NodeID) bool) (writes, reads bool) {
+// bucketAvailability uses the route, as a coordinator does, to decide whether b is writable and
+// readable.
+func bucketAvailability(t *Topology, b unkai.Bucket, alive func(unkai.NodeID) bool) (writes, reads bool) {
 	r := t.Route(b)
-	present, other := 0, 0
+	current, other := 0, 0
 	for i, id := range r.Members {
 		if id == 0 || !alive(id) {
 			continue
 		}
 		if r.Write.Current.Members.Has(i) {
-			present++
+			current++
 		}
 		if r.Write.Joining.Members.Has(i) {
 			other++
 		}
 	}
-	writes = present >= r.Write.Current.Required && other >= r.Write.Joining.Required
-	return writes, present >= max(r.Read.Current.Required, r.Write.Current.Required)
+	writes = current >= r.Write.Current.Required && other >= r.Write.Joining.Required
+	return writes, current >= max(r.Read.Current.Required, r.Write.Current.Required)
 }
 
-func allWork(t *Topology, alive func(unkai.NodeID) bool) (writes, reads bool) {
+func clusterAvailability(t *Topology, alive func(unkai.NodeID) bool) (writes, reads bool) {
 	writes, reads = true, true
 	for b := range t.ReplicaSets {
-		w, r := works(t, unkai.Bucket(b), alive)
+		w, r := bucketAvailability(t, unkai.Bucket(b), alive)
 		writes, reads = writes && w, reads && r
 	}
 	return writes, reads
 }
 
-// atWorst is the greatest k for which every loss of k of these things is
-// survived, found by losing every subset.
-func atWorst(things int, survived func(lost uint) bool) int {
-	worst := things + 1
-	for lost := range uint(1) << things {
-		if !survived(lost) {
-			worst = min(worst, count(lost))
+// bruteForceTolerance tries every subset of n items and returns the largest k for which any k
+// failures are survived.
+func bruteForceTolerance(n int, survives func(lost uint) bool) int {
+	worst := n + 1
+	for lost := range uint(1) << n {
+		if !survives(lost) {
+			worst = min(worst, countBits(lost))
 		}
 	}
 	return worst - 1
 }
 
-func count(m uint) (n int) {
+func countBits(m uint) (n int) {
 	for ; m > 0; m &= m - 1 {
 		n++
 	}
 	return n
 }
 
-// arbitrary is a topology of a few nodes in the middle of something.
-func arbitrary(t *testing.T, r *rand.Rand) *Topology {
+// randomTopology returns a small topology in the middle of random changes.
+func randomTopology(t *testing.T, r *rand.Rand) *Topology {
 	t.Helper()
 	quorums := [][3]int{{3, 2, 2}, {3, 2, 2}, {5, 3, 3}, {4, 2, 3}, {3, 1, 3}, {3, 3, 2}, {1, 1, 1}}
 	q := quorums[r.IntN(len(quorums))]
@@ -68,7 +68,7 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 	top := New(7, 16, q[0], q[1], q[2], Node{ID: 10, Weight: 1, Zone: zone()})
 	step := func(next Topology, err error) {
 		if err != nil {
-			return // it cannot be now
+			return // The change is not possible now.
 		}
 		if err := next.Seal(); err != nil {
 			t.Fatal(err)
@@ -82,15 +82,15 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 		return out
 	}
 	id := unkai.NodeID(10)
-	settle := func() {
-		step(top.AdvanceMigrations(all(), nil, 1<<16, nothing), nil)
+	finishMigrations := func() {
+		step(top.AdvanceMigrations(all(), nil, 1<<16, zeroSize), nil)
 		step(top.AdvanceMigrations(nil, all(), 1<<16, nil), nil)
-		for _, n := range top.Nodes { // all have forgotten what they had to
+		for _, n := range top.Nodes { // Confirm all pending deletes.
 			step(top.ConfirmDeletes(map[unkai.Seat][]unkai.Bucket{n.Seat: all()}), nil)
 		}
 	}
 	for range 3 + r.IntN(12) {
-		some := top.Nodes[r.IntN(len(top.Nodes))].ID
+		picked := top.Nodes[r.IntN(len(top.Nodes))].ID
 		switch r.IntN(9) {
 		case 0, 1, 2, 8:
 			if len(top.Nodes) < 6 {
@@ -98,19 +98,19 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 				step(top.Join(Node{ID: id, Weight: 1 + r.IntN(2), Zone: zone()}))
 				step(top.Attach(id))
 				if r.IntN(4) > 0 {
-					settle()
+					finishMigrations()
 				}
 			}
 		case 3:
-			step(top.Detach(some))
+			step(top.Detach(picked))
 		case 4:
-			step(top.AdvanceMigrations(all()[r.IntN(len(top.ReplicaSets)):], nil, 1<<16, nothing), nil)
+			step(top.AdvanceMigrations(all()[r.IntN(len(top.ReplicaSets)):], nil, 1<<16, zeroSize), nil)
 		case 5:
 			step(top.AdvanceMigrations(nil, all()[r.IntN(len(top.ReplicaSets)):], 1<<16, nil), nil)
 		case 6:
-			settle()
+			finishMigrations()
 		case 7:
-			step(top.StartNewIncarnation(some))
+			step(top.StartNewIncarnation(picked))
 		}
 	}
 	if err := top.Seal(); err != nil {
@@ -119,15 +119,15 @@ func arbitrary(t *testing.T, r *rand.Rand) *Topology {
 	return &top
 }
 
-func nothing(unkai.Bucket) int64 { return 0 }
+func zeroSize(unkai.Bucket) int64 { return 0 }
 
-// What Health claims is exact: every loss of so many nodes or zones is survived,
-// and some loss of one more is not.
+// The reported tolerance is exact: any failure of that many nodes or zones is survived, and some
+// failure of one more is not.
 func TestHealthIsExact(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		top := arbitrary(t, r)
+		top := randomTopology(t, r)
 		dead := map[unkai.NodeID]bool{}
 		for _, n := range top.Nodes {
 			dead[n.ID] = r.IntN(6) == 0
@@ -151,7 +151,7 @@ func TestHealthIsExact(t *testing.T) {
 		slices.Sort(zones)
 		unavailable := 0
 		for b := range top.ReplicaSets {
-			if w, r := works(top, unkai.Bucket(b), alive); !w || !r {
+			if w, r := bucketAvailability(top, unkai.Bucket(b), alive); !w || !r {
 				unavailable++
 			}
 		}
@@ -160,20 +160,20 @@ func TestHealthIsExact(t *testing.T) {
 		}
 		for k, e := range []Tolerance{h.Writes, h.Reads} {
 			survives := func(alive func(unkai.NodeID) bool) bool {
-				writes, reads := allWork(top, alive)
+				writes, reads := clusterAvailability(top, alive)
 				return []bool{writes, reads}[k]
 			}
-			without := []unkai.Bucket(nil)
+			noQuorum := []unkai.Bucket(nil)
 			for b := range top.ReplicaSets {
-				w, r := works(top, unkai.Bucket(b), alive)
+				w, r := bucketAvailability(top, unkai.Bucket(b), alive)
 				if ![]bool{w, r}[k] {
-					without = append(without, unkai.Bucket(b))
+					noQuorum = append(noQuorum, unkai.Bucket(b))
 				}
 			}
-			if !slices.Equal(without, e.WithoutQuorum) {
-				fail("%d: without a quorum %v", k, without)
+			if !slices.Equal(noQuorum, e.WithoutQuorum) {
+				fail("%d: without a quorum %v", k, noQuorum)
 			}
-			nodes := atWorst(len(up), func(lost uint) bool {
+			nodes := bruteForceTolerance(len(up), func(lost uint) bool {
 				return survives(func(id unkai.NodeID) bool {
 					i := slices.Index(up, id)
 					return i >= 0 && lost&(1<<i) == 0
@@ -187,7 +187,7 @@ func TestHealthIsExact(t *testing.T) {
 				i := slices.Index(zones, n.Zone)
 				return i >= 0 && lost&(1<<i) != 0
 			}
-			if got := atWorst(len(zones), func(lost uint) bool {
+			if got := bruteForceTolerance(len(zones), func(lost uint) bool {
 				return survives(func(id unkai.NodeID) bool { return alive(id) && !inZone(id, lost) })
 			}); got != e.Zones {
 				fail("%d: survives %d zones", k, got)
@@ -199,17 +199,17 @@ func TestHealthIsExact(t *testing.T) {
 				for b := range top.ReplicaSets {
 					before := [2]bool{}
 					after := before
-					before[0], before[1] = works(top, unkai.Bucket(b), alive)
-					after[0], after[1] = works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && !inZone(id, 1<<i) })
+					before[0], before[1] = bucketAvailability(top, unkai.Bucket(b), alive)
+					after[0], after[1] = bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && !inZone(id, 1<<i) })
 					stops = stops || before[k] && !after[k]
 				}
 				if stops != slices.Contains(e.CriticalZones, z) {
-					fail("%d: zone %s stops something: %v", k, z, stops)
+					fail("%d: zone %s is critical: %v", k, z, stops)
 				}
 			}
 		}
-		checkNeeded(t, seed, top, alive, h)
-		checkBack(t, seed, top, alive, h)
+		checkCriticalNodes(t, seed, top, alive, h)
+		checkRecoveries(t, seed, top, alive, h)
 	}
 	for _, want := range []string{"0 nodes -1", "0 nodes 0", "0 nodes 1", "1 nodes 1", "0 nodes 2", "0 zones 1 of 3", "0 zones 0 of 2"} {
 		if seen[want] == 0 {
@@ -218,20 +218,20 @@ func TestHealthIsExact(t *testing.T) {
 	}
 }
 
-func TestShares(t *testing.T) {
+func TestBucketCounts(t *testing.T) {
 	for seed := range uint64(200) {
-		top := arbitrary(t, rand.New(rand.NewPCG(seed, 4)))
+		top := randomTopology(t, rand.New(rand.NewPCG(seed, 4)))
 		shares := top.BucketCounts()
 		ideal := 0.0
 		for i, n := range top.Nodes {
-			held := 0
+			count := 0
 			for b := range top.ReplicaSets {
 				if slices.Contains(top.Route(unkai.Bucket(b)).Members, n.ID) {
-					held++
+					count++
 				}
 			}
-			if s := shares[i]; s.Current+s.Joining+s.Leaving != held {
-				t.Fatalf("seed %d: %+v, and it is in %d sets", seed, s, held)
+			if s := shares[i]; s.Current+s.Joining+s.Leaving != count {
+				t.Fatalf("seed %d: %+v, and it is in %d sets", seed, s, count)
 			}
 			ideal += shares[i].Ideal
 		}
@@ -241,45 +241,45 @@ func TestShares(t *testing.T) {
 	}
 }
 
-func checkNeeded(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
+func checkCriticalNodes(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
 	t.Helper()
 	for _, n := range top.Nodes {
 		stops := false
 		for b := range top.ReplicaSets {
-			w, r := works(top, unkai.Bucket(b), alive)
-			w2, r2 := works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && id != n.ID })
+			w, r := bucketAvailability(top, unkai.Bucket(b), alive)
+			w2, r2 := bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) && id != n.ID })
 			stops = stops || w && !w2 || r && !r2
 		}
 		if stops != slices.Contains(h.CriticalNodes, n.ID) {
-			t.Fatalf("seed %d: without node %v something stops: %v; needed: %v", seed, n.ID, stops, h.CriticalNodes)
+			t.Fatalf("seed %d: node %v is critical: %v; CriticalNodes = %v", seed, n.ID, stops, h.CriticalNodes)
 		}
 	}
 }
 
-func checkBack(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
+func checkRecoveries(t *testing.T, seed uint64, top *Topology, alive func(unkai.NodeID) bool, h Health) {
 	t.Helper()
-	everybody := func(unkai.NodeID) bool { return true }
+	allAlive := func(unkai.NodeID) bool { return true }
 	lost := 0
 	for b := range top.ReplicaSets {
-		if w, r := works(top, unkai.Bucket(b), everybody); !w || !r {
+		if w, r := bucketAvailability(top, unkai.Bucket(b), allAlive); !w || !r {
 			lost++
 		}
 	}
 	if h.LostBuckets != lost {
-		t.Fatalf("seed %d: %d buckets are lost, not %d", seed, lost, h.LostBuckets)
+		t.Fatalf("seed %d: want %d lost buckets, got %d", seed, lost, h.LostBuckets)
 	}
 	for _, n := range top.Nodes {
-		enough := 0
+		recovered := 0
 		for b := range top.ReplicaSets {
-			w, r := works(top, unkai.Bucket(b), alive)
-			w2, r2 := works(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) || id == n.ID })
+			w, r := bucketAvailability(top, unkai.Bucket(b), alive)
+			w2, r2 := bucketAvailability(top, unkai.Bucket(b), func(id unkai.NodeID) bool { return alive(id) || id == n.ID })
 			if (!w || !r) && w2 && r2 {
-				enough++
+				recovered++
 			}
 		}
 		i := slices.IndexFunc(h.Recoveries, func(r NodeRecovery) bool { return r.Node == n.ID })
-		if i < 0 && enough > 0 || i >= 0 && (h.Recoveries[i].Recovered != enough || h.Recoveries[i].Buckets < max(enough, 1) || alive(n.ID)) {
-			t.Fatalf("seed %d: node %v alone brings %d buckets back: %+v", seed, n.ID, enough, h.Recoveries)
+		if i < 0 && recovered > 0 || i >= 0 && (h.Recoveries[i].Recovered != recovered || h.Recoveries[i].Buckets < max(recovered, 1) || alive(n.ID)) {
+			t.Fatalf("seed %d: node %v alone recovers %d buckets, got %+v", seed, n.ID, recovered, h.Recoveries)
 		}
 	}
 }
@@ -295,7 +295,7 @@ func TestHealthOfManagers(t *testing.T) {
 	for down, want := range []int{2, 1, 0, -1, -2, -3} {
 		h := top.Health(func(id unkai.NodeID) bool { return int(id) > down })
 		if h.ManagersSpare != want || h.Managers != 5 || h.ManagersAlive != 5-down {
-			t.Errorf("%d are away: %+v", down, h)
+			t.Errorf("%d nodes down: %+v", down, h)
 		}
 	}
 }
@@ -310,7 +310,7 @@ func BenchmarkHealth(b *testing.B) {
 		if next, err = next.Attach(id); err != nil {
 			b.Fatal(err)
 		}
-		top = next.arrived()
+		top = next.afterMigrations()
 	}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// Index has the keys that begin with a prefix be found by what a field of their JSON values holds.
-// Its number is its own for good: what is stored under it is never that of another.
+// Index is a secondary index on one JSON field of the values whose keys have a prefix. Number is
+// never reused, so stored entries cannot be mistaken for those of another index.
 type Index struct {
 	Number uint32 `json:"number"`
 	Prefix []byte `json:"prefix"`
@@ -19,35 +19,36 @@ type Index struct {
 }
 
 const (
-	// MaxIndexes is how many there can be. A write reads its value once for each that fits its key.
+	// MaxIndexes is the maximum number of indexes. A write parses its value once per matching
+	// index.
 	MaxIndexes = 64
-	// indexLevel is that of the first release whose nodes keep them.
+	// indexLevel is the feature level that introduced indexes.
 	indexLevel = 2
-	// termsLevel is that of the first release which tells values from the terms given with them.
+	// termsLevel is the feature level that introduced client-supplied index terms.
 	termsLevel = 3
 )
 
 // Errors of indexes.
 var (
-	// ErrIndexesUnsupported says that a node of the earlier release may take part still.
+	// ErrIndexesUnsupported reports that the cluster's feature level is too low for indexes.
 	ErrIndexesUnsupported = errors.New("the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
-	// ErrNoIndex says that there is no such index.
+	// ErrNoIndex reports that the index does not exist.
 	ErrNoIndex = errors.New("no such index; see 'unkai index list'")
-	// ErrIndexExists says that there is one like that already.
+	// ErrIndexExists reports that an index with the same prefix and field exists.
 	ErrIndexExists = errors.New("the index already exists")
 )
 
-// SupportsExplicitTerms reports whether values may be kept behind terms that clients give with them.
+// SupportsExplicitTerms reports whether values may be stored with client-supplied index terms.
 func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLevel() >= termsLevel }
 
 func (t *Topology) findIndex(prefix []byte, field string) int {
-	return slices.IndexFunc(t.Indexes, func(x Index) bool { return x.Field == field && bytes.Equal(x.Prefix, prefix) })
+	return slices.IndexFunc(t.Indexes, func(index Index) bool { return index.Field == field && bytes.Equal(index.Prefix, prefix) })
 }
 
-// AddIndex is the topology with another index, whose nodes begin to build it.
+// AddIndex adds an index. Nodes start building it when they see the new topology.
 func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
-	x := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
-	switch err := x.check(); {
+	index := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
+	switch err := index.validate(); {
 	case t.FeatureLevel() < indexLevel:
 		return Topology{}, fmt.Errorf("topology: %w", ErrIndexesUnsupported)
 	case err != nil:
@@ -57,34 +58,33 @@ func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	case len(t.Indexes) == MaxIndexes:
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d indexes", MaxIndexes)
 	}
-	next := t.next()
-	next.Indexes, next.LastIndexNumber = append(slices.Clone(t.Indexes), x), x.Number
+	next := t.cloneNext()
+	next.Indexes, next.LastIndexNumber = append(slices.Clone(t.Indexes), index), index.Number
 	return next, nil
 }
 
-// RemoveIndex is the topology without one, whose nodes forget it.
+// RemoveIndex removes an index. Nodes drop its entries when they see the new topology.
 func (t *Topology) RemoveIndex(prefix []byte, field string) (Topology, error) {
-	at := t.findIndex(prefix, field)
-	if at < 0 {
+	i := t.findIndex(prefix, field)
+	if i < 0 {
 		return Topology{}, fmt.Errorf("topology: %w", ErrNoIndex)
 	}
-	next := t.next()
-	if next.Indexes = slices.Delete(slices.Clone(t.Indexes), at, at+1); len(next.Indexes) == 0 {
+	next := t.cloneNext()
+	if next.Indexes = slices.Delete(slices.Clone(t.Indexes), i, i+1); len(next.Indexes) == 0 {
 		next.Indexes = nil
 	}
 	return next, nil
 }
 
-func (x *Index) check() error {
-	if len(x.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(x.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters", x.Prefix, unkai.MaxKeyLen)
+func (index *Index) validate() error {
+	if len(index.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(index.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
+		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters", index.Prefix, unkai.MaxKeyLen)
 	}
-	_, err := terms.ParsePath(x.Field)
+	_, err := terms.ParsePath(index.Field)
 	return err
 }
 
-// validIndexes says what is wrong with them all.
-func (t *Topology) validIndexes() error {
+func (t *Topology) validateIndexes() error {
 	if len(t.Indexes) > MaxIndexes {
 		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
 	}
@@ -93,14 +93,14 @@ func (t *Topology) validIndexes() error {
 	}
 	last := uint32(0)
 	for i := range t.Indexes {
-		x := &t.Indexes[i]
-		if err := x.check(); err != nil {
+		index := &t.Indexes[i]
+		if err := index.validate(); err != nil {
 			return err
 		}
-		if x.Number <= last || x.Number > t.LastIndexNumber || t.findIndex(x.Prefix, x.Field) != i {
-			return fmt.Errorf("index %d is duplicated or out of order", x.Number)
+		if index.Number <= last || index.Number > t.LastIndexNumber || t.findIndex(index.Prefix, index.Field) != i {
+			return fmt.Errorf("index %d is duplicated or out of order", index.Number)
 		}
-		last = x.Number
+		last = index.Number
 	}
 	return nil
 }

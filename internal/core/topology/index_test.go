@@ -11,17 +11,17 @@ func TestIndexes(t *testing.T) {
 	if _, err := first.AddIndex(nil, "user"); !errors.Is(err, ErrIndexesUnsupported) {
 		t.Errorf("below the level: %v", err)
 	}
-	top := sealed(t)(first.RaiseFeatureLevel(indexLevel))
-	top = sealed(t)(top.AddIndex([]byte("session:"), "user"))
+	top := mustSeal(t)(first.RaiseFeatureLevel(indexLevel))
+	top = mustSeal(t)(top.AddIndex([]byte("session:"), "user"))
 	if _, err := top.AddIndex([]byte("session:"), "user"); !errors.Is(err, ErrIndexExists) {
 		t.Errorf("twice: %v", err)
 	}
-	top = sealed(t)(top.AddIndex(nil, "address.city"))
-	top = sealed(t)(top.RemoveIndex(nil, "address.city"))
+	top = mustSeal(t)(top.AddIndex(nil, "address.city"))
+	top = mustSeal(t)(top.RemoveIndex(nil, "address.city"))
 	if _, err := top.RemoveIndex(nil, "address.city"); !errors.Is(err, ErrNoIndex) {
 		t.Errorf("removed twice: %v", err)
 	}
-	top = sealed(t)(top.AddIndex(nil, "address.city"))
+	top = mustSeal(t)(top.AddIndex(nil, "address.city"))
 	if top.Indexes[0].Number != 1 || top.Indexes[1].Number != 3 {
 		t.Errorf("a number was used again: %+v", top.Indexes)
 	}
@@ -31,25 +31,25 @@ func TestIndexes(t *testing.T) {
 	}
 	for prefix, field := range map[string]string{"a": "", "b": "x..y", "a b": "x", "c": "x=y"} {
 		if _, err := top.AddIndex([]byte(prefix), field); err == nil {
-			t.Errorf("%q of %q was taken", field, prefix)
+			t.Errorf("accepted field %q with prefix %q", field, prefix)
 		}
 	}
 	for i := range MaxIndexes - 2 {
-		top = sealed(t)(top.AddIndex(nil, fmt.Sprint("f", i)))
+		top = mustSeal(t)(top.AddIndex(nil, fmt.Sprint("f", i)))
 	}
 	if _, err := top.AddIndex(nil, "last"); err == nil {
-		t.Error("there is no end of indexes")
+		t.Error("added more than MaxIndexes indexes")
 	}
-	for what, wrong := range map[string]func(*Topology){
-		"a number twice":           func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {1, nil, "b"}} },
-		"the same twice":           func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {2, nil, "a"}} },
-		"a number nobody gave out": func(t *Topology) { t.Indexes = []Index{{t.LastIndexNumber + 1, nil, "a"}} },
-		"no field":                 func(t *Topology) { t.Indexes = []Index{{1, nil, ""}} },
-		"a level without indexes":  func(t *Topology) { t.RaisedLevel = 0 },
+	for name, corrupt := range map[string]func(*Topology){
+		"duplicate number":        func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {1, nil, "b"}} },
+		"duplicate index":         func(t *Topology) { t.Indexes = []Index{{1, nil, "a"}, {2, nil, "a"}} },
+		"unassigned number":       func(t *Topology) { t.Indexes = []Index{{t.LastIndexNumber + 1, nil, "a"}} },
+		"no field":                func(t *Topology) { t.Indexes = []Index{{1, nil, ""}} },
+		"a level without indexes": func(t *Topology) { t.RaisedLevel = 0 },
 	} {
-		next := top.next()
-		if wrong(&next); next.Seal() == nil {
-			t.Errorf("%s is valid", what)
+		next := top.cloneNext()
+		if corrupt(&next); next.Seal() == nil {
+			t.Errorf("%s: Seal succeeded", name)
 		}
 	}
 }

@@ -8,82 +8,81 @@ import (
 	"unkai"
 )
 
-// Job is a change that is under way, or was. All that is known of it is in the
-// topology, so that any steward can go on with it.
+// Job is a running or finished Change. Its entire state is in the topology, so any leader can
+// continue it.
 type Job struct {
 	ID int `json:"id"`
 	Change
-	Auto      bool          `json:"auto,omitempty"` // nobody has asked for it
-	StartedAt int64         `json:"begun"`          // milliseconds since 1970
+	Auto      bool          `json:"auto,omitempty"` // Started by the cluster, not by an operator
+	StartedAt int64         `json:"begun"`          // Unix milliseconds
 	EndedAt   int64         `json:"ended,omitempty"`
 	Planned   MigrationSize `json:"planned"`
-	Migrated  MigrationSize `json:"moved"` // so far
-	// ExpectedMillis is how many milliseconds it was thought to take, without pauses; 0:
-	// nobody knew.
+	Migrated  MigrationSize `json:"moved"` // Progress so far
+	// ExpectedMillis is the estimated duration without pauses, or 0 if unknown.
 	ExpectedMillis int64 `json:"expected,omitempty"`
 	Paused         bool  `json:"paused,omitempty"`
-	// PausedFor is for how many milliseconds it was paused, and Since when it was last.
+	// PausedFor is the total length of past pauses in milliseconds. PausedAt is when the current
+	// pause started, or 0.
 	PausedFor int64 `json:"rested,omitempty"`
 	PausedAt  int64 `json:"since,omitempty"`
-	// Throttled says that there was a throttle, at least for a while.
+	// Throttled is true if a throttle applied at any time during the job.
 	Throttled bool       `json:"throttled,omitempty"`
-	Outcome   JobOutcome `json:"outcome,omitempty"` // also while a cancelled job comes to its end
-	// UnresponsiveNodes are the silent nodes for which the cluster itself has cancelled it; none: an
-	// operator has.
+	Outcome   JobOutcome `json:"outcome,omitempty"` // Already set while a cancelled job winds down
+	// UnresponsiveNodes are the nodes that caused AbandonJob to cancel the job.
 	UnresponsiveNodes []unkai.NodeID `json:"missed,omitempty"`
-	// ReturnedNode is the node for whose death the job had begun by itself, and that was back: the
-	// cluster itself has cancelled it. A version that does not know of it takes it for an
-	// operator's word.
+	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job. Releases
+	// without this field treat that as a cancellation by an operator.
 	ReturnedNode unkai.NodeID `json:"returned,omitempty"`
-	// HasDeferred says that buckets could not set out with the others, because a node
-	// had yet to forget its last time in their sets.
+	// HasDeferred is true if some buckets must start migrating later, for example because a target
+	// node has yet to delete its old copy.
 	HasDeferred bool `json:"held,omitempty"`
 
-	PrevNodes    []Node `json:"before,omitempty"` // the nodes it is about, for Cancel
-	PrevReplicas int    `json:"former,omitempty"` // how many replicas a key had, if it changes that
-	// RetiredSeats are the seats that the new node of a replace has had since it began.
+	PrevNodes    []Node `json:"before,omitempty"` // The affected nodes before the job, for CancelJob
+	PrevReplicas int    `json:"former,omitempty"` // The earlier replication factor, if the job changes it
+	// RetiredSeats are the seats that the replacement node has lost since a replace job started.
 	RetiredSeats []unkai.Seat `json:"passed,omitempty"`
 }
 
 // JobOutcome is how a job ended.
 type JobOutcome string
 
-// The outcomes. A job that runs has none.
+// The outcomes of a job. A running job has the zero value.
 const (
 	JobRunning   JobOutcome = ""
 	JobDone      JobOutcome = "done"
 	JobCancelled JobOutcome = "cancelled"
 )
 
-// maxHistory is how many jobs that have ended are remembered.
+// maxHistory is the number of finished jobs that the topology keeps.
 const maxHistory = 16
 
 // Errors of jobs.
 var (
-	// ErrJobRunning says that another job is running.
+	// ErrJobRunning reports that another job is running.
 	ErrJobRunning = errors.New("only one job can run at a time")
-	// ErrNoJob says that none is.
+	// ErrNoJob reports that no job is running.
 	ErrNoJob = errors.New("topology: no job is running")
-	// ErrDeletePending says that a plan cannot be made yet.
+	// ErrDeletePending reports that a change must wait for a node to delete its old copy of a
+	// bucket.
 	ErrDeletePending = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
 )
 
-// StartJob is the topology in which a change is a job that runs. Size gives what a
-// bucket is thought to hold; nil: nobody knows. For gone see Apply.
-func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, error) {
-	ending := t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled // which it may never do otherwise
-	if j := t.Job; j != nil && !ending {
+// StartJob starts a job for c and queues the buckets that must migrate. size returns a bucket's
+// estimated size in bytes, and is nil if sizes are unknown. See Apply for dead.
+func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, error) {
+	supersedes := t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled // The cancelled job might never finish otherwise.
+	if j := t.Job; j != nil && !supersedes {
 		return Topology{}, fmt.Errorf("topology: job %d is running (%s): %w", j.ID, j.Kind, ErrJobRunning)
 	}
-	next, err := t.Apply(c, gone...)
+	next, err := t.Apply(c, dead...)
 	if err != nil {
 		return Topology{}, err
 	}
-	if ending {
-		next.end(now)
+	if supersedes {
+		next.finishJob(now)
 	}
 	next.LastJobID++
-	next.Job = &Job{ID: next.LastJobID, Change: c, StartedAt: now, HasDeferred: next.held > 0}
+	next.Job = &Job{ID: next.LastJobID, Change: c, StartedAt: now, HasDeferred: next.deferredBuckets > 0}
 	if c.Kind == KindReplicas {
 		next.Job.PrevReplicas = t.N
 	}
@@ -92,122 +91,121 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 			next.Job.PrevNodes = append(next.Job.PrevNodes, n)
 		}
 	}
-	next.plan(size)
-	next.expect(size, gone)
-	next.queue(t)
+	next.addPlannedSize(size)
+	next.estimateJobDuration(size, dead)
+	next.queueMigrations(t)
 	return next, nil
 }
 
-// end puts the job to those that have ended.
-func (t *Topology) end(now int64) {
+// finishJob moves the current job to the history.
+func (t *Topology) finishJob(now int64) {
 	j := t.Job
 	if j.Outcome == JobRunning {
 		j.Outcome = JobDone
 	}
-	j.rest(now)
+	j.endPause(now)
 	j.EndedAt, j.Paused, j.HasDeferred, j.PrevNodes, j.RetiredSeats = now, false, false, nil, nil
 	t.JobHistory = append(t.JobHistory, *j)
-	if more := len(t.JobHistory) - maxHistory; more > 0 {
-		t.JobHistory = t.JobHistory[more:]
+	if excess := len(t.JobHistory) - maxHistory; excess > 0 {
+		t.JobHistory = t.JobHistory[excess:]
 	}
 	t.Job = nil
 }
 
-// running is a copy with the next epoch whose job runs.
-func (t *Topology) running() (Topology, error) {
+// cloneWithRunningJob is like cloneNext, but fails unless a job is running.
+func (t *Topology) cloneWithRunningJob() (Topology, error) {
 	if t.Job == nil {
 		return Topology{}, ErrNoJob
 	}
 	if t.Job.Outcome != JobRunning {
 		return Topology{}, fmt.Errorf("topology: job %d is already %s and is finishing the buckets that have switched replicas", t.Job.ID, t.Job.Outcome)
 	}
-	return t.next(), nil
+	return t.cloneNext(), nil
 }
 
-// PauseJob is the topology in which no more is brought for the job that runs. What
-// is on its way stays so.
+// PauseJob stops data transfer for the running job. Migrating buckets keep their state.
 func (t *Topology) PauseJob(now int64) (Topology, error) {
-	next, err := t.running()
+	next, err := t.cloneWithRunningJob()
 	if err == nil && !next.Job.Paused {
 		next.Job.Paused, next.Job.PausedAt = true, now
 	}
 	return next, err
 }
 
-// ResumeJob is the topology in which the job that runs goes on.
+// ResumeJob resumes a paused job.
 func (t *Topology) ResumeJob(now int64) (Topology, error) {
-	next, err := t.running()
+	next, err := t.cloneWithRunningJob()
 	if err == nil {
 		next.Job.Paused = false
-		next.Job.rest(now)
+		next.Job.endPause(now)
 	}
 	return next, err
 }
 
-// AdvanceJob is the next topology of a job of which nothing is on its way: either
-// buckets set out that had to wait, or the job has ended. False: there is no such
-// job, or it still waits. For gone see Apply.
-func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, gone ...unkai.NodeID) (Topology, bool) {
+// AdvanceJob takes the next step of a job that has no migrating buckets: it either queues the
+// deferred buckets or finishes the job. It returns false if there is no job or the job must keep
+// waiting. See Apply for dead.
+func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, bool) {
 	j := t.Job
 	if j == nil || t.CountMigrating() > 0 {
 		return Topology{}, false
 	}
-	if j.Outcome == JobRunning && (j.HasDeferred || t.holdsLeaving()) {
-		return t.resend(size, gone)
+	if j.Outcome == JobRunning && (j.HasDeferred || t.hasUndrainedNodes()) {
+		return t.retryDeferred(size, dead)
 	}
-	next, ok := t.RemoveDrained(gone...)
+	next, ok := t.RemoveDrained(dead...)
 	if !ok {
-		next = t.next()
+		next = t.cloneNext()
 	}
-	next.end(now)
+	next.finishJob(now)
 	return next, true
 }
 
-// resend sends buckets on their way that could not set out before, or have lost the
-// node to which they were.
-func (t *Topology) resend(size func(unkai.Bucket) int64, gone []unkai.NodeID) (Topology, bool) {
-	next := t.next()
-	back := next.reattach(gone)
+// retryDeferred queues the buckets that could not start migrating earlier or whose target node lost
+// its data. It reports whether the job made progress.
+func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.NodeID) (Topology, bool) {
+	next := t.cloneNext()
+	reattached := next.reattachNodes(dead)
 	if t.Job.Kind == KindReplace {
 		to, _ := next.Node(t.Job.Nodes[1])
-		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) { // the old node may have another by now
-			next.handOver(from, to.Seat)
+		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) { // The old node may have a new seat by now.
+			next.reassignBuckets(from, to.Seat)
 		}
 	} else {
-		next.full = t.Job.FullNodes
-		next.move()
+		next.fullNodes = t.Job.FullNodes
+		next.migrateToPlacement()
 	}
-	if back {
-		next.elect(gone)
+	if reattached {
+		next.chooseManagers(dead)
 	}
 	j := next.Job
-	j.HasDeferred = next.held > 0
-	j.Planned = j.Migrated // what was dropped is not to come
-	next.plan(size)
-	next.queue(t)
+	j.HasDeferred = next.deferredBuckets > 0
+	j.Planned = j.Migrated // Discard the plan for migrations that were aborted.
+	next.addPlannedSize(size)
+	next.queueMigrations(t)
 	return next, next.CountMigrating() > 0 || !j.HasDeferred && t.Job.HasDeferred
 }
 
-// CountDeferred is how many buckets were sent back, or could not set out with the others, and are
-// sent on their way by the job that runs when nothing else is. For gone see Apply.
-func (t *Topology) CountDeferred(gone ...unkai.NodeID) (n int) {
+// CountDeferred returns how many buckets the running job will queue after its current migrations
+// finish. See Apply for dead.
+func (t *Topology) CountDeferred(dead ...unkai.NodeID) (n int) {
 	if t.Job == nil || t.Job.Outcome != JobRunning || !t.Job.HasDeferred {
 		return 0
 	}
-	then := t.arrived()
-	then, _ = then.resend(nil, gone)
-	for b := range then.ReplicaSets {
-		if len(then.ReplicaSets[b].Queued) > 0 {
+	future := t.afterMigrations()
+	future, _ = future.retryDeferred(nil, dead)
+	for b := range future.ReplicaSets {
+		if len(future.ReplicaSets[b].Queued) > 0 {
 			n++
 		}
 	}
-	return n + then.held
+	return n + future.deferredBuckets
 }
 
-// reattach gives nodes a share again that had one when the job began, or were to get
-// one by it, and have been reborn since: else it would go to others, only to come
-// back. It reports whether there are such nodes.
-func (t *Topology) reattach(gone []unkai.NodeID) (any bool) {
+// reattachNodes attaches the nodes that started a new incarnation during the job and that had, or
+// were to receive, buckets. Otherwise their buckets would move to other nodes and then back. It
+// reports whether it attached any node.
+func (t *Topology) reattachNodes(dead []unkai.NodeID) (reattached bool) {
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
 		if n.State != Recognised {
@@ -220,32 +218,32 @@ func (t *Topology) reattach(gone []unkai.NodeID) (any bool) {
 			if from, ok := t.Node(t.Job.Nodes[0]); ok {
 				n.Weight = from.Weight
 			}
-		} else if n.ManualAttach || n.Incarnation == 1 || slices.Contains(gone, n.ID) {
+		} else if n.ManualAttach || n.Incarnation == 1 || slices.Contains(dead, n.ID) {
 			continue
 		}
-		n.State, n.ManualAttach, any = Attached, false, true
+		n.State, n.ManualAttach, reattached = Attached, false, true
 	}
-	return any
+	return reattached
 }
 
-// holdsLeaving reports whether a leaving node is still named by a set.
-func (t *Topology) holdsLeaving() bool {
-	named := t.named()
-	return slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving && named[n.Seat] })
+// hasUndrainedNodes reports whether a replica set still includes a leaving node.
+func (t *Topology) hasUndrainedNodes() bool {
+	referenced := t.referencedSeats()
+	return slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving && referenced[n.Seat] })
 }
 
-// ActiveMillis is for how many milliseconds a job that has ended was not paused.
+// ActiveMillis returns the duration of a finished job in milliseconds, excluding pauses.
 func (j *Job) ActiveMillis() int64 { return j.EndedAt - j.StartedAt - j.PausedFor }
 
-// rest ends a pause, if there is one.
-func (j *Job) rest(now int64) {
+// endPause adds the current pause, if any, to PausedFor.
+func (j *Job) endPause(now int64) {
 	if j.PausedAt != 0 {
 		j.PausedFor, j.PausedAt = j.PausedFor+max(0, now-j.PausedAt), 0
 	}
 }
 
-// guess is size, where that is known, and else what a bucket of the plan holds in the mean.
-func (j *Job) guess(size func(unkai.Bucket) int64) func(unkai.Bucket) int64 {
+// withSizeFallback wraps size so that a bucket of unknown (negative) size gets the plan's average.
+func (j *Job) withSizeFallback(size func(unkai.Bucket) int64) func(unkai.Bucket) int64 {
 	if size == nil {
 		return nil
 	}
@@ -257,21 +255,21 @@ func (j *Job) guess(size func(unkai.Bucket) int64) func(unkai.Bucket) int64 {
 	}
 }
 
-// plan adds what is on its way to the job's plan.
-func (t *Topology) plan(size func(unkai.Bucket) int64) {
+// addPlannedSize adds the buckets that have a joining set to Job.Planned.
+func (t *Topology) addPlannedSize(size func(unkai.Bucket) int64) {
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 {
-			t.Job.Planned.add(s, unkai.Bucket(b), size)
+			t.Job.Planned.addBucket(s, unkai.Bucket(b), size)
 		}
 	}
 }
 
-// expect notes how long the job that begins is thought to take.
-func (t *Topology) expect(size func(unkai.Bucket) int64, gone []unkai.NodeID) {
-	flows, _ := t.flows(size, func(seat unkai.Seat) bool {
+// estimateJobDuration sets ExpectedMillis and Throttled of a new job.
+func (t *Topology) estimateJobDuration(size func(unkai.Bucket) int64, dead []unkai.NodeID) {
+	transfers, _ := t.planTransfers(size, func(seat unkai.Seat) bool {
 		n, ok := t.NodeBySeat(seat)
-		return !ok || slices.Contains(gone, n.ID)
+		return !ok || slices.Contains(dead, n.ID)
 	})
-	t.Job.ExpectedMillis, _ = t.lasts(flows)
+	t.Job.ExpectedMillis, _ = t.estimateDuration(transfers)
 	t.Job.Throttled = t.Throttle > 0
 }

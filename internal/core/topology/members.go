@@ -9,33 +9,33 @@ import (
 	"unkai"
 )
 
-// ErrRemoved says that a node has been removed from the cluster. What it holds is
-// old, and its id is never used again.
+// ErrRemoved reports that a node was removed from the cluster. Its data is stale and its ID is
+// never reused.
 var ErrRemoved = errors.New("the node was removed from the cluster; to rejoin, start it with an empty data directory and --join")
 
-// Join is the topology in which a node is recognised, and with it those of the others that can
-// be. A node that is a member already stays what it is, with the weight and zone it gives now.
+// Join adds n as a member without buckets, along with those of others that are able to join. For an
+// existing member it only updates the weight and zone.
 func (t *Topology) Join(n Node, others ...Node) (Topology, error) {
-	next := t.next()
-	if err := next.recognise(n); err != nil {
+	next := t.cloneNext()
+	if err := next.addNode(n); err != nil {
 		return Topology{}, err
 	}
 	for _, other := range others {
-		_ = next.recognise(other) // it is told why when it is its turn
+		_ = next.addNode(other) // The node gets this error when its own request is handled.
 	}
 	slices.SortFunc(next.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	return next, nil
 }
 
-func (t *Topology) recognise(n Node) error {
+func (t *Topology) addNode(n Node) error {
 	if slices.Contains(t.Removed, n.ID) {
 		return fmt.Errorf("topology: node %v: %w", n.ID, ErrRemoved)
 	}
-	if m, err := t.member(n.ID); err == nil {
+	if m, err := t.mutableNode(n.ID); err == nil {
 		m.Weight, m.Zone = n.Weight, n.Zone
 		return nil
 	}
-	if err := t.seat(&n); err != nil {
+	if err := t.assignSeat(&n); err != nil {
 		return err
 	}
 	n.Incarnation, n.State = 1, Recognised
@@ -43,8 +43,8 @@ func (t *Topology) recognise(n Node) error {
 	return nil
 }
 
-// seat gives n a seat that nobody ever had.
-func (t *Topology) seat(n *Node) error {
+// assignSeat gives n a seat that was never used before.
+func (t *Topology) assignSeat(n *Node) error {
 	if t.MaxSeat == ^unkai.Seat(0) {
 		return fmt.Errorf("topology: all %d proposer IDs are used up", t.MaxSeat)
 	}
@@ -53,85 +53,83 @@ func (t *Topology) seat(n *Node) error {
 	return nil
 }
 
-// unknown is the error about a node that is not there.
-func (t *Topology) unknown(id unkai.NodeID) error {
+func (t *Topology) unknownNodeError(id unkai.NodeID) error {
 	if slices.Contains(t.Removed, id) {
 		return fmt.Errorf("topology: node %v: %w", id, ErrRemoved)
 	}
 	return fmt.Errorf("topology: node %v is not a member", id)
 }
 
-// member finds a node that may be changed; only in a topology that next made.
-func (t *Topology) member(id unkai.NodeID) (*Node, error) {
+// mutableNode returns a pointer into t.Nodes. t must be the result of cloneNext.
+func (t *Topology) mutableNode(id unkai.NodeID) (*Node, error) {
 	i := slices.IndexFunc(t.Nodes, func(n Node) bool { return n.ID == id })
 	if i < 0 {
-		return nil, t.unknown(id)
+		return nil, t.unknownNodeError(id)
 	}
 	return &t.Nodes[i], nil
 }
 
-// RemoveDrained is the topology without the leaving nodes that no set names any more,
-// if there are such nodes. Who is gone and may have changes that nobody else has stays.
-func (t *Topology) RemoveDrained(gone ...unkai.NodeID) (Topology, bool) {
-	departing := slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return slices.Contains(gone, id) && t.owes(id) })
-	if len(departing) == 0 {
+// RemoveDrained removes the drained nodes, and returns false if there are none to remove. It keeps
+// a dead node that may hold the only copy of some writes.
+func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
+	drained := slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return slices.Contains(dead, id) && t.mayHaveUnreplicatedWrites(id) })
+	if len(drained) == 0 {
 		return Topology{}, false
 	}
-	next := t.next()
-	next.Removed = append(next.Removed, departing...)
-	if more := len(next.Removed) - maxRemoved; more > 0 {
-		next.Removed = next.Removed[more:]
+	next := t.cloneNext()
+	next.Removed = append(next.Removed, drained...)
+	if excess := len(next.Removed) - maxRemoved; excess > 0 {
+		next.Removed = next.Removed[excess:]
 	}
-	next.Nodes = slices.DeleteFunc(next.Nodes, func(n Node) bool { return slices.Contains(departing, n.ID) })
-	for b := range next.ReplicaSets { // nobody has their seats any more
+	next.Nodes = slices.DeleteFunc(next.Nodes, func(n Node) bool { return slices.Contains(drained, n.ID) })
+	for b := range next.ReplicaSets { // Drop the removed seats from PendingDelete.
 		s := &next.ReplicaSets[b]
-		s.PendingDelete = next.pendingDelete(s, nil)
+		s.PendingDelete = next.mergePendingDeletes(s, nil)
 	}
 	return next, true
 }
 
-// DrainedNodes are the leaving nodes that no set names any more.
+// DrainedNodes returns the leaving nodes that no replica set includes.
 func (t *Topology) DrainedNodes() (out []unkai.NodeID) {
 	if !slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving }) {
 		return nil
 	}
-	named := t.named()
+	referenced := t.referencedSeats()
 	for _, n := range t.Nodes {
-		if n.State == Leaving && !named[n.Seat] {
+		if n.State == Leaving && !referenced[n.Seat] {
 			out = append(out, n.ID)
 		}
 	}
 	return out
 }
 
-// named tells of each seat whether a set needs it.
-func (t *Topology) named() []bool {
-	named := make([]bool, t.MaxSeat+1)
+// referencedSeats reports, by seat, whether any replica set includes the seat. PendingDelete is
+// ignored.
+func (t *Topology) referencedSeats() []bool {
+	referenced := make([]bool, t.MaxSeat+1)
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]
 		for _, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {
 			for _, seat := range list {
-				named[seat] = true
+				referenced[seat] = true
 			}
 		}
 	}
-	return named
+	return referenced
 }
 
-// ErrTooFewManagers says that after a change nothing could be decided any more, not
-// even to take it back.
+// ErrTooFewManagers reports that a change would leave no majority of live managers, so that it
+// could not even be undone.
 var ErrTooFewManagers = errors.New("too few managers would be reachable to change the topology")
 
-// ElectManagers is the topology with other managers in the place of those that gone
-// names, and as many as its size wants.
-func (t *Topology) ElectManagers(gone ...unkai.NodeID) Topology {
-	next := t.next()
-	next.elect(gone)
+// ElectManagers replaces dead managers and adjusts the number of managers to the cluster's size.
+func (t *Topology) ElectManagers(dead ...unkai.NodeID) Topology {
+	next := t.cloneNext()
+	next.chooseManagers(dead)
 	return next
 }
 
-// managers is how many decide in a cluster of so many attached nodes.
-func managers(nodes int) int {
+func managerCount(nodes int) int {
 	switch {
 	case nodes >= 5:
 		return 5
@@ -141,51 +139,51 @@ func managers(nodes int) int {
 	return 1
 }
 
-// elect keeps the managers that are attached and not gone, and adds nodes of the
-// zones that have the fewest, by id. It keeps those who are gone when nobody
-// can take their place, and adds others who are as long as they are outvoted.
-func (t *Topology) elect(gone []unkai.NodeID) {
+// chooseManagers keeps the live, attached managers and adds live nodes, preferring zones with the
+// fewest managers and then low IDs. If live nodes run out, it keeps dead managers. It then adds
+// other dead nodes as long as the live ones remain a majority.
+func (t *Topology) chooseManagers(dead []unkai.NodeID) {
 	nodes := t.AttachedNodes()
-	want := managers(len(nodes))
+	want := managerCount(len(nodes))
 	var chosen []unkai.NodeID
 	zones := map[string]int{}
-	take := func(n Node) {
+	choose := func(n Node) {
 		chosen = append(chosen, n.ID)
 		zones[n.Zone]++
 	}
-	fill := func(want int, fits func(Node) bool) {
+	fill := func(want int, isEligible func(Node) bool) {
 		for len(chosen) < want {
 			best := -1
 			for i, n := range nodes {
-				if fits(n) && !slices.Contains(chosen, n.ID) && (best < 0 || zones[n.Zone] < zones[nodes[best].Zone]) {
+				if isEligible(n) && !slices.Contains(chosen, n.ID) && (best < 0 || zones[n.Zone] < zones[nodes[best].Zone]) {
 					best = i
 				}
 			}
 			if best < 0 {
 				return
 			}
-			take(nodes[best])
+			choose(nodes[best])
 		}
 	}
-	manages := func(n Node) bool { return slices.Contains(t.Managers, n.ID) }
-	alive := func(n Node) bool { return !slices.Contains(gone, n.ID) }
-	fill(want, func(n Node) bool { return manages(n) && alive(n) })
-	fill(want, alive)
-	able := len(chosen)
-	fill(want, manages)
-	fill(min(want, 2*able-1), func(Node) bool { return true }) // it may come back
+	isManager := func(n Node) bool { return slices.Contains(t.Managers, n.ID) }
+	isAlive := func(n Node) bool { return !slices.Contains(dead, n.ID) }
+	fill(want, func(n Node) bool { return isManager(n) && isAlive(n) })
+	fill(want, isAlive)
+	liveCount := len(chosen)
+	fill(want, isManager)
+	fill(min(want, 2*liveCount-1), func(Node) bool { return true }) // A dead node may return.
 	slices.Sort(chosen)
 	t.Managers = chosen
 }
 
-// reelect elects those who follow these managers, none that is gone if others can.
-// It refuses when these were too few to decide anything.
-func (t *Topology) reelect(before, gone []unkai.NodeID) error {
-	t.Managers = slices.Clone(before)
-	t.elect(gone)
+// reelectManagers chooses the successors of the managers prev. It fails unless a majority of the
+// result is alive.
+func (t *Topology) reelectManagers(prev, dead []unkai.NodeID) error {
+	t.Managers = slices.Clone(prev)
+	t.chooseManagers(dead)
 	alive := 0
 	for _, id := range t.Managers {
-		if !slices.Contains(gone, id) {
+		if !slices.Contains(dead, id) {
 			alive++
 		}
 	}
@@ -195,12 +193,12 @@ func (t *Topology) reelect(before, gone []unkai.NodeID) error {
 	return nil
 }
 
-// Leader is the node that brings jobs forward, as far as is known which nodes serve: the
-// first manager that does. One that is only connected may be opening its store for long.
-// Where no manager serves it is the first that is reachable; 0: none is.
-func (t *Topology) Leader(serves, reachable func(unkai.NodeID) bool) unkai.NodeID {
-	for _, able := range []func(unkai.NodeID) bool{serves, reachable} {
-		if i := slices.IndexFunc(t.Managers, able); i >= 0 {
+// Leader returns the manager that advances jobs: the first one that is serving. A manager that is
+// merely reachable may spend a long time opening its store, so it leads only if none is serving.
+// Leader returns 0 if no manager is reachable.
+func (t *Topology) Leader(isServing, isReachable func(unkai.NodeID) bool) unkai.NodeID {
+	for _, isEligible := range []func(unkai.NodeID) bool{isServing, isReachable} {
+		if i := slices.IndexFunc(t.Managers, isEligible); i >= 0 {
 			return t.Managers[i]
 		}
 	}

@@ -11,22 +11,21 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// done is the topology in which every bucket has arrived, and who was leaving
-// has left.
-func done(t interface{ Fatal(...any) }, top topology.Topology) topology.Topology {
+// finishChange completes all migrations and removes the leaving nodes.
+func finishChange(t interface{ Fatal(...any) }, top topology.Topology) topology.Topology {
 	for range 100 {
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
 		}
 		if top.CountMigrating() > 0 {
-			top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
-			top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
+			top = top.AdvanceMigrations(allBuckets(top), nil, 1<<16, nil)
+			top = top.AdvanceMigrations(nil, allBuckets(top), 1<<16, nil)
 			continue
 		}
-		top = forgotten(top)
+		top = confirmAllDeletes(top)
 		leaving := slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Leaving })
 		next, ok := top.RemoveDrained()
-		if !ok && leaving { // somebody had something left to forget
+		if !ok && leaving { // A pending delete deferred some buckets.
 			var err error
 			if next, err = top.Apply(topology.Change{Kind: topology.KindRebalance, GiveUpLost: top.CountLost() > 0}); err != nil {
 				t.Fatal(err)
@@ -36,20 +35,19 @@ func done(t interface{ Fatal(...any) }, top topology.Topology) topology.Topology
 		}
 		top = next
 	}
-	t.Fatal("a change does not come to its end")
+	t.Fatal("the change did not finish")
 	return top
 }
 
-// forgotten is the topology in which nobody has anything left to forget.
-func forgotten(top topology.Topology) topology.Topology {
-	said := map[unkai.Seat][]unkai.Bucket{}
+func confirmAllDeletes(top topology.Topology) topology.Topology {
+	deleted := map[unkai.Seat][]unkai.Bucket{}
 	for _, n := range top.Nodes {
-		said[n.Seat] = top.PendingDeletes(n.Seat)
+		deleted[n.Seat] = top.PendingDeletes(n.Seat)
 	}
-	return top.ConfirmDeletes(said)
+	return top.ConfirmDeletes(deleted)
 }
 
-func joined(t interface{ Fatal(...any) }, top topology.Topology, n topology.Node) topology.Topology {
+func mustJoin(t interface{ Fatal(...any) }, top topology.Topology, n topology.Node) topology.Topology {
 	next, err := top.Join(n)
 	if err != nil {
 		t.Fatal(err)
@@ -57,8 +55,8 @@ func joined(t interface{ Fatal(...any) }, top topology.Topology, n topology.Node
 	return next
 }
 
-// holds is how many buckets name a seat.
-func holds(top topology.Topology, seat unkai.Seat) (n int) {
+// countBuckets returns the number of buckets of which seat is a replica.
+func countBuckets(top topology.Topology, seat unkai.Seat) (n int) {
 	for _, s := range top.ReplicaSets {
 		if slices.Contains(s.Replicas, seat) {
 			n++
@@ -68,9 +66,9 @@ func holds(top topology.Topology, seat unkai.Seat) (n int) {
 }
 
 func TestDetach(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 11, 12, 13)
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12, 13)
 	seats := top.MaxSeat
-	gone, _ := top.Node(11)
+	detached, _ := top.Node(11)
 	next, err := top.Detach(11)
 	if err != nil {
 		t.Fatal(err)
@@ -79,13 +77,13 @@ func TestDetach(t *testing.T) {
 		t.Fatalf("%+v, managers %v", n, next.Managers)
 	}
 	if _, ok := next.RemoveDrained(); ok {
-		t.Error("a node left before its share had arrived elsewhere")
+		t.Error("a node was removed before it was drained")
 	}
 	if _, err := next.Attach(11); !errors.Is(err, topology.ErrMigrating) {
 		t.Error(err)
 	}
-	next = done(t, next)
-	if _, ok := next.Node(11); ok || len(next.Nodes) != 3 || holds(next, gone.Seat) != 0 || next.CountMigrating() != 0 {
+	next = finishChange(t, next)
+	if _, ok := next.Node(11); ok || len(next.Nodes) != 3 || countBuckets(next, detached.Seat) != 0 || next.CountMigrating() != 0 {
 		t.Fatalf("after it: %+v", next.Nodes)
 	}
 	for id, f := range map[unkai.NodeID]func() error{
@@ -97,27 +95,27 @@ func TestDetach(t *testing.T) {
 			t.Errorf("%d: a removed node may come back: %v", id, err)
 		}
 	}
-	next = joined(t, next, topology.Node{ID: 14, Weight: 1})
+	next = mustJoin(t, next, topology.Node{ID: 14, Weight: 1})
 	if n, _ := next.Node(14); n.Seat != seats+1 {
-		t.Errorf("a seat was given again: %+v", n)
+		t.Errorf("a seat was reused: %+v", n)
 	}
 	if _, err := next.Detach(10, 12, 13); err == nil {
-		t.Error("nobody is left to hold the buckets")
+		t.Error("detached all attached nodes")
 	}
 	if _, err := next.Detach(99); err == nil {
-		t.Error("a node that is not there was detached")
+		t.Error("detached an unknown node")
 	}
 }
 
-// A node that holds nothing leaves at once; so does one whose new incarnation
-// does not hold anything yet, when others have got what its old one had.
-func TestDetachWhatHoldsNothing(t *testing.T) {
-	top := joined(t, grown(t, first(t, 3, 2, 2), 11, 12), topology.Node{ID: 13, Weight: 1, ManualAttach: true})
+// An empty node leaves immediately. A wiped node leaves once the buckets of its old incarnation
+// have been re-replicated.
+func TestDetachEmptyNode(t *testing.T) {
+	top := mustJoin(t, growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12), topology.Node{ID: 13, Weight: 1, ManualAttach: true})
 	next, err := top.Detach(13)
 	if err != nil || next.CountMigrating() != 0 {
 		t.Fatal(next.CountMigrating(), err)
 	}
-	if next = done(t, next); len(next.Nodes) != 3 {
+	if next = finishChange(t, next); len(next.Nodes) != 3 {
 		t.Errorf("%+v", next.Nodes)
 	}
 	if next, err = next.StartNewIncarnation(12); err != nil {
@@ -130,38 +128,38 @@ func TestDetachWhatHoldsNothing(t *testing.T) {
 	if n, _ := again.Node(12); err != nil || n.State != topology.Leaving {
 		t.Errorf("a node that is leaving came back as %v: %v", n.State, err)
 	}
-	if next = done(t, next); len(next.Nodes) != 2 || len(next.ReplicaSets[0].Replicas) != 2 {
+	if next = finishChange(t, next); len(next.Nodes) != 2 || len(next.ReplicaSets[0].Replicas) != 2 {
 		t.Errorf("%+v", next.Nodes)
 	}
 }
 
 func TestReplaceMovesNothingElse(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 11, 12, 13)
-	top = joined(t, top, topology.Node{ID: 14, Weight: 7, ManualAttach: true})
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12, 13)
+	top = mustJoin(t, top, topology.Node{ID: 14, Weight: 7, ManualAttach: true})
 	old, _ := top.Node(12)
-	by, _ := top.Node(14)
+	replacement, _ := top.Node(14)
 	next, err := top.Replace(12, 14)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if next.CountMigrating() != holds(top, old.Seat) || slices.Contains(next.Managers, 12) {
-		t.Errorf("%d buckets move, the old node holds %d", next.CountMigrating(), holds(top, old.Seat))
+	if next.CountMigrating() != countBuckets(top, old.Seat) || slices.Contains(next.Managers, 12) {
+		t.Errorf("%d buckets move, the old node holds %d", next.CountMigrating(), countBuckets(top, old.Seat))
 	}
-	next = done(t, next)
+	next = finishChange(t, next)
 	if n, _ := next.Node(14); n.State != topology.Attached || n.Weight != old.Weight || n.ManualAttach {
 		t.Errorf("%+v", n)
 	}
 	for b := range top.ReplicaSets {
 		want := slices.Clone(top.ReplicaSets[b].Replicas)
 		if i := slices.Index(want, old.Seat); i >= 0 {
-			want[i] = by.Seat
+			want[i] = replacement.Seat
 		}
 		if !slices.Equal(next.ReplicaSets[b].Replicas, want) {
 			t.Fatalf("bucket %d is at %v, want %v", b, next.ReplicaSets[b].Replicas, want)
 		}
 	}
 	if _, ok := next.Node(12); ok {
-		t.Error("the old node is still there")
+		t.Error("the old node is still a member")
 	}
 	for _, pair := range [][2]unkai.NodeID{{10, 11}, {12, 10}, {10, 99}, {99, 10}} {
 		if _, err := next.Replace(pair[0], pair[1]); err == nil {
@@ -170,56 +168,54 @@ func TestReplaceMovesNothingElse(t *testing.T) {
 	}
 }
 
-// Who was in a set and is not any more may not come back before it has
-// forgotten what it held there.
-func TestStraysDoNotJoin(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 11, 12)
-	top = joined(t, top, topology.Node{ID: 13, Weight: 1})
+func TestSeatWithPendingDeleteDoesNotJoin(t *testing.T) {
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)
+	top = mustJoin(t, top, topology.Node{ID: 13, Weight: 1})
 	top, err := top.Attach(13)
 	if err != nil {
 		t.Fatal(err)
 	}
-	top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
-	var strays []unkai.Bucket
+	top = top.AdvanceMigrations(allBuckets(top), nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, allBuckets(top), 1<<16, nil)
+	var pending []unkai.Bucket
 	n11, _ := top.Node(11)
-	if strays = top.PendingDeletes(n11.Seat); len(strays) == 0 {
-		t.Fatal("node 11 gave nothing away")
+	if pending = top.PendingDeletes(n11.Seat); len(pending) == 0 {
+		t.Fatal("node 11 has no pending deletes")
 	}
 	next, err := top.Detach(13)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, b := range strays {
+	for _, b := range pending {
 		if s := next.ReplicaSets[b]; slices.Contains(s.Joining, n11.Seat) {
 			t.Fatalf("bucket %d: %+v", b, s)
 		}
 	}
-	next = next.AdvanceMigrations(all(next), nil, 1<<16, nil)
-	next = next.AdvanceMigrations(nil, all(next), 1<<16, nil)
+	next = next.AdvanceMigrations(allBuckets(next), nil, 1<<16, nil)
+	next = next.AdvanceMigrations(nil, allBuckets(next), 1<<16, nil)
 	if _, ok := next.RemoveDrained(); ok {
-		t.Error("a node left that still holds what another could not join")
+		t.Error("a node was removed while it still holds deferred buckets")
 	}
-	next = forgotten(next)
+	next = confirmAllDeletes(next)
 	next, err = next.Rebalance()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if next = done(t, next); len(next.Nodes) != 3 || holds(next, n11.Seat) != next.Buckets {
+	if next = finishChange(t, next); len(next.Nodes) != 3 || countBuckets(next, n11.Seat) != next.Buckets {
 		t.Errorf("%+v", next.Nodes)
 	}
 }
 
-// Whatever is asked for in whatever order: no bucket is without replicas, every
-// change comes to its end, and the shares are as the weights want them.
+// In any sequence of changes, every bucket keeps a replica, every change finishes and the shares
+// follow the weights.
 func TestChangesOfAllKinds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		top := topology.New(1, 64, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1})
 		last := unkai.NodeID(1)
 		for range rapid.IntRange(1, 12).Draw(t, "changes") {
-			pick := func(what string) unkai.NodeID {
-				return top.Nodes[rapid.IntRange(0, len(top.Nodes)-1).Draw(t, what)].ID
+			pick := func(label string) unkai.NodeID {
+				return top.Nodes[rapid.IntRange(0, len(top.Nodes)-1).Draw(t, label)].ID
 			}
 			before := top.MaxSeat
 			var next topology.Topology
@@ -227,13 +223,13 @@ func TestChangesOfAllKinds(t *testing.T) {
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
 			case 0, 1:
 				last++
-				next = joined(t, top, topology.Node{ID: last, Weight: 1})
+				next = mustJoin(t, top, topology.Node{ID: last, Weight: 1})
 				next, err = next.Attach(last)
 			case 2:
 				next, err = top.Detach(pick("gone"))
 			case 3:
 				last++
-				next = joined(t, top, topology.Node{ID: last, Weight: 1})
+				next = mustJoin(t, top, topology.Node{ID: last, Weight: 1})
 				next, err = next.Replace(pick("old"), last)
 			case 4:
 				next, err = top.SetWeightAndZone(topology.Change{Nodes: []unkai.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
@@ -245,8 +241,8 @@ func TestChangesOfAllKinds(t *testing.T) {
 			if err != nil {
 				continue
 			}
-			if top = done(t, next); top.MaxSeat < before {
-				t.Fatal("seats were taken back")
+			if top = finishChange(t, next); top.MaxSeat < before {
+				t.Fatal("MaxSeat decreased")
 			}
 			for _, m := range top.Managers {
 				if n, ok := top.Node(m); !ok || n.State == topology.Leaving {
@@ -260,24 +256,23 @@ func TestChangesOfAllKinds(t *testing.T) {
 	})
 }
 
-// The leader is the first manager that serves, and not one that is only connected, unless
-// no manager serves.
+// The leader is the first serving manager. A merely reachable one leads only if none is serving.
 func TestLeader(t *testing.T) {
 	top := topology.Topology{Managers: []unkai.NodeID{2, 3, 5}}
-	some := func(ids ...unkai.NodeID) func(unkai.NodeID) bool {
+	oneOf := func(ids ...unkai.NodeID) func(unkai.NodeID) bool {
 		return func(id unkai.NodeID) bool { return slices.Contains(ids, id) }
 	}
 	for _, test := range []struct {
-		serve, here []unkai.NodeID
-		want        unkai.NodeID
+		serving, reachable []unkai.NodeID
+		want               unkai.NodeID
 	}{
 		{[]unkai.NodeID{1, 2, 3, 5}, []unkai.NodeID{1, 2, 3, 5}, 2},
 		{[]unkai.NodeID{3, 5}, []unkai.NodeID{1, 2, 3, 5}, 3},
 		{[]unkai.NodeID{1}, []unkai.NodeID{1, 3, 5}, 3},
 		{nil, []unkai.NodeID{1}, 0},
 	} {
-		if got := top.Leader(some(test.serve...), some(test.here...)); got != test.want {
-			t.Errorf("of %v, of whom %v serve, %v leads, want %v", test.here, test.serve, got, test.want)
+		if got := top.Leader(oneOf(test.serving...), oneOf(test.reachable...)); got != test.want {
+			t.Errorf("reachable %v, serving %v: got leader %v, want %v", test.reachable, test.serving, got, test.want)
 		}
 	}
 }

@@ -9,43 +9,43 @@ import (
 	"unkai"
 )
 
-// Namespace is all keys that begin with a prefix and with none of another namespace that is
-// longer. They have an R and W of their own. The one with the empty prefix is all other keys;
-// without it these are strong, and have the cluster's.
+// Namespace gives the keys with a prefix their own R and W. A key belongs to the namespace with the
+// longest matching prefix, so the empty prefix is the default. Keys without a namespace are strong
+// and use the cluster's R and W.
 type Namespace struct {
 	Prefix []byte `json:"prefix"`
 	R      int    `json:"r"`
 	W      int    `json:"w"`
-	// Siblings has a plain get answer all values that stand beside each other.
+	// Siblings makes a plain get return all conflicting versions of a key.
 	Siblings bool `json:"siblings,omitempty"`
-	// Change is what its regime changes to: until that is done or cancelled its keys are
-	// neither changed nor handed over, and it has the R and W from before. nil: it stays as it is.
+	// Change is the pending consistency mode change, or nil. While it is pending, the namespace
+	// keeps its old R and W, and its keys are neither written nor handed off.
 	Change *ModeChange `json:"change,omitempty"`
 }
 
-// ModeChange is the change of a namespace from one regime to the other. It takes two steps,
-// since no key can change with it: SetNamespace or RemoveNamespace, after which every member
-// counts the keys that it holds; and CommitModeChange, or CancelModeChange.
+// ModeChange is a pending change of a namespace's consistency mode. Existing keys cannot change
+// modes, so it has two phases. SetNamespace or RemoveNamespace starts it, and every member then
+// counts its keys in the namespace. CommitModeChange or CancelModeChange ends it.
 type ModeChange struct {
-	R int `json:"r"` // afterwards
+	R int `json:"r"` // R and W after the change
 	W int `json:"w"`
-	// New and Removed say that there was no such namespace before, or will be none.
+	// New and Removed are true if the change creates or removes the namespace.
 	New     bool `json:"new,omitempty"`
 	Removed bool `json:"removed,omitempty"`
-	// Deadline is when it has to be cancelled if it is not done, in milliseconds since 1970.
+	// Deadline is when an unfinished change must be cancelled, in Unix milliseconds.
 	Deadline int64 `json:"until"`
 }
 
-// Mode is what is promised of a key.
+// Mode is the consistency mode of a key.
 type Mode string
 
-// The regimes.
+// The consistency modes.
 const (
-	Strong   Mode = "strong"          // one linearizable register
-	Eventual Mode = "always writable" // takes changes while any node is up, and merges them
+	Strong   Mode = "strong"          // Each key is a linearizable register
+	Eventual Mode = "always writable" // Accepts writes while any node is up, and merges them
 )
 
-// ModeOf is the regime that N, R and W make.
+// ModeOf returns the consistency mode that N, R and W imply.
 func ModeOf(n, r, w int) Mode {
 	if r+w > n && w > n/2 {
 		return Strong
@@ -53,7 +53,7 @@ func ModeOf(n, r, w int) Mode {
 	return Eventual
 }
 
-// Mode is that of a namespace; of nil, that of keys that have none.
+// Mode returns the consistency mode of ns. A nil ns stands for keys without a namespace.
 func (t *Topology) Mode(ns *Namespace) Mode {
 	if ns == nil {
 		return Strong
@@ -61,7 +61,7 @@ func (t *Topology) Mode(ns *Namespace) Mode {
 	return ModeOf(t.N, ns.R, ns.W)
 }
 
-// DefaultNamespace is the namespace of the keys that have no other; nil: they have none.
+// DefaultNamespace returns the namespace with the empty prefix, or nil if there is none.
 func (t *Topology) DefaultNamespace() *Namespace {
 	if len(t.Namespaces) > 0 && len(t.Namespaces[0].Prefix) == 0 {
 		return &t.Namespaces[0]
@@ -69,9 +69,10 @@ func (t *Topology) DefaultNamespace() *Namespace {
 	return nil
 }
 
-// choose gives the keys that have no other namespace these N, R and W. If that makes them always
-// writable, majorities are left for the strong ones that there may come to be.
-func (t *Topology) choose(n, r, w int) {
+// setDefaultQuorum sets N, and R and W for keys that match no prefix. If those keys become
+// always-writable, it stores R and W in the default namespace and keeps majorities for future
+// strong namespaces.
+func (t *Topology) setDefaultQuorum(n, r, w int) {
 	if t.DefaultNamespace() != nil {
 		t.dropNamespace(0)
 	}
@@ -83,129 +84,126 @@ func (t *Topology) choose(n, r, w int) {
 }
 
 const (
-	// MaxNamespaces is how many there can be.
+	// MaxNamespaces is the maximum number of namespaces.
 	MaxNamespaces = 1000
-	// namespaceLevel is that of the first release whose nodes keep to them.
+	// namespaceLevel is the feature level that introduced namespaces.
 	namespaceLevel = 2
-	// regimeChangeLimit is for how many milliseconds a change of the regime may go on, since
-	// keys cannot be changed meanwhile.
-	regimeChangeLimit = 60_000
+	// modeChangeTimeout limits a mode change, which blocks writes. It is in milliseconds.
+	modeChangeTimeout = 60_000
 )
 
 // Errors of namespaces.
 var (
-	// ErrModeChanging says that the regime of a namespace is being changed already.
+	// ErrModeChanging reports that a mode change is already pending.
 	ErrModeChanging = errors.New("a namespace is changing its consistency mode; wait until that change ends")
-	// ErrReplicasChanging says that N may still become again what it was: with the same R and W
-	// that could be the other regime.
+	// ErrReplicasChanging reports that a running job is changing N. Cancelling it would restore the
+	// old N, with which the same R and W could imply the other mode.
 	ErrReplicasChanging = errors.New("the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
-	// ErrNoNamespace says that there is no such namespace.
+	// ErrNoNamespace reports that the namespace does not exist.
 	ErrNoNamespace = errors.New("no such namespace")
-	// ErrNamespacesUnsupported says that a node of the earlier release may take part still.
+	// ErrNamespacesUnsupported reports that the cluster's feature level is too low for namespaces.
 	ErrNamespacesUnsupported = errors.New("the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
-	// ErrNamespaceNotEmpty says that a namespace has keys, which cannot change their regime.
+	// ErrNamespaceNotEmpty reports that a namespace has keys and so cannot change its mode.
 	ErrNamespaceNotEmpty = errors.New("the namespace contains keys: export and delete them, change the namespace, and then import them")
 
-	errNoRegimeChange = errors.New("topology: no namespace is changing its consistency mode")
+	errNoModeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
 
-// SetNamespace is the topology in which the keys with a prefix have that R and W. What does not
-// change their regime is done with it; else see RegimeChange.
+// SetNamespace sets R and W for the keys with prefix. It takes effect immediately if their
+// consistency mode stays the same, and otherwise starts a ModeChange.
 //
-// A strong namespace may ask more replicas than the cluster's W, and not fewer: so whatever one
-// W has accepted is found by those who are asked for promises under another, and no key has to
-// be looked at when W changes.
+// A strong namespace's W must be at least the cluster's. A prepare quorum then always overlaps the
+// write quorums of any earlier W, so changing W requires no work on existing keys.
 func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, error) {
 	if len(prefix) == 0 && t.DefaultNamespace() != nil && r == t.R && w == t.W {
-		return t.RemoveNamespace(prefix, now) // which is the same
+		return t.RemoveNamespace(prefix, now) // Removal has the same effect.
 	}
 	ns := Namespace{Prefix: append([]byte{}, prefix...), R: r, W: w}
 	if err := t.checkNamespace(&ns); err != nil {
 		return Topology{}, err
 	}
-	next, at, found, err := t.changingNamespace(prefix)
+	next, pos, found, err := t.cloneForNamespaceChange(prefix)
 	if err != nil {
 		return Topology{}, err
 	}
 	if !found && len(t.Namespaces) == MaxNamespaces {
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces", MaxNamespaces)
 	}
-	was := t.around(prefix)
+	prev := t.parentNamespace(prefix)
 	if found {
-		was = &t.Namespaces[at]
-		ns.Siblings = was.Siblings
+		prev = &t.Namespaces[pos]
+		ns.Siblings = prev.Siblings
 	} else {
-		next.Namespaces = slices.Insert(next.Namespaces, at, ns)
+		next.Namespaces = slices.Insert(next.Namespaces, pos, ns)
 	}
-	if t.Mode(was) == t.Mode(&ns) {
-		next.Namespaces[at] = ns
+	if t.Mode(prev) == t.Mode(&ns) {
+		next.Namespaces[pos] = ns
 		return next, nil
 	}
-	return next.changeRegime(at, was, ModeChange{R: r, W: w, New: !found, Deadline: now + regimeChangeLimit})
+	return next.startModeChange(pos, prev, ModeChange{R: r, W: w, New: !found, Deadline: now + modeChangeTimeout})
 }
 
-// RemoveNamespace is the topology in which the keys with a prefix are as if it had not been
-// set. What does not change their regime is done with it; else see RegimeChange.
+// RemoveNamespace removes a namespace, whose keys then belong to its parent. It takes effect
+// immediately if their consistency mode stays the same, and otherwise starts a ModeChange.
 func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
-	next, at, found, err := t.changingNamespace(prefix)
+	next, pos, found, err := t.cloneForNamespaceChange(prefix)
 	if err != nil {
 		return Topology{}, err
 	}
 	if !found {
 		return Topology{}, fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
 	}
-	then := t.around(prefix)
-	if t.Mode(then) == t.Mode(&t.Namespaces[at]) {
-		next.dropNamespace(at)
+	parent := t.parentNamespace(prefix)
+	if t.Mode(parent) == t.Mode(&t.Namespaces[pos]) {
+		next.dropNamespace(pos)
 		return next, nil
 	}
-	r, w := t.quorumOf(then)
-	return next.changeRegime(at, &t.Namespaces[at], ModeChange{R: r, W: w, Removed: true, Deadline: now + regimeChangeLimit})
+	r, w := t.quorumOf(parent)
+	return next.startModeChange(pos, &t.Namespaces[pos], ModeChange{R: r, W: w, Removed: true, Deadline: now + modeChangeTimeout})
 }
 
-// SetSiblings is the topology in which a plain get of a namespace's keys answers all values that
-// stand beside each other, or one of them.
+// SetSiblings sets whether a plain get in the namespace returns all conflicting versions or one.
 func (t *Topology) SetSiblings(prefix []byte, all bool) (Topology, error) {
-	next, at, found, err := t.changingNamespace(prefix)
+	next, pos, found, err := t.cloneForNamespaceChange(prefix)
 	if err == nil && !found {
 		err = fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
 	}
 	if err != nil {
 		return Topology{}, err
 	}
-	next.Namespaces[at].Siblings = all
+	next.Namespaces[pos].Siblings = all
 	return next, nil
 }
 
-// changingNamespace is a copy with the next epoch whose namespaces may be changed, and where in
-// them a prefix is, or belongs.
-func (t *Topology) changingNamespace(prefix []byte) (next Topology, at int, found bool, err error) {
+// cloneForNamespaceChange is like cloneNext, but also copies Namespaces. pos is the index of prefix
+// in it, or the index at which to insert it.
+func (t *Topology) cloneForNamespaceChange(prefix []byte) (next Topology, pos int, found bool, err error) {
 	if t.ChangingNamespace() != nil {
 		return Topology{}, 0, false, fmt.Errorf("topology: %w", ErrModeChanging)
 	}
 	if j := t.Job; j != nil && j.Kind == KindReplicas && j.Outcome == JobRunning {
 		return Topology{}, 0, false, fmt.Errorf("topology: %w", ErrReplicasChanging)
 	}
-	next = t.next()
+	next = t.cloneNext()
 	next.Namespaces = slices.Clone(t.Namespaces)
-	at, found = slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
-	return next, at, found, nil
+	pos, found = slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
+	return next, pos, found, nil
 }
 
-// changeRegime begins to change the regime of a namespace that was as given, in an epoch of all
-// buckets: what is proposed under an earlier one is refused once a replica has heard of it, and
-// counted if it has not.
-func (t *Topology) changeRegime(at int, was *Namespace, c ModeChange) (Topology, error) {
+// startModeChange starts a mode change of the namespace at pos, whose keys so far belonged to prev.
+// It raises the epoch of all buckets. A write from an earlier epoch is then either rejected by a
+// replica or included in that replica's key count.
+func (t *Topology) startModeChange(pos int, prev *Namespace, c ModeChange) (Topology, error) {
 	if t.CountMigrating() > 0 {
 		return Topology{}, ErrMigrating
 	}
-	ns := &t.Namespaces[at]
-	ns.R, ns.W = t.quorumOf(was)
+	ns := &t.Namespaces[pos]
+	ns.R, ns.W = t.quorumOf(prev)
 	ns.Change, t.ModeEpoch = &c, t.Epoch
 	return *t, nil
 }
 
-// ChangingNamespace is the namespace of which the regime is being changed; nil: there is none.
+// ChangingNamespace returns the namespace with a pending mode change, or nil.
 func (t *Topology) ChangingNamespace() *Namespace {
 	if i := slices.IndexFunc(t.Namespaces, func(ns Namespace) bool { return ns.Change != nil }); i >= 0 {
 		return &t.Namespaces[i]
@@ -213,31 +211,31 @@ func (t *Topology) ChangingNamespace() *Namespace {
 	return nil
 }
 
-// KeyCount is how many keys of the namespace whose regime is being changed a member holds, be
-// they only kept for others, and under which topology it has counted them.
+// KeyCount is the number of keys, including hints, that a member holds in the ChangingNamespace.
+// Epoch is the topology under which it counted them.
 type KeyCount struct {
 	Node  unkai.NodeID
 	Epoch unkai.Epoch
 	Keys  int64
 }
 
-// CommitModeChange is the topology in which the regime has changed, if every member has counted no
-// key. An error that is ErrNamespaceNotEmpty says that it never will be: it has to be cancelled.
+// CommitModeChange completes the pending mode change if every member has counted zero keys. After
+// ErrNamespaceNotEmpty the change can never succeed, and the caller must cancel it.
 //
-// Nobody can have a key then. Counts made before the change began, or before a bucket last came
-// to another node, are not enough: a key could have gone to one who had counted from one who had
-// not. Repairs bring keys from one replica to another too, but the first one keeps them.
+// A count is ignored if it predates the start of the change or the last bucket migration: a key
+// could have moved from a node that had not counted yet to one that had. Repair also copies keys,
+// but the source keeps them.
 func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 	ns := t.ChangingNamespace()
 	if ns == nil {
-		return Topology{}, errNoRegimeChange
+		return Topology{}, errNoModeChange
 	}
 	if t.CountMigrating() > 0 {
 		return Topology{}, ErrMigrating
 	}
-	since := t.ModeEpoch
+	minEpoch := t.ModeEpoch
 	for b := range t.ReplicaSets {
-		since = max(since, t.ReplicaSets[b].Epoch)
+		minEpoch = max(minEpoch, t.ReplicaSets[b].Epoch)
 	}
 	for _, c := range counts {
 		if c.Keys > 0 {
@@ -245,45 +243,45 @@ func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 		}
 	}
 	for _, n := range t.Nodes {
-		if !slices.ContainsFunc(counts, func(c KeyCount) bool { return c.Node == n.ID && c.Epoch >= since }) {
+		if !slices.ContainsFunc(counts, func(c KeyCount) bool { return c.Node == n.ID && c.Epoch >= minEpoch }) {
 			return Topology{}, fmt.Errorf("topology: node %v has not yet reported whether it stores keys of namespace %q", n.ID, ns.Prefix)
 		}
 	}
-	next := t.endRegimeChange(ns, !ns.Change.Removed, ns.Change.R, ns.Change.W)
+	next := t.endModeChange(ns, !ns.Change.Removed, ns.Change.R, ns.Change.W)
 	next.ModeEpoch = next.Epoch
 	return next, nil
 }
 
-// CancelModeChange is the topology in which all is as before the change of a regime began.
+// CancelModeChange undoes the pending mode change.
 func (t *Topology) CancelModeChange() (Topology, error) {
 	ns := t.ChangingNamespace()
 	if ns == nil {
-		return Topology{}, errNoRegimeChange
+		return Topology{}, errNoModeChange
 	}
-	return t.endRegimeChange(ns, !ns.Change.New, ns.R, ns.W), nil
+	return t.endModeChange(ns, !ns.Change.New, ns.R, ns.W), nil
 }
 
-// endRegimeChange is the topology in which a namespace has that R and W, or is not there.
-func (t *Topology) endRegimeChange(ns *Namespace, stays bool, r, w int) Topology {
-	next := t.next()
+// endModeChange ends the pending change by giving ns these R and W, or by removing it if keep is
+// false.
+func (t *Topology) endModeChange(ns *Namespace, keep bool, r, w int) Topology {
+	next := t.cloneNext()
 	next.Namespaces = slices.Clone(t.Namespaces)
-	at := slices.IndexFunc(next.Namespaces, func(n Namespace) bool { return n.Change != nil })
-	if next.Namespaces[at] = (Namespace{Prefix: ns.Prefix, R: r, W: w, Siblings: ns.Siblings}); !stays {
-		next.dropNamespace(at)
+	pos := slices.IndexFunc(next.Namespaces, func(n Namespace) bool { return n.Change != nil })
+	if next.Namespaces[pos] = (Namespace{Prefix: ns.Prefix, R: r, W: w, Siblings: ns.Siblings}); !keep {
+		next.dropNamespace(pos)
 	}
 	return next
 }
 
-func (t *Topology) dropNamespace(at int) {
-	if t.Namespaces = slices.Delete(t.Namespaces, at, at+1); len(t.Namespaces) == 0 {
+func (t *Topology) dropNamespace(pos int) {
+	if t.Namespaces = slices.Delete(t.Namespaces, pos, pos+1); len(t.Namespaces) == 0 {
 		t.Namespaces = nil
 	}
 }
 
-// around is the namespace whose keys those with a prefix are if that has none of its own; nil:
-// there is none either.
-func (t *Topology) around(prefix []byte) (out *Namespace) {
-	for i := range t.Namespaces { // of those that fit the longest comes last
+// parentNamespace returns the namespace with the longest proper prefix of prefix, or nil.
+func (t *Topology) parentNamespace(prefix []byte) (out *Namespace) {
+	for i := range t.Namespaces { // The longest match comes last.
 		if ns := &t.Namespaces[i]; len(ns.Prefix) < len(prefix) && bytes.HasPrefix(prefix, ns.Prefix) {
 			out = ns
 		}
@@ -291,7 +289,7 @@ func (t *Topology) around(prefix []byte) (out *Namespace) {
 	return out
 }
 
-// quorumOf is R and W of a namespace; of nil, those of keys that have none.
+// quorumOf returns R and W of ns, or the cluster's if ns is nil.
 func (t *Topology) quorumOf(ns *Namespace) (r, w int) {
 	if ns == nil {
 		return t.R, t.W
@@ -299,7 +297,7 @@ func (t *Topology) quorumOf(ns *Namespace) (r, w int) {
 	return ns.R, ns.W
 }
 
-// checkNamespace says what is wrong with a namespace that somebody wants, or that is there.
+// checkNamespace validates a requested or existing namespace.
 func (t *Topology) checkNamespace(ns *Namespace) error {
 	switch {
 	case t.FeatureLevel() < namespaceLevel:
@@ -309,13 +307,13 @@ func (t *Topology) checkNamespace(ns *Namespace) error {
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
 	}
-	if err := t.checkReplies(ns.Prefix, ns.R, ns.W); err != nil || ns.Change == nil {
+	if err := t.checkNamespaceQuorum(ns.Prefix, ns.R, ns.W); err != nil || ns.Change == nil {
 		return err
 	}
-	return t.checkReplies(ns.Prefix, ns.Change.R, ns.Change.W)
+	return t.checkNamespaceQuorum(ns.Prefix, ns.Change.R, ns.Change.W)
 }
 
-func (t *Topology) checkReplies(prefix []byte, r, w int) error {
+func (t *Topology) checkNamespaceQuorum(prefix []byte, r, w int) error {
 	switch {
 	case r < 1 || r > t.N || w < 1 || w > t.N:
 		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, t.N, r, w)
@@ -325,8 +323,7 @@ func (t *Topology) checkReplies(prefix []byte, r, w int) error {
 	return nil
 }
 
-// validNamespaces says what is wrong with them all.
-func (t *Topology) validNamespaces() error {
+func (t *Topology) validateNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
 		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}

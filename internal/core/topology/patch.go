@@ -6,67 +6,68 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A patch makes a text of an earlier one. It is a list of parts, each of which is what to take over
-// from the earlier text (where it begins there, and its length), and then something new (its length,
-// and itself). So the head of a topology, which names all nodes, travels as what has changed in it.
+// A patch is a binary diff. Each entry copies a range of the base (offset and length) and then
+// appends a length-prefixed literal. Patches let a delta carry only the changed parts of the head,
+// which lists all nodes.
 
-// patchLevel is the level from which on nodes read patches.
+// patchLevel is the feature level that introduced patches.
 const patchLevel = 2
 
-// window is the length of what is looked for in the earlier text, which is looked at in steps as
-// long.
-const window = 16
+// blockSize is the length of the aligned blocks of the base that makePatch looks for.
+const blockSize = 16
 
-// patch is what makes text of base.
-func patch(base, text []byte) (out []byte) {
-	at := make(map[[window]byte]int, len(base)/window)
-	for i := len(base) / window * window; i >= window; i -= window { // of equals the first one stays
-		at[[window]byte(base[i-window:])] = i - window
+// makePatch returns a patch that turns base into target.
+func makePatch(base, target []byte) (out []byte) {
+	blocks := make(map[[blockSize]byte]int, len(base)/blockSize)
+	for i := len(base) / blockSize * blockSize; i >= blockSize; i -= blockSize { // The first of equal blocks wins.
+		blocks[[blockSize]byte(base[i-blockSize:])] = i - blockSize
 	}
-	part := func(from, length int, fresh []byte) {
+	emit := func(from, length int, literal []byte) {
 		out = binary.AppendUvarint(out, uint64(from))
 		out = binary.AppendUvarint(out, uint64(length))
-		out = wire.AppendBytes(out, fresh)
+		out = wire.AppendBytes(out, literal)
 	}
-	from, length, done := 0, 0, 0 // of the last part, which lacks what is fresh: text from done on
-	for i := 0; i+window <= len(text); {
-		j, ok := at[[window]byte(text[i:])]
+	from, length, emitted := 0, 0, 0 // The pending entry; its literal starts at target[emitted]
+	for i := 0; i+blockSize <= len(target); {
+		j, ok := blocks[[blockSize]byte(target[i:])]
 		if !ok {
 			i++
 			continue
 		}
-		begin, end := i, i+window
-		for begin > done && j > 0 && text[begin-1] == base[j-1] {
-			begin--
+		// Extend the match in both directions.
+		start, end := i, i+blockSize
+		for start > emitted && j > 0 && target[start-1] == base[j-1] {
+			start--
 			j--
 		}
-		for end < len(text) && j+end-begin < len(base) && text[end] == base[j+end-begin] {
+		for end < len(target) && j+end-start < len(base) && target[end] == base[j+end-start] {
 			end++
 		}
-		if begin > 0 {
-			part(from, length, text[done:begin])
+		if start > 0 {
+			emit(from, length, target[emitted:start])
 		}
-		from, length, done, i = j, end-begin, end, end
+		from, length, emitted, i = j, end-start, end, end
 	}
-	part(from, length, text[done:])
+	emit(from, length, target[emitted:])
 	return out
 }
 
-// patched is what a patch makes of base. It is not much longer than both.
-func patched(base, patch []byte) ([]byte, bool) {
-	r := reader{Reader: wire.NewReader(patch)}
-	most := mostPatched(base, patch)
+// applyPatch applies patch to base. It returns false if the patch is malformed or the result would
+// exceed maxPatchedSize.
+func applyPatch(base, patch []byte) ([]byte, bool) {
+	r := decoder{Reader: wire.NewReader(patch)}
+	limit := maxPatchedSize(base, patch)
 	var out []byte
 	for r.Len() > 0 {
-		from := r.number(uint64(len(base)))
-		length := r.number(uint64(len(base)) - from)
-		fresh := r.Bytes()
-		if r.Failed() || length == 0 && from > 0 || len(out)+int(length)+len(fresh) > most {
+		from := r.readUvarint(uint64(len(base)))
+		length := r.readUvarint(uint64(len(base)) - from)
+		literal := r.Bytes()
+		if r.Failed() || length == 0 && from > 0 || len(out)+int(length)+len(literal) > limit {
 			return nil, false
 		}
-		out = append(append(out, base[from:from+length]...), fresh...)
+		out = append(append(out, base[from:from+length]...), literal...)
 	}
 	return out, r.Finish() == nil
 }
 
-func mostPatched(base, patch []byte) int { return min(2*len(base)+len(patch), maxHead) }
+func maxPatchedSize(base, patch []byte) int { return min(2*len(base)+len(patch), maxHeadSize) }

@@ -9,12 +9,12 @@ import (
 	"unkai"
 )
 
-// In a large cluster a node that joins costs its own description, and not that of all others.
-func TestAJoinNamesOnlyWhoJoins(t *testing.T) {
+// In a large cluster, the delta of a join describes only the new node.
+func TestJoinDeltaIsSmall(t *testing.T) {
 	top := New(1, 1024, 3, 2, 2, Node{ID: 1 << 60, Weight: 1})
 	top.RaisedLevel = patchLevel
 	for i := range 255 {
-		next, err := top.Join(Node{ID: unkai.NodeID(scatter(uint64(i)) >> 1), Weight: 1, Zone: "a"})
+		next, err := top.Join(Node{ID: unkai.NodeID(mix64(uint64(i)) >> 1), Weight: 1, Zone: "a"})
 		if err == nil {
 			err = next.Seal()
 		}
@@ -34,8 +34,7 @@ func TestAJoinNamesOnlyWhoJoins(t *testing.T) {
 	}
 }
 
-// A patch makes each text of each other one.
-func TestPatches(t *testing.T) {
+func TestPatchRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		parts := rapid.SliceOfN(rapid.SliceOfN(rapid.ByteRange('a', 'c'), 0, 60), 1, 5).Draw(t, "parts")
 		text := func(name string) (out []byte) {
@@ -45,10 +44,10 @@ func TestPatches(t *testing.T) {
 			return out
 		}
 		base, next := text("base"), text("next")
-		p := patch(base, next)
-		got, ok := patched(base, p)
-		if long := len(next) > mostPatched(base, p); ok == long || ok && !bytes.Equal(got, next) {
-			t.Fatalf("%q is made of %q, want %q", got, base, next)
+		p := makePatch(base, next)
+		got, ok := applyPatch(base, p)
+		if long := len(next) > maxPatchedSize(base, p); ok == long || ok && !bytes.Equal(got, next) {
+			t.Fatalf("got %q from base %q, want %q", got, base, next)
 		}
 	})
 }

@@ -9,23 +9,24 @@ import (
 	"unkai"
 )
 
-// NodeLoad is what a node says of itself when it is asked; of one that does not answer only that.
+// NodeLoad is a node's report of its storage use and connections. Only Node is set if the node did
+// not respond.
 type NodeLoad struct {
 	Node  unkai.NodeID `json:"-"`
 	Alive bool         `json:"-"`
-	Bytes int64        `json:"bytes"` // keys and values
-	// Used is what they take, and Limit what they may take; 0: nobody knows. Full says
-	// that nothing more may come, whatever the limit is.
+	Bytes int64        `json:"bytes"` // Logical size of keys and values
+	// Used is the space that the store occupies and Limit is its maximum, or 0 if unknown. Full is
+	// true if the node can take no more data, regardless of Limit.
 	Used        int64          `json:"used"`
 	Limit       int64          `json:"limit"`
 	Full        bool           `json:"full,omitempty"`
 	Clients     int64          `json:"connections"`
 	Store       string         `json:"store"`          // "disk" or "memory"
-	Sync        string         `json:"sync,omitempty"` // of a store on disk
-	Unreachable []unkai.NodeID `json:"away,omitempty"` // whom it cannot reach
+	Sync        string         `json:"sync,omitempty"` // Fsync policy of a disk store
+	Unreachable []unkai.NodeID `json:"away,omitempty"` // Nodes that this node cannot reach
 }
 
-// UnreachableNodes are the nodes that do not answer.
+// UnreachableNodes returns the nodes that did not respond.
 func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 	for _, l := range loads {
 		if !l.Alive {
@@ -35,71 +36,71 @@ func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 	return ids
 }
 
-// Plan is what a change would do.
+// Plan is the predicted effect of a Change (a dry run).
 type Plan struct {
 	Change
-	Epoch     unkai.Epoch   `json:"-"` // of the topology it was made for
-	Size      MigrationSize // that moves
+	Epoch     unkai.Epoch   `json:"-"` // The topology that the plan is based on
+	Size      MigrationSize // Total data to migrate
 	Transfers []Transfer
-	Nodes     []NodeChange // by ascending id
-	// ToleranceBefore, During and After are how many more nodes may fail, whichever they
-	// are, before some bucket cannot be read and written.
+	Nodes     []NodeChange // Sorted by ID
+	// These fields count how many more arbitrary nodes can fail before, during and after the change
+	// while every bucket stays readable and writable.
 	ToleranceBefore, ToleranceDuring, ToleranceAfter int
-	Zones                                            *ZoneTolerance // nil: there are no zones
-	// Namespaces are those with another R and W than the cluster.
+	Zones                                            *ZoneTolerance // Nil unless there are several zones
+	// Namespaces covers the namespaces whose R and W differ from the cluster's.
 	Namespaces []NamespacePlan
-	// WaitingBuckets are the buckets of which too few replicas are alive, or not all that are
-	// new to them: they do not move until these are back. Stopped are those of them that can be read and
-	// written now, and could not be on their way: as long as the nodes are seen to be
-	// gone they stay where they are (Startable).
+	// WaitingBuckets counts the buckets that cannot migrate until dead replicas or targets return.
+	// BlockedBuckets counts those that are available now but would not be while migrating. They
+	// stay queued while the nodes are known to be dead; see StartableBuckets.
 	WaitingBuckets, BlockedBuckets int
-	// Shortfall are the buckets that it leaves with too few replicas.
+	// Shortfall describes the buckets that the change leaves with too few replicas.
 	Shortfall Shortfall
-	// GivenUpBuckets are the buckets that may lose acknowledged writes, because the change
-	// gives up replicas without which there is no quorum.
+	// GivenUpBuckets counts the buckets that may lose acknowledged writes, because the change gives
+	// up replicas that their quorum needs.
 	GivenUpBuckets int
-	// ExpectedMillis that it takes, about, and by what that is known; 0: it is not.
+	// ExpectedMillis is the estimated duration, or 0 if unknown.
 	ExpectedMillis int64
 	EstimateBasis  EstimateBasis
-	// NoSpace are nodes that have too little room for what they would get.
+	// NoSpace lists the nodes that lack the free space for the buckets they would receive.
 	NoSpace []unkai.NodeID
 
 	next Topology
 }
 
-// Plan tells what a change would do. It is made of the very topology that the
-// change begins with, so that nothing else can happen.
+// Plan predicts the effect of c. It calls Apply, as StartJob does, so the prediction matches the
+// job.
 func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 	next, err := t.Apply(c, UnreachableNodes(loads)...)
 	if err != nil {
 		return Plan{}, err
 	}
-	if next.held > 0 && !c.GiveUpLost { // which is the only way for some to come to forget
-		return Plan{}, fmt.Errorf("topology: %d buckets cannot start migrating yet: %w", next.held, ErrDeletePending)
+	if next.deferredBuckets > 0 && !c.GiveUpLost { // Giving up can be the only way to clear a pending delete.
+		return Plan{}, fmt.Errorf("topology: %d buckets cannot start migrating yet: %w", next.deferredBuckets, ErrDeletePending)
 	}
 	size := t.EstimateBucketSizes(loads)
 	p := Plan{Change: c, Epoch: t.Epoch, next: next}
-	dead := func(seat unkai.Seat) bool {
+	isDead := func(seat unkai.Seat) bool {
 		n, ok := t.NodeBySeat(seat)
 		return !ok || slices.ContainsFunc(loads, func(l NodeLoad) bool { return l.Node == n.ID && !l.Alive })
 	}
-	after := next.arrived()
-	p.survives(t, &after, loads)
-	p.Shortfall = t.bares(c, &after)
-	p.GivenUpBuckets = next.given
-	p.stops(t, dead)
-	p.Transfers, p.Size = next.flows(size, dead)
-	p.ExpectedMillis, p.EstimateBasis = next.lasts(p.Transfers)
-	p.shares(t, &after, loads, size)
+	final := next.afterMigrations()
+	p.computeTolerance(t, &final, loads)
+	p.Shortfall = t.computeShortfall(c, &final)
+	p.GivenUpBuckets = next.givenUpBuckets
+	p.countBlockedBuckets(t, isDead)
+	p.Transfers, p.Size = next.planTransfers(size, isDead)
+	p.ExpectedMillis, p.EstimateBasis = next.estimateDuration(p.Transfers)
+	p.computeNodeChanges(t, &final, loads, size)
 	return p, nil
 }
 
-// Quorum is the effective N, R and W afterwards.
+// Quorum returns the effective N, R and W after the change.
 func (p *Plan) Quorum() (n, r, w int) { return p.next.Quorum() }
 
-// arrived is the topology when everything has come to where it is on its way, or due.
-func (t *Topology) arrived() Topology {
-	next := t.next()
+// afterMigrations returns the topology as it will be once all joining and queued sets have taken
+// over.
+func (t *Topology) afterMigrations() Topology {
+	next := t.cloneNext()
 	for b := range next.ReplicaSets {
 		if s := &next.ReplicaSets[b]; len(s.Joining)+len(s.Queued) > 0 {
 			*s = ReplicaSet{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete}
@@ -108,164 +109,165 @@ func (t *Topology) arrived() Topology {
 	return next
 }
 
-// NamespacePlan is what some namespaces survive before a change, while it runs and afterwards.
+// NamespacePlan is the fault tolerance of a group of namespaces before, during and after a change.
 type NamespacePlan struct{ Before, During, After NamespaceTolerance }
 
-// ZoneTolerance is how many whole zones may fail, whichever they are, before some bucket cannot
-// be read and written: before a change, while it runs and afterwards.
+// ZoneTolerance counts how many entire zones can fail before, during and after a change while every
+// bucket stays readable and writable.
 type ZoneTolerance struct{ Before, During, After int }
 
-// survives tells how many nodes and zones may fail. While the change runs, buckets are read at
-// their old sets, and then at their new ones.
-func (p *Plan) survives(t, after *Topology, loads []NodeLoad) {
-	gone := UnreachableNodes(loads)
-	alive := func(id unkai.NodeID) bool { return !slices.Contains(gone, id) }
-	before, during, then := t.Health(alive), p.next.Health(alive), after.Health(alive)
+// computeTolerance sets the plan's fault tolerance. During the change, buckets are read first from
+// their old sets and then from their new ones, so the tolerance is the minimum of both.
+func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
+	dead := UnreachableNodes(loads)
+	alive := func(id unkai.NodeID) bool { return !slices.Contains(dead, id) }
+	before, during, after := t.Health(alive), p.next.Health(alive), final.Health(alive)
 	var zones ZoneTolerance
 	p.ToleranceBefore, zones.Before = before.FaultTolerance()
 	p.ToleranceDuring, zones.During = during.FaultTolerance()
-	p.ToleranceAfter, zones.After = then.FaultTolerance()
+	p.ToleranceAfter, zones.After = after.FaultTolerance()
 	p.ToleranceDuring, zones.During = min(p.ToleranceDuring, p.ToleranceAfter), min(zones.During, zones.After)
-	if max(len(before.Zones), len(then.Zones)) > 1 {
+	if max(len(before.Zones), len(after.Zones)) > 1 {
 		p.Zones = &zones
 	}
-	was, on, is := t.NamespaceTolerances(alive), p.next.NamespaceTolerances(alive), after.NamespaceTolerances(alive)
-	for i := range was { // they are of the same namespaces
-		p.Namespaces = append(p.Namespaces, NamespacePlan{Before: was[i], During: on[i].worst(&is[i]), After: is[i]})
+	nsBefore, nsDuring, nsAfter := t.NamespaceTolerances(alive), p.next.NamespaceTolerances(alive), final.NamespaceTolerances(alive)
+	for i := range nsBefore { // All three list the same namespaces.
+		p.Namespaces = append(p.Namespaces, NamespacePlan{Before: nsBefore[i], During: nsDuring[i].minWith(&nsAfter[i]), After: nsAfter[i]})
 	}
 }
 
-// stops tells which buckets do not move, or not work, while these are dead.
-func (p *Plan) stops(t *Topology, dead func(unkai.Seat) bool) {
+// countBlockedBuckets sets WaitingBuckets and BlockedBuckets.
+func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]
-		if p.next.spareOf(s.Replicas, dead) >= 0 && (len(s.Joining) == 0 || p.next.arrives(s.Replicas, s.Joining, dead)) {
+		if p.next.countSpareReplicas(s.Replicas, isDead) >= 0 && (len(s.Joining) == 0 || p.next.canFinishMigration(s.Replicas, s.Joining, isDead)) {
 			continue
 		}
 		if len(s.Joining) > 0 {
 			p.WaitingBuckets++
 		}
-		if t.spareOf(t.ReplicaSets[b].Replicas, dead) >= 0 {
+		if t.countSpareReplicas(t.ReplicaSets[b].Replicas, isDead) >= 0 {
 			p.BlockedBuckets++
 		}
 	}
 }
 
-// uneven is how far, as a part of its ideal, a node's share may be from it.
-const uneven = 0.05
+// maxImbalance is the fraction by which a node's replica count may deviate from its ideal.
+const maxImbalance = 0.05
 
-// UnevenNodes are the nodes whose share will be further from what their weight asks for than it
-// should be: because replicas have to be in different zones, or not all is where it belongs.
+// UnevenNodes returns the nodes whose replica count will deviate too far from what their weight
+// implies, either because of zone constraints or because some buckets are misplaced.
 func (p *Plan) UnevenNodes() (out []NodeChange) {
 	for _, s := range p.Nodes {
-		if far := math.Abs(float64(s.ReplicasAfter) - s.IdealAfter); far > 1 && far > uneven*s.IdealAfter {
+		if deviation := math.Abs(float64(s.ReplicasAfter) - s.IdealAfter); deviation > 1 && deviation > maxImbalance*s.IdealAfter {
 			out = append(out, s)
 		}
 	}
 	return out
 }
 
-// MigrationSize is how much moves.
+// MigrationSize is an amount of data to migrate.
 type MigrationSize struct {
 	Buckets  int   `json:"buckets"`
-	Replicas int   `json:"replicas"` // of these buckets, that others had not held
+	Replicas int   `json:"replicas"` // New replicas of those buckets
 	Bytes    int64 `json:"bytes"`
 }
 
-func (a *MigrationSize) add(s *ReplicaSet, b unkai.Bucket, size func(unkai.Bucket) int64) {
-	fresh := len(without(s.Joining, s.Replicas))
+func (a *MigrationSize) addBucket(s *ReplicaSet, b unkai.Bucket, size func(unkai.Bucket) int64) {
+	added := len(subtractSeats(s.Joining, s.Replicas))
 	a.Buckets++
-	a.Replicas += fresh
+	a.Replicas += added
 	if size != nil {
-		a.Bytes += int64(fresh) * size(b)
+		a.Bytes += int64(added) * size(b)
 	}
 }
 
-// PickSender is which of a bucket's present replicas brings it to those who join it: the
-// first that is there. The others only look whether something is left to bring. False:
-// none is there.
-func PickSender[M any](present []M, there func(M) bool) (sender M, ok bool) {
-	if i := slices.IndexFunc(present, there); i >= 0 {
-		return present[i], true
+// PickSender returns the replica that copies a bucket to its new replicas: the first one that is
+// up. The other replicas only check whether anything is left to copy. It returns false if none is
+// up.
+func PickSender[M any](replicas []M, isUp func(M) bool) (sender M, ok bool) {
+	if i := slices.IndexFunc(replicas, isUp); i >= 0 {
+		return replicas[i], true
 	}
 	return sender, false
 }
 
-// Transfer is what one node brings to another. From is 0 where nobody who holds it is alive.
+// Transfer is the data that one node sends to another. From is 0 if no replica of the data is
+// alive.
 type Transfer struct {
 	From, To unkai.NodeID
 	Size     MigrationSize
 }
 
-// flows is who brings how much to whom of what is on its way, and how much that is in all.
-func (t *Topology) flows(size func(unkai.Bucket) int64, dead func(unkai.Seat) bool) (list []Transfer, all MigrationSize) {
+// planTransfers returns the transfers that the joining sets require, and their total size.
+func (t *Topology) planTransfers(size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool) (transfers []Transfer, total MigrationSize) {
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]
 		if len(s.Joining) == 0 {
 			continue
 		}
 		bucket := unkai.Bucket(b)
-		all.add(s, bucket, size)
-		seat, _ := PickSender(s.Replicas, func(s unkai.Seat) bool { return !dead(s) })
+		total.addBucket(s, bucket, size)
+		seat, _ := PickSender(s.Replicas, func(s unkai.Seat) bool { return !isDead(s) })
 		from, _ := t.NodeBySeat(seat)
-		for _, seat := range without(s.Joining, s.Replicas) {
+		for _, seat := range subtractSeats(s.Joining, s.Replicas) {
 			to, _ := t.NodeBySeat(seat)
-			i := slices.IndexFunc(list, func(f Transfer) bool { return f.From == from.ID && f.To == to.ID })
+			i := slices.IndexFunc(transfers, func(f Transfer) bool { return f.From == from.ID && f.To == to.ID })
 			if i < 0 {
-				i = len(list)
-				list = append(list, Transfer{From: from.ID, To: to.ID})
+				i = len(transfers)
+				transfers = append(transfers, Transfer{From: from.ID, To: to.ID})
 			}
-			a := &list[i].Size
+			a := &transfers[i].Size
 			a.Buckets, a.Replicas = a.Buckets+1, a.Replicas+1
 			if size != nil {
 				a.Bytes += size(bucket)
 			}
 		}
 	}
-	slices.SortFunc(list, func(a, b Transfer) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
-	return list, all
+	slices.SortFunc(transfers, func(a, b Transfer) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	return transfers, total
 }
 
-// EstimateBasis is by what it is known how long a job takes.
+// EstimateBasis is the source of a job's duration estimate.
 type EstimateBasis string
 
-// The paces.
+// The sources of an estimate.
 const (
 	EstimateUnknown      EstimateBasis = ""
-	EstimateFromThrottle EstimateBasis = "throttle" // who brings most brings it at the throttle
-	EstimateFromLastJob  EstimateBasis = "last"     // as the last job that had none
+	EstimateFromThrottle EstimateBasis = "throttle" // The busiest sender runs at the throttle rate
+	EstimateFromLastJob  EstimateBasis = "last"     // The rate of the last unthrottled job
 )
 
-// telling is how many bytes a job must have moved to tell how fast the next one will be.
-const telling = 1 << 20
+// minSampleBytes is the minimum amount of data from which a rate or ratio is estimated.
+const minSampleBytes = 1 << 20
 
-// LastTransferRate is how many bytes in a second the last job that nobody throttled has moved; 0: no
-// job can tell.
+// LastTransferRate returns the bytes per second of the last unthrottled job that moved enough data
+// to measure, or 0 if there is none.
 func (t *Topology) LastTransferRate() float64 {
 	for i := len(t.JobHistory) - 1; i >= 0; i-- {
-		if j := &t.JobHistory[i]; !j.Throttled && j.Migrated.Bytes >= telling && j.ActiveMillis() > 0 {
+		if j := &t.JobHistory[i]; !j.Throttled && j.Migrated.Bytes >= minSampleBytes && j.ActiveMillis() > 0 {
 			return float64(j.Migrated.Bytes) / float64(j.ActiveMillis()) * 1000
 		}
 	}
 	return 0
 }
 
-// lasts says how long it takes, in milliseconds, and by what that is known.
-func (t *Topology) lasts(flows []Transfer) (int64, EstimateBasis) {
-	brings := map[unkai.NodeID]int64{} // of which only the most counts
-	all, most := int64(0), int64(0)
-	for _, f := range flows {
-		brings[f.From] += f.Size.Bytes
-		all, most = all+f.Size.Bytes, max(most, brings[f.From])
+// estimateDuration returns the expected duration of the transfers in milliseconds, and its basis.
+func (t *Topology) estimateDuration(transfers []Transfer) (int64, EstimateBasis) {
+	bytesBySender := map[unkai.NodeID]int64{} // Only the largest matters.
+	total, maxBytes := int64(0), int64(0)
+	for _, f := range transfers {
+		bytesBySender[f.From] += f.Size.Bytes
+		total, maxBytes = total+f.Size.Bytes, max(maxBytes, bytesBySender[f.From])
 	}
-	speed := t.LastTransferRate()
+	rate := t.LastTransferRate()
 	switch {
-	case most == 0:
+	case maxBytes == 0:
 		return 0, EstimateUnknown
 	case t.Throttle > 0:
-		return int64(math.Ceil(float64(most) / float64(t.Throttle) * 1000)), EstimateFromThrottle
-	case speed > 0:
-		return int64(math.Ceil(float64(all) / speed * 1000)), EstimateFromLastJob
+		return int64(math.Ceil(float64(maxBytes) / float64(t.Throttle) * 1000)), EstimateFromThrottle
+	case rate > 0:
+		return int64(math.Ceil(float64(total) / rate * 1000)), EstimateFromLastJob
 	}
 	return 0, EstimateUnknown
 }

@@ -11,15 +11,14 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Who brings what, by the plan, is who does: the first living present replica in the
-// routes of the job that begins, by which every mover goes.
-func TestThePlanNamesWhoBrings(t *testing.T) {
+// The planned sender must be the real one: the first live current replica in the job's routes.
+func TestPlanPredictsSenders(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		top := topology.New(1, 64, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1})
 		last := unkai.NodeID(1)
 		for range rapid.IntRange(1, 6).Draw(t, "jobs") {
-			c := change(t, &top, &last)
+			c := drawJobChange(t, &top, &last)
 			var loads []topology.NodeLoad
 			for _, m := range top.Nodes {
 				loads = append(loads, topology.NodeLoad{Node: m.ID, Alive: rapid.IntRange(0, 9).Draw(t, "dead") > 0, Bytes: 64 * 100})
@@ -33,48 +32,48 @@ func TestThePlanNamesWhoBrings(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			gone := topology.UnreachableNodes(loads)
-			on := sent(job)
-			if err := on.Seal(); err != nil {
+			dead := topology.UnreachableNodes(loads)
+			started := startAllQueued(job)
+			if err := started.Seal(); err != nil {
 				t.Fatal(err)
 			}
-			brings := map[[2]unkai.NodeID]int64{}
-			for b := range unkai.Bucket(on.Buckets) {
-				r := on.Route(b)
+			sentBytes := map[[2]unkai.NodeID]int64{}
+			for b := range unkai.Bucket(started.Buckets) {
+				r := started.Route(b)
 				if !r.Joining {
 					continue
 				}
-				present := r.Members[:r.Write.Current.Members.Count()]
-				first, _ := topology.PickSender(present, func(id unkai.NodeID) bool { return id != 0 && !slices.Contains(gone, id) })
-				for _, to := range r.Members[len(present):] {
-					brings[[2]unkai.NodeID{first, to}] += size(b)
+				current := r.Members[:r.Write.Current.Members.Count()]
+				sender, _ := topology.PickSender(current, func(id unkai.NodeID) bool { return id != 0 && !slices.Contains(dead, id) })
+				for _, to := range r.Members[len(current):] {
+					sentBytes[[2]unkai.NodeID{sender, to}] += size(b)
 				}
 			}
-			if len(plan.Transfers) != len(brings) {
-				t.Fatalf("%+v, and it is %v", plan.Transfers, brings)
+			if len(plan.Transfers) != len(sentBytes) {
+				t.Fatalf("got transfers %+v, want %v", plan.Transfers, sentBytes)
 			}
 			for _, f := range plan.Transfers {
-				if got, ok := brings[[2]unkai.NodeID{f.From, f.To}]; !ok || got != f.Size.Bytes {
-					t.Fatalf("%+v, and it is %v", f, brings)
+				if got, ok := sentBytes[[2]unkai.NodeID{f.From, f.To}]; !ok || got != f.Size.Bytes {
+					t.Fatalf("got transfer %+v, want one of %v", f, sentBytes)
 				}
 			}
-			top = ended(t, job, size)
+			top = mustFinishJob(t, job, size)
 		}
 	})
 }
 
-// How long a job takes is how long who brings most has to bring it at the throttle, or
-// all at the speed of the last job that could tell; the job remembers it.
-func TestHowLongAJobTakes(t *testing.T) {
-	const each = 1 << 20
-	size := func(unkai.Bucket) int64 { return each }
+// The estimate is the busiest sender's bytes at the throttle rate, or all bytes at the rate of the
+// last measurable job. The job records it.
+func TestJobDurationEstimate(t *testing.T) {
+	const bucketBytes = 1 << 20
+	size := func(unkai.Bucket) int64 { return bucketBytes }
 	loads := func(top topology.Topology) (out []topology.NodeLoad) {
 		for i, s := range top.BucketCounts() {
-			out = append(out, topology.NodeLoad{Node: top.Nodes[i].ID, Alive: true, Bytes: int64(s.Current) * each})
+			out = append(out, topology.NodeLoad{Node: top.Nodes[i].ID, Alive: true, Bytes: int64(s.Current) * bucketBytes})
 		}
 		return out
 	}
-	top := joined(t, forgotten(grown(t, first(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
+	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
 	top.JobHistory = nil
 	plan := func(c topology.Change) (topology.Plan, int64) {
 		t.Helper()
@@ -87,66 +86,65 @@ func TestHowLongAJobTakes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if job.Job.ExpectedMillis != p.ExpectedMillis {
-			t.Errorf("the plan says %d ms, the job %d", p.ExpectedMillis, job.Job.ExpectedMillis)
+			t.Errorf("the plan estimates %d ms, the job %d", p.ExpectedMillis, job.Job.ExpectedMillis)
 		}
-		most, by := int64(0), map[unkai.NodeID]int64{}
+		maxBytes, bySender := int64(0), map[unkai.NodeID]int64{}
 		for _, f := range p.Transfers {
-			by[f.From] += f.Size.Bytes
-			most = max(most, by[f.From])
+			bySender[f.From] += f.Size.Bytes
+			maxBytes = max(maxBytes, bySender[f.From])
 		}
-		return p, most
+		return p, maxBytes
 	}
-	if p, _ := plan(attach(13)); p.ExpectedMillis != 0 || p.EstimateBasis != topology.EstimateUnknown {
-		t.Errorf("nobody knows, and it says %d ms by %q", p.ExpectedMillis, p.EstimateBasis)
+	if p, _ := plan(attachChange(13)); p.ExpectedMillis != 0 || p.EstimateBasis != topology.EstimateUnknown {
+		t.Errorf("got an estimate of %d ms from %q, want none", p.ExpectedMillis, p.EstimateBasis)
 	}
-	free := top
-	top, _ = top.SetThrottle(each)
-	p, most := plan(attach(13))
-	if p.ExpectedMillis != most/each*1000 || p.EstimateBasis != topology.EstimateFromThrottle || most == 0 || most == p.Size.Bytes {
-		t.Errorf("%d ms by %q, and one node brings %d of %d", p.ExpectedMillis, p.EstimateBasis, most, p.Size.Bytes)
+	unthrottled := top
+	top, _ = top.SetThrottle(bucketBytes)
+	p, maxBytes := plan(attachChange(13))
+	if p.ExpectedMillis != maxBytes/bucketBytes*1000 || p.EstimateBasis != topology.EstimateFromThrottle || maxBytes == 0 || maxBytes == p.Size.Bytes {
+		t.Errorf("got %d ms from %q; the busiest node sends %d of %d bytes", p.ExpectedMillis, p.EstimateBasis, maxBytes, p.Size.Bytes)
 	}
-	job := begun(t, top, attach(13))
-	if top = ended(t, job, size); top.JobHistory[0].ActiveMillis() != 1000 || !top.JobHistory[0].Throttled {
+	job := mustStartJob(t, top, attachChange(13))
+	if top = mustFinishJob(t, job, size); top.JobHistory[0].ActiveMillis() != 1000 || !top.JobHistory[0].Throttled {
 		t.Fatalf("%+v", top.JobHistory)
 	}
 	if top, _ = top.SetThrottle(0); top.LastTransferRate() != 0 {
-		t.Error("what was throttled tells how fast it is without")
+		t.Error("a throttled job was used to estimate the rate")
 	}
-	top = free
-	tiny := ended(t, begun(t, top, attach(13)), func(unkai.Bucket) int64 { return 10 })
+	top = unthrottled
+	tiny := mustFinishJob(t, mustStartJob(t, top, attachChange(13)), func(unkai.Bucket) int64 { return 10 })
 	if tiny.LastTransferRate() != 0 {
-		t.Error("a job that moved next to nothing tells how fast others are")
+		t.Error("a tiny job was used to estimate the rate")
 	}
-	job = begun(t, top, attach(13))
+	job = mustStartJob(t, top, attachChange(13))
 	job, _ = job.PauseJob(1100)
 	job, _ = job.PauseJob(1200) // twice
 	job, _ = job.ResumeJob(1600)
 	job, _ = job.ResumeJob(1700)
-	top = ended(t, job, size)
+	top = mustFinishJob(t, job, size)
 	j := top.JobHistory[0]
 	if j.PausedFor != 500 || j.ActiveMillis() != 500 || j.Throttled || j.PausedAt != 0 {
 		t.Fatalf("%+v", j)
 	}
-	p, _ = plan(detach(13))
+	p, _ = plan(detachChange(13))
 	if want := p.Size.Bytes * 500 / j.Migrated.Bytes; p.EstimateBasis != topology.EstimateFromLastJob || p.ExpectedMillis < want || p.ExpectedMillis > want+1 {
 		t.Errorf("%d ms by %q, want %d", p.ExpectedMillis, p.EstimateBasis, want)
 	}
-	job = begun(t, top, detach(13))
+	job = mustStartJob(t, top, detachChange(13))
 	job, _ = job.SetThrottle(7)
 	if job, _ = job.SetThrottle(0); !job.Job.Throttled {
-		t.Error("that it was throttled for a while is forgotten")
+		t.Error("Throttled was cleared with the throttle")
 	}
 }
 
-// What nobody has counted is taken for as much as the plan has in the mean.
-func TestWhatNobodyCounted(t *testing.T) {
-	top := joined(t, forgotten(grown(t, first(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
-	job, err := top.StartJob(attach(13), func(unkai.Bucket) int64 { return 100 }, 1000)
+func TestUnknownBucketSizeUsesPlanAverage(t *testing.T) {
+	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)), topology.Node{ID: 13, Weight: 1})
+	job, err := top.StartJob(attachChange(13), func(unkai.Bucket) int64 { return 100 }, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
-	some := 0
-	top = ended(t, job, func(b unkai.Bucket) int64 {
+	wantBytes := 0
+	top = mustFinishJob(t, job, func(b unkai.Bucket) int64 {
 		if b%2 == 0 {
 			return -1
 		}
@@ -159,29 +157,29 @@ func TestWhatNobodyCounted(t *testing.T) {
 		switch {
 		case len(s.Queued) == 0:
 		case b%2 == 0:
-			some += 100
+			wantBytes += 100
 		case b%3 != 0:
-			some += 10
+			wantBytes += 10
 		}
 	}
-	if got := top.JobHistory[len(top.JobHistory)-1].Migrated.Bytes; got != int64(some) {
-		t.Errorf("%d bytes have moved, want %d", got, some)
+	if got := top.JobHistory[len(top.JobHistory)-1].Migrated.Bytes; got != int64(wantBytes) {
+		t.Errorf("%d bytes have moved, want %d", got, wantBytes)
 	}
 }
 
-// The store's bytes follow from what it takes now; of who has too little to tell, from
-// what the others take.
-func TestPlanTellsOfTheStore(t *testing.T) {
-	top := joined(t, forgotten(grown(t, first(t, 2, 1, 2), 11)), topology.Node{ID: 12, Weight: 1})
+// A node's store size is extrapolated from its own space amplification, or from that of the others
+// if it holds too little data.
+func TestPlanEstimatesStoreSize(t *testing.T) {
+	top := mustJoin(t, confirmAllDeletes(growCluster(t, newSingleNode(t, 2, 1, 2), 11)), topology.Node{ID: 12, Weight: 1})
 	loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: 16 << 20, Used: 32 << 20}, {Node: 11, Alive: true, Bytes: 16 << 20, Used: 64 << 20}, {Node: 12, Alive: true, Used: 5, Limit: 1 << 20}}
-	p, err := top.Plan(attach(12), loads)
+	p, err := top.Plan(attachChange(12), loads)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, each := range []float64{2, 4, 3} {
+	for i, amplification := range []float64{2, 4, 3} {
 		s := p.Nodes[i]
-		after := loads[i].Used + int64(each*float64(s.BytesAfter-s.BytesBefore))
-		peak := loads[i].Used + int64(each*float64(s.BytesPeak-s.BytesBefore))
+		after := loads[i].Used + int64(amplification*float64(s.BytesAfter-s.BytesBefore))
+		peak := loads[i].Used + int64(amplification*float64(s.BytesPeak-s.BytesBefore))
 		if s.UsedBefore != loads[i].Used || s.UsedAfter != after || s.UsedPeak != peak || s.BytesAfter == s.BytesBefore {
 			t.Errorf("%+v, want %d and at most %d", s, after, peak)
 		}
@@ -190,7 +188,7 @@ func TestPlanTellsOfTheStore(t *testing.T) {
 		t.Errorf("%+v %+v", s, p.Nodes[2])
 	}
 	if !slices.Equal(p.NoSpace, []unkai.NodeID{12}) {
-		t.Errorf("%v have too little room", p.NoSpace)
+		t.Errorf("NoSpace = %v, want node 12", p.NoSpace)
 	}
 	for _, test := range []struct {
 		bytes int64
@@ -201,23 +199,23 @@ func TestPlanTellsOfTheStore(t *testing.T) {
 		{16 << 20, 0, false, nil}, // no limit is known
 		{16 << 20, 0, true, []unkai.NodeID{12}},
 		{16 << 20, 1 << 40, true, []unkai.NodeID{12}},
-		{0, 0, true, []unkai.NodeID{12}}, // which takes what comes later
+		{0, 0, true, []unkai.NodeID{12}}, // Even empty buckets need space for later writes.
 	} {
 		loads := []topology.NodeLoad{{Node: 10, Alive: true, Bytes: test.bytes, Full: true}, {Node: 11, Alive: true, Bytes: test.bytes}, {Node: 12, Alive: true, Limit: test.limit, Full: test.full}}
-		if p, err = top.Plan(attach(12), loads); err != nil || !slices.Equal(p.NoSpace, test.want) {
-			t.Errorf("%+v: %v have too little room, %v", test, p.NoSpace, err)
+		if p, err = top.Plan(attachChange(12), loads); err != nil || !slices.Equal(p.NoSpace, test.want) {
+			t.Errorf("%+v: NoSpace = %v, err = %v", test, p.NoSpace, err)
 		}
 	}
 }
 
-// A plan tells how many zones may fail, and whose share zones make uneven.
-func TestPlanTellsOfZones(t *testing.T) {
+// A plan reports zone fault tolerance and the nodes that zones make uneven.
+func TestPlanReportsZoneTolerance(t *testing.T) {
 	node := func(id unkai.NodeID, zone string) topology.Node { return topology.Node{ID: id, Weight: 1, Zone: zone} }
 	top := topology.New(1, 64, 3, 2, 2, node(10, "a"))
 	for _, n := range []topology.Node{node(11, "b"), node(12, "c"), node(13, "a")} {
-		top = joined(t, top, n)
+		top = mustJoin(t, top, n)
 	}
-	top = ended(t, begun(t, top, attach(11, 12, 13)), nil)
+	top = mustFinishJob(t, mustStartJob(t, top, attachChange(11, 12, 13)), nil)
 	loads := []topology.NodeLoad{{Node: 10, Alive: true}, {Node: 11, Alive: true}, {Node: 12, Alive: true}, {Node: 13, Alive: true}}
 	zone, same := "d", "c"
 	for _, c := range []struct {
@@ -228,7 +226,7 @@ func TestPlanTellsOfZones(t *testing.T) {
 	}{
 		{"a zone of its own", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &zone}, topology.ZoneTolerance{Before: 1, During: 1, After: 1}, nil},
 		{"two others in one", topology.Change{Kind: topology.KindWeigh, Nodes: []unkai.NodeID{13}, Zone: &same}, topology.ZoneTolerance{Before: 1, During: 0, After: 1}, []unkai.NodeID{10, 11, 12, 13}},
-		{"one zone less", detach(12), topology.ZoneTolerance{Before: 1, During: 0, After: 0}, nil},
+		{"one zone less", detachChange(12), topology.ZoneTolerance{Before: 1, During: 0, After: 0}, nil},
 	} {
 		plan, err := top.Plan(c.change, loads)
 		if err != nil {
@@ -239,7 +237,7 @@ func TestPlanTellsOfZones(t *testing.T) {
 		}
 		uneven := plan.UnevenNodes()
 		if len(uneven) != len(c.uneven) {
-			t.Errorf("%s: uneven are %+v of %+v", c.name, uneven, plan.Nodes)
+			t.Errorf("%s: got uneven nodes %+v of %+v", c.name, uneven, plan.Nodes)
 			continue
 		}
 		for i, s := range uneven {
@@ -249,17 +247,17 @@ func TestPlanTellsOfZones(t *testing.T) {
 		}
 	}
 	loads[1].Alive = false
-	if plan, err := top.Plan(detach(10), loads); err != nil || plan.Zones == nil || plan.Zones.Before != 0 {
-		t.Errorf("with a node of b away: %+v, %v", plan.Zones, err)
+	if plan, err := top.Plan(detachChange(10), loads); err != nil || plan.Zones == nil || plan.Zones.Before != 0 {
+		t.Errorf("with zone b down: %+v, %v", plan.Zones, err)
 	}
-	plain := grown(t, first(t, 3, 2, 2), 11, 12)
-	if plan, err := plain.Plan(detach(12), nil); err != nil || plan.Zones != nil {
+	plain := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)
+	if plan, err := plain.Plan(detachChange(12), nil); err != nil || plan.Zones != nil {
 		t.Errorf("without zones: %+v, %v", plan.Zones, err)
 	}
 }
 
-// The name of a zone is one that people can read in a line; one that is not can be changed.
-func TestNamesOfZones(t *testing.T) {
+// Zone names must be printable on one line. An existing invalid name can be corrected.
+func TestZoneNames(t *testing.T) {
 	for _, good := range []string{"", "rack 7", "Köln-1", "東京", strings.Repeat("z", topology.MaxZoneLen)} {
 		if err := topology.CheckZone(good); err != nil {
 			t.Errorf("%q: %v", good, err)
@@ -270,7 +268,7 @@ func TestNamesOfZones(t *testing.T) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
-	top := joined(t, grown(t, first(t, 2, 1, 2), 11), topology.Node{ID: 12, Weight: 1, Zone: "a\nb"})
+	top := mustJoin(t, growCluster(t, newSingleNode(t, 2, 1, 2), 11), topology.Node{ID: 12, Weight: 1, Zone: "a\nb"})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}

@@ -8,45 +8,44 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A renewed bucket has the same replicas in a new epoch, once for each time that
-// something was forgotten; nothing else changes.
-func TestRenew(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 2, 3)
-	was := top.Route(3).Epoch
-	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}, {Bucket: 5, Epoch: top.Route(5).Epoch - 1}, {Bucket: 60_000, Epoch: was}})
+// A renewed bucket keeps its replicas and gets one new epoch per request. Nothing else changes.
+func TestRenewEpochs(t *testing.T) {
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 2, 3)
+	before := top.Route(3).Epoch
+	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: before}, {Bucket: 5, Epoch: top.Route(5).Epoch - 1}, {Bucket: 60_000, Epoch: before}})
 	if !ok {
-		t.Fatal("it was not renewed")
+		t.Fatal("the bucket was not renewed")
 	}
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	for b := range unkai.Bucket(top.Buckets) {
-		old, now := top.Route(b), next.Route(b)
-		if !slices.Equal(old.Members, now.Members) || (now.Epoch != old.Epoch) != (b == 3) {
-			t.Errorf("bucket %d: %v in epoch %d, and then %v in %d", b, old.Members, old.Epoch, now.Members, now.Epoch)
+		old, renewed := top.Route(b), next.Route(b)
+		if !slices.Equal(old.Members, renewed.Members) || (renewed.Epoch != old.Epoch) != (b == 3) {
+			t.Errorf("bucket %d: %v in epoch %d, and then %v in %d", b, old.Members, old.Epoch, renewed.Members, renewed.Epoch)
 		}
 	}
-	if next.Route(3).Epoch <= was || next.Epoch != top.Epoch+1 {
+	if next.Route(3).Epoch <= before || next.Epoch != top.Epoch+1 {
 		t.Errorf("epoch %d of %d", next.Route(3).Epoch, next.Epoch)
 	}
-	if _, ok := next.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}}); ok {
-		t.Error("it was renewed twice for the same")
+	if _, ok := next.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: before}}); ok {
+		t.Error("the same request was applied twice")
 	}
 	flushed := top.Flush()
-	if _, ok := flushed.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: was}}); ok {
-		t.Error("a flush is a new epoch too")
+	if _, ok := flushed.RenewEpochs([]topology.EpochRenewal{{Bucket: 3, Epoch: before}}); ok {
+		t.Error("renewed a bucket that a flush already gave a new epoch")
 	}
 }
 
-// A bucket that has been switched gets a new epoch anyway, and is left alone.
-func TestRenewLeavesWhatHasArrived(t *testing.T) {
-	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
-	top = sent(begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13)))
-	top = top.AdvanceMigrations(all(top), nil, 0, nil)
+// A switched bucket gets a new epoch on release anyway.
+func TestRenewEpochsSkipsSwitchedBuckets(t *testing.T) {
+	top := confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12))
+	top = startAllQueued(mustStartJob(t, mustJoin(t, top, topology.Node{ID: 13, Weight: 1}), attachChange(13)))
+	top = top.AdvanceMigrations(allBuckets(top), nil, 0, nil)
 	for b := range top.ReplicaSets {
 		if len(top.ReplicaSets[b].Leaving) > 0 {
 			if _, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: unkai.Bucket(b), Epoch: top.ReplicaSets[b].Epoch}}); ok {
-				t.Fatalf("bucket %d was renewed on its way", b)
+				t.Fatalf("switched bucket %d was renewed", b)
 			}
 			return
 		}
@@ -54,30 +53,30 @@ func TestRenewLeavesWhatHasArrived(t *testing.T) {
 	t.Fatal("nothing moves")
 }
 
-// A bucket that is on its way to a joining set goes back to where it came from, and again
-// when who was to hold it has forgotten it; one that waits for its turn goes on waiting.
-func TestRenewSendsBack(t *testing.T) {
-	top := forgotten(grown(t, first(t, 3, 2, 2), 11, 12))
-	top = begun(t, joined(t, top, topology.Node{ID: 13, Weight: 1}), attach(13))
+// A joining bucket's migration is aborted, and retried after the target has deleted its copy. A
+// queued bucket stays queued.
+func TestRenewEpochsDefersMigration(t *testing.T) {
+	top := confirmAllDeletes(growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12))
+	top = mustStartJob(t, mustJoin(t, top, topology.Node{ID: 13, Weight: 1}), attachChange(13))
 	planned := top.Job.Planned
 	top = top.AdvanceMigrations(nil, nil, 1, nil)
-	back := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
-	waits := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Queued) > 0 }))
-	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: back, Epoch: top.ReplicaSets[back].Epoch}, {Bucket: waits, Epoch: top.ReplicaSets[waits].Epoch}})
+	joining := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
+	queued := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Queued) > 0 }))
+	next, ok := top.RenewEpochs([]topology.EpochRenewal{{Bucket: joining, Epoch: top.ReplicaSets[joining].Epoch}, {Bucket: queued, Epoch: top.ReplicaSets[queued].Epoch}})
 	if !ok {
-		t.Fatal("they were not renewed")
+		t.Fatal("the buckets were not renewed")
 	}
 	n13, _ := next.Node(13)
-	if s := next.ReplicaSets[back]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []unkai.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.ReplicaSets[back].Replicas) {
+	if s := next.ReplicaSets[joining]; s.Epoch != next.Epoch || len(s.Joining)+len(s.Queued) > 0 || !slices.Equal(s.PendingDelete, []unkai.Seat{n13.Seat}) || !slices.Equal(s.Replicas, top.ReplicaSets[joining].Replicas) {
 		t.Errorf("%+v", s)
 	}
-	if s := next.ReplicaSets[waits]; s.Epoch != next.Epoch || len(s.Queued) == 0 {
+	if s := next.ReplicaSets[queued]; s.Epoch != next.Epoch || len(s.Queued) == 0 {
 		t.Errorf("%+v", s)
 	}
-	if was, is := top.CountDeferred(), next.CountDeferred(); was != 0 || is != 1 {
-		t.Errorf("%d were sent back, and then %d", was, is)
+	if before, after := top.CountDeferred(), next.CountDeferred(); before != 0 || after != 1 {
+		t.Errorf("got %d deferred buckets before and %d after, want 0 and 1", before, after)
 	}
-	next = ended(t, next, nil)
+	next = mustFinishJob(t, next, nil)
 	if h := next.JobHistory[0]; h.Outcome != topology.JobDone || h.Migrated != planned {
 		t.Errorf("planned %+v: %+v", planned, h)
 	}

@@ -8,34 +8,33 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// Route is how one bucket is read and written under a topology.
+// Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
-	// Epoch that calls for the bucket carry. It is not the topology's, so that a
-	// change elsewhere stops nothing here.
+	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
+	// to other buckets does not disturb this one.
 	Epoch unkai.Epoch
-	// ChangedEpoch is the epoch in which the set last changed: while it is on its way,
-	// only what was accepted before that can do without the joining set.
+	// ChangedEpoch is the epoch in which the replica set last changed. During a migration, only
+	// values accepted before it can be chosen without the other set.
 	ChangedEpoch unkai.Epoch
-	// Members are the present replica set in its order, and then those who are
-	// only in the other one. A member that is nobody's present incarnation is 0.
+	// Members lists the current replicas in order, followed by the nodes that are only in the
+	// joining or leaving set. A retired seat appears as 0.
 	Members []unkai.NodeID
-	// Read is how many are asked for the present value, Prepare who must promise,
-	// Write who must accept.
+	// Read, Prepare and Write are the quorum rules for reads, Paxos phase 1 and Paxos phase 2.
 	Read, Prepare, Write quorum.Rule
-	// Migrating says that there is another set, which has to accept too (Write).
-	// Joining says that it is the one to which the bucket is on its way.
+	// Migrating is true if a second set must also accept writes. Joining is true if that set is the
+	// migration's target rather than its source.
 	Migrating, Joining bool
 
 	seats []unkai.Seat
 }
 
-// Route tells how a bucket is reached. The topology must be sealed.
+// Route returns the route of bucket b. The topology must be sealed.
 func (t *Topology) Route(b unkai.Bucket) *Route { return t.routes[b] }
 
-// CurrentReplicas are the members that are read from.
+// CurrentReplicas returns the members that serve reads.
 func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
 
-// HasSeat reports whether a seat belongs to those who accept for the bucket.
+// HasSeat reports whether seat s accepts writes for the bucket.
 func (r *Route) HasSeat(s unkai.Seat) bool {
 	for _, seat := range r.seats {
 		if seat == s {
@@ -45,171 +44,169 @@ func (r *Route) HasSeat(s unkai.Seat) bool {
 	return false
 }
 
-// IsChosen reports whether an item accepted under epoch e is certainly chosen when
-// the members of equal hold that very ballot.
+// IsChosen reports whether a value accepted in epoch e is certainly chosen, given the members that
+// hold exactly its ballot.
 //
-// What was accepted before the set last changed will be brought to the other set
-// before that is read, or was; what was accepted since must be there already.
-func (r *Route) IsChosen(e unkai.Epoch, equal quorum.Mask) bool {
+// A value accepted before the set last changed is copied to the other set before that set serves
+// reads. A value accepted later must already be on a quorum of both sets.
+func (r *Route) IsChosen(e unkai.Epoch, matching quorum.Mask) bool {
 	rule := r.Write
 	if e < r.ChangedEpoch {
 		rule.Joining = quorum.Group{}
 	}
-	return rule.IsMet(equal)
+	return rule.IsMet(matching)
 }
 
-// Quorum is the effective N, R and W of keys outside of namespaces: with fewer attached nodes
-// than N their number, with majorities if the keys are strong.
+// Quorum returns the effective N, R and W of keys that match no namespace prefix. With fewer than N
+// attached nodes, N is the number of nodes and strong keys use majorities.
 func (t *Topology) Quorum() (n, r, w int) {
 	n = min(t.N, len(t.AttachedNodes()))
 	if ns := t.DefaultNamespace(); ns != nil && t.Mode(ns) == Eventual {
 		return n, min(n, ns.R), min(n, ns.W)
 	}
-	r, w = t.needs(n)
+	r, w = t.quorumSizes(n)
 	return n, r, w
 }
 
-// needs is R and W of a replica set of n. One that is smaller, or larger while N changes, has
-// majorities.
-func (t *Topology) needs(n int) (r, w int) {
+// quorumSizes returns R and W for a replica set of size n. A set that is smaller than N, or larger
+// while N changes, uses majorities.
+func (t *Topology) quorumSizes(n int) (r, w int) {
 	if n == t.N {
 		return t.R, t.W
 	}
 	return n/2 + 1, n/2 + 1
 }
 
-// Seal says what is wrong with a topology, or makes it ready to be asked for
-// routes, and to be sent. Nobody may change it afterwards. What it has in common with
-// the one it was made of is neither looked at nor made again.
+// Seal validates the topology and computes its routes and digest. The topology must not be modified
+// afterwards. Seal skips the replica sets that are unchanged from the topology's predecessor.
 func (t *Topology) Seal() error {
 	head, err := t.encodeHead()
 	if err != nil {
 		return fmt.Errorf("topology of epoch %d: %w", t.Epoch, err)
 	}
-	was := t.was
-	if was == nil || len(was.sets) != len(t.ReplicaSets) || was.epoch > t.Epoch || was.seats > t.MaxSeat {
-		return t.sealAs(head, nil, nil)
+	prev := t.prevSeal
+	if prev == nil || len(prev.sets) != len(t.ReplicaSets) || prev.epoch > t.Epoch || prev.maxSeat > t.MaxSeat {
+		return t.sealFrom(head, nil, nil)
 	}
-	return t.sealAs(head, was, t.differ(was.sets))
+	return t.sealFrom(head, prev, t.changedBuckets(prev.sets))
 }
 
-// seal is what a topology has once it is sealed, and what it is made of: so that the one
-// after it need not make it again.
-type seal struct {
-	epoch, fence unkai.Epoch
-	seats        unkai.Seat
-	n, r, w      int
-	nodes        []Node
-	sets         []ReplicaSet
-	routes       []*Route
-	head         []byte // all but the sets, encoded
-	ofSets, sum  uint64 // checksums
+// sealState holds the results and inputs of Seal, so that the next topology can be sealed
+// incrementally.
+type sealState struct {
+	epoch, fenceEpoch  unkai.Epoch
+	maxSeat            unkai.Seat
+	n, r, w            int
+	nodes              []Node
+	sets               []ReplicaSet
+	routes             []*Route
+	head               []byte // Encoding of everything except the replica sets
+	setsDigest, digest uint64 // Of the replica sets, and of the whole topology
 }
 
-// sealAs seals a topology that is like a sealed one, but for these buckets; or, without
-// one, like none.
-func (t *Topology) sealAs(head []byte, was *seal, changed []unkai.Bucket) error {
+// sealFrom seals a topology that differs from prev only in the changed buckets. If prev is nil, it
+// processes all buckets.
+func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket) error {
 	err := t.validate()
 	if err == nil {
-		err = t.validSets(was, changed)
+		err = t.validateSets(prev, changed)
 	}
 	if err != nil {
 		return fmt.Errorf("topology of epoch %d: %w", t.Epoch, err)
 	}
-	ofSets := t.route(was, changed)
-	t.lookup = newLookup(t.Namespaces)
-	t.was, t.seal = nil, &seal{
-		t.Epoch, t.fence(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
-		head, ofSets, scatter(sumHead(head) ^ ofSets),
+	setsDigest := t.buildRoutes(prev, changed)
+	t.lookup = newNamespaceLookup(t.Namespaces)
+	t.prevSeal, t.seal = nil, &sealState{
+		t.Epoch, t.fenceEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
+		head, setsDigest, mix64(hashHead(head) ^ setsDigest),
 	}
 	return nil
 }
 
-// route makes the routes, and the sum of all sets. Buckets with the same set share a route,
-// and so do topologies that differ elsewhere.
-func (t *Topology) route(was *seal, changed []unkai.Bucket) (sum uint64) {
-	r := router{Topology: t, nodes: make([]unkai.NodeID, int(t.MaxSeat)+1), made: map[uint64]int{}}
+// buildRoutes sets t.routes and returns the digest of all replica sets. Buckets with equal sets
+// share one Route, and unchanged buckets share theirs with prev.
+func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest uint64) {
+	r := routeBuilder{Topology: t, nodes: make([]unkai.NodeID, int(t.MaxSeat)+1), bucketByHash: map[uint64]int{}}
 	for _, n := range t.Nodes {
 		r.nodes[n.Seat] = n.ID
 	}
-	if was == nil || !t.routesLike(was) {
+	if prev == nil || !t.canReuseRoutes(prev) {
 		t.routes = make([]*Route, t.Buckets)
 		for b := range t.ReplicaSets {
 			h := t.ReplicaSets[b].hash()
-			t.routes[b] = r.of(b, h)
-			sum += sumOf(b, h)
+			t.routes[b] = r.routeFor(b, h)
+			digest += bucketDigest(b, h)
 		}
-		return sum
+		return digest
 	}
-	t.routes, sum = slices.Clone(was.routes), was.ofSets
+	t.routes, digest = slices.Clone(prev.routes), prev.setsDigest
 	for _, b := range changed {
 		h := t.ReplicaSets[b].hash()
-		t.routes[b] = r.of(int(b), h)
-		sum += sumOf(int(b), h) - sumOf(int(b), was.sets[b].hash())
+		t.routes[b] = r.routeFor(int(b), h)
+		digest += bucketDigest(int(b), h) - bucketDigest(int(b), prev.sets[b].hash())
 	}
-	return sum
+	return digest
 }
 
-// fence is the last epoch that all buckets had to be in.
-func (t *Topology) fence() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch) }
+// fenceEpoch returns the epoch of the last change that raised the epoch of all buckets.
+func (t *Topology) fenceEpoch() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch) }
 
-// routesLike reports whether the same set has the same route under both.
-func (t *Topology) routesLike(was *seal) bool {
-	return t.fence() == was.fence && t.N == was.n && t.R == was.r && t.W == was.w &&
-		slices.EqualFunc(t.Nodes, was.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
+// canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
+func (t *Topology) canReuseRoutes(prev *sealState) bool {
+	return t.fenceEpoch() == prev.fenceEpoch && t.N == prev.n && t.R == prev.r && t.W == prev.w &&
+		slices.EqualFunc(t.Nodes, prev.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
 }
 
-// router makes routes.
-type router struct {
+type routeBuilder struct {
 	*Topology
-	nodes []unkai.NodeID // by seat
-	made  map[uint64]int // the bucket for which one was made, by the hash of its set
+	nodes        []unkai.NodeID // By seat
+	bucketByHash map[uint64]int // The first bucket seen for each replica set hash
 }
 
-// of is the route of a bucket, with the hash of its set.
-func (r *router) of(b int, h uint64) *Route {
+// routeFor returns the route of bucket b, whose replica set has hash h.
+func (r *routeBuilder) routeFor(b int, h uint64) *Route {
 	s := &r.ReplicaSets[b]
-	if at, ok := r.made[h]; ok {
-		if r.ReplicaSets[at].equal(s) {
-			return r.routes[at]
+	if pos, ok := r.bucketByHash[h]; ok {
+		if r.ReplicaSets[pos].equal(s) {
+			return r.routes[pos]
 		}
 	} else {
-		r.made[h] = b
+		r.bucketByHash[h] = b
 	}
-	return r.make(s)
+	return r.newRoute(s)
 }
 
-func (r *router) make(s *ReplicaSet) *Route {
+func (r *routeBuilder) newRoute(s *ReplicaSet) *Route {
 	other := s.Joining
 	if len(other) == 0 {
-		other = s.Leaving // there are not both
+		other = s.Leaving // A bucket never has both.
 	}
-	out := &Route{Epoch: max(s.Epoch, r.fence()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
-	present := quorum.FirstN(len(s.Replicas))
+	out := &Route{Epoch: max(s.Epoch, r.fenceEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
+	current := quorum.FirstN(len(s.Replicas))
 	var joining quorum.Mask
 	for _, seat := range other {
-		at := slices.Index(out.seats, seat)
-		if at < 0 {
-			at = len(out.seats)
+		pos := slices.Index(out.seats, seat)
+		if pos < 0 {
+			pos = len(out.seats)
 			out.seats = append(slices.Clip(out.seats), seat)
 		}
-		joining = joining.With(at)
+		joining = joining.With(pos)
 	}
 	out.Members = make([]unkai.NodeID, len(out.seats))
 	for i, seat := range out.seats {
 		out.Members[i] = r.nodes[seat]
 	}
 	n := len(s.Replicas)
-	read, write := r.needs(n)
-	out.Read = quorum.Rule{Current: quorum.Group{Members: present, Required: read}}
-	out.Prepare = quorum.Rule{Current: quorum.Group{Members: present, Required: n - write + 1}}
-	out.Write = quorum.Rule{Current: quorum.Group{Members: present, Required: write}}
+	read, write := r.quorumSizes(n)
+	out.Read = quorum.Rule{Current: quorum.Group{Members: current, Required: read}}
+	out.Prepare = quorum.Rule{Current: quorum.Group{Members: current, Required: n - write + 1}}
+	out.Write = quorum.Rule{Current: quorum.Group{Members: current, Required: write}}
 	if out.Migrating {
-		_, write := r.needs(len(other))
+		_, write := r.quorumSizes(len(other))
 		out.Write.Joining = quorum.Group{Members: joining, Required: write}
 		if out.Joining {
-			// What W of the joining set have accepted counts as chosen once the bucket has
-			// switched: who proposes now must have heard of it.
+			// A value accepted by W of the joining set counts as chosen after the switch, so a
+			// proposer must learn of it in phase 1.
 			out.Prepare.Joining = quorum.Group{Members: joining, Required: len(other) - write + 1}
 		}
 	}

@@ -7,28 +7,29 @@ import (
 	"unkai"
 )
 
-// NamespaceTolerance is what the namespaces with one R and W survive, other ones than the cluster's.
+// NamespaceTolerance is the fault tolerance of namespaces that share an R and W other than the
+// cluster's.
 type NamespaceTolerance struct {
 	Namespaces []*Namespace
 	Mode       Mode
-	// Nodes and Zones may fail, whichever they are, before some keys cannot be read and
-	// written; -1: some cannot be now. Zones are those that have a name.
+	// Nodes and Zones count the arbitrary nodes, or named zones, that can fail while all keys stay
+	// readable and writable. They are -1 if some keys are already unavailable.
 	Nodes, Zones int
-	// Disks is how many nodes may lose what they hold before an acknowledged write can be lost.
+	// Disks is how many nodes can lose their data without losing an acknowledged write.
 	Disks int
 }
 
-// NamespaceTolerances are those of all namespaces that have another R and W than the cluster, by their
-// first prefix, when these nodes are alive.
+// NamespaceTolerances groups the namespaces whose R and W differ from the cluster's, and returns
+// each group's fault tolerance, sorted by first prefix.
 func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool) (out []NamespaceTolerance) {
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
-		if ns.R == t.R && ns.W == t.W { // strong, like keys without one
+		if ns.R == t.R && ns.W == t.W { // Same as keys without a namespace
 			continue
 		}
-		same := func(o NamespaceTolerance) bool { return o.Namespaces[0].R == ns.R && o.Namespaces[0].W == ns.W }
-		if at := slices.IndexFunc(out, same); at >= 0 {
-			out[at].Namespaces = append(out[at].Namespaces, ns)
+		hasSameQuorum := func(o NamespaceTolerance) bool { return o.Namespaces[0].R == ns.R && o.Namespaces[0].W == ns.W }
+		if pos := slices.IndexFunc(out, hasSameQuorum); pos >= 0 {
+			out[pos].Namespaces = append(out[pos].Namespaces, ns)
 			continue
 		}
 		out = append(out, t.namespaceTolerance(ns, alive))
@@ -38,61 +39,61 @@ func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool) (out []Nam
 
 func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool) NamespaceTolerance {
 	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: t.Mode(ns)}
-	as := *t // whose keys all have that R and W
-	as.Namespaces = nil
-	as.choose(t.N, ns.R, ns.W)
-	_, _, w := as.Quorum()
-	h := as.Health(alive)
+	uniform := *t // A copy in which all keys use the R and W of ns
+	uniform.Namespaces = nil
+	uniform.setDefaultQuorum(t.N, ns.R, ns.W)
+	_, _, w := uniform.Quorum()
+	h := uniform.Health(alive)
 	out.Nodes, out.Zones = h.FaultTolerance()
 	out.Disks = w - 1
 	return out
 }
 
-// worst is the worse of two.
-func (t *NamespaceTolerance) worst(o *NamespaceTolerance) NamespaceTolerance {
+// minWith returns the field-wise minimum of t and o.
+func (t *NamespaceTolerance) minWith(o *NamespaceTolerance) NamespaceTolerance {
 	out := *t
 	out.Nodes, out.Zones, out.Disks = min(t.Nodes, o.Nodes), min(t.Zones, o.Zones), min(t.Disks, o.Disks)
 	return out
 }
 
-// Shortfall are the buckets that a change leaves with fewer replicas in safe distance from each
-// other than W, as configured, asks for, though they had more. What is acknowledged then may
-// be lost by fewer accidents than W.
+// Shortfall describes the buckets that a change reduces to fewer failure domains than the
+// configured W. Fewer than W failures could then lose an acknowledged write.
 type Shortfall struct {
 	Buckets int
-	// Replicas is how many the one of them has that is left with the fewest accidents to
-	// survive, and Apart how many of these are in safe distance.
+	// Replicas and FailureDomains describe the worst of those buckets.
 	Replicas, FailureDomains int
-	// W is how many are asked for: the cluster's, or more by this namespace.
+	// W is the largest configured write quorum. Namespace is its source, or nil for the cluster's
+	// W.
 	W         int
 	Namespace *Namespace
 }
 
-// DescribeShortfall says how many replicas the plan leaves where they are too few.
+// DescribeShortfall describes p.Shortfall for an operator.
 func (p *Plan) DescribeShortfall() string {
-	whose, left := "each key", p.Shortfall
-	if left.Buckets < p.next.Buckets {
-		whose = fmt.Sprintf("the keys of %d of %d buckets", left.Buckets, p.next.Buckets)
+	subject, shortfall := "each key", p.Shortfall
+	if shortfall.Buckets < p.next.Buckets {
+		subject = fmt.Sprintf("the keys of %d of %d buckets", shortfall.Buckets, p.next.Buckets)
 	}
-	text := fmt.Sprintf("%s would keep %d replicas", whose, left.Replicas)
+	text := fmt.Sprintf("%s would keep %d replicas", subject, shortfall.Replicas)
 	switch {
-	case left.Replicas == 1:
-		text = whose + " would keep 1 replica"
-	case left.FailureDomains == 1:
+	case shortfall.Replicas == 1:
+		text = subject + " would keep 1 replica"
+	case shortfall.FailureDomains == 1:
 		text += " in 1 zone"
-	case left.FailureDomains < left.Replicas:
-		text += fmt.Sprintf(" in %d zones", left.FailureDomains)
+	case shortfall.FailureDomains < shortfall.Replicas:
+		text += fmt.Sprintf(" in %d zones", shortfall.FailureDomains)
 	}
-	by := "--w"
-	if left.Namespace != nil && len(left.Namespace.Prefix) > 0 {
-		by = fmt.Sprintf("namespace %q", left.Namespace.Prefix)
+	source := "--w"
+	if shortfall.Namespace != nil && len(shortfall.Namespace.Prefix) > 0 {
+		source = fmt.Sprintf("namespace %q", shortfall.Namespace.Prefix)
 	}
-	return fmt.Sprintf("%s, fewer than the %d that %s requires", text, left.W, by)
+	return fmt.Sprintf("%s, fewer than the %d that %s requires", text, shortfall.W, source)
 }
 
-// bares is what a change does to the distance of replicas, when after is what comes of it.
-// What it gives up is no replica any more; one that is only away may be back with all it had.
-func (t *Topology) bares(c Change, after *Topology) (out Shortfall) {
+// computeShortfall compares the failure domains of each bucket before and after c. Replicas that c
+// gives up are not counted. Replicas that are merely down are, because they may return with their
+// data.
+func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
 	if t.DefaultNamespace() == nil {
 		out.W = t.W
 	}
@@ -101,29 +102,29 @@ func (t *Topology) bares(c Change, after *Topology) (out Shortfall) {
 			out.W, out.Namespace = ns.W, ns
 		}
 	}
-	was := t.places(func(n Node) bool { return !c.GiveUpLost || !slices.Contains(c.Nodes, n.ID) })
-	is := after.places(func(Node) bool { return true })
+	oldDomains := t.failureDomainsBySeat(func(n Node) bool { return !c.GiveUpLost || !slices.Contains(c.Nodes, n.ID) })
+	newDomains := after.failureDomainsBySeat(func(Node) bool { return true })
 	for b := range t.ReplicaSets {
-		_, before := was.count(slices.Concat(t.ReplicaSets[b].Replicas, t.ReplicaSets[b].Leaving))
-		replicas, apart := is.count(after.ReplicaSets[b].Replicas)
-		if apart >= min(before, out.W) {
+		_, before := oldDomains.countReplicas(slices.Concat(t.ReplicaSets[b].Replicas, t.ReplicaSets[b].Leaving))
+		replicas, domains := newDomains.countReplicas(after.ReplicaSets[b].Replicas)
+		if domains >= min(before, out.W) {
 			continue
 		}
-		if out.Buckets++; out.Buckets == 1 || apart < out.FailureDomains || apart == out.FailureDomains && replicas < out.Replicas {
-			out.Replicas, out.FailureDomains = replicas, apart
+		if out.Buckets++; out.Buckets == 1 || domains < out.FailureDomains || domains == out.FailureDomains && replicas < out.Replicas {
+			out.Replicas, out.FailureDomains = replicas, domains
 		}
 	}
 	return out
 }
 
-// places tells by seat what a replica there fails together with: a number for each zone with
-// a name, and one for each other node; 0: nothing is held there.
-type places []int
+// failureDomains maps a seat to the ID of its failure domain. Each named zone is one domain, and so
+// is each node without a zone. Zero means that the seat holds no data.
+type failureDomains []int
 
-func (t *Topology) places(holds func(Node) bool) places {
-	out, zones := make(places, t.MaxSeat+1), map[string]int{}
+func (t *Topology) failureDomainsBySeat(hasData func(Node) bool) failureDomains {
+	out, zones := make(failureDomains, t.MaxSeat+1), map[string]int{}
 	for i, n := range t.Nodes {
-		if !holds(n) {
+		if !hasData(n) {
 			continue
 		}
 		out[n.Seat] = i + 1
@@ -138,16 +139,16 @@ func (t *Topology) places(holds func(Node) bool) places {
 	return out
 }
 
-// count is how many replicas there are at these seats, and at how many places.
-func (p places) count(seats []unkai.Seat) (replicas, apart int) {
+// countReplicas returns how many of seats hold data, and in how many failure domains.
+func (d failureDomains) countReplicas(seats []unkai.Seat) (replicas, domains int) {
 	for i, seat := range seats {
-		if p[seat] == 0 {
+		if d[seat] == 0 {
 			continue
 		}
 		replicas++
-		if !slices.ContainsFunc(seats[:i], func(other unkai.Seat) bool { return p[other] == p[seat] }) {
-			apart++
+		if !slices.ContainsFunc(seats[:i], func(other unkai.Seat) bool { return d[other] == d[seat] }) {
+			domains++
 		}
 	}
-	return replicas, apart
+	return replicas, domains
 }

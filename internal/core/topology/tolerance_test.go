@@ -11,38 +11,38 @@ import (
 	"unkai/internal/testenv"
 )
 
-// accidents are the fewest that destroy all replicas of a set: each destroys a zone that has
-// a name, or a node. Nodes that are given up are destroyed already.
-func accidents(t *Topology, set []unkai.Seat, lost []unkai.NodeID) int {
-	var what []func(Node) bool
-	var left []Node
+// minFailuresToLose returns the fewest node or named-zone failures that destroy all replicas of
+// set. The lost nodes count as already destroyed.
+func minFailuresToLose(t *Topology, set []unkai.Seat, lost []unkai.NodeID) int {
+	var failures []func(Node) bool
+	var holders []Node
 	for _, n := range t.Nodes {
 		if slices.Contains(lost, n.ID) {
 			continue
 		}
-		what = append(what, func(m Node) bool { return m.ID == n.ID || n.Zone != "" && m.Zone == n.Zone })
+		failures = append(failures, func(m Node) bool { return m.ID == n.ID || n.Zone != "" && m.Zone == n.Zone })
 		if slices.Contains(set, n.Seat) {
-			left = append(left, n)
+			holders = append(holders, n)
 		}
 	}
-	fewest := len(what)
-	for some := range uint(1) << len(what) {
-		if bits.OnesCount(some) < fewest && !slices.ContainsFunc(left, func(n Node) bool {
-			for i, destroys := range what {
-				if some>>i&1 == 1 && destroys(n) {
+	fewest := len(failures)
+	for subset := range uint(1) << len(failures) {
+		if bits.OnesCount(subset) < fewest && !slices.ContainsFunc(holders, func(n Node) bool {
+			for i, destroys := range failures {
+				if subset>>i&1 == 1 && destroys(n) {
 					return false
 				}
 			}
 			return true
 		}) {
-			fewest = bits.OnesCount(some)
+			fewest = bits.OnesCount(subset)
 		}
 	}
 	return fewest
 }
 
-// drawCluster is one of some nodes that hold their shares, with zones or without or both, some
-// nodes that wait, and now and then one that has lost what it held.
+// drawCluster draws a cluster with attached and unattached nodes, optional zones and sometimes a
+// wiped node.
 func drawCluster(t *rapid.T) Topology {
 	n := rapid.IntRange(1, 4).Draw(t, "n")
 	w := rapid.IntRange(n/2+1, n).Draw(t, "w")
@@ -59,7 +59,7 @@ func drawCluster(t *rapid.T) Topology {
 	}
 	if attached > 0 {
 		top = must(t)(top.Attach(ids...))
-		top = top.arrived()
+		top = top.afterMigrations()
 	}
 	if attached > 0 && rapid.IntRange(0, 3).Draw(t, "reborn") == 0 {
 		top = must(t)(top.StartNewIncarnation(rapid.SampledFrom(top.Nodes).Draw(t, "who").ID))
@@ -67,7 +67,7 @@ func drawCluster(t *rapid.T) Topology {
 	return top
 }
 
-func drawChange(t *rapid.T, top *Topology) (c Change, gone []unkai.NodeID) {
+func drawChange(t *rapid.T, top *Topology) (c Change, dead []unkai.NodeID) {
 	node := rapid.SampledFrom(top.Nodes)
 	c.Kind = rapid.SampledFrom([]ChangeKind{KindAttach, KindDetach, KindDetach, KindReplace, KindWeigh, KindRebalance}).Draw(t, "kind")
 	if c.Kind != KindRebalance {
@@ -82,23 +82,22 @@ func drawChange(t *rapid.T, top *Topology) (c Change, gone []unkai.NodeID) {
 	case c.Kind == KindWeigh:
 		c.Weight = rapid.IntRange(1, 4).Draw(t, "weight")
 	case c.Kind == KindDetach && rapid.Bool().Draw(t, "dead"):
-		gone = c.Nodes
+		dead = c.Nodes
 		c.GiveUpLost = rapid.Bool().Draw(t, "give up")
 	}
-	return c, gone
+	return c, dead
 }
 
-// Whatever is asked for: a plan that does not say that keys are left with too few replicas
-// leaves each of them with so many that fewer than W accidents lose nothing, or with as many
-// as before; and what it says of the others is so.
-func TestAPlanTellsWhoIsLeftWithTooFewReplicas(t *testing.T) {
-	seen := map[bool]int{} // whether keys are left with too few
+// A plan without a shortfall leaves every bucket with W failure domains, or as many as before. A
+// reported shortfall is exact.
+func TestShortfallMatchesBruteForce(t *testing.T) {
+	seen := map[bool]int{} // By whether the plan had a shortfall
 	check := func(t *rapid.T) {
 		top := drawCluster(t)
-		c, gone := drawChange(t, &top)
+		c, dead := drawChange(t, &top)
 		loads := make([]NodeLoad, len(top.Nodes))
 		for i, n := range top.Nodes {
-			loads[i] = NodeLoad{Node: n.ID, Alive: !slices.Contains(gone, n.ID)}
+			loads[i] = NodeLoad{Node: n.ID, Alive: !slices.Contains(dead, n.ID)}
 		}
 		p, err := top.Plan(c, loads)
 		if err != nil {
@@ -108,42 +107,41 @@ func TestAPlanTellsWhoIsLeftWithTooFewReplicas(t *testing.T) {
 		if c.GiveUpLost {
 			lost = c.Nodes
 		}
-		after, buckets, least := p.next.arrived(), 0, len(top.Nodes)
+		after, buckets, minDomains := p.next.afterMigrations(), 0, len(top.Nodes)
 		for b := range top.ReplicaSets {
-			before, now := accidents(&top, top.ReplicaSets[b].Replicas, lost), accidents(&after, after.ReplicaSets[b].Replicas, nil)
-			if now < min(before, top.W) {
-				buckets, least = buckets+1, min(least, now)
+			before, remaining := minFailuresToLose(&top, top.ReplicaSets[b].Replicas, lost), minFailuresToLose(&after, after.ReplicaSets[b].Replicas, nil)
+			if remaining < min(before, top.W) {
+				buckets, minDomains = buckets+1, min(minDomains, remaining)
 			}
 		}
-		if p.Shortfall.Buckets != buckets || buckets > 0 && p.Shortfall.FailureDomains != least || p.Shortfall.Replicas < p.Shortfall.FailureDomains {
-			t.Fatalf("%+v of %+v with W %d: %+v, want %d buckets left with %d", c, top.Nodes, top.W, p.Shortfall, buckets, least)
+		if p.Shortfall.Buckets != buckets || buckets > 0 && p.Shortfall.FailureDomains != minDomains || p.Shortfall.Replicas < p.Shortfall.FailureDomains {
+			t.Fatalf("%+v of %+v with W %d: %+v, want %d buckets left with %d", c, top.Nodes, top.W, p.Shortfall, buckets, minDomains)
 		}
 		seen[buckets > 0]++
 	}
 	testenv.SetRapidChecks(t, testenv.ByTier(200, 2000))
 	rapid.Check(t, check)
 	if seen[true] == 0 || seen[false] == 0 {
-		t.Errorf("both was not tried: %v", seen)
+		t.Errorf("want plans with and without a shortfall, got %v", seen)
 	}
 }
 
-// What operators do, and which of it takes replicas away that W asks for.
-func TestWhatTakesTooManyReplicas(t *testing.T) {
+func TestShortfallOfCommonChanges(t *testing.T) {
 	detach := func(ids ...unkai.NodeID) Change { return Change{Kind: KindDetach, Nodes: ids} }
 	for _, test := range []struct {
-		name            string
-		zones           []string // of the nodes from 1 on that hold a share
-		waiting         int      // nodes that hold nothing yet
-		c               Change
-		replicas, apart int // left; 0: it is safe
+		name              string
+		zones             []string // Zones of the attached nodes, from node 1
+		waiting           int      // Number of unattached nodes
+		c                 Change
+		replicas, domains int // Remaining; 0 means no shortfall
 	}{
 		{"one of three", []string{"", "", ""}, 0, detach(3), 0, 0},
 		{"two of three", []string{"", "", ""}, 0, detach(2, 3), 1, 1},
 		{"one of two", []string{"", ""}, 0, detach(2), 1, 1},
 		{"one of two, just before another is attached", []string{"", ""}, 1, detach(2), 1, 1},
 		{"one of two, by another in its place", []string{"", ""}, 1, Change{Kind: KindReplace, Nodes: []unkai.NodeID{2, 3}}, 0, 0},
-		{"who is lost with all it held", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []unkai.NodeID{2}, GiveUpLost: true}, 0, 0},
-		{"who waits", []string{""}, 1, detach(2), 0, 0},
+		{"dead node given up", []string{"", ""}, 0, Change{Kind: KindDetach, Nodes: []unkai.NodeID{2}, GiveUpLost: true}, 0, 0},
+		{"unattached node", []string{""}, 1, detach(2), 0, 0},
 		{"a second node", []string{""}, 1, Change{Kind: KindAttach, Nodes: []unkai.NodeID{2}}, 0, 0},
 		{"the weight of the only one", []string{""}, 0, Change{Kind: KindWeigh, Nodes: []unkai.NodeID{1}, Weight: 2}, 0, 0},
 		{"all of a zone", []string{"a", "a", "a", "b"}, 0, detach(4), 3, 1},
@@ -162,14 +160,14 @@ func TestWhatTakesTooManyReplicas(t *testing.T) {
 			top = must(t)(top.Join(n))
 		}
 		top = must(t)(top.Attach(ids...))
-		top = top.arrived()
+		top = top.afterMigrations()
 		loads := make([]NodeLoad, len(top.Nodes))
 		for i, n := range top.Nodes {
 			loads[i] = NodeLoad{Node: n.ID, Alive: !test.c.GiveUpLost || !slices.Contains(test.c.Nodes, n.ID)}
 		}
 		p, err := top.Plan(test.c, loads)
-		want := Shortfall{Buckets: 16, Replicas: test.replicas, FailureDomains: test.apart, W: 2}
-		if test.apart == 0 {
+		want := Shortfall{Buckets: 16, Replicas: test.replicas, FailureDomains: test.domains, W: 2}
+		if test.domains == 0 {
 			want = Shortfall{W: 2}
 		}
 		if err != nil || p.Shortfall != want {
@@ -187,89 +185,87 @@ func must(t interface{ Fatal(...any) }) func(Topology, error) Topology {
 	}
 }
 
-// Where reading needs more than writing, a set that can be written but not read is
-// none to go to.
-func TestAJoiningSetHasToBeRead(t *testing.T) {
+// If R exceeds W, a bucket must not switch to a set that is writable but not readable.
+func TestJoiningSetNeedsReadQuorum(t *testing.T) {
 	top := New(1, 16, 3, 3, 2, Node{ID: 1, Weight: 1})
 	for id := unkai.NodeID(2); id <= 4; id++ {
-		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
+		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
-	top = sealed(t)(top.Attach(2, 3))
-	top = sealed(t)(top.arrived(), nil)
+	top = mustSeal(t)(top.Attach(2, 3))
+	top = mustSeal(t)(top.afterMigrations(), nil)
 	loads := []NodeLoad{{Node: 1, Alive: true}, {Node: 2, Alive: true}, {Node: 3, Alive: true}, {Node: 4}}
 	c := Change{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}}
 	p, err := top.Plan(c, loads)
 	if err != nil || p.ToleranceBefore != 0 || p.ToleranceDuring != -1 || p.ToleranceAfter != -1 || p.WaitingBuckets != 16 || p.BlockedBuckets != 16 {
-		t.Errorf("before %d, while it runs %d, after %d; %d wait, %d stop; %v", p.ToleranceBefore, p.ToleranceDuring, p.ToleranceAfter, p.WaitingBuckets, p.BlockedBuckets, err)
+		t.Errorf("tolerance %d before, %d during, %d after; %d waiting, %d blocked; %v", p.ToleranceBefore, p.ToleranceDuring, p.ToleranceAfter, p.WaitingBuckets, p.BlockedBuckets, err)
 	}
-	next := sealed(t)(top.StartJob(c, nil, 1))
-	without := func(top *Topology) int {
+	next := mustSeal(t)(top.StartJob(c, nil, 1))
+	countUnavailable := func(top *Topology) int {
 		h := top.Health(func(id unkai.NodeID) bool { return id != 4 })
 		return h.CountUnavailable()
 	}
-	rest := sealed(t)(next.AdvanceMigrations(nil, nil, 16, nil, 4), nil)
-	if n := without(&rest); n > 0 || setsThat(rest, joins) > 0 || setsThat(rest, due) != 16 {
-		t.Errorf("%d buckets do not work, %d set out, %d wait: all are to wait while 4 is gone", n, setsThat(rest, joins), setsThat(rest, due))
+	queued := mustSeal(t)(next.AdvanceMigrations(nil, nil, 16, nil, 4), nil)
+	if n := countUnavailable(&queued); n > 0 || countSets(queued, isJoining) > 0 || countSets(queued, isQueued) != 16 {
+		t.Errorf("got %d unavailable, %d joining and %d queued buckets, want all queued while node 4 is dead", n, countSets(queued, isJoining), countSets(queued, isQueued))
 	}
-	next = sealed(t)(next.AdvanceMigrations(nil, nil, 16, nil), nil)
-	if n := without(&next); n != 0 {
-		t.Errorf("%d buckets do not work where two of the others accept", n)
+	next = mustSeal(t)(next.AdvanceMigrations(nil, nil, 16, nil), nil)
+	if n := countUnavailable(&next); n != 0 {
+		t.Errorf("%d buckets are unavailable although two replicas accept writes", n)
 	}
 	if !next.IsCopied(0, []unkai.Seat{1, 2, 3}) || next.CanJoiningSetServe(0, []unkai.Seat{1, 2, 3}) || !next.CanJoiningSetServe(0, []unkai.Seat{2, 3, 4}) {
 		t.Errorf("%+v", next.ReplicaSets[0])
 	}
 }
 
-// Where the node that is new to a bucket is dead, the bucket stays though a quorum of all
-// others would do: a plan tells, so that such a job does not begin unasked.
-func TestPlanTellsWhoIsNewAndAway(t *testing.T) {
-	top := three(t)
+// A bucket does not migrate to a dead node, even if the others form a quorum. The plan reports
+// this, so that the job does not start without confirmation.
+func TestPlanReportsDeadTarget(t *testing.T) {
+	top := newThreeNodeCluster(t)
 	for id := unkai.NodeID(4); id <= 5; id++ {
-		top = sealed(t)(top.Join(Node{ID: id, Weight: 1}))
+		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
 	for _, change := range []Change{
 		{Kind: KindAttach, Nodes: []unkai.NodeID{4}},
 		{Kind: KindAttach, Nodes: []unkai.NodeID{4, 5}},
 		{Kind: KindReplace, Nodes: []unkai.NodeID{1, 4}},
 	} {
-		for _, gone := range []unkai.NodeID{4, 1} {
+		for _, dead := range []unkai.NodeID{4, 1} {
 			var loads []NodeLoad
 			for _, n := range top.Nodes {
-				loads = append(loads, NodeLoad{Node: n.ID, Alive: n.ID != gone})
+				loads = append(loads, NodeLoad{Node: n.ID, Alive: n.ID != dead})
 			}
 			p, err := top.Plan(change, loads)
 			if err != nil {
 				t.Fatal(err)
 			}
-			next := sealed(t)(top.StartJob(change, nil, 1, gone))
-			stay := next.CountMigrating() - len(next.StartableBuckets(top.Buckets, gone))
-			if p.BlockedBuckets != stay || p.WaitingBuckets != stay || gone == 4 && stay == 0 {
-				t.Errorf("%s %v without node %d: %d stay where they are, and the plan says %d (%d wait)", change.Kind, change.Nodes, gone, stay, p.BlockedBuckets, p.WaitingBuckets)
+			next := mustSeal(t)(top.StartJob(change, nil, 1, dead))
+			stay := next.CountMigrating() - len(next.StartableBuckets(top.Buckets, dead))
+			if p.BlockedBuckets != stay || p.WaitingBuckets != stay || dead == 4 && stay == 0 {
+				t.Errorf("%s %v without node %d: %d buckets cannot start, but the plan has %d blocked and %d waiting", change.Kind, change.Nodes, dead, stay, p.BlockedBuckets, p.WaitingBuckets)
 			}
 		}
 	}
 }
 
-// Namespaces with another R and W than the cluster survive other things.
-func TestNamespacesSurviveOtherThings(t *testing.T) {
-	top := set(t, set(t, set(t, set(t, named(t, 4), "cart:", 1, 1), "stock:", 1, 3), "user:", 2, 2), "view:", 1, 1)
+func TestNamespaceTolerances(t *testing.T) {
+	top := mustSetNamespace(t, mustSetNamespace(t, mustSetNamespace(t, mustSetNamespace(t, newNamespaceCluster(t, 4), "cart:", 1, 1), "stock:", 1, 3), "user:", 2, 2), "view:", 1, 1)
 	for _, c := range []struct {
-		gone                  unkai.NodeID
+		dead                  unkai.NodeID
 		writable, strong, all int // nodes that may fail
 	}{{0, 3, 0, 1}, {4, 2, -1, 0}} {
-		alive := func(id unkai.NodeID) bool { return id != c.gone }
+		alive := func(id unkai.NodeID) bool { return id != c.dead }
 		got, h := top.NamespaceTolerances(alive), top.Health(alive)
 		if len(got) != 2 || len(got[0].Namespaces) != 2 || string(got[0].Namespaces[1].Prefix) != "view:" {
 			t.Fatalf("%+v", got)
 		}
 		if cart := got[0]; cart.Mode != Eventual || cart.Nodes != c.writable || cart.Disks != 0 {
-			t.Errorf("without node %d: %+v", c.gone, cart)
+			t.Errorf("without node %d: %+v", c.dead, cart)
 		}
 		if stock := got[1]; stock.Mode != Strong || stock.Nodes != c.strong || stock.Disks != 2 {
-			t.Errorf("without node %d: %+v", c.gone, stock)
+			t.Errorf("without node %d: %+v", c.dead, stock)
 		}
 		if n, _ := h.FaultTolerance(); n != c.all {
-			t.Errorf("without node %d: %d may fail", c.gone, n)
+			t.Errorf("without node %d: %d may fail", c.dead, n)
 		}
 	}
 	p, err := top.Plan(Change{Kind: KindDetach, Nodes: []unkai.NodeID{3, 4}}, nil)
@@ -277,7 +273,7 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 		t.Fatal(err)
 	}
 	if cart := p.Namespaces[0]; cart.Before.Nodes != 3 || cart.During.Nodes != 1 || cart.After.Nodes != 1 {
-		t.Errorf("any member takes changes that stays: %+v", cart)
+		t.Errorf("any remaining member should accept writes: %+v", cart)
 	}
 	if stock := p.Namespaces[1]; stock.Before.Disks != 2 || stock.During.Disks != 1 || stock.After.Disks != 1 {
 		t.Errorf("%+v", stock)
@@ -287,17 +283,17 @@ func TestNamespacesSurviveOtherThings(t *testing.T) {
 	}
 }
 
-// Always writable keys need one living node, in whatever zone.
+// Always-writable keys need one live node in any zone.
 func TestZonesOfAlwaysWritableKeys(t *testing.T) {
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1, Zone: "a"})
-	top = sealed(t)(top.RaiseFeatureLevel(namespaceLevel))
-	top = sealed(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
-	top = set(t, top, "cart:", 1, 1)
+	top = mustSeal(t)(top.RaiseFeatureLevel(namespaceLevel))
+	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
+	top = mustSetNamespace(t, top, "cart:", 1, 1)
 	zones := func(top *Topology) int {
 		return top.NamespaceTolerances(func(unkai.NodeID) bool { return true })[0].Zones
 	}
-	more := sealed(t)(top.Join(Node{ID: 3, Weight: 1}))
+	more := mustSeal(t)(top.Join(Node{ID: 3, Weight: 1}))
 	if zones(&top) != 1 || zones(&more) != 2 {
-		t.Errorf("%d and, with a node in none, %d zones may fail", zones(&top), zones(&more))
+		t.Errorf("got zone tolerance %d, and %d with a zoneless node; want 1 and 2", zones(&top), zones(&more))
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-func first(t *testing.T, n, r, w int) topology.Topology {
+func newSingleNode(t *testing.T, n, r, w int) topology.Topology {
 	t.Helper()
 	top := topology.New(1, 16, n, r, w, topology.Node{ID: 10, Weight: 1})
 	if err := top.Seal(); err != nil {
@@ -20,8 +20,8 @@ func first(t *testing.T, n, r, w int) topology.Topology {
 	return top
 }
 
-// grown is a cluster into which these nodes were brought.
-func grown(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topology.Topology {
+// growCluster joins and attaches the nodes and completes their migrations.
+func growCluster(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topology.Topology {
 	t.Helper()
 	for _, id := range ids {
 		var err error
@@ -33,15 +33,15 @@ func grown(t *testing.T, top topology.Topology, ids ...unkai.NodeID) topology.To
 	if err != nil {
 		t.Fatal(err)
 	}
-	top = top.AdvanceMigrations(all(top), nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all(top), 1<<16, nil)
+	top = top.AdvanceMigrations(allBuckets(top), nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, allBuckets(top), 1<<16, nil)
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	return top
 }
 
-func all(top topology.Topology) (b []unkai.Bucket) {
+func allBuckets(top topology.Topology) (b []unkai.Bucket) {
 	for i := range top.Buckets {
 		b = append(b, unkai.Bucket(i))
 	}
@@ -49,10 +49,10 @@ func all(top topology.Topology) (b []unkai.Bucket) {
 }
 
 func TestQuorumGrowsWithTheCluster(t *testing.T) {
-	top := first(t, 5, 3, 3)
+	top := newSingleNode(t, 5, 3, 3)
 	for i, want := range [][3]int{{1, 1, 1}, {2, 2, 2}, {3, 2, 2}, {4, 3, 3}, {5, 3, 3}, {5, 3, 3}} {
 		if i > 0 {
-			top = grown(t, top, unkai.NodeID(10+i))
+			top = growCluster(t, top, unkai.NodeID(10+i))
 		}
 		n, r, w := top.Quorum()
 		if got := [3]int{n, r, w}; got != want {
@@ -68,7 +68,6 @@ func TestQuorumGrowsWithTheCluster(t *testing.T) {
 	}
 }
 
-// Exactly the settings that make sense pass.
 func TestCheckQuorum(t *testing.T) {
 	for n := -1; n <= 17; n++ {
 		for r := -1; r <= 18; r++ {
@@ -82,10 +81,10 @@ func TestCheckQuorum(t *testing.T) {
 	}
 }
 
-func TestFlushForgetsWhatIsOlder(t *testing.T) {
-	top := first(t, 3, 2, 2)
+func TestFlushHidesEarlierEpochs(t *testing.T) {
+	top := newSingleNode(t, 3, 2, 2)
 	if top.IsFlushed(top.Epoch) {
-		t.Error("a new cluster has forgotten something")
+		t.Error("a new cluster's first epoch is flushed")
 	}
 	later := top.ScheduleFlush(99)
 	next := later.Flush()
@@ -100,8 +99,8 @@ func TestFlushForgetsWhatIsOlder(t *testing.T) {
 	}
 }
 
-func TestRebornGetsANewSeatAndHoldsNothing(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 11, 12)
+func TestNewIncarnationHasNewSeatAndNoBuckets(t *testing.T) {
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)
 	next, err := top.StartNewIncarnation(11)
 	if err != nil {
 		t.Fatal(err)
@@ -122,24 +121,23 @@ func TestRebornGetsANewSeatAndHoldsNothing(t *testing.T) {
 			t.Fatalf("bucket %d: %+v", b, r)
 		}
 	}
-	back, err := next.Attach(11)
+	reattached, err := next.Attach(11)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if back.CountMigrating() != back.Buckets {
-		t.Errorf("%d buckets are on their way to the new incarnation", back.CountMigrating())
+	if reattached.CountMigrating() != reattached.Buckets {
+		t.Errorf("got %d buckets migrating to the new incarnation, want all", reattached.CountMigrating())
 	}
 	next.MaxSeat = ^unkai.Seat(0)
 	if _, err := next.StartNewIncarnation(11); err == nil {
-		t.Error("a seat was given out twice")
+		t.Error("a seat was reused")
 	}
 }
 
-// While a bucket is on its way, an item needs both sets, unless it was there
-// before.
-func TestAttachGoesThroughBothSets(t *testing.T) {
-	top := first(t, 3, 2, 2)
-	top = grown(t, top, 11, 12)
+// During a migration, a value needs quorums of both sets unless it predates the migration.
+func TestAttachUsesJointQuorums(t *testing.T) {
+	top := newSingleNode(t, 3, 2, 2)
+	top = growCluster(t, top, 11, 12)
 	top, err := top.Join(topology.Node{ID: 13, Weight: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -173,18 +171,18 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 	}
 	old := top.Epoch - 1
 	if !r.IsChosen(old, 0b0011) || r.IsChosen(old, 0b1001) {
-		t.Error("what was there before needs the present set")
+		t.Error("an old value must need a quorum of the current set")
 	}
 	stays := r.Write.Joining.Members & 0b0111
 	if r.IsChosen(top.Epoch, 0b0111&^stays|stays&-stays) && stays.Count() < 2 {
-		t.Error("what came since was chosen without the joining set")
+		t.Error("a new value was chosen without the joining set")
 	}
 	if !r.IsChosen(top.Epoch, 0b1111) {
-		t.Error("everybody is not enough")
+		t.Error("a value on all members is not chosen")
 	}
 	seats := top.ReplicaSets[moved].Replicas
 	if top.IsCopied(unkai.Bucket(moved), seats[:1]) || !top.IsCopied(unkai.Bucket(moved), seats[1:]) || top.IsCopied(unkai.Bucket(moved), []unkai.Seat{n13.Seat, seats[0]}) {
-		t.Error("a bucket has arrived when 2 of the present 3 say so")
+		t.Error("IsCopied must require 2 of the 3 current replicas")
 	}
 	joining := top.ReplicaSets[moved].Joining
 	next := top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(moved)}, nil, 1<<16, nil)
@@ -196,11 +194,11 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 		t.Errorf("after the switch: %+v, %+v", s, r)
 	}
 	if n := r.Read.Current.Members.Count(); n != len(joining) || r.Members[0] == 0 || r.Write.Joining.Required != 2 || next.CountMigrating() != 1+top.CountMigrating()-1 {
-		t.Errorf("the new set is not what is read: %+v", r)
+		t.Errorf("reads do not use the new set: %+v", r)
 	}
-	// One old replica that has not heard of it cannot do anything; two could.
+	// One uninformed old replica is not a quorum, but two are.
 	if !next.CanRelease(unkai.Bucket(moved), seats[1:]) || next.CanRelease(unkai.Bucket(moved), seats[:1]) {
-		t.Error("the leaving set may go when 2 of its 3 know of it")
+		t.Error("CanRelease must require 2 of the 3 old replicas")
 	}
 	last := next.AdvanceMigrations(nil, []unkai.Bucket{unkai.Bucket(moved)}, 1<<16, nil)
 	if err := last.Seal(); err != nil {
@@ -212,32 +210,32 @@ func TestAttachGoesThroughBothSets(t *testing.T) {
 }
 
 func TestManagers(t *testing.T) {
-	top := first(t, 3, 2, 2)
+	top := newSingleNode(t, 3, 2, 2)
 	for nodes, want := range map[int]int{2: 1, 3: 3, 4: 3, 5: 5, 8: 5} {
 		ids := []unkai.NodeID{}
 		for i := 1; i < nodes; i++ {
 			ids = append(ids, unkai.NodeID(10+i))
 		}
-		if got := len(grown(t, top, ids...).Managers); got != want {
+		if got := len(growCluster(t, top, ids...).Managers); got != want {
 			t.Errorf("%d nodes have %d managers", nodes, got)
 		}
 	}
-	four := grown(t, top, 11, 12, 13)
-	gone := four.Managers[1]
-	next := four.ElectManagers(gone)
-	if len(next.Managers) != 3 || slices.Contains(next.Managers, gone) {
-		t.Errorf("%v went: %v, before %v", gone, next.Managers, four.Managers)
+	four := growCluster(t, top, 11, 12, 13)
+	dead := four.Managers[1]
+	next := four.ElectManagers(dead)
+	if len(next.Managers) != 3 || slices.Contains(next.Managers, dead) {
+		t.Errorf("dead manager %v: got managers %v, previously %v", dead, next.Managers, four.Managers)
 	}
 	if again := next.ElectManagers(); !slices.Equal(again.Managers, next.Managers) {
 		t.Error("managers change without a reason")
 	}
 	if kept := next.ElectManagers(10, 11, 12, 13); len(kept.Managers) != 3 {
-		t.Errorf("nobody is left, and the managers are %v", kept.Managers)
+		t.Errorf("all nodes are dead: got managers %v, want 3", kept.Managers)
 	}
 }
 
 func TestManagersSpreadOverZones(t *testing.T) {
-	top := first(t, 3, 2, 2)
+	top := newSingleNode(t, 3, 2, 2)
 	for i, zone := range []string{"a", "a", "a", "b", "c"} {
 		var err error
 		if top, err = top.Join(topology.Node{ID: unkai.NodeID(10 + i), Weight: 1, Zone: zone}); err != nil {
@@ -254,25 +252,25 @@ func TestManagersSpreadOverZones(t *testing.T) {
 }
 
 func TestJSONRoundTrip(t *testing.T) {
-	top := grown(t, first(t, 3, 2, 2), 11, 12)
+	top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)
 	b, err := json.Marshal(top)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var back topology.Topology
-	if err := json.Unmarshal(b, &back); err != nil {
+	var decoded topology.Topology
+	if err := json.Unmarshal(b, &decoded); err != nil {
 		t.Fatal(err)
 	}
-	if err := back.Seal(); err != nil {
+	if err := decoded.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(top, back) {
-		t.Errorf("%+v\n%+v", top, back)
+	if !reflect.DeepEqual(top, decoded) {
+		t.Errorf("%+v\n%+v", top, decoded)
 	}
 }
 
-func TestSealRefuses(t *testing.T) {
-	for name, spoil := range map[string]func(*topology.Topology){
+func TestSealRejectsInvalidTopology(t *testing.T) {
+	for name, corrupt := range map[string]func(*topology.Topology){
 		"epoch":    func(t *topology.Topology) { t.Epoch = 0 },
 		"buckets":  func(t *topology.Topology) { t.Buckets = 17 },
 		"nodes":    func(t *topology.Topology) { t.Nodes = nil },
@@ -287,8 +285,8 @@ func TestSealRefuses(t *testing.T) {
 		"flushed":  func(t *topology.Topology) { t.FlushEpoch = 99 },
 		"quorum":   func(t *topology.Topology) { t.R = 1 },
 	} {
-		top := grown(t, first(t, 3, 2, 2), 11, 12)
-		spoil(&top)
+		top := growCluster(t, newSingleNode(t, 3, 2, 2), 11, 12)
+		corrupt(&top)
 		if top.Seal() == nil {
 			t.Errorf("a topology with wrong %s was sealed", name)
 		}

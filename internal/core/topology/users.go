@@ -12,39 +12,41 @@ import (
 	"unkai/internal/core/access"
 )
 
-// User is somebody whom clients may say to be.
+// User is an account that clients can authenticate as.
 type User struct {
 	Name string `json:"name"`
 	access.Grant
-	// PasswordHash is of the password, by internal/auth; "": a certificate is needed.
+	// PasswordHash is computed by internal/auth. If it is empty, the user needs a client
+	// certificate.
 	PasswordHash string `json:"hash,omitempty"`
 }
 
 const (
-	// MaxUsers is how many there can be.
+	// MaxUsers is the maximum number of users.
 	MaxUsers = 1000
-	// userLevel is that of the first release whose nodes heed them.
+	// userLevel is the feature level that introduced users.
 	userLevel = 2
 
-	maxUserName    = 64
-	maxHash        = 128
-	maxPrefixes    = 64   // of one user
-	maxPrefixBytes = 1024 // all of one user together
+	maxUsernameLen     = 64
+	maxPasswordHashLen = 128
+	maxPrefixes        = 64   // Per user
+	maxPrefixBytes     = 1024 // Total per user
 )
 
 // Errors of users.
 var (
-	// ErrUsersUnsupported says that a node of the earlier release may take part still.
+	// ErrUsersUnsupported reports that the cluster's feature level is too low for users.
 	ErrUsersUnsupported = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
-	// ErrNoUser says that there is no such user.
+	// ErrNoUser reports that the user does not exist.
 	ErrNoUser = errors.New("no such user")
-	// ErrLastOperator says that nobody could let anybody in any more.
+	// ErrLastOperator reports that a change would leave no user who can manage users.
 	ErrLastOperator = errors.New("authentication is required, and no other user has a password and the operate permission; add one first")
-	// ErrNoOperator says that names cannot be required yet.
+	// ErrNoOperator reports that authentication cannot be required before an operator account
+	// exists.
 	ErrNoOperator = errors.New("no user has a password and the operate permission, so administrators would be locked out; first add one with --can operate")
 )
 
-// User finds one; nil: there is none of that name.
+// User returns the user with the given name, or nil.
 func (t *Topology) User(name string) *User {
 	if i, found := t.findUser(name); found {
 		return &t.Users[i]
@@ -56,52 +58,52 @@ func (t *Topology) findUser(name string) (int, bool) {
 	return slices.BinarySearchFunc(t.Users, name, func(u User, name string) int { return strings.Compare(u.Name, name) })
 }
 
-// SetUser is the topology with a user, in the place of the one of that name if there is one.
+// SetUser adds a user, or replaces the user with the same name.
 func (t *Topology) SetUser(u User) (Topology, error) {
 	if t.FeatureLevel() < userLevel {
 		return Topology{}, fmt.Errorf("topology: %w", ErrUsersUnsupported)
 	}
-	if err := u.check(); err != nil {
+	if err := u.validate(); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	}
-	next := t.next()
+	next := t.cloneNext()
 	next.Users = slices.Clone(t.Users)
-	at, found := t.findUser(u.Name)
+	i, found := t.findUser(u.Name)
 	switch {
 	case found:
-		next.Users[at] = u
+		next.Users[i] = u
 	case len(t.Users) == MaxUsers:
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d users", MaxUsers)
 	default:
-		next.Users = slices.Insert(next.Users, at, u)
+		next.Users = slices.Insert(next.Users, i, u)
 	}
 	return next, next.checkOperator()
 }
 
-// RemoveUser is the topology without one.
+// RemoveUser removes a user.
 func (t *Topology) RemoveUser(name string) (Topology, error) {
-	at, found := t.findUser(name)
+	i, found := t.findUser(name)
 	if !found {
 		return Topology{}, fmt.Errorf("topology: %q: %w", name, ErrNoUser)
 	}
-	next := t.next()
-	if next.Users = slices.Delete(slices.Clone(t.Users), at, at+1); len(next.Users) == 0 {
+	next := t.cloneNext()
+	if next.Users = slices.Delete(slices.Clone(t.Users), i, i+1); len(next.Users) == 0 {
 		next.Users = nil
 	}
 	return next, next.checkOperator()
 }
 
-// SetAuthRequired is the topology in which only users are served, or whoever comes.
-func (t *Topology) SetAuthRequired(only bool) (Topology, error) {
-	next := t.next()
-	next.AuthRequired = only
+// SetAuthRequired sets whether clients must authenticate.
+func (t *Topology) SetAuthRequired(required bool) (Topology, error) {
+	next := t.cloneNext()
+	next.AuthRequired = required
 	if next.checkOperator() != nil {
 		return Topology{}, fmt.Errorf("topology: %w", ErrNoOperator)
 	}
 	return next, nil
 }
 
-// checkOperator is an error if nobody could change the users.
+// checkOperator returns an error if all administrators would be locked out.
 func (t *Topology) checkOperator() error {
 	if t.AuthRequired && !slices.ContainsFunc(t.Users, func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }) {
 		return fmt.Errorf("topology: %w", ErrLastOperator)
@@ -109,9 +111,9 @@ func (t *Topology) checkOperator() error {
 	return nil
 }
 
-// check says what is wrong with a user that somebody wants, or that is there. Passwords come
-// behind names and a space or a colon.
-func (u *User) check() error {
+// validate checks a requested or existing user. A name cannot contain spaces or colons, because
+// they separate it from the password in credentials.
+func (u *User) validate() error {
 	length := 0
 	for _, p := range u.Prefixes {
 		length += len(p)
@@ -120,21 +122,20 @@ func (u *User) check() error {
 		}
 	}
 	switch {
-	case u.Name == "" || len(u.Name) > maxUserName || !utf8.ValidString(u.Name) || strings.HasPrefix(u.Name, "@") ||
+	case u.Name == "" || len(u.Name) > maxUsernameLen || !utf8.ValidString(u.Name) || strings.HasPrefix(u.Name, "@") ||
 		strings.ContainsFunc(u.Name, func(r rune) bool { return r == ':' || unicode.IsSpace(r) || !unicode.IsPrint(r) }):
-		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUserName)
+		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
 		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
-	case len(u.PasswordHash) > maxHash:
+	case len(u.PasswordHash) > maxPasswordHashLen:
 		return fmt.Errorf("user %q: invalid password hash", u.Name)
 	}
 	return nil
 }
 
-// validUsers says what is wrong with them all.
-func (t *Topology) validUsers() error {
+func (t *Topology) validateUsers() error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
@@ -142,7 +143,7 @@ func (t *Topology) validUsers() error {
 		return ErrUsersUnsupported
 	}
 	for i := range t.Users {
-		if err := t.Users[i].check(); err != nil {
+		if err := t.Users[i].validate(); err != nil {
 			return err
 		}
 		if i > 0 && t.Users[i-1].Name >= t.Users[i].Name {

@@ -7,8 +7,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A cluster that begins with several nodes is at rest: each key has its replicas at once.
-func TestFound(t *testing.T) {
+// A bootstrapped cluster is fully replicated and has no migrations.
+func TestBootstrap(t *testing.T) {
 	for size := 1; size <= 7; size++ {
 		var others []topology.Node
 		for id := 2; id <= size; id++ {
@@ -25,19 +25,19 @@ func TestFound(t *testing.T) {
 		if len(top.AttachedNodes()) != size || top.CountMigrating() != 0 || top.HasPendingDeletes() {
 			t.Errorf("%d nodes: %d attached, %d buckets are moving", size, len(top.AttachedNodes()), top.CountMigrating())
 		}
-		held := map[unkai.NodeID]int{}
+		counts := map[unkai.NodeID]int{}
 		for b := range top.Buckets {
 			members := top.Route(unkai.Bucket(b)).Members
 			if len(members) != min(size, 3) {
 				t.Errorf("%d nodes: bucket %d is at %v", size, b, members)
 			}
 			for _, id := range members {
-				held[id]++
+				counts[id]++
 			}
 		}
-		for id, n := range held {
+		for id, n := range counts {
 			if even := 64 * min(size, 3) / size; n < even-1 || n > even+1 {
-				t.Errorf("%d nodes: node %v holds %d buckets and not about %d", size, id, n, even)
+				t.Errorf("%d nodes: node %v holds %d buckets, want about %d", size, id, n, even)
 			}
 		}
 	}

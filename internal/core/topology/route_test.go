@@ -8,9 +8,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// While a bucket is on its way, whoever proposes has asked somebody of each quorum of the joining
-// set: what that has accepted counts as chosen after the switch.
-func TestPromisesMeetTheJoiningSet(t *testing.T) {
+// Every prepare quorum must overlap every write quorum of the joining set, because a value accepted
+// there counts as chosen after the switch.
+func TestPrepareQuorumOverlapsJoiningSet(t *testing.T) {
 	for _, n := range []struct{ n, r, w int }{{3, 2, 2}, {3, 1, 3}, {5, 3, 3}} {
 		top := topology.New(7, 16, n.n, n.r, n.w, topology.Node{ID: 1, Weight: 1})
 		for id := unkai.NodeID(2); id <= 6; id++ {
@@ -36,7 +36,7 @@ func TestPromisesMeetTheJoiningSet(t *testing.T) {
 					for accepted := quorum.Mask(0); accepted <= quorum.FirstN(len(r.Members)); accepted++ {
 						later := quorum.Rule{Current: r.Write.Joining}
 						if r.Prepare.IsMet(promised) && later.IsMet(accepted) && promised&accepted == 0 {
-							t.Fatalf("%+v, %d nodes: promises of %b, and %b have accepted", n, id, promised, accepted)
+							t.Fatalf("%+v, %d nodes: prepare quorum %b misses write quorum %b", n, id, promised, accepted)
 						}
 					}
 				}

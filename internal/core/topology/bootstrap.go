@@ -2,8 +2,8 @@ package topology
 
 import "unkai"
 
-// Bootstrap is the first topology of a cluster that begins with several nodes: t is that of a
-// cluster of one, before there is any data, and the others get their shares at once.
+// Bootstrap returns the first topology of a cluster that starts with several nodes. t must be a
+// single-node cluster without data. The other nodes receive their buckets immediately.
 func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	next := *t
 	var ids []unkai.NodeID
@@ -27,7 +27,7 @@ func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	for b := range all {
 		all[b] = unkai.Bucket(b)
 	}
-	// There is nothing to copy: each bucket goes from set to set in two steps.
+	// There is no data to copy, so switch and release every bucket right away.
 	for next.CountMigrating() > 0 {
 		next = next.AdvanceMigrations(all, nil, next.Buckets, nil)
 		next = next.AdvanceMigrations(nil, all, next.Buckets, nil)

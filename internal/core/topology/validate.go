@@ -55,41 +55,42 @@ func (t *Topology) validate() error {
 	if ModeOf(t.N, t.R, t.W) != Strong {
 		return fmt.Errorf("quorums %d:%d:%d do not overlap, which strong keys require", t.N, t.R, t.W)
 	}
-	if err := t.validNamespaces(); err != nil {
+	if err := t.validateNamespaces(); err != nil {
 		return err
 	}
-	if err := t.validIndexes(); err != nil {
+	if err := t.validateIndexes(); err != nil {
 		return err
 	}
-	return t.validUsers()
+	return t.validateUsers()
 }
 
-// validSets looks at the sets. One that was valid still is: epochs and seats only grow.
-func (t *Topology) validSets(was *seal, changed []unkai.Bucket) error {
-	if was == nil {
+// validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set
+// stays valid, because Epoch and MaxSeat only increase.
+func (t *Topology) validateSets(prev *sealState, changed []unkai.Bucket) error {
+	if prev == nil {
 		for b := range t.ReplicaSets {
-			if err := t.validSet(&t.ReplicaSets[b]); err != nil {
+			if err := t.validateSet(&t.ReplicaSets[b]); err != nil {
 				return fmt.Errorf("bucket %d: %w", b, err)
 			}
 		}
 		return nil
 	}
 	for _, b := range changed {
-		if err := t.validSet(&t.ReplicaSets[b]); err != nil {
+		if err := t.validateSet(&t.ReplicaSets[b]); err != nil {
 			return fmt.Errorf("bucket %d: %w", b, err)
 		}
 	}
 	return nil
 }
 
-func (t *Topology) validSet(s *ReplicaSet) error {
+func (t *Topology) validateSet(s *ReplicaSet) error {
 	if s.Epoch == 0 || s.Epoch > t.Epoch {
 		return fmt.Errorf("the replica set has invalid epoch %d", s.Epoch)
 	}
 	if len(s.Replicas) == 0 {
 		return fmt.Errorf("no replicas")
 	}
-	if len(s.Joining) > 0 && len(s.Leaving) > 0 || len(s.Queued) > 0 && !s.atRest() {
+	if len(s.Joining) > 0 && len(s.Leaving) > 0 || len(s.Queued) > 0 && !s.isStable() {
 		return fmt.Errorf("conflicting migration states")
 	}
 	for k, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
@@ -108,7 +109,7 @@ func (t *Topology) validSet(s *ReplicaSet) error {
 // maxReplicas is the largest N.
 const maxReplicas = 16
 
-// CheckQuorum says what is wrong with N:R:W.
+// CheckQuorum returns an error if N, R or W is out of range.
 func CheckQuorum(n, r, w int) error {
 	switch {
 	case n < 1 || n > maxReplicas:
@@ -119,12 +120,11 @@ func CheckQuorum(n, r, w int) error {
 	return nil
 }
 
-// MaxZoneLen is how many bytes the name of a zone has at most.
+// MaxZoneLen is the maximum length of a zone name in bytes.
 const MaxZoneLen = 64
 
-// CheckZone says what is wrong with the name of a zone that somebody asks for. People
-// read it in tables. A topology may hold any name, so that one is not in the way of its
-// own correction.
+// CheckZone returns an error if a requested zone name is unsuitable for display in tables. Seal
+// accepts any name, so that a bad name cannot block the change that corrects it.
 func CheckZone(name string) error {
 	switch {
 	case len(name) > MaxZoneLen:

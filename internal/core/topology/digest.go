@@ -1,0 +1,84 @@
+package topology
+
+import (
+	"hash/fnv"
+
+	"unkai"
+)
+
+// Digest returns a checksum of the entire sealed topology. Topologies with the same epoch and
+// digest are identical.
+func (t *Topology) Digest() uint64 { return t.seal.digest }
+
+func hashHead(head []byte) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write(head) // It never fails.
+	return h.Sum64()
+}
+
+// bucketDigest returns one bucket's contribution to the digest. Contributions are summed, so that
+// the digest can be updated incrementally.
+func bucketDigest(b int, setHash uint64) uint64 { return mix64(setHash + uint64(b)*0x9e3779b97f4a7c15) }
+
+func (s *ReplicaSet) hash() uint64 {
+	h := hashCombine(0, uint64(s.Epoch))
+	for _, list := range [...][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
+		h = hashCombine(h, uint64(len(list)))
+		for _, seat := range list {
+			h = hashCombine(h, uint64(seat))
+		}
+	}
+	return mix64(h)
+}
+
+// hashCombine mixes n into h. It is a bijection in each argument.
+func hashCombine(h, n uint64) uint64 {
+	h = (h ^ n) * 0x9fb21c651e98df25
+	return h ^ h>>32
+}
+
+// mix64 is the splitmix64 finalizer (Steele, Lea and Flood 2014), a bijection in which each output
+// bit depends on all input bits.
+func mix64(x uint64) uint64 {
+	x += 0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// seatLists returns pointers to the set's seat lists, in encoding order.
+func (s *ReplicaSet) seatLists() [5]*[]unkai.Seat {
+	return [...]*[]unkai.Seat{&s.Replicas, &s.Joining, &s.Leaving, &s.Queued, &s.PendingDelete}
+}
+
+func (s *ReplicaSet) equal(o *ReplicaSet) bool {
+	return s.Epoch == o.Epoch && equalSeats(s.Replicas, o.Replicas) && equalSeats(s.Joining, o.Joining) &&
+		equalSeats(s.Leaving, o.Leaving) && equalSeats(s.Queued, o.Queued) && equalSeats(s.PendingDelete, o.PendingDelete)
+}
+
+// equalSeats is slices.Equal with a fast path for the common case of a shared array.
+func equalSeats(a, b []unkai.Seat) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	if len(a) == 0 || &a[0] == &b[0] {
+		return true
+	}
+	for i := range a {
+		if a[i] != b[i] {
+			return false
+		}
+	}
+	return true
+}
+
+// changedBuckets returns the buckets whose replica sets differ from base, which must have the same
+// length.
+func (t *Topology) changedBuckets(base []ReplicaSet) (out []unkai.Bucket) {
+	for b := range t.ReplicaSets {
+		if !t.ReplicaSets[b].equal(&base[b]) {
+			out = append(out, unkai.Bucket(b))
+		}
+	}
+	return out
+}

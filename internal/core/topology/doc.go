@@ -1,0 +1,21 @@
+// Package topology defines a cluster's configuration and the rules for changing it. A Topology lists
+// the nodes, the replicas of each bucket, the managers, the current job, and the namespaces, users
+// and indexes.
+//
+// The package does no I/O and has no goroutines or locks. A method that makes a change leaves its
+// receiver untouched and returns a new Topology with the next epoch. The managers then agree on it
+// with Paxos (see internal/cluster/manager). Seal validates a topology and computes its routes, after
+// which it is safe for concurrent reads.
+//
+// Replica sets refer to nodes by seat (see unkai.Seat). A seat is active while a member has it. It is
+// retired when that node is removed or loses its data, and then counts as a replica that is
+// permanently down. A node's share is the number of bucket replicas that its weight entitles it to.
+//
+// A job migrates each bucket in these steps (see docs/decisions/bucket-migration.md):
+//
+//  1. Queued: ReplicaSet.Queued names the target set. Quorums are unchanged.
+//  2. Joining: writes need quorums of the old and the new set while existing data is copied.
+//  3. Switched: after IsCopied, the new set serves reads and the old one becomes ReplicaSet.Leaving.
+//  4. Released: after CanRelease, writes go to the new set only.
+//  5. Deleted: former replicas stay in ReplicaSet.PendingDelete until ConfirmDeletes.
+package topology

@@ -1,0 +1,115 @@
+package topology
+
+import (
+	"slices"
+
+	"unkai"
+)
+
+// HasNamespaces reports whether any namespace exists. If none does, all keys are strong. The
+// topology must be sealed.
+func (t *Topology) HasNamespaces() bool { return t.lookup != nil }
+
+func (t *Topology) hasStrongKeys() bool {
+	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Strong })
+}
+
+// mayHaveUnreplicatedWrites reports whether node id may hold the only copy of writes to
+// always-writable keys, accepted during a network partition. It returns false if the running job
+// gives up that node's data.
+func (t *Topology) mayHaveUnreplicatedWrites(id unkai.NodeID) bool {
+	if j := t.Job; j != nil && j.GiveUpLost && j.Outcome == JobRunning && slices.Contains(j.Nodes, id) {
+		return false
+	}
+	return t.HasEventualKeys()
+}
+
+// HasEventualKeys reports whether any namespace is always-writable.
+func (t *Topology) HasEventualKeys() bool {
+	return slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Eventual })
+}
+
+// HandoffPending returns the drained nodes that remain members until they hand off any writes that
+// they accepted during a network partition.
+func (t *Topology) HandoffPending() []unkai.NodeID {
+	if t.Job != nil || !t.HasEventualKeys() {
+		return nil
+	}
+	return t.DrainedNodes()
+}
+
+// HasMixedModes reports whether the cluster can have both strong and always-writable keys.
+func (t *Topology) HasMixedModes() bool {
+	return t.hasStrongKeys() && t.HasEventualKeys()
+}
+
+// eventualQuorumGroup returns the availability requirement of always-writable keys: any one node
+// that is not leaving.
+func (t *Topology) eventualQuorumGroup() quorumGroup {
+	g := quorumGroup{required: 1}
+	for _, n := range t.Nodes {
+		if n.State != Leaving {
+			g.seats = append(g.seats, n.Seat)
+		}
+	}
+	return g
+}
+
+// IsEventual reports whether key is always-writable.
+func (t *Topology) IsEventual(key []byte) bool {
+	return t.HasNamespaces() && t.Mode(t.Namespace(key)) == Eventual
+}
+
+// KeyQuorum returns R and W for key. An always-writable key needs them only as far as that many
+// nodes are reachable.
+func (t *Topology) KeyQuorum(key []byte) (r, w int) { return t.quorumOf(t.Namespace(key)) }
+
+// MinWriteReplicas returns how many current replicas must store a write to a strong key before it
+// is acknowledged, if the key's namespace requires more than Route.Write. Otherwise it returns 0.
+func (t *Topology) MinWriteReplicas(key []byte, r *Route) int {
+	if !t.HasNamespaces() {
+		return 0
+	}
+	ns := t.Namespace(key)
+	if n := len(r.CurrentReplicas()); ns == nil || n < t.N || ns.W <= r.Write.Current.Required {
+		return 0
+	}
+	return ns.W
+}
+
+// Fallbacks returns up to limit nodes that accept writes to a bucket's always-writable keys while
+// its replicas are unreachable (a sloppy quorum). It skips nodes for which isUsable is false.
+// Rendezvous hashing makes every node compute the same order.
+func (t *Topology) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) bool) (out []unkai.NodeID) {
+	type candidate struct {
+		id   unkai.NodeID
+		rank uint64
+	}
+	var best []candidate
+	members := t.Route(b).Members
+	for _, n := range t.Nodes {
+		if n.State == Recognised || slices.Contains(members, n.ID) {
+			continue
+		}
+		c := candidate{n.ID, mix64(uint64(n.Seat)<<32 | uint64(b))}
+		pos := len(best)
+		for pos > 0 && best[pos-1].rank > c.rank {
+			pos--
+		}
+		if pos < limit && isUsable(n.ID) {
+			best = slices.Insert(best, pos, c)
+			best = best[:min(len(best), limit)]
+		}
+	}
+	for _, c := range best {
+		out = append(out, c.id)
+	}
+	return out
+}
+
+// stampLevel is the feature level from which versions of always-writable keys record their attempt
+// ID and timestamp.
+const stampLevel = 4
+
+// SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
+func (t *Topology) SupportsVersionStamps() bool { return t.FeatureLevel() >= stampLevel }

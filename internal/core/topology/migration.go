@@ -1,0 +1,236 @@
+package topology
+
+import (
+	"slices"
+
+	"unkai"
+)
+
+// CountMigrating returns the number of buckets that are queued, being copied or not yet released.
+func (t *Topology) CountMigrating() (n int) {
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; !s.isStable() || len(s.Queued) > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// queueMigrations turns the joining sets that a change created into queued sets. A bucket that is
+// otherwise unchanged keeps its epoch. One that gave up replicas keeps the new epoch.
+func (t *Topology) queueMigrations(before *Topology) {
+	for b := range t.ReplicaSets {
+		s, prev := &t.ReplicaSets[b], &before.ReplicaSets[b]
+		if len(s.Joining) == 0 {
+			continue
+		}
+		s.Queued, s.Joining = s.Joining, nil
+		if prev.isStable() && slices.Equal(s.Replicas, prev.Replicas) {
+			s.Epoch = prev.Epoch
+		}
+	}
+}
+
+// bucketStride is odd, so stepping by it visits every bucket. Adjacent buckets usually have the
+// same sender, and starting them together would leave the other nodes idle.
+const bucketStride = 619
+
+// StartableBuckets returns the queued buckets that can start copying now, if at most limit buckets
+// are copied concurrently. A bucket whose copy cannot finish without the dead nodes stays queued.
+// If such a bucket has already started, it does not count toward the limit.
+func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unkai.Bucket) {
+	if t.Job == nil || t.Job.Paused {
+		return nil
+	}
+	isUp := make([]bool, t.MaxSeat+1)
+	for _, n := range t.Nodes {
+		isUp[n.Seat] = !slices.Contains(dead, n.ID)
+	}
+	isDown := func(seat unkai.Seat) bool { return !isUp[seat] }
+	for b := range t.ReplicaSets {
+		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 && t.canFinishMigration(s.Replicas, s.Joining, isDown) {
+			limit--
+		}
+	}
+	for i := range t.ReplicaSets {
+		b := i * bucketStride % len(t.ReplicaSets)
+		s := &t.ReplicaSets[b]
+		if len(out) < limit && len(s.Queued) > 0 && (t.canFinishMigration(s.Replicas, s.Queued, isDown) || t.isQuorumLost(s.Replicas, t.isRetired)) {
+			out = append(out, unkai.Bucket(b))
+		}
+	}
+	return out
+}
+
+// canFinishMigration reports whether a bucket can migrate between two sets despite the seats that
+// are down. See IsCopied and CanJoiningSetServe.
+func (t *Topology) canFinishMigration(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+	return t.canCopy(from, to, isDown) && !slices.ContainsFunc(addedReplicas(from, to), isDown)
+}
+
+// canCopy reports whether N-W+1 replicas of from and a quorum of to are up.
+func (t *Topology) canCopy(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+	_, write := t.quorumSizes(len(from))
+	return countAlive(from, isDown) > len(from)-write && t.countSpareReplicas(to, isDown) >= 0
+}
+
+// addedReplicas returns the seats of to that are not in from. A migration waits for all of them,
+// although a quorum would be safe. Otherwise a dead node would count as a replica while a live node
+// deleted its copy.
+func addedReplicas(from, to []unkai.Seat) []unkai.Seat { return subtractSeats(to, from) }
+
+// CanMigrateWithout reports whether bucket b can be copied to its joining set if node id is up but
+// does not contribute, provided that all other replicas do.
+func (t *Topology) CanMigrateWithout(b unkai.Bucket, id unkai.NodeID) bool {
+	s := &t.ReplicaSets[b]
+	return len(s.Joining) > 0 && t.canCopy(s.Replicas, s.Joining, func(seat unkai.Seat) bool {
+		n, ok := t.NodeBySeat(seat)
+		return !ok || n.ID == id
+	})
+}
+
+// startQueued turns the queued sets of the StartableBuckets into joining sets.
+func (t *Topology) startQueued(limit int, dead []unkai.NodeID) {
+	for _, b := range t.StartableBuckets(limit, dead...) {
+		s := &t.ReplicaSets[b]
+		to := s.Queued
+		if s.Queued = nil; !t.isQuorumLost(s.Replicas, t.isRetired) { // Otherwise it could never finish; see Change.GiveUpLost.
+			s.Joining, s.Epoch = to, t.Epoch
+		}
+	}
+}
+
+// AdvanceMigrations switches the copied buckets to their joining sets, drops the leaving sets of
+// the released buckets, and starts queued buckets. See StartableBuckets for limit and dead.
+//
+// For the job's progress, size returns the bytes of a bucket that each new replica received. It is
+// nil if sizes are unknown. A negative result is replaced by the plan's average.
+func (t *Topology) AdvanceMigrations(copied, released []unkai.Bucket, limit int, size func(unkai.Bucket) int64, dead ...unkai.NodeID) Topology {
+	next := t.cloneNext()
+	for _, b := range copied {
+		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
+			if next.Job != nil {
+				next.Job.Migrated.addBucket(s, b, next.Job.withSizeFallback(size))
+			}
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Joining, Leaving: s.Replicas, PendingDelete: s.PendingDelete}
+		}
+	}
+	for _, b := range released {
+		if s := &next.ReplicaSets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
+			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Leaving)}
+		}
+	}
+	next.startQueued(limit, dead)
+	return next
+}
+
+// IsCopied reports whether bucket b can switch to its joining set. Each seat in finished must have
+// reported, in the bucket's epoch, that its version of every key, or a later one, is durable on a
+// quorum of the joining set.
+//
+// It takes N-W+1 current replicas. They reject requests from older epochs, which leaves fewer than
+// W replicas that could accept one. They also hold every value that W replicas ever accepted.
+func (t *Topology) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
+	if len(s.Joining) == 0 {
+		return false
+	}
+	_, write := t.quorumSizes(len(s.Replicas))
+	count := 0
+	for _, seat := range s.Replicas {
+		if slices.Contains(finished, seat) {
+			count++
+		}
+	}
+	return count >= len(s.Replicas)-write+1
+}
+
+// CanJoiningSetServe reports whether the available seats include read and write quorums of bucket
+// b's joining set and all of its new replicas.
+func (t *Topology) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
+	isDown := func(seat unkai.Seat) bool { return !slices.Contains(available, seat) }
+	return t.countSpareReplicas(s.Joining, isDown) >= 0 && !slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
+}
+
+// CanRelease reports whether bucket b's leaving set can be dropped. informed are the seats that
+// have seen the epoch of the switch. The other old replicas must be too few for a read or write
+// quorum. The leaving set is kept if the new replicas have permanently lost their quorum.
+func (t *Topology) CanRelease(b unkai.Bucket, informed []unkai.Seat) bool {
+	s := &t.ReplicaSets[b]
+	return len(s.Leaving) > 0 && t.canBlockQuorum(s.Leaving, informed) && (t.canFormQuorum(s.Replicas) || !t.hasActiveSeat(s.Leaving))
+}
+
+// canFormQuorum reports whether set has enough active seats for its read and write quorums.
+func (t *Topology) canFormQuorum(set []unkai.Seat) bool {
+	return t.countSpareReplicas(set, t.isRetired) >= 0
+}
+
+// canBlockQuorum reports whether the seats of set that are not informed are too few for any quorum.
+// Retired seats cannot respond and are not counted.
+func (t *Topology) canBlockQuorum(set, informed []unkai.Seat) bool {
+	read, write := t.quorumSizes(len(set))
+	uninformed := 0
+	for _, seat := range set {
+		if !slices.Contains(informed, seat) && t.hasActiveSeat([]unkai.Seat{seat}) {
+			uninformed++
+		}
+	}
+	return uninformed < min(read, write)
+}
+
+// IsFenced reports whether so many replicas of every bucket have seen this topology that no read or
+// write can succeed under an earlier one.
+func (t *Topology) IsFenced(informed []unkai.Seat) bool {
+	for b := range t.ReplicaSets {
+		s := &t.ReplicaSets[b]
+		if !t.canBlockQuorum(s.Replicas, informed) || len(s.Joining) > 0 && !t.canBlockQuorum(s.Joining, informed) || len(s.Leaving) > 0 && !t.canBlockQuorum(s.Leaving, informed) {
+			return false
+		}
+	}
+	return true
+}
+
+// mergePendingDeletes returns s.PendingDelete plus dropped, without retired seats and current
+// replicas.
+func (t *Topology) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (out []unkai.Seat) {
+	for _, list := range [][]unkai.Seat{s.PendingDelete, dropped} {
+		for _, seat := range list {
+			if _, ok := t.NodeBySeat(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
+				out = append(out, seat)
+			}
+		}
+	}
+	return out
+}
+
+// PendingDeletes returns the buckets whose old copies seat has yet to delete.
+func (t *Topology) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
+	for b := range t.ReplicaSets {
+		if slices.Contains(t.ReplicaSets[b].PendingDelete, seat) {
+			out = append(out, unkai.Bucket(b))
+		}
+	}
+	return out
+}
+
+// HasPendingDeletes reports whether any node has yet to delete an old copy of a bucket.
+func (t *Topology) HasPendingDeletes() bool {
+	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.hasActiveSeat(s.PendingDelete) })
+}
+
+// ConfirmDeletes records that each seat has deleted its copies of the listed buckets, so that it
+// can receive them again.
+func (t *Topology) ConfirmDeletes(buckets map[unkai.Seat][]unkai.Bucket) Topology {
+	next := t.cloneNext()
+	for seat, list := range buckets {
+		for _, b := range list {
+			s := &next.ReplicaSets[b]
+			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x unkai.Seat) bool { return x == seat })
+			if len(s.PendingDelete) == 0 {
+				s.PendingDelete = nil
+			}
+		}
+	}
+	return next
+}
