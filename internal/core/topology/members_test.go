@@ -234,7 +234,7 @@ func TestChangesOfAllKinds(t *testing.T) {
 			case 4:
 				next, err = top.SetWeightAndZone(topology.Change{Nodes: []unkai.NodeID{pick("heavier")}, Weight: rapid.IntRange(1, 3).Draw(t, "weight")})
 			case 5:
-				if next, err = top.StartNewIncarnation(pick("reborn")); err == nil {
+				if next, err = top.StartNewIncarnation(pick("wiped")); err == nil {
 					next, err = next.Attach(next.Nodes[len(next.Nodes)-1].ID)
 				}
 			}

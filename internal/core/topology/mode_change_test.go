@@ -120,7 +120,7 @@ func (m *model) step() {
 		}
 	}
 	action := rapid.IntRange(0, 18).Draw(m.T, "what")
-	if m.top.ChangingNamespace() != nil && rapid.IntRange(0, 2).Draw(m.T, "go on") > 0 { // Otherwise changes would rarely commit.
+	if m.top.ChangingNamespace() != nil && rapid.IntRange(0, 2).Draw(m.T, "continue") > 0 { // Otherwise changes would rarely commit.
 		if action = 8; n.top.ChangingNamespace() == nil {
 			action = 6
 		}
@@ -218,7 +218,7 @@ func (m *model) startOrCancelModeChange() {
 			n.key = keyCopy{}
 		}
 	}
-	switch rapid.IntRange(0, 2).Draw(m.T, "regime") {
+	switch rapid.IntRange(0, 2).Draw(m.T, "mode") {
 	case 0:
 		m.applyIfOK(m.top.SetNamespace([]byte("cart:"), 1, 1, 1))
 	case 1:

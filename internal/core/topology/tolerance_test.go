@@ -61,8 +61,8 @@ func drawCluster(t *rapid.T) Topology {
 		top = must(t)(top.Attach(ids...))
 		top = top.afterMigrations()
 	}
-	if attached > 0 && rapid.IntRange(0, 3).Draw(t, "reborn") == 0 {
-		top = must(t)(top.StartNewIncarnation(rapid.SampledFrom(top.Nodes).Draw(t, "who").ID))
+	if attached > 0 && rapid.IntRange(0, 3).Draw(t, "wiped") == 0 {
+		top = must(t)(top.StartNewIncarnation(rapid.SampledFrom(top.Nodes).Draw(t, "node").ID))
 	}
 	return top
 }
