@@ -53,15 +53,15 @@ func TestLargeBlocksAreVerifiedBeforePebble(t *testing.T) {
 	}
 	mustClose(t, e)
 
-	const hurt = "random 1048576"
-	flipBitInTable(t, mem, values[hurt][len(values[hurt])/2:][:32])
+	const corruptKey = "random 1048576"
+	flipBitInTable(t, mem, values[corruptKey][len(values[corruptKey])/2:][:32])
 	e = mustOpen(t, testConfig(mem))
 	for key, value := range values {
 		_, v, err := e.Get(bucket, testHash(key), []byte(key), nil, 1)
 		switch {
-		case key != hurt && (err != nil || !bytes.Equal(v, value)):
+		case key != corruptKey && (err != nil || !bytes.Equal(v, value)):
 			t.Errorf("%s: got %d bytes and error %v", key, len(v), err)
-		case key == hurt && (!errors.Is(err, store.ErrCorrupt) || !pebble.IsCorruptionError(err) || !strings.Contains(err.Error(), "the block at")):
+		case key == corruptKey && (!errors.Is(err, store.ErrCorrupt) || !pebble.IsCorruptionError(err) || !strings.Contains(err.Error(), "the block at")):
 			t.Errorf("%s: got %d bytes and error %v, want a block checksum mismatch", key, len(v), err)
 		}
 	}

@@ -287,7 +287,7 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		s.writes++
 		c := countOfEntry(entry)
 		s.counts.add(c)
-		s.committedCounts.add(c) // The run carries these counts into its commit group
+		s.takenCounts.add(c) // The run carries these counts into its commit group
 		r.counts.add(c)
 	}
 	rb.e.bumpTermVersions(r.found.entries)

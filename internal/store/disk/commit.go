@@ -42,12 +42,7 @@ func completeWrites(w *store.Write, err error) (n int) {
 
 // wakeCommitter notifies the committer of new work. It is cheap if a notification is already
 // pending.
-func (e *Engine) wakeCommitter() {
-	select {
-	case e.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (e *Engine) wakeCommitter() { e.wakeup.Notify() }
 
 // commitLoop is the committer goroutine. The next group accumulates while the current one is
 // written, so the group size follows the load and a lone write is not delayed.

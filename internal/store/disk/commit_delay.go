@@ -3,6 +3,8 @@ package disk
 import (
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/wait"
 )
 
 const (
@@ -19,8 +21,8 @@ const (
 //
 // Only the committer uses the fields other than target and reached.
 type commitDelay struct {
-	target       atomic.Int64  // Engine.pendingBytes at which the delay ends
-	reached      chan struct{} // Signaled when target is reached
+	target       atomic.Int64 // Engine.pendingBytes at which the delay ends
+	reached      wait.Signal  // Signaled when target is reached
 	timer        *time.Timer
 	lastWeight   int64         // Weight of the previous group
 	lastWrites   int           // Number of writes in the previous group
@@ -32,7 +34,7 @@ type commitDelay struct {
 const noTarget = 1 << 62
 
 func newCommitDelay() *commitDelay {
-	c := &commitDelay{reached: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
+	c := &commitDelay{reached: wait.NewSignal(), timer: time.NewTimer(time.Hour)}
 	c.timer.Stop()
 	c.target.Store(noTarget)
 	return c
@@ -41,10 +43,7 @@ func newCommitDelay() *commitDelay {
 // onWrite is called after each write with the new value of Engine.pendingBytes.
 func (c *commitDelay) onWrite(pendingBytes int64) {
 	if pendingBytes >= c.target.Load() {
-		select {
-		case c.reached <- struct{}{}:
-		default:
-		}
+		c.reached.Notify()
 	}
 }
 

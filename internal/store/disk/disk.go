@@ -14,6 +14,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // FS is the file system that holds a store. Tests substitute their own.
@@ -152,7 +153,7 @@ type Engine struct {
 	barriers         writeList
 	inFlightBarriers *store.Write // Barriers of the group being committed
 	exclusiveOps     []exclusiveOp
-	wakeup           chan struct{}
+	wakeup           wait.Signal
 	lazySync         lazySyncTimer
 	delay            *commitDelay
 
@@ -270,10 +271,10 @@ func (e *Engine) closePebble() error {
 func (e *Engine) fenceWriters() {
 	for i := range e.shards {
 		e.shards[i].mu.Lock()
-		e.shards[i].mu.Unlock() //nolint:staticcheck // to have had it is the point
+		e.shards[i].mu.Unlock() //nolint:staticcheck // Acquiring the lock is the barrier
 	}
 	e.mu.Lock()
-	e.mu.Unlock() //nolint:staticcheck // as above
+	e.mu.Unlock() //nolint:staticcheck // As above
 }
 
 // freeCaches releases the memory of the shards' caches.

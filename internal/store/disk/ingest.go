@@ -194,10 +194,12 @@ func (e *Engine) planTables(sorted []*sortedRun) (tables [][]*sortedRun, rest []
 	valid := it.First()
 	for at := 0; at < len(sorted); {
 		n, last := overlappingPrefix(sorted[at:])
+		// An existing key lies before these runs, so they must start a new SSTable.
 		if valid && bytes.Compare(it.Key(), sorted[at].firstKey()) < 0 {
 			endTable(at)
 			valid = it.SeekGE(sorted[at].firstKey())
 		}
+		// Runs that overlap an existing key cannot be ingested.
 		if valid && bytes.Compare(it.Key(), last) <= 0 {
 			endTable(at)
 			rest = append(rest, sorted[at:at+n]...)

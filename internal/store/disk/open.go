@@ -17,6 +17,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // formatVersion is the version of the key and value layout. Open rejects a store with a higher one.
@@ -35,7 +36,7 @@ func Open(cfg Config) (*Engine, error) {
 		dropGates:  make([]atomic.Pointer[dropGate], cfg.Buckets),
 		runs:       runSet{byBucket: make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)},
 
-		wakeup:        make(chan struct{}, 1),
+		wakeup:        wait.NewSignal(),
 		delay:         newCommitDelay(),
 		failedCh:      make(chan struct{}),
 		writesAborted: make(chan struct{}),
@@ -113,7 +114,7 @@ func (e *Engine) openStore() error {
 	}
 	e.space = &spaceMonitor{
 		fs: e.fs, dir: dir, reserve: reserve, ballast: ballast,
-		samplePebble: e.samplePebble, warn: e.log.Warn, wakeup: make(chan struct{}, 1),
+		samplePebble: e.samplePebble, warn: e.log.Warn, wakeup: wait.NewSignal(),
 	}
 
 	e.guard = &guardFS{

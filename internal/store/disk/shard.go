@@ -20,12 +20,12 @@ type shard struct {
 	filters [2]uint64
 	cache   cache
 
-	buffers         [2]writeBuffer
-	active          int // buffers[active] takes new writes; the other is in flight or empty
-	counts          counts
-	committedCounts counts // The part of counts that commit groups have already taken
-	writes          int64
-	misses          int64
+	buffers     [2]writeBuffer
+	active      int // buffers[active] takes new writes; the other is in flight or empty
+	counts      counts
+	takenCounts counts // The part of counts that commit groups have already taken
+	writes      int64
+	misses      int64
 	// versions counts applied writes, in slots chosen by hash. A goroutine that reads Pebble
 	// without the lock uses it to detect that the result is stale.
 	versions [256]uint32
@@ -112,8 +112,8 @@ func (s *shard) applyWrite(id keyID, w *store.Write, terms []store.TermEntry, ol
 func (s *shard) startCommit() counts {
 	s.active = 1 - s.active
 	delta := s.counts
-	delta.sub(s.committedCounts)
-	s.committedCounts = s.counts
+	delta.sub(s.takenCounts)
+	s.takenCounts = s.counts
 	return delta
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
@@ -34,7 +35,7 @@ type spaceMonitor struct {
 	limit        atomic.Int64
 	written      atomic.Int64
 	hasDeletes   atomic.Bool // Data was deleted since the last flushDeletes
-	wakeup       chan struct{}
+	wakeup       wait.Signal
 	lastAboveMin time.Time // When free space was last at least ballast.minFree
 }
 
@@ -123,12 +124,7 @@ func (m *spaceMonitor) recordWritten(n int64) {
 	}
 }
 
-func (m *spaceMonitor) requestSample() {
-	select {
-	case m.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (m *spaceMonitor) requestSample() { m.wakeup.Notify() }
 
 // run samples the disk, and reclaims space while it is full, until done is closed.
 func (m *spaceMonitor) run(done <-chan struct{}) {
@@ -178,8 +174,10 @@ func (m *spaceMonitor) sampleDisk() {
 	if available >= minFree {
 		m.lastAboveMin = time.Now()
 	}
+	// Reject everything below half of minFree, or after staying below minFree despite throttling.
 	m.rejectAll.Store(available < minFree/2 || time.Since(m.lastAboveMin) > maxThrottleSteps*throttleStep)
 	m.spare.Store(available - 3*minFree)
+	// Pressure rises linearly from 0 at three times minFree to 100 at minFree.
 	m.pressure.Store(min(100, 50*max(0, 3*minFree-available)/max(1, minFree)))
 	switch isFull := m.full.Load(); {
 	case isFull && !wasFull:

@@ -1,0 +1,39 @@
+// Package disk is the durable storage engine. It keeps records in Pebble, an LSM tree, and adds
+// group commit and a record cache.
+//
+// # Writes and reads
+//
+//  1. Write locks the key's shard, checks the expected ballots and the free space, and adds the
+//     record to the shard's write buffer. Readers see it immediately, marked as unsynced.
+//  2. The committer takes the buffers of all shards as one commit group. It writes them as one
+//     Pebble batch with one fsync, while the next group accumulates.
+//  3. The committer moves the records into the cache and runs the writes' callbacks.
+//
+// WriteNew queues sorted runs instead, and the committer ingests large ones as SSTables.
+// A read checks the write buffers, the runs, the cache and the negative cache, in that order.
+// It then reads Pebble without the lock, and retries if the key was written during the lookup.
+//
+// # Invariants
+//
+//   - Record counts and the minimum ballots of purges are written in the same batch as the
+//     records, so they are exact after a crash. See ingester for ingested records.
+//   - An unreadable record is reported as store.ErrCorrupt, never as absent.
+//   - An I/O error on the WAL or the manifest stops the store permanently. See guardFS.
+//   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.
+//
+// # Goroutines
+//
+//   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive
+//     to run between two commit groups.
+//   - spaceMonitor.run samples free space, and starts flushes and compactions on a full disk.
+//   - watchReads stops the store if a disk read stalls.
+//   - walSet.syncLoop fsyncs the WAL under the SyncInterval policy.
+//   - fail starts a goroutine that completes the pending writes with store.ErrFailed.
+//
+// # Lock order
+//
+// Shard locks are acquired in ascending order, and before runSet.mu. Engine.mu is never held
+// together with those. walFile.mu is acquired before walSet.mu and ballast.mu. The engine holds no
+// lock while it runs a write's callback. It holds the shard's lock while it calls
+// store.Indexer.OnOutdated or extracts the terms of a replaced record.
+package disk
