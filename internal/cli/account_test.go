@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// A plan has addresses, what was before, what the stores take, and one bucket in the
-// singular; who knows not how long it takes says why.
-func TestPlanInWords(t *testing.T) {
+// A plan shows addresses, sizes before and after, and singular nouns. It explains a missing
+// estimate.
+func TestPlanFormatsSizesAndEstimates(t *testing.T) {
 	const page = `{"kind":"replace","nodes":["00000000000000aa","00000000000000bb"],"peers":["10.0.0.1:11011","10.0.0.2:11011"],
 "moves":{"buckets":1,"replicas":1,"bytes":10},
 "flows":[{"from":"00000000000000aa","from_peer":"10.0.0.1:11011","to":"00000000000000bb","to_peer":"10.0.0.2:11011","buckets":1,"bytes":10}],
@@ -21,53 +21,53 @@ func TestPlanInWords(t *testing.T) {
 		`,"seconds":90,"seconds_by":"last"}`:                        "about 1m30s at the rate of the last unthrottled job",
 		`,"seconds":1e20,"seconds_by":"throttle","throttle":1}`:     "about 277777h47m0s",
 	} {
-		f := fake(t, func(string, string, int) (int, string) { return 200, page + more })
-		s := newStage()
-		if code := s.run("plan", "rebalance", "--verbose", "--http", f.at); code != 0 {
+		f := startFakeNode(t, func(string, string, int) (int, string) { return 200, page + more })
+		s := newTestApp()
+		if code := s.run("plan", "rebalance", "--verbose", "--http", f.address); code != 0 {
 			t.Errorf("exit code %d: %s", code, s.err.String())
 		}
-		has(t, "stdout", s.out.String(), want, "replace 10.0.0.1:11011 with 10.0.0.2:11011: 1 bucket moves (1 new replica, an estimated 10 B)",
+		checkContains(t, "stdout", s.out.String(), want, "replace 10.0.0.1:11011 with 10.0.0.2:11011: 1 bucket moves (1 new replica, an estimated 10 B)",
 			"10.0.0.1:11011  10.0.0.2:11011  1", "120.0 % → 120.0 %", "- → 100.0 %", "KEYS AND VALUES", "1.0 KiB → 2.0 KiB", "5.0 KiB → 6.0 KiB  7.0 KiB",
 			"tolerates: 0 node failures (some keys are unavailable) before, 0 node failures during, 2 node failures after")
 	}
-	f := fake(t, func(string, string, int) (int, string) { return 200, `{"kind":"rebalance","moves":{}}` })
-	s := newStage()
-	s.run("plan", "rebalance", "--http", f.at)
-	has(t, "stdout", s.out.String(), "rebalance: 0 buckets move", "time:      negligible")
+	f := startFakeNode(t, func(string, string, int) (int, string) { return 200, `{"kind":"rebalance","moves":{}}` })
+	s := newTestApp()
+	s.run("plan", "rebalance", "--http", f.address)
+	checkContains(t, "stdout", s.out.String(), "rebalance: 0 buckets move", "time:      negligible")
 }
 
-// The account of a job has what it was thought to take beside what it took, without its
-// pauses; after a cancel it says what can be done.
-func TestPredictedAgainstActual(t *testing.T) {
+// A job's summary compares the plan with the result, excluding pauses. After a cancellation it
+// gives advice.
+func TestJobSummaryShowsPlannedAndActual(t *testing.T) {
 	const ended = `"planned":{"replicas":12,"bytes":3072},"moved":{"replicas":12,"bytes":3000},"seconds_expected":75,"begun":1700000000000,"ended":1700003660000,"seconds_paused":3600}`
-	s := newStage()
-	s.run("jobs", "--verbose", "--http", door(t, "/v1/jobs", 200, `{"ended":[{"id":3,"kind":"detach","nodes":["00000000000000aa"],"peers":["10.0.0.1:11011"],"state":"done",`+ended+`]}`))
-	has(t, "stdout", s.out.String(), "detach 10.0.0.1:11011", "1m0s and 1h0m0s paused", "12 replicas, 3.0 KiB, about 1m15s", "12 replicas, 2.9 KiB")
-	s = newStage()
-	s.run("jobs", "--http", door(t, "/v1/jobs", 200, `{"running":{"id":4,"kind":"attach","nodes":["00000000000000aa"],"peers":["10.0.0.1:11011"],"state":"running","seconds_expected":75,"planned":{"replicas":1}}}`))
-	has(t, "stdout", s.out.String(), "attach 10.0.0.1:11011", "0 of 1 replica, 0 B (planned: about 1m15s in total)")
-	f := fake(t, func(path, body string, before int) (int, string) {
+	s := newTestApp()
+	s.run("jobs", "--verbose", "--http", serveRoute(t, "/v1/jobs", 200, `{"ended":[{"id":3,"kind":"detach","nodes":["00000000000000aa"],"peers":["10.0.0.1:11011"],"state":"done",`+ended+`]}`))
+	checkContains(t, "stdout", s.out.String(), "detach 10.0.0.1:11011", "1m0s and 1h0m0s paused", "12 replicas, 3.0 KiB, about 1m15s", "12 replicas, 2.9 KiB")
+	s = newTestApp()
+	s.run("jobs", "--http", serveRoute(t, "/v1/jobs", 200, `{"running":{"id":4,"kind":"attach","nodes":["00000000000000aa"],"peers":["10.0.0.1:11011"],"state":"running","seconds_expected":75,"planned":{"replicas":1}}}`))
+	checkContains(t, "stdout", s.out.String(), "attach 10.0.0.1:11011", "0 of 1 replica, 0 B (planned: about 1m15s in total)")
+	f := startFakeNode(t, func(path, body string, before int) (int, string) {
 		if path == "GET /v1/jobs" {
 			return 200, `{"ended":[{"id":4,"state":"cancelled",` + ended + `]}`
 		}
-		return willing(path, body, before)
+		return serveDetachJob(path, body, before)
 	})
-	s = newStage()
-	if code := s.run("detach", "bb", "--yes", "--wait", "--http", f.at); code != 1 {
+	s = newTestApp()
+	if code := s.run("detach", "bb", "--yes", "--wait", "--http", f.address); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stdout", s.out.String(), "job 4 is cancelled after 1m0s and 1h0m0s paused: planned 12 replicas, 3.0 KiB, about 1m15s, moved 12 replicas, 2.9 KiB", "Run 'unkai rebalance' to")
-	f = fake(t, func(string, string, int) (int, string) { return 200, jobsPage })
+	checkContains(t, "stdout", s.out.String(), "job 4 is cancelled after 1m0s and 1h0m0s paused: planned 12 replicas, 3.0 KiB, about 1m15s, moved 12 replicas, 2.9 KiB", "Run 'unkai rebalance' to")
+	f = startFakeNode(t, func(string, string, int) (int, string) { return 200, jobsJSON })
 	for _, do := range []string{"cancel", "pause"} {
-		s = newStage()
-		if s.run("job", do, "4", "--http", f.at); strings.Contains(s.out.String(), "Run 'unkai rebalance' to") != (do == "cancel") {
+		s = newTestApp()
+		if s.run("job", do, "4", "--http", f.address); strings.Contains(s.out.String(), "Run 'unkai rebalance' to") != (do == "cancel") {
 			t.Errorf("%s: %s", do, s.out.String())
 		}
 	}
 }
 
-// A job that runs is watched until it has ended, with all that it waits for, on so many
-// lines as that takes; when none runs there is nothing to wait for.
+// --wait shows a running job's progress and wait reasons until it ends. Without a running job it
+// returns immediately.
 func TestJobsWait(t *testing.T) {
 	for _, test := range []struct {
 		args, state, out, not string
@@ -77,39 +77,39 @@ func TestJobsWait(t *testing.T) {
 		{"jobs --wait", "cancelled", "Run 'unkai rebalance' to", "", 1},
 		{"jobs --wait --json", "done", `"id": 4`, "job 4 is", 0},
 	} {
-		f := fake(t, func(path, body string, before int) (int, string) {
-			code, text := willing(path, body, before-1)
+		f := startFakeNode(t, func(path, body string, before int) (int, string) {
+			code, text := serveDetachJob(path, body, before-1)
 			return code, strings.Replace(text, `"detach","state":"done"`, `"detach","state":"`+test.state+`"`, 1)
 		})
-		s := newStage()
+		s := newTestApp()
 		s.terminal = true
-		if code := s.run(append(strings.Fields(test.args), "--http", f.at)...); code != test.code {
+		if code := s.run(append(strings.Fields(test.args), "--http", f.address)...); code != test.code {
 			t.Errorf("%s, %s: exit code %d: %s", test.args, test.state, code, s.err.String())
 		}
-		has(t, "stdout", s.out.String(), test.out)
+		checkContains(t, "stdout", s.out.String(), test.out)
 		if test.not != "" && strings.Contains(s.out.String(), test.not) || strings.Contains(test.args, "json") && !json.Valid([]byte(s.out.String())) {
 			t.Errorf("%s: %s", test.args, s.out.String())
 		}
-		has(t, "stderr", s.err.String(), "job 4, running: detach 00000000000000bb", "50 %", "1m30s left", "\n  waiting for 5 buckets", "\n  slowed: node 00000000000000dd", "\x1b[8A\r\x1b[J")
+		checkContains(t, "stderr", s.err.String(), "job 4, running: detach 00000000000000bb", "50 %", "1m30s left", "\n  waiting for 5 buckets", "\n  slowed: node 00000000000000dd", "\x1b[8A\r\x1b[J")
 	}
-	s := newStage()
-	if code := s.run("jobs", "--wait", "--http", door(t, "/v1/jobs", 200, `{"ended":[]}`)); code != 0 || s.out.String() != "no job is running\n" {
+	s := newTestApp()
+	if code := s.run("jobs", "--wait", "--http", serveRoute(t, "/v1/jobs", 200, `{"ended":[]}`)); code != 0 || s.out.String() != "no job is running\n" {
 		t.Errorf("%d %s", code, s.out.String())
 	}
 }
 
-// What went wrong while a job was watched has a line of its own.
-func TestFailureOfAWatch(t *testing.T) {
-	f := fake(t, func(path, body string, before int) (int, string) {
+// An error during --wait is printed on its own line, after the progress is cleared.
+func TestWaitErrorClearsProgress(t *testing.T) {
+	f := startFakeNode(t, func(path, body string, before int) (int, string) {
 		if path == "GET /v1/jobs" && before > 2 {
 			return 200, `{"ended":[{"id":90}]}`
 		}
-		return willing(path, body, before-1)
+		return serveDetachJob(path, body, before-1)
 	})
-	s := newStage()
+	s := newTestApp()
 	s.terminal = true
-	if code := s.run("jobs", "--wait", "--http", f.at); code != 1 {
+	if code := s.run("jobs", "--wait", "--http", f.address); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), "job 4, running", "\r\x1b[J\x1b[?7l\x1b[?7hunkai jobs: job 4 has ended, but its outcome is no longer")
+	checkContains(t, "stderr", s.err.String(), "job 4, running", "\r\x1b[J\x1b[?7l\x1b[?7hunkai jobs: job 4 has ended, but its outcome is no longer")
 }

@@ -16,20 +16,20 @@ import (
 	"unkai/internal/node"
 )
 
-// outside is what the commands touch of the world. Tests bring their own.
-type outside struct {
-	in       io.Reader
-	out, err io.Writer
-	env      func(string) (string, bool)
-	terminal bool // err is a person's
-	drawn    int  // lines that redraw has written last
-	// signals begins to catch SIGINT and SIGTERM, until release.
-	signals func() (caught <-chan os.Signal, release func())
-	start   func(context.Context, node.Config) (running, error)
+// app holds the process's streams, environment and signals. Tests substitute their own.
+type app struct {
+	in            io.Reader
+	out, err      io.Writer
+	env           func(string) (string, bool)
+	terminal      bool // Whether err is a terminal
+	progressLines int  // Number of lines that showProgress wrote last
+	// notifySignals delivers SIGINT and SIGTERM on caught until release is called.
+	notifySignals func() (caught <-chan os.Signal, release func())
+	startNode     func(context.Context, node.Config) (server, error)
 }
 
-// running is a node, as far as serve is concerned.
-type running interface {
+// server is a running node or gateway.
+type server interface {
 	ClientAddr() net.Addr
 	HTTPAddr() net.Addr
 	Done() <-chan struct{}
@@ -39,14 +39,14 @@ type running interface {
 
 // Main runs the command that args name and returns the exit code.
 func Main(args []string) int {
-	o := &outside{
+	o := &app{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.LookupEnv, terminal: isTerminal(os.Stderr),
-		signals: func() (<-chan os.Signal, func()) {
+		notifySignals: func() (<-chan os.Signal, func()) {
 			c := make(chan os.Signal, 2)
 			signal.Notify(c, syscall.SIGINT, syscall.SIGTERM)
 			return c, func() { signal.Stop(c) }
 		},
-		start: func(ctx context.Context, cfg node.Config) (running, error) {
+		startNode: func(ctx context.Context, cfg node.Config) (server, error) {
 			n, err := node.Start(ctx, cfg)
 			if err != nil {
 				return nil, err
@@ -57,76 +57,73 @@ func Main(args []string) int {
 	return o.run(args)
 }
 
-// The exit codes. A second signal adds its number to exitSignal.
+// Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
 const (
-	exitOK       = 0
-	exitFailed   = 1
-	exitUsage    = 2
-	exitConflict = 3 // it cannot be done now
-	exitNoQuorum = 4 // some keys cannot be read and written now
-	exitUnequal  = 5 // some replicas could not be made equal
-	exitRemoved  = 6 // the node is no member any more: to start it again is of no use
-	exitSignal   = 128
+	exitOK         = 0
+	exitFailed     = 1
+	exitUsage      = 2
+	exitConflict   = 3 // The cluster's current state does not allow the request
+	exitNoQuorum   = 4 // Some keys are unavailable
+	exitUnverified = 5 // Repair could not verify some buckets
+	exitRemoved    = 6 // The node was removed from the cluster; a restart cannot help
+	exitSignal     = 128
 )
 
-// usageError is a mistake in how a command was called.
+// usageError reports an invalid argument, flag or setting.
 type usageError struct{ error }
 
-// Unwrap gives what was wrong.
 func (e usageError) Unwrap() error { return e.error }
 
-// interrupted is the end by a second signal, in the middle of things.
-type interrupted struct{ signal os.Signal }
+// signalError reports that a second signal ended a graceful shutdown.
+type signalError struct{ signal os.Signal }
 
-// Error says which signal.
-func (e interrupted) Error() string {
+func (e signalError) Error() string {
 	return fmt.Sprintf("terminated by a second signal (%v)", e.signal)
 }
 
-func (e interrupted) code() int {
+func (e signalError) exitCode() int {
 	if s, ok := e.signal.(syscall.Signal); ok {
 		return exitSignal + int(s)
 	}
 	return exitSignal
 }
 
-// goesOn is the end of a command by a signal, while what it has begun goes on without it.
-type goesOn struct {
-	interrupted
-	what string
+// interruptError reports that a signal ended a command. Its message says what continues in the
+// cluster or is left incomplete.
+type interruptError struct {
+	signalError
+	message string
 }
 
-// Error says what goes on, and what can be done about it.
-func (e goesOn) Error() string { return e.what }
+func (e interruptError) Error() string { return e.message }
 
-// Unwrap gives the signal.
-func (e goesOn) Unwrap() error { return e.interrupted }
+func (e interruptError) Unwrap() error { return e.signalError }
 
-// watching is a context that ends with a signal, too, for a command that only watches. Then
-// left is how the command ends.
-func (o *outside) watching(ctx context.Context) (_ context.Context, left func(what string, args ...any) error, release func()) {
-	signals, unheard := o.signals()
+// withSignals returns a context that SIGINT and SIGTERM cancel. After a cancellation, interrupted
+// builds the command's error, which carries the signal's exit code.
+func (o *app) withSignals(ctx context.Context) (_ context.Context, interrupted func(format string, args ...any) error, release func()) {
+	signals, stopSignals := o.notifySignals()
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
 		case s := <-signals:
-			cancel(interrupted{s})
+			cancel(signalError{s})
 		case <-ctx.Done():
 		}
 	}()
-	left = func(what string, args ...any) error {
-		text := fmt.Sprintf(what, args...)
-		var by interrupted
-		if errors.As(context.Cause(ctx), &by) {
-			return goesOn{by, text}
+	interrupted = func(format string, args ...any) error {
+		text := fmt.Sprintf(format, args...)
+		var sig signalError
+		if errors.As(context.Cause(ctx), &sig) {
+			return interruptError{sig, text}
 		}
 		return fmt.Errorf("%s: %w", text, ctx.Err())
 	}
-	return ctx, left, func() { cancel(nil); unheard() }
+	return ctx, interrupted, func() { cancel(nil); stopSignals() }
 }
 
-// run is the whole program, up to its exit code.
-func (o *outside) run(args []string) int {
+// run executes the command line, prints any error, and returns the exit code.
+func (o *app) run(args []string) int {
 	root := o.rootCommand()
 	root.SetArgs(append([]string{}, args...)) // nil would mean the arguments of the process
 	root.SetOut(o.out)
@@ -135,51 +132,50 @@ func (o *outside) run(args []string) int {
 	if err == nil {
 		return exitOK
 	}
-	if o.drawn > 0 {
-		o.redraw("")
+	if o.progressLines > 0 {
+		o.showProgress("")
 	}
 	for line := range strings.SplitSeq(err.Error(), "\n") {
 		line = cmd.CommandPath() + ": " + line
-		if o.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // whose last line goes to a log
-			line = fold(line, "  ")
+		if o.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // Servers may write this line to a log
+			line = Wrap(line, "  ")
 		}
-		o.complain("%s\n", line)
+		o.printErr("%s\n", line)
 	}
-	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // of clients; who asks for administration is told more
-		o.complain("No server is listening at that address. Start a node with 'unkai serve'.\n")
+	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminClient adds its own advice
+		o.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}
 	var usage usageError
 	if errors.As(err, &usage) {
-		o.complain("See '%s --help'.\n", cmd.CommandPath())
+		o.printErr("See '%s --help'.\n", cmd.CommandPath())
 		return exitUsage
 	}
-	var now conflict
-	if errors.As(err, &now) {
+	var conflict conflictError
+	if errors.As(err, &conflict) {
 		return exitConflict
 	}
 	if errors.Is(err, errNoQuorum) {
 		return exitNoQuorum
 	}
-	if errors.Is(err, errUnequal) {
-		return exitUnequal
+	if errors.Is(err, errUnverified) {
+		return exitUnverified
 	}
 	if errors.Is(err, topology.ErrRemoved) {
 		return exitRemoved
 	}
-	var stopped interrupted
-	if errors.As(err, &stopped) {
-		return stopped.code()
+	var sig signalError
+	if errors.As(err, &sig) {
+		return sig.exitCode()
 	}
 	return exitFailed
 }
 
-// hint says that something may not be meant as it is taken.
-func (o *outside) hint(format string, args ...any) {
-	o.complain("%s\n", fold("note: "+fmt.Sprintf(format, args...), "  "))
+// printNote prints a wrapped note on standard error.
+func (o *app) printNote(format string, args ...any) {
+	o.printErr("%s\n", Wrap("note: "+fmt.Sprintf(format, args...), "  "))
 }
 
-// complain tells the person at the other end. When that fails, nobody is left
-// to be told.
-func (o *outside) complain(format string, args ...any) {
+// printErr prints on standard error. It ignores write errors, which it could not report.
+func (o *app) printErr(format string, args ...any) {
 	_, _ = fmt.Fprintf(escapingWriter{o.err}, format, args...)
 }

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	statusTimeout = 5 * time.Second
-	maxStatus     = 16 << 20 // bytes; a plan for many nodes is long
+	requestTimeout  = 5 * time.Second
+	maxResponseSize = 16 << 20 // Bytes; a plan for many nodes is large
 )
 
 // response is what a node's HTTP address returned.
@@ -39,12 +39,12 @@ func fetch(ctx context.Context, method, address, path string, body []byte) (resp
 	}
 	defer resp.Body.Close()
 	r := response{status: resp.StatusCode, code: api.Code(resp.Header.Get(api.CodeHeader))}
-	r.body, err = io.ReadAll(io.LimitReader(resp.Body, maxStatus+1))
-	if err == nil && len(r.body) > maxStatus {
-		err = fmt.Errorf("the response is longer than %d bytes", maxStatus)
+	r.body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
+	if err == nil && len(r.body) > maxResponseSize {
+		err = fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
 	}
 	if err != nil {
-		return response{}, unanswered(address, err)
+		return response{}, explainRequestError(address, err)
 	}
 	switch {
 	case r.code != "":
@@ -60,16 +60,16 @@ func fetch(ctx context.Context, method, address, path string, body []byte) (resp
 }
 
 // ask is fetch for callers that need no error code.
-func ask(ctx context.Context, method, address, path string, body []byte) (status int, answer []byte, err error) {
+func ask(ctx context.Context, method, address, path string, body []byte) (status int, resp []byte, err error) {
 	r, err := fetch(ctx, method, address, path, body)
 	return r.status, r.body, err
 }
 
-// request sends one to a node's address for administration, straight, whatever proxy the
-// environment names. Its error says what to do when no node answers.
+// send sends a request and returns the response with its body unread. It ignores proxies that the
+// environment configures. Its errors tell the operator what to check.
 func request(ctx context.Context, method, address, path string, body []byte) (*http.Response, error) {
 	address, secure := strings.CutPrefix(address, "https://")
-	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // as browsers show it
+	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
 	if err := checkAddresses("http", node.DefaultConfig().HTTP, address); err != nil {
 		return nil, err
 	}
@@ -80,12 +80,12 @@ func request(ctx context.Context, method, address, path string, body []byte) (*h
 			return nil, err
 		}
 	}
-	by, err := clientTLS(ctx, secure)
+	tlsConfig, err := clientTLS(ctx, secure)
 	if err != nil {
 		return nil, err
 	}
 	scheme := "http://"
-	if by != nil {
+	if tlsConfig != nil {
 		scheme = "https://"
 	}
 	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
@@ -98,67 +98,68 @@ func request(ctx context.Context, method, address, path string, body []byte) (*h
 	if authenticate {
 		r.SetBasicAuth(l.name, l.password)
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: by}}
-	if authenticate || path == usersPage { // a redirect would take a password to another server
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
+	if authenticate || path == usersPath { // a redirect would take a password to another server
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
 	resp, err := client.Do(r)
 	if err != nil {
-		return nil, unanswered(address, err)
+		return nil, explainRequestError(address, err)
 	}
 	return resp, nil
 }
 
-// checkAddresses says which of a setting's addresses is none. Like is one that is.
-func checkAddresses(name, like string, addresses ...string) error {
+// checkAddresses returns a usage error for the setting name unless every address is HOST:PORT.
+func checkAddresses(name, example string, addresses ...string) error {
 	for _, address := range addresses {
 		if _, _, err := net.SplitHostPort(address); err != nil {
-			return usageError{fmt.Errorf("%s: %q is not HOST:PORT, as in %s", name, address, like)}
+			return usageError{fmt.Errorf("%s: %q is not HOST:PORT, as in %s", name, address, example)}
 		}
 	}
 	return nil
 }
 
-// unanswered says why a node gave no answer, and what to do.
-func unanswered(address string, err error) error {
-	var long *url.Error // repeats the address
-	if errors.As(err, &long) {
-		err = long.Err
+// explainRequestError turns a transport error into advice for the operator.
+func explainRequestError(address string, err error) error {
+	var urlErr *url.Error // Its text repeats the address
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
-	if why := untrusted(address, err); why != nil {
-		return why
+	if reason := explainTLSError(address, err); reason != nil {
+		return reason
 	}
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED) && loopback(address):
-		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, elsewhere(address))
+	case errors.Is(err, syscall.ECONNREFUSED) && isLoopback(address):
+		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, httpFlagFor(address))
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("no node is listening at %s (connection refused): check that it is running and that its --http address is not the default, which is loopback only", address)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
 		strings.Contains(err.Error(), "malformed HTTP"),
-		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // before it was asked
+		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // Closed before the request was sent
 		return fmt.Errorf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", address)
 	}
 	return fmt.Errorf("request to the node at %s failed: %w", address, err)
 }
 
-// elsewhere is what has to be added to a command that is to ask the same node.
-func elsewhere(address string) string {
+// httpFlagFor returns the --http flag that a suggested command needs to reach address, if any.
+func httpFlagFor(address string) string {
 	if address == node.DefaultConfig().HTTP {
 		return ""
 	}
 	return " --http " + address
 }
 
-// page asks a node for a page and reads its JSON into v.
+// get decodes the JSON at path into v, and returns the raw body.
 func page(ctx context.Context, address, path string, v any) ([]byte, error) {
 	code, body, err := ask(ctx, http.MethodGet, address, path, nil)
-	return understood(address, code, body, err, v)
+	return decodeResponse(address, code, body, err, v)
 }
 
-// post sends JSON to a node and reads its answer into v.
-func post(ctx context.Context, address, path string, v, answer any) ([]byte, error) {
+// post sends v as JSON, decodes the response into resp, and returns the raw body. Status 400
+// becomes a usageError and 409 a conflictError.
+func post(ctx context.Context, address, path string, v, resp any) ([]byte, error) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
@@ -169,13 +170,13 @@ func post(ctx context.Context, address, path string, v, answer any) ([]byte, err
 	case http.StatusBadRequest:
 		return nil, usageError{errors.New(strings.TrimPrefix(said, api.ErrBadRequest.Error()+": "))}
 	case http.StatusConflict:
-		return nil, conflict{api.WithCode(r.code, errors.New(strings.TrimPrefix(said, api.ErrConflict.Error()+": ")))}
+		return nil, conflictError{api.WithCode(r.code, errors.New(strings.TrimPrefix(said, api.ErrConflict.Error()+": ")))}
 	}
-	return understood(address, r.status, r.body, err, answer)
+	return decodeResponse(address, r.status, r.body, err, resp)
 }
 
-// understood reads an answer into v.
-func understood(address string, code int, body []byte, err error, v any) ([]byte, error) {
+// decodeResponse decodes a successful response into v, or returns an error for its status.
+func decodeResponse(address string, code int, body []byte, err error, v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

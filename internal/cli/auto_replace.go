@@ -10,7 +10,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) autoReplaceCommand() *cobra.Command {
+func (o *app) autoReplaceCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "auto-replace DURATION|off",
 		Short: "Configure automatic replacement of dead nodes",
@@ -44,18 +44,18 @@ func (o *outside) autoReplaceCommand() *cobra.Command {
 			return err
 		}
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
 		raised := ""
 		if after > 0 && j.AutoReplaceSeconds > after {
 			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
 		}
-		return o.print("automatic replacement of dead nodes: %s\n%s", autoReplace(j.AutoReplaceSeconds), raised)
+		return o.printf("automatic replacement of dead nodes: %s\n%s", AutoReplace(j.AutoReplaceSeconds), raised)
 	})
 }
 
-// autoReplace says when nodes that are silent are replaced.
-func autoReplace(seconds float64) string {
+// AutoReplace formats the delay before a dead node is replaced; 0 means off.
+func AutoReplace(seconds float64) string {
 	if seconds == 0 {
 		return "off"
 	}

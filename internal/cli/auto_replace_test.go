@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-const foreseenPage = `{"cluster":"c","epoch":9,"quorum":{"n":3,"r":2,"w":2},"buckets":64,"moving":3,"survives":1,"auto_replace_seconds":90,
+const forecastNodesJSON = `{"cluster":"c","epoch":9,"quorum":{"n":3,"r":2,"w":2},"buckets":64,"moving":3,"survives":1,"auto_replace_seconds":90,
 "job":{"id":4,"kind":"attach","nodes":["0e"],"state":"running"},
 "nodes":[
 {"id":"0a","peer":"h1:1","state":"attached","alive":true,"manager":true,"present":40,"ideal":48,"link":null},
@@ -15,11 +15,11 @@ const foreseenPage = `{"cluster":"c","epoch":9,"quorum":{"n":3,"r":2,"w":2},"buc
 {"id":"0d","peer":"h4:1","state":"recognised","alive":true,"manual":true},
 {"id":"0e","peer":"h5:1","state":"attached","alive":true,"present":4,"joining":44,"ideal":48}]}`
 
-// Each row says all there is to say of a node, apart from each other.
-func TestNodesSayWhatIsToBeKnown(t *testing.T) {
-	f := fake(t, func(string, string, int) (int, string) { return 200, foreseenPage })
-	s := newStage()
-	if code := s.run("nodes", "--verbose", "--http", f.at); code != 0 {
+// Each row has all notes on its node, separated by semicolons.
+func TestVerboseNodesShowNotes(t *testing.T) {
+	f := startFakeNode(t, func(string, string, int) (int, string) { return 200, forecastNodesJSON })
+	s := newTestApp()
+	if code := s.run("nodes", "--verbose", "--http", f.address); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
 	rows := map[string]string{}
@@ -45,7 +45,7 @@ func TestNodesSayWhatIsToBeKnown(t *testing.T) {
 func TestAutoReplaceCommand(t *testing.T) {
 	for args, test := range map[string]struct {
 		code       int
-		sent, says string
+		sent, want string
 	}{
 		"30m":      {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1800}`, "dead nodes: after 1m30s"},
 		"1s":       {0, `"do":"auto-replace","throttle":0,"auto_replace_seconds":1}`, "dead nodes: after 1m30s\n1s is below the minimum"},
@@ -53,9 +53,9 @@ func TestAutoReplaceCommand(t *testing.T) {
 		"for ever": {2, "", "invalid duration"},
 		"":         {2, "", "usage: 'unkai auto-replace DURATION|off'"},
 	} {
-		f := fake(t, func(string, string, int) (int, string) { return 200, `{"epoch":3,"auto_replace_seconds":90}` })
-		s := newStage()
-		words := []string{"auto-replace", "--http", f.at}
+		f := startFakeNode(t, func(string, string, int) (int, string) { return 200, `{"epoch":3,"auto_replace_seconds":90}` })
+		s := newTestApp()
+		words := []string{"auto-replace", "--http", f.address}
 		if args != "" {
 			words = append(words, args)
 		}
@@ -63,6 +63,6 @@ func TestAutoReplaceCommand(t *testing.T) {
 		if code != test.code || test.sent != "" && (len(f.sent) != 1 || !strings.Contains(f.sent[0], test.sent)) {
 			t.Errorf("%s: %d %q", args, code, f.sent)
 		}
-		has(t, args, s.out.String()+s.err.String(), test.says)
+		checkContains(t, args, s.out.String()+s.err.String(), test.want)
 	}
 }

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// backupWorkers is the number of parts that are read at once.
-	backupWorkers  = 3
-	backupPatience = time.Minute
+	// backupWorkers is the number of parts that are read concurrently.
+	backupWorkers      = 3
+	backupRetryTimeout = time.Minute
 )
 
-func (o *outside) backupCommand() *cobra.Command {
+func (o *app) backupCommand() *cobra.Command {
 	var b backupOptions
 	var cmd *cobra.Command
 	cmd = o.askingFor(0, &cobra.Command{
@@ -44,8 +44,8 @@ and is not encrypted. The exit code is 1 if the backup is incomplete.`,
   (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], describePrefix(cmd, b.prefix)
-		return o.backup(ctx, &b)
+		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], formatPrefix(cmd, b.prefix)
+		return o.runBackup(ctx, &b)
 	})
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
@@ -55,38 +55,38 @@ and is not encrypted. The exit code is 1 if the backup is incomplete.`,
 type backupOptions struct {
 	address, path, prefix string
 	scope                 string // the prefix and its origin, for the summary
-	throttle              size
+	throttle              byteSize
 	asJSON                bool
 }
 
-// describePrefix returns a summary line for --prefix. The line names the environment variable,
+// formatPrefix returns a summary line for --prefix. The line names the environment variable,
 // which may have been set for a gateway on the same host.
-func describePrefix(cmd *cobra.Command, prefix string) string {
+func formatPrefix(cmd *cobra.Command, prefix string) string {
 	switch {
 	case prefix == "":
 		return ""
 	case cmd.Flags().Changed("prefix"):
 		return fmt.Sprintf("only keys with prefix %q\n", prefix)
 	}
-	return fmt.Sprintf("only keys with prefix %q, because %s is set\n", prefix, variable("prefix"))
+	return fmt.Sprintf("only keys with prefix %q, because %s is set\n", prefix, envName("prefix"))
 }
 
 // remotePath matches URLs and scp targets.
 var remotePath = regexp.MustCompile(`^[^/]+:/|^[^/@:]+@[^/:]+:|^(s3|gs):`)
 
-// saved is the JSON summary of a backup. Its names are released.
-type saved struct {
+// backupSummary is the JSON summary of a backup. Its names are released.
+type backupSummary struct {
 	Keys    int64   `json:"keys"`  // read from the cluster; an update skips unchanged keys
 	Bytes   int64   `json:"bytes"` // of those keys
 	Seconds float64 `json:"seconds"`
 	Prefix  string  `json:"prefix,omitempty"`
-	// Repaired lists the damaged files that this run replaced.
+	// Repaired lists the corrupt files that this run replaced.
 	Repaired []backup.Problem `json:"repaired,omitempty"`
 	// UsersWithoutHash lists the users that a restore cannot recreate.
 	UsersWithoutHash []string `json:"users_without_hash,omitempty"`
 }
 
-func (o *outside) backup(ctx context.Context, b *backupOptions) error {
+func (o *app) runBackup(ctx context.Context, b *backupOptions) error {
 	out, isFile := o.out.(*os.File)
 	switch {
 	case b.path == "-" && isFile && isTerminal(out):
@@ -96,13 +96,13 @@ func (o *outside) backup(ctx context.Context, b *backupOptions) error {
 	case remotePath.MatchString(b.path):
 		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
 	}
-	ctx, left, release := o.watching(ctx)
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
-	from, err := o.cluster(ctx, b.address, int64(b.throttle))
+	from, err := o.newBackupSource(ctx, b.address, int64(b.throttle))
 	if err != nil {
 		return err
 	}
-	settings, err := readSettings(ctx, from.Nodes)
+	settings, err := readClusterSettings(ctx, from.Nodes)
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
 	}
@@ -115,43 +115,43 @@ func (o *outside) backup(ctx context.Context, b *backupOptions) error {
 	case err == nil:
 		return checkHashes(settings)
 	case ctx.Err() != nil && b.path == "-":
-		return left("interrupted: the stream is incomplete")
+		return interrupted("interrupted: the stream is incomplete")
 	case ctx.Err() != nil:
-		return left("interrupted: run the same command to resume")
+		return interrupted("interrupted: run the same command to resume")
 	}
 	return err
 }
 
-func (o *outside) writeStream(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
+func (o *app) writeStream(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
 	if out, ok := o.out.(*os.File); ok { // the shell usually creates a file that all users can read
 		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
 			if err := out.Chmod(0o600); err != nil {
-				o.hint("other users may be able to read the backup: %v", err)
+				o.printNote("other users may be able to read the backup: %v", err)
 			}
 		}
 	}
-	o.complain("%s", b.scope)
+	o.printErr("%s", b.scope)
 	return from.WriteStream(ctx, o.out, []byte(b.prefix), settings)
 }
 
-func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
+func (o *app) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
 	to, err := backup.Open(b.path, true)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
 	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
-	began, done := time.Now(), make(chan error, 1)
+	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
 	for waiting := true; waiting; {
 		select {
 		case err = <-done:
 			waiting = false
-		case <-time.After(awaitEvery):
-			o.redraw(backupProgress(run, time.Since(began)))
+		case <-time.After(pollInterval):
+			o.showProgress(formatBackupProgress(run, time.Since(start)))
 		}
 	}
-	o.redraw("")
+	o.showProgress("")
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return err
 	}
@@ -159,35 +159,35 @@ func (o *outside) updateDirectory(ctx context.Context, b *backupOptions, from *b
 		return fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
 	}
 	_, _, keys, bytes := run.Progress()
-	a := saved{keys, bytes, time.Since(began).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
-	for _, p := range a.Repaired {
-		o.complain("%s\n", fold("repaired "+p.String(), "  "))
+	summary := backupSummary{keys, bytes, time.Since(start).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
+	for _, p := range summary.Repaired {
+		o.printErr("%s\n", Wrap("repaired "+p.String(), "  "))
 	}
 	if b.asJSON {
-		return o.printJSON(a)
+		return o.printJSON(summary)
 	}
-	return o.print("%s read, %s, in %s\n%s%s", several(int(a.Keys), "key"), amount(a.Bytes), span(a.Seconds), b.scope, describeSettings(settings))
+	return o.printf("%s read, %s, in %s\n%s%s", Plural(int(summary.Keys), "key"), Bytes(summary.Bytes), Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
 }
 
-func backupProgress(r *backup.Updater, took time.Duration) string {
+func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s per second", bar(part), keys, amount(int64(float64(bytes)/took.Seconds())))
+	line := fmt.Sprintf("%s  %d keys, %s per second", ProgressBar(part), keys, Bytes(int64(float64(bytes)/took.Seconds())))
 	if done > 0 {
-		line += ", " + span(took.Seconds()*(1-part)/part) + " left"
+		line += ", " + Duration(took.Seconds()*(1-part)/part) + " left"
 	}
 	return line
 }
 
-// cluster returns a backup source that uses the node at address and the nodes that it knows.
-func (o *outside) cluster(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
+// newBackupSource returns a backup source that uses the node at address and the nodes that it knows.
+func (o *app) newBackupSource(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
 	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: loginAddresses(ctx, topDoors(address, all.Nodes)),
-		RetryTimeout: backupPatience, Limiter: &backup.RateLimiter{Rate: throttle},
+		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: loginAddresses(ctx, adminAddresses(address, all.Nodes)),
+		RetryTimeout: backupRetryTimeout, Limiter: &backup.RateLimiter{Rate: throttle},
 	}
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
 		path, body, err := q.Encode()
@@ -209,11 +209,11 @@ func stream(ctx context.Context, address, path string, body []byte) (io.ReadClos
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	why, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
+	reason, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
 	if err != nil {
-		return nil, unanswered(address, err)
+		return nil, explainRequestError(address, err)
 	}
-	_, err = understood(address, resp.StatusCode, why, nil, nil)
+	_, err = decodeResponse(address, resp.StatusCode, reason, nil, nil)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
 		err = backup.PermanentError{Err: err}

@@ -11,9 +11,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// readSettings reads the cluster's settings from the first node that exports all of them. Nodes
+// readClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
 // of older releases omit password hashes.
-func readSettings(ctx context.Context, nodes []string) (best *backup.Settings, firstErr error) {
+func readClusterSettings(ctx context.Context, nodes []string) (best *backup.Settings, firstErr error) {
 	for _, address := range nodes {
 		s, err := readNodeSettings(ctx, address)
 		if err != nil {
@@ -39,7 +39,7 @@ func readNodeSettings(ctx context.Context, address string) (*backup.Settings, er
 		indexes    api.IndexList
 		jobs       api.JobList
 	)
-	_, err := page(ctx, address, usersPage+"?password_hashes=1", &users)
+	_, err := page(ctx, address, usersPath+"?password_hashes=1", &users)
 	if err == nil {
 		_, err = page(ctx, address, "/v1/namespaces", &namespaces)
 	}
@@ -82,11 +82,11 @@ func checkHashes(s *backup.Settings) error {
 		return nil
 	}
 	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
-		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", printable(strings.Join(names, ", ")))
+		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", Printable(strings.Join(names, ", ")))
 }
 
-// describeSettings returns a summary line.
-func describeSettings(s *backup.Settings) string {
+// formatClusterSettings returns a summary line.
+func formatClusterSettings(s *backup.Settings) string {
 	indexes, auth := fmt.Sprint(len(s.Indexes), " indexes"), "authentication not required"
 	if len(s.Indexes) == 1 {
 		indexes = "1 index"
@@ -94,5 +94,5 @@ func describeSettings(s *backup.Settings) string {
 	if s.AuthRequired {
 		auth = "authentication required"
 	}
-	return fmt.Sprintf("settings: %s, %s, %s, %s\n", several(len(s.Namespaces), "namespace"), indexes, several(len(s.Users), "user"), auth)
+	return fmt.Sprintf("settings: %s, %s, %s, %s\n", Plural(len(s.Namespaces), "namespace"), indexes, Plural(len(s.Users), "user"), auth)
 }

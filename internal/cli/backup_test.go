@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// printed are the lines that a command prints, in order.
-func printed(t *testing.T, args ...string) []string {
+// sortedOutput runs a command and returns its output lines, sorted.
+func sortedOutput(t *testing.T, args ...string) []string {
 	t.Helper()
-	s := newStage()
+	s := newTestApp()
 	if code := s.run(args...); code != exitOK {
 		t.Fatalf("%q: exit code %d: %s", args, code, s.err.String())
 	}
@@ -22,20 +22,20 @@ func printed(t *testing.T, args ...string) []string {
 	return lines
 }
 
-// What a backup has is what the cluster had, in another cluster, too.
+// A backup restores the same keys into another cluster.
 func TestBackupAndRestore(t *testing.T) {
-	a, b := oneNode(t), oneNode(t)
+	a, b := startNode(t), startNode(t)
 	from, to := "--http="+a.HTTPAddr().String(), "--http="+b.HTTPAddr().String()
 	var text strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&text, "set k%d %d %d 5 noreply\r\nv%04d\r\n", i, i%3, i%2*4000000000, i)
 	}
-	told(t, a.ClientAddr().String(), text.String()+"ms ZCBl 3 b F7\r\n\xff\x00\n\r\nmn", "MN")
+	sendMemcached(t, a.ClientAddr().String(), text.String()+"ms ZCBl 3 b F7\r\n\xff\x00\n\r\nmn", "MN")
 	dir := filepath.Join(t.TempDir(), "backup")
-	if got := printed(t, "backup", dir, from)[0]; !strings.HasPrefix(got, "1001 keys read") {
+	if got := sortedOutput(t, "backup", dir, from)[0]; !strings.HasPrefix(got, "1001 keys read") {
 		t.Error(got)
 	}
-	told(t, a.ClientAddr().String(), "set k1 0 0 3\r\nnew\r\ndelete k2\r\nmn", "MN")
+	sendMemcached(t, a.ClientAddr().String(), "set k1 0 0 3\r\nnew\r\ndelete k2\r\nmn", "MN")
 	put, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+a.HTTPAddr().String()+"/v1/keys/k3", strings.NewReader("\xff"))
 	if err != nil {
 		t.Fatal(err)
@@ -44,30 +44,30 @@ func TestBackupAndRestore(t *testing.T) {
 	if w, err := http.DefaultClient.Do(put); err != nil || w.StatusCode != http.StatusNoContent || w.Body.Close() != nil {
 		t.Fatal(w, err)
 	}
-	printed(t, "backup", dir, from)
-	want := printed(t, "export", from)
+	sortedOutput(t, "backup", dir, from)
+	want := sortedOutput(t, "export", from)
 	if len(want) != 1000 || !slices.Contains(want, `{"key":"k1","value":"new"}`) || !slices.Contains(want, `{"key":"k3","value_base64":"/w==","terms":"user=joe, city=\"Paris, Texas\""}`) || !slices.Contains(want, `{"key_base64":"ZCBl","value_base64":"/wAK","flags":7}`) && !slices.Contains(want, `{"key":"d e","value_base64":"/wAK","flags":7}`) {
 		t.Errorf("%d lines: %.200q", len(want), want)
 	}
-	if got := printed(t, "restore", dir, "--dry-run")[0]; got != "1000 keys, no damage found" {
+	if got := sortedOutput(t, "restore", dir, "--dry-run")[0]; got != "1000 keys, no damage found" {
 		t.Error(got)
 	}
 	endpoint := "--endpoint=" + b.ClientAddr().String()
-	printed(t, "restore", dir, endpoint, "--prefix", "k99")
-	if got := printed(t, "export", "k", to); len(got) != 11 {
+	sortedOutput(t, "restore", dir, endpoint, "--prefix", "k99")
+	if got := sortedOutput(t, "export", "k", to); len(got) != 11 {
 		t.Errorf("%d keys with the prefix", len(got))
 	}
-	printed(t, "restore", dir, endpoint)
-	if got := printed(t, "export", to); !slices.Equal(got, want) {
+	sortedOutput(t, "restore", dir, endpoint)
+	if got := sortedOutput(t, "export", to); !slices.Equal(got, want) {
 		t.Errorf("%d lines, want %d", len(got), len(want))
 	}
 
-	// As a stream, and what is wrong with one.
-	s := newStage()
+	// A stream is restorable, and a truncated stream is detected.
+	s := newTestApp()
 	if code := s.run("backup", "-", from, "--prefix", "k99"); code != exitOK {
 		t.Fatal(s.err.String())
 	}
-	stream := newStage()
+	stream := newTestApp()
 	stream.in = s.out.String()
 	if code := stream.run("restore", "-", "--dry-run"); code != exitOK || !strings.HasPrefix(stream.out.String(), "11 keys, no damage found\n") {
 		t.Errorf("%d: %s%s", code, stream.out.String(), stream.err.String())
@@ -80,16 +80,15 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil || len(files) != 1 || os.Remove(files[0]) != nil {
 		t.Fatal(files, err)
 	}
-	s = newStage()
+	s = newTestApp()
 	if code := s.run("restore", dir, "--dry-run"); code != exitFailed {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), filepath.Base(files[0])+": missing")
+	checkContains(t, "stderr", s.err.String(), filepath.Base(files[0])+": missing")
 }
 
-// Who may not copy all keys is told so at once.
-func TestBackupRefused(t *testing.T) {
-	f := fake(t, func(path, _ string, _ int) (int, string) {
+func TestBackupDoesNotRetryWhenForbidden(t *testing.T) {
+	f := startFakeNode(t, func(path, _ string, _ int) (int, string) {
 		if path == "GET /v1/nodes" {
 			return http.StatusOK, `{"cluster":"aa","buckets":1}`
 		}
@@ -98,9 +97,9 @@ func TestBackupRefused(t *testing.T) {
 		}
 		return http.StatusForbidden, "you may not operate"
 	})
-	s := newStage()
-	if code := s.run("backup", t.TempDir(), "--http", f.at); code != exitFailed || f.asked("POST /v1/backup") != 1 {
-		t.Errorf("exit code %d after %d questions", code, f.asked("POST /v1/backup"))
+	s := newTestApp()
+	if code := s.run("backup", t.TempDir(), "--http", f.address); code != exitFailed || f.countRequests("POST /v1/backup") != 1 {
+		t.Errorf("exit code %d after %d requests", code, f.countRequests("POST /v1/backup"))
 	}
-	has(t, "stderr", s.err.String(), "you may not operate")
+	checkContains(t, "stderr", s.err.String(), "you may not operate")
 }

@@ -21,7 +21,6 @@ import (
 
 var errBenchFailed = errors.New("the benchmark had errors")
 
-// newBenchCommand is `unkai bench`.
 func newBenchCommand() *cobra.Command {
 	load := bench.DefaultWorkload()
 	load.SharedServers, load.Prefix = true, ""
@@ -83,13 +82,13 @@ error.`,
 				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")
 			}
 			if out, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(out.Fd())) {
-				load.OnProgress = progressTo(out)
+				load.OnProgress = newProgressPrinter(out)
 			}
-			ctx, stop := untilSignal(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			report, err := bench.Run(ctx, load)
 			if report == nil {
-				return hungUp(err, load.TLS)
+				return suggestTLS(err, load.TLS)
 			}
 			if err := printReport(cmd.OutOrStdout(), report, asJSON); err != nil {
 				return fmt.Errorf("print the report: %w", err)
@@ -105,12 +104,12 @@ error.`,
 	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a server; connections are spread over all endpoints")
 	f.IntVar(&load.Connections, "connections", load.Connections, "total number of connections")
 	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests to pipeline on each connection")
-	offer(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.ProtocolText, bench.ProtocolMeta)
+	addEnumFlag(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.ProtocolText, bench.ProtocolMeta)
 	f.StringVar(&size, "value-size", "100", "`BYTES` of a value, or MIN-MAX")
 	f.IntVar(&load.Keys, "keys", load.Keys, "number of distinct keys")
 	f.StringVar(&load.Prefix, "prefix", load.Prefix, "text to put before unkai-bench- in every key, such as a namespace")
 	f.BoolVar(&load.KeepKeys, "keep", false, "use the same keys in every run and do not delete them; they expire after a day")
-	offer(c, &load.Distribution, "distribution", "how keys are chosen; zipf makes a few keys hot",
+	addEnumFlag(c, &load.Distribution, "distribution", "how keys are chosen; zipf makes a few keys hot",
 		bench.Uniform, bench.Zipf, bench.Sequential)
 	f.Float64Var(&load.ReadPercent, "reads", load.ReadPercent, "`PERCENT` of the requests that are gets; the others are sets")
 	f.Float64Var(&load.Rate, "rate", 0, "total requests per second; 0 means unlimited")
@@ -126,15 +125,15 @@ error.`,
 	return c
 }
 
-// untilSignal is over at the first SIGINT or SIGTERM: a load then reports what
-// it has. A second one ends the process.
-func untilSignal(ctx context.Context) (context.Context, func()) {
+// cancelOnSignal returns a context that the first SIGINT or SIGTERM cancels, so that a benchmark
+// can report partial results. A second signal kills the process.
+func cancelOnSignal(ctx context.Context) (context.Context, func()) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	return ctx, stop
 }
 
-// parseSizes reads N or MIN-MAX.
+// parseSizes parses N or MIN-MAX.
 func parseSizes(s string) (low, high int, err error) {
 	from, to, isRange := strings.Cut(s, "-")
 	if !isRange {
@@ -150,19 +149,19 @@ func parseSizes(s string) (low, high int, err error) {
 
 func printReport(w io.Writer, r *bench.Report, asJSON bool) error {
 	if asJSON {
-		return printJSON(w, r)
+		return writeJSON(w, r)
 	}
 	return r.WriteText(escapingWriter{w})
 }
 
-func printJSON(w io.Writer, v any) error {
+func writeJSON(w io.Writer, v any) error {
 	e := json.NewEncoder(escapingWriter{w})
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }
 
-// progressTo prints one line for each second.
-func progressTo(w io.Writer) func(bench.Progress) {
+// newProgressPrinter returns a callback that prints one line per progress report.
+func newProgressPrinter(w io.Writer) func(bench.Progress) {
 	return func(p bench.Progress) {
 		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
 			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(1000), p.Operations, p.Misses, p.WrongValues, p.Errors)

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/bench"
 )
 
-// compareFlags are those of `unkai bench compare`.
+// compareFlags holds the flags of 'unkai bench compare'.
 type compareFlags struct {
 	scenarios, engines []string
 	rounds             int
@@ -22,7 +22,6 @@ type compareFlags struct {
 	quick, asJSON, tls bool
 }
 
-// newBenchCompareCommand is `unkai bench compare`.
 func newBenchCompareCommand() *cobra.Command {
 	var f compareFlags
 	c := &cobra.Command{
@@ -49,18 +48,18 @@ The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 			if f.quick {
 				f.rounds, f.duration = 1, time.Second
 			}
-			comparison, err := f.comparison(cmd.ErrOrStderr())
+			comparison, err := f.newComparison(cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			ctx, stop := untilSignal(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			result, err := comparison.Run(ctx)
 			if err != nil {
 				return err
 			}
 			if f.asJSON {
-				err = printJSON(cmd.OutOrStdout(), result)
+				err = writeJSON(cmd.OutOrStdout(), result)
 			} else {
 				err = result.WriteText(cmd.OutOrStdout())
 			}
@@ -86,8 +85,7 @@ The exit code is 1 if a server returns an error. The ratios do not affect it.`,
 	return c
 }
 
-// comparison is what the flags ask for.
-func (f *compareFlags) comparison(log io.Writer) (*bench.Comparison, error) {
+func (f *compareFlags) newComparison(log io.Writer) (*bench.Comparison, error) {
 	for _, engine := range f.engines {
 		if !slices.Contains([]string{"memory", "disk"}, engine) {
 			return nil, usageError{fmt.Errorf("engine %q is neither memory nor disk", engine)}

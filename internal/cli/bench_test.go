@@ -13,8 +13,8 @@ import (
 	"unkai/internal/bench"
 )
 
-// parrot answers every line with the same reply, and returns its address.
-func parrot(t *testing.T, reply string) string {
+// startFixedReplyServer starts a server that sends reply for every line, and returns its address.
+func startFixedReplyServer(t *testing.T, reply string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -40,8 +40,8 @@ func parrot(t *testing.T, reply string) string {
 	return l.Addr().String()
 }
 
-// benchmark runs `unkai bench` with args.
-func benchmark(t *testing.T, args ...string) (out string, err error) {
+// runBench runs `unkai bench` with args.
+func runBench(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
 	var b bytes.Buffer
 	c := newBenchCommand()
@@ -54,12 +54,12 @@ func benchmark(t *testing.T, args ...string) (out string, err error) {
 }
 
 func TestBench(t *testing.T) {
-	args := []string{"--endpoint", parrot(t, "END\r\n"), "--connections", "3", "--operations", "300", "--reads", "100", "--preload=false"}
-	out, err := benchmark(t, args...)
+	args := []string{"--endpoint", startFixedReplyServer(t, "END\r\n"), "--connections", "3", "--operations", "300", "--reads", "100", "--preload=false"}
+	out, err := runBench(t, args...)
 	if err != nil || !strings.Contains(out, "300 operations in ") || !strings.Contains(out, "300 gets (300 misses)") {
 		t.Fatalf("%v: %s", err, out)
 	}
-	out, err = benchmark(t, append(args, "--keep", "--json")...)
+	out, err = runBench(t, append(args, "--keep", "--json")...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestBench(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &report); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	// Scripts know these names.
+	// Scripts depend on these keys.
 	for _, name := range []string{"loop", "operations", "operations_per_second", "misses", "errors", "errors_by_text",
 		"wrong_values", "unsent", "seconds", "latency_us", "client_cpu_us_per_operation"} {
 		if _, ok := report[name]; !ok {
@@ -83,23 +83,23 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchWarnsThatNoKeysAreLeftToRead(t *testing.T) {
-	args := []string{"--endpoint", parrot(t, "END\r\n"), "--connections=1", "--operations=1", "--reads=100", "--preload=false"}
+	args := []string{"--endpoint", startFixedReplyServer(t, "END\r\n"), "--connections=1", "--operations=1", "--reads=100", "--preload=false"}
 	for keep, warns := range map[string]bool{"--keep=false": true, "--keep": false} {
-		if out, err := benchmark(t, append(args, keep)...); err != nil || strings.Contains(out, "--keep in both runs") != warns {
+		if out, err := runBench(t, append(args, keep)...); err != nil || strings.Contains(out, "--keep in both runs") != warns {
 			t.Errorf("%s: %v: %s", keep, err, out)
 		}
 	}
 }
 
 func TestBenchFailsWhenTheServerDoes(t *testing.T) {
-	out, err := benchmark(t, "--endpoint", parrot(t, "SERVER_ERROR out of order\r\n"),
+	out, err := runBench(t, "--endpoint", startFixedReplyServer(t, "SERVER_ERROR out of order\r\n"),
 		"--connections", "2", "--operations", "20", "--reads", "100", "--preload=false")
 	if !errors.Is(err, errBenchFailed) || !strings.Contains(out, "SERVER_ERROR out of order") || !strings.Contains(out, "nothing was measured") {
 		t.Fatalf("%v: %s", err, out)
 	}
 }
 
-func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
+func TestBenchRejectsInvalidFlags(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
 		{"--value-size 10-5", `"10-5": must be a number of bytes, or MIN-MAX`},
 		{"--value-size big", "must be a number of bytes"},
@@ -110,7 +110,7 @@ func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
 		{"compare --scenario nothing", `unknown scenario "nothing"`},
 		{"compare --quick --rounds 3", "none of the others can be"},
 	} {
-		if _, err := benchmark(t, strings.Fields(c.args)...); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := runBench(t, strings.Fields(c.args)...); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.args, err, c.want)
 		}
 	}
@@ -118,7 +118,7 @@ func TestBenchRefusesWhatMakesNoSense(t *testing.T) {
 
 func TestProgressIsOneLine(t *testing.T) {
 	var b strings.Builder
-	progressTo(&b)(bench.Progress{Elapsed: 3 * time.Second, Operations: 12, Throughput: 4.2, MeanLatency: 1234567})
+	newProgressPrinter(&b)(bench.Progress{Elapsed: 3 * time.Second, Operations: 12, Throughput: 4.2, MeanLatency: 1234567})
 	if got := b.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "1.235ms") {
 		t.Errorf("%q", got)
 	}

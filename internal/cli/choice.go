@@ -8,38 +8,38 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// choice is a flag with a few possible values.
-type choice struct {
-	value *string
-	of    []string
+// enumFlag is a string flag that accepts only a fixed set of values.
+type enumFlag struct {
+	value   *string
+	allowed []string
 }
 
 // Set implements pflag.Value.
-func (c choice) Set(text string) error {
-	if !slices.Contains(c.of, text) {
-		last := len(c.of) - 1
-		return fmt.Errorf("must be %s or %s", strings.Join(c.of[:last], ", "), c.of[last])
+func (c enumFlag) Set(text string) error {
+	if !slices.Contains(c.allowed, text) {
+		last := len(c.allowed) - 1
+		return fmt.Errorf("must be %s or %s", strings.Join(c.allowed[:last], ", "), c.allowed[last])
 	}
 	*c.value = text
 	return nil
 }
 
 // String implements pflag.Value.
-func (c choice) String() string {
-	if c.value == nil { // pflag asks a zero value too
+func (c enumFlag) String() string {
+	if c.value == nil { // pflag calls String on a zero value
 		return ""
 	}
 	return *c.value
 }
 
 // Type implements pflag.Value.
-func (c choice) Type() string { return strings.Join(c.of, "|") }
+func (c enumFlag) Type() string { return strings.Join(c.allowed, "|") }
 
-// offer adds a choice to the flags of cmd, with completion in the shell.
-func offer(cmd *cobra.Command, value *string, name, usage string, of ...string) {
-	cmd.Flags().Var(choice{value, of}, name, usage)
-	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(of, cobra.ShellCompDirectiveNoFileComp))
+// addEnumFlag adds an enumFlag to cmd, with shell completion.
+func addEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed ...string) {
+	cmd.Flags().Var(enumFlag{value, allowed}, name, usage)
+	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp))
 	if err != nil {
-		panic(err) // the flag was added just now
+		panic(err) // Unreachable: the flag exists
 	}
 }

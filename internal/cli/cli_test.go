@@ -25,47 +25,47 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the files in testdata and the generated pages in docs/reference")
 
-// stage is the world as a test wants it.
-type stage struct {
+// testApp runs commands with fake streams, environment and signals.
+type testApp struct {
 	in       string
-	out, err buffer
+	out, err syncBuffer
 	env      map[string]string
 	terminal bool
 	signals  chan os.Signal
-	start    func(context.Context, node.Config) (running, error)
+	start    func(context.Context, node.Config) (server, error)
 }
 
-// buffer can be read while somebody writes.
-type buffer struct {
+// syncBuffer is a buffer that is safe for concurrent use.
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (b *buffer) Write(p []byte) (int, error) {
+func (b *syncBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.Write(p)
 }
 
-func (b *buffer) String() string {
+func (b *syncBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
 }
 
-func newStage() *stage { return &stage{signals: make(chan os.Signal, 2)} }
+func newTestApp() *testApp { return &testApp{signals: make(chan os.Signal, 2)} }
 
-func (s *stage) run(args ...string) int {
-	o := &outside{
-		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: environment(s.env), terminal: s.terminal,
-		signals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
-		start:   s.start,
+func (s *testApp) run(args ...string) int {
+	o := &app{
+		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: fakeEnv(s.env), terminal: s.terminal,
+		notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+		startNode:     s.start,
 	}
 	return o.run(args)
 }
 
-// play is a node that only does as it is told.
-type play struct {
+// fakeServer is a server whose behavior the test controls.
+type fakeServer struct {
 	cfg     node.Config
 	done    chan struct{}
 	err     error
@@ -73,7 +73,7 @@ type play struct {
 	stopped int
 }
 
-func address(a string) net.Addr {
+func resolveAddr(a string) net.Addr {
 	if a == "" {
 		return nil
 	}
@@ -84,12 +84,12 @@ func address(a string) net.Addr {
 	return addr
 }
 
-func (p *play) ClientAddr() net.Addr  { return address(p.cfg.Listen) }
-func (p *play) HTTPAddr() net.Addr    { return address(p.cfg.HTTP) }
-func (p *play) Done() <-chan struct{} { return p.done }
-func (p *play) Err() error            { return p.err }
+func (p *fakeServer) ClientAddr() net.Addr  { return resolveAddr(p.cfg.Listen) }
+func (p *fakeServer) HTTPAddr() net.Addr    { return resolveAddr(p.cfg.HTTP) }
+func (p *fakeServer) Done() <-chan struct{} { return p.done }
+func (p *fakeServer) Err() error            { return p.err }
 
-func (p *play) Stop(ctx context.Context) error {
+func (p *fakeServer) Stop(ctx context.Context) error {
 	p.stopped++
 	if p.stop == nil {
 		return nil
@@ -97,32 +97,32 @@ func (p *play) Stop(ctx context.Context) error {
 	return p.stop(ctx)
 }
 
-// plays makes the stage start p, and then calls then.
-func (s *stage) plays(p *play, then func()) {
+// useServer makes 'unkai serve' start p, and call onStart if it is not nil.
+func (s *testApp) useServer(p *fakeServer, onStart func()) {
 	p.done = make(chan struct{})
-	s.start = func(_ context.Context, cfg node.Config) (running, error) {
+	s.start = func(_ context.Context, cfg node.Config) (server, error) {
 		p.cfg = cfg
-		if then != nil {
-			then()
+		if onStart != nil {
+			onStart()
 		}
 		return p, nil
 	}
 }
 
-// has compares words: where lines are folded is of no interest.
-func has(t *testing.T, what, text string, want ...string) {
+// checkContains checks that text contains each of want, ignoring differences in white space.
+func checkContains(t *testing.T, what, text string, want ...string) {
 	t.Helper()
 	words := func(s string) string { return " " + strings.Join(strings.Fields(s), " ") + " " }
 	for _, w := range want {
 		if !strings.Contains(words(text), strings.TrimSpace(words(w))) {
-			t.Errorf("%s does not say %q:\n%s", what, w, text)
+			t.Errorf("%s does not contain %q:\n%s", what, w, text)
 		}
 	}
 }
 
 func TestHelp(t *testing.T) {
 	for _, command := range []string{"serve", "status", "version", "completion"} {
-		s := newStage()
+		s := newTestApp()
 		if code := s.run(command, "--help"); code != 0 || s.err.String() != "" {
 			t.Errorf("%s --help: %d %s", command, code, s.err.String())
 		}
@@ -137,31 +137,30 @@ func TestHelp(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := s.out.String(); got != string(want) {
-			t.Errorf("the help of %s is not that of %s (go test -update, and look at the difference):\n%s", command, golden, got)
+			t.Errorf("the help of %s differs from %s (run go test -update and review the diff):\n%s", command, golden, got)
 		}
 	}
 }
 
-// Each command says what it does and shows how.
-func TestEveryCommandTeaches(t *testing.T) {
-	o := &outside{}
+func TestEveryCommandHasSummaryAndExample(t *testing.T) {
+	o := &app{}
 	root := o.rootCommand()
 	for _, cmd := range append(root.Commands(), root) {
 		if cmd.Short == "" || !strings.Contains(cmd.Example, "unkai "+strings.TrimPrefix(cmd.Name(), "unkai")) {
 			t.Errorf("%s: %q\n%s", cmd.CommandPath(), cmd.Short, cmd.Example)
 		}
 	}
-	s := newStage()
+	s := newTestApp()
 	if code := s.run(); code != 0 {
 		t.Errorf("unkai alone: %d %s", code, s.err.String())
 	}
 	for _, cmd := range root.Commands() {
-		has(t, "the help of unkai", s.out.String(), "  "+cmd.Name())
+		checkContains(t, "the help of unkai", s.out.String(), "  "+cmd.Name())
 	}
 }
 
-func TestWrongUsage(t *testing.T) {
-	file := write(t, "max-value = 12\n")
+func TestUsageErrors(t *testing.T) {
+	file := writeTempFile(t, "max-value = 12\n")
 	for _, test := range []struct {
 		args []string
 		env  map[string]string
@@ -198,35 +197,35 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"job", "stop"}, nil, []string{`unknown command "stop" for "unkai job"`}},
 	} {
 		t.Run(strings.Join(test.args, " "), func(t *testing.T) {
-			s := newStage()
+			s := newTestApp()
 			s.env = test.env
-			s.start = func(context.Context, node.Config) (running, error) {
-				return nil, errors.New("it was started all the same")
+			s.start = func(context.Context, node.Config) (server, error) {
+				return nil, errors.New("the node was started despite a usage error")
 			}
 			code := s.run(test.args...)
 			if code != exitUsage || s.out.String() != "" {
 				t.Errorf("exit code %d, stdout %q", code, s.out.String())
 			}
-			has(t, "stderr", s.err.String(), test.want...)
+			checkContains(t, "stderr", s.err.String(), test.want...)
 		})
 	}
 }
 
 func TestVersion(t *testing.T) {
-	s := newStage()
+	s := newTestApp()
 	if code := s.run("version"); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	has(t, "version", s.out.String(), "unkai "+version, "go1.")
-	s = newStage()
+	checkContains(t, "version", s.out.String(), "unkai "+version, "go1.")
+	s = newTestApp()
 	if code := s.run("version", "--json"); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	var b build
-	if err := json.Unmarshal([]byte(s.out.String()), &b); err != nil || b != thisBuild() {
+	var b buildInfo
+	if err := json.Unmarshal([]byte(s.out.String()), &b); err != nil || b != currentBuild() {
 		t.Errorf("%v: %s", err, s.out.String())
 	}
-	b = build{Version: "1.2.3", Commit: "0123456789abcdef", Modified: true, Go: "go1", OS: "linux", Arch: "arm64"}
+	b = buildInfo{Version: "1.2.3", Commit: "0123456789abcdef", Modified: true, Go: "go1", OS: "linux", Arch: "arm64"}
 	if got, want := b.String(), "unkai 1.2.3, commit 0123456789ab with changes, go1 linux/arm64"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
@@ -234,18 +233,18 @@ func TestVersion(t *testing.T) {
 
 func TestCompletion(t *testing.T) {
 	for shell, want := range map[string]string{"bash": "__start_unkai", "zsh": "#compdef unkai", "fish": "complete -c unkai"} {
-		s := newStage()
+		s := newTestApp()
 		if code := s.run("completion", shell); code != 0 {
 			t.Fatal(code, s.err.String())
 		}
-		has(t, shell, s.out.String(), want)
+		checkContains(t, shell, s.out.String(), want)
 	}
-	// What the scripts ask.
-	s := newStage()
+	// The scripts call __complete.
+	s := newTestApp()
 	if code := s.run("__complete", "serve", "--sync", ""); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	has(t, "completion of --sync", s.out.String(), "always\ninterval\noff\n")
+	checkContains(t, "completion of --sync", s.out.String(), "always\ninterval\noff\n")
 }
 
 // site is an HTTP server that gives one answer.
@@ -266,14 +265,14 @@ func site(t *testing.T, code int, body string) string {
 }
 
 const (
-	surviving = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":1},"reads":{"nodes":1},"buckets":64,"restart_safe":true,
+	tolerantStatus = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":1},"reads":{"nodes":1},"buckets":64,"restart_safe":true,
 "managers":{"nodes":["a","b","c"],"alive":3,"spare":1}},"deciding":{"lead":true,"lead_since":1700000000000},
 "job":{"id":4,"kind":"attach","nodes":["a"],"state":"running","progress":0.5,"bytes_per_second":2048},
 "repair":{"oldest_seconds":1.5,"oldest_bucket":17,"adopted":3,"brought":4,"settled":5}}`
-	unverified = `{"ready":true,"state":"serving","repair":{"oldest_seconds":100,"oldest_bucket":17,"unreconciled":6}}`
-	followers  = `{"ready":true,"state":"serving","repair":{"oldest_seconds":0,"oldest_bucket":null}}`
-	caring     = `{"ready":true,"state":"serving","auto_replace_seconds":1800,"prospects":[{"node":"ab","do":"replace","seconds":61},{"node":"cd","do":"attach","why":"no room"}]}`
-	broken     = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
+	unverifiedStatus  = `{"ready":true,"state":"serving","repair":{"oldest_seconds":100,"oldest_bucket":17,"unreconciled":6}}`
+	nonVerifierStatus = `{"ready":true,"state":"serving","repair":{"oldest_seconds":0,"oldest_bucket":null}}`
+	forecastStatus    = `{"ready":true,"state":"serving","auto_replace_seconds":1800,"prospects":[{"node":"ab","do":"replace","seconds":61},{"node":"cd","do":"attach","why":"no room"}]}`
+	noQuorumStatus    = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
 )
 
 func TestStatus(t *testing.T) {
@@ -302,36 +301,36 @@ func TestStatus(t *testing.T) {
 		}, nil},
 		{"starting", site(t, 200, `{"ready":false,"state":"starting","version":"1"}`), 1, []string{"starting"}, []string{"is not serving: starting"}},
 		{"stray", site(t, 200, `{"ready":true,"state":"serving","version":"1","problem":"of another cluster"}`), 0, []string{"PROBLEM", "of another cluster"}, nil},
-		{"survives", site(t, 200, surviving), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
+		{"survives", site(t, 200, tolerantStatus), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
 			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
-		{"unverified", site(t, 200, unverified), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
-		{"compares nothing", site(t, 200, followers), 0, []string{"other nodes verify this node's buckets"}, nil},
-		{"no quorum", site(t, 200, broken), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
-		{"foresees", site(t, 200, caring), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
+		{"unverified", site(t, 200, unverifiedStatus), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
+		{"compares nothing", site(t, 200, nonVerifierStatus), 0, []string{"other nodes verify this node's buckets"}, nil},
+		{"no quorum", site(t, 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
+		{"foresees", site(t, 200, forecastStatus), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", site(t, 500, "oops"), 1, nil, []string{"500"}},
 		{"somebody else", site(t, 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},
 		{"somebody else's JSON", site(t, 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
 		{"nobody", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newStage()
+			s := newTestApp()
 			s.env = map[string]string{"UNKAI_HTTP": test.http}
 			if code := s.run("status", "--verbose"); code != test.code {
 				t.Errorf("exit code %d, want %d", code, test.code)
 			}
-			has(t, "stdout", s.out.String(), test.out...)
-			has(t, "stderr", s.err.String(), test.err...)
+			checkContains(t, "stdout", s.out.String(), test.out...)
+			checkContains(t, "stderr", s.err.String(), test.err...)
 		})
 	}
-	s := newStage()
+	s := newTestApp()
 	if code := s.run("status", "--json", "--http", site(t, 200, string(body))); code != 0 || s.out.String() != string(body) {
 		t.Errorf("--json: %d %s %s", code, s.out.String(), s.err.String())
 	}
 }
 
-func TestAmount(t *testing.T) {
+func TestBytes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1 << 20: "1.0 MiB", 5 << 29: "2.5 GiB", 1<<63 - 1: "8.0 EiB"} {
-		if got := amount(n); got != want {
+		if got := Bytes(n); got != want {
 			t.Errorf("%d: %s, want %s", n, got, want)
 		}
 	}
@@ -339,19 +338,18 @@ func TestAmount(t *testing.T) {
 
 func TestServeStops(t *testing.T) {
 	for _, sig := range []os.Signal{syscall.SIGTERM, syscall.SIGINT} {
-		s, p := newStage(), new(play)
-		s.plays(p, func() { s.signals <- sig })
+		s, p := newTestApp(), new(fakeServer)
+		s.useServer(p, func() { s.signals <- sig })
 		if code := s.run("serve", "--log-format", "json"); code != 0 || p.stopped > 1 {
 			t.Errorf("%v: exit code %d, stopped %d times\n%s", sig, code, p.stopped, s.err.String())
 		}
-		has(t, "the log", s.err.String(), "stopped cleanly")
+		checkContains(t, "the log", s.err.String(), "stopped cleanly")
 	}
 }
 
-// A signal that comes with the start under way ends it.
-func TestServeGivesUpStarting(t *testing.T) {
-	s := newStage()
-	s.start = func(ctx context.Context, _ node.Config) (running, error) {
+func TestSignalAbortsStartup(t *testing.T) {
+	s := newTestApp()
+	s.start = func(ctx context.Context, _ node.Config) (server, error) {
 		s.signals <- syscall.SIGTERM
 		<-ctx.Done()
 		return nil, fmt.Errorf("open the store: %w", ctx.Err())
@@ -359,9 +357,9 @@ func TestServeGivesUpStarting(t *testing.T) {
 	if code := s.run("serve"); code != 0 {
 		t.Errorf("exit code %d\n%s", code, s.err.String())
 	}
-	// It started all the same: it is stopped.
-	s, p := newStage(), &play{done: make(chan struct{})}
-	s.start = func(ctx context.Context, _ node.Config) (running, error) {
+	// A node that starts despite the signal is stopped.
+	s, p := newTestApp(), &fakeServer{done: make(chan struct{})}
+	s.start = func(ctx context.Context, _ node.Config) (server, error) {
 		s.signals <- syscall.SIGTERM
 		<-ctx.Done()
 		return p, nil
@@ -369,11 +367,11 @@ func TestServeGivesUpStarting(t *testing.T) {
 	if code := s.run("serve"); code != 0 || p.stopped != 1 {
 		t.Errorf("exit code %d, stopped %d times\n%s", code, p.stopped, s.err.String())
 	}
-	// It does not end: the second signal does not wait.
-	s = newStage()
+	// A second signal does not wait for a hung startup.
+	s = newTestApp()
 	forever := make(chan struct{})
 	defer close(forever)
-	s.start = func(context.Context, node.Config) (running, error) {
+	s.start = func(context.Context, node.Config) (server, error) {
 		s.signals <- syscall.SIGINT
 		s.signals <- syscall.SIGINT
 		<-forever
@@ -384,8 +382,8 @@ func TestServeGivesUpStarting(t *testing.T) {
 	}
 }
 
-// Who has started the node is told when it serves and when it stops, as systemd wants it.
-func TestSystemdIsTold(t *testing.T) {
+// serve notifies systemd when it is ready and when it stops.
+func TestServeNotifiesSystemd(t *testing.T) {
 	at := filepath.Join(t.TempDir(), "notify")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: at, Net: "unixgram"})
 	if err != nil {
@@ -393,18 +391,18 @@ func TestSystemdIsTold(t *testing.T) {
 	}
 	defer func() { _ = c.Close() }()
 	t.Setenv("NOTIFY_SOCKET", at)
-	s := newStage()
-	s.plays(new(play), nil)
-	told := make(chan string, 2)
+	s := newTestApp()
+	s.useServer(new(fakeServer), nil)
+	states := make(chan string, 2)
 	go func() {
-		defer close(told)
+		defer close(states)
 		for range 2 {
 			b := make([]byte, 64)
 			n, err := c.Read(b)
 			if err != nil {
 				return
 			}
-			if told <- string(b[:n]); len(told) == 1 {
+			if states <- string(b[:n]); len(states) == 1 {
 				s.signals <- syscall.SIGTERM
 			}
 		}
@@ -412,61 +410,61 @@ func TestSystemdIsTold(t *testing.T) {
 	if code := s.run("serve"); code != 0 {
 		t.Errorf("exit code %d\n%s", code, s.err.String())
 	}
-	if first, second := <-told, <-told; first != "READY=1" || second != "STOPPING=1" {
-		t.Errorf("told %q and %q", first, second)
+	if first, second := <-states, <-states; first != "READY=1" || second != "STOPPING=1" {
+		t.Errorf("got %q and %q, want READY=1 and STOPPING=1", first, second)
 	}
 }
 
 func TestSecondSignal(t *testing.T) {
-	s := newStage()
+	s := newTestApp()
 	forever := make(chan struct{})
 	defer close(forever)
-	p := &play{stop: func(context.Context) error {
+	p := &fakeServer{stop: func(context.Context) error {
 		s.signals <- syscall.SIGTERM
 		<-forever
 		return nil
 	}}
-	s.plays(p, func() { s.signals <- syscall.SIGINT })
+	s.useServer(p, func() { s.signals <- syscall.SIGINT })
 	if code := s.run("serve"); code != 143 {
 		t.Errorf("exit code %d\n%s", code, s.err.String())
 	}
-	has(t, "stderr", s.err.String(), "second signal")
+	checkContains(t, "stderr", s.err.String(), "second signal")
 }
 
-// A supervisor need not start again what was removed from the cluster.
-func TestServeIsRemoved(t *testing.T) {
+// The exit code tells a supervisor not to restart a removed node.
+func TestServeExitCodeAfterRemoval(t *testing.T) {
 	drained := fmt.Errorf("node 7: %w: %w", node.ErrDrained, topology.ErrRemoved)
 	removed := fmt.Errorf("node 7: %w", topology.ErrRemoved)
-	ends := func(err error) func(*stage) {
-		return func(s *stage) {
-			p := &play{err: err}
-			s.plays(p, func() { close(p.done) })
+	ends := func(err error) func(*testApp) {
+		return func(s *testApp) {
+			p := &fakeServer{err: err}
+			s.useServer(p, func() { close(p.done) })
 		}
 	}
 	for _, test := range []struct {
 		name  string
-		stage func(*stage)
+		setUp func(*testApp)
 		code  int
 		want  string
 	}{
 		{"drained", ends(drained), exitOK, "its data directory can be deleted"},
-		{"drained while stopping", func(s *stage) {
-			p := new(play)
+		{"drained while stopping", func(s *testApp) {
+			p := new(fakeServer)
 			p.stop = func(context.Context) error { p.err = drained; return nil }
-			s.plays(p, func() { s.signals <- syscall.SIGTERM })
+			s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		}, exitOK, "stopped"},
 		{"removed", ends(removed), exitRemoved, "removed from the cluster"},
-		{"removed before the start", func(s *stage) {
-			s.start = func(context.Context, node.Config) (running, error) { return nil, removed }
+		{"removed before the start", func(s *testApp) {
+			s.start = func(context.Context, node.Config) (server, error) { return nil, removed }
 		}, exitRemoved, "removed from the cluster"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newStage()
-			test.stage(s)
+			s := newTestApp()
+			test.setUp(s)
 			if code := s.run("serve"); code != test.code {
 				t.Errorf("exit code %d", code)
 			}
-			has(t, "stderr", s.err.String(), test.want)
+			checkContains(t, "stderr", s.err.String(), test.want)
 		})
 	}
 }
@@ -475,41 +473,41 @@ func TestServeFails(t *testing.T) {
 	broken := errors.New("store is broken: sync: input/output error")
 	for _, test := range []struct {
 		name  string
-		stage func(*stage)
+		setUp func(*testApp)
 		want  string
 	}{
-		{"at the start", func(s *stage) {
-			s.start = func(context.Context, node.Config) (running, error) {
+		{"at the start", func(s *testApp) {
+			s.start = func(context.Context, node.Config) (server, error) {
 				return nil, errors.New("/data is in use by another process")
 			}
 		}, "unkai serve: /data is in use by another process\n"},
-		{"later", func(s *stage) {
-			p := &play{err: broken}
-			s.plays(p, func() { close(p.done) })
+		{"later", func(s *testApp) {
+			p := &fakeServer{err: broken}
+			s.useServer(p, func() { close(p.done) })
 		}, "unkai serve: the node stopped unexpectedly: store is broken: sync: input/output error\n"},
-		{"later, without a reason", func(s *stage) {
-			p := new(play)
-			s.plays(p, func() { close(p.done) })
+		{"later, without a reason", func(s *testApp) {
+			p := new(fakeServer)
+			s.useServer(p, func() { close(p.done) })
 		}, "unkai serve: the node stopped unexpectedly\n"},
-		{"while stopping", func(s *stage) {
-			p := &play{stop: func(context.Context) error { return broken }}
-			s.plays(p, func() { s.signals <- syscall.SIGTERM })
+		{"while stopping", func(s *testApp) {
+			p := &fakeServer{stop: func(context.Context) error { return broken }}
+			s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		}, "unkai serve: stop the node: store is broken"},
-		{"during an orderly stop", func(s *stage) {
-			p := new(play)
+		{"during an orderly stop", func(s *testApp) {
+			p := new(fakeServer)
 			p.stop = func(context.Context) error { p.err = broken; return nil }
-			s.plays(p, func() { s.signals <- syscall.SIGTERM })
+			s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		}, "unkai serve: stop the node: store is broken"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newStage()
-			test.stage(s)
+			s := newTestApp()
+			test.setUp(s)
 			if code := s.run("serve"); code != exitFailed {
 				t.Errorf("exit code %d", code)
 			}
-			has(t, "stderr", s.err.String(), test.want)
+			checkContains(t, "stderr", s.err.String(), test.want)
 			if strings.Contains(s.err.String(), "--help") {
-				t.Errorf("the store breaks, and the answer is to read the help:\n%s", s.err.String())
+				t.Errorf("a runtime failure suggests --help:\n%s", s.err.String())
 			}
 		})
 	}
@@ -517,10 +515,10 @@ func TestServeFails(t *testing.T) {
 
 // The flags of serve reach the node.
 func TestServeConfig(t *testing.T) {
-	s, p := newStage(), new(play)
-	s.plays(p, func() { s.signals <- syscall.SIGTERM })
+	s, p := newTestApp(), new(fakeServer)
+	s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 	s.env = map[string]string{"UNKAI_REQUEST_TIMEOUT": "5s", "UNKAI_BUCKETS": "2048"}
-	file := write(t, "idle-timeout = '1m'\nmax-connections = 77\nw = 3\n")
+	file := writeTempFile(t, "idle-timeout = '1m'\nmax-connections = 77\nw = 3\n")
 	code := s.run("serve", "--config", file, "--data", "d", "--listen", "127.0.0.1:1", "--peer", "127.0.0.1:2", "--http", "off",
 		"--store", "memory", "--sync", "off", "--n", "4", "--r", "3", "--cache", "64MiB", "--memory", "2g", "--max-value", "4MiB", "--log-level", "error")
 	if code != 0 || s.err.String() != "" {
@@ -537,16 +535,16 @@ func TestServeConfig(t *testing.T) {
 	}
 }
 
-// A limit on memory that the operator has set is not changed.
+// serve does not override GOMEMLIMIT.
 func TestServeLimitsMemory(t *testing.T) {
 	const own = 5 << 30
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(own))
 	for _, c := range []struct {
 		env  map[string]string
 		want int64
-	}{{map[string]string{"GOMEMLIMIT": "5GiB"}, own}, {nil, 64<<18 + heapBesideCache}} {
-		s, p := newStage(), new(play)
-		s.plays(p, func() { s.signals <- syscall.SIGTERM })
+	}{{map[string]string{"GOMEMLIMIT": "5GiB"}, own}, {nil, 64<<18 + baseHeapLimit}} {
+		s, p := newTestApp(), new(fakeServer)
+		s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		s.env = c.env
 		if code := s.run("serve", "--cache", "64MiB"); code != 0 {
 			t.Fatalf("exit code %d\n%s", code, s.err.String())
@@ -557,7 +555,7 @@ func TestServeLimitsMemory(t *testing.T) {
 	}
 }
 
-func TestServeSays(t *testing.T) {
+func TestServeStartupMessages(t *testing.T) {
 	const try = `printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | curl -s telnet://127.0.0.1:4711`
 	for _, test := range []struct {
 		name      string
@@ -576,22 +574,22 @@ func TestServeSays(t *testing.T) {
 		{"sync off", false, []string{"--sync", "off"}, []string{"WARN", "minutes of writes"}, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s, p := newStage(), new(play)
+			s, p := newTestApp(), new(fakeServer)
 			s.terminal = test.terminal
-			// Wait for the greeting, which comes after the start.
+			// Send the signal only after serve has printed how to connect.
 			p.done = make(chan struct{})
-			s.start = func(_ context.Context, cfg node.Config) (running, error) {
+			s.start = func(_ context.Context, cfg node.Config) (server, error) {
 				p.cfg = cfg
-				return greeted{p, func() { s.signals <- syscall.SIGTERM }}, nil
+				return hookedServer{p, func() { s.signals <- syscall.SIGTERM }}, nil
 			}
 			if code := s.run(append([]string{"serve"}, test.args...)...); code != 0 {
 				t.Fatalf("exit code %d\n%s", code, s.err.String())
 			}
-			said := s.err.String()
-			has(t, "the log", said, test.want...)
+			output := s.err.String()
+			checkContains(t, "the log", output, test.want...)
 			for _, not := range test.not {
-				if strings.Contains(said, not) {
-					t.Errorf("the log says %q:\n%s", not, said)
+				if strings.Contains(output, not) {
+					t.Errorf("the log contains %q:\n%s", not, output)
 				}
 			}
 			if s.out.String() != "" {
@@ -600,7 +598,7 @@ func TestServeSays(t *testing.T) {
 			if test.terminal {
 				return
 			}
-			for line := range strings.Lines(said) {
+			for line := range strings.Lines(output) {
 				if !json.Valid([]byte(line)) {
 					t.Errorf("not JSON: %s", line)
 				}
@@ -609,47 +607,47 @@ func TestServeSays(t *testing.T) {
 	}
 }
 
-// greeted is a play that does something once serve waits for it to end.
-type greeted struct {
-	*play
-	then func()
+// hookedServer is a fakeServer that calls onWait when serve starts to wait for it.
+type hookedServer struct {
+	*fakeServer
+	onWait func()
 }
 
-func (g greeted) Done() <-chan struct{} {
-	g.then()
-	return g.play.Done()
+func (g hookedServer) Done() <-chan struct{} {
+	g.onWait()
+	return g.fakeServer.Done()
 }
 
-// A real node, from its start to its end, and asked for its status meanwhile.
-func TestRealNode(t *testing.T) {
-	s := newStage()
-	asked := newStage()
-	asking := -1
-	s.start = func(ctx context.Context, cfg node.Config) (running, error) {
+// serve starts a real node, which answers 'unkai status' and stops cleanly.
+func TestServeRunsRealNode(t *testing.T) {
+	s := newTestApp()
+	statusApp := newTestApp()
+	statusCode := -1
+	s.start = func(ctx context.Context, cfg node.Config) (server, error) {
 		n, err := node.Start(ctx, cfg)
 		if err != nil {
 			return nil, err
 		}
-		return realNode{n, func() {
-			asking = asked.run("status", "--verbose", "--http", n.HTTPAddr().String())
+		return hookedNode{n, func() {
+			statusCode = statusApp.run("status", "--verbose", "--http", n.HTTPAddr().String())
 			s.signals <- syscall.SIGTERM
 		}}, nil
 	}
 	code := s.run("serve", "--data", filepath.Join(t.TempDir(), "data"), "--store", "memory", "--memory", "16MiB",
 		"--listen", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--http", "127.0.0.1:0", "--max-connections", "10", "--log-format", "text")
-	if code != 0 || asking != 0 {
-		t.Errorf("exit codes %d and %d\n%s%s", code, asking, s.err.String(), asked.err.String())
+	if code != 0 || statusCode != 0 {
+		t.Errorf("exit codes %d and %d\n%s%s", code, statusCode, s.err.String(), statusApp.err.String())
 	}
-	has(t, "the log", s.err.String(), "starting", "serving", "telnet://127.0.0.1:", "stopped cleanly")
-	has(t, "status", asked.out.String(), "serving", "memory", "of 16.0 MiB", "0 of 10", "epoch 1")
+	checkContains(t, "the log", s.err.String(), "starting", "serving", "telnet://127.0.0.1:", "stopped cleanly")
+	checkContains(t, "status", statusApp.out.String(), "serving", "memory", "of 16.0 MiB", "0 of 10", "epoch 1")
 }
 
-type realNode struct {
+type hookedNode struct {
 	*node.Node
-	then func()
+	onWait func()
 }
 
-func (r realNode) Done() <-chan struct{} {
-	r.then()
+func (r hookedNode) Done() <-chan struct{} {
+	r.onWait()
 	return r.Node.Done()
 }

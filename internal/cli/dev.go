@@ -23,40 +23,40 @@ import (
 )
 
 const (
-	// maxDevNodes is how many processes a machine is asked to run for a try.
-	maxDevNodes = 256
-	// joinsAt is how many others a node is told of to join at, and startsAtOnce how many start at
-	// the same time.
-	joinsAt      = 4
-	startsAtOnce = 16
+	// MaxNodes is the maximum size of a local cluster.
+	MaxNodes = 256
+	// maxSeeds limits the --join addresses of a node. maxConcurrentStarts limits the nodes that are
+	// starting at the same time.
+	maxSeeds            = 4
+	maxConcurrentStarts = 16
 )
 
-// local is a cluster of processes on this machine, to try things with.
-type local struct {
-	o     *outside
+// localCluster is a cluster of child processes.
+type localCluster struct {
+	o     *app
 	dir   string
 	store string
-	nodes []*localNode
-	// serving is how many of them were seen to take clients, once all are attached.
+	nodes []*nodeProcess
+	// serving counts the nodes that have passed /readyz since all nodes were attached.
 	serving int
-	// discards says that the data is thrown away at the end.
-	discards bool
-	signals  <-chan os.Signal
-	ended    chan *localNode
+	// discardData is set if dir is temporary.
+	discardData bool
+	signals     <-chan os.Signal
+	exited      chan *nodeProcess
 }
 
-// localNode is one of them.
-type localNode struct {
-	number             int // from 1
+// nodeProcess is one node of a localCluster.
+type nodeProcess struct {
+	number             int // Starts at 1
 	listen, peer, http string
 	cmd                *exec.Cmd
-	log                string
-	gone               chan struct{} // closed when the process has ended
-	wanted             bool          // it is to end
+	logPath            string
+	done               chan struct{} // Closed when the process has exited
+	exitExpected       bool          // Set when the node is stopped on purpose
 }
 
-func (o *outside) devCommand() *cobra.Command {
-	l := &local{o: o, ended: make(chan *localNode, maxDevNodes)}
+func (o *app) devCommand() *cobra.Command {
+	l := &localCluster{o: o, exited: make(chan *nodeProcess, MaxNodes)}
 	count := 3
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -80,91 +80,90 @@ func (o *outside) devCommand() *cobra.Command {
 	f.SortFlags = false
 	f.IntVar(&count, "nodes", count, "number of nodes")
 	l.store = node.StoreDisk
-	offer(cmd, &l.store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
+	addEnumFlag(cmd, &l.store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	f.StringVar(&l.dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if _, err := settle(f, o.env); err != nil {
+		if _, err := loadSettings(f, o.env); err != nil {
 			return usageError{err}
 		}
-		if count < 1 || count > maxDevNodes {
-			return usageError{fmt.Errorf("nodes: must be from 1 to %[2]d, not %[1]d", count, maxDevNodes)}
+		if count < 1 || count > MaxNodes {
+			return usageError{fmt.Errorf("nodes: must be from 1 to %[2]d, not %[1]d", count, MaxNodes)}
 		}
 		return l.run(count)
 	}
 	return cmd
 }
 
-// errToldToEnd: a signal came while the cluster was beginning.
-var errToldToEnd = errors.New("interrupted during startup")
+var errInterrupted = errors.New("interrupted during startup")
 
-func (l *local) run(count int) (err error) {
-	signals, release := l.o.signals()
+func (l *localCluster) run(count int) (err error) {
+	signals, release := l.o.notifySignals()
 	defer release()
 	l.signals = signals
 	if l.dir == "" {
 		if l.dir, err = os.MkdirTemp("", "unkai-dev-"); err != nil {
 			return fmt.Errorf("create the data directory: %w", err)
 		}
-		l.discards = true
+		l.discardData = true
 		defer func() { err = errors.Join(err, os.RemoveAll(l.dir)) }()
 	} else if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return fmt.Errorf("create the data directory: %w", err)
 	}
-	defer func() { err = errors.Join(err, l.stop()) }()
-	if err := l.begin(count); errors.Is(err, errToldToEnd) {
+	defer func() { err = errors.Join(err, l.stopNodes()) }()
+	if err := l.startNodes(count); errors.Is(err, errInterrupted) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	l.greet()
+	l.printBanner()
 	lines := make(chan string)
 	go readLines(l.o.in, lines)
 	for {
 		select {
 		case <-signals:
 			return nil
-		case n := <-l.ended:
-			if !n.wanted {
-				l.o.complain("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.log, tail(n.log))
+		case n := <-l.exited:
+			if !n.exitExpected {
+				l.o.printErr("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, readLogTail(n.logPath))
 			}
 		case line, ok := <-lines:
 			if !ok {
-				lines = nil // not a terminal: only a signal ends it
+				lines = nil // Without a terminal, keep running until a signal arrives
 				if l.o.terminal {
 					return nil
 				}
 				continue
 			}
-			if quit := l.obey(line); quit {
+			if quit := l.runCommand(line); quit {
 				return nil
 			}
 		}
 	}
 }
 
-// begin starts the nodes, some at a time, and waits until they are one cluster.
-func (l *local) begin(count int) error {
-	ports := portsFrom(11211, 11011, 11080)
+// startNodes starts count nodes, a few at a time, and waits until they form one cluster.
+func (l *localCluster) startNodes(count int) error {
+	ports := newPortAllocator(11211, 11011, 11080)
 	for i := range count {
 		listen, peer, web, err := ports()
 		if err != nil {
 			return err
 		}
-		n := &localNode{number: i + 1, listen: listen, peer: peer, http: web, log: filepath.Join(l.dir, fmt.Sprintf("node%d.log", i+1))}
+		n := &nodeProcess{number: i + 1, listen: listen, peer: peer, http: web, logPath: filepath.Join(l.dir, fmt.Sprintf("node%d.log", i+1))}
 		l.nodes = append(l.nodes, n)
-		if err := l.start(n); err != nil {
+		if err := l.startNode(n); err != nil {
 			return err
 		}
-		if i >= startsAtOnce {
-			if err := l.wait(l.nodes[i-startsAtOnce].serves); err != nil {
+		if i >= maxConcurrentStarts {
+			if err := l.waitUntil(l.nodes[i-maxConcurrentStarts].checkServing); err != nil {
 				return err
 			}
 		}
 	}
-	return l.wait(l.ready)
+	return l.waitUntil(l.checkReady)
 }
 
-// readLines passes lines on until the input ends.
+// readLines sends each line of in to lines, and closes it at the end of the input.
 func readLines(in io.Reader, lines chan<- string) {
 	s := bufio.NewScanner(in)
 	for s.Scan() {
@@ -173,20 +172,20 @@ func readLines(in io.Reader, lines chan<- string) {
 	close(lines)
 }
 
-// portsFrom gives addresses on loopback with free ports, each kind counted on
-// from its first, and none twice.
-func portsFrom(first ...int) func() (a, b, c string, err error) {
-	given := map[int]bool{}
+// newPortAllocator returns a function that allocates three free loopback addresses per call. It
+// searches upward from the three ports in first, and never returns a port twice.
+func newPortAllocator(first ...int) func() (a, b, c string, err error) {
+	allocated := map[int]bool{}
 	next := func(i int) (string, error) {
 		for range 1000 {
 			port := first[i]
 			first[i]++
-			if given[port] { // perhaps its node does not listen yet
+			if allocated[port] { // Its node may not be listening yet
 				continue
 			}
 			addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 			if l, err := net.Listen("tcp", addr); err == nil {
-				given[port] = true
+				allocated[port] = true
 				return addr, l.Close()
 			}
 		}
@@ -201,8 +200,7 @@ func portsFrom(first ...int) func() (a, b, c string, err error) {
 	}
 }
 
-// start runs a node's process.
-func (l *local) start(n *localNode) error {
+func (l *localCluster) startNode(n *nodeProcess) error {
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the unkai executable: %w", err)
@@ -210,69 +208,71 @@ func (l *local) start(n *localNode) error {
 	args := []string{
 		"serve", "--data", filepath.Join(l.dir, fmt.Sprintf("node%d", n.number)), "--store", l.store,
 		"--listen", n.listen, "--peer", n.peer, "--http", n.http, "--log-format", "text",
-		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // variables may have them for commands
+		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // Override UNKAI_TLS_* variables meant for client commands
 	}
-	for _, other := range l.nodes[:min(len(l.nodes), joinsAt)] {
+	for _, other := range l.nodes[:min(len(l.nodes), maxSeeds)] {
 		if other != n {
 			args = append(args, "--join", other.peer)
 		}
 	}
-	out, err := os.OpenFile(n.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	out, err := os.OpenFile(n.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("open the log file of node %d: %w", n.number, err)
 	}
-	n.cmd = exec.Command(program, args...) //nolint:gosec // it is this program
+	n.cmd = exec.Command(program, args...) //nolint:gosec // The program is this binary
 	n.cmd.Stdout, n.cmd.Stderr = out, out
-	if len(l.nodes) > startsAtOnce { // with more the many processes only disturb each other
+	if len(l.nodes) > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
 		n.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	}
-	endWithParent(n.cmd)
+	tieToParent(n.cmd)
 	if err := errors.Join(n.cmd.Start(), out.Close()); err != nil {
 		return fmt.Errorf("start node %d: %w", n.number, err)
 	}
-	n.wanted, n.gone = false, make(chan struct{})
-	go func(cmd *exec.Cmd, gone chan struct{}) {
-		_ = cmd.Wait() // how it ended is in its log
-		close(gone)
-		l.ended <- n
-	}(n.cmd, n.gone)
+	n.exitExpected, n.done = false, make(chan struct{})
+	go func(cmd *exec.Cmd, done chan struct{}) {
+		_ = cmd.Wait() // The node's log explains the exit
+		close(done)
+		l.exited <- n
+	}(n.cmd, n.done)
 	return nil
 }
 
-// devPatience is how long each step of the beginning may take, and eachPatience that for each node.
+// Each startup step may take startTimeout plus startTimeoutPerNode for each node.
 const (
-	devPatience  = time.Minute
-	eachPatience = time.Second
+	startTimeout        = time.Minute
+	startTimeoutPerNode = time.Second
 )
 
-// wait asks again and again until there is nothing left to be waited for.
-func (l *local) wait(left func(context.Context) error) error {
-	patience := devPatience + time.Duration(len(l.nodes))*eachPatience
-	until := time.Now().Add(patience)
+// waitUntil polls check until it returns nil. It gives up after a timeout, a signal or the exit of
+// a node.
+func (l *localCluster) waitUntil(check func(context.Context) error) error {
+	timeout := startTimeout + time.Duration(len(l.nodes))*startTimeoutPerNode
+	deadline := time.Now().Add(timeout)
 	for {
-		began := time.Now()
-		ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
-		err := left(ctx)
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+		err := check(ctx)
 		cancel()
 		if err == nil {
 			return nil
 		}
 		select {
 		case <-l.signals:
-			return errToldToEnd
-		case n := <-l.ended:
-			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.log, tail(n.log))
-		case <-time.After(max(100*time.Millisecond, 4*time.Since(began))): // all nodes may have been asked
+			return errInterrupted
+		case n := <-l.exited:
+			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.logPath, readLogTail(n.logPath))
+		case <-time.After(max(100*time.Millisecond, 4*time.Since(start))): // Back off: a check may query all nodes
 		}
-		if time.Now().After(until) {
-			return fmt.Errorf("the cluster is not ready after %v; see the logs in %s: %w", patience, l.dir, err)
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the cluster is not ready after %v; see the logs in %s: %w", timeout, l.dir, err)
 		}
 	}
 }
 
-// ready says why not all nodes are attached and take clients, or what moves. Those that were seen to
-// take clients since are not asked again: many do not answer within the time of one.
-func (l *local) ready(ctx context.Context) error {
+// checkReady returns an error unless all nodes are attached and serving, and no bucket is
+// migrating. It skips nodes that passed an earlier call, because one request timeout is too short
+// to check many nodes.
+func (l *localCluster) checkReady(ctx context.Context) error {
 	var n api.NodeList
 	if _, err := page(ctx, l.nodes[0].http, "/v1/nodes", &n); err != nil {
 		return err
@@ -287,15 +287,15 @@ func (l *local) ready(ctx context.Context) error {
 		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Migrating)
 	}
 	for ; l.serving < len(l.nodes); l.serving++ {
-		if err := l.nodes[l.serving].serves(ctx); err != nil {
+		if err := l.nodes[l.serving].checkServing(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// serves says why a node does not take clients yet.
-func (n *localNode) serves(ctx context.Context) error {
+// checkServing returns an error unless n accepts clients.
+func (n *nodeProcess) checkServing(ctx context.Context) error {
 	code, text, err := ask(ctx, http.MethodGet, n.http, "/readyz", nil)
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(text)))
@@ -303,8 +303,8 @@ func (n *localNode) serves(ctx context.Context) error {
 	return err
 }
 
-// tail is the end of a file, as far as it can be read.
-func tail(path string) string {
+// readLogTail returns the last 1000 bytes of a file, or the text of the read error.
+func readLogTail(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err.Error()
@@ -312,20 +312,20 @@ func tail(path string) string {
 	return string(b[max(0, len(b)-1000):])
 }
 
-func (l *local) greet() {
-	l.o.complain("ready: %d nodes, data and logs in %s\n\n", len(l.nodes), l.dir)
+func (l *localCluster) printBanner() {
+	l.o.printErr("ready: %d nodes, data and logs in %s\n\n", len(l.nodes), l.dir)
 	var all []string
 	for _, n := range l.nodes {
-		l.o.complain("  node %d   clients %s   http %s\n", n.number, n.listen, n.http)
+		l.o.printErr("  node %d   clients %s   http %s\n", n.number, n.listen, n.http)
 		all = append(all, n.listen)
 	}
-	l.o.complain("\n  unkai nodes --http %s\n  unkai verify --endpoints %s\n\n%s", l.nodes[0].http, strings.Join(all, ","), devHelp)
+	l.o.printErr("\n  unkai nodes --http %s\n  unkai verify --endpoints %s\n\n%s", l.nodes[0].http, strings.Join(all, ","), commandHelp)
 }
 
-const devHelp = "commands: status, kill N, pause N, heal N, help, quit\n"
+const commandHelp = "commands: status, kill N, pause N, heal N, help, quit\n"
 
-// obey carries out one line of the input and reports whether it is the last.
-func (l *local) obey(line string) (quit bool) {
+// runCommand executes one line of input and reports whether it was a quit command.
+func (l *localCluster) runCommand(line string) (quit bool) {
 	words := strings.Fields(line)
 	if len(words) == 0 {
 		return false
@@ -335,81 +335,81 @@ func (l *local) obey(line string) (quit bool) {
 		case "quit", "exit":
 			return true
 		case "status":
-			l.status()
+			l.printStatus()
 			return false
 		}
-		l.o.complain("%s", devHelp)
+		l.o.printErr("%s", commandHelp)
 		return false
 	}
 	i, err := strconv.Atoi(words[1])
 	if err != nil || i < 1 || i > len(l.nodes) {
-		l.o.complain("invalid node number %q: must be from 1 to %d\n", words[1], len(l.nodes))
+		l.o.printErr("invalid node number %q: must be from 1 to %d\n", words[1], len(l.nodes))
 		return false
 	}
-	if err := l.act(words[0], l.nodes[i-1]); err != nil {
-		l.o.complain("%v\n", err)
+	if err := l.signalNode(words[0], l.nodes[i-1]); err != nil {
+		l.o.printErr("%v\n", err)
 	}
 	return false
 }
 
-func (l *local) status() {
+func (l *localCluster) printStatus() {
 	for _, n := range l.nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		var all api.NodeList
 		_, err := page(ctx, n.http, "/v1/nodes", &all)
 		cancel()
 		if err == nil {
-			l.o.complain("%s", describeNodes(&all))
+			l.o.printErr("%s", VerboseNodeList(&all))
 			return
 		}
 	}
-	l.o.complain("no node is reachable\n")
+	l.o.printErr("no node is reachable\n")
 }
 
-// act kills, pauses or heals a node.
-func (l *local) act(what string, n *localNode) error {
+// signalNode kills, pauses or heals a node. Healing resumes a paused node or restarts a dead one.
+func (l *localCluster) signalNode(action string, n *nodeProcess) error {
 	alive := true
 	select {
-	case <-n.gone:
+	case <-n.done:
 		alive = false
 	default:
 	}
 	switch {
-	case what == "heal" && !alive:
-		if err := l.start(n); err != nil {
+	case action == "heal" && !alive:
+		if err := l.startNode(n); err != nil {
 			return err
 		}
-		l.o.complain("restarting node %d\n", n.number)
+		l.o.printErr("restarting node %d\n", n.number)
 		return nil
-	case what != "kill" && what != "pause" && what != "heal":
-		l.o.complain("%s", devHelp)
+	case action != "kill" && action != "pause" && action != "heal":
+		l.o.printErr("%s", commandHelp)
 		return nil
 	case !alive:
 		return fmt.Errorf("node %d is not running", n.number)
 	}
-	s := map[string]syscall.Signal{"kill": syscall.SIGKILL, "pause": syscall.SIGSTOP, "heal": syscall.SIGCONT}[what]
-	n.wanted = what == "kill"
+	s := map[string]syscall.Signal{"kill": syscall.SIGKILL, "pause": syscall.SIGSTOP, "heal": syscall.SIGCONT}[action]
+	n.exitExpected = action == "kill"
 	if err := n.cmd.Process.Signal(s); err != nil {
-		return fmt.Errorf("%s node %d: %w", what, n.number, err)
+		return fmt.Errorf("%s node %d: %w", action, n.number, err)
 	}
-	if what == "kill" {
-		<-n.gone // or the next word could come before the end
+	if action == "kill" {
+		<-n.done // The next command must see the node as exited
 	}
-	l.o.complain("%s node %d: done\n", what, n.number)
+	l.o.printErr("%s node %d: done\n", action, n.number)
 	return nil
 }
 
-// stop ends all nodes, the last first. Those whose data is thrown away have nothing to finish, and
-// end together.
-func (l *local) stop() error {
+// stopNodes stops the nodes gracefully, one at a time, in reverse order. If the data is discarded,
+// it kills all of them together instead.
+func (l *localCluster) stopNodes() error {
 	var errs []error
 	signals := []os.Signal{syscall.SIGCONT, syscall.SIGTERM}
-	if l.discards {
+	if l.discardData {
 		signals = nil
 		for _, n := range l.nodes {
 			if n.cmd != nil && n.cmd.Process != nil {
-				n.wanted = true
-				_ = n.cmd.Process.Kill() // it may have ended
+				n.exitExpected = true
+				_ = n.cmd.Process.Kill() // The process may have exited already
 			}
 		}
 	}
@@ -418,17 +418,17 @@ func (l *local) stop() error {
 		if n.cmd == nil || n.cmd.Process == nil {
 			continue
 		}
-		n.wanted = true
+		n.exitExpected = true
 		for _, s := range signals {
 			if err := n.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 				errs = append(errs, fmt.Errorf("stop node %d: %w", n.number, err))
 			}
 		}
 		select {
-		case <-n.gone:
-		case <-time.After(stopGrace + 4*time.Second):
+		case <-n.done:
+		case <-time.After(shutdownTimeout + 4*time.Second):
 			errs = append(errs, fmt.Errorf("node %d did not stop and was killed", n.number), n.cmd.Process.Kill())
-			<-n.gone
+			<-n.done
 		}
 	}
 	return errors.Join(errs...)

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// endWithParent lets a process end when this one does, however that is. It has a
-// group of its own, so that Ctrl-C comes to this one only.
-func endWithParent(cmd *exec.Cmd) {
+// tieToParent makes the kernel kill cmd when this process exits. It also gives cmd its own process
+// group, so that Ctrl-C reaches only this process.
+func tieToParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -7,6 +7,6 @@ import (
 	"syscall"
 )
 
-// endWithParent gives a process a group of its own, so that Ctrl-C comes to this
-// one only, which then ends it. Nothing more can be asked of this system.
-func endWithParent(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// tieToParent gives cmd its own process group, so that Ctrl-C reaches only this process, which then
+// stops cmd. These systems have no parent-death signal.
+func tieToParent(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }

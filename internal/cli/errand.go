@@ -17,20 +17,20 @@ import (
 	"unkai/internal/node"
 )
 
-// errand is a change that an operator can ask for, and for its plan.
-type errand struct {
+// changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.
+type changeSpec struct {
 	kind, use, short, long, example string
 	args                            cobra.PositionalArgs
-	wish                            func(args []string) (api.JobRequest, error)
-	givesUp                         bool // it may give up what is lost
+	parseArgs                       func(args []string) (api.JobRequest, error)
+	canGiveUpLost                   bool // Whether the command has --give-up-lost
 }
 
-// named is a wish about the nodes that the arguments name.
-func named(kind string) func([]string) (api.JobRequest, error) {
+// parseNodeArgs returns a parser for a change whose arguments are all nodes.
+func parseNodeArgs(kind string) func([]string) (api.JobRequest, error) {
 	return func(args []string) (api.JobRequest, error) { return api.JobRequest{Kind: kind, Nodes: args}, nil }
 }
 
-var errands = []errand{
+var changeSpecs = []changeSpec{
 	{
 		"attach", "attach NODE…", "Assign data to nodes that have joined",
 		"Assign buckets to nodes that have joined the cluster, and copy the data to\n" +
@@ -39,7 +39,7 @@ var errands = []errand{
 			"this command if the node runs with --attach manual or its attach job was\n" +
 			"cancelled.",
 		"  unkai attach 10.0.0.4:11011\n  unkai attach 7f3a 91c0 --yes --wait",
-		cobra.MinimumNArgs(1), named("attach"), false,
+		cobra.MinimumNArgs(1), parseNodeArgs("attach"), false,
 	},
 	{
 		"detach", "detach NODE…", "Move data off nodes and remove them (decommission)",
@@ -50,7 +50,7 @@ var errands = []errand{
 			"minute for its clients to disconnect, and then its process exits. It can rejoin\n" +
 			"only as a new node, with an empty data directory.",
 		"  unkai detach 10.0.0.2:11011\n  unkai detach 7f3a --yes --wait",
-		cobra.MinimumNArgs(1), named("detach"), true,
+		cobra.MinimumNArgs(1), parseNodeArgs("detach"), true,
 	},
 	{
 		"replace", "replace OLD NEW", "Replace one node with another",
@@ -60,7 +60,7 @@ var errands = []errand{
 			"OLD is removed after it is drained, when its clients have disconnected or a\n" +
 			"minute has passed.",
 		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011",
-		cobra.ExactArgs(2), named("replace"), false,
+		cobra.ExactArgs(2), parseNodeArgs("replace"), false,
 	},
 	{
 		"weigh", "weigh NODE WEIGHT", "Change a node's weight (its share of the data)",
@@ -89,7 +89,7 @@ var errands = []errand{
 			"for. This is needed after a job was cancelled partway, skipped a full node, or\n" +
 			"replaced a node in an unbalanced cluster. It also re-creates lost replicas.",
 		"  unkai rebalance",
-		cobra.NoArgs, named("rebalance"), true,
+		cobra.NoArgs, parseNodeArgs("rebalance"), true,
 	},
 	{
 		"replicas", "replicas N", "Change the replication factor",
@@ -111,15 +111,15 @@ const nodeHelp = "\n\n" +
 	"Specify a node by its peer address, its ID or a unique prefix of its ID.\n" +
 	"'unkai nodes --verbose' lists both addresses and IDs."
 
-// help returns the command's description, and how to specify nodes if it takes any.
-func (e *errand) help() string {
+// helpText returns the command's description, and how to specify nodes if it takes any.
+func (e *changeSpec) helpText() string {
 	if strings.Contains(e.use, "NODE") || strings.Contains(e.use, "OLD") {
 		return e.long + nodeHelp
 	}
 	return e.long
 }
 
-func (o *outside) planCommand() *cobra.Command {
+func (o *app) planCommand() *cobra.Command {
 	plan := &cobra.Command{
 		Use:   "plan",
 		Short: "Preview a cluster change (dry run)",
@@ -133,56 +133,55 @@ func (o *outside) planCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	for _, e := range errands {
+	for _, e := range changeSpecs {
 		var giveUp, verbose bool
 		sub := o.askingFor(changeTimeout, &cobra.Command{
 			Use: e.use, Short: "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
-			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.help(), Example: "  unkai plan " + e.use, Args: e.args,
+			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(), Example: "  unkai plan " + e.use, Args: e.args,
 		}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-			wish, err := e.wish(args)
+			req, err := e.parseArgs(args)
 			if err != nil {
 				return err
 			}
-			wish.GiveUpLost = giveUp
+			req.GiveUpLost = giveUp
 			var p api.Plan
-			body, err := post(ctx, address, "/v1/plan", wish, &p)
+			body, err := post(ctx, address, "/v1/plan", req, &p)
 			if err != nil {
 				return err
 			}
 			if asJSON {
-				return o.print("%s", body)
+				return o.printf("%s", body)
 			}
-			return o.print("%s", describePlan(&p, verbose))
+			return o.printf("%s", Plan(&p, verbose))
 		})
-		e.flag(sub, &giveUp)
-		askDetails(sub, &verbose)
+		e.addGiveUpFlag(sub, &giveUp)
+		addVerboseFlag(sub, &verbose)
 		plan.AddCommand(sub)
 	}
 	return plan
 }
 
-// flag adds the one for what is lost, where that makes sense.
-func (e *errand) flag(cmd *cobra.Command, giveUp *bool) {
-	if e.givesUp {
+func (e *changeSpec) addGiveUpFlag(cmd *cobra.Command, giveUp *bool) {
+	if e.canGiveUpLost {
 		cmd.Flags().BoolVar(giveUp, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
 			"writes that only those replicas stored are lost, and so are writes to always-writable keys that "+
 			"only the detached nodes stored")
 	}
 }
 
-// errandCommands are the commands that begin jobs.
-func (o *outside) errandCommands() (out []*cobra.Command) {
-	for _, e := range errands {
-		out = append(out, o.errandCommand(e))
+// newChangeCommands returns the commands that start jobs.
+func (o *app) newChangeCommands() (out []*cobra.Command) {
+	for _, e := range changeSpecs {
+		out = append(out, o.newChangeCommand(e))
 	}
 	return out
 }
 
-func (o *outside) errandCommand(e errand) *cobra.Command {
-	g := going{o: o, address: node.DefaultConfig().HTTP}
+func (o *app) newChangeCommand(e changeSpec) *cobra.Command {
+	g := jobStarter{o: o, address: node.DefaultConfig().HTTP}
 	cmd := &cobra.Command{
 		Use: e.use, Short: e.short,
-		Long: e.help() + "\n\n" +
+		Long: e.helpText() + "\n\n" +
 			"The command prints a plan and asks for confirmation, unless you pass --yes. The\n" +
 			"job then runs in the cluster, independently of this command. Use 'unkai jobs'\n" +
 			"to follow its progress.\n\n" +
@@ -196,79 +195,79 @@ func (o *outside) errandCommand(e errand) *cobra.Command {
 	f.BoolVar(&g.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&g.force, "force", false, "start the job even if keys would keep fewer replicas than the write quorum, or buckets cannot move until more nodes are up")
 	var giveUp bool
-	e.flag(cmd, &giveUp)
+	e.addGiveUpFlag(cmd, &giveUp)
 	f.BoolVar(&g.wait, "wait", false, "wait until the job ends")
 	f.BoolVar(&g.json, "json", false, "print the job as JSON; requires --yes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if _, err := settle(f, o.env); err != nil {
+		if _, err := loadSettings(f, o.env); err != nil {
 			return usageError{err}
 		}
-		wish, err := e.wish(args)
+		req, err := e.parseArgs(args)
 		if err != nil {
 			return err
 		}
-		wish.GiveUpLost = giveUp
+		req.GiveUpLost = giveUp
 		switch {
 		case g.address == "" || g.address == off:
 			return usageError{errors.New("http: must be the address of a node, not " + off)}
 		case g.json && !g.yes:
 			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
 		}
-		return g.run(cmd.Context(), wish)
+		return g.run(cmd.Context(), req)
 	}
 	return o.introduced(cmd)
 }
 
-// going is an errand on its way.
-type going struct {
-	o               *outside
+// jobStarter plans a change, asks for confirmation, and starts its job.
+type jobStarter struct {
+	o               *app
 	address         string
 	yes, wait, json bool
 	force           bool
 }
 
-// changeTimeout is how long a change may take to be decided.
+// changeTimeout limits how long the cluster may take to commit a change.
 const changeTimeout = 20 * time.Second
 
-// begins is how often an errand that was agreed to beforehand looks at a new plan
-// when the cluster has changed since the last.
-const begins = 5
+// maxStartAttempts limits how often a command with --yes plans and tries to start its job when the
+// topology keeps changing between the two steps.
+const maxStartAttempts = 5
 
-func (g *going) run(ctx context.Context, wish api.JobRequest) error {
+func (g *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 	var j api.Job
-	already := false
-	for try := 1; ; try++ {
+	isNoOp := false
+	for attempt := 1; ; attempt++ {
 		var p api.Plan
-		if err := g.post(ctx, "/v1/plan", wish, &p); err != nil {
+		if err := g.postWithRetry(ctx, "/v1/plan", req, &p); err != nil {
 			return err
 		}
-		refused := p.BlockingWarnings
+		blocking := p.BlockingWarnings
 		if g.force {
-			refused = nil
+			blocking = nil
 		}
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(refused, w) }) // it is the error
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) }) // The error below reports them
 		if !g.json {
-			if err := g.o.print("%s", describePlan(&p, false)); err != nil {
+			if err := g.o.printf("%s", Plan(&p, false)); err != nil {
 				return err
 			}
 		}
-		if len(refused) > 0 {
-			return conflict{errors.New(strings.Join(refused, "\n"))}
+		if len(blocking) > 0 {
+			return conflictError{errors.New(strings.Join(blocking, "\n"))}
 		}
 		if !g.yes && p.NoOpReason == "" {
 			if err := g.o.confirm("Start the job?"); err != nil {
 				return err
 			}
 		}
-		agreed := wish
-		agreed.Epoch, agreed.Force = p.Epoch, g.force
-		agreed.Nodes = p.Nodes // the very ones that were shown: an address may become another's meanwhile
-		err := g.post(ctx, "/v1/jobs", agreed, &j)
+		confirmed := req
+		confirmed.Epoch, confirmed.Force = p.Epoch, g.force
+		confirmed.Nodes = p.Nodes // Use the IDs from the plan: an address may pass to another node
+		err := g.postWithRetry(ctx, "/v1/jobs", confirmed, &j)
 		if err == nil {
-			already = p.NoOpReason != ""
+			isNoOp = p.NoOpReason != ""
 			break
 		}
-		if !g.yes || try == begins || api.CodeOf(err) != api.CodeTopologyChanged {
+		if !g.yes || attempt == maxStartAttempts || api.CodeOf(err) != api.CodeTopologyChanged {
 			return err
 		}
 	}
@@ -276,53 +275,54 @@ func (g *going) run(ctx context.Context, wish api.JobRequest) error {
 		switch {
 		case g.json:
 			return g.o.printJSON(j)
-		case already:
-			return nil // as was said
+		case isNoOp:
+			return nil // The plan has already said so
 		case j.ID == 0:
-			return g.o.print("nothing to do: an earlier job already made this change\n")
+			return g.o.printf("nothing to do: an earlier job already made this change\n")
 		}
-		return g.o.print("job %d started; run 'unkai jobs' to see its progress\n", j.ID)
+		return g.o.printf("job %d started; run 'unkai jobs' to see its progress\n", j.ID)
 	}
-	done, err := g.o.await(ctx, g.address, j.ID)
+	done, err := g.o.waitForJob(ctx, g.address, j.ID)
 	if err != nil {
 		return err
 	}
-	return g.o.account(&done, g.json)
+	return g.o.printEndedJob(&done, g.json)
 }
 
-// forgetLimit is for how long nodes may have to delete old copies after a job, before the next.
-const forgetLimit = 30 * time.Second
+// cleanupTimeout limits how long a command retries while nodes drop the buckets that the previous
+// job moved away.
+const cleanupTimeout = 30 * time.Second
 
-func (g *going) post(ctx context.Context, path string, v, answer any) error {
-	for began := time.Now(); ; {
-		err := g.postOnce(ctx, path, v, answer)
-		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(began) > forgetLimit {
+func (g *jobStarter) postWithRetry(ctx context.Context, path string, v, resp any) error {
+	for start := time.Now(); ; {
+		err := g.postOnce(ctx, path, v, resp)
+		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(start) > cleanupTimeout {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(awaitLooks):
+		case <-time.After(retryInterval):
 		}
 	}
 }
 
-func (g *going) postOnce(ctx context.Context, path string, v, answer any) error {
+func (g *jobStarter) postOnce(ctx context.Context, path string, v, resp any) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	_, err := post(ctx, g.address, path, v, answer)
+	_, err := post(ctx, g.address, path, v, resp)
 	return err
 }
 
-// errDeclined is the end of a command to which somebody did not agree.
+// errDeclined reports that the operator answered no to a confirmation prompt.
 var errDeclined = errors.New("cancelled; nothing was changed")
 
-// confirm asks the person at the terminal, if there is one.
-func (o *outside) confirm(question string) error {
+// confirm prompts for confirmation. Without a terminal it returns a usage error.
+func (o *app) confirm(prompt string) error {
 	if !o.terminal {
 		return usageError{errors.New("cannot ask for confirmation without a terminal; pass --yes")}
 	}
-	o.complain("%s [y/N] ", question)
+	o.printErr("%s [y/N] ", prompt)
 	line, err := bufio.NewReader(o.in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read the confirmation: %w", err)
@@ -334,8 +334,7 @@ func (o *outside) confirm(question string) error {
 	return errDeclined
 }
 
-// conflict is what cannot be done now.
-type conflict struct{ error }
+// conflictError reports a request that the cluster's current state does not allow.
+type conflictError struct{ error }
 
-// Unwrap gives why.
-func (c conflict) Unwrap() error { return c.error }
+func (c conflictError) Unwrap() error { return c.error }

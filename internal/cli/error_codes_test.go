@@ -46,7 +46,7 @@ func TestPostPrefersCodesToPhrases(t *testing.T) {
 		}))
 		_, err := post(t.Context(), node.URL, "/v1/jobs", api.JobRequest{}, new(api.Job))
 		node.Close()
-		if api.CodeOf(err) != test.want || !errors.As(err, new(conflict)) {
+		if api.CodeOf(err) != test.want || !errors.As(err, new(conflictError)) {
 			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, api.CodeOf(err), err, test.want)
 		}
 	}

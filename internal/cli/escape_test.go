@@ -10,7 +10,7 @@ import (
 // A node of an earlier release sends U+009B raw, in JSON and in errors.
 func TestOutputHasNoRawControlCharacters(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != keysPage || r.URL.Query().Has("count") {
+		if r.URL.Path != keysPath || r.URL.Query().Has("count") {
 			http.Error(w, "k\u009b2J\x1b[2J", http.StatusServiceUnavailable)
 			return
 		}
@@ -18,14 +18,14 @@ func TestOutputHasNoRawControlCharacters(t *testing.T) {
 	}))
 	defer node.Close()
 	for _, args := range []string{"keys", "keys --json", "keys --count"} {
-		s := newStage()
+		s := newTestApp()
 		s.run(append(strings.Fields(args), "--http", node.URL)...)
 		if got := s.out.String() + s.err.String(); strings.ContainsAny(got, "\u009b\x1b") || !strings.Contains(got, `k\u009b2J`) {
 			t.Errorf("%s: %q", args, got)
 		}
 	}
 	var out strings.Builder
-	log, err := logging{level: "info", format: "json"}.open(&out, false)
+	log, err := logOptions{level: "info", format: "json"}.newLogger(&out, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,25 +8,25 @@ import (
 	"unkai/internal/api"
 )
 
-// describeVersions shows which versions of an always writable key each replica has.
-func describeVersions(e *api.Explanation) string {
-	t := newTable()
-	t.row("NODE", "VERSION", "STATE")
+// formatVersions shows which versions of an always-writable key each replica has.
+func formatVersions(e *api.Explanation) string {
+	t := NewTable()
+	t.AddRow("NODE", "VERSION", "STATE")
 	var notes []string
 	digests := map[string]bool{}
 	for _, h := range e.States {
 		if h.Error != "" {
-			t.row(h.Node, "-", "unknown")
+			t.AddRow(h.Node, "-", "unknown")
 			notes = append(notes, h.Node+": "+h.Error)
 			continue
 		}
 		digests[h.Promise] = true
 		if len(h.Versions) == 0 {
-			t.row(h.Node, "-", "no record")
+			t.AddRow(h.Node, "-", "no record")
 		}
 		for _, v := range h.Versions {
-			t.row(h.Node, v.ID, versionState(&v))
-			if note := describeVersion(&v); !v.Tombstone && !slices.Contains(notes, note) {
+			t.AddRow(h.Node, v.ID, versionState(&v))
+			if note := formatVersion(&v); !v.Tombstone && !slices.Contains(notes, note) {
 				notes = append(notes, note)
 			}
 		}
@@ -34,10 +34,10 @@ func describeVersions(e *api.Explanation) string {
 	if len(digests) > 1 {
 		notes = append(notes, "The replicas differ. A write is in flight, or repair has yet to reach this key.")
 	}
-	head := fmt.Sprintf("%s: always writable, bucket %d, epoch %d, coordinated by %s\n\n", cut(printable(e.Key), 60), e.Bucket, e.Epoch, orDash(e.Coordinator))
-	text := fold(head, "  ") + t.String()
+	head := fmt.Sprintf("%s: always writable, bucket %d, epoch %d, coordinated by %s\n\n", Truncate(Printable(e.Key), 60), e.Bucket, e.Epoch, OrDash(e.Coordinator))
+	text := Wrap(head, "  ") + t.String()
 	for _, note := range notes {
-		text += "\n" + fold(printable(note), "  ") + "\n"
+		text += "\n" + Wrap(Printable(note), "  ") + "\n"
 	}
 	return text
 }
@@ -54,10 +54,10 @@ func versionState(v *api.KeyVersion) string {
 	return "value"
 }
 
-func describeVersion(v *api.KeyVersion) string {
+func formatVersion(v *api.KeyVersion) string {
 	expires := "never expires"
 	if v.Expiry != 0 {
 		expires = "expires " + time.UnixMilli(v.Expiry).UTC().Format(time.RFC3339)
 	}
-	return fmt.Sprintf("%s: %s, checksum %s, flags %d, %s", v.ID, several(v.Size, "byte"), v.Checksum, v.Flags, expires)
+	return fmt.Sprintf("%s: %s, checksum %s, flags %d, %s", v.ID, Plural(v.Size, "byte"), v.Checksum, v.Flags, expires)
 }

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-func (o *outside) exportCommand() *cobra.Command {
+func (o *app) exportCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Export keys as JSON Lines",
@@ -24,9 +24,9 @@ has a value that it held at some time during the export.`,
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),
 	}, func(ctx context.Context, address string, _ bool, args []string) error {
-		ctx, left, release := o.watching(ctx)
+		ctx, interrupted, release := o.withSignals(ctx)
 		defer release()
-		from, err := o.cluster(ctx, address, 0)
+		from, err := o.newBackupSource(ctx, address, 0)
 		if err != nil {
 			return err
 		}
@@ -34,29 +34,29 @@ has a value that it held at some time during the export.`,
 		if len(args) > 0 {
 			q.Prefix = []byte(args[0])
 		}
-		to := &exported{w: bufio.NewWriterSize(o.out, 1<<18)}
+		to := &exportWriter{w: bufio.NewWriterSize(o.out, 1<<18)}
 		for ; q.Part < from.Parts && err == nil; q.Part++ {
 			err = from.FetchPart(ctx, q, to)
 		}
 		err = errors.Join(err, to.w.Flush())
 		if ctx.Err() != nil {
-			return left("interrupted: the export is incomplete")
+			return interrupted("interrupted: the export is incomplete")
 		}
 		return err
 	})
 }
 
-// exported writes keys as JSON Lines.
-type exported struct {
+// exportWriter writes keys as JSON Lines.
+type exportWriter struct {
 	w    *bufio.Writer
 	line []byte
 }
 
-func (e *exported) WriteDigests(*backup.Digests) error { return nil }
+func (e *exportWriter) WriteDigests(*backup.Digests) error { return nil }
 
-func (e *exported) WriteRange(backup.Range) error { return nil }
+func (e *exportWriter) WriteRange(backup.Range) error { return nil }
 
-func (e *exported) WriteKey(k *unkai.Listed) error {
+func (e *exportWriter) WriteKey(k *unkai.Listed) error {
 	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
 	if _, err := e.w.Write(e.line); err != nil {
 		return fmt.Errorf("write output: %w", err)

@@ -8,45 +8,45 @@ import (
 	"unkai/internal/node"
 )
 
-// Files that a node opens beside its clients' connections: the tables and logs
-// of the disk store, the admin server's connections, and a few.
+// File descriptors that a node needs in addition to its client connections: storeFiles for the disk
+// store's SSTables and WAL, otherFiles for HTTP connections and everything else.
 const (
-	filesOfStore = 1100
-	filesOfRest  = 576
+	storeFiles = 1100
+	otherFiles = 576
 )
 
-func filesNeeded(cfg *node.Config) uint64 {
-	need := filesOfServers(cfg.MaxConns, &cfg.TLS)
+func nodeFilesNeeded(cfg *node.Config) uint64 {
+	need := serverFilesNeeded(cfg.MaxConns, &cfg.TLS)
 	if cfg.Store == node.StoreDisk {
-		need += filesOfStore
+		need += storeFiles
 	}
 	return uint64(need)
 }
 
-// filesOfServers are those of all clients, and as many for those whose TLS is not ready yet.
-func filesOfServers(maxConns int, by *certs.Settings) int {
-	need := maxConns + filesOfRest
-	if by.Cert != "" {
+// serverFilesNeeded returns the file descriptors that a server needs for its connections. TLS
+// doubles the number, to allow for connections that are still in the handshake.
+func serverFilesNeeded(maxConns int, tlsSettings *certs.Settings) int {
+	need := maxConns + otherFiles
+	if tlsSettings.Cert != "" {
 		need *= 2
 	}
 	return need
 }
 
-// fileLimit is the system's limit on open files of this process.
+// fileLimit reads and sets the limit on open files (RLIMIT_NOFILE).
 type fileLimit struct {
 	get func(*syscall.Rlimit) error
 	set func(*syscall.Rlimit) error
 }
 
-var ownFileLimit = fileLimit{
+var processFileLimit = fileLimit{
 	get: func(l *syscall.Rlimit) error { return syscall.Getrlimit(syscall.RLIMIT_NOFILE, l) },
 	set: func(l *syscall.Rlimit) error { return syscall.Setrlimit(syscall.RLIMIT_NOFILE, l) },
 }
 
-// raise makes sure that the process may open so many files: a store that runs
-// out of them in the middle of its work is as good as broken. (At its start Go
-// has raised the soft limit to the hard one.)
-func (f fileLimit) raise(need uint64) error {
+// raiseTo ensures that the process can open need files, because a store cannot work once it runs
+// out of descriptors. Go has already raised the soft limit to the hard limit.
+func (f fileLimit) raiseTo(need uint64) error {
 	var l syscall.Rlimit
 	if err := f.get(&l); err != nil {
 		return fmt.Errorf("read the limit on open files: %w", err)
@@ -64,12 +64,12 @@ func (f fileLimit) raise(need uint64) error {
 	return nil
 }
 
-// spare is how many files may be open beside those that are needed, up to most.
-func (f fileLimit) spare(need uint64, most int) int {
-	_ = f.raise(need + uint64(most)) // as far as the system lets it
+// reserveExtra tries to make room for limit more files than need, and returns how many fit.
+func (f fileLimit) reserveExtra(need uint64, limit int) int {
+	_ = f.raiseTo(need + uint64(limit)) // Best effort
 	var l syscall.Rlimit
 	if f.get(&l) != nil || l.Cur <= need {
 		return 0
 	}
-	return int(min(l.Cur-need, uint64(most)))
+	return int(min(l.Cur-need, uint64(limit)))
 }

@@ -13,10 +13,10 @@ func TestOpenFiles(t *testing.T) {
 	for _, test := range []struct {
 		name      string
 		cur, max  uint64
-		mayRaise  uint64 // the highest hard limit that the system gives
+		mayRaise  uint64 // Highest hard limit that the system allows
 		wantError bool
-		want      uint64 // soft limit after
-		spare     int    // of 300
+		want      uint64 // Soft limit afterwards
+		spare     int    // Extra files, of 300 requested
 	}{
 		{"enough", 2000, 2000, 0, false, 2000, 300},
 		{"exactly enough", need, need, 0, false, need, 0},
@@ -37,15 +37,15 @@ func TestOpenFiles(t *testing.T) {
 					return nil
 				},
 			}
-			err := l.raise(need)
+			err := l.raiseTo(need)
 			if (err != nil) != test.wantError || now.Cur != test.want {
 				t.Fatalf("%v, the limit is %d", err, now.Cur)
 			}
 			if err != nil && !strings.Contains(err.Error(), "ulimit -n 1000") {
-				t.Errorf("%q does not say what to do", err)
+				t.Errorf("%q lacks the ulimit advice", err)
 			}
-			if n := l.spare(need, 300); n != test.spare {
-				t.Errorf("%d may be open beside them, want %d", n, test.spare)
+			if n := l.reserveExtra(need, 300); n != test.spare {
+				t.Errorf("got %d extra files, want %d", n, test.spare)
 			}
 		})
 	}
@@ -54,9 +54,9 @@ func TestOpenFiles(t *testing.T) {
 func TestFilesNeeded(t *testing.T) {
 	var cfg node.Config
 	cfg.Store, cfg.MaxConns = node.StoreMemory, 100
-	inMemory := filesNeeded(&cfg)
+	inMemory := nodeFilesNeeded(&cfg)
 	cfg.Store = node.StoreDisk
-	if onDisk := filesNeeded(&cfg); inMemory <= 100 || onDisk < inMemory+1000 {
+	if onDisk := nodeFilesNeeded(&cfg); inMemory <= 100 || onDisk < inMemory+1000 {
 		t.Errorf("%d files in memory, %d on disk", inMemory, onDisk)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (o *outside) findCommand() *cobra.Command {
+func (o *app) findCommand() *cobra.Command {
 	values := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "find PREFIX FIELD=VALUE...",
@@ -27,7 +27,7 @@ func (o *outside) findCommand() *cobra.Command {
 		Args:    cobra.MinimumNArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		query, where := url.Values{"prefix": {args[0]}}, ""
-		o.hintPrefix(args[0])
+		o.warnAboutWildcard(args[0])
 		if values {
 			query.Set("values", "true")
 		}
@@ -37,9 +37,9 @@ func (o *outside) findCommand() *cobra.Command {
 				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
 			}
 			if strings.HasPrefix(condition[sign:], "==") {
-				o.hint("use a single =; %s matches a string that starts with =", printable(condition))
+				o.printNote("use a single =; %s matches a string that starts with =", Printable(condition))
 			}
-			if !strings.HasPrefix(condition, ".") { // else it may be a word that means something else there
+			if !strings.HasPrefix(condition, ".") { // The dot keeps a field from being taken for a query parameter
 				condition = "." + condition
 			}
 			where += "&" + url.QueryEscape(condition)

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-func TestFold(t *testing.T) {
+func TestWrap(t *testing.T) {
 	const id = "0123456789abcdef"
 	for _, test := range []struct{ text, want string }{
 		{"short", "short"},
@@ -18,28 +18,28 @@ func TestFold(t *testing.T) {
 		{strings.Repeat("a ", 30) + "say 'unkai replace " + id + " " + id + "', and wait", strings.Repeat("a ", 30) + "say\n    'unkai replace " + id + " " + id + "', and wait"},
 		{strings.Repeat("a ", 38) + "the node's own 'x' and more", strings.Repeat("a ", 38) + "the\n    node's own 'x' and more"},
 	} {
-		if got := fold(test.text, "    "); got != test.want {
+		if got := Wrap(test.text, "    "); got != test.want {
 			t.Errorf("%q becomes\n%q, want\n%q", test.text, got, test.want)
 		}
 	}
-	for line := range strings.SplitSeq(fold(strings.Repeat("some words ", 100), "  "), "\n") {
-		if n := utf8.RuneCountInString(line); n > columns {
+	for line := range strings.SplitSeq(Wrap(strings.Repeat("some words ", 100), "  "), "\n") {
+		if n := utf8.RuneCountInString(line); n > Columns {
 			t.Errorf("%d columns: %q", n, line)
 		}
 	}
 }
 
-// A terminal gets lines that fit; a program each line whole, in which it looks for words.
-func TestStatusIsFoldedForTerminals(t *testing.T) {
+// Scripts search the output for phrases, so only a terminal gets wrapped lines.
+func TestStatusWrapsOnlyForTerminals(t *testing.T) {
 	for _, terminal := range []bool{false, true} {
-		s := newStage()
+		s := newTestApp()
 		s.terminal = terminal
-		if code := s.run("status", "--verbose", "--http", site(t, 200, surviving)); code != 0 {
+		if code := s.run("status", "--verbose", "--http", site(t, 200, tolerantStatus)); code != 0 {
 			t.Fatalf("exit code %d: %s", code, s.err.String())
 		}
 		long := 0
 		for line := range strings.SplitSeq(s.out.String(), "\n") {
-			if utf8.RuneCountInString(line) > columns {
+			if utf8.RuneCountInString(line) > Columns {
 				long++
 			}
 		}

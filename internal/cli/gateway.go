@@ -15,10 +15,10 @@ import (
 
 const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
 
-func (o *outside) gatewayCommand() *cobra.Command {
+func (o *app) gatewayCommand() *cobra.Command {
 	cfg := gateway.DefaultConfig()
-	logs := defaultLogging
-	maxValue := size(cfg.MaxValue)
+	logs := defaultLogOptions
+	maxValue := byteSize(cfg.MaxValue)
 	cmd := &cobra.Command{
 		Use:   "gateway",
 		Short: "Run a local proxy that routes clients to the cluster",
@@ -50,16 +50,16 @@ as with 'unkai serve'.`,
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
-	serveTLS(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
+	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	f.Var(&maxValue, "max-value", "maximum value size; the nodes have their own limit")
 	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
 	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
 	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time for one operation")
-	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
-	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal, else JSON", "auto", "text", "json")
+	addEnumFlag(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	addEnumFlag(cmd, &logs.format, "log-format", "log format; auto is text on a terminal, else JSON", "auto", "text", "json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		from, err := settle(f, o.env)
+		from, err := loadSettings(f, o.env)
 		if err != nil {
 			return usageError{err}
 		}
@@ -68,31 +68,31 @@ as with 'unkai serve'.`,
 			cfg.HTTP = ""
 		}
 		if err := cfg.Validate(); err != nil {
-			return usageError{from.blame(err)}
+			return usageError{from.addSource(err)}
 		}
-		log, err := logs.open(o.err, o.terminal)
+		log, err := logs.newLogger(o.err, o.terminal)
 		if err != nil {
 			return usageError{fmt.Errorf("log-level: %w", err)}
 		}
 		cfg.Log, cfg.Version = log, version
-		if err := ownFileLimit.raise(uint64(filesOfServers(cfg.MaxConns, &cfg.TLS))); err != nil {
+		if err := processFileLimit.raiseTo(uint64(serverFilesNeeded(cfg.MaxConns, &cfg.TLS))); err != nil {
 			return err
 		}
-		log.Info("starting a gateway", "version", thisBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
-		start := func(ctx context.Context) (running, error) {
+		log.Info("starting a gateway", "version", currentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
+		start := func(ctx context.Context) (server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {
 				return nil, err
 			}
 			return p, nil
 		}
-		return o.serve(log, start, func(n running) { o.greet(n, &cfg.TLS, logs.forPeople(o.terminal), log) })
+		return o.runServer(log, start, func(n server) { o.printConnectHelp(n, &cfg.TLS, logs.isText(o.terminal), log) })
 	}
 	cmd.AddCommand(o.gatewayKeyCommand())
 	return cmd
 }
 
-func (o *outside) gatewayKeyCommand() *cobra.Command {
+func (o *app) gatewayKeyCommand() *cobra.Command {
 	var from string
 	cmd := &cobra.Command{
 		Use:   "key",
@@ -104,7 +104,7 @@ peer key.`,
 		Example: `  unkai gateway key --peer-key peer.key > gateway.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := settle(cmd.Flags(), o.env); err != nil {
+			if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
 				return usageError{err}
 			}
 			if from == "" {
@@ -118,7 +118,7 @@ peer key.`,
 			if err != nil {
 				return fmt.Errorf("%s: %w", from, err)
 			}
-			return o.print("%s\n", key)
+			return o.printf("%s\n", key)
 		},
 	}
 	cmd.Flags().StringVar(&from, "peer-key", "", "file with the secret that all nodes share")

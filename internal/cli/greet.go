@@ -8,8 +8,8 @@ import (
 	"unkai/internal/certs"
 )
 
-// loopback reports whether only this machine can connect to an address.
-func loopback(address string) bool {
+// isLoopback reports whether only this machine can connect to an address.
+func isLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return false
@@ -21,9 +21,9 @@ func loopback(address string) bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// reachable is how somebody on this machine connects to a listener: one on
-// every address is also on loopback.
-func reachable(a net.Addr) (host, port string) {
+// localHostPort returns the address at which a local client reaches a listener. It maps a wildcard
+// address to loopback.
+func localHostPort(a net.Addr) (host, port string) {
 	host, port, err := net.SplitHostPort(a.String())
 	if err != nil {
 		return a.String(), ""
@@ -34,23 +34,23 @@ func reachable(a net.Addr) (host, port string) {
 	return host, port
 }
 
-// greet says how to connect: to a person with lines to copy, to a log with one
-// entry.
-func (o *outside) greet(n running, by *certs.Settings, person bool, log *slog.Logger) {
-	host, port := reachable(n.ClientAddr())
-	to, secure := tryTLS(by, host, port)
+// printConnectHelp shows how to connect: as commands to copy if the log is text, otherwise as one
+// log entry.
+func (o *app) printConnectHelp(n server, tlsSettings *certs.Settings, isText bool, log *slog.Logger) {
+	host, port := localHostPort(n.ClientAddr())
+	to, secure := connectCommand(tlsSettings, host, port)
 	if n.ClientAddr().Network() == "unix" {
 		to = "nc -U " + n.ClientAddr().String()
 	}
 	try := `printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | ` + to
-	if !person {
+	if !isText {
 		log.Info("ready for memcached clients", "listen", n.ClientAddr().String(), "try", try)
 		return
 	}
-	o.complain("\n  Connect with any memcached client, or try\n    %s\n", try)
+	o.printErr("\n  Connect with any memcached client, or try\n    %s\n", try)
 	if n.HTTPAddr() != nil {
-		host, port := reachable(n.HTTPAddr())
-		o.complain("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
+		host, port := localHostPort(n.HTTPAddr())
+		o.printErr("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
 	}
-	o.complain("  Stop with Ctrl-C\n\n")
+	o.printErr("  Stop with Ctrl-C\n\n")
 }

@@ -7,43 +7,43 @@ import (
 	"unkai/internal/api"
 )
 
-// headline says how a cluster is: a line if it is well, else what is wrong, and then what
-// still works and may fail.
-func headline(s *api.FaultTolerance, called names) string {
-	if well(s) {
-		return fmt.Sprintf("healthy: %s, %s", several(s.Nodes, "node"), spare(worst(s)))
+// Headline summarizes a cluster's health. A healthy cluster takes one line. Otherwise each problem
+// gets a line, followed by the availability and the remaining fault tolerance.
+func Headline(s *api.FaultTolerance, names Names) string {
+	if IsHealthy(s) {
+		return fmt.Sprintf("healthy: %s, %s", Plural(s.Nodes, "node"), formatTolerance(minToleratedFailures(s)))
 	}
-	var wrong []string
-	for _, some := range []struct {
+	var problems []string
+	for _, group := range []struct {
 		ids []string
 		how string
 	}{{s.Unreachable, "down"}, {s.Full, "full"}} {
-		if len(some.ids) > 0 {
-			is := "are"
-			if len(some.ids) == 1 {
-				is = "is"
+		if len(group.ids) > 0 {
+			verb := "are"
+			if len(group.ids) == 1 {
+				verb = "is"
 			}
-			wrong = append(wrong, fmt.Sprintf("%d of %s %s %s: %s", len(some.ids), several(s.Nodes, "node"), is, some.how, few(called.all(some.ids))))
+			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), Plural(s.Nodes, "node"), verb, group.how, ShortList(names.LookupAll(group.ids))))
 		}
 	}
 	if s.UnderReplicated != nil {
-		wrong = append(wrong, fmt.Sprintf("%d of %d buckets have lost a replica", s.UnderReplicated.Buckets, s.Buckets))
+		problems = append(problems, fmt.Sprintf("%d of %d buckets have lost a replica", s.UnderReplicated.Buckets, s.Buckets))
 	}
-	served := "all keys are available; " + spare(worst(s))
+	availability := "all keys are available; " + formatTolerance(minToleratedFailures(s))
 	switch {
 	case s.Unavailable > 0:
-		served = s.DescribeUnavailable()
-	case worst(s) < 0:
-		served = "some keys are unavailable"
+		availability = s.DescribeUnavailable()
+	case minToleratedFailures(s) < 0:
+		availability = "some keys are unavailable"
 	case s.HasEventual:
-		served = "all strong keys are available; " + spare(worst(s))
+		availability = "all strong keys are available; " + formatTolerance(minToleratedFailures(s))
 	}
-	return strings.Join(append(wrong, served), "\n")
+	return strings.Join(append(problems, availability), "\n")
 }
 
-// worst is how many nodes may fail before some key cannot be read and written, in any namespace;
-// below 0: some cannot be now.
-func worst(s *api.FaultTolerance) int {
+// minToleratedFailures returns the number of node failures that every namespace tolerates. It is
+// negative if some keys are unavailable.
+func minToleratedFailures(s *api.FaultTolerance) int {
 	n := s.ToleratedFailures()
 	for i := range s.Namespaces {
 		n = min(n, s.Namespaces[i].Nodes)
@@ -51,13 +51,13 @@ func worst(s *api.FaultTolerance) int {
 	return n
 }
 
-// well reports whether nothing is wrong with a cluster.
-func well(s *api.FaultTolerance) bool {
-	return len(s.Unreachable) == 0 && len(s.Full) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && worst(s) >= 0
+// IsHealthy reports whether all nodes are up and have space, and all buckets are fully replicated
+// and available.
+func IsHealthy(s *api.FaultTolerance) bool {
+	return len(s.Unreachable) == 0 && len(s.Full) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
 }
 
-// spare says how many nodes may fail.
-func spare(n int) string {
+func formatTolerance(n int) string {
 	switch {
 	case n <= 0:
 		return "tolerates 0 node failures"
@@ -67,8 +67,8 @@ func spare(n int) string {
 	return fmt.Sprintf("tolerates %d node failures", n)
 }
 
-// few names the first of many.
-func few(all []string) string {
+// ShortList joins the first three items and counts the rest.
+func ShortList(all []string) string {
 	const most = 3
 	if len(all) <= most {
 		return strings.Join(all, ", ")

@@ -8,9 +8,9 @@ import (
 	"unkai/internal/api"
 )
 
-// A cluster that is well is one line; of another the first line says what is wrong, by address.
+// A healthy cluster takes one line. Otherwise the first line names the failed nodes by address.
 func TestHeadline(t *testing.T) {
-	called := newNames([]string{"aa", "bb", "cc"}, []string{"10.0.0.1:11011", "10.0.0.2:11011", "10.0.0.3:11011"})
+	names := NewNames([]string{"aa", "bb", "cc"}, []string{"10.0.0.1:11011", "10.0.0.2:11011", "10.0.0.3:11011"})
 	one, none := api.Tolerance{Nodes: 1}, api.Tolerance{}
 	for _, test := range []struct {
 		s    api.FaultTolerance
@@ -26,27 +26,27 @@ func TestHeadline(t *testing.T) {
 		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
 		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
-		if got := headline(&test.s, called); got != test.want {
+		if got := Headline(&test.s, names); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)
 		}
 	}
 }
 
-// Nodes go by address, wherever their ids stand in a text, unless two have the same address.
+// Addresses replace node IDs in any text, unless two nodes share an address.
 func TestNames(t *testing.T) {
 	a, b, c, d := strings.Repeat("a", 16), strings.Repeat("b", 16), strings.Repeat("c", 16), strings.Repeat("d", 16)
-	n := newNames([]string{a, b, c, d, a}, []string{"h1:1", "h2:1", "h2:1", "", "h1:1"})
+	n := NewNames([]string{a, b, c, d, a}, []string{"h1:1", "h2:1", "h2:1", "", "h1:1"})
 	text := "node " + a + " (h1:1), " + b + " and " + c + "; " + d + " not " + a + "0"
-	if got, want := n.in(text), "node h1:1, "+b+" and "+c+"; "+d+" not "+a+"0"; got != want {
+	if got, want := n.ReplaceIDs(text), "node h1:1, "+b+" and "+c+"; "+d+" not "+a+"0"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if n.of(a) != "h1:1" || n.of(b) != b || n.of(d) != d || names(nil).of(a) != a || names(nil).in(text) != text {
+	if n.Lookup(a) != "h1:1" || n.Lookup(b) != b || n.Lookup(d) != d || Names(nil).Lookup(a) != a || Names(nil).ReplaceIDs(text) != text {
 		t.Error(n)
 	}
 }
 
-// What a person reads first fits a terminal, and a status has only what is wrong.
-func TestShortAnswers(t *testing.T) {
+// The default output fits a terminal, and the status shows only problems.
+func TestDefaultOutputFitsTerminal(t *testing.T) {
 	const (
 		dead = `{"nodes":3,"away":["00000000000000bb"],"needed":["00000000000000aa","00000000000000cc"],"writes":{"nodes":0},"reads":{"nodes":0},"buckets":64}`
 		all  = `{"buckets":64,"gateways":2,"survival":` + dead + `,"job":{"id":4,"kind":"replace","nodes":["00000000000000bb","00000000000000dd"],"peers":["10.0.0.2:11011","10.0.0.4:11011"],"state":"running","progress":0.28,
@@ -56,7 +56,7 @@ func TestShortAnswers(t *testing.T) {
 {"id":"00000000000000cc","peer":"10.0.0.3:11011","zone":"a zone with a long name","state":"attached","alive":true,"present":64,"problem":"FULL: it refuses growth","used":1000,"limit":1000},
 {"id":"00000000000000dd","peer":"10.0.0.4:11011","state":"recognised","alive":true,"joining":64}]}`
 	)
-	f := fake(t, func(path, _ string, _ int) (int, string) {
+	f := startFakeNode(t, func(path, _ string, _ int) (int, string) {
 		switch path {
 		case "GET /v1/nodes":
 			return 200, all
@@ -65,7 +65,7 @@ func TestShortAnswers(t *testing.T) {
 		case "GET /v1/locate":
 			return 200, `{"key":"cart:7","bucket":5,"replicas":["00000000000000aa","00000000000000bb","00000000000000cc"],"joining":["00000000000000aa","00000000000000dd","00000000000000cc"],"coordinator":"00000000000000aa"}`
 		}
-		return willing(path, "", 0)
+		return serveDetachJob(path, "", 0)
 	})
 	for command, want := range map[string]string{
 		"status": `1 of 3 nodes is down: 10.0.0.2:11011
@@ -120,21 +120,21 @@ WARNING:   afterwards 0 nodes may fail, instead of 1
   10.0.0.4:11011  joining
 `,
 	} {
-		s := newStage()
+		s := newTestApp()
 		s.terminal = true
-		if code := s.run(append(strings.Fields(command), "--http", f.at)...); code != 0 {
+		if code := s.run(append(strings.Fields(command), "--http", f.address)...); code != 0 {
 			t.Errorf("%s: exit code %d: %s", command, code, s.err.String())
 		}
 		if s.out.String() != want {
 			t.Errorf("%s:\n%s\nwant\n%s", command, s.out.String(), want)
 		}
 		for line := range strings.SplitSeq(s.out.String(), "\n") {
-			if n := utf8.RuneCountInString(line); n > columns {
+			if n := utf8.RuneCountInString(line); n > Columns {
 				t.Errorf("%s: %d columns: %s", command, n, line)
 			}
 		}
 	}
-	s := newStage()
+	s := newTestApp()
 	s.run("status", "--http", site(t, 200, `{"ready":true,"state":"serving","store":{"kind":"disk"},"survival":{"nodes":3,"writes":{"nodes":1},"reads":{"nodes":1},"restart_safe":true}}`))
 	if got := s.out.String(); got != "healthy: 3 nodes, tolerates 1 node failure\n" {
 		t.Errorf("a healthy cluster is not one line:\n%s", got)

@@ -103,7 +103,7 @@ func formatFlags(flags *pflag.FlagSet) string {
 // the given column. A name that reaches that column gets its own line.
 func formatEntry(name, description string, column int) string {
 	indent := strings.Repeat(" ", column)
-	text := fold(indent+strings.Join(strings.Fields(description), " "), indent) + "\n"
+	text := Wrap(indent+strings.Join(strings.Fields(description), " "), indent) + "\n"
 	if name = "  " + name; len(name)+2 > column {
 		return name + "\n" + text
 	}

@@ -11,7 +11,7 @@ import (
 // helpOf returns the output of 'unkai ARGS --help'.
 func helpOf(t *testing.T, args ...string) string {
 	t.Helper()
-	s := newStage()
+	s := newTestApp()
 	if code := s.run(append(args, "--help")...); code != 0 {
 		t.Fatalf("%v --help: exit code %d: %s", args, code, s.err.String())
 	}
@@ -24,7 +24,7 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 		grouped = append(grouped, g.names...)
 	}
 	commands := []string{"help"}
-	for _, cmd := range (&outside{}).rootCommand().Commands() {
+	for _, cmd := range (&app{}).rootCommand().Commands() {
 		if !cmd.Hidden {
 			commands = append(commands, cmd.Name())
 		}
@@ -34,7 +34,7 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 	if !slices.Equal(grouped, commands) {
 		t.Errorf("rootGroups lists\n%v\nbut the commands are\n%v", grouped, commands)
 	}
-	has(t, "unkai --help", helpOf(t), "\nRun:\n  serve         Run a storage node\n", "\nTools:\n")
+	checkContains(t, "unkai --help", helpOf(t), "\nRun:\n  serve         Run a storage node\n", "\nTools:\n")
 }
 
 func TestHelpExplainsNodesOnlyWhereTheyAreArguments(t *testing.T) {
@@ -51,13 +51,13 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
 		for line := range strings.SplitSeq(helpOf(t, strings.Fields(cmd.CommandPath())[1:]...), "\n") {
-			if wide(line) > columns {
-				t.Errorf("%s --help: %d columns: %s", cmd.CommandPath(), wide(line), line)
+			if Width(line) > Columns {
+				t.Errorf("%s --help: %d columns: %s", cmd.CommandPath(), Width(line), line)
 			}
 		}
 		for _, sub := range cmd.Commands() {
 			visit(sub)
 		}
 	}
-	visit((&outside{}).rootCommand())
+	visit((&app{}).rootCommand())
 }

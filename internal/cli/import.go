@@ -15,7 +15,7 @@ import (
 	"unkai/internal/node"
 )
 
-const importKept = `
+const importHelpFooter = `
 
 Existing keys are not changed unless you pass --overwrite. Your application can
 therefore write to Unkai during the import, and the command is safe to repeat.
@@ -23,31 +23,31 @@ therefore write to Unkai during the import, and the command is safe to repeat.
 To tolerate a node failure, pass a gateway or several nodes in --endpoint.
 The exit code is 1 unless every unexpired record was stored or already existed.`
 
-func (o *outside) importCommand() *cobra.Command {
+func (o *app) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import",
 		Short: "Import keys from memcached, kumofs or JSON Lines",
-		Long:  `Import keys from a running memcached, kumofs data files or JSON Lines.` + importKept,
+		Long:  `Import keys from a running memcached, kumofs data files or JSON Lines.` + importHelpFooter,
 		Example: `  unkai import memcached 10.0.0.9:11211
   unkai import kumofs --flags server1.tch server2.tch server3.tch
   unkai import json keys.jsonl`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(o.importMemcached(), o.importKumofs(), o.importJSON())
+	cmd.AddCommand(o.importMemcachedCommand(), o.importKumofsCommand(), o.importJSONCommand())
 	return cmd
 }
 
-func (o *outside) importMemcached() *cobra.Command {
-	return o.importing(&cobra.Command{
+func (o *app) importMemcachedCommand() *cobra.Command {
+	return o.newLoadCommand(&cobra.Command{
 		Use:   "memcached HOST:PORT",
 		Short: "Import keys from a running memcached",
 		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
-TTLs. Keys that expire or are deleted there during the import are skipped.` + importKept,
+TTLs. Keys that expire or are deleted there during the import are skipped.` + importHelpFooter,
 		Example: `  unkai import memcached 10.0.0.9:11211
   unkai import memcached 10.0.0.9:11211 --endpoint 10.0.0.1:11211,10.0.0.2:11211`,
 		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, cfg *loader.Config, args []string) (source, error) {
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
 		if slices.Contains(cfg.Endpoints, args[0]) {
 			return nil, usageError{errors.New("endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
 		}
@@ -61,13 +61,13 @@ TTLs. Keys that expire or are deleted there during the import are skipped.` + im
 		if err != nil {
 			return nil, err
 		}
-		return &fromMemcached{m}, nil
+		return &memcachedSource{m}, nil
 	})
 }
 
-func (o *outside) importKumofs() *cobra.Command {
+func (o *app) importKumofsCommand() *cobra.Command {
 	var from kumofs.Options
-	cmd := o.importing(&cobra.Command{
+	cmd := o.newLoadCommand(&cobra.Command{
 		Use:   "kumofs FILE…",
 		Short: "Import keys from kumofs data files",
 		Long: `Import the data files (.tch) of a kumofs cluster. Pass the files of all servers:
@@ -75,19 +75,19 @@ the latest change of each key wins, even if it was a delete. Use backups
 (kumoctl backup) or the files of stopped servers. The files are not modified.
 
 The files do not record the options of kumo-gateway. Pass --flags if it ran with
--F, and --expire if it ran with -E. Check the result with --print first.` + importKept,
+-F, and --expire if it ran with -E. Check the result with --print first.` + importHelpFooter,
 		Example: `  unkai import kumofs --flags --print server1.tch | head
   unkai import kumofs --flags server1.tch server2.tch server3.tch`,
 		Args: cobra.MinimumNArgs(1),
-	}, func(_ context.Context, _ *loader.Config, args []string) (source, error) {
+	}, func(_ context.Context, _ *loader.Config, args []string) (recordSource, error) {
 		r, err := kumofs.Open(args, from)
 		if err != nil {
 			return nil, err
 		}
 		if r.Warning != "" {
-			o.complain("%s\n", fold("Warning: "+r.Warning, "  "))
+			o.printErr("%s\n", Wrap("Warning: "+r.Warning, "  "))
 		}
-		return &fromKumofs{r}, nil
+		return &kumofsSource{r}, nil
 	})
 	f := cmd.Flags()
 	f.BoolVar(&from.HasFlags, "flags", false, "kumo-gateway ran with client flags (-F, --memproto-save-flag)")
@@ -96,8 +96,8 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 	return cmd
 }
 
-func (o *outside) importJSON() *cobra.Command {
-	return o.importing(&cobra.Command{
+func (o *app) importJSONCommand() *cobra.Command {
+	return o.newLoadCommand(&cobra.Command{
 		Use:   "json FILE…",
 		Short: "Import keys from JSON Lines",
 		Long: `Import JSON Lines files; - reads standard input. Each line is one record:
@@ -106,20 +106,20 @@ func (o *outside) importJSON() *cobra.Command {
 
 Only key and value are required. For binary data use key_base64 or value_base64.
 expires also accepts seconds since 1970. If a key appears more than once, its
-first line wins, or with --overwrite its last. Expired lines are skipped.` + importKept,
+first line wins, or with --overwrite its last. Expired lines are skipped.` + importHelpFooter,
 		Example: `  unkai import json keys.jsonl
   zcat keys.jsonl.gz | unkai import json -`,
 		Args: cobra.MinimumNArgs(1),
-	}, func(_ context.Context, _ *loader.Config, args []string) (source, error) {
-		return openLines(args, o.in)
+	}, func(_ context.Context, _ *loader.Config, args []string) (recordSource, error) {
+		return openJSONLines(args, o.in)
 	})
 }
 
-// importing adds the flags and the run function that all imports share.
-func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (source, error)) *cobra.Command {
+// newLoadCommand adds the flags and the run function that all imports share.
+func (o *app) newLoadCommand(cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error)) *cobra.Command {
 	cfg := loader.Config{Endpoints: []string{node.DefaultConfig().Listen}}
 	var show, asJSON bool
-	var throttle size
+	var throttle byteSize
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "nodes or gateways to write to, `HOST:PORT`")
 	f.BoolVar(&cfg.Overwrite, "overwrite", false, "replace existing keys")
@@ -127,7 +127,7 @@ func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, c
 	f.BoolVar(&show, "print", false, "print the records as JSON Lines and store nothing")
 	f.BoolVar(&asJSON, "json", false, "print the summary as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if _, err := settle(f, o.env); err != nil {
+		if _, err := loadSettings(f, o.env); err != nil {
 			return usageError{err}
 		}
 		if len(cfg.Endpoints) == 0 {
@@ -142,7 +142,7 @@ func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, c
 		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
 			return err
 		}
-		ctx, left, release := o.watching(cmd.Context())
+		ctx, interrupted, release := o.withSignals(cmd.Context())
 		defer release()
 		from, err := open(ctx, &cfg, args)
 		if err != nil {
@@ -151,7 +151,7 @@ func (o *outside) importing(cmd *cobra.Command, open func(ctx context.Context, c
 		if show {
 			return errors.Join(o.printRecords(from), from.Close())
 		}
-		return hungUp(errors.Join(o.bringIn(ctx, left, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
+		return suggestTLS(errors.Join(o.loadRecords(ctx, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
 	}
 	return o.introduced(cmd)
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestImportKumofsNamesTheCause(t *testing.T) {
-	at := oneNode(t).ClientAddr().String()
+	at := startNode(t).ClientAddr().String()
 	for _, test := range []struct {
 		args    string
 		code    int
@@ -21,29 +21,29 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 		{"kumofs-flags-only.tch --flags", exitOK, ""},
 	} {
 		for _, mode := range []string{"--print", "--endpoint=" + at} {
-			s := newStage()
+			s := newTestApp()
 			if code := s.run(strings.Fields("import kumofs " + mode + " ../../internal/migrate/kumofs/testdata/" + test.args)...); code != test.code {
 				t.Errorf("%s %s: exit code %d, want %d: %s", test.args, mode, code, test.code, s.err.String())
 			}
-			has(t, test.args, strings.Join(strings.Fields(s.err.String()), " "), test.message)
+			checkContains(t, test.args, strings.Join(strings.Fields(s.err.String()), " "), test.message)
 		}
 	}
 }
 
 func TestImportKeepsDistantExpiry(t *testing.T) {
-	n := oneNode(t)
+	n := startNode(t)
 	const line = `{"key":"far","value":"x","expires":"2150-01-01T00:00:00Z"}` + "\n"
-	account(t, exitOK, line, "json", "-", "--endpoint", n.ClientAddr().String())
-	s := newStage()
+	runImport(t, exitOK, line, "json", "-", "--endpoint", n.ClientAddr().String())
+	s := newTestApp()
 	if code := s.run("export", "--http", n.HTTPAddr().String()); code != exitOK || s.out.String() != line {
 		t.Errorf("exit code %d: %s%s", code, s.out.String(), s.err.String())
 	}
 }
 
 func TestImportFailsWhenSiblingsAreDropped(t *testing.T) {
-	a, s := account(t, exitFailed, `{"key":"k","value":"a","siblings":[{"value":"b"}]}`, "json", "-", "--endpoint", oneNode(t).ClientAddr().String())
+	a, s := runImport(t, exitFailed, `{"key":"k","value":"a","siblings":[{"value":"b"}]}`, "json", "-", "--endpoint", startNode(t).ClientAddr().String())
 	if a.WithoutSiblings != 1 {
 		t.Errorf("%+v", a)
 	}
-	has(t, "stderr", s.err.String(), "siblings")
+	checkContains(t, "stderr", s.err.String(), "siblings")
 }

@@ -18,61 +18,61 @@ const (
 	// maxBadLines is the number of invalid lines after which an import stops.
 	maxBadLines = 100
 	// importConnections is the number of parallel connections.
-	importConnections = 16
-	importPatience    = time.Minute
-	importLooks       = 300 * time.Millisecond
+	importConnections      = 16
+	importRetryTimeout     = time.Minute
+	importProgressInterval = 300 * time.Millisecond
 )
 
-// imported is the summary of an import. Its JSON names are stable.
-type imported struct {
+// importSummary is the summary of an import. Its JSON names are stable.
+type importSummary struct {
 	loader.Counts
-	Gone     int64   `json:"gone"`      // expired or deleted in memcached during the import
-	Deleted  int64   `json:"deleted"`   // in kumofs
-	Older    int64   `json:"older"`     // duplicate or outdated kumofs replicas
-	Unlike   int64   `json:"unlike"`    // not kumofs records, or not matching the options
-	NoPrefix int64   `json:"no_prefix"` // those of Unlike that lack --key-prefix
-	Damaged  int64   `json:"damaged"`   // bytes of kumofs' files that could not be read
-	Wrong    int64   `json:"wrong"`     // lines that could not be read
-	Seconds  float64 `json:"seconds"`
+	Missing      int64   `json:"gone"`      // expired or deleted in memcached during the import
+	Deleted      int64   `json:"deleted"`   // in kumofs
+	Superseded   int64   `json:"older"`     // duplicate or outdated kumofs replicas
+	Mismatched   int64   `json:"unlike"`    // not kumofs records, or not matching the options
+	NoPrefix     int64   `json:"no_prefix"` // Mismatched records that lack --key-prefix
+	CorruptBytes int64   `json:"damaged"`   // Unreadable bytes in kumofs files
+	InvalidLines int64   `json:"wrong"`     // JSON lines that could not be parsed
+	Seconds      float64 `json:"seconds"`
 
 	Problems []backup.Problem `json:"problems,omitempty"` // the bad files of a backup
 }
 
-var errNotAll = errors.New("some data was not imported")
+var errImportIncomplete = errors.New("some data was not imported")
 
-// incomplete returns an error that names the likely cause if any data was skipped.
-func (a *imported) incomplete() error {
+// checkComplete returns an error that names the likely cause if any data was skipped.
+func (summary *importSummary) checkComplete() error {
 	var errs []error
 	for _, c := range []struct {
 		n     int64
 		cause string
 	}{
-		{a.Damaged, "%d bytes are missing or corrupt: a file is probably truncated; copy it again"},
-		{a.NoPrefix, "%d records do not start with --key-prefix: it must match -k of kumo-gateway"},
-		{a.Unlike - a.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
-		{a.WithoutSiblings, "%d keys lost their siblings: create their always-writable namespace first"},
-		{a.WithoutTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
+		{summary.CorruptBytes, "%d bytes are missing or corrupt: a file is probably truncated; copy it again"},
+		{summary.NoPrefix, "%d records do not start with --key-prefix: it must match -k of kumo-gateway"},
+		{summary.Mismatched - summary.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
+		{summary.WithoutSiblings, "%d keys lost their siblings: create their always-writable namespace first"},
+		{summary.WithoutTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
 	} {
 		if c.n > 0 {
 			errs = append(errs, fmt.Errorf(c.cause, c.n))
 		}
 	}
-	if len(errs) == 0 && a.Rejected+a.Wrong == 0 {
+	if len(errs) == 0 && summary.Rejected+summary.InvalidLines == 0 {
 		return nil
 	}
-	return errors.Join(append(errs, errNotAll)...)
+	return errors.Join(append(errs, errImportIncomplete)...)
 }
 
 // printRecords writes all records as JSON Lines.
-func (o *outside) printRecords(from source) error {
+func (o *app) printRecords(from recordSource) error {
 	w := bufio.NewWriter(o.out)
 	var line []byte
 	for {
 		rec, err := from.Read()
 		if errors.Is(err, io.EOF) {
-			var a imported
-			from.Lacks(&a)
-			return errors.Join(w.Flush(), a.incomplete())
+			var summary importSummary
+			from.CountSkipped(&summary)
+			return errors.Join(w.Flush(), summary.checkComplete())
 		}
 		if err != nil {
 			return errors.Join(w.Flush(), err)
@@ -84,38 +84,38 @@ func (o *outside) printRecords(from source) error {
 	}
 }
 
-// bringIn stores all records of a source and prints a summary.
-func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, from source, cfg loader.Config, pace *backup.RateLimiter, asJSON bool) error {
-	cfg.Connections, cfg.RetryTimeout = importConnections, importPatience
+// loadRecords stores all records of a source and prints a summary.
+func (o *app) loadRecords(ctx context.Context, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
+	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
 	to, err := loader.New(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	if m, ok := from.(*fromMemcached); ok {
+	if m, ok := from.(*memcachedSource); ok {
 		m.UseClock(to.Clock())
 	}
-	began, looked := time.Now(), time.Now()
-	a := imported{}
+	start, lastProgress := time.Now(), time.Now()
+	summary := importSummary{}
 	for err == nil {
 		var rec *records.Record
 		rec, err = from.Read()
 		var line *records.LineError
-		if errors.As(err, &line) && a.Wrong < maxBadLines {
-			a.Wrong++
-			if a.Wrong <= 10 {
-				o.redraw("")
-				o.complain("%s\n", fold(err.Error(), "  "))
+		if errors.As(err, &line) && summary.InvalidLines < maxBadLines {
+			summary.InvalidLines++
+			if summary.InvalidLines <= 10 {
+				o.showProgress("")
+				o.printErr("%s\n", Wrap(err.Error(), "  "))
 			}
 			err = nil
 			continue
 		}
 		if err == nil {
-			pace.Wait(rec.Size())
+			limiter.Wait(rec.Size())
 			err = to.Add(rec)
 		}
-		if now := time.Now(); now.Sub(looked) > importLooks {
-			looked = now
-			o.redraw(importProgress(from, to.Counts(), now.Sub(began)))
+		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
+			lastProgress = now
+			o.showProgress(formatImportProgress(from, to.Counts(), now.Sub(start)))
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -124,61 +124,61 @@ func (o *outside) bringIn(ctx context.Context, left func(string, ...any) error, 
 	if stop := to.Close(); err == nil || ctx.Err() != nil {
 		err = stop
 	}
-	o.redraw("")
-	a.Counts, a.Seconds = to.Counts(), time.Since(began).Seconds()
-	from.Lacks(&a)
+	o.showProgress("")
+	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
+	from.CountSkipped(&summary)
 	if asJSON {
-		err = errors.Join(err, o.printJSON(a))
+		err = errors.Join(err, o.printJSON(summary))
 	} else {
-		err = errors.Join(err, o.print("%s", describeImport(&a, to.Rejections())))
+		err = errors.Join(err, o.printf("%s", formatImportSummary(&summary, to.Rejections())))
 	}
 	switch {
 	case ctx.Err() != nil:
-		return left("interrupted: run the same command again to finish")
+		return interrupted("interrupted: run the same command again to finish")
 	case err != nil:
-		return fmt.Errorf("%w\n%w: fix the cause and run the command again", err, errNotAll)
+		return fmt.Errorf("%w\n%w: fix the cause and run the command again", err, errImportIncomplete)
 	}
-	return a.incomplete()
+	return summary.checkComplete()
 }
 
-// importProgress formats the progress line.
-func importProgress(from source, c loader.Counts, took time.Duration) string {
-	line := fmt.Sprintf("%d keys, %.0f per second", c.Total(), float64(c.Total())/took.Seconds())
+// formatImportProgress formats the progress line.
+func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Duration) string {
+	line := fmt.Sprintf("%d keys, %.0f per second", c.Total(), float64(c.Total())/elapsed.Seconds())
 	done, all := from.Progress()
 	if all == 0 || done == 0 {
 		return line
 	}
 	part := min(1, float64(done)/float64(all))
-	return fmt.Sprintf("%s  %s, %s left", bar(part), line, span(took.Seconds()*(1-part)/part))
+	return fmt.Sprintf("%s  %s, %s left", ProgressBar(part), line, Duration(elapsed.Seconds()*(1-part)/part))
 }
 
-// describeImport formats the summary as text.
-func describeImport(a *imported, refusals []loader.Rejection) string {
+// formatImportSummary formats the summary as text.
+func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "stored %s, %s, in %s\n", several(int(a.Stored), "key"), amount(a.Bytes), span(a.Seconds))
+	fmt.Fprintf(&b, "stored %s, %s, in %s\n", Plural(int(summary.Stored), "key"), Bytes(summary.Bytes), Duration(summary.Seconds))
 	for _, l := range []struct {
 		n    int64
 		what string
 	}{
-		{a.Existing, "already existed and were not changed"},
-		{a.Gone, "expired or were deleted in memcached during the import"},
-		{a.Expired, "had already expired"},
-		{a.Deleted, "were deleted in kumofs"},
-		{a.Older, "records were duplicate or outdated replicas"},
-		{a.Unlike, "records did not match the kumofs format or the options"},
-		{a.Damaged, "bytes were corrupt or missing; other replicas may have the keys"},
-		{a.WithoutSiblings, "were stored without their siblings"},
-		{a.WithoutTerms, "were stored without their index terms"},
-		{a.ExpiryExtended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
-		{a.Wrong, "lines were invalid"},
-		{a.Rejected, "keys were rejected"},
+		{summary.Existing, "already existed and were not changed"},
+		{summary.Missing, "expired or were deleted in memcached during the import"},
+		{summary.Expired, "had already expired"},
+		{summary.Deleted, "were deleted in kumofs"},
+		{summary.Superseded, "records were duplicate or outdated replicas"},
+		{summary.Mismatched, "records did not match the kumofs format or the options"},
+		{summary.CorruptBytes, "bytes were corrupt or missing; other replicas may have the keys"},
+		{summary.WithoutSiblings, "were stored without their siblings"},
+		{summary.WithoutTerms, "were stored without their index terms"},
+		{summary.ExpiryExtended, "expire on 2106-02-07: the protocol has no dates from 2100 until then"},
+		{summary.InvalidLines, "lines were invalid"},
+		{summary.Rejected, "keys were rejected"},
 	} {
 		if l.n > 0 {
 			fmt.Fprintf(&b, "  %d %s\n", l.n, l.what)
 		}
 	}
-	for _, r := range refusals {
-		b.WriteString(fold(fmt.Sprintf("    %s: %s\n", printable(string(r.Key)), printable(r.Reason)), "      "))
+	for _, r := range rejections {
+		b.WriteString(Wrap(fmt.Sprintf("    %s: %s\n", Printable(string(r.Key)), Printable(r.Reason)), "      "))
 	}
 	return b.String()
 }

@@ -11,48 +11,48 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-// source is the input of an import.
-type source interface {
+// recordSource is the input of an import.
+type recordSource interface {
 	// Read returns the next record, or io.EOF. It can continue after a *records.LineError.
 	Read() (*records.Record, error)
 	// Progress returns the amount read and the total, in any unit. all is 0 if unknown.
 	Progress() (done, all int64)
-	// Lacks adds the skipped and unreadable records to the summary.
-	Lacks(a *imported)
+	// CountSkipped adds the skipped and unreadable records to the summary.
+	CountSkipped(summary *importSummary)
 	Close() error
 }
 
-type fromMemcached struct{ *loader.MemcachedReader }
+type memcachedSource struct{ *loader.MemcachedReader }
 
-func (m fromMemcached) Lacks(a *imported) { a.Gone = m.Missing }
+func (m memcachedSource) CountSkipped(summary *importSummary) { summary.Missing = m.Missing }
 
-func (m fromMemcached) Close() error {
+func (m memcachedSource) Close() error {
 	m.MemcachedReader.Close()
 	return nil
 }
 
-type fromKumofs struct{ *kumofs.Reader }
+type kumofsSource struct{ *kumofs.Reader }
 
-func (k fromKumofs) Lacks(a *imported) {
-	a.Deleted, a.Older, a.Unlike, a.Damaged = k.Counts.Deleted, k.Counts.Superseded, k.Counts.Mismatched, k.Counts.CorruptBytes
-	a.NoPrefix = k.Counts.NoPrefix
+func (k kumofsSource) CountSkipped(summary *importSummary) {
+	summary.Deleted, summary.Superseded, summary.Mismatched, summary.CorruptBytes = k.Counts.Deleted, k.Counts.Superseded, k.Counts.Mismatched, k.Counts.CorruptBytes
+	summary.NoPrefix = k.Counts.NoPrefix
 }
 
-// lines reads JSON Lines files in order.
-type lines struct {
-	paths []string
-	in    io.Reader // for the name -
-	file  *os.File
-	r     *records.Reader
-	read  int64 // bytes of the files before
-	all   int64
+// jsonLinesSource reads JSON Lines files in order.
+type jsonLinesSource struct {
+	paths      []string
+	in         io.Reader // Read for the path "-"
+	file       *os.File
+	r          *records.Reader
+	bytesDone  int64 // Total size of the finished files
+	totalBytes int64
 }
 
-func openLines(paths []string, in io.Reader) (*lines, error) {
-	l := &lines{paths: paths, in: in}
+func openJSONLines(paths []string, in io.Reader) (*jsonLinesSource, error) {
+	l := &jsonLinesSource{paths: paths, in: in}
 	for _, path := range paths {
 		if path == "-" {
-			l.all = 0
+			l.totalBytes = 0
 			break
 		}
 		info, err := os.Stat(path)
@@ -62,12 +62,12 @@ func openLines(paths []string, in io.Reader) (*lines, error) {
 		if info.IsDir() {
 			return nil, usageError{fmt.Errorf("%s is a directory", path)}
 		}
-		l.all += info.Size()
+		l.totalBytes += info.Size()
 	}
-	return l, l.next()
+	return l, l.openNext()
 }
 
-func (l *lines) next() (err error) {
+func (l *jsonLinesSource) openNext() (err error) {
 	if l.paths[0] == "-" {
 		l.r = records.NewReader(l.in)
 		return nil
@@ -79,7 +79,7 @@ func (l *lines) next() (err error) {
 	return nil
 }
 
-func (l *lines) Read() (*records.Record, error) {
+func (l *jsonLinesSource) Read() (*records.Record, error) {
 	for {
 		rec, err := l.r.Read()
 		if err == nil {
@@ -91,22 +91,24 @@ func (l *lines) Read() (*records.Record, error) {
 		if len(l.paths) == 1 {
 			return nil, io.EOF
 		}
-		l.read += l.r.BytesRead()
+		l.bytesDone += l.r.BytesRead()
 		if err := l.Close(); err != nil {
 			return nil, err
 		}
 		l.paths = l.paths[1:]
-		if err := l.next(); err != nil {
+		if err := l.openNext(); err != nil {
 			return nil, err
 		}
 	}
 }
 
-func (l *lines) Progress() (done, all int64) { return l.read + l.r.BytesRead(), l.all }
+func (l *jsonLinesSource) Progress() (done, all int64) {
+	return l.bytesDone + l.r.BytesRead(), l.totalBytes
+}
 
-func (l *lines) Lacks(*imported) {}
+func (l *jsonLinesSource) CountSkipped(*importSummary) {}
 
-func (l *lines) Close() error {
+func (l *jsonLinesSource) Close() error {
 	if l.file == nil {
 		return nil
 	}

@@ -18,8 +18,8 @@ import (
 	"unkai/internal/node"
 )
 
-// oneNode is a cluster of one, in memory.
-func oneNode(t *testing.T) *node.Node {
+// startNode starts a single-node cluster in memory, after applying configure to its settings.
+func startNode(t *testing.T) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
@@ -37,15 +37,15 @@ func oneNode(t *testing.T) *node.Node {
 	return n
 }
 
-// told says something to a port, up to the line that ends the answer.
-func told(t *testing.T, address, what, end string) string {
+// sendMemcached sends a request and returns the reply up to and including the line end.
+func sendMemcached(t *testing.T, address, request, end string) string {
 	t.Helper()
 	c, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	if _, err := io.WriteString(c, what+"\r\n"); err != nil {
+	if _, err := io.WriteString(c, request+"\r\n"); err != nil {
 		t.Fatal(err)
 	}
 	var all strings.Builder
@@ -58,10 +58,10 @@ func told(t *testing.T, address, what, end string) string {
 	}
 }
 
-// account runs an import, which has to end with that code.
-func account(t *testing.T, code int, in string, args ...string) (a imported, s *stage) {
+// runImport runs an import with --json, checks its exit code, and returns its summary.
+func runImport(t *testing.T, code int, in string, args ...string) (a importSummary, s *testApp) {
 	t.Helper()
-	s = newStage()
+	s = newTestApp()
 	s.in = in
 	if got := s.run(append([]string{"import"}, append(args, "--json")...)...); got != code {
 		t.Fatalf("%q: exit code %d: %s", args, got, s.err.String())
@@ -73,8 +73,8 @@ func account(t *testing.T, code int, in string, args ...string) (a imported, s *
 }
 
 func TestImportJSON(t *testing.T) {
-	at := oneNode(t).ClientAddr().String()
-	if got := told(t, at, "set b 0 0 3\r\nnew", "STORED"); got != "STORED\r\n" {
+	at := startNode(t).ClientAddr().String()
+	if got := sendMemcached(t, at, "set b 0 0 3\r\nnew", "STORED"); got != "STORED\r\n" {
 		t.Fatal(got)
 	}
 	path := filepath.Join(t.TempDir(), "keys.jsonl")
@@ -82,40 +82,40 @@ func TestImportJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	const more = `{"key":"d e","value_base64":"/w==","expires":"2090-01-01T00:00:00Z"}`
-	a, s := account(t, exitFailed, more, "json", path, "-", "--endpoint", at)
-	if a.Stored != 2 || a.Existing != 1 || a.Wrong != 1 {
+	a, s := runImport(t, exitFailed, more, "json", path, "-", "--endpoint", at)
+	if a.Stored != 2 || a.Existing != 1 || a.InvalidLines != 1 {
 		t.Errorf("%+v", a)
 	}
-	has(t, "stderr", s.err.String(), path+": line 3: expected an object", "some data was not imported")
-	if got := told(t, at, "get a b c\r\nmg ZCBl b f v\r\nmn", "MN"); got != "VALUE a 7 1\r\n1\r\nVALUE b 0 3\r\nnew\r\nEND\r\nVA 1 f0\r\n\xff\r\nMN\r\n" {
+	checkContains(t, "stderr", s.err.String(), path+": line 3: expected an object", "some data was not imported")
+	if got := sendMemcached(t, at, "get a b c\r\nmg ZCBl b f v\r\nmn", "MN"); got != "VALUE a 7 1\r\n1\r\nVALUE b 0 3\r\nnew\r\nEND\r\nVA 1 f0\r\n\xff\r\nMN\r\n" {
 		t.Errorf("%q", got)
 	}
-	if a, _ := account(t, exitOK, more+"\n"+`{"key":"b","value":"old"}`, "json", "-", "--endpoint", at, "--overwrite"); a.Stored != 2 {
+	if a, _ := runImport(t, exitOK, more+"\n"+`{"key":"b","value":"old"}`, "json", "-", "--endpoint", at, "--overwrite"); a.Stored != 2 {
 		t.Errorf("%+v", a)
 	}
-	if got := told(t, at, "get b", "END"); !strings.Contains(got, "old") {
+	if got := sendMemcached(t, at, "get b", "END"); !strings.Contains(got, "old") {
 		t.Errorf("%q", got)
 	}
 }
 
 func TestImportKumofs(t *testing.T) {
-	at := oneNode(t).ClientAddr().String()
+	at := startNode(t).ClientAddr().String()
 	files, err := filepath.Glob("../migrate/kumofs/testdata/server*.tch")
 	if err != nil || len(files) != 3 {
 		t.Fatal(files, err)
 	}
-	a, _ := account(t, exitOK, "", append([]string{"kumofs", "--flags", "--expire", "--endpoint", at}, files...)...)
-	if a.Stored != 27 || a.Deleted != 9 || a.Older == 0 {
+	a, _ := runImport(t, exitOK, "", append([]string{"kumofs", "--flags", "--expire", "--endpoint", at}, files...)...)
+	if a.Stored != 27 || a.Deleted != 9 || a.Superseded == 0 {
 		t.Errorf("%+v", a)
 	}
-	if got := told(t, at, "get key:2 key:3", "END"); got != "VALUE key:2 2 25\r\nvalue of 2 xxxxxxxxxxxxxx\r\nEND\r\n" {
+	if got := sendMemcached(t, at, "get key:2 key:3", "END"); got != "VALUE key:2 2 25\r\nvalue of 2 xxxxxxxxxxxxxx\r\nEND\r\n" {
 		t.Errorf("%q", got)
 	}
-	s := newStage()
+	s := newTestApp()
 	if code := s.run("import", "kumofs", "--flags", "--expire", "--print", files[0]); code != exitOK {
 		t.Error(s.err.String())
 	}
-	has(t, "stdout", s.out.String(), `{"key":"key:2","value":"value of 2 xxxxxxxxxxxxxx","flags":2,"expires":"2096-10-02T07:06:42Z"}`+"\n")
+	checkContains(t, "stdout", s.out.String(), `{"key":"key:2","value":"value of 2 xxxxxxxxxxxxxx","flags":2,"expires":"2096-10-02T07:06:42Z"}`+"\n")
 }
 
 func TestImportMemcached(t *testing.T) {
@@ -129,28 +129,28 @@ func TestImportMemcached(t *testing.T) {
 	for i := range n {
 		fmt.Fprintf(&b, "set k%d %d %d 5 noreply\r\nv%04d\r\n", i, i, i%2*1000, i)
 	}
-	told(t, old, b.String()+"ms ZCBl 3 b F7\r\nx\r\n\r\nset k%20 0 0 1\r\ny\r\nmn", "MN")
-	at := oneNode(t).ClientAddr().String()
-	told(t, at, "set k1 0 0 3\r\nnew", "STORED")
-	a, _ := account(t, exitOK, "", "memcached", old, "--endpoint", at)
-	if a.Stored != n+1 || a.Existing != 1 || a.Gone != 0 {
+	sendMemcached(t, old, b.String()+"ms ZCBl 3 b F7\r\nx\r\n\r\nset k%20 0 0 1\r\ny\r\nmn", "MN")
+	at := startNode(t).ClientAddr().String()
+	sendMemcached(t, at, "set k1 0 0 3\r\nnew", "STORED")
+	a, _ := runImport(t, exitOK, "", "memcached", old, "--endpoint", at)
+	if a.Stored != n+1 || a.Existing != 1 || a.Missing != 0 {
 		t.Errorf("%+v", a)
 	}
-	got := told(t, at, "get k1 k998\r\nmg ZCBl b f t v\r\nmg k%20 v\r\nmg k999 v f\r\nmn", "MN")
+	got := sendMemcached(t, at, "get k1 k998\r\nmg ZCBl b f t v\r\nmg k%20 v\r\nmg k999 v f\r\nmn", "MN")
 	if want := "VALUE k1 0 3\r\nnew\r\nVALUE k998 998 5\r\nv0998\r\nEND\r\nVA 3 f7 t-1\r\nx\r\n\r\nVA 1\r\ny\r\nVA 5 f999\r\nv0999\r\nMN\r\n"; got != want {
 		t.Errorf("%q\nwant %q", got, want)
 	}
 	var left int
-	if _, err := fmt.Sscanf(told(t, at, "mg k999 t\r\nmn", "MN"), "HD t%d", &left); err != nil || left < 1 || left > 1001 {
+	if _, err := fmt.Sscanf(sendMemcached(t, at, "mg k999 t\r\nmn", "MN"), "HD t%d", &left); err != nil || left < 1 || left > 1001 {
 		t.Errorf("k999 expires in %d s, %v", left, err)
 	}
-	s := newStage()
+	s := newTestApp()
 	if code := s.run("import", "memcached", at, "--endpoint", at); code != exitUsage {
 		t.Errorf("exit code %d: %s", code, s.err.String())
 	}
 }
 
-// startMemcached has it choose a port, and tell that in a file.
+// startMemcached starts memcached on a port that it chooses and reports in a file.
 func startMemcached(t *testing.T, path string) (address string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "ports")
@@ -160,7 +160,7 @@ func startMemcached(t *testing.T, path string) (address string) {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { _ = cmd.Wait(); close(ended) }() // killed
+	go func() { _ = cmd.Wait(); close(ended) }() // The cleanup kills it
 	t.Cleanup(func() { _ = cmd.Process.Kill(); <-ended })
 	for {
 		text, err := os.ReadFile(file)

@@ -13,9 +13,9 @@ import (
 	"unkai/internal/api"
 )
 
-const indexesPage = "/v1/indexes"
+const indexesPath = "/v1/indexes"
 
-func (o *outside) indexCommand() *cobra.Command {
+func (o *app) indexCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "index",
 		Short: "Manage secondary indexes",
@@ -31,7 +31,7 @@ func (o *outside) indexCommand() *cobra.Command {
 	return cmd
 }
 
-func (o *outside) addIndexCommand() *cobra.Command {
+func (o *app) addIndexCommand() *cobra.Command {
 	wait := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "add PREFIX FIELD",
@@ -48,15 +48,15 @@ func (o *outside) addIndexCommand() *cobra.Command {
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		wish := api.IndexRequest{Action: "add", Prefix: args[0], Field: args[1]}
-		o.hintPrefix(wish.Prefix)
-		if strings.HasPrefix(wish.Field, "$.") || strings.Contains(wish.Field, "[") {
-			o.hint("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
+		req := api.IndexRequest{Action: "add", Prefix: args[0], Field: args[1]}
+		o.warnAboutWildcard(req.Prefix)
+		if strings.HasPrefix(req.Field, "$.") || strings.Contains(req.Field, "[") {
+			o.printNote("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
 				"article of every element of items")
 		}
-		all, body, err := o.changeIndexes(ctx, address, &wish)
+		all, body, err := o.changeIndexes(ctx, address, &req)
 		if err == nil && wait {
-			all, body, err = o.awaitIndex(ctx, address, &wish)
+			all, body, err = o.waitForIndex(ctx, address, &req)
 		}
 		if err != nil {
 			return err
@@ -67,7 +67,7 @@ func (o *outside) addIndexCommand() *cobra.Command {
 	return cmd
 }
 
-func (o *outside) listIndexesCommand() *cobra.Command {
+func (o *app) listIndexesCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:     "list",
 		Short:   "List indexes and their build progress",
@@ -76,7 +76,7 @@ func (o *outside) listIndexesCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		var all api.IndexList
-		body, err := page(ctx, address, indexesPage, &all)
+		body, err := page(ctx, address, indexesPath, &all)
 		if err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func (o *outside) listIndexesCommand() *cobra.Command {
 	})
 }
 
-func (o *outside) removeIndexCommand() *cobra.Command {
+func (o *app) removeIndexCommand() *cobra.Command {
 	yes := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
@@ -95,7 +95,7 @@ func (o *outside) removeIndexCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		if !yes {
-			if err := o.confirm(fmt.Sprintf("Drop the index on %s for %s?", printable(args[1]), keysWith(args[0]))); err != nil {
+			if err := o.confirm(fmt.Sprintf("Drop the index on %s for %s?", Printable(args[1]), describeKeys(args[0]))); err != nil {
 				return err
 			}
 		}
@@ -109,67 +109,67 @@ func (o *outside) removeIndexCommand() *cobra.Command {
 	return cmd
 }
 
-func keysWith(prefix string) string {
+func describeKeys(prefix string) string {
 	if prefix == "" {
 		return "all keys"
 	}
-	return "keys that start with " + printable(prefix)
+	return "keys that start with " + Printable(prefix)
 }
 
-func (o *outside) changeIndexes(ctx context.Context, address string, w *api.IndexRequest) (*api.IndexList, []byte, error) {
+func (o *app) changeIndexes(ctx context.Context, address string, req *api.IndexRequest) (*api.IndexList, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	var all api.IndexList
-	body, err := post(ctx, address, indexesPage, w, &all)
+	body, err := post(ctx, address, indexesPath, req, &all)
 	return &all, body, err
 }
 
-// awaitIndex waits until an index is built at all nodes that answer.
-func (o *outside) awaitIndex(ctx context.Context, address string, w *api.IndexRequest) (*api.IndexList, []byte, error) {
-	ctx, left, release := o.watching(ctx)
+// waitForIndex waits until all reachable nodes have built an index.
+func (o *app) waitForIndex(ctx context.Context, address string, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
-	defer o.redraw("")
-	doors := o.doors(ctx, address)
+	defer o.showProgress("")
+	cluster := o.newFailoverClient(ctx, address)
 	for {
 		var all api.IndexList
 		var body []byte
-		err := doors.try(func(address string) (err error) {
+		err := cluster.try(func(address string) (err error) {
 			all = api.IndexList{}
-			body, err = o.within(ctx, address, indexesPage, &all)
+			body, err = o.within(ctx, address, indexesPath, &all)
 			return err
 		})
 		if ctx.Err() != nil {
-			return nil, nil, left("the index build continues in the background")
+			return nil, nil, interrupted("the index build continues in the background")
 		}
-		if err != nil && doors.silent() {
+		if err != nil && cluster.hasTimedOut() {
 			return nil, nil, err
 		}
 		if err == nil {
-			var is *api.Index
+			var index *api.Index
 			for i := range all.Indexes {
-				if x := &all.Indexes[i]; x.Prefix == w.Prefix && x.Field == w.Field {
-					is = x
+				if x := &all.Indexes[i]; x.Prefix == req.Prefix && x.Field == req.Field {
+					index = x
 				}
 			}
 			switch {
-			case is == nil:
-				return nil, nil, conflict{errors.New("the index was removed during the build")}
-			case is.Progress >= 1:
+			case index == nil:
+				return nil, nil, conflictError{errors.New("the index was removed during the build")}
+			case index.Progress >= 1:
 				return &all, body, nil
 			}
-			o.redraw(indexProgress(is))
+			o.showProgress(formatIndexProgress(index))
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(awaitLooks):
+		case <-time.After(retryInterval):
 		}
 	}
 }
 
-func indexProgress(x *api.Index) string {
-	text := bar(x.Progress)
+func formatIndexProgress(x *api.Index) string {
+	text := ProgressBar(x.Progress)
 	if x.SecondsLeft > 0 {
-		text += "  " + span(x.SecondsLeft) + " left"
+		text += "  " + Duration(x.SecondsLeft) + " left"
 	}
 	if len(x.WaitReasons) > 0 {
 		text += "  " + x.WaitReasons[0]
@@ -177,43 +177,43 @@ func indexProgress(x *api.Index) string {
 	return text
 }
 
-func (o *outside) printIndexes(all *api.IndexList, body []byte, asJSON bool) error {
+func (o *app) printIndexes(all *api.IndexList, body []byte, asJSON bool) error {
 	if asJSON {
-		return o.print("%s", body)
+		return o.printf("%s", body)
 	}
-	return o.print("%s", describeIndexes(all))
+	return o.printf("%s", formatIndexes(all))
 }
 
-func describeIndexes(all *api.IndexList) string {
+func formatIndexes(all *api.IndexList) string {
 	if len(all.Indexes) == 0 {
 		return "no indexes\n"
 	}
-	t := newTable()
-	t.row("PREFIX", "FIELD", "BUILT")
+	t := NewTable()
+	t.AddRow("PREFIX", "FIELD", "BUILT")
 	var waits []string
 	for i := range all.Indexes {
 		x := &all.Indexes[i]
-		prefix, built := printable(x.Prefix), "yes"
+		prefix, built := Printable(x.Prefix), "yes"
 		if x.Prefix == "" {
 			prefix = "(all keys)"
 		}
 		if x.Progress < 1 {
 			built = fmt.Sprintf("%.0f %%", 100*min(x.Progress, 0.99))
 			if x.SecondsLeft > 0 {
-				built += ", " + span(x.SecondsLeft) + " left"
+				built += ", " + Duration(x.SecondsLeft) + " left"
 			}
 		}
-		t.row(prefix, printable(x.Field), built)
+		t.AddRow(prefix, Printable(x.Field), built)
 		waits = append(waits, x.WaitReasons...)
 		if x.Unreadable > 0 {
 			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
-				"  queries miss values that are not JSON or are nested too deeply", prefix, printable(x.Field), x.Unreadable))
+				"  queries miss values that are not JSON or are nested too deeply", prefix, Printable(x.Field), x.Unreadable))
 		}
 	}
 	text := t.String()
 	slices.Sort(waits)
-	for _, why := range slices.Compact(waits) {
-		text += why + "\n"
+	for _, reason := range slices.Compact(waits) {
+		text += reason + "\n"
 	}
 	if len(all.Unresponsive) > 0 {
 		text += "no progress reported by: " + strings.Join(all.Unresponsive, " ") + "\n"

@@ -12,8 +12,8 @@ import (
 	"unkai/internal/node"
 )
 
-// An operator adds an index to a node that has keys, asks by it, and removes it.
-func TestIndexesOfARealNode(t *testing.T) {
+// An operator adds an index to a node that has keys, queries it, and removes it.
+func TestIndexCommandsOnRealNode(t *testing.T) {
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 16<<20
 	cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
@@ -33,20 +33,20 @@ func TestIndexesOfARealNode(t *testing.T) {
 	for len(b.Results) < len(b.Ops) {
 		n.Do(&b)
 	}
-	run := func(want int, args ...string) (out, complaint string) {
+	run := func(want int, args ...string) (out, stderr string) {
 		t.Helper()
-		s := newStage()
+		s := newTestApp()
 		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
 			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
 		}
 		return s.out.String(), s.err.String()
 	}
 	out, _ := run(exitOK, "index", "list")
-	has(t, "list", out, "no indexes")
-	_, said := run(exitFailed, "find", "s:", "user=joe")
-	has(t, "find without an index", said, "unkai index add s: user")
+	checkContains(t, "list", out, "no indexes")
+	_, output := run(exitFailed, "find", "s:", "user=joe")
+	checkContains(t, "find without an index", output, "unkai index add s: user")
 	out, _ = run(exitOK, "index", "add", "s:", "user", "--wait")
-	has(t, "add", out, "s:", "user", "yes")
+	checkContains(t, "add", out, "s:", "user", "yes")
 	run(exitConflict, "index", "add", "s:", "user")
 	run(exitOK, "index", "add", "", "count", "--wait")
 	for _, c := range []struct{ args, want string }{
@@ -60,7 +60,7 @@ func TestIndexesOfARealNode(t *testing.T) {
 			t.Errorf("find %s prints %q, want %q", c.args, out, c.want)
 		}
 	}
-	// What other tools have taught people to write is answered as it stands, and with a hint.
+	// Syntax from other tools is taken literally, with a note.
 	for _, c := range []struct {
 		code       int
 		args, hint string
@@ -74,22 +74,22 @@ func TestIndexesOfARealNode(t *testing.T) {
 		{exitOK, "keys|t:", ""},
 		{exitOK, "find|s:|user=bob", ""},
 	} {
-		_, said := run(c.code, strings.Split(c.args, "|")...)
-		if said = strings.Join(strings.Fields(said), " "); !strings.Contains(said, c.hint) || c.hint == "" && said != "" {
-			t.Errorf("%s says %q, want %q", c.args, said, c.hint)
+		_, output := run(c.code, strings.Split(c.args, "|")...)
+		if output = strings.Join(strings.Fields(output), " "); !strings.Contains(output, c.hint) || c.hint == "" && output != "" {
+			t.Errorf("%s: got %q, want %q", c.args, output, c.hint)
 		}
 	}
 	run(exitUsage, "find", "s:", "joe")
-	run(exitUsage, "index", "remove", "s:", "user") // nobody can be asked
+	run(exitUsage, "index", "remove", "s:", "user") // No terminal for the prompt
 	out, _ = run(exitOK, "index", "remove", "s:", "user", "--yes", "--json")
 	if strings.Contains(out, `"user"`) || !strings.Contains(out, `"count"`) {
 		t.Errorf("remove prints %s", out)
 	}
 	run(exitUsage, "index", "remove", "s:", "user", "--yes")
 
-	// One that is held back says why, and who looks for jobs hears of it.
+	// A throttled build reports the reason, and 'unkai jobs' mentions the build.
 	run(exitOK, "job", "throttle", "1")
-	for i := range 2000 { // so that each bucket has some bytes to wait for
+	for i := range 2000 { // Give every bucket some bytes to throttle
 		b.Ops = append(b.Ops, unkai.Op{Kind: unkai.Set, Key: []byte("u:" + strconv.Itoa(i)), Value: []byte("{}")})
 	}
 	for len(b.Results) < len(b.Ops) {
@@ -97,7 +97,7 @@ func TestIndexesOfARealNode(t *testing.T) {
 	}
 	run(exitOK, "index", "add", "u:", "user")
 	out, _ = run(exitOK, "index", "list")
-	has(t, "list", out, "unkai job throttle 0")
+	checkContains(t, "list", out, "unkai job throttle 0")
 	out, _ = run(exitOK, "jobs")
-	has(t, "jobs", out, "an index is being built")
+	checkContains(t, "jobs", out, "an index is being built")
 }

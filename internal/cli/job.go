@@ -12,7 +12,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) jobCommand() *cobra.Command {
+func (o *app) jobCommand() *cobra.Command {
 	job := &cobra.Command{
 		Use:   "job",
 		Short: "Pause, resume, cancel or throttle the running job",
@@ -37,17 +37,17 @@ func (o *outside) jobCommand() *cobra.Command {
 	} {
 		job.AddCommand(o.askingFor(0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
 			func(ctx context.Context, address string, asJSON bool, args []string) error {
-				order := api.JobAction{Action: strings.Fields(c.use)[0]}
+				action := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error
 				if len(args) == 0 {
-					order.JobID, err = o.meant(ctx, address, order.Action, asJSON)
-				} else if order.JobID, err = strconv.Atoi(args[0]); err != nil || order.JobID < 1 {
+					action.JobID, err = o.selectRunningJob(ctx, address, action.Action, asJSON)
+				} else if action.JobID, err = strconv.Atoi(args[0]); err != nil || action.JobID < 1 {
 					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
 				}
 				if err != nil {
 					return err
 				}
-				return o.steer(ctx, address, order, asJSON)
+				return o.sendJobAction(ctx, address, action, asJSON)
 			}))
 	}
 	job.AddCommand(o.askingFor(0, &cobra.Command{
@@ -56,17 +56,18 @@ func (o *outside) jobCommand() *cobra.Command {
 			"limit. The limit takes effect immediately and also applies to later jobs.",
 		Example: "  unkai job throttle 20MiB\n  unkai job throttle 0", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		order := api.JobAction{Action: "throttle"}
-		if err := (*size)(&order.Throttle).Set(args[0]); err != nil {
+		action := api.JobAction{Action: "throttle"}
+		if err := (*byteSize)(&action.Throttle).Set(args[0]); err != nil {
 			return usageError{err}
 		}
-		return o.steer(ctx, address, order, asJSON)
+		return o.sendJobAction(ctx, address, action, asJSON)
 	}))
 	return job
 }
 
-// meant is the job that runs, once whoever is at the terminal has agreed to it.
-func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (int, error) {
+// selectRunningJob returns the ID of the running job. On a terminal it first asks the operator to
+// confirm the action.
+func (o *app) selectRunningJob(ctx context.Context, address, verb string, asJSON bool) (int, error) {
 	var all api.JobList
 	if _, err := o.within(ctx, address, "/v1/jobs", &all); err != nil {
 		return 0, err
@@ -74,7 +75,7 @@ func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (i
 	j := all.Running
 	switch {
 	case j == nil:
-		return 0, conflict{errors.New("no job is running")}
+		return 0, conflictError{errors.New("no job is running")}
 	case asJSON:
 		return j.ID, nil
 	}
@@ -82,31 +83,31 @@ func (o *outside) meant(ctx context.Context, address, do string, asJSON bool) (i
 	if j.Auto {
 		by = ", which started automatically"
 	}
-	what := fmt.Sprintf("%s job %d, %s%s", do, j.ID, about(j), by)
+	what := fmt.Sprintf("%s job %d, %s%s", verb, j.ID, JobTitle(j), by)
 	if !o.terminal {
-		return j.ID, o.print("%s\n", what)
+		return j.ID, o.printf("%s\n", what)
 	}
 	return j.ID, o.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")
 }
 
-func (o *outside) steer(ctx context.Context, address string, order api.JobAction, asJSON bool) error {
+func (o *app) sendJobAction(ctx context.Context, address string, action api.JobAction, asJSON bool) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	var j api.JobList
-	body, err := post(ctx, address, "/v1/job", order, &j)
+	body, err := post(ctx, address, "/v1/job", action, &j)
 	if err != nil {
 		return err
 	}
 	if asJSON {
-		return o.print("%s", body)
+		return o.printf("%s", body)
 	}
 	j.Ended = nil
 	before, next := "", ""
 	switch {
-	case order.Action == "cancel":
-		next = afterCancel
-	case order.Action == "throttle" && j.Throttle == 0:
+	case action.Action == "cancel":
+		next = AfterCancel
+	case action.Action == "throttle" && j.Throttle == 0:
 		before = "throttle: none\n"
 	}
-	return o.print("%s%s%s", before, describeJobs(&j, nil, false), next)
+	return o.printf("%s%s%s", before, JobList(&j, nil, false), next)
 }

@@ -14,7 +14,7 @@ import (
 	"unkai/internal/node"
 )
 
-func (o *outside) jobsCommand() *cobra.Command {
+func (o *app) jobsCommand() *cobra.Command {
 	wait, verbose := false, false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "jobs",
@@ -33,35 +33,35 @@ func (o *outside) jobsCommand() *cobra.Command {
 		case err != nil:
 			return err
 		case wait && j.Running != nil:
-			done, err := o.await(ctx, address, j.Running.ID)
+			done, err := o.waitForJob(ctx, address, j.Running.ID)
 			if err != nil {
 				return err
 			}
-			return o.account(&done, asJSON)
+			return o.printEndedJob(&done, asJSON)
 		case asJSON:
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		var called names
+		var names Names
 		if j.Running != nil {
-			called = o.names(ctx, address)
+			names = o.fetchNames(ctx, address)
 		}
-		return o.print("%s", describeJobs(&j, called, verbose))
+		return o.printf("%s", JobList(&j, names, verbose))
 	})
-	askDetails(cmd, &verbose)
+	addVerboseFlag(cmd, &verbose)
 	cmd.Flags().BoolVar(&wait, "wait", false, "follow the running job until it ends")
 	return cmd
 }
 
-// describeJobs writes jobs for people.
-func describeJobs(j *api.JobList, called names, verbose bool) string {
+// JobList formats the throttle, the running job and the job history.
+func JobList(j *api.JobList, names Names, verbose bool) string {
 	var b strings.Builder
 	if j.Throttle > 0 {
-		fmt.Fprintf(&b, "throttle: %s/s per node\n", amount(j.Throttle))
+		fmt.Fprintf(&b, "throttle: %s/s per node\n", Bytes(j.Throttle))
 	}
 	if j.Running == nil {
 		b.WriteString("no job is running\n")
 	} else {
-		b.WriteString(describeRunning(j.Running, called))
+		b.WriteString(RunningJob(j.Running, names))
 	}
 	if j.Indexing {
 		b.WriteString("an index is being built; run 'unkai index list' to see its progress\n")
@@ -69,42 +69,41 @@ func describeJobs(j *api.JobList, called names, verbose bool) string {
 	if len(j.Ended) == 0 {
 		return b.String()
 	}
-	fmt.Fprintf(&b, "\n%s", listEnded(j.Ended, called, verbose))
+	fmt.Fprintf(&b, "\n%s", formatEndedJobs(j.Ended, names, verbose))
 	return b.String()
 }
 
-// listEnded has the jobs that have ended, the latest first.
-func listEnded(all []api.Job, called names, verbose bool) string {
-	t := newTable()
+// formatEndedJobs formats the job history as a table, newest first.
+func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
+	t := NewTable()
 	if verbose {
-		t.row("JOB", "CHANGE", "STARTED", "TOOK", "PLANNED", "MOVED", "OUTCOME")
+		t.AddRow("JOB", "CHANGE", "STARTED", "TOOK", "PLANNED", "MOVED", "OUTCOME")
 	} else {
-		t.row("JOB", "START (UTC)", "TOOK", "MOVED", "CHANGE")
+		t.AddRow("JOB", "START (UTC)", "TOOK", "MOVED", "CHANGE")
 	}
-	wide := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
+	widths := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
-		for c, cell := range []string{strconv.Itoa(all[i].ID), span(lasted(&all[i])), amount(all[i].Migrated.Bytes)} {
-			wide[c] = max(wide[c], len(cell))
+		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), Bytes(all[i].Migrated.Bytes)} {
+			widths[c] = max(widths[c], len(cell))
 		}
 	}
-	left := columns - len("  START (UTC)      ") - wide[0] - wide[1] - wide[2]
+	changeWidth := Columns - len("  START (UTC)      ") - widths[0] - widths[1] - widths[2]
 	for _, j := range slices.Backward(all) {
-		number, began := strconv.Itoa(j.ID), time.UnixMilli(j.StartedAt).UTC()
+		number, start := strconv.Itoa(j.ID), time.UnixMilli(j.StartedAt).UTC()
 		if verbose {
-			t.row(number, about(&j), began.Format(time.RFC3339), took(&j), planned(&j), moved(j.Migrated), outcome(&j))
+			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339), formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
 			continue
 		}
-		first := []any{number, began.Format("01-02 15:04"), span(lasted(&j)), amount(j.Migrated.Bytes)}
-		for line := range strings.SplitSeq(foldTo(called.in(about(&j))+": "+outcome(&j), "  ", left), "\n") {
-			t.row(append(first, line)...)
+		first := []any{number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), Bytes(j.Migrated.Bytes)}
+		for line := range strings.SplitSeq(WrapTo(names.ReplaceIDs(JobTitle(&j))+": "+formatOutcome(&j), "  ", changeWidth), "\n") {
+			t.AddRow(append(first, line)...)
 			first = []any{"", "", "", ""}
 		}
 	}
 	return t.String()
 }
 
-// outcome is how a job has ended.
-func outcome(j *api.Job) string {
+func formatOutcome(j *api.Job) string {
 	switch {
 	case len(j.UnresponsiveNodes) > 0:
 		return j.State + " automatically: " + strings.Join(j.UnresponsiveNodes, ", ") + " unreachable"
@@ -116,106 +115,110 @@ func outcome(j *api.Job) string {
 	return j.State
 }
 
-// about says what a job is about.
-func about(j *api.Job) string {
-	return title(j.Kind, newNames(j.Nodes, j.Peers).all(j.Nodes), j.Weight, j.Zone, j.Replicas)
+// JobTitle describes the change that a job makes.
+func JobTitle(j *api.Job) string {
+	return formatChangeTitle(j.Kind, NewNames(j.Nodes, j.Peers).LookupAll(j.Nodes), j.Weight, j.Zone, j.Replicas)
 }
 
-// fewer reports whether all that a job does is to have buckets do with fewer replicas.
-func fewer(j *api.Job) bool { return j.Planned.Replicas == 0 && j.Planned.Buckets > 0 }
+// isReplicaReduction reports whether a job only removes replicas.
+func isReplicaReduction(j *api.Job) bool { return j.Planned.Replicas == 0 && j.Planned.Buckets > 0 }
 
-func moved(a api.MigrationSize) string {
+func formatMigrationSize(a api.MigrationSize) string {
 	if a.Replicas == 0 && a.Buckets > 0 {
-		return several(a.Buckets, "bucket") + ", no new replica"
+		return Plural(a.Buckets, "bucket") + ", no new replica"
 	}
-	return fmt.Sprintf("%s, %s", several(a.Replicas, "replica"), amount(a.Bytes))
+	return fmt.Sprintf("%s, %s", Plural(a.Replicas, "replica"), Bytes(a.Bytes))
 }
 
-// planned is what a job was thought to move, and for how long.
-func planned(j *api.Job) string {
+// formatPlanned formats the planned size and duration of a job.
+func formatPlanned(j *api.Job) string {
 	if j.ExpectedSeconds == 0 {
-		return moved(j.Planned)
+		return formatMigrationSize(j.Planned)
 	}
-	return moved(j.Planned) + ", about " + span(j.ExpectedSeconds)
+	return formatMigrationSize(j.Planned) + ", about " + Duration(j.ExpectedSeconds)
 }
 
-// lasted is for how many seconds a job that has ended went on, without its pauses.
-func lasted(j *api.Job) float64 { return max(0, float64(j.EndedAt-j.StartedAt)/1000-j.PausedSeconds) }
+// activeSeconds returns the duration of an ended job, excluding pauses.
+func activeSeconds(j *api.Job) float64 {
+	return max(0, float64(j.EndedAt-j.StartedAt)/1000-j.PausedSeconds)
+}
 
-// took is for how long a job that has ended went on, beside its pauses.
-func took(j *api.Job) string {
-	s := span(lasted(j))
+// formatElapsed formats the active and paused time of an ended job.
+func formatElapsed(j *api.Job) string {
+	s := Duration(activeSeconds(j))
 	if j.PausedSeconds > 0 {
-		s += " and " + span(j.PausedSeconds) + " paused"
+		s += " and " + Duration(j.PausedSeconds) + " paused"
 	}
 	return s
 }
 
-// afterCancel is what can be done next.
-const afterCancel = "Buckets that already moved stay on their new nodes. Run 'unkai rebalance' to\n" +
+// AfterCancel tells the operator what to do after cancelling a job.
+const AfterCancel = "Buckets that already moved stay on their new nodes. Run 'unkai rebalance' to\n" +
 	"even out the data, or 'unkai detach' to remove a node that received buckets. A\n" +
 	"node that received none waits for 'unkai attach'.\n"
 
-// afterMissed is what happens next, when the cluster itself has cancelled a job.
-const afterMissed = "The cluster cancelled this automatic job because a node was unreachable:\n" +
+// afterNodeUnreachable explains a job that the cluster cancelled because a node was down.
+const afterNodeUnreachable = "The cluster cancelled this automatic job because a node was unreachable:\n" +
 	"  %s\n" +
 	"Buckets that already moved stay on their new nodes. The node receives the rest\n" +
 	"of its buckets when it returns. If it will not return, run 'unkai detach'.\n"
 
-// afterReturn is what happens next, when the cluster has cancelled a job since the node
-// whose place others were taking was back.
-const afterReturn = "The cluster cancelled this automatic job because a node is up again:\n" +
+// afterNodeReturned explains a job that the cluster cancelled because the node being replaced came
+// back.
+const afterNodeReturned = "The cluster cancelled this automatic job because a node is up again:\n" +
 	"  %s\n" +
 	"The node stays in the cluster. Buckets that already moved return to it\n" +
 	"automatically.\n"
 
-func describeRunning(j *api.Job, called names) string {
-	if called == nil {
-		called = newNames(j.Nodes, j.Peers)
+// RunningJob formats a job's progress and what delays it. If names is nil, it uses the addresses in
+// the job.
+func RunningJob(j *api.Job, names Names) string {
+	if names == nil {
+		names = NewNames(j.Nodes, j.Peers)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, about(j), progress(j))
+	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, JobTitle(j), JobProgress(j))
 	for _, w := range j.WaitReasons {
 		fmt.Fprintf(&b, "  waiting for %s\n", w)
 	}
 	for _, s := range j.Throttled {
-		fmt.Fprintf(&b, "  slowed: %s\n", slowed(&s))
+		fmt.Fprintf(&b, "  slowed: %s\n", formatThrottledNode(&s))
 	}
-	return fold(called.in(b.String()), "    ")
+	return Wrap(names.ReplaceIDs(b.String()), "    ")
 }
 
-// slowed says how fast a node may bring something, and why not faster.
-func slowed(s *api.ThrottledNode) string {
-	why := "probing for the highest rate that does not raise client latency"
+// formatThrottledNode formats a node's transfer rate limit and the reason for it.
+func formatThrottledNode(s *api.ThrottledNode) string {
+	reason := "probing for the highest rate that does not raise client latency"
 	switch {
 	case s.SlowDisk:
-		why = "a receiving node has a slow disk"
+		reason = "a receiving node has a slow disk"
 	case s.LatencyRatio > 1:
-		why = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
+		reason = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
 	}
-	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, amount(s.Rate), why)
+	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, Bytes(s.Rate), reason)
 }
 
-// describeEnded is the account of a job.
-func describeEnded(j *api.Job) string {
-	text := fold(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, took(j), planned(j), moved(j.Migrated)), "  ")
+// EndedJob summarizes an ended job, with advice if it was cancelled.
+func EndedJob(j *api.Job) string {
+	text := Wrap(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated)), "  ")
 	switch {
 	case len(j.UnresponsiveNodes) > 0:
-		text += fmt.Sprintf(afterMissed, strings.Join(j.UnresponsiveNodes, ", "))
+		text += fmt.Sprintf(afterNodeUnreachable, strings.Join(j.UnresponsiveNodes, ", "))
 	case j.ReturnedNode != "":
-		text += fmt.Sprintf(afterReturn, j.ReturnedNode)
+		text += fmt.Sprintf(afterNodeReturned, j.ReturnedNode)
 	case j.State == api.JobCancelled:
-		text += afterCancel
+		text += AfterCancel
 	}
 	return text
 }
 
-// account tells how a job that was waited for has ended.
-func (o *outside) account(j *api.Job, asJSON bool) (err error) {
+// printEndedJob prints a job's summary, and returns an error unless the job completed.
+func (o *app) printEndedJob(j *api.Job, asJSON bool) (err error) {
 	if asJSON {
 		err = o.printJSON(j)
 	} else {
-		err = o.print("%s", describeEnded(j))
+		err = o.printf("%s", EndedJob(j))
 	}
 	if err == nil && j.State != api.JobDone {
 		err = fmt.Errorf("job %d was %s", j.ID, j.State)
@@ -223,121 +226,120 @@ func (o *outside) account(j *api.Job, asJSON bool) (err error) {
 	return err
 }
 
-// bar shows how much of something is done, from 0 to 1.
-func bar(done float64) string {
+// ProgressBar formats a fraction from 0 to 1 as a bar and a percentage.
+func ProgressBar(done float64) string {
 	const width = 30
 	full := min(int(done*width), width)
 	return fmt.Sprintf("[%s%s] %3.0f %%", strings.Repeat("█", full), strings.Repeat("░", width-full), 100*done)
 }
 
-// progress is a bar and figures, in one line.
-func progress(j *api.Job) string {
-	line := fmt.Sprintf("%s  %d of %s, %s", bar(j.Progress), j.Migrated.Replicas, several(j.Planned.Replicas, "replica"), amount(j.Migrated.Bytes))
-	if fewer(j) {
-		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", bar(j.Progress), j.Migrated.Buckets, several(j.Planned.Buckets, "bucket"))
+// JobProgress formats a job's progress in one line.
+func JobProgress(j *api.Job) string {
+	line := fmt.Sprintf("%s  %d of %s, %s", ProgressBar(j.Progress), j.Migrated.Replicas, Plural(j.Planned.Replicas, "replica"), Bytes(j.Migrated.Bytes))
+	if isReplicaReduction(j) {
+		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", ProgressBar(j.Progress), j.Migrated.Buckets, Plural(j.Planned.Buckets, "bucket"))
 	}
 	if j.Rate >= 1 {
-		line += ", " + amount(int64(j.Rate)) + "/s"
+		line += ", " + Bytes(int64(j.Rate)) + "/s"
 	}
 	if j.SecondsLeft > 0 {
-		line += ", " + span(j.SecondsLeft) + " left"
+		line += ", " + Duration(j.SecondsLeft) + " left"
 	}
 	if j.ExpectedSeconds > 0 {
-		line += fmt.Sprintf(" (planned: about %s in total)", span(j.ExpectedSeconds))
+		line += fmt.Sprintf(" (planned: about %s in total)", Duration(j.ExpectedSeconds))
 	}
 	return line
 }
 
 const (
-	// awaitEvery is how often a job is looked at.
-	awaitEvery = 300 * time.Millisecond
-	// awaitSilent is for how long nobody may answer.
-	awaitSilent = time.Minute
+	// pollInterval is the time between progress updates.
+	pollInterval = 300 * time.Millisecond
+	// failoverTimeout is how long a command keeps trying while no node responds.
+	failoverTimeout = time.Minute
 )
 
-// await waits until a job has ended and shows how far it is. The node that was
-// asked may go away meanwhile: then the others are.
-func (o *outside) await(ctx context.Context, address string, id int) (api.Job, error) {
-	ctx, left, release := o.watching(ctx)
+// waitForJob shows a job's progress until it ends. It fails over to other nodes.
+func (o *app) waitForJob(ctx context.Context, address string, id int) (api.Job, error) {
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
-	doors := o.doors(ctx, address)
+	cluster := o.newFailoverClient(ctx, address)
 	for {
 		var jobs api.JobList
-		err := doors.ask(ctx, "/v1/jobs", &jobs)
-		if err != nil && doors.silent() {
+		err := cluster.get(ctx, "/v1/jobs", &jobs)
+		if err != nil && cluster.hasTimedOut() {
 			return api.Job{}, fmt.Errorf("wait for job %d: %w", id, err)
 		}
 		for _, j := range jobs.Ended {
 			if j.ID == id {
-				o.redraw("")
+				o.showProgress("")
 				return j, nil
 			}
 		}
 		if j := jobs.Running; j != nil && j.ID == id {
-			o.redraw(strings.Split(strings.TrimSuffix(describeRunning(j, doors.called), "\n"), "\n")...)
+			o.showProgress(strings.Split(strings.TrimSuffix(RunningJob(j, cluster.names), "\n"), "\n")...)
 		} else if err == nil && len(jobs.Ended) > 0 && jobs.Ended[0].ID > id {
 			return api.Job{}, fmt.Errorf("job %d has ended, but its outcome is no longer in the job history", id)
 		}
 		select {
 		case <-ctx.Done():
-			at := elsewhere(address)
-			return api.Job{}, left("job %d continues in the background\n"+
+			at := httpFlagFor(address)
+			return api.Job{}, interrupted("job %d continues in the background\n"+
 				"follow it with 'unkai jobs --wait%s'\n"+
 				"stop it with 'unkai job pause %d%s' or 'unkai job cancel %d%s'", id, at, id, at, id, at)
-		case <-time.After(awaitEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-// doors are the addresses for administration of a cluster's nodes: when the one that
-// was asked goes away, the next is.
-type doors struct {
-	o   *outside
-	all []string
-	// called are their nodes.
-	called names
-	at     int
-	heard  time.Time
+// failoverClient sends requests to one node of a cluster, and switches to the next node after each
+// failure.
+type failoverClient struct {
+	o         *app
+	addresses []string
+	// names is nil if the node list could not be read.
+	names        Names
+	current      int
+	lastResponse time.Time
 }
 
-func (o *outside) doors(ctx context.Context, address string) *doors {
-	d := &doors{o: o, all: []string{address}, heard: time.Now()}
+func (o *app) newFailoverClient(ctx context.Context, address string) *failoverClient {
+	d := &failoverClient{o: o, addresses: []string{address}, lastResponse: time.Now()}
 	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err == nil {
-		d.called = namesOf(all.Nodes)
-		d.all = topDoors(address, all.Nodes)
+		d.names = NamesOf(all.Nodes)
+		d.addresses = adminAddresses(address, all.Nodes)
 	}
 	return d
 }
 
-func (d *doors) ask(ctx context.Context, path string, v any) error {
+func (d *failoverClient) get(ctx context.Context, path string, v any) error {
 	return d.try(func(address string) error {
 		_, err := d.o.within(ctx, address, path, v)
 		return err
 	})
 }
 
-// try asks one, and the next time another if that has failed.
-func (d *doors) try(ask func(address string) error) error {
-	err := ask(d.all[d.at])
+// try runs request against the current node. After a failure, the next call uses another node.
+func (d *failoverClient) try(request func(address string) error) error {
+	err := request(d.addresses[d.current])
 	if err == nil {
-		d.heard = time.Now()
+		d.lastResponse = time.Now()
 	} else {
-		d.at = (d.at + 1) % len(d.all)
+		d.current = (d.current + 1) % len(d.addresses)
 	}
 	return err
 }
 
-// silent reports whether nobody has answered for too long.
-func (d *doors) silent() bool { return time.Since(d.heard) > awaitSilent }
+// hasTimedOut reports whether no node has responded for failoverTimeout.
+func (d *failoverClient) hasTimedOut() bool { return time.Since(d.lastResponse) > failoverTimeout }
 
-func (o *outside) within(ctx context.Context, address, path string, v any) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+func (o *app) within(ctx context.Context, address, path string, v any) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return page(ctx, address, path, v)
 }
 
-func (o *outside) placementCommand() *cobra.Command {
+func (o *app) placementCommand() *cobra.Command {
 	p := &cobra.Command{
 		Use:     "placement",
 		Short:   "Simulate data placement without a cluster",

@@ -2,24 +2,24 @@ package cli
 
 import "unkai/internal/api"
 
-// kept is what a node keeps its data in.
-func kept(m *api.Node) string {
+// formatStore formats a node's storage engine and sync mode.
+func formatStore(m *api.Node) string {
 	if m.Sync == "" {
 		return m.Store
 	}
 	return m.Store + ", sync " + m.Sync
 }
 
-// unlike reports whether some nodes keep their data otherwise than others.
-func unlike(all []api.Node) bool {
+// hasMixedStores reports whether the nodes differ in storage engine or sync mode.
+func hasMixedStores(all []api.Node) bool {
 	first := ""
 	for i := range all {
 		if all[i].Store == "" {
-			continue // away, or of an earlier release
+			continue // The node is down or runs an earlier release
 		}
-		if now := kept(&all[i]); first == "" {
-			first = now
-		} else if now != first {
+		if store := formatStore(&all[i]); first == "" {
+			first = store
+		} else if store != first {
 			return true
 		}
 	}

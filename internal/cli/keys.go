@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	keysPage = "/v1/keys"
-	// keysTimeout is for one part of a list.
+	keysPath = "/v1/keys"
+	// keysTimeout limits the request for one page of keys.
 	keysTimeout = 20 * time.Second
 )
 
-func (o *outside) keysCommand() *cobra.Command {
+func (o *app) keysCommand() *cobra.Command {
 	count := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "keys [PREFIX]",
@@ -41,7 +41,7 @@ effect on client latency, but takes several minutes in a large cluster.
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
 		query := url.Values{}
 		if len(args) > 0 {
-			o.hintPrefix(args[0])
+			o.warnAboutWildcard(args[0])
 			query.Set("prefix", args[0])
 		}
 		if count {
@@ -53,64 +53,65 @@ effect on client latency, but takes several minutes in a large cluster.
 	return cmd
 }
 
-// hintPrefix is for those who write cart:* as in Redis. Keys may have a star, so it is not refused.
-func (o *outside) hintPrefix(prefix string) {
+// warnAboutWildcard prints a note for a Redis-style pattern such as cart:*. Keys may contain a
+// star, so the prefix is still valid.
+func (o *app) warnAboutWildcard(prefix string) {
 	if strings.HasSuffix(prefix, "*") {
-		o.hint("a prefix is not a pattern: %s matches only keys that contain the *", printable(prefix))
+		o.printNote("a prefix is not a pattern: %s matches only keys that contain the *", Printable(prefix))
 	}
 }
 
-func (o *outside) countKeys(ctx context.Context, address string, query url.Values, asJSON bool) error {
+func (o *app) countKeys(ctx context.Context, address string, query url.Values, asJSON bool) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	query.Set("count", "true")
 	var n api.KeyCount
-	body, err := page(ctx, address, keysPage+"?"+query.Encode(), &n)
+	body, err := page(ctx, address, keysPath+"?"+query.Encode(), &n)
 	switch {
 	case err != nil:
 		return err
 	case asJSON:
-		return o.print("%s", body)
+		return o.printf("%s", body)
 	case n.Margin == 0:
-		return o.print("%d\n", n.Count)
+		return o.printf("%d\n", n.Count)
 	}
-	return o.print("about %d, give or take %d\n", n.Count, n.Margin)
+	return o.printf("about %d, give or take %d\n", n.Count, n.Margin)
 }
 
-// listKeys goes on at another node when the one that was asked goes away. Behind the query may stand
-// conditions.
-func (o *outside) listKeys(ctx context.Context, address string, query url.Values, where string, asJSON bool) error {
-	ctx, left, release := o.watching(ctx)
+// listKeys prints all pages of a listing. After the first page it fails over to other nodes. where
+// holds encoded conditions to append to the query.
+func (o *app) listKeys(ctx context.Context, address string, query url.Values, where string, asJSON bool) error {
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
-	var doors *doors
-	for n, began := 0, time.Now(); ; {
+	var cluster *failoverClient
+	for n, start := 0, time.Now(); ; {
 		var p api.KeyPage
-		ask := func(address string) error {
+		fetchPage := func(address string) error {
 			ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 			defer cancel()
-			_, err := page(ctx, address, keysPage+"?"+query.Encode()+where, &p)
+			_, err := page(ctx, address, keysPath+"?"+query.Encode()+where, &p)
 			return err
 		}
 		var err error
-		if doors == nil {
-			err = ask(address)
+		if cluster == nil {
+			err = fetchPage(address)
 		} else {
-			err = doors.try(ask)
+			err = cluster.try(fetchPage)
 		}
 		switch {
 		case ctx.Err() != nil:
-			o.redraw("")
-			return left("the list is not complete: %d keys were listed", n)
-		case err != nil && (doors == nil || doors.silent()):
+			o.showProgress("")
+			return interrupted("the list is not complete: %d keys were listed", n)
+		case err != nil && (cluster == nil || cluster.hasTimedOut()):
 			return err
 		case err != nil:
-			time.Sleep(awaitEvery)
+			time.Sleep(pollInterval)
 			continue
-		case doors == nil:
-			doors = o.doors(ctx, address)
+		case cluster == nil:
+			cluster = o.newFailoverClient(ctx, address)
 		}
-		o.redraw("")
+		o.showProgress("")
 		if err := o.printKeys(&p, asJSON); err != nil {
 			return err
 		}
@@ -119,18 +120,18 @@ func (o *outside) listKeys(ctx context.Context, address string, query url.Values
 			return nil
 		}
 		query.Set("after", p.Cursor)
-		o.redraw(listProgress(n, p.Cursor, time.Since(began)))
+		o.showProgress(formatListProgress(n, p.Cursor, time.Since(start)))
 	}
 }
 
-func (o *outside) printKeys(p *api.KeyPage, asJSON bool) error {
+func (o *app) printKeys(p *api.KeyPage, asJSON bool) error {
 	var b strings.Builder
 	for i := range p.Keys {
 		k := &p.Keys[i]
 		if !asJSON {
-			b.WriteString(printable(k.Key + string(k.KeyBase64)))
+			b.WriteString(Printable(k.Key + string(k.KeyBase64)))
 			if k.Value != nil {
-				b.WriteString(" " + printable(string(*k.Value)))
+				b.WriteString(" " + Printable(string(*k.Value)))
 			}
 			b.WriteString("\n")
 			continue
@@ -141,15 +142,16 @@ func (o *outside) printKeys(p *api.KeyPage, asJSON bool) error {
 		}
 		b.Write(append(line, '\n'))
 	}
-	return o.print("%s", b.String())
+	return o.printf("%s", b.String())
 }
 
-// listProgress is how far a list is: its place among all hashes tells.
-func listProgress(n int, after string, took time.Duration) string {
+// formatListProgress formats a progress line. The cursor is a key hash, so its position in the hash
+// space gives the fraction done.
+func formatListProgress(n int, after string, elapsed time.Duration) string {
 	at, err := strconv.ParseUint(after, 16, 64)
 	if err != nil || at == 0 {
 		return fmt.Sprintf("%d keys", n)
 	}
 	done := float64(at) / math.MaxUint64
-	return fmt.Sprintf("%s  %d keys, %s left", bar(done), n, span(took.Seconds()*(1-done)/done))
+	return fmt.Sprintf("%s  %d keys, %s left", ProgressBar(done), n, Duration(elapsed.Seconds()*(1-done)/done))
 }

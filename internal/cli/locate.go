@@ -14,7 +14,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) locateCommand() *cobra.Command {
+func (o *app) locateCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "locate KEY…",
 		Short: "Show which nodes store a key",
@@ -36,30 +36,30 @@ func (o *outside) locateCommand() *cobra.Command {
 		if asJSON {
 			return o.printJSON(all)
 		}
-		called := o.names(ctx, address)
+		names := o.fetchNames(ctx, address)
 		var b strings.Builder
 		for i := range all {
-			b.WriteString(describeLocation(&all[i], called))
+			b.WriteString(formatLocation(&all[i], names))
 		}
-		return o.print("%s", b.String())
+		return o.printf("%s", b.String())
 	})
 }
 
-// checkKeys says which of the arguments can be no key.
+// checkKeys returns a usage error if an argument is not a valid key.
 func checkKeys(args []string) error {
 	for _, key := range args {
 		if n := len(key); n == 0 || n > unkai.MaxKeyLen {
-			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d", cut(key, 20), n, unkai.MaxKeyLen)}
+			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d", Truncate(key, 20), n, unkai.MaxKeyLen)}
 		}
 	}
 	return nil
 }
 
-// describeLocation names a key's replicas, in order.
-func describeLocation(l *api.Location, called names) string {
+// formatLocation lists a key's replicas in preference order.
+func formatLocation(l *api.Location, names Names) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: bucket %d\n", printable(l.Key), l.Bucket)
-	t := newTable()
+	fmt.Fprintf(&b, "%s: bucket %d\n", Printable(l.Key), l.Bucket)
+	t := NewTable()
 	replicas := slices.Concat(l.Replicas, l.Joining)
 	for i, id := range replicas {
 		if slices.Contains(replicas[:i], id) {
@@ -75,7 +75,7 @@ func describeLocation(l *api.Location, called names) string {
 		if len(l.Joining) > 0 && !slices.Contains(l.Joining, id) {
 			role += "  leaving"
 		}
-		t.row("  " + called.of(id) + role)
+		t.AddRow("  " + names.Lookup(id) + role)
 	}
 	b.WriteString(t.String())
 	if l.Coordinator == "" {
@@ -84,7 +84,7 @@ func describeLocation(l *api.Location, called names) string {
 	return b.String()
 }
 
-func (o *outside) explainCommand() *cobra.Command {
+func (o *app) explainCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "explain KEY",
 		Short: "Show each replica's version of a key",
@@ -104,25 +104,25 @@ func (o *outside) explainCommand() *cobra.Command {
 			return err
 		}
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		called := o.names(ctx, address)
-		e.Coordinator = called.of(e.Coordinator)
+		names := o.fetchNames(ctx, address)
+		e.Coordinator = names.Lookup(e.Coordinator)
 		for i := range e.States {
-			e.States[i].Node = called.of(e.States[i].Node)
+			e.States[i].Node = names.Lookup(e.States[i].Node)
 		}
 		if e.AlwaysWritable {
-			return o.print("%s", describeVersions(&e))
+			return o.printf("%s", formatVersions(&e))
 		}
-		return o.print("%s", describeHeld(&e))
+		return o.printf("%s", formatReplicaStates(&e))
 	})
 }
 
-// newest is the highest ballot that a replica holds.
-func newest(held []api.ReplicaState) string {
+// highestBallot returns the highest ballot that any replica has accepted.
+func highestBallot(states []api.ReplicaState) string {
 	var best string
 	var counter, seat uint64
-	for _, h := range held {
+	for _, h := range states {
 		var c, s uint64
 		if _, err := fmt.Sscanf(h.Ballot, "%d.%d", &c, &s); err == nil && (c > counter || c == counter && s > seat) {
 			best, counter, seat = h.Ballot, c, s
@@ -131,43 +131,43 @@ func newest(held []api.ReplicaState) string {
 	return best
 }
 
-func describeHeld(e *api.Explanation) string {
-	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", cut(printable(e.Key), 60), e.Bucket, e.Epoch, orDash(e.Coordinator))
-	t, best := newTable(), newest(e.States)
-	t.row("NODE", "STORES", "BALLOT", "PROMISED")
-	var notes []string // each version once: replicas that hold the same ballot hold the same
+func formatReplicaStates(e *api.Explanation) string {
+	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", Truncate(Printable(e.Key), 60), e.Bucket, e.Epoch, OrDash(e.Coordinator))
+	t, best := NewTable(), highestBallot(e.States)
+	t.AddRow("NODE", "STORES", "BALLOT", "PROMISED")
+	var notes []string // One per version: replicas with the same ballot store the same record
 	for _, h := range e.States {
 		if h.Error != "" {
-			t.row(h.Node, "unknown", "-", "-")
+			t.AddRow(h.Node, "unknown", "-", "-")
 			notes = append(notes, h.Node+": "+h.Error)
 			continue
 		}
-		holds, mark := "nothing", ""
+		stored, mark := "nothing", ""
 		switch {
 		case h.Flushed:
-			holds = "flushed"
+			stored = "flushed"
 		case h.Tombstone:
-			holds = "a tombstone"
+			stored = "a tombstone"
 		case h.Exists:
-			holds = "an item"
+			stored = "an item"
 		}
 		if h.Ballot != best && best != "" {
 			mark = "  DIFFERS"
 		}
-		t.row(h.Node, holds, h.Ballot, h.Promise+mark)
-		if about := aboutHeld(&h); about != "" && !slices.Contains(notes, about) {
-			notes = append(notes, about)
+		t.AddRow(h.Node, stored, h.Ballot, h.Promise+mark)
+		if note := formatRecord(&h); note != "" && !slices.Contains(notes, note) {
+			notes = append(notes, note)
 		}
 	}
-	text := fold(head, "  ") + t.String()
+	text := Wrap(head, "  ") + t.String()
 	for _, note := range notes {
-		text += "\n" + fold(printable(note), "  ") + "\n"
+		text += "\n" + Wrap(Printable(note), "  ") + "\n"
 	}
 	return text
 }
 
-// aboutHeld is all that there is to say of what a replica holds.
-func aboutHeld(h *api.ReplicaState) string {
+// formatRecord describes a replica's record, or returns "" if it has none.
+func formatRecord(h *api.ReplicaState) string {
 	if !h.Exists && !h.Tombstone && !h.Flushed {
 		return ""
 	}
@@ -175,5 +175,5 @@ func aboutHeld(h *api.ReplicaState) string {
 	if h.Expiry != 0 {
 		expires = "expires " + time.UnixMilli(h.Expiry).UTC().Format(time.RFC3339)
 	}
-	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s", h.Ballot, several(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
+	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s", h.Ballot, Plural(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
 }

@@ -12,26 +12,25 @@ import (
 	"unkai/internal/api"
 )
 
-// logging is how a command writes its log.
-type logging struct{ level, format string }
+// logOptions holds --log-level and --log-format.
+type logOptions struct{ level, format string }
 
-var defaultLogging = logging{level: "info", format: "auto"}
+var defaultLogOptions = logOptions{level: "info", format: "auto"}
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
-// forPeople reports whether the log is text rather than JSON.
-func (l logging) forPeople(terminal bool) bool {
+// isText reports whether the log format is text rather than JSON.
+func (l logOptions) isText(terminal bool) bool {
 	return l.format == "text" || l.format == "auto" && terminal
 }
 
-// open begins the log on w.
-func (l logging) open(w io.Writer, terminal bool) (*slog.Logger, error) {
+func (l logOptions) newLogger(w io.Writer, terminal bool) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, err
 	}
-	o := &slog.HandlerOptions{Level: level, ReplaceAttr: spell}
-	if l.forPeople(terminal) {
+	o := &slog.HandlerOptions{Level: level, ReplaceAttr: formatLogAttr}
+	if l.isText(terminal) {
 		return slog.New(slog.NewTextHandler(w, o)), nil
 	}
 	return slog.New(slog.NewJSONHandler(escapingWriter{w}, o)), nil
@@ -48,9 +47,9 @@ func (w escapingWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// spell writes 1.5s in JSON too, which would be 1500000000, and ids and addresses as
-// they are written everywhere else.
-func spell(_ []string, a slog.Attr) slog.Attr {
+// formatLogAttr logs durations, node IDs and addresses as strings. JSON would otherwise show 1.5s
+// as 1500000000.
+func formatLogAttr(_ []string, a slog.Attr) slog.Attr {
 	switch a.Value.Kind() {
 	case slog.KindDuration:
 		return slog.String(a.Key, a.Value.Duration().String())

@@ -9,12 +9,12 @@ import (
 	"unkai/internal/api"
 )
 
-// names calls nodes, by their ids, as people do: by address.
-type names map[string]string
+// Names maps node IDs to the peer addresses that output shows instead. A nil map shows IDs.
+type Names map[string]string
 
-// newNames leaves out nodes without an address, and those that share one: they go by their ids.
-func newNames(ids, peers []string) names {
-	n, holder := names{}, map[string]string{}
+// NewNames pairs ids with peers. It omits nodes whose address is missing or shared.
+func NewNames(ids, peers []string) Names {
+	n, holder := Names{}, map[string]string{}
 	for i, id := range ids {
 		if i >= len(peers) || peers[i] == "" {
 			continue
@@ -23,45 +23,48 @@ func newNames(ids, peers []string) names {
 			delete(n, other)
 			continue
 		}
-		holder[peers[i]], n[id] = id, printable(peers[i])
+		holder[peers[i]], n[id] = id, Printable(peers[i])
 	}
 	return n
 }
 
-func namesOf(all []api.Node) names {
+// NamesOf returns the names of the nodes in a list.
+func NamesOf(all []api.Node) Names {
 	var ids, peers []string
 	for i := range all {
 		ids, peers = append(ids, all[i].ID), append(peers, all[i].Peer)
 	}
-	return newNames(ids, peers)
+	return NewNames(ids, peers)
 }
 
-// names asks a node how all are called. Without an answer they go by their ids.
-func (o *outside) names(ctx context.Context, address string) names {
+// fetchNames returns the names of all nodes, or nil if the request fails.
+func (o *app) fetchNames(ctx context.Context, address string) Names {
 	var all api.NodeList
 	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
 		return nil
 	}
-	return namesOf(all.Nodes)
+	return NamesOf(all.Nodes)
 }
 
-func (n names) of(id string) string {
+// Lookup returns a node's name, or id if it has none.
+func (n Names) Lookup(id string) string {
 	if name := n[id]; name != "" {
 		return name
 	}
 	return id
 }
 
-func (n names) all(ids []string) []string {
+// LookupAll applies Lookup to each ID.
+func (n Names) LookupAll(ids []string) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {
-		out[i] = n.of(id)
+		out[i] = n.Lookup(id)
 	}
 	return out
 }
 
-// byName orders nodes: 10.0.0.9 stands before 10.0.0.10.
-func byName(a, b string) int {
+// CompareNames orders addresses numerically, so 10.0.0.9 precedes 10.0.0.10. Other names follow.
+func CompareNames(a, b string) int {
 	x, errX := netip.ParseAddrPort(a)
 	y, errY := netip.ParseAddrPort(b)
 	switch {
@@ -75,12 +78,12 @@ func byName(a, b string) int {
 	return cmp.Compare(a, b)
 }
 
-// nodeID is one in a text, with the address that may follow it.
-var nodeID = regexp.MustCompile(`\b([0-9a-f]{16})\b( \([^ ()]+:[0-9]+\))?`)
+// nodeIDPattern matches a node ID and an optional address in parentheses after it.
+var nodeIDPattern = regexp.MustCompile(`\b([0-9a-f]{16})\b( \([^ ()]+:[0-9]+\))?`)
 
-// in puts the names of nodes into a text in place of their ids.
-func (n names) in(text string) string {
-	return nodeID.ReplaceAllStringFunc(text, func(found string) string {
+// ReplaceIDs replaces the node IDs in text with names.
+func (n Names) ReplaceIDs(text string) string {
+	return nodeIDPattern.ReplaceAllStringFunc(text, func(found string) string {
 		if name := n[found[:16]]; name != "" {
 			return name
 		}

@@ -14,10 +14,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// countTimeout is how long a command waits for a cluster in which all nodes count their keys.
-const countTimeout = 3 * time.Minute
+// namespaceChangeTimeout allows time for every node to count its keys.
+const namespaceChangeTimeout = 3 * time.Minute
 
-func (o *outside) namespaceCommand() *cobra.Command {
+func (o *app) namespaceCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "namespace",
 		Short: "Set the consistency mode of a key prefix",
@@ -35,7 +35,7 @@ func (o *outside) namespaceCommand() *cobra.Command {
 	return cmd
 }
 
-func (o *outside) listNamespacesCommand() *cobra.Command {
+func (o *app) listNamespacesCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:   "list",
 		Short: "List namespaces",
@@ -47,21 +47,21 @@ func (o *outside) listNamespacesCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		var all api.NamespaceList
-		body, err := page(ctx, address, namespacesPage, &all)
+		body, err := page(ctx, address, namespacesPath, &all)
 		if err != nil {
 			return err
 		}
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		return o.print("%s", describeNamespaces(&all))
+		return o.printf("%s", formatNamespaces(&all))
 	})
 }
 
-const namespacesPage = "/v1/namespaces"
+const namespacesPath = "/v1/namespaces"
 
-func (o *outside) setNamespaceCommand() *cobra.Command {
-	wish, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
+func (o *app) setNamespaceCommand() *cobra.Command {
+	req, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
 	var cmd *cobra.Command
 	cmd = o.askingFor(0, &cobra.Command{
 		Use:   "set PREFIX",
@@ -79,48 +79,48 @@ func (o *outside) setNamespaceCommand() *cobra.Command {
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n  unkai namespace set '' --r 1 --w 1",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		if wish.Prefix = args[0]; wish.R == 0 || wish.W == 0 {
+		if req.Prefix = args[0]; req.R == 0 || req.W == 0 {
 			return usageError{errors.New("both --r and --w are required")}
 		}
 		if !yes {
 			var all api.NamespaceList
-			if _, err := o.within(ctx, address, namespacesPage, &all); err != nil {
+			if _, err := o.within(ctx, address, namespacesPath, &all); err != nil {
 				return err
 			}
-			if loosens(&all, &wish) {
-				which := "keys that start with " + printable(wish.Prefix)
-				if wish.Prefix == "" {
+			if weakensConsistency(&all, &req) {
+				which := "keys that start with " + Printable(req.Prefix)
+				if req.Prefix == "" {
 					which = "all keys that have no other namespace"
 				}
-				question := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
-				if err := o.confirm(question); err != nil {
+				prompt := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
+				if err := o.confirm(prompt); err != nil {
 					return err
 				}
 			}
 		}
 		if cmd.Flags().Changed("siblings") {
-			wish.Siblings = &siblings
+			req.Siblings = &siblings
 		}
-		return o.changeNamespace(ctx, address, asJSON, &wish)
+		return o.changeNamespace(ctx, address, asJSON, &req)
 	})
 	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
-	cmd.Flags().IntVar(&wish.R, "r", 0, "read quorum: replicas that a read consults")
-	cmd.Flags().IntVar(&wish.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
+	cmd.Flags().IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
+	cmd.Flags().IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
-// loosens reports whether a wish makes keys always writable that are not.
-func loosens(all *api.NamespaceList, w *api.NamespaceRequest) bool {
+// weakensConsistency reports whether a request makes strong keys always writable.
+func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool {
 	for _, ns := range all.Namespaces {
-		if ns.Prefix == w.Prefix && ns.Mode == string(topology.Eventual) {
+		if ns.Prefix == req.Prefix && ns.Mode == string(topology.Eventual) {
 			return false
 		}
 	}
-	return topology.ModeOf(all.N, w.R, w.W) == topology.Eventual
+	return topology.ModeOf(all.N, req.R, req.W) == topology.Eventual
 }
 
-func (o *outside) removeNamespaceCommand() *cobra.Command {
+func (o *app) removeNamespaceCommand() *cobra.Command {
 	return o.askingFor(0, &cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "Remove a namespace",
@@ -134,39 +134,39 @@ func (o *outside) removeNamespaceCommand() *cobra.Command {
 	})
 }
 
-func (o *outside) changeNamespace(ctx context.Context, address string, asJSON bool, w *api.NamespaceRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+func (o *app) changeNamespace(ctx context.Context, address string, asJSON bool, req *api.NamespaceRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
 	var all api.NamespaceList
-	body, err := post(ctx, address, namespacesPage, w, &all)
+	body, err := post(ctx, address, namespacesPath, req, &all)
 	if err != nil {
 		return err
 	}
 	if asJSON {
-		return o.print("%s", body)
+		return o.printf("%s", body)
 	}
-	return o.print("%s", describeNamespaces(&all))
+	return o.printf("%s", formatNamespaces(&all))
 }
 
-func describeNamespaces(all *api.NamespaceList) string {
-	t := newTable()
-	t.row("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
+func formatNamespaces(all *api.NamespaceList) string {
+	t := NewTable()
+	t.AddRow("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
-		prefix, regime := ns.Prefix, ns.Mode
+		prefix, mode := ns.Prefix, ns.Mode
 		if prefix == "" {
 			prefix = "(others)"
 		}
 		if ns.ModeChanging {
-			regime += " (changing)"
+			mode += " (changing)"
 		}
 		if ns.Siblings {
-			regime += ", get returns siblings"
+			mode += ", get returns siblings"
 		}
 		keys, bytes := "-", "-"
 		if all.CountAgeSeconds != nil {
-			keys, bytes = strconv.FormatInt(ns.Keys, 10), amount(ns.Bytes)
+			keys, bytes = strconv.FormatInt(ns.Keys, 10), Bytes(ns.Bytes)
 		}
-		t.row(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, regime)
+		t.AddRow(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, mode)
 	}
 	text := t.String()
 	if len(all.Unresponsive) > 0 {

@@ -1,19 +1,19 @@
 package cli
 
-// nearest is the name most like a mistyped one, or empty when none is much like
-// it: more than half of their letters have to agree, in order.
-func nearest(typed string, names []string) string {
+// closestName returns the name that is most similar to typed. It returns "" unless more than half
+// of their letters match in order.
+func closestName(typed string, names []string) string {
 	best, score := "", 0.5
 	for _, n := range names {
-		if s := 2 * float64(common(typed, n)) / float64(len(typed)+len(n)); s > score {
+		if s := 2 * float64(commonSubsequenceLen(typed, n)) / float64(len(typed)+len(n)); s > score {
 			best, score = n, s
 		}
 	}
 	return best
 }
 
-// common is the length of the longest common subsequence.
-func common(a, b string) int {
+// commonSubsequenceLen returns the length of the longest common subsequence of a and b.
+func commonSubsequenceLen(a, b string) int {
 	row := make([]int, len(b)+1)
 	for i := range len(a) {
 		diagonal := 0

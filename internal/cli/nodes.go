@@ -17,18 +17,18 @@ import (
 )
 
 // asking is a command that asks a node's side door for one page.
-func (o *outside) asking(cmd *cobra.Command, run func(ctx context.Context, address string, asJSON bool, args []string) error) *cobra.Command {
-	return o.askingFor(statusTimeout, cmd, run)
+func (o *app) asking(cmd *cobra.Command, run func(ctx context.Context, address string, asJSON bool, args []string) error) *cobra.Command {
+	return o.askingFor(requestTimeout, cmd, run)
 }
 
 // askingFor is one that may take so long; 0: it has limits of its own.
-func (o *outside) askingFor(limit time.Duration, cmd *cobra.Command, run func(ctx context.Context, address string, asJSON bool, args []string) error) *cobra.Command {
+func (o *app) askingFor(limit time.Duration, cmd *cobra.Command, run func(ctx context.Context, address string, asJSON bool, args []string) error) *cobra.Command {
 	address := node.DefaultConfig().HTTP
 	var asJSON bool
 	cmd.Flags().StringVar(&address, "http", address, "HTTP address of a node (its --http setting)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if _, err := settle(cmd.Flags(), o.env); err != nil {
+		if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
 			return usageError{err}
 		}
 		if address == "" || address == off {
@@ -45,7 +45,7 @@ func (o *outside) askingFor(limit time.Duration, cmd *cobra.Command, run func(ct
 	return o.introduced(cmd)
 }
 
-func (o *outside) nodesCommand() *cobra.Command {
+func (o *app) nodesCommand() *cobra.Command {
 	wait, verbose := 0, false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "nodes",
@@ -66,7 +66,7 @@ func (o *outside) nodesCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		var n api.NodeList
-		if err := o.awaitNodes(ctx, address, wait); err != nil {
+		if err := o.waitForNodes(ctx, address, wait); err != nil {
 			return err
 		}
 		body, err := o.within(ctx, address, "/v1/nodes", &n)
@@ -75,69 +75,69 @@ func (o *outside) nodesCommand() *cobra.Command {
 		}
 		switch {
 		case asJSON:
-			err = o.print("%s", body)
+			err = o.printf("%s", body)
 		case verbose:
-			err = o.print("%s", describeNodes(&n))
+			err = o.printf("%s", VerboseNodeList(&n))
 		default:
-			err = o.print("%s", listNodes(&n, o.terminal))
+			err = o.printf("%s", NodeList(&n, o.terminal))
 		}
 		if err == nil {
-			err = lame(survivalOf(&n))
+			err = checkAvailable(FaultToleranceOf(&n))
 		}
 		return err
 	})
-	askDetails(cmd, &verbose)
+	addVerboseFlag(cmd, &verbose)
 	cmd.Flags().IntVar(&wait, "wait", 0, "wait until this many nodes are up and have received their buckets")
 	return cmd
 }
 
 const (
-	awaitLooks = 250 * time.Millisecond
-	awaitSays  = 10 * time.Second
+	retryInterval      = 250 * time.Millisecond
+	waitReportInterval = 10 * time.Second
 )
 
-// awaitNodes waits until so many nodes are there, and says now and then what is missing.
-func (o *outside) awaitNodes(ctx context.Context, address string, want int) error {
-	for began, said := time.Now(), time.Duration(0); want > 0; {
+// waitForNodes waits until want nodes are ready, and periodically reports what is missing.
+func (o *app) waitForNodes(ctx context.Context, address string, want int) error {
+	for start, text := time.Now(), time.Duration(0); want > 0; {
 		var n api.NodeList
-		why := ""
+		reason := ""
 		if _, err := o.within(ctx, address, "/v1/nodes", &n); err != nil {
-			why = err.Error()
-		} else if there := settledNodes(&n); there < want {
-			why = fmt.Sprintf("%d of %d nodes are up and have their buckets", there, want)
+			reason = err.Error()
+		} else if ready := countReadyNodes(&n); ready < want {
+			reason = fmt.Sprintf("%d of %d nodes are up and have their buckets", ready, want)
 		} else {
 			return nil
 		}
-		if waited := time.Since(began); waited-said > awaitSays {
-			said = waited
-			o.complain("%s; waited %v so far\n", why, waited.Round(time.Second))
+		if waited := time.Since(start); waited-text > waitReportInterval {
+			text = waited
+			o.printErr("%s; waited %v so far\n", reason, waited.Round(time.Second))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(awaitLooks):
+		case <-time.After(retryInterval):
 		}
 	}
 	return nil
 }
 
-// settledNodes are the nodes that answer and hold all that they shall; none while a job runs, or
-// some keys cannot be read.
-func settledNodes(n *api.NodeList) (there int) {
+// countReadyNodes counts the nodes that are alive, attached and report no problem. It returns 0
+// while a job runs, buckets migrate or keys are unavailable.
+func countReadyNodes(n *api.NodeList) (ready int) {
 	if n.Migrating > 0 || n.Unavailable > 0 || n.Job != nil {
 		return 0
 	}
 	for _, m := range n.Nodes {
 		if m.Alive && m.State == "attached" && m.Problem == "" {
-			there++
+			ready++
 		}
 	}
-	return there
+	return ready
 }
 
-// survivalOf is what the cluster survives, as far as the node told it: those of the first release
-// say less.
-func survivalOf(n *api.NodeList) *api.FaultTolerance {
+// FaultToleranceOf returns the cluster's fault tolerance. It derives one for nodes of the first
+// release, which report less.
+func FaultToleranceOf(n *api.NodeList) *api.FaultTolerance {
 	if n.FaultTolerance != nil {
 		return n.FaultTolerance
 	}
@@ -151,7 +151,8 @@ func survivalOf(n *api.NodeList) *api.FaultTolerance {
 	return s
 }
 
-func describeNodes(n *api.NodeList) string {
+// VerboseNodeList formats the output of 'unkai nodes --verbose'.
+func VerboseNodeList(n *api.NodeList) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets", n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
 	if n.Migrating > 0 {
@@ -160,23 +161,23 @@ func describeNodes(n *api.NodeList) string {
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, ", gateways: %d", n.Gateways)
 	}
-	fmt.Fprintf(&b, ": %s\n", spare(worst(survivalOf(n))))
+	fmt.Fprintf(&b, ": %s\n", formatTolerance(minToleratedFailures(FaultToleranceOf(n))))
 	if n.Job != nil {
-		b.WriteString(describeRunning(n.Job, namesOf(n.Nodes)))
+		b.WriteString(RunningJob(n.Job, NamesOf(n.Nodes)))
 	}
 	b.WriteString("\n")
-	t := newTable()
-	t.row("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
-	away := awayAt(n.Nodes)
-	differ := unlike(n.Nodes)
+	t := NewTable()
+	t.AddRow("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
+	unreachable := UnreachableByPeer(n.Nodes)
+	mixedStores := hasMixedStores(n.Nodes)
 	for _, m := range n.Nodes {
 		state := m.State
-		if n.Job != nil && attaching(n.Job, m.ID) {
+		if n.Job != nil && isAttaching(n.Job, m.ID) {
 			state = "attaching"
 		}
-		notes := notesOn(&m, away)
-		if differ && m.Store != "" {
-			notes = slices.Insert(notes, 0, kept(&m))
+		notes := NodeNotes(&m, unreachable)
+		if mixedStores && m.Store != "" {
+			notes = slices.Insert(notes, 0, formatStore(&m))
 		}
 		if m.Manager {
 			notes = slices.Insert(notes, 0, "manager")
@@ -191,30 +192,31 @@ func describeNodes(n *api.NodeList) string {
 		if zone == "" {
 			zone = "-"
 		}
-		trip, queue := link(m.Link)
-		said := []any{"-", "-", "-", "-"} // by itself
+		rtt, queue := LinkStats(m.Link)
+		text := []any{"-", "-", "-", "-"} // Only a live node reports these
 		if m.Alive {
-			said = []any{m.Epoch, m.Items, amount(m.Bytes), m.Connections}
+			text = []any{m.Epoch, m.Items, Bytes(m.Bytes), m.Connections}
 		}
-		t.row(m.ID, m.Peer, zone, m.Weight, state, said[0], holds(&m), share(&m), m.CoordinatedBuckets, said[1], said[2], said[3], trip, queue, strings.Join(notes, "; "))
+		t.AddRow(m.ID, m.Peer, zone, m.Weight, state, text[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, text[1], text[2], text[3], rtt, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String())
 	return b.String()
 }
 
-// awayAt are the nodes that do not answer, by address.
-func awayAt(all []api.Node) map[string]string {
-	away := map[string]string{}
+// UnreachableByPeer maps the peer address of each unreachable node to its ID.
+func UnreachableByPeer(all []api.Node) map[string]string {
+	unreachable := map[string]string{}
 	for i := range all {
 		if !all[i].Alive {
-			away[all[i].Peer] = all[i].ID
+			unreachable[all[i].Peer] = all[i].ID
 		}
 	}
-	return away
+	return unreachable
 }
 
-// notesOn is what an operator should know of a node.
-func notesOn(m *api.Node, away map[string]string) (notes []string) {
+// NodeNotes returns what an operator should know about a node. unreachable is the result of
+// UnreachableByPeer.
+func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 	if m.State == "leaving" && m.Replicas == 0 && m.Alive && m.Problem == "" {
 		notes = append(notes, "drained, but still has "+guests(m.Connections))
 	}
@@ -224,19 +226,19 @@ func notesOn(m *api.Node, away map[string]string) (notes []string) {
 	if m.Forecast != nil {
 		notes = append(notes, m.Forecast.Describe())
 	}
-	if before := away[m.Peer]; before != "" && m.Alive && m.State == "recognised" {
-		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", before, before, m.ID))
+	if previous := unreachable[m.Peer]; previous != "" && m.Alive && m.State == "recognised" {
+		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", previous, previous, m.ID))
 	}
 	return notes
 }
 
-// attaching reports whether a job gives a node its first share.
-func attaching(j *api.Job, id string) bool {
+// isAttaching reports whether a job gives the node id its first buckets.
+func isAttaching(j *api.Job, id string) bool {
 	return j.Kind == "attach" && slices.Contains(j.Nodes, id) || j.Kind == "replace" && len(j.Nodes) == 2 && j.Nodes[1] == id
 }
 
-// holds is how many buckets a node holds, and how many come to it and go.
-func holds(m *api.Node) string {
+// NodeBuckets formats a node's buckets as STORED+INCOMING-OUTGOING.
+func NodeBuckets(m *api.Node) string {
 	text := strconv.Itoa(m.Present)
 	if m.Joining > 0 {
 		text += fmt.Sprintf("+%d", m.Joining)
@@ -247,27 +249,27 @@ func holds(m *api.Node) string {
 	return text
 }
 
-// share is what a node holds of what it should.
-func share(m *api.Node) string {
+// formatShare formats a node's buckets as a percentage of its target.
+func formatShare(m *api.Node) string {
 	if m.IdealReplicas == 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%.0f %%", 100*float64(m.Present)/m.IdealReplicas)
 }
 
-// link is the round trip to a node and what waits for it.
-func link(l *api.Link) (trip, queue string) {
+// LinkStats formats a link's round-trip time and its number of requests in flight.
+func LinkStats(l *api.Link) (rtt, queue string) {
 	if l == nil {
 		return "-", "-"
 	}
-	if trip = "-"; l.RoundTrip > 0 {
-		trip = time.Duration(l.RoundTrip * float64(time.Second)).Round(10 * time.Microsecond).String()
+	if rtt = "-"; l.RoundTrip > 0 {
+		rtt = time.Duration(l.RoundTrip * float64(time.Second)).Round(10 * time.Microsecond).String()
 	}
 	queue = strconv.Itoa(l.InFlight)
 	if !l.Up {
 		queue = "down"
 	}
-	return trip, queue
+	return rtt, queue
 }
 
 // guests says how many clients a node has.
@@ -278,10 +280,10 @@ func guests(n int64) string {
 	return fmt.Sprintf("%d clients", n)
 }
 
-func (o *outside) printJSON(v any) error {
+func (o *app) printJSON(v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the output: %w", err)
 	}
-	return o.print("%s\n", b)
+	return o.printf("%s\n", b)
 }

@@ -12,64 +12,65 @@ import (
 	"unkai/internal/api"
 )
 
-// listNodes shows all nodes, those that need attention first. What there is to say of one is
-// below the table, folded for a terminal only: programs look for words in it.
-func listNodes(n *api.NodeList, terminal bool) string {
+// NodeList formats a table of nodes, those that need attention first, with notes below it. It wraps
+// the notes only for a terminal, because scripts search them for phrases.
+func NodeList(n *api.NodeList, terminal bool) string {
 	var b strings.Builder
-	called := namesOf(n.Nodes)
-	b.WriteString(headline(survivalOf(n), called))
+	names := NamesOf(n.Nodes)
+	b.WriteString(Headline(FaultToleranceOf(n), names))
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, "; gateways: %d", n.Gateways)
 	}
 	b.WriteString("\n")
 	if n.Job != nil {
-		b.WriteString(describeRunning(n.Job, called))
+		b.WriteString(RunningJob(n.Job, names))
 	}
 	rows := [][]string{{"NODE", "ZONE", "STATE", "BUCKETS", "USED", "ITEMS", "CLIENTS"}}
-	notes, away := "", awayAt(n.Nodes)
-	for _, m := range byUrgency(n, called) {
-		row := []string{called.of(m.ID), orDash(m.Zone), state(&m, n.Job), holds(&m), "-", "-", "-"}
+	notes, unreachable := "", UnreachableByPeer(n.Nodes)
+	for _, m := range sortByUrgency(n, names) {
+		row := []string{names.Lookup(m.ID), OrDash(m.Zone), NodeState(&m, n.Job), NodeBuckets(&m), "-", "-", "-"}
 		if m.Alive {
-			row[4], row[5], row[6] = used(&m), strconv.FormatInt(m.Items, 10), strconv.FormatInt(m.Connections, 10)
+			row[4], row[5], row[6] = SpaceUsed(&m), strconv.FormatInt(m.Items, 10), strconv.FormatInt(m.Connections, 10)
 		}
 		rows = append(rows, row)
-		said := notesOn(&m, away)
+		text := NodeNotes(&m, unreachable)
 		if m.Manual {
-			said = append(said, "waiting for 'unkai attach'")
+			text = append(text, "waiting for 'unkai attach'")
 		}
-		if called[m.ID] == "" && m.Peer != "" {
-			said = slices.Insert(said, 0, "at "+m.Peer)
+		if names[m.ID] == "" && m.Peer != "" {
+			text = slices.Insert(text, 0, "at "+m.Peer)
 		}
-		if len(said) > 0 {
-			notes += printable(called.of(m.ID)+": "+called.in(strings.Join(said, "; "))) + "\n"
+		if len(text) > 0 {
+			notes += Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(text, "; "))) + "\n"
 		}
 	}
 	if notes != "" {
 		notes = "\n" + notes
 	}
-	if unlike(n.Nodes) {
+	if hasMixedStores(n.Nodes) {
 		notes += "\nThe nodes differ in --store or --sync; see 'unkai nodes --verbose'.\n"
 	}
 	if terminal {
-		notes = fold(notes, "  ")
+		notes = Wrap(notes, "  ")
 	}
-	return fmt.Sprintf("%s\n%s%s", b.String(), grid(rows, 3, columns), notes)
+	return fmt.Sprintf("%s\n%s%s", b.String(), Grid(rows, 3, Columns), notes)
 }
 
-// byUrgency has the nodes that need attention first, and else orders them by name.
-func byUrgency(n *api.NodeList, called names) []api.Node {
+// sortByUrgency returns the nodes sorted by Urgency and then by name.
+func sortByUrgency(n *api.NodeList, names Names) []api.Node {
 	all := slices.Clone(n.Nodes)
 	slices.SortStableFunc(all, func(a, b api.Node) int {
-		return cmp.Or(urgency(&a, n.Job)-urgency(&b, n.Job), byName(called.of(a.ID), called.of(b.ID)))
+		return cmp.Or(Urgency(&a, n.Job)-Urgency(&b, n.Job), CompareNames(names.Lookup(a.ID), names.Lookup(b.ID)))
 	})
 	return all
 }
 
-func urgency(m *api.Node, j *api.Job) int {
-	switch state(m, j) {
+// Urgency ranks a node's need for attention; 0 is the most urgent. j is the running job or nil.
+func Urgency(m *api.Node, j *api.Job) int {
+	switch NodeState(m, j) {
 	case stateDead:
 		return 0
-	case stateTrouble, stateFull:
+	case stateProblem, stateFull:
 		return 1
 	case stateOK:
 		return 3
@@ -77,27 +78,27 @@ func urgency(m *api.Node, j *api.Job) int {
 	return 2
 }
 
-// The states of a node. Where a colour is missed a sign tells them apart.
+// Node states. The symbols distinguish them on terminals without color.
 const (
 	stateOK      = "ok"
 	stateDead    = "✕ down"
-	stateTrouble = "! problem"
+	stateProblem = "! problem"
 	stateFull    = "! full"
 	stateFilling = "◐ filling"
 	stateLeaving = "◐ leaving"
 	stateWaiting = "waiting"
 )
 
-// state is that of a node in a word.
-func state(m *api.Node, j *api.Job) string {
+// NodeState returns a node's state in one word. j is the running job or nil.
+func NodeState(m *api.Node, j *api.Job) string {
 	switch {
 	case !m.Alive:
 		return stateDead
 	case strings.HasPrefix(m.Problem, "FULL"):
 		return stateFull
 	case m.Problem != "":
-		return stateTrouble
-	case m.Joining > 0 || j != nil && attaching(j, m.ID):
+		return stateProblem
+	case m.Joining > 0 || j != nil && isAttaching(j, m.ID):
 		return stateFilling
 	case m.State == "leaving":
 		return stateLeaving
@@ -107,32 +108,33 @@ func state(m *api.Node, j *api.Job) string {
 	return stateOK
 }
 
-// used is how full a node's store is.
-func used(m *api.Node) string {
+// SpaceUsed formats the percentage of a node's capacity that is in use.
+func SpaceUsed(m *api.Node) string {
 	if m.Limit <= 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%.0f%%", 100*float64(m.Used)/float64(m.Limit))
 }
 
-func orDash(s string) string {
+// OrDash returns s, or "-" if s is empty.
+func OrDash(s string) string {
 	if s == "" {
 		return "-"
 	}
 	return s
 }
 
-// grid lines up rows, the first left columns to the left. Long cells but the first are cut, and
-// the last columns left out, until it is as narrow as that.
-func grid(rows [][]string, left, width int) string {
-	const most, gap = 16, 2
+// Grid aligns rows in columns, the first leftAligned of them to the left. It truncates long cells,
+// in place, except in the first column, and drops trailing columns that exceed width.
+func Grid(rows [][]string, leftAligned, width int) string {
+	const maxCell, gap = 16, 2
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
-			if row[i] = printable(cell); i > 0 {
-				row[i] = cut(row[i], most)
+			if row[i] = Printable(cell); i > 0 {
+				row[i] = Truncate(row[i], maxCell)
 			}
-			widths[i] = max(widths[i], wide(row[i]))
+			widths[i] = max(widths[i], Width(row[i]))
 		}
 	}
 	shown, all := 0, -gap
@@ -146,8 +148,8 @@ func grid(rows [][]string, left, width int) string {
 	for _, row := range rows {
 		line := ""
 		for i, cell := range row[:shown] {
-			pad := strings.Repeat(" ", widths[i]-wide(cell))
-			if i < left {
+			pad := strings.Repeat(" ", widths[i]-Width(cell))
+			if i < leftAligned {
 				line += cell + pad + "  "
 			} else {
 				line += pad + cell + "  "
@@ -158,18 +160,18 @@ func grid(rows [][]string, left, width int) string {
 	return b.String()
 }
 
-// wide is how many columns a text takes in a terminal.
-func wide(text string) int { return displaywidth.String(text) }
+// Width returns the number of terminal columns that text occupies.
+func Width(text string) int { return displaywidth.String(text) }
 
-// cut shortens a text to so many columns.
-func cut(text string, most int) string {
-	if wide(text) <= most {
+// Truncate shortens text to width columns, ending it with an ellipsis.
+func Truncate(text string, limit int) string {
+	if Width(text) <= limit {
 		return text
 	}
 	var b strings.Builder
-	left := most - 1
+	remaining := limit - 1
 	for _, r := range text {
-		if left -= wide(string(r)); left < 0 {
+		if remaining -= Width(string(r)); remaining < 0 {
 			break
 		}
 		b.WriteRune(r)

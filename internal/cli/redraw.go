@@ -7,17 +7,16 @@ import (
 	"unkai/internal/api"
 )
 
-// redraw replaces the lines of a terminal that it has written last; one that is empty
-// only takes them away. Lines that are too long are cut off: else nobody would know how
-// many they are.
-func (o *outside) redraw(lines ...string) {
+// showProgress replaces the lines that it last wrote to the terminal; a single empty line clears
+// them. It turns off line wrapping, so that it knows how many rows to erase.
+func (o *app) showProgress(lines ...string) {
 	if !o.terminal {
 		return
 	}
 	up := ""
-	if o.drawn > 1 {
-		up = fmt.Sprintf("\x1b[%dA", o.drawn-1)
+	if o.progressLines > 1 {
+		up = fmt.Sprintf("\x1b[%dA", o.progressLines-1)
 	}
-	o.drawn = len(lines)
+	o.progressLines = len(lines)
 	_, _ = fmt.Fprintf(o.err, "%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
 }

@@ -108,7 +108,7 @@ func generateCommands(t *testing.T) string {
 			}
 		}
 	}
-	commands := (&outside{}).rootCommand().Commands()
+	commands := (&app{}).rootCommand().Commands()
 	for _, group := range rootGroups {
 		index += formatHeader(group.title, "Command", "Description")
 		for _, name := range group.names {
@@ -127,7 +127,7 @@ func generateCommands(t *testing.T) string {
 }
 
 func generateSettings(*testing.T) string {
-	o := &outside{}
+	o := &app{}
 	return formatSettings("Node settings", o.serveCommand()) + formatSettings("Gateway settings", o.gatewayCommand())
 }
 
@@ -142,12 +142,12 @@ func formatSettings(title string, cmd *cobra.Command) string {
 			key = ""
 		}
 		switch value := f.Value.(type) {
-		case choice:
-			meaning += ". Values: " + formatCode(value.of...)
+		case enumFlag:
+			meaning += ". Values: " + formatCode(value.allowed...)
 		case pflag.SliceValue:
 			meaning += ". Takes a list"
 		}
-		table += formatRow(formatCode("--"+f.Name), formatCode(variable(f.Name)), formatCode(key), formatCode(strings.Trim(f.DefValue, "[]")), meaning)
+		table += formatRow(formatCode("--"+f.Name), formatCode(envName(f.Name)), formatCode(key), formatCode(strings.Trim(f.DefValue, "[]")), meaning)
 	})
 	return table
 }

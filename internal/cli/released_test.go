@@ -29,11 +29,11 @@ import (
 	"unkai/internal/node"
 )
 
-// released has all names that programs outside of this repository may use.
-const released = "testdata/released.txt"
+// releasedNamesFile lists all names that programs outside this repository may depend on.
+const releasedNamesFile = "testdata/released.txt"
 
-// keepIt says how an old name goes on beside a new one, by the first word of its line.
-var keepIt = map[string]string{
+// compatibilityAdvice explains how to keep an old name working, by the first word of its line.
+var compatibilityAdvice = map[string]string{
 	"command":  "the old name stays as one of the Aliases of the new command",
 	"flag":     "the old flag stays on the same variable, with MarkDeprecated",
 	"variable": "it goes with its flag, which stays on the same variable, with MarkDeprecated",
@@ -46,48 +46,48 @@ var keepIt = map[string]string{
 	"file":     "a directory of an earlier release has to open: read the old name, too",
 }
 
-// What a release had works in every later one. New names are free to change until they are
-// released: then -update adds them. It takes none away.
+// Every released name must work in all later releases. New names may change until -update records
+// them at a release. -update never removes a name.
 func TestReleasedNames(t *testing.T) {
-	now := map[string]bool{}
-	add := func(format string, args ...any) { now[fmt.Sprintf(format, args...)] = true }
-	commandNames(add)
-	jsonNames(add)
-	adminNames(t, add)
-	nodeNames(t, add)
+	current := map[string]bool{}
+	add := func(format string, args ...any) { current[fmt.Sprintf(format, args...)] = true }
+	addCommandNames(add)
+	addJSONNames(add)
+	addAdminNames(t, add)
+	addNodeNames(t, add)
 
-	text, err := os.ReadFile(released)
+	text, err := os.ReadFile(releasedNamesFile)
 	if err != nil && !*update {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSuffix(line, "\n")
-		if now[line] {
+		if current[line] {
 			continue
 		}
 		kind, _, _ := strings.Cut(line, " ")
-		t.Errorf("released, and gone: %s\n\tprograms use it: %s. If no release had it, take the line out of %s", line, keepIt[kind], released)
-		now[line] = true
+		t.Errorf("released name is missing: %s\n\tto keep it working: %s. If no release had it, remove the line from %s", line, compatibilityAdvice[kind], releasedNamesFile)
+		current[line] = true
 	}
 	if *update {
-		text := strings.Join(slices.Sorted(maps.Keys(now)), "\n") + "\n"
-		if err := os.WriteFile(released, []byte(text), 0o644); err != nil {
+		text := strings.Join(slices.Sorted(maps.Keys(current)), "\n") + "\n"
+		if err := os.WriteFile(releasedNamesFile, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// commandNames are those of commands and their settings, and the exit codes.
-func commandNames(add func(string, ...any)) {
-	var walk func(cmd *cobra.Command, above string)
-	walk = func(cmd *cobra.Command, above string) {
+// addCommandNames adds the commands, their settings and the exit codes.
+func addCommandNames(add func(string, ...any)) {
+	var walk func(cmd *cobra.Command, parent string)
+	walk = func(cmd *cobra.Command, parent string) {
 		for _, name := range append([]string{cmd.Name()}, cmd.Aliases...) {
-			command := strings.TrimSpace(above + " " + name)
+			command := strings.TrimSpace(parent + " " + name)
 			add("command %s", command)
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 				add("flag %s --%s", command, f.Name)
-				if c, ok := f.Value.(choice); ok {
-					for _, value := range c.of {
+				if c, ok := f.Value.(enumFlag); ok {
+					for _, value := range c.allowed {
 						add("flag %s --%s=%s", command, f.Name, value)
 					}
 				}
@@ -99,42 +99,42 @@ func commandNames(add func(string, ...any)) {
 				continue
 			}
 			for _, name := range settingNames(cmd.Flags()) {
-				add("variable %s %s", command, variable(name))
+				add("variable %s %s", command, envName(name))
 				if cmd.Flags().Lookup(configFlag) != nil {
 					add("toml %s %s", command, name)
 				}
 			}
 			if cmd.Flags().Lookup(configFlag) != nil {
-				add("variable %s %s", command, variable(configFlag))
+				add("variable %s %s", command, envName(configFlag))
 			}
 		}
 	}
-	walk((&outside{}).rootCommand(), "")
+	walk((&app{}).rootCommand(), "")
 	for name, code := range map[string]int{
 		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
-		"unequal": exitUnequal, "removed": exitRemoved, "signal": exitSignal,
+		"unequal": exitUnverified, "removed": exitRemoved, "signal": exitSignal,
 	} {
 		add("exit %d %s", code, name)
 	}
 }
 
-// readsEnvironment reports whether flags of a command can be given as variables. It is
-// called, and stopped when it asks for one.
+// readsEnvironment reports whether a command reads its flags from the environment. It runs the
+// command, and aborts it with a panic at the first lookup.
 func readsEnvironment(command []string) (reads bool) {
 	if len(command) > 0 && command[0] == "bench" {
-		return false // it would begin
+		return false // Running it would start a benchmark
 	}
 	defer func() { reads = recover() != nil }()
-	o := &outside{in: strings.NewReader(""), out: io.Discard, err: io.Discard, env: func(string) (string, bool) { panic("it does") }}
-	for range 3 { // until the arguments are as many as it wants
+	o := &app{in: strings.NewReader(""), out: io.Discard, err: io.Discard, env: func(string) (string, bool) { panic("it does") }}
+	for range 3 { // Add arguments until their number is valid
 		o.run(command)
 		command = append(command, "1")
 	}
 	return false
 }
 
-// jsonNames are the keys of what is asked for and answered.
-func jsonNames(add func(string, ...any)) {
+// addJSONNames adds the JSON keys of requests, responses and command output.
+func addJSONNames(add func(string, ...any)) {
 	for where, v := range map[string]any{
 		"GET /v1/status": api.Status{}, "GET /v1/nodes": api.NodeList{}, "GET /v1/locate": api.Location{},
 		"GET /v1/explain": api.Explanation{}, "GET /v1/keys": api.KeyPage{}, "GET /v1/keys?count": api.KeyCount{}, "GET /v1/jobs": api.JobList{}, "GET /v1/repair": api.RepairRun{},
@@ -146,31 +146,31 @@ func jsonNames(add func(string, ...any)) {
 		"GET /v1/namespaces": api.NamespaceList{}, "POST /v1/namespaces": api.NamespaceList{}, "body of POST /v1/namespaces": api.NamespaceRequest{},
 		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
 		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
-		// These print JSON of their own; other commands print a page's.
-		"unkai keys": api.Key{}, "unkai version": build{}, "unkai verify": verified{}, "unkai placement simulate": []simulated{},
-		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": imported{}, "unkai restore": imported{}, "unkai backup": saved{},
+		// These commands have their own JSON; the others print an API response.
+		"unkai keys": api.Key{}, "unkai version": buildInfo{}, "unkai verify": verifySummary{}, "unkai placement simulate": []simulationStep{},
+		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": importSummary{}, "unkai restore": importSummary{}, "unkai backup": backupSummary{},
 	} {
-		keysOf(reflect.TypeOf(v), "", func(key, kind string) { add("json %s: %s %s", where, key, kind) })
+		walkJSONKeys(reflect.TypeOf(v), "", func(key, kind string) { add("json %s: %s %s", where, key, kind) })
 	}
 }
 
-// keysOf names every value below a type, like survival.away[], and what it is.
-func keysOf(t reflect.Type, at string, add func(key, kind string)) {
+// walkJSONKeys calls add with the path, such as survival.away[], and the kind of every value in t.
+func walkJSONKeys(t reflect.Type, at string, add func(key, kind string)) {
 	switch t.Kind() {
 	case reflect.Pointer:
-		keysOf(t.Elem(), at, add)
+		walkJSONKeys(t.Elem(), at, add)
 	case reflect.Slice:
-		keysOf(t.Elem(), at+"[]", add)
+		walkJSONKeys(t.Elem(), at+"[]", add)
 	case reflect.Map:
-		keysOf(t.Elem(), at+"{}", add)
+		walkJSONKeys(t.Elem(), at+"{}", add)
 	case reflect.Struct:
 		for f := range t.Fields() {
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			switch {
 			case f.Anonymous && name == "":
-				keysOf(f.Type, at, add)
+				walkJSONKeys(f.Type, at, add)
 			case f.IsExported() && name != "-":
-				keysOf(f.Type, strings.TrimPrefix(at+"."+cmp.Or(name, f.Name), "."), add)
+				walkJSONKeys(f.Type, strings.TrimPrefix(at+"."+cmp.Or(name, f.Name), "."), add)
 			}
 		}
 	case reflect.String:
@@ -182,14 +182,14 @@ func keysOf(t reflect.Type, at string, add func(key, kind string)) {
 	}
 }
 
-// adminNames are routes and metrics: those of a node that has one of everything.
-func adminNames(t *testing.T, add func(string, ...any)) {
+// addAdminNames adds the routes and metrics of a node that has every feature.
+func addAdminNames(t *testing.T, add func(string, ...any)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := admin.New(admin.Config{
-		Cluster: struct{ api.ClusterInspector }{}, // its pages are known, and not asked for
+		Cluster: struct{ api.ClusterInspector }{}, // Registers the routes; never called
 		Clients: func() *memcache.Server { return nil },
 		Status:  fullStatus,
 		Log:     slog.New(slog.DiscardHandler),
@@ -201,7 +201,7 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 			t.Error(err)
 		}
 	}()
-	ask := func(method, path string) (http.Header, string) {
+	send := func(method, path string) (http.Header, string) {
 		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+l.Addr().String()+path, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -216,16 +216,16 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 		}
 		return w.Header, string(body)
 	}
-	_, index := ask(http.MethodGet, "/")
+	_, index := send(http.MethodGet, "/")
 	for _, path := range regexp.MustCompile(`(?m)^/\S*`).FindAllString(index, -1) {
-		h, _ := ask(http.MethodOptions, path) // no page has that, so the answer says which there are
+		h, _ := send(http.MethodOptions, path) // No route accepts OPTIONS, so the response lists the allowed methods
 		for method := range strings.SplitSeq(h.Get("Allow"), ", ") {
-			if method != http.MethodHead { // goes with GET
+			if method != http.MethodHead { // Implied by GET
 				add("route %s %s", method, path)
 			}
 		}
 	}
-	_, metrics := ask(http.MethodGet, "/metrics")
+	_, metrics := send(http.MethodGet, "/metrics")
 	for line := range strings.Lines(metrics) {
 		if name, _, _ := strings.Cut(line, " "); strings.HasPrefix(name, "unkai_") {
 			add("metric %s", name)
@@ -233,8 +233,8 @@ func adminNames(t *testing.T, add func(string, ...any)) {
 	}
 }
 
-// nodeNames are those of stats, and of the files that a node keeps.
-func nodeNames(t *testing.T, add func(string, ...any)) {
+// addNodeNames adds the stats names and the files of a data directory.
+func addNodeNames(t *testing.T, add func(string, ...any)) {
 	start := func(change func(*node.Config)) *node.Node {
 		cfg := node.DefaultConfig()
 		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Zone = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 8<<20, "a"
@@ -255,7 +255,7 @@ func nodeNames(t *testing.T, add func(string, ...any)) {
 	var data string
 	one := start(func(cfg *node.Config) { data = cfg.DataDir })
 	defer stop(one)
-	// A job for one that is away goes on until the figures of it have been seen.
+	// A job for a stopped node keeps running, so the job's stats are present.
 	two := start(func(cfg *node.Config) { cfg.Join = []string{one.PeerAddr()} })
 	stop(two)
 	if _, err := one.Operator().StartJob(t.Context(), api.JobRequest{Kind: "attach", Nodes: []string{two.ID().String()}, Force: true}); err != nil {
@@ -263,7 +263,7 @@ func nodeNames(t *testing.T, add func(string, ...any)) {
 	}
 	for _, section := range []string{"", "settings", "items", "slabs", "cluster", "peers"} {
 		command := strings.TrimSpace("stats " + section)
-		for _, name := range statsOf(t, one.ClientAddr().String(), command) {
+		for _, name := range readStatNames(t, one.ClientAddr().String(), command) {
 			add("%s %s", command, strings.Replace(name, two.ID().String(), "NODE", 1))
 		}
 	}
@@ -276,8 +276,8 @@ func nodeNames(t *testing.T, add func(string, ...any)) {
 	}
 }
 
-// statsOf are the names of one section.
-func statsOf(t *testing.T, address, command string) (names []string) {
+// readStatNames returns the names that one stats command reports.
+func readStatNames(t *testing.T, address, command string) (names []string) {
 	c, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)

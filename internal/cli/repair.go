@@ -12,7 +12,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) repairCommand() *cobra.Command {
+func (o *app) repairCommand() *cobra.Command {
 	bucket, wait := -1, true
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "repair",
@@ -30,21 +30,21 @@ func (o *outside) repairCommand() *cobra.Command {
 		Example: "  unkai repair\n  unkai repair --bucket 17 --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		var wish api.RepairRequest
+		var req api.RepairRequest
 		if bucket >= 0 {
-			wish.Bucket = &bucket
+			req.Bucket = &bucket
 		}
 		if !wait {
-			r, err := beginRepair(ctx, address, wish)
+			r, err := startRepair(ctx, address, req)
 			switch {
 			case err != nil:
 				return err
 			case asJSON:
 				return o.printJSON(r)
 			}
-			return o.print("repair %s started\n", r.ID)
+			return o.printf("repair %s started\n", r.ID)
 		}
-		return o.repair(ctx, address, wish, asJSON)
+		return o.runRepair(ctx, address, req, asJSON)
 	})
 	cmd.Flags().BoolVar(&wait, "wait", wait, "follow the repair until it ends; --wait=false only starts it")
 	cmd.Flags().IntVar(&bucket, "bucket", bucket, "repair only this bucket (see 'unkai locate')")
@@ -59,75 +59,75 @@ func (o *outside) repairCommand() *cobra.Command {
 	return cmd
 }
 
-// errUnequal is the end of a repair after which not all replicas are equal.
-var errUnequal = errors.New("their replicas may differ")
+// errUnverified reports that a repair did not find all buckets identical on all replicas.
+var errUnverified = errors.New("their replicas may differ")
 
-// silentFor is for how long a node that is there may give no account of a repair
-// with which all others are done.
-const silentFor = 10 * time.Second
+// repairReportTimeout is how long to wait for a live node's report after all other nodes have
+// finished.
+const repairReportTimeout = 10 * time.Second
 
-func beginRepair(ctx context.Context, address string, wish api.RepairRequest) (*api.RepairRun, error) {
+func startRepair(ctx context.Context, address string, req api.RepairRequest) (*api.RepairRun, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	r := &api.RepairRun{}
-	if _, err := post(ctx, address, "/v1/repair", wish, r); err != nil {
+	if _, err := post(ctx, address, "/v1/repair", req, r); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-func (o *outside) repair(ctx context.Context, address string, wish api.RepairRequest, asJSON bool) error {
-	r, err := o.awaitRepair(ctx, address, wish)
+func (o *app) runRepair(ctx context.Context, address string, req api.RepairRequest, asJSON bool) error {
+	r, err := o.waitForRepair(ctx, address, req)
 	if err != nil {
 		return err
 	}
 	if asJSON {
 		err = o.printJSON(r)
 	} else {
-		err = o.print("%s", describeRepair(r))
+		err = o.printf("%s", formatRepair(r))
 	}
-	if left := r.Buckets - r.Equal; err == nil && left > 0 {
-		err = fmt.Errorf("%d of %d buckets could not be verified: %w", left, r.Buckets, errUnequal)
+	if unverified := r.Buckets - r.Equal; err == nil && unverified > 0 {
+		err = fmt.Errorf("%d of %d buckets could not be verified: %w", unverified, r.Buckets, errUnverified)
 	}
 	return err
 }
 
-func (o *outside) awaitRepair(ctx context.Context, address string, wish api.RepairRequest) (*api.RepairRun, error) {
-	ctx, left, release := o.watching(ctx)
+func (o *app) waitForRepair(ctx context.Context, address string, req api.RepairRequest) (*api.RepairRun, error) {
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
-	doors := o.doors(ctx, address)
-	r, err := beginRepair(ctx, address, wish)
+	cluster := o.newFailoverClient(ctx, address)
+	r, err := startRepair(ctx, address, req)
 	if err != nil {
 		return nil, err
 	}
-	var quiet time.Time // since when only silent nodes are waited for
+	var lastRunning time.Time // When a node last reported the repair as running
 	for {
-		if r.Running || quiet.IsZero() {
-			quiet = time.Now()
+		if r.Running || lastRunning.IsZero() {
+			lastRunning = time.Now()
 		}
-		if !r.Running && (!mayAnswer(r) || time.Since(quiet) >= silentFor) {
-			o.redraw("")
+		if !r.Running && (!hasPendingReports(r) || time.Since(lastRunning) >= repairReportTimeout) {
+			o.showProgress("")
 			return r, nil
 		}
-		o.redraw(repairProgress(r))
+		o.showProgress(formatRepairProgress(r))
 		select {
 		case <-ctx.Done():
-			return nil, left("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, elsewhere(address))
-		case <-time.After(awaitEvery):
+			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, httpFlagFor(address))
+		case <-time.After(pollInterval):
 		}
 		var next api.RepairRun
-		err := doors.ask(ctx, "/v1/repair?id="+r.ID, &next)
+		err := cluster.get(ctx, "/v1/repair?id="+r.ID, &next)
 		switch {
 		case err == nil:
 			r = &next
-		case doors.silent():
+		case cluster.hasTimedOut():
 			return nil, fmt.Errorf("wait for repair %s: %w", r.ID, err)
 		}
 	}
 }
 
-// mayAnswer reports whether a node that gives no account may do so another time.
-func mayAnswer(r *api.RepairRun) bool {
+// hasPendingReports reports whether a live node has yet to report on the repair.
+func hasPendingReports(r *api.RepairRun) bool {
 	for _, s := range r.Unresponsive {
 		if s.Alive {
 			return true
@@ -136,24 +136,22 @@ func mayAnswer(r *api.RepairRun) bool {
 	return false
 }
 
-// repairProgress is a bar and figures, in one line.
-func repairProgress(r *api.RepairRun) string {
-	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", bar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
+func formatRepairProgress(r *api.RepairRun) string {
+	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
 	if r.SecondsLeft > 0 && r.Compared < r.Buckets {
-		line += ", " + span(r.SecondsLeft) + " left"
+		line += ", " + Duration(r.SecondsLeft) + " left"
 	}
 	return line
 }
 
-// describeRepair is the account of a repair for people.
-func describeRepair(r *api.RepairRun) string {
+func formatRepair(r *api.RepairRun) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d of %d buckets are identical on all replicas", r.Equal, r.Buckets)
 	if r.Differed == 0 {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, amount(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, Bytes(r.Bytes))
 	}
 	if r.Busy > 0 {
 		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)
@@ -162,11 +160,11 @@ func describeRepair(r *api.RepairRun) string {
 		fmt.Fprintf(&b, "FAILED: a replica could not store a record %d times; see its log\n", r.Failed)
 	}
 	for _, u := range r.Unrepaired {
-		some := strings.Trim(fmt.Sprint(u.Examples), "[]")
+		examples := strings.Trim(fmt.Sprint(u.Examples), "[]")
 		if u.Buckets > len(u.Examples) {
-			some += " …"
+			examples += " …"
 		}
-		fmt.Fprintf(&b, "NOT VERIFIED: %d buckets (%s): %s\n", u.Buckets, some, u.Reason)
+		fmt.Fprintf(&b, "NOT VERIFIED: %d buckets (%s): %s\n", u.Buckets, examples, u.Reason)
 	}
 	for _, s := range r.Unresponsive {
 		fmt.Fprintf(&b, "node %s did not report: %s\n", s.Node, s.Reason)

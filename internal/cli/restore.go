@@ -25,10 +25,10 @@ type restoreOptions struct {
 // errDryRunPassed ends a successful dry run before anything is stored.
 var errDryRunPassed = errors.New("dry run passed")
 
-func (o *outside) restoreCommand() *cobra.Command {
+func (o *app) restoreCommand() *cobra.Command {
 	var r restoreOptions
 	var cmd *cobra.Command
-	cmd = o.importing(&cobra.Command{
+	cmd = o.newLoadCommand(&cobra.Command{
 		Use:   "restore BACKUP",
 		Short: "Restore keys and settings from a backup",
 		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
@@ -51,7 +51,7 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
   unkai restore /backup/unkai --prefix cart: --overwrite
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, cfg *loader.Config, args []string) (source, error) {
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
 		return o.startRestore(ctx, cmd, &r, cfg, args[0])
 	})
 	f := cmd.Flags()
@@ -71,14 +71,14 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
 }
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
-func (o *outside) startRestore(ctx context.Context, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (source, error) {
+func (o *app) startRestore(ctx context.Context, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (recordSource, error) {
 	from, err := o.openBackup(path)
 	if err != nil {
 		return nil, err
 	}
 	from.prefix, from.AllowStale = r.prefix, r.allowStale
-	o.complain("%s", describePrefix(cmd, r.prefix))
-	o.describeBackup(from.Iterator)
+	o.printErr("%s", formatPrefix(cmd, r.prefix))
+	o.printBackupNotes(from.Iterator)
 	if r.keysOnly {
 		from.Settings = nil
 	}
@@ -99,12 +99,12 @@ func (o *outside) startRestore(ctx context.Context, cmd *cobra.Command, r *resto
 	return from, nil
 }
 
-func (o *outside) openBackup(path string) (*fromBackup, error) {
+func (o *app) openBackup(path string) (*backupSource, error) {
 	if path == "-" {
 		if in, ok := o.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
-		return &fromBackup{Iterator: backup.NewStreamIterator("standard input", o.in), path: "standard input"}, nil
+		return &backupSource{Iterator: backup.NewStreamIterator("standard input", o.in), path: "standard input"}, nil
 	}
 	info, err := os.Stat(path)
 	switch {
@@ -117,46 +117,47 @@ func (o *outside) openBackup(path string) (*fromBackup, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &fromBackup{Iterator: d.NewIterator(), path: path}, nil
+		return &backupSource{Iterator: d.NewIterator(), path: path}, nil
 	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	return &fromBackup{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
+	return &backupSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
 }
 
-// describeBackup prints what an operator may not expect of a backup.
-func (o *outside) describeBackup(c *backup.Iterator) {
+// printBackupNotes prints the properties of a backup that may surprise the operator.
+func (o *app) printBackupNotes(c *backup.Iterator) {
 	if len(c.Prefix) > 0 {
-		o.hint("this backup contains only keys with prefix %q", c.Prefix)
+		o.printNote("this backup contains only keys with prefix %q", c.Prefix)
 	}
 	if c.Interrupted {
-		o.hint("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
+		o.printNote("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
 	}
 	if c.Cluster != "" && (c.Settings == nil || c.Settings.ManifestLost) {
-		o.hint("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
+		o.printNote("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
 	}
 	for _, name := range c.Ignored {
-		o.hint("ignoring %s, which the manifest does not list", name)
+		o.printNote("ignoring %s, which the manifest does not list", name)
 	}
 }
 
-// fromBackup is the source of a restore.
-type fromBackup struct {
+// backupSource is the source of a restore.
+type backupSource struct {
 	*backup.Iterator
 	path, prefix string
 	file         *os.File       // of a saved stream
 	target       *restoreTarget // nil if no settings are restored
 
-	damage *backup.CorruptionError
+	corruption *backup.CorruptionError
 }
 
-// Read implements source. It leaves damage for Close to report, so that all readable keys are stored.
-func (b *fromBackup) Read() (*records.Record, error) {
+// Read implements recordSource. It leaves corruption for Close to report, so that all readable keys
+// are stored.
+func (b *backupSource) Read() (*records.Record, error) {
 	for {
 		k, err := b.Next()
-		if errors.As(err, &b.damage) {
+		if errors.As(err, &b.corruption) {
 			return nil, io.EOF
 		}
 		if err != nil {
@@ -168,21 +169,21 @@ func (b *fromBackup) Read() (*records.Record, error) {
 	}
 }
 
-// Progress implements source.
-func (b *fromBackup) Progress() (done, all int64) {
+// Progress implements recordSource.
+func (b *backupSource) Progress() (done, all int64) {
 	part, parts := b.Iterator.Progress()
 	return int64(part), int64(parts)
 }
 
-// Lacks implements source.
-func (b *fromBackup) Lacks(a *imported) {
-	if b.damage != nil {
-		a.Problems = b.damage.Problems
+// CountSkipped implements recordSource.
+func (b *backupSource) CountSkipped(summary *importSummary) {
+	if b.corruption != nil {
+		summary.Problems = b.corruption.Problems
 	}
 }
 
-// Close implements source. It returns an error for everything that was not restored.
-func (b *fromBackup) Close() error {
+// Close implements recordSource. It returns an error for everything that was not restored.
+func (b *backupSource) Close() error {
 	errs := []error{b.Iterator.Close()}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())
@@ -190,54 +191,54 @@ func (b *fromBackup) Close() error {
 	if b.target != nil {
 		errs = append(errs, b.target.finish())
 	}
-	if b.damage == nil {
+	if b.corruption == nil {
 		return errors.Join(errs...)
 	}
-	for _, p := range b.damage.Problems {
-		errs = append(errs, errors.New(printable(p.File)+": "+printable(p.Reason)))
+	for _, p := range b.corruption.Problems {
+		errs = append(errs, errors.New(Printable(p.File)+": "+Printable(p.Reason)))
 	}
-	if n := b.damage.SkippedFiles; n > 0 {
-		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", several(n, "intact file")))
+	if n := b.corruption.SkippedFiles; n > 0 {
+		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", Plural(n, "intact file")))
 	}
-	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", printable(b.path)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", Printable(b.path)))...)
 }
 
-// checked is the JSON summary of a dry run.
-type checked struct {
+// dryRunSummary is the JSON summary of a dry run.
+type dryRunSummary struct {
 	Keys     int              `json:"keys"` // readable, including expired ones
 	Problems []backup.Problem `json:"problems"`
 }
 
 // checkBackup reads a whole backup and prints a summary.
-func (o *outside) checkBackup(ctx context.Context, from *fromBackup, asJSON bool) (err error) {
-	result := checked{Problems: []backup.Problem{}}
-	var drawn time.Time
-	for began := time.Now(); ; result.Keys++ {
+func (o *app) checkBackup(ctx context.Context, from *backupSource, asJSON bool) (err error) {
+	result := dryRunSummary{Problems: []backup.Problem{}}
+	var lastProgress time.Time
+	for start := time.Now(); ; result.Keys++ {
 		if _, err = from.Read(); err != nil {
 			break
 		}
-		if now := time.Now(); now.Sub(drawn) > importLooks {
-			if drawn = now; ctx.Err() != nil {
+		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
+			if lastProgress = now; ctx.Err() != nil {
 				return errors.New("interrupted: the backup was not fully checked")
 			}
 			done, all := from.Progress()
-			o.redraw(fmt.Sprintf("%s  %d keys, %.0f per second", bar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(began).Seconds()))
+			o.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
-	if o.redraw(""); !errors.Is(err, io.EOF) {
+	if o.showProgress(""); !errors.Is(err, io.EOF) {
 		return err
 	}
-	summary := several(result.Keys, "key") + ", no damage found\n"
-	if from.damage != nil {
-		result.Problems = from.damage.Problems
-		summary = fmt.Sprintf("%s readable, %s found\n", several(result.Keys, "key"), several(len(result.Problems), "problem"))
+	summary := Plural(result.Keys, "key") + ", no damage found\n"
+	if from.corruption != nil {
+		result.Problems = from.corruption.Problems
+		summary = fmt.Sprintf("%s readable, %s found\n", Plural(result.Keys, "key"), Plural(len(result.Problems), "problem"))
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
-		summary, incomplete = summary+describeSettings(s), checkHashes(s)
+		summary, incomplete = summary+formatClusterSettings(s), checkHashes(s)
 	}
 	if asJSON {
 		return errors.Join(o.printJSON(result), incomplete)
 	}
-	return errors.Join(o.print("%s", summary), incomplete)
+	return errors.Join(o.printf("%s", summary), incomplete)
 }

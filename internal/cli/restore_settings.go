@@ -26,7 +26,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 		have, err = readNodeSettings(admin, t.address)
 	}
 	if err != nil && t.isCluster(ctx, from.Cluster) {
-		t.o.hint("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
+		t.o.printNote("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
 		return nil
 	}
 	if err != nil {
@@ -44,7 +44,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 	}
 	t.restoreIndexes(admin, want, have)
 	if cluster == from.Cluster {
-		t.noteOwnChanges(want, have)
+		t.reportRemovedSettings(want, have)
 		return t.checkAuth(ctx, have, true)
 	}
 	t.restoreJobSettings(admin, want, have)
@@ -81,7 +81,7 @@ func selectSettings(all *backup.Settings, backupPrefix, restorePrefix string) *b
 	return &s
 }
 
-func describeNamespace(ns backup.Namespace) string {
+func formatNamespace(ns backup.Namespace) string {
 	name, mode := fmt.Sprintf("namespace %q", ns.Prefix), "strong"
 	if ns.Prefix == "" {
 		name = "the default namespace"
@@ -98,10 +98,10 @@ func describeNamespace(ns backup.Namespace) string {
 // restoreNamespaces creates the missing namespaces, unless any namespace conflicts with the target.
 func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
 	if want.N != have.N {
-		t.o.hint("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", several(want.N, "replica"), have.N)
+		t.o.printNote("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", Plural(want.N, "replica"), have.N)
 	}
 	if isAlwaysWritable(have.N, have.R, have.W) && !isAlwaysWritable(want.N, want.R, want.W) {
-		t.o.hint("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
+		t.o.printNote("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
 	}
 	var missing []backup.Namespace
 	var conflicts []error
@@ -109,16 +109,16 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		ns, fits := fitNamespace(saved, have)
 		switch i := slices.IndexFunc(have.Namespaces, func(h backup.Namespace) bool { return h.Prefix == ns.Prefix }); {
 		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
-			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", describeNamespace(saved), describeNamespace(have.Namespaces[i])))
+			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(have.Namespaces[i])))
 		case i >= 0 && have.Namespaces[i] != ns:
-			t.o.hint("keeping %s; the backup has %s", describeNamespace(have.Namespaces[i]), describeNamespace(saved))
+			t.o.printNote("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
 		case i >= 0:
 		case !fits:
-			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", describeNamespace(saved)))
+			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
 		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings:
 		default:
 			if missing = append(missing, ns); ns != saved {
-				t.o.hint("%s needs other quorums in this cluster", describeNamespace(saved))
+				t.o.printNote("%s needs other quorums in this cluster", formatNamespace(saved))
 			}
 		}
 	}
@@ -126,11 +126,11 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		return errors.Join(conflicts...)
 	}
 	for _, ns := range missing {
-		wish := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
+		req := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
 		if ns.Siblings {
-			wish.Siblings = &ns.Siblings
+			req.Siblings = &ns.Siblings
 		}
-		if err := change(ctx, t, describeNamespace(ns), "/v1/namespaces", wish, &api.NamespaceList{}); err != nil {
+		if err := applySetting(ctx, t, formatNamespace(ns), "/v1/namespaces", req, &api.NamespaceList{}); err != nil {
 			return err
 		}
 	}
@@ -140,38 +140,39 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 // fitNamespace adjusts R and W so that a namespace keeps its mode under the target's replication
 // factor. It returns false if no quorums can.
 func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespace, bool) {
-	n, leastW := target.N, target.N/2+1
+	n, minW := target.N, target.N/2+1
 	if !isAlwaysWritable(n, target.R, target.W) {
-		leastW = target.W // strong keys may not use a smaller W than the cluster
+		minW = target.W // strong keys may not use a smaller W than the cluster
 	}
 	switch {
-	case ns.R <= n && ns.W <= n && isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable && (ns.AlwaysWritable || ns.W >= leastW):
+	case ns.R <= n && ns.W <= n && isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable && (ns.AlwaysWritable || ns.W >= minW):
 	case ns.AlwaysWritable:
 		ns.R, ns.W = 1, 1
 	default:
-		ns.R, ns.W = n/2+1, leastW
+		ns.R, ns.W = n/2+1, minW
 	}
 	return ns, isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable
 }
 
 func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
-	var now api.IndexList
+	var indexes api.IndexList
 	for _, x := range want.Indexes {
 		if slices.Contains(have.Indexes, x) {
 			continue
 		}
 		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
-		if err := change(ctx, t, what, "/v1/indexes", api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}, &now); err != nil {
+		if err := applySetting(ctx, t, what, "/v1/indexes", api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}, &indexes); err != nil {
 			t.skipped = append(t.skipped, err)
 		}
 	}
-	// An index on an empty cluster is built at once. Then queries work as soon as the restore ends.
-	built := len(now.Indexes) == 0 || pollUntil(ctx, func() bool {
-		_, err := t.o.within(ctx, t.address, "/v1/indexes", &now)
-		return err == nil && !slices.ContainsFunc(now.Indexes, func(x api.Index) bool { return x.Progress < 1 })
+	// An index on an empty cluster builds quickly. Wait for it, so that queries work as soon as the
+	// restore ends.
+	built := len(indexes.Indexes) == 0 || pollUntil(ctx, func() bool {
+		_, err := t.o.within(ctx, t.address, "/v1/indexes", &indexes)
+		return err == nil && !slices.ContainsFunc(indexes.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
-		t.o.hint("indexes are still being built; 'unkai index list' shows their progress")
+		t.o.printNote("indexes are still being built; 'unkai index list' shows their progress")
 	}
 }
 
@@ -183,7 +184,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		order                api.JobAction
 	}{
 		{
-			fmt.Sprintf("the job throttle (%s per second)", amount(want.Throttle)),
+			fmt.Sprintf("the job throttle (%s per second)", Bytes(want.Throttle)),
 			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
 			api.JobAction{Action: "throttle", Throttle: want.Throttle},
 		},
@@ -196,18 +197,18 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		switch {
 		case !s.saved || !s.differ:
 		case s.isSet:
-			t.o.hint("not restoring %s, because the cluster has its own value", s.what)
+			t.o.printNote("not restoring %s, because the cluster has its own value", s.what)
 		default:
-			if err := change(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
+			if err := applySetting(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
 				t.skipped = append(t.skipped, err)
 			}
 		}
 	}
 }
 
-// noteOwnChanges reports what a restore into the backed-up cluster leaves alone. An operator has
+// reportRemovedSettings reports what a restore into the backed-up cluster leaves alone. An operator has
 // changed these settings since the backup, and a removed user must not return by accident.
-func (t *restoreTarget) noteOwnChanges(want, have *backup.Settings) {
+func (t *restoreTarget) reportRemovedSettings(want, have *backup.Settings) {
 	var changed []string
 	for _, u := range want.Users {
 		if findUser(have, u.Name) == nil {
@@ -224,6 +225,6 @@ func (t *restoreTarget) noteOwnChanges(want, have *backup.Settings) {
 		changed = append(changed, "auto-replace")
 	}
 	if len(changed) > 0 {
-		t.o.hint("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
+		t.o.printNote("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
 	}
 }

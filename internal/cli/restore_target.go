@@ -19,7 +19,7 @@ import (
 
 // restoreTarget is the cluster that a backup's settings are restored into.
 type restoreTarget struct {
-	o       *outside
+	o       *app
 	cfg     *loader.Config
 	address string // HTTP address of one of its nodes
 	prefix  string // as in --prefix
@@ -36,15 +36,15 @@ func (t *restoreTarget) finish() error {
 	return errors.Join(t.skipped...)
 }
 
-// change sends a change to the target and reports it. Its error is plain text, because a rejected
+// applySetting sends a change to the target and reports it. Its error is plain text, because a rejected
 // setting is not a usage error of restore.
-func change[Request, Response any](ctx context.Context, t *restoreTarget, what, path string, request Request, response *Response) error {
+func applySetting[Request, Response any](ctx context.Context, t *restoreTarget, what, path string, request Request, response *Response) error {
 	ctx, cancel := context.WithTimeout(ctx, restoreChangeTimeout)
 	defer cancel()
 	if _, err := post(ctx, t.address, path, request, response); err != nil {
 		return fmt.Errorf("cannot restore %s: %s", what, err.Error())
 	}
-	t.o.complain("%s\n", fold("restored "+what, "  "))
+	t.o.printErr("%s\n", Wrap("restored "+what, "  "))
 	return nil
 }
 
@@ -56,8 +56,9 @@ func withoutLogin(ctx context.Context) context.Context {
 	return context.WithValue(ctx, loginKey{}, nil)
 }
 
-// connect finds the HTTP address of the cluster behind the endpoints. It returns the cluster's ID
-// and the context for requests. It never guesses an address, which could be another cluster's.
+// connect finds the HTTP address of the cluster behind the endpoints and stores it in t.client. It
+// returns the client for administrative requests and the cluster's ID. It never guesses an address,
+// which could be another cluster's.
 func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster string, err error) {
 	var stats map[string]string
 	for _, endpoint := range t.cfg.Endpoints {
@@ -79,9 +80,9 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 		t.address = stats["http"]
 	}
 	// On an open cluster, --login may name a user that this restore has yet to create.
-	if l, given := loginOf(ctx); given && !l.singleNode() {
+	if l, given := loginOf(ctx); given && !l.isSingleNode() {
 		var users api.Users
-		_, err := t.o.within(withoutLogin(ctx), t.address, usersPage, &users)
+		_, err := t.o.within(withoutLogin(ctx), t.address, usersPath, &users)
 		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
 			ctx = withoutLogin(ctx)
 		}
@@ -95,7 +96,7 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
 	}
 	if !same {
-		return ctx, "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.address, variable("http"))
+		return ctx, "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.address, envName("http"))
 	}
 	return ctx, all.Cluster, nil
 }
@@ -127,14 +128,14 @@ func (t *restoreTarget) requestStatsWithLogin(ctx context.Context, endpoint stri
 func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[string]string, error) {
 	stats, remote, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n", "stats settings\r\n")
 	if err != nil {
-		return nil, hungUp(fmt.Errorf("%s: %w", endpoint, err), t.cfg.TLS)
+		return nil, suggestTLS(fmt.Errorf("%s: %w", endpoint, err), t.cfg.TLS)
 	}
 	if t.cfg.TLS != nil { // the certificate is valid for this name
 		remote = endpoint
 	}
 	host, port, err := net.SplitHostPort(stats["http"])
 	switch {
-	case err != nil || loopback(stats["http"]) && !loopback(remote):
+	case err != nil || isLoopback(stats["http"]) && !isLoopback(remote):
 		stats["http"] = ""
 	case host == "" || net.ParseIP(host).IsUnspecified():
 		host, _, _ = net.SplitHostPort(remote) // the connection succeeded, so it is valid
@@ -143,11 +144,11 @@ func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[str
 	return stats, nil
 }
 
-func endpointDialer(ctx context.Context, endpoint string, by *tls.Config) func() (net.Conn, error) {
+func endpointDialer(ctx context.Context, endpoint string, tlsConfig *tls.Config) func() (net.Conn, error) {
 	return func() (net.Conn, error) {
-		d := &net.Dialer{Timeout: statusTimeout}
-		if by != nil {
-			return (&tls.Dialer{NetDialer: d, Config: by}).DialContext(ctx, "tcp", endpoint)
+		d := &net.Dialer{Timeout: requestTimeout}
+		if tlsConfig != nil {
+			return (&tls.Dialer{NetDialer: d, Config: tlsConfig}).DialContext(ctx, "tcp", endpoint)
 		}
 		return d.DialContext(ctx, "tcp", endpoint)
 	}
@@ -160,7 +161,7 @@ func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[
 		return nil, "", err
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(statusTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return nil, "", err
 	}
 	stats = map[string]string{}
@@ -194,13 +195,13 @@ func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[
 // probeAuth connects to each endpoint without credentials. It returns an endpoint that accepts
 // such a client, if any, and whether some endpoint rejects it.
 func (t *restoreTarget) probeAuth(ctx context.Context) (open string, rejected bool) {
-	by := t.cfg.TLS
-	if by != nil { // a client certificate may identify a user
-		by = by.Clone()
-		by.Certificates, by.GetClientCertificate = nil, nil
+	tlsConfig := t.cfg.TLS
+	if tlsConfig != nil { // a client certificate may identify a user
+		tlsConfig = tlsConfig.Clone()
+		tlsConfig.Certificates, tlsConfig.GetClientCertificate = nil, nil
 	}
 	for _, endpoint := range t.cfg.Endpoints {
-		_, _, err := requestStats(endpointDialer(ctx, endpoint, by), "stats\r\n")
+		_, _, err := requestStats(endpointDialer(ctx, endpoint, tlsConfig), "stats\r\n")
 		if err == nil {
 			return endpoint, rejected
 		}
@@ -209,12 +210,12 @@ func (t *restoreTarget) probeAuth(ctx context.Context) (open string, rejected bo
 	return "", rejected
 }
 
-// settleLimit is how long restore waits for gateways to require authentication, and for indexes.
-const settleLimit = 10 * time.Second
+// propagationTimeout is how long restore waits for gateways to require authentication, and for indexes.
+const propagationTimeout = 10 * time.Second
 
-// pollUntil calls done until it returns true, for at most settleLimit.
+// pollUntil calls done until it returns true, for at most propagationTimeout.
 func pollUntil(ctx context.Context, done func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, settleLimit)
+	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	for !done() {
 		select {

@@ -22,7 +22,7 @@ import (
 // runExpecting runs a command, checks its exit code, and returns stdout and stderr on one line.
 func runExpecting(t *testing.T, code int, args ...string) string {
 	t.Helper()
-	s := newStage()
+	s := newTestApp()
 	got := s.run(args...)
 	text := strings.Join(strings.Fields(s.out.String()+" "+s.err.String()), " ")
 	if got != code {
@@ -31,8 +31,8 @@ func runExpecting(t *testing.T, code int, args ...string) string {
 	return text
 }
 
-func httpOf(n *node.Node) string     { return "--http=" + n.HTTPAddr().String() }
-func endpointOf(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
+func httpFlag(n *node.Node) string     { return "--http=" + n.HTTPAddr().String() }
+func endpointFlag(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
 
 func writePrivate(t *testing.T, text string) string {
 	t.Helper()
@@ -73,24 +73,24 @@ func usersOf(t *testing.T, n *node.Node) string {
 }
 
 func TestRestoreSettings(t *testing.T) {
-	source, dir := oneNode(t), filepath.Join(t.TempDir(), "backup")
-	runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=1", "--w=1", "--yes", httpOf(source))
-	runExpecting(t, exitOK, "index", "add", "user:", "city", httpOf(source))
-	runExpecting(t, exitOK, "auto-replace", "30m", httpOf(source))
-	runExpecting(t, exitOK, "job", "throttle", "5MiB", httpOf(source))
-	told(t, source.ClientAddr().String(), "ms cart:1 23 V\r\n3 5 0\r\none\r\n2 6 0\r\ntw\r\n\r\nadd cart:n 0 0 1\r\n0\r\nincr cart:n 7\r\nset user:1 0 0 15\r\n{\"city\":\"Oslo\"}\r\nmn", "MN")
+	source, dir := startNode(t), filepath.Join(t.TempDir(), "backup")
+	runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=1", "--w=1", "--yes", httpFlag(source))
+	runExpecting(t, exitOK, "index", "add", "user:", "city", httpFlag(source))
+	runExpecting(t, exitOK, "auto-replace", "30m", httpFlag(source))
+	runExpecting(t, exitOK, "job", "throttle", "5MiB", httpFlag(source))
+	sendMemcached(t, source.ClientAddr().String(), "ms cart:1 23 V\r\n3 5 0\r\none\r\n2 6 0\r\ntw\r\n\r\nadd cart:n 0 0 1\r\n0\r\nincr cart:n 7\r\nset user:1 0 0 15\r\n{\"city\":\"Oslo\"}\r\nmn", "MN")
 	ops, app := addLogin(t, source, "ops", "secret1", "read", "write", "operate"), addLogin(t, source, "app", "secret2", "read", "write")
 	reader := addLogin(t, source, "reader", "secret3", "read", "monitor")
 	changeUser(t, source, "require", "")
-	has(t, "summary", runExpecting(t, exitOK, "backup", dir, httpOf(source), ops), "1 namespace, 1 index, 3 users, authentication required")
+	checkContains(t, "summary", runExpecting(t, exitOK, "backup", dir, httpFlag(source), ops), "1 namespace, 1 index, 3 users, authentication required")
 	stream := writePrivate(t, func() string {
-		s := newStage()
-		if code := s.run("backup", "-", httpOf(source), ops); code != exitOK {
+		s := newTestApp()
+		if code := s.run("backup", "-", httpFlag(source), ops); code != exitOK {
 			t.Fatal(s.err.String())
 		}
 		return s.out.String()
 	}())
-	keys, users := printed(t, "export", httpOf(source), ops), usersOf(t, source)
+	keys, users := sortedOutput(t, "export", httpFlag(source), ops), usersOf(t, source)
 	if len(keys) != 3 || !strings.Contains(keys[0], "siblings") {
 		t.Fatal(keys)
 	}
@@ -103,70 +103,70 @@ func TestRestoreSettings(t *testing.T) {
 	}
 	noKeys := func(t *testing.T, n *node.Node) {
 		t.Helper()
-		if got := runExpecting(t, exitOK, "export", httpOf(n)); got != "" {
+		if got := runExpecting(t, exitOK, "export", httpFlag(n)); got != "" {
 			t.Errorf("keys were restored: %s", got)
 		}
 	}
 
 	for name, args := range map[string][]string{"without login": {dir}, "operator": {dir, ops}, "application user and stream": {stream, app}} {
 		t.Run(name, func(t *testing.T) {
-			target := oneNode(t)
-			runExpecting(t, exitOK, append([]string{"restore", endpointOf(target)}, args...)...)
-			runExpecting(t, exitOK, "restore", dir, endpointOf(target), ops) // a repeated restore changes nothing
-			if got := printed(t, "export", httpOf(target), ops); !slices.Equal(got, keys) {
+			target := startNode(t)
+			runExpecting(t, exitOK, append([]string{"restore", endpointFlag(target)}, args...)...)
+			runExpecting(t, exitOK, "restore", dir, endpointFlag(target), ops) // a repeated restore changes nothing
+			if got := sortedOutput(t, "export", httpFlag(target), ops); !slices.Equal(got, keys) {
 				t.Errorf("keys %q, want %q", got, keys)
 			}
 			if got, want := settingsOf(target), settingsOf(source); got != want {
 				t.Errorf("settings %s, want %s", got, want)
 			}
-			has(t, "query", runExpecting(t, exitOK, "find", "user:", "city=Oslo", httpOf(target), app), "user:1")
-			has(t, "counter", told(t, target.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\nincr cart:n 1\r\nmn", "MN"), "\r\n8\r\n")
+			checkContains(t, "query", runExpecting(t, exitOK, "find", "user:", "city=Oslo", httpFlag(target), app), "user:1")
+			checkContains(t, "counter", sendMemcached(t, target.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\nincr cart:n 1\r\nmn", "MN"), "\r\n8\r\n")
 		})
 	}
 	t.Run("bad login changes no access", func(t *testing.T) {
-		target := oneNode(t)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--login", writePrivate(t, "ops:wrong")), "cannot log in")
+		target := startNode(t)
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--login", writePrivate(t, "ops:wrong")), "cannot log in")
 		noKeys(t, target)
 	})
 	t.Run("existing users are kept", func(t *testing.T) {
-		target := oneNode(t)
+		target := startNode(t)
 		own, writer := addLogin(t, target, "ops", "other", "write", "operate"), addLogin(t, target, "app", "other", "write", "monitor")
 		changeUser(t, target, "require", "")
 		before := usersOf(t, target)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), writer), "--keys-only")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), writer), "--keys-only")
 		if got := usersOf(t, target); got != before {
 			t.Errorf("a user without the operate permission changed the users: %s", got)
 		}
-		has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(target), own, "--overwrite"), `keeping user "app"`)
+		checkContains(t, "note", runExpecting(t, exitOK, "restore", dir, endpointFlag(target), own, "--overwrite"), `keeping user "app"`)
 		if got := usersOf(t, target); got != before+" reader:read,monitor" {
 			t.Error(got)
 		}
 	})
 	t.Run("prefix", func(t *testing.T) {
-		target := oneNode(t)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--prefix=cart:"), "required authentication")
+		target := startNode(t)
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--prefix=cart:"), "required authentication")
 		noKeys(t, target)
 		own := addLogin(t, target, "own", "other", "read", "write", "operate")
 		changeUser(t, target, "require", "")
-		text := runExpecting(t, exitOK, "restore", dir, endpointOf(target), "--prefix=cart:", own)
-		if got := printed(t, "export", httpOf(target), own); !slices.Equal(got, keys[:2]) || strings.Contains(text, "index") || strings.Contains(usersOf(t, target), "app") {
+		text := runExpecting(t, exitOK, "restore", dir, endpointFlag(target), "--prefix=cart:", own)
+		if got := sortedOutput(t, "export", httpFlag(target), own); !slices.Equal(got, keys[:2]) || strings.Contains(text, "index") || strings.Contains(usersOf(t, target), "app") {
 			t.Errorf("%q: %s", got, text)
 		}
 	})
 	t.Run("conflicting namespace", func(t *testing.T) {
-		target := oneNode(t)
-		runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=2", "--w=3", "--yes", httpOf(target))
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target)), `the backup has namespace "cart:"`)
+		target := startNode(t)
+		runExpecting(t, exitOK, "namespace", "set", "cart:", "--r=2", "--w=3", "--yes", httpFlag(target))
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target)), `the backup has namespace "cart:"`)
 		noKeys(t, target)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--keys-only"), "siblings")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--keys-only"), "siblings")
 	})
 	t.Run("HTTP address of another cluster", func(t *testing.T) {
-		target, other := oneNode(t), oneNode(t)
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), httpOf(other)), "different clusters")
+		target, other := startNode(t), startNode(t)
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), httpFlag(other)), "different clusters")
 		noKeys(t, target)
 	})
 	t.Run("gateway", func(t *testing.T) {
-		target, cfg := oneNode(t), gateway.DefaultConfig()
+		target, cfg := startNode(t), gateway.DefaultConfig()
 		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
 		gateway, err := gateway.Start(t.Context(), cfg)
 		if err != nil {
@@ -178,16 +178,16 @@ func TestRestoreSettings(t *testing.T) {
 			}
 		}()
 		endpoint := "--endpoint=" + gateway.ClientAddr().String()
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint), "--http")
-		has(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint, httpOf(source), ops), "different clusters")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint), "--http")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpoint, httpFlag(source), ops), "different clusters")
 		noKeys(t, target)
-		runExpecting(t, exitOK, "restore", dir, endpoint, httpOf(target))
-		if got := printed(t, "export", httpOf(target), ops); !slices.Equal(got, keys) || usersOf(t, target) != users {
+		runExpecting(t, exitOK, "restore", dir, endpoint, httpFlag(target))
+		if got := sortedOutput(t, "export", httpFlag(target), ops); !slices.Equal(got, keys) || usersOf(t, target) != users {
 			t.Errorf("keys %q, users %s", got, usersOf(t, target))
 		}
 	})
 	t.Run("lost manifests", func(t *testing.T) {
-		target, damaged := oneNode(t), filepath.Join(t.TempDir(), "copy")
+		target, damaged := startNode(t), filepath.Join(t.TempDir(), "copy")
 		if err := os.CopyFS(damaged, os.DirFS(dir)); err != nil {
 			t.Fatal(err)
 		}
@@ -196,16 +196,16 @@ func TestRestoreSettings(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		has(t, "error", runExpecting(t, exitFailed, "restore", damaged, endpointOf(target)), "required authentication")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", damaged, endpointFlag(target)), "required authentication")
 		noKeys(t, target)
 	})
 	t.Run("hashes are private", func(t *testing.T) {
-		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpOf(source), reader)
-		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTPAddr().String(), usersPage+"?password_hashes=1", nil)
+		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
+		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTPAddr().String(), usersPath+"?password_hashes=1", nil)
 		if err != nil || status != http.StatusForbidden {
 			t.Errorf("%d %s %v", status, body, err)
 		}
-		if text := runExpecting(t, exitOK, "user", "list", "--json", httpOf(source), ops); strings.Contains(text, "$2a$") {
+		if text := runExpecting(t, exitOK, "user", "list", "--json", httpFlag(source), ops); strings.Contains(text, "$2a$") {
 			t.Error(text)
 		}
 		names, err := filepath.Glob(filepath.Join(dir, "*"))
@@ -221,16 +221,16 @@ func TestRestoreSettings(t *testing.T) {
 	t.Run("removed user stays removed", func(t *testing.T) {
 		changeUser(t, source, "remove", "reader")
 		for _, overwrite := range []string{"--overwrite=false", "--overwrite"} {
-			has(t, "note", runExpecting(t, exitOK, "restore", dir, endpointOf(source), ops, overwrite), `user "reader"`)
+			checkContains(t, "note", runExpecting(t, exitOK, "restore", dir, endpointFlag(source), ops, overwrite), `user "reader"`)
 			if got := usersOf(t, source); strings.Contains(got, "reader") {
 				t.Errorf("%s: %s", overwrite, got)
 			}
 		}
 	})
 	t.Run("original cluster needs only the write permission", func(t *testing.T) {
-		for _, args := range [][]string{{app}, {app, httpOf(source)}} {
-			told(t, source.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
-			has(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointOf(source)}, args...)...), "stored 1 key", "restoring only keys")
+		for _, args := range [][]string{{app}, {app, httpFlag(source)}} {
+			sendMemcached(t, source.ClientAddr().String(), "set a 0 0 11\r\napp secret2\r\ndelete user:1\r\nmn", "MN")
+			checkContains(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointFlag(source)}, args...)...), "stored 1 key", "restoring only keys")
 		}
 	})
 }
@@ -254,15 +254,15 @@ func TestFitNamespace(t *testing.T) {
 	}
 }
 
-// A restore stores the readable parts of a damaged backup, and the next backup repairs it.
-func TestRestoreDamagedBackup(t *testing.T) {
-	source, target, dir := oneNode(t), oneNode(t), filepath.Join(t.TempDir(), "backup")
+// A restore stores the readable parts of a corrupt backup, and the next backup repairs it.
+func TestRestoreCorruptBackup(t *testing.T) {
+	source, target, dir := startNode(t), startNode(t), filepath.Join(t.TempDir(), "backup")
 	var sets strings.Builder
 	for i := range 500 {
 		fmt.Fprintf(&sets, "set k%d 0 0 1 noreply\r\nv\r\n", i)
 	}
-	told(t, source.ClientAddr().String(), sets.String()+"mn", "MN")
-	runExpecting(t, exitOK, "backup", dir, httpOf(source))
+	sendMemcached(t, source.ClientAddr().String(), sets.String()+"mn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpFlag(source))
 	parts, err := filepath.Glob(filepath.Join(dir, "part-*"))
 	if err != nil {
 		t.Fatal(err)
@@ -270,40 +270,40 @@ func TestRestoreDamagedBackup(t *testing.T) {
 	if err := errors.Join(os.Truncate(parts[1], 0), os.Remove(parts[3]), os.Link(parts[4], parts[3]), os.Remove(filepath.Join(dir, "backup.json"))); err != nil {
 		t.Fatal(err)
 	}
-	for _, args := range [][]string{{"restore", dir, "--dry-run"}, {"restore", dir, "--print"}, {"restore", dir, endpointOf(target)}} {
-		has(t, "output", runExpecting(t, exitFailed, args...), filepath.Base(parts[1])+": empty", filepath.Base(parts[3])+": contains part 4", "backup.json: missing")
+	for _, args := range [][]string{{"restore", dir, "--dry-run"}, {"restore", dir, "--print"}, {"restore", dir, endpointFlag(target)}} {
+		checkContains(t, "output", runExpecting(t, exitFailed, args...), filepath.Base(parts[1])+": empty", filepath.Base(parts[3])+": contains part 4", "backup.json: missing")
 	}
-	has(t, "JSON output", runExpecting(t, exitFailed, "restore", dir, endpointOf(target), "--json"), `"problems"`, `"`+filepath.Base(parts[1])+`"`)
-	if n := len(printed(t, "export", httpOf(target))); n < 350 || n >= 500 {
+	checkContains(t, "JSON output", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--json"), `"problems"`, `"`+filepath.Base(parts[1])+`"`)
+	if n := len(sortedOutput(t, "export", httpFlag(target))); n < 350 || n >= 500 {
 		t.Errorf("%d of 500 keys were restored from 14 of 16 parts", n)
 	}
-	has(t, "output", runExpecting(t, exitOK, "backup", dir, httpOf(source)), "repaired "+filepath.Base(parts[1]))
-	has(t, "output", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "500 keys, no damage found")
+	checkContains(t, "output", runExpecting(t, exitOK, "backup", dir, httpFlag(source)), "repaired "+filepath.Base(parts[1]))
+	checkContains(t, "output", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "500 keys, no damage found")
 }
 
 func TestBackupArguments(t *testing.T) {
-	n := oneNode(t)
-	told(t, n.ClientAddr().String(), "set a:1 0 0 1\r\nv\r\nset b:1 0 0 1\r\nv\r\nmn", "MN")
+	n := startNode(t)
+	sendMemcached(t, n.ClientAddr().String(), "set a:1 0 0 1\r\nv\r\nset b:1 0 0 1\r\nv\r\nmn", "MN")
 	t.Chdir(t.TempDir())
 	for _, path := range []string{"s3://bucket/x", "user@host:backups", "host:/backups"} {
-		has(t, "error", runExpecting(t, exitUsage, "backup", path, httpOf(n)), "unkai backup -")
-		has(t, "error", runExpecting(t, exitUsage, "restore", path), "unkai restore -")
+		checkContains(t, "error", runExpecting(t, exitUsage, "backup", path, httpFlag(n)), "unkai backup -")
+		checkContains(t, "error", runExpecting(t, exitUsage, "restore", path), "unkai restore -")
 	}
-	s := newStage()
+	s := newTestApp()
 	s.env = map[string]string{"UNKAI_PREFIX": "a:"}
-	if code := s.run("backup", "2030-01-01T10:00", httpOf(n)); code != exitOK {
+	if code := s.run("backup", "2030-01-01T10:00", httpFlag(n)); code != exitOK {
 		t.Fatal(s.err.String())
 	}
-	has(t, "summary", s.out.String(), `only keys with prefix "a:", because UNKAI_PREFIX is set`)
-	s = newStage()
+	checkContains(t, "summary", s.out.String(), `only keys with prefix "a:", because UNKAI_PREFIX is set`)
+	s = newTestApp()
 	s.env = map[string]string{"UNKAI_DRY_RUN": "true"}
-	if code := s.run("restore", "2030-01-01T10:00", endpointOf(n)); code != exitOK {
+	if code := s.run("restore", "2030-01-01T10:00", endpointFlag(n)); code != exitOK {
 		t.Fatal(s.err.String())
 	}
-	has(t, "output", s.out.String()+s.err.String(), "1 key, no damage found", `only keys with prefix "a:"`)
+	checkContains(t, "output", s.out.String()+s.err.String(), "1 key, no damage found", `only keys with prefix "a:"`)
 	for _, text := range []string{"", "\x28\xb5\x2f\xfd compressed"} {
 		path := writePrivate(t, text)
-		has(t, "error", runExpecting(t, exitFailed, "restore", path, endpointOf(n)), path)
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", path, endpointFlag(n)), path)
 	}
 }
 
@@ -326,11 +326,11 @@ func TestRestoreUsesServerTime(t *testing.T) {
 		return n
 	}
 	source, target, dir := start(), start(), t.TempDir()
-	told(t, source.ClientAddr().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
-	runExpecting(t, exitOK, "backup", dir, httpOf(source))
-	runExpecting(t, exitOK, "restore", dir, endpointOf(target))
+	sendMemcached(t, source.ClientAddr().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpFlag(source))
+	runExpecting(t, exitOK, "restore", dir, endpointFlag(target))
 	var ttl int
-	reply := told(t, target.ClientAddr().String(), "mg k t\r\nmn", "MN")
+	reply := sendMemcached(t, target.ClientAddr().String(), "mg k t\r\nmn", "MN")
 	if _, err := fmt.Sscanf(reply, "HD t%d", &ttl); err != nil || ttl < 3000 || ttl > 3602 {
 		t.Errorf("%q: %v", reply, err)
 	}

@@ -29,13 +29,13 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 		case old != nil:
 			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
-				t.o.hint("keeping user %q, whose password or permissions differ from the backup", u.Name)
+				t.o.printNote("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
 		case u.LacksHash():
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
-			wish := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
-			err := change(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, printable(strings.Join(u.Permissions, ","))), usersPage, wish, &api.Users{})
+			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
+			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, Printable(strings.Join(u.Permissions, ","))), usersPath, req, &api.Users{})
 			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
 				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.address)
 			}
@@ -47,11 +47,11 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 	return len(t.skipped) == before
 }
 
-// requireAuth makes an open cluster require authentication, after making sure that this restore
-// can still store keys. The context ctx has the command's credentials, and admin may not.
+// requireAuth makes an open cluster require authentication, after making sure that this restore can
+// still store keys. Unlike t.client, admin may lack the command's credentials.
 func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
 	var users api.Users
-	if _, err := t.o.within(admin, t.address, usersPage, &users); err != nil {
+	if _, err := t.o.within(admin, t.address, usersPath, &users); err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
@@ -66,7 +66,7 @@ func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
 	if err != nil {
 		return err
 	}
-	return change(admin, t, "required authentication", usersPage, api.UserRequest{Action: "require"}, &users)
+	return applySetting(admin, t, "required authentication", usersPath, api.UserRequest{Action: "require"}, &users)
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
@@ -90,13 +90,13 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.Us
 // in this process, and the user needs the operate permission to remove itself.
 func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
 	l := &login{name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), password: rand.Text(), warnNoUsers: func() {}}
-	send := func(ctx context.Context, wish api.UserRequest) error {
+	send := func(ctx context.Context, req api.UserRequest) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 		defer cancel()
-		_, err := post(ctx, t.address, usersPage, wish, &api.Users{})
+		_, err := post(ctx, t.address, usersPath, req, &api.Users{})
 		return err
 	}
-	t.o.hint("using temporary user %s, which is removed at the end", l.name)
+	t.o.printNote("using temporary user %s, which is removed at the end", l.name)
 	if err := send(ctx, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-func (o *outside) rootCommand() *cobra.Command {
+func (o *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "unkai",
 		Short: "A distributed, durable key-value store that speaks the memcached protocol",
@@ -22,7 +22,7 @@ func (o *outside) rootCommand() *cobra.Command {
 			"  # Check its health and measure its throughput\n" +
 			"  unkai status\n" +
 			"  unkai bench",
-		Version:               thisBuild().String(),
+		Version:               currentBuild().String(),
 		SilenceErrors:         true,
 		SilenceUsage:          true,
 		DisableFlagsInUseLine: true,
@@ -31,10 +31,10 @@ func (o *outside) rootCommand() *cobra.Command {
 				return nil
 			}
 			err := fmt.Errorf("unknown command %q", args[0])
-			if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-				best := nearest(args[0], near)
+			if suggestion := cmd.SuggestionsFor(args[0]); len(suggestion) > 0 {
+				best := closestName(args[0], suggestion)
 				if best == "" {
-					best = near[0]
+					best = suggestion[0]
 				}
 				err = fmt.Errorf("%w; did you mean %q?", err, best)
 			}
@@ -46,53 +46,53 @@ func (o *outside) rootCommand() *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(o.serveCommand(), o.gatewayCommand(), o.devCommand(), o.statusCommand(), o.nodesCommand(), o.topCommand(), o.locateCommand(), o.explainCommand(), o.keysCommand(), o.findCommand(), o.slowCommand(), o.verifyCommand(), o.introduced(newBenchCommand()), o.versionCommand(), completionCommand())
 	root.AddCommand(o.planCommand(), o.jobsCommand(), o.jobCommand(), o.autoReplaceCommand(), o.namespaceCommand(), o.indexCommand(), o.userCommand(), o.upgradeCommand(), o.repairCommand(), o.placementCommand(), o.importCommand(), o.backupCommand(), o.restoreCommand(), o.exportCommand())
-	root.AddCommand(o.errandCommands()...)
+	root.AddCommand(o.newChangeCommands()...)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) {
-			if near := nearest(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); near != "" {
-				err = fmt.Errorf("%w; did you mean --%s?", err, near)
+			if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
+				err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
 			}
-			if below := unknown.GetSpecifiedShortnames(); below != "" && below[0] >= '0' && below[0] <= '9' {
-				err = fmt.Errorf("-%s: negative numbers are not allowed", below)
+			if shorthand := unknown.GetSpecifiedShortnames(); shorthand != "" && shorthand[0] >= '0' && shorthand[0] <= '9' {
+				err = fmt.Errorf("-%s: negative numbers are not allowed", shorthand)
 			}
 		}
 		return usageError{err}
 	})
 	root.SetUsageFunc(printUsage)
-	markUsage(root)
+	wrapArgErrors(root)
 	askTLS(root)
 	return root
 }
 
-// markUsage makes wrong arguments a mistake in usage, in every command.
-func markUsage(cmd *cobra.Command) {
+// wrapArgErrors turns the argument errors of cmd and its subcommands into usage errors.
+func wrapArgErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
-				return usageError{wanted(cmd, args, err)}
+				return usageError{explainArgError(cmd, args, err)}
 			}
 			return nil
 		}
 	}
 	for _, c := range cmd.Commands() {
-		markUsage(c)
+		wrapArgErrors(c)
 	}
 }
 
-// wanted says how a command is called that was given too many arguments, or too few.
-func wanted(cmd *cobra.Command, args []string, err error) error {
-	_, takes, _ := strings.Cut(cmd.Use, " ")
+// explainArgError replaces cobra's error for a wrong number of arguments with the command's usage.
+func explainArgError(cmd *cobra.Command, args []string, err error) error {
+	_, argSyntax, _ := strings.Cut(cmd.Use, " ")
 	switch {
 	case cmd.HasSubCommands():
-		return err // about their names
-	case takes == "":
+		return err // An unknown subcommand
+	case argSyntax == "":
 		return fmt.Errorf("unexpected argument %q: this command takes no arguments", args[0])
 	case !strings.Contains(err.Error(), "arg(s)"):
-		return err // about what they say
+		return err // An invalid argument value
 	}
-	err = fmt.Errorf("wrong number of arguments; usage: '%s %s'", cmd.CommandPath(), takes)
-	if strings.Contains(takes, "NODE") || strings.Contains(takes, "OLD") {
+	err = fmt.Errorf("wrong number of arguments; usage: '%s %s'", cmd.CommandPath(), argSyntax)
+	if strings.Contains(argSyntax, "NODE") || strings.Contains(argSyntax, "OLD") {
 		err = fmt.Errorf("%w; 'unkai nodes' lists the nodes", err)
 	}
 	return err

@@ -13,29 +13,29 @@ import (
 	"unkai/internal/node"
 )
 
-// stopGrace is how long clients may take to get their answers when the node
-// stops; less than the 10 seconds after which supervisors lose patience.
-const stopGrace = 8 * time.Second
+// shutdownTimeout limits how long a stopping server waits for requests in flight. It is below the
+// 10 seconds after which supervisors commonly kill a process.
+const shutdownTimeout = 8 * time.Second
 
-// serve runs a node, or a gateway, until a signal comes or it fails. Ready is called once it
-// serves.
-func (o *outside) serve(log *slog.Logger, start func(context.Context) (running, error), ready func(running)) error {
-	signals, release := o.signals()
+// runServer runs a node or gateway until it fails or a signal arrives. It calls onReady once the
+// server accepts clients.
+func (o *app) runServer(log *slog.Logger, start func(context.Context) (server, error), onReady func(server)) error {
+	signals, release := o.notifySignals()
 	defer release()
-	n, stopped, err := launch(log, start, signals)
+	n, stopped, err := startServer(log, start, signals)
 	if err != nil || n == nil {
 		return err
 	}
 	if stopped {
-		return halt(n, signals, log)
+		return stopServer(n, signals, log)
 	}
-	ready(n)
-	supervised(log, daemon.SdNotifyReady)
+	onReady(n)
+	notifySystemd(log, daemon.SdNotifyReady)
 	select {
 	case s := <-signals:
 		log.Info("stopping", "signal", s.String(),
 			"hint", "a second signal exits immediately")
-		return halt(n, signals, log)
+		return stopServer(n, signals, log)
 	case <-n.Done():
 		err := n.Err()
 		if errors.Is(err, node.ErrDrained) {
@@ -50,13 +50,13 @@ func (o *outside) serve(log *slog.Logger, start func(context.Context) (running, 
 	}
 }
 
-// launch starts a node. A signal meanwhile makes it give up: then there is no
-// node, or one that has to stop.
-func launch(log *slog.Logger, start func(context.Context) (running, error), signals <-chan os.Signal) (n running, stopped bool, err error) {
-	ctx, giveUp := context.WithCancel(context.Background())
-	defer giveUp()
+// startServer runs start, and cancels it if a signal arrives. In that case stopped is true, and n
+// is either nil or a server that the caller must stop.
+func startServer(log *slog.Logger, start func(context.Context) (server, error), signals <-chan os.Signal) (n server, stopped bool, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	type result struct {
-		n   running
+		n   server
 		err error
 	}
 	started := make(chan result, 1)
@@ -70,7 +70,7 @@ func launch(log *slog.Logger, start func(context.Context) (running, error), sign
 	case s := <-signals:
 		log.Info("aborting startup", "signal", s.String(),
 			"hint", "a second signal exits immediately")
-		giveUp()
+		cancel()
 	}
 	select {
 	case r := <-started:
@@ -79,35 +79,35 @@ func launch(log *slog.Logger, start func(context.Context) (running, error), sign
 		}
 		return r.n, true, r.err
 	case s := <-signals:
-		return nil, true, interrupted{s}
+		return nil, true, signalError{s}
 	}
 }
 
-// halt stops a node in an orderly way, unless a second signal comes.
-func halt(n running, signals <-chan os.Signal, log *slog.Logger) error {
-	ctx, cancel := context.WithTimeout(context.Background(), stopGrace)
+// stopServer stops a server gracefully. A second signal ends the wait.
+func stopServer(n server, signals <-chan os.Signal, log *slog.Logger) error {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	supervised(log, daemon.SdNotifyStopping)
-	began := time.Now()
+	notifySystemd(log, daemon.SdNotifyStopping)
+	start := time.Now()
 	done := make(chan error, 1)
 	go func() { done <- n.Stop(ctx) }()
 	select {
 	case err := <-done:
-		if own := n.Err(); !errors.Is(own, node.ErrDrained) {
-			err = errors.Join(err, own)
+		if serverErr := n.Err(); !errors.Is(serverErr, node.ErrDrained) {
+			err = errors.Join(err, serverErr)
 		}
 		if err != nil {
 			return fmt.Errorf("stop the node: %w", err)
 		}
-		log.Info("stopped cleanly", "took", time.Since(began).Round(time.Millisecond))
+		log.Info("stopped cleanly", "took", time.Since(start).Round(time.Millisecond))
 		return nil
 	case s := <-signals:
-		return interrupted{s}
+		return signalError{s}
 	}
 }
 
-// supervised tells systemd how this process is, if that has started it.
-func supervised(log *slog.Logger, state string) {
+// notifySystemd reports state to systemd, if systemd started this process.
+func notifySystemd(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		log.Warn("failed to notify systemd", "state", state, "err", err)
 	}

@@ -14,18 +14,17 @@ import (
 	"unkai/internal/node"
 )
 
-// off closes the side door.
+// off is the value that disables a setting such as --http.
 const off = "off"
 
-// heapBesideCache is how large the Go heap of a disk node may grow beside its
-// quarter of the cache before the collector works harder, in bytes. The record
-// cache is not on that heap.
-const heapBesideCache = 448 << 20
+// baseHeapLimit plus a quarter of the cache size is the soft limit of a disk node's Go heap, in
+// bytes. The record cache is not on that heap.
+const baseHeapLimit = 448 << 20
 
-func (o *outside) serveCommand() *cobra.Command {
+func (o *app) serveCommand() *cobra.Command {
 	cfg := node.DefaultConfig()
-	logs := defaultLogging
-	maxValue := size(cfg.MaxValue)
+	logs := defaultLogOptions
+	maxValue := byteSize(cfg.MaxValue)
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a storage node",
@@ -62,17 +61,17 @@ func (o *outside) serveCommand() *cobra.Command {
 	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
 	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
-	serveTLS(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
+	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
 	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
-	offer(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
+	addEnumFlag(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
 	f.BoolVar(&cfg.Restored, "restored", false, "skip the check that the data directory is current. Use it for one start, on every remaining node, "+
 		"and only if no node with newer data will ever return. Writes missing from these directories are lost")
 	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
-	offer(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
-	offer(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
-	f.Var((*size)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
-	f.Var((*size)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
+	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
+	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
+	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
+	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
 	f.Var(&maxValue, "max-value", "maximum size of a value")
 	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
 	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
@@ -81,10 +80,10 @@ func (o *outside) serveCommand() *cobra.Command {
 	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
 	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
-	offer(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
-	offer(cmd, &logs.format, "log-format", "log format; auto is text on a terminal and JSON otherwise", "auto", "text", "json")
+	addEnumFlag(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	addEnumFlag(cmd, &logs.format, "log-format", "log format; auto is text on a terminal and JSON otherwise", "auto", "text", "json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		from, err := settle(f, o.env)
+		from, err := loadSettings(f, o.env)
 		if err != nil {
 			return usageError{err}
 		}
@@ -93,39 +92,39 @@ func (o *outside) serveCommand() *cobra.Command {
 			cfg.HTTP = ""
 		}
 		if err := cfg.Validate(); err != nil {
-			return usageError{from.blame(err)}
+			return usageError{from.addSource(err)}
 		}
-		log, err := logs.open(o.err, o.terminal)
+		log, err := logs.newLogger(o.err, o.terminal)
 		if err != nil {
 			return usageError{fmt.Errorf("log-level: %w", err)}
 		}
 		cfg.Log, cfg.Version = log, version
-		if err := ownFileLimit.raise(filesNeeded(&cfg)); err != nil {
+		if err := processFileLimit.raiseTo(nodeFilesNeeded(&cfg)); err != nil {
 			return err
 		}
-		cfg.MaxGateways = ownFileLimit.spare(filesNeeded(&cfg), cfg.MaxGateways)
+		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
 		file := configPath(f, o.env)
 		if file == "" {
 			file = "none"
 		}
-		log.Info("starting", "version", thisBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
-		warn(log, &cfg)
-		if own, _ := o.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && own == "" {
-			debug.SetMemoryLimit(cfg.CacheBytes/4 + heapBesideCache)
+		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
+		warnAboutSettings(log, &cfg)
+		if value, _ := o.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {
+			debug.SetMemoryLimit(cfg.CacheBytes/4 + baseHeapLimit)
 		}
-		return o.serve(log, func(ctx context.Context) (running, error) { return o.start(ctx, cfg) }, func(n running) {
-			warnOpen(log, &cfg, n)
-			o.greet(n, &cfg.TLS, logs.forPeople(o.terminal), log)
+		return o.runServer(log, func(ctx context.Context) (server, error) { return o.startNode(ctx, cfg) }, func(n server) {
+			warnAboutOpenPorts(log, &cfg, n)
+			o.printConnectHelp(n, &cfg.TLS, logs.isText(o.terminal), log)
 		})
 	}
 	return cmd
 }
 
-// warn says what the settings give up.
-func warn(log *slog.Logger, cfg *node.Config) {
+// warnAboutSettings logs a warning for each setting that weakens durability or peer security.
+func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 	switch {
 	case cfg.Store == node.StoreMemory:
-		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*size)(&cfg.MemoryBytes).String(),
+		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*byteSize)(&cfg.MemoryBytes).String(),
 			"hint", "use --store disk with a new data directory to keep data across restarts")
 	case cfg.Sync == "interval":
 		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
@@ -134,22 +133,23 @@ func warn(log *slog.Logger, cfg *node.Config) {
 		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
 			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	}
-	if !loopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
+	if !isLoopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
 		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}
 }
 
-// warnOpen says who may do everything.
-func warnOpen(log *slog.Logger, cfg *node.Config, n running) {
-	if own, ok := n.(interface{ AuthRequired() bool }); ok && own.AuthRequired() {
+// warnAboutOpenPorts logs a warning for each port that other machines can use without
+// authentication.
+func warnAboutOpenPorts(log *slog.Logger, cfg *node.Config, n server) {
+	if value, ok := n.(interface{ AuthRequired() bool }); ok && value.AuthRequired() {
 		return
 	}
 	const closes = "run 'unkai user add' and then 'unkai user require'"
-	if !loopback(cfg.Listen) {
+	if !isLoopback(cfg.Listen) {
 		log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", cfg.Listen, "hint", closes)
 	}
-	if cfg.HTTP != "" && !loopback(cfg.HTTP) {
+	if cfg.HTTP != "" && !isLoopback(cfg.HTTP) {
 		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)
 	}
 }

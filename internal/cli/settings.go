@@ -14,40 +14,39 @@ import (
 	"unkai/internal/textfile"
 )
 
-// A setting has one name, in three spellings: the flag --max-value, the
-// environment variable UNKAI_MAX_VALUE and the key max-value of the TOML file.
-// The first of these that is given counts; else there is a default.
+// A setting has three spellings: the flag --max-value, the environment variable UNKAI_MAX_VALUE and
+// the TOML key max-value. They take precedence in that order.
 
-// configFlag names the file. It cannot be a setting in that file.
+// configFlag names the configuration file. The file cannot set it.
 const configFlag = "config"
 
-// noSettings are flags of one call, which make no sense in a file.
-var noSettings = []string{"help", "json", "yes", "wait", "verbose", configFlag}
+// commandLineOnly lists the flags that the environment and the file cannot set.
+var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", configFlag}
 
-func variable(name string) string {
+func envName(name string) string {
 	return "UNKAI_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
 
-// settingNames are the flags that are settings.
+// settingNames returns the flags that the environment and the file can set.
 func settingNames(flags *pflag.FlagSet) (names []string) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains(noSettings, f.Name) {
+		if !slices.Contains(commandLineOnly, f.Name) {
 			names = append(names, f.Name)
 		}
 	})
 	return names
 }
 
-// origins says where each setting that was given comes from.
-type origins map[string]string
+// settingSources maps each setting that was given to its flag, variable or file location.
+type settingSources map[string]string
 
-// blame names the origin in an error that begins with a setting's name, or with
-// the quorum, which is three settings.
-func (from origins) blame(err error) error {
+// addSource appends the setting's source to an error that starts with the setting's name. A quorum
+// error gets the sources of n, r and w.
+func (from settingSources) addSource(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		var all []error
 		for _, e := range joined.Unwrap() {
-			all = append(all, from.blame(e))
+			all = append(all, from.addSource(e))
 		}
 		return errors.Join(all...)
 	}
@@ -67,29 +66,29 @@ func (from origins) blame(err error) error {
 	return fmt.Errorf("%w (from %s)", err, strings.Join(where, ", "))
 }
 
-// settle gives every flag that was not given on the command line its value from
-// the environment or from the file. An empty variable counts as not given.
-func settle(flags *pflag.FlagSet, env func(string) (string, bool)) (origins, error) {
-	var file map[string]entry
+// loadSettings sets each flag that is not on the command line from the environment or the
+// configuration file. It ignores empty variables.
+func loadSettings(flags *pflag.FlagSet, env func(string) (string, bool)) (settingSources, error) {
+	var file map[string]fileSetting
 	if path := configPath(flags, env); path != "" {
 		var err error
-		if file, err = readFile(path, settingNames(flags)); err != nil {
+		if file, err = readConfigFile(path, settingNames(flags)); err != nil {
 			return nil, err
 		}
 	}
-	from := origins{}
+	from := settingSources{}
 	var errs []error
 	for _, name := range settingNames(flags) {
 		f := flags.Lookup(name)
-		text, ok := env(variable(name))
-		where := variable(name)
+		text, ok := env(envName(name))
+		where := envName(name)
 		switch e, inFile := file[name]; {
 		case f.Changed:
 			from[name] = "--" + name
 			continue
 		case ok && text != "":
 		case inFile:
-			text, where = e.text, e.where
+			text, where = e.text, e.location
 		default:
 			continue
 		}
@@ -102,7 +101,7 @@ func settle(flags *pflag.FlagSet, env func(string) (string, bool)) (origins, err
 	return from, errors.Join(errs...)
 }
 
-// trimLists takes away the spaces that people write behind the commas of a list, and a comma too many.
+// trimLists removes surrounding spaces and empty elements from all list flags.
 func trimLists(flags *pflag.FlagSet) error {
 	var errs []error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -123,17 +122,17 @@ func configPath(flags *pflag.FlagSet, env func(string) (string, bool)) string {
 		return ""
 	}
 	if !f.Changed {
-		path, _ := env(variable(configFlag))
+		path, _ := env(envName(configFlag))
 		return path
 	}
 	return f.Value.String()
 }
 
-// entry is a line of the file.
-type entry struct{ text, where string }
+// fileSetting is a value from the configuration file and its FILE:LINE.
+type fileSetting struct{ text, location string }
 
-// readFile reads settings from a TOML file, and refuses names it does not know.
-func readFile(path string, known []string) (map[string]entry, error) {
+// readConfigFile reads settings from a TOML file, and rejects unknown names.
+func readConfigFile(path string, known []string) (map[string]fileSetting, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
@@ -143,42 +142,42 @@ func readFile(path string, known []string) (map[string]entry, error) {
 	}
 	var values map[string]any
 	if err := toml.Unmarshal(b, &values); err != nil {
-		var wrong *toml.DecodeError
-		if errors.As(err, &wrong) {
-			row, column := wrong.Position()
-			if line := quoted(b, row, known); line != "" {
+		var decodeErr *toml.DecodeError
+		if errors.As(err, &decodeErr) {
+			row, column := decodeErr.Position()
+			if line := suggestQuotedLine(b, row, known); line != "" {
 				return nil, fmt.Errorf("%s:%d: a string must be in straight quotes: %s", path, row, line)
 			}
 			return nil, fmt.Errorf("%s:%d:%d: %w", path, row, column, err)
 		}
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	file := map[string]entry{}
+	file := map[string]fileSetting{}
 	var errs []error
-	for _, key := range keys(b) {
+	for _, key := range listTOMLKeys(b) {
 		name := strings.Join(key.Key(), ".")
 		row, _ := key.Position()
 		where := fmt.Sprintf("%s:%d", path, row)
 		if !slices.Contains(known, name) {
 			err := fmt.Errorf("%s: unknown setting %q", where, name)
-			if near := nearest(name, known); near != "" {
-				err = fmt.Errorf("%w; did you mean %q?", err, near)
+			if suggestion := closestName(name, known); suggestion != "" {
+				err = fmt.Errorf("%w; did you mean %q?", err, suggestion)
 			}
 			errs = append(errs, err)
 			continue
 		}
-		text, err := text(values[name])
+		text, err := formatTOMLValue(values[name])
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s: %w", where, name, err))
 		}
-		file[name] = entry{text, where}
+		file[name] = fileSetting{text, where}
 	}
 	return file, errors.Join(errs...)
 }
 
-// quoted is a line of a file as it should be, if the quotes around its text are missing, or are
-// those of a word processor; else empty.
-func quoted(file []byte, row int, known []string) string {
+// suggestQuotedLine returns the corrected form of a line whose value has no quotes or typographic
+// quotes. It returns "" for other lines.
+func suggestQuotedLine(file []byte, row int, known []string) string {
 	lines := strings.Split(string(file), "\n")
 	if row < 1 || row > len(lines) {
 		return ""
@@ -193,9 +192,9 @@ func quoted(file []byte, row int, known []string) string {
 	return fmt.Sprintf("%s = %q", name, strings.Trim(value, "“”„‘’"))
 }
 
-// keys are the keys of a document with their lines. Asked to fill a struct
-// without fields, strictly, the library lists every key as one too many.
-func keys(document []byte) []toml.DecodeError {
+// listTOMLKeys returns the keys of a document with their positions. The library has no API for
+// this, but strict decoding into an empty struct reports every key as unknown.
+func listTOMLKeys(document []byte) []toml.DecodeError {
 	d := toml.NewDecoder(bytes.NewReader(document)).DisallowUnknownFields()
 	var all *toml.StrictMissingError
 	if errors.As(d.Decode(new(struct{})), &all) {
@@ -204,8 +203,8 @@ func keys(document []byte) []toml.DecodeError {
 	return nil
 }
 
-// text writes a value of the file as it would be written on the command line.
-func text(value any) (string, error) {
+// formatTOMLValue converts a TOML value to its command-line form.
+func formatTOMLValue(value any) (string, error) {
 	switch v := value.(type) {
 	case string:
 		return v, nil

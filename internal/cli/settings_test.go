@@ -13,38 +13,38 @@ import (
 	"unkai/internal/textfile"
 )
 
-// shelf has a flag of each kind.
-type shelf struct {
-	flags *pflag.FlagSet
-	name  string
-	large size
-	count int
-	wait  time.Duration
-	mode  string
-	join  []string
+// testFlags has one flag of each kind.
+type testFlags struct {
+	flags    *pflag.FlagSet
+	name     string
+	maxValue byteSize
+	count    int
+	wait     time.Duration
+	mode     string
+	join     []string
 }
 
-func newShelf() *shelf {
-	s := &shelf{flags: pflag.NewFlagSet("test", pflag.ContinueOnError), name: "default", large: 1 << 20, count: 7, mode: "a"}
+func newTestFlags() *testFlags {
+	s := &testFlags{flags: pflag.NewFlagSet("test", pflag.ContinueOnError), name: "default", maxValue: 1 << 20, count: 7, mode: "a"}
 	f := s.flags
 	f.String(configFlag, "", "")
 	f.StringVar(&s.name, "name", s.name, "")
-	f.Var(&s.large, "max-value", "")
+	f.Var(&s.maxValue, "max-value", "")
 	f.IntVar(&s.count, "count", s.count, "")
 	f.DurationVar(&s.wait, "idle-timeout", time.Minute, "")
-	f.Var(choice{&s.mode, []string{"a", "b"}}, "mode", "")
+	f.Var(enumFlag{&s.mode, []string{"a", "b"}}, "mode", "")
 	f.StringSliceVar(&s.join, "join", nil, "")
 	return s
 }
 
-func environment(vars map[string]string) func(string) (string, bool) {
+func fakeEnv(vars map[string]string) func(string) (string, bool) {
 	return func(name string) (string, bool) {
 		v, ok := vars[name]
 		return v, ok
 	}
 }
 
-func write(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "unkai.toml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -54,7 +54,7 @@ func write(t *testing.T, text string) string {
 }
 
 func TestPrecedence(t *testing.T) {
-	file := write(t, "name = 'file'\nmax-value = '3MiB'\ncount = 3\nidle-timeout = '3s'\nmode = 'b'\njoin = ['x:1', 'y:2']\n")
+	file := writeTempFile(t, "name = 'file'\nmax-value = '3MiB'\ncount = 3\nidle-timeout = '3s'\nmode = 'b'\njoin = ['x:1', 'y:2']\n")
 	env := map[string]string{
 		"UNKAI_NAME": "env", "UNKAI_MAX_VALUE": "2m", "UNKAI_COUNT": "2", "UNKAI_IDLE_TIMEOUT": "2s", "UNKAI_MODE": "", "UNKAI_JOIN": "e:1,f:2",
 	}
@@ -62,71 +62,71 @@ func TestPrecedence(t *testing.T) {
 		name string
 		args []string
 		env  map[string]string
-		want shelf
-		from string // of the name
+		want testFlags
+		from string // Source of the setting "name"
 	}{
-		{"default", nil, nil, shelf{name: "default", large: 1 << 20, count: 7, wait: time.Minute, mode: "a"}, ""},
+		{"default", nil, nil, testFlags{name: "default", maxValue: 1 << 20, count: 7, wait: time.Minute, mode: "a"}, ""},
 		{
 			"file", []string{"--config", file}, nil,
-			shelf{name: "file", large: 3 << 20, count: 3, wait: 3 * time.Second, mode: "b", join: []string{"x:1", "y:2"}}, file + ":1",
+			testFlags{name: "file", maxValue: 3 << 20, count: 3, wait: 3 * time.Second, mode: "b", join: []string{"x:1", "y:2"}}, file + ":1",
 		},
 		{
 			"environment", nil, env,
-			shelf{name: "env", large: 2 << 20, count: 2, wait: 2 * time.Second, mode: "a", join: []string{"e:1", "f:2"}}, "UNKAI_NAME",
+			testFlags{name: "env", maxValue: 2 << 20, count: 2, wait: 2 * time.Second, mode: "a", join: []string{"e:1", "f:2"}}, "UNKAI_NAME",
 		},
 		{
-			// The empty variable counts as not given.
+			// An empty variable is ignored.
 			"environment before file", []string{"--config", file}, env,
-			shelf{name: "env", large: 2 << 20, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"e:1", "f:2"}}, "UNKAI_NAME",
+			testFlags{name: "env", maxValue: 2 << 20, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"e:1", "f:2"}}, "UNKAI_NAME",
 		},
 		{
 			"flag before all", []string{"--config", file, "--name", "flag", "--join", "z:1", "--max-value=1k"}, env,
-			shelf{name: "flag", large: 1 << 10, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"z:1"}}, "--name",
+			testFlags{name: "flag", maxValue: 1 << 10, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"z:1"}}, "--name",
 		},
 		{
 			"a flag with the default's value", []string{"--config", file, "--name", "default"}, env,
-			shelf{name: "default", large: 2 << 20, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"e:1", "f:2"}}, "--name",
+			testFlags{name: "default", maxValue: 2 << 20, count: 2, wait: 2 * time.Second, mode: "b", join: []string{"e:1", "f:2"}}, "--name",
 		},
 		{
 			"file named by the environment", nil, map[string]string{"UNKAI_CONFIG": file},
-			shelf{name: "file", large: 3 << 20, count: 3, wait: 3 * time.Second, mode: "b", join: []string{"x:1", "y:2"}}, file + ":1",
+			testFlags{name: "file", maxValue: 3 << 20, count: 3, wait: 3 * time.Second, mode: "b", join: []string{"x:1", "y:2"}}, file + ":1",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newShelf()
+			s := newTestFlags()
 			if err := s.flags.Parse(test.args); err != nil {
 				t.Fatal(err)
 			}
-			from, err := settle(s.flags, environment(test.env))
+			from, err := loadSettings(s.flags, fakeEnv(test.env))
 			if err != nil {
 				t.Fatal(err)
 			}
 			w := test.want
-			if s.name != w.name || s.large != w.large || s.count != w.count || s.wait != w.wait || s.mode != w.mode || !slices.Equal(s.join, w.join) {
+			if s.name != w.name || s.maxValue != w.maxValue || s.count != w.count || s.wait != w.wait || s.mode != w.mode || !slices.Equal(s.join, w.join) {
 				s.flags, w.flags = nil, nil
 				t.Errorf("got %+v, want %+v", *s, w)
 			}
 			if from["name"] != test.from {
-				t.Errorf("the name is said to come from %q, want %q", from["name"], test.from)
+				t.Errorf("got source %q, want %q", from["name"], test.from)
 			}
 		})
 	}
 }
 
-// People write lists with a space behind each comma.
+// Spaces around the elements of a list are ignored.
 func TestListsWithSpaces(t *testing.T) {
-	file := write(t, "join = 'a:1, b:2'")
+	file := writeTempFile(t, "join = 'a:1, b:2'")
 	for _, test := range []struct {
 		args []string
 		env  map[string]string
 	}{
 		{args: []string{"--join", "a:1, b:2"}}, {args: []string{"--config", file}}, {env: map[string]string{"UNKAI_JOIN": " a:1 ,b:2,"}},
 	} {
-		s := newShelf()
+		s := newTestFlags()
 		if err := s.flags.Parse(test.args); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := settle(s.flags, environment(test.env)); err != nil {
+		if _, err := loadSettings(s.flags, fakeEnv(test.env)); err != nil {
 			t.Fatal(err)
 		}
 		if !slices.Equal(s.join, []string{"a:1", "b:2"}) {
@@ -135,7 +135,7 @@ func TestListsWithSpaces(t *testing.T) {
 	}
 }
 
-// What is wrong is said with the place where it is wrong.
+// An error names the file and line, or the variable, that caused it.
 func TestBadSettings(t *testing.T) {
 	for _, test := range []struct {
 		name, file string
@@ -160,17 +160,17 @@ func TestBadSettings(t *testing.T) {
 		{"environment", "", map[string]string{"UNKAI_MAX_VALUE": "huge", "UNKAI_COUNT": "x"}, []string{`UNKAI_MAX_VALUE: max-value: "huge": must be a size`, `UNKAI_COUNT: count: "x": `}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newShelf()
-			if err := s.flags.Parse([]string{"--config", write(t, test.file)}); err != nil {
+			s := newTestFlags()
+			if err := s.flags.Parse([]string{"--config", writeTempFile(t, test.file)}); err != nil {
 				t.Fatal(err)
 			}
-			_, err := settle(s.flags, environment(test.env))
+			_, err := loadSettings(s.flags, fakeEnv(test.env))
 			if err == nil {
 				t.Fatal("no error")
 			}
 			for _, want := range test.want {
 				if !strings.Contains(err.Error()+"\n", want) {
-					t.Errorf("%q does not say %q", err, want)
+					t.Errorf("%q does not contain %q", err, want)
 				}
 			}
 		})
@@ -178,35 +178,35 @@ func TestBadSettings(t *testing.T) {
 }
 
 func TestNoSuchFile(t *testing.T) {
-	s := newShelf()
+	s := newTestFlags()
 	missing := filepath.Join(t.TempDir(), "missing.toml")
 	if err := s.flags.Parse([]string{"--config", missing}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := settle(s.flags, environment(nil)); err == nil || !strings.Contains(err.Error(), missing) {
+	if _, err := loadSettings(s.flags, fakeEnv(nil)); err == nil || !strings.Contains(err.Error(), missing) {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestClosestName(t *testing.T) {
 	names := []string{"data", "listen", "max-value", "max-connections", "n", "r", "w", "log-level", "log-format"}
 	for typed, want := range map[string]string{
 		"lisen": "listen", "max-conns": "max-connections", "max_value": "max-value", "loglevel": "log-level", "dat": "data", "quux": "", "": "",
 	} {
-		if got := nearest(typed, names); got != want {
+		if got := closestName(typed, names); got != want {
 			t.Errorf("%q: %q, want %q", typed, got, want)
 		}
 	}
 }
 
-// A file is read as any editor saves it, and one that is not says why.
-func TestSettingsAsEditorsSaveThem(t *testing.T) {
-	read := func(b []byte) (*shelf, error) {
-		s := newShelf()
-		if err := s.flags.Parse([]string{"--config", write(t, string(b))}); err != nil {
+// The file may use any Unicode encoding. Other encodings get a clear error.
+func TestConfigFileEncodings(t *testing.T) {
+	read := func(b []byte) (*testFlags, error) {
+		s := newTestFlags()
+		if err := s.flags.Parse([]string{"--config", writeTempFile(t, string(b))}); err != nil {
 			t.Fatal(err)
 		}
-		_, err := settle(s.flags, environment(nil))
+		_, err := loadSettings(s.flags, fakeEnv(nil))
 		return s, err
 	}
 	for i, file := range textfile.AllEncodings([]byte("# größer\r\nname = 'fröhlich'\r\n")) {

@@ -10,7 +10,7 @@ import (
 	"unkai/internal/node"
 )
 
-func (o *outside) simulateCommand(defaults node.Config) *cobra.Command {
+func (o *app) simulateCommand(defaults node.Config) *cobra.Command {
 	l := topology.Layout{Nodes: 3, N: defaults.N, Buckets: defaults.Buckets}
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -39,33 +39,33 @@ func (o *outside) simulateCommand(defaults node.Config) *cobra.Command {
 		if err != nil {
 			return usageError{fmt.Errorf("%s", strings.TrimPrefix(err.Error(), "topology: "))}
 		}
-		shown := make([]simulated, len(steps))
+		shown := make([]simulationStep, len(steps))
 		for i := range steps {
-			shown[i] = simulate(&steps[i])
+			shown[i] = newSimulationStep(&steps[i])
 		}
 		if asJSON {
 			return o.printJSON(shown)
 		}
 		var b strings.Builder
 		for i := range shown {
-			describeSimulated(&b, &shown[i])
+			writeSimulationStep(&b, &shown[i])
 		}
-		return o.print("%s", b.String())
+		return o.printf("%s", b.String())
 	}
 	return cmd
 }
 
-// simulated is a step of a simulation, as JSON.
-type simulated struct {
+// simulationStep is the JSON form of one step of a simulation.
+type simulationStep struct {
 	Step  string `json:"step"`
 	Moved int    `json:"replicas_moved"`
-	// Least is what those who hold more than before must get.
-	Least    int          `json:"replicas_gained"`
-	Survives int          `json:"survives"`
-	Nodes    []simulatedN `json:"nodes"`
+	// Gained is the number of replicas that nodes gain, the minimum that must move.
+	Gained            int             `json:"replicas_gained"`
+	ToleratedFailures int             `json:"survives"`
+	Nodes             []simulatedNode `json:"nodes"`
 }
 
-type simulatedN struct {
+type simulatedNode struct {
 	Number   int     `json:"number"`
 	Weight   int     `json:"weight"`
 	Zone     string  `json:"zone,omitempty"`
@@ -73,31 +73,31 @@ type simulatedN struct {
 	Ideal    float64 `json:"replicas_ideal"`
 }
 
-func simulate(s *topology.SimulationStep) simulated {
-	out := simulated{Step: s.Name, Moved: s.Plan.Size.Replicas, Survives: s.Plan.ToleranceAfter}
+func newSimulationStep(s *topology.SimulationStep) simulationStep {
+	out := simulationStep{Step: s.Name, Moved: s.Plan.Size.Replicas, ToleratedFailures: s.Plan.ToleranceAfter}
 	for _, n := range s.Plan.Nodes {
-		out.Least += max(0, n.ReplicasAfter-n.ReplicasBefore)
+		out.Gained += max(0, n.ReplicasAfter-n.ReplicasBefore)
 		if n.State == topology.Attached {
-			out.Nodes = append(out.Nodes, simulatedN{Number: len(out.Nodes) + 1, Weight: n.Weight, Zone: n.Zone, Replicas: n.ReplicasAfter, Ideal: n.IdealAfter})
+			out.Nodes = append(out.Nodes, simulatedNode{Number: len(out.Nodes) + 1, Weight: n.Weight, Zone: n.Zone, Replicas: n.ReplicasAfter, Ideal: n.IdealAfter})
 		}
 	}
 	return out
 }
 
-func describeSimulated(b *strings.Builder, s *simulated) {
-	fmt.Fprintf(b, "%s: tolerates %s", s.Step, mayFail(s.Survives))
-	if s.Least > 0 {
-		fmt.Fprintf(b, "\n%d replicas move; the minimum is %d (ratio %.3f)", s.Moved, s.Least, float64(s.Moved)/float64(s.Least))
+func writeSimulationStep(b *strings.Builder, s *simulationStep) {
+	fmt.Fprintf(b, "%s: tolerates %s", s.Step, NodeFailures(s.ToleratedFailures))
+	if s.Gained > 0 {
+		fmt.Fprintf(b, "\n%d replicas move; the minimum is %d (ratio %.3f)", s.Moved, s.Gained, float64(s.Moved)/float64(s.Gained))
 	}
 	b.WriteString("\n\n")
-	t := newTable()
-	t.row("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
+	t := NewTable()
+	t.AddRow("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
 	for _, n := range s.Nodes {
 		zone := n.Zone
 		if zone == "" {
 			zone = "-"
 		}
-		t.row(n.Number, zone, n.Weight, n.Replicas, fmt.Sprintf("%.1f %%", 100*float64(n.Replicas)/n.Ideal))
+		t.AddRow(n.Number, zone, n.Weight, n.Replicas, fmt.Sprintf("%.1f %%", 100*float64(n.Replicas)/n.Ideal))
 	}
 	fmt.Fprintf(b, "%s\n", t)
 }

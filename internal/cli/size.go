@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// size is a number of bytes, as a flag: 1048576, 1024k, 1MiB, 1MB and 1m are
-// the same, since units are powers of 1024.
-type size int64
+// byteSize is a flag for a number of bytes. Units are powers of 1024, so 1048576, 1024k, 1MiB, 1MB
+// and 1m are equal.
+type byteSize int64
 
 const sizeUnits = "kmgt"
 
 var errSize = errors.New("must be a size such as 1048576, 512k, 64MiB or 2g")
 
 // Set implements pflag.Value.
-func (s *size) Set(text string) error {
+func (s *byteSize) Set(text string) error {
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
 	unit := strings.ToLower(strings.TrimSpace(text[len(digits):]))
 	n, err := strconv.ParseUint(digits, 10, 63)
@@ -34,12 +34,12 @@ func (s *size) Set(text string) error {
 	if n > math.MaxInt64>>shift {
 		return errSize
 	}
-	*s = size(n << shift)
+	*s = byteSize(n << shift)
 	return nil
 }
 
-// String is the size in the largest unit that keeps it whole.
-func (s *size) String() string {
+// String formats the size in the largest unit that divides it.
+func (s *byteSize) String() string {
 	n, unit := int64(*s), ""
 	for _, u := range sizeUnits {
 		if n == 0 || n%1024 != 0 {
@@ -51,4 +51,4 @@ func (s *size) String() string {
 }
 
 // Type implements pflag.Value.
-func (s *size) Type() string { return "size" }
+func (s *byteSize) Type() string { return "size" }

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) slowCommand() *cobra.Command {
+func (o *app) slowCommand() *cobra.Command {
 	var above time.Duration
 	cmd := o.asking(&cobra.Command{
 		Use:   "slow",
@@ -39,29 +39,29 @@ func (o *outside) slowCommand() *cobra.Command {
 			return err
 		}
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		called := o.names(ctx, address)
-		text := fmt.Sprintf("recording operations that fail or take at least %s\n", exactly(s.ThresholdSeconds))
+		names := o.fetchNames(ctx, address)
+		text := fmt.Sprintf("recording operations that fail or take at least %s\n", formatMillis(s.ThresholdSeconds))
 		if len(s.Unresponsive) > 0 {
-			text += fmt.Sprintf("no response from %s\n", few(called.all(s.Unresponsive)))
+			text += fmt.Sprintf("no response from %s\n", ShortList(names.LookupAll(s.Unresponsive)))
 		}
 		if above == 0 {
-			text += describeSlow(&s, called, time.Now())
+			text += formatSlowLog(&s, names, time.Now())
 		}
-		return o.print("%s", fold(text, "  "))
+		return o.printf("%s", Wrap(text, "  "))
 	})
 	cmd.Flags().DurationVar(&above, "above", 0, "set all nodes to record operations that take at least this long")
 	return cmd
 }
 
-// exactly is a time to the millisecond.
-func exactly(seconds float64) string {
+// formatMillis formats seconds, rounded to the millisecond.
+func formatMillis(seconds float64) string {
 	return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond).String()
 }
 
-// describeSlow has two lines for each operation.
-func describeSlow(s *api.SlowLog, called names, now time.Time) string {
+// formatSlowLog formats each operation in two lines.
+func formatSlowLog(s *api.SlowLog, names Names, now time.Time) string {
 	if len(s.Operations) == 0 {
 		return "no operations recorded\n"
 	}
@@ -72,12 +72,12 @@ func describeSlow(s *api.SlowLog, called names, now time.Time) string {
 		if now.Sub(ended) > 12*time.Hour {
 			layout = "Jan _2 " + layout
 		}
-		took, key := "", cut(printable(op.Key), 40)
+		took, key := "", Truncate(Printable(op.Key), 40)
 		if op.Seconds > 0 {
-			took = exactly(op.Seconds)
+			took = formatMillis(op.Seconds)
 		}
 		if op.Hidden {
-			key = hiddenKey
+			key = HiddenKey
 		}
 		failed := ""
 		switch {
@@ -86,34 +86,34 @@ func describeSlow(s *api.SlowLog, called names, now time.Time) string {
 		case op.Error != "":
 			failed = "  FAILED"
 		}
-		fmt.Fprintf(&b, "\n%s  %6s  %s %s%s\n  %s\n", ended.Format(layout), took, op.Kind, key, failed, whySlow(op, called))
+		fmt.Fprintf(&b, "\n%s  %6s  %s %s%s\n  %s\n", ended.Format(layout), took, op.Kind, key, failed, formatSlowCause(op, names))
 	}
 	return b.String()
 }
 
-// whySlow says where the time of an operation went, or why it failed.
-func whySlow(op *api.SlowOperation, called names) string {
+// formatSlowCause formats an operation's error and latency breakdown.
+func formatSlowCause(op *api.SlowOperation, names Names) string {
 	var parts []string
-	part := func(seconds float64, what string) {
+	addPart := func(seconds float64, what string) {
 		if seconds > 0 {
-			parts = append(parts, exactly(seconds)+" "+what)
+			parts = append(parts, formatMillis(seconds)+" "+what)
 		}
 	}
 	if op.Error != "" {
-		parts = append(parts, printable(called.in(op.Error)))
+		parts = append(parts, Printable(names.ReplaceIDs(op.Error)))
 	}
-	part(op.QueueSeconds, "queue")
-	part(op.StoreSeconds, "store")
+	addPart(op.QueueSeconds, "queue")
+	addPart(op.StoreSeconds, "store")
 	replicas := "replicas"
 	if op.RoundTrips > 1 {
 		replicas += fmt.Sprintf(", %d round trips", op.RoundTrips)
 	}
 	if op.SlowestReplica != "" {
-		replicas += ", last reply from " + called.of(op.SlowestReplica)
+		replicas += ", last reply from " + names.Lookup(op.SlowestReplica)
 	}
-	part(op.ReplicaSeconds, replicas)
+	addPart(op.ReplicaSeconds, replicas)
 	if op.Coordinator != "" {
-		parts = append(parts, "network delay to coordinator "+called.of(op.Coordinator)+", which responded quickly")
+		parts = append(parts, "network delay to coordinator "+names.Lookup(op.Coordinator)+", which responded quickly")
 	}
-	return cmp.Or(strings.Join(parts, "; "), "cause unknown") + " (" + called.of(op.Node) + ")"
+	return cmp.Or(strings.Join(parts, "; "), "cause unknown") + " (" + names.Lookup(op.Node) + ")"
 }

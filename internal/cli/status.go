@@ -15,7 +15,7 @@ import (
 	"unkai/internal/node"
 )
 
-func (o *outside) statusCommand() *cobra.Command {
+func (o *app) statusCommand() *cobra.Command {
 	address := node.DefaultConfig().HTTP
 	var asJSON, verbose bool
 	cmd := &cobra.Command{
@@ -37,28 +37,28 @@ func (o *outside) statusCommand() *cobra.Command {
   UNKAI_HTTP=127.0.0.1:9000 unkai status`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := settle(cmd.Flags(), o.env); err != nil {
+			if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
 				return usageError{err}
 			}
-			return o.status(cmd.Context(), address, asJSON, verbose)
+			return o.runStatus(cmd.Context(), address, asJSON, verbose)
 		},
 	}
 	cmd.Flags().StringVar(&address, "http", address, "HTTP address of a node (its --http setting)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	askDetails(cmd, &verbose)
+	addVerboseFlag(cmd, &verbose)
 	return o.introduced(cmd)
 }
 
-// askDetails adds the flag for all there is to say.
-func askDetails(cmd *cobra.Command, verbose *bool) {
+// addVerboseFlag adds the flag for all there is to say.
+func addVerboseFlag(cmd *cobra.Command, verbose *bool) {
 	cmd.Flags().BoolVar(verbose, "verbose", false, "print all details")
 }
 
-func (o *outside) status(ctx context.Context, address string, asJSON, verbose bool) error {
+func (o *app) runStatus(ctx context.Context, address string, asJSON, verbose bool) error {
 	if address == "" || address == off {
 		return usageError{errors.New("http: must be the address of a node, not " + off)}
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var s api.Status
 	body, err := page(ctx, address, "/v1/status", &s)
@@ -69,28 +69,28 @@ func (o *outside) status(ctx context.Context, address string, asJSON, verbose bo
 		return fmt.Errorf("the response from %s is not from an Unkai node", address)
 	}
 	if asJSON {
-		err = o.print("%s", body)
+		err = o.printf("%s", body)
 	} else {
-		var called names
-		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !well(s.FaultTolerance) {
-			called = o.names(ctx, address)
+		var names Names
+		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !IsHealthy(s.FaultTolerance) {
+			names = o.fetchNames(ctx, address)
 		}
-		err = o.print("%s", describe(&s, called, o.terminal, verbose))
+		err = o.printf("%s", Status(&s, names, o.terminal, verbose))
 	}
 	if err == nil && !s.Ready {
 		err = fmt.Errorf("the node at %s is not serving: %s", address, s.State)
 	}
 	if err == nil && len(s.ForeignAddresses) > 0 {
-		err = fmt.Errorf("--join leads to another cluster at %s", printable(few(s.ForeignAddresses)))
+		err = fmt.Errorf("--join leads to another cluster at %s", Printable(ShortList(s.ForeignAddresses)))
 	}
 	if err == nil {
-		err = lame(s.FaultTolerance)
+		err = checkAvailable(s.FaultTolerance)
 	}
 	return err
 }
 
-// lame is the error of a cluster some of whose buckets have no quorum.
-func lame(s *api.FaultTolerance) error {
+// checkAvailable returns an error that wraps errNoQuorum if some buckets lack a quorum.
+func checkAvailable(s *api.FaultTolerance) error {
 	if s == nil || s.Unavailable == 0 {
 		return nil
 	}
@@ -99,14 +99,14 @@ func lame(s *api.FaultTolerance) error {
 
 var errNoQuorum = errors.New("too few of their replicas are reachable")
 
-// beside is as wide as the names of what describe writes, and what follows them.
-const beside = "                "
+// statusIndent is as wide as the label column of Status.
+const statusIndent = "                "
 
-// maxNamespaces is how many of them are described.
+// maxNamespaces limits the namespaces that Status lists.
 const maxNamespaces = 10
 
-// inShort is a status in a line.
-func inShort(s *api.Status, called names) string {
+// summarizeStatus returns the first lines of Status.
+func summarizeStatus(s *api.Status, names Names) string {
 	switch {
 	case !s.Ready:
 		return s.State
@@ -117,28 +117,28 @@ func inShort(s *api.Status, called names) string {
 				up++
 			}
 		}
-		return fmt.Sprintf("gateway, connected to %d of %s", up, several(len(s.Links), "node"))
+		return fmt.Sprintf("gateway, connected to %d of %s", up, Plural(len(s.Links), "node"))
 	case s.FaultTolerance == nil:
 		return s.State
 	}
-	return headline(s.FaultTolerance, called)
+	return Headline(s.FaultTolerance, names)
 }
 
-// inHeadline are the words of what a headline has said, or need not.
-var inHeadline = []string{"down", "tolerates", "zones", "managers", "migrating"}
+// headlineLabels lists the fault tolerance lines that the headline makes redundant.
+var headlineLabels = []string{"down", "tolerates", "zones", "managers", "migrating"}
 
-// describe writes a status for people. Long lines are folded for a terminal only: programs
-// look for words in them.
-func describe(s *api.Status, called names, terminal, verbose bool) string {
+// Status formats a node's status: a summary, its problems and, if verbose, all details. It wraps
+// lines only for a terminal, because scripts search them for phrases.
+func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	write := func(name, text string) {
-		text = beside + printable(text)
+		text = statusIndent + Printable(text)
 		if terminal {
-			text = fold(text, beside)
+			text = Wrap(text, statusIndent)
 		}
 		for part := range strings.SplitSeq(text, "\n") {
-			_, _ = fmt.Fprintf(w, "%s\t%s\n", name, strings.TrimLeft(part, " ")) // into memory
+			_, _ = fmt.Fprintf(w, "%s\t%s\n", name, strings.TrimLeft(part, " ")) // Writes to memory cannot fail
 			name = ""
 		}
 	}
@@ -147,10 +147,10 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 			write(name, fmt.Sprintf(format, args...))
 		}
 	}
-	wrong := false
-	line := func(name, format string, args ...any) {
-		wrong = true
-		write(name, called.in(fmt.Sprintf(format, args...)))
+	hasProblem := false
+	problem := func(name, format string, args ...any) {
+		hasProblem = true
+		write(name, names.ReplaceIDs(fmt.Sprintf(format, args...)))
 	}
 	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
 	detail("state", "%s, up %v", s.State, up)
@@ -160,7 +160,7 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 		detail("node", "%s, unkai %s", s.Node, s.Version)
 	}
 	if s.Problem != "" {
-		line("PROBLEM", "%s", s.Problem)
+		problem("PROBLEM", "%s", s.Problem)
 	}
 	if c := s.Clock; c != nil && c.Verified {
 		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
@@ -185,38 +185,38 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 	}
 	if st := s.Store; st != nil {
 		detail("store", "%s, sync %s", st.Kind, st.Sync)
-		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, amount(st.Bytes), st.Tombstones)
+		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, Bytes(st.Bytes), st.Tombstones)
 		if st.Limit > 0 {
-			detail("space", "%s of %s used", amount(st.Used), amount(st.Limit))
+			detail("space", "%s of %s used", Bytes(st.Used), Bytes(st.Limit))
 		} else {
-			detail("space", "%s used", amount(st.Used))
+			detail("space", "%s used", Bytes(st.Used))
 		}
 		if st.Full {
-			room := "free up disk space or delete keys"
+			advice := "free up disk space or delete keys"
 			if st.Kind == node.StoreMemory {
-				room = "delete keys"
+				advice = "delete keys"
 			}
-			line("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", room)
+			problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
 		}
 		if st.Corrupt > 0 {
-			line("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, healed(s.Repair))
-			if s.Repair != nil && s.Repair.OldestSeconds > lately {
-				line("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
+			problem("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, formatRestored(s.Repair))
+			if s.Repair != nil && s.Repair.OldestSeconds > maxUnverifiedSeconds {
+				problem("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
 			}
 		}
 	}
 	if c := s.Clients; c != nil {
 		detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
-		detail("reads", "%d, %s", c.Counts["cmd_get"], hitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
+		detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
 		detail("writes", "%d", c.Counts["cmd_set"])
 		detail("failures", "%d operations", c.Failures)
 	}
 	if s.FaultTolerance != nil {
 		for _, l := range s.FaultTolerance.Describe() {
-			if slices.Contains(inHeadline, l[0]) || well(s.FaultTolerance) {
-				detail(l[0], "%s", called.in(l[1]))
+			if slices.Contains(headlineLabels, l[0]) || IsHealthy(s.FaultTolerance) {
+				detail(l[0], "%s", names.ReplaceIDs(l[1]))
 			} else {
-				line(l[0], "%s", l[1])
+				problem(l[0], "%s", l[1])
 			}
 		}
 	}
@@ -226,53 +226,53 @@ func describe(s *api.Status, called names, terminal, verbose bool) string {
 			break
 		}
 		if ns.Prefix != "" {
-			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, printable(ns.Prefix), ns.Conflicts)
+			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, Printable(ns.Prefix), ns.Conflicts)
 		}
 	}
 	if a := s.Eventual; a != nil && a.Hints > 0 {
-		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, amount(a.HintBytes))
+		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, Bytes(a.HintBytes))
 	}
 	if s.AutoReplaceSeconds != nil {
-		detail("auto-replace", "%s", autoReplace(*s.AutoReplaceSeconds))
+		detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
 	}
 	for _, p := range s.Forecasts {
-		line("automatic", "node %s %s", p.Node, p.Describe())
+		problem("automatic", "node %s %s", p.Node, p.Describe())
 	}
 	if r := s.Repair; r != nil {
-		if r.OldestSeconds > lately {
-			line("replicas", "%s", verifiedLast(r))
+		if r.OldestSeconds > maxUnverifiedSeconds {
+			problem("replicas", "%s", formatLastVerified(r))
 		} else {
-			detail("replicas", "%s", verifiedLast(r))
+			detail("replicas", "%s", formatLastVerified(r))
 		}
 		for _, w := range r.PurgeBacklog {
-			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, amount(w.Bytes), called.in(waitsFor(&w)))
+			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, Bytes(w.Bytes), names.ReplaceIDs(formatPurgeBlocker(&w)))
 		}
 		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
 	}
 	if d := s.Manager; d != nil && d.IsLeader {
 		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
-	_ = w.Flush() // into memory
+	_ = w.Flush() // Writes to memory cannot fail
 	if s.Job != nil {
-		b.WriteString(describeRunning(s.Job, called))
+		b.WriteString(RunningJob(s.Job, names))
 	}
-	first := inShort(s, called)
-	if wrong {
+	first := summarizeStatus(s, names)
+	if hasProblem {
 		first = strings.TrimPrefix(first, "healthy: ")
 	}
-	return fold(first, "  ") + "\n" + b.String()
+	return Wrap(first, "  ") + "\n" + b.String()
 }
 
-// healed says what has become of damage.
-func healed(r *api.RepairStatus) string {
+// formatRestored formats how many corrupt records were restored from replicas.
+func formatRestored(r *api.RepairStatus) string {
 	if r == nil {
 		return ""
 	}
 	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Restored, r.CorruptKeys)
 }
 
-// waitsFor says what tombstones wait for.
-func waitsFor(w *api.PurgeBacklog) string {
+// formatPurgeBlocker explains why tombstones cannot be purged yet.
+func formatPurgeBlocker(w *api.PurgeBacklog) string {
 	switch w.Reason {
 	case "away":
 		return fmt.Sprintf("node %s is down; restart it or run 'unkai replace'", w.Node)
@@ -288,11 +288,11 @@ func waitsFor(w *api.PurgeBacklog) string {
 	return fmt.Sprintf("node %s may store an older version; repair will update it", w.Node)
 }
 
-// lately is after what time a bucket should have been found equal again.
-const lately = 60
+// maxUnverifiedSeconds is how long a bucket may go unverified before Status reports a problem.
+const maxUnverifiedSeconds = 60
 
-// verifiedLast says for how long buckets were not found equal.
-func verifiedLast(r *api.RepairStatus) string {
+// formatLastVerified describes the bucket that repair verified least recently.
+func formatLastVerified(r *api.RepairStatus) string {
 	differ := ""
 	if r.Unreconciled > 0 {
 		differ = fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
@@ -300,21 +300,21 @@ func verifiedLast(r *api.RepairStatus) string {
 	switch {
 	case r.OldestBucket == nil:
 		return "other nodes verify this node's buckets"
-	case r.OldestSeconds > lately:
-		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.OldestBucket, span(r.OldestSeconds), differ)
+	case r.OldestSeconds > maxUnverifiedSeconds:
+		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.OldestBucket, Duration(r.OldestSeconds), differ)
 	}
-	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", span(max(1, r.OldestSeconds)), differ)
+	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", Duration(max(1, r.OldestSeconds)), differ)
 }
 
-func hitRate(hits, misses int64) string {
+func formatHitRate(hits, misses int64) string {
 	if hits+misses == 0 {
 		return "no hits or misses yet"
 	}
 	return fmt.Sprintf("%.1f %% hits", 100*float64(hits)/float64(hits+misses))
 }
 
-// amount is a number of bytes, rounded, in a unit that suits it.
-func amount(n int64) string {
+// Bytes formats a size with a binary unit, such as 1.5 KiB.
+func Bytes(n int64) string {
 	if n < 1024 {
 		return fmt.Sprintf("%d B", n)
 	}

@@ -10,12 +10,12 @@ func TestStatusExitCodeForClockSkewAndSplitClusters(t *testing.T) {
 		{`"problem":"clock skew","clock":{"verified":true,"offset_seconds":3600}`, "system clock +3600.000 s", "", 0},
 		{`"problem":"to merge the clusters","foreign_join_addresses":["db2:11011"]`, "to merge the clusters", "another cluster at db2:11011", 1},
 	} {
-		s := newStage()
+		s := newTestApp()
 		address := site(t, 200, `{"ready":true,"state":"serving","version":"1",`+c.fields+`}`)
 		if code := s.run("status", "--verbose", "--http", address); code != c.code {
 			t.Errorf("%s: exit code %d, want %d", c.fields, code, c.code)
 		}
-		has(t, "stdout", s.out.String(), "PROBLEM", c.stdout)
-		has(t, "stderr", s.err.String(), c.stderr)
+		checkContains(t, "stdout", s.out.String(), "PROBLEM", c.stdout)
+		checkContains(t, "stderr", s.err.String(), c.stderr)
 	}
 }

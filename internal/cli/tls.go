@@ -14,8 +14,8 @@ import (
 	"unkai/internal/certs"
 )
 
-// serveTLS adds the TLS flags of a server that has these ports.
-func serveTLS(cmd *cobra.Command, s *certs.Settings, ports ...string) {
+// addServerTLSFlags adds the TLS flags of a server that has these ports.
+func addServerTLSFlags(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f := cmd.Flags()
 	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
 	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
@@ -47,8 +47,8 @@ func askTLS(cmd *cobra.Command) {
 // tlsFiles is the key of a context's *certs.Files.
 type tlsFiles struct{}
 
-// clientTLS returns a command's TLS configuration, or nil for plain connections. With always, as for
-// an https:// address, it uses the system's CAs if there is no --tls-ca.
+// tlsConfig returns the TLS configuration, or nil for plain connections. With always, as for an
+// https:// address, it uses the system's CAs if there is no --tls-ca.
 func clientTLS(ctx context.Context, always bool) (*tls.Config, error) {
 	files, _ := ctx.Value(tlsFiles{}).(*certs.Files)
 	if files == nil {
@@ -64,28 +64,28 @@ func clientTLS(ctx context.Context, always bool) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// untrusted explains a failed TLS handshake with a node. It returns nil for other errors.
-func untrusted(address string, err error) error {
+// explainTLSError explains a failed TLS handshake with a node. It returns nil for other errors.
+func explainTLSError(address string, err error) error {
 	if errors.Is(err, http.ErrSchemeMismatch) {
 		return fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address)
 	}
-	if why := certs.ExplainError(err); why != err { //nolint:errorlint // is it the same?
-		return fmt.Errorf("TLS handshake with %s failed: %w", address, why)
+	if reason := certs.ExplainError(err); reason != err { //nolint:errorlint // Tests identity, not wrapping
+		return fmt.Errorf("TLS handshake with %s failed: %w", address, reason)
 	}
 	return nil
 }
 
-// hungUp suggests TLS if the server closed a plain connection.
-func hungUp(err error, by *tls.Config) error {
-	if err == nil || by != nil || !strings.Contains(err.Error(), "EOF") && !strings.Contains(err.Error(), "reset") {
+// suggestTLS suggests TLS if the server closed a plain connection.
+func suggestTLS(err error, tlsConfig *tls.Config) error {
+	if err == nil || tlsConfig != nil || !strings.Contains(err.Error(), "EOF") && !strings.Contains(err.Error(), "reset") {
 		return err
 	}
 	return fmt.Errorf("%w; if that port uses TLS, pass its CA with --tls-ca FILE", err)
 }
 
-// tryTLS returns a shell command that connects to a server with these settings, and the flag that
+// connectCommand returns a shell command that connects to a server with these settings, and the flag that
 // unkai commands need for it.
-func tryTLS(s *certs.Settings, host, port string) (connect, flag string) {
+func connectCommand(s *certs.Settings, host, port string) (connect, flag string) {
 	ca := s.CA
 	if ca == "" {
 		ca = "FILE"

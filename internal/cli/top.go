@@ -20,7 +20,7 @@ import (
 	"unkai/internal/peer"
 )
 
-func (o *outside) topCommand() *cobra.Command {
+func (o *app) topCommand() *cobra.Command {
 	address := node.DefaultConfig().HTTP
 	cmd := &cobra.Command{
 		Use:   "top",
@@ -36,21 +36,21 @@ func (o *outside) topCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&address, "http", address, "HTTP address of any node")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if _, err := settle(cmd.Flags(), o.env); err != nil {
+		if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
 			return usageError{err}
 		}
 		if address == "" || address == off {
 			return usageError{fmt.Errorf("http: must be the address of a node, not %s", off)}
 		}
-		return o.top(cmd.Context(), address)
+		return o.runTop(cmd.Context(), address)
 	}
 	return o.introduced(cmd)
 }
 
-func (o *outside) top(ctx context.Context, address string) error {
-	ctx, left, release := o.watching(ctx)
+func (o *app) runTop(ctx context.Context, address string) error {
+	ctx, interrupted, release := o.withSignals(ctx)
 	defer release()
-	first, err := o.look(ctx, address, nil)
+	first, err := o.Poll(ctx, address, nil)
 	if err != nil {
 		return err
 	}
@@ -67,81 +67,81 @@ func (o *outside) top(ctx context.Context, address string) error {
 	}
 	select {
 	case <-ctx.Done():
-		return left("interrupted before the first rates were measured")
-	case <-time.After(topFirst):
+		return interrupted("interrupted before the first rates were measured")
+	case <-time.After(FirstInterval):
 	}
-	next, err := o.look(ctx, address, first)
+	next, err := o.Poll(ctx, address, first)
 	if err != nil {
 		return err
 	}
-	return o.print("%s\n", strings.Join(topPicture(first, next, view{sort: sortByState}, columns, 0).lines, "\n"))
+	return o.printf("%s\n", strings.Join(buildFrame(first, next, view{sort: sortByState}, Columns, 0).lines, "\n"))
 }
 
 const (
-	// topFirst is how soon the second look follows the first, so that there are rates.
-	topFirst = time.Second
-	// topHot is how many hot keys a picture has that is as long as it takes.
-	topHot = 5
-	// topEvery is how long it rests between looks; with many nodes longer.
-	topEvery = 2 * time.Second
+	// FirstInterval is the delay between the first two samples. It is short, so that rates appear
+	// soon.
+	FirstInterval = time.Second
+	// snapshotHotKeys is the number of hot keys in a frame without a height limit.
+	snapshotHotKeys = 5
+	// refreshInterval is the delay between later samples. It grows with the cluster.
+	refreshInterval = 2 * time.Second
 )
 
-// look asks one node for all, and each for itself. The last hour is that of the look before, as long
-// as that is fresh.
-func (o *outside) look(ctx context.Context, address string, before *look) (*look, error) {
-	l := &look{each: map[string]*api.Status{}}
-	if _, err := o.within(ctx, address, "/v1/nodes", &l.nodes); err != nil {
+// Poll reads the cluster's state from the node at address, and each node's status from that node.
+// It reuses the history of prev, which may be nil, for historyInterval.
+func (o *app) Poll(ctx context.Context, address string, prev *Sample) (*Sample, error) {
+	sample := &Sample{statuses: map[string]*api.Status{}}
+	if _, err := o.within(ctx, address, "/v1/nodes", &sample.nodes); err != nil {
 		return nil, err
 	}
-	if _, err := o.within(ctx, address, "/v1/jobs", &l.jobs); err != nil {
+	if _, err := o.within(ctx, address, "/v1/jobs", &sample.jobs); err != nil {
 		return nil, err
 	}
-	l.hot = &api.HotKeys{}
-	if _, err := o.within(ctx, address, "/v1/hot", l.hot); err != nil {
-		l.hot = nil // nodes of an earlier release do not know them
+	sample.hot = &api.HotKeys{}
+	if _, err := o.within(ctx, address, "/v1/hot", sample.hot); err != nil {
+		sample.hot = nil // Earlier releases do not report hot keys
 	}
-	l.at = time.Now()
-	if before != nil && l.at.Sub(before.heard) < hourEvery {
-		l.hour, l.heard = before.hour, before.heard
+	sample.at = time.Now()
+	if prev != nil && sample.at.Sub(prev.historyAt) < historyInterval {
+		sample.history, sample.historyAt = prev.history, prev.historyAt
 	} else {
-		l.hour, l.heard = &api.History{}, l.at
-		if _, err := o.within(ctx, address, "/v1/history", l.hour); err != nil {
-			l.hour = nil
+		sample.history, sample.historyAt = &api.History{}, sample.at
+		if _, err := o.within(ctx, address, "/v1/history", sample.history); err != nil {
+			sample.history = nil
 		}
 	}
-	doors := topDoors(address, l.nodes.Nodes)
-	all := peer.FanOut(ctx, doors, statusTimeout, func(ctx context.Context, door string) *api.Status {
+	addresses := adminAddresses(address, sample.nodes.Nodes)
+	all := peer.FanOut(ctx, addresses, requestTimeout, func(ctx context.Context, addr string) *api.Status {
 		var s api.Status
-		if _, err := page(ctx, door, "/v1/status", &s); err != nil {
-			return nil // its figures are missing, and the picture says so
+		if _, err := page(ctx, addr, "/v1/status", &s); err != nil {
+			return nil // The frame shows this node without rates
 		}
 		return &s
 	})
 	for _, s := range all {
 		if s != nil {
-			l.each[s.Node] = s
+			sample.statuses[s.Node] = s
 		}
 	}
-	return l, nil
+	return sample, nil
 }
 
-// topDoors are the addresses for administration of the nodes that answer, each once, beginning
-// with that which is asked.
-func topDoors(asked string, all []api.Node) []string {
-	doors := []string{asked}
+// adminAddresses returns first, followed by the distinct HTTP addresses of the live nodes.
+func adminAddresses(first string, all []api.Node) []string {
+	addresses := []string{first}
 	for i := range all {
-		door := doorOf(&all[i])
-		if !all[i].Alive || door == "" || slices.Contains(doors, door) || loopback(door) && !loopback(asked) { // of its own machine
+		addr := adminAddress(&all[i])
+		if !all[i].Alive || addr == "" || slices.Contains(addresses, addr) || isLoopback(addr) && !isLoopback(first) { // Loopback on another machine
 			continue
 		}
-		doors = append(doors, door)
+		addresses = append(addresses, addr)
 	}
-	return doors
+	return addresses
 }
 
-// doorOf is where a node can be asked; "": nowhere. Of one that listens at all its addresses it is
-// that where other nodes reach it.
-func doorOf(m *api.Node) string {
+// adminAddress returns a node's HTTP address, or "" if it has none. It replaces a wildcard host
+// with the host of the peer address.
+func adminAddress(m *api.Node) string {
 	if m.HTTP == off {
 		return ""
 	}
@@ -156,48 +156,48 @@ func doorOf(m *api.Node) string {
 	return net.JoinHostPort(host, strconv.Itoa(int(at.Port())))
 }
 
-// watchTop shows one look after the other, until somebody has seen enough.
-func (o *outside) watchTop(ctx context.Context, screen tcell.Screen, address string, first *look) error {
+// runScreen polls in the background and redraws the screen until the user quits.
+func (o *app) watchTop(ctx context.Context, screen tcell.Screen, address string, first *Sample) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type answer struct {
-		*look
+	type pollResult struct {
+		*Sample
 		err error
 	}
-	answers := make(chan answer)
+	results := make(chan pollResult)
 	go func() {
-		doors, rest, before := topDoors(address, first.nodes.Nodes), topFirst, first
+		addresses, delay, prev := adminAddresses(address, first.nodes.Nodes), FirstInterval, first
 		for {
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(rest):
+			case <-time.After(delay):
 			}
-			l, err := o.look(ctx, doors[0], before)
+			sample, err := o.Poll(ctx, addresses[0], prev)
 			if err == nil {
-				before, doors, rest = l, topDoors(doors[0], l.nodes.Nodes), topEvery*time.Duration(1+len(l.nodes.Nodes)/64)
-			} else { // another node may know more
-				doors, rest = append(doors[1:], doors[0]), topFirst
+				prev, addresses, delay = sample, adminAddresses(addresses[0], sample.nodes.Nodes), refreshInterval*time.Duration(1+len(sample.nodes.Nodes)/64)
+			} else { // Fail over to the next node
+				addresses, delay = append(addresses[1:], addresses[0]), FirstInterval
 			}
 			select {
 			case <-ctx.Done():
 				return
-			case answers <- answer{l, err}:
+			case results <- pollResult{sample, err}:
 			}
 		}
 	}()
-	before, now, v := first, first, view{sort: sortByState}
+	prev, cur, v := first, first, view{sort: sortByState}
 	for {
-		p := paint(screen, before, now, v)
-		v.down = p.down
+		p := drawFrame(screen, prev, cur, v)
+		v.scroll = p.scroll
 		select {
 		case <-ctx.Done():
 			return nil
-		case a := <-answers:
+		case a := <-results:
 			if a.err != nil {
-				v.silence = fmt.Sprintf("no response for %v: %v", time.Since(now.at).Round(time.Second), a.err)
+				v.pollError = fmt.Sprintf("no response for %v: %v", time.Since(cur.at).Round(time.Second), a.err)
 			} else {
-				before, now, v.silence = now, a.look, ""
+				prev, cur, v.pollError = cur, a.Sample, ""
 			}
 		case e, ok := <-screen.EventQ():
 			if !ok {
@@ -207,26 +207,26 @@ func (o *outside) watchTop(ctx context.Context, screen tcell.Screen, address str
 				screen.Sync()
 			}
 			quit := false
-			if v, quit = v.press(keyOf(e), p.order); quit {
+			if v, quit = v.handleKey(keyName(e), p.order); quit {
 				return nil
 			}
 		}
 	}
 }
 
-// paint puts a picture on the screen.
-func paint(screen tcell.Screen, before, now *look, v view) picture {
+// drawFrame builds a frame and shows it on the screen.
+func drawFrame(screen tcell.Screen, prev, cur *Sample, v view) frame {
 	width, height := screen.Size()
-	p := topPicture(before, now, v, width, height)
+	p := buildFrame(prev, cur, v, width, height)
 	screen.Clear()
 	for y, line := range p.lines {
 		style := tcell.StyleDefault
 		switch {
-		case y < p.alarm:
+		case y < p.alarmLines:
 			style = style.Bold(true).Foreground(color.Red)
-		case y == p.chosen:
+		case y == p.selectedLine:
 			style = style.Reverse(true)
-			line += strings.Repeat(" ", max(0, width-wide(line)))
+			line += strings.Repeat(" ", max(0, width-Width(line)))
 		}
 		screen.PutStrStyled(0, y, line, style)
 	}
@@ -234,8 +234,8 @@ func paint(screen tcell.Screen, before, now *look, v view) picture {
 	return p
 }
 
-// keyOf is what press calls a key; "": nothing.
-func keyOf(e tcell.Event) string {
+// keyName returns the name that handleKey uses for a key event, or "" for other events.
+func keyName(e tcell.Event) string {
 	k, ok := e.(*tcell.EventKey)
 	if !ok {
 		return ""

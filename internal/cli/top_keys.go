@@ -7,50 +7,48 @@ import (
 	"unkai/internal/api"
 )
 
-// hiddenKey stands for a key that one may not read.
-const hiddenKey = "(hidden: requires read permission)"
+// HiddenKey is shown in place of a key that the user may not read.
+const HiddenKey = "(hidden: requires read permission)"
 
-// hotLines shows the hottest keys in so many columns, and who holds them if that is asked for;
-// nil: there are none.
-func hotLines(hot *api.HotKeys, called names, holders bool, width int) []string {
+// formatHotKeys formats the hot keys within width columns, or returns nil if there are none.
+func formatHotKeys(hot *api.HotKeys, names Names, showReplicas bool, width int) []string {
 	if hot == nil || len(hot.Keys) == 0 {
 		return nil
 	}
 	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}, 0, 0
 	for _, k := range hot.Keys {
-		row := [3]string{printable(k.Key), rate(k.Rate), strings.Join(called.all(k.Replicas), " ")}
+		row := [3]string{Printable(k.Key), formatRate(k.Rate), strings.Join(names.LookupAll(k.Replicas), " ")}
 		if k.Hidden {
-			row[0] = hiddenKey
+			row[0] = HiddenKey
 		}
-		rows, keys, nodes = append(rows, row), max(keys, wide(row[0])), max(nodes, wide(row[2]))
+		rows, keys, nodes = append(rows, row), max(keys, Width(row[0])), max(nodes, Width(row[2]))
 	}
-	room := width - len("  OPS/S")
-	if holders {
-		room = max(20, room-2-nodes)
+	available := width - len("  OPS/S")
+	if showReplicas {
+		available = max(20, available-2-nodes)
 	}
-	keys = max(len(rows[0][0]), min(keys, room, 40))
+	keys = max(len(rows[0][0]), min(keys, available, 40))
 	var lines []string
 	for _, row := range rows {
-		key := cut(row[0], keys)
-		line := key + strings.Repeat(" ", keys-wide(key)) + fmt.Sprintf("  %5s", row[1])
-		if holders {
-			line = cut(line+"  "+row[2], width)
+		key := Truncate(row[0], keys)
+		line := key + strings.Repeat(" ", keys-Width(key)) + fmt.Sprintf("  %5s", row[1])
+		if showReplicas {
+			line = Truncate(line+"  "+row[2], width)
 		}
 		lines = append(lines, line)
 	}
 	return lines
 }
 
-// hotPage is all that is known of hot keys.
-func hotPage(hot *api.HotKeys, called names, width int) string {
-	lines := hotLines(hot, called, true, width)
+func formatHotKeysPage(hot *api.HotKeys, names Names, width int) string {
+	lines := formatHotKeys(hot, names, true, width)
 	switch {
 	case hot == nil:
 		return "this node runs an earlier release that does not report hot keys\n"
 	case lines == nil:
 		return "no hot keys\n"
 	case len(hot.Unresponsive) > 0:
-		lines = append(lines, "", "no response from "+few(called.all(hot.Unresponsive)))
+		lines = append(lines, "", "no response from "+ShortList(names.LookupAll(hot.Unresponsive)))
 	}
 	return strings.Join(lines, "\n") + "\n"
 }

@@ -13,30 +13,30 @@ import (
 	"unkai/internal/api"
 )
 
-// look is what the nodes of a cluster said at one moment.
-type look struct {
-	at    time.Time
-	nodes api.NodeList
-	jobs  api.JobList
-	hot   *api.HotKeys // nil: not told
-	hour  *api.History // likewise
-	heard time.Time    // when hour was
-	// each has the nodes that answered for themselves, by id.
-	each map[string]*api.Status
+// Sample is the state of a cluster at one time.
+type Sample struct {
+	at        time.Time
+	nodes     api.NodeList
+	jobs      api.JobList
+	hot       *api.HotKeys // nil if the node does not report hot keys
+	history   *api.History // nil if the node does not report history
+	historyAt time.Time    // When history was read
+	// statuses holds the status of each node that responded, by ID.
+	statuses map[string]*api.Status
 }
 
-// picture is what unkai top shows.
-type picture struct {
-	lines []string
-	alarm int // so many lines at the top say what is wrong
-	// order has the ids of all nodes as they are sorted, and chosen is the line of the one that
-	// the view is at; -1: none.
-	order  []string
-	chosen int
-	down   int // as in view, but not beyond the end
+// frame is the content of one screen.
+type frame struct {
+	lines      []string
+	alarmLines int // Number of leading lines that report problems
+	// order lists all node IDs in display order. selectedLine is the index in lines of the selected
+	// node, or -1.
+	order        []string
+	selectedLine int
+	scroll       int // view.scroll, clamped to the page's length
 }
 
-// rates are what clients have asked of a node in a second, between two looks.
+// rates holds a node's client operations per second between two samples.
 type rates struct {
 	known                   bool
 	reads, writes, failures float64
@@ -47,10 +47,10 @@ var (
 	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
 )
 
-// ratesOf is without an answer where a node did not give two, or was started between them.
-func ratesOf(before, now *look, id string) rates {
-	a, b := before.each[id], now.each[id]
-	seconds := now.at.Sub(before.at).Seconds()
+// ratesOf returns unknown rates if the node is missing from a sample or restarted between them.
+func ratesOf(prev, cur *Sample, id string) rates {
+	a, b := prev.statuses[id], cur.statuses[id]
+	seconds := cur.at.Sub(prev.at).Seconds()
 	if a == nil || b == nil || a.Clients == nil || b.Clients == nil || seconds <= 0 || b.Uptime < a.Uptime {
 		return rates{}
 	}
@@ -59,56 +59,54 @@ func ratesOf(before, now *look, id string) rates {
 		for _, name := range names {
 			n += b.Clients.Counts[name] - a.Clients.Counts[name]
 		}
-		return max(0, float64(n)/seconds) // stats reset begins them anew
+		return max(0, float64(n)/seconds) // "stats reset" can lower the counters
 	}
 	return rates{true, since(readCounts), since(writeCounts), max(0, float64(b.Clients.Failures-a.Clients.Failures)/seconds)}
 }
 
-// topColumns are those of the nodes, the least important last: they are left out first.
-var topColumns = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+// columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
+var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
 
 const (
-	topTexts    = 3 // so many of them are text
-	sortByState = 1 // the one that has first what needs attention
+	textColumns = 3 // Number of leading columns that hold text
+	sortByState = 1 // Index of the column that sorts by urgency
 )
 
-// topRow is a node in the table.
-type topRow struct {
-	id    string
-	cells []string
-	by    []float64 // what each column is sorted by, before its text
+type nodeRow struct {
+	id       string
+	cells    []string
+	sortKeys []float64 // Per column; takes precedence over the cell's text
 }
 
-func newTopRow(m *api.Node, now *look, r rates, name string) topRow {
-	s, j := now.each[m.ID], now.jobs.Running
-	row := topRow{m.ID, []string{name, state(m, j), orDash(m.Zone)}, []float64{0, float64(urgency(m, j)), 0}}
-	figure := func(known bool, text string, value float64) {
+func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
+	s, j := cur.statuses[m.ID], cur.jobs.Running
+	row := nodeRow{m.ID, []string{name, NodeState(m, j), OrDash(m.Zone)}, []float64{0, float64(Urgency(m, j)), 0}}
+	addCell := func(known bool, text string, value float64) {
 		if !known {
 			text, value = "-", -1
 		}
-		row.cells, row.by = append(row.cells, text), append(row.by, -value) // the highest first
+		row.cells, row.sortKeys = append(row.cells, text), append(row.sortKeys, -value) // Negated, to sort the highest first
 	}
-	figure(r.known, rate(r.reads), r.reads)
-	figure(r.known, rate(r.writes), r.writes)
-	p99 := slowest(s)
-	figure(p99 > 0, span(p99), p99)
-	figure(m.Alive && m.Limit > 0, used(m), float64(m.Used)/float64(max(1, m.Limit)))
-	figure(true, holds(m), float64(m.Present))
-	trip, _ := link(m.Link)
-	figure(m.Alive && trip != "-", trip, roundTrip(m.Link))
-	figure(m.Alive, strconv.FormatInt(m.Connections, 10), float64(m.Connections))
-	figure(r.known, rate(r.failures), r.failures)
-	figure(m.Alive, strconv.FormatInt(m.Items, 10), float64(m.Items))
-	cells, by := now.hourFigures(m.ID)
+	addCell(r.known, formatRate(r.reads), r.reads)
+	addCell(r.known, formatRate(r.writes), r.writes)
+	p99 := maxP99(s)
+	addCell(p99 > 0, Duration(p99), p99)
+	addCell(m.Alive && m.Limit > 0, SpaceUsed(m), float64(m.Used)/float64(max(1, m.Limit)))
+	addCell(true, NodeBuckets(m), float64(m.Present))
+	rtt, _ := LinkStats(m.Link)
+	addCell(m.Alive && rtt != "-", rtt, roundTrip(m.Link))
+	addCell(m.Alive, strconv.FormatInt(m.Connections, 10), float64(m.Connections))
+	addCell(r.known, formatRate(r.failures), r.failures)
+	addCell(m.Alive, strconv.FormatInt(m.Items, 10), float64(m.Items))
+	cells, sortKeys := cur.historyCells(m.ID)
 	for i := range cells {
-		figure(true, cells[i], by[i])
+		addCell(true, cells[i], sortKeys[i])
 	}
 	return row
 }
 
-// slowest is how many seconds 99 of 100 reads take of late, or writes, whichever are slower; 0:
-// nobody knows.
-func slowest(s *api.Status) (seconds float64) {
+// maxP99 returns the higher of a node's recent read and write p99 latencies, or 0 if unknown.
+func maxP99(s *api.Status) (seconds float64) {
 	if s == nil || s.Latencies == nil {
 		return 0
 	}
@@ -127,8 +125,8 @@ func roundTrip(l *api.Link) float64 {
 	return l.RoundTrip
 }
 
-// rate is a number in a second, rounded to what matters.
-func rate(n float64) string {
+// formatRate formats a rate in at most five characters.
+func formatRate(n float64) string {
 	switch {
 	case n >= 9_999_500:
 		return fmt.Sprintf("%.0fM", n/1e6)
@@ -140,100 +138,101 @@ func rate(n float64) string {
 	return fmt.Sprintf("%.0f", n)
 }
 
-// topPicture is the picture of two looks for a terminal of that size; height 0: as long as it takes.
-func topPicture(before, now *look, v view, width, height int) picture {
-	called := namesOf(now.nodes.Nodes)
-	p := picture{chosen: -1}
+// buildFrame lays out two consecutive samples for a terminal of the given size. A height of 0 means
+// unlimited.
+func buildFrame(prev, cur *Sample, v view, width, height int) frame {
+	names := NamesOf(cur.nodes.Nodes)
+	p := frame{selectedLine: -1}
 	add := func(text string) {
-		p.lines = append(p.lines, strings.Split(strings.TrimSuffix(foldTo(text, "  ", width), "\n"), "\n")...)
+		p.lines = append(p.lines, strings.Split(strings.TrimSuffix(WrapTo(text, "  ", width), "\n"), "\n")...)
 	}
-	if v.silence != "" {
-		add(v.silence)
+	if v.pollError != "" {
+		add(v.pollError)
 	}
-	s := survivalOf(&now.nodes)
-	add(headline(s, called))
-	if !well(s) || v.silence != "" {
-		p.alarm = len(p.lines)
+	s := FaultToleranceOf(&cur.nodes)
+	add(Headline(s, names))
+	if !IsHealthy(s) || v.pollError != "" {
+		p.alarmLines = len(p.lines)
 	}
-	if j := now.jobs.Running; j != nil && v.page == pageNodes {
-		add(called.in(about(j)) + "\n" + progress(j))
+	if j := cur.jobs.Running; j != nil && v.page == pageNodes {
+		add(names.ReplaceIDs(JobTitle(j)) + "\n" + JobProgress(j))
 	}
 	if v.page == pageNodes {
-		add(totals(before, now))
+		add(formatTotals(prev, cur))
 	}
 	p.lines = append(p.lines, "")
-	left := math.MaxInt // lines for the rest
+	available := math.MaxInt // Lines left for the page
 	if height > 0 {
-		left = max(2, height-len(p.lines)-2)
+		available = max(2, height-len(p.lines)-2)
 	}
 	switch v.page {
 	case pageNodes:
 		first := len(p.lines)
-		rows := topRows(before, now, v.sort, called)
+		rows := sortedRows(prev, cur, v.sort, names)
 		at := -1
 		for i, r := range rows {
 			p.order = append(p.order, r.id)
-			if r.id == v.chosen {
+			if r.id == v.selected {
 				at = i
 			}
 		}
-		lines := topTable(rows, v.sort, width)
-		from := 0 // of the rows
-		if more := len(rows) - (left - 1); more > 0 {
-			from = min(max(0, at-(left-1)/2), more)
-			lines = append(lines[:1:1], lines[1+from:from+left]...)
+		lines := formatNodeTable(rows, v.sort, width)
+		from := 0 // First visible row; scrolls to keep the selection centered
+		if more := len(rows) - (available - 1); more > 0 {
+			from = min(max(0, at-(available-1)/2), more)
+			lines = append(lines[:1:1], lines[1+from:from+available]...)
 		}
 		p.lines = append(p.lines, lines...)
 		if at >= 0 {
-			p.chosen = first + 1 + at - from
+			p.selectedLine = first + 1 + at - from
 		}
-		if hot := hotLines(now.hot, called, false, width); hot != nil {
-			most := 1 + topHot
+		if hot := formatHotKeys(cur.hot, names, false, width); hot != nil {
+			limit := 1 + snapshotHotKeys
 			if height > 0 {
-				most = height - len(p.lines) - 3
+				limit = height - len(p.lines) - 3
 			}
-			if most > 1 {
-				p.lines = append(append(p.lines, ""), hot[:min(len(hot), most)]...)
+			if limit > 1 {
+				p.lines = append(append(p.lines, ""), hot[:min(len(hot), limit)]...)
 			}
 		}
 	default:
-		text := topHelp
+		text := helpText
 		switch v.page {
 		case pageNode:
-			text = aboutNode(now, v.chosen, called)
+			text = formatNodeDetails(cur, v.selected, names)
 		case pageJobs:
-			text = describeJobs(&now.jobs, called, false)
+			text = JobList(&cur.jobs, names, false)
 		case pageKeys:
-			text = hotPage(now.hot, called, width)
+			text = formatHotKeysPage(cur.hot, names, width)
 		}
-		text, p.down = v.window(foldTo(text, "  ", width), left)
+		text, p.scroll = v.visibleLines(WrapTo(text, "  ", width), available)
 		add(text)
 	}
 	if height > 0 {
 		p.lines = append(p.lines, make([]string, max(0, height-1-len(p.lines)))...)
-		p.lines = append(p.lines[:height-1], topKeys)
+		p.lines = append(p.lines[:height-1], keyLegend)
 	}
 	for i, line := range p.lines {
-		p.lines[i] = cut(strings.Map(plain, line), width)
+		p.lines[i] = Truncate(strings.Map(replaceUnprintable, line), width)
 	}
 	return p
 }
 
-// plain has nothing in a line do what it is not to do in a terminal.
-func plain(r rune) rune {
+// replaceUnprintable keeps control characters from reaching the terminal.
+func replaceUnprintable(r rune) rune {
 	if !unicode.IsPrint(r) {
 		return '�'
 	}
 	return r
 }
 
-// totals sums up what is known of all nodes.
-func totals(before, now *look) string {
+// formatTotals formats the sum of all known rates.
+func formatTotals(prev, cur *Sample) string {
 	sum, known, p99 := rates{}, 0, 0.0
-	for i := range now.nodes.Nodes {
-		id := now.nodes.Nodes[i].ID
-		p99 = max(p99, slowest(now.each[id]))
-		if r := ratesOf(before, now, id); r.known {
+	for i := range cur.nodes.Nodes {
+		id := cur.nodes.Nodes[i].ID
+		p99 = max(p99, maxP99(cur.statuses[id]))
+		if r := ratesOf(prev, cur, id); r.known {
 			known++
 			sum.reads, sum.writes, sum.failures = sum.reads+r.reads, sum.writes+r.writes, sum.failures+r.failures
 		}
@@ -241,56 +240,54 @@ func totals(before, now *look) string {
 	if known == 0 {
 		return "no rates yet"
 	}
-	text := fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", rate(sum.reads), rate(sum.writes), rate(sum.failures))
+	text := fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(sum.reads), formatRate(sum.writes), formatRate(sum.failures))
 	if p99 > 0 {
-		text += ", p99 " + span(p99) // of the slowest node: percentiles have no mean
+		text += ", p99 " + Duration(p99) // The slowest node's, because percentiles cannot be averaged
 	}
-	if all := len(now.nodes.Nodes); known < all {
+	if all := len(cur.nodes.Nodes); known < all {
 		text += fmt.Sprintf(", from %d of %d nodes", known, all)
 	}
 	return text
 }
 
-// topRows are the nodes, sorted by a column.
-func topRows(before, now *look, by int, called names) []topRow {
-	var all []topRow
-	for i := range now.nodes.Nodes {
-		m := &now.nodes.Nodes[i]
-		all = append(all, newTopRow(m, now, ratesOf(before, now, m.ID), called.of(m.ID)))
+func sortedRows(prev, cur *Sample, column int, names Names) []nodeRow {
+	var all []nodeRow
+	for i := range cur.nodes.Nodes {
+		m := &cur.nodes.Nodes[i]
+		all = append(all, newNodeRow(m, cur, ratesOf(prev, cur, m.ID), names.Lookup(m.ID)))
 	}
-	slices.SortFunc(all, func(a, b topRow) int {
-		order := cmp.Compare(a.by[by], b.by[by])
-		if by > 0 && by < topTexts {
-			order = cmp.Or(order, cmp.Compare(a.cells[by], b.cells[by]))
+	slices.SortFunc(all, func(a, b nodeRow) int {
+		order := cmp.Compare(a.sortKeys[column], b.sortKeys[column])
+		if column > 0 && column < textColumns {
+			order = cmp.Or(order, cmp.Compare(a.cells[column], b.cells[column]))
 		}
-		return cmp.Or(order, byName(a.cells[0], b.cells[0]), cmp.Compare(a.id, b.id))
+		return cmp.Or(order, CompareNames(a.cells[0], b.cells[0]), cmp.Compare(a.id, b.id))
 	})
 	return all
 }
 
-func topTable(all []topRow, by, width int) []string {
-	rows := [][]string{slices.Clone(topColumns)}
-	rows[0][by] += "↓"
+func formatNodeTable(all []nodeRow, column, width int) []string {
+	rows := [][]string{slices.Clone(columnTitles)}
+	rows[0][column] += "↓"
 	for _, r := range all {
 		rows = append(rows, r.cells)
 	}
-	return strings.Split(strings.TrimSuffix(grid(rows, topTexts, width), "\n"), "\n")
+	return strings.Split(strings.TrimSuffix(Grid(rows, textColumns, width), "\n"), "\n")
 }
 
-// aboutNode is all that is known of one node.
-func aboutNode(now *look, id string, called names) string {
-	i := slices.IndexFunc(now.nodes.Nodes, func(m api.Node) bool { return m.ID == id })
+func formatNodeDetails(cur *Sample, id string, names Names) string {
+	i := slices.IndexFunc(cur.nodes.Nodes, func(m api.Node) bool { return m.ID == id })
 	if i < 0 {
 		return "that node is no longer a member\n"
 	}
-	m := &now.nodes.Nodes[i]
-	text := fmt.Sprintf("%s, node %s: %s\n", called.of(id), id, state(m, now.jobs.Running))
-	for _, note := range notesOn(m, awayAt(now.nodes.Nodes)) {
-		text += called.in(note) + "\n"
+	m := &cur.nodes.Nodes[i]
+	text := fmt.Sprintf("%s, node %s: %s\n", names.Lookup(id), id, NodeState(m, cur.jobs.Running))
+	for _, note := range NodeNotes(m, UnreachableByPeer(cur.nodes.Nodes)) {
+		text += names.ReplaceIDs(note) + "\n"
 	}
-	if s := now.each[id]; s != nil {
-		_, details, _ := strings.Cut(describe(s, called, true, true), "\nstate ")
+	if s := cur.statuses[id]; s != nil {
+		_, details, _ := strings.Cut(Status(s, names, true, true), "\nstate ")
 		return text + "\nstate " + details
 	}
-	return text + "\nNo details: " + unheard + "\n"
+	return text + "\nNo details: " + noStatusReason + "\n"
 }

@@ -14,13 +14,13 @@ import (
 	"unkai/internal/api"
 )
 
-// looks are two at a cluster of so many nodes, ten seconds apart, the second node of which is
-// dead, if there is one.
-func looks(nodes int) (before, now *look) {
+// makeSamples returns two samples of a cluster, ten seconds apart. The second node, if any, is
+// dead.
+func makeSamples(nodes int) (prev, cur *Sample) {
 	id := func(i int) string { return fmt.Sprintf("%016x", 0xa000+i) }
-	before = &look{at: time.Unix(1700000000, 0), each: map[string]*api.Status{}}
-	now = &look{at: before.at.Add(10 * time.Second), each: map[string]*api.Status{}}
-	now.nodes.FaultTolerance = &api.FaultTolerance{Nodes: nodes, Buckets: 1024}
+	prev = &Sample{at: time.Unix(1700000000, 0), statuses: map[string]*api.Status{}}
+	cur = &Sample{at: prev.at.Add(10 * time.Second), statuses: map[string]*api.Status{}}
+	cur.nodes.FaultTolerance = &api.FaultTolerance{Nodes: nodes, Buckets: 1024}
 	zones := []string{"rack-1", "東京", "a\x1b[31m", "a zone with a long name"}
 	for i := range nodes {
 		m := api.Node{
@@ -28,51 +28,51 @@ func looks(nodes int) (before, now *look) {
 			Present: 1024 * min(nodes, 3) / nodes, Used: int64(i % 100), Limit: 100, Items: 1000, Connections: int64(i),
 			Link: &api.Link{Up: true, RoundTrip: 0.0012 + float64(i)/1e5},
 		}
-		now.nodes.Nodes = append(now.nodes.Nodes, m)
-		if i == 1 || i == 2 && nodes > 3 { // dead; not to be reached
+		cur.nodes.Nodes = append(cur.nodes.Nodes, m)
+		if i == 1 || i == 2 && nodes > 3 { // Node 1 is dead, and node 2 is unreachable over HTTP
 			continue
 		}
-		before.each[m.ID] = &api.Status{Uptime: 5, Clients: &api.ClientsStatus{Counts: map[string]int64{"cmd_get": 100, "cmd_set": 10}}}
+		prev.statuses[m.ID] = &api.Status{Uptime: 5, Clients: &api.ClientsStatus{Counts: map[string]int64{"cmd_get": 100, "cmd_set": 10}}}
 		slow := &api.Latencies{Reads: api.NewLatency(9, time.Duration(i)*time.Millisecond), Writes: api.NewLatency(i, 14*time.Millisecond)}
-		now.each[m.ID] = &api.Status{Latencies: slow, Ready: true, State: "serving", Uptime: 15, Clients: &api.ClientsStatus{
+		cur.statuses[m.ID] = &api.Status{Latencies: slow, Ready: true, State: "serving", Uptime: 15, Clients: &api.ClientsStatus{
 			Failures: int64(i), Counts: map[string]int64{"cmd_get": 100 + int64(i+1)*12345, "cmd_set": 10 + int64(i+1)*15, "delete_hits": 5},
 		}}
 	}
-	now.hot = &api.HotKeys{Keys: []api.HotKey{
+	cur.hot = &api.HotKeys{Keys: []api.HotKey{
 		{Key: "key:17", Rate: 123456, Replicas: []string{id(0), id(1), id(2)}}, {Key: "a\x1b[31m", Rate: 38, Replicas: []string{id(1)}},
 		{Key: strings.Repeat("鍵", 80), Rate: 8.5, Replicas: []string{id(0)}}, {Hidden: true, Rate: 1, Replicas: []string{id(2)}},
 	}}
-	now.hour = &api.History{SampleSeconds: 10}
+	cur.history = &api.History{SampleSeconds: 10}
 	for i := range min(nodes, 3) {
 		h := api.NodeHistory{Node: id(i), Failures: []int64{3}}
 		for t := range int64(100 * (i + 2)) {
 			h.Reads, h.Writes, h.ReadP99, h.WriteP99 = append(h.Reads, t), append(h.Writes, 0), append(h.ReadP99, 1000+t%200), append(h.WriteP99, 0)
 		}
-		now.hour.Nodes = append(now.hour.Nodes, h)
+		cur.history.Nodes = append(cur.history.Nodes, h)
 	}
 	if nodes > 1 {
-		now.nodes.FaultTolerance.Unreachable = []string{id(1)}
-		now.jobs.Running = &api.Job{
+		cur.nodes.FaultTolerance.Unreachable = []string{id(1)}
+		cur.jobs.Running = &api.Job{
 			ID: 4, Kind: "replace", Nodes: []string{id(1), id(2)}, Peers: []string{"10.0.0.2:11011", "10.0.0.3:11011"}, State: api.JobRunning,
 			Progress: 0.28, Planned: api.MigrationSize{Replicas: 736}, Migrated: api.MigrationSize{Replicas: 206, Bytes: 46 << 20}, SecondsLeft: 65,
 		}
 	}
-	return before, now
+	return prev, cur
 }
 
-// What is seen is that of testdata, and fits, whatever zones are called.
-func TestTopPictures(t *testing.T) {
+// Frames match testdata and fit the terminal, whatever characters the zones contain.
+func TestFramesMatchGoldenFiles(t *testing.T) {
 	for _, width := range []int{80, 120, 160} {
 		var all strings.Builder
 		for _, nodes := range []int{1, 3, 256} {
-			before, now := looks(nodes)
-			p := topPicture(before, now, view{sort: sortByState}, width, 24)
-			fmt.Fprintf(&all, "== %s\n%s\n", several(nodes, "node"), strings.Join(p.lines, "\n"))
+			prev, cur := makeSamples(nodes)
+			p := buildFrame(prev, cur, view{sort: sortByState}, width, 24)
+			fmt.Fprintf(&all, "== %s\n%s\n", Plural(nodes, "node"), strings.Join(p.lines, "\n"))
 			if len(p.lines) != 24 || len(p.order) != nodes {
 				t.Errorf("%d lines, %d nodes", len(p.lines), len(p.order))
 			}
 			for _, line := range p.lines {
-				if wide(line) > width || strings.Contains(line, "\x1b") {
+				if Width(line) > width || strings.Contains(line, "\x1b") {
 					t.Errorf("%d nodes, %d columns: %q", nodes, width, line)
 				}
 			}
@@ -88,73 +88,71 @@ func TestTopPictures(t *testing.T) {
 			t.Fatal(err)
 		}
 		if all.String() != string(want) {
-			t.Errorf("not that of %s (go test -update, and look at the difference):\n%s", file, &all)
+			t.Errorf("frames differ from %s (run go test -update and review the diff):\n%s", file, &all)
 		}
 	}
 }
 
-// Whatever is pressed, at whatever size, there is a picture of that size, with the chosen node
-// in it.
+// After any key, the frame has the terminal's height and shows the selected node.
 func TestTopKeys(t *testing.T) {
-	before, now := looks(256)
+	prev, cur := makeSamples(256)
 	for _, size := range [][2]int{{80, 24}, {20, 5}, {1, 1}, {200, 300}} {
 		v := view{sort: sortByState}
 		for i, key := range strings.Fields("down down s s s up pagedown S enter down down pagedown up escape j down j ? pagedown enter up x escape down") {
 			if key == "pagedown" {
 				key = keyPageDown
 			}
-			p := topPicture(before, now, v, size[0], size[1])
-			v.down = p.down
+			p := buildFrame(prev, cur, v, size[0], size[1])
+			v.scroll = p.scroll
 			if len(p.lines) != size[1] {
 				t.Fatalf("%v, key %d: %d lines", size, i, len(p.lines))
 			}
-			if v.page == pageNodes && v.chosen != "" && size[1] > 20 && !strings.HasPrefix(p.lines[p.chosen], namesOf(now.nodes.Nodes).of(v.chosen)) {
-				t.Errorf("%v, key %d: %q is not that of %s", size, i, p.lines[p.chosen], v.chosen)
+			if v.page == pageNodes && v.selected != "" && size[1] > 20 && !strings.HasPrefix(p.lines[p.selectedLine], NamesOf(cur.nodes.Nodes).Lookup(v.selected)) {
+				t.Errorf("%v, key %d: line %q is not the row of %s", size, i, p.lines[p.selectedLine], v.selected)
 			}
 			quit := false
-			if v, quit = v.press(key, p.order); quit {
-				t.Errorf("%s ended it", key)
+			if v, quit = v.handleKey(key, p.order); quit {
+				t.Errorf("key %s quit the view", key)
 			}
 		}
 	}
-	if _, quit := (view{}).press("q", nil); !quit {
-		t.Error("q does not end it")
+	if _, quit := (view{}).handleKey("q", nil); !quit {
+		t.Error("q did not quit the view")
 	}
-	p := topPicture(before, now, view{sort: 3, silence: "no answer for 12s: cut off"}, 80, 24)
-	if p.lines[0] != "no answer for 12s: cut off" || p.alarm != 3 || p.order[0] != "000000000000a0ff" {
-		t.Errorf("%d %s %q", p.alarm, p.order[0], p.lines)
+	p := buildFrame(prev, cur, view{sort: 3, pollError: "no answer for 12s: cut off"}, 80, 24)
+	if p.lines[0] != "no answer for 12s: cut off" || p.alarmLines != 3 || p.order[0] != "000000000000a0ff" {
+		t.Errorf("%d %s %q", p.alarmLines, p.order[0], p.lines)
 	}
-	if text := strings.Join(topPicture(before, now, view{page: pageNode, chosen: now.nodes.Nodes[2].ID}, 80, 24).lines, "\n"); !strings.Contains(text, "is unreachable from here") {
+	if text := strings.Join(buildFrame(prev, cur, view{page: pageNode, selected: cur.nodes.Nodes[2].ID}, 80, 24).lines, "\n"); !strings.Contains(text, "is unreachable from here") {
 		t.Error(text)
 	}
 }
 
-// A node that was started again, or is new, has no rates yet; counts that were reset are no
-// negative ones.
+// A new or restarted node has no rates. A counter reset does not give negative rates.
 func TestRates(t *testing.T) {
 	status := func(uptime float64, gets int64) *api.Status {
 		return &api.Status{Uptime: uptime, Clients: &api.ClientsStatus{Counts: map[string]int64{"cmd_get": gets}}}
 	}
-	a := &look{at: time.Unix(10, 0), each: map[string]*api.Status{"same": status(5, 100), "restarted": status(5, 100), "reset": status(5, 100)}}
-	b := &look{at: time.Unix(12, 0), each: map[string]*api.Status{"same": status(7, 150), "restarted": status(1, 150), "reset": status(7, 1), "new": status(7, 1)}}
+	a := &Sample{at: time.Unix(10, 0), statuses: map[string]*api.Status{"same": status(5, 100), "restarted": status(5, 100), "reset": status(5, 100)}}
+	b := &Sample{at: time.Unix(12, 0), statuses: map[string]*api.Status{"same": status(7, 150), "restarted": status(1, 150), "reset": status(7, 1), "new": status(7, 1)}}
 	for id, want := range map[string]rates{"same": {known: true, reads: 25}, "restarted": {}, "reset": {known: true}, "new": {}, "gone": {}} {
 		if got := ratesOf(a, b, id); got != want {
 			t.Errorf("%s: %+v, want %+v", id, got, want)
 		}
 	}
 	if got := ratesOf(a, a, "same"); got.known {
-		t.Errorf("%+v from one look", got)
+		t.Errorf("got %+v from a single sample", got)
 	}
 }
 
-// topNode answers as one node of three does whose others cannot be reached by HTTP.
-func topNode(t *testing.T) *fakeNode {
-	return fake(t, func(path, _ string, _ int) (int, string) {
+// startTopNode starts a fake node whose peers are unreachable over HTTP.
+func startTopNode(t *testing.T) *fakeNode {
+	return startFakeNode(t, func(path, _ string, _ int) (int, string) {
 		switch path {
 		case "GET /v1/nodes":
-			return http.StatusOK, nodesPage
+			return http.StatusOK, nodesJSON
 		case "GET /v1/jobs":
-			return http.StatusOK, jobsPage
+			return http.StatusOK, jobsJSON
 		case "GET /v1/hot":
 			return http.StatusOK, `{"keys":[{"key":"cart:7","operations_per_second":41,"replicas":["00000000000000aa"]}]}`
 		case "GET /v1/status":
@@ -164,8 +162,8 @@ func topNode(t *testing.T) *fakeNode {
 	})
 }
 
-// Each node is asked where it can be reached from here, and each address once.
-func TestTopDoors(t *testing.T) {
+// The list has each node's address as seen from this machine, without duplicates.
+func TestAdminAddresses(t *testing.T) {
 	all := []api.Node{
 		{Alive: true, Peer: "10.0.0.1:11011", HTTP: "10.0.0.1:11080"},
 		{Alive: true, Peer: "10.0.0.2:11011", HTTP: "0.0.0.0:11080"},
@@ -174,50 +172,49 @@ func TestTopDoors(t *testing.T) {
 		{Alive: true, Peer: "10.0.0.5:11011", HTTP: "off"},
 		{Alive: false, Peer: "10.0.0.6:11011", HTTP: "10.0.0.6:11080"},
 	}
-	for asked, want := range map[string]string{
+	for first, want := range map[string]string{
 		"10.0.0.1:11080":  "10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
 		"127.0.0.1:11080": "127.0.0.1:11080 10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
 	} {
-		if got := strings.Join(topDoors(asked, all), " "); got != want {
-			t.Errorf("%s: %s, want %s", asked, got, want)
+		if got := strings.Join(adminAddresses(first, all), " "); got != want {
+			t.Errorf("%s: %s, want %s", first, got, want)
 		}
 	}
 }
 
-// Hot keys are shown with who holds them, and fit; what stands in them does nothing.
+// Hot keys are shown with their replicas, truncated and escaped.
 func TestTopHotKeys(t *testing.T) {
-	before, now := looks(256)
+	prev, cur := makeSamples(256)
 	for _, width := range []int{80, 120} {
-		p := topPicture(before, now, view{page: pageKeys}, width, 24)
+		p := buildFrame(prev, cur, view{page: pageKeys}, width, 24)
 		text := strings.Join(p.lines, "\n")
-		has(t, "the picture", text, "key:17", " 123k  10.0.0.1:11011 10.0.0.2:11011 10.0.0.3:11011\n", `"a\x1b[31m"`, "鍵…", "(hidden")
+		checkContains(t, "the picture", text, "key:17", " 123k  10.0.0.1:11011 10.0.0.2:11011 10.0.0.3:11011\n", `"a\x1b[31m"`, "鍵…", "(hidden")
 		for _, line := range p.lines {
-			if wide(line) > width || strings.Contains(line, "\x1b") {
+			if Width(line) > width || strings.Contains(line, "\x1b") {
 				t.Errorf("%d columns: %q", width, line)
 			}
 		}
 	}
-	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: now.hot.Keys, Unresponsive: []string{now.nodes.Nodes[4].ID}}} {
-		now.hot = hot
-		has(t, "the picture", strings.Join(topPicture(before, now, view{page: pageKeys}, 80, 24).lines, "\n"), text)
+	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: cur.hot.Keys, Unresponsive: []string{cur.nodes.Nodes[4].ID}}} {
+		cur.hot = hot
+		checkContains(t, "the picture", strings.Join(buildFrame(prev, cur, view{page: pageKeys}, 80, 24).lines, "\n"), text)
 	}
 }
 
-// Without a terminal there is one picture, with rates.
-func TestTopPrintsOnePicture(t *testing.T) {
-	s := newStage()
-	if code := s.run("top", "--http", topNode(t).at); code != 0 {
+// Without a terminal, top prints one snapshot with rates.
+func TestTopPrintsOneSnapshot(t *testing.T) {
+	s := newTestApp()
+	if code := s.run("top", "--http", startTopNode(t).address); code != 0 {
 		t.Fatal(code, s.err.String())
 	}
-	has(t, "stdout", s.out.String(), "1 of 5 nodes is down: 10.0.0.2:11011\n", "detach 10.0.0.2:11011\n", "0 reads/s, 0 writes/s, 0 failed/s, from 1 of 5 nodes", "10.0.0.2:11011    ✕ down", "cart:7      41\n")
-	s = newStage()
+	checkContains(t, "stdout", s.out.String(), "1 of 5 nodes is down: 10.0.0.2:11011\n", "detach 10.0.0.2:11011\n", "0 reads/s, 0 writes/s, 0 failed/s, from 1 of 5 nodes", "10.0.0.2:11011    ✕ down", "cart:7      41\n")
+	s = newTestApp()
 	if code := s.run("top", "--http", "off"); code != 2 {
 		t.Errorf("exit code %d", code)
 	}
 }
 
-// At a terminal it goes on until q is pressed, and obeys other keys.
-func TestTopAtATerminal(t *testing.T) {
+func TestScreenHandlesKeysUntilQuit(t *testing.T) {
 	term := vt.NewMockTerm(vt.MockOptSize{X: 80, Y: 24})
 	screen, err := tcell.NewTerminfoScreenFromTty(term)
 	if err != nil {
@@ -227,11 +224,11 @@ func TestTopAtATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer screen.Fini()
-	before, now := looks(3)
-	now.at = before.at
+	prev, cur := makeSamples(3)
+	cur.at = prev.at
 	ended := make(chan error, 1)
-	o := &outside{}
-	go func() { ended <- o.watchTop(t.Context(), screen, topNode(t).at, now) }()
+	o := &app{}
+	go func() { ended <- o.watchTop(t.Context(), screen, startTopNode(t).address, cur) }()
 	for _, key := range []string{"\r", "j", "?", "q"} {
 		term.SendRaw([]byte(key))
 	}
@@ -245,5 +242,5 @@ func TestTopAtATerminal(t *testing.T) {
 		}
 		shown += "\n"
 	}
-	has(t, "the terminal", shown, "1 of 3 nodes is down: 10.0.0.2:11011", "READS/S   client reads", "q quit")
+	checkContains(t, "the terminal", shown, "1 of 3 nodes is down: 10.0.0.2:11011", "READS/S   client reads", "q quit")
 }

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// view is what somebody looks at in unkai top.
+// view is the state that the keyboard controls.
 type view struct {
-	page    string
-	sort    int    // a column
-	chosen  string // a node's id; "": none
-	down    int    // by so many lines a long page has been moved
-	silence string // for how long nobody has answered, and why
+	page      string
+	sort      int    // Column index
+	selected  string // Node ID; empty if no node is selected
+	scroll    int    // Lines scrolled on a long page
+	pollError string // Why polling fails and for how long; empty if it works
 }
 
 const (
@@ -22,7 +22,7 @@ const (
 	pageHelp  = "help"
 )
 
-// The keys that press knows, beside letters.
+// Names of the special keys that handleKey accepts.
 const (
 	keyUp       = "up"
 	keyDown     = "down"
@@ -32,9 +32,9 @@ const (
 	keyEscape   = "escape"
 )
 
-const topKeys = "↑↓ select  ⏎ node  s sort  k keys  j jobs  ? help  q quit"
+const keyLegend = "↑↓ select  ⏎ node  s sort  k keys  j jobs  ? help  q quit"
 
-const topHelp = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
+const helpText = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"⏎              show the node's details; Esc or ⏎ returns\n" +
 	"s S            sort by the next or previous column\n" +
 	"k              show hot keys and their replicas\n" +
@@ -51,55 +51,56 @@ const topHelp = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"A wider terminal shows more columns. Rates show - for a node whose HTTP address\n" +
 	"is unreachable from here.\n"
 
-const unheard = "the node's HTTP address is unreachable from here or is a loopback address."
+const noStatusReason = "the node's HTTP address is unreachable from here or is a loopback address."
 
-// press is the view after a key, and whether it was the last one. The nodes are in that order.
-func (v view) press(key string, order []string) (_ view, quit bool) {
+// handleKey returns the view after a key press, and whether to quit. order lists the node IDs as
+// displayed.
+func (v view) handleKey(key string, order []string) (_ view, quit bool) {
 	step := map[string]int{keyUp: -1, keyDown: 1, keyPageUp: -10, keyPageDown: 10}[key]
 	switch {
 	case key == "q":
 		return v, true
 	case step != 0 && v.page != pageNodes:
-		v.down = max(0, v.down+step)
+		v.scroll = max(0, v.scroll+step)
 	case step != 0 && len(order) > 0:
-		at := slices.Index(order, v.chosen)
+		at := slices.Index(order, v.selected)
 		if at < 0 {
-			step = 1 // to the first
+			step = 1 // Select the first node
 		}
-		v.chosen = order[min(max(0, at+step), len(order)-1)]
+		v.selected = order[min(max(0, at+step), len(order)-1)]
 	case key == keyEscape || key == keyEnter && v.page != pageNodes:
-		v.page, v.down = pageNodes, 0
+		v.page, v.scroll = pageNodes, 0
 	case key == keyEnter && len(order) > 0:
-		if !slices.Contains(order, v.chosen) {
-			v.chosen = order[0]
+		if !slices.Contains(order, v.selected) {
+			v.selected = order[0]
 		}
 		v.page = pageNode
 	case key == "s":
-		v.sort = (v.sort + 1) % len(topColumns)
+		v.sort = (v.sort + 1) % len(columnTitles)
 	case key == "S":
-		v.sort = (v.sort + len(topColumns) - 1) % len(topColumns)
+		v.sort = (v.sort + len(columnTitles) - 1) % len(columnTitles)
 	case key == "k":
-		v = v.turn(pageKeys)
+		v = v.togglePage(pageKeys)
 	case key == "j":
-		v = v.turn(pageJobs)
+		v = v.togglePage(pageJobs)
 	case key == "?" || key == "h":
-		v = v.turn(pageHelp)
+		v = v.togglePage(pageHelp)
 	}
 	return v, false
 }
 
-// turn goes to a page, or back from it.
-func (v view) turn(page string) view {
+// togglePage opens a page, or returns to the node table if it is open.
+func (v view) togglePage(page string) view {
 	if v.page == page {
 		page = pageNodes
 	}
-	v.page, v.down = page, 0
+	v.page, v.scroll = page, 0
 	return v
 }
 
-// window is the part of a long text that is seen, and by how many lines it was moved at most.
-func (v view) window(text string, height int) (part string, down int) {
+// visibleLines returns the part of text that fits height, and the clamped scroll offset.
+func (v view) visibleLines(text string, height int) (part string, scroll int) {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
-	down = min(v.down, max(0, len(lines)-height))
-	return strings.Join(lines[down:min(len(lines)-down, height)+down], "\n"), down
+	scroll = min(v.scroll, max(0, len(lines)-height))
+	return strings.Join(lines[scroll:min(len(lines)-scroll, height)+scroll], "\n"), scroll
 }

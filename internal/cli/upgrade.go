@@ -11,7 +11,7 @@ import (
 	"unkai/internal/api"
 )
 
-func (o *outside) upgradeCommand() *cobra.Command {
+func (o *app) upgradeCommand() *cobra.Command {
 	upgrade := o.asking(&cobra.Command{
 		Use:   "upgrade",
 		Short: "Show or finish a rolling upgrade",
@@ -28,15 +28,15 @@ func (o *outside) upgradeCommand() *cobra.Command {
 			return err
 		}
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		return o.print("%s", describeUpgrade(&u))
+		return o.printf("%s", formatUpgrade(&u))
 	})
-	upgrade.AddCommand(o.finishCommand())
+	upgrade.AddCommand(o.finishUpgradeCommand())
 	return upgrade
 }
 
-func (o *outside) finishCommand() *cobra.Command {
+func (o *app) finishUpgradeCommand() *cobra.Command {
 	var yes bool
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "finish",
@@ -58,7 +58,7 @@ func (o *outside) finishCommand() *cobra.Command {
 		}
 		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
 		if !asJSON && (!ready || !yes) {
-			if err := o.print("%s", describeUpgrade(&u)); err != nil {
+			if err := o.printf("%s", formatUpgrade(&u)); err != nil {
 				return err
 			}
 		}
@@ -75,20 +75,20 @@ func (o *outside) finishCommand() *cobra.Command {
 		case err != nil:
 			return err
 		case asJSON:
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		case u.FeatureLevel == u.NextLevel:
-			return nil // as was said
+			return nil // The output above has already said so
 		}
-		return o.print("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
+		return o.printf("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
-// describeUpgrade says what the nodes run, and what is to be done next.
-func describeUpgrade(u *api.UpgradeStatus) string {
-	t := newTable()
-	t.row("NODE", "PEER", "RELEASE")
+// formatUpgrade lists each node's release, followed by the next step.
+func formatUpgrade(u *api.UpgradeStatus) string {
+	t := NewTable()
+	t.AddRow("NODE", "PEER", "RELEASE")
 	old := 0
 	for _, n := range u.Nodes {
 		release := n.Version
@@ -99,7 +99,7 @@ func describeUpgrade(u *api.UpgradeStatus) string {
 			release = strings.TrimSpace("earlier " + n.Version)
 			old++
 		}
-		t.row(n.Node, n.Peer, release)
+		t.AddRow(n.Node, n.Peer, release)
 	}
 	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
 	switch missing := u.Blockers(); {

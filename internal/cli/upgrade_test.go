@@ -28,7 +28,7 @@ func TestUpgrade(t *testing.T) {
 		{"finished already", done, "", []string{"finish"}, 0, 1, []string{"no upgrade is pending"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f := fake(t, func(path, body string, _ int) (int, string) {
+			f := startFakeNode(t, func(path, body string, _ int) (int, string) {
 				switch {
 				case path == "GET /v1/upgrade":
 					return 200, test.page
@@ -39,21 +39,21 @@ func TestUpgrade(t *testing.T) {
 				}
 				return 200, done
 			})
-			s := newStage()
+			s := newTestApp()
 			s.in, s.terminal = test.in, true
-			if code := s.run(append(append([]string{"upgrade"}, test.args...), "--http", f.at)...); code != test.code {
+			if code := s.run(append(append([]string{"upgrade"}, test.args...), "--http", f.address)...); code != test.code {
 				t.Errorf("exit code %d: %s", code, s.err.String())
 			}
-			has(t, "stdout", s.out.String(), test.want...)
-			if n := f.asked("POST"); n != test.finished {
-				t.Errorf("it was finished %d times", n)
+			checkContains(t, "stdout", s.out.String(), test.want...)
+			if n := f.countRequests("POST"); n != test.finished {
+				t.Errorf("got %d finish requests", n)
 			}
 		})
 	}
-	// A node of the first release does not know the page.
-	s := newStage()
-	if code := s.run("upgrade", "--http", fake(t, func(string, string, int) (int, string) { return 404, "" }).at); code != 1 {
+	// A node of the first release lacks the route.
+	s := newTestApp()
+	if code := s.run("upgrade", "--http", startFakeNode(t, func(string, string, int) (int, string) { return 404, "" }).address); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	has(t, "stderr", s.err.String(), "it runs an earlier release")
+	checkContains(t, "stderr", s.err.String(), "it runs an earlier release")
 }

@@ -12,9 +12,9 @@ import (
 	"unkai/internal/api"
 )
 
-const usersPage = "/v1/users"
+const usersPath = "/v1/users"
 
-func (o *outside) userCommand() *cobra.Command {
+func (o *app) userCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
 		Short: "Manage users, permissions and authentication",
@@ -45,8 +45,8 @@ func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 	return nil
 }
 
-func (o *outside) addUserCommand() *cobra.Command {
-	w := api.UserRequest{Action: "add"}
+func (o *app) addUserCommand() *cobra.Command {
+	req := api.UserRequest{Action: "add"}
 	var password passwordFlags
 	var certificate bool
 	cmd := &cobra.Command{
@@ -61,34 +61,34 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 		Args:    cobra.ExactArgs(1),
 	}
 	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) (err error) {
-		w.Name = args[0]
+		req.Name = args[0]
 		if err := rejectEmptyFlags(cmd, "can", "prefix", "password-file", "save"); err != nil {
 			return err
 		}
 		switch {
 		case !certificate:
-			err = o.setPassword(ctx, address, asJSON, &w, password)
+			err = o.setPassword(ctx, address, asJSON, &req, password)
 		case password != passwordFlags{}:
 			return usageError{errors.New("certificate: cannot be combined with --password-file or --save")}
 		default:
 			var all *api.Users
-			if all, err = o.changeUsers(ctx, address, &w); err == nil && asJSON {
+			if all, err = o.changeUsers(ctx, address, &req); err == nil && asJSON {
 				err = o.printJSON(all)
 			}
 		}
 		if err == nil && !cmd.Flags().Changed("can") {
-			o.complain("No --can was given, so %s has the permissions %s.\n", w.Name, strings.Join(w.Permissions, ","))
+			o.printErr("No --can was given, so %s has the permissions %s.\n", req.Name, strings.Join(req.Permissions, ","))
 		}
 		return err
 	})
-	cmd.Flags().StringSliceVar(&w.Permissions, "can", []string{"read", "write"}, permissionsHelp)
-	cmd.Flags().StringSliceVar(&w.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
-	password.register(cmd)
+	cmd.Flags().StringSliceVar(&req.Permissions, "can", []string{"read", "write"}, permissionsHelp)
+	cmd.Flags().StringSliceVar(&req.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
+	password.addFlags(cmd)
 	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
 	return cmd
 }
 
-func (o *outside) passwordCommand() *cobra.Command {
+func (o *app) passwordCommand() *cobra.Command {
 	var password passwordFlags
 	cmd := &cobra.Command{
 		Use:   "passwd NAME",
@@ -108,11 +108,11 @@ directory with --login. Only that node accepts it.`,
 		}
 		return o.setPassword(ctx, address, asJSON, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
-	password.register(cmd)
+	password.addFlags(cmd)
 	return cmd
 }
 
-func (o *outside) allowCommand() *cobra.Command {
+func (o *app) allowCommand() *cobra.Command {
 	var can, prefixes []string
 	var allKeys bool
 	cmd := &cobra.Command{
@@ -142,16 +142,16 @@ change also applies to open connections.`,
 		if err != nil {
 			return err
 		}
-		w := api.UserRequest{Action: "allow", Name: user.Name, Permissions: user.Permissions, Prefixes: user.Prefixes}
+		req := api.UserRequest{Action: "allow", Name: user.Name, Permissions: user.Permissions, Prefixes: user.Prefixes}
 		if given("can") {
-			w.Permissions = can
+			req.Permissions = can
 		}
 		if given("prefix") {
-			w.Prefixes = prefixes
+			req.Prefixes = prefixes
 		} else if allKeys {
-			w.Prefixes = []string{}
+			req.Prefixes = []string{}
 		}
-		return o.showUsers(ctx, address, asJSON, &w)
+		return o.changeAndPrintUsers(ctx, address, asJSON, &req)
 	})
 	cmd.Flags().StringSliceVar(&can, "can", nil, permissionsHelp)
 	cmd.Flags().StringSliceVar(&prefixes, "prefix", nil, "limit read and write to keys with these prefixes")
@@ -159,10 +159,9 @@ change also applies to open connections.`,
 	return cmd
 }
 
-// fetchUser fetches one user from a node.
 func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
 	var all api.Users
-	if _, err := page(ctx, address, usersPage, &all); err != nil {
+	if _, err := page(ctx, address, usersPath, &all); err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
@@ -172,7 +171,7 @@ func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
 	return &all.Users[i], nil
 }
 
-func (o *outside) removeUserCommand() *cobra.Command {
+func (o *app) removeUserCommand() *cobra.Command {
 	return o.askingFor(changeTimeout, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
@@ -180,11 +179,11 @@ func (o *outside) removeUserCommand() *cobra.Command {
 		Example: "  unkai user remove app",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "remove", Name: args[0]})
+		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "remove", Name: args[0]})
 	})
 }
 
-func (o *outside) requireCommand() *cobra.Command {
+func (o *app) requireCommand() *cobra.Command {
 	yes := false
 	cmd := o.askingFor(0, &cobra.Command{
 		Use:   "require",
@@ -205,13 +204,13 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "require"})
+		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "require"})
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
 }
 
-func (o *outside) openCommand() *cobra.Command {
+func (o *app) openCommand() *cobra.Command {
 	return o.askingFor(changeTimeout, &cobra.Command{
 		Use:     "open",
 		Short:   "Stop requiring authentication",
@@ -219,11 +218,11 @@ func (o *outside) openCommand() *cobra.Command {
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		return o.showUsers(ctx, address, asJSON, &api.UserRequest{Action: "open"})
+		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "open"})
 	})
 }
 
-func (o *outside) listUsersCommand() *cobra.Command {
+func (o *app) listUsersCommand() *cobra.Command {
 	return o.asking(&cobra.Command{
 		Use:     "list",
 		Short:   "List users and their permissions",
@@ -232,68 +231,68 @@ func (o *outside) listUsersCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
 		var all api.Users
-		body, err := page(ctx, address, usersPage, &all)
+		body, err := page(ctx, address, usersPath, &all)
 		if err != nil {
 			return err
 		}
 		o.warnOpenPeerPort(&all)
 		if asJSON {
-			return o.print("%s", body)
+			return o.printf("%s", body)
 		}
-		return o.print("%s", describeUsers(&all))
+		return o.printf("%s", formatUsers(&all))
 	})
 }
 
 // changeUsers applies a change and warns if permissions can still be bypassed.
-func (o *outside) changeUsers(ctx context.Context, address string, w *api.UserRequest) (*api.Users, error) {
+func (o *app) changeUsers(ctx context.Context, address string, req *api.UserRequest) (*api.Users, error) {
 	all := &api.Users{}
-	if _, err := post(ctx, address, usersPage, w, all); err != nil {
+	if _, err := post(ctx, address, usersPath, req, all); err != nil {
 		return nil, err
 	}
-	if !all.AuthRequired && w.Action != "open" && len(all.Users) > 0 {
-		o.complain("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
+	if !all.AuthRequired && req.Action != "open" && len(all.Users) > 0 {
+		o.printErr("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
 	}
-	if w.Action == "require" {
+	if req.Action == "require" {
 		o.warnOpenPeerPort(all)
 	}
 	return all, nil
 }
 
-func (o *outside) warnOpenPeerPort(all *api.Users) {
+func (o *app) warnOpenPeerPort(all *api.Users) {
 	if all.AuthRequired && all.OpenPeerPort {
-		o.complain(`Warning: nodes do not authenticate each other. Any process that can reach a
+		o.printErr(`Warning: nodes do not authenticate each other. Any process that can reach a
 peer port can join as a node or gateway and read or change all keys. Restart
 all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
 `)
 	}
 }
 
-func (o *outside) showUsers(ctx context.Context, address string, asJSON bool, w *api.UserRequest) error {
-	all, err := o.changeUsers(ctx, address, w)
+func (o *app) changeAndPrintUsers(ctx context.Context, address string, asJSON bool, req *api.UserRequest) error {
+	all, err := o.changeUsers(ctx, address, req)
 	switch {
 	case err != nil:
 		return err
 	case asJSON:
 		return o.printJSON(all)
 	}
-	return o.print("%s", describeUsers(all))
+	return o.printf("%s", formatUsers(all))
 }
 
-func describeUsers(all *api.Users) string {
-	t := newTable()
-	t.row("USER", "PERMISSIONS", "KEYS", "LOGIN")
+func formatUsers(all *api.Users) string {
+	t := NewTable()
+	t.AddRow("USER", "PERMISSIONS", "KEYS", "LOGIN")
 	for _, u := range all.Users {
-		keys, by := strings.Join(u.Prefixes, " "), "password"
+		keys, method := strings.Join(u.Prefixes, " "), "password"
 		if len(u.Prefixes) == 0 {
 			keys = "all"
 		}
 		if !u.HasPassword {
-			by = "certificate"
+			method = "certificate"
 		}
-		t.row(u.Name, strings.Join(u.Permissions, ","), keys, by)
+		t.AddRow(u.Name, strings.Join(u.Permissions, ","), keys, method)
 	}
 	if !all.AuthRequired {
-		t.row("(anonymous)", "all", "all", "-")
+		t.AddRow("(anonymous)", "all", "all", "-")
 	}
 	return t.String()
 }

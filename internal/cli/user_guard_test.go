@@ -30,12 +30,12 @@ func startUserNode(t *testing.T) *userNode {
 	cost := auth.BcryptCost
 	auth.BcryptCost = 4
 	t.Cleanup(func() { auth.BcryptCost = cost })
-	return &userNode{Node: oneNode(t), t: t}
+	return &userNode{Node: startNode(t), t: t}
 }
 
-func (n *userNode) user(want int, args ...string) *stage {
+func (n *userNode) runUser(want int, args ...string) *testApp {
 	n.t.Helper()
-	s := newStage()
+	s := newTestApp()
 	s.env = n.env
 	if code := s.run(append([]string{"user"}, append(args, "--http", n.HTTPAddr().String())...)...); code != want {
 		n.t.Fatalf("user %q: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
@@ -46,7 +46,7 @@ func (n *userNode) user(want int, args ...string) *stage {
 func (n *userNode) wantGrant(name, want string) {
 	n.t.Helper()
 	var all api.Users
-	if _, err := page(n.t.Context(), n.HTTPAddr().String(), usersPage, &all); err != nil {
+	if _, err := page(n.t.Context(), n.HTTPAddr().String(), usersPath, &all); err != nil {
 		n.t.Fatal(err)
 	}
 	got := "no such user"
@@ -72,21 +72,21 @@ func tempFileWith(t *testing.T, content string) string {
 func TestLoginIsNeverStored(t *testing.T) {
 	n := startUserNode(t)
 	at := n.ClientAddr().String()
-	told(t, at, "set login 0 0 4\r\nmine", "STORED")
+	sendMemcached(t, at, "set login 0 0 4\r\nmine", "STORED")
 	run := func(login string, want int, message string) {
 		t.Helper()
-		s := newStage()
+		s := newTestApp()
 		s.in = `{"key":"k","value":"v"}`
 		if code := s.run("import", "json", "-", "--endpoint", at, "--login", tempFileWith(t, login)); code != want {
 			t.Errorf("exit code %d, want %d: %s", code, want, s.err.String())
 		}
-		has(t, "stderr", s.err.String(), message)
-		if got := told(t, at, "get login", "END"); got != "VALUE login 0 4\r\nmine\r\nEND\r\n" {
+		checkContains(t, "stderr", s.err.String(), message)
+		if got := sendMemcached(t, at, "get login", "END"); got != "VALUE login 0 4\r\nmine\r\nEND\r\n" {
 			t.Errorf("the key login holds %q", got)
 		}
 	}
 	run("ops:secret", exitOK, "has no users")
-	app := n.user(exitOK, "add", "app", "--can", "read,write").out.String()
+	app := n.runUser(exitOK, "add", "app", "--can", "read,write").out.String()
 	run("ops:secret", exitFailed, "authentication failed")
 	run(app, exitOK, "")
 }
@@ -94,34 +94,34 @@ func TestLoginIsNeverStored(t *testing.T) {
 // Earlier releases close the connection when text follows SASL. The fallback must not be a valid set.
 func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	n := startUserNode(t)
-	n.user(exitOK, "add", "app", "--password-file", tempFileWith(t, "secret"))
+	n.runUser(exitOK, "add", "app", "--password-file", tempFileWith(t, "secret"))
 	dial := func() (net.Conn, error) { return net.Dial("tcp", n.ClientAddr().String()) }
 	c, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = c.Close()
-	n.user(exitOK, "remove", "app")
+	n.runUser(exitOK, "remove", "app")
 	if _, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText); err == nil {
 		t.Error("the login of a removed user succeeded")
 	}
-	if got := told(t, n.ClientAddr().String(), "get login", "END"); got != "END\r\n" {
+	if got := sendMemcached(t, n.ClientAddr().String(), "get login", "END"); got != "END\r\n" {
 		t.Errorf("the key login holds %q", got)
 	}
 }
 
 func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 	n := startUserNode(t)
-	n.user(exitOK, "add", "app", "--can", "read,write", "--prefix", "cart:")
+	n.runUser(exitOK, "add", "app", "--can", "read,write", "--prefix", "cart:")
 	n.env = map[string]string{"UNKAI_PREFIX": "gateway:", "UNKAI_ALL_KEYS": "true"}
-	n.user(exitOK, "allow", "app", "--can", "read")
+	n.runUser(exitOK, "allow", "app", "--can", "read")
 	n.wantGrant("app", "[read] [cart:]")
 	n.env = nil
-	n.user(exitOK, "allow", "app", "--prefix", "a:,b:")
-	n.user(exitUsage, "allow", "app")
-	n.user(exitUsage, "allow", "app", "--prefix", "")
+	n.runUser(exitOK, "allow", "app", "--prefix", "a:,b:")
+	n.runUser(exitUsage, "allow", "app")
+	n.runUser(exitUsage, "allow", "app", "--prefix", "")
 	n.wantGrant("app", "[read] [a: b:]")
-	n.user(exitUsage, "add", "other", "--prefix", " ,")
+	n.runUser(exitUsage, "add", "other", "--prefix", " ,")
 	n.wantGrant("other", "no such user")
 	for _, step := range []struct {
 		wish api.UserRequest
@@ -131,18 +131,18 @@ func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 		{api.UserRequest{Prefixes: []string{"c:"}}, "[write] [c:]"},
 	} {
 		step.wish.Action, step.wish.Name = "allow", "app"
-		if _, err := post(t.Context(), n.HTTPAddr().String(), usersPage, step.wish, new(api.Users)); err != nil {
+		if _, err := post(t.Context(), n.HTTPAddr().String(), usersPath, step.wish, new(api.Users)); err != nil {
 			t.Fatal(err)
 		}
 		n.wantGrant("app", step.want)
 	}
-	n.user(exitOK, "allow", "app", "--all-keys")
+	n.runUser(exitOK, "allow", "app", "--all-keys")
 	n.wantGrant("app", "[write] []")
 }
 
 func TestRemovedUserGainsNothingOverHTTP(t *testing.T) {
 	n := startUserNode(t)
-	n.user(exitOK, "add", "app", "--can", "read", "--password-file", tempFileWith(t, "secret"))
+	n.runUser(exitOK, "add", "app", "--can", "read", "--password-file", tempFileWith(t, "secret"))
 	c, err := net.Dial("tcp", n.HTTPAddr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -162,21 +162,21 @@ func TestRemovedUserGainsNothingOverHTTP(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 		if want == http.StatusForbidden {
-			n.user(exitOK, "remove", "app")
+			n.runUser(exitOK, "remove", "app")
 		}
 	}
 }
 
 func TestRequireWarnsAboutOpenPeerPort(t *testing.T) {
 	n := startUserNode(t)
-	n.user(exitOK, "add", "ops", "--can", "operate")
-	has(t, "stderr", n.user(exitOK, "require", "--yes").err.String(), "--peer-key")
+	n.runUser(exitOK, "add", "ops", "--can", "operate")
+	checkContains(t, "stderr", n.runUser(exitOK, "require", "--yes").err.String(), "--peer-key")
 }
 
 func TestBlankPasswordFileIsRejected(t *testing.T) {
 	n := startUserNode(t)
 	for _, content := range []string{"", "\r\nsecret\r\n", "\nsecret", "\rsecret", " \t\n", "\ufeff\r\n", "s\x00e\x00"} {
-		n.user(exitUsage, "add", "app", "--password-file", tempFileWith(t, content))
+		n.runUser(exitUsage, "add", "app", "--password-file", tempFileWith(t, content))
 	}
 	n.wantGrant("app", "no such user")
 }
@@ -186,15 +186,15 @@ func TestSaveIsSafeToRepeat(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "ops.login")
 	for range 2 {
-		n.user(exitOK, "add", "ops", "--can", "operate", "--save", path)
-		n.user(exitOK, "list", "--login", path)
+		n.runUser(exitOK, "add", "ops", "--can", "operate", "--save", path)
+		n.runUser(exitOK, "list", "--login", path)
 	}
-	n.user(exitConflict, "add", "ops", "--can", "read", "--save", path)
-	n.user(exitConflict, "add", "ops", "--can", "operate", "--save", tempFileWith(t, "ops:wrong"))
-	n.user(exitConflict, "add", "ops", "--can", "operate", "--save", filepath.Join(dir, "second.login"))
-	n.user(exitUsage, "add", "app", "--save", path)
-	n.user(exitOK, "passwd", "ops", "--login", path, "--save", path)
-	n.user(exitOK, "list", "--login", path)
+	n.runUser(exitConflict, "add", "ops", "--can", "read", "--save", path)
+	n.runUser(exitConflict, "add", "ops", "--can", "operate", "--save", tempFileWith(t, "ops:wrong"))
+	n.runUser(exitConflict, "add", "ops", "--can", "operate", "--save", filepath.Join(dir, "second.login"))
+	n.runUser(exitUsage, "add", "app", "--save", path)
+	n.runUser(exitOK, "passwd", "ops", "--login", path, "--save", path)
+	n.runUser(exitOK, "list", "--login", path)
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 1 {
 		t.Errorf("files: %v, %v", files, err)
 	}
@@ -203,7 +203,7 @@ func TestSaveIsSafeToRepeat(t *testing.T) {
 	}
 }
 
-func TestLoginGoesOnlyWhereItIsMeantTo(t *testing.T) {
+func TestLoginIsNotSentToOtherServers(t *testing.T) {
 	var requests atomic.Int64
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer other.Close()

@@ -18,16 +18,16 @@ import (
 	"unkai/internal/textfile"
 )
 
-// login is the credentials of a command. They come from a file, because other users of the machine
-// can read a command line.
+// login holds the credentials of a command. They come from a file, because other users of the
+// machine can read a command line.
 type login struct {
 	name, password string
 	// warnNoUsers reports that the cluster has no users, so that the credentials are not sent.
 	warnNoUsers func()
 
-	first   sync.Once
-	address string // of the first HTTP request, which the operator chose
-	secure  bool   // that address started with https://
+	firstRequest sync.Once
+	address      string // of the first HTTP request, which the operator chose
+	secure       bool   // that address started with https://
 }
 
 const (
@@ -45,20 +45,20 @@ func loginOf(ctx context.Context) (l *login, given bool) {
 }
 
 // introduced adds the --login flag to a command.
-func (o *outside) introduced(cmd *cobra.Command) *cobra.Command {
+func (o *app) introduced(cmd *cobra.Command) *cobra.Command {
 	file := cmd.Flags().String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := *file
 		if path == "" {
-			path, _ = o.env(variable(loginFlag))
+			path, _ = o.env(envName(loginFlag))
 		}
 		if path != "" {
 			l, err := readLogin(path)
 			if err != nil {
 				return usageError{fmt.Errorf("login: %w", err)}
 			}
-			l.warnNoUsers = sync.OnceFunc(func() { o.complain("Warning: the server has no users, so --login is not used.\n") })
+			l.warnNoUsers = sync.OnceFunc(func() { o.printErr("Warning: the server has no users, so --login is not used.\n") })
 			cmd.SetContext(context.WithValue(cmd.Context(), loginKey{}, l))
 		}
 		return run(cmd, args)
@@ -68,7 +68,7 @@ func (o *outside) introduced(cmd *cobra.Command) *cobra.Command {
 
 // readLogin reads NAME:PASSWORD from the first line of a file.
 func readLogin(path string) (*login, error) {
-	line, err := firstLine(path)
+	line, err := readFirstLine(path)
 	if errors.Is(err, errEmptyFile) {
 		return nil, fmt.Errorf("%w: to set a new password, run unkai user passwd NAME --save FILE", err)
 	}
@@ -84,8 +84,8 @@ func readLogin(path string) (*login, error) {
 
 var errEmptyFile = errors.New("is empty")
 
-// firstLine returns the first line of a text file. A blank first line is an error.
-func firstLine(path string) (string, error) {
+// readFirstLine returns the first line of a text file. A blank first line is an error.
+func readFirstLine(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
@@ -115,17 +115,17 @@ func firstLine(path string) (string, error) {
 	return string(line), nil
 }
 
-// singleNode reports whether l is the login file of a data directory, which only that node accepts.
+// isSingleNode reports whether l is the login file of a data directory, which only that node accepts.
 // No username starts with @.
-func (l *login) singleNode() bool { return strings.HasPrefix(l.name, "@") }
+func (l *login) isSingleNode() bool { return strings.HasPrefix(l.name, "@") }
 
 var errSingleNode = errors.New("login: the login file of a data directory is valid only at its own node: pass that node's address alone, or log in as a user (unkai user add)")
 
 // checkDestination guards the credentials when a command moves on from the address that the operator
 // chose to nodes that it discovered. It returns whether the request must use TLS.
 func (l *login) checkDestination(address string, secure bool) (bool, error) {
-	l.first.Do(func() { l.address, l.secure = address, secure })
-	if l.singleNode() && address != l.address {
+	l.firstRequest.Do(func() { l.address, l.secure = address, secure })
+	if l.isSingleNode() && address != l.address {
 		return false, errSingleNode
 	}
 	return secure || l.secure, nil
@@ -134,7 +134,7 @@ func (l *login) checkDestination(address string, secure bool) (bool, error) {
 // loginAddresses returns those of a cluster's addresses that accept the command's credentials. The
 // first address is the one that the operator chose.
 func loginAddresses(ctx context.Context, addresses []string) []string {
-	if l, given := loginOf(ctx); given && l.singleNode() {
+	if l, given := loginOf(ctx); given && l.isSingleNode() {
 		return addresses[:1]
 	}
 	return addresses
@@ -164,7 +164,7 @@ func httpLogin(ctx context.Context, addresses []string) (func(*http.Request), er
 // loginFor returns the command's credentials, if any, provided that they may go to all addresses.
 func loginFor(ctx context.Context, addresses []string) (*login, error) {
 	l, given := loginOf(ctx)
-	if given && l.singleNode() && slices.ContainsFunc(addresses, func(a string) bool { return a != addresses[0] }) {
+	if given && l.isSingleNode() && slices.ContainsFunc(addresses, func(a string) bool { return a != addresses[0] }) {
 		return nil, usageError{errSingleNode}
 	}
 	return l, nil

@@ -16,54 +16,54 @@ import (
 	"unkai/internal/api"
 )
 
-// passwordFlags are the files that a new password is read from and saved to.
+// passwordFlags names the files that a new password is read from and saved to.
 type passwordFlags struct{ from, save string }
 
-func (p *passwordFlags) register(cmd *cobra.Command) {
+func (p *passwordFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&p.from, "password-file", "", "read the password from the first line of this file")
 	cmd.Flags().StringVar(&p.save, "save", "", "write the login to this file (mode 0600) instead\nof printing it")
 }
 
-// newPassword is the JSON output of user add and user passwd.
-type newPassword struct {
+// passwordOutput is the JSON output of user add and user passwd.
+type passwordOutput struct {
 	Name     string `json:"name"`
 	Password string `json:"password,omitempty"`
 	File     string `json:"file,omitempty"`
 }
 
 // setPassword adds a user or changes its password, and prints or saves the login.
-func (o *outside) setPassword(ctx context.Context, address string, asJSON bool, w *api.UserRequest, p passwordFlags) (err error) {
-	if w.Password = rand.Text(); p.from != "" {
-		if w.Password, err = firstLine(p.from); err != nil {
+func (o *app) setPassword(ctx context.Context, address string, asJSON bool, req *api.UserRequest, p passwordFlags) (err error) {
+	if req.Password = rand.Text(); p.from != "" {
+		if req.Password, err = readFirstLine(p.from); err != nil {
 			return usageError{fmt.Errorf("password-file: %w", err)}
 		}
 	}
 	if p.save != "" {
-		err = o.saveLogin(ctx, address, w, p)
+		err = o.saveLogin(ctx, address, req, p)
 	} else {
-		_, err = o.changeUsers(ctx, address, w)
+		_, err = o.changeUsers(ctx, address, req)
 	}
 	switch {
-	case errors.As(err, new(conflict)) && w.Action == "add":
-		if _, missing := fetchUser(ctx, address, w.Name); missing == nil {
-			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, w.Name)
+	case errors.As(err, new(conflictError)) && req.Action == "add":
+		if _, missing := fetchUser(ctx, address, req.Name); missing == nil {
+			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, req.Name)
 		}
 		return err
 	case err != nil:
 		return err
 	case asJSON && p.save != "":
-		return o.printJSON(newPassword{Name: w.Name, File: p.save})
+		return o.printJSON(passwordOutput{Name: req.Name, File: p.save})
 	case asJSON:
-		return o.printJSON(newPassword{Name: w.Name, Password: w.Password})
+		return o.printJSON(passwordOutput{Name: req.Name, Password: req.Password})
 	case p.save != "":
-		return o.print("The login of %s is in %s\n", w.Name, p.save)
+		return o.printf("The login of %s is in %s\n", req.Name, p.save)
 	}
-	return o.print("%s:%s\n", w.Name, w.Password)
+	return o.printf("%s:%s\n", req.Name, req.Password)
 }
 
-// saveLogin applies w and writes the login to p.save. The password is on disk before the cluster
+// saveLogin applies req and writes the login to p.save. The password is on disk before the cluster
 // changes, and the old file is replaced only afterwards, so no failure loses a valid password.
-func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserRequest, p passwordFlags) error {
+func (o *app) saveLogin(ctx context.Context, address string, req *api.UserRequest, p passwordFlags) error {
 	if info, err := os.Stat(p.save); err == nil && !info.Mode().IsRegular() {
 		return usageError{fmt.Errorf("save: %s is not a regular file", p.save)}
 	}
@@ -72,14 +72,14 @@ func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserRequ
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmptyFile):
 	case err != nil:
 		return usageError{fmt.Errorf("save: not overwriting an existing file: %w", err)}
-	case saved.name != w.Name:
+	case saved.name != req.Name:
 		return usageError{fmt.Errorf("save: not overwriting %s, which holds another user's login", p.save)}
-	case w.Action == "add":
-		if p.from != "" && saved.password != w.Password {
+	case req.Action == "add":
+		if p.from != "" && saved.password != req.Password {
 			return usageError{fmt.Errorf("save: not overwriting %s, which holds another password", p.save)}
 		}
-		w.Password = saved.password
-		if _, err = o.changeUsers(ctx, address, w); errors.As(err, new(conflict)) && userMatches(ctx, address, w) {
+		req.Password = saved.password
+		if _, err = o.changeUsers(ctx, address, req); errors.As(err, new(conflictError)) && hasMatchingUser(ctx, address, req) {
 			return nil
 		}
 		return err
@@ -88,16 +88,16 @@ func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserRequ
 	if err != nil {
 		return fmt.Errorf("save: %w", err)
 	}
-	_, err = fmt.Fprintf(f, "%s:%s\n", w.Name, w.Password)
+	_, err = fmt.Fprintf(f, "%s:%s\n", req.Name, req.Password)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("save: %w", err), os.Remove(f.Name()))
 	}
 	// This read fails if the node is down or rejects the operator. Then nothing can have changed.
-	if _, err := page(ctx, address, usersPage, new(api.Users)); err != nil {
+	if _, err := page(ctx, address, usersPath, new(api.Users)); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	_, err = o.changeUsers(ctx, address, w)
-	if errors.As(err, new(conflict)) || errors.As(err, new(usageError)) {
+	_, err = o.changeUsers(ctx, address, req)
+	if errors.As(err, new(conflictError)) || errors.As(err, new(usageError)) {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	if err == nil {
@@ -109,16 +109,17 @@ func (o *outside) saveLogin(ctx context.Context, address string, w *api.UserRequ
 	return nil
 }
 
-// userMatches reports whether the user that w would add exists with that password and those permissions.
-func userMatches(ctx context.Context, address string, w *api.UserRequest) bool {
+// hasMatchingUser reports whether the user that req would add exists with that password and those
+// permissions.
+func hasMatchingUser(ctx context.Context, address string, req *api.UserRequest) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
 	}
-	user, err := fetchUser(ctx, address, w.Name)
-	if err != nil || !same(user.Permissions, w.Permissions) || !same(user.Prefixes, w.Prefixes) {
+	user, err := fetchUser(ctx, address, req.Name)
+	if err != nil || !same(user.Permissions, req.Permissions) || !same(user.Prefixes, req.Prefixes) {
 		return false
 	}
-	ctx = context.WithValue(ctx, loginKey{}, &login{name: w.Name, password: w.Password})
-	r, err := fetch(ctx, http.MethodGet, address, usersPage, nil)
+	ctx = context.WithValue(ctx, loginKey{}, &login{name: req.Name, password: req.Password})
+	r, err := fetch(ctx, http.MethodGet, address, usersPath, nil)
 	return err == nil && (r.status == http.StatusOK || r.status == http.StatusForbidden)
 }

@@ -48,7 +48,7 @@ func dialWith(dial func() (net.Conn, error), handshake func(net.Conn) error) (ne
 	if err != nil {
 		return nil, err
 	}
-	if err = c.SetDeadline(time.Now().Add(statusTimeout)); err == nil {
+	if err = c.SetDeadline(time.Now().Add(requestTimeout)); err == nil {
 		err = handshake(c)
 	}
 	if err == nil {
@@ -64,7 +64,7 @@ func dialWith(dial func() (net.Conn, error), handshake func(net.Conn) error) (ne
 // authenticate logs in with SASL PLAIN and switches the connection to the text protocol. It sends
 // the password only to a server that offers PLAIN.
 func (l *login) authenticate(c net.Conn) error {
-	status, reply, err := saslRequest(c, saslList, "", "")
+	status, reply, err := sendSASLRequest(c, saslList, "", "")
 	switch {
 	case err != nil:
 		return fmt.Errorf("log in: %w", err)
@@ -73,18 +73,18 @@ func (l *login) authenticate(c net.Conn) error {
 	case status != 0 || !strings.Contains(reply, "PLAIN"):
 		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", reply)
 	}
-	if status, reply, err = saslRequest(c, saslStart, "PLAIN", "\x00"+l.name+"\x00"+l.password); err != nil {
+	if status, reply, err = sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.name+"\x00"+l.password); err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
 	if status != 0 {
-		return l.rejected(reply)
+		return l.rejectionError(reply)
 	}
-	reply, err = textRequest(c, "mn\r\n")
+	reply, err = sendTextRequest(c, "mn\r\n")
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		return errBinaryOnly
 	case err == nil && reply != "MN":
-		return l.rejected(reply)
+		return l.rejectionError(reply)
 	}
 	return err
 }
@@ -92,22 +92,22 @@ func (l *login) authenticate(c net.Conn) error {
 // authenticateByText sends the text login. Its flags and TTL are not numbers: a login ignores both,
 // and a server that treats the request as a set rejects it.
 func (l *login) authenticateByText(c net.Conn) error {
-	reply, err := textRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.name)+1+len(l.password), l.name, l.password))
+	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.name)+1+len(l.password), l.name, l.password))
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
 	if reply != "STORED" {
-		return l.rejected(reply)
+		return l.rejectionError(reply)
 	}
 	return nil
 }
 
-func (l *login) rejected(reply string) error {
-	return fmt.Errorf("authentication failed for user %s (%s): check the --login file and unkai user list", printable(l.name), printable(reply))
+func (l *login) rejectionError(reply string) error {
+	return fmt.Errorf("authentication failed for user %s (%s): check the --login file and unkai user list", Printable(l.name), Printable(reply))
 }
 
-// saslRequest sends one binary request and reads the response.
-func saslRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {
+// sendSASLRequest sends one binary request and reads the response.
+func sendSASLRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {
 	header := make([]byte, saslHeaderLen)
 	header[0], header[1] = saslRequestMagic, opcode
 	binary.BigEndian.PutUint16(header[2:], uint16(len(key)))
@@ -127,8 +127,8 @@ func saslRequest(c net.Conn, opcode byte, key, value string) (status uint16, rep
 	return binary.BigEndian.Uint16(header[6:]), string(body), err
 }
 
-// textRequest sends a request and reads one line, byte by byte, so that nothing after it is consumed.
-func textRequest(c net.Conn, request string) (string, error) {
+// sendTextRequest sends a request and reads one line, byte by byte, so that nothing after it is consumed.
+func sendTextRequest(c net.Conn, request string) (string, error) {
 	if _, err := io.WriteString(c, request); err != nil {
 		return "", err
 	}

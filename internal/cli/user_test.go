@@ -12,9 +12,9 @@ import (
 	"unkai/internal/node"
 )
 
-// An operator gives names to a node that is in use, requires them, loses the password, and gets
-// back in by the node's directory.
-func TestUsersOfARealNode(t *testing.T) {
+// An operator adds users, requires authentication, loses the password, and recovers with the login
+// file in the data directory.
+func TestUserCommandsOnRealNode(t *testing.T) {
 	defer func(cost int) { auth.BcryptCost = cost }(auth.BcryptCost)
 	auth.BcryptCost = 4
 	cfg := node.DefaultConfig()
@@ -30,41 +30,41 @@ func TestUsersOfARealNode(t *testing.T) {
 		}
 	}()
 	login := filepath.Join(t.TempDir(), "login")
-	run := func(want int, env map[string]string, args ...string) (out, complaint string) {
+	run := func(want int, env map[string]string, args ...string) (out, stderr string) {
 		t.Helper()
-		s := newStage()
+		s := newTestApp()
 		s.env = env
 		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
 			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
 		}
 		return s.out.String(), s.err.String()
 	}
-	_, said := run(exitConflict, nil, "user", "require", "--yes")
-	has(t, "require without an operator", said, "operate permission")
-	ops, said := run(exitOK, nil, "user", "add", "ops", "--can", "operate,read")
-	has(t, "add", said, "still have all permissions", "unkai user require")
+	_, output := run(exitConflict, nil, "user", "require", "--yes")
+	checkContains(t, "require without an operator", output, "operate permission")
+	ops, output := run(exitOK, nil, "user", "add", "ops", "--can", "operate,read")
+	checkContains(t, "add", output, "still have all permissions", "unkai user require")
 	if name, password, _ := strings.Cut(strings.TrimSpace(ops), ":"); name != "ops" || len(password) < 20 {
 		t.Errorf("add prints %q", ops)
 	}
-	if err := os.WriteFile(login, []byte("\xef\xbb\xbf"+strings.TrimSpace(ops)+"\r\n"), 0o600); err != nil { // as some editors save it
+	if err := os.WriteFile(login, []byte("\xef\xbb\xbf"+strings.TrimSpace(ops)+"\r\n"), 0o600); err != nil { // With a BOM and CRLF, as some editors save it
 		t.Fatal(err)
 	}
 	run(exitOK, nil, "user", "add", "app", "--prefix", "cart:,stock:")
 	out, _ := run(exitOK, nil, "user", "list")
-	has(t, "list", out, "cart: stock:", "(anonymous)")
+	checkContains(t, "list", out, "cart: stock:", "(anonymous)")
 	run(exitOK, nil, "user", "require", "--yes")
-	_, said = run(exitFailed, nil, "nodes")
-	has(t, "without a name", said, "--login")
+	_, output = run(exitFailed, nil, "nodes")
+	checkContains(t, "without a name", output, "--login")
 	run(exitOK, nil, "nodes", "--login", login)
 	out, _ = run(exitOK, map[string]string{"UNKAI_LOGIN": login}, "user", "allow", "app", "--can", "read")
 	if strings.Contains(out, "(anonymous)") {
-		t.Errorf("others are served:\n%s", out)
+		t.Errorf("anonymous clients are still accepted:\n%s", out)
 	}
-	_, said = run(exitConflict, nil, "user", "remove", "ops", "--login", login)
-	has(t, "remove the last operator", said, "operate permission")
+	_, output = run(exitConflict, nil, "user", "remove", "ops", "--login", login)
+	checkContains(t, "remove the last operator", output, "operate permission")
 	run(exitOK, nil, "user", "passwd", "ops", "--login", filepath.Join(cfg.DataDir, "login"))
 	run(exitFailed, nil, "nodes", "--login", login)
-	if _, said = run(exitUsage, nil, "nodes", "--login", cfg.DataDir); !strings.Contains(said, "login: ") {
-		t.Errorf("a directory as a login: %s", said)
+	if _, output = run(exitUsage, nil, "nodes", "--login", cfg.DataDir); !strings.Contains(output, "login: ") {
+		t.Errorf("a directory as a login: %s", output)
 	}
 }

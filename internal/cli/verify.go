@@ -15,10 +15,10 @@ import (
 	"unkai/internal/verify"
 )
 
-// maxVerifyClients keeps the judge's work within minutes.
+// maxVerifyClients keeps the linearizability check within minutes.
 const maxVerifyClients = 64
 
-func (o *outside) verifyCommand() *cobra.Command {
+func (o *app) verifyCommand() *cobra.Command {
 	cfg := verify.Config{Duration: 10 * time.Second, Clients: 12, Timeout: 5 * time.Second}
 	var asJSON bool
 	var namespace string
@@ -61,7 +61,7 @@ func (o *outside) verifyCommand() *cobra.Command {
 	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		given, err := settle(f, o.env)
+		given, err := loadSettings(f, o.env)
 		if err != nil {
 			return usageError{err}
 		}
@@ -92,24 +92,24 @@ func (o *outside) verifyCommand() *cobra.Command {
 			}
 			return o.verifyNamespace(cmd.Context(), cfg, namespace, asJSON)
 		}
-		return hungUp(o.verify(cmd.Context(), cfg, report, asJSON), cfg.TLS)
+		return suggestTLS(o.verifyLinearizable(cmd.Context(), cfg, report, asJSON), cfg.TLS)
 	}
 	return o.introduced(cmd)
 }
 
-// verified is the JSON of a verification.
-type verified struct {
+// verifySummary is the JSON output of a linearizability check.
+type verifySummary struct {
 	verify.Counts
 	Linearizable bool   `json:"linearizable"`
-	Undecided    bool   `json:"undecided"` // the judge ran out of time
+	Undecided    bool   `json:"undecided"` // The check timed out
 	Seed         uint64 `json:"seed"`
 	Report       string `json:"report,omitempty"`
 }
 
-// verifying is a context that ends with a signal, to judge what there is so far. It has cfg
-// tell how far it is, and its keys begin with a name of their own.
-func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool) (context.Context, func()) {
-	signals, unheard := o.signals()
+// prepareVerify gives cfg a unique key prefix and a progress callback. It returns a context that a
+// signal cancels, so that the history so far is still checked.
+func (o *app) prepareVerify(ctx context.Context, cfg *verify.Config, asJSON bool) (context.Context, func()) {
+	signals, stopSignals := o.notifySignals()
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		select {
@@ -124,25 +124,25 @@ func (o *outside) verifying(ctx context.Context, cfg *verify.Config, asJSON bool
 			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
 		}
 	}
-	return ctx, func() { cancel(); unheard() }
+	return ctx, func() { cancel(); stopSignals() }
 }
 
-func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, asJSON bool) error {
-	ctx, release := o.verifying(ctx, &cfg, asJSON)
+func (o *app) verifyLinearizable(ctx context.Context, cfg verify.Config, report string, asJSON bool) error {
+	ctx, release := o.prepareVerify(ctx, &cfg, asJSON)
 	defer release()
 	r, err := verify.Run(ctx, cfg)
 	if cfg.OnProgress != nil {
-		o.complain("\n")
+		o.printErr("\n")
 	}
 	if r.CleanupErr != nil {
-		o.hint("%v", r.CleanupErr)
+		o.printNote("%v", r.CleanupErr)
 	}
 	if err != nil {
 		return err
 	}
-	out := verified{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
+	out := verifySummary{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
 	if !r.Result.Linearizable && !r.Result.TimedOut {
-		if err := draw(r, report); err != nil {
+		if err := writeViolationReport(r, report); err != nil {
 			return err
 		}
 		out.Report = report
@@ -152,15 +152,15 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 		if err != nil {
 			return fmt.Errorf("encode the result: %w", err)
 		}
-		if err := o.print("%s\n", b); err != nil {
+		if err := o.printf("%s\n", b); err != nil {
 			return err
 		}
-	} else if err := o.print("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
+	} else if err := o.printf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
 		return err
 	}
 	switch {
 	case r.Result.Linearizable && !asJSON:
-		return o.print("linearizable: one order of the operations explains every response\n")
+		return o.printf("linearizable: one order of the operations explains every response\n")
 	case r.Result.Linearizable:
 		return nil
 	case r.Result.TimedOut:
@@ -169,7 +169,7 @@ func (o *outside) verify(ctx context.Context, cfg verify.Config, report string, 
 	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace", report)
 }
 
-func draw(r verify.Report, path string) error {
+func writeViolationReport(r verify.Report, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)

@@ -13,74 +13,74 @@ import (
 	"unkai/internal/verify"
 )
 
-// settleTime is how long nodes may take to agree when all is over.
-const settleTime = 30 * time.Second
+// convergenceTimeout is how long nodes may take to converge after the run.
+const convergenceTimeout = 30 * time.Second
 
-// verifiedNamespace is the JSON of a verification of always writable keys.
-type verifiedNamespace struct {
+// namespaceVerifySummary is the JSON output of a check of always-writable keys.
+type namespaceVerifySummary struct {
 	verify.Counts
-	Namespace string   `json:"namespace"`
-	Kept      bool     `json:"kept"`
-	Apart     []string `json:"apart"`  // nodes that do not answer like most, and how
-	Broken    []string `json:"broken"` // promises; judged if no node is apart
-	Seed      uint64   `json:"seed"`
+	Namespace  string   `json:"namespace"`
+	Passed     bool     `json:"kept"`
+	Diverged   []string `json:"apart"`  // How nodes differ from the majority
+	Violations []string `json:"broken"` // Checked only if no node diverged
+	Seed       uint64   `json:"seed"`
 }
 
-func (o *outside) verifyNamespace(ctx context.Context, cfg verify.Config, prefix string, asJSON bool) error {
+func (o *app) verifyNamespace(ctx context.Context, cfg verify.Config, prefix string, asJSON bool) error {
 	for i, address := range cfg.HTTPAddrs {
-		if err := o.alwaysWritable(ctx, address, prefix); err != nil {
+		if err := o.checkAlwaysWritable(ctx, address, prefix); err != nil {
 			return err
 		}
-		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // as browsers show it
+		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
 	}
-	cfg.Prefix, cfg.ConvergenceTimeout = prefix, settleTime
-	ctx, release := o.verifying(ctx, &cfg, asJSON)
+	cfg.Prefix, cfg.ConvergenceTimeout = prefix, convergenceTimeout
+	ctx, release := o.prepareVerify(ctx, &cfg, asJSON)
 	defer release()
-	k, err := verify.RunEventual(ctx, cfg)
+	result, err := verify.RunEventual(ctx, cfg)
 	if cfg.OnProgress != nil {
-		o.complain("\n")
+		o.printErr("\n")
 	}
-	if k.CleanupErr != nil {
-		o.hint("%v", k.CleanupErr)
+	if result.CleanupErr != nil {
+		o.printNote("%v", result.CleanupErr)
 	}
 	if err != nil {
 		return err
 	}
-	wrong := slices.Concat(k.Diverged, k.Violations)
+	problems := slices.Concat(result.Diverged, result.Violations)
 	if asJSON {
-		err = o.printJSON(verifiedNamespace{k.Counts, prefix, len(wrong) == 0, append([]string{}, k.Diverged...), append([]string{}, k.Violations...), cfg.Seed})
+		err = o.printJSON(namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed})
 	} else {
-		err = o.print("%s\n", fold(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", k.Completed, k.NotApplied, k.InDoubt, cfg.Seed), "  "))
+		err = o.printf("%s\n", Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  "))
 	}
 	switch {
 	case err != nil:
 		return err
-	case len(k.Diverged) > 0:
-		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", settleTime, strings.Join(wrong, "\n"))
-	case len(k.Violations) > 0:
-		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(wrong, "\n"))
+	case len(result.Diverged) > 0:
+		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", convergenceTimeout, strings.Join(problems, "\n"))
+	case len(result.Violations) > 0:
+		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(problems, "\n"))
 	case asJSON:
 		return nil
 	}
-	return o.print("passed: no write was lost, no deleted value reappeared, all nodes converged\n")
+	return o.printf("passed: no write was lost, no deleted value reappeared, all nodes converged\n")
 }
 
-// alwaysWritable refuses a prefix whose keys are strong.
-func (o *outside) alwaysWritable(ctx context.Context, address, prefix string) error {
+// checkAlwaysWritable returns a usage error if the keys with prefix are strong.
+func (o *app) checkAlwaysWritable(ctx context.Context, address, prefix string) error {
 	var all api.NamespaceList
-	if _, err := o.within(ctx, address, namespacesPage, &all); err != nil {
+	if _, err := o.within(ctx, address, namespacesPath, &all); err != nil {
 		return err
 	}
-	regime := ""
-	for _, ns := range all.Namespaces { // of those that fit, the longest is the last
+	mode := ""
+	for _, ns := range all.Namespaces { // Sorted, so the longest match comes last
 		if strings.HasPrefix(prefix, ns.Prefix) {
-			regime = ns.Mode
+			mode = ns.Mode
 		}
 	}
-	if regime == string(topology.Eventual) {
+	if mode == string(topology.Eventual) {
 		return nil
 	}
-	name, which := printable(prefix), "keys that start with "+printable(prefix)
+	name, which := Printable(prefix), "keys that start with "+Printable(prefix)
 	if prefix == "" {
 		name, which = "\"\"", "keys without a namespace"
 	}

@@ -6,23 +6,23 @@ import (
 	"unicode/utf8"
 )
 
-func TestVerifyNamespaceWantsAlwaysWritableKeys(t *testing.T) {
-	at := door(t, "/v1/namespaces", 200, `{"n":3,"namespaces":[{"prefix":"","regime":"strong"},{"prefix":"cart:","regime":"always writable"},{"prefix":"cart:paid:","regime":"strong"}]}`)
+func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {
+	at := serveRoute(t, "/v1/namespaces", 200, `{"n":3,"namespaces":[{"prefix":"","regime":"strong"},{"prefix":"cart:","regime":"always writable"},{"prefix":"cart:paid:","regime":"strong"}]}`)
 	for _, prefix := range []string{"stock:", "car", "cart:paid:7"} {
-		s := newStage()
+		s := newTestApp()
 		if code := s.run("verify", "--namespace", prefix, "--http", at); code != 2 {
 			t.Errorf("%s: exit code %d", prefix, code)
 		}
-		has(t, prefix, s.err.String(), "keys that start with "+prefix+" are strong", "'unkai namespace set "+prefix+" --r 1 --w 1'")
+		checkContains(t, prefix, s.err.String(), "keys that start with "+prefix+" are strong", "'unkai namespace set "+prefix+" --r 1 --w 1'")
 		for line := range strings.SplitSeq(s.err.String(), "\n") {
-			if n := utf8.RuneCountInString(line); n > columns {
+			if n := utf8.RuneCountInString(line); n > Columns {
 				t.Errorf("%d columns: %s", n, line)
 			}
 		}
 	}
-	s := newStage()
+	s := newTestApp()
 	if code := s.run("verify", "--namespace", "", "--http", at); code != 2 {
 		t.Errorf("all other keys: exit code %d", code)
 	}
-	has(t, "all other keys", s.err.String(), "keys without a namespace are strong")
+	checkContains(t, "all other keys", s.err.String(), "keys without a namespace are strong")
 }

@@ -15,19 +15,18 @@ import (
 // version is the only definition of the release number. Packages read it from the binary.
 const version = "0.3.0"
 
-// build says what this binary was made from. A binary made outside of a
-// checkout knows no commit.
-type build struct {
+// buildInfo describes this binary. Commit is empty if it was built outside a checkout.
+type buildInfo struct {
 	Version  string `json:"version"`
 	Commit   string `json:"commit,omitempty"`
-	Modified bool   `json:"modified,omitempty"` // there were uncommitted changes
+	Modified bool   `json:"modified,omitempty"` // The checkout had uncommitted changes
 	Go       string `json:"go"`
 	OS       string `json:"os"`
 	Arch     string `json:"arch"`
 }
 
-func thisBuild() build {
-	b := build{Version: version, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
+func currentBuild() buildInfo {
+	b := buildInfo{Version: version, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b
@@ -43,8 +42,8 @@ func thisBuild() build {
 	return b
 }
 
-// String is one line for people.
-func (b build) String() string {
+// String formats the build in one line.
+func (b buildInfo) String() string {
 	from := ""
 	if b.Commit != "" {
 		from = ", commit " + b.Commit[:min(12, len(b.Commit))]
@@ -55,7 +54,7 @@ func (b build) String() string {
 	return fmt.Sprintf("unkai %s%s, %s %s/%s", b.Version, from, b.Go, b.OS, b.Arch)
 }
 
-func (o *outside) versionCommand() *cobra.Command {
+func (o *app) versionCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
@@ -64,23 +63,23 @@ func (o *outside) versionCommand() *cobra.Command {
   unkai version --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := thisBuild()
+			b := currentBuild()
 			if !asJSON {
-				return o.print("%s\n", b)
+				return o.printf("%s\n", b)
 			}
 			text, err := json.MarshalIndent(b, "", "  ")
 			if err != nil {
 				return fmt.Errorf("write JSON: %w", err)
 			}
-			return o.print("%s\n", text)
+			return o.printf("%s\n", text)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 
-// print writes the output of a command, text or JSON, with control characters escaped.
-func (o *outside) print(format string, args ...any) error {
+// printf prints text or JSON on standard output, with control characters escaped.
+func (o *app) printf(format string, args ...any) error {
 	if _, err := io.WriteString(o.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
