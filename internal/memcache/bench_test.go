@@ -10,10 +10,10 @@ import (
 	"unkai"
 )
 
-// hits answers gets with one value and stores nothing.
-type hits struct{ value []byte }
+// hitHandler returns one fixed value for every get and stores nothing.
+type hitHandler struct{ value []byte }
 
-func (h hits) Do(b *unkai.Batch) {
+func (h hitHandler) Do(b *unkai.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		res := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
 		if b.Ops[i].Kind == unkai.Get {
@@ -25,8 +25,8 @@ func (h hits) Do(b *unkai.Batch) {
 	}
 }
 
-// sixteen is what a client that pipelines has in one write.
-func sixteen(request string) []byte {
+// pipelineOf16 returns 16 requests, as a pipelining client sends them in one write.
+func pipelineOf16(request string) []byte {
 	var in bytes.Buffer
 	for i := range 16 {
 		fmt.Fprintf(&in, request, fmt.Sprintf("bench:%010d", i))
@@ -44,42 +44,40 @@ var benchRequests = []struct{ name, text string }{
 	{"binary incr", withKey(frame{op: opIncr, extras: byOne})},
 }
 
-// withKey is a packet with a place for one of the keys.
+// withKey encodes a packet with a %s placeholder for the key.
 func withKey(f frame) string {
 	f.key = fmt.Sprintf("bench:%010d", 0)
-	return strings.Replace(ask(f), f.key, "%s", 1)
+	return strings.Replace(encodeRequests(f), f.key, "%s", 1)
 }
 
-// BenchmarkStep is the work of a connection without its system calls, for each
-// operation.
-func BenchmarkStep(b *testing.B) {
-	s := New(Config{Handler: hits{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
+// BenchmarkProcessBatch measures a connection's work per operation, without system calls.
+func BenchmarkProcessBatch(b *testing.B) {
+	s := New(Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
-			c := newConn(s, &pieces{})
-			c.buf = sixteen(r.text)
+			c := newConn(s, &scriptedConn{})
+			c.buf = pipelineOf16(r.text)
 			b.ReportAllocs()
 			for n := 0; b.Loop(); n++ {
 				if n%16 == 0 {
 					c.r, c.w, c.out = 0, len(c.buf), c.out[:0]
-					c.step()
+					c.processBatch()
 				}
 			}
 		})
 	}
 }
 
-// BenchmarkPipelined is a conversation of 16 requests in a write, for each
-// operation.
+// BenchmarkPipelined measures the time per operation over TCP, with 16 requests per write.
 func BenchmarkPipelined(b *testing.B) {
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
-			h := open(b, func(c *Config) { c.Handler = hits{make([]byte, 100)} })
-			in := sixteen(r.text)
+			h := startServer(b, func(c *Config) { c.Handler = hitHandler{make([]byte, 100)} })
+			in := pipelineOf16(r.text)
 			c := h.dial(b)
 			c.send(string(in))
-			answer := make([]byte, len(answerTo(b, h, in)))
-			if _, err := io.ReadFull(c, answer); err != nil {
+			replies := make([]byte, len(fetchReplies(b, h, in)))
+			if _, err := io.ReadFull(c, replies); err != nil {
 				b.Fatal(err)
 			}
 			b.ReportAllocs()
@@ -90,7 +88,7 @@ func BenchmarkPipelined(b *testing.B) {
 				if _, err := c.Write(in); err != nil {
 					b.Fatal(err)
 				}
-				if _, err := io.ReadFull(c, answer); err != nil {
+				if _, err := io.ReadFull(c, replies); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -98,11 +96,11 @@ func BenchmarkPipelined(b *testing.B) {
 	}
 }
 
-// answerTo is the whole answer to some requests.
-func answerTo(b *testing.B, h *house, in []byte) []byte {
+// fetchReplies sends requests on a new connection and returns all replies.
+func fetchReplies(b *testing.B, h *testServer, in []byte) []byte {
 	c := h.dial(b)
 	if in[0] == requestMagic {
-		c.send(string(in) + ask(frame{op: opQuitQ}))
+		c.send(string(in) + encodeRequests(frame{op: opQuitQ}))
 	} else {
 		c.send(string(in) + "quit\r\n")
 	}

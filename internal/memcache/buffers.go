@@ -6,48 +6,47 @@ import (
 	"unkai"
 )
 
-// budget is how many bytes are left for large buffers.
-type budget struct{ left atomic.Int64 }
+// budget limits the total bytes in large buffers across all connections and sessions.
+type budget struct{ available atomic.Int64 }
 
-func (b *budget) take(n int) bool {
-	if b.left.Add(int64(-n)) >= 0 {
+func (b *budget) tryAcquire(n int) bool {
+	if b.available.Add(int64(-n)) >= 0 {
 		return true
 	}
-	b.left.Add(int64(n))
+	b.available.Add(int64(n))
 	return false
 }
 
-func (b *budget) give(n int) { b.left.Add(int64(n)) }
+func (b *budget) release(n int) { b.available.Add(int64(n)) }
 
-// hold charges the budget with what the connection holds beyond its small
-// buffers, or gives back what it no longer holds. It reports false, and has
-// charged nothing more, when there is no room.
-func (c *conn) hold() bool {
-	held := 0
-	if c.desk != nil {
-		held = beyond(cap(c.out)) + beyond(cap(c.batch.Values))
+// updateBudget adjusts the connection's charge to the memory that it uses beyond its small buffers.
+// If the budget cannot cover an increase, it returns false and leaves the charge unchanged.
+func (c *conn) updateBudget() bool {
+	used := 0
+	if c.workspace != nil {
+		used = chargedBytes(cap(c.out)) + chargedBytes(cap(c.batch.Values))
 	}
 	if c.small == nil {
-		held += len(c.buf)
+		used += len(c.buf)
 	}
-	switch more := held - c.taken; {
-	case more > 0:
-		if !c.s.budget.take(more) {
+	switch growth := used - c.charged; {
+	case growth > 0:
+		if !c.s.budget.tryAcquire(growth) {
 			return false
 		}
-	case more < 0:
-		c.s.budget.give(-more)
+	case growth < 0:
+		c.s.budget.release(-growth)
 	}
-	c.taken = held
+	c.charged = used
 	return true
 }
 
-// beyond is how much of a buffer counts as large.
-func beyond(n int) int { return max(n-smallBuffer, 0) }
+// chargedBytes returns how many bytes of an n-byte buffer count against the budget.
+func chargedBytes(n int) int { return max(n-smallBuffer, 0) }
 
-// makeRoom moves what is unfinished to the front, and gets a larger buffer when
-// the request needs it.
-func (c *conn) makeRoom() {
+// ensureReadSpace moves the incomplete request to the front of the read buffer, and grows the
+// buffer if it is still full.
+func (c *conn) ensureReadSpace() {
 	if c.r > 0 {
 		copy(c.buf, c.buf[c.r:c.w])
 		c.w -= c.r
@@ -56,17 +55,17 @@ func (c *conn) makeRoom() {
 	if c.w < len(c.buf) {
 		return
 	}
-	// Double as the bytes come: what a client says it will send is no reason to
-	// set memory aside.
+	// Double the buffer as data arrives. Allocating the declared length up front would let a client
+	// reserve memory without sending anything.
 	size := 2 * len(c.buf)
 	if c.need > 0 && c.need < size {
 		size = max(c.need, len(c.buf)+smallBuffer)
 	}
-	if !c.s.budget.take(size) {
-		c.refuseBody()
+	if !c.s.budget.tryAcquire(size) {
+		c.rejectForMemory()
 		return
 	}
-	c.taken += size
+	c.charged += size
 	larger := make([]byte, size)
 	copy(larger, c.buf[:c.w])
 	if c.small != nil {
@@ -74,43 +73,43 @@ func (c *conn) makeRoom() {
 		c.small = nil
 	}
 	c.buf = larger
-	c.hold() // without the older one
+	c.updateBudget() // Release the charge for the old buffer
 }
 
-// noMemory is memcached's answer to a value for which it has no memory.
+// noMemory is memcached's reply when it cannot allocate memory for a value.
 const noMemory = "SERVER_ERROR out of memory storing object"
 
-// refuseBody throws away a request for which there is no memory, or ends the connection
-// where the client would not understand that.
-func (c *conn) refuseBody() {
+// rejectForMemory discards a request that does not fit in the budget. It closes the connection if
+// the client would not notice an error reply.
+func (c *conn) rejectForMemory() {
 	c.s.total.noMemory.Add(1)
 	if c.need > 0 {
-		c.count[storeNoMemory]++
+		c.counts[storeNoMemory]++
 	}
-	if c.need == 0 || c.refusal.quiet { // a long list of keys, or a client that expects no reply
-		c.giveUp(errNoRoom{})
+	if c.need == 0 || c.noMemoryReply.quiet { // A long key list, or a client that expects no reply
+		c.closeOnFailure(bufferLimitError{})
 		return
 	}
-	c.endReply(&c.refusal)
+	c.finishReply(&c.noMemoryReply)
 	c.skip = c.need - (c.w - c.r)
 	c.r, c.w = 0, 0
 }
 
-// desk is what a connection needs while it answers requests. Connections share
-// desks, so that one which waits holds little, and the next finds a warm one.
-type desk struct {
-	batch    unkai.Batch
-	requests []request
-	scratch  []byte // decoded keys
-	out      []byte // replies that wait to be sent
-	insets   []inset
-	pieces   [][]byte // out with the insets, while it is sent
+// workspace holds the buffers that a connection needs while it processes requests. Workspaces are
+// pooled, so idle connections use little memory and active ones get cache-warm buffers.
+type workspace struct {
+	batch       unkai.Batch
+	requests    []request
+	scratch     []byte // Keys decoded from base64
+	out         []byte // Pending replies
+	largeValues []largeValue
+	writeBufs   [][]byte // out interleaved with largeValues, during a write
 }
 
-// tidy gives up what the connection does not need to wait for its client: its
-// desk, and a large buffer that is empty.
-func (c *conn) tidy() {
-	d := c.desk
+// releaseBuffers frees what the connection does not need while it waits for input: its workspace
+// and an empty large read buffer.
+func (c *conn) releaseBuffers() {
+	ws := c.workspace
 	large := c.small == nil && c.buf != nil
 	if c.r == c.w {
 		c.r, c.w = 0, 0
@@ -118,20 +117,20 @@ func (c *conn) tidy() {
 			c.buf = nil
 		}
 	}
-	if cap(d.out) > 2*flushAt {
-		d.out = nil
+	if cap(ws.out) > 2*flushThreshold {
+		ws.out = nil
 	}
-	if cap(d.batch.Values) > 2*room {
-		d.batch.Values, large = nil, true
+	if cap(ws.batch.Values) > 2*maxBatchValueBytes {
+		ws.batch.Values, large = nil, true
 	}
-	if large { // the desk must not keep it alive
-		clear(d.batch.Ops[:cap(d.batch.Ops)])
-		clear(d.batch.Results[:cap(d.batch.Results)])
-		clear(d.requests[:cap(d.requests)])
-		clear(d.insets[:cap(d.insets)])
-		clear(d.pieces[:cap(d.pieces)])
+	if large { // The pooled workspace must not keep the large buffer reachable
+		clear(ws.batch.Ops[:cap(ws.batch.Ops)])
+		clear(ws.batch.Results[:cap(ws.batch.Results)])
+		clear(ws.requests[:cap(ws.requests)])
+		clear(ws.largeValues[:cap(ws.largeValues)])
+		clear(ws.writeBufs[:cap(ws.writeBufs)])
 	}
-	c.s.desks.Put(d)
-	c.desk = nil
-	c.hold()
+	c.s.workspaces.Put(ws)
+	c.workspace = nil
+	c.updateBudget()
 }

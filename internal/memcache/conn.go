@@ -14,143 +14,142 @@ import (
 
 const (
 	smallBuffer = 16 << 10
-	// maxOps bounds a batch, and so how long a connection goes without writing
-	// what it has.
+	// maxOps limits the operations in a batch, and so the time until replies are written.
 	maxOps = 128
-	// room is how many bytes of values a batch answers at once.
-	room = 256 << 10
-	// flushAt is how many bytes of replies wait before they are written early.
-	flushAt = 64 << 10
-	// maxLine is the longest request line; maxKeysLine that of a get, which may
-	// name many keys: memcached has no limit there, and web frameworks ask for
-	// all that they want at once.
+	// maxBatchValueBytes is the size of returned values at which the handler may pause a batch.
+	maxBatchValueBytes = 256 << 10
+	// flushThreshold is the size of pending replies, in bytes, that triggers an early write.
+	flushThreshold = 64 << 10
+	// maxLine is the maximum length of a request line. maxKeysLine applies to multi-key gets:
+	// memcached has no limit for those, and web frameworks request all their keys in one line.
 	maxLine     = 2048
 	maxKeysLine = 16 << 20
-	// halfTimeout is how long a request that has begun may be on its way, and
-	// writeTimeout how long a client may take to accept some of its replies:
-	// each with an allowance for what is large, at slowest bytes a second.
-	halfTimeout  = 60 * time.Second
-	writeTimeout = 60 * time.Second
-	slowest      = 64 << 10
+	// readTimeout limits the time to receive a whole request after its first byte. writeTimeout
+	// limits the time for a client to accept one write. Both are extended for large payloads at
+	// minTransferRate bytes per second.
+	readTimeout     = 60 * time.Second
+	writeTimeout    = 60 * time.Second
+	minTransferRate = 64 << 10
 )
 
-// kicked marks a connection that was closed for being idle.
-const kicked = 1
+// closedForIdle is the value of conn.idleSince after the idle timeout has closed the connection.
+const closedForIdle = 1
 
-// protocol is what a client speaks: its first byte tells, as in memcached.
+// protocol is the client's wire protocol. As in memcached, the first byte determines it.
 type protocol uint8
 
 const (
-	unheard protocol = iota
+	unknownProtocol protocol = iota
 	textProtocol
 	binaryProtocol
 )
 
-// conn is one client's connection, and used by its goroutine only, but for
-// what is atomic.
+// conn is a client connection. Its own goroutine owns all fields except the atomic ones and those
+// guarded by a lock.
 type conn struct {
 	s         *Server
-	id        int64 // in stats conns
+	id        int64 // Shown by "stats conns"
 	nc        net.Conn
-	idleSince atomic.Int64 // in nanoseconds since 1970; 0: it is busy
-	leaving   atomic.Bool
-	speaks    protocol
-	visitor
+	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
+	draining  atomic.Bool
+	protocol  protocol
+	authState
 
-	small   *[]byte // from the pool; nil while a large buffer is in its place
-	buf     []byte  // read so far: buf[r:w]
-	r, w    int
-	skip    int     // bytes of a refused value still to be thrown away
-	need    int     // how long buf[r:] has to be before parsing can go on
-	looked  int     // how much of buf[r:] is known to have no end of a line
-	refusal request // what to answer when there is no memory for that; quiet: the connection ends
-	taken   int     // from the server's budget
+	small         *[]byte // Pooled read buffer; nil while buf is a large buffer
+	buf           []byte  // Unparsed input is buf[r:w]
+	r, w          int
+	skip          int     // Bytes of a rejected value that remain to be discarded
+	need          int     // Length that buf[r:w] must reach before parsing can continue
+	scanned       int     // Length of the prefix of buf[r:] known to have no newline
+	noMemoryReply request // Sent if the buffer cannot grow to need; if quiet, the connection closes
+	charged       int     // Bytes acquired from the server's budget
 
-	receiver *socket.Receiver // reads, where the kernel and the connection allow that
-	sender   *socket.Sender   // and writes
-	sending  sync.Mutex       // held until the last reply is sent
-	gatherer *gatherer        // of it, among others'
-	gathered []byte           // that reply
-	behind   *conn            // the next at the gatherer, under its lock
-	half     bool             // a request has begun
-	last     bool             // the last look at a connection that is leaving
+	receiver    *socket.Receiver // nil if the kernel or connection type does not support it
+	sender      *socket.Sender   // nil if unsupported
+	writeMu     sync.Mutex       // Held until the latest reply is written, possibly by another goroutine
+	replyQueue  *replyQueue      // Shared with other connections
+	queuedReply []byte           // The reply that waits in replyQueue
+	nextQueued  *conn            // Guarded by replyQueue.mu
+	partial     bool             // Part of a request has arrived
+	finalRead   bool             // A draining connection is in its last read
 
-	begun           time.Time // when the request that is half here was seen first
-	size            int       // how long it is, as far as that is known
-	readBy, writeBy time.Time // the deadlines
-	leaveBy         time.Time // when it ends, quiet or not, once it is leaving
-	broken          bool      // writing has failed
-	quit            bool      // it ends after this
-	below           bool      // it runs what is not the connection's own
-	failed          bool      // it ends because an operation has failed: what came behind that gets no reply
+	partialSince                time.Time // When the partial request was first seen
+	partialSize                 int       // Its length, as far as known
+	readDeadline, writeDeadline time.Time
+	drainDeadline               time.Time // When a draining connection closes even if it is still active
+	writeFailed                 bool
+	quit                        bool // Close after the current batch
+	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
+	failed                      bool // Closing because an operation failed; later requests get no reply
 
-	*desk // nil while it waits for its client
-	turn  uint32
-	list  keyList
-	count tally
+	*workspace // nil while waiting for input
+	yieldCount uint32
+	list       keyList
+	counts     commandCounts
 
 	mu        sync.Mutex
-	published tally // what others may see of count
+	published commandCounts // Copy of counts for other goroutines; guarded by mu
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
 	opened := s.total.opened.Load()
-	turn := int(opened) % len(s.gatherers)
-	return &conn{s: s, id: opened + 1, nc: nc, desk: s.desks.Get().(*desk), gatherer: &s.gatherers[turn]}
+	queue := int(opened) % len(s.replyQueues)
+	return &conn{s: s, id: opened + 1, nc: nc, workspace: s.workspaces.Get().(*workspace), replyQueue: &s.replyQueues[queue]}
 }
 
 func (c *conn) serve() {
-	defer c.s.left(c)
+	defer c.s.removeConn(c)
 	defer c.close()
-	defer c.mend()
+	defer c.recoverPanic()
 	c.receiver, c.sender = socket.NewReceiver(c.nc), socket.NewSender(c.nc)
-	for c.expect() && c.take(c.read()) {
-		c.yield()
+	for c.prepareRead() && c.processInput(c.read()) {
+		c.maybeYield()
 	}
-	if c.failed && !c.broken {
-		c.part()
+	if c.failed && !c.writeFailed {
+		c.halfClose()
 	}
 }
 
-// take answers what the client has sent. It reports false when the connection has ended.
-func (c *conn) take(n int, err error) bool {
-	if !c.half && c.s.cfg.IdleTimeout > 0 && c.idleSince.Swap(0) == kicked {
+// processInput handles the result of a read of n bytes: it executes all complete requests and sends
+// their replies. It returns false if the connection must close.
+func (c *conn) processInput(n int, err error) bool {
+	if !c.partial && c.s.cfg.IdleTimeout > 0 && c.idleSince.Swap(0) == closedForIdle {
 		return false
 	}
 	c.w += n
-	c.count[bytesRead] += int64(n)
+	c.counts[bytesRead] += int64(n)
 	if err != nil {
 		return false
 	}
-	c.desk = c.s.desks.Get().(*desk)
-	alone := true // what has come, as far as one batch was enough for it
-	for !c.quit && c.step() {
-		alone = false
+	c.workspace = c.s.workspaces.Get().(*workspace)
+	singleBatch := true
+	for !c.quit && c.processBatch() {
+		singleBatch = false
 	}
-	if !c.gather() && !c.flush() {
+	if !c.tryQueueReply() && !c.flush() {
 		return false
 	}
-	c.publish()
-	return !c.failed && (!c.leaving.Load() || !alone || !c.satisfied())
+	c.publishCounts()
+	return !c.failed && (!c.draining.Load() || !singleBatch || !c.isClientDone())
 }
 
-// yield lets others be served before the connection reads on. Meanwhile a client
-// that sends one request at a time may have sent its next, and the system call
-// that would only say "nothing yet" is saved. But two times in three only: while
-// somebody yields, the runtime does not ask who else has been sent something.
-func (c *conn) yield() {
+// maybeYield lets other goroutines run before the next read. A client that sends one request at a
+// time may send its next one during the yield, which saves a read that returns EAGAIN. Every third
+// call does not yield, because the runtime does not poll the network while goroutines keep
+// yielding.
+func (c *conn) maybeYield() {
 	if len(c.requests) > 1 || c.s.open.Load() < 2 {
 		return
 	}
-	if c.turn++; c.turn%3 != 0 {
+	if c.yieldCount++; c.yieldCount%3 != 0 {
 		runtime.Gosched()
 	}
 }
 
-// mend keeps a panic of the connection's own code from others. One that comes
-// from below leaves behind what others would wait for, and ends the process.
-func (c *conn) mend() {
-	if c.below {
+// recoverPanic confines a panic in protocol code to this connection. A panic in the handler is not
+// recovered and ends the process, because it may leave state that other clients would wait on.
+func (c *conn) recoverPanic() {
+	if c.inHandler {
 		return
 	}
 	if p := recover(); p != nil {
@@ -161,107 +160,110 @@ func (c *conn) mend() {
 }
 
 func (c *conn) close() {
-	c.sending.Lock()
-	_ = c.nc.Close() // nothing is left to be said
-	c.sending.Unlock()
-	c.s.budget.give(c.taken)
+	c.writeMu.Lock()
+	_ = c.nc.Close() // The client can no longer be notified of an error
+	c.writeMu.Unlock()
+	c.s.budget.release(c.charged)
 	if c.small != nil {
 		c.s.buffers.Put(c.small)
 	}
 }
 
-// expect gets ready to read. It reports false when the connection has ended.
-func (c *conn) expect() bool {
+// prepareRead sets up the buffer and deadline for the next read. It returns false if the connection
+// must close.
+func (c *conn) prepareRead() bool {
 	if c.quit {
 		return false
 	}
-	c.tidy()
+	c.releaseBuffers()
 	if c.buf == nil {
 		c.small = c.s.buffers.Get().(*[]byte)
 		c.buf = *c.small
 	}
-	c.half, c.last = c.w > c.r || c.skip > 0, false
-	if !c.hurry(c.half) {
+	c.partial, c.finalRead = c.w > c.r || c.skip > 0, false
+	if !c.updateReadDeadline(c.partial) {
 		return false
 	}
-	if !c.half && c.s.cfg.IdleTimeout > 0 {
+	if !c.partial && c.s.cfg.IdleTimeout > 0 {
 		c.idleSince.Store(time.Now().UnixNano())
 	}
 	return true
 }
 
-// read reads what the client has sent, and waits until it has sent something.
+// read blocks until input arrives. On a draining connection it retries once after an error.
 func (c *conn) read() (int, error) {
 	for {
 		n, err := c.readOnce()
-		if err == nil || n > 0 || c.quit || c.last || !c.leaving.Load() || !c.again(c.half) {
+		if err == nil || n > 0 || c.quit || c.finalRead || !c.draining.Load() || !c.setRetryDeadline(c.partial) {
 			return n, err
 		}
-		c.last = true
+		c.finalRead = true
 	}
 }
 
 func (c *conn) readOnce() (int, error) {
 	if c.receiver == nil {
-		return c.nc.Read(c.free())
+		return c.nc.Read(c.readSpace())
 	}
-	return 0, c.receiver.ReadLoop(c.free, c.answerNow)
+	return 0, c.receiver.ReadLoop(c.readSpace, c.onRead)
 }
 
-// free is where the next bytes go.
-func (c *conn) free() []byte { return c.buf[c.w:] }
+func (c *conn) readSpace() []byte { return c.buf[c.w:] }
 
-// answerNow answers what has come, between two reads of the receiver.
-func (c *conn) answerNow(n int) (written bool, err error) {
-	before := c.count[bytesWritten]
-	if !c.take(n, nil) || !c.expect() {
+// onRead is the callback of socket.Receiver.ReadLoop. It processes n new bytes and prepares the
+// next read.
+func (c *conn) onRead(n int) (written bool, err error) {
+	before := c.counts[bytesWritten]
+	if !c.processInput(n, nil) || !c.prepareRead() {
 		c.quit = true
 		return false, io.EOF
 	}
-	return c.count[bytesWritten] > before, nil
+	return c.counts[bytesWritten] > before, nil
 }
 
-// hurry sets the deadline for reading: one for the whole of a request that has
-// begun, however often some of it comes, and else none.
-func (c *conn) hurry(half bool) bool {
-	if c.leaving.Load() {
-		return c.linger(half)
+// updateReadDeadline sets one deadline for the whole of a partial request, no matter how many reads
+// it takes. Between requests there is no deadline. It returns false if the connection must close.
+func (c *conn) updateReadDeadline(partial bool) bool {
+	if c.draining.Load() {
+		return c.setDrainDeadline(partial)
 	}
-	var by time.Time
-	if half {
-		if c.begun.IsZero() {
-			c.begun = time.Now()
+	var deadline time.Time
+	if partial {
+		if c.partialSince.IsZero() {
+			c.partialSince = time.Now()
 		}
-		by = c.begun.Add(halfTimeout + allowance(c.size))
+		deadline = c.partialSince.Add(readTimeout + transferTime(c.partialSize))
 	}
-	if by.Equal(c.readBy) {
+	if deadline.Equal(c.readDeadline) {
 		return true
 	}
-	c.readBy = by
-	if c.nc.SetReadDeadline(by) != nil {
+	c.readDeadline = deadline
+	if c.nc.SetReadDeadline(deadline) != nil {
 		return false
 	}
-	// The server's interrupt sets a deadline too, after it has set leaving.
-	return !c.leaving.Load() || c.linger(half)
+	// startDrain may have run concurrently, and its deadline may just have been overwritten. It
+	// sets draining first, so check again.
+	return !c.draining.Load() || c.setDrainDeadline(partial)
 }
 
-// allowance is how much longer something of that size may take.
-func allowance(size int) time.Duration {
-	return time.Duration(size) * (time.Second / slowest)
+// transferTime returns the extra time allowed for transferring size bytes.
+func transferTime(size int) time.Duration {
+	return time.Duration(size) * (time.Second / minTransferRate)
 }
 
-// step parses and answers a batch of requests. It reports whether there may be
-// more to do without reading.
-func (c *conn) step() bool {
+// processBatch parses and executes one batch of requests. It reports whether the buffer may hold
+// more complete requests.
+func (c *conn) processBatch() bool {
 	c.batch.Reset()
 	c.requests, c.scratch = c.requests[:0], c.scratch[:0]
 	c.need = 0
 	if c.s.cfg.Guard != nil {
-		c.meet()
+		c.updateAuth()
 	}
-	complete, ended := true, false // ended: a request that had begun is all here
-	var special func()             // runs after everything before it was answered
-	for len(c.batch.Ops) < maxOps && len(c.requests) < maxOps && !c.quit && special == nil {
+	complete, finishedRequest := true, false
+	var deferred func() // A command that must run after the earlier requests have their replies
+	for len(c.batch.Ops) < maxOps && len(c.requests) < maxOps && !c.quit && deferred == nil {
+		// Discard the body of a rejected request.
 		if c.skip > 0 {
 			n := min(c.skip, c.w-c.r)
 			c.r += n
@@ -269,7 +271,7 @@ func (c *conn) step() bool {
 				complete = false
 				break
 			}
-			ended = true
+			finishedRequest = true
 			continue
 		}
 		if c.r == c.w {
@@ -277,30 +279,31 @@ func (c *conn) step() bool {
 			break
 		}
 		var ok bool
-		if special, ok = c.parse(); !ok {
+		if deferred, ok = c.parseRequest(); !ok {
 			complete = false
 			break
 		}
-		ended = ended || c.skip == 0
+		finishedRequest = finishedRequest || c.skip == 0
 	}
-	if ended {
-		c.begun, c.size = time.Time{}, 0
+	// Each request gets its own read deadline.
+	if finishedRequest {
+		c.partialSince, c.partialSize = time.Time{}, 0
 	}
-	c.size = max(c.size, c.need, c.skip)
-	if !c.answer() {
+	c.partialSize = max(c.partialSize, c.need, c.skip)
+	if !c.executeBatch() {
 		c.quit = true
 		return false
 	}
-	if special != nil {
-		c.below = true
-		special()
-		c.below = false
+	if deferred != nil {
+		c.inHandler = true
+		deferred()
+		c.inHandler = false
 	}
 	if c.quit {
 		return false
 	}
 	if !complete {
-		c.makeRoom()
+		c.ensureReadSpace()
 	}
 	return complete
 }

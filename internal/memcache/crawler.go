@@ -11,94 +11,95 @@ import (
 	"unkai"
 )
 
-// crawl answers lru_crawler: by a list of all keys that the client may read, where memcached's
-// tools look for one. Nothing else of it has a meaning here, and does no harm.
-func (c *conn) crawl(rest []byte) func() {
+// parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred
+// command that lists the keys that the client may read. The other subcommands are accepted and do
+// nothing.
+func (c *conn) parseLRUCrawler(rest []byte) func() {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
-	what, class := string(f[0]), string(f[1])
+	n := splitFields(rest, &f)
+	subcommand, class := string(f[0]), string(f[1])
 	switch {
-	case n == 1 && (what == "enable" || what == "disable"), n == 2 && (what == "sleep" || what == "tocrawl" || what == "crawl"):
-		c.say("OK")
+	case n == 1 && (subcommand == "enable" || subcommand == "disable"), n == 2 && (subcommand == "sleep" || subcommand == "tocrawl" || subcommand == "crawl"):
+		c.addLineReply("OK")
 		return nil
-	case n != 2 || what != "metadump" && what != "mgdump", c.s.cfg.Lister == nil:
-		c.say("ERROR")
+	case n != 2 || subcommand != "metadump" && subcommand != "mgdump", c.s.cfg.Lister == nil:
+		c.addLineReply("ERROR")
 		return nil
-	case class != "all" && class != "hash" && class != "1": // all items say that they are of class 1
-		c.say("BADCLASS invalid class id")
+	case class != "all" && class != "hash" && class != "1": // All items are reported as slab class 1
+		c.addLineReply("BADCLASS invalid class id")
 		return nil
 	}
-	line, end := getKey, "EN"
-	if what == "metadump" {
-		line, end = describeKey, "END"
+	appendLine, end := appendMgdumpLine, "EN"
+	if subcommand == "metadump" {
+		appendLine, end = appendMetadumpLine, "END"
 	}
 	return func() {
-		if err := c.dump(line, end, 0); err != nil {
-			c.line("SERVER_ERROR " + oneLine(err.Error()))
+		if err := c.dumpKeys(appendLine, end, 0); err != nil {
+			c.appendLine("SERVER_ERROR " + oneLine(err.Error()))
 		}
 	}
 }
 
-// dump writes a line for each key that the client can read, up to limit lines unless that is 0.
-// It holds one page of keys at a time. After an error it closes the connection, so that the
-// client cannot take a partial list for a complete one.
-func (c *conn) dump(line func(out []byte, one *unkai.Listed) []byte, end string, limit int) error {
+// dumpKeys writes a line for each key that the client can read, up to limit lines unless limit is
+// 0. It holds one page of keys at a time. After an error it closes the connection, so that the
+// client cannot mistake a partial list for a complete one.
+func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte, end string, limit int) error {
 	prefixes, ok := c.grant.ReadablePrefixes(nil)
 	if !ok {
-		c.line("CLIENT_ERROR " + c.denied("read").Err.Error())
+		c.appendLine("CLIENT_ERROR " + c.deniedResult("read").Err.Error())
 		return nil
 	}
 	written := 0
-	for q := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPage)}); ; {
-		p, err := c.s.cfg.Lister.ListPage(context.Background(), &q)
-		if err == nil && c.leaving.Load() {
+	for query := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}); ; {
+		page, err := c.s.cfg.Lister.ListPage(context.Background(), &query)
+		if err == nil && c.draining.Load() {
 			err = errShutdown
 		}
 		if err != nil {
 			c.quit = true
 			return err
 		}
-		for i := range p.Keys {
+		for i := range page.Keys {
 			before := len(c.out)
-			if c.out = line(c.out, &p.Keys[i]); len(c.out) > before {
+			if c.out = appendLine(c.out, &page.Keys[i]); len(c.out) > before {
 				written++
 			}
 			if limit > 0 && written == limit {
-				p.Done = true
+				page.Done = true
 				break
 			}
-			if len(c.out) >= flushAt && !c.flush() {
+			if len(c.out) >= flushThreshold && !c.flush() {
 				return nil
 			}
 		}
-		if p.Done {
-			c.line(end)
+		if page.Done {
+			c.appendLine(end)
 			return nil
 		}
-		q.First = p.Next
+		query.First = page.Next
 	}
 }
 
-// dumpPage is the largest page of keys that dump requests.
-const dumpPage = 10_000
+const dumpPageSize = 10_000
 
-// describeKey is a line of memcached's metadump. When a key was read last is not known here.
-func describeKey(out []byte, one *unkai.Listed) []byte {
+// appendMetadumpLine appends a line of "lru_crawler metadump". The last access time is unknown and
+// reported as 0.
+func appendMetadumpLine(out []byte, entry *unkai.Listed) []byte {
 	expires := int64(-1)
-	if one.Item.Expiry != 0 {
-		expires = one.Item.Expiry / 1000
+	if entry.Item.Expiry != 0 {
+		expires = entry.Item.Expiry / 1000
 	}
-	key := strings.ReplaceAll(url.QueryEscape(string(one.Key)), "+", "%20")
-	return fmt.Appendf(out, "key=%s exp=%d la=0 cas=%d fetch=no cls=1 size=%d\n", key, expires, one.Item.CAS, len(one.Key)+one.Size)
+	key := strings.ReplaceAll(url.QueryEscape(string(entry.Key)), "+", "%20")
+	return fmt.Appendf(out, "key=%s exp=%d la=0 cas=%d fetch=no cls=1 size=%d\n", key, expires, entry.Item.CAS, len(entry.Key)+entry.Size)
 }
 
-// getKey is the request that gets a key, as in memcached's mgdump.
-func getKey(out []byte, one *unkai.Listed) []byte {
+// appendMgdumpLine appends a line of "lru_crawler mgdump": the mg command that fetches the key.
+func appendMgdumpLine(out []byte, entry *unkai.Listed) []byte {
 	out = append(out, "mg "...)
-	if slices.ContainsFunc(one.Key, func(b byte) bool { return b <= ' ' }) {
-		out = append(base64.StdEncoding.AppendEncode(out, one.Key), " b"...)
+	if slices.ContainsFunc(entry.Key, func(b byte) bool { return b <= ' ' }) {
+		out = append(base64.StdEncoding.AppendEncode(out, entry.Key), " b"...)
 	} else {
-		out = append(out, one.Key...)
+		out = append(out, entry.Key...)
 	}
 	return append(out, "\r\n"...)
 }

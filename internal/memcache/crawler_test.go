@@ -11,16 +11,16 @@ import (
 	"unkai/internal/core/access"
 )
 
-// catalogue lists keys, one a page.
-type catalogue struct {
-	keys []string
-	fail string // at this one
+// fakeLister lists one key per page.
+type fakeLister struct {
+	keys   []string
+	failAt string // Listing fails at this key
 }
 
-func (l *catalogue) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
+func (l *fakeLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
 	for i := int(q.First); i < len(l.keys); i++ {
 		key := []byte(l.keys[i])
-		if l.keys[i] == l.fail {
+		if l.keys[i] == l.failAt {
 			return unkai.Page{}, errors.New("no\nquorum")
 		}
 		if len(q.Prefixes) > 0 && !slices.ContainsFunc(q.Prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) }) {
@@ -31,14 +31,13 @@ func (l *catalogue) ListPage(_ context.Context, q *unkai.List) (unkai.Page, erro
 	return unkai.Page{Done: true}, nil
 }
 
-func (*catalogue) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
+func (*fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
 	return unkai.Count{}, nil
 }
 
-// The lists of memcached's crawler, as its tools read them.
-func TestListsOfTheCrawler(t *testing.T) {
-	all := &catalogue{keys: []string{"cart:7", "a%b", "with space", "\xff"}}
-	c := open(t, func(c *Config) { c.Lister = all }).dial(t)
+func TestLRUCrawlerListsKeys(t *testing.T) {
+	lister := &fakeLister{keys: []string{"cart:7", "a%b", "with space", "\xff"}}
+	c := startServer(t, func(c *Config) { c.Lister = lister }).dial(t)
 	c.send("lru_crawler metadump all\r\nmn\r\n")
 	c.want("key=cart%3A7 exp=-1 la=0 cas=7 fetch=no cls=1 size=9\nkey=a%25b exp=5 la=0 cas=7 fetch=no cls=1 size=6\n" +
 		"key=with%20space exp=10 la=0 cas=7 fetch=no cls=1 size=13\nkey=%FF exp=15 la=0 cas=7 fetch=no cls=1 size=4\nEND\r\nMN\r\n")
@@ -46,18 +45,17 @@ func TestListsOfTheCrawler(t *testing.T) {
 	c.want("mg cart:7\r\nmg a%b\r\nmg d2l0aCBzcGFjZQ== b\r\nmg \xff\r\nEN\r\n")
 	c.send("lru_crawler metadump\r\nlru_crawler metadump 99\r\nlru_crawler enable\r\nlru_crawler crawl all\r\nlru_crawler\r\n")
 	c.want("ERROR\r\nBADCLASS invalid class id\r\nOK\r\nOK\r\nERROR\r\n")
-	all.fail = "a%b" // then nobody shall take it for a whole list
+	lister.failAt = "a%b" // A partial list must not look complete
 	c.send("lru_crawler mgdump all\r\nmn\r\n")
-	c.wantEnd("mg cart:7\r\nSERVER_ERROR no quorum\r\n")
-	c = open(t, nil).dial(t)
+	c.wantThenEOF("mg cart:7\r\nSERVER_ERROR no quorum\r\n")
+	c = startServer(t, nil).dial(t)
 	c.send("lru_crawler mgdump all\r\n")
 	c.want("ERROR\r\n")
 }
 
-// Users see the keys that they may read.
-func TestListsHaveWhatMayBeRead(t *testing.T) {
-	h, p := guarded(t, func(c *Config) { c.Lister = &catalogue{keys: []string{"cart:7", "stock:1", "cart:8"}} })
-	p.user("watch", "word", access.Monitor)
+func TestLRUCrawlerListsOnlyReadableKeys(t *testing.T) {
+	h, p := startAuthServer(t, func(c *Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1", "cart:8"}} })
+	p.setUser("watch", "word", access.Monitor)
 	for name, want := range map[string]string{
 		"app word":   "mg cart:7\r\nmg cart:8\r\nEN\r\n",
 		"ops secret": "mg cart:7\r\nmg stock:1\r\nmg cart:8\r\nEN\r\n",

@@ -15,27 +15,27 @@ import (
 	"unkai"
 )
 
-// piped opens a connection without a network, for virtual time.
-func piped(t *testing.T, h Handler) (*Server, net.Conn) {
+// newPipeServer returns a server and an in-memory client connection, for use with synctest.
+func newPipeServer(t *testing.T, h Handler) (*Server, net.Conn) {
 	t.Helper()
 	s := New(Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValueLen: 64 << 20})
 	client, server := net.Pipe()
 	t.Cleanup(func() { _ = client.Close() })
-	s.admit(server)
+	s.startConn(server)
 	return s, client
 }
 
-// A client cannot hold memory by sending now and then a byte.
-func TestASlowRequestEnds(t *testing.T) {
+// A client cannot hold memory indefinitely by sending one byte at a time.
+func TestSlowRequestTimesOut(t *testing.T) {
 	for _, request := range []string{
 		"set k 0 0 1000000\r\n" + strings.Repeat("v", 1_000_000),
 		"get " + strings.Repeat("k ", 1000),
-		"set k 0 0 100000000\r\n" + strings.Repeat("v", 1_000_000), // too large, thrown away
+		"set k 0 0 100000000\r\n" + strings.Repeat("v", 1_000_000), // Too large, so discarded
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			_, c := piped(t, &shelf{items: map[string]unkai.Item{}})
+			_, c := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
 			go func() { _, _ = io.Copy(io.Discard, c) }()
-			began := time.Now()
+			start := time.Now()
 			sent := 0
 			for ; sent < len(request); sent++ {
 				if _, err := io.WriteString(c, request[sent:sent+1]); err != nil {
@@ -43,22 +43,22 @@ func TestASlowRequestEnds(t *testing.T) {
 				}
 				time.Sleep(20 * time.Second)
 			}
-			most := halfTimeout + time.Minute
+			limit := readTimeout + time.Minute
 			if strings.Contains(request, "100000000") {
-				most = halfTimeout + 27*time.Minute
+				limit = readTimeout + 27*time.Minute
 			}
-			if took := time.Since(began); took < halfTimeout || took > most {
-				t.Errorf("%.20q: it was closed after %v", request, took)
+			if elapsed := time.Since(start); elapsed < readTimeout || elapsed > limit {
+				t.Errorf("%.20q: connection closed after %v", request, elapsed)
 			}
 		})
 	}
 }
 
-// A slow but honest client is served, and what it did before is no burden.
-func TestASlowLargeValue(t *testing.T) {
+// A slow but steady client is served, and each request gets a new deadline.
+func TestSlowLargeValueIsAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &shelf{items: map[string]unkai.Item{}}
-		_, c := piped(t, h)
+		h := &mapHandler{items: map[string]unkai.Item{}}
+		_, c := newPipeServer(t, h)
 		piece := strings.Repeat("v", 1<<16)
 		for range 2 {
 			const pieces = 300
@@ -74,15 +74,15 @@ func TestASlowLargeValue(t *testing.T) {
 			if _, err := io.WriteString(c, "\r\n"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Hour) // silence is not half a request
+			time.Sleep(time.Hour) // No deadline applies between requests
 		}
-		for range 10 { // nor are many halves one
-			for _, half := range []string{"ver", "sion\r\nver", "sion\r\n"} {
-				if _, err := io.WriteString(c, half); err != nil {
+		for range 10 { // Consecutive partial requests do not share a deadline
+			for _, fragment := range []string{"ver", "sion\r\nver", "sion\r\n"} {
+				if _, err := io.WriteString(c, fragment); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(halfTimeout - time.Second)
-				if half != "ver" {
+				time.Sleep(readTimeout - time.Second)
+				if fragment != "ver" {
 					if _, err := io.ReadFull(c, make([]byte, len("VERSION test\r\n"))); err != nil {
 						t.Fatal(err)
 					}
@@ -92,64 +92,64 @@ func TestASlowLargeValue(t *testing.T) {
 	})
 }
 
-// stuck does not answer before it is let go.
-type stuck chan struct{}
+// blockingHandler blocks until the channel is closed.
+type blockingHandler chan struct{}
 
-func (s stuck) Do(b *unkai.Batch) {
+func (s blockingHandler) Do(b *unkai.Batch) {
 	<-s
-	refuseAll(b)
+	failAll(b)
 }
 
-func refuseAll(b *unkai.Batch) {
+func failAll(b *unkai.Batch) {
 	for range b.Ops {
 		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: io.EOF})
 	}
 }
 
-func TestShutdownDoesNotWaitForEver(t *testing.T) {
+func TestShutdownGivesUpOnHungHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := make(stuck)
-		s, c := piped(t, h)
+		h := make(blockingHandler)
+		s, c := newPipeServer(t, h)
 		if _, err := io.WriteString(c, "get k\r\n"); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		began := time.Now()
+		start := time.Now()
 		err := s.Shutdown(ctx)
 		if err == nil || !strings.Contains(err.Error(), "1 connections did not close") {
 			t.Errorf("%v", err)
 		}
-		if took := time.Since(began); took != 5*time.Second+cutGrace {
-			t.Errorf("it took %v", took)
+		if elapsed := time.Since(start); elapsed != 5*time.Second+forceCloseTimeout {
+			t.Errorf("Shutdown took %v", elapsed)
 		}
 		close(h)
 	})
 }
 
-// clocked is a connection whose deadlines a test can look at.
-type clocked struct {
-	pieces
-	writeBy time.Time
+// deadlineConn is a scriptedConn that enforces its write deadline.
+type deadlineConn struct {
+	scriptedConn
+	writeDeadline time.Time
 }
 
-func (c *clocked) SetWriteDeadline(t time.Time) error {
-	c.writeBy = t
+func (c *deadlineConn) SetWriteDeadline(t time.Time) error {
+	c.writeDeadline = t
 	return nil
 }
 
-func (c *clocked) Write(b []byte) (int, error) {
-	if !c.writeBy.IsZero() && !time.Now().Before(c.writeBy) {
+func (c *deadlineConn) Write(b []byte) (int, error) {
+	if !c.writeDeadline.IsZero() && !time.Now().Before(c.writeDeadline) {
 		return 0, os.ErrDeadlineExceeded
 	}
-	return c.pieces.Write(b)
+	return c.scriptedConn.Write(b)
 }
 
-// A large reply must not leave a deadline that hits a small one later.
-func TestALongLifeAfterALargeReply(t *testing.T) {
+// The deadline of a large reply must not fail a later small one.
+func TestWriteDeadlineIsRenewedAfterLargeReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Handler: &shelf{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test"})
-		p := &clocked{}
+		s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test"})
+		p := &deadlineConn{}
 		c := newConn(s, p)
 		for _, n := range []int{10, 100_000, 10, 10, 100_000, 10} {
 			c.out = append(c.out, make([]byte, n)...)
@@ -164,10 +164,10 @@ func TestALongLifeAfterALargeReply(t *testing.T) {
 	})
 }
 
-// A large value may take its time, and a client that takes nothing is cut off.
+// A large reply may be read slowly, but a client that stops reading is disconnected.
 func TestSlowReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, c := piped(t, giant{make([]byte, 20<<20)})
+		_, c := newPipeServer(t, fixedValueHandler{make([]byte, 20<<20)})
 		if _, err := io.WriteString(c, "get k\r\n"); err != nil {
 			t.Fatal(err)
 		}

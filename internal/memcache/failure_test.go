@@ -11,20 +11,20 @@ import (
 	"unkai"
 )
 
-// broken is a server on which all that is about the key bad fails.
-func broken(t *testing.T, change func(*Config)) *house {
+// startFailingServer starts a server on which every operation on the key "bad" fails.
+func startFailingServer(t *testing.T, configure func(*Config)) *testServer {
 	t.Helper()
-	h := open(t, change)
-	h.shelf.items["good"] = unkai.Item{Value: []byte("1"), CAS: 1}
-	h.shelf.fail, h.shelf.bad = &unkai.Result{Status: unkai.Failed, Err: errors.New("no disk")}, "bad"
+	h := startServer(t, configure)
+	h.handler.items["good"] = unkai.Item{Value: []byte("1"), CAS: 1}
+	h.handler.fail, h.handler.failKey = &unkai.Result{Status: unkai.Failed, Err: errors.New("no disk")}, "bad"
 	return h
 }
 
-// Client libraries take an error line in the place of an item for a miss: a read that
-// fails has to look like a server that is not there.
-func TestAFailedReadEndsTheConnection(t *testing.T) {
+// Client libraries treat an error line in place of an item as a miss, so a failed read must look
+// like an unreachable server.
+func TestFailedReadClosesConnection(t *testing.T) {
 	const good = "VALUE good 0 1\r\n1\r\n"
-	h := broken(t, nil)
+	h := startFailingServer(t, nil)
 	for _, c := range []struct{ send, want string }{
 		{"get bad\r\n", ""},
 		{"get good bad good\r\n", good},
@@ -40,46 +40,45 @@ func TestAFailedReadEndsTheConnection(t *testing.T) {
 	} {
 		conn := h.dial(t)
 		conn.send(c.send + "mn\r\nget good\r\n")
-		conn.wantEnd(c.want)
+		conn.wantThenEOF(c.want)
 	}
 	if s := h.Stats(); s.FailureCloses != 11 {
 		t.Errorf("%d connections were closed for a failure", s.FailureCloses)
 	}
 }
 
-// A client that wants no reply to a change does not expect an error line: it would skip
-// it, or take it for the answer to something else.
-func TestAFailedChangeWithoutAReplyEndsTheConnection(t *testing.T) {
-	h := broken(t, func(c *Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
+// A noreply client does not expect an error line. It would skip the line or attribute it to another
+// request.
+func TestFailedNoreplyWriteClosesConnection(t *testing.T) {
+	h := startFailingServer(t, func(c *Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
 	for _, request := range []string{
 		"set bad 0 0 1 noreply\r\nx\r\n", "cas bad 0 0 1 5 noreply\r\nx\r\n", "delete bad noreply\r\n", "incr bad 1 noreply\r\n",
 		"touch bad 1 noreply\r\n", "ms bad 1 q\r\nx\r\n", "md bad q\r\n", "ma bad q\r\n", "flush_all noreply\r\n",
 	} {
 		c := h.dial(t)
 		c.send("set good 0 0 1\r\n1\r\n" + request + "mn\r\n")
-		c.wantEnd("STORED\r\n")
+		c.wantThenEOF("STORED\r\n")
 	}
 }
 
-// What comes behind a failure is not carried out, as far as that has not begun.
-func TestNothingIsDoneAfterAFailure(t *testing.T) {
-	h := broken(t, nil)
+func TestLaterBatchesDoNotRunAfterFailure(t *testing.T) {
+	h := startFailingServer(t, nil)
 	c := h.dial(t)
 	c.send("get bad\r\nflush_all\r\n")
-	c.wantEnd("")
+	c.wantThenEOF("")
 	c = h.dial(t)
 	c.send("get bad\r\n" + strings.Repeat("mn\r\n", maxOps) + "delete good\r\n")
-	c.wantEnd("")
+	c.wantThenEOF("")
 	c = h.dial(t)
 	c.send("get good\r\n")
 	c.want("VALUE good 0 1\r\n1\r\nEND\r\n")
 }
 
-// The replies to what came before a failure arrive, however much was sent behind it: a
-// connection that is closed with something unread would be reset.
+// Replies before a failure must arrive no matter how much input follows it. Closing a socket with
+// unread input would reset the connection.
 func TestRepliesBeforeAFailureArrive(t *testing.T) {
-	h := broken(t, nil)
-	h.shelf.items["big"] = unkai.Item{Value: bytes.Repeat([]byte("b"), 1<<20), CAS: 1}
+	h := startFailingServer(t, nil)
+	h.handler.items["big"] = unkai.Item{Value: bytes.Repeat([]byte("b"), 1<<20), CAS: 1}
 	c := h.dial(t)
 	sent := make(chan error, 1)
 	go func() {
@@ -95,19 +94,18 @@ func TestRepliesBeforeAFailureArrive(t *testing.T) {
 	}
 }
 
-// An operator learns why connections are closed, and not a thousand times.
-func TestClosingsAreLogged(t *testing.T) {
+func TestFailureClosesAreLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
-	h := broken(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	h := startFailingServer(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	for range 20 {
 		c := h.dial(t)
 		c.send("get bad\r\n")
-		c.wantEnd("")
+		c.wantThenEOF("")
 	}
-	if err := h.Shutdown(t.Context()); err != nil { // then nobody writes to the log
+	if err := h.Shutdown(t.Context()); err != nil { // Stops all writes to the log
 		t.Fatal(err)
 	}
 	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "no disk") {
-		t.Errorf("the log says %s", got)
+		t.Errorf("got log %s, want one line with the cause", got)
 	}
 }

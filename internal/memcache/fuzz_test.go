@@ -12,14 +12,14 @@ import (
 	"unkai"
 )
 
-// pieces is a connection that delivers input in pieces and keeps the output.
-type pieces struct {
+// scriptedConn is a connection that delivers fixed chunks of input and records the output.
+type scriptedConn struct {
 	in     [][]byte
 	out    bytes.Buffer
 	writes int
 }
 
-func (p *pieces) Read(b []byte) (int, error) {
+func (p *scriptedConn) Read(b []byte) (int, error) {
 	for len(p.in) > 0 && len(p.in[0]) == 0 {
 		p.in = p.in[1:]
 	}
@@ -31,68 +31,68 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-func (p *pieces) Write(b []byte) (int, error) {
+func (p *scriptedConn) Write(b []byte) (int, error) {
 	p.writes++
 	return p.out.Write(b)
 }
 
-func (p *pieces) Close() error                     { return nil }
-func (p *pieces) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (p *pieces) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (p *pieces) SetDeadline(time.Time) error      { return nil }
-func (p *pieces) SetReadDeadline(time.Time) error  { return nil }
-func (p *pieces) SetWriteDeadline(time.Time) error { return nil }
+func (p *scriptedConn) Close() error                     { return nil }
+func (p *scriptedConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (p *scriptedConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (p *scriptedConn) SetDeadline(time.Time) error      { return nil }
+func (p *scriptedConn) SetReadDeadline(time.Time) error  { return nil }
+func (p *scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
-// converse gives what a fresh server says to the pieces.
-func converse(t *testing.T, in ...[]byte) string {
+// serveInput sends the chunks to a new server and returns its output.
+func serveInput(t *testing.T, in ...[]byte) string {
 	s := New(Config{
-		Handler: &shelf{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
+		Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16, FlushAll: func(int64) error { return nil },
 		Stats: func(string) ([]Stat, bool) { return nil, false },
 	})
-	p := &pieces{in: in}
+	p := &scriptedConn{in: in}
 	c := newConn(s, p)
-	s.served.Add(1)
+	s.active.Add(1)
 	text := fmt.Sprintf("%q", in)
-	endless := time.AfterFunc(10*time.Second, func() { panic("no end to the answer to " + text) })
+	watchdog := time.AfterFunc(10*time.Second, func() { panic("timed out serving " + text) })
 	c.serve()
-	endless.Stop()
+	watchdog.Stop()
 	if n := s.total.panics.Load(); n != 0 {
 		t.Fatal("the connection panicked")
 	}
-	if left := s.budget.left.Load(); left != s.cfg.MaxBufferBytes {
-		t.Fatalf("%d bytes of buffers were kept", s.cfg.MaxBufferBytes-left)
+	if left := s.budget.available.Load(); left != s.cfg.MaxBufferBytes {
+		t.Fatalf("%d bytes of the budget were not released", s.cfg.MaxBufferBytes-left)
 	}
 	return p.out.String()
 }
 
-// checkSplits compares the answers to the same bytes, in one piece and in many.
-func checkSplits(t *testing.T, in []byte, at uint) (whole string) {
-	whole = converse(t, bytes.Clone(in))
+// checkSplits checks that the replies do not depend on how the input is split across reads.
+func checkSplits(t *testing.T, in []byte, at uint) (unsplit string) {
+	unsplit = serveInput(t, bytes.Clone(in))
 	cutAt := int(at % uint(len(in)+1))
-	if got := converse(t, bytes.Clone(in[:cutAt]), bytes.Clone(in[cutAt:])); got != whole {
-		t.Fatalf("cut at %d:\n%q\nwhole:\n%q", cutAt, got, whole)
+	if got := serveInput(t, bytes.Clone(in[:cutAt]), bytes.Clone(in[cutAt:])); got != unsplit {
+		t.Fatalf("split at %d:\n%q\nunsplit:\n%q", cutAt, got, unsplit)
 	}
 	if len(in) > 200 {
-		return whole
+		return unsplit
 	}
 	var single [][]byte
 	for i := range in {
 		single = append(single, []byte{in[i]})
 	}
-	if got := converse(t, single...); got != whole {
-		t.Fatalf("byte by byte:\n%q\nwhole:\n%q", got, whole)
+	if got := serveInput(t, single...); got != unsplit {
+		t.Fatalf("byte by byte:\n%q\nunsplit:\n%q", got, unsplit)
 	}
-	return whole
+	return unsplit
 }
 
-// checkLines is checkSplits for requests by text.
-func checkLines(t *testing.T, in []byte, at uint) {
+// checkTextSplits is checkSplits for the text protocols.
+func checkTextSplits(t *testing.T, in []byte, at uint) {
 	if bytes.Contains(in, []byte("stats")) || len(in) > 0 && in[0] == requestMagic {
-		return // figures depend on how often was read; the binary protocol has a test of its own
+		return // Stats depend on the number of reads, and FuzzBinary covers the binary protocol
 	}
-	if whole := checkSplits(t, in, at); whole != "" && whole[len(whole)-1] != '\n' {
-		t.Fatalf("the answer ends within a line: %q", whole)
+	if unsplit := checkSplits(t, in, at); unsplit != "" && unsplit[len(unsplit)-1] != '\n' {
+		t.Fatalf("the reply ends in the middle of a line: %q", unsplit)
 	}
 }
 
@@ -107,7 +107,7 @@ func FuzzText(f *testing.F) {
 	} {
 		f.Add([]byte(s), uint(7))
 	}
-	f.Fuzz(checkLines)
+	f.Fuzz(checkTextSplits)
 }
 
 func FuzzMeta(f *testing.F) {
@@ -119,5 +119,5 @@ func FuzzMeta(f *testing.F) {
 	} {
 		f.Add([]byte(s), uint(3))
 	}
-	f.Fuzz(checkLines)
+	f.Fuzz(checkTextSplits)
 }

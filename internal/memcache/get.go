@@ -4,31 +4,32 @@ import (
 	"bytes"
 )
 
-// keyList is a get with more keys than one batch takes. The line stays where it is.
+// keyList is the parser's position in a multi-key get, which may span several batches. The line
+// stays in the read buffer until all keys are consumed.
 type keyList struct {
-	lineLen int    // 0: there is none
-	rest    []byte // the keys that are still to be asked for
+	lineLen int    // 0 if no get is in progress
+	rest    []byte // Keys not yet added to a batch
 	format  format
 	retouch bool
 	expiry  int64
 }
 
-// keys parses the keys of a get, or with retouch those of a gat.
-func (c *conn) keys(f format, rest []byte, lineLen int, retouch bool, expiry int64) {
-	if wrong := c.wrongKeys(rest, retouch); wrong != "" {
+// parseGet parses the keys of a get, or of a gat if retouch is set.
+func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry int64) {
+	if errText := c.validateKeys(rest, retouch); errText != "" {
 		c.r += lineLen
-		c.say(wrong)
+		c.addLineReply(errText)
 		return
 	}
 	l := &c.list
 	l.lineLen, l.rest, l.format, l.retouch, l.expiry = lineLen, rest, f, retouch, expiry
-	c.moreKeys()
+	c.addListedKeys()
 }
 
-// moreKeys has as many keys of the list asked for as the batch has room for.
-func (c *conn) moreKeys() {
+// addListedKeys adds as many keys from c.list as fit in the batch.
+func (c *conn) addListedKeys() {
 	l := &c.list
-	c.begin(l.format, false)
+	c.addRequest(l.format, false)
 	for len(c.batch.Ops) < maxOps {
 		var key []byte
 		if key, l.rest = nextToken(l.rest); len(key) == 0 {
@@ -36,19 +37,19 @@ func (c *conn) moreKeys() {
 			l.lineLen, l.rest = 0, nil
 			return
 		}
-		op := c.add(key)
+		op := c.addOp(key)
 		op.Retouch, op.Expiry = l.retouch, l.expiry
 	}
-	c.requests[len(c.requests)-1].format = part(l.format)
+	c.requests[len(c.requests)-1].format = partialFormat(l.format)
 }
 
-// wrongKeys says what is wrong with the keys of a get or gat, if anything.
-func (c *conn) wrongKeys(keys []byte, mayBeNone bool) string {
+// validateKeys returns the error reply for the keys of a get or gat, or "" if they are valid.
+func (c *conn) validateKeys(keys []byte, allowEmpty bool) string {
 	keys = bytes.TrimLeft(keys, " ")
-	if len(keys) == 0 && !mayBeNone {
+	if len(keys) == 0 && !allowEmpty {
 		return "ERROR"
 	}
-	for len(keys) > c.s.cfg.MaxKeyLen { // a shorter rest can have no longer key
+	for len(keys) > c.s.cfg.MaxKeyLen { // A shorter remainder cannot contain an overlong key
 		var key []byte
 		if key, keys = nextToken(keys); len(key) > c.s.cfg.MaxKeyLen {
 			return badFormat
@@ -57,30 +58,31 @@ func (c *conn) wrongKeys(keys []byte, mayBeNone bool) string {
 	return ""
 }
 
-// part is the format of a list of values that goes on.
-func part(f format) format {
-	if f == valuesWithCAS {
-		return partWithCAS
+// partialFormat returns the variant of f that omits END, for a get that continues in the next
+// batch.
+func partialFormat(f format) format {
+	if f == formatValuesCAS {
+		return formatPartialValuesCAS
 	}
-	return partOfValues
+	return formatPartialValues
 }
 
-func (c *conn) getAndTouch(withCAS bool, rest []byte, lineLen int) {
-	f := values
+func (c *conn) parseGetAndTouch(withCAS bool, rest []byte, lineLen int) {
+	f := formatValues
 	if withCAS {
-		f = valuesWithCAS
+		f = formatValuesCAS
 	}
 	token, rest := nextToken(rest)
 	if len(token) == 0 {
 		c.r += lineLen
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return
 	}
 	seconds, ok := parseInt(token)
 	if !ok {
 		c.r += lineLen
-		c.say(badExpiry)
+		c.addLineReply(badExpiry)
 		return
 	}
-	c.keys(f, rest, lineLen, true, c.expiry(seconds))
+	c.parseGet(f, rest, lineLen, true, c.expiryTime(seconds))
 }

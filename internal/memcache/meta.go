@@ -17,28 +17,29 @@ const (
 	badMetaToken = "CLIENT_ERROR bad token in command line format"
 	badMetaKey   = "CLIENT_ERROR error decoding key"
 	badOpaque    = "CLIENT_ERROR opaque token too long"
-	manyFlags    = "CLIENT_ERROR options flags are too long"
+	tooManyFlags = "CLIENT_ERROR options flags are too long"
 )
 
-// metaFlags are the flags of a meta command, as far as they say what to do.
-// What they ask for in the reply is read again when the reply is made.
+// metaFlags holds the flags of a meta command that affect the operation. appendMetaFlags parses the
+// flags again for those that select fields of the reply.
 type metaFlags struct {
 	value, quiet, noBump, base64, invalidate, drop bool
-	several                                        bool
+	siblings                                       bool
 	mode                                           byte
 	hasMode, hasCAS, hasExpiry, vivify             bool
-	lastVivify, lastRecache                        bool // N, R came after T
+	lastVivify, lastRecache                        bool // Whether N or R came after T
 	cas, newCAS, delta, initial, flags             uint64
 	expiry, vivifyExpiry, recache                  int64
 }
 
-// parseMetaFlags reads flags; what is wrong with them is text for the client.
-func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, wrong string) {
+// parseMetaFlags parses the flags of a meta command. If they are invalid, errText is the error
+// reply.
+func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	f.delta = 1
 	var seen [4]uint32
 	now := c.s.cfg.Now()
-	if len(flags) > 2*maxMetaFlags && fields(flags, &[maxFields][]byte{}) > maxMetaFlags {
-		return f, manyFlags
+	if len(flags) > 2*maxMetaFlags && splitFields(flags, &[maxFields][]byte{}) > maxMetaFlags {
+		return f, tooManyFlags
 	}
 	for {
 		var token []byte
@@ -73,7 +74,7 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, wrong string) {
 		case 'x':
 			f.drop = true
 		case 'V':
-			f.several = true
+			f.siblings = true
 		case 'N':
 			f.vivify, f.lastVivify = true, true
 			f.vivifyExpiry, ok = parseExpiry(arg, now)
@@ -116,27 +117,27 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, wrong string) {
 
 func parseExpiry(b []byte, now int64) (int64, bool) {
 	seconds, ok := parseInt(b)
-	return expiry(seconds, now), ok
+	return textExpiry(seconds, now), ok
 }
 
-// created is the expiry of an item that the command makes: N's, or that of a T
-// behind it.
-func (f *metaFlags) created() int64 {
+// createdExpiry returns the expiration time for an item that the command creates: that of the N
+// flag, unless a T flag follows it.
+func (f *metaFlags) createdExpiry() int64 {
 	if f.hasExpiry && !f.lastVivify {
 		return f.expiry
 	}
 	return f.vivifyExpiry
 }
 
-// longKey reports whether a word is too long for a key. In base64 it may be longer than a key: else
-// some of those that come by the binary protocol could not be told.
-func (c *conn) longKey(token, flags []byte) bool {
-	most := c.s.cfg.MaxKeyLen
-	return len(token) > most && (!hasFlag(flags, 'b') || len(token) > base64.StdEncoding.EncodedLen(most))
+// isKeyTooLong reports whether a key token exceeds the limit. A base64 token may be longer, so that
+// meta commands can address every key that the binary protocol can store.
+func (c *conn) isKeyTooLong(token, flags []byte) bool {
+	limit := c.s.cfg.MaxKeyLen
+	return len(token) > limit && (!hasFlag(flags, 'b') || len(token) > base64.StdEncoding.EncodedLen(limit))
 }
 
-// metaKey gives the key that a meta command means; nil: it says what is wrong.
-func (c *conn) metaKey(token []byte, f *metaFlags) ([]byte, string) {
+// decodeMetaKey returns the key of a meta command, or nil and an error reply.
+func (c *conn) decodeMetaKey(token []byte, f *metaFlags) ([]byte, string) {
 	if !f.base64 {
 		return token, ""
 	}
@@ -150,51 +151,52 @@ func (c *conn) metaKey(token []byte, f *metaFlags) ([]byte, string) {
 	return c.scratch[start:len(c.scratch):len(c.scratch)], ""
 }
 
-// metaBegin parses what the meta commands have in common. It returns nil when
-// it has answered with what is wrong.
-func (c *conn) metaBegin(fm format, rest []byte, wrongFlags string) (*unkai.Op, metaFlags) {
+// parseMetaCommon parses the key and flags of a meta command and adds its operation to the batch.
+// On invalid input it adds an error reply and returns nil. If flagsErrText is set, it replaces most
+// of the specific error replies.
+func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*unkai.Op, metaFlags) {
 	token, flags := nextToken(rest)
 	if len(token) == 0 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return nil, metaFlags{}
 	}
-	if c.longKey(token, flags) {
-		c.say(badFormat)
+	if c.isKeyTooLong(token, flags) {
+		c.addLineReply(badFormat)
 		return nil, metaFlags{}
 	}
-	f, wrong := c.parseMetaFlags(flags)
-	if f.several && wrong == "" {
-		wrong = badFlag
+	f, errText := c.parseMetaFlags(flags)
+	if f.siblings && errText == "" {
+		errText = badFlag
 	}
 	var key []byte
-	if wrong == "" {
-		key, wrong = c.metaKey(token, &f)
+	if errText == "" {
+		key, errText = c.decodeMetaKey(token, &f)
 	}
-	if wrong != "" {
-		if wrongFlags != "" && wrong != badOpaque && wrong != manyFlags {
-			wrong = wrongFlags
+	if errText != "" {
+		if flagsErrText != "" && errText != badOpaque && errText != tooManyFlags {
+			errText = flagsErrText
 		}
-		c.say(wrong)
+		c.addLineReply(errText)
 		return nil, f
 	}
-	q := c.begin(fm, f.quiet)
-	q.flags, q.key, q.base64 = flags, token, f.base64
-	return c.add(key), f
+	req := c.addRequest(fm, f.quiet)
+	req.flags, req.key, req.base64 = flags, token, f.base64
+	return c.addOp(key), f
 }
 
-func (c *conn) metaGet(rest []byte) {
-	op, f := c.metaBegin(metaGet, rest, "")
+func (c *conn) parseMetaGet(rest []byte) {
+	op, f := c.parseMetaCommon(formatMetaGet, rest, "")
 	if op == nil {
 		return
 	}
 	op.Meta, op.NoValue, op.NoBump, op.Recache, op.NewCAS = true, !f.value, f.noBump, f.recache, f.newCAS
 	op.Retouch, op.Expiry, op.RecacheLast = f.hasExpiry, f.expiry, f.lastRecache
 	op.Compare, op.CAS = f.hasCAS, f.cas
-	op.Vivify, op.VivifyExpiry = f.vivify, f.created()
+	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
 }
 
-func (c *conn) metaDelete(rest []byte) {
-	op, f := c.metaBegin(metaDelete, rest, badMetaFlags)
+func (c *conn) parseMetaDelete(rest []byte) {
+	op, f := c.parseMetaCommon(formatMetaDelete, rest, badMetaFlags)
 	if op == nil {
 		return
 	}
@@ -204,8 +206,8 @@ func (c *conn) metaDelete(rest []byte) {
 	op.Retouch, op.Expiry = f.hasExpiry, f.expiry
 }
 
-func (c *conn) metaArithmetic(rest []byte) {
-	op, f := c.metaBegin(metaNumber, rest, badMetaFlags)
+func (c *conn) parseMetaArithmetic(rest []byte) {
+	op, f := c.parseMetaCommon(formatMetaNumber, rest, badMetaFlags)
 	if op == nil {
 		return
 	}
@@ -215,113 +217,113 @@ func (c *conn) metaArithmetic(rest []byte) {
 	case f.mode == 'D', f.mode == 'd', f.mode == '-':
 		op.Kind = unkai.Decrement
 	default:
-		c.takeBack("CLIENT_ERROR invalid mode for ma M token")
+		c.rejectLastRequest("CLIENT_ERROR invalid mode for ma M token")
 		return
 	}
 	op.Delta, op.Initial, op.NewCAS = f.delta, f.initial, f.newCAS
 	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Retouch, op.Expiry = f.hasExpiry, f.expiry
-	op.Vivify, op.VivifyExpiry = f.vivify, f.created()
+	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
 }
 
-// takeBack answers the last request with text instead.
-func (c *conn) takeBack(text string) {
+// rejectLastRequest replaces the last request and its operation with an error reply.
+func (c *conn) rejectLastRequest(text string) {
 	c.requests = c.requests[:len(c.requests)-1]
 	c.batch.Ops = c.batch.Ops[:len(c.batch.Ops)-1]
-	c.say(text)
+	c.addLineReply(text)
 }
 
-func (c *conn) metaDebug(rest []byte) {
+func (c *conn) parseMetaDebug(rest []byte) {
 	key, rest := nextToken(rest)
-	// Of the flags memcached heeds b only, and what else there is it ignores.
-	name, wrong := key, ""
-	if len(key) > 0 && !c.longKey(key, rest) {
-		key, wrong = c.metaKey(key, &metaFlags{base64: hasFlag(rest, 'b')})
+	// Like memcached, honor the b flag and ignore all others.
+	name, errText := key, ""
+	if len(key) > 0 && !c.isKeyTooLong(key, rest) {
+		key, errText = c.decodeMetaKey(key, &metaFlags{base64: hasFlag(rest, 'b')})
 	}
-	if wrong != "" || len(key) == 0 || len(key) > c.s.cfg.MaxKeyLen {
-		c.say(badFormat)
+	if errText != "" || len(key) == 0 || len(key) > c.s.cfg.MaxKeyLen {
+		c.addLineReply(badFormat)
 		return
 	}
-	c.begin(metaDebug, false).key = name
-	op := c.add(key)
+	c.addRequest(formatMetaDebug, false).key = name
+	op := c.addOp(key)
 	op.NoValue, op.NoBump = true, true
 }
 
-// metaSet parses ms, which has a data block.
-func (c *conn) metaSet(rest []byte, lineLen int) bool {
+// parseMetaSet parses ms and its data block. It returns false if the block is incomplete.
+func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	token, rest := nextToken(rest)
 	size, flags := nextToken(rest)
 	if len(token) == 0 {
 		c.r += lineLen
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return true
 	}
 	length, ok := parseUint(size)
-	if !ok || length > maxDeclared {
+	if !ok || length > maxDeclaredLen {
 		c.r += lineLen
-		c.say(badFormat)
+		c.addLineReply(badFormat)
 		return true
 	}
-	if c.longKey(token, flags) {
-		c.refuseValue(lineLen, int(length), badFormat)
+	if c.isKeyTooLong(token, flags) {
+		c.rejectValue(lineLen, int(length), badFormat)
 		return true
 	}
-	f, wrong := c.parseMetaFlags(flags)
+	f, errText := c.parseMetaFlags(flags)
 	scratch := len(c.scratch)
 	var key []byte
-	if wrong == "" {
-		key, wrong = c.metaKey(token, &f)
+	if errText == "" {
+		key, errText = c.decodeMetaKey(token, &f)
 	}
 	kind := unkai.Set
-	if wrong == "" {
-		kind, ok = setMode(&f)
+	if errText == "" {
+		kind, ok = metaSetKind(&f)
 		if !ok {
-			wrong = "CLIENT_ERROR invalid mode for ms M token"
+			errText = "CLIENT_ERROR invalid mode for ms M token"
 		}
 	}
-	most := c.s.cfg.MaxValueLen
-	if f.several {
-		most = max(most, maxSeveral)
+	limit := c.s.cfg.MaxValueLen
+	if f.siblings {
+		limit = max(limit, maxSiblingsBlockLen)
 	}
-	if wrong == "" && length > uint64(most) {
-		c.count[storeTooLarge]++
-		wrong = tooLarge
+	if errText == "" && length > uint64(limit) {
+		c.counts[storeTooLarge]++
+		errText = tooLarge
 	}
-	if wrong != "" {
-		c.refuseValue(lineLen, int(length), wrong)
+	if errText != "" {
+		c.rejectValue(lineLen, int(length), errText)
 		return true
 	}
-	refusal := noMemory
+	noMemoryText := noMemory
 	if f.quiet {
-		refusal = ""
+		noMemoryText = ""
 	}
-	value, ended, complete := c.body(lineLen, int(length), refusal)
+	value, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemoryText)
 	if !complete {
 		c.scratch = c.scratch[:scratch]
 		return false
 	}
 	c.r += lineLen + int(length) + 2
-	if !ended {
-		c.say(badChunk)
+	if !terminated {
+		c.addLineReply(badChunk)
 		return true
 	}
-	var all []unkai.Item
-	if f.several {
-		if all, wrong = c.severalItems(value); wrong != "" {
-			c.say(wrong)
+	var items []unkai.Item
+	if f.siblings {
+		if items, errText = c.parseSiblings(value); errText != "" {
+			c.addLineReply(errText)
 			return true
 		}
 	}
-	q := c.begin(metaSet, f.quiet)
-	q.flags, q.key, q.base64 = flags, token, f.base64
-	op := c.add(key)
+	req := c.addRequest(formatMetaSet, f.quiet)
+	req.flags, req.key, req.base64 = flags, token, f.base64
+	op := c.addOp(key)
 	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(f.flags), f.expiry
 	op.Compare, op.CAS, op.NewCAS = f.hasCAS && kind != unkai.Add, f.cas, f.newCAS
 	op.Invalidate = f.invalidate
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
-	if len(all) > 0 {
-		op.Value, op.Flags, op.Expiry, op.Beside, op.Kept = all[0].Value, all[0].Flags, all[0].Expiry, all[1:], true
-		if kind == unkai.Append || kind == unkai.Prepend { // the terms that are there stay
+	if len(items) > 0 {
+		op.Value, op.Flags, op.Expiry, op.Beside, op.Kept = items[0].Value, items[0].Flags, items[0].Expiry, items[1:], true
+		if kind == unkai.Append || kind == unkai.Prepend { // The item keeps its existing index terms
 			_, op.Value = terms.SplitRawValue(op.Value)
 			op.Kept = false
 		}
@@ -329,7 +331,7 @@ func (c *conn) metaSet(rest []byte, lineLen int) bool {
 	return true
 }
 
-func setMode(f *metaFlags) (unkai.Kind, bool) {
+func metaSetKind(f *metaFlags) (unkai.Kind, bool) {
 	if !f.hasMode {
 		return unkai.Set, true
 	}

@@ -8,11 +8,10 @@ import (
 	"unkai"
 )
 
-// What goes wrong in reading a request or in writing a reply is over with its
-// connection.
+// A panic while parsing a request or formatting a reply affects only its connection.
 func TestAPanicClosesOneConnection(t *testing.T) {
 	var broken atomic.Bool
-	h := open(t, func(c *Config) {
+	h := startServer(t, func(c *Config) {
 		c.Now = func() int64 {
 			if broken.Load() {
 				panic("there is no time")
@@ -25,7 +24,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 		broken.Store(true)
 		c := h.dial(t)
 		c.send(request)
-		c.wantEnd("")
+		c.wantThenEOF("")
 		broken.Store(false)
 		other.send("get k\r\n")
 		other.want("END\r\n")
@@ -35,20 +34,20 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 	}
 }
 
-// A room that panics leaves something unfinished behind: the process must end.
-func TestAPanicBelowTheDoorIsNotSwallowed(t *testing.T) {
+// A panic in the handler may leave work unfinished, so the process must exit.
+func TestHandlerPanicIsNotRecovered(t *testing.T) {
 	for _, request := range []string{"get k\r\n", "flush_all\r\n", "stats\r\n"} {
 		s := New(Config{
-			Handler: &shelf{panic: true}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1,
+			Handler: &mapHandler{panic: true}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1,
 			FlushAll: func(int64) error { panic("no flush") },
 			Stats:    func(string) ([]Stat, bool) { panic("no stats") },
 		})
-		c := newConn(s, &pieces{in: [][]byte{[]byte(request)}})
-		s.served.Add(1)
+		c := newConn(s, &scriptedConn{in: [][]byte{[]byte(request)}})
+		s.active.Add(1)
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("%q: the panic is gone", request)
+					t.Errorf("%q: the panic was recovered", request)
 				}
 			}()
 			c.serve()
@@ -56,24 +55,23 @@ func TestAPanicBelowTheDoorIsNotSwallowed(t *testing.T) {
 	}
 }
 
-// A panic after an answer is again the connection's own.
-func TestAPanicBehindAnAnswer(t *testing.T) {
-	s := New(Config{Handler: answerless{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler)})
-	c := newConn(s, &pieces{in: [][]byte{[]byte("delete k\r\n")}})
-	s.served.Add(1)
+func TestPanicAfterHandlerIsRecovered(t *testing.T) {
+	s := New(Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler)})
+	c := newConn(s, &scriptedConn{in: [][]byte{[]byte("delete k\r\n")}})
+	s.active.Add(1)
 	c.serve()
 	if n := s.Stats().Panics; n != 1 {
 		t.Errorf("%d panics", n)
 	}
 }
 
-// answerless gives an error that cannot be told.
-type answerless struct{}
+// nilErrorHandler returns an error whose Error method panics.
+type nilErrorHandler struct{}
 
-func (answerless) Do(b *unkai.Batch) {
-	b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: (*untold)(nil)})
+func (nilErrorHandler) Do(b *unkai.Batch) {
+	b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: (*pointerError)(nil)})
 }
 
-type untold struct{ text string }
+type pointerError struct{ text string }
 
-func (u *untold) Error() string { return u.text }
+func (e *pointerError) Error() string { return e.text }

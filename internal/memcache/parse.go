@@ -2,8 +2,8 @@ package memcache
 
 import "math"
 
-// nextToken splits off the first word of a line; words are parted by spaces
-// only. The word is empty at the end.
+// nextToken splits off the first token of a line. Only spaces separate tokens. The token is empty
+// at the end of the line.
 func nextToken(line []byte) (token, rest []byte) {
 	i := 0
 	for i < len(line) && line[i] == ' ' {
@@ -16,12 +16,12 @@ func nextToken(line []byte) (token, rest []byte) {
 	return line[start:i], line[i:]
 }
 
-// maxFields is more words than any command but a get can have.
+// maxFields is the number of tokens that splitFields stores, which is enough for every caller.
 const maxFields = 8
 
-// fields splits a line into words, of which it gives the first few, and counts
-// them.
-func fields(line []byte, out *[maxFields][]byte) int {
+// splitFields stores the first maxFields tokens of a line in out and returns the total number of
+// tokens.
+func splitFields(line []byte, out *[maxFields][]byte) int {
 	n := 0
 	for {
 		var token []byte
@@ -36,7 +36,7 @@ func fields(line []byte, out *[maxFields][]byte) int {
 	}
 }
 
-// parseUint reads an unsigned number of up to 64 bits.
+// parseUint parses an unsigned 64-bit decimal number.
 func parseUint(b []byte) (uint64, bool) {
 	if len(b) > 0 && b[0] == '+' {
 		b = b[1:]
@@ -55,7 +55,7 @@ func parseUint(b []byte) (uint64, bool) {
 	return n, true
 }
 
-// parseInt reads a number with a sign.
+// parseInt parses a signed 64-bit decimal number.
 func parseInt(b []byte) (int64, bool) {
 	negative := len(b) > 1 && b[0] == '-'
 	if negative {
@@ -75,42 +75,41 @@ func parseInt(b []byte) (int64, bool) {
 }
 
 const (
-	// relativeLimit is the largest expiry that counts from now, in seconds.
-	relativeLimit = 60 * 60 * 24 * 30
-	// lastDate is the first second of the year 2100. What is later, up to 32 bits, is a
-	// negative number of a client that writes it without a sign, as pylibmc does.
-	lastDate = 4102444800
-	// longAgo is a moment that has passed for every clock, and is not never.
-	longAgo = 1
+	// maxRelativeExpiry is the largest exptime, in seconds, that is a TTL and not a Unix time.
+	maxRelativeExpiry = 60 * 60 * 24 * 30
+	// year2100 is the Unix time at which 2100 starts. A larger 32-bit exptime is a negative number
+	// that the client printed as unsigned, as pylibmc does.
+	year2100 = 4102444800
+	// alreadyExpired is an expiration time in the past on every clock. 0 would mean never.
+	alreadyExpired = 1
 )
 
-// expiry makes a moment in milliseconds of a client's expiry in seconds: 0 is
-// never, up to thirty days count from now, more is a moment, and what is
-// negative has passed.
-func expiry(seconds, now int64) int64 {
-	if seconds >= lastDate && seconds <= math.MaxUint32 {
-		return longAgo
+// textExpiry converts an exptime of the text protocols to Unix milliseconds. 0 means never, up to
+// 30 days is a TTL, a larger value is a Unix time, and a negative value has already expired.
+func textExpiry(seconds, now int64) int64 {
+	if seconds >= year2100 && seconds <= math.MaxUint32 {
+		return alreadyExpired
 	}
-	return moment(seconds, now)
+	return absoluteExpiry(seconds, now)
 }
 
-// expiry asks for the time only where it matters: most items never expire.
-func (c *conn) expiry(seconds int64) int64 {
+// expiryTime is textExpiry, but reads the clock only if needed. Most items never expire.
+func (c *conn) expiryTime(seconds int64) int64 {
 	if seconds == 0 {
 		return 0
 	}
-	return expiry(seconds, c.s.cfg.Now())
+	return textExpiry(seconds, c.s.cfg.Now())
 }
 
-// moment is expiry for numbers that cannot have been meant to be negative: in the binary
-// protocol they have no sign, and clients write the last date of all for never.
-func moment(seconds, now int64) int64 {
+// absoluteExpiry is textExpiry without the year2100 rule. In the binary protocol an exptime is
+// unsigned, and clients send the maximum to mean never.
+func absoluteExpiry(seconds, now int64) int64 {
 	switch {
 	case seconds == 0:
 		return 0
 	case seconds < 0:
-		return longAgo
-	case seconds <= relativeLimit:
+		return alreadyExpired
+	case seconds <= maxRelativeExpiry:
 		return now + seconds*1000
 	case seconds > math.MaxInt64/1000:
 		return math.MaxInt64

@@ -9,134 +9,132 @@ import (
 	"unkai"
 )
 
-// request is how to answer some of a batch's operations.
+// request is a parsed command: a range of the batch's operations and how to format their replies.
 type request struct {
-	format format
-	quiet  bool // noreply, the meta flag q, or an opcode that ends in it
-	base64 bool
-	opcode byte // of the binary protocol, as the next two
-	status status
-	opaque uint32
-	first  int // of its operations
-	ops    int
-	flags  []byte // of a meta command, as they came
-	key    []byte // as it came, of a meta command and where an opcode tells it
-	text   string // of an answer that needs no operation
+	format  format
+	quiet   bool // noreply, the meta flag q, or a quiet opcode
+	base64  bool
+	opcode  byte // Binary protocol only, like status and opaque
+	status  status
+	opaque  uint32
+	firstOp int // Index in the batch
+	numOps  int
+	flags   []byte // Unparsed flags of a meta command
+	key     []byte // As sent, for replies that echo the key
+	text    string // Fixed reply of a request without operations
 }
 
-// format is which kind of reply a request gets.
+// format is the kind of reply that a request gets.
 type format uint8
 
 const (
-	plain format = iota // text, and no operations
-	values
-	valuesWithCAS
-	partOfValues // values of which more follow in another batch
-	partWithCAS
-	stored
-	deleted
-	touched
-	number
-	plainPacket // by the binary protocol: no operations
-	itemPacket
-	touchedPacket
-	changedPacket
-	numberPacket
-	metaGet
-	metaSet
-	metaDelete
-	metaNumber
-	metaDebug
+	formatLine format = iota // A line of text; no operations
+	formatValues
+	formatValuesCAS
+	formatPartialValues // No END, because the get continues in the next batch
+	formatPartialValuesCAS
+	formatStored
+	formatDeleted
+	formatTouched
+	formatNumber
+	formatPlainPacket // A binary reply; no operations
+	formatItemPacket
+	formatTouchedPacket
+	formatChangedPacket
+	formatNumberPacket
+	formatMetaGet
+	formatMetaSet
+	formatMetaDelete
+	formatMetaNumber
+	formatMetaDebug
 )
 
-// say answers with a line, when its turn comes.
-func (c *conn) say(text string) {
-	c.requests = append(c.requests, request{format: plain, text: text, first: len(c.batch.Ops)})
+// addLineReply adds a request whose reply is a fixed line, so that the line is sent in request
+// order.
+func (c *conn) addLineReply(text string) {
+	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.batch.Ops)})
 }
 
-// endReply ends a request's reply, after those of its operations.
-func (c *conn) endReply(q *request) {
-	switch q.format {
-	case plain:
-		if q.text != "" {
-			c.line(q.text)
+// finishReply appends what follows the replies to a request's operations.
+func (c *conn) finishReply(req *request) {
+	switch req.format {
+	case formatLine:
+		if req.text != "" {
+			c.appendLine(req.text)
 		}
-	case values, valuesWithCAS:
+	case formatValues, formatValuesCAS:
 		c.out = append(c.out, "END\r\n"...)
-	case plainPacket:
-		c.textPacket(q, q.status, q.text)
+	case formatPlainPacket:
+		c.appendTextPacket(req, req.status, req.text)
 	}
 }
 
-// reads reports whether a request of that format asks for an item.
-func (f format) reads() bool {
-	return f >= values && f <= partWithCAS || f == itemPacket || f == metaGet || f == metaDebug
+func (f format) isRead() bool {
+	return f >= formatValues && f <= formatPartialValuesCAS || f == formatItemPacket || f == formatMetaGet || f == formatMetaDebug
 }
 
-// misread reports whether client libraries take an error in the place of the reply for a miss,
-// or skip it. Those that get an item by the binary protocol without its key do not.
-func (q *request) misread() bool {
-	return q.quiet || q.format.reads() && (q.format != itemPacket || len(q.key) > 0)
+// clientIgnoresErrors reports whether client libraries would treat an error reply as a miss or skip
+// it. The exception among reads is a binary get that does not return its key.
+func (req *request) clientIgnoresErrors() bool {
+	return req.quiet || req.format.isRead() && (req.format != formatItemPacket || len(req.key) > 0)
 }
 
-// binary reports whether a request of that format came by the binary protocol.
-func (f format) binary() bool { return f >= plainPacket && f <= numberPacket }
+func (f format) isBinary() bool { return f >= formatPlainPacket && f <= formatNumberPacket }
 
-// meta reports whether a request of that format came by the meta protocol.
-func (f format) meta() bool { return f >= metaGet }
+func (f format) isMeta() bool { return f >= formatMetaGet }
 
-func (c *conn) line(text string) {
+func (c *conn) appendLine(text string) {
 	c.out = append(c.out, text...)
 	c.out = append(c.out, '\r', '\n')
 }
 
-// reply answers one operation.
-func (c *conn) reply(q *request, i int) {
+// appendReply counts operation i of the batch and appends its reply.
+func (c *conn) appendReply(req *request, i int) {
 	op, res := &c.batch.Ops[i], &c.batch.Results[i]
-	c.count.result(op, res)
-	if q.format.meta() {
-		c.count[cmdMeta]++
+	c.counts.recordResult(op, res)
+	if req.format.isMeta() {
+		c.counts[cmdMeta]++
 	}
 	if res.Err != nil {
-		c.fail(q, op, res)
+		c.reportFailure(req, op, res)
 		return
 	}
-	switch q.format {
-	case values, partOfValues:
-		c.value(op, res, false)
-	case valuesWithCAS, partWithCAS:
-		c.value(op, res, true)
-	case stored:
-		c.short(q, res.Status, "STORED")
-	case deleted:
-		c.short(q, res.Status, "DELETED")
-	case touched:
-		c.short(q, res.Status, "TOUCHED")
-	case number:
-		if res.Status == unkai.OK && !q.quiet {
+	switch req.format {
+	case formatValues, formatPartialValues:
+		c.appendGetReply(op, res, false)
+	case formatValuesCAS, formatPartialValuesCAS:
+		c.appendGetReply(op, res, true)
+	case formatStored:
+		c.appendStatusLine(req, res.Status, "STORED")
+	case formatDeleted:
+		c.appendStatusLine(req, res.Status, "DELETED")
+	case formatTouched:
+		c.appendStatusLine(req, res.Status, "TOUCHED")
+	case formatNumber:
+		if res.Status == unkai.OK && !req.quiet {
 			c.out = strconv.AppendUint(c.out, res.Number, 10)
 			c.out = append(c.out, '\r', '\n')
 			return
 		}
-		c.short(q, res.Status, "")
-	case itemPacket, touchedPacket, changedPacket, numberPacket:
-		c.packetReply(q, op, res)
+		c.appendStatusLine(req, res.Status, "")
+	case formatItemPacket, formatTouchedPacket, formatChangedPacket, formatNumberPacket:
+		c.appendPacketReply(req, op, res)
 	default:
-		c.meta(q, op, res)
+		c.appendMetaReply(req, op, res)
 	}
 }
 
-func (c *conn) value(op *unkai.Op, res *unkai.Result, withCAS bool) {
+func (c *conn) appendGetReply(op *unkai.Op, res *unkai.Result, withCAS bool) {
 	if res.Status != unkai.OK {
 		return
 	}
-	c.item(op.Key, &res.Item, withCAS)
-	for i := range res.Siblings { // as Kai answered
-		c.item(op.Key, &res.Siblings[i], withCAS)
+	c.appendItem(op.Key, &res.Item, withCAS)
+	for i := range res.Siblings { // One VALUE per sibling, as in Kai
+		c.appendItem(op.Key, &res.Siblings[i], withCAS)
 	}
 }
 
-func (c *conn) item(key []byte, it *unkai.Item, withCAS bool) {
+func (c *conn) appendItem(key []byte, it *unkai.Item, withCAS bool) {
 	out := c.out
 	out = append(out, "VALUE "...)
 	out = append(out, key...)
@@ -150,7 +148,7 @@ func (c *conn) item(key []byte, it *unkai.Item, withCAS bool) {
 	}
 	out = append(out, '\r', '\n')
 	c.out = out
-	c.block(it.Value)
+	c.appendDataBlock(it.Value)
 }
 
 const (
@@ -158,49 +156,49 @@ const (
 	tooLarge  = "SERVER_ERROR object too large for cache"
 )
 
-func (c *conn) short(q *request, s unkai.Status, ok string) {
-	if q.quiet {
+func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
+	if req.quiet {
 		return
 	}
 	switch s {
 	case unkai.OK:
-		c.line(ok)
+		c.appendLine(okText)
 	case unkai.Miss:
-		c.line("NOT_FOUND")
+		c.appendLine("NOT_FOUND")
 	case unkai.Exists:
-		c.line("EXISTS")
+		c.appendLine("EXISTS")
 	case unkai.NotStored:
-		c.line("NOT_STORED")
+		c.appendLine("NOT_STORED")
 	case unkai.NotNumber:
-		c.line(notNumber)
+		c.appendLine(notNumber)
 	default:
-		c.line(tooLarge)
+		c.appendLine(tooLarge)
 	}
 }
 
-// textError is the error of a store that is full, and says how memcached would put it.
-type textError interface{ MemcacheText() string }
+// storeFullError is the error of a full store. It supplies memcached's wording.
+type storeFullError interface{ MemcacheText() string }
 
-// maxError is how much of an error a client is told, in bytes.
-const maxError = 200
+// maxErrorLen is the maximum length in bytes of an error message sent to a client.
+const maxErrorLen = 200
 
-// fail answers an operation that went wrong. Client libraries take an error line in
-// the place of an item for a miss, and skip one that comes where they expect no reply,
-// or take it for another's. So these end the connection, which all of them report.
-func (c *conn) fail(q *request, op *unkai.Op, res *unkai.Result) {
-	full := c.s.failure(&c.count, op, res)
-	if q.misread() {
-		c.dally(q, res.Err)
-		c.giveUp(res.Err)
+// reportFailure tells the client that an operation failed. Client libraries treat an error in place
+// of an item as a miss. Where they expect no reply, they skip an error or attribute it to another
+// request. In those cases reportFailure closes the connection, which every library reports.
+func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
+	full := c.s.recordFailure(&c.counts, op, res)
+	if req.clientIgnoresErrors() {
+		c.throttleDeniedReads(req, res.Err)
+		c.closeOnFailure(res.Err)
 		return
 	}
-	if full != nil && q.format.binary() {
-		c.textPacket(q, outOfMemory, "")
+	if full != nil && req.format.isBinary() {
+		c.appendTextPacket(req, outOfMemory, "")
 		return
 	}
 	var text string
 	switch {
-	case res.Status == unkai.InDoubt: // some replica may have it, whatever others say
+	case res.Status == unkai.InDoubt: // A replica may have the write, even if others are full
 		text = "in doubt: " + res.Err.Error()
 	case full != nil:
 		text = full.MemcacheText()
@@ -208,23 +206,23 @@ func (c *conn) fail(q *request, op *unkai.Op, res *unkai.Result) {
 		text = "not applied: " + res.Err.Error()
 	}
 	text = oneLine(text)
-	if q.format.binary() {
-		c.textPacket(q, internalError, text[:min(len(text), maxError)])
+	if req.format.isBinary() {
+		c.appendTextPacket(req, internalError, text[:min(len(text), maxErrorLen)])
 		return
 	}
 	c.out = append(c.out, "SERVER_ERROR "...)
-	c.line(text[:min(len(text), maxError)])
+	c.appendLine(text[:min(len(text), maxErrorLen)])
 }
 
-// giveUp ends the connection because of an operation that has failed.
-func (c *conn) giveUp(err error) {
+// closeOnFailure closes the connection to signal a failed operation.
+func (c *conn) closeOnFailure(err error) {
 	c.failed, c.quit = true, true
 	c.s.total.failureCloses.Add(1)
-	c.s.closings.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
+	c.s.failureCloseLog.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
 		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
 }
 
-// oneLine keeps text from ending its line.
+// oneLine replaces control characters with spaces, so that text cannot end a reply line.
 func oneLine(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -234,13 +232,13 @@ func oneLine(text string) string {
 	}, text)
 }
 
-// metaStatus is the two letters that begin a meta reply.
-func metaStatus(q *request, res *unkai.Result) string {
+// metaStatus returns the two-letter code that starts a meta reply.
+func metaStatus(req *request, res *unkai.Result) string {
 	switch res.Status {
 	case unkai.OK:
 		return "HD"
 	case unkai.Miss:
-		if q.format == metaGet || q.format == metaDebug {
+		if req.format == formatMetaGet || req.format == formatMetaDebug {
 			return "EN"
 		}
 		return "NF"
@@ -251,38 +249,38 @@ func metaStatus(q *request, res *unkai.Result) string {
 	}
 }
 
-// hush reports whether a quiet meta command says nothing of this outcome.
-func hush(q *request, res *unkai.Result) bool {
-	if !q.quiet {
+// isSuppressedByQuiet reports whether the q flag suppresses the reply for this result.
+func isSuppressedByQuiet(req *request, res *unkai.Result) bool {
+	if !req.quiet {
 		return false
 	}
-	switch q.format {
-	case metaGet:
+	switch req.format {
+	case formatMetaGet:
 		return res.Status == unkai.Miss
 	default:
 		return res.Status == unkai.OK
 	}
 }
 
-func (c *conn) meta(q *request, op *unkai.Op, res *unkai.Result) {
+func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 	if res.Status == unkai.NotNumber {
-		c.line(notNumber)
+		c.appendLine(notNumber)
 		return
 	}
-	if hush(q, res) {
+	if isSuppressedByQuiet(req, res) {
 		return
 	}
-	if q.format == metaDebug {
-		c.debug(q, op, res)
+	if req.format == formatMetaDebug {
+		c.appendMetaDebugReply(req, op, res)
 		return
 	}
 	ok := res.Status == unkai.OK
-	known := op.Compare && op.CAS == res.Item.CAS // the client has that value
-	withValue := ok && (q.format == metaGet && !op.NoValue && !known || q.format == metaNumber && hasFlag(q.flags, 'v'))
+	unchanged := op.Compare && op.CAS == res.Item.CAS // The client already has this version
+	withValue := ok && (req.format == formatMetaGet && !op.NoValue && !unchanged || req.format == formatMetaNumber && hasFlag(req.flags, 'v'))
 	var digits [20]byte
 	number := digits[:0]
 	switch {
-	case withValue && q.format == metaNumber:
+	case withValue && req.format == formatMetaNumber:
 		number = strconv.AppendUint(number, res.Number, 10)
 		c.out = append(c.out, "VA "...)
 		c.out = strconv.AppendUint(c.out, uint64(len(number)), 10)
@@ -290,10 +288,10 @@ func (c *conn) meta(q *request, op *unkai.Op, res *unkai.Result) {
 		c.out = append(c.out, "VA "...)
 		c.out = strconv.AppendUint(c.out, uint64(len(res.Item.Value)), 10)
 	default:
-		c.out = append(c.out, metaStatus(q, res)...)
+		c.out = append(c.out, metaStatus(req, res)...)
 	}
-	c.metaFlags(q, op, res, ok)
-	if ok && q.format == metaGet {
+	c.appendMetaFlags(req, op, res, ok)
+	if ok && req.format == formatMetaGet {
 		if res.WonBefore {
 			c.out = append(c.out, " Z"...)
 		}
@@ -306,18 +304,18 @@ func (c *conn) meta(q *request, op *unkai.Op, res *unkai.Result) {
 	}
 	c.out = append(c.out, '\r', '\n')
 	switch {
-	case withValue && q.format == metaNumber:
+	case withValue && req.format == formatMetaNumber:
 		c.out = append(append(c.out, number...), '\r', '\n')
 	case withValue:
-		c.block(res.Item.Value)
+		c.appendDataBlock(res.Item.Value)
 	}
 }
 
-// metaFlags answers the flags that ask for something, in the order in which
-// they came. A t before a T tells the older time to live.
-func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
-	expiry := expiryAtFirst(op, res)
-	for flags := q.flags; ; {
+// appendMetaFlags appends the return flags in the order of the request. A t flag before a T flag
+// reports the old TTL.
+func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok bool) {
+	expiry := originalExpiry(op, res)
+	for flags := req.flags; ; {
 		var f []byte
 		if f, flags = nextToken(flags); len(f) == 0 {
 			return
@@ -327,8 +325,8 @@ func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
 			c.out = append(append(c.out, ' '), f...)
 			continue
 		case 'k':
-			c.out = append(append(c.out, " k"...), q.key...)
-			if q.base64 {
+			c.out = append(append(c.out, " k"...), req.key...)
+			if req.base64 {
 				c.out = append(c.out, " b"...)
 			}
 			continue
@@ -337,11 +335,11 @@ func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
 			continue
 		case 'N':
 			if res.Created {
-				expiry, _ = parseExpiry(f[1:], c.s.cfg.Now()) // it was read before
+				expiry, _ = parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
 			}
 			continue
 		}
-		if q.format == metaSet {
+		if req.format == formatMetaSet {
 			cas, size := uint64(0), len(op.Value)
 			if ok {
 				cas, size = res.Item.CAS, res.Size
@@ -351,14 +349,14 @@ func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
 				c.out = strconv.AppendUint(append(c.out, " c"...), cas, 10)
 			case 's':
 				c.out = strconv.AppendInt(append(c.out, " s"...), int64(size), 10)
-			case 'V': // how many stand there now: a strong key has one
+			case 'V': // Number of values now stored; always 1 for a strong key
 				if ok {
 					c.out = strconv.AppendInt(append(c.out, " V"...), int64(1+len(res.Siblings)), 10)
 				}
 			}
 			continue
 		}
-		if !ok || q.format == metaDelete {
+		if !ok || req.format == formatMetaDelete {
 			continue
 		}
 		switch f[0] {
@@ -366,9 +364,9 @@ func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
 			c.out = strconv.AppendUint(append(c.out, " c"...), res.Item.CAS, 10)
 		case 't':
 			c.out = append(c.out, " t"...)
-			c.out = strconv.AppendInt(c.out, timeLeft(expiry, c.s.cfg.Now()), 10)
+			c.out = strconv.AppendInt(c.out, remainingTTL(expiry, c.s.cfg.Now()), 10)
 		}
-		if q.format != metaGet {
+		if req.format != formatMetaGet {
 			continue
 		}
 		switch f[0] {
@@ -383,13 +381,13 @@ func (c *conn) metaFlags(q *request, op *unkai.Op, res *unkai.Result, ok bool) {
 			}
 			c.out = append(c.out, ' ', 'h', h)
 		case 'l':
-			c.out = strconv.AppendInt(append(c.out, " l"...), sinceAccess(res, c.s.cfg.Now()), 10)
+			c.out = strconv.AppendInt(append(c.out, " l"...), secondsSinceAccess(res, c.s.cfg.Now()), 10)
 		}
 	}
 }
 
-// expiryAtFirst is the expiry before any flag has changed it.
-func expiryAtFirst(op *unkai.Op, res *unkai.Result) int64 {
+// originalExpiry returns the item's expiration time before any flag changed it.
+func originalExpiry(op *unkai.Op, res *unkai.Result) int64 {
 	switch {
 	case res.Created:
 		return 0
@@ -399,36 +397,36 @@ func expiryAtFirst(op *unkai.Op, res *unkai.Result) int64 {
 	return res.Item.Expiry
 }
 
-// timeLeft is the seconds until a moment; -1: never.
-func timeLeft(expiry, now int64) int64 {
+// remainingTTL returns the seconds until expiry, rounded up, or -1 if the item never expires.
+func remainingTTL(expiry, now int64) int64 {
 	if expiry == 0 {
 		return -1
 	}
 	return max((expiry-now+999)/1000, 0)
 }
 
-func sinceAccess(res *unkai.Result, now int64) int64 {
+func secondsSinceAccess(res *unkai.Result, now int64) int64 {
 	if res.Accessed == 0 {
 		return 0
 	}
 	return max(now/1000-int64(res.Accessed), 0)
 }
 
-// debug answers me, with the time to live negated as memcached 1.6.18 has it.
-// The class is always 1: there are no slab classes.
-func (c *conn) debug(q *request, op *unkai.Op, res *unkai.Result) {
+// appendMetaDebugReply appends the reply to me. The TTL is negated, as in memcached 1.6.18. The
+// class is always 1, because there are no slab classes.
+func (c *conn) appendMetaDebugReply(req *request, op *unkai.Op, res *unkai.Result) {
 	if res.Status != unkai.OK {
-		c.line("EN")
+		c.appendLine("EN")
 		return
 	}
 	now := c.s.cfg.Now()
-	c.out = append(append(c.out, "ME "...), q.key...)
-	exp := timeLeft(res.Item.Expiry, now)
+	c.out = append(append(c.out, "ME "...), req.key...)
+	exp := remainingTTL(res.Item.Expiry, now)
 	if exp > 0 {
 		exp = -exp
 	}
 	c.out = strconv.AppendInt(append(c.out, " exp="...), exp, 10)
-	c.out = strconv.AppendInt(append(c.out, " la="...), sinceAccess(res, now), 10)
+	c.out = strconv.AppendInt(append(c.out, " la="...), secondsSinceAccess(res, now), 10)
 	c.out = strconv.AppendUint(append(c.out, " cas="...), res.Item.CAS, 10)
 	fetch := " fetch=no"
 	if res.Fetched {

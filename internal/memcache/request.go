@@ -2,51 +2,50 @@ package memcache
 
 import "bytes"
 
-// parse reads one request, if all of it is there. What it returns, if anything,
-// has to run when everything before it was answered.
-func (c *conn) parse() (special func(), complete bool) {
+// parseRequest parses the next request in the buffer. complete is false if more input is needed. If
+// deferred is not nil, the caller must run it after all earlier requests have their replies.
+func (c *conn) parseRequest() (deferred func(), complete bool) {
 	if c.list.lineLen > 0 {
-		c.moreKeys()
+		c.addListedKeys()
 		return nil, true
 	}
 	data := c.buf[c.r:c.w]
-	if c.speaks == unheard || c.afterSASL {
-		c.speaks, c.afterSASL = textProtocol, false
+	if c.protocol == unknownProtocol || c.afterSASL {
+		c.protocol, c.afterSASL = textProtocol, false
 		if data[0] == requestMagic {
-			c.speaks = binaryProtocol
+			c.protocol = binaryProtocol
 		}
 	}
-	if c.speaks == binaryProtocol {
-		return c.packet(data)
+	if c.protocol == binaryProtocol {
+		return c.parsePacket(data)
 	}
-	if protocol := foreignBytes(data); protocol != "" {
-		c.hangUp(protocol)
+	if protocol := detectProtocolByPrefix(data); protocol != "" {
+		c.rejectProtocol(protocol)
 		return nil, false
 	}
-	end := bytes.IndexByte(data[c.looked:], '\n')
-	long := len(data)
+	end := bytes.IndexByte(data[c.scanned:], '\n')
+	lineLen := len(data)
 	if end >= 0 {
-		end += c.looked
-		long = end
+		end += c.scanned
+		lineLen = end
 	}
-	c.looked = 0
-	if long > maxLine && (long > maxKeysLine || !isKeysLine(data) || c.door == doorClosed) {
-		c.quit = true // as memcached does with a line that has no end
+	c.scanned = 0
+	if lineLen > maxLine && (lineLen > maxKeysLine || !isKeysLine(data) || c.login == loginRequired) {
+		c.quit = true // memcached also closes on an overlong line
 		return nil, false
 	}
 	if end < 0 {
-		c.looked = long
+		c.scanned = lineLen
 		return nil, false
 	}
 	line := data[:end]
 	if end > 0 && line[end-1] == '\r' {
 		line = line[:end-1]
 	}
-	return c.command(line, end+1)
+	return c.parseCommand(line, end+1)
 }
 
-// isKeysLine reports whether a line begins like a command that may name many
-// keys.
+// isKeysLine reports whether line starts with a command that takes many keys.
 func isKeysLine(line []byte) bool {
 	line = bytes.TrimLeft(line, " ")
 	for _, name := range [...]string{"get ", "gets ", "gat ", "gats "} {
@@ -57,26 +56,26 @@ func isKeysLine(line []byte) bool {
 	return false
 }
 
-// body gives the data block of n bytes that follows a line, if all of it is
-// there. The bytes behind it must end the line. Refusal is what to say, if
-// anything, should there be no memory for it.
-func (c *conn) body(lineLen, n int, refusal string) (value []byte, ended, complete bool) {
+// peekDataBlock returns the n-byte data block after a command line without consuming it. terminated
+// reports whether CRLF follows the block. If the block is incomplete, noMemoryText is saved as the
+// reply for when the buffer cannot grow; "" closes the connection instead.
+func (c *conn) peekDataBlock(lineLen, n int, noMemoryText string) (value []byte, terminated, complete bool) {
 	data := c.buf[c.r:c.w]
 	total := lineLen + n + 2
 	if len(data) < total {
-		c.need, c.refusal = total, request{text: refusal, quiet: refusal == ""}
+		c.need, c.noMemoryReply = total, request{text: noMemoryText, quiet: noMemoryText == ""}
 		return nil, false, false
 	}
 	value = data[lineLen : lineLen+n : lineLen+n]
 	return value, data[total-2] == '\r' && data[total-1] == '\n', true
 }
 
-// refuseValue answers a request whose data block will not be taken, and throws
-// the block away.
-func (c *conn) refuseValue(lineLen, n int, text string) {
+// rejectValue discards a command line and its n-byte data block, and replies with text unless it is
+// empty.
+func (c *conn) rejectValue(lineLen, n int, text string) {
 	c.r += lineLen
 	c.skip = n + 2
 	if text != "" {
-		c.say(text)
+		c.addLineReply(text)
 	}
 }

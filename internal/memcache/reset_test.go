@@ -7,10 +7,9 @@ import (
 	"time"
 )
 
-// A client that sends something without a reply and resets its connection at once is gone, though
-// the reset comes with what it has sent.
-func TestAResetBehindARequestEndsTheConnection(t *testing.T) {
-	h := open(t, nil)
+// The server must notice a TCP reset that arrives together with a noreply request.
+func TestResetAfterRequestClosesConnection(t *testing.T) {
+	h := startServer(t, nil)
 	for range 50 {
 		c := h.dial(t)
 		if _, err := fmt.Fprint(c, "set a 0 0 1 noreply\r\nx\r\n"); err != nil {
@@ -21,8 +20,8 @@ func TestAResetBehindARequestEndsTheConnection(t *testing.T) {
 		}
 		_ = c.Close()
 	}
-	for until := time.Now().Add(patience); h.open.Load() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(until) {
+	for deadline := time.Now().Add(testTimeout); h.open.Load() > 0; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
 			t.Fatalf("%d connections are still open", h.open.Load())
 		}
 	}

@@ -1,6 +1,3 @@
-// Package memcache serves memcached's classic text, meta and
-// binary protocols. A connection parses all complete requests it has read into one
-// unkai.Batch, has them answered together, and writes all replies at once.
 package memcache
 
 import (
@@ -17,10 +14,10 @@ import (
 	"unkai/internal/auth"
 )
 
-// Handler answers operations.
+// Handler executes operations.
 type Handler interface {
-	// Do appends to b.Results the answers to b.Ops[len(b.Results):], in order.
-	// It may stop early when b.Values exceeds b.Room, but answers at least one.
+	// Do appends the results of b.Ops[len(b.Results):] to b.Results, in order. It may stop early
+	// when b.Values exceeds b.Room, but completes at least one operation.
 	Do(b *unkai.Batch)
 }
 
@@ -30,79 +27,80 @@ type Lister interface {
 	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
 }
 
-// Config is what a Server needs. Handler, FlushAll, Stats and Now must be set.
+// Config configures a Server. Handler, FlushAll, Stats and Now are required.
 type Config struct {
 	Handler Handler
-	// FlushAll makes everything absent at a moment (milliseconds since 1970);
-	// one that has passed means now. It returns when that is done or written down.
-	// An error other than NotAppliedError leaves that in doubt.
-	FlushAll func(at int64) error
-	// Stats is the node's part of a section of the command stats; false: there
-	// is no such section.
+	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
+	// It returns when the flush is done or durably scheduled. After any error other than
+	// NotAppliedError, the outcome is in doubt.
+	FlushAll func(idleSince int64) error
+	// Stats returns the node's lines for a section of the stats command, or false if the section
+	// does not exist.
 	Stats func(section string) ([]Stat, bool)
 	Now   func() int64
 	Log   *slog.Logger
-	// Guard knows who may do what; nil: whoever comes may do everything.
+	// Guard authenticates clients. If it is nil, every client may do everything.
 	Guard *auth.Authenticator
-	// OnFailure hears of operations that have failed; nil: nobody does.
+	// OnFailure, if set, is called for each failed operation.
 	OnFailure func(*unkai.Op, *unkai.Result)
-	// Lister lists keys; nil: nobody does here.
+	// Lister lists keys. If it is nil, listing is unavailable.
 	Lister Lister
-	// SupportsTerms reports whether the cluster keeps terms that clients give with values; nil: no.
+	// SupportsTerms reports whether the cluster stores client-supplied index terms. nil means
+	// false.
 	SupportsTerms func() bool
-	// Version is the answer to the command of that name.
+	// Version is the reply to the version command.
 	Version string
-	// MaxConns bounds the connections, MaxValueLen the length of values in bytes.
+	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.
 	MaxConns, MaxValueLen int
-	// MaxKeyLen bounds the length of keys; 0: unkai.MaxKeyLen.
+	// MaxKeyLen limits keys, in bytes. 0 means unkai.MaxKeyLen.
 	MaxKeyLen int
-	// IdleTimeout closes connections that say nothing; 0: never.
+	// IdleTimeout closes connections that send nothing for this long. 0 disables it.
 	IdleTimeout time.Duration
-	// MaxBufferBytes bounds the bytes that all connections together may hold for
-	// requests and replies that exceed their small buffers.
+	// MaxBufferBytes limits the total memory for requests and replies that exceed the connections'
+	// small buffers.
 	MaxBufferBytes int64
 }
 
-// Stat is a line of the command stats.
+// Stat is one line of the reply to the stats command.
 type Stat struct{ Name, Value string }
 
-// NotAppliedError is the error of what has certainly not happened.
+// NotAppliedError wraps the error of an action that certainly had no effect.
 type NotAppliedError struct{ Err error }
 
 func (e NotAppliedError) Error() string { return e.Err.Error() }
 
-// Unwrap gives the error that it was made of.
+// Unwrap returns the underlying error.
 func (e NotAppliedError) Unwrap() error { return e.Err }
 
 // Server serves memcached clients. Use New.
 type Server struct {
-	cfg       Config
-	started   time.Time
-	budget    budget
-	buffers   sync.Pool // of *[]byte
-	desks     sync.Pool // of *desk
-	gatherers []gatherer
-	open      atomic.Int64
-	total     counters
-	base      tally // at the last stats reset; under mu
+	cfg           Config
+	started       time.Time
+	budget        budget
+	buffers       sync.Pool // Of *[]byte
+	workspaces    sync.Pool // Of *workspace
+	replyQueues   []replyQueue
+	open          atomic.Int64
+	total         serverCounters
+	countsAtReset commandCounts // Guarded by mu
 
 	detail detailStats
 
-	closings, strangers, crowds, strays, dumps notice
+	failureCloseLog, wrongProtocolLog, connLimitLog, authFailureLog, dumpFailureLog logLimiter
 
-	mu      sync.Mutex
-	conns   map[*conn]struct{}
-	unknown unknown // those of conns that have yet to say who they are, where names are required
-	closing bool
-	denials atomic.Int64 // see dally
-	served  sync.WaitGroup
-	ln      net.Listener
+	mu               sync.Mutex
+	conns            map[*conn]struct{}
+	unauthenticated  loginQueue // Subset of conns, if authentication is required
+	closing          bool
+	deniedBacklogEnd atomic.Int64 // Unix nanoseconds; see throttleDeniedReads
+	active           sync.WaitGroup
+	ln               net.Listener
 }
 
-// DefaultMaxBufferBytes is Config.Buffers where that is 0, in bytes.
+// DefaultMaxBufferBytes is the default for Config.MaxBufferBytes.
 const DefaultMaxBufferBytes = 512 << 20
 
-// New is a server that does not listen yet.
+// New returns a Server. Call Serve to accept connections.
 func New(cfg Config) *Server {
 	if cfg.MaxBufferBytes == 0 {
 		cfg.MaxBufferBytes = DefaultMaxBufferBytes
@@ -110,10 +108,10 @@ func New(cfg Config) *Server {
 	if cfg.MaxKeyLen == 0 {
 		cfg.MaxKeyLen = unkai.MaxKeyLen
 	}
-	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, gatherers: newGatherers()}
-	s.budget.left.Store(cfg.MaxBufferBytes)
+	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, replyQueues: newReplyQueues()}
+	s.budget.available.Store(cfg.MaxBufferBytes)
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }
-	s.desks.New = func() any { return &desk{batch: unkai.Batch{Room: room}} }
+	s.workspaces.New = func() any { return &workspace{batch: unkai.Batch{Room: maxBatchValueBytes}} }
 	return s
 }
 
@@ -123,8 +121,8 @@ func (s *Server) Serve(ln net.Listener) error {
 	s.ln = ln
 	closing := s.closing
 	if !closing {
-		s.served.Add(1) // who is accepted last is waited for, too
-		defer s.served.Done()
+		s.active.Add(1) // Shutdown must also wait for a connection that is being accepted
+		defer s.active.Done()
 	}
 	s.mu.Unlock()
 	if closing {
@@ -133,14 +131,14 @@ func (s *Server) Serve(ln net.Listener) error {
 	if s.cfg.IdleTimeout > 0 {
 		stop := make(chan struct{})
 		defer close(stop)
-		go s.closeIdle(stop)
+		go s.closeIdleConns(stop)
 	}
 	pause := acceptPause
 	for {
 		nc, err := ln.Accept()
 		if err == nil {
 			pause = acceptPause
-			s.admit(nc)
+			s.startConn(nc)
 			continue
 		}
 		s.mu.Lock()
@@ -153,7 +151,7 @@ func (s *Server) Serve(ln net.Listener) error {
 		if !errors.As(err, &ne) {
 			return fmt.Errorf("accept a connection: %w", err)
 		}
-		// Out of file descriptors, most likely: it passes when somebody leaves.
+		// Most likely out of file descriptors, which resolves when a client disconnects.
 		s.cfg.Log.Warn("failed to accept a connection", "err", err, "hint", "check the limit on open files")
 		time.Sleep(pause)
 		pause = min(2*pause, time.Second)
@@ -162,46 +160,46 @@ func (s *Server) Serve(ln net.Listener) error {
 
 const acceptPause = 5 * time.Millisecond
 
-// admit starts a goroutine for a connection, unless there are too many. One that came
-// just before the server closed is served as those are that it had.
-func (s *Server) admit(nc net.Conn) {
+// startConn starts a goroutine for a connection, or rejects it at the connection limit. A
+// connection accepted during shutdown is drained like the others.
+func (s *Server) startConn(nc net.Conn) {
 	s.mu.Lock()
-	if len(s.conns) >= s.cfg.MaxConns && !s.dropUnknown() {
+	if len(s.conns) >= s.cfg.MaxConns && !s.evictUnauthenticated() {
 		s.mu.Unlock()
 		s.total.rejected.Add(1)
-		// Without memcached's line: libmemcached takes that for a miss.
+		// Omit memcached's error line, which libmemcached treats as a miss.
 		_ = nc.Close()
-		s.crowds.warn(s, nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+		s.connLimitLog.warn(s, nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 		return
 	}
 	c := newConn(s, nc)
 	s.conns[c] = struct{}{}
-	s.expectName(c)
+	s.trackUnauthenticated(c)
 	s.total.opened.Add(1)
 	s.open.Add(1)
-	s.served.Add(1)
+	s.active.Add(1)
 	if s.closing {
-		c.interrupt()
+		c.startDrain()
 	}
 	s.mu.Unlock()
 	go c.serve()
 }
 
-// left takes a connection out of the books and keeps what it counted.
-func (s *Server) left(c *conn) {
+// removeConn unregisters a closed connection and adds its counters to the totals.
+func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	delete(s.conns, c)
-	s.unknown.remove(c)
-	s.total.tally.add(&c.count)
+	s.unauthenticated.remove(c)
+	s.total.commands.add(&c.counts)
 	s.mu.Unlock()
 	s.open.Add(-1)
-	s.served.Done()
+	s.active.Done()
 }
 
-// closeIdle closes connections that have said nothing for too long.
-func (s *Server) closeIdle(stop chan struct{}) {
-	every := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
-	tick := time.NewTicker(every)
+// closeIdleConns periodically closes connections that have exceeded IdleTimeout.
+func (s *Server) closeIdleConns(stop chan struct{}) {
+	interval := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -212,44 +210,44 @@ func (s *Server) closeIdle(stop chan struct{}) {
 		oldest := time.Now().Add(-s.cfg.IdleTimeout).UnixNano()
 		s.mu.Lock()
 		for c := range s.conns {
-			at := c.idleSince.Load()
+			idleSince := c.idleSince.Load()
 			switch {
-			case at == 0 || at >= oldest:
-			case !c.sending.TryLock(): // it is still taking its last reply
-				c.idleSince.CompareAndSwap(at, time.Now().UnixNano())
+			case idleSince == 0 || idleSince >= oldest:
+			case !c.writeMu.TryLock(): // The client is still receiving its last reply
+				c.idleSince.CompareAndSwap(idleSince, time.Now().UnixNano())
 			default:
-				if c.idleSince.CompareAndSwap(at, kicked) {
+				if c.idleSince.CompareAndSwap(idleSince, closedForIdle) {
 					s.total.idleKicks.Add(1)
-					c.cut() // its goroutine learns of it by its read
+					c.forceClose() // The connection's goroutine notices when its read fails
 				}
-				c.sending.Unlock()
+				c.writeMu.Unlock()
 			}
 		}
 		s.mu.Unlock()
 	}
 }
 
-// Shutdown stops accepting, and closes every connection at a moment when its client
-// waits for nothing, as far as can be known: see lingering. When ctx ends, what is left
-// is cut off; what does not even end then, soon after, is left behind.
+// Shutdown stops accepting connections and closes each open one when its client appears to have no
+// request in flight. When ctx ends, it closes the remaining connections forcibly, waits up to one
+// more second for them, and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.closing = true
 	ln := s.ln
 	s.mu.Unlock()
 	var err error
-	if ln != nil { // first: who is told to go must not come back
+	if ln != nil { // Close the listener first, so that drained clients cannot reconnect
 		if err = ln.Close(); errors.Is(err, net.ErrClosed) {
 			err = nil
 		}
 	}
 	s.mu.Lock()
 	for c := range s.conns {
-		c.interrupt()
+		c.startDrain()
 	}
 	s.mu.Unlock()
 	done := make(chan struct{})
-	go func() { s.served.Wait(); close(done) }()
+	go func() { s.active.Wait(); close(done) }()
 	select {
 	case <-done:
 		return err
@@ -258,11 +256,11 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	n := len(s.conns)
 	for c := range s.conns {
-		c.cut()
+		c.forceClose()
 	}
 	s.mu.Unlock()
 	err = errors.Join(err, fmt.Errorf("%d connections were closed forcibly: %w", n, ctx.Err()))
-	grace := time.NewTimer(cutGrace)
+	grace := time.NewTimer(forceCloseTimeout)
 	defer grace.Stop()
 	select {
 	case <-done:
@@ -275,5 +273,5 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
 }
 
-// cutGrace is how long connections that were cut off may take to notice.
-const cutGrace = time.Second
+// forceCloseTimeout is how long Shutdown waits for forcibly closed connections to exit.
+const forceCloseTimeout = time.Second

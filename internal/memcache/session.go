@@ -8,74 +8,73 @@ import (
 	"unkai"
 )
 
-// Session runs an operation of a client that speaks another protocol. It is bounded and
-// counted like those that come by connections, and Shutdown waits for it. One goroutine
-// uses it.
+// Session runs one operation for a client of another protocol, such as HTTP. It shares the server's
+// limits and counters, and Shutdown waits for it. It is not safe for concurrent use.
 type Session struct {
-	s     *Server
-	batch unkai.Batch
-	held  int // from the server's budget
+	s       *Server
+	batch   unkai.Batch
+	charged int // Bytes acquired from the server's budget
 }
 
-// Why a session refuses: nothing was tried.
+// Errors with which a session rejects a request.
 var (
 	ErrTooLarge       = errors.New("the value is too large")
-	ErrNoBufferMemory = error(errNoRoom{})
+	ErrNoBufferMemory = error(bufferLimitError{})
 	errShutdown       = errors.New("this server is shutting down; use another one")
 )
 
-// trusted is how many bytes are set aside because a client has announced them.
-const trusted = 1 << 20
+// maxInitialAlloc limits the bytes allocated for a declared length before any data arrives.
+const maxInitialAlloc = 1 << 20
 
-// NewSession begins a session. End it.
+// NewSession starts a session. The caller must close it.
 func (s *Server) NewSession() *Session { return &Session{s: s} }
 
-// Close gives up what the session holds, the value of its result too.
-func (x *Session) Close() { x.release(x.held) }
+// Close releases the session's memory, including the value of its result.
+func (sess *Session) Close() { sess.release(sess.charged) }
 
-// Limits are the lengths of the longest key and of the longest value.
+// Limits returns the maximum key and value lengths.
 func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
 
-// SupportsTerms reports whether terms are kept that are given with values.
+// SupportsTerms reports whether the cluster stores client-supplied index terms.
 func (s *Server) SupportsTerms() bool { return s.cfg.SupportsTerms != nil && s.cfg.SupportsTerms() }
 
-// Lister lists keys; nil: nobody does here.
+// Lister returns the key lister, or nil if listing is unavailable.
 func (s *Server) Lister() Lister { return s.cfg.Lister }
 
-// Now is what the expiry of an item is compared with, in milliseconds since 1970.
+// Now returns the time that expiration is checked against, in Unix milliseconds.
 func (s *Server) Now() int64 { return s.cfg.Now() }
 
-// TransferTimeout is how long a request or a reply of so many bytes may be on its way.
-func TransferTimeout(size int) time.Duration { return halfTimeout + allowance(size) }
+// TransferTimeout returns the time allowed for transferring a request or reply of size bytes.
+func TransferTimeout(size int) time.Duration { return readTimeout + transferTime(size) }
 
-// ReadValue reads a value to its end. Its length is -1 where it is not known.
-func (x *Session) ReadValue(from io.Reader, length int64) ([]byte, error) {
-	limit := x.s.cfg.MaxValueLen
+// ReadValue reads a value from r until EOF. length is the declared length, or -1 if unknown.
+func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
+	limit := sess.s.cfg.MaxValueLen
 	if length > int64(limit) {
-		return nil, x.refuse(storeTooLarge, ErrTooLarge)
+		return nil, sess.countRejection(storeTooLarge, ErrTooLarge)
 	}
-	most, next := int(length), trusted
+	maxLen, next := int(length), maxInitialAlloc
 	if length < 0 {
-		most, next = limit, smallBuffer
+		maxLen, next = limit, smallBuffer
 	}
 	var value []byte
 	for {
 		if len(value) == cap(value) {
-			size := min(next, most+1) // the end shows in the byte to spare
+			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
 			next *= 2
-			if !x.hold(size) {
-				return nil, x.refuse(storeNoMemory, ErrNoBufferMemory)
+			if !sess.tryAcquire(size) {
+				return nil, sess.countRejection(storeNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
 			copy(larger, value)
-			x.release(cap(value))
+			sess.release(cap(value))
 			value = larger
 		}
-		n, err := from.Read(value[len(value):cap(value)])
+		n, err := r.Read(value[len(value):cap(value)])
 		value = value[:len(value)+n]
 		switch {
 		case len(value) > limit:
-			return nil, x.refuse(storeTooLarge, ErrTooLarge)
+			return nil, sess.countRejection(storeTooLarge, ErrTooLarge)
 		case errors.Is(err, io.EOF):
 			return value, nil
 		case err != nil:
@@ -84,65 +83,65 @@ func (x *Session) ReadValue(from io.Reader, length int64) ([]byte, error) {
 	}
 }
 
-func (x *Session) release(n int) {
-	x.s.budget.give(n)
-	x.held -= n
+func (sess *Session) release(n int) {
+	sess.s.budget.release(n)
+	sess.charged -= n
 }
 
-// hold takes memory from what all clients have together.
-func (x *Session) hold(n int) bool {
-	if !x.s.budget.take(n) {
-		x.s.total.noMemory.Add(1)
+// tryAcquire reserves n bytes from the server's budget.
+func (sess *Session) tryAcquire(n int) bool {
+	if !sess.s.budget.tryAcquire(n) {
+		sess.s.total.noMemory.Add(1)
 		return false
 	}
-	x.held += n
+	sess.charged += n
 	return true
 }
 
-func (x *Session) refuse(count int, err error) error {
-	x.count(func(t *tally) { t[count]++ })
+func (sess *Session) countRejection(counter int, err error) error {
+	sess.updateCounts(func(t *commandCounts) { t[counter]++ })
 	return err
 }
 
-func (x *Session) count(f func(*tally)) {
-	x.s.mu.Lock()
-	defer x.s.mu.Unlock()
-	f(&x.s.total.tally)
+func (sess *Session) updateCounts(f func(*commandCounts)) {
+	sess.s.mu.Lock()
+	defer sess.s.mu.Unlock()
+	f(&sess.s.total.commands)
 }
 
-// Do runs an operation. The result's value is there until the session ends.
-func (x *Session) Do(op *unkai.Op) unkai.Result {
-	s := x.s
+// Do runs an operation. The result's value is valid until Close.
+func (sess *Session) Do(op *unkai.Op) unkai.Result {
+	s := sess.s
 	s.mu.Lock()
 	closing := s.closing
 	if !closing {
-		s.served.Add(1)
+		s.active.Add(1)
 	}
 	s.mu.Unlock()
 	if closing {
 		return unkai.Result{Status: unkai.Failed, Err: errShutdown}
 	}
-	defer s.served.Done()
-	*x.batch.Add() = *op
+	defer s.active.Done()
+	*sess.batch.Add() = *op
 	done := make(chan struct{})
-	go func() { // whoever recovers from a panic of the caller must not from one of the handler: see mend
-		s.cfg.Handler.Do(&x.batch)
+	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
+		s.cfg.Handler.Do(&sess.batch)
 		close(done)
 	}()
 	<-done
-	res := &x.batch.Results[0]
+	res := &sess.batch.Results[0]
 	if s.detail.enabled.Load() {
 		s.detail.record(op, res)
 	}
-	x.count(func(t *tally) {
-		t.result(op, res)
+	sess.updateCounts(func(t *commandCounts) {
+		t.recordResult(op, res)
 		t[bytesRead] += int64(len(op.Value))
 		t[bytesWritten] += int64(len(res.Item.Value))
 		if res.Err != nil {
-			s.failure(t, op, res)
+			s.recordFailure(t, op, res)
 		}
 	})
-	if !x.hold(len(res.Item.Value)) {
+	if !sess.tryAcquire(len(res.Item.Value)) {
 		*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
 	}
 	return *res

@@ -21,50 +21,51 @@ import (
 // maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
 const maxSlabClass = 63
 
-// stats answers the text command "stats".
-func (c *conn) stats(request string) {
+// handleStats handles the text command "stats".
+func (c *conn) handleStats(request string) {
 	name, args := splitStats(request)
 	if name == "cachedump" {
-		c.cachedump(args)
+		c.handleCachedump(args)
 		return
 	}
 	if err := c.checkStats(name, args); err != nil {
-		c.line("CLIENT_ERROR " + err.Error())
+		c.appendLine("CLIENT_ERROR " + err.Error())
 		return
 	}
 	switch name {
 	case "reset":
 		c.resetStats()
-		c.line("RESET")
+		c.appendLine("RESET")
 		return
 	case "detail":
-		reply, ok := c.detail(args)
+		reply, ok := c.handleStatsDetail(args)
 		switch {
 		case !ok:
-			c.line("CLIENT_ERROR usage: stats detail on|off|dump")
+			c.appendLine("CLIENT_ERROR usage: stats detail on|off|dump")
 		case reply == nil:
-			c.line("OK")
+			c.appendLine("OK")
 		default:
 			c.out = append(c.out, reply...)
 		}
 		return
 	}
-	stats, ok := c.section(name)
+	stats, ok := c.statsSection(name)
 	if !ok {
-		c.line("ERROR")
+		c.appendLine("ERROR")
 		return
 	}
 	for _, st := range stats {
-		c.line("STAT " + oneLine(st.Name) + " " + oneLine(st.Value))
+		c.appendLine("STAT " + oneLine(st.Name) + " " + oneLine(st.Value))
 	}
-	c.line("END")
+	c.appendLine("END")
 }
 
-// packetStats answers the binary opcode stat: a packet for each figure, then one without a key.
-func (c *conn) packetStats(q *request, key string) {
+// handleBinaryStats handles the stat opcode. It sends one packet per statistic, then one without a
+// key.
+func (c *conn) handleBinaryStats(req *request, key string) {
 	name, args := splitStats(key)
 	if err := c.checkStats(name, args); err != nil {
-		c.textPacket(q, internalError, err.Error())
+		c.appendTextPacket(req, internalError, err.Error())
 		return
 	}
 	var stats []Stat
@@ -74,21 +75,21 @@ func (c *conn) packetStats(q *request, key string) {
 		c.resetStats()
 	case "detail":
 		var reply []byte
-		if reply, ok = c.detail(args); reply != nil {
+		if reply, ok = c.handleStatsDetail(args); reply != nil {
 			stats = []Stat{{"detailed", string(reply)}}
 		}
 	default:
-		stats, ok = c.section(name)
+		stats, ok = c.statsSection(name)
 	}
 	if !ok {
-		c.textPacket(q, keyNotFound, "")
+		c.appendTextPacket(req, keyNotFound, "")
 		return
 	}
 	for _, st := range stats {
-		c.header(q, success, 0, len(st.Name), len(st.Name)+len(st.Value), 0)
+		c.appendPacketHeader(req, success, 0, len(st.Name), len(st.Name)+len(st.Value), 0)
 		c.out = append(append(c.out, st.Name...), st.Value...)
 	}
-	c.header(q, success, 0, 0, 0, 0)
+	c.appendPacketHeader(req, success, 0, 0, 0, 0)
 }
 
 func splitStats(request string) (section string, args []string) {
@@ -103,11 +104,12 @@ func (c *conn) checkStats(section string, args []string) error {
 	if section == "detail" && len(args) > 0 && args[0] != "dump" {
 		section = "reset" // both change the counters that all clients see
 	}
-	return c.mayStats(section)
+	return c.checkStatsPermission(section)
 }
 
-// detail runs "stats detail". The reply is nil for on and off; ok is false for an invalid request.
-func (c *conn) detail(args []string) (reply []byte, ok bool) {
+// handleStatsDetail runs "stats detail". The reply is nil for on and off; ok is false for an
+// invalid request.
+func (c *conn) handleStatsDetail(args []string) (reply []byte, ok bool) {
 	switch {
 	case len(args) == 0:
 		return nil, false
@@ -120,52 +122,53 @@ func (c *conn) detail(args []string) (reply []byte, ok bool) {
 	return nil, false
 }
 
-// cachedump answers "stats cachedump CLASS LIMIT" with the keys that the client can read.
-func (c *conn) cachedump(args []string) {
+// handleCachedump handles "stats cachedump CLASS LIMIT" by listing the keys that the client can
+// read.
+func (c *conn) handleCachedump(args []string) {
 	if len(args) < 2 {
-		c.line("CLIENT_ERROR bad command line")
+		c.appendLine("CLIENT_ERROR bad command line")
 		return
 	}
 	class, classErr := strconv.ParseUint(args[0], 10, 32)
 	limit, limitErr := strconv.ParseUint(args[1], 10, 32)
 	switch {
 	case classErr != nil || limitErr != nil:
-		c.line(badFormat)
+		c.appendLine(badFormat)
 	case class > maxSlabClass:
-		c.line("CLIENT_ERROR Illegal slab id")
+		c.appendLine("CLIENT_ERROR Illegal slab id")
 	case c.s.cfg.Lister == nil:
-		c.line("CLIENT_ERROR stats cachedump not allowed")
+		c.appendLine("CLIENT_ERROR stats cachedump not allowed")
 	case class != 1:
-		c.line("END")
+		c.appendLine("END")
 	default:
-		if err := c.dump(itemLine, "END", int(min(limit, math.MaxInt32))); err != nil {
-			// No error line: libmemcached would take it for the end of a complete list.
-			c.s.dumps.warn(c.s, c.nc, "stats cachedump failed; closing the connection", "err", err)
+		if err := c.dumpKeys(appendCachedumpLine, "END", int(min(limit, math.MaxInt32))); err != nil {
+			// Send no error line: libmemcached would treat it as the end of a complete list.
+			c.s.dumpFailureLog.warn(c.s, c.nc, "stats cachedump failed; closing the connection", "err", err)
 		}
 	}
 }
 
-// itemLine appends a line of "stats cachedump". Like memcached, it skips keys that the text
-// protocol cannot carry; lru_crawler metadump lists those too.
-func itemLine(out []byte, one *unkai.Listed) []byte {
-	if !fitsLine(one.Key) {
+// appendCachedumpLine appends a line of "stats cachedump". Like memcached, it skips keys that the
+// text protocol cannot carry; lru_crawler metadump lists those too.
+func appendCachedumpLine(out []byte, entry *unkai.Listed) []byte {
+	if !isValidToken(entry.Key) {
 		return out
 	}
-	return fmt.Appendf(out, "ITEM %s [%d b; %d s]\r\n", one.Key, one.Size, one.Item.Expiry/1000)
+	return fmt.Appendf(out, "ITEM %s [%d b; %d s]\r\n", entry.Key, entry.Size, entry.Item.Expiry/1000)
 }
 
 func (c *conn) resetStats() {
-	c.publish()
+	c.publishCounts()
 	c.s.ResetStats()
 	c.s.detail.reset()
 }
 
-// section returns the figures of a section, and false if there is no such section.
-func (c *conn) section(name string) (stats []Stat, ok bool) {
+// statsSection returns the statistics of a section, or false if the section does not exist.
+func (c *conn) statsSection(name string) (stats []Stat, ok bool) {
 	switch name {
 	case "":
-		c.publish()
-		stats = c.s.general()
+		c.publishCounts()
+		stats = c.s.generalStats()
 	case "sizes", "sizes_disable":
 		return []Stat{{"sizes_status", "disabled"}}, true
 	case "sizes_enable":
@@ -211,8 +214,8 @@ func (s *Server) textVersion() string {
 	return s.cfg.Version
 }
 
-// general returns the figures of this process.
-func (s *Server) general() []Stat {
+// generalStats returns the server's part of the reply to plain "stats".
+func (s *Server) generalStats() []Stat {
 	var out []Stat
 	add := func(name string, value any) { out = append(out, Stat{name, fmt.Sprint(value)}) }
 	now := s.cfg.Now()
@@ -247,5 +250,5 @@ func (s *Server) general() []Stat {
 	return out
 }
 
-// OpenConnections is how many are open.
+// OpenConnections returns the number of open client connections.
 func (s *Server) OpenConnections() int64 { return s.open.Load() }

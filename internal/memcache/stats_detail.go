@@ -32,7 +32,7 @@ type detailStats struct {
 // record counts one operation. The caller checks enabled first.
 func (d *detailStats) record(op *unkai.Op, res *unkai.Result) {
 	prefix, _, found := bytes.Cut(op.Key, []byte(prefixDelimiter))
-	if !found || !fitsLine(prefix) || res.Err != nil {
+	if !found || !isValidToken(prefix) || res.Err != nil {
 		return
 	}
 	d.mu.Lock()
@@ -79,5 +79,5 @@ func (d *detailStats) reset() {
 	d.prefixes = nil
 }
 
-// fitsLine reports whether a key can be one token of a reply line.
-func fitsLine(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }
+// isValidToken reports whether a key can be one token of a reply line.
+func isValidToken(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }

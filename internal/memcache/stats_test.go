@@ -12,8 +12,8 @@ import (
 )
 
 func TestCachedump(t *testing.T) {
-	all := &catalogue{keys: []string{"cart:7", "with space", "line\r\nEND", "b"}}
-	c := open(t, func(c *Config) { c.Lister = all }).dial(t)
+	lister := &fakeLister{keys: []string{"cart:7", "with space", "line\r\nEND", "b"}}
+	c := startServer(t, func(c *Config) { c.Lister = lister }).dial(t)
 	for request, want := range map[string]string{
 		"1 0":  "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
 		"1  2": "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
@@ -27,14 +27,14 @@ func TestCachedump(t *testing.T) {
 		c.send("stats cachedump " + request + "\r\nmn\r\n")
 		c.want(want + "\r\nMN\r\n")
 	}
-	all.fail = "b"
+	lister.failAt = "b"
 	c.send("stats cachedump 1 0\r\nmn\r\n")
-	c.wantEnd("ITEM cart:7 [3 b; 0 s]\r\n")
+	c.wantThenEOF("ITEM cart:7 [3 b; 0 s]\r\n")
 }
 
 func TestStatsRespectPermissions(t *testing.T) {
-	h, p := guarded(t, func(c *Config) { c.Lister = &catalogue{keys: []string{"cart:7", "stock:1"}} })
-	p.user("watch", "word", access.Monitor)
+	h, p := startAuthServer(t, func(c *Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1"}} })
+	p.setUser("watch", "word", access.Monitor)
 	as := func(name, password string) *client {
 		c := h.dial(t)
 		c.send(login(name, password))
@@ -52,7 +52,7 @@ func TestStatsRespectPermissions(t *testing.T) {
 
 // The replies are those of memcached 1.6.18 to the same requests.
 func TestStatsDetail(t *testing.T) {
-	c := open(t, nil).dial(t)
+	c := startServer(t, nil).dial(t)
 	c.send("get early:1\r\nstats detail on\r\nset a:b 0 0 1\r\nx\r\nget a:b a:z c\r\ndelete a:q\r\nstats detail off\r\nget a:b\r\nstats detail dump\r\n")
 	c.want("END\r\nOK\r\nSTORED\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nNOT_FOUND\r\nOK\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nPREFIX a get 2 hit 1 set 1 del 1\r\nEND\r\n")
 	c.send("stats reset\r\nstats detail dump\r\nstats detail\r\nstats detail x\r\n")
@@ -70,7 +70,7 @@ func TestStatsDetailIsBounded(t *testing.T) {
 }
 
 func TestStatsSizesAndConns(t *testing.T) {
-	h := open(t, nil)
+	h := startServer(t, nil)
 	c := h.dial(t)
 	c.send("stats sizes_enable\r\nstats sizes_disable\r\nstats conns\r\n")
 	c.want("STAT sizes_status error\r\nSTAT sizes_error not_supported\r\nEND\r\nSTAT sizes_status disabled\r\nEND\r\n" +
@@ -78,7 +78,7 @@ func TestStatsSizesAndConns(t *testing.T) {
 }
 
 func TestBinaryStatsDetail(t *testing.T) {
-	c := open(t, nil).dial(t)
+	c := startServer(t, nil).dial(t)
 	for _, step := range [][2]string{{"detail on", ""}, {"detail dump", "detailedEND\r\n"}, {"detail off", ""}, {"sizes_disable", "sizes_statusdisabled"}} {
 		header := make([]byte, headerLen)
 		header[0], header[1], header[3], header[11] = requestMagic, opStat, byte(len(step[0])), byte(len(step[0]))
@@ -101,7 +101,7 @@ func TestBinaryStatsDetail(t *testing.T) {
 }
 
 func TestVersionStartsAndEndsWithProtocolVersion(t *testing.T) {
-	c := open(t, func(c *Config) { c.Version = "1.6.18-unkai-0.2.0" }).dial(t)
+	c := startServer(t, func(c *Config) { c.Version = "1.6.18-unkai-0.2.0" }).dial(t)
 	c.send("version\r\n")
 	c.want("VERSION 1.6.18-unkai-0.2.0-1.6.18\r\n")
 }

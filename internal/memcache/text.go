@@ -16,119 +16,119 @@ const (
 	badDelete = "CLIENT_ERROR bad command line format.  Usage: delete <key> [noreply]"
 )
 
-// command parses one request, whose line of lineLen bytes (its end included) is
-// there. It reports false, and has done nothing, when the data block that
-// belongs to it is not.
-func (c *conn) command(line []byte, lineLen int) (special func(), complete bool) {
+// parseCommand parses a text or meta command whose line is complete. lineLen includes the line
+// terminator. If the command's data block is incomplete, it consumes nothing and returns false.
+func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete bool) {
 	name, rest := nextToken(line)
-	if c.door != doorOpen {
-		if special, complete, mine := c.introduce(name, rest, lineLen); mine {
-			return special, complete
+	if c.login != loginDone {
+		if deferred, complete, handled := c.parseTextLogin(name, rest, lineLen); handled {
+			return deferred, complete
 		}
 	}
 	switch string(name) {
 	case "get":
-		c.keys(values, rest, lineLen, false, 0)
+		c.parseGet(formatValues, rest, lineLen, false, 0)
 		return nil, true
 	case "gets":
-		c.keys(valuesWithCAS, rest, lineLen, false, 0)
+		c.parseGet(formatValuesCAS, rest, lineLen, false, 0)
 		return nil, true
 	case "gat", "gats":
-		c.getAndTouch(string(name) == "gats", rest, lineLen)
+		c.parseGetAndTouch(string(name) == "gats", rest, lineLen)
 		return nil, true
 	case "set":
-		return nil, c.update(unkai.Set, false, rest, lineLen)
+		return nil, c.parseStorage(unkai.Set, false, rest, lineLen)
 	case "add":
-		return nil, c.update(unkai.Add, false, rest, lineLen)
+		return nil, c.parseStorage(unkai.Add, false, rest, lineLen)
 	case "replace":
-		return nil, c.update(unkai.Replace, false, rest, lineLen)
+		return nil, c.parseStorage(unkai.Replace, false, rest, lineLen)
 	case "append":
-		return nil, c.update(unkai.Append, false, rest, lineLen)
+		return nil, c.parseStorage(unkai.Append, false, rest, lineLen)
 	case "prepend":
-		return nil, c.update(unkai.Prepend, false, rest, lineLen)
+		return nil, c.parseStorage(unkai.Prepend, false, rest, lineLen)
 	case "cas":
-		return nil, c.update(unkai.Set, true, rest, lineLen)
+		return nil, c.parseStorage(unkai.Set, true, rest, lineLen)
 	case "ms":
-		return nil, c.metaSet(rest, lineLen)
+		return nil, c.parseMetaSet(rest, lineLen)
 	}
 	c.r += lineLen
 	switch string(name) {
 	case "incr":
-		c.arithmetic(unkai.Increment, rest)
+		c.parseArithmetic(unkai.Increment, rest)
 	case "decr":
-		c.arithmetic(unkai.Decrement, rest)
+		c.parseArithmetic(unkai.Decrement, rest)
 	case "delete":
-		c.remove(rest)
+		c.parseDelete(rest)
 	case "touch":
-		c.touch(rest)
+		c.parseTouch(rest)
 	case "mg":
-		c.metaGet(rest)
+		c.parseMetaGet(rest)
 	case "md":
-		c.metaDelete(rest)
+		c.parseMetaDelete(rest)
 	case "ma":
-		c.metaArithmetic(rest)
+		c.parseMetaArithmetic(rest)
 	case "me":
-		c.metaDebug(rest)
+		c.parseMetaDebug(rest)
 	case "mn":
-		c.say("MN")
+		c.addLineReply("MN")
 	case "version":
-		c.say("VERSION " + c.s.textVersion())
+		c.addLineReply("VERSION " + c.s.textVersion())
 	case "verbosity":
-		c.verbosity(rest)
+		c.parseVerbosity(rest)
 	case "quit":
 		c.quit = true
 	case "flush_all":
-		return c.flushAll(rest), true
+		return c.parseFlushAll(rest), true
 	case "stats":
 		section := string(rest)
-		return func() { c.stats(section) }, true
+		return func() { c.handleStats(section) }, true
 	case "lru_crawler":
-		return c.crawl(rest), true
+		return c.parseLRUCrawler(rest), true
 	case "shutdown":
-		c.say("ERROR: shutdown not enabled")
+		c.addLineReply("ERROR: shutdown not enabled")
 	default:
-		if protocol := foreignLine(name, rest); protocol != "" {
-			c.hangUp(protocol)
+		if protocol := detectProtocolByLine(name, rest); protocol != "" {
+			c.rejectProtocol(protocol)
 		} else {
-			c.say("ERROR")
+			c.addLineReply("ERROR")
 		}
 	}
 	return nil, true
 }
 
-// add puts an operation of the present request into the batch.
-func (c *conn) add(key []byte) *unkai.Op {
+// addOp adds an operation for the current request to the batch.
+func (c *conn) addOp(key []byte) *unkai.Op {
 	op := c.batch.Add()
 	op.Key = key
-	c.requests[len(c.requests)-1].ops++
+	c.requests[len(c.requests)-1].numOps++
 	return op
 }
 
-// begin starts a request whose operations follow.
-func (c *conn) begin(f format, quiet bool) *request {
+// addRequest starts a request. The caller adds its operations with addOp.
+func (c *conn) addRequest(f format, quiet bool) *request {
 	c.requests = append(c.requests, request{})
-	q := &c.requests[len(c.requests)-1]
-	q.format, q.quiet, q.first = f, quiet, len(c.batch.Ops)
-	return q
+	req := &c.requests[len(c.requests)-1]
+	req.format, req.quiet, req.firstOp = f, quiet, len(c.batch.Ops)
+	return req
 }
 
 func isNoreply(token []byte) bool { return string(token) == "noreply" }
 
-// update parses the commands that store a value.
-func (c *conn) update(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool {
+// parseStorage parses set, add, replace, append, prepend and cas. It returns false if the data
+// block is incomplete.
+func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	want := 4
 	if cas {
 		want = 5
 	}
 	if n != want && n != want+1 {
 		c.r += lineLen
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return true
 	}
 	quiet := isNoreply(f[n-1])
-	complain := func(text string) string {
+	unlessQuiet := func(text string) string {
 		if quiet {
 			return ""
 		}
@@ -141,168 +141,168 @@ func (c *conn) update(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool 
 	if cas {
 		unique, ok4 = parseUint(f[4])
 	}
-	if !ok3 || length > maxDeclared {
+	if !ok3 || length > maxDeclaredLen {
 		c.r += lineLen
-		c.say(complain(badFormat))
+		c.addLineReply(unlessQuiet(badFormat))
 		return true
 	}
 	if len(f[0]) > c.s.cfg.MaxKeyLen || !ok1 || !ok2 || !ok4 || flags > math.MaxUint32 {
-		c.refuseValue(lineLen, int(length), complain(badFormat))
+		c.rejectValue(lineLen, int(length), unlessQuiet(badFormat))
 		return true
 	}
 	if length > uint64(c.s.cfg.MaxValueLen) {
-		c.count[storeTooLarge]++
-		c.refuseValue(lineLen, int(length), complain(tooLarge))
+		c.counts[storeTooLarge]++
+		c.rejectValue(lineLen, int(length), unlessQuiet(tooLarge))
 		return true
 	}
-	value, ended, ok := c.body(lineLen, int(length), complain(noMemory))
+	value, terminated, ok := c.peekDataBlock(lineLen, int(length), unlessQuiet(noMemory))
 	if !ok {
 		return false
 	}
 	c.r += lineLen + int(length) + 2
-	if !ended {
-		c.say(complain(badChunk))
+	if !terminated {
+		c.addLineReply(unlessQuiet(badChunk))
 		return true
 	}
-	c.begin(stored, quiet)
-	op := c.add(f[0])
-	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(flags), c.expiry(seconds)
+	c.addRequest(formatStored, quiet)
+	op := c.addOp(f[0])
+	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(flags), c.expiryTime(seconds)
 	op.Compare, op.CAS = cas, unique
 	return true
 }
 
-// maxDeclared is the largest length of a value that memcached can read.
-const maxDeclared = 1<<31 - 3
+// maxDeclaredLen is the largest value length that memcached can parse.
+const maxDeclaredLen = 1<<31 - 3
 
-func (c *conn) arithmetic(kind unkai.Kind, rest []byte) {
+func (c *conn) parseArithmetic(kind unkai.Kind, rest []byte) {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	if n != 2 && n != 3 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return
 	}
 	quiet := isNoreply(f[n-1])
 	delta, ok := parseUint(f[1])
 	switch {
 	case len(f[0]) > c.s.cfg.MaxKeyLen:
-		c.complain(quiet, badFormat)
+		c.replyUnlessQuiet(quiet, badFormat)
 	case !ok:
-		c.complain(quiet, badDelta)
+		c.replyUnlessQuiet(quiet, badDelta)
 	default:
-		c.begin(number, quiet)
-		op := c.add(f[0])
+		c.addRequest(formatNumber, quiet)
+		op := c.addOp(f[0])
 		op.Kind, op.Delta = kind, delta
 	}
 }
 
-// complain says what is wrong, unless the client wants no replies.
-func (c *conn) complain(quiet bool, text string) {
+func (c *conn) replyUnlessQuiet(quiet bool, text string) {
 	if !quiet {
-		c.say(text)
+		c.addLineReply(text)
 	}
 }
 
-func (c *conn) remove(rest []byte) {
+func (c *conn) parseDelete(rest []byte) {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	if n < 1 || n > 3 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return
 	}
 	quiet := isNoreply(f[n-1])
 	if n > 1 {
 		zero := string(f[1]) == "0"
 		if n == 2 && !zero && !quiet || n == 3 && (!zero || !quiet) {
-			c.complain(quiet, badDelete)
+			c.replyUnlessQuiet(quiet, badDelete)
 			return
 		}
 	}
 	if len(f[0]) > c.s.cfg.MaxKeyLen {
-		c.complain(quiet, badFormat)
+		c.replyUnlessQuiet(quiet, badFormat)
 		return
 	}
-	c.begin(deleted, quiet)
-	c.add(f[0]).Kind = unkai.Delete
+	c.addRequest(formatDeleted, quiet)
+	c.addOp(f[0]).Kind = unkai.Delete
 }
 
-func (c *conn) touch(rest []byte) {
+func (c *conn) parseTouch(rest []byte) {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	if n != 2 && n != 3 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return
 	}
 	quiet := isNoreply(f[n-1])
 	seconds, ok := parseInt(f[1])
 	switch {
 	case len(f[0]) > c.s.cfg.MaxKeyLen:
-		c.complain(quiet, badFormat)
+		c.replyUnlessQuiet(quiet, badFormat)
 	case !ok:
-		c.complain(quiet, badExpiry)
+		c.replyUnlessQuiet(quiet, badExpiry)
 	default:
-		c.begin(touched, quiet)
-		op := c.add(f[0])
-		op.Kind, op.Expiry = unkai.Touch, c.expiry(seconds)
+		c.addRequest(formatTouched, quiet)
+		op := c.addOp(f[0])
+		op.Kind, op.Expiry = unkai.Touch, c.expiryTime(seconds)
 	}
 }
 
-// verbosity is taken and does nothing: logs have a level of their own.
-func (c *conn) verbosity(rest []byte) {
+// parseVerbosity accepts the verbosity command and ignores it. The log level is configured
+// separately.
+func (c *conn) parseVerbosity(rest []byte) {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	if n == 0 || n > 2 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return
 	}
 	quiet := isNoreply(f[n-1])
 	if _, ok := parseUint(f[0]); !ok && (!quiet || n > 1) {
-		c.complain(quiet, badFormat)
+		c.replyUnlessQuiet(quiet, badFormat)
 		return
 	}
-	c.complain(quiet, "OK")
+	c.replyUnlessQuiet(quiet, "OK")
 }
 
-func (c *conn) flushAll(rest []byte) func() {
+func (c *conn) parseFlushAll(rest []byte) func() {
 	var f [maxFields][]byte
-	n := fields(rest, &f)
+	n := splitFields(rest, &f)
 	if n > 2 {
-		c.say("ERROR")
+		c.addLineReply("ERROR")
 		return nil
 	}
 	quiet := n > 0 && isNoreply(f[n-1])
-	var at int64 // immediately, whatever the clock of the node that flushes says
+	var at int64 // 0 means immediately, regardless of the flushing node's clock
 	if n == 2 || n == 1 && !quiet {
 		seconds, ok := parseInt(f[0])
 		if !ok {
-			c.complain(quiet, badExpiry)
+			c.replyUnlessQuiet(quiet, badExpiry)
 			return nil
 		}
 		if seconds > 0 {
-			at = c.expiry(seconds)
+			at = c.expiryTime(seconds)
 		}
 	}
-	return func() { c.flushItems(&request{quiet: quiet, text: "OK"}, at) }
+	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }
 }
 
-// flushItems makes everything absent at a moment, and answers the request that asks for it.
-func (c *conn) flushItems(q *request, at int64) {
-	c.count[cmdFlush]++
+// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req.
+func (c *conn) handleFlushAll(req *request, at int64) {
+	c.counts[cmdFlush]++
 	if c.grant != nil && !c.grant.AllowsAllKeys(access.Write) {
-		c.fail(q, nil, c.denied("write all keys"))
+		c.reportFailure(req, nil, c.deniedResult("write all keys"))
 		return
 	}
 	if err := c.s.cfg.FlushAll(at); err != nil {
 		res := unkai.Result{Status: unkai.InDoubt, Err: err}
-		if none := (NotAppliedError{}); errors.As(err, &none) {
-			res = unkai.Result{Status: unkai.Failed, Err: none.Err}
+		if notApplied := (NotAppliedError{}); errors.As(err, &notApplied) {
+			res = unkai.Result{Status: unkai.Failed, Err: notApplied.Err}
 		} else {
 			c.s.cfg.Log.Error("flush_all failed", "err", err,
 				"hint", "run 'unkai status' to check that a majority of the managers is reachable, then repeat the command")
 		}
-		c.fail(q, nil, &res)
+		c.reportFailure(req, nil, &res)
 		return
 	}
-	if !q.quiet {
-		c.endReply(q)
+	if !req.quiet {
+		c.finishReply(req)
 	}
 }

@@ -13,45 +13,42 @@ import (
 	"unkai"
 )
 
-// claim is who uses a node id at this moment, and on how many connections.
-type claim struct {
-	run     uint64
-	conns   int
-	silence *silence
+// idClaim records which process uses a node ID, and on how many inbound connections.
+type idClaim struct {
+	bootID   uint64
+	conns    int
+	detector *failureDetector
 }
 
-// claimant is who claims an id. Gateways choose theirs, and take none from a node.
-type claimant struct {
+// claimKey identifies an idClaim. Gateways choose their own IDs, so they have a separate ID space.
+type claimKey struct {
 	id      unkai.NodeID
 	gateway bool
 }
 
-func (h *hello) claimant() claimant { return claimant{h.self, h.lane.ofGateway()} }
+func (h *hello) claimKey() claimKey { return claimKey{h.self, h.lane.isGateway()} }
 
-// errCrowded is said of connections beyond Config.MaxIncoming.
-var errCrowded = errors.New("too many connections")
+var errTooManyConns = errors.New("too many connections")
 
-// errGateways is said of connections beyond Config.MaxGateways.
-var errGateways = errors.New("too many gateway connections; raise the open file limit")
+var errTooManyGateways = errors.New("too many gateway connections; raise the open file limit")
 
-// errGatewayKey is said of who wants to be a node, and has the key or certificate of gateways.
 var errGatewayKey = errors.New("a gateway key or certificate cannot be used to connect as a node")
 
-// place counts a connection of a gateway among those, and not among the nodes' any more: no
-// gateway takes the place of a node. p.mu is held.
-func (p *Transport) place(i *inbound, n int) {
+// countGatewayConn moves a gateway's connection from the node count to the gateway count (delta 1)
+// or back (delta -1), so that gateways never use up the slots for nodes. t.mu must be held.
+func (t *Transport) countGatewayConn(i *inbound, delta int) {
 	if i.gateway {
-		p.gateways += n
-		p.accepted -= n
+		t.gatewayConns += delta
+		t.nodeConns -= delta
 	}
 }
 
-// GatewayCount is how many gateways are connected to this node.
-func (p *Transport) GatewayCount() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// GatewayCount returns the number of gateways connected to this node.
+func (t *Transport) GatewayCount() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	n := 0
-	for c := range p.claims {
+	for c := range t.claims {
 		if c.gateway {
 			n++
 		}
@@ -59,155 +56,159 @@ func (p *Transport) GatewayCount() int {
 	return n
 }
 
-// OldGatewayCount is how many of them are of an earlier release.
-func (p *Transport) OldGatewayCount() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// OldGatewayCount returns the number of connected gateways that use an earlier protocol version.
+func (t *Transport) OldGatewayCount() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	old := map[unkai.NodeID]bool{}
-	for i := range p.in {
-		if i.gateway && i.newest < newestVersion {
+	for i := range t.in {
+		if i.gateway && i.remoteVersion < newestVersion {
 			old[i.from] = true
 		}
 	}
 	return len(old)
 }
 
-// isGateway reports whether the other side has proven to be a gateway.
-func (p *Transport) isGateway(c net.Conn) bool {
-	t, ok := c.(*tls.Conn)
-	return ok && p.cfg.IsGateway != nil && p.cfg.IsGateway(t.ConnectionState())
+// isGateway reports whether the other side authenticated as a gateway.
+func (t *Transport) isGateway(c net.Conn) bool {
+	tlsConn, ok := c.(*tls.Conn)
+	return ok && t.cfg.IsGateway != nil && t.cfg.IsGateway(tlsConn.ConnectionState())
 }
 
-// accept lets others in until the listener is closed.
-func (p *Transport) accept() {
+// acceptLoop accepts connections until the listener is closed.
+func (t *Transport) acceptLoop() {
 	for {
-		c, err := p.cfg.Listener.Accept()
+		c, err := t.cfg.Listener.Accept()
 		switch {
 		case err == nil:
-			p.letIn(c)
-		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
+			t.startInbound(c)
+		case t.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		default:
-			p.cfg.Log.Warn("failed to accept a peer connection", "err", err, "hint", "check the limit on open files")
+			t.cfg.Log.Warn("failed to accept a peer connection", "err", err, "hint", "check the limit on open files")
 			select {
-			case <-p.ctx.Done():
-			case <-time.After(100 * time.Millisecond): // out of descriptors, most likely
+			case <-t.ctx.Done():
+			case <-time.After(100 * time.Millisecond): // Most likely out of file descriptors
 			}
 		}
 	}
 }
 
-func (p *Transport) letIn(c net.Conn) {
-	p.mu.Lock()
-	crowded := p.accepted >= p.cfg.MaxIncoming
-	if crowded {
-		p.total.RejectedConns++
+func (t *Transport) startInbound(c net.Conn) {
+	t.mu.Lock()
+	atLimit := t.nodeConns >= t.cfg.MaxIncoming
+	if atLimit {
+		t.total.RejectedConns++
 	} else {
-		p.accepted++
+		t.nodeConns++
 	}
-	p.mu.Unlock()
-	if crowded {
+	t.mu.Unlock()
+	if atLimit {
 		_ = c.Close()
-		p.turnedAway(c, errCrowded)
+		t.logRejection(c, errTooManyConns)
 		return
 	}
-	p.wg.Go(func() {
-		p.host(c)
-		p.mu.Lock()
-		p.accepted--
-		p.mu.Unlock()
+	t.wg.Go(func() {
+		t.handleConn(c)
+		t.mu.Lock()
+		t.nodeConns--
+		t.mu.Unlock()
 	})
 }
 
 const (
-	// sayAgain is after what time the log says again that a host was turned away for
-	// the same reason: it tries twice a second.
-	sayAgain = 10 * time.Minute
-	maxSaid  = 64
+	// rejectLogInterval limits warnings per host and reason. A rejected node retries twice per
+	// second.
+	rejectLogInterval   = 10 * time.Minute
+	maxRejectLogEntries = 64
 )
 
-// turnedAway tells the log, unless it has just heard that.
-func (p *Transport) turnedAway(c net.Conn, err error) {
-	host, _, cut := net.SplitHostPort(c.RemoteAddr().String())
-	if cut != nil {
+// logRejection logs a rejected connection. Repeats are logged at debug level.
+func (t *Transport) logRejection(c net.Conn, err error) {
+	host, _, splitErr := net.SplitHostPort(c.RemoteAddr().String())
+	if splitErr != nil {
 		host = c.RemoteAddr().String()
 	}
-	what, now := host+": "+reason(err), time.Now()
-	p.mu.Lock()
-	at, said := p.said[what]
-	said = said && now.Sub(at) < sayAgain
-	if !said {
-		if len(p.said) >= maxSaid {
-			clear(p.said)
+	key, now := host+": "+errorWithoutAddrs(err), time.Now()
+	t.mu.Lock()
+	loggedAt, logged := t.rejectionsLogged[key]
+	logged = logged && now.Sub(loggedAt) < rejectLogInterval
+	if !logged {
+		if len(t.rejectionsLogged) >= maxRejectLogEntries {
+			clear(t.rejectionsLogged)
 		}
-		p.said[what] = now
+		t.rejectionsLogged[key] = now
 	}
-	p.mu.Unlock()
-	level := slog.LevelWarn
-	if said || errors.Is(err, errYourself) { // who begins a cluster with others looks at its own address, too
-		level = slog.LevelDebug
+	t.mu.Unlock()
+	logLevel := slog.LevelWarn
+	if logged || errors.Is(err, errSelfDial) { // A bootstrapping node also dials its own address
+		logLevel = slog.LevelDebug
 	}
-	p.cfg.Log.Log(p.ctx, level, "rejected a peer connection", "from", c.RemoteAddr(), "err", err,
+	t.cfg.Log.Log(t.ctx, logLevel, "rejected a peer connection", "from", c.RemoteAddr(), "err", err,
 		"hint", "check that the other process belongs to this cluster, connects to the right port, and has a matching key or certificate")
 }
 
-// host does all there is to do on a connection of another node.
-func (p *Transport) host(raw net.Conn) {
-	ctx, cancel := context.WithTimeout(p.ctx, p.within(handshakeTime))
+// handleConn runs the handshake on an accepted connection and then serves it until it closes. A
+// connection that uses another protocol goes to Config.OnOtherProtocol.
+func (t *Transport) handleConn(raw net.Conn) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.scaleTimeout(handshakeTimeout))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	c, first, err := p.firstByte(ctx, raw)
-	if err == nil && first != firstByte && p.cfg.OnOtherProtocol != nil {
+	c, first, err := t.readFirstByte(ctx, raw)
+	if err == nil && first != magicByte && t.cfg.OnOtherProtocol != nil {
 		if stop() {
-			p.cfg.OnOtherProtocol(first, &unread{Conn: c, b: []byte{first}})
+			t.cfg.OnOtherProtocol(first, &prefixedConn{Conn: c, prefix: []byte{first}})
 		}
 		return
 	}
-	var g *greeted
+	var hc *establishedConn
 	if err == nil {
-		g, err = p.welcome(&unread{Conn: c, b: []byte{first}}, p.isGateway(c))
+		hc, err = t.serverHandshake(&prefixedConn{Conn: c, prefix: []byte{first}}, t.isGateway(c))
 	}
+	// If stop fails, the timeout or Close has already closed the connection.
 	if !stop() {
-		if err == nil && g.stays() {
-			p.unclaim(&g.theirs)
+		if err == nil && hc.isPersistent() {
+			t.releaseID(&hc.remoteHello)
 		}
 		err = errors.Join(err, ctx.Err())
 	}
 	if err != nil {
 		_ = raw.Close()
-		if p.ctx.Err() == nil {
-			p.turnedAway(raw, err)
-			p.mu.Lock()
-			p.total.RejectedConns++
-			p.mu.Unlock()
+		if t.ctx.Err() == nil {
+			t.logRejection(raw, err)
+			t.mu.Lock()
+			t.total.RejectedConns++
+			t.mu.Unlock()
 		}
 		return
 	}
-	if !g.stays() {
+	if !hc.isPersistent() {
 		_ = c.Close()
 		return
 	}
-	g.Conn = c
-	p.listen(g)
+	hc.Conn = c
+	t.serveInbound(hc)
 }
 
-func (p *Transport) firstByte(ctx context.Context, c net.Conn) (net.Conn, byte, error) {
+// readFirstByte completes the TLS handshake, if any, and reads the first byte of the application
+// protocol. It returns the connection to use from then on.
+func (t *Transport) readFirstByte(ctx context.Context, c net.Conn) (net.Conn, byte, error) {
 	var b [1]byte
-	if p.server != nil {
-		if p.cfg.AllowPlaintext {
+	if t.serverTLS != nil {
+		if t.cfg.AllowPlaintext {
 			if _, err := io.ReadFull(c, b[:]); err != nil {
 				return nil, 0, fmt.Errorf("waiting for the first byte: %w", err)
 			}
-			if b[0] == firstByte {
+			if b[0] == magicByte {
 				return c, b[0], nil
 			}
-			c = &unread{Conn: c, b: []byte{b[0]}}
+			c = &prefixedConn{Conn: c, prefix: []byte{b[0]}}
 		}
-		t := tls.Server(c, p.server)
-		if err := t.HandshakeContext(ctx); err != nil {
+		tlsConn := tls.Server(c, t.serverTLS)
+		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			return nil, 0, fmt.Errorf("setting up TLS: %w", err)
 		}
-		c = t
+		c = tlsConn
 	}
 	if _, err := io.ReadFull(c, b[:]); err != nil {
 		return nil, 0, fmt.Errorf("waiting for the first byte: %w", err)
@@ -215,121 +216,122 @@ func (p *Transport) firstByte(ctx context.Context, c net.Conn) (net.Conn, byte, 
 	return c, b[0], nil
 }
 
-// unread is a connection whose first bytes are read again.
-type unread struct {
+// prefixedConn is a connection that replays bytes that were already read from it.
+type prefixedConn struct {
 	net.Conn
-	b []byte
+	prefix []byte
 }
 
-func (u *unread) Read(b []byte) (int, error) {
-	if len(u.b) == 0 {
-		return u.Conn.Read(b)
+func (pc *prefixedConn) Read(b []byte) (int, error) {
+	if len(pc.prefix) == 0 {
+		return pc.Conn.Read(b)
 	}
-	n := copy(b, u.b)
-	u.b = u.b[n:]
+	n := copy(b, pc.prefix)
+	pc.prefix = pc.prefix[n:]
 	return n, nil
 }
 
-// welcome is the listener's side of the handshake. When there is no error, the
-// caller is counted as a user of its id if it is going to stay.
-func (p *Transport) welcome(c net.Conn, gateway bool) (*greeted, error) {
-	theirs, err := readHello(c)
+// serverHandshake is the listener's side of the handshake. If it succeeds and the connection is
+// persistent, the dialer's ID is claimed and the caller must call releaseID.
+func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn, error) {
+	remote, err := readHello(c)
 	if err != nil {
 		return nil, err
 	}
-	mine := p.hello()
-	if theirs.lane.ofGateway() {
-		mine.lane = theirs.lane
-	} else if gateway && theirs.lane != meeting {
+	local := t.newHello()
+	if remote.lane.isGateway() {
+		local.lane = remote.lane
+	} else if gateway && remote.lane != laneDiscover {
 		return nil, errGatewayKey
 	}
-	mine.verdict = judgeHello(&mine, &theirs)
-	stays := mine.verdict == welcome && theirs.lane != meeting
-	if stays && !p.claim(&theirs) {
-		mine.verdict, stays = sameID, false
-		p.doubt(theirs.self) // it may have been started again
+	local.status = checkHello(&local, &remote)
+	persistent := local.status == helloOK && remote.lane != laneDiscover
+	if persistent && !t.claimID(&remote) {
+		local.status, persistent = helloDuplicateID, false
+		t.pingNode(remote.self) // The node may have restarted, so check its old connections
 	}
-	_, err = c.Write(mine.append(nil))
-	if mine.verdict != welcome {
-		return nil, fmt.Errorf("node %s: %w", theirs.self, explain(mine.verdict, &mine, &theirs))
+	_, err = c.Write(local.appendTo(nil))
+	if local.status != helloOK {
+		return nil, fmt.Errorf("node %s: %w", remote.self, handshakeError(local.status, &local, &remote))
 	}
 	if err != nil {
-		if stays {
-			p.unclaim(&theirs)
+		if persistent {
+			t.releaseID(&remote)
 		}
 		return nil, fmt.Errorf("sending the handshake: %w", err)
 	}
-	return &greeted{c, mine, theirs}, nil
+	return &establishedConn{c, local, remote}, nil
 }
 
-// stays reports whether questions are to follow the handshake.
-func (g *greeted) stays() bool { return g.theirs.lane != meeting }
+// isPersistent reports whether the connection carries requests after the handshake.
+func (hc *establishedConn) isPersistent() bool { return hc.remoteHello.lane != laneDiscover }
 
-// claim notes that a process uses a node id, unless another one does.
-func (p *Transport) claim(h *hello) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	have := p.claims[h.claimant()]
-	if have == nil {
-		have = &claim{run: h.run, silence: new(silence)}
-		if r := (*p.peers.Load())[h.self]; r != nil && !h.lane.ofGateway() {
-			have.silence = r.silence
+// claimID registers a connection for the dialer's node ID. It returns false if another process uses
+// that ID.
+func (t *Transport) claimID(h *hello) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	claim := t.claims[h.claimKey()]
+	if claim == nil {
+		claim = &idClaim{bootID: h.bootID, detector: new(failureDetector)}
+		if r := (*t.peers.Load())[h.self]; r != nil && !h.lane.isGateway() {
+			claim.detector = r.detector
 		}
-		p.claims[h.claimant()] = have
+		t.claims[h.claimKey()] = claim
 	}
-	if have.run != h.run {
+	if claim.bootID != h.bootID {
 		return false
 	}
-	have.conns++
+	claim.conns++
 	return true
 }
 
-func (p *Transport) unclaim(h *hello) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	have := p.claims[h.claimant()]
-	if have.conns--; have.conns == 0 {
-		delete(p.claims, h.claimant())
+func (t *Transport) releaseID(h *hello) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	claim := t.claims[h.claimKey()]
+	if claim.conns--; claim.conns == 0 {
+		delete(t.claims, h.claimKey())
 	}
 }
 
-// listen answers what is asked on a connection until it ends.
-func (p *Transport) listen(g *greeted) {
-	defer p.unclaim(&g.theirs)
-	i := newInbound(p, g.theirs.self, g.theirs.lane)
-	i.mine, i.theirs, i.newest = g.mine.cluster, g.theirs.cluster, g.theirs.newest
-	i.quiet = i.gateway || i.newest >= quietVersion
-	p.mu.Lock()
-	if p.closed {
-		p.mu.Unlock()
-		_ = g.Close()
+// serveInbound serves requests on a connection until it closes.
+func (t *Transport) serveInbound(hc *establishedConn) {
+	defer t.releaseID(&hc.remoteHello)
+	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
+	i.localCluster, i.remoteCluster, i.remoteVersion = hc.localHello.cluster, hc.remoteHello.cluster, hc.remoteHello.maxVersion
+	i.quiet = i.gateway || i.remoteVersion >= pingVersion
+	t.mu.Lock()
+	if t.closed {
+		t.mu.Unlock()
+		_ = hc.Close()
 		return
 	}
-	if i.gateway && p.gateways >= p.cfg.MaxGateways {
-		p.total.RejectedConns++
-		p.mu.Unlock()
-		_ = g.Close()
-		p.turnedAway(g, errGateways)
+	if i.gateway && t.gatewayConns >= t.cfg.MaxGateways {
+		t.total.RejectedConns++
+		t.mu.Unlock()
+		_ = hc.Close()
+		t.logRejection(hc, errTooManyGateways)
 		return
 	}
-	p.in[i] = struct{}{}
-	p.place(i, 1)
-	p.mu.Unlock()
-	err := i.run(g.Conn, i.read)
-	p.mu.Lock()
-	delete(p.in, i)
-	p.place(i, -1)
-	i.addTo(&p.total)
-	p.mu.Unlock()
+	t.in[i] = struct{}{}
+	t.countGatewayConn(i, 1)
+	t.mu.Unlock()
+	err := i.run(hc.Conn, i.readRequests)
+	t.mu.Lock()
+	delete(t.in, i)
+	t.countGatewayConn(i, -1)
+	i.addStatsTo(&t.total)
+	t.mu.Unlock()
 	select {
-	case p.hungUp <- struct{}{}:
+	case t.inboundClosed <- struct{}{}:
 	default:
 	}
-	if p.ctx.Err() == nil {
-		level := p.cfg.Log.Debug // of one that is away this node's own connection tells
-		if errors.Is(err, errLength) || errors.Is(err, errChecksum) || errors.Is(err, errWhat) {
-			level = p.cfg.Log.Warn
+	if t.ctx.Err() == nil {
+		logLevel := t.cfg.Log.Debug // The outbound connection already logs an unreachable node
+		if errors.Is(err, errLength) || errors.Is(err, errChecksum) || errors.Is(err, errFrameType) {
+			logLevel = t.cfg.Log.Warn
 		}
-		level("incoming peer connection closed", "node", g.theirs.self, "from", g.RemoteAddr(), "err", err)
+		logLevel("incoming peer connection closed", "node", hc.remoteHello.self, "from", hc.RemoteAddr(), "err", err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// waiter is a caller that sleeps until its call is done, as a connection does.
+// waiter is a caller that blocks until its call completes, as a client connection does.
 type waiter struct {
 	call peer.Call
 	done chan struct{}
@@ -22,7 +22,7 @@ func newWaiter(size int) *waiter {
 	return w
 }
 
-func (w *waiter) ask(tb testing.TB, p *peer.Transport) {
+func (w *waiter) callAndWait(tb testing.TB, p *peer.Transport) {
 	p.Call(2, &w.call)
 	<-w.done
 	if w.call.Err != nil {
@@ -31,19 +31,19 @@ func (w *waiter) ask(tb testing.TB, p *peer.Transport) {
 }
 
 func benchmarkCall(b *testing.B, callers int) {
-	a, _ := open(b, 1, nil)
-	_, addr := open(b, 2, nil)
+	a, _ := startOnLoopback(b, 1, nil)
+	_, addr := startOnLoopback(b, 2, nil)
 	a.SetAddr(2, addr)
-	newWaiter(200).ask(b, a)
+	newWaiter(200).callAndWait(b, a)
 	b.ReportAllocs()
-	each := make(chan int)
+	work := make(chan int)
 	var wg sync.WaitGroup
 	for range callers {
 		w := newWaiter(200)
 		wg.Go(func() {
-			for n := range each {
+			for n := range work {
 				for range n {
-					w.ask(b, a)
+					w.callAndWait(b, a)
 				}
 			}
 		})
@@ -51,14 +51,14 @@ func benchmarkCall(b *testing.B, callers int) {
 	n := 0
 	for b.Loop() {
 		if n++; n == 64 {
-			each <- n
+			work <- n
 			n = 0
 		}
 	}
-	close(each)
+	close(work)
 	wg.Wait()
 }
 
-// The two processes of a call are one here: its time is about the CPU of both.
+// Both ends run in this process, so the time per call is roughly the CPU time of both.
 func BenchmarkCall64(b *testing.B) { benchmarkCall(b, 64) }
 func BenchmarkCall1(b *testing.B)  { benchmarkCall(b, 1) }

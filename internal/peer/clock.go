@@ -5,75 +5,73 @@ import (
 	"time"
 )
 
-// restTicks is for how many ticks a Port sleeps at most.
-const restTicks = int64(250 * time.Millisecond / tick)
+// maxSleepTicks is the maximum time that the monitor goroutine sleeps.
+const maxSleepTicks = int64(250 * time.Millisecond / tick)
 
-// clock counts the ticks of a Port. While nothing is awaited it wakes up for one of many only,
-// and counts them all: but never more than it has slept for, so that a node that stood still
-// has not seen time pass.
+// clock counts the ticks of a Transport. When no deadline is near, the monitor goroutine sleeps for
+// many ticks at a time. The count never advances by more than the planned sleep, so a pause of this
+// process does not count as elapsed time.
 type clock struct {
-	began time.Time
-	last  atomic.Pointer[moment]
-	early chan struct{} // wakes it up
+	start  time.Time
+	last   atomic.Pointer[clockState]
+	wakeup chan struct{} // Wakes the monitor goroutine early
 }
 
-// moment is when the clock was awake last.
-type moment struct {
-	ticks int64 // never 0, which means none
-	at    int64 // by now
-	rests int64 // ticks until it wakes up again
+// clockState is the state of the clock when the monitor goroutine last woke.
+type clockState struct {
+	ticks      int64 // Never 0, which other fields use for "unset"
+	wokeAt     int64 // On the scale of clock.now
+	sleepTicks int64 // Planned sleep
 }
 
 func newClock() *clock {
-	c := &clock{began: time.Now(), early: make(chan struct{}, 1)}
-	c.last.Store(&moment{ticks: 1 + beatAfter, rests: 1}) // so that nothing was at 0 or before
+	c := &clock{start: time.Now(), wakeup: make(chan struct{}, 1)}
+	c.last.Store(&clockState{ticks: 1 + heartbeatTicks, sleepTicks: 1}) // Start high enough that sendPing's backdated tick is positive
 	return c
 }
 
-// now is for deadlines.
-func (c *clock) now() int64 { return int64(time.Since(c.began)) }
+// now returns the nanoseconds since the clock started. Call deadlines use this scale.
+func (c *clock) now() int64 { return int64(time.Since(c.start)) }
 
-// tick is the present tick.
-func (c *clock) tick() int64 {
-	m := c.last.Load()
-	if m.rests == 1 {
-		return m.ticks
+func (c *clock) currentTick() int64 {
+	state := c.last.Load()
+	if state.sleepTicks == 1 {
+		return state.ticks
 	}
-	return m.ticks + min((c.now()-m.at)/int64(tick), m.rests-1)
+	return state.ticks + min((c.now()-state.wokeAt)/int64(tick), state.sleepTicks-1)
 }
 
-// awake is told that the clock has woken up, before its time or at last. It gives the time, the
-// tick, and by how many ticks it was late.
-func (c *clock) awake(early bool) (now, ticks, late int64) {
-	m := c.last.Load()
+// advance updates the clock when the monitor goroutine wakes. It returns the time, the tick, and
+// the number of ticks by which the goroutine overslept.
+func (c *clock) advance(early bool) (now, ticks, late int64) {
+	state := c.last.Load()
 	now = c.now()
-	passed := (now - m.at) / int64(tick)
-	ticks, at := m.ticks+m.rests, now
-	if early && passed < m.rests {
-		ticks, at = m.ticks+passed, m.at+passed*int64(tick)
+	passed := (now - state.wokeAt) / int64(tick)
+	ticks, at := state.ticks+state.sleepTicks, now
+	if early && passed < state.sleepTicks {
+		ticks, at = state.ticks+passed, state.wokeAt+passed*int64(tick)
 	}
-	c.last.Store(&moment{ticks, at, 1})
-	return now, ticks, max(0, passed-m.rests)
+	c.last.Store(&clockState{ticks, at, 1})
+	return now, ticks, max(0, passed-state.sleepTicks)
 }
 
-// rest notes for how many ticks the clock sleeps from when it was awake.
-func (c *clock) rest(n int64) {
-	m := *c.last.Load()
-	m.rests = n
-	c.last.Store(&m)
+// setSleepTicks records how long the monitor goroutine will sleep, counted from when it woke.
+func (c *clock) setSleepTicks(n int64) {
+	state := *c.last.Load()
+	state.sleepTicks = n
+	c.last.Store(&state)
 }
 
-// wake wakes the clock up.
-func (c *clock) wake() {
+func (c *clock) wakeMonitor() {
 	select {
-	case c.early <- struct{}{}:
+	case c.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// due sees to it that the clock is awake at a deadline.
-func (c *clock) due(deadline int64) {
-	if m := c.last.Load(); m.rests > 1 && deadline < m.at+m.rests*int64(tick) {
-		c.wake()
+// wakeBy wakes the monitor goroutine if it would otherwise sleep past deadline.
+func (c *clock) wakeBy(deadline int64) {
+	if state := c.last.Load(); state.sleepTicks > 1 && deadline < state.wokeAt+state.sleepTicks*int64(tick) {
+		c.wakeMonitor()
 	}
 }

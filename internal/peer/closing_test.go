@@ -9,34 +9,33 @@ import (
 	"unkai"
 )
 
-// Of several who need the connection for large calls while the Port is being closed, each is told
-// that there is none.
-func TestLargeCallsEndWithThePort(t *testing.T) {
-	var ports [2]*Transport
-	for i := range ports {
+// Every call that races to open the bulk connection during Close must complete with an error.
+func TestBulkCallsFailWhileTransportCloses(t *testing.T) {
+	var transports [2]*Transport
+	for i := range transports {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
+		if transports[i], err = Open(Config{Listener: l, Self: unkai.NodeID(1 + i), ClusterID: func() uint64 { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
-		ports[i].Start()
+		transports[i].Start()
 	}
-	a := ports[0]
-	a.SetAddr(2, ports[1].cfg.Listener.Addr().String())
-	for until := time.Now().Add(time.Minute); !a.IsAlive(2); time.Sleep(time.Millisecond) {
-		if time.Now().After(until) {
-			t.Fatal("they do not meet")
+	a := transports[0]
+	a.SetAddr(2, transports[1].cfg.Listener.Addr().String())
+	for deadline := time.Now().Add(time.Minute); !a.IsAlive(2); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the nodes did not connect")
 		}
 	}
 	a.mu.Lock()
-	a.closed = true // as when Close has begun
-	done := make(told, 8)
+	a.closed = true // As if Close had started
+	done := make(callChan, 8)
 	for range cap(done) {
 		go a.Call(2, &Call{Kind: MsgTransfer, Timeout: time.Hour, Done: done})
 	}
-	time.Sleep(20 * time.Millisecond) // they come to where they wait for the lock, or for each other
+	time.Sleep(20 * time.Millisecond) // Let the calls block on the locks
 	a.mu.Unlock()
 	for range cap(done) {
 		select {
@@ -45,13 +44,13 @@ func TestLargeCallsEndWithThePort(t *testing.T) {
 				t.Error(c.Err)
 			}
 		case <-time.After(time.Minute):
-			t.Fatal("a call never ends")
+			t.Fatal("a call did not complete")
 		}
 	}
 	a.mu.Lock()
 	a.closed = false
 	a.mu.Unlock()
-	for _, p := range ports {
+	for _, p := range transports {
 		if err := p.Close(); err != nil {
 			t.Error(err)
 		}

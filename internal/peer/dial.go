@@ -11,81 +11,81 @@ import (
 	"unkai"
 )
 
-// greeted is a connection whose handshake is done.
-type greeted struct {
+// establishedConn is a connection that has completed the handshake.
+type establishedConn struct {
 	net.Conn
-	mine, theirs hello
+	localHello, remoteHello hello
 }
 
-// dial connects to the node at addr, which is to be want unless that is 0.
-func (p *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*greeted, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.within(dialTimeout))
+// dial connects to addr. Unless want is 0, the node there must have that ID.
+func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*establishedConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.scaleTimeout(dialTimeout))
 	defer cancel()
-	by := p.clientTLS(addr)
-	g, err := p.try(ctx, addr, l, want, by)
-	if err != nil && by != nil && p.cfg.AllowPlaintext && g != nil && g.theirs.self == 0 { // it did not even say who it is
-		g, err = p.try(ctx, addr, l, want, nil)
+	tlsConfig := t.clientTLS(addr)
+	hc, err := t.dialOnce(ctx, addr, l, want, tlsConfig)
+	if err != nil && tlsConfig != nil && t.cfg.AllowPlaintext && hc != nil && hc.remoteHello.self == 0 { // No hello arrived over TLS, so try plaintext
+		hc, err = t.dialOnce(ctx, addr, l, want, nil)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return g, nil
+	return hc, nil
 }
 
-// try connects by TLS, or without if by is nil. With an error it gives what the other side has
-// said before; nil: nobody is there.
-func (p *Transport) try(ctx context.Context, addr string, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
-	c, err := p.cfg.Dial(ctx, addr)
+// dialOnce connects and runs the handshake, in plaintext if tlsConfig is nil. If the handshake
+// fails, it also returns whatever hello it received. If the dial fails, the connection is nil.
+func (t *Transport) dialOnce(ctx context.Context, addr string, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
+	c, err := t.cfg.Dial(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", addr, err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	g, err := p.meet(ctx, c, l, want, by)
+	hc, err := t.setUpConn(ctx, c, l, want, tlsConfig)
 	if !stop() {
-		err = ctx.Err() // not that the connection was closed because of it
+		err = ctx.Err() // Report the cause instead of "connection closed"
 		if errors.Is(err, context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: the node is stalled, or this is not its --peer address", err)
 		}
 	}
 	if err != nil {
 		_ = c.Close()
-		return g, fmt.Errorf("handshake with %s: %w", addr, err)
+		return hc, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
-	return g, nil
+	return hc, nil
 }
 
-func (p *Transport) meet(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, by *tls.Config) (*greeted, error) {
-	if by != nil {
-		t := tls.Client(c, by)
-		if err := t.HandshakeContext(ctx); err != nil {
-			return new(greeted), err
+func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
+	if tlsConfig != nil {
+		tlsConn := tls.Client(c, tlsConfig)
+		if err := tlsConn.HandshakeContext(ctx); err != nil {
+			return new(establishedConn), err
 		}
-		c = t
+		c = tlsConn
 	}
-	if p.cfg.Gateway && l != meeting {
-		l += gatewaySmall - small
+	if t.cfg.Gateway && l != laneDiscover {
+		l += laneGatewaySmall - laneSmall
 	}
-	mine, theirs, err := p.greet(c, l, want)
-	return &greeted{c, mine, theirs}, err
+	local, remote, err := t.clientHandshake(c, l, want)
+	return &establishedConn{c, local, remote}, err
 }
 
-// clientTLS is how the node at addr is talked to; nil: without TLS.
-func (p *Transport) clientTLS(addr string) *tls.Config {
-	if p.cfg.TLSForHost == nil {
-		return p.cfg.TLS
+// clientTLS returns the TLS configuration for dialing addr, or nil for plaintext.
+func (t *Transport) clientTLS(addr string) *tls.Config {
+	if t.cfg.TLSForHost == nil {
+		return t.cfg.TLS
 	}
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		host = addr
 	}
-	return p.cfg.TLSForHost(host)
+	return t.cfg.TLSForHost(host)
 }
 
-// handshakeTime is how long another node may take to say who it is.
-const handshakeTime = 2 * time.Second
+// handshakeTimeout limits the handshake of an inbound connection.
+const handshakeTimeout = 2 * time.Second
 
-// within is how long others may take for what they have the time d for: up to four times that while
-// this node is late itself, or many that start on one machine would never meet.
-func (p *Transport) within(d time.Duration) time.Duration {
-	return d * time.Duration(p.late.most(p.clock.tick())) / time.Duration(leastSilence)
+// scaleTimeout extends d by up to a factor of 4 while this process has scheduling delays. Otherwise
+// many nodes starting on one machine might never connect.
+func (t *Transport) scaleTimeout(d time.Duration) time.Duration {
+	return d * time.Duration(t.localDelay.timeoutTicks(t.clock.currentTick())) / time.Duration(minTimeoutTicks)
 }

@@ -10,15 +10,15 @@ import (
 	corewire "unkai/internal/core/wire"
 )
 
-type refusalInbox chan *RemoteError
+type rejectionInbox chan *RemoteError
 
-func (c refusalInbox) SendResponse(_ *Request, reply []byte, _ bool) {
+func (c rejectionInbox) SendResponse(_ *Request, reply []byte, _ bool) {
 	c <- &RemoteError{string(reply)}
 }
 
 // forward returns what the caller sees when a handler on another node fails with err.
 func forward(err error) *RemoteError {
-	l, inbox := NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(refusalInbox, 1)
+	l, inbox := NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) { return nil, err }), make(rejectionInbox, 1)
 	defer l.Close()
 	l.Serve(NewRequest(1, MsgControl, nil, inbox))
 	return <-inbox
@@ -33,6 +33,6 @@ func TestErrorCodeSurvivesForwarding(t *testing.T) {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
 	}
 	if old := (&RemoteError{"a message between nodes is not well formed"}); !corewire.IsMalformed(old) {
-		t.Error("the refusal of an earlier release is not recognized")
+		t.Error("the rejection from an earlier release is not recognized")
 	}
 }

@@ -10,21 +10,21 @@ import (
 	"testing/iotest"
 )
 
-func frames() []frame {
+func sampleFrames() []frame {
 	return []frame{
-		{what: question, kind: MsgReplica, id: 1, body: []byte("hello")},
-		{what: beat},
-		{what: answer, kind: MsgTransfer, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), readBuffer+1)},
-		{what: refusal, kind: 255, id: 2, body: []byte("no")},
-		{what: answer, kind: MsgTransfer, id: 3, body: bytes.Repeat([]byte("large"), LargeBodyLen)},
-		{what: answer, id: 4},
+		{typ: frameRequest, kind: MsgReplica, id: 1, body: []byte("hello")},
+		{typ: frameHeartbeat},
+		{typ: frameResponse, kind: MsgTransfer, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), maxReadBuffer+1)},
+		{typ: frameRejection, kind: 255, id: 2, body: []byte("no")},
+		{typ: frameResponse, kind: MsgTransfer, id: 3, body: bytes.Repeat([]byte("large"), LargeBodyLen)},
+		{typ: frameResponse, id: 4},
 	}
 }
 
-func wireOf(list []frame) (b []byte) {
+func encodeFrames(list []frame) (b []byte) {
 	for _, f := range list {
-		if p := pack(f.body); p.b != nil {
-			b = append(b, p.seal(f)...)
+		if p := prepareBody(f.body); p.b != nil {
+			b = append(b, p.finishFrame(f)...)
 		} else {
 			b = appendFrame(b, f)
 		}
@@ -32,10 +32,10 @@ func wireOf(list []frame) (b []byte) {
 	return b
 }
 
-// However the bytes come, the frames are the same.
-func TestFramesComeBack(t *testing.T) {
-	want := frames()
-	b := wireOf(want)
+// The decoded frames do not depend on how the input is split across reads.
+func TestFramesRoundTrip(t *testing.T) {
+	want := sampleFrames()
+	b := encodeFrames(want)
 	for name, src := range map[string]io.Reader{
 		"at once": bytes.NewReader(b), "in halves": iotest.HalfReader(bytes.NewReader(b)),
 		"one by one": iotest.OneByteReader(bytes.NewReader(b)), "with the end": iotest.DataErrReader(bytes.NewReader(b)),
@@ -43,57 +43,55 @@ func TestFramesComeBack(t *testing.T) {
 		r := frameSource{src: src}
 		for i, w := range want {
 			f, err := r.next()
-			if err != nil || f.what != w.what || f.kind != w.kind || f.id != w.id || !bytes.Equal(f.body, w.body) {
-				t.Fatalf("%s: frame %d came as %v %v %v %d: %v", name, i, f.what, f.kind, f.id, len(f.body), err)
+			if err != nil || f.typ != w.typ || f.kind != w.kind || f.id != w.id || !bytes.Equal(f.body, w.body) {
+				t.Fatalf("%s: frame %d: got %v %v %v %d: %v", name, i, f.typ, f.kind, f.id, len(f.body), err)
 			}
 		}
 		if _, err := r.next(); !errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%s: at the end: %v", name, err)
 		}
-		if len(r.buf) > readBuffer {
+		if len(r.buf) > maxReadBuffer {
 			t.Errorf("%s: the buffer is still %d bytes long", name, len(r.buf))
 		}
 	}
 }
 
-// No single damaged bit passes, and no frame that is cut off.
-func TestDamageIsFound(t *testing.T) {
-	whole := wireOf(frames()[:1])
-	for bit := range len(whole) * 8 {
-		b := bytes.Clone(whole)
+// Every single-bit error and every truncation is detected.
+func TestCorruptFramesAreDetected(t *testing.T) {
+	intact := encodeFrames(sampleFrames()[:1])
+	for bit := range len(intact) * 8 {
+		b := bytes.Clone(intact)
 		b[bit/8] ^= 1 << (bit % 8)
 		r := frameSource{src: bytes.NewReader(b)}
 		if f, err := r.next(); err == nil {
 			t.Errorf("bit %d: passed as %+v", bit, f)
 		}
 	}
-	for n := 1; n < len(whole); n++ {
-		r := frameSource{src: bytes.NewReader(whole[:n])}
+	for n := 1; n < len(intact); n++ {
+		r := frameSource{src: bytes.NewReader(intact[:n])}
 		if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%d bytes of a frame: %v", n, err)
 		}
 	}
 }
 
-// A length that is only announced sets no memory aside.
-func TestMemoryIsForBytesThatCame(t *testing.T) {
-	b := binary.LittleEndian.AppendUint32(nil, MaxBodyLen+frameTail)
+func TestDeclaredLengthAllocatesNothing(t *testing.T) {
+	b := binary.LittleEndian.AppendUint32(nil, MaxBodyLen+frameTrailerLen)
 	b = append(b, make([]byte, 300<<10)...)
 	r := frameSource{src: bytes.NewReader(b)}
 	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) || len(r.buf) > 1<<20 {
 		t.Errorf("%v with %d bytes of memory", err, len(r.buf))
 	}
-	binary.LittleEndian.PutUint32(b, MaxBodyLen+frameTail+1)
+	binary.LittleEndian.PutUint32(b, MaxBodyLen+frameTrailerLen+1)
 	r = frameSource{src: bytes.NewReader(b)}
 	if _, err := r.next(); !errors.Is(err, errLength) {
 		t.Error(err)
 	}
 }
 
-// Who has little to read asks for little, who has much for much; and for little again later.
 func TestReadBuffersGrowAndShrink(t *testing.T) {
-	small := appendFrame(nil, frame{what: beat})
-	much := bytes.Repeat(small, 4*readBuffer/len(small))
+	small := appendFrame(nil, frame{typ: frameHeartbeat})
+	burst := bytes.Repeat(small, 4*maxReadBuffer/len(small))
 	var src bytes.Buffer
 	r := frameSource{src: &src}
 	read := func(b []byte) {
@@ -105,78 +103,78 @@ func TestReadBuffersGrowAndShrink(t *testing.T) {
 		}
 	}
 	for range 3 {
-		for range calmAfter + 2 {
+		for range shrinkAfterReads + 2 {
 			read(small)
 		}
-		if len(r.buf) != leastBuffer {
-			t.Errorf("%d bytes for little", len(r.buf))
+		if len(r.buf) != minReadBuffer {
+			t.Errorf("got a %d-byte buffer after small reads", len(r.buf))
 		}
-		if read(much); len(r.buf) != readBuffer {
-			t.Errorf("%d bytes for much", len(r.buf))
+		if read(burst); len(r.buf) != maxReadBuffer {
+			t.Errorf("got a %d-byte buffer after large reads", len(r.buf))
 		}
 	}
 }
 
-func TestTheHighestCommonVersion(t *testing.T) {
+func TestCommonVersion(t *testing.T) {
 	for _, c := range []struct{ aOld, aNew, bOld, bNew, want uint8 }{
 		{1, 1, 1, 1, 1}, {1, 3, 2, 5, 3}, {2, 5, 1, 3, 3}, {1, 2, 3, 4, 0}, {3, 4, 1, 2, 0}, {1, 9, 4, 4, 4},
 	} {
-		a, b := &hello{oldest: c.aOld, newest: c.aNew}, &hello{oldest: c.bOld, newest: c.bNew}
-		if got := version(a, b); got != c.want {
+		a, b := &hello{minVersion: c.aOld, maxVersion: c.aNew}, &hello{minVersion: c.bOld, maxVersion: c.bNew}
+		if got := commonVersion(a, b); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}
 }
 
-func TestOneRequestAlwaysHasRoom(t *testing.T) {
+func TestOneRequestIsAlwaysAdmitted(t *testing.T) {
 	for _, c := range []struct {
 		open, openBytes, waiting, more int
 		want                           bool
 	}{
 		{0, 0, 0, MaxBodyLen, true}, {1, 1, 0, MaxBodyLen, false}, {1, 1, 0, MaxBodyLen - 1, true},
-		{maxServed - 1, 0, 0, 0, true}, {maxServed, 0, 0, 0, false},
-		{0, 0, maxGather, 0, true}, {0, 0, maxGather + 1, 0, false},
+		{maxOpenRequests - 1, 0, 0, 0, true}, {maxOpenRequests, 0, 0, 0, false},
+		{0, 0, maxQueuedBytes, 0, true}, {0, 0, maxQueuedBytes + 1, 0, false},
 	} {
 		i := &inbound{open: c.open, openBytes: c.openBytes}
-		i.waiting = c.waiting
-		if got := i.hasRoom(c.more); got != c.want {
+		i.queuedBytes = c.waiting
+		if got := i.hasCapacity(c.more); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
 }
 
-// FuzzFrames feeds the reader with anything, in pieces of any length.
+// FuzzFrames feeds the reader arbitrary input in chunks of random length.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{}, uint64(1))
-	f.Add(wireOf(frames()[:2]), uint64(2))
-	f.Add(wireOf(append(frames()[3:4], frames()[5])), uint64(3))
+	f.Add(encodeFrames(sampleFrames()[:2]), uint64(2))
+	f.Add(encodeFrames(append(sampleFrames()[3:4], sampleFrames()[5])), uint64(3))
 	f.Add([]byte("\xff\xff\xff\xff garbage"), uint64(4))
 	f.Add(binary.LittleEndian.AppendUint32(nil, MaxBodyLen), uint64(5))
 	f.Fuzz(func(t *testing.T, b []byte, seed uint64) {
-		r := frameSource{src: &pieces{b: b, r: rand.New(rand.NewPCG(seed, 0))}}
-		var again []byte
+		r := frameSource{src: &randomChunkReader{b: b, r: rand.New(rand.NewPCG(seed, 0))}}
+		var reencoded []byte
 		for {
 			f, err := r.next()
 			if err != nil {
 				break
 			}
-			again = appendFrame(again, f)
+			reencoded = appendFrame(reencoded, f)
 		}
-		if !bytes.HasPrefix(b, again) {
-			t.Error("the frames that were read are not those that came")
+		if !bytes.HasPrefix(b, reencoded) {
+			t.Error("the decoded frames differ from the input")
 		}
-		if len(r.buf) > 2*max(len(b), readBuffer) {
+		if len(r.buf) > 2*max(len(b), maxReadBuffer) {
 			t.Errorf("%d bytes of memory for %d bytes", len(r.buf), len(b))
 		}
 	})
 }
 
-type pieces struct {
+type randomChunkReader struct {
 	b []byte
 	r *rand.Rand
 }
 
-func (p *pieces) Read(b []byte) (int, error) {
+func (p *randomChunkReader) Read(b []byte) (int, error) {
 	if len(p.b) == 0 {
 		return 0, io.EOF
 	}
@@ -185,12 +183,12 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// What one call costs here: two frames made, two checked.
+// BenchmarkFrames measures the framing cost of one call: two frames encoded and two parsed.
 func BenchmarkFrames(b *testing.B) {
 	body, buf := make([]byte, 200), []byte(nil)
 	for b.Loop() {
 		for range 2 {
-			buf = appendFrame(buf[:0], frame{what: question, body: body})
+			buf = appendFrame(buf[:0], frame{typ: frameRequest, body: body})
 			if _, _, ok, err := parseFrame(buf); !ok || err != nil {
 				b.Fatal(err)
 			}
@@ -198,7 +196,7 @@ func BenchmarkFrames(b *testing.B) {
 	}
 }
 
-// frameSource gives the frames that a reader gives bytes of.
+// frameSource reads frames from an io.Reader.
 type frameSource struct {
 	frameReader
 	src io.Reader
@@ -210,9 +208,9 @@ func (s *frameSource) next() (frame, error) {
 		if ok || err != nil {
 			return f, err
 		}
-		n, err := s.src.Read(s.room())
-		if s.came(n); n == 0 && err != nil {
-			return f, s.ended(err)
+		n, err := s.src.Read(s.freeSpace())
+		if s.recordRead(n); n == 0 && err != nil {
+			return f, s.wrapEOF(err)
 		}
 	}
 }

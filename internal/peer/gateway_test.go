@@ -12,8 +12,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// room makes a node one that gateways may ask, which echoes operations and keeps what follows it.
-func room(n int) func(*peer.Config, *peer.Transport) {
+// allowGateways lets a node accept n gateway connections. The node echoes operations and reads, and
+// never responds to watches.
+func allowGateways(n int) func(*peer.Config, *peer.Transport) {
 	return func(c *peer.Config, p *peer.Transport) {
 		if p == nil {
 			c.MaxGateways = n
@@ -21,34 +22,34 @@ func room(n int) func(*peer.Config, *peer.Transport) {
 		}
 		p.Handle(peer.MsgOperations, echo)
 		p.Handle(peer.MsgReads, echo)
-		p.Handle(peer.MsgWatch, serve(func(*peer.Request) {}))
+		p.Handle(peer.MsgWatch, handlerFunc(func(*peer.Request) {}))
 	}
 }
 
-func nodeAt(t *testing.T, at *place, self unkai.NodeID, change func(*peer.Config, *peer.Transport)) *peer.Transport {
+func nodeAt(t *testing.T, at *pipeHost, self unkai.NodeID, configure func(*peer.Config, *peer.Transport)) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial}, change)
+	return startTransport(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial}, configure)
 }
 
-func gatewayAt(t *testing.T, at *place, self unkai.NodeID) *peer.Transport {
+func gatewayAt(t *testing.T, at *pipeHost, self unkai.NodeID) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Gateway: true, Self: self, ClusterID: cluster(0), Dial: at.dial}, nil)
+	return startTransport(t, peer.Config{Gateway: true, Self: self, ClusterID: cluster(0), Dial: at.dial}, nil)
 }
 
-// A gateway that asks nothing sends nothing and is sent nothing, and nobody gives it up. One
-// that asks notices a frozen node as soon as nodes do, and a slow answer is no death.
-func TestAGatewayIsQuiet(t *testing.T) {
+// An idle gateway connection carries no traffic and stays open. A gateway with a call in flight
+// detects a frozen node as quickly as nodes do.
+func TestIdleGatewaySendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newPipes()
-		at := n.place("b")
-		b := nodeAt(t, at, 2, room(1))
-		g := gatewayAt(t, n.place("g"), 99)
+		n := newPipeNetwork()
+		at := n.addHost("b")
+		b := nodeAt(t, at, 2, allowGateways(1))
+		g := gatewayAt(t, n.addHost("g"), 99)
 		g.SetAddr(2, "b")
-		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Second); err != nil {
+		if _, err := callSync(g, 2, peer.MsgOperations, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
-		follows := make(told, 1)
-		g.Call(2, &peer.Call{Kind: peer.MsgWatch, Timeout: time.Hour, Done: follows})
+		watch := make(callChan, 1)
+		g.Call(2, &peer.Call{Kind: peer.MsgWatch, Timeout: time.Hour, Done: watch})
 		time.Sleep(time.Second)
 		before := [2]peer.Stats{g.Stats(), b.Stats()}
 		time.Sleep(10 * time.Minute)
@@ -56,72 +57,73 @@ func TestAGatewayIsQuiet(t *testing.T) {
 			t.Errorf("alive %v, %d gateways, %+v, then %+v", g.IsAlive(2), b.GatewayCount(), before, after)
 		}
 		at.freeze()
-		began := time.Now()
-		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); !errors.Is(err, peer.ErrConnLost) {
+		start := time.Now()
+		if _, err := callSync(g, 2, peer.MsgOperations, "x", time.Minute); !errors.Is(err, peer.ErrConnLost) {
 			t.Errorf("a frozen node: %v", err)
 		}
-		if d := time.Since(began); d > 700*time.Millisecond {
-			t.Errorf("it was noticed after %v", d)
+		if d := time.Since(start); d > 700*time.Millisecond {
+			t.Errorf("the failure was detected after %v", d)
 		}
-		if c := <-follows; !errors.Is(c.Err, peer.ErrConnLost) {
-			t.Errorf("who follows a dead node is told %v", c.Err)
+		if c := <-watch; !errors.Is(c.Err, peer.ErrConnLost) {
+			t.Errorf("watch on a dead node: got %v, want ErrConnLost", c.Err)
 		}
 		at.thaw()
 		time.Sleep(time.Second)
 	})
 }
 
-// An answer that takes long is waited for: the node is there, and says so.
-func TestAGatewayWaitsForASlowAnswer(t *testing.T) {
+// A slow response is not a failure as long as the node responds to pings.
+func TestGatewayWaitsForSlowResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newPipes()
-		nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Transport) {
+		n := newPipeNetwork()
+		nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, p *peer.Transport) {
 			if p == nil {
 				c.MaxGateways = 1
 				return
 			}
-			p.Handle(peer.MsgOperations, serve(func(q *peer.Request) { time.AfterFunc(20*time.Second, func() { q.Respond(nil) }) }))
+			p.Handle(peer.MsgOperations, handlerFunc(func(req *peer.Request) { time.AfterFunc(20*time.Second, func() { req.Respond(nil) }) }))
 		})
-		g := gatewayAt(t, n.place("g"), 99)
+		g := gatewayAt(t, n.addHost("g"), 99)
 		g.SetAddr(2, "b")
-		if _, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); err != nil {
+		if _, err := callSync(g, 2, peer.MsgOperations, "x", time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// A gateway runs operations and reads, and nothing else; and gateways take no node's place, nor its id.
+// Gateways may send only operations and reads. They use neither a node's connection slot nor its
+// ID.
 func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newPipes()
-		b := nodeAt(t, n.place("b"), 2, func(c *peer.Config, p *peer.Transport) {
-			room(4)(c, p) // each has one for what is large, too
+		n := newPipeNetwork()
+		b := nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, p *peer.Transport) {
+			allowGateways(4)(c, p) // Each gateway also opens a bulk connection
 			c.MaxIncoming = 3
 		})
-		one, two, three := gatewayAt(t, n.place("g"), 97), gatewayAt(t, n.place("h"), 1), gatewayAt(t, n.place("i"), 99)
+		one, two, three := gatewayAt(t, n.addHost("g"), 97), gatewayAt(t, n.addHost("h"), 1), gatewayAt(t, n.addHost("i"), 99)
 		for _, g := range []*peer.Transport{one, two} {
 			g.SetAddr(2, "b")
-			if got, err := ask(g, 2, peer.MsgOperations, "x", time.Minute); got != "x" || err != nil {
+			if got, err := callSync(g, 2, peer.MsgOperations, "x", time.Minute); got != "x" || err != nil {
 				t.Errorf("%q, %v", got, err)
 			}
-			if got, err := ask(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil || !g.SupportsReads(2) {
+			if got, err := callSync(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil || !g.SupportsReads(2) {
 				t.Errorf("%q, %v", got, err)
 			}
 			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTopology, peer.MsgControl, peer.MsgTransfer, peer.MsgRepair} {
-				var refused *peer.RemoteError
-				if _, err := ask(g, 2, k, "x", time.Minute); !errors.As(err, &refused) {
+				var rejected *peer.RemoteError
+				if _, err := callSync(g, 2, k, "x", time.Minute); !errors.As(err, &rejected) {
 					t.Errorf("kind %d: %v", k, err)
 				}
 			}
 		}
 		three.SetAddr(2, "b")
-		if _, err := ask(three, 2, peer.MsgOperations, "x", time.Second); err == nil {
-			t.Error("there was room for a third gateway")
+		if _, err := callSync(three, 2, peer.MsgOperations, "x", time.Second); err == nil {
+			t.Error("a third gateway was accepted")
 		}
-		a := openAt(t, n.place("a"), 1, nil)
+		a := startOnHost(t, n.addHost("a"), 1, nil)
 		a.SetAddr(2, "b")
-		if _, err := ask(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
-			t.Errorf("a node had no place: %v", err)
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
+			t.Errorf("a node could not connect: %v", err)
 		}
 		if n := b.GatewayCount(); n != 2 {
 			t.Errorf("%d gateways", n)
@@ -129,12 +131,11 @@ func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 	})
 }
 
-// A credential opens the way of a gateway, and not that of a node; nor does the key of another
-// cluster open either.
-func TestAGatewayHasACredential(t *testing.T) {
+// A gateway key does not authenticate a node, and the key of another cluster authenticates nothing.
+func TestGatewayKeyAuthenticatesOnlyGateways(t *testing.T) {
 	secret := []byte("sixteen bytes, or more")
-	_, addr := open(t, 2, func(c *peer.Config, p *peer.Transport) {
-		room(9)(c, p)
+	_, addr := startOnLoopback(t, 2, func(c *peer.Config, p *peer.Transport) {
+		allowGateways(9)(c, p)
 		var err error
 		if c.TLS, err = peer.SharedKeyTLS(secret); err == nil {
 			c.IsGateway, err = peer.NewGatewayKeyVerifier(secret)
@@ -161,12 +162,12 @@ func TestAGatewayHasACredential(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		g := start(t, cfg, nil)
+		g := startTransport(t, cfg, nil)
 		g.SetAddr(2, addr)
-		_, err = ask(g, 2, peer.MsgOperations, "x", time.Minute)
-		for late := time.Now().Add(time.Minute); c.works && err != nil && time.Now().Before(late); { // a busy machine takes long to connect
+		_, err = callSync(g, 2, peer.MsgOperations, "x", time.Minute)
+		for deadline := time.Now().Add(time.Minute); c.works && err != nil && time.Now().Before(deadline); { // A busy machine may need several attempts
 			time.Sleep(10 * time.Millisecond)
-			_, err = ask(g, 2, peer.MsgOperations, "x", time.Minute)
+			_, err = callSync(g, 2, peer.MsgOperations, "x", time.Minute)
 		}
 		if (err == nil) != c.works {
 			t.Errorf("%+v: %v", c, err)

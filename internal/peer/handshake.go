@@ -10,208 +10,206 @@ import (
 	"unkai"
 )
 
-// The versions of what travels after the handshake that this node can speak. All have the same
-// frames. Version 3 stands for a later release than 2: see Config.Oldest. Who speaks 4 answers
-// Reads. Who speaks 5 answers when it is asked whether it is there, and takes nobody for dead
-// who was not asked; see wire.quiet. Who speaks 6 says whether it holds the same as another node,
-// and gossips. Version 7 has attempt IDs in operations and records, which are sent from cluster
-// level 4 on.
+// Protocol versions. All use the same frame format.
+//
+//   - 3 only marks a later release than 2; see Config.MinProtocolVersion.
+//   - 4 adds MsgReads.
+//   - 5 replaces continuous heartbeats with pings; see framedConn.quiet.
+//   - 6 adds shared digests and gossip.
+//   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
 const (
-	oldestVersion = 2
-	readsVersion  = 4
-	quietVersion  = 5
-	sameVersion   = 6
-	newestVersion = 7
+	oldestVersion       = 2
+	readsVersion        = 4
+	pingVersion         = 5
+	sharedDigestVersion = 6
+	newestVersion       = 7
 )
 
-// lane is what a connection is for.
+// lane is the purpose of a connection.
 type lane uint8
 
 const (
-	small   lane = iota // calls
-	bulk                // large ones
-	meeting             // none: who is there?
+	laneSmall    lane = iota // Ordinary calls
+	laneBulk                 // Large calls, transfers and repair
+	laneDiscover             // No calls; only identifies the node at an address
 
-	// Those of a gateway, see Config.Gateway: calls, and large ones. A listener that knows
-	// them says so by the lane in its own hello.
-	gatewaySmall
-	gatewayBulk
+	// The same for gateways; see Config.Gateway. A listener that supports these lanes echoes the
+	// lane in its hello.
+	laneGatewaySmall
+	laneGatewayBulk
 )
 
-// ofGateway reports whether a gateway has dialled.
-func (l lane) ofGateway() bool { return l == gatewaySmall || l == gatewayBulk }
+func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewayBulk }
 
-// hello is what both sides say first, little-endian:
+// hello is the handshake message that each side sends first. Its layout is little-endian:
 //
-//	magic 4, length of the rest 2, oldest 1, newest 1, lane 1, verdict 1,
-//	cluster 8, self 8, want 8, run 8
+//	magic 4, length of the rest 2, minVersion 1, maxVersion 1, lane 1, status 1,
+//	cluster 8, self 8, want 8, bootID 8
 //
-// Later versions may append to it: what is longer is read and left alone. Its
-// first byte tells our connections from others on the same port.
+// Later versions may append fields, which readers ignore. The first byte distinguishes this
+// protocol from others on the same port.
 type hello struct {
-	oldest, newest uint8
-	lane           lane
-	verdict        verdict
-	cluster        uint64       // 0: not a member of any yet
-	self           unkai.NodeID // who speaks
-	want           unkai.NodeID // who is expected to listen; 0: whoever it is
-	run            uint64       // chosen when the process began
+	minVersion, maxVersion uint8
+	lane                   lane
+	status                 helloStatus
+	cluster                uint64       // 0 if the sender has not joined a cluster
+	self                   unkai.NodeID // The sender
+	want                   unkai.NodeID // The expected listener; 0 for any
+	bootID                 uint64       // Chosen at random when the process starts
 }
 
 const (
-	firstByte = 0xea
-	helloHead = 6
-	helloRest = 36
-	maxHello  = 1024
+	magicByte      = 0xea
+	helloHeaderLen = 6
+	helloBodyLen   = 36
+	maxHelloLen    = 1024
 )
 
-var magic = [4]byte{firstByte, 'u', 'n', 'k'}
+var magic = [4]byte{magicByte, 'u', 'n', 'k'}
 
-// verdict is what the listener decides about a connection.
-type verdict uint8
+// helloStatus is the listener's decision about a connection.
+type helloStatus uint8
 
 const (
-	welcome verdict = iota
-	wrongVersion
-	wrongCluster
-	wrongNode // not the one who is wanted
-	sameID    // another process has the caller's id
-	yourself
+	helloOK helloStatus = iota
+	helloWrongVersion
+	helloWrongCluster
+	helloWrongNode   // The listener is not the expected node
+	helloDuplicateID // Another process uses the dialer's ID
+	helloSelfDial
 )
 
-// ErrOtherCluster says that a node belongs to another cluster than this one.
+// ErrOtherCluster means that the other node belongs to a different cluster.
 var ErrOtherCluster = errors.New("cluster ID mismatch")
 
-// A refused handshake.
+// Handshake errors.
 var (
-	errNotOurs      = errors.New("the other side does not speak the Unkai peer protocol")
-	errWrongVersion = errors.New("no common protocol version")
-	errWrongNode    = errors.New("unexpected node at this address")
-	errSameID       = errors.New("two nodes have the same ID")
-	errYourself     = errors.New("the address belongs to this node")
+	errWrongProtocol = errors.New("the other side does not speak the Unkai peer protocol")
+	errWrongVersion  = errors.New("no common protocol version")
+	errWrongNode     = errors.New("unexpected node at this address")
+	errDuplicateID   = errors.New("two nodes have the same ID")
+	errSelfDial      = errors.New("the address belongs to this node")
 )
 
-func (h *hello) append(b []byte) []byte {
+func (h *hello) appendTo(b []byte) []byte {
 	b = append(b, magic[:]...)
-	b = binary.LittleEndian.AppendUint16(b, helloRest)
-	b = append(b, h.oldest, h.newest, byte(h.lane), byte(h.verdict))
+	b = binary.LittleEndian.AppendUint16(b, helloBodyLen)
+	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), byte(h.status))
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.self))
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.want))
-	return binary.LittleEndian.AppendUint64(b, h.run)
+	return binary.LittleEndian.AppendUint64(b, h.bootID)
 }
 
 func readHello(r io.Reader) (h hello, err error) {
-	var buf [maxHello]byte
-	head := buf[:helloHead]
+	var buf [maxHelloLen]byte
+	head := buf[:helloHeaderLen]
 	if _, err := io.ReadFull(r, head); err != nil {
 		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
 	n := int(binary.LittleEndian.Uint16(head[4:]))
-	if [4]byte(head) != magic || n < helloRest || n > maxHello {
-		return h, errNotOurs
+	if [4]byte(head) != magic || n < helloBodyLen || n > maxHelloLen {
+		return h, errWrongProtocol
 	}
 	b := buf[:n]
 	if _, err := io.ReadFull(r, b); err != nil {
 		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
 	return hello{
-		oldest: b[0], newest: b[1], lane: lane(b[2]), verdict: verdict(b[3]),
+		minVersion: b[0], maxVersion: b[1], lane: lane(b[2]), status: helloStatus(b[3]),
 		cluster: binary.LittleEndian.Uint64(b[4:]),
 		self:    unkai.NodeID(binary.LittleEndian.Uint64(b[12:])),
 		want:    unkai.NodeID(binary.LittleEndian.Uint64(b[20:])),
-		run:     binary.LittleEndian.Uint64(b[28:]),
+		bootID:  binary.LittleEndian.Uint64(b[28:]),
 	}, nil
 }
 
-// hello is what this node says of itself.
-func (p *Transport) hello() hello {
+func (t *Transport) newHello() hello {
 	return hello{
-		oldest: p.oldest(), newest: newestVersion,
-		cluster: p.cfg.ClusterID(), self: p.cfg.Self, run: p.run,
+		minVersion: t.minVersion(), maxVersion: newestVersion,
+		cluster: t.cfg.ClusterID(), self: t.cfg.Self, bootID: t.bootID,
 	}
 }
 
-// oldest is the lowest version that this node speaks now.
-func (p *Transport) oldest() uint8 {
-	if p.cfg.MinProtocolVersion == nil {
+// minVersion returns the lowest protocol version that this node currently accepts.
+func (t *Transport) minVersion() uint8 {
+	if t.cfg.MinProtocolVersion == nil {
 		return oldestVersion
 	}
-	return max(oldestVersion, p.cfg.MinProtocolVersion())
+	return max(oldestVersion, t.cfg.MinProtocolVersion())
 }
 
-// version is the highest that both speak, 0 if there is none.
-func version(a, b *hello) uint8 {
-	v := min(a.newest, b.newest)
-	if v < a.oldest || v < b.oldest {
+// commonVersion returns the highest version that both sides support, or 0 if there is none.
+func commonVersion(a, b *hello) uint8 {
+	v := min(a.maxVersion, b.maxVersion)
+	if v < a.minVersion || v < b.minVersion {
 		return 0
 	}
 	return v
 }
 
-// judgeHello is the listener's decision, as far as it follows from the hellos.
-func judgeHello(mine, theirs *hello) verdict {
+// checkHello checks that two hellos are compatible.
+func checkHello(local, remote *hello) helloStatus {
 	switch {
-	case version(mine, theirs) == 0:
-		return wrongVersion
-	case mine.cluster != 0 && theirs.cluster != 0 && mine.cluster != theirs.cluster:
-		return wrongCluster
-	case mine.self == theirs.self && mine.run == theirs.run:
-		return yourself
-	case mine.self == theirs.self || theirs.self == 0:
-		return sameID
-	case theirs.want != 0 && theirs.want != mine.self:
-		return wrongNode
+	case commonVersion(local, remote) == 0:
+		return helloWrongVersion
+	case local.cluster != 0 && remote.cluster != 0 && local.cluster != remote.cluster:
+		return helloWrongCluster
+	case local.self == remote.self && local.bootID == remote.bootID:
+		return helloSelfDial
+	case local.self == remote.self || remote.self == 0:
+		return helloDuplicateID
+	case remote.want != 0 && remote.want != local.self:
+		return helloWrongNode
 	}
-	return welcome
+	return helloOK
 }
 
-// explain makes an error of a verdict; mine and theirs are seen from the side
-// that reports it.
-func explain(v verdict, mine, theirs *hello) error {
-	switch v {
-	case welcome:
+// handshakeError converts a status to an error, worded from the local side.
+func handshakeError(status helloStatus, local, remote *hello) error {
+	switch status {
+	case helloOK:
 		return nil
-	case wrongVersion:
-		if theirs.newest < mine.oldest {
+	case helloWrongVersion:
+		if remote.maxVersion < local.minVersion {
 			return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d: it runs an earlier release, and this cluster "+
 				"can no longer roll back; upgrade that node",
-				errWrongVersion, mine.oldest, mine.newest, theirs.oldest, theirs.newest)
+				errWrongVersion, local.minVersion, local.maxVersion, remote.minVersion, remote.maxVersion)
 		}
 		return fmt.Errorf("%w: this node supports %d to %d, the other %d to %d",
-			errWrongVersion, mine.oldest, mine.newest, theirs.oldest, theirs.newest)
-	case wrongCluster:
+			errWrongVersion, local.minVersion, local.maxVersion, remote.minVersion, remote.maxVersion)
+	case helloWrongCluster:
 		return fmt.Errorf("%w: this node belongs to %016x, the other to %016x",
-			ErrOtherCluster, mine.cluster, theirs.cluster)
-	case wrongNode:
-		if mine.want == 0 { // the other has dialled
-			return fmt.Errorf("%w: the caller expected %s, but this is %s", errWrongNode, theirs.want, mine.self)
+			ErrOtherCluster, local.cluster, remote.cluster)
+	case helloWrongNode:
+		if local.want == 0 { // The local side is the listener
+			return fmt.Errorf("%w: the caller expected %s, but this is %s", errWrongNode, remote.want, local.self)
 		}
-		return fmt.Errorf("%w: found %s", errWrongNode, theirs.self)
-	case sameID:
-		return fmt.Errorf("%w: %s and %s", errSameID, mine.self, theirs.self)
-	case yourself:
-		return errYourself
+		return fmt.Errorf("%w: found %s", errWrongNode, remote.self)
+	case helloDuplicateID:
+		return fmt.Errorf("%w: %s and %s", errDuplicateID, local.self, remote.self)
+	case helloSelfDial:
+		return errSelfDial
 	}
-	return fmt.Errorf("handshake rejected with code %d", v)
+	return fmt.Errorf("handshake rejected with code %d", status)
 }
 
-// greet is the dialler's side of the handshake.
-func (p *Transport) greet(c net.Conn, l lane, want unkai.NodeID) (mine, theirs hello, err error) {
-	mine = p.hello()
-	mine.lane, mine.want = l, want
-	if _, err = c.Write(mine.append(nil)); err != nil {
-		return mine, theirs, fmt.Errorf("sending the handshake: %w", err)
+// clientHandshake is the dialer's side of the handshake.
+func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (local, remote hello, err error) {
+	local = t.newHello()
+	local.lane, local.want = l, want
+	if _, err = c.Write(local.appendTo(nil)); err != nil {
+		return local, remote, fmt.Errorf("sending the handshake: %w", err)
 	}
-	if theirs, err = readHello(c); err != nil {
-		return mine, theirs, err
+	if remote, err = readHello(c); err != nil {
+		return local, remote, err
 	}
-	v := theirs.verdict
-	if v == welcome {
-		v = judgeHello(&mine, &theirs) // both look
+	status := remote.status
+	if status == helloOK {
+		status = checkHello(&local, &remote) // Both sides validate
 	}
-	if v == welcome && want != 0 && theirs.self != want {
-		v = wrongNode
+	if status == helloOK && want != 0 && remote.self != want {
+		status = helloWrongNode
 	}
-	return mine, theirs, explain(v, &mine, &theirs)
+	return local, remote, handshakeError(status, &local, &remote)
 }

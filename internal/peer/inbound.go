@@ -6,157 +6,158 @@ import (
 	"unkai"
 )
 
-// What one connection may have open before no more is read from it.
+// At these limits on unfinished requests, a connection stops reading (backpressure).
 const (
-	maxServed      = 1024
-	maxServedBytes = MaxBodyLen
+	maxOpenRequests     = 1024
+	maxOpenRequestBytes = MaxBodyLen
 )
 
-// inbound is a connection that another node dialled: its questions, and this
-// node's answers.
+// inbound is a connection dialed by another node. It carries that node's requests and this node's
+// responses.
 type inbound struct {
-	wire
-	port *Transport
-	from unkai.NodeID
+	framedConn
+	transport *Transport
+	from      unkai.NodeID
 
-	// Guarded by wire.mu.
-	open      int // requests without an answer
+	// Guarded by framedConn.mu.
+	open      int // Requests without a response
 	openBytes int
-	ending    bool     // it is drained as soon as nothing is open
-	serving   *Request // the reader is about to send its answer with others
+	finishing bool     // Drain as soon as open is 0
+	batching  *Request // The reader will flush this request's response together with others
 }
 
-func newInbound(p *Transport, from unkai.NodeID, l lane) *inbound {
-	i := &inbound{port: p, from: from}
-	p.mu.Lock()
-	i.init(p, p.claims[claimant{from, l.ofGateway()}].silence)
-	p.mu.Unlock()
-	i.gateway = l.ofGateway()
+func newInbound(t *Transport, from unkai.NodeID, l lane) *inbound {
+	i := &inbound{transport: t, from: from}
+	t.mu.Lock()
+	i.init(t, t.claims[claimKey{from, l.isGateway()}].detector)
+	t.mu.Unlock()
+	i.gateway = l.isGateway()
 	return i
 }
 
-// finish ends the connection when all that has arrived is answered.
-func (i *inbound) finish() {
+// closeWhenIdle closes the connection once all received requests have their responses.
+func (i *inbound) closeWhenIdle() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.ending = true
+	i.finishing = true
 	i.drainIfDone()
 }
 
 func (i *inbound) drainIfDone() {
-	if i.ending && i.open == 0 {
-		i.drain()
+	if i.finishing && i.open == 0 {
+		i.startDrain()
 	}
 }
 
-// read takes the questions that come, and hands them to the rooms.
-func (i *inbound) read() error {
-	return i.frames(func(f frame) error {
-		switch f.what {
-		case question:
-			return i.serve(f)
-		case answer, refusal:
-			return errWhat
-		case beat:
-			if i.gateway || f.id == ping { // those of earlier releases do not say that they ask
-				i.asks()
+// readRequests passes incoming requests to their handlers until the connection ends.
+func (i *inbound) readRequests() error {
+	return i.readFrames(func(f frame) error {
+		switch f.typ {
+		case frameRequest:
+			return i.dispatchRequest(f)
+		case frameResponse, frameRejection:
+			return errFrameType
+		case frameHeartbeat:
+			if i.gateway || f.id == pingID { // Gateways of earlier releases send pings without pingID
+				i.handlePing()
 			}
 		}
 		return nil
-	}, i.through)
+	}, i.flushResponses)
 }
 
-// through sends the answers to what has come together.
-func (i *inbound) through() (written bool) {
-	if i.serving == nil { // only the reader changes that
+// flushResponses sends the responses to the requests that arrived in one read.
+func (i *inbound) flushResponses() (written bool) {
+	if i.batching == nil { // Only the reader writes this field, so it needs no lock here
 		return false
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.serving = nil
-	return i.send(true)
+	i.batching = nil
+	return i.flushQueue(true)
 }
 
-func (i *inbound) serve(f frame) error {
-	q, _ := i.port.requests.Get().(*Request)
-	if q == nil {
-		q = new(Request)
+func (i *inbound) dispatchRequest(f frame) error {
+	req, _ := i.transport.requests.Get().(*Request)
+	if req == nil {
+		req = new(Request)
 	}
-	if err := i.admit(q, f); errors.Is(err, errDrained) {
-		return nil // the caller will see the connection end
+	if err := i.admitRequest(req, f); errors.Is(err, errDrained) {
+		return nil // The caller will see the connection close
 	} else if err != nil {
 		return err
 	}
-	q.own = append(q.own[:0], f.body...)
-	q.From, q.Kind, q.Body = i.from, f.kind, q.own
-	q.id, q.begun, q.to = f.id, len(f.body), i
-	switch h := i.port.handlers[f.kind]; {
+	req.buf = append(req.buf[:0], f.body...)
+	req.From, req.Kind, req.Body = i.from, f.kind, req.buf
+	req.id, req.chargedBytes, req.responder = f.id, len(f.body), i
+	switch h := i.transport.handlers[f.kind]; {
 	case h == nil:
-		q.Reject("unsupported request type")
+		req.Reject("unsupported request type")
 	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch:
-		q.Reject("gateways may only send client operations")
+		req.Reject("gateways may only send client operations")
 	default:
-		h.Serve(q)
+		h.Serve(req)
 	}
 	return nil
 }
 
-// admit counts a request, when there is room for it.
-func (i *inbound) admit(q *Request, f frame) error {
+// admitRequest blocks until the connection is below its limits, then counts the request as open.
+func (i *inbound) admitRequest(req *Request, f frame) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for !i.hasRoom(len(f.body)) && !i.closed && !i.drained {
-		i.send(false)
-		i.blocked = true
-		i.room.Wait()
+	for !i.hasCapacity(len(f.body)) && !i.closed && !i.draining {
+		i.flushQueue(false)
+		i.readerBlocked = true
+		i.readerCond.Wait()
 	}
 	if i.closed {
 		return errStopped
 	}
-	if i.drained {
+	if i.draining {
 		return errDrained
 	}
 	i.open++
 	i.openBytes += len(f.body)
-	i.count.Served++
-	if i.serving = q; f.kind != MsgReplica && f.kind != MsgReads { // that may take long
-		i.serving = nil
+	i.stats.Served++
+	if i.batching = req; f.kind != MsgReplica && f.kind != MsgReads { // Other kinds may be slow, so do not batch them
+		i.batching = nil
 	}
-	i.send(false) // what was answered before does not wait for this
+	i.flushQueue(false) // Earlier responses must not wait for this request
 	return nil
 }
 
-// hasRoom reports whether one more request may be open. One always may.
-func (i *inbound) hasRoom(bytes int) bool {
-	return !i.full(0) && (i.open == 0 || i.open < maxServed && i.openBytes+bytes <= maxServedBytes)
+// hasCapacity reports whether a request of the given size may be admitted. The limits on open
+// requests always allow one.
+func (i *inbound) hasCapacity(bytes int) bool {
+	return !i.isQueueFull(0) && (i.open == 0 || i.open < maxOpenRequests && i.openBytes+bytes <= maxOpenRequestBytes)
 }
 
-// SendResponse sends an answer; see Asker.
-func (i *inbound) SendResponse(q *Request, reply []byte, refused bool) {
-	f := frame{what: answer, kind: q.Kind, id: q.id, body: reply}
-	if refused {
-		f.what = refusal
+// SendResponse implements Responder.
+func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
+	f := frame{typ: frameResponse, kind: req.Kind, id: req.id, body: reply}
+	if rejected {
+		f.typ = frameRejection
 	}
 	if len(reply) > MaxBodyLen {
-		f.body = nil // no answer that makes sense; and no refusal, for it may have been acted on
+		f.body = nil // Send an empty response. A rejection would wrongly claim that nothing was executed.
 	}
-	body := pack(f.body)
+	body := prepareBody(f.body)
 	i.mu.Lock()
 	if !i.closed {
-		i.put(f, body)
+		i.queueFrame(f, body)
 	}
 	i.open--
-	i.openBytes -= q.begun
-	if q != i.serving {
-		i.send(i.open == 0)
+	i.openBytes -= req.chargedBytes
+	if req != i.batching {
+		i.flushQueue(i.open == 0)
 	}
 	i.drainIfDone()
 	i.wakeReader()
 	i.mu.Unlock()
 
-	q.Body = nil
-	if cap(q.own) > LargeBodyLen {
-		q.own = nil
+	req.Body = nil
+	if cap(req.buf) > LargeBodyLen {
+		req.buf = nil
 	}
-	i.port.requests.Put(q)
+	i.transport.requests.Put(req)
 }

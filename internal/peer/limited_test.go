@@ -11,68 +11,68 @@ import (
 	"unkai/internal/peer"
 )
 
-// Of many who ask at the same moment all are answered, some at a time; too many, and who comes after
-// the end, are refused.
-func TestManyAskAtOnce(t *testing.T) {
+// A burst of requests is handled with limited concurrency. Requests beyond the queue limit or after
+// Close are rejected.
+func TestLimitedHandlerLimitsConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var running, most atomic.Int64
-		slow := peer.NewLimitedHandler(func(_ unkai.NodeID, q []byte) ([]byte, error) {
-			most.Store(max(most.Load(), running.Add(1)))
+		var running, peak atomic.Int64
+		slow := peer.NewLimitedHandler(func(_ unkai.NodeID, body []byte) ([]byte, error) {
+			peak.Store(max(peak.Load(), running.Add(1)))
 			defer running.Add(-1)
 			time.Sleep(10 * time.Millisecond)
-			return q, nil
+			return body, nil
 		})
-		n := newPipes()
-		a := openAt(t, n.place("a"), 1, nil)
-		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
+		n := newPipeNetwork()
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
 		a.SetAddr(2, "b")
-		ask := func(many, size int) (answered, refused int) {
-			done := make(told, many)
-			for range many {
+		send := func(count, size int) (succeeded, rejected int) {
+			done := make(callChan, count)
+			for range count {
 				a.Call(2, &peer.Call{Kind: peer.MsgControl, Body: make([]byte, size), Timeout: time.Minute, Done: done})
 			}
-			for range many {
-				var no *peer.RemoteError
+			for range count {
+				var remoteErr *peer.RemoteError
 				switch c := <-done; {
 				case c.Err == nil:
-					answered++
-				case errors.As(c.Err, &no):
-					refused++
+					succeeded++
+				case errors.As(c.Err, &remoteErr):
+					rejected++
 				default:
 					t.Fatal(c.Err)
 				}
 			}
-			return answered, refused
+			return succeeded, rejected
 		}
-		if answered, _ := ask(1000, 1); answered != 1000 || most.Load() != peer.MaxConcurrent {
-			t.Errorf("%d of 1000 were answered, %d at once", answered, most.Load())
+		if succeeded, _ := send(1000, 1); succeeded != 1000 || peak.Load() != peer.MaxConcurrent {
+			t.Errorf("%d of 1000 succeeded, with up to %d concurrent", succeeded, peak.Load())
 		}
-		if _, refused := ask(200, 100<<10); refused < 50 {
-			t.Errorf("%d of 200 long ones were refused, and all others are kept", refused)
+		if _, rejected := send(200, 100<<10); rejected < 50 {
+			t.Errorf("%d of 200 large requests were rejected, want at least 50", rejected)
 		}
 		slow.Close()
-		if answered, _ := ask(100, 1); answered != 0 {
-			t.Errorf("%d were answered after the end", answered)
+		if succeeded, _ := send(100, 1); succeeded != 0 {
+			t.Errorf("%d succeeded after Close", succeeded)
 		}
 	})
 }
 
-// Who has waited so long that the asker may have given up is refused: to have a node begin anew, say,
-// must not happen after that has gone on otherwise.
-func TestNothingIsDoneTooLate(t *testing.T) {
+// A request must not run after its caller may have given up. For example, a node must not start a
+// new incarnation after the cluster has moved on.
+func TestLimitedHandlerRejectsStaleRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var begun atomic.Int64
+		var started atomic.Int64
 		slow := peer.NewLimitedHandler(func(unkai.NodeID, []byte) ([]byte, error) {
-			begun.Add(1)
+			started.Add(1)
 			time.Sleep(6 * time.Second)
 			return nil, nil
 		})
-		n := newPipes()
-		a := openAt(t, n.place("a"), 1, nil)
-		openAt(t, n.place("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
+		n := newPipeNetwork()
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgControl: slow})
 		a.SetAddr(2, "b")
 		const late = 10
-		done := make(told, peer.MaxConcurrent+late)
+		done := make(callChan, peer.MaxConcurrent+late)
 		for range peer.MaxConcurrent + late {
 			a.Call(2, &peer.Call{Kind: peer.MsgControl, Timeout: peer.DefaultCallTimeout, Done: done})
 		}
@@ -80,8 +80,8 @@ func TestNothingIsDoneTooLate(t *testing.T) {
 			<-done
 		}
 		time.Sleep(time.Minute)
-		if n := begun.Load(); n != peer.MaxConcurrent {
-			t.Errorf("%d were begun, of whom %d had given up", n, n-peer.MaxConcurrent)
+		if n := started.Load(); n != peer.MaxConcurrent {
+			t.Errorf("%d requests started, %d of them after the caller's timeout", n, n-peer.MaxConcurrent)
 		}
 	})
 }

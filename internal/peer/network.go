@@ -1,6 +1,3 @@
-// Package peer is the one port between nodes: questions and their answers, many
-// at a time, over connections that are kept and judged in the background. Rooms
-// see only Network; Port is the real one.
 package peer
 
 import (
@@ -11,34 +8,33 @@ import (
 	"unkai"
 )
 
-// Kind says which room a message is for.
+// Kind is the message type. It selects the Handler on the receiving node.
 type Kind uint8
 
-// The kinds. Copy and Repair travel on a connection of their own, so that bulk does
-// not sit ahead of quorum messages; so does every question longer than LargeBodyLen.
+// Message kinds. MsgTransfer, MsgRepair and all requests longer than LargeBodyLen use a separate
+// connection, so that bulk data does not delay quorum messages.
 const (
-	MsgReplica    Kind = 1 // coordinator to replica
-	MsgOperations Kind = 2 // gateway to coordinator
-	MsgTopology   Kind = 3 // between managers, and who asks them
-	MsgTransfer   Kind = 4 // contents of buckets
-	MsgControl    Kind = 5 // who is there and how, and an operator's wishes
-	MsgRepair     Kind = 6 // comparing replicas, and what one of them lacks
-	MsgWatch      Kind = 7 // a gateway keeps up with the cluster, or has it flushed
-	MsgReads      Kind = 8 // gateway to replica; see Port.Readable
-	MsgGossip     Kind = 9 // between the members of a large cluster
+	MsgReplica    Kind = 1 // Coordinator to replica
+	MsgOperations Kind = 2 // Router to coordinator
+	MsgTopology   Kind = 3 // Between managers, and from other nodes to managers
+	MsgTransfer   Kind = 4 // Bucket contents
+	MsgControl    Kind = 5 // Membership, status and operator requests
+	MsgRepair     Kind = 6 // Anti-entropy repair
+	MsgWatch      Kind = 7 // A gateway watches the topology or requests a flush
+	MsgReads      Kind = 8 // Router to replica; see Transport.SupportsReads
+	MsgGossip     Kind = 9 // Between the members of a large cluster
 )
 
-// Limits of a message.
+// Message size limits.
 const (
-	// MaxBodyLen is the length of the longest question or answer: a value of the
-	// greatest size, and what is said about it.
+	// MaxBodyLen is the maximum length of a request or response: the largest value plus metadata.
 	MaxBodyLen = unkai.MaxValueLen + 1<<20
-	// LargeBodyLen is what a question may have before it takes the other connection.
+	// LargeBodyLen is the length above which a request uses the bulk connection.
 	LargeBodyLen = 256 << 10
 )
 
-// Why a call has no answer. With ErrUnreachable, ErrBusy and ErrTooLarge nothing was
-// sent; Sent tells them, and refusals, apart.
+// Errors of a call. After ErrUnreachable, ErrBusy and ErrTooLarge, the request was not sent. See
+// MayHaveExecuted.
 var (
 	ErrUnreachable = errors.New("no connection to that node")
 	ErrBusy        = errors.New("too many requests are queued for that node")
@@ -47,66 +43,63 @@ var (
 	ErrConnLost    = errors.New("lost the connection to that node")
 )
 
-// RemoteError is the refusal of the other node: it has not done what was asked.
+// RemoteError means that the other node rejected the request without executing it.
 type RemoteError struct{ Text string }
 
-// Error is what the other node said.
+// Error returns the other node's message.
 func (e *RemoteError) Error() string {
-	text, _ := splitRefusal(e.Text)
+	text, _ := decodeRejection(e.Text)
 	return "rejected by that node: " + text
 }
 
-// MayHaveExecuted reports whether a call that ended with err may have been acted on by the
-// other node. Only if not is it certain that it did nothing there.
+// MayHaveExecuted reports whether the other node may have executed a call that ended with err. If
+// it returns false, the call certainly had no effect.
 func MayHaveExecuted(err error) bool {
-	var refused *RemoteError
-	return !errors.As(err, &refused) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
+	var rejected *RemoteError
+	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
 }
 
-// Call is one question to another node and its answer. Its owner fills in the
-// question and then leaves the whole Call alone until Done was told; then it may
-// be used again.
+// Call is one RPC to another node. The caller sets the first four fields and must not touch the
+// Call until Done is invoked. After that, the Call may be reused.
 type Call struct {
 	Kind    Kind
-	Body    []byte        // the question; copied before Network.Call returns
-	Timeout time.Duration // above 0; kept to some 10 ms
+	Body    []byte        // Copied before Network.Call returns
+	Timeout time.Duration // Must be positive; the resolution is about 10 ms
 	Done    Callback
 
-	Reply []byte // the answer; the Call's own memory, used again with the Call
+	Reply []byte // The buffer is reused when the Call is reused
 	Err   error  // nil, an error of this package, or a *RemoteError
 
-	deadline int64  // on the Port's clock
-	batch    uint64 // of bytes to be written that it went into
-	next     *Call  // in a list of calls that are to be told
+	deadline int64  // On the scale of clock.now
+	batch    uint64 // The write batch that holds the request; see failCalls
+	next     *Call  // Links calls that are about to complete
 }
 
-// Callback learns that a Call is over. It is told exactly once, from any goroutine,
-// perhaps before Network.Call returns. It must not block: the answers of others
-// wait behind it. It may make new calls.
+// Callback is notified when a Call completes. CallDone runs exactly once, on any goroutine,
+// possibly before Network.Call returns. It must not block, because other responses wait behind it.
+// It may start new calls.
 type Callback interface{ CallDone(*Call) }
 
-// Handler answers the questions of a kind. Serve must not block for long, for
-// what the same node asks next waits behind it: it may keep the Request and
-// answer later, from any goroutine. Every Request must be answered once; those
-// that are not count against what their connection may have open.
+// Handler handles the requests of one Kind. Serve must not block for long, because later requests
+// from the same node wait behind it. It may keep the Request and respond later from any goroutine.
+// Every Request needs exactly one response, and counts against its connection's limit until then.
 type Handler interface{ Serve(*Request) }
 
-// Network is what a node has of the other nodes. *Port is the real one; a
-// simulation has its own.
+// Network is a node's interface to other nodes. Transport implements it, and so does the simulator.
 type Network interface {
-	// Handle gives the questions of a kind to h. It is used before Start.
+	// Handle registers the handler for a Kind. It must be called before Start.
 	Handle(Kind, Handler)
-	// Call asks another node. It never waits; Done is told how it ended.
+	// Call sends a request to another node without blocking. c.Done receives the outcome.
 	Call(to unkai.NodeID, c *Call)
-	// IsAlive judges a node by the connection to it, in well under a second.
+	// IsAlive reports whether a node is reachable. A failure normally shows in under a second.
 	IsAlive(unkai.NodeID) bool
-	// BootID is which run of a node's process this node is connected to, a number that no two
-	// of a node share; 0: to none. Of this node itself it is the present one. What one run has
-	// said of itself need not be true of the next.
+	// BootID identifies the process of a node that this node is connected to, or returns 0 if there
+	// is none. It changes when that node restarts, after which anything the node reported about
+	// itself may be stale. For the local node it returns the current boot ID.
 	BootID(unkai.NodeID) uint64
-	// SetAddr says where a node is believed to be, and that its connection is
-	// wanted from now on. With an empty address it no longer is.
+	// SetAddr sets a node's address and requests a connection to it. An empty address removes the
+	// node.
 	SetAddr(id unkai.NodeID, addr string)
-	// Discover asks who is at an address, and remembers it as Know does.
+	// Discover returns the ID of the node at addr and records the address as SetAddr does.
 	Discover(ctx context.Context, addr string) (unkai.NodeID, error)
 }

@@ -15,15 +15,15 @@ import (
 	"unkai/internal/peer"
 )
 
-// brittle is a connection that breaks in the middle of a write.
-type brittle struct {
+// breakingConn is a connection that breaks in the middle of a write.
+type breakingConn struct {
 	net.Conn
 	left atomic.Int64
 }
 
 var errBroken = errors.New("broken by the test")
 
-func (b *brittle) Write(p []byte) (int, error) {
+func (b *breakingConn) Write(p []byte) (int, error) {
 	if left := b.left.Add(-int64(len(p))); left < 0 {
 		n, _ := b.Conn.Write(p[:max(0, len(p)+int(left))])
 		_ = b.Close()
@@ -32,22 +32,22 @@ func (b *brittle) Write(p []byte) (int, error) {
 	return b.Conn.Write(p)
 }
 
-// lone makes one call after the other and sees that each ends once, as it should.
-type lone struct {
+// serialCaller makes one call at a time and checks that each completes exactly once.
+type serialCaller struct {
 	t     *testing.T
 	call  peer.Call
 	armed atomic.Int32
 	done  chan struct{}
 }
 
-func (l *lone) CallDone(c *peer.Call) {
+func (l *serialCaller) CallDone(c *peer.Call) {
 	if c != &l.call || l.armed.Add(-1) != 0 {
-		l.t.Error("a call was told more than once")
+		l.t.Error("a call completed more than once")
 	}
 	l.done <- struct{}{}
 }
 
-func (l *lone) run(p *peer.Transport, addrs [2]string, r *rand.Rand, stop <-chan struct{}, ends *[4]atomic.Int64) {
+func (l *serialCaller) run(p *peer.Transport, addrs [2]string, r *rand.Rand, stop <-chan struct{}, outcomes *[4]atomic.Int64) {
 	for n := uint64(0); ; n++ {
 		select {
 		case <-stop:
@@ -69,18 +69,18 @@ func (l *lone) run(p *peer.Transport, addrs [2]string, r *rand.Rand, stop <-chan
 		<-l.done
 		switch err := l.call.Err; {
 		case err == nil:
-			ends[0].Add(1)
+			outcomes[0].Add(1)
 			if !bytes.Equal(l.call.Reply, l.call.Body) {
-				l.t.Error("a call got the answer of another")
+				l.t.Error("a call got another call's response")
 			}
 		case errors.Is(err, peer.ErrTimeout):
-			ends[1].Add(1)
+			outcomes[1].Add(1)
 		case errors.Is(err, peer.ErrConnLost):
-			ends[2].Add(1)
+			outcomes[2].Add(1)
 		case errors.Is(err, peer.ErrUnreachable):
-			ends[3].Add(1)
-			p.SetAddr(2, addrs[n%2]) // as if it had moved: this cuts the pause short
-			select {                 // until there is a connection again
+			outcomes[3].Add(1)
+			p.SetAddr(2, addrs[n%2]) // A changed address cuts the redial backoff short
+			select {                 // Wait for the reconnect
 			case <-stop:
 			case <-time.After(time.Millisecond):
 			}
@@ -90,84 +90,84 @@ func (l *lone) run(p *peer.Transport, addrs [2]string, r *rand.Rand, stop <-chan
 	}
 }
 
-// Answers, time-outs, broken connections and Close race for the same calls.
-func TestEveryCallEndsOnce(t *testing.T) {
+// Responses, timeouts, broken connections and Close race to complete the same calls.
+func TestEveryCallCompletesOnce(t *testing.T) {
 	t.Run("many at once, broken in a write", func(t *testing.T) {
-		everyCallEndsOnce(t, 32, func(c net.Conn) net.Conn {
-			b := &brittle{Conn: c}
+		checkCallsCompleteOnce(t, 32, func(c net.Conn) net.Conn {
+			b := &breakingConn{Conn: c}
 			b.left.Store(rand.Int64N(1 << 20))
 			return b
 		})
 	})
-	t.Run("few at once, closed at any moment", func(t *testing.T) { // they write without the writer
-		everyCallEndsOnce(t, 3, func(c net.Conn) net.Conn {
+	t.Run("few at once, closed at any moment", func(t *testing.T) { // Exercises direct writes
+		checkCallsCompleteOnce(t, 3, func(c net.Conn) net.Conn {
 			time.AfterFunc(time.Duration(rand.IntN(20))*time.Millisecond, func() { _ = c.Close() })
 			return c
 		})
 	})
 }
 
-func everyCallEndsOnce(t *testing.T, callers int, breaks func(net.Conn) net.Conn) {
+func checkCallsCompleteOnce(t *testing.T, callers int, wrapConn func(net.Conn) net.Conn) {
 	var d net.Dialer
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
+	a, _ := startOnLoopback(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Log = nil
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			c, err := d.DialContext(ctx, "tcp", addr)
 			if err != nil {
 				return nil, err
 			}
-			return breaks(c), nil
+			return wrapConn(c), nil
 		}
 	})
 	var mu sync.Mutex
-	var late []*peer.Request
-	answer := serve(func(q *peer.Request) {
+	var delayed []*peer.Request
+	handler := handlerFunc(func(req *peer.Request) {
 		switch rand.IntN(10) {
-		case 0: // later, when others have been answered
+		case 0: // Respond later, after other requests
 			mu.Lock()
-			late = append(late, q)
+			delayed = append(delayed, req)
 			var old []*peer.Request
-			if len(late) > 40 {
-				old, late = late, nil
+			if len(delayed) > 40 {
+				old, delayed = delayed, nil
 			}
 			mu.Unlock()
-			for _, q := range old {
-				q.Respond(q.Body)
+			for _, req := range old {
+				req.Respond(req.Body)
 			}
 		case 1:
-			go q.Respond(q.Body)
+			go req.Respond(req.Body)
 		default:
-			q.Respond(q.Body)
+			req.Respond(req.Body)
 		}
 	})
-	_, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
+	_, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		cfg.Log = nil
 		if p != nil {
-			p.Handle(peer.MsgOperations, answer)
-			p.Handle(peer.MsgReplica, answer)
-			p.Handle(peer.MsgTransfer, answer)
+			p.Handle(peer.MsgOperations, handler)
+			p.Handle(peer.MsgReplica, handler)
+			p.Handle(peer.MsgTransfer, handler)
 		}
 	})
 	a.SetAddr(2, addr)
 	_, port, _ := net.SplitHostPort(addr)
 	addrs := [2]string{addr, "[::ffff:127.0.0.1]:" + port}
 	stop := make(chan struct{})
-	var ends [4]atomic.Int64
+	var outcomes [4]atomic.Int64
 	var wg sync.WaitGroup
 	for i := range callers {
-		l := &lone{t: t, done: make(chan struct{}, 1)}
+		l := &serialCaller{t: t, done: make(chan struct{}, 1)}
 		l.call.Done = l
-		wg.Go(func() { l.run(a, addrs, rand.New(rand.NewPCG(1, uint64(i))), stop, &ends) })
+		wg.Go(func() { l.run(a, addrs, rand.New(rand.NewPCG(1, uint64(i))), stop, &outcomes) })
 	}
-	// Until every kind of end was seen often, or the test is out of patience.
-	for late := time.After(patience); ; {
-		if ends[0].Load() > 5000 && min(ends[1].Load(), ends[2].Load()) > int64(3*callers) && a.Stats().Connects > 10 {
+	// Run until each outcome has occurred many times.
+	for timeout := time.After(testTimeout); ; {
+		if outcomes[0].Load() > 5000 && min(outcomes[1].Load(), outcomes[2].Load()) > int64(3*callers) && a.Stats().Connects > 10 {
 			break
 		}
 		select {
-		case <-late:
-			t.Errorf("%d answers, %d time-outs, %d lost, %d down; %+v",
-				ends[0].Load(), ends[1].Load(), ends[2].Load(), ends[3].Load(), a.Stats())
+		case <-timeout:
+			t.Errorf("%d responses, %d timeouts, %d lost, %d unreachable; %+v",
+				outcomes[0].Load(), outcomes[1].Load(), outcomes[2].Load(), outcomes[3].Load(), a.Stats())
 		case <-time.After(time.Millisecond):
 			continue
 		}
@@ -183,20 +183,20 @@ func everyCallEndsOnce(t *testing.T, callers int, breaks func(net.Conn) net.Conn
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	for _, q := range late {
-		q.Respond(q.Body) // to connections that are gone
+	for _, req := range delayed {
+		req.Respond(req.Body) // The connections are closed by now
 	}
 }
 
 func TestCallsAllocateNothing(t *testing.T) {
-	a, _ := open(t, 1, nil)
-	_, addr := open(t, 2, nil)
+	a, _ := startOnLoopback(t, 1, nil)
+	_, addr := startOnLoopback(t, 2, nil)
 	a.SetAddr(2, addr)
 	w := newWaiter(200)
 	for range 100 {
-		w.ask(t, a)
+		w.callAndWait(t, a)
 	}
-	if n := testing.AllocsPerRun(2000, func() { w.ask(t, a) }); n > 0.1 {
-		t.Errorf("%v allocations for a call and its answer", n)
+	if n := testing.AllocsPerRun(2000, func() { w.callAndWait(t, a) }); n > 0.1 {
+		t.Errorf("%v allocations per call, want 0", n)
 	}
 }

@@ -8,28 +8,27 @@ import (
 	"time"
 )
 
-// maxCalls is how many calls may be open to one node on one connection.
+// maxCalls limits the calls in flight on one connection.
 const maxCalls = 16 << 10
 
-// outbound is a connection that this node dialled: its calls, and the answers.
-// Calls may be put into it before it is connected.
+// outbound is a connection dialed by this node. It carries this node's requests and their
+// responses. Calls may be queued on it before it is connected.
 type outbound struct {
-	wire
-	port     *Transport
-	to       *remote
-	bulk     bool   // it is for large calls
-	theirRun uint64 // set before it is up
+	framedConn
+	transport    *Transport
+	remote       *remote
+	bulk         bool
+	remoteBootID uint64 // Set before up
 
-	// Guarded by wire.mu. A call's id is its slot and the slot's generation,
-	// so that an answer which comes too late finds nobody. Whoever takes a call
-	// out of its slot is the one who tells it.
-	slots   []slot
-	free    []uint32
-	awaited int   // calls for which the other node is judged
-	soonest int64 // no deadline is before it
-	used    int64 // the tick of the last call
-	retired bool  // it takes no more calls, and ends when those that are open have
-	rested  bool  // it has ended because nobody used it, and the node was there
+	// Guarded by framedConn.mu. A call's ID is its slot index and the slot's generation, so a late
+	// response matches no call. The goroutine that frees a slot completes its call.
+	slots        []slot
+	free         []uint32
+	numAwaited   int   // Calls in flight that expect a prompt response
+	nextDeadline int64 // Lower bound on all call deadlines
+	lastUsed     int64 // Tick of the last call
+	retired      bool  // Accepts no new calls and closes when the last one completes
+	closedIdle   bool  // Closed for being idle, not because the node failed
 }
 
 type slot struct {
@@ -38,16 +37,16 @@ type slot struct {
 }
 
 func newOutbound(to *remote) *outbound {
-	p := to.port
-	o := &outbound{port: p, to: to, soonest: math.MaxInt64, used: p.clock.tick()}
-	o.init(p, to.silence)
+	t := to.transport
+	o := &outbound{transport: t, remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick()}
+	o.init(t, to.detector)
 	return o
 }
 
-// call sends c. It reports false when the connection takes no more calls: then
-// nothing was done.
-func (o *outbound) call(c *Call) bool {
-	body := pack(c.Body)
+// startCall queues c, or completes it with an error. If the connection is retired, it returns false
+// and leaves c untouched.
+func (o *outbound) startCall(c *Call) bool {
+	body := prepareBody(c.Body)
 	deadline := o.clock.now() + int64(c.Timeout)
 	o.mu.Lock()
 	if o.retired {
@@ -58,208 +57,211 @@ func (o *outbound) call(c *Call) bool {
 	switch {
 	case o.closed:
 		err = ErrUnreachable
-	case len(o.slots)-len(o.free) >= maxCalls || o.full(len(c.Body)):
+	case len(o.slots)-len(o.free) >= maxCalls || o.isQueueFull(len(c.Body)):
 		err = ErrBusy
-		o.count.Busy++
+		o.stats.Busy++
 	}
 	if err != nil {
 		o.mu.Unlock()
-		c.end(err)
+		c.completeCall(err)
 		return true
 	}
-	o.count.Calls++
-	o.used = o.clock.tick()
-	o.soonest = min(o.soonest, deadline)
-	if c.awaited() {
-		if o.awaited++; o.awaited == 1 {
-			o.awaiting.Store(o.used)
+	o.stats.Calls++
+	o.lastUsed = o.clock.currentTick()
+	o.nextDeadline = min(o.nextDeadline, deadline)
+	if c.expectsPromptResponse() {
+		if o.numAwaited++; o.numAwaited == 1 {
+			o.awaitingSince.Store(o.lastUsed)
 		}
 	}
 	c.deadline, c.batch = deadline, o.batch
-	o.put(frame{what: question, kind: c.Kind, id: o.place(c), body: c.Body}, body)
-	o.send(o.awaited <= 1) // else more may come
+	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: o.allocSlot(c), body: c.Body}, body)
+	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer batch
 	o.mu.Unlock()
-	o.clock.due(deadline)
+	o.clock.wakeBy(deadline)
 	return true
 }
 
-// awaited reports whether the answer should come soon: a gateway that follows the cluster
-// waits until something has changed.
-func (c *Call) awaited() bool { return c.Kind != MsgWatch }
+// expectsPromptResponse reports whether a missing response hints at a failed node. MsgWatch is a
+// long poll.
+func (c *Call) expectsPromptResponse() bool { return c.Kind != MsgWatch }
 
-// end tells the owner of c.
-func (c *Call) end(err error) {
+// completeCall sets c.Err and runs the callback.
+func (c *Call) completeCall(err error) {
 	c.Err = err
 	c.Done.CallDone(c)
 }
 
-func (o *outbound) place(c *Call) (id uint64) {
-	var at uint32
+func (o *outbound) allocSlot(c *Call) (id uint64) {
+	var index uint32
 	if n := len(o.free); n > 0 {
-		at, o.free = o.free[n-1], o.free[:n-1]
+		index, o.free = o.free[n-1], o.free[:n-1]
 	} else {
-		at = uint32(len(o.slots))
+		index = uint32(len(o.slots))
 		o.slots = append(o.slots, slot{})
 	}
-	s := &o.slots[at]
+	s := &o.slots[index]
 	s.call = c
-	return uint64(s.gen)<<32 | uint64(at)
+	return uint64(s.gen)<<32 | uint64(index)
 }
 
-// take empties a slot and gives the call that was in it.
-func (o *outbound) take(at uint32) *Call {
-	s := &o.slots[at]
+// freeSlot empties a slot and returns its call. o.mu must be held.
+func (o *outbound) freeSlot(index uint32) *Call {
+	s := &o.slots[index]
 	c := s.call
 	s.call = nil
 	s.gen++
-	o.free = append(o.free, at)
+	o.free = append(o.free, index)
 	if len(o.free) == len(o.slots) {
-		o.soonest = math.MaxInt64
+		o.nextDeadline = math.MaxInt64
 	}
-	if c.awaited() {
-		if o.awaited--; o.awaited == 0 {
-			o.awaiting.Store(0)
+	if c.expectsPromptResponse() {
+		if o.numAwaited--; o.numAwaited == 0 {
+			o.awaitingSince.Store(0)
 		}
 	}
 	return c
 }
 
-// answered is told what came back.
-func (o *outbound) answered(f frame) {
-	at, gen := uint32(f.id), uint32(f.id>>32)
+// handleResponse completes the call that f responds to.
+func (o *outbound) handleResponse(f frame) {
+	index, gen := uint32(f.id), uint32(f.id>>32)
 	o.mu.Lock()
-	if int(at) >= len(o.slots) || o.slots[at].gen != gen || o.slots[at].call == nil {
+	if int(index) >= len(o.slots) || o.slots[index].gen != gen || o.slots[index].call == nil {
 		o.mu.Unlock()
-		return // its time was up
+		return // The call has timed out
 	}
-	c := o.take(at)
-	o.count.Responses++
+	c := o.freeSlot(index)
+	o.stats.Responses++
 	o.mu.Unlock()
 	var err error
-	if f.what == refusal {
+	if f.typ == frameRejection {
 		c.Reply, err = c.Reply[:0], &RemoteError{Text: string(f.body)}
 	} else {
 		c.Reply = append(c.Reply[:0], f.body...)
 	}
-	c.end(err)
+	c.completeCall(err)
 }
 
-// hurries reports whether the time of a call is up before that, or the connection is to end soon.
-func (o *outbound) hurries(until int64) bool {
+// needsCheckBefore reports whether a call may time out before until, or the connection is about to
+// close.
+func (o *outbound) needsCheckBefore(until int64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.soonest < until || o.retired || o.released()
+	return o.nextDeadline < until || o.retired || o.isRemoteStopping()
 }
 
-// expire ends the calls whose time is up.
-func (o *outbound) expire(now int64) {
+// expireCalls fails the calls whose deadline has passed.
+func (o *outbound) expireCalls(now int64) {
 	var list *Call
 	o.mu.Lock()
-	if now >= o.soonest {
-		o.soonest = math.MaxInt64
-		for at := range o.slots {
-			switch c := o.slots[at].call; {
+	if now >= o.nextDeadline {
+		o.nextDeadline = math.MaxInt64
+		for index := range o.slots {
+			switch c := o.slots[index].call; {
 			case c == nil:
 			case c.deadline <= now:
-				o.take(uint32(at)).next = list
+				o.freeSlot(uint32(index)).next = list
 				list = c
-				o.count.Timeouts++
+				o.stats.Timeouts++
 			default:
-				o.soonest = min(o.soonest, c.deadline)
+				o.nextDeadline = min(o.nextDeadline, c.deadline)
 			}
 		}
 	}
 	o.mu.Unlock()
-	tell(list, ErrTimeout)
+	failAll(list, ErrTimeout)
 }
 
-func tell(list *Call, err error) {
+func failAll(list *Call, err error) {
 	for c := list; c != nil; {
 		next := c.next
 		c.next = nil
-		c.end(err)
+		c.completeCall(err)
 		c = next
 	}
 }
 
-// unusedAfter is after how many ticks without a call a connection is closed that need not stay.
-const unusedAfter = int64(30 * time.Second / tick)
+// idleTimeoutTicks is the time without calls after which an optional connection closes.
+const idleTimeoutTicks = int64(30 * time.Second / tick)
 
-// retire gives the connection up if nobody has used it for long, or if the other node is
-// about to end; then it is closed when the calls that are open have their answers.
-func (o *outbound) retire(now int64) {
-	released := o.released()
+// maybeRetire closes the connection if it is optional and idle. If the other node is stopping, it
+// blocks new calls and closes the connection once those in flight have completed.
+func (o *outbound) maybeRetire(now int64) {
+	stopping := o.isRemoteStopping()
 	o.mu.Lock()
 	idle := len(o.slots) == len(o.free)
-	unused := idle && now-o.used > unusedAfter
-	o.retired = o.retired || released || o.bulk && unused
-	over := o.retired && idle
+	unused := idle && now-o.lastUsed > idleTimeoutTicks
+	o.retired = o.retired || stopping || o.bulk && unused
+	finished := o.retired && idle
 	o.mu.Unlock()
 	switch {
-	case over && released:
-		o.abort(errLeft)
-	case over:
-		o.abort(errUnused)
+	case finished && stopping:
+		o.closeWithError(errPeerStopping)
+	case finished:
+		o.closeWithError(errIdle)
 	case unused && o.up.Load():
-		o.to.rest(o)
+		o.remote.closeIfIdle(o)
 	}
 }
 
-// released reports whether the run at the other end is about to end; see Port.Release.
-func (o *outbound) released() bool { return o.up.Load() && o.theirRun == o.to.left.Load() }
+// isRemoteStopping reports whether Transport.MarkStopping was called for the connected process.
+func (o *outbound) isRemoteStopping() bool {
+	return o.up.Load() && o.remoteBootID == o.remote.stoppingBootID.Load()
+}
 
-// fail ends the connection and all calls on it. What was not yet given to the
-// writer has certainly not been sent.
-func (o *outbound) fail() {
+// failCalls closes the connection and fails all its calls. A call in the current batch never
+// reached the writer, so it was certainly not sent and fails with ErrUnreachable.
+func (o *outbound) failCalls() {
 	var unsent, lost *Call
-	o.abort(errStopped)
+	o.closeWithError(errStopped)
 	o.mu.Lock()
-	for at := range o.slots {
-		c := o.slots[at].call
+	for index := range o.slots {
+		c := o.slots[index].call
 		if c == nil {
 			continue
 		}
-		o.take(uint32(at))
+		o.freeSlot(uint32(index))
 		list := &lost
 		if c.batch == o.batch {
 			list = &unsent
 		} else {
-			o.count.Lost++
+			o.stats.Lost++
 		}
 		c.next = *list
 		*list = c
 	}
-	o.gather, o.large = nil, nil
+	o.sendBuf, o.largeFrames = nil, nil
 	o.mu.Unlock()
-	tell(unsent, ErrUnreachable)
-	tell(lost, ErrConnLost)
+	failAll(unsent, ErrUnreachable)
+	failAll(lost, ErrConnLost)
 }
 
-// read takes the answers that come.
-func (o *outbound) read() error {
+// readResponses completes calls as their responses arrive, until the connection ends.
+func (o *outbound) readResponses() error {
 	if !o.bulk {
-		o.to.presumed.Store(0) // from now on it is known
+		o.remote.presumedBootID.Store(0) // The connection now determines liveness
 	}
-	err := o.frames(func(f frame) error {
-		switch f.what {
-		case answer, refusal:
-			o.answered(f)
-		case question:
-			return errWhat // they are asked on the connection that the other dials
-		case beat:
-			if f.id == ping {
-				o.asks()
+	err := o.readFrames(func(f frame) error {
+		switch f.typ {
+		case frameResponse, frameRejection:
+			o.handleResponse(f)
+		case frameRequest:
+			return errFrameType // Requests travel only from dialer to listener
+		case frameHeartbeat:
+			if f.id == pingID {
+				o.handlePing()
 			}
 		}
 		return nil
 	}, func() bool {
-		if o.awaiting.Load() == 0 {
-			runtime.Gosched() // who has its answer goes on first: no other is about to come
+		if o.awaitingSince.Load() == 0 {
+			runtime.Gosched() // No more responses are due, so let the woken callers run first
 		}
 		return false
 	})
 	if errors.Is(err, io.EOF) {
-		return errHungUp
+		return errClosedByPeer
 	}
 	return err
 }

@@ -12,127 +12,127 @@ import (
 	"unkai/internal/peer"
 )
 
-// pipes is a network of pipes in one bubble of virtual time.
-type pipes struct {
-	mu     sync.Mutex
-	places map[string]*place
+// pipeNetwork is an in-memory network for use with synctest.
+type pipeNetwork struct {
+	mu    sync.Mutex
+	hosts map[string]*pipeHost
 }
 
-// place is where a node listens. All its connections, those that it dialled
-// too, stand still while it is frozen, as those of a stopped process do.
-type place struct {
-	net  *pipes
-	addr string
-	in   chan net.Conn
-	gone chan struct{}
-	once sync.Once
+// pipeHost is a node's listener and dialer. While it is frozen, all its connections stall, like
+// those of a stopped process.
+type pipeHost struct {
+	net    *pipeNetwork
+	addr   string
+	in     chan net.Conn
+	closed chan struct{}
+	once   sync.Once
 
 	mu     sync.Mutex
-	thawed chan struct{} // closed: not frozen
+	thawed chan struct{} // Closed while not frozen
 	dials  atomic.Int64
 }
 
-func newPipes() *pipes { return &pipes{places: map[string]*place{}} }
+func newPipeNetwork() *pipeNetwork { return &pipeNetwork{hosts: map[string]*pipeHost{}} }
 
-func (n *pipes) place(addr string) *place {
-	p := &place{net: n, addr: addr, in: make(chan net.Conn), gone: make(chan struct{}), thawed: make(chan struct{})}
+func (n *pipeNetwork) addHost(addr string) *pipeHost {
+	p := &pipeHost{net: n, addr: addr, in: make(chan net.Conn), closed: make(chan struct{}), thawed: make(chan struct{})}
 	close(p.thawed)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.places[addr] = p
+	n.hosts[addr] = p
 	return p
 }
 
-func (p *place) freeze() {
+func (p *pipeHost) freeze() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.thawed = make(chan struct{})
 }
 
-func (p *place) thaw() {
+func (p *pipeHost) thaw() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.thawed)
 }
 
-func (p *place) gate() chan struct{} {
+func (p *pipeHost) gate() chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.thawed
 }
 
-func (p *place) Accept() (net.Conn, error) {
+func (p *pipeHost) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.in:
-		return &gated{Conn: c, at: p, closed: make(chan struct{})}, nil
-	case <-p.gone:
+		return &freezableConn{Conn: c, host: p, closed: make(chan struct{})}, nil
+	case <-p.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *place) Close() error {
-	p.once.Do(func() { close(p.gone) })
+func (p *pipeHost) Close() error {
+	p.once.Do(func() { close(p.closed) })
 	return nil
 }
 
-func (p *place) Addr() net.Addr { return &net.UnixAddr{Name: p.addr} }
+func (p *pipeHost) Addr() net.Addr { return &net.UnixAddr{Name: p.addr} }
 
-func (p *place) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (p *pipeHost) dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.dials.Add(1)
 	p.net.mu.Lock()
-	to := p.net.places[addr]
+	to := p.net.hosts[addr]
 	p.net.mu.Unlock()
 	if to == nil {
-		return nil, errors.New("nobody is there")
+		return nil, errors.New("no such host")
 	}
-	mine, theirs := net.Pipe()
+	local, remote := net.Pipe()
 	select {
-	case to.in <- theirs:
-		return &gated{Conn: mine, at: p, closed: make(chan struct{})}, nil
-	case <-to.gone:
-		return nil, errors.New("nobody is there any more")
+	case to.in <- remote:
+		return &freezableConn{Conn: local, host: p, closed: make(chan struct{})}, nil
+	case <-to.closed:
+		return nil, errors.New("the listener is closed")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// gated is a connection of a place that can freeze.
-type gated struct {
+// freezableConn is a connection of a pipeHost.
+type freezableConn struct {
 	net.Conn
-	at     *place
+	host   *pipeHost
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (g *gated) pass() error {
+func (g *freezableConn) waitUntilThawed() error {
 	select {
-	case <-g.at.gate():
+	case <-g.host.gate():
 		return nil
 	case <-g.closed:
 		return net.ErrClosed
 	}
 }
 
-func (g *gated) Read(b []byte) (int, error) {
+func (g *freezableConn) Read(b []byte) (int, error) {
 	n, err := g.Conn.Read(b)
-	if perr := g.pass(); perr != nil {
+	if perr := g.waitUntilThawed(); perr != nil {
 		return 0, perr
 	}
 	return n, err
 }
 
-func (g *gated) Write(b []byte) (int, error) {
-	if err := g.pass(); err != nil {
+func (g *freezableConn) Write(b []byte) (int, error) {
+	if err := g.waitUntilThawed(); err != nil {
 		return 0, err
 	}
 	return g.Conn.Write(b)
 }
 
-// Close is noticed by the other side only when the place is not frozen.
-func (g *gated) Close() error {
+// Close becomes visible to the other side only when the host is not frozen.
+func (g *freezableConn) Close() error {
 	g.once.Do(func() {
 		close(g.closed)
-		thawed := g.at.gate()
+		thawed := g.host.gate()
 		go func() {
 			<-thawed
 			_ = g.Conn.Close()
@@ -141,10 +141,9 @@ func (g *gated) Close() error {
 	return nil
 }
 
-// openAt starts a Port at a place.
-func openAt(t *testing.T, at *place, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
+func startOnHost(t *testing.T, host *pipeHost, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
 	t.Helper()
-	return start(t, peer.Config{Listener: at, Self: self, ClusterID: cluster(7), Dial: at.dial},
+	return startTransport(t, peer.Config{Listener: host, Self: self, ClusterID: cluster(7), Dial: host.dial},
 		func(_ *peer.Config, p *peer.Transport) {
 			for k, h := range handlers {
 				if p != nil {

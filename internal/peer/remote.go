@@ -14,57 +14,56 @@ import (
 	"unkai"
 )
 
-// How a node is dialled.
 const (
-	dialTimeout = time.Second
-	firstPause  = 50 * time.Millisecond
-	lastPause   = time.Second
+	dialTimeout      = time.Second
+	minRedialBackoff = 50 * time.Millisecond
+	maxRedialBackoff = time.Second
 )
 
-// remote is another node: the connection for small calls, which is kept as long as the node is
-// known and Port.Keep wants that, and the one for large ones, which is made when needed.
+// remote is the state for another node. It has a connection for small calls, which stays open
+// unless Transport.KeepConnected excludes the node, and a bulk connection that is opened on demand.
 type remote struct {
-	port   *Transport
-	id     unkai.NodeID
-	ctx    context.Context
-	cancel context.CancelFunc
-	moved  chan struct{}
+	transport *Transport
+	id        unkai.NodeID
+	ctx       context.Context
+	cancel    context.CancelFunc
+	redial    chan struct{}
 
 	small atomic.Pointer[outbound]
 	bulk  atomic.Pointer[outbound]
 
-	// presumed is the run that is there as far as is known while nobody needs a connection; 0: none,
-	// or there is a connection, which says so.
-	presumed atomic.Uint64
+	// presumedBootID is the node's boot ID while no connection is needed. It is 0 if the node is
+	// unknown or dead, or if a connection determines its liveness.
+	presumedBootID atomic.Uint64
 
-	newest  atomic.Uint32 // the highest version that it spoke when it was connected last
-	left    atomic.Uint64 // the run that is about to end; see Port.Release
-	silence *silence
-	missed  atomic.Uint64 // the run that was given up for its silence
+	maxVersion     atomic.Uint32 // As of the last connection
+	stoppingBootID atomic.Uint64 // See Transport.MarkStopping
+	detector       *failureDetector
+	timedOutBootID atomic.Uint64 // The process that was last disconnected as unresponsive
 
-	down atomic.Int64 // calls refused because there was no connection
+	unreachableCalls atomic.Int64 // Calls that failed for lack of a connection
 
-	mu      sync.Mutex // held for the fields below, and while small or bulk is set
-	keeps   bool       // the small connection is there, or being made
-	told    presence   // what was found last, here or by others; see Port.Presume
-	addr    string
-	absence absence
-	count   counting
+	mu          sync.Mutex // Guards the fields below; also held while opening small or bulk
+	maintaining bool       // A maintainConn goroutine is running
+	liveness    liveness   // See Transport.SetPresumedBootID
+	addr        string
+	outages     outageLog
+	counters    remoteCounters
 }
 
-func newRemote(p *Transport, id unkai.NodeID, addr string) *remote {
-	r := &remote{port: p, id: id, addr: addr, moved: make(chan struct{}, 1), silence: new(silence)}
-	p.mu.Lock()
-	if have := p.claims[claimant{id, false}]; have != nil {
-		r.silence = have.silence
+func newRemote(t *Transport, id unkai.NodeID, addr string) *remote {
+	r := &remote{transport: t, id: id, addr: addr, redial: make(chan struct{}, 1), detector: new(failureDetector)}
+	t.mu.Lock()
+	if claim := t.claims[claimKey{id, false}]; claim != nil {
+		r.detector = claim.detector
 	}
-	p.mu.Unlock()
-	r.ctx, r.cancel = context.WithCancel(p.ctx)
+	t.mu.Unlock()
+	r.ctx, r.cancel = context.WithCancel(t.ctx)
 	return r
 }
 
-// moveTo makes r dial addr from now on, at once if it is waiting to dial.
-func (r *remote) moveTo(addr string) {
+// setAddr changes the node's address. A new address cuts the redial backoff short.
+func (r *remote) setAddr(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if addr == r.addr {
@@ -72,49 +71,51 @@ func (r *remote) moveTo(addr string) {
 	}
 	r.addr = addr
 	select {
-	case r.moved <- struct{}{}:
+	case r.redial <- struct{}{}:
 	default:
 	}
 }
 
-func (r *remote) where() string {
+func (r *remote) currentAddr() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.addr
 }
 
-// call takes c on, unless there is no connection.
-func (r *remote) call(c *Call) bool {
+// routeCall passes c to the right connection. It returns false, without completing c, if there is
+// none.
+func (r *remote) routeCall(c *Call) bool {
 	large := c.Kind == MsgTransfer || c.Kind == MsgRepair || len(c.Body) > LargeBodyLen
 	for {
 		o := r.small.Load()
 		if o == nil {
-			o = r.open()
+			o = r.openSmall()
 		}
 		switch {
 		case o == nil:
 			return false
 		case large:
-			return r.callLarge(c)
-		case o.call(c):
+			return r.routeBulkCall(c)
+		case o.startCall(c):
 			return true
 		case r.small.Load() == o:
-			return false // the node is about to end
+			return false // The node is stopping
 		}
 	}
 }
 
-func (r *remote) callLarge(c *Call) bool {
+func (r *remote) routeBulkCall(c *Call) bool {
 	for {
 		o := r.openBulk()
-		if o == nil || o.call(c) {
+		if o == nil || o.startCall(c) {
 			return o != nil
 		}
-		r.bulk.CompareAndSwap(o, nil) // it was given up
+		r.bulk.CompareAndSwap(o, nil) // The connection was retired
 	}
 }
 
-// openBulk is the connection for large calls, nil when this node is stopping.
+// openBulk returns the bulk connection, opening it if needed. It returns nil if the Transport is
+// closed.
 func (r *remote) openBulk() *outbound {
 	if o := r.bulk.Load(); o != nil {
 		return o
@@ -126,145 +127,145 @@ func (r *remote) openBulk() *outbound {
 	}
 	o := newOutbound(r)
 	o.bulk = true
-	if !r.port.add(o, func() { r.carry(o, &r.bulk, bulk) }) { // which waits for the lock
+	if !r.transport.registerOutbound(o, func() { r.dialAndRun(o, &r.bulk, laneBulk) }) { // The goroutine first waits for r.mu
 		return nil
 	}
-	r.bulk.Store(o) // now that its calls are sure to end
+	r.bulk.Store(o) // Publish only now that its calls are certain to complete
 	return o
 }
 
-// keep keeps the small connection until the node is forgotten, or nobody needs it. Calls may
-// already wait in o, for the first one.
-func (r *remote) keep(o *outbound) {
-	pause := firstPause
+// maintainConn runs the small connection, starting with o, and redials with jittered exponential
+// backoff. It returns when the node is removed or the connection is no longer needed.
+func (r *remote) maintainConn(o *outbound) {
+	backoff := minRedialBackoff
 	for {
-		if lived := r.carry(o, &r.small, small); lived > lastPause {
-			pause = firstPause
+		if uptime := r.dialAndRun(o, &r.small, laneSmall); uptime > maxRedialBackoff {
+			backoff = minRedialBackoff
 		}
-		if o.rested {
+		if o.closedIdle {
 			return
 		}
-		t := time.NewTimer(pause/2 + rand.N(pause/2))
+		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
 		select {
 		case <-r.ctx.Done():
-		case <-r.moved:
-			pause = firstPause
-		case <-t.C:
-			pause = min(2*pause, lastPause)
+		case <-r.redial:
+			backoff = minRedialBackoff
+		case <-timer.C:
+			backoff = min(2*backoff, maxRedialBackoff)
 		}
-		t.Stop()
-		if r.isDead() {
+		timer.Stop()
+		if r.stopDialingIfDead() {
 			return
 		}
 		o = newOutbound(r)
-		if r.ctx.Err() != nil || !r.port.add(o, func() {}) {
+		if r.ctx.Err() != nil || !r.transport.registerOutbound(o, func() {}) {
 			return
 		}
 	}
 }
 
-// carry dials and carries the calls in o, which has its place at at, until the
-// connection ends. It says how long that was.
-func (r *remote) carry(o *outbound, at *atomic.Pointer[outbound], l lane) time.Duration {
-	addr := r.where()
-	r.begins(o)
-	c, err := r.port.dial(r.ctx, addr, l, r.id)
-	began := time.Now()
+// dialAndRun dials o, publishes it in holder and runs it until the connection ends. It then fails
+// the remaining calls and returns how long the connection lasted.
+func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lane) time.Duration {
+	addr := r.currentAddr()
+	r.trackConn(o)
+	c, err := r.transport.dial(r.ctx, addr, l, r.id)
+	start := time.Now()
 	if err == nil {
-		o.mine, o.theirs, o.newest = c.mine.cluster, c.theirs.cluster, c.theirs.newest
-		o.theirRun = c.theirs.run
-		r.newest.Store(uint32(o.newest))
-		o.quiet = c.theirs.lane.ofGateway() || c.theirs.newest >= quietVersion // else it waits for beats
-		o.gateway = r.port.cfg.Gateway
-		if r.missed.Swap(0) == o.theirRun { // it was late, or cut off: it may happen again
-			r.silence.ended(r.port.clock.tick(), leastSilence)
+		o.localCluster, o.remoteCluster, o.remoteVersion = c.localHello.cluster, c.remoteHello.cluster, c.remoteHello.maxVersion
+		o.remoteBootID = c.remoteHello.bootID
+		r.maxVersion.Store(uint32(o.remoteVersion))
+		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // Older nodes expect continuous heartbeats
+		o.gateway = r.transport.cfg.Gateway
+		if r.timedOutBootID.Swap(0) == o.remoteBootID { // The process was slow or partitioned, not dead, so raise its timeout
+			r.detector.recordGap(r.transport.clock.currentTick(), minTimeoutTicks)
 		}
-		r.connected(addr, l, o.theirRun)
-		at.Store(o)
-		r.port.cfg.OnConnChange()
-		stop := context.AfterFunc(r.ctx, func() { o.abort(errStopped) })
-		err = o.run(c.Conn, o.read)
+		r.recordConnect(addr, l, o.remoteBootID)
+		holder.Store(o)
+		r.transport.cfg.OnConnChange()
+		stop := context.AfterFunc(r.ctx, func() { o.closeWithError(errStopped) })
+		err = o.run(c.Conn, o.readResponses)
 		stop()
-		if errors.Is(err, errSilent) {
-			r.missed.Store(o.theirRun)
-			r.port.doubt(r.id)
+		if errors.Is(err, errUnresponsive) {
+			r.timedOutBootID.Store(o.remoteBootID)
+			r.transport.pingNode(r.id)
 		}
 	}
-	at.CompareAndSwap(o, nil)
-	o.fail()
-	r.port.remove(o)
-	r.ends(o)
-	if l == small && !o.rested {
-		r.presumed.Store(0)
-		r.complain(addr, err)
-		r.port.cfg.OnConnChange()
+	holder.CompareAndSwap(o, nil)
+	o.failCalls()
+	r.transport.unregisterOutbound(o)
+	r.untrackConn(o)
+	if l == laneSmall && !o.closedIdle {
+		r.presumedBootID.Store(0)
+		r.logOutage(addr, err)
+		r.transport.cfg.OnConnChange()
 	}
-	return time.Since(began)
+	return time.Since(start)
 }
 
-func (r *remote) connected(addr string, l lane, run uint64) {
-	var away time.Duration
-	say := false
+func (r *remote) recordConnect(addr string, l lane, bootID uint64) {
+	var downtime time.Duration
+	shouldLog := false
 	r.mu.Lock()
-	if l == small {
-		away, say = r.absence.ends(time.Now())
-		r.told = presence{run: run}
+	if l == laneSmall {
+		downtime, shouldLog = r.outages.recordUp(time.Now())
+		r.liveness = liveness{bootID: bootID}
 	}
-	r.count.connects++
+	r.counters.connects++
 	r.mu.Unlock()
-	r.port.mu.Lock()
-	r.port.total.Connects++
-	r.port.mu.Unlock()
-	if say {
-		r.port.cfg.Log.Info("connected to a node", "node", r.id, "addr", addr, "away", away.Round(time.Millisecond))
+	r.transport.mu.Lock()
+	r.transport.total.Connects++
+	r.transport.mu.Unlock()
+	if shouldLog {
+		r.transport.cfg.Log.Info("connected to a node", "node", r.id, "addr", addr, "away", downtime.Round(time.Millisecond))
 	}
 }
 
-// reason is what an error says without port numbers, which are always others.
-func reason(err error) string {
+// errorWithoutAddrs returns the text of err without addresses, whose port numbers differ each time.
+func errorWithoutAddrs(err error) string {
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
 		return op.Err.Error()
 	}
 	return err.Error()
 }
 
-// absent is the reason for which there is no connection. That a node is away shows in many
-// ways, which are one reason.
-func absent(err error) string {
+// outageReason returns the key by which outage logs are deduplicated. All symptoms of an
+// unreachable node share one key.
+func outageReason(err error) string {
 	var op *net.OpError
-	for _, away := range []error{errHungUp, errSilent, errStuck, errLeft, io.EOF, io.ErrUnexpectedEOF, context.DeadlineExceeded} {
-		if errors.Is(err, away) || errors.As(err, &op) {
+	for _, target := range []error{errClosedByPeer, errUnresponsive, errWriteTimeout, errPeerStopping, io.EOF, io.ErrUnexpectedEOF, context.DeadlineExceeded} {
+		if errors.Is(err, target) || errors.As(err, &op) {
 			return "away"
 		}
 	}
 	return err.Error()
 }
 
-// complain logs why there is no connection; see absence.
-func (r *remote) complain(addr string, err error) {
+// logOutage logs why there is no connection, subject to outageLog.
+func (r *remote) logOutage(addr string, err error) {
 	if r.ctx.Err() != nil {
 		return
 	}
 	r.mu.Lock()
-	say := r.absence.begins(time.Now(), absent(err))
+	shouldLog := r.outages.recordDown(time.Now(), outageReason(err))
 	r.mu.Unlock()
 	level := slog.LevelWarn
-	if errors.Is(err, errLeft) {
+	if errors.Is(err, errPeerStopping) {
 		level = slog.LevelInfo
 	}
-	if say {
-		r.port.cfg.Log.Log(r.ctx, level, "no connection to a node", "node", r.id, "addr", addr, "err", err,
+	if shouldLog {
+		r.transport.cfg.Log.Log(r.ctx, level, "no connection to a node", "node", r.id, "addr", addr, "err", err,
 			"hint", "unless the node was stopped on purpose, check its process and the network")
 	}
 }
 
-// sumUp logs what was not logged of a node that comes and goes, now and then.
-func (r *remote) sumUp() {
+// logOutageSummary logs the suppressed outages of a flapping node, if a summary is due.
+func (r *remote) logOutageSummary() {
 	r.mu.Lock()
-	times, away := r.absence.sum(time.Now())
+	count, downtime := r.outages.takeSummary(time.Now())
 	r.mu.Unlock()
-	if times > 0 {
-		r.port.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", times, "away", away.Round(time.Millisecond),
+	if count > 0 {
+		r.transport.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", count, "away", downtime.Round(time.Millisecond),
 			"hint", "check the network, and whether that node is overloaded or keeps restarting")
 	}
 }

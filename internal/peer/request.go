@@ -2,46 +2,45 @@ package peer
 
 import "unkai"
 
-// Request is a question that arrived. It and its Body belong to the handler
-// until it calls Answer or Refuse, be it in Serve or long after, and never
-// again from then on.
+// Request is an incoming RPC. The handler owns it and its Body until it calls Respond or Reject,
+// during Serve or later, and must not use either afterward.
 type Request struct {
 	From unkai.NodeID
 	Kind Kind
 	Body []byte
 
-	to Responder
+	responder Responder
 
-	// What a Port's own requests carry.
-	id    uint64
-	begun int // bytes it was counted with
-	own   []byte
+	// Used only by Transport.
+	id           uint64
+	chargedBytes int // Counted in inbound.openBytes
+	buf          []byte
 }
 
-// Responder takes the answer of a Request back to where it came from. It copies
-// reply before it returns, and may use the Request again.
+// Responder sends the response to a Request back to the caller. It copies reply before it returns,
+// and may reuse the Request.
 type Responder interface {
-	SendResponse(q *Request, reply []byte, refused bool)
+	SendResponse(req *Request, reply []byte, rejected bool)
 }
 
-// NewRequest is a question for a Handler that did not come through a Port.
-func NewRequest(from unkai.NodeID, k Kind, body []byte, to Responder) *Request {
-	return &Request{From: from, Kind: k, Body: body, to: to}
+// NewRequest returns a Request that does not come from a Transport.
+func NewRequest(from unkai.NodeID, k Kind, body []byte, responder Responder) *Request {
+	return &Request{From: from, Kind: k, Body: body, responder: responder}
 }
 
-// Respond answers the question; once, from any goroutine. reply is copied before
-// it returns, and may be part of Body. It does not wait.
-func (q *Request) Respond(reply []byte) { q.end(reply, false) }
+// Respond sends the response without blocking. It may be called once, from any goroutine. reply is
+// copied and may alias Body.
+func (req *Request) Respond(reply []byte) { req.sendReply(reply, false) }
 
-// Reject answers that the question was not acted on: the caller gets why as a
-// *RemoteError. It takes the place of Answer.
-func (q *Request) Reject(why string) { q.end([]byte(why), true) }
+// Reject is the alternative to Respond for a request that was not executed. The caller receives
+// reason as a *RemoteError.
+func (req *Request) Reject(reason string) { req.sendReply([]byte(reason), true) }
 
-func (q *Request) end(reply []byte, refused bool) {
-	to := q.to
-	if to == nil {
-		panic("peer: a request was answered twice")
+func (req *Request) sendReply(reply []byte, rejected bool) {
+	responder := req.responder
+	if responder == nil {
+		panic("peer: second response to one request")
 	}
-	q.to = nil
-	to.SendResponse(q, reply, refused)
+	req.responder = nil
+	responder.SendResponse(req, reply, rejected)
 }

@@ -11,18 +11,18 @@ import (
 	"unkai/internal/peer"
 )
 
-// A node that is killed may reset its connections right behind what it has sent. Who reads hears of
-// that, and not only who writes to it later, to ask whether it is there.
-func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
+// A killed node may reset its connections right after its last frame. The reader must detect that
+// without waiting for a later ping to fail.
+func TestResetAfterFrameClosesConnection(t *testing.T) {
 	var log bytes.Buffer
-	b, addr := open(t, 2, func(cfg *peer.Config, p *peer.Transport) {
+	b, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		if p != nil {
-			p.Handle(peer.MsgOperations, serve(func(*peer.Request) {})) // answered later, if ever
+			p.Handle(peer.MsgOperations, handlerFunc(func(*peer.Request) {})) // Never responds
 		}
 	})
 	var dialled atomic.Pointer[net.TCPConn]
-	a, _ := open(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
+	a, _ := startOnLoopback(t, 1, func(cfg *peer.Config, _ *peer.Transport) {
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			var d net.Dialer
 			c, err := d.DialContext(ctx, "tcp", addr)
@@ -34,7 +34,7 @@ func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
 	})
 	for range 50 {
 		a.SetAddr(2, addr)
-		until(t, "a connection", func() bool { return a.IsAlive(2) && b.Stats().IncomingConns == 1 })
+		waitFor(t, "a connection", func() bool { return a.IsAlive(2) && b.Stats().IncomingConns == 1 })
 		w := newWaiter(200)
 		w.call.Kind = peer.MsgOperations
 		c := dialled.Load()
@@ -45,12 +45,12 @@ func TestAResetBehindAFrameEndsTheConnection(t *testing.T) {
 		_ = c.Close()
 		<-w.done
 		a.SetAddr(2, "")
-		until(t, "its end", func() bool { return b.Stats().IncomingConns == 0 })
+		waitFor(t, "the connection to close", func() bool { return b.Stats().IncomingConns == 0 })
 	}
-	if err := b.Close(); err != nil { // the log is complete
+	if err := b.Close(); err != nil { // Stops all writes to the log
 		t.Error(err)
 	}
 	if n := bytes.Count(log.Bytes(), []byte("read: connection reset")) + bytes.Count(log.Bytes(), []byte("recvmsg: connection reset")); n != 50 {
-		t.Errorf("%d of 50 ended at once: %s", n, log.Bytes())
+		t.Errorf("the reader detected %d of 50 resets: %s", n, log.Bytes())
 	}
 }

@@ -1,19 +1,19 @@
 package peer
 
-// Stats counts what a Port did.
+// Stats holds the counters of a Transport.
 type Stats struct {
-	Calls         int64 // questions accepted to be sent
-	Responses     int64 // that came, refusals too
+	Calls         int64 // Requests accepted for sending
+	Responses     int64 // Responses received, including rejections
 	Timeouts      int64
-	Lost          int64 // calls whose connection broke
-	Busy          int64 // calls refused because too much waited
-	Unreachable   int64 // calls refused because there was no connection
-	Served        int64 // questions of others
+	Lost          int64 // Calls whose connection broke
+	Busy          int64 // Calls not sent because of a full queue
+	Unreachable   int64 // Calls not sent for lack of a connection
+	Served        int64 // Requests received
 	BytesIn       int64
 	BytesOut      int64
-	Connects      int64 // connections dialled with success, so reconnects too
-	RejectedConns int64 // connections of others that were turned away
-	OutgoingConns int64 // connections at this moment
+	Connects      int64 // Successful dials, including reconnects
+	RejectedConns int64 // Inbound connections rejected
+	OutgoingConns int64 // Currently open, like IncomingConns
 	IncomingConns int64
 }
 
@@ -28,27 +28,27 @@ func (s *Stats) add(o *Stats) {
 	s.BytesOut += o.BytesOut
 }
 
-// Stats are the counters at this moment.
-func (p *Transport) Stats() Stats {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := p.total
-	s.Unreachable = p.down.Load()
-	for o := range p.out {
-		o.addTo(&s)
+// Stats returns a snapshot of the counters.
+func (t *Transport) Stats() Stats {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.total
+	s.Unreachable = t.unreachableCalls.Load()
+	for o := range t.out {
+		o.addStatsTo(&s)
 		if o.up.Load() {
 			s.OutgoingConns++
 		}
 	}
-	for i := range p.in {
-		i.addTo(&s)
+	for i := range t.in {
+		i.addStatsTo(&s)
 		s.IncomingConns++
 	}
 	return s
 }
 
-func (w *wire) addTo(s *Stats) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	s.add(&w.count)
+func (fc *framedConn) addStatsTo(s *Stats) {
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	s.add(&fc.stats)
 }

@@ -2,6 +2,6 @@
 
 package socket
 
-func received(uintptr) {}
+func annotateRead(uintptr) {}
 
-func sending(uintptr) {}
+func annotateWrite(uintptr) {}

@@ -4,9 +4,9 @@ package socket
 
 import "syscall"
 
-// received tells the race detector what it sees of reads in the usual way: that what was sent
-// comes before it.
-func received(fd uintptr) { _, _ = syscall.Read(int(fd), []byte{}) }
+// annotateRead gives the race detector the happens-before edge from sender to receiver that
+// syscall.Read records and a raw system call does not.
+func annotateRead(fd uintptr) { _, _ = syscall.Read(int(fd), []byte{}) }
 
-// sending tells it the same of writes.
-func sending(fd uintptr) { _, _ = syscall.Write(int(fd), []byte{}) }
+// annotateWrite records the sending side of that edge.
+func annotateWrite(fd uintptr) { _, _ = syscall.Write(int(fd), []byte{}) }

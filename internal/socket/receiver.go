@@ -1,5 +1,5 @@
-// Package socket reads from connections and writes to them with as few system calls as the kernel
-// allows, and does not tell the runtime of those that never wait.
+// Package socket reads and writes connections with as few system calls as the kernel allows. It
+// issues non-blocking calls directly, bypassing the Go scheduler's system call bookkeeping.
 package socket
 
 import (
@@ -10,20 +10,23 @@ import (
 	"syscall"
 )
 
-// ReadLoop reads from c into what room gives, and tells came how much that was, until c ends or came
-// fails. It saves a system call where came reports that something was written to c since: the kernel
-// does not say that a reset has come with the last bytes, and wakes nobody for it again, but then
-// nothing can be written. Whoever closes c waits until came is through, so nobody may do that for
-// whom came may wait.
-func ReadLoop(c net.Conn, room func() []byte, came func(n int) (written bool, err error)) error {
+// ReadLoop repeatedly reads from c into the buffer that nextBuf returns and passes the byte count
+// to onRead, until a read or onRead fails.
+//
+// If the socket is drained and onRead reports that it wrote to c, ReadLoop skips the read that
+// would return EAGAIN. The write is required because the kernel neither reports a reset that
+// arrived with the last bytes nor signals it again; after a reset, the write would have failed.
+//
+// Closing c blocks until onRead returns, so onRead must never wait for a goroutine that closes c.
+func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written bool, err error)) error {
 	if r := NewReceiver(c); r != nil {
-		return r.ReadLoop(room, came)
+		return r.ReadLoop(nextBuf, onRead)
 	}
 	for {
-		n, err := c.Read(room())
+		n, err := c.Read(nextBuf())
 		if n > 0 {
-			if _, failed := came(n); failed != nil {
-				return failed
+			if _, callbackErr := onRead(n); callbackErr != nil {
+				return callbackErr
 			}
 		}
 		if err != nil {
@@ -32,38 +35,38 @@ func ReadLoop(c net.Conn, room func() []byte, came func(n int) (written bool, er
 	}
 }
 
-// Receiver reads from a TCP connection, and has the kernel say whether there is more: so nobody
-// has to ask again only to hear that there is nothing yet.
+// Receiver reads from a TCP connection and uses TCP_INQ to learn whether more input is queued. This
+// saves the read that would only return EAGAIN.
 type Receiver struct {
 	raw syscall.RawConn
-	notes
+	recvState
 }
 
-// NewReceiver is nil where the kernel does not say that, or c is no plain TCP connection: then it
-// is read in the usual way.
+// NewReceiver returns nil if c is not a plain TCP connection or the kernel lacks TCP_INQ. The
+// caller then uses c.Read.
 func NewReceiver(c net.Conn) *Receiver {
-	plain, ok := c.(*net.TCPConn)
+	tcp, ok := c.(*net.TCPConn)
 	if !ok {
 		return nil
 	}
-	raw, ok := tells(plain)
+	raw, ok := enableTCPInq(tcp)
 	if !ok {
 		return nil
 	}
 	return &Receiver{raw: raw}
 }
 
-// ReadLoop is Read for this connection.
-func (r *Receiver) ReadLoop(room func() []byte, came func(n int) (written bool, err error)) error {
-	var ended error
-	b := room()
+// ReadLoop is like the function ReadLoop, for r's connection.
+func (r *Receiver) ReadLoop(nextBuf func() []byte, onRead func(n int) (written bool, err error)) error {
+	var loopErr error
+	b := nextBuf()
 	err := r.raw.Read(func(fd uintptr) bool {
 		for {
-			n, more, err := r.receive(fd, b)
+			n, more, err := r.recvNonblocking(fd, b)
 			written := false
 			switch {
 			case errors.Is(err, syscall.EAGAIN):
-				return false // the runtime calls again when there is something
+				return false // The runtime calls again when the socket is readable
 			case errors.Is(err, syscall.EINTR):
 				continue
 			case err != nil:
@@ -71,18 +74,18 @@ func (r *Receiver) ReadLoop(room func() []byte, came func(n int) (written bool, 
 			case n == 0:
 				err = io.EOF
 			default:
-				written, err = came(n)
+				written, err = onRead(n)
 			}
-			if ended = err; err != nil {
+			if loopErr = err; err != nil {
 				return true
 			}
-			if b = room(); !more && written {
+			if b = nextBuf(); !more && written {
 				return false
 			}
 		}
 	})
-	if ended != nil {
-		return ended
+	if loopErr != nil {
+		return loopErr
 	}
 	return err
 }

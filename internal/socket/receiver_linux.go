@@ -8,57 +8,57 @@ import (
 	"unsafe"
 )
 
-// notes is what the kernel needs to say with what has come whether there is more.
-type notes struct {
+// recvState holds the arguments of recvmsg, including space for the TCP_INQ control message.
+type recvState struct {
 	msg  syscall.Msghdr
-	part syscall.Iovec
-	note struct {
+	iov  syscall.Iovec
+	cmsg struct {
 		syscall.Cmsghdr
-		left int32
-		_    int32
+		queued int32
+		_      int32
 	}
 }
 
-// TCP_INQ of linux/tcp.h is the option, and the type of the note that comes of it.
+// tcpInq is TCP_INQ from linux/tcp.h: both the socket option and the type of its control message.
 const tcpInq = 36
 
-// tells has the kernel say that, and reports whether it does.
-func tells(c *net.TCPConn) (syscall.RawConn, bool) {
+// enableTCPInq sets TCP_INQ on c and reports whether that succeeded.
+func enableTCPInq(c *net.TCPConn) (syscall.RawConn, bool) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil, false
 	}
-	var refused error
-	err = raw.Control(func(fd uintptr) { refused = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpInq, 1) })
-	return raw, err == nil && refused == nil
+	var optErr error
+	err = raw.Control(func(fd uintptr) { optErr = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpInq, 1) })
+	return raw, err == nil && optErr == nil
 }
 
-// receive reads into b what has come, without waiting. more says that there is something behind
-// it, be it the end.
-func (r *notes) receive(fd uintptr, b []byte) (n int, more bool, err error) {
-	r.part.Base = &b[0]
-	r.part.SetLen(len(b))
-	r.msg.Iov, r.msg.Iovlen = &r.part, 1
-	r.msg.Control = (*byte)(unsafe.Pointer(&r.note))
-	r.msg.SetControllen(int(unsafe.Sizeof(r.note)))
-	r.note.Type = 0
-	// The descriptor does not block, so the scheduler need not know.
-	got, _, failed := syscall.RawSyscall(syscall.SYS_RECVMSG, fd, uintptr(unsafe.Pointer(&r.msg)), 0)
-	r.part.Base = nil
-	if failed != 0 {
-		return 0, false, failed
+// recvNonblocking reads available input into b. more reports whether further input or EOF may be
+// pending.
+func (r *recvState) recvNonblocking(fd uintptr, b []byte) (n int, more bool, err error) {
+	r.iov.Base = &b[0]
+	r.iov.SetLen(len(b))
+	r.msg.Iov, r.msg.Iovlen = &r.iov, 1
+	r.msg.Control = (*byte)(unsafe.Pointer(&r.cmsg))
+	r.msg.SetControllen(int(unsafe.Sizeof(r.cmsg)))
+	r.cmsg.Type = 0
+	// The descriptor is non-blocking, so the scheduler need not be notified.
+	got, _, errno := syscall.RawSyscall(syscall.SYS_RECVMSG, fd, uintptr(unsafe.Pointer(&r.msg)), 0)
+	r.iov.Base = nil
+	if errno != 0 {
+		return 0, false, errno
 	}
-	received(fd)
-	return int(got), r.note.Level != syscall.IPPROTO_TCP || r.note.Type != tcpInq || r.note.left != 0, nil
+	annotateRead(fd)
+	return int(got), r.cmsg.Level != syscall.IPPROTO_TCP || r.cmsg.Type != tcpInq || r.cmsg.queued != 0, nil
 }
 
-const sends = true
+const canWriteRaw = true
 
-// send writes to a descriptor that does not block.
-func send(fd uintptr, b []byte) int {
-	sending(fd)
-	n, _, failed := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
-	if failed != 0 {
+// writeNonblocking returns the number of bytes written, which is 0 after any error.
+func writeNonblocking(fd uintptr, b []byte) int {
+	annotateWrite(fd)
+	n, _, errno := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
+	if errno != 0 {
 		return 0
 	}
 	return int(n)

@@ -7,12 +7,14 @@ import (
 	"syscall"
 )
 
-type notes struct{}
+type recvState struct{}
 
-func tells(*net.TCPConn) (syscall.RawConn, bool) { return nil, false }
+func enableTCPInq(*net.TCPConn) (syscall.RawConn, bool) { return nil, false }
 
-func (*notes) receive(uintptr, []byte) (int, bool, error) { return 0, false, syscall.EAGAIN }
+func (*recvState) recvNonblocking(uintptr, []byte) (int, bool, error) {
+	return 0, false, syscall.EAGAIN
+}
 
-const sends = false
+const canWriteRaw = false
 
-func send(uintptr, []byte) int { return 0 }
+func writeNonblocking(uintptr, []byte) int { return 0 }

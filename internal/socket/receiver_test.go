@@ -8,28 +8,27 @@ import (
 	"time"
 )
 
-// hidden is a connection that the kernel cannot be asked about.
-type hidden struct{ net.Conn }
+// wrappedConn hides the connection's type, which forces the fallback path.
+type wrappedConn struct{ net.Conn }
 
-// All that is sent comes, in order, and then the end, whoever reads; also when the end comes with
-// the last bytes.
-func TestAllThatIsSentIsRead(t *testing.T) {
-	for name, as := range map[string]func(net.Conn) net.Conn{
-		"by the kernel's word": func(c net.Conn) net.Conn { return c },
-		"in the usual way":     func(c net.Conn) net.Conn { return hidden{c} },
+// Both paths deliver all bytes in order and then EOF, even if EOF arrives with the last bytes.
+func TestReadLoopDeliversAllBytesThenEOF(t *testing.T) {
+	for name, wrap := range map[string]func(net.Conn) net.Conn{
+		"TCP_INQ":  func(c net.Conn) net.Conn { return c },
+		"fallback": func(c net.Conn) net.Conn { return wrappedConn{c} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range 50 {
-				mine, theirs := pair(t)
+				local, remote := newTCPPair(t)
 				go func() {
 					for i := range 100 {
-						_, _ = theirs.Write([]byte{byte(i), byte(i)})
+						_, _ = remote.Write([]byte{byte(i), byte(i)})
 					}
-					_ = theirs.Close()
+					_ = remote.Close()
 				}()
 				var got []byte
 				b := make([]byte, 7)
-				err := ReadLoop(as(mine), func() []byte { return b }, func(n int) (bool, error) {
+				err := ReadLoop(wrap(local), func() []byte { return b }, func(n int) (bool, error) {
 					got = append(got, b[:n]...)
 					return false, nil
 				})
@@ -46,27 +45,26 @@ func TestAllThatIsSentIsRead(t *testing.T) {
 	}
 }
 
-// Who has had enough ends the reading, and who closes the connection does.
-func TestReadingEnds(t *testing.T) {
-	enough := errors.New("enough")
-	for _, as := range []func(net.Conn) net.Conn{
+func TestReadLoopStopsOnErrorOrClose(t *testing.T) {
+	errStop := errors.New("enough")
+	for _, wrap := range []func(net.Conn) net.Conn{
 		func(c net.Conn) net.Conn { return c },
-		func(c net.Conn) net.Conn { return hidden{c} },
+		func(c net.Conn) net.Conn { return wrappedConn{c} },
 	} {
-		mine, theirs := pair(t)
-		if _, err := theirs.Write([]byte("a")); err != nil {
+		local, remote := newTCPPair(t)
+		if _, err := remote.Write([]byte("a")); err != nil {
 			t.Fatal(err)
 		}
 		b := make([]byte, 1)
-		room := func() []byte { return b }
-		if err := ReadLoop(as(mine), room, func(int) (bool, error) { return false, enough }); !errors.Is(err, enough) {
+		nextBuf := func() []byte { return b }
+		if err := ReadLoop(wrap(local), nextBuf, func(int) (bool, error) { return false, errStop }); !errors.Is(err, errStop) {
 			t.Error(err)
 		}
-		if _, err := theirs.Write([]byte("b")); err != nil {
+		if _, err := remote.Write([]byte("b")); err != nil {
 			t.Fatal(err)
 		}
-		err := ReadLoop(as(mine), room, func(int) (bool, error) {
-			go func() { _ = mine.Close() }()
+		err := ReadLoop(wrap(local), nextBuf, func(int) (bool, error) {
+			go func() { _ = local.Close() }()
 			return true, nil
 		})
 		if !errors.Is(err, net.ErrClosed) {
@@ -75,8 +73,7 @@ func TestReadingEnds(t *testing.T) {
 	}
 }
 
-// pair is both ends of a connection.
-func pair(t *testing.T) (a, b net.Conn) {
+func newTCPPair(t *testing.T) (a, b net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -93,39 +90,38 @@ func pair(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// A reset that comes with the last bytes ends the reading, though who asks for no more once it has
-// written something is not told of it.
-func TestAResetBehindTheLastBytesEndsTheReading(t *testing.T) {
+// TCP_INQ does not report a reset that arrives with the last bytes, but ReadLoop must still return.
+func TestReadLoopDetectsResetAfterLastBytes(t *testing.T) {
 	for range 50 {
-		mine, theirs := pair(t)
-		ended := make(chan error)
+		local, remote := newTCPPair(t)
+		done := make(chan error)
 		go func() {
 			b := make([]byte, 7)
-			ended <- ReadLoop(mine, func() []byte { return b }, func(n int) (bool, error) {
-				sent, _ := mine.Write(b[:n])
+			done <- ReadLoop(local, func() []byte { return b }, func(n int) (bool, error) {
+				sent, _ := local.Write(b[:n])
 				return sent > 0, nil
 			})
 		}()
-		if _, err := theirs.Write([]byte("a")); err != nil {
+		if _, err := remote.Write([]byte("a")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := theirs.Read(make([]byte, 1)); err != nil {
+		if _, err := remote.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := theirs.Write([]byte("a")); err != nil {
+		if _, err := remote.Write([]byte("a")); err != nil {
 			t.Fatal(err)
 		}
-		if err := theirs.(*net.TCPConn).SetLinger(0); err != nil {
+		if err := remote.(*net.TCPConn).SetLinger(0); err != nil {
 			t.Fatal(err)
 		}
-		_ = theirs.Close()
+		_ = remote.Close()
 		select {
-		case err := <-ended:
+		case err := <-done:
 			if err == nil {
-				t.Error("it ended without a reason")
+				t.Error("ReadLoop returned nil, want an error")
 			}
 		case <-time.After(10 * time.Second):
-			t.Fatal("it goes on")
+			t.Fatal("ReadLoop did not return")
 		}
 	}
 }

@@ -5,17 +5,18 @@ import (
 	"syscall"
 )
 
-// Sender writes to a connection what can be written without waiting. So no goroutine is needed for
-// it that waits, and the runtime is not told of a system call: from then on it would look every few
-// microseconds whether that has come back.
+// Sender writes as much as a connection accepts without blocking, so no writer goroutine is needed.
+// It uses a raw system call, because a regular one wakes the runtime's monitor thread, which then
+// polls every few microseconds.
 type Sender struct {
-	raw  syscall.RawConn
-	b    []byte
-	sent int
-	once func(fd uintptr) bool
+	raw       syscall.RawConn
+	b         []byte
+	sent      int
+	writeOnce func(fd uintptr) bool
 }
 
-// NewSender is nil where that is not possible: then nothing is written.
+// NewSender returns nil if the platform or connection type is unsupported. A nil Sender is valid
+// and writes nothing.
 func NewSender(c net.Conn) *Sender {
 	var plain syscall.Conn
 	switch c := c.(type) {
@@ -24,7 +25,7 @@ func NewSender(c net.Conn) *Sender {
 	case *net.UnixConn:
 		plain = c
 	}
-	if plain == nil || !sends {
+	if plain == nil || !canWriteRaw {
 		return nil
 	}
 	raw, err := plain.SyscallConn()
@@ -32,21 +33,21 @@ func NewSender(c net.Conn) *Sender {
 		return nil
 	}
 	s := &Sender{raw: raw}
-	s.once = func(fd uintptr) bool {
-		s.sent = send(fd, s.b)
+	s.writeOnce = func(fd uintptr) bool {
+		s.sent = writeNonblocking(fd, s.b)
 		return true
 	}
 	return s
 }
 
-// TrySend tells how much of b was written. Who writes the rest in the usual way waits, or hears why
-// there is one. One goroutine at a time may write.
+// TrySend returns the number of bytes of b that it wrote. The caller writes the rest with a regular
+// Write, which blocks or returns the error. TrySend is not safe for concurrent use.
 func (s *Sender) TrySend(b []byte) int {
 	if s == nil || len(b) == 0 {
 		return 0
 	}
 	s.b, s.sent = b, 0
-	_ = s.raw.Write(s.once)
+	_ = s.raw.Write(s.writeOnce)
 	s.b = nil
 	return s.sent
 }

@@ -6,31 +6,30 @@ import (
 	"testing"
 )
 
-// What can be sent without waiting is, and the rest is left to who waits, also when there is no
-// connection any more.
-func TestWhatIsSentAtOnceArrives(t *testing.T) {
-	mine, theirs := pair(t)
-	s := NewSender(mine)
+// TrySend writes what fits in the socket buffer, and nothing on a closed connection.
+func TestTrySendWritesWithoutBlocking(t *testing.T) {
+	local, remote := newTCPPair(t)
+	s := NewSender(local)
 	if s == nil {
-		t.Skip("this system cannot")
+		t.Skip("unsupported on this platform")
 	}
-	if NewSender(hidden{mine}) != nil {
-		t.Error("it writes past what is around the connection")
+	if NewSender(wrappedConn{local}) != nil {
+		t.Error("NewSender bypasses the connection's wrapper")
 	}
-	all := bytes.Repeat([]byte("0123456789"), 1<<20)
+	data := bytes.Repeat([]byte("0123456789"), 1<<20)
 	sent := 0
 	for n := -1; n != 0; sent += n {
-		n = s.TrySend(all[sent:])
+		n = s.TrySend(data[sent:])
 	}
-	if sent == 0 || sent == len(all) {
-		t.Fatalf("%d of %d bytes were sent though nobody reads", sent, len(all))
+	if sent == 0 || sent == len(data) {
+		t.Fatalf("sent %d of %d bytes without a reader, want a partial write", sent, len(data))
 	}
 	got := make([]byte, sent)
-	if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, all[:sent]) {
-		t.Errorf("others came than were sent: %v", err)
+	if _, err := io.ReadFull(remote, got); err != nil || !bytes.Equal(got, data[:sent]) {
+		t.Errorf("received bytes differ from those sent: %v", err)
 	}
-	_ = mine.Close()
-	if n := s.TrySend(all); n != 0 {
+	_ = local.Close()
+	if n := s.TrySend(data); n != 0 {
 		t.Errorf("%d bytes were sent on a closed connection", n)
 	}
 }

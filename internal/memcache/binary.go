@@ -1,0 +1,234 @@
+package memcache
+
+import (
+	"encoding/binary"
+	"math"
+
+	"unkai"
+)
+
+// A binary request is a 24-byte header with the lengths of the extras, key and value, which follow
+// in that order.
+
+const (
+	requestMagic  = 0x80
+	responseMagic = 0x81
+	headerLen     = 24
+)
+
+// Opcodes that are not an operation on one key.
+const (
+	opQuit      = 0x07
+	opFlush     = 0x08
+	opNoop      = 0x0a
+	opVersion   = 0x0b
+	opStat      = 0x10
+	opQuitQ     = 0x17
+	opFlushQ    = 0x18
+	opSASLList  = 0x20
+	opSASLStart = 0x21
+	opSASLStep  = 0x22
+)
+
+// opcodeSpec describes the layout of a binary request and of its reply.
+type opcodeSpec struct {
+	format      format // 0 (formatLine) for an unknown opcode
+	kind        unkai.Kind
+	extrasLen   int
+	hasKey      bool
+	allowsValue bool
+	quiet       bool // No reply on success or, for a get, on a miss
+	returnsKey  bool
+}
+
+var opcodes = [256]opcodeSpec{
+	0x00: {format: formatItemPacket, hasKey: true},
+	0x09: {format: formatItemPacket, hasKey: true, quiet: true},
+	0x0c: {format: formatItemPacket, hasKey: true, returnsKey: true},
+	0x0d: {format: formatItemPacket, hasKey: true, returnsKey: true, quiet: true},
+	0x1d: {format: formatItemPacket, hasKey: true, extrasLen: 4},
+	0x1e: {format: formatItemPacket, hasKey: true, extrasLen: 4, quiet: true},
+	0x23: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true},
+	0x24: {format: formatItemPacket, hasKey: true, extrasLen: 4, returnsKey: true, quiet: true},
+	0x1c: {format: formatTouchedPacket, kind: unkai.Touch, hasKey: true, extrasLen: 4},
+
+	0x01: {format: formatChangedPacket, kind: unkai.Set, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x11: {format: formatChangedPacket, kind: unkai.Set, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
+	0x02: {format: formatChangedPacket, kind: unkai.Add, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x12: {format: formatChangedPacket, kind: unkai.Add, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
+	0x03: {format: formatChangedPacket, kind: unkai.Replace, hasKey: true, allowsValue: true, extrasLen: 8},
+	0x13: {format: formatChangedPacket, kind: unkai.Replace, hasKey: true, allowsValue: true, extrasLen: 8, quiet: true},
+	0x0e: {format: formatChangedPacket, kind: unkai.Append, hasKey: true, allowsValue: true},
+	0x19: {format: formatChangedPacket, kind: unkai.Append, hasKey: true, allowsValue: true, quiet: true},
+	0x0f: {format: formatChangedPacket, kind: unkai.Prepend, hasKey: true, allowsValue: true},
+	0x1a: {format: formatChangedPacket, kind: unkai.Prepend, hasKey: true, allowsValue: true, quiet: true},
+	0x04: {format: formatChangedPacket, kind: unkai.Delete, hasKey: true},
+	0x14: {format: formatChangedPacket, kind: unkai.Delete, hasKey: true, quiet: true},
+
+	0x05: {format: formatNumberPacket, kind: unkai.Increment, hasKey: true, extrasLen: 20},
+	0x15: {format: formatNumberPacket, kind: unkai.Increment, hasKey: true, extrasLen: 20, quiet: true},
+	0x06: {format: formatNumberPacket, kind: unkai.Decrement, hasKey: true, extrasLen: 20},
+	0x16: {format: formatNumberPacket, kind: unkai.Decrement, hasKey: true, extrasLen: 20, quiet: true},
+
+	opQuit:      {format: formatPlainPacket},
+	opQuitQ:     {format: formatPlainPacket, quiet: true},
+	opFlush:     {format: formatPlainPacket, extrasLen: 4},
+	opFlushQ:    {format: formatPlainPacket, extrasLen: 4, quiet: true},
+	opNoop:      {format: formatPlainPacket},
+	opVersion:   {format: formatPlainPacket},
+	opStat:      {format: formatPlainPacket, hasKey: true},
+	opSASLList:  {format: formatPlainPacket},
+	opSASLStart: {format: formatPlainPacket, hasKey: true, allowsValue: true},
+	opSASLStep:  {format: formatPlainPacket, hasKey: true, allowsValue: true},
+}
+
+// allowsLengths reports whether the lengths of the extras, key and value are valid for the opcode.
+func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
+	switch {
+	case o.format == formatLine: // Unknown opcode: the request is rejected and its body skipped
+		return true
+	case extras == 0 && (code == opFlush || code == opFlushQ), key == 0 && code == opStat:
+		return extras == 0 && key == 0 && value == 0 // The optional argument is omitted
+	}
+	return extras == o.extrasLen && (key > 0) == o.hasKey && (value == 0 || o.allowsValue)
+}
+
+// parsePacket parses one binary request. Its results are those of parseRequest.
+func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
+	if data[0] != requestMagic {
+		c.quit = true // The next request cannot be located; memcached closes too
+		return nil, false
+	}
+	if len(data) < headerLen {
+		return nil, false
+	}
+	code := data[1]
+	keyLen, extrasLen, bodyLen := int(binary.BigEndian.Uint16(data[2:])), int(data[4]), binary.BigEndian.Uint32(data[8:])
+	o := &opcodes[code]
+	req := request{format: formatPlainPacket, quiet: o.quiet, opcode: code, opaque: binary.BigEndian.Uint32(data[12:])}
+	switch {
+	case uint64(keyLen+extrasLen) > uint64(bodyLen):
+		c.rejectMalformedPacket(req, unknownOpcode)
+		return nil, true
+	case keyLen > c.s.cfg.MaxKeyLen, bodyLen > math.MaxInt32, !o.allowsLengths(code, extrasLen, keyLen, int(bodyLen)-keyLen-extrasLen):
+		c.rejectMalformedPacket(req, badArguments)
+		return nil, true
+	}
+	valueLen := int(bodyLen) - keyLen - extrasLen
+	isSASL := code == opSASLList || code == opSASLStart || code == opSASLStep
+	needsLogin := c.login == loginRequired && !isSASL && code != opVersion && code != opQuit
+	switch {
+	case needsLogin && (o.quiet || o.returnsKey):
+		return c.rejectUnauthenticatedPacket(o), true
+	case needsLogin, isSASL && bodyLen > maxLoginLen:
+		c.rejectPacket(req, authFailure, int(bodyLen))
+		return nil, true
+	case o.format == formatLine, isSASL && !c.hasUsers():
+		c.rejectPacket(req, unknownOpcode, int(bodyLen))
+		return nil, true
+	case valueLen > c.s.cfg.MaxValueLen:
+		c.counts[storeTooLarge]++
+		c.rejectPacket(req, valueTooLarge, int(bodyLen))
+		return nil, true
+	}
+	total := headerLen + int(bodyLen)
+	if len(data) < total {
+		c.need, c.noMemoryReply = total, req
+		c.noMemoryReply.status = outOfMemory
+		return nil, false
+	}
+	c.r += total
+	payload := data[headerLen:total:total]
+	if o.format == formatPlainPacket {
+		return c.parseControlPacket(req, payload), true
+	}
+	added := c.addRequest(o.format, o.quiet)
+	added.opcode, added.opaque = req.opcode, req.opaque
+	op := c.addOp(payload[extrasLen : extrasLen+keyLen : extrasLen+keyLen])
+	if o.returnsKey {
+		added.key = op.Key
+	}
+	op.Kind, op.Value = o.kind, payload[extrasLen+keyLen:]
+	op.CAS = binary.BigEndian.Uint64(data[16:])
+	c.parseExtras(op, payload[:extrasLen])
+	return nil, true
+}
+
+// parseExtras fills in op from the extras of a binary request. op.Kind and op.CAS must be set.
+func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
+	expiryAt := func(offset int) int64 {
+		return absoluteExpiry(int64(binary.BigEndian.Uint32(extras[offset:])), c.s.cfg.Now())
+	}
+	op.Compare = op.CAS != 0
+	switch op.Kind {
+	case unkai.Get:
+		op.Compare = false
+		if op.Retouch = len(extras) > 0; op.Retouch {
+			op.Expiry = expiryAt(0)
+		}
+	case unkai.Touch:
+		op.Compare, op.Expiry = false, expiryAt(0)
+	case unkai.Set, unkai.Add, unkai.Replace:
+		op.Flags, op.Expiry = binary.BigEndian.Uint32(extras), expiryAt(4)
+		if op.Compare {
+			op.Kind = unkai.Set // Given a CAS unique, memcached treats add and replace as cas
+		}
+	case unkai.Increment, unkai.Decrement:
+		op.Delta, op.Initial = binary.BigEndian.Uint64(extras), binary.BigEndian.Uint64(extras[8:])
+		if binary.BigEndian.Uint32(extras[16:]) != math.MaxUint32 { // The maximum means: do not create a missing item
+			op.Vivify, op.VivifyExpiry = true, expiryAt(16)
+		}
+	}
+}
+
+// parseControlPacket parses a binary request that is not an operation on a key.
+func (c *conn) parseControlPacket(req request, payload []byte) (deferred func()) {
+	switch req.opcode {
+	case opStat:
+		section, req := string(payload), req // Copy req, so that only this branch allocates it
+		return func() { c.handleBinaryStats(&req, section) }
+	case opFlush, opFlushQ:
+		at, req := int64(0), req
+		if len(payload) > 0 {
+			if seconds := binary.BigEndian.Uint32(payload); seconds > 0 {
+				at = absoluteExpiry(int64(seconds), c.s.cfg.Now())
+			}
+		}
+		return func() { c.handleFlushAll(&req, at) }
+	case opSASLList:
+		req.text = "PLAIN"
+	case opSASLStart, opSASLStep:
+		req, payload := req, payload
+		return func() { c.handleSASL(&req, payload) }
+	case opQuit, opQuitQ:
+		c.quit = true
+	case opVersion:
+		req.text = c.s.cfg.Version
+	}
+	if !req.quiet {
+		c.addPacketReply(req)
+	}
+	return nil
+}
+
+// addPacketReply adds a request that has a fixed reply and no operation.
+func (c *conn) addPacketReply(req request) {
+	req.firstOp = len(c.batch.Ops)
+	c.requests = append(c.requests, req)
+}
+
+// rejectPacket adds an error reply and skips the request's body.
+func (c *conn) rejectPacket(req request, status status, body int) {
+	req.status = status
+	c.r += headerLen
+	c.skip = body
+	c.addPacketReply(req)
+}
+
+// rejectMalformedPacket replies to a request with invalid lengths and closes the connection,
+// because the next request cannot be located.
+func (c *conn) rejectMalformedPacket(req request, status status) {
+	req.status = status
+	c.addPacketReply(req)
+	c.quit = true
+}

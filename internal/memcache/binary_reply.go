@@ -1,0 +1,97 @@
+package memcache
+
+import (
+	"encoding/binary"
+
+	"unkai"
+)
+
+// status is a status code of the binary protocol. All defined codes fit in one byte.
+type status uint8
+
+const (
+	success       status = 0x00
+	keyNotFound   status = 0x01
+	keyExists     status = 0x02
+	valueTooLarge status = 0x03
+	badArguments  status = 0x04
+	itemNotStored status = 0x05
+	notANumber    status = 0x06
+	authFailure   status = 0x20
+	unknownOpcode status = 0x81
+	outOfMemory   status = 0x82
+	internalError status = 0x84
+)
+
+// statusTexts holds memcached's message for each status.
+var statusTexts = [256]string{
+	keyNotFound:   "Not found",
+	keyExists:     "Data exists for key.",
+	valueTooLarge: "Too large.",
+	badArguments:  "Invalid arguments",
+	itemNotStored: "Not stored.",
+	notANumber:    "Non-numeric server-side value for incr or decr",
+	authFailure:   "Auth failure.",
+	unknownOpcode: "Unknown command",
+	outOfMemory:   "Out of memory allocating item",
+}
+
+// appendPacketHeader appends a reply header. The body length includes the extras and the key.
+func (c *conn) appendPacketHeader(req *request, s status, extras, key, body int, cas uint64) {
+	out := c.out
+	out = append(out, responseMagic, req.opcode, byte(key>>8), byte(key), byte(extras), 0, 0, byte(s))
+	out = binary.BigEndian.AppendUint32(out, uint32(body))
+	out = binary.BigEndian.AppendUint32(out, req.opaque)
+	c.out = binary.BigEndian.AppendUint64(out, cas)
+}
+
+// appendTextPacket appends a reply whose body is text, or the status's message if text is empty.
+func (c *conn) appendTextPacket(req *request, s status, text string) {
+	if text == "" {
+		text = statusTexts[s]
+	}
+	c.appendPacketHeader(req, s, 0, 0, len(text), 0)
+	c.out = append(c.out, text...)
+}
+
+// appendPacketReply appends the binary reply to one operation.
+func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
+	isGet := req.format == formatItemPacket
+	switch {
+	case res.Status != unkai.OK && isGet && req.quiet, res.Status == unkai.OK && !isGet && req.quiet:
+	case res.Status != unkai.OK && len(req.key) > 0:
+		c.appendPacketHeader(req, keyNotFound, 0, len(req.key), len(req.key), 0)
+		c.out = append(c.out, req.key...)
+	case res.Status != unkai.OK:
+		c.appendTextPacket(req, binaryStatus(op, res.Status), "")
+	case isGet:
+		c.appendPacketHeader(req, success, 4, len(req.key), 4+len(req.key)+len(res.Item.Value), res.Item.CAS)
+		c.out = binary.BigEndian.AppendUint32(c.out, res.Item.Flags)
+		c.out = append(c.out, req.key...)
+		c.appendValue(res.Item.Value)
+	case req.format == formatTouchedPacket:
+		c.appendPacketHeader(req, success, 4, 0, 4, res.Item.CAS)
+		c.out = binary.BigEndian.AppendUint32(c.out, res.Item.Flags)
+	case req.format == formatNumberPacket:
+		c.appendPacketHeader(req, success, 0, 0, 8, res.Item.CAS)
+		c.out = binary.BigEndian.AppendUint64(c.out, res.Number)
+	default:
+		c.appendPacketHeader(req, success, 0, 0, 0, res.Item.CAS)
+	}
+}
+
+// binaryStatus maps an unsuccessful result to memcached's status code, which depends on the
+// command.
+func binaryStatus(op *unkai.Op, s unkai.Status) status {
+	switch {
+	case s == unkai.Miss, s == unkai.NotStored && op.Kind == unkai.Replace:
+		return keyNotFound
+	case s == unkai.Exists, s == unkai.NotStored && op.Kind == unkai.Add:
+		return keyExists
+	case s == unkai.NotStored:
+		return itemNotStored
+	case s == unkai.NotNumber:
+		return notANumber
+	}
+	return valueTooLarge
+}

@@ -1,0 +1,169 @@
+package memcache
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"unkai"
+)
+
+// fixedValueHandler returns the same value for every operation, and pauses at the batch's limit.
+type fixedValueHandler struct{ value []byte }
+
+func (h fixedValueHandler) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		start := len(b.Values)
+		b.Values = append(b.Values, h.value...)
+		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Values[start:len(b.Values):len(b.Values)], CAS: 1}})
+		if b.Room > 0 && len(b.Values) >= b.Room {
+			return
+		}
+	}
+}
+
+// hookedConn calls a hook before each read and write.
+type hookedConn struct {
+	scriptedConn
+	onWrite, onRead func()
+}
+
+func (w *hookedConn) Read(b []byte) (int, error) {
+	if w.onRead != nil {
+		w.onRead()
+	}
+	return w.scriptedConn.Read(b)
+}
+
+func (w *hookedConn) Write(b []byte) (int, error) {
+	w.onWrite()
+	return w.scriptedConn.Write(b)
+}
+
+// No matter how much a client requests at once, the connection buffers little of it at a time and
+// charges that to the budget.
+func TestRepliesAreBounded(t *testing.T) {
+	for _, n := range []int{100, 5_000, smallBuffer - 1, smallBuffer, 1 << 20} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			value := bytes.Repeat([]byte("v"), n)
+			s := New(Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\n", maxOps))}}}
+			c := newConn(s, w)
+			w.onWrite = func() {
+				if len(c.out) > flushThreshold+2*smallBuffer {
+					t.Fatalf("%d bytes of replies wait", len(c.out))
+				}
+				if size := cap(c.batch.Values); size > 2*maxBatchValueBytes+2*n {
+					t.Fatalf("%d bytes of values are held", size)
+				}
+				minCharge := cap(c.out) + cap(c.batch.Values) - 2*smallBuffer - flushThreshold
+				if charged := s.cfg.MaxBufferBytes - s.budget.available.Load(); charged < int64(minCharge) {
+					t.Fatalf("%d bytes are charged, for at least %d", charged, minCharge)
+				}
+			}
+			s.active.Add(1)
+			c.serve()
+			want := strings.Repeat(fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", n, value), maxOps)
+			if got := w.out.String(); got != want {
+				t.Fatalf("%d bytes, want %d", len(got), len(want))
+			}
+			if left := s.budget.available.Load(); left != s.cfg.MaxBufferBytes {
+				t.Errorf("%d bytes were not given back", s.cfg.MaxBufferBytes-left)
+			}
+		})
+	}
+}
+
+func TestSmallRepliesAreOneWrite(t *testing.T) {
+	s := New(Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	p := &scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\nmg k v\r\n", maxOps))}}
+	c := newConn(s, p)
+	s.active.Add(1)
+	c.serve()
+	if p.writes != 1 {
+		t.Errorf("%d writes", p.writes)
+	}
+}
+
+func TestWriteRejectedAtBufferLimit(t *testing.T) {
+	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	value := strings.Repeat("v", 200_000)
+	c := h.dial(t)
+	c.send("cas k 0 0 200000 1\r\n" + value + "\r\nms k 200000\r\n" + value + "\r\nmn\r\n")
+	c.want(noMemory + "\r\n" + noMemory + "\r\nMN\r\n")
+	// A client that expects no reply is notified by closing the connection.
+	for _, request := range []string{"set k 0 0 200000 noreply\r\n" + value + "\r\n", "ms k 200000 q\r\n" + value + "\r\n", "get " + strings.Repeat("k ", 100_000) + "\r\n"} {
+		c := h.dial(t)
+		c.send("mn\r\n" + request + "flush_all\r\nmn\r\n")
+		c.wantThenEOF("MN\r\n")
+	}
+	if n := h.Stats(); n.NoMemory != 5 || n.FailureCloses != 3 || n.Commands["store_no_memory"] != 4 {
+		t.Errorf("wrong counters: %+v", n)
+	}
+}
+
+// A read fails if its value exceeds the budget. Later reads of small values succeed.
+func TestReadFailsAtBufferLimit(t *testing.T) {
+	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	h.handler.items["big"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
+	h.handler.items["small"] = unkai.Item{Value: []byte("s"), CAS: 1}
+	c := h.dial(t)
+	c.send("get small\r\nmg big s\r\nget big\r\nget small\r\n")
+	c.wantThenEOF("VALUE small 0 1\r\ns\r\nEND\r\nHD s200000\r\n")
+	c = h.dial(t)
+	c.send("get small\r\n")
+	c.want("VALUE small 0 1\r\ns\r\nEND\r\n")
+}
+
+// Many connections can share a small budget if they use it one at a time.
+func TestIdleConnectionsKeepLittle(t *testing.T) {
+	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 1 << 20 })
+	h.handler.items["k"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
+	reply := fmt.Sprintf("VALUE k 0 200000\r\n%s\r\nEND\r\n", make([]byte, 200_000))
+	for range 20 {
+		c := h.dial(t)
+		c.send("get k\r\n")
+		c.want(reply)
+	}
+}
+
+// An idle connection has released its workspace and large buffers, and the workspace references
+// none of them.
+func TestWaitingConnectionsHoldNothing(t *testing.T) {
+	value := strings.Repeat("v", 100_000)
+	s := New(Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+	w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"), []byte("mg k v\r\n")}}}
+	c := newConn(s, w)
+	waited := 0
+	used := c.workspace
+	w.onWrite = func() { used = c.workspace }
+	w.onRead = func() {
+		if c.workspace != nil {
+			t.Error("the connection holds a workspace while reading")
+		}
+		if c.w > 0 || c.skip > 0 {
+			return // Waiting for the rest of a request
+		}
+		waited++
+		if c.charged != 0 || s.budget.available.Load() != s.cfg.MaxBufferBytes {
+			t.Errorf("the idle connection holds %d bytes", c.charged)
+		}
+		for _, op := range used.batch.Ops[:cap(used.batch.Ops)] {
+			if len(op.Value) > smallBuffer {
+				t.Error("the workspace still references a value")
+			}
+		}
+		for _, res := range used.batch.Results[:cap(used.batch.Results)] {
+			if len(res.Item.Value) > smallBuffer {
+				t.Error("the workspace still references a result")
+			}
+		}
+	}
+	s.active.Add(1)
+	c.serve()
+	if waited != 4 {
+		t.Errorf("got %d idle reads, want 4", waited)
+	}
+}

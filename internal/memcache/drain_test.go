@@ -1,0 +1,201 @@
+package memcache
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+)
+
+// A request sent during shutdown gets its reply, and the connection closes right after it.
+func TestRequestDuringShutdownGetsReply(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		before   string           // Sent before Shutdown
+		after    []string         // Sent during Shutdown
+		pause    time.Duration    // Before each element of after
+		want     string           // What the client reads until EOF
+		duration [2]time.Duration // Minimum and maximum duration of Shutdown
+	}{
+		{"nothing", "", nil, 0, "", [2]time.Duration{drainIdleTime + finalReadTimeout, drainIdleTime + finalReadTimeout}},
+		{"one", "", []string{"get a\r\n"}, 50 * time.Millisecond, "END\r\n", [2]time.Duration{50 * time.Millisecond, 50 * time.Millisecond}},
+		{"the rest of one", "set a 0 0 3\r\nx", []string{"yz\r\n"}, 700 * time.Millisecond, "STORED\r\n", [2]time.Duration{700 * time.Millisecond, 700 * time.Millisecond}},
+		{"never the rest", "set a 0 0 3\r\nx", nil, 0, "", [2]time.Duration{drainIdleTime + drainTimeout, drainIdleTime + drainTimeout}},
+		{"several at once, and more", "", []string{"get a\r\nget b\r\n", "get c\r\nget d\r\n"}, 60 * time.Millisecond, "END\r\nEND\r\nEND\r\nEND\r\n", [2]time.Duration{120*time.Millisecond + drainIdleTime + finalReadTimeout, 120*time.Millisecond + drainIdleTime + finalReadTimeout}},
+		{"more than a batch, and more", "", []string{strings.Repeat("get a\r\n", maxOps), "get b\r\n"}, 60 * time.Millisecond, strings.Repeat("END\r\n", maxOps+1), [2]time.Duration{120 * time.Millisecond, 120 * time.Millisecond}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, client := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
+				if _, err := io.WriteString(client, c.before); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				start := time.Now()
+				var sending sync.WaitGroup
+				sending.Go(func() {
+					for _, part := range c.after {
+						time.Sleep(c.pause)
+						if _, err := io.WriteString(client, part); err != nil {
+							t.Errorf("%q was not read: %v", part, err)
+						}
+					}
+				})
+				defer sending.Wait()
+				replies := make(chan string)
+				go func() {
+					b, _ := io.ReadAll(client) // Only the data matters
+					replies <- string(b)
+				}()
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				if err := s.Shutdown(ctx); err != nil {
+					t.Error(err)
+				}
+				if elapsed := time.Since(start); elapsed < c.duration[0] || elapsed > c.duration[1] {
+					t.Errorf("Shutdown took %v", elapsed)
+				}
+				if got := <-replies; got != c.want {
+					t.Errorf("the client has read %q", got)
+				}
+			})
+		})
+	}
+}
+
+func TestDrainTimesOutForBusyClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, client := newPipeServer(t, &mapHandler{items: map[string]unkai.Item{}})
+		go func() { _, _ = io.Copy(io.Discard, client) }()
+		var sending sync.WaitGroup
+		defer sending.Wait()
+		sending.Go(func() {
+			for {
+				if _, err := io.WriteString(client, "get a\r\nget b\r\n"); err != nil {
+					return
+				}
+				time.Sleep(drainIdleTime / 2)
+			}
+		})
+		synctest.Wait()
+		start := time.Now()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if elapsed := time.Since(start); elapsed < drainTimeout/2 || elapsed > drainTimeout+drainIdleTime {
+			t.Errorf("Shutdown took %v", elapsed)
+		}
+	})
+}
+
+// pausedConn simulates a process that was paused past its read deadline: the first read times out
+// although input has arrived.
+type pausedConn struct {
+	scriptedConn
+	resumed bool
+}
+
+func (s *pausedConn) Read(b []byte) (int, error) {
+	if !s.resumed {
+		s.resumed = true
+		return 0, os.ErrDeadlineExceeded
+	}
+	return s.scriptedConn.Read(b)
+}
+
+func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
+	s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	p := &pausedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n")}}}
+	c := newConn(s, p)
+	c.startDrain()
+	s.active.Add(1)
+	c.serve()
+	if got := p.out.String(); got != "END\r\n" {
+		t.Errorf("%q", got)
+	}
+}
+
+// waitForClose reports whether the connection closes within timeout. It checks twice, because the
+// first read may time out only because this process was paused.
+func waitForClose(nc net.Conn, r *bufio.Reader, timeout time.Duration) bool {
+	for _, d := range []time.Duration{timeout, time.Millisecond} {
+		_ = nc.SetReadDeadline(time.Now().Add(d))
+		if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return true
+		}
+	}
+	_ = nc.SetReadDeadline(time.Time{})
+	return false
+}
+
+func TestShutdownLosesNoReply(t *testing.T) {
+	for range 5 {
+		h := startServer(t, nil)
+		var clients sync.WaitGroup
+		var completed, lost atomic.Int64
+		var closing atomic.Bool
+		for i := range 32 {
+			nc, err := net.Dial("tcp", h.addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			clients.Go(func() {
+				defer func() { _ = nc.Close() }()
+				r := bufio.NewReader(nc)
+				before := time.Now()
+				for {
+					// On a busy machine a client may be delayed past drainIdleTime. Its request is
+					// then too late and does not count as lost.
+					_, err := nc.Write(fmt.Appendf(nil, "get k%d\r\n", i))
+					late := time.Since(before) > drainIdleTime*3/4
+					before = time.Now()
+					if err == nil {
+						var line string
+						if line, err = r.ReadString('\n'); err == nil && line != "END\r\n" {
+							t.Errorf("got reply %q, want END", line)
+						}
+					}
+					if err != nil {
+						if !late {
+							lost.Add(1)
+						}
+						return
+					}
+					completed.Add(1)
+					pause := time.Duration(20+i) * time.Millisecond
+					if closing.Load() {
+						pause = testTimeout // That was the last reply, so the close must follow
+					}
+					if waitForClose(nc, r, pause) {
+						return
+					}
+				}
+			})
+		}
+		for completed.Load() < 200 {
+			time.Sleep(time.Millisecond)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+		closing.Store(true)
+		if err := h.Shutdown(ctx); err != nil {
+			t.Error(err)
+		}
+		cancel()
+		clients.Wait()
+		if n := lost.Load(); n > 0 {
+			t.Errorf("%d of 32 clients lost a reply", n)
+		}
+	}
+}

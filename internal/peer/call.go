@@ -1,0 +1,148 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"unkai"
+)
+
+// DefaultCallTimeout is the timeout of CallSync, unless the context ends earlier.
+const DefaultCallTimeout = 5 * time.Second
+
+// doneChan is a Callback that closes the channel.
+type doneChan chan struct{}
+
+// CallDone implements Callback.
+func (d doneChan) CallDone(*Call) { close(d) }
+
+// CallSync sends a request to another node and waits for the response.
+func CallSync(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+	return CallSyncWithTimeout(ctx, DefaultCallTimeout, n, to, kind, body)
+}
+
+// CallSyncWithTimeout is like CallSync, with the given timeout.
+func CallSyncWithTimeout(ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline))
+	}
+	if timeout <= 0 {
+		return nil, context.DeadlineExceeded
+	}
+	done := make(doneChan)
+	c := &Call{Kind: kind, Body: body, Timeout: timeout, Done: done}
+	n.Call(to, c)
+	select {
+	case <-done:
+		if c.Err != nil {
+			return nil, fmt.Errorf("node %v: %w", to, c.Err)
+		}
+		return c.Reply, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("node %v: %w", to, ctx.Err())
+	}
+}
+
+type queuedRequest struct {
+	*Request
+	queuedAt time.Time
+}
+
+// LimitedHandler is a Handler for requests that may block. It handles them in up to MaxConcurrent
+// goroutines and queues the rest.
+type LimitedHandler struct {
+	handle func(from unkai.NodeID, body []byte) ([]byte, error)
+
+	mu          sync.Mutex
+	running     int
+	queue       []queuedRequest
+	queuedBytes int
+	closed      bool
+	idle        sync.Cond // Signaled when running drops to 0
+}
+
+const (
+	// MaxConcurrent is the number of requests that a LimitedHandler handles concurrently.
+	MaxConcurrent = 64
+	// The queue is large because all nodes of a large cluster may send a request at the same time.
+	maxQueuedRequests     = 1024
+	maxQueuedRequestBytes = 4 << 20
+	// MaxQueueWait is how long a request may be queued before it is rejected. The caller gives up
+	// after DefaultCallTimeout, and the request must not run after that.
+	MaxQueueWait = time.Second
+)
+
+const overloadedText = "too many concurrent requests; try again"
+
+// NewLimitedHandler returns a LimitedHandler that calls handle for each request.
+func NewLimitedHandler(handle func(from unkai.NodeID, body []byte) ([]byte, error)) *LimitedHandler {
+	l := &LimitedHandler{handle: handle}
+	l.idle.L = &l.mu
+	return l
+}
+
+// Close rejects queued and future requests and waits for the running ones.
+func (l *LimitedHandler) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	for _, req := range l.queue {
+		req.Reject(errStopped.Error())
+	}
+	l.queue = nil
+	for l.running > 0 {
+		l.idle.Wait()
+	}
+}
+
+// Serve implements Handler.
+func (l *LimitedHandler) Serve(req *Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.closed:
+		req.Reject(errStopped.Error())
+	case l.running < MaxConcurrent:
+		l.running++
+		go l.runWorker(req)
+	case len(l.queue) < maxQueuedRequests && l.queuedBytes+len(req.Body) <= maxQueuedRequestBytes:
+		l.queue, l.queuedBytes = append(l.queue, queuedRequest{req, time.Now()}), l.queuedBytes+len(req.Body)
+	default:
+		req.Reject(overloadedText)
+	}
+}
+
+// runWorker handles req and then queued requests until the queue is empty.
+func (l *LimitedHandler) runWorker(req *Request) {
+	for req != nil {
+		reply, err := l.handle(req.From, req.Body)
+		if err != nil {
+			req.Reject(encodeRejection(err))
+		} else {
+			req.Respond(reply)
+		}
+		req = l.dequeueOrExit()
+	}
+}
+
+// dequeueOrExit returns the oldest queued request, rejecting those that have waited too long. If
+// none is left, it counts the calling worker as finished and returns nil.
+func (l *LimitedHandler) dequeueOrExit() *Request {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.queue) > 0 {
+		req := l.queue[0]
+		l.queue[0] = queuedRequest{}
+		l.queue, l.queuedBytes = l.queue[1:], l.queuedBytes-len(req.Body)
+		if time.Since(req.queuedAt) <= MaxQueueWait {
+			return req.Request
+		}
+		req.Reject(overloadedText)
+	}
+	if l.running--; l.running == 0 {
+		l.idle.Broadcast()
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+package peer
+
+import (
+	"cmp"
+	"slices"
+
+	"unkai"
+)
+
+// ConnStats describes this node's outbound connections to one other node.
+type ConnStats struct {
+	Node        unkai.NodeID
+	Up          bool
+	InFlight    int // Calls waiting for a response
+	QueuedBytes int // Bytes waiting to be written
+	Calls       int64
+	Rejected    int64 // Calls not sent because of a full queue or no connection
+	Timeouts    int64
+	Lost        int64 // Calls whose connection broke
+	Connects    int64 // Successful dials, including reconnects
+	BytesIn     int64
+	BytesOut    int64
+}
+
+// remoteCounters holds the statistics of a remote. It is guarded by remote.mu.
+type remoteCounters struct {
+	live     []*outbound // Open or being dialed
+	closed   Stats       // Totals of closed connections
+	connects int64
+}
+
+// ConnStats returns the statistics for all known nodes, sorted by ID.
+func (t *Transport) ConnStats() []ConnStats {
+	peers := *t.peers.Load()
+	out := make([]ConnStats, 0, len(peers))
+	for _, r := range peers {
+		out = append(out, r.connStats())
+	}
+	slices.SortFunc(out, func(a, b ConnStats) int { return cmp.Compare(a.Node, b.Node) })
+	return out
+}
+
+func (r *remote) connStats() ConnStats {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := ConnStats{Node: r.id, Up: r.transport.IsAlive(r.id), Connects: r.counters.connects}
+	s := r.counters.closed
+	for _, o := range r.counters.live {
+		o.mu.Lock()
+		s.add(&o.stats)
+		c.InFlight += len(o.slots) - len(o.free)
+		c.QueuedBytes += o.queuedBytes
+		o.mu.Unlock()
+	}
+	c.Calls, c.Timeouts, c.Lost, c.BytesIn, c.BytesOut = s.Calls, s.Timeouts, s.Lost, s.BytesIn, s.BytesOut
+	c.Rejected = s.Busy + r.unreachableCalls.Load()
+	return c
+}
+
+// trackConn includes o in r's statistics.
+func (r *remote) trackConn(o *outbound) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.counters.live = append(r.counters.live, o)
+}
+
+// untrackConn adds the final counters of o to r's totals.
+func (r *remote) untrackConn(o *outbound) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.counters.live = slices.DeleteFunc(r.counters.live, func(x *outbound) bool { return x == o })
+	o.addStatsTo(&r.counters.closed)
+}

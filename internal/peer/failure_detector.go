@@ -1,0 +1,64 @@
+package peer
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// failureDetector computes the adaptive timeout after which an unresponsive node counts as dead: a
+// multiple of the longest recent gap in its traffic. On an overloaded machine all nodes are slow,
+// and a slow node is not dead. All connections with a node share one detector. Times are in ticks.
+type failureDetector struct {
+	lastSeen atomic.Int64 // Tick of the last input on any connection
+
+	mu     sync.Mutex
+	maxGap [2]int64 // In the current and the previous window
+	window int64    // Number of the current window
+}
+
+const (
+	minTimeoutTicks = int64(500 * time.Millisecond / tick)
+	maxTimeoutTicks = int64(2 * time.Second / tick) // A client waits no longer than this for a reply
+	timeoutFactor   = 3
+	windowTicks     = int64(30 * time.Second / tick)
+)
+
+func (d *failureDetector) markSeen(now int64) {
+	if d.lastSeen.Load() < now { // Avoid repeated stores within one tick
+		d.lastSeen.Store(now)
+	}
+}
+
+// recordGap records a gap in the node's traffic that has just ended.
+func (d *failureDetector) recordGap(now, gap int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.rotateWindow(now)
+	d.maxGap[0] = max(d.maxGap[0], gap)
+}
+
+// recordLocalDelay records a scheduling delay of this process, which can make other nodes appear
+// slow. It counts as a gap of one heartbeat interval plus the delay.
+func (d *failureDetector) recordLocalDelay(now, delay int64) { d.recordGap(now, heartbeatTicks+delay) }
+
+// timeoutTicks returns the current timeout.
+func (d *failureDetector) timeoutTicks(now int64) int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.rotateWindow(now)
+	return min(max(timeoutFactor*max(d.maxGap[0], d.maxGap[1]), minTimeoutTicks), maxTimeoutTicks)
+}
+
+func (d *failureDetector) rotateWindow(now int64) {
+	window := now / windowTicks
+	switch window - d.window {
+	case 0:
+		return
+	case 1:
+		d.maxGap = [2]int64{0, d.maxGap[0]}
+	default:
+		d.maxGap = [2]int64{}
+	}
+	d.window = window
+}

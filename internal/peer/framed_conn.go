@@ -1,0 +1,404 @@
+package peer
+
+import (
+	"errors"
+	"math"
+	"net"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai/internal/socket"
+)
+
+// Liveness timeouts are counted in clock ticks, which do not advance while this process is paused.
+// A node that resumes therefore does not declare others dead.
+const (
+	tick              = 10 * time.Millisecond
+	heartbeatTicks    = int64(150 * time.Millisecond / tick) // Time without a write before a heartbeat
+	writeTimeoutTicks = int64(5 * time.Second / tick)        // Time that one chunk may block
+)
+
+const (
+	maxQueuedBytes = 16 << 20  // Per connection; a single frame may be longer
+	maxSpareBytes  = 1 << 20   // Larger send buffers are not reused
+	maxDirectWrite = 16 << 10  // Larger batches go to the writer goroutine
+	writeChunkLen  = 256 << 10 // Per Write, so that progress is visible
+)
+
+var (
+	errUnresponsive = errors.New("the node was unresponsive for longer than usual")
+	errWriteTimeout = errors.New("sending was blocked for five seconds")
+	errStopped      = errors.New("this node is stopping")
+	errDrained      = errors.New("connection drained for shutdown")
+	errClosedByPeer = errors.New("the other side closed the connection")
+	errPeerStopping = errors.New("that node is stopping")
+	errIdle         = errors.New("the connection was idle")
+)
+
+// framedConn is the part common to inbound and outbound connections. Frames are queued in a buffer,
+// and a writer goroutine writes all that were queued since its last write. It yields once first but
+// never waits for more, so batches grow only with load. Without load, the goroutine that queues a
+// frame writes it directly, which saves waking the writer.
+type framedConn struct {
+	clock      *clock           // Shared by the Transport
+	localDelay *failureDetector // Shared by the Transport
+	detector   *failureDetector // For the other node
+
+	mu            sync.Mutex
+	nc            net.Conn  // nil while dialing
+	writerCond    sync.Cond // The writer waits for frames
+	readerCond    sync.Cond // The reader waits for capacity
+	readerBlocked bool
+	sendBuf       []byte
+	spare         []byte
+	largeFrames   [][]byte       // Too long to copy under the lock
+	queuedBytes   int            // In sendBuf and largeFrames
+	batch         uint64         // Sequence number of the batch being queued
+	writerIdle    bool           // The writer is waiting and no direct write is running
+	sender        *socket.Sender // For direct writes; nil if unsupported
+	directWrite   bool           // A direct write is running
+	closed        bool
+	draining      bool            // Write the queued frames, then close
+	cause         error           // Why the connection closed
+	wg            *sync.WaitGroup // Transport.Close waits for it
+	stats         Stats
+
+	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
+	remoteVersion               uint8  // The other side's highest protocol version
+
+	// On a quiet connection, the other side can time out only after a ping. Pings are sent when a
+	// response is overdue and, rarely, when the connection is idle. Idle gateway connections, of
+	// which there may be thousands, are never pinged. Connections to nodes older than pingVersion
+	// are not quiet: both sides send heartbeats continuously.
+	quiet         bool
+	gateway       bool
+	awaitingSince atomic.Int64 // Tick since which a response is due; 0 if none
+	pingedAt      atomic.Int64 // Backdated tick of the outstanding ping; 0 if none
+
+	up           atomic.Bool  // Connected and not closed
+	readingSince atomic.Int64 // Tick since which the reader has waited for input; 0 if it is busy
+	lastRead     atomic.Int64 // Tick
+	writingSince atomic.Int64 // Tick at which a blocking write started; 0 if none
+	lastWrite    atomic.Int64 // Tick
+	midFrame     atomic.Bool  // Part of a frame has been read
+}
+
+func (fc *framedConn) init(t *Transport, detector *failureDetector) {
+	fc.clock, fc.localDelay, fc.detector, fc.wg = t.clock, &t.localDelay, detector, &t.wg
+	fc.writerCond.L, fc.readerCond.L = &fc.mu, &fc.mu
+	fc.lastWrite.Store(t.clock.currentTick())
+}
+
+// isQueueFull reports whether n more bytes would exceed the limit. An empty queue accepts any
+// frame.
+func (fc *framedConn) isQueueFull(n int) bool {
+	return fc.queuedBytes > 0 && fc.queuedBytes+n > maxQueuedBytes
+}
+
+// queueFrame queues f. body is the result of prepareBody for f.body. Frames may be sent in any
+// order. fc.mu must be held.
+func (fc *framedConn) queueFrame(f frame, body preparedBody) {
+	if body.b != nil {
+		fc.largeFrames = append(fc.largeFrames, body.finishFrame(f))
+	} else {
+		fc.sendBuf = appendFrame(fc.sendBuf, f)
+	}
+	fc.queuedBytes += frameOverhead + len(f.body)
+}
+
+// flushQueue starts writing the queued frames and reports whether it wrote them all itself. With
+// direct set, it tries a non-blocking write instead of waking the writer, which is best when no
+// more frames are about to follow. fc.mu must be held; it is released during the write.
+func (fc *framedConn) flushQueue(direct bool) (written bool) {
+	if !fc.writerIdle || fc.queuedBytes == 0 {
+		return false // An active writer checks the queue again
+	}
+	fc.writerIdle = false
+	if !direct || fc.sender == nil || fc.queuedBytes > maxDirectWrite || fc.closed {
+		fc.writerCond.Signal()
+		return false
+	}
+	fc.directWrite = true
+	out, _ := fc.takeBatch()
+	fc.mu.Unlock()
+	fc.lastWrite.Store(fc.clock.currentTick())
+	n := fc.sender.TrySend(out)
+	fc.mu.Lock()
+	fc.directWrite = false
+	if written = n == len(out); written {
+		fc.spare = out[:0]
+	} else { // Requeue the rest; the writer will block or get the error
+		fc.sendBuf = append(out[n:], fc.sendBuf...)
+		fc.queuedBytes += len(out) - n
+		fc.stats.BytesOut -= int64(len(out) - n)
+	}
+	if fc.writerIdle = fc.queuedBytes == 0 && !fc.closed && !fc.draining; !fc.writerIdle {
+		fc.writerCond.Signal()
+	}
+	return written
+}
+
+// takeBatch removes and returns all queued frames. fc.mu must be held.
+func (fc *framedConn) takeBatch() (out []byte, large [][]byte) {
+	out, large = fc.sendBuf, fc.largeFrames
+	fc.stats.BytesOut += int64(fc.queuedBytes)
+	fc.sendBuf, fc.spare, fc.largeFrames, fc.queuedBytes = fc.spare, nil, nil, 0
+	fc.batch++
+	fc.wakeReader()
+	return out, large
+}
+
+func (fc *framedConn) wakeReader() {
+	if fc.readerBlocked {
+		fc.readerBlocked = false
+		fc.readerCond.Signal()
+	}
+}
+
+// readFrames calls onFrame for each frame until onFrame fails or the connection ends. After the
+// last frame of each read it calls onDrained, which reports whether it wrote to the connection.
+// Only time spent waiting for input counts toward the other node's timeout.
+func (fc *framedConn) readFrames(onFrame func(frame) error, onDrained func() bool) error {
+	var r frameReader
+	processFrames := func() (written bool, err error) {
+		for {
+			f, ok, err := r.next()
+			if err != nil || !ok {
+				return onDrained(), err
+			}
+			if err := onFrame(f); err != nil {
+				return false, err
+			}
+		}
+	}
+	if _, err := processFrames(); err != nil { // Allocates the read buffer
+		return err
+	}
+	var waitStart int64
+	err := socket.ReadLoop(fc.nc, func() []byte {
+		if r.hasPartialFrame() != fc.midFrame.Load() {
+			fc.midFrame.Store(r.hasPartialFrame())
+		}
+		waitStart = fc.clock.currentTick()
+		fc.readingSince.Store(waitStart)
+		return r.freeSpace()
+	}, func(n int) (bool, error) {
+		fc.recordInput(waitStart, n)
+		r.recordRead(n)
+		return processFrames()
+	})
+	fc.readingSince.Store(0)
+	return r.wrapEOF(err)
+}
+
+// recordInput records that n bytes arrived after a wait that began at tick waitStart.
+func (fc *framedConn) recordInput(waitStart int64, n int) {
+	now := fc.clock.currentTick()
+	fc.lastRead.Store(now)
+	fc.readingSince.Store(0)
+	pingedAt := fc.pingedAt.Load()
+	if gap := now - max(waitStart, pingedAt); gap > heartbeatTicks && (!fc.quiet || pingedAt != 0) {
+		fc.detector.recordGap(now, gap)
+	}
+	if pingedAt != 0 {
+		fc.pingedAt.Store(0)
+	}
+	fc.detector.markSeen(now)
+	fc.mu.Lock()
+	fc.stats.BytesIn += int64(n)
+	fc.mu.Unlock()
+}
+
+// writeLoop writes queued frames until the connection is closed or drained.
+func (fc *framedConn) writeLoop() error {
+	for {
+		fc.mu.Lock()
+		for fc.directWrite || fc.queuedBytes == 0 && !fc.closed && !fc.draining {
+			fc.writerIdle = !fc.directWrite
+			fc.writerCond.Wait()
+			fc.mu.Unlock()
+			runtime.Gosched() // Let other goroutines add frames to this batch
+			fc.mu.Lock()
+		}
+		fc.writerIdle = false
+		if fc.closed || fc.queuedBytes == 0 {
+			fc.mu.Unlock()
+			return errDrained
+		}
+		out, large := fc.takeBatch()
+		fc.mu.Unlock()
+
+		if err := fc.writeAll(out); err != nil {
+			return err
+		}
+		for _, b := range large {
+			if err := fc.writeAll(b); err != nil {
+				return err
+			}
+		}
+		if cap(out) <= maxSpareBytes {
+			fc.mu.Lock()
+			fc.spare = out[:0]
+			fc.mu.Unlock()
+		}
+	}
+}
+
+func (fc *framedConn) writeAll(out []byte) error {
+	for len(out) > 0 {
+		now := fc.clock.currentTick()
+		fc.lastWrite.Store(now)
+		chunk := out[:min(len(out), writeChunkLen)]
+		n := fc.sender.TrySend(chunk)
+		if n == 0 {
+			var err error
+			fc.writingSince.Store(now)
+			n, err = fc.nc.Write(chunk)
+			fc.writingSince.Store(0)
+			if err != nil {
+				return err
+			}
+		}
+		out = out[n:]
+	}
+	return nil
+}
+
+// checkLiveness returns an error if the other node has timed out, and otherwise the ticks until the
+// next check. It also sends heartbeats and pings. A quiet connection is pinged soon if a response
+// is due, and otherwise after pingAfter ticks without input.
+func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err error) {
+	readingSince, pingedAt := fc.readingSince.Load(), fc.pingedAt.Load()
+	if readingSince != 0 && (!fc.quiet || pingedAt != 0) {
+		if gap := now - max(readingSince, pingedAt); gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now) {
+			return 0, errUnresponsive
+		}
+	} else if writingSince := fc.writingSince.Load(); writingSince != 0 && now-writingSince >= writeTimeoutTicks && (readingSince == 0 && now-fc.lastRead.Load() >= writeTimeoutTicks || fc.gateway && fc.awaitingSince.Load() == 0) {
+		return 0, errWriteTimeout // A blocked reader or an unpinged gateway link can detect failure only this way
+	}
+	if !fc.quiet || pingedAt != 0 || readingSince == 0 || fc.midFrame.Load() {
+		// While the reader is busy or in the middle of a long frame, the other node's ping may be
+		// stuck behind that input. Send heartbeats without waiting for it.
+		if now-fc.lastWrite.Load() >= heartbeatTicks {
+			fc.sendHeartbeat()
+		}
+		return 1, nil
+	}
+	// The connection is quiet and has no outstanding ping. Find when the next one is due.
+	untilPing := int64(math.MaxInt64)
+	if !fc.gateway {
+		untilPing = max(readingSince, fc.detector.lastSeen.Load()) + pingAfter - now
+	}
+	if awaitingSince := fc.awaitingSince.Load(); awaitingSince != 0 {
+		untilPing = min(untilPing, max(readingSince, awaitingSince)+heartbeatTicks-now)
+	}
+	if untilPing <= 0 {
+		fc.sendPing()
+		return maxSleepTicks, nil
+	}
+	return untilPing, nil
+}
+
+// sendPing asks the other node for a heartbeat. It backdates the ping by one heartbeat interval, so
+// that the timeout works as it does with continuous heartbeats.
+func (fc *framedConn) sendPing() {
+	if !fc.up.Load() || !fc.quiet || !fc.pingedAt.CompareAndSwap(0, fc.clock.currentTick()-heartbeatTicks) {
+		return
+	}
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	if !fc.closed { // Ping even if requests are queued, because their responses may be slow
+		fc.queueFrame(frame{typ: frameHeartbeat, id: pingID}, preparedBody{})
+		fc.flushQueue(true)
+	}
+}
+
+// sendHeartbeat signals that this node is alive. On a quiet connection the heartbeat is also a
+// ping.
+func (fc *framedConn) sendHeartbeat() {
+	f := frame{typ: frameHeartbeat}
+	if fc.quiet {
+		f.id = pingID
+	}
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	if !fc.closed && fc.queuedBytes == 0 {
+		fc.queueFrame(f, preparedBody{})
+		fc.flushQueue(true)
+	}
+}
+
+// handlePing responds to a ping. It postpones this node's own ping, because the other node will
+// ping again first. It wakes the monitor goroutine to reschedule while the process is awake anyway.
+func (fc *framedConn) handlePing() {
+	fc.sendPong()
+	if !fc.gateway {
+		fc.detector.markSeen(fc.clock.currentTick() + pingStagger)
+		fc.clock.wakeMonitor()
+	}
+}
+
+// sendPong responds to a ping, unless queued frames will serve that purpose.
+func (fc *framedConn) sendPong() {
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	if !fc.closed && fc.queuedBytes == 0 {
+		fc.queueFrame(frame{typ: frameHeartbeat}, preparedBody{})
+		fc.flushQueue(true)
+	}
+}
+
+// run starts the writer goroutine, calls read until the connection ends, and returns the cause.
+func (fc *framedConn) run(c net.Conn, read func() error) error {
+	fc.mu.Lock()
+	fc.nc, fc.sender = c, socket.NewSender(c)
+	closed := fc.closed
+	fc.mu.Unlock()
+	if closed {
+		_ = c.Close()
+		return fc.cause
+	}
+	fc.up.Store(true)
+	fc.clock.wakeMonitor() // The other side may expect heartbeats
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := fc.writeLoop(); !errors.Is(err, errDrained) || !closeWrite(c) {
+			fc.closeWithError(err)
+		}
+	}()
+	fc.closeWithError(read())
+	<-done
+	return fc.cause
+}
+
+// closeWithError closes the connection without blocking and records err if it is the first cause.
+func (fc *framedConn) closeWithError(err error) {
+	fc.up.Store(false)
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	if !fc.closed {
+		fc.closed, fc.cause = true, err
+		if c := fc.nc; c != nil { // Close waits for the reader, which may be waiting for this caller
+			fc.wg.Go(func() { _ = c.Close() })
+		}
+	}
+	fc.writerCond.Signal()
+	fc.wakeReader()
+}
+
+// closeWrite half-closes c, after which the other side closes the connection. A full close with
+// unread input would send a TCP reset, which could destroy the last frames sent.
+func closeWrite(c net.Conn) bool {
+	closer, ok := c.(interface{ CloseWrite() error })
+	return ok && closer.CloseWrite() == nil
+}
+
+// startDrain closes the connection after the queued frames are written. fc.mu must be held.
+func (fc *framedConn) startDrain() {
+	fc.draining = true
+	fc.writerCond.Signal()
+	fc.wakeReader()
+}

@@ -1,0 +1,141 @@
+package peer
+
+import (
+	"slices"
+	"time"
+
+	"unkai"
+)
+
+// summaryCheckTicks is the interval between checks for due outage summaries.
+const summaryCheckTicks = int64(time.Second / tick)
+
+// monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and
+// closes dead or idle connections. It sleeps for several ticks when no deadline is near.
+func (t *Transport) monitorConns() {
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	var out []*outbound
+	var in []*inbound
+	sleepTicks, nextSummary := int64(1), summaryCheckTicks
+	for {
+		early := false
+		select {
+		case <-t.ctx.Done():
+			return
+		case <-t.clock.wakeup:
+			early = true
+		case <-ticker.C:
+		}
+		now, ticks, late := t.clock.advance(early)
+		if late > 0 {
+			t.localDelay.recordLocalDelay(ticks, late)
+		}
+		cluster, minVersion := t.cfg.ClusterID(), t.minVersion()
+		out, in = out[:0], in[:0]
+		t.mu.Lock()
+		for o := range t.out {
+			out = append(out, o)
+		}
+		for i := range t.in {
+			in = append(in, i)
+		}
+		t.mu.Unlock()
+		interval, next := t.pingInterval(out), maxSleepTicks
+		for _, o := range out {
+			o.expireCalls(now)
+			pingAfter := 2 * interval
+			if !o.bulk {
+				pingAfter = interval // The small connection determines whether the node is alive
+			}
+			next = min(next, o.checkConn(ticks, pingAfter, cluster, minVersion))
+			o.maybeRetire(ticks)
+		}
+		for _, i := range in {
+			next = min(next, i.checkConn(ticks, 2*interval, cluster, minVersion))
+		}
+		if ticks >= nextSummary {
+			nextSummary = ticks + summaryCheckTicks
+			for _, r := range *t.peers.Load() {
+				r.logOutageSummary()
+			}
+		}
+		if next > 1 { // Coalesce wakeups across connections
+			next = max(next, min(interval/5, maxSleepTicks))
+		}
+		// Publish the sleep before checking deadlines. A concurrent call then either sees the sleep
+		// and wakes this goroutine, or is seen by the check.
+		t.clock.setSleepTicks(next)
+		if until := now + next*int64(tick); next > 1 && slices.ContainsFunc(out, func(o *outbound) bool { return o.needsCheckBefore(until) }) {
+			next = 1
+			t.clock.setSleepTicks(next)
+		}
+		if early || next != sleepTicks {
+			sleepTicks = next
+			ticker.Reset(time.Duration(sleepTicks) * tick)
+		}
+		clear(out)
+		clear(in)
+	}
+}
+
+// Intervals between pings to an idle node, in ticks. They grow with the number of nodes, to keep
+// the total cost low.
+const (
+	minPingInterval     = int64(250 * time.Millisecond / tick)
+	pingIntervalPerNode = int64(50 * time.Millisecond / tick)
+	pingStagger         = int64(50 * time.Millisecond / tick) // Ensures that only one node of a pair pings
+	gossipPingInterval  = int64(20 * time.Second / tick)      // Gossip detects failures instead
+)
+
+// pingInterval returns the ticks without input after which a node is pinged.
+func (t *Transport) pingInterval(out []*outbound) int64 {
+	if t.keepConnected.Load() != nil {
+		return gossipPingInterval
+	}
+	nodes := int64(0)
+	for _, o := range out {
+		if !o.bulk {
+			nodes++
+		}
+	}
+	return max(minPingInterval, pingIntervalPerNode*nodes)
+}
+
+// pingNode pings a node on all connections with it.
+func (t *Transport) pingNode(id unkai.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for o := range t.out {
+		if o.remote.id == id {
+			o.sendPing()
+		}
+	}
+	for i := range t.in {
+		if i.from == id && !i.gateway {
+			i.sendPing()
+		}
+	}
+	t.clock.wakeMonitor()
+}
+
+// checkConn closes the connection if the other node is dead or its protocol version is no longer
+// accepted. It also closes one that was opened before this node joined its cluster, which may lead
+// to another cluster. It returns the ticks until the next check.
+func (fc *framedConn) checkConn(ticks, pingAfter int64, cluster uint64, minVersion uint8) (nextCheck int64) {
+	if !fc.up.Load() {
+		return maxSleepTicks
+	}
+	nextCheck, err := fc.checkLiveness(ticks, pingAfter)
+	if err == nil && fc.localCluster != cluster && fc.remoteCluster != cluster {
+		err = ErrOtherCluster
+	}
+	if err == nil && fc.remoteVersion < minVersion {
+		err = errWrongVersion
+	}
+	if err != nil {
+		fc.closeWithError(err)
+		return 1
+	}
+	return nextCheck
+}

@@ -1,0 +1,64 @@
+package peer
+
+import "time"
+
+// outageLog decides what to log about an unreachable node: one line when an outage starts and one
+// when it ends. For a flapping node, it logs the first outage and then periodic summaries.
+type outageLog struct {
+	downSince     time.Time // Zero if connected or if no connection is needed
+	everConnected bool
+	loggedReason  string // "" if the current outage has not been logged
+	lastLogged    time.Time
+
+	// Number and total duration of the outages not logged since lastLogged.
+	suppressed     int
+	suppressedTime time.Duration // all in all
+}
+
+const (
+	outageSummaryInterval = time.Minute
+	// maxBriefOutage is how long an outage may last before it gets its own log line.
+	maxBriefOutage = 5 * time.Second
+)
+
+// recordDown records a lost connection or failed dial and reports whether to log it. A changed
+// reason is logged again.
+func (l *outageLog) recordDown(now time.Time, reason string) bool {
+	if l.downSince.IsZero() {
+		l.downSince = now
+	}
+	// If a summary is pending, it will cover this outage too.
+	loggedRecently := l.suppressed > 0 || !l.lastLogged.IsZero() && now.Sub(l.lastLogged) < outageSummaryInterval
+	if l.loggedReason == reason || l.loggedReason == "" && loggedRecently && now.Sub(l.downSince) < maxBriefOutage {
+		return false
+	}
+	l.loggedReason, l.lastLogged = reason, now
+	return true
+}
+
+// recordUp records a successful connection. It returns the length of the outage and whether to log
+// it.
+func (l *outageLog) recordUp(now time.Time) (downtime time.Duration, shouldLog bool) {
+	if l.downSince.IsZero() {
+		first := !l.everConnected
+		l.everConnected = true
+		return 0, first
+	}
+	downtime, shouldLog = now.Sub(l.downSince), l.loggedReason != ""
+	if !shouldLog {
+		l.suppressed++
+		l.suppressedTime += downtime
+	}
+	l.downSince, l.loggedReason = time.Time{}, ""
+	return downtime, shouldLog
+}
+
+// takeSummary returns and resets the suppressed outages if a summary is due.
+func (l *outageLog) takeSummary(now time.Time) (count int, downtime time.Duration) {
+	if l.suppressed == 0 || now.Sub(l.lastLogged) < outageSummaryInterval {
+		return 0, 0
+	}
+	count, downtime = l.suppressed, l.suppressedTime
+	l.lastLogged, l.suppressed, l.suppressedTime = now, 0, 0
+	return count, downtime
+}

@@ -1,0 +1,94 @@
+package peer_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai/internal/peer"
+)
+
+// After MarkStopping, a node sends no new requests, receives the outstanding responses and closes
+// its connections, so no call is lost.
+func TestMarkStoppingClosesAfterCallsComplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		delayed := handlerFunc(func(req *peer.Request) { time.AfterFunc(200*time.Millisecond, func() { req.Respond(req.Body) }) })
+		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgOperations: delayed, peer.MsgRepair: delayed})
+		a.SetAddr(2, "b")
+		if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+			t.Fatal(err)
+		}
+		calls := make(callChan, 20)
+		for i := range cap(calls) {
+			a.Call(2, &peer.Call{Kind: []peer.Kind{peer.MsgOperations, peer.MsgRepair}[i%2], Timeout: time.Minute, Done: calls})
+		}
+		synctest.Wait()
+		a.MarkStopping(2, a.BootID(2)+1) // A different boot ID
+		if !a.IsAlive(2) {
+			t.Error("MarkStopping with another boot ID took effect")
+		}
+		a.MarkStopping(2, a.BootID(2))
+		if a.IsAlive(2) {
+			t.Error("a stopping node counts as alive")
+		}
+		start := time.Now()
+		time.Sleep(20 * time.Millisecond)
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) {
+			t.Errorf("call to a stopping node: got %v, want ErrUnreachable", err)
+		}
+		b.WaitForDisconnects(t.Context())
+		if d := time.Since(start); d < 200*time.Millisecond || d > 250*time.Millisecond {
+			t.Errorf("WaitForDisconnects returned after %v", d)
+		}
+		for range cap(calls) {
+			if c := <-calls; c.Err != nil {
+				t.Error(c.Err)
+			}
+		}
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+		// The restarted node has a new boot ID.
+		startOnHost(t, n.addHost("b"), 2, nil)
+		time.Sleep(2 * time.Second)
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err != nil || !a.IsAlive(2) {
+			t.Errorf("after the restart: %v", err)
+		}
+	})
+}
+
+// WaitForDisconnects times out on a node that was not notified, which still gets its responses.
+func TestReceivedRequestsGetResponsesDuringShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgOperations: handlerFunc(func(req *peer.Request) {
+			time.AfterFunc(time.Duration(len(req.Body))*time.Millisecond, func() { req.Respond(req.Body) })
+		})})
+		a.SetAddr(2, "b")
+		calls := make(callChan, 500)
+		for i := range cap(calls) {
+			a.Call(2, &peer.Call{Kind: peer.MsgOperations, Body: make([]byte, i), Timeout: time.Minute, Done: calls})
+		}
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		start := time.Now()
+		b.WaitForDisconnects(ctx)
+		if d := time.Since(start); d != 100*time.Millisecond {
+			t.Errorf("WaitForDisconnects returned after %v", d)
+		}
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+		for range cap(calls) {
+			if c := <-calls; c.Err != nil {
+				t.Fatal(c.Err)
+			}
+		}
+	})
+}

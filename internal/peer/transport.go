@@ -1,0 +1,335 @@
+package peer
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// Config configures a Transport.
+type Config struct {
+	Listener net.Listener // The Transport closes it
+	Self     unkai.NodeID
+	// ClusterID returns the ID of this node's cluster, or 0 before it has joined one. Two nodes
+	// cannot connect if they have different nonzero IDs.
+	ClusterID func() uint64
+	// MinProtocolVersion, if set, raises the lowest accepted protocol version. When it rises,
+	// connections to nodes that lack that version are closed.
+	MinProtocolVersion func() uint8
+	Log                *slog.Logger // nil disables logging
+	// Dial opens a connection. nil means TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// TLS, if set, is used for inbound and outbound connections. Both sides present a certificate,
+	// which its VerifyConnection checks.
+	TLS *tls.Config
+	// TLSForHost, if set, replaces TLS for outbound connections.
+	TLSForHost func(host string) *tls.Config
+	// AllowPlaintext also permits connections without TLS, while a cluster migrates to TLS.
+	AllowPlaintext bool
+	// OnOtherProtocol receives inbound connections whose first byte (inside TLS, if any) belongs to
+	// another protocol. It can read that byte again from c, and it owns c. If it is nil, such
+	// connections are closed.
+	OnOtherProtocol func(first byte, c net.Conn)
+	// MaxIncoming limits the connections from other nodes; 0 means 1024. MaxGateways limits those
+	// from gateways; 0 allows none.
+	MaxIncoming, MaxGateways int
+	// Gateway marks this process as a gateway. It only sends requests, needs no Listener, and sends
+	// nothing on idle connections.
+	Gateway bool
+	// OnConnChange, if set, is called when a connection to a node opens or is lost. It must not
+	// block.
+	OnConnChange func()
+	// IsGateway, if set, reports whether the other side authenticated as a gateway over TLS. Such a
+	// client cannot connect as a node.
+	IsGateway func(tls.ConnectionState) bool
+}
+
+// Transport implements Network over TCP.
+type Transport struct {
+	cfg              Config
+	serverTLS        *tls.Config
+	bootID           uint64
+	clock            *clock
+	localDelay       failureDetector // Tracks this process's own scheduling delays
+	handlers         [256]Handler
+	requests         sync.Pool
+	peersMu          sync.Mutex                               // Serializes updates of peers and keepConnected
+	peers            atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
+	keepConnected    atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
+	unreachableCalls atomic.Int64
+
+	closeListener func() error
+	drainTimeout  time.Duration // How long Close waits for pending responses
+	inboundClosed chan struct{}
+
+	ctx    context.Context // Canceled by Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu               sync.Mutex
+	closed           bool
+	out              map[*outbound]struct{}
+	in               map[*inbound]struct{}
+	claims           map[claimKey]*idClaim
+	nodeConns        int // Inbound, including all that are still in the handshake
+	gatewayConns     int
+	rejectionsLogged map[string]time.Time // Keyed by host and reason
+	total            Stats
+}
+
+var _ Network = (*Transport)(nil)
+
+// Open returns a Transport that can send requests. It serves requests after Start.
+func Open(cfg Config) (*Transport, error) {
+	if cfg.Self == 0 || cfg.Listener == nil && !cfg.Gateway || cfg.ClusterID == nil {
+		return nil, errors.New("opening the peer port: a listener, a node ID and a cluster are required")
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Dial == nil {
+		var d net.Dialer
+		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
+	}
+	if cfg.OnConnChange == nil {
+		cfg.OnConnChange = func() {}
+	}
+	if cfg.MaxIncoming == 0 {
+		cfg.MaxIncoming = 1024
+	}
+	var bootID [8]byte
+	if _, err := rand.Read(bootID[:]); err != nil {
+		return nil, fmt.Errorf("opening the peer port: %w", err)
+	}
+	t := &Transport{
+		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
+		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{}, rejectionsLogged: map[string]time.Time{},
+	}
+	if t.serverTLS = cfg.TLS; cfg.TLS != nil && cfg.IsGateway != nil {
+		t.serverTLS = cfg.TLS.Clone()
+		t.serverTLS.VerifyConnection = func(s tls.ConnectionState) error {
+			if cfg.IsGateway(s) {
+				return nil
+			}
+			return cfg.TLS.VerifyConnection(s)
+		}
+	}
+	t.drainTimeout = time.Second
+	t.closeListener, t.inboundClosed = func() error { return nil }, make(chan struct{}, 1)
+	if cfg.Listener != nil {
+		t.closeListener = sync.OnceValue(cfg.Listener.Close)
+	}
+	t.peers.Store(&map[unkai.NodeID]*remote{})
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.wg.Go(t.monitorConns)
+	return t, nil
+}
+
+// Handle implements Network.
+func (t *Transport) Handle(k Kind, h Handler) { t.handlers[k] = h }
+
+// Start starts accepting connections.
+func (t *Transport) Start() {
+	if t.cfg.Listener != nil {
+		t.wg.Go(t.acceptLoop)
+	}
+}
+
+// Call implements Network.
+func (t *Transport) Call(to unkai.NodeID, c *Call) {
+	switch r := (*t.peers.Load())[to]; {
+	case len(c.Body) > MaxBodyLen:
+		c.completeCall(ErrTooLarge)
+	case r != nil && r.routeCall(c):
+	default:
+		t.unreachableCalls.Add(1)
+		if r != nil {
+			r.unreachableCalls.Add(1)
+		}
+		c.completeCall(ErrUnreachable)
+	}
+}
+
+// IsAlive reports whether a node is connected or presumed reachable; see KeepConnected.
+func (t *Transport) IsAlive(id unkai.NodeID) bool { return t.BootID(id) != 0 }
+
+// BootID implements Network.
+func (t *Transport) BootID(id unkai.NodeID) uint64 {
+	if id == t.cfg.Self {
+		return t.bootID
+	}
+	if o := t.liveConn(id); o != nil {
+		return o.remoteBootID
+	}
+	if r := (*t.peers.Load())[id]; r != nil {
+		if bootID := r.presumedBootID.Load(); bootID != r.stoppingBootID.Load() {
+			return bootID
+		}
+	}
+	return 0
+}
+
+// SupportsReads reports whether a node is connected and supports MsgReads.
+func (t *Transport) SupportsReads(id unkai.NodeID) bool {
+	o := t.liveConn(id)
+	return o != nil && o.remoteVersion >= readsVersion
+}
+
+// SupportsSharedDigest reports whether a node, when it was last connected, supported comparing one
+// digest of all buckets that it shares with another node.
+func (t *Transport) SupportsSharedDigest(id unkai.NodeID) bool {
+	r := (*t.peers.Load())[id]
+	return r != nil && r.maxVersion.Load() >= sharedDigestVersion
+}
+
+// liveConn returns the small-lane connection to a node, or nil if it is down or the node is
+// stopping.
+func (t *Transport) liveConn(id unkai.NodeID) *outbound {
+	r := (*t.peers.Load())[id]
+	if r == nil {
+		return nil
+	}
+	if o := r.small.Load(); o != nil && o.up.Load() && !o.isRemoteStopping() {
+		return o
+	}
+	return nil
+}
+
+// SetAddr implements Network.
+func (t *Transport) SetAddr(id unkai.NodeID, addr string) {
+	if id == 0 || id == t.cfg.Self {
+		return
+	}
+	t.peersMu.Lock()
+	defer t.peersMu.Unlock()
+	old := *t.peers.Load()
+	r := old[id]
+	if r != nil && addr != "" { // Common case: avoid copying the map
+		r.setAddr(addr)
+		return
+	}
+	peers := maps.Clone(old)
+	switch {
+	case r != nil:
+		delete(peers, id)
+		r.cancel()
+	case addr != "":
+		r = newRemote(t, id, addr)
+		if t.shouldKeepConn(id) && r.openSmall() == nil {
+			return
+		}
+		peers[id] = r
+	}
+	t.peers.Store(&peers)
+}
+
+// Discover implements Network. If addr is this node's own address, it returns this node's ID.
+func (t *Transport) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
+	c, err := t.dial(ctx, addr, laneDiscover, 0)
+	if errors.Is(err, errSelfDial) {
+		return t.cfg.Self, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	_ = c.Close()
+	t.SetAddr(c.remoteHello.self, addr)
+	return c.remoteHello.self, nil
+}
+
+// MarkStopping records that the process with the given boot ID is shutting down. It gets no new
+// requests, and the connections to it close once the calls in flight have completed. A boot ID of 0
+// clears the mark.
+func (t *Transport) MarkStopping(id unkai.NodeID, bootID uint64) {
+	if r := (*t.peers.Load())[id]; r != nil {
+		r.stoppingBootID.Store(bootID)
+		if bootID != 0 {
+			t.clock.wakeMonitor()
+		}
+	}
+}
+
+// WaitForDisconnects closes the listener and waits until all inbound connections have closed or ctx
+// ends. Other nodes close theirs after they call MarkStopping for this node.
+func (t *Transport) WaitForDisconnects(ctx context.Context) {
+	_ = t.closeListener() // Close reports the error
+	for {
+		t.mu.Lock()
+		n := len(t.in)
+		t.mu.Unlock()
+		if n == 0 {
+			return
+		}
+		select {
+		case <-t.inboundClosed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Close closes all connections. It waits up to one second for responses to received requests.
+// Outgoing calls in flight fail.
+func (t *Transport) Close() error {
+	t.mu.Lock()
+	if t.closed {
+		t.mu.Unlock()
+		return nil
+	}
+	t.closed = true
+	for i := range t.in {
+		i.closeWhenIdle()
+	}
+	for o := range t.out {
+		o.closeWithError(errStopped)
+	}
+	t.mu.Unlock()
+	err := t.closeListener()
+	t.cancel()
+	timer := time.AfterFunc(t.drainTimeout, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		for i := range t.in {
+			i.closeWithError(errStopped)
+		}
+	})
+	t.wg.Wait()
+	timer.Stop()
+	if err != nil {
+		return fmt.Errorf("closing the peer port: %w", err)
+	}
+	return nil
+}
+
+// registerOutbound adds o to the monitored connections and runs f in a goroutine. It returns false
+// if the Transport is closed.
+func (t *Transport) registerOutbound(o *outbound, f func()) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return false
+	}
+	t.out[o] = struct{}{}
+	t.clock.wakeMonitor() // o may already hold calls with deadlines
+	t.wg.Go(f)
+	return true
+}
+
+// unregisterOutbound removes o and adds its counters to the totals.
+func (t *Transport) unregisterOutbound(o *outbound) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.out, o)
+	o.addStatsTo(&t.total)
+}

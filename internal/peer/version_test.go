@@ -1,0 +1,108 @@
+package peer
+
+import (
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+)
+
+// Once a cluster can no longer roll back, nodes of the earlier release are disconnected and
+// rejected.
+func TestRaisingMinVersionDisconnectsOldNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := make(chanListener, 1)
+		var minVersion atomic.Uint32
+		p, err := Open(Config{Listener: l, Self: 2, ClusterID: func() uint64 { return 0 }, MinProtocolVersion: func() uint8 { return uint8(minVersion.Load()) }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.Start()
+		old := hello{minVersion: 2, maxVersion: 2, self: 1, bootID: 1}
+		connect := func() (net.Conn, hello) {
+			c, serverEnd := net.Pipe()
+			l <- serverEnd
+			if _, err := c.Write(old.appendTo(nil)); err != nil {
+				t.Fatal(err)
+			}
+			h, err := readHello(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c, h
+		}
+		c, h := connect()
+		if h.status != helloOK || commonVersion(&h, &old) != 2 {
+			t.Fatalf("%+v", h)
+		}
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, _ = io.Copy(io.Discard, c) // Any error ends the copy
+		}()
+		sendHeartbeats := func(n int) (err error) {
+			for range n {
+				time.Sleep(100 * time.Millisecond)
+				if _, err = c.Write(appendFrame(nil, frame{typ: frameHeartbeat})); err != nil {
+					break
+				}
+			}
+			return err
+		}
+		if err := sendHeartbeats(20); err != nil {
+			t.Errorf("the old node was disconnected too early: %v", err)
+		}
+		minVersion.Store(3)
+		if err := sendHeartbeats(20); err == nil {
+			t.Error("the old node is still connected")
+		}
+		<-ended
+		again, h := connect()
+		_ = again.Close()
+		if h.status != helloWrongVersion {
+			t.Errorf("%+v", h)
+		}
+		if err := handshakeError(h.status, &h, &old); !strings.Contains(err.Error(), "it runs an earlier release") {
+			t.Error(err)
+		}
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// An operator who finishes an upgrade must learn which gateways would be disconnected.
+func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := make(chanListener, 3)
+		p, err := Open(Config{Listener: l, Self: 2, MaxGateways: 3, ClusterID: func() uint64 { return 0 }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.Start()
+		for i, maxVersion := range []uint8{pingVersion, pingVersion, newestVersion} {
+			c, serverEnd := net.Pipe()
+			l <- serverEnd
+			h := hello{minVersion: oldestVersion, maxVersion: maxVersion, lane: laneGatewaySmall, self: 7 + unkai.NodeID(i), bootID: 1}
+			if _, err := c.Write(h.appendTo(nil)); err != nil {
+				t.Fatal(err)
+			}
+			if h, err := readHello(c); err != nil || h.status != helloOK {
+				t.Fatalf("%+v %v", h, err)
+			}
+			go func() { _, _ = io.Copy(io.Discard, c) }() // Until the Transport closes
+		}
+		synctest.Wait()
+		if all, old := p.GatewayCount(), p.OldGatewayCount(); all != 3 || old != 2 {
+			t.Errorf("of %d gateways %d are of an earlier release", all, old)
+		}
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
