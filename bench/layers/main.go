@@ -28,7 +28,7 @@ var layers = []struct {
 }{
 	{"syncs and the log", regexp.MustCompile(`pebble/v2/record\.\(\*LogWriter\)`)},
 	{"flushes, compactions", regexp.MustCompile(`pebble/v2\.\(\*DB\)\.(runCompaction|compact1|flush1)|internal/compact\.`)},
-	{"clients' connections", regexp.MustCompile(`memcache\.\(\*(conn\)\.(readOnce|send|sendRest)|gatherer\)\.send)`)},
+	{"clients' connections", regexp.MustCompile(`memcache\.\(\*(conn\)\.(readOnce|writeReplies|writeRemainder)|replyQueue\)\.sendQueued)`)},
 	{"nodes' connections", regexp.MustCompile(`internal/peer\.`)},
 	{"protocol", regexp.MustCompile(`internal/memcache\.`)},
 	{"store", regexp.MustCompile(`internal/store|pebble/v2`)},

@@ -138,25 +138,25 @@ func TestLoginBySASL(t *testing.T) {
 		want []frame
 	}{
 		{"a get", []frame{get, get, {op: opQuit}}, []frame{withOp(opGet, failure), withOp(opGet, failure), {op: opQuit}}},
-		{"a get that tells the key", []frame{{op: opGetK, key: "a"}}, nil},
+		{"a get that returns the key", []frame{{op: opGetK, key: "a"}}, nil},
 		{"a quiet set", []frame{{op: opSetQ, extras: noExtras, key: "a", value: "b"}}, nil},
 		{"a long set", []frame{{op: opSet, extras: noExtras, key: "a", value: strings.Repeat("b", 1<<20)}, {op: opQuit}}, []frame{withOp(opSet, failure), {op: opQuit}}},
 		{"a noop", []frame{{op: opNoop}, {op: opQuit}}, []frame{withOp(opNoop, failure), {op: opQuit}}},
-		{"what is let in", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: "test"}, {op: opSASLList, value: "PLAIN"}, {op: opQuit}}},
+		{"commands allowed before login", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: "test"}, {op: opSASLList, value: "PLAIN"}, {op: opQuit}}},
 		{
 			"a wrong password, and the right one", []frame{sasl("app", "secret"), sasl("app", "word"), get, {op: opQuit}},
 			[]frame{withOp(opSASLStart, failure), accepted, {op: opGet, status: keyNotFound, value: "Not found"}, {op: opQuit}},
 		},
-		{"a wrong password of who is in", []frame{sasl("app", "word"), sasl("app", "secret"), get}, []frame{accepted, withOp(opSASLStart, failure)}},
+		{"a wrong password after login", []frame{sasl("app", "word"), sasl("app", "secret"), get}, []frame{accepted, withOp(opSASLStart, failure)}},
 		{"another mechanism", []frame{{op: opSASLStart, key: "LOGIN", value: "\x00app\x00word"}, {op: opQuit}}, []frame{withOp(opSASLStart, failure), {op: opQuit}}},
-		{"in the name of another", []frame{{op: opSASLStart, key: "PLAIN", value: "ops\x00app\x00word"}, {op: opQuit}}, []frame{withOp(opSASLStart, failure), {op: opQuit}}},
+		{"another authorization identity", []frame{{op: opSASLStart, key: "PLAIN", value: "ops\x00app\x00word"}, {op: opQuit}}, []frame{withOp(opSASLStart, failure), {op: opQuit}}},
 		{"a step without a start", []frame{{op: opSASLStep, key: "PLAIN", value: "\x00app\x00word"}, {op: opQuit}}, []frame{withOp(opSASLStep, failure), {op: opQuit}}},
-		{"another's key", []frame{sasl("app", "word"), {op: opGet, key: "a"}, {op: opFlush}, {op: opQuit}}, []frame{
+		{"a forbidden key", []frame{sasl("app", "word"), {op: opGet, key: "a"}, {op: opFlush}, {op: opQuit}}, []frame{
 			accepted, {op: opGet, status: internalError, value: "not applied: user app may not read this key"},
 			{op: opFlush, status: internalError, value: "not applied: user app may not write all keys"}, {op: opQuit},
 		}},
-		{"another's key, told", []frame{sasl("app", "word"), {op: opGetK, key: "a"}, get}, []frame{accepted}},
-		{"more than a name", []frame{sasl("app", strings.Repeat("b", 2000)), {op: opQuit}}, []frame{withOp(opSASLStart, failure), {op: opQuit}}},
+		{"a forbidden key with getk", []frame{sasl("app", "word"), {op: opGetK, key: "a"}, get}, []frame{accepted}},
+		{"overlong credentials", []frame{sasl("app", strings.Repeat("b", 2000)), {op: opQuit}}, []frame{withOp(opSASLStart, failure), {op: opQuit}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := h.dial(t)

@@ -168,14 +168,14 @@ func TestSlowReaderDoesNotBlockOtherClients(t *testing.T) {
 	slow, quick := h.dial(t), h.dial(t)
 	quick.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
 	quick.want("STORED\r\n")
-	const asked = 4000 // More than the socket buffers hold
+	const requests = 4000 // More than the socket buffers hold
 	reply := fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", len(value), value)
-	for range asked {
+	for range requests {
 		slow.send("get k\r\n")
 		quick.send("get k\r\n")
 		quick.want(reply)
 	}
-	for range asked {
+	for range requests {
 		slow.want(reply)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/auth"
+	"unkai/internal/wait"
 )
 
 // Handler executes operations.
@@ -133,11 +134,11 @@ func (s *Server) Serve(ln net.Listener) error {
 		defer close(stop)
 		go s.closeIdleConns(stop)
 	}
-	pause := acceptPause
+	backoff := wait.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
 	for {
 		nc, err := ln.Accept()
 		if err == nil {
-			pause = acceptPause
+			backoff.Reset()
 			s.startConn(nc)
 			continue
 		}
@@ -153,12 +154,9 @@ func (s *Server) Serve(ln net.Listener) error {
 		}
 		// Most likely out of file descriptors, which resolves when a client disconnects.
 		s.cfg.Log.Warn("failed to accept a connection", "err", err, "hint", "check the limit on open files")
-		time.Sleep(pause)
-		pause = min(2*pause, time.Second)
+		time.Sleep(backoff.Next())
 	}
 }
-
-const acceptPause = 5 * time.Millisecond
 
 // startConn starts a goroutine for a connection, or rejects it at the connection limit. A
 // connection accepted during shutdown is drained like the others.

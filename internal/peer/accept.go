@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 // idClaim records which process uses a node ID, and on how many inbound connections.
@@ -86,10 +87,7 @@ func (t *Transport) acceptLoop() {
 			return
 		default:
 			t.cfg.Log.Warn("failed to accept a peer connection", "err", err, "hint", "check the limit on open files")
-			select {
-			case <-t.ctx.Done():
-			case <-time.After(100 * time.Millisecond): // Most likely out of file descriptors
-			}
+			_ = wait.Sleep(t.ctx, 100*time.Millisecond) // Most likely out of file descriptors
 		}
 	}
 }
@@ -323,10 +321,7 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	t.countGatewayConn(i, -1)
 	i.addStatsTo(&t.total)
 	t.mu.Unlock()
-	select {
-	case t.inboundClosed <- struct{}{}:
-	default:
-	}
+	t.inboundClosed.Notify()
 	if t.ctx.Err() == nil {
 		logLevel := t.cfg.Log.Debug // The outbound connection already logs an unreachable node
 		if errors.Is(err, errLength) || errors.Is(err, errChecksum) || errors.Is(err, errFrameType) {

@@ -3,6 +3,8 @@ package peer
 import (
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/wait"
 )
 
 // maxSleepTicks is the maximum time that the monitor goroutine sleeps.
@@ -14,7 +16,7 @@ const maxSleepTicks = int64(250 * time.Millisecond / tick)
 type clock struct {
 	start  time.Time
 	last   atomic.Pointer[clockState]
-	wakeup chan struct{} // Wakes the monitor goroutine early
+	wakeup wait.Signal // Wakes the monitor goroutine early
 }
 
 // clockState is the state of the clock when the monitor goroutine last woke.
@@ -25,7 +27,7 @@ type clockState struct {
 }
 
 func newClock() *clock {
-	c := &clock{start: time.Now(), wakeup: make(chan struct{}, 1)}
+	c := &clock{start: time.Now(), wakeup: wait.NewSignal()}
 	c.last.Store(&clockState{ticks: 1 + heartbeatTicks, sleepTicks: 1}) // Start high enough that sendPing's backdated tick is positive
 	return c
 }
@@ -62,12 +64,7 @@ func (c *clock) setSleepTicks(n int64) {
 	c.last.Store(&state)
 }
 
-func (c *clock) wakeMonitor() {
-	select {
-	case c.wakeup <- struct{}{}:
-	default:
-	}
-}
+func (c *clock) wakeMonitor() { c.wakeup.Notify() }
 
 // wakeBy wakes the monitor goroutine if it would otherwise sleep past deadline.
 func (c *clock) wakeBy(deadline int64) {

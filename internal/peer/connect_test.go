@@ -52,12 +52,12 @@ func TestHandshakeChecksClusterAndNodeID(t *testing.T) {
 		!strings.Contains(err.Error(), "cluster ID mismatch: this node belongs to 0000000000000007, the other to 0000000000000008") {
 		t.Errorf("Discover of another cluster: %v", err)
 	}
-	waitFor(t, "a complaint on the other side", func() bool { return remote.has("this node belongs to 0000000000000008") })
+	waitFor(t, "a log entry on the listener", func() bool { return remote.has("this node belongs to 0000000000000008") })
 	a.SetAddr(2, addr)
 	if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(2) {
 		t.Errorf("a call to another cluster ended as %v", err)
 	}
-	waitFor(t, "a complaint here", func() bool { return local.has("cluster ID mismatch") })
+	waitFor(t, "a log entry on the dialer", func() bool { return local.has("cluster ID mismatch") })
 
 	// A node without a cluster can connect to any node.
 	c, addrC := startOnLoopback(t, 3, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = cluster(0) })
@@ -73,7 +73,7 @@ func TestHandshakeChecksClusterAndNodeID(t *testing.T) {
 	if _, err := callSync(a, 5, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(5) {
 		t.Errorf("a call to the wrong node ended as %v", err)
 	}
-	waitFor(t, "a complaint about the wrong node", func() bool { return local.has("unexpected node at this address") })
+	waitFor(t, "a log entry about the wrong node", func() bool { return local.has("unexpected node at this address") })
 
 	// Dial this node itself, then another process with its ID.
 	if id, err := a.Discover(context.Background(), addrA); id != 1 || err != nil {
@@ -115,7 +115,7 @@ func TestDuplicateNodeIDIsRejected(t *testing.T) {
 	if _, err := callSync(second, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) {
 		t.Errorf("the duplicate was accepted: %v", err)
 	}
-	waitFor(t, "a complaint", func() bool { return remote.has("the same ID") })
+	waitFor(t, "a log entry", func() bool { return remote.has("the same ID") })
 	// After the first closes, the second can connect, as after a restart.
 	if err := first.Close(); err != nil {
 		t.Error(err)
@@ -198,7 +198,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 		}
 		_ = c.Close()
 	}
-	waitFor(t, "the end of the silent", func() bool { return log.has("deadline exceeded") })
+	waitFor(t, "the handshake timeout", func() bool { return log.has("deadline exceeded") })
 	if got, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil || a.Stats().Connects != 1 {
 		t.Errorf("a valid connection was affected: %v, %+v", err, a.Stats())
 	}

@@ -276,7 +276,9 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 			return 0, errUnresponsive
 		}
 	} else if writingSince := fc.writingSince.Load(); writingSince != 0 && now-writingSince >= writeTimeoutTicks && (readingSince == 0 && now-fc.lastRead.Load() >= writeTimeoutTicks || fc.gateway && fc.awaitingSince.Load() == 0) {
-		return 0, errWriteTimeout // A blocked reader or an unpinged gateway link can detect failure only this way
+		// If the reader is blocked, or a gateway connection is never pinged, only a stalled write
+		// can reveal a failure.
+		return 0, errWriteTimeout
 	}
 	if !fc.quiet || pingedAt != 0 || readingSince == 0 || fc.midFrame.Load() {
 		// While the reader is busy or in the middle of a long frame, the other node's ping may be

@@ -59,10 +59,7 @@ func (t *Transport) SetPresumedBootID(id unkai.NodeID, bootID uint64) {
 		r.presumedBootID.Store(bootID)
 		return
 	}
-	select {
-	case r.redial <- struct{}{}: // Has an effect only while disconnected
-	default:
-	}
+	r.redial.Notify() // Has an effect only while disconnected
 }
 
 // openSmall returns the small connection and starts maintainConn if needed. It returns nil if the

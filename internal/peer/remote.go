@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 const (
@@ -27,7 +28,7 @@ type remote struct {
 	id        unkai.NodeID
 	ctx       context.Context
 	cancel    context.CancelFunc
-	redial    chan struct{}
+	redial    wait.Signal
 
 	small atomic.Pointer[outbound]
 	bulk  atomic.Pointer[outbound]
@@ -52,7 +53,7 @@ type remote struct {
 }
 
 func newRemote(t *Transport, id unkai.NodeID, addr string) *remote {
-	r := &remote{transport: t, id: id, addr: addr, redial: make(chan struct{}, 1), detector: new(failureDetector)}
+	r := &remote{transport: t, id: id, addr: addr, redial: wait.NewSignal(), detector: new(failureDetector)}
 	t.mu.Lock()
 	if claim := t.claims[claimKey{id, false}]; claim != nil {
 		r.detector = claim.detector
@@ -70,10 +71,7 @@ func (r *remote) setAddr(addr string) {
 		return
 	}
 	r.addr = addr
-	select {
-	case r.redial <- struct{}{}:
-	default:
-	}
+	r.redial.Notify()
 }
 
 func (r *remote) currentAddr() string {
@@ -137,21 +135,21 @@ func (r *remote) openBulk() *outbound {
 // maintainConn runs the small connection, starting with o, and redials with jittered exponential
 // backoff. It returns when the node is removed or the connection is no longer needed.
 func (r *remote) maintainConn(o *outbound) {
-	backoff := minRedialBackoff
+	backoff := wait.Backoff{Min: minRedialBackoff, Max: maxRedialBackoff}
 	for {
 		if uptime := r.dialAndRun(o, &r.small, laneSmall); uptime > maxRedialBackoff {
-			backoff = minRedialBackoff
+			backoff.Reset()
 		}
 		if o.closedIdle {
 			return
 		}
-		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
+		delay := backoff.Next()
+		timer := time.NewTimer(delay/2 + rand.N(delay/2))
 		select {
 		case <-r.ctx.Done():
 		case <-r.redial:
-			backoff = minRedialBackoff
+			backoff.Reset()
 		case <-timer.C:
-			backoff = min(2*backoff, maxRedialBackoff)
 		}
 		timer.Stop()
 		if r.stopDialingIfDead() {

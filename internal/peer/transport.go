@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 // Config configures a Transport.
@@ -71,7 +72,7 @@ type Transport struct {
 
 	closeListener func() error
 	drainTimeout  time.Duration // How long Close waits for pending responses
-	inboundClosed chan struct{}
+	inboundClosed wait.Signal
 
 	ctx    context.Context // Canceled by Close
 	cancel context.CancelFunc
@@ -126,7 +127,7 @@ func Open(cfg Config) (*Transport, error) {
 		}
 	}
 	t.drainTimeout = time.Second
-	t.closeListener, t.inboundClosed = func() error { return nil }, make(chan struct{}, 1)
+	t.closeListener, t.inboundClosed = func() error { return nil }, wait.NewSignal()
 	if cfg.Listener != nil {
 		t.closeListener = sync.OnceValue(cfg.Listener.Close)
 	}

@@ -1,0 +1,38 @@
+// Package peer is the RPC transport between nodes. Other packages use the Network interface, which
+// Transport implements over TCP with optional mutual TLS.
+//
+// # Connections
+//
+// Requests travel from the dialer to the listener, so two nodes that call each other use separate
+// connections. A node opens up to two to each peer: one for small calls and one for bulk data. After
+// a handshake that checks the protocol version, cluster ID and node ID, a connection multiplexes
+// checksummed frames. A call proceeds as follows:
+//
+//  1. Transport.Call assigns the call a slot and queues a request frame.
+//  2. The other node's reader passes the request to the Handler for its Kind.
+//  3. The handler responds, immediately or later, which queues a response frame.
+//  4. The caller's reader finds the slot and runs the call's Callback.
+//
+// # Invariants
+//
+//   - Every call completes exactly once. The goroutine that frees its slot completes it.
+//   - The transport never retries a call. MayHaveExecuted is false only if the request was not
+//     sent or was rejected.
+//   - Queues are bounded. A full sender fails calls with ErrBusy, and a full receiver stops reading.
+//
+// # Failure detection
+//
+// A node pings a peer when a response is overdue or the connection has been idle. If no input
+// follows within an adaptive timeout of 0.5 to 2 seconds (see failureDetector), it closes the
+// connection and redials with backoff. A pause of the local process does not count toward that
+// timeout (see clock).
+//
+// # Goroutines and locks
+//
+// Each connection has a reader and a writer goroutine. The reader of an outbound connection also
+// dials it. One goroutine accepts connections, and one (monitorConns) handles call deadlines, pings
+// and idle connections.
+//
+// The lock order is Transport.peersMu, remote.mu, Transport.mu, framedConn.mu. Callbacks and
+// handlers run without these locks.
+package peer
