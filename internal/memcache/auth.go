@@ -139,8 +139,7 @@ func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 	return hasUsers && loginKey || generated && (hasUsers || loginKey)
 }
 
-// peekLoginValue returns the value of a set that is short enough to be a login. It consumes no
-// input.
+// peekLoginValue returns, without consuming it, the value of a set short enough to be a login.
 func (c *conn) peekLoginValue(name, rest []byte, lineLen int) (value []byte, isLogin, complete bool) {
 	var f [maxFields][]byte
 	if n := splitFields(rest, &f); string(name) != "set" || n != 4 && n != 5 {

@@ -80,8 +80,7 @@ func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) 
 	}
 }
 
-// binaryStatus maps an unsuccessful result to memcached's status code, which depends on the
-// command.
+// binaryStatus maps an unsuccessful result to memcached's status code for the command.
 func binaryStatus(op *unkai.Op, s unkai.Status) status {
 	switch {
 	case s == unkai.Miss, s == unkai.NotStored && op.Kind == unkai.Replace:

@@ -169,8 +169,7 @@ func (c *conn) close() {
 	}
 }
 
-// prepareRead sets up the buffer and deadline for the next read. It returns false if the connection
-// must close.
+// prepareRead sets up the next read's buffer and deadline. It returns false to end the connection.
 func (c *conn) prepareRead() bool {
 	if c.quit {
 		return false
@@ -210,8 +209,7 @@ func (c *conn) readOnce() (int, error) {
 
 func (c *conn) readSpace() []byte { return c.buf[c.w:] }
 
-// onRead is the callback of socket.Receiver.ReadLoop. It processes n new bytes and prepares the
-// next read.
+// onRead is the receiver's callback. It processes n new bytes and prepares the next read.
 func (c *conn) onRead(n int) (written bool, err error) {
 	before := c.counts[bytesWritten]
 	if !c.processInput(n, nil) || !c.prepareRead() {
@@ -251,8 +249,7 @@ func transferTime(size int) time.Duration {
 	return time.Duration(size) * (time.Second / minTransferRate)
 }
 
-// processBatch parses and executes one batch of requests. It reports whether the buffer may hold
-// more complete requests.
+// processBatch parses and executes one batch. It reports whether more requests may be buffered.
 func (c *conn) processBatch() bool {
 	c.batch.Reset()
 	c.requests, c.scratch = c.requests[:0], c.scratch[:0]

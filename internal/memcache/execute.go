@@ -111,8 +111,7 @@ func (c *conn) appendValue(value []byte) {
 	}
 }
 
-// flush sends the pending replies. After one failure it discards all later replies and returns
-// false.
+// flush sends the pending replies. Once a write has failed, it discards them and returns false.
 func (c *conn) flush() bool {
 	if c.writeFailed || len(c.out) == 0 {
 		c.out, c.largeValues = c.out[:0], c.largeValues[:0]

@@ -58,8 +58,7 @@ func (c *conn) validateKeys(keys []byte, allowEmpty bool) string {
 	return ""
 }
 
-// partialFormat returns the variant of f that omits END, for a get that continues in the next
-// batch.
+// partialFormat returns the variant of f without END, for a get that continues in the next batch.
 func partialFormat(f format) format {
 	if f == formatValuesCAS {
 		return formatPartialValuesCAS

@@ -32,8 +32,7 @@ type metaFlags struct {
 	expiry, vivifyExpiry, recache                  int64
 }
 
-// parseMetaFlags parses the flags of a meta command. If they are invalid, errText is the error
-// reply.
+// parseMetaFlags parses the flags of a meta command. errText is the reply to invalid flags.
 func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	f.delta = 1
 	var seen [4]uint32

@@ -19,8 +19,7 @@ func nextToken(line []byte) (token, rest []byte) {
 // maxFields is the number of tokens that splitFields stores, which is enough for every caller.
 const maxFields = 8
 
-// splitFields stores the first maxFields tokens of a line in out and returns the total number of
-// tokens.
+// splitFields stores a line's first maxFields tokens in out and returns the total token count.
 func splitFields(line []byte, out *[maxFields][]byte) int {
 	n := 0
 	for {

@@ -49,8 +49,7 @@ const (
 	formatMetaDebug
 )
 
-// addLineReply adds a request whose reply is a fixed line, so that the line is sent in request
-// order.
+// addLineReply adds a request with a fixed reply line, which is sent in request order.
 func (c *conn) addLineReply(text string) {
 	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.batch.Ops)})
 }

@@ -83,8 +83,7 @@ func (c *conn) tryQueueReply() bool {
 	return true
 }
 
-// writeRemainder finishes a partial write and unlocks writeMu. If the write fails, it closes the
-// connection.
+// writeRemainder finishes a partial write and unlocks writeMu. A failure closes the connection.
 func (c *conn) writeRemainder(b []byte) {
 	defer c.writeMu.Unlock()
 	c.writeDeadline = time.Now().Add(writeTimeout)

@@ -70,8 +70,7 @@ func (c *conn) peekDataBlock(lineLen, n int, noMemoryText string) (value []byte,
 	return value, data[total-2] == '\r' && data[total-1] == '\n', true
 }
 
-// rejectValue discards a command line and its n-byte data block, and replies with text unless it is
-// empty.
+// rejectValue discards a command line and its n-byte data block, and replies with text, if any.
 func (c *conn) rejectValue(lineLen, n int, text string) {
 	c.r += lineLen
 	c.skip = n + 2

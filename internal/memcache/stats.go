@@ -60,8 +60,7 @@ func (c *conn) handleStats(request string) {
 	c.appendLine("END")
 }
 
-// handleBinaryStats handles the stat opcode. It sends one packet per statistic, then one without a
-// key.
+// handleBinaryStats replies to the stat opcode: one packet per statistic, then an empty one.
 func (c *conn) handleBinaryStats(req *request, key string) {
 	name, args := splitStats(key)
 	if err := c.checkStats(name, args); err != nil {
@@ -122,8 +121,7 @@ func (c *conn) handleStatsDetail(args []string) (reply []byte, ok bool) {
 	return nil, false
 }
 
-// handleCachedump handles "stats cachedump CLASS LIMIT" by listing the keys that the client can
-// read.
+// handleCachedump handles "stats cachedump CLASS LIMIT". It lists only readable keys.
 func (c *conn) handleCachedump(args []string) {
 	if len(args) < 2 {
 		c.appendLine("CLIENT_ERROR bad command line")

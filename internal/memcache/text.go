@@ -245,8 +245,7 @@ func (c *conn) parseTouch(rest []byte) {
 	}
 }
 
-// parseVerbosity accepts the verbosity command and ignores it. The log level is configured
-// separately.
+// parseVerbosity accepts and ignores the verbosity command. The log has its own level.
 func (c *conn) parseVerbosity(rest []byte) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)

@@ -146,8 +146,7 @@ type frameReader struct {
 	smallReads int  // Consecutive reads that would have fit in minReadBuffer
 }
 
-// freeSpace returns the buffer for the next read. It is valid after next has found no complete
-// frame.
+// freeSpace returns the buffer for the next read. Call it after next has found no frame.
 func (r *frameReader) freeSpace() []byte { return r.buf[r.end:] }
 
 // next returns the next complete frame. If there is none, it makes space for more input, which

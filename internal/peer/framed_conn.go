@@ -91,8 +91,7 @@ func (fc *framedConn) init(t *Transport, detector *failureDetector) {
 	fc.lastWrite.Store(t.clock.currentTick())
 }
 
-// isQueueFull reports whether n more bytes would exceed the limit. An empty queue accepts any
-// frame.
+// isQueueFull reports whether n more bytes exceed the limit. An empty queue accepts any frame.
 func (fc *framedConn) isQueueFull(n int) bool {
 	return fc.queuedBytes > 0 && fc.queuedBytes+n > maxQueuedBytes
 }
@@ -317,8 +316,7 @@ func (fc *framedConn) sendPing() {
 	}
 }
 
-// sendHeartbeat signals that this node is alive. On a quiet connection the heartbeat is also a
-// ping.
+// sendHeartbeat signals that this node is alive. On a quiet connection it is also a ping.
 func (fc *framedConn) sendHeartbeat() {
 	f := frame{typ: frameHeartbeat}
 	if fc.quiet {

@@ -12,8 +12,7 @@ const (
 	maxOpenRequestBytes = MaxBodyLen
 )
 
-// inbound is a connection dialed by another node. It carries that node's requests and this node's
-// responses.
+// inbound is a connection dialed by another node, which sends its requests over it.
 type inbound struct {
 	framedConn
 	transport *Transport

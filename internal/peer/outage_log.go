@@ -36,8 +36,7 @@ func (l *outageLog) recordDown(now time.Time, reason string) bool {
 	return true
 }
 
-// recordUp records a successful connection. It returns the length of the outage and whether to log
-// it.
+// recordUp records a successful connection. It returns the downtime and whether to log it.
 func (l *outageLog) recordUp(now time.Time) (downtime time.Duration, shouldLog bool) {
 	if l.downSince.IsZero() {
 		first := !l.everConnected

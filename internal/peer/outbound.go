@@ -143,8 +143,7 @@ func (o *outbound) handleResponse(f frame) {
 	c.completeCall(err)
 }
 
-// needsCheckBefore reports whether a call may time out before until, or the connection is about to
-// close.
+// needsCheckBefore reports whether a call may expire before until or o is about to close.
 func (o *outbound) needsCheckBefore(until int64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

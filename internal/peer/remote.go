@@ -80,8 +80,7 @@ func (r *remote) currentAddr() string {
 	return r.addr
 }
 
-// routeCall passes c to the right connection. It returns false, without completing c, if there is
-// none.
+// routeCall passes c to the right connection. If there is none, it leaves c and returns false.
 func (r *remote) routeCall(c *Call) bool {
 	large := c.Kind == MsgTransfer || c.Kind == MsgRepair || len(c.Body) > LargeBodyLen
 	for {
@@ -112,8 +111,7 @@ func (r *remote) routeBulkCall(c *Call) bool {
 	}
 }
 
-// openBulk returns the bulk connection, opening it if needed. It returns nil if the Transport is
-// closed.
+// openBulk returns the bulk connection, opening it if needed, or nil after Transport.Close.
 func (r *remote) openBulk() *outbound {
 	if o := r.bulk.Load(); o != nil {
 		return o

@@ -33,8 +33,7 @@ func enableTCPInq(c *net.TCPConn) (syscall.RawConn, bool) {
 	return raw, err == nil && optErr == nil
 }
 
-// recvNonblocking reads available input into b. more reports whether further input or EOF may be
-// pending.
+// recvNonblocking reads available input into b. more is true if input or EOF may be pending.
 func (r *recvState) recvNonblocking(fd uintptr, b []byte) (n int, more bool, err error) {
 	r.iov.Base = &b[0]
 	r.iov.SetLen(len(b))
