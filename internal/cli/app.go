@@ -1,4 +1,3 @@
-// Package cli implements the commands of the unkai binary.
 package cli
 
 import (
@@ -6,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
 
+	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
@@ -28,18 +27,9 @@ type app struct {
 	startNode     func(context.Context, node.Config) (server, error)
 }
 
-// server is a running node or gateway.
-type server interface {
-	ClientAddr() net.Addr
-	HTTPAddr() net.Addr
-	Done() <-chan struct{}
-	Err() error
-	Stop(context.Context) error
-}
-
 // Main runs the command that args name and returns the exit code.
 func Main(args []string) int {
-	o := &app{
+	a := &app{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.LookupEnv, terminal: isTerminal(os.Stderr),
 		notifySignals: func() (<-chan os.Signal, func()) {
 			c := make(chan os.Signal, 2)
@@ -54,55 +44,13 @@ func Main(args []string) int {
 			return n, nil
 		},
 	}
-	return o.run(args)
+	return a.run(args)
 }
-
-// Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
-const (
-	exitOK         = 0
-	exitFailed     = 1
-	exitUsage      = 2
-	exitConflict   = 3 // The cluster's current state does not allow the request
-	exitNoQuorum   = 4 // Some keys are unavailable
-	exitUnverified = 5 // Repair could not verify some buckets
-	exitRemoved    = 6 // The node was removed from the cluster; a restart cannot help
-	exitSignal     = 128
-)
-
-// usageError reports an invalid argument, flag or setting.
-type usageError struct{ error }
-
-func (e usageError) Unwrap() error { return e.error }
-
-// signalError reports that a second signal ended a graceful shutdown.
-type signalError struct{ signal os.Signal }
-
-func (e signalError) Error() string {
-	return fmt.Sprintf("terminated by a second signal (%v)", e.signal)
-}
-
-func (e signalError) exitCode() int {
-	if s, ok := e.signal.(syscall.Signal); ok {
-		return exitSignal + int(s)
-	}
-	return exitSignal
-}
-
-// interruptError reports that a signal ended a command. Its message says what continues in the
-// cluster or is left incomplete.
-type interruptError struct {
-	signalError
-	message string
-}
-
-func (e interruptError) Error() string { return e.message }
-
-func (e interruptError) Unwrap() error { return e.signalError }
 
 // withSignals returns a context that SIGINT and SIGTERM cancel. After a cancellation, interrupted
 // builds the command's error, which carries the signal's exit code.
-func (o *app) withSignals(ctx context.Context) (_ context.Context, interrupted func(format string, args ...any) error, release func()) {
-	signals, stopSignals := o.notifySignals()
+func (a *app) withSignals(ctx context.Context) (_ context.Context, interrupted func(format string, args ...any) error, release func()) {
+	signals, stopSignals := a.notifySignals()
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
@@ -123,31 +71,31 @@ func (o *app) withSignals(ctx context.Context) (_ context.Context, interrupted f
 }
 
 // run executes the command line, prints any error, and returns the exit code.
-func (o *app) run(args []string) int {
-	root := o.rootCommand()
+func (a *app) run(args []string) int {
+	root := newRootCommand(a)
 	root.SetArgs(append([]string{}, args...)) // nil would mean the arguments of the process
-	root.SetOut(o.out)
-	root.SetErr(o.err)
+	root.SetOut(a.out)
+	root.SetErr(a.err)
 	cmd, err := root.ExecuteC()
 	if err == nil {
 		return exitOK
 	}
-	if o.progressLines > 0 {
-		o.showProgress("")
+	if a.progressLines > 0 {
+		a.showProgress("")
 	}
 	for line := range strings.SplitSeq(err.Error(), "\n") {
 		line = cmd.CommandPath() + ": " + line
-		if o.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // Servers may write this line to a log
-			line = Wrap(line, "  ")
+		if a.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // Servers may write this line to a log
+			line = render.Wrap(line, "  ")
 		}
-		o.printErr("%s\n", line)
+		a.printErr("%s\n", line)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminClient adds its own advice
-		o.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
+		a.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}
 	var usage usageError
 	if errors.As(err, &usage) {
-		o.printErr("See '%s --help'.\n", cmd.CommandPath())
+		a.printErr("See '%s --help'.\n", cmd.CommandPath())
 		return exitUsage
 	}
 	var conflict conflictError
@@ -168,14 +116,4 @@ func (o *app) run(args []string) int {
 		return sig.exitCode()
 	}
 	return exitFailed
-}
-
-// printNote prints a wrapped note on standard error.
-func (o *app) printNote(format string, args ...any) {
-	o.printErr("%s\n", Wrap("note: "+fmt.Sprintf(format, args...), "  "))
-}
-
-// printErr prints on standard error. It ignores write errors, which it could not report.
-func (o *app) printErr(format string, args ...any) {
-	_, _ = fmt.Fprintf(escapingWriter{o.err}, format, args...)
 }

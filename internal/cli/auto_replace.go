@@ -8,10 +8,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
-func (o *app) autoReplaceCommand() *cobra.Command {
-	return o.askingFor(0, &cobra.Command{
+func newAutoReplaceCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "auto-replace DURATION|off",
 		Short: "Configure automatic replacement of dead nodes",
 		Long: "Re-replicate a node's data automatically after the node has been unreachable\n" +
@@ -27,7 +28,7 @@ func (o *app) autoReplaceCommand() *cobra.Command {
 			"send it to any node.",
 		Example: "  unkai auto-replace 30m\n  unkai auto-replace off",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		after := 0.0
 		if args[0] != off {
 			d, err := time.ParseDuration(args[0])
@@ -39,25 +40,17 @@ func (o *app) autoReplaceCommand() *cobra.Command {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		var j api.JobList
-		body, err := post(ctx, address, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}, &j)
+		body, err := opts.client.post(ctx, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}, &j)
 		if err != nil {
 			return err
 		}
-		if asJSON {
-			return o.printf("%s", body)
+		if opts.json {
+			return app.printf("%s", body)
 		}
 		raised := ""
 		if after > 0 && j.AutoReplaceSeconds > after {
 			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
 		}
-		return o.printf("automatic replacement of dead nodes: %s\n%s", AutoReplace(j.AutoReplaceSeconds), raised)
+		return app.printf("automatic replacement of dead nodes: %s\n%s", render.AutoReplace(j.AutoReplaceSeconds), raised)
 	})
-}
-
-// AutoReplace formats the delay before a dead node is replaced; 0 means off.
-func AutoReplace(seconds float64) string {
-	if seconds == 0 {
-		return "off"
-	}
-	return fmt.Sprintf("after %v", time.Duration(seconds*float64(time.Second)))
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"regexp"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 )
 
 const (
@@ -22,10 +22,10 @@ const (
 	backupRetryTimeout = time.Minute
 )
 
-func (o *app) backupCommand() *cobra.Command {
+func newBackupCommand(app *app) *cobra.Command {
 	var b backupOptions
 	var cmd *cobra.Command
-	cmd = o.askingFor(0, &cobra.Command{
+	cmd = newAdminCommand(app, 0, &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Create or update an online backup",
 		Long: `Copy the cluster's keys, namespaces, indexes, users and settings to a directory
@@ -43,9 +43,9 @@ and is not encrypted. The exit code is 1 if the backup is incomplete.`,
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
   (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		b.address, b.asJSON, b.path, b.scope = address, asJSON, args[0], formatPrefix(cmd, b.prefix)
-		return o.runBackup(ctx, &b)
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		b.clientOptions, b.path, b.scope = opts, args[0], formatPrefix(cmd, b.prefix)
+		return runBackup(ctx, app, &b)
 	})
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
@@ -53,10 +53,10 @@ and is not encrypted. The exit code is 1 if the backup is incomplete.`,
 }
 
 type backupOptions struct {
-	address, path, prefix string
-	scope                 string // the prefix and its origin, for the summary
-	throttle              byteSize
-	asJSON                bool
+	*clientOptions
+	path, prefix string
+	scope        string // the prefix and its origin, for the summary
+	throttle     byteSize
 }
 
 // formatPrefix returns a summary line for --prefix. The line names the environment variable,
@@ -86,30 +86,30 @@ type backupSummary struct {
 	UsersWithoutHash []string `json:"users_without_hash,omitempty"`
 }
 
-func (o *app) runBackup(ctx context.Context, b *backupOptions) error {
-	out, isFile := o.out.(*os.File)
+func runBackup(ctx context.Context, app *app, b *backupOptions) error {
+	out, isFile := app.out.(*os.File)
 	switch {
 	case b.path == "-" && isFile && isTerminal(out):
 		return usageError{errors.New("standard output is a terminal: redirect it, or name a directory")}
-	case b.path == "-" && b.asJSON:
+	case b.path == "-" && b.json:
 		return usageError{errors.New("json: cannot be used with -, because the backup goes to standard output")}
 	case remotePath.MatchString(b.path):
 		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
 	}
-	ctx, interrupted, release := o.withSignals(ctx)
+	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	from, err := o.newBackupSource(ctx, b.address, int64(b.throttle))
+	from, err := newBackupSource(ctx, b.client, int64(b.throttle))
 	if err != nil {
 		return err
 	}
-	settings, err := readClusterSettings(ctx, from.Nodes)
+	settings, err := readClusterSettings(ctx, b.client, from.Nodes)
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
 	}
 	if b.path == "-" {
-		err = o.writeStream(ctx, b, from, settings)
+		err = writeStream(ctx, app, b, from, settings)
 	} else {
-		err = o.updateDirectory(ctx, b, from, settings)
+		err = updateDirectory(ctx, app, b, from, settings)
 	}
 	switch {
 	case err == nil:
@@ -122,19 +122,19 @@ func (o *app) runBackup(ctx context.Context, b *backupOptions) error {
 	return err
 }
 
-func (o *app) writeStream(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
-	if out, ok := o.out.(*os.File); ok { // the shell usually creates a file that all users can read
+func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
+	if out, ok := app.out.(*os.File); ok { // the shell usually creates a file that all users can read
 		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
 			if err := out.Chmod(0o600); err != nil {
-				o.printNote("other users may be able to read the backup: %v", err)
+				app.printNote("other users may be able to read the backup: %v", err)
 			}
 		}
 	}
-	o.printErr("%s", b.scope)
-	return from.WriteStream(ctx, o.out, []byte(b.prefix), settings)
+	app.printErr("%s", b.scope)
+	return from.WriteStream(ctx, app.out, []byte(b.prefix), settings)
 }
 
-func (o *app) updateDirectory(ctx context.Context, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
+func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
 	to, err := backup.Open(b.path, true)
 	if err != nil {
 		return err
@@ -148,10 +148,10 @@ func (o *app) updateDirectory(ctx context.Context, b *backupOptions, from *backu
 		case err = <-done:
 			waiting = false
 		case <-time.After(pollInterval):
-			o.showProgress(formatBackupProgress(run, time.Since(start)))
+			app.showProgress(formatBackupProgress(run, time.Since(start)))
 		}
 	}
-	o.showProgress("")
+	app.showProgress("")
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return err
 	}
@@ -161,62 +161,43 @@ func (o *app) updateDirectory(ctx context.Context, b *backupOptions, from *backu
 	_, _, keys, bytes := run.Progress()
 	summary := backupSummary{keys, bytes, time.Since(start).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
 	for _, p := range summary.Repaired {
-		o.printErr("%s\n", Wrap("repaired "+p.String(), "  "))
+		app.printErr("%s\n", render.Wrap("repaired "+p.String(), "  "))
 	}
-	if b.asJSON {
-		return o.printJSON(summary)
+	if b.json {
+		return app.printJSON(summary)
 	}
-	return o.printf("%s read, %s, in %s\n%s%s", Plural(int(summary.Keys), "key"), Bytes(summary.Bytes), Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
+	return app.printf("%s read, %s, in %s\n%s%s", render.Plural(int(summary.Keys), "key"), render.Bytes(summary.Bytes), render.Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
 }
 
 func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s per second", ProgressBar(part), keys, Bytes(int64(float64(bytes)/took.Seconds())))
+	line := fmt.Sprintf("%s  %d keys, %s per second", render.ProgressBar(part), keys, render.Bytes(int64(float64(bytes)/took.Seconds())))
 	if done > 0 {
-		line += ", " + Duration(took.Seconds()*(1-part)/part) + " left"
+		line += ", " + render.Duration(took.Seconds()*(1-part)/part) + " left"
 	}
 	return line
 }
 
-// newBackupSource returns a backup source that uses the node at address and the nodes that it knows.
-func (o *app) newBackupSource(ctx context.Context, address string, throttle int64) (*backup.Source, error) {
+// newBackupSource returns a backup source that uses the node of client and the nodes that it knows.
+func newBackupSource(ctx context.Context, client adminClient, throttle int64) (*backup.Source, error) {
 	var all api.NodeList
-	if _, err := o.within(ctx, address, "/v1/nodes", &all); err != nil {
+	if _, err := client.getWithTimeout(ctx, "/v1/nodes", &all); err != nil {
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: loginAddresses(ctx, adminAddresses(address, all.Nodes)),
+		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: adminAddresses(client.address, all.Nodes),
 		RetryTimeout: backupRetryTimeout, Limiter: &backup.RateLimiter{Rate: throttle},
+	}
+	if client.login != nil && client.login.isSingleNode() { // no other node accepts it
+		s.Nodes = s.Nodes[:1]
 	}
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
 		path, body, err := q.Encode()
 		if err != nil {
 			return nil, err
 		}
-		return stream(ctx, node, path, body)
+		return client.at(node).openStream(ctx, path, body)
 	}
 	return s, nil
-}
-
-// stream sends a request and returns the body of a long response.
-func stream(ctx context.Context, address, path string, body []byte) (io.ReadCloser, error) {
-	resp, err := request(ctx, http.MethodPost, address, path, body)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
-	}
-	defer resp.Body.Close()
-	reason, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
-	if err != nil {
-		return nil, explainRequestError(address, err)
-	}
-	_, err = decodeResponse(address, resp.StatusCode, reason, nil, nil)
-	switch resp.StatusCode {
-	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
-		err = backup.PermanentError{Err: err}
-	}
-	return nil, err
 }

@@ -8,14 +8,15 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 )
 
 // readClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
 // of older releases omit password hashes.
-func readClusterSettings(ctx context.Context, nodes []string) (best *backup.Settings, firstErr error) {
+func readClusterSettings(ctx context.Context, client adminClient, nodes []string) (best *backup.Settings, firstErr error) {
 	for _, address := range nodes {
-		s, err := readNodeSettings(ctx, address)
+		s, err := readNodeSettings(ctx, client.at(address))
 		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
 			continue
@@ -30,7 +31,7 @@ func readClusterSettings(ctx context.Context, nodes []string) (best *backup.Sett
 	return best, nil
 }
 
-func readNodeSettings(ctx context.Context, address string) (*backup.Settings, error) {
+func readNodeSettings(ctx context.Context, client adminClient) (*backup.Settings, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	var (
@@ -39,15 +40,15 @@ func readNodeSettings(ctx context.Context, address string) (*backup.Settings, er
 		indexes    api.IndexList
 		jobs       api.JobList
 	)
-	_, err := page(ctx, address, usersPath+"?password_hashes=1", &users)
+	_, err := client.get(ctx, usersPath+"?password_hashes=1", &users)
 	if err == nil {
-		_, err = page(ctx, address, "/v1/namespaces", &namespaces)
+		_, err = client.get(ctx, "/v1/namespaces", &namespaces)
 	}
 	if err == nil {
-		_, err = page(ctx, address, "/v1/indexes", &indexes)
+		_, err = client.get(ctx, "/v1/indexes", &indexes)
 	}
 	if err == nil {
-		_, err = page(ctx, address, "/v1/jobs", &jobs)
+		_, err = client.get(ctx, "/v1/jobs", &jobs)
 	}
 	if err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func checkHashes(s *backup.Settings) error {
 		return nil
 	}
 	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
-		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", Printable(strings.Join(names, ", ")))
+		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", render.Printable(strings.Join(names, ", ")))
 }
 
 // formatClusterSettings returns a summary line.
@@ -94,5 +95,5 @@ func formatClusterSettings(s *backup.Settings) string {
 	if s.AuthRequired {
 		auth = "authentication required"
 	}
-	return fmt.Sprintf("settings: %s, %s, %s, %s\n", Plural(len(s.Namespaces), "namespace"), indexes, Plural(len(s.Users), "user"), auth)
+	return fmt.Sprintf("settings: %s, %s, %s, %s\n", render.Plural(len(s.Namespaces), "namespace"), indexes, render.Plural(len(s.Users), "user"), auth)
 }

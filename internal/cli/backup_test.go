@@ -10,18 +10,6 @@ import (
 	"testing"
 )
 
-// sortedOutput runs a command and returns its output lines, sorted.
-func sortedOutput(t *testing.T, args ...string) []string {
-	t.Helper()
-	s := newTestApp()
-	if code := s.run(args...); code != exitOK {
-		t.Fatalf("%q: exit code %d: %s", args, code, s.err.String())
-	}
-	lines := strings.Split(strings.TrimSpace(s.out.String()), "\n")
-	slices.Sort(lines)
-	return lines
-}
-
 // A backup restores the same keys into another cluster.
 func TestBackupAndRestore(t *testing.T) {
 	a, b := startNode(t), startNode(t)

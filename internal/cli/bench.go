@@ -13,18 +13,16 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"unkai/internal/bench"
-	"unkai/internal/node"
 )
 
 var errBenchFailed = errors.New("the benchmark had errors")
 
-func newBenchCommand() *cobra.Command {
+func newBenchCommand(app *app) *cobra.Command {
 	load := bench.DefaultWorkload()
 	load.SharedServers, load.Prefix = true, ""
-	size, asJSON := "", false
+	size, opts := "", new(clientOptions)
 	c := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure throughput and latency",
@@ -69,19 +67,13 @@ error.`,
 			if err := load.Validate(); err != nil {
 				return usageError{err}
 			}
-			if err := checkAddresses("endpoint", node.DefaultConfig().Listen, load.Endpoints...); err != nil {
-				return err
-			}
-			if load.TLS, err = clientTLS(cmd.Context(), false); err != nil {
-				return err
-			}
-			if load.Login, err = memcachedLogin(cmd.Context(), load.Endpoints); err != nil {
+			if load.TLS, load.Login, err = opts.memcachedAccess("endpoint", load.Endpoints); err != nil {
 				return err
 			}
 			if !load.Preload && !load.KeepKeys && load.ReadPercent > 0 {
 				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")
 			}
-			if out, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(out.Fd())) {
+			if out, ok := cmd.ErrOrStderr().(*os.File); ok && isTerminal(out) {
 				load.OnProgress = newProgressPrinter(out)
 			}
 			ctx, stop := cancelOnSignal(cmd.Context())
@@ -90,7 +82,7 @@ error.`,
 			if report == nil {
 				return suggestTLS(err, load.TLS)
 			}
-			if err := printReport(cmd.OutOrStdout(), report, asJSON); err != nil {
+			if err := printReport(cmd.OutOrStdout(), report, opts.json); err != nil {
 				return fmt.Errorf("print the report: %w", err)
 			}
 			if report.Failed() {
@@ -121,8 +113,8 @@ error.`,
 	f.Uint64Var(&load.Seed, "seed", load.Seed, "random seed for values and request order")
 	f.DurationVar(&load.Timeout, "timeout", load.Timeout, "timeout for connecting and for each reply")
 	f.IntVar(&load.Workers, "workers", load.Workers, "client threads; 0 means half the number of CPUs")
-	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
-	return c
+	f.BoolVar(&opts.json, "json", false, "print the report as JSON")
+	return opts.bindCredentials(app, c)
 }
 
 // cancelOnSignal returns a context that the first SIGINT or SIGTERM cancels, so that a benchmark

@@ -44,7 +44,7 @@ func startFixedReplyServer(t *testing.T, reply string) string {
 func runBench(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
 	var b bytes.Buffer
-	c := newBenchCommand()
+	c := newBenchCommand(&app{env: fakeEnv(nil)})
 	c.SilenceErrors, c.SilenceUsage = true, true
 	c.SetArgs(args)
 	c.SetOut(&b)

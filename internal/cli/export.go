@@ -13,8 +13,8 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-func (o *app) exportCommand() *cobra.Command {
-	return o.askingFor(0, &cobra.Command{
+func newExportCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Export keys as JSON Lines",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
@@ -23,10 +23,10 @@ has a value that it held at some time during the export.`,
 		Example: `  unkai export > keys.jsonl
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),
-	}, func(ctx context.Context, address string, _ bool, args []string) error {
-		ctx, interrupted, release := o.withSignals(ctx)
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		ctx, interrupted, release := app.withSignals(ctx)
 		defer release()
-		from, err := o.newBackupSource(ctx, address, 0)
+		from, err := newBackupSource(ctx, opts.client, 0)
 		if err != nil {
 			return err
 		}
@@ -34,7 +34,7 @@ has a value that it held at some time during the export.`,
 		if len(args) > 0 {
 			q.Prefix = []byte(args[0])
 		}
-		to := &exportWriter{w: bufio.NewWriterSize(o.out, 1<<18)}
+		to := &exportWriter{w: bufio.NewWriterSize(app.out, 1<<18)}
 		for ; q.Part < from.Parts && err == nil; q.Part++ {
 			err = from.FetchPart(ctx, q, to)
 		}

@@ -7,11 +7,13 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"unkai/internal/cli/render"
 )
 
-func (o *app) findCommand() *cobra.Command {
+func newFindCommand(app *app) *cobra.Command {
 	values := false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "find PREFIX FIELD=VALUE...",
 		Short: "Query keys by indexed fields",
 		Long: "List the keys that start with PREFIX and whose JSON values match all\n" +
@@ -25,9 +27,9 @@ func (o *app) findCommand() *cobra.Command {
 			"The output has the same format as 'unkai keys'. --values adds the values.",
 		Example: "  unkai find session: user=joe\n  unkai find cart: 'total>=100' 'total<200' --values\n  unkai find '' city=Kyoto --json",
 		Args:    cobra.MinimumNArgs(2),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		query, where := url.Values{"prefix": {args[0]}}, ""
-		o.warnAboutWildcard(args[0])
+		warnAboutWildcard(app, args[0])
 		if values {
 			query.Set("values", "true")
 		}
@@ -37,14 +39,14 @@ func (o *app) findCommand() *cobra.Command {
 				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
 			}
 			if strings.HasPrefix(condition[sign:], "==") {
-				o.printNote("use a single =; %s matches a string that starts with =", Printable(condition))
+				app.printNote("use a single =; %s matches a string that starts with =", render.Printable(condition))
 			}
 			if !strings.HasPrefix(condition, ".") { // The dot keeps a field from being taken for a query parameter
 				condition = "." + condition
 			}
 			where += "&" + url.QueryEscape(condition)
 		}
-		return o.listKeys(ctx, address, query, where, asJSON)
+		return listKeys(ctx, app, opts, query, where)
 	})
 	cmd.Flags().BoolVar(&values, "values", false, "print each key's value after the key")
 	return cmd

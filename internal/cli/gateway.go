@@ -13,12 +13,9 @@ import (
 	"unkai/internal/peer"
 )
 
-const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
-
-func (o *app) gatewayCommand() *cobra.Command {
+func newGatewayCommand(app *app) *cobra.Command {
 	cfg := gateway.DefaultConfig()
-	logs := defaultLogOptions
-	maxValue := byteSize(cfg.MaxValue)
+	shared := newServerFlags(&cfg.ClientLimits)
 	cmd := &cobra.Command{
 		Use:   "gateway",
 		Short: "Run a local proxy that routes clients to the cluster",
@@ -52,27 +49,12 @@ as with 'unkai serve'.`,
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
-	f.Var(&maxValue, "max-value", "maximum value size; the nodes have their own limit")
-	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
-	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
-	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time for one operation")
-	addEnumFlag(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
-	addEnumFlag(cmd, &logs.format, "log-format", "log format; auto is text on a terminal, else JSON", "auto", "text", "json")
+	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit", "maximum time for one operation")
+	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		from, err := loadSettings(f, o.env)
+		log, err := shared.load(app, f, &cfg.HTTP, cfg.Validate)
 		if err != nil {
-			return usageError{err}
-		}
-		cfg.MaxValue = int(maxValue)
-		if cfg.HTTP == off {
-			cfg.HTTP = ""
-		}
-		if err := cfg.Validate(); err != nil {
-			return usageError{from.addSource(err)}
-		}
-		log, err := logs.newLogger(o.err, o.terminal)
-		if err != nil {
-			return usageError{fmt.Errorf("log-level: %w", err)}
+			return err
 		}
 		cfg.Log, cfg.Version = log, version
 		if err := processFileLimit.raiseTo(uint64(serverFilesNeeded(cfg.MaxConns, &cfg.TLS))); err != nil {
@@ -86,13 +68,13 @@ as with 'unkai serve'.`,
 			}
 			return p, nil
 		}
-		return o.runServer(log, start, func(n server) { o.printConnectHelp(n, &cfg.TLS, logs.isText(o.terminal), log) })
+		return runServer(app, log, start, func(n server) { printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log) })
 	}
-	cmd.AddCommand(o.gatewayKeyCommand())
+	cmd.AddCommand(newGatewayKeyCommand(app))
 	return cmd
 }
 
-func (o *app) gatewayKeyCommand() *cobra.Command {
+func newGatewayKeyCommand(app *app) *cobra.Command {
 	var from string
 	cmd := &cobra.Command{
 		Use:   "key",
@@ -104,7 +86,7 @@ peer key.`,
 		Example: `  unkai gateway key --peer-key peer.key > gateway.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
+			if _, err := loadSettings(cmd.Flags(), app.env); err != nil {
 				return usageError{err}
 			}
 			if from == "" {
@@ -118,7 +100,7 @@ peer key.`,
 			if err != nil {
 				return fmt.Errorf("%s: %w", from, err)
 			}
-			return o.printf("%s\n", key)
+			return app.printf("%s\n", key)
 		},
 	}
 	cmd.Flags().StringVar(&from, "peer-key", "", "file with the secret that all nodes share")

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/cli/render"
 )
 
 // commandGroup is a section of a command list.
@@ -103,7 +105,7 @@ func formatFlags(flags *pflag.FlagSet) string {
 // the given column. A name that reaches that column gets its own line.
 func formatEntry(name, description string, column int) string {
 	indent := strings.Repeat(" ", column)
-	text := Wrap(indent+strings.Join(strings.Fields(description), " "), indent) + "\n"
+	text := render.Wrap(indent+strings.Join(strings.Fields(description), " "), indent) + "\n"
 	if name = "  " + name; len(name)+2 > column {
 		return name + "\n" + text
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 	"unkai/internal/migrate/kumofs"
 	"unkai/internal/migrate/loader"
 	"unkai/internal/node"
@@ -23,7 +24,7 @@ therefore write to Unkai during the import, and the command is safe to repeat.
 To tolerate a node failure, pass a gateway or several nodes in --endpoint.
 The exit code is 1 unless every unexpired record was stored or already existed.`
 
-func (o *app) importCommand() *cobra.Command {
+func newImportCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import",
 		Short: "Import keys from memcached, kumofs or JSON Lines",
@@ -34,12 +35,12 @@ func (o *app) importCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(o.importMemcachedCommand(), o.importKumofsCommand(), o.importJSONCommand())
+	cmd.AddCommand(newImportMemcachedCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
 	return cmd
 }
 
-func (o *app) importMemcachedCommand() *cobra.Command {
-	return o.newLoadCommand(&cobra.Command{
+func newImportMemcachedCommand(app *app) *cobra.Command {
+	return newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "memcached HOST:PORT",
 		Short: "Import keys from a running memcached",
 		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
@@ -65,9 +66,9 @@ TTLs. Keys that expire or are deleted there during the import are skipped.` + im
 	})
 }
 
-func (o *app) importKumofsCommand() *cobra.Command {
+func newImportKumofsCommand(app *app) *cobra.Command {
 	var from kumofs.Options
-	cmd := o.newLoadCommand(&cobra.Command{
+	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "kumofs FILE…",
 		Short: "Import keys from kumofs data files",
 		Long: `Import the data files (.tch) of a kumofs cluster. Pass the files of all servers:
@@ -85,7 +86,7 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 			return nil, err
 		}
 		if r.Warning != "" {
-			o.printErr("%s\n", Wrap("Warning: "+r.Warning, "  "))
+			app.printErr("%s\n", render.Wrap("Warning: "+r.Warning, "  "))
 		}
 		return &kumofsSource{r}, nil
 	})
@@ -96,8 +97,8 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 	return cmd
 }
 
-func (o *app) importJSONCommand() *cobra.Command {
-	return o.newLoadCommand(&cobra.Command{
+func newImportJSONCommand(app *app) *cobra.Command {
+	return newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "json FILE…",
 		Short: "Import keys from JSON Lines",
 		Long: `Import JSON Lines files; - reads standard input. Each line is one record:
@@ -111,47 +112,41 @@ first line wins, or with --overwrite its last. Expired lines are skipped.` + imp
   zcat keys.jsonl.gz | unkai import json -`,
 		Args: cobra.MinimumNArgs(1),
 	}, func(_ context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		return openJSONLines(args, o.in)
+		return openJSONLines(args, app.in)
 	})
 }
 
-// newLoadCommand adds the flags and the run function that all imports share.
-func (o *app) newLoadCommand(cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error)) *cobra.Command {
+// newLoadCommand adds the flags and the run function that restore and all imports share.
+func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error)) *cobra.Command {
 	cfg := loader.Config{Endpoints: []string{node.DefaultConfig().Listen}}
-	var show, asJSON bool
+	var printOnly bool
 	var throttle byteSize
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "nodes or gateways to write to, `HOST:PORT`")
 	f.BoolVar(&cfg.Overwrite, "overwrite", false, "replace existing keys")
 	f.Var(&throttle, "throttle", "maximum bytes per second, such as 20MiB")
-	f.BoolVar(&show, "print", false, "print the records as JSON Lines and store nothing")
-	f.BoolVar(&asJSON, "json", false, "print the summary as JSON")
+	f.BoolVar(&printOnly, "print", false, "print the records as JSON Lines and store nothing")
+	f.BoolVar(&opts.json, "json", false, "print the summary as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if _, err := loadSettings(f, o.env); err != nil {
+		if _, err := loadSettings(f, app.env); err != nil {
 			return usageError{err}
 		}
 		if len(cfg.Endpoints) == 0 {
 			return usageError{errors.New("endpoint: at least one address is required")}
 		}
-		if err := checkAddresses("endpoint", node.DefaultConfig().Listen, cfg.Endpoints...); err != nil {
+		if cfg.TLS, cfg.Login, err = opts.memcachedAccess("endpoint", cfg.Endpoints); err != nil {
 			return err
 		}
-		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
-			return err
-		}
-		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
-			return err
-		}
-		ctx, interrupted, release := o.withSignals(cmd.Context())
+		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()
 		from, err := open(ctx, &cfg, args)
 		if err != nil {
 			return err
 		}
-		if show {
-			return errors.Join(o.printRecords(from), from.Close())
+		if printOnly {
+			return errors.Join(printRecords(app, from), from.Close())
 		}
-		return suggestTLS(errors.Join(o.loadRecords(ctx, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, asJSON), from.Close()), cfg.TLS)
+		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.TLS)
 	}
-	return o.introduced(cmd)
+	return opts.bindCredentials(app, cmd)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
 	"unkai/internal/migrate/records"
 )
@@ -64,8 +65,8 @@ func (summary *importSummary) checkComplete() error {
 }
 
 // printRecords writes all records as JSON Lines.
-func (o *app) printRecords(from recordSource) error {
-	w := bufio.NewWriter(o.out)
+func printRecords(app *app, from recordSource) error {
+	w := bufio.NewWriter(app.out)
 	var line []byte
 	for {
 		rec, err := from.Read()
@@ -85,7 +86,7 @@ func (o *app) printRecords(from recordSource) error {
 }
 
 // loadRecords stores all records of a source and prints a summary.
-func (o *app) loadRecords(ctx context.Context, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
+func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
 	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
 	to, err := loader.New(ctx, cfg)
 	if err != nil {
@@ -103,8 +104,8 @@ func (o *app) loadRecords(ctx context.Context, interrupted func(string, ...any) 
 		if errors.As(err, &line) && summary.InvalidLines < maxBadLines {
 			summary.InvalidLines++
 			if summary.InvalidLines <= 10 {
-				o.showProgress("")
-				o.printErr("%s\n", Wrap(err.Error(), "  "))
+				app.showProgress("")
+				app.printErr("%s\n", render.Wrap(err.Error(), "  "))
 			}
 			err = nil
 			continue
@@ -115,7 +116,7 @@ func (o *app) loadRecords(ctx context.Context, interrupted func(string, ...any) 
 		}
 		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
 			lastProgress = now
-			o.showProgress(formatImportProgress(from, to.Counts(), now.Sub(start)))
+			app.showProgress(formatImportProgress(from, to.Counts(), now.Sub(start)))
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -124,13 +125,13 @@ func (o *app) loadRecords(ctx context.Context, interrupted func(string, ...any) 
 	if stop := to.Close(); err == nil || ctx.Err() != nil {
 		err = stop
 	}
-	o.showProgress("")
+	app.showProgress("")
 	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
 	if asJSON {
-		err = errors.Join(err, o.printJSON(summary))
+		err = errors.Join(err, app.printJSON(summary))
 	} else {
-		err = errors.Join(err, o.printf("%s", formatImportSummary(&summary, to.Rejections())))
+		err = errors.Join(err, app.printf("%s", formatImportSummary(&summary, to.Rejections())))
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -149,13 +150,13 @@ func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Durat
 		return line
 	}
 	part := min(1, float64(done)/float64(all))
-	return fmt.Sprintf("%s  %s, %s left", ProgressBar(part), line, Duration(elapsed.Seconds()*(1-part)/part))
+	return fmt.Sprintf("%s  %s, %s left", render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
 }
 
 // formatImportSummary formats the summary as text.
 func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "stored %s, %s, in %s\n", Plural(int(summary.Stored), "key"), Bytes(summary.Bytes), Duration(summary.Seconds))
+	fmt.Fprintf(&b, "stored %s, %s, in %s\n", render.Plural(int(summary.Stored), "key"), render.Bytes(summary.Bytes), render.Duration(summary.Seconds))
 	for _, l := range []struct {
 		n    int64
 		what string
@@ -178,7 +179,7 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		}
 	}
 	for _, r := range rejections {
-		b.WriteString(Wrap(fmt.Sprintf("    %s: %s\n", Printable(string(r.Key)), Printable(r.Reason)), "      "))
+		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", render.Printable(string(r.Key)), render.Printable(r.Reason)), "      "))
 	}
 	return b.String()
 }

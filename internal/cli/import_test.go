@@ -1,71 +1,22 @@
 package cli
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
 	"fmt"
-	"io"
-	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
-
-	"unkai/internal/node"
 )
-
-// startNode starts a single-node cluster in memory, after applying configure to its settings.
-func startNode(t *testing.T) *node.Node {
-	t.Helper()
-	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
-	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	cfg.Log = slog.New(slog.DiscardHandler)
-	n, err := node.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
-	return n
-}
-
-// sendMemcached sends a request and returns the reply up to and including the line end.
-func sendMemcached(t *testing.T, address, request, end string) string {
-	t.Helper()
-	c, err := net.Dial("tcp", address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	if _, err := io.WriteString(c, request+"\r\n"); err != nil {
-		t.Fatal(err)
-	}
-	var all strings.Builder
-	for r := bufio.NewReader(c); ; {
-		line, err := r.ReadString('\n')
-		all.WriteString(line)
-		if err != nil || strings.TrimSpace(line) == end {
-			return all.String()
-		}
-	}
-}
 
 // runImport runs an import with --json, checks its exit code, and returns its summary.
 func runImport(t *testing.T, code int, in string, args ...string) (a importSummary, s *testApp) {
 	t.Helper()
 	s = newTestApp()
 	s.in = in
-	if got := s.run(append([]string{"import"}, append(args, "--json")...)...); got != code {
-		t.Fatalf("%q: exit code %d: %s", args, got, s.err.String())
-	}
+	s.mustRun(t, code, append([]string{"import"}, append(args, "--json")...)...)
 	if err := json.Unmarshal([]byte(s.out.String()), &a); err != nil {
 		t.Fatal(err)
 	}
@@ -173,4 +124,47 @@ func startMemcached(t *testing.T, path string) (address string) {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
+}
+
+func TestImportKumofsNamesTheCause(t *testing.T) {
+	at := startNode(t).ClientAddr().String()
+	for _, test := range []struct {
+		args    string
+		code    int
+		message string
+	}{
+		{"not-kumofs.tch", exitFailed, "not a kumofs file"},
+		{"kumofs-truncated.tch --flags", exitFailed, "truncated"},
+		{"kumofs-flags-only.tch --expire", exitFailed, "--expire"},
+		{"kumofs-flags-only.tch --flags --expire", exitFailed, "--expire"},
+		{"kumofs-flags-only.tch --flags --key-prefix wrong:", exitFailed, "--key-prefix"},
+		{"kumofs-flags-only.tch", exitOK, "zero byte"},
+		{"kumofs-flags-only.tch --flags", exitOK, ""},
+	} {
+		for _, mode := range []string{"--print", "--endpoint=" + at} {
+			s := newTestApp()
+			if code := s.run(strings.Fields("import kumofs " + mode + " ../../internal/migrate/kumofs/testdata/" + test.args)...); code != test.code {
+				t.Errorf("%s %s: exit code %d, want %d: %s", test.args, mode, code, test.code, s.err.String())
+			}
+			checkContains(t, test.args, strings.Join(strings.Fields(s.err.String()), " "), test.message)
+		}
+	}
+}
+
+func TestImportKeepsDistantExpiry(t *testing.T) {
+	n := startNode(t)
+	const line = `{"key":"far","value":"x","expires":"2150-01-01T00:00:00Z"}` + "\n"
+	runImport(t, exitOK, line, "json", "-", "--endpoint", n.ClientAddr().String())
+	s := newTestApp()
+	if code := s.run("export", "--http", n.HTTPAddr().String()); code != exitOK || s.out.String() != line {
+		t.Errorf("exit code %d: %s%s", code, s.out.String(), s.err.String())
+	}
+}
+
+func TestImportFailsWhenSiblingsAreDropped(t *testing.T) {
+	a, s := runImport(t, exitFailed, `{"key":"k","value":"a","siblings":[{"value":"b"}]}`, "json", "-", "--endpoint", startNode(t).ClientAddr().String())
+	if a.WithoutSiblings != 1 {
+		t.Errorf("%+v", a)
+	}
+	checkContains(t, "stderr", s.err.String(), "siblings")
 }

@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
 )
 
 const indexesPath = "/v1/indexes"
 
-func (o *app) indexCommand() *cobra.Command {
+func newIndexCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "index",
 		Short: "Manage secondary indexes",
@@ -27,13 +28,13 @@ func (o *app) indexCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(o.addIndexCommand(), o.listIndexesCommand(), o.removeIndexCommand())
+	cmd.AddCommand(newAddIndexCommand(app), newListIndexesCommand(app), newRemoveIndexCommand(app))
 	return cmd
 }
 
-func (o *app) addIndexCommand() *cobra.Command {
+func newAddIndexCommand(app *app) *cobra.Command {
 	wait := false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "add PREFIX FIELD",
 		Short: "Create an index on a field of the keys with a prefix",
 		Long: "Create an index on FIELD of the JSON values whose keys start with PREFIX. Write\n" +
@@ -47,63 +48,63 @@ func (o *app) addIndexCommand() *cobra.Command {
 			"'unkai upgrade finish'.",
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		req := api.IndexRequest{Action: "add", Prefix: args[0], Field: args[1]}
-		o.warnAboutWildcard(req.Prefix)
+		warnAboutWildcard(app, req.Prefix)
 		if strings.HasPrefix(req.Field, "$.") || strings.Contains(req.Field, "[") {
-			o.printNote("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
+			app.printNote("a field is not a JSONPath, so $ and [ are treated as part of its name; items.article selects the " +
 				"article of every element of items")
 		}
-		all, body, err := o.changeIndexes(ctx, address, &req)
+		all, body, err := changeIndexes(ctx, opts.client, &req)
 		if err == nil && wait {
-			all, body, err = o.waitForIndex(ctx, address, &req)
+			all, body, err = waitForIndex(ctx, app, opts.client, &req)
 		}
 		if err != nil {
 			return err
 		}
-		return o.printIndexes(all, body, asJSON)
+		return opts.printResponse(app, body, formatIndexes(all))
 	})
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the index is built")
 	return cmd
 }
 
-func (o *app) listIndexesCommand() *cobra.Command {
-	return o.asking(&cobra.Command{
+func newListIndexesCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:     "list",
 		Short:   "List indexes and their build progress",
 		Long:    "List the indexes, their build progress, and the reason for any stalled build.",
 		Example: "  unkai index list\n  unkai index list --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var all api.IndexList
-		body, err := page(ctx, address, indexesPath, &all)
+		body, err := opts.client.get(ctx, indexesPath, &all)
 		if err != nil {
 			return err
 		}
-		return o.printIndexes(&all, body, asJSON)
+		return opts.printResponse(app, body, formatIndexes(&all))
 	})
 }
 
-func (o *app) removeIndexCommand() *cobra.Command {
+func newRemoveIndexCommand(app *app) *cobra.Command {
 	yes := false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
 		Short: "Drop an index",
 		Long: "Drop an index, or cancel its build. The keys are not affected, but you can no\n" +
 			"longer query them by that field.",
 		Example: "  unkai index remove session: user\n  unkai index remove session: user --yes",
 		Args:    cobra.ExactArgs(2),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if !yes {
-			if err := o.confirm(fmt.Sprintf("Drop the index on %s for %s?", Printable(args[1]), describeKeys(args[0]))); err != nil {
+			if err := app.confirm(fmt.Sprintf("Drop the index on %s for %s?", render.Printable(args[1]), describeKeys(args[0]))); err != nil {
 				return err
 			}
 		}
-		all, body, err := o.changeIndexes(ctx, address, &api.IndexRequest{Action: "remove", Prefix: args[0], Field: args[1]})
+		all, body, err := changeIndexes(ctx, opts.client, &api.IndexRequest{Action: "remove", Prefix: args[0], Field: args[1]})
 		if err != nil {
 			return err
 		}
-		return o.printIndexes(all, body, asJSON)
+		return opts.printResponse(app, body, formatIndexes(all))
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
@@ -113,29 +114,29 @@ func describeKeys(prefix string) string {
 	if prefix == "" {
 		return "all keys"
 	}
-	return "keys that start with " + Printable(prefix)
+	return "keys that start with " + render.Printable(prefix)
 }
 
-func (o *app) changeIndexes(ctx context.Context, address string, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+func changeIndexes(ctx context.Context, client adminClient, req *api.IndexRequest) (*api.IndexList, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	var all api.IndexList
-	body, err := post(ctx, address, indexesPath, req, &all)
+	body, err := client.post(ctx, indexesPath, req, &all)
 	return &all, body, err
 }
 
 // waitForIndex waits until all reachable nodes have built an index.
-func (o *app) waitForIndex(ctx context.Context, address string, req *api.IndexRequest) (*api.IndexList, []byte, error) {
-	ctx, interrupted, release := o.withSignals(ctx)
+func waitForIndex(ctx context.Context, app *app, client adminClient, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	defer o.showProgress("")
-	cluster := o.newFailoverClient(ctx, address)
+	defer app.showProgress("")
+	cluster := newFailoverClient(ctx, client)
 	for {
 		var all api.IndexList
 		var body []byte
-		err := cluster.try(func(address string) (err error) {
+		err := cluster.try(func(client adminClient) (err error) {
 			all = api.IndexList{}
-			body, err = o.within(ctx, address, indexesPath, &all)
+			body, err = client.getWithTimeout(ctx, indexesPath, &all)
 			return err
 		})
 		if ctx.Err() != nil {
@@ -157,19 +158,16 @@ func (o *app) waitForIndex(ctx context.Context, address string, req *api.IndexRe
 			case index.Progress >= 1:
 				return &all, body, nil
 			}
-			o.showProgress(formatIndexProgress(index))
+			app.showProgress(formatIndexProgress(index))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryInterval):
-		}
+		_ = wait.Sleep(ctx, retryInterval) // the next iteration checks ctx
 	}
 }
 
 func formatIndexProgress(x *api.Index) string {
-	text := ProgressBar(x.Progress)
+	text := render.ProgressBar(x.Progress)
 	if x.SecondsLeft > 0 {
-		text += "  " + Duration(x.SecondsLeft) + " left"
+		text += "  " + render.Duration(x.SecondsLeft) + " left"
 	}
 	if len(x.WaitReasons) > 0 {
 		text += "  " + x.WaitReasons[0]
@@ -177,37 +175,30 @@ func formatIndexProgress(x *api.Index) string {
 	return text
 }
 
-func (o *app) printIndexes(all *api.IndexList, body []byte, asJSON bool) error {
-	if asJSON {
-		return o.printf("%s", body)
-	}
-	return o.printf("%s", formatIndexes(all))
-}
-
 func formatIndexes(all *api.IndexList) string {
 	if len(all.Indexes) == 0 {
 		return "no indexes\n"
 	}
-	t := NewTable()
+	t := render.NewTable()
 	t.AddRow("PREFIX", "FIELD", "BUILT")
 	var waits []string
 	for i := range all.Indexes {
 		x := &all.Indexes[i]
-		prefix, built := Printable(x.Prefix), "yes"
+		prefix, built := render.Printable(x.Prefix), "yes"
 		if x.Prefix == "" {
 			prefix = "(all keys)"
 		}
 		if x.Progress < 1 {
 			built = fmt.Sprintf("%.0f %%", 100*min(x.Progress, 0.99))
 			if x.SecondsLeft > 0 {
-				built += ", " + Duration(x.SecondsLeft) + " left"
+				built += ", " + render.Duration(x.SecondsLeft) + " left"
 			}
 		}
-		t.AddRow(prefix, Printable(x.Field), built)
+		t.AddRow(prefix, render.Printable(x.Field), built)
 		waits = append(waits, x.WaitReasons...)
 		if x.Unreadable > 0 {
 			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
-				"  queries miss values that are not JSON or are nested too deeply", prefix, Printable(x.Field), x.Unreadable))
+				"  queries miss values that are not JSON or are nested too deeply", prefix, render.Printable(x.Field), x.Unreadable))
 		}
 	}
 	text := t.String()

@@ -1,9 +1,6 @@
 package cli
 
 import (
-	"context"
-	"log/slog"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,18 +11,7 @@ import (
 
 // An operator adds an index to a node that has keys, queries it, and removes it.
 func TestIndexCommandsOnRealNode(t *testing.T) {
-	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Store, cfg.MemoryBytes = filepath.Join(t.TempDir(), "data"), node.StoreMemory, 16<<20
-	cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
-	n, err := node.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := n.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	}()
+	n := startNode(t, func(cfg *node.Config) { cfg.Buckets = node.DefaultConfig().Buckets })
 	b := unkai.Batch{Ops: []unkai.Op{
 		{Kind: unkai.Set, Key: []byte("s:1"), Value: []byte(`{"user":"joe","count":3}`)},
 		{Kind: unkai.Set, Key: []byte("s:2"), Value: []byte(`{"user":"ann","count":5}`)},
@@ -35,11 +21,7 @@ func TestIndexCommandsOnRealNode(t *testing.T) {
 	}
 	run := func(want int, args ...string) (out, stderr string) {
 		t.Helper()
-		s := newTestApp()
-		if code := s.run(append(args, "--http", n.HTTPAddr().String())...); code != want {
-			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, s.out.String(), s.err.String())
-		}
-		return s.out.String(), s.err.String()
+		return newTestApp().mustRun(t, want, append(args, httpFlag(n))...)
 	}
 	out, _ := run(exitOK, "index", "list")
 	checkContains(t, "list", out, "no indexes")

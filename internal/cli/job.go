@@ -10,9 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
-func (o *app) jobCommand() *cobra.Command {
+func newJobCommand(app *app) *cobra.Command {
 	job := &cobra.Command{
 		Use:   "job",
 		Short: "Pause, resume, cancel or throttle the running job",
@@ -35,79 +36,79 @@ func (o *app) jobCommand() *cobra.Command {
 			"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
 			"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
 	} {
-		job.AddCommand(o.askingFor(0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
-			func(ctx context.Context, address string, asJSON bool, args []string) error {
+		job.AddCommand(newAdminCommand(app, 0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
+			func(ctx context.Context, opts *clientOptions, args []string) error {
 				action := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error
 				if len(args) == 0 {
-					action.JobID, err = o.selectRunningJob(ctx, address, action.Action, asJSON)
+					action.JobID, err = selectRunningJob(ctx, app, opts, action.Action)
 				} else if action.JobID, err = strconv.Atoi(args[0]); err != nil || action.JobID < 1 {
 					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
 				}
 				if err != nil {
 					return err
 				}
-				return o.sendJobAction(ctx, address, action, asJSON)
+				return sendJobAction(ctx, app, opts, action)
 			}))
 	}
-	job.AddCommand(o.askingFor(0, &cobra.Command{
+	job.AddCommand(newAdminCommand(app, 0, &cobra.Command{
 		Use: "throttle RATE", Short: "Limit how fast each node copies data",
 		Long: "Limit each node to copying RATE bytes per second, such as 20MiB. 0 removes the\n" +
 			"limit. The limit takes effect immediately and also applies to later jobs.",
 		Example: "  unkai job throttle 20MiB\n  unkai job throttle 0", Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		action := api.JobAction{Action: "throttle"}
 		if err := (*byteSize)(&action.Throttle).Set(args[0]); err != nil {
 			return usageError{err}
 		}
-		return o.sendJobAction(ctx, address, action, asJSON)
+		return sendJobAction(ctx, app, opts, action)
 	}))
 	return job
 }
 
 // selectRunningJob returns the ID of the running job. On a terminal it first asks the operator to
 // confirm the action.
-func (o *app) selectRunningJob(ctx context.Context, address, verb string, asJSON bool) (int, error) {
+func selectRunningJob(ctx context.Context, app *app, opts *clientOptions, verb string) (int, error) {
 	var all api.JobList
-	if _, err := o.within(ctx, address, "/v1/jobs", &all); err != nil {
+	if _, err := opts.client.getWithTimeout(ctx, "/v1/jobs", &all); err != nil {
 		return 0, err
 	}
 	j := all.Running
 	switch {
 	case j == nil:
 		return 0, conflictError{errors.New("no job is running")}
-	case asJSON:
+	case opts.json:
 		return j.ID, nil
 	}
 	by := ""
 	if j.Auto {
 		by = ", which started automatically"
 	}
-	what := fmt.Sprintf("%s job %d, %s%s", verb, j.ID, JobTitle(j), by)
-	if !o.terminal {
-		return j.ID, o.printf("%s\n", what)
+	what := fmt.Sprintf("%s job %d, %s%s", verb, j.ID, render.JobTitle(j), by)
+	if !app.terminal {
+		return j.ID, app.printf("%s\n", what)
 	}
-	return j.ID, o.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")
+	return j.ID, app.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")
 }
 
-func (o *app) sendJobAction(ctx context.Context, address string, action api.JobAction, asJSON bool) error {
+func sendJobAction(ctx context.Context, app *app, opts *clientOptions, action api.JobAction) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	var j api.JobList
-	body, err := post(ctx, address, "/v1/job", action, &j)
+	body, err := opts.client.post(ctx, "/v1/job", action, &j)
 	if err != nil {
 		return err
 	}
-	if asJSON {
-		return o.printf("%s", body)
+	if opts.json {
+		return app.printf("%s", body)
 	}
 	j.Ended = nil
 	before, next := "", ""
 	switch {
 	case action.Action == "cancel":
-		next = AfterCancel
+		next = render.AfterCancel
 	case action.Action == "throttle" && j.Throttle == 0:
 		before = "throttle: none\n"
 	}
-	return o.printf("%s%s%s", before, JobList(&j, nil, false), next)
+	return app.printf("%s%s%s", before, render.JobList(&j, nil, false), next)
 }

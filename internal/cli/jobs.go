@@ -3,20 +3,18 @@ package cli
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
-	"unkai/internal/node"
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
 )
 
-func (o *app) jobsCommand() *cobra.Command {
+func newJobsCommand(app *app) *cobra.Command {
 	wait, verbose := false, false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "jobs",
 		Short: "Show the running job and recent jobs",
 		Long: "Show the running job and recent jobs. For the running job, this shows its\n" +
@@ -26,199 +24,38 @@ func (o *app) jobsCommand() *cobra.Command {
 			"is 1 if the job was cancelled.",
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var j api.JobList
-		body, err := o.within(ctx, address, "/v1/jobs", &j)
+		body, err := opts.client.getWithTimeout(ctx, "/v1/jobs", &j)
 		switch {
 		case err != nil:
 			return err
 		case wait && j.Running != nil:
-			done, err := o.waitForJob(ctx, address, j.Running.ID)
+			done, err := waitForJob(ctx, app, opts.client, j.Running.ID)
 			if err != nil {
 				return err
 			}
-			return o.printEndedJob(&done, asJSON)
-		case asJSON:
-			return o.printf("%s", body)
+			return printEndedJob(app, &done, opts.json)
+		case opts.json:
+			return app.printf("%s", body)
 		}
-		var names Names
+		var names render.Names
 		if j.Running != nil {
-			names = o.fetchNames(ctx, address)
+			names = fetchNames(ctx, opts.client)
 		}
-		return o.printf("%s", JobList(&j, names, verbose))
+		return app.printf("%s", render.JobList(&j, names, verbose))
 	})
 	addVerboseFlag(cmd, &verbose)
 	cmd.Flags().BoolVar(&wait, "wait", false, "follow the running job until it ends")
 	return cmd
 }
 
-// JobList formats the throttle, the running job and the job history.
-func JobList(j *api.JobList, names Names, verbose bool) string {
-	var b strings.Builder
-	if j.Throttle > 0 {
-		fmt.Fprintf(&b, "throttle: %s/s per node\n", Bytes(j.Throttle))
-	}
-	if j.Running == nil {
-		b.WriteString("no job is running\n")
-	} else {
-		b.WriteString(RunningJob(j.Running, names))
-	}
-	if j.Indexing {
-		b.WriteString("an index is being built; run 'unkai index list' to see its progress\n")
-	}
-	if len(j.Ended) == 0 {
-		return b.String()
-	}
-	fmt.Fprintf(&b, "\n%s", formatEndedJobs(j.Ended, names, verbose))
-	return b.String()
-}
-
-// formatEndedJobs formats the job history as a table, newest first.
-func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
-	t := NewTable()
-	if verbose {
-		t.AddRow("JOB", "CHANGE", "STARTED", "TOOK", "PLANNED", "MOVED", "OUTCOME")
-	} else {
-		t.AddRow("JOB", "START (UTC)", "TOOK", "MOVED", "CHANGE")
-	}
-	widths := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
-	for i := range all {
-		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), Bytes(all[i].Migrated.Bytes)} {
-			widths[c] = max(widths[c], len(cell))
-		}
-	}
-	changeWidth := Columns - len("  START (UTC)      ") - widths[0] - widths[1] - widths[2]
-	for _, j := range slices.Backward(all) {
-		number, start := strconv.Itoa(j.ID), time.UnixMilli(j.StartedAt).UTC()
-		if verbose {
-			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339), formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
-			continue
-		}
-		first := []any{number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), Bytes(j.Migrated.Bytes)}
-		for line := range strings.SplitSeq(WrapTo(names.ReplaceIDs(JobTitle(&j))+": "+formatOutcome(&j), "  ", changeWidth), "\n") {
-			t.AddRow(append(first, line)...)
-			first = []any{"", "", "", ""}
-		}
-	}
-	return t.String()
-}
-
-func formatOutcome(j *api.Job) string {
-	switch {
-	case len(j.UnresponsiveNodes) > 0:
-		return j.State + " automatically: " + strings.Join(j.UnresponsiveNodes, ", ") + " unreachable"
-	case j.ReturnedNode != "":
-		return j.State + " automatically: " + j.ReturnedNode + " is up again"
-	case j.Auto:
-		return j.State + " (automatic)"
-	}
-	return j.State
-}
-
-// JobTitle describes the change that a job makes.
-func JobTitle(j *api.Job) string {
-	return formatChangeTitle(j.Kind, NewNames(j.Nodes, j.Peers).LookupAll(j.Nodes), j.Weight, j.Zone, j.Replicas)
-}
-
-// isReplicaReduction reports whether a job only removes replicas.
-func isReplicaReduction(j *api.Job) bool { return j.Planned.Replicas == 0 && j.Planned.Buckets > 0 }
-
-func formatMigrationSize(a api.MigrationSize) string {
-	if a.Replicas == 0 && a.Buckets > 0 {
-		return Plural(a.Buckets, "bucket") + ", no new replica"
-	}
-	return fmt.Sprintf("%s, %s", Plural(a.Replicas, "replica"), Bytes(a.Bytes))
-}
-
-// formatPlanned formats the planned size and duration of a job.
-func formatPlanned(j *api.Job) string {
-	if j.ExpectedSeconds == 0 {
-		return formatMigrationSize(j.Planned)
-	}
-	return formatMigrationSize(j.Planned) + ", about " + Duration(j.ExpectedSeconds)
-}
-
-// activeSeconds returns the duration of an ended job, excluding pauses.
-func activeSeconds(j *api.Job) float64 {
-	return max(0, float64(j.EndedAt-j.StartedAt)/1000-j.PausedSeconds)
-}
-
-// formatElapsed formats the active and paused time of an ended job.
-func formatElapsed(j *api.Job) string {
-	s := Duration(activeSeconds(j))
-	if j.PausedSeconds > 0 {
-		s += " and " + Duration(j.PausedSeconds) + " paused"
-	}
-	return s
-}
-
-// AfterCancel tells the operator what to do after cancelling a job.
-const AfterCancel = "Buckets that already moved stay on their new nodes. Run 'unkai rebalance' to\n" +
-	"even out the data, or 'unkai detach' to remove a node that received buckets. A\n" +
-	"node that received none waits for 'unkai attach'.\n"
-
-// afterNodeUnreachable explains a job that the cluster cancelled because a node was down.
-const afterNodeUnreachable = "The cluster cancelled this automatic job because a node was unreachable:\n" +
-	"  %s\n" +
-	"Buckets that already moved stay on their new nodes. The node receives the rest\n" +
-	"of its buckets when it returns. If it will not return, run 'unkai detach'.\n"
-
-// afterNodeReturned explains a job that the cluster cancelled because the node being replaced came
-// back.
-const afterNodeReturned = "The cluster cancelled this automatic job because a node is up again:\n" +
-	"  %s\n" +
-	"The node stays in the cluster. Buckets that already moved return to it\n" +
-	"automatically.\n"
-
-// RunningJob formats a job's progress and what delays it. If names is nil, it uses the addresses in
-// the job.
-func RunningJob(j *api.Job, names Names) string {
-	if names == nil {
-		names = NewNames(j.Nodes, j.Peers)
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, JobTitle(j), JobProgress(j))
-	for _, w := range j.WaitReasons {
-		fmt.Fprintf(&b, "  waiting for %s\n", w)
-	}
-	for _, s := range j.Throttled {
-		fmt.Fprintf(&b, "  slowed: %s\n", formatThrottledNode(&s))
-	}
-	return Wrap(names.ReplaceIDs(b.String()), "    ")
-}
-
-// formatThrottledNode formats a node's transfer rate limit and the reason for it.
-func formatThrottledNode(s *api.ThrottledNode) string {
-	reason := "probing for the highest rate that does not raise client latency"
-	switch {
-	case s.SlowDisk:
-		reason = "a receiving node has a slow disk"
-	case s.LatencyRatio > 1:
-		reason = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
-	}
-	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, Bytes(s.Rate), reason)
-}
-
-// EndedJob summarizes an ended job, with advice if it was cancelled.
-func EndedJob(j *api.Job) string {
-	text := Wrap(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated)), "  ")
-	switch {
-	case len(j.UnresponsiveNodes) > 0:
-		text += fmt.Sprintf(afterNodeUnreachable, strings.Join(j.UnresponsiveNodes, ", "))
-	case j.ReturnedNode != "":
-		text += fmt.Sprintf(afterNodeReturned, j.ReturnedNode)
-	case j.State == api.JobCancelled:
-		text += AfterCancel
-	}
-	return text
-}
-
 // printEndedJob prints a job's summary, and returns an error unless the job completed.
-func (o *app) printEndedJob(j *api.Job, asJSON bool) (err error) {
+func printEndedJob(app *app, j *api.Job, asJSON bool) (err error) {
 	if asJSON {
-		err = o.printJSON(j)
+		err = app.printJSON(j)
 	} else {
-		err = o.printf("%s", EndedJob(j))
+		err = app.printf("%s", render.EndedJob(j))
 	}
 	if err == nil && j.State != api.JobDone {
 		err = fmt.Errorf("job %d was %s", j.ID, j.State)
@@ -226,43 +63,11 @@ func (o *app) printEndedJob(j *api.Job, asJSON bool) (err error) {
 	return err
 }
 
-// ProgressBar formats a fraction from 0 to 1 as a bar and a percentage.
-func ProgressBar(done float64) string {
-	const width = 30
-	full := min(int(done*width), width)
-	return fmt.Sprintf("[%s%s] %3.0f %%", strings.Repeat("█", full), strings.Repeat("░", width-full), 100*done)
-}
-
-// JobProgress formats a job's progress in one line.
-func JobProgress(j *api.Job) string {
-	line := fmt.Sprintf("%s  %d of %s, %s", ProgressBar(j.Progress), j.Migrated.Replicas, Plural(j.Planned.Replicas, "replica"), Bytes(j.Migrated.Bytes))
-	if isReplicaReduction(j) {
-		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", ProgressBar(j.Progress), j.Migrated.Buckets, Plural(j.Planned.Buckets, "bucket"))
-	}
-	if j.Rate >= 1 {
-		line += ", " + Bytes(int64(j.Rate)) + "/s"
-	}
-	if j.SecondsLeft > 0 {
-		line += ", " + Duration(j.SecondsLeft) + " left"
-	}
-	if j.ExpectedSeconds > 0 {
-		line += fmt.Sprintf(" (planned: about %s in total)", Duration(j.ExpectedSeconds))
-	}
-	return line
-}
-
-const (
-	// pollInterval is the time between progress updates.
-	pollInterval = 300 * time.Millisecond
-	// failoverTimeout is how long a command keeps trying while no node responds.
-	failoverTimeout = time.Minute
-)
-
 // waitForJob shows a job's progress until it ends. It fails over to other nodes.
-func (o *app) waitForJob(ctx context.Context, address string, id int) (api.Job, error) {
-	ctx, interrupted, release := o.withSignals(ctx)
+func waitForJob(ctx context.Context, app *app, client adminClient, id int) (api.Job, error) {
+	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	cluster := o.newFailoverClient(ctx, address)
+	cluster := newFailoverClient(ctx, client)
 	for {
 		var jobs api.JobList
 		err := cluster.get(ctx, "/v1/jobs", &jobs)
@@ -271,83 +76,20 @@ func (o *app) waitForJob(ctx context.Context, address string, id int) (api.Job, 
 		}
 		for _, j := range jobs.Ended {
 			if j.ID == id {
-				o.showProgress("")
+				app.showProgress("")
 				return j, nil
 			}
 		}
 		if j := jobs.Running; j != nil && j.ID == id {
-			o.showProgress(strings.Split(strings.TrimSuffix(RunningJob(j, cluster.names), "\n"), "\n")...)
+			app.showProgress(strings.Split(strings.TrimSuffix(render.RunningJob(j, cluster.names), "\n"), "\n")...)
 		} else if err == nil && len(jobs.Ended) > 0 && jobs.Ended[0].ID > id {
 			return api.Job{}, fmt.Errorf("job %d has ended, but its outcome is no longer in the job history", id)
 		}
-		select {
-		case <-ctx.Done():
-			at := httpFlagFor(address)
+		if wait.Sleep(ctx, pollInterval) != nil {
+			at := client.httpFlag()
 			return api.Job{}, interrupted("job %d continues in the background\n"+
 				"follow it with 'unkai jobs --wait%s'\n"+
 				"stop it with 'unkai job pause %d%s' or 'unkai job cancel %d%s'", id, at, id, at, id, at)
-		case <-time.After(pollInterval):
 		}
 	}
-}
-
-// failoverClient sends requests to one node of a cluster, and switches to the next node after each
-// failure.
-type failoverClient struct {
-	o         *app
-	addresses []string
-	// names is nil if the node list could not be read.
-	names        Names
-	current      int
-	lastResponse time.Time
-}
-
-func (o *app) newFailoverClient(ctx context.Context, address string) *failoverClient {
-	d := &failoverClient{o: o, addresses: []string{address}, lastResponse: time.Now()}
-	var all api.NodeList
-	if _, err := o.within(ctx, address, "/v1/nodes", &all); err == nil {
-		d.names = NamesOf(all.Nodes)
-		d.addresses = adminAddresses(address, all.Nodes)
-	}
-	return d
-}
-
-func (d *failoverClient) get(ctx context.Context, path string, v any) error {
-	return d.try(func(address string) error {
-		_, err := d.o.within(ctx, address, path, v)
-		return err
-	})
-}
-
-// try runs request against the current node. After a failure, the next call uses another node.
-func (d *failoverClient) try(request func(address string) error) error {
-	err := request(d.addresses[d.current])
-	if err == nil {
-		d.lastResponse = time.Now()
-	} else {
-		d.current = (d.current + 1) % len(d.addresses)
-	}
-	return err
-}
-
-// hasTimedOut reports whether no node has responded for failoverTimeout.
-func (d *failoverClient) hasTimedOut() bool { return time.Since(d.lastResponse) > failoverTimeout }
-
-func (o *app) within(ctx context.Context, address, path string, v any) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return page(ctx, address, path, v)
-}
-
-func (o *app) placementCommand() *cobra.Command {
-	p := &cobra.Command{
-		Use:     "placement",
-		Short:   "Simulate data placement without a cluster",
-		Long:    "Simulate how buckets are placed on nodes. No cluster is needed.",
-		Example: "  unkai placement simulate --nodes 6 --zones 3 --add 1",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	p.AddCommand(o.simulateCommand(node.DefaultConfig()))
-	return p
 }

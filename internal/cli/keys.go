@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
 const (
@@ -21,9 +22,9 @@ const (
 	keysTimeout = 20 * time.Second
 )
 
-func (o *app) keysCommand() *cobra.Command {
+func newKeysCommand(app *app) *cobra.Command {
 	count := false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "keys [PREFIX]",
 		Short: "List or count keys by prefix",
 		Long: `List the keys that start with a prefix, one per line, in no particular order.
@@ -38,16 +39,16 @@ effect on client latency, but takes several minutes in a large cluster.
 95 % confidence.`,
 		Example: "  unkai keys cart:\n  unkai keys cart: --count\n  unkai keys --json > keys.jsonl",
 		Args:    cobra.MaximumNArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		query := url.Values{}
 		if len(args) > 0 {
-			o.warnAboutWildcard(args[0])
+			warnAboutWildcard(app, args[0])
 			query.Set("prefix", args[0])
 		}
 		if count {
-			return o.countKeys(ctx, address, query, asJSON)
+			return countKeys(ctx, app, opts, query)
 		}
-		return o.listKeys(ctx, address, query, "", asJSON)
+		return listKeys(ctx, app, opts, query, "")
 	})
 	cmd.Flags().BoolVar(&count, "count", false, "print an estimate of the number of keys instead")
 	return cmd
@@ -55,53 +56,53 @@ effect on client latency, but takes several minutes in a large cluster.
 
 // warnAboutWildcard prints a note for a Redis-style pattern such as cart:*. Keys may contain a
 // star, so the prefix is still valid.
-func (o *app) warnAboutWildcard(prefix string) {
+func warnAboutWildcard(app *app, prefix string) {
 	if strings.HasSuffix(prefix, "*") {
-		o.printNote("a prefix is not a pattern: %s matches only keys that contain the *", Printable(prefix))
+		app.printNote("a prefix is not a pattern: %s matches only keys that contain the *", render.Printable(prefix))
 	}
 }
 
-func (o *app) countKeys(ctx context.Context, address string, query url.Values, asJSON bool) error {
+func countKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	query.Set("count", "true")
 	var n api.KeyCount
-	body, err := page(ctx, address, keysPath+"?"+query.Encode(), &n)
+	body, err := opts.client.get(ctx, keysPath+"?"+query.Encode(), &n)
 	switch {
 	case err != nil:
 		return err
-	case asJSON:
-		return o.printf("%s", body)
+	case opts.json:
+		return app.printf("%s", body)
 	case n.Margin == 0:
-		return o.printf("%d\n", n.Count)
+		return app.printf("%d\n", n.Count)
 	}
-	return o.printf("about %d, give or take %d\n", n.Count, n.Margin)
+	return app.printf("about %d, give or take %d\n", n.Count, n.Margin)
 }
 
 // listKeys prints all pages of a listing. After the first page it fails over to other nodes. where
 // holds encoded conditions to append to the query.
-func (o *app) listKeys(ctx context.Context, address string, query url.Values, where string, asJSON bool) error {
-	ctx, interrupted, release := o.withSignals(ctx)
+func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values, where string) error {
+	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
 	var cluster *failoverClient
 	for n, start := 0, time.Now(); ; {
 		var p api.KeyPage
-		fetchPage := func(address string) error {
+		fetchPage := func(client adminClient) error {
 			ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 			defer cancel()
-			_, err := page(ctx, address, keysPath+"?"+query.Encode()+where, &p)
+			_, err := client.get(ctx, keysPath+"?"+query.Encode()+where, &p)
 			return err
 		}
 		var err error
 		if cluster == nil {
-			err = fetchPage(address)
+			err = fetchPage(opts.client)
 		} else {
 			err = cluster.try(fetchPage)
 		}
 		switch {
 		case ctx.Err() != nil:
-			o.showProgress("")
+			app.showProgress("")
 			return interrupted("the list is not complete: %d keys were listed", n)
 		case err != nil && (cluster == nil || cluster.hasTimedOut()):
 			return err
@@ -109,10 +110,10 @@ func (o *app) listKeys(ctx context.Context, address string, query url.Values, wh
 			time.Sleep(pollInterval)
 			continue
 		case cluster == nil:
-			cluster = o.newFailoverClient(ctx, address)
+			cluster = newFailoverClient(ctx, opts.client)
 		}
-		o.showProgress("")
-		if err := o.printKeys(&p, asJSON); err != nil {
+		app.showProgress("")
+		if err := printKeys(app, &p, opts.json); err != nil {
 			return err
 		}
 		n += len(p.Keys)
@@ -120,18 +121,18 @@ func (o *app) listKeys(ctx context.Context, address string, query url.Values, wh
 			return nil
 		}
 		query.Set("after", p.Cursor)
-		o.showProgress(formatListProgress(n, p.Cursor, time.Since(start)))
+		app.showProgress(formatListProgress(n, p.Cursor, time.Since(start)))
 	}
 }
 
-func (o *app) printKeys(p *api.KeyPage, asJSON bool) error {
+func printKeys(app *app, p *api.KeyPage, asJSON bool) error {
 	var b strings.Builder
 	for i := range p.Keys {
 		k := &p.Keys[i]
 		if !asJSON {
-			b.WriteString(Printable(k.Key + string(k.KeyBase64)))
+			b.WriteString(render.Printable(k.Key + string(k.KeyBase64)))
 			if k.Value != nil {
-				b.WriteString(" " + Printable(string(*k.Value)))
+				b.WriteString(" " + render.Printable(string(*k.Value)))
 			}
 			b.WriteString("\n")
 			continue
@@ -142,7 +143,7 @@ func (o *app) printKeys(p *api.KeyPage, asJSON bool) error {
 		}
 		b.Write(append(line, '\n'))
 	}
-	return o.printf("%s", b.String())
+	return app.printf("%s", b.String())
 }
 
 // formatListProgress formats a progress line. The cursor is a key hash, so its position in the hash
@@ -153,5 +154,5 @@ func formatListProgress(n int, after string, elapsed time.Duration) string {
 		return fmt.Sprintf("%d keys", n)
 	}
 	done := float64(at) / math.MaxUint64
-	return fmt.Sprintf("%s  %d keys, %s left", ProgressBar(done), n, Duration(elapsed.Seconds()*(1-done)/done))
+	return fmt.Sprintf("%s  %d keys, %s left", render.ProgressBar(done), n, render.Duration(elapsed.Seconds()*(1-done)/done))
 }

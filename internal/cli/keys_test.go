@@ -12,7 +12,7 @@ func TestKeysAreListed(t *testing.T) {
 	busy := false
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
-		respond := ""
+		body := ""
 		switch {
 		case r.URL.Path == "/v1/nodes":
 			http.NotFound(w, r)
@@ -20,17 +20,17 @@ func TestKeysAreListed(t *testing.T) {
 		case r.URL.Path != "/v1/keys" || q.Get("prefix") != "cart:\xff":
 			t.Errorf("unexpected request for %s", r.URL)
 		case q.Get("count") != "":
-			respond = `{"count":1000,"within":20}`
+			body = `{"count":1000,"within":20}`
 		case q.Get("after") == "":
-			respond = `{"keys":[{"key":"cart:1","etag":"\"7\"","size":3,"flags":0}],"after":"8000000000000000"}`
+			body = `{"keys":[{"key":"cart:1","etag":"\"7\"","size":3,"flags":0}],"after":"8000000000000000"}`
 		case !busy:
 			busy = true
 			http.Error(w, "busy", http.StatusServiceUnavailable)
 			return
 		case q.Get("after") == "8000000000000000":
-			respond = `{"keys":[{"key_base64":"/wo=","etag":"\"8\"","size":3,"flags":0,"max_age":9}]}`
+			body = `{"keys":[{"key_base64":"/wo=","etag":"\"8\"","size":3,"flags":0,"max_age":9}]}`
 		}
-		_, _ = w.Write([]byte(respond))
+		_, _ = w.Write([]byte(body))
 	}))
 	t.Cleanup(s.Close)
 	at := strings.TrimPrefix(s.URL, "http://")

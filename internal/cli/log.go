@@ -4,20 +4,12 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"os"
-
-	"golang.org/x/term"
 
 	"unkai"
-	"unkai/internal/api"
 )
 
 // logOptions holds --log-level and --log-format.
 type logOptions struct{ level, format string }
-
-var defaultLogOptions = logOptions{level: "info", format: "auto"}
-
-func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // isText reports whether the log format is text rather than JSON.
 func (l logOptions) isText(terminal bool) bool {
@@ -34,17 +26,6 @@ func (l logOptions) newLogger(w io.Writer, terminal bool) (*slog.Logger, error) 
 		return slog.New(slog.NewTextHandler(w, o)), nil
 	}
 	return slog.New(slog.NewJSONHandler(escapingWriter{w}, o)), nil
-}
-
-// escapingWriter escapes control characters in text or JSON. Each write must hold whole
-// characters.
-type escapingWriter struct{ io.Writer }
-
-func (w escapingWriter) Write(b []byte) (int, error) {
-	if _, err := io.WriteString(w.Writer, api.EscapeControls(string(b))); err != nil {
-		return 0, err
-	}
-	return len(b), nil
 }
 
 // formatLogAttr logs durations, node IDs and addresses as strings. JSON would otherwise show 1.5s

@@ -11,16 +11,16 @@ import (
 )
 
 func TestLog(t *testing.T) {
-	const spelt = ` node=00000000000000ff from=10.0.0.7:11011`
+	const inText = ` node=00000000000000ff from=10.0.0.7:11011`
 	const inJSON = `,"node":"00000000000000ff","from":"10.0.0.7:11011"`
 	for _, test := range []struct {
 		logOptions
 		terminal bool
 		want     string // Suffix of the log entry
 	}{
-		{logOptions{"info", "auto"}, true, `level=INFO msg=hello took=1.5s` + spelt + "\n"},
+		{logOptions{"info", "auto"}, true, `level=INFO msg=hello took=1.5s` + inText + "\n"},
 		{logOptions{"info", "auto"}, false, `"level":"INFO","msg":"hello","took":"1.5s"` + inJSON + "}\n"},
-		{logOptions{"debug", "text"}, false, `level=INFO msg=hello took=1.5s` + spelt + "\n"},
+		{logOptions{"debug", "text"}, false, `level=INFO msg=hello took=1.5s` + inText + "\n"},
 		{logOptions{"info", "json"}, true, `"level":"INFO","msg":"hello","took":"1.5s"` + inJSON + "}\n"},
 		{logOptions{"warn", "json"}, true, ""},
 	} {

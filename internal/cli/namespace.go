@@ -11,13 +11,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 )
 
 // namespaceChangeTimeout allows time for every node to count its keys.
 const namespaceChangeTimeout = 3 * time.Minute
 
-func (o *app) namespaceCommand() *cobra.Command {
+func newNamespaceCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "namespace",
 		Short: "Set the consistency mode of a key prefix",
@@ -31,12 +32,12 @@ func (o *app) namespaceCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(o.setNamespaceCommand(), o.listNamespacesCommand(), o.removeNamespaceCommand())
+	cmd.AddCommand(newSetNamespaceCommand(app), newListNamespacesCommand(app), newRemoveNamespaceCommand(app))
 	return cmd
 }
 
-func (o *app) listNamespacesCommand() *cobra.Command {
-	return o.asking(&cobra.Command{
+func newListNamespacesCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "list",
 		Short: "List namespaces",
 		Long: "List the namespaces with their key counts, their consistency modes, and the\n" +
@@ -45,25 +46,22 @@ func (o *app) listNamespacesCommand() *cobra.Command {
 			"--json adds the age of the counts, and the numbers of operations and conflicts.",
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var all api.NamespaceList
-		body, err := page(ctx, address, namespacesPath, &all)
+		body, err := opts.client.get(ctx, namespacesPath, &all)
 		if err != nil {
 			return err
 		}
-		if asJSON {
-			return o.printf("%s", body)
-		}
-		return o.printf("%s", formatNamespaces(&all))
+		return opts.printResponse(app, body, formatNamespaces(&all))
 	})
 }
 
 const namespacesPath = "/v1/namespaces"
 
-func (o *app) setNamespaceCommand() *cobra.Command {
+func newSetNamespaceCommand(app *app) *cobra.Command {
 	req, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
 	var cmd *cobra.Command
-	cmd = o.askingFor(0, &cobra.Command{
+	cmd = newAdminCommand(app, 0, &cobra.Command{
 		Use:   "set PREFIX",
 		Short: "Set the read and write quorums of a key prefix",
 		Long: "Set the read quorum (R) and write quorum (W) of the keys that start with\n" +
@@ -78,22 +76,22 @@ func (o *app) setNamespaceCommand() *cobra.Command {
 			"node. The exit code is 3 if the namespace has keys or cannot be changed now.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n  unkai namespace set '' --r 1 --w 1",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if req.Prefix = args[0]; req.R == 0 || req.W == 0 {
 			return usageError{errors.New("both --r and --w are required")}
 		}
 		if !yes {
 			var all api.NamespaceList
-			if _, err := o.within(ctx, address, namespacesPath, &all); err != nil {
+			if _, err := opts.client.getWithTimeout(ctx, namespacesPath, &all); err != nil {
 				return err
 			}
 			if weakensConsistency(&all, &req) {
-				which := "keys that start with " + Printable(req.Prefix)
+				which := "keys that start with " + render.Printable(req.Prefix)
 				if req.Prefix == "" {
 					which = "all keys that have no other namespace"
 				}
 				prompt := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
-				if err := o.confirm(prompt); err != nil {
+				if err := app.confirm(prompt); err != nil {
 					return err
 				}
 			}
@@ -101,7 +99,7 @@ func (o *app) setNamespaceCommand() *cobra.Command {
 		if cmd.Flags().Changed("siblings") {
 			req.Siblings = &siblings
 		}
-		return o.changeNamespace(ctx, address, asJSON, &req)
+		return changeNamespace(ctx, app, opts, &req)
 	})
 	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
 	cmd.Flags().IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
@@ -120,8 +118,8 @@ func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool 
 	return topology.ModeOf(all.N, req.R, req.W) == topology.Eventual
 }
 
-func (o *app) removeNamespaceCommand() *cobra.Command {
-	return o.askingFor(0, &cobra.Command{
+func newRemoveNamespaceCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "Remove a namespace",
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
@@ -129,27 +127,24 @@ func (o *app) removeNamespaceCommand() *cobra.Command {
 			"namespace must contain no keys, as for 'unkai namespace set'.",
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.changeNamespace(ctx, address, asJSON, &api.NamespaceRequest{Action: "remove", Prefix: args[0]})
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		return changeNamespace(ctx, app, opts, &api.NamespaceRequest{Action: "remove", Prefix: args[0]})
 	})
 }
 
-func (o *app) changeNamespace(ctx context.Context, address string, asJSON bool, req *api.NamespaceRequest) error {
+func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *api.NamespaceRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
 	var all api.NamespaceList
-	body, err := post(ctx, address, namespacesPath, req, &all)
+	body, err := opts.client.post(ctx, namespacesPath, req, &all)
 	if err != nil {
 		return err
 	}
-	if asJSON {
-		return o.printf("%s", body)
-	}
-	return o.printf("%s", formatNamespaces(&all))
+	return opts.printResponse(app, body, formatNamespaces(&all))
 }
 
 func formatNamespaces(all *api.NamespaceList) string {
-	t := NewTable()
+	t := render.NewTable()
 	t.AddRow("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
 		prefix, mode := ns.Prefix, ns.Mode
@@ -164,7 +159,7 @@ func formatNamespaces(all *api.NamespaceList) string {
 		}
 		keys, bytes := "-", "-"
 		if all.CountAgeSeconds != nil {
-			keys, bytes = strconv.FormatInt(ns.Keys, 10), Bytes(ns.Bytes)
+			keys, bytes = strconv.FormatInt(ns.Keys, 10), render.Bytes(ns.Bytes)
 		}
 		t.AddRow(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, mode)
 	}

@@ -1,202 +1,50 @@
 package cli
 
 import (
-	"fmt"
-	"slices"
-	"strconv"
+	"context"
 	"strings"
-	"text/tabwriter"
-	"time"
-	"unicode"
-	"unicode/utf8"
+
+	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
-// Table formats rows in aligned columns.
-type Table struct {
-	text strings.Builder
-	w    *tabwriter.Writer
-}
-
-// NewTable returns an empty table.
-func NewTable() *Table {
-	t := &Table{}
-	t.w = tabwriter.NewWriter(&t.text, 0, 0, 2, ' ', 0)
-	return t
-}
-
-// AddRow appends a row. It quotes strings that would break the layout.
-func (t *Table) AddRow(cells ...any) {
-	for i := range cells {
-		if s, ok := cells[i].(string); ok {
-			cells[i] = Printable(s)
-		}
+func newPlanCommand(app *app) *cobra.Command {
+	plan := &cobra.Command{
+		Use:   "plan",
+		Short: "Preview a cluster change (dry run)",
+		Long: "Preview a cluster change without making it (dry run). The plan shows how much\n" +
+			"data would move, the fault tolerance before, during and after the change, and\n" +
+			"the estimated duration at the current throttle.\n\n" +
+			"--verbose adds the transfers between nodes and each node's storage use before,\n" +
+			"after and at the peak. Sizes are estimates that assume a node's data is spread\n" +
+			"evenly over its buckets.",
+		Example: "  unkai plan detach 10.0.0.2:11011\n  unkai plan weigh 7f3a 3 --json",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	line := strings.TrimSuffix(strings.Repeat("%v\t", len(cells)), "\t") + "\n"
-	_, _ = fmt.Fprintf(t.w, line, cells...) // Writes to memory cannot fail
-}
-
-// Printable returns s, quoted if it contains invalid UTF-8 or unprintable characters.
-func Printable(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return s
-	}
-	return strconv.Quote(s)
-}
-
-// String flushes the table and returns its text.
-func (t *Table) String() string {
-	_ = t.w.Flush() // Writes to memory cannot fail
-	return t.text.String()
-}
-
-// Plan formats the plan of a cluster change.
-func Plan(p *api.Plan, verbose bool) string {
-	ids, peers := make([]string, len(p.NodeChanges)), make([]string, len(p.NodeChanges))
-	for i, s := range p.NodeChanges {
-		ids[i], peers[i] = s.Node, s.Peer
-	}
-	names := NewNames(slices.Concat(p.Nodes[:min(len(p.Nodes), len(p.Peers))], ids), slices.Concat(p.Peers, peers))
-	if p.NoOpReason != "" {
-		return Wrap(names.ReplaceIDs(p.NoOpReason), "  ") + "\n"
-	}
-	var b strings.Builder
-	move := "move"
-	if p.Moves.Buckets == 1 {
-		move = "moves"
-	}
-	b.WriteString(Wrap(fmt.Sprintf("%s: %s %s (%s, an estimated %s)\n",
-		formatChangeTitle(p.Kind, names.LookupAll(p.Nodes), p.Weight, p.Zone, p.Replicas), Plural(p.Moves.Buckets, "bucket"), move, Plural(p.Moves.Replicas, "new replica"), Bytes(p.Moves.Bytes)), "  "))
-	if verbose {
-		b.WriteString(formatMoves(p, names))
-	}
-	writeLine := func(label, format string, args ...any) {
-		b.WriteString(Wrap(fmt.Sprintf("%-10s ", label)+names.ReplaceIDs(fmt.Sprintf(format, args...)), "           ") + "\n")
-	}
-	writeLine("tolerates:", "%s before, %s during, %s after", NodeFailures(p.NodeTolerance.Before), NodeFailures(p.NodeTolerance.During), NodeFailures(p.NodeTolerance.After))
-	if z := p.ZoneTolerance; z != nil {
-		writeLine("", "%s before, %s during, %s after", formatZoneFailures(z.Before), formatZoneFailures(z.During), formatZoneFailures(z.After))
-	}
-	if q := p.Quorum; q.Before != q.After {
-		writeLine("N:R:W:", "%d:%d:%d before, %d:%d:%d after", q.Before.N, q.Before.R, q.Before.W, q.After.N, q.After.R, q.After.W)
-	}
-	writeLine("time:", "%s", formatEstimate(p))
-	for _, w := range p.Warnings {
-		writeLine("WARNING:", "%s", w)
-	}
-	return b.String()
-}
-
-// formatMoves formats the transfers between nodes, and each node's data before and after them.
-func formatMoves(p *api.Plan, names Names) (flows string) {
-	if len(p.Flows) > 0 {
-		t := NewTable()
-		t.AddRow("FROM", "TO", "BUCKETS", "BYTES")
-		for _, f := range p.Flows {
-			from := "(no live replica)"
-			if f.From != "" {
-				from = names.Lookup(f.From)
+	for _, e := range changeSpecs {
+		var giveUp, verbose bool
+		sub := newAdminCommand(app, changeTimeout, &cobra.Command{
+			Use: e.use, Short: "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
+			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(), Example: "  unkai plan " + e.use, Args: e.args,
+		}, func(ctx context.Context, opts *clientOptions, args []string) error {
+			req, err := e.parseArgs(args)
+			if err != nil {
+				return err
 			}
-			t.AddRow(from, names.Lookup(f.To), f.Buckets, Bytes(f.Bytes))
-		}
-		flows = "\n" + t.String()
+			req.GiveUpLost = giveUp
+			var p api.Plan
+			body, err := opts.client.post(ctx, "/v1/plan", req, &p)
+			if err != nil {
+				return err
+			}
+			return opts.printResponse(app, body, render.Plan(&p, verbose))
+		})
+		e.addGiveUpFlag(sub, &giveUp)
+		addVerboseFlag(sub, &verbose)
+		plan.AddCommand(sub)
 	}
-	t := NewTable()
-	t.AddRow("NODE", "PEER", "WEIGHT", "REPLICAS", "OF TARGET", "KEYS AND VALUES", "STORE", "PEAK", "")
-	for _, s := range p.NodeChanges {
-		note := ""
-		if s.State != "attached" {
-			note = s.State
-		}
-		t.AddRow(s.Node, s.Peer, s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
-			Bytes(s.Bytes.Before)+" → "+Bytes(s.Bytes.After), formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After), formatStoreBytes(s.StoreBytes.Peak), note)
-	}
-	return fmt.Sprintf("%s\n%s\n", flows, t)
-}
-
-// formatEstimate formats a plan's estimated duration, or why there is no estimate.
-func formatEstimate(p *api.Plan) string {
-	switch {
-	case p.Moves.Bytes == 0:
-		return "negligible: there is almost no data to copy"
-	case p.EstimatedSeconds == 0:
-		return "unknown: no throttle is set ('unkai job throttle'), and no recent unthrottled job moved enough data for an estimate"
-	case p.EstimateBasis != "last":
-		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", Duration(p.EstimatedSeconds), Bytes(p.Throttle))
-	}
-	return fmt.Sprintf("about %s at the rate of the last unthrottled job", Duration(p.EstimatedSeconds))
-}
-
-func formatPercentOfTarget(replicas int, ideal float64) string {
-	if ideal == 0 {
-		return "-"
-	}
-	return fmt.Sprintf("%.1f %%", 100*float64(replicas)/ideal)
-}
-
-// formatStoreBytes formats a store's size; 0 means unknown.
-func formatStoreBytes(bytes int64) string {
-	if bytes == 0 {
-		return "-"
-	}
-	return Bytes(bytes)
-}
-
-// Plural formats a count of a noun whose plural ends in s.
-func Plural(n int, label string) string {
-	if n == 1 {
-		return "1 " + label
-	}
-	return fmt.Sprintf("%d %ss", n, label)
-}
-
-// NodeFailures formats a number of tolerated node failures; a negative one means that keys are
-// unavailable.
-func NodeFailures(n int) string {
-	switch {
-	case n < 0:
-		return "0 node failures (some keys are unavailable)"
-	case n == 0:
-		return "0 node failures"
-	case n == 1:
-		return "1 node failure"
-	}
-	return fmt.Sprintf("%d node failures", n)
-}
-
-func formatZoneFailures(n int) string {
-	switch {
-	case n <= 0:
-		return "0 zone failures"
-	case n == 1:
-		return "1 zone failure"
-	}
-	return fmt.Sprintf("%d zone failures", n)
-}
-
-func formatChangeTitle(kind string, nodes []string, weight int, zone *string, replicas int) string {
-	switch {
-	case replicas > 0:
-		return "change to " + Plural(replicas, "replica")
-	case kind == "replace" && len(nodes) == 2:
-		return fmt.Sprintf("replace %s with %s", nodes[0], nodes[1])
-	case zone != nil:
-		return fmt.Sprintf("move %s to zone %q", strings.Join(nodes, " "), *zone)
-	case weight > 0:
-		return fmt.Sprintf("set the weight of %s to %d", strings.Join(nodes, " "), weight)
-	}
-	return strings.TrimSpace(kind + " " + strings.Join(nodes, " "))
-}
-
-// Duration formats seconds with a precision that suits their magnitude.
-func Duration(seconds float64) string {
-	d := time.Duration(min(seconds, 1e9) * float64(time.Second)) // Cap at about 30 years, to avoid overflow
-	switch {
-	case d >= time.Hour:
-		return d.Round(time.Minute).String()
-	case d >= time.Second:
-		return d.Round(time.Second).String()
-	}
-	return d.Round(time.Millisecond).String()
+	return plan
 }

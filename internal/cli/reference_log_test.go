@@ -85,6 +85,9 @@ func findLogMessages(t *testing.T, dir string) (messages []logMessage) {
 	return messages
 }
 
+// warnWrappers names the methods that log a warning with a rate limit.
+var warnWrappers = []string{"warn", "logWarning"}
+
 // splitLogCall returns the level of a call in the declaration decl, and its arguments from the
 // message on. The level is empty unless the call logs a warning or an error.
 func splitLogCall(call *ast.CallExpr, decl ast.Node) (level string, args []ast.Expr) {
@@ -92,7 +95,7 @@ func splitLogCall(call *ast.CallExpr, decl ast.Node) (level string, args []ast.E
 	if !ok || len(call.Args) == 0 {
 		return "", nil
 	}
-	if f, ok := decl.(*ast.FuncDecl); ok && f.Name.Name == "warn" && f.Recv != nil {
+	if f, ok := decl.(*ast.FuncDecl); ok && slices.Contains(warnWrappers, f.Name.Name) && f.Recv != nil {
 		return "", nil // a rate-limiting wrapper, whose callers supply the message
 	}
 	onLogger := strings.Contains(strings.ToLower(types.ExprString(method.X)), "log")
@@ -101,7 +104,7 @@ func splitLogCall(call *ast.CallExpr, decl ast.Node) (level string, args []ast.E
 		return "Warnings", call.Args
 	case name == "Error" && onLogger:
 		return "Errors", call.Args
-	case name == "warn":
+	case slices.Contains(warnWrappers, name):
 		// Some wrappers take other arguments before the message.
 		first := slices.IndexFunc(call.Args, func(e ast.Expr) bool { _, ok := e.(*ast.BasicLit); return ok })
 		return "Warnings", call.Args[max(first, 0):]

@@ -108,7 +108,7 @@ func generateCommands(t *testing.T) string {
 			}
 		}
 	}
-	commands := (&app{}).rootCommand().Commands()
+	commands := newRootCommand(&app{}).Commands()
 	for _, group := range rootGroups {
 		index += formatHeader(group.title, "Command", "Description")
 		for _, name := range group.names {
@@ -128,7 +128,7 @@ func generateCommands(t *testing.T) string {
 
 func generateSettings(*testing.T) string {
 	o := &app{}
-	return formatSettings("Node settings", o.serveCommand()) + formatSettings("Gateway settings", o.gatewayCommand())
+	return formatSettings("Node settings", newServeCommand(o)) + formatSettings("Gateway settings", newGatewayCommand(o))
 }
 
 func formatSettings(title string, cmd *cobra.Command) string {

@@ -109,7 +109,7 @@ func addCommandNames(add func(string, ...any)) {
 			}
 		}
 	}
-	walk((&app{}).rootCommand(), "")
+	walk(newRootCommand(&app{}), "")
 	for name, code := range map[string]int{
 		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
 		"unequal": exitUnverified, "removed": exitRemoved, "signal": exitSignal,

@@ -10,11 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
 )
 
-func (o *app) repairCommand() *cobra.Command {
+func newRepairCommand(app *app) *cobra.Command {
 	bucket, wait := -1, true
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "repair",
 		Short: "Run anti-entropy repair now",
 		Long: "Run anti-entropy repair now: compare the replicas of every bucket and repair\n" +
@@ -29,22 +31,22 @@ func (o *app) repairCommand() *cobra.Command {
 			"  5  some replicas could not be compared or repaired; the output explains why",
 		Example: "  unkai repair\n  unkai repair --bucket 17 --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var req api.RepairRequest
 		if bucket >= 0 {
 			req.Bucket = &bucket
 		}
 		if !wait {
-			r, err := startRepair(ctx, address, req)
+			r, err := startRepair(ctx, opts.client, req)
 			switch {
 			case err != nil:
 				return err
-			case asJSON:
-				return o.printJSON(r)
+			case opts.json:
+				return app.printJSON(r)
 			}
-			return o.printf("repair %s started\n", r.ID)
+			return app.printf("repair %s started\n", r.ID)
 		}
-		return o.runRepair(ctx, address, req, asJSON)
+		return runRepair(ctx, app, opts, req)
 	})
 	cmd.Flags().BoolVar(&wait, "wait", wait, "follow the repair until it ends; --wait=false only starts it")
 	cmd.Flags().IntVar(&bucket, "bucket", bucket, "repair only this bucket (see 'unkai locate')")
@@ -66,25 +68,25 @@ var errUnverified = errors.New("their replicas may differ")
 // finished.
 const repairReportTimeout = 10 * time.Second
 
-func startRepair(ctx context.Context, address string, req api.RepairRequest) (*api.RepairRun, error) {
+func startRepair(ctx context.Context, client adminClient, req api.RepairRequest) (*api.RepairRun, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	r := &api.RepairRun{}
-	if _, err := post(ctx, address, "/v1/repair", req, r); err != nil {
+	if _, err := client.post(ctx, "/v1/repair", req, r); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-func (o *app) runRepair(ctx context.Context, address string, req api.RepairRequest, asJSON bool) error {
-	r, err := o.waitForRepair(ctx, address, req)
+func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.RepairRequest) error {
+	r, err := waitForRepair(ctx, app, opts.client, req)
 	if err != nil {
 		return err
 	}
-	if asJSON {
-		err = o.printJSON(r)
+	if opts.json {
+		err = app.printJSON(r)
 	} else {
-		err = o.printf("%s", formatRepair(r))
+		err = app.printf("%s", formatRepair(r))
 	}
 	if unverified := r.Buckets - r.Equal; err == nil && unverified > 0 {
 		err = fmt.Errorf("%d of %d buckets could not be verified: %w", unverified, r.Buckets, errUnverified)
@@ -92,11 +94,11 @@ func (o *app) runRepair(ctx context.Context, address string, req api.RepairReque
 	return err
 }
 
-func (o *app) waitForRepair(ctx context.Context, address string, req api.RepairRequest) (*api.RepairRun, error) {
-	ctx, interrupted, release := o.withSignals(ctx)
+func waitForRepair(ctx context.Context, app *app, client adminClient, req api.RepairRequest) (*api.RepairRun, error) {
+	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	cluster := o.newFailoverClient(ctx, address)
-	r, err := startRepair(ctx, address, req)
+	cluster := newFailoverClient(ctx, client)
+	r, err := startRepair(ctx, client, req)
 	if err != nil {
 		return nil, err
 	}
@@ -106,14 +108,12 @@ func (o *app) waitForRepair(ctx context.Context, address string, req api.RepairR
 			lastRunning = time.Now()
 		}
 		if !r.Running && (!hasPendingReports(r) || time.Since(lastRunning) >= repairReportTimeout) {
-			o.showProgress("")
+			app.showProgress("")
 			return r, nil
 		}
-		o.showProgress(formatRepairProgress(r))
-		select {
-		case <-ctx.Done():
-			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, httpFlagFor(address))
-		case <-time.After(pollInterval):
+		app.showProgress(formatRepairProgress(r))
+		if wait.Sleep(ctx, pollInterval) != nil {
+			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, client.httpFlag())
 		}
 		var next api.RepairRun
 		err := cluster.get(ctx, "/v1/repair?id="+r.ID, &next)
@@ -137,9 +137,9 @@ func hasPendingReports(r *api.RepairRun) bool {
 }
 
 func formatRepairProgress(r *api.RepairRun) string {
-	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
+	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", render.ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
 	if r.SecondsLeft > 0 && r.Compared < r.Buckets {
-		line += ", " + Duration(r.SecondsLeft) + " left"
+		line += ", " + render.Duration(r.SecondsLeft) + " left"
 	}
 	return line
 }
@@ -151,7 +151,7 @@ func formatRepair(r *api.RepairRun) string {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, Bytes(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, render.Bytes(r.Bytes))
 	}
 	if r.Busy > 0 {
 		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)

@@ -13,22 +13,24 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
 	"unkai/internal/migrate/records"
 )
 
 type restoreOptions struct {
-	prefix, http                 string
+	clientOptions
+	prefix                       string
 	dryRun, keysOnly, allowStale bool
 }
 
 // errDryRunPassed ends a successful dry run before anything is stored.
 var errDryRunPassed = errors.New("dry run passed")
 
-func (o *app) restoreCommand() *cobra.Command {
+func newRestoreCommand(app *app) *cobra.Command {
 	var r restoreOptions
 	var cmd *cobra.Command
-	cmd = o.newLoadCommand(&cobra.Command{
+	cmd = newLoadCommand(app, &r.clientOptions, &cobra.Command{
 		Use:   "restore BACKUP",
 		Short: "Restore keys and settings from a backup",
 		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
@@ -52,11 +54,11 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
-		return o.startRestore(ctx, cmd, &r, cfg, args[0])
+		return startRestore(ctx, app, cmd, &r, cfg, args[0])
 	})
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
-	f.StringVar(&r.http, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
+	f.StringVar(&r.client.address, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
@@ -71,27 +73,26 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
 }
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
-func (o *app) startRestore(ctx context.Context, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (recordSource, error) {
-	from, err := o.openBackup(path)
+func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (recordSource, error) {
+	from, err := openBackup(app, path)
 	if err != nil {
 		return nil, err
 	}
 	from.prefix, from.AllowStale = r.prefix, r.allowStale
-	o.printErr("%s", formatPrefix(cmd, r.prefix))
-	o.printBackupNotes(from.Iterator)
+	app.printErr("%s", formatPrefix(cmd, r.prefix))
+	printBackupNotes(app, from.Iterator)
 	if r.keysOnly {
 		from.Settings = nil
 	}
-	isSet := func(flag string) bool { return cmd.Flags().Lookup(flag).Value.String() == "true" }
 	switch {
 	case r.dryRun:
-		if err := errors.Join(o.checkBackup(ctx, from, isSet("json")), from.Close()); err != nil {
+		if err := errors.Join(checkBackup(ctx, app, from, r.json), from.Close()); err != nil {
 			return nil, err
 		}
 		return nil, errDryRunPassed
-	case isSet("print"):
+	case cmd.Flags().Lookup("print").Value.String() == "true":
 	case from.Settings != nil:
-		from.target = &restoreTarget{o: o, cfg: cfg, address: r.http, prefix: r.prefix}
+		from.target = &restoreTarget{app: app, cfg: cfg, client: r.client, prefix: r.prefix}
 		if err := from.target.restoreSettings(ctx, from.Iterator); err != nil {
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}
@@ -99,12 +100,12 @@ func (o *app) startRestore(ctx context.Context, cmd *cobra.Command, r *restoreOp
 	return from, nil
 }
 
-func (o *app) openBackup(path string) (*backupSource, error) {
+func openBackup(app *app, path string) (*backupSource, error) {
 	if path == "-" {
-		if in, ok := o.in.(*os.File); ok && isTerminal(in) {
+		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
-		return &backupSource{Iterator: backup.NewStreamIterator("standard input", o.in), path: "standard input"}, nil
+		return &backupSource{Iterator: backup.NewStreamIterator("standard input", app.in), path: "standard input"}, nil
 	}
 	info, err := os.Stat(path)
 	switch {
@@ -127,18 +128,18 @@ func (o *app) openBackup(path string) (*backupSource, error) {
 }
 
 // printBackupNotes prints the properties of a backup that may surprise the operator.
-func (o *app) printBackupNotes(c *backup.Iterator) {
+func printBackupNotes(app *app, c *backup.Iterator) {
 	if len(c.Prefix) > 0 {
-		o.printNote("this backup contains only keys with prefix %q", c.Prefix)
+		app.printNote("this backup contains only keys with prefix %q", c.Prefix)
 	}
 	if c.Interrupted {
-		o.printNote("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
+		app.printNote("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
 	}
 	if c.Cluster != "" && (c.Settings == nil || c.Settings.ManifestLost) {
-		o.printNote("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
+		app.printNote("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")
 	}
 	for _, name := range c.Ignored {
-		o.printNote("ignoring %s, which the manifest does not list", name)
+		app.printNote("ignoring %s, which the manifest does not list", name)
 	}
 }
 
@@ -195,12 +196,12 @@ func (b *backupSource) Close() error {
 		return errors.Join(errs...)
 	}
 	for _, p := range b.corruption.Problems {
-		errs = append(errs, errors.New(Printable(p.File)+": "+Printable(p.Reason)))
+		errs = append(errs, errors.New(render.Printable(p.File)+": "+render.Printable(p.Reason)))
 	}
 	if n := b.corruption.SkippedFiles; n > 0 {
-		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", Plural(n, "intact file")))
+		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", render.Plural(n, "intact file")))
 	}
-	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", Printable(b.path)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", render.Printable(b.path)))...)
 }
 
 // dryRunSummary is the JSON summary of a dry run.
@@ -210,7 +211,7 @@ type dryRunSummary struct {
 }
 
 // checkBackup reads a whole backup and prints a summary.
-func (o *app) checkBackup(ctx context.Context, from *backupSource, asJSON bool) (err error) {
+func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool) (err error) {
 	result := dryRunSummary{Problems: []backup.Problem{}}
 	var lastProgress time.Time
 	for start := time.Now(); ; result.Keys++ {
@@ -222,23 +223,23 @@ func (o *app) checkBackup(ctx context.Context, from *backupSource, asJSON bool) 
 				return errors.New("interrupted: the backup was not fully checked")
 			}
 			done, all := from.Progress()
-			o.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
+			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
-	if o.showProgress(""); !errors.Is(err, io.EOF) {
+	if app.showProgress(""); !errors.Is(err, io.EOF) {
 		return err
 	}
-	summary := Plural(result.Keys, "key") + ", no damage found\n"
+	summary := render.Plural(result.Keys, "key") + ", no damage found\n"
 	if from.corruption != nil {
 		result.Problems = from.corruption.Problems
-		summary = fmt.Sprintf("%s readable, %s found\n", Plural(result.Keys, "key"), Plural(len(result.Problems), "problem"))
+		summary = fmt.Sprintf("%s readable, %s found\n", render.Plural(result.Keys, "key"), render.Plural(len(result.Problems), "problem"))
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
 		summary, incomplete = summary+formatClusterSettings(s), checkHashes(s)
 	}
 	if asJSON {
-		return errors.Join(o.printJSON(result), incomplete)
+		return errors.Join(app.printJSON(result), incomplete)
 	}
-	return errors.Join(o.printf("%s", summary), incomplete)
+	return errors.Join(app.printf("%s", summary), incomplete)
 }

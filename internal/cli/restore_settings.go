@@ -10,6 +10,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 )
 
 // restoreSettings creates the settings that the target lacks. It returns an error if the keys must
@@ -20,13 +21,13 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 	if want.ManifestLost {
 		return t.checkAuth(ctx, want, false)
 	}
-	admin, cluster, err := t.connect(ctx)
+	cluster, err := t.connect(ctx)
 	var have *backup.Settings
 	if err == nil {
-		have, err = readNodeSettings(admin, t.address)
+		have, err = readNodeSettings(ctx, t.admin)
 	}
 	if err != nil && t.isCluster(ctx, from.Cluster) {
-		t.o.printNote("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
+		t.app.printNote("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
 		return nil
 	}
 	if err != nil {
@@ -39,17 +40,17 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 		}
 		return t.checkAuth(ctx, want, false)
 	}
-	if err := t.restoreNamespaces(admin, want, have); err != nil {
+	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
 	}
-	t.restoreIndexes(admin, want, have)
+	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)
 		return t.checkAuth(ctx, have, true)
 	}
-	t.restoreJobSettings(admin, want, have)
-	if complete := t.restoreUsers(admin, want, have); complete && want.AuthRequired && !have.AuthRequired && t.prefix == "" {
-		if err := t.requireAuth(ctx, admin); err != nil {
+	t.restoreJobSettings(ctx, want, have)
+	if complete := t.restoreUsers(ctx, want, have); complete && want.AuthRequired && !have.AuthRequired && t.prefix == "" {
+		if err := t.requireAuth(ctx); err != nil {
 			return err
 		}
 		have.AuthRequired = true
@@ -98,10 +99,10 @@ func formatNamespace(ns backup.Namespace) string {
 // restoreNamespaces creates the missing namespaces, unless any namespace conflicts with the target.
 func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
 	if want.N != have.N {
-		t.o.printNote("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", Plural(want.N, "replica"), have.N)
+		t.app.printNote("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", render.Plural(want.N, "replica"), have.N)
 	}
 	if isAlwaysWritable(have.N, have.R, have.W) && !isAlwaysWritable(want.N, want.R, want.W) {
-		t.o.printNote("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
+		t.app.printNote("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
 	}
 	var missing []backup.Namespace
 	var conflicts []error
@@ -111,14 +112,14 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
 			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(have.Namespaces[i])))
 		case i >= 0 && have.Namespaces[i] != ns:
-			t.o.printNote("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
+			t.app.printNote("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
 		case i >= 0:
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
 		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings:
 		default:
 			if missing = append(missing, ns); ns != saved {
-				t.o.printNote("%s needs other quorums in this cluster", formatNamespace(saved))
+				t.app.printNote("%s needs other quorums in this cluster", formatNamespace(saved))
 			}
 		}
 	}
@@ -168,11 +169,11 @@ func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.S
 	// An index on an empty cluster builds quickly. Wait for it, so that queries work as soon as the
 	// restore ends.
 	built := len(indexes.Indexes) == 0 || pollUntil(ctx, func() bool {
-		_, err := t.o.within(ctx, t.address, "/v1/indexes", &indexes)
+		_, err := t.admin.getWithTimeout(ctx, "/v1/indexes", &indexes)
 		return err == nil && !slices.ContainsFunc(indexes.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
-		t.o.printNote("indexes are still being built; 'unkai index list' shows their progress")
+		t.app.printNote("indexes are still being built; 'unkai index list' shows their progress")
 	}
 }
 
@@ -184,7 +185,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		order                api.JobAction
 	}{
 		{
-			fmt.Sprintf("the job throttle (%s per second)", Bytes(want.Throttle)),
+			fmt.Sprintf("the job throttle (%s per second)", render.Bytes(want.Throttle)),
 			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
 			api.JobAction{Action: "throttle", Throttle: want.Throttle},
 		},
@@ -197,7 +198,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		switch {
 		case !s.saved || !s.differ:
 		case s.isSet:
-			t.o.printNote("not restoring %s, because the cluster has its own value", s.what)
+			t.app.printNote("not restoring %s, because the cluster has its own value", s.what)
 		default:
 			if err := applySetting(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
 				t.skipped = append(t.skipped, err)
@@ -225,6 +226,6 @@ func (t *restoreTarget) reportRemovedSettings(want, have *backup.Settings) {
 		changed = append(changed, "auto-replace")
 	}
 	if len(changed) > 0 {
-		t.o.printNote("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
+		t.app.printNote("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
 	}
 }

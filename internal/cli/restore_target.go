@@ -14,15 +14,18 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
+	"unkai/internal/wait"
 )
 
 // restoreTarget is the cluster that a backup's settings are restored into.
 type restoreTarget struct {
-	o       *app
-	cfg     *loader.Config
-	address string // HTTP address of one of its nodes
-	prefix  string // as in --prefix
+	app    *app
+	cfg    *loader.Config
+	client adminClient // has the command's credentials; its address is empty until connect, unless --http is set
+	admin  adminClient // client, but without a login whose user does not exist yet
+	prefix string      // as in --prefix
 
 	skipped []error      // settings that could not be restored, and that the keys do not depend on
 	cleanUp func() error // removes the temporary user; nil if there is none
@@ -39,27 +42,18 @@ func (t *restoreTarget) finish() error {
 // applySetting sends a change to the target and reports it. Its error is plain text, because a rejected
 // setting is not a usage error of restore.
 func applySetting[Request, Response any](ctx context.Context, t *restoreTarget, what, path string, request Request, response *Response) error {
-	ctx, cancel := context.WithTimeout(ctx, restoreChangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
-	if _, err := post(ctx, t.address, path, request, response); err != nil {
+	if _, err := t.admin.post(ctx, path, request, response); err != nil {
 		return fmt.Errorf("cannot restore %s: %s", what, err.Error())
 	}
-	t.o.printErr("%s\n", Wrap("restored "+what, "  "))
+	t.app.printErr("%s\n", render.Wrap("restored "+what, "  "))
 	return nil
 }
 
-// restoreChangeTimeout allows for a namespace change, for which every node counts its keys.
-const restoreChangeTimeout = 3 * time.Minute
-
-// withoutLogin returns a context whose HTTP requests carry no credentials.
-func withoutLogin(ctx context.Context) context.Context {
-	return context.WithValue(ctx, loginKey{}, nil)
-}
-
-// connect finds the HTTP address of the cluster behind the endpoints and stores it in t.client. It
-// returns the client for administrative requests and the cluster's ID. It never guesses an address,
-// which could be another cluster's.
-func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster string, err error) {
+// connect finds the HTTP address of the cluster behind the endpoints, completes t.client and t.admin,
+// and returns the cluster's ID. It never guesses an address, which could be another cluster's.
+func (t *restoreTarget) connect(ctx context.Context) (cluster string, err error) {
 	var stats map[string]string
 	for _, endpoint := range t.cfg.Endpoints {
 		if stats, err = t.readStats(ctx, endpoint); err == nil {
@@ -67,38 +61,39 @@ func (t *restoreTarget) connect(ctx context.Context) (_ context.Context, cluster
 		}
 	}
 	if err != nil {
-		return ctx, "", err
+		return "", err
 	}
 	prefix, isGateway := stats["prefix"]
 	switch {
 	case prefix != "":
-		return ctx, "", fmt.Errorf("the gateway adds prefix %q to all keys, so the backup's settings would not apply to them", prefix)
-	case t.address != "":
+		return "", fmt.Errorf("the gateway adds prefix %q to all keys, so the backup's settings would not apply to them", prefix)
+	case t.client.address != "":
 	case isGateway || stats["http"] == "" || stats["http"] == off:
-		return ctx, "", errors.New("the endpoint does not lead to a node's HTTP address: pass one with --http")
+		return "", errors.New("the endpoint does not lead to a node's HTTP address: pass one with --http")
 	default:
-		t.address = stats["http"]
+		t.client.address = stats["http"]
 	}
+	t.admin = t.client
 	// On an open cluster, --login may name a user that this restore has yet to create.
-	if l, given := loginOf(ctx); given && !l.isSingleNode() {
+	if l := t.client.login; l != nil && !l.isSingleNode() {
 		var users api.Users
-		_, err := t.o.within(withoutLogin(ctx), t.address, usersPath, &users)
+		_, err := t.client.withLogin(nil).getWithTimeout(ctx, usersPath, &users)
 		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
-			ctx = withoutLogin(ctx)
+			t.admin.login = nil
 		}
 	}
 	var all api.NodeList
-	if _, err := t.o.within(ctx, t.address, "/v1/nodes", &all); err != nil {
-		return ctx, "", err
+	if _, err := t.admin.getWithTimeout(ctx, "/v1/nodes", &all); err != nil {
+		return "", err
 	}
 	same := stats["unkai_cluster"] == all.Cluster
 	if stats["unkai_cluster"] == "" { // an older release, whose gateways cannot be checked
 		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
 	}
 	if !same {
-		return ctx, "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.address, envName("http"))
+		return "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.client.address, envName("http"))
 	}
-	return ctx, all.Cluster, nil
+	return all.Cluster, nil
 }
 
 // isCluster reports whether the endpoints belong to the cluster with that ID. It needs no permission.
@@ -218,10 +213,8 @@ func pollUntil(ctx context.Context, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	for !done() {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 50*time.Millisecond) != nil {
 			return false
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 	return true

@@ -19,37 +19,13 @@ import (
 	"unkai/internal/node"
 )
 
-// runExpecting runs a command, checks its exit code, and returns stdout and stderr on one line.
-func runExpecting(t *testing.T, code int, args ...string) string {
-	t.Helper()
-	s := newTestApp()
-	got := s.run(args...)
-	text := strings.Join(strings.Fields(s.out.String()+" "+s.err.String()), " ")
-	if got != code {
-		t.Fatalf("%q: exit code %d, want %d: %s", args, got, code, text)
-	}
-	return text
-}
-
-func httpFlag(n *node.Node) string     { return "--http=" + n.HTTPAddr().String() }
-func endpointFlag(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
-
-func writePrivate(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 // addLogin adds a user and returns the --login flag for it.
 func addLogin(t *testing.T, n *node.Node, name, password string, can ...string) string {
 	t.Helper()
 	if _, err := n.Operator().ChangeUsers(t.Context(), api.UserRequest{Action: "add", Name: name, Permissions: can, Password: password}); err != nil {
 		t.Fatal(err)
 	}
-	return "--login=" + writePrivate(t, name+":"+password+"\n")
+	return "--login=" + writeTempFile(t, name+":"+password+"\n")
 }
 
 func changeUser(t *testing.T, n *node.Node, do, name string) {
@@ -83,19 +59,14 @@ func TestRestoreSettings(t *testing.T) {
 	reader := addLogin(t, source, "reader", "secret3", "read", "monitor")
 	changeUser(t, source, "require", "")
 	checkContains(t, "summary", runExpecting(t, exitOK, "backup", dir, httpFlag(source), ops), "1 namespace, 1 index, 3 users, authentication required")
-	stream := writePrivate(t, func() string {
-		s := newTestApp()
-		if code := s.run("backup", "-", httpFlag(source), ops); code != exitOK {
-			t.Fatal(s.err.String())
-		}
-		return s.out.String()
-	}())
+	streamed, _ := newTestApp().mustRun(t, exitOK, "backup", "-", httpFlag(source), ops)
+	stream := writeTempFile(t, streamed)
 	keys, users := sortedOutput(t, "export", httpFlag(source), ops), usersOf(t, source)
 	if len(keys) != 3 || !strings.Contains(keys[0], "siblings") {
 		t.Fatal(keys)
 	}
 	settingsOf := func(n *node.Node) string {
-		s, err := readNodeSettings(withLoginOf(t, "ops", "secret1"), n.HTTPAddr().String())
+		s, err := readNodeSettings(t.Context(), clientOf(n).withLogin(&login{name: "ops", password: "secret1"}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +96,7 @@ func TestRestoreSettings(t *testing.T) {
 	}
 	t.Run("bad login changes no access", func(t *testing.T) {
 		target := startNode(t)
-		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--login", writePrivate(t, "ops:wrong")), "cannot log in")
+		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), "--login", writeTempFile(t, "ops:wrong")), "cannot log in")
 		noKeys(t, target)
 	})
 	t.Run("existing users are kept", func(t *testing.T) {
@@ -201,9 +172,9 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
-		status, body, err := ask(withLoginOf(t, "reader", "secret3"), http.MethodGet, source.HTTPAddr().String(), usersPath+"?password_hashes=1", nil)
-		if err != nil || status != http.StatusForbidden {
-			t.Errorf("%d %s %v", status, body, err)
+		r, err := clientOf(source).withLogin(&login{name: "reader", password: "secret3"}).fetch(t.Context(), http.MethodGet, usersPath+"?password_hashes=1", nil)
+		if err != nil || r.status != http.StatusForbidden {
+			t.Errorf("%d %s %v", r.status, r.body, err)
 		}
 		if text := runExpecting(t, exitOK, "user", "list", "--json", httpFlag(source), ops); strings.Contains(text, "$2a$") {
 			t.Error(text)
@@ -233,10 +204,6 @@ func TestRestoreSettings(t *testing.T) {
 			checkContains(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointFlag(source)}, args...)...), "stored 1 key", "restoring only keys")
 		}
 	})
-}
-
-func withLoginOf(t *testing.T, name, password string) context.Context {
-	return context.WithValue(t.Context(), loginKey{}, &login{name: name, password: password})
 }
 
 // A namespace keeps its mode in a cluster with another replication factor.
@@ -302,30 +269,17 @@ func TestBackupArguments(t *testing.T) {
 	}
 	checkContains(t, "output", s.out.String()+s.err.String(), "1 key, no damage found", `only keys with prefix "a:"`)
 	for _, text := range []string{"", "\x28\xb5\x2f\xfd compressed"} {
-		path := writePrivate(t, text)
+		path := writeTempFile(t, text)
 		checkContains(t, "error", runExpecting(t, exitFailed, "restore", path, endpointFlag(n)), path)
 	}
 }
 
 // The server's clock decides which keys have expired, not the clock of the machine that restores.
 func TestRestoreUsesServerTime(t *testing.T) {
-	start := func() *node.Node {
-		cfg := node.DefaultConfig()
-		cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
-		cfg.Listen, cfg.Peer, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+	dayBehind := func(cfg *node.Config) {
 		cfg.Now = func() int64 { return time.Now().Add(-24 * time.Hour).UnixMilli() }
-		n, err := node.Start(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := n.Stop(context.Background()); err != nil {
-				t.Error(err)
-			}
-		})
-		return n
 	}
-	source, target, dir := start(), start(), t.TempDir()
+	source, target, dir := startNode(t, dayBehind), startNode(t, dayBehind), t.TempDir()
 	sendMemcached(t, source.ClientAddr().String(), "set k 0 3600 1\r\nv\r\nmn", "MN")
 	runExpecting(t, exitOK, "backup", dir, httpFlag(source))
 	runExpecting(t, exitOK, "restore", dir, endpointFlag(target))

@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/cli/render"
 )
 
 func findUser(s *backup.Settings, name string) *backup.User {
@@ -29,15 +30,15 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 		case old != nil:
 			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
-				t.o.printNote("keeping user %q, whose password or permissions differ from the backup", u.Name)
+				t.app.printNote("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
 		case u.LacksHash():
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
 			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
-			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, Printable(strings.Join(u.Permissions, ","))), usersPath, req, &api.Users{})
+			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, render.Printable(strings.Join(u.Permissions, ","))), usersPath, req, &api.Users{})
 			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
-				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.address)
+				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.client.address)
 			}
 			if err != nil {
 				t.skipped = append(t.skipped, err)
@@ -48,17 +49,17 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 }
 
 // requireAuth makes an open cluster require authentication, after making sure that this restore can
-// still store keys. Unlike t.client, admin may lack the command's credentials.
-func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
+// still store keys.
+func (t *restoreTarget) requireAuth(ctx context.Context) error {
 	var users api.Users
-	if _, err := t.o.within(admin, t.address, usersPath, &users); err != nil {
+	if _, err := t.admin.getWithTimeout(ctx, usersPath, &users); err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
 		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
 	}
 	var err error
-	if l, given := loginOf(ctx); given {
+	if l := t.client.login; l != nil {
 		err = t.checkLogin(ctx, l, users.Users)
 	} else {
 		err = t.addTemporaryUser(ctx)
@@ -66,19 +67,19 @@ func (t *restoreTarget) requireAuth(ctx, admin context.Context) error {
 	if err != nil {
 		return err
 	}
-	return applySetting(admin, t, "required authentication", usersPath, api.UserRequest{Action: "require"}, &users)
+	return applySetting(ctx, t, "required authentication", usersPath, api.UserRequest{Action: "require"}, &users)
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
 func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.User) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	status, _, err := ask(ctx, http.MethodGet, t.address, "/v1/status", nil)
+	r, err := t.client.fetch(ctx, http.MethodGet, "/v1/status", nil)
 	switch {
 	case err != nil:
 		return err
-	case status != http.StatusOK && status != http.StatusForbidden:
-		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.name, http.StatusText(status))
+	case r.status != http.StatusOK && r.status != http.StatusForbidden:
+		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.name, http.StatusText(r.status))
 	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.name && !slices.Contains(u.Permissions, "write") }):
 		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.name)
 	}
@@ -90,19 +91,19 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.Us
 // in this process, and the user needs the operate permission to remove itself.
 func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
 	l := &login{name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), password: rand.Text(), warnNoUsers: func() {}}
-	send := func(ctx context.Context, req api.UserRequest) error {
+	send := func(client adminClient, req api.UserRequest) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 		defer cancel()
-		_, err := post(ctx, t.address, usersPath, req, &api.Users{})
+		_, err := client.post(ctx, usersPath, req, &api.Users{})
 		return err
 	}
-	t.o.printNote("using temporary user %s, which is removed at the end", l.name)
-	if err := send(ctx, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
+	t.app.printNote("using temporary user %s, which is removed at the end", l.name)
+	if err := send(t.client, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
 	t.cfg.Login = l.connect
 	t.cleanUp = func() error {
-		if err := send(context.WithValue(ctx, loginKey{}, l), api.UserRequest{Action: "remove", Name: l.name}); err != nil {
+		if err := send(t.client.withLogin(l), api.UserRequest{Action: "remove", Name: l.name}); err != nil {
 			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.name, err.Error())
 		}
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-func (o *app) rootCommand() *cobra.Command {
+func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "unkai",
 		Short: "A distributed, durable key-value store that speaks the memcached protocol",
@@ -44,9 +44,18 @@ func (o *app) rootCommand() *cobra.Command {
 	}
 	root.SuggestionsMinimumDistance = 2
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.AddCommand(o.serveCommand(), o.gatewayCommand(), o.devCommand(), o.statusCommand(), o.nodesCommand(), o.topCommand(), o.locateCommand(), o.explainCommand(), o.keysCommand(), o.findCommand(), o.slowCommand(), o.verifyCommand(), o.introduced(newBenchCommand()), o.versionCommand(), completionCommand())
-	root.AddCommand(o.planCommand(), o.jobsCommand(), o.jobCommand(), o.autoReplaceCommand(), o.namespaceCommand(), o.indexCommand(), o.userCommand(), o.upgradeCommand(), o.repairCommand(), o.placementCommand(), o.importCommand(), o.backupCommand(), o.restoreCommand(), o.exportCommand())
-	root.AddCommand(o.newChangeCommands()...)
+	for _, newCommand := range []func(*app) *cobra.Command{
+		newServeCommand, newGatewayCommand, newDevCommand,
+		newStatusCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
+		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newUpgradeCommand,
+		newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
+		newBackupCommand, newRestoreCommand, newImportCommand, newExportCommand,
+		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,
+	} {
+		root.AddCommand(newCommand(a))
+	}
+	root.AddCommand(newCompletionCommand())
+	root.AddCommand(newChangeCommands(a)...)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) {
@@ -61,7 +70,6 @@ func (o *app) rootCommand() *cobra.Command {
 	})
 	root.SetUsageFunc(printUsage)
 	wrapArgErrors(root)
-	askTLS(root)
 	return root
 }
 

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
 	"runtime"
@@ -21,10 +20,9 @@ const off = "off"
 // bytes. The record cache is not on that heap.
 const baseHeapLimit = 448 << 20
 
-func (o *app) serveCommand() *cobra.Command {
+func newServeCommand(app *app) *cobra.Command {
 	cfg := node.DefaultConfig()
-	logs := defaultLogOptions
-	maxValue := byteSize(cfg.MaxValue)
+	shared := newServerFlags(&cfg.ClientLimits)
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a storage node",
@@ -72,49 +70,34 @@ func (o *app) serveCommand() *cobra.Command {
 	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
 	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
 	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
-	f.Var(&maxValue, "max-value", "maximum size of a value")
-	f.IntVar(&cfg.MaxConns, "max-connections", cfg.MaxConns, "maximum number of client connections")
-	f.DurationVar(&cfg.IdleTimeout, "idle-timeout", cfg.IdleTimeout, "close client connections that are idle for this long; 0 disables")
-	f.DurationVar(&cfg.RequestTimeout, "request-timeout", cfg.RequestTimeout, "maximum time to respond to an operation")
+	shared.addLimitFlags(f, "maximum size of a value", "maximum time to respond to an operation")
 	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
 	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
 	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
-	addEnumFlag(cmd, &logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
-	addEnumFlag(cmd, &logs.format, "log-format", "log format; auto is text on a terminal and JSON otherwise", "auto", "text", "json")
+	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		from, err := loadSettings(f, o.env)
+		log, err := shared.load(app, f, &cfg.HTTP, cfg.Validate)
 		if err != nil {
-			return usageError{err}
-		}
-		cfg.MaxValue = int(maxValue)
-		if cfg.HTTP == off {
-			cfg.HTTP = ""
-		}
-		if err := cfg.Validate(); err != nil {
-			return usageError{from.addSource(err)}
-		}
-		log, err := logs.newLogger(o.err, o.terminal)
-		if err != nil {
-			return usageError{fmt.Errorf("log-level: %w", err)}
+			return err
 		}
 		cfg.Log, cfg.Version = log, version
 		if err := processFileLimit.raiseTo(nodeFilesNeeded(&cfg)); err != nil {
 			return err
 		}
 		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
-		file := configPath(f, o.env)
+		file := configPath(f, app.env)
 		if file == "" {
 			file = "none"
 		}
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		warnAboutSettings(log, &cfg)
-		if value, _ := o.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {
+		if value, _ := app.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {
 			debug.SetMemoryLimit(cfg.CacheBytes/4 + baseHeapLimit)
 		}
-		return o.runServer(log, func(ctx context.Context) (server, error) { return o.startNode(ctx, cfg) }, func(n server) {
+		return runServer(app, log, func(ctx context.Context) (server, error) { return app.startNode(ctx, cfg) }, func(n server) {
 			warnAboutOpenPorts(log, &cfg, n)
-			o.printConnectHelp(n, &cfg.TLS, logs.isText(o.terminal), log)
+			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
 		})
 	}
 	return cmd

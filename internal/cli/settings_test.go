@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -35,22 +34,6 @@ func newTestFlags() *testFlags {
 	f.Var(enumFlag{&s.mode, []string{"a", "b"}}, "mode", "")
 	f.StringSliceVar(&s.join, "join", nil, "")
 	return s
-}
-
-func fakeEnv(vars map[string]string) func(string) (string, bool) {
-	return func(name string) (string, bool) {
-		v, ok := vars[name]
-		return v, ok
-	}
-}
-
-func writeTempFile(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "unkai.toml")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 func TestPrecedence(t *testing.T) {

@@ -10,11 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
-func (o *app) slowCommand() *cobra.Command {
+func newSlowCommand(app *app) *cobra.Command {
 	var above time.Duration
-	cmd := o.asking(&cobra.Command{
+	cmd := newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "slow",
 		Short: "List recent slow and failed operations",
 		Long: "List the recent slow and failed operations of all nodes, newest first, with a\n" +
@@ -27,29 +28,29 @@ func (o *app) slowCommand() *cobra.Command {
 			"resets the threshold to 100ms when it restarts.",
 		Example: "  unkai slow\n  unkai slow --above 20ms",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) (err error) {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) (err error) {
 		var s api.SlowLog
 		var body []byte
 		if above != 0 {
-			body, err = post(ctx, address, "/v1/slow", api.SlowLogRequest{ThresholdSeconds: above.Seconds()}, &s)
+			body, err = opts.client.post(ctx, "/v1/slow", api.SlowLogRequest{ThresholdSeconds: above.Seconds()}, &s)
 		} else {
-			body, err = page(ctx, address, "/v1/slow", &s)
+			body, err = opts.client.get(ctx, "/v1/slow", &s)
 		}
 		if err != nil {
 			return err
 		}
-		if asJSON {
-			return o.printf("%s", body)
+		if opts.json {
+			return app.printf("%s", body)
 		}
-		names := o.fetchNames(ctx, address)
+		names := fetchNames(ctx, opts.client)
 		text := fmt.Sprintf("recording operations that fail or take at least %s\n", formatMillis(s.ThresholdSeconds))
 		if len(s.Unresponsive) > 0 {
-			text += fmt.Sprintf("no response from %s\n", ShortList(names.LookupAll(s.Unresponsive)))
+			text += fmt.Sprintf("no response from %s\n", render.ShortList(names.LookupAll(s.Unresponsive)))
 		}
 		if above == 0 {
 			text += formatSlowLog(&s, names, time.Now())
 		}
-		return o.printf("%s", Wrap(text, "  "))
+		return app.printf("%s", render.Wrap(text, "  "))
 	})
 	cmd.Flags().DurationVar(&above, "above", 0, "set all nodes to record operations that take at least this long")
 	return cmd
@@ -61,7 +62,7 @@ func formatMillis(seconds float64) string {
 }
 
 // formatSlowLog formats each operation in two lines.
-func formatSlowLog(s *api.SlowLog, names Names, now time.Time) string {
+func formatSlowLog(s *api.SlowLog, names render.Names, now time.Time) string {
 	if len(s.Operations) == 0 {
 		return "no operations recorded\n"
 	}
@@ -72,12 +73,12 @@ func formatSlowLog(s *api.SlowLog, names Names, now time.Time) string {
 		if now.Sub(ended) > 12*time.Hour {
 			layout = "Jan _2 " + layout
 		}
-		took, key := "", Truncate(Printable(op.Key), 40)
+		took, key := "", render.Truncate(render.Printable(op.Key), 40)
 		if op.Seconds > 0 {
 			took = formatMillis(op.Seconds)
 		}
 		if op.Hidden {
-			key = HiddenKey
+			key = render.HiddenKey
 		}
 		failed := ""
 		switch {
@@ -92,7 +93,7 @@ func formatSlowLog(s *api.SlowLog, names Names, now time.Time) string {
 }
 
 // formatSlowCause formats an operation's error and latency breakdown.
-func formatSlowCause(op *api.SlowOperation, names Names) string {
+func formatSlowCause(op *api.SlowOperation, names render.Names) string {
 	var parts []string
 	addPart := func(seconds float64, what string) {
 		if seconds > 0 {
@@ -100,7 +101,7 @@ func formatSlowCause(op *api.SlowOperation, names Names) string {
 		}
 	}
 	if op.Error != "" {
-		parts = append(parts, Printable(names.ReplaceIDs(op.Error)))
+		parts = append(parts, render.Printable(names.ReplaceIDs(op.Error)))
 	}
 	addPart(op.QueueSeconds, "queue")
 	addPart(op.StoreSeconds, "store")

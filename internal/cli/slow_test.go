@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"unkai/internal/cli/render"
 )
 
 const slowJSON = `{"above_seconds":0.1,"silent":["00000000000000bb"],"operations":[
@@ -33,7 +35,7 @@ func TestSlow(t *testing.T) {
 	checkContains(t, "stdout", s.out.String(), "take at least 100ms", "no response from ", "1.25s  set \"a\\x1b[31m\"\n", "50ms queue; 1.2s replicas, 2 round trips, last reply from ",
 		"120ms  get (hidden", "incr n  IN DOUBT\n", "the connection to that node broke", "FAILED", "which responded quickly")
 	for line := range strings.Lines(s.out.String()) {
-		if Width(strings.TrimSuffix(line, "\n")) > Columns || strings.Contains(line, "\x1b") {
+		if render.Width(strings.TrimSuffix(line, "\n")) > render.Columns || strings.Contains(line, "\x1b") {
 			t.Errorf("%q", line)
 		}
 	}

@@ -4,21 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
-	"text/tabwriter"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
-	"unkai/internal/node"
+	"unkai/internal/cli/render"
 )
 
-func (o *app) statusCommand() *cobra.Command {
-	address := node.DefaultConfig().HTTP
-	var asJSON, verbose bool
-	cmd := &cobra.Command{
+func newStatusCommand(app *app) *cobra.Command {
+	var verbose bool
+	cmd := newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "status",
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
@@ -36,52 +31,36 @@ func (o *app) statusCommand() *cobra.Command {
   unkai status --http 127.0.0.1:11080 --json
   UNKAI_HTTP=127.0.0.1:9000 unkai status`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := loadSettings(cmd.Flags(), o.env); err != nil {
-				return usageError{err}
-			}
-			return o.runStatus(cmd.Context(), address, asJSON, verbose)
-		},
-	}
-	cmd.Flags().StringVar(&address, "http", address, "HTTP address of a node (its --http setting)")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
+		return runStatus(ctx, app, opts, verbose)
+	})
 	addVerboseFlag(cmd, &verbose)
-	return o.introduced(cmd)
+	return cmd
 }
 
-// addVerboseFlag adds the flag for all there is to say.
-func addVerboseFlag(cmd *cobra.Command, verbose *bool) {
-	cmd.Flags().BoolVar(verbose, "verbose", false, "print all details")
-}
-
-func (o *app) runStatus(ctx context.Context, address string, asJSON, verbose bool) error {
-	if address == "" || address == off {
-		return usageError{errors.New("http: must be the address of a node, not " + off)}
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
+func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool) error {
 	var s api.Status
-	body, err := page(ctx, address, "/v1/status", &s)
+	body, err := opts.client.get(ctx, "/v1/status", &s)
 	if err != nil {
 		return err
 	}
 	if s.State == "" {
-		return fmt.Errorf("the response from %s is not from an Unkai node", address)
+		return fmt.Errorf("the response from %s is not from an Unkai node", opts.client.address)
 	}
-	if asJSON {
-		err = o.printf("%s", body)
+	if opts.json {
+		err = app.printf("%s", body)
 	} else {
-		var names Names
-		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !IsHealthy(s.FaultTolerance) {
-			names = o.fetchNames(ctx, address)
+		var names render.Names
+		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
+			names = fetchNames(ctx, opts.client)
 		}
-		err = o.printf("%s", Status(&s, names, o.terminal, verbose))
+		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}
 	if err == nil && !s.Ready {
-		err = fmt.Errorf("the node at %s is not serving: %s", address, s.State)
+		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.address, s.State)
 	}
 	if err == nil && len(s.ForeignAddresses) > 0 {
-		err = fmt.Errorf("--join leads to another cluster at %s", Printable(ShortList(s.ForeignAddresses)))
+		err = fmt.Errorf("--join leads to another cluster at %s", render.Printable(render.ShortList(s.ForeignAddresses)))
 	}
 	if err == nil {
 		err = checkAvailable(s.FaultTolerance)
@@ -98,229 +77,3 @@ func checkAvailable(s *api.FaultTolerance) error {
 }
 
 var errNoQuorum = errors.New("too few of their replicas are reachable")
-
-// statusIndent is as wide as the label column of Status.
-const statusIndent = "                "
-
-// maxNamespaces limits the namespaces that Status lists.
-const maxNamespaces = 10
-
-// summarizeStatus returns the first lines of Status.
-func summarizeStatus(s *api.Status, names Names) string {
-	switch {
-	case !s.Ready:
-		return s.State
-	case s.Gateway:
-		up := 0
-		for _, l := range s.Links {
-			if l.Up {
-				up++
-			}
-		}
-		return fmt.Sprintf("gateway, connected to %d of %s", up, Plural(len(s.Links), "node"))
-	case s.FaultTolerance == nil:
-		return s.State
-	}
-	return Headline(s.FaultTolerance, names)
-}
-
-// headlineLabels lists the fault tolerance lines that the headline makes redundant.
-var headlineLabels = []string{"down", "tolerates", "zones", "managers", "migrating"}
-
-// Status formats a node's status: a summary, its problems and, if verbose, all details. It wraps
-// lines only for a terminal, because scripts search them for phrases.
-func Status(s *api.Status, names Names, terminal, verbose bool) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	write := func(name, text string) {
-		text = statusIndent + Printable(text)
-		if terminal {
-			text = Wrap(text, statusIndent)
-		}
-		for part := range strings.SplitSeq(text, "\n") {
-			_, _ = fmt.Fprintf(w, "%s\t%s\n", name, strings.TrimLeft(part, " ")) // Writes to memory cannot fail
-			name = ""
-		}
-	}
-	detail := func(name, format string, args ...any) {
-		if verbose {
-			write(name, fmt.Sprintf(format, args...))
-		}
-	}
-	hasProblem := false
-	problem := func(name, format string, args ...any) {
-		hasProblem = true
-		write(name, names.ReplaceIDs(fmt.Sprintf(format, args...)))
-	}
-	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
-	detail("state", "%s, up %v", s.State, up)
-	if s.Gateway {
-		detail("gateway", "unkai %s", s.Version)
-	} else {
-		detail("node", "%s, unkai %s", s.Node, s.Version)
-	}
-	if s.Problem != "" {
-		problem("PROBLEM", "%s", s.Problem)
-	}
-	if c := s.Clock; c != nil && c.Verified {
-		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
-	}
-	detail("client address", "%s", s.Addresses.Listen)
-	if s.Addresses.Peer != "" {
-		detail("peer address", "%s", s.Addresses.Peer)
-	}
-	if s.TLS != nil {
-		day, _, _ := strings.Cut(s.TLS.Expires, "T")
-		detail("certificate", "for %s, expires %s", s.TLS.Certificate, day)
-	}
-	if s.Zone != "" {
-		detail("zone", "%s", s.Zone)
-	}
-	if s.Quorum != nil {
-		incarnation := ""
-		if s.Incarnation > 0 {
-			incarnation = fmt.Sprintf("incarnation %d, ", s.Incarnation)
-		}
-		detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d", s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
-	}
-	if st := s.Store; st != nil {
-		detail("store", "%s, sync %s", st.Kind, st.Sync)
-		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, Bytes(st.Bytes), st.Tombstones)
-		if st.Limit > 0 {
-			detail("space", "%s of %s used", Bytes(st.Used), Bytes(st.Limit))
-		} else {
-			detail("space", "%s used", Bytes(st.Used))
-		}
-		if st.Full {
-			advice := "free up disk space or delete keys"
-			if st.Kind == node.StoreMemory {
-				advice = "delete keys"
-			}
-			problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
-		}
-		if st.Corrupt > 0 {
-			problem("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, formatRestored(s.Repair))
-			if s.Repair != nil && s.Repair.OldestSeconds > maxUnverifiedSeconds {
-				problem("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
-			}
-		}
-	}
-	if c := s.Clients; c != nil {
-		detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
-		detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
-		detail("writes", "%d", c.Counts["cmd_set"])
-		detail("failures", "%d operations", c.Failures)
-	}
-	if s.FaultTolerance != nil {
-		for _, l := range s.FaultTolerance.Describe() {
-			if slices.Contains(headlineLabels, l[0]) || IsHealthy(s.FaultTolerance) {
-				detail(l[0], "%s", names.ReplaceIDs(l[1]))
-			} else {
-				problem(l[0], "%s", l[1])
-			}
-		}
-	}
-	for i, ns := range s.Namespaces {
-		if i == maxNamespaces {
-			detail("", "and %d more; see 'unkai namespace list'", len(s.Namespaces)-i)
-			break
-		}
-		if ns.Prefix != "" {
-			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, Printable(ns.Prefix), ns.Conflicts)
-		}
-	}
-	if a := s.Eventual; a != nil && a.Hints > 0 {
-		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, Bytes(a.HintBytes))
-	}
-	if s.AutoReplaceSeconds != nil {
-		detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
-	}
-	for _, p := range s.Forecasts {
-		problem("automatic", "node %s %s", p.Node, p.Describe())
-	}
-	if r := s.Repair; r != nil {
-		if r.OldestSeconds > maxUnverifiedSeconds {
-			problem("replicas", "%s", formatLastVerified(r))
-		} else {
-			detail("replicas", "%s", formatLastVerified(r))
-		}
-		for _, w := range r.PurgeBacklog {
-			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, Bytes(w.Bytes), names.ReplaceIDs(formatPurgeBlocker(&w)))
-		}
-		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
-	}
-	if d := s.Manager; d != nil && d.IsLeader {
-		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
-	}
-	_ = w.Flush() // Writes to memory cannot fail
-	if s.Job != nil {
-		b.WriteString(RunningJob(s.Job, names))
-	}
-	first := summarizeStatus(s, names)
-	if hasProblem {
-		first = strings.TrimPrefix(first, "healthy: ")
-	}
-	return Wrap(first, "  ") + "\n" + b.String()
-}
-
-// formatRestored formats how many corrupt records were restored from replicas.
-func formatRestored(r *api.RepairStatus) string {
-	if r == nil {
-		return ""
-	}
-	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Restored, r.CorruptKeys)
-}
-
-// formatPurgeBlocker explains why tombstones cannot be purged yet.
-func formatPurgeBlocker(w *api.PurgeBacklog) string {
-	switch w.Reason {
-	case "away":
-		return fmt.Sprintf("node %s is down; restart it or run 'unkai replace'", w.Node)
-	case "silent":
-		return fmt.Sprintf("node %s is up but did not respond; retrying", w.Node)
-	case "moving":
-		return "their buckets are migrating"
-	case "lost":
-		return "their buckets lost a replica; run 'unkai rebalance' to re-create it"
-	case "due":
-		return "the next sweep, within seconds, will check them again"
-	}
-	return fmt.Sprintf("node %s may store an older version; repair will update it", w.Node)
-}
-
-// maxUnverifiedSeconds is how long a bucket may go unverified before Status reports a problem.
-const maxUnverifiedSeconds = 60
-
-// formatLastVerified describes the bucket that repair verified least recently.
-func formatLastVerified(r *api.RepairStatus) string {
-	differ := ""
-	if r.Unreconciled > 0 {
-		differ = fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
-	}
-	switch {
-	case r.OldestBucket == nil:
-		return "other nodes verify this node's buckets"
-	case r.OldestSeconds > maxUnverifiedSeconds:
-		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.OldestBucket, Duration(r.OldestSeconds), differ)
-	}
-	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", Duration(max(1, r.OldestSeconds)), differ)
-}
-
-func formatHitRate(hits, misses int64) string {
-	if hits+misses == 0 {
-		return "no hits or misses yet"
-	}
-	return fmt.Sprintf("%.1f %% hits", 100*float64(hits)/float64(hits+misses))
-}
-
-// Bytes formats a size with a binary unit, such as 1.5 KiB.
-func Bytes(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	x, units := float64(n)/1024, "KMGTPE"
-	for x >= 1024 {
-		x, units = x/1024, units[1:]
-	}
-	return fmt.Sprintf("%.1f %ciB", x, units[0])
-}

@@ -2,17 +2,17 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
-func (o *app) upgradeCommand() *cobra.Command {
-	upgrade := o.asking(&cobra.Command{
+func newUpgradeCommand(app *app) *cobra.Command {
+	upgrade := newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "upgrade",
 		Short: "Show or finish a rolling upgrade",
 		Long: "Show the release of each node and the remaining steps of a rolling upgrade.\n\n" +
@@ -21,24 +21,21 @@ func (o *app) upgradeCommand() *cobra.Command {
 			"way until you run 'unkai upgrade finish'.",
 		Example: "  unkai upgrade\n  unkai upgrade finish",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var u api.UpgradeStatus
-		body, err := page(ctx, address, "/v1/upgrade", &u)
+		body, err := opts.client.get(ctx, "/v1/upgrade", &u)
 		if err != nil {
 			return err
 		}
-		if asJSON {
-			return o.printf("%s", body)
-		}
-		return o.printf("%s", formatUpgrade(&u))
+		return opts.printResponse(app, body, formatUpgrade(&u))
 	})
-	upgrade.AddCommand(o.finishUpgradeCommand())
+	upgrade.AddCommand(newFinishUpgradeCommand(app))
 	return upgrade
 }
 
-func (o *app) finishUpgradeCommand() *cobra.Command {
+func newFinishUpgradeCommand(app *app) *cobra.Command {
 	var yes bool
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "finish",
 		Short: "Finish an upgrade, which prevents a rollback",
 		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +
@@ -48,38 +45,38 @@ func (o *app) finishUpgradeCommand() *cobra.Command {
 			"The exit code is 3 if a node is unreachable or still runs the earlier release.",
 		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		if asJSON && !yes {
-			return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
+		if opts.json && !yes {
+			return errJSONNeedsYes
 		}
 		var u api.UpgradeStatus
-		if _, err := o.within(ctx, address, "/v1/upgrade", &u); err != nil {
+		if _, err := opts.client.getWithTimeout(ctx, "/v1/upgrade", &u); err != nil {
 			return err
 		}
 		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
-		if !asJSON && (!ready || !yes) {
-			if err := o.printf("%s", formatUpgrade(&u)); err != nil {
+		if !opts.json && (!ready || !yes) {
+			if err := app.printf("%s", formatUpgrade(&u)); err != nil {
 				return err
 			}
 		}
 		if ready && !yes {
-			if err := o.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
+			if err := app.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
 				return err
 			}
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		var after api.UpgradeStatus
-		body, err := post(ctx, address, "/v1/upgrade", api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}, &after)
+		body, err := opts.client.post(ctx, "/v1/upgrade", api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}, &after)
 		switch {
 		case err != nil:
 			return err
-		case asJSON:
-			return o.printf("%s", body)
+		case opts.json:
+			return app.printf("%s", body)
 		case u.FeatureLevel == u.NextLevel:
 			return nil // The output above has already said so
 		}
-		return o.printf("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
+		return app.printf("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
@@ -87,7 +84,7 @@ func (o *app) finishUpgradeCommand() *cobra.Command {
 
 // formatUpgrade lists each node's release, followed by the next step.
 func formatUpgrade(u *api.UpgradeStatus) string {
-	t := NewTable()
+	t := render.NewTable()
 	t.AddRow("NODE", "PEER", "RELEASE")
 	old := 0
 	for _, n := range u.Nodes {

@@ -10,11 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 )
 
 const usersPath = "/v1/users"
 
-func (o *app) userCommand() *cobra.Command {
+func newUserCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
 		Short: "Manage users, permissions and authentication",
@@ -28,7 +29,7 @@ docs/SECURITY.md for how clients log in.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		o.addUserCommand(), o.allowCommand(), o.passwordCommand(), o.listUsersCommand(), o.removeUserCommand(), o.requireCommand(), o.openCommand(),
+		newAddUserCommand(app), newAllowCommand(app), newPasswordCommand(app), newListUsersCommand(app), newRemoveUserCommand(app), newRequireCommand(app), newOpenCommand(app),
 	)
 	return cmd
 }
@@ -45,7 +46,7 @@ func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 	return nil
 }
 
-func (o *app) addUserCommand() *cobra.Command {
+func newAddUserCommand(app *app) *cobra.Command {
 	req := api.UserRequest{Action: "add"}
 	var password passwordFlags
 	var certificate bool
@@ -60,24 +61,24 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 		Example: "  unkai user add app --can read,write --prefix cart: --save app.login\n  unkai user add prometheus --can monitor --save prometheus.login",
 		Args:    cobra.ExactArgs(1),
 	}
-	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) (err error) {
+	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) (err error) {
 		req.Name = args[0]
 		if err := rejectEmptyFlags(cmd, "can", "prefix", "password-file", "save"); err != nil {
 			return err
 		}
 		switch {
 		case !certificate:
-			err = o.setPassword(ctx, address, asJSON, &req, password)
+			err = setPassword(ctx, app, opts, &req, password)
 		case password != passwordFlags{}:
 			return usageError{errors.New("certificate: cannot be combined with --password-file or --save")}
 		default:
 			var all *api.Users
-			if all, err = o.changeUsers(ctx, address, &req); err == nil && asJSON {
-				err = o.printJSON(all)
+			if all, err = changeUsers(ctx, app, opts.client, &req); err == nil && opts.json {
+				err = app.printJSON(all)
 			}
 		}
 		if err == nil && !cmd.Flags().Changed("can") {
-			o.printErr("No --can was given, so %s has the permissions %s.\n", req.Name, strings.Join(req.Permissions, ","))
+			app.printErr("No --can was given, so %s has the permissions %s.\n", req.Name, strings.Join(req.Permissions, ","))
 		}
 		return err
 	})
@@ -88,7 +89,7 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 	return cmd
 }
 
-func (o *app) passwordCommand() *cobra.Command {
+func newPasswordCommand(app *app) *cobra.Command {
 	var password passwordFlags
 	cmd := &cobra.Command{
 		Use:   "passwd NAME",
@@ -102,17 +103,17 @@ directory with --login. Only that node accepts it.`,
 		Example: "  unkai user passwd app --save app.login\n  unkai user passwd ops --login /var/lib/unkai/login",
 		Args:    cobra.ExactArgs(1),
 	}
-	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if err := rejectEmptyFlags(cmd, "password-file", "save"); err != nil {
 			return err
 		}
-		return o.setPassword(ctx, address, asJSON, &api.UserRequest{Action: "password", Name: args[0]}, password)
+		return setPassword(ctx, app, opts, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
 	password.addFlags(cmd)
 	return cmd
 }
 
-func (o *app) allowCommand() *cobra.Command {
+func newAllowCommand(app *app) *cobra.Command {
 	var can, prefixes []string
 	var allKeys bool
 	cmd := &cobra.Command{
@@ -124,7 +125,7 @@ change also applies to open connections.`,
 		Example: "  unkai user allow app --can read\n  unkai user allow app --prefix cart:,stock:\n  unkai user allow app --all-keys",
 		Args:    cobra.ExactArgs(1),
 	}
-	o.askingFor(changeTimeout, cmd, func(ctx context.Context, address string, asJSON bool, args []string) error {
+	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) error {
 		// The environment is ignored: UNKAI_PREFIX may be set for a gateway.
 		given := cmd.Flags().Changed
 		allKeys = allKeys && given("all-keys")
@@ -138,7 +139,7 @@ change also applies to open connections.`,
 			return usageError{errors.New("nothing to change: pass --can, --prefix or --all-keys")}
 		}
 		// Nodes of earlier releases reset an omitted field, so the request always has both.
-		user, err := fetchUser(ctx, address, args[0])
+		user, err := fetchUser(ctx, opts.client, args[0])
 		if err != nil {
 			return err
 		}
@@ -151,7 +152,7 @@ change also applies to open connections.`,
 		} else if allKeys {
 			req.Prefixes = []string{}
 		}
-		return o.changeAndPrintUsers(ctx, address, asJSON, &req)
+		return changeAndPrintUsers(ctx, app, opts, &req)
 	})
 	cmd.Flags().StringSliceVar(&can, "can", nil, permissionsHelp)
 	cmd.Flags().StringSliceVar(&prefixes, "prefix", nil, "limit read and write to keys with these prefixes")
@@ -159,9 +160,9 @@ change also applies to open connections.`,
 	return cmd
 }
 
-func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
+func fetchUser(ctx context.Context, client adminClient, name string) (*api.User, error) {
 	var all api.Users
-	if _, err := page(ctx, address, usersPath, &all); err != nil {
+	if _, err := client.get(ctx, usersPath, &all); err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
@@ -171,21 +172,21 @@ func fetchUser(ctx context.Context, address, name string) (*api.User, error) {
 	return &all.Users[i], nil
 }
 
-func (o *app) removeUserCommand() *cobra.Command {
-	return o.askingFor(changeTimeout, &cobra.Command{
+func newRemoveUserCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, changeTimeout, &cobra.Command{
 		Use:     "remove NAME",
 		Short:   "Remove a user",
 		Long:    "Remove a user. Its open connections lose all permissions.",
 		Example: "  unkai user remove app",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, address string, asJSON bool, args []string) error {
-		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "remove", Name: args[0]})
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "remove", Name: args[0]})
 	})
 }
 
-func (o *app) requireCommand() *cobra.Command {
+func newRequireCommand(app *app) *cobra.Command {
 	yes := false
-	cmd := o.askingFor(0, &cobra.Command{
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "require",
 		Short: "Require clients to authenticate",
 		Long: `Reject memcached and HTTP clients that do not authenticate. Only /healthz and
@@ -196,90 +197,87 @@ This does not protect the peer port. Start nodes with --peer-key or --tls-ca.
 The exit code is 3 if no user has both a password and the operate permission.`,
 		Example: "  unkai user require",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		if !yes {
-			if err := o.confirm("Reject all clients that do not authenticate?"); err != nil {
+			if err := app.confirm("Reject all clients that do not authenticate?"); err != nil {
 				return err
 			}
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "require"})
+		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "require"})
 	})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
 }
 
-func (o *app) openCommand() *cobra.Command {
-	return o.askingFor(changeTimeout, &cobra.Command{
+func newOpenCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, changeTimeout, &cobra.Command{
 		Use:     "open",
 		Short:   "Stop requiring authentication",
 		Long:    "Undo 'unkai user require'. Clients that do not log in have all permissions.",
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
-		return o.changeAndPrintUsers(ctx, address, asJSON, &api.UserRequest{Action: "open"})
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
+		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "open"})
 	})
 }
 
-func (o *app) listUsersCommand() *cobra.Command {
-	return o.asking(&cobra.Command{
+func newListUsersCommand(app *app) *cobra.Command {
+	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:     "list",
 		Short:   "List users and their permissions",
 		Long:    "List the users, their permissions, and whether anonymous clients are accepted.",
 		Example: "  unkai user list",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, address string, asJSON bool, _ []string) error {
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		var all api.Users
-		body, err := page(ctx, address, usersPath, &all)
+		body, err := opts.client.get(ctx, usersPath, &all)
 		if err != nil {
 			return err
 		}
-		o.warnOpenPeerPort(&all)
-		if asJSON {
-			return o.printf("%s", body)
-		}
-		return o.printf("%s", formatUsers(&all))
+		warnOpenPeerPort(app, &all)
+		return opts.printResponse(app, body, formatUsers(&all))
 	})
 }
 
 // changeUsers applies a change and warns if permissions can still be bypassed.
-func (o *app) changeUsers(ctx context.Context, address string, req *api.UserRequest) (*api.Users, error) {
+func changeUsers(ctx context.Context, app *app, client adminClient, req *api.UserRequest) (*api.Users, error) {
 	all := &api.Users{}
-	if _, err := post(ctx, address, usersPath, req, all); err != nil {
+	if _, err := client.post(ctx, usersPath, req, all); err != nil {
 		return nil, err
 	}
 	if !all.AuthRequired && req.Action != "open" && len(all.Users) > 0 {
-		o.printErr("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
+		app.printErr("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
 	}
 	if req.Action == "require" {
-		o.warnOpenPeerPort(all)
+		warnOpenPeerPort(app, all)
 	}
 	return all, nil
 }
 
-func (o *app) warnOpenPeerPort(all *api.Users) {
+func warnOpenPeerPort(app *app, all *api.Users) {
 	if all.AuthRequired && all.OpenPeerPort {
-		o.printErr(`Warning: nodes do not authenticate each other. Any process that can reach a
+		app.printErr(`Warning: nodes do not authenticate each other. Any process that can reach a
 peer port can join as a node or gateway and read or change all keys. Restart
 all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
 `)
 	}
 }
 
-func (o *app) changeAndPrintUsers(ctx context.Context, address string, asJSON bool, req *api.UserRequest) error {
-	all, err := o.changeUsers(ctx, address, req)
+func changeAndPrintUsers(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest) error {
+	all, err := changeUsers(ctx, app, opts.client, req)
 	switch {
 	case err != nil:
 		return err
-	case asJSON:
-		return o.printJSON(all)
+	case opts.json:
+		return app.printJSON(all)
 	}
-	return o.printf("%s", formatUsers(all))
+	return app.printf("%s", formatUsers(all))
 }
 
 func formatUsers(all *api.Users) string {
-	t := NewTable()
+	t := render.NewTable()
 	t.AddRow("USER", "PERMISSIONS", "KEYS", "LOGIN")
 	for _, u := range all.Users {
 		keys, method := strings.Join(u.Prefixes, " "), "password"

@@ -32,38 +32,38 @@ type passwordOutput struct {
 }
 
 // setPassword adds a user or changes its password, and prints or saves the login.
-func (o *app) setPassword(ctx context.Context, address string, asJSON bool, req *api.UserRequest, p passwordFlags) (err error) {
+func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags) (err error) {
 	if req.Password = rand.Text(); p.from != "" {
 		if req.Password, err = readFirstLine(p.from); err != nil {
 			return usageError{fmt.Errorf("password-file: %w", err)}
 		}
 	}
 	if p.save != "" {
-		err = o.saveLogin(ctx, address, req, p)
+		err = saveLogin(ctx, app, opts.client, req, p)
 	} else {
-		_, err = o.changeUsers(ctx, address, req)
+		_, err = changeUsers(ctx, app, opts.client, req)
 	}
 	switch {
 	case errors.As(err, new(conflictError)) && req.Action == "add":
-		if _, missing := fetchUser(ctx, address, req.Name); missing == nil {
+		if _, missing := fetchUser(ctx, opts.client, req.Name); missing == nil {
 			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, req.Name)
 		}
 		return err
 	case err != nil:
 		return err
-	case asJSON && p.save != "":
-		return o.printJSON(passwordOutput{Name: req.Name, File: p.save})
-	case asJSON:
-		return o.printJSON(passwordOutput{Name: req.Name, Password: req.Password})
+	case opts.json && p.save != "":
+		return app.printJSON(passwordOutput{Name: req.Name, File: p.save})
+	case opts.json:
+		return app.printJSON(passwordOutput{Name: req.Name, Password: req.Password})
 	case p.save != "":
-		return o.printf("The login of %s is in %s\n", req.Name, p.save)
+		return app.printf("The login of %s is in %s\n", req.Name, p.save)
 	}
-	return o.printf("%s:%s\n", req.Name, req.Password)
+	return app.printf("%s:%s\n", req.Name, req.Password)
 }
 
 // saveLogin applies req and writes the login to p.save. The password is on disk before the cluster
 // changes, and the old file is replaced only afterwards, so no failure loses a valid password.
-func (o *app) saveLogin(ctx context.Context, address string, req *api.UserRequest, p passwordFlags) error {
+func saveLogin(ctx context.Context, app *app, client adminClient, req *api.UserRequest, p passwordFlags) error {
 	if info, err := os.Stat(p.save); err == nil && !info.Mode().IsRegular() {
 		return usageError{fmt.Errorf("save: %s is not a regular file", p.save)}
 	}
@@ -79,7 +79,7 @@ func (o *app) saveLogin(ctx context.Context, address string, req *api.UserReques
 			return usageError{fmt.Errorf("save: not overwriting %s, which holds another password", p.save)}
 		}
 		req.Password = saved.password
-		if _, err = o.changeUsers(ctx, address, req); errors.As(err, new(conflictError)) && hasMatchingUser(ctx, address, req) {
+		if _, err = changeUsers(ctx, app, client, req); errors.As(err, new(conflictError)) && hasMatchingUser(ctx, client, req) {
 			return nil
 		}
 		return err
@@ -93,10 +93,10 @@ func (o *app) saveLogin(ctx context.Context, address string, req *api.UserReques
 		return errors.Join(fmt.Errorf("save: %w", err), os.Remove(f.Name()))
 	}
 	// This read fails if the node is down or rejects the operator. Then nothing can have changed.
-	if _, err := page(ctx, address, usersPath, new(api.Users)); err != nil {
+	if _, err := client.get(ctx, usersPath, new(api.Users)); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	_, err = o.changeUsers(ctx, address, req)
+	_, err = changeUsers(ctx, app, client, req)
 	if errors.As(err, new(conflictError)) || errors.As(err, new(usageError)) {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
@@ -111,15 +111,14 @@ func (o *app) saveLogin(ctx context.Context, address string, req *api.UserReques
 
 // hasMatchingUser reports whether the user that req would add exists with that password and those
 // permissions.
-func hasMatchingUser(ctx context.Context, address string, req *api.UserRequest) bool {
+func hasMatchingUser(ctx context.Context, client adminClient, req *api.UserRequest) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
 	}
-	user, err := fetchUser(ctx, address, req.Name)
+	user, err := fetchUser(ctx, client, req.Name)
 	if err != nil || !same(user.Permissions, req.Permissions) || !same(user.Prefixes, req.Prefixes) {
 		return false
 	}
-	ctx = context.WithValue(ctx, loginKey{}, &login{name: req.Name, password: req.Password})
-	r, err := fetch(ctx, http.MethodGet, address, usersPath, nil)
+	r, err := client.withLogin(&login{name: req.Name, password: req.Password}).fetch(ctx, http.MethodGet, usersPath, nil)
 	return err == nil && (r.status == http.StatusOK || r.status == http.StatusForbidden)
 }

@@ -2,10 +2,10 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"time"
 
@@ -18,9 +18,9 @@ import (
 // maxVerifyClients keeps the linearizability check within minutes.
 const maxVerifyClients = 64
 
-func (o *app) verifyCommand() *cobra.Command {
+func newVerifyCommand(app *app) *cobra.Command {
 	cfg := verify.Config{Duration: 10 * time.Second, Clients: 12, Timeout: 5 * time.Second}
-	var asJSON bool
+	opts := new(clientOptions)
 	var namespace string
 	report := "unkai-verify.html"
 	cmd := &cobra.Command{
@@ -59,9 +59,9 @@ func (o *app) verifyCommand() *cobra.Command {
 	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
 	f.Uint64Var(&cfg.Seed, "seed", 0, "random seed for the operations; 0 picks a new seed")
 	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
-	f.BoolVar(&asJSON, "json", false, "print JSON")
+	f.BoolVar(&opts.json, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		given, err := loadSettings(f, o.env)
+		given, err := loadSettings(f, app.env)
 		if err != nil {
 			return usageError{err}
 		}
@@ -71,17 +71,14 @@ func (o *app) verifyCommand() *cobra.Command {
 		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
 			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
 		}
-		if err := checkAddresses("endpoints", node.DefaultConfig().Listen, cfg.Endpoints...); err != nil {
+		if cfg.TLS, cfg.Login, err = opts.memcachedAccess("endpoints", cfg.Endpoints); err != nil {
 			return err
 		}
-		if cfg.TLS, err = clientTLS(cmd.Context(), false); err != nil {
-			return err
-		}
-		if cfg.Login, err = memcachedLogin(cmd.Context(), cfg.Endpoints); err != nil {
-			return err
-		}
-		if cfg.AddCredentials, err = httpLogin(cmd.Context(), cfg.HTTPAddrs); err != nil {
-			return err
+		if l := opts.client.login; l != nil {
+			if err := l.checkValidAt(cfg.HTTPAddrs); err != nil {
+				return err
+			}
+			cfg.AddCredentials = func(r *http.Request) { r.SetBasicAuth(l.name, l.password) }
 		}
 		if cfg.Seed == 0 {
 			cfg.Seed = rand.Uint64()
@@ -90,11 +87,11 @@ func (o *app) verifyCommand() *cobra.Command {
 			if given["endpoints"] == "" {
 				cfg.Endpoints = nil
 			}
-			return o.verifyNamespace(cmd.Context(), cfg, namespace, asJSON)
+			return verifyNamespace(cmd.Context(), app, opts, cfg, namespace)
 		}
-		return suggestTLS(o.verifyLinearizable(cmd.Context(), cfg, report, asJSON), cfg.TLS)
+		return suggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.TLS)
 	}
-	return o.introduced(cmd)
+	return opts.bindCredentials(app, cmd)
 }
 
 // verifySummary is the JSON output of a linearizability check.
@@ -108,8 +105,8 @@ type verifySummary struct {
 
 // prepareVerify gives cfg a unique key prefix and a progress callback. It returns a context that a
 // signal cancels, so that the history so far is still checked.
-func (o *app) prepareVerify(ctx context.Context, cfg *verify.Config, asJSON bool) (context.Context, func()) {
-	signals, stopSignals := o.notifySignals()
+func prepareVerify(ctx context.Context, app *app, cfg *verify.Config, asJSON bool) (context.Context, func()) {
+	signals, stopSignals := app.notifySignals()
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		select {
@@ -119,23 +116,23 @@ func (o *app) prepareVerify(ctx context.Context, cfg *verify.Config, asJSON bool
 		}
 	}()
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
-	if o.terminal && !asJSON {
+	if app.terminal && !asJSON {
 		cfg.OnProgress = func(c verify.Counts) {
-			_, _ = fmt.Fprintf(o.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
+			_, _ = fmt.Fprintf(app.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
 		}
 	}
 	return ctx, func() { cancel(); stopSignals() }
 }
 
-func (o *app) verifyLinearizable(ctx context.Context, cfg verify.Config, report string, asJSON bool) error {
-	ctx, release := o.prepareVerify(ctx, &cfg, asJSON)
+func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report string, asJSON bool) error {
+	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()
 	r, err := verify.Run(ctx, cfg)
 	if cfg.OnProgress != nil {
-		o.printErr("\n")
+		app.printErr("\n")
 	}
 	if r.CleanupErr != nil {
-		o.printNote("%v", r.CleanupErr)
+		app.printNote("%v", r.CleanupErr)
 	}
 	if err != nil {
 		return err
@@ -148,19 +145,16 @@ func (o *app) verifyLinearizable(ctx context.Context, cfg verify.Config, report 
 		out.Report = report
 	}
 	if asJSON {
-		b, err := json.MarshalIndent(out, "", "  ")
-		if err != nil {
-			return fmt.Errorf("encode the result: %w", err)
-		}
-		if err := o.printf("%s\n", b); err != nil {
-			return err
-		}
-	} else if err := o.printf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed); err != nil {
+		err = app.printJSON(out)
+	} else {
+		err = app.printf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed)
+	}
+	if err != nil {
 		return err
 	}
 	switch {
 	case r.Result.Linearizable && !asJSON:
-		return o.printf("linearizable: one order of the operations explains every response\n")
+		return app.printf("linearizable: one order of the operations explains every response\n")
 	case r.Result.Linearizable:
 		return nil
 	case r.Result.TimedOut:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 	"unkai/internal/verify"
 )
@@ -26,31 +27,31 @@ type namespaceVerifySummary struct {
 	Seed       uint64   `json:"seed"`
 }
 
-func (o *app) verifyNamespace(ctx context.Context, cfg verify.Config, prefix string, asJSON bool) error {
+func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg verify.Config, prefix string) error {
 	for i, address := range cfg.HTTPAddrs {
-		if err := o.checkAlwaysWritable(ctx, address, prefix); err != nil {
+		if err := checkAlwaysWritable(ctx, opts.client.at(address), prefix); err != nil {
 			return err
 		}
 		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
 	}
 	cfg.Prefix, cfg.ConvergenceTimeout = prefix, convergenceTimeout
-	ctx, release := o.prepareVerify(ctx, &cfg, asJSON)
+	ctx, release := prepareVerify(ctx, app, &cfg, opts.json)
 	defer release()
 	result, err := verify.RunEventual(ctx, cfg)
 	if cfg.OnProgress != nil {
-		o.printErr("\n")
+		app.printErr("\n")
 	}
 	if result.CleanupErr != nil {
-		o.printNote("%v", result.CleanupErr)
+		app.printNote("%v", result.CleanupErr)
 	}
 	if err != nil {
 		return err
 	}
 	problems := slices.Concat(result.Diverged, result.Violations)
-	if asJSON {
-		err = o.printJSON(namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed})
+	if opts.json {
+		err = app.printJSON(namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed})
 	} else {
-		err = o.printf("%s\n", Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  "))
+		err = app.printf("%s\n", render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  "))
 	}
 	switch {
 	case err != nil:
@@ -59,16 +60,16 @@ func (o *app) verifyNamespace(ctx context.Context, cfg verify.Config, prefix str
 		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", convergenceTimeout, strings.Join(problems, "\n"))
 	case len(result.Violations) > 0:
 		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(problems, "\n"))
-	case asJSON:
+	case opts.json:
 		return nil
 	}
-	return o.printf("passed: no write was lost, no deleted value reappeared, all nodes converged\n")
+	return app.printf("passed: no write was lost, no deleted value reappeared, all nodes converged\n")
 }
 
 // checkAlwaysWritable returns a usage error if the keys with prefix are strong.
-func (o *app) checkAlwaysWritable(ctx context.Context, address, prefix string) error {
+func checkAlwaysWritable(ctx context.Context, client adminClient, prefix string) error {
 	var all api.NamespaceList
-	if _, err := o.within(ctx, address, namespacesPath, &all); err != nil {
+	if _, err := client.getWithTimeout(ctx, namespacesPath, &all); err != nil {
 		return err
 	}
 	mode := ""
@@ -80,7 +81,7 @@ func (o *app) checkAlwaysWritable(ctx context.Context, address, prefix string) e
 	if mode == string(topology.Eventual) {
 		return nil
 	}
-	name, which := Printable(prefix), "keys that start with "+Printable(prefix)
+	name, which := render.Printable(prefix), "keys that start with "+render.Printable(prefix)
 	if prefix == "" {
 		name, which = "\"\"", "keys without a namespace"
 	}

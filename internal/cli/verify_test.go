@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"unkai/internal/cli/render"
 )
 
 func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {
@@ -15,7 +17,7 @@ func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {
 		}
 		checkContains(t, prefix, s.err.String(), "keys that start with "+prefix+" are strong", "'unkai namespace set "+prefix+" --r 1 --w 1'")
 		for line := range strings.SplitSeq(s.err.String(), "\n") {
-			if n := utf8.RuneCountInString(line); n > Columns {
+			if n := utf8.RuneCountInString(line); n > render.Columns {
 				t.Errorf("%d columns: %s", n, line)
 			}
 		}
@@ -25,4 +27,17 @@ func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {
 		t.Errorf("all other keys: exit code %d", code)
 	}
 	checkContains(t, "all other keys", s.err.String(), "keys without a namespace are strong")
+}
+
+func TestVerifyRejectsInvalidFlags(t *testing.T) {
+	for _, args := range [][]string{{"verify", "--clients", "0"}, {"verify", "--duration", "0s"}, {"verify", "x"}} {
+		if code := newTestApp().run(args...); code != 2 {
+			t.Errorf("%v: exit code %d", args, code)
+		}
+	}
+	s := newTestApp()
+	if code := s.run("verify", "--endpoints", "127.0.0.1:1", "--duration", "50ms"); code != 1 {
+		t.Errorf("unreachable endpoint: exit code %d", code)
+	}
+	checkContains(t, "stderr", s.err.String(), "no operation completed")
 }

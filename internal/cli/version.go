@@ -1,15 +1,11 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
-	"io"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
-
-	"unkai/internal/api"
 )
 
 // version is the only definition of the release number. Packages read it from the binary.
@@ -54,7 +50,7 @@ func (b buildInfo) String() string {
 	return fmt.Sprintf("unkai %s%s, %s %s/%s", b.Version, from, b.Go, b.OS, b.Arch)
 }
 
-func (o *app) versionCommand() *cobra.Command {
+func newVersionCommand(app *app) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
@@ -64,24 +60,12 @@ func (o *app) versionCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := currentBuild()
-			if !asJSON {
-				return o.printf("%s\n", b)
+			if asJSON {
+				return app.printJSON(b)
 			}
-			text, err := json.MarshalIndent(b, "", "  ")
-			if err != nil {
-				return fmt.Errorf("write JSON: %w", err)
-			}
-			return o.printf("%s\n", text)
+			return app.printf("%s\n", b)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
-}
-
-// printf prints text or JSON on standard output, with control characters escaped.
-func (o *app) printf(format string, args ...any) error {
-	if _, err := io.WriteString(o.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {
-		return fmt.Errorf("write the output: %w", err)
-	}
-	return nil
 }

@@ -1,0 +1,137 @@
+package cli
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"unkai/internal/api"
+	"unkai/internal/certs"
+	"unkai/internal/cli/render"
+	"unkai/internal/core/wire"
+)
+
+// Every command gives advice, wrapped for a terminal, if no node responds or the server is not a
+// node.
+func TestUnreachableNodeErrorsGiveAdvice(t *testing.T) {
+	closed := httptest.NewServer(http.NotFoundHandler())
+	closed.Close()
+	closedAddr := strings.TrimPrefix(closed.URL, "http://")
+	for _, args := range []string{
+		"status", "nodes", "jobs", "jobs --wait", "repair", "locate k", "explain k", "keys k", "keys --count", "plan detach a", "attach a --yes", "detach a", "replace a b --yes --json",
+		"weigh a 2 --wait", "rezone a z", "rebalance", "job pause", "job resume 3", "job cancel", "job throttle 0", "auto-replace 30m",
+	} {
+		s := newTestApp()
+		if code := s.run(append(strings.Fields(args), "--http", closedAddr)...); code != 1 || s.out.String() != "" {
+			t.Errorf("%s: exit code %d: %s", args, code, s.out.String())
+		}
+		checkContains(t, args, s.err.String(), "no node is listening at "+closedAddr+" (connection refused): start one with 'unkai serve --http "+closedAddr+"'")
+		for line := range strings.SplitSeq(s.err.String(), "\n") {
+			if n := utf8.RuneCountInString(line); n > render.Columns {
+				t.Errorf("%s: %d columns: %s", args, n, line)
+			}
+		}
+	}
+	for _, args := range []string{"verify --endpoints", "bench --endpoint"} {
+		s := newTestApp()
+		if code := s.run(append(strings.Fields(args), closedAddr)...); code != 1 {
+			t.Errorf("%s: exit code %d", args, code)
+		}
+		checkContains(t, args, s.err.String(), "Start a node with 'unkai serve'")
+	}
+	s := newTestApp()
+	if code := s.run("import", "memcached", closedAddr); code != 1 || strings.Contains(s.err.String(), "serve") {
+		t.Errorf("exit code %d: %s", code, s.err.String())
+	}
+	checkContains(t, "import memcached", s.err.String(), "no memcached is listening at "+closedAddr+" (connection refused)")
+	for behavior, respond := range map[string]func(net.Conn) error{
+		"hang up":   func(c net.Conn) error { return c.Close() },
+		"memcached": func(c net.Conn) error { _, err := c.Write([]byte("ERROR\r\n")); return errors.Join(err, c.Close()) },
+	} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+		go func() {
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return // The test has closed the listener
+				}
+				if err := respond(c); err != nil {
+					t.Error(err)
+				}
+			}
+		}()
+		s := newTestApp()
+		if code := s.run("status", "--http", l.Addr().String()); code != 1 {
+			t.Errorf("%s: exit code %d", behavior, code)
+		}
+		checkContains(t, behavior, s.err.String(), "pass a node's --http address, not its --listen or --peer address")
+	}
+}
+
+// Releases up to 24ab650 match on these texts, so servers must keep sending them.
+func TestPhrasesThatEarlierReleasesMatch(t *testing.T) {
+	for _, test := range []struct{ text, prefix, phrase string }{
+		{api.ErrBadRequest.Error() + ": ", "bad request: ", ""},
+		{api.ErrConflict.Error() + ": ", "not now: ", ""},
+		{api.ErrTopologyChanged.Error(), "not now: ", "has changed"},
+		{api.ErrCleanupPending.Error(), "not now: ", "has yet to forget"},
+		{certs.TLSRequiredMessage, "", "this port speaks TLS: ask by https://"},
+		{wire.ErrMalformed.Error(), "", "a message between nodes is not well formed"},
+	} {
+		if !strings.HasPrefix(test.text, test.prefix) || !strings.Contains(test.text, test.phrase) {
+			t.Errorf("%q must start with %q and contain %q", test.text, test.prefix, test.phrase)
+		}
+	}
+}
+
+func TestPostPrefersCodesToPhrases(t *testing.T) {
+	for _, test := range []struct {
+		header, text string
+		want         api.Code
+	}{
+		{"topology_changed", "any wording", api.CodeTopologyChanged},
+		{"cleanup_pending", "any wording", api.CodeCleanupPending},
+		{"conflict", `zone "has changed" is unknown`, api.CodeConflict},
+		{"", "not now: the cluster has changed since the plan was made", api.CodeTopologyChanged},
+		{"", "not now: a node has yet to forget what it held", api.CodeCleanupPending},
+		{"", "not now: job 3 is running", api.CodeConflict},
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(api.CodeHeader, test.header)
+			http.Error(w, test.text, http.StatusConflict)
+		}))
+		_, err := adminClient{address: node.URL}.post(t.Context(), "/v1/jobs", api.JobRequest{}, new(api.Job))
+		node.Close()
+		if api.CodeOf(err) != test.want || !errors.As(err, new(conflictError)) {
+			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, api.CodeOf(err), err, test.want)
+		}
+	}
+}
+
+// The list has each node's address as seen from this machine, without duplicates.
+func TestAdminAddresses(t *testing.T) {
+	all := []api.Node{
+		{Alive: true, Peer: "10.0.0.1:11011", HTTP: "10.0.0.1:11080"},
+		{Alive: true, Peer: "10.0.0.2:11011", HTTP: "0.0.0.0:11080"},
+		{Alive: true, Peer: "kv-3:11011", HTTP: "[::]:11081"},
+		{Alive: true, Peer: "10.0.0.4:11011", HTTP: "127.0.0.1:11080"},
+		{Alive: true, Peer: "10.0.0.5:11011", HTTP: "off"},
+		{Alive: false, Peer: "10.0.0.6:11011", HTTP: "10.0.0.6:11080"},
+	}
+	for first, want := range map[string]string{
+		"10.0.0.1:11080":  "10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
+		"127.0.0.1:11080": "127.0.0.1:11080 10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
+	} {
+		if got := strings.Join(adminAddresses(first, all), " "); got != want {
+			t.Errorf("%s: %s, want %s", first, got, want)
+		}
+	}
+}

@@ -1,0 +1,258 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
+)
+
+// changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.
+type changeSpec struct {
+	use, short, long, example string
+	args                      cobra.PositionalArgs
+	parseArgs                 func(args []string) (api.JobRequest, error)
+	canGiveUpLost             bool // Whether the command has --give-up-lost
+}
+
+// parseNodeArgs returns a parser for a change whose arguments are all nodes.
+func parseNodeArgs(kind string) func([]string) (api.JobRequest, error) {
+	return func(args []string) (api.JobRequest, error) { return api.JobRequest{Kind: kind, Nodes: args}, nil }
+}
+
+var changeSpecs = []changeSpec{
+	{
+		"attach NODE…", "Assign data to nodes that have joined",
+		"Assign buckets to nodes that have joined the cluster, and copy the data to\n" +
+			"them.\n\n" +
+			"A new node is normally attached automatically, two seconds after it joins. Use\n" +
+			"this command if the node runs with --attach manual or its attach job was\n" +
+			"cancelled.",
+		"  unkai attach 10.0.0.4:11011\n  unkai attach 7f3a 91c0 --yes --wait",
+		cobra.MinimumNArgs(1), parseNodeArgs("attach"), false,
+	},
+	{
+		"detach NODE…", "Move data off nodes and remove them (decommission)",
+		"Move the data off nodes and remove them from the cluster (decommission).\n\n" +
+			"A live node keeps serving while its data is copied. The data of a dead node is\n" +
+			"copied from the other replicas.\n\n" +
+			"Point the node's clients at other nodes. Once drained, the node waits up to a\n" +
+			"minute for its clients to disconnect, and then its process exits. It can rejoin\n" +
+			"only as a new node, with an empty data directory.",
+		"  unkai detach 10.0.0.2:11011\n  unkai detach 7f3a --yes --wait",
+		cobra.MinimumNArgs(1), parseNodeArgs("detach"), true,
+	},
+	{
+		"replace OLD NEW", "Replace one node with another",
+		"Move all buckets of OLD to NEW, which also inherits its weight. No other bucket\n" +
+			"moves. OLD may be alive or dead. NEW must have joined and be empty, so start it\n" +
+			"with --attach manual.\n\n" +
+			"OLD is removed after it is drained, when its clients have disconnected or a\n" +
+			"minute has passed.",
+		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011",
+		cobra.ExactArgs(2), parseNodeArgs("replace"), false,
+	},
+	{
+		"weigh NODE WEIGHT", "Change a node's weight (its share of the data)",
+		"Change a node's weight. Each node stores a share of the buckets that is\nproportional to its weight.",
+		"  unkai weigh 10.0.0.2:11011 3",
+		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
+			weight, err := strconv.Atoi(args[1])
+			if err != nil || weight < 1 {
+				return api.JobRequest{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
+			}
+			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
+		}, false,
+	},
+	{
+		"rezone NODE ZONE", "Change a node's zone (rack or site)",
+		"Change a node's zone. A zone is a failure domain, such as a rack or site. The\n" +
+			"cluster moves buckets to keep the replicas of each key in different zones.",
+		"  unkai rezone 10.0.0.2:11011 rack7",
+		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
+			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
+		}, false,
+	},
+	{
+		"rebalance", "Restore the intended data placement",
+		"Move buckets until every node stores the share that its weight and zone call\n" +
+			"for. This is needed after a job was cancelled partway, skipped a full node, or\n" +
+			"replaced a node in an unbalanced cluster. It also re-creates lost replicas.",
+		"  unkai rebalance",
+		cobra.NoArgs, parseNodeArgs("rebalance"), true,
+	},
+	{
+		"replicas N", "Change the replication factor",
+		"Change the replication factor (N) while the cluster serves requests. The read\n" +
+			"quorum (R) and write quorum (W) become majorities of N. A cluster with fewer\n" +
+			"than N nodes keeps one replica on each node.",
+		"  unkai replicas 3\n  unkai replicas 3 --yes --wait",
+		cobra.ExactArgs(1), func(args []string) (api.JobRequest, error) {
+			n, err := strconv.Atoi(args[0])
+			if err != nil || n < 1 {
+				return api.JobRequest{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
+			}
+			return api.JobRequest{Kind: "replicas", Replicas: n}, nil
+		}, false,
+	},
+}
+
+const nodeHelp = "\n\n" +
+	"Specify a node by its peer address, its ID or a unique prefix of its ID.\n" +
+	"'unkai nodes --verbose' lists both addresses and IDs."
+
+// helpText returns the command's description, and how to specify nodes if it takes any.
+func (e *changeSpec) helpText() string {
+	if strings.Contains(e.use, "NODE") || strings.Contains(e.use, "OLD") {
+		return e.long + nodeHelp
+	}
+	return e.long
+}
+
+func (e *changeSpec) addGiveUpFlag(cmd *cobra.Command, giveUp *bool) {
+	if e.canGiveUpLost {
+		cmd.Flags().BoolVar(giveUp, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
+			"writes that only those replicas stored are lost, and so are writes to always-writable keys that "+
+			"only the detached nodes stored")
+	}
+}
+
+// newChangeCommands returns the commands that start jobs.
+func newChangeCommands(app *app) (out []*cobra.Command) {
+	for _, e := range changeSpecs {
+		out = append(out, newChangeCommand(app, e))
+	}
+	return out
+}
+
+func newChangeCommand(app *app, e changeSpec) *cobra.Command {
+	s := jobStarter{app: app}
+	cmd := &cobra.Command{
+		Use: e.use, Short: e.short,
+		Long: e.helpText() + "\n\n" +
+			"The command prints a plan and asks for confirmation, unless you pass --yes. The\n" +
+			"job then runs in the cluster, independently of this command. Use 'unkai jobs'\n" +
+			"to follow its progress.\n\n" +
+			"The exit code is 3 if the job cannot start now, for example because another job\n" +
+			"is running or the topology has just changed. It is 0 if the change is already\n" +
+			"complete or in progress.",
+		Example: e.example, Args: e.args,
+	}
+	f := cmd.Flags()
+	f.BoolVar(&s.yes, "yes", false, "do not ask for confirmation")
+	f.BoolVar(&s.force, "force", false, "start the job even if keys would keep fewer replicas than the write quorum, or buckets cannot move until more nodes are up")
+	var giveUp bool
+	e.addGiveUpFlag(cmd, &giveUp)
+	f.BoolVar(&s.wait, "wait", false, "wait until the job ends")
+	f.BoolVar(&s.json, "json", false, "print the job as JSON; requires --yes")
+	return s.bindAdmin(app, cmd, "HTTP address of any node", func(ctx context.Context, _ *clientOptions, args []string) error {
+		req, err := e.parseArgs(args)
+		if err != nil {
+			return err
+		}
+		req.GiveUpLost = giveUp
+		if s.json && !s.yes {
+			return errJSONNeedsYes
+		}
+		return s.run(ctx, req)
+	})
+}
+
+// jobStarter plans a change, asks for confirmation, and starts its job.
+type jobStarter struct {
+	app *app
+	clientOptions
+	yes, wait, force bool
+}
+
+// maxStartAttempts limits how often a command with --yes plans and tries to start its job when the
+// topology keeps changing between the two steps.
+const maxStartAttempts = 5
+
+func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
+	var j api.Job
+	isNoOp := false
+	for attempt := 1; ; attempt++ {
+		var p api.Plan
+		if err := s.postWithRetry(ctx, "/v1/plan", req, &p); err != nil {
+			return err
+		}
+		blocking := p.BlockingWarnings
+		if s.force {
+			blocking = nil
+		}
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) }) // The error below reports them
+		if !s.json {
+			if err := s.app.printf("%s", render.Plan(&p, false)); err != nil {
+				return err
+			}
+		}
+		if len(blocking) > 0 {
+			return conflictError{errors.New(strings.Join(blocking, "\n"))}
+		}
+		if !s.yes && p.NoOpReason == "" {
+			if err := s.app.confirm("Start the job?"); err != nil {
+				return err
+			}
+		}
+		confirmed := req
+		confirmed.Epoch, confirmed.Force = p.Epoch, s.force
+		confirmed.Nodes = p.Nodes // Use the IDs from the plan: an address may pass to another node
+		err := s.postWithRetry(ctx, "/v1/jobs", confirmed, &j)
+		if err == nil {
+			isNoOp = p.NoOpReason != ""
+			break
+		}
+		if !s.yes || attempt == maxStartAttempts || api.CodeOf(err) != api.CodeTopologyChanged {
+			return err
+		}
+	}
+	if !s.wait || j.ID == 0 {
+		switch {
+		case s.json:
+			return s.app.printJSON(j)
+		case isNoOp:
+			return nil // The plan has already said so
+		case j.ID == 0:
+			return s.app.printf("nothing to do: an earlier job already made this change\n")
+		}
+		return s.app.printf("job %d started; run 'unkai jobs' to see its progress\n", j.ID)
+	}
+	done, err := waitForJob(ctx, s.app, s.client, j.ID)
+	if err != nil {
+		return err
+	}
+	return printEndedJob(s.app, &done, s.json)
+}
+
+// cleanupTimeout limits how long a command retries while nodes drop the buckets that the previous
+// job moved away.
+const cleanupTimeout = 30 * time.Second
+
+func (s *jobStarter) postWithRetry(ctx context.Context, path string, v, resp any) error {
+	for start := time.Now(); ; {
+		err := s.postOnce(ctx, path, v, resp)
+		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(start) > cleanupTimeout {
+			return err
+		}
+		if wait.Sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
+}
+
+func (s *jobStarter) postOnce(ctx context.Context, path string, v, resp any) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err := s.client.post(ctx, path, v, resp)
+	return err
+}

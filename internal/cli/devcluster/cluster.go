@@ -1,0 +1,313 @@
+package devcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"unkai/internal/api"
+)
+
+const (
+	// MaxNodes is the maximum size of a local cluster.
+	MaxNodes = 256
+	// maxSeeds limits the --join addresses of a node. maxConcurrentStarts limits the nodes that are
+	// starting at the same time.
+	maxSeeds            = 4
+	maxConcurrentStarts = 16
+)
+
+// Config describes a local cluster and connects it to the calling command.
+type Config struct {
+	Size  int    // number of nodes, from 1 to MaxNodes
+	Dir   string // for data and logs; if empty, Run uses a temporary directory
+	Store string // value of each node's --store
+
+	In       io.Reader // commands, one per line
+	Terminal bool      // whether the end of In stops the cluster
+	Printf   func(format string, args ...any)
+	Signals  <-chan os.Signal // any signal stops the cluster
+
+	// Get decodes the JSON at path, on the HTTP address of a node, into v.
+	Get func(ctx context.Context, address, path string, v any) error
+	// Probe returns a node's response to /readyz.
+	Probe func(ctx context.Context, address string) (status int, body []byte, err error)
+
+	RequestTimeout time.Duration // for one readiness check
+	StopTimeout    time.Duration // for a node's graceful shutdown; then it is killed
+}
+
+// localCluster is a cluster of child processes.
+type localCluster struct {
+	Config
+	nodes []*nodeProcess
+	// serving counts the nodes that have passed /readyz since all nodes were attached.
+	serving int
+	// discardData is set if Dir is temporary.
+	discardData bool
+	exited      chan *nodeProcess
+}
+
+// nodeProcess is one node of a localCluster.
+type nodeProcess struct {
+	number             int // Starts at 1
+	listen, peer, http string
+	cmd                *exec.Cmd
+	logPath            string
+	done               chan struct{} // Closed when the process has exited
+	exitExpected       bool          // Set when the node is stopped on purpose
+}
+
+var errInterrupted = errors.New("interrupted during startup")
+
+// Run starts a cluster and executes commands from cfg.In. It stops the nodes and returns after a
+// quit command or a signal.
+func Run(cfg Config) (err error) {
+	l := &localCluster{Config: cfg, exited: make(chan *nodeProcess, MaxNodes)}
+	if l.Dir == "" {
+		if l.Dir, err = os.MkdirTemp("", "unkai-dev-"); err != nil {
+			return fmt.Errorf("create the data directory: %w", err)
+		}
+		l.discardData = true
+		defer func() { err = errors.Join(err, os.RemoveAll(l.Dir)) }()
+	} else if err := os.MkdirAll(l.Dir, 0o700); err != nil {
+		return fmt.Errorf("create the data directory: %w", err)
+	}
+	defer func() { err = errors.Join(err, l.stopNodes()) }()
+	if err := l.startNodes(l.Size); errors.Is(err, errInterrupted) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	l.printBanner()
+	lines := make(chan string)
+	go readLines(l.In, lines)
+	for {
+		select {
+		case <-l.Signals:
+			return nil
+		case n := <-l.exited:
+			if !n.exitExpected {
+				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, readLogTail(n.logPath))
+			}
+		case line, ok := <-lines:
+			if !ok {
+				lines = nil // Without a terminal, keep running until a signal arrives
+				if l.Terminal {
+					return nil
+				}
+				continue
+			}
+			if quit := l.runCommand(line); quit {
+				return nil
+			}
+		}
+	}
+}
+
+// startNodes starts count nodes, a few at a time, and waits until they form one cluster.
+func (l *localCluster) startNodes(count int) error {
+	ports := newPortAllocator(11211, 11011, 11080)
+	for i := range count {
+		listen, peer, web, err := ports()
+		if err != nil {
+			return err
+		}
+		n := &nodeProcess{number: i + 1, listen: listen, peer: peer, http: web, logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
+		l.nodes = append(l.nodes, n)
+		if err := l.startNode(n); err != nil {
+			return err
+		}
+		if i >= maxConcurrentStarts {
+			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[i-maxConcurrentStarts]) }); err != nil {
+				return err
+			}
+		}
+	}
+	return l.waitUntil(l.checkReady)
+}
+
+// newPortAllocator returns a function that allocates three free loopback addresses per call. It
+// searches upward from the three ports in first, and never returns a port twice.
+func newPortAllocator(first ...int) func() (a, b, c string, err error) {
+	allocated := map[int]bool{}
+	next := func(i int) (string, error) {
+		for range 1000 {
+			port := first[i]
+			first[i]++
+			if allocated[port] { // Its node may not be listening yet
+				continue
+			}
+			addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+			if l, err := net.Listen("tcp", addr); err == nil {
+				allocated[port] = true
+				return addr, l.Close()
+			}
+		}
+		return "", fmt.Errorf("no free port below %d", first[i])
+	}
+	return func() (a, b, c string, err error) {
+		var errs [3]error
+		a, errs[0] = next(0)
+		b, errs[1] = next(1)
+		c, errs[2] = next(2)
+		return a, b, c, errors.Join(errs[:]...)
+	}
+}
+
+func (l *localCluster) startNode(n *nodeProcess) error {
+	program, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find the unkai executable: %w", err)
+	}
+	args := []string{
+		"serve", "--data", filepath.Join(l.Dir, fmt.Sprintf("node%d", n.number)), "--store", l.Store,
+		"--listen", n.listen, "--peer", n.peer, "--http", n.http, "--log-format", "text",
+		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // Override UNKAI_TLS_* variables meant for client commands
+	}
+	for _, other := range l.nodes[:min(len(l.nodes), maxSeeds)] {
+		if other != n {
+			args = append(args, "--join", other.peer)
+		}
+	}
+	out, err := os.OpenFile(n.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return fmt.Errorf("open the log file of node %d: %w", n.number, err)
+	}
+	n.cmd = exec.Command(program, args...) //nolint:gosec // The program is this binary
+	n.cmd.Stdout, n.cmd.Stderr = out, out
+	if len(l.nodes) > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
+		n.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+	}
+	tieToParent(n.cmd)
+	if err := errors.Join(n.cmd.Start(), out.Close()); err != nil {
+		return fmt.Errorf("start node %d: %w", n.number, err)
+	}
+	n.exitExpected, n.done = false, make(chan struct{})
+	go func(cmd *exec.Cmd, done chan struct{}) {
+		_ = cmd.Wait() // The node's log explains the exit
+		close(done)
+		l.exited <- n
+	}(n.cmd, n.done)
+	return nil
+}
+
+// Each startup step may take startTimeout plus startTimeoutPerNode for each node.
+const (
+	startTimeout        = time.Minute
+	startTimeoutPerNode = time.Second
+)
+
+// waitUntil polls check until it returns nil. It gives up after a timeout, a signal or the exit of
+// a node.
+func (l *localCluster) waitUntil(check func(context.Context) error) error {
+	timeout := startTimeout + time.Duration(len(l.nodes))*startTimeoutPerNode
+	deadline := time.Now().Add(timeout)
+	for {
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(context.Background(), l.RequestTimeout)
+		err := check(ctx)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-l.Signals:
+			return errInterrupted
+		case n := <-l.exited:
+			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.logPath, readLogTail(n.logPath))
+		case <-time.After(max(100*time.Millisecond, 4*time.Since(start))): // Back off: a check may query all nodes
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the cluster is not ready after %v; see the logs in %s: %w", timeout, l.Dir, err)
+		}
+	}
+}
+
+// checkReady returns an error unless all nodes are attached and serving, and no bucket is
+// migrating. It skips nodes that passed an earlier call, because one request timeout is too short
+// to check many nodes.
+func (l *localCluster) checkReady(ctx context.Context) error {
+	var n api.NodeList
+	if err := l.Get(ctx, l.nodes[0].http, "/v1/nodes", &n); err != nil {
+		return err
+	}
+	attached := 0
+	for _, m := range n.Nodes {
+		if m.Alive && m.State == "attached" {
+			attached++
+		}
+	}
+	if attached < len(l.nodes) || n.Migrating > 0 {
+		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Migrating)
+	}
+	for ; l.serving < len(l.nodes); l.serving++ {
+		if err := l.checkServing(ctx, l.nodes[l.serving]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkServing returns an error unless n accepts clients.
+func (l *localCluster) checkServing(ctx context.Context, n *nodeProcess) error {
+	code, text, err := l.Probe(ctx, n.http)
+	if err == nil && code != http.StatusOK {
+		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(text)))
+	}
+	return err
+}
+
+// readLogTail returns the last 1000 bytes of a file, or the text of the read error.
+func readLogTail(path string) string {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err.Error()
+	}
+	return string(b[max(0, len(b)-1000):])
+}
+
+// stopNodes stops the nodes gracefully, one at a time, in reverse order. If the data is discarded,
+// it kills all of them together instead.
+func (l *localCluster) stopNodes() error {
+	var errs []error
+	signals := []os.Signal{syscall.SIGCONT, syscall.SIGTERM}
+	if l.discardData {
+		signals = nil
+		for _, n := range l.nodes {
+			if n.cmd != nil && n.cmd.Process != nil {
+				n.exitExpected = true
+				_ = n.cmd.Process.Kill() // The process may have exited already
+			}
+		}
+	}
+	for i := len(l.nodes) - 1; i >= 0; i-- {
+		n := l.nodes[i]
+		if n.cmd == nil || n.cmd.Process == nil {
+			continue
+		}
+		n.exitExpected = true
+		for _, s := range signals {
+			if err := n.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
+				errs = append(errs, fmt.Errorf("stop node %d: %w", n.number, err))
+			}
+		}
+		select {
+		case <-n.done:
+		case <-time.After(l.StopTimeout):
+			errs = append(errs, fmt.Errorf("node %d did not stop and was killed", n.number), n.cmd.Process.Kill())
+			<-n.done
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,26 @@
+// Package cli implements the commands of the unkai binary.
+//
+// Main builds an app, which holds the process's streams, environment and signals, and runs the
+// command tree of root.go. A command returns an error, and app.run prints it and maps it to an exit
+// code (errors.go). Each command is in the file of its name. The commands that start a job, such
+// as attach and detach, share change.go.
+//
+// There are two kinds of commands:
+//
+//   - Servers (serve and gateway) share their flags, startup and shutdown in server.go.
+//   - Clients share --http, --json, --login and --tls-* in clientOptions. They reach a node's HTTP
+//     API through adminClient, and wait for long operations through failoverClient.
+//
+// loadSettings fills the flags that are not on the command line from the environment, and then from
+// the configuration file.
+//
+// Text from a cluster may contain control characters, so the print methods of app escape them.
+// Results go to standard output. Notes, prompts and progress go to standard error.
+//
+// A command runs on one goroutine, and app has no lock. Other goroutines wait for a signal, start
+// or stop a server, or run a backup; they report through a channel or a context. An adminClient is
+// safe for concurrent use.
+//
+// Package render formats shared output. Packages top and devcluster implement 'unkai top' and
+// 'unkai dev'.
+package cli

@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"syscall"
+)
+
+// Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
+const (
+	exitOK         = 0
+	exitFailed     = 1
+	exitUsage      = 2
+	exitConflict   = 3 // The cluster's current state does not allow the request
+	exitNoQuorum   = 4 // Some keys are unavailable
+	exitUnverified = 5 // Repair could not verify some buckets
+	exitRemoved    = 6 // The node was removed from the cluster; a restart cannot help
+	exitSignal     = 128
+)
+
+// usageError reports an invalid argument, flag or setting.
+type usageError struct{ error }
+
+func (e usageError) Unwrap() error { return e.error }
+
+// conflictError reports a request that the cluster's current state does not allow.
+type conflictError struct{ error }
+
+func (c conflictError) Unwrap() error { return c.error }
+
+// signalError carries the signal that determines the exit code. On its own, it reports that a
+// second signal ended a graceful shutdown.
+type signalError struct{ signal os.Signal }
+
+func (e signalError) Error() string {
+	return fmt.Sprintf("terminated by a second signal (%v)", e.signal)
+}
+
+func (e signalError) exitCode() int {
+	if s, ok := e.signal.(syscall.Signal); ok {
+		return exitSignal + int(s)
+	}
+	return exitSignal
+}
+
+// interruptError reports that a signal ended a command. Its message says what continues in the
+// cluster or is left incomplete.
+type interruptError struct {
+	signalError
+	message string
+}
+
+func (e interruptError) Error() string { return e.message }
+
+func (e interruptError) Unwrap() error { return e.signalError }

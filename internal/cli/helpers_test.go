@@ -1,0 +1,230 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"flag"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"unkai/internal/node"
+)
+
+var update = flag.Bool("update", false, "rewrite the files in testdata and the generated pages in docs/reference")
+
+// testApp runs commands with fake streams, environment and signals.
+type testApp struct {
+	in       string
+	out, err syncBuffer
+	env      map[string]string
+	terminal bool
+	signals  chan os.Signal
+	start    func(context.Context, node.Config) (server, error)
+}
+
+// mustRun runs a command, checks its exit code, and returns its output.
+func (s *testApp) mustRun(t *testing.T, want int, args ...string) (stdout, stderr string) {
+	t.Helper()
+	if got := s.run(args...); got != want {
+		t.Fatalf("%q: exit code %d, want %d\n%s%s", args, got, want, &s.out, &s.err)
+	}
+	return s.out.String(), s.err.String()
+}
+
+func (s *testApp) run(args ...string) int {
+	o := &app{
+		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: fakeEnv(s.env), terminal: s.terminal,
+		notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+		startNode:     s.start,
+	}
+	return o.run(args)
+}
+
+// syncBuffer is a buffer that is safe for concurrent use.
+type syncBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *syncBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *syncBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
+func newTestApp() *testApp { return &testApp{signals: make(chan os.Signal, 2)} }
+
+// runExpecting runs a command, checks its exit code, and returns stdout and stderr on one line.
+func runExpecting(t *testing.T, code int, args ...string) string {
+	t.Helper()
+	stdout, stderr := newTestApp().mustRun(t, code, args...)
+	return strings.Join(strings.Fields(stdout+" "+stderr), " ")
+}
+
+// sortedOutput runs a command and returns its output lines, sorted.
+func sortedOutput(t *testing.T, args ...string) []string {
+	t.Helper()
+	out, _ := newTestApp().mustRun(t, exitOK, args...)
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	slices.Sort(lines)
+	return lines
+}
+
+func fakeEnv(vars map[string]string) func(string) (string, bool) {
+	return func(name string) (string, bool) {
+		v, ok := vars[name]
+		return v, ok
+	}
+}
+
+// checkContains checks that text contains each of want, ignoring differences in white space.
+func checkContains(t *testing.T, what, text string, want ...string) {
+	t.Helper()
+	words := func(s string) string { return " " + strings.Join(strings.Fields(s), " ") + " " }
+	for _, w := range want {
+		if !strings.Contains(words(text), strings.TrimSpace(words(w))) {
+			t.Errorf("%s does not contain %q:\n%s", what, w, text)
+		}
+	}
+}
+
+func writeTempFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "unkai.toml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// fakeNode is an HTTP server that returns scripted responses and records the requests.
+type fakeNode struct {
+	mu      sync.Mutex
+	sent    []string
+	address string
+}
+
+func (f *fakeNode) countRequests(what string) (n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, s := range f.sent {
+		if strings.HasPrefix(s, what) {
+			n++
+		}
+	}
+	return n
+}
+
+// startFakeNode starts a fakeNode. respond receives "METHOD PATH", the body, and the number of
+// earlier requests for that route.
+func startFakeNode(t *testing.T, respond func(path, body string, before int) (int, string)) *fakeNode {
+	t.Helper()
+	f := &fakeNode{}
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		b, err := io.ReadAll(r.Body)
+		if err != nil {
+			t.Error(err)
+		}
+		if r.Method == http.MethodPost && r.Header.Get("Content-Type") != "application/json" {
+			t.Errorf("%s: content type %q", r.URL.Path, r.Header.Get("Content-Type"))
+		}
+		f.mu.Lock()
+		before := 0
+		for _, s := range f.sent {
+			if strings.HasPrefix(s, r.Method+" "+r.URL.Path+" ") {
+				before++
+			}
+		}
+		f.sent = append(f.sent, r.Method+" "+r.URL.Path+" "+string(b))
+		f.mu.Unlock()
+		code, text := respond(r.Method+" "+r.URL.Path, string(b), before)
+		w.WriteHeader(code)
+		_, _ = w.Write([]byte(text)) // The command under test reports a short response
+	}))
+	t.Cleanup(s.Close)
+	f.address = strings.TrimPrefix(s.URL, "http://")
+	return f
+}
+
+// serveRoute starts an HTTP server with a fixed response for one path, and returns its address.
+func serveRoute(t *testing.T, path string, code int, body string) string {
+	t.Helper()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/nodes" && path != r.URL.Path { // Commands look up node names here
+			http.NotFound(w, r)
+			return
+		}
+		if r.URL.Path != path {
+			t.Errorf("unexpected request for %s", r.URL)
+		}
+		w.WriteHeader(code)
+		_, _ = w.Write([]byte(body)) // The command under test reports a short response
+	}))
+	t.Cleanup(s.Close)
+	return strings.TrimPrefix(s.URL, "http://")
+}
+
+// startNode starts a single-node cluster in memory, after applying configure to its settings.
+func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
+	t.Helper()
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
+	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.Log = slog.New(slog.DiscardHandler)
+	for _, f := range configure {
+		f(&cfg)
+	}
+	n, err := node.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Stop(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
+
+func httpFlag(n *node.Node) string { return "--http=" + n.HTTPAddr().String() }
+
+func endpointFlag(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
+
+func clientOf(n *node.Node) adminClient { return adminClient{address: n.HTTPAddr().String()} }
+
+// sendMemcached sends a request and returns the reply up to and including the line end.
+func sendMemcached(t *testing.T, address, request, end string) string {
+	t.Helper()
+	c, err := net.Dial("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	if _, err := io.WriteString(c, request+"\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	var all strings.Builder
+	for r := bufio.NewReader(c); ; {
+		line, err := r.ReadString('\n')
+		all.WriteString(line)
+		if err != nil || strings.TrimSpace(line) == end {
+			return all.String()
+		}
+	}
+}

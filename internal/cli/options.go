@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/node"
+)
+
+// clientOptions holds the flags that the commands which connect to a cluster share: --http, --login
+// and --tls-* in client, and --json.
+type clientOptions struct {
+	client adminClient
+	json   bool
+}
+
+// adminFunc is the body of a command that uses a node's HTTP address.
+type adminFunc func(ctx context.Context, opts *clientOptions, args []string) error
+
+// newAdminCommand adds all client flags to cmd and makes run its body. The timeout limits the whole
+// command; with 0, run sets its own limits.
+func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run adminFunc) *cobra.Command {
+	opts := new(clientOptions)
+	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
+	return opts.bindAdmin(app, cmd, "HTTP address of a node (its --http setting)", func(ctx context.Context, opts *clientOptions, args []string) error {
+		if timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, timeout)
+			defer cancel()
+		}
+		return run(ctx, opts, args)
+	})
+}
+
+// bindAdmin adds --http and the credential flags to cmd. It makes cmd load its settings and call run.
+func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
+	cmd.Flags().StringVar(&o.client.address, "http", node.DefaultConfig().HTTP, httpHelp)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if _, err := loadSettings(cmd.Flags(), app.env); err != nil {
+			return usageError{err}
+		}
+		if o.client.address == "" || o.client.address == off {
+			return usageError{errors.New("http: must be the address of a node, not " + off)}
+		}
+		return run(cmd.Context(), o, args)
+	}
+	return o.bindCredentials(app, cmd)
+}
+
+// bindCredentials adds --login and the client TLS flags to cmd. It wraps cmd.RunE, which must be
+// set, so that the login file is read first.
+func (o *clientOptions) bindCredentials(app *app, cmd *cobra.Command) *cobra.Command {
+	f := cmd.Flags()
+	file := f.String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
+	f.StringVar(&o.client.tls.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
+	f.StringVar(&o.client.tls.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
+	f.StringVar(&o.client.tls.Key, "tls-key", "", "PEM private key file for --tls-cert")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		path := *file
+		if path == "" {
+			path, _ = app.env(envName(loginFlag))
+		}
+		if path != "" {
+			l, err := readLogin(path)
+			if err != nil {
+				return usageError{fmt.Errorf("login: %w", err)}
+			}
+			l.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
+			o.client.login = l
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// memcachedAccess validates the endpoints given for the setting name, and returns the TLS
+// configuration and login function for their memcached ports. Either is nil if it is not used.
+func (o *clientOptions) memcachedAccess(name string, endpoints []string) (*tls.Config, loginFunc, error) {
+	if err := checkAddresses(name, node.DefaultConfig().Listen, endpoints...); err != nil {
+		return nil, nil, err
+	}
+	tlsConfig, err := o.client.tlsConfig(false)
+	if err != nil || o.client.login == nil {
+		return tlsConfig, nil, err
+	}
+	if err := o.client.login.checkValidAt(endpoints); err != nil {
+		return nil, nil, err
+	}
+	return tlsConfig, o.client.login.connect, nil
+}
+
+// printResponse prints a node's response with --json, and otherwise text.
+func (o *clientOptions) printResponse(app *app, body []byte, text string) error {
+	if o.json {
+		text = string(body)
+	}
+	return app.printf("%s", text)
+}
+
+func addVerboseFlag(cmd *cobra.Command, verbose *bool) {
+	cmd.Flags().BoolVar(verbose, "verbose", false, "print all details")
+}
+
+// suggestTLS suggests TLS if the server closed a plain connection.
+func suggestTLS(err error, tlsConfig *tls.Config) error {
+	if err == nil || tlsConfig != nil || !strings.Contains(err.Error(), "EOF") && !strings.Contains(err.Error(), "reset") {
+		return err
+	}
+	return fmt.Errorf("%w; if that port uses TLS, pass its CA with --tls-ca FILE", err)
+}
+
+var errJSONNeedsYes = usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}

@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+)
+
+// printf prints text or JSON on standard output, with control characters escaped.
+func (a *app) printf(format string, args ...any) error {
+	if _, err := io.WriteString(a.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {
+		return fmt.Errorf("write the output: %w", err)
+	}
+	return nil
+}
+
+func (a *app) printJSON(v any) error {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return fmt.Errorf("encode the output: %w", err)
+	}
+	return a.printf("%s\n", b)
+}
+
+// printNote prints a wrapped note on standard error.
+func (a *app) printNote(format string, args ...any) {
+	a.printErr("%s\n", render.Wrap("note: "+fmt.Sprintf(format, args...), "  "))
+}
+
+// printErr prints on standard error. It ignores write errors, which it could not report.
+func (a *app) printErr(format string, args ...any) {
+	_, _ = fmt.Fprintf(escapingWriter{a.err}, format, args...)
+}
+
+// showProgress replaces the lines that it last wrote to the terminal; a single empty line clears
+// them. It turns off line wrapping, so that it knows how many rows to erase.
+func (a *app) showProgress(lines ...string) {
+	if !a.terminal {
+		return
+	}
+	up := ""
+	if a.progressLines > 1 {
+		up = fmt.Sprintf("\x1b[%dA", a.progressLines-1)
+	}
+	a.progressLines = len(lines)
+	_, _ = fmt.Fprintf(a.err, "%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
+}
+
+// errDeclined reports that the operator answered no to a confirmation prompt.
+var errDeclined = errors.New("cancelled; nothing was changed")
+
+// confirm prompts for confirmation. Without a terminal it returns a usage error.
+func (a *app) confirm(prompt string) error {
+	if !a.terminal {
+		return usageError{errors.New("cannot ask for confirmation without a terminal; pass --yes")}
+	}
+	a.printErr("%s [y/N] ", prompt)
+	line, err := bufio.NewReader(a.in).ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("read the confirmation: %w", err)
+	}
+	switch strings.ToLower(strings.TrimSpace(line)) {
+	case "y", "yes":
+		return nil
+	}
+	return errDeclined
+}
+
+func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+
+// escapingWriter escapes control characters in text or JSON. Each write must hold whole
+// characters.
+type escapingWriter struct{ io.Writer }
+
+func (w escapingWriter) Write(b []byte) (int, error) {
+	if _, err := io.WriteString(w.Writer, api.EscapeControls(string(b))); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}

@@ -1,0 +1,76 @@
+package render
+
+import (
+	"fmt"
+	"strings"
+
+	"unkai/internal/api"
+)
+
+// Headline summarizes a cluster's health. A healthy cluster takes one line. Otherwise each problem
+// gets a line, followed by the availability and the remaining fault tolerance.
+func Headline(s *api.FaultTolerance, names Names) string {
+	if IsHealthy(s) {
+		return fmt.Sprintf("healthy: %s, %s", Plural(s.Nodes, "node"), formatTolerance(minToleratedFailures(s)))
+	}
+	var problems []string
+	for _, group := range []struct {
+		ids []string
+		how string
+	}{{s.Unreachable, "down"}, {s.Full, "full"}} {
+		if len(group.ids) > 0 {
+			verb := "are"
+			if len(group.ids) == 1 {
+				verb = "is"
+			}
+			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), Plural(s.Nodes, "node"), verb, group.how, ShortList(names.LookupAll(group.ids))))
+		}
+	}
+	if s.UnderReplicated != nil {
+		problems = append(problems, fmt.Sprintf("%d of %d buckets have lost a replica", s.UnderReplicated.Buckets, s.Buckets))
+	}
+	availability := "all keys are available; " + formatTolerance(minToleratedFailures(s))
+	switch {
+	case s.Unavailable > 0:
+		availability = s.DescribeUnavailable()
+	case minToleratedFailures(s) < 0:
+		availability = "some keys are unavailable"
+	case s.HasEventual:
+		availability = "all strong keys are available; " + formatTolerance(minToleratedFailures(s))
+	}
+	return strings.Join(append(problems, availability), "\n")
+}
+
+// minToleratedFailures returns the number of node failures that every namespace tolerates. It is
+// negative if some keys are unavailable.
+func minToleratedFailures(s *api.FaultTolerance) int {
+	n := s.ToleratedFailures()
+	for i := range s.Namespaces {
+		n = min(n, s.Namespaces[i].Nodes)
+	}
+	return n
+}
+
+// IsHealthy reports whether all nodes are up and have space, and all buckets are fully replicated
+// and available.
+func IsHealthy(s *api.FaultTolerance) bool {
+	return len(s.Unreachable) == 0 && len(s.Full) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
+}
+
+func formatTolerance(n int) string { return "tolerates " + Plural(max(0, n), "node failure") }
+
+// FaultToleranceOf returns the cluster's fault tolerance. It derives one for nodes of the first
+// release, which report less.
+func FaultToleranceOf(n *api.NodeList) *api.FaultTolerance {
+	if n.FaultTolerance != nil {
+		return n.FaultTolerance
+	}
+	s := &api.FaultTolerance{Unavailable: n.Unavailable, Buckets: n.Buckets, Nodes: len(n.Nodes)}
+	s.Writes.Nodes, s.Reads.Nodes = n.ToleratedFailures, n.ToleratedFailures
+	for i := range n.Nodes {
+		if !n.Nodes[i].Alive {
+			s.Unreachable = append(s.Unreachable, n.Nodes[i].ID)
+		}
+	}
+	return s
+}

@@ -1,0 +1,257 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+)
+
+// NodeList formats a table of nodes, those that need attention first, with notes below it. It wraps
+// the notes only for a terminal, because scripts search them for phrases.
+func NodeList(n *api.NodeList, terminal bool) string {
+	var b strings.Builder
+	names := NamesOf(n.Nodes)
+	b.WriteString(Headline(FaultToleranceOf(n), names))
+	if n.Gateways > 0 {
+		fmt.Fprintf(&b, "; gateways: %d", n.Gateways)
+	}
+	b.WriteString("\n")
+	if n.Job != nil {
+		b.WriteString(RunningJob(n.Job, names))
+	}
+	rows := [][]string{{"NODE", "ZONE", "STATE", "BUCKETS", "USED", "ITEMS", "CLIENTS"}}
+	notes, unreachable := "", UnreachableByPeer(n.Nodes)
+	for _, m := range sortByUrgency(n, names) {
+		row := []string{names.Lookup(m.ID), OrDash(m.Zone), NodeState(&m, n.Job), NodeBuckets(&m), "-", "-", "-"}
+		if m.Alive {
+			row[4], row[5], row[6] = SpaceUsed(&m), strconv.FormatInt(m.Items, 10), strconv.FormatInt(m.Connections, 10)
+		}
+		rows = append(rows, row)
+		nodeNotes := NodeNotes(&m, unreachable)
+		if m.Manual {
+			nodeNotes = append(nodeNotes, "waiting for 'unkai attach'")
+		}
+		if names[m.ID] == "" && m.Peer != "" {
+			nodeNotes = slices.Insert(nodeNotes, 0, "at "+m.Peer)
+		}
+		if len(nodeNotes) > 0 {
+			notes += Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(nodeNotes, "; "))) + "\n"
+		}
+	}
+	if notes != "" {
+		notes = "\n" + notes
+	}
+	if hasMixedStores(n.Nodes) {
+		notes += "\nThe nodes differ in --store or --sync; see 'unkai nodes --verbose'.\n"
+	}
+	if terminal {
+		notes = Wrap(notes, "  ")
+	}
+	return fmt.Sprintf("%s\n%s%s", b.String(), Grid(rows, 3, Columns), notes)
+}
+
+// sortByUrgency returns the nodes sorted by Urgency and then by name.
+func sortByUrgency(n *api.NodeList, names Names) []api.Node {
+	all := slices.Clone(n.Nodes)
+	slices.SortStableFunc(all, func(a, b api.Node) int {
+		return cmp.Or(Urgency(&a, n.Job)-Urgency(&b, n.Job), CompareNames(names.Lookup(a.ID), names.Lookup(b.ID)))
+	})
+	return all
+}
+
+// Urgency ranks a node's need for attention; 0 is the most urgent. j is the running job or nil.
+func Urgency(m *api.Node, j *api.Job) int {
+	switch NodeState(m, j) {
+	case stateDead:
+		return 0
+	case stateProblem, stateFull:
+		return 1
+	case stateOK:
+		return 3
+	}
+	return 2
+}
+
+// Node states. The symbols distinguish them on terminals without color.
+const (
+	stateOK      = "ok"
+	stateDead    = "✕ down"
+	stateProblem = "! problem"
+	stateFull    = "! full"
+	stateFilling = "◐ filling"
+	stateLeaving = "◐ leaving"
+	stateWaiting = "waiting"
+)
+
+// NodeState returns a node's state in one word. j is the running job or nil.
+func NodeState(m *api.Node, j *api.Job) string {
+	switch {
+	case !m.Alive:
+		return stateDead
+	case strings.HasPrefix(m.Problem, "FULL"):
+		return stateFull
+	case m.Problem != "":
+		return stateProblem
+	case m.Joining > 0 || j != nil && isAttaching(j, m.ID):
+		return stateFilling
+	case m.State == "leaving":
+		return stateLeaving
+	case m.State != "attached":
+		return stateWaiting
+	}
+	return stateOK
+}
+
+// SpaceUsed formats the percentage of a node's capacity that is in use.
+func SpaceUsed(m *api.Node) string {
+	if m.Limit <= 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.0f%%", 100*float64(m.Used)/float64(m.Limit))
+}
+
+// VerboseNodeList formats the output of 'unkai nodes --verbose'.
+func VerboseNodeList(n *api.NodeList) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets", n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
+	if n.Migrating > 0 {
+		fmt.Fprintf(&b, ", %d migrating", n.Migrating)
+	}
+	if n.Gateways > 0 {
+		fmt.Fprintf(&b, ", gateways: %d", n.Gateways)
+	}
+	fmt.Fprintf(&b, ": %s\n", formatTolerance(minToleratedFailures(FaultToleranceOf(n))))
+	if n.Job != nil {
+		b.WriteString(RunningJob(n.Job, NamesOf(n.Nodes)))
+	}
+	b.WriteString("\n")
+	t := NewTable()
+	t.AddRow("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
+	unreachable := UnreachableByPeer(n.Nodes)
+	mixedStores := hasMixedStores(n.Nodes)
+	for _, m := range n.Nodes {
+		state := m.State
+		if n.Job != nil && isAttaching(n.Job, m.ID) {
+			state = "attaching"
+		}
+		notes := NodeNotes(&m, unreachable)
+		if mixedStores && m.Store != "" {
+			notes = slices.Insert(notes, 0, formatStore(&m))
+		}
+		if m.Manager {
+			notes = slices.Insert(notes, 0, "manager")
+		}
+		if m.Manual {
+			state += ", waiting for 'unkai attach'"
+		}
+		if !m.Alive {
+			state += ", down"
+		}
+		rtt, queue := LinkStats(m.Link)
+		stats := []any{"-", "-", "-", "-"} // Only a live node reports these
+		if m.Alive {
+			stats = []any{m.Epoch, m.Items, Bytes(m.Bytes), m.Connections}
+		}
+		t.AddRow(m.ID, m.Peer, OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
+	}
+	b.WriteString(t.String())
+	return b.String()
+}
+
+// UnreachableByPeer maps the peer address of each unreachable node to its ID.
+func UnreachableByPeer(all []api.Node) map[string]string {
+	unreachable := map[string]string{}
+	for i := range all {
+		if !all[i].Alive {
+			unreachable[all[i].Peer] = all[i].ID
+		}
+	}
+	return unreachable
+}
+
+// NodeNotes returns what an operator should know about a node. unreachable is the result of
+// UnreachableByPeer.
+func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
+	if m.State == "leaving" && m.Replicas == 0 && m.Alive && m.Problem == "" {
+		notes = append(notes, "drained, but still has "+Plural(int(m.Connections), "client"))
+	}
+	if m.Problem != "" {
+		notes = append(notes, m.Problem)
+	}
+	if m.Forecast != nil {
+		notes = append(notes, m.Forecast.Describe())
+	}
+	if previous := unreachable[m.Peer]; previous != "" && m.Alive && m.State == "recognised" {
+		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", previous, previous, m.ID))
+	}
+	return notes
+}
+
+// isAttaching reports whether a job gives the node id its first buckets.
+func isAttaching(j *api.Job, id string) bool {
+	return j.Kind == "attach" && slices.Contains(j.Nodes, id) || j.Kind == "replace" && len(j.Nodes) == 2 && j.Nodes[1] == id
+}
+
+// NodeBuckets formats a node's buckets as STORED+INCOMING-OUTGOING.
+func NodeBuckets(m *api.Node) string {
+	text := strconv.Itoa(m.Present)
+	if m.Joining > 0 {
+		text += fmt.Sprintf("+%d", m.Joining)
+	}
+	if m.Leaving > 0 {
+		text += fmt.Sprintf("-%d", m.Leaving)
+	}
+	return text
+}
+
+// formatShare formats a node's buckets as a percentage of its target.
+func formatShare(m *api.Node) string {
+	if m.IdealReplicas == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.0f %%", 100*float64(m.Present)/m.IdealReplicas)
+}
+
+// LinkStats formats a link's round-trip time and its number of requests in flight.
+func LinkStats(l *api.Link) (rtt, queue string) {
+	if l == nil {
+		return "-", "-"
+	}
+	if rtt = "-"; l.RoundTrip > 0 {
+		rtt = time.Duration(l.RoundTrip * float64(time.Second)).Round(10 * time.Microsecond).String()
+	}
+	queue = strconv.Itoa(l.InFlight)
+	if !l.Up {
+		queue = "down"
+	}
+	return rtt, queue
+}
+
+// formatStore formats a node's storage engine and sync mode.
+func formatStore(m *api.Node) string {
+	if m.Sync == "" {
+		return m.Store
+	}
+	return m.Store + ", sync " + m.Sync
+}
+
+// hasMixedStores reports whether the nodes differ in storage engine or sync mode.
+func hasMixedStores(all []api.Node) bool {
+	first := ""
+	for i := range all {
+		if all[i].Store == "" {
+			continue // The node is down or runs an earlier release
+		}
+		if store := formatStore(&all[i]); first == "" {
+			first = store
+		} else if store != first {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,224 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"unkai/internal/certs"
+	"unkai/internal/lifecycle"
+	"unkai/internal/node"
+)
+
+// server is a running node or gateway.
+type server interface {
+	ClientAddr() net.Addr
+	HTTPAddr() net.Addr
+	Done() <-chan struct{}
+	Err() error
+	Stop(context.Context) error
+}
+
+const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
+
+// serverFlags holds the flags that serve and gateway share.
+type serverFlags struct {
+	limits   *lifecycle.ClientLimits
+	maxValue byteSize // load copies it to limits
+	logs     logOptions
+}
+
+func newServerFlags(limits *lifecycle.ClientLimits) *serverFlags {
+	return &serverFlags{limits, byteSize(limits.MaxValue), logOptions{level: "info", format: "auto"}}
+}
+
+func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp, timeoutHelp string) {
+	l := s.limits
+	f.Var(&s.maxValue, "max-value", maxValueHelp)
+	f.IntVar(&l.MaxConns, "max-connections", l.MaxConns, "maximum number of client connections")
+	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
+	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, timeoutHelp)
+}
+
+func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
+	addEnumFlag(cmd, &s.logs.level, "log-level", "minimum level of log messages", "debug", "info", "warn", "error")
+	addEnumFlag(cmd, &s.logs.format, "log-format", formatHelp, "auto", "text", "json")
+}
+
+// load applies the environment and the configuration file to f, clears httpAddr if it is "off",
+// validates the settings, and returns the server's logger.
+func (s *serverFlags) load(app *app, f *pflag.FlagSet, httpAddr *string, validate func() error) (*slog.Logger, error) {
+	sources, err := loadSettings(f, app.env)
+	if err != nil {
+		return nil, usageError{err}
+	}
+	s.limits.MaxValue = int(s.maxValue)
+	if *httpAddr == off {
+		*httpAddr = ""
+	}
+	if err := validate(); err != nil {
+		return nil, usageError{sources.addSource(err)}
+	}
+	log, err := s.logs.newLogger(app.err, app.terminal)
+	if err != nil {
+		return nil, usageError{fmt.Errorf("log-level: %w", err)}
+	}
+	return log, nil
+}
+
+// shutdownTimeout limits how long a stopping server waits for requests in flight. It is below the
+// 10 seconds after which supervisors commonly kill a process.
+const shutdownTimeout = 8 * time.Second
+
+// runServer runs a node or gateway until it fails or a signal arrives. It calls onReady once the
+// server accepts clients.
+func runServer(app *app, log *slog.Logger, start func(context.Context) (server, error), onReady func(server)) error {
+	signals, release := app.notifySignals()
+	defer release()
+	n, stopped, err := startServer(log, start, signals)
+	if err != nil || n == nil {
+		return err
+	}
+	if stopped {
+		return stopServer(n, signals, log)
+	}
+	onReady(n)
+	notifySystemd(log, daemon.SdNotifyReady)
+	select {
+	case s := <-signals:
+		log.Info("stopping", "signal", s.String(),
+			"hint", "a second signal exits immediately")
+		return stopServer(n, signals, log)
+	case <-n.Done():
+		err := n.Err()
+		if errors.Is(err, node.ErrDrained) {
+			log.Info("stopped because this node was drained and removed",
+				"hint", "its data directory can be deleted")
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("the node stopped unexpectedly: %w", err)
+		}
+		return errors.New("the node stopped unexpectedly")
+	}
+}
+
+// startServer runs start, and cancels it if a signal arrives. In that case stopped is true, and n
+// is either nil or a server that the caller must stop.
+func startServer(log *slog.Logger, start func(context.Context) (server, error), signals <-chan os.Signal) (n server, stopped bool, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	type result struct {
+		n   server
+		err error
+	}
+	started := make(chan result, 1)
+	go func() {
+		n, err := start(ctx)
+		started <- result{n, err}
+	}()
+	select {
+	case r := <-started:
+		return r.n, false, r.err
+	case s := <-signals:
+		log.Info("aborting startup", "signal", s.String(),
+			"hint", "a second signal exits immediately")
+		cancel()
+	}
+	select {
+	case r := <-started:
+		if errors.Is(r.err, context.Canceled) {
+			r = result{}
+		}
+		return r.n, true, r.err
+	case s := <-signals:
+		return nil, true, signalError{s}
+	}
+}
+
+// stopServer stops a server gracefully. A second signal ends the wait.
+func stopServer(n server, signals <-chan os.Signal, log *slog.Logger) error {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer cancel()
+	notifySystemd(log, daemon.SdNotifyStopping)
+	start := time.Now()
+	done := make(chan error, 1)
+	go func() { done <- n.Stop(ctx) }()
+	select {
+	case err := <-done:
+		if serverErr := n.Err(); !errors.Is(serverErr, node.ErrDrained) {
+			err = errors.Join(err, serverErr)
+		}
+		if err != nil {
+			return fmt.Errorf("stop the node: %w", err)
+		}
+		log.Info("stopped cleanly", "took", time.Since(start).Round(time.Millisecond))
+		return nil
+	case s := <-signals:
+		return signalError{s}
+	}
+}
+
+// notifySystemd reports state to systemd, if systemd started this process.
+func notifySystemd(log *slog.Logger, state string) {
+	if _, err := daemon.SdNotify(false, state); err != nil {
+		log.Warn("failed to notify systemd", "state", state, "err", err)
+	}
+}
+
+// addServerTLSFlags adds the TLS flags of a server that has these ports.
+func addServerTLSFlags(cmd *cobra.Command, s *certs.Settings, ports ...string) {
+	f := cmd.Flags()
+	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
+	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
+	f.StringVar(&s.CA, "tls-ca", "", "PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
+	f.BoolVar(&s.RequireClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")
+	f.StringSliceVar(&s.PlaintextPorts, "tls-optional", s.PlaintextPorts, "ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
+}
+
+// printConnectHelp shows how to connect: as commands to copy if the log is text, otherwise as one
+// log entry.
+func printConnectHelp(app *app, n server, tlsSettings *certs.Settings, isText bool, log *slog.Logger) {
+	host, port := localHostPort(n.ClientAddr())
+	to, secure := connectCommand(tlsSettings, host, port)
+	if n.ClientAddr().Network() == "unix" {
+		to = "nc -U " + n.ClientAddr().String()
+	}
+	try := `printf 'set k 0 0 5\r\nhello\r\nget k\r\nquit\r\n' | ` + to
+	if !isText {
+		log.Info("ready for memcached clients", "listen", n.ClientAddr().String(), "try", try)
+		return
+	}
+	app.printErr("\n  Connect with any memcached client, or try\n    %s\n", try)
+	if n.HTTPAddr() != nil {
+		host, port := localHostPort(n.HTTPAddr())
+		app.printErr("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
+	}
+	app.printErr("  Stop with Ctrl-C\n\n")
+}
+
+// connectCommand returns a shell command that connects to a server with these settings, and the flag that
+// unkai commands need for it.
+func connectCommand(s *certs.Settings, host, port string) (connect, flag string) {
+	ca := s.CA
+	if ca == "" {
+		ca = "FILE"
+	}
+	connect = "curl -s telnet://" + net.JoinHostPort(host, port)
+	if s.Cert != "" && !s.AllowsPlaintext(certs.PortClients) {
+		connect = "openssl s_client -quiet -CAfile " + ca + " -connect " + net.JoinHostPort(host, port)
+	}
+	if s.Cert != "" && !s.AllowsPlaintext(certs.PortHTTP) {
+		flag = " --tls-ca " + ca
+	}
+	return connect, flag
+}

@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+)
+
+const (
+	tolerantStatus = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":1},"reads":{"nodes":1},"buckets":64,"restart_safe":true,
+"managers":{"nodes":["a","b","c"],"alive":3,"spare":1}},"deciding":{"lead":true,"lead_since":1700000000000},
+"job":{"id":4,"kind":"attach","nodes":["a"],"state":"running","progress":0.5,"bytes_per_second":2048},
+"repair":{"oldest_seconds":1.5,"oldest_bucket":17,"adopted":3,"brought":4,"settled":5}}`
+	unverifiedStatus  = `{"ready":true,"state":"serving","repair":{"oldest_seconds":100,"oldest_bucket":17,"unreconciled":6}}`
+	nonVerifierStatus = `{"ready":true,"state":"serving","repair":{"oldest_seconds":0,"oldest_bucket":null}}`
+	forecastStatus    = `{"ready":true,"state":"serving","auto_replace_seconds":1800,"prospects":[{"node":"ab","do":"replace","seconds":61},{"node":"cd","do":"attach","why":"no room"}]}`
+	noQuorumStatus    = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
+)
+
+func TestStatus(t *testing.T) {
+	full := api.Status{
+		Ready: true, State: "serving", Version: "1.2.3", Uptime: 61.5, Node: "00000000000000ab", Epoch: 3, Incarnation: 2, Buckets: 1024,
+		Quorum:    &api.Quorum{N: 1, R: 1, W: 1},
+		Addresses: api.Addresses{Listen: "127.0.0.1:4", Peer: "127.0.0.1:5"}, Zone: "rack9",
+		AutoReplaceSeconds: new(float64),
+		Store:              &api.StoreStatus{Kind: "disk", Sync: "always", Items: 10, Bytes: 1536, Used: 5 << 20, Limit: 10 << 30, Full: true, Corrupt: 2},
+		Clients:            &api.ClientsStatus{Connections: 4, MaxConnections: 9, Counts: map[string]int64{"cmd_get": 4, "get_hits": 3, "get_misses": 1}},
+	}
+	body, err := json.Marshal(full)
+	if err != nil {
+		t.Fatal(err)
+	}
+	closed := httptest.NewServer(nil)
+	closed.Close()
+	for _, test := range []struct {
+		name, http string
+		code       int
+		out, err   []string
+	}{
+		{"serving", serveRoute(t, "/v1/status", 200, string(body)), 0, []string{
+			"serving, up 1m2s", "00000000000000ab, unkai 1.2.3", "127.0.0.1:4", "127.0.0.1:5", "rack9", "epoch 3, incarnation 2", "disk, sync always",
+			"auto-replace off", "10, 1.5 KiB of keys", "5.0 MiB of 10.0 GiB", "rejects writes that need more space", "corrupt records were detected 2 times", "4 of 9", "75.0 % hits",
+		}, nil},
+		{"starting", serveRoute(t, "/v1/status", 200, `{"ready":false,"state":"starting","version":"1"}`), 1, []string{"starting"}, []string{"is not serving: starting"}},
+		{"stray", serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","version":"1","problem":"of another cluster"}`), 0, []string{"PROBLEM", "of another cluster"}, nil},
+		{"survives", serveRoute(t, "/v1/status", 200, tolerantStatus), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
+			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
+		{"unverified", serveRoute(t, "/v1/status", 200, unverifiedStatus), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
+		{"compares nothing", serveRoute(t, "/v1/status", 200, nonVerifierStatus), 0, []string{"other nodes verify this node's buckets"}, nil},
+		{"no quorum", serveRoute(t, "/v1/status", 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
+		{"forecasts", serveRoute(t, "/v1/status", 200, forecastStatus), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
+		{"error", serveRoute(t, "/v1/status", 500, "oops"), 1, nil, []string{"500"}},
+		{"another server", serveRoute(t, "/v1/status", 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},
+		{"another server's JSON", serveRoute(t, "/v1/status", 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
+		{"unreachable", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			s := newTestApp()
+			s.env = map[string]string{"UNKAI_HTTP": test.http}
+			if code := s.run("status", "--verbose"); code != test.code {
+				t.Errorf("exit code %d, want %d", code, test.code)
+			}
+			checkContains(t, "stdout", s.out.String(), test.out...)
+			checkContains(t, "stderr", s.err.String(), test.err...)
+		})
+	}
+	s := newTestApp()
+	if code := s.run("status", "--json", "--http", serveRoute(t, "/v1/status", 200, string(body))); code != 0 || s.out.String() != string(body) {
+		t.Errorf("--json: %d %s %s", code, s.out.String(), s.err.String())
+	}
+}
+
+func TestStatusExitCodeForClockSkewAndSplitClusters(t *testing.T) {
+	for _, c := range []struct {
+		fields, stdout, stderr string
+		code                   int
+	}{
+		{`"problem":"clock skew","clock":{"verified":true,"offset_seconds":3600}`, "system clock +3600.000 s", "", 0},
+		{`"problem":"to merge the clusters","foreign_join_addresses":["db2:11011"]`, "to merge the clusters", "another cluster at db2:11011", 1},
+	} {
+		s := newTestApp()
+		address := serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","version":"1",`+c.fields+`}`)
+		if code := s.run("status", "--verbose", "--http", address); code != c.code {
+			t.Errorf("%s: exit code %d, want %d", c.fields, code, c.code)
+		}
+		checkContains(t, "stdout", s.out.String(), "PROBLEM", c.stdout)
+		checkContains(t, "stderr", s.err.String(), c.stderr)
+	}
+}
+
+// Scripts search the output for phrases, so only a terminal gets wrapped lines.
+func TestStatusWrapsOnlyForTerminals(t *testing.T) {
+	for _, terminal := range []bool{false, true} {
+		s := newTestApp()
+		s.terminal = terminal
+		if code := s.run("status", "--verbose", "--http", serveRoute(t, "/v1/status", 200, tolerantStatus)); code != 0 {
+			t.Fatalf("exit code %d: %s", code, s.err.String())
+		}
+		long := 0
+		for line := range strings.SplitSeq(s.out.String(), "\n") {
+			if utf8.RuneCountInString(line) > render.Columns {
+				long++
+			}
+		}
+		if (long == 0) != terminal {
+			t.Errorf("terminal %v: %d lines are too long:\n%s", terminal, long, s.out.String())
+		}
+	}
+}

@@ -1,0 +1,286 @@
+package top
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+)
+
+// frame is the content of one screen.
+type frame struct {
+	lines      []string
+	alarmLines int // Number of leading lines that report problems
+	// order lists all node IDs in display order. selectedLine is the index in lines of the selected
+	// node, or -1.
+	order        []string
+	selectedLine int
+	scroll       int // view.scroll, clamped to the page's length
+}
+
+// rates holds a node's client operations per second between two samples.
+type rates struct {
+	known                   bool
+	reads, writes, failures float64
+}
+
+var (
+	readCounts  = []string{"cmd_get"}
+	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
+)
+
+// ratesOf returns unknown rates if the node is missing from a sample or restarted between them.
+func ratesOf(prev, cur *Sample, id string) rates {
+	a, b := prev.statuses[id], cur.statuses[id]
+	seconds := cur.at.Sub(prev.at).Seconds()
+	if a == nil || b == nil || a.Clients == nil || b.Clients == nil || seconds <= 0 || b.Uptime < a.Uptime {
+		return rates{}
+	}
+	since := func(names []string) float64 {
+		n := int64(0)
+		for _, name := range names {
+			n += b.Clients.Counts[name] - a.Clients.Counts[name]
+		}
+		return max(0, float64(n)/seconds) // "stats reset" can lower the counters
+	}
+	return rates{true, since(readCounts), since(writeCounts), max(0, float64(b.Clients.Failures-a.Clients.Failures)/seconds)}
+}
+
+// columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
+var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+
+const (
+	textColumns = 3 // Number of leading columns that hold text
+	sortByState = 1 // Index of the column that sorts by urgency
+)
+
+type nodeRow struct {
+	id       string
+	cells    []string
+	sortKeys []float64 // Per column; takes precedence over the cell's text
+}
+
+func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
+	s, j := cur.statuses[m.ID], cur.jobs.Running
+	row := nodeRow{m.ID, []string{name, render.NodeState(m, j), render.OrDash(m.Zone)}, []float64{0, float64(render.Urgency(m, j)), 0}}
+	addCell := func(known bool, text string, value float64) {
+		if !known {
+			text, value = "-", -1
+		}
+		row.cells, row.sortKeys = append(row.cells, text), append(row.sortKeys, -value) // Negated, to sort the highest first
+	}
+	addCell(r.known, formatRate(r.reads), r.reads)
+	addCell(r.known, formatRate(r.writes), r.writes)
+	p99 := maxP99(s)
+	addCell(p99 > 0, render.Duration(p99), p99)
+	addCell(m.Alive && m.Limit > 0, render.SpaceUsed(m), float64(m.Used)/float64(max(1, m.Limit)))
+	addCell(true, render.NodeBuckets(m), float64(m.Present))
+	rtt, _ := render.LinkStats(m.Link)
+	addCell(m.Alive && rtt != "-", rtt, roundTrip(m.Link))
+	addCell(m.Alive, strconv.FormatInt(m.Connections, 10), float64(m.Connections))
+	addCell(r.known, formatRate(r.failures), r.failures)
+	addCell(m.Alive, strconv.FormatInt(m.Items, 10), float64(m.Items))
+	cells, sortKeys := cur.historyCells(m.ID)
+	for i := range cells {
+		addCell(true, cells[i], sortKeys[i])
+	}
+	return row
+}
+
+// maxP99 returns the higher of a node's recent read and write p99 latencies, or 0 if unknown.
+func maxP99(s *api.Status) (seconds float64) {
+	if s == nil || s.Latencies == nil {
+		return 0
+	}
+	for _, l := range []*api.Latency{s.Latencies.Reads, s.Latencies.Writes} {
+		if l != nil {
+			seconds = max(seconds, l.P99)
+		}
+	}
+	return seconds
+}
+
+func roundTrip(l *api.Link) float64 {
+	if l == nil {
+		return 0
+	}
+	return l.RoundTrip
+}
+
+// formatRate formats a rate in at most five characters.
+func formatRate(n float64) string {
+	switch {
+	case n >= 9_999_500:
+		return fmt.Sprintf("%.0fM", n/1e6)
+	case n >= 99_995:
+		return fmt.Sprintf("%.0fk", n/1e3)
+	case n > 0 && n < 9.95:
+		return fmt.Sprintf("%.1f", n)
+	}
+	return fmt.Sprintf("%.0f", n)
+}
+
+// buildFrame lays out two consecutive samples for a terminal of the given size. A height of 0 means
+// unlimited.
+func buildFrame(prev, cur *Sample, v view, width, height int) frame {
+	names := render.NamesOf(cur.nodes.Nodes)
+	p := frame{selectedLine: -1}
+	add := func(text string) {
+		p.lines = append(p.lines, strings.Split(strings.TrimSuffix(render.WrapTo(text, "  ", width), "\n"), "\n")...)
+	}
+	if v.pollError != "" {
+		add(v.pollError)
+	}
+	s := render.FaultToleranceOf(&cur.nodes)
+	add(render.Headline(s, names))
+	if !render.IsHealthy(s) || v.pollError != "" {
+		p.alarmLines = len(p.lines)
+	}
+	if j := cur.jobs.Running; j != nil && v.page == pageNodes {
+		add(names.ReplaceIDs(render.JobTitle(j)) + "\n" + render.JobProgress(j))
+	}
+	if v.page == pageNodes {
+		add(formatTotals(prev, cur))
+	}
+	p.lines = append(p.lines, "")
+	available := math.MaxInt // Lines left for the page
+	if height > 0 {
+		available = max(2, height-len(p.lines)-2)
+	}
+	switch v.page {
+	case pageNodes:
+		first := len(p.lines)
+		rows := sortedRows(prev, cur, v.sort, names)
+		at := -1
+		for i, r := range rows {
+			p.order = append(p.order, r.id)
+			if r.id == v.selected {
+				at = i
+			}
+		}
+		lines := formatNodeTable(rows, v.sort, width)
+		from := 0 // First visible row; scrolls to keep the selection centered
+		if more := len(rows) - (available - 1); more > 0 {
+			from = min(max(0, at-(available-1)/2), more)
+			lines = append(lines[:1:1], lines[1+from:from+available]...)
+		}
+		p.lines = append(p.lines, lines...)
+		if at >= 0 {
+			p.selectedLine = first + 1 + at - from
+		}
+		if hot := formatHotKeys(cur.hot, names, false, width); hot != nil {
+			limit := 1 + snapshotHotKeys
+			if height > 0 {
+				limit = height - len(p.lines) - 3
+			}
+			if limit > 1 {
+				p.lines = append(append(p.lines, ""), hot[:min(len(hot), limit)]...)
+			}
+		}
+	default:
+		text := helpText
+		switch v.page {
+		case pageNode:
+			text = formatNodeDetails(cur, v.selected, names)
+		case pageJobs:
+			text = render.JobList(&cur.jobs, names, false)
+		case pageKeys:
+			text = formatHotKeysPage(cur.hot, names, width)
+		}
+		text, p.scroll = v.visibleLines(render.WrapTo(text, "  ", width), available)
+		add(text)
+	}
+	if height > 0 {
+		p.lines = append(p.lines, make([]string, max(0, height-1-len(p.lines)))...)
+		p.lines = append(p.lines[:height-1], keyLegend)
+	}
+	for i, line := range p.lines {
+		p.lines[i] = render.Truncate(strings.Map(replaceUnprintable, line), width)
+	}
+	return p
+}
+
+// replaceUnprintable keeps control characters from reaching the terminal.
+func replaceUnprintable(r rune) rune {
+	if !unicode.IsPrint(r) {
+		return '�'
+	}
+	return r
+}
+
+// formatTotals formats the sum of all known rates.
+func formatTotals(prev, cur *Sample) string {
+	sum, known, p99 := rates{}, 0, 0.0
+	for i := range cur.nodes.Nodes {
+		id := cur.nodes.Nodes[i].ID
+		p99 = max(p99, maxP99(cur.statuses[id]))
+		if r := ratesOf(prev, cur, id); r.known {
+			known++
+			sum.reads, sum.writes, sum.failures = sum.reads+r.reads, sum.writes+r.writes, sum.failures+r.failures
+		}
+	}
+	if known == 0 {
+		return "no rates yet"
+	}
+	text := fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(sum.reads), formatRate(sum.writes), formatRate(sum.failures))
+	if p99 > 0 {
+		text += ", p99 " + render.Duration(p99) // The slowest node's, because percentiles cannot be averaged
+	}
+	if all := len(cur.nodes.Nodes); known < all {
+		text += fmt.Sprintf(", from %d of %d nodes", known, all)
+	}
+	return text
+}
+
+func sortedRows(prev, cur *Sample, column int, names render.Names) []nodeRow {
+	var all []nodeRow
+	for i := range cur.nodes.Nodes {
+		m := &cur.nodes.Nodes[i]
+		all = append(all, newNodeRow(m, cur, ratesOf(prev, cur, m.ID), names.Lookup(m.ID)))
+	}
+	slices.SortFunc(all, func(a, b nodeRow) int {
+		order := cmp.Compare(a.sortKeys[column], b.sortKeys[column])
+		if column > 0 && column < textColumns {
+			order = cmp.Or(order, cmp.Compare(a.cells[column], b.cells[column]))
+		}
+		return cmp.Or(order, render.CompareNames(a.cells[0], b.cells[0]), cmp.Compare(a.id, b.id))
+	})
+	return all
+}
+
+func formatNodeTable(all []nodeRow, column, width int) []string {
+	rows := [][]string{slices.Clone(columnTitles)}
+	rows[0][column] += "↓"
+	for _, r := range all {
+		rows = append(rows, r.cells)
+	}
+	return strings.Split(strings.TrimSuffix(render.Grid(rows, textColumns, width), "\n"), "\n")
+}
+
+func formatNodeDetails(cur *Sample, id string, names render.Names) string {
+	i := slices.IndexFunc(cur.nodes.Nodes, func(m api.Node) bool { return m.ID == id })
+	if i < 0 {
+		return "that node is no longer a member\n"
+	}
+	m := &cur.nodes.Nodes[i]
+	text := fmt.Sprintf("%s, node %s: %s\n", names.Lookup(id), id, render.NodeState(m, cur.jobs.Running))
+	for _, note := range render.NodeNotes(m, render.UnreachableByPeer(cur.nodes.Nodes)) {
+		text += names.ReplaceIDs(note) + "\n"
+	}
+	if s := cur.statuses[id]; s != nil {
+		_, details, _ := strings.Cut(render.Status(s, names, true, true), "\nstate ")
+		return text + "\nstate " + details
+	}
+	return text + "\nNo details: " + noStatusReason + "\n"
+}
+
+// Snapshot formats two consecutive samples as text of unlimited height.
+func Snapshot(prev, cur *Sample) string {
+	return strings.Join(buildFrame(prev, cur, view{sort: sortByState}, render.Columns, 0).lines, "\n")
+}

@@ -1,0 +1,63 @@
+package top
+
+import (
+	"slices"
+	"time"
+
+	"unkai/internal/api"
+)
+
+// sparklineWidth is the number of columns that show the last hour.
+const sparklineWidth = 16
+
+// formatSparkline draws an hour of samples, oldest first, taken seconds apart. Each column shows
+// its highest sample, or is blank if it has none.
+func formatSparkline(samples []int64, seconds int) string {
+	steps := []rune("▁▂▃▄▅▆▇█")
+	perColumn := max(1, 3600/max(1, seconds)/sparklineWidth)
+	highest := slices.Max(append([]int64{1}, samples...))
+	out := make([]rune, sparklineWidth)
+	for i := range out {
+		to := len(samples) - perColumn*(sparklineWidth-1-i)
+		if to <= 0 {
+			out[i] = ' '
+			continue
+		}
+		out[i] = steps[slices.Max(samples[max(0, to-perColumn):to])*int64(len(steps)-1)/highest]
+	}
+	return string(out)
+}
+
+// historyOf returns a node's history of the last hour, or nil if it is unknown.
+func (s *Sample) historyOf(id string) *api.NodeHistory {
+	if s.history != nil {
+		for i := range s.history.Nodes {
+			if s.history.Nodes[i].Node == id {
+				return &s.history.Nodes[i]
+			}
+		}
+	}
+	return nil
+}
+
+// historyCells returns the cells and sort keys for a node's failures, operations and p99 latency in
+// the last hour.
+func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) {
+	h := s.historyOf(id)
+	if h == nil || len(h.Reads) == 0 || len(h.Writes) != len(h.Reads) || len(h.ReadP99) != len(h.Reads) || len(h.WriteP99) != len(h.Reads) {
+		return [3]string{"-", "-", "-"}, [3]float64{-1, -1, -1}
+	}
+	operations, latencies := make([]int64, len(h.Reads)), make([]int64, len(h.Reads))
+	for i := range h.Reads {
+		operations[i], latencies[i] = h.Reads[i]+h.Writes[i], max(h.ReadP99[i], h.WriteP99[i])
+		sortKeys[1] += float64(operations[i])
+		sortKeys[2] = max(sortKeys[2], float64(latencies[i]))
+	}
+	for _, n := range h.Failures {
+		sortKeys[0] += float64(n)
+	}
+	return [3]string{formatRate(sortKeys[0]), formatSparkline(operations, s.history.SampleSeconds), formatSparkline(latencies, s.history.SampleSeconds)}, sortKeys
+}
+
+// historyInterval is the maximum age of the history on screen.
+const historyInterval = 10 * time.Second

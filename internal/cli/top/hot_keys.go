@@ -1,0 +1,52 @@
+package top
+
+import (
+	"fmt"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+)
+
+// formatHotKeys formats the hot keys within width columns, or returns nil if there are none.
+func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, width int) []string {
+	if hot == nil || len(hot.Keys) == 0 {
+		return nil
+	}
+	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}, 0, 0
+	for _, k := range hot.Keys {
+		row := [3]string{render.Printable(k.Key), formatRate(k.Rate), strings.Join(names.LookupAll(k.Replicas), " ")}
+		if k.Hidden {
+			row[0] = render.HiddenKey
+		}
+		rows, keys, nodes = append(rows, row), max(keys, render.Width(row[0])), max(nodes, render.Width(row[2]))
+	}
+	available := width - len("  OPS/S")
+	if showReplicas {
+		available = max(20, available-2-nodes)
+	}
+	keys = max(len(rows[0][0]), min(keys, available, 40))
+	var lines []string
+	for _, row := range rows {
+		key := render.Truncate(row[0], keys)
+		line := key + strings.Repeat(" ", keys-render.Width(key)) + fmt.Sprintf("  %5s", row[1])
+		if showReplicas {
+			line = render.Truncate(line+"  "+row[2], width)
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+func formatHotKeysPage(hot *api.HotKeys, names render.Names, width int) string {
+	lines := formatHotKeys(hot, names, true, width)
+	switch {
+	case hot == nil:
+		return "this node runs an earlier release that does not report hot keys\n"
+	case lines == nil:
+		return "no hot keys\n"
+	case len(hot.Unresponsive) > 0:
+		lines = append(lines, "", "no response from "+render.ShortList(names.LookupAll(hot.Unresponsive)))
+	}
+	return strings.Join(lines, "\n") + "\n"
+}

@@ -1,0 +1,131 @@
+package top
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/gdamore/tcell/v3"
+	"github.com/gdamore/tcell/v3/color"
+
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
+)
+
+// Watch shows a live view on the terminal until the user quits or ctx ends. first is a sample from
+// the node at address.
+func (p *Poller) Watch(ctx context.Context, address string, first *Sample) error {
+	screen, err := tcell.NewScreen()
+	if err == nil {
+		err = screen.Init()
+	}
+	if err != nil {
+		return fmt.Errorf("initialize the terminal: %w; 'unkai top | cat' prints one snapshot", err)
+	}
+	defer screen.Fini()
+	return p.runScreen(ctx, screen, address, first)
+}
+
+// runScreen polls in the background and redraws the screen until the user quits.
+func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address string, first *Sample) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type pollResult struct {
+		*Sample
+		err error
+	}
+	results := make(chan pollResult)
+	go func() {
+		addresses, delay, prev := p.Addresses(address, first.nodes.Nodes), FirstInterval, first
+		for {
+			if wait.Sleep(ctx, delay) != nil {
+				return
+			}
+			sample, err := p.Poll(ctx, addresses[0], prev)
+			if err == nil {
+				prev, addresses, delay = sample, p.Addresses(addresses[0], sample.nodes.Nodes), refreshInterval*time.Duration(1+len(sample.nodes.Nodes)/64)
+			} else { // Fail over to the next node
+				addresses, delay = append(addresses[1:], addresses[0]), FirstInterval
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case results <- pollResult{sample, err}:
+			}
+		}
+	}()
+	prev, cur, v := first, first, view{sort: sortByState}
+	for {
+		f := drawFrame(screen, prev, cur, v)
+		v.scroll = f.scroll
+		select {
+		case <-ctx.Done():
+			return nil
+		case a := <-results:
+			if a.err != nil {
+				v.pollError = fmt.Sprintf("no response for %v: %v", time.Since(cur.at).Round(time.Second), a.err)
+			} else {
+				prev, cur, v.pollError = cur, a.Sample, ""
+			}
+		case e, ok := <-screen.EventQ():
+			if !ok {
+				return nil
+			}
+			if _, resized := e.(*tcell.EventResize); resized {
+				screen.Sync()
+			}
+			quit := false
+			if v, quit = v.handleKey(keyName(e), f.order); quit {
+				return nil
+			}
+		}
+	}
+}
+
+// drawFrame builds a frame and shows it on the screen.
+func drawFrame(screen tcell.Screen, prev, cur *Sample, v view) frame {
+	width, height := screen.Size()
+	p := buildFrame(prev, cur, v, width, height)
+	screen.Clear()
+	for y, line := range p.lines {
+		style := tcell.StyleDefault
+		switch {
+		case y < p.alarmLines:
+			style = style.Bold(true).Foreground(color.Red)
+		case y == p.selectedLine:
+			style = style.Reverse(true)
+			line += strings.Repeat(" ", max(0, width-render.Width(line)))
+		}
+		screen.PutStrStyled(0, y, line, style)
+	}
+	screen.Show()
+	return p
+}
+
+// keyName returns the name that handleKey uses for a key event, or "" for other events.
+func keyName(e tcell.Event) string {
+	k, ok := e.(*tcell.EventKey)
+	if !ok {
+		return ""
+	}
+	switch k.Key() {
+	case tcell.KeyUp:
+		return keyUp
+	case tcell.KeyDown:
+		return keyDown
+	case tcell.KeyPgUp:
+		return keyPageUp
+	case tcell.KeyPgDn:
+		return keyPageDown
+	case tcell.KeyEnter:
+		return keyEnter
+	case tcell.KeyEscape:
+		return keyEscape
+	case tcell.KeyCtrlC:
+		return "q"
+	case tcell.KeyRune:
+		return k.Str()
+	}
+	return ""
+}
