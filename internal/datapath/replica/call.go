@@ -9,46 +9,45 @@ import (
 	"unkai/internal/store"
 )
 
-// Status is how a replica answered a call.
+// Status is the outcome of a Call.
 type Status uint8
 
-// The answers.
+// Call outcomes.
 const (
 	Pending Status = iota
 	// OK: the record was read, or the value was accepted and is durable.
 	OK
-	// Rejected: Call.Seen has been promised or accepted, which is higher.
+	// Rejected: the replica has promised or accepted the higher ballot Call.HighestBallot.
 	Rejected
-	// Fenced: for the replica the bucket is in another epoch, which is Call.Epoch
-	// now, or not its to hold; ask again under the topology that says so.
+	// Fenced: the replica has the bucket in another epoch, returned in Call.Epoch, or does not
+	// store the bucket. Retry with an up-to-date topology.
 	Fenced
-	// Failed: certainly not done; Call.Err says why.
+	// Failed: the call had no effect; see Call.Err.
 	Failed
-	// Unknown: it may have been done; Call.Err says why.
+	// Unknown: the call may have taken effect; see Call.Err.
 	Unknown
 )
 
-// Call is one question to one replica and its answer. Its owner fills in the
-// question and leaves it alone until it is answered; then it may be used again.
+// Call is one request to one replica, and its response. The caller fills in the request and must
+// not touch the Call until it completes. The Call can then be reused.
 type Call struct {
 	Epoch  unkai.Epoch
 	Bucket unkai.Bucket
 	Hash   uint64
 	Key    []byte
 
-	// Of a Read or a Prepare: where to append the value; of a Read also how it
-	// counts as an access, and whether the value is not wanted at all.
+	// Read and Prepare append the value to Buf. For Read, Access is the access time to record, and
+	// NoValue omits the value.
 	Buf     []byte
 	Access  store.AccessTime
 	NoValue bool
 
-	// Of a Read: whether the lineage of what the replica's node has proposed is wanted.
+	// WantLineage makes Read return the lineage of the proposals of the replica's node.
 	WantLineage bool
 
-	// Of a Prepare: the ballot to be promised. Of an Accept: the ballot, the
-	// promise that goes with it (0: none), the item (the zero Item is a
-	// tombstone), and the marks of having been read that it begins with; see
-	// store.Write.
+	// Ballot is the ballot to promise (Prepare) or accept (Accept). The other fields are for
+	// Accept: the ballot to promise along with it (0 for none), the item (the zero Item is a
+	// tombstone), and its initial access metadata; see store.Write.
 	Ballot     unkai.Ballot
 	NextBallot unkai.Ballot
 	Item       unkai.Item
@@ -58,26 +57,26 @@ type Call struct {
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
-	// Of an Install: the epoch under which the record was accepted.
+	// RecordEpoch, for Install, is the epoch in which the record was accepted.
 	RecordEpoch unkai.Epoch
 
-	// Causal is there for always writable keys only.
+	// Causal is set only for always-writable keys.
 	Causal *CausalArgs
 
-	// Done hears of an answer that was not there when the method returned.
+	// Done is notified if the call completes after the method has returned.
 	Done DoneHandler
-	// Tag is the caller's own.
+	// Tag is for the caller's use.
 	Tag int
 
-	// The answer.
+	// The response.
 	Status        Status
-	Found         store.ReadResult // of a Read; of a Prepare what was accepted before it
+	Found         store.ReadResult // Read: the record; Prepare: the previously accepted record
 	HighestBallot unkai.Ballot     // the highest ballot promised or accepted
-	MinBallot     unkai.Ballot     // of a Prepare: the bucket's floor
+	MinBallot     unkai.Ballot     // Prepare: the bucket's minimum ballot
 	Err           error
-	// Lineage, of a Read with Trace; zero: nothing is known of it.
+	// Lineage is the response to WantLineage. It is zero if unknown.
 	Lineage register.Lineage
-	// Installed: an Install that was OK has changed something.
+	// Installed reports whether a successful Install changed the record.
 	Installed bool
 
 	replica *Local
@@ -85,84 +84,82 @@ type Call struct {
 	stage   atomic.Uint32
 }
 
-// Reset lets go of what the call was about, so that one that is kept for later
-// keeps no key or value of others; Buf stays.
+// Reset clears the call's references to keys and values, so that a pooled call does not retain
+// them. It keeps Buf.
 func (c *Call) Reset() {
 	c.Key, c.Item, c.Found, c.Err, c.write, c.WantLineage, c.Causal = nil, unkai.Item{}, store.ReadResult{}, nil, store.Write{}, false, nil
 	c.Reserved = false
 }
 
-// DoneHandler is told, from any goroutine, that a call has its answer. It must not
-// block.
+// DoneHandler is notified, on any goroutine, when a call completes. It must not block.
 type DoneHandler interface{ OnCallDone(*Call) }
 
-// applied reports whether the engine, which has just returned, has applied the
-// call's write. If it has not, it has said so by now; a store that breaks later
-// takes nothing more and is read no more.
-func (c *Call) applied() bool { return c.stage.Load() != stageDone || c.write.Err == nil }
+// isApplied reports whether the engine applied the call's write. It is valid once Engine.Write has
+// returned, because the engine reports a rejection before it returns. A store that fails later
+// serves no more reads or writes.
+func (c *Call) isApplied() bool { return c.stage.Load() != stageDone || c.write.Err == nil }
 
-// A call's stages decide who speaks first: the method that returns, or the
-// engine that has finished.
+// Call.stage resolves the race between the method returning and the call completing.
 const (
 	stageStarted = iota
-	stageWaited  // the method has returned; the answer goes to Answered
+	stageAsync   // The method has returned, so completion is reported to Done
 	stageDone
 )
 
-// told reports whether the answer is there already; otherwise Answered will hear
-// of it.
-func (c *Call) told() bool {
-	return c.stage.Load() == stageDone || !c.stage.CompareAndSwap(stageStarted, stageWaited)
+// isDoneOrDefer reports whether the call has completed. If not, it arranges for signalDone to
+// notify c.Done.
+func (c *Call) isDoneOrDefer() bool {
+	return c.stage.Load() == stageDone || !c.stage.CompareAndSwap(stageStarted, stageAsync)
 }
 
-func (c *Call) fail(s Status, err error) bool {
+func (c *Call) completeWith(s Status, err error) bool {
 	c.Status, c.Err = s, err
 	return true
 }
 
-func (c *Call) finish() {
+func (c *Call) signalDone() {
 	if !c.stage.CompareAndSwap(stageStarted, stageDone) {
 		c.Done.OnCallDone(c)
 	}
 }
 
-// setStatus turns how a write ended into the call's answer.
-func (c *Call) setStatus(doing string) {
+// setStatus converts the result of the write to the call's Status and Err.
+func (c *Call) setStatus(operation string) {
 	switch {
 	case c.write.Err == nil:
 		c.Status = OK
 	case isInDoubt(c.write.Err):
-		c.Status, c.Err = Unknown, fmt.Errorf("%s: %w", doing, c.write.Err)
+		c.Status, c.Err = Unknown, fmt.Errorf("%s: %w", operation, c.write.Err)
 	default:
-		c.Status, c.Err = Failed, fmt.Errorf("%s: %w", doing, c.write.Err)
+		c.Status, c.Err = Failed, fmt.Errorf("%s: %w", operation, c.write.Err)
 	}
 }
 
-// barrier is a Read that waits until what it saw is durable.
-type barrier Call
+// readCallback completes a Read once the record that it saw is durable.
+type readCallback Call
 
 // WriteDone implements store.Done.
-func (b *barrier) WriteDone(*store.Write) {
+func (b *readCallback) WriteDone(*store.Write) {
 	c := (*Call)(b)
 	c.setStatus("read")
 	if c.Status == Unknown {
-		c.Status = Failed // a read leaves nothing in doubt
+		c.Status = Failed // A read is never in doubt
 	}
-	c.finish()
+	c.signalDone()
 }
 
-// acceptance is a Prepare or an Accept on its way to the disk.
-type acceptance Call
+// writeCallback completes a call that changes a record, once the write is durable.
+type writeCallback Call
 
 // WriteDone implements store.Done.
-func (a *acceptance) WriteDone(w *store.Write) {
+func (a *writeCallback) WriteDone(w *store.Write) {
 	c := (*Call)(a)
 	c.setStatus("write")
-	if c.Status == OK && w.Key != nil { // else it was a barrier
-		c.replica.expect(w.Bucket, &w.Record)
+	if c.Status == OK && w.Key != nil { // A barrier has no key
+		c.replica.scheduleSweep(w.Bucket, &w.Record)
 	}
 	if c.Status != OK && c.Causal != nil {
-		c.replica.missed.Add(1)
+		c.replica.missedWrites.Add(1)
 	}
-	c.finish()
+	c.signalDone()
 }

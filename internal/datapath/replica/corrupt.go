@@ -12,146 +12,144 @@ import (
 	"unkai/internal/store"
 )
 
-// corruptKeys are the keys of which this replica has lost what it promised and accepted: the
-// engine says that their records are damaged. Such a key is answered with an error, so
-// that nobody counts on this replica, until its bucket is in a later epoch than the one
-// in which the damage was noticed. No promise that was forgotten is of that epoch, and
-// none is given meanwhile; so what is accepted in it may take the place of what was
-// damaged. See docs/decisions/recovery.md.
+// corruptKeys tracks the keys whose records are corrupt, so that the replica has lost what it
+// promised and accepted for them. Requests for such a key fail until its bucket is in a later epoch
+// than the one in which the corruption was detected. No lost promise belongs to the later epoch,
+// and the replica makes no promise in between. A value accepted in that epoch can therefore replace
+// the corrupt record. See docs/decisions/recovery.md.
 type corruptKeys struct {
-	mu       sync.Mutex
-	count    atomic.Int64 // so that nobody else needs the lock
-	full     bool
-	found    map[unkai.Bucket]map[string]unkai.Epoch
-	restored atomic.Int64
+	mu         sync.Mutex
+	count      atomic.Int64 // Lets callers skip mu when no key is corrupt
+	full       bool
+	detectedAt map[unkai.Bucket]map[string]unkai.Epoch
+	restored   atomic.Int64
 }
 
-// maxCorrupt is how many keys are remembered. Who has more needs another disk.
+// maxCorrupt limits the number of tracked keys. A node with more needs a new disk.
 const maxCorrupt = 64 << 10
 
-// CorruptKey is a key whose record is damaged.
+// CorruptKey is a key whose record is corrupt.
 type CorruptKey struct {
 	Bucket unkai.Bucket
 	Key    string
-	Epoch  unkai.Epoch // the bucket's, when it was noticed
+	Epoch  unkai.Epoch // The bucket's epoch when the corruption was detected
 }
 
-// markCorrupt notes that a key's record is damaged. The key's lock is held.
+// markCorrupt records that a key is corrupt. The caller must hold the key lock.
 func (r *Local) markCorrupt(b unkai.Bucket, key []byte, e unkai.Epoch) {
-	w := &r.corrupt
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if _, ok := w.found[b][string(key)]; ok {
-		return // it was noticed before, and nothing was promised since
+	set := &r.corrupt
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if _, ok := set.detectedAt[b][string(key)]; ok {
+		return // Keep the first epoch: the replica has made no promise since
 	}
-	if w.count.Load() == maxCorrupt {
-		w.full = true
+	if set.count.Load() == maxCorrupt {
+		set.full = true
 		return
 	}
-	if w.found[b] == nil {
-		if w.found == nil {
-			w.found = map[unkai.Bucket]map[string]unkai.Epoch{}
+	if set.detectedAt[b] == nil {
+		if set.detectedAt == nil {
+			set.detectedAt = map[unkai.Bucket]map[string]unkai.Epoch{}
 		}
-		w.found[b] = map[string]unkai.Epoch{}
+		set.detectedAt[b] = map[string]unkai.Epoch{}
 	}
-	w.found[b][string(key)] = e
-	w.count.Add(1)
+	set.detectedAt[b][string(key)] = e
+	set.count.Add(1)
 }
 
-// clearCorrupt notes that a key has a record again, or after all. The key's lock is held: a
-// promise that is given from now on must not be taken for one from before the damage.
+// clearCorrupt records that a key is readable. The caller must hold the key lock, so that a new
+// promise is not mistaken for one that predates the corruption.
 func (r *Local) clearCorrupt(b unkai.Bucket, key []byte) {
-	w := &r.corrupt
-	if w.count.Load() == 0 {
+	set := &r.corrupt
+	if set.count.Load() == 0 {
 		return
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if _, ok := w.found[b][string(key)]; !ok {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if _, ok := set.detectedAt[b][string(key)]; !ok {
 		return
 	}
-	delete(w.found[b], string(key))
-	if len(w.found[b]) == 0 {
-		delete(w.found, b)
+	delete(set.detectedAt[b], string(key))
+	if len(set.detectedAt[b]) == 0 {
+		delete(set.detectedAt, b)
 	}
-	w.count.Add(-1)
-	w.full = false
+	set.count.Add(-1)
+	set.full = false
 }
 
-// mayReplace reports whether what a call brings may take the place of a damaged record.
-// The key's lock is held, and the call has been admitted. If it may not yet, that the
-// record is damaged is noted.
-func (r *Local) mayReplace(c *Call, err error) bool {
+// checkReplaceable reports whether err indicates a corrupt record that c may replace. It also marks
+// a newly detected key as corrupt. The caller must hold the key lock and have admitted c.
+func (r *Local) checkReplaceable(c *Call, err error) bool {
 	if !errors.Is(err, store.ErrCorrupt) {
 		return false
 	}
-	w := &r.corrupt
-	w.mu.Lock()
-	at, ok := w.found[c.Bucket][string(c.Key)]
-	w.mu.Unlock()
+	set := &r.corrupt
+	set.mu.Lock()
+	epoch, ok := set.detectedAt[c.Bucket][string(c.Key)]
+	set.mu.Unlock()
 	if !ok {
 		r.markCorrupt(c.Bucket, c.Key, c.Epoch)
 	}
-	return ok && at < c.Epoch
+	return ok && epoch < c.Epoch
 }
 
-// CorruptKeys are the keys known to be damaged, in order.
+// CorruptKeys returns the known corrupt keys, sorted by bucket and key.
 func (r *Local) CorruptKeys() []CorruptKey {
-	w := &r.corrupt
-	if w.count.Load() == 0 {
+	set := &r.corrupt
+	if set.count.Load() == 0 {
 		return nil
 	}
-	w.mu.Lock()
+	set.mu.Lock()
 	var out []CorruptKey
-	for b, keys := range w.found {
+	for b, keys := range set.detectedAt {
 		for key, e := range keys {
 			out = append(out, CorruptKey{b, key, e})
 		}
 	}
-	w.mu.Unlock()
+	set.mu.Unlock()
 	slices.SortFunc(out, func(a, b CorruptKey) int { return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key)) })
 	return out
 }
 
-// HasTooManyCorrupt reports whether more keys are damaged than can be restored one by one.
+// HasTooManyCorrupt reports whether more keys are corrupt than can be restored individually.
 func (r *Local) HasTooManyCorrupt() bool {
 	r.corrupt.mu.Lock()
 	defer r.corrupt.mu.Unlock()
 	return r.corrupt.full
 }
 
-// CorruptCount is how many keys are known to be damaged.
+// CorruptCount returns the number of known corrupt keys.
 func (r *Local) CorruptCount() int64 { return r.corrupt.count.Load() }
 
-// RestoredCount is how many damaged records have given way to others.
+// RestoredCount returns the number of corrupt records that have been replaced.
 func (r *Local) RestoredCount() int64 { return r.corrupt.restored.Load() }
 
-// restored notes that a damaged record has given way to another. The key's lock is held.
-// What the tree has counted of it nobody knows, so the bucket has to be counted anew.
-func (r *Local) restored(c *Call) {
+// markRestored records that a corrupt record was replaced. It invalidates the Merkle tree, because
+// the old record's digest is unknown. The caller must hold the key lock.
+func (r *Local) markRestored(c *Call) {
 	r.clearCorrupt(c.Bucket, c.Key)
 	r.corrupt.restored.Add(1)
-	r.trees[c.Bucket].forget()
+	r.trees[c.Bucket].invalidate()
 }
 
-// clearBucket forgets the corrupt keys of a bucket of which nothing is held any more.
-func (r *Local) clearBucket(b unkai.Bucket) {
-	w := &r.corrupt
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.count.Add(-int64(len(w.found[b])))
-	delete(w.found, b)
+// clearCorruptBucket stops tracking the corrupt keys of a dropped bucket.
+func (r *Local) clearCorruptBucket(b unkai.Bucket) {
+	set := &r.corrupt
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.count.Add(-int64(len(set.detectedAt[b])))
+	delete(set.detectedAt, b)
 }
 
-// CheckRecord looks at a key that may be damaged, and notes it if it is.
+// CheckRecord reads a key's record and marks the key as corrupt or readable.
 func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 	c := Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch}
-	l := r.lockOf(&c)
+	l := r.lockKey(&c)
 	defer l.Unlock()
-	if !r.admit(&c) {
+	if !r.admitCall(&c) {
 		return
 	}
-	// The whole record, its value too.
+	// Use Get, not Head, to verify the value too.
 	if _, _, err := r.engine.Get(b, hash, key, nil, store.NoAccess); errors.Is(err, store.ErrCorrupt) {
 		r.markCorrupt(b, key, c.Epoch)
 	} else if err == nil {
@@ -159,53 +157,51 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 	}
 }
 
-// ReplaceWithEmpty says that a key of which the record is damaged has nothing that was ever chosen:
-// a round in that epoch, which came after the one in which the damage was noticed, has
-// found nothing at the others. What is damaged gives way to an empty
-// record, which is swept. It does nothing when the key is not damaged any more.
+// ReplaceWithEmpty replaces a corrupt record with an empty one, which the sweeper later purges. The
+// caller must have run a round in epoch, later than the epoch of detection, and found no value on
+// the other replicas. It does nothing if the key is no longer corrupt.
 //
-// The record keeps the ballot that the others have promised to that round, which is above
-// all that they have forgotten: what was damaged may be a tombstone of which they hold
-// nothing any more. This replica forgets it, too, and has to know that there was
-// something, or a round that waits for what became of an earlier value would hear here
-// that there never was any.
-func (r *Local) ReplaceWithEmpty(w CorruptKey, hash uint64, at unkai.Epoch, promised unkai.Ballot) error {
-	c := Call{Bucket: w.Bucket, Hash: hash, Key: []byte(w.Key), Epoch: at}
-	l := r.lockOf(&c)
-	if !r.admit(&c) {
+// The new record keeps the ballot promised to that round, which exceeds every ballot that the other
+// replicas have purged. The corrupt record may have been a tombstone that they purged. Without the
+// ballot, a round that resolves the outcome of an earlier proposal would conclude from this replica
+// that no value ever existed.
+func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Epoch, promised unkai.Ballot) error {
+	c := Call{Bucket: corrupt.Bucket, Hash: hash, Key: []byte(corrupt.Key), Epoch: epoch}
+	l := r.lockKey(&c)
+	if !r.admitCall(&c) {
 		l.Unlock()
-		return nil // in another epoch the others have to be asked again
+		return nil // The epoch changed, so the caller must repeat the round
 	}
-	_, err := r.engine.Head(w.Bucket, hash, c.Key)
-	if err == nil || !r.mayReplace(&c, err) {
+	_, err := r.engine.Head(corrupt.Bucket, hash, c.Key)
+	if err == nil || !r.checkReplaceable(&c, err) {
 		if err == nil {
-			r.clearCorrupt(w.Bucket, c.Key)
+			r.clearCorrupt(corrupt.Bucket, c.Key)
 		}
 		l.Unlock()
 		return err
 	}
-	done := make(durable, 1)
+	done := make(doneChan, 1)
 	write := store.Write{
-		Bucket: w.Bucket, Hash: hash, Key: c.Key, ReplaceCorrupt: true, Callback: done,
-		Record: store.Record{Promise: max(r.engine.MinBallot(w.Bucket), promised, 1)},
+		Bucket: corrupt.Bucket, Hash: hash, Key: c.Key, ReplaceCorrupt: true, Callback: done,
+		Record: store.Record{Promise: max(r.engine.MinBallot(corrupt.Bucket), promised, 1)},
 	}
 	r.engine.Write(&write)
-	told := true
+	completed := true
 	select {
 	case err = <-done:
 	default:
-		told, err = false, nil // it is applied, and not durable yet
+		completed, err = false, nil // Applied, but not durable yet
 	}
 	if err == nil {
-		r.restored(&c)
+		r.markRestored(&c)
 	}
 	l.Unlock()
-	if !told {
+	if !completed {
 		err = <-done
 	}
 	if err != nil {
-		return fmt.Errorf("replace %q: %w", w.Key, err)
+		return fmt.Errorf("replace %q: %w", corrupt.Key, err)
 	}
-	r.expect(w.Bucket, &write.Record)
+	r.scheduleSweep(corrupt.Bucket, &write.Record)
 	return nil
 }

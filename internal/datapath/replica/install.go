@@ -13,62 +13,62 @@ import (
 	"unkai/internal/store"
 )
 
-// Install brings a record here that was chosen, and that this replica lacks: Ballot,
-// Item, Under, Fetched and Accessed are the record's, Epoch is the bucket's. It is
-// answered like an Accept, and is OK too when what is here comes after it already;
-// Installed says whether it was taken.
+// Install stores a chosen record that this replica lacks. Ballot, Item, RecordEpoch, Fetched and
+// Accessed describe the record, and Epoch is the bucket's epoch. Install completes like Accept, but
+// also returns OK if the stored record is newer. c.Installed reports whether the record was
+// written.
 //
-// It is the message Accept of that ballot, late. What was not chosen must not be
-// brought this way: whoever proposed it may have been told by this replica that it
-// does not have it, and conclude that nobody has seen it (register.Fate).
+// Install is equivalent to a delayed Accept. Never install a value that was not chosen: this
+// replica may have told the proposer that it lacks the value, and the proposer may have concluded
+// that no reader saw it.
 func (r *Local) Install(c *Call) bool {
 	if c.Causal != nil {
 		c.Installed = false
 		return r.Merge(c)
 	}
-	return r.retry(c, (*Local).install)
+	return r.retryOnConflict(c, (*Local).tryInstall)
 }
 
-func (r *Local) install(c *Call) bool {
+func (r *Local) tryInstall(c *Call) bool {
 	c.Installed = false
-	l := r.lockOf(c)
+	l := r.lockKey(c)
 	if !r.admitChange(c, topology.Strong, true) {
 		l.Unlock()
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.mayReplace(c, err)
+	restore := err != nil && r.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
 		r.counters.failed.Add(1)
-		return c.fail(Failed, fmt.Errorf("install: %w", err))
+		return c.completeWith(Failed, fmt.Errorf("install: %w", err))
 	}
-	floor := r.engine.MinBallot(c.Bucket) // after the record: a purge raises it first
+	minBallot := r.engine.MinBallot(c.Bucket) // Read after the record, because a purge raises it first
 	if restore {
-		floor = 0 // it counts only for keys without a record
+		minBallot = 0 // Applies only to keys without a record
 	}
-	held := f
+	stored := f
 	if f.CausalMetaLen > 0 {
-		held = leftOver(&f)
+		stored = hideLeftover(&f)
 	}
-	rec, status := r.installed(c, &held, floor)
+	rec, status := r.decideInstall(c, &stored, minBallot)
 	if status != Pending {
 		l.Unlock()
 		if c.Status = status; status == Rejected {
-			return r.refuse(c, c.HighestBallot)
+			return r.rejectBallot(c, c.HighestBallot)
 		}
 		return true
 	}
-	return r.write(c, l, &f, rec, c.Fetched, c.Accessed, restore)
+	return r.writeAndUnlock(c, l, &f, rec, c.Fetched, c.Accessed, restore)
 }
 
-// installed decides whether what c brings takes the place of what there is of its key. It
-// gives the record to be written; or OK, or Refused, and there is nothing to be done.
-func (r *Local) installed(c *Call, f *store.ReadResult, floor unkai.Ballot) (store.Record, Status) {
-	if r.topology().IsFlushed(c.RecordEpoch) || !comesAfter(c, f, floor) {
+// decideInstall decides whether the record in c replaces the stored record f. It returns the record
+// to write and Pending, or OK or Rejected if there is nothing to write.
+func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) (store.Record, Status) {
+	if r.topology().IsFlushed(c.RecordEpoch) || !needsInstall(c, f, minBallot) {
 		return store.Record{}, OK
 	}
-	old := state(f, floor)
+	old := registerState(f, minBallot)
 	s, ok := old.Accept(c.Ballot, 0)
 	if !ok {
 		c.HighestBallot = old.Promised
@@ -80,37 +80,36 @@ func (r *Local) installed(c *Call, f *store.ReadResult, floor unkai.Ballot) (sto
 	}, Pending
 }
 
-// comesAfter reports whether the record in c is something that this replica lacks. A
-// tombstone at or below the floor of a bucket that has nothing of the key is what
-// was purged here, or as good as that.
-func comesAfter(c *Call, f *store.ReadResult, floor unkai.Ballot) bool {
-	return !covers(f, c.RecordEpoch, c.Ballot, floor, !c.Item.Exists())
+// needsInstall reports whether the replica lacks the record in c. If the key has no record, a
+// tombstone at or below minBallot is treated as already purged.
+func needsInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) bool {
+	return !isCovered(f, c.RecordEpoch, c.Ballot, minBallot, !c.Item.Exists())
 }
 
-// covers reports whether what is held of a key makes up for a record of that epoch
-// and ballot: it does not come before it; or nothing is held, nothing of an earlier
-// ballot will be, and the record is a tombstone.
-func covers(f *store.ReadResult, e unkai.Epoch, b, floor unkai.Ballot, tombstone bool) bool {
+// isCovered reports whether the stored state f supersedes a record with epoch e and ballot b. It
+// does if f is at least as new. If the key has no record, it covers tombstones up to minBallot,
+// because the replica rejects older ballots.
+func isCovered(f *store.ReadResult, e unkai.Epoch, b, minBallot unkai.Ballot, tombstone bool) bool {
 	if f.Record.Ballot == 0 {
-		return tombstone && b <= floor
+		return tombstone && b <= minBallot
 	}
 	return !register.State{Accepted: b, Epoch: e}.IsNewerThan(f.Record.Epoch, f.Record.Ballot)
 }
 
-// CanPurge reports whether this replica makes up for a tombstone that another one holds,
-// so that nothing that was before it can come from here any more. What it rests on
-// may not be durable yet.
+// CanPurge reports whether this replica's state covers another replica's tombstone, so that no
+// older value can return from here. That state may not be durable yet.
 func (r *Local) CanPurge(b unkai.Bucket, t *Tombstone) bool {
 	f, err := r.engine.Head(b, t.Hash, t.Key)
 	if errors.Is(err, store.ErrCorrupt) {
-		// Who compares finds no difference where the floor is above the tombstone.
+		// Repair sees no difference if the minimum ballot is above the tombstone, so mark the key
+		// here.
 		r.CheckRecord(b, t.Hash, t.Key)
 	}
-	return err == nil && covers(&f, t.Epoch, t.Ballot, max(r.DurableMinBallot(b), f.Record.Promise), true)
+	return err == nil && isCovered(&f, t.Epoch, t.Ballot, max(r.DurableMinBallot(b), f.Record.Promise), true)
 }
 
-// Get is the record that this replica holds of a key; the value is appended to dst.
-// It leaves no trace, and may not be durable yet.
+// Get returns a key's record and appends its value to dst. It does not record an access. The record
+// may not be durable yet.
 func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.ReadResult, []byte, error) {
 	f, dst, err := r.engine.Get(b, hash, key, dst, store.NoAccess)
 	if err != nil {
@@ -119,13 +118,13 @@ func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.ReadRes
 	return f, dst, nil
 }
 
-// Sync waits until everything that this replica holds by now is durable.
+// Sync waits until all writes applied so far are durable.
 func (r *Local) Sync() error { return r.StartSync()() }
 
-// StartSync is Durable in two steps: what it gives waits, for what is held now.
+// StartSync starts a Sync and returns a function that waits for it.
 func (r *Local) StartSync() (wait func() error) {
 	done := make(chan error, 1)
-	r.engine.Barrier(&store.Write{Callback: durable(done)})
+	r.engine.Barrier(&store.Write{Callback: doneChan(done)})
 	return func() error {
 		if err := <-done; err != nil {
 			return fmt.Errorf("sync the store: %w", err)
@@ -134,50 +133,49 @@ func (r *Local) StartSync() (wait func() error) {
 	}
 }
 
-// durable hears of a barrier.
-type durable chan error
+// doneChan receives the result of a write or barrier.
+type doneChan chan error
 
 // WriteDone implements store.Done.
-func (d durable) WriteDone(w *store.Write) { d <- w.Err }
+func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
 
-// DurableMinBallot is the ballot up to which a key of the bucket without a record is known to
-// have been purged here, durably.
+// DurableMinBallot returns the ballot up to which the bucket's keys without a record are durably
+// known to be purged.
 func (r *Local) DurableMinBallot(b unkai.Bucket) unkai.Ballot {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.purging > 0 {
-		return 0 // the floor may be higher than what is durable
+	if t.activePurges > 0 {
+		return 0 // The engine's value may not be durable yet
 	}
 	return r.engine.MinBallot(b)
 }
 
-// MinBallot is Forgot, or higher: it may not be durable yet.
+// MinBallot is like DurableMinBallot, but may return a higher ballot that is not durable yet.
 func (r *Local) MinBallot(b unkai.Bucket) unkai.Ballot { return r.engine.MinBallot(b) }
 
-// RaiseMinBallot has this replica take over what another one has forgotten of a bucket, as
-// if it had done so itself. Too high a floor harms nobody: keys of which nothing is held
-// need higher ballots.
-func (r *Local) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+// RaiseMinBallot adopts another replica's minimum ballot for a bucket, as if this replica had done
+// the same purges. Too high a value is safe: keys without a record just need higher ballots.
+func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 	if r.dropping[b].Load() {
 		return errDropping
 	}
-	if r.DurableMinBallot(b) >= at {
+	if r.DurableMinBallot(b) >= ballot {
 		return nil
 	}
-	if err := r.engine.RaiseMinBallot(b, at); err != nil {
+	if err := r.engine.RaiseMinBallot(b, ballot); err != nil {
 		return fmt.Errorf("raise the bucket's minimum ballot: %w", err)
 	}
 	return nil
 }
 
-// ScanSubtrees passes the records of a bucket that are under some nodes of its tree to
-// yield, until that returns false. The key is valid during the call only, and the
-// value too. Damaged ones are passed over, and some may not be durable yet.
+// ScanSubtrees calls yield for each record below the given nodes of a bucket's Merkle tree, until
+// yield returns false. It skips corrupt records. The entry is valid only during the call and may
+// not be durable yet.
 func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool) error {
 	ranges := make([]store.HashRange, 0, len(nodes))
 	for _, n := range slices.Sorted(maps.Keys(nodes)) {
-		first, last := merkle.HashRange(uint64(b), r.skip(), level, n)
+		first, last := merkle.HashRange(uint64(b), r.bucketBits(), level, n)
 		ranges = append(ranges, store.HashRange{First: first, Last: last})
 	}
 	for e, err := range store.ScanRanges(r.engine, b, ranges) {
@@ -197,19 +195,19 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 	return nil
 }
 
-// ScanBucket passes the records of a bucket that somebody can see, or might, to yield,
-// until that returns false. Key and value are valid during the call only. It ends
-// at one that is damaged: nobody knows what that was. At its end the bucket's floor is
-// above what it has passed over since it was flushed, as if that was purged by now: who
-// gets only the others must not conclude that there was nothing.
+// ScanBucket calls yield for each accepted, unflushed record of a bucket, until yield returns
+// false. The entry is valid only during the call. A corrupt record is an error.
+//
+// A complete scan raises the bucket's minimum ballot to cover the flushed records, as if they had
+// been purged. The recipient of the records must not conclude that those keys never existed.
 func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error {
-	top, flushed := r.topology(), unkai.Ballot(0)
-	var e store.Entry // one for all, which yield may have for the time of the call
-	for each, err := range r.engine.Scan(b) {
-		e = each
+	top, maxFlushed := r.topology(), unkai.Ballot(0)
+	var e store.Entry // Reused for every call of yield
+	for entry, err := range r.engine.Scan(b) {
+		e = entry
 		if err != nil {
 			if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && top.Space().Hash(e.Key) == e.Hash {
-				r.CheckRecord(b, e.Hash, e.Key) // or nobody would restore it
+				r.CheckRecord(b, e.Hash, e.Key) // Mark the key for restoration
 			}
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
@@ -217,8 +215,8 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 			continue
 		}
 		if top.IsFlushed(e.Record.Epoch) {
-			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= MaxPurgedCounter { // as the sweeper does
-				flushed = max(flushed, e.Record.Promise)
+			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= MaxPurgedCounter { // Same limit as in the sweeper
+				maxFlushed = max(maxFlushed, e.Record.Promise)
 			}
 			continue
 		}
@@ -226,25 +224,25 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 			return nil
 		}
 	}
-	if flushed <= r.MinBallot(b) {
+	if maxFlushed <= r.MinBallot(b) {
 		return nil
 	}
-	return r.RaiseMinBallot(b, flushed)
+	return r.RaiseMinBallot(b, maxFlushed)
 }
 
-// ScanEventual passes the records of a bucket's always writable keys to yield, until that returns
-// false. One that is damaged is left out: what it said is lost here, and the others' must not be.
+// ScanEventual calls yield for each record of an always-writable key in a bucket, until yield
+// returns false. It skips corrupt records, so that one lost record does not hold back the rest.
 func (r *Local) ScanEventual(b unkai.Bucket, yield func(*store.Entry) bool) error {
 	top := r.topology()
 	var e store.Entry
-	for each, err := range r.engine.Scan(b) {
+	for entry, err := range r.engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) {
 			continue
 		}
 		if err != nil {
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
-		if e = each; len(e.Record.CausalMeta) > 0 && !top.IsFlushed(e.Record.Epoch) && !yield(&e) {
+		if e = entry; len(e.Record.CausalMeta) > 0 && !top.IsFlushed(e.Record.Epoch) && !yield(&e) {
 			return nil
 		}
 	}

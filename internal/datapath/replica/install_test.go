@@ -7,20 +7,20 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-func (h *house) install(t *testing.T, key, value string, b unkai.Ballot, under unkai.Epoch) *replica.Call {
+func (h *harness) install(t *testing.T, key, value string, b unkai.Ballot, recordEpoch unkai.Epoch) *replica.Call {
 	t.Helper()
 	c := h.call(key)
-	c.Ballot, c.RecordEpoch = b, under
+	c.Ballot, c.RecordEpoch = b, recordEpoch
 	if value != "" {
 		c.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
 	}
 	if !h.Install(c) {
-		t.Fatal("a memory store answers at once")
+		t.Fatal("the call did not complete synchronously")
 	}
 	return c
 }
 
-// An installed record is an accept that comes late, and no more than that.
+// Install behaves like a delayed Accept.
 func TestInstall(t *testing.T) {
 	h := open(t)
 	flush := h.top.Load().Flush() // epoch 2
@@ -28,11 +28,11 @@ func TestInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.top.Store(&flush)
-	want := func(key, value string, at unkai.Ballot, under unkai.Epoch) {
+	want := func(key, value string, at unkai.Ballot, recordEpoch unkai.Epoch) {
 		t.Helper()
 		c := h.read(t, key)
-		if string(c.Buf) != value || c.Found.Record.Ballot != at || c.Found.Record.Epoch != under {
-			t.Errorf("%s: %q at %v of epoch %d, want %q at %v of epoch %d", key, c.Buf, c.Found.Record.Ballot, c.Found.Record.Epoch, value, at, under)
+		if string(c.Buf) != value || c.Found.Record.Ballot != at || c.Found.Record.Epoch != recordEpoch {
+			t.Errorf("%s: %q at %v of epoch %d, want %q at %v of epoch %d", key, c.Buf, c.Found.Record.Ballot, c.Found.Record.Epoch, value, at, recordEpoch)
 		}
 	}
 	if c := h.install(t, "k", "a", ballot(5), 2); c.Status != replica.OK || !c.Installed {
@@ -69,9 +69,8 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// What an epoch that has passed has left is installed, but never instead of something
-// later, whatever the ballots are.
-func TestInstallOfAnEarlierEpoch(t *testing.T) {
+// A record from an earlier epoch never replaces one from a later epoch, whatever its ballot.
+func TestInstallFromEarlierEpoch(t *testing.T) {
 	h := open(t)
 	top := *h.top.Load()
 	top.Epoch = 3

@@ -11,9 +11,9 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// leftOvers is a replica of strong keys that were always writable once, of which one has such a
-// record still: it was deleted.
-func leftOvers(t *testing.T) (*Local, store.Engine, func(ballot uint64) *Call) {
+// newReplicaWithLeftover returns a replica with a strong key that still has a tombstone from when
+// it was always-writable.
+func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uint64) *Call) {
 	t.Helper()
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
@@ -26,28 +26,27 @@ func leftOvers(t *testing.T) (*Local, store.Engine, func(ballot uint64) *Call) {
 	t.Cleanup(func() { _ = e.Close() })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
-	known := causal.Record{
+	record := causal.Record{
 		Versions: []causal.Version{{Dot: unkai.MakeBallot(500, 1), ValueDot: unkai.MakeBallot(400, 1), Epoch: 1, Tombstone: true}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 400, Last: 500}}},
 	}
-	rec, _ := EncodeCausal(&known, nil)
-	done := make(durable, 1)
+	rec, _ := EncodeCausal(&record, nil)
+	done := make(doneChan, 1)
 	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte("key"), Record: rec, Callback: done})
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
 	return New(e, 1, func() *topology.Topology { return &top }), e, func(ballot uint64) *Call {
-		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: nobody{}, Ballot: unkai.MakeBallot(ballot, 1)}
+		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: ignoreDone{}, Ballot: unkai.MakeBallot(ballot, 1)}
 	}
 }
 
-// What is left over is nothing to a strong key: others can read that, and what is promised over
-// it is kept.
-func TestPromisesOverLeftOvers(t *testing.T) {
-	r, _, call := leftOvers(t)
+// A leftover record reads as absent, and a promise written over it is kept.
+func TestPrepareIgnoresLeftoverRecord(t *testing.T) {
+	r, _, call := newReplicaWithLeftover(t)
 	read, got := call(0), new(Call)
 	r.Read(read)
-	if err := readAnswer(appendAnswer(nil, askRead, read), askRead, got); err != nil || got.Found.Record.Ballot != 0 {
+	if err := readResponse(appendResponse(nil, msgRead, read), msgRead, got); err != nil || got.Found.Record.Ballot != 0 {
 		t.Errorf("%+v, %v", got.Found, err)
 	}
 	if p := call(100_000); !r.Prepare(p) || p.Status != OK {
@@ -60,28 +59,27 @@ func TestPromisesOverLeftOvers(t *testing.T) {
 	}
 }
 
-// What takes the place of a left-over record is counted as that.
-func TestLeftOversAreCounted(t *testing.T) {
-	r, e, call := leftOvers(t)
+func TestReplacingLeftoverRecordUpdatesTree(t *testing.T) {
+	r, e, call := newReplicaWithLeftover(t)
 	c := call(100_000)
-	sum := func(r *Local) []uint64 {
+	rebuild := func(r *Local) []uint64 {
 		t.Helper()
 		if err := r.RebuildTreeToDepth(t.Context(), c.Bucket, 0); err != nil {
 			t.Fatal(err)
 		}
-		sums, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+		digests, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
 		if !ok {
-			t.Fatal("not known")
+			t.Fatal("the tree is not built")
 		}
-		return sums
+		return digests
 	}
-	sum(r)
+	rebuild(r)
 	c.Item = unkai.Item{Value: []byte("value"), CAS: uint64(c.Ballot)}
 	if r.Accept(c); c.Status != OK {
 		t.Fatalf("%v %v", c.Status, c.Err)
 	}
-	kept, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
-	if fresh := sum(New(e, 1, r.topology)); !ok || !slices.Equal(kept, fresh) {
-		t.Errorf("kept %x, and counted anew %x", kept, fresh)
+	incremental, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+	if fresh := rebuild(New(e, 1, r.topology)); !ok || !slices.Equal(incremental, fresh) {
+		t.Errorf("got digests %x, want %x as after a rebuild", incremental, fresh)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// Remote is the replica of another node; see Remotes. It is safe for concurrent use.
+// Remote is a client for the replica on another node; see Remotes. It is safe for concurrent use.
 type Remote struct {
 	network peer.Network
 	to      unkai.NodeID
@@ -20,173 +20,174 @@ type Remote struct {
 	kind    peer.Kind
 }
 
-// What is large takes its time: a second for each 4 MiB, as slow disks and networks do.
+// Large writes get an extra second per 4 MiB, to allow for slow disks and networks.
 const (
-	largeFrom = 256 << 10
-	slowest   = 4 << 20
+	largeWriteBytes   = 256 << 10
+	minBytesPerSecond = 4 << 20
 )
 
-// ExtraTimeout is how much longer something may take that stores so many bytes.
+// ExtraTimeout returns the additional timeout for a write of the given size.
 func ExtraTimeout(bytes int) time.Duration {
-	return time.Duration(max(bytes-largeFrom, 0)) * (time.Second / slowest)
+	return time.Duration(max(bytes-largeWriteBytes, 0)) * (time.Second / minBytesPerSecond)
 }
 
-// Read is Local.Read at that node.
-func (r *Remote) Read(c *Call) bool { return r.ask(askRead, c) }
+// Read calls Local.Read on the remote node.
+func (r *Remote) Read(c *Call) bool { return r.sendRequest(msgRead, c) }
 
-// Prepare is Local.Prepare at that node.
-func (r *Remote) Prepare(c *Call) bool { return r.ask(askPrepare, c) }
+// Prepare calls Local.Prepare on the remote node.
+func (r *Remote) Prepare(c *Call) bool { return r.sendRequest(msgPrepare, c) }
 
-// Accept is Local.Accept at that node.
-func (r *Remote) Accept(c *Call) bool { return r.ask(askAccept, c) }
+// Accept calls Local.Accept on the remote node.
+func (r *Remote) Accept(c *Call) bool { return r.sendRequest(msgAccept, c) }
 
-// Merge is Local.Merge at that node.
-func (r *Remote) Merge(c *Call) bool { return r.ask(askMerge, c) }
+// Merge calls Local.Merge on the remote node.
+func (r *Remote) Merge(c *Call) bool { return r.sendRequest(msgMerge, c) }
 
-// Fetch is Local.Fetch at that node.
-func (r *Remote) Fetch(c *Call) bool { return r.ask(askFetch, c) }
+// Fetch calls Local.Fetch on the remote node.
+func (r *Remote) Fetch(c *Call) bool { return r.sendRequest(msgFetch, c) }
 
-// trip is a Call on its way to another node and back.
-type trip struct {
+// outboundCall is an in-flight RPC for a Call.
+type outboundCall struct {
 	peer.Call
-	asked asked
-	call  *Call
-	to    unkai.NodeID
+	msg  msgType
+	call *Call
+	to   unkai.NodeID
 }
 
-var trips = sync.Pool{New: func() any { return new(trip) }}
+var outboundPool = sync.Pool{New: func() any { return new(outboundCall) }}
 
-func (r *Remote) ask(a asked, c *Call) bool {
+func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	c.Status, c.Err = Pending, nil
-	t := trips.Get().(*trip)
-	t.asked, t.call, t.to = a, c, r.to
-	t.Body = appendQuestion(t.Body[:0], a, c)
-	t.Kind, t.Timeout, t.Done = r.kind, r.timeout+ExtraTimeout(len(t.Body)), t
+	out := outboundPool.Get().(*outboundCall)
+	out.msg, out.call, out.to = msg, c, r.to
+	out.Body = appendRequest(out.Body[:0], msg, c)
+	out.Kind, out.Timeout, out.Done = r.kind, r.timeout+ExtraTimeout(len(out.Body)), out
 	c.stage.Store(stageStarted)
-	r.network.Call(r.to, &t.Call)
-	return c.told()
+	r.network.Call(r.to, &out.Call)
+	return c.isDoneOrDefer()
 }
 
-// maxTripKept is how large a buffer a pooled trip keeps, in bytes.
-const maxTripKept = 64 << 10
+// maxPooledBuffer is the largest buffer that a pool retains, in bytes.
+const maxPooledBuffer = 64 << 10
 
 // CallDone implements peer.Done.
-func (t *trip) CallDone(*peer.Call) {
-	c := t.call
-	err := t.Err
+func (out *outboundCall) CallDone(*peer.Call) {
+	c := out.call
+	err := out.Err
 	if err == nil {
-		err = readAnswer(t.Reply, t.asked, c)
+		err = readResponse(out.Reply, out.msg, c)
 	}
 	if err != nil {
-		c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", t.to, err)
-		if t.asked != askRead && t.asked != askFetch && peer.MayHaveExecuted(err) {
+		c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", out.to, err)
+		if out.msg != msgRead && out.msg != msgFetch && peer.MayHaveExecuted(err) {
 			c.Status = Unknown
 		}
 	}
-	t.call, t.Err = nil, nil
-	if cap(t.Body)+cap(t.Reply) > maxTripKept {
-		*t = trip{}
+	out.call, out.Err = nil, nil
+	if cap(out.Body)+cap(out.Reply) > maxPooledBuffer {
+		*out = outboundCall{}
 	}
-	trips.Put(t)
-	c.finish()
+	outboundPool.Put(out)
+	c.signalDone()
 }
 
-// Server answers for a replica what other nodes ask. It is a peer.Handler.
+// Server serves replica RPCs from other nodes. It implements peer.Handler.
 type Server struct {
 	Replica *Local
-	// Hints is what this node keeps for buckets of which it is no replica; nil: nothing yet.
+	// Hints returns the node's hint store, or nil if it has none yet.
 	Hints func() *Local
-	// OnNewerTopology hears of a node that knows a newer topology. It must not block.
+	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
-	// OnGatewayRead, if not nil, is for gateways: they may read, and it hears what one asks for.
+	// OnGatewayRead, if set, restricts the server to the reads that gateways may send, and is
+	// called for each.
 	OnGatewayRead func(*Call)
 }
 
-// errReadOnly is for a gateway that wants more.
 var errReadOnly = errors.New("a gateway may only read from a replica")
 
-// ReplicaOrHints is who answers for the always writable keys of a bucket.
+// ReplicaOrHints returns the store for a bucket's always-writable keys: the replica if this node is
+// one, or else the hint store.
 func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
-	if s.Hints == nil || s.Replica.member(s.Replica.topology().Route(b)) {
+	if s.Hints == nil || s.Replica.isMember(s.Replica.topology().Route(b)) {
 		return s.Replica
 	}
 	if hints := s.Hints(); hints != nil {
 		return hints
 	}
-	return s.Replica // which does not hold it, and says so
+	return s.Replica // It responds with Fenced
 }
 
-// visit is a Call of another node.
-type visit struct {
+// inboundCall is a Call received from another node.
+type inboundCall struct {
 	Call
-	asked   asked
+	msg     msgType
 	request *peer.Request
 }
 
-var visits = sync.Pool{New: func() any { return new(visit) }}
+var inboundPool = sync.Pool{New: func() any { return new(inboundCall) }}
 
 // Serve implements peer.Handler.
-func (s *Server) Serve(q *peer.Request) {
-	v := visits.Get().(*visit)
-	v.request = q
-	v.Done, v.Buf, v.Item = v, v.Buf[:0], unkai.Item{}
-	a, err := readQuestion(q.Body, &v.Call)
-	if err == nil && int(v.Bucket) >= s.Replica.topology().Buckets {
+func (s *Server) Serve(req *peer.Request) {
+	in := inboundPool.Get().(*inboundCall)
+	in.request = req
+	in.Done, in.Buf, in.Item = in, in.Buf[:0], unkai.Item{}
+	msg, err := readRequest(req.Body, &in.Call)
+	if err == nil && int(in.Bucket) >= s.Replica.topology().Buckets {
 		err = wire.ErrMalformed
 	}
-	if s.OnGatewayRead != nil && (a != askRead || v.WantLineage) {
+	if s.OnGatewayRead != nil && (msg != msgRead || in.WantLineage) {
 		err = cmp.Or(err, errReadOnly)
 	}
 	if err != nil {
-		q.Reject(err.Error())
-		v.recycle()
+		req.Reject(err.Error())
+		in.returnToPool()
 		return
 	}
 	if s.OnGatewayRead != nil {
-		s.OnGatewayRead(&v.Call)
+		s.OnGatewayRead(&in.Call)
 	}
-	v.asked = a
-	epoch := v.Epoch
-	var now bool
-	switch a {
-	case askRead:
-		now = s.Replica.Read(&v.Call)
-	case askPrepare:
-		now = s.Replica.Prepare(&v.Call)
-	case askMerge:
-		now = s.ReplicaOrHints(v.Bucket).Merge(&v.Call)
-	case askFetch:
-		now = s.ReplicaOrHints(v.Bucket).Fetch(&v.Call)
+	in.msg = msg
+	epoch := in.Epoch
+	var done bool
+	switch msg {
+	case msgRead:
+		done = s.Replica.Read(&in.Call)
+	case msgPrepare:
+		done = s.Replica.Prepare(&in.Call)
+	case msgMerge:
+		done = s.ReplicaOrHints(in.Bucket).Merge(&in.Call)
+	case msgFetch:
+		done = s.ReplicaOrHints(in.Bucket).Fetch(&in.Call)
 	default:
-		now = s.Replica.Accept(&v.Call)
+		done = s.Replica.Accept(&in.Call)
 	}
-	if !now {
+	if !done {
 		return
 	}
-	if v.Status == Fenced && epoch > v.Epoch && s.OnNewerTopology != nil {
-		s.OnNewerTopology(q.From)
+	if in.Status == Fenced && epoch > in.Epoch && s.OnNewerTopology != nil {
+		s.OnNewerTopology(req.From)
 	}
-	v.OnCallDone(&v.Call)
+	in.OnCallDone(&in.Call)
 }
 
-// OnCallDone implements Answered.
-func (v *visit) OnCallDone(*Call) {
-	buf := answers.Get().(*[]byte)
-	*buf = appendAnswer((*buf)[:0], v.asked, &v.Call)
-	v.request.Respond(*buf)
-	if cap(*buf) <= maxTripKept {
-		answers.Put(buf)
+// OnCallDone implements DoneHandler.
+func (in *inboundCall) OnCallDone(*Call) {
+	buf := responsePool.Get().(*[]byte)
+	*buf = appendResponse((*buf)[:0], in.msg, &in.Call)
+	in.request.Respond(*buf)
+	if cap(*buf) <= maxPooledBuffer {
+		responsePool.Put(buf)
 	}
-	v.recycle()
+	in.returnToPool()
 }
 
-var answers = sync.Pool{New: func() any { return new([]byte) }}
+var responsePool = sync.Pool{New: func() any { return new([]byte) }}
 
-func (v *visit) recycle() {
-	v.request = nil
-	v.Reset()
-	if cap(v.Buf) > maxTripKept {
-		v.Buf = nil
+func (in *inboundCall) returnToPool() {
+	in.request = nil
+	in.Reset()
+	if cap(in.Buf) > maxPooledBuffer {
+		in.Buf = nil
 	}
-	visits.Put(v)
+	inboundPool.Put(in)
 }

@@ -9,20 +9,20 @@ import (
 	"unkai/internal/peer"
 )
 
-// Remotes are the replicas of all other nodes. Set the fields, then use it.
+// Remotes caches a Remote for each node. Set the fields before use.
 type Remotes struct {
 	Network peer.Network
-	Timeout time.Duration // for an answer; it is longer when something large is sent
-	Kind    peer.Kind     // of what they are asked; 0: Replica
+	Timeout time.Duration // RPC timeout; see also ExtraTimeout
+	Kind    peer.Kind     // RPC kind; 0 means peer.MsgReplica
 
-	made sync.Map // unkai.NodeID → *Remote
+	clients sync.Map // unkai.NodeID → *Remote
 }
 
-// Get is the replica of a node.
+// Get returns the client for a node's replica.
 func (r *Remotes) Get(id unkai.NodeID) *Remote {
-	if known, ok := r.made.Load(id); ok {
-		return known.(*Remote)
+	if cached, ok := r.clients.Load(id); ok {
+		return cached.(*Remote)
 	}
-	made, _ := r.made.LoadOrStore(id, &Remote{network: r.Network, to: id, timeout: r.Timeout, kind: cmp.Or(r.Kind, peer.MsgReplica)})
-	return made.(*Remote)
+	client, _ := r.clients.LoadOrStore(id, &Remote{network: r.Network, to: id, timeout: r.Timeout, kind: cmp.Or(r.Kind, peer.MsgReplica)})
+	return client.(*Remote)
 }

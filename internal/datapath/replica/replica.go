@@ -1,6 +1,3 @@
-// Package replica answers for the buckets that this node holds: it refuses what
-// the epoch forbids, decides by the acceptor's law, and keeps what it said in
-// the store before it says it.
 package replica
 
 import (
@@ -16,96 +13,94 @@ import (
 	"unkai/internal/store"
 )
 
-// Local is the replica in this process. Its methods are safe for concurrent
-// use, each Call being one caller's own.
+// Local is the replica in this process. It is safe for concurrent use, but a Call must not be
+// shared.
 type Local struct {
-	// Lineage is what this node's coordinator remembers of what it has proposed for a key, by
-	// the key's hash; nil: nothing. It is set before anybody asks.
+	// Lineage, if set, returns what this node's coordinator remembers of its proposals for a key
+	// hash. It must be set before the first call.
 	Lineage func(hash uint64) register.Lineage
 
-	engine   store.Engine
-	self     unkai.NodeID
-	topology func() *topology.Topology
-	locks    [locks]lock
-	due      []atomic.Int64  // per bucket: when a sweep has something to do; 0: never; see unswept
-	dropping []atomic.Bool   // per bucket: everything in it is being forgotten
-	waited   atomic.Uint64   // the epoch under which Drop has waited last
-	trees    []tree          // per bucket
-	journals atomic.Int64    // what these have noted for copies, in bytes
-	passed   []atomic.Uint64 // per bucket: the watermark that was promised, as a ballot
-	empties  []atomic.Int64  // per bucket: see Empties
-	newest   []atomic.Uint64 // per bucket: see MaxTombstoneCounter
-	swept    atomic.Uint32   // the epoch of the last change for which all buckets are swept
-	missed   atomic.Uint32   // see MissedWrites
-	corrupt  corruptKeys
-	counters counters
-	hints    bool          // it keeps what others are to hold
-	limit    int64         // of hints: in bytes
-	filled   []atomic.Bool // per bucket, of hints: there may be some
+	engine              store.Engine
+	self                unkai.NodeID
+	topology            func() *topology.Topology
+	locks               [numKeyLocks]keyLock
+	sweepDue            []atomic.Int64  // Per bucket: Unix ms of the next sweep; 0 for never; see dueUnknown
+	dropping            []atomic.Bool   // Per bucket: Drop is running
+	drainedEpoch        atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
+	trees               []tree          // Per bucket
+	journalBytes        atomic.Int64    // Memory used by all backup journals
+	promisedWatermarks  []atomic.Uint64 // Per bucket, encoded as a ballot
+	pendingTombstones   []atomic.Int64  // Per bucket
+	maxTombstoneCounter []atomic.Uint64 // Per bucket
+	sweepAllEpoch       atomic.Uint32   // Epoch of the last change that made all buckets due
+	missedWrites        atomic.Uint32
+	corrupt             corruptKeys
+	counters            counters
+	isHintStore         bool
+	maxHintBytes        int64
+	mayHaveHints        []atomic.Bool // Per bucket; hint stores only
 }
 
-// locks is how many locks the keys share.
-const locks = 1024
+const numKeyLocks = 1024
 
-// lock makes reading a key's state, deciding, writing and counting one step. The
-// engine takes its own locks inside of it, and then a tree its; nothing else is ever
-// locked under it.
-type lock struct {
+// keyLock makes reading a record, writing it and updating the Merkle tree atomic. It is padded to a
+// cache line. See the package comment for the lock order.
+type keyLock struct {
 	sync.Mutex
 	_ [56]byte
 }
 
-type counters struct{ refused, fenced, failed, purged atomic.Int64 }
+type counters struct{ rejected, fenced, failed, purged atomic.Int64 }
 
-// Stats counts what a replica did beyond the usual: calls refused for their
-// ballot or their epoch, records it could not read, and records purged.
+// Stats counts calls rejected for their ballot, calls fenced for their epoch, unreadable records,
+// and purged records.
 type Stats struct{ Rejected, Fenced, Failed, Purged int64 }
 
-// New is the replica of a node, which keeps its records in engine.
+// New returns the replica of node self, which stores its records in engine.
 func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) *Local {
-	now := top()
-	buckets := now.Buckets
+	current := top()
+	buckets := current.Buckets
 	r := &Local{
 		engine: engine, self: self, topology: top,
-		due: make([]atomic.Int64, buckets), dropping: make([]atomic.Bool, buckets), trees: make([]tree, buckets),
-		passed: make([]atomic.Uint64, buckets), empties: make([]atomic.Int64, buckets),
-		newest: make([]atomic.Uint64, buckets),
+		sweepDue: make([]atomic.Int64, buckets), dropping: make([]atomic.Bool, buckets), trees: make([]tree, buckets),
+		promisedWatermarks: make([]atomic.Uint64, buckets), pendingTombstones: make([]atomic.Int64, buckets),
+		maxTombstoneCounter: make([]atomic.Uint64, buckets),
 	}
 	if s := engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
-		for b := range r.due {
-			r.due[b].Store(unswept)
+		for b := range r.sweepDue {
+			r.sweepDue[b].Store(dueUnknown)
 		}
 	}
-	r.swept.Store(uint32(max(now.FlushEpoch, now.ModeEpoch)))
+	r.sweepAllEpoch.Store(uint32(max(current.FlushEpoch, current.ModeEpoch)))
 	return r
 }
 
-// NewHints is what a node keeps of always writable keys for buckets that it does not hold, up
-// to so many bytes.
-func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, limit int64) *Local {
+// NewHints returns a hint store. It holds up to maxBytes of always-writable records for buckets of
+// which this node is not a replica.
+func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, maxBytes int64) *Local {
 	r := New(engine, self, top)
-	r.hints, r.limit, r.filled = true, limit, make([]atomic.Bool, len(r.trees))
-	for b := range r.filled {
-		r.filled[b].Store(true) // nobody has looked yet
+	r.isHintStore, r.maxHintBytes, r.mayHaveHints = true, maxBytes, make([]atomic.Bool, len(r.trees))
+	for b := range r.mayHaveHints {
+		r.mayHaveHints[b].Store(true) // Unknown until the first scan
 	}
 	return r
 }
 
-// Stats are the counters at this moment.
+// Stats returns the current counters.
 func (r *Local) Stats() Stats {
 	c := &r.counters
-	return Stats{c.refused.Load(), c.fenced.Load(), c.failed.Load(), c.purged.Load()}
+	return Stats{c.rejected.Load(), c.fenced.Load(), c.failed.Load(), c.purged.Load()}
 }
 
 // MissedWrites counts the writes of always writable keys that the store rejected. Other replicas
 // may have accepted them. The count changes before the call gets its response.
-func (r *Local) MissedWrites() uint32 { return r.missed.Load() }
+func (r *Local) MissedWrites() uint32 { return r.missedWrites.Load() }
 
-// Read asks for the record of a key and reports whether the answer is there
-// already; otherwise c.Answered hears of it. What it answers is durable.
+// Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
+// later. The returned record is durable.
 func (r *Local) Read(c *Call) bool {
 	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
-	if !r.admit(c) {
+	if !r.admitCall(c) {
 		return true
 	}
 	if c.WantLineage && r.Lineage != nil {
@@ -123,46 +118,43 @@ func (r *Local) Read(c *Call) bool {
 		if errors.Is(err, store.ErrCorrupt) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
-		return c.fail(Failed, fmt.Errorf("read: %w", err))
+		return c.completeWith(Failed, fmt.Errorf("read: %w", err))
 	}
 	if c.Causal == nil && f.CausalMetaLen > 0 {
-		*f, buf = leftOver(f), buf[:start]
+		*f, buf = hideLeftover(f), buf[:start]
 	}
 	c.Buf = buf
-	c.HighestBallot = state(f, r.engine.MinBallot(c.Bucket)).Promised
+	c.HighestBallot = registerState(f, r.engine.MinBallot(c.Bucket)).Promised
 	if !f.Unsynced {
 		c.Status = OK
 		return true
 	}
-	// The caller goes on with its buffer, and this answer comes later: it
-	// needs memory of its own.
-	own := append([]byte(nil), buf[start:]...)
-	c.Found.Record.Item.Value, c.Buf = own, own
-	if f.CausalMetaLen > 0 && len(own) > 0 {
-		n := len(own) - f.CausalMetaLen
-		c.Found.Record.Item.Value, c.Found.Record.CausalMeta = own[:n:n], own[n:]
+	// The call completes after the fsync, and the caller reuses its buffer before then. Copy the
+	// value.
+	copied := append([]byte(nil), buf[start:]...)
+	c.Found.Record.Item.Value, c.Buf = copied, copied
+	if f.CausalMetaLen > 0 && len(copied) > 0 {
+		n := len(copied) - f.CausalMetaLen
+		c.Found.Record.Item.Value, c.Found.Record.CausalMeta = copied[:n:n], copied[n:]
 	}
 	c.stage.Store(stageStarted)
-	c.write = store.Write{Callback: (*barrier)(c)}
+	c.write = store.Write{Callback: (*readCallback)(c)}
 	r.engine.Barrier(&c.write)
-	return c.told()
+	return c.isDoneOrDefer()
 }
 
-// Prepare asks the replica to promise a ballot, and for what it has accepted
-// before. It reports whether the answer is there already; otherwise c.Answered
-// hears of it, when the promise is durable.
-func (r *Local) Prepare(c *Call) bool { return r.retry(c, (*Local).prepare) }
+// Prepare is Paxos phase 1: it promises c.Ballot and returns the previously accepted record. It
+// reports whether the call has completed; if not, c.Done is notified once the promise is durable.
+func (r *Local) Prepare(c *Call) bool { return r.retryOnConflict(c, (*Local).tryPrepare) }
 
-// Accept asks the replica to accept an item at a ballot and reports whether the
-// answer is there already; otherwise c.Answered hears of it. Key and value have
-// been copied when it returns.
-func (r *Local) Accept(c *Call) bool { return r.retry(c, (*Local).accept) }
+// Accept is Paxos phase 2: it accepts c.Item at c.Ballot. It reports whether the call has
+// completed; if not, c.Done is notified later. It copies the key and value before it returns.
+func (r *Local) Accept(c *Call) bool { return r.retryOnConflict(c, (*Local).tryAccept) }
 
-// conflictRetries bounds how often a change begins again because a sweep
-// removed the very record it was about to replace.
+// conflictRetries limits the retries of a write whose old record a sweep purged concurrently.
 const conflictRetries = 8
 
-func (r *Local) retry(c *Call, change func(*Local, *Call) bool) bool {
+func (r *Local) retryOnConflict(c *Call, change func(*Local, *Call) bool) bool {
 	start := len(c.Buf)
 	for try := 0; ; try++ {
 		c.Status, c.Err, c.HighestBallot, c.replica, c.Buf = Pending, nil, 0, r, c.Buf[:start]
@@ -173,8 +165,8 @@ func (r *Local) retry(c *Call, change func(*Local, *Call) bool) bool {
 	}
 }
 
-func (r *Local) prepare(c *Call) bool {
-	l := r.lockOf(c)
+func (r *Local) tryPrepare(c *Call) bool {
+	l := r.lockKey(c)
 	if !r.admitChange(c, topology.Strong, false) {
 		l.Unlock()
 		return true
@@ -182,164 +174,167 @@ func (r *Local) prepare(c *Call) bool {
 	start := len(c.Buf)
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, store.NoAccess)
 	if err != nil {
-		_ = r.mayReplace(c, err) // a promise says what was accepted before, which nobody knows
+		_ = r.checkReplaceable(c, err) // Only marks the key: a promise needs the accepted value, which is lost
 		l.Unlock()
 		r.counters.failed.Add(1)
-		return c.fail(Failed, fmt.Errorf("prepare: %w", err))
+		return c.completeWith(Failed, fmt.Errorf("prepare: %w", err))
 	}
 	c.Found, c.Buf = f, buf
 	if f.CausalMetaLen > 0 {
-		c.Found, c.Buf = leftOver(&f), buf[:start]
+		c.Found, c.Buf = hideLeftover(&f), buf[:start]
 	}
 	c.MinBallot = r.engine.MinBallot(c.Bucket)
-	s, ok := state(&c.Found, c.MinBallot).Prepare(c.Ballot)
+	s, ok := registerState(&c.Found, c.MinBallot).Prepare(c.Ballot)
 	if !ok {
 		l.Unlock()
-		return r.refuse(c, s.Promised)
+		return r.rejectBallot(c, s.Promised)
 	}
 	c.HighestBallot = s.Promised
 	rec := c.Found.Record
 	rec.Promise = s.Promised
-	return r.write(c, l, &f, rec, f.Fetched, f.LastAccess, false)
+	return r.writeAndUnlock(c, l, &f, rec, f.Fetched, f.LastAccess, false)
 }
 
-func (r *Local) accept(c *Call) bool {
-	l := r.lockOf(c)
+func (r *Local) tryAccept(c *Call) bool {
+	l := r.lockKey(c)
 	if !r.admitChange(c, topology.Strong, false) {
 		l.Unlock()
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.mayReplace(c, err)
+	restore := err != nil && r.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
 		r.counters.failed.Add(1)
-		return c.fail(Failed, fmt.Errorf("accept: %w", err))
+		return c.completeWith(Failed, fmt.Errorf("accept: %w", err))
 	}
-	floor := r.engine.MinBallot(c.Bucket)
+	minBallot := r.engine.MinBallot(c.Bucket)
 	if restore {
-		floor = 0 // it counts only for keys without a record
+		minBallot = 0 // Applies only to keys without a record
 	}
-	old := state(&f, floor)
+	old := registerState(&f, minBallot)
 	s, ok := old.Accept(c.Ballot, c.NextBallot)
 	if !ok {
 		l.Unlock()
-		return r.refuse(c, old.Promised)
+		return r.rejectBallot(c, old.Promised)
 	}
 	c.HighestBallot = s.Promised
-	if s == old { // the same message again; what it said may still be on its way to the disk
+	if s == old { // A duplicate request, but the first write may not be durable yet
 		l.Unlock()
 		c.stage.Store(stageStarted)
-		c.write = store.Write{Callback: (*acceptance)(c)}
+		c.write = store.Write{Callback: (*writeCallback)(c)}
 		r.engine.Barrier(&c.write)
-		return c.told()
+		return c.isDoneOrDefer()
 	}
-	return r.write(c, l, &f, store.Record{
+	return r.writeAndUnlock(c, l, &f, store.Record{
 		Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item,
 	}, c.Fetched, c.Accessed, restore)
 }
 
-// write replaces a record under its lock, and gives the lock back. To restore is to
-// replace a damaged one; see corruptKeys.
-func (r *Local) write(c *Call, l *lock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
+// writeAndUnlock replaces record f with rec, updates the Merkle tree and releases l. restore means
+// that the old record is corrupt; see corruptKeys. It reports whether the call has completed.
+func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
 	c.stage.Store(stageStarted)
 	c.write = store.Write{
 		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, ExpectedBallot: f.Record.Ballot, ExpectedPromise: f.Record.Promise,
-		Fetched: fetched, LastAccess: accessed, Record: rec, Callback: (*acceptance)(c), ReplaceCorrupt: restore, UseReserve: c.Reserved,
+		Fetched: fetched, LastAccess: accessed, Record: rec, Callback: (*writeCallback)(c), ReplaceCorrupt: restore, UseReserve: c.Reserved,
 		LazySync: c.Causal != nil && c.Causal.Mutate == nil && c.Causal.Relaxed,
 	}
 	r.engine.Write(&c.write)
-	switch applied := c.applied(); {
+	switch applied := c.isApplied(); {
 	case !applied:
 	case restore:
-		r.restored(c)
+		r.markRestored(c)
 	default:
 		r.clearCorrupt(c.Bucket, c.Key)
 		old := RecordVersion(&f.Record)
 		if f.CausalMetaLen > 0 {
-			old = f.Record.Promise // Head gives no tail
+			old = f.Record.Promise // RecordVersion needs CausalMeta, which Head omits
 		}
 		if next := RecordVersion(&rec); old != next {
-			r.trees[c.Bucket].change(c.Hash, c.Key, old, next)
+			r.trees[c.Bucket].applyChange(c.Hash, c.Key, old, next)
 		}
 	}
 	l.Unlock()
-	return c.told()
+	return c.isDoneOrDefer()
 }
 
-// leftOver is what a strong key has whose record is left over from when it was always writable:
-// nothing, but that this may not be durable yet.
-func leftOver(f *store.ReadResult) store.ReadResult { return store.ReadResult{Unsynced: f.Unsynced} }
+// hideLeftover returns an empty result for a strong key whose record is left over from when the key
+// was always-writable. It preserves Unsynced.
+func hideLeftover(f *store.ReadResult) store.ReadResult {
+	return store.ReadResult{Unsynced: f.Unsynced}
+}
 
-func state(f *store.ReadResult, floor unkai.Ballot) register.State {
+func registerState(f *store.ReadResult, minBallot unkai.Ballot) register.State {
 	if f.CausalMetaLen > 0 {
-		left := leftOver(f)
-		f = &left
+		hidden := hideLeftover(f)
+		f = &hidden
 	}
 	s := register.State{Promised: f.Record.Promise, Accepted: f.Record.Ballot, Epoch: f.Record.Epoch}
 	if s.Accepted == 0 {
-		s = s.WithMinBallot(floor)
+		s = s.WithMinBallot(minBallot)
 	}
 	return s
 }
 
-func (r *Local) lockOf(c *Call) *lock {
+func (r *Local) lockKey(c *Call) *keyLock {
 	l := &r.locks[c.Hash%uint64(len(r.locks))]
 	l.Lock()
 	return l
 }
 
-// WaitForInFlight waits until everything that was admitted under an earlier topology has
-// been applied: what is scanned afterwards misses nothing of it.
+// WaitForInFlight waits until all writes admitted under an earlier topology are applied, so that a
+// later scan sees them.
 func (r *Local) WaitForInFlight() {
 	for i := range r.locks {
 		r.locks[i].Lock()
-		r.locks[i].Unlock() //nolint:staticcheck // to have waited is all
+		r.locks[i].Unlock() //nolint:staticcheck // the empty critical section is a barrier
 	}
 }
 
-// errDropping: the bucket has come back before its last time here was forgotten.
+// errDropping means that the bucket was reassigned to this node before the old copy was dropped.
 var errDropping = errors.New("the replica is about to drop its old copy of the bucket")
 
-// Drop forgets everything of a bucket that this node does not hold any more. It
-// does nothing when the node holds it after all.
+// Drop deletes all data of a bucket. It does nothing if this node is a replica of the bucket.
 func (r *Local) Drop(b unkai.Bucket) error {
 	r.dropping[b].Store(true)
 	defer r.dropping[b].Store(false)
-	// Who is no member under a topology lets nothing in, so one wait is enough for all its buckets.
-	if now := uint64(r.topology().Epoch); r.hints || r.waited.Load() != now {
+	// A node admits no writes for buckets of which it is not a replica, so one wait per epoch
+	// covers all of them.
+	if epoch := uint64(r.topology().Epoch); r.isHintStore || r.drainedEpoch.Load() != epoch {
 		r.WaitForInFlight()
-		r.waited.Store(now)
+		r.drainedEpoch.Store(epoch)
 	}
-	if r.member(r.topology().Route(b)) {
+	if r.isMember(r.topology().Route(b)) {
 		return nil
 	}
 	t := &r.trees[b]
 	if err := r.engine.DropBucket(b); err != nil {
-		t.forget()
+		t.invalidate()
 		return fmt.Errorf("drop bucket %d: %w", b, err)
 	}
-	t.emptied(r.skip())
-	r.clearBucket(b)
-	r.due[b].CompareAndSwap(unswept, 0) // or who joins would be swept while it is filled
+	t.resetToEmpty(r.bucketBits())
+	r.clearCorruptBucket(b)
+	r.sweepDue[b].CompareAndSwap(dueUnknown, 0) // Avoid sweeping a joining node's bucket while it is filled
 	return nil
 }
 
-func (r *Local) refuse(c *Call, promised unkai.Ballot) bool {
-	r.counters.refused.Add(1)
+func (r *Local) rejectBallot(c *Call, promised unkai.Ballot) bool {
+	r.counters.rejected.Add(1)
 	c.Status, c.HighestBallot = Rejected, promised
 	return true
 }
 
-// member reports whether this node accepts for a bucket.
-func (r *Local) member(route *topology.Route) bool { return slices.Contains(route.Members, r.self) }
+// isMember reports whether this node is a replica on the route.
+func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(route.Members, r.self) }
 
-// admit is the fence: may this be asked here, in this epoch?
-func (r *Local) admit(c *Call) bool {
+// admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's
+// epoch. If not, it sets c.Status.
+func (r *Local) admitCall(c *Call) bool {
 	route := r.topology().Route(c.Bucket)
-	if c.Epoch == route.Epoch && (r.hints || r.member(route)) {
+	if c.Epoch == route.Epoch && (r.isHintStore || r.isMember(route)) {
 		if r.dropping[c.Bucket].Load() {
-			return !c.fail(Failed, errDropping)
+			return !c.completeWith(Failed, errDropping)
 		}
 		return true
 	}

@@ -20,15 +20,15 @@ import (
 
 const buckets = 16
 
-// house is a replica over a memory store, in a cluster of one.
-type house struct {
+// harness is the replica of a single-node cluster.
+type harness struct {
 	*replica.Local
 	engine store.Engine
 	top    atomic.Pointer[topology.Topology]
 	space  ring.Space
 }
 
-func open(t *testing.T) *house {
+func open(t *testing.T) *harness {
 	t.Helper()
 	return openOver(t, memoryEngine(t))
 }
@@ -42,10 +42,10 @@ func memoryEngine(t *testing.T) store.Engine {
 	return e
 }
 
-func openOver(t *testing.T, e store.Engine) *house {
+func openOver(t *testing.T, e store.Engine) *harness {
 	t.Helper()
 	t.Cleanup(func() { _ = e.Close() })
-	h := &house{engine: e, space: ring.NewSpace(7, buckets)}
+	h := &harness{engine: e, space: ring.NewSpace(7, buckets)}
 	top := topology.New(7, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -55,12 +55,12 @@ func openOver(t *testing.T, e store.Engine) *house {
 	return h
 }
 
-func (h *house) call(key string) *replica.Call {
+func (h *harness) call(key string) *replica.Call {
 	hash := h.space.Hash([]byte(key))
 	return &replica.Call{Epoch: h.top.Load().Epoch, Bucket: h.space.Bucket(hash), Hash: hash, Key: []byte(key)}
 }
 
-func (h *house) accept(t *testing.T, key, value string, b unkai.Ballot, expiry int64) *replica.Call {
+func (h *harness) accept(t *testing.T, key, value string, b unkai.Ballot, expiry int64) *replica.Call {
 	t.Helper()
 	c := h.call(key)
 	c.Ballot = b
@@ -68,23 +68,23 @@ func (h *house) accept(t *testing.T, key, value string, b unkai.Ballot, expiry i
 		c.Item = unkai.Item{Value: []byte(value), CAS: uint64(b), Expiry: expiry}
 	}
 	if !h.Accept(c) {
-		t.Fatal("a memory store answers at once")
+		t.Fatal("the call did not complete synchronously")
 	}
 	return c
 }
 
-func (h *house) read(t *testing.T, key string) *replica.Call {
+func (h *harness) read(t *testing.T, key string) *replica.Call {
 	t.Helper()
 	c := h.call(key)
 	if !h.Read(c) {
-		t.Fatal("a memory store answers at once")
+		t.Fatal("the call did not complete synchronously")
 	}
 	return c
 }
 
 func ballot(n uint64) unkai.Ballot { return unkai.MakeBallot(n, 1) }
 
-func TestAcceptorsLaw(t *testing.T) {
+func TestAcceptRejectsLowerBallots(t *testing.T) {
 	h := open(t)
 	if c := h.accept(t, "k", "a", ballot(5), 0); c.Status != replica.OK {
 		t.Fatalf("%+v", c)
@@ -100,14 +100,14 @@ func TestAcceptorsLaw(t *testing.T) {
 	}
 }
 
-// A promise keeps lower ballots out, tells what was accepted, and lasts.
+// A promise blocks lower ballots, returns the accepted value, and persists.
 func TestPrepare(t *testing.T) {
 	h := open(t)
 	prepare := func(key string, b unkai.Ballot) *replica.Call {
 		c := h.call(key)
 		c.Ballot = b
 		if !h.Prepare(c) {
-			t.Fatal("a memory store answers at once")
+			t.Fatal("the call did not complete synchronously")
 		}
 		return c
 	}
@@ -137,7 +137,7 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-func TestFence(t *testing.T) {
+func TestOldEpochIsFenced(t *testing.T) {
 	h := open(t)
 	old := h.call("k")
 	next := h.top.Load().Flush()
@@ -149,7 +149,7 @@ func TestFence(t *testing.T) {
 		t.Errorf("a read of the old epoch: %d", old.Status)
 	}
 	if old.Epoch != next.Epoch {
-		t.Errorf("the answer names epoch %d", old.Epoch)
+		t.Errorf("the response has epoch %d, want the new epoch", old.Epoch)
 	}
 	old.Epoch, old.Ballot, old.Item = 1, ballot(1), unkai.Item{CAS: 1}
 	if h.Accept(old); old.Status != replica.Fenced {
@@ -160,13 +160,13 @@ func TestFence(t *testing.T) {
 	}
 }
 
-func (h *house) sweeper(now int64, may bool, expired *[]string) *replica.Sweeper {
+func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *replica.Sweeper {
 	return &replica.Sweeper{
-		Replica: h.Local, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
-			if may {
-				return make([]replica.PurgeBlocker, len(gone))
+		Replica: h.Local, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
+			if canPurge {
+				return make([]replica.PurgeBlocker, len(tombstones))
 			}
-			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica, Node: 1}}, len(gone))
+			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica, Node: 1}}, len(tombstones))
 		},
 		Expire: func(keys [][]byte) {
 			for _, k := range keys {
@@ -177,7 +177,7 @@ func (h *house) sweeper(now int64, may bool, expired *[]string) *replica.Sweeper
 	}
 }
 
-func (h *house) sweepAll(t *testing.T, s *replica.Sweeper) {
+func (h *harness) sweepAll(t *testing.T, s *replica.Sweeper) {
 	t.Helper()
 	for b := range buckets {
 		if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
@@ -186,8 +186,8 @@ func (h *house) sweepAll(t *testing.T, s *replica.Sweeper) {
 	}
 }
 
-// What a purge forgets can neither come back nor lend its ballot to another.
-func TestPurgeLeavesAFloor(t *testing.T) {
+// A purged record cannot return, and its ballot cannot be reused.
+func TestPurgeRaisesMinBallot(t *testing.T) {
 	h := open(t)
 	for i := range 100 {
 		h.accept(t, fmt.Sprint("gone", i), "x", ballot(1), 0)
@@ -198,31 +198,31 @@ func TestPurgeLeavesAFloor(t *testing.T) {
 	s := h.sweeper(1000, false, &expired)
 	h.sweepAll(t, s)
 	if s := h.engine.Stats(); s.Tombstones != 100 || s.Items != 100 {
-		t.Fatalf("purged although it may not: %+v", s)
+		t.Fatalf("blocked tombstones were purged: %+v", s)
 	}
 	if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != replica.BlockedByStaleReplica || w[0].Node != 1 || w[0].Items != 100 || w[0].Bytes < 100*6 {
-		t.Errorf("what waits is said to be %+v", w)
+		t.Errorf("got blocked tombstones %+v, want 100 blocked by node 1", w)
 	}
 	s.CheckPurge = h.sweeper(0, true, nil).CheckPurge
 	h.sweepAll(t, s)
 	if w := s.BlockedTombstones(); len(w) > 0 {
-		t.Errorf("nothing waits any more but %+v", w)
+		t.Errorf("got blocked tombstones %+v, want none", w)
 	}
 	if s := h.engine.Stats(); s.Tombstones != 0 || s.Items != 100 || h.Stats().Purged != 100 {
 		t.Fatalf("%+v, %+v", s, h.Stats())
 	}
 	if c := h.accept(t, "gone7", "late", ballot(1), 0); c.Status != replica.Rejected {
-		t.Error("a late message brought a purged key back")
+		t.Error("a delayed accept resurrected a purged key")
 	}
 	if c := h.read(t, "gone7"); c.HighestBallot < ballot(9) {
-		t.Errorf("the next ballot would be after %v only, and %v was used", c.HighestBallot, ballot(9))
+		t.Errorf("got highest ballot %v, want at least %v", c.HighestBallot, ballot(9))
 	}
 	if c := h.accept(t, "gone7", "new", ballot(10), 0); c.Status != replica.OK {
-		t.Errorf("a new write is refused: %+v", c)
+		t.Errorf("a new write was rejected: %+v", c)
 	}
 }
 
-func TestSweepFindsTheExpired(t *testing.T) {
+func TestSweepFindsExpiredItems(t *testing.T) {
 	h := open(t)
 	h.accept(t, "soon", "x", ballot(1), 500)
 	h.accept(t, "later", "x", ballot(1), 5000)
@@ -237,7 +237,7 @@ func TestSweepFindsTheExpired(t *testing.T) {
 	}
 }
 
-func TestSweepRemovesTheFlushed(t *testing.T) {
+func TestSweepRemovesFlushedRecords(t *testing.T) {
 	h := open(t)
 	h.accept(t, "old", "x", ballot(1), 0)
 	next := h.top.Load().Flush()
@@ -252,36 +252,35 @@ func TestSweepRemovesTheFlushed(t *testing.T) {
 		t.Error("the flushed record is still there")
 	}
 	if c := h.read(t, "new"); c.Found.Record.Ballot == 0 {
-		t.Error("what came after the flush is gone")
+		t.Error("the record written after the flush was purged")
 	}
 }
 
-// Who is brought what is left must hear that there was something else.
-func TestEachLeavesTheFloorAboveTheFlushed(t *testing.T) {
+// The recipient of a scan must learn that flushed records existed.
+func TestScanBucketRaisesMinBallotOverFlushedRecords(t *testing.T) {
 	h := open(t)
 	h.accept(t, "old", "x", ballot(5), 0)
 	b := h.call("old").Bucket
-	each := func() {
+	scan := func() {
 		t.Helper()
 		if err := h.ScanBucket(b, func(*store.Entry) bool { return true }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if each(); h.MinBallot(b) != 0 {
-		t.Errorf("the floor is %v before the flush", h.MinBallot(b))
+	if scan(); h.MinBallot(b) != 0 {
+		t.Errorf("got minimum ballot %v before the flush, want 0", h.MinBallot(b))
 	}
 	next := h.top.Load().Flush()
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	if each(); h.MinBallot(b) < ballot(5) {
-		t.Errorf("the floor is %v", h.MinBallot(b))
+	if scan(); h.MinBallot(b) < ballot(5) {
+		t.Errorf("minimum ballot %v does not cover the flushed record", h.MinBallot(b))
 	}
 }
 
-// A sweep that purges while the same keys are written again and again.
-func TestPurgeBesideWrites(t *testing.T) {
+func TestPurgeWithConcurrentWrites(t *testing.T) {
 	h := open(t)
 	var expired []string
 	s := h.sweeper(0, true, &expired)
@@ -320,8 +319,7 @@ func TestPurgeBesideWrites(t *testing.T) {
 	<-done
 }
 
-// Left alone, the sweeper finds what is due by itself, and sleeps when nothing is.
-func TestRun(t *testing.T) {
+func TestSweeperRunPurgesDueBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := open(t)
 		h.accept(t, "k", "x", ballot(1), 0)

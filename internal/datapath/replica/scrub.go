@@ -10,52 +10,51 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
-// Scrubber reads every record of the store once in some days, those that nobody asks for
-// too, so that damage is noticed, and restored, while the other replicas still have what it
-// was. Set the fields, then Run.
+// Scrubber reads every record once every few days, so that corruption is detected while the other
+// replicas can still restore the record. Set the fields, then call Run.
 type Scrubber struct {
 	Replica *Local
-	// OnError hears of a bucket that could not be read to its end.
+	// OnError is called when the scan of a bucket fails.
 	OnError func(unkai.Bucket, error)
 
-	records, passes, found, bucket atomic.Int64
+	records, passes, corrupt, bucket atomic.Int64
 }
 
 const (
-	// scrubPass is how long it takes to read everything, if the disk is fast enough.
-	scrubPass = 3 * 24 * time.Hour
-	// scrubPart is how much it reads without a rest: of scrubLeast, which is 8 MiB a
-	// second, so that larger stores take longer; to scrubMost, so that no scan stays open
-	// for long. Between two buckets it rests for what is left of their time.
-	scrubPart  = 256 << 10
-	scrubLeast = time.Second / 32
-	scrubMost  = time.Second / 4
-	// scrubNames is how many keys are noted before they are looked at.
-	scrubNames = 256
+	// scrubPeriod is the target duration of a full pass.
+	scrubPeriod = 3 * 24 * time.Hour
+	// The scrubber pauses after each scrubChunkBytes. minScrubPause limits it to 8 MiB/s, so large
+	// stores take longer than scrubPeriod. maxScrubPause keeps a scan from staying open for long.
+	scrubChunkBytes = 256 << 10
+	minScrubPause   = time.Second / 32
+	maxScrubPause   = time.Second / 4
+	// maxScrubSuspects limits the corrupt keys that one scan collects for CheckRecord.
+	maxScrubSuspects = 256
 )
 
-// ScrubStats is how far a Scrubber is.
+// ScrubStats reports a Scrubber's progress.
 type ScrubStats struct {
-	Records int64 // read since the start
-	Passes  int64 // through the whole store
-	Corrupt int64 // of the records, found damaged
-	Bucket  int64 // that is being read
+	Records int64 // Records read since startup
+	Passes  int64 // Completed passes over the store
+	Corrupt int64 // Corrupt records found
+	Bucket  int64 // Current bucket
 }
 
-// Stats are the counters at this moment.
+// Stats returns the current counters.
 func (s *Scrubber) Stats() ScrubStats {
-	return ScrubStats{s.records.Load(), s.passes.Load(), s.found.Load(), s.bucket.Load()}
+	return ScrubStats{s.records.Load(), s.passes.Load(), s.corrupt.Load(), s.bucket.Load()}
 }
 
-// Run reads until the context ends.
+// Run scrubs until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) {
 	buckets := len(s.Replica.trees)
-	each := scrubPass / time.Duration(buckets)
+	perBucket := scrubPeriod / time.Duration(buckets)
 	for b := 0; ; b++ {
-		// It begins with a rest: a node that starts has other things to do.
-		if !rest(ctx, each/2) {
+		// Sleep first, because a starting node is busy.
+		if wait.Sleep(ctx, perBucket/2) != nil {
 			return
 		}
 		if b == buckets {
@@ -63,9 +62,9 @@ func (s *Scrubber) Run(ctx context.Context) {
 			s.passes.Add(1)
 		}
 		s.bucket.Store(int64(b))
-		began := time.Now()
-		err := s.Scrub(ctx, unkai.Bucket(b), each/2)
-		if left := each/2 - time.Since(began); left > 0 && !rest(ctx, left) {
+		start := time.Now()
+		err := s.Scrub(ctx, unkai.Bucket(b), perBucket/2)
+		if remaining := perBucket/2 - time.Since(start); remaining > 0 && wait.Sleep(ctx, remaining) != nil {
 			return
 		}
 		if err != nil && ctx.Err() == nil {
@@ -74,52 +73,52 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// Scrub reads one bucket, and takes about so long for it.
-func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, within time.Duration) error {
+// Scrub reads one bucket, paced to take about budget.
+func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Duration) error {
 	r := s.Replica
-	if !r.member(r.topology().Route(b)) {
+	if !r.isMember(r.topology().Route(b)) {
 		return nil
 	}
 	st := r.engine.Stats()
-	size := (st.UsedBytes + st.Bytes) / int64(len(r.trees)) // of a bucket, about
-	pause := min(max(time.Duration(float64(within)*scrubPart/float64(max(size, scrubPart))), scrubLeast), scrubMost)
-	var names []named
-	unnamed, read := false, 0
+	size := (st.UsedBytes + st.Bytes) / int64(len(r.trees)) // Approximate bucket size
+	pause := min(max(time.Duration(float64(budget)*scrubChunkBytes/float64(max(size, scrubChunkBytes))), minScrubPause), maxScrubPause)
+	var suspects []hashedKey
+	untracked, bytesRead := false, 0
 	for e, err := range r.engine.Scan(b) {
 		s.records.Add(1)
 		switch {
 		case errors.Is(err, store.ErrCorrupt):
-			s.found.Add(1)
-			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(names) < scrubNames {
-				names = append(names, named{hash, slices.Clone(e.Key)})
+			s.corrupt.Add(1)
+			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {
+				suspects = append(suspects, hashedKey{hash, slices.Clone(e.Key)})
 			} else {
-				unnamed = true
+				untracked = true
 			}
 		case err != nil:
 			return fmt.Errorf("scrub bucket %d: %w", b, err)
 		}
-		if read += len(e.Key) + len(e.Record.Item.Value) + store.MaxRecordOverhead; read >= scrubPart {
-			read = 0
-			if !rest(ctx, pause) {
+		if bytesRead += len(e.Key) + len(e.Record.Item.Value) + store.MaxRecordOverhead; bytesRead >= scrubChunkBytes {
+			bytesRead = 0
+			if wait.Sleep(ctx, pause) != nil {
 				return ctx.Err()
 			}
 		}
 	}
-	if !rest(ctx, pause*time.Duration(read)/scrubPart) {
+	if wait.Sleep(ctx, pause*time.Duration(bytesRead)/scrubChunkBytes) != nil {
 		return ctx.Err()
 	}
-	for _, n := range names {
+	for _, n := range suspects {
 		r.CheckRecord(b, n.hash, n.key)
 	}
-	if unnamed {
-		// What it was, the others know: counted anew, the bucket differs from theirs.
-		r.trees[b].forget()
+	if untracked {
+		// After a rebuild the tree differs from the other replicas' trees, so repair restores the
+		// record.
+		r.trees[b].invalidate()
 	}
 	return ctx.Err()
 }
 
-// named is a key with its hash.
-type named struct {
+type hashedKey struct {
 	hash uint64
 	key  []byte
 }

@@ -15,72 +15,70 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
-// Sweeper removes what nobody can see any more: it turns expired items into
-// tombstones, and purges tombstones that every replica holds, records that were
-// flushed, and those that only promise. It scans only buckets in which something is due, and rests
-// nine times as long as it works.
+// Sweeper garbage-collects records. It turns expired items into tombstones. It purges tombstones
+// that all replicas cover, flushed records, and records that hold only a promise. It scans only
+// buckets that are due, and sleeps nine times as long as it works.
 type Sweeper struct {
 	Replica *Local
-	// Expire asks the coordinator for the keys, none of them empty, as a read
-	// would: who finds an item expired makes it a tombstone.
+	// Expire reads the given non-empty keys through the coordinator, which replaces expired items
+	// with tombstones.
 	Expire func(keys [][]byte)
-	// ShouldExpire reports whether it is this node that should see to a bucket's expired
-	// items; another one does it else. Nil: it is.
+	// ShouldExpire reports whether this node is responsible for expiring a bucket's items. Nil
+	// means true.
 	ShouldExpire func(unkai.Bucket) bool
-	// CheckPurge says of which tombstones of a bucket all other replicas have something that
-	// makes up for them, so that they may be forgotten, and what the others wait for;
-	// see docs/decisions/deletes-and-expiration.md.
-	CheckPurge func(ctx context.Context, b unkai.Bucket, gone []Tombstone) []PurgeBlocker
-	// Alive reports whether a node seems to be; nil: all are.
+	// CheckPurge returns, for each tombstone, what blocks its purge, or NotBlocked if all other
+	// replicas cover it. See docs/decisions/deletes-and-expiration.md.
+	CheckPurge func(ctx context.Context, b unkai.Bucket, tombstones []Tombstone) []PurgeBlocker
+	// Alive reports whether a node appears to be up. Nil means true.
 	Alive func(unkai.NodeID) bool
-	// Now is the clock, in milliseconds since 1970.
+	// Now returns the time in Unix milliseconds.
 	Now func() int64
-	// OnError hears of a bucket that could not be swept; it is tried again.
+	// OnError is called when the sweep of a bucket fails. The sweep is retried.
 	OnError func(unkai.Bucket, error)
 
-	waiting waiting
+	blocked blockedByBucket
 }
 
 const (
-	// sweepAgain is after what time a bucket is looked at again at the earliest, and
-	// sweepLater at the latest when there was nothing to be done about what is due,
-	// because some replica is away, say, and that is still so.
-	sweepAgain = 10 * time.Second
-	sweepLater = 80 * time.Second
+	// These bound the time between sweeps of a due bucket. It doubles while purges stay blocked,
+	// for example by an unreachable replica.
+	minSweepBackoff = 10 * time.Second
+	maxSweepBackoff = 80 * time.Second
 
-	sweepEvery   = time.Second // how often it looks for buckets that are due
-	sweepRest    = 9           // times as long as the work before
-	expireBatch  = 64          // keys per question to the coordinator
-	sweepBatch   = 256         // records that are forgotten together
-	purgesAtOnce = 64          // they share the store's syncs
+	sweepPollInterval   = time.Second
+	sweepIdleFactor     = 9   // Sleep time relative to work time
+	expireBatch         = 64  // Keys per call of Expire
+	sweepBatch          = 256 // Records per purge batch
+	maxConcurrentPurges = 64  // Concurrent purges share fsyncs
 )
 
-// expect notes when a record just written will want a sweep of its bucket.
-func (r *Local) expect(b unkai.Bucket, rec *store.Record) {
-	due := dueOf(rec)
-	if r.topology().IsFlushed(rec.Epoch) { // another replica has not swept since the flush
+// scheduleSweep makes a bucket due when the newly written rec needs a sweep.
+func (r *Local) scheduleSweep(b unkai.Bucket, rec *store.Record) {
+	due := sweepDueTime(rec)
+	if r.topology().IsFlushed(rec.Epoch) { // The sender has not swept since the flush
 		due = 1
 	}
 	if due != 0 {
-		lower(&r.due[b], due)
+		lowerDueTime(&r.sweepDue[b], due)
 	}
 }
 
-// dueOf is when a sweep has something to do about a record, 0 for never.
-func dueOf(rec *store.Record) int64 {
+// sweepDueTime returns when rec needs a sweep, in Unix milliseconds: 1 for now, 0 for never.
+func sweepDueTime(rec *store.Record) int64 {
 	if rec.Tombstone || rec.Ballot == 0 || causal.NeedsSweep(rec.CausalMeta) {
 		return 1
 	}
 	return rec.Item.Expiry
 }
 
-// unswept is when a bucket is due of which nobody knows yet what is in it.
-const unswept = math.MinInt64
+// dueUnknown is the due time of a bucket that has not been scanned since startup.
+const dueUnknown = math.MinInt64
 
-// lower sets v to at most to, where 0 means never.
-func lower(v *atomic.Int64, to int64) {
+// lowerDueTime lowers v to at most to. A v of 0 means never.
+func lowerDueTime(v *atomic.Int64, to int64) {
 	for {
 		old := v.Load()
 		if old != 0 && old <= to || v.CompareAndSwap(old, to) {
@@ -89,23 +87,22 @@ func lower(v *atomic.Int64, to int64) {
 	}
 }
 
-// OnTopologyChange hears of a new topology. After a flush every bucket is due, and when a regime has
-// changed: they leave records that nobody can see. After other changes none is, since a sweep
-// reads all records.
+// OnTopologyChange makes every bucket due after a flush or a consistency mode change, which leave
+// invisible records behind. Other changes trigger no sweep, because a sweep reads all records.
 func (r *Local) OnTopologyChange(top *topology.Topology) {
-	if e := uint32(max(top.FlushEpoch, top.ModeEpoch)); r.swept.Swap(e) == e {
+	if e := uint32(max(top.FlushEpoch, top.ModeEpoch)); r.sweepAllEpoch.Swap(e) == e {
 		return
 	}
-	for b := range r.due {
-		r.due[b].Store(1)
+	for b := range r.sweepDue {
+		r.sweepDue[b].Store(1)
 	}
 }
 
-// Run sweeps until the context ends.
+// Run sweeps until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) {
-	last := make([]time.Time, len(s.Replica.due))
-	wait := make([]time.Duration, len(last))
-	tick := time.NewTicker(sweepEvery)
+	lastSweep := make([]time.Time, len(s.Replica.sweepDue))
+	backoff := make([]time.Duration, len(lastSweep))
+	tick := time.NewTicker(sweepPollInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -113,205 +110,194 @@ func (s *Sweeper) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		for b := range s.Replica.due {
-			due, start := s.Replica.due[b].Load(), time.Now()
-			rested := start.Sub(last[b])
-			if due == 0 || due > s.Now() || rested < wait[b] && (rested < sweepAgain || !s.over(unkai.Bucket(b))) {
+		for b := range s.Replica.sweepDue {
+			due, start := s.Replica.sweepDue[b].Load(), time.Now()
+			elapsed := start.Sub(lastSweep[b])
+			if due == 0 || due > s.Now() || elapsed < backoff[b] && (elapsed < minSweepBackoff || !s.hasClearedBlocker(unkai.Bucket(b))) {
 				continue
 			}
-			vain, err := s.sweep(ctx, unkai.Bucket(b))
+			stalled, err := s.sweepBucket(ctx, unkai.Bucket(b))
 			if err != nil && ctx.Err() == nil {
 				s.OnError(unkai.Bucket(b), err)
 			}
-			if wait[b] = min(2*wait[b], sweepLater); !vain || wait[b] == 0 {
-				wait[b] = sweepAgain
+			if backoff[b] = min(2*backoff[b], maxSweepBackoff); !stalled || backoff[b] == 0 {
+				backoff[b] = minSweepBackoff
 			}
-			last[b] = start
-			if !rest(ctx, sweepRest*time.Since(start)) {
+			lastSweep[b] = start
+			if wait.Sleep(ctx, sweepIdleFactor*time.Since(start)) != nil {
 				return
 			}
 		}
 	}
 }
 
-func rest(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
-}
-
-// Tombstone is a record of something that is not there any more.
+// Tombstone identifies a record to purge.
 type Tombstone struct {
 	Hash   uint64
 	Key    []byte
-	Ballot unkai.Ballot // 0: it only promises
+	Ballot unkai.Ballot // 0 if the record holds only a promise
 	Epoch  unkai.Epoch
-	size   int // of key and record, in bytes
-	// Of an always writable key: the digest of its record, which is what its tree has counted.
+	size   int // Bytes of key and record
+	// digest is the RecordVersion of an always-writable record, and 0 for a strong one.
 	digest unkai.Ballot
 }
 
-func (g *Tombstone) summed() unkai.Ballot { return max(g.Ballot, g.digest) }
+func (g *Tombstone) treeVersion() unkai.Ballot { return max(g.Ballot, g.digest) }
 
-// Sweep goes through one bucket once.
+// Sweep sweeps one bucket once.
 func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
-	_, err := s.sweep(ctx, b)
+	_, err := s.sweepBucket(ctx, b)
 	return err
 }
 
-// sweep reports also whether there was something to forget, and it could not be.
-func (s *Sweeper) sweep(ctx context.Context, b unkai.Bucket) (vain bool, err error) {
-	due := &s.Replica.due[b]
-	due.Store(0) // what is written from here on notes itself again, and so does a flush
-	w := sweep{Sweeper: s, bucket: b, waits: map[PurgeBlocker]BlockedTombstones{}, top: s.Replica.topology(), now: s.Now(), mine: s.ShouldExpire == nil || s.ShouldExpire(b)}
-	err = w.scan(ctx)
-	s.waiting.set(b, w.waits)
-	s.Replica.newest[b].Store(w.newest)
-	s.Replica.empties[b].Store(w.empties)
+// sweepBucket implements Sweep. stalled means that the bucket has tombstones and all were blocked.
+func (s *Sweeper) sweepBucket(ctx context.Context, b unkai.Bucket) (stalled bool, err error) {
+	due := &s.Replica.sweepDue[b]
+	due.Store(0) // Later writes and flushes make the bucket due again
+	w := sweepPass{Sweeper: s, bucket: b, blockers: map[PurgeBlocker]BlockedTombstones{}, top: s.Replica.topology(), now: s.Now(), shouldExpire: s.ShouldExpire == nil || s.ShouldExpire(b)}
+	err = w.scanBucket(ctx)
+	s.blocked.setBucket(b, w.blockers)
+	s.Replica.maxTombstoneCounter[b].Store(w.maxCounter)
+	s.Replica.pendingTombstones[b].Store(w.pendingTombstones)
 	if err != nil {
-		w.remember(1)
+		w.revisitAt(1)
 		err = fmt.Errorf("sweep bucket %d: %w", b, err)
 	}
-	if w.again != 0 {
-		lower(due, w.again)
+	if w.nextDue != 0 {
+		lowerDueTime(due, w.nextDue)
 	}
-	return w.kept > 0 && w.forgot == 0, err
+	return w.numBlocked > 0 && w.numPurged == 0, err
 }
 
-// sweep is one going through a bucket.
-type sweep struct {
+// sweepPass is the state of one sweep of a bucket.
+type sweepPass struct {
 	*Sweeper
-	bucket  unkai.Bucket
-	top     *topology.Topology
-	now     int64
-	mine    bool
-	again   int64 // when to come again, 1: soon; 0: no need
-	expired [][]byte
-	dead    []Tombstone // tombstones: others have to be asked
-	husks   []Tombstone // what only promises, and what was flushed: they need not be
-	kept    int         // tombstones that could not be forgotten
-	forgot  int         // and that were
-	waits   map[PurgeBlocker]BlockedTombstones
-	// Of always writable keys: how many deletes wait for a watermark, and the newest of them.
-	empties int64
-	newest  uint64
+	bucket       unkai.Bucket
+	top          *topology.Topology
+	now          int64
+	shouldExpire bool
+	nextDue      int64 // Next due time: 1 for soon, 0 for never
+	expired      [][]byte
+	tombstones   []Tombstone // Purged only after CheckPurge
+	garbage      []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
+	numBlocked   int         // Tombstones that could not be purged
+	numPurged    int
+	blockers     map[PurgeBlocker]BlockedTombstones
+	// Number and highest counter of the always-writable tombstones that wait for a watermark.
+	pendingTombstones int64
+	maxCounter        uint64
 }
 
-func (w *sweep) remember(at int64) {
-	if w.again == 0 || at < w.again {
-		w.again = at
+func (w *sweepPass) revisitAt(at int64) {
+	if w.nextDue == 0 || at < w.nextDue {
+		w.nextDue = at
 	}
 }
 
-func (w *sweep) scan(ctx context.Context) error {
+func (w *sweepPass) scanBucket(ctx context.Context) error {
 	for e, err := range w.Replica.engine.Scan(w.bucket) {
 		if errors.Is(err, store.ErrCorrupt) {
-			continue // unknown is not for us to remove
+			continue // Never purge a corrupt record
 		}
 		if err != nil {
 			return err
 		}
-		w.see(&e)
-		if err := w.flush(ctx, sweepBatch); err != nil {
+		w.classifyRecord(&e)
+		if err := w.processBatches(ctx, sweepBatch); err != nil {
 			return err
 		}
 	}
-	return w.flush(ctx, 1)
+	return w.processBatches(ctx, 1)
 }
 
-// see decides what is to be done about a record.
-func (w *sweep) see(e *store.Entry) {
+// classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.
+func (w *sweepPass) classifyRecord(e *store.Entry) {
 	rec := &e.Record
-	gone := func() Tombstone {
+	newTombstone := func() Tombstone {
 		return Tombstone{
 			Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: rec.Ballot, Epoch: rec.Epoch,
 			size: len(e.Key) + store.EncodedLen(rec),
 		}
 	}
 	switch {
-	case len(rec.CausalMeta) > 0 && !w.top.IsEventual(e.Key): // left over from when the key was
-		w.husks = append(w.husks, goneKnown(e))
+	case len(rec.CausalMeta) > 0 && !w.top.IsEventual(e.Key): // Left over from a mode change
+		w.garbage = append(w.garbage, eventualTombstone(e))
 	case len(rec.CausalMeta) > 0:
-		w.seeKnown(e)
-	case rec.Promise.Counter() > MaxPurgedCounter: // nobody would take such a floor over
+		w.classifyEventual(e)
+	case rec.Promise.Counter() > MaxPurgedCounter: // Other replicas would reject such a minimum ballot
 	case rec.Ballot == 0 || w.top.IsFlushed(rec.Epoch) || w.top.IsEventual(e.Key):
-		w.husks = append(w.husks, gone())
+		w.garbage = append(w.garbage, newTombstone())
 	case rec.Tombstone:
-		w.dead = append(w.dead, gone())
+		w.tombstones = append(w.tombstones, newTombstone())
 	case rec.Item.Expiry == 0:
 	case rec.Item.Expiry > w.now:
-		w.remember(rec.Item.Expiry)
-	case !w.mine:
-		w.remember(1)
+		w.revisitAt(rec.Item.Expiry)
+	case !w.shouldExpire:
+		w.revisitAt(1)
 	default:
 		w.expired = append(w.expired, slices.Clone(e.Key))
 	}
 }
 
-// flush does what was decided about at least so many records.
-func (w *sweep) flush(ctx context.Context, least int) error {
-	if len(w.expired) >= min(least, expireBatch) {
+// processBatches expires or purges each queue that has at least minBatch records.
+func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
+	if len(w.expired) >= min(minBatch, expireBatch) {
 		w.Expire(w.expired)
 		w.expired = w.expired[:0]
-		w.remember(1) // the tombstones they leave
+		w.revisitAt(1) // Come back for the new tombstones
 	}
-	if len(w.husks) >= least {
-		if err := w.purge(ctx, w.husks); err != nil {
+	if len(w.garbage) >= minBatch {
+		if err := w.purgeAll(ctx, w.garbage); err != nil {
 			return err
 		}
-		w.husks = w.husks[:0]
+		w.garbage = w.garbage[:0]
 	}
-	if len(w.dead) < least {
+	if len(w.tombstones) < minBatch {
 		return ctx.Err()
 	}
-	var forget []Tombstone
-	for i, hold := range w.CheckPurge(ctx, w.bucket, w.dead) {
-		if hold.Reason == NotBlocked {
-			forget = append(forget, w.dead[i])
+	var purgeable []Tombstone
+	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
+		if blocker.Reason == NotBlocked {
+			purgeable = append(purgeable, w.tombstones[i])
 		} else {
-			count(w.waits, hold, 1, int64(w.dead[i].size))
+			addBlocked(w.blockers, blocker, 1, int64(w.tombstones[i].size))
 		}
 	}
-	w.forgot, w.kept = w.forgot+len(forget), w.kept+len(w.dead)-len(forget)
-	if w.kept > 0 {
-		w.remember(1)
+	w.numPurged, w.numBlocked = w.numPurged+len(purgeable), w.numBlocked+len(w.tombstones)-len(purgeable)
+	if w.numBlocked > 0 {
+		w.revisitAt(1)
 	}
-	w.dead = w.dead[:0]
-	return errors.Join(w.purge(ctx, forget), ctx.Err())
+	w.tombstones = w.tombstones[:0]
+	return errors.Join(w.purgeAll(ctx, purgeable), ctx.Err())
 }
 
-// purge forgets records, many at once, since each waits for the disk.
-func (w *sweep) purge(ctx context.Context, gone []Tombstone) error {
+// purgeAll purges records concurrently, because each purge waits for an fsync.
+func (w *sweepPass) purgeAll(ctx context.Context, tombstones []Tombstone) error {
 	purges, ctx := errgroup.WithContext(ctx)
-	purges.SetLimit(purgesAtOnce)
-	for i := range gone {
+	purges.SetLimit(maxConcurrentPurges)
+	for i := range tombstones {
 		if ctx.Err() != nil {
 			break
 		}
-		purges.Go(func() error { return w.Replica.purge(w.bucket, &gone[i]) })
+		purges.Go(func() error { return w.Replica.purgeRecord(w.bucket, &tombstones[i]) })
 	}
 	return purges.Wait()
 }
 
-// purge forgets a record, unless it has changed since.
-func (r *Local) purge(b unkai.Bucket, v *Tombstone) error {
+// purgeRecord removes a record unless it has changed since the scan.
+func (r *Local) purgeRecord(b unkai.Bucket, tombstone *Tombstone) error {
 	t := &r.trees[b]
-	if !t.mayPurge() {
-		lower(&r.due[b], 1) // the next sweep will
+	if !t.tryBeginPurge() {
+		lowerDueTime(&r.sweepDue[b], 1) // Retry in the next sweep
 		return nil
 	}
 	var err error
-	if v.digest != 0 {
-		err = r.engine.PurgeEventual(b, v.Hash, v.Key, v.Ballot, v.digest)
+	if tombstone.digest != 0 {
+		err = r.engine.PurgeEventual(b, tombstone.Hash, tombstone.Key, tombstone.Ballot, tombstone.digest)
 	} else {
-		err = r.engine.Purge(b, v.Hash, v.Key, v.Ballot)
+		err = r.engine.Purge(b, tombstone.Hash, tombstone.Key, tombstone.Ballot)
 	}
-	t.purged(v, err == nil)
+	t.endPurge(tombstone, err == nil)
 	switch {
 	case errors.Is(err, store.ErrConflict):
 		return nil

@@ -14,8 +14,7 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// empty is a store for 16 buckets.
-func empty(t *testing.T) *memory.Engine {
+func newEmptyEngine(t *testing.T) *memory.Engine {
 	t.Helper()
 	e, err := memory.Open(memory.Config{Buckets: 16})
 	if err != nil {
@@ -25,34 +24,31 @@ func empty(t *testing.T) *memory.Engine {
 	return e
 }
 
-// Of what a store held before its node was started nobody knows what is to be swept. Where it held
-// nothing no bucket need be read for that.
-func TestOnlyAStoreThatHeldSomethingIsSweptAtFirst(t *testing.T) {
-	e := empty(t)
+// After startup, the contents of a non-empty store are unknown, so all its buckets are due.
+func TestStartupSweepSkipsEmptyStore(t *testing.T) {
+	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	now := func() *topology.Topology { return &top }
-	r := New(e, 1, now)
+	getTopology := func() *topology.Topology { return &top }
+	r := New(e, 1, getTopology)
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
-	if r.due[b].Load() != 0 {
+	if r.sweepDue[b].Load() != 0 {
 		t.Error("an empty bucket is to be swept")
 	}
 	c := &Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Ballot: 1 << 32, Item: unkai.Item{CAS: 1 << 32}}
-	if !r.Accept(c) || c.Status != OK || r.due[b].Load() != 0 {
-		t.Fatalf("%+v, due at %d", c, r.due[b].Load())
+	if !r.Accept(c) || c.Status != OK || r.sweepDue[b].Load() != 0 {
+		t.Fatalf("%+v, due at %d", c, r.sweepDue[b].Load())
 	}
-	if r = New(e, 1, now); r.due[b].Load() == 0 {
-		t.Error("nobody looks at what was there before")
+	if r = New(e, 1, getTopology); r.sweepDue[b].Load() == 0 {
+		t.Error("existing records are not due for a sweep")
 	}
 }
 
-// A tombstone that may be forgotten, but not while its bucket is counted or brought,
-// waits for the next sweep.
-func TestWhoMayNotPurgeNowComesAgain(t *testing.T) {
-	e := empty(t)
+func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) {
+	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -65,8 +61,8 @@ func TestWhoMayNotPurgeNowComesAgain(t *testing.T) {
 	}
 	s := &Sweeper{
 		Replica: r, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
-			return make([]PurgeBlocker, len(gone))
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
+			return make([]PurgeBlocker, len(tombstones))
 		},
 	}
 	sweep := func() {
@@ -75,42 +71,42 @@ func TestWhoMayNotPurgeNowComesAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if !r.trees[b].mayBulk() {
-		t.Fatal("nothing is being purged")
+	if !r.trees[b].tryBeginBulk() {
+		t.Fatal("tryBeginBulk failed with no purge running")
 	}
-	if sweep(); e.Stats().Tombstones != 1 || r.due[b].Load() == 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.due[b].Load())
+	if sweep(); e.Stats().Tombstones != 1 || r.sweepDue[b].Load() == 0 {
+		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweepDue[b].Load())
 	}
-	r.trees[b].bulkDone(nil, nil)
-	if sweep(); e.Stats().Tombstones != 0 || r.due[b].Load() != 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.due[b].Load())
+	r.trees[b].endBulk(nil, nil)
+	if sweep(); e.Stats().Tombstones != 0 || r.sweepDue[b].Load() != 0 {
+		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweepDue[b].Load())
 	}
 }
 
-// Of a bucket that is not held nothing is to be restored, also if it was empty already.
-func TestDropForgetsWhatIsCorrupt(t *testing.T) {
-	e := empty(t)
+// A dropped bucket has nothing to restore, even if it was already empty.
+func TestDropClearsCorruptKeys(t *testing.T) {
+	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	r := New(e, 2, func() *topology.Topology { return &top }) // holds nothing
-	r.due[3].Store(unswept)
-	r.due[5].Store(unswept)
+	r := New(e, 2, func() *topology.Topology { return &top }) // Node 2 stores no bucket
+	r.sweepDue[3].Store(dueUnknown)
+	r.sweepDue[5].Store(dueUnknown)
 	r.markCorrupt(3, []byte("key"), 1)
 	if err := r.Drop(3); err != nil || r.CorruptCount() != 0 {
 		t.Errorf("%v, %d corrupt keys", err, r.CorruptCount())
 	}
-	// Nor is there anything to sweep. Of what a sweep has seen before the next one tells.
-	r.due[4].Store(1)
-	if err := r.Drop(4); err != nil || r.due[3].Load() != 0 || r.due[4].Load() != 1 || r.due[5].Load() == 0 {
-		t.Errorf("%v, due at %d, %d, %d", err, r.due[3].Load(), r.due[4].Load(), r.due[5].Load())
+	// Drop clears dueUnknown, but leaves other due times to the next sweep.
+	r.sweepDue[4].Store(1)
+	if err := r.Drop(4); err != nil || r.sweepDue[3].Load() != 0 || r.sweepDue[4].Load() != 1 || r.sweepDue[5].Load() == 0 {
+		t.Errorf("%v, due at %d, %d, %d", err, r.sweepDue[3].Load(), r.sweepDue[4].Load(), r.sweepDue[5].Load())
 	}
 }
 
-// A record is not forgotten where its bucket's floor would rise higher than others believe.
-func TestNoFloorOutOfReach(t *testing.T) {
-	e := empty(t)
+// A record is not purged if that would raise the minimum ballot above what other replicas accept.
+func TestSweepRespectsMaxPurgedCounter(t *testing.T) {
+	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -118,14 +114,14 @@ func TestNoFloorOutOfReach(t *testing.T) {
 	r := New(e, 1, func() *topology.Topology { return &top })
 	s := &Sweeper{
 		Replica: r, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
-			return make([]PurgeBlocker, len(gone))
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
+			return make([]PurgeBlocker, len(tombstones))
 		},
 	}
 	for _, c := range []struct {
 		key     string
 		counter uint64
-		forgot  bool
+		purged  bool
 	}{{"low", MaxPurgedCounter, true}, {"high", MaxPurgedCounter + 1, false}} {
 		hash := top.Space().Hash([]byte(c.key))
 		call := &Call{Epoch: top.Epoch, Bucket: top.Space().Bucket(hash), Hash: hash, Key: []byte(c.key), Ballot: unkai.MakeBallot(c.counter, 1)}
@@ -135,15 +131,13 @@ func TestNoFloorOutOfReach(t *testing.T) {
 		if err := s.Sweep(t.Context(), call.Bucket); err != nil {
 			t.Fatal(err)
 		}
-		if floor := e.MinBallot(call.Bucket); (floor != 0) != c.forgot {
-			t.Errorf("%s: the floor is %v", c.key, floor)
+		if floor := e.MinBallot(call.Bucket); (floor != 0) != c.purged {
+			t.Errorf("%s: got minimum ballot %v", c.key, floor)
 		}
 	}
 }
 
-// A tombstone that waits for a node is looked at again soon after that has come back, and
-// not only when the sweeper, which comes less and less often, would.
-func TestWhoComesBackIsNotWaitedForAnyLonger(t *testing.T) {
+func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := memory.Open(memory.Config{Buckets: 16})
 		if err != nil {
@@ -160,25 +154,25 @@ func TestWhoComesBackIsNotWaitedForAnyLonger(t *testing.T) {
 		var alive atomic.Bool
 		s := &Sweeper{
 			Replica: r, Now: func() int64 { return 1 << 40 }, Alive: func(id unkai.NodeID) bool { return id != 2 || alive.Load() },
-			CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []Tombstone) []PurgeBlocker {
+			CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
 				if alive.Load() {
-					return make([]PurgeBlocker, len(gone))
+					return make([]PurgeBlocker, len(tombstones))
 				}
-				return slices.Repeat([]PurgeBlocker{{BlockedByUnreachable, 2}}, len(gone))
+				return slices.Repeat([]PurgeBlocker{{BlockedByUnreachable, 2}}, len(tombstones))
 			},
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() { s.Run(ctx); close(ended) }()
-		time.Sleep(10*sweepLater + sweepAgain) // as rarely as can be, and not just before a sweep
+		time.Sleep(10*maxSweepBackoff + minSweepBackoff) // Reach the maximum backoff, and stop well before the next sweep
 		if w := s.BlockedTombstones(); len(w) != 1 || w[0].PurgeBlocker != (PurgeBlocker{BlockedByUnreachable, 2}) || w[0].Items != 1 {
-			t.Errorf("while it is away: %+v", w)
+			t.Errorf("while the replica is unreachable: %+v", w)
 		}
 		alive.Store(true)
 		if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != BlockedUntilSweep {
-			t.Errorf("when it is back: %+v", w)
+			t.Errorf("after the replica returned: %+v", w)
 		}
-		time.Sleep(sweepAgain + 2*sweepEvery)
+		time.Sleep(minSweepBackoff + 2*sweepPollInterval)
 		if n := e.Stats().Tombstones; n != 0 {
 			t.Errorf("%d tombstones are left", n)
 		}
@@ -187,7 +181,7 @@ func TestWhoComesBackIsNotWaitedForAnyLonger(t *testing.T) {
 	})
 }
 
-// threeNodes is a topology of three nodes that hold everything.
+// threeNodes returns a topology in which three nodes store every bucket.
 func threeNodes(t *testing.T) *topology.Topology {
 	t.Helper()
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
@@ -213,10 +207,9 @@ func threeNodes(t *testing.T) *topology.Topology {
 	return &top
 }
 
-// Only a flush has everything swept, and each once.
-func TestAFlushIsNoticedOnce(t *testing.T) {
+func TestEachFlushSchedulesOneSweep(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	r := New(empty(t), 1, func() *topology.Topology { return &top })
+	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
 	flushed := top.Flush()
 	limited, err := flushed.SetThrottle(1000)
 	if err != nil {
@@ -227,26 +220,26 @@ func TestAFlushIsNoticedOnce(t *testing.T) {
 		top *topology.Topology
 		due bool
 	}{{&top, false}, {&flushed, true}, {&flushed, false}, {&limited, false}, {&again, true}} {
-		r.due[3].Store(0)
-		if r.OnTopologyChange(c.top); (r.due[3].Load() != 0) != c.due {
+		r.sweepDue[3].Store(0)
+		if r.OnTopologyChange(c.top); (r.sweepDue[3].Load() != 0) != c.due {
 			t.Errorf("%d: epoch %d: %v", i, c.top.Epoch, !c.due)
 		}
 	}
 }
 
 // A record may come from a replica that has not swept since the flush.
-func TestWhatComesFlushedIsSwept(t *testing.T) {
+func TestFlushedRecordSchedulesSweep(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	before := top.Epoch
 	top = top.Flush()
-	r := New(empty(t), 1, func() *topology.Topology { return &top })
+	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
 	for _, c := range []struct {
 		accepted unkai.Epoch
 		due      bool
 	}{{top.Epoch, false}, {before, true}} {
-		r.due[3].Store(0)
-		r.expect(3, &store.Record{Ballot: 1, Promise: 1, Epoch: c.accepted, Item: unkai.Item{CAS: 1}})
-		if due := r.due[3].Load() != 0; due != c.due {
+		r.sweepDue[3].Store(0)
+		r.scheduleSweep(3, &store.Record{Ballot: 1, Promise: 1, Epoch: c.accepted, Item: unkai.Item{CAS: 1}})
+		if due := r.sweepDue[3].Load() != 0; due != c.due {
 			t.Errorf("of epoch %d after a flush in %d: due %v", c.accepted, top.FlushEpoch, due)
 		}
 	}

@@ -11,219 +11,216 @@ import (
 	"unkai/internal/store"
 )
 
-// tree is what this node's replica of one bucket sums up to. It is kept with every
-// change from the moment on when it was counted; before that it is not known.
+// tree is the Merkle tree of one bucket. Once built, it is updated on every change.
 //
-// A change is counted under its key's lock, after the engine has applied it. A purge
-// has no key's lock, and says so beforehand.
+// A write updates the tree under the key lock, after the engine has applied it. A purge holds no
+// key lock, so it registers with tryBeginPurge first.
 type tree struct {
-	// What a write touches is one line of the processor's cache.
-	mu     sync.Mutex
-	known  bool // sums are
-	noting bool // last, later or journal is not nil
-	still  bool // no purge may begin
-	// blind: records were passed over that were damaged when the bucket was counted.
-	blind bool
-	sums  merkle.Tree
-	// While the bucket is being counted: last is what has become of the keys that
-	// changed while the snapshot was taken, whether that shows them or not; later
-	// are the changes since.
-	last    map[string]outcome
-	later   *merkle.Tree
-	purging int // purges under way
-	bulk    int // installations of many at once under way; no purge may begin
-	life    int // times it was made unknown
+	// The fields that a write touches share one cache line.
+	mu          sync.Mutex
+	built       bool // digests is valid
+	tracking    bool // duringSnapshot, afterSnapshot or journal is set
+	blockPurges bool
+	// skippedCorrupt means that the last rebuild left out corrupt records.
+	skippedCorrupt bool
+	digests        merkle.Tree
+	// During a rebuild, duringSnapshot has the latest versions of keys that changed while the
+	// snapshot was taken, and afterSnapshot has the changes since.
+	duringSnapshot map[string]keyVersion
+	afterSnapshot  *merkle.Tree
+	activePurges   int
+	activeBulks    int // Running bulk installs, which block purges
+	generation     int // Incremented by invalidate
 
-	counting atomic.Bool
-	journal  *journal // nil: nobody keeps a copy
-	_        [8]byte
+	rebuilding atomic.Bool
+	journal    *journal // Nil if no backup tracks changes
+	_          [8]byte
 }
 
-// outcome is what has become of a key.
-type outcome struct {
+type keyVersion struct {
 	hash   uint64
 	ballot unkai.Ballot
 }
 
-// RecordVersion is what a record counts as: replicas that hold records with the same one hold the
-// same.
+// RecordVersion returns the version that represents a record in the Merkle tree. Records of a key
+// with equal versions are identical.
 func RecordVersion(r *store.Record) unkai.Ballot {
 	if len(r.CausalMeta) > 0 {
-		return r.Promise // the digest of all that it has
+		return r.Promise // Holds the digest of the causal record
 	}
 	return r.Ballot
 }
 
-// change counts that a key's record has given way to another.
-func (t *tree) change(hash uint64, key []byte, old, next unkai.Ballot) {
+// applyChange updates the tree for a key whose version changed from old to next.
+func (t *tree) applyChange(hash uint64, key []byte, old, next unkai.Ballot) {
 	t.mu.Lock()
-	t.count(hash, key, old, next)
+	t.applyChangeLocked(hash, key, old, next)
 	t.mu.Unlock()
 }
 
-// count is change under the tree's lock.
-func (t *tree) count(hash uint64, key []byte, old, next unkai.Ballot) {
-	if t.known {
-		t.sums.Update(hash, old, next)
+func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot) {
+	if t.built {
+		t.digests.Update(hash, old, next)
 	}
-	if t.noting {
-		t.note(hash, key, old, next)
+	if t.tracking {
+		t.trackChange(hash, key, old, next)
 	}
 }
 
-// note notes a change for who is counting the bucket.
-func (t *tree) note(hash uint64, key []byte, old, next unkai.Ballot) {
-	if t.last != nil {
-		t.last[string(key)] = outcome{hash, next}
-	} else if t.later != nil {
-		t.later.Update(hash, old, next)
+// trackChange records a change for a running rebuild and for the backup journal.
+func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
+	if t.duringSnapshot != nil {
+		t.duringSnapshot[string(key)] = keyVersion{hash, next}
+	} else if t.afterSnapshot != nil {
+		t.afterSnapshot.Update(hash, old, next)
 	}
-	if t.journal != nil && !t.journal.note(hash, key, old, next, t.sums.Records()) {
+	if t.journal != nil && !t.journal.recordChange(hash, key, old, next, t.digests.Records()) {
 		t.journal = nil
-		t.notes()
+		t.updateTracking()
 	}
 }
 
-// notes says whether there is anything to note changes in.
-func (t *tree) notes() { t.noting = t.last != nil || t.later != nil || t.journal != nil }
+func (t *tree) updateTracking() {
+	t.tracking = t.duringSnapshot != nil || t.afterSnapshot != nil || t.journal != nil
+}
 
-// mayPurge begins a purge, unless a snapshot is being taken: a purge and a write
-// that comes after it may be counted in the other order, and then nobody could say
-// what has become of the key.
-func (t *tree) mayPurge() bool {
+// tryBeginPurge registers a purge, unless a snapshot or bulk install is in progress. A purge and a
+// later write can reach the tree in reverse order, which would leave the wrong version in
+// duringSnapshot.
+func (t *tree) tryBeginPurge() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.still || t.bulk > 0 {
+	if t.blockPurges || t.activeBulks > 0 {
 		return false
 	}
-	t.purging++
+	t.activePurges++
 	return true
 }
 
-// mayBulk begins an installation of many records at once, unless a purge is under way: that
-// raises the floor and takes a record away between two looks at them.
-func (t *tree) mayBulk() bool {
+// tryBeginBulk registers a bulk install, unless a purge is running. A purge could raise the minimum
+// ballot and remove a record between the install's checks of the two.
+func (t *tree) tryBeginBulk() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.purging > 0 {
+	if t.activePurges > 0 {
 		return false
 	}
-	t.bulk++
+	t.activeBulks++
 	return true
 }
 
-// bulkDone ends an installation of many records, and counts all but those that are left.
-func (t *tree) bulkDone(entries []store.Entry, left []int) {
+// endBulk ends a bulk install and adds the entries to the tree, except those whose indexes are in
+// skipped.
+func (t *tree) endBulk(entries []store.Entry, skipped []int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.bulk--
+	t.activeBulks--
 	for i := range entries {
-		if len(left) > 0 && left[0] == i {
-			left = left[1:]
+		if len(skipped) > 0 && skipped[0] == i {
+			skipped = skipped[1:]
 			continue
 		}
 		e := &entries[i]
-		t.count(e.Hash, e.Key, 0, RecordVersion(&e.Record))
+		t.applyChangeLocked(e.Hash, e.Key, 0, RecordVersion(&e.Record))
 	}
 }
 
-// purged ends a purge, which has removed the record or not.
-func (t *tree) purged(v *Tombstone, removed bool) {
+func (t *tree) endPurge(v *Tombstone, removed bool) {
 	if removed {
-		t.change(v.Hash, v.Key, v.summed(), 0)
+		t.applyChange(v.Hash, v.Key, v.treeVersion(), 0)
 	}
 	t.mu.Lock()
-	t.purging--
+	t.activePurges--
 	t.mu.Unlock()
 }
 
-// forget makes the tree unknown: the bucket was changed in a way that it did not
-// see. Whoever is counting it begins again.
-func (t *tree) forget() {
+// invalidate discards the tree after a change that it could not track. A running rebuild fails.
+func (t *tree) invalidate() {
 	t.mu.Lock()
-	t.known, t.sums, t.later = false, merkle.Tree{}, nil
-	t.endJournal()
-	t.notes()
-	t.life++
+	t.built, t.digests, t.afterSnapshot = false, merkle.Tree{}, nil
+	t.dropJournal()
+	t.updateTracking()
+	t.generation++
 	t.mu.Unlock()
 }
 
-// emptied notes that nothing of the bucket is left, and nothing is written to it now.
-func (t *tree) emptied(skip uint) {
-	t.forget()
+// resetToEmpty resets the tree of a dropped bucket. No write may be in flight.
+func (t *tree) resetToEmpty(bucketBits uint) {
+	t.invalidate()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.purging == 0 { // else what was removed is still to be counted
-		t.sums, t.known, t.blind = *merkle.New(skip, merkle.MinDepth), true, false
+	if t.activePurges == 0 { // A running purge would still subtract its record
+		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, merkle.MinDepth), true, false
 	}
 }
 
-// deepen gives a tree at least a depth if that costs nothing.
-func (t *tree) deepen(skip uint, least int) bool {
+// deepenIfEmpty gives an empty tree at least minDepth levels. It reports whether the tree is built
+// and empty.
+func (t *tree) deepenIfEmpty(bucketBits uint, minDepth int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known || t.sums.Records() > 0 || t.sums.Root() != 0 {
+	if !t.built || t.digests.Records() > 0 || t.digests.Root() != 0 {
 		return false
 	}
-	if t.sums.Depth() < least {
-		t.sums = *merkle.New(skip, least)
+	if t.digests.Depth() < minDepth {
+		t.digests = *merkle.New(bucketBits, minDepth)
 	}
 	return true
 }
 
-// TreeInfo is a look at the sums of a bucket.
+// TreeInfo summarizes a bucket's Merkle tree.
 type TreeInfo struct {
-	Built          bool // if not, ask again when the bucket has been counted
-	SkippedCorrupt bool // the sums are without records that were damaged when it was counted
+	Built          bool // If false, retry after a rebuild
+	SkippedCorrupt bool // The last rebuild left out corrupt records
 	Depth          int
 	Records        int64
 	Root           uint64
 }
 
-// TreeInfo looks at a bucket's sums.
+// TreeInfo returns a summary of a bucket's Merkle tree.
 func (r *Local) TreeInfo(b unkai.Bucket) TreeInfo {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known {
+	if !t.built {
 		return TreeInfo{}
 	}
-	return TreeInfo{Built: true, SkippedCorrupt: t.blind, Depth: t.sums.Depth(), Records: t.sums.Records(), Root: t.sums.Root()}
+	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Depth: t.digests.Depth(), Records: t.digests.Records(), Root: t.digests.Root()}
 }
 
-// AppendDigests appends the sums of nodes of a level of a bucket's tree. It reports false
-// when that is not known, or not so deep.
+// AppendDigests appends the digests of the given nodes at one level of a bucket's Merkle tree. It
+// returns false if the tree is not built or lacks one of the nodes.
 func (r *Local) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known || level > t.sums.Depth() {
+	if !t.built || level > t.digests.Depth() {
 		return dst, false
 	}
 	for n := range nodes {
 		if n >= 1<<level {
 			return dst, false
 		}
-		dst = append(dst, t.sums.Digest(level, n))
+		dst = append(dst, t.digests.Digest(level, n))
 	}
 	return dst, true
 }
 
-// NeedsRebuild reports whether a bucket has to be counted: because its sums are not known,
-// or because it has outgrown them.
+// NeedsRebuild reports whether a bucket's Merkle tree is not built or is too shallow for its
+// records. It shrinks a tree that is too deep.
 func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.known {
+	if !t.built {
 		return true
 	}
-	fit := t.sums.TargetDepth()
-	if fit < t.sums.Depth() {
-		t.sums.Shrink(fit)
+	target := t.digests.TargetDepth()
+	if target < t.digests.Depth() {
+		t.digests.Shrink(target)
 	}
-	return fit > t.sums.Depth()
+	return target > t.digests.Depth()
 }
 
-// skip is how many bits of a hash tell the bucket.
-func (r *Local) skip() uint { return uint(bits.TrailingZeros(uint(len(r.trees)))) }
+// bucketBits returns the number of hash bits that select the bucket.
+func (r *Local) bucketBits() uint { return uint(bits.TrailingZeros(uint(len(r.trees)))) }

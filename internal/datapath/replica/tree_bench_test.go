@@ -23,10 +23,9 @@ import (
 
 const benchBuckets = 1024
 
-// BenchmarkTreeWrites accepts values at two replicas in turns, one of which knows its
-// trees and keeps them, and reports how much processor's time a write takes without and
-// with that, and what the rate with it is by the one without: of the median round in
-// time that has passed, and of all rounds in the processor's.
+// BenchmarkTreeWrites alternates writes between a replica that maintains Merkle trees and one that
+// does not. It reports the CPU time per write of each, and the relative throughput with trees: by
+// the median round's wall time, and by total CPU time.
 func BenchmarkTreeWrites(b *testing.B) {
 	for name, engine := range map[string]func() (store.Engine, error){
 		"memory": func() (store.Engine, error) { return memory.Open(memory.Config{Buckets: benchBuckets}) },
@@ -36,12 +35,12 @@ func BenchmarkTreeWrites(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			without, with := benchReplica(b, engine), benchReplica(b, engine)
-			const part = 40_000
+			const batchSize = 40_000
 			counter := uint64(1)
-			write := func(r *Local) spent {
-				began := spend()
-				acceptMany(b, r, part, &counter)
-				return spend().since(began)
+			write := func(r *Local) timeUsage {
+				start := readTimeUsage()
+				acceptMany(b, r, batchSize, &counter)
+				return readTimeUsage().since(start)
 			}
 			write(without)
 			write(with)
@@ -51,37 +50,36 @@ func BenchmarkTreeWrites(b *testing.B) {
 				}
 			}
 			var ratios []float64
-			var lone, kept time.Duration
+			var cpuWithout, cpuWith time.Duration
 			for b.Loop() {
-				// Each comes first as often as second.
+				// Alternate the order to avoid bias.
 				x, y := write(without), write(with)
 				y2, x2 := write(with), write(without)
-				ratios = append(ratios, float64(x.passed+x2.passed)/float64(y.passed+y2.passed))
-				lone, kept = lone+x.used+x2.used, kept+y.used+y2.used
+				ratios = append(ratios, float64(x.wall+x2.wall)/float64(y.wall+y2.wall))
+				cpuWithout, cpuWith = cpuWithout+x.cpu+x2.cpu, cpuWith+y.cpu+y2.cpu
 			}
 			slices.Sort(ratios)
 			b.ReportMetric(ratios[len(ratios)/2], "of-without")
-			b.ReportMetric(float64(lone)/float64(kept), "of-without-cpu")
-			b.ReportMetric(float64(lone.Nanoseconds())/float64(2*part*b.N), "without-cpu-ns/write")
-			b.ReportMetric(float64(kept.Nanoseconds())/float64(2*part*b.N), "with-cpu-ns/write")
+			b.ReportMetric(float64(cpuWithout)/float64(cpuWith), "of-without-cpu")
+			b.ReportMetric(float64(cpuWithout.Nanoseconds())/float64(2*batchSize*b.N), "without-cpu-ns/write")
+			b.ReportMetric(float64(cpuWith.Nanoseconds())/float64(2*batchSize*b.N), "with-cpu-ns/write")
 		})
 	}
 }
 
-// spent is time that has passed, and what this process has used of the processors'.
-type spent struct{ passed, used time.Duration }
+type timeUsage struct{ wall, cpu time.Duration }
 
 var origin = time.Now()
 
-func spend() spent {
+func readTimeUsage() timeUsage {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		panic(err)
 	}
-	return spent{time.Since(origin), time.Duration(u.Utime.Nano() + u.Stime.Nano())}
+	return timeUsage{time.Since(origin), time.Duration(u.Utime.Nano() + u.Stime.Nano())}
 }
 
-func (s spent) since(o spent) spent { return spent{s.passed - o.passed, s.used - o.used} }
+func (s timeUsage) since(o timeUsage) timeUsage { return timeUsage{s.wall - o.wall, s.cpu - o.cpu} }
 
 func benchReplica(b *testing.B, open func() (store.Engine, error)) *Local {
 	b.Helper()
@@ -97,15 +95,15 @@ func benchReplica(b *testing.B, open func() (store.Engine, error)) *Local {
 	return New(e, 1, func() *topology.Topology { return &top })
 }
 
-// window is how many writes are under way at once, in each of two goroutines.
+// window is the number of in-flight writes in each of two goroutines.
 const window = 256
 
-// given gives back calls that have been answered.
-type given chan *Call
+// callPool collects completed calls for reuse.
+type callPool chan *Call
 
-func (g given) OnCallDone(c *Call) { g <- c }
+func (g callPool) OnCallDone(c *Call) { g <- c }
 
-// acceptMany accepts so many values of 100 bytes for keys that come again.
+// acceptMany accepts n values of 100 bytes. Every call uses the same keys.
 func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
 	b.Helper()
 	space := r.topology().Space()
@@ -115,7 +113,7 @@ func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
 	var failed atomic.Pointer[Call]
 	for half := range 2 {
 		both.Go(func() {
-			free := make(given, window)
+			free := make(callPool, window)
 			for range window {
 				free <- &Call{Key: make([]byte, 12), Done: free}
 			}
@@ -147,63 +145,63 @@ func acceptMany(b *testing.B, r *Local, n int, counter *uint64) {
 	}
 }
 
-// A tree takes whole lines of the processor's cache, and what a write touches is one.
+// A tree fills whole cache lines, and a write touches only one.
 func TestTreeIsLaidOutForWrites(t *testing.T) {
 	const line = 64
 	if unsafe.Sizeof(uintptr(0)) != 8 {
-		t.Skip("addresses are shorter here")
+		t.Skip("requires 64-bit pointers")
 	}
 	if got := unsafe.Sizeof(tree{}); got%line != 0 {
 		t.Errorf("a tree has %d bytes", got)
 	}
-	if got := unsafe.Offsetof(tree{}.sums) + unsafe.Sizeof(merkle.Tree{}); got > line {
-		t.Errorf("what a write touches ends at %d", got)
+	if got := unsafe.Offsetof(tree{}.digests) + unsafe.Sizeof(merkle.Tree{}); got > line {
+		t.Errorf("the fields that a write touches end at offset %d", got)
 	}
 }
 
-// BenchmarkTreeChange is what a write pays for a tree that is kept, alone.
+// BenchmarkTreeChange measures the Merkle tree update of a write in isolation.
 func BenchmarkTreeChange(b *testing.B) {
 	r := benchReplica(b, func() (store.Engine, error) { return memory.Open(memory.Config{Buckets: benchBuckets}) })
 	for k := range r.trees {
-		r.trees[k].sums, r.trees[k].known = *merkle.New(r.skip(), merkle.DepthFor(1000)), true
+		r.trees[k].digests, r.trees[k].built = *merkle.New(r.bucketBits(), merkle.DepthFor(1000)), true
 	}
 	hash := uint64(1)
 	key := []byte("key")
 	b.ReportAllocs()
 	for b.Loop() {
 		hash = hash*6364136223846793005 + 1442695040888963407
-		r.trees[hash>>54].change(hash, key, 1<<20, 2<<20)
+		r.trees[hash>>54].applyChange(hash, key, 1<<20, 2<<20)
 	}
 }
 
-// BenchmarkTreeMemory is how much memory the trees of a node take, by how many
-// records it holds in its 1024 buckets: on the heap, with all that belongs to them.
+// BenchmarkTreeMemory measures the heap size of a node's 1024 Merkle trees for several record
+// counts.
 func BenchmarkTreeMemory(b *testing.B) {
 	for _, records := range []int{1_000_000, 1 << 20, 10_000_000, 10 << 20} {
 		b.Run(fmt.Sprint(records), func(b *testing.B) {
 			for b.Loop() {
-				before := heap()
+				before := heapBytes()
 				trees := make([]tree, benchBuckets)
 				depth := merkle.DepthFor(int64(records / benchBuckets))
 				for k := range trees {
-					trees[k].sums = *merkle.New(10, depth)
+					trees[k].digests = *merkle.New(10, depth)
 				}
 				hash := uint64(1)
 				for range records {
 					hash = hash*6364136223846793005 + 1442695040888963407
 					mixed := (hash ^ hash>>32) * 0x94d049bb133111eb
-					trees[mixed>>54].sums.Update(mixed, 0, unkai.Ballot(hash|1))
+					trees[mixed>>54].digests.Update(mixed, 0, unkai.Ballot(hash|1))
 				}
 				outgrown := 0
-				for k := range trees { // as the next count would make them
-					if fit := trees[k].sums.TargetDepth(); fit > trees[k].sums.Depth() {
-						trees[k].sums = *merkle.New(10, fit)
+				for k := range trees { // Resize as the next rebuild would
+					if target := trees[k].digests.TargetDepth(); target > trees[k].digests.Depth() {
+						trees[k].digests = *merkle.New(10, target)
 						outgrown++
-					} else if fit < trees[k].sums.Depth() {
-						trees[k].sums.Shrink(fit)
+					} else if target < trees[k].digests.Depth() {
+						trees[k].digests.Shrink(target)
 					}
 				}
-				b.ReportMetric(float64(heap()-before)/float64(records), "B/record")
+				b.ReportMetric(float64(heapBytes()-before)/float64(records), "B/record")
 				b.ReportMetric(float64(outgrown), "recounted")
 				runtime.KeepAlive(trees)
 			}
@@ -211,8 +209,7 @@ func BenchmarkTreeMemory(b *testing.B) {
 	}
 }
 
-// heap is how many bytes are in use on it.
-func heap() int64 {
+func heapBytes() int64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -18,8 +18,7 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// houses are a replica over each engine.
-func houses(t *testing.T, run func(*testing.T, *house)) {
+func forEachEngine(t *testing.T, run func(*testing.T, *harness)) {
 	t.Run("memory", func(t *testing.T) { run(t, open(t)) })
 	t.Run("disk", func(t *testing.T) {
 		e, err := disk.Open(disk.Config{Dir: t.TempDir() + "/store", Buckets: buckets, Sync: disk.SyncOff, CacheBytes: 8 << 20})
@@ -30,22 +29,21 @@ func houses(t *testing.T, run func(*testing.T, *house)) {
 	})
 }
 
-type heard chan struct{}
+type doneSignal chan struct{}
 
-func (h heard) OnCallDone(*replica.Call) { close(h) }
+func (h doneSignal) OnCallDone(*replica.Call) { close(h) }
 
-// wait asks something and waits for the answer.
-func wait(c *replica.Call, ask func(*replica.Call) bool) *replica.Call {
-	h := make(heard)
+func callAndWait(c *replica.Call, method func(*replica.Call) bool) *replica.Call {
+	h := make(doneSignal)
 	c.Done = h
-	if !ask(c) {
+	if !method(c) {
 		<-h
 	}
 	return c
 }
 
-// scanned is what a bucket's tree has to be, counted with nothing else going on.
-func (h *house) scanned(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
+// treeFromScan builds the expected Merkle tree of an idle bucket.
+func (h *harness) treeFromScan(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
 	t.Helper()
 	tree := merkle.New(4, depth)
 	s, err := h.engine.Snapshot(b)
@@ -62,18 +60,18 @@ func (h *house) scanned(t *testing.T, b unkai.Bucket, depth int) *merkle.Tree {
 	return tree
 }
 
-func (h *house) checkTrees(t *testing.T) {
+func (h *harness) checkTrees(t *testing.T) {
 	t.Helper()
 	for b := range unkai.Bucket(buckets) {
 		tree := h.TreeInfo(b)
 		if !tree.Built {
-			t.Fatalf("bucket %d is not known", b)
+			t.Fatalf("bucket %d: the tree is not built", b)
 		}
-		want := h.scanned(t, b, tree.Depth)
+		want := h.treeFromScan(t, b, tree.Depth)
 		if tree.Root != want.Root() || tree.Records != want.Records() {
-			t.Errorf("bucket %d: %d records and %x, a scan says %d and %x", b, tree.Records, tree.Root, want.Records(), want.Root())
+			t.Errorf("bucket %d: got %d records and root %x, want %d and %x", b, tree.Records, tree.Root, want.Records(), want.Root())
 		}
-		sums, ok := h.AppendDigests(nil, b, tree.Depth, func(yield func(uint32) bool) {
+		digests, ok := h.AppendDigests(nil, b, tree.Depth, func(yield func(uint32) bool) {
 			for n := range uint32(1) << tree.Depth {
 				if !yield(n) {
 					return
@@ -83,7 +81,7 @@ func (h *house) checkTrees(t *testing.T) {
 		if !ok {
 			t.Fatalf("bucket %d: no leaves", b)
 		}
-		for n, s := range sums {
+		for n, s := range digests {
 			if s != want.Digest(tree.Depth, uint32(n)) {
 				t.Errorf("bucket %d: leaf %d differs from a scan", b, n)
 			}
@@ -91,10 +89,9 @@ func (h *house) checkTrees(t *testing.T) {
 	}
 }
 
-// Whatever is written, promised, deleted and purged by many at once while buckets
-// are counted again and again: their trees are what a scan says.
-func TestTreeIsWhatAScanSays(t *testing.T) {
-	houses(t, func(t *testing.T, h *house) {
+// The trees match a scan after concurrent writes, promises, deletes, purges and rebuilds.
+func TestTreeMatchesScan(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, h *harness) {
 		for b := range unkai.Bucket(buckets) {
 			if err := h.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
@@ -112,9 +109,9 @@ func TestTreeIsWhatAScanSays(t *testing.T) {
 						c.Item = unkai.Item{Value: []byte("v"), CAS: uint64(c.Ballot)}
 					}
 					if r.IntN(5) == 0 {
-						wait(c, h.Prepare)
+						callAndWait(c, h.Prepare)
 					} else {
-						wait(c, h.Accept)
+						callAndWait(c, h.Accept)
 					}
 				}
 			})
@@ -141,25 +138,24 @@ func TestTreeIsWhatAScanSays(t *testing.T) {
 		writers.Wait()
 		others.Wait()
 		h.checkTrees(t)
-		for i := range 2000 { // and kept without a scan
+		for i := range 2000 { // Incremental updates keep them correct
 			h.acceptWait(t, fmt.Sprint("late", i), unkai.MakeBallot(1<<41, 1))
 		}
 		h.checkTrees(t)
 	})
 }
 
-func (h *house) acceptWait(t *testing.T, key string, b unkai.Ballot) {
+func (h *harness) acceptWait(t *testing.T, key string, b unkai.Ballot) {
 	t.Helper()
 	c := h.call(key)
 	c.Ballot, c.Item = b, unkai.Item{Value: []byte("v"), CAS: uint64(b)}
-	if wait(c, h.Accept); c.Status != replica.OK {
+	if callAndWait(c, h.Accept); c.Status != replica.OK {
 		t.Fatalf("%s: %+v", key, c)
 	}
 }
 
-// A write that the store refuses is not counted.
-func TestRefusedWriteIsNotCounted(t *testing.T) {
-	h := openOver(t, &refusing{Engine: memoryEngine(t)})
+func TestRejectedWriteLeavesTreeUnchanged(t *testing.T) {
+	h := openOver(t, &fullEngine{Engine: memoryEngine(t)})
 	h.acceptWait(t, "k", ballot(1))
 	c := h.call("k")
 	b := c.Bucket
@@ -167,24 +163,24 @@ func TestRefusedWriteIsNotCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := h.TreeInfo(b)
-	h.engine.(*refusing).refuse.Store(true)
+	h.engine.(*fullEngine).full.Store(true)
 	c.Ballot, c.Item = ballot(2), unkai.Item{CAS: 2}
-	if wait(c, h.Accept); c.Status != replica.Failed {
+	if callAndWait(c, h.Accept); c.Status != replica.Failed {
 		t.Fatalf("%+v", c)
 	}
 	if got := h.TreeInfo(b); got != before {
-		t.Errorf("%+v, before it %+v", got, before)
+		t.Errorf("got %+v, want %+v", got, before)
 	}
 }
 
-// refusing is a store that becomes full.
-type refusing struct {
+// fullEngine rejects writes while full is set.
+type fullEngine struct {
 	store.Engine
-	refuse atomic.Bool
+	full atomic.Bool
 }
 
-func (e *refusing) Write(w *store.Write) {
-	if !e.refuse.Load() {
+func (e *fullEngine) Write(w *store.Write) {
+	if !e.full.Load() {
 		e.Engine.Write(w)
 		return
 	}
@@ -221,11 +217,11 @@ func TestTreeGrows(t *testing.T) {
 	h.checkTrees(t)
 }
 
-// Of a bucket that was dropped it is known that it holds nothing, and what comes later
-// is counted; also by a deeper tree, which costs nothing then.
-func TestDroppedBucketHoldsNothing(t *testing.T) { houses(t, dropOne) }
+// A dropped bucket's tree is built and empty. It can be deepened without a scan, and tracks later
+// writes.
+func TestDroppedBucketHasEmptyTree(t *testing.T) { forEachEngine(t, testDroppedBucket) }
 
-func dropOne(t *testing.T, h *house) {
+func testDroppedBucket(t *testing.T, h *harness) {
 	h.acceptWait(t, "k", ballot(1))
 	b := h.call("k").Bucket
 	if err := h.RebuildTree(t.Context(), b); err != nil {
@@ -235,12 +231,12 @@ func dropOne(t *testing.T, h *house) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	mine := h.top.Load()
+	original := h.top.Load()
 	h.top.Store(&top)
 	if err := h.Drop(b); err != nil {
 		t.Fatal(err)
 	}
-	h.top.Store(mine)
+	h.top.Store(original)
 	if tree := h.TreeInfo(b); !tree.Built || tree.Records != 0 || tree.Root != 0 {
 		t.Errorf("%+v", tree)
 	}
@@ -248,8 +244,8 @@ func dropOne(t *testing.T, h *house) {
 		t.Fatal(err)
 	}
 	h.acceptWait(t, "k", ballot(2))
-	if tree, want := h.TreeInfo(b), h.scanned(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
-		t.Errorf("%+v, and should have the root %x", tree, want.Root())
+	if tree, want := h.TreeInfo(b), h.treeFromScan(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
+		t.Errorf("got %+v, want root %x", tree, want.Root())
 	}
 }
 
@@ -304,13 +300,13 @@ func BenchmarkAccept(b *testing.B) {
 	for range keys {
 		accept()
 	}
-	countAll(b, r)
+	rebuildAllTrees(b, r)
 	for b.Loop() {
 		accept()
 	}
 }
 
-func countAll(b *testing.B, r *replica.Local) {
+func rebuildAllTrees(b *testing.B, r *replica.Local) {
 	for i := range 1024 {
 		if err := r.RebuildTree(context.Background(), unkai.Bucket(i)); err != nil {
 			b.Fatal(err)
@@ -318,10 +314,9 @@ func countAll(b *testing.B, r *replica.Local) {
 	}
 }
 
-// A write that the engine has applied and that is not counted yet when the snapshot
-// is taken counts once.
-func TestSnapshotAmidAWrite(t *testing.T) {
-	e := &pausing{Engine: memoryEngine(t)}
+// A write that is in the snapshot but has not reached the tree yet is counted once.
+func TestRebuildDuringWrite(t *testing.T) {
+	e := &pausingEngine{Engine: memoryEngine(t)}
 	h := openOver(t, e)
 	b := h.call("k").Bucket
 	for i := range uint64(200) {
@@ -336,27 +331,26 @@ func TestSnapshotAmidAWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-done
-		if tree := h.TreeInfo(b); tree.Records != 1 || tree.Root != h.scanned(t, b, tree.Depth).Root() {
+		if tree := h.TreeInfo(b); tree.Records != 1 || tree.Root != h.treeFromScan(t, b, tree.Depth).Root() {
 			t.Fatalf("round %d: %+v", i, tree)
 		}
 	}
 }
 
-// pausing is a store in which each write stops after it was applied, until a
-// snapshot is taken.
-type pausing struct {
+// pausingEngine blocks each write after applying it, until a snapshot is taken.
+type pausingEngine struct {
 	store.Engine
 	applied, resume chan struct{}
 }
 
-func (e *pausing) Write(w *store.Write) {
+func (e *pausingEngine) Write(w *store.Write) {
 	resume := e.resume
 	e.Engine.Write(w)
 	close(e.applied)
 	<-resume
 }
 
-func (e *pausing) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *pausingEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
 	if e.resume != nil {
 		close(e.resume)

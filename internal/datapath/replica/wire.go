@@ -10,50 +10,50 @@ import (
 	"unkai/internal/store"
 )
 
-// The encoding of a Call between nodes. Integers are little-endian.
+// msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
+// and integers are little-endian.
 //
-// Question:
+// Request:
 //
-//	1  what is asked          4  epoch      2  bucket   8  hash
-//	1  marks                  4  access     1  length of the key, and the key
-//	of a Prepare and an Accept also   8  ballot
-//	of an Accept also                 8  next promise   item
+//	1 type, 4 epoch, 2 bucket, 8 hash, 1 flags, 4 access time, 1 key length, key
+//	Prepare adds: 8 ballot
+//	Accept adds:  8 ballot, 8 next ballot, item
+//	Merge adds:   1 reason, 8 watermark, record
 //
-// Answer:
+// Response:
 //
-//	1  status   4  epoch   8  seen   1  marks   4  accessed   4  size
-//	8  ballot   8  promise   4  epoch of the record
-//	of a Read with Trace also, if the mark says so   8  since   8  base   4  epoch
-//	of a Prepare also   8  the bucket's floor
-//	item
-//	or, when it is Failed or Unknown, the error behind the marks
+//	1 status, 4 epoch, 8 highest ballot, 1 flags
+//	Failed or Unknown adds: error text
+//	OK to Fetch adds: 4 access time, 8 watermark, record (if any)
+//	OK to Read or Prepare adds:
+//	  4 access time, 4 value size, 8 ballot, 8 promise, 4 record epoch
+//	  with flagLineage: 8 since, 8 base, 4 epoch
+//	  Prepare only: 8 minimum ballot
+//	  item
 //
-// Item:  1 marks  8 cas unique  4 flags  8 expiry  value, to the end
-//
-// The question of a Merge has behind the key  1 how  8 watermark  record, to the end
-// The answer to a Fetch has behind accessed   8 watermark  record, to the end
-// with records as stores have them, or none.
-type asked uint8
+// An item is 1 flags, 8 CAS unique, 4 client flags, 8 expiration time, and the value. A record uses
+// the store's encoding. Both extend to the end of the message.
+type msgType uint8
 
 const (
-	askRead asked = 1 + iota
-	askPrepare
-	askAccept
-	askMerge // from here on only when the cluster's level allows always writable keys
-	askFetch
+	msgRead msgType = 1 + iota
+	msgPrepare
+	msgAccept
+	msgMerge // Merge and Fetch require the feature level for always-writable keys
+	msgFetch
 )
 
-// markRelaxed is beside how a merge comes to be.
-const markRelaxed = 0x80
+// flagRelaxed shares a byte with the MergeReason.
+const flagRelaxed = 0x80
 
 const (
-	markNoValue = 1 << iota
-	markFetched
-	markTombstone
-	markFull // the error is that the store is full
-	// markTrace: the lineage is wanted, or there. The first release asks for none, and gives none.
-	markTrace
-	markReserved // see Call.Reserved; earlier releases ignore it
+	flagNoValue = 1 << iota
+	flagFetched
+	flagTombstone
+	flagFull // The error is store.ErrFull
+	// flagLineage means that the lineage is requested or present. The first release never sets it.
+	flagLineage
+	flagReserved // see Call.Reserved; earlier releases ignore it
 )
 
 const (
@@ -62,44 +62,44 @@ const (
 	itemWon
 )
 
-func appendQuestion(dst []byte, a asked, c *Call) []byte {
-	marks, access := byte(0), uint32(c.Access)
-	if c.NoValue && a != askAccept {
-		marks |= markNoValue
+func appendRequest(dst []byte, msg msgType, c *Call) []byte {
+	flags, access := byte(0), uint32(c.Access)
+	if c.NoValue && msg != msgAccept {
+		flags |= flagNoValue
 	}
-	if a == askRead && c.WantLineage {
-		marks |= markTrace
+	if msg == msgRead && c.WantLineage {
+		flags |= flagLineage
 	}
-	if c.Reserved && (a == askPrepare || a == askAccept) {
-		marks |= markReserved
+	if c.Reserved && (msg == msgPrepare || msg == msgAccept) {
+		flags |= flagReserved
 	}
-	if a == askAccept { // of another call these are left over from an earlier use
+	if msg == msgAccept { // In other calls, these fields are stale from an earlier use
 		access = c.Accessed
 		if c.Fetched {
-			marks |= markFetched
+			flags |= flagFetched
 		}
 	}
-	dst = append(dst, byte(a))
+	dst = append(dst, byte(msg))
 	dst = wire.AppendU32(dst, uint32(c.Epoch))
 	dst = wire.AppendU16(dst, uint16(c.Bucket))
 	dst = wire.AppendU64(dst, c.Hash)
-	dst = append(dst, marks)
+	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, access)
 	dst = wire.AppendKey(dst, c.Key)
-	switch a {
-	case askRead, askFetch:
+	switch msg {
+	case msgRead, msgFetch:
 		return dst
-	case askMerge:
-		how := byte(c.Causal.Reason)
+	case msgMerge:
+		reason := byte(c.Causal.Reason)
 		if c.Causal.Relaxed {
-			how |= markRelaxed
+			reason |= flagRelaxed
 		}
-		dst = appendWatermark(append(dst, how), c.Causal.Watermark)
+		dst = appendWatermark(append(dst, reason), c.Causal.Watermark)
 		return store.AppendRecord(dst, c.Key, &c.Causal.Record)
 	default:
 	}
 	dst = wire.AppendU64(dst, uint64(c.Ballot))
-	if a == askPrepare {
+	if msg == msgPrepare {
 		return dst
 	}
 	dst = wire.AppendU64(dst, uint64(c.NextBallot))
@@ -107,32 +107,32 @@ func appendQuestion(dst []byte, a asked, c *Call) []byte {
 }
 
 func appendItem(dst []byte, it *unkai.Item) []byte {
-	marks := byte(0)
+	flags := byte(0)
 	if it.Exists() {
-		marks |= itemExists
+		flags |= itemExists
 	}
 	if it.Stale {
-		marks |= itemStale
+		flags |= itemStale
 	}
 	if it.Won {
-		marks |= itemWon
+		flags |= itemWon
 	}
-	dst = append(dst, marks)
+	dst = append(dst, flags)
 	dst = wire.AppendU64(dst, it.CAS)
 	dst = wire.AppendU32(dst, it.Flags)
 	dst = wire.AppendU64(dst, uint64(it.Expiry))
 	return append(dst, it.Value...)
 }
 
-// readItem reads an item up to the end; its value aliases the message.
+// readItem decodes an item from the rest of the message. Its value aliases the message.
 func readItem(r *wire.Reader) (it unkai.Item) {
-	marks := r.U8()
+	flags := r.U8()
 	it.CAS = r.U64()
 	it.Flags = r.U32()
 	it.Expiry = int64(r.U64())
-	it.Stale, it.Won = marks&itemStale != 0, marks&itemWon != 0
+	it.Stale, it.Won = flags&itemStale != 0, flags&itemWon != 0
 	it.Value = r.Rest()
-	if (marks&itemExists != 0) != it.Exists() || !it.Exists() && len(it.Value) > 0 {
+	if (flags&itemExists != 0) != it.Exists() || !it.Exists() && len(it.Value) > 0 {
 		r.Fail()
 	}
 	if len(it.Value) == 0 {
@@ -141,82 +141,82 @@ func readItem(r *wire.Reader) (it unkai.Item) {
 	return it
 }
 
-// readQuestion reads a question into c. Key and value alias b.
-func readQuestion(b []byte, c *Call) (asked, error) {
+// readRequest decodes a request into c. The key and value alias b.
+func readRequest(b []byte, c *Call) (msgType, error) {
 	r := wire.NewReader(b)
-	a := asked(r.U8())
+	msg := msgType(r.U8())
 	c.Epoch = unkai.Epoch(r.U32())
 	c.Bucket = unkai.Bucket(r.U16())
 	c.Hash = r.U64()
-	marks := r.U8()
-	c.NoValue, c.Fetched = a != askAccept && marks&markNoValue != 0, a == askAccept && marks&markFetched != 0
-	c.Reserved = (a == askPrepare || a == askAccept) && marks&markReserved != 0
+	flags := r.U8()
+	c.NoValue, c.Fetched = msg != msgAccept && flags&flagNoValue != 0, msg == msgAccept && flags&flagFetched != 0
+	c.Reserved = (msg == msgPrepare || msg == msgAccept) && flags&flagReserved != 0
 	access := r.U32()
 	c.Key, c.Accessed = r.Key(), 0
 	var ballot, next unkai.Ballot
-	switch a {
-	case askRead, askFetch:
-		c.Access, c.WantLineage = store.AccessTime(access), a == askRead && marks&markTrace != 0
-	case askMerge:
-		how := r.U8()
-		c.Causal = &CausalArgs{Reason: MergeReason(how &^ markRelaxed), Relaxed: how&markRelaxed != 0, Watermark: readWatermark(r)}
+	switch msg {
+	case msgRead, msgFetch:
+		c.Access, c.WantLineage = store.AccessTime(access), msg == msgRead && flags&flagLineage != 0
+	case msgMerge:
+		reason := r.U8()
+		c.Causal = &CausalArgs{Reason: MergeReason(reason &^ flagRelaxed), Relaxed: reason&flagRelaxed != 0, Watermark: readWatermark(r)}
 		if c.Causal.Reason > MergeRepair {
 			r.Fail()
 		}
 		if !r.Failed() {
-			return a, readKnown(r.Rest(), c.Key, &c.Causal.Record)
+			return msg, readCausalRecord(r.Rest(), c.Key, &c.Causal.Record)
 		}
-	case askPrepare:
+	case msgPrepare:
 		ballot = unkai.Ballot(r.U64())
-	case askAccept:
+	case msgAccept:
 		c.Accessed = access
 		ballot, next = unkai.Ballot(r.U64()), unkai.Ballot(r.U64())
 		c.Item = readItem(r)
 	default:
 		r.Fail()
 	}
-	if r.Finish() != nil || len(c.Key) == 0 || len(c.Key) > unkai.MaxKeyLen || (a == askPrepare || a == askAccept) && ballot == 0 {
+	if r.Finish() != nil || len(c.Key) == 0 || len(c.Key) > unkai.MaxKeyLen || (msg == msgPrepare || msg == msgAccept) && ballot == 0 {
 		return 0, wire.ErrMalformed
 	}
 	if err := ValidateBallots(ballot, next); err != nil {
 		return 0, err
 	}
 	c.Ballot, c.NextBallot = ballot, next
-	return a, nil
+	return msg, nil
 }
 
-// maxErrorText is how much of an error another node is told, in bytes.
+// maxErrorText limits the error text in a response, in bytes.
 const maxErrorText = 200
 
-func appendAnswer(dst []byte, a asked, c *Call) []byte {
+func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	dst = append(dst, byte(c.Status))
 	dst = wire.AppendU32(dst, uint32(c.Epoch))
 	dst = wire.AppendU64(dst, uint64(c.HighestBallot))
-	marks := byte(0)
+	flags := byte(0)
 	if c.Err != nil {
 		if errors.Is(c.Err, store.ErrFull) {
-			marks |= markFull
+			flags |= flagFull
 		}
 		text := c.Err.Error()
-		return append(append(dst, marks), text[:min(len(text), maxErrorText)]...)
+		return append(append(dst, flags), text[:min(len(text), maxErrorText)]...)
 	}
 	f := &c.Found
-	if a == askAccept || a == askMerge || c.Status != OK {
-		return append(dst, marks)
+	if msg == msgAccept || msg == msgMerge || c.Status != OK {
+		return append(dst, flags)
 	}
 	if f.Fetched {
-		marks |= markFetched
+		flags |= flagFetched
 	}
 	if f.Record.Tombstone {
-		marks |= markTombstone
+		flags |= flagTombstone
 	}
-	traced := a == askRead && c.WantLineage
-	if traced {
-		marks |= markTrace
+	hasLineage := msg == msgRead && c.WantLineage
+	if hasLineage {
+		flags |= flagLineage
 	}
-	dst = append(dst, marks)
+	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, f.LastAccess)
-	if a == askFetch {
+	if msg == msgFetch {
 		dst = appendWatermark(dst, c.Causal.Watermark)
 		if f.CausalMetaLen == 0 {
 			return dst
@@ -227,10 +227,10 @@ func appendAnswer(dst []byte, a asked, c *Call) []byte {
 	dst = wire.AppendU64(dst, uint64(f.Record.Ballot))
 	dst = wire.AppendU64(dst, uint64(f.Record.Promise))
 	dst = wire.AppendU32(dst, uint32(f.Record.Epoch))
-	if a == askPrepare {
+	if msg == msgPrepare {
 		dst = wire.AppendU64(dst, uint64(c.MinBallot))
 	}
-	if traced {
+	if hasLineage {
 		dst = wire.AppendU64(dst, uint64(c.Lineage.Since))
 		dst = wire.AppendU64(dst, uint64(c.Lineage.Base))
 		dst = wire.AppendU32(dst, uint32(c.Lineage.Epoch))
@@ -238,35 +238,35 @@ func appendAnswer(dst []byte, a asked, c *Call) []byte {
 	return appendItem(dst, &f.Record.Item)
 }
 
-// readAnswer reads an answer into c; values are appended to c.Buf.
-func readAnswer(b []byte, a asked, c *Call) error {
+// readResponse decodes a response into c and appends its value to c.Buf.
+func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status = Status(r.U8())
-	epoch, seen := unkai.Epoch(r.U32()), unkai.Ballot(r.U64())
-	marks := r.U8()
+	epoch, highest := unkai.Epoch(r.U32()), unkai.Ballot(r.U64())
+	flags := r.U8()
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
 		return wire.ErrMalformed
 	}
-	if err := ValidateBallots(seen); err != nil {
+	if err := ValidateBallots(highest); err != nil {
 		return err
 	}
-	c.HighestBallot = seen
+	c.HighestBallot = highest
 	if c.Status == Fenced {
 		c.Epoch = epoch
 	}
 	if c.Status == Failed || c.Status == Unknown {
 		text := r.Rest()
 		c.Err = fmt.Errorf("%s", text)
-		if marks&markFull != 0 {
-			c.Err = fullElsewhere(text)
+		if flags&flagFull != 0 {
+			c.Err = remoteFullError(text)
 		}
 		return nil
 	}
-	if a == askAccept || a == askMerge || c.Status != OK {
+	if msg == msgAccept || msg == msgMerge || c.Status != OK {
 		return nil
 	}
-	f := store.ReadResult{Fetched: marks&markFetched != 0, LastAccess: r.U32()}
-	if a == askFetch {
+	f := store.ReadResult{Fetched: flags&flagFetched != 0, LastAccess: r.U32()}
+	if msg == msgFetch {
 		c.Causal.Watermark = readWatermark(r)
 		if r.Failed() {
 			return wire.ErrMalformed
@@ -275,30 +275,30 @@ func readAnswer(b []byte, a asked, c *Call) error {
 		if r.Len() == 0 {
 			return nil
 		}
-		start := len(c.Buf) // the record aliases what it was read from
+		start := len(c.Buf) // Copy first, because the decoded record aliases its input
 		c.Buf = append(c.Buf, r.Rest()...)
-		return readKnown(c.Buf[start:], c.Key, &c.Found.Record)
+		return readCausalRecord(c.Buf[start:], c.Key, &c.Found.Record)
 	}
 	f.ValueLen = int(r.U32())
 	f.Record.Ballot, f.Record.Promise = unkai.Ballot(r.U64()), unkai.Ballot(r.U64())
-	f.Record.Epoch, f.Record.Tombstone = unkai.Epoch(r.U32()), marks&markTombstone != 0
-	var forgot unkai.Ballot
-	if a == askPrepare {
-		forgot = unkai.Ballot(r.U64())
+	f.Record.Epoch, f.Record.Tombstone = unkai.Epoch(r.U32()), flags&flagTombstone != 0
+	var minBallot unkai.Ballot
+	if msg == msgPrepare {
+		minBallot = unkai.Ballot(r.U64())
 	}
 	var lineage register.Lineage
-	if a == askRead && marks&markTrace != 0 {
+	if msg == msgRead && flags&flagLineage != 0 {
 		lineage = register.Lineage{Since: unkai.Ballot(r.U64()), Base: unkai.Ballot(r.U64()), Epoch: unkai.Epoch(r.U32())}
 	}
 	f.Record.Item = readItem(r)
 	if r.Failed() {
 		return wire.ErrMalformed
 	}
-	if err := ValidateBallots(f.Record.Ballot, f.Record.Promise, forgot); err != nil {
+	if err := ValidateBallots(f.Record.Ballot, f.Record.Promise, minBallot); err != nil {
 		return err
 	}
-	if a == askPrepare {
-		c.MinBallot = forgot
+	if msg == msgPrepare {
+		c.MinBallot = minBallot
 	}
 	c.Lineage = lineage
 	start := len(c.Buf)
@@ -310,16 +310,16 @@ func readAnswer(b []byte, a asked, c *Call) error {
 	return nil
 }
 
-// fullElsewhere is the error of a replica whose store is full.
-type fullElsewhere string
+// remoteFullError is the error from a remote replica whose store is full.
+type remoteFullError string
 
-func (e fullElsewhere) Error() string { return string(e) }
+func (e remoteFullError) Error() string { return string(e) }
 
-// Is makes it store.ErrFull.
-func (e fullElsewhere) Is(target error) bool { return target == store.ErrFull }
+// Is matches store.ErrFull.
+func (e remoteFullError) Is(target error) bool { return target == store.ErrFull }
 
-// MemcacheText is what a client of memcached expects to be told.
-func (e fullElsewhere) MemcacheText() string { return "out of memory storing object" }
+// MemcacheText returns the error text that memcached clients expect.
+func (e remoteFullError) MemcacheText() string { return "out of memory storing object" }
 
 func appendWatermark(dst []byte, w unkai.Watermark) []byte {
 	return wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))
@@ -330,8 +330,8 @@ func readWatermark(r *wire.Reader) unkai.Watermark {
 	return unkai.Watermark{Counter: b.Counter(), Seat: b.Seat()}
 }
 
-// readKnown reads the record of an always writable key that another node tells of.
-func readKnown(b, key []byte, to *store.Record) error {
+// readCausalRecord decodes and validates an always-writable record from another node.
+func readCausalRecord(b, key []byte, to *store.Record) error {
 	rec, err := store.DecodeRecord(key, b)
 	if err == nil && len(rec.CausalMeta) == 0 {
 		err = wire.ErrMalformed

@@ -22,38 +22,38 @@ func calls() []*Call {
 	}
 }
 
-func TestQuestionsComeThrough(t *testing.T) {
+func TestRequestRoundTrip(t *testing.T) {
 	for i, want := range calls() {
-		for _, a := range []asked{askRead, askPrepare, askAccept} {
-			if (want.Ballot == 0) != (a == askRead) {
+		for _, a := range []msgType{msgRead, msgPrepare, msgAccept} {
+			if (want.Ballot == 0) != (a == msgRead) {
 				continue
 			}
 			sent := want
-			if a == askPrepare {
+			if a == msgPrepare {
 				sent = &Call{Epoch: want.Epoch, Bucket: want.Bucket, Hash: want.Hash, Key: want.Key, Ballot: want.Ballot, Reserved: want.Reserved}
 			}
 			got := new(Call)
-			b := appendQuestion(nil, a, sent)
-			if back, err := readQuestion(b, got); err != nil || back != a || !reflect.DeepEqual(sent, got) {
-				t.Errorf("%d: %v, asked %d\nsent %+v\n got %+v", i, err, back, sent, got)
+			b := appendRequest(nil, a, sent)
+			if back, err := readRequest(b, got); err != nil || back != a || !reflect.DeepEqual(sent, got) {
+				t.Errorf("%d: %v, type %d\nsent %+v\n got %+v", i, err, back, sent, got)
 			}
 			for n := range b {
-				if _, err := readQuestion(b[:n], new(Call)); err == nil && a != askAccept {
-					t.Errorf("%d: %d bytes of %d are a question", i, n, len(b))
+				if _, err := readRequest(b[:n], new(Call)); err == nil && a != msgAccept {
+					t.Errorf("%d: a request truncated to %d of %d bytes was accepted", i, n, len(b))
 				}
 			}
 		}
 	}
 }
 
-func TestAnswersComeThrough(t *testing.T) {
+func TestResponseRoundTrip(t *testing.T) {
 	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{
 		Ballot: 7, Promise: 8, Epoch: 2, Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},
 	}}
-	gone := store.ReadResult{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
+	tombstone := store.ReadResult{Record: store.Record{Ballot: 7, Promise: 7, Epoch: 2, Tombstone: true}}
 	for _, sent := range []*Call{
 		{Status: OK, HighestBallot: 8, Found: found},
-		{Status: OK, HighestBallot: 8, Found: gone},
+		{Status: OK, HighestBallot: 8, Found: tombstone},
 		{Status: OK, HighestBallot: 8},
 		{Status: OK, HighestBallot: 8, Found: found, WantLineage: true, Lineage: register.Lineage{Since: 5, Base: 4, Epoch: 3}},
 		{Status: Rejected, HighestBallot: 88},
@@ -63,8 +63,8 @@ func TestAnswersComeThrough(t *testing.T) {
 		{Status: Failed, Err: store.ErrFull},
 	} {
 		got := new(Call)
-		b := appendAnswer(nil, askRead, sent)
-		if err := readAnswer(b, askRead, got); err != nil {
+		b := appendResponse(nil, msgRead, sent)
+		if err := readResponse(b, msgRead, got); err != nil {
 			t.Errorf("%+v: %v", sent, err)
 			continue
 		}
@@ -78,22 +78,22 @@ func TestAnswersComeThrough(t *testing.T) {
 	}
 }
 
-// A ballot that no node can come to is not taken from another one, in a question or in an
-// answer, and nothing of it stays in a call that is used again.
-func TestBallotsOutOfReach(t *testing.T) {
-	low, last := unkai.MakeBallot(1<<46, 1), unkai.MakeBallot(highestBallot, 1)
-	for _, high := range []unkai.Ballot{unkai.MakeBallot(highestBallot+1, 1), ^unkai.Ballot(0)} {
+// Requests and responses with out-of-range ballots are rejected, and the ballot does not remain in
+// a reused Call.
+func TestOutOfRangeBallotsAreRejected(t *testing.T) {
+	low, last := unkai.MakeBallot(1<<46, 1), unkai.MakeBallot(maxBallotCounter, 1)
+	for _, high := range []unkai.Ballot{unkai.MakeBallot(maxBallotCounter+1, 1), ^unkai.Ballot(0)} {
 		used := new(Call)
 		for _, q := range []*struct {
-			asked asked
-			call  Call
+			msg  msgType
+			call Call
 		}{
-			{askPrepare, Call{Key: []byte("k"), Ballot: high}},
-			{askAccept, Call{Key: []byte("k"), Ballot: high, NextBallot: high}},
-			{askAccept, Call{Key: []byte("k"), Ballot: low, NextBallot: high}},
+			{msgPrepare, Call{Key: []byte("k"), Ballot: high}},
+			{msgAccept, Call{Key: []byte("k"), Ballot: high, NextBallot: high}},
+			{msgAccept, Call{Key: []byte("k"), Ballot: low, NextBallot: high}},
 		} {
-			if _, err := readQuestion(appendQuestion(nil, q.asked, &q.call), used); !errors.Is(err, errTooHigh) || used.Ballot != 0 || used.NextBallot != 0 {
-				t.Errorf("asked %d for %v, %v: %v", q.asked, q.call.Ballot, q.call.NextBallot, err)
+			if _, err := readRequest(appendRequest(nil, q.msg, &q.call), used); !errors.Is(err, errTooHigh) || used.Ballot != 0 || used.NextBallot != 0 {
+				t.Errorf("request %d with %v, %v: %v", q.msg, q.call.Ballot, q.call.NextBallot, err)
 			}
 		}
 		for _, a := range []*Call{
@@ -102,38 +102,38 @@ func TestBallotsOutOfReach(t *testing.T) {
 			{Status: OK, Found: store.ReadResult{Record: store.Record{Ballot: high, Promise: low}}},
 			{Status: OK, MinBallot: high},
 		} {
-			if err := readAnswer(appendAnswer(nil, askPrepare, a), askPrepare, used); !errors.Is(err, errTooHigh) || used.HighestBallot != 0 || used.MinBallot != 0 {
-				t.Errorf("answer %+v, %v, %v: %v", a.Found.Record, a.HighestBallot, a.MinBallot, err)
+			if err := readResponse(appendResponse(nil, msgPrepare, a), msgPrepare, used); !errors.Is(err, errTooHigh) || used.HighestBallot != 0 || used.MinBallot != 0 {
+				t.Errorf("response %+v, %v, %v: %v", a.Found.Record, a.HighestBallot, a.MinBallot, err)
 			}
 		}
 	}
 	q := Call{Key: []byte("k"), Ballot: last, NextBallot: last}
-	if _, err := readQuestion(appendQuestion(nil, askAccept, &q), new(Call)); err != nil {
+	if _, err := readRequest(appendRequest(nil, msgAccept, &q), new(Call)); err != nil {
 		t.Error(err)
 	}
 }
 
 func FuzzMessages(f *testing.F) {
 	for _, c := range calls() {
-		for _, a := range []asked{askRead, askPrepare, askAccept} {
-			f.Add(appendQuestion(nil, a, c))
+		for _, a := range []msgType{msgRead, msgPrepare, msgAccept} {
+			f.Add(appendRequest(nil, a, c))
 			c.Status = OK
-			f.Add(appendAnswer(nil, a, c))
+			f.Add(appendResponse(nil, a, c))
 		}
 	}
-	// A read with every mark: some mean nothing there, and are not taken for more.
+	// A read with every flag set. Flags that do not apply must be ignored.
 	f.Add([]byte("\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xff\x00\x00\x00\x00\x01k"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := new(Call)
-		if a, err := readQuestion(b, c); err == nil {
+		if a, err := readRequest(b, c); err == nil {
 			again := new(Call)
-			if _, err := readQuestion(appendQuestion(nil, a, c), again); err != nil || !reflect.DeepEqual(c, again) {
+			if _, err := readRequest(appendRequest(nil, a, c), again); err != nil || !reflect.DeepEqual(c, again) {
 				t.Errorf("%+v became %+v (%v)", c, again, err)
 			}
 		}
-		for _, a := range []asked{askRead, askPrepare, askAccept} {
+		for _, a := range []msgType{msgRead, msgPrepare, msgAccept} {
 			c := new(Call)
-			if err := readAnswer(b, a, c); err == nil && (c.Status < OK || c.Status > Unknown) {
+			if err := readResponse(b, a, c); err == nil && (c.Status < OK || c.Status > Unknown) {
 				t.Errorf("status %d", c.Status)
 			}
 		}

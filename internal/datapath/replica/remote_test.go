@@ -10,26 +10,25 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// desk is a network whose other end is a handler.
-type desk struct {
+// directNetwork delivers every call directly to one handler.
+type directNetwork struct {
 	peer.Network
 	to peer.Handler
 }
 
-func (d desk) Call(_ unkai.NodeID, c *peer.Call) {
-	d.to.Serve(peer.NewRequest(9, c.Kind, c.Body, answers{c}))
+func (d directNetwork) Call(_ unkai.NodeID, c *peer.Call) {
+	d.to.Serve(peer.NewRequest(9, c.Kind, c.Body, responder{c}))
 }
 
-type answers struct{ c *peer.Call }
+type responder struct{ c *peer.Call }
 
-func (a answers) SendResponse(_ *peer.Request, reply []byte, refused bool) {
-	if a.c.Reply = append(a.c.Reply[:0], reply...); refused {
+func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
+	if a.c.Reply = append(a.c.Reply[:0], reply...); rejected {
 		a.c.Err = &peer.RemoteError{Text: string(reply)}
 	}
 	a.c.Done.CallDone(a.c)
 }
 
-// Gateways may read at a replica, and nothing else.
 func TestGatewaysOnlyRead(t *testing.T) {
 	top := topology.New(1, buckets, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
@@ -40,24 +39,24 @@ func TestGatewaysOnlyRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = engine.Close() }()
-	asked := 0
+	reads := 0
 	local := replica.New(engine, 1, func() *topology.Topology { return &top })
-	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: desk{to: &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { asked++ }}}}
+	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: directNetwork{to: &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { reads++ }}}}
 	for name, c := range map[string]struct {
-		ask   func(*replica.Remote, *replica.Call) bool
-		trace bool
-		want  replica.Status
+		send        func(*replica.Remote, *replica.Call) bool
+		wantLineage bool
+		want        replica.Status
 	}{
 		"read": {(*replica.Remote).Read, false, replica.OK}, "trace": {(*replica.Remote).Read, true, replica.Failed},
 		"prepare": {(*replica.Remote).Prepare, false, replica.Failed}, "accept": {(*replica.Remote).Accept, false, replica.Failed},
 		"fetch": {(*replica.Remote).Fetch, false, replica.Failed},
 	} {
-		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, NextBallot: 1<<30 + 1, WantLineage: c.trace}
-		if !c.ask(remotes.Get(1), call) || call.Status != c.want {
+		call := &replica.Call{Epoch: top.Route(0).Epoch, Key: []byte("k"), Ballot: 1 << 30, NextBallot: 1<<30 + 1, WantLineage: c.wantLineage}
+		if !c.send(remotes.Get(1), call) || call.Status != c.want {
 			t.Errorf("%s: %v, %v", name, call.Status, call.Err)
 		}
 	}
-	if asked != 1 {
-		t.Errorf("%d questions were counted, want that which is allowed", asked)
+	if reads != 1 {
+		t.Errorf("OnGatewayRead was called %d times, want 1", reads)
 	}
 }

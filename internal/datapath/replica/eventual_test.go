@@ -12,7 +12,7 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// unsynced has every record look as if it was not durable yet.
+// unsynced reports every record as not yet durable.
 type unsynced struct{ store.Engine }
 
 func (e unsynced) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
@@ -21,9 +21,8 @@ func (e unsynced) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acce
 	return f, dst, err
 }
 
-// What another node is told of a key is the whole record, also when that is not durable yet, and
-// nothing of what the buffer had before.
-func TestFetchWhatIsNotDurable(t *testing.T) {
+// Fetch returns the complete record even if it is unsynced, without the buffer's earlier contents.
+func TestFetchUnsyncedRecord(t *testing.T) {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	top = alwaysWritable(t, top)
 	e, err := memory.Open(memory.Config{Buckets: top.Buckets})
@@ -36,7 +35,7 @@ func TestFetchWhatIsNotDurable(t *testing.T) {
 	b := top.Space().Bucket(hash)
 	d := unkai.MakeBallot(5, 1)
 	call := func() *Call {
-		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Buf: []byte("before"), Causal: new(CausalArgs), Done: nobody{}}
+		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Buf: []byte("before"), Causal: new(CausalArgs), Done: ignoreDone{}}
 	}
 	c := call()
 	c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
@@ -46,13 +45,13 @@ func TestFetchWhatIsNotDurable(t *testing.T) {
 	r.Update(c)
 	c = call()
 	r.Fetch(c)
-	known, err := DecodeCausal(&c.Found.Record)
-	if err != nil || string(known.Winner(0).Value) != "value" {
-		t.Errorf("%+v, %v", known, err)
+	decoded, err := DecodeCausal(&c.Found.Record)
+	if err != nil || string(decoded.Winner(0).Value) != "value" {
+		t.Errorf("%+v, %v", decoded, err)
 	}
 }
 
-// alwaysWritable has the keys that begin with k be so.
+// alwaysWritable makes the keys with prefix "k" always-writable.
 func alwaysWritable(t *testing.T, top topology.Topology) topology.Topology {
 	t.Helper()
 	top.RaisedLevel, top.Namespaces = topology.MaxFeatureLevel, []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
@@ -62,8 +61,8 @@ func alwaysWritable(t *testing.T, top topology.Topology) topology.Topology {
 	return top
 }
 
-// A copy that comes late may have something new, and beside it what was deleted and forgotten.
-func TestLateCopiesReviveNothing(t *testing.T) {
+// A delayed record can hold a new version together with one that was deleted and purged.
+func TestLateMergeDoesNotResurrectDeletes(t *testing.T) {
 	top := alwaysWritable(t, topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}))
 	e, err := memory.Open(memory.Config{Buckets: top.Buckets})
 	if err != nil {
@@ -83,49 +82,49 @@ func TestLateCopiesReviveNothing(t *testing.T) {
 		late = causal.Merge(late, causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: unkai.Seat(n), First: n, Last: n}}}})
 	}
 	rec, _ := EncodeCausal(&late, nil)
-	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: nobody{}}
+	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: ignoreDone{}}
 	r.Merge(c)
-	known, err := DecodeCausal(&c.Causal.Record)
-	if all := known.Siblings(nil, 0); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
+	decoded, err := DecodeCausal(&c.Causal.Record)
+	if all := decoded.Siblings(nil, 0); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
 		t.Errorf("%v %v: %+v, %v", c.Status, c.Err, all, err)
 	}
 }
 
-// tornScan is an engine in which one record is damaged when a bucket is gone through.
-type tornScan struct {
+// corruptScanEngine reports one key as corrupt during scans.
+type corruptScanEngine struct {
 	store.Engine
 	key string
 }
 
-func (e tornScan) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+func (e corruptScanEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
-		for each, err := range e.Engine.Scan(b) {
-			if string(each.Key) == e.key {
-				each.Record, err = store.Record{}, store.ErrCorrupt
+		for entry, err := range e.Engine.Scan(b) {
+			if string(entry.Key) == e.key {
+				entry.Record, err = store.Record{}, store.ErrCorrupt
 			}
-			if !yield(each, err) {
+			if !yield(entry, err) {
 				return
 			}
 		}
 	}
 }
 
-// What others must be given before a bucket is forgotten does not end at a damaged record: that
-// would keep the bucket, and with it a node that shall leave, for ever.
-func TestDamageHoldsNothingBack(t *testing.T) {
+// If the scan stopped at a corrupt record, the bucket could never be dropped and its node could
+// never leave.
+func TestScanEventualSkipsCorruptRecords(t *testing.T) {
 	top := alwaysWritable(t, topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}))
 	e, err := memory.Open(memory.Config{Buckets: top.Buckets})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	r := New(tornScan{e, "k1"}, 1, func() *topology.Topology { return &top })
+	r := New(corruptScanEngine{e, "k1"}, 1, func() *topology.Topology { return &top })
 	for i := range uint64(3) {
 		key := []byte{'k', byte('0' + i)}
 		d := unkai.MakeBallot(5+i, 1)
 		hash := top.Space().Hash(key)
 		b := top.Space().Bucket(hash)
-		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Causal: new(CausalArgs), Done: nobody{}}
+		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Causal: new(CausalArgs), Done: ignoreDone{}}
 		c.Causal.Mutate = func(causal.Record) (causal.Record, bool) {
 			v := causal.Version{Dot: d, ValueDot: d, Epoch: 1, Item: unkai.Item{Value: key, CAS: uint64(d)}}
 			return causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 5 + i, Last: 5 + i}}}}, true

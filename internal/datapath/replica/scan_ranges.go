@@ -9,15 +9,15 @@ import (
 	"unkai/internal/store"
 )
 
-// ScanRanges passes what this replica has accepted of a bucket's keys with the hashes of some ranges to
-// yield, in the order of the hashes, until that returns false. Key, value and tail are valid
-// during the call only, and some may not be durable yet. Of a damaged record only key and hash
-// are passed. If even those are not known it ends with ErrCorrupt: any key may be the one.
-func (r *Local) ScanRanges(b unkai.Bucket, ranges []store.HashRange, yield func(e *store.Entry, damaged bool) bool) error {
+// ScanRanges calls yield, in hash order, for each accepted record of bucket b in the given hash
+// ranges, until yield returns false. The entry is valid only during the call and may not be durable
+// yet. For a corrupt record, only Key and Hash are set. If those are corrupt too, ScanRanges
+// returns store.ErrCorrupt, because the record could belong to any key.
+func (r *Local) ScanRanges(b unkai.Bucket, ranges []store.HashRange, yield func(e *store.Entry, corrupt bool) bool) error {
 	space := r.topology().Space()
 	for e, err := range store.ScanRanges(r.engine, b, ranges) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && space.Hash(e.Key) == e.Hash {
-			r.CheckRecord(b, e.Hash, e.Key) // or nobody would restore it
+			r.CheckRecord(b, e.Hash, e.Key) // Mark the key for restoration
 			if !slices.ContainsFunc(ranges, func(r store.HashRange) bool { return e.Hash >= r.First && e.Hash <= r.Last }) {
 				continue
 			}

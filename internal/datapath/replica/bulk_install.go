@@ -1,0 +1,201 @@
+package replica
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+	"sync"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// maxBulkRecords limits the records that are installed while all their key locks are held.
+const maxBulkRecords = 256
+
+// BulkInstall tracks an InstallAll in progress.
+type BulkInstall struct {
+	r           *Local
+	bucket      unkai.Bucket
+	epoch       unkai.Epoch
+	probe       Call // Scratch argument for decideInstall
+	installed   int
+	singleCalls []*Call
+	skipped     []int
+	pending     sync.WaitGroup // Writes that are not durable yet
+	mu          sync.Mutex
+	err         error
+}
+
+// InstallAll is like Install for many records of one bucket in the given epoch. It is cheaper if
+// the replica has no record for most of the keys. It sorts entries by hash and key, and does not
+// wait for the fsync. Keys and values must remain valid until Wait returns.
+func (r *Local) InstallAll(b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry) *BulkInstall {
+	a := &BulkInstall{r: r, bucket: b, epoch: epoch}
+	if !slices.IsSortedFunc(entries, compareEntries) { // The source uses a different storage engine
+		slices.SortFunc(entries, compareEntries)
+	}
+	for len(entries) > 0 {
+		n := min(len(entries), maxBulkRecords)
+		a.installChunk(entries[:n])
+		entries = entries[n:]
+	}
+	return a
+}
+
+func compareEntries(a, b store.Entry) int {
+	return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
+}
+
+// Wait blocks until all installed records are durable. It returns the number of records installed
+// in bulk and the completed calls for the rest. An error means that the store may have lost the
+// records installed in bulk.
+func (a *BulkInstall) Wait() (installed int, singleCalls []*Call, err error) {
+	a.pending.Wait()
+	if a.err != nil {
+		return 0, a.singleCalls, fmt.Errorf("install: %w", a.err)
+	}
+	return a.installed, a.singleCalls, nil
+}
+
+// WriteDone implements store.Done.
+func (a *BulkInstall) WriteDone(w *store.Write) {
+	if w.Err != nil {
+		a.mu.Lock()
+		a.err = errors.Join(a.err, w.Err)
+		a.mu.Unlock()
+	}
+	a.pending.Done()
+}
+
+// OnCallDone implements DoneHandler.
+func (a *BulkInstall) OnCallDone(*Call) { a.pending.Done() }
+
+// installChunk writes the records of new keys in bulk, and then installs the rest individually.
+func (a *BulkInstall) installChunk(entries []store.Entry) {
+	from := len(a.singleCalls)
+	a.writeNewRecords(entries)
+	for _, c := range a.singleCalls[from:] {
+		a.pending.Add(1)
+		if a.r.Install(c) {
+			a.pending.Done()
+		}
+	}
+}
+
+// queueSingle queues a record to be installed individually.
+func (a *BulkInstall) queueSingle(t *store.Entry) {
+	c := &Call{
+		Epoch: a.epoch, Bucket: a.bucket, Hash: t.Hash, Key: t.Key,
+		Ballot: t.Record.Ballot, Item: t.Record.Item, RecordEpoch: t.Record.Epoch, Done: a,
+	}
+	if len(t.Record.CausalMeta) > 0 {
+		c.Causal = &CausalArgs{Record: t.Record, Reason: MergeRepair} // The source had no watermark yet
+	}
+	a.singleCalls = append(a.singleCalls, c)
+}
+
+func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
+	r, b := a.r, a.bucket
+	locked := r.lockAll(entries)
+	defer r.unlockAll(&locked)
+	t := &r.trees[b]
+	if !r.admitCall(&Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
+		for i := range entries {
+			a.queueSingle(&entries[i])
+		}
+		return
+	}
+	minBallot := r.engine.MinBallot(b) // Purges, which would raise it, are blocked now
+	batch := entries[:0]
+	for i := range entries {
+		switch ok := a.prepareEntry(&entries[i], minBallot); {
+		case ok && len(batch) == i:
+			batch = entries[:i+1]
+		case ok:
+			batch = append(batch, entries[i])
+		}
+	}
+	a.pending.Add(1)
+	a.skipped = store.WriteNew(r.engine, b, batch, a.skipped[:0], &store.Write{Callback: a})
+	t.endBulk(batch, a.skipped)
+	a.finishEntries(batch)
+}
+
+// noRecord is the result of reading a key that has no record.
+var noRecord store.ReadResult
+
+// prepareEntry sets t.Record to the record to write if the key is new. If the entry cannot be
+// written in bulk, prepareEntry queues it and returns false.
+func (a *BulkInstall) prepareEntry(t *store.Entry, minBallot unkai.Ballot) bool {
+	if len(t.Record.CausalMeta) > 0 {
+		if a.r.engine.Watermark(a.bucket) == (unkai.Watermark{}) {
+			return true // Without a watermark, the record is valid as it is
+		}
+		a.queueSingle(t)
+		return false
+	}
+	a.probe.Ballot, a.probe.RecordEpoch, a.probe.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
+	rec, status := a.r.decideInstall(&a.probe, &noRecord, minBallot)
+	if status != Pending {
+		a.queueSingle(t)
+		return false
+	}
+	t.Record = rec
+	return true
+}
+
+// finishEntries accounts for the written entries and queues the skipped ones. The caller must hold
+// the key locks.
+func (a *BulkInstall) finishEntries(entries []store.Entry) {
+	skipped := a.skipped
+	for i := range entries {
+		t := &entries[i]
+		if len(skipped) > 0 && skipped[0] == i {
+			skipped = skipped[1:]
+			a.queueSingle(t)
+			continue
+		}
+		a.installed++
+		a.r.clearCorrupt(a.bucket, t.Key)
+		a.r.scheduleSweep(a.bucket, &t.Record)
+	}
+}
+
+// lockSet is a bitmap of key locks.
+type lockSet [numKeyLocks / 64]uint64
+
+// lockAll acquires the key locks of entries in ascending order, which prevents deadlock.
+func (r *Local) lockAll(entries []store.Entry) (set lockSet) {
+	for i := range entries {
+		n := entries[i].Hash % numKeyLocks
+		set[n/64] |= 1 << (n % 64)
+	}
+	for i := range set.indexes() {
+		r.locks[i].Lock()
+	}
+	return set
+}
+
+func (r *Local) unlockAll(set *lockSet) {
+	for i := range set.indexes() {
+		r.locks[i].Unlock()
+	}
+}
+
+// indexes yields the lock indexes in ascending order.
+func (s *lockSet) indexes() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i, word := range s {
+			for ; word != 0; word &= word - 1 {
+				if !yield(64*i + bits.TrailingZeros64(word)) {
+					return
+				}
+			}
+		}
+	}
+}

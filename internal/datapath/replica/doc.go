@@ -1,0 +1,31 @@
+// Package replica serves the buckets that this node stores. Local is the Paxos acceptor for
+// strong keys and merges the records of always-writable keys. Remote and Server carry the same
+// calls between nodes. A second Local, from NewHints, stores hints for hinted handoff.
+//
+// A write takes these steps:
+//
+//  1. Acquire the key lock.
+//  2. Check the bucket's epoch and the key's consistency mode.
+//  3. Read the stored record and decide, using core/register or core/causal.
+//  4. Apply the new record to the store and update the bucket's Merkle tree.
+//  5. Release the lock, and complete the call once the store has made the write durable.
+//
+// # Invariants
+//
+//   - Read and Fetch wait for the fsync of the record that they return.
+//   - A purge raises the bucket's minimum ballot, which acts as the promise of every strong key
+//     that has no record. A delayed write therefore cannot resurrect a purged key.
+//   - A corrupt record is unknown, not absent. Calls for its key fail until it is replaced.
+//   - A Merkle tree is either kept up to date with every change or marked as not built.
+//
+// # Goroutines and locks
+//
+// Calls run on the caller's goroutine. A call that waits for an fsync or an RPC completes on a
+// goroutine of the store or the network, so a DoneHandler must not block. The node runs
+// Sweeper.Run and Scrubber.Run in the background. The sweeper purges records on up to
+// maxConcurrentPurges goroutines.
+//
+// Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
+// engine's locks, tree.mu and corruptKeys.mu are acquired under a key lock, never the reverse.
+// A purge takes no key lock: the engine removes the record only if it is unchanged.
+package replica

@@ -1,0 +1,257 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// CausalArgs holds the arguments of a Call for an always-writable key. Such keys need no Paxos
+// promises, because any two records can be merged. See docs/decisions/always-writable-keys.md.
+type CausalArgs struct {
+	// Record is the input of Merge and the result of Update. It may alias the call's Buf.
+	Record store.Record
+	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
+	// time of the comparison, as returned by Fetch.
+	Reason    MergeReason
+	Watermark unkai.Watermark
+	// Relaxed means that enough other replicas have the record, so no client waits for this Merge.
+	Relaxed bool
+
+	// Mutate returns the new record, or false to keep the stored one. It runs under the key lock
+	// and must not block. If it is nil, Record is merged into the stored record.
+	Mutate func(stored causal.Record) (causal.Record, bool)
+	// ReplaceCorrupt allows overwriting a corrupt record, because the caller has read the other
+	// replicas. WasCorrupt reports that the record was corrupt.
+	ReplaceCorrupt, WasCorrupt bool
+
+	metaBuf []byte
+}
+
+// MergeReason is the cause of a Merge.
+type MergeReason uint8
+
+// Merge reasons.
+const (
+	MergeWrite   MergeReason = iota // The sender has just changed the record
+	MergeHandoff                    // The sender stored the record as a hint
+	MergeRepair                     // The sender is a replica and found this one out of date
+)
+
+// EncodeCausal converts a causal record to a store record, whose value and CausalMeta may alias the
+// returned buffer.
+func EncodeCausal(r *causal.Record, buf []byte) (store.Record, []byte) {
+	if len(r.Versions) == 0 {
+		return store.Record{}, buf
+	}
+	h := r.Head()
+	start := len(buf)
+	buf = r.AppendCausalMeta(buf, &h)
+	return store.Record{
+		Ballot: h.Ballot, Promise: unkai.Ballot(h.Digest), Epoch: h.Epoch, Tombstone: h.Tombstone,
+		Item: h.Item, CausalMeta: buf[start:len(buf):len(buf)],
+	}, buf
+}
+
+// DecodeCausal is the inverse of EncodeCausal. It returns an empty record if r is left over from
+// when the key was strong.
+func DecodeCausal(r *store.Record) (causal.Record, error) {
+	if len(r.CausalMeta) == 0 {
+		return causal.Record{}, nil
+	}
+	decoded, err := causal.Decode(causal.Head{
+		Ballot: r.Ballot, Digest: uint64(r.Promise), Epoch: r.Epoch, Tombstone: r.Tombstone, Item: r.Item,
+	}, r.CausalMeta)
+	if err != nil {
+		return decoded, fmt.Errorf("%w: %w", store.ErrCorrupt, err)
+	}
+	return decoded, nil
+}
+
+// Update applies c.Causal.Mutate to an always-writable key. It reports whether the call has
+// completed; if not, c.Done is notified later. Unless the call fails, the change is applied and the
+// key and value are copied before Update returns.
+func (r *Local) Update(c *Call) bool { return r.retryOnConflict(c, (*Local).tryUpdate) }
+
+func (r *Local) tryUpdate(c *Call) bool {
+	l := r.lockKey(c)
+	if !r.admitChange(c, topology.Eventual, c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite) {
+		l.Unlock()
+		return true
+	}
+	args := c.Causal
+	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
+	stored := causal.Record{}
+	if err == nil {
+		stored, err = DecodeCausal(&f.Record)
+	}
+	replacing := err != nil && args.ReplaceCorrupt && errors.Is(err, store.ErrCorrupt)
+	if args.WasCorrupt = replacing; replacing {
+		f, stored = store.ReadResult{}, causal.Record{}
+	} else if err != nil {
+		_ = r.checkReplaceable(c, err)
+		l.Unlock()
+		r.counters.failed.Add(1)
+		return c.completeWith(Failed, fmt.Errorf("update: %w", err))
+	}
+	c.Found, c.Buf = f, buf
+	next, changed := stored, false
+	if args.Mutate != nil {
+		next, changed = args.Mutate(stored)
+	} else if next, changed, err = r.mergeIncoming(c, stored); err != nil {
+		l.Unlock()
+		return c.completeWith(Rejected, err)
+	}
+	if !changed && (!replacing || len(next.Versions) == 0) {
+		args.Record = f.Record
+		l.Unlock()
+		if !f.Unsynced {
+			c.Status = OK
+			return true
+		}
+		c.stage.Store(stageStarted)
+		c.write = store.Write{Callback: (*writeCallback)(c)}
+		r.engine.Barrier(&c.write)
+		return c.isDoneOrDefer()
+	}
+	args.Record, args.metaBuf = EncodeCausal(&next, args.metaBuf[:0])
+	if r.isHintStore {
+		if r.engine.Stats().Bytes > r.maxHintBytes {
+			l.Unlock()
+			return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
+		}
+		r.mayHaveHints[c.Bucket].Store(true)
+	}
+	return r.writeAndUnlock(c, l, &f, args.Record, c.Fetched, c.Accessed, replacing)
+}
+
+// Merge merges another node's record of an always-writable key. It completes like Update, and with
+// Rejected if the record arrives too late.
+func (r *Local) Merge(c *Call) bool {
+	c.Causal.Mutate = nil
+	return r.Update(c)
+}
+
+var errWriteTooLate = errors.New("the write arrived too late: a later delete may already have been purged")
+
+// mergeIncoming merges the call's record with stored, and reports whether the result differs from
+// stored.
+func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, bool, error) {
+	incoming, err := DecodeCausal(&c.Causal.Record)
+	if err != nil {
+		return stored, false, err
+	}
+	watermark := r.engine.Watermark(c.Bucket)
+	switch c.Causal.Reason {
+	case MergeWrite:
+		if !incoming.IsNewerThan(r.PromisedWatermark(c.Bucket)) {
+			return stored, false, errWriteTooLate
+		}
+		stored = stored.WithWatermark(watermark) // Versions below the watermark may have been deleted
+	case MergeHandoff:
+		stored = stored.WithWatermark(watermark)
+	case MergeRepair:
+		if watermark != c.Causal.Watermark {
+			return stored, false, errWriteTooLate
+		}
+	}
+	next := causal.Merge(stored, incoming)
+	// Do not restore tombstones that this replica has purged and others still hold.
+	if len(stored.Versions) == 0 {
+		if remaining, _ := next.Purge(watermark, r.topology().FlushEpoch); len(remaining.Versions) == 0 {
+			return stored, false, nil
+		}
+	}
+	return next, next.Digest() != stored.Digest(), nil
+}
+
+// Fetch is like Read for an always-writable key, and includes its siblings. The returned record is
+// durable.
+func (r *Local) Fetch(c *Call) bool {
+	if c.Causal == nil {
+		c.Causal = new(CausalArgs)
+	}
+	c.Causal.Watermark = r.engine.Watermark(c.Bucket) // Read before the record, because a purge follows the watermark
+	c.NoValue = false
+	return r.Read(c)
+}
+
+// PromiseWatermark makes the replica reject replicated writes that have nothing newer than w. The
+// tombstones that supersede such writes may be purged. Use WaitForInFlight to wait for merges in
+// progress.
+func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
+	next := uint64(unkai.MakeBallot(w.Counter, w.Seat))
+	for {
+		old := r.promisedWatermarks[b].Load()
+		if old >= next || r.promisedWatermarks[b].CompareAndSwap(old, next) {
+			return
+		}
+	}
+}
+
+// PromisedWatermark returns the highest watermark promised for a bucket.
+func (r *Local) PromisedWatermark(b unkai.Bucket) unkai.Watermark {
+	ballot := unkai.Ballot(r.promisedWatermarks[b].Load())
+	return unkai.Watermark{Counter: ballot.Counter(), Seat: ballot.Seat()}
+}
+
+// Watermark returns the point up to which this replica has merged all writes to a bucket.
+func (r *Local) Watermark(b unkai.Bucket) unkai.Watermark { return r.engine.Watermark(b) }
+
+// SetWatermark records that all replicas of a bucket have merged the writes up to w.
+func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+	if old := r.engine.Watermark(b); w.Max(old) == old {
+		return nil
+	}
+	if err := r.engine.SetWatermark(b, w); err != nil {
+		return fmt.Errorf("store the watermark of bucket %d: %w", b, err)
+	}
+	lowerDueTime(&r.sweepDue[b], 1) // Some tombstones may be purgeable now
+	return nil
+}
+
+// HasHints reports whether there may be hints for a bucket.
+func (r *Local) HasHints(b unkai.Bucket) bool { return r.mayHaveHints[b].Load() }
+
+// RefreshHasHints recomputes HasHints for a bucket by scanning it.
+func (r *Local) RefreshHasHints(b unkai.Bucket) {
+	r.mayHaveHints[b].Store(false) // Later writes set it again
+	r.WaitForInFlight()            // Earlier writes become visible to the scan
+	for _, err := range r.engine.Scan(b) {
+		if err == nil || !errors.Is(err, store.ErrCorrupt) {
+			r.mayHaveHints[b].Store(true)
+			return
+		}
+	}
+}
+
+// EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.
+func (r *Local) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return func(yield func(store.Entry, error) bool) {
+		for e, err := range r.engine.Scan(b) {
+			if errors.Is(err, store.ErrCorrupt) || err == nil && len(e.Record.CausalMeta) == 0 {
+				continue
+			}
+			e.Key, e.Record.CausalMeta = slices.Clone(e.Key), slices.Clone(e.Record.CausalMeta)
+			e.Record.Item.Value = slices.Clone(e.Record.Item.Value)
+			if !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// DeleteHint removes an always-writable record. It returns store.ErrConflict if the record has
+// changed or is not always-writable.
+func (r *Local) DeleteHint(b unkai.Bucket, e *store.Entry) error {
+	if err := r.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
+		return fmt.Errorf("delete a hint: %w", err)
+	}
+	return nil
+}
