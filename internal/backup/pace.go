@@ -4,34 +4,30 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
-// RateLimiter limits the combined bytes per second of several readers. A nil Pace has no limit.
+// RateLimiter limits the combined bytes per second of several readers. A nil RateLimiter has no limit.
 type RateLimiter struct {
 	Rate int64
 
-	mu   sync.Mutex
-	next time.Time // when the bytes read so far are paid for
+	once   sync.Once
+	tokens *rate.Limiter
 }
 
-// slack is how much oversleeping is made up for.
-const slack = 100 * time.Millisecond
-
-// Wait waits until n more bytes may be read.
-func (p *RateLimiter) Wait(n int) {
-	if p == nil || p.Rate <= 0 {
+// Wait blocks until n more bytes may be read.
+func (l *RateLimiter) Wait(n int) {
+	if l == nil || l.Rate <= 0 {
 		return
 	}
-	p.mu.Lock()
-	now := time.Now()
-	if least := now.Add(-slack); p.next.Before(least) {
-		p.next = least
-	}
-	p.next = p.next.Add(time.Duration(float64(n) / float64(p.Rate) * float64(time.Second)))
-	rest := p.next.Sub(now)
-	p.mu.Unlock()
-	if rest > slack/10 {
-		time.Sleep(rest)
+	burst := int(min(max(1, l.Rate/10), 1<<30)) // 100 ms, so that readers make up for oversleeping
+	l.once.Do(func() { l.tokens = rate.NewLimiter(rate.Limit(l.Rate), burst) })
+	for ; n > 0; n -= burst { // a reservation cannot exceed the burst
+		// Short delays accumulate, so that small records do not cost one sleep each.
+		if delay := l.tokens.ReserveN(time.Now(), min(n, burst)).Delay(); delay > 10*time.Millisecond {
+			time.Sleep(delay)
+		}
 	}
 }
 
