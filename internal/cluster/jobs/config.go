@@ -14,35 +14,35 @@ import (
 	"unkai/internal/replication/repair"
 )
 
-// Managers decide the topology.
+// Managers reads and changes the topology.
 type Managers interface {
-	// Topology is the newest that this node knows; nil before there is one.
+	// Topology returns the newest topology that this node knows, or nil if there is none yet.
 	Topology() *topology.Topology
-	// LatestTopology is the newest that this node and the managers know.
+	// LatestTopology returns the newest topology that this node or the managers know.
 	LatestTopology(ctx context.Context) *topology.Topology
-	// ChangeTopology has what f makes of the newest topology decided.
+	// ChangeTopology applies f to the newest topology and commits the result.
 	ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
 }
 
-// Nodes are the members of the cluster, this node too.
+// Nodes reports the state of the cluster's members, including this node.
 type Nodes interface {
-	// IsReachable reports whether a node answers.
+	// IsReachable reports whether a node responds.
 	IsReachable(id unkai.NodeID) bool
-	// PeerAddr is where a node was seen last; "": nobody knows.
+	// PeerAddr returns a node's last known address, or "".
 	PeerAddr(id unkai.NodeID) string
-	// IsFull reports whether a node's store refuses growth, Clients how many it has: as far
-	// as it has told.
+	// IsFull reports whether a node last reported its store as full.
 	IsFull(id unkai.NodeID) bool
+	// ClientCount returns the number of clients that a node last reported.
 	ClientCount(id unkai.NodeID) int64
 }
 
-// Upgrades are to a new release, of the whole cluster; see api.Operator.
+// Upgrades manages rolling upgrades of the cluster. See api.Operator.
 type Upgrades interface {
 	UpgradeStatus(ctx context.Context) (api.UpgradeStatus, error)
 	FinishUpgrade(ctx context.Context, f api.FinishUpgradeRequest) (api.UpgradeStatus, error)
 }
 
-// Config is what an Operator needs. All of it is wanted.
+// Config configures an Operator. All fields are required.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
@@ -51,19 +51,18 @@ type Config struct {
 	RPC      *rpc.Endpoint
 	// FetchLoads returns the loads of all nodes in topology order. It takes at most a second.
 	FetchLoads func(ctx context.Context, top *topology.Topology) []topology.NodeLoad
-	// Repairer is this node's; nil while it does not compare replicas.
+	// Repairer returns this node's repairer, or nil while repair is not running.
 	Repairer func() *repair.Repairer
-	// KeyCounter counts this node's keys; nil while they are not open.
+	// KeyCounter returns this node's key counter, or nil while the store is not open.
 	KeyCounter func() *nsstats.Counter
-	// Indexes are those of this node; nil while they are not open.
+	// Indexes returns this node's index maintainer, or nil while the indexes are not open.
 	Indexes func() *indexes.Maintainer
-	// NewRepairID is what the ids of repairs are made of.
+	// NewRepairID generates the ID of a repair run.
 	NewRepairID func() (uint64, error)
-	// DrainTimeout is how long a drained node goes on answering its clients before it is
-	// removed.
+	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
 	DrainTimeout time.Duration
-	// MinAutoReplace is the shortest time of silence after which a node is replaced by itself.
+	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced.
 	MinAutoReplace time.Duration
-	Now            func() int64 // milliseconds since 1970
+	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger
 }

@@ -9,67 +9,65 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Who is asked to give something up is told whose it is.
-func TestWhatIsGivenUpIsNamed(t *testing.T) {
+func TestGiveUpWarningNamesNodes(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	p, err := top.Plan(topology.Change{Kind: topology.KindRebalance}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.GivenUpBuckets = 3
-	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if the lost data can be recovered") {
+	if w := planWarnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if the lost data can be recovered") {
 		t.Errorf("%q", w)
 	}
 	p.Change.Nodes = []unkai.NodeID{7, 8}
-	if w := warnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if 0000000000000007 or 0000000000000008 can be recovered") {
+	if w := planWarnings(&top, &p, nil); len(w) != 1 || !strings.HasSuffix(w[0], "if 0000000000000007 or 0000000000000008 can be recovered") {
 		t.Errorf("%q", w)
 	}
 }
 
-// A job says at any time that buckets were sent back, and that it will send them again.
-func TestBucketsSentBackAreNamed(t *testing.T) {
-	o := New(Config{Nodes: company{here: map[unkai.NodeID]bool{1: true, 2: true}}, Now: func() int64 { return 0 }})
+func TestWaitReasonsListDeferredBuckets(t *testing.T) {
+	o := New(Config{Nodes: fakeNodes{reachable: map[unkai.NodeID]bool{1: true, 2: true}}, Now: func() int64 { return 0 }})
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
-	become := becoming(t, &top)
-	waits := func() []string {
-		all, _ := o.waits(&top)
+	apply := newApplier(t, &top)
+	reasons := func() []string {
+		all, _ := o.waitReasons(&top)
 		return all
 	}
-	said := func() bool {
-		return slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, " deferred buckets ") })
+	mentionsDeferred := func() bool {
+		return slices.ContainsFunc(reasons(), func(s string) bool { return strings.Contains(s, " deferred buckets ") })
 	}
-	become(top.Join(topology.Node{ID: 2, Weight: 1}))
-	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-	become(top.AdvanceMigrations(nil, nil, 8, nil), nil)
-	if said() {
-		t.Errorf("nothing was: %q", waits())
+	apply(top.Join(topology.Node{ID: 2, Weight: 1}))
+	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	apply(top.AdvanceMigrations(nil, nil, 8, nil), nil)
+	if mentionsDeferred() {
+		t.Errorf("no bucket is deferred, but got %q", reasons())
 	}
 	b := unkai.Bucket(slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool { return len(s.Joining) > 0 }))
 	next, _ := top.RenewEpochs([]topology.EpochRenewal{{Bucket: b, Epoch: top.Route(b).Epoch}})
-	become(next, nil)
-	if !said() {
-		t.Errorf("it says nothing while others move: %q", waits())
+	apply(next, nil)
+	if !mentionsDeferred() {
+		t.Errorf("deferred buckets not listed while others migrate: %q", reasons())
 	}
 	for top.CountMigrating() > 0 {
 		var all []unkai.Bucket
 		for b := range unkai.Bucket(top.Buckets) {
 			all = append(all, b)
 		}
-		become(top.AdvanceMigrations(all, all, 16, nil), nil)
+		apply(top.AdvanceMigrations(all, all, 16, nil), nil)
 	}
-	if !said() || !slices.ContainsFunc(waits(), func(s string) bool { return strings.Contains(s, "to drop its old copies") }) {
-		t.Errorf("it says nothing when all others have arrived: %q", waits())
+	if !mentionsDeferred() || !slices.ContainsFunc(reasons(), func(s string) bool { return strings.Contains(s, "to drop its old copies") }) {
+		t.Errorf("deferred buckets not listed after the others finished: %q", reasons())
 	}
 }
 
-// A share that is uneven afterwards is put down to zones only where there are some.
-func TestUnevenSharesAreExplained(t *testing.T) {
+// The warning blames zones only if the cluster has zones.
+func TestUnevenShareWarningGivesReason(t *testing.T) {
 	share := topology.NodeChange{Node: 7, ReplicasAfter: 4, IdealAfter: 10}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for _, c := range []struct {
-		kind  topology.ChangeKind
-		zones *topology.ZoneTolerance
-		why   string
+		kind   topology.ChangeKind
+		zones  *topology.ZoneTolerance
+		reason string
 	}{
 		{topology.KindReplace, &topology.ZoneTolerance{}, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
 		{topology.KindReplace, nil, "only the old node's buckets move; run 'unkai rebalance' to even out the data"},
@@ -77,8 +75,8 @@ func TestUnevenSharesAreExplained(t *testing.T) {
 		{topology.KindWeigh, nil, "some buckets cannot move"},
 	} {
 		p := topology.Plan{Change: topology.Change{Kind: c.kind}, Nodes: []topology.NodeChange{share}, Zones: c.zones}
-		want := "node 0000000000000007 will store 40 % of the target for its weight: " + c.why
-		if w := warnings(&top, &p, nil); !slices.Contains(w, want) {
+		want := "node 0000000000000007 will store 40 % of the target for its weight: " + c.reason
+		if w := planWarnings(&top, &p, nil); !slices.Contains(w, want) {
 			t.Errorf("%s, zones %v: %q", c.kind, c.zones, w)
 		}
 	}

@@ -17,9 +17,9 @@ import (
 	"unkai/internal/query/nsstats"
 )
 
-// countLimit is how long members may take to count keys while these can be changed; then it
-// is as long as the change of a regime may last.
-const countLimit = time.Minute
+// precheckTimeout limits the key count that precedes a mode change, while the namespace is still
+// writable. The count during the change is limited by the change's deadline.
+const precheckTimeout = time.Minute
 
 // Namespaces implements api.Operator.
 func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
@@ -30,10 +30,10 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 	return o.describeNamespaces(ctx, top), nil
 }
 
-// describeNamespaces adds up what all nodes tell of the namespaces.
+// describeNamespaces sums the namespace statistics of all nodes.
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
 	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
-	out, sum, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]nsstats.Stats{}, o.cfg.Now()
+	out, totals, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]nsstats.Stats{}, o.cfg.Now()
 	for i, r := range reports {
 		if r == nil {
 			out.Unresponsive = append(out.Unresponsive, top.Nodes[i].ID.String())
@@ -41,36 +41,37 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 		}
 		oldest = min(oldest, r.CountedAt)
 		for prefix, f := range r.Stats {
-			all := sum[prefix]
-			all.Add(f)
-			sum[prefix] = all
+			total := totals[prefix]
+			total.Add(f)
+			totals[prefix] = total
 		}
 	}
 	if oldest > 0 {
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
-	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull), sum)
+	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull), totals)
 	return out
 }
 
-// DescribeNamespaces are all namespaces, and first all other keys.
-func DescribeNamespaces(top *topology.Topology, s *api.FaultTolerance, of map[string]nsstats.Stats) []api.Namespace {
-	survives := map[string]int{} // where it is not as of all other keys
-	for _, n := range s.Namespaces {
+// DescribeNamespaces describes all namespaces. The first entry covers the keys that belong to no
+// other namespace.
+func DescribeNamespaces(top *topology.Topology, tolerance *api.FaultTolerance, stats map[string]nsstats.Stats) []api.Namespace {
+	toleranceByPrefix := map[string]int{} // only namespaces that differ from the default
+	for _, n := range tolerance.Namespaces {
 		for _, prefix := range n.Prefixes {
-			survives[prefix] = n.Nodes
+			toleranceByPrefix[prefix] = n.Nodes
 		}
 	}
 	out := make([]api.Namespace, 0, len(top.Namespaces)+1)
-	add := func(to api.Namespace, regime topology.Mode) {
-		f := of[to.Prefix]
-		to.Keys, to.Bytes, to.KeysWithSiblings, to.Operations, to.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
-		to.Mode, to.ToleratedFailures = string(regime), s.ToleratedFailures()
-		if n, ok := survives[to.Prefix]; ok {
-			to.ToleratedFailures = n
+	add := func(entry api.Namespace, mode topology.Mode) {
+		f := stats[entry.Prefix]
+		entry.Keys, entry.Bytes, entry.KeysWithSiblings, entry.Operations, entry.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
+		entry.Mode, entry.ToleratedFailures = string(mode), tolerance.ToleratedFailures()
+		if n, ok := toleranceByPrefix[entry.Prefix]; ok {
+			entry.ToleratedFailures = n
 		}
-		out = append(out, to)
+		out = append(out, entry)
 	}
 	if top.DefaultNamespace() == nil {
 		add(api.Namespace{R: top.R, W: top.W}, top.Mode(nil))
@@ -83,24 +84,25 @@ func DescribeNamespaces(top *topology.Topology, s *api.FaultTolerance, of map[st
 }
 
 // SetNamespace implements api.Operator.
-func (o *Operator) SetNamespace(ctx context.Context, w api.NamespaceRequest) (api.NamespaceList, error) {
-	top, err := o.setQuorum(ctx, w)
-	if err == nil && w.Action == "set" && w.Siblings != nil {
-		top, err = o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			next, err := t.SetSiblings([]byte(w.Prefix), *w.Siblings)
-			return next, refusedNamespace(err)
+func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
+	top, err := o.setQuorum(ctx, req)
+	if err == nil && req.Action == "set" && req.Siblings != nil {
+		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
+			return next, classifyNamespaceError(err)
 		})
 	}
 	if err != nil {
 		return api.NamespaceList{}, err
 	}
-	o.known(ctx, top)
+	o.awaitPropagation(ctx, top)
 	return o.describeNamespaces(ctx, top), nil
 }
 
-// setQuorum has a namespace have the R and W that are wanted, or not be there.
-func (o *Operator) setQuorum(ctx context.Context, w api.NamespaceRequest) (*topology.Topology, error) {
-	change, err := o.namespaceChange(w)
+// setQuorum sets a namespace's R and W, or removes the namespace. If that changes the consistency
+// mode, the namespace must be empty.
+func (o *Operator) setQuorum(ctx context.Context, req api.NamespaceRequest) (*topology.Topology, error) {
+	change, err := o.parseNamespaceRequest(req)
 	if err != nil {
 		return nil, err
 	}
@@ -112,70 +114,71 @@ func (o *Operator) setQuorum(ctx context.Context, w api.NamespaceRequest) (*topo
 	if err != nil {
 		return nil, err
 	}
-	run, prefix := o.cfg.Now(), []byte(w.Prefix)
-	if next.ChangingNamespace() != nil { // its keys can still be changed while this is found out
-		limit, cancel := context.WithTimeout(ctx, countLimit)
+	countID, prefix := o.cfg.Now(), []byte(req.Prefix)
+	if next.ChangingNamespace() != nil { // check first, without blocking writes
+		checkCtx, cancel := context.WithTimeout(ctx, precheckTimeout)
 		defer cancel()
-		if err := o.empty(limit, top, nsstats.CountRequest{ID: run, Prefix: prefix}); err != nil {
+		if err := o.checkEmpty(checkCtx, top, nsstats.CountRequest{ID: countID, Prefix: prefix}); err != nil {
 			return nil, err
 		}
-		run = o.cfg.Now()
+		countID = o.cfg.Now()
 	}
-	begun, err := o.decide(ctx, change)
-	if err != nil || begun.ChangingNamespace() == nil {
-		return begun, err
+	started, err := o.changeTopology(ctx, change)
+	if err != nil || started.ChangingNamespace() == nil {
+		return started, err
 	}
-	ended, err := o.switchRegime(ctx, begun, nsstats.CountRequest{ID: run + 1, Prefix: prefix})
+	ended, err := o.commitModeChange(ctx, started, nsstats.CountRequest{ID: countID + 1, Prefix: prefix})
 	if err != nil {
-		return nil, errors.Join(err, o.cancelRegimeChange(ctx, begun))
+		return nil, errors.Join(err, o.cancelModeChange(ctx, started))
 	}
 	return ended, nil
 }
 
-// knownLimit is how long members are waited for that have yet to hear of a new namespace.
-const knownLimit = 5 * time.Second
+// propagationTimeout limits the wait for members to learn of a topology change.
+const propagationTimeout = 5 * time.Second
 
-// known waits until all members know a topology, so that who was told that keys are always
-// writable finds them so, whomever he asks.
-func (o *Operator) known(ctx context.Context, top *topology.Topology) {
-	ctx, cancel := context.WithTimeout(ctx, knownLimit)
+// awaitPropagation waits until all reachable members have top, so that a client sees an
+// acknowledged change on every node. It logs the members that time out.
+func (o *Operator) awaitPropagation(ctx context.Context, top *topology.Topology) {
+	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, m := range top.Nodes {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
 			continue
 		}
-		all.Go(func() {
-			if _, err := o.askKeys(ctx, m.ID, nsstats.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
+		wg.Go(func() {
+			if _, err := o.pollKeyCount(ctx, m.ID, nsstats.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
 				o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
 
-// namespaceChange is what a wish makes of a topology.
-func (o *Operator) namespaceChange(w api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
-	prefix := []byte(w.Prefix)
+// parseNamespaceRequest returns the topology change that req describes.
+func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
+	prefix := []byte(req.Prefix)
 	switch {
-	case strings.ContainsRune(w.Prefix, utf8.RuneError):
+	case strings.ContainsRune(req.Prefix, utf8.RuneError):
 		return nil, fmt.Errorf("%w: the prefix must be valid UTF-8", api.ErrBadRequest)
-	case w.Action == "remove":
+	case req.Action == "remove":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.RemoveNamespace(prefix, o.cfg.Now())
-			return next, refusedNamespace(err)
+			return next, classifyNamespaceError(err)
 		}, nil
-	case w.Action != "set":
-		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, w.Action)
+	case req.Action != "set":
+		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, req.Action)
 	}
 	return func(t *topology.Topology) (topology.Topology, error) {
-		next, err := t.SetNamespace(prefix, w.R, w.W, o.cfg.Now())
-		return next, refusedNamespace(err)
+		next, err := t.SetNamespace(prefix, req.R, req.W, o.cfg.Now())
+		return next, classifyNamespaceError(err)
 	}, nil
 }
 
-// refusedNamespace tells whether a change makes no sense, or only cannot be now.
-func refusedNamespace(err error) error {
+// classifyNamespaceError maps err to api.ErrConflict if the cluster's state prevents the change,
+// and otherwise to api.ErrBadRequest.
+func classifyNamespaceError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -186,101 +189,103 @@ func refusedNamespace(err error) error {
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))
 }
 
-// switchRegime ends the change of a regime when no member holds a key of the namespace.
-func (o *Operator) switchRegime(ctx context.Context, begun *topology.Topology, q nsstats.CountRequest) (*topology.Topology, error) {
-	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(begun.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
+// commitModeChange commits a consistency mode change if no member has a key in the namespace.
+func (o *Operator) commitModeChange(ctx context.Context, started *topology.Topology, countReq nsstats.CountRequest) (*topology.Topology, error) {
+	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(started.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
 	defer cancel()
-	for top := begun; ; {
-		q.Epoch = top.Epoch
-		counts, err := o.countNone(ctx, top, q)
+	for top := started; ; {
+		countReq.Epoch = top.Epoch
+		counts, err := o.countExpectingEmpty(ctx, top, countReq)
 		if err != nil {
 			return nil, err
 		}
-		again := false
-		next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			if t.ChangingNamespace() == nil || t.ModeEpoch != begun.ModeEpoch {
+		topologyChanged := false
+		next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+			if t.ChangingNamespace() == nil || t.ModeEpoch != started.ModeEpoch {
 				return topology.Topology{}, fmt.Errorf("%w: the change timed out and was cancelled", api.ErrConflict)
 			}
-			again = len(t.Nodes) != len(top.Nodes) || t.Epoch != top.Epoch
+			topologyChanged = len(t.Nodes) != len(top.Nodes) || t.Epoch != top.Epoch
 			next, err := t.CommitModeChange(counts)
-			return next, refusedNamespace(err)
+			return next, classifyNamespaceError(err)
 		})
-		if err == nil || !again || ctx.Err() != nil {
+		if err == nil || !topologyChanged || ctx.Err() != nil {
 			return next, err
 		}
-		top = o.cfg.Managers.LatestTopology(ctx) // somebody has joined, or come back
+		top = o.cfg.Managers.LatestTopology(ctx) // a node joined or returned, so count again
 	}
 }
 
-// cancelRegimeChange has the namespace be as before. If that fails the steward does so later.
-func (o *Operator) cancelRegimeChange(ctx context.Context, begun *topology.Topology) error {
-	_, err := o.decide(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
-		if t.ChangingNamespace() == nil || t.ModeEpoch != begun.ModeEpoch {
-			return topology.Topology{}, errIdle
+// cancelModeChange restores the namespace's previous mode. If this fails, the controller does so
+// after the deadline.
+func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topology) error {
+	_, err := o.changeTopology(context.WithoutCancel(ctx), func(t *topology.Topology) (topology.Topology, error) {
+		if t.ChangingNamespace() == nil || t.ModeEpoch != started.ModeEpoch {
+			return topology.Topology{}, errNoOp
 		}
 		return t.CancelModeChange()
 	})
-	if err == nil || errors.Is(err, errIdle) {
+	if err == nil || errors.Is(err, errNoOp) {
 		return nil
 	}
 	return fmt.Errorf("failed to cancel the change, so the namespace rejects writes for up to a minute: %w", err)
 }
 
-// lateLimit is for how long replicas are waited for that may have missed a delete.
-const lateLimit = 5 * time.Second
+// missedDeleteTimeout limits the wait for replicas that may have missed a delete.
+const missedDeleteTimeout = 5 * time.Second
 
-// empty is an error if there are keys of a namespace.
-func (o *Operator) empty(ctx context.Context, top *topology.Topology, q nsstats.CountRequest) error {
-	for began := time.Now(); ; q.ID++ {
-		counts, err := o.countNone(ctx, top, q)
-		with := 0
+// checkEmpty returns an error if the namespace has keys. It retries while fewer than N nodes have
+// keys, because those nodes may only have missed a delete.
+func (o *Operator) checkEmpty(ctx context.Context, top *topology.Topology, countReq nsstats.CountRequest) error {
+	for start := time.Now(); ; countReq.ID++ {
+		counts, err := o.countExpectingEmpty(ctx, top, countReq)
+		nodesWithKeys := 0
 		for _, c := range counts {
 			if c.Keys > 0 {
-				with++
+				nodesWithKeys++
 			}
 		}
-		if with == 0 || with >= min(top.N, len(top.Nodes)) || time.Since(began) > lateLimit {
+		if nodesWithKeys == 0 || nodesWithKeys >= min(top.N, len(top.Nodes)) || time.Since(start) > missedDeleteTimeout {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(lateLimit / 20):
+		case <-time.After(missedDeleteTimeout / 20):
 		}
 	}
 }
 
-// which says of keys that they are of the namespace with a prefix.
-func which(prefix []byte) string {
+// describePrefix returns a phrase for the keys of a namespace that completes "keys that ...".
+func describePrefix(prefix []byte) string {
 	if len(prefix) == 0 {
 		return "have no other namespace"
 	}
 	return fmt.Sprintf("start with %q", prefix)
 }
 
-// countNone has all members count the keys of a namespace, and is an error if one has any.
-func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q nsstats.CountRequest) ([]topology.KeyCount, error) {
+// countExpectingEmpty counts a namespace's keys on all members. It fails if any member has one.
+func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topology, countReq nsstats.CountRequest) ([]topology.KeyCount, error) {
 	for _, m := range top.Nodes {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
-			how := ""
+			detachFlag := ""
 			if slices.Contains(top.HandoffPending(), m.ID) {
-				how = " --give-up-lost"
+				detachFlag = " --give-up-lost"
 			}
-			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, which(q.Prefix), m.ID, how)
+			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, describePrefix(countReq.Prefix), m.ID, detachFlag)
 		}
 	}
 	counts, errs := make([]topology.KeyCount, len(top.Nodes)), make([]error, len(top.Nodes))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, m := range top.Nodes {
-		all.Go(func() { counts[i], errs[i] = o.countAt(ctx, m.ID, q) })
+		wg.Go(func() { counts[i], errs[i] = o.countKeysOnNode(ctx, m.ID, countReq) })
 	}
-	all.Wait()
-	most := int64(0)
+	wg.Wait()
+	maxKeys := int64(0)
 	for _, c := range counts {
-		most = max(most, c.Keys)
+		maxKeys = max(maxKeys, c.Keys)
 	}
-	if most > 0 {
-		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode of existing keys cannot change. Delete them or choose an unused prefix", api.ErrConflict, most, which(q.Prefix))
+	if maxKeys > 0 {
+		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode of existing keys cannot change. Delete them or choose an unused prefix", api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("%w: %w", api.ErrConflict, err)
@@ -288,28 +293,27 @@ func (o *Operator) countNone(ctx context.Context, top *topology.Topology, q nsst
 	return counts, nil
 }
 
-func (o *Operator) countAt(ctx context.Context, id unkai.NodeID, q nsstats.CountRequest) (topology.KeyCount, error) {
-	a, err := o.askKeys(ctx, id, q)
-	if err == nil && a.Error != "" {
-		err = fmt.Errorf("node %v cannot count its keys: %s", id, a.Error)
+func (o *Operator) countKeysOnNode(ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest) (topology.KeyCount, error) {
+	resp, err := o.pollKeyCount(ctx, id, countReq)
+	if err == nil && resp.Error != "" {
+		err = fmt.Errorf("node %v cannot count its keys: %s", id, resp.Error)
 	}
-	return topology.KeyCount{Node: id, Epoch: a.Epoch, Keys: a.Keys}, err
+	return topology.KeyCount{Node: id, Epoch: resp.Epoch, Keys: resp.Keys}, err
 }
 
-// askAgain is how often a node is asked that has yet to count.
-const askAgain = 50 * time.Millisecond
+const countPollInterval = 50 * time.Millisecond
 
-// askKeys waits until a node has answered how many keys of a namespace it holds.
-func (o *Operator) askKeys(ctx context.Context, id unkai.NodeID, q nsstats.CountRequest) (a nsstats.CountRequest, err error) {
+// pollKeyCount polls a node until the node has counted its keys in a namespace.
+func (o *Operator) pollKeyCount(ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest) (resp nsstats.CountRequest, err error) {
 	for {
-		a, err = keyCountMethod.Call(ctx, o.cfg.RPC, id, q)
-		if err == nil && a.Done {
-			return a, nil
+		resp, err = keyCountMethod.Call(ctx, o.cfg.RPC, id, countReq)
+		if err == nil && resp.Done {
+			return resp, nil
 		}
-		select { // it may be behind, or busy
+		select { // the node may have an older topology or still be counting
 		case <-ctx.Done():
-			return a, fmt.Errorf("node %v did not report its key count: %w", id, errors.Join(err, ctx.Err()))
-		case <-time.After(askAgain):
+			return resp, fmt.Errorf("node %v did not report its key count: %w", id, errors.Join(err, ctx.Err()))
+		case <-time.After(countPollInterval):
 		}
 	}
 }

@@ -1,5 +1,10 @@
-// Package jobs is what operators may ask for: it plans changes, begins jobs, steers them,
-// and says how far they are and what they wait for.
+// Package jobs implements api.Operator. It plans, starts and controls jobs, reports their progress,
+// starts repairs, and changes namespaces, indexes and users.
+//
+// Every node has an Operator. A change is a function from one topology to the next, which the
+// managers commit. Package controller then advances the job. An Operator keeps no state except
+// recent progress samples, which have their own mutex, and its goroutines end with the call that
+// started them.
 package jobs
 
 import (
@@ -15,82 +20,83 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// MaxAutoReplace is the longest silence after which a node may be replaced by itself.
+// MaxAutoReplace is the maximum delay before an unreachable node is replaced automatically.
 const MaxAutoReplace = 365 * 24 * time.Hour
 
-// changeLimit is how long it tries to have a change decided.
-const changeLimit = 10 * time.Second
+// changeTimeout limits an attempt to commit a topology change.
+const changeTimeout = 10 * time.Second
 
-// ErrNoTopology says that there are no jobs where there is no cluster.
+// ErrNoTopology is returned by a node that has not joined a cluster yet.
 var ErrNoTopology = errors.New("this node is not a member of a cluster yet")
 
-// Operator does what operators ask for. Any node's can be asked: the managers decide,
-// wherever they are.
+// Operator handles administrative requests. Any node can serve them, because the managers commit
+// the changes.
 type Operator struct {
 	Upgrades
-	cfg      Config
-	progress progress
+	cfg     Config
+	tracker progressTracker
 }
 
-// New makes one that has seen no job.
+// New returns an Operator.
 func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: cfg} }
 
-// change is what a wish means for the law.
-func (o *Operator) change(top *topology.Topology, w api.JobRequest) (topology.Change, error) {
-	c := topology.Change{Kind: topology.ChangeKind(w.Kind), Weight: w.Weight, Zone: w.Zone, Replicas: w.Replicas, GiveUpLost: w.GiveUpLost}
-	if w.Weight < 0 || w.Weight > topology.MaxWeight {
+// parseJobRequest validates req and converts it to a topology.Change.
+func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (topology.Change, error) {
+	c := topology.Change{Kind: topology.ChangeKind(req.Kind), Weight: req.Weight, Zone: req.Zone, Replicas: req.Replicas, GiveUpLost: req.GiveUpLost}
+	if req.Weight < 0 || req.Weight > topology.MaxWeight {
 		return c, fmt.Errorf("%w: the weight must be from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
 	}
-	if w.Zone != nil {
-		if err := topology.CheckZone(*w.Zone); err != nil {
+	if req.Zone != nil {
+		if err := topology.CheckZone(*req.Zone); err != nil {
 			return c, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
 		}
 	}
-	if len(w.Nodes) > len(top.Nodes)+len(top.Removed) {
-		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d", api.ErrBadRequest, len(w.Nodes), len(top.Nodes))
+	if len(req.Nodes) > len(top.Nodes)+len(top.Removed) {
+		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d", api.ErrBadRequest, len(req.Nodes), len(top.Nodes))
 	}
-	for _, name := range w.Nodes {
-		id, err := o.find(top, name)
+	for _, name := range req.Nodes {
+		id, err := o.resolveNode(top, name)
 		if err != nil {
 			return c, err
 		}
 		c.Nodes = append(c.Nodes, id)
 	}
-	if c.Kind == topology.KindDetach && !removed(top, c) { // who has left needs no second time
+	if c.Kind == topology.KindDetach && !isAlreadyRemoved(top, c) { // skip nodes that were already removed
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(id unkai.NodeID) bool { return slices.Contains(top.Removed, id) })
 	}
 	return c, nil
 }
 
 // PlanJob implements api.Operator.
-func (o *Operator) PlanJob(ctx context.Context, w api.JobRequest) (api.Plan, error) {
+func (o *Operator) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, error) {
 	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return api.Plan{}, ErrNoTopology
 	}
-	c, err := o.change(top, w)
+	c, err := o.parseJobRequest(top, req)
 	if err != nil {
 		return api.Plan{}, err
 	}
 	loads := o.cfg.FetchLoads(ctx, top)
 	p, err := top.Plan(c, loads)
 	if err != nil {
-		if why := already(top, c); why != "" {
-			return alreadyPlanned(top, c, why), nil
+		if reason := describeAlreadyApplied(top, c); reason != "" {
+			return newNoOpPlan(top, c, reason), nil
 		}
-		return api.Plan{}, refusal(top, err)
+		return api.Plan{}, classifyJobError(top, err)
 	}
-	if why := idle(top, c, loads); why != "" {
-		return alreadyPlanned(top, c, why), nil
+	if reason := describeNoOp(top, c, loads); reason != "" {
+		return newNoOpPlan(top, c, reason), nil
 	}
 	out := o.describePlan(top, &p, loads)
-	out.Warnings = append(out.Warnings, o.warnOfClients(top, &p, loads)...)
-	out.Warnings = append(out.Warnings, warnOfStores(&p, loads)...)
+	out.Warnings = append(out.Warnings, o.clientWarnings(top, &p, loads)...)
+	out.Warnings = append(out.Warnings, durabilityWarnings(&p, loads)...)
 	return out, nil
 }
 
-// refusal tells whether a change makes no sense, or only cannot be now.
-func refusal(top *topology.Topology, err error) error {
+// classifyJobError maps err to a conflict if the cluster's state prevents the change, and otherwise
+// to api.ErrBadRequest.
+func classifyJobError(top *topology.Topology, err error) error {
 	text := strings.TrimPrefix(err.Error(), "topology: ")
 	switch j := top.Job; {
 	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
@@ -104,49 +110,49 @@ func refusal(top *topology.Topology, err error) error {
 }
 
 // StartJob implements api.Operator.
-func (o *Operator) StartJob(ctx context.Context, w api.JobRequest) (api.Job, error) {
+func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, error) {
 	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return api.Job{}, ErrNoTopology
 	}
-	c, err := o.change(top, w)
+	c, err := o.parseJobRequest(top, req)
 	if err != nil {
 		return api.Job{}, err
 	}
 	loads := o.cfg.FetchLoads(ctx, top)
-	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if w.Epoch != 0 && uint32(t.Epoch) != w.Epoch && t.Job == nil {
-			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, w.Epoch, t.Epoch)
+	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if req.Epoch != 0 && uint32(t.Epoch) != req.Epoch && t.Job == nil {
+			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, req.Epoch, t.Epoch)
 		}
-		if err := unmeant(t, c, w, loads); err != nil {
+		if err := checkForceRequired(t, c, req, loads); err != nil {
 			return topology.Topology{}, err
 		}
-		if idle(t, c, loads) != "" {
-			return topology.Topology{}, errIdle
+		if describeNoOp(t, c, loads) != "" {
+			return topology.Topology{}, errNoOp
 		}
 		next, err := t.StartJob(c, t.EstimateBucketSizes(loads), o.cfg.Now(), topology.UnreachableNodes(loads)...)
 		if err != nil {
-			err = refusal(t, err)
+			err = classifyJobError(t, err)
 		}
 		return next, err
 	})
-	if errors.Is(err, errIdle) {
-		return o.alreadyBegun(top, c), nil
+	if errors.Is(err, errNoOp) {
+		return o.describeNoOpJob(top, c), nil
 	}
 	if err != nil {
-		if top := o.cfg.Managers.LatestTopology(ctx); already(top, c) != "" {
-			return o.alreadyBegun(top, c), nil
+		if top := o.cfg.Managers.LatestTopology(ctx); describeAlreadyApplied(top, c) != "" {
+			return o.describeNoOpJob(top, c), nil
 		}
 		return api.Job{}, err
 	}
-	if w.GiveUpLost {
-		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", ids(next.Job.Nodes))
+	if req.GiveUpLost {
+		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", formatIDs(next.Job.Nodes))
 	}
 	return o.describeJob(next, next.Job), nil
 }
 
-func (o *Operator) decide(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeLimit)
+func (o *Operator) changeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	return o.cfg.Managers.ChangeTopology(ctx, f)
 }
@@ -161,29 +167,29 @@ func (o *Operator) Jobs(ctx context.Context) (api.JobList, error) {
 	if jobs.Running != nil {
 		jobs.Running.Throttled = o.fetchThrottledNodes(ctx, top)
 	}
-	if k := o.cfg.Indexes(); k != nil {
-		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !k.IsBuilt(x.Number) })
+	if maintainer := o.cfg.Indexes(); maintainer != nil {
+		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !maintainer.IsBuilt(x.Number) })
 	}
 	return jobs, nil
 }
 
 // ControlJob implements api.Operator.
-func (o *Operator) ControlJob(ctx context.Context, order api.JobAction) (api.JobList, error) {
+func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.JobList, error) {
 	top := o.cfg.Managers.LatestTopology(ctx)
 	if top == nil {
 		return api.JobList{}, ErrNoTopology
 	}
-	var away []unkai.NodeID
+	var unreachable []unkai.NodeID
 	for _, m := range top.Nodes {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
-			away = append(away, m.ID)
+			unreachable = append(unreachable, m.ID)
 		}
 	}
-	next, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if order.JobID != 0 && (t.Job == nil || t.Job.ID != order.JobID) {
-			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, order.JobID)
+	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if action.JobID != 0 && (t.Job == nil || t.Job.ID != action.JobID) {
+			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, action.JobID)
 		}
-		next, err := o.steer(t, order, away)
+		next, err := o.applyJobAction(t, action, unreachable)
 		if err != nil && !errors.Is(err, api.ErrBadRequest) {
 			err = fmt.Errorf("%w: %s", api.ErrConflict, strings.TrimPrefix(err.Error(), "topology: "))
 		}
@@ -195,29 +201,29 @@ func (o *Operator) ControlJob(ctx context.Context, order api.JobAction) (api.Job
 	return o.DescribeJobs(next), nil
 }
 
-func (o *Operator) steer(t *topology.Topology, order api.JobAction, away []unkai.NodeID) (topology.Topology, error) {
-	switch now := o.cfg.Now(); order.Action {
+func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, unreachable []unkai.NodeID) (topology.Topology, error) {
+	switch now := o.cfg.Now(); action.Action {
 	case "pause":
 		return t.PauseJob(now)
 	case "resume":
 		return t.ResumeJob(now)
 	case "cancel":
-		return t.CancelJob(away...)
+		return t.CancelJob(unreachable...)
 	case "throttle":
-		if order.Throttle < 0 {
+		if action.Throttle < 0 {
 			return topology.Topology{}, fmt.Errorf("%w: the throttle must be a number of bytes per second, or 0 for no limit", api.ErrBadRequest)
 		}
-		return t.SetThrottle(order.Throttle)
+		return t.SetThrottle(action.Throttle)
 	case "auto-replace":
-		after := order.AutoReplaceSeconds
-		switch least := o.cfg.MinAutoReplace; {
+		after := action.AutoReplaceSeconds
+		switch minDelay := o.cfg.MinAutoReplace; {
 		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()):
-			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, least, MaxAutoReplace)
+			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, minDelay, MaxAutoReplace)
 		case *after == 0:
 			return t.SetAutoReplace(0)
-		default: // less could be a pause, or a restart
-			return t.SetAutoReplace(max(int64(*after*1000), least.Milliseconds()))
+		default: // a shorter delay could mistake a stall or restart for a failure
+			return t.SetAutoReplace(max(int64(*after*1000), minDelay.Milliseconds()))
 		}
 	}
-	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, order.Action)
+	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, action.Action)
 }

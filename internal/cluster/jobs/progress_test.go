@@ -7,75 +7,75 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A job's speed is that of the last half minute: neither pauses nor what was long ago
-// count, what comes in lumps is told evenly, and of what has stopped nobody knows.
-func TestSpeedIsOfLately(t *testing.T) {
-	var p progress
+// The speed covers the last 30 seconds and excludes pauses. Bursts are averaged, and the speed of a
+// stalled job is unknown.
+func TestSpeedUsesRecentSamples(t *testing.T) {
+	var p progressTracker
 	top := topology.Topology{Job: &topology.Job{ID: 3}}
 	now := int64(1_000_000)
-	pass := func(seconds, replicas int) {
+	advance := func(seconds, replicas int) {
 		t.Helper()
 		for range seconds * 4 {
 			now += 250
-			p.note(&top, now)
+			p.recordSample(&top, now)
 		}
 		top.Job.Migrated.Replicas += replicas
 		top.Job.Migrated.Bytes += int64(replicas) * 100
-		p.note(&top, now)
-		if len(p.seen) > maxSeen || cap(p.seen) > 4*maxSeen {
-			t.Fatalf("%d are kept", len(p.seen))
+		p.recordSample(&top, now)
+		if len(p.samples) > maxSamples || cap(p.samples) > 4*maxSamples {
+			t.Fatalf("%d samples are kept", len(p.samples))
 		}
 	}
-	is := func(what string, want float64) {
+	checkSpeed := func(name string, want float64) {
 		t.Helper()
-		replicas, bytes := p.speed(top.Job, now)
+		replicas, bytes := p.recentSpeed(top.Job, now)
 		if replicas *= 1000; math.Abs(replicas-want) > want/5 || math.Abs(bytes*1000-replicas*100) > 1 {
-			t.Errorf("%s: %.2f replicas a second, want %.2f", what, replicas, want)
+			t.Errorf("%s: %.2f replicas a second, want %.2f", name, replicas, want)
 		}
 	}
-	p.note(&top, now)
-	is("it has just begun", 0)
+	p.recordSample(&top, now)
+	checkSpeed("just started", 0)
 	for range 60 {
-		pass(1, 10)
+		advance(1, 10)
 	}
-	is("for a minute", 10)
+	checkSpeed("for a minute", 10)
 	for range 40 {
-		pass(1, 1)
+		advance(1, 1)
 	}
-	is("slower since", 1)
+	checkSpeed("after slowing down", 1)
 	for range 2000 {
 		now += 20
 		top.Job.Migrated.Replicas++
 		top.Job.Migrated.Bytes += 100
-		p.note(&top, now)
+		p.recordSample(&top, now)
 	}
-	is("in many small parts", 50)
+	checkSpeed("many small steps", 50)
 	top.Job.Paused = true
-	pass(3600, 0)
-	is("paused", 0)
+	advance(3600, 0)
+	checkSpeed("paused", 0)
 	top.Job.Paused = false
 	for range 10 {
-		pass(1, 5)
+		advance(1, 5)
 	}
-	is("after an hour's pause", 5)
-	pass(20, 0)
-	is("nothing for some seconds", 50./30)
-	pass(20, 0)
-	is("nothing for long", 0)
-	pass(60, 60)
+	checkSpeed("after an hour's pause", 5)
+	advance(20, 0)
+	checkSpeed("short stall", 50./30)
+	advance(20, 0)
+	checkSpeed("long stall", 0)
+	advance(60, 60)
 	for range 5 {
-		pass(45, 0)
-		pass(15, 60)
-		is("a lump each minute", 1)
+		advance(45, 0)
+		advance(15, 60)
+		checkSpeed("one burst per minute", 1)
 	}
-	pass(45, 0)
-	is("some time after a lump", 60./105)
+	advance(45, 0)
+	checkSpeed("some time after a burst", 60./105)
 	top.Job = &topology.Job{ID: 4}
-	pass(1, 0)
-	is("another job", 0)
+	advance(1, 0)
+	checkSpeed("another job", 0)
 	top.Job = nil
-	p.note(&top, now)
-	if len(p.seen) != 0 {
-		t.Error("what was seen of a job that has ended is kept")
+	p.recordSample(&top, now)
+	if len(p.samples) != 0 {
+		t.Error("samples of an ended job are kept")
 	}
 }

@@ -15,58 +15,58 @@ import (
 	"unkai/internal/replication/repair"
 )
 
-// repairQuestion asks a node to compare buckets now, or how far it is with that. The answer
-// has its report, if it remembers one.
-type repairQuestion struct {
+// repairMessage is the request and response of the repair RPC. A request starts a repair or polls
+// its progress. The response carries the node's report, if it has one.
+type repairMessage struct {
 	ID      uint64         `json:"id"`
 	Start   bool           `json:"begin,omitempty"`
-	Buckets []unkai.Bucket `json:"buckets,omitempty"` // none: all
+	Buckets []unkai.Bucket `json:"buckets,omitempty"` // empty means all
 	Report  *repair.Report `json:"account,omitempty"`
 }
 
-func (o *Operator) handleRepair(_ unkai.NodeID, q repairQuestion) (*repairQuestion, error) {
+func (o *Operator) handleRepair(_ unkai.NodeID, msg repairMessage) (*repairMessage, error) {
 	r := o.cfg.Repairer()
 	if r == nil {
-		return &repairQuestion{ID: q.ID}, nil
+		return &repairMessage{ID: msg.ID}, nil
 	}
-	if q.Start {
-		if err := r.StartRepair(q.ID, q.Buckets); err != nil {
+	if msg.Start {
+		if err := r.StartRepair(msg.ID, msg.Buckets); err != nil {
 			return nil, fmt.Errorf("repair: %w", err)
 		}
 	}
-	a := &repairQuestion{ID: q.ID}
-	if report, ok := r.Report(q.ID); ok {
-		a.Report = &report
+	resp := &repairMessage{ID: msg.ID}
+	if report, ok := r.Report(msg.ID); ok {
+		resp.Report = &report
 	}
-	return a, nil
+	return resp, nil
 }
 
 // StartRepair implements api.Operator.
-func (o *Operator) StartRepair(ctx context.Context, w api.RepairRequest) (api.RepairRun, error) {
+func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairRun, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
 		return api.RepairRun{}, ErrNoTopology
 	}
-	q := repairQuestion{Start: true}
-	if w.Bucket != nil {
-		if *w.Bucket < 0 || *w.Bucket >= top.Buckets {
+	msg := repairMessage{Start: true}
+	if req.Bucket != nil {
+		if *req.Bucket < 0 || *req.Bucket >= top.Buckets {
 			return api.RepairRun{}, fmt.Errorf("%w: the bucket must be from 0 to %d", api.ErrBadRequest, top.Buckets-1)
 		}
-		q.Buckets = []unkai.Bucket{unkai.Bucket(*w.Bucket)}
+		msg.Buckets = []unkai.Bucket{unkai.Bucket(*req.Bucket)}
 	}
 	var err error
-	if q.ID, err = o.cfg.NewRepairID(); err != nil {
+	if msg.ID, err = o.cfg.NewRepairID(); err != nil {
 		return api.RepairRun{}, fmt.Errorf("generate a repair ID: %w", err)
 	}
-	q.ID |= 1 // 0 means the last one
-	own := o.cfg.Repairer()
-	if own == nil {
+	msg.ID |= 1 // ID 0 is reserved for the latest repair
+	local := o.cfg.Repairer()
+	if local == nil {
 		return api.RepairRun{}, fmt.Errorf("%w: this node is not serving", api.ErrConflict)
 	}
-	if err := own.StartRepair(q.ID, q.Buckets); err != nil { // who takes no more stands for all
+	if err := local.StartRepair(msg.ID, msg.Buckets); err != nil { // a rejection by this node fails the whole repair
 		return api.RepairRun{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
-	return o.askRepair(ctx, top, q)
+	return o.collectRepairReports(ctx, top, msg)
 }
 
 // RepairProgress implements api.Operator.
@@ -75,82 +75,83 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 	if top == nil {
 		return api.RepairRun{}, ErrNoTopology
 	}
-	var q repairQuestion
+	var msg repairMessage
 	if id != "" {
 		var err error
-		if q.ID, err = strconv.ParseUint(id, 16, 64); err != nil || q.ID == 0 {
+		if msg.ID, err = strconv.ParseUint(id, 16, 64); err != nil || msg.ID == 0 {
 			return api.RepairRun{}, fmt.Errorf("%w: invalid repair ID %q", api.ErrBadRequest, id)
 		}
 	} else if r := o.cfg.Repairer(); r != nil {
-		if a, ok := r.Report(0); ok {
-			q.ID = a.ID
+		if report, ok := r.Report(0); ok {
+			msg.ID = report.ID
 		}
 	}
-	if q.ID == 0 {
+	if msg.ID == 0 {
 		return api.RepairRun{Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}, nil
 	}
-	return o.askRepair(ctx, top, q)
+	return o.collectRepairReports(ctx, top, msg)
 }
 
-// repairLimit is how long other nodes are waited for.
-const repairLimit = time.Second
+// repairTimeout limits the wait for repair reports.
+const repairTimeout = time.Second
 
-// repairAnswer is what a node says of a repair: nothing, if it knows nothing of it.
-type repairAnswer struct {
+// repairResult is one node's response. Report is nil if the node does not know the repair.
+type repairResult struct {
 	*repair.Report
 	err error
 }
 
-// askRepair asks all nodes, this one too, about a repair.
-func (o *Operator) askRepair(ctx context.Context, top *topology.Topology, q repairQuestion) (api.RepairRun, error) {
-	return o.describeRepair(top, q.ID, peer.FanOut(ctx, top.NodeIDs(), repairLimit, func(ctx context.Context, id unkai.NodeID) repairAnswer {
-		req := q
+// collectRepairReports sends msg to all nodes, including this one, and merges their reports.
+func (o *Operator) collectRepairReports(ctx context.Context, top *topology.Topology, msg repairMessage) (api.RepairRun, error) {
+	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id unkai.NodeID) repairResult {
+		req := msg
 		if id == o.cfg.Self {
 			req.Start = false // StartRepair has started it here
 		} else if !o.cfg.Nodes.IsReachable(id) {
-			return repairAnswer{err: errors.New("the node is unreachable")}
+			return repairResult{err: errors.New("the node is unreachable")}
 		}
-		a, err := repairMethod.Call(ctx, o.cfg.RPC, id, req)
+		resp, err := repairMethod.Call(ctx, o.cfg.RPC, id, req)
 		if err != nil {
-			return repairAnswer{err: err}
+			return repairResult{err: err}
 		}
-		return repairAnswer{Report: a.Report}
+		return repairResult{Report: resp.Report}
 	}))
 }
 
-// describeRepair puts the reports of all nodes together.
-func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []repairAnswer) (api.RepairRun, error) {
+// describeRepair merges the reports of all nodes, which are in topology order.
+func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []repairResult) (api.RepairRun, error) {
 	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}
-	var about *repair.Report
+	var earliest *repair.Report
 	var differed, busy repair.BucketSet
 	for i, m := range top.Nodes {
-		a := answers[i]
-		if a.Report == nil {
+		result := results[i]
+		if result.Report == nil {
 			s := api.UnresponsiveNode{Node: m.ID.String(), Alive: o.cfg.Nodes.IsReachable(m.ID), Reason: "the node has no record of this repair: it restarted or is not serving"}
-			if a.err != nil {
-				s.Reason = a.err.Error()
+			if result.err != nil {
+				s.Reason = result.err.Error()
 			}
-			// Who remembers nothing will not go on, either.
-			s.Alive = s.Alive && a.err != nil
+			// A node that has no record of the repair will never finish it, so it is reported as
+			// not alive.
+			s.Alive = s.Alive && result.err != nil
 			out.Unresponsive = append(out.Unresponsive, s)
 			continue
 		}
-		if about == nil || a.StartedAt < about.StartedAt {
-			about = a.Report
+		if earliest == nil || result.StartedAt < earliest.StartedAt {
+			earliest = result.Report
 		}
-		out.Running = out.Running || a.Running
-		out.RecordsSent, out.Rounds, out.Failed, out.Bytes = out.RecordsSent+a.Sent, out.Rounds+a.Rounds, out.Failed+a.Failed, out.Bytes+a.Bytes
+		out.Running = out.Running || result.Running
+		out.RecordsSent, out.Rounds, out.Failed, out.Bytes = out.RecordsSent+result.Sent, out.Rounds+result.Rounds, out.Failed+result.Failed, out.Bytes+result.Bytes
 		for b := range unkai.Bucket(top.Buckets) {
-			if a.Differed.Has(b) {
+			if result.Differed.Has(b) {
 				differed.Add(b)
 			}
 		}
 	}
-	if about == nil {
+	if earliest == nil {
 		return out, fmt.Errorf("%w: no reachable node has a record of repair %s", api.ErrBadRequest, out.ID)
 	}
-	out.StartedAt, out.Differed = about.StartedAt, differed.Len()
-	buckets := about.Buckets
+	out.StartedAt, out.Differed = earliest.StartedAt, differed.Len()
+	buckets := earliest.Buckets
 	if buckets == nil {
 		for b := range unkai.Bucket(top.Buckets) {
 			buckets = append(buckets, b)
@@ -158,11 +159,11 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 	}
 	out.Buckets = len(buckets)
 	for _, b := range buckets {
-		o.describeBucket(top, b, answers, &out, &busy)
+		o.addBucketOutcome(top, b, results, &out, &busy)
 	}
 	out.Busy = busy.Len()
 	for _, u := range out.Unrepaired {
-		out.Compared += u.Buckets // there is nothing more to be done about them
+		out.Compared += u.Buckets // these buckets are finished, though unrepaired
 	}
 	if out.Compared += out.Equal; out.Buckets > 0 {
 		out.Progress = float64(out.Compared) / float64(out.Buckets)
@@ -173,43 +174,43 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, answers []r
 	return out, nil
 }
 
-// describeBucket says what has become of one bucket.
-func (o *Operator) describeBucket(top *topology.Topology, b unkai.Bucket, answers []repairAnswer, out *api.RepairRun, busy *repair.BucketSet) {
-	why := ""
-	for _, a := range answers {
+// addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
+func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *repair.BucketSet) {
+	reason := ""
+	for _, result := range results {
 		switch {
-		case a.Report == nil:
-		case a.Equal.Has(b):
+		case result.Report == nil:
+		case result.Equal.Has(b):
 			out.Equal++
-			if a.Busy.Has(b) {
+			if result.Busy.Has(b) {
 				busy.Add(b)
 			}
 			return
 		default:
-			if at := slices.IndexFunc(a.Unrepaired, func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }); at >= 0 {
-				why = a.Unrepaired[at].Reason
+			if at := slices.IndexFunc(result.Unrepaired, func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }); at >= 0 {
+				reason = result.Unrepaired[at].Reason
 			}
 		}
 	}
-	if why == "" {
+	if reason == "" {
 		if out.Running {
 			return
 		}
-		why = "not compared: the responsible node was unreachable or restarted during the repair"
+		reason = "not compared: the responsible node was unreachable or restarted during the repair"
 		if !slices.ContainsFunc(top.Route(b).Members, o.cfg.Nodes.IsReachable) {
-			why = "no replica is reachable"
+			reason = "no replica is reachable"
 		}
 	}
-	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == why })
+	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == reason })
 	if at < 0 {
 		at = len(out.Unrepaired)
-		out.Unrepaired = append(out.Unrepaired, api.UnrepairedBuckets{Reason: why})
+		out.Unrepaired = append(out.Unrepaired, api.UnrepairedBuckets{Reason: reason})
 	}
 	u := &out.Unrepaired[at]
-	if u.Buckets++; len(u.Examples) < someBuckets {
+	if u.Buckets++; len(u.Examples) < maxExampleBuckets {
 		u.Examples = append(u.Examples, int(b))
 	}
 }
 
-// someBuckets is how many buckets are named of those that could not be compared.
-const someBuckets = 8
+// maxExampleBuckets limits the unrepaired buckets that are listed for each reason.
+const maxExampleBuckets = 8

@@ -7,8 +7,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Who asks for more replicas than there are nodes is told how many are missing.
-func TestReplicasThatWaitForNodes(t *testing.T) {
+func TestReplicasWarningCountsMissingNodes(t *testing.T) {
 	top := topology.New(7, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	top, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
@@ -22,8 +21,8 @@ func TestReplicasThatWaitForNodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := warnings(&top, &p, nil); !slices.Contains(got, want) {
-			t.Errorf("%d replicas: %q does not say %q", n, got, want)
+		if got := planWarnings(&top, &p, nil); !slices.Contains(got, want) {
+			t.Errorf("%d replicas: got %q, want it to contain %q", n, got, want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	repairMethod     rpc.Method[repairQuestion, *repairQuestion]            = "repair"
+	repairMethod     rpc.Method[repairMessage, *repairMessage]              = "repair"
 	keyCountMethod   rpc.Method[nsstats.CountRequest, nsstats.CountRequest] = "keys"
 	namespacesMethod rpc.Method[rpc.Empty, *nsstats.Report]                 = "namespaces"
 	indexesMethod    rpc.Method[rpc.Empty, *indexes.Report]                 = "indexes"

@@ -37,54 +37,53 @@ func describeUsers(top *topology.Topology) api.Users {
 	return out
 }
 
-// ChangeUsers implements api.Operator. All members that can be reached know of the change when
-// it returns.
-func (o *Operator) ChangeUsers(ctx context.Context, w api.UserRequest) (api.Users, error) {
-	change, err := userChange(w)
+// ChangeUsers implements api.Operator. It waits until the reachable members have the change.
+func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Users, error) {
+	change, err := parseUserRequest(req)
 	if err != nil {
 		return api.Users{}, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
 	}
-	top, err := o.decide(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t)
-		return next, refusedUser(err)
+		return next, classifyUserError(err)
 	})
 	if err != nil {
 		return api.Users{}, err
 	}
-	o.known(ctx, top)
+	o.awaitPropagation(ctx, top)
 	return describeUsers(top), nil
 }
 
-// userChange is what a wish makes of a topology.
-func userChange(w api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
-	u := topology.User{Name: w.Name}
+// parseUserRequest returns the topology change that req describes.
+func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
+	u := topology.User{Name: req.Name}
 	var err error
-	if w.Action == "add" || w.Action == "allow" {
-		if u.Permissions, err = access.ParsePermissions(w.Permissions); err != nil {
+	if req.Action == "add" || req.Action == "allow" {
+		if u.Permissions, err = access.ParsePermissions(req.Permissions); err != nil {
 			return nil, err
 		}
-		for _, p := range w.Prefixes {
+		for _, p := range req.Prefixes {
 			if strings.ContainsRune(p, utf8.RuneError) {
 				return nil, errors.New("a prefix is not valid UTF-8")
 			}
 			u.Prefixes = append(u.Prefixes, []byte(p))
 		}
 	}
-	if w.PasswordHash != "" {
-		if w.Action != "add" || w.Password != "" {
+	if req.PasswordHash != "" {
+		if req.Action != "add" || req.Password != "" {
 			return nil, errors.New("password_hash is only valid when adding a user without a password field")
 		}
-		if err := auth.ValidateHash(w.PasswordHash); err != nil {
+		if err := auth.ValidateHash(req.PasswordHash); err != nil {
 			return nil, err
 		}
-		u.PasswordHash = w.PasswordHash
+		u.PasswordHash = req.PasswordHash
 	}
-	if w.Action == "password" || w.Action == "add" && w.Password != "" {
-		if u.PasswordHash, err = auth.HashPassword(w.Password); err != nil {
+	if req.Action == "password" || req.Action == "add" && req.Password != "" {
+		if u.PasswordHash, err = auth.HashPassword(req.Password); err != nil {
 			return nil, err
 		}
 	}
-	switch w.Action {
+	switch req.Action {
 	case "add":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			if t.User(u.Name) != nil {
@@ -99,14 +98,14 @@ func userChange(w api.UserRequest) (func(*topology.Topology) (topology.Topology,
 				return topology.Topology{}, fmt.Errorf("%q: %w", u.Name, topology.ErrNoUser)
 			}
 			next := *old
-			if w.Action == "password" {
+			if req.Action == "password" {
 				next.PasswordHash = u.PasswordHash
 				return t.SetUser(next)
 			}
-			if w.Permissions != nil {
+			if req.Permissions != nil {
 				next.Permissions = u.Permissions
 			}
-			if w.Prefixes != nil {
+			if req.Prefixes != nil {
 				next.Prefixes = u.Prefixes
 			}
 			return t.SetUser(next)
@@ -114,13 +113,16 @@ func userChange(w api.UserRequest) (func(*topology.Topology) (topology.Topology,
 	case "remove":
 		return func(t *topology.Topology) (topology.Topology, error) { return t.RemoveUser(u.Name) }, nil
 	case "require", "open":
-		return func(t *topology.Topology) (topology.Topology, error) { return t.SetAuthRequired(w.Action == "require") }, nil
+		return func(t *topology.Topology) (topology.Topology, error) {
+			return t.SetAuthRequired(req.Action == "require")
+		}, nil
 	}
-	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", w.Action)
+	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", req.Action)
 }
 
-// refusedUser tells whether a change makes no sense, or only cannot be now.
-func refusedUser(err error) error {
+// classifyUserError maps err to api.ErrConflict if the cluster's state prevents the change, and
+// otherwise to api.ErrBadRequest.
+func classifyUserError(err error) error {
 	switch {
 	case err == nil || errors.Is(err, api.ErrConflict):
 		return err

@@ -9,17 +9,15 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// What a job waits for that is somebody, and not only time, is told by name, and then
-// nobody tells how long the rest takes.
-func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
+func TestStuckJobHasReasonAndNoEstimate(t *testing.T) {
 	now := int64(1_000_000)
-	c := company{
-		here: map[unkai.NodeID]bool{1: true, 2: true, 3: true}, full: map[unkai.NodeID]bool{},
+	c := fakeNodes{
+		reachable: map[unkai.NodeID]bool{1: true, 2: true, 3: true}, full: map[unkai.NodeID]bool{},
 		peers: map[unkai.NodeID]string{3: "10.0.0.3:11011"},
 	}
 	o := New(Config{Nodes: c, Now: func() int64 { return now }})
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
-	become := becoming(t, &top)
+	apply := newApplier(t, &top)
 	move := func() {
 		for range 4 {
 			o.RecordProgress(&top)
@@ -27,63 +25,62 @@ func TestNobodyKnowsHowLongWhatIsStuckTakes(t *testing.T) {
 			b := slices.IndexFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
 				return len(s.Joining) > 0 && len(s.Joining) != len(s.Replicas) || len(s.Joining) == 2
 			})
-			become(top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(b)}, nil, 16, func(unkai.Bucket) int64 { return 10 }), nil)
+			apply(top.AdvanceMigrations([]unkai.Bucket{unkai.Bucket(b)}, nil, 16, func(unkai.Bucket) int64 { return 10 }), nil)
 		}
 	}
-	become(top.Join(topology.Node{ID: 2, Weight: 1}))
-	become(top.Join(topology.Node{ID: 3, Weight: 1}))
-	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
-	become(top.AdvanceMigrations(nil, nil, 16, nil), nil)
+	apply(top.Join(topology.Node{ID: 2, Weight: 1}))
+	apply(top.Join(topology.Node{ID: 3, Weight: 1}))
+	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2, 3}}, nil, now))
+	apply(top.AdvanceMigrations(nil, nil, 16, nil), nil)
 	move()
 	if j := o.describeJob(&top, top.Job); j.SecondsLeft == 0 || j.Rate == 0 || !strings.Contains(strings.Join(j.WaitReasons, "\n"), "to be copied") {
-		t.Fatalf("it moves: %+v", j)
+		t.Fatalf("running job lacks an estimate or reason: %+v", j)
 	}
-	for what, test := range map[string]struct {
+	for name, test := range map[string]struct {
 		begin, end func()
-		says       string
+		wantReason string
 	}{
 		"full": {func() { c.full[3] = true }, func() { c.full[3] = false },
 			"free space on node 0000000000000003 (10.0.0.3:11011), which is full (free up space or run 'unkai job cancel')"},
-		"away":   {func() { c.here[3] = false }, func() { c.here[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
+		"away":   {func() { c.reachable[3] = false }, func() { c.reachable[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
 		"few":    {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "a majority of the managers"},
-		"paused": {func() { become(top.PauseJob(now)) }, func() { become(top.ResumeJob(now)) }, "the job is paused"},
+		"paused": {func() { apply(top.PauseJob(now)) }, func() { apply(top.ResumeJob(now)) }, "the job is paused"},
 	} {
 		test.begin()
 		j := o.describeJob(&top, top.Job)
-		if j.SecondsLeft != 0 || !strings.Contains(strings.Join(j.WaitReasons, "\n"), test.says) {
-			t.Errorf("%s: %v s left, it waits for %q", what, j.SecondsLeft, j.WaitReasons)
+		if j.SecondsLeft != 0 || !strings.Contains(strings.Join(j.WaitReasons, "\n"), test.wantReason) {
+			t.Errorf("%s: %v s left, it waits for %q", name, j.SecondsLeft, j.WaitReasons)
 		}
 		test.end()
-		if what == "paused" {
+		if name == "paused" {
 			now += 300
-			move() // it is seen anew
+			move() // the pause reset the samples
 		}
 		if j := o.describeJob(&top, top.Job); j.SecondsLeft == 0 || len(j.WaitReasons) > 2 {
-			t.Errorf("after %s: %v s left, it waits for %q", what, j.SecondsLeft, j.WaitReasons)
+			t.Errorf("after %s: %v s left, it waits for %q", name, j.SecondsLeft, j.WaitReasons)
 		}
 	}
-	c.full[3] = true // everything goes there
+	c.full[3] = true // node 3 receives every bucket
 	for _, w := range o.describeJob(&top, top.Job).WaitReasons {
 		if strings.Contains(w, "12 buckets to be copied") {
-			t.Errorf("what is refused is said to be on its way: %q", w)
+			t.Errorf("rejected buckets are reported as being copied: %q", w)
 		}
 	}
-	c.full[1] = true // nothing is brought to it
+	c.full[1] = true // node 1 receives nothing
 	if full := FullReceivers(&top, c.IsFull); !slices.Equal(full, []unkai.NodeID{3}) {
-		t.Errorf("%v are full and get something", full)
+		t.Errorf("got full receivers %v, want node 3", full)
 	}
 }
 
-// Of a job that began by itself it is said for how long it waits for a node that is to get
-// buckets, and of one that was cancelled for its sake, for whose.
-func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
-	c := company{here: map[unkai.NodeID]bool{1: true}, full: map[unkai.NodeID]bool{}, peers: map[unkai.NodeID]string{2: "10.0.0.2:11011"}}
+// An automatic job reports its auto-cancel timeout, and after cancellation the unreachable node.
+func TestAutomaticJobReportsCancelTimeout(t *testing.T) {
+	c := fakeNodes{reachable: map[unkai.NodeID]bool{1: true}, full: map[unkai.NodeID]bool{}, peers: map[unkai.NodeID]string{2: "10.0.0.2:11011"}}
 	o := New(Config{Nodes: c, Now: func() int64 { return 1 }})
 	top := topology.New(1, 16, 2, 1, 2, topology.Node{ID: 1, Weight: 1})
-	become := becoming(t, &top)
-	become(top.Join(topology.Node{ID: 2, Weight: 1}))
-	become(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
-	says := func(want bool) {
+	apply := newApplier(t, &top)
+	apply(top.Join(topology.Node{ID: 2, Weight: 1}))
+	apply(top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{2}}, nil, 1))
+	checkNote := func(want bool) {
 		t.Helper()
 		text := strings.Join(o.describeJob(&top, top.Job).WaitReasons, "\n")
 		if !strings.Contains(text, "unreachable replicas of 16 buckets: 0000000000000002 (10.0.0.2:11011)") && !top.Job.Paused {
@@ -93,15 +90,15 @@ func TestHowLongAJobOfItsOwnWaits(t *testing.T) {
 			t.Error(text)
 		}
 	}
-	says(false)
+	checkNote(false)
 	top.Job.Auto = true
-	says(true)
-	c.here[2] = true
+	checkNote(true)
+	c.reachable[2] = true
 	if text := strings.Join(o.describeJob(&top, top.Job).WaitReasons, "\n"); strings.Contains(text, "automatically") {
 		t.Error(text)
 	}
-	c.here[2] = false
-	become(top.AbandonJob([]unkai.NodeID{2}))
+	c.reachable[2] = false
+	apply(top.AbandonJob([]unkai.NodeID{2}))
 	if j := o.describeJob(&top, top.Job); !slices.Equal(j.UnresponsiveNodes, []string{"0000000000000002 (10.0.0.2:11011)"}) {
 		t.Errorf("%+v", j)
 	}

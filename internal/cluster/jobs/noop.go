@@ -9,12 +9,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// errIdle: a change would change nothing.
-var errIdle = errors.New("nothing to do")
+// errNoOp aborts a topology change that would have no effect.
+var errNoOp = errors.New("nothing to do")
 
-// idle says that a change which can begin would change nothing: the job that it begins
-// with has nothing to move, and the nodes are what they were. "" when it would.
-func idle(t *topology.Topology, c topology.Change, loads []topology.NodeLoad) string {
+// describeNoOp returns a message if c is valid but would move no bucket and change no node.
+// Otherwise it returns "".
+func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.NodeLoad) string {
 	if c.Kind != topology.KindWeigh && c.Kind != topology.KindRebalance && c.Kind != topology.KindReplicas {
 		return ""
 	}
@@ -28,17 +28,17 @@ func idle(t *topology.Topology, c topology.Change, loads []topology.NodeLoad) st
 		}
 	}
 	lost := t.CountLost()
-	switch who := "node " + strings.Join(ids(c.Nodes), ", "); {
+	switch subject := "node " + strings.Join(formatIDs(c.Nodes), ", "); {
 	case c.Kind == topology.KindRebalance && lost > 0:
 		return fmt.Sprintf("%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+
 			"makes them available with the remaining data. All other buckets are already balanced", lost)
 	case c.Kind == topology.KindRebalance:
 		return "the cluster is already balanced; nothing to do"
 	case c.Kind == topology.KindReplicas:
-		return fmt.Sprintf("the cluster is already set to %s per key; nothing to do", several(c.Replicas, "replica"))
+		return fmt.Sprintf("the cluster is already set to %s per key; nothing to do", pluralize(c.Replicas, "replica"))
 	case c.Zone != nil:
-		return fmt.Sprintf("%s: already in zone %q; nothing to do", who, *c.Zone)
+		return fmt.Sprintf("%s: already in zone %q; nothing to do", subject, *c.Zone)
 	default:
-		return fmt.Sprintf("%s: already has weight %d; nothing to do", who, c.Weight)
+		return fmt.Sprintf("%s: already has weight %d; nothing to do", subject, c.Weight)
 	}
 }

@@ -1,0 +1,82 @@
+package jobs
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+)
+
+// describeAlreadyApplied returns a message if a change that cannot start is already applied or in
+// progress, and "" otherwise. Repeating a request, or requesting an attach that happened
+// automatically, is not an error.
+func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
+	subject := "node " + strings.Join(formatIDs(c.Nodes), ", ")
+	switch {
+	case isAlreadyRemoved(t, c):
+		return subject + ": already removed; nothing to do"
+	case c.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
+		return ""
+	case c.Kind == topology.KindAttach && areAllInState(t, c, topology.Attached) && !isInProgress(t, c):
+		return subject + ": already attached; nothing to do"
+	case !isInProgress(t, c):
+		return ""
+	case c.Kind == topology.KindAttach || c.Kind == topology.KindDetach:
+		subject += ": already being " + string(c.Kind) + "ed by job"
+	default:
+		subject = "this change is already in progress as job"
+	}
+	return fmt.Sprintf("%s %d; run 'unkai jobs' to see its progress", subject, t.Job.ID)
+}
+
+// isAlreadyRemoved reports whether c detaches only nodes that were already removed.
+func isAlreadyRemoved(t *topology.Topology, c topology.Change) bool {
+	return c.Kind == topology.KindDetach && len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool { return !slices.Contains(t.Removed, id) })
+}
+
+// areAllInState reports whether c lists at least one node and all of them are in state want.
+func areAllInState(t *topology.Topology, c topology.Change, want topology.NodeState) bool {
+	return len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool {
+		m, ok := t.Node(id)
+		return !ok || m.State != want
+	})
+}
+
+// isInProgress reports whether the running job carries out c.
+func isInProgress(t *topology.Topology, c topology.Change) bool {
+	j := t.Job
+	if j == nil || j.Outcome != topology.JobRunning {
+		return false
+	}
+	isInJob := func(id unkai.NodeID) bool { return slices.Contains(j.Nodes, id) }
+	switch c.Kind {
+	case topology.KindAttach:
+		return areAllInState(t, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+	case topology.KindDetach:
+		return areAllInState(t, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+	}
+	return j.Kind == c.Kind && slices.Equal(j.Nodes, c.Nodes) && j.Weight == c.Weight && j.Replicas == c.Replicas && (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
+}
+
+// newNoOpPlan returns an empty plan that gives the reason why c has no effect.
+func newNoOpPlan(t *topology.Topology, c topology.Change, reason string) api.Plan {
+	out := api.Plan{
+		Kind: string(c.Kind), Nodes: formatIDs(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: reason,
+		Flows: []api.Flow{}, NodeChanges: []api.NodeChange{}, Warnings: []string{},
+	}
+	out.Quorum.Before.N, out.Quorum.Before.R, out.Quorum.Before.W = t.Quorum()
+	out.Quorum.After = out.Quorum.Before
+	return out
+}
+
+// describeNoOpJob describes the running job if it carries out c, and otherwise a finished job
+// without an ID.
+func (o *Operator) describeNoOpJob(t *topology.Topology, c topology.Change) api.Job {
+	if isInProgress(t, c) {
+		return o.describeJob(t, t.Job)
+	}
+	return api.Job{Kind: string(c.Kind), Nodes: formatIDs(c.Nodes), State: api.JobDone, Progress: 1}
+}

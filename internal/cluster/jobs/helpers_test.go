@@ -1,0 +1,47 @@
+package jobs
+
+import (
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+// fakeNodes implements Nodes. Its nodes have no clients.
+type fakeNodes struct {
+	reachable, full map[unkai.NodeID]bool
+	peers           map[unkai.NodeID]string
+}
+
+func (c fakeNodes) IsReachable(id unkai.NodeID) bool { return c.reachable[id] }
+
+func (c fakeNodes) PeerAddr(id unkai.NodeID) string { return c.peers[id] }
+
+func (c fakeNodes) IsFull(id unkai.NodeID) bool { return c.full[id] }
+
+func (fakeNodes) ClientCount(unkai.NodeID) int64 { return 0 }
+
+// offlineNetwork fails every call.
+type offlineNetwork struct{ peer.Network }
+
+func (offlineNetwork) Handle(peer.Kind, peer.Handler) {}
+
+func (offlineNetwork) Call(_ unkai.NodeID, c *peer.Call) {
+	c.Err = peer.ErrUnreachable
+	c.Done.CallDone(c)
+}
+
+// newApplier returns a function that seals a topology and stores it in top, or fails the test.
+func newApplier(t *testing.T, top *topology.Topology) func(topology.Topology, error) {
+	return func(next topology.Topology, err error) {
+		t.Helper()
+		if err == nil {
+			err = next.Seal()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		*top = next
+	}
+}

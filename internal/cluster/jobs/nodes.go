@@ -1,0 +1,38 @@
+package jobs
+
+import (
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// peerAddrs returns the last known peer address of each node.
+func (o *Operator) peerAddrs(list []unkai.NodeID) []string {
+	out := make([]string, len(list))
+	for i, id := range list {
+		out[i] = o.cfg.Nodes.PeerAddr(id)
+	}
+	return out
+}
+
+// formatNode returns a node's ID, followed by its address if known.
+func (o *Operator) formatNode(id unkai.NodeID) string {
+	if peer := o.cfg.Nodes.PeerAddr(id); peer != "" {
+		return fmt.Sprintf("%v (%s)", id, peer)
+	}
+	return id.String()
+}
+
+// FullReceivers returns, in topology order, the nodes that must receive buckets but are full.
+func FullReceivers(top *topology.Topology, isFull func(unkai.NodeID) bool) (out []unkai.NodeID) {
+	for _, m := range top.Nodes {
+		if isFull(m.ID) && slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
+			return slices.Contains(s.Joining, m.Seat) && !slices.Contains(s.Replicas, m.Seat)
+		}) {
+			out = append(out, m.ID)
+		}
+	}
+	return out
+}
