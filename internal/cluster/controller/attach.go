@@ -10,39 +10,39 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// attachAfter is how long nodes that joined are waited for at least, so that several become one change,
-// and attachEach how much longer for each when they are many: a machine that starts hundreds is slow.
+// The controller waits after a join, so that one job attaches several nodes. The delay grows with
+// their number, because a machine that starts hundreds of nodes is slow.
 const (
-	attachAfter = 2 * time.Second
-	attachEach  = 40 * time.Millisecond
+	minAttachDelay     = 2 * time.Second
+	attachDelayPerNode = 40 * time.Millisecond
 )
 
-// waitForMore is how long another one is waited for when so many have joined.
-func waitForMore(joined int) time.Duration {
-	return max(attachAfter, time.Duration(joined)*attachEach)
+// attachDelay returns how long to wait for another node, given how many have joined.
+func attachDelay(joined int) time.Duration {
+	return max(minAttachDelay, time.Duration(joined)*attachDelayPerNode)
 }
 
-// attach gives nodes that have joined their share, when no other has come for a
-// while and it can do no harm.
-func (s *Controller) attach(ctx context.Context, top *topology.Topology) bool {
-	c, loads, ok := s.attachment(ctx, top)
-	return ok && s.begin(ctx, top, c, loads)
+// attachNewNodes starts a job that assigns buckets to new nodes, and reports whether it did.
+func (ctl *Controller) attachNewNodes(ctx context.Context, top *topology.Topology) bool {
+	c, loads, ok := ctl.planAttach(ctx, top)
+	return ok && ctl.startAutoJob(ctx, top, c, loads)
 }
 
-// attachment is the change that does, when its time has come.
-func (s *Controller) attachment(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
+// planAttach returns the change that attaches new nodes, once the attach delay has passed and the
+// change is safe.
+func (ctl *Controller) planAttach(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
 	now := time.Now()
 	var ready []unkai.NodeID
 	latest := time.Time{}
 	for _, m := range top.Nodes {
-		if m.State != topology.Recognised || m.ManualAttach || !s.cfg.Nodes.IsReachable(m.ID) {
-			delete(s.joined, m.ID)
+		if m.State != topology.Recognised || m.ManualAttach || !ctl.cfg.Nodes.IsReachable(m.ID) {
+			delete(ctl.joinedAt, m.ID)
 			continue
 		}
-		since, ok := s.joined[m.ID]
+		since, ok := ctl.joinedAt[m.ID]
 		if !ok {
 			since = now
-			s.joined[m.ID] = now
+			ctl.joinedAt[m.ID] = now
 		}
 		if since.After(latest) {
 			latest = since
@@ -50,43 +50,42 @@ func (s *Controller) attachment(ctx context.Context, top *topology.Topology) (to
 		ready = append(ready, m.ID)
 	}
 	if len(ready) == 0 {
-		s.waiting = ""
+		ctl.attachBlocked = ""
 		return topology.Change{}, nil, false
 	}
-	if now.Sub(latest) < waitForMore(len(ready)) {
+	if now.Sub(latest) < attachDelay(len(ready)) {
 		return topology.Change{}, nil, false
 	}
 	c := topology.Change{Kind: topology.KindAttach, Nodes: ready}
-	if !s.join.over() {
+	if !ctl.attachCooldown.isOver() {
 		return c, nil, false
 	}
-	defer s.join.start(time.Now())
-	c, loads, err := s.mayAttach(ctx, top, c)
+	defer ctl.attachCooldown.recordRun(time.Now())
+	c, loads, err := ctl.checkAttach(ctx, top, c)
 	if err != nil {
-		if s.waiting != err.Error() {
-			s.waiting = err.Error()
-			s.cfg.Log.Warn("cannot attach new nodes automatically yet", "node", ready[0].String(), "err", err,
+		if ctl.attachBlocked != err.Error() {
+			ctl.attachBlocked = err.Error()
+			ctl.cfg.Log.Warn("cannot attach new nodes automatically yet", "node", ready[0].String(), "err", err,
 				"hint", "run 'unkai plan attach NODE' to see what prevents it")
 		}
 		return c, nil, false
 	}
-	s.waiting = ""
+	ctl.attachBlocked = ""
 	return c, loads, true
 }
 
-// mayAttach says why nodes must not get a share by themselves. With a node away
-// they must not: some buckets would leave a replica that is alive for a new one,
-// and be without a quorum should that go too, as one does that starts anew every
-// half minute. Others that are full need not get anything.
-func (s *Controller) mayAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.NodeLoad, error) {
+// checkAttach returns an error if c is unsafe to start automatically, and otherwise c without full
+// receivers. It is unsafe while an attached node is unreachable: some buckets would trade a live
+// replica for the new node and lose their quorum if that failed too, as a crash-looping node does.
+func (ctl *Controller) checkAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.NodeLoad, error) {
 	for _, m := range top.AttachedNodes() {
-		if !s.cfg.Nodes.IsReachable(m.ID) {
+		if !ctl.cfg.Nodes.IsReachable(m.ID) {
 			return c, nil, fmt.Errorf("node %v is unreachable, and moving buckets off live replicas now would risk their quorum; restart, "+
 				"detach or replace that node, or run 'unkai attach'", m.ID)
 		}
 	}
-	loads := s.cfg.Nodes.FetchLoads(ctx, top)
-	c, plan, err := excludingFull(top, c, loads)
+	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
+	c, plan, err := planWithoutFullNodes(top, c, loads)
 	switch {
 	case err != nil:
 		return c, nil, err
@@ -98,10 +97,9 @@ func (s *Controller) mayAttach(ctx context.Context, top *topology.Topology, c to
 	return c, loads, nil
 }
 
-// excludingFull is a change in which nodes get nothing that have no room for it and that it is not
-// about, as far as others can take it, and its plan. A bucket that goes to one of them need
-// not keep all others from going where they should.
-func excludingFull(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, topology.Plan, error) {
+// planWithoutFullNodes plans c and excludes receivers that lack free space, as long as other nodes
+// can take their buckets. It never excludes c.Nodes. One full node thus does not block the job.
+func planWithoutFullNodes(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, topology.Plan, error) {
 	for {
 		plan, err := top.Plan(c, loads)
 		if err != nil || len(plan.NoSpace) == 0 || slices.ContainsFunc(plan.NoSpace, func(id unkai.NodeID) bool {

@@ -10,51 +10,47 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Managers decide the topology.
+// Managers reads and changes the topology.
 type Managers interface {
-	// Topology is the newest that this node knows.
+	// Topology returns the newest topology that this node knows.
 	Topology() *topology.Topology
-	// HasPendingProposal reports whether one was proposed and not decided yet; then Finish has it
-	// decided.
+	// HasPendingProposal reports whether a topology was proposed but not yet committed.
+	// FinishProposal commits it.
 	HasPendingProposal() bool
 	FinishProposal(ctx context.Context) error
-	// ChangeTopology has what f makes of the newest topology decided.
+	// ChangeTopology applies f to the newest topology and commits the result.
 	ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
 }
 
-// Nodes are the members of the cluster, this node too. None is waited for any longer than
-// the context says.
+// Nodes queries the cluster's members, including this node. Calls return when ctx ends.
 type Nodes interface {
-	// IsReachable reports whether a node answers.
+	// IsReachable reports whether a node responds.
 	IsReachable(id unkai.NodeID) bool
-	// InServiceFunc tells which nodes do, as far as this one knows, by a topology; this one too.
+	// InServiceFunc returns a predicate for the nodes that are serving, as this node sees them.
 	InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
-	// FetchLoads asks all how they are, for a second at most, and answers in the order of the
-	// topology.
+	// FetchLoads returns the loads of all nodes in topology order. It takes at most a second.
 	FetchLoads(ctx context.Context, top *topology.Topology) []topology.NodeLoad
-	// FetchTransferProgress asks a node that has come to an epoch what it has settled; nil from one that
-	// has not come there, or is at another by now.
+	// FetchTransferProgress returns a node's progress, or nil if the node is not at epoch e.
 	FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *TransferProgress
-	// IsStillDraining reports whether a drained node has changes that its replicas do not, or clients, or
-	// has not come to an epoch; late: only the first counts.
-	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, late bool) bool
+	// IsStillDraining reports whether a drained node has records to hand off, has clients, or has
+	// not reached epoch e. If timedOut is set, only the handoff matters.
+	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
 }
 
-// Config is what a steward needs. All of it is wanted.
+// Config configures a Controller. All fields are required.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
 	Nodes    Nodes
-	// DrainTimeout is how long a drained node goes on answering its clients before it is
-	// removed.
+	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
 	DrainTimeout time.Duration
-	// MinAutoReplace is the shortest time of silence after which a node is replaced by itself. A
-	// cluster that was told a shorter one, by a version that allowed it, gets this one.
+	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
+	// controller raises a shorter delay that an older release allowed.
 	MinAutoReplace time.Duration
-	Now            func() int64 // milliseconds since 1970
+	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger
-	// OnPoll hears of each look at the topology. Forecasts hears what this steward will do by
-	// itself, if it is the one that works.
+	// OnPoll is called on every poll. OnForecasts is called only on the leader, with the actions
+	// that it will take automatically.
 	OnPoll      func(top *topology.Topology)
 	OnForecasts func([]api.Forecast)
 }

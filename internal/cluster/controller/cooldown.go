@@ -2,15 +2,14 @@ package controller
 
 import "time"
 
-// cooldown lets something be done so rarely that it takes a fifth of the time at most. The
-// zero value is ready.
+// cooldown limits an action to a fifth of the elapsed time. The zero value is ready to use.
 type cooldown struct{ next time.Time }
 
-// over reports whether it may be done now.
-func (s *cooldown) over() bool { return !time.Now().Before(s.next) }
+// isOver reports whether the action may run now.
+func (c *cooldown) isOver() bool { return !time.Now().Before(c.next) }
 
-// start notes that it was done, and when that began.
-func (s *cooldown) start(began time.Time) {
+// recordRun starts the cooldown after a run that began at startedAt and has just ended.
+func (c *cooldown) recordRun(startedAt time.Time) {
 	now := time.Now()
-	s.next = now.Add(4 * now.Sub(began))
+	c.next = now.Add(4 * now.Sub(startedAt))
 }

@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-func TestSeldom(t *testing.T) {
+func TestCooldownLimitsTimeSpent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s cooldown
-		began, spent := time.Now(), time.Duration(0)
-		for time.Since(began) < time.Minute {
-			if s.over() {
+		var c cooldown
+		start, spent := time.Now(), time.Duration(0)
+		for time.Since(start) < time.Minute {
+			if c.isOver() {
 				at := time.Now()
 				time.Sleep(time.Second)
-				s.start(at)
+				c.recordRun(at)
 				spent += time.Since(at)
 			}
-			time.Sleep(lookEvery)
+			time.Sleep(pollInterval)
 		}
 		if spent > time.Minute/5+time.Second || spent < 10*time.Second {
 			t.Errorf("%v of a minute", spent)
 		}
-		if s.start(time.Now()); !s.over() {
-			t.Error("what takes no time has to wait")
+		if c.recordRun(time.Now()); !c.isOver() {
+			t.Error("an instant run caused a cooldown")
 		}
 	})
 }

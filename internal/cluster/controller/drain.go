@@ -10,37 +10,35 @@ import (
 	"unkai/internal/peer"
 )
 
-// stayLimit is how long a drained node is waited for when it is asked whether it stays.
-const stayLimit = 5 * time.Second
+// drainCheckTimeout limits the RPC that checks whether a node is still draining.
+const drainCheckTimeout = 5 * time.Second
 
-// awaitDrained reports whether nodes that are to be removed, since they hold nothing any more,
-// should stay for a while: one that is alive has clients, or has not heard yet that it holds
-// nothing; or has not handed over all changes of always writable keys. It is a member until then, so
-// it goes on following the topology and passing on what it is asked. Nobody waits for those that are
-// gone, which it names, too.
-func (s *Controller) awaitDrained(ctx context.Context, top *topology.Topology) (gone []unkai.NodeID, stay bool) {
-	drained := s.drained(top)
-	gone = slices.DeleteFunc(slices.Clone(drained), s.cfg.Nodes.IsReachable)
-	late := time.Since(s.stayed) >= s.cfg.DrainTimeout
-	if late && !top.HasNamespaces() {
-		return gone, false
+// checkDraining reports whether the removal of drained nodes must wait. It must while a reachable
+// node has clients, has not learned that it is drained, or has always-writable records to hand off.
+// The node remains a member until then, so it follows the topology and forwards requests.
+// Unreachable drained nodes are returned and are not waited for.
+func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology) (unreachable []unkai.NodeID, mustWait bool) {
+	drained := ctl.trackDrained(top)
+	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.cfg.Nodes.IsReachable)
+	timedOut := time.Since(ctl.drainedAt) >= ctl.cfg.DrainTimeout
+	if timedOut && !top.HasNamespaces() {
+		return unreachable, false
 	}
-	here := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool { return slices.Contains(gone, id) })
-	return gone, slices.Contains(peer.FanOut(ctx, here, stayLimit, func(ctx context.Context, id unkai.NodeID) bool {
-		return s.cfg.Nodes.IsStillDraining(ctx, id, top.Epoch, late)
+	reachable := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool { return slices.Contains(unreachable, id) })
+	return unreachable, slices.Contains(peer.FanOut(ctx, reachable, drainCheckTimeout, func(ctx context.Context, id unkai.NodeID) bool {
+		return ctl.cfg.Nodes.IsStillDraining(ctx, id, top.Epoch, timedOut)
 	}), true)
 }
 
-// drained are the nodes that are to be removed when nothing else moves any more. Every
-// steward notes since when, whether it works or not, so that who comes to work goes on with
-// the count of the one before.
-func (s *Controller) drained(top *topology.Topology) []unkai.NodeID {
+// trackDrained returns the drained nodes once no bucket is migrating, and records since when. It
+// runs on every node, so that a new leader does not restart the drain timeout.
+func (ctl *Controller) trackDrained(top *topology.Topology) []unkai.NodeID {
 	drained := top.DrainedNodes()
 	if len(drained) > 0 && top.CountMigrating() > 0 {
-		drained = nil // not yet
+		drained = nil // the job is still migrating buckets
 	}
-	if !slices.Equal(drained, s.emptied) {
-		s.emptied, s.stayed = drained, time.Now()
+	if !slices.Equal(drained, ctl.drained) {
+		ctl.drained, ctl.drainedAt = drained, time.Now()
 	}
 	return drained
 }

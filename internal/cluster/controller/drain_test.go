@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// leaving is the topology in which a node holds nothing any more and is to be removed.
-func leaving(t *testing.T, id unkai.NodeID) *topology.Topology {
+// drainedTopology returns a topology in which node id is leaving and holds no buckets.
+func drainedTopology(t *testing.T, id unkai.NodeID) *topology.Topology {
 	t.Helper()
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	top, err := top.Join(topology.Node{ID: id, Weight: 1})
@@ -26,61 +26,59 @@ func leaving(t *testing.T, id unkai.NodeID) *topology.Topology {
 	return &top
 }
 
-// Whoever leaves is waited for as long, also after others, and not if it is dead.
-func TestEachLeaverMayStay(t *testing.T) {
+func TestEachDrainedNodeGetsFullTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leaving := func(id unkai.NodeID) *topology.Topology { return leaving(t, id) }
-		s := New(Config{DrainTimeout: time.Minute})
+		leaving := func(id unkai.NodeID) *topology.Topology { return drainedTopology(t, id) }
+		ctl := New(Config{DrainTimeout: time.Minute})
 		for id := unkai.NodeID(2); id < 5; id++ {
 			top := leaving(id)
-			s.cfg.Nodes = company{self: id}
-			if _, stays := s.awaitDrained(t.Context(), top); !stays {
+			ctl.cfg.Nodes = fakeNodes{self: id}
+			if _, mustWait := ctl.checkDraining(t.Context(), top); !mustWait {
 				t.Errorf("node %d is not waited for", id)
 			}
-			s.cfg.Nodes = company{self: 1}
-			if _, stays := s.awaitDrained(t.Context(), top); stays {
+			ctl.cfg.Nodes = fakeNodes{self: 1}
+			if _, mustWait := ctl.checkDraining(t.Context(), top); mustWait {
 				t.Errorf("node %d is dead, and waited for", id)
 			}
-			s.cfg.Nodes = company{self: id}
+			ctl.cfg.Nodes = fakeNodes{self: id}
 			time.Sleep(time.Minute - time.Millisecond)
-			if _, stays := s.awaitDrained(t.Context(), top); !stays {
+			if _, mustWait := ctl.checkDraining(t.Context(), top); !mustWait {
 				t.Errorf("node %d is waited for for less than a minute", id)
 			}
 			time.Sleep(time.Millisecond)
-			if _, stays := s.awaitDrained(t.Context(), top); stays {
+			if _, mustWait := ctl.checkDraining(t.Context(), top); mustWait {
 				t.Errorf("node %d is waited for after a minute", id)
 			}
 		}
 	})
 }
 
-// Who comes to work while a node is waited for does not begin anew, unless it stood still
-// itself.
-func TestAFarewellGoesOnWithAnother(t *testing.T) {
+// A new leader does not restart the drain timeout, unless it has stalled itself.
+func TestNewLeaderContinuesDrainTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		top := leaving(t, 2)
-		s := New(Config{DrainTimeout: time.Minute, Nodes: company{self: 2}})
+		top := drainedTopology(t, 2)
+		ctl := New(Config{DrainTimeout: time.Minute, Nodes: fakeNodes{self: 2}})
 		before := *top
 		before.ReplicaSets = slices.Clone(top.ReplicaSets)
 		before.ReplicaSets[0].Queued = []unkai.Seat{1}
 		for range 40 { // the job is not over
-			s.watch(&before)
+			ctl.trackLiveness(&before)
 			time.Sleep(time.Second)
 		}
 		for range 40 {
-			s.watch(top)
+			ctl.trackLiveness(top)
 			time.Sleep(time.Second)
 		}
-		if _, stays := s.awaitDrained(t.Context(), top); !stays {
+		if _, mustWait := ctl.checkDraining(t.Context(), top); !mustWait {
 			t.Error("it is not waited for")
 		}
 		time.Sleep(20 * time.Second)
-		if _, stays := s.awaitDrained(t.Context(), top); stays {
+		if _, mustWait := ctl.checkDraining(t.Context(), top); mustWait {
 			t.Error("it is waited for after a minute")
 		}
-		s.watch(top)
-		if _, stays := s.awaitDrained(t.Context(), top); !stays {
-			t.Error("after twenty seconds without a look it is known for how long it was there")
+		ctl.trackLiveness(top)
+		if _, mustWait := ctl.checkDraining(t.Context(), top); !mustWait {
+			t.Error("the drain timeout did not restart after a 20-second gap between polls")
 		}
 	})
 }

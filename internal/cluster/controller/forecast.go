@@ -11,44 +11,43 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// forecast is what this steward will do by itself, and why it does not now. It goes by what
-// the last step has found.
-func (s *Controller) forecast(top *topology.Topology) (out []api.Forecast) {
-	hindered := s.hindered(top)
-	dead := s.onlyDead(top)
-	var by unkai.NodeID
-	if dead != 0 && dead == s.chosen.dead && slices.Contains(s.spares(top, dead), s.chosen.by) {
-		by = s.chosen.by
+// buildForecasts returns the pending automatic actions and what blocks each, as of the last poll.
+func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecast) {
+	blocked := ctl.blockedReason(top)
+	dead := ctl.soleUnreachableNode(top)
+	var spare unkai.NodeID
+	if dead != 0 && dead == ctl.choice.dead && slices.Contains(ctl.spareNodes(top, dead), ctl.choice.spare) {
+		spare = ctl.choice.spare
 	}
-	var latest time.Time // that joined
-	for _, since := range s.joined {
+	var latest time.Time // the most recent join
+	for _, since := range ctl.joinedAt {
 		if since.After(latest) {
 			latest = since
 		}
 	}
 	for _, m := range top.Nodes {
 		p := api.Forecast{Node: m.ID.String()}
-		since, silent := s.silent[m.ID]
+		since, unreachable := ctl.unreachableSince[m.ID]
 		switch {
-		case m.State == topology.Attached && silent && top.AutoReplaceAfter > 0:
+		case m.State == topology.Attached && unreachable && top.AutoReplaceAfter > 0:
 			p.Action = "replace"
 			p.Seconds = (AutoReplaceDelay(top) - time.Since(since)).Seconds()
 			if p.Seconds <= 0 {
-				p.Seconds, p.BlockedReason = 0, cmp.Or(hindered, s.refused)
+				p.Seconds, p.BlockedReason = 0, cmp.Or(blocked, ctl.replaceBlocked)
 			}
-			if m.ID == dead && by != 0 {
-				p.Replacement = by.String()
+			if m.ID == dead && spare != 0 {
+				p.Replacement = spare.String()
 			}
-		case m.State == topology.Recognised && !m.ManualAttach && !silent:
+		case m.State == topology.Recognised && !m.ManualAttach && !unreachable:
 			p.Action = "attach"
-			p.Seconds = max(0, (waitForMore(len(s.joined)) - time.Since(latest)).Seconds())
-			if m.ID == by {
+			p.Seconds = max(0, (attachDelay(len(ctl.joinedAt)) - time.Since(latest)).Seconds())
+			if m.ID == spare {
 				p.Seconds, p.BlockedReason = 0, fmt.Sprintf("it is reserved to replace node %v", dead)
-			} else if p.BlockedReason = cmp.Or(hindered, s.waiting); p.BlockedReason != "" {
+			} else if p.BlockedReason = cmp.Or(blocked, ctl.attachBlocked); p.BlockedReason != "" {
 				p.Seconds = 0
 			}
-		case m.State == topology.Recognised && !m.ManualAttach && s.givenUp(top, m.ID) != nil:
-			p.Action, p.BlockedReason = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", s.givenUp(top, m.ID).ID)
+		case m.State == topology.Recognised && !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) != nil:
+			p.Action, p.BlockedReason = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", ctl.jobAbandonedFor(top, m.ID).ID)
 		default:
 			continue
 		}
@@ -57,9 +56,9 @@ func (s *Controller) forecast(top *topology.Topology) (out []api.Forecast) {
 	return out
 }
 
-// hindered is why the steward begins nothing by itself now, whatever it is; "": it does.
-func (s *Controller) hindered(top *topology.Topology) string {
-	switch alive := s.managersHere(top); {
+// blockedReason returns why no automatic job can start now, or "".
+func (ctl *Controller) blockedReason(top *topology.Topology) string {
+	switch alive := ctl.countReachableManagers(top); {
 	case 2*alive <= len(top.Managers):
 		return fmt.Sprintf("only %d of %d managers are reachable, which is not a majority", alive, len(top.Managers))
 	case top.Job != nil && top.Job.Paused:
@@ -70,21 +69,20 @@ func (s *Controller) hindered(top *topology.Topology) string {
 	return ""
 }
 
-// managersHere is how many managers answer.
-func (s *Controller) managersHere(top *topology.Topology) (n int) {
+func (ctl *Controller) countReachableManagers(top *topology.Topology) (n int) {
 	for _, id := range top.Managers {
-		if s.cfg.Nodes.IsReachable(id) {
+		if ctl.cfg.Nodes.IsReachable(id) {
 			n++
 		}
 	}
 	return n
 }
 
-// onlyDead is the only node with a share that is silent, if it is to be replaced some time;
-// else 0.
-func (s *Controller) onlyDead(top *topology.Topology) (dead unkai.NodeID) {
+// soleUnreachableNode returns the only unreachable attached node. It returns 0 if there are none or
+// several, or if auto-replace is off.
+func (ctl *Controller) soleUnreachableNode(top *topology.Topology) (dead unkai.NodeID) {
 	for _, m := range top.Nodes {
-		if _, silent := s.silent[m.ID]; !silent || m.State != topology.Attached {
+		if _, unreachable := ctl.unreachableSince[m.ID]; !unreachable || m.State != topology.Attached {
 			continue
 		}
 		if dead != 0 || top.AutoReplaceAfter == 0 {

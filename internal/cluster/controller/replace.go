@@ -13,87 +13,86 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// replaceDead has others hold what a node held that has been silent for as long as the
-// cluster waits: one that has just joined, or all that are there.
-func (s *Controller) replaceDead(ctx context.Context, top *topology.Topology) {
-	if c, loads, ok := s.replacement(ctx, top); ok {
-		s.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", ids(c.Nodes), "silent_for", time.Since(s.silent[c.Nodes[0]]).Round(time.Second))
-		s.begin(ctx, top, c, loads)
+// replaceDeadNode starts a job that re-replicates a dead node's buckets, either to a spare or to
+// the remaining nodes.
+func (ctl *Controller) replaceDeadNode(ctx context.Context, top *topology.Topology) {
+	if c, loads, ok := ctl.planReplacement(ctx, top); ok {
+		ctl.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", formatIDs(c.Nodes), "silent_for", time.Since(ctl.unreachableSince[c.Nodes[0]]).Round(time.Second))
+		ctl.startAutoJob(ctx, top, c, loads)
 	}
 }
 
-// dead are the nodes with a share that have been silent for longer than the cluster
-// waits, if it does.
-func (s *Controller) dead(top *topology.Topology) []unkai.NodeID {
+// deadNodes returns the attached nodes that have been unreachable for longer than the auto-replace
+// delay. It returns nil if auto-replace is off.
+func (ctl *Controller) deadNodes(top *topology.Topology) []unkai.NodeID {
 	if top.AutoReplaceAfter == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(s.silentFor(top, AutoReplaceDelay(top)), func(id unkai.NodeID) bool {
+	return slices.DeleteFunc(ctl.unreachableFor(top, AutoReplaceDelay(top)), func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Attached
 	})
 }
 
-// AutoReplaceDelay is how long a node may be silent before it counts as dead.
+// AutoReplaceDelay returns how long a node may be unreachable before it is treated as dead.
 func AutoReplaceDelay(top *topology.Topology) time.Duration {
 	return time.Duration(top.AutoReplaceAfter) * time.Millisecond
 }
 
-// raiseReplaceAfter has a cluster wait for longer before it replaces dead nodes, where it was
-// told a time that a pause or a restart may take. It reports whether that changed anything.
-func (s *Controller) raiseReplaceAfter(ctx context.Context, top *topology.Topology) bool {
-	if top.AutoReplaceAfter == 0 || AutoReplaceDelay(top) >= s.cfg.MinAutoReplace {
+// raiseAutoReplaceDelay raises a delay that is short enough to mistake a stall or restart for a
+// failure. It reports whether the topology changed.
+func (ctl *Controller) raiseAutoReplaceDelay(ctx context.Context, top *topology.Topology) bool {
+	if top.AutoReplaceAfter == 0 || AutoReplaceDelay(top) >= ctl.cfg.MinAutoReplace {
 		return false
 	}
-	done := s.change(ctx, top, "auto-replace", func(t *topology.Topology) (topology.Topology, error) {
-		return t.SetAutoReplace(s.cfg.MinAutoReplace.Milliseconds())
+	committed := ctl.changeTopology(ctx, top, "auto-replace", func(t *topology.Topology) (topology.Topology, error) {
+		return t.SetAutoReplace(ctl.cfg.MinAutoReplace.Milliseconds())
 	})
-	if done {
-		s.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", AutoReplaceDelay(top), "after", s.cfg.MinAutoReplace)
+	if committed {
+		ctl.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", AutoReplaceDelay(top), "after", ctl.cfg.MinAutoReplace)
 	}
-	return done
+	return committed
 }
 
-// replacement is the change that replaces a dead node, if there is one and it is certainly
-// a help: when one node is dead, and no more, nobody reaches it, and there is room.
-func (s *Controller) replacement(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
-	dead := s.dead(top)
+// planReplacement returns the change that replaces a dead node. It requires that exactly one node
+// is dead, no other node reaches it, and the receivers have enough free space.
+func (ctl *Controller) planReplacement(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
+	dead := ctl.deadNodes(top)
 	if len(dead) == 0 {
-		s.refused = ""
-		s.choose(ctx, top)
+		ctl.replaceBlocked = ""
+		ctl.refreshSpareChoice(ctx, top)
 		return topology.Change{}, nil, false
 	}
-	if !s.replace.over() {
+	if !ctl.replaceCooldown.isOver() {
 		return topology.Change{}, nil, false
 	}
-	defer s.replace.start(time.Now())
-	loads := s.cfg.Nodes.FetchLoads(ctx, top)
-	err := s.certain(top, dead, loads)
+	defer ctl.replaceCooldown.recordRun(time.Now())
+	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
+	err := ctl.confirmSingleFailure(top, dead, loads)
 	if err == nil {
 		var c topology.Change
-		if c, err = s.successor(top, dead[0], loads); err == nil {
-			s.refused = ""
+		if c, err = ctl.planReplaceOrDetach(top, dead[0], loads); err == nil {
+			ctl.replaceBlocked = ""
 			return c, loads, true
 		}
 	}
-	if s.refused != err.Error() {
-		s.refused = err.Error()
-		s.cfg.Log.Warn("cannot replace a dead node automatically", "node", dead[0].String(), "err", err,
+	if ctl.replaceBlocked != err.Error() {
+		ctl.replaceBlocked = err.Error()
+		ctl.cfg.Log.Warn("cannot replace a dead node automatically", "node", dead[0].String(), "err", err,
 			"hint", "restart the node, or run 'unkai replace OLD NEW' or 'unkai detach NODE'")
 	}
 	return topology.Change{}, nil, false
 }
 
-// certain says why these nodes, which this one does not reach, may not be dead, or not be
-// the only ones.
-func (s *Controller) certain(top *topology.Topology, dead []unkai.NodeID, said []topology.NodeLoad) error {
-	for i, l := range said {
+// confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it.
+func (ctl *Controller) confirmSingleFailure(top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad) error {
+	for i, l := range loads {
 		switch m := top.Nodes[i]; {
 		case l.Alive || slices.Contains(dead, m.ID):
-		case m.State == topology.Recognised && s.givenUp(top, m.ID) != nil:
-			// It was there when the other one was found dead, or died alone.
+		case m.State == topology.Recognised && ctl.jobAbandonedFor(top, m.ID) != nil:
+			// This node was up when the other one was found dead, or it failed separately.
 		case slices.Contains(top.HandoffPending(), m.ID):
-			// Others have taken its place.
+			// This node's buckets have already moved to others.
 		case m.State == topology.Recognised:
 			return fmt.Errorf("node %v, which is empty, is also unreachable; restart it or run 'unkai detach'", m.ID)
 		default:
@@ -103,101 +102,100 @@ func (s *Controller) certain(top *topology.Topology, dead []unkai.NodeID, said [
 	if len(dead) > 1 {
 		return fmt.Errorf("%d nodes are down; an operator must handle multiple failures", len(dead))
 	}
-	switch by := s.reached(top, said, dead[0]); by {
+	switch witness := ctl.findWitness(top, loads, dead[0]); witness {
 	case 0:
 		return nil
 	case dead[0]:
 		return errors.New("the node has just responded")
 	default:
-		return fmt.Errorf("node %v can still reach it", by)
+		return fmt.Errorf("node %v can still reach it", witness)
 	}
 }
 
-// successor is the change by which others hold what a dead node held: one node in its
-// place, so that nothing else moves, or all that are left.
-func (s *Controller) successor(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, error) {
-	c, why := s.pickReplacement(top, dead, loads)
+// planReplaceOrDetach replaces the dead node with a spare if possible, because no other bucket
+// moves then. Otherwise it detaches the node, which spreads its buckets over the remaining nodes.
+func (ctl *Controller) planReplaceOrDetach(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, error) {
+	c, reasons := ctl.pickSpare(top, dead, loads)
 	if c.Kind != "" {
 		return c, nil
 	}
 	c = topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{dead}}
-	if left := len(top.AttachedNodes()) - 1; left < top.N {
-		why = append(why, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key", left, top.N))
-	} else if c, err := mayReplace(top, c, loads); err != nil {
-		why = append(why, err.Error())
+	if remaining := len(top.AttachedNodes()) - 1; remaining < top.N {
+		reasons = append(reasons, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key", remaining, top.N))
+	} else if c, err := checkReplacement(top, c, loads); err != nil {
+		reasons = append(reasons, err.Error())
 	} else {
 		return c, nil
 	}
 	for _, m := range top.Nodes {
-		if m.State == topology.Recognised && m.ManualAttach && s.cfg.Nodes.IsReachable(m.ID) {
-			why = append(why, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'", m.ID, dead, m.ID))
+		if m.State == topology.Recognised && m.ManualAttach && ctl.cfg.Nodes.IsReachable(m.ID) {
+			reasons = append(reasons, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'", m.ID, dead, m.ID))
 		}
 	}
-	return topology.Change{}, errors.New(strings.Join(why, "; "))
+	return topology.Change{}, errors.New(strings.Join(reasons, "; "))
 }
 
-// chosen is who was found to take the place of a dead node.
-type chosen struct {
-	dead, by unkai.NodeID // by 0: nobody
-	spares   []unkai.NodeID
-	at       time.Time
+// spareChoice records the spare that was picked to replace a dead node.
+type spareChoice struct {
+	dead, spare unkai.NodeID // spare is 0 if no candidate is suitable
+	candidates  []unkai.NodeID
+	at          time.Time
 }
 
-// pickReplacement is the change by which one node takes the place of a dead one: the first of the
-// spares that can. None: why not. It is what is done, and what is forecast.
-func (s *Controller) pickReplacement(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, []string) {
-	var why []string
-	s.chosen = chosen{dead: dead, spares: s.spares(top, dead), at: time.Now()}
-	for _, by := range s.chosen.spares {
-		c := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{dead, by}}
-		c, err := mayReplace(top, c, loads)
+// pickSpare returns the change that replaces dead with the first suitable spare, or else the reason
+// against each. It records the choice, so that the forecast matches the action.
+func (ctl *Controller) pickSpare(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, []string) {
+	var reasons []string
+	ctl.choice = spareChoice{dead: dead, candidates: ctl.spareNodes(top, dead), at: time.Now()}
+	for _, spare := range ctl.choice.candidates {
+		c := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{dead, spare}}
+		c, err := checkReplacement(top, c, loads)
 		if err == nil {
-			s.chosen.by = by
+			ctl.choice.spare = spare
 			return c, nil
 		}
-		why = append(why, fmt.Sprintf("node %v cannot replace it: %v", by, err))
+		reasons = append(reasons, fmt.Sprintf("node %v cannot replace it: %v", spare, err))
 	}
-	return topology.Change{}, why
+	return topology.Change{}, reasons
 }
 
-// chooseEvery is how often it is looked who would take the place of a node that is not yet
-// dead for long enough, when there are no others to choose from than before.
-const chooseEvery = 10 * time.Second
+// spareRefreshInterval is how often the spare is picked again while the candidates stay the same.
+const spareRefreshInterval = 10 * time.Second
 
-// choose looks who would take the place of a node that is silent, if nobody else is, so that
-// it can be forecast.
-func (s *Controller) choose(ctx context.Context, top *topology.Topology) {
-	dead := s.onlyDead(top)
-	if dead == 0 || len(s.spares(top, dead)) == 0 {
-		s.chosen = chosen{}
+// refreshSpareChoice picks a spare for the forecast while exactly one node is unreachable.
+func (ctl *Controller) refreshSpareChoice(ctx context.Context, top *topology.Topology) {
+	dead := ctl.soleUnreachableNode(top)
+	if dead == 0 || len(ctl.spareNodes(top, dead)) == 0 {
+		ctl.choice = spareChoice{}
 		return
 	}
-	if dead == s.chosen.dead && slices.Equal(s.chosen.spares, s.spares(top, dead)) && time.Since(s.chosen.at) < chooseEvery {
+	if dead == ctl.choice.dead && slices.Equal(ctl.choice.candidates, ctl.spareNodes(top, dead)) && time.Since(ctl.choice.at) < spareRefreshInterval {
 		return
 	}
-	s.pickReplacement(top, dead, s.cfg.Nodes.FetchLoads(ctx, top))
+	ctl.pickSpare(top, dead, ctl.cfg.Nodes.FetchLoads(ctx, top))
 }
 
-// spares are the nodes that would be attached by themselves, were nobody dead: those in
-// the zone of the dead one first.
-func (s *Controller) spares(top *topology.Topology, dead unkai.NodeID) (out []unkai.NodeID) {
+// spareNodes returns the nodes that are waiting to be attached automatically. Those in the dead
+// node's zone come first.
+func (ctl *Controller) spareNodes(top *topology.Topology, dead unkai.NodeID) (out []unkai.NodeID) {
 	old, _ := top.Node(dead)
-	far := map[unkai.NodeID]int{} // for looking up only
+	zoneDistance := map[unkai.NodeID]int{} // never iterated
 	for _, m := range top.Nodes {
-		if since, ok := s.joined[m.ID]; ok && time.Since(since) >= attachAfter {
+		if since, ok := ctl.joinedAt[m.ID]; ok && time.Since(since) >= minAttachDelay {
 			out = append(out, m.ID)
 			if m.Zone != old.Zone {
-				far[m.ID] = 1
+				zoneDistance[m.ID] = 1
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b unkai.NodeID) int { return cmp.Compare(far[a], far[b]) })
+	slices.SortStableFunc(out, func(a, b unkai.NodeID) int { return cmp.Compare(zoneDistance[a], zoneDistance[b]) })
 	return out
 }
 
-// mayReplace is the change as it may replace a dead node by itself, or why it must not.
-func mayReplace(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, error) {
-	c, plan, err := excludingFull(top, c, loads)
+// checkReplacement returns an error if c is unsafe to start automatically, and otherwise c without
+// full receivers.
+func checkReplacement(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, error) {
+	c, plan, err := planWithoutFullNodes(top, c, loads)
 	switch {
 	case err != nil:
 		return c, err
@@ -205,7 +203,7 @@ func mayReplace(top *topology.Topology, c topology.Change, loads []topology.Node
 		return c, fmt.Errorf("%d buckets have lost too many replicas to be copied", plan.WaitingBuckets)
 	case plan.ToleranceAfter < 0 || plan.BlockedBuckets > 0:
 		return c, errors.New("some buckets would have no quorum afterwards")
-	case plan.Shortfall.Buckets > 0: // a zone that is silent may only be cut off
+	case plan.Shortfall.Buckets > 0: // an unreachable zone may only be partitioned
 		return c, errors.New(plan.DescribeShortfall())
 	case len(plan.NoSpace) > 0:
 		return c, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
@@ -213,7 +211,7 @@ func mayReplace(top *topology.Topology, c topology.Change, loads []topology.Node
 	return c, nil
 }
 
-func ids(list []unkai.NodeID) []string {
+func formatIDs(list []unkai.NodeID) []string {
 	out := make([]string, len(list))
 	for i, id := range list {
 		out[i] = id.String()

@@ -12,32 +12,32 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// watcher is the steward of node 1 among others, each of which holds a thousand bytes
-// and reaches all that are alive.
-type watcher struct {
+// harness runs node 1's controller in a fake cluster. Each node holds 1,000 bytes and reaches all
+// live nodes.
+type harness struct {
 	*Controller
-	t   *testing.T
-	c   company
-	top topology.Topology
+	t     *testing.T
+	nodes fakeNodes
+	top   topology.Topology
 }
 
-func watching(t *testing.T, attached, recognised int) *watcher {
+func newHarness(t *testing.T, attached, recognised int) *harness {
 	t.Helper()
-	w := &watcher{t: t, c: company{self: 1, alive: map[unkai.NodeID]bool{}, says: map[unkai.NodeID]*topology.NodeLoad{}}}
-	w.top = topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	h := &harness{t: t, nodes: fakeNodes{self: 1, alive: map[unkai.NodeID]bool{}, loads: map[unkai.NodeID]*topology.NodeLoad{}}}
+	h.top = topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var ids []unkai.NodeID
 	for i := 2; i <= attached+recognised; i++ {
 		id := unkai.NodeID(i)
-		next, err := w.top.Join(topology.Node{ID: id, Weight: 1})
+		next, err := h.top.Join(topology.Node{ID: id, Weight: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.top = next
+		h.top = next
 		if i <= attached {
 			ids = append(ids, id)
 		}
 	}
-	next, err := w.top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1)
+	next, err := h.top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: ids}, nil, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,256 +49,251 @@ func watching(t *testing.T, attached, recognised int) *watcher {
 	if next, ok = next.AdvanceJob(nil, 1); !ok || next.Job != nil {
 		t.Fatalf("%+v", next.Job)
 	}
-	w.top = next
-	if w.top, err = next.SetAutoReplace(5000); err != nil {
+	h.top = next
+	if h.top, err = next.SetAutoReplace(5000); err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range w.top.Nodes {
-		w.c.alive[m.ID], w.c.says[m.ID] = true, &topology.NodeLoad{Node: m.ID, Alive: true, Bytes: 1000, Used: 1000, Limit: 100_000}
+	for _, m := range h.top.Nodes {
+		h.nodes.alive[m.ID], h.nodes.loads[m.ID] = true, &topology.NodeLoad{Node: m.ID, Alive: true, Bytes: 1000, Used: 1000, Limit: 100_000}
 	}
-	w.Controller = New(Config{Self: 1, Nodes: w.c, Managers: alone{&w.top}, Log: slog.New(slog.DiscardHandler), Now: func() int64 { return time.Now().UnixMilli() }})
-	return w
+	h.Controller = New(Config{Self: 1, Nodes: h.nodes, Managers: fakeManagers{&h.top}, Log: slog.New(slog.DiscardHandler), Now: func() int64 { return time.Now().UnixMilli() }})
+	return h
 }
 
-// dies has a node be silent for all.
-func (w *watcher) dies(id unkai.NodeID) {
-	w.c.alive[id] = false
-	for _, l := range w.c.says {
+// killNode makes a node unreachable for all.
+func (h *harness) killNode(id unkai.NodeID) {
+	h.nodes.alive[id] = false
+	for _, l := range h.nodes.loads {
 		l.Unreachable = append(l.Unreachable, id)
 	}
 }
 
-// first is the first change of its own in so much time: the topology stays as it is.
-func (w *watcher) first(d time.Duration) (c topology.Change, after time.Duration) {
-	w.t.Helper()
-	if err := w.top.Seal(); err != nil {
-		w.t.Fatal(err)
+// firstPlannedChange polls for up to d and returns the first planned change without applying it.
+func (h *harness) firstPlannedChange(d time.Duration) (c topology.Change, after time.Duration) {
+	h.t.Helper()
+	if err := h.top.Seal(); err != nil {
+		h.t.Fatal(err)
 	}
-	for began := time.Now(); time.Since(began) < d; time.Sleep(lookEvery) {
-		w.watch(&w.top)
+	for start := time.Now(); time.Since(start) < d; time.Sleep(pollInterval) {
+		h.trackLiveness(&h.top)
 		for _, next := range []func() (topology.Change, []topology.NodeLoad, bool){
-			func() (topology.Change, []topology.NodeLoad, bool) { return w.attachment(w.t.Context(), &w.top) },
-			func() (topology.Change, []topology.NodeLoad, bool) { return w.replacement(w.t.Context(), &w.top) },
+			func() (topology.Change, []topology.NodeLoad, bool) { return h.planAttach(h.t.Context(), &h.top) },
+			func() (topology.Change, []topology.NodeLoad, bool) { return h.planReplacement(h.t.Context(), &h.top) },
 		} {
 			if c, _, ok := next(); ok {
-				return c, time.Since(began)
+				return c, time.Since(start)
 			}
 		}
 	}
 	return topology.Change{}, d
 }
 
-func (w *watcher) refuses(why string) {
-	w.t.Helper()
-	if c, after := w.first(time.Minute); c.Kind != "" {
-		w.t.Errorf("after %v it is %+v", after, c)
+func (h *harness) expectBlocked(wantReason string) {
+	h.t.Helper()
+	if c, after := h.firstPlannedChange(time.Minute); c.Kind != "" {
+		h.t.Errorf("after %v got unexpected change %+v", after, c)
 	}
-	if said := w.refused + w.waiting; !strings.Contains(said, why) {
-		w.t.Errorf("it says %q, want %q", said, why)
+	if reason := h.replaceBlocked + h.attachBlocked; !strings.Contains(reason, wantReason) {
+		h.t.Errorf("got reason %q, want %q", reason, wantReason)
 	}
 }
 
-func (w *watcher) does(kind topology.ChangeKind, nodes ...unkai.NodeID) time.Duration {
-	w.t.Helper()
-	c, after := w.first(time.Minute)
+func (h *harness) expectChange(kind topology.ChangeKind, nodes ...unkai.NodeID) time.Duration {
+	h.t.Helper()
+	c, after := h.firstPlannedChange(time.Minute)
 	if c.Kind != kind || !slices.Equal(c.Nodes, nodes) {
-		w.t.Errorf("after %v it is %+v, want to %s %v; it says %q, %q", after, c, kind, nodes, w.refused, w.waiting)
+		h.t.Errorf("after %v got %+v, want to %s %v; blocked by %q, %q", after, c, kind, nodes, h.replaceBlocked, h.attachBlocked)
 	}
 	return after
 }
 
-// What the steward does about a dead node when nobody asks for it, and when it does nothing.
-func TestReplacements(t *testing.T) {
+func TestAutoReplace(t *testing.T) {
 	for _, test := range []struct {
 		name              string
 		attached, waiting int
-		is                func(w *watcher)
+		run               func(h *harness)
 	}{
-		{"to all that are left", 4, 0, func(w *watcher) {
-			w.dies(4)
-			if after := w.does(topology.KindDetach, 4); after < 5*time.Second {
-				w.t.Errorf("after %v", after)
+		{"detach to the remaining nodes", 4, 0, func(h *harness) {
+			h.killNode(4)
+			if after := h.expectChange(topology.KindDetach, 4); after < 5*time.Second {
+				h.t.Errorf("after %v", after)
 			}
 		}},
-		{"never, where that is not wanted", 4, 0, func(w *watcher) {
-			w.dies(4)
-			w.top.AutoReplaceAfter = 0
-			w.refuses("")
+		{"auto-replace is off", 4, 0, func(h *harness) {
+			h.killNode(4)
+			h.top.AutoReplaceAfter = 0
+			h.expectBlocked("")
 		}},
-		{"no room among those who are left", 4, 0, func(w *watcher) {
-			w.dies(4)
-			w.c.says[3].Limit = 1001
-			w.refuses("node 0000000000000003 has too little free space")
+		{"a remaining node has too little free space", 4, 0, func(h *harness) {
+			h.killNode(4)
+			h.nodes.loads[3].Limit = 1001
+			h.expectBlocked("node 0000000000000003 has too little free space")
 		}},
-		{"somebody reaches it", 4, 0, func(w *watcher) {
-			w.dies(4)
-			w.c.says[2].Unreachable = nil
-			w.refuses("node 0000000000000002 can still reach it")
+		{"another node reaches it", 4, 0, func(h *harness) {
+			h.killNode(4)
+			h.nodes.loads[2].Unreachable = nil
+			h.expectBlocked("node 0000000000000002 can still reach it")
 		}},
-		{"another is silent", 5, 0, func(w *watcher) {
-			w.dies(4)
-			w.c.says[2] = nil
-			w.refuses("node 0000000000000002 is also unreachable")
+		{"another node is unresponsive", 5, 0, func(h *harness) {
+			h.killNode(4)
+			h.nodes.loads[2] = nil
+			h.expectBlocked("node 0000000000000002 is also unreachable")
 		}},
-		{"two are dead", 5, 0, func(w *watcher) {
-			w.dies(4)
-			w.dies(5)
-			w.refuses("2 nodes are down")
+		{"two are dead", 5, 0, func(h *harness) {
+			h.killNode(4)
+			h.killNode(5)
+			h.expectBlocked("2 nodes are down")
 		}},
-		{"too few are left", 3, 0, func(w *watcher) {
-			w.dies(3)
-			w.refuses("too few for 3 replicas")
+		{"too few are left", 3, 0, func(h *harness) {
+			h.killNode(3)
+			h.expectBlocked("too few for 3 replicas")
 		}},
-		{"the only one of its zone", 4, 0, func(w *watcher) {
-			w.top.Nodes[0].Zone, w.top.Nodes[1].Zone, w.top.Nodes[2].Zone, w.top.Nodes[3].Zone = "a", "a", "a", "b"
-			w.dies(4)
-			w.refuses("would keep 3 replicas in 1 zone, fewer than the 2 that --w requires")
+		{"the only one of its zone", 4, 0, func(h *harness) {
+			h.top.Nodes[0].Zone, h.top.Nodes[1].Zone, h.top.Nodes[2].Zone, h.top.Nodes[3].Zone = "a", "a", "a", "b"
+			h.killNode(4)
+			h.expectBlocked("would keep 3 replicas in 1 zone, fewer than the 2 that --w requires")
 		}},
-		{"by a spare, of exactly N", 3, 1, func(w *watcher) {
-			w.dies(3)
-			w.does(topology.KindReplace, 3, 4)
+		{"by a spare, of exactly N", 3, 1, func(h *harness) {
+			h.killNode(3)
+			h.expectChange(topology.KindReplace, 3, 4)
 		}},
-		{"by a spare, though others are left", 4, 1, func(w *watcher) {
-			w.dies(4)
-			w.does(topology.KindReplace, 4, 5)
+		{"by a spare, though others are left", 4, 1, func(h *harness) {
+			h.killNode(4)
+			h.expectChange(topology.KindReplace, 4, 5)
 		}},
-		{"by the spare in its zone", 3, 2, func(w *watcher) {
-			w.top.Nodes[2].Zone, w.top.Nodes[4].Zone = "z", "z"
-			w.dies(3)
-			w.does(topology.KindReplace, 3, 5)
+		{"by the spare in its zone", 3, 2, func(h *harness) {
+			h.top.Nodes[2].Zone, h.top.Nodes[4].Zone = "z", "z"
+			h.killNode(3)
+			h.expectChange(topology.KindReplace, 3, 5)
 		}},
-		{"by the spare that has room", 3, 2, func(w *watcher) {
-			w.dies(3)
-			w.c.says[4].Limit = 1001
-			w.does(topology.KindReplace, 3, 5)
+		{"by the spare that has room", 3, 2, func(h *harness) {
+			h.killNode(3)
+			h.nodes.loads[4].Limit = 1001
+			h.expectChange(topology.KindReplace, 3, 5)
 		}},
-		{"the spare has too little free space", 3, 1, func(w *watcher) {
-			w.dies(3)
-			w.c.says[4].Limit = 1001
-			w.refuses("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
+		{"the spare has too little free space", 3, 1, func(h *harness) {
+			h.killNode(3)
+			h.nodes.loads[4].Limit = 1001
+			h.expectBlocked("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
 		}},
-		{"the spare is full", 3, 1, func(w *watcher) {
-			w.dies(3)
-			w.c.says[4].Limit, w.c.says[4].Full = 0, true
-			w.refuses("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
+		{"the spare is full", 3, 1, func(h *harness) {
+			h.killNode(3)
+			h.nodes.loads[4].Limit, h.nodes.loads[4].Full = 0, true
+			h.expectBlocked("node 0000000000000004 cannot replace it: node 0000000000000004 has too little free space")
 		}},
-		{"the spare has no room, others have", 4, 1, func(w *watcher) {
-			w.dies(4)
-			w.c.says[5].Limit = 1001
-			w.does(topology.KindDetach, 4)
+		{"the spare has no room, others have", 4, 1, func(h *harness) {
+			h.killNode(4)
+			h.nodes.loads[5].Limit = 1001
+			h.expectChange(topology.KindDetach, 4)
 		}},
-		{"somebody reaches it, with a spare", 3, 1, func(w *watcher) {
-			w.dies(3)
-			w.c.says[4].Unreachable = nil
-			w.refuses("node 0000000000000004 can still reach it")
+		{"another node reaches it, with a spare", 3, 1, func(h *harness) {
+			h.killNode(3)
+			h.nodes.loads[4].Unreachable = nil
+			h.expectBlocked("node 0000000000000004 can still reach it")
 		}},
-		{"the spare waits for an operator", 3, 1, func(w *watcher) {
-			w.top.Nodes[3].ManualAttach = true
-			w.dies(3)
-			w.refuses("too few for 3 replicas of each key; node 0000000000000004 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000004'")
+		{"the spare waits for an operator", 3, 1, func(h *harness) {
+			h.top.Nodes[3].ManualAttach = true
+			h.killNode(3)
+			h.expectBlocked("too few for 3 replicas of each key; node 0000000000000004 is empty but has --attach manual; run 'unkai replace 0000000000000003 0000000000000004'")
 		}},
-		{"others have taken the place of one that may have changes of its own", 5, 0, func(w *watcher) {
-			w.top.RaisedLevel = topology.MaxFeatureLevel
-			w.top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
-			next, err := w.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
+		{"a drained node with a pending handoff is also down", 5, 0, func(h *harness) {
+			h.top.RaisedLevel = topology.MaxFeatureLevel
+			h.top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
+			next, err := h.top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{5}}, nil, 1, 5)
 			if err != nil {
-				w.t.Fatal(err)
+				h.t.Fatal(err)
 			}
 			for b := range next.ReplicaSets {
 				if s := &next.ReplicaSets[b]; len(s.Joining)+len(s.Queued) > 0 {
 					*s = topology.ReplicaSet{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued)}
 				}
 			}
-			w.top, _ = next.AdvanceJob(nil, 1, 5)
-			w.dies(5)
-			w.dies(4)
-			w.does(topology.KindDetach, 4)
+			h.top, _ = next.AdvanceJob(nil, 1, 5)
+			h.killNode(5)
+			h.killNode(4)
+			h.expectChange(topology.KindDetach, 4)
 		}},
-		{"the spare is away", 3, 1, func(w *watcher) {
-			w.dies(3)
-			w.dies(4)
-			w.refuses("node 0000000000000004, which is empty, is also unreachable; restart it or run 'unkai detach'")
+		{"the spare is unreachable", 3, 1, func(h *harness) {
+			h.killNode(3)
+			h.killNode(4)
+			h.expectBlocked("node 0000000000000004, which is empty, is also unreachable; restart it or run 'unkai detach'")
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test.is(watching(t, test.attached, test.waiting)) })
+			synctest.Test(t, func(t *testing.T) { test.run(newHarness(t, test.attached, test.waiting)) })
 		})
 	}
 }
 
-// Nodes that join soon after each other are attached by one change.
 func TestSeveralJoinsAreOneChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watching(t, 3, 2)
-		w.c.alive[5] = false
-		if c, _ := w.first(1500 * time.Millisecond); c.Kind != "" {
-			t.Fatalf("one alone: %+v", c)
+		h := newHarness(t, 3, 2)
+		h.nodes.alive[5] = false
+		if c, _ := h.firstPlannedChange(1500 * time.Millisecond); c.Kind != "" {
+			t.Fatalf("planned before the second node joined: %+v", c)
 		}
-		w.c.alive[5] = true
-		if after := w.does(topology.KindAttach, 4, 5); after != attachAfter {
+		h.nodes.alive[5] = true
+		if after := h.expectChange(topology.KindAttach, 4, 5); after != minAttachDelay {
 			t.Errorf("%v after the second", after)
 		}
 	})
 }
 
-// Many that have joined wait longer for the next one.
+// The attach delay grows with the number of new nodes.
 func TestHundredsOfJoinsAreOneChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watching(t, 3, 100)
-		w.c.alive[103] = false
-		if c, _ := w.first(3 * time.Second); c.Kind != "" {
+		h := newHarness(t, 3, 100)
+		h.nodes.alive[103] = false
+		if c, _ := h.firstPlannedChange(3 * time.Second); c.Kind != "" {
 			t.Fatalf("without the last one: %+v", c)
 		}
-		w.c.alive[103] = true
-		if c, after := w.first(time.Minute); c.Kind != topology.KindAttach || len(c.Nodes) != 100 || after != 100*attachEach {
+		h.nodes.alive[103] = true
+		if c, after := h.firstPlannedChange(time.Minute); c.Kind != topology.KindAttach || len(c.Nodes) != 100 || after != 100*attachDelayPerNode {
 			t.Errorf("%v after the last one %+v", after, c)
 		}
 	})
 }
 
-// Nodes are not attached by themselves when there is no room, or another is away.
-func TestAttachmentsThatWait(t *testing.T) {
+func TestAttachWaitsForSpaceAndReachability(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watching(t, 3, 1)
-		w.c.says[4].Limit = 1001
-		w.refuses("node 0000000000000004 has too little free space")
-		w.c.says[4].Limit, w.c.says[4].Full = 0, true
-		w.refuses("node 0000000000000004 has too little free space")
-		w.c.says[4].Limit, w.c.says[4].Full = 100_000, false
-		w.top.AutoReplaceAfter = 0
-		w.dies(2)
-		w.refuses("node 0000000000000002 is unreachable")
-		w.c.alive[2] = true
-		w.does(topology.KindAttach, 4)
-		if w.waiting != "" {
-			t.Errorf("it says %q still", w.waiting)
+		h := newHarness(t, 3, 1)
+		h.nodes.loads[4].Limit = 1001
+		h.expectBlocked("node 0000000000000004 has too little free space")
+		h.nodes.loads[4].Limit, h.nodes.loads[4].Full = 0, true
+		h.expectBlocked("node 0000000000000004 has too little free space")
+		h.nodes.loads[4].Limit, h.nodes.loads[4].Full = 100_000, false
+		h.top.AutoReplaceAfter = 0
+		h.killNode(2)
+		h.expectBlocked("node 0000000000000002 is unreachable")
+		h.nodes.alive[2] = true
+		h.expectChange(topology.KindAttach, 4)
+		if h.attachBlocked != "" {
+			t.Errorf("still blocked by %q", h.attachBlocked)
 		}
 	})
 }
 
-// A cluster that was told to replace dead nodes after a time which a restart may take waits
-// for longer, and is told so once.
-func TestAShortPatienceIsRaised(t *testing.T) {
+func TestShortAutoReplaceDelayIsRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watching(t, 4, 0)
-		w.cfg.MinAutoReplace = 30 * time.Second
-		w.dies(4)
+		h := newHarness(t, 4, 0)
+		h.cfg.MinAutoReplace = 30 * time.Second
+		h.killNode(4)
 		for range 2 {
-			w.watch(&w.top)
-			w.step(t.Context(), &w.top)
-			time.Sleep(lookEvery)
+			h.trackLiveness(&h.top)
+			h.reconcile(t.Context(), &h.top)
+			time.Sleep(pollInterval)
 		}
-		if w.top.AutoReplaceAfter != 30_000 {
-			t.Fatalf("after %d ms", w.top.AutoReplaceAfter)
+		if h.top.AutoReplaceAfter != 30_000 {
+			t.Fatalf("after %d ms", h.top.AutoReplaceAfter)
 		}
-		if after := w.does(topology.KindDetach, 4); after < 29*time.Second {
+		if after := h.expectChange(topology.KindDetach, 4); after < 29*time.Second {
 			t.Errorf("replaced after %v", after)
 		}
-		epoch := w.top.Epoch
+		epoch := h.top.Epoch
 		for _, after := range []int64{0, 30_000, 60_000} {
-			w.top.AutoReplaceAfter = after
-			if w.raiseReplaceAfter(t.Context(), &w.top); w.top.Epoch != epoch || w.top.AutoReplaceAfter != after {
-				t.Errorf("%d ms become %d", after, w.top.AutoReplaceAfter)
+			h.top.AutoReplaceAfter = after
+			if h.raiseAutoReplaceDelay(t.Context(), &h.top); h.top.Epoch != epoch || h.top.AutoReplaceAfter != after {
+				t.Errorf("%d ms become %d", after, h.top.AutoReplaceAfter)
 			}
 		}
 	})

@@ -9,51 +9,51 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// rereplicate fills the places that incarnations which have passed left in sets and that no
-// job fills any more, when everybody is there and more may fail afterwards. It also
-// gives all the rest of their share where the cluster itself has cancelled a job.
-func (s *Controller) rereplicate(ctx context.Context, top *topology.Topology) bool {
-	c, loads, ok := s.rereplication(ctx, top)
-	if ok && !s.begin(ctx, top, c, loads) {
-		s.looked, ok = 0, false // it will be tried again
+// rereplicate starts a rebalance that restores replicas lost with former incarnations, if all nodes
+// are reachable and fault tolerance improves. It also completes the placement after a job was
+// cancelled automatically. It reports whether it started a job.
+func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) bool {
+	c, loads, ok := ctl.planRereplication(ctx, top)
+	if ok && !ctl.startAutoJob(ctx, top, c, loads) {
+		ctl.rereplicateEpoch, ok = 0, false // retry on the next poll
 	}
 	return ok
 }
 
-// rereplication is the change that does, if there is one.
-func (s *Controller) rereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
-	if s.looked == top.Epoch || !s.overview(top).underReplicated && !cutShort(top) {
+// planRereplication returns the change for rereplicate, if one is needed and safe.
+func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
+	if ctl.rereplicateEpoch == top.Epoch || !ctl.summarizeBuckets(top).underReplicated && !wasLastJobAutoCancelled(top) {
 		return c, nil, false
 	}
 	if j := lastJob(top); j != nil && j.Auto && j.Kind == topology.KindRebalance && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled() {
-		return c, nil, false // an operator does not want it
+		return c, nil, false // an operator cancelled the last attempt
 	}
 	if slices.ContainsFunc(top.Nodes, func(m topology.Node) bool {
 		if m.State == topology.Recognised {
-			return !m.ManualAttach && s.givenUp(top, m.ID) == nil // it will be attached
+			return !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) == nil // the attach job will restore the replicas
 		}
-		return !s.cfg.Nodes.IsReachable(m.ID) && !slices.Contains(top.HandoffPending(), m.ID)
+		return !ctl.cfg.Nodes.IsReachable(m.ID) && !slices.Contains(top.HandoffPending(), m.ID)
 	}) {
 		return c, nil, false
 	}
-	if !s.fill.over() {
+	if !ctl.rereplicateCooldown.isOver() {
 		return c, nil, false
 	}
-	defer s.fill.start(time.Now())
+	defer ctl.rereplicateCooldown.recordRun(time.Now())
 	c.Kind = topology.KindRebalance
-	loads = s.cfg.Nodes.FetchLoads(ctx, top)
+	loads = ctl.cfg.Nodes.FetchLoads(ctx, top)
 	if slices.ContainsFunc(topology.UnreachableNodes(loads), func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Recognised && !slices.Contains(top.HandoffPending(), id)
 	}) {
-		return c, nil, false // it is asked again
+		return c, nil, false // retry on a later poll
 	}
-	s.looked = top.Epoch
-	c, plan, err := excludingFull(top, c, loads)
+	ctl.rereplicateEpoch = top.Epoch
+	c, plan, err := planWithoutFullNodes(top, c, loads)
 	if err == nil && len(plan.NoSpace) > 0 {
-		s.looked = 0 // somebody may make room
+		ctl.rereplicateEpoch = 0 // retry, because space may be freed
 	}
-	better := plan.ToleranceAfter > plan.ToleranceBefore || cutShort(top) && plan.ToleranceAfter >= plan.ToleranceBefore && plan.Size.Replicas > 0
+	better := plan.ToleranceAfter > plan.ToleranceBefore || wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore && plan.Size.Replicas > 0
 	if err != nil || !better || plan.BlockedBuckets > 0 || len(plan.NoSpace) > 0 {
 		return c, nil, false
 	}

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A node that is back is neither drained nor replaced by the job that has begun for its
-// death, however far that is: it keeps what it holds, and gets the rest again by itself.
-func TestANodeThatIsBackKeepsItsPlace(t *testing.T) {
+// A node that returns at any stage of its replacement keeps its buckets and gets the others back.
+func TestReturnedNodeCancelsItsReplacement(t *testing.T) {
 	detach := topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}
 	replace := topology.Change{Kind: topology.KindReplace, Nodes: []unkai.NodeID{4, 6}}
 	for _, test := range []struct {
@@ -29,81 +28,79 @@ func TestANodeThatIsBackKeepsItsPlace(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				waiting := len(test.c.Nodes) - 1
-				w := watching(t, 5, waiting)
-				w.dies(4)
-				w.does(test.c.Kind, test.c.Nodes...)
-				w.begins(test.c, test.switched)
-				if w.cancelReplacement(t.Context(), &w.top) {
-					t.Fatal("it is given up while the node is dead")
+				h := newHarness(t, 5, waiting)
+				h.killNode(4)
+				h.expectChange(test.c.Kind, test.c.Nodes...)
+				h.startJob(test.c, test.switched)
+				if h.cancelReplacement(t.Context(), &h.top) {
+					t.Fatal("the job was cancelled while the node is dead")
 				}
-				w.returns(4)
-				w.step(t.Context(), &w.top)
-				j := w.top.Job
+				h.reviveNode(4)
+				h.reconcile(t.Context(), &h.top)
+				j := h.top.Job
 				if j == nil || j.Outcome != topology.JobCancelled || j.ReturnedNode != 4 {
-					t.Fatalf("it goes on: %+v", j)
+					t.Fatalf("the job was not cancelled: %+v", j)
 				}
-				w.ends()
-				if m, _ := w.top.Node(4); m.State != topology.Attached {
+				h.finishCancelledJob()
+				if m, _ := h.top.Node(4); m.State != topology.Attached {
 					t.Errorf("%+v", m)
 				}
-				c, _, ok := w.rereplication(t.Context(), &w.top)
+				c, _, ok := h.planRereplication(t.Context(), &h.top)
 				if !ok {
-					c, _ = w.first(time.Minute)
+					c, _ = h.firstPlannedChange(time.Minute)
 				}
 				if c.Kind != test.then {
-					t.Errorf("then it is %+v, want %q", c, test.then)
+					t.Errorf("got next change %+v, want %q", c, test.then)
 				}
 			})
 		})
 	}
 }
 
-// The job is given up as well when only another node reaches the one that is back, and not
-// when an operator wants it.
-func TestWhoSaysThatANodeIsBack(t *testing.T) {
+// A return counts even if only another node sees it. An operator's job is never cancelled.
+func TestReturnDetection(t *testing.T) {
 	for _, test := range []struct {
-		name string
-		is   func(w *watcher)
-		want bool
+		name  string
+		setup func(h *harness)
+		want  bool
 	}{
-		{"another node", func(w *watcher) { w.c.says[2].Unreachable = nil }, true},
-		{"nobody", func(*watcher) {}, false},
-		{"this one, which sees it start", func(w *watcher) { w.c.opens = 4; w.cfg.Nodes = w.c; w.returns(4) }, false},
-		{"this one, of a job that is paused", func(w *watcher) { w.top.Job.Paused = true; w.returns(4) }, true},
-		{"this one, of what an operator wants", func(w *watcher) { w.top.Job.Auto = false; w.returns(4) }, false},
-		{"this one, of what is cancelled", func(w *watcher) { w.top.Job.Outcome = topology.JobCancelled; w.returns(4) }, false},
+		{"seen by another node", func(h *harness) { h.nodes.loads[2].Unreachable = nil }, true},
+		{"seen by no node", func(*harness) {}, false},
+		{"still starting", func(h *harness) { h.nodes.starting = 4; h.cfg.Nodes = h.nodes; h.reviveNode(4) }, false},
+		{"paused job", func(h *harness) { h.top.Job.Paused = true; h.reviveNode(4) }, true},
+		{"operator's job", func(h *harness) { h.top.Job.Auto = false; h.reviveNode(4) }, false},
+		{"job already cancelled", func(h *harness) { h.top.Job.Outcome = topology.JobCancelled; h.reviveNode(4) }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := watching(t, 5, 0)
-				w.dies(4)
-				w.begins(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
-				test.is(w)
-				if got := w.cancelReplacement(t.Context(), &w.top); got != test.want {
-					t.Errorf("given up: %v", got)
+				h := newHarness(t, 5, 0)
+				h.killNode(4)
+				h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
+				test.setup(h)
+				if got := h.cancelReplacement(t.Context(), &h.top); got != test.want {
+					t.Errorf("got cancelled = %v", got)
 				}
 			})
 		})
 	}
 }
 
-// Others answer rarely whether they reach a dead node, not at each look.
-func TestOthersAreAskedNowAndThen(t *testing.T) {
+func TestReturnChecksAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watching(t, 5, 0)
-		w.dies(4)
-		w.begins(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
-		var asked []time.Duration
-		began := time.Now()
-		for before := w.sought; time.Since(began) < 3*seekEvery; time.Sleep(lookSoon) {
-			w.cancelReplacement(t.Context(), &w.top)
-			if w.sought != before {
-				before = w.sought
-				asked = append(asked, time.Since(began))
+		h := newHarness(t, 5, 0)
+		h.killNode(4)
+		h.startJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, 0)
+		var checks []time.Duration
+		start := time.Now()
+		for before := h.lastReturnCheck; time.Since(start) < 3*returnCheckInterval; time.Sleep(minPollInterval) {
+			h.cancelReplacement(t.Context(), &h.top)
+			if h.lastReturnCheck != before {
+				before = h.lastReturnCheck
+				checks = append(checks, time.Since(start))
 			}
 		}
-		if !slices.Equal(asked, []time.Duration{0, seekEvery, 2 * seekEvery}) {
-			t.Errorf("asked after %v", asked)
+		if !slices.Equal(checks, []time.Duration{0, returnCheckInterval, 2 * returnCheckInterval}) {
+			t.Errorf("checked after %v", checks)
 		}
 	})
 }

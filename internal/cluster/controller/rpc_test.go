@@ -6,29 +6,29 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Nobody is removed who may have changes that others do not. Else a node is waited for while it
-// has clients or has not heard that it holds nothing, and not for ever.
-func TestWhoStays(t *testing.T) {
+// A node that may have records to hand off is never removed. Any other node is waited for until the
+// drain timeout, while it has clients or an old epoch.
+func TestIsDraining(t *testing.T) {
 	const epoch = 45
 	for _, c := range []struct {
-		name          string
-		of            *NodeReport
-		late, regimes bool
-		want          bool
+		name                    string
+		report                  *NodeReport
+		timedOut, hasNamespaces bool
+		want                    bool
 	}{
-		{"it has nothing", &NodeReport{Epoch: epoch}, false, true, false},
-		{"it has clients", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, false, false, true},
-		{"it has had clients for long", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, true, true, false},
-		{"it has changes of its own", &NodeReport{Epoch: epoch, HandoffPending: true}, true, true, true},
-		{"it has not heard of it", &NodeReport{Epoch: epoch - 1}, false, false, true},
-		{"it has not heard of it for long", &NodeReport{Epoch: epoch - 1}, true, false, false},
-		{"it has not heard that it is to hand over", &NodeReport{Epoch: epoch - 1}, true, true, true},
-		{"it does not answer", nil, false, false, true},
-		{"it has not answered for long", nil, true, false, false},
-		{"it may have changes and does not answer", nil, true, true, true},
+		{"drained", &NodeReport{Epoch: epoch}, false, true, false},
+		{"clients", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, false, false, true},
+		{"clients, timed out", &NodeReport{Epoch: epoch, NodeLoad: topology.NodeLoad{Clients: 1}}, true, true, false},
+		{"handoff pending", &NodeReport{Epoch: epoch, HandoffPending: true}, true, true, true},
+		{"old epoch", &NodeReport{Epoch: epoch - 1}, false, false, true},
+		{"old epoch, timed out", &NodeReport{Epoch: epoch - 1}, true, false, false},
+		{"old epoch, timed out, with namespaces", &NodeReport{Epoch: epoch - 1}, true, true, true},
+		{"no response", nil, false, false, true},
+		{"no response, timed out", nil, true, false, false},
+		{"no response, timed out, with namespaces", nil, true, true, true},
 	} {
-		if got := c.of.isDraining(epoch, c.late, c.regimes); got != c.want {
-			t.Errorf("%s: it stays is %v", c.name, got)
+		if got := c.report.isDraining(epoch, c.timedOut, c.hasNamespaces); got != c.want {
+			t.Errorf("%s: got isDraining = %v", c.name, got)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
+	"unkai/internal/wait"
 )
 
 // precheckTimeout limits the key count that precedes a mode change, while the namespace is still
@@ -247,10 +248,8 @@ func (o *Operator) checkEmpty(ctx context.Context, top *topology.Topology, count
 		if nodesWithKeys == 0 || nodesWithKeys >= min(top.N, len(top.Nodes)) || time.Since(start) > missedDeleteTimeout {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, missedDeleteTimeout/20) != nil {
 			return err
-		case <-time.After(missedDeleteTimeout / 20):
 		}
 	}
 }
@@ -310,10 +309,8 @@ func (o *Operator) pollKeyCount(ctx context.Context, id unkai.NodeID, countReq n
 		if err == nil && resp.Done {
 			return resp, nil
 		}
-		select { // the node may have an older topology or still be counting
-		case <-ctx.Done():
+		if wait.Sleep(ctx, countPollInterval) != nil { // the node may have an older topology or still be counting
 			return resp, fmt.Errorf("node %v did not report its key count: %w", id, errors.Join(err, ctx.Err()))
-		case <-time.After(countPollInterval):
 		}
 	}
 }

@@ -1,10 +1,3 @@
-// Package jobs implements api.Operator. It plans, starts and controls jobs, reports their progress,
-// starts repairs, and changes namespaces, indexes and users.
-//
-// Every node has an Operator. A change is a function from one topology to the next, which the
-// managers commit. Package controller then advances the job. An Operator keeps no state except
-// recent progress samples, which have their own mutex, and its goroutines end with the call that
-// started them.
 package jobs
 
 import (

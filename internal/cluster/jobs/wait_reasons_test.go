@@ -42,9 +42,9 @@ func TestStuckJobHasReasonAndNoEstimate(t *testing.T) {
 	}{
 		"full": {func() { c.full[3] = true }, func() { c.full[3] = false },
 			"free space on node 0000000000000003 (10.0.0.3:11011), which is full (free up space or run 'unkai job cancel')"},
-		"away":   {func() { c.reachable[3] = false }, func() { c.reachable[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
-		"few":    {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "a majority of the managers"},
-		"paused": {func() { apply(top.PauseJob(now)) }, func() { apply(top.ResumeJob(now)) }, "the job is paused"},
+		"unreachable": {func() { c.reachable[3] = false }, func() { c.reachable[3] = true }, " buckets: 0000000000000003 (10.0.0.3:11011)"},
+		"no majority": {func() { top.Managers = []unkai.NodeID{1, 8, 9} }, func() { top.Managers = []unkai.NodeID{1} }, "a majority of the managers"},
+		"paused":      {func() { apply(top.PauseJob(now)) }, func() { apply(top.ResumeJob(now)) }, "the job is paused"},
 	} {
 		test.begin()
 		j := o.describeJob(&top, top.Job)

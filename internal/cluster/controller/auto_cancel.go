@@ -1,0 +1,74 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// cancelStalledJob cancels an automatic job that has waited too long for an unreachable node, and
+// reports whether it did. The job blocks all others, and no operator may be watching.
+func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topology) bool {
+	overdue := ctl.overdueNodes(top)
+	if len(overdue) == 0 || 2*ctl.countReachableManagers(top) <= len(top.Managers) {
+		return false
+	}
+	unreachable := ctl.unreachableNodes(top)
+	if _, err := top.AbandonJob(overdue, unreachable...); err != nil {
+		return false // the job cannot be cancelled and keeps waiting
+	}
+	committed := ctl.changeTopology(ctx, top, "cancel a job", func(t *topology.Topology) (topology.Topology, error) {
+		return t.AbandonJob(overdue, unreachable...)
+	})
+	if committed {
+		ctl.cfg.Log.Warn("cancelled an automatic job because nodes stayed unreachable",
+			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", formatIDs(overdue), "silent_for", time.Since(ctl.unreachableSince[overdue[0]]).Round(time.Second),
+			"hint", "the nodes receive their buckets when they return; run 'unkai detach' for any that will not")
+	}
+	return committed
+}
+
+func (ctl *Controller) unreachableNodes(top *topology.Topology) (out []unkai.NodeID) {
+	for _, m := range top.Nodes {
+		if !ctl.cfg.Nodes.IsReachable(m.ID) {
+			out = append(out, m.ID)
+		}
+	}
+	return out
+}
+
+// overdueNodes returns the nodes that an automatic job needs and that have been unreachable for the
+// auto-cancel timeout. A paused job is left to the operator.
+func (ctl *Controller) overdueNodes(top *topology.Topology) []unkai.NodeID {
+	j := top.Job
+	if j == nil || !j.Auto || j.Paused {
+		return nil
+	}
+	down := ctl.unreachableFor(top, time.Duration(top.AutoCancelTimeout())*time.Millisecond)
+	if len(down) == 0 {
+		return nil
+	}
+	awaited := top.AwaitedNodes()
+	return slices.DeleteFunc(down, func(id unkai.NodeID) bool { return !slices.Contains(awaited, id) })
+}
+
+// jobAbandonedFor returns the job that was cancelled because node id was unreachable, if this
+// controller has seen the node unreachable ever since. Otherwise it returns nil. Such a node was up
+// when the job started, and it is either empty or handled as a failure of its own.
+func (ctl *Controller) jobAbandonedFor(top *topology.Topology, id unkai.NodeID) *topology.Job {
+	j, since := top.AbandonedJob(id), ctl.unreachableSince[id]
+	if j == nil || since.IsZero() || ctl.cfg.Now()-time.Since(since).Milliseconds() > j.EndedAt {
+		return nil
+	}
+	return j
+}
+
+// wasLastJobAutoCancelled reports whether the last job was cancelled automatically. Healthy nodes
+// may then also lack some of their buckets.
+func wasLastJobAutoCancelled(top *topology.Topology) bool {
+	j := lastJob(top)
+	return j != nil && j.IsAutoCancelled()
+}

@@ -1,0 +1,21 @@
+package controller
+
+import "unkai"
+
+// bucketSizes holds the largest size that any node reported for each bucket, in bytes.
+type bucketSizes map[unkai.Bucket]int64
+
+// recordSize records one node's report. A negative size means unknown and is ignored.
+func (s bucketSizes) recordSize(b unkai.Bucket, bytes int64) {
+	if old, ok := s[b]; bytes >= 0 && (!ok || bytes > old) {
+		s[b] = bytes
+	}
+}
+
+// sizeOf returns the size of b, or -1 if no node has reported it.
+func (s bucketSizes) sizeOf(b unkai.Bucket) int64 {
+	if bytes, ok := s[b]; ok {
+		return bytes
+	}
+	return -1
+}

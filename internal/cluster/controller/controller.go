@@ -1,0 +1,304 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/wait"
+)
+
+const (
+	pollInterval = 250 * time.Millisecond
+	// idlePollInterval applies while there is nothing to do. NotifyChange ends the idle state.
+	idlePollInterval = time.Second
+	// minPollInterval applies right after a change while a job is active. The interval then grows
+	// to a quarter of the time since that change, up to pollInterval.
+	minPollInterval = 10 * time.Millisecond
+	// maxBatchWait is how long the leader waits before it commits partial progress. Each topology
+	// change costs every node some work.
+	maxBatchWait = time.Second
+)
+
+// errNoChange aborts a topology change that is unnecessary or out of date.
+var errNoChange = errors.New("nothing to change")
+
+// changeTimeout limits an attempt to commit a topology change.
+const changeTimeout = 10 * time.Second
+
+// Controller advances the topology automatically. Every node runs one, but only the leader acts.
+type Controller struct {
+	cfg                 Config
+	joinedAt            map[unkai.NodeID]time.Time // when each unattached node became reachable
+	unreachableSince    map[unkai.NodeID]time.Time
+	lastPoll            time.Time
+	lastEndedJobID      int    // last job seen by resetAfterOperatorCancel
+	replaceBlocked      string // why a dead node is not replaced; logged once
+	attachBlocked       string // why new nodes are not attached; logged once
+	choice              spareChoice
+	replaceCooldown     cooldown
+	attachCooldown      cooldown
+	rereplicateCooldown cooldown
+	lastReturnCheck     time.Time
+	drained             []unkai.NodeID // leaving nodes that hold no buckets
+	drainedAt           time.Time      // start of the drain timeout
+	rereplicateEpoch    unkai.Epoch    // last epoch checked for missing replicas
+	summary             bucketSummary
+	changed             wait.Signal
+	epoch               unkai.Epoch  // last epoch seen
+	epochSeenAt         time.Time    // when epoch was first seen
+	leaderSince         atomic.Int64 // see LeaderSince
+}
+
+// LeaderSince returns when this node became the leader, in Unix milliseconds, or 0 if it is not.
+func (ctl *Controller) LeaderSince() int64 { return ctl.leaderSince.Load() }
+
+func (ctl *Controller) setLeader(isLeader bool) {
+	switch since := ctl.leaderSince.Load(); {
+	case isLeader && since == 0:
+		ctl.leaderSince.Store(ctl.cfg.Now())
+	case !isLeader && since != 0:
+		ctl.leaderSince.Store(0)
+	}
+}
+
+// New returns a Controller.
+func New(cfg Config) *Controller {
+	return &Controller{cfg: cfg, joinedAt: map[unkai.NodeID]time.Time{}, unreachableSince: map[unkai.NodeID]time.Time{}, changed: wait.NewSignal()}
+}
+
+// NotifyChange signals a new topology or a change in a node's reachability. It does not block.
+func (ctl *Controller) NotifyChange() { ctl.changed.Notify() }
+
+// Run polls the topology until ctx ends, and reconciles it while this node is the leader.
+func (ctl *Controller) Run(ctx context.Context) {
+	// The extra millisecond keeps polls from coinciding with heartbeats, which carry their results.
+	// The order of the two would be nondeterministic in simulation.
+	timer := time.NewTimer(pollInterval + time.Millisecond)
+	defer timer.Stop()
+	idle := false
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ctl.changed:
+			if idle {
+				idle = false
+				timer.Reset(pollInterval)
+			}
+			continue
+		case <-timer.C:
+		}
+		top := ctl.cfg.Managers.Topology()
+		ctl.trackLiveness(top)
+		if top.Epoch != ctl.epoch || ctl.epochSeenAt.IsZero() {
+			ctl.epoch, ctl.epochSeenAt = top.Epoch, time.Now()
+		}
+		isLeader := top.Leader(ctl.cfg.Nodes.InServiceFunc(top), ctl.cfg.Nodes.IsReachable) == ctl.cfg.Self
+		ctl.cfg.OnPoll(top)
+		ctl.setLeader(isLeader)
+		if isLeader {
+			ctl.reconcile(ctx, top)
+			ctl.cfg.OnForecasts(ctl.buildForecasts(ctl.cfg.Managers.Topology()))
+		} else {
+			clear(ctl.joinedAt) // only the leader tracks joins
+		}
+		ctl.lastPoll = time.Now()
+		delay := pollInterval
+		if isLeader {
+			delay = ctl.nextPollDelay(ctl.cfg.Managers.Topology())
+		}
+		if idle = ctl.isIdle(ctl.cfg.Managers.Topology()); idle {
+			delay = idlePollInterval
+		}
+		// The delay starts now, so that this node's transfers have time to see the new topology.
+		timer.Reset(delay)
+	}
+}
+
+func (ctl *Controller) nextPollDelay(top *topology.Topology) time.Duration {
+	switch {
+	case ctl.summarizeBuckets(top).migrating == 0 && !ctl.summarizeBuckets(top).pendingDeletes && (top.Job == nil || top.Job.Paused):
+		return pollInterval
+	case top.Epoch != ctl.epoch: // the topology has just changed
+		return minPollInterval
+	}
+	return min(max(time.Since(ctl.epochSeenAt)/4, minPollInterval), pollInterval)
+}
+
+// isIdle reports whether there is nothing to do or wait for.
+func (ctl *Controller) isIdle(top *topology.Topology) bool {
+	summary := ctl.summarizeBuckets(top)
+	return summary.migrating == 0 && !summary.pendingDeletes && !summary.underReplicated && top.Job == nil && top.ChangingNamespace() == nil && len(ctl.unreachableSince) == 0 &&
+		top.Epoch == ctl.epoch && !ctl.cfg.Managers.HasPendingProposal() &&
+		!slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State != topology.Attached })
+}
+
+// reconcile performs the most urgent pending action on the leader.
+func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
+	if ctl.cfg.Managers.HasPendingProposal() {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		if err := ctl.cfg.Managers.FinishProposal(ctx); err != nil {
+			ctl.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err, "hint", managersHint)
+		}
+		return
+	}
+	ctl.replaceManagers(ctx, top)
+	if ctl.cancelExpiredModeChange(ctx, top) || ctl.raiseAutoReplaceDelay(ctx, top) || ctl.cancelReplacement(ctx, top) || ctl.cancelStalledJob(ctx, top) {
+		return
+	}
+	if ctl.summarizeBuckets(top).migrating > 0 {
+		ctl.advanceMigrations(ctx, top)
+		return
+	}
+	switch {
+	case ctl.confirmDeletes(ctx, top):
+	case top.Job != nil:
+		ctl.advanceJob(ctx, top)
+	case ctl.removeDrainedNodes(ctx, top):
+	case ctl.attachNewNodes(ctx, top):
+	case ctl.rereplicate(ctx, top):
+	default:
+		ctl.replaceDeadNode(ctx, top)
+	}
+}
+
+// advanceJob advances a job that has no migrating buckets, which usually ends it.
+func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
+	next, ok := top.AdvanceJob(nil, 0)
+	if !ok {
+		return // the job is waiting
+	}
+	var unreachable []unkai.NodeID
+	if next.Job == nil {
+		mustWait := false
+		if unreachable, mustWait = ctl.checkDraining(ctx, top); mustWait {
+			return
+		}
+	}
+	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
+	size := top.EstimateBucketSizes(loads)
+	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads))
+	var handoffPending []unkai.NodeID
+	if ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
+		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
+		if !ok {
+			return topology.Topology{}, errNoChange
+		}
+		handoffPending = next.HandoffPending()
+		return next, nil
+	}) && len(handoffPending) > 0 {
+		ctl.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", formatIDs(handoffPending),
+			"hint", "restart the node so that it hands off its always-writable keys, or discard those writes with 'unkai "+
+				"detach NODE --give-up-lost'")
+	}
+}
+
+// confirmDeletes records in the topology which former replicas have deleted their bucket copies. It
+// reports whether the topology changed.
+func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topology) bool {
+	if !ctl.summarizeBuckets(top).pendingDeletes {
+		return false
+	}
+	deleted := map[unkai.Seat][]unkai.Bucket{}
+	deleting := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
+		return !ctl.cfg.Nodes.IsReachable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
+	})
+	for seat, report := range ctl.fetchProgress(ctx, top, deleting) {
+		if len(report.Dropped) > 0 {
+			deleted[seat] = report.Dropped
+		}
+	}
+	confirmed := 0
+	for _, list := range deleted {
+		confirmed += len(list)
+	}
+	pending := 0
+	for _, m := range deleting {
+		pending += len(top.PendingDeletes(m.Seat))
+	}
+	if confirmed == 0 || confirmed < pending && time.Since(ctl.epochSeenAt) < maxBatchWait {
+		return false
+	}
+	return ctl.changeTopology(ctx, top, "record deleted bucket copies", func(t *topology.Topology) (topology.Topology, error) {
+		return t.ConfirmDeletes(deleted), nil
+	})
+}
+
+// removeDrainedNodes removes nodes that have finished draining, and reports whether it did.
+func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Topology) bool {
+	if len(top.DrainedNodes()) == 0 {
+		return false
+	}
+	unreachable, mustWait := ctl.checkDraining(ctx, top)
+	if _, ok := top.RemoveDrained(unreachable...); mustWait || !ok {
+		return false
+	}
+	return ctl.changeTopology(ctx, top, "remove nodes", func(t *topology.Topology) (topology.Topology, error) {
+		next, ok := t.RemoveDrained(unreachable...)
+		if !ok {
+			return topology.Topology{}, errNoChange
+		}
+		return next, nil
+	})
+}
+
+// startAutoJob starts c as an automatic job, and reports whether it did.
+func (ctl *Controller) startAutoJob(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.NodeLoad) bool {
+	size := top.EstimateBucketSizes(loads)
+	if len(c.FullNodes) > 0 {
+		ctl.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", formatIDs(c.FullNodes),
+			"hint", "free up space on them, then run 'unkai rebalance'")
+	}
+	return ctl.changeTopology(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {
+		next, err := t.StartJob(c, size, ctl.cfg.Now(), topology.UnreachableNodes(loads)...)
+		if err == nil {
+			next.Job.Auto = true
+		}
+		return next, err
+	})
+}
+
+// changeTopology commits f's result and reports success. It does nothing if top is out of date.
+func (ctl *Controller) changeTopology(ctx context.Context, top *topology.Topology, action string, f func(*topology.Topology) (topology.Topology, error)) bool {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	next, err := ctl.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if t.Epoch != top.Epoch {
+			return topology.Topology{}, errNoChange
+		}
+		return f(t)
+	})
+	switch {
+	case errors.Is(err, errNoChange):
+	case err != nil:
+		ctl.cfg.Log.Warn("failed to change the topology; retrying", "change", action, "err", err, "hint", managersHint)
+	default:
+		level := slog.LevelDebug
+		if isNotable(top, next) {
+			level = slog.LevelInfo
+		}
+		ctl.cfg.Log.Log(ctx, level, "topology changed", "change", action, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.CountMigrating(), "managers", len(next.Managers))
+	}
+	return err == nil
+}
+
+// isNotable reports whether a change affects the nodes, the managers or which job runs. The many
+// steps within a job are not notable.
+func isNotable(before, after *topology.Topology) bool {
+	jobID := func(t *topology.Topology) int {
+		if t.Job == nil {
+			return 0
+		}
+		return t.Job.ID
+	}
+	return jobID(before) != jobID(after) || !slices.Equal(before.Nodes, after.Nodes) || !slices.Equal(before.Managers, after.Managers)
+}
+
+const managersHint = "if this repeats, run 'unkai status' to check that a majority of the managers is reachable"

@@ -1,0 +1,91 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// managerTimeout is how long a manager may be unreachable before another node replaces it.
+const managerTimeout = 5 * time.Minute
+
+// progressTimeout limits a poll's wait for nodes that do not respond.
+const progressTimeout = time.Second
+
+// maxPollGap is the longest gap between polls after which observations remain valid. A longer gap
+// means that this node may have stalled. A poll itself can take progressTimeout.
+const maxPollGap = 4*pollInterval + progressTimeout
+
+// trackLiveness records since when each node has been unreachable. It runs on every node, so that a
+// new leader starts with current data.
+func (ctl *Controller) trackLiveness(top *topology.Topology) {
+	now := time.Now()
+	if now.Sub(ctl.lastPoll) > maxPollGap {
+		clear(ctl.unreachableSince)
+		clear(ctl.joinedAt)
+		ctl.drained = nil
+	}
+	ctl.lastPoll = now
+	ctl.resetAfterOperatorCancel(top)
+	ctl.trackDrained(top)
+	for _, m := range top.Nodes {
+		if ctl.cfg.Nodes.IsReachable(m.ID) {
+			delete(ctl.unreachableSince, m.ID)
+		} else if _, ok := ctl.unreachableSince[m.ID]; !ok {
+			ctl.unreachableSince[m.ID] = now
+		}
+	}
+	for id := range ctl.unreachableSince {
+		if _, ok := top.Node(id); !ok {
+			delete(ctl.unreachableSince, id)
+		}
+	}
+}
+
+// resetAfterOperatorCancel restarts the auto-replace delay for the nodes of an automatic job that
+// an operator cancelled. Otherwise the same job would start again immediately.
+func (ctl *Controller) resetAfterOperatorCancel(top *topology.Topology) {
+	j := lastJob(top)
+	if j == nil || j.ID == ctl.lastEndedJobID {
+		return
+	}
+	ctl.lastEndedJobID = j.ID
+	if j.Auto && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled() {
+		for _, id := range j.Nodes {
+			delete(ctl.unreachableSince, id)
+		}
+	}
+}
+
+// lastJob returns the job that ended most recently, or nil.
+func lastJob(top *topology.Topology) *topology.Job {
+	if len(top.JobHistory) == 0 {
+		return nil
+	}
+	return &top.JobHistory[len(top.JobHistory)-1]
+}
+
+// unreachableFor returns the nodes that have been unreachable for longer than d.
+func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
+	for _, m := range top.Nodes {
+		if since, ok := ctl.unreachableSince[m.ID]; ok && time.Since(since) > d {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// replaceManagers elects new managers in place of those unreachable for managerTimeout.
+func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
+	unreachable := ctl.unreachableFor(top, managerTimeout)
+	if len(unreachable) == 0 {
+		return
+	}
+	if next := top.ElectManagers(unreachable...); slices.Equal(next.Managers, top.Managers) {
+		return
+	}
+	ctl.changeTopology(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })
+}

@@ -1,0 +1,132 @@
+package controller
+
+import (
+	"context"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+const (
+	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
+	// migrating bucket cost more (docs/decisions/jobs.md), but each wave costs a topology change.
+	waveDivisor = 16
+	minWaveSize = 4
+	// maxWaveWait is how long the next wave waits for half of the current one to finish. Each
+	// topology change costs every node some work and briefly delays client requests.
+	maxWaveWait = 2 * time.Second
+	// changeGapPerBucket times the bucket count is the minimum time between changes. That is at
+	// least ten times what a node needs to apply one (docs/decisions/topology.md).
+	changeGapPerBucket = 3 * time.Microsecond
+	// clientReportTimeout limits the wait for all nodes to report whether they have clients.
+	clientReportTimeout = 500 * time.Millisecond
+)
+
+// advanceMigrations commits the next migration step. It switches buckets to their joining sets once
+// enough current replicas have copied them, releases leaving sets once enough of their members know
+// of the switch, and starts queued buckets in their place.
+func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topology) {
+	copiedBy := map[unkai.Bucket][]unkai.Seat{}
+	sizes := bucketSizes{}
+	var responded []unkai.Seat
+	reports := ctl.fetchProgress(ctx, top, top.Nodes)
+	for seat, report := range reports {
+		responded = append(responded, seat)
+		for i, b := range report.Copied {
+			copiedBy[b] = append(copiedBy[b], seat)
+			if i < len(report.Bytes) {
+				sizes.recordSize(b, report.Bytes[i])
+			}
+		}
+	}
+	var copied, released []unkai.Bucket
+	migrating := 0
+	for b := range top.Buckets {
+		bucket := unkai.Bucket(b)
+		if !top.Route(bucket).Migrating {
+			continue
+		}
+		migrating++
+		if top.IsCopied(bucket, copiedBy[bucket]) && top.CanJoiningSetServe(bucket, responded) {
+			copied = append(copied, bucket)
+		}
+		if top.CanRelease(bucket, responded) {
+			released = append(released, bucket)
+		}
+	}
+	hasClients, missingReport, unreachable := summarizeClients(top, reports, ctl.cfg.Nodes.IsReachable)
+	if missingReport && migrating == 0 && time.Since(ctl.epochSeenAt) < clientReportTimeout {
+		return // the wave size depends on whether any node has clients
+	}
+	waveSize := top.Buckets
+	if hasClients || missingReport {
+		waveSize = max(minWaveSize, top.Buckets/waveDivisor)
+	}
+	ready := len(copied) + len(released)
+	if ctl.shouldDelayChange(top.Buckets, ready, migrating, hasClients) || ready+len(top.StartableBuckets(waveSize, unreachable...)) == 0 {
+		return // wait until more buckets are ready
+	}
+	ctl.changeTopology(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {
+		return t.AdvanceMigrations(copied, released, waveSize, sizes.sizeOf, unreachable...), nil
+	})
+}
+
+// summarizeClients reports whether any node has clients, whether a reachable node has not
+// responded, and which nodes are unreachable.
+func summarizeClients(top *topology.Topology, reports map[unkai.Seat]*TransferProgress, isReachable func(unkai.NodeID) bool) (hasClients, missingReport bool, unreachable []unkai.NodeID) {
+	for _, m := range top.Nodes {
+		switch report, ok := reports[m.Seat]; {
+		case ok:
+			hasClients = hasClients || report.HasClients
+		case isReachable(m.ID):
+			missingReport = true
+		default:
+			unreachable = append(unreachable, m.ID)
+		}
+	}
+	return hasClients, missingReport, unreachable
+}
+
+// shouldDelayChange reports whether to wait until more of the migrating buckets are ready. Batching
+// pays because each topology change costs every node some work.
+func (ctl *Controller) shouldDelayChange(buckets, ready, migrating int, hasClients bool) bool {
+	since := time.Since(ctl.epochSeenAt)
+	switch {
+	case since < time.Duration(buckets)*changeGapPerBucket:
+		return true
+	case ready == migrating:
+		return false
+	case hasClients:
+		return 2*ready < migrating && since < maxWaveWait
+	}
+	return since < maxBatchWait
+}
+
+// TransferProgress lists the migrating buckets that a node has copied and the old copies that it
+// has dropped.
+type TransferProgress struct {
+	Epoch      unkai.Epoch    `json:"epoch"` // of the node's topology
+	Copied     []unkai.Bucket `json:"buckets"`
+	Bytes      []int64        `json:"bytes"` // size of each copied bucket; negative if unknown
+	Dropped    []unkai.Bucket `json:"forgot,omitempty"`
+	HasClients bool           `json:"clients,omitempty"` // the node has clients, or had some recently
+}
+
+// fetchProgress returns the transfer progress of those nodes that are at top's epoch.
+func (ctl *Controller) fetchProgress(ctx context.Context, top *topology.Topology, nodes []topology.Node) map[unkai.Seat]*TransferProgress {
+	ids := make([]unkai.NodeID, len(nodes))
+	for i, m := range nodes {
+		ids[i] = m.ID
+	}
+	out := map[unkai.Seat]*TransferProgress{}
+	for i, report := range peer.FanOut(ctx, ids, progressTimeout, func(ctx context.Context, id unkai.NodeID) *TransferProgress {
+		return ctl.cfg.Nodes.FetchTransferProgress(ctx, id, top.Epoch)
+	}) {
+		if report != nil { // otherwise the next poll retries
+			out[nodes[i].Seat] = report
+		}
+	}
+	return out
+}

@@ -1,0 +1,18 @@
+package controller
+
+import (
+	"context"
+
+	"unkai/internal/core/topology"
+)
+
+// cancelExpiredModeChange cancels a consistency mode change that is past its deadline. The
+// namespace rejects writes until the change ends.
+func (ctl *Controller) cancelExpiredModeChange(ctx context.Context, top *topology.Topology) bool {
+	if ns := top.ChangingNamespace(); ns == nil || ns.Change.Deadline > ctl.cfg.Now() {
+		return false
+	}
+	return ctl.changeTopology(ctx, top, "cancel a timed-out change of consistency mode", func(t *topology.Topology) (topology.Topology, error) {
+		return t.CancelModeChange()
+	})
+}

@@ -1,0 +1,22 @@
+package controller
+
+import (
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// bucketSummary caches the facts that require a scan of all buckets in a topology.
+type bucketSummary struct {
+	top             *topology.Topology
+	epoch           unkai.Epoch
+	migrating       int
+	pendingDeletes  bool // former replicas still have to delete their copies
+	underReplicated bool
+}
+
+func (ctl *Controller) summarizeBuckets(top *topology.Topology) *bucketSummary {
+	if ctl.summary.top != top || ctl.summary.epoch != top.Epoch {
+		ctl.summary = bucketSummary{top: top, epoch: top.Epoch, migrating: top.CountMigrating(), pendingDeletes: top.HasPendingDeletes(), underReplicated: top.CountUnderReplicated() > 0}
+	}
+	return &ctl.summary
+}
