@@ -36,13 +36,13 @@ type Clock struct {
 	suspendedAtStart int64
 	suspended        atomic.Int64 // since New
 
-	mu      sync.Mutex
-	state   clocksync.State
-	self    unkai.NodeID
-	members []unkai.NodeID // sorted; empty on a gateway, and before a node has joined
-	samples map[unkai.NodeID]clocksync.Sample
-	claims  map[unkai.NodeID]claim
-	follows bool // this is a gateway, and a node has reported the time
+	mu          sync.Mutex
+	state       clocksync.State
+	self        unkai.NodeID
+	members     []unkai.NodeID // sorted; empty on a gateway, and before a node has joined
+	samples     map[unkai.NodeID]clocksync.Sample
+	claims      map[unkai.NodeID]claim
+	isFollowing bool // this is a gateway, and a node has reported the time
 	// lastVerified is the monotonic time at which the cluster time was last seen verified.
 	lastVerified int64
 	logged       findings
@@ -102,7 +102,7 @@ func (c *Clock) SetMembers(self unkai.NodeID, members []unkai.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.self, c.members = self, slices.Sorted(slices.Values(members))
-	c.update()
+	c.updateLocked()
 }
 
 // Update reads the system clock, recomputes the cluster time and logs what has changed. It should
@@ -110,10 +110,10 @@ func (c *Clock) SetMembers(self unkai.NodeID, members []unkai.NodeID) {
 func (c *Clock) Update() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.update()
+	c.updateLocked()
 }
 
-func (c *Clock) update() {
+func (c *Clock) updateLocked() {
 	total, _ := c.suspension()
 	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
 	own, now := c.measureSystem(), c.Monotonic()
@@ -121,13 +121,13 @@ func (c *Clock) update() {
 		return now-s.MeasuredAt > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
 	})
 	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
-	if !c.follows {
-		c.publish(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
+	if !c.isFollowing {
+		c.publishState(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
 	}
 	if c.state.Confidence == clocksync.Verified {
 		c.lastVerified = now
 	}
-	c.logChanges(c.inspect(own, now))
+	c.logChanges(c.findProblems(own, now))
 }
 
 func (c *Clock) isMember(id unkai.NodeID) bool {
@@ -135,7 +135,7 @@ func (c *Clock) isMember(id unkai.NodeID) bool {
 	return ok
 }
 
-func (c *Clock) publish(next clocksync.State) {
+func (c *Clock) publishState(next clocksync.State) {
 	old := c.state.Estimate
 	c.state = next
 	if old == next.Estimate {

@@ -35,11 +35,11 @@ func newNode(skew time.Duration, self unkai.NodeID, members int) *process {
 	return p
 }
 
-func (p *process) measure(id unkai.NodeID, other *process) {
+func (p *process) measurePeer(id unkai.NodeID, other *process) {
 	p.RecordReply(id, p.Monotonic(), other.Read())
 }
 
-func (p *process) check(t *testing.T, earliest, latest time.Duration) {
+func (p *process) checkBounds(t *testing.T, earliest, latest time.Duration) {
 	t.Helper()
 	now := time.Now().UnixMilli()
 	if e, l := p.Earliest()-now, p.Now()-now; e != earliest.Milliseconds() || l != latest.Milliseconds() {
@@ -53,19 +53,19 @@ func TestColdStartWithAWrongClock(t *testing.T) {
 		if got := wrong.Earliest(); got != 1 {
 			t.Errorf("an unverified clock expires keys up to %d", got)
 		}
-		wrong.measure(2, newNode(0, 2, 3))
-		wrong.check(t, 0, time.Hour)
+		wrong.measurePeer(2, newNode(0, 2, 3))
+		wrong.checkBounds(t, 0, time.Hour)
 		time.Sleep(10 * time.Second)
 		wrong.Update()
 		if s := wrong.Status(); s.Verified || !strings.Contains(s.Problem, "no majority") || !strings.Contains(wrong.log.String(), "no majority") {
 			t.Errorf("status %+v, log %s", s, &wrong.log)
 		}
-		wrong.measure(3, newNode(0, 3, 3))
-		wrong.check(t, 0, 0)
+		wrong.measurePeer(3, newNode(0, 3, 3))
+		wrong.checkBounds(t, 0, 0)
 
 		time.Sleep(24 * time.Hour) // partitioned
 		wrong.Update()
-		wrong.check(t, 0, 0)
+		wrong.checkBounds(t, 0, 0)
 		if s := wrong.Status(); !s.Verified || s.Offset != 3600 || strings.Count(wrong.log.String(), "system clock differs") != 1 {
 			t.Errorf("status %+v, log %s", s, &wrong.log)
 		}
@@ -78,14 +78,14 @@ func TestLargeClusterIsSurveyedOnlyWhileAClockDisagrees(t *testing.T) {
 		if !node.NeedsMajority() {
 			t.Error("an unverified node does not survey the cluster")
 		}
-		node.measure(1, founder)
-		remote.measure(1, founder)
+		node.measurePeer(1, founder)
+		remote.measurePeer(1, founder)
 		if node.NeedsMajority() {
 			t.Error("a verified node surveys the cluster")
 		}
 		node.skew = time.Hour
 		node.Update()
-		node.check(t, 0, 0)
+		node.checkBounds(t, 0, 0)
 		if !node.NeedsMajority() {
 			t.Error("a node whose clock jumped does not survey the cluster")
 		}
@@ -109,7 +109,7 @@ func TestGatewayAllowsForTheTimeARequestWasHeld(t *testing.T) {
 		}
 		gateway.skew = time.Hour
 		gateway.Update()
-		gateway.check(t, 0, 0)
+		gateway.checkBounds(t, 0, 0)
 		if s := gateway.Status(); !strings.Contains(s.Problem, "1h0m0s ahead") {
 			t.Errorf("status %+v", s)
 		}

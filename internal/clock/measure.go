@@ -41,16 +41,16 @@ func (r *Reading) toSample(sent, received int64) clocksync.Sample {
 
 // RecordReply records the reading in a node's reply to a request that was sent at a monotonic time.
 func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
-	c.record(id, r.toSample(sent, c.Monotonic()))
+	c.recordSample(id, r.toSample(sent, c.Monotonic()))
 }
 
 // RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
 // milliseconds before it replied. Nodes of earlier releases reveal no more than that.
 func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
-	c.record(id, clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
+	c.recordSample(id, clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
 }
 
-func (c *Clock) record(id unkai.NodeID, s clocksync.Sample) {
+func (c *Clock) recordSample(id unkai.NodeID, s clocksync.Sample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := c.samples[id]; ok {
@@ -60,7 +60,7 @@ func (c *Clock) record(id unkai.NodeID, s clocksync.Sample) {
 		s.System = old.System.Refine(s.System)
 	}
 	c.samples[id] = s
-	c.update()
+	c.updateLocked()
 }
 
 // claim is a node's own statement of how far its system clock is from the cluster time.
@@ -76,19 +76,20 @@ func (c *Clock) RecordRequest(id unkai.NodeID, r *Reading) {
 	}
 }
 
-// SyncToNode makes a gateway use the cluster time of a node. The request was sent at a monotonic time,
-// and the node held it for some milliseconds. Follow reports whether the measurement was precise.
-func (c *Clock) SyncToNode(sent, held int64, r *Reading) (precise bool) {
+// SyncToNode makes a gateway use the cluster time of a node. The request was sent at a monotonic
+// time and waited at the node for some milliseconds. SyncToNode reports whether the measurement was
+// precise.
+func (c *Clock) SyncToNode(sent, waited int64, r *Reading) (precise bool) {
 	received := c.Monotonic()
-	if sent+held > received+clocksync.Tolerance {
+	if sent+waited > received+clocksync.Tolerance {
 		return false // the monotonic clock was paused, as it is while a machine is suspended
 	}
-	s := r.toSample(min(sent+held, received), received)
+	s := r.toSample(min(sent+waited, received), received)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.follows = true
-	c.publish(c.state.Follow(c.measureSystem(), s.Cluster))
-	c.update()
+	c.isFollowing = true
+	c.publishState(c.state.Follow(c.measureSystem(), s.Cluster))
+	c.updateLocked()
 	return s.System.IsPrecise()
 }
 

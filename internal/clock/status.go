@@ -32,9 +32,9 @@ type findings struct {
 
 func (f *findings) isSkewed() bool { return abs(f.offset) > skewLimit }
 
-func (c *Clock) inspect(own, now int64) findings {
+func (c *Clock) findProblems(own, now int64) findings {
 	f := findings{peers: map[unkai.NodeID]int64{}}
-	inCluster := c.follows || len(c.members) > 0
+	inCluster := c.isFollowing || len(c.members) > 0
 	f.unverified = inCluster && c.state.Confidence != clocksync.Verified && now-c.lastVerified > verifyGrace
 	if c.state.Confidence == clocksync.Unknown {
 		return f
@@ -87,7 +87,7 @@ func (c *Clock) logChanges(f findings) {
 func (c *Clock) Status() api.ClockStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f := c.inspect(c.measureSystem(), c.Monotonic())
+	f := c.findProblems(c.measureSystem(), c.Monotonic())
 	out := api.ClockStatus{Time: c.Now(), Verified: c.state.Confidence == clocksync.Verified, Offset: float64(f.offset) / 1000}
 	var wrong []string
 	if f.isSkewed() {

@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// BallotFile is the file that remembers up to where this node may have used the
-// counters of ballots, so that no life of it uses one again.
+// BallotFile records the highest ballot counter that this node may have used, so that the node
+// never reuses a counter after a restart.
 type BallotFile struct{ file File }
 
-// MinCounter reads it; 0 for a new node.
+// MinCounter returns the reserved counter, or 0 for a new node.
 func (b BallotFile) MinCounter() (uint64, error) {
 	text, err := b.file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -28,7 +28,7 @@ func (b BallotFile) MinCounter() (uint64, error) {
 	return n, nil
 }
 
-// Reserve writes it down.
+// Reserve durably reserves all counters up to upTo.
 func (b BallotFile) Reserve(upTo uint64) error {
 	if err := b.file.Save([]byte(strconv.FormatUint(upTo, 10) + "\n")); err != nil {
 		return fmt.Errorf("reserve ballots: %w", err)

@@ -1,5 +1,7 @@
-// Package datadir keeps what a node must not forget: its data directory, who the node
-// is, and where the other nodes are believed to be.
+// Package datadir manages a node's data directory: its lock, the node's identity, the peer address
+// book, and the small checksummed files in which other components persist their state.
+//
+// The package starts no goroutines. Directory and AddressBook each have one independent mutex.
 package datadir
 
 import (
@@ -17,38 +19,38 @@ import (
 	"unkai"
 )
 
-// Directory is a node's data directory: who the node is, and where its rooms
-// keep what they must not forget.
+// Directory is a node's data directory. It contains:
 //
-//	node           the node's id and kind of store; made once
-//	topology       the manager's: the newest one it knows
-//	decree         the manager's: what it promised about the next one
-//	beginning      what it promised about the first topology, until there is one
-//	ballots        up to where the counters of ballots may have been used
-//	book           where the other nodes were last
-//	indexes        which of them were built
-//	mark           the number that the store was last marked with
-//	reserve        room for replacing these when the disk is full
-//	login          a name and a password for who can read this directory
-//	lock           held while a process uses the directory
-//	store/         the engine's
+//	node       the node's ID, storage engine and directory format
+//	topology   the newest known topology
+//	decree     the Paxos acceptor state for the next topology
+//	beginning  the Paxos acceptor state for the first topology, during bootstrap
+//	ballots    the highest reserved ballot counter
+//	book       the last known addresses of the nodes
+//	indexes    the indexes that have been built
+//	mark       the store's last generation number
+//	reserve    space for replacing these files when the disk is full
+//	login      credentials for local users that can read this directory
+//	lock       locked while a process uses the directory
+//	hints/     hints for other nodes
+//	store/     the storage engine's files
 type Directory struct {
 	path     string
 	lock     *os.File
 	identity identity
 	created  bool
-	raising  sync.Mutex // held while the identity changes: its format alone does
+	formatMu sync.Mutex // guards identity.Format, the only field that changes
 }
 
-// identity is what the file node holds.
+// identity is the content of identityFile.
 type identity struct {
 	Format int    `json:"format"`
 	Node   string `json:"node"`
 	Store  string `json:"store"`
 }
 
-// The formats of a directory. All have the same files. One is raised when the cluster has
-// come to a level that earlier releases do not know, so that these leave it alone.
+// All directory formats have the same files. The format rises with the cluster's feature level, so
+// that earlier releases refuse to open the directory.
 const (
 	oldestFormat = 1
 	newestFormat = 4
@@ -56,68 +58,70 @@ const (
 
 // The files of a data directory.
 const (
-	identityFile = "node"
-	topologyFile = "topology"
-	decreeFile   = "decree"
-	beginFile    = "beginning"
-	ballotsFile  = "ballots"
-	bookFile     = "book"
-	indexesFile  = "indexes"
-	markFile     = "mark"
-	lockFile     = "lock"
-	loginFile    = "login"
-	hintsDir     = "hints"
-	storeDir     = "store"
+	identityFile   = "node"
+	topologyFile   = "topology"
+	paxosFile      = "decree"
+	bootstrapFile  = "beginning"
+	ballotsFile    = "ballots"
+	bookFile       = "book"
+	indexesFile    = "indexes"
+	generationFile = "mark"
+	lockFile       = "lock"
+	loginFile      = "login"
+	hintsDir       = "hints"
+	storeDir       = "store"
 )
 
-// Open opens a node's directory, or makes an empty one a node's.
+// Open locks and opens a data directory. It initializes a missing or empty one with a random node
+// ID.
 func Open(path, kind string, random func() (uint64, error)) (_ *Directory, err error) {
-	defer func() { err = barred(path, err) }()
-	if err := create(path, syncDirectory); err != nil {
+	defer func() { err = addPermissionHint(path, err) }()
+	if err := mkdirAllDurable(path, syncDirectory); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w", err)
 	}
-	if err := ours(path); err != nil {
+	if err := checkNoForeignFiles(path); err != nil {
 		return nil, err
 	}
 	d := &Directory{path: path}
 	if d.lock, err = lockDirectory(filepath.Join(path, lockFile)); err != nil {
 		return nil, err
 	}
-	if err := d.identify(kind, random); err != nil {
+	if err := d.loadOrCreateIdentity(kind, random); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
-// barred adds what to do where another user has the directory, as after a first start by root.
-func barred(path string, err error) error {
+// addPermissionHint explains how to fix a permission error, which is typical after a first start as
+// root.
+func addPermissionHint(path string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
 	return fmt.Errorf("%w: make this user the owner of %s (chown -R), or choose another directory with --data", err, path)
 }
 
-// create makes a directory, and those above it that are missing, durably: each is an entry of
-// the one above it, which sync writes down.
-func create(path string, sync func(string) error) error {
+// mkdirAllDurable creates a directory and its missing parents. It calls sync on the parent of each
+// new directory to make the entry durable.
+func mkdirAllDurable(path string, sync func(string) error) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		return os.MkdirAll(path, 0o700) // it says what is wrong, if anything is
+		return os.MkdirAll(path, 0o700) // fails if path is not a usable directory
 	}
-	above := filepath.Dir(path)
-	if err := create(above, sync); err != nil {
+	parent := filepath.Dir(path)
+	if err := mkdirAllDurable(parent, sync); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
-	if err := sync(above); err != nil && !errors.Is(err, fs.ErrPermission) { // who may write there need not read
+	if err := sync(parent); err != nil && !errors.Is(err, fs.ErrPermission) { // a writable parent may be unreadable
 		return err
 	}
 	return nil
 }
 
-// ours refuses a directory in which somebody else keeps things.
-func ours(path string) error {
+// checkNoForeignFiles rejects a directory that has unrelated files and no identity file.
+func checkNoForeignFiles(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil {
 		return fmt.Errorf("read the data directory: %w", err)
@@ -128,7 +132,7 @@ func ours(path string) error {
 		}
 	}
 	for _, e := range entries {
-		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), temporary) {
+		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), tempSuffix) {
 			return fmt.Errorf("%s is not an Unkai data directory: it contains %s but no file named %s; choose an empty directory with --data", path, e.Name(), identityFile)
 		}
 	}
@@ -147,7 +151,7 @@ func lockDirectory(path string) (*os.File, error) {
 	return f, nil
 }
 
-func (d *Directory) identify(kind string, random func() (uint64, error)) error {
+func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, error)) error {
 	b, err := d.file(identityFile).Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		id, err := random()
@@ -156,7 +160,7 @@ func (d *Directory) identify(kind string, random func() (uint64, error)) error {
 		}
 		d.created = true
 		d.identity = identity{Format: oldestFormat, Node: unkai.NodeID(id | 1).String(), Store: kind}
-		return d.save()
+		return d.saveIdentity()
 	}
 	if err != nil {
 		return fmt.Errorf("read the node identity: %w", err)
@@ -176,7 +180,7 @@ func (d *Directory) identify(kind string, random func() (uint64, error)) error {
 	return err
 }
 
-func (d *Directory) save() error {
+func (d *Directory) saveIdentity() error {
 	b, err := json.MarshalIndent(d.identity, "", "  ")
 	if err == nil {
 		err = d.file(identityFile).Save(append(b, '\n'))
@@ -187,75 +191,75 @@ func (d *Directory) save() error {
 	return nil
 }
 
-// RaiseFormat gives the directory a higher format, if it has not got it already.
+// RaiseFormat durably raises the directory's format. It never lowers it.
 func (d *Directory) RaiseFormat(format int) error {
-	d.raising.Lock()
-	defer d.raising.Unlock()
+	d.formatMu.Lock()
+	defer d.formatMu.Unlock()
 	before := d.identity.Format
 	if format <= before {
 		return nil
 	}
 	d.identity.Format = format
-	err := d.save()
+	err := d.saveIdentity()
 	if err != nil {
 		d.identity.Format = before
 	}
 	return err
 }
 
-// NodeID is who the node is.
+// NodeID returns the ID of the node that owns the directory.
 func (d *Directory) NodeID() unkai.NodeID {
 	id, err := unkai.ParseNodeID(d.identity.Node)
 	if err != nil {
-		panic(err) // checked by identify
+		panic(err) // checked by loadOrCreateIdentity
 	}
 	return id
 }
 
-// IsNew reports whether the directory was made a node's when it was opened.
+// IsNew reports whether Open initialized the directory.
 func (d *Directory) IsNew() bool { return d.created }
 
-// TopologyFile is the manager's newest topology.
+// TopologyFile returns the file that holds the newest known topology.
 func (d *Directory) TopologyFile() File { return d.file(topologyFile) }
 
-// PaxosFile is what the manager promised about the next topology.
-func (d *Directory) PaxosFile() File { return d.file(decreeFile) }
+// PaxosFile returns the file that holds the acceptor state for the next topology.
+func (d *Directory) PaxosFile() File { return d.file(paxosFile) }
 
-// BootstrapFile is what the node promised about the first topology of a cluster that begins with
-// several nodes.
-func (d *Directory) BootstrapFile() File { return d.file(beginFile) }
+// BootstrapFile returns the file that holds the acceptor state for a cluster's first topology.
+func (d *Directory) BootstrapFile() File { return d.file(bootstrapFile) }
 
-// BallotFile are those that may have been used.
+// BallotFile returns the file that holds the ballot reservation.
 func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFile)} }
 
-// IndexesFile are those that were built.
+// IndexesFile returns the file that lists the built indexes.
 func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
 
-// GenerationFile is what the store was last marked with.
-func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file(markFile)} }
+// GenerationFile returns the file that holds the store's generation.
+func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file(generationFile)} }
 
-// OpenAddressBook opens the book of the node, which has a name or ""; tell hears of every address in
-// it, now and later.
-func (d *Directory) OpenAddressBook(name string, tell func(unkai.NodeID, string)) (*AddressBook, error) {
-	return openBook(d.file(bookFile), d.NodeID(), name, tell)
+// OpenAddressBook loads the address book. hostPort is this node's Address.HostPort and may be
+// empty. onAddress is called, with the book locked, for every address that is loaded, merged or
+// removed.
+func (d *Directory) OpenAddressBook(hostPort string, onAddress func(unkai.NodeID, string)) (*AddressBook, error) {
+	return openBook(d.file(bookFile), d.NodeID(), hostPort, onAddress)
 }
 
-// WriteLogin writes down a name and a password for who can read the directory. A crash may take it.
-func (d *Directory) WriteLogin(name, password string) error {
+// WriteLogin stores credentials for local users that can read the directory. It does not fsync.
+func (d *Directory) WriteLogin(username, password string) error {
 	path := filepath.Join(d.path, loginFile)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return os.WriteFile(path, []byte(name+":"+password+"\n"), 0o600)
+	return os.WriteFile(path, []byte(username+":"+password+"\n"), 0o600)
 }
 
-// StorePath is where the engine keeps what it holds.
+// StorePath returns the storage engine's directory.
 func (d *Directory) StorePath() string { return filepath.Join(d.path, storeDir) }
 
-// HintsPath is where changes of always writable keys are kept for other nodes.
+// HintsPath returns the directory of the hints that await hinted handoff.
 func (d *Directory) HintsPath() string { return filepath.Join(d.path, hintsDir) }
 
 func (d *Directory) file(name string) File { return File(filepath.Join(d.path, name)) }
 
-// Close lets another process use the directory.
+// Close unlocks the directory.
 func (d *Directory) Close() error { return d.lock.Close() }

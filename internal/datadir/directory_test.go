@@ -10,22 +10,22 @@ import (
 	"testing"
 )
 
-// A power cut right after the start must not take the data directory away: the directory
-// above each new one is synced, when that is there.
-func TestANewDirectoryIsDurable(t *testing.T) {
+// The parent of each new directory is fsynced, so that a power loss cannot remove the data
+// directory.
+func TestNewDirectoryIsDurable(t *testing.T) {
 	top := t.TempDir()
 	path := filepath.Join(top, "a", "b", "data")
 	var synced []string
-	note := func(above string) error {
-		entries, err := os.ReadDir(above)
+	recordSync := func(parent string) error {
+		entries, err := os.ReadDir(parent)
 		if err != nil || len(entries) != 1 {
-			t.Errorf("%s has %v, %v", above, entries, err)
+			t.Errorf("%s has %v, %v", parent, entries, err)
 		}
-		synced = append(synced, above)
+		synced = append(synced, parent)
 		return nil
 	}
 	for range 2 { // there is nothing to sync the second time
-		if err := create(path, note); err != nil {
+		if err := mkdirAllDurable(path, recordSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -34,11 +34,10 @@ func TestANewDirectoryIsDurable(t *testing.T) {
 	}
 }
 
-// So it is after a first start by root: whoever sees the error has to know what to do.
-func TestTheDirectoryOfAnotherUser(t *testing.T) {
+func TestPermissionErrorHasHint(t *testing.T) {
 	path := t.TempDir()
-	refused := func() (uint64, error) { return 0, fs.ErrPermission } // as the files would be, of a user who is not root
-	if _, err := Open(path, "disk", refused); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "the owner of "+path+" (chown -R)") {
+	denied := func() (uint64, error) { return 0, fs.ErrPermission } // stands in for files that root owns
+	if _, err := Open(path, "disk", denied); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "the owner of "+path+" (chown -R)") {
 		t.Error(err)
 	}
 }

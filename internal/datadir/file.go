@@ -10,43 +10,44 @@ import (
 	"strings"
 )
 
-// File is a small file that is replaced as a whole. Its last line is a
-// checksum over the rest.
+// File is the path of a small file that is replaced atomically. Its last line is a checksum of the
+// rest.
 type File string
 
 const (
-	temporary = ".new"
-	sumPrefix = "crc32c "
+	tempSuffix     = ".new"
+	checksumPrefix = "crc32c "
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Load reads the file and checks it.
+// Load reads the file and verifies its checksum.
 func (f File) Load() ([]byte, error) {
 	b, err := os.ReadFile(string(f))
 	if err != nil {
 		return nil, err
 	}
-	at := strings.LastIndex(string(b), sumPrefix)
-	if at < 0 || string(b[at:]) != sum(b[:at]) {
+	at := strings.LastIndex(string(b), checksumPrefix)
+	if at < 0 || string(b[at:]) != checksumLine(b[:at]) {
 		return nil, fmt.Errorf("%s is corrupt: checksum mismatch", string(f))
 	}
 	return b[:at], nil
 }
 
-func sum(b []byte) string { return fmt.Sprintf("%s%08x\n", sumPrefix, crc32.Checksum(b, castagnoli)) }
+func checksumLine(b []byte) string {
+	return fmt.Sprintf("%s%08x\n", checksumPrefix, crc32.Checksum(b, castagnoli))
+}
 
-// ErrSaveInDoubt is what Save returns, wrapped, when the new content may be the one that is
-// found after a crash.
+// ErrSaveInDoubt means that Save replaced the file, but a crash may still undo that.
 var ErrSaveInDoubt = errors.New("may or may not have been saved")
 
-// Save replaces the file, durably.
+// Save durably replaces the file. If the disk is full, it uses space from the reserve file.
 func (f File) Save(b []byte) error {
 	dir := filepath.Dir(string(f))
-	b = append(b[:len(b):len(b)], sum(b)...)
-	err := f.replace(b)
-	for isFull(err) && give(dir, len(b)) {
-		err = f.replace(b)
+	b = append(b[:len(b):len(b)], checksumLine(b)...)
+	err := f.writeAndRename(b)
+	for isFull(err) && releaseReserve(dir, len(b)) {
+		err = f.writeAndRename(b)
 	}
 	if isFull(err) {
 		return fmt.Errorf("%w: free some space on that disk", err)
@@ -57,11 +58,11 @@ func (f File) Save(b []byte) error {
 	if err := syncDirectory(dir); err != nil {
 		return fmt.Errorf("%w: %w", ErrSaveInDoubt, err)
 	}
-	take(dir, len(b))
+	refillReserve(dir, len(b))
 	return nil
 }
 
-// Remove deletes the file, if it is there.
+// Remove deletes the file if it exists.
 func (f File) Remove() error {
 	if err := os.Remove(string(f)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -69,8 +70,8 @@ func (f File) Remove() error {
 	return nil
 }
 
-func (f File) replace(b []byte) error {
-	tmp := string(f) + temporary
+func (f File) writeAndRename(b []byte) error {
+	tmp := string(f) + tempSuffix
 	file, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -84,7 +85,7 @@ func (f File) replace(b []byte) error {
 		err = os.Rename(tmp, string(f))
 	}
 	if err != nil {
-		_ = os.Remove(tmp) // it may take the last room
+		_ = os.Remove(tmp) // it may occupy the last free space
 	}
 	return err
 }

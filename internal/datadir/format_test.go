@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// A format that was raised stays so, and a version that does not know it leaves the
-// directory alone.
+// The format never decreases, and Open rejects a format that is too new.
 func TestFormat(t *testing.T) {
 	path := t.TempDir()
 	for i, c := range []struct{ raise, want int }{{1, 1}, {2, 2}, {1, 2}, {newestFormat + 1, newestFormat + 1}} {
@@ -22,6 +21,6 @@ func TestFormat(t *testing.T) {
 		}
 	}
 	if _, err := Open(path, "disk", nil); err == nil || !strings.Contains(err.Error(), "it was written by a newer version") {
-		t.Errorf("a format that nobody knows: %v", err)
+		t.Errorf("opening an unknown format: %v", err)
 	}
 }

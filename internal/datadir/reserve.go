@@ -8,32 +8,32 @@ import (
 	"syscall"
 )
 
-// reserveFile holds nothing but room: to replace a file takes some, and a node has to do so
-// when others have filled its disk. What is missing of it is taken back with the next file that
-// is saved.
+// reserveFile only occupies disk space. Replacing a file needs free space, and must work even if
+// other programs have filled the disk. Each successful Save refills the reserve.
 const reserveFile = "reserve"
 
-// leastReserve is enough for the files of a cluster of a thousand buckets, several times.
-const leastReserve = 1 << 20
+// minReserve is several times the size of the files of a cluster with a thousand buckets.
+const minReserve = 1 << 20
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// give gives up as much of the reserve as n bytes take, and reports whether there was any.
-func give(dir string, n int) bool {
-	const blocks = 4 << 10
+// releaseReserve shrinks the reserve enough for a file of n bytes. It reports whether it freed any
+// space.
+func releaseReserve(dir string, n int) bool {
+	const blockSize = 4 << 10
 	path := filepath.Join(dir, reserveFile)
 	s, err := os.Stat(path)
 	if err != nil || s.Size() == 0 {
 		return false
 	}
-	return os.Truncate(path, max(0, s.Size()-int64(n/blocks+2)*blocks)) == nil
+	return os.Truncate(path, max(0, s.Size()-int64(n/blockSize+2)*blockSize)) == nil
 }
 
-// take takes back what is missing where files of n bytes are saved. It may well be that there is
-// no room.
-func take(dir string, n int) {
+// refillReserve grows the reserve to the size needed for files of n bytes. It ignores errors,
+// because the disk may be full.
+func refillReserve(dir string, n int) {
 	path := filepath.Join(dir, reserveFile)
-	want := int64(max(leastReserve, 4*n))
+	want := int64(max(minReserve, 4*n))
 	if s, err := os.Stat(path); err == nil && s.Size() >= want {
 		return
 	}
@@ -46,10 +46,10 @@ func take(dir string, n int) {
 	if err != nil {
 		return
 	}
-	// Not zeros: a file system may have no blocks for them.
-	part := make([]byte, max(0, want-s.Size()))
-	for i := range part {
-		part[i] = byte(rand.Uint32())
+	// Write random bytes, because a file system may not allocate blocks for zeros.
+	filler := make([]byte, max(0, want-s.Size()))
+	for i := range filler {
+		filler[i] = byte(rand.Uint32())
 	}
-	_, _ = f.Write(part)
+	_, _ = f.Write(filler)
 }

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// With every file that is saved the reserve is made whole, and it can be given up to its last
-// byte. e2e has the disk full.
+// Each Save refills the reserve, and all of it can be released. An e2e test covers a full disk.
 func TestReserve(t *testing.T) {
 	dir := t.TempDir()
 	file := File(filepath.Join(dir, bookFile))
@@ -18,22 +17,22 @@ func TestReserve(t *testing.T) {
 		}
 		return s.Size()
 	}
-	for _, n := range []int{10, 1 << 20} { // of a cluster with very many buckets
+	for _, n := range []int{10, 1 << 20} { // the larger size is that of a topology with very many buckets
 		b := make([]byte, n)
 		if err := file.Save(b); err != nil {
 			t.Fatal(err)
 		}
-		whole := size()
-		if whole < leastReserve || whole < 2*int64(n) {
-			t.Errorf("with files of %d bytes it is of %d", n, whole)
+		fullSize := size()
+		if fullSize < minReserve || fullSize < 2*int64(n) {
+			t.Errorf("for files of %d bytes the reserve has only %d", n, fullSize)
 		}
-		if !give(dir, 10_000) || size() > whole-10_000 || size() < whole-30_000 {
-			t.Errorf("of %d are left %d", whole, size())
+		if !releaseReserve(dir, 10_000) || size() > fullSize-10_000 || size() < fullSize-30_000 {
+			t.Errorf("the reserve shrank from %d to %d bytes", fullSize, size())
 		}
-		for give(dir, 10_000) {
+		for releaseReserve(dir, 10_000) {
 		}
 		if left := size(); left != 0 {
-			t.Errorf("%d bytes are never given", left)
+			t.Errorf("%d bytes cannot be released", left)
 		}
 	}
 }

@@ -11,51 +11,52 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// What managers ask each other.
+// These are the actions of requests between managers.
 const (
-	prepare = "prepare" // promise a ballot of the epoch after Base
-	accept  = "accept"  // accept Value at a ballot of that epoch
-	tell    = "tell"    // this topology was decided
-	fetch   = "fetch"   // which topology do you know?
+	actionPrepare  = "prepare" // Paxos phase 1 for Epoch
+	actionAccept   = "accept"  // Paxos phase 2 for Epoch
+	actionAnnounce = "tell"    // deliver a committed topology
+	actionFetch    = "fetch"   // return the changes since KnownVersion
 )
 
-// question is what one manager asks another, in JSON: there are few of them.
-type question struct {
+// request is an RPC between managers. These RPCs are rare, so they use JSON.
+type request struct {
 	Action string       `json:"do"`
-	Epoch  unkai.Epoch  `json:"epoch,omitempty"` // the one to be decided
+	Epoch  unkai.Epoch  `json:"epoch,omitempty"` // the epoch being decided
 	Ballot paxos.Ballot `json:"ballot"`
 	Value  []byte       `json:"value,omitempty"`
-	// KnownVersion is which topology the asker knows; the decided one before Epoch.
+	// KnownVersion is the sender's topology. In a vote, it is the one that precedes Epoch.
 	KnownVersion version `json:"known"`
-	// Update are for who has said that it does not know that, or of what was decided.
+	// Update holds an announced topology, or the changes that the receiver reported missing.
 	Update *update `json:"news,omitempty"`
-	// ForwardTo are those whom it is to tell of the news.
+	// ForwardTo lists the nodes to which the receiver should forward Update.
 	ForwardTo []unkai.NodeID `json:"pass,omitempty"`
 }
 
-// answer is what the other says. News are what the asker does not know. Lacks is what
-// the other knows where it has to be told more before it can answer.
-type answer struct {
+// response is the reply to a request. Update holds changes that the caller lacks. NeedsUpdateFrom
+// is set to the receiver's version if the receiver needs an update before it can handle the
+// request.
+type response struct {
 	OK              bool        `json:"ok"`
 	State           paxos.State `json:"state"`
 	Update          *update     `json:"news,omitempty"`
 	NeedsUpdateFrom *version    `json:"lacks,omitempty"`
-	// Forwarded says that it tells those in Pass. Earlier releases do not.
+	// Forwarded reports that the receiver forwards the update to ForwardTo. Earlier releases do
+	// not.
 	Forwarded bool   `json:"passes,omitempty"`
 	Error     string `json:"error,omitempty"`
 }
 
-// Serve answers a question of another node's manager. What it agrees to is
-// durable before it answers.
+// Serve handles a request from another node's manager. Votes are durable before it returns.
 func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
-	var q question
-	a := answer{}
-	if err := json.Unmarshal(text, &q); err != nil {
-		a.Error = "invalid request: " + err.Error()
+	var req request
+	resp := response{}
+	if err := json.Unmarshal(text, &req); err != nil {
+		resp.Error = "invalid request: " + err.Error()
 	} else {
-		a = m.answer(q)
+		resp = m.handleRequest(req)
 	}
-	out, err := json.Marshal(a)
+	out, err := json.Marshal(resp)
 	if err != nil {
 		m.cfg.Log.Error("failed to encode a response to another manager", "err", err,
 			"hint", "this is a bug in Unkai; report it with this log entry")
@@ -64,37 +65,37 @@ func (m *Manager) Serve(_ unkai.NodeID, text []byte) []byte {
 	return out
 }
 
-func (m *Manager) answer(q question) (a answer) {
-	err := m.apply(q.Update)
+func (m *Manager) handleRequest(req request) (resp response) {
+	err := m.installUpdate(req.Update)
 	if err == nil {
-		switch q.Action {
-		case prepare, accept:
-			a, err = m.vote(q)
-		case tell:
-			a.Forwarded = len(q.ForwardTo) > 0 && q.Update != nil && m.spread(q.ForwardTo, q.Update, m.current.Load())
-		case fetch:
+		switch req.Action {
+		case actionPrepare, actionAccept:
+			resp, err = m.handleVote(req)
+		case actionAnnounce:
+			resp.Forwarded = len(req.ForwardTo) > 0 && req.Update != nil && m.broadcastUpdate(req.ForwardTo, req.Update, m.current.Load())
+		case actionFetch:
 			m.mu.Lock()
-			a.Update, err = m.updateFor(q.KnownVersion)
+			resp.Update, err = m.updateFor(req.KnownVersion)
 			m.mu.Unlock()
 		default:
-			err = fmt.Errorf("unknown request %q", q.Action)
+			err = fmt.Errorf("unknown request %q", req.Action)
 		}
 	}
 	if errors.Is(err, errGap) {
 		known := versionOf(m.current.Load())
-		a.NeedsUpdateFrom = &known
+		resp.NeedsUpdateFrom = &known
 	}
 	if err != nil {
-		a.Error = err.Error()
+		resp.Error = err.Error()
 	}
-	return a
+	return resp
 }
 
-var errStranger = errors.New("the node is not a manager in that epoch")
+var errNotManager = errors.New("the node is not a manager in that epoch")
 
-// promise makes a state durable, unless it is. The lock is held.
-func (m *Manager) promise(next paxos.State) error {
-	if m.stands && next.Epoch == m.state.Epoch && next.Promised == m.state.Promised && next.Accepted == m.state.Accepted {
+// persistPaxosState makes the acceptor state durable, unless it already is. m.mu must be held.
+func (m *Manager) persistPaxosState(next paxos.State) error {
+	if m.stateDurable && next.Epoch == m.state.Epoch && next.Promised == m.state.Promised && next.Accepted == m.state.Accepted {
 		return nil
 	}
 	text, err := json.Marshal(next)
@@ -102,54 +103,55 @@ func (m *Manager) promise(next paxos.State) error {
 		err = m.cfg.PaxosFile.Save(append(text, '\n'))
 	}
 	if err == nil || errors.Is(err, ErrUncertain) {
-		m.state = next // in doubt it may be what stands after a restart; saying less is safe
-		m.stands = err == nil
+		m.state = next // an uncertain write may survive a restart, so honor it but do not acknowledge it
+		m.stateDurable = err == nil
 	}
 	return err
 }
 
-// vote answers a question about the next epoch, if that is the one it is about.
-func (m *Manager) vote(q question) (answer, error) {
+// handleVote handles a prepare or accept request for the next epoch. If the epoch is already
+// decided, it returns the changes that the caller lacks.
+func (m *Manager) handleVote(req request) (response, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	err := m.ensurePersisted()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	t := m.current.Load()
 	switch {
-	case q.Epoch <= t.Epoch:
-		n, err := m.updateFor(q.KnownVersion)
-		return answer{Update: n}, err
-	case q.Epoch != t.Epoch+1 || q.KnownVersion != versionOf(t):
-		return answer{}, errGap
+	case req.Epoch <= t.Epoch:
+		upd, err := m.updateFor(req.KnownVersion)
+		return response{Update: upd}, err
+	case req.Epoch != t.Epoch+1 || req.KnownVersion != versionOf(t):
+		return response{}, errGap
 	case !slices.Contains(t.Managers, m.cfg.Self):
-		return answer{}, errStranger
+		return response{}, errNotManager
 	}
-	if q.Action == accept {
-		// What is accepted may be chosen, and this manager may be who tells of it.
-		if epoch, sum, err := topology.DeltaBase(q.Value); err == nil {
-			if (version{epoch, sum}) != versionOf(t) {
-				return answer{}, errGap
+	if req.Action == actionAccept {
+		// Validate the delta first: it may be chosen, and this manager may have to distribute it.
+		if epoch, digest, err := topology.DeltaBase(req.Value); err == nil {
+			if (version{epoch, digest}) != versionOf(t) {
+				return response{}, errGap
 			}
-			if _, err := t.ApplyDelta(q.Value); err != nil {
-				return answer{}, fmt.Errorf("accept a change of the topology: %w", err)
+			if _, err := t.ApplyDelta(req.Value); err != nil {
+				return response{}, fmt.Errorf("accept a change of the topology: %w", err)
 			}
 		}
 	}
-	was := m.state.ForEpoch(q.Epoch)
-	next, ok := was.Prepare(q.Ballot)
-	if q.Action == accept {
-		next, ok = was.Accept(q.Ballot, q.Value)
+	prev := m.state.ForEpoch(req.Epoch)
+	next, ok := prev.Prepare(req.Ballot)
+	if req.Action == actionAccept {
+		next, ok = prev.Accept(req.Ballot, req.Value)
 	}
 	if !ok {
-		return answer{State: paxos.State{Promised: was.Promised}}, nil
+		return response{State: paxos.State{Promised: prev.Promised}}, nil
 	}
-	if err := m.promise(next); err != nil {
-		return answer{}, fmt.Errorf("persist the promise for the next topology: %w", err)
+	if err := m.persistPaxosState(next); err != nil {
+		return response{}, fmt.Errorf("persist the promise for the next topology: %w", err)
 	}
-	if q.Action == accept {
-		return answer{OK: true}, nil
+	if req.Action == actionAccept {
+		return response{OK: true}, nil
 	}
-	return answer{OK: true, State: was}, nil
+	return response{OK: true, State: prev}, nil
 }

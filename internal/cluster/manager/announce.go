@@ -11,46 +11,47 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// toldAtOnce is how many nodes one tells of a new topology. Of more, each of these tells a part of
-// the rest.
-const toldAtOnce = 16
+// announceFanout is the number of nodes to which one node sends a new topology. In a larger
+// cluster, each recipient forwards it to a group of the remaining nodes.
+const announceFanout = 16
 
-// announce tells all nodes of what was decided after base. Who does not hear it now fetches
-// it later.
-func (m *Manager) announce(base *topology.Topology, d *decision) {
+// announceDecision sends a committed topology to all nodes of it and of base. A node that misses it
+// fetches it later.
+func (m *Manager) announceDecision(base *topology.Topology, d *decision) {
 	var others []unkai.NodeID
 	for _, n := range slices.Concat(d.next.Nodes, base.Nodes) {
 		if n.ID != m.cfg.Self && !slices.Contains(others, n.ID) {
 			others = append(others, n.ID)
 		}
 	}
-	n := &update{}
-	for _, s := range d.steps {
-		n.Deltas = append(n.Deltas, s.made)
+	upd := &update{}
+	for _, s := range d.deltas {
+		upd.Deltas = append(upd.Deltas, s.encoded)
 	}
-	if len(n.Deltas) == 0 {
-		n.Snapshot = d.value
+	if len(upd.Deltas) == 0 {
+		upd.Snapshot = d.value
 	}
-	m.spread(others, n, d.next)
+	m.broadcastUpdate(others, upd, d.next)
 }
 
-// spread tells nodes of the topology t, which n makes of the one before, and does not wait for
-// that. It reports false when this node is stopping.
-func (m *Manager) spread(nodes []unkai.NodeID, n *update, t *topology.Topology) bool {
-	if !m.begin() {
+// broadcastUpdate sends upd, which produces t, to nodes in the background. It returns false if the
+// manager is closed.
+func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology.Topology) bool {
+	if !m.tryStartTask() {
 		return false
 	}
 	go func() {
 		defer m.running.Done()
-		var told sync.WaitGroup
-		defer told.Wait()
-		for _, part := range parts(nodes, t.Epoch) {
-			told.Go(func() {
-				if m.inform(part[0], part[1:], n, t) {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for _, group := range splitIntoGroups(nodes, t.Epoch) {
+			wg.Go(func() {
+				if m.sendUpdate(group[0], group[1:], upd, t) {
 					return
 				}
-				for _, id := range part[1:] {
-					m.inform(id, nil, n, t)
+				// The first node is down or does not forward, so send to its group directly.
+				for _, id := range group[1:] {
+					m.sendUpdate(id, nil, upd, t)
 				}
 			})
 		}
@@ -58,48 +59,48 @@ func (m *Manager) spread(nodes []unkai.NodeID, n *update, t *topology.Topology) 
 	return true
 }
 
-// parts are nodes in as many parts as one node tells at once. The first of each tells the others,
-// which is another one each time.
-func parts(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
-	for i := range min(len(nodes), toldAtOnce) {
-		part := nodes[i*len(nodes)/toldAtOnce : (i+1)*len(nodes)/toldAtOnce]
-		if len(nodes) <= toldAtOnce {
-			part = nodes[i : i+1]
+// splitIntoGroups splits nodes into at most announceFanout groups. The first node of a group
+// forwards to the rest, and that role rotates with the epoch.
+func splitIntoGroups(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
+	for i := range min(len(nodes), announceFanout) {
+		group := nodes[i*len(nodes)/announceFanout : (i+1)*len(nodes)/announceFanout]
+		if len(nodes) <= announceFanout {
+			group = nodes[i : i+1]
 		}
-		first := int(e) % len(part)
-		out = append(out, slices.Concat(part[first:], part[:first]))
+		first := int(e) % len(group)
+		out = append(out, slices.Concat(group[first:], group[:first]))
 	}
 	return out
 }
 
-// inform tells a node of a topology, and has it tell others. It reports whether it does.
-func (m *Manager) inform(id unkai.NodeID, others []unkai.NodeID, n *update, t *topology.Topology) (passes bool) {
+// sendUpdate sends upd to a node and reports whether the node will forward it to others.
+func (m *Manager) sendUpdate(id unkai.NodeID, others []unkai.NodeID, upd *update, t *topology.Topology) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Timeout)
 	defer cancel()
-	q := question{Action: tell, Update: n, ForwardTo: others}
-	a, err := m.tell(ctx, id, q)
-	if err == nil && a.NeedsUpdateFrom != nil {
-		if q.Update, err = m.lacking(*a.NeedsUpdateFrom, t); err == nil {
-			a, err = m.tell(ctx, id, q)
+	req := request{Action: actionAnnounce, Update: upd, ForwardTo: others}
+	resp, err := m.sendAnnouncement(ctx, id, req)
+	if err == nil && resp.NeedsUpdateFrom != nil {
+		if req.Update, err = m.catchUpUpdate(*resp.NeedsUpdateFrom, t); err == nil {
+			resp, err = m.sendAnnouncement(ctx, id, req)
 		}
 	}
 	if err != nil {
 		m.cfg.Log.Debug("failed to send a new topology to a node", "node", id.String(), "epoch", t.Epoch, "err", err)
 	}
-	return err == nil && a.Forwarded
+	return err == nil && resp.Forwarded
 }
 
-func (m *Manager) tell(ctx context.Context, id unkai.NodeID, q question) (answer, error) {
-	text, err := json.Marshal(q)
+func (m *Manager) sendAnnouncement(ctx context.Context, id unkai.NodeID, req request) (response, error) {
+	text, err := json.Marshal(req)
 	if err != nil {
-		return answer{}, fmt.Errorf("send a topology: %w", err)
+		return response{}, fmt.Errorf("send a topology: %w", err)
 	}
-	return m.put(ctx, id, text)
+	return m.callEncoded(ctx, id, text)
 }
 
-// lacking is what somebody has to be told of t who knows an earlier topology.
-func (m *Manager) lacking(known version, t *topology.Topology) (*update, error) {
-	if m.current.Load().Epoch < t.Epoch { // it is not kept here yet
+// catchUpUpdate returns an update that brings a node from version known to t or later.
+func (m *Manager) catchUpUpdate(known version, t *topology.Topology) (*update, error) {
+	if m.current.Load().Epoch < t.Epoch { // t is not installed locally yet
 		return &update{Snapshot: t.Encode()}, nil
 	}
 	m.mu.Lock()

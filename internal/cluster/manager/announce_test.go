@@ -7,22 +7,22 @@ import (
 	"unkai"
 )
 
-// In a large cluster one node tells a few of a new topology, and these the others. Nobody is left
-// out because one of them is dead, or of a release that tells nobody.
-func TestManyAreToldByOthers(t *testing.T) {
+// In a large cluster, announcements are forwarded along a tree. Every node receives them even if a
+// forwarder is down or runs a release that does not forward.
+func TestAnnouncementsAreForwarded(t *testing.T) {
 	for name, c := range map[string]struct {
-		nodes          unkai.NodeID
-		cut, old, most int // most: how many the first tells itself
+		nodes               unkai.NodeID
+		cut, old, maxDirect int // maxDirect: announcements that node 1 may send itself
 	}{
-		"few":                   {nodes: 17, most: 16},
-		"many":                  {nodes: 60, most: 16},
-		"more than two levels":  {nodes: 300, most: 16},
-		"some are dead":         {nodes: 60, cut: 7, most: 59},
-		"some are of old":       {nodes: 60, old: 5, most: 59},
-		"all others are of old": {nodes: 60, old: 1, most: 59},
+		"few":                           {nodes: 17, maxDirect: 16},
+		"many":                          {nodes: 60, maxDirect: 16},
+		"more than two levels":          {nodes: 300, maxDirect: 16},
+		"some are dead":                 {nodes: 60, cut: 7, maxDirect: 59},
+		"some run an old release":       {nodes: 60, old: 5, maxDirect: 59},
+		"all others run an old release": {nodes: 60, old: 1, maxDirect: 59},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := newNodes(t, c.nodes)
+			n := newRecordingCluster(t, c.nodes)
 			defer n.close()
 			n.old = map[unkai.NodeID]bool{}
 			for id := unkai.NodeID(2); id <= c.nodes; id++ {
@@ -30,23 +30,23 @@ func TestManyAreToldByOthers(t *testing.T) {
 				n.old[id] = c.old > 0 && int(id)%c.old == 0
 			}
 			for range 3 {
-				n.passed = nil
-				n.change()
-				told, first := 0, 0
-				for _, m := range n.passed {
+				n.messages = nil
+				n.commitChange()
+				total, direct := 0, 0
+				for _, m := range n.messages {
 					if m.Do == "tell" {
-						told++
+						total++
 						if m.from == 1 {
-							first++
+							direct++
 						}
 					}
 				}
-				if first > c.most || told != n.reached() {
-					t.Errorf("%s: the first has told %d, all together %d of %d", name, first, told, n.reached())
+				if direct > c.maxDirect || total != n.countReachable() {
+					t.Errorf("%s: node 1 sent %d announcements and all nodes sent %d, for %d reachable nodes", name, direct, total, n.countReachable())
 				}
 				for id, m := range n.all {
 					if !n.cut[id] && m.Topology().Epoch != n.all[1].Topology().Epoch {
-						t.Errorf("%s: node %d has not heard of it", name, id)
+						t.Errorf("%s: node %d missed the announcement", name, id)
 					}
 				}
 			}
@@ -54,8 +54,7 @@ func TestManyAreToldByOthers(t *testing.T) {
 	}
 }
 
-// reached is how many others can hear the first.
-func (c *trio) reached() (n int) {
+func (c *recordingCluster) countReachable() (n int) {
 	for id := range c.all {
 		if id != 1 && !c.cut[id] {
 			n++

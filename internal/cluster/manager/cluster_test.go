@@ -18,22 +18,22 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// crowd is some nodes' managers and a network between them.
-type crowd struct {
-	t     *testing.T
-	mu    sync.Mutex
-	rng   *rand.Rand
-	loss  float64
-	away  map[unkai.NodeID]bool
-	all   map[unkai.NodeID]*manager.Manager
-	files map[unkai.NodeID][2]*memory
-	chain map[unkai.Epoch]string // every topology that anybody took for decided
+// lossyCluster is a set of managers on a network that delays and drops messages.
+type lossyCluster struct {
+	t        *testing.T
+	mu       sync.Mutex
+	rng      *rand.Rand
+	loss     float64
+	isolated map[unkai.NodeID]bool
+	all      map[unkai.NodeID]*manager.Manager
+	files    map[unkai.NodeID][2]*memFile
+	chain    map[unkai.Epoch]string // every topology that any node has installed
 }
 
-func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
-	c := &crowd{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)), away: map[unkai.NodeID]bool{}, all: map[unkai.NodeID]*manager.Manager{},
-		files: map[unkai.NodeID][2]*memory{}, chain: map[unkai.Epoch]string{},
+func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
+	c := &lossyCluster{
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), isolated: map[unkai.NodeID]bool{}, all: map[unkai.NodeID]*manager.Manager{},
+		files: map[unkai.NodeID][2]*memFile{}, chain: map[unkai.Epoch]string{},
 	}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var ids []unkai.NodeID
@@ -49,16 +49,16 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 		t.Fatal(err)
 	}
 	for id := unkai.NodeID(1); id <= unkai.NodeID(nodes); id++ {
-		c.files[id] = [2]*memory{{}, {}}
-		c.start(id, top)
+		c.files[id] = [2]*memFile{{}, {}}
+		c.startNode(id, top)
 	}
 	return c
 }
 
-func (c *crowd) start(id unkai.NodeID, first topology.Topology) {
+func (c *lossyCluster) startNode(id unkai.NodeID, first topology.Topology) {
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: wire{c, id}, Now: now,
-		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.note(id) }, Timeout: time.Second,
+		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: lossyNetwork{c, id}, Now: now,
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.checkAgreement(id) }, Timeout: time.Second,
 		Rand: func() uint64 {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -73,8 +73,8 @@ func (c *crowd) start(id unkai.NodeID, first topology.Topology) {
 	c.mu.Unlock()
 }
 
-// note holds what a node takes for decided against what others did.
-func (c *crowd) note(id unkai.NodeID) {
+// checkAgreement checks that a node's topology matches what other nodes installed for that epoch.
+func (c *lossyCluster) checkAgreement(id unkai.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.all[id]
@@ -83,50 +83,48 @@ func (c *crowd) note(id unkai.NodeID) {
 	}
 	top := m.Topology()
 	text := fmt.Sprint(top.Nodes, top.Managers, top.FlushEpoch)
-	if was, ok := c.chain[top.Epoch]; ok && was != text {
-		c.t.Errorf("epoch %d was decided twice:\n%s\n%s", top.Epoch, was, text)
+	if prev, ok := c.chain[top.Epoch]; ok && prev != text {
+		c.t.Errorf("epoch %d was decided twice:\n%s\n%s", top.Epoch, prev, text)
 	}
 	c.chain[top.Epoch] = text
 }
 
-// cut takes a node off the network, or brings it back.
-func (c *crowd) cut(id unkai.NodeID, away bool) {
+func (c *lossyCluster) setIsolated(id unkai.NodeID, isolated bool) {
 	c.mu.Lock()
-	c.away[id] = away
+	c.isolated[id] = isolated
 	c.mu.Unlock()
 }
 
-// wire is one node's way to the others.
-type wire struct {
-	c    *crowd
+type lossyNetwork struct {
+	c    *lossyCluster
 	from unkai.NodeID
 }
 
 var errLost = errors.New("lost")
 
-func (w wire) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w lossyNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 	c := w.c
 	c.mu.Lock()
-	there, back := c.rng.IntN(20), c.rng.IntN(20)
-	lostThere, lostBack := c.rng.Float64() < c.loss, c.rng.Float64() < c.loss
-	cut := c.away[to] || c.away[w.from]
+	requestDelay, responseDelay := c.rng.IntN(20), c.rng.IntN(20)
+	requestLost, responseLost := c.rng.Float64() < c.loss, c.rng.Float64() < c.loss
+	cut := c.isolated[to] || c.isolated[w.from]
 	m := c.all[to]
 	c.mu.Unlock()
-	time.Sleep(time.Duration(there) * time.Millisecond)
-	if cut || lostThere || m == nil {
+	time.Sleep(time.Duration(requestDelay) * time.Millisecond)
+	if cut || requestLost || m == nil {
 		<-ctx.Done()
 		return nil, errLost
 	}
-	a := m.Serve(w.from, q)
-	time.Sleep(time.Duration(back) * time.Millisecond)
-	if lostBack {
+	resp := m.Serve(w.from, req)
+	time.Sleep(time.Duration(responseDelay) * time.Millisecond)
+	if responseLost {
 		<-ctx.Done()
 		return nil, errLost
 	}
-	return a, nil
+	return resp, nil
 }
 
-func (c *crowd) close() {
+func (c *lossyCluster) close() {
 	c.mu.Lock()
 	all := c.all
 	c.all = map[unkai.NodeID]*manager.Manager{}
@@ -138,18 +136,17 @@ func (c *crowd) close() {
 	}
 }
 
-// Five proposers at once, over a network that loses: every change that was
-// reported decided is in the chain once, every other one is not, and everybody
-// has the same chain.
+// Five nodes propose concurrently over a lossy network. Every acknowledged change is committed, no
+// failed change is, and all nodes agree on every epoch.
 func TestDuellingProposers(t *testing.T) {
 	all := 0
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowd(t, seed, 5)
+			c := newLossyCluster(t, seed, 5)
 			defer c.close()
 			c.loss = 0.05
 			var mu sync.Mutex
-			var done, doubt []unkai.NodeID
+			var done, inDoubt []unkai.NodeID
 			var wg sync.WaitGroup
 			for id := unkai.NodeID(1); id <= 5; id++ {
 				wg.Go(func() {
@@ -165,7 +162,7 @@ func TestDuellingProposers(t *testing.T) {
 						case err == nil:
 							done = append(done, joins)
 						case errors.Is(err, manager.ErrInDoubt):
-							doubt = append(doubt, joins)
+							inDoubt = append(inDoubt, joins)
 						}
 						mu.Unlock()
 					}
@@ -198,17 +195,17 @@ func TestDuellingProposers(t *testing.T) {
 			}
 			for _, id := range done {
 				if !slices.Contains(joined, id) {
-					t.Errorf("seed %d: node %d joined, and is not there", seed, id)
+					t.Errorf("seed %d: the acknowledged join of node %d is missing", seed, id)
 				}
 			}
 			for _, id := range joined {
-				if !slices.Contains(done, id) && !slices.Contains(doubt, id) {
-					t.Errorf("seed %d: node %d is there, and was told that it is not", seed, id)
+				if !slices.Contains(done, id) && !slices.Contains(inDoubt, id) {
+					t.Errorf("seed %d: the failed join of node %d was committed", seed, id)
 				}
 			}
 			all += len(done)
-			if len(done) < 10 { // they get in each other's way, and still come to something
-				t.Errorf("seed %d: only %d of 20 changes were decided, %d in doubt", seed, len(done), len(doubt))
+			if len(done) < 10 { // proposers must make progress despite contention
+				t.Errorf("seed %d: only %d of 20 changes were decided, %d in doubt", seed, len(done), len(inDoubt))
 			}
 		})
 	}
@@ -217,7 +214,7 @@ func TestDuellingProposers(t *testing.T) {
 	}
 }
 
-func join(t *testing.T, m *manager.Manager, id unkai.NodeID, limit time.Duration) error {
+func joinNode(t *testing.T, m *manager.Manager, id unkai.NodeID, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
@@ -226,68 +223,68 @@ func join(t *testing.T, m *manager.Manager, id unkai.NodeID, limit time.Duration
 	return err
 }
 
-// Without a majority of the managers nothing changes, and that is said; with
-// one, also after all have started again, it does.
+// A change fails without a majority of the managers. It succeeds with one, also after a full
+// restart.
 func TestMajorityDecides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t, 1, 3)
+		c := newLossyCluster(t, 1, 3)
 		defer c.close()
-		c.cut(2, true)
-		c.cut(3, true)
+		c.setIsolated(2, true)
+		c.setIsolated(3, true)
 		before := c.all[1].Topology().Epoch
-		err := join(t, c.all[1], 50, 5*time.Second)
+		err := joinNode(t, c.all[1], 50, 5*time.Second)
 		if err == nil || errors.Is(err, manager.ErrInDoubt) {
 			t.Errorf("alone: %v", err)
 		}
 		if e := c.all[1].Topology().Epoch; e != before {
 			t.Errorf("epoch %d after %d", e, before)
 		}
-		c.cut(2, false)
-		if err := join(t, c.all[1], 50, 5*time.Second); err != nil {
+		c.setIsolated(2, false)
+		if err := joinNode(t, c.all[1], 50, 5*time.Second); err != nil {
 			t.Errorf("two of three: %v", err)
 		}
-		c.cut(3, false)
+		c.setIsolated(3, false)
 		c.close()
 		for id := unkai.NodeID(1); id <= 3; id++ {
-			c.start(id, topology.Topology{})
+			c.startNode(id, topology.Topology{})
 		}
-		if err := join(t, c.all[3], 51, 5*time.Second); err != nil {
-			t.Errorf("after a restart, by one that has missed a change: %v", err)
+		if err := joinNode(t, c.all[3], 51, 5*time.Second); err != nil {
+			t.Errorf("after a restart, at a node that missed a change: %v", err)
 		}
 		top := c.all[3].Topology()
 		for _, id := range []unkai.NodeID{50, 51} {
 			if _, ok := top.Node(id); !ok {
-				t.Errorf("node %d is not there", id)
+				t.Errorf("node %d is missing", id)
 			}
 		}
 	})
 }
 
-// The managers' own change needs no steps of its own.
+// Changing the set of managers is an ordinary topology change.
 func TestManagersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t, 1, 4)
+		c := newLossyCluster(t, 1, 4)
 		defer c.close()
-		gone := c.all[1].Topology().Managers[0]
-		c.cut(gone, true)
+		dead := c.all[1].Topology().Managers[0]
+		c.setIsolated(dead, true)
 		other := c.all[1].Topology().Managers[1]
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		top, err := c.all[other].ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(gone), nil })
+		top, err := c.all[other].ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(dead), nil })
 		if err != nil {
 			t.Fatal(err)
 		}
-		if slices.Contains(top.Managers, gone) || len(top.Managers) != 3 {
+		if slices.Contains(top.Managers, dead) || len(top.Managers) != 3 {
 			t.Errorf("managers %v", top.Managers)
 		}
-		// A second one may go, once the others have heard of it.
+		// A second manager may fail once the others have received the change.
 		time.Sleep(time.Second)
-		c.cut(other, true)
+		c.setIsolated(other, true)
 		for _, id := range top.Managers {
 			if id == other {
 				continue
 			}
-			if err := join(t, c.all[id], 60, 10*time.Second); err != nil {
+			if err := joinNode(t, c.all[id], 60, 10*time.Second); err != nil {
 				t.Error(err)
 			}
 			break
@@ -295,20 +292,19 @@ func TestManagersChange(t *testing.T) {
 	})
 }
 
-// What somebody proposed and left is finished by others, once.
-func TestFinish(t *testing.T) {
+func TestAbandonedProposalIsFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t, 3, 3)
+		c := newLossyCluster(t, 3, 3)
 		defer c.close()
 		c.loss = 0.6
 		for i := range unkai.NodeID(30) {
-			_ = join(t, c.all[1+i%3], 200+i, 300*time.Millisecond) // most of them fail halfway
+			_ = joinNode(t, c.all[1+i%3], 200+i, 300*time.Millisecond) // most of them fail halfway
 		}
 		c.mu.Lock()
 		c.loss = 0
 		c.mu.Unlock()
 		time.Sleep(10 * time.Second)
-		for range 3 { // who finishes something may leave another with it that had nothing
+		for range 3 { // finishing a proposal may leave it pending on another node
 			for _, m := range c.all {
 				if m.HasPendingProposal() {
 					if err := m.FinishProposal(t.Context()); err != nil {
@@ -317,10 +313,10 @@ func TestFinish(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(time.Second) // what was decided is told
+		time.Sleep(time.Second) // wait for the announcements
 		for id, m := range c.all {
 			if m.HasPendingProposal() {
-				t.Errorf("node %d still does not know what became of a proposal", id)
+				t.Errorf("node %d still has a pending proposal", id)
 			}
 		}
 	})
@@ -333,36 +329,36 @@ func FuzzServe(f *testing.F) {
 	f.Add([]byte(`{"do":"tell","news":{"whole":"eyJlcG9jaCI6OSwibm9kZXMiOltdfQ=="}}`))
 	f.Add([]byte(`{"do":"tell","news":{"steps":[]},"pass":[1,2]}`))
 	f.Add([]byte(`{"do":"fetch"}`))
-	cfg := config(&memory{})
-	cfg.Network = nobody{}
-	m, err := manager.Open(cfg, first)
+	cfg := testConfig(&memFile{})
+	cfg.Network = unreachableNetwork{}
+	m, err := manager.Open(cfg, initialTopology)
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m.Serve(7, b)
 		if top := m.Topology(); top == nil || top.Route(0) == nil {
-			t.Error("the topology was spoiled")
+			t.Error("the topology is corrupt")
 		}
 	})
 }
 
-// A manager may be asked for a change while it is closed. Then it asks nobody any more.
-func TestChangesBesideClose(t *testing.T) {
+// Close may race with a change. A closed manager commits nothing.
+func TestChangeDuringClose(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowd(t, seed, 3)
+			c := newLossyCluster(t, seed, 3)
 			defer c.close()
-			var both sync.WaitGroup
-			both.Go(func() { _ = join(t, c.all[1], 50, 5*time.Second) }) // it may have been faster
+			var wg sync.WaitGroup
+			wg.Go(func() { _ = joinNode(t, c.all[1], 50, 5*time.Second) }) // may finish before Close
 			if seed%2 == 0 {
 				runtime.Gosched()
 			}
 			if err := c.all[1].Close(); err != nil {
 				t.Error(err)
 			}
-			both.Wait()
-			if err := join(t, c.all[1], 51, 5*time.Second); err == nil {
+			wg.Wait()
+			if err := joinNode(t, c.all[1], 51, 5*time.Second); err == nil {
 				t.Error("a closed manager has changed the topology")
 			}
 		})

@@ -19,13 +19,13 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// disk is a file that is really written and synced.
-type disk struct {
+// diskFile is a File that is written to disk and fsynced.
+type diskFile struct {
 	path  string
-	saves *[2]atomic.Int64 // how many, and bytes
+	saves *[2]atomic.Int64 // count and bytes
 }
 
-func (d disk) Load() ([]byte, error) {
+func (d diskFile) Load() ([]byte, error) {
 	b, err := os.ReadFile(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fs.ErrNotExist
@@ -33,7 +33,7 @@ func (d disk) Load() ([]byte, error) {
 	return b, err
 }
 
-func (d disk) Save(b []byte) error {
+func (d diskFile) Save(b []byte) error {
 	d.saves[0].Add(1)
 	d.saves[1].Add(int64(len(b)))
 	f, err := os.Create(d.path + ".new")
@@ -54,27 +54,26 @@ func (d disk) Save(b []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// direct asks the others without a network in between.
-type direct struct {
+// directNetwork calls other managers in the same process.
+type directNetwork struct {
 	from unkai.NodeID
 	all  map[unkai.NodeID]*manager.Manager
-	sent *[2]atomic.Int64 // questions, and bytes with the answers
+	sent *[2]atomic.Int64 // requests, and bytes in both directions
 }
 
-func (w direct) Call(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w directNetwork) Call(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 	m := w.all[to]
 	if m == nil {
 		return nil, errLost
 	}
-	a := m.Serve(w.from, q)
+	resp := m.Serve(w.from, req)
 	w.sent[0].Add(1)
-	w.sent[1].Add(int64(len(q) + len(a)))
-	return a, nil
+	w.sent[1].Add(int64(len(req) + len(resp)))
+	return resp, nil
 }
 
-// BenchmarkChange has six nodes, three of them managers, take a turn of a job: how long it
-// takes to decide it, and until all have it, what that takes of the processor, what is sent
-// and what is written.
+// BenchmarkChange commits one step of a job on six nodes, three of them managers. It reports the
+// time to commit, the time until all nodes know, CPU time, and bytes sent and written.
 func BenchmarkChange(b *testing.B) {
 	for _, buckets := range []int{1024, 65536} {
 		b.Run(fmt.Sprintf("%d buckets", buckets), func(b *testing.B) {
@@ -95,26 +94,26 @@ func BenchmarkChange(b *testing.B) {
 			}
 			top = top.AdvanceMigrations(all, nil, 0, nil)
 			top = top.AdvanceMigrations(nil, all, 0, nil)
-			forgot := map[unkai.Seat][]unkai.Bucket{}
+			deleted := map[unkai.Seat][]unkai.Bucket{}
 			for seat := unkai.Seat(1); seat <= 6; seat++ {
-				forgot[seat] = top.PendingDeletes(seat)
+				deleted[seat] = top.PendingDeletes(seat)
 			}
-			top = top.ConfirmDeletes(forgot)
+			top = top.ConfirmDeletes(deleted)
 			if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{5, 6}}, nil, 1); err != nil {
 				b.Fatal(err)
 			}
 			top.Managers = []unkai.NodeID{1, 2, 3}
 			var saves, sent [2]atomic.Int64
 			var mu sync.Mutex
-			heard := sync.NewCond(&mu)
+			changed := sync.NewCond(&mu)
 			ms := map[unkai.NodeID]*manager.Manager{}
 			for id := unkai.NodeID(1); id <= 6; id++ {
 				dir := b.TempDir()
 				first := top
 				m, err := manager.Open(manager.Config{
-					Self: id, TopologyFile: disk{filepath.Join(dir, "t"), &saves}, PaxosFile: disk{filepath.Join(dir, "d"), &saves},
-					Network: direct{id, ms, &sent}, Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
-					OnTopologyChange: func() { mu.Lock(); heard.Broadcast(); mu.Unlock() },
+					Self: id, TopologyFile: diskFile{filepath.Join(dir, "t"), &saves}, PaxosFile: diskFile{filepath.Join(dir, "d"), &saves},
+					Network: directNetwork{id, ms, &sent}, Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
+					OnTopologyChange: func() { mu.Lock(); changed.Broadcast(); mu.Unlock() },
 				}, func() (topology.Topology, error) { return first, nil })
 				if err != nil {
 					b.Fatal(err)
@@ -125,11 +124,11 @@ func BenchmarkChange(b *testing.B) {
 			for i := range saves {
 				saves[i].Store(0)
 			}
-			var deciding, telling time.Duration
-			turns := 0
-			began := processor()
+			var deciding, propagating time.Duration
+			iterations := 0
+			startCPU := cpuTime()
 			for b.Loop() {
-				turns++
+				iterations++
 				start := time.Now()
 				next, err := ms[1].ChangeTopology(b.Context(), func(t *topology.Topology) (topology.Topology, error) {
 					return t.AdvanceMigrations(all, all, buckets/16, nil), nil
@@ -141,16 +140,16 @@ func BenchmarkChange(b *testing.B) {
 				mu.Lock()
 				for _, m := range ms {
 					for m.Topology().Epoch < next.Epoch {
-						heard.Wait()
+						changed.Wait()
 					}
 				}
 				mu.Unlock()
-				telling += time.Since(start)
+				propagating += time.Since(start)
 			}
-			n := float64(turns)
+			n := float64(iterations)
 			b.ReportMetric(deciding.Seconds()*1000/n, "ms-decided")
-			b.ReportMetric(telling.Seconds()*1000/n, "ms-known")
-			b.ReportMetric((processor()-began).Seconds()*1000/n, "ms-cpu")
+			b.ReportMetric(propagating.Seconds()*1000/n, "ms-known")
+			b.ReportMetric((cpuTime()-startCPU).Seconds()*1000/n, "ms-cpu")
 			b.ReportMetric(float64(sent[1].Load())/n, "sent-B")
 			b.ReportMetric(float64(saves[1].Load())/n, "written-B")
 			b.ReportMetric(float64(saves[0].Load())/n, "saves")
@@ -158,8 +157,7 @@ func BenchmarkChange(b *testing.B) {
 	}
 }
 
-// processor is what this process has used.
-func processor() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0

@@ -1,6 +1,3 @@
-// Package manager decides the topology, together with the managers of other
-// nodes, and remembers it. Every node has a manager; those that the topology
-// names decide the next one (core/decree), the others ask them and follow.
 package manager
 
 import (
@@ -20,24 +17,24 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// File is where a manager keeps something: whole, or not at all.
+// File is a file that is replaced atomically.
 type File interface {
-	// Load gives what was last saved, or an error that is fs.ErrNotExist.
+	// Load returns the last saved content, or an error that wraps fs.ErrNotExist.
 	Load() ([]byte, error)
 	// Save is durable when it returns.
 	Save([]byte) error
 }
 
-// Network asks other nodes' managers, for no longer than ctx lasts.
+// Network sends requests to the managers of other nodes. A call returns when ctx ends.
 type Network interface {
-	Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
+	Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
 }
 
-// Config is what a Manager needs.
+// Config configures a Manager.
 type Config struct {
 	Self unkai.NodeID
-	// TopologyFile keeps the newest topology known, Decree what was promised about
-	// the next one.
+	// TopologyFile holds the newest known topology. PaxosFile holds the acceptor state for the next
+	// one.
 	TopologyFile, PaxosFile File
 	Network                 Network
 	Now                     func() int64 // milliseconds since 1970
@@ -45,77 +42,76 @@ type Config struct {
 	// Earliest returns a time that has certainly passed, which decides whether a delayed flush
 	// is due. Nil means Now.
 	Earliest func() int64
-	// OnTopologyChange is called after every later topology.
+	// OnTopologyChange is called after each new topology is installed, except the first.
 	OnTopologyChange func()
-	// Rand gives random numbers for waiting before a change is tried again; nil:
-	// those of math/rand.
+	// Rand supplies the jitter of the retry backoff. Nil means math/rand.
 	Rand func() uint64
-	// Timeout for one round of questions.
+	// Timeout limits one Paxos phase or announcement.
 	Timeout time.Duration
 }
 
-// Errors of a Change.
+// Errors of ChangeTopology.
 var (
-	// ErrInDoubt: the change may have been decided, or may yet be.
+	// ErrInDoubt means that the change may have been committed, or may be committed later.
 	ErrInDoubt = errors.New("in doubt")
-	// ErrUncertain is what a File's Save returns, wrapped, when the new content
-	// may be the one that is found after a crash.
+	// ErrUncertain is wrapped by an error of File.Save if the new content may survive a crash.
 	ErrUncertain = errors.New("may or may not have been saved")
 
-	errClosed  = errors.New("this node is stopping")
-	errForeign = errors.New("the topology belongs to another cluster")
+	errClosed       = errors.New("this node is stopping")
+	errOtherCluster = errors.New("the topology belongs to another cluster")
 )
 
-// Manager is safe for concurrent use.
+// Manager stores the topology and takes part in deciding the next one. It is safe for concurrent
+// use.
 type Manager struct {
-	cfg     Config
-	current atomic.Pointer[topology.Topology]
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-	turn    chan struct{} // held by who proposes a change at this node
+	cfg       Config
+	current   atomic.Pointer[topology.Topology]
+	ctx       context.Context
+	cancel    context.CancelFunc
+	running   sync.WaitGroup
+	proposing chan struct{} // semaphore: one local proposal at a time
 
-	rounds, learned, since atomic.Int64 // for Stats
+	rounds, changes, changedAt atomic.Int64 // for Stats
 
-	learning sync.Mutex // so that what two tell at once is taken over once
+	applyMu sync.Mutex // serializes updates, so concurrent duplicates are applied once
 
-	mu     sync.Mutex // of what is below; never held while another node is asked
-	text   []byte     // the current topology, encoded
-	steps  []delta    // that led to it
-	unsure bool       // it may not be what stands after a restart
-	state  paxos.State
-	stands bool // the state, after a restart
-	timer  *time.Timer
-	closed bool
+	mu           sync.Mutex // guards the fields below; never held during an RPC
+	encoded      []byte     // the current topology
+	history      []delta    // the most recent deltas that led to it
+	needsRewrite bool       // the current topology may not be durable
+	state        paxos.State
+	stateDurable bool
+	flushTimer   *time.Timer
+	closed       bool
 }
 
-// Open reads the topology that was kept, or begins with the one that first makes.
-func Open(cfg Config, first func() (topology.Topology, error)) (*Manager, error) {
+// Open loads the stored topology. If there is none, it stores the one that initial returns.
+func Open(cfg Config, initial func() (topology.Topology, error)) (*Manager, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	m := &Manager{cfg: cfg, turn: make(chan struct{}, 1)}
+	m := &Manager{cfg: cfg, proposing: make(chan struct{}, 1)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	if err := m.load(first); err != nil {
+	if err := m.loadState(initial); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
-	m.schedule()
+	m.armFlushTimer()
 	m.mu.Unlock()
 	return m, nil
 }
 
-func (m *Manager) load(first func() (topology.Topology, error)) error {
+func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 	b, err := m.cfg.TopologyFile.Load()
 	if errors.Is(err, fs.ErrNotExist) {
-		t, err := first()
+		t, err := initial()
 		if err != nil {
 			return err
 		}
 		if err := t.Seal(); err != nil {
 			return err
 		}
-		return m.keep(&t, nil, false)
+		return m.installTopology(&t, nil, false)
 	}
 	if err != nil {
 		return fmt.Errorf("read the topology: %w", err)
@@ -124,9 +120,9 @@ func (m *Manager) load(first func() (topology.Topology, error)) error {
 	if err != nil {
 		return fmt.Errorf("read the topology: %w", err)
 	}
-	m.text = t.Encode()
+	m.encoded = t.Encode()
 	m.current.Store(t)
-	m.since.Store(m.cfg.Now())
+	m.changedAt.Store(m.cfg.Now())
 	b, err = m.cfg.PaxosFile.Load()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -137,22 +133,21 @@ func (m *Manager) load(first func() (topology.Topology, error)) error {
 	if err := json.Unmarshal(b, &m.state); err != nil {
 		return fmt.Errorf("read the promise for the next topology: %w", err)
 	}
-	m.stands = true
+	m.stateDurable = true
 	return nil
 }
 
-// Topology is the present one. Nobody may change it.
+// Topology returns the current topology. Callers must not modify it.
 func (m *Manager) Topology() *topology.Topology { return m.current.Load() }
 
-// errAsked: somebody has asked for a promise about the epoch.
-var errAsked = errors.New("another node is proposing a topology")
+var errContended = errors.New("another node is proposing a topology")
 
-// keep makes a decided topology, which is sealed, the present one, durably, unless one as
-// new is known. Steps are how it came of the one before, if that is at hand. Alone says
-// that it is decided by being kept, and only if nobody has asked this manager for
-// anything yet.
-func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
-	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.ClusterID == t.ClusterID && !alone {
+// installTopology persists the sealed topology t and makes it current, unless one at least as new
+// is known. deltas, if available, are the changes that led to t. If soleManager is set, the write
+// itself commits t, and it fails with errContended if the epoch has already been promised or
+// decided.
+func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleManager bool) error {
+	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.ClusterID == t.ClusterID && !soleManager {
 		return nil
 	}
 	text := t.Encode()
@@ -161,10 +156,10 @@ func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
 	switch {
 	case old != nil && old.ClusterID != t.ClusterID:
 		m.mu.Unlock()
-		return errForeign
-	case alone && (old.Epoch+1 != t.Epoch || m.state.ForEpoch(t.Epoch).Promised != paxos.Ballot{}):
+		return errOtherCluster
+	case soleManager && (old.Epoch+1 != t.Epoch || m.state.ForEpoch(t.Epoch).Promised != paxos.Ballot{}):
 		m.mu.Unlock()
-		return errAsked
+		return errContended
 	case old != nil && old.Epoch >= t.Epoch:
 		m.mu.Unlock()
 		return nil
@@ -176,15 +171,15 @@ func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
 			m.mu.Unlock()
 			return err
 		}
-		// It may stand after a restart, and what is written until then must be
-		// of its epoch, or a flush would take it too.
-		m.unsure = true
+		// The topology may survive a restart. Use it now, because otherwise a flush in it would
+		// also remove the writes that are made until then.
+		m.needsRewrite = true
 	}
-	m.text = text
-	m.remember(old, steps)
+	m.encoded = text
+	m.appendHistory(old, deltas)
 	m.current.Store(t)
-	m.noted()
-	m.schedule()
+	m.countChange()
+	m.armFlushTimer()
 	m.mu.Unlock()
 	if old != nil {
 		m.cfg.OnTopologyChange()
@@ -192,26 +187,25 @@ func (m *Manager) keep(t *topology.Topology, steps []delta, alone bool) error {
 	return err
 }
 
-// ensurePersisted makes sure that the present topology stands after a restart: before that
-// nobody may rely on this node's knowing it, or on what it promises about the one
-// after it. The lock is held.
+// ensurePersisted rewrites the current topology if it may not be durable. Until that succeeds, the
+// manager must neither report the topology nor vote on the next one. m.mu must be held.
 func (m *Manager) ensurePersisted() error {
-	if !m.unsure {
+	if !m.needsRewrite {
 		return nil
 	}
-	if err := m.cfg.TopologyFile.Save(m.text); err != nil {
+	if err := m.cfg.TopologyFile.Save(m.encoded); err != nil {
 		return fmt.Errorf("rewrite the current topology: %w", err)
 	}
-	m.unsure = false
+	m.needsRewrite = false
 	return nil
 }
 
-// Close ends the waiting; a scheduled flush is carried out after the next Open.
+// Close stops background work and waits for it. A scheduled flush resumes after the next Open.
 func (m *Manager) Close() error {
 	m.mu.Lock()
 	m.closed = true
-	if m.timer != nil {
-		m.timer.Stop()
+	if m.flushTimer != nil {
+		m.flushTimer.Stop()
 	}
 	m.mu.Unlock()
 	m.cancel()
@@ -219,9 +213,9 @@ func (m *Manager) Close() error {
 	return nil
 }
 
-// begin counts something that Close waits for, until running is told that it is done. It
-// reports false when nothing may begin any more.
-func (m *Manager) begin() bool {
+// tryStartTask registers a task that Close waits for. It returns false if the manager is closed.
+// Otherwise the caller must call m.running.Done.
+func (m *Manager) tryStartTask() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed {

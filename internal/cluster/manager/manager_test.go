@@ -19,20 +19,20 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// memory is a file that a test can look into and break.
-type memory struct {
+// memFile is an in-memory File with fault injection.
+type memFile struct {
 	mu   sync.Mutex
 	b    []byte
 	fail error
 }
 
-func (m *memory) breakWith(err error) {
+func (m *memFile) failWith(err error) {
 	m.mu.Lock()
 	m.fail = err
 	m.mu.Unlock()
 }
 
-func (m *memory) Load() ([]byte, error) {
+func (m *memFile) Load() ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.b == nil {
@@ -41,7 +41,7 @@ func (m *memory) Load() ([]byte, error) {
 	return m.b, nil
 }
 
-func (m *memory) Save(b []byte) error {
+func (m *memFile) Save(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.fail == nil {
@@ -52,45 +52,45 @@ func (m *memory) Save(b []byte) error {
 
 func now() int64 { return time.Now().UnixMilli() }
 
-func first() (topology.Topology, error) {
+func initialTopology() (topology.Topology, error) {
 	return topology.New(1, 16, 3, 2, 2, topology.Node{ID: 10, Weight: 1}), nil
 }
 
-func config(f *memory) manager.Config {
+func testConfig(f *memFile) manager.Config {
 	return manager.Config{
-		Self: 10, TopologyFile: f, PaxosFile: &memory{}, Now: now, Log: slog.New(slog.DiscardHandler),
+		Self: 10, TopologyFile: f, PaxosFile: &memFile{}, Now: now, Log: slog.New(slog.DiscardHandler),
 		OnTopologyChange: func() {}, Timeout: time.Second,
 	}
 }
 
-func open(t *testing.T, f *memory, changed func()) *manager.Manager {
+func openManager(t *testing.T, f *memFile, changed func()) *manager.Manager {
 	t.Helper()
-	cfg := config(f)
+	cfg := testConfig(f)
 	cfg.OnTopologyChange = changed
-	m, err := manager.Open(cfg, first)
+	m, err := manager.Open(cfg, initialTopology)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func TestFlushIsRememberedAndTold(t *testing.T) {
-	f, changes := &memory{}, 0
-	m := open(t, f, func() { changes++ })
+func TestFlushPersistsAndNotifies(t *testing.T) {
+	f, changes := &memFile{}, 0
+	m := openManager(t, f, func() { changes++ })
 	if err := m.Flush(0); err != nil {
 		t.Fatal(err)
 	}
 	if top := m.Topology(); top.Epoch != 2 || !top.IsFlushed(1) || changes != 1 {
 		t.Errorf("%+v after %d changes", top, changes)
 	}
-	if top := open(t, f, func() {}).Topology(); top.Epoch != 2 || !top.IsFlushed(1) {
+	if top := openManager(t, f, func() {}).Topology(); top.Epoch != 2 || !top.IsFlushed(1) {
 		t.Errorf("after a restart: %+v", top)
 	}
 }
 
-func TestLateFlushComesInTime(t *testing.T) {
+func TestScheduledFlushRunsOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := open(t, &memory{}, func() {})
+		m := openManager(t, &memFile{}, func() {})
 		defer func() { _ = m.Close() }()
 		if err := m.Flush(now() + 10_000); err != nil {
 			t.Fatal(err)
@@ -106,10 +106,10 @@ func TestLateFlushComesInTime(t *testing.T) {
 	})
 }
 
-func TestLateFlushSurvivesARestart(t *testing.T) {
+func TestScheduledFlushSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &memory{}
-		m := open(t, f, func() {})
+		f := &memFile{}
+		m := openManager(t, f, func() {})
 		if err := m.Flush(now() + 10_000); err != nil {
 			t.Fatal(err)
 		}
@@ -120,18 +120,18 @@ func TestLateFlushSurvivesARestart(t *testing.T) {
 		if m.Topology().FlushEpoch != 0 {
 			t.Error("a closed manager flushed")
 		}
-		m = open(t, f, func() {})
+		m = openManager(t, f, func() {})
 		defer func() { _ = m.Close() }()
 		synctest.Wait()
 		if m.Topology().FlushEpoch == 0 {
-			t.Error("the flush was forgotten")
+			t.Error("the scheduled flush was lost")
 		}
 	})
 }
 
-func TestALaterFlushTakesThePlace(t *testing.T) {
+func TestLaterFlushReplacesScheduledFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := open(t, &memory{}, func() {})
+		m := openManager(t, &memFile{}, func() {})
 		defer func() { _ = m.Close() }()
 		for _, at := range []int64{10_000, 60_000} {
 			if err := m.Flush(now() + at); err != nil {
@@ -140,21 +140,20 @@ func TestALaterFlushTakesThePlace(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		if m.Topology().FlushEpoch != 0 {
-			t.Error("the earlier one was carried out")
+			t.Error("the replaced flush ran")
 		}
 		time.Sleep(31 * time.Second)
 		if m.Topology().FlushEpoch == 0 {
-			t.Error("the later one was not")
+			t.Error("the later flush did not run")
 		}
 	})
 }
 
-// What could not be written down has not happened.
-func TestADiskThatFails(t *testing.T) {
-	f := &memory{}
-	m := open(t, f, func() {})
+func TestFailedSaveKeepsTopology(t *testing.T) {
+	f := &memFile{}
+	m := openManager(t, f, func() {})
 	full := errors.New("no space")
-	f.breakWith(full)
+	f.failWith(full)
 	if err := m.Flush(0); !errors.Is(err, full) {
 		t.Errorf("flush: %v", err)
 	}
@@ -163,47 +162,47 @@ func TestADiskThatFails(t *testing.T) {
 	}
 }
 
-func TestADiskThatFailsWhenAFlushIsDue(t *testing.T) {
+func TestScheduledFlushIsRetriedAfterFailedSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &memory{}
-		m := open(t, f, func() {})
+		f := &memFile{}
+		m := openManager(t, f, func() {})
 		defer func() { _ = m.Close() }()
 		if err := m.Flush(now() + 1000); err != nil {
 			t.Fatal(err)
 		}
-		f.breakWith(errors.New("no space"))
+		f.failWith(errors.New("no space"))
 		time.Sleep(5 * time.Second)
 		if m.Topology().FlushEpoch != 0 {
-			t.Error("flushed without writing it down")
+			t.Error("flushed although the save failed")
 		}
-		f.breakWith(nil)
+		f.failWith(nil)
 		time.Sleep(2 * time.Second)
 		if m.Topology().FlushEpoch == 0 {
-			t.Error("not tried again")
+			t.Error("the flush was not retried")
 		}
 	})
 }
 
-func TestASpoiledFileIsRefused(t *testing.T) {
-	good := &memory{}
-	open(t, good, func() {})
-	text := former(t, good.b)
+func TestCorruptFileIsRejected(t *testing.T) {
+	good := &memFile{}
+	openManager(t, good, func() {})
+	text := legacyJSON(t, good.b)
 	for i := range good.b {
 		bad := bytes.Clone(good.b)
 		bad[i] ^= 1
-		if _, err := manager.Open(config(&memory{b: bad}), first); err == nil {
-			t.Errorf("opened with another byte %d", i)
+		if _, err := manager.Open(testConfig(&memFile{b: bad}), initialTopology); err == nil {
+			t.Errorf("opened a file with byte %d flipped", i)
 		}
 	}
 	for _, b := range []string{"", "{", strings.Replace(text, `"epoch":1`, `"epoch":0`, 1), strings.Replace(text, `"buckets":16`, `"buckets":17`, 1)} {
-		if _, err := manager.Open(config(&memory{b: []byte(b)}), first); err == nil {
+		if _, err := manager.Open(testConfig(&memFile{b: []byte(b)}), initialTopology); err == nil {
 			t.Errorf("opened %q", b)
 		}
 	}
 }
 
-// former is a topology as it was kept before there was a shorter form.
-func former(t *testing.T, b []byte) string {
+// legacyJSON converts an encoded topology to the JSON format of earlier releases.
+func legacyJSON(t *testing.T, b []byte) string {
 	t.Helper()
 	top, err := topology.Decode(b)
 	if err != nil {
@@ -216,15 +215,15 @@ func former(t *testing.T, b []byte) string {
 	return string(text) + "\n"
 }
 
-// A file of the former form is read, and what was promised on top of it holds.
-func TestAFormerFileIsRead(t *testing.T) {
-	f := &memory{}
-	m := open(t, f, func() {})
+// A topology file in the legacy format is read, and the next change rewrites it.
+func TestLegacyFileIsRead(t *testing.T) {
+	f := &memFile{}
+	m := openManager(t, f, func() {})
 	if err := m.Flush(0); err != nil {
 		t.Fatal(err)
 	}
-	f.b = []byte(former(t, f.b))
-	m = open(t, f, func() {})
+	f.b = []byte(legacyJSON(t, f.b))
+	m = openManager(t, f, func() {})
 	if top := m.Topology(); top.Epoch != 2 || top.FlushEpoch != 2 {
 		t.Errorf("%+v", top)
 	}
@@ -232,21 +231,20 @@ func TestAFormerFileIsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if f.b[0] == '{' {
-		t.Error("it is kept in the former form")
+		t.Error("the file still has the legacy format")
 	}
-	if top := open(t, f, func() {}).Topology(); top.Epoch != 3 {
+	if top := openManager(t, f, func() {}).Topology(); top.Epoch != 3 {
 		t.Errorf("%+v", top)
 	}
 }
 
-// A moment so far away that no timer can hold it must not make one that fires
-// all the time.
-func TestAVeryLateFlushWaits(t *testing.T) {
+// A flush time that overflows a time.Duration must not make the timer fire continuously.
+func TestDistantFlushDoesNotSpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int64
-		cfg := config(&memory{})
-		cfg.Now = func() int64 { looks.Add(1); return now() }
-		m, err := manager.Open(cfg, first)
+		var clockReads atomic.Int64
+		cfg := testConfig(&memFile{})
+		cfg.Now = func() int64 { clockReads.Add(1); return now() }
+		m, err := manager.Open(cfg, initialTopology)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,17 +253,17 @@ func TestAVeryLateFlushWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Hour)
-		if n := looks.Load(); n > 100 || m.Topology().FlushEpoch != 0 {
-			t.Errorf("%d looks at the clock; flushed in epoch %d", n, m.Topology().FlushEpoch)
+		if n := clockReads.Load(); n > 100 || m.Topology().FlushEpoch != 0 {
+			t.Errorf("%d clock reads; flushed in epoch %d", n, m.Topology().FlushEpoch)
 		}
 	})
 }
 
-// What may stand after a restart is what new writes must be of.
-func TestAnUncertainSaveIsAdopted(t *testing.T) {
-	f := &memory{}
-	m := open(t, f, func() {})
-	f.breakWith(fmt.Errorf("%w: disk", manager.ErrUncertain))
+// New writes must use the epoch of a topology that may survive a restart.
+func TestUncertainSaveIsAdopted(t *testing.T) {
+	f := &memFile{}
+	m := openManager(t, f, func() {})
+	f.failWith(fmt.Errorf("%w: disk", manager.ErrUncertain))
 	if err := m.Flush(0); err == nil {
 		t.Error("no error")
 	}

@@ -1,19 +1,18 @@
 package manager
 
-// Stats counts what a Manager did.
+// Stats holds a Manager's counters.
 type Stats struct {
-	Rounds          int64 // times it has asked the managers about the next topology
-	TopologyChanges int64 // topologies that have become the present one
-	ChangedAt       int64 // when the present one has, or was found at the start; milliseconds since 1970
+	Rounds          int64 // Paxos phases that this manager has started
+	TopologyChanges int64 // topologies installed
+	ChangedAt       int64 // when the current one was installed or loaded, in milliseconds since 1970
 }
 
-// Stats are the counters at this moment.
+// Stats returns the current counters.
 func (m *Manager) Stats() Stats {
-	return Stats{m.rounds.Load(), m.learned.Load(), m.since.Load()}
+	return Stats{m.rounds.Load(), m.changes.Load(), m.changedAt.Load()}
 }
 
-// noted notes that there is another topology.
-func (m *Manager) noted() {
-	m.learned.Add(1)
-	m.since.Store(m.cfg.Now())
+func (m *Manager) countChange() {
+	m.changes.Add(1)
+	m.changedAt.Store(m.cfg.Now())
 }

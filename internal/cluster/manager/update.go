@@ -10,7 +10,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// version says which topology somebody knows.
+// version identifies a topology.
 type version struct {
 	Epoch  unkai.Epoch `json:"epoch"`
 	Digest uint64      `json:"sum"`
@@ -18,27 +18,26 @@ type version struct {
 
 func versionOf(t *topology.Topology) version { return version{t.Epoch, t.Digest()} }
 
-// update has decided topologies for who knows an earlier one: what has changed since, an
-// epoch after the other, or the whole of the newest.
+// update brings an earlier topology up to date. It holds either one delta per epoch or a snapshot.
 type update struct {
 	Deltas   [][]byte `json:"steps,omitempty"`
 	Snapshot []byte   `json:"whole,omitempty"`
 }
 
-// maxSteps is how many of the last changes are kept for those who have missed some, if
-// together they are shorter than the whole.
-const maxSteps = 32
+// maxHistory limits the deltas that are kept for lagging nodes. Their total size is also limited to
+// that of a snapshot.
+const maxHistory = 32
 
-// delta is what made a topology of the one before.
+// delta is the change from one topology to the next.
 type delta struct {
-	from version
-	made []byte
+	from    version
+	encoded []byte
 }
 
-// errGap: some of the changes between what it knows and what it was told of are missing.
+// errGap means that changes between the local topology and a received one are missing.
 var errGap = errors.New("the update is based on a topology that this node does not have")
 
-// updateFor is what somebody has to be told who knows a topology; nil: nothing. The lock is
+// updateFor returns the update for a node at version known, or nil if it needs none. m.mu must be
 // held.
 func (m *Manager) updateFor(known version) (*update, error) {
 	if err := m.ensurePersisted(); err != nil {
@@ -49,56 +48,56 @@ func (m *Manager) updateFor(known version) (*update, error) {
 		return nil, nil
 	}
 	out := &update{}
-	for _, s := range m.steps {
+	for _, s := range m.history {
 		if len(out.Deltas) > 0 || s.from == known {
-			out.Deltas = append(out.Deltas, s.made)
+			out.Deltas = append(out.Deltas, s.encoded)
 		}
 	}
 	if len(out.Deltas) == 0 {
-		return &update{Snapshot: m.text}, nil
+		return &update{Snapshot: m.encoded}, nil
 	}
 	return out, nil
 }
 
-// apply takes notice of decided topologies.
-func (m *Manager) apply(n *update) error {
-	if n == nil {
+// installUpdate applies and persists committed changes. upd may be nil.
+func (m *Manager) installUpdate(upd *update) error {
+	if upd == nil {
 		return nil
 	}
-	m.learning.Lock()
-	defer m.learning.Unlock()
-	if len(n.Snapshot) > 0 {
-		t, err := topology.Decode(n.Snapshot)
+	m.applyMu.Lock()
+	defer m.applyMu.Unlock()
+	if len(upd.Snapshot) > 0 {
+		t, err := topology.Decode(upd.Snapshot)
 		if err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
-		return m.keep(t, nil, false)
+		return m.installTopology(t, nil, false)
 	}
-	t, steps := m.current.Load(), []delta(nil)
-	for _, made := range n.Deltas {
-		epoch, sum, err := topology.DeltaBase(made)
+	t, deltas := m.current.Load(), []delta(nil)
+	for _, encoded := range upd.Deltas {
+		epoch, digest, err := topology.DeltaBase(encoded)
 		if err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
 		if epoch < t.Epoch {
-			continue // it is known
+			continue // already applied
 		}
-		if (version{epoch, sum}) != versionOf(t) {
+		if (version{epoch, digest}) != versionOf(t) {
 			return errGap
 		}
-		if t, err = follow(t, made); err != nil {
+		if t, err = applyDelta(t, encoded); err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
-		steps = append(steps, delta{version{epoch, sum}, made})
+		deltas = append(deltas, delta{version{epoch, digest}, encoded})
 	}
-	if len(steps) == 0 {
+	if len(deltas) == 0 {
 		return nil
 	}
-	return m.keep(t, steps, false)
+	return m.installTopology(t, deltas, false)
 }
 
-// follow is the topology after another one.
-func follow(base *topology.Topology, value []byte) (*topology.Topology, error) {
+// applyDelta returns the topology that a delta produces from base. It must have the next epoch.
+func applyDelta(base *topology.Topology, value []byte) (*topology.Topology, error) {
 	t, err := base.ApplyDelta(value)
 	if err != nil {
 		return nil, err
@@ -109,67 +108,66 @@ func follow(base *topology.Topology, value []byte) (*topology.Topology, error) {
 	return t, nil
 }
 
-// decision is a value that is proposed, or was chosen, and what it makes of the topology
-// before it.
+// decision is a proposed or chosen Paxos value and the topology that it produces.
 type decision struct {
-	value []byte
-	next  *topology.Topology
-	steps []delta
+	value  []byte
+	next   *topology.Topology
+	deltas []delta
 }
 
-// propose is a decision from whose value any manager that knows base makes next: what has
-// changed, or else the whole. It has been tried.
-func propose(base, next *topology.Topology) (*decision, error) {
+// encodeDecision encodes next as a delta from base if possible, and otherwise as a snapshot. It
+// verifies that the value decodes.
+func encodeDecision(base, next *topology.Topology) (*decision, error) {
 	if value := next.EncodeDelta(base); value != nil {
-		if d, err := chosen(base, value); err == nil {
+		if d, err := decodeDecision(base, value); err == nil {
 			return d, nil
 		}
 	}
-	return chosen(base, next.Encode())
+	return decodeDecision(base, next.Encode())
 }
 
-// chosen is the decision that a value is about.
-func chosen(base *topology.Topology, value []byte) (d *decision, err error) {
+// decodeDecision decodes a Paxos value, which is either a delta from base or a snapshot.
+func decodeDecision(base *topology.Topology, value []byte) (d *decision, err error) {
 	d = &decision{value: value}
 	if _, _, err := topology.DeltaBase(value); err != nil {
 		d.next, err = topology.Decode(value)
 		return d, err
 	}
-	d.next, err = follow(base, value)
-	d.steps = []delta{{versionOf(base), value}}
+	d.next, err = applyDelta(base, value)
+	d.deltas = []delta{{versionOf(base), value}}
 	return d, err
 }
 
-// remember adds to the changes that are kept, up to the topology t. The lock is held.
-func (m *Manager) remember(old *topology.Topology, steps []delta) {
-	for len(steps) > 0 && old != nil && steps[0].from != versionOf(old) {
-		steps = steps[1:] // another was faster
+// appendHistory records the deltas that follow old and trims the history. m.mu must be held.
+func (m *Manager) appendHistory(old *topology.Topology, deltas []delta) {
+	for len(deltas) > 0 && old != nil && deltas[0].from != versionOf(old) {
+		deltas = deltas[1:] // already installed by a concurrent update
 	}
-	if len(steps) == 0 {
-		m.steps = nil // nobody knows how it came from the last one
+	if len(deltas) == 0 {
+		m.history = nil // the history has a gap
 		return
 	}
-	m.steps = append(m.steps, steps...)
-	first, long := len(m.steps), 0
-	for first > 0 && len(m.steps)-first < maxSteps && long+len(m.steps[first-1].made) <= len(m.text) {
+	m.history = append(m.history, deltas...)
+	first, size := len(m.history), 0
+	for first > 0 && len(m.history)-first < maxHistory && size+len(m.history[first-1].encoded) <= len(m.encoded) {
 		first--
-		long += len(m.steps[first].made)
+		size += len(m.history[first].encoded)
 	}
-	m.steps = slices.Clone(m.steps[first:])
+	m.history = slices.Clone(m.history[first:])
 }
 
-// FetchTopology fetches the topology that another node knows.
+// FetchTopology installs another node's topology if it is newer.
 func (m *Manager) FetchTopology(ctx context.Context, from unkai.NodeID) error {
 	known := versionOf(m.current.Load())
 	for {
-		a, err := m.ask(ctx, from, question{Action: fetch, KnownVersion: known})
+		resp, err := m.callManager(ctx, from, request{Action: actionFetch, KnownVersion: known})
 		if err != nil {
 			return fmt.Errorf("fetch the topology: %w", err)
 		}
-		err = m.apply(a.Update)
+		err = m.installUpdate(resp.Update)
 		if !errors.Is(err, errGap) || known == (version{}) {
 			return err
 		}
-		known = version{} // of which nobody knows: the whole
+		known = version{} // the zero version requests a snapshot
 	}
 }

@@ -17,21 +17,21 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// told is what the tests look at of a question or an answer.
-type told struct {
+// message holds the fields of a request or response that the tests inspect.
+type message struct {
 	Do     string       `json:"do"`
 	Epoch  unkai.Epoch  `json:"epoch,omitempty"`
 	Ballot paxos.Ballot `json:"ballot"`
 	Value  []byte       `json:"value,omitempty"`
-	Known  known        `json:"known"`
+	Known  version      `json:"known"`
 	News   *update      `json:"news"`
-	Lacks  *known       `json:"lacks"`
+	Lacks  *version     `json:"lacks"`
 	OK     bool         `json:"ok"`
 	Error  string       `json:"error"`
-	from   unkai.NodeID // who asks
+	from   unkai.NodeID // the caller
 }
 
-type known struct {
+type version struct {
 	Epoch unkai.Epoch `json:"epoch"`
 	Sum   uint64      `json:"sum"`
 }
@@ -41,49 +41,48 @@ type update struct {
 	Whole []byte   `json:"whole"`
 }
 
-// trio is three managers, or more, and all that passed between them.
-type trio struct {
-	t      *testing.T
-	all    map[unkai.NodeID]*manager.Manager
-	files  map[unkai.NodeID]*memory
-	cut    map[unkai.NodeID]bool
-	old    map[unkai.NodeID]bool // they are of an earlier release
-	mu     sync.Mutex
-	passed []told
+// recordingCluster is a set of managers that records all messages between them.
+type recordingCluster struct {
+	t        *testing.T
+	all      map[unkai.NodeID]*manager.Manager
+	files    map[unkai.NodeID]*memFile
+	cut      map[unkai.NodeID]bool
+	old      map[unkai.NodeID]bool // nodes of a release that does not forward
+	mu       sync.Mutex
+	messages []message
 }
 
-type trioWire struct {
-	n    *trio
+type recordingNetwork struct {
+	n    *recordingCluster
 	from unkai.NodeID
 }
 
-func (w trioWire) Call(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w recordingNetwork) Call(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 	if w.n.cut[to] || w.n.cut[w.from] {
 		return nil, errLost
 	}
-	heard := q
+	delivered := req
 	if w.n.old[to] {
-		heard = regexp.MustCompile(`,"pass":\[[^]]*\]`).ReplaceAll(q, nil)
+		delivered = regexp.MustCompile(`,"pass":\[[^]]*\]`).ReplaceAll(req, nil)
 	}
-	a := w.n.all[to].Serve(w.from, heard)
-	for _, text := range [][]byte{q, a} {
-		m := told{from: w.from}
+	resp := w.n.all[to].Serve(w.from, delivered)
+	for _, text := range [][]byte{req, resp} {
+		m := message{from: w.from}
 		if err := json.Unmarshal(text, &m); err != nil {
 			w.n.t.Error(err)
 		}
 		w.n.mu.Lock()
-		w.n.passed = append(w.n.passed, m)
+		w.n.messages = append(w.n.messages, m)
 		w.n.mu.Unlock()
 	}
-	return a, nil
+	return resp, nil
 }
 
-// newTrio is three nodes, of which the first alone is the manager, so that they speak one
-// at a time.
-func newTrio(t *testing.T) *trio { return newNodes(t, 3) }
+// newTrio starts three nodes. Only node 1 is a manager, so the message order is deterministic.
+func newTrio(t *testing.T) *recordingCluster { return newRecordingCluster(t, 3) }
 
-func newNodes(t *testing.T, n unkai.NodeID) *trio {
-	c := &trio{t: t, all: map[unkai.NodeID]*manager.Manager{}, files: map[unkai.NodeID]*memory{}, cut: map[unkai.NodeID]bool{}}
+func newRecordingCluster(t *testing.T, n unkai.NodeID) *recordingCluster {
+	c := &recordingCluster{t: t, all: map[unkai.NodeID]*manager.Manager{}, files: map[unkai.NodeID]*memFile{}, cut: map[unkai.NodeID]bool{}}
 	top := topology.New(1, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	for id := unkai.NodeID(2); id <= n; id++ {
 		var err error
@@ -92,15 +91,15 @@ func newNodes(t *testing.T, n unkai.NodeID) *trio {
 		}
 	}
 	for id := unkai.NodeID(1); id <= n; id++ {
-		c.start(id, top)
+		c.startNode(id, top)
 	}
 	return c
 }
 
-func (c *trio) start(id unkai.NodeID, top topology.Topology) {
-	c.files[id] = &memory{}
+func (c *recordingCluster) startNode(id unkai.NodeID, top topology.Topology) {
+	c.files[id] = &memFile{}
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id], PaxosFile: &memory{}, Network: trioWire{c, id}, Now: now,
+		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Network: recordingNetwork{c, id}, Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
@@ -109,7 +108,7 @@ func (c *trio) start(id unkai.NodeID, top topology.Topology) {
 	c.all[id] = m
 }
 
-func (c *trio) close() {
+func (c *recordingCluster) close() {
 	for _, m := range c.all {
 		if err := m.Close(); err != nil {
 			c.t.Error(err)
@@ -117,8 +116,8 @@ func (c *trio) close() {
 	}
 }
 
-// change changes a little, and waits until who can hear it has.
-func (c *trio) change() {
+// commitChange commits a small change and waits for its announcements.
+func (c *recordingCluster) commitChange() {
 	c.t.Helper()
 	if err := c.all[1].Flush(0); err != nil {
 		c.t.Fatal(err)
@@ -126,97 +125,95 @@ func (c *trio) change() {
 	synctest.Wait()
 }
 
-// agree checks that all have kept the same.
-func (c *trio) agree() {
+// checkAgreement checks that all nodes have stored the same topology.
+func (c *recordingCluster) checkAgreement() {
 	c.t.Helper()
 	for id, f := range c.files {
 		if !bytes.Equal(f.b, c.files[1].b) || c.all[id].Topology().Epoch != c.all[1].Topology().Epoch {
-			c.t.Errorf("node %d knows epoch %d, and the first %d; or they keep different things", id, c.all[id].Topology().Epoch, c.all[1].Topology().Epoch)
+			c.t.Errorf("node %d is at epoch %d and node 1 at %d, or their files differ", id, c.all[id].Topology().Epoch, c.all[1].Topology().Epoch)
 		}
 	}
 }
 
-// took is how many changes, and how many wholes, were passed since.
-func (c *trio) took() (steps, wholes int) {
-	for _, m := range c.passed {
+// drainCounts returns the number of deltas and snapshots sent since the last call.
+func (c *recordingCluster) drainCounts() (deltas, snapshots int) {
+	for _, m := range c.messages {
 		if m.News != nil {
-			steps += len(m.News.Steps)
+			deltas += len(m.News.Steps)
 			if len(m.News.Whole) > 0 {
-				wholes++
+				snapshots++
 			}
 		}
 	}
-	c.passed = nil
-	return steps, wholes
+	c.messages = nil
+	return deltas, snapshots
 }
 
-func TestWhoMissedChangesIsToldThem(t *testing.T) {
-	for _, c := range []struct{ missed, steps, wholes int }{{1, 1, 0}, {3, 3, 0}, {40, 0, 1}} {
+func TestLaggingNodeFetchesMissedChanges(t *testing.T) {
+	for _, c := range []struct{ missed, deltas, snapshots int }{{1, 1, 0}, {3, 3, 0}, {40, 0, 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTrio(t)
 			defer n.close()
 			n.cut[3] = true
 			for range c.missed {
-				n.change()
+				n.commitChange()
 			}
 			n.cut[3] = false
-			n.took()
-			if err := n.all[3].FetchTopology(t.Context(), 2); err != nil { // who has learned it itself
+			n.drainCounts()
+			if err := n.all[3].FetchTopology(t.Context(), 2); err != nil { // node 2 is not the proposer
 				t.Fatal(err)
 			}
-			if steps, wholes := n.took(); steps != c.steps || wholes != c.wholes {
-				t.Errorf("missed %d: %d changes and %d wholes were passed", c.missed, steps, wholes)
+			if deltas, snapshots := n.drainCounts(); deltas != c.deltas || snapshots != c.snapshots {
+				t.Errorf("missed %d: got %d deltas and %d snapshots", c.missed, deltas, snapshots)
 			}
-			n.agree()
+			n.checkAgreement()
 			if err := n.all[3].FetchTopology(t.Context(), 2); err != nil {
 				t.Fatal(err)
 			}
-			if steps, wholes := n.took(); steps+wholes > 0 {
-				t.Errorf("%d changes and %d wholes were passed for nothing", steps, wholes)
+			if deltas, snapshots := n.drainCounts(); deltas+snapshots > 0 {
+				t.Errorf("got %d deltas and %d snapshots, want none", deltas, snapshots)
 			}
 		})
 	}
 }
 
-// Who is told of a change on top of one that it has missed is told that one too, at once.
-func TestWhoIsToldOfALaterChange(t *testing.T) {
+func TestAnnouncementIncludesMissedChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTrio(t)
 		defer n.close()
 		n.cut[3] = true
-		n.change()
-		n.change()
+		n.commitChange()
+		n.commitChange()
 		n.cut[3] = false
-		n.took()
-		n.change()
-		if steps, wholes := n.took(); steps != 2+3 || wholes > 0 { // to each other one, and the three that it lacks
-			t.Errorf("%d changes and %d wholes were passed", steps, wholes)
+		n.drainCounts()
+		n.commitChange()
+		if deltas, snapshots := n.drainCounts(); deltas != 2+3 || snapshots > 0 { // one for each other node, then the three that node 3 lacks
+			t.Errorf("got %d deltas and %d snapshots", deltas, snapshots)
 		}
-		n.agree()
+		n.checkAgreement()
 	})
 }
 
-// Who is ahead of the one it asks stays so.
-func TestWhoAsksOneBehind(t *testing.T) {
+func TestFetchFromLaggingNodeChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTrio(t)
 		defer n.close()
 		n.cut[3] = true
-		n.change()
+		n.commitChange()
 		n.cut[3] = false
-		n.took()
+		n.drainCounts()
 		if err := n.all[2].FetchTopology(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		if steps, wholes := n.took(); steps+wholes > 0 || n.all[2].Topology().Epoch != n.all[1].Topology().Epoch {
-			t.Errorf("%d changes, %d wholes, epoch %d", steps, wholes, n.all[2].Topology().Epoch)
+		if deltas, snapshots := n.drainCounts(); deltas+snapshots > 0 || n.all[2].Topology().Epoch != n.all[1].Topology().Epoch {
+			t.Errorf("%d deltas, %d snapshots, epoch %d", deltas, snapshots, n.all[2].Topology().Epoch)
 		}
 	})
 }
 
-// A change is never made to another topology than the one that it is of, though the epoch
-// be the same: who has another is told the whole.
-func TestAnotherTopologyOfTheSameEpoch(t *testing.T) {
+// A delta applies only to its exact base. A node with a different topology of the same epoch
+// receives a snapshot.
+func TestDivergedNodeReceivesSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTrio(t)
 		defer n.close()
@@ -225,18 +222,18 @@ func TestAnotherTopologyOfTheSameEpoch(t *testing.T) {
 			t.Fatal(err)
 		}
 		other.N, other.R, other.W = 5, 3, 3
-		n.start(3, other)
-		n.change()
-		if steps, wholes := n.took(); steps != 2 || wholes != 1 {
-			t.Errorf("%d changes and %d wholes were passed", steps, wholes)
+		n.startNode(3, other)
+		n.commitChange()
+		if deltas, snapshots := n.drainCounts(); deltas != 2 || snapshots != 1 {
+			t.Errorf("got %d deltas and %d snapshots", deltas, snapshots)
 		}
-		n.agree()
+		n.checkAgreement()
 	})
 }
 
-// A manager votes about what follows the topology that it knows, and about no other; and
-// accepts only what can be made of that.
-func TestAManagerVotesOnWhatItKnows(t *testing.T) {
+// A manager votes only on the successor of its own topology, and accepts only deltas that apply to
+// it.
+func TestVoteRequiresMatchingBase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTrio(t)
 		defer n.close()
@@ -254,39 +251,39 @@ func TestAManagerVotesOnWhatItKnows(t *testing.T) {
 		if err := after.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		right, wrong := known{base.Epoch, base.Digest()}, known{base.Epoch, foreign.Digest()}
-		for what, q := range map[string]told{
+		right, wrong := version{base.Epoch, base.Digest()}, version{base.Epoch, foreign.Digest()}
+		for name, req := range map[string]message{
 			"a prepare on another topology": {Do: "prepare", Known: wrong},
 			"an accept on another topology": {Do: "accept", Known: wrong, Value: after.EncodeDelta(&foreign)},
 			"a change of another topology":  {Do: "accept", Known: right, Value: after.EncodeDelta(&foreign)},
 		} {
-			q.Epoch, q.Ballot = base.Epoch+1, paxos.Ballot{Counter: 1, Node: 2}
-			a := n.serve(q)
-			if a.OK || a.Lacks == nil || a.Lacks.Epoch != base.Epoch || n.all[1].HasPendingProposal() {
-				t.Errorf("%s: %+v", what, a)
+			req.Epoch, req.Ballot = base.Epoch+1, paxos.Ballot{Counter: 1, Node: 2}
+			resp := n.sendRequest(req)
+			if resp.OK || resp.Lacks == nil || resp.Lacks.Epoch != base.Epoch || n.all[1].HasPendingProposal() {
+				t.Errorf("%s: %+v", name, resp)
 			}
 		}
-		q := told{Do: "accept", Epoch: base.Epoch + 1, Ballot: paxos.Ballot{Counter: 1, Node: 2}, Known: right, Value: flushed.EncodeDelta(base)}
-		spoilt := q
-		spoilt.Value = append([]byte(nil), q.Value...)
-		spoilt.Value[len(spoilt.Value)-1] ^= 1
-		if a := n.serve(spoilt); a.OK || n.all[1].HasPendingProposal() {
-			t.Errorf("one that nobody could learn: %+v", a)
+		req := message{Do: "accept", Epoch: base.Epoch + 1, Ballot: paxos.Ballot{Counter: 1, Node: 2}, Known: right, Value: flushed.EncodeDelta(base)}
+		corrupt := req
+		corrupt.Value = append([]byte(nil), req.Value...)
+		corrupt.Value[len(corrupt.Value)-1] ^= 1
+		if resp := n.sendRequest(corrupt); resp.OK || n.all[1].HasPendingProposal() {
+			t.Errorf("corrupt delta: %+v", resp)
 		}
-		if a := n.serve(q); !a.OK || !n.all[1].HasPendingProposal() {
-			t.Errorf("the right one: %+v", a)
+		if resp := n.sendRequest(req); !resp.OK || !n.all[1].HasPendingProposal() {
+			t.Errorf("valid delta: %+v", resp)
 		}
 	})
 }
 
-func (c *trio) serve(q told) (a told) {
+func (c *recordingCluster) sendRequest(req message) (resp message) {
 	c.t.Helper()
-	text, err := json.Marshal(q)
+	text, err := json.Marshal(req)
 	if err == nil {
-		err = json.Unmarshal(c.all[1].Serve(2, text), &a)
+		err = json.Unmarshal(c.all[1].Serve(2, text), &resp)
 	}
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return a
+	return resp
 }

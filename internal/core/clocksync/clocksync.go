@@ -41,7 +41,7 @@ func (i Interval) Refine(newer Interval) Interval {
 	return Interval{max(i.Lo, newer.Lo), min(i.Hi, newer.Hi)}
 }
 
-func (i Interval) middle() int64 { return i.Lo + (i.Hi-i.Lo)/2 }
+func (i Interval) midpoint() int64 { return i.Lo + (i.Hi-i.Lo)/2 }
 
 func abs(n int64) int64 { return max(n, -n) }
 
@@ -68,7 +68,7 @@ func (e Estimate) Differs(other Estimate) bool {
 	return e.Confidence != other.Confidence || abs(e.Lo-other.Lo) > Tolerance || abs(e.Hi-other.Hi) > Tolerance
 }
 
-func verified(offset int64) Estimate { return Estimate{Point(offset), Verified} }
+func verifiedEstimate(offset int64) Estimate { return Estimate{Point(offset), Verified} }
 
 // Sample is a measurement of another node's clocks.
 type Sample struct {
@@ -87,7 +87,7 @@ type State struct {
 // Vote returns the next state of a node. own is its system clock, members is the number of nodes
 // including this one (0 before it has joined), and samples has at most one entry per other node.
 func (s State) Vote(now, own int64, members int, samples []Sample) State {
-	next := decide(s.Estimate, own, members, samples)
+	next := estimateTime(s.Estimate, own, members, samples)
 	if s.Confidence != Verified || !s.Differs(next) {
 		return s.moveTo(next)
 	}
@@ -100,7 +100,7 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 	// Only clocks that were measured during the dispute may step the time. Otherwise two clocks
 	// that were wrong at different times would look like a majority.
 	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.MeasuredAt <= s.disputedAt })
-	if next = decide(s.Estimate, own, members, recent); s.Differs(next) {
+	if next = estimateTime(s.Estimate, own, members, recent); s.Differs(next) {
 		return State{Estimate: next}
 	}
 	return s
@@ -108,7 +108,7 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 
 // Follow returns the next state of a gateway, which has no vote, after a node reported its estimate.
 func (s State) Follow(own int64, node Estimate) State {
-	next := adopt(own, node)
+	next := adoptEstimate(own, node)
 	if s.Confidence == Verified && (next.Confidence == Unknown || next.Confidence == Bounded && s.Agrees(next.Interval)) {
 		return s
 	}
@@ -122,27 +122,29 @@ func (s State) moveTo(next Estimate) State {
 	return State{Estimate: next}
 }
 
-func decide(held Estimate, own int64, members int, samples []Sample) Estimate {
+// estimateTime derives the cluster time from the clocks, and falls back on current without a
+// majority.
+func estimateTime(current Estimate, own int64, members int, samples []Sample) Estimate {
 	clocks := []Interval{Point(own)}
 	for _, s := range samples {
 		clocks = append(clocks, s.System)
 	}
 	majority := members/2 + 1
 	if members == 0 || len(clocks) < majority {
-		if held = holdOver(held, own, samples); held.Confidence != Unknown {
-			return held
+		if current = holdOver(current, own, samples); current.Confidence != Unknown {
+			return current
 		}
 		return Estimate{Interval: Point(slices.MaxFunc(clocks, compareLo).Lo)}
 	}
 	if countAgreeing(clocks, own) >= majority {
-		return verified(own)
+		return verifiedEstimate(own)
 	}
 	bounds := findBounds(clocks, majority)
 	if bounds.IsPrecise() {
-		return verified(bounds.middle())
+		return verifiedEstimate(bounds.midpoint())
 	}
-	if held = holdOver(held, own, samples); held.Confidence != Unknown && held.Agrees(bounds) {
-		return held
+	if current = holdOver(current, own, samples); current.Confidence != Unknown && current.Agrees(bounds) {
+		return current
 	}
 	return Estimate{bounds, Bounded}
 }
@@ -169,9 +171,9 @@ func findBounds(clocks []Interval, majority int) Interval {
 }
 
 // holdOver returns the time that an earlier majority verified, on this node or on another.
-func holdOver(held Estimate, own int64, samples []Sample) Estimate {
-	if held.Confidence == Verified {
-		return held
+func holdOver(current Estimate, own int64, samples []Sample) Estimate {
+	if current.Confidence == Verified {
+		return current
 	}
 	var times []Interval
 	for _, s := range samples {
@@ -183,18 +185,18 @@ func holdOver(held Estimate, own int64, samples []Sample) Estimate {
 		return Estimate{}
 	}
 	slices.SortFunc(times, compareLo)
-	return adopt(own, Estimate{times[(len(times)-1)/2], Verified})
+	return adoptEstimate(own, Estimate{times[(len(times)-1)/2], Verified})
 }
 
-// adopt converts another node's estimate, which includes the measurement error, into a local one.
-func adopt(own int64, e Estimate) Estimate {
+// adoptEstimate converts another node's estimate, which includes the measurement error, into a local one.
+func adoptEstimate(own int64, e Estimate) Estimate {
 	switch {
 	case e.Confidence != Verified:
 		return e
 	case !e.IsPrecise():
 		return Estimate{e.Interval, Bounded}
 	case e.Agrees(Point(own)):
-		return verified(own)
+		return verifiedEstimate(own)
 	}
-	return verified(e.middle())
+	return verifiedEstimate(e.midpoint())
 }

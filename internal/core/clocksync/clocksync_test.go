@@ -8,7 +8,7 @@ import (
 // In these tests the correct offset is 0.
 const hour = 3_600_000
 
-func measure(at int64, offsets ...int64) (samples []Sample) {
+func makeSamples(at int64, offsets ...int64) (samples []Sample) {
 	for _, o := range offsets {
 		samples = append(samples, Sample{MeasuredAt: at, System: Point(o)})
 	}
@@ -16,7 +16,7 @@ func measure(at int64, offsets ...int64) (samples []Sample) {
 }
 
 func TestFirstVote(t *testing.T) {
-	verifiedPeer := []Sample{{Cluster: verified(0)}}
+	verifiedPeer := []Sample{{Cluster: verifiedEstimate(0)}}
 	oldRelease := Sample{System: Interval{-5_000, 25_000}}
 	for _, c := range []struct {
 		name    string
@@ -25,20 +25,20 @@ func TestFirstVote(t *testing.T) {
 		samples []Sample
 		want    Estimate
 	}{
-		{"single node", hour, 1, nil, verified(hour)},
+		{"single node", hour, 1, nil, verifiedEstimate(hour)},
 		{"not joined", hour, 0, nil, Estimate{Point(hour), Unknown}},
 		{"nothing measured", hour, 3, nil, Estimate{Point(hour), Unknown}},
-		{"two of three agree", 100, 3, measure(0, 0), verified(100)},
-		{"ahead", hour, 3, measure(0, 0, 0), verified(0)},
-		{"behind", -hour, 3, measure(0, 0, 0), verified(0)},
-		{"one ahead and one behind", hour, 3, measure(0, 0, -hour), verified(0)},
-		{"two of three disagree", hour, 3, measure(0, 0), Estimate{Interval{0, hour}, Bounded}},
-		{"two nodes disagree", -hour, 2, measure(0, 0), Estimate{Interval{-hour, 0}, Bounded}},
-		{"two against two", hour, 4, measure(0, hour, 0, 0), Estimate{Interval{0, hour}, Bounded}},
-		{"isolated minority agrees", hour, 5, measure(0, hour), Estimate{Point(hour), Unknown}},
-		{"verified peer breaks a tie", hour, 2, verifiedPeer, verified(0)},
-		{"verified peer of a large cluster", hour, 100, verifiedPeer, verified(0)},
-		{"old releases confirm", 0, 3, []Sample{oldRelease, oldRelease}, verified(0)},
+		{"two of three agree", 100, 3, makeSamples(0, 0), verifiedEstimate(100)},
+		{"ahead", hour, 3, makeSamples(0, 0, 0), verifiedEstimate(0)},
+		{"behind", -hour, 3, makeSamples(0, 0, 0), verifiedEstimate(0)},
+		{"one ahead and one behind", hour, 3, makeSamples(0, 0, -hour), verifiedEstimate(0)},
+		{"two of three disagree", hour, 3, makeSamples(0, 0), Estimate{Interval{0, hour}, Bounded}},
+		{"two nodes disagree", -hour, 2, makeSamples(0, 0), Estimate{Interval{-hour, 0}, Bounded}},
+		{"two against two", hour, 4, makeSamples(0, hour, 0, 0), Estimate{Interval{0, hour}, Bounded}},
+		{"isolated minority agrees", hour, 5, makeSamples(0, hour), Estimate{Point(hour), Unknown}},
+		{"verified peer breaks a tie", hour, 2, verifiedPeer, verifiedEstimate(0)},
+		{"verified peer of a large cluster", hour, 100, verifiedPeer, verifiedEstimate(0)},
+		{"old releases confirm", 0, 3, []Sample{oldRelease, oldRelease}, verifiedEstimate(0)},
 		{"old releases overrule", hour, 3, []Sample{oldRelease, oldRelease}, Estimate{oldRelease.System, Bounded}},
 	} {
 		if got := (State{}).Vote(0, c.own, c.members, c.samples).Estimate; got != c.want {
@@ -56,29 +56,29 @@ func TestVerifiedTimeStepsOnlyWithAMajority(t *testing.T) {
 	}{
 		{"single node", 1, nil, nil, 0},
 		{"partitioned", 3, nil, nil, 0},
-		{"two nodes", 2, measure(1, 0), measure(3, 0), 0},
-		{"outvoted", 3, measure(1, 0, 0), measure(3, 0, 0), 0},
-		{"peer was wrong earlier", 3, measure(1, hour, 0), append(measure(1, hour), measure(3, 0)...), 0},
-		{"majority was set", 3, measure(1, hour, 0), measure(3, hour, 0), hour},
+		{"two nodes", 2, makeSamples(1, 0), makeSamples(3, 0), 0},
+		{"outvoted", 3, makeSamples(1, 0, 0), makeSamples(3, 0, 0), 0},
+		{"peer was wrong earlier", 3, makeSamples(1, hour, 0), append(makeSamples(1, hour), makeSamples(3, 0)...), 0},
+		{"majority was set", 3, makeSamples(1, hour, 0), makeSamples(3, hour, 0), hour},
 	} {
-		s := State{Estimate: verified(0)}.Vote(2, hour, c.members, c.first)
-		if s.Estimate != verified(0) {
+		s := State{Estimate: verifiedEstimate(0)}.Vote(2, hour, c.members, c.first)
+		if s.Estimate != verifiedEstimate(0) {
 			t.Errorf("%s: stepped to %+v before the clocks were measured again", c.name, s)
 		}
-		if s = s.Vote(4, hour, c.members, c.second); s.Estimate != verified(c.want) {
+		if s = s.Vote(4, hour, c.members, c.second); s.Estimate != verifiedEstimate(c.want) {
 			t.Errorf("%s: got %+v, want %d", c.name, s, c.want)
 		}
 	}
 }
 
 func TestGatewayKeepsAVerifiedTime(t *testing.T) {
-	s := State{}.Follow(hour, verified(0))
+	s := State{}.Follow(hour, verifiedEstimate(0))
 	for _, report := range []Estimate{{Point(hour), Unknown}, {Interval{0, hour}, Bounded}, {Interval{-1, 5_000}, Verified}} {
-		if s = s.Follow(hour, report); s.Estimate != verified(0) {
+		if s = s.Follow(hour, report); s.Estimate != verifiedEstimate(0) {
 			t.Errorf("got %+v after %+v", s, report)
 		}
 	}
-	if s = s.Follow(hour, verified(-hour)); s.Estimate != verified(-hour) {
+	if s = s.Follow(hour, verifiedEstimate(-hour)); s.Estimate != verifiedEstimate(-hour) {
 		t.Errorf("got %+v after the cluster time stepped", s)
 	}
 }

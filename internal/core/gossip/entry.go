@@ -7,58 +7,59 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// State is what the members hold of one.
+// State is the liveness of a member as the cluster sees it.
 type State uint8
 
-// The states, the worse ones later. A member has its way back by a higher version.
+// The states are ordered by severity. A member returns to Alive by publishing a higher version.
 const (
 	Alive   State = iota
-	Accused       // by one that watches it
-	Suspect       // by two
+	Accused       // one monitor reports it missing
+	Suspect       // two different monitors report it missing
 	Dead
 )
 
-// Status is what a member says of itself.
+// Status is what a member reports about itself.
 type Status struct {
-	Epoch   unkai.Epoch // that it knew when it said so
+	Epoch   unkai.Epoch // the member's epoch when it published this status
 	Serving bool
-	Full    bool // its store refuses growth
-	// Clients are connected to it, about.
+	Full    bool // its store rejects writes that need more space
+	// Clients is the approximate number of connected clients.
 	Clients uint64
 	Addr    Address
 }
 
-// Address is where a member is found: see directory.Address. It is empty while it says none.
+// Address is a member's network address; see datadir.Address. It is empty until one is announced.
 type Address struct {
 	Peer, Name                   string
 	AnnouncedAt, PrevAnnouncedAt uint64
 }
 
-// fits reports whether a place is no longer than one may be.
-func (p *Address) fits() bool { return len(p.Peer) <= maxPlace && len(p.Name) <= maxPlace }
-
-// isNews reports whether the others have to hear of a word that was another one before.
-func (w Status) isNews(before Status) bool {
-	many := w.Clients > 2*before.Clients || 2*w.Clients < before.Clients
-	return many || w.Serving != before.Serving || w.Full != before.Full || w.Addr.Peer != before.Addr.Peer || w.Addr.Name != before.Addr.Name
+func (a *Address) hasValidLength() bool {
+	return len(a.Peer) <= maxAddrLen && len(a.Name) <= maxAddrLen
 }
 
-// Entry is what is known of a member.
+// needsBroadcast reports whether s differs enough from the previous status to be gossiped.
+func (s Status) needsBroadcast(prev Status) bool {
+	clientsChanged := s.Clients > 2*prev.Clients || 2*s.Clients < prev.Clients
+	return clientsChanged || s.Serving != prev.Serving || s.Full != prev.Full || s.Addr.Peer != prev.Addr.Peer || s.Addr.Name != prev.Addr.Name
+}
+
+// Entry is the gossiped state of one member.
 type Entry struct {
 	ID      unkai.NodeID
-	BootID  uint64 // of its process
-	Version uint64 // raised by the member alone; the highest counts
+	BootID  uint64 // identifies the member's process
+	Version uint64 // only the member increments it; the highest version wins
 	State   State
-	Accuser unkai.NodeID // who accuses it, if one does
+	Accuser unkai.NodeID // the reporting monitor if State is Accused
 	Status  Status
 }
 
-// maxVersion bounds what is believed, so that it can still rise.
+// maxVersion is the highest accepted version. It leaves room for increments.
 const maxVersion = 1 << 62
 
-// merged is what is known after another entry of the same member was heard. In whatever order
-// entries come, and however often, the outcome is the same.
-func (e Entry) merged(o Entry) Entry {
+// mergedWith combines two entries for the same member. It is commutative, associative and
+// idempotent, so entries may arrive in any order and more than once.
+func (e Entry) mergedWith(o Entry) Entry {
 	switch {
 	case o.Version != e.Version:
 		if o.Version > e.Version {
@@ -76,76 +77,75 @@ func (e Entry) merged(o Entry) Entry {
 	return e
 }
 
-// sum stands for an entry in the checksum of a table.
-func (e *Entry) sum() uint64 {
+// digest returns the entry's contribution to the digest of the member table.
+func (e *Entry) digest() uint64 {
 	if e.Version == 0 {
 		return 0
 	}
-	return mix(uint64(e.ID) ^ mix(e.BootID^mix(e.Version<<2|uint64(e.State))))
+	return splitMix64(uint64(e.ID) ^ splitMix64(e.BootID^splitMix64(e.Version<<2|uint64(e.State))))
 }
 
-// mix is a permutation of 64 bits in which each bit depends on all (splitmix64).
-func mix(x uint64) uint64 {
+// splitMix64 is a 64-bit permutation in which each output bit depends on every input bit.
+func splitMix64(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
 
-// message is what members send each other, as question and as answer.
+// message is the format of both requests and responses.
 type message struct {
-	whole   bool // it has all that the sender knows, and wants what that lacks
-	epoch   unkai.Epoch
-	sum     uint64  // of all that the sender knows
-	entries []Entry // the sender's own comes first
+	fullSync bool // holds the sender's whole table and requests the entries it lacks
+	epoch    unkai.Epoch
+	digest   uint64  // of the sender's whole table
+	entries  []Entry // the sender's own entry comes first
 }
 
 const (
-	headSize = 1 + 4 + 8
-	// maxPlace bounds an address, and a name; maxEntry is the length of the longest entry, and
-	// minEntry that of the shortest.
-	maxPlace = 300
-	maxEntry = usualEntry + 2*(1+maxPlace)
-	minEntry = 8 + 8 + 1 + 1 + 1 + 1 + 1 + 1 + 1 + 1
-	// usualEntry is the length of one without its place, at most.
-	usualEntry = 8 + 8 + 10 + 1 + 5 + 10 + 2 + 2*10 + 8
-	// mostEntries bounds a message.
-	mostEntries = 1 << 14
+	headerSize = 1 + 4 + 8
+	// maxAddrLen limits Address.Peer and Address.Name. The other sizes are those of encoded
+	// entries.
+	maxAddrLen   = 300
+	maxEntrySize = baseEntrySize + 2*(1+maxAddrLen)
+	minEntrySize = 8 + 8 + 1 + 1 + 1 + 1 + 1 + 1 + 1 + 1
+	// baseEntrySize is the maximum size of an entry without its address strings.
+	baseEntrySize = 8 + 8 + 10 + 1 + 5 + 10 + 2 + 2*10 + 8
+	// maxEntries limits the entries in one message.
+	maxEntries = 1 << 14
 )
 
-// The bits of an entry beside its state.
+// These flags share a byte with the entry's state.
 const (
-	serves = 4 << iota
-	full
+	flagServing = 4 << iota
+	flagFull
 )
 
 func (m *message) encode() []byte {
-	b := make([]byte, 0, headSize+len(m.entries)*usualEntry)
-	b = append(b, bit(m.whole, 1))
+	b := make([]byte, 0, headerSize+len(m.entries)*baseEntrySize)
+	b = append(b, flagIf(m.fullSync, 1))
 	b = wire.AppendU32(b, uint32(m.epoch))
-	b = wire.AppendU64(b, m.sum)
+	b = wire.AppendU64(b, m.digest)
 	for i := range m.entries {
-		b = m.entries[i].append(b)
+		b = m.entries[i].appendTo(b)
 	}
 	return b
 }
 
-// size is the length of the entry in a message, at most.
-func (e *Entry) size() int {
-	return usualEntry + len(e.Status.Addr.Peer) + len(e.Status.Addr.Name)
+func (e *Entry) maxEncodedSize() int {
+	return baseEntrySize + len(e.Status.Addr.Peer) + len(e.Status.Addr.Name)
 }
 
-func bit(set bool, value byte) byte {
+func flagIf(set bool, value byte) byte {
 	if set {
 		return value
 	}
 	return 0
 }
 
-func (e *Entry) append(b []byte) []byte {
+func (e *Entry) appendTo(b []byte) []byte {
 	b = wire.AppendU64(wire.AppendU64(b, uint64(e.ID)), e.BootID)
 	b = binary.AppendUvarint(b, e.Version)
-	b = append(b, byte(e.State)|bit(e.Status.Serving, serves)|bit(e.Status.Full, full))
+	b = append(b, byte(e.State)|flagIf(e.Status.Serving, flagServing)|flagIf(e.Status.Full, flagFull))
 	b = binary.AppendUvarint(b, uint64(e.Status.Epoch))
 	b = binary.AppendUvarint(b, e.Status.Clients)
 	b = wire.AppendBytes(wire.AppendBytes(b, []byte(e.Status.Addr.Peer)), []byte(e.Status.Addr.Name))
@@ -156,26 +156,26 @@ func (e *Entry) append(b []byte) []byte {
 	return b
 }
 
-// decode reads a message of a member.
-func decode(from unkai.NodeID, b []byte) (m message, err error) {
+// decodeMessage parses and validates a message. Its first entry must describe the sender as alive.
+func decodeMessage(from unkai.NodeID, b []byte) (m message, err error) {
 	r := wire.NewReader(b)
 	flags := r.U8()
-	m.whole = flags == 1
-	m.epoch, m.sum = unkai.Epoch(r.U32()), r.U64()
-	if flags > 1 || r.Len() > mostEntries*maxEntry {
+	m.fullSync = flags == 1
+	m.epoch, m.digest = unkai.Epoch(r.U32()), r.U64()
+	if flags > 1 || r.Len() > maxEntries*maxEntrySize {
 		r.Fail()
 	}
-	m.entries = make([]Entry, 0, r.Len()/minEntry)
+	m.entries = make([]Entry, 0, r.Len()/minEntrySize)
 	for r.Len() > 0 {
 		e := Entry{ID: unkai.NodeID(r.U64()), BootID: r.U64(), Version: r.Uvarint()}
 		bits, epoch := r.U8(), r.Uvarint()
 		e.State = State(bits & 3)
-		e.Status = Status{Epoch: unkai.Epoch(epoch), Serving: bits&serves != 0, Full: bits&full != 0, Clients: r.Uvarint()}
+		e.Status = Status{Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint()}
 		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint()}
 		if e.State == Accused {
 			e.Accuser = unkai.NodeID(r.U64())
 		}
-		if e.ID == 0 || e.Version == 0 || e.Version > maxVersion || bits >= 2*full || epoch > 1<<32-1 || e.State == Accused && e.Accuser == 0 || !e.Status.Addr.fits() {
+		if e.ID == 0 || e.Version == 0 || e.Version > maxVersion || bits >= 2*flagFull || epoch > 1<<32-1 || e.State == Accused && e.Accuser == 0 || !e.Status.Addr.hasValidLength() {
 			r.Fail()
 		}
 		m.entries = append(m.entries, e)

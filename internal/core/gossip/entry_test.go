@@ -8,7 +8,7 @@ import (
 	"unkai"
 )
 
-func entries() []Entry {
+func sampleEntries() []Entry {
 	return []Entry{
 		{ID: 1, BootID: 7, Version: 3, Status: Status{Epoch: 1<<32 - 1, Serving: true, Full: true, Clients: 5, Addr: Address{"10.0.0.1:11011", "a.example:11011", 1 << 53, 7}}},
 		{ID: 2, BootID: 1 << 63, Version: maxVersion, State: Accused, Accuser: 1, Status: Status{Full: true}},
@@ -17,58 +17,58 @@ func entries() []Entry {
 	}
 }
 
-func TestWhatIsSentIsRead(t *testing.T) {
-	m := message{whole: true, epoch: 1<<32 - 1, sum: 1 << 63, entries: entries()}
+func TestMessageRoundTrip(t *testing.T) {
+	m := message{fullSync: true, epoch: 1<<32 - 1, digest: 1 << 63, entries: sampleEntries()}
 	b := m.encode()
-	got, err := decode(1, b)
-	if err != nil || !got.whole || got.epoch != m.epoch || got.sum != m.sum || !slices.Equal(got.entries, m.entries) {
+	got, err := decodeMessage(1, b)
+	if err != nil || !got.fullSync || got.epoch != m.epoch || got.digest != m.digest || !slices.Equal(got.entries, m.entries) {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if _, err := decode(2, b); err == nil {
-		t.Error("a member speaks for another")
+	if _, err := decodeMessage(2, b); err == nil {
+		t.Error("accepted a message whose first entry is not the sender's")
 	}
 	for n := range b {
-		if m, err := decode(1, b[:n]); err == nil && len(m.entries) == len(entries()) {
-			t.Errorf("%d of %d bytes are enough", n, len(b))
+		if m, err := decodeMessage(1, b[:n]); err == nil && len(m.entries) == len(sampleEntries()) {
+			t.Errorf("decoded all entries from %d of %d bytes", n, len(b))
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	m := message{sum: 5, entries: entries()}
+	m := message{digest: 5, entries: sampleEntries()}
 	f.Add(m.encode())
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g := New(Config{Self: 2, BootID: 5, InitialVersion: 1, Rand: func() uint64 { return 0 }})
 		g.SetMembers(1, NewRing([]Member{{ID: 1}, {ID: 2}, {ID: 9}}), 1)
-		answer, err := g.HandleRequest(10, 1, b)
+		resp, err := g.HandleRequest(10, 1, b)
 		if err != nil {
 			return
 		}
-		if _, err := decode(2, answer); err != nil {
-			t.Errorf("%x was answered with %x: %v", b, answer, err)
+		if _, err := decodeMessage(2, resp); err != nil {
+			t.Errorf("request %x got the invalid response %x: %v", b, resp, err)
 		}
-		m, err := decode(1, b)
+		m, err := decodeMessage(1, b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := decode(1, m.encode())
+		again, err := decodeMessage(1, m.encode())
 		if err != nil || !bytes.Equal(again.encode(), m.encode()) {
-			t.Errorf("%x is not read as it was written: %v", b, err)
+			t.Errorf("%x does not round-trip: %v", b, err)
 		}
 		if g.self.State != Alive || g.self.BootID != 5 {
-			t.Errorf("it lets others say what it is: %+v", g.self.Entry)
+			t.Errorf("a message overwrote the member's own entry: %+v", g.self.Entry)
 		}
 	})
 }
 
-// What is known does not depend on the order in which it was heard, nor on how often.
+// Merging is commutative, associative and idempotent.
 func TestEntriesMergeInAnyOrder(t *testing.T) {
 	var all []Entry
 	for _, version := range []uint64{1, 2} {
-		for _, run := range []uint64{1, 2} {
+		for _, bootID := range []uint64{1, 2} {
 			for state := Alive; state <= Dead; state++ {
-				e := Entry{ID: 1, BootID: run, Version: version, State: state}
+				e := Entry{ID: 1, BootID: bootID, Version: version, State: state}
 				if state == Accused {
 					e.Accuser = 5
 					all = append(all, e)
@@ -80,12 +80,12 @@ func TestEntriesMergeInAnyOrder(t *testing.T) {
 	}
 	for _, a := range all {
 		for _, b := range all {
-			ab := a.merged(b)
-			if ab != b.merged(a) || ab.merged(a) != ab || ab.merged(b) != ab {
+			ab := a.mergedWith(b)
+			if ab != b.mergedWith(a) || ab.mergedWith(a) != ab || ab.mergedWith(b) != ab {
 				t.Errorf("%+v and %+v", a, b)
 			}
 			for _, c := range all {
-				if ab.merged(c) != a.merged(b.merged(c)) {
+				if ab.mergedWith(c) != a.mergedWith(b.mergedWith(c)) {
 					t.Errorf("%+v, %+v and %+v", a, b, c)
 				}
 			}
@@ -93,8 +93,8 @@ func TestEntriesMergeInAnyOrder(t *testing.T) {
 	}
 }
 
-// Zones take turns, so that half of them still watch the others.
-func TestZonesTakeTurns(t *testing.T) {
+// Interleaved zones let the remaining zones monitor a failed one.
+func TestRingInterleavesZones(t *testing.T) {
 	var members []Member
 	for i := range 90 {
 		members = append(members, Member{unkai.NodeID(i + 1), string(rune('a' + i%3))})
@@ -102,17 +102,17 @@ func TestZonesTakeTurns(t *testing.T) {
 	ring := NewRing(members)
 	slices.Reverse(members)
 	if !slices.Equal(ring, NewRing(members)) {
-		t.Error("it depends on the order in which members are named")
+		t.Error("the ring depends on the order of its input")
 	}
 	for i := range ring {
 		if a, b := ring[i], ring[(i+1)%len(ring)]; a.Zone == b.Zone {
-			t.Errorf("%v and %v stand side by side", a, b)
+			t.Errorf("%v and %v are adjacent and in the same zone", a, b)
 		}
 	}
 }
 
-// Who talks before the topology is known here in which it is a member, is not forgotten.
-func TestAMemberMaySpeakEarly(t *testing.T) {
+// An entry that arrives before the topology that adds its member is applied later.
+func TestEarlyEntryIsKept(t *testing.T) {
 	g := New(Config{Self: 2, BootID: 5, InitialVersion: 1, Rand: func() uint64 { return 0 }})
 	g.SetMembers(1, NewRing([]Member{{ID: 1}, {ID: 2}}), 1)
 	early := Entry{ID: 9, BootID: 3, Version: 4, Status: Status{Serving: true}}
@@ -128,31 +128,30 @@ func TestAMemberMaySpeakEarly(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 	if len(g.early) > 0 || g.HasChanges() {
-		t.Error("it is looked at again")
+		t.Error("the early entry is still pending")
 	}
 }
 
-// What changes all the time is told when it has changed much.
-func TestNewsOfAWord(t *testing.T) {
-	was := Status{Epoch: 3, Serving: true, Clients: 100, Addr: Address{Peer: "a:1", AnnouncedAt: 5}}
+// Frequently changing fields are broadcast only after a large change.
+func TestStatusNeedsBroadcast(t *testing.T) {
+	prev := Status{Epoch: 3, Serving: true, Clients: 100, Addr: Address{Peer: "a:1", AnnouncedAt: 5}}
 	for want, change := range map[bool][]func(*Status){
-		false: {func(w *Status) { w.Epoch = 4 }, func(w *Status) { w.Clients = 60 }, func(w *Status) { w.Clients = 200 }, func(w *Status) { w.Addr.AnnouncedAt = 6 }},
+		false: {func(status *Status) { status.Epoch = 4 }, func(status *Status) { status.Clients = 60 }, func(status *Status) { status.Clients = 200 }, func(status *Status) { status.Addr.AnnouncedAt = 6 }},
 		true: {
-			func(w *Status) { w.Serving = false }, func(w *Status) { w.Full = true }, func(w *Status) { w.Clients = 0 }, func(w *Status) { w.Clients = 201 },
-			func(w *Status) { w.Addr.Peer = "b:1" }, func(w *Status) { w.Addr.Name = "b" },
+			func(status *Status) { status.Serving = false }, func(status *Status) { status.Full = true }, func(status *Status) { status.Clients = 0 }, func(status *Status) { status.Clients = 201 },
+			func(status *Status) { status.Addr.Peer = "b:1" }, func(status *Status) { status.Addr.Name = "b" },
 		},
 	} {
 		for i, f := range change {
-			w := was
-			if f(&w); w.isNews(was) != want {
-				t.Errorf("change %d to %+v is news: %v", i, w, !want)
+			status := prev
+			if f(&status); status.needsBroadcast(prev) != want {
+				t.Errorf("change %d to %+v: needsBroadcast = %v", i, status, !want)
 			}
 		}
 	}
 }
 
-// Who joins a large cluster changes the neighbours of some others only.
-func TestAJoinDisturbsFew(t *testing.T) {
+func TestJoinChangesFewNeighbours(t *testing.T) {
 	var members []Member
 	for i := range 256 {
 		members = append(members, Member{unkai.NodeID(i + 1), string(rune('a' + i%3))})
@@ -164,15 +163,15 @@ func TestAJoinDisturbsFew(t *testing.T) {
 		}
 		return out
 	}
-	changed, was := 0, next(members)
+	changed, prev := 0, next(members)
 	for i := range 20 {
 		for id, n := range next(append(members[:256:256], Member{unkai.NodeID(1000 + i), "a"})) {
-			if before, ok := was[id]; ok && before != n {
+			if before, ok := prev[id]; ok && before != n {
 				changed++
 			}
 		}
 	}
-	if changed > 20*inArc {
+	if changed > 20*minArcSize {
 		t.Errorf("each join changed the neighbour of %d others", changed/20)
 	}
 }

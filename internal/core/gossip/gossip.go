@@ -1,6 +1,7 @@
-// Package gossip is how members of a large cluster know who is there, at a cost that does not grow
-// with their number: each watches a few others, and only news travels. It is a step function: time,
-// in milliseconds, and chance are given to it. See docs/decisions/failure-detection.md.
+// Package gossip implements SWIM-style failure detection for large clusters, at a cost per member
+// that does not grow with the cluster. Each member pings a few ring neighbours and gossips only
+// changes. The package is a pure state machine: the caller supplies the time, in milliseconds, and
+// randomness. See docs/decisions/failure-detection.md.
 package gossip
 
 import (
@@ -11,123 +12,125 @@ import (
 )
 
 const (
-	// watches is how many others each member watches, and mostWatches how many when of some
-	// nothing is known yet.
-	watches     = 4
-	mostWatches = 8
+	// Each member monitors numMonitored live neighbours. It also monitors neighbours whose state is
+	// still unknown, up to maxMonitored in total.
+	numMonitored = 4
+	maxMonitored = 8
 
-	beatEvery = 1000 // a neighbour is asked whether it is there
-	lookAgain = 250  // so is one to which there is no connection
-	// What is evidence against a neighbour: nothing was heard for three beats, or there has been no
-	// connection for so long.
-	silentFor = 3 * beatEvery
-	lostFor   = 1000
-	denyFor   = 1000 // a suspect has to say that it is there
+	pingInterval      = 1000 // between pings to a neighbour
+	reconnectInterval = 250  // between pings to a disconnected neighbour
+	// A neighbour is missing after silenceTimeout without a message, or disconnectTimeout without a
+	// connection.
+	silenceTimeout    = 3 * pingInterval
+	disconnectTimeout = 1000
+	refuteTimeout     = 1000 // a suspect that does not refute in time is declared dead
 
-	// A member that comes late itself, or misses nearly all of its neighbours, or has never met the one
-	// that it misses, is the more patient by this factor.
-	mostPatience = 8
-	lateBy       = 500
+	// Timeouts are multiplied by maxTimeoutFactor if this member's own step is more than
+	// maxStepDelay late, if nearly all its neighbours are missing, or if it has never had direct
+	// contact with the missing one.
+	maxTimeoutFactor = 8
+	maxStepDelay     = 500
 
-	// friends is how many others each member tells of news, beside those that it watches. They stay
-	// the same ones, so that few connections are needed.
-	friends = 6
+	// numExtraTargets is the number of members that receive updates in addition to the monitored
+	// ones. The targets are stable, so few connections are needed.
+	numExtraTargets = 6
 
-	// They hear of what was said against somebody at once, and all else once a second. Each piece is
-	// told twice.
-	tellSoon  = 100
-	tellEvery = 1000
-	tellTimes = 2
-	maxNews   = 16_000 // bytes
+	// Accusations and refutations are broadcast every urgentInterval, and other updates every
+	// broadcastInterval. Each update is sent broadcastRepeats times.
+	urgentInterval    = 100
+	broadcastInterval = 1000
+	broadcastRepeats  = 2
+	maxBroadcastSize  = 16_000 // bytes
 
-	// differFor is how long tables may differ, while nothing is news, until they are compared.
-	differFor = 5000
-	// atFirst is how many others are asked for all that they know as soon as that differs: the first
-	// may have been started just now, too.
-	atFirst   = 3
-	mostEarly = 256
-	// probeEvery is how often one of the dead is asked: two halves of a cluster that were apart
-	// hold each other for dead.
-	probeEvery = 2000
+	// fullSyncDelay is how long two tables may differ, with no update pending, before a full sync.
+	fullSyncDelay = 5000
+	// eagerFullSyncs is the number of initial full syncs that skip the delay. One is not enough,
+	// because the first peer may also have just started.
+	eagerFullSyncs  = 3
+	maxEarlyEntries = 256
+	// deadProbeInterval is the time between pings to a random dead member. After a network
+	// partition, each side considers the other dead.
+	deadProbeInterval = 2000
 )
 
-// Message is to be sent as a question. Its answer belongs to Answered, and if there is none that
-// belongs to Failed.
+// Message is a request for the caller to send. The caller passes the outcome to HandleResponse,
+// HandleRejection or HandleFailure.
 type Message struct {
 	To   unkai.NodeID
 	Body []byte
 }
 
-// Config says who a member is.
+// Config identifies the local member.
 type Config struct {
 	Self   unkai.NodeID
-	BootID uint64 // of its process
-	// InitialVersion is the version that it begins with: higher than before if that is possible, as time is.
+	BootID uint64 // identifies this process
+	// InitialVersion should exceed the versions that earlier processes used. A timestamp works
+	// well.
 	InitialVersion uint64
 	Rand           func() uint64
 }
 
-// Gossip is one member's part. It is for one goroutine at a time.
+// Gossip is one member's protocol state. It is not safe for concurrent use.
 type Gossip struct {
-	cfg     Config
-	epoch   unkai.Epoch
-	self    *member
-	ring    []*member // from the one after this
-	members map[unkai.NodeID]*member
-	sum     uint64 // over all entries
-	news    []*member
-	early   map[unkai.NodeID]Entry // of nodes that are members in a newer topology, it seems
-	changed []*member              // since Changes was called last
-	ahead   unkai.NodeID
+	cfg       Config
+	epoch     unkai.Epoch
+	self      *member
+	ring      []*member // the other members, starting with this one's successor
+	members   map[unkai.NodeID]*member
+	digest    uint64 // XOR of the digests of all entries
+	updates   []*member
+	early     map[unkai.NodeID]Entry // entries of nodes that may be members in a newer topology
+	changed   []*member              // since the last DrainChanges
+	newerPeer unkai.NodeID
 
-	compared int // how often it has asked another one for all that it knows
+	fullSyncs int // number of full syncs that this member has started
 
-	watched  []*member
-	told     []*member // those that are watched, and friends
-	stale    bool      // they have to be chosen anew
-	due      int64     // when it wanted to be woken up
-	beat     int64     // when neighbours are asked next
-	tell     int64     // when news is told next
-	last     int64     // when it was told
-	probe    int64     // when one of the dead is asked next
-	patience int64
+	monitored       []*member
+	targets         []*member // the monitored members and the extra targets
+	targetsStale    bool      // monitored and targets must be chosen again
+	nextStepAt      int64
+	nextPingAt      int64
+	nextBroadcastAt int64
+	lastBroadcastAt int64
+	nextDeadProbeAt int64
+	timeoutFactor   int64
 }
 
-// member is another one, or this one.
+// member is a row of the member table: the gossiped entry plus local bookkeeping.
 type member struct {
 	Entry
-	hash    uint64 // of its id
-	queued  bool   // it is among the news
-	changed bool   // it is among the Changes
-	left    int    // how often it is to be told yet
-	since   int64  // that it is a suspect
+	hash        uint64 // of its ID
+	queued      bool   // it is in Gossip.updates
+	changed     bool   // it is in Gossip.changed
+	sendsLeft   int    // remaining broadcasts of its entry
+	suspectedAt int64
 
-	heard  int64 // when there was a sign of life last, or it was watched first
-	lost   int64 // since when there has been no connection; 0: there is one
-	asked  int64
-	met    bool  // this run of it was heard by this member itself
-	differ int64 // since when its table differs; 0: it does not
+	lastSeenAt     int64 // last sign of life, or the start of monitoring
+	disconnectedAt int64 // 0 while connected
+	lastPingAt     int64
+	hadContact     bool  // its current process has sent a message directly to this member
+	divergedAt     int64 // when its table began to differ from the local one; 0 if they match
 }
 
-// New is a member that knows nobody yet.
+// New returns a Gossip that knows no other members.
 func New(cfg Config) *Gossip {
-	g := &Gossip{cfg: cfg, patience: 1, members: map[unkai.NodeID]*member{}, early: map[unkai.NodeID]Entry{}}
+	g := &Gossip{cfg: cfg, timeoutFactor: 1, members: map[unkai.NodeID]*member{}, early: map[unkai.NodeID]Entry{}}
 	g.self = &member{Entry: Entry{ID: cfg.Self, BootID: cfg.BootID, Version: max(cfg.InitialVersion, 1)}}
 	g.members[cfg.Self] = g.self
-	g.sum = g.self.sum()
+	g.digest = g.self.digest()
 	return g
 }
 
-// SetMembers says who the members are, by the topology of an epoch.
+// SetMembers sets the members to those of the topology with the given epoch.
 func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
-	g.epoch, g.stale = epoch, true
+	g.epoch, g.targetsStale = epoch, true
 	members := make(map[unkai.NodeID]*member, len(ring)+1)
 	members[g.cfg.Self] = g.self
 	all, at := make([]*member, 0, len(ring)), 0
 	for _, n := range ring {
 		m := g.members[n.ID]
 		if m == nil {
-			m = &member{Entry: Entry{ID: n.ID}, hash: mix(uint64(n.ID))}
+			m = &member{Entry: Entry{ID: n.ID}, hash: splitMix64(uint64(n.ID))}
 		}
 		members[n.ID] = m
 		if m == g.self {
@@ -137,84 +140,85 @@ func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
 		all = append(all, m)
 	}
 	g.ring, g.members = append(slices.Clone(all[at:]), all[:at]...), members
-	g.news = slices.DeleteFunc(g.news, func(m *member) bool { return members[m.ID] != m })
+	g.updates = slices.DeleteFunc(g.updates, func(m *member) bool { return members[m.ID] != m })
 	g.changed = slices.DeleteFunc(g.changed, func(m *member) bool { return members[m.ID] != m })
-	g.sum = 0
+	g.digest = 0
 	for _, m := range members {
-		g.sum ^= m.sum()
+		g.digest ^= m.digest()
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.early)) {
-		g.learn(g.early[id], now)
+		g.mergeEntry(g.early[id], now)
 	}
 	clear(g.early)
 }
 
-// SetStatus notes what this member says of itself, which is news if it is another word than before.
-func (g *Gossip) SetStatus(w Status) {
-	if w.isNews(g.self.Status) {
-		g.say(w, g.self.Version+1)
+// SetStatus publishes this member's status if it has changed significantly.
+func (g *Gossip) SetStatus(status Status) {
+	if status.needsBroadcast(g.self.Status) {
+		g.publishStatus(status, g.self.Version+1)
 	}
 }
 
-// say is this member's next word, at a higher version.
-func (g *Gossip) say(w Status, version uint64) {
-	g.put(g.self, Entry{ID: g.cfg.Self, BootID: g.cfg.BootID, Version: version, Status: w}, 0)
+func (g *Gossip) publishStatus(status Status, version uint64) {
+	g.setEntry(g.self, Entry{ID: g.cfg.Self, BootID: g.cfg.BootID, Version: version, Status: status}, 0)
 }
 
-// put notes a new entry, which is news.
-func (g *Gossip) put(m *member, e Entry, now int64) {
-	before := m.Entry
-	g.sum ^= m.sum() ^ e.sum()
+// setEntry replaces a member's entry and queues it for broadcast.
+func (g *Gossip) setEntry(m *member, e Entry, now int64) {
+	prev := m.Entry
+	g.digest ^= m.digest() ^ e.digest()
 	m.Entry = e
 	if m != g.self && !m.changed {
 		m.changed, g.changed = true, append(g.changed, m)
 	}
-	g.stale = g.stale || before.Version == 0 || (before.State == Dead) != (e.State == Dead)
+	g.targetsStale = g.targetsStale || prev.Version == 0 || (prev.State == Dead) != (e.State == Dead)
 	if e.State == Suspect {
-		m.since = now
+		m.suspectedAt = now
 	}
-	if e.Version != before.Version { // it has said so itself, so it is there
-		m.heard, m.lost = now, 0
-		// Who was accused wrongly may be out of this member's reach alone.
-		m.met = m.met && e.BootID == before.BootID && before.State == Alive
+	if e.Version != prev.Version { // only a live member increments its version
+		m.lastSeenAt, m.disconnectedAt = now, 0
+		// A member that refuted an accusation may be unreachable only from here, so give it the
+		// longer timeout until it makes direct contact.
+		m.hadContact = m.hadContact && e.BootID == prev.BootID && prev.State == Alive
 	}
 	if !m.queued {
-		m.queued, g.news = true, append(g.news, m)
+		m.queued, g.updates = true, append(g.updates, m)
 	}
-	m.left = tellTimes
-	if e.State != Alive || before.State != Alive {
-		g.hurry()
+	m.sendsLeft = broadcastRepeats
+	if e.State != Alive || prev.State != Alive {
+		g.expediteBroadcast()
 	}
 }
 
-// hurry has news told soon.
-func (g *Gossip) hurry() { g.tell = min(g.tell, g.last+tellSoon) }
+func (g *Gossip) expediteBroadcast() {
+	g.nextBroadcastAt = min(g.nextBroadcastAt, g.lastBroadcastAt+urgentInterval)
+}
 
-// learn notes what was heard of a member, unless that is old.
-func (g *Gossip) learn(e Entry, now int64) {
+// mergeEntry merges e into the table. It refutes an entry that contradicts this member's own.
+func (g *Gossip) mergeEntry(e Entry, now int64) {
 	m := g.members[e.ID]
-	if m == nil { // it is none here, or not yet
-		if known, ok := g.early[e.ID]; ok || len(g.early) < mostEarly {
-			g.early[e.ID] = known.merged(e)
+	if m == nil { // not a member in the local topology, or not yet
+		if known, ok := g.early[e.ID]; ok || len(g.early) < maxEarlyEntries {
+			g.early[e.ID] = known.mergedWith(e)
 		}
 		return
 	}
 	if m == g.self {
 		if e.Version < maxVersion && (e.Version > m.Version || e.Version == m.Version && (e.BootID != m.BootID || e.State != Alive)) {
-			g.say(m.Status, e.Version+1) // it is not dead, or not any more
-			g.hurry()
+			g.publishStatus(m.Status, e.Version+1) // refute the entry with a higher version
+			g.expediteBroadcast()
 		}
 		return
 	}
-	if next := m.merged(e); next != m.Entry {
-		g.put(m, next, now)
+	if next := m.mergedWith(e); next != m.Entry {
+		g.setEntry(m, next, now)
 	}
 }
 
-// HasChanges reports whether there are Changes.
+// HasChanges reports whether DrainChanges would return any entries.
 func (g *Gossip) HasChanges() bool { return len(g.changed) > 0 }
 
-// DrainChanges are those of the others of whom something new is known since this was asked last.
+// DrainChanges returns the entries of other members that have changed since the last call.
 func (g *Gossip) DrainChanges() (out []Entry) {
 	for _, m := range g.changed {
 		m.changed = false
@@ -224,16 +228,16 @@ func (g *Gossip) DrainChanges() (out []Entry) {
 	return out
 }
 
-// Targets are those with whom this member talks again and again.
+// Targets returns the members to which this member regularly sends messages.
 func (g *Gossip) Targets() []unkai.NodeID {
-	out := make([]unkai.NodeID, len(g.told))
-	for i, m := range g.told {
+	out := make([]unkai.NodeID, len(g.targets))
+	for i, m := range g.targets {
 		out[i] = m.ID
 	}
 	return out
 }
 
-// Entries are what is known of all others.
+// Entries returns the known entries of all other members.
 func (g *Gossip) Entries() []Entry {
 	out := make([]Entry, 0, len(g.ring))
 	for _, m := range g.ring {
@@ -244,83 +248,86 @@ func (g *Gossip) Entries() []Entry {
 	return out
 }
 
-// PopNewerPeer is a member that has told of a newer topology since this was asked last; 0: nobody has.
+// PopNewerPeer returns a member that has reported a newer epoch since the last call, or 0.
 func (g *Gossip) PopNewerPeer() unkai.NodeID {
-	id := g.ahead
-	g.ahead = 0
+	id := g.newerPeer
+	g.newerPeer = 0
 	return id
 }
 
-// HandleRequest takes a question of another node, and gives the answer.
-func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, question []byte) ([]byte, error) {
-	q, err := decode(from, question)
+// HandleRequest processes a request and returns the response. The response corrects the sender's
+// outdated entries. In a full sync it also holds the entries that the sender lacks.
+func (g *Gossip) HandleRequest(now int64, from unkai.NodeID, body []byte) ([]byte, error) {
+	req, err := decodeMessage(from, body)
 	if err != nil {
 		return nil, err
 	}
-	m := g.take(now, from, &q)
-	a := message{epoch: g.epoch, sum: g.sum, entries: []Entry{g.self.Entry}}
+	m := g.mergeMessage(now, from, &req)
+	resp := message{epoch: g.epoch, digest: g.digest, entries: []Entry{g.self.Entry}}
 	if m == nil {
-		return a.encode(), nil
+		return resp.encode(), nil
 	}
-	told := make(map[unkai.NodeID]bool, len(q.entries))
-	for _, e := range q.entries {
-		told[e.ID] = true
+	received := make(map[unkai.NodeID]bool, len(req.entries))
+	for _, e := range req.entries {
+		received[e.ID] = true
 		if known := g.members[e.ID]; known != nil && known != g.self && known.Entry != e {
-			a.entries = append(a.entries, known.Entry)
+			resp.entries = append(resp.entries, known.Entry)
 		}
 	}
-	if q.whole {
+	if req.fullSync {
 		for _, known := range g.ring {
-			if known.Version > 0 && !told[known.ID] {
-				a.entries = append(a.entries, known.Entry)
+			if known.Version > 0 && !received[known.ID] {
+				resp.entries = append(resp.entries, known.Entry)
 			}
 		}
 	}
-	return a.encode(), nil
+	return resp.encode(), nil
 }
 
-// HandleResponse takes an answer to one of its messages.
-func (g *Gossip) HandleResponse(now int64, from unkai.NodeID, answer []byte) error {
-	a, err := decode(from, answer)
+// HandleResponse processes the response to a Message.
+func (g *Gossip) HandleResponse(now int64, from unkai.NodeID, body []byte) error {
+	resp, err := decodeMessage(from, body)
 	if err == nil {
-		g.take(now, from, &a)
+		g.mergeMessage(now, from, &resp)
 	}
 	return err
 }
 
-// HandleFailure says that a message had no answer: because there is no connection, or else because none
-// came in time, of which silence tells.
+// HandleFailure records that a Message got no response. lost is true if there was no connection. A
+// timeout needs no action, because silenceTimeout covers it.
 func (g *Gossip) HandleFailure(now int64, to unkai.NodeID, lost bool) {
-	if m := g.members[to]; m != nil && lost && m.lost == 0 {
-		m.lost = now
+	if m := g.members[to]; m != nil && lost && m.disconnectedAt == 0 {
+		m.disconnectedAt = now
 	}
 }
 
-// HandleRejection says that another node is there that does not take part, as it is starting or stopping.
+// HandleRejection records that a node rejected a Message because it is starting or stopping. A
+// rejection is a sign of life.
 func (g *Gossip) HandleRejection(now int64, from unkai.NodeID) {
 	if m := g.members[from]; m != nil {
-		m.heard, m.lost = now, 0
+		m.lastSeenAt, m.disconnectedAt = now, 0
 	}
 }
 
-// take learns from a message. It gives who has sent it; nil: that is no member.
-func (g *Gossip) take(now int64, from unkai.NodeID, t *message) *member {
+// mergeMessage merges a message's entries and returns the sender. It ignores the message and
+// returns nil if the sender is not another member.
+func (g *Gossip) mergeMessage(now int64, from unkai.NodeID, msg *message) *member {
 	m := g.members[from]
 	if m == nil || m == g.self {
 		return nil
 	}
-	for _, e := range t.entries {
-		g.learn(e, now)
+	for _, e := range msg.entries {
+		g.mergeEntry(e, now)
 	}
-	m.heard, m.lost, m.met = now, 0, m.BootID == t.entries[0].BootID
-	if t.epoch > g.epoch {
-		g.ahead = from
+	m.lastSeenAt, m.disconnectedAt, m.hadContact = now, 0, m.BootID == msg.entries[0].BootID
+	if msg.epoch > g.epoch {
+		g.newerPeer = from
 	}
 	switch {
-	case t.sum == g.sum || t.whole:
-		m.differ = 0
-	case m.differ == 0:
-		m.differ = now
+	case msg.digest == g.digest || msg.fullSync:
+		m.divergedAt = 0
+	case m.divergedAt == 0:
+		m.divergedAt = now
 	}
 	return m
 }

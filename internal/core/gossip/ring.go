@@ -8,48 +8,48 @@ import (
 	"unkai"
 )
 
-// Member is a node as the topology has it.
+// Member is a node of the topology.
 type Member struct {
 	ID   unkai.NodeID
 	Zone string
 }
 
-// Ring has the members in the order in which they watch each other: by hash, and zones take turns
-// as evenly as their sizes allow. So whoever is left of a cluster that has lost a zone still watches
-// each node of that. They do within arcs of the ring, so that who joins changes the neighbours of
-// some only.
+// Ring lists the members in monitoring order. They are sorted by hash, with zones interleaved as
+// evenly as their sizes allow, so the survivors of a zone failure still monitor every node of that
+// zone. Zones are interleaved within arcs of the ring, so a join changes only some members'
+// neighbours.
 type Ring []Member
 
-// inArc is how many members an arc has at least, on average.
-const inArc = 64
+// minArcSize is the minimum average number of members in an arc.
+const minArcSize = 64
 
-// NewRing puts members in their order.
+// NewRing sorts members into monitoring order.
 func NewRing(members []Member) Ring {
-	type place struct {
+	type slot struct {
 		Member
-		hash uint64
-		at   float64
+		hash     uint64
+		position float64
 	}
-	type part struct {
+	type arcZone struct {
 		arc  uint64
 		zone string
 	}
-	zones, arcs := map[part][]place{}, max(0, bits.Len(uint(len(members)/inArc))-1) // as a power of two
+	zones, arcBits := map[arcZone][]slot{}, max(0, bits.Len(uint(len(members)/minArcSize))-1)
 	for _, m := range members {
-		p := place{Member: m, hash: mix(uint64(m.ID))}
-		at := part{p.hash >> (64 - arcs), m.Zone}
-		zones[at] = append(zones[at], p)
+		p := slot{Member: m, hash: splitMix64(uint64(m.ID))}
+		key := arcZone{p.hash >> (64 - arcBits), m.Zone}
+		zones[key] = append(zones[key], p)
 	}
-	all := make([]place, 0, len(members))
-	for at, zone := range zones {
-		slices.SortFunc(zone, func(a, b place) int { return cmp.Compare(a.hash, b.hash) })
+	all := make([]slot, 0, len(members))
+	for key, zone := range zones {
+		slices.SortFunc(zone, func(a, b slot) int { return cmp.Compare(a.hash, b.hash) })
 		for i := range zone {
-			zone[i].at = float64(at.arc) + (float64(i)+0.5)/float64(len(zone))
+			zone[i].position = float64(key.arc) + (float64(i)+0.5)/float64(len(zone))
 		}
 		all = append(all, zone...)
 	}
-	slices.SortFunc(all, func(a, b place) int {
-		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.hash, b.hash))
+	slices.SortFunc(all, func(a, b slot) int {
+		return cmp.Or(cmp.Compare(a.position, b.position), cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.hash, b.hash))
 	})
 	ring := make(Ring, len(all))
 	for i, p := range all {

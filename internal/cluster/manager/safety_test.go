@@ -17,44 +17,44 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// passage lets those questions and answers through that a test wants.
-type passage struct {
+// filteredCluster delivers only the requests and responses that its rule allows.
+type filteredCluster struct {
 	all  map[unkai.NodeID]*manager.Manager
-	rule atomic.Pointer[func(from, to unkai.NodeID, do string) (there, back bool)]
+	rule atomic.Pointer[func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)]
 }
 
-// let changes the rule, also while questions are under way.
-func (p *passage) let(rule func(from, to unkai.NodeID, do string) (there, back bool)) {
+// setRule may be called while requests are in flight.
+func (p *filteredCluster) setRule(rule func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)) {
 	p.rule.Store(&rule)
 }
 
-type passageWire struct {
-	n    *passage
+type filteredNetwork struct {
+	n    *filteredCluster
 	from unkai.NodeID
 }
 
-func (w passageWire) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+func (w filteredNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 	var head struct {
 		Do string `json:"do"`
 	}
-	if err := json.Unmarshal(q, &head); err != nil {
+	if err := json.Unmarshal(req, &head); err != nil {
 		return nil, err
 	}
-	there, back := (*w.n.rule.Load())(w.from, to, head.Do)
+	deliverRequest, deliverResponse := (*w.n.rule.Load())(w.from, to, head.Do)
 	time.Sleep(time.Millisecond)
 	var a []byte
-	if there {
-		a = w.n.all[to].Serve(w.from, q)
+	if deliverRequest {
+		a = w.n.all[to].Serve(w.from, req)
 	}
-	if !there || !back {
+	if !deliverRequest || !deliverResponse {
 		<-ctx.Done()
 		return nil, errLost
 	}
 	return a, nil
 }
 
-// passages is a network of so many nodes that hold everything.
-func passages(t *testing.T, nodes unkai.NodeID) (*passage, topology.Topology) {
+// newFilteredCluster starts the given number of attached nodes.
+func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, topology.Topology) {
 	t.Helper()
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var others []unkai.NodeID
@@ -68,10 +68,10 @@ func passages(t *testing.T, nodes unkai.NodeID) (*passage, topology.Topology) {
 	if top, err = top.Attach(others...); err != nil {
 		t.Fatal(err)
 	}
-	net := &passage{all: map[unkai.NodeID]*manager.Manager{}}
+	net := &filteredCluster{all: map[unkai.NodeID]*manager.Manager{}}
 	for id := unkai.NodeID(1); id <= nodes; id++ {
 		m, err := manager.Open(manager.Config{
-			Self: id, TopologyFile: &memory{}, PaxosFile: &memory{}, Network: passageWire{net, id}, Now: now,
+			Self: id, TopologyFile: &memFile{}, PaxosFile: &memFile{}, Network: filteredNetwork{net, id}, Now: now,
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
@@ -87,11 +87,11 @@ func passages(t *testing.T, nodes unkai.NodeID) (*passage, topology.Topology) {
 	return net, top
 }
 
-// A node proposes one topology at a ballot, also if it is no manager: else two could
-// be decided for one epoch.
-func TestABallotIsForOneTopology(t *testing.T) {
+// A node never proposes two values at one ballot, even if it is not a manager. Otherwise two
+// topologies could be chosen for one epoch.
+func TestBallotIsNotReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, top := passages(t, 4)
+		net, top := newFilteredCluster(t, 4)
 		ms := top.Managers
 		var x unkai.NodeID
 		for id := unkai.NodeID(1); id <= 4; id++ {
@@ -110,13 +110,13 @@ func TestABallotIsForOneTopology(t *testing.T) {
 			})
 			return err
 		}
-		// 1: only the first manager accepts, and its answer is lost.
-		net.let(func(_, to unkai.NodeID, do string) (bool, bool) {
+		// 1: only the first manager accepts, and its response is lost.
+		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
 			return do == "prepare" || to == ms[0], do == "prepare"
 		})
 		t.Log("first change:", change(x, 50))
-		// 2: the others decide another one; nobody is told.
-		net.let(func(_, to unkai.NodeID, do string) (bool, bool) {
+		// 2: the other managers choose another value, and all announcements are lost.
+		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
 			ok := to != ms[0] && do != "tell"
 			return ok, ok
 		})
@@ -124,7 +124,7 @@ func TestABallotIsForOneTopology(t *testing.T) {
 			t.Fatal("second change: ", err)
 		}
 		// 3: the first manager finishes what it has accepted, with the second.
-		net.let(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
 			ok := to == ms[1] && from != x && do != "tell"
 			return ok, ok
 		})
@@ -141,20 +141,20 @@ func TestABallotIsForOneTopology(t *testing.T) {
 	})
 }
 
-// A flush by somebody else, which this node has not heard of, is not its own: what was
-// stored between the two must go too.
-func TestAFlushThatAnotherHasMade(t *testing.T) {
+// A node must not mistake a flush that it missed for its own, because its own flush must also
+// remove the items stored since.
+func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, _ := passages(t, 3)
-		net.let(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 2, to != 2 })
+		net, _ := newFilteredCluster(t, 3)
+		net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 2, to != 2 })
 		if err := net.all[1].Flush(0); err != nil {
 			t.Fatal(err)
 		}
 		first := net.all[1].Topology().FlushEpoch
-		if heard := net.all[2].Topology().Epoch; heard >= first {
-			t.Fatalf("the second has heard of epoch %d", heard)
+		if epoch := net.all[2].Topology().Epoch; epoch >= first {
+			t.Fatalf("node 2 already knows epoch %d", epoch)
 		}
-		net.let(func(unkai.NodeID, unkai.NodeID, string) (bool, bool) { return true, true })
+		net.setRule(func(unkai.NodeID, unkai.NodeID, string) (bool, bool) { return true, true })
 		if err := net.all[2].Flush(0); err != nil {
 			t.Fatal(err)
 		}
@@ -165,13 +165,12 @@ func TestAFlushThatAnotherHasMade(t *testing.T) {
 	})
 }
 
-// Nobody is told of a topology that may be forgotten, and nothing is promised about
-// the one after it.
-func TestATopologyThatMayBeForgotten(t *testing.T) {
-	file := &memory{}
+// A manager does not report a topology that may not be durable.
+func TestUncertainTopologyIsNotServed(t *testing.T) {
+	file := &memFile{}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	m, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: file, PaxosFile: &memory{}, Network: nobody{}, Now: now,
+		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Network: unreachableNetwork{}, Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return first, nil })
 	if err != nil {
@@ -182,20 +181,22 @@ func TestATopologyThatMayBeForgotten(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	file.breakWith(manager.ErrUncertain)
+	file.failWith(manager.ErrUncertain)
 	if err := m.Flush(0); !errors.Is(err, manager.ErrInDoubt) {
-		t.Errorf("a change that may be forgotten: %v", err)
+		t.Errorf("got %v, want ErrInDoubt", err)
 	}
-	ask := func() string { return string(m.Serve(2, []byte(`{"do":"fetch"}`))) }
-	if got := ask(); !strings.Contains(got, "error") || strings.Contains(got, "whole") {
-		t.Errorf("told of it: %s", got)
+	fetch := func() string { return string(m.Serve(2, []byte(`{"do":"fetch"}`))) }
+	if got := fetch(); !strings.Contains(got, "error") || strings.Contains(got, "whole") {
+		t.Errorf("served an uncertain topology: %s", got)
 	}
-	file.breakWith(nil)
-	if got := ask(); strings.Contains(got, "error") || !strings.Contains(got, "whole") {
-		t.Errorf("when it stands: %s", got)
+	file.failWith(nil)
+	if got := fetch(); strings.Contains(got, "error") || !strings.Contains(got, "whole") {
+		t.Errorf("after the disk recovered: %s", got)
 	}
 }
 
-type nobody struct{}
+type unreachableNetwork struct{}
 
-func (nobody) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) { return nil, errLost }
+func (unreachableNetwork) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+	return nil, errLost
+}

@@ -12,11 +12,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A change that another manager has found, and proposed again, is still that of whoever
-// began it: it is not told that somebody else was faster.
-func TestAChangeThatAnotherProposesAgain(t *testing.T) {
+// If another manager finds and re-proposes a change, the original proposer still reports success.
+func TestReproposedChangeSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, top := passages(t, 4)
+		net, top := newFilteredCluster(t, 4)
 		ms := top.Managers
 		x := unkai.NodeID(1)
 		for slices.Contains(ms, x) {
@@ -24,15 +23,15 @@ func TestAChangeThatAnotherProposesAgain(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		// Only the first manager accepts, and its answer is lost.
-		net.let(func(_, to unkai.NodeID, do string) (bool, bool) {
+		// Only the first manager accepts, and its response is lost.
+		net.setRule(func(_, to unkai.NodeID, do string) (bool, bool) {
 			return do == "prepare" || to == ms[0], do == "prepare"
 		})
 		changed := make(chan error, 1)
 		go func() {
 			_, err := net.all[x].ChangeTopology(ctx, func(b *topology.Topology) (topology.Topology, error) {
 				if _, ok := b.Node(50); ok {
-					return topology.Topology{}, errors.New("somebody else was faster")
+					return topology.Topology{}, errors.New("the change was attributed to another proposer")
 				}
 				return b.Join(topology.Node{ID: 50, Weight: 1})
 			})
@@ -42,23 +41,24 @@ func TestAChangeThatAnotherProposesAgain(t *testing.T) {
 		if !net.all[ms[0]].HasPendingProposal() {
 			t.Fatal("the first manager has not accepted")
 		}
-		// The second finds it and proposes it again, but only it accepts that.
-		net.let(func(from, to unkai.NodeID, do string) (bool, bool) {
+		// The second manager finds the value and proposes it again, but only its own acceptor
+		// accepts.
+		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
 			ok := from == ms[1] && to == ms[0] && do == "prepare"
 			return ok, ok
 		})
 		short, end := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer end()
-		_ = net.all[ms[1]].FinishProposal(short) // which cannot be brought to its end
+		_ = net.all[ms[1]].FinishProposal(short) // cannot reach a quorum
 		if !net.all[ms[1]].HasPendingProposal() {
 			t.Fatal("the second manager has not accepted")
 		}
-		net.let(func(from, to unkai.NodeID, do string) (bool, bool) {
+		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
 			ok := from == x && to != ms[0] && do != "tell"
 			return ok, ok
 		})
 		if err := <-changed; err != nil {
-			t.Errorf("the change was decided, and is said to have failed: %v", err)
+			t.Errorf("the committed change was reported as failed: %v", err)
 		}
 		if _, ok := net.all[x].Topology().Node(50); !ok {
 			t.Error("the change was not decided")

@@ -1,0 +1,321 @@
+package manager
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/paxos"
+	"unkai/internal/core/topology"
+)
+
+// ChangeTopology commits the topology that f derives from the newest one, and returns it. If
+// another change commits first, f is called again. It returns when ctx ends or f fails. After
+// ErrInDoubt the change may or may not be committed. After any other error it is not.
+func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+	select {
+	case m.proposing <- struct{}{}:
+		defer func() { <-m.proposing }()
+	case <-ctx.Done():
+		return nil, fmt.Errorf("change the topology: %w", ctx.Err())
+	}
+	if m.ctx.Err() != nil {
+		return nil, errClosed
+	}
+	for {
+		base := m.current.Load()
+		next, err := f(base)
+		if err != nil {
+			return nil, err
+		}
+		if next.Epoch != base.Epoch+1 {
+			return nil, fmt.Errorf("change the topology: epoch %d after %d", next.Epoch, base.Epoch)
+		}
+		if err := next.Seal(); err != nil {
+			return nil, err
+		}
+		d, err := encodeDecision(base, &next)
+		if err != nil {
+			return nil, fmt.Errorf("change the topology: %w", err)
+		}
+		// A sole manager commits by writing the topology, unless another node has started a Paxos
+		// round.
+		if len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
+			err := m.installTopology(d.next, d.deltas, true)
+			if err == nil {
+				m.announceDecision(base, d)
+				return d.next, nil
+			}
+			if errors.Is(err, ErrUncertain) {
+				return nil, fmt.Errorf("%w: %w", ErrInDoubt, err)
+			}
+			if !errors.Is(err, errContended) {
+				return nil, err
+			}
+		}
+		isOwn, err := m.runPaxos(ctx, base, d)
+		if err != nil {
+			return nil, fmt.Errorf("change the topology: %w", err)
+		}
+		if isOwn {
+			return d.next, nil
+		}
+	}
+}
+
+// HasPendingProposal reports whether this manager has accepted a topology whose outcome it does not
+// know.
+func (m *Manager) HasPendingProposal() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state.ForEpoch(m.current.Load().Epoch+1).Accepted != paxos.Ballot{}
+}
+
+// FinishProposal commits an abandoned proposal, if there is one, so that it cannot take effect
+// unexpectedly much later.
+func (m *Manager) FinishProposal(ctx context.Context) error {
+	select {
+	case m.proposing <- struct{}{}:
+		defer func() { <-m.proposing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	_, err := m.runPaxos(ctx, m.current.Load(), nil)
+	return err
+}
+
+// runPaxos decides the topology that follows base and reports whether d was chosen. If another
+// value was chosen, that topology is installed. If d is nil, runPaxos only completes an existing
+// proposal.
+func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *decision) (isOwn bool, err error) {
+	var value []byte
+	if d != nil {
+		value = d.value
+	}
+	epoch := base.Epoch + 1
+	m.mu.Lock()
+	p := attempt{base: base, maxBallot: m.state.ForEpoch(epoch).Promised}
+	m.mu.Unlock()
+	offered := false // an acceptor may have accepted value
+	var firstBallot paxos.Ballot
+	for try := 0; ; try++ {
+		if try > 0 {
+			if err := m.backOff(ctx, try); err != nil {
+				return false, p.failureError(offered, err)
+			}
+		}
+		p.Proposer = paxos.NewProposer(m.cfg.Self, len(base.Managers), value, p.maxBallot)
+		p.errs = nil
+		newer := m.runPhase(ctx, &p, request{Action: actionPrepare, Epoch: epoch, Ballot: p.Ballot, KnownVersion: versionOf(base)})
+		if !newer && p.HasQuorum() {
+			proposed := p.Value()
+			if proposed == nil {
+				return false, nil
+			}
+			if err := m.reserveBallot(epoch, p.Ballot); err != nil {
+				return false, p.failureError(offered, err)
+			}
+			if firstBallot == (paxos.Ballot{}) {
+				firstBallot = p.Ballot
+			}
+			// An identical value from another proposer, such as a flush, is not this change: it may
+			// have been chosen long ago, and would not cover later writes. But no value was
+			// accepted when this one was first offered, so an identical value after that is this
+			// one, proposed again by another node.
+			acceptedAt := p.AcceptedBallot()
+			isOwn := bytes.Equal(proposed, value) && (offered || acceptedAt == paxos.Ballot{} || acceptedAt.Node == m.cfg.Self && !acceptedAt.Less(firstBallot))
+			offered = offered || isOwn
+			p.StartAccept()
+			newer = m.runPhase(ctx, &p, request{Action: actionAccept, Epoch: epoch, Ballot: p.Ballot, Value: proposed, KnownVersion: versionOf(base)})
+			if p.HasQuorum() {
+				if d == nil || !bytes.Equal(proposed, value) {
+					if d, err = decodeDecision(base, proposed); err != nil {
+						return false, fmt.Errorf("apply the committed topology: %w", err)
+					}
+				}
+				return isOwn, m.commitDecision(base, d)
+			}
+		}
+		p.maxBallot = p.MaxBallot()
+		if t := m.current.Load(); newer || t.Epoch > base.Epoch {
+			// Another node decided the epoch, possibly with this value.
+			t = m.current.Load()
+			isOwn := offered && versionOf(t) == versionOf(d.next)
+			if !isOwn && offered && t.Epoch > epoch {
+				return false, fmt.Errorf("%w: other changes were committed concurrently", ErrInDoubt)
+			}
+			return isOwn, nil
+		}
+		if ctx.Err() != nil || len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
+			return false, p.failureError(offered, ctx.Err())
+		}
+	}
+}
+
+// reserveBallot durably promises b to this node's own acceptor, so that the node never proposes two
+// values at one ballot, even after a restart or if it is not a manager. A manager has usually made
+// that promise already, in response to its own prepare.
+func (m *Manager) reserveBallot(epoch unkai.Epoch, b paxos.Ballot) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.ensurePersisted(); err != nil {
+		return err
+	}
+	next, ok := m.state.ForEpoch(epoch).Prepare(b)
+	if !ok || m.current.Load().Epoch >= epoch { // another proposer is ahead, which the acceptors will report
+		return nil
+	}
+	if err := m.persistPaxosState(next); err != nil {
+		return fmt.Errorf("persist the proposal for the next topology: %w", err)
+	}
+	return nil
+}
+
+// attempt is a Proposer plus the errors of its current round.
+type attempt struct {
+	paxos.Proposer
+	base      *topology.Topology
+	maxBallot paxos.Ballot
+	errs      []error
+}
+
+// failureError returns the error for a change that could not be decided.
+func (p *attempt) failureError(offered bool, err error) error {
+	err = errors.Join(append(p.errs, err)...)
+	if n := len(p.errs); n > 0 && len(p.base.Managers) > 1 {
+		err = fmt.Errorf("%d of %d managers did not accept the change, and %d must accept it; topology changes are blocked, "+
+			"but reads and writes do not need the managers: %w",
+			n, len(p.base.Managers), paxos.Majority(len(p.base.Managers)), err)
+	}
+	if offered {
+		return fmt.Errorf("%w: %w", ErrInDoubt, err)
+	}
+	return err
+}
+
+// commitDecision announces and installs a chosen topology. It may announce first, because the value
+// is already durable on a majority.
+func (m *Manager) commitDecision(base *topology.Topology, d *decision) error {
+	m.announceDecision(base, d)
+	if err := m.installTopology(d.next, d.deltas, false); err != nil {
+		return fmt.Errorf("%w: %w", ErrInDoubt, err)
+	}
+	return nil
+}
+
+// runPhase sends req to all managers of the base topology and counts votes until the outcome is
+// known. It reports whether a manager returned a newer topology.
+func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer bool) {
+	m.rounds.Add(1)
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	defer cancel()
+	type reply struct {
+		from unkai.NodeID
+		resp response
+		err  error
+	}
+	managers := p.base.Managers
+	replies := make(chan reply, len(managers))
+	for _, id := range managers {
+		if id == m.cfg.Self {
+			continue
+		}
+		if !m.tryStartTask() {
+			replies <- reply{id, response{}, errClosed}
+			continue
+		}
+		go func() {
+			defer m.running.Done()
+			resp, err := m.callManager(ctx, id, req)
+			replies <- reply{id, resp, err}
+		}()
+	}
+	waiting := len(managers)
+	if slices.Contains(managers, m.cfg.Self) {
+		replies <- reply{m.cfg.Self, m.handleRequest(req), nil}
+	}
+	for waiting > 0 && !p.HasQuorum() && !p.IsQuorumImpossible() && !newer {
+		r := <-replies
+		waiting--
+		if r.err == nil && r.resp.Error != "" {
+			r.err = errors.New(r.resp.Error)
+		}
+		switch {
+		case r.err != nil:
+			p.errs = append(p.errs, fmt.Errorf("%v: %w", r.from, r.err))
+			p.RecordReject(paxos.Ballot{})
+		case r.resp.Update != nil:
+			if err := m.installUpdate(r.resp.Update); err != nil {
+				p.errs = append(p.errs, err)
+				p.RecordReject(paxos.Ballot{})
+				continue
+			}
+			newer = true
+		case !r.resp.OK:
+			p.RecordReject(r.resp.State.Promised)
+		case req.Action == actionPrepare:
+			p.RecordPromise(r.resp.State)
+		default:
+			p.RecordAccept()
+		}
+	}
+	return newer
+}
+
+// callManager sends req to another manager. If that manager is behind, callManager retries once
+// with the missing changes attached.
+func (m *Manager) callManager(ctx context.Context, to unkai.NodeID, req request) (response, error) {
+	text, err := json.Marshal(req)
+	if err != nil {
+		return response{}, err
+	}
+	resp, err := m.callEncoded(ctx, to, text)
+	if err != nil || resp.NeedsUpdateFrom == nil {
+		return resp, err
+	}
+	m.mu.Lock()
+	req.Update, err = m.updateFor(*resp.NeedsUpdateFrom)
+	m.mu.Unlock()
+	if err == nil {
+		text, err = json.Marshal(req)
+	}
+	if err != nil {
+		return response{}, err
+	}
+	return m.callEncoded(ctx, to, text)
+}
+
+func (m *Manager) callEncoded(ctx context.Context, to unkai.NodeID, text []byte) (response, error) {
+	reply, err := m.cfg.Network.Call(ctx, to, text)
+	if err != nil {
+		return response{}, err
+	}
+	var resp response
+	if err := json.Unmarshal(reply, &resp); err != nil {
+		return response{}, err
+	}
+	if resp.Error != "" && resp.NeedsUpdateFrom == nil {
+		return response{}, errors.New(resp.Error)
+	}
+	return resp, nil
+}
+
+// backOff sleeps for a random, exponentially growing time, so that competing proposers separate.
+func (m *Manager) backOff(ctx context.Context, try int) error {
+	maxDelay := uint64(10*time.Millisecond) << min(try, 5)
+	t := time.NewTimer(time.Duration(m.cfg.Rand() % maxDelay))
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-m.ctx.Done():
+		return errClosed
+	}
+}

@@ -1,0 +1,61 @@
+package manager
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"unkai/internal/core/topology"
+)
+
+// UpdateSince returns the changes since a version from EncodeVersion, as JSON for ApplyUpdate. It
+// returns nil if there are none. It serves gateways, which have no manager.
+func (m *Manager) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
+	var from version
+	if len(known) > 0 {
+		if err := json.Unmarshal(known, &from); err != nil {
+			return nil, fmt.Errorf("invalid topology version: %w", err)
+		}
+	}
+	m.mu.Lock()
+	upd, err := m.updateFor(from)
+	m.mu.Unlock()
+	if upd == nil || err != nil {
+		return nil, err
+	}
+	return json.Marshal(upd)
+}
+
+// EncodeVersion encodes the version of t for UpdateSince. t may be nil.
+func EncodeVersion(t *topology.Topology) (json.RawMessage, error) {
+	if t == nil {
+		return nil, nil
+	}
+	return json.Marshal(versionOf(t))
+}
+
+// ApplyUpdate applies the result of UpdateSince to t, which may be nil.
+func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology, error) {
+	var upd update
+	if err := json.Unmarshal(data, &upd); err != nil {
+		return nil, fmt.Errorf("apply a topology: %w", err)
+	}
+	if len(upd.Snapshot) > 0 {
+		return topology.Decode(upd.Snapshot)
+	}
+	if t == nil {
+		return nil, errGap
+	}
+	for _, encoded := range upd.Deltas {
+		epoch, digest, err := topology.DeltaBase(encoded)
+		if err != nil {
+			return nil, fmt.Errorf("apply a topology: %w", err)
+		}
+		if (version{epoch, digest}) != versionOf(t) {
+			return nil, errGap
+		}
+		if t, err = applyDelta(t, encoded); err != nil {
+			return nil, fmt.Errorf("apply a topology: %w", err)
+		}
+	}
+	return t, nil
+}

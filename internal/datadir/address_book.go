@@ -1,0 +1,247 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"sync"
+
+	"unkai"
+)
+
+// AddressBook holds the last known address of each node. It is persisted, so that the nodes find
+// each other after the whole cluster has been stopped.
+//
+// The book also detects an old copy of the data directory. A node announces its address with a new
+// timestamp every few seconds, and its peers remember the latest one. If a peer knows a later
+// timestamp than the node itself, the node's directory is stale.
+type AddressBook struct {
+	file      File
+	self      unkai.NodeID
+	hostPort  string // of this node; see Address.HostPort
+	onAddress func(unkai.NodeID, string)
+
+	mu          sync.Mutex
+	addrs       map[unkai.NodeID]Address
+	savedAt     map[unkai.NodeID]int64 // each node's AnnouncedAt as stored in the file
+	announced   bool                   // this process has announced or kept its own entry
+	seenByPeers int64                  // the latest AnnouncedAt of this node that a peer has reported
+}
+
+// Address is a node's announcement of its address. The one with the latest AnnouncedAt wins.
+// AnnouncedAt increases at every start of the node and while it runs.
+type Address struct {
+	Peer        string `json:"peer"`
+	AnnouncedAt int64  `json:"told"` // milliseconds since 1970, by that node's clock
+	// PrevAnnouncedAt is the previous AnnouncedAt. A peer that knows a later one has seen a state
+	// that the node has lost.
+	PrevAnnouncedAt int64 `json:"before,omitempty"`
+	// HostPort is a host name and port that locate the node after Peer has changed. It is empty if
+	// the node has none or runs a release that does not announce it.
+	HostPort string `json:"name,omitempty"`
+}
+
+const (
+	maxAddresses = 4096
+	// maxAnnouncedAt is the highest accepted timestamp. It leaves room for increments.
+	maxAnnouncedAt = 1 << 53
+	// maxSaveLag is how far a timestamp in the file may lag behind, in milliseconds.
+	maxSaveLag = 60_000
+	// maxHostPortLen fits the longest DNS name and a port.
+	maxHostPortLen = 253 + len(":65535")
+)
+
+// ErrStaleCopy means that a peer knows a later announcement of this node than the node itself.
+var ErrStaleCopy = errors.New("the data directory is an older copy, or two nodes use copies of it: other nodes know a newer state of this node; if only this node uses it, start it again, and it will copy its data from the other nodes")
+
+// openBook loads the address book of node self. onAddress is called for every address that is
+// loaded, merged or removed.
+func openBook(file File, self unkai.NodeID, hostPort string, onAddress func(unkai.NodeID, string)) (*AddressBook, error) {
+	b := &AddressBook{file: file, self: self, hostPort: hostPort, onAddress: onAddress, addrs: map[unkai.NodeID]Address{}, savedAt: map[unkai.NodeID]int64{}}
+	text, err := file.Load()
+	if errors.Is(err, fs.ErrNotExist) {
+		return b, nil
+	}
+	var byID map[string]Address
+	if err == nil {
+		err = json.Unmarshal(text, &byID)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the peer address book: %w", err)
+	}
+	for idText, a := range byID {
+		id, err := unkai.ParseNodeID(idText)
+		if err != nil {
+			return nil, fmt.Errorf("read the peer address book: %w", err)
+		}
+		b.addrs[id], b.savedAt[id] = a, a.AnnouncedAt
+		b.onAddress(id, a.Peer)
+	}
+	return b, nil
+}
+
+// IsStaleCopy reports whether a peer knows a later announcement of this node than the book does.
+func (b *AddressBook) IsStaleCopy() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.seenByPeers > b.addrs[b.self].AnnouncedAt
+}
+
+// AnnounceSelf records this node's current address. The announcement supersedes all earlier ones,
+// even if the clock was set back.
+func (b *AddressBook) AnnounceSelf(addr string, now int64) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	// Include the timestamps that peers have reported: a stale node has rejoined by now.
+	prev := max(b.addrs[b.self].AnnouncedAt, b.seenByPeers)
+	own := Address{addr, max(now, prev+1), prev, b.hostPort}
+	// The announcement must be durable before peers see it.
+	if err := b.saveLocked(own); err != nil {
+		return err
+	}
+	b.addrs[b.self], b.announced = own, true
+	return nil
+}
+
+// KeepSelfEntry replaces AnnounceSelf on a node that could not reach any peer at startup. The book
+// may be stale, so the node's own entry stays unchanged until a peer has checked it.
+func (b *AddressBook) KeepSelfEntry() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.announced = true
+}
+
+// Merge stores the addresses that are newer than the known ones. The keys are node IDs. It returns
+// ErrStaleCopy if it finds a later announcement of this node after this process has announced
+// itself.
+func (b *AddressBook) Merge(byID map[string]Address) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	needsSave, isStale := false, false
+	for idText, a := range byID {
+		id, err := unkai.ParseNodeID(idText)
+		if err != nil {
+			return err
+		}
+		if a.AnnouncedAt > maxAnnouncedAt {
+			return fmt.Errorf("the address of node %v has an invalid timestamp: %d ms since 1970", id, a.AnnouncedAt)
+		}
+		if id == b.self {
+			b.seenByPeers = max(b.seenByPeers, a.AnnouncedAt)
+			isStale = b.announced && a.AnnouncedAt > b.addrs[id].AnnouncedAt
+			continue
+		}
+		old, ok := b.addrs[id]
+		if ok && old == a { // the network may have reached the node at another address since
+			b.onAddress(id, a.Peer)
+		}
+		if ok && old.AnnouncedAt >= a.AnnouncedAt || a.Peer == "" || !ok && len(b.addrs) >= maxAddresses {
+			continue
+		}
+		if len(a.HostPort) > maxHostPortLen || a.HostPort == "" && a.Peer == old.Peer { // the sender may be a release without HostPort
+			a.HostPort = old.HostPort
+		}
+		if ok && a.PrevAnnouncedAt != 0 && a.PrevAnnouncedAt < old.AnnouncedAt {
+			a.AnnouncedAt, a.PrevAnnouncedAt = a.AnnouncedAt+1, 0 // the node is stale; the later timestamp makes it stop with ErrStaleCopy
+		}
+		b.addrs[id] = a
+		b.onAddress(id, a.Peer)
+		needsSave = needsSave || old.Peer != a.Peer || old.HostPort != a.HostPort || a.AnnouncedAt-b.savedAt[id] > maxSaveLag
+	}
+	var err error
+	if needsSave {
+		err = b.saveLocked(b.addrs[b.self])
+	}
+	if isStale {
+		err = errors.Join(err, ErrStaleCopy)
+	}
+	return err
+}
+
+// Remove drops the address of a node that is no longer a member.
+func (b *AddressBook) Remove(id unkai.NodeID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.addrs, id)
+	delete(b.savedAt, id)
+	b.onAddress(id, "")
+}
+
+// saveLocked persists the book with own as this node's entry.
+func (b *AddressBook) saveLocked(own Address) error {
+	byID := b.copyLocked()
+	delete(byID, b.self.String())
+	if own != (Address{}) {
+		byID[b.self.String()] = own
+	}
+	text, err := json.MarshalIndent(byID, "", "  ")
+	if err == nil {
+		err = b.file.Save(append(text, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("write the peer address book: %w", err)
+	}
+	for id, a := range b.addrs {
+		b.savedAt[id] = a.AnnouncedAt
+	}
+	return nil
+}
+
+func (b *AddressBook) copyLocked() map[string]Address {
+	out := make(map[string]Address, len(b.addrs))
+	for id, a := range b.addrs {
+		out[id.String()] = a
+	}
+	return out
+}
+
+// All returns all known addresses, keyed by node ID in text form.
+func (b *AddressBook) All() map[string]Address {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.copyLocked()
+}
+
+// Lookup returns the known addresses of the given nodes.
+func (b *AddressBook) Lookup(ids ...unkai.NodeID) map[string]Address {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	out := make(map[string]Address, len(ids))
+	for _, id := range ids {
+		if a, ok := b.addrs[id]; ok {
+			out[id.String()] = a
+		}
+	}
+	return out
+}
+
+// NewerThan returns the addresses that are missing or older in owner's book. It always includes
+// owner's own address, so that owner can detect a stale directory.
+func (b *AddressBook) NewerThan(other map[string]Address, owner unkai.NodeID) map[string]Address {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	out := map[string]Address{}
+	for id, a := range b.addrs {
+		idText := id.String()
+		if old, ok := other[idText]; !ok || old.AnnouncedAt < a.AnnouncedAt || id == owner {
+			out[idText] = a
+		}
+	}
+	return out
+}
+
+// AllByID returns all known addresses.
+func (b *AddressBook) AllByID() map[unkai.NodeID]Address {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return maps.Clone(b.addrs)
+}
+
+// PeerAddr returns a node's last known address, or "".
+func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.addrs[id].Peer
+}

@@ -1,0 +1,46 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+)
+
+// GenerationFile records the store's last generation number outside the store. It reveals a store
+// that was lost or restored from an older copy, and so lacks this node's Paxos promises.
+type GenerationFile struct{ file File }
+
+// Load returns the recorded generation, or 0 for a new node.
+func (f GenerationFile) Load() (uint64, error) {
+	text, err := f.file.Load()
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the store generation: %w", err)
+	}
+	n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("read the store generation: %s: %w", string(f.file), err)
+	}
+	return n, nil
+}
+
+// GenerationStore is a storage engine that persists a generation number.
+type GenerationStore interface {
+	Generation() uint64
+	SetGeneration(uint64) error
+}
+
+// Set writes the generation to the store and then to the file, so an intact store is never behind.
+func (f GenerationFile) Set(store GenerationStore, n uint64) error {
+	if err := store.SetGeneration(n); err != nil {
+		return err
+	}
+	if err := f.file.Save([]byte(strconv.FormatUint(n, 10) + "\n")); err != nil {
+		return fmt.Errorf("record the store generation: %w", err)
+	}
+	return nil
+}
