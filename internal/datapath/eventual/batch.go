@@ -10,185 +10,185 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
 	// continues as if that node were unreachable.
 	peerGrace = 250 * time.Millisecond
-	// standIns is how many nodes are asked, beside the replicas, whether they have stood in.
-	standIns = 2
-	// maxKept is how large a buffer is that is kept for later, in bytes.
-	maxKept = 64 << 10
+	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
+	// the replicas.
+	numFallbacks = 2
+	// maxPooledBuffer is the largest buffer that a pool retains, in bytes.
+	maxPooledBuffer = 64 << 10
 )
 
-// batch is a Batch on its way through a coordinator.
+// batch is the coordinator's state for one unkai.Batch. Batches are pooled.
 type batch struct {
-	c     *Coordinator
-	b     *unkai.Batch
-	top   *topology.Topology
-	self  topology.Node
-	now   int64
-	tasks []*task
-	open  int       // questions that are waited for
-	over  bool      // what comes now comes too late for anything to follow from it
-	until time.Time // when single operations stop to wait for what others know; zero: none has
+	coord         *Coordinator
+	client        *unkai.Batch
+	top           *topology.Topology
+	self          topology.Node
+	now           int64
+	tasks         []*task
+	inFlight      int       // Requests without a processed response
+	draining      bool      // Responses must not trigger new requests
+	fetchDeadline time.Time // Shared by all awaitFetches calls; zero until the first
 
-	ensure bool // all replicas are to hold the same afterwards, and nothing else is to happen
+	repairOnly bool // EnsureReplicated: merge the replicas' records and apply no operation
 
-	wake  chan struct{}
-	timer *time.Timer
-	mu    sync.Mutex
-	life  uint64 // which use of the batch it is: later answers are nobody's
-	came  []*question
-	taken []*question
+	wake       wait.Signal
+	timer      *time.Timer
+	mu         sync.Mutex
+	generation uint64 // Responses to requests of earlier generations are discarded
+	completed  []*request
+	processing []*request
 }
 
 func newBatch(c *Coordinator) *batch {
-	w := &batch{c: c, wake: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
-	w.timer.Stop()
-	return w
+	bt := &batch{coord: c, wake: wait.NewSignal(), timer: time.NewTimer(time.Hour)}
+	bt.timer.Stop()
+	return bt
 }
 
-// question is a call of another node, or of this one.
-type question struct {
+// request is a replica call to the local store or to another node.
+type request struct {
 	replica.Call
-	known replica.CausalArgs
-	key   []byte // its own: another node may answer when the operation is over
-	w     *batch
-	life  uint64
-	t     *task
-	to    unkai.NodeID // 0: this one
-	ask   bool         // what it knows; else to hold something
-	read  bool         // this node, for a plain read
+	args        replica.CausalArgs
+	key         []byte // A copy, because the response may outlive the operation
+	batch       *batch
+	generation  uint64
+	task        *task
+	to          unkai.NodeID // 0 for this node
+	isFetch     bool         // A remote Fetch; other remote requests are Merges
+	isLocalRead bool         // A local Read; other local requests are Updates
 }
 
-var questions = sync.Pool{New: func() any { return new(question) }}
+var requestPool = sync.Pool{New: func() any { return new(request) }}
 
-func (w *batch) question(t *task, to unkai.NodeID) *question {
-	q := questions.Get().(*question)
-	q.w, q.life, q.t, q.to, q.ask, q.read = w, w.life, t, to, false, false
-	q.key = append(q.key[:0], t.op.Key...)
-	q.Epoch, q.Bucket, q.Hash, q.Key = t.route.Epoch, t.bucket, t.hash, q.key
-	q.Causal, q.Done, q.Buf = &q.known, q, q.Buf[:0]
-	q.Access, q.NoValue, q.Fetched, q.Accessed = store.NoAccess, false, false, 0
-	return q
+func (bt *batch) newRequest(t *task, to unkai.NodeID) *request {
+	req := requestPool.Get().(*request)
+	req.batch, req.generation, req.task, req.to, req.isFetch, req.isLocalRead = bt, bt.generation, t, to, false, false
+	req.key = append(req.key[:0], t.op.Key...)
+	req.Epoch, req.Bucket, req.Hash, req.Key = t.route.Epoch, t.bucket, t.hash, req.key
+	req.Causal, req.Done, req.Buf = &req.args, req, req.Buf[:0]
+	req.Access, req.NoValue, req.Fetched, req.Accessed = store.NoAccess, false, false, 0
+	return req
 }
 
-// OnCallDone implements replica.Answered.
-func (q *question) OnCallDone(*replica.Call) {
-	w := q.w
-	w.mu.Lock()
-	mine := q.life == w.life
-	if mine {
-		w.came = append(w.came, q)
+// OnCallDone implements replica.DoneHandler.
+func (req *request) OnCallDone(*replica.Call) {
+	bt := req.batch
+	bt.mu.Lock()
+	current := req.generation == bt.generation
+	if current {
+		bt.completed = append(bt.completed, req)
 	}
-	w.mu.Unlock()
-	if !mine {
-		q.recycle()
+	bt.mu.Unlock()
+	if !current {
+		req.returnToPool()
 		return
 	}
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	bt.wake.Notify()
 }
 
-func (q *question) recycle() {
-	q.Reset()
-	q.w, q.t, q.known.Record, q.known.Mutate = nil, nil, store.Record{}, nil
-	if cap(q.Buf) > maxKept {
-		q.Buf = nil
+func (req *request) returnToPool() {
+	req.Reset()
+	req.batch, req.task, req.args.Record, req.args.Mutate = nil, nil, store.Record{}, nil
+	if cap(req.Buf) > maxPooledBuffer {
+		req.Buf = nil
 	}
-	questions.Put(q)
+	requestPool.Put(req)
 }
 
-// Do answers the operations of b that have no result yet, in order, and at least one of them;
-// it stops early when the values of the answers have filled b.Room.
+// Do runs, in order, the operations of b that have no result yet. It runs at least one, and stops
+// early once the returned values fill b.Room.
 func (c *Coordinator) Do(b *unkai.Batch) {
-	running := c.running.enter()
+	running := c.running.registerBatch()
 	defer running.Add(-1)
-	w := c.batches.Get().(*batch)
-	w.b, w.top, w.now = b, c.cfg.Topology(), c.cfg.Now()
-	self, ok := w.top.Node(c.cfg.Self)
+	bt := c.batches.Get().(*batch)
+	bt.client, bt.top, bt.now = b, c.cfg.Topology(), c.cfg.Now()
+	self, ok := bt.top.Node(c.cfg.Self)
 	if !ok {
 		for len(b.Results) < len(b.Ops) {
 			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica})
 		}
-		w.end()
+		bt.returnToPool()
 		return
 	}
-	w.self = self
+	bt.self = self
 	for first := true; len(b.Results) < len(b.Ops) && (first || b.Room == 0 || len(b.Values) < b.Room); first = false {
 		n := len(b.Results)
 		last := min(len(b.Ops), n+maxTasks)
 		if b.Room > 0 {
-			last = min(last, n+maxRoomTasks)
+			last = min(last, n+maxTasksWithRoom)
 		}
 		b.Results = slices.Grow(b.Results, last-n)[:last]
-		w.run(b.Ops[n:last], b.Results[n:last])
+		bt.runOps(b.Ops[n:last], b.Results[n:last])
 	}
-	w.end()
+	bt.returnToPool()
 }
 
 const (
-	// maxTasks is how many operations of a batch go on at once, and maxRoomTasks where
-	// their answers have limited room.
-	maxTasks     = 256
-	maxRoomTasks = 16
+	// maxTasks limits the operations of a batch that run concurrently. maxTasksWithRoom applies if
+	// Batch.Room limits the response size.
+	maxTasks         = 256
+	maxTasksWithRoom = 16
 )
 
-func (w *batch) end() {
-	w.drop()
-	for _, t := range w.tasks {
-		t.forget()
+func (bt *batch) returnToPool() {
+	bt.abandonRequests()
+	for _, t := range bt.tasks {
+		t.reset()
 	}
-	w.b, w.top, w.open, w.ensure = nil, nil, 0, false
-	w.c.batches.Put(w)
+	bt.client, bt.top, bt.inFlight, bt.repairOnly = nil, nil, 0, false
+	bt.coord.batches.Put(bt)
 }
 
-// run answers some operations.
-func (w *batch) run(ops []unkai.Op, results []unkai.Result) {
-	for len(w.tasks) < len(ops) {
-		w.tasks = append(w.tasks, newTask(w))
+// runOps takes ops through the steps in the package comment and fills in results.
+func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
+	for len(bt.tasks) < len(ops) {
+		bt.tasks = append(bt.tasks, newTask(bt))
 	}
-	tasks := w.tasks[:len(ops)]
-	w.until = time.Time{}
-	asked := false
-	large := 0
+	tasks := bt.tasks[:len(ops)]
+	bt.fetchDeadline = time.Time{}
+	fetching := false
+	valueBytes := 0
 	for i, t := range tasks {
-		large += len(ops[i].Value)
+		valueBytes += len(ops[i].Value)
 		results[i] = unkai.Result{}
-		t.begin(&ops[i], &results[i])
-		if t.result.Status == unkai.Unanswered && !t.sure() {
-			asked = w.ask(t) || asked
+		t.startOp(&ops[i], &results[i])
+		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
+			fetching = bt.fetchFromPeers(t) || fetching
 		}
 	}
-	if asked {
-		limit := w.c.peerTimeout()
-		w.wait(limit, func() bool { return w.open == 0 })
+	if fetching {
+		timeout := bt.coord.peerTimeout()
+		bt.waitUntil(timeout, func() bool { return bt.inFlight == 0 })
 		// If every replica is late, this node is probably the slow one, and its own copy may be stale.
-		w.wait(w.c.maxPeerTimeout()-limit, func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
-		w.drop()
+		bt.waitUntil(bt.coord.maxPeerTimeout()-timeout, func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
+		bt.abandonRequests()
 	}
-	for _, t := range tasks { // in order: each sees what those before it have done
+	for _, t := range tasks { // In order, so that each operation sees the earlier ones
 		if t.result.Status == unkai.Unanswered {
-			t.apply()
+			t.applyLocally()
 		}
 	}
-	done := func() bool { return !slices.ContainsFunc(tasks, (*task).waits) }
-	limit := w.c.peerTimeout() + replica.ExtraTimeout(large)
-	w.wait(limit, done)
+	// Wait for the write quorums, then send hints in place of the replicas that did not confirm.
+	done := func() bool { return !slices.ContainsFunc(tasks, (*task).shouldWait) }
+	timeout := bt.coord.peerTimeout() + replica.ExtraTimeout(valueBytes)
+	bt.waitUntil(timeout, done)
 	for _, t := range tasks {
-		t.standIn()
+		t.sendHints()
 	}
-	w.wait(limit, done)
-	// What this node is to hold itself is waited for to the end.
-	w.wait(w.c.cfg.Timeout+replica.ExtraTimeout(large), func() bool { return !slices.ContainsFunc(tasks, func(t *task) bool { return t.own == pending }) })
+	bt.waitUntil(timeout, done)
+	// The local write gets the full timeout.
+	bt.waitUntil(bt.coord.cfg.Timeout+replica.ExtraTimeout(valueBytes), func() bool { return !slices.ContainsFunc(tasks, func(t *task) bool { return t.local == localPending }) })
 	for _, t := range tasks {
-		t.finish()
+		t.setFinalStatus()
 	}
-	w.drop()
+	bt.abandonRequests()
 }
 
 // peerTimeout is how long an operation waits for the response of another node.
@@ -199,61 +199,60 @@ func (c *Coordinator) peerTimeout() time.Duration {
 // maxPeerTimeout leaves half of the time of a batch for the steps that follow a wait.
 func (c *Coordinator) maxPeerTimeout() time.Duration { return max(c.cfg.Timeout/2, peerGrace) }
 
-// hearOut waits for what others know of a key. All operations together have no longer for that
-// than one.
-func (w *batch) hearOut(t *task) {
-	if w.until.IsZero() {
-		w.until = time.Now().Add(w.c.peerTimeout())
+// awaitFetches waits for the responses to t's fetches. All operations of a run share one timeout.
+func (bt *batch) awaitFetches(t *task) {
+	if bt.fetchDeadline.IsZero() {
+		bt.fetchDeadline = time.Now().Add(bt.coord.peerTimeout())
 	}
-	w.wait(time.Until(w.until), func() bool { return t.asking == 0 })
+	bt.waitUntil(time.Until(bt.fetchDeadline), func() bool { return t.pendingFetches == 0 })
 }
 
-// drop has answers that come from now on be nobody's.
-func (w *batch) drop() {
-	w.mu.Lock()
-	w.life++
-	w.mu.Unlock()
-	w.over = true
-	w.see()
-	w.over, w.open = false, 0
+// abandonRequests processes the responses received so far and discards all later ones.
+func (bt *batch) abandonRequests() {
+	bt.mu.Lock()
+	bt.generation++
+	bt.mu.Unlock()
+	bt.draining = true
+	bt.processResponses()
+	bt.draining, bt.inFlight = false, 0
 }
 
-// see takes the answers that have come.
-func (w *batch) see() {
-	w.mu.Lock()
-	w.taken, w.came = w.came, w.taken[:0]
-	w.mu.Unlock()
-	for i, q := range w.taken {
-		w.answered(q)
-		w.taken[i] = nil
+// processResponses handles the queued responses on the batch's goroutine.
+func (bt *batch) processResponses() {
+	bt.mu.Lock()
+	bt.processing, bt.completed = bt.completed, bt.processing[:0]
+	bt.mu.Unlock()
+	for i, req := range bt.processing {
+		bt.finishRequest(req)
+		bt.processing[i] = nil
 	}
-	w.taken = w.taken[:0]
+	bt.processing = bt.processing[:0]
 }
 
-// answered notes an answer, once it is there.
-func (w *batch) answered(q *question) {
-	w.open--
-	if q.t.hear(q) {
-		q.recycle()
+// finishRequest passes a completed request to its task.
+func (bt *batch) finishRequest(req *request) {
+	bt.inFlight--
+	if req.task.handleResponse(req) {
+		req.returnToPool()
 	}
 }
 
-// wait waits until something is so, but no longer than that.
-func (w *batch) wait(limit time.Duration, done func() bool) {
-	w.see()
+// waitUntil processes responses until done returns true or the timeout expires.
+func (bt *batch) waitUntil(timeout time.Duration, done func() bool) {
+	bt.processResponses()
 	if done() {
 		return
 	}
-	w.timer.Reset(limit)
-	defer w.timer.Stop()
+	bt.timer.Reset(timeout)
+	defer bt.timer.Stop()
 	for {
 		select {
-		case <-w.wake:
-			if w.see(); done() {
+		case <-bt.wake:
+			if bt.processResponses(); done() {
 				return
 			}
-		case <-w.timer.C:
-			w.see()
+		case <-bt.timer.C:
+			bt.processResponses()
 			return
 		}
 	}

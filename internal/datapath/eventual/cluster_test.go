@@ -17,7 +17,8 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// cluster is some nodes without a network. Those of different sides do not reach each other.
+// cluster is a set of nodes without a real network. Nodes on different sides of a partition cannot
+// reach each other.
 type cluster struct {
 	top   *topology.Topology
 	nodes []*node
@@ -26,14 +27,15 @@ type cluster struct {
 
 type node struct {
 	*Coordinator
-	id    unkai.NodeID
-	slow  time.Duration // until its answers come
-	store *memory.Engine
+	id      unkai.NodeID
+	latency time.Duration // Delay of its responses
+	store   *memory.Engine
 }
 
-var errCut = errors.New("cut off")
+var errPartitioned = errors.New("cut off")
 
-// newCluster has so many nodes, of which three hold each key. R and W are those of most keys.
+// newCluster returns size nodes with N=3. Keys that start with a lowercase letter other than "s"
+// are always-writable with quorums r and w.
 func newCluster(t *testing.T, size, r, w int) *cluster {
 	t.Helper()
 	top := topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
@@ -115,41 +117,41 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	return n
 }
 
-// now is some decades after the beginning of virtual time: no earlier clock is believed.
+// now is 30 years ahead of synctest's clock, because earlier times are rejected as implausible.
 func now() int64 { return time.Now().AddDate(30, 0, 0).UnixMilli() }
 
-// link is a node as another one reaches it.
+// link implements Peer between two nodes.
 type link struct {
 	*cluster
 	from, to *node
 }
 
-func (l link) ask(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
+func (l link) deliver(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
 	if l.side[l.from.id-1].Load() != l.side[l.to.id-1].Load() {
-		c.Status, c.Err = replica.Failed, errCut
+		c.Status, c.Err = replica.Failed, errPartitioned
 		return true
 	}
 	s := replica.Server{Replica: l.to.cfg.Local, Hints: l.to.Hints}
-	if l.to.slow == 0 {
+	if l.to.latency == 0 {
 		return do(s.ReplicaOrHints(c.Bucket), c)
 	}
-	// What it is sent is its own: the caller may go on meanwhile.
-	known := replica.CausalArgs{Record: c.Causal.Record, Reason: c.Causal.Reason, Watermark: c.Causal.Watermark}
-	known.Record.Item.Value, known.Record.CausalMeta = bytes.Clone(known.Record.Item.Value), bytes.Clone(known.Record.CausalMeta)
-	mine := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Causal: &known}
-	time.AfterFunc(l.to.slow, func() {
-		do(s.ReplicaOrHints(c.Bucket), &mine)
-		c.Status, c.Err, c.Found, c.Causal.Watermark = mine.Status, mine.Err, mine.Found, known.Watermark
+	// Copy the request, because the caller may continue before it is delivered.
+	args := replica.CausalArgs{Record: c.Causal.Record, Reason: c.Causal.Reason, Watermark: c.Causal.Watermark}
+	args.Record.Item.Value, args.Record.CausalMeta = bytes.Clone(args.Record.Item.Value), bytes.Clone(args.Record.CausalMeta)
+	copied := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Causal: &args}
+	time.AfterFunc(l.to.latency, func() {
+		do(s.ReplicaOrHints(c.Bucket), &copied)
+		c.Status, c.Err, c.Found, c.Causal.Watermark = copied.Status, copied.Err, copied.Found, args.Watermark
 		c.Done.OnCallDone(c)
 	})
 	return false
 }
 
-func (l link) Merge(c *replica.Call) bool { return l.ask(c, (*replica.Local).Merge) }
-func (l link) Fetch(c *replica.Call) bool { return l.ask(c, (*replica.Local).Fetch) }
+func (l link) Merge(c *replica.Call) bool { return l.deliver(c, (*replica.Local).Merge) }
+func (l link) Fetch(c *replica.Call) bool { return l.deliver(c, (*replica.Local).Fetch) }
 
-// cut makes two sides, one of them these nodes.
-func (c *cluster) cut(ids ...unkai.NodeID) {
+// partition puts the given nodes on side 1 and the rest on side 0.
+func (c *cluster) partition(ids ...unkai.NodeID) {
 	for i := range c.side {
 		on := int32(0)
 		if slices.Contains(ids, unkai.NodeID(i+1)) {
@@ -159,23 +161,23 @@ func (c *cluster) cut(ids ...unkai.NodeID) {
 	}
 }
 
-// first is who coordinates a key for those on a side.
-func (c *cluster) first(key string, side int) *node {
+// coordinatorOf returns the node that coordinates a key on one side.
+func (c *cluster) coordinatorOf(key string, side int) *node {
 	b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
-	here := func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) == side }
-	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.Fallbacks(b, 1, here)) {
-		if here(id) {
+	onSide := func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) == side }
+	for _, id := range slices.Concat(c.top.Route(b).Members, c.top.Fallbacks(b, 1, onSide)) {
+		if onSide(id) {
 			return c.nodes[id-1]
 		}
 	}
 	return nil
 }
 
-// do has the key's coordinator on a side do something.
+// do runs op on the key's coordinator on one side.
 func (c *cluster) do(t *testing.T, side int, op unkai.Op) unkai.Result {
 	t.Helper()
 	b := unkai.Batch{Ops: []unkai.Op{op}}
-	c.first(string(op.Key), side).Do(&b)
+	c.coordinatorOf(string(op.Key), side).Do(&b)
 	if err := b.Results[0].Err; err != nil {
 		t.Errorf("%v %s: %v", op.Kind, op.Key, err)
 	}
@@ -198,7 +200,7 @@ func (c *cluster) get(t *testing.T, side int, key string) string {
 	return string(r.Item.Value)
 }
 
-func (c *cluster) count(t *testing.T, side int, key string, delta uint64) uint64 {
+func (c *cluster) incr(t *testing.T, side int, key string, delta uint64) uint64 {
 	t.Helper()
 	r := c.do(t, side, unkai.Op{Kind: unkai.Increment, Key: []byte(key), Delta: delta})
 	if r.Status != unkai.OK {
@@ -207,7 +209,7 @@ func (c *cluster) count(t *testing.T, side int, key string, delta uint64) uint64
 	return r.Number
 }
 
-// siblings are the values that stand beside each other at a node.
+// siblings returns the sorted values that a node stores for a key.
 func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	t.Helper()
 	h := c.top.Space().Hash([]byte(key))
@@ -215,26 +217,26 @@ func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	known, err := replica.DecodeCausal(&f.Record)
+	args, err := replica.DecodeCausal(&f.Record)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, it := range known.Siblings(nil, c.top.FlushEpoch) {
+	for _, it := range args.Siblings(nil, c.top.FlushEpoch) {
 		out = append(out, string(it.Value))
 	}
 	slices.Sort(out)
 	return out
 }
 
-// heal ends a partition, and makes the replicas of some keys equal.
+// heal ends the partition and repairs the given keys.
 func (c *cluster) heal(t *testing.T, keys ...string) {
 	t.Helper()
-	c.cut()
+	c.partition()
 	for _, n := range c.nodes {
 		n.HandOffHints(t.Context())
 	}
 	for _, key := range keys {
-		if err := c.first(key, 0).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
+		if err := c.coordinatorOf(key, 0).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
 			t.Error(err)
 		}
 		b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
@@ -248,16 +250,15 @@ func (c *cluster) heal(t *testing.T, keys ...string) {
 	}
 }
 
-// repair does what the repairer does on a side: it makes the replicas of these keys equal,
-// and tells the coordinators that.
+// repair simulates anti-entropy repair of keys on one side, and notifies the coordinators.
 func (c *cluster) repair(t *testing.T, side int, keys []string) {
 	t.Helper()
-	began := make([]uint64, len(c.nodes))
+	timestamps := make([]uint64, len(c.nodes))
 	for i, n := range c.nodes {
-		began[i] = n.Timestamp()
+		timestamps[i] = n.Timestamp()
 	}
 	for _, key := range keys {
-		if err := c.first(key, side).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
+		if err := c.coordinatorOf(key, side).EnsureReplicated([][]byte{[]byte(key)}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -265,14 +266,14 @@ func (c *cluster) repair(t *testing.T, side int, keys []string) {
 		route := c.top.Route(unkai.Bucket(b))
 		for _, id := range route.Members {
 			if int(c.side[id-1].Load()) == side {
-				c.nodes[id-1].OnBucketEqual(unkai.Bucket(b), route.Epoch, began[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
+				c.nodes[id-1].OnBucketEqual(unkai.Bucket(b), route.Epoch, timestamps[id-1], !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return int(c.side[id-1].Load()) != side }))
 				break
 			}
 		}
 	}
 }
 
-// RequestPromise and SetWatermark implement Members.
+// RequestPromise and SetWatermark implement WatermarkClient.
 func (c *cluster) RequestPromise(ctx context.Context, to unkai.NodeID, p *WatermarkRequest) (PromiseResponse, error) {
 	return c.nodes[to-1].HandlePromise(ctx, p)
 }
@@ -281,7 +282,7 @@ func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *WatermarkR
 	return c.nodes[to-1].HandleWatermark(p)
 }
 
-// sweep has all nodes remove what nobody can see any more.
+// sweep sweeps every bucket on every node.
 func (c *cluster) sweep(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {

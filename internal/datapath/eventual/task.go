@@ -14,282 +14,288 @@ import (
 	"unkai/internal/store"
 )
 
-// task is one operation on its way.
+// task is the state of one operation in a batch.
 type task struct {
-	w                *batch
-	op               *unkai.Op
-	result           *unkai.Result
-	bucket           unkai.Bucket
-	hash             uint64
-	route            *topology.Route
-	readers, holding int            // how many are to be asked, and to hold a change
-	keeper           *replica.Local // of this node
+	batch                   *batch
+	op                      *unkai.Op
+	result                  *unkai.Result
+	bucket                  unkai.Bucket
+	hash                    uint64
+	route                   *topology.Route
+	readQuorum, writeQuorum int
+	localStore              *replica.Local // This node's replica or hint store
 
-	// What others have told of the key.
-	asked  bool
-	told   causal.Record
-	heard  []*question
-	asking int // that have not answered yet
+	// Fetches from other nodes.
+	fetched        bool
+	peerRecord     causal.Record
+	fetchResponses []*request
+	pendingFetches int
 
-	// What this node holds of it after the operation.
-	own     state
-	err     error     // why it does not hold that
-	mine    *question // by which it does
-	outcome causal.Outcome
-	written bool // the operation has changed it, and others are to hold that
-	scratch []byte
-	make    func(causal.Record) (causal.Record, bool)
+	// The local read or update.
+	local    localState
+	err      error
+	localReq *request
+	outcome  causal.Outcome
+	written  bool // The operation changed the record, so it must be replicated
+	scratch  []byte
+	mutateFn func(causal.Record) (causal.Record, bool)
 
-	taking int            // others that have not said yet that they hold it
-	taken  []unkai.NodeID // and who has
-	ahead  int            // those of taking that precede this node; see precedes
+	pendingMerges    int            // Merges without a response
+	acked            []unkai.NodeID // Nodes known to have the record
+	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
 }
 
-// state is how far this node is with its own record.
-type state uint8
+// localState is the progress of a task's local read or update.
+type localState uint8
 
 const (
-	idle    state = iota
-	pending       // it is applied, and not durable yet
-	held
-	failed
+	localIdle    localState = iota
+	localPending            // Applied, but not durable yet
+	localDurable
+	localFailed
 )
 
-func newTask(w *batch) *task {
-	t := &task{w: w}
-	t.make = t.change
+func newTask(bt *batch) *task {
+	t := &task{batch: bt}
+	t.mutateFn = t.mutateRecord
 	return t
 }
 
-// begin finds out whose the key is.
-func (t *task) begin(op *unkai.Op, result *unkai.Result) {
-	t.forget()
-	c := t.w.c
+// startOp resets the task for a new operation.
+func (t *task) startOp(op *unkai.Op, result *unkai.Result) {
+	t.reset()
+	c := t.batch.coord
 	t.op, t.result, t.hash = op, result, c.space.Hash(op.Key)
 	t.bucket = c.space.Bucket(t.hash)
-	t.find()
+	t.resolveRoute()
 }
 
-// find finds out, by the present topology, who keeps the key.
-func (t *task) find() {
-	w, c := t.w, t.w.c
-	t.route = w.top.Route(t.bucket)
-	t.readers, t.holding = w.top.KeyQuorum(t.op.Key)
-	t.keeper = c.cfg.Local
+// resolveRoute looks up the key's replicas and quorums, and selects the local store. A node that is
+// not a replica fails the operation unless all replicas are unreachable.
+func (t *task) resolveRoute() {
+	bt, c := t.batch, t.batch.coord
+	t.route = bt.top.Route(t.bucket)
+	t.readQuorum, t.writeQuorum = bt.top.KeyQuorum(t.op.Key)
+	t.localStore = c.cfg.Local
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
 	}
-	t.keeper = c.hints.Load()
-	if t.keeper == nil || slices.ContainsFunc(t.route.CurrentReplicas(), c.alive) {
+	t.localStore = c.hints.Load()
+	if t.localStore == nil || slices.ContainsFunc(t.route.CurrentReplicas(), c.isLivePeer) {
 		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
 	}
 }
 
-func (c *Coordinator) alive(id unkai.NodeID) bool {
+func (c *Coordinator) isLivePeer(id unkai.NodeID) bool {
 	return id != 0 && id != c.cfg.Self && c.cfg.Alive(id)
 }
 
-// sure reports whether the operation can do with what this node holds.
-func (t *task) sure() bool {
-	return !t.w.ensure && t.readers <= 1 && t.keeper == t.w.c.cfg.Local && t.w.c.sure(t.bucket, t.route.Epoch)
+// canSkipFetch reports whether the local record is enough for the operation.
+func (t *task) canSkipFetch() bool {
+	return !t.batch.repairOnly && t.readQuorum <= 1 && t.localStore == t.batch.coord.cfg.Local && t.batch.coord.isVerified(t.bucket, t.route.Epoch)
 }
 
-// ask asks the others what they know of the key, and reports whether there are any.
-func (w *batch) ask(t *task) bool {
-	c := w.c
-	t.asked = true
-	c.counters.asked.Add(1)
+// fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
+// whether any response is outstanding.
+func (bt *batch) fetchFromPeers(t *task) bool {
+	c := bt.coord
+	t.fetched = true
+	c.counters.peerReads.Add(1)
 	for _, id := range t.route.Members {
-		if c.alive(id) {
-			w.askOne(t, id)
+		if c.isLivePeer(id) {
+			bt.sendFetch(t, id)
 		}
 	}
-	if !w.ensure {
-		for _, id := range w.top.Fallbacks(t.bucket, standIns, c.alive) {
-			w.askOne(t, id)
+	if !bt.repairOnly {
+		for _, id := range bt.top.Fallbacks(t.bucket, numFallbacks, c.isLivePeer) {
+			bt.sendFetch(t, id)
 		}
 	}
-	return t.asking > 0
+	return t.pendingFetches > 0
 }
 
-func (w *batch) askOne(t *task, id unkai.NodeID) {
-	q := w.question(t, id)
-	q.ask = true
-	t.asking++
-	w.open++
-	if w.c.cfg.Remote(id).Fetch(&q.Call) {
-		w.answered(q)
+func (bt *batch) sendFetch(t *task, id unkai.NodeID) {
+	req := bt.newRequest(t, id)
+	req.isFetch = true
+	t.pendingFetches++
+	bt.inFlight++
+	if bt.coord.cfg.Remote(id).Fetch(&req.Call) {
+		bt.finishRequest(req)
 	}
 }
 
-// hear notes an answer, and reports whether the question may be forgotten.
-func (t *task) hear(q *question) bool {
+// handleResponse processes a completed request and reports whether the caller may return it to the
+// pool.
+func (t *task) handleResponse(req *request) bool {
 	switch {
-	case q.ask:
-		t.asking--
-		t.hearKnown(q)
+	case req.isFetch:
+		t.pendingFetches--
+		t.mergeFetched(req)
 		return false
-	case q.to != 0:
-		t.taking--
-		if t.precedes(q.to) {
-			t.ahead--
+	case req.to != 0:
+		t.pendingMerges--
+		if t.isPreferred(req.to) {
+			t.pendingPreferred--
 		}
-		if q.Status == replica.OK {
-			t.taken = append(t.taken, q.to)
-		} else if q.Status == replica.Rejected && q.known.Reason == replica.MergeWrite && !t.w.over {
-			// It has promised to take nothing so old that comes late. This does not: while the
-			// operation runs, its own node does not promise.
-			t.give(q.to, replica.MergeHandoff, unkai.Watermark{})
-		} else if q.Status == replica.Fenced && q.Epoch > t.route.Epoch {
-			t.w.c.cfg.OnNewerTopology(q.to)
+		if req.Status == replica.OK {
+			t.acked = append(t.acked, req.to)
+		} else if req.Status == replica.Rejected && req.args.Reason == replica.MergeWrite && !t.batch.draining {
+			// The replica promised a watermark above this write. Resend it as a handoff, which is
+			// safe because this node makes no promise while the operation runs.
+			t.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
+		} else if req.Status == replica.Fenced && req.Epoch > t.route.Epoch {
+			t.batch.coord.cfg.OnNewerTopology(req.to)
 		}
 		return true
 	}
-	switch q.Status {
+	switch req.Status {
 	case replica.OK:
-		if t.own = held; q.read && t.result.Status == unkai.Unanswered {
-			_ = t.answer(q) // if it has expired just now, a sweep will see to that
+		if t.local = localDurable; req.isLocalRead && t.result.Status == unkai.Unanswered {
+			_ = t.setReadResult(req) // If the item has just expired, a sweep writes the tombstone
 		}
 	default:
-		t.own, t.err = failed, q.Err
-		if q.Status == replica.Fenced {
+		t.local, t.err = localFailed, req.Err
+		if req.Status == replica.Fenced {
 			t.err = coordinator.ErrNotReplica
 		}
 	}
 	return false
 }
 
-// hearKnown merges what another node has told.
-func (t *task) hearKnown(q *question) {
-	t.heard = append(t.heard, q)
-	if q.Status != replica.OK {
+// mergeFetched merges a Fetch response into t.peerRecord.
+func (t *task) mergeFetched(req *request) {
+	t.fetchResponses = append(t.fetchResponses, req)
+	if req.Status != replica.OK {
 		return
 	}
-	if known, err := replica.DecodeCausal(&q.Found.Record); err == nil {
-		t.told = causal.Merge(t.told, known)
+	if record, err := replica.DecodeCausal(&req.Found.Record); err == nil {
+		t.peerRecord = causal.Merge(t.peerRecord, record)
 	}
 }
 
-// read answers a plain read with what this node holds, and reports false if that has expired.
-func (t *task) read() bool {
-	w := t.w
-	q := w.question(t, 0)
-	t.mine, t.own, q.read, q.NoValue, q.Access = q, pending, true, false, access(t.op, w.now)
-	w.open++
-	if !t.keeper.Read(&q.Call) {
+// tryLocalRead serves a plain read from the local record. It returns false if the item has expired,
+// which requires an update.
+func (t *task) tryLocalRead() bool {
+	bt := t.batch
+	req := bt.newRequest(t, 0)
+	t.localReq, t.local, req.isLocalRead, req.NoValue, req.Access = req, localPending, true, false, accessTime(t.op, bt.now)
+	bt.inFlight++
+	if !t.localStore.Read(&req.Call) {
 		return true
 	}
-	if q.Status == replica.OK && !t.answer(q) {
-		w.open--
-		q.recycle()
-		t.mine, t.own = nil, idle
+	if req.Status == replica.OK && !t.setReadResult(req) {
+		bt.inFlight--
+		req.returnToPool()
+		t.localReq, t.local = nil, localIdle
 		return false
 	}
-	w.answered(q)
+	bt.finishRequest(req)
 	return true
 }
 
-// answer gives a plain read its result, and reports whether the item is to be left alone.
-func (t *task) answer(q *question) bool {
-	rec, item := &q.Found.Record, unkai.Item{}
-	gone := t.w.top.IsFlushed(rec.Epoch)
-	if q.Found.CausalMetaLen > 0 && !rec.Tombstone && !gone {
+// setReadResult sets the result of a plain read. It returns false if the read must change the item.
+func (t *task) setReadResult(req *request) bool {
+	rec, item := &req.Found.Record, unkai.Item{}
+	flushed := t.batch.top.IsFlushed(rec.Epoch)
+	if req.Found.CausalMetaLen > 0 && !rec.Tombstone && !flushed {
 		item = rec.Item
 	}
-	out, _ := command.Env{Now: t.w.now, MaxValueLen: t.w.c.cfg.MaxValue}.Apply(item, t.op, nil)
+	out, _ := command.Env{Now: t.batch.now, MaxValueLen: t.batch.coord.cfg.MaxValue}.Apply(item, t.op, nil)
 	t.outcome.Result = out.Result
 	res := &t.outcome.Result
-	res.Flushed = gone && rec.Item.Exists()
-	res.Fetched, res.Accessed = q.Found.Fetched, q.Found.LastAccess
-	if causal.HasMultipleVersions(rec.CausalMeta) && !gone {
-		if known, err := replica.DecodeCausal(rec); err == nil {
-			t.outcome.Record = known
+	res.Flushed = flushed && rec.Item.Exists()
+	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
+	if causal.HasMultipleVersions(rec.CausalMeta) && !flushed {
+		if record, err := replica.DecodeCausal(rec); err == nil {
+			t.outcome.Record = record
 		}
-		if len(t.outcome.Record.Siblings(nil, t.w.top.FlushEpoch)) > 1 {
-			t.w.c.counters.siblings.Add(1)
-			if met := t.w.c.cfg.OnConflict; met != nil {
-				met(t.op.Key)
+		if len(t.outcome.Record.Siblings(nil, t.batch.top.FlushEpoch)) > 1 {
+			t.batch.coord.counters.siblingReads.Add(1)
+			if onConflict := t.batch.coord.cfg.OnConflict; onConflict != nil {
+				onConflict(t.op.Key)
 			}
 		}
 	}
-	t.keepResult()
+	t.publishResult()
 	return !out.Changed
 }
 
-// apply does the operation to what this node holds.
-func (t *task) apply() {
-	w, c := t.w, t.w.c
-	if !t.asked && command.IsReadOnly(t.op) && t.read() {
+// applyLocally applies the operation to the local record, and then starts replication or read
+// repair. It retries after a topology change, and after fetching the key because of a CAS mismatch
+// or a corrupt record.
+func (t *task) applyLocally() {
+	bt, c := t.batch, t.batch.coord
+	if !t.fetched && command.IsReadOnly(t.op) && t.tryLocalRead() {
 		return
 	}
 	for try := 0; ; try++ {
-		q := w.question(t, 0)
-		t.mine, t.own = q, pending
-		q.known.Mutate, q.known.ReplaceCorrupt, q.Access = t.make, t.answers() > 0, access(t.op, w.now)
-		w.open++
-		if !t.keeper.Update(&q.Call) {
-			break // it is applied, and what it has said can be told to others
+		req := bt.newRequest(t, 0)
+		t.localReq, t.local = req, localPending
+		req.args.Mutate, req.args.ReplaceCorrupt, req.Access = t.mutateFn, t.countFetched() > 0, accessTime(t.op, bt.now)
+		bt.inFlight++
+		if !t.localStore.Update(&req.Call) {
+			break // Applied; replicate it while the fsync is pending
 		}
-		if q.Status == replica.OK {
-			if t.doubts() && w.ask(t) { // others may know the value that it is about
-				w.hearOut(t)
-				w.open--
-				q.recycle()
+		if req.Status == replica.OK {
+			if t.needsFetchForCAS() && bt.fetchFromPeers(t) { // Another node may have the value that the CAS unique refers to
+				bt.awaitFetches(t)
+				bt.inFlight--
+				req.returnToPool()
 				continue
 			}
-			w.answered(q)
+			bt.finishRequest(req)
 			break
 		}
-		again := false
+		retry := false
 		switch {
-		case try == maxTries:
-		case q.Status == replica.Fenced:
-			if top := c.cfg.Topology(); top != w.top {
-				w.top, again = top, true
-				t.find()
+		case try == maxRetries:
+		case req.Status == replica.Fenced:
+			if top := c.cfg.Topology(); top != bt.top {
+				bt.top, retry = top, true
+				t.resolveRoute()
 			}
-		case errors.Is(q.Err, store.ErrCorrupt) && !t.asked:
+		case errors.Is(req.Err, store.ErrCorrupt) && !t.fetched:
 			c.OnRecordsDropped(t.bucket)
-			if again = w.ask(t); again {
-				w.hearOut(t)
+			if retry = bt.fetchFromPeers(t); retry {
+				bt.awaitFetches(t)
 			}
 		}
-		if !again || t.result.Status != unkai.Unanswered {
-			w.answered(q)
+		if !retry || t.result.Status != unkai.Unanswered {
+			bt.finishRequest(req)
 			if command.IsReadOnly(t.op) && t.outcome.Result.Status != unkai.Unanswered {
-				t.keepResult() // what others know could not be kept, and can be told
-				t.own, t.err = held, nil
+				t.publishResult() // The merged record could not be stored, but the read can return it
+				t.local, t.err = localDurable, nil
 			}
 			return
 		}
-		w.open--
-		q.recycle()
+		bt.inFlight--
+		req.returnToPool()
 	}
 	if t.err != nil {
-		return // nothing was written, though the disk may have yet to answer
+		return // Nothing was written, though a barrier may still be pending
 	}
-	t.keepResult()
+	t.publishResult()
 	switch {
 	case t.written:
-		t.spread()
-	case t.asked:
-		t.mend()
+		t.replicateWrite()
+	case t.fetched:
+		t.readRepair()
 	}
 }
 
-// doubts reports whether a compared unique is another one here, and the others were not asked.
-func (t *task) doubts() bool {
+// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone.
+func (t *task) needsFetchForCAS() bool {
 	s := t.outcome.Result.Status
-	return t.op.Compare && !t.asked && !t.w.ensure && (s == unkai.Exists || s == unkai.Miss)
+	return t.op.Compare && !t.fetched && !t.batch.repairOnly && (s == unkai.Exists || s == unkai.Miss)
 }
 
-// maxTries bounds how often an operation begins again under a newer topology.
-const maxTries = 8
+// maxRetries limits the retries of a failed local update.
+const maxRetries = 8
 
-// answers is how many of the others have told what they know.
-func (t *task) answers() (n int) {
-	for _, q := range t.heard {
-		if q.Status == replica.OK {
+// countFetched returns the number of successful fetches.
+func (t *task) countFetched() (n int) {
+	for _, req := range t.fetchResponses {
+		if req.Status == replica.OK {
 			n++
 		}
 	}
@@ -299,198 +305,201 @@ func (t *task) answers() (n int) {
 // awaitsFirstReplica reports whether the operation has asked other nodes, and no replica has
 // responded yet.
 func (t *task) awaitsFirstReplica() bool {
-	return t.asking > 0 && !slices.ContainsFunc(t.heard, func(q *question) bool { return slices.Contains(t.route.Members, q.to) })
+	return t.pendingFetches > 0 && !slices.ContainsFunc(t.fetchResponses, func(req *request) bool { return slices.Contains(t.route.Members, req.to) })
 }
 
-// change is what becomes of the record. It runs under the key's lock.
-func (t *task) change(old causal.Record) (causal.Record, bool) {
-	w, c, q := t.w, t.w.c, t.mine
-	if q.known.WasCorrupt { // the record had changes of this node that other nodes may still hold
+// mutateRecord merges the fetched records into old and applies the operation. It runs under the key
+// lock.
+func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
+	bt, c, req := t.batch, t.batch.coord, t.localReq
+	if req.args.WasCorrupt { // The record had writes of this node that other nodes may still hold
 		c.OnRecordsDropped(t.bucket)
 	}
-	known := old
-	if t.asked {
-		known = causal.Merge(old, t.told)
+	record := old
+	if t.fetched {
+		record = causal.Merge(old, t.peerRecord)
 	}
-	if len(known.Versions) > 0 { // else the record may have been lost
-		known = known.WithWatermark(t.keeper.Watermark(t.bucket))
+	if len(record.Versions) > 0 { // An empty record may have been lost, not deleted
+		record = record.WithWatermark(t.localStore.Watermark(t.bucket))
 	}
-	law := causal.Env{
-		Now: w.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: w.top.FlushEpoch,
-		Stable: t.sure() && c.watch.stable.Load(),
+	env := causal.Env{
+		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: bt.top.FlushEpoch,
+		Stable: t.canSkipFetch() && c.watch.stable.Load(),
 	}
-	if w.top.SupportsVersionStamps() {
-		law.Clock = clock(c.cfg.WriteTime())
+	if bt.top.SupportsVersionStamps() {
+		env.Clock = clockCounter(c.cfg.WriteTime())
 	}
-	if !t.w.ensure {
-		if late := t.op.Until; late != 0 && int64(coordinator.Uptime()) > late || known.Seen.Cancels(causal.Attempt(t.op.Attempt)) {
+	if !t.batch.repairOnly {
+		if deadline := t.op.Until; deadline != 0 && int64(coordinator.Uptime()) > deadline || record.Seen.Cancels(causal.Attempt(t.op.Attempt)) {
 			t.err = coordinator.ErrRequestExpired
 			return old, false
 		}
-		law.Dot, law.CompleteSince = c.nextDot(t.bucket, t.keeper, w.self.Seat, w.now, &known, len(t.op.Beside))
-		if t.err = c.cfg.ReserveBallot(law.Dot); t.err != nil {
+		env.Dot, env.CompleteSince = c.nextDot(t.bucket, t.localStore, bt.self.Seat, bt.now, &record, len(t.op.Beside))
+		if t.err = c.cfg.ReserveBallot(env.Dot); t.err != nil {
 			return old, false
 		}
-		t.outcome, t.scratch = law.Apply(known, t.op, t.scratch[:0])
+		t.outcome, t.scratch = env.Apply(record, t.op, t.scratch[:0])
 	} else {
-		t.outcome = causal.Outcome{Record: known, Result: unkai.Result{Status: unkai.OK}}
+		t.outcome = causal.Outcome{Record: record, Result: unkai.Result{Status: unkai.OK}}
 	}
 	next := t.outcome.Record
 	t.written = t.outcome.Changed
-	q.Fetched, q.Accessed = q.Found.Fetched, q.Found.LastAccess
+	// Carry over or update the access metadata.
+	req.Fetched, req.Accessed = req.Found.Fetched, req.Found.LastAccess
 	res := &t.outcome.Result
 	if !res.Created {
-		res.Fetched, res.Accessed = q.Fetched, q.Accessed
+		res.Fetched, res.Accessed = req.Fetched, req.Accessed
 	}
 	if t.outcome.Replaced {
-		q.Fetched, q.Accessed = false, 0
+		req.Fetched, req.Accessed = false, 0
 	}
-	if a := access(t.op, w.now); a != store.NoAccess && res.Status == unkai.OK {
-		q.Fetched, q.Accessed = true, uint32(a)
+	if a := accessTime(t.op, bt.now); a != store.NoAccess && res.Status == unkai.OK {
+		req.Fetched, req.Accessed = true, uint32(a)
 	}
 	return next, next.Digest() != old.Digest() && len(next.Versions) > 0
 }
 
-// keepResult gives the operation its result, and the value of a Get memory of the batch's.
-func (t *task) keepResult() {
+// publishResult copies the outcome to the operation's result. It copies the values of a Get into
+// the batch's memory.
+func (t *task) publishResult() {
 	*t.result = t.outcome.Result
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	if t.op.Kind != unkai.Get || t.op.NoValue {
 		return
 	}
-	t.result.Item.Value = t.w.b.Keep(v)
+	t.result.Item.Value = t.batch.client.Keep(v)
 	if t.result.Status != unkai.OK || !t.wantsSiblings() {
 		return
 	}
-	if all := t.outcome.Record.Siblings(nil, t.w.top.FlushEpoch); len(all) > 1 {
-		t.result.Siblings = all[1:] // the first is the item
+	if siblings := t.outcome.Record.Siblings(nil, t.batch.top.FlushEpoch); len(siblings) > 1 {
+		t.result.Siblings = siblings[1:] // The first is the item itself
 		for i := range t.result.Siblings {
 			it := &t.result.Siblings[i]
 			if !t.op.Kept {
 				_, it.Value = terms.SplitRawValue(it.Value)
 			}
-			it.Value = t.w.b.Keep(it.Value)
+			it.Value = t.batch.client.Keep(it.Value)
 		}
 	}
 }
 
-// wantsSiblings reports whether all values are wanted that stand beside each other.
 func (t *task) wantsSiblings() bool {
-	ns := t.w.top.Namespace(t.op.Key)
+	ns := t.batch.top.Namespace(t.op.Key)
 	return t.op.Siblings || ns != nil && ns.Siblings && !t.op.Meta
 }
 
-// access is how an operation counts as an access of its key.
-func access(op *unkai.Op, now int64) store.AccessTime {
+// accessTime returns the access time to record for op, or store.NoAccess.
+func accessTime(op *unkai.Op, now int64) store.AccessTime {
 	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
 		return store.NoAccess
 	}
 	return store.AccessTime(now / 1000)
 }
 
-// spread has the other replicas take over what stands now.
-func (t *task) spread() {
+// replicateWrite sends the new record to the other live replicas.
+func (t *task) replicateWrite() {
 	for _, id := range t.route.Members {
-		if t.w.c.alive(id) {
-			t.give(id, replica.MergeWrite, unkai.Watermark{})
+		if t.batch.coord.isLivePeer(id) {
+			t.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
 		}
 	}
 }
 
-// give has a node hold what this one does.
-func (t *task) give(id unkai.NodeID, how replica.MergeReason, watermark unkai.Watermark) {
-	w := t.w
-	q := w.question(t, id)
-	q.known.Record, q.known.Reason, q.known.Watermark = t.mine.known.Record, how, watermark
-	q.known.Relaxed = how == replica.MergeWrite && t.holding <= 1 && !w.ensure // this node holds it
-	t.taking++
-	if t.precedes(id) {
-		t.ahead++
-		q.known.Relaxed = false
+// sendMerge sends the local record to a node.
+func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark unkai.Watermark) {
+	bt := t.batch
+	req := bt.newRequest(t, id)
+	req.args.Record, req.args.Reason, req.args.Watermark = t.localReq.args.Record, reason, watermark
+	req.args.Relaxed = reason == replica.MergeWrite && t.writeQuorum <= 1 && !bt.repairOnly // The local copy satisfies W=1
+	t.pendingMerges++
+	if t.isPreferred(id) {
+		t.pendingPreferred++
+		req.args.Relaxed = false
 	}
-	w.open++
-	if w.c.cfg.Remote(id).Merge(&q.Call) {
-		w.answered(q)
+	bt.inFlight++
+	if bt.coord.cfg.Remote(id).Merge(&req.Call) {
+		bt.finishRequest(req)
 	}
 }
 
-// precedes reports whether routers prefer a replica to this node. Such a replica serves the next
-// read, possibly without asking the others. So a write waits until that replica has either stored
-// it or counted it as missed, whatever W is.
-func (t *task) precedes(id unkai.NodeID) bool {
-	at := slices.Index(t.route.Members, id)
-	return at >= 0 && at < slices.Index(t.route.Members, t.w.c.cfg.Self)
+// isPreferred reports whether routers prefer a replica to this node. Such a replica serves the next
+// read, possibly without fetching. A write therefore waits until that replica has either stored it
+// or counted it as missed, whatever W is.
+func (t *task) isPreferred(id unkai.NodeID) bool {
+	pos := slices.Index(t.route.Members, id)
+	return pos >= 0 && pos < slices.Index(t.route.Members, t.batch.coord.cfg.Self)
 }
 
-// holders is how many nodes are known to hold what stands now.
-func (t *task) holders() int {
-	n := len(t.taken)
-	if t.own == held {
+// countCopies returns the number of nodes known to have the new record.
+func (t *task) countCopies() int {
+	n := len(t.acked)
+	if t.local == localDurable {
 		n++
 	}
 	return n
 }
 
-// waits reports whether more may still come of what the operation wants.
-func (t *task) waits() bool {
-	if t.w.ensure && t.taking > 0 {
+// shouldWait reports whether the operation needs a response that is still outstanding.
+func (t *task) shouldWait() bool {
+	if t.batch.repairOnly && t.pendingMerges > 0 {
 		return true
 	}
-	return t.own == pending || t.written && t.own != failed && (t.ahead > 0 || t.taking > 0 && t.holders() < t.holding)
+	return t.local == localPending || t.written && t.local != localFailed && (t.pendingPreferred > 0 || t.pendingMerges > 0 && t.countCopies() < t.writeQuorum)
 }
 
-// standIn has nodes that hold no replica keep what too few replicas have taken.
-func (t *task) standIn() {
-	c := t.w.c
-	missing := t.holding - t.holders()
-	if !t.written || t.own == failed || missing <= 0 {
+// sendHints sends the record to one fallback node for each copy missing from the write quorum.
+func (t *task) sendHints() {
+	c := t.batch.coord
+	missing := t.writeQuorum - t.countCopies()
+	if !t.written || t.local == localFailed || missing <= 0 {
 		return
 	}
-	for _, id := range t.w.top.Fallbacks(t.bucket, missing, c.alive) {
-		t.give(id, replica.MergeHandoff, unkai.Watermark{})
+	for _, id := range t.batch.top.Fallbacks(t.bucket, missing, c.isLivePeer) {
+		t.sendMerge(id, replica.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
 	}
 }
 
-// finish says how the operation has ended.
-func (t *task) finish() {
-	c := t.w.c
+// setFinalStatus turns the result into Failed or InDoubt if the local read or update did not
+// succeed.
+func (t *task) setFinalStatus() {
+	c := t.batch.coord
 	switch {
-	case t.err != nil && t.own != failed:
+	case t.err != nil && t.local != localFailed:
 		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(t.err)}
-	case t.mine == nil || command.IsReadOnly(t.op) && t.own != failed && t.result.Status != unkai.Unanswered:
-	case t.own == held:
-		if !t.w.ensure && t.written && t.holders() < t.holding {
-			c.counters.short.Add(1)
+	case t.localReq == nil || command.IsReadOnly(t.op) && t.local != localFailed && t.result.Status != unkai.Unanswered:
+	case t.local == localDurable:
+		if !t.batch.repairOnly && t.written && t.countCopies() < t.writeQuorum {
+			c.counters.underReplicated.Add(1)
 		}
-	case t.own == pending && command.IsReadOnly(t.op):
-		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(errSlow)}
-	case t.own == pending:
-		*t.result = unkai.Result{Status: unkai.InDoubt, Err: errSlow}
-	case t.result.Status == unkai.Unanswered || !t.written: // nothing was applied
+	case t.local == localPending && command.IsReadOnly(t.op):
+		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(errStoreTimeout)}
+	case t.local == localPending:
+		*t.result = unkai.Result{Status: unkai.InDoubt, Err: errStoreTimeout}
+	case t.result.Status == unkai.Unanswered || !t.written: // Nothing was applied
 		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(t.err)}
 	default:
 		*t.result = unkai.Result{Status: unkai.InDoubt, Err: t.err}
 	}
 }
 
-// errSlow: the store has taken it, and does not say that it is durable.
-var errSlow = errors.New("the local store timed out")
+// errStoreTimeout means that the local store did not confirm durability in time.
+var errStoreTimeout = errors.New("the local store timed out")
 
-// forget lets go of what the operation was about.
-func (t *task) forget() {
+// reset clears the task for reuse and releases its requests.
+func (t *task) reset() {
 	if t.op == nil {
 		return
 	}
-	for _, q := range t.heard {
-		q.recycle()
+	for _, req := range t.fetchResponses {
+		req.returnToPool()
 	}
-	if t.mine != nil && t.own != pending { // else it is recycled when it is answered
-		t.mine.recycle()
+	if t.localReq != nil && t.local != localPending { // OnCallDone releases a pending request
+		t.localReq.returnToPool()
 	}
-	if cap(t.scratch) > maxKept {
+	if cap(t.scratch) > maxPooledBuffer {
 		t.scratch = nil
 	}
-	*t = task{w: t.w, make: t.make, heard: t.heard[:0], taken: t.taken[:0], scratch: t.scratch[:0]}
+	*t = task{batch: t.batch, mutateFn: t.mutateFn, fetchResponses: t.fetchResponses[:0], acked: t.acked[:0], scratch: t.scratch[:0]}
 }

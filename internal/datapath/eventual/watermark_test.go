@@ -11,12 +11,12 @@ import (
 	"unkai/internal/store"
 )
 
-// Deleted and expired keys leave nothing behind, and what comes late does not bring them back.
-func TestDeletesAreForgotten(t *testing.T) {
+// Deleted and expired keys leave no record, and delayed messages do not resurrect them.
+func TestTombstonesArePurged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1, 1)
 		var keys []string
-		late := map[string]store.Record{} // copies on their way, from before the delete
+		late := map[string]store.Record{} // Delayed copies from before the delete
 		for i := range 40 {
 			key := fmt.Sprint("key", i)
 			keys = append(keys, key)
@@ -25,7 +25,7 @@ func TestDeletesAreForgotten(t *testing.T) {
 				op.Expiry = now() + time.Minute.Milliseconds()
 			}
 			c.do(t, 0, op)
-			late[key] = c.record(t, c.first(key, 0), key)
+			late[key] = c.record(t, c.coordinatorOf(key, 0), key)
 			if i%2 == 0 {
 				c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
 			}
@@ -54,12 +54,12 @@ func TestDeletesAreForgotten(t *testing.T) {
 		for key, rec := range late {
 			h := c.top.Space().Hash([]byte(key))
 			b := c.top.Space().Bucket(h)
-			for how := replica.MergeWrite; how <= replica.MergeRepair; how++ {
+			for reason := replica.MergeWrite; reason <= replica.MergeRepair; reason++ {
 				call := replica.Call{
 					Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte(key),
-					Causal: &replica.CausalArgs{Record: rec, Reason: how},
+					Causal: &replica.CausalArgs{Record: rec, Reason: reason},
 				}
-				c.first(key, 0).cfg.Local.Merge(&call)
+				c.coordinatorOf(key, 0).cfg.Local.Merge(&call)
 			}
 			if got := c.get(t, 0, key); got != "(none)" {
 				t.Errorf("%s came back: %q", key, got)
@@ -68,12 +68,12 @@ func TestDeletesAreForgotten(t *testing.T) {
 	})
 }
 
-// A node that is away may still bring what was deleted, so nothing is forgotten.
-func TestDeletesWaitForWhoIsAway(t *testing.T) {
+// An unreachable node may hold the deleted value, so the tombstone must stay.
+func TestPurgeWaitsForUnreachableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1, 1)
 		c.set(t, 0, "key", "value")
-		c.cut(c.first("key", 0).id)
+		c.partition(c.coordinatorOf("key", 0).id)
 		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")})
 		for range 5 {
 			time.Sleep(time.Minute)
@@ -93,7 +93,6 @@ func TestDeletesWaitForWhoIsAway(t *testing.T) {
 	})
 }
 
-// record is what a node holds of a key.
 func (c *cluster) record(t *testing.T, n *node, key string) store.Record {
 	t.Helper()
 	h := c.top.Space().Hash([]byte(key))

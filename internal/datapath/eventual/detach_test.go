@@ -10,9 +10,9 @@ import (
 	"unkai/internal/nodetest"
 )
 
-// What a node has taken while it was alone is not lost when the others go on without it: it stays a
-// member until it is back and has handed that over.
-func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
+// Writes that a partitioned node accepted survive its detach. The node stays a member until it has
+// returned and handed them off.
+func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 	c := nodetest.New(t, 4, 16)
 	top := *c.Topology.Load()
 	change := func(next topology.Topology, err error) {
@@ -33,13 +33,13 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 	c.RebuildTrees(t)
 
 	others, alone := c.Nodes[:3], c.Nodes[3]
-	away := func(alone, others bool) {
+	setUnreachable := func(alone, others bool) {
 		c.Nodes[3].Unreachable.Store(alone)
 		for _, n := range c.Nodes[:3] {
 			n.Unreachable.Store(others)
 		}
 	}
-	away(false, true)
+	setUnreachable(false, true)
 	var b unkai.Batch
 	for i := range 100 {
 		op := b.Add()
@@ -54,7 +54,7 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 		}
 	}
 
-	away(true, false)
+	setUnreachable(true, false)
 	change(top.StartJob(topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4))
 	var all []unkai.Bucket
 	for b := range unkai.Bucket(top.Buckets) {
@@ -69,10 +69,10 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 	}
 	change(next, nil)
 
-	away(false, false)
-	for until := time.Now().Add(time.Minute); alone.Eventual.HasHints() || len(c.Migrators[3].DroppedBuckets()) < top.Buckets; {
-		if time.Now().After(until) {
-			t.Fatal("it does not hand over what it has")
+	setUnreachable(false, false)
+	for deadline := time.Now().Add(time.Minute); alone.Eventual.HasHints() || len(c.Migrators[3].DroppedBuckets()) < top.Buckets; {
+		if time.Now().After(deadline) {
+			t.Fatal("the node did not hand off its records")
 		}
 		c.RunMigrators(t, 20*time.Millisecond)
 		alone.Eventual.HandOffHints(t.Context())
@@ -80,7 +80,7 @@ func TestADetachedNodeBringsWhatOnlyItHas(t *testing.T) {
 	for i := range b.Ops {
 		for _, n := range others {
 			if got := string(c.StoredRecord(t, n, string(b.Ops[i].Key)).Item.Value); got != "alone" {
-				t.Errorf("node %v holds %q of %s", n.ID, got, b.Ops[i].Key)
+				t.Errorf("node %v stores %q for %s", n.ID, got, b.Ops[i].Key)
 			}
 		}
 	}

@@ -15,9 +15,9 @@ func TestLaterWriteWinsAtNodeWithUnverifiedClock(t *testing.T) {
 				alone := c.nodes[0]
 				alone.cfg.Now = func() int64 { return 1 }
 				for b := range alone.buckets {
-					alone.buckets[b].since = minCounter
+					alone.buckets[b].completeSince = minCounter
 				}
-				c.cut(alone.id)
+				c.partition(alone.id)
 				for last, key := range []string{"key0", "key1"} {
 					c.set(t, 1-last, key, "older")
 					time.Sleep(time.Second)

@@ -13,60 +13,60 @@ import (
 	"unkai"
 )
 
-// Both sides of a partition write, wherever it is cut, and nothing is lost.
-func TestBothSidesWrite(t *testing.T) {
+// Both sides accept writes under every possible partition, and no write is lost.
+func TestPartitionLosesNoWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1, 1)
 		for mask := range 1 << 5 {
-			var cut []unkai.NodeID
+			var isolated []unkai.NodeID
 			for i := range 5 {
 				if mask>>i&1 == 1 {
-					cut = append(cut, unkai.NodeID(i+1))
+					isolated = append(isolated, unkai.NodeID(i+1))
 				}
 			}
-			if len(cut) == 0 || len(cut) == 5 {
+			if len(isolated) == 0 || len(isolated) == 5 {
 				continue
 			}
-			cart, hits, gone := fmt.Sprint("cart", mask), fmt.Sprint("hits", mask), fmt.Sprint("gone", mask)
+			cart, hits, deleted := fmt.Sprint("cart", mask), fmt.Sprint("hits", mask), fmt.Sprint("gone", mask)
 			c.set(t, 0, cart, "empty")
 			c.set(t, 0, hits, "100")
-			c.set(t, 0, gone, "old")
-			c.cut(cut...)
+			c.set(t, 0, deleted, "old")
+			c.partition(isolated...)
 			for side := range 2 {
 				c.set(t, side, cart, fmt.Sprint("of side ", side))
 				if got := c.get(t, side, cart); got != fmt.Sprint("of side ", side) {
-					t.Errorf("cut %v: side %d reads %q", cut, side, got)
+					t.Errorf("cut %v: side %d reads %q", isolated, side, got)
 				}
-				if r := c.do(t, side, unkai.Op{Kind: unkai.Delete, Key: []byte(gone)}); r.Status != unkai.OK && r.Status != unkai.Miss {
-					t.Errorf("cut %v: delete: %v", cut, r.Status)
+				if r := c.do(t, side, unkai.Op{Kind: unkai.Delete, Key: []byte(deleted)}); r.Status != unkai.OK && r.Status != unkai.Miss {
+					t.Errorf("cut %v: delete: %v", isolated, r.Status)
 				}
 			}
-			known := 0
+			countingSides := 0
 			for side := range 2 {
 				if c.get(t, side, hits) == "(none)" {
-					continue // no replica of it is here
+					continue // This side has no replica of the key
 				}
-				known++
+				countingSides++
 				for range 10 {
-					c.count(t, side, hits, 1)
+					c.incr(t, side, hits, 1)
 				}
 			}
-			c.heal(t, cart, hits, gone)
-			if got := c.siblings(t, c.first(cart, 0), cart); !slices.Equal(got, []string{"of side 0", "of side 1"}) {
-				t.Errorf("cut %v: %q stand beside each other", cut, got)
+			c.heal(t, cart, hits, deleted)
+			if got := c.siblings(t, c.coordinatorOf(cart, 0), cart); !slices.Equal(got, []string{"of side 0", "of side 1"}) {
+				t.Errorf("cut %v: got siblings %q, want one from each side", isolated, got)
 			}
-			if got := c.get(t, 0, hits); got != fmt.Sprint(100+10*known) {
-				t.Errorf("cut %v: %d sides counted to %s", cut, known, got)
+			if got := c.get(t, 0, hits); got != fmt.Sprint(100+10*countingSides) {
+				t.Errorf("cut %v: %d sides counted to %s", isolated, countingSides, got)
 			}
-			if got := c.get(t, 0, gone); got != "(none)" {
-				t.Errorf("cut %v: what was deleted is %q", cut, got)
+			if got := c.get(t, 0, deleted); got != "(none)" {
+				t.Errorf("cut %v: the deleted key reads as %q", isolated, got)
 			}
 		}
 	})
 }
 
-// With W=2 one client that writes in sequence never sees siblings, whichever single node is
-// away at a time, and always reads what it wrote last.
+// With W=2 and at most one node unreachable, a sequential client reads its last write and never
+// sees siblings.
 func TestOneClientSeesNoSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1, 2)
@@ -78,8 +78,8 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		last := map[string]string{}
 		for round := range 300 {
-			c.cut(unkai.NodeID(rng.IntN(5) + 1)) // of the fifth there is none: all are there
-			time.Sleep(200 * time.Millisecond)   // all have noticed
+			c.partition(unkai.NodeID(rng.IntN(5) + 1)) // Node 5 does not exist, so it means no partition
+			time.Sleep(200 * time.Millisecond)         // Let every node notice
 			if rng.IntN(2) == 0 {
 				c.repair(t, 0, slices.Collect(maps.Keys(last)))
 			}
@@ -87,7 +87,7 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 				key := fmt.Sprint("key", rng.IntN(20))
 				want, ok := last[key]
 				if got := c.get(t, 0, key); got != want && (ok || got != "(none)") {
-					t.Fatalf("round %d: %s is %q and not %q", round, key, got, want)
+					t.Fatalf("round %d: %s: got %q, want %q", round, key, got, want)
 				}
 				last[key] = fmt.Sprint("value", round)
 				c.set(t, 0, key, last[key])
@@ -95,8 +95,8 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 		}
 		c.heal(t, slices.Collect(maps.Keys(last))...)
 		for key, want := range last {
-			if got := c.siblings(t, c.first(key, 0), key); !slices.Equal(got, []string{want}) {
-				t.Errorf("%s is %q and not %q", key, got, want)
+			if got := c.siblings(t, c.coordinatorOf(key, 0), key); !slices.Equal(got, []string{want}) {
+				t.Errorf("%s: got %q, want %q", key, got, want)
 			}
 		}
 		for _, n := range c.nodes {
@@ -107,16 +107,16 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 	})
 }
 
-// All replicas but one are killed at once: what is written then is there when they are back.
-// All of them are: others stand in.
-func TestReplicasAreAway(t *testing.T) {
+// A write survives when one replica or none is reachable. With none, a fallback node stores it as a
+// hint.
+func TestWriteWhileReplicasAreUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1, 1)
 		for left := range 2 {
 			key := fmt.Sprint("key", left)
 			c.set(t, 0, key, "old")
 			b := c.top.Space().Bucket(c.top.Space().Hash([]byte(key)))
-			c.cut(c.top.Route(b).Members[left:]...)
+			c.partition(c.top.Route(b).Members[left:]...)
 			c.set(t, 0, key, "new")
 			if got := c.get(t, 0, key); got != "new" {
 				t.Errorf("%d replicas left: %q", left, got)
@@ -134,16 +134,16 @@ func TestReplicasAreAway(t *testing.T) {
 	})
 }
 
-// Who asks for siblings is given all values, and one unique that stands for them.
-func TestSiblingsAreTold(t *testing.T) {
+// A Get with Siblings returns all values and one CAS unique that covers them.
+func TestGetReturnsSiblingsOnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 1)
-		c.cut(c.first("key", 0).id)
+		c.partition(c.coordinatorOf("key", 0).id)
 		c.set(t, 0, "key", "zero")
 		c.set(t, 1, "key", "one")
 		c.heal(t, "key")
 		if r := c.do(t, 0, unkai.Op{Key: []byte("key")}); len(r.Siblings) > 0 {
-			t.Errorf("nobody has asked for %+v", r.Siblings)
+			t.Errorf("got unrequested siblings %+v", r.Siblings)
 		}
 		r := c.do(t, 0, unkai.Op{Key: []byte("key"), Siblings: true})
 		if len(r.Siblings) != 1 || string(r.Item.Value)+string(r.Siblings[0].Value) != "onezero" && string(r.Item.Value)+string(r.Siblings[0].Value) != "zeroone" {
@@ -159,7 +159,7 @@ func TestSiblingsAreTold(t *testing.T) {
 	})
 }
 
-// A batch longer than what goes on at once is answered like any other.
+// A batch may have more than maxTasks operations.
 func TestLongBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -183,8 +183,8 @@ func TestLongBatch(t *testing.T) {
 	})
 }
 
-// With R=W=1 nobody waits for a slow replica, unless it is the one that a key's operations go to.
-func TestSlowReplicaIsNotWaitedFor(t *testing.T) {
+// With R=W=1, a slow replica delays only the keys that it coordinates.
+func TestSlowReplicaAddsNoLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 1)
 		for b := range unkai.Bucket(c.top.Buckets) {
@@ -193,27 +193,27 @@ func TestSlowReplicaIsNotWaitedFor(t *testing.T) {
 			}
 		}
 		slow := c.nodes[2]
-		slow.slow = 300 * time.Millisecond
-		asked := 0
+		slow.latency = 300 * time.Millisecond
+		tested := 0
 		for i := range 100 {
 			key := fmt.Sprint("key", i)
-			if c.first(key, 0) == slow {
+			if c.coordinatorOf(key, 0) == slow {
 				continue
 			}
-			asked++
-			began := time.Now()
+			tested++
+			start := time.Now()
 			c.set(t, 0, key, "1")
-			c.count(t, 0, key, 2)
+			c.incr(t, 0, key, 2)
 			if got := c.get(t, 0, key); got != "3" {
 				t.Errorf("%s is %q", key, got)
 			}
-			if took := time.Since(began); took != 0 {
-				t.Errorf("%s: three operations took %v", key, took)
+			if elapsed := time.Since(start); elapsed != 0 {
+				t.Errorf("%s: three operations took %v", key, elapsed)
 			}
 		}
-		if asked == 0 {
-			t.Error("all keys are the slow node's")
+		if tested == 0 {
+			t.Error("the slow node coordinates every key")
 		}
-		time.Sleep(time.Second) // what is under way to it
+		time.Sleep(time.Second) // Let in-flight requests finish
 	})
 }

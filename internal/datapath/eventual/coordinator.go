@@ -1,0 +1,200 @@
+package eventual
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/ring"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// Peer is the replica or hint store of another node. Its methods behave like those of
+// replica.Local.
+type Peer interface {
+	Merge(*replica.Call) bool
+	Fetch(*replica.Call) bool
+}
+
+// Config configures a Coordinator.
+type Config struct {
+	Self  unkai.NodeID
+	Local *replica.Local // This node's replica
+	// OpenHintStore opens the engine for hints, of which the node stores up to MaxHintBytes. It is
+	// called once the cluster has an always-writable namespace.
+	OpenHintStore func() (store.Engine, error)
+	MaxHintBytes  int64
+	// Remote returns the client for another node.
+	Remote func(unkai.NodeID) Peer
+	Alive  func(unkai.NodeID) bool
+	// RoundTrip, if set, returns the recent round-trip time to a node, or 0 if unknown.
+	RoundTrip func(unkai.NodeID) time.Duration
+	// OnNewerTopology is called with a node that has a newer topology. It must not block.
+	OnNewerTopology func(unkai.NodeID)
+	Topology        func() *topology.Topology
+	Now             func() int64  // Unix milliseconds
+	MaxValue        int           // Bytes
+	Timeout         time.Duration // Per batch
+	// WriteTime is the best estimate of the time, which orders siblings. Now is only a lower bound,
+	// and far too low while the clock is not verified. Nil: Now is used.
+	WriteTime func() int64
+	// OnConflict, if set, is called when a read finds siblings.
+	OnConflict func(key []byte)
+	// ReserveBallot durably records that a ballot may have been used.
+	ReserveBallot func(unkai.Ballot) error
+	// MinCounter is the highest ballot counter that this node may have used before it restarted.
+	MinCounter uint64
+	Log        *slog.Logger
+}
+
+// Coordinator runs operations on always-writable keys. It is safe for concurrent use, but a Batch
+// must not be shared.
+type Coordinator struct {
+	cfg        Config
+	space      ring.Space
+	batches    sync.Pool
+	buckets    []bucketState
+	watch      peerWatch
+	hints      atomic.Pointer[replica.Local] // Nil until OpenHints succeeds
+	hintEngine store.Engine
+
+	running    batchTracker
+	watermarks []watermarkState // Per bucket
+	promiseSeq atomic.Uint32
+
+	counters counters
+}
+
+// bucketState is the coordinator's in-memory state for one bucket.
+type bucketState struct {
+	verifiedAt atomic.Uint64 // Stamp of the last comparison that found the replicas identical
+
+	mu            sync.Mutex     // Acquired under a key lock; no lock is acquired under it
+	maxCounter    uint64         // Highest counter of this node's writes
+	completeSince uint64         // See causal.Env.CompleteSince
+	lastStore     *replica.Local // The replica or hint store that received the last write
+}
+
+type counters struct{ underReplicated, hinted, handedOff, peerReads, siblingReads atomic.Int64 }
+
+// Stats holds a Coordinator's counters.
+type Stats struct {
+	UnderReplicated int64 // Writes acknowledged with fewer than W copies
+	Hinted          int64 // Writes sent to fallback nodes
+	HandedOff       int64 // Hints delivered to replicas
+	PeerReads       int64 // Operations that fetched the key from other nodes
+	SiblingReads    int64 // Reads that found siblings
+}
+
+// MaxValue is the maximum value size of an always-writable key, in bytes. A record must fit in one
+// message with a sibling from each possible coordinator.
+const MaxValue = 4 << 20
+
+// New returns a Coordinator. The cluster's hash space must not change afterwards.
+func New(cfg Config) *Coordinator {
+	cfg.MaxValue = min(cfg.MaxValue, MaxValue)
+	if cfg.WriteTime == nil {
+		cfg.WriteTime = cfg.Now
+	}
+	top := cfg.Topology()
+	c := &Coordinator{cfg: cfg, space: top.Space(), buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
+	c.running.waiterSlot = make(chan struct{}, 1)
+	c.batches.New = func() any { return newBatch(c) }
+	// The store may lack writes that this node made before it restarted.
+	since := max(clockCounter(cfg.Now()), cfg.MinCounter)
+	for b := range c.buckets {
+		c.buckets[b].completeSince = since
+	}
+	return c
+}
+
+// Run runs the background loops until ctx is done. They start once the cluster has an
+// always-writable namespace.
+func (c *Coordinator) Run(ctx context.Context, client WatermarkClient) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for !c.cfg.Topology().HasNamespaces() || !c.OpenHints() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { c.WatchPeers(ctx) })
+	wg.Go(func() { c.RunHandoff(ctx) })
+	wg.Go(func() { c.RunWatermarks(ctx, client) })
+	wg.Wait()
+}
+
+// OpenHints opens the hint store if necessary, and reports whether it is open.
+func (c *Coordinator) OpenHints() bool {
+	if c.hints.Load() != nil {
+		return true
+	}
+	engine, err := c.cfg.OpenHintStore()
+	if err != nil {
+		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err,
+			"hint", "check the disk's health, free space and permissions; this node stores no hints until the store opens")
+		return false
+	}
+	c.hintEngine = engine
+	c.hints.Store(replica.NewHints(engine, c.cfg.Self, c.cfg.Topology, c.cfg.MaxHintBytes))
+	return true
+}
+
+// Hints returns the hint store, or nil if it is not open yet.
+func (c *Coordinator) Hints() *replica.Local { return c.hints.Load() }
+
+// Close syncs and closes the hint store. No other method may be running.
+func (c *Coordinator) Close() error {
+	if c.hintEngine == nil {
+		return nil
+	}
+	if err := c.hintEngine.Close(); err != nil {
+		return fmt.Errorf("close the hints: %w", err)
+	}
+	return nil
+}
+
+// Stats returns the current counters.
+func (c *Coordinator) Stats() Stats {
+	n := &c.counters
+	return Stats{n.underReplicated.Load(), n.hinted.Load(), n.handedOff.Load(), n.peerReads.Load(), n.siblingReads.Load()}
+}
+
+// OnRecordsDropped must be called when this node drops or loses records of a bucket. Later writes
+// then do not claim to have seen the node's earlier writes.
+func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
+	state := &c.buckets[b]
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	state.completeSince = max(state.completeSince, state.maxCounter)
+}
+
+// nextDot returns the dot for the next write to record in target, and the causal.Env.CompleteSince
+// for it. The dot exceeds every counter in record, the promised watermark, and the dots of writes
+// that target may lack. So do the numSiblings counters before it, which are reserved for siblings.
+func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, record *causal.Record, numSiblings int) (dot causal.Dot, since uint64) {
+	n := max(clockCounter(now), record.MaxDot().Counter()+1, record.Seen.MaxCounter()+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
+	state := &c.buckets[b]
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	if state.lastStore != target { // The other store has this node's earlier writes
+		state.lastStore, state.completeSince = target, max(state.completeSince, state.maxCounter)
+	}
+	n = max(n, state.completeSince+1) + uint64(numSiblings)
+	state.maxCounter = max(state.maxCounter, n)
+	return unkai.MakeBallot(n, seat), state.completeSince
+}
+
+// clockCounter converts Unix milliseconds to a ballot counter.
+func clockCounter(now int64) uint64 { return coordinator.ClockCounter(now) }

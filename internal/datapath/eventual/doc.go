@@ -1,0 +1,30 @@
+// Package eventual coordinates operations on always-writable (eventually consistent) keys. It
+// uses sloppy quorums and hinted handoff. Concurrent writes on different nodes become siblings.
+// See docs/decisions/always-writable-keys.md.
+//
+// Coordinator.Do takes the operations of a batch through these steps:
+//
+//  1. Fetch each key from the other nodes, unless R is 1 and the bucket is verified.
+//  2. Merge the fetched records into the local record and apply the operation, in batch order.
+//  3. Send a changed record to the live replicas. After a fetch without a change, send the
+//     record to the replicas that differ (read repair).
+//  4. Wait for W copies. Send hints to fallback nodes if too few replicas confirm.
+//  5. Set the results. A write succeeds once the local copy is durable, even with fewer than W.
+//
+// # Invariants
+//
+//   - A dot is reserved durably before it is used, so it never repeats after a restart.
+//   - A node that is not a replica coordinates a key only while no replica is reachable.
+//   - A hint is deleted only after W replicas have confirmed it.
+//   - A watermark advances only after every node has promised it and repair has then found all
+//     replicas identical. Tombstones below the watermark can be purged.
+//
+// # Goroutines and locks
+//
+// A batch and its tasks belong to the goroutine that called Do. Responses arrive on goroutines of
+// the store and the network, which only queue them under batch.mu and wake the batch. Run starts
+// three background loops: WatchPeers, RunHandoff and RunWatermarks.
+//
+// task.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is
+// acquired under bucketState.mu, batch.mu or watermarkState.mu.
+package eventual

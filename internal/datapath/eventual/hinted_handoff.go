@@ -1,0 +1,158 @@
+package eventual
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+const (
+	handoffInterval = 1013 * time.Millisecond
+	// handoffBatchSize is the number of hints that are delivered concurrently.
+	handoffBatchSize = 64
+)
+
+// RunHandoff calls HandOffHints periodically until ctx is done.
+func (c *Coordinator) RunHandoff(ctx context.Context) {
+	tick := time.NewTicker(handoffInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			c.HandOffHints(ctx)
+		}
+	}
+}
+
+// HandOffHints delivers this node's hints to the reachable replicas.
+func (c *Coordinator) HandOffHints(ctx context.Context) {
+	hints := c.hints.Load()
+	if hints == nil {
+		return
+	}
+	for b := range c.buckets {
+		if ctx.Err() != nil {
+			return
+		}
+		if b := unkai.Bucket(b); hints.HasHints(b) {
+			c.handOffBucket(ctx, hints, b)
+		}
+	}
+}
+
+// handOffBucket delivers the hints of one bucket.
+func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Local, b unkai.Bucket) {
+	route := c.cfg.Topology().Route(b)
+	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
+		return
+	}
+	var entries []store.Entry
+	flush := func() {
+		var wg sync.WaitGroup
+		for i := range entries {
+			wg.Go(func() { c.handOffHint(hints, b, &entries[i]) })
+		}
+		wg.Wait()
+		entries = entries[:0]
+	}
+	for e, err := range hints.EventualEntries(b) {
+		if err != nil || ctx.Err() != nil {
+			break // The next handoff retries
+		}
+		entries = append(entries, e)
+		if len(entries) == handoffBatchSize {
+			flush()
+		}
+	}
+	flush()
+	hints.RefreshHasHints(b)
+}
+
+// handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
+// Repair reaches the other replicas.
+func (c *Coordinator) handOffHint(hints *replica.Local, b unkai.Bucket, e *store.Entry) {
+	top := c.cfg.Topology()
+	route := top.Route(b)
+	_, want := top.KeyQuorum(e.Key)
+	want = min(want, len(route.CurrentReplicas()))
+	done := make(callChan, len(route.Members))
+	sent, acks := 0, 0
+	for _, id := range route.Members {
+		if id != c.cfg.Self && !c.isLivePeer(id) {
+			continue
+		}
+		call := &replica.Call{
+			Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done,
+			Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
+		}
+		merge := c.cfg.Local.Merge
+		if id != c.cfg.Self {
+			merge = c.cfg.Remote(id).Merge
+		}
+		if sent++; merge(call) {
+			done <- call
+		}
+	}
+	for range sent {
+		if call := <-done; call.Status == replica.OK {
+			acks++
+		}
+	}
+	if acks < max(want, 1) {
+		return
+	}
+	c.OnRecordsDropped(b)              // Before the delete, so that no new write claims to have seen the hint
+	if hints.DeleteHint(b, e) == nil { // On failure, the next handoff retries
+		c.counters.handedOff.Add(1)
+	}
+}
+
+// StoreHint stores a record of an always-writable key as a hint for its replicas.
+func (c *Coordinator) StoreHint(b unkai.Bucket, epoch unkai.Epoch, e *store.Entry) error {
+	hints := c.hints.Load()
+	if hints == nil {
+		return errNoHints
+	}
+	done := make(callChan, 1)
+	call := &replica.Call{
+		Epoch: epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done, Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
+	}
+	if !hints.Merge(call) {
+		<-done
+	}
+	if call.Status != replica.OK {
+		return fmt.Errorf("store a hint: %w", errors.Join(call.Err, errNoHints))
+	}
+	return nil
+}
+
+var errNoHints = errors.New("the hint store is unavailable")
+
+// HasHints reports whether this node may have writes that their replicas lack.
+func (c *Coordinator) HasHints() bool {
+	hints := c.hints.Load()
+	if hints == nil {
+		return false
+	}
+	for b := range c.buckets {
+		if hints.HasHints(unkai.Bucket(b)) {
+			return true
+		}
+	}
+	return false
+}
+
+// callChan receives completed calls. It must have capacity for all of them.
+type callChan chan *replica.Call
+
+// OnCallDone implements replica.DoneHandler.
+func (a callChan) OnCallDone(c *replica.Call) { a <- c }

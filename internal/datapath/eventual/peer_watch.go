@@ -1,0 +1,96 @@
+package eventual
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// A key's first reachable replica has made all writes to it, unless a failover happened. Until then
+// it serves the key without fetching from the other replicas. It cannot detect a failover for
+// certain, but it sees the causes: it was paused, a node went up or down, or its store rejected a
+// write. After any of these it fetches until repair finds the bucket identical on all reachable
+// replicas. A missed failover creates siblings and loses nothing.
+
+const (
+	watchInterval = 50 * time.Millisecond
+	// pauseThreshold is the shortest pause after which other nodes may have declared this one dead.
+	pauseThreshold = 100 * time.Millisecond
+	// stableAfter is how long every node must be reachable before hinted handoff and repair are
+	// assumed to be complete.
+	stableAfter = 10 * time.Minute
+)
+
+// peerWatch holds what WatchPeers observes.
+type peerWatch struct {
+	disruptions atomic.Uint32 // Pauses of this node and liveness changes of other nodes
+	roundTrip   atomic.Int64  // to the farthest reachable node, as a time.Duration
+	stable      atomic.Bool   // every node has been reachable for stableAfter
+}
+
+// WatchPeers observes the other nodes until the context ends.
+func (c *Coordinator) WatchPeers(ctx context.Context) {
+	tick := time.NewTicker(watchInterval)
+	defer tick.Stop()
+	wasAlive := map[unkai.NodeID]bool{}
+	last, lastOutage := time.Now(), time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		now := time.Now()
+		changed := now.Sub(last) > watchInterval+pauseThreshold
+		last = now
+		var farthest time.Duration
+		for _, n := range c.cfg.Topology().Nodes {
+			alive := c.isLivePeer(n.ID)
+			if alive != wasAlive[n.ID] {
+				wasAlive[n.ID], changed = alive, true
+			}
+			if !alive && n.ID != c.cfg.Self {
+				lastOutage = now
+			}
+			if alive && c.cfg.RoundTrip != nil {
+				farthest = max(farthest, c.cfg.RoundTrip(n.ID))
+			}
+		}
+		if changed {
+			c.watch.disruptions.Add(1)
+		}
+		c.watch.roundTrip.Store(int64(farthest))
+		c.watch.stable.Store(now.Sub(lastOutage) >= stableAfter)
+	}
+}
+
+// disruptionCount changes whenever a failover may have happened.
+func (c *Coordinator) disruptionCount() uint32 {
+	return c.watch.disruptions.Load() + c.cfg.Local.MissedWrites()
+}
+
+// Timestamp returns the logical time to pass to OnBucketEqual.
+func (c *Coordinator) Timestamp() uint64 {
+	return uint64(c.promiseSeq.Load())<<32 | uint64(c.disruptionCount())
+}
+
+// OnBucketEqual records that a comparison that started at timestamp found a bucket identical on all
+// reachable replicas. allReplicas means that every replica was reachable.
+func (c *Coordinator) OnBucketEqual(b unkai.Bucket, epoch unkai.Epoch, timestamp uint64, allReplicas bool) {
+	c.buckets[b].verifiedAt.Store(verificationStamp(epoch, uint32(timestamp)))
+	if allReplicas {
+		c.watermarks[b].markCompared(epoch, uint32(timestamp>>32))
+	}
+}
+
+func verificationStamp(epoch unkai.Epoch, disruptions uint32) uint64 {
+	return uint64(epoch)<<32 | uint64(disruptions)
+}
+
+// isVerified reports whether the bucket was found identical in this epoch, with no disruption
+// since.
+func (c *Coordinator) isVerified(b unkai.Bucket, epoch unkai.Epoch) bool {
+	return c.buckets[b].verifiedAt.Load() == verificationStamp(epoch, c.disruptionCount())
+}

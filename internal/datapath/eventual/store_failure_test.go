@@ -1,0 +1,105 @@
+package eventual
+
+import (
+	"errors"
+	"math"
+	"testing"
+	"testing/synctest"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// stalledEngine simulates a stalled disk: records are unsynced and barriers do not complete.
+type stalledEngine struct {
+	store.Engine
+	stalled  *bool
+	barriers *[]*store.Write
+}
+
+func (e stalledEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
+	f.Unsynced = *e.stalled
+	return f, dst, err
+}
+
+func (e stalledEngine) Barrier(w *store.Write) {
+	if !*e.stalled {
+		e.Engine.Barrier(w)
+		return
+	}
+	*e.barriers = append(*e.barriers, w)
+}
+
+// useStalledEngine installs a stalledEngine on the key's coordinator.
+func (c *cluster) useStalledEngine(key string) (n *node, stalled *bool, barriers *[]*store.Write) {
+	n, stalled, barriers = c.coordinatorOf(key, 0), new(bool), new([]*store.Write)
+	n.cfg.Local = replica.New(stalledEngine{n.store, stalled, barriers}, n.id, func() *topology.Topology { return c.top })
+	return n, stalled, barriers
+}
+
+// An expired request is rejected, and its barrier may complete after the batch has ended.
+func TestExpiredRequestFailsWhileDiskStalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		n, stalled, barriers := c.useStalledEngine("key")
+		c.set(t, 0, "key", "value")
+		*stalled = true
+		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Until: math.MinInt64}}}
+		n.Do(&b)
+		if r := b.Results[0]; r.Status != unkai.Failed || !errors.Is(r.Err, coordinator.ErrRequestExpired) {
+			t.Errorf("%+v", r)
+		}
+		if len(*barriers) != 1 {
+			t.Fatalf("got %d pending barriers, want 1", len(*barriers))
+		}
+		(*barriers)[0].Callback.WriteDone((*barriers)[0])
+		*stalled = false
+		if got := c.get(t, 0, "key"); got != "value" {
+			t.Errorf("%q", got)
+		}
+	})
+}
+
+// A read that times out on the disk must not report a miss.
+func TestStalledReadFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		n, stalled, _ := c.useStalledEngine("key")
+		c.set(t, 0, "key", "value")
+		for b := range unkai.Bucket(c.top.Buckets) {
+			n.OnBucketEqual(b, c.top.Route(b).Epoch, n.Timestamp(), true)
+		}
+		*stalled = true
+		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("key")}}}
+		n.Do(&b)
+		if r := b.Results[0]; r.Status != unkai.Failed || r.Err == nil {
+			t.Errorf("%+v", r)
+		}
+	})
+}
+
+// fullEngine rejects every write.
+type fullEngine struct{ store.Engine }
+
+func (fullEngine) Write(w *store.Write) {
+	w.Err = store.ErrFull
+	w.Callback.WriteDone(w)
+}
+
+func TestReadOnFullStoreReturnsFetchedValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		n := c.coordinatorOf("key", 0)
+		c.partition(n.id)
+		c.set(t, 0, "key", "value")
+		c.partition()
+		n.cfg.Local = replica.New(fullEngine{n.store}, n.id, func() *topology.Topology { return c.top })
+		if got := c.get(t, 0, "key"); got != "value" {
+			t.Errorf("%q", got)
+		}
+	})
+}

@@ -1,0 +1,282 @@
+package eventual
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/wait"
+)
+
+const (
+	// watermarkInterval is how often a bucket's first replica tries to advance its watermark. It is
+	// not a whole number of seconds, so that it does not keep coinciding with sweeps.
+	watermarkInterval = 5003 * time.Millisecond
+	// watermarkLagMillis is how far a new watermark trails the clock, so that few in-flight writes
+	// fall below it.
+	watermarkLagMillis = 5000
+	// promiseTimeout limits how long a node waits for its in-flight writes before it promises.
+	promiseTimeout = 2 * time.Second
+)
+
+// WatermarkRequest names a watermark for some buckets, each in an epoch. A node that promises the
+// watermark introduces no more writes below it, beyond those that the replicas already hold.
+type WatermarkRequest struct {
+	Buckets []unkai.Bucket `json:"buckets"`
+	Epochs  []unkai.Epoch  `json:"epochs"`
+	Counter uint64         `json:"counter"`
+	Seat    unkai.Seat     `json:"seat"`
+}
+
+// PromiseResponse reports, for each requested bucket, whether the node promised the watermark.
+type PromiseResponse struct {
+	Granted []bool `json:"yes"`
+}
+
+// WatermarkClient sends the watermark RPCs to other nodes.
+type WatermarkClient interface {
+	// RequestPromise asks a node to promise a watermark.
+	RequestPromise(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) (PromiseResponse, error)
+	// SetWatermark makes a replica store a watermark.
+	SetWatermark(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) error
+}
+
+// watermarkState tracks a bucket's watermark rounds on its first replica.
+type watermarkState struct {
+	mu     sync.Mutex
+	rounds causal.WatermarkRounds
+	// The current round: all nodes have promised, and repair must still compare the replicas.
+	epoch      unkai.Epoch // 0 if there is no round
+	watermark  unkai.Watermark
+	promiseSeq uint32 // Only comparisons that start at or after this Coordinator.promiseSeq count
+	ready      bool   // Such a comparison found the replicas identical
+}
+
+// batchTracker lets a caller wait for the batches that are currently running.
+type batchTracker struct {
+	running    [2]atomic.Int64
+	phase      atomic.Uint32
+	waiterSlot chan struct{} // Semaphore that admits one waiter at a time
+}
+
+func (t *batchTracker) registerBatch() *atomic.Int64 {
+	n := &t.running[t.phase.Load()&1]
+	n.Add(1)
+	return n
+}
+
+// waitForRunning waits for the batches that are running now. It flips the phase twice, to cover a
+// batch that has read the phase but not yet incremented its counter.
+func (t *batchTracker) waitForRunning(ctx context.Context) error {
+	select {
+	case t.waiterSlot <- struct{}{}:
+		defer func() { <-t.waiterSlot }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for range 2 {
+		old := &t.running[(t.phase.Add(1)-1)&1]
+		for old.Load() > 0 {
+			if err := wait.Sleep(ctx, time.Millisecond); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// HandlePromise promises the watermark for each requested bucket whose epoch matches and for which
+// this node has no hints.
+func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) (PromiseResponse, error) {
+	if len(req.Buckets) != len(req.Epochs) || req.Counter > replica.MaxPurgedCounter {
+		return PromiseResponse{}, errPromise
+	}
+	// After a restart, this node's dots must still exceed the watermark.
+	if err := c.cfg.ReserveBallot(unkai.MakeBallot(req.Counter+1, req.Seat)); err != nil {
+		return PromiseResponse{}, err
+	}
+	hints := c.hints.Load()
+	if hints == nil {
+		return PromiseResponse{}, errPromise // The closed store may hold hints from before a restart
+	}
+	out := PromiseResponse{Granted: make([]bool, len(req.Buckets))}
+	top, w := c.cfg.Topology(), unkai.Watermark{Counter: req.Counter, Seat: req.Seat}
+	for i, b := range req.Buckets {
+		if out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == req.Epochs[i]; out.Granted[i] {
+			c.cfg.Local.PromiseWatermark(b, w)
+			hints.PromiseWatermark(b, w)
+		}
+	}
+	c.cfg.Local.WaitForInFlight()
+	hints.WaitForInFlight()
+	ctx, cancel := context.WithTimeout(ctx, promiseTimeout)
+	defer cancel()
+	if err := c.running.waitForRunning(ctx); err != nil {
+		return PromiseResponse{}, err
+	}
+	for i, b := range req.Buckets {
+		out.Granted[i] = out.Granted[i] && !hints.HasHints(b)
+	}
+	return out, nil
+}
+
+var errPromise = errors.New("cannot promise the watermark: the request is invalid or the hint store is closed")
+
+// HandleWatermark stores the watermark for the requested buckets of which this node is a replica.
+func (c *Coordinator) HandleWatermark(req *WatermarkRequest) error {
+	if len(req.Buckets) != len(req.Epochs) {
+		return errPromise
+	}
+	top := c.cfg.Topology()
+	for i, b := range req.Buckets {
+		if int(b) >= top.Buckets || top.Route(b).Epoch != req.Epochs[i] || !slices.Contains(top.Route(b).Members, c.cfg.Self) {
+			continue
+		}
+		if err := c.cfg.Local.SetWatermark(b, unkai.Watermark{Counter: req.Counter, Seat: req.Seat}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RunWatermarks calls AdvanceWatermarks periodically until ctx is done.
+func (c *Coordinator) RunWatermarks(ctx context.Context, client WatermarkClient) {
+	tick := time.NewTicker(watermarkInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			c.AdvanceWatermarks(ctx, client)
+		}
+	}
+}
+
+// AdvanceWatermarks stores the watermarks of completed rounds, and starts rounds for the buckets
+// that have pending tombstones.
+func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkClient) {
+	top := c.cfg.Topology()
+	c.setWatermarks(ctx, top, client)
+	now := clockCounter(c.cfg.Now())
+	req := WatermarkRequest{Counter: clockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
+	for b := range c.buckets {
+		if b := unkai.Bucket(b); c.cfg.Local.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.Route(b).Epoch) {
+			req.Buckets, req.Epochs = append(req.Buckets, b), append(req.Epochs, top.Route(b).Epoch)
+			if n := c.cfg.Local.MaxTombstoneCounter(b); n > now && n <= replica.MaxPurgedCounter {
+				req.Counter = max(req.Counter, n) // The clock may take hours to reach n
+			}
+		}
+	}
+	if len(req.Buckets) == 0 || slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.ID != c.cfg.Self && !c.isLivePeer(n.ID) }) {
+		return // An unreachable node may hold deleted values
+	}
+	granted := slices.Repeat([]bool{true}, len(req.Buckets))
+	responses := make([]PromiseResponse, len(top.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range top.Nodes {
+		wg.Go(func() {
+			if n.ID == c.cfg.Self {
+				responses[i], _ = c.HandlePromise(ctx, &req) // An error leaves Granted empty, which denies all buckets
+				return
+			}
+			responses[i], _ = client.RequestPromise(ctx, n.ID, &req)
+		})
+	}
+	wg.Wait()
+	seq := c.promiseSeq.Add(1)
+	for k, b := range req.Buckets {
+		for _, resp := range responses {
+			granted[k] = granted[k] && len(resp.Granted) == len(granted) && resp.Granted[k]
+		}
+		if granted[k] {
+			c.watermarks[b].startRound(req.Epochs[k], unkai.Watermark{Counter: req.Counter, Seat: req.Seat}, seq)
+		}
+	}
+}
+
+// isWatermarkLeader reports whether this node advances a bucket's watermark. The first replica
+// does, unless the bucket is migrating.
+func (c *Coordinator) isWatermarkLeader(route *topology.Route) bool {
+	return !route.Migrating && route.Members[0] == c.cfg.Self
+}
+
+func (s *watermarkState) hasRound(epoch unkai.Epoch) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.epoch == epoch
+}
+
+func (s *watermarkState) startRound(epoch unkai.Epoch, w unkai.Watermark, seq uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.epoch, s.watermark, s.promiseSeq = epoch, w, seq
+	s.ready = false
+}
+
+// markCompared records that a comparison that started at seq found all replicas identical.
+func (s *watermarkState) markCompared(epoch unkai.Epoch, seq uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.epoch == epoch && seq >= s.promiseSeq {
+		s.ready = true
+	}
+}
+
+// finishRound ends the round if it is ready, and returns the watermark to store and its epoch. The
+// epoch is 0 if there is nothing to store yet.
+func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ready {
+		return 0, w
+	}
+	epoch, w = s.epoch, s.rounds.Complete(s.epoch, s.watermark)
+	s.epoch, s.ready = 0, false
+	if w == (unkai.Watermark{}) {
+		return 0, w
+	}
+	return epoch, w
+}
+
+// setWatermarks sends the watermarks of completed rounds to the replicas.
+func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology, client WatermarkClient) {
+	type target struct {
+		node      unkai.NodeID
+		watermark unkai.Watermark
+	}
+	requests := map[target]*WatermarkRequest{}
+	for b := range c.watermarks {
+		epoch, w := c.watermarks[b].finishRound()
+		route := top.Route(unkai.Bucket(b))
+		if epoch == 0 || epoch != route.Epoch {
+			continue
+		}
+		for _, id := range route.Members {
+			req := requests[target{id, w}]
+			if req == nil {
+				req = &WatermarkRequest{Counter: w.Counter, Seat: w.Seat}
+				requests[target{id, w}] = req
+			}
+			req.Buckets, req.Epochs = append(req.Buckets, unkai.Bucket(b)), append(req.Epochs, epoch)
+		}
+	}
+	var wg sync.WaitGroup
+	for t, req := range requests {
+		wg.Go(func() {
+			if t.node == c.cfg.Self {
+				_ = c.HandleWatermark(req) // The next round sends it again
+				return
+			}
+			_ = client.SetWatermark(ctx, t.node, req)
+		})
+	}
+	wg.Wait()
+}
