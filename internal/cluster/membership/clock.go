@@ -9,7 +9,7 @@ import (
 const (
 	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving
 	// node last announced its address. It is three times the interval between announcements.
-	announcementAge = 3 * announceEvery * 1000
+	announcementAge = 3 * announceRounds * 1000
 	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures
 	// the clocks of all members, when it has to.
 	surveyRounds = 16
@@ -23,21 +23,21 @@ func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) 
 	}
 	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
 	// the node does not serve, and is only a counter after its clock was set back.
-	own, ok := reply.AddressBook[id.String()]
+	ownAddr, ok := reply.AddressBook[id.String()]
 	if !ok { // the reply omits addresses that this node already has
-		own = m.book.Lookup(id)[id.String()]
+		ownAddr = m.book.Lookup(id)[id.String()]
 	}
-	if reply.readiness(0).serves && own.AnnouncedAt != 0 && own.AnnouncedAt != own.PrevAnnouncedAt+1 {
-		m.cfg.Clock.RecordTimestamp(id, sent, own.AnnouncedAt, announcementAge)
+	if reply.toReadiness(0).serving && ownAddr.AnnouncedAt != 0 && ownAddr.AnnouncedAt != ownAddr.PrevAnnouncedAt+1 {
+		m.cfg.Clock.RecordTimestamp(id, sent, ownAddr.AnnouncedAt, announcementAge)
 	}
 }
 
 // updateClock recomputes the cluster time for the current members.
 func (m *Membership) updateClock() {
-	own := m.manager.Load()
-	m.cfg.Clock.SetMembers(m.cfg.Self.ID, own.Topology().NodeIDs())
+	mgr := m.manager.Load()
+	m.cfg.Clock.SetMembers(m.cfg.Self.ID, mgr.Topology().NodeIDs())
 	if steps := m.cfg.Clock.Steps(); m.clockSteps.Swap(steps) != steps {
-		own.RescheduleFlush()
+		mgr.RescheduleFlush()
 	}
 }
 
@@ -48,7 +48,7 @@ func (m *Membership) surveyClocks(ctx context.Context, slots chan struct{}, othe
 	}
 	for i := round % surveyRounds; i < len(others); i += surveyRounds {
 		if id := others[i]; m.IsReachable(id) {
-			try(slots, func() { m.sendHeartbeat(ctx, id, h) })
+			tryGo(slots, func() { m.sendHeartbeat(ctx, id, h) })
 		}
 	}
 }

@@ -33,8 +33,8 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 			m, now := &Membership{cfg: Config{Clock: own}}, time.Now().UnixMilli()
 			for _, id := range []unkai.NodeID{2, 3} {
 				var reply heartbeat
-				told := now - 4_000
-				text := fmt.Appendf(nil, `{"epoch":3,"serves":%v,"book":{"%v":{"peer":"p","told":%d,"before":%d}}}`, c.serves, id, told, told-c.interval)
+				announcedAt := now - 4_000
+				text := fmt.Appendf(nil, `{"epoch":3,"serves":%v,"book":{"%v":{"peer":"p","told":%d,"before":%d}}}`, c.serves, id, announcedAt, announcedAt-c.interval)
 				if err := json.Unmarshal(text, &reply); err != nil {
 					t.Fatal(err)
 				}
@@ -49,7 +49,7 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 }
 
 func TestEarlierReleaseIsMeasuredWhenItsReplyOmitsItsAddress(t *testing.T) {
-	m, _ := joined(t, 2)
+	m, _ := newTestMember(t, 2)
 	m.updateClock()
 	known := map[string]datadir.Address{unkai.NodeID(2).String(): {Peer: "two", AnnouncedAt: m.cfg.Clock.System()}}
 	if err := m.book.Merge(known); err != nil {

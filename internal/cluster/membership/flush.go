@@ -12,49 +12,48 @@ import (
 	"unkai/internal/wait"
 )
 
-// Flush makes everything stored so far absent, everywhere, at an instant in milliseconds
-// since 1970, 0 for now: then it returns when no node can read or write under an earlier
-// topology any more.
+// Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
+// immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
 func (m *Membership) Flush(at int64) error {
-	own := m.manager.Load()
-	if own == nil { // a gateway may ask while this node starts
-		return errNoMember
+	mgr := m.manager.Load()
+	if mgr == nil { // a gateway may send a flush while this node is starting
+		return errNotMember
 	}
-	if err := own.Flush(at); err != nil {
+	if err := mgr.Flush(at); err != nil {
 		return err
 	}
-	top := own.Topology()
+	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
 	for {
-		if top.IsFenced(m.heardOf(ctx, top)) {
+		if top.IsFenced(m.seatsAtEpoch(ctx, top)) {
 			return nil
 		}
-		if wait.Sleep(ctx, retryEvery/10) != nil {
+		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
 	}
 }
 
-// heardOf are the proposer ids of the nodes that know a topology, or a newer one.
-func (m *Membership) heardOf(ctx context.Context, top *topology.Topology) (heard []unkai.Seat) {
-	h := m.heartbeat() // a whole one: the others go by all that it says
+// seatsAtEpoch returns the seats of the nodes that know top or a newer topology.
+func (m *Membership) seatsAtEpoch(ctx context.Context, top *topology.Topology) (seats []unkai.Seat) {
+	h := m.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	ids := make([]unkai.NodeID, len(top.Nodes))
 	for i, n := range top.Nodes {
 		ids[i] = n.ID
 	}
-	knows := peer.FanOut(ctx, ids, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
+	upToDate := peer.FanOut(ctx, ids, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
 		if id == m.cfg.Self.ID {
 			return true
 		}
-		a, err := m.exchange(ctx, id, h)
-		return err == nil && a.Epoch >= top.Epoch
+		resp, err := m.exchangeHeartbeats(ctx, id, h)
+		return err == nil && resp.Epoch >= top.Epoch
 	})
 	for i, n := range top.Nodes {
-		if knows[i] {
-			heard = append(heard, n.Seat)
+		if upToDate[i] {
+			seats = append(seats, n.Seat)
 		}
 	}
-	return heard
+	return seats
 }

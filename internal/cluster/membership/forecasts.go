@@ -8,37 +8,36 @@ import (
 	"unkai/internal/api"
 )
 
-// forecastFor is for how long a node goes by what the leader has told it last, which may
-// be trying to have something decided meanwhile.
-const forecastFor = ChangeTimeout + 5*heartbeatEvery
+// forecastTTL is how long the leader's last forecasts stay valid. It allows for the leader being
+// blocked in a topology change.
+const forecastTTL = ChangeTimeout + 5*heartbeatInterval
 
-// forecasts are what the leader, wherever it is, will do automatically: it tells all others
-// with its heartbeats, so that any node can be asked. The zero value has heard nothing.
-type forecasts struct {
-	mu   sync.Mutex
-	from unkai.NodeID
-	at   time.Time
-	list []api.Forecast
+// forecastCache holds the leader's planned automatic actions. The leader sends them in its
+// heartbeats, so that any node can report them. The zero value is empty.
+type forecastCache struct {
+	mu         sync.Mutex
+	from       unkai.NodeID
+	receivedAt time.Time
+	list       []api.Forecast
 }
 
-// note keeps what the leader says that it will do.
-func (f *forecasts) note(from unkai.NodeID, list []api.Forecast) {
+func (f *forecastCache) set(from unkai.NodeID, list []api.Forecast) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.from, f.at, f.list = from, time.Now(), list
+	f.from, f.receivedAt, f.list = from, time.Now(), list
 }
 
-// of is what a leader has told of late, with what is left of the time until then.
-func (f *forecasts) of(leader unkai.NodeID) []api.Forecast {
+// forLeader returns the leader's unexpired forecasts, with their countdowns brought up to date.
+func (f *forecastCache) forLeader(leader unkai.NodeID) []api.Forecast {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	passed := time.Since(f.at)
-	if f.from != leader || passed > forecastFor {
+	elapsed := time.Since(f.receivedAt)
+	if f.from != leader || elapsed > forecastTTL {
 		return nil
 	}
 	out := make([]api.Forecast, len(f.list))
 	for i, p := range f.list {
-		p.Seconds = max(0, p.Seconds-passed.Seconds())
+		p.Seconds = max(0, p.Seconds-elapsed.Seconds())
 		out[i] = p
 	}
 	return out

@@ -8,21 +8,21 @@ import (
 	"unkai/internal/api"
 )
 
-// Only what the leader of the moment has said of late is passed on.
-func TestForecastsPass(t *testing.T) {
+// Only recent forecasts of the current leader are returned.
+func TestForecastsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var f forecasts
-		f.note(2, []api.Forecast{{Node: "x", Action: "replace", Seconds: 9}})
+		var f forecastCache
+		f.set(2, []api.Forecast{{Node: "x", Action: "replace", Seconds: 9}})
 		time.Sleep(4 * time.Second)
-		if got := f.of(2); len(got) != 1 || got[0].Seconds != 5 {
+		if got := f.forLeader(2); len(got) != 1 || got[0].Seconds != 5 {
 			t.Errorf("%+v", got)
 		}
-		if got := f.of(1); got != nil {
-			t.Errorf("of another: %+v", got)
+		if got := f.forLeader(1); got != nil {
+			t.Errorf("for another leader: %+v", got)
 		}
-		time.Sleep(forecastFor)
-		if got := f.of(2); got != nil {
-			t.Errorf("long after: %+v", got)
+		time.Sleep(forecastTTL)
+		if got := f.forLeader(2); got != nil {
+			t.Errorf("after the TTL: %+v", got)
 		}
 	})
 }

@@ -15,37 +15,37 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// port notes what it is told.
-type port struct {
+// fakeNetwork records the calls that configure it.
+type fakeNetwork struct {
 	peer.Network
-	run      map[unkai.NodeID]uint64 // that are connected
-	known    map[unkai.NodeID]string
+	bootIDs  map[unkai.NodeID]uint64 // of the connected nodes
+	addrs    map[unkai.NodeID]string
 	presumed map[unkai.NodeID]uint64
-	kept     []unkai.NodeID
-	keeps    int
+	pinned   []unkai.NodeID
+	pinCalls int
 	control  peer.Handler
 }
 
-func (p *port) Handle(kind peer.Kind, h peer.Handler) {
+func (p *fakeNetwork) Handle(kind peer.Kind, h peer.Handler) {
 	if kind == peer.MsgControl {
 		p.control = h
 	}
 }
-func (p *port) IsAlive(id unkai.NodeID) bool                  { return p.run[id] != 0 }
-func (p *port) BootID(id unkai.NodeID) uint64                 { return p.run[id] }
-func (p *port) SetAddr(id unkai.NodeID, addr string)          { p.known[id] = addr }
-func (p *port) SetPresumedBootID(id unkai.NodeID, run uint64) { p.presumed[id] = run }
-func (p *port) KeepConnected(ids []unkai.NodeID)              { p.kept, p.keeps = ids, p.keeps+1 }
+func (p *fakeNetwork) IsAlive(id unkai.NodeID) bool                     { return p.bootIDs[id] != 0 }
+func (p *fakeNetwork) BootID(id unkai.NodeID) uint64                    { return p.bootIDs[id] }
+func (p *fakeNetwork) SetAddr(id unkai.NodeID, addr string)             { p.addrs[id] = addr }
+func (p *fakeNetwork) SetPresumedBootID(id unkai.NodeID, bootID uint64) { p.presumed[id] = bootID }
+func (p *fakeNetwork) KeepConnected(ids []unkai.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
 
-// joined is a member of a cluster of so many.
-func joined(t *testing.T, members int) (*Membership, *port) {
+// newTestMember returns node 1 of a cluster with the given number of members.
+func newTestMember(t *testing.T, members int) (*Membership, *fakeNetwork) {
 	t.Helper()
 	dir, err := datadir.Open(t.TempDir(), "memory", func() (uint64, error) { return 1, nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = dir.Close() })
-	p := &port{run: map[unkai.NodeID]uint64{}, known: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
+	p := &fakeNetwork{bootIDs: map[unkai.NodeID]uint64{}, addrs: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
 	m, err := New(Config{
 		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p, RPC: rpc.NewEndpoint(1, p),
 		Clock: clock.New(func() int64 { return 5 }, slog.New(slog.DiscardHandler)), Log: slog.New(slog.DiscardHandler),
@@ -60,106 +60,104 @@ func joined(t *testing.T, members int) (*Membership, *port) {
 			t.Fatal(err)
 		}
 	}
-	own, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: nowhere{}, PaxosFile: nowhere{}, Network: alone{}, Now: func() int64 { return 5 },
+	mgr, err := manager.Open(manager.Config{
+		Self: 1, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Network: emptyNetwork{}, Now: func() int64 { return 5 },
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {},
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = own.Close() })
-	m.manager.Store(own)
+	t.Cleanup(func() { _ = mgr.Close() })
+	m.manager.Store(mgr)
 	return m, p
 }
 
-// In a small cluster connections to all stay, and in a large one those to friends.
-func TestConnectionsStay(t *testing.T) {
-	m, p := joined(t, fewNodes)
-	if p.kept == nil || len(p.kept) > 0 {
-		t.Errorf("connections stay though nobody is known to be a member: %v", p.kept)
+// A small cluster keeps all connections open, and a large one only those to gossip targets.
+func TestPinnedConnections(t *testing.T) {
+	m, p := newTestMember(t, maxSmallCluster)
+	if p.pinned == nil || len(p.pinned) > 0 {
+		t.Errorf("connections are pinned before the members are known: %v", p.pinned)
 	}
-	m.gossiper.keep(m.Topology())
-	m.gossiper.keep(m.Topology())
-	if p.kept != nil || p.keeps != 2 {
-		t.Errorf("only those to %v stay, told %d times", p.kept, p.keeps)
+	m.gossiper.updateConnections(m.Topology())
+	m.gossiper.updateConnections(m.Topology())
+	if p.pinned != nil || p.pinCalls != 2 {
+		t.Errorf("pinned %v after %d calls, want all nodes after 2", p.pinned, p.pinCalls)
 	}
-	m, p = joined(t, 200)
-	m.gossiper.step(m.Topology())
-	m.gossiper.keep(m.Topology())
-	if n := len(p.kept); n < 4 || n > 20 || !slices.Equal(p.kept, m.gossiper.friends()) {
-		t.Errorf("those to %d nodes stay", n)
-	}
-}
-
-// A node that was away begins with the large cluster that it remembers, and hears then that it is small.
-func TestConnectionsStayWhereFewAreLeft(t *testing.T) {
-	large, _ := joined(t, fewNodes+1)
-	small, p := joined(t, fewNodes)
-	small.gossiper.keep(large.Topology())
-	if p.kept == nil {
-		t.Error("all connections stay in a large cluster")
-	}
-	small.gossiper.keep(small.Topology())
-	if p.kept != nil {
-		t.Errorf("only those to %v stay in a small one", p.kept)
+	m, p = newTestMember(t, 200)
+	m.gossiper.stepProtocol(m.Topology())
+	m.gossiper.updateConnections(m.Topology())
+	if n := len(p.pinned); n < 4 || n > 20 || !slices.Equal(p.pinned, m.gossiper.gossipTargets()) {
+		t.Errorf("pinned %d connections, want those to the gossip targets", n)
 	}
 }
 
-// What is said of a run that is over does not lead to where it was.
-func TestAnOldAddressIsNoNews(t *testing.T) {
-	m, p := joined(t, 20)
+// A node restarts with the topology of a large cluster, then learns that the cluster has shrunk.
+func TestAllConnectionsArePinnedAfterClusterShrinks(t *testing.T) {
+	large, _ := newTestMember(t, maxSmallCluster+1)
+	small, p := newTestMember(t, maxSmallCluster)
+	small.gossiper.updateConnections(large.Topology())
+	if p.pinned == nil {
+		t.Error("all connections are pinned in a large cluster")
+	}
+	small.gossiper.updateConnections(small.Topology())
+	if p.pinned != nil {
+		t.Errorf("only %v are pinned in a small cluster", p.pinned)
+	}
+}
+
+// Gossip about an earlier process does not overwrite a newer address.
+func TestGossipedOldAddressIsIgnored(t *testing.T) {
+	m, p := newTestMember(t, 20)
 	const id = "0000000000000002"
 	if err := m.book.Merge(map[string]datadir.Address{id: {Peer: "new", AnnouncedAt: 20, PrevAnnouncedAt: 9}}); err != nil {
 		t.Fatal(err)
 	}
 	old, moved := gossip.Entry{ID: 2, BootID: 7, Version: 1, State: gossip.Accused, Accuser: 3}, map[string]datadir.Address{}
 	old.Status.Addr = gossip.Address{Peer: "old", AnnouncedAt: 9, PrevAnnouncedAt: 8}
-	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: old}, moved)
-	if p.known[2] != "new" || len(moved) > 0 {
-		t.Errorf("it is looked for at %q, and %v is to be written down", p.known[2], moved)
+	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: old}, moved)
+	if p.addrs[2] != "new" || len(moved) > 0 {
+		t.Errorf("got address %q and pending writes %v, want the new address and none", p.addrs[2], moved)
 	}
 }
 
-// Who died and was removed is forgotten.
-func TestTheDeadAreForgottenWhenTheyAreRemoved(t *testing.T) {
-	m, _ := joined(t, 20)
+func TestRemovedNodesLeaveDeadSet(t *testing.T) {
+	m, _ := newTestMember(t, 20)
 	moved := map[string]datadir.Address{}
 	m.gossiper.dead.Store(&map[unkai.NodeID]uint64{2: 7, 99: 7})
-	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
+	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
 	if dead := *m.gossiper.dead.Load(); len(dead) != 1 || dead[2] != 7 {
-		t.Errorf("%v are remembered as dead", dead)
+		t.Errorf("got dead set %v, want only node 2", dead)
 	}
 }
 
-// What others say of themselves, and of the dead, the rest of the node goes by.
-func TestWhatIsHeardByGossip(t *testing.T) {
-	m, p := joined(t, 20)
-	m.gossiper.on.Store(true)
+func TestGossipUpdatesPeerState(t *testing.T) {
+	m, p := newTestMember(t, 20)
+	m.gossiper.active.Store(true)
 	top, moved := m.Topology(), map[string]datadir.Address{}
 	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
 	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}}}
-	stranger := e
-	stranger.ID = 99
-	left := map[unkai.NodeID]gossip.Entry{2: e, 99: stranger}
-	p.run[2] = 6 // the run before
-	m.gossiper.learn(left, moved)
-	if len(left) != 1 || serves(2) || p.known[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}) {
-		t.Errorf("%+v, %+v, %+v", left, p, moved)
+	nonMember := e
+	nonMember.ID = 99
+	pending := map[unkai.NodeID]gossip.Entry{2: e, 99: nonMember}
+	p.bootIDs[2] = 6 // the previous process
+	m.gossiper.applyEntries(pending, moved)
+	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}) {
+		t.Errorf("%+v, %+v, %+v", pending, p, moved)
 	}
-	p.run[2] = 7
-	m.gossiper.learn(left, moved)
-	if len(left) > 0 || !serves(2) || !m.IsFull(2) || m.ClientCount(2) != 3 {
-		t.Errorf("%+v, serves %v", left, serves(2))
+	p.bootIDs[2] = 7
+	m.gossiper.applyEntries(pending, moved)
+	if len(pending) > 0 || !serves(2) || !m.IsFull(2) || m.ClientCount(2) != 3 {
+		t.Errorf("%+v, serves %v", pending, serves(2))
 	}
 	e.State = gossip.Dead
-	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: e}, moved)
+	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: e}, moved)
 	if serves(2) || m.IsReachable(2) || p.presumed[2] != 0 {
-		t.Error("a dead node counts as there")
+		t.Error("a dead node counts as reachable")
 	}
-	p.run[2] = 8
+	p.bootIDs[2] = 8
 	e.State, e.BootID = gossip.Alive, 8
-	m.gossiper.learn(map[unkai.NodeID]gossip.Entry{2: e}, moved)
+	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: e}, moved)
 	if !serves(2) {
-		t.Error("its next run does not count")
+		t.Error("the restarted node does not count as serving")
 	}
 }

@@ -18,110 +18,112 @@ import (
 
 const heartbeatMethod rpc.Method[*heartbeat, *heartbeat] = "hello"
 
-// heartbeat tells what a node knows of where the others are and which topology is
-// the newest, and how it is itself. The answer is the other's.
+// heartbeat carries a node's status, its epoch and the addresses that it knows. The response is the
+// receiver's own heartbeat.
 type heartbeat struct {
 	Epoch       unkai.Epoch                `json:"epoch"`
 	AddressBook map[string]datadir.Address `json:"book"`
-	// Brief says that Book has only who sends it, and that the answer need not have more than
-	// both of them. Else it has what is missing in Book.
+	// Brief means that AddressBook holds only the sender, and that the response needs only the
+	// sender and the receiver. Otherwise the response holds the addresses that AddressBook lacks.
 	Brief     bool `json:"brief,omitempty"`
-	StoreFull bool `json:"full,omitempty"` // its store refuses growth
-	// BootID is of its process, and Serves whether that serves already, and still; nil: it is
-	// of an earlier build, which does not say.
+	StoreFull bool `json:"full,omitempty"` // its store rejects writes that need more space
+	// BootID identifies the sender's process, and Serving reports whether that process serves.
+	// Earlier releases send neither.
 	BootID  uint64 `json:"run,omitempty"`
 	Serving *bool  `json:"serves,omitempty"`
-	// Stopping says that this run serves no more, whatever else of it comes late.
+	// Stopping means that this process will not serve again. It overrides delayed heartbeats.
 	Stopping bool `json:"ends,omitempty"`
-	// Forecasts are what it will do automatically, if it is the leader.
+	// Forecasts are the sender's planned automatic actions, if it is the leader.
 	Forecasts []api.Forecast `json:"prospects,omitempty"`
-	// Version is the release that it runs, and Level the highest that it knows; 0: the first.
+	// Version is the sender's release. FeatureLevel is the highest level it supports; 0 means the
+	// first.
 	Version      string `json:"version,omitempty"`
 	FeatureLevel int    `json:"level,omitempty"`
-	// Clients are connected to it.
+	// Clients is the number of connected clients.
 	Clients int64 `json:"clients,omitempty"`
-	// OldGateways, of an earlier release, likewise.
+	// OldGateways is the number of connected gateways that run an earlier release.
 	OldGateways int `json:"old_gateways,omitempty"`
 	// Clock is nil in heartbeats of earlier releases.
 	Clock *clock.Reading `json:"clock,omitempty"`
 }
 
-// readiness is what a heartbeat says of the run that it is of. Of a node that does not say,
-// being of an earlier build, the connected run is taken to serve, as builds like that judge
-// each other.
-func (h *heartbeat) readiness(connected uint64) readiness {
+// toReadiness returns the sender's readiness. Earlier releases do not report it, so their connected
+// process counts as serving, as it does among those releases.
+func (h *heartbeat) toReadiness(connectedBootID uint64) readiness {
 	if h.Serving == nil {
-		return readiness{run: connected, serves: true, epoch: h.Epoch}
+		return readiness{bootID: connectedBootID, serving: true, epoch: h.Epoch}
 	}
-	return readiness{run: h.BootID, serves: *h.Serving, last: h.Stopping, epoch: h.Epoch}
+	return readiness{bootID: h.BootID, serving: *h.Serving, stopping: h.Stopping, epoch: h.Epoch}
 }
 
 const (
-	// heartbeatEvery is how often a node sends heartbeats to others; see turn.
-	heartbeatEvery = time.Second
-	// announceEvery is how many heartbeats go by until a node notes, and tells, that it is
-	// still there: by that much an old copy of its directory may escape notice.
-	announceEvery = 10
+	// heartbeatInterval is the time between heartbeat rounds; see heartbeatDue.
+	heartbeatInterval = time.Second
+	// announceRounds is the number of heartbeat rounds between records that this node is alive. A
+	// copy of the data directory that is more recent than that may go undetected.
+	announceRounds = 10
 )
 
-// sendHeartbeats tells the others now and then how this node is: so addresses and epochs
-// spread, and connections stay open.
+// sendHeartbeats runs heartbeat rounds until ctx ends. Heartbeats spread addresses and epochs, and
+// keep connections open.
 func (m *Membership) sendHeartbeats(ctx context.Context) {
-	tick := time.NewTicker(heartbeatEvery)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	slots := make(chan struct{}, peer.MaxConcurrent)
-	strangers := map[unkai.NodeID]time.Time{}
+	nonMemberSince := map[unkai.NodeID]time.Time{}
 	for round := 0; ; round++ {
 		top := m.Topology()
 		others := make([]unkai.NodeID, 0, len(top.Nodes))
-		reached, missing := false, len(top.Nodes) == 1 // who is alone may have been meant for another cluster
+		anyReachable, missing := false, len(top.Nodes) == 1 // a single node may have been meant to join another cluster
 		for _, n := range top.Nodes {
 			if n.ID != m.cfg.Self.ID {
 				others = append(others, n.ID)
 				alive := m.network.IsAlive(n.ID)
-				reached, missing = reached || alive, missing || !alive
+				anyReachable, missing = anyReachable || alive, missing || !alive
 			}
 		}
-		if missing && round%4 == 0 { // its address may have changed, and all that it knows of others
-			for _, addr := range m.unknown() {
-				try(slots, func() { _, _ = m.callAddress(ctx, addr) }) // a later round retries
+		if missing && round%4 == 0 { // the addresses on both sides may have changed
+			for _, addr := range m.addressesToProbe() {
+				tryGo(slots, func() { _, _ = m.callAddress(ctx, addr) }) // a later round retries
 			}
 		}
-		m.noteSelf()
+		m.refreshOwnStatus()
 		m.updateClock()
-		m.peers.forget(top)
-		if round%announceEvery == announceEvery-1 {
-			m.touch()
-			if reached || len(top.Nodes) == 1 { // else this node may have missed who has joined
-				m.forgetStrangers(m.Topology(), strangers) // who has joined just now is none
+		m.peers.pruneNonMembers(top)
+		if round%announceRounds == announceRounds-1 {
+			m.recordAlive()
+			if anyReachable || len(top.Nodes) == 1 { // an isolated node may have missed joins
+				m.pruneAddresses(m.Topology(), nonMemberSince) // reload the topology to include recent joins
 			}
 		}
-		whole, brief := sync.OnceValue(m.heartbeat), m.brief()
-		m.gossiper.say(brief)
-		if m.gossiper.on.Load() {
-			for _, c := range m.calls(others, round, len(brief.Forecasts) > 0) {
+		full, brief := sync.OnceValue(m.fullHeartbeat), m.briefHeartbeat()
+		m.gossiper.publishStatus(brief)
+		// A large cluster sends few heartbeats and skips the loop over all members below.
+		if m.gossiper.active.Load() {
+			for _, c := range m.planHeartbeats(others, round, len(brief.Forecasts) > 0) {
 				h := brief
-				if c.whole {
-					h = whole()
+				if c.full {
+					h = full()
 				}
-				try(slots, func() { m.sendHeartbeat(ctx, c.to, h) })
+				tryGo(slots, func() { m.sendHeartbeat(ctx, c.to, h) })
 			}
 			m.surveyClocks(ctx, slots, others, round, brief)
 			others = nil
 		}
 		for k := range others {
-			i := after(k, len(others), round)
+			i := rotatedIndex(k, len(others), round)
 			id := others[i]
-			switch calls, tells := turn(i, len(others), round); {
-			case tells || m.IsQuarantined():
-				h := whole()
-				try(slots, func() { m.sendHeartbeat(ctx, id, h) })
-			case calls || m.hasNews(id, brief):
-				try(slots, func() { m.sendHeartbeat(ctx, id, brief) })
+			switch isDue, isFull := heartbeatDue(i, len(others), round); {
+			case isFull || m.IsQuarantined():
+				h := full()
+				tryGo(slots, func() { m.sendHeartbeat(ctx, id, h) })
+			case isDue || m.needsStatus(id, brief):
+				tryGo(slots, func() { m.sendHeartbeat(ctx, id, brief) })
 			}
 		}
 		select {
 		case <-ctx.Done():
+			// Wait for the heartbeats in flight.
 			for range peer.MaxConcurrent {
 				slots <- struct{}{}
 			}
@@ -131,11 +133,11 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// touch notes that this node is still there, where an old copy of its store or of its
-// directory will not have it.
-func (m *Membership) touch() {
+// recordAlive writes a new timestamp to the address book and a marker to the store, so that an
+// older copy of either can be detected.
+func (m *Membership) recordAlive() {
 	var err error
-	// Others compare what they remember with what this node told before this run.
+	// During quarantine, peers must see the announcement from before this start.
 	if !m.IsQuarantined() {
 		err = m.AnnounceAddress()
 	}
@@ -144,14 +146,14 @@ func (m *Membership) touch() {
 	}
 }
 
-// noteSelf has this node know of itself what it tells the others.
-func (m *Membership) noteSelf() {
+// refreshOwnStatus copies Config.Report into this node's entry in the peer table.
+func (m *Membership) refreshOwnStatus() {
 	r := m.cfg.Report()
-	m.peers.change(m.cfg.Self.ID, func(p *peerState) { p.full, p.clients, p.oldGateways = r.StoreFull, r.Clients, r.OldGateways })
+	m.peers.updatePeer(m.cfg.Self.ID, func(p *peerState) { p.storeFull, p.clients, p.oldGateways = r.StoreFull, r.Clients, r.OldGateways })
 }
 
-// try runs f in a goroutine of its own when there is a slot for it.
-func try(slots chan struct{}, f func()) {
+// tryGo runs f in a new goroutine if a slot is free, and otherwise drops it.
+func tryGo(slots chan struct{}, f func()) {
 	select {
 	case slots <- struct{}{}:
 		go func() {
@@ -162,15 +164,15 @@ func try(slots chan struct{}, f func()) {
 	}
 }
 
-// callAddress sends a heartbeat to whoever is at an address, and says who that is.
+// callAddress sends a heartbeat to the node at addr and returns its ID.
 func (m *Membership) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	id, err := m.network.Discover(ctx, addr)
 	if err == nil && id != m.cfg.Self.ID {
-		h := m.brief() // where others gossip all may call, and that tells the rest
-		if !m.gossiper.on.Load() {
-			h = m.heartbeat()
+		h := m.briefHeartbeat() // in a large cluster all nodes may call this address, and gossip spreads the rest
+		if !m.gossiper.active.Load() {
+			h = m.fullHeartbeat()
 		}
 		m.sendHeartbeat(ctx, id, h)
 	}
@@ -180,14 +182,14 @@ func (m *Membership) callAddress(ctx context.Context, addr string) (unkai.NodeID
 func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	run := m.network.BootID(id)
-	a, err := m.exchange(ctx, id, h)
+	bootID := m.network.BootID(id)
+	resp, err := m.exchangeHeartbeats(ctx, id, h)
 	if err != nil {
-		return // it is not there now; its connection says so
+		return // the connection state already reflects the failure
 	}
-	m.peers.tell(id, h.news(run))
-	if err := m.heard(id, a); errors.Is(err, datadir.ErrStaleCopy) {
-		m.outdated(err)
+	m.peers.recordSent(id, h.toSentStatus(bootID))
+	if err := m.applyHeartbeat(id, resp); errors.Is(err, datadir.ErrStaleCopy) {
+		m.onStaleDirectory(err)
 	} else if err != nil {
 		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && m.IsQuarantined() {
@@ -195,16 +197,17 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	}
 }
 
-// exchange sends a heartbeat and returns that of the other node.
-func (m *Membership) exchange(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
-	began, sent := time.Now(), m.cfg.Clock.Monotonic()
-	a, err := heartbeatMethod.CallRemote(ctx, m.cfg.RPC, id, h)
+// exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock and
+// round-trip time.
+func (m *Membership) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
+	start, sent := time.Now(), m.cfg.Clock.Monotonic()
+	resp, err := heartbeatMethod.CallRemote(ctx, m.cfg.RPC, id, h)
 	if err != nil {
 		return nil, err
 	}
-	m.recordClock(id, sent, a)
-	m.peers.answered(id, time.Since(began))
-	return a, nil
+	m.recordClock(id, sent, resp)
+	m.peers.recordRTT(id, time.Since(start))
+	return resp, nil
 }
 
 func (m *Membership) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
@@ -212,56 +215,55 @@ func (m *Membership) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, e
 		m.cfg.Clock.RecordRequest(from, h.Clock)
 	}
 	if h.Epoch > 0 && m.manager.Load() == nil {
-		m.caller.Store(uint64(from))
+		m.contactedBy.Store(uint64(from))
 	}
-	if err := m.heard(from, h); errors.Is(err, datadir.ErrStaleCopy) {
-		m.outdated(err)
+	if err := m.applyHeartbeat(from, h); errors.Is(err, datadir.ErrStaleCopy) {
+		m.onStaleDirectory(err)
 	} else if err != nil {
 		return nil, err
 	}
-	a := m.brief()
-	a.Brief = false
+	resp := m.briefHeartbeat()
+	resp.Brief = false
 	if h.Brief || h.AddressBook == nil {
-		a.AddressBook = m.book.Lookup(m.cfg.Self.ID, from)
+		resp.AddressBook = m.book.Lookup(m.cfg.Self.ID, from)
 	} else {
-		a.AddressBook = m.book.NewerThan(h.AddressBook, from)
+		resp.AddressBook = m.book.NewerThan(h.AddressBook, from)
 	}
-	m.onlyMembers(a.AddressBook)
-	return a, nil
+	m.removeNonMembers(resp.AddressBook)
+	return resp, nil
 }
 
-// heartbeat is that of this node at this moment, with all addresses that it knows.
-func (m *Membership) heartbeat() *heartbeat {
-	h := m.brief()
+// fullHeartbeat returns this node's heartbeat with the addresses of all members.
+func (m *Membership) fullHeartbeat() *heartbeat {
+	h := m.briefHeartbeat()
 	h.AddressBook, h.Brief = m.book.All(), false
-	m.onlyMembers(h.AddressBook)
+	m.removeNonMembers(h.AddressBook)
 	return h
 }
 
-// brief is one that tells where this node is, and no other.
-func (m *Membership) brief() *heartbeat {
-	serves := m.cfg.IsServing() && !m.IsQuarantined()
+// briefHeartbeat returns this node's heartbeat with only its own address.
+func (m *Membership) briefHeartbeat() *heartbeat {
+	serving := m.cfg.IsServing() && !m.IsQuarantined()
 	self := m.cfg.Self.ID
-	own := m.peers.of(self)
-	h := &heartbeat{AddressBook: m.book.Lookup(self), Brief: true, StoreFull: own.full, BootID: m.network.BootID(self), Serving: &serves, Stopping: m.ends.Load(), Clients: own.clients, OldGateways: own.oldGateways}
+	own := m.peers.get(self)
+	h := &heartbeat{AddressBook: m.book.Lookup(self), Brief: true, StoreFull: own.storeFull, BootID: m.network.BootID(self), Serving: &serving, Stopping: m.stopping.Load(), Clients: own.clients, OldGateways: own.oldGateways}
 	h.Version, h.FeatureLevel, h.Clock = m.cfg.Version, topology.MaxFeatureLevel, m.cfg.Clock.Read()
 	if top := m.Topology(); top != nil {
-		h.Epoch, h.Forecasts = top.Epoch, m.forecasts.of(self)
+		h.Epoch, h.Forecasts = top.Epoch, m.forecasts.forLeader(self)
 	}
 	return h
 }
 
-// onlyMembers takes those out of a book of whom nobody need know.
-func (m *Membership) onlyMembers(book map[string]datadir.Address) {
+func (m *Membership) removeNonMembers(book map[string]datadir.Address) {
 	if top := m.Topology(); top != nil {
-		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return foreign(top, m.cfg.Self.ID, id) })
+		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return isNonMember(top, m.cfg.Self.ID, id) })
 	}
 }
 
-// foreign reports whether an address is of a node that is no member, or not any more:
-// nobody need dial it.
-func foreign(top *topology.Topology, self unkai.NodeID, name string) bool {
-	id, err := unkai.ParseNodeID(name)
+// isNonMember reports whether an address book key is invalid, or names another node that is not in
+// top.
+func isNonMember(top *topology.Topology, self unkai.NodeID, idText string) bool {
+	id, err := unkai.ParseNodeID(idText)
 	if err != nil || id == self {
 		return err != nil
 	}
@@ -269,53 +271,54 @@ func foreign(top *topology.Topology, self unkai.NodeID, name string) bool {
 	return !member
 }
 
-// AnnounceShutdown tells all reachable members that this node ends, and waits until they know.
+// AnnounceShutdown notifies all reachable members that this node is stopping, and waits for their
+// responses.
 func (m *Membership) AnnounceShutdown(ctx context.Context) {
-	m.ends.Store(true)
+	m.stopping.Store(true)
 	var others []unkai.NodeID
 	for _, id := range m.Topology().NodeIDs() {
 		if id != m.cfg.Self.ID && m.network.IsAlive(id) {
 			others = append(others, id)
 		}
 	}
-	h := m.brief()
+	h := m.briefHeartbeat()
 	peer.FanOut(ctx, others, peer.DefaultCallTimeout, func(ctx context.Context, id unkai.NodeID) struct{} {
 		m.sendHeartbeat(ctx, id, h)
 		return struct{}{}
 	})
 }
 
-// releaser is a network that can be told to ask nothing more of a run of a node; 0: of none.
-type releaser interface {
-	MarkStopping(id unkai.NodeID, run uint64)
+// stopMarker is a network that can stop sending requests to a process. Boot ID 0 clears the mark.
+type stopMarker interface {
+	MarkStopping(id unkai.NodeID, bootID uint64)
 }
 
-// noteReadiness notes what another node says of itself. A run that has served and does no more
-// is about to end: it is asked nothing any more. Should an earlier heartbeat have come late, the
-// next puts that right, and there is none after one that says that the run ends.
-func (m *Membership) noteReadiness(from unkai.NodeID, h *heartbeat) {
-	m.noteSaid(from, h.readiness(m.network.BootID(from)), h.StoreFull, h.Clients)
+// recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
+// it receives no more requests. If a delayed heartbeat causes that by mistake, the next one clears
+// the mark, unless the process has reported Stopping.
+func (m *Membership) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
+	m.recordPeerStatus(from, h.toReadiness(m.network.BootID(from)), h.StoreFull, h.Clients)
 }
 
-func (m *Membership) noteSaid(from unkai.NodeID, said readiness, full bool, clients int64) {
-	ends := m.peers.heartbeat(from, said, full, clients)
-	port, ok := m.network.Network.(releaser)
+func (m *Membership) recordPeerStatus(from unkai.NodeID, status readiness, full bool, clients int64) {
+	stopping := m.peers.recordStatus(from, status, full, clients)
+	marker, ok := m.network.Network.(stopMarker)
 	switch {
 	case !ok:
-	case ends:
-		port.MarkStopping(from, said.run)
-	case m.peers.of(from).said.serves:
-		port.MarkStopping(from, 0)
+	case stopping:
+		marker.MarkStopping(from, status.bootID)
+	case m.peers.get(from).readiness.serving:
+		marker.MarkStopping(from, 0)
 	}
 }
 
-// heard learns from another node's heartbeat.
-func (m *Membership) heard(from unkai.NodeID, h *heartbeat) error {
-	m.noteReadiness(from, h)
-	m.rebirths.end(from, h.BootID)
+// applyHeartbeat processes a peer's heartbeat, which may be a request or a response.
+func (m *Membership) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
+	m.recordHeartbeatStatus(from, h)
+	m.rejoins.cancelSuperseded(from, h.BootID)
 	if top := m.Topology(); top != nil {
-		if m.leader(top) == from {
-			m.forecasts.note(from, h.Forecasts)
+		if m.leaderID(top) == from {
+			m.forecasts.set(from, h.Forecasts)
 		}
 		if h.Epoch > top.Epoch {
 			m.NotifyNewerTopology(from)

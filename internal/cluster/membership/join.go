@@ -17,107 +17,103 @@ import (
 	"unkai/internal/wait"
 )
 
-const joinMethod rpc.Method[joinQuestion, *joinQuestion] = "join"
+const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"
 
 // maxJoins limits the join requests that wait for a topology change. It exceeds the number of
 // nodes in a large cluster, because all of them may restart together.
 const maxJoins = 1024
 
-// joinQuestion asks for a node to become a member, or a new incarnation of one. The
-// answer holds the topology in which the node is, or why it never will be.
-type joinQuestion struct {
+// joinMessage requests membership, or a new incarnation of a member. It is also the response, which
+// holds either a topology that includes the node or the reason for a permanent rejection.
+type joinMessage struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
-	// LostIncarnation is the incarnation that has lost what it held, if the node knows that.
+	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
 	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
-	// BootID is of the process that asks; 0: it is of an earlier release, which does not say.
+	// BootID identifies the requesting process. Earlier releases send 0.
 	BootID       uint64             `json:"run,omitempty"`
 	Topology     *topology.Topology `json:"topology,omitempty"`
 	RejectReason string             `json:"never,omitempty"`
 }
 
 const (
-	// retryEvery is how long a node waits before it asks again to be let in.
-	retryEvery = 500 * time.Millisecond
-	// ChangeTimeout is how long a node tries to have a change of the topology decided.
+	joinRetryDelay = 500 * time.Millisecond
+	// ChangeTimeout limits how long a node tries to commit a topology change.
 	ChangeTimeout = 10 * time.Second
-	// forEach member a node that asks to be let in waits for others that may come with it: what a new
-	// topology costs grows with their number.
-	forEach      = 4 * time.Millisecond
-	maxGathering = time.Second
-	// maxWeight bounds what a node that joins may ask for.
-	maxWeight = topology.MaxWeight
+	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
+	// change. The cost of a change grows with the number of members.
+	batchDelayPerNode = 4 * time.Millisecond
+	maxBatchDelay     = time.Second
+	maxWeight         = topology.MaxWeight
 )
 
-// join asks the nodes that were named to let this one in, again or as a new one, until one
-// has. With --expect nodes that find no cluster begin one.
-func (m *Membership) join(ctx context.Context, again bool) (*topology.Topology, error) {
+// joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new
+// incarnation. With --expect, nodes that find no cluster bootstrap one.
+func (m *Membership) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	m.cfg.OnPhase("joining")
 	if m.cfg.Expect > 0 {
-		if err := m.voter.open(); err != nil {
+		if err := m.voter.startVoting(); err != nil {
 			return nil, err
 		}
 	}
-	began := time.Now()
-	for try := 0; ; try++ {
-		places := m.seek(ctx)
+	start := time.Now()
+	for attempt := 0; ; attempt++ {
+		seeds := m.discoverSeeds(ctx)
 		var errs []error
-		for _, id := range m.inOrder(places) {
-			top, err := m.joinAt(ctx, id, again)
+		for _, id := range m.joinCandidates(seeds) {
+			top, err := m.joinAt(ctx, id, rejoin)
 			if err == nil {
 				return top, nil
 			}
-			errs = append(errs, fmt.Errorf("%s: %w", m.whereWas(places, id), err))
+			errs = append(errs, fmt.Errorf("%s: %w", m.seedName(seeds, id), err))
 			if errors.Is(err, topology.ErrRemoved) {
 				return nil, fmt.Errorf("join: %w", errors.Join(errs...))
 			}
 		}
 		switch {
 		case m.cfg.Expect == 0:
-			errs = append(errs, absent(places, m.cfg.Self.ID)...)
-		case m.voter.refused():
-			m.cfg.OnPhase("joining: " + errCluster.Error())
+			errs = append(errs, seedErrors(seeds, m.cfg.Self.ID)...)
+		case m.voter.hasSeenCluster():
+			m.cfg.OnPhase("joining: " + errClusterExists.Error())
 		default:
-			top, err := m.begin(ctx, places, time.Since(began))
+			top, err := m.tryBootstrap(ctx, seeds, time.Since(start))
 			if top != nil {
 				return top, nil
 			}
 			m.cfg.OnPhase("joining: " + err.Error())
-			errs = []error{err} // that the others are no members either is of no interest
+			errs = []error{err} // the join errors only show that the seeds are not members either
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
-		if try%20 == 0 {
+		if attempt%20 == 0 {
 			m.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that all nodes use the same peer key or CA")
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, joinRetryDelay) != nil {
 			return nil, errors.Join(ctx.Err(), err)
-		case <-time.After(retryEvery):
 		}
 	}
 }
 
-func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*topology.Topology, error) {
+func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	h, err := m.exchange(ctx, id, m.heartbeat())
+	h, err := m.exchangeHeartbeats(ctx, id, m.fullHeartbeat())
 	if err != nil && !errors.Is(err, rpc.ErrEmptyResponse) {
 		return nil, err
 	}
 	if h != nil {
-		err := m.heard(id, h)
-		if again && errors.Is(err, datadir.ErrStaleCopy) { // its clock was ahead; it rejoins in any case
+		err := m.applyHeartbeat(id, h)
+		if rejoin && errors.Is(err, datadir.ErrStaleCopy) { // its clock was ahead; it rejoins anyway
 			err = m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	top, err := m.askToJoin(ctx, id, joinQuestion{Rejoin: again})
+	top, err := m.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin})
 	if err != nil {
 		if h != nil && h.Epoch > 0 {
-			m.voter.refuse()
+			m.voter.recordClusterSeen()
 		}
 		return nil, err
 	}
@@ -130,95 +126,96 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, again bool) (*
 	return top, nil
 }
 
-// askToJoin asks a node to have this one become a member, or a new incarnation of one.
-func (m *Membership) askToJoin(ctx context.Context, id unkai.NodeID, q joinQuestion) (*topology.Topology, error) {
-	q.Node, q.BootID = m.cfg.Self, m.network.BootID(m.cfg.Self.ID)
-	a, err := joinMethod.CallRemote(ctx, m.cfg.RPC, id, q)
+func (m *Membership) sendJoinRequest(ctx context.Context, id unkai.NodeID, req joinMessage) (*topology.Topology, error) {
+	req.Node, req.BootID = m.cfg.Self, m.network.BootID(m.cfg.Self.ID)
+	resp, err := joinMethod.CallRemote(ctx, m.cfg.RPC, id, req)
 	switch {
 	case err != nil:
 		return nil, err
-	case a.RejectReason != "":
+	case resp.RejectReason != "":
 		return nil, fmt.Errorf("node %v: %w", m.cfg.Self.ID, topology.ErrRemoved)
-	case a.Topology == nil:
+	case resp.Topology == nil:
 		return nil, fmt.Errorf("node %v returned no topology", id)
 	}
-	return a.Topology, nil
+	return resp.Topology, nil
 }
 
-func (m *Membership) onJoin(from unkai.NodeID, q joinQuestion) (*joinQuestion, error) {
-	if q.Node.ID != from {
+func (m *Membership) onJoin(from unkai.NodeID, req joinMessage) (*joinMessage, error) {
+	if req.Node.ID != from {
 		return nil, fmt.Errorf("node %v sent a join request for another node", from)
 	}
-	top, err := m.admit(&q)
-	a := &joinQuestion{Node: q.Node, Topology: top}
+	top, err := m.admitNode(&req)
+	resp := &joinMessage{Node: req.Node, Topology: top}
 	switch {
 	case errors.Is(err, topology.ErrRemoved):
-		a.RejectReason = err.Error()
+		resp.RejectReason = err.Error()
 	case err != nil:
 		return nil, err
 	}
-	return a, nil
+	return resp, nil
 }
 
-// errNothing: the topology is as it should be.
-var errNothing = errors.New("nothing to change")
+// errNoChange aborts a topology change that is not needed.
+var errNoChange = errors.New("nothing to change")
 
-// admit has a node become a member.
-func (m *Membership) admit(q *joinQuestion) (*topology.Topology, error) {
-	node := q.Node
+// admitNode adds the requesting node to the topology, or starts a new incarnation of it.
+func (m *Membership) admitNode(req *joinMessage) (*topology.Topology, error) {
+	node := req.Node
 	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {
 		return nil, fmt.Errorf("a joining node needs an ID and a weight from 1 to %d", maxWeight)
 	}
 	if err := topology.CheckZone(node.Zone); err != nil {
 		return nil, fmt.Errorf("joining node: %w", err)
 	}
-	known := m.Topology()
-	if known == nil {
+	current := m.Topology()
+	if current == nil {
 		return nil, fmt.Errorf("the contacted node is not a member yet")
 	}
-	// Not for longer than the node that asks waits for an answer: its question may have waited, too.
+	// Finish before the caller times out. The request may already have waited in a queue.
 	ctx, cancel := context.WithTimeout(context.Background(), peer.DefaultCallTimeout-peer.MaxQueueWait)
 	defer cancel()
-	if n, ok := known.Node(node.ID); ok && q.Rejoin {
-		// Who cannot say what it has lost may be let in by another meanwhile, and serve.
-		return m.bear(ctx, node.ID, cmp.Or(q.LostIncarnation, n.Incarnation), q.BootID)
+	if n, ok := current.Node(node.ID); ok && req.Rejoin {
+		// If the request names no incarnation, pin the current one. Another manager may admit the
+		// node in the meantime, and the node may then be serving.
+		return m.startIncarnation(ctx, node.ID, cmp.Or(req.LostIncarnation, n.Incarnation), req.BootID)
 	}
-	defer m.joining.add(node)()
-	if err := m.gather(ctx); err != nil {
+	defer m.joins.add(node)()
+	if err := m.waitForBatch(ctx); err != nil {
 		return nil, err
 	}
 	top, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if _, ok := t.Node(node.ID); ok && q.Rejoin {
+		if _, ok := t.Node(node.ID); ok && req.Rejoin {
 			return topology.Topology{}, errors.New("the node's membership has just changed; try again")
 		}
 		if n, ok := t.Node(node.ID); ok && n.Weight == node.Weight && n.Zone == node.Zone {
-			return topology.Topology{}, errNothing // it came with another, or its first answer was lost
+			return topology.Topology{}, errNoChange // it joined in another node's batch, or this is a retry
 		}
-		return t.Join(node, m.joining.strangers(t, node.ID)...)
+		return t.Join(node, m.joins.nonMembers(t, node.ID)...)
 	})
-	if errors.Is(err, errNothing) {
+	if errors.Is(err, errNoChange) {
 		return m.Topology(), nil
 	}
 	return top, err
 }
 
-// gather waits in a large cluster for others who may want the same.
-func (m *Membership) gather(ctx context.Context) error {
-	if n := len(m.Topology().Nodes); n > fewNodes && wait.Sleep(ctx, min(time.Duration(n)*forEach, maxGathering)) != nil {
+// waitForBatch delays a request in a large cluster, so that concurrent ones share a topology
+// change.
+func (m *Membership) waitForBatch(ctx context.Context) error {
+	if n := len(m.Topology().Nodes); n > maxSmallCluster && wait.Sleep(ctx, min(time.Duration(n)*batchDelayPerNode, maxBatchDelay)) != nil {
 		return ctx.Err()
 	}
 	return nil
 }
 
-// joining are the nodes that ask to be let in at this moment. Who has a topology decided for one
-// takes the others along, so that many which start together take a few changes and not one each.
-type joining struct {
+// joinQueue holds the nodes whose join requests are pending. A change that admits one also admits
+// the others, so nodes that start together need only a few changes.
+type joinQueue struct {
 	mu    sync.Mutex
 	nodes []topology.Node
 }
 
-// add has a node wait until the function that it returns is called.
-func (j *joining) add(n topology.Node) (remove func()) {
+// add queues n until the returned function is called.
+func (j *joinQueue) add(n topology.Node) (remove func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.nodes = append(j.nodes, n)
@@ -230,12 +227,12 @@ func (j *joining) add(n topology.Node) (remove func()) {
 	}
 }
 
-// strangers are those who wait and are no members, but for one.
-func (j *joining) strangers(t *topology.Topology, but unkai.NodeID) (out []topology.Node) {
+// nonMembers returns the queued nodes that are not in t, other than except.
+func (j *joinQueue) nonMembers(t *topology.Topology, except unkai.NodeID) (out []topology.Node) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, n := range j.nodes {
-		if _, member := t.Node(n.ID); !member && n.ID != but {
+		if _, member := t.Node(n.ID); !member && n.ID != except {
 			out = append(out, n)
 		}
 	}

@@ -1,5 +1,3 @@
-// Package membership knows who belongs to the cluster, where the members are and whether
-// they answer, and whether this node may take part.
 package membership
 
 import (
@@ -19,26 +17,28 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// Config is what a Membership needs.
+// Config configures a Membership.
 type Config struct {
-	// Self is this node as it wants to be in the topology.
+	// Self is the topology entry that this node requests.
 	Self topology.Node
 	// Version is the release that this node runs.
 	Version string
-	// Address is where other nodes find this one.
+	// Address returns the address at which other nodes reach this one.
 	Address func() string
-	// Hostname is a host with a port by which others look this node up when its address has
-	// changed; "": it has none.
+	// Hostname is an optional host name and port that locate this node after its address has
+	// changed.
 	Hostname string
-	// Join names nodes of the cluster to join, by their addresses for other nodes.
+	// Join lists the peer addresses of the seed nodes.
 	Join []string
-	// Expect is how many of these begin a cluster where there is none; 0: they only join.
+	// Expect is the number of seed nodes needed to bootstrap a cluster. 0 disables bootstrapping
+	// with them.
 	Expect int
-	// Resolve gives all addresses of a name with a port; nil: names have one each.
+	// Resolve returns all addresses of a host name and port. If it is nil, each name has one
+	// address.
 	Resolve func(ctx context.Context, name string) []string
-	// Restored has the node go on with an older copy of its data directory.
+	// Restored lets the node continue with an older copy of its data directory.
 	Restored bool
-	// InitialTopology makes the topology of a cluster that begins with this node.
+	// InitialTopology returns the topology of a new cluster that contains only this node.
 	InitialTopology func() (topology.Topology, error)
 	// DataDir names the directory in messages.
 	DataDir string
@@ -46,75 +46,75 @@ type Config struct {
 	Network peer.Network
 	// RPC carries heartbeats, joins and bootstrap votes.
 	RPC *rpc.Endpoint
-	// IsReady reports whether this node serves clients, and Serving whether it answers other
-	// nodes: when it stops, it does so for longer.
+	// IsReady reports whether this node serves clients, and IsServing whether it serves other
+	// nodes. During shutdown, IsServing stays true for longer.
 	IsReady, IsServing func() bool
-	// Report is what else it tells the others with its heartbeats; it is asked for only while
-	// Run runs.
+	// Report returns the status to send in heartbeats. It is called only during Run.
 	Report func() Report
-	// RecordAlive notes in the store that this node is still there.
+	// RecordAlive records in the store that this node is running.
 	RecordAlive func() error
-	// OnTopologyChange hears of every topology after the first.
+	// OnTopologyChange is called for every topology after the first.
 	OnTopologyChange func(*topology.Topology)
-	// OnPhase hears what the node waits for before it is a member.
+	// OnPhase receives a description of what the node is waiting for during startup.
 	OnPhase func(string)
-	// OnFailure hears why the node cannot go on: it was removed, or its directory is an older
-	// copy.
+	// OnFailure is called when the node must stop, because it was removed or its directory is
+	// stale.
 	OnFailure func(error)
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock
-	Rand  func() uint64 // nil: that of math/rand
+	Rand  func() uint64 // nil means math/rand
 	Log   *slog.Logger
 }
 
-// Report is what a node says of itself.
+// Report is the status that a node sends in its heartbeats.
 type Report struct {
-	StoreFull bool  // its store refuses growth
-	Clients   int64 // connected to it
-	// OldGateways are connected to it, too, and of an earlier release.
+	StoreFull bool  // its store rejects writes that need more space
+	Clients   int64 // number of connected clients
+	// OldGateways is the number of connected gateways that run an earlier release.
 	OldGateways int
 }
 
-// Membership is safe for concurrent use.
+// Membership is this node's view of the cluster. It is safe for concurrent use.
 type Membership struct {
-	cfg           Config
-	network       quarantine
-	book          *datadir.AddressBook
-	manager       atomic.Pointer[manager.Manager]
-	peers         peerTable
-	forecasts     forecasts
-	gossiper      gossiper
-	decrees       *peer.LimitedHandler
-	voter         voter
-	joining       joining
-	rebirths      rebirths
-	caller        atomic.Uint64     // a member that has called this node, which is none yet
-	newer         chan unkai.NodeID // a node that knows a newer topology
-	stale         bool              // the data directory is an older copy
-	drained       drain
-	ends          atomic.Bool              // this run serves no more
-	foreign       atomic.Pointer[[]string] // see ForeignAddresses
-	storedCluster atomic.Uint64            // see loadClusterID
-	clockSteps    atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
+	cfg            Config
+	network        quarantine
+	book           *datadir.AddressBook
+	manager        atomic.Pointer[manager.Manager]
+	peers          peerTable
+	forecasts      forecastCache
+	gossiper       gossiper
+	managerHandler *peer.LimitedHandler
+	voter          bootstrapVoter
+	joins          joinQueue
+	rejoins        rejoinQueue
+	contactedBy    atomic.Uint64     // a member that contacted this node before it joined
+	newerPeer      chan unkai.NodeID // a node that knows a newer topology
+	stale          bool              // the data directory is an older copy
+	drained        drainTracker
+	stopping       atomic.Bool              // set by AnnounceShutdown
+	foreignAddrs   atomic.Pointer[[]string] // see ForeignAddresses
+	storedCluster  atomic.Uint64            // see loadClusterID
+	clockSteps     atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
 }
 
-// New reads where the other nodes are, and answers them from when the network starts.
+// New loads the address book and registers the RPC handlers. Call it before the network starts.
 func New(cfg Config) (*Membership, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	m := &Membership{cfg: cfg, newer: make(chan unkai.NodeID, 1)}
+	m := &Membership{cfg: cfg, newerPeer: make(chan unkai.NodeID, 1)}
 	m.network.Network = cfg.Network
-	m.rebirths.turn = make(chan struct{}, 1)
-	m.decrees = peer.NewLimitedHandler(m.serveManagers)
+	m.rejoins.proposing = make(chan struct{}, 1)
+	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.onHeartbeat)
 	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.onJoin)
-	bootstrapMethod.Handle(cfg.RPC, m.vote)
+	bootstrapMethod.Handle(cfg.RPC, m.onBootstrap)
 	m.voter.file = cfg.Dir.BootstrapFile()
-	m.network.Handle(peer.MsgTopology, m.decrees)
-	m.gossiper.open(m)
+	m.network.Handle(peer.MsgTopology, m.managerHandler)
+	m.gossiper.init(m)
 	m.network.Handle(peer.MsgGossip, &m.gossiper)
-	// Who is let in may ask at once: the addresses have to be there.
+	// Peers may send requests as soon as the network starts, so load the cluster ID and addresses
+	// now.
 	m.loadClusterID()
 	var err error
 	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
@@ -125,10 +125,10 @@ func New(cfg Config) (*Membership, error) {
 	return m, err
 }
 
-// Network is that of the other nodes, which is still while this node is in quarantine.
+// Network returns the peer network. During quarantine it carries only control messages.
 func (m *Membership) Network() peer.Network { return &m.network }
 
-// ClusterID is the id of the cluster; 0: this node is in none yet.
+// ClusterID returns the ID of the cluster, or 0 if this node has not joined one.
 func (m *Membership) ClusterID() uint64 {
 	if top := m.Topology(); top != nil {
 		return top.ClusterID
@@ -136,56 +136,56 @@ func (m *Membership) ClusterID() uint64 {
 	return m.storedCluster.Load()
 }
 
-// Run keeps up with the other nodes until ctx ends.
+// Run exchanges heartbeats and gossip, and fetches newer topologies, until ctx ends.
 func (m *Membership) Run(ctx context.Context) {
-	var all sync.WaitGroup
-	all.Go(func() { m.sendHeartbeats(ctx) })
-	all.Go(func() { m.followTopology(ctx) })
-	all.Go(func() { m.gossiper.run(ctx) })
-	all.Go(func() { m.gossiper.follow(ctx) })
+	var wg sync.WaitGroup
+	wg.Go(func() { m.sendHeartbeats(ctx) })
+	wg.Go(func() { m.followTopology(ctx) })
+	wg.Go(func() { m.gossiper.run(ctx) })
+	wg.Go(func() { m.gossiper.applyChanges(ctx) })
 	if len(m.cfg.Join) > 0 {
-		all.Go(func() { m.probeJoinAddresses(ctx) })
+		wg.Go(func() { m.probeJoinAddresses(ctx) })
 	}
-	all.Wait()
+	wg.Wait()
 }
 
 // CloseHandlers rejects new requests from other nodes' managers and waits for the running ones.
-func (m *Membership) CloseHandlers() { m.decrees.Close() }
+func (m *Membership) CloseHandlers() { m.managerHandler.Close() }
 
-// Close ends the manager.
+// Close closes the manager.
 func (m *Membership) Close() error {
-	if own := m.manager.Load(); own != nil {
-		return own.Close()
+	if mgr := m.manager.Load(); mgr != nil {
+		return mgr.Close()
 	}
 	return nil
 }
 
-// PeerAddr is where a node was seen last; "": unknown.
+// PeerAddr returns a node's last known address, or "".
 func (m *Membership) PeerAddr(id unkai.NodeID) string { return m.book.PeerAddr(id) }
 
-// IsReachable reports whether a node answers; this one does.
+// IsReachable reports whether a node is reachable. This node always is.
 func (m *Membership) IsReachable(id unkai.NodeID) bool {
-	return id == m.cfg.Self.ID || id != 0 && m.run(id) != 0
+	return id == m.cfg.Self.ID || id != 0 && m.liveBootID(id) != 0
 }
 
-// run is which run of another node is there; 0: none, as far as is known. Requests go by the
-// connections alone.
-func (m *Membership) run(id unkai.NodeID) uint64 {
-	run := m.network.BootID(id)
-	if m.gossiper.isDead(id, run) {
+// liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
+// declared it dead. Request routing uses only the connection state.
+func (m *Membership) liveBootID(id unkai.NodeID) uint64 {
+	bootID := m.network.BootID(id)
+	if m.gossiper.isDead(id, bootID) {
 		return 0
 	}
-	return run
+	return bootID
 }
 
-// Forecasts are what the leader will do automatically, as far as it has told.
+// Forecasts returns the automatic actions that the leader has announced.
 func (m *Membership) Forecasts() []api.Forecast {
 	top := m.Topology()
 	if top == nil {
 		return nil
 	}
-	return m.forecasts.of(m.leader(top))
+	return m.forecasts.forLeader(m.leaderID(top))
 }
 
-// SetForecasts notes what this node will do automatically as the leader.
-func (m *Membership) SetForecasts(list []api.Forecast) { m.forecasts.note(m.cfg.Self.ID, list) }
+// SetForecasts records the automatic actions that this node plans as the leader.
+func (m *Membership) SetForecasts(list []api.Forecast) { m.forecasts.set(m.cfg.Self.ID, list) }

@@ -9,147 +9,143 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// peerTable is what each node has last said of itself, and how long it took to answer. The
-// zero value has heard nothing.
+// peerTable holds each node's last reported status and round-trip time. The zero value is empty.
 type peerTable struct {
-	mu    sync.Mutex
-	known map[unkai.NodeID]peerState
+	mu   sync.Mutex
+	byID map[unkai.NodeID]peerState
 }
 
 type peerState struct {
-	heard   time.Time
-	said    readiness
-	full    bool  // its store refuses growth
-	clients int64 // connected to it
-	// oldGateways are connected to this node, and of an earlier release. Others ask it itself.
+	lastSeen  time.Time
+	readiness readiness
+	storeFull bool
+	clients   int64
+	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
 	oldGateways int
-	trip        time.Duration // of heartbeats, smoothed; 0: there was none
-	told        [2]news       // what it was told of this node, last and before
+	rtt         time.Duration // smoothed heartbeat round-trip time; 0 if unknown
+	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first
 }
 
-// readiness is what a run of a node has said of whether it serves.
+// readiness is a process's report of whether it serves.
 type readiness struct {
-	run    uint64
-	serves bool
-	last   bool        // it ends: what it said before may come later, and says nothing
-	epoch  unkai.Epoch // that it knew when it said so; 0: this node has known it since
+	bootID   uint64
+	serving  bool
+	stopping bool        // final; delayed earlier reports are ignored
+	epoch    unkai.Epoch // its epoch at the time of the report; 0 once this node has reached that epoch
 }
 
 const (
-	// smooth is the share of an older round trip in the mean: 1-1/smooth.
-	smooth = 4
-	// forgetAfter is for how long a node that is no member is remembered.
-	forgetAfter = time.Minute
+	// A new round-trip time has a weight of 1/rttSmoothing in the moving average.
+	rttSmoothing = 4
+	// nonMemberTTL is how long the state and address of a non-member are kept.
+	nonMemberTTL = time.Minute
 )
 
-// change changes what is known of a node.
-func (t *peerTable) change(id unkai.NodeID, f func(*peerState)) {
+func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.known == nil {
-		t.known = map[unkai.NodeID]peerState{}
+	if t.byID == nil {
+		t.byID = map[unkai.NodeID]peerState{}
 	}
-	p := t.known[id]
+	p := t.byID[id]
 	f(&p)
-	t.known[id] = p
+	t.byID[id] = p
 }
 
-func (t *peerTable) of(id unkai.NodeID) peerState {
+func (t *peerTable) get(id unkai.NodeID) peerState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.known[id]
+	return t.byID[id]
 }
 
-// heartbeat notes what a node says of itself, and reports whether its run has just said that it
-// serves no more.
-func (t *peerTable) heartbeat(id unkai.NodeID, said readiness, full bool, clients int64) (ends bool) {
-	t.change(id, func(p *peerState) {
-		p.heard, p.full, p.clients = time.Now(), full, clients
-		same := p.said.run == said.run
-		if same && p.said.last || same && p.said.serves == said.serves && !said.last {
+// recordStatus stores a node's status and reports whether its process has just stopped serving.
+func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, clients int64) (stopped bool) {
+	t.updatePeer(id, func(p *peerState) {
+		p.lastSeen, p.storeFull, p.clients = time.Now(), full, clients
+		sameProcess := p.readiness.bootID == status.bootID
+		if sameProcess && p.readiness.stopping || sameProcess && p.readiness.serving == status.serving && !status.stopping {
 			return
 		}
-		ends = said.last || same && p.said.serves
-		p.said = said
+		stopped = status.stopping || sameProcess && p.readiness.serving
+		p.readiness = status
 	})
-	return ends
+	return stopped
 }
 
-// answered notes how long a node took to answer a heartbeat.
-func (t *peerTable) answered(id unkai.NodeID, took time.Duration) {
-	t.change(id, func(p *peerState) {
-		if p.trip != 0 {
-			took = p.trip + (took-p.trip)/smooth
+func (t *peerTable) recordRTT(id unkai.NodeID, rtt time.Duration) {
+	t.updatePeer(id, func(p *peerState) {
+		if p.rtt != 0 {
+			rtt = p.rtt + (rtt-p.rtt)/rttSmoothing
 		}
-		p.heard, p.trip = time.Now(), took
+		p.lastSeen, p.rtt = time.Now(), rtt
 	})
 }
 
-// serves reports whether the run of a node to which this one is connected has said that
-// it serves. A node that rejoins says so when it is a new incarnation, so before it counts
-// the topology that says as much has to be known here.
-func (t *peerTable) serves(id unkai.NodeID, run uint64, known unkai.Epoch) (yes bool) {
-	p := t.of(id).said
-	if run == 0 || p.run != run || !p.serves || p.epoch > known {
+// isServing reports whether the given process of a node has reported that it serves. A rejoining
+// node serves as a new incarnation, so the report counts only once localEpoch has reached the
+// report's epoch.
+func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.Epoch) (ok bool) {
+	p := t.get(id).readiness
+	if bootID == 0 || p.bootID != bootID || !p.serving || p.epoch > localEpoch {
 		return false
 	}
-	if p.epoch != 0 { // later ones change nothing
-		t.change(id, func(now *peerState) {
-			if now.said == p {
-				now.said.epoch = 0
+	if p.epoch != 0 { // the epoch check is needed only once
+		t.updatePeer(id, func(current *peerState) {
+			if current.readiness == p {
+				current.readiness.epoch = 0
 			}
 		})
 	}
 	return true
 }
 
-// forget drops nodes that are no members and have not been heard of late.
-func (t *peerTable) forget(top *topology.Topology) {
+// pruneNonMembers drops the non-members that have not been seen for nonMemberTTL.
+func (t *peerTable) pruneNonMembers(top *topology.Topology) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.known, func(id unkai.NodeID, p peerState) bool {
+	maps.DeleteFunc(t.byID, func(id unkai.NodeID, p peerState) bool {
 		_, member := top.Node(id)
-		return !member && time.Since(p.heard) > forgetAfter
+		return !member && time.Since(p.lastSeen) > nonMemberTTL
 	})
 }
 
-// forgetStrangers drops the addresses of nodes that have been no members for a while, which would be
-// dialled for ever. It notes since when. Who is about to join tells its address again.
-func (m *Membership) forgetStrangers(top *topology.Topology, since map[unkai.NodeID]time.Time) {
-	for _, id := range m.others() {
-		at, noted := since[id]
+// pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
+// would otherwise be dialed forever. It records in since when it first saw each one. A node that is
+// about to join announces its address again.
+func (m *Membership) pruneAddresses(top *topology.Topology, since map[unkai.NodeID]time.Time) {
+	for _, id := range m.knownPeers() {
+		at, tracked := since[id]
 		switch _, member := top.Node(id); {
 		case member:
 			delete(since, id)
-		case !noted:
+		case !tracked:
 			since[id] = time.Now()
-		case time.Since(at) > forgetAfter:
+		case time.Since(at) > nonMemberTTL:
 			delete(since, id)
 			m.book.Remove(id)
 		}
 	}
 }
 
-// IsFull reports whether a node's store refuses growth, as last reported.
-func (m *Membership) IsFull(id unkai.NodeID) bool { return m.peers.of(id).full }
+// IsFull reports whether a node last reported that its store rejects writes that need more space.
+func (m *Membership) IsFull(id unkai.NodeID) bool { return m.peers.get(id).storeFull }
 
-// ClientCount is how many clients a node has, as last reported.
-func (m *Membership) ClientCount(id unkai.NodeID) int64 { return m.peers.of(id).clients }
+// ClientCount returns the number of clients that a node last reported.
+func (m *Membership) ClientCount(id unkai.NodeID) int64 { return m.peers.get(id).clients }
 
-// RoundTripTime is how long a node takes to answer a heartbeat, the mean of the last few; 0:
-// unknown.
-func (m *Membership) RoundTripTime(id unkai.NodeID) time.Duration { return m.peers.of(id).trip }
+// RoundTripTime returns the smoothed heartbeat round-trip time to a node, or 0 if it is unknown.
+func (m *Membership) RoundTripTime(id unkai.NodeID) time.Duration { return m.peers.get(id).rtt }
 
-// ServingFunc tells which nodes answer, and hold what this topology says that they hold. A
-// connection alone says less: it is there as soon as a process is, which may have lost
-// everything. This node counts as one of them.
+// ServingFunc returns a predicate for the nodes that are reachable and hold the data that top
+// assigns to them. A connection alone does not prove that, because a newly started process may have
+// lost its data. The predicate is always true for this node.
 func (m *Membership) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	return func(id unkai.NodeID) bool {
-		return id == m.cfg.Self.ID || id != 0 && m.peers.serves(id, m.run(id), top.Epoch)
+		return id == m.cfg.Self.ID || id != 0 && m.peers.isServing(id, m.liveBootID(id), top.Epoch)
 	}
 }
 
-// InServiceFunc is Serves, but for this node, which may be starting or stopping, too.
+// InServiceFunc is like ServingFunc, but is false for this node while it starts or stops.
 func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	others := m.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
@@ -160,8 +156,8 @@ func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bo
 	}
 }
 
-// leader is the node that brings jobs forward, as far as this one knows; 0: no manager is
+// leaderID returns the manager that this node considers the leader, or 0 if no manager is
 // reachable.
-func (m *Membership) leader(top *topology.Topology) unkai.NodeID {
+func (m *Membership) leaderID(top *topology.Topology) unkai.NodeID {
 	return top.Leader(m.InServiceFunc(top), m.IsReachable)
 }

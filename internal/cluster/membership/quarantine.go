@@ -8,21 +8,20 @@ import (
 	"unkai/internal/peer"
 )
 
-// ErrQuarantined says that nothing that this node holds or has promised may be relied on yet.
+// ErrQuarantined means that this node's data and Paxos promises have not been confirmed as current.
 var ErrQuarantined = errors.New("this node is checking with other nodes whether its data directory is current")
 
-// quarantine is the network of a node that could ask nobody, when it started, which version
-// of its data they last saw. Its directory may be an older copy. Until one of them has
-// answered it sends heartbeats and nothing else: it neither votes nor asks for votes, nor
-// decides anything alone, nor answers clients.
+// quarantine wraps the network of a node that reached no peer at startup and so may have a stale
+// data directory. While active, it passes only control messages such as heartbeats. The node does
+// not vote, propose, commit changes alone or serve clients until a peer has responded.
 type quarantine struct {
 	peer.Network
-	on atomic.Bool
+	active atomic.Bool
 }
 
 // Call implements peer.Network.
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
-	if c.Kind != peer.MsgControl && q.on.Load() {
+	if c.Kind != peer.MsgControl && q.active.Load() {
 		c.Reply, c.Err = c.Reply[:0], peer.ErrUnreachable
 		c.Done.CallDone(c)
 		return
@@ -31,11 +30,11 @@ func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
 }
 
 // IsAlive implements peer.Network.
-func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.on.Load() && q.Network.IsAlive(id) }
+func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.active.Load() && q.Network.IsAlive(id) }
 
 // BootID implements peer.Network.
 func (q *quarantine) BootID(id unkai.NodeID) uint64 {
-	if q.on.Load() {
+	if q.active.Load() {
 		return 0
 	}
 	return q.Network.BootID(id)
@@ -44,45 +43,45 @@ func (q *quarantine) BootID(id unkai.NodeID) uint64 {
 // Handle implements peer.Network.
 func (q *quarantine) Handle(kind peer.Kind, h peer.Handler) {
 	if kind != peer.MsgControl {
-		h = &quarantined{q, h}
+		h = &quarantineHandler{q, h}
 	}
 	q.Network.Handle(kind, h)
 }
 
-// quarantined answers for a handler that waits.
-type quarantined struct {
-	q  *quarantine
-	to peer.Handler
+// quarantineHandler rejects requests during quarantine and otherwise passes them on.
+type quarantineHandler struct {
+	q    *quarantine
+	next peer.Handler
 }
 
 // Serve implements peer.Handler.
-func (h *quarantined) Serve(r *peer.Request) {
-	if h.q.on.Load() {
+func (h *quarantineHandler) Serve(r *peer.Request) {
+	if h.q.active.Load() {
 		r.Reject(ErrQuarantined.Error())
 		return
 	}
-	h.to.Serve(r)
+	h.next.Serve(r)
 }
 
-// IsQuarantined reports whether this node waits for another to say that its data directory
+// IsQuarantined reports whether this node is waiting for a peer to confirm that its data directory
 // is current.
-func (m *Membership) IsQuarantined() bool { return m.network.on.Load() }
+func (m *Membership) IsQuarantined() bool { return m.network.active.Load() }
 
-// leaveQuarantine has this node take part, now that another has said which version of its
-// data it last saw, or there is no other.
-func (m *Membership) leaveQuarantine(by unkai.NodeID) {
-	if !m.network.on.Load() {
+// leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
+// no peer.
+func (m *Membership) leaveQuarantine(confirmedBy unkai.NodeID) {
+	if !m.network.active.Load() {
 		return
 	}
 	if !m.announceSelf() {
 		return
 	}
-	if m.network.on.Swap(false) {
-		m.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", by.String())
+	if m.network.active.Swap(false) {
+		m.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
 	}
 }
 
-// announceSelf notes where and when this node is, for the others to hear.
+// announceSelf announces this node's address and reports success. It logs a failure.
 func (m *Membership) announceSelf() bool {
 	err := m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
 	if err != nil {

@@ -7,9 +7,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Who was drained knows it when it is removed, also if what it hears of earlier topologies
-// is overtaken by what it hears of later ones.
-func TestWhoWasDrainedKnowsIt(t *testing.T) {
+// A removed node reports that it was drained, even if it processed the topologies out of order.
+func TestRemovedNodeReportsDrained(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	member, err := top.Join(topology.Node{ID: 2, Weight: 1})
 	if err != nil {
@@ -21,7 +20,7 @@ func TestWhoWasDrainedKnowsIt(t *testing.T) {
 	}
 	removed, ok := leaving.RemoveDrained()
 	if !ok {
-		t.Fatal("it does not leave")
+		t.Fatal("the drained node was not removed")
 	}
 	for _, c := range []struct {
 		name    string
@@ -30,7 +29,7 @@ func TestWhoWasDrainedKnowsIt(t *testing.T) {
 	}{
 		{"in order", []*topology.Topology{&member, &leaving, &removed}, true},
 		{"overtaken", []*topology.Topology{&leaving, &member, &removed}, true},
-		{"dead meanwhile", []*topology.Topology{&member, &removed}, false},
+		{"removed while down", []*topology.Topology{&member, &removed}, false},
 	} {
 		var got error
 		m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, OnFailure: func(err error) { got = err }}}

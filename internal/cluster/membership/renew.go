@@ -7,18 +7,18 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// RenewEpochs has buckets get a new epoch, in which this node has forgotten something.
+// RenewEpochs starts a new epoch for buckets in which this node has lost records to corruption.
 func (m *Membership) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	next, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.RenewEpochs(renewals)
 		if !ok {
-			return topology.Topology{}, errNothing
+			return topology.Topology{}, errNoChange
 		}
 		return next, nil
 	})
-	if errors.Is(err, errNothing) {
+	if errors.Is(err, errNoChange) {
 		return nil
 	}
 	if err == nil {

@@ -17,74 +17,75 @@ import (
 	"unkai/internal/peer"
 )
 
-// enter finds the topology: on disk, or by joining a cluster, or as the first of one.
-func (m *Membership) enter(ctx context.Context) error {
+// openManager opens the manager with the stored topology, or one from joining or creating a
+// cluster.
+func (m *Membership) openManager(ctx context.Context) error {
 	file := m.cfg.Dir.TopologyFile()
-	first := m.cfg.InitialTopology
+	initial := m.cfg.InitialTopology
 	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(m.cfg.Dir.StorePath()); err == nil {
 			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", m.cfg.DataDir, filepath.Base(string(file)))
 		}
 		if len(m.cfg.Join) > 0 {
-			// A node that is not new has lost what it held and decided, if it was a member.
-			top, err := m.join(ctx, !m.cfg.Dir.IsNew() && !m.voter.voted())
+			// An existing directory without a topology means lost data, unless the node was still
+			// bootstrapping.
+			top, err := m.joinCluster(ctx, !m.cfg.Dir.IsNew() && !m.voter.hasVoted())
 			if err != nil {
 				return err
 			}
-			first = func() (topology.Topology, error) { return *top, nil }
+			initial = func() (topology.Topology, error) { return *top, nil }
 		}
 	}
-	own, err := manager.Open(manager.Config{
-		Self: m.cfg.Self.ID, TopologyFile: managed{file}, PaxosFile: managed{m.cfg.Dir.PaxosFile()}, Network: asker{m},
-		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.changed, Rand: m.cfg.Rand, Timeout: time.Second,
-	}, first)
+	mgr, err := manager.Open(manager.Config{
+		Self: m.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: managerFile{m.cfg.Dir.PaxosFile()}, Network: managerNetwork{m},
+		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.onTopologyChange, Rand: m.cfg.Rand, Timeout: time.Second,
+	}, initial)
 	if err != nil {
 		return err
 	}
-	if err := m.voter.close(); err != nil {
-		return errors.Join(err, own.Close())
+	if err := m.voter.stopVoting(); err != nil {
+		return errors.Join(err, mgr.Close())
 	}
 	if m.stale {
-		if err := m.rejoinStale(ctx, own); err != nil {
-			return errors.Join(err, own.Close())
+		if err := m.rejoinStale(ctx, mgr); err != nil {
+			return errors.Join(err, mgr.Close())
 		}
 	}
-	m.manager.Store(own)
-	top := own.Topology()
+	m.manager.Store(mgr)
+	top := mgr.Topology()
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
 		return fmt.Errorf("%s: node %v: %w", m.cfg.DataDir, m.cfg.Self.ID, topology.ErrRemoved)
 	}
-	m.drained.note(top, m.cfg.Self.ID)
-	m.gossiper.keep(top)
-	return m.keepLevel(top)
+	m.drained.recordTopology(top, m.cfg.Self.ID)
+	m.gossiper.updateConnections(top)
+	return m.raiseDirectoryFormat(top)
 }
 
-// changed hears of every change after the first topology.
-func (m *Membership) changed() {
+// onTopologyChange is the manager's callback for every topology after the first.
+func (m *Membership) onTopologyChange() {
 	top := m.Topology()
 	if top == nil {
-		return // a flush that was due may come before this node is a member again
+		return // a scheduled flush may commit before this node has rejoined
 	}
-	if err := m.keepLevel(top); err != nil {
+	if err := m.raiseDirectoryFormat(top); err != nil {
 		m.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
-	m.gossiper.wake()
+	m.gossiper.stepNow.Notify()
 	m.cfg.OnTopologyChange(top)
 	m.checkMembership(top)
 }
 
-// Topology is the newest that this node knows; nil before there is one.
+// Topology returns the newest topology that this node knows, or nil if there is none yet.
 func (m *Membership) Topology() *topology.Topology {
-	if own := m.manager.Load(); own != nil {
-		return own.Topology()
+	if mgr := m.manager.Load(); mgr != nil {
+		return mgr.Topology()
 	}
 	return nil
 }
 
-// LatestTopology is the newest topology that this node and the managers know, as far as
-// they answer: an operator at one node must not be told what is over, or not begun,
-// because it has not heard of what was decided at another. Nil before there is one.
+// LatestTopology is like Topology, but first fetches from the reachable managers, so that an
+// operator sees the changes that were committed through other nodes.
 func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
 	top := m.Topology()
 	if top == nil {
@@ -106,8 +107,8 @@ func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
 	return m.Topology()
 }
 
-// ChangeTopology has the managers decide what f makes of the newest topology; this node may be the
-// only one.
+// ChangeTopology commits the topology that f derives from the newest one; see
+// manager.Manager.ChangeTopology.
 func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	if m.IsQuarantined() {
 		return nil, ErrQuarantined
@@ -115,25 +116,25 @@ func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topolo
 	return m.manager.Load().ChangeTopology(ctx, f)
 }
 
-// HasPendingProposal reports whether a topology was proposed and not decided yet; then Finish has it
-// decided.
+// HasPendingProposal reports whether this node has accepted a topology whose outcome it does not
+// know.
 func (m *Membership) HasPendingProposal() bool { return m.manager.Load().HasPendingProposal() }
 
-// FinishProposal has a proposed topology decided.
+// FinishProposal commits an abandoned proposal, if there is one.
 func (m *Membership) FinishProposal(ctx context.Context) error {
 	return m.manager.Load().FinishProposal(ctx)
 }
 
-// UpdateSince is what has changed since a topology that a follower knows; see manager.Known.
+// UpdateSince returns the changes since a gateway's topology; see manager.Manager.UpdateSince.
 func (m *Membership) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
-	own := m.manager.Load()
-	if own == nil {
-		return nil, errNoMember
+	mgr := m.manager.Load()
+	if mgr == nil {
+		return nil, errNotMember
 	}
-	return own.UpdateSince(known)
+	return mgr.UpdateSince(known)
 }
 
-// MemberAddrs are the addresses of the members, by their ids.
+// MemberAddrs returns the addresses of the members, keyed by node ID.
 func (m *Membership) MemberAddrs() map[string]string {
 	top := m.Topology()
 	if top == nil {
@@ -148,44 +149,44 @@ func (m *Membership) MemberAddrs() map[string]string {
 	return out
 }
 
-var errNoMember = errors.New("this node is not a member yet")
+var errNotMember = errors.New("this node is not a member yet")
 
-// ManagerStats counts what this node's manager did.
+// ManagerStats returns the counters of this node's manager.
 func (m *Membership) ManagerStats() manager.Stats { return m.manager.Load().Stats() }
 
-// NotifyNewerTopology notes that another node has a newer topology, which is then fetched.
+// NotifyNewerTopology triggers a fetch from a node that has a newer topology. It does not block.
 func (m *Membership) NotifyNewerTopology(from unkai.NodeID) {
 	select {
-	case m.newer <- from:
-	default: // one is being fetched; if that is not new enough it will be noticed
+	case m.newerPeer <- from:
+	default: // a fetch is pending; a later message triggers another if needed
 	}
 }
 
 const (
-	// fetchesAtOnce bounds from how many nodes a newer topology is fetched at once, and
-	// fetchAgain is after what time another one is asked: the first may be dead by now.
-	fetchesAtOnce = 4
-	fetchAgain    = 50 * time.Millisecond
+	// A fetch from another node may start after fetchHedgeDelay, because the first node may have
+	// failed.
+	maxConcurrentFetches = 4
+	fetchHedgeDelay      = 50 * time.Millisecond
 )
 
 // followTopology fetches newer topologies from nodes that have them.
 func (m *Membership) followTopology(ctx context.Context) {
-	under, done := map[unkai.NodeID]bool{}, make(chan unkai.NodeID)
-	var last time.Time
+	inFlight, done := map[unkai.NodeID]bool{}, make(chan unkai.NodeID)
+	var lastStart time.Time
 	for {
 		select {
 		case <-ctx.Done():
-			for range under {
+			for range inFlight {
 				<-done
 			}
 			return
 		case id := <-done:
-			delete(under, id)
-		case from := <-m.newer:
-			if under[from] || len(under) == fetchesAtOnce || len(under) > 0 && time.Since(last) < fetchAgain {
+			delete(inFlight, id)
+		case from := <-m.newerPeer:
+			if inFlight[from] || len(inFlight) == maxConcurrentFetches || len(inFlight) > 0 && time.Since(lastStart) < fetchHedgeDelay {
 				continue
 			}
-			under[from], last = true, time.Now()
+			inFlight[from], lastStart = true, time.Now()
 			go func() {
 				m.fetchTopology(ctx, from)
 				done <- from
@@ -202,40 +203,39 @@ func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	}
 }
 
-// serveManagers answers another node's manager.
-func (m *Membership) serveManagers(from unkai.NodeID, question []byte) ([]byte, error) {
-	own := m.manager.Load()
-	if own == nil {
-		return nil, errNoMember
+// serveManagers passes a request from another node's manager to the local one.
+func (m *Membership) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {
+	mgr := m.manager.Load()
+	if mgr == nil {
+		return nil, errNotMember
 	}
-	return own.Serve(from, question), nil
+	return mgr.Serve(from, request), nil
 }
 
-// asker lets the manager ask other nodes.
-type asker struct{ m *Membership }
+// managerNetwork adapts the peer network to manager.Network.
+type managerNetwork struct{ m *Membership }
 
 // Call implements manager.Network.
-func (a asker) Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
-	return peer.CallSync(ctx, &a.m.network, to, peer.MsgTopology, question)
+func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	return peer.CallSync(ctx, &a.m.network, to, peer.MsgTopology, request)
 }
 
-// managed is a file of the manager's, which has an error of its own for what may not have
-// been saved.
-type managed struct{ datadir.File }
+// managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.
+type managerFile struct{ datadir.File }
 
 // Save implements manager.File.
-func (f managed) Save(b []byte) error { return translated(f.File.Save(b)) }
+func (f managerFile) Save(b []byte) error { return translateSaveError(f.File.Save(b)) }
 
-func translated(err error) error {
+func translateSaveError(err error) error {
 	if errors.Is(err, datadir.ErrSaveInDoubt) {
-		return uncertain{err}
+		return uncertainError{err}
 	}
 	return err
 }
 
-// uncertain is manager.ErrUncertain, and what it wraps.
-type uncertain struct{ error }
+// uncertainError wraps an error so that it also matches manager.ErrUncertain.
+type uncertainError struct{ error }
 
-func (u uncertain) Is(target error) bool { return target == manager.ErrUncertain }
+func (u uncertainError) Is(target error) bool { return target == manager.ErrUncertain }
 
-func (u uncertain) Unwrap() error { return u.error }
+func (u uncertainError) Unwrap() error { return u.error }

@@ -14,46 +14,46 @@ import (
 	"unkai/internal/peer"
 )
 
-// messages are the versions that the releases of each level speak, each the first that the level
-// before does not.
-var messages = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7}
+// protocolVersions maps each feature level to the first peer protocol version that the previous
+// level lacks.
+var protocolVersions = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7}
 
-// MinProtocolVersion is the lowest version of the messages between nodes that is spoken at the
-// level of the cluster; 0: whichever this node knows.
+// MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
+// allows. 0 allows any version that this node supports.
 func (m *Membership) MinProtocolVersion() uint8 {
 	if top := m.Topology(); top != nil {
-		return messages[top.FeatureLevel()]
+		return protocolVersions[top.FeatureLevel()]
 	}
 	return 0
 }
 
-// keepLevel has earlier releases leave the data directory alone when the cluster cannot go
-// back to them.
-func (m *Membership) keepLevel(top *topology.Topology) error {
+// raiseDirectoryFormat stops releases below the cluster's feature level from opening the data
+// directory.
+func (m *Membership) raiseDirectoryFormat(top *topology.Topology) error {
 	return m.cfg.Dir.RaiseFormat(top.FeatureLevel())
 }
 
-// UpgradeStatus tells which releases the nodes run. They are asked now: one may have gone back since
-// its last heartbeat.
+// UpgradeStatus returns the release of each node. It queries the nodes, because one may have been
+// downgraded since its last heartbeat.
 func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, error) {
 	top := m.LatestTopology(ctx)
 	if top == nil {
 		return api.UpgradeStatus{}, errors.New("this node is not a member of a cluster yet")
 	}
-	u := api.UpgradeStatus{FeatureLevel: top.FeatureLevel(), NextLevel: top.FeatureLevel(), Nodes: peer.FanOut(ctx, top.NodeIDs(), time.Second, m.releaseOf)}
+	u := api.UpgradeStatus{FeatureLevel: top.FeatureLevel(), NextLevel: top.FeatureLevel(), Nodes: peer.FanOut(ctx, top.NodeIDs(), time.Second, m.fetchRelease)}
 	for _, n := range u.Nodes {
 		u.NextLevel = max(u.NextLevel, n.FeatureLevel)
 	}
 	return u, nil
 }
 
-func (m *Membership) releaseOf(ctx context.Context, id unkai.NodeID) api.NodeRelease {
+func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.NodeRelease {
 	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id)}
-	h := m.heartbeat()
+	h := m.fullHeartbeat()
 	if id != m.cfg.Self.ID {
 		h.AddressBook = nil
 		var err error
-		if h, err = m.exchange(ctx, id, h); err != nil {
+		if h, err = m.exchangeHeartbeats(ctx, id, h); err != nil {
 			return out
 		}
 	}
@@ -61,7 +61,7 @@ func (m *Membership) releaseOf(ctx context.Context, id unkai.NodeID) api.NodeRel
 	return out
 }
 
-// FinishUpgrade raises the level of the cluster to the one that all nodes know.
+// FinishUpgrade raises the cluster's feature level, provided that all nodes support the new one.
 func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeRequest) (api.UpgradeStatus, error) {
 	u, err := m.UpgradeStatus(ctx)
 	switch missing := u.Blockers(); {
@@ -79,11 +79,11 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 			}
 		}
 		if t.FeatureLevel() >= f.FeatureLevel {
-			return topology.Topology{}, errNothing
+			return topology.Topology{}, errNoChange
 		}
 		return t.RaiseFeatureLevel(f.FeatureLevel)
 	})
-	if err != nil && !errors.Is(err, errNothing) {
+	if err != nil && !errors.Is(err, errNoChange) {
 		return u, err
 	}
 	u.FeatureLevel = f.FeatureLevel

@@ -13,125 +13,118 @@ import (
 	"unkai/internal/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/peer"
+	"unkai/internal/wait"
 )
 
-// ServerConfig is what a Server needs.
+// ServerConfig configures a Server.
 type ServerConfig struct {
-	// UpdateSince is that of the node's manager.
+	// UpdateSince returns the changes since a topology; see manager.Manager.UpdateSince.
 	UpdateSince func(known json.RawMessage) (json.RawMessage, error)
-	// MemberAddrs are the addresses of the members, by their ids.
+	// MemberAddrs returns the addresses of the members, keyed by node ID.
 	MemberAddrs func() map[string]string
-	// Flush is flush_all. After an error that is manager.ErrInDoubt it may have happened.
+	// Flush runs flush_all. After manager.ErrInDoubt, the flush may have happened.
 	Flush func(at int64) error
-	// Lister lists keys; nil when that is not possible now.
+	// Lister returns the key lister, or nil while the node is starting or stopping.
 	Lister func() Lister
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
-	// BootID is of this process.
+	// BootID returns the boot ID of this process.
 	BootID func() uint64
 	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
 	Clock *clock.Clock
 }
 
-// Server is a peer.Handler that tells followers what has changed.
+// Server is a peer.Handler that serves the long polls, flushes and listings of gateways.
 type Server struct {
-	cfg     ServerConfig
-	changed chan struct{}
-	flushes chan struct{} // slots
-	lists   *peer.LimitedHandler
-	living  context.Context // until Close
-	die     func()
+	cfg        ServerConfig
+	changed    wait.Signal
+	flushSlots chan struct{} // semaphore
+	lists      *peer.LimitedHandler
+	ctx        context.Context // canceled by Close
+	cancel     func()
 
-	mu      sync.Mutex
-	waiting map[*peer.Request]wait
-	places  map[string]string
-	sum     uint64
-	leaves  bool
+	mu          sync.Mutex
+	waiting     map[*peer.Request]pendingPoll
+	addrs       map[string]string
+	addrsDigest uint64
+	stopping    bool
 }
 
-type wait struct {
-	question
-	since time.Time
-	steps uint64 // of the clock when the request arrived
+type pendingPoll struct {
+	request
+	receivedAt time.Time
+	clockSteps uint64 // when the request arrived
 }
 
 const (
-	// maxWaiting bounds the questions that wait: a follower has two, each at another node.
+	// maxWaiting limits the pending long polls. A gateway has at most one per node.
 	maxWaiting = 8192
 	maxFlushes = 16
-	// lookEvery is how often it is looked whether addresses have changed, and restEvery how
-	// long a change may be held back so that several are told together.
-	lookEvery = time.Second
-	restEvery = 100 * time.Millisecond
+	// checkInterval is the time between checks for changed addresses and expired polls. A topology
+	// change may be delayed by up to batchDelay, so that several changes share a response.
+	checkInterval = time.Second
+	batchDelay    = 100 * time.Millisecond
 )
 
-// NewServer is a Server that answers from when Run runs.
+// NewServer returns a Server. Pending polls complete only while Run is running.
 func NewServer(cfg ServerConfig) *Server {
-	s := &Server{cfg: cfg, changed: make(chan struct{}, 1), flushes: make(chan struct{}, maxFlushes), waiting: map[*peer.Request]wait{}}
-	s.lists = peer.NewLimitedHandler(s.find)
-	s.living, s.die = context.WithCancel(context.Background())
+	s := &Server{cfg: cfg, changed: wait.NewSignal(), flushSlots: make(chan struct{}, maxFlushes), waiting: map[*peer.Request]pendingPoll{}}
+	s.lists = peer.NewLimitedHandler(s.handleList)
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// NotifyChange has the followers told of the present topology.
-func (s *Server) NotifyChange() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
-}
+// NotifyChange signals that the topology has changed. It does not block.
+func (s *Server) NotifyChange() { s.changed.Notify() }
 
-// Run tells followers what changes until ctx ends.
+// Run completes pending polls until ctx ends.
 func (s *Server) Run(ctx context.Context) {
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.changed:
-			s.tell(false)
-			select { // others come soon
-			case <-ctx.Done():
+			s.completePolls(false)
+			if wait.Sleep(ctx, batchDelay) != nil { // let further changes accumulate
 				return
-			case <-time.After(restEvery):
 			}
-		case <-look.C:
+		case <-ticker.C:
 			s.mu.Lock()
 			n := len(s.waiting)
 			s.mu.Unlock()
 			if n > 0 {
-				s.tell(false)
+				s.completePolls(false)
 			}
 		}
 	}
 }
 
-// AnnounceShutdown tells all followers that this process is about to end, and so are those told who
-// ask later.
-func (s *Server) AnnounceShutdown() { s.tell(true) }
+// AnnounceShutdown reports to all pending and future polls that this process is stopping.
+func (s *Server) AnnounceShutdown() { s.completePolls(true) }
 
-// Close breaks off the lists that are under way, waits for the flushes, and lets none begin.
+// Close cancels running listings, waits for running flushes, and rejects new ones.
 func (s *Server) Close() {
-	s.die()
+	s.cancel()
 	s.lists.Close()
 	for range maxFlushes {
-		s.flushes <- struct{}{}
+		s.flushSlots <- struct{}{}
 	}
 }
 
 // Serve implements peer.Handler.
 func (s *Server) Serve(r *peer.Request) {
-	var q question
-	if err := json.Unmarshal(r.Body, &q); err != nil {
+	var req request
+	if err := json.Unmarshal(r.Body, &req); err != nil {
 		r.Reject("invalid request: " + err.Error())
 		return
 	}
-	if q.FlushAt != nil {
-		s.flush(r, *q.FlushAt)
+	if req.FlushAt != nil {
+		s.handleFlush(r, *req.FlushAt)
 		return
 	}
-	if q.List != nil {
+	if req.List != nil {
 		s.lists.Serve(r)
 		return
 	}
@@ -141,95 +134,96 @@ func (s *Server) Serve(r *peer.Request) {
 		r.Reject("this node has too many topology subscribers; try another node")
 		return
 	}
-	if s.places == nil {
-		s.look()
+	if s.addrs == nil {
+		s.refreshAddrs()
 	}
-	s.waiting[r] = wait{q, time.Now(), s.clockSteps()}
-	s.answer(r, map[string]json.RawMessage{})
+	s.waiting[r] = pendingPoll{req, time.Now(), s.clockSteps()}
+	s.respondIfReady(r, map[string]json.RawMessage{})
 }
 
-func (s *Server) flush(r *peer.Request, at int64) {
+func (s *Server) handleFlush(r *peer.Request, at int64) {
 	select {
-	case s.flushes <- struct{}{}:
+	case s.flushSlots <- struct{}{}:
 	default:
 		r.Reject("too many concurrent flushes; try again")
 		return
 	}
 	go func() {
-		defer func() { <-s.flushes }()
-		var a answer
+		defer func() { <-s.flushSlots }()
+		var resp response
 		err := s.cfg.Flush(at)
 		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
-			r.Reject(err.Error()) // another node may be able to
+			r.Reject(err.Error()) // another node may succeed
 			return
 		}
 		if err != nil {
-			a.InDoubtReason = err.Error()
+			resp.InDoubtReason = err.Error()
 		}
-		send(r, &a)
+		sendResponse(r, &resp)
 	}()
 }
 
-// tell answers those who wait and do not know what is so now, or have waited for long.
-func (s *Server) tell(leaves bool) {
+// completePolls responds to the pending polls that are outdated or have expired.
+func (s *Server) completePolls(stopping bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.leaves = s.leaves || leaves
+	s.stopping = s.stopping || stopping
 	if len(s.waiting) == 0 {
-		s.places = nil // who comes has them looked up
+		s.addrs = nil // the next poll reloads them
 		return
 	}
-	s.look()
-	since := map[string]json.RawMessage{} // most know the same
+	s.refreshAddrs()
+	updates := map[string]json.RawMessage{} // most gateways have the same version
 	for r := range s.waiting {
-		s.answer(r, since)
+		s.respondIfReady(r, updates)
 	}
 }
 
-// look notes where the members are now. The lock is held.
-func (s *Server) look() {
-	if now := s.cfg.MemberAddrs(); !maps.Equal(now, s.places) {
-		s.places, s.sum = now, sumOf(now)
+// refreshAddrs reloads the members' addresses. s.mu must be held.
+func (s *Server) refreshAddrs() {
+	if current := s.cfg.MemberAddrs(); !maps.Equal(current, s.addrs) {
+		s.addrs, s.addrsDigest = current, digestAddrs(current)
 	}
 }
 
-func sumOf(places map[string]string) uint64 {
+func digestAddrs(addrs map[string]string) uint64 {
 	h := fnv.New64a()
-	for _, id := range slices.Sorted(maps.Keys(places)) {
-		_, _ = h.Write([]byte(id + " " + places[id] + "\n"))
+	for _, id := range slices.Sorted(maps.Keys(addrs)) {
+		_, _ = h.Write([]byte(id + " " + addrs[id] + "\n"))
 	}
 	return h.Sum64() | 1
 }
 
-// answer answers one who waits, unless there is nothing to say yet. The lock is held.
-func (s *Server) answer(r *peer.Request, since map[string]json.RawMessage) {
-	w := s.waiting[r]
-	change, ok := since[string(w.KnownVersion)]
+// respondIfReady completes a pending poll if there is something to report or it has expired.
+// updates caches UpdateSince by version. s.mu must be held.
+func (s *Server) respondIfReady(r *peer.Request, updates map[string]json.RawMessage) {
+	poll := s.waiting[r]
+	change, ok := updates[string(poll.KnownVersion)]
 	if !ok {
 		var err error
-		if change, err = s.cfg.UpdateSince(w.KnownVersion); err != nil {
+		if change, err = s.cfg.UpdateSince(poll.KnownVersion); err != nil {
 			delete(s.waiting, r)
 			r.Reject(err.Error())
 			return
 		}
-		since[string(w.KnownVersion)] = change
+		updates[string(poll.KnownVersion)] = change
 	}
-	a := answer{Update: change}
-	if w.AddrsDigest != s.sum {
-		a.Addrs, a.AddrsDigest = s.places, s.sum
+	resp := response{Update: change}
+	if poll.AddrsDigest != s.addrsDigest {
+		resp.Addrs, resp.AddrsDigest = s.addrs, s.addrsDigest
 	}
-	if s.leaves {
-		a.StoppingBootID = s.cfg.BootID()
+	if s.stopping {
+		resp.StoppingBootID = s.cfg.BootID()
 	}
-	needsTime := w.NoWait && s.cfg.Clock != nil || w.steps != s.clockSteps()
-	if a.Update == nil && a.Addrs == nil && !s.leaves && !needsTime && time.Since(w.since) < holdFor {
+	needsTime := poll.NoWait && s.cfg.Clock != nil || poll.clockSteps != s.clockSteps()
+	if resp.Update == nil && resp.Addrs == nil && !s.stopping && !needsTime && time.Since(poll.receivedAt) < maxPollWait {
 		return
 	}
 	if s.cfg.Clock != nil {
-		a.WaitedMillis, a.Clock = time.Since(w.since).Milliseconds(), s.cfg.Clock.Read()
+		resp.WaitedMillis, resp.Clock = time.Since(poll.receivedAt).Milliseconds(), s.cfg.Clock.Read()
 	}
 	delete(s.waiting, r)
-	send(r, &a)
+	sendResponse(r, &resp)
 }
 
 func (s *Server) clockSteps() uint64 {
@@ -239,8 +233,8 @@ func (s *Server) clockSteps() uint64 {
 	return s.cfg.Clock.Steps()
 }
 
-func send(r *peer.Request, a *answer) {
-	text, err := json.Marshal(a)
+func sendResponse(r *peer.Request, resp *response) {
+	text, err := json.Marshal(resp)
 	if err != nil {
 		r.Reject(err.Error())
 		return

@@ -15,27 +15,26 @@ import (
 	"unkai/internal/peer"
 )
 
-// reply is what one question was answered with.
+// reply records the response to one request.
 type reply struct {
-	text    string
-	refused bool
-	at      time.Time
+	text     string
+	rejected bool
+	at       time.Time
 }
 
-// SendResponse implements peer.Asker.
-func (r *reply) SendResponse(_ *peer.Request, text []byte, refused bool) {
-	r.text, r.refused, r.at = string(text), refused, time.Now()
+func (r *reply) SendResponse(_ *peer.Request, text []byte, rejected bool) {
+	r.text, r.rejected, r.at = string(text), rejected, time.Now()
 }
 
-// cluster is a node's knowledge that tests change: a topology is a number here.
-type cluster struct {
-	mu     sync.Mutex
-	epoch  int
-	places map[string]string
-	flush  error
+// fakeCluster is the node state that tests modify. Its topology is just an epoch.
+type fakeCluster struct {
+	mu       sync.Mutex
+	epoch    int
+	addrs    map[string]string
+	flushErr error
 }
 
-func (c *cluster) open(t *testing.T) *Server {
+func (c *fakeCluster) startServer(t *testing.T) *Server {
 	s := NewServer(ServerConfig{
 		UpdateSince: func(known json.RawMessage) (json.RawMessage, error) {
 			c.mu.Lock()
@@ -43,17 +42,17 @@ func (c *cluster) open(t *testing.T) *Server {
 			if string(known) == `"x"` {
 				return nil, errors.New("what is x?")
 			}
-			if now := fmt.Sprint(c.epoch); string(known) != now {
-				return json.RawMessage(now), nil
+			if current := fmt.Sprint(c.epoch); string(known) != current {
+				return json.RawMessage(current), nil
 			}
 			return nil, nil
 		},
 		MemberAddrs: func() map[string]string {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			return c.places
+			return c.addrs
 		},
-		Flush:  func(int64) error { return c.flush },
+		Flush:  func(int64) error { return c.flushErr },
 		BootID: func() uint64 { return 42 },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -63,21 +62,20 @@ func (c *cluster) open(t *testing.T) *Server {
 	return s
 }
 
-func (c *cluster) change(f func()) {
+func (c *fakeCluster) withLock(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f()
 }
 
-// pass lets time go by, and what is to happen until then.
-func pass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func put(t *testing.T, s *Server, q question) *reply {
+func sendRequest(t *testing.T, s *Server, req request) *reply {
 	t.Helper()
-	text, err := json.Marshal(q)
+	text, err := json.Marshal(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,93 +84,92 @@ func put(t *testing.T, s *Server, q question) *reply {
 	return r
 }
 
-// Who follows is told what is new at once, then waits until something changes, and no longer
-// than is agreed.
-func TestAFollowerWaitsForNews(t *testing.T) {
+// An outdated poll completes immediately. A current one waits for a change or for maxPollWait.
+func TestLongPollWaitsForChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{epoch: 1, places: map[string]string{"a": "1"}}
-		s := c.open(t)
-		first := put(t, s, question{})
-		if want := fmt.Sprintf(`{"since":1,"places":{"a":"1"},"sum":%d}`, sumOf(c.places)); first.text != want {
+		c := &fakeCluster{epoch: 1, addrs: map[string]string{"a": "1"}}
+		s := c.startServer(t)
+		first := sendRequest(t, s, request{})
+		if want := fmt.Sprintf(`{"since":1,"places":{"a":"1"},"sum":%d}`, digestAddrs(c.addrs)); first.text != want {
 			t.Fatalf("%s, want %s", first.text, want)
 		}
-		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
-		waits, began := put(t, s, same), time.Now()
-		pass(20 * time.Second)
-		if waits.text != "" {
-			t.Fatalf("nothing has changed: %s", waits.text)
+		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
+		pending, start := sendRequest(t, s, same), time.Now()
+		advanceTime(20 * time.Second)
+		if pending.text != "" {
+			t.Fatalf("nothing has changed: %s", pending.text)
 		}
-		c.change(func() { c.epoch = 2 })
+		c.withLock(func() { c.epoch = 2 })
 		s.NotifyChange()
 		synctest.Wait()
-		if waits.text != `{"since":2}` || time.Since(began) != 20*time.Second {
-			t.Errorf("after %v: %q", time.Since(began), waits.text)
+		if pending.text != `{"since":2}` || time.Since(start) != 20*time.Second {
+			t.Errorf("after %v: %q", time.Since(start), pending.text)
 		}
-		c.change(func() { c.places = map[string]string{"a": "2"} })
+		c.withLock(func() { c.addrs = map[string]string{"a": "2"} })
 		same.KnownVersion = json.RawMessage("2")
-		waits = put(t, s, same)
-		pass(lookEvery + time.Millisecond)
-		if !strings.Contains(waits.text, `"places":{"a":"2"}`) {
-			t.Errorf("an address has changed: %q", waits.text)
+		pending = sendRequest(t, s, same)
+		advanceTime(checkInterval + time.Millisecond)
+		if !strings.Contains(pending.text, `"places":{"a":"2"}`) {
+			t.Errorf("an address has changed: %q", pending.text)
 		}
-		same.AddrsDigest = sumOf(c.places)
-		waits = put(t, s, same)
-		pass(holdFor + 2*lookEvery)
-		if waits.text != "{}" || len(s.waiting) != 0 {
-			t.Errorf("after long: %q, and %d wait", waits.text, len(s.waiting))
+		same.AddrsDigest = digestAddrs(c.addrs)
+		pending = sendRequest(t, s, same)
+		advanceTime(maxPollWait + 2*checkInterval)
+		if pending.text != "{}" || len(s.waiting) != 0 {
+			t.Errorf("after maxPollWait: response %q, %d polls pending", pending.text, len(s.waiting))
 		}
 	})
 }
 
-// Who follows a node that ends is told so, also if it asks then.
-func TestAFollowerHearsThatANodeLeaves(t *testing.T) {
+// Both pending and later polls learn of a shutdown.
+func TestLongPollReportsShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{epoch: 1, places: map[string]string{}}
-		s := c.open(t)
-		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
-		waits := put(t, s, same)
+		c := &fakeCluster{epoch: 1, addrs: map[string]string{}}
+		s := c.startServer(t)
+		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
+		pending := sendRequest(t, s, same)
 		s.AnnounceShutdown()
-		if late := put(t, s, same); waits.text != `{"leaves":42}` || late.text != waits.text {
-			t.Errorf("%q, and later %q", waits.text, late.text)
+		if late := sendRequest(t, s, same); pending.text != `{"leaves":42}` || late.text != pending.text {
+			t.Errorf("%q, and later %q", pending.text, late.text)
 		}
 	})
 }
 
-// What is not understood is refused, and so are more than are bearable; and what a flush has
-// come to is told apart from not having been asked for.
-func TestAServerRefuses(t *testing.T) {
+// The server rejects invalid requests and excess polls. It distinguishes a flush that is in doubt
+// from one that failed.
+func TestServerRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{epoch: 1, places: map[string]string{}}
-		s := c.open(t)
-		if r := put(t, s, question{KnownVersion: json.RawMessage(`"x"`)}); !r.refused || !strings.Contains(r.text, "what is x") {
+		c := &fakeCluster{epoch: 1, addrs: map[string]string{}}
+		s := c.startServer(t)
+		if r := sendRequest(t, s, request{KnownVersion: json.RawMessage(`"x"`)}); !r.rejected || !strings.Contains(r.text, "what is x") {
 			t.Errorf("%+v", r)
 		}
 		r := &reply{}
 		s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte("{"), r))
-		if !r.refused || !strings.Contains(r.text, "invalid request") {
+		if !r.rejected || !strings.Contains(r.text, "invalid request") {
 			t.Errorf("%+v", r)
 		}
-		same := question{KnownVersion: json.RawMessage("1"), AddrsDigest: sumOf(c.places)}
+		same := request{KnownVersion: json.RawMessage("1"), AddrsDigest: digestAddrs(c.addrs)}
 		for range maxWaiting {
-			put(t, s, same)
+			sendRequest(t, s, same)
 		}
-		if r := put(t, s, same); !r.refused {
-			t.Error("one more than is bearable waits")
+		if r := sendRequest(t, s, same); !r.rejected {
+			t.Error("a poll beyond maxWaiting was accepted")
 		}
 		at := int64(0)
 		for _, test := range []struct {
-			err     error
-			text    string
-			refused bool
+			err      error
+			text     string
+			rejected bool
 		}{
 			{nil, `{}`, false},
 			{manager.ErrInDoubt, `{"doubt":"in doubt"}`, false},
 			{errors.New("not now"), "not now", true}, // it has certainly not happened
 		} {
-			c.flush = test.err
-			r := put(t, s, question{FlushAt: &at})
+			c.flushErr = test.err
+			r := sendRequest(t, s, request{FlushAt: &at})
 			synctest.Wait()
-			if r.text != test.text || r.refused != test.refused {
+			if r.text != test.text || r.rejected != test.rejected {
 				t.Errorf("%v: %+v", test.err, r)
 			}
 		}

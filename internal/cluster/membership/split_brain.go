@@ -13,8 +13,8 @@ import (
 	"unkai/internal/wait"
 )
 
-// probeEvery is often enough for nodes that listen before they create a cluster; see listenFor.
-const probeEvery = 2 * time.Second
+// probeInterval is short enough to reach a node that is waiting out bootstrapDelay.
+const probeInterval = 2 * time.Second
 
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
 	"check it with 'unkai restore DIR --dry-run', stop all nodes of the other clusters, move their data directories away, " +
@@ -45,7 +45,7 @@ func (m *Membership) probeJoinAddresses(ctx context.Context) {
 	for {
 		var addresses []string
 		for _, name := range m.withoutLiveMembers(slices.Clone(m.cfg.Join)) {
-			addresses = append(addresses, m.lookup(ctx, name)...)
+			addresses = append(addresses, m.resolveSeed(ctx, name)...)
 		}
 		probes := peer.FanOut(ctx, addresses, peer.DefaultCallTimeout, func(ctx context.Context, addr string) (p probe) {
 			switch id := known[addr]; {
@@ -70,7 +70,7 @@ func (m *Membership) probeJoinAddresses(ctx context.Context) {
 			}
 		}
 		m.setForeign(foreign)
-		if wait.Sleep(ctx, probeEvery) != nil {
+		if wait.Sleep(ctx, probeInterval) != nil {
 			return
 		}
 	}
@@ -82,16 +82,16 @@ func (m *Membership) setForeign(addresses []string) {
 	switch before := m.ForeignAddresses(); {
 	case slices.Equal(before, addresses):
 	case len(addresses) > 0:
-		m.cfg.Log.Error("a --join address belongs to another cluster", "addresses", list(addresses), "data", m.cfg.DataDir, "hint", mergeHint)
+		m.cfg.Log.Error("a --join address belongs to another cluster", "addresses", formatList(addresses), "data", m.cfg.DataDir, "hint", mergeHint)
 	default:
 		m.cfg.Log.Info("no other cluster answers at the --join addresses any more")
 	}
-	m.foreign.Store(&addresses)
+	m.foreignAddrs.Store(&addresses)
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
 func (m *Membership) ForeignAddresses() []string {
-	if addresses := m.foreign.Load(); addresses != nil {
+	if addresses := m.foreignAddrs.Load(); addresses != nil {
 		return *addresses
 	}
 	return nil
@@ -110,5 +110,5 @@ func (m *Membership) Problem() string {
 	if len(addresses) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", list(addresses), m.cfg.DataDir, mergeHint)
+	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", formatList(addresses), m.cfg.DataDir, mergeHint)
 }

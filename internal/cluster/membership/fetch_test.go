@@ -13,34 +13,34 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// nowhere keeps nothing.
-type nowhere struct{}
+type discardFile struct{}
 
-func (nowhere) Load() ([]byte, error) { return nil, fs.ErrNotExist }
-func (nowhere) Save([]byte) error     { return nil }
+func (discardFile) Load() ([]byte, error) { return nil, fs.ErrNotExist }
+func (discardFile) Save([]byte) error     { return nil }
 
-// halfDead is a network on which node 2 answers nothing, and node 3 at once.
-type halfDead struct {
+// stallingNetwork is a network on which node 2 never responds and node 3 responds immediately.
+type stallingNetwork struct {
 	third *manager.Manager
-	asked int
+	calls int
 }
 
-func (w *halfDead) Call(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-	w.asked++
+func (w *stallingNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+	w.calls++
 	if to == 3 {
-		return w.third.Serve(1, q), nil
+		return w.third.Serve(1, req), nil
 	}
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// Who is refused for being behind does not wait for a node that has died since.
-func TestANewerTopologyIsFetchedFromWhoIsThere(t *testing.T) {
+// A lagging node does not keep waiting for a peer that has failed since it reported a newer
+// topology.
+func TestFetchFallsBackToAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &halfDead{}
+		net := &stallingNetwork{}
 		open := func(id unkai.NodeID, top topology.Topology) *manager.Manager {
 			m, err := manager.Open(manager.Config{
-				Self: id, TopologyFile: nowhere{}, PaxosFile: nowhere{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
+				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
 				Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 			}, func() (topology.Topology, error) { return top, nil })
 			if err != nil {
@@ -50,7 +50,7 @@ func TestANewerTopologyIsFetchedFromWhoIsThere(t *testing.T) {
 			return m
 		}
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		m := &Membership{newer: make(chan unkai.NodeID, 1), cfg: Config{Log: slog.New(slog.DiscardHandler)}}
+		m := &Membership{newerPeer: make(chan unkai.NodeID, 1), cfg: Config{Log: slog.New(slog.DiscardHandler)}}
 		m.manager.Store(open(1, top))
 		net.third = open(3, top.Flush())
 		ctx, cancel := context.WithCancel(t.Context())
@@ -63,15 +63,15 @@ func TestANewerTopologyIsFetchedFromWhoIsThere(t *testing.T) {
 			m.NotifyNewerTopology(2)
 			synctest.Wait()
 		}
-		if net.asked != 1 {
-			t.Errorf("a node that does not answer was asked %d times", net.asked)
+		if net.calls != 1 {
+			t.Errorf("got %d calls to the stalled node, want 1", net.calls)
 		}
-		m.NotifyNewerTopology(3) // just now another is asked
+		m.NotifyNewerTopology(3) // too soon after the first fetch
 		synctest.Wait()
-		if net.asked != 1 {
-			t.Error("two were asked for the same thing")
+		if net.calls != 1 {
+			t.Error("a second fetch started before the hedge delay")
 		}
-		time.Sleep(fetchAgain)
+		time.Sleep(fetchHedgeDelay)
 		m.NotifyNewerTopology(3)
 		synctest.Wait()
 		if e := m.Topology().Epoch; e != 2 {

@@ -9,24 +9,25 @@ import (
 	"time"
 
 	"unkai/internal/peer"
+	"unkai/internal/wait"
 )
 
 const (
-	probeEvery  = 30 * time.Second
-	foreignHint = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
+	probeInterval = 30 * time.Second
+	foreignHint   = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
 )
 
 // probeJoinAddresses looks for --join addresses of another cluster, which the gateway might choose
 // at its next start. It ends when every address has answered as a node of the current cluster.
-func (f *Watcher) probeJoinAddresses(ctx context.Context) {
+func (w *Watcher) probeJoinAddresses(ctx context.Context) {
 	select {
-	case <-f.first:
+	case <-w.ready:
 	case <-ctx.Done():
 		return
 	}
-	for pending := f.cfg.Join; len(pending) > 0 && ctx.Err() == nil; sleep(ctx, probeEvery) {
-		errs := peer.FanOut(ctx, pending, findLimit, func(ctx context.Context, addr string) error {
-			_, err := f.cfg.Network.Discover(ctx, addr)
+	for pending := w.cfg.Join; len(pending) > 0 && ctx.Err() == nil; _ = wait.Sleep(ctx, probeInterval) {
+		errs := peer.FanOut(ctx, pending, discoverTimeout, func(ctx context.Context, addr string) error {
+			_, err := w.cfg.Network.Discover(ctx, addr)
 			return err
 		})
 		var failed, foreign []string
@@ -38,25 +39,25 @@ func (f *Watcher) probeJoinAddresses(ctx context.Context) {
 				foreign = append(foreign, pending[i])
 			}
 		}
-		if len(foreign) > 0 && !slices.Equal(foreign, f.ForeignAddresses()) {
-			f.cfg.Log.Error("a --join address belongs to another cluster", "addresses", strings.Join(foreign, ", "), "hint", foreignHint)
+		if len(foreign) > 0 && !slices.Equal(foreign, w.ForeignAddresses()) {
+			w.cfg.Log.Error("a --join address belongs to another cluster", "addresses", strings.Join(foreign, ", "), "hint", foreignHint)
 		}
-		f.foreign.Store(&foreign)
+		w.foreignAddrs.Store(&foreign)
 		pending = failed
 	}
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
-func (f *Watcher) ForeignAddresses() []string {
-	if addresses := f.foreign.Load(); addresses != nil {
+func (w *Watcher) ForeignAddresses() []string {
+	if addresses := w.foreignAddrs.Load(); addresses != nil {
 		return *addresses
 	}
 	return nil
 }
 
 // Problem describes what is wrong with the --join addresses, or returns "".
-func (f *Watcher) Problem() string {
-	addresses := f.ForeignAddresses()
+func (w *Watcher) Problem() string {
+	addresses := w.ForeignAddresses()
 	if len(addresses) == 0 {
 		return ""
 	}

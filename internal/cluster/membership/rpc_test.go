@@ -12,31 +12,31 @@ import (
 	"unkai/internal/datadir"
 )
 
-// A node joins for itself, and changes no other one's weight.
-func TestNobodyJoinsForAnother(t *testing.T) {
-	question := joinQuestion{Node: topology.Node{ID: 2, Weight: 9}}
-	if _, err := (&Membership{}).onJoin(3, question); err == nil || !strings.Contains(err.Error(), "join request for another node") {
+// A node must not join on behalf of another, which would change that node's weight.
+func TestJoinForAnotherNodeIsRejected(t *testing.T) {
+	req := joinMessage{Node: topology.Node{ID: 2, Weight: 9}}
+	if _, err := (&Membership{}).onJoin(3, req); err == nil || !strings.Contains(err.Error(), "join request for another node") {
 		t.Error(err)
 	}
-	if _, err := (&Membership{}).onJoin(2, question); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
-		t.Error(err)
-	}
-}
-
-// Gateways reach a node before it is a member.
-func TestANodeThatStartsFlushesNothing(t *testing.T) {
-	if err := (&Membership{}).Flush(0); !errors.Is(err, errNoMember) {
+	if _, err := (&Membership{}).onJoin(2, req); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
 		t.Error(err)
 	}
 }
 
-// Nodes of the first release understand these messages, and send them.
-func TestMessagesAreThoseOfTheFirstRelease(t *testing.T) {
+// A gateway can reach a node before the node is a member.
+func TestFlushFailsBeforeJoining(t *testing.T) {
+	if err := (&Membership{}).Flush(0); !errors.Is(err, errNotMember) {
+		t.Error(err)
+	}
+}
+
+// Nodes of the first release send and understand these encodings.
+func TestMessagesMatchFirstRelease(t *testing.T) {
 	serves := true
 	for name, c := range map[string]struct {
-		text  string
-		value any
-		again any
+		text    string
+		value   any
+		decoded any
 	}{
 		string(heartbeatMethod): {
 			`{"epoch":5,"book":{"00000000000000a1":{"peer":"127.0.0.1:1","told":7,"before":6}},"full":true,"run":9,"serves":true,"prospects":[{"node":"n","do":"replace","seconds":3}],"clients":4}`,
@@ -47,15 +47,15 @@ func TestMessagesAreThoseOfTheFirstRelease(t *testing.T) {
 		},
 		string(joinMethod): {
 			`{"node":{"id":161,"incarnation":0,"seat":0,"state":"recognised","weight":2,"zone":"z"},"reborn":true}`,
-			&joinQuestion{Node: topology.Node{ID: 161, Weight: 2, Zone: "z"}, Rejoin: true}, &joinQuestion{},
+			&joinMessage{Node: topology.Node{ID: 161, Weight: 2, Zone: "z"}, Rejoin: true}, &joinMessage{},
 		},
 	} {
 		text, err := json.Marshal(c.value)
 		if err != nil || string(text) != c.text {
 			t.Errorf("%s: %s, want %s (%v)", name, text, c.text, err)
 		}
-		if err := json.Unmarshal([]byte(c.text), c.again); err != nil || !reflect.DeepEqual(c.again, c.value) {
-			t.Errorf("%s: %+v, want %+v (%v)", name, c.again, c.value, err)
+		if err := json.Unmarshal([]byte(c.text), c.decoded); err != nil || !reflect.DeepEqual(c.decoded, c.value) {
+			t.Errorf("%s: %+v, want %+v (%v)", name, c.decoded, c.value, err)
 		}
 	}
 }

@@ -1,0 +1,33 @@
+// Package membership tracks the members of the cluster, their addresses and their liveness, and
+// decides whether this node may take part. It owns the node's manager.Manager.
+//
+// # Startup
+//
+//  1. New loads the address book and registers the RPC handlers.
+//  2. EnterCluster checks with the peers whether the data directory is an older copy. If no peer
+//     responds, the node stays in quarantine until one does.
+//  3. EnterCluster loads the stored topology. Without one, it joins through the --join addresses
+//     or creates a cluster, alone or together with the other seeds (--expect).
+//  4. A node that has lost data starts a new incarnation: in EnterCluster if its directory is
+//     stale or has no topology, and in Rejoin if only its store was lost.
+//  5. Run exchanges heartbeats, which carry status, addresses, epochs and clock readings.
+//     A cluster of more than 16 nodes also uses gossip (core/gossip).
+//
+// # Invariants
+//
+//   - A quarantined node sends and serves only control messages, and commits no topology change.
+//   - A node's address announcement is durable before a peer sees it.
+//   - A peer counts as serving only if its current process has reported so, and this node has
+//     reached the epoch of that report.
+//   - A delayed rejoin request never ends an incarnation under which the node may be serving.
+//
+// # Goroutines and locks
+//
+// Run starts the heartbeat loop, the topology fetch loop, two gossip loops and, with --join, a
+// probe for other clusters. It waits for all of them. Heartbeats and fetches run in a limited
+// number of short-lived goroutines.
+//
+// Each table and queue has its own mutex, which is never held during an RPC. gossiper.pinMu is
+// acquired before gossiper.mu. The rejoinQueue.proposing semaphore is held across a topology
+// change, and so is acquired before the manager's locks and rejoinQueue.mu.
+package membership

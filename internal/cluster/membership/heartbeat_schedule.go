@@ -1,0 +1,79 @@
+package membership
+
+import (
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// A node sends heartbeats to only a few peers per round, so their cost does not grow with the
+// cluster. Urgent status changes go to all peers immediately, and everything else spreads from node
+// to node.
+const (
+	fullHeartbeatsPerRound = 2
+	heartbeatsPerRound     = 4
+)
+
+// heartbeatDue reports whether the i-th of n peers gets a heartbeat in a round, and whether that
+// heartbeat includes all addresses.
+func heartbeatDue(i, n, round int) (isDue, isFull bool) {
+	isFull = (i+fullHeartbeatsPerRound*round)%n < fullHeartbeatsPerRound
+	isDue = n <= heartbeatsPerRound || isFull || (i+n/2+fullHeartbeatsPerRound*round)%n < heartbeatsPerRound-fullHeartbeatsPerRound
+	return isDue, isFull
+}
+
+// In a large cluster, gossip carries status changes. A node sends one heartbeat per round, to its
+// gossip targets in turn, and includes all addresses in one of fullHeartbeatCycles passes. The
+// leader also sends its forecasts to all nodes, spread over about forecastRounds rounds.
+const (
+	fullHeartbeatCycles = 16
+	forecastRounds      = 5
+)
+
+type plannedHeartbeat struct {
+	to   unkai.NodeID
+	full bool
+}
+
+// planHeartbeats returns the heartbeats of one round in a large cluster.
+func (m *Membership) planHeartbeats(others []unkai.NodeID, round int, hasForecasts bool) (out []plannedHeartbeat) {
+	if targets := m.gossiper.gossipTargets(); len(targets) > 0 {
+		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
+	}
+	if hasForecasts {
+		n := min((len(others)+forecastRounds-1)/forecastRounds, peer.MaxConcurrent-1) // each needs a free slot
+		for i := range n {
+			out = append(out, plannedHeartbeat{to: others[(round*n+i)%len(others)]})
+		}
+	}
+	return out
+}
+
+// rotatedIndex returns the k-th of n peers to visit in a round. Each round starts where the
+// previous one ran out of slots, because the leader's forecasts are due for all peers in every
+// round.
+func rotatedIndex(k, n, round int) int { return (k + round*peer.MaxConcurrent) % n }
+
+// sentStatus is the urgent part of this node's status, as sent to one process of a peer.
+type sentStatus struct {
+	peerBootID        uint64
+	serving, stopping bool
+	storeFull         bool
+	hasForecasts      bool
+}
+
+func (h *heartbeat) toSentStatus(bootID uint64) sentStatus {
+	return sentStatus{peerBootID: bootID, serving: h.Serving != nil && *h.Serving, stopping: h.Stopping, storeFull: h.StoreFull, hasForecasts: len(h.Forecasts) > 0}
+}
+
+func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {
+	t.updatePeer(id, func(p *peerState) { p.lastSent = [2]sentStatus{n, p.lastSent[0]} })
+}
+
+// needsStatus reports whether a reachable peer may have an outdated status of this node. Each
+// status is sent twice, because a delayed earlier message may overwrite the first. Forecasts are
+// sent in every round, because they count down.
+func (m *Membership) needsStatus(id unkai.NodeID, h *heartbeat) bool {
+	bootID := m.network.BootID(id)
+	n := h.toSentStatus(bootID)
+	return bootID != 0 && (len(h.Forecasts) > 0 || m.peers.get(id).lastSent != [2]sentStatus{n, n})
+}

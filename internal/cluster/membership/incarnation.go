@@ -1,0 +1,121 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// rejoinQueue holds the pending requests of members that lost their data and need a new
+// incarnation. One topology change fulfills all of them.
+//
+// Only a later process of a node may end an incarnation under which the node may be serving. Three
+// rules ensure that:
+//
+//   - A request names the lost incarnation, and has no effect once that incarnation has ended.
+//   - Only a change that was proposed after the request arrived fulfills it, so no earlier process
+//     has served under the new incarnation.
+//   - A request is canceled when its process is replaced, because the next one may have its disk
+//     back.
+type rejoinQueue struct {
+	proposing chan struct{} // semaphore held while committing a change; guards rejoinRequest.fulfilled
+
+	mu      sync.Mutex
+	waiting []*rejoinRequest
+}
+
+type rejoinRequest struct {
+	ctx       context.Context // ends when the requester times out
+	cancel    context.CancelFunc
+	id        unkai.NodeID
+	bootID    uint64            // of the requester; 0 for this node and for earlier releases
+	lost      unkai.Incarnation // 0 matches any incarnation
+	fulfilled bool
+}
+
+// errIncarnationEnded means that the node must retry with its current incarnation.
+var errIncarnationEnded = errors.New("the incarnation that was lost has ended already")
+
+// startIncarnation commits a new incarnation of a member, and of all others that are waiting for
+// one.
+func (m *Membership) startIncarnation(ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64) (*topology.Topology, error) {
+	req := &rejoinRequest{id: id, bootID: bootID, lost: lost}
+	req.ctx, req.cancel = context.WithCancel(ctx)
+	defer req.cancel()
+	defer m.rejoins.add(req)()
+	if err := m.waitForBatch(req.ctx); err != nil {
+		return nil, err
+	}
+	select {
+	case m.rejoins.proposing <- struct{}{}:
+		defer func() { <-m.rejoins.proposing }()
+	case <-req.ctx.Done():
+		return nil, req.ctx.Err()
+	}
+	if req.fulfilled {
+		return m.Topology(), nil
+	}
+	var batch []*rejoinRequest
+	top, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if _, member := t.Node(id); !member {
+			return t.StartNewIncarnation(id) // returns ErrRemoved, which stops the node's retries
+		}
+		if batch = m.rejoins.validRequests(t); !slices.Contains(batch, req) {
+			return topology.Topology{}, errIncarnationEnded
+		}
+		var ids []unkai.NodeID
+		for _, req := range batch {
+			if !slices.Contains(ids, req.id) { // a node may have two pending requests
+				ids = append(ids, req.id)
+			}
+		}
+		return t.StartNewIncarnation(ids...)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, req := range batch {
+		req.fulfilled = true
+	}
+	return top, nil
+}
+
+// add queues req until the returned function is called.
+func (r *rejoinQueue) add(req *rejoinRequest) (remove func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.waiting = append(r.waiting, req)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		i := slices.Index(r.waiting, req)
+		r.waiting = slices.Delete(r.waiting, i, i+1)
+	}
+}
+
+// cancelSuperseded cancels the requests of a node's processes other than bootID.
+func (r *rejoinQueue) cancelSuperseded(id unkai.NodeID, bootID uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, req := range r.waiting {
+		if req.id == id && req.bootID != 0 && bootID != 0 && req.bootID != bootID {
+			req.cancel()
+		}
+	}
+}
+
+// validRequests returns the requests that the successor of t can fulfill.
+func (r *rejoinQueue) validRequests(t *topology.Topology) (out []*rejoinRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, req := range r.waiting {
+		if n, ok := t.Node(req.id); ok && (req.lost == 0 || req.lost == n.Incarnation) && req.ctx.Err() == nil {
+			out = append(out, req)
+		}
+	}
+	return out
+}

@@ -1,0 +1,175 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/cluster/manager"
+	"unkai/internal/core/topology"
+)
+
+// newSoleManager returns the only manager of a cluster with the given number of nodes.
+func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
+	t.Helper()
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	for id := unkai.NodeID(2); id <= nodes; id++ {
+		var err error
+		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mgr, err := manager.Open(manager.Config{
+		Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: emptyNetwork{},
+	}, func() (topology.Topology, error) { return top, nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = mgr.Close() })
+	m := &Membership{rejoins: rejoinQueue{proposing: make(chan struct{}, 1)}}
+	m.manager.Store(mgr)
+	return m
+}
+
+func (m *Membership) incarnation(id unkai.NodeID) unkai.Incarnation {
+	n, _ := m.Topology().Node(id)
+	return n.Incarnation
+}
+
+func TestConcurrentRejoinsAreBatched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSoleManager(t, 40)
+		before := m.Topology().Epoch
+		var wg sync.WaitGroup
+		for id := unkai.NodeID(11); id <= 26; id++ {
+			wg.Go(func() {
+				top, err := m.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
+				if err != nil {
+					t.Error(err)
+				} else if n, _ := top.Node(id); n.Incarnation != 2 {
+					t.Errorf("%v has incarnation %d", id, n.Incarnation)
+				}
+			})
+		}
+		wg.Wait()
+		if e := m.Topology().Epoch; e > before+2 || len(m.rejoins.waiting) > 0 {
+			t.Errorf("it took %d topologies, %d wait", e-before, len(m.rejoins.waiting))
+		}
+		for id := unkai.NodeID(1); id <= 40; id++ {
+			if got, lost := m.incarnation(id), id >= 11 && id <= 26; lost != (got == 2) {
+				t.Errorf("%v has incarnation %d", id, got)
+			}
+		}
+	})
+}
+
+// A late or duplicate request must not end an incarnation under which the node may be serving.
+func TestOutdatedRejoinIsRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSoleManager(t, 40)
+		rejoin := func(lost unkai.Incarnation) error {
+			_, err := m.startIncarnation(t.Context(), 7, lost, 0)
+			return err
+		}
+		if err := rejoin(1); err != nil || m.incarnation(7) != 2 {
+			t.Fatal(err, m.incarnation(7))
+		}
+		if err := rejoin(1); !errors.Is(err, errIncarnationEnded) || m.incarnation(7) != 2 {
+			t.Errorf("duplicate request: %v, incarnation %d", err, m.incarnation(7))
+		}
+		// Another node's batch does not include it either.
+		late := &rejoinRequest{ctx: t.Context(), id: 7, lost: 1}
+		defer m.rejoins.add(late)()
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		defer m.rejoins.add(&rejoinRequest{ctx: canceled, id: 9, lost: 1})()
+		if _, err := m.startIncarnation(t.Context(), 8, 1, 0); err != nil {
+			t.Fatal(err)
+		}
+		if late.fulfilled || m.incarnation(7) != 2 || m.incarnation(8) != 2 || m.incarnation(9) != 1 {
+			t.Errorf("fulfilled %v: incarnations %d, %d, %d", late.fulfilled, m.incarnation(7), m.incarnation(8), m.incarnation(9))
+		}
+		// The node loses its data again and sends the request twice.
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() {
+				if err := rejoin(2); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if i := m.incarnation(7); i != 3 {
+			t.Errorf("incarnation %d", i)
+		}
+	})
+}
+
+// A removed node gets ErrRemoved, which stops its retries.
+func TestRemovedNodeCannotRejoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSoleManager(t, 4)
+		for _, lost := range []unkai.Incarnation{0, 1} {
+			if _, err := m.startIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
+				t.Errorf("lost %d: %v", lost, err)
+			}
+		}
+	})
+}
+
+// A request that names no incarnation may be fulfilled by another manager while it waits here.
+func TestRejoinFulfilledByAnotherManager(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSoleManager(t, 40)
+		late := make(chan error, 1)
+		go func() {
+			_, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true})
+			late <- err
+		}()
+		synctest.Wait() // the request waits for a batch
+		if _, err := m.ChangeTopology(t.Context(), func(t *topology.Topology) (topology.Topology, error) { return t.StartNewIncarnation(7) }); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-late; !errors.Is(err, errIncarnationEnded) || m.incarnation(7) != 2 {
+			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
+		}
+	})
+}
+
+// A node starts without its disk and requests a new incarnation. If it restarts with the disk
+// before the change is committed, it keeps its old incarnation.
+func TestRestartCancelsRejoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := newTestMember(t, 40)
+		m.cfg.IsReady = func() bool { return true }
+		rejoin := func(bootID uint64) chan error {
+			done := make(chan error, 1)
+			go func() {
+				_, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, LostIncarnation: 1, BootID: bootID})
+				done <- err
+			}()
+			synctest.Wait() // the request waits for a batch
+			return done
+		}
+		late := rejoin(5)
+		if err := m.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-late; err == nil || m.incarnation(7) != 1 {
+			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
+		}
+		current := rejoin(6)
+		if err := m.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-current; err != nil || m.incarnation(7) != 2 {
+			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
+		}
+	})
+}

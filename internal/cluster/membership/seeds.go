@@ -1,0 +1,96 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// seed is one --join address and the nodes found there. A name may resolve to several nodes, as a
+// Kubernetes service does.
+type seed struct {
+	name  string
+	nodes []unkai.NodeID
+	err   error // why no node was found
+}
+
+const discoverTimeout = 2 * time.Second
+
+// discoverSeeds identifies the nodes at the --join addresses. It resolves the names on every call.
+func (m *Membership) discoverSeeds(ctx context.Context) []seed {
+	return peer.FanOut(ctx, m.cfg.Join, discoverTimeout, func(ctx context.Context, name string) seed {
+		type found struct {
+			id  unkai.NodeID
+			err error
+		}
+		s := seed{name: name}
+		var errs []error
+		for _, f := range peer.FanOut(ctx, m.resolveSeed(ctx, name), discoverTimeout, func(ctx context.Context, addr string) found {
+			id, err := m.network.Discover(ctx, addr)
+			return found{id, err}
+		}) {
+			if f.err != nil {
+				errs = append(errs, f.err)
+			} else if !slices.Contains(s.nodes, f.id) {
+				s.nodes = append(s.nodes, f.id)
+			}
+		}
+		if len(s.nodes) == 0 {
+			s.err = errors.Join(errs...)
+		}
+		return s
+	})
+}
+
+// resolveSeed returns the addresses of name, or name itself unless it has several.
+func (m *Membership) resolveSeed(ctx context.Context, name string) []string {
+	if m.cfg.Resolve != nil {
+		if all := m.cfg.Resolve(ctx, name); len(all) > 1 {
+			return all
+		}
+	}
+	return []string{name}
+}
+
+// joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
+func (m *Membership) joinCandidates(seeds []seed) (out []unkai.NodeID) {
+	if id := unkai.NodeID(m.contactedBy.Swap(0)); id != 0 {
+		out = append(out, id)
+	}
+	for _, s := range seeds {
+		for _, id := range s.nodes {
+			if id != m.cfg.Self.ID && !slices.Contains(out, id) {
+				out = append(out, id)
+			}
+		}
+	}
+	return out
+}
+
+// seedName returns the --join address at which a node was found, or else its last known address.
+func (m *Membership) seedName(seeds []seed, id unkai.NodeID) string {
+	for _, s := range seeds {
+		if slices.Contains(s.nodes, id) {
+			return s.name
+		}
+	}
+	return m.book.PeerAddr(id)
+}
+
+// seedErrors returns an error for each seed that leads to no other node.
+func seedErrors(seeds []seed, self unkai.NodeID) (errs []error) {
+	for _, s := range seeds {
+		switch {
+		case s.err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", s.name, s.err))
+		case len(s.nodes) == 1 && s.nodes[0] == self:
+			errs = append(errs, fmt.Errorf("%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect", s.name))
+		}
+	}
+	return errs
+}

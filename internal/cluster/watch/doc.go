@@ -1,0 +1,26 @@
+// Package watch keeps gateways, which are not members, up to date with the cluster. Each node runs
+// a Server, and each gateway runs a Watcher. The same messages carry a gateway's flushes, key
+// listings and statistics requests.
+//
+// # Steps
+//
+//  1. The Watcher connects to the --join addresses and keeps a long poll open to up to two nodes.
+//  2. A poll carries the version of the gateway's topology and a digest of its addresses.
+//  3. The Server holds the poll until either is outdated, the cluster time steps, the node stops,
+//     or maxPollWait passes. An idle gateway therefore costs a node almost nothing.
+//  4. The Watcher applies the response and polls again. It backs off after a failure.
+//
+// # Invariants
+//
+//   - The Watcher's epoch never decreases, and its cluster ID never changes.
+//   - A flush is retried on another node only if it certainly did not happen.
+//
+// # Goroutines and locks
+//
+// Watcher.Run starts two poll loops and a probe for other clusters, and waits for them. Server.Run
+// completes pending polls, which have no goroutine of their own. Flushes and listings run in a
+// limited number of goroutines, and Server.Close waits for them.
+//
+// Server.mu is held while the Server calls UpdateSince and MemberAddrs. Watcher.mu is held while
+// the Watcher updates the clock and the network's addresses, but never during an RPC.
+package watch

@@ -1,0 +1,141 @@
+package watch
+
+import (
+	"bytes"
+	"context"
+	"encoding/gob"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// Lister lists the keys of the cluster.
+type Lister interface {
+	ListPage(ctx context.Context, req *unkai.List) (unkai.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+}
+
+// listResponse is the reply to a request with a List. It is encoded as listsVersion followed by
+// gob, because keys and values are binary. Releases without listing reply in JSON.
+type listResponse struct {
+	Page  unkai.Page
+	Count unkai.Count
+	Stats []byte
+	// Wrong describes an invalid query, which no other node would accept either. Gob sends the
+	// field name.
+	Wrong string
+}
+
+const (
+	listsVersion = 1
+	// listTimeout limits one listing request, including retries on other nodes.
+	listTimeout = 30 * time.Second
+)
+
+func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
+	var req request
+	if err := json.Unmarshal(body, &req); err != nil {
+		return nil, err
+	}
+	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(req.List.Prefixes, func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
+		return encodeListResponse(&listResponse{Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges", unkai.MaxKeyLen, unkai.MaxOnly)})
+	}
+	lister := s.cfg.Lister()
+	if lister == nil {
+		return nil, errors.New("this node is starting or stopping; try another node")
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, listTimeout)
+	defer cancel()
+	var resp listResponse
+	var err error
+	switch {
+	case req.Stats:
+		resp.Stats, err = s.cfg.Stats(ctx)
+	case req.Count:
+		resp.Count, err = lister.EstimateCount(ctx, req.List.Prefixes)
+	default:
+		resp.Page, err = lister.ListPage(ctx, req.List)
+	}
+	switch {
+	case errors.Is(err, unkai.ErrQuestion):
+		resp.Wrong = err.Error()
+	case err != nil:
+		return nil, err
+	}
+	return encodeListResponse(&resp)
+}
+
+func encodeListResponse(resp *listResponse) ([]byte, error) {
+	out := bytes.NewBuffer([]byte{listsVersion})
+	if err := gob.NewEncoder(out).Encode(resp); err != nil {
+		return nil, fmt.Errorf("encode the listing: %w", err)
+	}
+	return out.Bytes(), nil
+}
+
+// ListPage fetches a page of keys from a node.
+func (w *Watcher) ListPage(ctx context.Context, req *unkai.List) (unkai.Page, error) {
+	resp, err := w.callList(ctx, request{List: req})
+	return resp.Page, err
+}
+
+// EstimateCount fetches a node's estimate of the number of keys.
+func (w *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	resp, err := w.callList(ctx, request{List: &unkai.List{Prefixes: prefixes}, Count: true})
+	return resp.Count, err
+}
+
+// Stats returns what ServerConfig.Stats returns on a node. A node of an earlier release returns
+// no statistics, and a count of all keys instead.
+func (w *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
+	resp, err := w.callList(ctx, request{List: &unkai.List{}, Count: true, Stats: true})
+	return resp.Stats, resp.Count, err
+}
+
+// callList tries the connected nodes one at a time until one responds.
+func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse, err error) {
+	text, err := json.Marshal(req)
+	if err != nil {
+		return resp, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	err = errNoReachableNode
+	for id := range w.cloneAddrs() {
+		if !w.cfg.Network.IsAlive(id) {
+			continue
+		}
+		var reply []byte
+		if reply, err = peer.CallSyncWithTimeout(ctx, listTimeout, w.cfg.Network, id, peer.MsgWatch, text); err != nil {
+			if ctx.Err() != nil {
+				return resp, err
+			}
+			continue
+		}
+		if len(reply) == 0 || reply[0] != listsVersion {
+			err = fmt.Errorf("node %v runs an earlier release that cannot list keys for gateways", id)
+			continue
+		}
+		if err = gob.NewDecoder(bytes.NewReader(reply[1:])).Decode(&resp); err != nil {
+			return listResponse{}, fmt.Errorf("node %v: %w", id, err)
+		}
+		if resp.Wrong != "" {
+			return listResponse{}, invalidQueryError(resp.Wrong)
+		}
+		return resp, nil
+	}
+	return resp, err
+}
+
+var errNoReachableNode = errors.New("no node of the cluster is reachable; try again")
+
+// invalidQueryError is a node's description of an invalid query.
+type invalidQueryError string
+
+func (e invalidQueryError) Error() string        { return string(e) }
+func (w invalidQueryError) Is(target error) bool { return target == unkai.ErrQuestion }

@@ -1,0 +1,104 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+type fakeLister struct{ err error }
+
+func (c fakeLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
+	return unkai.Page{Keys: []unkai.Listed{{Key: []byte("k\xff"), Hash: 1 << 63, Item: unkai.Item{Value: q.Prefixes[0], CAS: 1<<64 - 1}}}, Next: 7}, c.err
+}
+
+func (c fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
+	return unkai.Count{Keys: 3, Within: 1}, c.err
+}
+
+// fakeNetwork connects a gateway to in-process servers.
+type fakeNetwork struct {
+	Network
+	to map[unkai.NodeID]func(*peer.Request)
+}
+
+func (w *fakeNetwork) IsAlive(id unkai.NodeID) bool { return w.to[id] != nil }
+
+func (w *fakeNetwork) Call(to unkai.NodeID, c *peer.Call) {
+	w.to[to](peer.NewRequest(9, c.Kind, slices.Clone(c.Body), callResponder{c}))
+}
+
+type callResponder struct{ c *peer.Call }
+
+func (a callResponder) SendResponse(_ *peer.Request, text []byte, rejected bool) {
+	if a.c.Reply = slices.Clone(text); rejected {
+		a.c.Err = &peer.RemoteError{Text: string(text)}
+	}
+	a.c.Done.CallDone(a.c)
+}
+
+func TestWatcherListsKeys(t *testing.T) {
+	server := func(l Lister) func(*peer.Request) {
+		return NewServer(ServerConfig{Lister: func() Lister { return l }}).Serve
+	}
+	old := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
+	busy, invalid := server(fakeLister{errors.New("busy")}), server(fakeLister{unkai.ErrQuestion})
+	list := func(prefix string, nodes ...func(*peer.Request)) (string, error) {
+		w := &fakeNetwork{to: map[unkai.NodeID]func(*peer.Request){}}
+		watcher := NewWatcher(WatcherConfig{Network: w})
+		for i, n := range nodes {
+			w.to[unkai.NodeID(i+1)], watcher.addrs[unkai.NodeID(i+1)] = n, "somewhere"
+		}
+		watcher.addrs[99] = "away"
+		p, err := watcher.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}})
+		if err != nil {
+			return "", err
+		}
+		if n, err := watcher.EstimateCount(t.Context(), nil); err != nil || n.Keys != 3 || n.Within != 1 {
+			t.Errorf("counted: %+v %v", n, err)
+		}
+		k := p.Keys[0]
+		if string(k.Key) != "k\xff" || k.Hash != 1<<63 || k.Item.CAS != 1<<64-1 || p.Next != 7 {
+			t.Errorf("%+v", p)
+		}
+		return string(k.Item.Value), nil
+	}
+	healthy := server(fakeLister{})
+	for range 10 { // in any order
+		if got, err := list("x\x00", busy, old, healthy, server(nil)); got != "x\x00" || err != nil {
+			t.Errorf("%q %v", got, err)
+		}
+	}
+	for want, nodes := range map[string][]func(*peer.Request){
+		"no node of the cluster is reachable": nil,
+		"earlier release":                     {old},
+		"starting or stopping":                {server(nil)},
+		"busy":                                {busy},
+	} {
+		if _, err := list("x", nodes...); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, unkai.ErrQuestion) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	if _, err := list("x", invalid); !errors.Is(err, unkai.ErrQuestion) || err.Error() != unkai.ErrQuestion.Error() {
+		t.Error(err)
+	}
+	if _, err := list(strings.Repeat("x", unkai.MaxKeyLen+1), healthy); !errors.Is(err, unkai.ErrQuestion) {
+		t.Error(err)
+	}
+}
+
+// Released gateways send this encoding.
+func TestReleasedListRequestIsAccepted(t *testing.T) {
+	r := &reply{}
+	s := NewServer(ServerConfig{Lister: func() Lister { return fakeLister{} }})
+	s.Serve(peer.NewRequest(9, peer.MsgWatch, []byte(`{"list":{"First":9223372036854775808,"Last":0,"Only":[[1,2]],"Prefixes":["eA=="],"Where":["a=1"],"Values":true,"Siblings":true,"Limit":5,"Bytes":6}}`), r))
+	s.Close()
+	if r.rejected || r.text == "" || r.text[0] != listsVersion {
+		t.Errorf("%+v", r)
+	}
+}

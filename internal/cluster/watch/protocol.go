@@ -1,0 +1,47 @@
+package watch
+
+import (
+	"encoding/json"
+	"time"
+
+	"unkai"
+	"unkai/internal/clock"
+)
+
+// request is a long poll for changes to the topology or addresses, unless FlushAt or List is set.
+type request struct {
+	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
+	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
+	AddrsDigest uint64 `json:"places,omitempty"`
+	// FlushAt, if set, requests a flush_all at that time.
+	FlushAt *int64 `json:"flush,omitempty"`
+	// List, if set, requests a page of keys or, with Count, the number of keys.
+	List  *unkai.List `json:"list,omitempty"`
+	Count bool        `json:"count,omitempty"`
+	// NoWait requests an immediate reply, because the gateway needs the time. Earlier releases ignore it.
+	NoWait bool `json:"no_wait,omitempty"`
+	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.
+	Stats bool `json:"stats,omitempty"`
+}
+
+// response is the reply to a long poll or flush. It holds no changes if the poll timed out.
+type response struct {
+	Update json.RawMessage `json:"since,omitempty"` // see manager.ApplyUpdate
+	// Addrs maps node IDs to the addresses of all members. AddrsDigest is its digest.
+	Addrs       map[string]string `json:"places,omitempty"`
+	AddrsDigest uint64            `json:"sum,omitempty"`
+	// InDoubtReason is set if the outcome of a flush is unknown.
+	InDoubtReason string `json:"doubt,omitempty"`
+	// StoppingBootID is set if this process of the node is stopping and must get no more requests.
+	StoppingBootID uint64 `json:"leaves,omitempty"`
+	// Clock is the node's time; earlier releases omit it. WaitedMillis is how long the request
+	// waited at the node.
+	Clock        *clock.Reading `json:"clock,omitempty"`
+	WaitedMillis int64          `json:"held,omitempty"`
+}
+
+const (
+	// A node holds a long poll for up to maxPollWait. The gateway gives up after pollTimeout.
+	maxPollWait = 30 * time.Second
+	pollTimeout = maxPollWait + 10*time.Second
+)

@@ -1,0 +1,321 @@
+package watch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/clock"
+	"unkai/internal/cluster/manager"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+	"unkai/internal/wait"
+)
+
+// WatcherConfig configures a Watcher.
+type WatcherConfig struct {
+	// Join lists the seed addresses, which are used while no node is connected.
+	Join    []string
+	Network Network
+	Log     *slog.Logger
+	// Clock is set to the cluster time that the nodes report. If it is nil, the watcher keeps its
+	// own.
+	Clock *clock.Clock
+}
+
+// Network is a gateway's peer network.
+type Network interface {
+	peer.Network
+	// MarkStopping records that a process of a node is about to exit.
+	MarkStopping(id unkai.NodeID, bootID uint64)
+}
+
+// Watcher tracks the cluster's topology without being a member.
+type Watcher struct {
+	cfg          WatcherConfig
+	current      atomic.Pointer[topology.Topology]
+	ready        chan struct{}            // closed when there is a topology
+	hasTime      atomic.Bool              // the last measurement of the cluster time was precise
+	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
+
+	mu           sync.Mutex
+	addrs        map[unkai.NodeID]string
+	addrsDigest  uint64
+	polled       []unkai.NodeID // nodes with a long poll in flight
+	discoveredAt time.Time      // when the seeds were last tried
+	discoverErr  error          // set if no seed responded then
+}
+
+const (
+	numPollers       = 2 // concurrent long polls, each to a different node
+	minBackoff       = 100 * time.Millisecond
+	maxBackoff       = 2 * time.Second
+	discoverInterval = 500 * time.Millisecond
+	discoverTimeout  = 2 * time.Second
+	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
+	warnAfterTries = 3
+	warnEveryTries = 20
+)
+
+// NewWatcher returns a Watcher that has no topology until Run fetches one.
+func NewWatcher(cfg WatcherConfig) *Watcher {
+	if cfg.Clock == nil {
+		cfg.Clock = clock.New(func() int64 { return time.Now().UnixMilli() }, cfg.Log)
+	}
+	return &Watcher{cfg: cfg, ready: make(chan struct{}), addrs: map[unkai.NodeID]string{}}
+}
+
+// Topology returns the newest known topology, or nil if there is none yet.
+func (w *Watcher) Topology() *topology.Topology { return w.current.Load() }
+
+// Ready returns a channel that is closed once there is a topology.
+func (w *Watcher) Ready() <-chan struct{} { return w.ready }
+
+// ClusterID returns the ID of the cluster, or 0 if none has been found yet.
+func (w *Watcher) ClusterID() uint64 {
+	if top := w.Topology(); top != nil {
+		return top.ClusterID
+	}
+	return 0
+}
+
+// Run tracks the cluster until ctx ends.
+func (w *Watcher) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for i := range numPollers {
+		wg.Go(func() { w.pollLoop(ctx, i == 0) })
+	}
+	wg.Go(func() { w.probeJoinAddresses(ctx) })
+	for ctx.Err() == nil {
+		w.cfg.Clock.Update()
+		_ = wait.Sleep(ctx, time.Second)
+	}
+	wg.Wait()
+}
+
+func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
+	backoff := wait.Backoff{Min: minBackoff, Max: maxBackoff}
+	for tries := 1; ctx.Err() == nil; tries++ {
+		id := w.acquireNode()
+		var err error
+		if id == 0 {
+			err = w.discoverSeeds(ctx)
+		} else {
+			err = w.pollNode(ctx, id)
+			w.releaseNode(id)
+		}
+		if err == nil {
+			backoff.Reset()
+			tries = 0
+			continue
+		}
+		if logFailures && (tries == warnAfterTries || tries%warnEveryTries == 0) && ctx.Err() == nil && !errors.Is(err, errAllPolled) {
+			w.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err,
+				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
+		}
+		delay := backoff.Next()
+		_ = wait.Sleep(ctx, delay/2+rand.N(delay/2)) // add jitter, because thousands of gateways may have lost the same node
+	}
+}
+
+// acquireNode reserves a connected node that is not being polled, or returns 0. It chooses at
+// random to spread the gateways over the nodes.
+func (w *Watcher) acquireNode() unkai.NodeID {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var candidates []unkai.NodeID
+	for id := range w.addrs {
+		if w.cfg.Network.IsAlive(id) && !slices.Contains(w.polled, id) {
+			candidates = append(candidates, id)
+		}
+	}
+	if len(candidates) == 0 {
+		return 0
+	}
+	id := candidates[rand.IntN(len(candidates))]
+	w.polled = append(w.polled, id)
+	return id
+}
+
+func (w *Watcher) releaseNode(id unkai.NodeID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.polled = slices.DeleteFunc(w.polled, func(x unkai.NodeID) bool { return x == id })
+}
+
+// errAllPolled is harmless, because one long poll is enough.
+var errAllPolled = errors.New("already subscribed to all connected nodes")
+
+// discoverSeeds connects to the seeds, unless a poll is in flight or they were tried recently.
+func (w *Watcher) discoverSeeds(ctx context.Context) error {
+	w.mu.Lock()
+	busy := len(w.polled) > 0
+	isDue := time.Since(w.discoveredAt) > discoverInterval
+	if !busy && isDue {
+		w.discoveredAt = time.Now()
+	}
+	discoverErr := w.discoverErr
+	w.mu.Unlock()
+	switch {
+	case busy:
+		return errAllPolled
+	case !isDue:
+		return discoverErr
+	}
+	var errs []error
+	for _, addr := range w.cfg.Join {
+		ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+		id, err := w.cfg.Network.Discover(ctx, addr)
+		cancel()
+		if err == nil {
+			w.mu.Lock()
+			w.addrs[id] = addr
+			w.mu.Unlock()
+			continue
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
+	}
+	discoverErr = nil
+	if len(errs) == len(w.cfg.Join) {
+		discoverErr = errors.Join(errs...)
+	}
+	w.mu.Lock()
+	w.discoverErr = discoverErr
+	w.mu.Unlock()
+	return discoverErr
+}
+
+// pollNode sends one long poll to a node and applies the response.
+func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
+	top := w.Topology()
+	known, err := manager.EncodeVersion(top)
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	req := request{KnownVersion: known, AddrsDigest: w.addrsDigest, NoWait: !w.hasTime.Load()}
+	w.mu.Unlock()
+	sent := w.cfg.Clock.Monotonic()
+	resp, err := w.callNode(ctx, id, req)
+	if err != nil {
+		return err
+	}
+	if resp.StoppingBootID != 0 {
+		w.cfg.Network.MarkStopping(id, resp.StoppingBootID)
+	}
+	if err := w.applyUpdate(top, resp, sent); err != nil {
+		return err
+	}
+	w.applyAddrs(resp)
+	return nil
+}
+
+func (w *Watcher) callNode(ctx context.Context, id unkai.NodeID, req request) (*response, error) {
+	text, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := peer.CallSyncWithTimeout(ctx, pollTimeout, w.cfg.Network, id, peer.MsgWatch, text)
+	if err != nil {
+		return nil, err
+	}
+	resp := &response{}
+	if err := json.Unmarshal(reply, resp); err != nil {
+		return nil, fmt.Errorf("node %v: %w", id, err)
+	}
+	return resp, nil
+}
+
+// applyUpdate stores the newest topology and the time from the response to a request sent at a
+// monotonic time.
+func (w *Watcher) applyUpdate(known *topology.Topology, resp *response, sent int64) (err error) {
+	next := known
+	if resp.Update != nil {
+		if next, err = manager.ApplyUpdate(known, resp.Update); err != nil {
+			return err
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	current := w.current.Load()
+	if next == nil {
+		return nil
+	}
+	if current != nil && current.ClusterID != next.ClusterID {
+		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
+	}
+	if resp.Clock != nil { // before clients are admitted
+		w.hasTime.Store(w.cfg.Clock.SyncToNode(sent, resp.WaitedMillis, resp.Clock))
+	}
+	if current == nil || current.Epoch < next.Epoch {
+		w.current.Store(next)
+	}
+	if current == nil {
+		close(w.ready)
+	}
+	return nil
+}
+
+// applyAddrs replaces the members' addresses and drops those of former members.
+func (w *Watcher) applyAddrs(resp *response) {
+	if resp.Addrs == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	addrs := map[unkai.NodeID]string{}
+	for name, addr := range resp.Addrs {
+		if id, err := unkai.ParseNodeID(name); err == nil && addr != "" {
+			addrs[id] = addr
+			w.cfg.Network.SetAddr(id, addr)
+		}
+	}
+	for id := range w.addrs {
+		if addrs[id] == "" {
+			w.cfg.Network.SetAddr(id, "")
+		}
+	}
+	w.addrs, w.addrsDigest = addrs, resp.AddrsDigest
+}
+
+// Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
+// ErrNotSent if the flush certainly did not happen.
+func (w *Watcher) Flush(at int64) error {
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	var errs []error
+	for id := range w.cloneAddrs() {
+		if !w.cfg.Network.IsAlive(id) {
+			continue
+		}
+		resp, err := w.callNode(ctx, id, request{FlushAt: &at})
+		if err == nil && resp.InDoubtReason != "" {
+			return errors.New(resp.InDoubtReason)
+		}
+		if err == nil || peer.MayHaveExecuted(err) {
+			return err
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(append(errs, ErrNotSent)...)
+}
+
+const flushTimeout = 12 * time.Second
+
+// ErrNotSent means that no node accepted the flush.
+var ErrNotSent = errors.New("could not send the flush to any node")
+
+func (w *Watcher) cloneAddrs() map[unkai.NodeID]string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return maps.Clone(w.addrs)
+}
