@@ -10,59 +10,59 @@ import (
 	"unkai/internal/core/access"
 )
 
-// anybody may ask for a page that needs no right.
-const anybody access.Permission = 0
+// noPermission marks a route that is public or whose handler checks permissions itself.
+const noPermission access.Permission = 0
 
-// mayAsk says why somebody may not ask for a page; nil: they may.
-func (s *Server) mayAsk(w http.ResponseWriter, r *http.Request, needs access.Permission) *refusal {
-	if needs == anybody {
+// checkPermission returns an error unless the client has the required permission.
+func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, required access.Permission) *httpError {
+	if required == noPermission {
 		return nil
 	}
-	grant, no := s.grant(w, r)
+	grant, httpErr := s.authenticate(w, r)
 	switch {
-	case no != nil:
-		return no
-	case grant == nil || grant.Has(needs) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
-		return nil // before the users are known whoever comes may see what the node waits for, but no profile
+	case httpErr != nil:
+		return httpErr
+	case grant == nil || grant.Has(required) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
+		return nil // Before the users are known, any client may see the status, but not profiles.
 	case !s.cfg.Authenticator.Ready():
-		return new(s.notReady())
+		return new(s.notReadyError())
 	}
-	return &refusal{api.CodePermissionDenied, "permission denied: you may not " + needs.String()}
+	return &httpError{api.CodePermissionDenied, "permission denied: you may not " + required.String()}
 }
 
-// grant is what whoever asks may do; nil: everything. They say who they are by Basic or Bearer
-// authentication, whose token is NAME:PASSWORD, or by a certificate.
-func (s *Server) grant(w http.ResponseWriter, r *http.Request) (*access.Grant, *refusal) {
+// authenticate returns the client's permissions; a nil grant allows everything. A client
+// authenticates with Basic credentials, a Bearer token of the form NAME:PASSWORD, or a certificate.
+func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.Grant, *httpError) {
 	if s.cfg.Authenticator == nil {
 		return nil, nil
 	}
-	who := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
-	if name, password, given := credentials(r); given && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
-		switch err := who.Login(name, password); {
+	client := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
+	if name, password, hasCredentials := parseCredentials(r); hasCredentials && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
+		switch err := client.Login(name, password); {
 		case errors.Is(err, auth.ErrTooManyLogins):
 			w.Header().Set("Retry-After", "1")
-			return nil, &refusal{api.CodeTooManyLogins, err.Error()}
+			return nil, &httpError{api.CodeTooManyLogins, err.Error()}
 		case err != nil:
-			return nil, unauthorized(w, err.Error())
+			return nil, requestCredentials(w, err.Error())
 		}
 	}
-	grant := who.Grant()
-	if revoked(r, &who) {
-		return nil, unauthorized(w, "the user was removed: log in again")
+	grant := client.Grant()
+	if isRevoked(r, &client) {
+		return nil, requestCredentials(w, "the user was removed: log in again")
 	}
-	if who.NeedsLogin() {
-		return nil, unauthorized(w, "authentication required: send a username and password")
+	if client.NeedsLogin() {
+		return nil, requestCredentials(w, "authentication required: send a username and password")
 	}
 	return grant, nil
 }
 
-func unauthorized(w http.ResponseWriter, text string) *refusal {
+func requestCredentials(w http.ResponseWriter, text string) *httpError {
 	w.Header().Set("WWW-Authenticate", `Basic realm="unkai", charset="UTF-8"`)
-	return &refusal{api.CodeUnauthenticated, text}
+	return &httpError{api.CodeUnauthenticated, text}
 }
 
-func credentials(r *http.Request) (name, password string, given bool) {
-	if name, password, given = r.BasicAuth(); given {
+func parseCredentials(r *http.Request) (name, password string, hasCredentials bool) {
+	if name, password, hasCredentials = r.BasicAuth(); hasCredentials {
 		return name, password, true
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")

@@ -10,59 +10,61 @@ import (
 	"unkai/internal/backup"
 )
 
-// BackupSource gives out the keys of the cluster.
+// BackupSource streams the cluster's keys for a backup.
 type BackupSource interface {
-	// WritePart writes a part. What goes wrong before the first byte is returned.
-	WritePart(ctx context.Context, q *backup.Request, w io.Writer) error
+	// WritePart writes one part of a backup to w. It returns errors that occur before the first
+	// byte.
+	WritePart(ctx context.Context, req *backup.Request, w io.Writer) error
 }
 
 const (
-	backupIndex = `
+	backupRouteList = `
 /v1/backup     POST: one part of a backup, in the format of unkai backup
 `
-	// maxSums is how long the sums of an earlier backup may be.
-	maxSums = 64 << 20
-	// partSilence is for how long nothing may be taken of an answer.
-	partSilence = time.Minute
+	// maxDigestBytes limits the request body, which holds the digests of an earlier backup.
+	maxDigestBytes = 64 << 20
+	// backupStallTimeout is how long a backup transfer may make no progress.
+	backupStallTimeout = time.Minute
 )
 
-func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
-	if err := notFromPages(r); err != nil {
-		s.fail(w, err)
+func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
+	if err := rejectWebPages(r); err != nil {
+		s.writeError(w, err)
 		return
 	}
-	from := s.cfg.Backup()
-	if from == nil {
-		s.fail(w, s.notReady())
+	source := s.cfg.Backup()
+	if source == nil {
+		s.writeError(w, s.notReadyError())
 		return
 	}
-	s.deadlines(w, partSilence, partSilence)
-	q, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxSums))
+	s.setDeadlines(w, backupStallTimeout, backupStallTimeout)
+	req, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxDigestBytes))
 	if err != nil {
-		s.fail(w, refusal{api.CodeBadRequest, err.Error()})
+		s.writeError(w, httpError{api.CodeBadRequest, err.Error()})
 		return
 	}
-	out := &patient{w: w, c: http.NewResponseController(w)}
-	_ = out.c.SetReadDeadline(time.Time{}) // when it passes, the request counts as given up
+	out := &streamWriter{w: w, controller: http.NewResponseController(w)}
+	_ = out.controller.SetReadDeadline(time.Time{}) // An expired read deadline would cancel the request.
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := from.WritePart(r.Context(), &q, out); err != nil && !out.begun {
-		s.fail(w, err)
+	if err := source.WritePart(r.Context(), &req, out); err != nil && !out.started {
+		s.writeError(w, err)
 	}
 }
 
-// patient is an answer that may take long, as long as it goes on.
-type patient struct {
-	w     io.Writer
-	c     *http.ResponseController
-	begun bool
+// streamWriter extends the write deadline and flushes on each write, so a response can take
+// arbitrarily long while it makes progress.
+type streamWriter struct {
+	w          io.Writer
+	controller *http.ResponseController
+	started    bool
 }
 
-func (p *patient) Write(b []byte) (int, error) {
-	p.begun = true
-	_ = p.c.SetWriteDeadline(time.Now().Add(partSilence)) // a recorder in a test has none
-	n, err := p.w.Write(b)
+func (sw *streamWriter) Write(b []byte) (int, error) {
+	sw.started = true
+	_ = sw.controller.SetWriteDeadline(time.Now().Add(backupStallTimeout)) // Unsupported by httptest.ResponseRecorder.
+	n, err := sw.w.Write(b)
 	if err == nil {
-		err = p.c.Flush() // what is small says that it goes on
+		err = sw.controller.Flush() // Even a small write shows the client that the node is alive.
 	}
 	return n, err
 }

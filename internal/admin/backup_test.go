@@ -13,10 +13,10 @@ import (
 	"unkai/internal/backup"
 )
 
-// No page in a browser gets all keys, whatever name it has made to point here.
-func TestNoBrowserCopiesKeys(t *testing.T) {
-	s := New(Config{Status: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource {
-		t.Error("a page is answered")
+// A web page cannot download a backup, even with DNS rebinding.
+func TestBackupRejectsWebPages(t *testing.T) {
+	s := New(Config{Status: fixedStatus(servingStatus()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource {
+		t.Error("a request from a web page reached the backup source")
 		return nil
 	}})
 	for header, value := range map[string]string{"Origin": "http://example.com", "Sec-Fetch-Site": "same-origin"} {
@@ -30,20 +30,20 @@ func TestNoBrowserCopiesKeys(t *testing.T) {
 	}
 }
 
-// slowly is a backup that goes on when what it has written has arrived.
-type slowly struct{ arrived chan struct{} }
+// blockingSource writes a few bytes and blocks until the client has received them.
+type blockingSource struct{ arrived chan struct{} }
 
-func (s slowly) WritePart(_ context.Context, _ *backup.Request, w io.Writer) error {
+func (s blockingSource) WritePart(_ context.Context, _ *backup.Request, w io.Writer) error {
 	_, err := io.WriteString(w, "so far")
 	<-s.arrived
 	return err
 }
 
-// However little there is of a part, it is sent at once: it says that the node is at work.
-func TestPartsAreSentAtOnce(t *testing.T) {
-	b := slowly{make(chan struct{})}
-	s := New(Config{Status: always(serving()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
-	addr, served := listen(t, s)
+// Even a small write is flushed, which shows the client that the node is alive.
+func TestBackupFlushesEachWrite(t *testing.T) {
+	b := blockingSource{make(chan struct{})}
+	s := New(Config{Status: fixedStatus(servingStatus()), Log: slog.New(slog.DiscardHandler), Backup: func() BackupSource { return b }})
+	addr, served := startServing(t, s)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/v1/backup?part=0", http.NoBody)
 	if err != nil {
 		t.Fatal(err)

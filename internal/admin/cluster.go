@@ -7,17 +7,17 @@ import (
 	"unkai/internal/api"
 )
 
-func (s *Server) nodes(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Cluster.Nodes(r.Context()) })
+func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Cluster.Nodes(r.Context()) })
 }
 
-func (s *Server) history(w http.ResponseWriter, r *http.Request) {
-	s.answerAs(w, json.Marshal, func() (any, error) { return s.cfg.Cluster.History(r.Context()) })
+func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) {
+	s.respondEncoded(w, json.Marshal, func() (any, error) { return s.cfg.Cluster.History(r.Context()) })
 }
 
-func (s *Server) locate(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) {
-		key, err := keyOf(r)
+func (s *Server) handleLocate(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) {
+		key, err := keyParam(r)
 		if err != nil {
 			return nil, err
 		}
@@ -25,9 +25,9 @@ func (s *Server) locate(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) {
-		key, err := keyOf(r)
+func (s *Server) handleExplain(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) {
+		key, err := keyParam(r)
 		if err != nil {
 			return nil, err
 		}
@@ -35,7 +35,7 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-func keyOf(r *http.Request) ([]byte, error) {
+func keyParam(r *http.Request) ([]byte, error) {
 	key := r.URL.Query().Get("key")
 	if key == "" {
 		return nil, fmt.Errorf("%w: the parameter ?key=… is required", api.ErrBadRequest)
@@ -43,21 +43,21 @@ func keyOf(r *http.Request) ([]byte, error) {
 	return []byte(key), nil
 }
 
-// answer writes what f gives as JSON.
-func (s *Server) answer(w http.ResponseWriter, f func() (any, error)) {
-	s.answerAs(w, func(v any) ([]byte, error) { return json.MarshalIndent(v, "", "  ") }, f)
+// respondJSON writes the result of f as indented JSON, or writes its error.
+func (s *Server) respondJSON(w http.ResponseWriter, f func() (any, error)) {
+	s.respondEncoded(w, func(v any) ([]byte, error) { return json.MarshalIndent(v, "", "  ") }, f)
 }
 
-func (s *Server) answerAs(w http.ResponseWriter, encode func(any) ([]byte, error), f func() (any, error)) {
+func (s *Server) respondEncoded(w http.ResponseWriter, encode func(any) ([]byte, error), f func() (any, error)) {
 	v, err := f()
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
 	b, err := encode(v)
 	if err != nil {
 		s.cfg.Log.Error("failed to encode an HTTP response as JSON", "err", err, "hint", bugHint)
-		s.fail(w, refusal{api.CodeInternal, "failed to encode the response as JSON"})
+		s.writeError(w, httpError{api.CodeInternal, "failed to encode the response as JSON"})
 		return
 	}
 	s.writeJSON(w, b)

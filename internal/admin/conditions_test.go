@@ -19,7 +19,7 @@ import (
 
 func TestConditionalRequests(t *testing.T) {
 	// Every request finds "k" at version 7, and no other key.
-	s, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
+	s, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
 		out, _ := command.Env{Now: 1, CAS: 8, MaxValueLen: 1000}.Apply(map[string]unkai.Item{"k": {CAS: 7}}[string(op.Key)], op, nil)
 		return out.Result
 	})
@@ -57,7 +57,7 @@ func TestConditionalRequests(t *testing.T) {
 		if test.noneMatch != "" {
 			header = append(header, "If-None-Match", test.noneMatch)
 		}
-		w := send(s, test.method, keysPath+test.key, "v", header...)
+		w := sendRequest(s, test.method, keysPath+test.key, "v", header...)
 		if h := w.Header(); w.Code != test.want || h.Get("Unkai-Version") != h.Get("ETag") || !strings.Contains(h.Get("Cache-Control"), "no-transform") {
 			t.Errorf("%+v: %d %v %s", test, w.Code, h, w.Body)
 		}
@@ -67,18 +67,18 @@ func TestConditionalRequests(t *testing.T) {
 // A write that lands between the read and the write of a list condition is not overwritten.
 func TestListConditionIsAtomic(t *testing.T) {
 	version := uint64(6)
-	s, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
+	s, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
 		version++
 		out, _ := command.Env{Now: 1, CAS: 99, MaxValueLen: 1000}.Apply(unkai.Item{CAS: version}, op, nil)
 		return out.Result
 	})
-	if w := send(s, "PUT", keysPath+"k", "v", "If-Match", `"6", "7"`); w.Code != http.StatusPreconditionFailed {
+	if w := sendRequest(s, "PUT", keysPath+"k", "v", "If-Match", `"6", "7"`); w.Code != http.StatusPreconditionFailed {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
 func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
-	_, _, addr := withKeys(t, func(*unkai.Op) unkai.Result { return unkai.Result{Status: unkai.OK} })
+	_, _, addr := startKeyServer(t, func(*unkai.Op) unkai.Result { return unkai.Result{Status: unkai.OK} })
 	for _, length := range []int64{1001, 10 << 30} {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -113,20 +113,20 @@ func (k oneKey) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
 }
 
 func TestControlCharactersAreEscaped(t *testing.T) {
-	s, _, _ := withKeys(t, func(*unkai.Op) unkai.Result {
+	s, _, _ := startKeyServer(t, func(*unkai.Op) unkai.Result {
 		return unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("a=x\u009b\\,b=\"\u009b\",c=1"))}}
 	})
-	if got, want := send(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
+	if got, want := sendRequest(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
 		t.Errorf("terms %q, want %q", got, want)
 	}
 	lister := memcache.New(memcache.Config{Now: func() int64 { return 1 }, Lister: oneKey("k\u009b")})
 	s.cfg.Clients = func() *memcache.Server { return lister }
 	for _, path := range []string{"/v1/keys", "/v1/keys?count=true"} {
-		if got := send(s, "GET", path, "").Body.String(); !strings.Contains(got, `k\u009b`) {
+		if got := sendRequest(s, "GET", path, "").Body.String(); !strings.Contains(got, `k\u009b`) {
 			t.Errorf("%s: %q", path, got)
 		}
 	}
-	if got := labelOf("k\u009b"); got != `"k\u009b"` || got == labelOf(got) {
+	if got := namespaceLabel("k\u009b"); got != `"k\u009b"` || got == namespaceLabel(got) {
 		t.Errorf("label %q", got)
 	}
 }

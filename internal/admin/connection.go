@@ -16,14 +16,14 @@ func trackAuthentication(ctx context.Context, _ net.Conn) context.Context {
 	return context.WithValue(ctx, lastUserKey{}, new(atomic.Pointer[string]))
 }
 
-// revoked reports whether a request presents the credentials of a user that was removed while its
+// isRevoked reports whether a request presents the credentials of a user that was removed while its
 // connection was open. As an anonymous client it would gain permissions.
-func revoked(r *http.Request, client *auth.Client) bool {
+func isRevoked(r *http.Request, client *auth.Client) bool {
 	lastUser, ok := r.Context().Value(lastUserKey{}).(*atomic.Pointer[string])
 	if !ok {
 		return false
 	}
-	name, _, hasPassword := credentials(r)
+	name, _, hasPassword := parseCredentials(r)
 	if !hasPassword && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		name = r.TLS.VerifiedChains[0][0].Subject.CommonName
 	}

@@ -8,8 +8,8 @@ import (
 	"unkai/internal/api"
 )
 
-// statusOf is the HTTP status of each error code.
-var statusOf = map[api.Code]int{
+// statusByCode maps each error code to its HTTP status.
+var statusByCode = map[api.Code]int{
 	api.CodeBadRequest:          http.StatusBadRequest,
 	api.CodeInvalidQuery:        http.StatusBadRequest,
 	api.CodeTLSRequired:         http.StatusBadRequest,
@@ -39,40 +39,40 @@ var statusOf = map[api.Code]int{
 	api.CodeStoreFull:           http.StatusInsufficientStorage,
 }
 
-// refusal is an error response.
-type refusal struct {
+// httpError is an error response.
+type httpError struct {
 	code api.Code
 	text string
 }
 
-func (e refusal) Error() string { return e.text }
+func (e httpError) Error() string { return e.text }
 
-// refusalOf returns the response for an error. An error without a known code is reported as
+// toHTTPError returns the response for an error. An error without a known code is reported as
 // api.CodeUnavailable.
-func refusalOf(err error) refusal {
-	var no refusal
+func toHTTPError(err error) httpError {
+	var httpErr httpError
 	switch code := api.CodeOf(err); {
-	case errors.As(err, &no):
-		return no
-	case statusOf[code] != 0:
-		return refusal{code, err.Error()}
+	case errors.As(err, &httpErr):
+		return httpErr
+	case statusByCode[code] != 0:
+		return httpError{code, err.Error()}
 	case errors.Is(err, api.ErrConflict):
-		return refusal{api.CodeConflict, err.Error()}
+		return httpError{api.CodeConflict, err.Error()}
 	case errors.Is(err, unkai.ErrQuestion):
-		return refusal{api.CodeInvalidQuery, err.Error()}
+		return httpError{api.CodeInvalidQuery, err.Error()}
 	}
-	return refusal{api.CodeUnavailable, err.Error()}
+	return httpError{api.CodeUnavailable, err.Error()}
 }
 
-// fail writes the response for an error.
-func (s *Server) fail(w http.ResponseWriter, err error) {
-	no := refusalOf(err)
-	w.Header().Set(api.CodeHeader, string(no.code))
-	s.text(w, statusOf[no.code], no.text+"\n")
+func (s *Server) writeError(w http.ResponseWriter, err error) {
+	httpErr := toHTTPError(err)
+	w.Header().Set(api.CodeHeader, string(httpErr.code))
+	s.writeText(w, statusByCode[httpErr.code], httpErr.text+"\n")
 }
 
-// addCodes gives a code to the errors that library handlers write: the mux, metrics and profiles.
-func addCodes(next http.Handler) http.Handler {
+// addErrorCodes adds a code to the errors that library handlers write: the mux, metrics and
+// profiles.
+func addErrorCodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { next.ServeHTTP(codeWriter{w}, r) })
 }
 

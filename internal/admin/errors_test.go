@@ -13,8 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
-// send runs one request; header holds pairs of a name and a value.
-func send(s *Server, method, path, body string, header ...string) *httptest.ResponseRecorder {
+// sendRequest runs one request; header holds pairs of a name and a value.
+func sendRequest(s *Server, method, path, body string, header ...string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest(method, path, strings.NewReader(body)), httptest.NewRecorder()
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Add(header[i], header[i+1])
@@ -25,8 +25,8 @@ func send(s *Server, method, path, body string, header ...string) *httptest.Resp
 
 // The codes are spelled out because they are released names.
 func TestErrorsHaveCodes(t *testing.T) {
-	cluster, starting := newServer(always(serving())), newServer(always(api.Status{State: "starting"}))
-	keys, _, _ := withKeys(t, func(op *unkai.Op) unkai.Result {
+	cluster, starting := newServer(fixedStatus(servingStatus())), newServer(fixedStatus(api.Status{State: "starting"}))
+	keys, _, _ := startKeyServer(t, func(op *unkai.Op) unkai.Result {
 		return map[string]unkai.Result{
 			"missing": {Status: unkai.Miss},
 			"changed": {Status: unkai.Exists},
@@ -37,26 +37,26 @@ func TestErrorsHaveCodes(t *testing.T) {
 	})
 	asJSON := []string{"Content-Type", "application/json"}
 	for want, w := range map[string]*httptest.ResponseRecorder{
-		"400 bad_request":          send(cluster, "POST", "/v1/plan", `{"kind":"dance"}`, asJSON...),
-		"403 browser_request":      send(keys, "GET", keysPath+"k", "", "Origin", "http://pages.example"),
-		"404 route_not_found":      send(cluster, "GET", "/v1/nothing", ""),
-		"404 key_not_found":        send(keys, "GET", keysPath+"missing", ""),
-		"405 method_not_allowed":   send(cluster, "DELETE", "/v1/jobs", ""),
-		"409 conflict":             send(cluster, "POST", "/v1/repair", `{}`, asJSON...),
-		"412 precondition_failed":  send(keys, "PUT", keysPath+"changed", "v", "If-Match", `"1"`),
-		"413 value_too_large":      send(keys, "PUT", keysPath+"k", strings.Repeat("v", 1001)),
-		"415 unsupported_encoding": send(keys, "PUT", keysPath+"k", "v", "Content-Encoding", "gzip"),
-		"501 upgrade_required":     send(keys, "PUT", keysPath+"k", "v", termsHeader, "user=joe"),
-		"503 not_ready":            send(starting, "GET", "/readyz", ""),
-		"503 unavailable":          send(keys, "PUT", keysPath+"down", "v"),
-		"504 in_doubt":             send(keys, "PUT", keysPath+"doubt", "v"),
-		"507 store_full":           send(keys, "PUT", keysPath+"full", "v"),
+		"400 bad_request":          sendRequest(cluster, "POST", "/v1/plan", `{"kind":"dance"}`, asJSON...),
+		"403 browser_request":      sendRequest(keys, "GET", keysPath+"k", "", "Origin", "http://pages.example"),
+		"404 route_not_found":      sendRequest(cluster, "GET", "/v1/nothing", ""),
+		"404 key_not_found":        sendRequest(keys, "GET", keysPath+"missing", ""),
+		"405 method_not_allowed":   sendRequest(cluster, "DELETE", "/v1/jobs", ""),
+		"409 conflict":             sendRequest(cluster, "POST", "/v1/repair", `{}`, asJSON...),
+		"412 precondition_failed":  sendRequest(keys, "PUT", keysPath+"changed", "v", "If-Match", `"1"`),
+		"413 value_too_large":      sendRequest(keys, "PUT", keysPath+"k", strings.Repeat("v", 1001)),
+		"415 unsupported_encoding": sendRequest(keys, "PUT", keysPath+"k", "v", "Content-Encoding", "gzip"),
+		"501 upgrade_required":     sendRequest(keys, "PUT", keysPath+"k", "v", termsHeader, "user=joe"),
+		"503 not_ready":            sendRequest(starting, "GET", "/readyz", ""),
+		"503 unavailable":          sendRequest(keys, "PUT", keysPath+"down", "v"),
+		"504 in_doubt":             sendRequest(keys, "PUT", keysPath+"doubt", "v"),
+		"507 store_full":           sendRequest(keys, "PUT", keysPath+"full", "v"),
 	} {
 		if got := fmt.Sprint(w.Code, " ", w.Header().Get("Unkai-Error")); got != want {
 			t.Errorf("got %s, want %s: %s", got, want, w.Body)
 		}
 	}
-	if w := send(cluster, "GET", "/readyz", ""); w.Code != http.StatusOK || w.Header().Get(api.CodeHeader) != "" {
+	if w := sendRequest(cluster, "GET", "/readyz", ""); w.Code != http.StatusOK || w.Header().Get(api.CodeHeader) != "" {
 		t.Errorf("a success has status %d and headers %v", w.Code, w.Header())
 	}
 }
@@ -68,8 +68,8 @@ func TestWrappedErrorsKeepTheirCodes(t *testing.T) {
 		"invalid_query":    unkai.ErrQuestion,
 		"unavailable":      api.WithCode("from_a_later_release", errors.New("new")),
 	} {
-		if no := refusalOf(fmt.Errorf("context: %w", err)); no.code != want {
-			t.Errorf("%v has code %q, want %q", err, no.code, want)
+		if httpErr := toHTTPError(fmt.Errorf("context: %w", err)); httpErr.code != want {
+			t.Errorf("%v has code %q, want %q", err, httpErr.code, want)
 		}
 	}
 }

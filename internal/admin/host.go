@@ -17,17 +17,17 @@ import (
 // unknown Host. Health checks are exempt because they reveal no data, and TLS is exempt because
 // the browser has checked the name against the certificate.
 func (s *Server) checkHost(next http.Handler) http.Handler {
-	machine, _ := os.Hostname()           // without it, clients use an address or a configured name
-	hosts, _ := os.ReadFile("/etc/hosts") // likewise
+	machine, _ := os.Hostname()           // On error, clients must use an address or a configured name.
+	hosts, _ := os.ReadFile("/etc/hosts") // Likewise.
 	names := localNames(machine, string(hosts))
 	for _, name := range s.cfg.Hosts {
 		names = append(names, hostName(name))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		at, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
-		if ok && loopback(at) && !exempt && !isKnownHost(hostName(r.Host), names) {
-			s.fail(w, refusal{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
+		if ok && isLoopback(localAddr) && !exempt && !isKnownHost(hostName(r.Host), names) {
+			s.writeError(w, httpError{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -50,9 +50,9 @@ func localNames(machine, hostsFile string) []string {
 	return names
 }
 
-func loopback(a net.Addr) bool {
-	at, err := netip.ParseAddrPort(a.String())
-	return err == nil && at.Addr().Unmap().IsLoopback()
+func isLoopback(a net.Addr) bool {
+	addr, err := netip.ParseAddrPort(a.String())
+	return err == nil && addr.Addr().Unmap().IsLoopback()
 }
 
 // hostName returns the host of HOST or HOST:PORT in canonical form.
@@ -63,7 +63,7 @@ func hostName(address string) string {
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(address, "[]"), "."))
 }
 
-// isKnownHost reports whether host cannot belong to a stranger's web page.
+// isKnownHost reports whether host is safe from DNS rebinding.
 func isKnownHost(host string, names []string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil || host == "" || strings.HasSuffix(host, ".localhost") || slices.Contains(names, host)

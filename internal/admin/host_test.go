@@ -12,14 +12,13 @@ import (
 	"testing"
 )
 
-// A page whose name has been made to point to this machine is told nothing; whoever asks by
-// an address, or by a name that is known to lead here, is.
-func TestNamesThatLeadHere(t *testing.T) {
+// A DNS rebinding request is rejected. Requests that use an IP address or a known name are served.
+func TestHostCheck(t *testing.T) {
 	machine, err := os.Hostname()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(Config{Status: always(serving()), Cluster: lonely{}, Operator: lonely{}, Hosts: []string{"Node1.Example:11080", "store"}, Log: slog.New(slog.DiscardHandler)})
+	s := New(Config{Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: fakeCluster{}, Hosts: []string{"Node1.Example:11080", "store"}, Log: slog.New(slog.DiscardHandler)})
 	at := func(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 11080} }
 	for _, test := range []struct {
 		host string
@@ -39,7 +38,7 @@ func TestNamesThatLeadHere(t *testing.T) {
 		{"app.localhost", at("127.0.0.1"), 200},
 		{"store.pages.example", at("127.0.0.1"), 421},
 		{"192.0.2.7", at("127.0.0.1"), 200},
-		{"localhost:4000", at("127.0.0.1"), 200}, // by a tunnel
+		{"localhost:4000", at("127.0.0.1"), 200}, // through a tunnel
 		{"LOCALHOST.", at("127.0.0.1"), 200},
 		{"node1.example:11080", at("127.0.1.1"), 200},
 		{machine + ":11080", at("127.0.1.1"), 200},
@@ -58,23 +57,23 @@ func TestNamesThatLeadHere(t *testing.T) {
 	}
 }
 
-// The address at which a connection has arrived is the one that counts.
-func TestNamesOverConnections(t *testing.T) {
-	s := newServer(always(serving()))
-	addr, served := listen(t, s)
+// The host check uses the local address of a real connection.
+func TestHostCheckOnRealConnection(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
+	addr, served := startServing(t, s)
 	for host, code := range map[string]int{"": 200, "pages.example": 421} {
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+addr+"/metrics", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.Host = host // "": the address
-		answer, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(r)
+		r.Host = host // Empty means the address in the URL.
+		resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = answer.Body.Close()
-		if answer.StatusCode != code {
-			t.Errorf("%q: %s", host, answer.Status)
+		_ = resp.Body.Close()
+		if resp.StatusCode != code {
+			t.Errorf("%q: %s", host, resp.Status)
 		}
 	}
 	if err := s.Shutdown(t.Context()); err != nil {
@@ -86,7 +85,7 @@ func TestNamesOverConnections(t *testing.T) {
 }
 
 func TestHealthChecksAndTLSAcceptAnyHost(t *testing.T) {
-	s := newServer(always(serving()))
+	s := newServer(fixedStatus(servingStatus()))
 	ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv6loopback})
 	for _, url := range []string{"http://store/healthz", "http://store/readyz", "https://store/v1/status"} {
 		w := httptest.NewRecorder()

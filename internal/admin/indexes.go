@@ -6,11 +6,11 @@ import (
 	"unkai/internal/api"
 )
 
-func (s *Server) indexes(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Operator.Indexes(r.Context()) })
+func (s *Server) handleIndexes(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Operator.Indexes(r.Context()) })
 }
 
-func (s *Server) changeIndexes(w http.ResponseWriter, r *http.Request) {
-	var wish api.IndexRequest
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.ChangeIndexes(r.Context(), wish) })
+func (s *Server) handleChangeIndexes(w http.ResponseWriter, r *http.Request) {
+	var req api.IndexRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.ChangeIndexes(r.Context(), req) })
 }

@@ -10,102 +10,102 @@ import (
 	"unkai/internal/api"
 )
 
-func (lonely) PlanJob(_ context.Context, w api.JobRequest) (api.Plan, error) {
-	if w.Kind == "dance" {
+func (fakeCluster) PlanJob(_ context.Context, req api.JobRequest) (api.Plan, error) {
+	if req.Kind == "dance" {
 		return api.Plan{}, fmt.Errorf("%w: no kind of change", api.ErrBadRequest)
 	}
-	return api.Plan{Kind: w.Kind, Nodes: w.Nodes}, nil
+	return api.Plan{Kind: req.Kind, Nodes: req.Nodes}, nil
 }
 
-func (lonely) StartJob(_ context.Context, w api.JobRequest) (api.Job, error) {
-	if w.Epoch != 7 {
+func (fakeCluster) StartJob(_ context.Context, req api.JobRequest) (api.Job, error) {
+	if req.Epoch != 7 {
 		return api.Job{}, fmt.Errorf("%w: the cluster has changed", api.ErrConflict)
 	}
-	return api.Job{ID: 3, Kind: w.Kind, State: api.JobRunning}, nil
+	return api.Job{ID: 3, Kind: req.Kind, State: api.JobRunning}, nil
 }
 
-func (lonely) Jobs(context.Context) (api.JobList, error) { return api.JobList{Epoch: 7}, nil }
+func (fakeCluster) Jobs(context.Context) (api.JobList, error) { return api.JobList{Epoch: 7}, nil }
 
-func (lonely) ControlJob(_ context.Context, o api.JobAction) (api.JobList, error) {
-	if o.Action == "pause" {
+func (fakeCluster) ControlJob(_ context.Context, action api.JobAction) (api.JobList, error) {
+	if action.Action == "pause" {
 		return api.JobList{}, errors.New("too few managers")
 	}
-	return api.JobList{Epoch: 8, Throttle: o.Throttle}, nil
+	return api.JobList{Epoch: 8, Throttle: action.Throttle}, nil
 }
 
-func (lonely) StartRepair(_ context.Context, w api.RepairRequest) (api.RepairRun, error) {
-	if w.Bucket == nil {
+func (fakeCluster) StartRepair(_ context.Context, req api.RepairRequest) (api.RepairRun, error) {
+	if req.Bucket == nil {
 		return api.RepairRun{}, fmt.Errorf("%w: 4 repairs are under way already", api.ErrConflict)
 	}
 	return api.RepairRun{ID: "a1", Buckets: 1, Running: true}, nil
 }
 
-func (lonely) RepairProgress(_ context.Context, id string) (api.RepairRun, error) {
+func (fakeCluster) RepairProgress(_ context.Context, id string) (api.RepairRun, error) {
 	if id == "x" {
 		return api.RepairRun{}, fmt.Errorf("%w: not the id of a repair", api.ErrBadRequest)
 	}
 	return api.RepairRun{ID: id, Equal: 7}, nil
 }
 
-func (lonely) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {
+func (fakeCluster) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {
 	return api.UpgradeStatus{FeatureLevel: 1, NextLevel: 2, Nodes: []api.NodeRelease{{Node: "n1", FeatureLevel: 2}}}, nil
 }
 
-func (lonely) Namespaces(context.Context) (api.NamespaceList, error) {
+func (fakeCluster) Namespaces(context.Context) (api.NamespaceList, error) {
 	return api.NamespaceList{Namespaces: []api.Namespace{{R: 2, W: 2, Mode: "strong"}}}, nil
 }
 
-func (lonely) SetNamespace(_ context.Context, w api.NamespaceRequest) (api.NamespaceList, error) {
-	return api.NamespaceList{}, fmt.Errorf("%w: 7 or more keys begin with %q", api.ErrConflict, w.Prefix)
+func (fakeCluster) SetNamespace(_ context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
+	return api.NamespaceList{}, fmt.Errorf("%w: 7 or more keys begin with %q", api.ErrConflict, req.Prefix)
 }
-func (lonely) Indexes(context.Context) (api.IndexList, error) { return api.IndexList{}, nil }
-func (lonely) ChangeIndexes(context.Context, api.IndexRequest) (api.IndexList, error) {
+func (fakeCluster) Indexes(context.Context) (api.IndexList, error) { return api.IndexList{}, nil }
+func (fakeCluster) ChangeIndexes(context.Context, api.IndexRequest) (api.IndexList, error) {
 	return api.IndexList{}, nil
 }
-func (lonely) Users(context.Context) (api.Users, error) { return api.Users{}, nil }
-func (lonely) ChangeUsers(context.Context, api.UserRequest) (api.Users, error) {
+func (fakeCluster) Users(context.Context) (api.Users, error) { return api.Users{}, nil }
+func (fakeCluster) ChangeUsers(context.Context, api.UserRequest) (api.Users, error) {
 	return api.Users{}, api.ErrBadRequest
 }
 
-func (lonely) FinishUpgrade(_ context.Context, f api.FinishUpgradeRequest) (api.UpgradeStatus, error) {
-	if f.FeatureLevel != 2 {
+func (fakeCluster) FinishUpgrade(_ context.Context, req api.FinishUpgradeRequest) (api.UpgradeStatus, error) {
+	if req.FeatureLevel != 2 {
 		return api.UpgradeStatus{}, fmt.Errorf("%w: node n2 runs an earlier release", api.ErrConflict)
 	}
 	return api.UpgradeStatus{FeatureLevel: 2, NextLevel: 2}, nil
 }
 
-func TestRepairPage(t *testing.T) {
-	s := newServer(always(serving()))
+func TestRepairAndUpgradeRoutes(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
 	for path, want := range map[string]struct {
-		code int
-		says string
+		code     int
+		wantBody string
 	}{
 		"/v1/repair?id=x": {400, "not the id"}, "/v1/repair": {200, `"id": ""`}, "/v1/repair?id=b2": {200, `"equal": 7`},
 		"/v1/upgrade": {200, `"next": 2`},
 	} {
 		w := httptest.NewRecorder()
 		s.http.Handler.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
-		if w.Code != want.code || !strings.Contains(w.Body.String(), want.says) {
+		if w.Code != want.code || !strings.Contains(w.Body.String(), want.wantBody) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
 }
 
-func TestJobPages(t *testing.T) {
-	s := newServer(always(serving()))
+func TestJobRoutes(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
 	for _, test := range []struct {
 		path, kind, body string
 		code             int
-		says             string
+		wantBody         string
 	}{
 		{"/v1/plan", "application/json", `{"kind":"detach","nodes":["n1"]}`, 200, `"n1"`},
 		{"/v1/plan", "application/json; charset=utf-8", `{"kind":"dance"}`, 400, "no kind of change"},
-		{"/v1/plan", "text/plain", `{"kind":"detach"}`, 400, "Content-Type"}, // what a foreign page may send
+		{"/v1/plan", "text/plain", `{"kind":"detach"}`, 400, "Content-Type"}, // A cross-origin page can send this type.
 		{"/v1/plan", "", `{"kind":"detach"}`, 400, "Content-Type"},
 		{"/v1/plan", "application/json", `{"kind":"detach","what":1}`, 400, "what"},
 		{"/v1/plan", "application/json", `{"kind":"detach"} x`, 400, "after the JSON"},
 		{"/v1/plan", "application/json", ``, 400, "EOF"},
-		{"/v1/plan", "application/json", `{"kind":"` + strings.Repeat("x", maxBody) + `"}`, 400, "too large"},
+		{"/v1/plan", "application/json", `{"kind":"` + strings.Repeat("x", maxJSONBody) + `"}`, 400, "too large"},
 		{"/v1/jobs", "application/json", `{"kind":"detach","epoch":7}`, 200, `"id": 3`},
 		{"/v1/jobs", "application/json", `{"kind":"detach","epoch":6}`, 409, "has changed"},
 		{"/v1/job", "application/json", `{"do":"throttle","throttle":5}`, 200, `"throttle": 5`},
@@ -122,16 +122,16 @@ func TestJobPages(t *testing.T) {
 			r.Header.Set("Content-Type", test.kind)
 		}
 		s.http.Handler.ServeHTTP(w, r)
-		if w.Code != test.code || !strings.Contains(w.Body.String(), test.says) {
+		if w.Code != test.code || !strings.Contains(w.Body.String(), test.wantBody) {
 			t.Errorf("%s %.40s: %d %s", test.path, test.body, w.Code, w.Body)
 		}
 	}
 }
 
-// A page whose name has been made to point here is of the same origin, and may send
-// what it likes; the browser says so.
-func TestNoBrowserBeginsAJob(t *testing.T) {
-	s := newServer(always(serving()))
+// With DNS rebinding, a page is same-origin and can send any content type. The browser's headers
+// still identify it.
+func TestJobRoutesRejectWebPages(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
 	for _, path := range []string{"/v1/plan", "/v1/jobs", "/v1/job", "/v1/repair"} {
 		for header, value := range map[string]string{"Origin": "http://example.com", "Sec-Fetch-Site": "same-origin"} {
 			w := httptest.NewRecorder()

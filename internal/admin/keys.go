@@ -17,20 +17,20 @@ import (
 
 const (
 	keysPath = "/v1/keys/"
-	// maxKeyRequests is how many run at once. Operators have the rest of the connections.
+	// maxKeyRequests limits concurrent key requests, which leaves connections for operators.
 	maxKeyRequests = MaxConns - 64
 )
 
 var keyMethods = []string{http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete}
 
-const keysIndex = `
+const keysRouteList = `
 /v1/keys       list keys by ?prefix=… and by indexed &FIELD=…, JSON
 /v1/keys/KEY   GET, PUT or DELETE a value
 `
 
-// keys answers requests for keys and passes on all others. The mux does not see them: it
-// would clean /v1/keys/a//b, and a key may have any bytes.
-func (s *Server) keys(next http.Handler) http.Handler {
+// routeKeys serves /v1/keys/KEY and passes all other requests to next. It bypasses the mux, which
+// would clean a path such as /v1/keys/a//b although a key may contain any bytes.
+func (s *Server) routeKeys(next http.Handler) http.Handler {
 	if s.cfg.Clients == nil {
 		return next
 	}
@@ -40,29 +40,29 @@ func (s *Server) keys(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		s.deadlines(w, readTimeout, pageTimeout)
+		s.setDeadlines(w, readTimeout, defaultTimeout)
 		w.Header().Set("Cache-Control", "private, no-cache, no-transform")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
-		if err := s.key(w, r, key); err != nil {
-			s.refuse(w, r, refusalOf(err))
+		if err := s.serveKey(w, r, key); err != nil {
+			s.rejectRequest(w, r, toHTTPError(err))
 		}
 	})
 }
 
-// maxQuietDrain is the longest body that is read before an error response. Then the connection
-// stays open.
-const maxQuietDrain = 64 << 10
+// maxKeepAliveDrain is the largest body that is drained before an error response, which keeps the
+// connection open.
+const maxKeepAliveDrain = 64 << 10
 
-// refuse writes an error and drains the request body, because many clients read the response
+// rejectRequest writes an error and drains the request body, because many clients read the response
 // only after they have sent everything.
-func (s *Server) refuse(w http.ResponseWriter, r *http.Request, no refusal) {
-	if statusOf[no.code] == http.StatusServiceUnavailable {
+func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr httpError) {
+	if statusByCode[httpErr.code] == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 		if r.Method == http.MethodPut || r.Method == http.MethodDelete {
-			no.text = "not applied: " + no.text
+			httpErr.text = "not applied: " + httpErr.text
 		}
-		s.fail(w, no)
+		s.writeError(w, httpErr)
 		return
 	}
 	drain := func() {
@@ -70,20 +70,20 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, no refusal) {
 			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
 		}
 	}
-	if r.ContentLength <= maxQuietDrain && no.code != api.CodeValueTooLarge {
+	if r.ContentLength <= maxKeepAliveDrain && httpErr.code != api.CodeValueTooLarge {
 		drain()
-		s.fail(w, no)
+		s.writeError(w, httpErr)
 		return
 	}
 	// With this header, net/http sends the response without waiting for the body.
 	w.Header().Set("Connection", "close")
-	s.fail(w, no)
+	s.writeError(w, httpErr)
 	if http.NewResponseController(w).Flush() == nil {
 		drain()
 	}
 }
 
-func (s *Server) deadlines(w http.ResponseWriter, read, write time.Duration) {
+func (s *Server) setDeadlines(w http.ResponseWriter, read, write time.Duration) {
 	c, now := http.NewResponseController(w), time.Now()
 	err := errors.Join(c.SetReadDeadline(now.Add(read)), c.SetWriteDeadline(now.Add(write)))
 	if err != nil {
@@ -91,68 +91,69 @@ func (s *Server) deadlines(w http.ResponseWriter, read, write time.Duration) {
 	}
 }
 
-// key answers a request for a key, or returns the refusal.
-func (s *Server) key(w http.ResponseWriter, r *http.Request, key string) error {
+// serveKey runs a request for a key. If it returns an error, the caller writes the response.
+func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
 	if !slices.Contains(keyMethods, r.Method) {
 		allow := strings.Join(keyMethods, ", ")
 		w.Header().Set("Allow", allow)
-		return refusal{api.CodeMethodNotAllowed, "method not allowed; use " + allow}
+		return httpError{api.CodeMethodNotAllowed, "method not allowed; use " + allow}
 	}
 	defer s.keyRequests.Add(-1)
 	if s.keyRequests.Add(1) > maxKeyRequests {
-		return refusal{api.CodeOverloaded, "too many concurrent requests"}
+		return httpError{api.CodeOverloaded, "too many concurrent requests"}
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return s.notReady()
+		return s.notReadyError()
 	}
 	maxKey, maxValue := clients.Limits()
-	op, err := operation(r, key, maxKey)
+	op, err := parseOperation(r, key, maxKey)
 	if err != nil {
 		return err
 	}
-	c, err := parseConditions(r.Header)
+	conds, err := parseConditions(r.Header)
 	if err != nil {
 		return err
 	}
-	applied := op.Kind == unkai.Get || c.apply(&op)
-	grant, no := s.grant(w, r)
-	if no == nil && grant != nil && !grant.AllowsOp(&op) {
-		no = &refusal{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
+	conditionsInOp := op.Kind == unkai.Get || conds.applyTo(&op)
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr == nil && grant != nil && !grant.AllowsOp(&op) {
+		httpErr = &httpError{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
 	}
-	if no != nil {
-		return *no
+	if httpErr != nil {
+		return *httpErr
 	}
-	patience := memcache.TransferTimeout(maxValue)
-	s.deadlines(w, patience, 2*patience)
-	x := clients.NewSession()
-	defer x.Close()
+	timeout := memcache.TransferTimeout(maxValue)
+	s.setDeadlines(w, timeout, 2*timeout)
+	session := clients.NewSession()
+	defer session.Close()
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.SupportsTerms() {
-			return refusal{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
+			return httpError{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
 		}
+		// op.Value already holds the explicit index terms, if any. The body follows them.
 		length := r.ContentLength
 		if length >= 0 {
 			length += int64(len(op.Value))
 		}
-		if op.Value, err = x.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
-			return notReceived(err, maxValue)
+		if op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
+			return readValueError(err, maxValue)
 		}
 		if op.Expiry != 0 {
-			op.Expiry += clients.Now() // from when the value is here
+			op.Expiry += clients.Now() // The TTL starts once the value has arrived.
 		}
 	}
-	if !applied {
-		if err := c.evaluate(clients, &op); err != nil {
+	if !conditionsInOp {
+		if err := conds.readAndCheck(clients, &op); err != nil {
 			return err
 		}
 	}
-	res := x.Do(&op)
+	res := session.Do(&op)
 	switch {
 	case res.Err != nil:
-		return failed(&op, &res)
+		return operationError(&op, &res)
 	case op.Kind == unkai.Get:
-		return s.found(w, r, c, &res, clients.Now())
+		return s.writeGetResponse(w, r, conds, &res, clients.Now())
 	}
-	return changed(w, &op, &res)
+	return writeUpdateResponse(w, &op, &res)
 }

@@ -13,29 +13,29 @@ import (
 	"unkai/internal/api"
 )
 
-// listKeys answers /v1/keys.
-func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
-	if err := s.list(w, r); err != nil {
-		s.refuse(w, r, refusalOf(err))
+// handleListKeys serves /v1/keys.
+func (s *Server) handleListKeys(w http.ResponseWriter, r *http.Request) {
+	if err := s.serveKeyList(w, r); err != nil {
+		s.rejectRequest(w, r, toHTTPError(err))
 	}
 }
 
-func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
-	if err := notFromPages(r); err != nil {
+func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
+	if err := rejectWebPages(r); err != nil {
 		return err
 	}
-	q, count, err := listOf(r)
+	q, countOnly, err := parseListQuery(r)
 	if err != nil {
 		return err
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
-		return s.notReady()
+		return s.notReadyError()
 	}
 	lister := clients.Lister()
-	grant, no := s.grant(w, r)
-	if no != nil {
-		return *no
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr != nil {
+		return *httpErr
 	}
 	var prefix []byte
 	if len(q.Prefixes) > 0 {
@@ -43,23 +43,23 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	var ok bool
 	if q.Prefixes, ok = grant.ReadablePrefixes(prefix); !ok {
-		return refusal{api.CodePermissionDenied, "permission denied: you may not read these keys"}
+		return httpError{api.CodePermissionDenied, "permission denied: you may not read these keys"}
 	}
-	var answer any
-	if count {
+	var response any
+	if countOnly {
 		n, err := lister.EstimateCount(r.Context(), q.Prefixes)
 		if err != nil {
 			return err
 		}
-		answer = api.KeyCount{Count: n.Keys, Margin: n.Within}
+		response = api.KeyCount{Count: n.Keys, Margin: n.Within}
 	} else {
 		p, err := lister.ListPage(r.Context(), &q)
 		if err != nil {
 			return err
 		}
-		answer = keysOf(&p, q.Values, clients.Now())
+		response = newKeyPage(&p, q.Values, clients.Now())
 	}
-	body, err := json.Marshal(answer)
+	body, err := json.Marshal(response)
 	if err != nil {
 		return fmt.Errorf("encode the list of keys: %w", err)
 	}
@@ -67,75 +67,75 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// listOf is what a request asks for, and whether it wants only to know how many there are. What is no
-// word of a list is a condition on a field, such as user=joe or age>=18.
-func listOf(r *http.Request) (q unkai.List, count bool, err error) {
-	for part := range strings.SplitSeq(r.URL.RawQuery, "&") {
-		if part == "" {
+// parseListQuery parses the query string of /v1/keys. Any parameter that is not reserved is a field
+// condition, such as user=joe or age>=18.
+func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
+	for escaped := range strings.SplitSeq(r.URL.RawQuery, "&") {
+		if escaped == "" {
 			continue
 		}
-		whole, err := url.QueryUnescape(part)
+		param, err := url.QueryUnescape(escaped)
 		if err != nil {
-			return q, false, bad("invalid query string: %v", err)
+			return q, false, badRequestf("invalid query string: %v", err)
 		}
-		name, text, _ := strings.Cut(whole, "=")
+		name, text, _ := strings.Cut(param, "=")
 		switch name {
 		case "prefix":
 			if len(text) > unkai.MaxKeyLen {
-				return q, false, bad("prefix: must have at most %d bytes", unkai.MaxKeyLen)
+				return q, false, badRequestf("prefix: must have at most %d bytes", unkai.MaxKeyLen)
 			}
 			q.Prefixes = [][]byte{[]byte(text)}
 		case "limit":
 			if q.Limit, err = strconv.Atoi(text); err != nil || q.Limit < 1 {
-				return q, false, bad("limit: invalid value %q: must be a positive integer", text)
+				return q, false, badRequestf("limit: invalid value %q: must be a positive integer", text)
 			}
 		case "after":
 			if q.First, err = strconv.ParseUint(text, 16, 64); err != nil || len(text) != 16 {
-				return q, false, bad("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
+				return q, false, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
 			}
 		case "values", "count":
-			yes, err := strconv.ParseBool(text)
+			enabled, err := strconv.ParseBool(text)
 			if err != nil {
-				return q, false, bad("%s: %q is neither true nor false", name, text)
+				return q, false, badRequestf("%s: %q is neither true nor false", name, text)
 			}
 			if name == "count" {
-				count = yes
+				countOnly = enabled
 			} else {
-				q.Values, q.Siblings = yes, yes
+				q.Values, q.Siblings = enabled, enabled
 			}
 		default:
-			if !strings.ContainsAny(whole, "=<>") {
-				return q, false, bad("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
+			if !strings.ContainsAny(param, "=<>") {
+				return q, false, badRequestf("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
 			}
-			q.Where = append(q.Where, whole)
+			q.Where = append(q.Where, param)
 		}
 	}
-	if count && len(q.Where) > 0 {
-		return q, false, bad("count cannot be combined with field conditions; list the keys and count them")
+	if countOnly && len(q.Where) > 0 {
+		return q, false, badRequestf("count cannot be combined with field conditions; list the keys and count them")
 	}
-	return q, count, nil
+	return q, countOnly, nil
 }
 
-func keysOf(p *unkai.Page, values bool, now int64) api.KeyPage {
+func newKeyPage(p *unkai.Page, withValues bool, now int64) api.KeyPage {
 	out := api.KeyPage{Keys: make([]api.Key, len(p.Keys))}
 	if !p.Done {
 		out.Cursor = fmt.Sprintf("%016x", p.Next)
 	}
 	for i := range p.Keys {
-		one, k := &p.Keys[i], &out.Keys[i]
-		*k = api.Key{ETag: entityTag(one.Item.CAS), Size: one.Size, Flags: one.Item.Flags, MaxAge: expiresIn(&one.Item, now)}
-		if utf8.Valid(one.Key) {
-			k.Key = string(one.Key)
+		listed, k := &p.Keys[i], &out.Keys[i]
+		*k = api.Key{ETag: formatETag(listed.Item.CAS), Size: listed.Size, Flags: listed.Item.Flags, MaxAge: maxAgeOrZero(&listed.Item, now)}
+		if utf8.Valid(listed.Key) {
+			k.Key = string(listed.Key)
 		} else {
-			k.KeyBase64 = one.Key
+			k.KeyBase64 = listed.Key
 		}
-		if values {
-			value := append([]byte{}, one.Item.Value...) // null would be none
+		if withValues {
+			value := append([]byte{}, listed.Item.Value...) // A nil slice would encode as null, meaning no value.
 			k.Value = &value
 		}
-		for j := range one.Siblings {
-			it := &one.Siblings[j]
-			k.Siblings = append(k.Siblings, api.Sibling{Value: it.Value, Flags: it.Flags, MaxAge: expiresIn(it, now)})
+		for j := range listed.Siblings {
+			it := &listed.Siblings[j]
+			k.Siblings = append(k.Siblings, api.Sibling{Value: it.Value, Flags: it.Flags, MaxAge: maxAgeOrZero(it, now)})
 		}
 	}
 	return out

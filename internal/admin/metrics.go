@@ -18,11 +18,11 @@ func newMetric[T int64 | float64](name, help string, kind prometheus.ValueType, 
 	return metric{prometheus.NewDesc("unkai_"+name, help, nil, nil), kind, func(s *api.Status) float64 { return float64(value(s)) }}
 }
 
-func gauge[T int64 | float64](name, help string, value func(*api.Status) T) metric {
+func newGauge[T int64 | float64](name, help string, value func(*api.Status) T) metric {
 	return newMetric(name, help, prometheus.GaugeValue, value)
 }
 
-func counter(name, help string, value func(*api.Status) int64) metric {
+func newCounter(name, help string, value func(*api.Status) int64) metric {
 	return newMetric(name+"_total", help, prometheus.CounterValue, value)
 }
 
@@ -32,98 +32,98 @@ func collectMetrics(ch chan<- prometheus.Metric, s *api.Status, list []metric) {
 	}
 }
 
-func flag(b bool) int64 {
+func boolToInt(b bool) int64 {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// counted is what the front door counts under one of memcached's names.
-func counted(name string) func(*api.Status) int64 {
+// clientCount returns a getter for the memcached stat with the given name.
+func clientCount(name string) func(*api.Status) int64 {
 	return func(s *api.Status) int64 { return s.Clients.Counts[name] }
 }
 
-// clientMetrics are the figures without labels of whatever has clients: nodes and gateways.
+// clientMetrics are the unlabeled metrics that both nodes and gateways export.
 var clientMetrics = []metric{
-	gauge("epoch", "Version number of the cluster topology that this process uses.", func(s *api.Status) int64 { return int64(s.Epoch) }),
-	gauge("join_foreign_addresses", "Number of --join addresses at which a node of another cluster answers.", func(s *api.Status) int64 { return int64(len(s.ForeignAddresses)) }),
-	gauge("tls_expires_seconds", "Unix time at which this process's TLS certificate expires, or 0 if it has none.", func(s *api.Status) int64 {
+	newGauge("epoch", "Version number of the cluster topology that this process uses.", func(s *api.Status) int64 { return int64(s.Epoch) }),
+	newGauge("join_foreign_addresses", "Number of --join addresses at which a node of another cluster answers.", func(s *api.Status) int64 { return int64(len(s.ForeignAddresses)) }),
+	newGauge("tls_expires_seconds", "Unix time at which this process's TLS certificate expires, or 0 if it has none.", func(s *api.Status) int64 {
 		if s.TLS == nil {
 			return 0
 		}
 		return s.TLS.ExpiresUnix
 	}),
-	gauge("clock_offset_seconds", "Seconds by which this process's system clock is ahead of the cluster time; negative if it is behind.", func(s *api.Status) float64 { return s.Clock.Offset }),
-	gauge("clock_verified", "1 once a majority of the nodes' clocks has agreed on the cluster time.", func(s *api.Status) int64 { return flag(s.Clock.Verified) }),
-	gauge("clock_skewed_peers", "Other nodes whose system clock is more than a second from the cluster time.", func(s *api.Status) int64 { return int64(len(s.Clock.SkewedPeers)) }),
+	newGauge("clock_offset_seconds", "Seconds by which this process's system clock is ahead of the cluster time; negative if it is behind.", func(s *api.Status) float64 { return s.Clock.Offset }),
+	newGauge("clock_verified", "1 once a majority of the nodes' clocks has agreed on the cluster time.", func(s *api.Status) int64 { return boolToInt(s.Clock.Verified) }),
+	newGauge("clock_skewed_peers", "Other nodes whose system clock is more than a second from the cluster time.", func(s *api.Status) int64 { return int64(len(s.Clock.SkewedPeers)) }),
 
-	gauge("connections", "Open memcached client connections.", func(s *api.Status) int64 { return s.Clients.Connections }),
-	gauge("connections_limit", "Maximum number of memcached client connections (--max-connections).", func(s *api.Status) int64 { return int64(s.Clients.MaxConnections) }),
-	counter("connections_accepted", "Memcached client connections accepted.", func(s *api.Status) int64 { return s.Clients.Accepted }),
-	counter("connections_rejected", "Memcached client connections rejected at the connection limit.", func(s *api.Status) int64 { return s.Clients.Rejected }),
-	counter("connections_idle_closed", "Memcached client connections closed by the idle timeout.", func(s *api.Status) int64 { return s.Clients.IdleClosed }),
-	counter("connections_failure_closed", "Memcached client connections closed to signal a failed operation, because the client would misread an error reply.", func(s *api.Status) int64 { return s.Clients.FailureCloses }),
-	counter("connections_panicked", "Memcached client connections closed after a panic, which is a bug in Unkai.", func(s *api.Status) int64 { return s.Clients.Panics }),
-	gauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *api.Status) int64 { return s.Clients.BufferBytes }),
-	counter("buffers_refused", "Client requests rejected because the buffer memory for large values was exhausted.", func(s *api.Status) int64 { return s.Clients.NoMemory }),
-	counter("received_bytes", "Bytes received from clients.", counted("bytes_read")),
-	counter("sent_bytes", "Bytes sent to clients.", counted("bytes_written")),
-	counter("commands_meta", "Client commands that used memcached's meta protocol.", counted("cmd_meta")),
-	counter("get_expired", "Client reads that found an expired item.", counted("get_expired")),
-	counter("get_flushed", "Client reads that found an item invalidated by flush_all.", counted("get_flushed")),
-	counter("logins", "Authentication attempts by memcached clients.", counted("auth_cmds")),
-	counter("logins_refused", "Failed authentication attempts by memcached clients.", counted("auth_errors")),
-	counter("items_stored", "Items stored by client writes.", counted("total_items")),
-	counter("values_without_room", "Client writes rejected because the store was full or buffer memory was exhausted.", counted("store_no_memory")),
-	counter("values_too_large", "Client writes rejected because the value exceeded --max-value.", counted("store_too_large")),
+	newGauge("connections", "Open memcached client connections.", func(s *api.Status) int64 { return s.Clients.Connections }),
+	newGauge("connections_limit", "Maximum number of memcached client connections (--max-connections).", func(s *api.Status) int64 { return int64(s.Clients.MaxConnections) }),
+	newCounter("connections_accepted", "Memcached client connections accepted.", func(s *api.Status) int64 { return s.Clients.Accepted }),
+	newCounter("connections_rejected", "Memcached client connections rejected at the connection limit.", func(s *api.Status) int64 { return s.Clients.Rejected }),
+	newCounter("connections_idle_closed", "Memcached client connections closed by the idle timeout.", func(s *api.Status) int64 { return s.Clients.IdleClosed }),
+	newCounter("connections_failure_closed", "Memcached client connections closed to signal a failed operation, because the client would misread an error reply.", func(s *api.Status) int64 { return s.Clients.FailureCloses }),
+	newCounter("connections_panicked", "Memcached client connections closed after a panic, which is a bug in Unkai.", func(s *api.Status) int64 { return s.Clients.Panics }),
+	newGauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *api.Status) int64 { return s.Clients.BufferBytes }),
+	newCounter("buffers_refused", "Client requests rejected because the buffer memory for large values was exhausted.", func(s *api.Status) int64 { return s.Clients.NoMemory }),
+	newCounter("received_bytes", "Bytes received from clients.", clientCount("bytes_read")),
+	newCounter("sent_bytes", "Bytes sent to clients.", clientCount("bytes_written")),
+	newCounter("commands_meta", "Client commands that used memcached's meta protocol.", clientCount("cmd_meta")),
+	newCounter("get_expired", "Client reads that found an expired item.", clientCount("get_expired")),
+	newCounter("get_flushed", "Client reads that found an item invalidated by flush_all.", clientCount("get_flushed")),
+	newCounter("logins", "Authentication attempts by memcached clients.", clientCount("auth_cmds")),
+	newCounter("logins_refused", "Failed authentication attempts by memcached clients.", clientCount("auth_errors")),
+	newCounter("items_stored", "Items stored by client writes.", clientCount("total_items")),
+	newCounter("values_without_room", "Client writes rejected because the store was full or buffer memory was exhausted.", clientCount("store_no_memory")),
+	newCounter("values_too_large", "Client writes rejected because the value exceeded --max-value.", clientCount("store_too_large")),
 
-	counter("operations_failed", "Client operations that failed, including those in doubt.", func(s *api.Status) int64 { return s.Clients.Failures }),
-	gauge("operations_running", "Client operations in flight.", func(s *api.Status) int64 { return s.Operations.Running }),
-	counter("operations_in_doubt", "Failed client operations that may or may not have been applied.", func(s *api.Status) int64 { return s.Clients.InDoubt }),
-	counter("operations_refused", "Client operations rejected because too many were in flight.", func(s *api.Status) int64 { return s.Operations.Rejected }),
-	counter("operations_sent", "Client operations forwarded to a coordinator on another node.", func(s *api.Status) int64 { return s.Operations.Forwarded }),
-	counter("operations_rerouted", "Client operations sent to another coordinator because the first was unavailable.", func(s *api.Status) int64 { return s.Operations.Rerouted }),
+	newCounter("operations_failed", "Client operations that failed, including those in doubt.", func(s *api.Status) int64 { return s.Clients.Failures }),
+	newGauge("operations_running", "Client operations in flight.", func(s *api.Status) int64 { return s.Operations.Running }),
+	newCounter("operations_in_doubt", "Failed client operations that may or may not have been applied.", func(s *api.Status) int64 { return s.Clients.InDoubt }),
+	newCounter("operations_refused", "Client operations rejected because too many were in flight.", func(s *api.Status) int64 { return s.Operations.Rejected }),
+	newCounter("operations_sent", "Client operations forwarded to a coordinator on another node.", func(s *api.Status) int64 { return s.Operations.Forwarded }),
+	newCounter("operations_rerouted", "Client operations sent to another coordinator because the first was unavailable.", func(s *api.Status) int64 { return s.Operations.Rerouted }),
 }
 
-// metrics are the other figures without labels, of a node that serves.
-var metrics = []metric{
-	gauge("incarnation", "Incarnation number of this node. It increases each time the node loses its data.", func(s *api.Status) int64 { return int64(s.Incarnation) }),
+// nodeMetrics are the unlabeled metrics that only nodes export.
+var nodeMetrics = []metric{
+	newGauge("incarnation", "Incarnation number of this node. It increases each time the node loses its data.", func(s *api.Status) int64 { return int64(s.Incarnation) }),
 
-	gauge("store_items", "Items in this node's store, including expired items that are not yet removed.", func(s *api.Status) int64 { return s.Store.Items }),
-	gauge("store_tombstones", "Tombstones (records of deleted keys) in this node's store.", func(s *api.Status) int64 { return s.Store.Tombstones }),
-	gauge("store_items_bytes", "Total size in bytes of the keys and values in this node's store.", func(s *api.Status) int64 { return s.Store.Bytes }),
-	gauge("store_used_bytes", "Bytes of memory or disk that this node's store uses.", func(s *api.Status) int64 { return s.Store.Used }),
-	gauge("store_limit_bytes", "Maximum size in bytes of this node's store, or 0 if it has no limit.", func(s *api.Status) int64 { return s.Store.Limit }),
-	gauge("store_full", "1 if this node's store is full and rejects writes that need more space, else 0.", func(s *api.Status) int64 { return flag(s.Store.Full) }),
-	counter("store_damaged_records", "Corrupt records found in this node's store.", func(s *api.Status) int64 { return s.Store.Corrupt }),
-	counter("store_writes", "Writes applied to this node's store.", func(s *api.Status) int64 { return s.Store.Writes }),
-	counter("store_syncs", "Disk syncs (fsync) requested by this node's store.", func(s *api.Status) int64 { return s.Store.Syncs }),
-	counter("store_cache_hits", "Store reads served from the record cache.", func(s *api.Status) int64 { return s.Store.CacheHits }),
-	counter("store_cache_misses", "Store reads that missed the record cache.", func(s *api.Status) int64 { return s.Store.CacheMisses }),
-	gauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *api.Status) int64 { return s.Store.CacheBytes }),
-	counter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *api.Status) int64 { return s.Store.UnreadableValues }),
+	newGauge("store_items", "Items in this node's store, including expired items that are not yet removed.", func(s *api.Status) int64 { return s.Store.Items }),
+	newGauge("store_tombstones", "Tombstones (records of deleted keys) in this node's store.", func(s *api.Status) int64 { return s.Store.Tombstones }),
+	newGauge("store_items_bytes", "Total size in bytes of the keys and values in this node's store.", func(s *api.Status) int64 { return s.Store.Bytes }),
+	newGauge("store_used_bytes", "Bytes of memory or disk that this node's store uses.", func(s *api.Status) int64 { return s.Store.Used }),
+	newGauge("store_limit_bytes", "Maximum size in bytes of this node's store, or 0 if it has no limit.", func(s *api.Status) int64 { return s.Store.Limit }),
+	newGauge("store_full", "1 if this node's store is full and rejects writes that need more space, else 0.", func(s *api.Status) int64 { return boolToInt(s.Store.Full) }),
+	newCounter("store_damaged_records", "Corrupt records found in this node's store.", func(s *api.Status) int64 { return s.Store.Corrupt }),
+	newCounter("store_writes", "Writes applied to this node's store.", func(s *api.Status) int64 { return s.Store.Writes }),
+	newCounter("store_syncs", "Disk syncs (fsync) requested by this node's store.", func(s *api.Status) int64 { return s.Store.Syncs }),
+	newCounter("store_cache_hits", "Store reads served from the record cache.", func(s *api.Status) int64 { return s.Store.CacheHits }),
+	newCounter("store_cache_misses", "Store reads that missed the record cache.", func(s *api.Status) int64 { return s.Store.CacheMisses }),
+	newGauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *api.Status) int64 { return s.Store.CacheBytes }),
+	newCounter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *api.Status) int64 { return s.Store.UnreadableValues }),
 
-	counter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *api.Status) int64 { return s.Rounds.Shared }),
-	counter("operations_timeout", "Operations that timed out at this node's coordinator.", func(s *api.Status) int64 { return s.Rounds.Timeouts }),
-	counter("items_expired", "Expired items that this node found and removed.", func(s *api.Status) int64 { return s.Rounds.Expired }),
-	counter("rounds_retried", "Consensus rounds retried because of a newer topology or ballot.", func(s *api.Status) int64 { return s.Rounds.Retried }),
+	newCounter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *api.Status) int64 { return s.Rounds.Shared }),
+	newCounter("operations_timeout", "Operations that timed out at this node's coordinator.", func(s *api.Status) int64 { return s.Rounds.Timeouts }),
+	newCounter("items_expired", "Expired items that this node found and removed.", func(s *api.Status) int64 { return s.Rounds.Expired }),
+	newCounter("rounds_retried", "Consensus rounds retried because of a newer topology or ballot.", func(s *api.Status) int64 { return s.Rounds.Retried }),
 
-	gauge("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.", func(s *api.Status) int64 { return s.Repair.Unreconciled }),
-	gauge("repair_oldest_seconds", "Seconds since this node's least recently verified bucket was found identical on all replicas.", func(s *api.Status) int64 { return int64(s.Repair.OldestSeconds) }),
-	counter("repair_equal", "Anti-entropy comparisons that found a bucket identical on all replicas.", func(s *api.Status) int64 { return s.Repair.Equal }),
-	counter("repair_different", "Anti-entropy comparisons that initially found a difference between replicas.", func(s *api.Status) int64 { return s.Repair.Different }),
-	counter("repair_adopted", "Records that anti-entropy repair copied to this node from other replicas.", func(s *api.Status) int64 { return s.Repair.RecordsInstalled }),
-	counter("repair_brought", "Records that this node's anti-entropy repair copied to other replicas.", func(s *api.Status) int64 { return s.Repair.RecordsSent }),
-	counter("repair_settled", "Keys that anti-entropy repair reconciled with a consensus round.", func(s *api.Status) int64 { return s.Repair.Rounds }),
-	counter("repair_failed", "Records that anti-entropy repair failed to store on a replica.", func(s *api.Status) int64 { return s.Repair.Failed }),
-	counter("repair_bytes", "Bytes of requests and responses exchanged by anti-entropy repair.", func(s *api.Status) int64 { return s.Repair.Bytes }),
-	gauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *api.Status) int64 { return s.Repair.CorruptKeys }),
-	counter("repair_healed", "Corrupt records restored from other replicas.", func(s *api.Status) int64 { return s.Repair.Restored }),
-	counter("scrub_records", "Records checked for corruption by the background scrub.", func(s *api.Status) int64 { return s.Repair.Scrubbed }),
-	counter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *api.Status) int64 { return s.Repair.ScrubPasses }),
-	counter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *api.Status) int64 { return s.Repair.ScrubCorrupt }),
-	counter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *api.Status) int64 { return s.Repair.Purged }),
+	newGauge("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.", func(s *api.Status) int64 { return s.Repair.Unreconciled }),
+	newGauge("repair_oldest_seconds", "Seconds since this node's least recently verified bucket was found identical on all replicas.", func(s *api.Status) int64 { return int64(s.Repair.OldestSeconds) }),
+	newCounter("repair_equal", "Anti-entropy comparisons that found a bucket identical on all replicas.", func(s *api.Status) int64 { return s.Repair.Equal }),
+	newCounter("repair_different", "Anti-entropy comparisons that initially found a difference between replicas.", func(s *api.Status) int64 { return s.Repair.Different }),
+	newCounter("repair_adopted", "Records that anti-entropy repair copied to this node from other replicas.", func(s *api.Status) int64 { return s.Repair.RecordsInstalled }),
+	newCounter("repair_brought", "Records that this node's anti-entropy repair copied to other replicas.", func(s *api.Status) int64 { return s.Repair.RecordsSent }),
+	newCounter("repair_settled", "Keys that anti-entropy repair reconciled with a consensus round.", func(s *api.Status) int64 { return s.Repair.Rounds }),
+	newCounter("repair_failed", "Records that anti-entropy repair failed to store on a replica.", func(s *api.Status) int64 { return s.Repair.Failed }),
+	newCounter("repair_bytes", "Bytes of requests and responses exchanged by anti-entropy repair.", func(s *api.Status) int64 { return s.Repair.Bytes }),
+	newGauge("damaged_keys", "Keys known to be corrupt on this node and not yet restored from a replica.", func(s *api.Status) int64 { return s.Repair.CorruptKeys }),
+	newCounter("repair_healed", "Corrupt records restored from other replicas.", func(s *api.Status) int64 { return s.Repair.Restored }),
+	newCounter("scrub_records", "Records checked for corruption by the background scrub.", func(s *api.Status) int64 { return s.Repair.Scrubbed }),
+	newCounter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *api.Status) int64 { return s.Repair.ScrubPasses }),
+	newCounter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *api.Status) int64 { return s.Repair.ScrubCorrupt }),
+	newCounter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *api.Status) int64 { return s.Repair.Purged }),
 }
 
 var (
@@ -133,8 +133,8 @@ var (
 	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
 
-// labelled are the counts whose public names have labels.
-var labelled = []struct {
+// labeledCounts maps memcached stats to labeled metrics.
+var labeledCounts = []struct {
 	desc   *prometheus.Desc
 	labels []string
 	count  string
@@ -158,9 +158,9 @@ var labelled = []struct {
 	{resultsDesc, []string{"cas", "exists"}, "cas_badval"},
 }
 
-// collector makes metrics of a status whenever somebody asks for them, so
-// that requests pay nothing for being counted twice. A node that does not serve
-// has no figures: zeros would look like a loss.
+// collector derives metrics from a status at scrape time, so requests do not update a second set of
+// counters. A process that is not serving exports only unkai_ready and unkai_info, because zeros
+// would look like data loss.
 type collector func() api.Status
 
 // Describe implements prometheus.Collector.
@@ -169,7 +169,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- infoDesc
 	ch <- commandsDesc
 	ch <- resultsDesc
-	for _, list := range [][]metric{clientMetrics, metrics, clusterMetrics, alwaysMetrics} {
+	for _, list := range [][]metric{clientMetrics, nodeMetrics, clusterMetrics, eventualMetrics} {
 		for i := range list {
 			ch <- list[i].desc
 		}
@@ -180,8 +180,8 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range namespaceMetrics {
 		ch <- m.desc
 	}
-	ch <- waitItems
-	ch <- waitBytes
+	ch <- purgeBacklogItemsDesc
+	ch <- purgeBacklogBytesDesc
 }
 
 // Collect implements prometheus.Collector.
@@ -190,7 +190,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, kind, float64(v), labels...)
 	}
-	send(readyDesc, prometheus.GaugeValue, flag(s.Ready && s.RejectReason == ""))
+	send(readyDesc, prometheus.GaugeValue, boolToInt(s.Ready && s.RejectReason == ""))
 	send(infoDesc, prometheus.GaugeValue, 1, s.Version, s.Node, s.StoreKind, s.Sync)
 	if !s.Ready {
 		return
@@ -201,22 +201,22 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)
 		}
 	}
-	for _, l := range labelled {
+	for _, l := range labeledCounts {
 		send(l.desc, prometheus.CounterValue, s.Clients.Counts[l.count], l.labels...)
 	}
 	if s.Gateway {
 		return
 	}
-	collectMetrics(ch, &s, metrics)
+	collectMetrics(ch, &s, nodeMetrics)
 	collectMetrics(ch, &s, clusterMetrics)
 	collectNamespaces(&s, ch)
-	for _, w := range s.Repair.PurgeBacklog {
-		send(waitItems, prometheus.GaugeValue, w.Items, w.Reason, w.Node)
-		send(waitBytes, prometheus.GaugeValue, w.Bytes, w.Reason, w.Node)
+	for _, backlog := range s.Repair.PurgeBacklog {
+		send(purgeBacklogItemsDesc, prometheus.GaugeValue, backlog.Items, backlog.Reason, backlog.Node)
+		send(purgeBacklogBytesDesc, prometheus.GaugeValue, backlog.Bytes, backlog.Reason, backlog.Node)
 	}
 }
 
-// newRegistry holds the node's metrics, and those of Go and of the process.
+// newRegistry returns a registry with Unkai's metrics and the Go runtime and process metrics.
 func newRegistry(status func() api.Status) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(

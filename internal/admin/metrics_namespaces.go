@@ -10,68 +10,68 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// maxNamespaceLabels is how many namespaces have figures of their own: the first by their
-// prefixes. The others share one label.
+// maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share
+// one label.
 const maxNamespaceLabels = 100
 
-// Labels that no prefix can be: there are no spaces in keys.
+// These labels cannot collide with a prefix, because keys contain no spaces.
 const (
 	otherKeys       = "all other keys"
 	otherNamespaces = "all other namespaces"
 )
 
-// namespaceMetric is a public name for a figure of a namespace; its label is the prefix.
+// namespaceMetric is a metric of a namespace, labeled with its prefix.
 type namespaceMetric struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType
 	value func(*api.Namespace) int64
 }
 
-func ofNamespace(name, help string, kind prometheus.ValueType, value func(*api.Namespace) int64) namespaceMetric {
+func newNamespaceMetric(name, help string, kind prometheus.ValueType, value func(*api.Namespace) int64) namespaceMetric {
 	return namespaceMetric{prometheus.NewDesc("unkai_namespace_"+name, help, []string{"namespace"}, nil), kind, value}
 }
 
-// namespaceMetrics are there while there are namespaces.
+// namespaceMetrics are exported only if namespaces exist.
 var namespaceMetrics = []namespaceMetric{
-	ofNamespace("keys", "Keys in the namespace for which this node is the first replica, as of the last count. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
-	ofNamespace("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
-	ofNamespace("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
-	ofNamespace("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
-	ofNamespace("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
+	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first replica, as of the last count. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
+	newNamespaceMetric("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
+	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
+	newNamespaceMetric("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
+	newNamespaceMetric("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
 }
 
-// alwaysMetrics are there while there are always writable keys.
-var alwaysMetrics = []metric{
-	gauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *api.Status) int64 { return s.Eventual.Hints }),
-	gauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *api.Status) int64 { return s.Eventual.HintBytes }),
-	counter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *api.Status) int64 { return s.Eventual.Hinted }),
-	counter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *api.Status) int64 { return s.Eventual.HandedOff }),
-	counter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *api.Status) int64 { return s.Eventual.UnderReplicated }),
+// eventualMetrics are exported only if the status has statistics for always-writable keys.
+var eventualMetrics = []metric{
+	newGauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *api.Status) int64 { return s.Eventual.Hints }),
+	newGauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *api.Status) int64 { return s.Eventual.HintBytes }),
+	newCounter("hints_given", "Writes that this node sent to stand-in nodes as hints, because a replica was unreachable.", func(s *api.Status) int64 { return s.Eventual.Hinted }),
+	newCounter("hints_handed_over", "Hints that this node has delivered to their replicas (hinted handoff).", func(s *api.Status) int64 { return s.Eventual.HandedOff }),
+	newCounter("changes_short", "Writes of always-writable keys that were stored on fewer than W nodes, because no more were reachable.", func(s *api.Status) int64 { return s.Eventual.UnderReplicated }),
 }
 
 func collectNamespaces(s *api.Status, ch chan<- prometheus.Metric) {
 	if s.Eventual != nil {
-		collectMetrics(ch, s, alwaysMetrics)
+		collectMetrics(ch, s, eventualMetrics)
 	}
 	for _, m := range namespaceMetrics {
-		rest := int64(0)
+		othersTotal := int64(0)
 		for i := range s.Namespaces {
 			n := &s.Namespaces[i]
-			if i > maxNamespaceLabels { // the first one is no namespace
-				rest += m.value(n)
+			if i > maxNamespaceLabels { // Entry 0 is the default for all other keys.
+				othersTotal += m.value(n)
 				continue
 			}
-			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(m.value(n)), labelOf(n.Prefix))
+			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(m.value(n)), namespaceLabel(n.Prefix))
 		}
 		if len(s.Namespaces) > maxNamespaceLabels+1 {
-			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(rest), otherNamespaces)
+			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(othersTotal), otherNamespaces)
 		}
 	}
 }
 
-// labelOf returns a prefix as a label. It quotes a prefix that is not printable UTF-8, and one
-// that could equal another prefix in quotes.
-func labelOf(prefix string) string {
+// namespaceLabel returns a prefix as a label. It quotes a prefix that is not printable UTF-8, and
+// one that could equal another prefix in quotes.
+func namespaceLabel(prefix string) string {
 	switch {
 	case prefix == "":
 		return otherKeys

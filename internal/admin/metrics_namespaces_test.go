@@ -8,10 +8,9 @@ import (
 	"unkai/internal/api"
 )
 
-// However many namespaces there are, and whatever their prefixes, the figures can be read, and
-// add up.
+// The metrics stay valid and add up for any number of namespaces with any prefixes.
 func TestNamespaceLabelsAreBounded(t *testing.T) {
-	s := serving()
+	s := servingStatus()
 	s.Eventual, s.Namespaces = &api.EventualStats{Hints: 3}, []api.Namespace{{Keys: 1}, {Prefix: "\"a\\\xff", Keys: 1}, {Prefix: `b"\`, Keys: 1}}
 	for i := range 997 {
 		s.Namespaces = append(s.Namespaces, api.Namespace{Prefix: fmt.Sprintf("c%03d:", i), Keys: 1})

@@ -14,18 +14,18 @@ import (
 )
 
 var (
-	sample  = regexp.MustCompile(`^([a-z_:][a-z0-9_:]*)(\{(?:[a-z_]+="(?:[^"\\]|\\.)*",?)*\})? (\S+)$`)
-	comment = regexp.MustCompile(`^# (HELP|TYPE) ([a-z_:][a-z0-9_:]*) (.+)$`)
+	samplePattern  = regexp.MustCompile(`^([a-z_:][a-z0-9_:]*)(\{(?:[a-z_]+="(?:[^"\\]|\\.)*",?)*\})? (\S+)$`)
+	commentPattern = regexp.MustCompile(`^# (HELP|TYPE) ([a-z_:][a-z0-9_:]*) (.+)$`)
 )
 
-// parse reads the text format of metrics, strictly, into name{labels} → value.
-func parse(t *testing.T, text string) (samples map[string]float64, types map[string]string) {
+// parseMetrics strictly parses the Prometheus text format into name{labels} → value.
+func parseMetrics(t *testing.T, text string) (samples map[string]float64, types map[string]string) {
 	t.Helper()
 	samples, types = map[string]float64{}, map[string]string{}
 	helped := map[string]bool{}
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
-		if m := comment.FindStringSubmatch(line); m != nil {
+		if m := commentPattern.FindStringSubmatch(line); m != nil {
 			if m[1] == "HELP" {
 				helped[m[2]] = true
 			} else {
@@ -33,7 +33,7 @@ func parse(t *testing.T, text string) (samples map[string]float64, types map[str
 			}
 			continue
 		}
-		m := sample.FindStringSubmatch(line)
+		m := samplePattern.FindStringSubmatch(line)
 		if m == nil {
 			t.Fatalf("not a line of metrics: %q", line)
 		}
@@ -55,11 +55,11 @@ func parse(t *testing.T, text string) (samples map[string]float64, types map[str
 }
 
 func TestMetrics(t *testing.T) {
-	w := ask(newServer(always(serving())), "GET", "/metrics")
+	w := doRequest(newServer(fixedStatus(servingStatus())), "GET", "/metrics")
 	if w.Code != 200 || !strings.HasPrefix(w.Header().Get("Content-Type"), "text/plain") {
 		t.Fatalf("%d %v", w.Code, w.Header())
 	}
-	samples, types := parse(t, w.Body.String())
+	samples, types := parseMetrics(t, w.Body.String())
 	want := map[string]float64{
 		"unkai_ready": 1,
 		`unkai_info{node="0000000000000abc",store="disk",sync="always",version="1.2.3"}`: 1,
@@ -103,7 +103,7 @@ func TestMetrics(t *testing.T) {
 	}
 	for name, v := range want {
 		if got, ok := samples[name]; !ok || got != v {
-			t.Errorf("%s is %v (there: %v), want %v", name, got, ok, v)
+			t.Errorf("%s is %v (present: %v), want %v", name, got, ok, v)
 		}
 	}
 	for name := range samples {
@@ -125,14 +125,14 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Whatever the front door counts has a public name, and the names mean counts
-// that exist.
-func TestEveryCountHasAName(t *testing.T) {
-	s := serving()
+// Every memcached stat maps to exactly one metric, and every labeled metric refers to an existing
+// stat.
+func TestEveryCountHasAMetric(t *testing.T) {
+	s := servingStatus()
 	s.Clients = stats.Clients(memcache.New(memcache.Config{Now: func() int64 { return 0 }}), 0)
 	for name := range s.Clients.Counts {
 		s.Clients.Counts[name] = -1
-		samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
+		samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
 		s.Clients.Counts[name] = 0
 		found := 0
 		for _, v := range samples {
@@ -141,21 +141,21 @@ func TestEveryCountHasAName(t *testing.T) {
 			}
 		}
 		if found != 1 {
-			t.Errorf("%s has %d public names", name, found)
+			t.Errorf("%s maps to %d metrics, want 1", name, found)
 		}
 	}
-	for _, l := range labelled {
+	for _, l := range labeledCounts {
 		if _, ok := s.Clients.Counts[l.count]; !ok {
-			t.Errorf("nothing is counted as %s", l.count)
+			t.Errorf("the stat %s does not exist", l.count)
 		}
 	}
 }
 
-// A node that starts or stops has no figures; zeros would look like a loss.
+// A starting or stopping node omits its metrics, because zeros would look like data loss.
 func TestMetricsWhileStarting(t *testing.T) {
-	s := serving()
+	s := servingStatus()
 	s.Ready, s.State = false, "starting"
-	samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
+	samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
 	for name, v := range samples {
 		if !strings.HasPrefix(name, "unkai_") || strings.HasPrefix(name, "unkai_info{") {
 			continue

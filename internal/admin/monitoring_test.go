@@ -12,17 +12,17 @@ import (
 	"unkai/internal/api"
 )
 
-// series are the metrics that nodes and gateways give: name → label → values.
+// series holds the metrics that nodes and gateways export: name → label → values.
 type series map[string]map[string][]string
 
 func allSeries(t *testing.T) series {
 	t.Helper()
-	node, gateway := serving(), serving()
+	node, gateway := servingStatus(), servingStatus()
 	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
-	all := series{"up": {}} // which Prometheus makes
+	all := series{"up": {}} // Prometheus generates this metric.
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []api.Status{node, gateway} {
-		samples, _ := parse(t, ask(newServer(always(s)), "GET", "/metrics").Body.String())
+		samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
 		for sample := range samples {
 			name, labels, _ := strings.Cut(sample, "{")
 			if all[name] == nil {
@@ -34,85 +34,85 @@ func allSeries(t *testing.T) series {
 		}
 	}
 	for _, labels := range all {
-		labels["job"], labels["instance"] = nil, nil // which Prometheus adds
+		labels["job"], labels["instance"] = nil, nil // Prometheus adds these labels.
 	}
 	return all
 }
 
 var (
-	word     = regexp.MustCompile(`[a-zA-Z_:][a-zA-Z0-9_:]*`)
-	selector = regexp.MustCompile(`([a-z_:][a-z0-9_:]*)\{([^}]*)\}`)
-	matcher  = regexp.MustCompile(`^([a-z_]+)(=~|!~|!=|=)"([^"]*)"$`)
-	grouping = regexp.MustCompile(`\b(?:by|without|on|ignoring) \(([^)]*)\)`)
-	window   = regexp.MustCompile(`\[[^\]]+\]`)
-	told     = regexp.MustCompile(`\{\{ ?(?:\$labels\.)?([a-z_]+) ?\}\}`)
-	// spoken are the words of PromQL that the files use.
-	spoken = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or"}
+	word          = regexp.MustCompile(`[a-zA-Z_:][a-zA-Z0-9_:]*`)
+	selector      = regexp.MustCompile(`([a-z_:][a-z0-9_:]*)\{([^}]*)\}`)
+	matcher       = regexp.MustCompile(`^([a-z_]+)(=~|!~|!=|=)"([^"]*)"$`)
+	grouping      = regexp.MustCompile(`\b(?:by|without|on|ignoring) \(([^)]*)\)`)
+	window        = regexp.MustCompile(`\[[^\]]+\]`)
+	templateLabel = regexp.MustCompile(`\{\{ ?(?:\$labels\.)?([a-z_]+) ?\}\}`)
+	// promQLWords are the PromQL functions and operators that the files use.
+	promQLWords = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or"}
 )
 
-// unknown says what an expression of PromQL, and the text that goes with it, name that nobody
-// gives.
-func (all series) unknown(expr, text string) (wrong []string) {
-	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
-	named := map[string]bool{} // labels of the metrics that are there
+// findUnknownNames reports the metrics and labels in a PromQL expression and its template text that
+// no process exports.
+func (all series) findUnknownNames(expr, text string) (problems []string) {
+	report := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	knownLabels := map[string]bool{} // Labels of the metrics in expr
 	rest := selector.ReplaceAllStringFunc(window.ReplaceAllString(expr, ""), func(s string) string {
 		parts := selector.FindStringSubmatch(s)
-		for one := range strings.SplitSeq(parts[2], ",") {
-			m := matcher.FindStringSubmatch(one)
+		for term := range strings.SplitSeq(parts[2], ",") {
+			m := matcher.FindStringSubmatch(term)
 			if m == nil {
-				say("%s is not understood", one)
+				report("%s is not understood", term)
 				continue
 			}
-			values, there := all[parts[1]][m[1]]
-			if !there || m[2] == "=" && !slices.Contains(values, m[3]) {
-				say("%s has no label %s", parts[1], one)
+			values, exists := all[parts[1]][m[1]]
+			if !exists || m[2] == "=" && !slices.Contains(values, m[3]) {
+				report("%s has no label %s", parts[1], term)
 			}
 		}
 		return parts[1]
 	})
-	groups := append(grouping.FindAllStringSubmatch(rest, -1), told.FindAllStringSubmatch(text, -1)...)
+	groups := append(grouping.FindAllStringSubmatch(rest, -1), templateLabel.FindAllStringSubmatch(text, -1)...)
 	rest = grouping.ReplaceAllString(rest, "")
-	if args, ok := strings.CutPrefix(rest, "label_values("); ok { // Grafana's own
+	if args, ok := strings.CutPrefix(rest, "label_values("); ok { // A Grafana function.
 		metric, label, _ := strings.Cut(strings.TrimSuffix(args, ")"), ", ")
 		rest, groups = metric, append(groups, []string{"", label})
 	}
 	for _, w := range word.FindAllString(rest, -1) {
 		labels, metric := all[w]
-		if !metric && !slices.Contains(spoken, w) {
-			say("there is no metric %s", w)
+		if !metric && !slices.Contains(promQLWords, w) {
+			report("there is no metric %s", w)
 		}
 		for l := range labels {
-			named[l] = true
+			knownLabels[l] = true
 		}
 	}
 	for _, g := range groups {
 		for l := range strings.SplitSeq(g[1], ", ") {
-			if !named[l] {
-				say("nothing has a label %s", l)
+			if !knownLabels[l] {
+				report("no metric has the label %s", l)
 			}
 		}
 	}
-	return wrong
+	return problems
 }
 
-func TestUnknownIsFound(t *testing.T) {
+func TestFindUnknownNames(t *testing.T) {
 	all := allSeries(t)
-	for expr, wrong := range map[string]int{
+	for expr, want := range map[string]int{
 		`sum by (command) (rate(unkai_commands_total{command="get",job=~"$job"}[5m])) > 0 or up == 0`: 0,
 		`unkai_redy == 0`:                          1,
 		`unkai_commands_total{comand="get"}`:       1,
 		`unkai_commands_total{command="got"}`:      1,
 		`sum by (command) (unkai_ready)`:           1,
 		`label_values(unkai_ready, node)`:          1,
-		`avg(unkai_raedy{job="x"}) + unkai_epochs`: 4, // a word that is not known here, too
+		`avg(unkai_raedy{job="x"}) + unkai_epochs`: 4, // avg is not in promQLWords either.
 	} {
-		if got := all.unknown(expr, ""); len(got) != wrong {
-			t.Errorf("%s: %q, want %d", expr, got, wrong)
+		if got := all.findUnknownNames(expr, ""); len(got) != want {
+			t.Errorf("%s: %q, want %d", expr, got, want)
 		}
 	}
 }
 
-// The alerts name only what nodes and gateways give.
+// The alerts refer only to metrics and labels that exist.
 func TestAlerts(t *testing.T) {
 	text, err := os.ReadFile("../../monitoring/alerts.yml")
 	if err != nil {
@@ -125,18 +125,18 @@ func TestAlerts(t *testing.T) {
 	}
 	for _, alert := range alerts {
 		name, rest, _ := strings.Cut(alert, "\n")
-		_, rest, there := strings.Cut(rest, " expr: ")
+		_, rest, exists := strings.Cut(rest, " expr: ")
 		expr, rest, _ := strings.Cut(rest, "\n")
-		if !there || len(expr) < 5 {
+		if !exists || len(expr) < 5 {
 			t.Errorf("%s has no expression on one line", name)
 		}
-		for _, wrong := range all.unknown(expr, rest) {
-			t.Errorf("%s: %s", name, wrong)
+		for _, problem := range all.findUnknownNames(expr, rest) {
+			t.Errorf("%s: %s", name, problem)
 		}
 	}
 }
 
-// So does the dashboard.
+// The dashboard refers only to metrics and labels that exist.
 func TestDashboard(t *testing.T) {
 	text, err := os.ReadFile("../../monitoring/dashboard.json")
 	if err != nil {
@@ -159,8 +159,8 @@ func TestDashboard(t *testing.T) {
 	}
 	all := allSeries(t)
 	check := func(where, expr, legend string) {
-		for _, wrong := range all.unknown(expr, legend) {
-			t.Errorf("%s: %s: %s", where, expr, wrong)
+		for _, problem := range all.findUnknownNames(expr, legend) {
+			t.Errorf("%s: %s: %s", where, expr, problem)
 		}
 	}
 	for _, v := range board.Templating.List {

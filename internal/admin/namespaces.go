@@ -8,23 +8,24 @@ import (
 	"unkai/internal/core/access"
 )
 
-// namespaces are told to who may monitor, and to others as far as they may read the keys.
-func (s *Server) namespaces(w http.ResponseWriter, r *http.Request) {
-	grant, no := s.grant(w, r)
-	if no != nil {
-		s.fail(w, *no)
+// handleNamespaces lists the namespaces. A client without the monitor permission sees only those
+// whose keys it may read.
+func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr != nil {
+		s.writeError(w, *httpErr)
 		return
 	}
-	s.answer(w, func() (any, error) {
-		all, err := s.cfg.Operator.Namespaces(r.Context())
+	s.respondJSON(w, func() (any, error) {
+		list, err := s.cfg.Operator.Namespaces(r.Context())
 		if grant != nil && !grant.Has(access.Monitor) {
-			all.Namespaces = slices.DeleteFunc(all.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })
+			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })
 		}
-		return all, err
+		return list, err
 	})
 }
 
-func (s *Server) setNamespace(w http.ResponseWriter, r *http.Request) {
-	var wish api.NamespaceRequest
-	s.told(w, r, &wish, func() (any, error) { return s.cfg.Operator.SetNamespace(r.Context(), wish) })
+func (s *Server) handleSetNamespace(w http.ResponseWriter, r *http.Request) {
+	var req api.NamespaceRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.SetNamespace(r.Context(), req) })
 }

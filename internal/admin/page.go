@@ -2,45 +2,44 @@ package admin
 
 import (
 	"crypto/sha256"
-	_ "embed" // the page
+	_ "embed" // For page.html
 	"encoding/base64"
 	"fmt"
 	"net/http"
 	"strings"
 )
 
-// view shows people how the cluster is. It tells nothing itself: it asks for JSON, as whoever
-// looks at it may.
+// pageHTML is the status page. It contains no data: it fetches JSON with the viewer's credentials.
 //
 //go:embed page.html
-var view string
+var pageHTML string
 
-// policy lets the page run its own script and style, ask the node that it came from, and
-// nothing else. Text becomes no markup in it, whoever has written that.
-var policy = fmt.Sprintf("default-src 'none'; script-src %s; style-src %s; img-src data:; connect-src 'self'; "+
+// pagePolicy is the Content-Security-Policy of the status page. It allows only the page's own
+// script and style, and requests to its origin. Trusted Types prevent text from becoming markup.
+var pagePolicy = fmt.Sprintf("default-src 'none'; script-src %s; style-src %s; img-src data:; connect-src 'self'; "+
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
-	sum(view, "script"), sum(view, "style"))
+	elementHash(pageHTML, "script"), elementHash(pageHTML, "style"))
 
-// sum is by what a policy knows the one element of a kind that a page has.
-func sum(html, element string) string {
+// elementHash returns the CSP hash source for the page's only element of the given type.
+func elementHash(html, element string) string {
 	_, rest, _ := strings.Cut(html, "<"+element+">")
 	text, _, _ := strings.Cut(rest, "</"+element+">")
 	hash := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(hash[:]) + "'"
 }
 
-// front answers browsers with the page, and everybody else with the list of routes. A gateway
-// knows too little of the cluster for the page.
-func (s *Server) front(routes string) http.HandlerFunc {
+// newIndexHandler serves the status page to browsers and the route list to other clients. A gateway
+// always serves the list, because it lacks the cluster routes that the page needs.
+func (s *Server) newIndexHandler(routes string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Vary", "Accept")
 		if s.cfg.Cluster == nil || !strings.Contains(r.Header.Get("Accept"), "text/html") {
-			s.text(w, http.StatusOK, routes)
+			s.writeText(w, http.StatusOK, routes)
 			return
 		}
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		w.Header().Set("Content-Security-Policy", policy)
+		w.Header().Set("Content-Security-Policy", pagePolicy)
 		w.Header().Set("Referrer-Policy", "no-referrer")
-		s.write(w, []byte(view))
+		s.writeBody(w, []byte(pageHTML))
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// browser is what browsers accept when somebody opens an address.
-const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
+// browserAccept is the Accept header that a browser sends for a navigation.
+const browserAccept = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
-func askFront(s *Server, accept string) *httptest.ResponseRecorder {
+func getIndex(s *Server, accept string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
 	if accept != "" {
 		r.Header.Set("Accept", accept)
@@ -19,20 +19,20 @@ func askFront(s *Server, accept string) *httptest.ResponseRecorder {
 	return w
 }
 
-// Browsers get the page; all others, and whoever asks a gateway, the list of routes.
+// Browsers get the status page from a node. All other requests get the route list.
 func TestPageIsForBrowsers(t *testing.T) {
-	node, gateway := newServer(always(serving())), newServer(always(serving()))
+	node, gateway := newServer(fixedStatus(servingStatus())), newServer(fixedStatus(servingStatus()))
 	gateway.cfg.Cluster = nil
 	for _, test := range []struct {
 		s            *Server
 		accept, kind string
 	}{
-		{node, browser, "text/html; charset=utf-8"},
+		{node, browserAccept, "text/html; charset=utf-8"},
 		{node, "", "text/plain; charset=utf-8"},
 		{node, "*/*", "text/plain; charset=utf-8"}, // curl
-		{gateway, browser, "text/plain; charset=utf-8"},
+		{gateway, browserAccept, "text/plain; charset=utf-8"},
 	} {
-		w := askFront(test.s, test.accept)
+		w := getIndex(test.s, test.accept)
 		if got := w.Header().Get("Content-Type"); w.Code != 200 || got != test.kind {
 			t.Errorf("Accept %q: %d, %s; want %s", test.accept, w.Code, got, test.kind)
 		}
@@ -42,10 +42,10 @@ func TestPageIsForBrowsers(t *testing.T) {
 	}
 }
 
-// The page runs only what its policy names by a sum, which has nothing else in it that runs,
-// and makes no markup of text.
+// The policy allows only the hashed script and style. The page has no other executable content and
+// never turns text into markup.
 func TestPagePolicy(t *testing.T) {
-	w := askFront(newServer(always(serving())), browser)
+	w := getIndex(newServer(fixedStatus(servingStatus())), browserAccept)
 	got, html := w.Header().Get("Content-Security-Policy"), w.Body.String()
 	if !strings.HasPrefix(got, "default-src 'none'; script-src 'sha256-") || strings.Contains(got, "unsafe") || strings.Contains(got, "*") {
 		t.Errorf("policy %q", got)
@@ -54,7 +54,7 @@ func TestPagePolicy(t *testing.T) {
 		if n := strings.Count(html, "<"+element); n != 1 || !strings.Contains(html, "<"+element+">\n") {
 			t.Errorf("%d elements %s", n, element)
 		}
-		if !strings.Contains(got, element+"-src "+sum(html, element)+";") {
+		if !strings.Contains(got, element+"-src "+elementHash(html, element)+";") {
 			t.Errorf("the policy does not let the %s run", element)
 		}
 	}
@@ -66,21 +66,20 @@ func TestPagePolicy(t *testing.T) {
 		t.Errorf("%s makes markup of text", bad)
 	}
 	for _, address := range regexp.MustCompile(`(https?:)?//[a-z][^\s'"]*`).FindAllString(html, -1) {
-		if address != "http://www.w3.org/2000/svg" { // a name, which nobody asks
-			t.Errorf("the page names %s", address)
+		if address != "http://www.w3.org/2000/svg" { // An XML namespace, which is never fetched.
+			t.Errorf("the page refers to %s", address)
 		}
 	}
 }
 
-// What the page asks for, and leads to, is there.
-func TestPageAsksForWhatExists(t *testing.T) {
-	s := newServer(always(serving()))
-	paths := regexp.MustCompile("[\"'`](/[a-z][a-z0-9/]*)").FindAllStringSubmatch(askFront(s, browser).Body.String(), -1)
+func TestPageUsesExistingRoutes(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
+	paths := regexp.MustCompile("[\"'`](/[a-z][a-z0-9/]*)").FindAllStringSubmatch(getIndex(s, browserAccept).Body.String(), -1)
 	if len(paths) < 4 {
-		t.Fatalf("the page asks for %q", paths)
+		t.Fatalf("found only the routes %q in the page", paths)
 	}
 	for _, path := range paths {
-		if w := ask(s, "GET", path[1]+"?key=x"); w.Code != 200 {
+		if w := doRequest(s, "GET", path[1]+"?key=x"); w.Code != 200 {
 			t.Errorf("%s: %d %s", path[1], w.Code, w.Body)
 		}
 	}

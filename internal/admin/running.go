@@ -9,34 +9,34 @@ import (
 	"time"
 )
 
-// RunningServer is a Server that answers until it is closed.
+// RunningServer is a Server that runs in a background goroutine until Close.
 type RunningServer struct {
 	server *Server
-	ends   sync.WaitGroup
+	wg     sync.WaitGroup
 }
 
-// Start begins to answer on l. failed hears why it cannot go on.
-func Start(l net.Listener, cfg Config, failed func(error)) *RunningServer {
+// Start serves on l in a new goroutine. It calls onError if serving fails.
+func Start(l net.Listener, cfg Config, onError func(error)) *RunningServer {
 	r := &RunningServer{server: New(cfg)}
-	r.ends.Go(func() {
+	r.wg.Go(func() {
 		if err := r.server.Serve(l); err != nil {
-			failed(fmt.Errorf("HTTP server: %w", err))
+			onError(fmt.Errorf("HTTP server: %w", err))
 		}
 	})
 	return r
 }
 
-// lastPages is how long whoever is asking may take when the server closes.
-const lastPages = 2 * time.Second
+// drainTimeout is how long Close waits for requests in flight.
+const drainTimeout = 2 * time.Second
 
-// Close stops listening, and waits for a moment for those who are asking.
+// Close stops listening and waits up to two seconds for requests in flight.
 func (r *RunningServer) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), lastPages)
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	err := r.server.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = nil // a profile that somebody was taking was cut off
+		err = nil // Cutting off a long request, such as a profile, is not a failure.
 	}
-	r.ends.Wait()
+	r.wg.Wait()
 	return err
 }

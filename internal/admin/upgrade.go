@@ -6,11 +6,11 @@ import (
 	"unkai/internal/api"
 )
 
-func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
-	s.answer(w, func() (any, error) { return s.cfg.Operator.UpgradeStatus(r.Context()) })
+func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Operator.UpgradeStatus(r.Context()) })
 }
 
-func (s *Server) finish(w http.ResponseWriter, r *http.Request) {
-	var f api.FinishUpgradeRequest
-	s.told(w, r, &f, func() (any, error) { return s.cfg.Operator.FinishUpgrade(r.Context(), f) })
+func (s *Server) handleFinishUpgrade(w http.ResponseWriter, r *http.Request) {
+	var req api.FinishUpgradeRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.FinishUpgrade(r.Context(), req) })
 }

@@ -6,27 +6,27 @@ import (
 	"unkai/internal/api"
 )
 
-func (s *Server) users(w http.ResponseWriter, r *http.Request) {
+func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	withHashes := r.URL.Query().Get("password_hashes") == "1"
-	if withHashes && notFromPages(r) != nil {
-		s.fail(w, refusal{api.CodeBrowserRequest, "web pages may not read password hashes"})
+	if withHashes && rejectWebPages(r) != nil {
+		s.writeError(w, httpError{api.CodeBrowserRequest, "web pages may not read password hashes"})
 		return
 	}
-	s.answer(w, func() (any, error) {
-		all, err := s.cfg.Operator.Users(r.Context())
-		all.OpenPeerPort = s.cfg.OpenPeerPort
+	s.respondJSON(w, func() (any, error) {
+		users, err := s.cfg.Operator.Users(r.Context())
+		users.OpenPeerPort = s.cfg.OpenPeerPort
 		if withHashes {
-			return api.UserExport{Users: all, PasswordHashes: all.Hashes}, err
+			return api.UserExport{Users: users, PasswordHashes: users.Hashes}, err
 		}
-		return all, err
+		return users, err
 	})
 }
 
-func (s *Server) changeUsers(w http.ResponseWriter, r *http.Request) {
-	var wish api.UserRequest
-	s.told(w, r, &wish, func() (any, error) {
-		all, err := s.cfg.Operator.ChangeUsers(r.Context(), wish)
-		all.OpenPeerPort = s.cfg.OpenPeerPort
-		return all, err
+func (s *Server) handleChangeUsers(w http.ResponseWriter, r *http.Request) {
+	var req api.UserRequest
+	s.handleJSON(w, r, &req, func() (any, error) {
+		users, err := s.cfg.Operator.ChangeUsers(r.Context(), req)
+		users.OpenPeerPort = s.cfg.OpenPeerPort
+		return users, err
 	})
 }

@@ -2,7 +2,7 @@ package api
 
 // ClockStatus describes the cluster time of a node or gateway, and the clocks that differ from it.
 type ClockStatus struct {
-	Time int64 `json:"time"` // milliseconds since 1970
+	Time int64 `json:"time"` // Unix milliseconds
 	// Verified is true once a majority of the nodes' clocks has agreed on the time.
 	Verified bool `json:"verified"`
 	// Offset is how far the system clock is ahead of the cluster time. Negative means behind.

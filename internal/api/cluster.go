@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// ClusterInspector is what a node knows of the others. Each method may ask them, and ends
-// with ctx.
+// ClusterInspector reports on the whole cluster. Its methods may send RPCs to other nodes, and
+// return when ctx ends.
 type ClusterInspector interface {
 	Nodes(ctx context.Context) (NodeList, error)
 	Locate(key []byte) (Location, error)
 	Explain(ctx context.Context, key []byte) (Explanation, error)
 	HotKeys(ctx context.Context) (HotKeys, error)
-	// SlowOperations also sets how long an operation takes that is remembered, unless that is 0.
-	SlowOperations(ctx context.Context, above time.Duration) (SlowLog, error)
+	// SlowOperations returns the slow log. A nonzero threshold also becomes the new threshold on
+	// all nodes.
+	SlowOperations(ctx context.Context, threshold time.Duration) (SlowLog, error)
 	History(ctx context.Context) (History, error)
 }
 
@@ -23,68 +24,65 @@ type NodeList struct {
 	Epoch     uint32   `json:"epoch"`
 	Quorum    Quorum   `json:"quorum"`
 	Buckets   int      `json:"buckets"`
-	Migrating int      `json:"moving"` // buckets on their way to other replicas
+	Migrating int      `json:"moving"` // Buckets that are migrating to other replicas
 	Job       *Job     `json:"job,omitempty"`
 	Managers  []string `json:"managers"`
-	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
-	// never.
-	AutoReplaceSeconds float64 `json:"auto_replace_seconds"`
-	// FaultTolerance is what the cluster does and survives.
-	FaultTolerance *FaultTolerance `json:"survival,omitempty"`
-	// ToleratedFailures is how many more nodes may fail, whichever they are, before some
-	// bucket cannot be read and written; below 0: some cannot be now.
+	// AutoReplaceSeconds is how long a node may be down before it is replaced; 0 means never.
+	AutoReplaceSeconds float64         `json:"auto_replace_seconds"`
+	FaultTolerance     *FaultTolerance `json:"survival,omitempty"`
+	// ToleratedFailures is how many more arbitrary nodes can fail before a bucket becomes
+	// unavailable. It is negative if a bucket is already unavailable.
 	ToleratedFailures int `json:"survives"`
-	// Gateways are connected to the node that was asked, as all are to each node.
+	// Gateways counts the gateways connected to the responding node. Gateways connect to all nodes.
 	Gateways int `json:"gateways"`
-	// Unavailable is how many buckets cannot be read and written now.
+	// Unavailable counts the buckets that lack a read or write quorum.
 	Unavailable int `json:"unavailable"`
-	// LiveReplicas is how many replicas of the buckets answer, the fewest first.
+	// LiveReplicas is a histogram of buckets by number of live replicas, in ascending order.
 	LiveReplicas []LiveReplicaCount `json:"answering"`
 	Nodes        []Node             `json:"nodes"`
 }
 
-// LiveReplicaCount says of how many buckets so many replicas answer.
+// LiveReplicaCount is the number of buckets that have a given number of live replicas.
 type LiveReplicaCount struct {
 	Replicas int `json:"replicas"`
 	Buckets  int `json:"buckets"`
 }
 
-// Node is one member. Of one that does not answer, the parts from Listen on are
-// missing.
+// Node describes a cluster member. The fields from Listen on are unset if it did not respond.
 type Node struct {
 	ID          string `json:"id"`
-	Peer        string `json:"peer"` // where it was last
+	Peer        string `json:"peer"` // Last known peer address
 	Zone        string `json:"zone,omitempty"`
 	Weight      int    `json:"weight"`
 	State       string `json:"state"`
-	Manual      bool   `json:"manual,omitempty"` // an operator attaches it
+	Manual      bool   `json:"manual,omitempty"` // Attached only by an operator
 	Incarnation uint32 `json:"incarnation"`
 	Manager     bool   `json:"manager"`
 	Alive       bool   `json:"alive"`
-	Replicas    int    `json:"replicas"` // buckets it holds: those that follow together
-	Present     int    `json:"present"`  // of which it is a replica
-	Joining     int    `json:"joining"`  // that come to it
-	Leaving     int    `json:"leaving"`  // that it has given away and has yet to drop
-	// IdealReplicas is how many it should hold by its weight.
+	Replicas    int    `json:"replicas"` // Present + Joining + Leaving
+	Present     int    `json:"present"`  // Buckets of which it is a current replica
+	Joining     int    `json:"joining"`  // Buckets migrating to it
+	Leaving     int    `json:"leaving"`  // Buckets that have moved away but are not yet dropped
+	// IdealReplicas is the number of buckets that corresponds to the node's weight.
 	IdealReplicas      float64 `json:"ideal"`
 	CoordinatedBuckets int     `json:"coordinates"`
 
-	// Forecast is what becomes of it by itself, as far as the first manager has told.
+	// Forecast is the automatic action that the leader has announced for the node.
 	Forecast *Forecast `json:"prospect,omitempty"`
-	// Link is the way from the node that tells it to this one.
+	// Link describes the connection from the responding node to this node.
 	Link *Link `json:"link,omitempty"`
 
 	Listen      string `json:"listen,omitempty"`
 	HTTP        string `json:"http,omitempty"`
 	Epoch       uint32 `json:"epoch,omitempty"`
 	Store       string `json:"store,omitempty"` // "disk" or "memory"
-	Sync        string `json:"sync,omitempty"`  // of a store on disk, as --sync
+	Sync        string `json:"sync,omitempty"`  // The --sync policy of a disk store
 	Items       int64  `json:"items"`
 	Bytes       int64  `json:"bytes"`
 	Used        int64  `json:"used"`
 	Limit       int64  `json:"limit"`
 	Connections int64  `json:"connections"`
-	Problem     string `json:"problem,omitempty"` // why it does not serve, or not as it should
+	Problem     string `json:"problem,omitempty"` // Why the node is not serving or is degraded
 }
 
 // Location is the JSON of /v1/locate.
@@ -92,49 +90,49 @@ type Location struct {
 	Key         string   `json:"key"`
 	Hash        string   `json:"hash"`
 	Bucket      int      `json:"bucket"`
-	Epoch       uint32   `json:"epoch"` // of the bucket
+	Epoch       uint32   `json:"epoch"` // The bucket's epoch
 	Replicas    []string `json:"replicas"`
 	Joining     []string `json:"joining,omitempty"`
-	Coordinator string   `json:"coordinator"` // the first replica that is alive
+	Coordinator string   `json:"coordinator"` // The first live replica
 }
 
 // Explanation is the JSON of /v1/explain.
 type Explanation struct {
 	Location
 	States []ReplicaState `json:"held"`
-	// AlwaysWritable says that Held.Versions has all versions. The other fields of Held describe
-	// the value that a get returns, and Held.Promise is a digest of the versions.
+	// AlwaysWritable means that ReplicaState.Versions lists all versions. The other fields of a
+	// state then describe the value that a get returns, and Promise is a digest of the versions.
 	AlwaysWritable bool `json:"always_writable,omitempty"`
 }
 
-// ReplicaState is what one replica holds of a key.
+// ReplicaState is one replica's record of a key.
 type ReplicaState struct {
 	Node      string `json:"node"`
-	Error     string `json:"error,omitempty"` // then the rest is missing
+	Error     string `json:"error,omitempty"` // If set, the fields below are unset
 	Exists    bool   `json:"exists"`
 	Tombstone bool   `json:"tombstone"`
-	Flushed   bool   `json:"flushed"` // by a flush_all: nobody sees it
+	Flushed   bool   `json:"flushed"` // Hidden by flush_all
 	Ballot    string `json:"ballot"`
 	Promise   string `json:"promise"`
-	Epoch     uint32 `json:"epoch"` // in which it was accepted
+	Epoch     uint32 `json:"epoch"` // Epoch in which the record was accepted
 	CAS       uint64 `json:"cas"`
 	Flags     uint32 `json:"flags"`
-	Expiry    int64  `json:"expiry"` // milliseconds since 1970; 0: never
+	Expiry    int64  `json:"expiry"` // Unix milliseconds; 0 means never
 	Size      int    `json:"size"`
 	Checksum  string `json:"checksum"` // crc32c of the value
 
-	Versions []KeyVersion `json:"versions,omitempty"` // of an always writable key
+	Versions []KeyVersion `json:"versions,omitempty"` // Only for always-writable keys
 }
 
-// KeyVersion is one version of an always writable key. A replica that has several values holds
-// siblings, or the parts of a counter.
+// KeyVersion is one version of an always-writable key. Multiple values on one replica are siblings
+// or the parts of a counter.
 type KeyVersion struct {
 	ID        string `json:"id"` // counter.seat of the write
 	Tombstone bool   `json:"tombstone"`
 	Flushed   bool   `json:"flushed"`
 	Counter   bool   `json:"counter"`
 	Flags     uint32 `json:"flags"`
-	Expiry    int64  `json:"expiry"` // milliseconds since 1970; 0: never
+	Expiry    int64  `json:"expiry"` // Unix milliseconds; 0 means never
 	Size      int    `json:"size"`
 	Checksum  string `json:"checksum"` // crc32c of the value
 }

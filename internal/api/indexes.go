@@ -2,27 +2,27 @@ package api
 
 // IndexList is the JSON of /v1/indexes.
 type IndexList struct {
-	Indexes []Index `json:"indexes"` // in the order in which they were added
-	// Unresponsive are the nodes that have not told how far they are.
+	Indexes []Index `json:"indexes"` // In creation order
+	// Unresponsive lists the nodes that did not report their progress.
 	Unresponsive []string `json:"silent"`
 }
 
-// Index has keys be found by a field of their JSON values.
+// Index is a secondary index on a field of JSON values.
 type Index struct {
-	Prefix string `json:"prefix"` // of the keys
+	Prefix string `json:"prefix"` // Prefix of the indexed keys
 	Field  string `json:"field"`
-	// Progress is how much of it there is, from 0 to 1. At 1 it can be asked.
+	// Progress is the fraction built, from 0 to 1. The index can be queried at 1.
 	Progress float64 `json:"built"`
-	// SecondsLeft is in how many seconds the last node will have built it, about; 0: nobody knows.
+	// SecondsLeft estimates when the last node will finish building; 0 means unknown.
 	SecondsLeft float64 `json:"left_seconds,omitempty"`
 	// Unreadable counts the values that the index could not read: they are not JSON, or are nested
 	// too deeply. Each replica counts a value when it stores or indexes it, since the node started.
 	Unreadable int64 `json:"unreadable_values,omitempty"`
-	// WaitReasons says why nodes do not go on.
+	// WaitReasons explains why nodes are not making progress.
 	WaitReasons []string `json:"waits,omitempty"`
 }
 
-// IndexRequest is the JSON that adds an index, or removes one.
+// IndexRequest is the JSON that adds or removes an index.
 type IndexRequest struct {
 	Action string `json:"do"` // add, remove
 	Prefix string `json:"prefix"`

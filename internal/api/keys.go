@@ -1,28 +1,28 @@
 package api
 
-// KeyPage is the JSON of /v1/keys: a part of a list.
+// KeyPage is the JSON of /v1/keys: one page of a key listing.
 type KeyPage struct {
 	Keys []Key `json:"keys"`
-	// Cursor is what the next part is asked for with; "": this is the last one.
+	// Cursor requests the next page. It is empty on the last page.
 	Cursor string `json:"after,omitempty"`
 }
 
-// Key is a key with what it holds.
+// Key is a listed key with its metadata.
 type Key struct {
 	Key string `json:"key,omitempty"`
-	// KeyBase64 is the key in place of Key, where that is no text in UTF-8.
+	// KeyBase64 replaces Key if the key is not valid UTF-8.
 	KeyBase64 []byte `json:"key_base64,omitempty"`
 	ETag      string `json:"etag"`
-	Size      int    `json:"size"` // of the value, in bytes
+	Size      int    `json:"size"` // Value size in bytes
 	Flags     uint32 `json:"flags"`
-	MaxAge    int64  `json:"max_age,omitempty"` // seconds until it expires; 0: it does not
-	// Value, if values were asked for.
+	MaxAge    int64  `json:"max_age,omitempty"` // Remaining TTL in seconds; 0 means none
+	// Value is set only if the request asked for values.
 	Value *[]byte `json:"value,omitempty"`
-	// Siblings are the other values of an always writable key that was written apart.
+	// Siblings are the other, concurrently written values of an always-writable key.
 	Siblings []Sibling `json:"siblings,omitempty"`
 }
 
-// Sibling is a value that stands beside others.
+// Sibling is one of the conflicting values of a key.
 type Sibling struct {
 	Value  []byte `json:"value"`
 	Flags  uint32 `json:"flags"`
@@ -32,6 +32,6 @@ type Sibling struct {
 // KeyCount is the JSON of /v1/keys?count=true.
 type KeyCount struct {
 	Count int64 `json:"count"`
-	// Margin is by how much that may be wrong, 19 times in 20; 0: all were counted.
+	// Margin is the margin of error at 95% confidence; 0 means that the count is exact.
 	Margin int64 `json:"within"`
 }

@@ -2,51 +2,50 @@ package api
 
 import "time"
 
-// Link is the way from a node to another one, over the connections that it
-// opened itself. Counts are from the start of the process.
+// Link describes a node's outgoing connections to one peer. Counters start with the process.
 type Link struct {
 	Node string `json:"node"`
 	Up   bool   `json:"up"`
-	// RoundTrip is that of a greeting, which takes place every second; the mean of
-	// the last few. 0: there was none yet.
+	// RoundTrip is the mean round-trip time of the last few pings, which are sent once per second.
+	// It is 0 before the first ping.
 	RoundTrip   float64 `json:"round_trip_seconds"`
-	InFlight    int     `json:"open"`     // questions that wait for their answers
-	QueuedBytes int     `json:"waiting"`  // bytes that wait to be written
-	Calls       int64   `json:"calls"`    // questions
-	Rejected    int64   `json:"refused"`  // questions that could not even be sent
-	Timeouts    int64   `json:"timeouts"` // questions without an answer in time
-	Lost        int64   `json:"lost"`     // questions whose connection broke
-	Connects    int64   `json:"connects"` // connections made
+	InFlight    int     `json:"open"`     // Requests awaiting a response
+	QueuedBytes int     `json:"waiting"`  // Bytes waiting to be written
+	Calls       int64   `json:"calls"`    // Requests sent
+	Rejected    int64   `json:"refused"`  // Requests that could not be sent
+	Timeouts    int64   `json:"timeouts"` // Requests that timed out
+	Lost        int64   `json:"lost"`     // Requests whose connection broke
+	Connects    int64   `json:"connects"` // Connections established
 	BytesIn     int64   `json:"bytes_in"`
 	BytesOut    int64   `json:"bytes_out"`
 }
 
-// ManagerStatus is what a node does as a manager.
+// ManagerStatus describes a node's work as a manager.
 type ManagerStatus struct {
 	IsManager         bool  `json:"manager"`
-	IsLeader          bool  `json:"lead"`       // it brings jobs forward
-	LeaderSince       int64 `json:"lead_since"` // milliseconds since 1970; 0: it does not
-	Rounds            int64 `json:"rounds"`     // of questions to managers
-	TopologyChanges   int64 `json:"learned"`    // topologies
-	TopologyChangedAt int64 `json:"since"`      // when the present topology was learned; milliseconds since 1970
+	IsLeader          bool  `json:"lead"`       // The leader advances jobs
+	LeaderSince       int64 `json:"lead_since"` // Unix milliseconds; 0 if not the leader
+	Rounds            int64 `json:"rounds"`     // Paxos rounds started
+	TopologyChanges   int64 `json:"learned"`    // Topologies adopted
+	TopologyChangedAt int64 `json:"since"`      // When the current topology was adopted, in Unix milliseconds
 }
 
-// OperationStats counts what became of operations beyond the usual.
+// OperationStats counts operations in flight and operations that left the common path.
 type OperationStats struct {
 	Running         int64 `json:"running"`
-	Rejected        int64 `json:"refused"`  // because too many ran
-	Forwarded       int64 `json:"sent"`     // to other nodes
-	Rerouted        int64 `json:"rerouted"` // to another node than at first
-	Prepared        int64 `json:"prepared"` // rounds that had to ask for promises
-	Hedged          int64 `json:"hedged"`   // reads for which more replicas were asked than needed
-	KeysTransferred int64 `json:"moved"`    // keys brought to other replicas
+	Rejected        int64 `json:"refused"`  // Too many were in flight
+	Forwarded       int64 `json:"sent"`     // Sent to another node
+	Rerouted        int64 `json:"rerouted"` // Retried on another coordinator
+	Prepared        int64 `json:"prepared"` // Rounds that needed a prepare phase
+	Hedged          int64 `json:"hedged"`   // Reads sent to more replicas than required
+	KeysTransferred int64 `json:"moved"`    // Keys transferred to other replicas
 	SiblingReads    int64 `json:"-"`        // reads that found siblings
 }
 
-// seconds is d as JSON has it.
+// seconds converts d to seconds, truncated to microseconds.
 func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }
 
-// NewLink is a link of which only this is known.
+// NewLink returns a Link whose counters are zero.
 func NewLink(node string, up bool, roundTrip time.Duration) Link {
 	return Link{Node: node, Up: up, RoundTrip: seconds(roundTrip)}
 }

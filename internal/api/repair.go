@@ -1,48 +1,47 @@
 package api
 
-// RepairRequest is the JSON that asks for a repair.
+// RepairRequest is the JSON that starts a repair.
 type RepairRequest struct {
-	Bucket *int `json:"bucket,omitempty"` // null: all
+	Bucket *int `json:"bucket,omitempty"` // nil means all buckets
 }
 
-// RepairRun is the JSON of /v1/repair: how far a repair that was asked for is in the
-// whole cluster, and what it has found.
+// RepairRun is the JSON of /v1/repair: the cluster-wide progress and results of a requested repair.
 type RepairRun struct {
-	ID        string `json:"id"`    // "": the node that was asked remembers none
-	StartedAt int64  `json:"begun"` // milliseconds since 1970
+	ID        string `json:"id"`    // Empty if the responding node knows of no repair
+	StartedAt int64  `json:"begun"` // Unix milliseconds
 	Running   bool   `json:"running"`
-	Buckets   int    `json:"buckets"` // that it is about
-	// Compared are those with which it is done, whether they were found equal or not.
+	Buckets   int    `json:"buckets"` // Buckets in scope
+	// Compared counts the finished buckets, whether or not their replicas ended up equal.
 	Compared int `json:"compared"`
 	Equal    int `json:"equal"`
-	// Busy are those of the equal ones that were written to whenever they were looked
-	// at: what differed in them was mended, and what has been written since is under way.
+	// Busy counts the Equal buckets that were being written during every comparison. Their
+	// differences were repaired, and later writes are still in flight.
 	Busy     int `json:"busy"`
-	Differed int `json:"differed"` // at first
-	// Unrepaired are those that could not be compared, or not be mended.
+	Differed int `json:"differed"` // Buckets that differed initially
+	// Unrepaired lists the buckets that could not be compared or repaired.
 	Unrepaired  []UnrepairedBuckets `json:"unequal"`
-	RecordsSent int64               `json:"brought"` // records that replicas lacked and have taken over
-	Rounds      int64               `json:"settled"` // keys that needed a round
-	Failed      int64               `json:"failed"`  // records that a store could not take over
-	Bytes       int64               `json:"bytes"`   // exchanged where replicas differed
-	// Progress is the part of the buckets with which it is done, from 0 to 1, and Left
-	// the seconds that the rest will take if it goes on as so far; 0: nobody knows.
+	RecordsSent int64               `json:"brought"` // Records copied to replicas that lacked them
+	Rounds      int64               `json:"settled"` // Keys that needed a CASPaxos round
+	Failed      int64               `json:"failed"`  // Records that a replica failed to store
+	Bytes       int64               `json:"bytes"`   // Bytes exchanged for buckets that differed
+	// Progress is the fraction of buckets finished, from 0 to 1. SecondsLeft is extrapolated from
+	// the rate so far; 0 means unknown.
 	Progress    float64 `json:"progress"`
 	SecondsLeft float64 `json:"seconds_left,omitempty"`
-	// Unresponsive are the nodes that have given no account of it.
+	// Unresponsive lists the nodes that did not report on the repair.
 	Unresponsive []UnresponsiveNode `json:"silent"`
 }
 
-// UnrepairedBuckets are buckets that were not found equal for one reason.
+// UnrepairedBuckets groups the buckets whose repair failed for the same reason.
 type UnrepairedBuckets struct {
 	Reason   string `json:"why"`
 	Buckets  int    `json:"buckets"`
-	Examples []int  `json:"some"` // the first of them
+	Examples []int  `json:"some"` // The first few bucket numbers
 }
 
-// UnresponsiveNode is a node that gives no account.
+// UnresponsiveNode is a node that did not report on a repair.
 type UnresponsiveNode struct {
 	Node   string `json:"node"`
-	Alive  bool   `json:"alive"` // it may be at work, and answer another time
+	Alive  bool   `json:"alive"` // It may still be repairing and respond later
 	Reason string `json:"why"`
 }

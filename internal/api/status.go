@@ -1,15 +1,15 @@
-// Package api has the JSON that nodes, tools and the command line share, and how it is
-// said in words. Its keys are released: they stay.
+// Package api defines the JSON types of the admin API and their text descriptions. Nodes, tools and
+// the CLI share them. The JSON keys are released and must not change.
 package api
 
 import "time"
 
-// Status is the JSON of /v1/status. Of a node that does not serve, the parts
-// from Incarnation on are missing.
+// Status is the JSON of /v1/status. The fields from Incarnation on are unset unless the node is
+// serving.
 type Status struct {
 	Ready   bool    `json:"ready"`
-	State   string  `json:"state"`             // "serving", or why not
-	Gateway bool    `json:"gateway,omitempty"` // it is one, and no node
+	State   string  `json:"state"`             // "serving", or the reason for not serving
+	Gateway bool    `json:"gateway,omitempty"` // The process is a gateway
 	Version string  `json:"version"`
 	Uptime  float64 `json:"uptime_seconds"`
 	Node    string  `json:"node"`
@@ -21,7 +21,7 @@ type Status struct {
 	// ForeignAddresses are the --join addresses that belong to another cluster.
 	ForeignAddresses []string `json:"foreign_join_addresses,omitempty"`
 
-	Problem     string         `json:"problem,omitempty"` // what is wrong though it serves
+	Problem     string         `json:"problem,omitempty"` // Why a serving process is degraded
 	Zone        string         `json:"zone,omitempty"`
 	Incarnation uint32         `json:"incarnation,omitempty"`
 	Epoch       uint32         `json:"epoch,omitempty"`
@@ -30,18 +30,17 @@ type Status struct {
 	Store       *StoreStatus   `json:"store,omitempty"`
 	Clients     *ClientsStatus `json:"clients,omitempty"`
 	Rounds      *RoundsStatus  `json:"rounds,omitempty"`
-	Job         *Job           `json:"job,omitempty"` // that runs, in the whole cluster
-	// AutoReplaceSeconds is after how many seconds of silence a node is replaced by itself; 0:
-	// never. Prospects are what becomes of nodes by itself, or why it does not.
+	Job         *Job           `json:"job,omitempty"` // The cluster's running job
+	// AutoReplaceSeconds is how long a node may be down before it is replaced; 0 means never.
 	AutoReplaceSeconds *float64        `json:"auto_replace_seconds,omitempty"`
 	Forecasts          []Forecast      `json:"prospects,omitempty"`
 	Operations         *OperationStats `json:"operations,omitempty"`
 	Latencies          *Latencies      `json:"latencies,omitempty"`
-	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // of the whole cluster
-	// Namespaces, if there are any, with this node's part of their figures.
+	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
+	// Namespaces holds this node's share of each namespace's counts.
 	Namespaces []Namespace    `json:"namespaces,omitempty"`
 	Eventual   *EventualStats `json:"always_writable,omitempty"`
-	Links      []Link         `json:"links,omitempty"` // to the other members
+	Links      []Link         `json:"links,omitempty"` // To the other members
 	Manager    *ManagerStatus `json:"deciding,omitempty"`
 	Repair     *RepairStatus  `json:"repair,omitempty"`
 
@@ -62,42 +61,41 @@ type ThrottleStatus struct {
 	SlowReceiver bool
 }
 
-// Addresses say where a node listens; empty: nowhere.
+// Addresses are the listen addresses of a node. An empty address means no listener.
 type Addresses struct {
 	Listen string `json:"listen"`
 	Peer   string `json:"peer"`
 	HTTP   string `json:"http"`
 }
 
-// TLSStatus says how the certificate of a process is.
+// TLSStatus describes the certificate of a process.
 type TLSStatus struct {
-	Certificate string `json:"certificate"` // for whom it is
+	Certificate string `json:"certificate"` // The name that it was issued for
 	Expires     string `json:"expires"`     // RFC 3339
 	ExpiresUnix int64  `json:"-"`
 	Problem     string `json:"problem,omitempty"`
 }
 
-// Quorum is N:R:W as it is in effect.
+// Quorum is the effective replication factor, read quorum and write quorum.
 type Quorum struct {
 	N int `json:"n"`
 	R int `json:"r"`
 	W int `json:"w"`
 }
 
-// Latencies are how long operations took of late that this node has coordinated, for its own
-// clients and those of others.
+// Latencies describes the operations that this node coordinated recently, including forwarded ones.
 type Latencies struct {
-	Reads  *Latency `json:"reads"` // null: there were none
+	Reads  *Latency `json:"reads"` // nil if there were none
 	Writes *Latency `json:"writes"`
 }
 
-// Latency is that of one kind of them, which may have come several at once.
+// Latency is the latency of read or write batches.
 type Latency struct {
 	Batches int     `json:"batches"`
 	P99     float64 `json:"p99_seconds"`
 }
 
-// NewLatency is one of so many batches; nil of none.
+// NewLatency returns a Latency, or nil if batches is 0.
 func NewLatency(batches int, p99 time.Duration) *Latency {
 	if batches == 0 {
 		return nil
@@ -125,7 +123,7 @@ type StoreStatus struct {
 	UnreadableValues int64 `json:"-"`
 }
 
-// ClientsStatus is the front door's part of a Status.
+// ClientsStatus is the memcached server's part of a Status.
 type ClientsStatus struct {
 	Connections    int64 `json:"connections"`
 	MaxConnections int   `json:"max_connections"`
@@ -133,34 +131,34 @@ type ClientsStatus struct {
 	Rejected       int64 `json:"rejected"`
 	IdleClosed     int64 `json:"idle_closed"`
 	Failures       int64 `json:"failures"`
-	InDoubt        int64 `json:"in_doubt"` // of the failures
+	InDoubt        int64 `json:"in_doubt"` // A subset of Failures
 	FailureCloses  int64 `json:"-"`        // connections closed to signal a failure
 	NoMemory       int64 `json:"no_memory"`
 	Panics         int64 `json:"panics"`
 	BufferBytes    int64 `json:"buffer_bytes"`
-	// Counts by memcached's names: get_hits and so on.
+	// Counts is keyed by memcached stat names such as get_hits.
 	Counts map[string]int64 `json:"counts"`
 }
 
-// RepairStatus is what comparing replicas has come to: of the buckets that this node
-// compares, and of the records that it holds. Counters count from the start.
+// RepairStatus describes anti-entropy repair of the buckets that this node compares and the records
+// that it stores. Counters start with the process.
 type RepairStatus struct {
-	// OldestSeconds is how many seconds ago the bucket was found equal at all its replicas
-	// for which that is longest ago, and Bucket which that is; null: there is none.
+	// OldestBucket is the bucket least recently found identical on all replicas, or nil if there is
+	// none. OldestSeconds is how long ago that was.
 	OldestSeconds    float64        `json:"oldest_seconds"`
 	OldestBucket     *int           `json:"oldest_bucket"`
-	Unreconciled     int64          `json:"unreconciled"` // keys not equal at the last look
+	Unreconciled     int64          `json:"unreconciled"` // keys that differed at the last comparison
 	Equal            int64          `json:"equal"`        // comparisons that found a bucket equal
-	Different        int64          `json:"different"`    // that did not at first
-	RecordsInstalled int64          `json:"adopted"`      // records taken over here
-	RecordsSent      int64          `json:"brought"`      // records that others took over because of this node
+	Different        int64          `json:"different"`    // comparisons that initially found a difference
+	RecordsInstalled int64          `json:"adopted"`      // records copied to this node
+	RecordsSent      int64          `json:"brought"`      // records that this node had copied to others
 	Rounds           int64          `json:"settled"`      // keys that needed a round
-	Failed           int64          `json:"failed"`       // records that a store could not take over
-	Bytes            int64          `json:"bytes"`        // of questions and answers
-	CorruptKeys      int64          `json:"damaged"`      // keys whose records are damaged and not healed yet
-	Restored         int64          `json:"healed"`       // damaged records that gave way to others
-	Purged           int64          `json:"purged"`       // records of what is gone, forgotten
-	PurgeBacklog     []PurgeBacklog `json:"waits"`        // tombstones that cannot be forgotten yet
+	Failed           int64          `json:"failed"`       // records that a replica failed to store
+	Bytes            int64          `json:"bytes"`        // bytes of requests and responses
+	CorruptKeys      int64          `json:"damaged"`      // keys that are corrupt and not yet restored
+	Restored         int64          `json:"healed"`       // corrupt records restored from replicas
+	Purged           int64          `json:"purged"`       // tombstones and obsolete records purged
+	PurgeBacklog     []PurgeBacklog `json:"waits"`        // tombstones that cannot be purged yet
 	Scrubbed         int64          `json:"-"`            // records checked by the background scrub
 	ScrubPasses      int64          `json:"-"`            // complete passes of the scrub
 	ScrubCorrupt     int64          `json:"-"`            // corrupt records found by the scrub
@@ -174,13 +172,17 @@ type RoundsStatus struct {
 	Timeouts int64 `json:"timeouts"`
 }
 
-// PurgeBacklog are tombstones that wait for the same before they can be forgotten.
+// PurgeBacklog groups the tombstones that cannot be purged yet for the same reason.
 type PurgeBacklog struct {
-	// Reason is "away": a node is; "silent": it is there and did not answer; "different": it may hold something older;
-	// "moving": buckets are on their way; "lost": a replica was, and has no successor; or
-	// "due": that is over, and the next sweep will see.
+	// Reason is one of:
+	//   - "away": a replica is unreachable
+	//   - "silent": a replica is reachable but did not respond
+	//   - "different": a replica may hold an older record
+	//   - "moving": the bucket is migrating
+	//   - "lost": a replica was lost and is not yet replaced
+	//   - "due": the obstacle is gone, and the next sweep will retry
 	Reason string `json:"why"`
-	Node   string `json:"node,omitempty"` // whom they wait for, if it is one
+	Node   string `json:"node,omitempty"` // The node that blocks the purge, if any
 	Items  int64  `json:"items"`
-	Bytes  int64  `json:"bytes"` // of their keys and records
+	Bytes  int64  `json:"bytes"` // Size of the keys and records
 }

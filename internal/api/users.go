@@ -2,10 +2,10 @@ package api
 
 // Users is the JSON of /v1/users.
 type Users struct {
-	// AuthRequired: nobody is served who is none of them.
+	// AuthRequired reports whether clients must authenticate.
 	AuthRequired bool   `json:"required"`
-	Users        []User `json:"users"` // by name
-	// OpenPeerPort: the responding node accepts other nodes and gateways without authentication.
+	Users        []User `json:"users"` // Sorted by name
+	// OpenPeerPort reports whether the responding node accepts unauthenticated nodes and gateways.
 	OpenPeerPort bool `json:"open_peer_port,omitempty"`
 	// Hashes maps each username to its password hash. Only UserExport encodes it.
 	Hashes map[string]string `json:"-"`
@@ -18,27 +18,28 @@ type UserExport struct {
 	PasswordHashes map[string]string `json:"password_hashes,omitempty"`
 }
 
-// User is somebody whom clients may say to be.
+// User is an account that clients can authenticate as.
 type User struct {
 	Name        string   `json:"name"`
 	Permissions []string `json:"can"` // read, write, monitor, operate
-	// Prefixes are of the keys that may be read and written; none: all keys.
+	// Prefixes limits the keys that the user may read and write. Empty means all keys.
 	Prefixes []string `json:"prefixes"`
-	// HasPassword: there is one; else a certificate is needed.
+	// HasPassword is false if the user can authenticate only with a client certificate.
 	HasPassword bool `json:"password"`
 }
 
 // UserRequest is the JSON that changes the users.
 type UserRequest struct {
-	// Action is add, allow (with other rights), password, remove, require (serve nobody else) or
-	// open (serve everybody).
+	// Action is add, allow (change permissions), password, remove, require (require authentication)
+	// or open (allow anonymous clients).
 	Action string `json:"do"`
 	Name   string `json:"name,omitempty"`
 	// Permissions and Prefixes are as in User. For allow, an omitted field stays unchanged, and an empty
 	// list of prefixes means all keys.
 	Permissions []string `json:"can,omitzero"`
 	Prefixes    []string `json:"prefixes,omitzero"`
-	// Password, to add or for a new one; "" in add: there is none.
+	// Password is for the add and password actions. If it is empty in add, the user has no
+	// password.
 	Password string `json:"password,omitempty"`
 	// PasswordHash replaces Password when a user is added from a backup.
 	PasswordHash string `json:"password_hash,omitempty"`

@@ -23,8 +23,8 @@ import (
 	"unkai/internal/stats"
 )
 
-// serving returns a status in which every figure differs.
-func serving() api.Status {
+// servingStatus returns a status in which every number differs.
+func servingStatus() api.Status {
 	return api.Status{
 		Ready: true, State: "serving", Version: "1.2.3", Uptime: 90.5, Node: "0000000000000abc",
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
@@ -61,58 +61,58 @@ func serving() api.Status {
 }
 
 func newServer(s func() api.Status) *Server {
-	return New(Config{Status: s, Cluster: lonely{}, Operator: lonely{}, Log: slog.New(slog.DiscardHandler)})
+	return New(Config{Status: s, Cluster: fakeCluster{}, Operator: fakeCluster{}, Log: slog.New(slog.DiscardHandler)})
 }
 
-func always(s api.Status) func() api.Status { return func() api.Status { return s } }
+func fixedStatus(s api.Status) func() api.Status { return func() api.Status { return s } }
 
-func ask(s *Server, method, path string) *httptest.ResponseRecorder {
+func doRequest(s *Server, method, path string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	s.http.Handler.ServeHTTP(w, httptest.NewRequest(method, path, nil))
 	return w
 }
 
 func TestHealth(t *testing.T) {
-	full := serving()
+	full := servingStatus()
 	full.Store.Full = true
 	for _, test := range []struct {
 		name     string
 		snapshot api.Status
 		path     string
 		code     int
-		says     string
+		wantBody string
 	}{
-		{"serving", serving(), "/healthz", 200, "ok"},
-		{"serving", serving(), "/readyz", 200, "ready\n"},
+		{"serving", servingStatus(), "/healthz", 200, "ok"},
+		{"serving", servingStatus(), "/readyz", 200, "ready\n"},
 		{"starting", api.Status{State: "starting"}, "/healthz", 200, "ok"},
 		{"starting", api.Status{State: "starting"}, "/readyz", 503, "not ready: starting"},
 		{"full", full, "/readyz", 200, "more space are rejected"},
 	} {
-		w := ask(newServer(always(test.snapshot)), "GET", test.path)
-		if w.Code != test.code || !strings.Contains(w.Body.String(), test.says) {
-			t.Errorf("%s %s: %d %q, want %d and %q", test.name, test.path, w.Code, w.Body, test.code, test.says)
+		w := doRequest(newServer(fixedStatus(test.snapshot)), "GET", test.path)
+		if w.Code != test.code || !strings.Contains(w.Body.String(), test.wantBody) {
+			t.Errorf("%s %s: %d %q, want %d and %q", test.name, test.path, w.Code, w.Body, test.code, test.wantBody)
 		}
 	}
 }
 
-// Before a node knows who may do what it says what it waits for, and nothing of its inside.
-func TestPagesBeforeTheUsersAreKnown(t *testing.T) {
-	guard := auth.New(auth.Config{Topology: func() *topology.Topology { return nil }, LocalPassword: "secret"})
-	s := New(Config{Status: always(api.Status{State: "joining"}), Authenticator: guard, Log: slog.New(slog.DiscardHandler)})
+// Before a node knows its users, it serves its status but not its profiles.
+func TestRoutesBeforeUsersAreKnown(t *testing.T) {
+	authenticator := auth.New(auth.Config{Topology: func() *topology.Topology { return nil }, LocalPassword: "secret"})
+	s := New(Config{Status: fixedStatus(api.Status{State: "joining"}), Authenticator: authenticator, Log: slog.New(slog.DiscardHandler)})
 	for path, code := range map[string]int{"/v1/status": 200, "/metrics": 200, "/debug/pprof/": 503, "/debug/pprof/cmdline": 503} {
-		if w := ask(s, "GET", path); w.Code != code {
+		if w := doRequest(s, "GET", path); w.Code != code {
 			t.Errorf("%s: %d", path, w.Code)
 		}
 	}
 	r, w := httptest.NewRequest("GET", "/debug/pprof/cmdline", nil), httptest.NewRecorder()
 	r.SetBasicAuth(auth.LocalUsername, "secret")
 	if s.http.Handler.ServeHTTP(w, r); w.Code != 200 {
-		t.Errorf("who can read the data directory: %d %s", w.Code, w.Body)
+		t.Errorf("with the local password: got %d %s, want 200", w.Code, w.Body)
 	}
 }
 
-func TestPages(t *testing.T) {
-	s := newServer(always(serving()))
+func TestRoutes(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
 	for _, test := range []struct {
 		method, path string
 		code         int
@@ -126,26 +126,26 @@ func TestPages(t *testing.T) {
 		{"GET", "/debug/pprof/goroutine?debug=1", 200},
 		{"GET", "/debug/pprof/cmdline", 200},
 	} {
-		if w := ask(s, test.method, test.path); w.Code != test.code {
+		if w := doRequest(s, test.method, test.path); w.Code != test.code {
 			t.Errorf("%s %s: %d, want %d", test.method, test.path, w.Code, test.code)
 		}
 	}
-	// The index names every page, and every page that it names exists.
-	for line := range strings.Lines(ask(s, "GET", "/").Body.String()) {
+	// Every route in the index exists.
+	for line := range strings.Lines(doRequest(s, "GET", "/").Body.String()) {
 		if strings.HasPrefix(line, "/") {
 			method, code := "GET", 200
 			if strings.Contains(line, "POST: ") {
-				method, code = "POST", 400 // it wants JSON
+				method, code = "POST", 400 // The route requires a JSON body.
 			}
-			if path := strings.Fields(line)[0]; ask(s, method, path+"?key=x").Code != code {
-				t.Errorf("the index names %s, which is not there", path)
+			if path := strings.Fields(line)[0]; doRequest(s, method, path+"?key=x").Code != code {
+				t.Errorf("the index lists %s, which does not exist", path)
 			}
 		}
 	}
 }
 
 func TestStatus(t *testing.T) {
-	w := ask(newServer(always(serving())), "GET", "/v1/status")
+	w := doRequest(newServer(fixedStatus(servingStatus())), "GET", "/v1/status")
 	if got := w.Header().Get("Content-Type"); got != "application/json" {
 		t.Errorf("content type %q", got)
 	}
@@ -156,7 +156,7 @@ func TestStatus(t *testing.T) {
 		t.Fatalf("%v\n%s", err, w.Body)
 	}
 	want := api.Status{
-		Clock: &api.ClockStatus{}, AutoReplaceSeconds: new(86.5), Forecasts: serving().Forecasts,
+		Clock: &api.ClockStatus{}, AutoReplaceSeconds: new(86.5), Forecasts: servingStatus().Forecasts,
 		Ready: true, State: "serving", Version: "1.2.3", Uptime: 90.5, Node: "0000000000000abc",
 		Addresses: api.Addresses{Listen: "127.0.0.1:1", Peer: "127.0.0.1:2", HTTP: "127.0.0.1:3"},
 		Latencies: &api.Latencies{Reads: &api.Latency{Batches: 77, P99: 0.078}},
@@ -168,14 +168,14 @@ func TestStatus(t *testing.T) {
 		Clients: &api.ClientsStatus{
 			Connections: 21, MaxConnections: 22, Accepted: 23, Rejected: 24,
 			IdleClosed: 34, Panics: 35, NoMemory: 36, Failures: 37, InDoubt: 39, BufferBytes: 38,
-			Counts: serving().Clients.Counts,
+			Counts: servingStatus().Clients.Counts,
 		},
 		Rounds: &api.RoundsStatus{Shared: 30, Expired: 31, Retried: 32, Timeouts: 33},
-		Job:    serving().Job, Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76}, FaultTolerance: serving().FaultTolerance,
-		Links: serving().Links, Manager: &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
+		Job:    servingStatus().Job, Operations: &api.OperationStats{Running: 70, Rejected: 71, Forwarded: 72, Rerouted: 73, Prepared: 74, Hedged: 75, KeysTransferred: 76}, FaultTolerance: servingStatus().FaultTolerance,
+		Links: servingStatus().Links, Manager: &api.ManagerStatus{IsManager: true, IsLeader: true, LeaderSince: 60500, Rounds: 61, TopologyChanges: 62, TopologyChangedAt: 63500},
 		Repair: &api.RepairStatus{
 			OldestSeconds: 91, OldestBucket: new(int), Unreconciled: 90, Equal: 92, Different: 93, RecordsInstalled: 94, RecordsSent: 95, Rounds: 96,
-			Failed: 97, Bytes: 98, CorruptKeys: 100, Restored: 101, Purged: 99, PurgeBacklog: serving().Repair.PurgeBacklog,
+			Failed: 97, Bytes: 98, CorruptKeys: 100, Restored: 101, Purged: 99, PurgeBacklog: servingStatus().Repair.PurgeBacklog,
 		},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -185,7 +185,7 @@ func TestStatus(t *testing.T) {
 
 func TestStatusWhileStarting(t *testing.T) {
 	s := stats.NewStatus("1.2.3", 0, "starting", nil)
-	w := ask(newServer(always(s)), "GET", "/v1/status")
+	w := doRequest(newServer(fixedStatus(s)), "GET", "/v1/status")
 	var got map[string]any
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
 		t.Fatal(err)
@@ -195,13 +195,13 @@ func TestStatusWhileStarting(t *testing.T) {
 	}
 	for _, part := range []string{"epoch", "store", "clients", "rounds", "quorum", "survival", "links", "deciding", "operations", "repair", "auto_replace_seconds"} {
 		if _, ok := got[part]; ok {
-			t.Errorf("a node that starts tells of its %s:\n%s", part, w.Body)
+			t.Errorf("the status of a starting node contains %s:\n%s", part, w.Body)
 		}
 	}
 }
 
-// listen serves s on loopback and returns the address, and what Serve returned.
-func listen(t *testing.T, s *Server) (string, <-chan error) {
+// startServing serves s on loopback. It returns the address and a channel for the result of Serve.
+func startServing(t *testing.T, s *Server) (string, <-chan error) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -213,16 +213,16 @@ func listen(t *testing.T, s *Server) (string, <-chan error) {
 }
 
 func TestServeAndShutdown(t *testing.T) {
-	asked, answer := make(chan struct{}), make(chan struct{})
+	entered, release := make(chan struct{}), make(chan struct{})
 	var calls atomic.Int64
 	s := newServer(func() api.Status {
 		if calls.Add(1) == 1 {
-			close(asked)
-			<-answer
+			close(entered)
+			<-release
 		}
-		return serving()
+		return servingStatus()
 	})
-	addr, served := listen(t, s)
+	addr, served := startServing(t, s)
 	got := make(chan error, 1)
 	go func() {
 		resp, err := http.Get("http://" + addr + "/v1/status")
@@ -232,49 +232,49 @@ func TestServeAndShutdown(t *testing.T) {
 		}
 		got <- err
 	}()
-	<-asked
-	down := make(chan error, 1)
-	go func() { down <- s.Shutdown(context.Background()) }()
+	<-entered
+	shutdownErr := make(chan error, 1)
+	go func() { shutdownErr <- s.Shutdown(context.Background()) }()
 	if err := <-served; err != nil {
 		t.Errorf("Serve: %v", err)
 	}
 	select {
-	case err := <-down:
+	case err := <-shutdownErr:
 		t.Fatalf("Shutdown did not wait for a request: %v", err)
 	default:
 	}
-	close(answer)
+	close(release)
 	if err := <-got; err != nil {
-		t.Errorf("the request under way failed: %v", err)
+		t.Errorf("the request in flight failed: %v", err)
 	}
-	if err := <-down; err != nil {
+	if err := <-shutdownErr; err != nil {
 		t.Errorf("Shutdown: %v", err)
 	}
 	if c, err := net.Dial("tcp", addr); err == nil {
 		c.Close()
-		t.Error("somebody still listens after Shutdown")
+		t.Error("the port is still open after Shutdown")
 	}
 }
 
 func TestShutdownBeforeServe(t *testing.T) {
-	s := newServer(always(serving()))
+	s := newServer(fixedStatus(servingStatus()))
 	if err := s.Shutdown(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	addr, served := listen(t, s)
+	addr, served := startServing(t, s)
 	if err := <-served; err != nil {
 		t.Error(err)
 	}
 	if c, err := net.Dial("tcp", addr); err == nil {
 		c.Close()
-		t.Error("somebody still listens")
+		t.Error("the port is still open")
 	}
 }
 
-func TestShutdownCutsOff(t *testing.T) {
-	asked, answer := make(chan struct{}), make(chan struct{})
-	s := newServer(func() api.Status { close(asked); <-answer; return serving() })
-	addr, served := listen(t, s)
+func TestShutdownAbortsRequestsWhenContextEnds(t *testing.T) {
+	entered, release := make(chan struct{}), make(chan struct{})
+	s := newServer(func() api.Status { close(entered); <-release; return servingStatus() })
+	addr, served := startServing(t, s)
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
@@ -283,79 +283,79 @@ func TestShutdownCutsOff(t *testing.T) {
 	if _, err := io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
-	<-asked
+	<-entered
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := s.Shutdown(ctx); err == nil {
-		t.Error("a request was cut off and nobody says so")
+		t.Error("Shutdown aborted a request but returned nil")
 	}
 	if b, err := io.ReadAll(c); len(b) > 0 {
 		t.Errorf("got %q, %v", b, err)
 	}
-	close(answer)
+	close(release)
 	if err := <-served; err != nil {
 		t.Error(err)
 	}
 }
 
 func TestHeadersAreLimited(t *testing.T) {
-	s := newServer(always(serving()))
-	addr, _ := listen(t, s)
+	s := newServer(fixedStatus(servingStatus()))
+	addr, _ := startServing(t, s)
 	defer func() { _ = s.Shutdown(context.Background()) }()
 	r, err := http.NewRequest("GET", "http://"+addr+"/", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Header.Set("X-Long", strings.Repeat("x", 4*maxHeader))
+	r.Header.Set("X-Long", strings.Repeat("x", 4*maxHeaderBytes))
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-		t.Errorf("a header of %d bytes is answered with %s", 4*maxHeader, resp.Status)
+		t.Errorf("header of %d bytes: got %s, want 431", 4*maxHeaderBytes, resp.Status)
 	}
 }
 
-// lonely is a cluster of one node.
-type lonely struct{}
+// fakeCluster is a fake cluster of one node.
+type fakeCluster struct{}
 
-func (lonely) Nodes(context.Context) (api.NodeList, error) {
+func (fakeCluster) Nodes(context.Context) (api.NodeList, error) {
 	return api.NodeList{Cluster: "c", Nodes: []api.Node{{ID: "n1", State: "attached"}}}, nil
 }
 
-func (lonely) Locate(key []byte) (api.Location, error) {
+func (fakeCluster) Locate(key []byte) (api.Location, error) {
 	if len(key) > 250 {
 		return api.Location{}, fmt.Errorf("%w: too long", api.ErrBadRequest)
 	}
 	return api.Location{Key: string(key), Replicas: []string{"n1"}}, nil
 }
 
-func (l lonely) Explain(_ context.Context, key []byte) (api.Explanation, error) {
+func (l fakeCluster) Explain(_ context.Context, key []byte) (api.Explanation, error) {
 	if string(key) == "k" {
 		return api.Explanation{}, errors.New("not a member yet")
 	}
-	where, err := l.Locate(key)
-	return api.Explanation{Location: where, States: []api.ReplicaState{{Node: "n1", Exists: true}}}, err
+	location, err := l.Locate(key)
+	return api.Explanation{Location: location, States: []api.ReplicaState{{Node: "n1", Exists: true}}}, err
 }
 
-func (lonely) HotKeys(context.Context) (api.HotKeys, error) {
+func (fakeCluster) HotKeys(context.Context) (api.HotKeys, error) {
 	return api.HotKeys{Keys: []api.HotKey{{Key: "cart:7", Rate: 41, Replicas: []string{"n1"}}}}, nil
 }
 
-func (lonely) SlowOperations(_ context.Context, above time.Duration) (api.SlowLog, error) {
-	return api.SlowLog{ThresholdSeconds: above.Seconds(), Operations: []api.SlowOperation{{Key: "cart:7", Kind: "set", Seconds: 0.2}}}, nil
+func (fakeCluster) SlowOperations(_ context.Context, threshold time.Duration) (api.SlowLog, error) {
+	return api.SlowLog{ThresholdSeconds: threshold.Seconds(), Operations: []api.SlowOperation{{Key: "cart:7", Kind: "set", Seconds: 0.2}}}, nil
 }
 
-func (lonely) History(context.Context) (api.History, error) {
+func (fakeCluster) History(context.Context) (api.History, error) {
 	return api.History{SampleSeconds: 10, Nodes: []api.NodeHistory{{Node: "n1", Reads: []int64{7, 8}}}}, nil
 }
 
-func TestClusterPages(t *testing.T) {
-	s := newServer(always(serving()))
-	for page, want := range map[string]struct {
-		code int
-		says string
+func TestClusterRoutes(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
+	for path, want := range map[string]struct {
+		code     int
+		wantBody string
 	}{
 		"/v1/nodes":               {200, `"id": "n1"`},
 		"/v1/locate?key=cart%207": {200, `"key": "cart 7"`},
@@ -367,8 +367,8 @@ func TestClusterPages(t *testing.T) {
 		"/v1/history":                                {200, `"reads":[7,8]`},
 		"/v1/slow":                                   {200, `"operation": "set"`},
 	} {
-		if w := ask(s, "GET", page); w.Code != want.code || !strings.Contains(w.Body.String(), want.says) {
-			t.Errorf("%s: %d, %s", page, w.Code, w.Body)
+		if w := doRequest(s, "GET", path); w.Code != want.code || !strings.Contains(w.Body.String(), want.wantBody) {
+			t.Errorf("%s: %d, %s", path, w.Code, w.Body)
 		}
 	}
 }

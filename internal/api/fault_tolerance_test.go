@@ -9,12 +9,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// five are five nodes in three zones; 4 and 5 share one.
-func five(t *testing.T) *topology.Topology {
+// newFiveNodeTopology returns five nodes in four zones; nodes 4 and 5 share a zone.
+func newFiveNodeTopology(t *testing.T) *topology.Topology {
 	t.Helper()
 	zone := []string{"", "a", "b", "c", "d", "d"}
 	top := topology.New(7, 64, 3, 2, 2, topology.Node{ID: 1, Weight: 1, Zone: "a"})
-	then := func(next topology.Topology, err error) {
+	commit := func(next topology.Topology, err error) {
 		t.Helper()
 		if err == nil {
 			err = next.Seal()
@@ -25,29 +25,28 @@ func five(t *testing.T) *topology.Topology {
 		top = next
 	}
 	for id := unkai.NodeID(2); id <= 5; id++ {
-		then(top.Join(topology.Node{ID: id, Weight: 1, Zone: zone[id]}))
+		commit(top.Join(topology.Node{ID: id, Weight: 1, Zone: zone[id]}))
 	}
-	then(top.Attach(2, 3, 4, 5))
+	commit(top.Attach(2, 3, 4, 5))
 	var all []unkai.Bucket
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
-	then(top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 }), nil)
-	then(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
+	commit(top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 }), nil)
+	commit(top.AdvanceMigrations(nil, all, 1<<16, nil), nil)
 	return &top
 }
 
-// What is said in words follows who is alive.
-func TestSurvivalInWords(t *testing.T) {
-	top := five(t)
+func TestDescribeReflectsNodeStates(t *testing.T) {
+	top := newFiveNodeTopology(t)
 	for _, test := range []struct {
-		name  string
-		away  []unkai.NodeID
-		full  []unkai.NodeID
-		says  []string
-		hides []string
+		name       string
+		down       []unkai.NodeID
+		full       []unkai.NodeID
+		want       []string
+		wantAbsent []string
 	}{
-		{"all are there", nil, nil, []string{
+		{"all are up", nil, nil, []string{
 			"tolerates: 1 node failure with all buckets still available", "zones: tolerates the failure of any 1 of 4 zones",
 			"restart: safe, one node at a time", "managers: 5 of 5 reachable; 2 more can fail",
 		}, []string{"NO QUORUM", "down", "recover", "migrating", "FULL"}},
@@ -60,40 +59,40 @@ func TestSurvivalInWords(t *testing.T) {
 			"tolerates: 1 node failure", "FULL: 0000000000000001, 0000000000000002: ", "of 64 buckets reject new data until space is freed",
 			"restart: safe",
 		}, []string{"NO QUORUM", "down"}},
-		{"one is away", []unkai.NodeID{4}, nil, []string{
+		{"one is down", []unkai.NodeID{4}, nil, []string{
 			"down: 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
 		}, []string{"NO QUORUM", "recover"}},
-		{"two are away", []unkai.NodeID{1, 2}, nil, []string{
+		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
 			"NO QUORUM: ", "of 64 buckets cannot be written", "of 64 buckets cannot be read", " …)",
 			"recover: node 0000000000000001: makes", "recover: node 0000000000000002: makes", "tolerates: no further failures",
 			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
 		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "and other nodes"}, nil},
 	} {
-		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.away, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
+		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
 		var text strings.Builder
 		for _, l := range s.Describe() {
 			text.WriteString(l[0] + ": " + l[1] + "\n")
 		}
-		for _, want := range test.says {
+		for _, want := range test.want {
 			if !strings.Contains(text.String(), want) {
-				t.Errorf("%s: not said: %s\n%s", test.name, want, text.String())
+				t.Errorf("%s: missing: %s\n%s", test.name, want, text.String())
 			}
 		}
-		for _, not := range test.hides {
-			if strings.Contains(text.String(), not) {
-				t.Errorf("%s: said: %s\n%s", test.name, not, text.String())
+		for _, unwanted := range test.wantAbsent {
+			if strings.Contains(text.String(), unwanted) {
+				t.Errorf("%s: unexpected: %s\n%s", test.name, unwanted, text.String())
 			}
 		}
-		if got := len(s.Writes.Buckets); got != min(s.Writes.WithoutQuorum, maxNamed) {
-			t.Errorf("%s: %d of %d buckets are named", test.name, got, s.Writes.WithoutQuorum)
+		if got := len(s.Writes.Buckets); got != min(s.Writes.WithoutQuorum, maxListedBuckets) {
+			t.Errorf("%s: %d of %d buckets are listed", test.name, got, s.Writes.WithoutQuorum)
 		}
 	}
 }
 
-// What is said of cases that a small cluster does not show.
-func TestSurvivalSaysTheRest(t *testing.T) {
+// These cases do not occur in a small cluster.
+func TestDescribeRareStates(t *testing.T) {
 	two, one := 2, 1
 	for want, s := range map[string]FaultTolerance{
 		"writes tolerate 1 node failure, reads 2 node failures":                                         {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
@@ -114,18 +113,17 @@ func TestSurvivalSaysTheRest(t *testing.T) {
 		"7 of 9 buckets are migrating to other replicas":                        {Migrating: 7, Buckets: 9},
 		"node n: makes 1 buckets available again; 2 more also need other nodes": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
 	} {
-		said := false
+		found := false
 		for _, l := range s.Describe() {
-			said = said || strings.Contains(l[1], want)
+			found = found || strings.Contains(l[1], want)
 		}
-		if !said {
-			t.Errorf("not said: %s\n%v", want, s.Describe())
+		if !found {
+			t.Errorf("missing: %s\n%v", want, s.Describe())
 		}
 	}
 }
 
-// after are some changes of a topology, with everything that moves arriving.
-func after(t *testing.T, top *topology.Topology, changes ...func(*topology.Topology) (topology.Topology, error)) *topology.Topology {
+func applyChanges(t *testing.T, top *topology.Topology, changes ...func(*topology.Topology) (topology.Topology, error)) *topology.Topology {
 	t.Helper()
 	for _, change := range changes {
 		next, err := change(top)
@@ -140,22 +138,22 @@ func after(t *testing.T, top *topology.Topology, changes ...func(*topology.Topol
 	return top
 }
 
-// arrive has everything arrive, be forgotten where it was, and the job end.
-func arrive(top *topology.Topology) (topology.Topology, error) {
+// completeJob finishes all migrations, drops the old copies and ends the job.
+func completeJob(top *topology.Topology) (topology.Topology, error) {
 	var all []unkai.Bucket
 	for b := range top.Buckets {
 		all = append(all, unkai.Bucket(b))
 	}
 	next := *top
-	for range 3 { // what waits for others to forget goes in the next
+	for range 3 { // A migration that waits for a drop starts in the next iteration.
 		next = next.AdvanceMigrations(nil, nil, 1<<16, nil)
 		next = next.AdvanceMigrations(all, nil, 0, func(unkai.Bucket) int64 { return 0 })
 		next = next.AdvanceMigrations(nil, all, 0, nil)
-		forgot := map[unkai.Seat][]unkai.Bucket{}
+		dropped := map[unkai.Seat][]unkai.Bucket{}
 		for _, n := range next.Nodes {
-			forgot[n.Seat] = all
+			dropped[n.Seat] = all
 		}
-		next = next.ConfirmDeletes(forgot)
+		next = next.ConfirmDeletes(dropped)
 		if ended, ok := next.AdvanceJob(nil, 1); ok {
 			next = ended
 		}
@@ -163,60 +161,60 @@ func arrive(top *topology.Topology) (topology.Topology, error) {
 	return next, next.Seal()
 }
 
-func begin(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.Topology) (topology.Topology, error) {
+func startJob(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.Topology) (topology.Topology, error) {
 	return func(top *topology.Topology) (topology.Topology, error) {
 		return top.StartJob(topology.Change{Kind: kind, Nodes: nodes}, nil, 1)
 	}
 }
 
-// A node has lost what it held, and the job that was to bring it back was cancelled: what
-// is said to help does.
+// A node has lost its data, and the job that would restore it is cancelled. The suggested remedies
+// must work.
 func TestRemediesForLostReplicas(t *testing.T) {
-	nobody := func(unkai.NodeID) bool { return false }
-	holes := func(top *topology.Topology, away ...unkai.NodeID) *UnderReplication {
-		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(away, id) }, nobody).UnderReplicated
+	never := func(unkai.NodeID) bool { return false }
+	underReplication := func(top *topology.Topology, down ...unkai.NodeID) *UnderReplication {
+		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(down, id) }, never).UnderReplicated
 	}
-	top := five(t)
-	if h := holes(top); h != nil {
-		t.Errorf("nothing is lost: %+v", h)
+	top := newFiveNodeTopology(t)
+	if h := underReplication(top); h != nil {
+		t.Errorf("got %+v, want no under-replication", h)
 	}
-	reborn := func(top *topology.Topology) (topology.Topology, error) { return top.StartNewIncarnation(5) }
-	top = after(t, top, reborn)
-	if h := holes(top); h == nil || h.Buckets == 0 || h.Buckets == 64 || h.Remedy != "wait for the new node to be attached automatically" {
+	loseData := func(top *topology.Topology) (topology.Topology, error) { return top.StartNewIncarnation(5) }
+	top = applyChanges(t, top, loseData)
+	if h := underReplication(top); h == nil || h.Buckets == 0 || h.Buckets == 64 || h.Remedy != "wait for the new node to be attached automatically" {
 		t.Errorf("%+v", h)
 	}
-	top = after(t, top, begin(topology.KindAttach, 5))
-	if h := holes(top); h == nil || h.Remedy != "wait for the running job to end" {
+	top = applyChanges(t, top, startJob(topology.KindAttach, 5))
+	if h := underReplication(top); h == nil || h.Remedy != "wait for the running job to end" {
 		t.Errorf("%+v", h)
 	}
-	top = after(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.CancelJob() }, arrive)
-	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, nobody)
+	top = applyChanges(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.CancelJob() }, completeJob)
+	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, never)
 	if s.UnderReplicated == nil || s.UnderReplicated.Remedy != "unkai attach 0000000000000005" || s.Writes.Nodes != 0 {
 		t.Fatalf("%+v", s)
 	}
-	said := ""
+	description := ""
 	for _, l := range s.Describe() {
-		said += l[0] + ": " + l[1] + "\n"
+		description += l[0] + ": " + l[1] + "\n"
 	}
-	if !strings.Contains(said, "REPLICAS LOST: ") || !strings.Contains(said, "next step: unkai attach 0000000000000005") {
-		t.Error(said)
+	if !strings.Contains(description, "REPLICAS LOST: ") || !strings.Contains(description, "next step: unkai attach 0000000000000005") {
+		t.Error(description)
 	}
-	if h := holes(top, 5); h.Remedy != "unkai rebalance" {
-		t.Errorf("with that node away: %+v", h)
+	if h := underReplication(top, 5); h.Remedy != "unkai rebalance" {
+		t.Errorf("with node 5 down: got %+v", h)
 	}
 	for name, remedy := range map[string]func(*topology.Topology) (topology.Topology, error){
-		"attach": begin(topology.KindAttach, 5), "rebalance": begin(topology.KindRebalance),
+		"attach": startJob(topology.KindAttach, 5), "rebalance": startJob(topology.KindRebalance),
 	} {
-		mended := after(t, top, remedy, arrive)
-		if s := NewFaultTolerance(mended, func(unkai.NodeID) bool { return true }, nobody); s.UnderReplicated != nil || s.Writes.Nodes != 1 || mended.Job != nil {
-			t.Errorf("%s does not help: %+v, %+v", name, s.UnderReplicated, mended.Job)
+		repaired := applyChanges(t, top, remedy, completeJob)
+		if s := NewFaultTolerance(repaired, func(unkai.NodeID) bool { return true }, never); s.UnderReplicated != nil || s.Writes.Nodes != 1 || repaired.Job != nil {
+			t.Errorf("%s does not help: %+v, %+v", name, s.UnderReplicated, repaired.Job)
 		}
 	}
 }
 
-// Namespaces with another R and W than the cluster have a line of their own.
-func TestSurvivalOfNamespaces(t *testing.T) {
-	top := after(t, five(t),
+// Namespaces whose R and W differ from the cluster's get their own line.
+func TestDescribeNamespaceTolerance(t *testing.T) {
+	top := applyChanges(t, newFiveNodeTopology(t),
 		func(top *topology.Topology) (topology.Topology, error) {
 			return top.RaiseFeatureLevel(topology.MaxFeatureLevel)
 		},
@@ -233,10 +231,10 @@ func TestSurvivalOfNamespaces(t *testing.T) {
 	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false })
 	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
 	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
-		t.Errorf("not said: %s\n%v", want, s.Describe())
+		t.Errorf("missing: %s\n%v", want, s.Describe())
 	}
 	many := NamespaceTolerance{Prefixes: []string{"a", "b", "c", "d", "e", "f"}, Mode: "strong", Nodes: -1}
-	if got, want := many.say(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
+	if got, want := many.describeTolerance(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+)
+
+// respondRedacted is like respondJSON for reports that contain keys. It passes f a function that
+// hides a key if the client may not read it.
+func (s *Server) respondRedacted(w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error)) {
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr != nil {
+		s.writeError(w, *httpErr)
+		return
+	}
+	s.respondJSON(w, func() (any, error) {
+		return f(func(key *string, hidden *bool) {
+			if grant != nil && !grant.AllowsKey(access.Read, []byte(*key)) {
+				*key, *hidden = "", true
+			}
+		})
+	})
+}
+
+func (s *Server) handleHotKeys(w http.ResponseWriter, r *http.Request) {
+	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
+		report, err := s.cfg.Cluster.HotKeys(r.Context())
+		for i := range report.Keys {
+			hide(&report.Keys[i].Key, &report.Keys[i].Hidden)
+		}
+		return report, err
+	})
+}
+
+func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
+	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
+		report, err := s.cfg.Cluster.SlowOperations(r.Context(), 0)
+		for i := range report.Operations {
+			op := &report.Operations[i]
+			if hide(&op.Key, &op.Hidden); op.Hidden {
+				op.Error = redactKey(op.Error)
+			}
+		}
+		return report, err
+	})
+}
+
+// redactKey truncates an error text at the first quote, because errors such as those for corrupt
+// records quote the key.
+func redactKey(text string) string {
+	before, _, hasQuote := strings.Cut(text, `"`)
+	if hasQuote {
+		before += "…"
+	}
+	return before
+}
+
+func (s *Server) handleSetSlowThreshold(w http.ResponseWriter, r *http.Request) {
+	var req api.SlowLogRequest
+	s.handleJSON(w, r, &req, func() (any, error) {
+		if !(req.ThresholdSeconds > 0 && req.ThresholdSeconds < 1e6) {
+			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds", api.ErrBadRequest)
+		}
+		report, err := s.cfg.Cluster.SlowOperations(r.Context(), time.Duration(req.ThresholdSeconds*float64(time.Second)))
+		report.Operations = []api.SlowOperation{} // The operate permission does not allow reading all keys.
+		return report, err
+	})
+}

@@ -1,0 +1,20 @@
+// Package admin is the HTTP server of nodes and gateways. It serves health checks, metrics,
+// status, profiles, cluster operations, backups and keys.
+//
+// # Request handling
+//
+//  1. limitListener admits at most MaxConns connections and evicts idle ones at the limit.
+//  2. checkHost rejects unknown host names on loopback addresses, to prevent DNS rebinding.
+//  3. routeKeys serves /v1/keys/KEY without the mux, which would alter some keys.
+//  4. The mux sets the route's write deadline, checks its permission and calls its handler.
+//
+// The routes for keys and namespaces check permissions in their handlers, because the result
+// depends on the key. Routes that change the cluster or return values reject requests from web
+// pages. Errors from handlers carry a code in the header api.CodeHeader.
+//
+// # Concurrency
+//
+// Start runs the accept loop in one goroutine, and net/http adds one per connection. The
+// functions in Config are therefore called concurrently, also while the process starts or stops.
+// The only lock is limitListener.mu. It is never held while a handler runs.
+package admin

@@ -1,0 +1,332 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// FaultTolerance describes the cluster's current availability and the failures that it tolerates,
+// as seen by the reporting node.
+type FaultTolerance struct {
+	// HasEventual reports whether always-writable namespaces exist. If so, Namespaces describes
+	// them, and all other fields apply to strong keys.
+	HasEventual bool      `json:"mixed,omitempty"`
+	Writes      Tolerance `json:"writes"`
+	Reads       Tolerance `json:"reads"`
+	// Zones lists the named zones that have live nodes.
+	Zones       []string `json:"zones,omitempty"`
+	Unreachable []string `json:"away"`
+	Nodes       int      `json:"nodes"` // Including unreachable nodes
+	// Full lists the nodes whose stores are full. GrowingWrites is the tolerance of writes that
+	// need more space, with full nodes counted as down. Both are unset if no node is full.
+	Full          []string   `json:"full,omitempty"`
+	GrowingWrites *Tolerance `json:"growth,omitempty"`
+	// Recoveries lists the unreachable nodes whose return would help buckets without a quorum.
+	// LostBuckets counts the buckets that have no quorum even if all nodes return.
+	Recoveries  []NodeRecovery `json:"back,omitempty"`
+	LostBuckets int            `json:"lost"`
+	// HandoffPending lists unreachable nodes whose buckets have moved to other nodes. The cluster
+	// waits for them because they may store the only copy of some writes to always-writable keys.
+	HandoffPending []string `json:"owing,omitempty"`
+	// UnderReplicated describes the buckets that have lost a replica, or is nil.
+	UnderReplicated *UnderReplication `json:"holes,omitempty"`
+	// CriticalNodes lists the nodes that some bucket needs for a quorum. Any other node may be
+	// restarted.
+	CriticalNodes []string `json:"needed"`
+	// RestartSafe reports whether a rolling restart is safe now.
+	RestartSafe bool          `json:"restart_safe"`
+	Managers    ManagerQuorum `json:"managers"`
+	Buckets     int           `json:"buckets"`
+	// Unavailable counts the buckets that lack a read or write quorum.
+	Unavailable int `json:"unavailable"`
+	Migrating   int `json:"moving"` // Buckets that are migrating to other replicas
+	// Namespaces covers the namespaces whose R and W differ from the cluster's.
+	Namespaces []NamespaceTolerance `json:"namespaces,omitempty"`
+}
+
+// NamespaceTolerance is the fault tolerance of the namespaces that share one R and W.
+type NamespaceTolerance struct {
+	Prefixes []string `json:"prefixes"`
+	Mode     string   `json:"regime"`
+	// Nodes and Zones are how many arbitrary nodes or zones can fail before some keys become
+	// unavailable. They are -1 if some keys are already unavailable.
+	Nodes int  `json:"nodes"`
+	Zones *int `json:"zones,omitempty"`
+	// Disks is how many nodes can lose their data without the loss of an acknowledged write.
+	Disks int `json:"lost"`
+}
+
+// Tolerance is the fault tolerance of either reads or writes.
+type Tolerance struct {
+	// Nodes is how many arbitrary nodes can fail before a bucket loses its quorum, or -1 if a
+	// bucket has already lost it. Zones is the same for whole zones.
+	Nodes int  `json:"nodes"`
+	Zones *int `json:"zones,omitempty"`
+	// CriticalZones lists the zones whose failure alone makes a bucket unavailable.
+	CriticalZones []string `json:"needed_zones,omitempty"`
+	// WithoutQuorum counts the buckets that have no quorum now. Buckets lists the first few.
+	WithoutQuorum int   `json:"without_quorum"`
+	Buckets       []int `json:"buckets,omitempty"`
+}
+
+// NodeRecovery is the effect that a node's return would have on buckets without a quorum.
+type NodeRecovery struct {
+	Node      string `json:"node"`
+	Buckets   int    `json:"buckets"` // Buckets that need this node
+	Recovered int    `json:"enough"`  // Buckets that need only this node
+}
+
+// ManagerQuorum describes the managers, which decide the topology.
+type ManagerQuorum struct {
+	Nodes []string `json:"nodes"`
+	Alive int      `json:"alive"`
+	// Spare is how many more managers can fail without blocking topology changes. It is negative if
+	// changes are already blocked.
+	Spare int `json:"spare"`
+}
+
+// maxListedBuckets limits the length of Tolerance.Buckets.
+const maxListedBuckets = 16
+
+// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.
+func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool) *FaultTolerance {
+	health := top.Health(isAlive)
+	ft := &FaultTolerance{
+		HasEventual: top.HasMixedModes(), Writes: newTolerance(&health, &health.Writes), Reads: newTolerance(&health, &health.Reads), Zones: health.Zones, LostBuckets: health.LostBuckets,
+		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: formatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
+		Managers: ManagerQuorum{Nodes: formatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare},
+	}
+	for _, n := range top.Nodes {
+		if !isAlive(n.ID) {
+			ft.Unreachable = append(ft.Unreachable, n.ID.String())
+		} else if isFull(n.ID) {
+			ft.Full = append(ft.Full, n.ID.String())
+		}
+	}
+	if len(ft.Full) > 0 {
+		withoutFull := top.Health(func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) })
+		growth := newTolerance(&withoutFull, &withoutFull.Writes)
+		ft.GrowingWrites = &growth
+		if growth.WithoutQuorum == 0 {
+			ft.CriticalNodes = formatNodeIDs(withoutFull.CriticalNodes)
+		}
+	}
+	for _, id := range top.HandoffPending() {
+		if !isAlive(id) {
+			ft.HandoffPending = append(ft.HandoffPending, id.String())
+		}
+	}
+	ft.UnderReplicated = findUnderReplication(top, isAlive)
+	for _, n := range top.NamespaceTolerances(isAlive) {
+		out := NamespaceTolerance{Mode: string(n.Mode), Nodes: n.Nodes, Disks: n.Disks}
+		if len(health.Zones) > 0 {
+			out.Zones = &n.Zones
+		}
+		for _, ns := range n.Namespaces {
+			out.Prefixes = append(out.Prefixes, string(ns.Prefix))
+		}
+		ft.Namespaces = append(ft.Namespaces, out)
+	}
+	for _, r := range health.Recoveries {
+		ft.Recoveries = append(ft.Recoveries, NodeRecovery{Node: r.Node.String(), Buckets: r.Buckets, Recovered: r.Recovered})
+	}
+	ft.RestartSafe = len(ft.CriticalNodes) == 0 && ft.Unavailable == 0
+	return ft
+}
+
+func newTolerance(health *topology.Health, src *topology.Tolerance) Tolerance {
+	out := Tolerance{Nodes: src.Nodes, CriticalZones: src.CriticalZones, WithoutQuorum: len(src.WithoutQuorum)}
+	if len(health.Zones) > 0 {
+		out.Zones = &src.Zones
+	}
+	for _, b := range src.WithoutQuorum[:min(len(src.WithoutQuorum), maxListedBuckets)] {
+		out.Buckets = append(out.Buckets, int(b))
+	}
+	return out
+}
+
+func formatNodeIDs(ids []unkai.NodeID) []string {
+	out := make([]string, len(ids))
+	for i, id := range ids {
+		out[i] = id.String()
+	}
+	return out
+}
+
+// ToleratedFailures returns how many nodes can fail before a bucket loses its read or write quorum,
+// or -1 if a bucket has already lost it.
+func (ft *FaultTolerance) ToleratedFailures() int { return min(ft.Writes.Nodes, ft.Reads.Nodes) }
+
+// Describe returns a summary for operators. Each line is a label and a text.
+func (ft *FaultTolerance) Describe() (lines [][2]string) {
+	addLine := func(cond bool, label, format string, args ...any) {
+		if cond {
+			lines = append(lines, [2]string{label, fmt.Sprintf(format, args...)})
+		}
+	}
+	for _, op := range []struct {
+		*Tolerance
+		verb string
+	}{{&ft.Writes, "written"}, {&ft.Reads, "read"}} {
+		addLine(op.WithoutQuorum > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are reachable (%s)", ft.formatBucketCount(op.WithoutQuorum), ft.Buckets, op.verb, formatBucketList(op.Buckets, op.WithoutQuorum))
+	}
+	for _, r := range ft.Recoveries {
+		switch {
+		case r.Recovered == r.Buckets:
+			addLine(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
+		case r.Recovered > 0:
+			addLine(true, "recover", "node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Recovered, r.Buckets-r.Recovered)
+		default:
+			addLine(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
+		}
+	}
+	addLine(len(ft.Recoveries) > 0, "next step", "restart these nodes with their data; %s", ft.unrecoverableAdvice())
+	addLine(ft.LostBuckets > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", ft.LostBuckets)
+	addLine(ft.LostBuckets > 0, "next step", "%s", ft.lostBucketsAdvice())
+	if h := ft.UnderReplicated; h != nil && h.Buckets > ft.LostBuckets {
+		addLine(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
+		addLine(true, "next step", "%s", h.Remedy)
+	}
+	addLine(len(ft.Unreachable) > 0, "down", "%s", strings.Join(ft.Unreachable, ", "))
+	for _, id := range ft.HandoffPending {
+		addLine(true, "waiting for", "node %s: its buckets have moved, but it may store the only copy of some writes to always-writable "+
+			"keys. %s", id, ft.pendingHandoffAdvice(id))
+	}
+	addLine(true, "tolerates", "%s", ft.describeNodeFailures())
+	if g := ft.GrowingWrites; g != nil {
+		fullNodes := strings.Join(ft.Full, ", ")
+		addLine(g.WithoutQuorum > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", fullNodes, g.WithoutQuorum, ft.Buckets)
+		addLine(g.WithoutQuorum == 0, "FULL", "%s: writes of new data tolerate %s", fullNodes, formatFailures(g.Nodes, "node"))
+	}
+	if ft.Writes.Zones != nil && ft.Unavailable == 0 {
+		addLine(true, "zones", "%s", ft.describeZoneFailures())
+	}
+	for _, n := range ft.Namespaces {
+		addLine(true, "namespaces", "%s", n.describeTolerance())
+	}
+	addLine(true, "restart", "%s", ft.describeRestartSafety())
+	addLine(true, "managers", "%s", ft.Managers.describeQuorum())
+	addLine(ft.Migrating > 0, "migrating", "%d of %d buckets are migrating to other replicas", ft.Migrating, ft.Buckets)
+	return lines
+}
+
+// formatBucketCount formats n, and notes that only strong keys are affected if other keys exist.
+func (ft *FaultTolerance) formatBucketCount(n int) string {
+	if ft.HasEventual {
+		return fmt.Sprintf("strong keys of %d", n)
+	}
+	return strconv.Itoa(n)
+}
+
+// DescribeUnavailable returns a sentence with the number of unavailable buckets.
+func (ft *FaultTolerance) DescribeUnavailable() string {
+	return fmt.Sprintf("%s of %d buckets are unavailable", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
+}
+
+func (ft *FaultTolerance) describeNodeFailures() string {
+	writes, reads, subject := ft.Writes.Nodes, ft.Reads.Nodes, "buckets"
+	if ft.HasEventual {
+		subject = "strong keys"
+	}
+	switch {
+	case writes < 0 && reads < 0:
+		return "no further failures: some " + subject + " cannot be read or written"
+	case writes < 0:
+		return "reads tolerate " + formatFailures(reads, "node") + "; some " + subject + " cannot be written"
+	case reads < 0:
+		return "writes tolerate " + formatFailures(writes, "node") + "; some " + subject + " cannot be read"
+	case writes == 0 && reads == 0:
+		return "0 node failures: if another node fails, some " + subject + " become unavailable"
+	case writes == reads:
+		return formatFailures(writes, "node") + " with all " + subject + " still available"
+	}
+	return "writes tolerate " + formatFailures(writes, "node") + ", reads " + formatFailures(reads, "node")
+}
+
+// maxPrefixes is the maximum number of namespace prefixes listed in one line.
+const maxPrefixes = 4
+
+func (n *NamespaceTolerance) describeTolerance() string {
+	names := slices.Clone(n.Prefixes[:min(len(n.Prefixes), maxPrefixes)])
+	if names[0] == "" {
+		names[0] = "keys without a namespace"
+	}
+	list := strings.Join(names, ", ")
+	if more := len(n.Prefixes) - maxPrefixes; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	summary := "tolerates " + formatFailures(n.Nodes, "node")
+	switch {
+	case n.Nodes < 0:
+		return fmt.Sprintf("%s (%s): some keys are unavailable", list, n.Mode)
+	case n.Nodes == 0:
+		summary = "available, tolerates 0 node failures"
+	}
+	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Mode, summary, formatFailures(n.Disks, "disk"))
+}
+
+// formatFailures returns a phrase such as "2 node failures".
+func formatFailures(n int, unit string) string {
+	if n == 1 {
+		return "1 " + unit + " failure"
+	}
+	return fmt.Sprintf("%d %s failures", n, unit)
+}
+
+func (ft *FaultTolerance) describeZoneFailures() string {
+	writes, reads := *ft.Writes.Zones, *ft.Reads.Zones
+	critical := slices.Concat(ft.Writes.CriticalZones, ft.Reads.CriticalZones)
+	slices.Sort(critical)
+	critical = slices.Compact(critical)
+	switch {
+	case len(critical) == len(ft.Zones):
+		return fmt.Sprintf("tolerates 0 failures of %d zones", len(ft.Zones))
+	case len(critical) > 0:
+		others := slices.DeleteFunc(slices.Clone(ft.Zones), func(z string) bool { return slices.Contains(critical, z) })
+		return fmt.Sprintf("cannot tolerate the failure of %s; tolerates the failure of any one of %s", strings.Join(critical, ", "), strings.Join(others, ", "))
+	case writes == reads:
+		return fmt.Sprintf("tolerates the failure of any %d of %d zones", writes, len(ft.Zones))
+	}
+	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d", len(ft.Zones), writes, reads)
+}
+
+func (ft *FaultTolerance) describeRestartSafety() string {
+	switch {
+	case len(ft.Recoveries) > 0:
+		return "not safe: first recover the nodes that are down"
+	case ft.Unavailable > 0:
+		return "not safe: some buckets are LOST, and no returning node can recover them"
+	case ft.RestartSafe:
+		return "safe, one node at a time"
+	case len(ft.CriticalNodes)+len(ft.Unreachable) >= ft.Nodes:
+		return "not safe: every live node is needed for a quorum"
+	case len(ft.CriticalNodes) > 4:
+		return fmt.Sprintf("not safe: %d nodes are each needed for a quorum", len(ft.CriticalNodes))
+	}
+	return "not safe for " + strings.Join(ft.CriticalNodes, ", ") + " (needed for a quorum); safe for the other nodes"
+}
+
+func (m *ManagerQuorum) describeQuorum() string {
+	reachable := fmt.Sprintf("%d of %d reachable", m.Alive, len(m.Nodes))
+	switch {
+	case m.Spare < 0:
+		return reachable + ": the topology cannot change; reads and writes do not need the managers"
+	case m.Spare == 0:
+		return reachable + ": one more failure would block topology changes"
+	}
+	return fmt.Sprintf("%s; %d more can fail without blocking topology changes", reachable, m.Spare)
+}
+
+// formatBucketList joins bucket numbers, with an ellipsis if they are fewer than total.
+func formatBucketList(buckets []int, total int) string {
+	text := strings.Trim(fmt.Sprint(buckets), "[]")
+	if total > len(buckets) {
+		text += " …"
+	}
+	return text
+}

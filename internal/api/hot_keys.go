@@ -1,0 +1,17 @@
+package api
+
+// HotKeys is the JSON of /v1/hot: the cluster's most requested keys, hottest first, estimated by
+// sampling.
+type HotKeys struct {
+	Keys []HotKey `json:"keys"`
+	// Unresponsive lists the nodes that did not respond.
+	Unresponsive []string `json:"silent,omitempty"`
+}
+
+// HotKey is a frequently requested key.
+type HotKey struct {
+	Key      string   `json:"key,omitempty"`    // Empty if Hidden
+	Hidden   bool     `json:"hidden,omitempty"` // The client lacks permission to read the key
+	Rate     float64  `json:"operations_per_second"`
+	Replicas []string `json:"replicas"`
+}
