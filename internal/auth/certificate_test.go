@@ -20,10 +20,10 @@ func TestRemovedUserDoesNotFallBackToMorePermissions(t *testing.T) {
 	admin := topology.User{Name: "admin", Grant: access.FullAccess}
 	reader := topology.User{Name: "reader", Grant: access.Grant{Permissions: access.Read}, PasswordHash: string(hash)}
 	top := &topology.Topology{Users: []topology.User{admin, reader}}
-	g := New(Config{Topology: func() *topology.Topology { return top }})
+	auth := New(Config{Topology: func() *topology.Topology { return top }})
 	connect := func(name string) Client {
 		chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: name}}}
-		return g.NewClient("127.0.0.1:1", &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}})
+		return auth.NewClient("127.0.0.1:1", &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}})
 	}
 	byCertificate, byPassword := connect("reader"), connect("admin")
 	if err := byPassword.Login("reader", "secret"); err != nil {

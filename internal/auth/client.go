@@ -11,88 +11,91 @@ import (
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
 type Client struct {
-	guard       *Authenticator
-	from        string
+	auth        *Authenticator
+	source      string
 	certificate string // common name of the verified client certificate
 	name        string // the user it authenticated as, even if that user was removed since
-	hash        string // of the password it logged in with; "": it used its certificate
+	hash        string // Hash of the password it logged in with, or "" if it used its certificate
 
-	top   *topology.Topology // from which grant and known were computed
-	grant *access.Grant
-	known bool
+	top           *topology.Topology // The topology from which grant and authenticated were computed
+	grant         *access.Grant
+	authenticated bool
 }
 
-// unready is what clients may do before the users are known.
-var unready = access.Grant{Permissions: access.Monitor}
+// startupGrant holds the permissions of clients before the users are known.
+var startupGrant = access.Grant{Permissions: access.Monitor}
 
-// NewClient returns the state of a new connection from an address. by is nil without TLS.
-func (g *Authenticator) NewClient(from string, by *tls.ConnectionState) Client {
-	c := Client{guard: g, from: addressOf(from)}
-	if by != nil && len(by.VerifiedChains) > 0 {
-		c.certificate = by.VerifiedChains[0][0].Subject.CommonName
+// NewClient returns the state of a new connection. tlsState is nil without TLS.
+func (a *Authenticator) NewClient(remoteAddr string, tlsState *tls.ConnectionState) Client {
+	c := Client{auth: a, source: rateLimitSource(remoteAddr)}
+	if tlsState != nil && len(tlsState.VerifiedChains) > 0 {
+		c.certificate = tlsState.VerifiedChains[0][0].Subject.CommonName
 	}
-	c.refresh(g.cfg.Topology())
+	c.refreshGrant(a.cfg.Topology())
 	return c
 }
 
 // Login authenticates the client with a password. It may take a second.
 func (c *Client) Login(name, password string) error {
-	hash, err := c.guard.login(c.from, name, password)
+	hash, err := c.auth.checkPassword(c.source, name, password)
 	if err != nil {
 		return err
 	}
 	c.name, c.hash = name, hash
-	c.refresh(c.guard.cfg.Topology())
-	if !c.known { // the user was removed during the check
+	c.refreshGrant(c.auth.cfg.Topology())
+	if !c.authenticated { // the user was removed during the check
 		return ErrInvalidCredentials
 	}
 	return nil
 }
 
 // GrantChanged reports whether the permissions may have changed since the last call of Grant.
-func (c *Client) GrantChanged() bool { return c.guard.cfg.Topology() != c.top }
+func (c *Client) GrantChanged() bool { return c.auth.cfg.Topology() != c.top }
 
 // Grant returns the client's current permissions. nil means unrestricted.
 func (c *Client) Grant() *access.Grant {
 	if c.GrantChanged() {
-		c.refresh(c.guard.cfg.Topology())
+		c.refreshGrant(c.auth.cfg.Topology())
 	}
 	return c.grant
 }
 
 // NeedsLogin reports whether the client must authenticate first, as of the last call of Grant.
-func (c *Client) NeedsLogin() bool { return !c.known && c.grant != nil && c.grant.Permissions == 0 }
+func (c *Client) NeedsLogin() bool {
+	return !c.authenticated && c.grant != nil && c.grant.Permissions == 0
+}
 
 // Username returns the username, or "" if the client is not authenticated.
 func (c *Client) Username() string {
-	if !c.known {
+	if !c.authenticated {
 		return ""
 	}
 	return c.name
 }
 
 // HasUsers reports whether the cluster has any user.
-func (g *Authenticator) HasUsers() bool {
-	top := g.cfg.Topology()
+func (a *Authenticator) HasUsers() bool {
+	top := a.cfg.Topology()
 	return top != nil && len(top.Users) > 0
 }
 
 // IsUser reports whether a user exists.
-func (g *Authenticator) IsUser(name string) bool {
-	top := g.cfg.Topology()
+func (a *Authenticator) IsUser(name string) bool {
+	top := a.cfg.Topology()
 	return top != nil && top.User(name) != nil
 }
 
-// refresh computes the client's permissions. If its user was removed or has a new password, it has
-// none until it logs in again: as an anonymous client or by its certificate it could have more.
-func (c *Client) refresh(top *topology.Topology) {
-	c.top, c.known, c.grant = top, false, nil
+// refreshGrant computes the client's permissions. If its user was removed or has a new password, it
+// has none until it logs in again, because as an anonymous client or by its certificate it could
+// have more.
+func (c *Client) refreshGrant(top *topology.Topology) {
+	c.top, c.authenticated, c.grant = top, false, nil
 	if c.name == LocalUsername {
-		c.known = true
+		c.authenticated = true
 		return
 	}
 	if top == nil {
-		c.grant = &unready
+		c.grant = &startupGrant
 		return
 	}
 	if c.name == "" && top.User(c.certificate) != nil {
@@ -100,10 +103,10 @@ func (c *Client) refresh(top *topology.Topology) {
 	}
 	switch u := top.User(c.name); {
 	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):
-		c.known, c.grant = true, &u.Grant
-		if p := c.guard.cfg.Prefix; p != "" {
-			under := u.StripPrefix(p)
-			c.grant = &under
+		c.authenticated, c.grant = true, &u.Grant
+		if p := c.auth.cfg.Prefix; p != "" {
+			stripped := u.StripPrefix(p)
+			c.grant = &stripped
 		}
 	case top.AuthRequired || c.name != "":
 		c.grant = &access.Grant{}
@@ -111,13 +114,13 @@ func (c *Client) refresh(top *topology.Topology) {
 }
 
 // AuthRequired reports whether clients must authenticate.
-func (g *Authenticator) AuthRequired() bool {
-	top := g.cfg.Topology()
+func (a *Authenticator) AuthRequired() bool {
+	top := a.cfg.Topology()
 	return top != nil && top.AuthRequired
 }
 
 // Ready reports whether the users are known.
-func (g *Authenticator) Ready() bool { return g.cfg.Topology() != nil }
+func (a *Authenticator) Ready() bool { return a.cfg.Topology() != nil }
 
 // LooksGenerated reports whether a password has the form of those that Unkai generates with rand.Text.
 func LooksGenerated(password []byte) bool {

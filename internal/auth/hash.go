@@ -12,7 +12,7 @@ const (
 	maxCost = 14
 )
 
-// ValidateHash returns an error unless hash could be the result of Hash.
+// ValidateHash returns an error unless hash could be the result of HashPassword.
 func ValidateHash(hash string) error {
 	if cost, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) != hashLen || cost > maxCost {
 		return fmt.Errorf("invalid password hash: must be a bcrypt hash with a cost of at most %d", maxCost)

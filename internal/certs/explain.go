@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// explained wraps an error with a clearer message.
-type explained struct {
+// explainedError wraps an error with a clearer message.
+type explainedError struct {
 	text string
 	error
 }
 
-func (e explained) Error() string { return e.text }
+func (e explainedError) Error() string { return e.text }
 
-// Unwrap gives the error itself.
-func (e explained) Unwrap() error { return e.error }
+// Unwrap returns the original error.
+func (e explainedError) Unwrap() error { return e.error }
 
-func expired(c *x509.Certificate) error {
+func expiredError(c *x509.Certificate) error {
 	return fmt.Errorf("expired on %s", c.NotAfter.Format(time.DateOnly))
 }
 
 // alerts maps TLS alerts from the remote side to explanations.
-var alerts = []struct{ says, means string }{
+var alerts = []struct{ text, explanation string }{
 	{"tls: certificate required", "the remote side requires a client certificate: pass --tls-cert and --tls-key"},
 	{"tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate"},
 	{"tls: expired certificate", "the local certificate has expired"},
@@ -35,14 +35,14 @@ var alerts = []struct{ says, means string }{
 
 // ExplainError rewords a failed TLS handshake for operators. It returns other errors unchanged.
 func ExplainError(err error) error {
-	var done explained
+	var explained explainedError
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError
 	var record tls.RecordHeaderError
 	text := ""
 	switch {
-	case err == nil, errors.As(err, &done):
+	case err == nil, errors.As(err, &explained):
 		return err
 	case errors.As(err, &unknown):
 		text = "the remote certificate was issued by a CA that is not in --tls-ca"
@@ -52,7 +52,7 @@ func ExplainError(err error) error {
 	case errors.As(err, &host):
 		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		text = "the remote certificate " + expired(invalid.Cert).Error()
+		text = "the remote certificate " + expiredError(invalid.Cert).Error()
 		if time.Now().Before(invalid.Cert.NotBefore) {
 			text = fmt.Sprintf("the remote certificate is not valid before %s: check the clock", invalid.Cert.NotBefore.Format(time.DateOnly))
 		}
@@ -62,13 +62,13 @@ func ExplainError(err error) error {
 		text = "the remote side does not use TLS"
 	default:
 		for _, a := range alerts {
-			if strings.Contains(err.Error(), a.says) {
-				text = a.means
+			if strings.Contains(err.Error(), a.text) {
+				text = a.explanation
 			}
 		}
 	}
 	if text == "" {
 		return err
 	}
-	return explained{text, err}
+	return explainedError{text, err}
 }

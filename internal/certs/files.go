@@ -1,4 +1,3 @@
-// Package certs loads and reloads certificates, and builds the TLS configurations of all ports.
 package certs
 
 import (
@@ -15,24 +14,24 @@ import (
 
 // Files are the paths of PEM files. Errors refer to them by their flags.
 type Files struct {
-	// Cert is a certificate with its intermediates; "": none.
+	// Cert holds the certificate and its intermediates. It may be empty.
 	Cert string
-	// Key is its private key; "": it is in Cert, too.
+	// Key holds the private key. If it is empty, the key is in Cert.
 	Key string
-	// CA has the trusted certificate authorities; "": none.
+	// CA holds the trusted certificate authorities. It may be empty.
 	CA string
 }
 
-// material is what was in the files.
-type material struct {
-	sum   [sha256.Size]byte // of all of them
-	cert  *tls.Certificate  // nil: none
-	roots *x509.CertPool    // nil: none
+// bundle is the parsed content of Files.
+type bundle struct {
+	digest [sha256.Size]byte // Of all the files
+	cert   *tls.Certificate  // nil without Files.Cert
+	roots  *x509.CertPool    // nil without Files.CA
 }
 
-// sum returns a digest of the files, to detect changes.
-func (f Files) sum() ([sha256.Size]byte, error) {
-	all := sha256.New()
+// computeDigest hashes the files, to detect changes.
+func (f Files) computeDigest() ([sha256.Size]byte, error) {
+	hash := sha256.New()
 	for _, file := range []struct{ flag, path string }{{"tls-cert", f.Cert}, {"tls-key", f.Key}, {"tls-ca", f.CA}} {
 		var b []byte
 		if file.path != "" {
@@ -41,52 +40,52 @@ func (f Files) sum() ([sha256.Size]byte, error) {
 				return [sha256.Size]byte{}, fmt.Errorf("%s: %w", file.flag, err)
 			}
 		}
-		one := sha256.Sum256(b)
-		_, _ = all.Write(one[:]) // a hash takes everything
+		fileDigest := sha256.Sum256(b)
+		_, _ = hash.Write(fileDigest[:]) // It never fails.
 	}
-	return [sha256.Size]byte(all.Sum(nil)), nil
+	return [sha256.Size]byte(hash.Sum(nil)), nil
 }
 
 // load reads all files.
-func (f Files) load() (*material, error) {
+func (f Files) load() (*bundle, error) {
 	if f.Cert == "" && f.Key != "" {
 		return nil, errors.New("tls-cert: required with --tls-key")
 	}
-	m := new(material)
+	loaded := new(bundle)
 	var err error
-	if m.sum, err = f.sum(); err != nil { // first: what changes meanwhile is noticed
+	if loaded.digest, err = f.computeDigest(); err != nil { // Hash first, so that the next poll notices a concurrent change.
 		return nil, err
 	}
 	if f.Cert != "" {
-		if m.cert, err = f.pair(); err != nil {
+		if loaded.cert, err = f.loadKeyPair(); err != nil {
 			return nil, err
 		}
 	}
 	if f.CA != "" {
-		text, certs, err := read(f.CA)
+		contents, certs, err := readPEMFile(f.CA)
 		if err != nil {
 			return nil, fmt.Errorf("tls-ca: %w", err)
 		}
 		if len(certs) == 0 {
-			return nil, fmt.Errorf("tls-ca: %s %w", f.CA, text.lacks("certificate"))
+			return nil, fmt.Errorf("tls-ca: %s %w", f.CA, contents.missingError("certificate"))
 		}
-		m.roots = x509.NewCertPool()
+		loaded.roots = x509.NewCertPool()
 		for _, c := range certs {
-			m.roots.AddCert(c)
+			loaded.roots.AddCert(c)
 		}
 	}
-	return m, nil
+	return loaded, nil
 }
 
-// pair loads the certificate and its key. The leaf may be anywhere in the chain.
-func (f Files) pair() (*tls.Certificate, error) {
-	text, certs, err := read(f.Cert)
+// loadKeyPair loads the certificate and its key. The leaf may be anywhere in the chain.
+func (f Files) loadKeyPair() (*tls.Certificate, error) {
+	contents, certs, err := readPEMFile(f.Cert)
 	if err != nil {
 		return nil, fmt.Errorf("tls-cert: %w", err)
 	}
 	if len(certs) == 0 {
-		err := text.lacks("certificate")
-		if len(text.keys) > 0 && f.Key != "" {
+		err := contents.missingError("certificate")
+		if len(contents.keys) > 0 && f.Key != "" {
 			err = errors.New("contains a key and no certificate: are --tls-cert and --tls-key swapped?")
 		}
 		return nil, fmt.Errorf("tls-cert: %s %w", f.Cert, err)
@@ -94,12 +93,12 @@ func (f Files) pair() (*tls.Certificate, error) {
 	flag, path := "tls-cert", f.Cert
 	if f.Key != "" {
 		flag, path = "tls-key", f.Key
-		if text, _, err = read(f.Key); err != nil {
+		if contents, _, err = readPEMFile(f.Key); err != nil {
 			return nil, fmt.Errorf("tls-key: %w", err)
 		}
 	}
-	key, err := text.key()
-	if err != nil && f.Key == "" && len(text.keys) == 0 {
+	key, err := contents.parsePrivateKey()
+	if err != nil && f.Key == "" && len(contents.keys) == 0 {
 		err = errors.New("contains no private key: pass the key file with --tls-key")
 	}
 	if err != nil {
@@ -108,7 +107,7 @@ func (f Files) pair() (*tls.Certificate, error) {
 	out := &tls.Certificate{PrivateKey: key}
 	var chain [][]byte
 	for _, c := range certs {
-		if own, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); out.Leaf == nil && ok && own.Equal(c.PublicKey) {
+		if publicKey, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); out.Leaf == nil && ok && publicKey.Equal(c.PublicKey) {
 			out.Leaf = c
 		} else {
 			chain = append(chain, c.Raw)
@@ -121,20 +120,20 @@ func (f Files) pair() (*tls.Certificate, error) {
 	return out, nil
 }
 
-// content is what a file holds.
-type content struct {
-	keys   []*pem.Block
-	others []string // what else there is
-	binary bool
+// pemContents describes the blocks of a PEM file other than certificates.
+type pemContents struct {
+	keys       []*pem.Block
+	otherTypes []string // Types of the remaining blocks
+	isDER      bool
 }
 
-// read parses a PEM file. A block that cannot be decoded is an error, not skipped.
-func read(path string) (*content, []*x509.Certificate, error) {
+// readPEMFile parses a PEM file. A block that cannot be decoded is an error, not skipped.
+func readPEMFile(path string) (*pemContents, []*x509.Certificate, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	text := &content{binary: len(b) > 0 && b[0] == 0x30} // a sequence in DER
+	contents := &pemContents{isDER: len(b) > 0 && b[0] == 0x30} // 0x30 starts a DER sequence.
 	blocks, err := decodePEM(b)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
@@ -151,29 +150,28 @@ func read(path string) (*content, []*x509.Certificate, error) {
 		case block.Type == "PKCS7":
 			return nil, nil, fmt.Errorf("%s contains a PKCS7 bundle: convert it with 'openssl pkcs7 -print_certs'", path)
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
-			text.keys = append(text.keys, block)
+			contents.keys = append(contents.keys, block)
 		default:
-			text.others = append(text.others, block.Type)
+			contents.otherTypes = append(contents.otherTypes, block.Type)
 		}
 	}
-	return text, certs, nil
+	return contents, certs, nil
 }
 
-// lacks describes what the file contains instead of what was wanted.
-func (c *content) lacks(wanted string) error {
+// missingError describes what the file contains instead of the wanted block.
+func (c *pemContents) missingError(wanted string) error {
 	switch {
-	case c.binary:
+	case c.isDER:
 		return errors.New("is binary: convert it to PEM with 'openssl x509' or, for .p12 and .pfx, 'openssl pkcs12 -nodes'")
-	case len(c.others) > 0:
-		return fmt.Errorf("contains no %s, only: %s", wanted, strings.Join(c.others, ", "))
+	case len(c.otherTypes) > 0:
+		return fmt.Errorf("contains no %s, only: %s", wanted, strings.Join(c.otherTypes, ", "))
 	}
 	return fmt.Errorf("contains no %s in PEM format, which starts with -----BEGIN", wanted)
 }
 
-// key is the private key.
-func (c *content) key() (crypto.Signer, error) {
+func (c *pemContents) parsePrivateKey() (crypto.Signer, error) {
 	if len(c.keys) == 0 {
-		return nil, c.lacks("private key")
+		return nil, c.missingError("private key")
 	}
 	b := c.keys[0]
 	if b.Type == "OPENSSH PRIVATE KEY" {

@@ -15,38 +15,37 @@ import (
 	"time"
 )
 
-// patience is how long a test waits for what must happen.
-const patience = time.Minute
+const testTimeout = time.Minute
 
-type logbook struct {
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *logbook) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-func (l *logbook) has(text string) bool {
+func (l *logBuffer) has(text string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Contains(l.text.String(), text)
 }
 
-// echo serves each connection by saying what it is, and then what it is sent.
-func echo(t *testing.T, settings Settings, most int) (addr string, client *tls.Config, log *logbook) {
+// startEchoServer starts a server that writes "TLS " or "plain " and then echoes its input.
+func startEchoServer(t *testing.T, settings Settings, maxHandshakes int) (addr string, client *tls.Config, log *logBuffer) {
 	t.Helper()
 	a := newAuthority(t, "authority")
-	settings.Files = a.files(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	log = new(logbook)
-	s := open(t, settings, log)
+	settings.Files = a.issueFiles(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	log = new(logBuffer)
+	s := openStore(t, settings, log)
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := s.WrapListener(inner, PortClients, most)
+	l := s.WrapListener(inner, PortClients, maxHandshakes)
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for {
@@ -82,17 +81,17 @@ func echo(t *testing.T, settings Settings, most int) (addr string, client *tls.C
 
 func dial(t *testing.T, addr string) net.Conn {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", addr, patience)
+	c, err := net.DialTimeout("tcp", addr, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	return c
 }
 
-// says sends a line, and gives what came back.
-func says(c net.Conn, line string) string {
+// roundTrip sends a line and returns the response line or the error text.
+func roundTrip(c net.Conn, line string) string {
 	if _, err := io.WriteString(c, line+"\n"); err != nil {
 		return err.Error()
 	}
@@ -103,39 +102,39 @@ func says(c net.Conn, line string) string {
 	return strings.TrimSpace(got)
 }
 
-// Who never finishes a handshake keeps nobody out, and nobody who is in is disturbed.
-func TestManyThatNeverFinish(t *testing.T) {
-	addr, client, _ := echo(t, Settings{}, 10)
+// Stalled handshakes neither block new clients nor disturb established connections.
+func TestStalledHandshakesAreEvicted(t *testing.T) {
+	addr, client, _ := startEchoServer(t, Settings{}, 10)
 	client.ServerName = "127.0.0.1"
-	in := tls.Client(dial(t, addr), client)
-	if got := says(in, "first"); got != "TLS first" {
+	conn := tls.Client(dial(t, addr), client)
+	if got := roundTrip(conn, "first"); got != "TLS first" {
 		t.Fatal(got)
 	}
 	var idle []net.Conn
 	for i := range 200 {
 		c := dial(t, addr)
 		if i%2 == 0 {
-			if _, err := c.Write([]byte{recordHandshake, 3, 1, 2}); err != nil { // and no more
+			if _, err := c.Write([]byte{recordHandshake, 3, 1, 2}); err != nil { // An incomplete record header.
 				t.Fatal(err)
 			}
 		}
 		idle = append(idle, c)
 	}
-	if got := says(tls.Client(dial(t, addr), client), "new"); got != "TLS new" {
+	if got := roundTrip(tls.Client(dial(t, addr), client), "new"); got != "TLS new" {
 		t.Error(got)
 	}
-	if got := says(in, "second"); got != "second" {
+	if got := roundTrip(conn, "second"); got != "second" {
 		t.Error(got)
 	}
 	if _, err := idle[0].Read(make([]byte, 1)); err == nil {
-		t.Error("the oldest was not ended")
+		t.Error("the oldest handshake was not aborted")
 	}
 }
 
-// A connection that was given out is no handshake any more, however soon the next one comes.
-func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
+// A connection that Accept has returned is not evicted, however soon the next one arrives.
+func TestAcceptedConnectionIsNotEvicted(t *testing.T) {
 	a := newAuthority(t, "authority")
-	files := a.files(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	files := a.issueFiles(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	client, err := ClientConfig(Files{CA: files.CA})
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +144,7 @@ func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := open(t, Settings{Files: files}, io.Discard).WrapListener(inner, PortClients, 1).(*Listener)
+	l := openStore(t, Settings{Files: files}, io.Discard).WrapListener(inner, PortClients, 1).(*Listener)
 	defer func() {
 		if err := l.Close(); err != nil {
 			t.Error(err)
@@ -156,48 +155,48 @@ func TestAnAcceptedConnectionMakesNoRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		next, other := net.Pipe()
-		in, err := l.Accept()
+		conn, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.begin(next)
-		_, err = io.WriteString(in, "served")
-		if err := errors.Join(err, in.Close(), other.Close()); err != nil {
+		l.startHandshake(next)
+		_, err = io.WriteString(conn, "served")
+		if err := errors.Join(err, conn.Close(), other.Close()); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 func TestWithoutTLS(t *testing.T) {
-	addr, _, log := echo(t, Settings{}, 10)
-	if got := says(dial(t, addr), "get some key"); strings.Contains(got, "get") {
+	addr, _, log := startEchoServer(t, Settings{}, 10)
+	if got := roundTrip(dial(t, addr), "get some key"); strings.Contains(got, "get") {
 		t.Errorf("a client without TLS was served: %s", got)
 	}
-	if got := says(dial(t, addr), "GET / HTTP/1.1\r\nHost: x\r\n\r"); got != "HTTP/1.0 400 Bad Request" {
+	if got := roundTrip(dial(t, addr), "GET / HTTP/1.1\r\nHost: x\r\n\r"); got != "HTTP/1.0 400 Bad Request" {
 		t.Error(got)
 	}
-	for late := time.Now().Add(patience); !log.has("does not use TLS"); time.Sleep(time.Millisecond) {
-		if time.Now().After(late) {
-			t.Fatal("the log does not say why")
+	for deadline := time.Now().Add(testTimeout); !log.has("does not use TLS"); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the failed handshake was not logged")
 		}
 	}
-	addr, client, _ := echo(t, Settings{PlaintextPorts: []string{PortClients}}, 10)
+	addr, client, _ := startEchoServer(t, Settings{PlaintextPorts: []string{PortClients}}, 10)
 	client.ServerName = "127.0.0.1"
-	if got := says(dial(t, addr), "get"); got != "plain get" {
+	if got := roundTrip(dial(t, addr), "get"); got != "plain get" {
 		t.Error(got)
 	}
-	if got := says(tls.Client(dial(t, addr), client), "get"); got != "TLS get" {
+	if got := roundTrip(tls.Client(dial(t, addr), client), "get"); got != "TLS get" {
 		t.Error(got)
 	}
 }
 
-// failing is a listener that has run out of descriptors once.
-type failing struct {
+// failingListener fails its first Accept as if it had run out of file descriptors.
+type failingListener struct {
 	net.Listener
 	once sync.Once
 }
 
-func (f *failing) Accept() (net.Conn, error) {
+func (f *failingListener) Accept() (net.Conn, error) {
 	var err error
 	if f.once.Do(func() { err = errors.New("too many open files") }); err != nil {
 		return nil, err
@@ -205,16 +204,16 @@ func (f *failing) Accept() (net.Conn, error) {
 	return f.Listener.Accept()
 }
 
-func TestAnErrorIsPassedOn(t *testing.T) {
+func TestAcceptErrorIsReturned(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := NewListener(&failing{Listener: inner}, ListenerConfig{MaxHandshakes: 1, Log: slog.New(slog.DiscardHandler)})
+	l := NewListener(&failingListener{Listener: inner}, ListenerConfig{MaxHandshakes: 1, Log: slog.New(slog.DiscardHandler)})
 	if _, err := l.Accept(); err == nil || !strings.Contains(err.Error(), "too many") {
 		t.Error(err)
 	}
-	c := dial(t, inner.Addr().String()) // has not begun
+	c := dial(t, inner.Addr().String()) // Its handshake never starts.
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
@@ -222,6 +221,6 @@ func TestAnErrorIsPassedOn(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("a connection is left")
+		t.Error("a connection is still open after Close")
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// The ports of a process that serves, by the flags that have their addresses.
+// The ports of a server, named after their address flags.
 const (
 	PortClients = "listen"
 	PortHTTP    = "http"
@@ -20,41 +20,41 @@ type Settings struct {
 	Files
 	// RequireClientCert requires a client certificate issued by Files.CA. Otherwise it is optional.
 	RequireClientCert bool
-	// PlaintextPorts names the ports that take connections without TLS, too.
+	// PlaintextPorts names the ports that also accept connections without TLS.
 	PlaintextPorts []string
 }
 
-// Validate says what is wrong with s; each part begins with a setting's name. Ports are those
-// that the process has.
+// Validate returns an error for each invalid setting. Each error starts with the setting's name.
+// ports lists the ports that the process has.
 func (s *Settings) Validate(ports ...string) error {
 	var errs []error
-	bad := func(is bool, format string, args ...any) {
-		if is {
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(s.Cert == "" && s.Key != "", "tls-key: requires --tls-cert")
-	bad(s.Cert == "" && s.CA != "", "tls-ca: requires --tls-cert")
-	bad(s.CA == "" && s.RequireClientCert, "tls-client-cert: requires --tls-ca, the CA of the client certificates")
-	bad(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
+	rejectIf(s.Cert == "" && s.Key != "", "tls-key: requires --tls-cert")
+	rejectIf(s.Cert == "" && s.CA != "", "tls-ca: requires --tls-cert")
+	rejectIf(s.CA == "" && s.RequireClientCert, "tls-client-cert: requires --tls-ca, the CA of the client certificates")
+	rejectIf(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
 		"tls-client-cert: clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", PortClients, PortHTTP)
 	for _, port := range s.PlaintextPorts {
-		bad(!slices.Contains(ports, port), "tls-optional: %q must be one of %s", port, strings.Join(ports, ", "))
+		rejectIf(!slices.Contains(ports, port), "tls-optional: %q must be one of %s", port, strings.Join(ports, ", "))
 	}
 	return errors.Join(errs...)
 }
 
-// AllowsPlaintext reports whether a port takes connections without TLS, too.
+// AllowsPlaintext reports whether a port also accepts connections without TLS.
 func (s *Settings) AllowsPlaintext(port string) bool { return slices.Contains(s.PlaintextPorts, port) }
 
-// WrapListener has the connections of one of this process's ports encrypted, as the settings want it.
-// Most is how many the port may have.
-func (s *Store) WrapListener(l net.Listener, port string, most int) net.Listener {
+// WrapListener adds TLS to one of the process's ports, according to the settings. A nil Store
+// returns l unchanged.
+func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net.Listener {
 	if s == nil {
 		return l
 	}
-	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(s.settings.RequireClientCert), Optional: s.settings.AllowsPlaintext(port), MaxHandshakes: most, PortName: port, Log: s.log})
+	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(s.settings.RequireClientCert), Optional: s.settings.AllowsPlaintext(port), MaxHandshakes: maxHandshakes, PortName: port, Log: s.log})
 }
 
-// HasCA reports whether nodes can know each other by certificates.
+// HasCA reports whether a CA is configured, which nodes need to authenticate by certificate.
 func (s *Store) HasCA() bool { return s != nil && s.settings.CA != "" }

@@ -7,27 +7,27 @@ import (
 	"unkai"
 )
 
-// lister has nodes list the keys of this gateway's clients: those with its prefix, which the clients
-// do not see.
-type lister Gateway
+// prefixLister forwards key listings to the nodes. It adds the gateway's prefix to requests and
+// strips it from results.
+type prefixLister Gateway
 
 // ListPage implements memcache.Lister.
-func (l *lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	whole := *q
-	whole.Prefixes = l.under(q.Prefixes)
-	p, err := l.follower.ListPage(ctx, &whole)
-	for i := range p.Keys {
-		p.Keys[i].Key = p.Keys[i].Key[len(l.cfg.Prefix):]
+func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	prefixed := *q
+	prefixed.Prefixes = l.addPrefix(q.Prefixes)
+	page, err := l.watcher.ListPage(ctx, &prefixed)
+	for i := range page.Keys {
+		page.Keys[i].Key = page.Keys[i].Key[len(l.cfg.Prefix):]
 	}
-	return p, err
+	return page, err
 }
 
 // EstimateCount implements memcache.Lister.
-func (l *lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	return l.follower.EstimateCount(ctx, l.under(prefixes))
+func (l *prefixLister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	return l.watcher.EstimateCount(ctx, l.addPrefix(prefixes))
 }
 
-func (l *lister) under(prefixes [][]byte) [][]byte {
+func (l *prefixLister) addPrefix(prefixes [][]byte) [][]byte {
 	if l.cfg.Prefix == "" {
 		return prefixes
 	}
@@ -35,8 +35,8 @@ func (l *lister) under(prefixes [][]byte) [][]byte {
 		return [][]byte{[]byte(l.cfg.Prefix)}
 	}
 	out := make([][]byte, len(prefixes))
-	for i, p := range prefixes {
-		out[i] = slices.Concat([]byte(l.cfg.Prefix), p)
+	for i, page := range prefixes {
+		out[i] = slices.Concat([]byte(l.cfg.Prefix), page)
 	}
 	return out
 }

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// statsTimeout limits one fetch of the cluster's figures.
+	// statsTimeout limits one fetch of the cluster's statistics.
 	statsTimeout = 5 * time.Second
-	// staleAfter is how long "stats" waits for a fetch before it reports the previous figures.
+	// staleAfter is how long "stats" waits for a fetch before it reports the previous values.
 	// Libraries use "stats" as a ping, so a paused node must not delay it for long.
 	staleAfter = 200 * time.Millisecond
-	// firstFetchWait replaces staleAfter while there are no previous figures.
+	// firstFetchWait replaces staleAfter while there are no previous values.
 	firstFetchWait = 2 * time.Second
 )
 
-// statsCache fetches the cluster's figures on demand. Concurrent clients share one fetch.
+// statsCache fetches the cluster's statistics on demand. Concurrent clients share one fetch.
 type statsCache struct {
 	wake wait.Signal
 
@@ -55,7 +55,7 @@ func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *stats
 	}
 }
 
-// get returns current figures if they arrive in time, else the previous ones, else nil.
+// get returns fresh statistics if they arrive in time, otherwise the previous ones or nil.
 func (c *statsCache) get() *stats.Cluster {
 	c.mu.Lock()
 	done, timeout := c.next, staleAfter
@@ -73,55 +73,55 @@ func (c *statsCache) get() *stats.Cluster {
 	return c.latest
 }
 
-func (p *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
+func (gw *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	text, count, err := p.follower.Stats(ctx)
+	text, count, err := gw.watcher.Stats(ctx)
 	out := &stats.Cluster{Total: stats.Store{Items: count.Keys}}
 	if err == nil && text != nil {
 		err = json.Unmarshal(text, out)
 	}
 	if err != nil {
-		p.cfg.Log.Debug("failed to fetch the cluster's statistics", "err", err)
+		gw.cfg.Log.Debug("failed to fetch the cluster's statistics", "err", err)
 		return nil
 	}
 	return out
 }
 
-// stats returns the gateway's part of a section of the memcached command "stats". Figures about
-// stored data are the cluster's; they are left out until a node has reported them.
-func (p *Gateway) stats(section string) ([]memcache.Stat, bool) {
+// statsSection returns the gateway's part of a section of the memcached command "stats". Values
+// about stored data are the cluster's, and are omitted until a node has reported them.
+func (gw *Gateway) statsSection(section string) ([]memcache.Stat, bool) {
 	var out stats.Lines
-	switch top := p.follower.Topology(); section {
+	switch top := gw.watcher.Topology(); section {
 	case "":
-		if cluster := p.clusterStats.get(); cluster != nil {
+		if cluster := gw.clusterStats.get(); cluster != nil {
 			out.AddStore(&cluster.Total)
 			out = append(out, cluster.General...)
 		}
-		out.AddProcess(p.id, top, stats.Operations(p.gateway.Load()))
-		out.Add("unkai_nodes_away", len(top.Nodes)-p.reached())
+		out.AddProcess(gw.id, top, stats.Operations(gw.router.Load()))
+		out.Add("unkai_nodes_away", len(top.Nodes)-gw.countReachableNodes())
 	case "settings":
-		if cluster := p.clusterStats.get(); cluster != nil {
+		if cluster := gw.clusterStats.get(); cluster != nil {
 			out.Add("maxbytes", cluster.Total.Limit)
 		}
-		out.AddLimits(&p.cfg.ClientLimits, p.cfg.Listen)
-		out.Add("prefix", p.cfg.Prefix)
+		out.AddLimits(&gw.cfg.ClientLimits, gw.cfg.Listen)
+		out.Add("prefix", gw.cfg.Prefix)
 		out.Add("buckets", top.Buckets)
-		out.Add("http", addrOf(p.http))
+		out.Add("http", addrOrOff(gw.httpListener))
 	case "items":
-		if cluster := p.clusterStats.get(); cluster != nil {
+		if cluster := gw.clusterStats.get(); cluster != nil {
 			out.AddItems(&cluster.Total)
 		}
 	case "slabs":
-		if cluster := p.clusterStats.get(); cluster != nil {
-			out.AddSlabs(&cluster.Total, p.clients.Stats().Commands)
+		if cluster := gw.clusterStats.get(); cluster != nil {
+			out.AddSlabs(&cluster.Total, gw.clients.Stats().Commands)
 		}
 	case "cluster":
-		if cluster := p.clusterStats.get(); cluster != nil {
+		if cluster := gw.clusterStats.get(); cluster != nil {
 			out = append(out, cluster.Cluster...)
 		}
 	case "peers":
-		out.AddPeers(stats.Links(top.NodeIDs(), p.port.IsAlive, nil, p.port))
+		out.AddPeers(stats.Links(top.NodeIDs(), gw.transport.IsAlive, nil, gw.transport))
 	default:
 		return nil, false
 	}

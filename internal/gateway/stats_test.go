@@ -8,7 +8,7 @@ import (
 	"unkai/internal/stats"
 )
 
-func TestStatsCacheFallsBackToPreviousFigures(t *testing.T) {
+func TestStatsCacheFallsBackToPreviousValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, replies := newStatsCache(), make(chan *stats.Cluster, 1)
 		go c.run(t.Context(), func(ctx context.Context) *stats.Cluster {
@@ -27,7 +27,7 @@ func TestStatsCacheFallsBackToPreviousFigures(t *testing.T) {
 			}
 		}
 		if c.get() != second {
-			t.Error("a fetch that hangs hides the previous figures")
+			t.Error("a hanging fetch hides the previous values")
 		}
 	})
 }

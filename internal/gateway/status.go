@@ -10,47 +10,46 @@ import (
 	"unkai/internal/stats"
 )
 
-func (p *Gateway) openAdmin() {
-	if p.http != nil {
-		p.admin = admin.Start(p.certs.WrapListener(p.http, certs.PortHTTP, admin.MaxConns), admin.Config{Status: p.status, Clients: p.server, Authenticator: p.guard, Hosts: append([]string{p.cfg.HTTP, p.cfg.Listen}, p.cfg.HTTPHosts...), Log: p.cfg.Log}, p.life.Fail)
+func (gw *Gateway) openAdmin() {
+	if gw.httpListener != nil {
+		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Hosts: append([]string{gw.cfg.HTTP, gw.cfg.Listen}, gw.cfg.HTTPHosts...), Log: gw.cfg.Log}, gw.process.Fail)
 	}
 }
 
-// server is where operations go in; nil before there is a cluster.
-func (p *Gateway) server() *memcache.Server {
-	if p.gateway.Load() == nil {
+// memcacheServer returns the server that runs key operations, or nil until the cluster is found.
+func (gw *Gateway) memcacheServer() *memcache.Server {
+	if gw.router.Load() == nil {
 		return nil
 	}
-	return p.clients
+	return gw.clients
 }
 
-func (p *Gateway) closeAdmin() error {
+func (gw *Gateway) closeAdmin() error {
 	switch {
-	case p.admin != nil:
-		return p.admin.Close()
-	case p.http != nil:
-		return p.http.Close()
+	case gw.admin != nil:
+		return gw.admin.Close()
+	case gw.httpListener != nil:
+		return gw.httpListener.Close()
 	}
 	return nil
 }
 
-// state is why the gateway does not serve, or "".
-func (p *Gateway) state() string {
+// notReadyReason returns why the gateway is not serving, or "".
+func (gw *Gateway) notReadyReason() string {
 	switch {
-	case p.life.IsStopping():
+	case gw.process.IsStopping():
 		return "stopping"
-	case p.gateway.Load() == nil:
+	case gw.router.Load() == nil:
 		return "looking for the cluster"
-	case p.reached() == 0:
+	case gw.countReachableNodes() == 0:
 		return "no node of the cluster can be reached"
 	}
 	return ""
 }
 
-// reached is how many members are connected.
-func (p *Gateway) reached() (n int) {
-	for _, id := range p.follower.Topology().NodeIDs() {
-		if p.port.IsAlive(id) {
+func (gw *Gateway) countReachableNodes() (n int) {
+	for _, id := range gw.watcher.Topology().NodeIDs() {
+		if gw.transport.IsAlive(id) {
 			n++
 		}
 	}
@@ -58,18 +57,18 @@ func (p *Gateway) reached() (n int) {
 }
 
 // status returns the gateway's status for /v1/status and the metrics.
-func (p *Gateway) status() api.Status {
-	s := stats.NewStatus(p.cfg.Version, time.Since(p.began), p.state(), p.certs.Status())
-	s.Gateway, s.Addresses = true, api.Addresses{Listen: p.cfg.Listen, HTTP: addrOf(p.http)}
+func (gw *Gateway) status() api.Status {
+	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
+	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: addrOrOff(gw.httpListener)}
 	if !s.Ready {
 		return s
 	}
-	top := p.follower.Topology()
+	top := gw.watcher.Topology()
 	n, r, w := top.Quorum()
 	s.Epoch, s.Buckets, s.Quorum = uint32(top.Epoch), top.Buckets, &api.Quorum{N: n, R: r, W: w}
-	s.Clock, s.ForeignAddresses = new(p.clock.Status()), p.follower.ForeignAddresses()
-	s.Problem = stats.JoinProblems(p.follower.Problem(), &s)
-	s.Clients, s.Operations = stats.Clients(p.clients, p.cfg.MaxConns), stats.Operations(p.gateway.Load())
-	s.Links = stats.Links(top.NodeIDs(), p.port.IsAlive, nil, p.port)
+	s.Clock, s.ForeignAddresses = new(gw.clock.Status()), gw.watcher.ForeignAddresses()
+	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
+	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
+	s.Links = stats.Links(top.NodeIDs(), gw.transport.IsAlive, nil, gw.transport)
 	return s
 }

@@ -1,5 +1,8 @@
-// Package lifecycle holds what the node and gateway processes share: starting, failing and
-// stopping, and the limits on their clients.
+// Package lifecycle starts and stops node and gateway processes, and defines their client limits.
+//
+// Process.Start opens the components and then starts one goroutine that waits for a fatal error.
+// That error or a call of Stop runs Config.Close exactly once, which cancels the background tasks
+// and waits for them. The package takes no locks.
 package lifecycle
 
 import (

@@ -1,5 +1,3 @@
-// Package listen takes the addresses at which a node is reached: all that a name has. A
-// listener can refuse connections for a while and keep its addresses.
 package listen
 
 import (
@@ -13,43 +11,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Listener accepts connections at every address of a name.
+// Listener accepts connections on every local address of a host name.
 type Listener struct {
-	all   []*net.TCPListener
-	conns chan accepted
-	ended sync.WaitGroup
+	sockets     []*net.TCPListener
+	conns       chan acceptResult
+	acceptLoops sync.WaitGroup
 
 	mu      sync.Mutex
-	refuses bool
-	turn    chan struct{} // closed, and replaced, when refuses changes
+	paused  bool
+	changed chan struct{} // Closed and replaced when paused changes
 	closed  chan struct{}
 }
 
-type accepted struct {
+type acceptResult struct {
 	conn net.Conn
 	err  error
 }
 
-// Open listens at HOST:PORT. Of the addresses that a name has, those of other machines, and
-// of a kind that this one does not have, are left out.
+// Open listens on HOST:PORT. It skips the host's addresses that are not local or whose address
+// family is unsupported.
 func Open(address string) (*Listener, error) {
-	hosts, port, err := resolve(context.Background(), address)
+	hosts, port, err := resolveHosts(context.Background(), address)
 	if err != nil {
 		return nil, err
 	}
-	all, err := bind(hosts, port)
+	sockets, err := bindAll(hosts, port)
 	if err != nil {
 		return nil, err
 	}
-	l := &Listener{all: all, conns: make(chan accepted), turn: make(chan struct{}), closed: make(chan struct{})}
-	for _, one := range all {
-		l.ended.Go(func() { l.accept(one) })
+	l := &Listener{sockets: sockets, conns: make(chan acceptResult), changed: make(chan struct{}), closed: make(chan struct{})}
+	for _, socket := range sockets {
+		l.acceptLoops.Go(func() { l.acceptLoop(socket) })
 	}
 	return l, nil
 }
 
-// resolve gives the addresses of a name, IPv4 first.
-func resolve(ctx context.Context, address string) (hosts []string, port int, err error) {
+// resolveHosts returns the IP addresses of HOST:PORT, IPv4 first, and the port.
+func resolveHosts(ctx context.Context, address string) (hosts []string, port int, err error) {
 	host, service, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, 0, err
@@ -60,14 +58,14 @@ func resolve(ctx context.Context, address string) (hosts []string, port int, err
 	switch host {
 	case "":
 		return []string{""}, port, nil
-	case "localhost": // what clients take it for, whatever the system's list of hosts says
+	case "localhost": // Clients may use either address, whatever the hosts file says.
 		return []string{"127.0.0.1", "::1"}, port, nil
 	}
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return nil, 0, err
 	}
-	var others []string
+	var ipv6 []string
 	seen := map[string]bool{}
 	for _, ip := range ips {
 		ip = ip.Unmap()
@@ -77,39 +75,39 @@ func resolve(ctx context.Context, address string) (hosts []string, port int, err
 		case ip.Is4():
 			hosts = append(hosts, text)
 		default:
-			others = append(others, text)
+			ipv6 = append(ipv6, text)
 		}
 		seen[text] = true
 	}
-	return append(hosts, others...), port, nil
+	return append(hosts, ipv6...), port, nil
 }
 
-// Lookup gives the addresses of HOST:PORT; none when the name has none, or they cannot be had.
-func Lookup(ctx context.Context, address string) (all []string) {
-	hosts, port, err := resolve(ctx, address)
+// Lookup returns the addresses of HOST:PORT, or nil if it cannot be resolved.
+func Lookup(ctx context.Context, address string) (addrs []string) {
+	hosts, port, err := resolveHosts(ctx, address)
 	if err != nil {
-		return nil // who connects to the name itself is told why
+		return nil // The caller gets the error when it dials the name itself.
 	}
 	for _, host := range hosts {
-		all = append(all, net.JoinHostPort(host, strconv.Itoa(port)))
+		addrs = append(addrs, net.JoinHostPort(host, strconv.Itoa(port)))
 	}
-	return all
+	return addrs
 }
 
-// bindTries is how often a free port is looked for that is free at every address.
-const bindTries = 100
+// maxBindAttempts limits the search for a port that is free on every address.
+const maxBindAttempts = 100
 
-// bind listens at all hosts that are this machine's, at one port; 0: any that is free.
-func bind(hosts []string, port int) ([]*net.TCPListener, error) {
+// bindAll listens on the same port on all local hosts. Port 0 picks a free port.
+func bindAll(hosts []string, port int) ([]*net.TCPListener, error) {
 	if port != 0 {
-		return bindAt(hosts, port)
+		return bindPort(hosts, port)
 	}
 	var err error
-	for range bindTries {
-		// A port that the system has chosen is lost when connections are refused, one that
-		// was asked for is not.
+	for range maxBindAttempts {
+		// The kernel releases a port that it chose when Pause shuts the socket down, but keeps an
+		// explicitly requested one. So find a free port first, and then bind it explicitly.
 		var free []*net.TCPListener
-		if free, err = bindAt(hosts, 0); err != nil {
+		if free, err = bindPort(hosts, 0); err != nil {
 			return nil, err
 		}
 		port := free[0].Addr().(*net.TCPAddr).Port
@@ -119,9 +117,9 @@ func bind(hosts []string, port int) ([]*net.TCPListener, error) {
 		if err != nil {
 			return nil, err
 		}
-		var all []*net.TCPListener
-		if all, err = bindAt(hosts, port); err == nil {
-			return all, nil
+		var sockets []*net.TCPListener
+		if sockets, err = bindPort(hosts, port); err == nil {
+			return sockets, nil
 		}
 		if !errors.Is(err, unix.EADDRINUSE) {
 			return nil, err
@@ -130,53 +128,53 @@ func bind(hosts []string, port int) ([]*net.TCPListener, error) {
 	return nil, fmt.Errorf("find a free port: %w", err)
 }
 
-func bindAt(hosts []string, port int) ([]*net.TCPListener, error) {
-	var all []*net.TCPListener
-	var missing error
+func bindPort(hosts []string, port int) ([]*net.TCPListener, error) {
+	var sockets []*net.TCPListener
+	var firstErr error
 	for _, host := range hosts {
 		l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 		if err == nil {
-			all = append(all, l.(*net.TCPListener))
+			sockets = append(sockets, l.(*net.TCPListener))
 			continue
 		}
-		if missing == nil {
-			missing = err
+		if firstErr == nil {
+			firstErr = err
 		}
 		if !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.EAFNOSUPPORT) {
-			for _, l := range all {
+			for _, l := range sockets {
 				_ = l.Close()
 			}
 			return nil, err
 		}
 	}
-	if len(all) == 0 {
-		return nil, missing
+	if len(sockets) == 0 {
+		return nil, firstErr
 	}
-	return all, nil
+	return sockets, nil
 }
 
-// accept passes connections at one address on, or turns them away.
-func (l *Listener) accept(from *net.TCPListener) {
+// acceptLoop passes one socket's connections to Accept, and rejects them while paused.
+func (l *Listener) acceptLoop(socket *net.TCPListener) {
 	for {
-		_, before := l.state()
-		conn, err := from.Accept()
-		refuses, now := l.state()
+		_, changedBefore := l.pauseState()
+		conn, err := socket.Accept()
+		paused, changed := l.pauseState()
 		switch {
-		case refuses && err == nil:
-			// It came just before, or the system does not refuse for us. Cut off is the
-			// next best: who asked for nothing yet goes elsewhere.
+		case paused && err == nil:
+			// The connection arrived just before Pause, or this OS cannot refuse connections. Reset
+			// it, so that a client that has sent nothing yet tries another server.
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			_ = conn.Close()
-		case refuses:
+		case paused:
 			select {
-			case <-now:
+			case <-changed:
 			case <-l.closed:
 				return
 			}
-		case err != nil && before != now: // it refused meanwhile
+		case err != nil && changedBefore != changed: // A pause that has since ended caused the error.
 		default:
 			select {
-			case l.conns <- accepted{conn, err}:
+			case l.conns <- acceptResult{conn, err}:
 			case <-l.closed:
 				if err == nil {
 					_ = conn.Close()
@@ -187,25 +185,25 @@ func (l *Listener) accept(from *net.TCPListener) {
 	}
 }
 
-func (l *Listener) state() (refuses bool, turn chan struct{}) {
+func (l *Listener) pauseState() (paused bool, changed chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refuses, l.turn
+	return l.paused, l.changed
 }
 
 // IsPaused reports whether connections are refused.
 func (l *Listener) IsPaused() bool {
-	refuses, _ := l.state()
-	return refuses
+	paused, _ := l.pauseState()
+	return paused
 }
 
-// Pause has connections refused as if nobody listened, while the addresses stay taken.
-func (l *Listener) Pause() { _ = l.set(true) }
+// Pause refuses connections as if the port were closed, but keeps the addresses bound.
+func (l *Listener) Pause() { _ = l.setPaused(true) }
 
-// Resume has connections accepted again.
-func (l *Listener) Resume() error { return l.set(false) }
+// Resume accepts connections again.
+func (l *Listener) Resume() error { return l.setPaused(false) }
 
-func (l *Listener) set(refuses bool) error {
+func (l *Listener) setPaused(paused bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
@@ -213,44 +211,48 @@ func (l *Listener) set(refuses bool) error {
 		return nil
 	default:
 	}
-	if l.refuses == refuses {
+	if l.paused == paused {
 		return nil
 	}
 	var errs []error
-	for _, one := range l.all {
-		errs = append(errs, hush(one, refuses))
+	for _, socket := range l.sockets {
+		errs = append(errs, setSocketPaused(socket, paused))
 	}
-	l.refuses = refuses
-	close(l.turn)
-	l.turn = make(chan struct{})
+	l.paused = paused
+	close(l.changed)
+	l.changed = make(chan struct{})
 	return errors.Join(errs...)
 }
 
-// backlog is how many connections may wait to be accepted; the system has its own limit.
+// backlog is the length of the accept queue. The kernel applies its own limit too.
 const backlog = 1<<16 - 1
 
-// hush has the system refuse connections at an address, or no more. Linux can: shut down, a
-// socket listens no more and is still bound. Elsewhere that is an error, and accept refuses.
-func hush(l *net.TCPListener, refuses bool) error {
+// setSocketPaused makes the kernel refuse or accept connections on a socket. On Linux, a socket
+// that is shut down stops listening but stays bound. Other systems return an error, and acceptLoop
+// resets the connections instead.
+func setSocketPaused(l *net.TCPListener, paused bool) error {
 	raw, err := l.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var did error
+	var sockErr error
 	err = raw.Control(func(fd uintptr) {
-		if refuses {
-			// While nobody listens another program could take the address, if both allow it.
-			did = errors.Join(reuse(int(fd), 0), unix.Shutdown(int(fd), unix.SHUT_RD))
+		if paused {
+			// With SO_REUSEADDR, another program could bind the address while the socket is not
+			// listening.
+			sockErr = errors.Join(setReuseAddr(int(fd), 0), unix.Shutdown(int(fd), unix.SHUT_RD))
 		} else {
-			did = errors.Join(reuse(int(fd), 1), unix.Listen(int(fd), backlog))
+			sockErr = errors.Join(setReuseAddr(int(fd), 1), unix.Listen(int(fd), backlog))
 		}
 	})
-	return errors.Join(err, did)
+	return errors.Join(err, sockErr)
 }
 
-func reuse(fd, yes int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, yes) }
+func setReuseAddr(fd, enable int) error {
+	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, enable)
+}
 
-// Accept gives the next connection at any of the addresses.
+// Accept returns the next connection on any of the addresses.
 func (l *Listener) Accept() (net.Conn, error) {
 	select {
 	case next := <-l.conns:
@@ -260,7 +262,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close gives the addresses back.
+// Close releases the addresses.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	select {
@@ -271,13 +273,13 @@ func (l *Listener) Close() error {
 	}
 	close(l.closed)
 	var errs []error
-	for _, one := range l.all {
-		errs = append(errs, one.Close())
+	for _, socket := range l.sockets {
+		errs = append(errs, socket.Close())
 	}
 	l.mu.Unlock()
-	l.ended.Wait()
+	l.acceptLoops.Wait()
 	return errors.Join(errs...)
 }
 
-// Addr is the first of the addresses.
-func (l *Listener) Addr() net.Addr { return l.all[0].Addr() }
+// Addr returns the first address.
+func (l *Listener) Addr() net.Addr { return l.sockets[0].Addr() }

@@ -11,10 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience is how long a test waits for what must happen.
-const patience = time.Minute
+const testTimeout = time.Minute
 
-func at(t *testing.T, address string) *Listener {
+func mustOpen(t *testing.T, address string) *Listener {
 	t.Helper()
 	l, err := Open(address)
 	if err != nil {
@@ -24,8 +23,8 @@ func at(t *testing.T, address string) *Listener {
 	return l
 }
 
-// greeted connects, has the other side accept that, and reads what it says.
-func greeted(t *testing.T, l *Listener, address string) {
+// checkAccepts verifies that l accepts a connection to address and can write to it.
+func checkAccepts(t *testing.T, l *Listener, address string) {
 	t.Helper()
 	go func() {
 		if c, err := l.Accept(); err == nil {
@@ -33,20 +32,20 @@ func greeted(t *testing.T, l *Listener, address string) {
 			_ = c.Close()
 		}
 	}()
-	c, err := net.DialTimeout("tcp", address, patience)
+	c, err := net.DialTimeout("tcp", address, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetReadDeadline(time.Now().Add(patience))
+	_ = c.SetReadDeadline(time.Now().Add(testTimeout))
 	if b, err := io.ReadAll(c); err != nil || string(b) != "hello" {
 		t.Errorf("%s: %q, %v", address, b, err)
 	}
 }
 
-func refused(t *testing.T, address string) {
+func checkRefused(t *testing.T, address string) {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", address, patience)
+	c, err := net.DialTimeout("tcp", address, testTimeout)
 	if err == nil {
 		defer func() { _ = c.Close() }()
 		t.Errorf("%s: connected", address)
@@ -55,15 +54,15 @@ func refused(t *testing.T, address string) {
 	}
 }
 
-// Who refuses looks like nobody, keeps the address to itself, and can go on, also with
-// connections that ended a moment ago and those that still are there.
-func TestRefuse(t *testing.T) {
-	l := at(t, "127.0.0.1:0")
+// A paused listener refuses connections and keeps its address. It can resume despite open and
+// recently closed connections.
+func TestPauseAndResume(t *testing.T) {
+	l := mustOpen(t, "127.0.0.1:0")
 	address := l.Addr().String()
 	for range 3 {
 		l.Pause()
 		l.Pause()
-		refused(t, address)
+		checkRefused(t, address)
 		if other, err := net.Listen("tcp", address); err == nil {
 			_ = other.Close()
 			t.Fatal("another program took the address")
@@ -71,30 +70,30 @@ func TestRefuse(t *testing.T) {
 		if err := errors.Join(l.Resume(), l.Resume()); err != nil {
 			t.Fatal(err)
 		}
-		greeted(t, l, address)
+		checkAccepts(t, l, address)
 		c, err := net.Dial("tcp", address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
-		there, err := l.Accept()
+		serverConn, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = there.Close() }()
+		defer func() { _ = serverConn.Close() }()
 	}
 }
 
-// Where the system does not refuse for it, connections are cut off at once.
-func TestRefuseWithoutTheSystem(t *testing.T) {
-	l := at(t, "127.0.0.1:0")
+// If the kernel does not refuse connections, the listener resets them immediately.
+func TestPauseWithoutKernelSupport(t *testing.T) {
+	l := mustOpen(t, "127.0.0.1:0")
 	l.mu.Lock()
-	l.refuses = true // and the socket listens
+	l.paused = true // The socket keeps listening.
 	l.mu.Unlock()
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err == nil {
 		defer func() { _ = c.Close() }()
-		_ = c.SetReadDeadline(time.Now().Add(patience))
+		_ = c.SetReadDeadline(time.Now().Add(testTimeout))
 		_, err = c.Read(make([]byte, 1))
 	}
 	if !errors.Is(err, unix.ECONNRESET) {
@@ -103,18 +102,18 @@ func TestRefuseWithoutTheSystem(t *testing.T) {
 	if err := l.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	greeted(t, l, l.Addr().String())
+	checkAccepts(t, l, l.Addr().String())
 }
 
-func TestAllAddressesOfAName(t *testing.T) {
+func TestBindSkipsNonLocalAddresses(t *testing.T) {
 	for _, c := range []struct {
-		hosts, at []string
+		hosts, want []string
 	}{
 		{[]string{"127.0.0.1", "127.0.0.2"}, []string{"127.0.0.1", "127.0.0.2"}},
-		{[]string{"192.0.2.1", "127.0.0.1"}, []string{"127.0.0.1"}}, // the first is not of this machine
+		{[]string{"192.0.2.1", "127.0.0.1"}, []string{"127.0.0.1"}}, // The first address is not local.
 		{[]string{"127.0.0.1", "2001:db8::1"}, []string{"127.0.0.1"}},
 	} {
-		all, err := bind(c.hosts, 0)
+		all, err := bindAll(c.hosts, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,48 +123,47 @@ func TestAllAddressesOfAName(t *testing.T) {
 			got = append(got, l.Addr().String())
 			_ = l.Close()
 		}
-		if want := strings.Join(c.at, ":"+port+" ") + ":" + port; strings.Join(got, " ") != want {
+		if want := strings.Join(c.want, ":"+port+" ") + ":" + port; strings.Join(got, " ") != want {
 			t.Errorf("%v: %v", c.hosts, got)
 		}
 	}
-	if _, err := bind([]string{"192.0.2.1"}, 0); !errors.Is(err, unix.EADDRNOTAVAIL) {
+	if _, err := bindAll([]string{"192.0.2.1"}, 0); !errors.Is(err, unix.EADDRNOTAVAIL) {
 		t.Error(err)
 	}
 }
 
-// One of two addresses is another program's.
-func TestAnAddressThatIsTaken(t *testing.T) {
+func TestBindFailsIfOneAddressIsInUse(t *testing.T) {
 	other, err := net.Listen("tcp", "127.0.0.2:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = other.Close() }()
 	port := other.Addr().(*net.TCPAddr).Port
-	if all, err := bind([]string{"127.0.0.1", "127.0.0.2"}, port); !errors.Is(err, unix.EADDRINUSE) {
+	if all, err := bindAll([]string{"127.0.0.1", "127.0.0.2"}, port); !errors.Is(err, unix.EADDRINUSE) {
 		t.Errorf("%v, %v", all, err)
 	}
 }
 
 func TestLocalhost(t *testing.T) {
-	l := at(t, "localhost:0")
+	l := mustOpen(t, "localhost:0")
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	if !strings.HasPrefix(l.Addr().String(), "127.0.0.1:") {
-		t.Errorf("it calls itself %v", l.Addr())
+		t.Errorf("Addr() = %v, want 127.0.0.1", l.Addr())
 	}
-	greeted(t, l, "127.0.0.1:"+port)
-	six, err := net.Listen("tcp", "[::1]:0")
+	checkAccepts(t, l, "127.0.0.1:"+port)
+	ipv6, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
 		t.Logf("no IPv6 here: %v", err)
 		return
 	}
-	_ = six.Close()
-	greeted(t, l, "[::1]:"+port)
+	_ = ipv6.Close()
+	checkAccepts(t, l, "[::1]:"+port)
 	l.Pause()
-	refused(t, "[::1]:"+port)
+	checkRefused(t, "[::1]:"+port)
 }
 
 func TestClose(t *testing.T) {
-	l := at(t, "127.0.0.1:0")
+	l := mustOpen(t, "127.0.0.1:0")
 	l.Pause()
 	accepted := make(chan error, 1)
 	go func() {

@@ -14,7 +14,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// Nodes implements api.Cluster.
+// Nodes implements api.ClusterInspector.
 func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()
@@ -23,7 +23,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	}
 	out := api.NodeList{
 		Cluster: fmt.Sprintf("%016x", top.ClusterID), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		FaultTolerance: api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), LiveReplicas: answering(top, m.ServingFunc(top)),
+		FaultTolerance: api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), LiveReplicas: countLiveReplicas(top, m.ServingFunc(top)),
 	}
 	if s.Port != nil {
 		out.Gateways = s.Port.GatewayCount()
@@ -33,20 +33,20 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		out.Managers = append(out.Managers, id.String())
 	}
 	out.ToleratedFailures, out.Unavailable = out.FaultTolerance.ToleratedFailures(), out.FaultTolerance.Unavailable
-	all := s.Jobs.DescribeJobs(top)
-	out.Job, out.AutoReplaceSeconds = all.Running, all.AutoReplaceSeconds
-	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), callTimeout, s.node)
-	coordinates := map[unkai.NodeID]int{}
+	jobList := s.Jobs.DescribeJobs(top)
+	out.Job, out.AutoReplaceSeconds = jobList.Running, jobList.AutoReplaceSeconds
+	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), callTimeout, s.fetchNode)
+	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
-		coordinates[top.Route(unkai.Bucket(b)).Members[0]]++
+		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
 	}
-	shares, forecasts, links := top.BucketCounts(), m.Forecasts(), s.links(top)
+	bucketCounts, forecasts, links := top.BucketCounts(), m.Forecasts(), s.peerLinks(top)
 	for i, member := range top.Nodes {
 		n := &out.Nodes[i]
 		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach
-		n.Incarnation, n.Manager, n.CoordinatedBuckets = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinates[member.ID]
-		held := shares[i]
-		n.Replicas, n.Present, n.Joining, n.Leaving, n.IdealReplicas = held.Current+held.Joining+held.Leaving, held.Current, held.Joining, held.Leaving, held.Ideal
+		n.Incarnation, n.Manager, n.CoordinatedBuckets = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinated[member.ID]
+		counts := bucketCounts[i]
+		n.Replicas, n.Present, n.Joining, n.Leaving, n.IdealReplicas = counts.Current+counts.Joining+counts.Leaving, counts.Current, counts.Joining, counts.Leaving, counts.Ideal
 		if at := slices.IndexFunc(forecasts, func(p api.Forecast) bool { return p.Node == n.ID }); at >= 0 {
 			n.Forecast = &forecasts[at]
 		}
@@ -57,31 +57,31 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	return out, nil
 }
 
-func answering(top *topology.Topology, serves func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
-	buckets := make([]int, len(top.Nodes)+1) // by how many answer
+func countLiveReplicas(top *topology.Topology, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
+	buckets := make([]int, len(top.Nodes)+1) // Indexed by the number of live replicas
 	for b := range top.Buckets {
 		n := 0
 		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
-			if serves(id) {
+			if isServing(id) {
 				n++
 			}
 		}
 		buckets[n]++
 	}
-	for n, some := range buckets {
-		if some > 0 {
-			out = append(out, api.LiveReplicaCount{Replicas: n, Buckets: some})
+	for n, count := range buckets {
+		if count > 0 {
+			out = append(out, api.LiveReplicaCount{Replicas: n, Buckets: count})
 		}
 	}
 	return out
 }
 
-// node is what a node says of itself, or why it does not.
-func (s *Reporter) node(ctx context.Context, id unkai.NodeID) api.Node {
+// fetchNode requests a node's report. If the request fails, Problem holds the error.
+func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
 	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id)}
 	r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 	if err != nil {
-		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // which is said beside it
+		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // The caller shows the ID already.
 		return n
 	}
 	n.Alive, n.Listen, n.HTTP, n.Epoch, n.Problem = true, r.Listen, r.HTTP, r.Epoch, r.State

@@ -13,20 +13,20 @@ import (
 )
 
 func (s *Reporter) handleHistory(unkai.NodeID, rpc.Empty) (*activity.Samples, error) {
-	if p := s.servingSources(); p != nil {
-		return new(p.History.All()), nil
+	if sources := s.servingSources(); sources != nil {
+		return new(sources.History.All()), nil
 	}
 	return &activity.Samples{}, nil
 }
 
-// history is what was told last, so that nodes are asked once however many look.
-type history struct {
-	mu   sync.Mutex
-	at   time.Time
-	told api.History
+// historyCache holds the last result of History, so that many viewers cause only one set of RPCs.
+type historyCache struct {
+	mu        sync.Mutex
+	fetchedAt time.Time
+	result    api.History
 }
 
-// History implements api.Cluster.
+// History implements api.ClusterInspector.
 func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -34,26 +34,26 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	}
 	s.history.mu.Lock()
 	defer s.history.mu.Unlock()
-	if time.Since(s.history.at) < activity.SampleSeconds*time.Second/2 {
-		return s.history.told, nil
+	if time.Since(s.history.fetchedAt) < activity.SampleSeconds*time.Second/2 {
+		return s.history.result, nil
 	}
 	out, ids := api.History{SampleSeconds: activity.SampleSeconds, Nodes: []api.NodeHistory{}}, top.NodeIDs()
-	for i, a := range historyMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
-		if a == nil {
+	for i, resp := range historyMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
+		if resp == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue
 		}
-		n := api.NodeHistory{Node: ids[i].String(), EndedAt: a.EndedAt}
-		for at, to := range [...]*[]int64{&n.Reads, &n.Writes, &n.Failures, &n.ReadP99, &n.WriteP99} {
-			*to = make([]int64, len(a.Samples))
-			for j := range a.Samples {
-				(*to)[j] = a.Samples[j][at]
+		n := api.NodeHistory{Node: ids[i].String(), EndedAt: resp.EndedAt}
+		for column, series := range [...]*[]int64{&n.Reads, &n.Writes, &n.Failures, &n.ReadP99, &n.WriteP99} {
+			*series = make([]int64, len(resp.Samples))
+			for j := range resp.Samples {
+				(*series)[j] = resp.Samples[j][column]
 			}
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
-	if ctx.Err() == nil { // else who asked has left before all had answered
-		s.history.at, s.history.told = time.Now(), out
+	if ctx.Err() == nil { // A cancelled request may have an incomplete result.
+		s.history.fetchedAt, s.history.result = time.Now(), out
 	}
 	return out, nil
 }

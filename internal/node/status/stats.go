@@ -16,8 +16,8 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 	switch store := storeStats(&local); section {
 	case "":
 		out.AddStore(&store)
-		survival := s.addHealth(&out, top)
-		out.Add("unkai_nodes_away", len(survival.Unreachable))
+		tolerance := s.addHealth(&out, top)
+		out.Add("unkai_nodes_away", len(tolerance.Unreachable))
 		out.AddProcess(s.Self, top, local.Operations)
 	case "settings":
 		out.Add("maxbytes", store.Limit)
@@ -32,7 +32,7 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 		s.addCluster(&out, top)
 		addRole(&out, local.Manager, local.Operations)
 	case "peers":
-		out.AddPeers(s.links(top))
+		out.AddPeers(s.peerLinks(top))
 	default:
 		return nil, false
 	}
@@ -41,34 +41,34 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 
 // addHealth adds the lines of "stats" that a gateway copies from a node.
 func (s *Reporter) addHealth(out *stats.Lines, top *topology.Topology) *api.FaultTolerance {
-	survival := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
+	tolerance := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
 	out.Add("kai_store", s.Store)
-	out.Add("unkai_survives", survival.ToleratedFailures())
-	out.Add("unkai_unavailable_buckets", survival.Unavailable)
-	out.Add("unkai_moving_buckets", survival.Migrating)
-	return survival
+	out.Add("unkai_survives", tolerance.ToleratedFailures())
+	out.Add("unkai_unavailable_buckets", tolerance.Unavailable)
+	out.Add("unkai_moving_buckets", tolerance.Migrating)
+	return tolerance
 }
 
 // addCluster adds the lines of "stats cluster" that describe the whole cluster.
 func (s *Reporter) addCluster(out *stats.Lines, top *topology.Topology) {
-	survival := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
+	tolerance := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
 	out.Add("epoch", top.Epoch)
 	out.Add("nodes", len(top.Nodes))
-	out.Add("nodes_away", len(survival.Unreachable))
-	out.Add("buckets", survival.Buckets)
-	out.Add("buckets_moving", survival.Migrating)
-	out.Add("buckets_without_write_quorum", survival.Writes.WithoutQuorum)
-	out.Add("buckets_without_read_quorum", survival.Reads.WithoutQuorum)
-	out.Add("survives_writes_nodes", survival.Writes.Nodes)
-	out.Add("survives_reads_nodes", survival.Reads.Nodes)
-	if survival.Writes.Zones != nil {
-		out.Add("survives_writes_zones", *survival.Writes.Zones)
-		out.Add("survives_reads_zones", *survival.Reads.Zones)
+	out.Add("nodes_away", len(tolerance.Unreachable))
+	out.Add("buckets", tolerance.Buckets)
+	out.Add("buckets_moving", tolerance.Migrating)
+	out.Add("buckets_without_write_quorum", tolerance.Writes.WithoutQuorum)
+	out.Add("buckets_without_read_quorum", tolerance.Reads.WithoutQuorum)
+	out.Add("survives_writes_nodes", tolerance.Writes.Nodes)
+	out.Add("survives_reads_nodes", tolerance.Reads.Nodes)
+	if tolerance.Writes.Zones != nil {
+		out.Add("survives_writes_zones", *tolerance.Writes.Zones)
+		out.Add("survives_reads_zones", *tolerance.Reads.Zones)
 	}
-	out.AddFlag("restart_safe", survival.RestartSafe)
-	out.Add("managers", len(survival.Managers.Nodes))
-	out.Add("managers_alive", survival.Managers.Alive)
-	out.Add("managers_spare", survival.Managers.Spare)
+	out.AddFlag("restart_safe", tolerance.RestartSafe)
+	out.Add("managers", len(tolerance.Managers.Nodes))
+	out.Add("managers_alive", tolerance.Managers.Alive)
+	out.Add("managers_spare", tolerance.Managers.Spare)
 	out.AddFlag("job", top.Job != nil)
 	if j := top.Job; j != nil {
 		out.Add("job_planned_replicas", j.Planned.Replicas)
@@ -79,14 +79,14 @@ func (s *Reporter) addCluster(out *stats.Lines, top *topology.Topology) {
 }
 
 // addRole adds the lines of "stats cluster" that describe this node's work in the cluster.
-func addRole(f *stats.Lines, d *api.ManagerStatus, o *api.OperationStats) {
-	f.Add("epoch_since", d.TopologyChangedAt/1000)
-	f.AddFlag("manager", d.IsManager)
-	f.AddFlag("manager_lead", d.IsLeader)
-	f.Add("manager_lead_since", d.LeaderSince/1000)
-	f.Add("manager_rounds", d.Rounds)
-	f.Add("topologies", d.TopologyChanges)
-	f.Add("moved_keys", o.KeysTransferred)
-	f.Add("rounds_prepared", o.Prepared)
-	f.Add("reads_hedged", o.Hedged)
+func addRole(out *stats.Lines, manager *api.ManagerStatus, ops *api.OperationStats) {
+	out.Add("epoch_since", manager.TopologyChangedAt/1000)
+	out.AddFlag("manager", manager.IsManager)
+	out.AddFlag("manager_lead", manager.IsLeader)
+	out.Add("manager_lead_since", manager.LeaderSince/1000)
+	out.Add("manager_rounds", manager.Rounds)
+	out.Add("topologies", manager.TopologyChanges)
+	out.Add("moved_keys", ops.KeysTransferred)
+	out.Add("rounds_prepared", ops.Prepared)
+	out.Add("reads_hedged", ops.Hedged)
 }

@@ -1,5 +1,9 @@
-// Package status builds the reports of a node about itself and its cluster, for the admin API, the
+// Package status builds a node's reports about itself and its cluster, for the admin API, the
 // metrics and the memcached command "stats".
+//
+// A cluster-wide report sends an RPC to the nodes and waits up to a second. Nodes that do not
+// respond are listed in the report or left out, and do not fail it. The only lock guards the
+// history cache. It is held during the RPCs, so concurrent callers share one result.
 package status
 
 import (
@@ -43,7 +47,7 @@ type Reporter struct {
 	RejectReason func() string   // why a running node rejects new clients, or ""
 	Sources      func() *Sources // nil until the store is open
 
-	history history
+	history historyCache
 }
 
 // Sources is what reports read from a node whose store is open.
@@ -58,10 +62,10 @@ type Sources struct {
 }
 
 const (
-	statsMethod   rpc.Method[rpc.Empty, *stats.Store]      = "stats"
-	hotKeysMethod rpc.Method[rpc.Empty, []activity.HotKey] = "hot"
-	slowLogMethod rpc.Method[slow, *slow]                  = "slow"
-	historyMethod rpc.Method[rpc.Empty, *activity.Samples] = "hour"
+	statsMethod   rpc.Method[rpc.Empty, *stats.Store]         = "stats"
+	hotKeysMethod rpc.Method[rpc.Empty, []activity.HotKey]    = "hot"
+	slowLogMethod rpc.Method[slowLogMessage, *slowLogMessage] = "slow"
+	historyMethod rpc.Method[rpc.Empty, *activity.Samples]    = "hour"
 )
 
 // callTimeout is how long a report waits for other nodes.
@@ -85,8 +89,8 @@ func (s *Reporter) servingSources() *Sources {
 
 // notReadyReason returns why the node does not serve, or "".
 func (s *Reporter) notReadyReason() string {
-	if why := s.Phase(); why != "" || !s.Members.IsQuarantined() {
-		return why
+	if reason := s.Phase(); reason != "" || !s.Members.IsQuarantined() {
+		return reason
 	}
 	return membership.ErrQuarantined.Error()
 }
@@ -112,9 +116,9 @@ func (s *Reporter) Status() api.Status {
 		out.RejectReason = problem
 	}
 	out.Problem = stats.JoinProblems(problem, &out)
-	all := s.Jobs.DescribeJobs(top)
-	out.Job, out.AutoReplaceSeconds, out.Forecasts = all.Running, &all.AutoReplaceSeconds, m.Forecasts()
-	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.links(top)
+	jobList := s.Jobs.DescribeJobs(top)
+	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
+	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.peerLinks(top)
 	if top.HasNamespaces() {
 		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, sources.KeyCounter.Report().Stats)
 	} else {
@@ -126,8 +130,8 @@ func (s *Reporter) Status() api.Status {
 	return out
 }
 
-// links are the ways to the other members, by ascending id.
-func (s *Reporter) links(top *topology.Topology) []api.Link {
+// peerLinks describes the connections to the other members, in order of node ID.
+func (s *Reporter) peerLinks(top *topology.Topology) []api.Link {
 	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Self })
 	return stats.Links(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
 }

@@ -11,17 +11,17 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// maxHot is how many keys of the whole cluster are told.
-const maxHot = 32
+// maxHotKeys is the maximum number of hot keys reported for the cluster.
+const maxHotKeys = 32
 
 func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
-	if p := s.servingSources(); p != nil {
-		return p.HotKeys.Hottest(), nil
+	if sources := s.servingSources(); sources != nil {
+		return sources.HotKeys.Hottest(), nil
 	}
 	return []activity.HotKey{}, nil
 }
 
-// HotKeys implements api.Cluster.
+// HotKeys implements api.ClusterInspector.
 func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -41,12 +41,12 @@ func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	for key, rate := range rates {
 		all = append(all, activity.HotKey{Key: []byte(key), Rate: rate})
 	}
-	for _, k := range activity.TopKeys(all, maxHot) {
-		where, err := s.Locate(k.Key)
+	for _, k := range activity.TopKeys(all, maxHotKeys) {
+		location, err := s.Locate(k.Key)
 		if err != nil {
 			return out, err
 		}
-		out.Keys = append(out.Keys, api.HotKey{Key: string(k.Key), Rate: math.Round(10*k.Rate) / 10, Replicas: where.Replicas})
+		out.Keys = append(out.Keys, api.HotKey{Key: string(k.Key), Rate: math.Round(10*k.Rate) / 10, Replicas: location.Replicas})
 	}
 	return out, nil
 }

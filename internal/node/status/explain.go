@@ -14,7 +14,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// Locate implements api.Cluster.
+// Locate implements api.ClusterInspector.
 func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -41,49 +41,51 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	return out, nil
 }
 
-// Explain implements api.Cluster.
+// Explain implements api.ClusterInspector.
 func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, error) {
-	where, err := s.Locate(key)
+	location, err := s.Locate(key)
 	if err != nil {
 		return api.Explanation{}, err
 	}
 	top := s.Members.Topology()
-	held := peer.FanOut(ctx, top.Route(unkai.Bucket(where.Bucket)).Members, callTimeout,
-		func(ctx context.Context, id unkai.NodeID) api.ReplicaState { return s.held(ctx, top, id, key) })
-	return api.Explanation{Location: where, States: held, AlwaysWritable: top.IsEventual(key)}, nil
+	states := peer.FanOut(ctx, top.Route(unkai.Bucket(location.Bucket)).Members, callTimeout,
+		func(ctx context.Context, id unkai.NodeID) api.ReplicaState {
+			return s.readReplicaState(ctx, top, id, key)
+		})
+	return api.Explanation{Location: location, States: states, AlwaysWritable: top.IsEventual(key)}, nil
 }
 
-var valueSum = crc32.MakeTable(crc32.Castagnoli)
+var crc32cTable = crc32.MakeTable(crc32.Castagnoli)
 
-// keyReader reads strong keys with Read, and always writable keys with Fetch.
+// keyReader reads strong keys with Read, and always-writable keys with Fetch.
 type keyReader interface {
 	Read(*replica.Call) bool
 	Fetch(*replica.Call) bool
 }
 
-// held is what one replica holds of a key.
-func (s *Reporter) held(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.ReplicaState {
+// readReplicaState reads a key's record from one replica. It reports failures in the Error field.
+func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.ReplicaState {
 	out := api.ReplicaState{Node: id.String()}
-	var to keyReader
-	switch own := s.Sources(); {
+	var reader keyReader
+	switch sources := s.Sources(); {
 	case id == 0:
 		out.Error = "the replica was lost"
 		return out
 	case id != s.Self:
-		to = s.Remotes.Get(id)
-	case own == nil:
+		reader = s.Remotes.Get(id)
+	case sources == nil:
 		out.Error = "this node is starting"
 		return out
 	default:
-		to = own.Replica
+		reader = sources.Replica
 	}
 	hash := top.Space().Hash(key)
 	bucket := top.Space().Bucket(hash)
-	done := make(answered)
+	done := make(callDone)
 	c := &replica.Call{Epoch: top.Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: key, Done: done}
-	read := to.Read
+	read := reader.Read
 	if top.IsEventual(key) {
-		read, c.Causal = to.Fetch, new(replica.CausalArgs)
+		read, c.Causal = reader.Fetch, new(replica.CausalArgs)
 	}
 	if !read(c) {
 		select {
@@ -107,11 +109,11 @@ func (s *Reporter) held(ctx context.Context, top *topology.Topology, id unkai.No
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
 	out.Size, out.Checksum = describeValue(rec.Item.Value)
-	known, err := replica.DecodeCausal(rec)
+	causalState, err := replica.DecodeCausal(rec)
 	if err != nil {
 		return api.ReplicaState{Node: out.Node, Error: err.Error()}
 	}
-	for _, v := range known.Versions {
+	for _, v := range causalState.Versions {
 		version := api.KeyVersion{
 			ID: v.Dot.String(), Tombstone: v.Tombstone, Flushed: top.IsFlushed(v.Epoch), Counter: v.Counter != nil,
 			Flags: v.Item.Flags, Expiry: v.Item.Expiry,
@@ -125,10 +127,10 @@ func (s *Reporter) held(ctx context.Context, top *topology.Topology, id unkai.No
 // describeValue returns the size and the checksum of a stored value, without its index terms.
 func describeValue(stored []byte) (size int, checksum string) {
 	_, value := terms.SplitRawValue(stored)
-	return len(value), fmt.Sprintf("%08x", crc32.Checksum(value, valueSum))
+	return len(value), fmt.Sprintf("%08x", crc32.Checksum(value, crc32cTable))
 }
 
-type answered chan struct{}
+type callDone chan struct{}
 
-// OnCallDone implements replica.Answered.
-func (a answered) OnCallDone(*replica.Call) { close(a) }
+// OnCallDone closes the channel when the replica call completes.
+func (done callDone) OnCallDone(*replica.Call) { close(done) }

@@ -1,0 +1,25 @@
+// Package gateway implements "unkai gateway", a local proxy that routes memcached and HTTP clients
+// to the cluster. A gateway stores no data and is not a cluster member.
+//
+// # Startup
+//
+//  1. Load the certificates and bind the TCP ports. The client port refuses connections for now.
+//  2. Open the peer transport, the memcached server and the admin server.
+//  3. Wait until the watcher has fetched a topology from one of the Join addresses.
+//  4. Open the client port or Unix socket, create the router, and serve clients.
+//
+// Gateway.router is nil until step 4. The admin server runs earlier, so its callbacks check the
+// router before they use the topology.
+//
+// # Key prefix
+//
+// With Config.Prefix, the gateway prepends the prefix to every key and strips it from listings.
+// It rejects flush_all, which would also delete the keys outside the prefix.
+//
+// # Concurrency
+//
+// A lifecycle.Process runs three goroutines: the topology watcher, the fetch loop of statsCache,
+// and the memcached accept loop. Shutdown drains the memcached clients, stops these goroutines,
+// and closes the transport and then the admin server. The only lock is statsCache.mu, which is
+// not held during a fetch.
+package gateway

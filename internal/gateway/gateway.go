@@ -1,0 +1,341 @@
+package gateway
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"unkai"
+	"unkai/internal/admin"
+	"unkai/internal/auth"
+	"unkai/internal/certs"
+	"unkai/internal/clock"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
+	"unkai/internal/lifecycle"
+	"unkai/internal/listen"
+	"unkai/internal/memcache"
+	"unkai/internal/peer"
+)
+
+// Config configures a gateway.
+type Config struct {
+	// Join lists peer addresses of nodes. One reachable node is enough.
+	Join []string
+	// KeyFile is the path of the gateway key, or "" for none.
+	KeyFile string
+	// Listen is the address or Unix socket path for memcached clients. HTTP is the admin address,
+	// or "" to disable HTTP.
+	Listen, HTTP string
+	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
+	SocketMode string
+	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
+	HTTPHosts []string
+	// TLS configures certificates for both ports and for the connections to nodes.
+	TLS certs.Settings
+	// Prefix is prepended to every key. Clients do not see it.
+	Prefix string
+	lifecycle.ClientLimits
+	Version string
+	Log     *slog.Logger
+}
+
+// DefaultConfig returns the default settings. The caller must set Join.
+func DefaultConfig() Config {
+	return Config{
+		Listen: "127.0.0.1:11211", HTTP: "127.0.0.1:11080",
+		TLS:          certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
+		ClientLimits: lifecycle.DefaultClientLimits(),
+	}
+}
+
+// Validate returns an error for each invalid setting. Each error starts with the setting's name.
+func (c *Config) Validate() error {
+	var errs []error
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	rejectIf(len(c.Join) == 0, "join: the --peer address of at least one node is required")
+	for _, addr := range c.Join {
+		rejectIf(!isHostPort(addr), "join: %q is not HOST:PORT, the --peer address of a node", addr)
+	}
+	rejectIf(!isHostPort(c.Listen) && !isSocketPath(c.Listen), "listen: %q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
+	rejectIf(!isHostPort(c.HTTP) && c.HTTP != "", "http: %q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
+	rejectIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode: requires the path of a Unix socket as --listen")
+	_, modeErr := parseSocketMode(c.SocketMode)
+	errs = append(errs, modeErr, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
+	rejectIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
+	rejectIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
+	return errors.Join(append(errs, c.ClientLimits.Validate())...)
+}
+
+func isHostPort(addr string) bool {
+	_, _, err := net.SplitHostPort(addr)
+	return err == nil
+}
+
+// isSocketPath reports whether an address is the path of a Unix socket.
+func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
+
+// Gateway is a running gateway.
+type Gateway struct {
+	cfg            Config
+	id             unkai.NodeID
+	startedAt      time.Time
+	clock          *clock.Clock
+	transport      *peer.Transport
+	watcher        *watch.Watcher
+	router         atomic.Pointer[router.Router] // nil until the cluster is found
+	authenticator  *auth.Authenticator
+	clients        *memcache.Server
+	admin          *admin.RunningServer
+	clientListener net.Listener
+	httpListener   net.Listener
+	certs          *certs.Store // nil without certificates
+
+	clusterStats *statsCache
+	process      *lifecycle.Process
+}
+
+// Start starts a gateway and returns once it has found the cluster, or with an error if ctx ends
+// first. Until then the client port refuses connections, so that clients try another server.
+func Start(ctx context.Context, cfg Config) (*Gateway, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	gw := newGateway(cfg)
+	if err := gw.process.Start(ctx, gw.open); err != nil {
+		return nil, err
+	}
+	return gw, nil
+}
+
+func newGateway(cfg Config) *Gateway {
+	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	gw.process = lifecycle.New(lifecycle.Config{Close: gw.close, OnFailure: gw.logFailure, Log: cfg.Log})
+	return gw
+}
+
+func (gw *Gateway) open(ctx context.Context) (err error) {
+	if gw.certs, err = certs.Open(gw.cfg.TLS, gw.cfg.Log); err != nil {
+		return err
+	}
+	if gw.cfg.HTTP != "" {
+		l, err := listen.Open(gw.cfg.HTTP)
+		if err != nil {
+			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
+		}
+		gw.httpListener = l
+	}
+	resumeListener := func() error { return nil }
+	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
+		l, err := listen.Open(gw.cfg.Listen)
+		if err != nil {
+			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
+		}
+		l.Pause()
+		gw.clientListener, resumeListener = l, l.Resume
+	}
+	var id [8]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		return fmt.Errorf("generate a gateway ID: %w", err)
+	}
+	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
+	gw.id = self
+	var watcher atomic.Pointer[watch.Watcher]
+	peerCfg := peer.Config{
+		Gateway: true, Self: self, Log: gw.cfg.Log,
+		ClusterID: func() uint64 {
+			if w := watcher.Load(); w != nil {
+				return w.ClusterID()
+			}
+			return 0
+		},
+	}
+	if err := gw.configurePeerTLS(&peerCfg); err != nil {
+		return err
+	}
+	if gw.transport, err = peer.Open(peerCfg); err != nil {
+		return err
+	}
+	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: gw.transport, Clock: gw.clock, Log: gw.cfg.Log})
+	watcher.Store(gw.watcher)
+	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
+	gw.openMemcache()
+	gw.openAdmin()
+	gw.process.Go(gw.watcher.Run)
+	gw.process.Go(func(ctx context.Context) { gw.clusterStats.run(ctx, gw.fetchStats) })
+	// Wait for the first topology, then start serving clients.
+	select {
+	case <-gw.watcher.Ready():
+	case <-ctx.Done():
+		return ctx.Err()
+	case err := <-gw.process.Failed():
+		return err
+	}
+	if err := resumeListener(); err != nil {
+		return fmt.Errorf("listen for memcached clients: %w", err)
+	}
+	if isSocketPath(gw.cfg.Listen) {
+		mode, _ := parseSocketMode(gw.cfg.SocketMode) // Validate has checked it
+		l, err := listenUnix(gw.cfg.Listen, mode)
+		if err != nil {
+			return fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
+		}
+		gw.clientListener = l
+	}
+	// A local coordinator reads directly from the replicas, which saves a hop.
+	replicas := &replica.Remotes{Network: gw.transport, Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
+	reader := coordinator.New(coordinator.Config{
+		Self: self, Topology: gw.watcher.Topology, Alive: gw.transport.SupportsReads, Now: gw.clock.Now, MaxValue: gw.cfg.MaxValue, Timeout: gw.cfg.RequestTimeout,
+		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
+	})
+	clientListener := gw.clientListener
+	if !isSocketPath(gw.cfg.Listen) {
+		clientListener = gw.certs.WrapListener(clientListener, certs.PortClients, gw.cfg.MaxConns)
+	}
+	gw.router.Store(router.New(router.Config{
+		Local: reader, Self: self, Topology: gw.watcher.Topology, Network: gw.transport,
+		Timeout: gw.cfg.RequestTimeout, MaxRunning: gw.cfg.MaxRunning(),
+	}))
+	gw.process.Go(func(context.Context) {
+		if err := gw.clients.Serve(clientListener); err != nil {
+			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
+		}
+	})
+	top := gw.watcher.Topology()
+	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	return nil
+}
+
+func addrOrOff(l net.Listener) string {
+	if l == nil {
+		return "off"
+	}
+	return l.Addr().String()
+}
+
+// configurePeerTLS sets up TLS to the nodes, using the gateway key if there is one and otherwise
+// the certificates.
+func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
+	if gw.cfg.KeyFile == "" {
+		if gw.certs.HasCA() {
+			hosts := make([]string, len(gw.cfg.Join))
+			for i, addr := range gw.cfg.Join {
+				hosts[i], _, _ = net.SplitHostPort(addr) // Validate has checked the address.
+			}
+			c.TLSForHost = gw.certs.GatewayConfig(hosts)
+		}
+		return nil
+	}
+	text, err := os.ReadFile(gw.cfg.KeyFile)
+	if err != nil {
+		return fmt.Errorf("read the gateway key: %w", err)
+	}
+	if c.TLS, err = peer.GatewayTLS(text); err != nil {
+		return fmt.Errorf("key: %s: %w", gw.cfg.KeyFile, err)
+	}
+	return nil
+}
+
+func (gw *Gateway) openMemcache() {
+	gw.clients = memcache.New(memcache.Config{
+		Handler: gw, FlushAll: gw.flushAll, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
+		Version: lifecycle.VersionPrefix + gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
+		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), Guard: gw.authenticator, Lister: (*prefixLister)(gw),
+		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
+	})
+}
+
+func systemTime() int64 { return time.Now().UnixMilli() }
+
+// Do implements memcache.Handler.
+func (gw *Gateway) Do(b *unkai.Batch) {
+	r := gw.router.Load() // Non-nil, because it is set before clients are served.
+	if gw.cfg.Prefix == "" {
+		r.Do(b)
+		return
+	}
+	first := len(b.Results)
+	originalKeys := make([][]byte, len(b.Ops)-first)
+	keys := make([]byte, 0, len(originalKeys)*(len(gw.cfg.Prefix)+32))
+	for i := range originalKeys {
+		op := &b.Ops[first+i]
+		originalKeys[i] = op.Key
+		start := len(keys)
+		keys = append(append(keys, gw.cfg.Prefix...), op.Key...)
+		op.Key = keys[start:len(keys):len(keys)]
+	}
+	r.Do(b)
+	for i := range originalKeys {
+		b.Ops[first+i].Key = originalKeys[i]
+	}
+}
+
+var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster")
+
+func (gw *Gateway) flushAll(at int64) error {
+	if gw.cfg.Prefix != "" {
+		return memcache.NotAppliedError{Err: errFlushWithPrefix}
+	}
+	err := gw.watcher.Flush(at)
+	if errors.Is(err, watch.ErrNotSent) {
+		return memcache.NotAppliedError{Err: err}
+	}
+	return err
+}
+
+func (gw *Gateway) logFailure(err error) {
+	gw.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
+}
+
+// ClientAddr returns the address for memcached clients.
+func (gw *Gateway) ClientAddr() net.Addr { return gw.clientListener.Addr() }
+
+// HTTPAddr returns the admin address, or nil if HTTP is disabled.
+func (gw *Gateway) HTTPAddr() net.Addr {
+	if gw.httpListener == nil {
+		return nil
+	}
+	return gw.httpListener.Addr()
+}
+
+// Done returns a channel that is closed when the gateway has stopped.
+func (gw *Gateway) Done() <-chan struct{} { return gw.process.Done() }
+
+// Err returns the fatal error that stopped the gateway, or nil after a graceful shutdown.
+func (gw *Gateway) Err() error { return gw.process.Err() }
+
+// Stop finishes the requests in flight and releases all resources. It waits for client connections
+// until ctx ends, and then closes them.
+func (gw *Gateway) Stop(ctx context.Context) error { return gw.process.Stop(ctx) }
+
+func (gw *Gateway) close(ctx context.Context) error {
+	var errs []error
+	if gw.clients != nil {
+		errs = append(errs, gw.clients.Shutdown(ctx))
+	}
+	if gw.router.Load() == nil && gw.clientListener != nil { // the memcached server does not own the listener yet
+		errs = append(errs, gw.clientListener.Close())
+	}
+	gw.process.StopTasks()
+	if gw.transport != nil {
+		errs = append(errs, gw.transport.Close())
+	}
+	errs = append(errs, gw.closeAdmin())
+	gw.certs.Close()
+	return errors.Join(errs...)
+}

@@ -1,0 +1,81 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+	"unkai/internal/api"
+	"unkai/internal/cluster/jobs"
+)
+
+// slowLogMessage is both the request and the response of slowLogMethod.
+type slowLogMessage struct {
+	Threshold  time.Duration     `json:"above,omitempty"` // In a request, the new threshold unless it is 0
+	Operations []activity.SlowOp `json:"operations,omitempty"`
+}
+
+const (
+	// minSlowThreshold is the resolution of the slow log's timings.
+	minSlowThreshold = time.Millisecond
+	// maxSlowOperations is the maximum number of slow operations reported for the cluster.
+	maxSlowOperations = 64
+)
+
+func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMessage, error) {
+	sources := s.servingSources()
+	if sources == nil {
+		return nil, fmt.Errorf("not ready: %s", s.Phase())
+	}
+	if req.Threshold != 0 {
+		sources.SlowLog.SetThreshold(max(req.Threshold, minSlowThreshold))
+	}
+	return &slowLogMessage{sources.SlowLog.Threshold(), sources.SlowLog.Recent()}, nil
+}
+
+// SlowOperations implements api.ClusterInspector.
+func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) (api.SlowLog, error) {
+	top := s.Members.Topology()
+	if top == nil {
+		return api.SlowLog{}, jobs.ErrNoTopology
+	}
+	if threshold != 0 && threshold < minSlowThreshold {
+		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, threshold, minSlowThreshold)
+	}
+	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
+	for i, resp := range slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slowLogMessage{Threshold: threshold}) {
+		if resp == nil {
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
+			continue
+		}
+		if ids[i] == s.Self {
+			out.ThresholdSeconds = resp.Threshold.Seconds()
+		}
+		for j := range resp.Operations {
+			out.Operations = append(out.Operations, newSlowOperation(ids[i], &resp.Operations[j]))
+		}
+	}
+	slices.SortStableFunc(out.Operations, func(a, b api.SlowOperation) int { return cmp.Compare(b.EndedAt, a.EndedAt) })
+	out.Operations = out.Operations[:min(len(out.Operations), maxSlowOperations)]
+	return out, nil
+}
+
+func newSlowOperation(node unkai.NodeID, o *activity.SlowOp) api.SlowOperation {
+	seconds := func(ms int64) float64 { return float64(ms) / 1000 }
+	out := api.SlowOperation{
+		EndedAt: o.EndedAt, Node: node.String(), Kind: o.Kind, Key: string(o.Key), Seconds: seconds(o.Duration), QueueSeconds: seconds(o.Queue),
+		StoreSeconds: seconds(o.Store), ReplicaSeconds: seconds(o.Replicas), RoundTrips: o.RoundTrips, Error: o.Error, InDoubt: o.InDoubt,
+	}
+	switch {
+	case o.LastNode == 0:
+	case o.Forwarded:
+		out.Coordinator = o.LastNode.String()
+	default:
+		out.SlowestReplica = o.LastNode.String()
+	}
+	return out
+}
