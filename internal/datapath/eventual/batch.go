@@ -40,8 +40,8 @@ type batch struct {
 
 	wake       wait.Signal
 	timer      *time.Timer
-	mu         sync.Mutex
-	generation uint64 // Responses to requests of earlier generations are discarded
+	mu         sync.Mutex // Guards generation and completed
+	generation uint64     // Responses to requests of earlier generations are discarded
 	completed  []*request
 	processing []*request
 }

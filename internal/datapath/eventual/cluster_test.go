@@ -217,11 +217,11 @@ func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	args, err := replica.DecodeCausal(&f.Record)
+	record, err := replica.DecodeCausal(&f.Record)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, it := range args.Siblings(nil, c.top.FlushEpoch) {
+	for _, it := range record.Siblings(nil, c.top.FlushEpoch) {
 		out = append(out, string(it.Value))
 	}
 	slices.Sort(out)

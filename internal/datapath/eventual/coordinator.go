@@ -68,7 +68,7 @@ type Coordinator struct {
 
 	running    batchTracker
 	watermarks []watermarkState // Per bucket
-	promiseSeq atomic.Uint32
+	promiseSeq atomic.Uint32    // Orders promise rounds and replica comparisons
 
 	counters counters
 }

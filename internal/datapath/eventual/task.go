@@ -27,7 +27,7 @@ type task struct {
 
 	// Fetches from other nodes.
 	fetched        bool
-	peerRecord     causal.Record
+	peerRecord     causal.Record // Merge of the fetched records
 	fetchResponses []*request
 	pendingFetches int
 
@@ -38,7 +38,7 @@ type task struct {
 	outcome  causal.Outcome
 	written  bool // The operation changed the record, so it must be replicated
 	scratch  []byte
-	mutateFn func(causal.Record) (causal.Record, bool)
+	mutateFn func(causal.Record) (causal.Record, bool) // t.mutateRecord, bound once
 
 	pendingMerges    int            // Merges without a response
 	acked            []unkai.NodeID // Nodes known to have the record

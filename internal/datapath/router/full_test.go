@@ -21,30 +21,31 @@ func (fullReplica) Do(b *unkai.Batch) {
 	}
 }
 
-// A stand-in rejects the write while a replica is reachable. Its error must not hide the cause.
-func TestFullReplicasAreNotReplacedByStandIns(t *testing.T) {
-	three, members := three(t)
-	top, err := three.RaiseFeatureLevel(topology.MaxFeatureLevel)
+// A fallback node rejects the write while a replica is reachable. Its error must not hide the
+// cause.
+func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
+	base, members := threeNodes(t)
+	top, err := base.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if top, err = top.Join(topology.Node{ID: 4, Weight: 1}); err != nil {
 		t.Fatal(err)
 	}
-	top.Nodes[3].State = topology.Attached // and holds no bucket
+	top.Nodes[3].State = topology.Attached // It stores no bucket
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	key := []byte("k")
-	m := &mesh{alive: []unkai.NodeID{4}}
-	g := router.New(router.Config{
+	m := &fakeNetwork{alive: []unkai.NodeID{4}}
+	rt := router.New(router.Config{
 		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
 		Topology: func() *topology.Topology { return &top },
 	})
 	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}
-	g.Do(b)
-	if !errors.Is(b.Results[0].Err, store.ErrFull) || len(m.asked) > 0 {
-		t.Errorf("the error is %v after requests to %v", b.Results[0].Err, m.asked)
+	rt.Do(b)
+	if !errors.Is(b.Results[0].Err, store.ErrFull) || len(m.called) > 0 {
+		t.Errorf("the error is %v after requests to %v", b.Results[0].Err, m.called)
 	}
 }

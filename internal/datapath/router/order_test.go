@@ -11,10 +11,10 @@ import (
 	"unkai/internal/datapath/router"
 )
 
-// healed reaches too few replicas for the first operation, and enough for the second.
-type healed struct{}
+// recoveringCoordinator lacks a quorum for the first operation only.
+type recoveringCoordinator struct{}
 
-func (healed) Do(b *unkai.Batch) {
+func (recoveringCoordinator) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		if len(b.Results) == 0 {
@@ -24,9 +24,9 @@ func (healed) Do(b *unkai.Batch) {
 	}
 }
 
-// An operation that has to be brought elsewhere is not brought there behind a later
-// change of its key: pipelined changes keep their order, and it says that it failed.
-func TestNothingIsOvertaken(t *testing.T) {
+// A write fails instead of being retried after a later write of its key, so pipelined writes keep
+// their order.
+func TestRetryDoesNotReorderWrites(t *testing.T) {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	for id := range unkai.NodeID(2) {
 		var err error
@@ -49,17 +49,17 @@ func TestNothingIsOvertaken(t *testing.T) {
 	}
 	space := top.Space()
 	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
-	m := &mesh{alive: route.Members}
-	g := router.New(router.Config{
-		Local: healed{}, Self: route.Members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
+	m := &fakeNetwork{alive: route.Members}
+	rt := router.New(router.Config{
+		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
 		Topology: func() *topology.Topology { return &top },
 	})
-	b := batch(1)
+	b := newBatch(1)
 	second := b.Add()
 	*second = b.Ops[0]
 	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Set
-	g.Do(b)
-	if len(m.asked) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
-		t.Errorf("the first set was brought to %v after the second had been stored: %+v", m.asked, b.Results)
+	rt.Do(b)
+	if len(m.called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
+		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.called, b.Results)
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"unkai/internal/store"
 )
 
-// oneValue is a coordinator of one key. If it is full, it rejects sets and still answers gets.
-type oneValue struct {
+// singleKeyCoordinator stores one value. If it is full, it rejects sets but still serves gets.
+type singleKeyCoordinator struct {
 	value string
 	full  bool
 }
 
-func (c *oneValue) Do(b *unkai.Batch) {
+func (c *singleKeyCoordinator) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
 		switch op := &b.Ops[len(b.Results)]; {
@@ -33,21 +33,21 @@ func (c *oneValue) Do(b *unkai.Batch) {
 	}
 }
 
-// servers is a network with one server per node.
-type servers struct {
-	mesh
-	of map[unkai.NodeID]*router.Server
+// multiServerNetwork has one server per node.
+type multiServerNetwork struct {
+	fakeNetwork
+	byNode map[unkai.NodeID]*router.Server
 }
 
-func (s *servers) Call(to unkai.NodeID, c *peer.Call) {
-	s.of[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
+func (s *multiServerNetwork) Call(to unkai.NodeID, c *peer.Call) {
+	s.byNode[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
 }
 
-// threeAlwaysWritable is three with an always-writable key.
+// threeAlwaysWritable is threeNodes with an always-writable key.
 func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	t.Helper()
-	three, members := three(t)
-	top, err := three.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	base, members := threeNodes(t)
+	top, err := base.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,19 +62,19 @@ func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 	top, members := threeAlwaysWritable(t)
 	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
-		network := &servers{mesh{alive: members}, map[unkai.NodeID]*router.Server{}}
+		network := &multiServerNetwork{fakeNetwork{alive: members}, map[unkai.NodeID]*router.Server{}}
 		for i, id := range members {
-			network.of[id] = router.NewServer(&oneValue{"old", i < full})
-			t.Cleanup(network.of[id].Close)
+			network.byNode[id] = router.NewServer(&singleKeyCoordinator{"old", i < full})
+			t.Cleanup(network.byNode[id].Close)
 		}
-		g := router.New(router.Config{
+		rt := router.New(router.Config{
 			Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
 			Topology: func() *topology.Topology { return top },
 		})
-		b := batch(5) // get, set, get, set, get
+		b := newBatch(5) // get, set, get, set, get
 		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
 		b.Ops[3].Kind, b.Ops[3].Value = unkai.Set, []byte("b")
-		g.Do(b)
+		rt.Do(b)
 		for i, value := range want {
 			if res := b.Results[2*i]; string(res.Item.Value) != value {
 				t.Errorf("%d full replicas: get %d returned %q, %v; want %q", full, i, res.Item.Value, res.Err, value)
@@ -105,15 +105,15 @@ func (c *lateOnce) Do(b *unkai.Batch) {
 func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
 	top, members := threeAlwaysWritable(t)
 	node := new(lateOnce)
-	network := &served{mesh{alive: members}, router.NewServer(node)}
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(node)}
 	defer network.server.Close()
-	g := router.New(router.Config{
+	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
 		Topology: func() *topology.Topology { return top },
 	})
-	b := batch(2)
+	b := newBatch(2)
 	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Increment
-	g.Do(b)
+	rt.Do(b)
 	if len(node.applied) != 1 || b.Results[0].Status != unkai.Failed || b.Results[1].Status != unkai.OK {
 		t.Errorf("applied %v; set has status %d, incr %d", node.applied, b.Results[0].Status, b.Results[1].Status)
 	}

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// echo is a coordinator that answers one operation at a time, with its key.
+// echo completes one operation per call, and returns its key as the value.
 type echo struct{}
 
 func (echo) Do(b *unkai.Batch) {
@@ -19,13 +19,13 @@ func (echo) Do(b *unkai.Batch) {
 	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Keep(key), CAS: 1}})
 }
 
-// served is a network in which one server answers for all nodes.
-type served struct {
-	mesh
+// singleServerNetwork sends the calls for all nodes to one server.
+type singleServerNetwork struct {
+	fakeNetwork
 	server *router.Server
 }
 
-func (s *served) Call(_ unkai.NodeID, c *peer.Call) {
+func (s *singleServerNetwork) Call(_ unkai.NodeID, c *peer.Call) {
 	s.server.Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
 }
 
@@ -36,12 +36,12 @@ func (c replyTo) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 	c.Done.CallDone(c.Call)
 }
 
-// The messages of one batch have the memory of those before, whose results stay as they were.
-func TestResultsOutliveTheirMessages(t *testing.T) {
-	top, members := three(t)
-	network := &served{mesh{alive: members}, router.NewServer(echo{})}
+// Later batches reuse message buffers, which must not change earlier results.
+func TestResultsSurviveBufferReuse(t *testing.T) {
+	top, members := threeNodes(t)
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(echo{})}
 	defer network.server.Close()
-	g := router.New(router.Config{
+	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
 		Topology: func() *topology.Topology { return top },
 	})
@@ -50,12 +50,12 @@ func TestResultsOutliveTheirMessages(t *testing.T) {
 		for i := range 1 + n%7 {
 			batches[n].Add().Key = []byte(strconv.Itoa(10*n + i))
 		}
-		g.Do(&batches[n])
+		rt.Do(&batches[n])
 	}
 	for _, b := range batches {
 		for i, op := range b.Ops {
 			if res := b.Results[i]; string(res.Item.Value) != string(op.Key) {
-				t.Fatalf("%s is answered by %q, %v", op.Key, res.Item.Value, res.Err)
+				t.Fatalf("%s: got %q, %v", op.Key, res.Item.Value, res.Err)
 			}
 		}
 	}

@@ -11,68 +11,66 @@ import (
 	"unkai/internal/peer"
 )
 
-// Server has this node's coordinator do what the gateways of other nodes ask.
-// It is a peer.Handler. Use NewServer.
+// Server runs operations that other routers forward to this node. It implements peer.Handler.
+// Create one with NewServer.
 type Server struct {
 	local   Coordinator
-	clock   clock
+	clock   localClock
 	queue   chan *peer.Request
 	workers atomic.Int64
 	stop    chan struct{}
 	running sync.WaitGroup
 
-	mu       sync.Mutex // of what follows, and of running while it is not finished
-	finished bool       // nothing new begins
-	closed   bool       // what comes is refused
+	mu       sync.Mutex // Guards the fields below, and running.Go
+	draining bool       // No new worker starts
+	closed   bool       // New requests are rejected
 	held     []*peer.Request
 }
 
 const (
-	// maxWorkers bounds the batches of other nodes that run at once.
-	maxWorkers = 4096
-	// workerRest is how long a worker waits for work before it ends.
-	workerRest = 10 * time.Second
-	// maxReply is how many bytes of values one answer may hold, but for the
-	// last of them.
+	// maxWorkers limits the forwarded batches that run concurrently.
+	maxWorkers        = 4096
+	workerIdleTimeout = 10 * time.Second
+	// maxReply limits the bytes of values in one response. The last value may exceed it.
 	maxReply = 1 << 20
 )
 
-// NewServer is a server for a coordinator.
+// NewServer returns a Server that runs operations on local.
 func NewServer(local Coordinator) *Server {
-	return &Server{local: local, clock: newClock(), queue: make(chan *peer.Request), stop: make(chan struct{})}
+	return &Server{local: local, clock: newLocalClock(), queue: make(chan *peer.Request), stop: make(chan struct{})}
 }
 
 // Serve implements peer.Handler.
-func (s *Server) Serve(q *peer.Request) {
+func (s *Server) Serve(req *peer.Request) {
 	select {
-	case s.queue <- q:
+	case s.queue <- req:
 		return
 	default:
 	}
 	if s.workers.Add(1) > maxWorkers {
 		s.workers.Add(-1)
-		q.Reject(errOverload.Error())
+		req.Reject(errOverload.Error())
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.finished {
-		s.running.Go(func() { s.work(q) })
+	if !s.draining {
+		s.running.Go(func() { s.runWorker(req) })
 		return
 	}
 	s.workers.Add(-1)
 	if s.closed {
-		q.Reject(errStopped.Error())
+		req.Reject(errStopped.Error())
 		return
 	}
-	s.held = append(s.held, q)
+	s.held = append(s.held, req)
 }
 
-// Drain waits for what runs, until ctx ends. What comes later is held back until Close.
+// Drain waits for running requests, or until ctx is done. Later requests are held until Close.
 func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
-	if !s.finished {
-		s.finished = true
+	if !s.draining {
+		s.draining = true
 		close(s.stop)
 	}
 	s.mu.Unlock()
@@ -87,34 +85,34 @@ func (s *Server) Drain(ctx context.Context) {
 	}
 }
 
-// Close refuses what was held back and what comes later, and waits for what runs.
+// Close rejects held and future requests, and waits for running ones.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
 	held := s.held
 	s.held = nil
 	s.mu.Unlock()
-	for _, q := range held {
-		q.Reject(errStopped.Error())
+	for _, req := range held {
+		req.Reject(errStopped.Error())
 	}
 	s.Drain(context.Background())
 }
 
-func (s *Server) work(q *peer.Request) {
+func (s *Server) runWorker(req *peer.Request) {
 	defer s.workers.Add(-1)
 	var b unkai.Batch
 	var reply []byte
-	rest := time.NewTimer(workerRest)
-	defer rest.Stop()
+	idle := time.NewTimer(workerIdleTimeout)
+	defer idle.Stop()
 	for {
-		reply = s.answer(q, &b, reply[:0])
+		reply = s.handleRequest(req, &b, reply[:0])
 		if cap(reply) > 2*maxReply {
 			reply, b = nil, unkai.Batch{}
 		}
-		rest.Reset(workerRest)
+		idle.Reset(workerIdleTimeout)
 		select {
-		case q = <-s.queue:
-		case <-rest.C:
+		case req = <-s.queue:
+		case <-idle.C:
 			return
 		case <-s.stop:
 			return
@@ -122,26 +120,26 @@ func (s *Server) work(q *peer.Request) {
 	}
 }
 
-func (s *Server) answer(q *peer.Request, b *unkai.Batch, reply []byte) []byte {
+func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) []byte {
 	b.Reset()
 	b.Room = maxReply
-	if err := readOps(q.Body, b, s.clock); err != nil {
-		q.Reject(err.Error())
+	if err := readOps(req.Body, b, s.clock); err != nil {
+		req.Reject(err.Error())
 		return reply
 	}
-	if late(b) {
-		refuse(b, coordinator.ErrRequestExpired)
+	if hasExpiredOp(b) {
+		rejectBatch(b, coordinator.ErrRequestExpired)
 	} else {
 		s.local.Do(b)
 	}
 	reply = append(reply, wireVersion)
 	for i := range b.Results {
-		m := moment(0)
+		ts := timestamp(0)
 		if b.Ops[i].Until != 0 {
-			m = s.clock.now()
+			ts = s.clock.now()
 		}
-		reply = appendResult(reply, &b.Results[i], m)
+		reply = appendResult(reply, &b.Results[i], ts)
 	}
-	q.Respond(reply)
+	req.Respond(reply)
 	return reply
 }

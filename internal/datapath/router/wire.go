@@ -11,8 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// The encoding of operations and results between nodes: a version, then one
-// after another. Numbers are varints, so that what is not set costs a byte.
+// wireVersion is the first byte of a message, followed by operations or results. Most numbers are
+// varints, so an unset field costs one byte.
 const wireVersion = 1
 
 const (
@@ -25,27 +25,26 @@ const (
 	flagMeta
 	flagNoValue
 	flagNoBump
-	flagSiblings // the first release passes over it, and has none
-	flagMoment   // from here on of always writable keys only
+	flagSiblings // The first release ignores it and has no siblings
+	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
-	flagKept    // earlier releases pass over it: of a get they have nothing else, and of a set it comes later
-	flagAttempt // from cluster level 4 on
+	flagKept    // Earlier releases ignore it: their gets return only raw values, and sets use it only at later levels
+	flagAttempt // Requires feature level 4
 )
 
-func flag(on bool, bit uint64) uint64 {
+func flagIf(on bool, bit uint64) uint64 {
 	if on {
 		return bit
 	}
 	return 0
 }
 
-// appendOp appends an operation; with the last moment that its node is known to have told, where
-// it has to be begun soon after that.
-func appendOp(dst []byte, op *unkai.Op, soon bool, last moment) []byte {
-	flags := flag(op.Compare, flagCompare) | flag(op.Vivify, flagVivify) | flag(op.Retouch, flagRetouch) |
-		flag(op.RecacheLast, flagRecacheLast) | flag(op.Invalidate, flagInvalidate) | flag(op.DropValue, flagDropValue) |
-		flag(op.Meta, flagMeta) | flag(op.NoValue, flagNoValue) | flag(op.NoBump, flagNoBump) | flag(op.Siblings, flagSiblings) | flag(soon, flagMoment) |
-		flag(len(op.Beside) > 0, flagBeside) | flag(op.Kept, flagKept) | flag(op.Attempt != 0, flagAttempt)
+// appendOp appends op. If hasDeadline is set, the receiver must start it within startWindow of ts.
+func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
+	flags := flagIf(op.Compare, flagCompare) | flagIf(op.Vivify, flagVivify) | flagIf(op.Retouch, flagRetouch) |
+		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
+		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
+		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt)
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -56,8 +55,8 @@ func appendOp(dst []byte, op *unkai.Op, soon bool, last moment) []byte {
 	for _, n := range [...]int64{op.Expiry, op.VivifyExpiry, op.Recache} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	if soon {
-		dst = binary.AppendUvarint(dst, uint64(last))
+	if hasDeadline {
+		dst = binary.AppendUvarint(dst, uint64(ts))
 	}
 	if len(op.Beside) > 0 {
 		dst = appendSiblings(dst, op.Beside)
@@ -68,16 +67,16 @@ func appendOp(dst []byte, op *unkai.Op, soon bool, last moment) []byte {
 	return dst
 }
 
-// readOp reads an operation; key and value alias the message.
-func readOp(r *wire.Reader, op *unkai.Op, c clock) {
+// readOp decodes an operation. Its key and value alias the message.
+func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Kind = unkai.Kind(r.U8())
 	flags := r.Uvarint()
 	op.Key, op.Value = r.Bytes(), r.Bytes()
 	op.Flags, op.CAS, op.NewCAS = uint32(r.Uvarint()), r.Uvarint(), r.Uvarint()
 	op.Delta, op.Initial = r.Uvarint(), r.Uvarint()
 	op.Expiry, op.VivifyExpiry, op.Recache = r.Varint(), r.Varint(), r.Varint()
-	if flags&flagMoment != 0 {
-		op.Until = c.until(moment(r.Uvarint()))
+	if flags&flagDeadline != 0 {
+		op.Until = c.startDeadline(timestamp(r.Uvarint()))
 	}
 	if flags&flagBeside != 0 {
 		op.Beside = readSiblings(r, 0)
@@ -94,11 +93,11 @@ func readOp(r *wire.Reader, op *unkai.Op, c clock) {
 	}
 }
 
-// maxOps bounds the operations of one message.
+// maxOps limits the operations in one message.
 const maxOps = 1024
 
 // readOps reads all operations of a message into b.
-func readOps(msg []byte, b *unkai.Batch, c clock) error {
+func readOps(msg []byte, b *unkai.Batch, c localClock) error {
 	r := wire.NewReader(msg)
 	if r.U8() != wireVersion {
 		return wire.ErrMalformed
@@ -125,28 +124,28 @@ const (
 	flagFetched
 	flagError
 	flagFull
-	flagMoved
-	flagElsewhere
-	flagAway
+	flagNotReplica
+	flagNeedsCoordinator
+	flagTooFewReplicas
 	flagFlushed
 	flagHasSiblings
-	flagLate
-	flagTold // the moment at which its node told it
-	flagNoted
+	flagExpired
+	flagTimestamp // The responder's timestamp follows
+	flagSlowLogged
 )
 
-// maxErrorText is how much of an error another node is told, in bytes.
+// maxErrorText limits the error text in a result, in bytes.
 const maxErrorText = 200
 
-// appendResult appends a result, and the moment, if there is one.
-func appendResult(dst []byte, res *unkai.Result, m moment) []byte {
-	flags := flag(res.Item.Stale, flagStale) | flag(res.Item.Won, flagWonItem) | flag(res.Created, flagCreated) |
-		flag(res.Won, flagWon) | flag(res.WonBefore, flagWonBefore) | flag(res.Fetched, flagFetched) | flag(res.Err != nil, flagError) |
-		flag(res.Flushed, flagFlushed) | flag(len(res.Siblings) > 0, flagHasSiblings) | flag(m != 0, flagTold) | flag(res.Noted, flagNoted)
+// appendResult appends res, and ts unless it is 0.
+func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
+	flags := flagIf(res.Item.Stale, flagStale) | flagIf(res.Item.Won, flagWonItem) | flagIf(res.Created, flagCreated) |
+		flagIf(res.Won, flagWon) | flagIf(res.WonBefore, flagWonBefore) | flagIf(res.Fetched, flagFetched) | flagIf(res.Err != nil, flagError) |
+		flagIf(res.Flushed, flagFlushed) | flagIf(len(res.Siblings) > 0, flagHasSiblings) | flagIf(ts != 0, flagTimestamp) | flagIf(res.Noted, flagSlowLogged)
 	if res.Err != nil {
-		flags |= flag(errors.Is(res.Err, store.ErrFull), flagFull) | flag(errors.Is(res.Err, coordinator.ErrNotReplica), flagMoved) |
-			flag(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagElsewhere) | flag(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagAway) |
-			flag(errors.Is(res.Err, coordinator.ErrRequestExpired), flagLate)
+		flags |= flagIf(errors.Is(res.Err, store.ErrFull), flagFull) | flagIf(errors.Is(res.Err, coordinator.ErrNotReplica), flagNotReplica) |
+			flagIf(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagNeedsCoordinator) | flagIf(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagTooFewReplicas) |
+			flagIf(errors.Is(res.Err, coordinator.ErrRequestExpired), flagExpired)
 	}
 	dst = append(dst, byte(res.Status))
 	dst = binary.AppendUvarint(dst, flags)
@@ -163,45 +162,45 @@ func appendResult(dst []byte, res *unkai.Result, m moment) []byte {
 	if len(res.Siblings) > 0 {
 		dst = appendSiblings(dst, res.Siblings)
 	}
-	if m != 0 {
-		dst = binary.AppendUvarint(dst, uint64(m))
+	if ts != 0 {
+		dst = binary.AppendUvarint(dst, uint64(ts))
 	}
 	return dst
 }
 
-func appendSiblings(dst []byte, all []unkai.Item) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(all)))
-	for i := range all {
-		it := &all[i]
+func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(siblings)))
+	for i := range siblings {
+		it := &siblings[i]
 		dst = binary.AppendUvarint(wire.AppendBytes(dst, it.Value), uint64(it.Flags))
 		dst = binary.AppendVarint(dst, it.Expiry)
 	}
 	return dst
 }
 
-// readSiblings reads the items that stand beside another one. They share its cas unique.
-func readSiblings(r *wire.Reader, unique uint64) []unkai.Item {
-	const least = 3 // bytes of one
+// readSiblings decodes a list of siblings, which all get the given CAS unique.
+func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
+	const minSiblingBytes = 3
 	n := r.Uvarint()
-	if n == 0 || n > uint64(r.Len()/least) {
+	if n == 0 || n > uint64(r.Len()/minSiblingBytes) {
 		r.Fail()
 		return nil
 	}
 	out := make([]unkai.Item, n)
 	for i := range out {
-		out[i] = unkai.Item{Value: r.Bytes(), Flags: uint32(r.Uvarint()), Expiry: r.Varint(), CAS: unique}
+		out[i] = unkai.Item{Value: r.Bytes(), Flags: uint32(r.Uvarint()), Expiry: r.Varint(), CAS: cas}
 	}
 	return out
 }
 
-// readResult reads a result, whose value aliases the message, and the moment, if there is one.
-func readResult(r *wire.Reader, res *unkai.Result) (m moment) {
+// readResult decodes a result and returns its timestamp, or 0. The value aliases the message.
+func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	res.Status = unkai.Status(r.U8())
 	flags := r.Uvarint()
 	if flags&flagError != 0 {
-		e := elsewhere{string(r.Bytes()), flags}
+		e := remoteError{string(r.Bytes()), flags}
 		if res.Err = e; flags&flagFull != 0 {
-			res.Err = full{e}
+			res.Err = remoteFullError{e}
 		}
 	}
 	res.Item.Value = r.Bytes()
@@ -211,48 +210,47 @@ func readResult(r *wire.Reader, res *unkai.Result) (m moment) {
 	if flags&flagHasSiblings != 0 {
 		res.Siblings = readSiblings(r, res.Item.CAS)
 	}
-	if flags&flagTold != 0 {
-		m = moment(r.Uvarint())
+	if flags&flagTimestamp != 0 {
+		ts = timestamp(r.Uvarint())
 	}
 	res.Item.Stale, res.Item.Won = flags&flagStale != 0, flags&flagWonItem != 0
 	res.Created, res.Won = flags&flagCreated != 0, flags&flagWon != 0
-	res.Noted = flags&flagNoted != 0
+	res.Noted = flags&flagSlowLogged != 0
 	res.WonBefore, res.Fetched, res.Flushed = flags&flagWonBefore != 0, flags&flagFetched != 0, flags&flagFlushed != 0
-	bad := res.Status == unkai.Failed || res.Status == unkai.InDoubt
-	if res.Status == unkai.Unanswered || res.Status > unkai.InDoubt || bad != (res.Err != nil) {
+	failed := res.Status == unkai.Failed || res.Status == unkai.InDoubt
+	if res.Status == unkai.Unanswered || res.Status > unkai.InDoubt || failed != (res.Err != nil) {
 		r.Fail()
 	}
-	return m
+	return ts
 }
 
-// elsewhere is an error of another node.
-type elsewhere struct {
+// remoteError is an error from another node.
+type remoteError struct {
 	text  string
 	flags uint64
 }
 
-func (e elsewhere) Error() string { return e.text }
+func (e remoteError) Error() string { return e.text }
 
-// Is tells the errors that are acted upon.
-func (e elsewhere) Is(target error) bool {
+// Is matches the sentinel errors that the flags encode.
+func (e remoteError) Is(target error) bool {
 	switch target {
 	case store.ErrFull:
 		return e.flags&flagFull != 0
 	case coordinator.ErrNotReplica:
-		return e.flags&flagMoved != 0
+		return e.flags&flagNotReplica != 0
 	case coordinator.ErrNeedsCoordinator:
-		return e.flags&flagElsewhere != 0
+		return e.flags&flagNeedsCoordinator != 0
 	case coordinator.ErrTooFewReplicas:
-		return e.flags&flagAway != 0
+		return e.flags&flagTooFewReplicas != 0
 	case coordinator.ErrRequestExpired:
-		return e.flags&flagLate != 0
+		return e.flags&flagExpired != 0
 	}
 	return false
 }
 
-// full is elsewhere's error of a full store, in words that clients of memcached
-// know.
-type full struct{ elsewhere }
+// remoteFullError is a remoteError from a full store.
+type remoteFullError struct{ remoteError }
 
-// MemcacheText is what a client of memcached expects to be told.
-func (full) MemcacheText() string { return "out of memory storing object" }
+// MemcacheText returns the error text that memcached clients expect.
+func (remoteFullError) MemcacheText() string { return "out of memory storing object" }

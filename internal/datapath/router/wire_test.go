@@ -22,16 +22,16 @@ func everyOp() []unkai.Op {
 	}
 }
 
-func TestOperationsComeThrough(t *testing.T) {
+func TestOpRoundTrip(t *testing.T) {
 	msg := []byte{wireVersion}
 	for _, op := range everyOp() {
 		msg = appendOp(msg, &op, false, 0)
 	}
 	var b unkai.Batch
-	if err := readOps(msg, &b, clock{}); err != nil || !reflect.DeepEqual(b.Ops, everyOp()) {
+	if err := readOps(msg, &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops, everyOp()) {
 		t.Errorf("%v\n%+v", err, b.Ops)
 	}
-	// Every field of an Op is carried: one that is forgotten would be lost here.
+	// Set every field, to catch one that the encoding omits.
 	op := unkai.Op{}
 	v := reflect.ValueOf(&op).Elem()
 	for i := range v.NumField() {
@@ -50,14 +50,14 @@ func TestOperationsComeThrough(t *testing.T) {
 			f.SetUint(uint64(i) % uint64(unkai.Kinds))
 		}
 	}
-	op.Until = 0 // of one process
+	op.Until = 0 // Local to a process
 	b.Reset()
-	if err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, clock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
+	if err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("%v\nsent %+v\n got %+v", err, op, b.Ops)
 	}
 }
 
-func TestResultsComeThrough(t *testing.T) {
+func TestResultRoundTrip(t *testing.T) {
 	for _, sent := range []unkai.Result{
 		{Status: unkai.Miss},
 		{Status: unkai.OK, Item: unkai.Item{Value: []byte("v"), Flags: 1, Expiry: 2, CAS: 3, Stale: true, Won: true}, Size: 4, ExpiryBefore: -5,
@@ -81,7 +81,7 @@ func TestResultsComeThrough(t *testing.T) {
 		}
 		var text interface{ MemcacheText() string }
 		if errors.As(got.Err, &text) != errors.Is(err, store.ErrFull) {
-			t.Errorf("%v: what clients are told", err)
+			t.Errorf("%v: only ErrFull should have a MemcacheText", err)
 		}
 	}
 }
@@ -93,14 +93,14 @@ func FuzzOperations(f *testing.F) {
 	f.Add(appendResult(nil, &unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: []byte("v")}}, 0))
 	f.Fuzz(func(t *testing.T, msg []byte) {
 		var b unkai.Batch
-		if readOps(msg, &b, clock{}) == nil {
+		if readOps(msg, &b, localClock{}) == nil {
 			again := []byte{wireVersion}
 			for i := range b.Ops {
-				b.Ops[i].Until = 0 // of this process
+				b.Ops[i].Until = 0 // Local to a process
 				again = appendOp(again, &b.Ops[i], false, 0)
 			}
 			var c unkai.Batch
-			if err := readOps(again, &c, clock{}); err != nil || !reflect.DeepEqual(b.Ops, c.Ops) {
+			if err := readOps(again, &c, localClock{}); err != nil || !reflect.DeepEqual(b.Ops, c.Ops) {
 				t.Errorf("%+v became %+v (%v)", b.Ops, c.Ops, err)
 			}
 		}

@@ -12,46 +12,46 @@ import (
 	"unkai/internal/peer"
 )
 
-// killed is a network whose nodes take what they are sent and never answer.
-type killed struct{ mesh }
+// droppingNetwork loses the connection after sending each request.
+type droppingNetwork struct{ fakeNetwork }
 
-func (k *killed) Call(to unkai.NodeID, c *peer.Call) {
-	k.asked = append(k.asked, to)
+func (k *droppingNetwork) Call(to unkai.NodeID, c *peer.Call) {
+	k.called = append(k.called, to)
 	c.Err = errors.New("the connection has ended")
 	c.Done.CallDone(c)
 }
 
-// next is the coordinator that is asked then.
-type next struct {
-	says  unkai.Status
-	asked int
+// stubCoordinator returns a fixed status.
+type stubCoordinator struct {
+	status unkai.Status
+	calls  int
 }
 
-func (n *next) Do(b *unkai.Batch) {
+func (n *stubCoordinator) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
-		n.asked++
-		r := unkai.Result{Status: n.says}
-		if n.says == unkai.Failed {
+		n.calls++
+		r := unkai.Result{Status: n.status}
+		if n.status == unkai.Failed {
 			r.Err = errors.New("no room")
 		}
 		b.Results = append(b.Results, r)
 	}
 }
 
-// What a node may have done before it was killed is asked for again where it cannot be done
-// twice, and then only a success tells anything.
-func TestWhatMayHaveBeenDoneIsNotDoneTwice(t *testing.T) {
-	top, members := three(t)
+// An in-doubt write is retried only if it cannot apply twice. Only a successful retry resolves the
+// doubt.
+func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
+	top, members := threeNodes(t)
 	unique := uint64(unkai.MakeBallot(5*unkai.Stride, 1))
 	compared := func(k unkai.Kind) unkai.Op { return unkai.Op{Kind: k, Compare: true, CAS: unique} }
 	chosen, vivified, stale, early := compared(unkai.Set), compared(unkai.Increment), compared(unkai.Set), compared(unkai.Set)
 	chosen.NewCAS, vivified.Vivify, stale.Invalidate, early.CAS = 7, true, true, 7
 	for _, c := range []struct {
-		name  string
-		op    unkai.Op
-		says  unkai.Status
-		again bool
-		want  unkai.Status
+		name        string
+		op          unkai.Op
+		retryStatus unkai.Status
+		retried     bool
+		want        unkai.Status
 	}{
 		{"cas", compared(unkai.Set), unkai.OK, true, unkai.OK},
 		{"cas, and the item is another", compared(unkai.Set), unkai.Exists, true, unkai.InDoubt},
@@ -66,17 +66,17 @@ func TestWhatMayHaveBeenDoneIsNotDoneTwice(t *testing.T) {
 		{"compared incr that makes the item", vivified, unkai.OK, false, unkai.InDoubt},
 		{"set of a late value", stale, unkai.OK, false, unkai.InDoubt},
 	} {
-		network, local := &killed{mesh{alive: members[:1]}}, &next{says: c.says}
-		g := router.New(router.Config{
+		network, local := &droppingNetwork{fakeNetwork{alive: members[:1]}}, &stubCoordinator{status: c.retryStatus}
+		rt := router.New(router.Config{
 			Local: local, Self: members[1], Network: network, Timeout: time.Second, MaxRunning: 10,
 			Topology: func() *topology.Topology { return top },
 		})
 		b := new(unkai.Batch)
 		c.op.Key = []byte("k")
 		*b.Add() = c.op
-		g.Do(b)
-		if res := b.Results[0]; res.Status != c.want || (local.asked > 0) != c.again || !slices.Equal(network.asked, members[:1]) {
-			t.Errorf("%s: status %v, %v; asked %v and %d times the next", c.name, res.Status, res.Err, network.asked, local.asked)
+		rt.Do(b)
+		if res := b.Results[0]; res.Status != c.want || (local.calls > 0) != c.retried || !slices.Equal(network.called, members[:1]) {
+			t.Errorf("%s: status %v, %v; called %v, and retried locally %d times", c.name, res.Status, res.Err, network.called, local.calls)
 		}
 	}
 }

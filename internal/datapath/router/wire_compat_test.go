@@ -9,15 +9,15 @@ import (
 	"unkai/internal/store"
 )
 
-// Messages between gateways are those of earlier releases, byte for byte.
-func TestMessagesStayAsTheyAre(t *testing.T) {
+// Router messages must match those of earlier releases byte for byte.
+func TestWireFormatIsStable(t *testing.T) {
 	op := unkai.Op{
 		Kind: unkai.Set, Key: []byte("key"), Value: []byte("value"), Flags: 300, CAS: 1 << 40, NewCAS: 5, Delta: 6, Initial: 7,
 		Expiry: -1, VivifyExpiry: 300, Recache: 2, Compare: true, Vivify: true, Retouch: true, RecacheLast: true,
 		Invalidate: true, DropValue: true, Meta: true, NoValue: true, NoBump: true,
 	}
 	if got, want := hex.EncodeToString(appendOp([]byte{wireVersion}, &op, false, 0)), "0102ff03036b65790576616c7565ac0280808080802005060701d80404"; got != want {
-		t.Errorf("an operation is %s, was %s", got, want)
+		t.Errorf("operation: got %s, want %s", got, want)
 	}
 	for _, test := range []struct {
 		res  unkai.Result
@@ -31,7 +31,7 @@ func TestMessagesStayAsTheyAre(t *testing.T) {
 		{unkai.Result{Status: unkai.Failed, Err: store.ErrFull}, "07c0010d73746f72652069732066756c6c0000000000000000"},
 	} {
 		if got := hex.EncodeToString(appendResult(nil, &test.res, 0)); got != test.want {
-			t.Errorf("a result is %s, was %s", got, test.want)
+			t.Errorf("result: got %s, want %s", got, test.want)
 		}
 	}
 }

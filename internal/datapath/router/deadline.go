@@ -1,0 +1,117 @@
+package router
+
+import (
+	"cmp"
+	"math"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+)
+
+// When a node does not respond to a set or delete of an always-writable key, the router retries it
+// at another node. The first node may only be paused. If it applied the write later, it would
+// replace newer values. So each such request carries a deadline, and the router retries only after
+// that deadline. The deadline is on the receiver's own monotonic clock, which the router estimates
+// from the timestamps in the receiver's responses.
+
+const (
+	// startWindow is how long after a request's timestamp the receiver may start the write.
+	startWindow = 500 * time.Millisecond
+	// maxExtension limits the extra time for a slow or distant node. It also delays failover.
+	maxExtension = time.Second
+	// driftDivisor allows the receiver's clock to run slower than the router's by one part in 1024.
+	driftDivisor = 1024
+)
+
+// timestamp is a time on one process's monotonic clock. The high bits hold a boot ID, and the low
+// bits the milliseconds since the clock started.
+type timestamp uint64
+
+const (
+	bootIDBits = 24
+	timeBits   = 64 - bootIDBits
+)
+
+// localClock generates this process's timestamps.
+type localClock struct {
+	bootID timestamp
+	start  time.Duration // In coordinator.Uptime
+	slack  time.Duration // Extra time for a large request
+}
+
+func newLocalClock() localClock {
+	return localClock{bootID: timestamp(time.Now().UnixMicro()) << timeBits, start: coordinator.Uptime()}
+}
+
+func (c localClock) now() timestamp {
+	return c.bootID | timestamp((coordinator.Uptime()-c.start).Milliseconds())&(1<<timeBits-1)
+}
+
+// startDeadline converts a request's timestamp to an unkai.Op.Until.
+func (c localClock) startDeadline(ts timestamp) int64 {
+	if ts>>timeBits<<timeBits != c.bootID {
+		return math.MinInt64 // From another process, so already expired
+	}
+	at := c.start + time.Duration(ts&(1<<timeBits-1))*time.Millisecond + startWindow + c.slack
+	return int64(cmp.Or(at, 1))
+}
+
+// remoteClock estimates another node's clock. It is safe for concurrent use.
+type remoteClock struct {
+	mu       sync.Mutex
+	last     timestamp     // From the node's last response; 0 if there was none
+	received time.Time     // When that response arrived
+	latency  time.Duration // Latency of that request
+}
+
+// remoteClockFor returns the estimate of a node's clock.
+func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
+	c, ok := r.clocks.Load(id)
+	if !ok {
+		c, _ = r.clocks.LoadOrStore(id, new(remoteClock))
+	}
+	return c.(*remoteClock)
+}
+
+// recordResponse updates the estimate from the response to a request that was sent at the given
+// time.
+func (c *remoteClock) recordResponse(ts timestamp, sent time.Time) {
+	now := time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last, c.received, c.latency = ts, now, now.Sub(sent)
+}
+
+// requestDeadline returns the timestamp for a request that is sent now, and the local time after
+// which the node can no longer start it. The estimate lags by the travel time of a response, and
+// the request must travel too. The node therefore gets as much extra time as its last request took.
+func (c *remoteClock) requestDeadline(now time.Time) (timestamp, time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last == 0 {
+		return 0, now // The node rejects the request and responds with its timestamp
+	}
+	elapsed, extension := max(now.Sub(c.received), 0), min(c.latency, maxExtension)
+	ts := c.last + timestamp((elapsed - elapsed/driftDivisor + extension).Milliseconds())
+	return ts, laterOf(now, c.received).Add(startWindow + extension)
+}
+
+func laterOf(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// hasExpiredOp reports whether any operation in b is past its start deadline.
+func hasExpiredOp(b *unkai.Batch) bool {
+	now := int64(coordinator.Uptime())
+	for i := range b.Ops {
+		if until := b.Ops[i].Until; until != 0 && now > until {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,66 @@
+package router
+
+import (
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// pickEventualNode returns the coordinator for an always-writable key: the first live replica, even
+// for reads, or else the first live fallback node. It skips the nodes in tried and returns 0 if
+// none is left.
+func (r *Router) pickEventualNode(top *topology.Topology, b unkai.Bucket, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
+	usable := func(id unkai.NodeID) bool {
+		return id != 0 && !slices.Contains(tried, id) && (id == r.cfg.Self || alive(id))
+	}
+	if i := slices.IndexFunc(top.Route(b).CurrentReplicas(), usable); i >= 0 {
+		return top.Route(b).Members[i]
+	}
+	if fallbacks := top.Fallbacks(b, 1, usable); len(fallbacks) > 0 {
+		return fallbacks[0]
+	}
+	return 0
+}
+
+// isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
+// Fallback nodes accept writes only while no replica is reachable.
+func (f *fanout) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID) bool {
+	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
+		return false
+	}
+	b := f.router.space.Bucket(f.router.space.Hash(f.batch.Ops[i].Key))
+	return !slices.Contains(top.Route(b).Members, next)
+}
+
+// extendForFailover extends the deadline by half the timeout, once per batch, if the failed group
+// has operations on always-writable keys. Detecting the failure may have used up the timeout.
+func (f *fanout) extendForFailover(gr *group) {
+	top := f.router.cfg.Topology()
+	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.IsEventual(f.batch.Ops[i].Key) }) {
+		f.deadline, f.extended = f.deadline.Add(f.router.cfg.Timeout/2), true
+	}
+}
+
+// attemptID returns the unkai.Op.Attempt for the next attempt at operation i.
+func (f *fanout) attemptID(top *topology.Topology, i int) uint64 {
+	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) || !top.SupportsVersionStamps() {
+		return 0
+	}
+	if f.firstWrite == 0 {
+		n := uint64(len(f.batch.Ops))
+		f.firstWrite = f.router.lastWriteID.Add(n) - n
+	}
+	return uint64(causal.NewAttempt(f.firstWrite+uint64(i), f.retries[i]))
+}
+
+// countRetry records that a node may have applied an operation that will be attempted again.
+func (f *fanout) countRetry(i int) {
+	if f.retries == nil {
+		f.retries = map[int]uint8{}
+	}
+	f.retries[i]++ // at most maxRounds
+}

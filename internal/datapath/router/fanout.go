@@ -1,0 +1,429 @@
+package router
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+	"unkai/internal/core/command"
+	"unkai/internal/core/wire"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/peer"
+)
+
+// fanout sends the operations of one batch to their coordinators and collects the results.
+// Operations are identified by their index in the batch. Fanouts are pooled.
+type fanout struct {
+	router        *Router
+	batch         *unkai.Batch
+	groups        []*group
+	freeGroups    []*group // Reusable groups from earlier batches
+	completed     chan *group
+	lastCompleted *group
+	start         time.Time
+	deadline      time.Time
+	backoff       time.Duration          // Last wait for a newer topology
+	readOnly      bool                   // The batch has no writes
+	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
+	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
+	liveness      []nodeLiveness
+	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
+
+	extended   bool          // See extendForFailover
+	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
+	retries    map[int]uint8 // Per operation: attempts that ended in doubt
+}
+
+// nodeLiveness caches a node's liveness for one round, so that all operations on a key go to the
+// same node.
+type nodeLiveness struct {
+	id    unkai.NodeID
+	alive bool
+}
+
+// group holds the operations of one round that go to the same node.
+type group struct {
+	peer.Call
+	fanout    *fanout
+	to        unkai.NodeID
+	ops       []int // Indexes into the batch
+	firstOp   int   // For the slow log
+	local     unkai.Batch
+	sentAt    time.Time
+	expiresAt time.Time // When the node can no longer start the writes that have a deadline
+}
+
+// CallDone implements peer.Done.
+func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
+
+// shouldReroute reports whether a result indicates that another node should run the operation.
+func shouldReroute(r unkai.Result) bool {
+	return r.Err != nil && r.Status == unkai.Failed &&
+		(errors.Is(r.Err, coordinator.ErrNotReplica) || errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lacksQuorum(r))
+}
+
+// lacksQuorum reports whether the coordinator reached too few replicas. Such an operation is
+// retried only on live nodes.
+func lacksQuorum(r unkai.Result) bool { return errors.Is(r.Err, coordinator.ErrTooFewReplicas) }
+
+// run completes the operations in [first, last) that have no result or must be rerouted. The
+// timeout counts from start.
+func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly bool, start time.Time) {
+	valueBytes := 0
+	for i := first; i < last; i++ {
+		valueBytes += len(b.Ops[i].Value)
+	}
+	// Allow twice the coordinator's extra time, because the values must reach it first.
+	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
+	f.deadline = f.start.Add(router.cfg.Timeout + 2*replica.ExtraTimeout(valueBytes))
+	if cap(f.completed) < last-first {
+		f.completed = make(chan *group, last-first)
+	}
+	pendingOps := make([]int, 0, maxValues)
+	for i := first; i < last; i++ {
+		if r := &b.Results[i]; r.Status == unkai.Unanswered {
+			pendingOps = append(pendingOps, i)
+		} else if shouldReroute(*r) {
+			f.markTried(i, router.cfg.Self)
+			pendingOps = append(pendingOps, i)
+		}
+	}
+	for round := 0; len(pendingOps) > 0; round++ {
+		pendingOps = f.runRound(pendingOps, round)
+	}
+	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() {
+		f.logSlowBatch(first, last, elapsed)
+	}
+}
+
+// logSlowBatch logs a slow batch that no coordinator has logged. The time went to retries or to the
+// network, so the entry names the node that responded last.
+func (f *fanout) logSlowBatch(first, last int, elapsed time.Duration) {
+	if activity.AnyLogged(f.batch.Results[first:last]) {
+		return
+	}
+	timings, slowOp := activity.Timings{Forwarded: true}, first
+	if f.lastCompleted != nil {
+		timings.LastNode, slowOp = f.lastCompleted.to, f.lastCompleted.firstOp
+	}
+	f.router.cfg.SlowLog.Record(&f.batch.Ops[slowOp], &f.batch.Results[slowOp], elapsed, timings)
+}
+
+// maxPooledBuffers limits the total buffer size that a pooled fanout retains, in bytes.
+const maxPooledBuffers = 64 << 10
+
+// reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
+func (f *fanout) reset() {
+	for _, gr := range f.groups {
+		gr.ops, gr.Err, gr.local = gr.ops[:0], nil, unkai.Batch{}
+		f.freeGroups = append(f.freeGroups, gr)
+	}
+	clear(f.groups)
+	size := 0
+	for _, gr := range f.freeGroups {
+		size += cap(gr.Body) + cap(gr.Reply)
+	}
+	if size > maxPooledBuffers {
+		f.freeGroups = nil
+	}
+	*f = fanout{groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0]}
+}
+
+func (f *fanout) newGroup(to unkai.NodeID) *group {
+	last := len(f.freeGroups) - 1
+	if last < 0 {
+		return &group{fanout: f, to: to}
+	}
+	gr := f.freeGroups[last]
+	f.freeGroups, gr.to = slices.Delete(f.freeGroups, last, last+1), to
+	return gr
+}
+
+// isAlive reports whether a node is alive. The result is stable within a round.
+func (f *fanout) isAlive(id unkai.NodeID) bool {
+	for _, j := range f.liveness {
+		if j.id == id {
+			return j.alive
+		}
+	}
+	j := nodeLiveness{id, f.router.cfg.Network.IsAlive(id)}
+	f.liveness = append(f.liveness, j)
+	return j.alive
+}
+
+// markTried records that a node could not run operation i.
+func (f *fanout) markTried(i int, node unkai.NodeID) {
+	if f.tried == nil {
+		f.tried = map[int][]unkai.NodeID{}
+	}
+	f.tried[i] = append(f.tried[i], node)
+	if node != f.router.cfg.Self {
+		f.router.retried.Add(1)
+	}
+}
+
+const (
+	// maxRounds limits how often an operation is rerouted.
+	maxRounds = 32
+	// These bound the exponential backoff while waiting for a newer topology.
+	minTopologyBackoff = time.Millisecond
+	maxTopologyBackoff = 64 * time.Millisecond
+)
+
+// shouldAwaitTopology reports whether to retry operation i after every candidate node has
+// redirected it. In that case this node or the others have an outdated topology.
+func (f *fanout) shouldAwaitTopology(i, round int) bool {
+	return len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
+}
+
+// isOvertaken reports whether a later write of the same key may have been applied. Retrying
+// operation i would then reorder the client's pipeline.
+func (f *fanout) isOvertaken(i int) bool {
+	op := &f.batch.Ops[i]
+	for j := i + 1; j < len(f.batch.Results); j++ {
+		later := &f.batch.Ops[j]
+		if bytes.Equal(op.Key, later.Key) && !command.IsReadOnly(later) && f.batch.Results[j].Status != unkai.Unanswered &&
+			f.batch.Results[j].Status != unkai.Failed {
+			return true
+		}
+	}
+	return false
+}
+
+// repeatReads adds to gr the reads that follow a retried write of their key and completed without
+// seeing it. Reads after the key's next write are left to that write.
+func (f *fanout) repeatReads(gr *group, write int, pendingOps []int) {
+	op := &f.batch.Ops[write]
+	if command.IsReadOnly(op) {
+		return
+	}
+	for j := write + 1; j < len(f.batch.Results); j++ {
+		if !bytes.Equal(op.Key, f.batch.Ops[j].Key) {
+			continue
+		}
+		_, pending := slices.BinarySearch(pendingOps, j)
+		switch {
+		case !command.IsReadOnly(&f.batch.Ops[j]):
+			if pending || f.batch.Results[j].Status != unkai.Failed {
+				return
+			}
+		case !pending:
+			gr.ops = append(gr.ops, j)
+			if f.tried != nil { // If both are sent again, they must choose the same node
+				f.tried[j] = slices.Clone(f.tried[write])
+			}
+		}
+	}
+}
+
+func (f *fanout) sleepBackoff() {
+	f.backoff = min(max(2*f.backoff, minTopologyBackoff), maxTopologyBackoff)
+	time.Sleep(f.backoff)
+}
+
+// runRound sends each operation to one node, waits for the results, and returns the operations that
+// must be sent again.
+func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
+	router := f.router
+	top := router.cfg.Topology()
+	clear(f.groups)
+	f.groups, f.liveness = f.groups[:0], f.liveness[:0]
+	var localGroup *group
+	// Group the operations by node. An operation that joins no group keeps its last result.
+	for _, i := range pendingOps {
+		inDoubt := f.batch.Results[i].Status == unkai.InDoubt
+		isRetry := round > 0 || f.batch.Results[i].Status != unkai.Unanswered
+		if isRetry && f.isOvertaken(i) {
+			if f.batch.Results[i].Status == unkai.Unanswered { // It missed its deadline; see handleResult
+				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
+			}
+			continue
+		}
+		node := router.pickNode(top, &f.batch.Ops[i], f.tried[i], f.readOnly, f.isAlive)
+		if node == 0 && f.shouldAwaitTopology(i, round) {
+			delete(f.tried, i)
+			remaining = append(remaining, i)
+			continue
+		}
+		if f.isFullEverywhere(top, i, node) {
+			continue
+		}
+		noQuorum := lacksQuorum(f.batch.Results[i])
+		// Give up if no usable node, round or time is left.
+		if node == 0 || (noQuorum || inDoubt) && node != router.cfg.Self && !f.isAlive(node) || round > maxRounds || round > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline) {
+			if !noQuorum && (f.batch.Results[i].Status == unkai.Unanswered || shouldReroute(f.batch.Results[i])) {
+				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
+			}
+			continue
+		}
+		k := slices.IndexFunc(f.groups, func(gr *group) bool { return gr.to == node })
+		if k < 0 {
+			k = len(f.groups)
+			f.groups = append(f.groups, f.newGroup(node))
+		}
+		f.groups[k].ops = append(f.groups[k].ops, i)
+		if isRetry {
+			f.repeatReads(f.groups[k], i, pendingOps)
+		}
+	}
+	if !f.notBefore.IsZero() && len(f.groups) > 0 {
+		time.Sleep(time.Until(f.notBefore))
+	}
+	// Send the remote groups first, so that they run concurrently with the local one.
+	awaitTopology := len(remaining) > 0
+	waiting := 0
+	for _, gr := range f.groups {
+		slices.Sort(gr.ops) // repeatReads appends out of order
+		if gr.to == router.cfg.Self {
+			localGroup = gr
+			continue
+		}
+		router.forwarded.Add(int64(len(gr.ops)))
+		gr.firstOp = gr.ops[0]
+		gr.sendRequest()
+		waiting++
+	}
+	if localGroup != nil {
+		remaining = append(remaining, localGroup.runLocally()...)
+	}
+	for waiting > 0 {
+		gr := <-f.completed
+		f.lastCompleted = gr
+		more, retry := gr.readResponse()
+		remaining = append(remaining, retry...)
+		if more {
+			gr.sendRequest()
+			continue
+		}
+		waiting--
+	}
+	if awaitTopology {
+		f.sleepBackoff()
+	}
+	slices.Sort(remaining)
+	return remaining
+}
+
+// runLocally runs the group's operations on this node's coordinator, and returns those that must be
+// sent again.
+func (gr *group) runLocally() (remaining []int) {
+	f, b, top := gr.fanout, &gr.local, gr.fanout.router.cfg.Topology()
+	for _, i := range gr.ops {
+		op := b.Add()
+		*op = f.batch.Ops[i]
+		op.Attempt = f.attemptID(top, i)
+	}
+	for len(b.Results) < len(b.Ops) {
+		f.router.cfg.Local.Do(b)
+	}
+	for k, i := range gr.ops {
+		if f.handleResult(i, gr.to, b.Results[k]) {
+			remaining = append(remaining, i)
+		}
+	}
+	return remaining
+}
+
+// copyValues copies a result's values into the batch's memory.
+func (f *fanout) copyValues(i int) {
+	r := &f.batch.Results[i]
+	r.Item.Value = f.batch.Keep(r.Item.Value)
+	for i := range r.Siblings {
+		r.Siblings[i].Value = f.batch.Keep(r.Siblings[i].Value)
+	}
+}
+
+// sendRequest sends the group's remaining operations to its node.
+func (gr *group) sendRequest() {
+	gr.Kind, gr.Done = peer.MsgOperations, gr
+	gr.Body, gr.sentAt = append(gr.Body[:0], wireVersion), time.Now()
+	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
+	top := gr.fanout.router.cfg.Topology()
+	var deadline timestamp
+	gr.expiresAt = time.Time{}
+	for _, i := range gr.ops {
+		op := &gr.fanout.batch.Ops[i]
+		if len(op.Beside) > 0 && !top.IsEventual(op.Key) { // A strong key has no siblings
+			single := *op
+			single.Beside, op = nil, &single
+		}
+		if !needsDeadline(top, op) {
+			gr.Body = appendOp(gr.Body, op, false, 0)
+			continue
+		}
+		if gr.expiresAt.IsZero() {
+			deadline, gr.expiresAt = gr.fanout.router.remoteClockFor(gr.to).requestDeadline(gr.sentAt)
+		}
+		attempt := *op
+		attempt.Attempt = gr.fanout.attemptID(top, i)
+		gr.Body = appendOp(gr.Body, &attempt, true, deadline)
+	}
+	gr.fanout.router.cfg.Network.Call(gr.to, &gr.Call)
+}
+
+// readResponse processes the node's response. more reports that the response was partial, so the
+// group must be sent again. retry lists the operations for the next round.
+func (gr *group) readResponse() (more bool, retry []int) {
+	f := gr.fanout
+	if gr.Err != nil {
+		return false, f.handleCallFailure(gr)
+	}
+	r := wire.NewReader(gr.Reply)
+	if r.U8() != wireVersion {
+		r.Fail()
+	}
+	done, remoteTime := 0, timestamp(0)
+	for r.Len() > 0 && done < len(gr.ops) {
+		i := gr.ops[done]
+		var res unkai.Result
+		ts := readResult(r, &res)
+		if r.Failed() {
+			break
+		}
+		remoteTime = cmp.Or(ts, remoteTime)
+		if f.handleResult(i, gr.to, res) {
+			retry = append(retry, i)
+		}
+		done++
+	}
+	if remoteTime != 0 {
+		f.router.remoteClockFor(gr.to).recordResponse(remoteTime, gr.sentAt)
+	}
+	gr.ops = slices.Delete(gr.ops, 0, done)
+	if r.Failed() || done == 0 {
+		gr.Err = wire.ErrMalformed
+		return false, append(retry, f.handleCallFailure(gr)...)
+	}
+	return len(gr.ops) > 0, retry
+}
+
+// handleCallFailure handles a group whose RPC failed. It returns the operations to retry: those
+// that certainly had no effect or are safe to repeat. An earlier result from a coordinator takes
+// precedence over the network error.
+func (f *fanout) handleCallFailure(gr *group) (retry []int) {
+	mayHaveExecuted, err := peer.MayHaveExecuted(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
+	if mayHaveExecuted && !gr.expiresAt.IsZero() {
+		f.notBefore = laterOf(f.notBefore, gr.expiresAt.Add(replica.ExtraTimeout(len(gr.Body))))
+	}
+	f.extendForFailover(gr)
+	for _, i := range gr.ops {
+		if mayHaveExecuted && !command.IsReadOnly(&f.batch.Ops[i]) {
+			if f.handleResult(i, gr.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
+				retry = append(retry, i)
+			}
+			continue
+		}
+		if _, inDoubt := f.inDoubt[i]; !inDoubt && !shouldReroute(f.batch.Results[i]) {
+			f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: err}
+		}
+		f.markTried(i, gr.to)
+		retry = append(retry, i)
+	}
+	return retry
+}

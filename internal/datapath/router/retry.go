@@ -1,0 +1,73 @@
+package router
+
+import (
+	"errors"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+)
+
+// isRetryable reports whether an operation that one node may have applied can be sent to another.
+func isRetryable(top *topology.Topology, op *unkai.Op) bool {
+	switch {
+	case command.IsReadOnly(op):
+		return true
+	case top.IsEventual(op.Key):
+		return needsDeadline(top, op)
+	}
+	return isAtMostOnce(top, op)
+}
+
+// needsDeadline reports whether op is a plain set or delete of an always-writable key. Such a write
+// can be retried once the first node can no longer start it. The client is still waiting, so the
+// retry may be ordered after other clients' writes.
+func needsDeadline(top *topology.Topology, op *unkai.Op) bool {
+	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.IsEventual(op.Key)
+}
+
+// isAtMostOnce reports whether op takes effect at most once, however often it is sent. That holds
+// if it compares a CAS unique that a coordinator generated, because no later item has that unique.
+func isAtMostOnce(top *topology.Topology, op *unkai.Op) bool {
+	switch op.Kind {
+	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
+		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.IsGeneratedCAS(top, op.CAS)
+	}
+	return false
+}
+
+// handleResult records a node's result for operation i, and reports whether the operation must be
+// sent again.
+func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
+	op, top := &f.batch.Ops[i], f.router.cfg.Topology()
+	original, wasInDoubt := f.inDoubt[i]
+	if errors.Is(res.Err, coordinator.ErrRequestExpired) { // Retry on the same node, whose clock the router now knows
+		f.batch.Results[i] = original
+		return true
+	}
+	if res.Status == unkai.InDoubt && needsDeadline(top, op) {
+		f.countRetry(i)
+	}
+	switch {
+	case res.Status == unkai.InDoubt && !wasInDoubt && isRetryable(top, op):
+		if f.inDoubt == nil {
+			f.inDoubt = map[int]unkai.Result{}
+		}
+		f.inDoubt[i] = res
+	case wasInDoubt && (res.Status == unkai.Failed || res.Status == unkai.InDoubt):
+		// A failed retry leaves the first attempt in doubt.
+		res = original
+	case wasInDoubt && res.Status != unkai.OK && isAtMostOnce(top, op):
+		// The mismatch may be due to another write or to the first attempt.
+		f.batch.Results[i] = original
+		return false
+	case !shouldReroute(res):
+		f.batch.Results[i] = res
+		f.copyValues(i)
+		return false
+	}
+	f.batch.Results[i] = res
+	f.markTried(i, node)
+	return true
+}

@@ -1,0 +1,200 @@
+package router
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+	"unkai/internal/core/command"
+	"unkai/internal/core/ring"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+// Coordinator runs at least one of the operations of a batch that have no result yet.
+type Coordinator interface{ Do(*unkai.Batch) }
+
+// Router implements memcache.Handler. It is safe for concurrent use, but a Batch must not be
+// shared.
+type Router struct {
+	cfg         Config
+	space       ring.Space
+	alive       func(unkai.NodeID) bool
+	running     atomic.Int64
+	rejected    atomic.Int64
+	forwarded   atomic.Int64
+	retried     atomic.Int64
+	stopped     atomic.Bool
+	fanouts     sync.Pool     // *fanout
+	clocks      sync.Map      // unkai.NodeID → *remoteClock
+	lastWriteID atomic.Uint64 // See fanout.attemptID
+}
+
+// Config configures a Router.
+type Config struct {
+	// Local is this node's coordinator. In a gateway process, it can only read.
+	Local    Coordinator
+	Self     unkai.NodeID
+	Topology func() *topology.Topology
+	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.
+	Network peer.Network
+	// Timeout applies to each batch.
+	Timeout time.Duration
+	// MaxRunning limits the concurrent operations across all connections.
+	MaxRunning int64
+	// SlowLog, if set, receives slow operations that their coordinator did not log.
+	SlowLog *activity.SlowLog
+	// Rand, if not nil, replaces the random number generator.
+	Rand func() uint64
+}
+
+// Errors for operations that were not applied.
+var (
+	errOverload  = errors.New("overloaded: too many operations at once; try again later")
+	errStopped   = errors.New("this node is stopping; use another")
+	errNoReplica = errors.New("none of the key's replicas can be reached")
+)
+
+// New returns a Router. The cluster's hash space must not change afterwards.
+func New(cfg Config) *Router {
+	if cfg.SlowLog == nil {
+		cfg.SlowLog = new(activity.SlowLog)
+	}
+	if cfg.Rand == nil {
+		cfg.Rand = rand.Uint64
+	}
+	r := &Router{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.IsAlive(id) }}
+	r.lastWriteID.Store(cfg.Rand())
+	return r
+}
+
+// Stats holds a Router's counters.
+type Stats struct {
+	Running   int64 // Operations in progress
+	Rejected  int64 // Operations rejected because of overload
+	Forwarded int64 // Operations sent to other nodes
+	Retried   int64 // Times that another node failed to run an operation, causing a retry
+}
+
+// Stats returns the current counters.
+func (r *Router) Stats() Stats {
+	return Stats{r.running.Load(), r.rejected.Load(), r.forwarded.Load(), r.retried.Load()}
+}
+
+// Stop makes the router reject new batches. Running batches continue.
+func (r *Router) Stop() { r.stopped.Store(true) }
+
+// Do completes at least one of the operations of b that have no result yet.
+func (r *Router) Do(b *unkai.Batch) {
+	n := int64(len(b.Ops) - len(b.Results))
+	if r.stopped.Load() {
+		rejectBatch(b, errStopped)
+		return
+	}
+	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n {
+		r.running.Add(-n)
+		r.rejected.Add(n)
+		rejectBatch(b, errOverload)
+		return
+	}
+	top := r.cfg.Topology()
+	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self {
+		r.cfg.Local.Do(b)
+	} else {
+		r.routeBatch(top, b)
+	}
+	r.running.Add(-n)
+}
+
+func rejectBatch(b *unkai.Batch, err error) {
+	for len(b.Results) < len(b.Ops) {
+		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: err})
+	}
+}
+
+// maxValues limits the values requested at a time for a batch with a limited Room.
+const maxValues = 16
+
+// routeBatch runs the operations of b on the coordinators of their keys.
+func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
+	first := len(b.Results)
+	last := len(b.Ops)
+	if b.Room > 0 {
+		for i, values := first, 0; i < last; i++ {
+			if op := &b.Ops[i]; op.Kind == unkai.Get && !op.NoValue {
+				if values++; values == maxValues {
+					last = i + 1
+				}
+			}
+		}
+	}
+	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
+	// coordinators too.
+	readOnly := true
+	for i := first; readOnly && i < last; i++ {
+		readOnly = command.IsReadOnly(&b.Ops[i])
+	}
+	// Skip the fanout if this node can run every operation.
+	runLocal := readOnly && last == first+1 && r.canReadDirectly(top, &b.Ops[first])
+	for i := first; !runLocal && r.pickNode(top, &b.Ops[i], nil, readOnly, r.alive) == r.cfg.Self; {
+		i++
+		runLocal = i == last
+	}
+	start := time.Now() // Local time counts against the timeout
+	if runLocal {
+		r.cfg.Local.Do(b)
+		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
+			return
+		}
+		last = len(b.Results)
+	} else {
+		b.Results = slices.Grow(b.Results, last-first)[:last]
+		clear(b.Results[first:])
+	}
+	f, _ := r.fanouts.Get().(*fanout)
+	if f == nil {
+		f = new(fanout)
+	}
+	f.run(r, b, first, last, readOnly, start)
+	f.reset()
+	r.fanouts.Put(f)
+}
+
+// canReadDirectly reports whether this process may serve a single read by querying the replicas,
+// which saves the hop to the coordinator. For several reads, one message per coordinator is
+// cheaper. While a job runs, reads go through coordinators, which measure client latency for
+// package throttle.
+func (r *Router) canReadDirectly(top *topology.Topology, op *unkai.Op) bool {
+	return r.cfg.Local != nil && (top.Job == nil || top.Job.Outcome != topology.JobRunning) && !top.IsEventual(op.Key)
+}
+
+// pickNode returns the node to send op to, skipping those in tried. That is this node if it is a
+// replica and this is the first try of a read-only batch. Otherwise it is the first live replica,
+// or else the first that appears down. It returns 0 if none is left.
+func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, alive func(unkai.NodeID) bool) unkai.NodeID {
+	b := r.space.Bucket(r.space.Hash(op.Key))
+	if top.IsEventual(op.Key) {
+		return r.pickEventualNode(top, b, tried, alive)
+	}
+	route := top.Route(b)
+	replicas := route.Members[:route.Write.Current.Members.Count()]
+	if readOnly && len(tried) == 0 && slices.Contains(replicas, r.cfg.Self) {
+		return r.cfg.Self
+	}
+	var firstDown unkai.NodeID
+	for _, id := range replicas {
+		switch {
+		case id == 0 || slices.Contains(tried, id):
+		case id == r.cfg.Self || alive(id):
+			return id
+		case firstDown == 0:
+			firstDown = id
+		}
+	}
+	return firstDown
+}

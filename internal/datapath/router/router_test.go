@@ -1,0 +1,77 @@
+package router_test
+
+import (
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/router"
+)
+
+// blockingCoordinator blocks until release is closed.
+type blockingCoordinator struct{ started, release chan struct{} }
+
+func (s blockingCoordinator) Do(b *unkai.Batch) {
+	s.started <- struct{}{}
+	<-s.release
+	for len(b.Results) < len(b.Ops) {
+		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+	}
+}
+
+func newBatch(n int) *unkai.Batch {
+	b := new(unkai.Batch)
+	for range n {
+		b.Add().Key = []byte("k")
+	}
+	return b
+}
+
+func checkRejected(t *testing.T, b *unkai.Batch, reason string) {
+	t.Helper()
+	if len(b.Results) != len(b.Ops) {
+		t.Fatalf("got %d results, want %d", len(b.Results), len(b.Ops))
+	}
+	for _, r := range b.Results {
+		if r.Status != unkai.Failed || !strings.Contains(r.Err.Error(), reason) {
+			t.Errorf("status %d, %v; want an error containing %q", r.Status, r.Err, reason)
+		}
+	}
+}
+
+func TestOverloadIsRejected(t *testing.T) {
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	s := blockingCoordinator{make(chan struct{}), make(chan struct{})}
+	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	first, done := newBatch(8), make(chan struct{})
+	go func() { rt.Do(first); close(done) }()
+	<-s.started
+	b := newBatch(3)
+	rt.Do(b)
+	checkRejected(t, b, "overloaded")
+	if st := rt.Stats(); st.Rejected != 3 || st.Running != 8 {
+		t.Errorf("%+v", st)
+	}
+	close(s.release)
+	<-done
+	// A batch that runs alone may exceed MaxRunning.
+	long := newBatch(11)
+	go func() { <-s.started }()
+	rt.Do(long)
+	if long.Results[10].Status != unkai.OK {
+		t.Errorf("%+v", long.Results[10])
+	}
+}
+
+func TestStoppedRouterRejectsBatches(t *testing.T) {
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	rt := router.New(router.Config{Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	rt.Stop()
+	b := newBatch(2)
+	rt.Do(b)
+	checkRejected(t, b, "stopping")
+}

@@ -1,0 +1,67 @@
+package router_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+)
+
+// laggingCoordinator returns ErrNotReplica for its first few operations.
+type laggingCoordinator struct{ calls, after int }
+
+func (m *laggingCoordinator) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		r := unkai.Result{Status: unkai.OK}
+		if m.calls++; m.calls <= m.after {
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+type unreachableNetwork struct{ peer.Network }
+
+func (unreachableNetwork) IsAlive(unkai.NodeID) bool { return false }
+
+func (unreachableNetwork) Call(_ unkai.NodeID, c *peer.Call) {
+	c.Err = errors.New("there is no way to it")
+	go c.Done.CallDone(c)
+}
+
+// Nodes learn of a new topology at different times. An operation that no node accepts is retried
+// until its timeout.
+func TestOperationsWaitForTheTopology(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+		top, err := top.Join(topology.Node{ID: 2, Weight: 1})
+		if err == nil {
+			err = top.Seal()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, test := range []struct {
+			after int
+			want  unkai.Status
+		}{{0, unkai.OK}, {3, unkai.OK}, {10, unkai.OK}, {1 << 30, unkai.Failed}} {
+			m := &laggingCoordinator{after: test.after}
+			rt := router.New(router.Config{Local: m, Self: 1, Network: unreachableNetwork{}, Timeout: time.Second, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+			b := newBatch(1)
+			start := time.Now()
+			rt.Do(b)
+			if b.Results[0].Status != test.want {
+				t.Errorf("after %d redirects: %+v", test.after, b.Results[0])
+			}
+			if elapsed := time.Since(start); elapsed > 1100*time.Millisecond || test.after == 0 && elapsed > 0 {
+				t.Errorf("after %d redirects: took %v", test.after, elapsed)
+			}
+		}
+	})
+}
