@@ -12,79 +12,79 @@ import (
 // Permission is a set of permissions.
 type Permission uint8
 
-// The rights.
+// The individual permissions.
 const (
-	Read    Permission = 1 << iota // what keys hold
+	Read    Permission = 1 << iota // read values
 	Write                          // change keys
-	Monitor                        // see how the cluster is, but no keys
-	Operate                        // change the cluster and its users; Monitor goes with it
+	Monitor                        // view the cluster's state, but not keys
+	Operate                        // change the cluster and its users; implies Monitor
 )
 
-var rightNames = [...]string{"read", "write", "monitor", "operate"}
+var permissionNames = [...]string{"read", "write", "monitor", "operate"}
 
-// Names are those of the rights.
-func (r Permission) Names() []string {
+// Names returns the names of the permissions in the set.
+func (perm Permission) Names() []string {
 	out := []string{}
-	for i, name := range rightNames {
-		if r&(1<<i) != 0 {
+	for i, name := range permissionNames {
+		if perm&(1<<i) != 0 {
 			out = append(out, name)
 		}
 	}
 	return out
 }
 
-// String joins the names by commas.
-func (r Permission) String() string { return strings.Join(r.Names(), ",") }
+// String returns the names separated by commas.
+func (perm Permission) String() string { return strings.Join(perm.Names(), ",") }
 
-// ParsePermissions reads names of rights.
-func ParsePermissions(names []string) (r Permission, err error) {
+// ParsePermissions parses a list of permission names.
+func ParsePermissions(names []string) (perm Permission, err error) {
 next:
 	for _, name := range names {
-		for i, known := range rightNames {
+		for i, known := range permissionNames {
 			if name == known {
-				r |= 1 << i
+				perm |= 1 << i
 				continue next
 			}
 		}
-		return 0, fmt.Errorf("unknown permission %q: must be one of %s", name, strings.Join(rightNames[:], ", "))
+		return 0, fmt.Errorf("unknown permission %q: must be one of %s", name, strings.Join(permissionNames[:], ", "))
 	}
-	return r, nil
+	return perm, nil
 }
 
-// MarshalText writes the names.
-func (r Permission) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+// MarshalText implements encoding.TextMarshaler.
+func (perm Permission) MarshalText() ([]byte, error) { return []byte(perm.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
-func (r *Permission) UnmarshalText(text []byte) (err error) {
-	*r, err = ParsePermissions(strings.Split(string(text), ","))
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (perm *Permission) UnmarshalText(text []byte) (err error) {
+	*perm, err = ParsePermissions(strings.Split(string(text), ","))
 	return err
 }
 
 // Grant is a client's permissions. The zero value allows nothing.
 type Grant struct {
 	Permissions Permission `json:"can"`
-	// Prefixes are of the keys that may be read and written; none: all keys.
+	// Prefixes restricts reads and writes to keys with these prefixes. Empty means all keys.
 	Prefixes [][]byte `json:"prefixes,omitempty"`
 }
 
 // FullAccess is the grant of an anonymous client while authentication is optional.
 var FullAccess = Grant{Permissions: Read | Write | Monitor | Operate}
 
-// Has reports whether all these rights are granted, whatever the keys.
-func (g *Grant) Has(r Permission) bool {
-	can := g.Permissions
-	if can&Operate != 0 {
-		can |= Monitor
+// Has reports whether g includes all of perm, ignoring prefixes.
+func (g *Grant) Has(perm Permission) bool {
+	granted := g.Permissions
+	if granted&Operate != 0 {
+		granted |= Monitor
 	}
-	return can&r == r
+	return granted&perm == perm
 }
 
-// AllowsAllKeys reports whether these rights are granted for all keys, also those to come.
-func (g *Grant) AllowsAllKeys(r Permission) bool { return g.Has(r) && len(g.Prefixes) == 0 }
+// AllowsAllKeys reports whether g grants perm for every possible key.
+func (g *Grant) AllowsAllKeys(perm Permission) bool { return g.Has(perm) && len(g.Prefixes) == 0 }
 
-// AllowsKey reports whether these rights are granted for a key, or for all that begin with it.
-func (g *Grant) AllowsKey(r Permission, key []byte) bool {
-	if !g.Has(r) {
+// AllowsKey reports whether g grants perm for key, and so for every key with that prefix.
+func (g *Grant) AllowsKey(perm Permission, key []byte) bool {
+	if !g.Has(perm) {
 		return false
 	}
 	for _, prefix := range g.Prefixes {
@@ -105,16 +105,16 @@ func (g *Grant) ReadablePrefixes(prefix []byte) (prefixes [][]byte, ok bool) {
 		return prefixes, true
 	}
 	if g.Has(Read) {
-		for _, own := range g.Prefixes {
-			if bytes.HasPrefix(own, prefix) {
-				prefixes = append(prefixes, own)
+		for _, allowed := range g.Prefixes {
+			if bytes.HasPrefix(allowed, prefix) {
+				prefixes = append(prefixes, allowed)
 			}
 		}
 	}
 	return prefixes, len(prefixes) > 0
 }
 
-// AllowsOp reports whether an operation is granted.
+// AllowsOp reports whether g permits op.
 func (g *Grant) AllowsOp(op *unkai.Op) bool { return g.AllowsKey(RequiredPermissions(op), op.Key) }
 
 // RequiredPermissions returns the permissions for an operation: Read if it returns a value, Write if it changes one.
@@ -137,11 +137,11 @@ func (g *Grant) StripPrefix(prefix string) Grant {
 	if len(g.Prefixes) == 0 {
 		return out
 	}
-	for _, own := range g.Prefixes {
-		if bytes.HasPrefix([]byte(prefix), own) {
+	for _, allowed := range g.Prefixes {
+		if bytes.HasPrefix([]byte(prefix), allowed) {
 			return Grant{Permissions: g.Permissions}
 		}
-		if rest, ok := bytes.CutPrefix(own, []byte(prefix)); ok {
+		if rest, ok := bytes.CutPrefix(allowed, []byte(prefix)); ok {
 			out.Prefixes = append(out.Prefixes, rest)
 		}
 	}

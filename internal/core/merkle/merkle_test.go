@@ -8,71 +8,68 @@ import (
 	"unkai/internal/core/merkle"
 )
 
-const skip = 4
+const bucketBits = 4
 
-func hashOf(r *rand.Rand) uint64 { return 5<<(64-skip) | r.Uint64()>>skip }
+func randomHash(r *rand.Rand) uint64 { return 5<<(64-bucketBits) | r.Uint64()>>bucketBits }
 
-// A tree that was changed step by step is the one that is counted at once, at every
-// level, in any order, and with every depth.
-func TestChangesAddUp(t *testing.T) {
+func TestIncrementalUpdatesMatchRebuild(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	held := map[uint64]unkai.Ballot{}
+	ballots := map[uint64]unkai.Ballot{}
 	var hashes []uint64
-	tree := merkle.New(skip, 8)
+	tree := merkle.New(bucketBits, 8)
 	for range 20_000 {
-		h := hashOf(r)
+		h := randomHash(r)
 		if len(hashes) > 0 && r.IntN(2) == 0 {
 			h = hashes[r.IntN(len(hashes))]
 		} else {
 			hashes = append(hashes, h)
 		}
 		next := unkai.Ballot(r.Uint64N(4) * r.Uint64())
-		tree.Update(h, held[h], next)
-		held[h] = next
+		tree.Update(h, ballots[h], next)
+		ballots[h] = next
 	}
 	for depth := merkle.MinDepth; depth <= 10; depth++ {
-		counted, late := merkle.New(skip, depth), merkle.New(skip, depth)
+		rebuilt, second := merkle.New(bucketBits, depth), merkle.New(bucketBits, depth)
 		for i, h := range hashes {
-			part := counted
+			part := rebuilt
 			if i%3 == 0 {
-				part = late
+				part = second
 			}
-			part.Update(h, 0, held[h])
+			part.Update(h, 0, ballots[h])
 		}
-		counted.Merge(late)
-		if counted.Root() != tree.Root() || counted.Records() != tree.Records() {
-			t.Fatalf("depth %d: %d records and root %x, want %d and %x", depth, counted.Records(), counted.Root(), tree.Records(), tree.Root())
+		rebuilt.Merge(second)
+		if rebuilt.Root() != tree.Root() || rebuilt.Records() != tree.Records() {
+			t.Fatalf("depth %d: %d records and root %x, want %d and %x", depth, rebuilt.Records(), rebuilt.Root(), tree.Records(), tree.Root())
 		}
 		for level := 0; level <= min(depth, tree.Depth()); level++ {
 			for node := range uint32(1) << level {
-				if counted.Digest(level, node) != tree.Digest(level, node) {
+				if rebuilt.Digest(level, node) != tree.Digest(level, node) {
 					t.Fatalf("depth %d: level %d, node %d differs", depth, level, node)
 				}
 			}
 		}
 		if depth < tree.Depth() {
-			folded := merkle.New(skip, tree.Depth())
-			folded.Merge(tree)
-			folded.Shrink(depth)
+			shrunk := merkle.New(bucketBits, tree.Depth())
+			shrunk.Merge(tree)
+			shrunk.Shrink(depth)
 			for node := range uint32(1) << depth {
-				if folded.Digest(depth, node) != counted.Digest(depth, node) {
-					t.Fatalf("folded to depth %d: node %d differs", depth, node)
+				if shrunk.Digest(depth, node) != rebuilt.Digest(depth, node) {
+					t.Fatalf("shrunk to depth %d: node %d differs", depth, node)
 				}
 			}
 		}
 	}
 }
 
-// One different record shows in its own leaf, and all the way up, and nowhere else.
-func TestOneDifference(t *testing.T) {
+func TestDifferenceAffectsOnlyItsPath(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	a, b := merkle.New(skip, 9), merkle.New(skip, 6)
+	a, b := merkle.New(bucketBits, 9), merkle.New(bucketBits, 6)
 	for range 5000 {
-		h, v := hashOf(r), unkai.Ballot(r.Uint64()|1)
+		h, v := randomHash(r), unkai.Ballot(r.Uint64()|1)
 		a.Update(h, 0, v)
 		b.Update(h, 0, v)
 	}
-	h := hashOf(r)
+	h := randomHash(r)
 	b.Update(h, 0, 77)
 	for level := 0; level <= b.Depth(); level++ {
 		for node := range uint32(1) << level {
@@ -83,8 +80,7 @@ func TestOneDifference(t *testing.T) {
 	}
 }
 
-// Ballots of one key, and keys of one ballot, have digests of their own.
-func TestDigestsDiffer(t *testing.T) {
+func TestRecordDigestsAreDistinct(t *testing.T) {
 	seen := map[uint64]bool{}
 	for h := range uint64(300) {
 		for c := range uint64(300) {
@@ -97,17 +93,17 @@ func TestDigestsDiffer(t *testing.T) {
 	}
 }
 
-func TestDepth(t *testing.T) {
+func TestDepthFollowsRecordCount(t *testing.T) {
 	for records := int64(1); records < 10_000_000; records = records*5/4 + 1 {
 		d := merkle.DepthFor(records)
 		if bytes := int64(8) << d; d > merkle.MinDepth && 10*bytes > 16*records {
 			t.Errorf("%d records: depth %d takes %d bytes", records, d, bytes)
 		}
 		if d < merkle.MaxDepth && records > 2*5<<d {
-			t.Errorf("%d records: depth %d is too little", records, d)
+			t.Errorf("%d records: depth %d is too small", records, d)
 		}
 	}
-	tree := merkle.New(skip, 5)
+	tree := merkle.New(bucketBits, 5)
 	for i := range uint64(320) {
 		if tree.TargetDepth() > 5 {
 			t.Fatalf("grows at %d records", i)
@@ -139,24 +135,23 @@ func BenchmarkChange(b *testing.B) {
 	}
 }
 
-// Below a node are just the hashes from its first to its last.
-func TestHashesBelowANode(t *testing.T) {
-	for _, skip := range []uint{4, 10, 16} {
+func TestHashRangeMatchesNodeIndex(t *testing.T) {
+	for _, bits := range []uint{4, 10, 16} {
 		for _, level := range []int{0, 1, 7, 16} {
-			for _, bucket := range []uint64{0, 5, 1<<skip - 1} {
+			for _, bucket := range []uint64{0, 5, 1<<bits - 1} {
 				for _, n := range []uint32{0, 1, 1<<level - 1} {
 					if n >= 1<<level {
 						continue
 					}
-					first, last := merkle.HashRange(bucket, skip, level, n)
+					first, last := merkle.HashRange(bucket, bits, level, n)
 					for _, hash := range []uint64{first, last, first + (last-first)/2} {
-						if hash>>(64-skip) != bucket || merkle.NodeIndex(hash, skip, level) != n {
-							t.Errorf("skip %d level %d: %x is not below node %d of bucket %d", skip, level, hash, n, bucket)
+						if hash>>(64-bits) != bucket || merkle.NodeIndex(hash, bits, level) != n {
+							t.Errorf("%d bucket bits, level %d: %x is not below node %d of bucket %d", bits, level, hash, n, bucket)
 						}
 					}
 					for _, hash := range []uint64{first - 1, last + 1} {
-						if hash>>(64-skip) == bucket && merkle.NodeIndex(hash, skip, level) == n {
-							t.Errorf("skip %d level %d: %x is below node %d of bucket %d", skip, level, hash, n, bucket)
+						if hash>>(64-bits) == bucket && merkle.NodeIndex(hash, bits, level) == n {
+							t.Errorf("%d bucket bits, level %d: %x is below node %d of bucket %d", bits, level, hash, n, bucket)
 						}
 					}
 				}

@@ -6,56 +6,56 @@ import (
 	"strings"
 )
 
-// MaxConditions is how many a question has at most.
+// MaxConditions is the maximum number of conditions in a query.
 const MaxConditions = 16
 
-// Condition is what is asked of a field: that one of its scalars is in one of some ranges.
+// Condition matches a value if one of the scalars in Field lies in one of the ranges.
 type Condition struct {
-	Field  string
-	path   Path
-	ranges []scalars
-	equal  bool // these have one each
+	Field      string
+	path       Path
+	ranges     []scalarRange
+	isEquality bool // each range holds a single scalar
 }
 
-// scalars are those from the first to the last, both included unless it is said.
-type scalars struct {
+// scalarRange is an interval of scalars. Its ends are inclusive by default.
+type scalarRange struct {
 	first, last               scalar
-	withoutFirst, withoutLast bool
+	excludeFirst, excludeLast bool
 }
 
-// Range are terms from the first to the last, both included.
+// Range is an inclusive range of terms.
 type Range struct{ First, Last Term }
 
-// ParseConditions reads conditions that have to hold together, such as user=joe, age>=18 and age<65. One
-// scalar has to be in all ranges that are asked of a field.
+// ParseConditions parses conditions that must all hold, such as user=joe, age>=18 and age<65.
+// Inequalities on the same field are merged, so a single scalar must satisfy all of them.
 func ParseConditions(texts []string) ([]Condition, error) {
 	if len(texts) > MaxConditions {
 		return nil, fmt.Errorf("too many conditions (%d): the limit is %d", len(texts), MaxConditions)
 	}
 	var out []Condition
 	for _, text := range texts {
-		c, err := parse(text)
+		c, err := parseCondition(text)
 		if err != nil {
 			return nil, err
 		}
-		at := slices.IndexFunc(out, func(o Condition) bool { return o.Field == c.Field && !o.equal && !c.equal })
+		at := slices.IndexFunc(out, func(o Condition) bool { return o.Field == c.Field && !o.isEquality && !c.isEquality })
 		if at < 0 {
 			out = append(out, c)
 			continue
 		}
-		out[at].narrow(&c)
+		out[at].intersectWith(&c)
 	}
 	for i := range out {
-		if c := &out[i]; !c.equal { // numbers, if there is nothing but numbers
+		if c := &out[i]; !c.isEquality { // compare numerically if all bounds are numbers
 			c.ranges = c.ranges[:1]
 		}
 	}
 	return out, nil
 }
 
-// parse reads one. A field may begin with a dot, which tells it from words that mean something
-// else where it stands.
-func parse(text string) (c Condition, err error) {
+// parseCondition parses one condition. A field may start with a dot, to distinguish it from a
+// reserved parameter name.
+func parseCondition(text string) (c Condition, err error) {
 	at := strings.IndexAny(text, "=<>")
 	if at < 0 {
 		return c, fmt.Errorf("invalid condition %q: use FIELD=VALUE, or one of >= > <= < instead of =", text)
@@ -66,103 +66,105 @@ func parse(text string) (c Condition, err error) {
 	if c.path, err = ParsePath(c.Field); err != nil {
 		return c, err
 	}
-	sign, value := text[at], text[at+1:]
-	included := sign != '=' && strings.HasPrefix(value, "=")
-	if included {
+	op, value := text[at], text[at+1:]
+	inclusive := op != '=' && strings.HasPrefix(value, "=")
+	if inclusive {
 		value = value[1:]
 	}
-	is := operand(value)
-	if sign == '=' {
-		c.equal = true
-		for _, s := range is {
-			c.ranges = append(c.ranges, scalars{first: s, last: s})
+	operands := parseOperand(value)
+	if op == '=' {
+		c.isEquality = true
+		for _, s := range operands {
+			c.ranges = append(c.ranges, scalarRange{first: s, last: s})
 		}
 		return c, nil
 	}
 	switch {
 	case value == "":
 		return c, fmt.Errorf("invalid condition %q: missing value after the operator", text)
-	case is[0].kind == isTrue || is[0].kind == isFalse:
+	case operands[0].kind == kindTrue || operands[0].kind == kindFalse:
 		return c, fmt.Errorf("invalid condition %q: true and false can only be compared with =", text)
 	}
-	for _, s := range is {
-		r := scalars{first: scalar{kind: beforeNumbers}, last: scalar{kind: afterNumbers}}
-		if s.kind == isText {
-			r = scalars{first: scalar{kind: isText}, last: scalar{kind: afterTexts}}
+	for _, s := range operands {
+		r := scalarRange{first: scalar{kind: beforeNumbers}, last: scalar{kind: afterNumbers}}
+		if s.kind == kindString {
+			r = scalarRange{first: scalar{kind: kindString}, last: scalar{kind: afterStrings}}
 		}
-		if sign == '>' {
-			r.first, r.withoutFirst = s, !included
+		if op == '>' {
+			r.first, r.excludeFirst = s, !inclusive
 		} else {
-			r.last, r.withoutLast = s, !included
+			r.last, r.excludeLast = s, !inclusive
 		}
 		c.ranges = append(c.ranges, r)
 	}
 	return c, nil
 }
 
-// operand is what a value stands for: what it is in JSON, and the text that it is. So 42 finds
-// both 42 and "42", and in quotes only the text.
-func operand(value string) (out []scalar) {
+// parseOperand returns the scalars that a value can mean: its JSON meaning and its literal text. So
+// 42 matches both 42 and "42", while a quoted value matches only the string.
+func parseOperand(value string) (out []scalar) {
 	b := []byte(value)
-	s, isJSON := written(b)
+	s, isJSON := parseLiteral(b)
 	if out = append(out, s); isJSON && b[0] != '"' {
-		out = append(out, scalar{kind: isText, text: b})
+		out = append(out, scalar{kind: kindString, text: b})
 	}
 	return out
 }
 
-// narrow leaves what fulfils another condition too. That of a number has a range of numbers and one
-// of texts: the latter counts if the other end can only be a text, like that of a date.
-func (c *Condition) narrow(o *Condition) {
+// intersectWith narrows c to the scalars that also satisfy o. A numeric bound has both a number
+// range and a string range. The string range applies if the other bound can only be a string, such
+// as a date.
+func (c *Condition) intersectWith(o *Condition) {
 	n := min(len(c.ranges), len(o.ranges))
 	c.ranges, o.ranges = c.ranges[len(c.ranges)-n:], o.ranges[len(o.ranges)-n:]
 	for i := range c.ranges {
-		c.ranges[i].narrow(&o.ranges[i])
+		c.ranges[i].intersectWith(&o.ranges[i])
 	}
 }
 
-func (r *scalars) narrow(o *scalars) {
+func (r *scalarRange) intersectWith(o *scalarRange) {
 	if c := o.first.compare(&r.first); c >= 0 {
-		r.first, r.withoutFirst = o.first, o.withoutFirst || c == 0 && r.withoutFirst
+		r.first, r.excludeFirst = o.first, o.excludeFirst || c == 0 && r.excludeFirst
 	}
 	if c := o.last.compare(&r.last); c <= 0 {
-		r.last, r.withoutLast = o.last, o.withoutLast || c == 0 && r.withoutLast
+		r.last, r.excludeLast = o.last, o.excludeLast || c == 0 && r.excludeLast
 	}
 }
 
-func (r *scalars) has(s *scalar) bool {
+func (r *scalarRange) containsScalar(s *scalar) bool {
 	from, to := s.compare(&r.first), s.compare(&r.last)
-	return (from > 0 || from == 0 && !r.withoutFirst) && (to < 0 || to == 0 && !r.withoutLast)
+	return (from > 0 || from == 0 && !r.excludeFirst) && (to < 0 || to == 0 && !r.excludeLast)
 }
 
-// Matches reports whether a value fulfils the condition, by what it holds or the terms given with it.
-func (c *Condition) Matches(kept []byte) bool {
-	given, json := SplitRawValue(kept)
-	if c.path.given(given, c.has) {
+// Matches reports whether a raw value's explicit terms or its JSON satisfy the condition.
+func (c *Condition) Matches(rawValue []byte) bool {
+	explicit, json := SplitRawValue(rawValue)
+	if c.path.visitExplicit(explicit, c.matchesScalar) {
 		return true
 	}
-	s := scan(json, len(json))
-	if !s.find(c.path) {
+	s := newScanner(json, len(json))
+	if !s.findMatches(c.path) {
 		return false
 	}
-	for i := range s.n {
-		if one := read(s.found(i), nil); c.has(&one) {
+	for i := range s.numMatches {
+		if value := parseScalar(s.matchAt(i), nil); c.matchesScalar(&value) {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *Condition) has(one *scalar) bool {
-	return slices.ContainsFunc(c.ranges, func(r scalars) bool { return r.has(one) })
+func (c *Condition) matchesScalar(value *scalar) bool {
+	return slices.ContainsFunc(c.ranges, func(r scalarRange) bool { return r.containsScalar(value) })
 }
 
-// TermRanges are those that a value may have which fulfils the condition: one of them at least.
+// TermRanges returns the ranges to scan in an index. Every matching value has a term in one of
+// them.
 func (c *Condition) TermRanges() []Range {
 	out := []Range{{OverflowTerm, OverflowTerm}}
 	for i := range c.ranges {
-		t := Range{c.ranges[i].first.term(), c.ranges[i].last.term()}
-		if !c.equal { // the hashes of long ones have no order
+		t := Range{c.ranges[i].first.toTerm(), c.ranges[i].last.toTerm()}
+		if !c.isEquality { // the hash suffix of a long scalar's term is unordered
 			clear(t.First[prefixLen:])
 			for i := prefixLen; i < len(t.Last); i++ {
 				t.Last[i] = 0xff

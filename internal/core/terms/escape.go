@@ -5,23 +5,23 @@ import (
 	"strings"
 )
 
-// EscapeExplicit returns given terms with escape applied to them. escape must write JSON's \uXXXX
-// sequences. Those count only inside quotes, so a value that needs one is quoted first.
-func EscapeExplicit(given []byte, escape func(string) string) string {
-	if text := string(given); escape(text) == text {
+// EscapeExplicit applies escape to explicit terms. escape must write JSON's \uXXXX sequences. Those
+// are valid only inside quotes, so a value that needs one is quoted first.
+func EscapeExplicit(explicit []byte, escape func(string) string) string {
+	if text := string(explicit); escape(text) == text {
 		return text
 	}
 	var pairs []string
-	for rest := given; len(rest) > 0; {
-		one, next, err := cutPair(rest)
+	for rest := explicit; len(rest) > 0; {
+		term, next, err := cutTerm(rest)
 		if err != nil {
-			return escape(string(given))
+			return escape(string(explicit))
 		}
-		value := string(one.value)
-		if !bytes.HasPrefix(one.value, []byte(`"`)) && escape(value) != value {
+		value := string(term.value)
+		if !bytes.HasPrefix(term.value, []byte(`"`)) && escape(value) != value {
 			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\t", `\t`).Replace(value) + `"`
 		}
-		pairs, rest = append(pairs, string(one.field)+"="+value), next
+		pairs, rest = append(pairs, string(term.field)+"="+value), next
 	}
 	return escape(strings.Join(pairs, ", "))
 }

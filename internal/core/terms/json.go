@@ -11,240 +11,239 @@ import (
 // MaxDepth is how deeply objects and arrays may be nested. An index cannot read a deeper value.
 const MaxDepth = 1000
 
-// span is where a scalar stands in a text.
+// span is the byte range of a scalar in the input.
 type span struct{ from, to int }
 
-// scanner finds the scalars at the end of a path, up to most of them.
+// scanner validates JSON and collects up to maxMatches scalars at the end of a path.
 type scanner struct {
-	b    []byte
-	at   int
-	most int
-	n    int
-	room [8]span // the first ones
-	more []span  // the others
+	src        []byte
+	pos        int
+	maxMatches int
+	numMatches int
+	inline     [8]span // the first matches, stored without allocating
+	overflow   []span  // the remaining matches
 }
 
-// ByteOrderMark is what some writers put before JSON.
+// ByteOrderMark is the UTF-8 byte order mark, which some writers put before JSON.
 var ByteOrderMark = []byte("\ufeff")
 
-// scan begins behind that.
-func scan(json []byte, most int) scanner {
-	return scanner{b: bytes.TrimPrefix(json, ByteOrderMark), most: most}
+// newScanner returns a scanner that skips a leading byte order mark.
+func newScanner(json []byte, maxMatches int) scanner {
+	return scanner{src: bytes.TrimPrefix(json, ByteOrderMark), maxMatches: maxMatches}
 }
 
-// find is false for what is no JSON, wherever the mistake is: so it reads all of the text. Of what
-// it does not look for it keeps nothing.
-func (s *scanner) find(p Path) bool {
-	s.space()
-	if !s.value(p, true, 0) {
+// findMatches collects the scalars at p. It reads the whole input and returns false if any part of
+// it is invalid JSON.
+func (s *scanner) findMatches(p Path) bool {
+	s.skipSpace()
+	if !s.scanValue(p, true, 0) {
 		return false
 	}
-	s.space()
-	return s.at == len(s.b)
+	s.skipSpace()
+	return s.pos == len(s.src)
 }
 
-func (s *scanner) take(f span) {
-	if s.n == s.most {
+func (s *scanner) addMatch(f span) {
+	if s.numMatches == s.maxMatches {
 		return
 	}
-	if s.n < len(s.room) {
-		s.room[s.n] = f
+	if s.numMatches < len(s.inline) {
+		s.inline[s.numMatches] = f
 	} else {
-		s.more = append(s.more, f)
+		s.overflow = append(s.overflow, f)
 	}
-	s.n++
+	s.numMatches++
 }
 
-// found is one of the n scalars, as it stands there.
-func (s *scanner) found(i int) []byte {
-	f := s.room[min(i, len(s.room)-1)]
-	if i >= len(s.room) {
-		f = s.more[i-len(s.room)]
+// matchAt returns the source text of match i.
+func (s *scanner) matchAt(i int) []byte {
+	f := s.inline[min(i, len(s.inline)-1)]
+	if i >= len(s.inline) {
+		f = s.overflow[i-len(s.inline)]
 	}
-	return s.b[f.from:f.to]
+	return s.src[f.from:f.to]
 }
 
-func (s *scanner) space() {
-	for s.at < len(s.b) {
-		switch s.b[s.at] {
+func (s *scanner) skipSpace() {
+	for s.pos < len(s.src) {
+		switch s.src[s.pos] {
 		case ' ', '\t', '\r', '\n':
-			s.at++
+			s.pos++
 		default:
 			return
 		}
 	}
 }
 
-// next takes a byte, and the spaces before it, if it is the next one.
-func (s *scanner) next(c byte) bool {
-	s.space()
-	if s.at == len(s.b) || s.b[s.at] != c {
+// consumeToken skips whitespace, and consumes the next byte if it is c.
+func (s *scanner) consumeToken(c byte) bool {
+	s.skipSpace()
+	if s.pos == len(s.src) || s.src[s.pos] != c {
 		return false
 	}
-	s.at++
+	s.pos++
 	return true
 }
 
-// value reads one. If it is wanted, the rest of the path begins in it.
-func (s *scanner) value(rest Path, wanted bool, depth int) (ok bool) {
-	if s.at == len(s.b) || depth > MaxDepth {
+// scanValue scans one value. If onPath is set, rest is the remaining path inside that value.
+func (s *scanner) scanValue(rest Path, onPath bool, depth int) (ok bool) {
+	if s.pos == len(s.src) || depth > MaxDepth {
 		return false
 	}
-	from := s.at
-	switch s.b[s.at] {
+	from := s.pos
+	switch s.src[s.pos] {
 	case '{':
-		return s.object(rest, wanted, depth)
+		return s.scanObject(rest, onPath, depth)
 	case '[':
-		return s.list(rest, wanted, depth)
+		return s.scanArray(rest, onPath, depth)
 	case 'n':
-		return s.word("null")
+		return s.scanKeyword("null")
 	case 't':
-		ok = s.word("true")
+		ok = s.scanKeyword("true")
 	case 'f':
-		ok = s.word("false")
+		ok = s.scanKeyword("false")
 	case '"':
-		ok = s.text()
+		ok = s.scanString()
 	default:
-		ok = s.number()
+		ok = s.scanNumber()
 	}
-	if ok && wanted && len(rest) == 0 {
-		s.take(span{from, s.at})
+	if ok && onPath && len(rest) == 0 {
+		s.addMatch(span{from, s.pos})
 	}
 	return ok
 }
 
-func (s *scanner) object(rest Path, wanted bool, depth int) bool {
-	s.at++
-	if s.next('}') {
+func (s *scanner) scanObject(rest Path, onPath bool, depth int) bool {
+	s.pos++
+	if s.consumeToken('}') {
 		return true
 	}
 	for {
-		s.space()
-		from := s.at
-		if s.at == len(s.b) || s.b[s.at] != '"' || !s.text() {
+		s.skipSpace()
+		from := s.pos
+		if s.pos == len(s.src) || s.src[s.pos] != '"' || !s.scanString() {
 			return false
 		}
-		here := wanted && len(rest) > 0 && is(s.b[from:s.at], rest[0])
-		if !s.next(':') {
+		keyMatches := onPath && len(rest) > 0 && equalsKey(s.src[from:s.pos], rest[0])
+		if !s.consumeToken(':') {
 			return false
 		}
-		s.space()
+		s.skipSpace()
 		inner := rest
-		if here {
+		if keyMatches {
 			inner = rest[1:]
 		}
-		if !s.value(inner, here, depth+1) {
+		if !s.scanValue(inner, keyMatches, depth+1) {
 			return false
 		}
-		if !s.next(',') {
-			return s.next('}')
+		if !s.consumeToken(',') {
+			return s.consumeToken('}')
 		}
 	}
 }
 
-func (s *scanner) list(rest Path, wanted bool, depth int) bool {
-	s.at++
-	if s.next(']') {
+func (s *scanner) scanArray(rest Path, onPath bool, depth int) bool {
+	s.pos++
+	if s.consumeToken(']') {
 		return true
 	}
 	for {
-		s.space()
-		if !s.value(rest, wanted, depth+1) {
+		s.skipSpace()
+		if !s.scanValue(rest, onPath, depth+1) {
 			return false
 		}
-		if !s.next(',') {
-			return s.next(']')
+		if !s.consumeToken(',') {
+			return s.consumeToken(']')
 		}
 	}
 }
 
-func (s *scanner) word(w string) bool {
-	if len(s.b)-s.at < len(w) || string(s.b[s.at:s.at+len(w)]) != w {
+func (s *scanner) scanKeyword(w string) bool {
+	if len(s.src)-s.pos < len(w) || string(s.src[s.pos:s.pos+len(w)]) != w {
 		return false
 	}
-	s.at += len(w)
+	s.pos += len(w)
 	return true
 }
 
-func (s *scanner) digits() bool {
-	from := s.at
-	for s.at < len(s.b) && s.b[s.at]-'0' <= 9 {
-		s.at++
+func (s *scanner) scanDigits() bool {
+	from := s.pos
+	for s.pos < len(s.src) && s.src[s.pos]-'0' <= 9 {
+		s.pos++
 	}
-	return s.at > from
+	return s.pos > from
 }
 
-// has takes a byte if it is one of these.
-func (s *scanner) has(a, b byte) bool {
-	if s.at == len(s.b) || s.b[s.at] != a && s.b[s.at] != b {
+// consumeEither consumes the next byte if it is a or b.
+func (s *scanner) consumeEither(a, b byte) bool {
+	if s.pos == len(s.src) || s.src[s.pos] != a && s.src[s.pos] != b {
 		return false
 	}
-	s.at++
+	s.pos++
 	return true
 }
 
-func (s *scanner) number() bool {
-	s.has('-', '-')
-	if !s.has('0', '0') && !s.digits() {
+func (s *scanner) scanNumber() bool {
+	s.consumeEither('-', '-')
+	if !s.consumeEither('0', '0') && !s.scanDigits() {
 		return false
 	}
-	if s.has('.', '.') && !s.digits() {
+	if s.consumeEither('.', '.') && !s.scanDigits() {
 		return false
 	}
-	if s.has('e', 'E') {
-		s.has('+', '-')
-		return s.digits()
+	if s.consumeEither('e', 'E') {
+		s.consumeEither('+', '-')
+		return s.scanDigits()
 	}
 	return true
 }
 
-// text reads one in quotes.
-func (s *scanner) text() bool {
-	for s.at++; ; s.at++ {
-		s.plain()
-		if s.at == len(s.b) || s.b[s.at] < ' ' {
+// scanString scans a quoted string.
+func (s *scanner) scanString() bool {
+	for s.pos++; ; s.pos++ {
+		s.skipPlainText()
+		if s.pos == len(s.src) || s.src[s.pos] < ' ' {
 			return false
 		}
-		if s.b[s.at] == '"' {
-			s.at++
+		if s.src[s.pos] == '"' {
+			s.pos++
 			return true
 		}
-		if s.b[s.at] != '\\' {
+		if s.src[s.pos] != '\\' {
 			continue
 		}
-		if s.at++; s.at == len(s.b) {
+		if s.pos++; s.pos == len(s.src) {
 			return false
 		}
-		switch s.b[s.at] {
+		switch s.src[s.pos] {
 		case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
 		case 'u':
-			if _, ok := hex(s.b[s.at+1:]); !ok {
+			if _, ok := parseHex4(s.src[s.pos+1:]); !ok {
 				return false
 			}
-			s.at += 4
+			s.pos += 4
 		default:
 			return false
 		}
 	}
 }
 
-// plain goes on as long as eight bytes together are nothing but text: no quote, no backslash and no
-// control character.
-func (s *scanner) plain() {
+// skipPlainText advances eight bytes at a time up to a quote, backslash or control character.
+func (s *scanner) skipPlainText() {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
-	for ; len(s.b)-s.at >= 8; s.at += 8 {
-		w := binary.LittleEndian.Uint64(s.b[s.at:])
+	for ; len(s.src)-s.pos >= 8; s.pos += 8 {
+		w := binary.LittleEndian.Uint64(s.src[s.pos:])
 		quote, slash := w^(ones*'"'), w^(ones*'\\')
 		special := ((w - ones*' ') | (quote - ones) | (slash - ones)) & highs
-		if special &^= w; special != 0 { // bytes above 127 are text
-			s.at += bits.TrailingZeros64(special) / 8
+		if special &^= w; special != 0 { // bytes above 127 are ordinary text
+			s.pos += bits.TrailingZeros64(special) / 8
 			return
 		}
 	}
 }
 
-// hex reads four digits.
-func hex(b []byte) (r rune, ok bool) {
+// parseHex4 parses four hexadecimal digits.
+func parseHex4(b []byte) (r rune, ok bool) {
 	if len(b) < 4 {
 		return 0, false
 	}
@@ -262,8 +261,8 @@ func hex(b []byte) (r rune, ok bool) {
 	return r, true
 }
 
-// is reports whether a text in quotes, which was read before, is that key.
-func is(quoted []byte, key string) bool {
+// equalsKey reports whether a valid quoted string decodes to key.
+func equalsKey(quoted []byte, key string) bool {
 	inner := quoted[1 : len(quoted)-1]
 	if string(inner) == key {
 		return true
@@ -274,7 +273,7 @@ func is(quoted []byte, key string) bool {
 
 var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
-// unquote is a text without its escapes; it is the text itself if there are none, or else in buf.
+// unquote decodes the escapes in inner into buf. It returns inner itself if there are none.
 func unquote(inner, buf []byte) []byte {
 	plain := true
 	for i := 0; i < len(inner); i++ {
@@ -292,11 +291,11 @@ func unquote(inner, buf []byte) []byte {
 			buf = append(buf, escapes[inner[i]])
 			continue
 		}
-		r, _ := hex(inner[i+1:])
+		r, _ := parseHex4(inner[i+1:])
 		if i += 4; utf16.IsSurrogate(r) {
 			low := rune(0)
 			if len(inner) > i+6 && inner[i+1] == '\\' && inner[i+2] == 'u' {
-				low, _ = hex(inner[i+3:])
+				low, _ = parseHex4(inner[i+3:])
 			}
 			if r = utf16.DecodeRune(r, low); r != utf8.RuneError {
 				i += 6

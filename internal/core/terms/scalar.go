@@ -7,73 +7,73 @@ import (
 	"math"
 )
 
-// kind of a scalar. In this order they are sorted. Those that are none are the ends of ranges.
-type kind byte
+// scalarKind is the type of a scalar, in sort order. The before and after values are range bounds.
+type scalarKind byte
 
 const (
-	isFalse kind = 1 + iota
-	isTrue
+	kindFalse scalarKind = 1 + iota
+	kindTrue
 	beforeNumbers
-	isNegative
-	isZero
-	isPositive
+	kindNegative
+	kindZero
+	kindPositive
 	afterNumbers
-	isText
-	afterTexts
+	kindString
+	afterStrings
 )
 
-// scalar is a truth value, a number or a text. A number is 0.text · 10^exp, where text are its
-// digits without zeros at either end: so equal numbers are equal, however they are written.
+// scalar is a boolean, number or string. A number is 0.text × 10^exp, where text has no leading or
+// trailing zeros. Equal numbers thus have the same representation however they are written.
 type scalar struct {
-	kind kind
+	kind scalarKind
 	exp  int32
 	text []byte
 }
 
-// read reads a scalar as it stands in JSON. What it has is in b, or in buf.
-func read(b, buf []byte) scalar {
+// parseScalar parses a valid JSON scalar. The result aliases b or buf.
+func parseScalar(b, buf []byte) scalar {
 	switch b[0] {
 	case 't':
-		return scalar{kind: isTrue}
+		return scalar{kind: kindTrue}
 	case 'f':
-		return scalar{kind: isFalse}
+		return scalar{kind: kindFalse}
 	case '"':
-		return scalar{kind: isText, text: unquote(b[1:len(b)-1], buf)}
+		return scalar{kind: kindString, text: unquote(b[1:len(b)-1], buf)}
 	}
-	return number(b, buf)
+	return parseNumber(b, buf)
 }
 
-// number reads one, and has its digits in a buffer.
-func number(b, digits []byte) scalar {
-	s := scalar{kind: isPositive}
+// parseNumber parses a valid JSON number and appends its significant digits to digits.
+func parseNumber(b, digits []byte) scalar {
+	s := scalar{kind: kindPositive}
 	if b[0] == '-' {
-		s.kind, b = isNegative, b[1:]
+		s.kind, b = kindNegative, b[1:]
 	}
-	exp, point := int64(0), int64(1) // by how much a digit moves the point: not behind it
-	if at := bytes.IndexAny(b, "eE"); at >= 0 {
-		b, exp = b[:at], exponent(b[at+1:])
+	exp, expStep := int64(0), int64(1) // expStep is 1 before the decimal point and 0 after it
+	if pos := bytes.IndexAny(b, "eE"); pos >= 0 {
+		b, exp = b[:pos], parseExponent(b[pos+1:])
 	}
 	for _, c := range b {
 		switch {
 		case c == '.':
-			point = 0
+			expStep = 0
 		case c != '0' || len(digits) > 0:
 			digits = append(digits, c)
-			exp += point
-		default: // a zero before the first digit
-			exp += point - 1
+			exp += expStep
+		default: // a leading zero
+			exp += expStep - 1
 		}
 	}
 	if len(digits) == 0 {
-		return scalar{kind: isZero}
+		return scalar{kind: kindZero}
 	}
 	if s.exp = int32(min(max(exp, math.MinInt32), math.MaxInt32)); exp > math.MinInt32 && exp < math.MaxInt32 {
 		s.text = bytes.TrimRight(digits, "0")
 	}
-	return s // from these on all are the same
+	return s // numbers that saturate the exponent compare as equal
 }
 
-func exponent(b []byte) (n int64) {
+func parseExponent(b []byte) (n int64) {
 	sign := int64(1)
 	for _, c := range b {
 		switch c {
@@ -81,57 +81,57 @@ func exponent(b []byte) (n int64) {
 		case '-':
 			sign = -1
 		default:
-			n = min(n*10+int64(c-'0'), math.MaxInt32*4) // more digits than a value can have
+			n = min(n*10+int64(c-'0'), math.MaxInt32*4) // the cap exceeds the digit count of any value
 		}
 	}
 	return sign * n
 }
 
-// compare orders scalars: first truth values, then numbers, then texts by their bytes.
+// compare orders booleans first, then numbers, then strings bytewise.
 func (s *scalar) compare(o *scalar) int {
 	if s.kind != o.kind {
 		return cmp.Compare(s.kind, o.kind)
 	}
 	c := cmp.Or(cmp.Compare(s.exp, o.exp), bytes.Compare(s.text, o.text))
-	if s.kind == isNegative {
+	if s.kind == kindNegative {
 		return -c
 	}
 	return c
 }
 
-// maxHashed is how much of a long text its hash is of.
+// maxHashed is the number of bytes of a long text that are hashed.
 const maxHashed = 1024
 
-// term is what the scalar is found by.
-func (s *scalar) term() (v Term) {
+// toTerm returns the scalar's index term.
+func (s *scalar) toTerm() (v Term) {
 	v[0] = byte(s.kind)
-	at, held := 1, 0 // held is how much of the text has room
+	pos, encoded := 1, 0 // encoded counts the bytes of s.text that fit in the prefix
 	switch s.kind {
-	case isText:
-		held = copy(v[at:prefixLen], s.text)
-	case isNegative, isPositive:
-		binary.BigEndian.PutUint32(v[at:], uint32(s.exp)^1<<31)
-		for at += 4; at < prefixLen && held < len(s.text); at++ {
-			v[at] = 10 * (s.text[held] - '0')
-			if held++; held < len(s.text) {
-				v[at] += s.text[held] - '0'
-				held++
+	case kindString:
+		encoded = copy(v[pos:prefixLen], s.text)
+	case kindNegative, kindPositive:
+		binary.BigEndian.PutUint32(v[pos:], uint32(s.exp)^1<<31)
+		for pos += 4; pos < prefixLen && encoded < len(s.text); pos++ {
+			v[pos] = 10 * (s.text[encoded] - '0')
+			if encoded++; encoded < len(s.text) {
+				v[pos] += s.text[encoded] - '0'
+				encoded++
 			}
 		}
 	}
-	if s.kind == isNegative {
+	if s.kind == kindNegative {
 		for i := 1; i < prefixLen; i++ {
 			v[i] = ^v[i]
 		}
 	}
-	if held < len(s.text) {
-		binary.BigEndian.PutUint64(v[prefixLen:], hash(s.text))
+	if encoded < len(s.text) {
+		binary.BigEndian.PutUint64(v[prefixLen:], hashText(s.text))
 	}
 	return v
 }
 
-// hash is FNV-1a, of the length too.
-func hash(b []byte) uint64 {
+// hashText is FNV-1a, seeded with the length.
+func hashText(b []byte) uint64 {
 	h := uint64(14695981039346656037) ^ uint64(len(b))
 	for _, c := range b[:min(len(b), maxHashed)] {
 		h = (h ^ uint64(c)) * 1099511628211

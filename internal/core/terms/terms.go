@@ -1,5 +1,6 @@
-// Package terms says what a value can be found by: the scalars in a field of its JSON, how these
-// are ordered, and what is asked of them.
+// Package terms extracts secondary index terms from values, and parses and evaluates query
+// conditions. Terms come from the scalars in a field of a JSON value, or from explicit terms that
+// the client supplies with the write.
 package terms
 
 import (
@@ -10,35 +11,35 @@ import (
 )
 
 const (
-	// MaxTerms is how many terms a value has of one field at most. One with more scalars there has
-	// only the term Many, and is read for every question.
+	// MaxTerms is the maximum number of terms per field of a value. A value with more scalars gets
+	// only OverflowTerm, so every query reads it.
 	MaxTerms = 64
-	// maxRead is how long a value may be to be read when it is stored. A longer one that begins
-	// like JSON has the term Many, too.
-	maxRead = 256 << 10
+	// maxParsedLen is the longest value that is parsed on write. A longer value that starts like
+	// JSON also gets OverflowTerm.
+	maxParsedLen = 256 << 10
 )
 
-// Term stands for a scalar, and sorts as it does, as far as its first 16 bytes tell: the other 8
-// are of a hash where these do not hold all of it.
+// Term is the fixed-size index key of a scalar. Its first 16 bytes preserve the scalar's order. The
+// last 8 hold a hash if the scalar does not fit in the first 16.
 type Term [24]byte
 
 const prefixLen = 16
 
-// OverflowTerm is the term of values that have too many others.
+// OverflowTerm is the term of a value that has too many scalars or is too long to parse.
 var OverflowTerm Term
 
-// Path leads to a field of a JSON value, through objects by their keys; lists on the way stand for
-// all of their elements. An empty one leads to the value itself.
+// Path is a sequence of object keys that leads to a field of a JSON value. An array on the path
+// stands for all of its elements. The empty path denotes the value itself.
 type Path []string
 
 const (
-	// MaxFieldLen is how many bytes the name of a field has at most.
+	// MaxFieldLen is the maximum length of a field name in bytes.
 	MaxFieldLen = 200
-	// RootField is the field that is the value itself.
+	// RootField is the field name that denotes the whole value.
 	RootField = "."
 )
 
-// ParsePath is the path to a field like user or address.city.
+// ParsePath parses a field name such as user or address.city.
 func ParsePath(field string) (Path, error) {
 	switch {
 	case field == "":
@@ -59,46 +60,46 @@ func ParsePath(field string) (Path, error) {
 	return p, nil
 }
 
-// AppendTerms appends the terms that a value has at the end of the path: those that were given with it,
-// and what is there if it is JSON. A term may be there twice.
-func (p Path) AppendTerms(dst []Term, kept []byte) []Term {
-	given, json := SplitRawValue(kept)
-	if len(given) > 0 {
-		p.given(given, func(s *scalar) bool {
-			dst = append(dst, s.term())
+// AppendTerms appends a raw value's terms for p: the explicit ones, and those in its JSON. The
+// result may contain duplicates.
+func (p Path) AppendTerms(dst []Term, rawValue []byte) []Term {
+	explicit, json := SplitRawValue(rawValue)
+	if len(explicit) > 0 {
+		p.visitExplicit(explicit, func(s *scalar) bool {
+			dst = append(dst, s.toTerm())
 			return false
 		})
 	}
-	s := scan(json, MaxTerms+1)
-	if len(json) > maxRead {
-		if s.space(); s.at < len(s.b) && p.mayBegin(s.b[s.at]) {
+	s := newScanner(json, MaxTerms+1)
+	if len(json) > maxParsedLen {
+		if s.skipSpace(); s.pos < len(s.src) && p.canStartWith(s.src[s.pos]) {
 			dst = append(dst, OverflowTerm)
 		}
 		return dst
 	}
-	switch ok := s.find(p); {
+	switch ok := s.findMatches(p); {
 	case !ok:
 		return dst
-	case s.n > MaxTerms:
+	case s.numMatches > MaxTerms:
 		return append(dst, OverflowTerm)
 	}
-	for i := range s.n {
+	for i := range s.numMatches {
 		var buf [64]byte
-		one := read(s.found(i), buf[:0])
-		dst = append(dst, one.term())
+		value := parseScalar(s.matchAt(i), buf[:0])
+		dst = append(dst, value.toTerm())
 	}
 	return dst
 }
 
 // IsIndexable reports whether an index can read a value: it was stored with terms, or it is JSON
 // that is nested at most MaxDepth deep.
-func IsIndexable(kept []byte) bool {
-	given, json := SplitRawValue(kept)
-	s := scan(json, 0)
-	return len(given) > 0 || s.find(nil)
+func IsIndexable(rawValue []byte) bool {
+	explicit, json := SplitRawValue(rawValue)
+	s := newScanner(json, 0)
+	return len(explicit) > 0 || s.findMatches(nil)
 }
 
-// mayBegin reports whether JSON that begins so may have something at the end of the path.
-func (p Path) mayBegin(c byte) bool {
+// canStartWith reports whether JSON that starts with c can have a scalar at p.
+func (p Path) canStartWith(c byte) bool {
 	return c == '{' || c == '[' || len(p) == 0 && (c == '"' || c == '-' || c-'0' <= 9 || c == 't' || c == 'f')
 }

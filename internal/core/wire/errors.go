@@ -10,13 +10,13 @@ var ErrMalformed error = malformedError{}
 
 type malformedError struct{}
 
-// Error returns a text that must not change: releases up to 24ab650 look for it in refusals.
+// Error returns a text that must not change: releases up to 24ab650 match it in error responses.
 func (malformedError) Error() string { return "a message between nodes is not well formed" }
 
-// ErrorCode returns the code that package peer sends with a refusal.
+// ErrorCode returns the code that package peer sends with an error response.
 func (malformedError) ErrorCode() string { return "malformed_message" }
 
-// IsMalformed reports whether err is ErrMalformed, on this node or on the node that refused a
+// IsMalformed reports whether err is ErrMalformed, on this node or on the node that rejected a
 // call. It falls back to the text, because earlier releases send no code.
 func IsMalformed(err error) bool {
 	var coded interface{ ErrorCode() string }

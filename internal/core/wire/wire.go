@@ -1,29 +1,29 @@
-// Package wire has what the binary messages of nodes are made of. Integers are
-// little-endian; a message is read by a Reader, which trusts no length.
+// Package wire encodes and decodes the fields of binary messages between nodes. Integers are
+// little-endian. Reader checks every length against the input.
 package wire
 
 import "encoding/binary"
 
-// Reader takes a message apart. Once it has failed it gives zeros, so that it is enough to
-// ask for that at the end. What it returns aliases the message.
+// Reader decodes a message. After a failure all reads return zero values, so callers can check once
+// at the end. Returned slices alias the message.
 type Reader struct {
 	b      []byte
 	failed bool
 }
 
-// NewReader begins to read a message.
+// NewReader returns a Reader for message.
 func NewReader(message []byte) *Reader { return &Reader{b: message} }
 
-// Fail says that something cannot be.
+// Fail marks the message as malformed.
 func (r *Reader) Fail() { r.failed, r.b = true, nil }
 
-// Failed reports whether something could not be read.
+// Failed reports whether the message was found to be malformed.
 func (r *Reader) Failed() bool { return r.failed }
 
-// Len is how many bytes are left.
+// Len returns the number of unread bytes.
 func (r *Reader) Len() int { return len(r.b) }
 
-// Finish is ErrMalformed unless the whole message was read, and nothing beyond.
+// Finish returns ErrMalformed if a read failed or bytes remain.
 func (r *Reader) Finish() error {
 	if r.failed || len(r.b) > 0 {
 		return ErrMalformed
@@ -42,7 +42,7 @@ func (r *Reader) Next(n int) []byte {
 	return out
 }
 
-// Rest reads what is left.
+// Rest reads all remaining bytes.
 func (r *Reader) Rest() []byte { return r.Next(len(r.b)) }
 
 // U8 reads a byte.
@@ -77,7 +77,7 @@ func (r *Reader) U64() uint64 {
 	return 0
 }
 
-// Uvarint reads a number of as many bytes as it needs.
+// Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint() uint64 {
 	n, size := binary.Uvarint(r.b)
 	if size <= 0 {
@@ -88,7 +88,7 @@ func (r *Reader) Uvarint() uint64 {
 	return n
 }
 
-// Varint reads a number that may be negative.
+// Varint reads a signed varint.
 func (r *Reader) Varint() int64 {
 	n, size := binary.Varint(r.b)
 	if size <= 0 {
@@ -99,10 +99,10 @@ func (r *Reader) Varint() int64 {
 	return n
 }
 
-// Key reads up to 255 bytes after their number in one byte.
+// Key reads a byte string with a one-byte length prefix.
 func (r *Reader) Key() []byte { return r.Next(int(r.U8())) }
 
-// Bytes reads bytes after their number as Uvarint; nil if there are none.
+// Bytes reads a byte string with a varint length prefix. It returns nil for an empty string.
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
 	if n > uint64(len(r.b)) {
@@ -114,30 +114,30 @@ func (r *Reader) Bytes() []byte {
 	return r.Next(int(n))
 }
 
-// ListLen reads the length, in 4 bytes, of a list of at most so many elements that have at
-// least size bytes each. It is no more than fit into what is left.
-func (r *Reader) ListLen(size, most int) int {
+// ListLen reads a 4-byte element count. It fails if the count exceeds maxLen, or if that many
+// elements of at least size bytes do not fit in the rest of the message.
+func (r *Reader) ListLen(size, maxLen int) int {
 	n := int(r.U32())
-	if n > most || n > len(r.b)/size {
+	if n > maxLen || n > len(r.b)/size {
 		r.Fail()
 		return 0
 	}
 	return n
 }
 
-// AppendU16 appends what U16 reads.
+// AppendU16 appends n in 2 bytes.
 func AppendU16(b []byte, n uint16) []byte { return binary.LittleEndian.AppendUint16(b, n) }
 
-// AppendU32 appends what U32 reads.
+// AppendU32 appends n in 4 bytes.
 func AppendU32(b []byte, n uint32) []byte { return binary.LittleEndian.AppendUint32(b, n) }
 
-// AppendU64 appends what U64 reads.
+// AppendU64 appends n in 8 bytes.
 func AppendU64(b []byte, n uint64) []byte { return binary.LittleEndian.AppendUint64(b, n) }
 
-// AppendKey appends what Key reads.
+// AppendKey appends key, which must be at most 255 bytes, with a one-byte length prefix.
 func AppendKey(b, key []byte) []byte { return append(append(b, byte(len(key))), key...) }
 
-// AppendBytes appends what Bytes reads.
+// AppendBytes appends bytes with a varint length prefix.
 func AppendBytes(b, bytes []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(bytes))), bytes...)
 }

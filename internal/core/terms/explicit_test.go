@@ -6,18 +6,16 @@ import (
 	"testing"
 )
 
-// kept is a value as it is kept with these terms.
-func kept(t *testing.T, value string, lines ...string) []byte {
+func makeRawValue(t *testing.T, value string, lines ...string) []byte {
 	t.Helper()
-	given, err := ParseExplicit(lines)
+	explicit, err := ParseExplicit(lines)
 	if err != nil {
 		t.Fatalf("%q: %v", lines, err)
 	}
-	return append(AppendExplicit(nil, given), value...)
+	return append(AppendExplicit(nil, explicit), value...)
 }
 
-// A value is found by the terms that were given with it, as people write them, and by what it holds.
-func TestGivenTerms(t *testing.T) {
+func TestExplicitTermsMatchConditions(t *testing.T) {
 	lines := []string{`user=joe,  article=17,article = 18 , paid=true,`, ` city="Paris, \"Texas\"", name=João da Silva`, "", `q=a=b, address.zip="0042", half=1.50, .=itself, none=`}
 	for condition, want := range map[string]bool{
 		"user=joe": true, "user=ann": false, "article=17": true, "article=18": true, "article>17": true, "article>18": false,
@@ -25,11 +23,11 @@ func TestGivenTerms(t *testing.T) {
 		"address.zip=42": false, "address=0042": false, "add=1": false, "half=1.5": true, ".=itself": true, "none=": true,
 		`article="17"`: false, `paid="true"`: false, "color=red": true, "color=blue": false,
 	} {
-		all, err := ParseConditions([]string{condition})
+		conditions, err := ParseConditions([]string{condition})
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, value := &all[0], kept(t, `{"color":"red"}`, lines...)
+		c, value := &conditions[0], makeRawValue(t, `{"color":"red"}`, lines...)
 		if got := c.Matches(value); got != want {
 			t.Errorf("%s: %v", condition, got)
 		}
@@ -39,48 +37,47 @@ func TestGivenTerms(t *testing.T) {
 			})
 		})
 		if want && !found {
-			t.Errorf("%s is fulfilled, and has no term", condition)
+			t.Errorf("%s matches, but no term is in its ranges", condition)
 		}
 	}
 }
 
-func TestWrongGivenTerms(t *testing.T) {
+func TestInvalidExplicitTerms(t *testing.T) {
 	for line, want := range map[string]string{
 		"joe": "use FIELD=VALUE", "user=joe, ann": "quote a value", `user="joe`: "close the quotes", `user="joe" b`: "after the closing quote",
 		"=joe": "a field is required", "user>=joe": "invalid field name", "a b=1": "spaces", "city=S\xe3o Paulo": `S\u00e3o`, "a=b\nc": "control",
 		"a=" + strings.Repeat("x", MaxExplicitLen): "too long", strings.Repeat("a=1,", MaxTerms+1): "too many",
 	} {
-		if given, err := ParseExplicit([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.50q: %q, %v", line, given, err)
+		if explicit, err := ParseExplicit([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.50q: %q, %v", line, explicit, err)
 		}
 	}
 }
 
-// What is kept is parted again, whatever the value is.
-func TestCut(t *testing.T) {
-	odd := string(kept(t, "inner", "a=1"))
-	for _, value := range []string{"", "x", odd, odd[:headLen], odd[:headLen-1]} {
-		if given, got := SplitRawValue(kept(t, value, "user=joe")); string(given) != "user=joe" || string(got) != value {
-			t.Errorf("%q is kept as %q, %q", value, given, got)
+func TestSplitRawValue(t *testing.T) {
+	nested := string(makeRawValue(t, "inner", "a=1"))
+	for _, value := range []string{"", "x", nested, nested[:headerLen], nested[:headerLen-1]} {
+		if explicit, got := SplitRawValue(makeRawValue(t, value, "user=joe")); string(explicit) != "user=joe" || string(got) != value {
+			t.Errorf("%q was split into %q, %q", value, explicit, got)
 		}
 	}
-	if given, got := SplitRawValue([]byte(odd[:headLen+1])); given != nil || string(got) != odd[:headLen+1] {
-		t.Errorf("what only begins as if it had terms: %q %q", given, got)
+	if explicit, got := SplitRawValue([]byte(nested[:headerLen+1])); explicit != nil || string(got) != nested[:headerLen+1] {
+		t.Errorf("truncated terms were split into %q %q", explicit, got)
 	}
 }
 
 func FuzzGiven(f *testing.F) {
 	f.Add(`user=joe, city="Paris, Texas", n=17`, "user")
 	f.Fuzz(func(t *testing.T, line, field string) {
-		given, err := ParseExplicit([]string{line})
+		explicit, err := ParseExplicit([]string{line})
 		if err != nil {
 			return
 		}
-		if again, err := ParseExplicit([]string{string(given)}); err != nil || string(again) != string(given) {
-			t.Errorf("%q is read as %q, and that as %q, %v", line, given, again, err)
+		if again, err := ParseExplicit([]string{string(explicit)}); err != nil || string(again) != string(explicit) {
+			t.Errorf("%q is read as %q, and that as %q, %v", line, explicit, again, err)
 		}
 		if p, err := ParsePath(field); err == nil {
-			p.AppendTerms(nil, AppendExplicit(nil, given))
+			p.AppendTerms(nil, AppendExplicit(nil, explicit))
 		}
 	})
 }
