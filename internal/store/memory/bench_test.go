@@ -17,7 +17,7 @@ import (
 	"unkai/internal/store"
 )
 
-// The 10 million items of the promise take a while to write: ask for them with
+// benchItems returns the item count. The full 10 million take a while to write, so they require
 // UNKAI_BENCH_ITEMS=10000000.
 func benchItems(b *testing.B) int {
 	s := os.Getenv("UNKAI_BENCH_ITEMS")
@@ -37,23 +37,21 @@ const benchBuckets = unkai.DefaultBuckets
 func benchKey(key []byte, i int) (uint64, unkai.Bucket) {
 	binary.BigEndian.PutUint64(key, 0x6b65793a6b65793a)
 	binary.BigEndian.PutUint64(key[8:], uint64(i))
-	h := mix(uint64(i)*0x9e3779b97f4a7c15 + 1)
+	h := mixBits(uint64(i)*0x9e3779b97f4a7c15 + 1)
 	return h, unkai.Bucket(h >> 54)
 }
 
-// quiet is a store.Done that does not care.
-type quiet struct{}
+type noopCallback struct{}
 
-func (quiet) WriteDone(*store.Write) {}
+func (noopCallback) WriteDone(*store.Write) {}
 
-// loadPromise is what most records have in a cluster: the next ballot of the
-// coordinator that wrote them.
+// loadPromise is the typical promise in a cluster: the next ballot of the record's coordinator.
 const loadPromise = 2 << 16
 
-// load writes n items with values of size bytes.
-func load(tb testing.TB, e *Engine, n, size int) {
+// loadItems writes n items with values of size bytes.
+func loadItems(tb testing.TB, e *Engine, n, size int) {
 	key := make([]byte, 16)
-	w := store.Write{Key: key, Callback: quiet{}}
+	w := store.Write{Key: key, Callback: noopCallback{}}
 	w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
 	w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
 	for i := range n {
@@ -64,8 +62,7 @@ func load(tb testing.TB, e *Engine, n, size int) {
 	}
 }
 
-// resident is the resident memory of the process, in bytes.
-func resident(tb testing.TB) int64 {
+func residentBytes(tb testing.TB) int64 {
 	debug.FreeOSMemory()
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -78,17 +75,16 @@ func resident(tb testing.TB) int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// BenchmarkOverhead reports what an item costs beyond its key and value, in
-// resident memory of the whole process.
+// BenchmarkOverhead reports the resident memory per item beyond its key and value.
 func BenchmarkOverhead(b *testing.B) {
 	n := benchItems(b)
 	const size = 100
 	b.Run("engine", func(b *testing.B) {
 		for b.Loop() {
-			before := resident(b)
-			e := open(b, Config{Buckets: benchBuckets})
-			load(b, e, n, size)
-			b.ReportMetric(float64(resident(b)-before)/float64(n)-size-16, "overheadB/item")
+			before := residentBytes(b)
+			e := openEngine(b, Config{Buckets: benchBuckets})
+			loadItems(b, e, n, size)
+			b.ReportMetric(float64(residentBytes(b)-before)/float64(n)-size-16, "overheadB/item")
 			b.ReportMetric(float64(e.Stats().UsedBytes)/float64(n)-size-16, "countedB/item")
 			if err := e.Close(); err != nil {
 				b.Fatal(err)
@@ -97,26 +93,26 @@ func BenchmarkOverhead(b *testing.B) {
 	})
 	b.Run("map", func(b *testing.B) {
 		for b.Loop() {
-			before := resident(b)
+			before := residentBytes(b)
 			m := map[string][]byte{}
 			key, value := make([]byte, 16), make([]byte, size)
 			for i := range n {
 				benchKey(key, i)
 				m[string(key)] = bytes.Clone(value)
 			}
-			b.ReportMetric(float64(resident(b)-before)/float64(n)-size-16, "overheadB/item")
+			b.ReportMetric(float64(residentBytes(b)-before)/float64(n)-size-16, "overheadB/item")
 			runtime.KeepAlive(m)
 		}
 	})
 }
 
-// BenchmarkCollect is what a full collection costs with the items in memory.
+// BenchmarkCollect measures a full garbage collection with the items in memory.
 func BenchmarkCollect(b *testing.B) {
 	n := benchItems(b)
 	b.Run("engine", func(b *testing.B) {
-		e := open(b, Config{Buckets: benchBuckets})
+		e := openEngine(b, Config{Buckets: benchBuckets})
 		defer func() { _ = e.Close() }()
-		load(b, e, n, 100)
+		loadItems(b, e, n, 100)
 		for b.Loop() {
 			runtime.GC()
 		}
@@ -142,9 +138,9 @@ func BenchmarkGet(b *testing.B) {
 			if size == 100 {
 				n = benchItems(b)
 			}
-			e := open(b, Config{Buckets: benchBuckets})
+			e := openEngine(b, Config{Buckets: benchBuckets})
 			defer func() { _ = e.Close() }()
-			load(b, e, n, size)
+			loadItems(b, e, n, size)
 			b.SetBytes(int64(size))
 			b.ReportAllocs()
 			var seed atomic.Uint64
@@ -152,7 +148,7 @@ func BenchmarkGet(b *testing.B) {
 			b.RunParallel(func(pb *testing.PB) {
 				key, dst := make([]byte, 16), make([]byte, 0, size)
 				for i := seed.Add(1 << 40); pb.Next(); i++ {
-					h, bucket := benchKey(key, int(mix(i)%uint64(n)))
+					h, bucket := benchKey(key, int(mixBits(i)%uint64(n)))
 					f, _, err := e.Get(bucket, h, key, dst, 1)
 					if err != nil || f.Record.Ballot == 0 {
 						b.Errorf("get: %v, %v", f.Record.Ballot, err)
@@ -171,20 +167,20 @@ func BenchmarkWrite(b *testing.B) {
 			if size == 100 {
 				n = benchItems(b)
 			}
-			e := open(b, Config{Buckets: benchBuckets})
+			e := openEngine(b, Config{Buckets: benchBuckets})
 			defer func() { _ = e.Close() }()
-			load(b, e, n, size)
+			loadItems(b, e, n, size)
 			b.SetBytes(int64(size))
 			b.ReportAllocs()
 			var seed atomic.Uint64
 			b.ResetTimer()
 			b.RunParallel(func(pb *testing.PB) {
 				key := make([]byte, 16)
-				w := &store.Write{Key: key, Callback: quiet{}, ExpectedBallot: 1 << 16, ExpectedPromise: loadPromise}
+				w := &store.Write{Key: key, Callback: noopCallback{}, ExpectedBallot: 1 << 16, ExpectedPromise: loadPromise}
 				w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}
 				w.Record.Item = unkai.Item{Value: make([]byte, size), CAS: 1 << 16}
 				for i := seed.Add(1 << 40); pb.Next(); i++ {
-					w.Hash, w.Bucket = benchKey(key, int(mix(i)%uint64(n)))
+					w.Hash, w.Bucket = benchKey(key, int(mixBits(i)%uint64(n)))
 					if e.Write(w); w.Err != nil {
 						b.Error(w.Err)
 						return
@@ -195,15 +191,14 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// BenchmarkCopy puts a bucket of records of 100 bytes into an empty store, with
-// writes.
+// BenchmarkCopy writes a bucket of 100-byte records to an empty store.
 func BenchmarkCopy(b *testing.B) {
 	const n = 20_000
 	for b.Loop() {
 		b.StopTimer()
-		e := open(b, Config{Buckets: benchBuckets})
+		e := openEngine(b, Config{Buckets: benchBuckets})
 		key := make([]byte, 16)
-		w := store.Write{Key: key, Callback: quiet{}, Record: store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}}
+		w := store.Write{Key: key, Callback: noopCallback{}, Record: store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1}}
 		w.Record.Item = unkai.Item{Value: make([]byte, 100), CAS: 1 << 16}
 		b.StartTimer()
 		for i := range n {
@@ -221,29 +216,29 @@ func BenchmarkCopy(b *testing.B) {
 	b.ReportMetric(n*float64(b.N)/b.Elapsed().Seconds(), "records/s")
 }
 
-// Sixteen keys that are pipelined: looked up one after the other, or asked for together before.
+// BenchmarkGetPipelined reads batches of 16 keys with and without Prefetch.
 func BenchmarkGetPipelined(b *testing.B) {
 	n := benchItems(b)
-	e := open(b, Config{Buckets: benchBuckets})
+	e := openEngine(b, Config{Buckets: benchBuckets})
 	defer func() { _ = e.Close() }()
-	load(b, e, n, 100)
-	for _, together := range []bool{false, true} {
-		b.Run(fmt.Sprintf("together=%v", together), func(b *testing.B) {
+	loadItems(b, e, n, 100)
+	for _, prefetch := range []bool{false, true} {
+		b.Run(fmt.Sprintf("prefetch=%v", prefetch), func(b *testing.B) {
 			const depth = 16
 			var keys [depth][16]byte
-			var places [depth]store.Location
+			var locations [depth]store.Location
 			dst := make([]byte, 0, 100)
 			seed := uint64(1)
 			for i := 0; i < b.N; i += depth {
 				for k := range keys {
 					seed++
-					places[k].Hash, places[k].Bucket = benchKey(keys[k][:], int(mix(seed)%uint64(n)))
+					locations[k].Hash, locations[k].Bucket = benchKey(keys[k][:], int(mixBits(seed)%uint64(n)))
 				}
-				if together {
-					e.Prefetch(places[:])
+				if prefetch {
+					e.Prefetch(locations[:])
 				}
 				for k := range keys {
-					if f, _, err := e.Get(places[k].Bucket, places[k].Hash, keys[k][:], dst, 1); err != nil || f.Record.Ballot == 0 {
+					if f, _, err := e.Get(locations[k].Bucket, locations[k].Hash, keys[k][:], dst, 1); err != nil || f.Record.Ballot == 0 {
 						b.Fatalf("get: %v, %v", f.Record.Ballot, err)
 					}
 				}
@@ -252,20 +247,19 @@ func BenchmarkGetPipelined(b *testing.B) {
 	}
 }
 
-// BenchmarkWriteTerms is BenchmarkWrite of small records without indexes, and with one: the
-// term stays as it was, or is another one each time.
+// BenchmarkWriteTerms writes small records with no index, an unchanged term and a changing term.
 func BenchmarkWriteTerms(b *testing.B) {
 	n := benchItems(b)
 	for _, name := range []string{"none", "same", "other"} {
 		b.Run(name, func(b *testing.B) {
-			e := open(b, Config{Buckets: benchBuckets})
+			e := openEngine(b, Config{Buckets: benchBuckets})
 			defer func() { _ = e.Close() }()
 			if name != "none" {
 				e.SetIndexer(byValue)
 			}
 			key := make([]byte, 16)
 			value := make([]byte, 100)
-			w := &store.Write{Key: key, Callback: quiet{}}
+			w := &store.Write{Key: key, Callback: noopCallback{}}
 			w.Record = store.Record{Ballot: 1 << 16, Promise: loadPromise, Epoch: 1, Item: unkai.Item{Value: value, CAS: 1 << 16}}
 			write := func(i int, term uint64) {
 				w.Hash, w.Bucket = benchKey(key, i)
@@ -275,12 +269,12 @@ func BenchmarkWriteTerms(b *testing.B) {
 				}
 			}
 			for i := range n {
-				write(i, mix(uint64(i)))
+				write(i, mixBits(uint64(i)))
 			}
 			w.ExpectedBallot, w.ExpectedPromise = 1<<16, loadPromise
 			b.ReportAllocs()
 			b.ResetTimer()
-			var from, to syscall.Rusage // a busy machine hardly changes this
+			var from, to syscall.Rusage // CPU time is barely affected by other load
 			_ = syscall.Getrusage(syscall.RUSAGE_SELF, &from)
 			defer func() {
 				_ = syscall.Getrusage(syscall.RUSAGE_SELF, &to)
@@ -288,8 +282,8 @@ func BenchmarkWriteTerms(b *testing.B) {
 				b.ReportMetric(float64(used)/float64(b.N), "cpu-ns/op")
 			}()
 			for i := range b.N {
-				k := mix(uint64(i)) % uint64(n)
-				term := mix(k)
+				k := mixBits(uint64(i)) % uint64(n)
+				term := mixBits(k)
 				if name == "other" {
 					term += uint64(i)
 				}

@@ -11,19 +11,18 @@ import (
 	"unkai/internal/store"
 )
 
-// putNew writes a record that is not there yet.
+// putNew writes a record for a new key.
 func putNew(t testing.TB, e *Engine, b unkai.Bucket, key []byte, value []byte) {
 	t.Helper()
-	w := write(b, key, 0, 1<<16, value)
+	w := newWrite(b, key, 0, 1<<16, value)
 	if e.Write(w); w.Err != nil {
 		t.Fatalf("write of %q: %v", key, w.Err)
 	}
 }
 
-// write is a write of an ordinary record.
-func write(b unkai.Bucket, key []byte, expect, ballot unkai.Ballot, value []byte) *store.Write {
+func newWrite(b unkai.Bucket, key []byte, expect, ballot unkai.Ballot, value []byte) *store.Write {
 	return &store.Write{
-		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Callback: quiet{},
+		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Callback: noopCallback{},
 		Record: store.Record{
 			Ballot: ballot, Promise: ballot, Epoch: 1,
 			Item: unkai.Item{Value: value, CAS: uint64(ballot)},
@@ -31,8 +30,7 @@ func write(b unkai.Bucket, key []byte, expect, ballot unkai.Ballot, value []byte
 	}
 }
 
-// mix spreads a number over all bits.
-func mix(h uint64) uint64 {
+func mixBits(h uint64) uint64 {
 	h ^= h >> 32
 	h *= 0x9fb21c651e98df25
 	h ^= h >> 29
@@ -40,27 +38,26 @@ func mix(h uint64) uint64 {
 	return h ^ h>>32
 }
 
-// hashOf stands for the hash of the ring.
+// hashOf substitutes for the ring's hash function.
 func hashOf(key []byte) uint64 {
 	h := uint64(len(key))
 	for _, c := range key {
-		h = mix(h ^ uint64(c)<<7)
+		h = mixBits(h ^ uint64(c)<<7)
 	}
 	return h
 }
 
-func get(e *Engine, b unkai.Bucket, key []byte) (store.Record, error) {
+func getRecord(e *Engine, b unkai.Bucket, key []byte) (store.Record, error) {
 	f, _, err := e.Get(b, hashOf(key), key, nil, store.NoAccess)
 	return f.Record, err
 }
 
-// TestFlippedBits flips every bit of a record, of its pieces and of its table,
-// one after the other: the key is damaged, or all is as it was, but never
-// absent and never wrong.
-func TestFlippedBits(t *testing.T) {
+// Whichever bit of a record, fragment or table is flipped, a read returns either ErrCorrupt or the
+// correct value. The key is never absent or wrong.
+func TestFlippedBitsAreDetected(t *testing.T) {
 	for _, size := range []int{0, 5, 100, 20_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
+			e := openEngine(t, Config{Buckets: 1, LimitBytes: MinLimit})
 			defer func() { _ = e.Close() }()
 			key := []byte("the key")
 			value := make([]byte, size)
@@ -69,63 +66,63 @@ func TestFlippedBits(t *testing.T) {
 			}
 			putNew(t, e, 0, []byte("another key"), value)
 			putNew(t, e, 0, key, value)
-			p, s, tag := e.locate(0, hashOf(key))
-			at, f := s.find(p, tag, 0, key)
-			if f != present {
+			p, s, tag := e.locateKey(0, hashOf(key))
+			ref, f := s.findRecord(p, tag, 0, key)
+			if f != keyPresent {
 				t.Fatal("not found")
 			}
-			check := func(what string, mem []byte, step int, must func(i int) bool) {
+			check := func(region string, mem []byte, step int, mustDetect func(i int) bool) {
 				t.Helper()
 				for i := 0; i < len(mem)*8; i += step {
-					tables := *at.t
+					saved := *ref.t
 					mem[i/8] ^= 1 << (i % 8)
 					before := e.Stats().Corrupt
-					r, err := get(e, 0, key)
+					r, err := getRecord(e, 0, key)
 					after := e.Stats().Corrupt
-					// Head may miss damage of a long value, and nothing else.
+					// Head may miss corruption only in a fragment.
 					f, headErr := e.Head(0, hashOf(key), key)
-					if (headErr == nil) != (err == nil) && (headErr != nil || what != "a piece") ||
+					if (headErr == nil) != (err == nil) && (headErr != nil || region != "a fragment") ||
 						headErr == nil && (f.Record.Ballot != 1<<16 || f.ValueLen != size) {
-						t.Errorf("bit %d of %s: get gives %v, head %+v, %v", i, what, err, f, headErr)
+						t.Errorf("bit %d of %s: get gives %v, head %+v, %v", i, region, err, f, headErr)
 					}
 					scanned := 0
 					for en, err := range e.Scan(0) {
 						if err == nil && string(en.Key) == string(key) && string(en.Record.Item.Value) != string(value) {
-							t.Errorf("bit %d of %s: the scan has another value", i, what)
+							t.Errorf("bit %d of %s: the scan has another value", i, region)
 						}
 						if err != nil && !errors.Is(err, store.ErrCorrupt) {
-							t.Errorf("bit %d of %s: the scan fails with %v", i, what, err)
+							t.Errorf("bit %d of %s: the scan fails with %v", i, region, err)
 						}
 						scanned++
 					}
 					if scanned < 2 {
-						t.Errorf("bit %d of %s: only %d scanned", i, what, scanned)
+						t.Errorf("bit %d of %s: only %d scanned", i, region, scanned)
 					}
 					mem[i/8] ^= 1 << (i % 8)
-					*at.t = tables // it remembers damage
+					*ref.t = saved // reset the corrupt flag
 					switch {
 					case errors.Is(err, store.ErrCorrupt):
 						if after == before {
-							t.Fatalf("bit %d of %s: damage is not counted", i, what)
+							t.Fatalf("bit %d of %s: the corruption was not counted", i, region)
 						}
 					case err != nil || r.Ballot != 1<<16 || string(r.Item.Value) != string(value):
-						t.Fatalf("bit %d of %s: got ballot %v, %d bytes, error %v", i, what, r.Ballot, len(r.Item.Value), err)
-					case must(i):
-						t.Fatalf("bit %d of %s: not noticed", i, what)
+						t.Fatalf("bit %d of %s: got ballot %v, %d bytes, error %v", i, region, r.Ballot, len(r.Item.Value), err)
+					case mustDetect(i):
+						t.Fatalf("bit %d of %s: not noticed", i, region)
 					}
 				}
 			}
-			check("the record", at.head.slot, 1+size/200, func(i int) bool {
-				return i/8 < atAccessed || i/8 >= atCovered
+			check("the record", ref.header.slot, 1+size/200, func(i int) bool {
+				return i/8 < offAccessed || i/8 >= offChecksummed
 			})
-			if at.head.inPieces() {
-				mem := s.at(le32(at.head.slot[layout{fields: at.head.fields}.piecesAt()+4:]))
-				check("a piece", mem[:maxSlot], 997, func(int) bool { return true })
+			if ref.header.isFragmented() {
+				mem := s.memoryAt(le32(ref.header.slot[layout{fields: ref.header.fields}.fragmentsOffset()+4:]))
+				check("a fragment", mem[:maxSlot], 997, func(int) bool { return true })
 			}
-			// Of the table, only entries that the search passes matter.
-			check("the table", s.at(at.t.loc)[:at.t.size*8], 1, func(i int) bool { return i/64 == at.i })
-			if r, err := get(e, 0, key); err != nil || len(r.Item.Value) != size {
-				t.Errorf("after all: %v, %d bytes", err, len(r.Item.Value))
+			// Only the table entries that the probe passes matter.
+			check("the table", s.memoryAt(ref.t.loc)[:ref.t.size*8], 1, func(i int) bool { return i/64 == ref.index })
+			if r, err := getRecord(e, 0, key); err != nil || len(r.Item.Value) != size {
+				t.Errorf("after restoring all bits: %v, %d bytes", err, len(r.Item.Value))
 			}
 		})
 	}
@@ -135,47 +132,46 @@ func le32(b []byte) uint32 {
 	return uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16 | uint32(b[3])<<24
 }
 
-// TestDamagedStaysUnknown: a record whose entry in the index was damaged is
-// still unknown, and not absent, after its table has grown and was cut up.
-func TestDamagedStaysUnknown(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
+// A key with a corrupt table entry must not become absent when its table grows and splits.
+func TestCorruptEntrySurvivesTableSplits(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	key := []byte("the key")
 	putNew(t, e, 0, key, nil)
-	p, s, tag := e.locate(0, hashOf(key))
-	at, _ := s.find(p, tag, 0, key)
-	s.entries(at.t)[at.i] ^= 1 << 60 // of the tag
+	p, s, tag := e.locateKey(0, hashOf(key))
+	ref, _ := s.findRecord(p, tag, 0, key)
+	s.tableEntries(ref.t)[ref.index] ^= 1 << 60 // a bit of the tag
 	for i := range 10_000 {
 		k := fmt.Append(nil, i)
-		w := write(0, k, 0, 1<<16, nil)
-		// Near the damage a write is refused; elsewhere it works.
+		w := newWrite(0, k, 0, 1<<16, nil)
+		// Writes to the corrupt table are rejected, and others succeed.
 		if e.Write(w); w.Err != nil && !errors.Is(w.Err, store.ErrCorrupt) {
 			t.Fatal(w.Err)
 		}
 		if i%1000 == 0 {
-			if r, err := get(e, 0, key); !errors.Is(err, store.ErrCorrupt) {
+			if r, err := getRecord(e, 0, key); !errors.Is(err, store.ErrCorrupt) {
 				t.Fatalf("after %d writes: ballot %v, error %v", i, r.Ballot, err)
 			}
 		}
 	}
-	w := write(0, key, 0, 1<<16, nil)
+	w := newWrite(0, key, 0, 1<<16, nil)
 	if e.Write(w); !errors.Is(w.Err, store.ErrCorrupt) {
 		t.Errorf("a write over it: %v", w.Err)
 	}
 	if err := e.Purge(0, hashOf(key), key, 1<<16); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("a purge of it: %v", err)
 	}
-	told := false
+	reported := false
 	for _, err := range e.Scan(0) {
-		told = told || errors.Is(err, store.ErrCorrupt)
+		reported = reported || errors.Is(err, store.ErrCorrupt)
 	}
-	if !told {
-		t.Error("a scan does not tell of it")
+	if !reported {
+		t.Error("the scan did not report the corruption")
 	}
 	if err := e.DropBucket(0); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := get(e, 0, key); err != nil || r.Ballot != 0 {
+	if r, err := getRecord(e, 0, key); err != nil || r.Ballot != 0 {
 		t.Errorf("after a drop: %v, %v", r.Ballot, err)
 	}
 	if st := e.Stats(); st.Items != 0 || st.Bytes != 0 {
@@ -183,10 +179,8 @@ func TestDamagedStaysUnknown(t *testing.T) {
 	}
 }
 
-// A scan of some hashes does not look at their neighbours: what is damaged there is told of where it
-// is its turn.
-func TestScanOfARangeLeavesItsNeighbours(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
+func TestRangeScanIgnoresCorruptNeighbors(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	var keys [][]byte
 	for i := range 500 {
@@ -195,9 +189,9 @@ func TestScanOfARangeLeavesItsNeighbours(t *testing.T) {
 	}
 	slices.SortFunc(keys, func(a, b []byte) int { return cmp.Compare(hashOf(a), hashOf(b)) })
 	for i := 1; i < len(keys); i += 2 {
-		p, s, tag := e.locate(0, hashOf(keys[i]))
-		at, _ := s.find(p, tag, 0, keys[i])
-		s.at(at.loc)[0] ^= 1
+		p, s, tag := e.locateKey(0, hashOf(keys[i]))
+		ref, _ := s.findRecord(p, tag, 0, keys[i])
+		s.memoryAt(ref.loc)[0] ^= 1
 	}
 	for i := 0; i < len(keys); i += 2 {
 		h, found := hashOf(keys[i]), 0

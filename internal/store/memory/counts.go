@@ -2,13 +2,13 @@ package memory
 
 import "unkai/internal/store"
 
-// counts of the records of a part or of a shard.
+// counts holds the record statistics of a partition or shard.
 type counts struct {
 	items, tombstones, promises int64
-	bytes                       int64 // of keys and contents of items
+	bytes                       int64 // key and payload bytes of items
 }
 
-// countOf counts one record, whose key and contents have n bytes.
+// countOf returns the counts for one record whose key and payload total n bytes.
 func countOf(k store.Kind, n int) counts {
 	switch k {
 	case store.KindTombstone:

@@ -7,72 +7,71 @@ import (
 	"unkai/internal/store"
 )
 
-// Head implements store.Engine. Of a value in pieces it does not see whether it
-// is as it was written.
+// Head implements store.Engine. It does not verify the checksum of a fragmented value.
 func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.ReadResult, _ error) {
-	p, s, tag := e.locate(b, hash)
+	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
-	at, f := s.find(p, tag, b, key)
-	if f == present {
-		at.head.tell(&found)
+	ref, status := s.findRecord(p, tag, b, key)
+	if status == keyPresent {
+		ref.header.fillResult(&found)
 	}
 	s.mu.Unlock()
-	if f == unknown {
-		return store.ReadResult{}, unreadable(key)
+	if status == keyUnknown {
+		return store.ReadResult{}, corruptLookupError(key)
 	}
 	return found, nil
 }
 
-// tell fills in what the head knows. In place: to copy it would cost as much.
-func (h *head) tell(f *store.ReadResult) {
-	h.decode(&f.Record)
-	f.CausalMetaLen = h.tailLen()
-	f.ValueLen = h.length - f.CausalMetaLen
-	f.Fetched, f.LastAccess = h.slot[atFetched] != 0, binary.LittleEndian.Uint32(h.slot[atAccessed:])
+// fillResult decodes the header into f. Returning a copy would double the cost.
+func (h *header) fillResult(f *store.ReadResult) {
+	h.decodeRecord(&f.Record)
+	f.CausalMetaLen = h.causalMetaLen()
+	f.ValueLen = h.payloadLen - f.CausalMetaLen
+	f.Fetched, f.LastAccess = h.slot[offFetched] != 0, binary.LittleEndian.Uint32(h.slot[offAccessed:])
 }
 
-func unreadable(key []byte) error {
-	return damaged(key, "checksum mismatch in the record or its hash table entry")
+func corruptLookupError(key []byte) error {
+	return corruptError(key, "checksum mismatch in the record or its hash table entry")
 }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (found store.ReadResult, _ []byte, _ error) {
-	p, s, tag := e.locate(b, hash)
+func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, access store.AccessTime) (found store.ReadResult, _ []byte, _ error) {
+	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
-	at, f := s.find(p, tag, b, key)
-	if f != present {
+	ref, status := s.findRecord(p, tag, b, key)
+	if status != keyPresent {
 		s.mu.Unlock()
-		if f == unknown {
-			return store.ReadResult{}, dst, unreadable(key)
+		if status == keyUnknown {
+			return store.ReadResult{}, dst, corruptLookupError(key)
 		}
 		return store.ReadResult{}, dst, nil
 	}
-	h := &at.head
-	h.tell(&found)
-	if a != store.NoAccess {
-		h.slot[atFetched] = 1
-		binary.LittleEndian.PutUint32(h.slot[atAccessed:], uint32(a))
+	h := &ref.header
+	h.fillResult(&found)
+	if access != store.NoAccess {
+		h.slot[offFetched] = 1
+		binary.LittleEndian.PutUint32(h.slot[offAccessed:], uint32(access))
 	}
 	start := len(dst)
-	if !h.inPieces() {
-		dst = append(dst, h.contents()...)
+	if !h.isFragmented() {
+		dst = append(dst, h.inlinePayload()...)
 		s.mu.Unlock()
-		separate(&found.Record, dst[start:], found.CausalMetaLen)
+		setPayload(&found.Record, dst[start:], found.CausalMetaLen)
 		return found, dst, nil
 	}
-	// A long value is copied without the lock.
-	pin, v, long := p.pin(), s.view, *h
+	// Pin the partition and copy a fragmented value without holding the lock.
+	pin, v, headerCopy := p.addPin(), s.memoryView, *h
 	s.mu.Unlock()
-	dst, ok := v.appendContents(dst, &long)
+	dst, ok := v.appendPayload(dst, &headerCopy)
 	s.mu.Lock()
-	s.unpin(p, pin)
+	s.removePin(p, pin)
 	if !ok {
-		s.damaged++
+		s.corruptions++
 	}
 	s.mu.Unlock()
 	if !ok {
-		return store.ReadResult{}, dst, damaged(key, "checksum mismatch in the value")
+		return store.ReadResult{}, dst, corruptError(key, "checksum mismatch in the value")
 	}
-	separate(&found.Record, dst[start:], found.CausalMetaLen)
+	setPayload(&found.Record, dst[start:], found.CausalMetaLen)
 	return found, dst, nil
 }

@@ -9,12 +9,12 @@ import (
 	"unkai/internal/store"
 )
 
-// fillUp writes values of size bytes under new keys until growth is refused.
+// fillUp writes values of size bytes under new keys until the store is full.
 func fillUp(t *testing.T, e *Engine, prefix string, size int) (keys [][]byte) {
 	t.Helper()
 	for i := 0; ; i++ {
 		key := fmt.Append(nil, prefix, i)
-		w := write(0, key, 0, 1<<16, make([]byte, size))
+		w := newWrite(0, key, 0, 1<<16, make([]byte, size))
 		if e.Write(w); w.Err != nil {
 			if !errors.Is(w.Err, store.ErrFull) {
 				t.Fatal(w.Err)
@@ -34,10 +34,9 @@ func purgeAll(t *testing.T, e *Engine, keys [][]byte, at unkai.Ballot) {
 	}
 }
 
-// TestMemoryMoves: what short values leave, long ones can use, and back.
-func TestMemoryMoves(t *testing.T) {
+func TestFreedMemoryIsReusedAcrossSizes(t *testing.T) {
 	const limit = 8 << 20
-	e := open(t, Config{Buckets: 1, LimitBytes: limit})
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()
 	for _, size := range []int{0, 100, 1000, 10_000, 20_000, 300_000, 100, 0} {
 		keys := fillUp(t, e, "k", size)
@@ -54,24 +53,23 @@ func TestMemoryMoves(t *testing.T) {
 	}
 }
 
-// TestAtTheLimit: what does not grow works where growth is refused.
-func TestAtTheLimit(t *testing.T) {
+func TestOverwritesAndDeletesWorkWhenFull(t *testing.T) {
 	for _, size := range []int{60, 1000, 30_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			const limit = 8 << 20
-			e := open(t, Config{Buckets: 1, LimitBytes: limit})
+			e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 			defer func() { _ = e.Close() }()
 			keys := fillUp(t, e, "k", size)
 			if size < maxSlot/2 {
 				for i, key := range keys {
-					w := write(0, key, 1<<16, 2<<16, make([]byte, size-i%60))
+					w := newWrite(0, key, 1<<16, 2<<16, make([]byte, size-i%60))
 					if e.Write(w); w.Err != nil {
 						t.Fatalf("overwrite with %d bytes: %v", len(w.Record.Item.Value), w.Err)
 					}
 				}
 			}
-			// A delete of a key never heard of takes from the reserve.
-			w := write(0, []byte("never heard of"), 0, 1<<16, nil)
+			// A delete of an unknown key uses the reserve.
+			w := newWrite(0, []byte("never heard of"), 0, 1<<16, nil)
 			w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
 			if e.Write(w); w.Err != nil {
 				t.Errorf("delete of an unknown key: %v", w.Err)
@@ -79,19 +77,19 @@ func TestAtTheLimit(t *testing.T) {
 			if st := e.Stats(); st.UsedBytes > limit {
 				t.Errorf("%d bytes are used", st.UsedBytes)
 			}
-			// Deletes work even while a snapshot keeps all that was.
+			// Deletes work even while a snapshot pins all old records.
 			sn, err := e.Snapshot(0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, key := range keys {
-				r, err := get(e, 0, key)
+				r, err := getRecord(e, 0, key)
 				if err != nil {
 					t.Fatal(err)
 				}
-				w := write(0, key, r.Ballot, 3<<16, nil)
+				w := newWrite(0, key, r.Ballot, 3<<16, nil)
 				w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
-				w.Record.Promise += 1 << 16 // the longest there is
+				w.Record.Promise += 1 << 16 // makes the tombstone as large as possible
 				if e.Write(w); w.Err != nil {
 					t.Fatalf("delete: %v", w.Err)
 				}

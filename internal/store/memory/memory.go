@@ -1,11 +1,3 @@
-// Package memory is the engine that keeps records in memory, for tens of GB of
-// small ones. Nothing of it is on the Go heap but a little bookkeeping without
-// pointers, so the garbage collector has nothing to scan.
-//
-// A bucket is one part or several; a part belongs to one of the shards, whose
-// lock guards it. A shard cuts pages from the engine's pool into slots of
-// equal size; a slot holds a record (item.go), a piece of a long value, or a
-// table of a part's index (table.go).
 package memory
 
 import (
@@ -19,57 +11,56 @@ import (
 	"unkai/internal/store"
 )
 
-// MinLimit is the smallest limit that an engine can be given.
+// MinLimit is the smallest allowed memory limit.
 const MinLimit = 4 << 20
 
 const (
 	maxBuckets = 1 << 16
 	maxShards  = 256
-	// A shard needs room for pages of many sizes of slots: with less than
-	// this for each, there are fewer shards.
+	// A shard needs pages for many size classes, so a lower limit per shard reduces the shard
+	// count.
 	limitPerShard = 16 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Errors made once, since they are frequent or come when memory is short.
+// These errors are preallocated, because they are frequent or occur when memory is short.
 var (
 	errConflict = fmt.Errorf("memory: conditional write: %w", store.ErrConflict)
-	errFull     = error(full{})
+	errFull     = error(fullError{})
 )
 
-// full is ErrFull, and says so to clients as memcached does.
-type full struct{}
+// fullError wraps store.ErrFull and gives clients memcached's error text.
+type fullError struct{}
 
 // Error implements error.
-func (full) Error() string { return "memory: write: " + store.ErrFull.Error() }
+func (fullError) Error() string { return "memory: write: " + store.ErrFull.Error() }
 
-// Unwrap implements the error chain.
-func (full) Unwrap() error { return store.ErrFull }
+// Unwrap returns store.ErrFull.
+func (fullError) Unwrap() error { return store.ErrFull }
 
-// MemcacheText is memcached's own line for it.
-func (full) MemcacheText() string { return "out of memory storing object" }
+// MemcacheText returns memcached's text for this error.
+func (fullError) MemcacheText() string { return "out of memory storing object" }
 
-// Config of an Engine.
+// Config configures an Engine.
 type Config struct {
 	Buckets    int   // a power of two, at most 65,536
-	LimitBytes int64 // bytes of records and index together; 0: none
-	// Now is the clock for the time of last access, in milliseconds since
-	// 1970; nil: the system's.
+	LimitBytes int64 // limit for records and indexes together; 0 means unlimited
+	// Now returns the Unix time in milliseconds, for last access times. Nil means the system clock.
 	Now func() int64
 }
 
-// Engine is a store.Engine in memory.
+// Engine is an in-memory store.Engine.
 type Engine struct {
-	now    func() int64
-	pool   *pool
-	shards []shard
-	parts  []part
-	// perBucket is how many parts a bucket has, a power of two.
-	perBucket  int
-	floors     []atomic.Uint64
-	watermarks []atomic.Pointer[unkai.Watermark] // nil: none
-	terms      atomic.Pointer[store.Indexer]     // nil: none
+	now        func() int64
+	pool       *pagePool
+	shards     []shard
+	partitions []partition
+	// partitionsPerBucket is a power of two.
+	partitionsPerBucket int
+	minBallots          []atomic.Uint64
+	watermarks          []atomic.Pointer[unkai.Watermark] // nil if unset
+	indexer             atomic.Pointer[store.Indexer]     // nil if there are no secondary indexes
 
 	closed atomic.Bool
 }
@@ -79,7 +70,7 @@ var (
 	_ store.RangeScanner = (*Engine)(nil)
 )
 
-// Open makes an empty engine.
+// Open returns an empty engine.
 func Open(cfg Config) (*Engine, error) {
 	if cfg.Buckets < 1 || cfg.Buckets > maxBuckets || bits.OnesCount(uint(cfg.Buckets)) != 1 {
 		return nil, fmt.Errorf("memory: invalid bucket count %d: must be a power of two, at most %d", cfg.Buckets, maxBuckets)
@@ -92,13 +83,13 @@ func Open(cfg Config) (*Engine, error) {
 		shards /= 2
 	}
 	e := &Engine{
-		now:        cfg.Now,
-		pool:       newPool(cfg.LimitBytes),
-		shards:     make([]shard, shards),
-		parts:      make([]part, max(shards, cfg.Buckets)),
-		perBucket:  max(1, shards/cfg.Buckets),
-		floors:     make([]atomic.Uint64, cfg.Buckets),
-		watermarks: make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
+		now:                 cfg.Now,
+		pool:                newPool(cfg.LimitBytes),
+		shards:              make([]shard, shards),
+		partitions:          make([]partition, max(shards, cfg.Buckets)),
+		partitionsPerBucket: max(1, shards/cfg.Buckets),
+		minBallots:          make([]atomic.Uint64, cfg.Buckets),
+		watermarks:          make([]atomic.Pointer[unkai.Watermark], cfg.Buckets),
 	}
 	if e.now == nil {
 		e.now = func() int64 { return time.Now().UnixMilli() }
@@ -109,49 +100,48 @@ func Open(cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// place says in which part of its bucket a hash is, and with what tag. Both rise with the hash:
-// the first bits tell the bucket (core/ring), the next ones the part, and then comes the tag.
-func (e *Engine) place(hash uint64) (part int, tag uint32) {
-	m := bits.RotateLeft64(hash, bits.TrailingZeros(uint(len(e.floors))))
-	inPart := bits.TrailingZeros(uint(e.perBucket))
-	return int(m >> (64 - inPart)), uint32(m << inPart >> (64 - tagBits))
+// splitHash returns a hash's partition within its bucket, and its tag. A hash consists of the
+// bucket bits (see core/ring), the partition bits and then the tag, so both preserve hash order.
+func (e *Engine) splitHash(hash uint64) (part int, tag uint32) {
+	m := bits.RotateLeft64(hash, bits.TrailingZeros(uint(len(e.minBallots))))
+	partitionBits := bits.TrailingZeros(uint(e.partitionsPerBucket))
+	return int(m >> (64 - partitionBits)), uint32(m << partitionBits >> (64 - tagBits))
 }
 
-// locate says where the key's record is kept: its part, the shard of that, and
-// the key's tag.
-func (e *Engine) locate(b unkai.Bucket, hash uint64) (*part, *shard, uint32) {
-	n, tag := e.place(hash)
-	i := int(b)*e.perBucket + n
-	return &e.parts[i], &e.shards[i&(len(e.shards)-1)], tag
+// locateKey returns the partition, shard and tag of a key.
+func (e *Engine) locateKey(b unkai.Bucket, hash uint64) (*partition, *shard, uint32) {
+	n, tag := e.splitHash(hash)
+	i := int(b)*e.partitionsPerBucket + n
+	return &e.partitions[i], &e.shards[i&(len(e.shards)-1)], tag
 }
 
-// bucketParts are the parts of a bucket, and the number of the first.
-func (e *Engine) bucketParts(b unkai.Bucket) ([]part, int) {
-	first := int(b) * e.perBucket
-	return e.parts[first : first+e.perBucket], first
+// bucketPartitions returns the partitions of a bucket and the index of the first.
+func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
+	first := int(b) * e.partitionsPerBucket
+	return e.partitions[first : first+e.partitionsPerBucket], first
 }
 
-// shardOf is the shard of the i-th part. The parts of one bucket have
-// different shards, in rising order: that is the order of locking.
+// shardOf returns the shard of partition i. The partitions of a bucket have distinct shards in
+// ascending order, which is the lock order.
 func (e *Engine) shardOf(i int) *shard { return &e.shards[i&(len(e.shards)-1)] }
 
-// lock holds a whole bucket.
-func (e *Engine) lock(b unkai.Bucket) {
-	parts, first := e.bucketParts(b)
+// lockBucket locks all shards of a bucket.
+func (e *Engine) lockBucket(b unkai.Bucket) {
+	parts, first := e.bucketPartitions(b)
 	for i := range parts {
 		e.shardOf(first + i).mu.Lock()
 	}
 }
 
-func (e *Engine) unlock(b unkai.Bucket) {
-	parts, first := e.bucketParts(b)
+func (e *Engine) unlockBucket(b unkai.Bucket) {
+	parts, first := e.bucketPartitions(b)
 	for i := range parts {
 		e.shardOf(first + i).mu.Unlock()
 	}
 }
 
 // MinBallot implements store.Engine.
-func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.floors[b].Load()) }
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.minBallots[b].Load()) }
 
 // Watermark implements store.Engine.
 func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
@@ -167,7 +157,7 @@ func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	return nil
 }
 
-// Barrier implements store.Engine: what is applied is as durable as it gets.
+// Barrier implements store.Engine. It completes immediately, because there is nothing to sync.
 func (e *Engine) Barrier(w *store.Write) {
 	w.Err = nil
 	w.Callback.WriteDone(w)
@@ -182,7 +172,7 @@ func (e *Engine) Stats() store.Stats {
 		s.mu.Lock()
 		c.add(s.counts)
 		st.Writes += s.writes
-		st.Corrupt += s.damaged
+		st.Corrupt += s.corruptions
 		s.mu.Unlock()
 	}
 	st.Items, st.Tombstones, st.Promises, st.Bytes = c.items, c.tombstones, c.promises, c.bytes
@@ -191,7 +181,7 @@ func (e *Engine) Stats() store.Stats {
 	return st
 }
 
-// Close implements store.Engine: everything is gone.
+// Close implements store.Engine. It discards all records.
 func (e *Engine) Close() error {
 	if e.closed.Swap(true) {
 		return fmt.Errorf("memory: close: %w", store.ErrClosed)
@@ -199,7 +189,7 @@ func (e *Engine) Close() error {
 	return e.pool.close()
 }
 
-// damaged is the error of a record that cannot be read.
-func damaged(key []byte, why string) error {
-	return fmt.Errorf("memory: key %q: %w: %s", key, store.ErrCorrupt, why)
+// corruptError returns an error that wraps store.ErrCorrupt.
+func corruptError(key []byte, reason string) error {
+	return fmt.Errorf("memory: key %q: %w: %s", key, store.ErrCorrupt, reason)
 }

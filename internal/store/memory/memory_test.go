@@ -11,7 +11,7 @@ import (
 	"unkai/internal/store/storetest"
 )
 
-func open(t testing.TB, cfg Config) *Engine {
+func openEngine(t testing.TB, cfg Config) *Engine {
 	t.Helper()
 	e, err := Open(cfg)
 	if err != nil {
@@ -22,9 +22,9 @@ func open(t testing.TB, cfg Config) *Engine {
 
 func TestEngine(t *testing.T) {
 	for name, cfg := range map[string]Config{
-		"16 parts for each bucket": {Buckets: 16},
-		"4 buckets for each shard": {Buckets: 1024},
-		"large tables":             {Buckets: 64, LimitBytes: 512 << 20},
+		"16 partitions for each bucket": {Buckets: 16},
+		"4 buckets for each shard":      {Buckets: 1024},
+		"large tables":                  {Buckets: 64, LimitBytes: 512 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
@@ -35,15 +35,15 @@ func TestEngine(t *testing.T) {
 				if opts.ExactBuckets {
 					cfg.Buckets = storetest.Buckets
 				}
-				return open(t, cfg)
+				return openEngine(t, cfg)
 			})
 		})
 	}
 }
 
-func TestEngineWithTails(t *testing.T) {
+func TestEngineWithCausalMeta(t *testing.T) {
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
-		return open(t, Config{Buckets: 16, LimitBytes: opts.LimitBytes})
+		return openEngine(t, Config{Buckets: 16, LimitBytes: opts.LimitBytes})
 	}))
 }
 
@@ -58,10 +58,10 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	for _, buckets := range []int{1, 1 << 16} {
-		e := open(t, Config{Buckets: buckets})
+		e := openEngine(t, Config{Buckets: buckets})
 		last := unkai.Bucket(buckets - 1)
 		putNew(t, e, last, []byte("k"), []byte("v"))
-		if r, err := get(e, last, []byte("k")); err != nil || string(r.Item.Value) != "v" {
+		if r, err := getRecord(e, last, []byte("k")); err != nil || string(r.Item.Value) != "v" {
 			t.Errorf("%d buckets: %v, %v", buckets, r, err)
 		}
 		if err := e.Close(); err != nil {
@@ -73,41 +73,40 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-func TestSizes(t *testing.T) {
-	if len(sizes) != classes {
-		t.Fatalf("%d classes, want %d", len(sizes), classes)
+func TestSizeClasses(t *testing.T) {
+	if len(classSizes) != numClasses {
+		t.Fatalf("%d classes, want %d", len(classSizes), numClasses)
 	}
-	for i, n := range sizes {
-		if n%unit != 0 || n > pageSize || i > 0 && n <= sizes[i-1] {
+	for i, n := range classSizes {
+		if n%slotAlign != 0 || n > pageSize || i > 0 && n <= classSizes[i-1] {
 			t.Errorf("class %d has slots of %d bytes", i, n)
 		}
-		if i > 0 && n <= maxSlot && n > sizes[i-1]*13/10 {
-			t.Errorf("from %d to %d bytes is too far", sizes[i-1], n)
+		if i > 0 && n <= maxSlot && n > classSizes[i-1]*13/10 {
+			t.Errorf("from %d to %d bytes is too far", classSizes[i-1], n)
 		}
 		if waste := pageSize % n; waste*100 > pageSize*7 {
 			t.Errorf("slots of %d bytes waste %d of a page", n, waste)
 		}
 	}
 	for n := 1; n <= maxSlot; n++ {
-		if c := classOf(n); int(sizes[c]) < n || c > 0 && int(sizes[c-1]) >= n {
+		if c := classOf(n); int(classSizes[c]) < n || c > 0 && int(classSizes[c-1]) >= n {
 			t.Fatalf("%d bytes are of class %d", n, c)
 		}
 	}
 	for n := range 300_000 {
 		count, rest := 0, n
 		for ; rest > 0; count++ {
-			rest -= pieceLen(rest)
+			rest -= fragmentLen(rest)
 		}
-		if count != pieces(n) {
-			t.Fatalf("%d bytes have %d pieces, not %d", n, count, pieces(n))
+		if count != numFragments(n) {
+			t.Fatalf("%d bytes have %d fragments, but numFragments returns %d", n, count, numFragments(n))
 		}
 	}
 }
 
-// TestManyKeys: tables grow, are cut up, shrink and go, and nothing is lost;
-// what is purged is given back to the last page.
-func TestManyKeys(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: 64 << 20})
+// Purging all keys must also free every page.
+func TestTablesGrowAndShrinkWithoutLoss(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: 64 << 20})
 	defer func() { _ = e.Close() }()
 	const n = 120_000
 	key := func(i int) []byte { return fmt.Append(nil, "k", i) }
@@ -122,7 +121,7 @@ func TestManyKeys(t *testing.T) {
 			if i%7 > 0 {
 				continue
 			}
-			if r, err := get(e, 0, key(i)); err != nil || r.Ballot != b {
+			if r, err := getRecord(e, 0, key(i)); err != nil || r.Ballot != b {
 				t.Fatalf("key %d: ballot %v, error %v, want %v", i, r.Ballot, err, b)
 			}
 		}
@@ -177,14 +176,12 @@ func TestManyKeys(t *testing.T) {
 	}
 }
 
-// TestSameHash: more keys with one hash than a table can hold are refused, and
-// harm nobody.
-func TestSameHash(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: 64 << 20})
+func TestTooManyHashCollisionsAreRejected(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: 64 << 20})
 	defer func() { _ = e.Close() }()
 	n := 0
 	for ; n < maxTable+10; n++ {
-		w := write(0, fmt.Append(nil, n), 0, 1<<16, nil)
+		w := newWrite(0, fmt.Append(nil, n), 0, 1<<16, nil)
 		w.Hash = 42
 		if e.Write(w); w.Err != nil {
 			if !errors.Is(w.Err, store.ErrFull) {
@@ -194,7 +191,7 @@ func TestSameHash(t *testing.T) {
 		}
 	}
 	if n != maxTable-1 {
-		t.Errorf("refused after %d keys, want %d", n, maxTable-1)
+		t.Errorf("rejected after %d keys, want %d", n, maxTable-1)
 	}
 	putNew(t, e, 0, []byte("another"), nil)
 	if f, _, err := e.Get(0, 42, []byte("77"), nil, store.NoAccess); err != nil || f.Record.Ballot == 0 {
@@ -202,10 +199,8 @@ func TestSameHash(t *testing.T) {
 	}
 }
 
-// TestPinsEnd: readers that overlap without end do not keep for ever what was
-// overwritten.
-func TestPinsEnd(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: MinLimit})
+func TestOverlappingSnapshotsFreeOldRecords(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: MinLimit})
 	defer func() { _ = e.Close() }()
 	key := []byte("k")
 	value := make([]byte, 100_000)
@@ -215,7 +210,7 @@ func TestPinsEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := unkai.Ballot(1); i < 1000; i++ {
-		w := write(0, key, i<<16, (i+1)<<16, value)
+		w := newWrite(0, key, i<<16, (i+1)<<16, value)
 		if e.Write(w); w.Err != nil {
 			t.Fatalf("write %d: %v", i, w.Err)
 		}
@@ -237,11 +232,11 @@ func TestPinsEnd(t *testing.T) {
 }
 
 func TestAllocations(t *testing.T) {
-	e := open(t, Config{Buckets: 16})
+	e := openEngine(t, Config{Buckets: 16})
 	defer func() { _ = e.Close() }()
 	for _, size := range []int{100, 100_000} {
 		key := fmt.Append(nil, "key ", size)
-		w := write(3, key, 0, 1<<16, make([]byte, size))
+		w := newWrite(3, key, 0, 1<<16, make([]byte, size))
 		if e.Write(w); w.Err != nil {
 			t.Fatal(w.Err)
 		}
@@ -262,8 +257,8 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-func TestAccessed(t *testing.T) {
-	e := open(t, Config{Buckets: 16, Now: func() int64 { return 1_234_567_890_123 }})
+func TestReadsUpdateAccessTime(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 16, Now: func() int64 { return 1_234_567_890_123 }})
 	defer func() { _ = e.Close() }()
 	key := []byte("k")
 	putNew(t, e, 0, key, nil)
@@ -277,10 +272,8 @@ func TestAccessed(t *testing.T) {
 	}
 }
 
-// TestNextPromiseIsFree: what the coordinator that wrote a record is promised
-// takes no room.
-func TestNextPromiseIsFree(t *testing.T) {
-	r := write(0, nil, 0, 5<<16|3, []byte("value")).Record
+func TestNextBallotPromiseUsesNoSpace(t *testing.T) {
+	r := newWrite(0, nil, 0, 5<<16|3, []byte("value")).Record
 	plain, encoded := layoutOf([]byte("k"), &r), store.EncodedLen(&r)
 	r.Promise = r.Ballot.Heir()
 	if l := layoutOf([]byte("k"), &r); l.size != plain.size || store.EncodedLen(&r) != encoded {
@@ -292,10 +285,8 @@ func TestNextPromiseIsFree(t *testing.T) {
 	}
 }
 
-// TestLongestRecord: the pieces of the longest value with the longest tail, and the longest
-// key, find their place in one slot.
-func TestLongestRecord(t *testing.T) {
-	r := write(0, nil, 0, 1<<16, make([]byte, unkai.MaxValueLen)).Record
+func TestLargestHeaderFitsInSlot(t *testing.T) {
+	r := newWrite(0, nil, 0, 1<<16, make([]byte, unkai.MaxValueLen)).Record
 	r.CausalMeta, r.Promise = make([]byte, store.MaxCausalMetaLen), 1
 	r.Item.Flags, r.Item.Expiry, r.Item.CAS = 1, 1, 1
 	if l := layoutOf(make([]byte, unkai.MaxKeyLen), &r); l.size > maxSlot {

@@ -5,36 +5,35 @@ import (
 	"slices"
 )
 
-// pins keep the records and tables of a part as they are for somebody who
-// reads without the lock: while there is a pin nothing is overwritten in its
-// slot, and a slot given back is kept until no pin is older than that.
-type pins struct {
-	next    uint64
-	active  []uint64
-	waiting []waiting // in rising order of since
+// pinSet protects a partition's records and tables for readers that do not hold the lock. While a
+// pin exists, no slot is overwritten in place. A released slot is freed only after all pins that
+// predate its release are gone.
+type pinSet struct {
+	nextID   uint64
+	active   []uint64
+	deferred []deferredFree // ordered by nextPinID
 }
 
-type waiting struct {
-	loc   uint32
-	since uint64
+type deferredFree struct {
+	loc       uint32
+	nextPinID uint64
 }
 
-// pinned reports whether somebody reads the part without the lock.
-func (p *part) pinned() bool { return p.pins != nil && len(p.pins.active) > 0 }
+func (p *partition) isPinned() bool { return p.pins != nil && len(p.pins.active) > 0 }
 
-// pin keeps all slots of the part until unpin.
-func (p *part) pin() uint64 {
+// addPin protects all slots of the partition until removePin, and returns the pin's ID.
+func (p *partition) addPin() uint64 {
 	if p.pins == nil {
-		p.pins = &pins{}
+		p.pins = &pinSet{}
 	}
-	n := p.pins.next
-	p.pins.next++
+	n := p.pins.nextID
+	p.pins.nextID++
 	p.pins.active = append(p.pins.active, n)
 	return n
 }
 
-// unpin gives back the slots that only this pin has kept.
-func (s *shard) unpin(p *part, pin uint64) {
+// removePin removes a pin and frees the slots that no remaining pin protects.
+func (s *shard) removePin(p *partition, pin uint64) {
 	ps := p.pins
 	i := slices.Index(ps.active, pin)
 	ps.active = slices.Delete(ps.active, i, i+1)
@@ -43,27 +42,27 @@ func (s *shard) unpin(p *part, pin uint64) {
 		oldest = min(oldest, a)
 	}
 	n := 0
-	for n < len(ps.waiting) && ps.waiting[n].since <= oldest {
-		s.free(ps.waiting[n].loc)
+	for n < len(ps.deferred) && ps.deferred[n].nextPinID <= oldest {
+		s.freeSlot(ps.deferred[n].loc)
 		n++
 	}
-	ps.waiting = slices.Delete(ps.waiting, 0, n)
+	ps.deferred = slices.Delete(ps.deferred, 0, n)
 	if len(ps.active) > 0 {
 		return
 	}
-	if cap(ps.waiting) > 64 {
-		ps.waiting = nil
+	if cap(ps.deferred) > 64 {
+		ps.deferred = nil
 	}
 	for i := range p.dir {
 		p.dir[i].shared = false
 	}
 }
 
-// release gives a slot back as soon as nobody reads it.
-func (s *shard) release(p *part, loc uint32) {
-	if p.pinned() {
-		p.pins.waiting = append(p.pins.waiting, waiting{loc, p.pins.next})
+// releaseSlot frees a slot now, or once the current pins are gone.
+func (s *shard) releaseSlot(p *partition, loc uint32) {
+	if p.isPinned() {
+		p.pins.deferred = append(p.pins.deferred, deferredFree{loc, p.pins.nextID})
 		return
 	}
-	s.free(loc)
+	s.freeSlot(loc)
 }

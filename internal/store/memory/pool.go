@@ -8,100 +8,98 @@ import (
 
 const (
 	pageSize     = 64 << 10
-	segmentPages = 1024 // mapped at a time; what is not touched costs nothing
-	// keepPages is how many free pages stay with us; the others go back to
-	// the system until they are needed again.
-	keepPages = 1024
+	segmentPages = 1024 // pages per mmap call; untouched pages use no physical memory
+	// maxResidentFree is the number of free pages that stay resident. Further ones are released to
+	// the OS.
+	maxResidentFree = 1024
 )
 
-// right is how far into the limit an allocation may go.
-type right uint8
+// allocPriority determines how much of the memory limit an allocation may use.
+type allocPriority uint8
 
 const (
-	toGrow   right = iota // not into the reserve
-	toRepair              // into half of the reserve: see store.Write.Reserved
-	toDelete              // into the reserve: a delete must work when nothing else does
-	always                // beyond the limit, where nothing may stand in the way of a delete
+	priorityGrow      allocPriority = iota // may not use the reserve
+	priorityRepair                         // may use half of the reserve; see store.Write.UseReserve
+	priorityDelete                         // may use all of the reserve, so that deletes work in a full store
+	priorityUnlimited                      // may exceed the limit, for deletes that must not fail
 )
 
-// pool hands out pages of memory that the garbage collector does not know.
-type pool struct {
-	limit int64 // bytes; 0: none
+// pagePool allocates pages outside the Go heap.
+type pagePool struct {
+	limit int64 // in bytes; 0 means unlimited
 
 	mu       sync.Mutex
-	segments [][]byte // append-only, so that a copy of the slice stays right
-	fresh    uint32   // the first page never handed out
-	warm     []uint32 // free pages
-	cold     []uint32 // free pages that the system has taken back
-	used     int64    // pages handed out
+	segments [][]byte // append-only, so copies of the slice remain valid
+	nextPage uint32   // the first page that was never allocated
+	resident []uint32 // free pages
+	released []uint32 // free pages that were released to the OS
+	used     int64    // allocated pages
 }
 
-func newPool(limit int64) *pool { return &pool{limit: limit} }
+func newPool(limit int64) *pagePool { return &pagePool{limit: limit} }
 
-// room is how many pages may be in use.
-func (p *pool) room(r right) int64 {
+// pageLimit returns the number of pages that may be in use at a priority.
+func (p *pagePool) pageLimit(prio allocPriority) int64 {
 	pages := p.limit / pageSize
 	switch {
-	case p.limit == 0 || r == always:
+	case p.limit == 0 || prio == priorityUnlimited:
 		return 1 << 40
-	case r == toDelete:
+	case prio == priorityDelete:
 		return pages
-	case r == toRepair:
+	case prio == priorityRepair:
 		return pages - max(4, pages/128)/2
 	}
 	return pages - max(4, pages/128)
 }
 
-// take hands out a page, and the segments as they are now. It is full of
-// whatever was there before.
-func (p *pool) take(r right) (page uint32, segments [][]byte, ok bool) {
+// allocPage returns a page, which is not zeroed, and the current list of segments.
+func (p *pagePool) allocPage(prio allocPriority) (page uint32, segments [][]byte, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.used >= p.room(r) {
+	if p.used >= p.pageLimit(prio) {
 		return 0, nil, false
 	}
 	switch {
-	case len(p.warm) > 0:
-		page = p.warm[len(p.warm)-1]
-		p.warm = p.warm[:len(p.warm)-1]
-	case len(p.cold) > 0:
-		page = p.cold[len(p.cold)-1]
-		p.cold = p.cold[:len(p.cold)-1]
+	case len(p.resident) > 0:
+		page = p.resident[len(p.resident)-1]
+		p.resident = p.resident[:len(p.resident)-1]
+	case len(p.released) > 0:
+		page = p.released[len(p.released)-1]
+		p.released = p.released[:len(p.released)-1]
 	default:
-		if int(p.fresh) == len(p.segments)*segmentPages {
+		if int(p.nextPage) == len(p.segments)*segmentPages {
 			m, err := mapMemory(segmentPages * pageSize)
-			if err != nil { // no memory: to the caller the same as the limit
+			if err != nil { // out of memory, which the caller treats like the limit
 				return 0, nil, false
 			}
 			p.segments = append(p.segments, m)
 		}
-		page = p.fresh
-		p.fresh++
+		page = p.nextPage
+		p.nextPage++
 	}
 	p.used++
 	return page, p.segments, true
 }
 
-// give takes a page back.
-func (p *pool) give(page uint32) {
+func (p *pagePool) freePage(page uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.used--
-	if len(p.warm) < keepPages || !lend(pageOf(p.segments, page)) {
-		p.warm = append(p.warm, page)
+	if len(p.resident) < maxResidentFree || !releaseToOS(pageOf(p.segments, page)) {
+		p.resident = append(p.resident, page)
 		return
 	}
-	p.cold = append(p.cold, page)
+	p.released = append(p.released, page)
 }
 
-// usage is how many bytes are in use, and whether growth is refused.
-func (p *pool) usage() (used int64, full bool) {
+// usage returns the bytes in use, and whether writes that need more space are rejected.
+func (p *pagePool) usage() (used int64, full bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.used * pageSize, p.used >= p.room(toGrow)
+	return p.used * pageSize, p.used >= p.pageLimit(priorityGrow)
 }
 
-func (p *pool) close() error {
+func (p *pagePool) close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var errs []error
@@ -114,7 +112,7 @@ func (p *pool) close() error {
 	return errors.Join(errs...)
 }
 
-// pageOf is the memory of a page.
+// pageOf returns the memory of a page.
 func pageOf(segments [][]byte, page uint32) []byte {
 	off := int(page%segmentPages) * pageSize
 	return segments[page/segmentPages][off : off+pageSize : off+pageSize]

@@ -11,56 +11,55 @@ import (
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
-	return e.purge(b, hash, key, purge{ballot: at})
+	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at})
 }
 
 // PurgeEventual implements store.Engine.
 func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
-	return e.purge(b, hash, key, purge{ballot: at, promise: promised, tail: true})
+	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
 }
 
-// purge says which record of a key is to go.
-type purge struct {
-	ballot  unkai.Ballot
-	promise unkai.Ballot // with a tail
-	tail    bool
+// purgeTarget identifies the version of a record to purge.
+type purgeTarget struct {
+	ballot   unkai.Ballot
+	promise  unkai.Ballot // compared only if eventual is set
+	eventual bool
 }
 
-// damaged reports whether a damaged record may go.
-func (g purge) damaged() bool { return g.ballot == 0 && !g.tail }
+// allowsCorrupt reports whether the purge may remove a corrupt record.
+func (target purgeTarget) allowsCorrupt() bool { return target.ballot == 0 && !target.eventual }
 
-// of reports whether the record is the one.
-func (g purge) of(h *head) bool {
-	return h.ballot() == g.ballot && h.tailLen() > 0 == g.tail && (!g.tail || h.promise() == g.promise)
+func (target purgeTarget) matchesHeader(h *header) bool {
+	return h.ballot() == target.ballot && h.causalMetaLen() > 0 == target.eventual && (!target.eventual || h.promise() == target.promise)
 }
 
-func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
-	p, s, tag := e.locate(b, hash)
+func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target purgeTarget) error {
+	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at, f := s.find(p, tag, b, key)
+	ref, status := s.findRecord(p, tag, b, key)
 	switch {
-	case f == unknown && !g.damaged():
-		return damaged(key, "cannot verify its ballot before the purge")
-	case f == unknown:
-		e.outdated(hash, key)
-		return s.purgeDamaged(p, tag, b, hash, key)
-	case f == absent || !g.of(&at.head) && (!g.damaged() || s.whole(&at.head)):
+	case status == keyUnknown && !target.allowsCorrupt():
+		return corruptError(key, "cannot verify its ballot before the purge")
+	case status == keyUnknown:
+		e.notifyOutdated(hash, key)
+		return s.purgeCorrupt(p, tag, b, hash, key)
+	case status == keyAbsent || !target.matchesHeader(&ref.header) && (!target.allowsCorrupt() || s.isPayloadIntact(&ref.header)):
 		return fmt.Errorf("memory: purge of %q: %w", key, store.ErrConflict)
 	}
-	if !s.own(p, at.t, always) {
+	if !s.unshareTable(p, ref.t, priorityUnlimited) {
 		return errFull
 	}
-	if at.head.tailLen() == 0 {
-		e.raiseFloor(b, uint64(at.head.promise()))
+	if ref.header.causalMetaLen() == 0 {
+		e.raiseMinBallot(b, uint64(ref.header.promise()))
 	}
-	if at.head.kind() == store.KindItem || at.head.tailLen() > 0 {
-		e.outdated(hash, key)
+	if ref.header.kind() == store.KindItem || ref.header.causalMetaLen() > 0 {
+		e.notifyOutdated(hash, key)
 	}
-	s.discount(p, &at.head)
-	s.remove(p, at)
-	s.releaseRecord(p, at.loc, &at.head)
-	if !p.inUse() {
+	s.uncountRecord(p, &ref.header)
+	s.removeEntry(p, ref)
+	s.releaseRecord(p, ref.loc, &ref.header)
+	if !p.hasRecords() {
 		s.clearTables(p)
 	}
 	return nil
@@ -68,82 +67,81 @@ func (e *Engine) purge(b unkai.Bucket, hash uint64, key []byte, g purge) error {
 
 // RaiseMinBallot implements store.Engine.
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
-	e.raiseFloor(b, uint64(at))
+	e.raiseMinBallot(b, uint64(at))
 	return nil
 }
 
-func (e *Engine) raiseFloor(b unkai.Bucket, at uint64) {
-	for floor := &e.floors[b]; ; {
-		now := floor.Load()
-		if now >= at || floor.CompareAndSwap(now, at) {
+func (e *Engine) raiseMinBallot(b unkai.Bucket, ballot uint64) {
+	for minBallot := &e.minBallots[b]; ; {
+		current := minBallot.Load()
+		if current >= ballot || minBallot.CompareAndSwap(current, ballot) {
 			return
 		}
 	}
 }
 
-// purgeDamaged removes what is damaged and can be told to be the key's.
-func (s *shard) purgeDamaged(p *part, tag uint32, b unkai.Bucket, hash uint64, key []byte) error {
-	if !s.own(p, p.table(tag), always) {
+// purgeCorrupt removes the corrupt records that can be attributed to key.
+func (s *shard) purgeCorrupt(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte) error {
+	if !s.unshareTable(p, p.tableFor(tag), priorityUnlimited) {
 		return errFull
 	}
-	s.bury(p, tag, b, hash, key, 0)
-	if _, f := s.find(p, tag, b, key); f == unknown {
-		return damaged(key, "a corrupt hash table entry may belong to this key")
+	s.removeCorruptEntries(p, tag, b, hash, key, 0)
+	if _, status := s.findRecord(p, tag, b, key); status == keyUnknown {
+		return corruptError(key, "a corrupt hash table entry may belong to this key")
 	}
-	if !p.inUse() {
+	if !p.hasRecords() {
 		s.clearTables(p)
 	}
 	return nil
 }
 
-// bury takes damaged records of the key out of a table that nobody else reads;
-// the entry with the loc but is a good one. Their slots stay taken until the
-// process ends: what they say of themselves cannot be believed. Then it counts
-// the part anew, as nobody knows what they were counted as.
-func (s *shard) bury(p *part, tag uint32, b unkai.Bucket, hash uint64, key []byte, but uint32) {
+// removeCorruptEntries removes key's corrupt records, except the one at keepLoc, from an unshared
+// table. Their slots leak until the process exits, because their headers cannot be trusted. It then
+// recounts the partition, because their contribution to the counts is unknown.
+func (s *shard) removeCorruptEntries(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32) {
 	for {
-		at, ok := s.damagedOf(p, tag, b, hash, key, but)
+		ref, ok := s.findCorruptEntry(p, tag, b, hash, key, keepLoc)
 		if !ok {
 			break
 		}
-		s.remove(p, at)
+		s.removeEntry(p, ref)
 	}
-	s.recount(p, b)
+	s.recountPartition(p, b)
 }
 
-// damagedOf finds a damaged record that has the key or the hash, beside the
-// tag: so many equal bits are no chance.
-func (s *shard) damagedOf(p *part, tag uint32, b unkai.Bucket, hash uint64, key []byte, but uint32) (place, bool) {
-	t := p.table(tag)
-	es := s.entries(t)
-	for i, n := t.home(tag), 0; n < len(es) && es[i] != 0; n++ {
-		if e := es[i]; e.intact() && e.tag() == tag && e.loc() != but {
-			mem := s.at(e.loc())
-			h, ok := parse(mem)
-			if ok && h.intact(b) {
-				// Another key, or a record with a damaged value: that is replaced
-				// as what it is.
-			} else if ok && string(h.key()) == string(key) || len(mem) >= fixedLen && binary.LittleEndian.Uint64(mem[atHash:]) == hash {
-				return place{t: t, i: i, loc: e.loc()}, true
+// findCorruptEntry finds a corrupt record that matches the tag and also the key or the hash. That
+// many matching bits are not a coincidence.
+func (s *shard) findCorruptEntry(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32) (recordRef, bool) {
+	t := p.tableFor(tag)
+	es := s.tableEntries(t)
+	for i, n := t.homeIndex(tag), 0; n < len(es) && es[i] != 0; n++ {
+		if e := es[i]; e.isIntact() && e.tag() == tag && e.loc() != keepLoc {
+			mem := s.memoryAt(e.loc())
+			h, ok := parseHeader(mem)
+			if ok && h.isIntact(b) {
+				// This is another key, or only the value is corrupt. The normal write path replaces
+				// the latter.
+			} else if ok && string(h.key()) == string(key) || len(mem) >= fixedLen && binary.LittleEndian.Uint64(mem[offHash:]) == hash {
+				return recordRef{t: t, index: i, loc: e.loc()}, true
 			}
 		}
 		if i++; i == len(es) {
 			i = 0
 		}
 	}
-	return place{}, false
+	return recordRef{}, false
 }
 
-// recount counts the records of a part that can be read.
-func (s *shard) recount(p *part, b unkai.Bucket) {
+// recountPartition recomputes a partition's counts from its intact records.
+func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
 	var c counts
-	each(p.dir, p.depth, func(t *table, _ uint32) {
-		for _, e := range s.entries(t) {
-			if e == 0 || !e.intact() {
+	forEachTable(p.dir, p.depth, func(t *table, _ uint32) {
+		for _, e := range s.tableEntries(t) {
+			if e == 0 || !e.isIntact() {
 				continue
 			}
-			if h, ok := parse(s.at(e.loc())); ok && h.intact(b) {
-				c.add(countOf(h.kind(), h.keyLen+h.length))
+			if h, ok := parseHeader(s.memoryAt(e.loc())); ok && h.isIntact(b) {
+				c.add(countOf(h.kind(), h.keyLen+h.payloadLen))
 			}
 		}
 	})
@@ -152,30 +150,30 @@ func (s *shard) recount(p *part, b unkai.Bucket) {
 	p.counts = c
 }
 
-// whole reports whether the contents of an intact head is as it was written.
-func (s *shard) whole(h *head) bool {
-	if !h.inPieces() {
+// isPayloadIntact verifies the payload checksum of an intact header.
+func (s *shard) isPayloadIntact(h *header) bool {
+	if !h.isFragmented() {
 		return true
 	}
-	locs, want := h.locs()
-	sum := uint32(0)
-	for n := h.length; n > 0; locs = locs[4:] {
-		l := pieceLen(n)
-		mem := s.at(binary.LittleEndian.Uint32(locs))
+	locs, want := h.fragmentLocs()
+	checksum := uint32(0)
+	for n := h.payloadLen; n > 0; locs = locs[4:] {
+		l := fragmentLen(n)
+		mem := s.memoryAt(binary.LittleEndian.Uint32(locs))
 		if len(mem) < l {
 			return false
 		}
-		sum = crc32.Update(sum, castagnoli, mem[:l])
+		checksum = crc32.Update(checksum, castagnoli, mem[:l])
 		n -= l
 	}
-	return sum == want
+	return checksum == want
 }
 
-// inUse reports whether the part holds a record, be it a damaged one.
-func (p *part) inUse() bool {
+// hasRecords reports whether the partition has any record, even a corrupt one.
+func (p *partition) hasRecords() bool {
 	used := p.counts != counts{}
 	if !used {
-		each(p.dir, p.depth, func(t *table, _ uint32) { used = used || t.damaged || t.used > 0 })
+		forEachTable(p.dir, p.depth, func(t *table, _ uint32) { used = used || t.corrupt || t.used > 0 })
 	}
 	return used
 }

@@ -12,48 +12,48 @@ import (
 )
 
 const (
-	// A scan holds the lock for about this many entries of a table at a time,
+	// scanEntries is roughly how many table entries a scan reads per lock acquisition.
 	scanEntries = 64
-	// and copies about this many bytes before it yields them.
+	// scanBytes is roughly how many bytes a scan copies before it yields them.
 	scanBytes = 256 << 10
 )
 
-// copied is a record that a scan has copied out.
-type copied struct {
-	entry         store.Entry
-	key, contents [2]int // in the scan's buffer
-	tail          int    // length of the tail
-	err           error
+// scannedRecord is a record that a scan has copied into its buffer.
+type scannedRecord struct {
+	entry        store.Entry
+	key, payload [2]int // offsets in scanner.buf
+	metaLen      int    // length of the causal metadata
+	err          error
 }
 
-// scanner keeps the buffers of a scan.
+// scanner holds the buffers of a scan.
 type scanner struct {
-	within bool // the batch before has told of what the table lacks
-	found  []entry
-	copies []copied
-	buf    []byte
+	started bool // an earlier batch has reported the current table's corruption, if any
+	entries []entry
+	records []scannedRecord
+	buf     []byte
 }
 
-// Scan implements store.Engine. It goes through the tags of each part in
-// order: what a key's tag is never changes, wherever its entry moves.
+// Scan implements store.Engine. It visits each partition in tag order. A key's tag never changes,
+// even if its entry moves.
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
-		e.scan(&sc, b, position{}, position{e.perBucket - 1, tagMask}, func() bool { return sc.yield(yield) })
+		e.scanPositions(&sc, b, position{}, position{e.partitionsPerBucket - 1, tagMask}, func() bool { return sc.yieldBatch(yield) })
 	}
 }
 
-// position is where in a bucket a scan is.
+// position is a scan's location in a bucket.
 type position struct {
 	part int
 	tag  uint32
 }
 
-// scan copies out the records from one position to another, both included, and has each batch
-// of them yielded until that reports false.
-func (e *Engine) scan(sc *scanner, b unkai.Bucket, from, to position, yield func() bool) bool {
-	parts, first := e.bucketParts(b)
-	sc.within = false
+// scanPositions copies the records between two inclusive positions in batches. It calls onBatch
+// after each batch, and stops if that returns false.
+func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, onBatch func() bool) bool {
+	parts, first := e.bucketPartitions(b)
+	sc.started = false
 	for i := from.part; i <= to.part; i++ {
 		tag, last := uint64(0), uint64(tagMask)
 		if i == from.part {
@@ -63,8 +63,8 @@ func (e *Engine) scan(sc *scanner, b unkai.Bucket, from, to position, yield func
 			last = uint64(to.tag)
 		}
 		for tag <= last {
-			tag = sc.batch(e.shardOf(first+i), &parts[i], b, tag, last)
-			if !yield() {
+			tag = sc.copyBatch(e.shardOf(first+i), &parts[i], b, tag, last)
+			if !onBatch() {
 				return false
 			}
 		}
@@ -72,23 +72,23 @@ func (e *Engine) scan(sc *scanner, b unkai.Bucket, from, to position, yield func
 	return true
 }
 
-// ScanRanges implements store.Ranged.
+// ScanRanges implements store.RangeScanner.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
 		for _, r := range ranges {
 			var from, to position
-			from.part, from.tag = e.place(r.First)
-			to.part, to.tag = e.place(r.Last)
-			if skip := 64 - bits.TrailingZeros(uint(len(e.floors))); r.First>>skip != r.Last>>skip {
-				from, to = position{}, position{e.perBucket - 1, tagMask} // more than the bucket
+			from.part, from.tag = e.splitHash(r.First)
+			to.part, to.tag = e.splitHash(r.Last)
+			if skip := 64 - bits.TrailingZeros(uint(len(e.minBallots))); r.First>>skip != r.Last>>skip {
+				from, to = position{}, position{e.partitionsPerBucket - 1, tagMask} // the range extends beyond one bucket
 			}
-			ok := e.scan(&sc, b, from, to, func() bool {
-				sc.copies = slices.DeleteFunc(sc.copies, func(c copied) bool {
+			ok := e.scanPositions(&sc, b, from, to, func() bool {
+				sc.records = slices.DeleteFunc(sc.records, func(c scannedRecord) bool {
 					return c.err == nil && (c.entry.Hash < r.First || c.entry.Hash > r.Last)
 				})
-				slices.SortFunc(sc.copies, sc.compare)
-				return sc.yield(yield)
+				slices.SortFunc(sc.records, sc.compareRecords)
+				return sc.yieldBatch(yield)
 			})
 			if !ok {
 				return
@@ -97,57 +97,56 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 	}
 }
 
-// batch copies out the records with the tags from first to below the one it returns, and none
-// behind last.
-func (sc *scanner) batch(s *shard, p *part, b unkai.Bucket, first, last uint64) (next uint64) {
-	sc.copies, sc.buf = sc.copies[:0], sc.buf[:0]
+// copyBatch copies the records with tags in [first, next), where next is at most last+1.
+func (sc *scanner) copyBatch(s *shard, p *partition, b unkai.Bucket, first, last uint64) (next uint64) {
+	sc.records, sc.buf = sc.records[:0], sc.buf[:0]
 	s.mu.Lock()
-	t := p.table(uint32(first))
+	t := p.tableFor(uint32(first))
 	if t == nil {
 		s.mu.Unlock()
 		return tagMask + 1
 	}
-	// Damage of the index is told of where the table begins, or the scan, if it is known
-	// by then; else where it is met.
-	tell := t.damaged && (!sc.within || first&(1<<(tagBits-t.depth)-1) == 0)
-	sc.within = true
-	known := t.damaged
-	next = sc.gather(s.entries(t), t, first, last)
-	if tell || t.damaged && !known {
-		sc.copies = append(sc.copies, copied{err: damaged(nil, "a hash table entry was corrupt")})
+	// Report known table corruption at the start of the table or of the scan. Report new corruption
+	// in the batch that finds it.
+	reportCorruption := t.corrupt && (!sc.started || first&(1<<(tagBits-t.depth)-1) == 0)
+	sc.started = true
+	wasCorrupt := t.corrupt
+	next = sc.collectEntries(s.tableEntries(t), t, first, last)
+	if reportCorruption || t.corrupt && !wasCorrupt {
+		sc.records = append(sc.records, scannedRecord{err: corruptError(nil, "a hash table entry was corrupt")})
 	}
-	pin, v := p.pin(), s.view
+	pin, v := p.addPin(), s.memoryView
 	s.mu.Unlock()
-	bad := int64(0)
-	for i, en := range sc.found {
-		// Entries with one tag must not be parted.
-		if len(sc.buf) > scanBytes && en.tag() != sc.found[i-1].tag() {
+	corrupt := int64(0)
+	for i, en := range sc.entries {
+		// A batch must not end between entries with the same tag.
+		if len(sc.buf) > scanBytes && en.tag() != sc.entries[i-1].tag() {
 			next = uint64(en.tag())
 			break
 		}
-		sc.copy(&v, b, en)
-		if sc.copies[len(sc.copies)-1].err != nil {
-			bad++
+		sc.copyRecord(&v, b, en)
+		if sc.records[len(sc.records)-1].err != nil {
+			corrupt++
 		}
 	}
 	s.mu.Lock()
-	s.unpin(p, pin)
-	s.damaged += bad
+	s.removePin(p, pin)
+	s.corruptions += corrupt
 	s.mu.Unlock()
 	return next
 }
 
-// gather finds the entries of a table with the tags from first to below the
-// one it returns, none behind last, and sorts them.
-func (sc *scanner) gather(es []entry, t *table, first, last uint64) (next uint64) {
-	sc.found = sc.found[:0]
+// collectEntries collects and sorts a table's entries with tags in [first, next), where next is at
+// most last+1.
+func (sc *scanner) collectEntries(es []entry, t *table, first, last uint64) (next uint64) {
+	sc.entries = sc.entries[:0]
 	span := uint64(1) << (tagBits - t.depth)
 	base := first &^ (span - 1)
-	from := t.home(uint32(first))
+	from := t.homeIndex(uint32(first))
 	to := from + scanEntries
 	next = base + span
 	if to < len(es) {
-		// The first tag whose home is at to or later.
+		// Compute the first tag whose home index is at least to.
 		scaled := (uint64(to)<<tagBits + uint64(t.size) - 1) / uint64(t.size)
 		next = min(next, base+(scaled+1<<t.depth-1)>>t.depth)
 	} else {
@@ -162,63 +161,63 @@ func (sc *scanner) gather(es []entry, t *table, first, last uint64) (next uint64
 		en := es[i]
 		switch {
 		case en == 0 && from+n >= to:
-			slices.Sort(sc.found)
+			slices.Sort(sc.entries)
 			return next
 		case en == 0:
-		case !en.intact():
-			t.damaged = true
+		case !en.isIntact():
+			t.corrupt = true
 		case uint64(en.tag()) >= first && uint64(en.tag()) < next:
-			sc.found = append(sc.found, en)
+			sc.entries = append(sc.entries, en)
 		}
 	}
-	slices.Sort(sc.found)
+	slices.Sort(sc.entries)
 	return next
 }
 
-// copy copies out the record of an entry.
-func (sc *scanner) copy(v *view, b unkai.Bucket, en entry) {
-	var c copied
-	h, ok := parse(v.at(en.loc()))
+// copyRecord appends an entry's record, or its corruption error, to the batch.
+func (sc *scanner) copyRecord(v *memoryView, b unkai.Bucket, en entry) {
+	var c scannedRecord
+	h, ok := parseHeader(v.memoryAt(en.loc()))
 	if !ok {
-		c.err = damaged(nil, "the record is unreadable")
-		sc.copies = append(sc.copies, c)
+		c.err = corruptError(nil, "the record is unreadable")
+		sc.records = append(sc.records, c)
 		return
 	}
 	c.entry.Hash = h.hash()
 	c.key[0] = len(sc.buf)
 	sc.buf = append(sc.buf, h.key()...)
 	c.key[1] = len(sc.buf)
-	if !h.intact(b) {
-		c.err = damaged(h.key(), "checksum mismatch in the record")
+	if !h.isIntact(b) {
+		c.err = corruptError(h.key(), "checksum mismatch in the record")
 	} else {
 		c.entry.Record = store.Record{}
-		h.decode(&c.entry.Record)
-		c.tail = h.tailLen()
-		c.contents[0] = len(sc.buf)
-		if sc.buf, ok = v.appendContents(sc.buf, &h); !ok {
-			c.err = damaged(h.key(), "checksum mismatch in the value")
+		h.decodeRecord(&c.entry.Record)
+		c.metaLen = h.causalMetaLen()
+		c.payload[0] = len(sc.buf)
+		if sc.buf, ok = v.appendPayload(sc.buf, &h); !ok {
+			c.err = corruptError(h.key(), "checksum mismatch in the value")
 			c.entry.Record = store.Record{}
 		}
-		c.contents[1] = len(sc.buf)
+		c.payload[1] = len(sc.buf)
 	}
-	sc.copies = append(sc.copies, c)
+	sc.records = append(sc.records, c)
 }
 
-// compare is the order of hashes and keys.
-func (sc *scanner) compare(a, b copied) int {
+// compareRecords orders records by hash and then by key.
+func (sc *scanner) compareRecords(a, b scannedRecord) int {
 	if c := cmp.Compare(a.entry.Hash, b.entry.Hash); c != 0 {
 		return c
 	}
 	return bytes.Compare(sc.buf[a.key[0]:a.key[1]], sc.buf[b.key[0]:b.key[1]])
 }
 
-// yield passes on what was copied.
-func (sc *scanner) yield(yield func(store.Entry, error) bool) bool {
-	for i := range sc.copies {
-		c := &sc.copies[i]
+// yieldBatch yields the copied records. It returns false if yield does.
+func (sc *scanner) yieldBatch(yield func(store.Entry, error) bool) bool {
+	for i := range sc.records {
+		c := &sc.records[i]
 		c.entry.Key = sc.buf[c.key[0]:c.key[1]:c.key[1]]
 		if c.err == nil {
-			separate(&c.entry.Record, sc.buf[c.contents[0]:c.contents[1]:c.contents[1]], c.tail)
+			setPayload(&c.entry.Record, sc.buf[c.payload[0]:c.payload[1]:c.payload[1]], c.metaLen)
 		}
 		if !yield(c.entry, c.err) {
 			return false
@@ -227,79 +226,78 @@ func (sc *scanner) yield(yield func(store.Entry, error) bool) bool {
 	return true
 }
 
-// frozen is a part at one moment. What it refers to stays until thaw.
-type frozen struct {
+// partitionSnapshot is a point-in-time view of a partition. It is valid until releasePin.
+type partitionSnapshot struct {
 	shard *shard
-	part  *part
+	part  *partition
 	pin   uint64
-	view  view
+	view  memoryView
 	dir   []table
 	depth uint8
 }
 
-// freeze keeps the part as it is now, under the shard's lock. It copies the
-// directory only: a table that changes later is copied then.
-func (s *shard) freeze(p *part) frozen {
-	f := frozen{shard: s, part: p, pin: p.pin(), view: s.view, depth: p.depth}
+// snapshotPartition requires the shard's lock. It copies only the directory, and marks the tables
+// as copy-on-write.
+func (s *shard) snapshotPartition(p *partition) partitionSnapshot {
+	ps := partitionSnapshot{shard: s, part: p, pin: p.addPin(), view: s.memoryView, depth: p.depth}
 	for i := range p.dir {
 		p.dir[i].shared = true
 	}
-	f.dir = slices.Clone(p.dir)
-	return f
+	ps.dir = slices.Clone(p.dir)
+	return ps
 }
 
-func (f *frozen) thaw() {
-	f.shard.mu.Lock()
-	f.shard.unpin(f.part, f.pin)
-	f.shard.mu.Unlock()
+func (ps *partitionSnapshot) releasePin() {
+	ps.shard.mu.Lock()
+	ps.shard.removePin(ps.part, ps.pin)
+	ps.shard.mu.Unlock()
 }
 
-// scan passes the records of the part as it was. It reports false when yield
-// wanted no more.
-func (f *frozen) scan(b unkai.Bucket, sc *scanner, yield func(store.Entry, error) bool) bool {
+// yieldRecords yields the snapshot's records. It returns false if yield does.
+func (ps *partitionSnapshot) yieldRecords(b unkai.Bucket, sc *scanner, yield func(store.Entry, error) bool) bool {
 	ok := true
-	each(f.dir, f.depth, func(t *table, _ uint32) {
+	forEachTable(ps.dir, ps.depth, func(t *table, _ uint32) {
 		if !ok {
 			return
 		}
-		if t.damaged {
-			ok = yield(store.Entry{}, damaged(nil, "a hash table entry was corrupt"))
+		if t.corrupt {
+			ok = yield(store.Entry{}, corruptError(nil, "a hash table entry was corrupt"))
 		}
-		for _, en := range f.view.entries(t) {
+		for _, en := range ps.view.tableEntries(t) {
 			if !ok || en == 0 {
 				continue
 			}
-			sc.copies, sc.buf = sc.copies[:0], sc.buf[:0]
-			if en.intact() {
-				sc.copy(&f.view, b, en)
+			sc.records, sc.buf = sc.records[:0], sc.buf[:0]
+			if en.isIntact() {
+				sc.copyRecord(&ps.view, b, en)
 			} else {
-				sc.copies = append(sc.copies, copied{err: damaged(nil, "a hash table entry is corrupt")})
+				sc.records = append(sc.records, scannedRecord{err: corruptError(nil, "a hash table entry is corrupt")})
 			}
-			if sc.copies[0].err != nil {
-				f.shard.mu.Lock()
-				f.shard.damaged++
-				f.shard.mu.Unlock()
+			if sc.records[0].err != nil {
+				ps.shard.mu.Lock()
+				ps.shard.corruptions++
+				ps.shard.mu.Unlock()
 			}
-			ok = sc.yield(yield)
+			ok = sc.yieldBatch(yield)
 		}
 	})
 	return ok
 }
 
-// snapshot is a store.Snapshot: the parts of a bucket at one moment.
+// snapshot implements store.Snapshot for one bucket.
 type snapshot struct {
 	bucket unkai.Bucket
-	parts  []frozen
+	parts  []partitionSnapshot
 }
 
 // Snapshot implements store.Engine.
 func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
-	parts, first := e.bucketParts(b)
+	parts, first := e.bucketPartitions(b)
 	sn := &snapshot{bucket: b}
-	e.lock(b)
-	defer e.unlock(b)
+	e.lockBucket(b)
+	defer e.unlockBucket(b)
 	for i := range parts {
-		sn.parts = append(sn.parts, e.shardOf(first+i).freeze(&parts[i]))
+		sn.parts = append(sn.parts, e.shardOf(first+i).snapshotPartition(&parts[i]))
 	}
 	return sn, nil
 }
@@ -309,7 +307,7 @@ func (sn *snapshot) All() iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
 		for i := range sn.parts {
-			if !sn.parts[i].scan(sn.bucket, &sc, yield) {
+			if !sn.parts[i].yieldRecords(sn.bucket, &sc, yield) {
 				return
 			}
 		}
@@ -319,7 +317,7 @@ func (sn *snapshot) All() iter.Seq2[store.Entry, error] {
 // Close implements store.Snapshot.
 func (sn *snapshot) Close() error {
 	for i := range sn.parts {
-		sn.parts[i].thaw()
+		sn.parts[i].releasePin()
 	}
 	sn.parts = nil
 	return nil

@@ -5,38 +5,36 @@ import (
 	"sync"
 )
 
-// A loc names a slot of a shard: the page within the shard in the upper bits,
-// the offset in units of 8 bytes in the lower. No slot has the loc 0, since the
-// page 0 of a shard does not exist.
+// A loc is the 32-bit address of a slot in a shard. The upper bits are the shard's page number, and
+// the lower bits are the offset in units of slotAlign. Page 0 is unused, so no slot has loc 0.
 const (
-	unit     = 8
-	unitBits = 13 // log2(pageSize/unit)
+	slotAlign  = 8
+	offsetBits = 13 // log2(pageSize/slotAlign)
 
-	minSlot = 48
-	maxSlot = pageSize / 4
-	words   = (pageSize/minSlot + 63) / 64
+	minSlot     = 48
+	maxSlot     = pageSize / 4
+	bitmapWords = (pageSize/minSlot + 63) / 64
 )
 
-// sizes are those of the slots, rising by a sixth or less up to 4 KB, and
-// above by as many as fit in a page. The last is a whole page, for pieces of
-// long values.
-var sizes = func() (s []uint32) {
-	for n := uint32(minSlot); n <= 4096; n += max(unit, uint32(1)<<bits.Len32(n)>>4) {
+// classSizes lists the slot sizes. Up to 4 KiB they grow by at most a sixth. Larger ones divide a
+// page evenly. The last is a whole page, for fragments of long values.
+var classSizes = func() (s []uint32) {
+	for n := uint32(minSlot); n <= 4096; n += max(slotAlign, uint32(1)<<bits.Len32(n)>>4) {
 		s = append(s, n)
 	}
 	for k := uint32(15); k >= 4; k-- {
-		s = append(s, pageSize/k&^(unit-1))
+		s = append(s, pageSize/k&^(slotAlign-1))
 	}
 	return append(s, pageSize)
 }()
 
-const classes = 64
+const numClasses = 64
 
-// classBySize is the class for a length in units, up to maxSlot.
-var classBySize = func() (c [maxSlot/unit + 1]uint8) {
+// classBySize maps a length in units of slotAlign, up to maxSlot, to its size class.
+var classBySize = func() (c [maxSlot/slotAlign + 1]uint8) {
 	class := uint8(0)
 	for i := range c {
-		for sizes[class] < uint32(i*unit) {
+		for classSizes[class] < uint32(i*slotAlign) {
 			class++
 		}
 		c[i] = class
@@ -46,119 +44,117 @@ var classBySize = func() (c [maxSlot/unit + 1]uint8) {
 
 func classOf(size int) uint8 {
 	if size > maxSlot {
-		return uint8(len(sizes) - 1)
+		return uint8(len(classSizes) - 1)
 	}
-	return classBySize[(size+unit-1)/unit]
+	return classBySize[(size+slotAlign-1)/slotAlign]
 }
 
-// chunk is the state of a page that a shard has cut into slots.
-type chunk struct {
-	next, prev uint32 // among those of the class that have a free slot; 0: none
+// slab is a page that is divided into slots of one size class.
+type slab struct {
+	next, prev uint32 // list of the class's slabs that have a free slot; 0 ends it
 	used       uint16
 	class      uint8
-	free       [words]uint64 // a bit for each slot
+	free       [bitmapWords]uint64 // one bit per slot
 }
 
-// shard is a part of the engine's memory, and the lock over it and over the
-// parts that live in it.
+// shard is a slab allocator. Its lock also guards the partitions that are stored in it.
 type shard struct {
 	mu   sync.Mutex
-	pool *pool
-	view
-	chunks []chunk         // by page of the shard, as view.pages
-	idle   []uint32        // pages of the shard that have been given back
-	open   [classes]uint32 // by class: the first chunk with a free slot
+	pool *pagePool
+	memoryView
+	slabs       []slab             // indexed by shard page number, like pages
+	freePageIDs []uint32           // shard page numbers that can be reused
+	openSlabs   [numClasses]uint32 // per class, the first slab with a free slot
 
-	leaves  []leaf // of the terms
-	entered uint32 // how many entries were written to them
-	spoilt  bool   // some of these were damaged
+	leaves       []termLeaf // secondary index entries
+	termVersion  uint32     // incremented for each term entry written
+	termsCorrupt bool       // a leaf failed its checksum
 
-	counts          counts
-	writes, damaged int64
+	counts              counts
+	writes, corruptions int64
 
-	_ [64]byte // keeps neighbours off this cache line
+	_ [64]byte // prevents false sharing
 }
 
-// view is what it takes to find a slot. A copy made under the lock serves
-// without it, for the slots that were there and are pinned.
-type view struct {
+// memoryView translates locs to memory. A copy made under the lock can be used without the lock,
+// for slots that existed then and are pinned.
+type memoryView struct {
 	segments [][]byte
-	pages    []uint32 // page of the shard → page of the pool
+	pages    []uint32 // maps shard page numbers to pool page numbers
 }
 
-func (s *shard) init(p *pool) {
+func (s *shard) init(p *pagePool) {
 	s.pool = p
 	s.pages = make([]uint32, 1)
-	s.chunks = make([]chunk, 1)
+	s.slabs = make([]slab, 1)
 }
 
-// at is the memory from a slot on to the end of its page, or nil for a loc that
-// cannot be.
-func (v *view) at(loc uint32) []byte {
-	i := int(loc >> unitBits)
+// memoryAt returns the memory from a slot to the end of its page, or nil if loc is invalid.
+func (v *memoryView) memoryAt(loc uint32) []byte {
+	i := int(loc >> offsetBits)
 	if i == 0 || i >= len(v.pages) {
 		return nil
 	}
-	return pageOf(v.segments, v.pages[i])[loc%(1<<unitBits)*unit:]
+	return pageOf(v.segments, v.pages[i])[loc%(1<<offsetBits)*slotAlign:]
 }
 
-// sizeOf is the size of the slot.
-func (s *shard) sizeOf(loc uint32) int { return int(sizes[s.chunks[loc>>unitBits].class]) }
+// sizeOf returns the size of a slot.
+func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offsetBits].class]) }
 
-// alloc takes a slot of the class for size or, if there is none and spill says
-// so, of a larger one.
-func (s *shard) alloc(size int, r right, spill bool) (loc uint32, ok bool) {
+// allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger
+// classes.
+func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
 	class := classOf(size)
-	if s.open[class] != 0 || s.addChunk(class, r) {
-		return s.cut(class), true
+	if s.openSlabs[class] != 0 || s.addSlab(class, prio) {
+		return s.takeSlot(class), true
 	}
-	if !spill || size > maxSlot {
+	if !allowLarger || size > maxSlot {
 		return 0, false
 	}
-	for c := int(class) + 1; c < len(sizes)-1; c++ {
-		if r == toGrow && int(sizes[c]) > 2*size {
+	for c := int(class) + 1; c < len(classSizes)-1; c++ {
+		if prio == priorityGrow && int(classSizes[c]) > 2*size {
 			break
 		}
-		if s.open[c] != 0 {
-			return s.cut(uint8(c)), true
+		if s.openSlabs[c] != 0 {
+			return s.takeSlot(uint8(c)), true
 		}
 	}
 	return 0, false
 }
 
-// addChunk takes a page from the pool and cuts it into slots of the class.
-func (s *shard) addChunk(class uint8, r right) bool {
-	if len(s.idle) == 0 && len(s.pages) == 1<<(32-unitBits) {
+// addSlab allocates a page and divides it into slots of a class.
+func (s *shard) addSlab(class uint8, prio allocPriority) bool {
+	if len(s.freePageIDs) == 0 && len(s.pages) == 1<<(32-offsetBits) {
 		return false
 	}
-	page, segments, ok := s.pool.take(r)
+	page, segments, ok := s.pool.allocPage(prio)
 	if !ok {
 		return false
 	}
 	s.segments = segments
 	var i uint32
-	if n := len(s.idle); n > 0 {
-		i, s.idle = s.idle[n-1], s.idle[:n-1]
+	if n := len(s.freePageIDs); n > 0 {
+		i, s.freePageIDs = s.freePageIDs[n-1], s.freePageIDs[:n-1]
 		s.pages[i] = page
 	} else {
 		i = uint32(len(s.pages))
 		s.pages = append(s.pages, page)
-		s.chunks = append(s.chunks, chunk{})
+		s.slabs = append(s.slabs, slab{})
 	}
-	c := &s.chunks[i]
-	*c = chunk{class: class}
-	for n := pageSize / sizes[class]; n > 0; n-- {
+	c := &s.slabs[i]
+	*c = slab{class: class}
+	for n := pageSize / classSizes[class]; n > 0; n-- {
 		c.free[(n-1)/64] |= 1 << ((n - 1) % 64)
 	}
-	s.link(i)
+	s.linkSlab(i)
 	return true
 }
 
-// cut takes a slot of the first open chunk of the class.
-func (s *shard) cut(class uint8) uint32 {
-	i := s.open[class]
-	c := &s.chunks[i]
-	size := sizes[class]
+// takeSlot allocates a slot from the first open slab of a class.
+func (s *shard) takeSlot(class uint8) uint32 {
+	i := s.openSlabs[class]
+	c := &s.slabs[i]
+	size := classSizes[class]
 	for w := range c.free {
 		if c.free[w] == 0 {
 			continue
@@ -167,53 +163,53 @@ func (s *shard) cut(class uint8) uint32 {
 		c.free[w] &^= 1 << bit
 		c.used++
 		if uint32(c.used) == pageSize/size {
-			s.unlink(i)
+			s.unlinkSlab(i)
 		}
-		return i<<unitBits | (uint32(w)*64+bit)*size/unit
+		return i<<offsetBits | (uint32(w)*64+bit)*size/slotAlign
 	}
-	panic("memory: an open chunk has no free slot")
+	panic("memory: an open slab has no free slot")
 }
 
-// free gives a slot back, and its page to the pool when it was the last.
-func (s *shard) free(loc uint32) {
-	i := loc >> unitBits
-	c := &s.chunks[i]
-	size := sizes[c.class]
-	slot := loc % (1 << unitBits) * unit / size
+// freeSlot frees a slot, and returns its page to the pool if the page is now empty.
+func (s *shard) freeSlot(loc uint32) {
+	i := loc >> offsetBits
+	c := &s.slabs[i]
+	size := classSizes[c.class]
+	slot := loc % (1 << offsetBits) * slotAlign / size
 	if c.free[slot/64]&(1<<(slot%64)) != 0 {
 		panic("memory: a slot was freed twice")
 	}
 	c.free[slot/64] |= 1 << (slot % 64)
 	if uint32(c.used) == pageSize/size {
-		s.link(i)
+		s.linkSlab(i)
 	}
 	c.used--
 	if c.used == 0 {
-		s.unlink(i)
-		s.pool.give(s.pages[i])
-		s.idle = append(s.idle, i)
+		s.unlinkSlab(i)
+		s.pool.freePage(s.pages[i])
+		s.freePageIDs = append(s.freePageIDs, i)
 	}
 }
 
-// link puts a chunk in front of the open ones of its class.
-func (s *shard) link(i uint32) {
-	c := &s.chunks[i]
-	c.prev, c.next = 0, s.open[c.class]
+// linkSlab pushes a slab onto its class's list of open slabs.
+func (s *shard) linkSlab(i uint32) {
+	c := &s.slabs[i]
+	c.prev, c.next = 0, s.openSlabs[c.class]
 	if c.next != 0 {
-		s.chunks[c.next].prev = i
+		s.slabs[c.next].prev = i
 	}
-	s.open[c.class] = i
+	s.openSlabs[c.class] = i
 }
 
-func (s *shard) unlink(i uint32) {
-	c := &s.chunks[i]
+func (s *shard) unlinkSlab(i uint32) {
+	c := &s.slabs[i]
 	if c.next != 0 {
-		s.chunks[c.next].prev = c.prev
+		s.slabs[c.next].prev = c.prev
 	}
 	if c.prev != 0 {
-		s.chunks[c.prev].next = c.next
+		s.slabs[c.prev].next = c.next
 	} else {
-		s.open[c.class] = c.next
+		s.openSlabs[c.class] = c.next
 	}
 	c.prev, c.next = 0, 0
 }

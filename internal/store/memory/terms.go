@@ -16,120 +16,122 @@ import (
 	"unkai/internal/store"
 )
 
-// Each shard keeps the terms of its own records, so that both change under one lock: cut into leaves,
-// of which the shard knows where they begin. In a leaf the latest entries are as they came, until somebody
-// looks for one there, or it is full: so a write touches one line of it, and none of those that a search does.
+// Each shard stores the secondary index entries of its own records, so that one lock covers both.
+// The entries form a sorted list of leaves. A write appends to a leaf, and the leaf is sorted only
+// when it is searched or full. A write thus touches one cache line of the leaf and does no search
+// in it.
 
 const (
 	leafSlot    = 8 << 10
-	leafEntries = leafSlot / int(unsafe.Sizeof(kept{}))
+	leafEntries = leafSlot / int(unsafe.Sizeof(versionedTerm{}))
 )
 
-// kept is an entry with its version: how many the shard had written then.
-type kept struct {
+// versionedTerm is an index entry and the shard's termVersion when the entry was written.
+type versionedTerm struct {
 	store.TermEntry
 	version uint32
 }
 
-// sum tells an entry from any that differs in one word, and from nearly all others: each word is multiplied by
-// an odd number.
-func (x *kept) sum() uint64 {
+// checksum multiplies each word by an odd constant. It detects every change to a single word, and
+// nearly all other changes.
+func (x *versionedTerm) checksum() uint64 {
 	le, b := binary.LittleEndian, x.TermEntry[:]
 	return le.Uint64(b)*0x9e3779b97f4a7c15 + le.Uint64(b[8:])*0xbf58476d1ce4e5b9 + le.Uint64(b[16:])*0x94d049bb133111eb +
 		le.Uint64(b[24:])*0xd6e8feb86659fd93 + (uint64(le.Uint32(b[32:]))<<32|uint64(x.version))*0xff51afd7ed558ccd
 }
 
-type leaf struct {
-	first   store.TermEntry // no entry is less
-	used    uint16
-	ordered uint16 // so many are in order, each once
-	loc     uint32
-	sum     uint64 // of all entries
+type termLeaf struct {
+	first    store.TermEntry // lower bound of the entries
+	used     uint16
+	sorted   uint16 // length of the sorted, duplicate-free prefix
+	loc      uint32
+	checksum uint64 // of all entries
 }
 
-// sumOf is the sum of some entries, whatever their order.
-func sumOf(all []kept) (sum uint64) {
-	for i := range all {
-		sum += all[i].sum()
+// checksumOf returns an order-independent checksum of entries.
+func checksumOf(entries []versionedTerm) (total uint64) {
+	for i := range entries {
+		total += entries[i].checksum()
 	}
-	return sum
+	return total
 }
 
-// check looks whether a leaf is as it was written. Else the terms of the shard are spoilt, until they
-// are dropped.
-func (s *shard) check(l *leaf) {
-	if !s.spoilt && sumOf(s.entriesOf(l)) != l.sum {
-		s.spoilt = true
-		s.damaged++
-	}
-}
-
-// found is a record's terms, and what they are by.
-type found struct {
-	by   *store.Indexer
-	list []store.Term
-	was  []store.Term // of the record that is replaced
-}
-
-// termsOf gives the terms of a record, for as long as f is used.
-func (e *Engine) termsOf(f *found, hash uint64, key []byte, r *store.Record, isNew bool) {
-	f.list = f.list[:0]
-	if f.by = e.terms.Load(); f.by != nil {
-		f.list = f.by.AppendTerms(f.list, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
+// verifyLeaf checks a leaf's checksum. A mismatch marks the shard's terms as corrupt until they are
+// dropped.
+func (s *shard) verifyLeaf(l *termLeaf) {
+	if !s.termsCorrupt && checksumOf(s.entriesOf(l)) != l.checksum {
+		s.termsCorrupt = true
+		s.corruptions++
 	}
 }
 
-// without leaves out what the record that is replaced is found by, too, if its head is known. The lock of its
-// shard is held.
-func (f *found) without(w *store.Write, old *head) {
+// termUpdate holds the terms of a record being written, and the indexer that extracted them.
+type termUpdate struct {
+	indexer  *store.Indexer
+	terms    []store.Term
+	oldTerms []store.Term // terms of the replaced record
+}
+
+// extractTerms fills update with a record's terms, reusing its buffers.
+func (e *Engine) extractTerms(update *termUpdate, hash uint64, key []byte, r *store.Record, isNew bool) {
+	update.terms = update.terms[:0]
+	if update.indexer = e.indexer.Load(); update.indexer != nil {
+		update.terms = update.indexer.AppendTerms(update.terms, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
+	}
+}
+
+// diffAgainst omits the terms that are already indexed for the replaced record, and notifies the
+// indexer if old entries may be outdated. old is zero if that record is corrupt. The shard's lock
+// must be held.
+func (update *termUpdate) diffAgainst(w *store.Write, old *header) {
 	switch {
-	case f.by == nil || old.slot != nil && old.kind() != store.KindItem && old.tailLen() == 0:
+	case update.indexer == nil || old.slot != nil && old.kind() != store.KindItem && old.causalMetaLen() == 0:
 		return
-	case old.slot == nil || len(f.list) == 0 || old.inPieces() || old.length > store.MaxTermDiffLen:
-		f.by.OnOutdated(w.Hash, w.Key)
+	case old.slot == nil || len(update.terms) == 0 || old.isFragmented() || old.payloadLen > store.MaxTermDiffLen:
+		update.indexer.OnOutdated(w.Hash, w.Key)
 		return
 	}
 	var r store.Record
-	old.decode(&r)
-	separate(&r, old.contents(), old.tailLen())
-	f.was = f.by.Extract(f.was[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
+	old.decodeRecord(&r)
+	setPayload(&r, old.inlinePayload(), old.causalMetaLen())
+	update.oldTerms = update.indexer.Extract(update.oldTerms[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
 	outdated := false
-	if f.list, outdated = store.DiffTerms(f.list, f.was, f.by.IsIndexed(&r)); outdated {
-		f.by.OnOutdated(w.Hash, w.Key)
+	if update.terms, outdated = store.DiffTerms(update.terms, update.oldTerms, update.indexer.IsIndexed(&r)); outdated {
+		update.indexer.OnOutdated(w.Hash, w.Key)
 	}
 }
 
-// outdated tells of a key whose record is about to go. The lock of its shard is held.
-func (e *Engine) outdated(hash uint64, key []byte) {
-	if by := e.terms.Load(); by != nil {
-		by.OnOutdated(hash, key)
+// notifyOutdated notifies the indexer that a key's record is about to be removed. The shard's lock
+// must be held.
+func (e *Engine) notifyOutdated(hash uint64, key []byte) {
+	if indexer := e.indexer.Load(); indexer != nil {
+		indexer.OnOutdated(hash, key)
 	}
 }
 
-// noTerms are those of records where nobody has set any.
-var noTerms found
+// noTerms is the update that writes use when there is no indexer.
+var noTerms termUpdate
 
-// founds are for those who write records that have terms.
-var founds = sync.Pool{New: func() any { return new(found) }}
+var termUpdatePool = sync.Pool{New: func() any { return new(termUpdate) }}
 
 // SetIndexer implements store.Engine.
-func (e *Engine) SetIndexer(f *store.Indexer) {
-	e.terms.Store(f)
-	for i := range e.shards { // who has the lock may be writing by what was
+func (e *Engine) SetIndexer(indexer *store.Indexer) {
+	e.indexer.Store(indexer)
+	for i := range e.shards { // wait for writes that use the previous indexer
 		e.shards[i].mu.Lock()
-		e.shards[i].mu.Unlock() //nolint:staticcheck // to have had it is the point
+		e.shards[i].mu.Unlock() //nolint:staticcheck // the empty critical section is a barrier
 	}
 }
 
-// slots is the memory of a leaf.
-func (s *shard) slots(l *leaf) *[leafEntries]kept {
-	return (*[leafEntries]kept)(unsafe.Pointer(&s.at(l.loc)[0]))
+// leafArray returns a leaf's memory as an array.
+func (s *shard) leafArray(l *termLeaf) *[leafEntries]versionedTerm {
+	return (*[leafEntries]versionedTerm)(unsafe.Pointer(&s.memoryAt(l.loc)[0]))
 }
 
-func (s *shard) entriesOf(l *leaf) []kept { return s.slots(l)[:l.used] }
+func (s *shard) entriesOf(l *termLeaf) []versionedTerm { return s.leafArray(l)[:l.used] }
 
-// before reports whether a is the lesser entry. Most differ in the second word.
-func before(a, b *store.TermEntry) bool {
+// termLess reports whether a sorts before b. Most entries differ in the second word.
+func termLess(a, b *store.TermEntry) bool {
 	be := binary.BigEndian
 	for i := 0; i < len(a)-4; i += 8 {
 		if x, y := be.Uint64(a[i:]), be.Uint64(b[i:]); x != y {
@@ -139,22 +141,22 @@ func before(a, b *store.TermEntry) bool {
 	return be.Uint32(a[len(a)-4:]) < be.Uint32(b[len(b)-4:])
 }
 
-// leafOf is the leaf in which an entry is, or belongs. There is one.
-func (s *shard) leafOf(x *store.TermEntry) (at int) {
-	for behind := len(s.leaves); at+1 < behind; {
-		if m := (at + behind) / 2; before(x, &s.leaves[m].first) {
-			behind = m
+// leafOf returns the index of the leaf that covers x. The shard must have a leaf.
+func (s *shard) leafOf(x *store.TermEntry) (leafIndex int) {
+	for hi := len(s.leaves); leafIndex+1 < hi; {
+		if m := (leafIndex + hi) / 2; termLess(x, &s.leaves[m].first) {
+			hi = m
 		} else {
-			at = m
+			leafIndex = m
 		}
 	}
-	return at
+	return leafIndex
 }
 
-// find is the place of an entry among some that are in order.
-func find(es []kept, x *store.TermEntry) (i int, there bool) {
+// searchTerm binary-searches sorted entries for x.
+func searchTerm(es []versionedTerm, x *store.TermEntry) (i int, exists bool) {
 	for end := len(es); i < end; {
-		if m := (i + end) / 2; before(&es[m].TermEntry, x) {
+		if m := (i + end) / 2; termLess(&es[m].TermEntry, x) {
 			i = m + 1
 		} else {
 			end = m
@@ -163,197 +165,199 @@ func find(es []kept, x *store.TermEntry) (i int, there bool) {
 	return i, i < len(es) && es[i].TermEntry == *x
 }
 
-// order puts the latest entries of a leaf in their places. Of two that are the same the later one stays.
-func (s *shard) order(l *leaf) []kept {
-	es := s.slots(l)
-	for l.ordered < l.used {
-		x := es[l.ordered]
-		i, there := find(es[:l.ordered], &x.TermEntry)
-		if there {
-			l.sum -= es[i].sum()
+// sortLeaf sorts a leaf's appended entries into place. Of two equal entries it keeps the later one.
+func (s *shard) sortLeaf(l *termLeaf) []versionedTerm {
+	es := s.leafArray(l)
+	for l.sorted < l.used {
+		x := es[l.sorted]
+		i, exists := searchTerm(es[:l.sorted], &x.TermEntry)
+		if exists {
+			l.checksum -= es[i].checksum()
 			l.used--
-			copy(es[l.ordered:l.used], es[l.ordered+1:])
+			copy(es[l.sorted:l.used], es[l.sorted+1:])
 		} else {
-			copy(es[i+1:l.ordered+1], es[i:])
-			l.ordered++
+			copy(es[i+1:l.sorted+1], es[i:])
+			l.sorted++
 		}
 		es[i] = x
 	}
 	return es[:l.used]
 }
 
-// errTerms: other terms were set while those of a record were asked for.
-var errTerms = errors.New("memory: the indexes changed during the operation")
+// errIndexerChanged means that SetIndexer ran after a record's terms were extracted.
+var errIndexerChanged = errors.New("memory: the indexes changed during the operation")
 
-// enter has a hash be found by terms. The lock of its shard is held until there is the record, too.
-// What was entered stays when there is no more room.
-func (e *Engine) enter(s *shard, f *found, hash uint64, r right) error {
-	if f.by != e.terms.Load() {
-		return errTerms
+// insertTerms adds the index entries for a hash. The caller holds the shard's lock until the record
+// is written too. If memory runs out, the entries added so far remain.
+func (e *Engine) insertTerms(s *shard, update *termUpdate, hash uint64, prio allocPriority) error {
+	if update.indexer != e.indexer.Load() {
+		return errIndexerChanged
 	}
-	for i := range f.list {
-		if !s.insertTerm(f.list[i].Entry(hash), r) {
+	for i := range update.terms {
+		if !s.insertTerm(update.terms[i].Entry(hash), prio) {
 			return errFull
 		}
 	}
 	return nil
 }
 
-func (s *shard) insertTerm(x store.TermEntry, r right) bool {
+func (s *shard) insertTerm(x store.TermEntry, prio allocPriority) bool {
 	if len(s.leaves) == 0 {
-		loc, ok := s.alloc(leafSlot, r, false)
+		loc, ok := s.allocSlot(leafSlot, prio, false)
 		if !ok {
 			return false
 		}
-		s.leaves = append(s.leaves, leaf{first: x, loc: loc})
+		s.leaves = append(s.leaves, termLeaf{first: x, loc: loc})
 	}
-	at := s.leafOf(&x)
-	if l := &s.leaves[at]; int(l.used) == leafEntries && len(s.order(l)) == leafEntries {
+	leafIndex := s.leafOf(&x)
+	if l := &s.leaves[leafIndex]; int(l.used) == leafEntries && len(s.sortLeaf(l)) == leafEntries {
 		es := s.entriesOf(l)
-		if i, there := find(es, &x); there { // a full store takes what does not grow
-			s.entered++
-			l.sum -= es[i].sum()
-			es[i].version = s.entered
-			l.sum += es[i].sum()
+		if i, exists := searchTerm(es, &x); exists { // update in place, which works in a full store
+			s.termVersion++
+			l.checksum -= es[i].checksum()
+			es[i].version = s.termVersion
+			l.checksum += es[i].checksum()
 			return true
 		}
-		if !s.splitLeaf(at, &x, r) {
+		if !s.splitLeaf(leafIndex, &x, prio) {
 			return false
 		}
-		at = s.leafOf(&x)
+		leafIndex = s.leafOf(&x)
 	}
-	l := &s.leaves[at]
-	if before(&x, &l.first) {
+	l := &s.leaves[leafIndex]
+	if termLess(&x, &l.first) {
 		l.first = x
 	}
-	s.entered++
-	latest := &s.slots(l)[l.used]
-	*latest = kept{x, s.entered}
+	s.termVersion++
+	latest := &s.leafArray(l)[l.used]
+	*latest = versionedTerm{x, s.termVersion}
 	l.used++
-	l.sum += latest.sum()
+	l.checksum += latest.checksum()
 	return true
 }
 
-// splitLeaf cuts a full leaf in two, for one more entry. Where entries come in order the first stays full.
-func (s *shard) splitLeaf(at int, x *store.TermEntry, r right) bool {
-	loc, ok := s.alloc(leafSlot, r, false)
+// splitLeaf splits a full leaf to make space for x. If x sorts last, the first leaf stays nearly
+// full.
+func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority) bool {
+	loc, ok := s.allocSlot(leafSlot, prio, false)
 	if !ok {
 		return false
 	}
-	l := &s.leaves[at]
-	s.check(l)
-	es := s.slots(l)
+	l := &s.leaves[leafIndex]
+	s.verifyLeaf(l)
+	es := s.leafArray(l)
 	cut := leafEntries / 2
-	if before(&es[leafEntries-1].TermEntry, x) {
+	if termLess(&es[leafEntries-1].TermEntry, x) {
 		cut = leafEntries - 1
 	}
-	next := leaf{first: es[cut].TermEntry, loc: loc, used: uint16(leafEntries - cut), sum: sumOf(es[cut:])}
-	next.ordered = next.used
-	copy(s.slots(&next)[:], es[cut:])
-	l.used, l.ordered, l.sum = uint16(cut), uint16(cut), l.sum-next.sum
-	s.leaves = slices.Insert(s.leaves, at+1, next)
+	next := termLeaf{first: es[cut].TermEntry, loc: loc, used: uint16(leafEntries - cut), checksum: checksumOf(es[cut:])}
+	next.sorted = next.used
+	copy(s.leafArray(&next)[:], es[cut:])
+	l.used, l.sorted, l.checksum = uint16(cut), uint16(cut), l.checksum-next.checksum
+	s.leaves = slices.Insert(s.leaves, leafIndex+1, next)
 	return true
 }
 
-// removeTerm reports whether an entry is no longer there; it stays if it was written again.
+// removeTerm removes an entry unless it was rewritten after version. It reports whether the entry
+// is now absent.
 func (s *shard) removeTerm(x *store.TermEntry, version uint32) bool {
 	if len(s.leaves) == 0 {
 		return true
 	}
-	at := s.leafOf(x)
-	l := &s.leaves[at]
-	es := s.order(l)
-	i, there := find(es, x)
+	leafIndex := s.leafOf(x)
+	l := &s.leaves[leafIndex]
+	es := s.sortLeaf(l)
+	i, exists := searchTerm(es, x)
 	switch {
-	case !there:
+	case !exists:
 		return true
 	case es[i].version != version:
 		return false
 	}
-	l.sum -= es[i].sum()
+	l.checksum -= es[i].checksum()
 	copy(es[i:], es[i+1:])
 	l.used--
-	l.ordered--
+	l.sorted--
 	switch {
 	case l.used == 0:
-		s.check(l)
-		s.dropLeaf(at)
-	case at > 0 && int(s.leaves[at-1].used+l.used) <= leafEntries/2:
-		before := &s.leaves[at-1]
-		s.order(before)
-		copy(s.slots(before)[before.used:], es[:l.used])
-		before.used, before.sum = before.used+l.used, before.sum+l.sum
-		before.ordered = before.used
-		s.dropLeaf(at)
+		s.verifyLeaf(l)
+		s.dropLeaf(leafIndex)
+	case leafIndex > 0 && int(s.leaves[leafIndex-1].used+l.used) <= leafEntries/2:
+		prev := &s.leaves[leafIndex-1]
+		s.sortLeaf(prev)
+		copy(s.leafArray(prev)[prev.used:], es[:l.used])
+		prev.used, prev.checksum = prev.used+l.used, prev.checksum+l.checksum
+		prev.sorted = prev.used
+		s.dropLeaf(leafIndex)
 	}
 	return true
 }
 
-func (s *shard) dropLeaf(at int) {
-	s.free(s.leaves[at].loc)
-	s.leaves = slices.Delete(s.leaves, at, at+1)
+func (s *shard) dropLeaf(leafIndex int) {
+	s.freeSlot(s.leaves[leafIndex].loc)
+	s.leaves = slices.Delete(s.leaves, leafIndex, leafIndex+1)
 }
 
 // BackfillTerms implements store.Engine.
 func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
-	f := founds.Get().(*found)
-	defer founds.Put(f)
-	var damaged error
+	update := termUpdatePool.Get().(*termUpdate)
+	defer termUpdatePool.Put(update)
+	var scanErr error
 	for t, err := range e.ScanRanges(b, []store.HashRange{r}) {
 		if err != nil {
-			damaged = err
+			scanErr = err
 			continue
 		}
-		_, s, _ := e.locate(b, t.Hash)
-		for err = errTerms; err == errTerms; { //nolint:errorlint // it is ours
-			e.termsOf(f, t.Hash, t.Key, &t.Record, true)
+		_, s, _ := e.locateKey(b, t.Hash)
+		for err = errIndexerChanged; err == errIndexerChanged; { //nolint:errorlint // an unwrapped sentinel
+			e.extractTerms(update, t.Hash, t.Key, &t.Record, true)
 			s.mu.Lock()
-			err = e.enter(s, f, t.Hash, toGrow)
+			err = e.insertTerms(s, update, t.Hash, priorityGrow)
 			s.mu.Unlock()
 		}
 		if err != nil {
 			return fmt.Errorf("memory: indexing a bucket: %w", err)
 		}
 	}
-	if damaged != nil {
-		return fmt.Errorf("memory: indexing a bucket: %w", damaged)
+	if scanErr != nil {
+		return fmt.Errorf("memory: indexing a bucket: %w", scanErr)
 	}
 	return nil
 }
 
 const (
-	// Candidates come from all shards at once: of each a few at first, and more where many follow.
-	leastCandidates = 8
-	mostCandidates  = 512
+	// ScanCandidates merges a batch from every shard. The batch size doubles in each round.
+	minCandidateBatch = 8
+	maxCandidateBatch = 512
 )
 
 // ScanCandidates implements store.Engine.
 func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		next, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
-		var all []kept
-		for n := leastCandidates; ; n = min(2*n, mostCandidates) {
-			all = all[:0]
-			whole := end // up to where nothing is missing
+		var entries []versionedTerm
+		for n := minCandidateBatch; ; n = min(2*n, maxCandidateBatch) {
+			entries = entries[:0]
+			completeUpTo := end // the merged batches have no gaps up to this entry
 			for i := range e.shards {
 				s := &e.shards[i]
 				s.mu.Lock()
-				before := len(all)
-				all = s.entriesFrom(all, &next, &end, n)
-				spoilt := s.spoilt
+				start := len(entries)
+				entries = s.appendTermRange(entries, &next, &end, n)
+				corrupt := s.termsCorrupt
 				s.mu.Unlock()
-				if spoilt {
+				if corrupt {
 					yield(store.Candidate{}, fmt.Errorf("memory: reading an index: %w", store.ErrCorrupt))
 					return
 				}
-				if len(all)-before == n && bytes.Compare(all[len(all)-1].TermEntry[:], whole[:]) < 0 {
-					whole = all[len(all)-1].TermEntry
+				if len(entries)-start == n && bytes.Compare(entries[len(entries)-1].TermEntry[:], completeUpTo[:]) < 0 {
+					completeUpTo = entries[len(entries)-1].TermEntry
 				}
 			}
-			slices.SortFunc(all, func(a, b kept) int { return bytes.Compare(a.TermEntry[:], b.TermEntry[:]) })
-			for i := range all {
-				x := &all[i]
-				if bytes.Compare(x.TermEntry[:], whole[:]) > 0 {
+			slices.SortFunc(entries, func(a, b versionedTerm) int { return bytes.Compare(a.TermEntry[:], b.TermEntry[:]) })
+			for i := range entries {
+				x := &entries[i]
+				if bytes.Compare(x.TermEntry[:], completeUpTo[:]) > 0 {
 					break
 				}
 				c := x.Candidate()
@@ -362,26 +366,26 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 					return
 				}
 			}
-			if whole == end {
+			if completeUpTo == end {
 				return
 			}
-			c := whole.Candidate().Next()
+			c := completeUpTo.Candidate().Next()
 			next = c.Term.Entry(c.Hash)
 		}
 	}
 }
 
-// entriesFrom appends up to n entries from one to another, both included. They count unless the shard is
-// spoilt afterwards.
-func (s *shard) entriesFrom(dst []kept, from, to *store.TermEntry, n int) []kept {
+// appendTermRange appends up to n entries in an inclusive range. The caller must check termsCorrupt
+// afterwards.
+func (s *shard) appendTermRange(dst []versionedTerm, from, to *store.TermEntry, n int) []versionedTerm {
 	if len(s.leaves) == 0 {
 		return dst
 	}
-	for at := s.leafOf(from); at < len(s.leaves); at++ {
-		l := &s.leaves[at]
-		s.check(l)
-		es := s.order(l)
-		i, _ := find(es, from)
+	for leafIndex := s.leafOf(from); leafIndex < len(s.leaves); leafIndex++ {
+		l := &s.leaves[leafIndex]
+		s.verifyLeaf(l)
+		es := s.sortLeaf(l)
+		i, _ := searchTerm(es, from)
 		for _, x := range es[i:] {
 			if n == 0 || bytes.Compare(x.TermEntry[:], to[:]) > 0 {
 				return dst
@@ -394,18 +398,18 @@ func (s *shard) entriesFrom(dst []kept, from, to *store.TermEntry, n int) []kept
 }
 
 // RemoveTerms implements store.Engine.
-func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, err error) {
-	for i := range gone {
-		x := gone[i].Term.Entry(gone[i].Hash)
-		b := gone[i].Hash >> (64 - bits.TrailingZeros(uint(len(e.floors))))
-		_, s, _ := e.locate(unkai.Bucket(b), gone[i].Hash)
+func (e *Engine) RemoveTerms(stale []store.Candidate) (rewritten []store.Candidate, err error) {
+	for i := range stale {
+		x := stale[i].Term.Entry(stale[i].Hash)
+		b := stale[i].Hash >> (64 - bits.TrailingZeros(uint(len(e.minBallots))))
+		_, s, _ := e.locateKey(unkai.Bucket(b), stale[i].Hash)
 		s.mu.Lock()
-		if !s.removeTerm(&x, gone[i].Version) {
-			left = append(left, gone[i])
+		if !s.removeTerm(&x, stale[i].Version) {
+			rewritten = append(rewritten, stale[i])
 		}
 		s.mu.Unlock()
 	}
-	return left, nil
+	return rewritten, nil
 }
 
 // DropIndex implements store.Engine.
@@ -414,11 +418,11 @@ func (e *Engine) DropIndex(index uint32) error {
 		s := &e.shards[i]
 		s.mu.Lock()
 		s.dropTerms(index)
-		if s.spoilt && e.terms.Load() == nil { // nobody counts on the others
+		if s.termsCorrupt && e.indexer.Load() == nil { // no index is in use, so all leaves can be freed
 			for j := range s.leaves {
-				s.free(s.leaves[j].loc)
+				s.freeSlot(s.leaves[j].loc)
 			}
-			s.leaves, s.spoilt = nil, false
+			s.leaves, s.termsCorrupt = nil, false
 		}
 		s.mu.Unlock()
 	}
@@ -431,18 +435,18 @@ func (s *shard) dropTerms(index uint32) {
 	}
 	first, last := store.TermBounds(index)
 	from, to := first.Entry(0), last.Entry(math.MaxUint64)
-	begin := s.leafOf(&from)
-	end := begin
-	leaves := s.leaves[:begin]
-	for ; end < len(s.leaves) && !before(&to, &s.leaves[end].first); end++ {
+	start := s.leafOf(&from)
+	end := start
+	leaves := s.leaves[:start]
+	for ; end < len(s.leaves) && !termLess(&to, &s.leaves[end].first); end++ {
 		l := s.leaves[end]
-		s.check(&l)
-		left := slices.DeleteFunc(s.order(&l), func(x kept) bool { return binary.BigEndian.Uint32(x.TermEntry[:]) == index })
-		if len(left) == 0 {
-			s.free(l.loc)
+		s.verifyLeaf(&l)
+		remaining := slices.DeleteFunc(s.sortLeaf(&l), func(x versionedTerm) bool { return binary.BigEndian.Uint32(x.TermEntry[:]) == index })
+		if len(remaining) == 0 {
+			s.freeSlot(l.loc)
 			continue
 		}
-		l.used, l.ordered, l.sum = uint16(len(left)), uint16(len(left)), sumOf(left)
+		l.used, l.sorted, l.checksum = uint16(len(remaining)), uint16(len(remaining)), checksumOf(remaining)
 		leaves = append(leaves, l)
 	}
 	s.leaves = append(leaves, s.leaves[end:]...)

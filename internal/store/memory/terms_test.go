@@ -13,7 +13,7 @@ import (
 	"unkai/internal/store"
 )
 
-// byValue has a record be found by the beginning of its value.
+// byValue indexes each record by the start of its value.
 var byValue = &store.Indexer{
 	Extract: func(dst []store.Term, x store.Entry) []store.Term {
 		term := store.Term{Index: 1}
@@ -23,8 +23,7 @@ var byValue = &store.Indexer{
 	OnOutdated: func(uint64, []byte) {},
 }
 
-// termsIn counts what can be found.
-func termsIn(e *Engine) (n int, err error) {
+func countTerms(e *Engine) (n int, err error) {
 	first, last := store.TermBounds(1)
 	for _, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
@@ -35,10 +34,10 @@ func termsIn(e *Engine) (n int, err error) {
 	return n, nil
 }
 
-// TestDamagedTerms: whichever bit is flipped, nobody is told that less is found; not even when leaves
-// were cut and joined since. To drop the index, and to make it again, is all that it takes.
-func TestDamagedTerms(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: 8 * limitPerShard})
+// A flipped bit makes a scan fail instead of returning fewer entries, even after leaves split or
+// merge. Dropping and rebuilding the index fixes it.
+func TestCorruptTermsAreDetectedAndRebuilt(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: 8 * limitPerShard})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
 	n := 3 * leafEntries * len(e.shards)
@@ -52,19 +51,19 @@ func TestDamagedTerms(t *testing.T) {
 	for round := range 8 {
 		s := &e.shards[rng.IntN(len(e.shards))]
 		l := &s.leaves[rng.IntN(len(s.leaves))]
-		bytes := (*[unsafe.Sizeof(kept{})]byte)(unsafe.Pointer(&s.entriesOf(l)[rng.IntN(int(l.used))]))
+		bytes := (*[unsafe.Sizeof(versionedTerm{})]byte)(unsafe.Pointer(&s.entriesOf(l)[rng.IntN(int(l.used))]))
 		bytes[rng.IntN(len(bytes))] ^= 1 << rng.IntN(8)
 		if round%2 == 1 {
 			put(n*(round+1), n*(round+2))
 		}
-		if found, err := termsIn(e); !errors.Is(err, store.ErrCorrupt) {
+		if found, err := countTerms(e); !errors.Is(err, store.ErrCorrupt) {
 			t.Fatalf("round %d: %d are found, %v", round, found, err)
 		}
 		e.SetIndexer(nil)
 		if err := e.DropIndex(1); err != nil {
 			t.Fatal(err)
 		}
-		if found, err := termsIn(e); found > 0 || err != nil {
+		if found, err := countTerms(e); found > 0 || err != nil {
 			t.Fatalf("round %d: %d are found after the drop, %v", round, found, err)
 		}
 		if round%2 == 1 {
@@ -77,18 +76,17 @@ func TestDamagedTerms(t *testing.T) {
 		if err := e.BackfillTerms(0, store.HashRange{Last: math.MaxUint64}); err != nil {
 			t.Fatal(err)
 		}
-		if found, err := termsIn(e); found != n || err != nil {
+		if found, err := countTerms(e); found != n || err != nil {
 			t.Fatalf("round %d: %d are found again, %v", round, found, err)
 		}
 	}
 }
 
-// Writing a record with a term allocates nothing.
 func TestTermsAllocateNothing(t *testing.T) {
-	e := open(t, Config{Buckets: 1})
+	e := openEngine(t, Config{Buckets: 1})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
-	w := write(0, []byte("k"), 0, 1<<16, []byte("joe"))
+	w := newWrite(0, []byte("k"), 0, 1<<16, []byte("joe"))
 	if n := testing.AllocsPerRun(100, func() {
 		if e.Write(w); w.Err != nil {
 			t.Fatal(w.Err)
@@ -99,30 +97,29 @@ func TestTermsAllocateNothing(t *testing.T) {
 	}
 }
 
-// TestTermsAtTheLimit: terms take from the same memory as records, and give it back.
-func TestTermsAtTheLimit(t *testing.T) {
+func TestTermsCountTowardMemoryLimit(t *testing.T) {
 	const limit = 8 << 20
-	e := open(t, Config{Buckets: 1, LimitBytes: limit})
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
 	key, value := []byte("k"), make([]byte, 8)
-	at, terms := unkai.Ballot(0), 0
-	for ; ; terms++ { // each leaves its own
+	ballot, terms := unkai.Ballot(0), 0
+	for ; ; terms++ { // each write leaves another entry behind
 		binary.BigEndian.PutUint64(value, uint64(terms)*0x9e3779b97f4a7c15)
-		w := write(0, key, at, at+1<<16, value)
+		w := newWrite(0, key, ballot, ballot+1<<16, value)
 		if e.Write(w); w.Err != nil {
 			if !errors.Is(w.Err, store.ErrFull) {
 				t.Fatal(w.Err)
 			}
 			break
 		}
-		at += 1 << 16
+		ballot += 1 << 16
 	}
 	st := e.Stats()
-	if want := limit / int(unsafe.Sizeof(kept{})) / 2; st.UsedBytes > limit || !st.Full || terms < want {
+	if want := limit / int(unsafe.Sizeof(versionedTerm{})) / 2; st.UsedBytes > limit || !st.Full || terms < want {
 		t.Errorf("after %d terms %d bytes are used, want at least %d", terms, st.UsedBytes, want)
 	}
-	w := write(0, key, at, at+1<<16, nil)
+	w := newWrite(0, key, ballot, ballot+1<<16, nil)
 	w.Record.Tombstone, w.Record.Item = true, unkai.Item{}
 	if e.Write(w); w.Err != nil {
 		t.Errorf("delete: %v", w.Err)
@@ -138,22 +135,22 @@ func TestTermsAtTheLimit(t *testing.T) {
 	}
 }
 
-// A value that is too long to be compared enters its terms each time. That takes no room.
-func TestKnownTermsAtTheLimit(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: 8 << 20})
+// A value too long to diff inserts its terms on every write. That must not need more memory.
+func TestExistingTermIsRewrittenWhenFull(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)
-	key, value, at := []byte("k"), make([]byte, store.MaxTermDiffLen+1), unkai.Ballot(0)
+	key, value, ballot := []byte("k"), make([]byte, store.MaxTermDiffLen+1), unkai.Ballot(0)
 	put := func(n uint64) error {
 		binary.BigEndian.PutUint64(value, n)
-		w := write(0, key, at, at+1<<16, value)
+		w := newWrite(0, key, ballot, ballot+1<<16, value)
 		if e.Write(w); w.Err == nil {
-			at += 1 << 16
+			ballot += 1 << 16
 		}
 		return w.Err
 	}
 	n := uint64(0)
-	for put(n+1) == nil { // until the last leaf is full, and there is no room for another
+	for put(n+1) == nil { // until the last leaf is full and no other can be allocated
 		n++
 	}
 	var seen []store.Candidate
@@ -168,43 +165,43 @@ func TestKnownTermsAtTheLimit(t *testing.T) {
 	if err := put(n); err != nil {
 		t.Fatalf("the same value again: %v", err)
 	}
-	if left, err := e.RemoveTerms(seen); len(left) != 1 || err != nil {
+	if rewritten, err := e.RemoveTerms(seen); len(rewritten) != 1 || err != nil {
 		t.Errorf("an entry was removed that was written since it was seen: %v", err)
 	}
-	if found, err := termsIn(e); found != int(n) || err != nil {
+	if found, err := countTerms(e); found != int(n) || err != nil {
 		t.Errorf("%d of %d are found: %v", found, n, err)
 	}
 }
 
-// Nobody looks for entries without a record unless their keys are told.
-func TestTermsWithoutRecordAreTold(t *testing.T) {
-	e := open(t, Config{Buckets: 1, LimitBytes: 8 << 20})
+// Entries without a record are garbage-collected only if OnOutdated reports their keys.
+func TestOrphanedTermsAreReported(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
-	heard := map[uint64]bool{}
-	e.SetIndexer(&store.Indexer{Extract: byValue.Extract, OnOutdated: func(hash uint64, _ []byte) { heard[hash] = true }})
+	outdated := map[uint64]bool{}
+	e.SetIndexer(&store.Indexer{Extract: byValue.Extract, OnOutdated: func(hash uint64, _ []byte) { outdated[hash] = true }})
 	keys := fillUp(t, e, "k", 10_000)
-	if n, err := termsIn(e); n != len(keys)+1 || err != nil {
-		t.Fatalf("%d entries of %d keys and one that was refused: %v", n, len(keys), err)
+	if n, err := countTerms(e); n != len(keys)+1 || err != nil {
+		t.Fatalf("%d entries for %d keys and one rejected write: %v", n, len(keys), err)
 	}
-	if len(heard) != 1 || !heard[hashOf(fmt.Append(nil, "k", len(keys)))] {
-		t.Errorf("%d keys are told, want the one that was refused", len(heard))
+	if len(outdated) != 1 || !outdated[hashOf(fmt.Append(nil, "k", len(keys)))] {
+		t.Errorf("%d keys were reported, want only the rejected one", len(outdated))
 	}
-	clear(heard)
-	if purgeAll(t, e, keys, 1<<16); len(heard) != len(keys) {
-		t.Errorf("%d of %d purged keys are told", len(heard), len(keys))
+	clear(outdated)
+	if purgeAll(t, e, keys, 1<<16); len(outdated) != len(keys) {
+		t.Errorf("%d of %d purged keys were reported", len(outdated), len(keys))
 	}
 }
 
-// A write during which the last index is removed leaves no entry: nobody would ever remove it.
-func TestTermsEndDuringWrite(t *testing.T) {
-	e := open(t, Config{Buckets: 1})
+// Nothing would ever remove such an entry.
+func TestIndexRemovedDuringWriteLeavesNoEntry(t *testing.T) {
+	e := openEngine(t, Config{Buckets: 1})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(&store.Indexer{Extract: func(dst []store.Term, x store.Entry) []store.Term {
 		e.SetIndexer(nil)
 		return byValue.Extract(dst, x)
 	}})
 	putNew(t, e, 0, []byte("k"), []byte("joe"))
-	if n, err := termsIn(e); n != 0 || err != nil {
+	if n, err := countTerms(e); n != 0 || err != nil {
 		t.Errorf("%d entries: %v", n, err)
 	}
 }

@@ -9,38 +9,38 @@ import (
 	"unkai/internal/store"
 )
 
-// Write implements store.Engine. Done is told before it returns.
+// Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
-	w.Err = e.write(w)
+	w.Err = e.applyWrite(w)
 	w.Callback.WriteDone(w)
 }
 
-func (e *Engine) write(w *store.Write) error {
+func (e *Engine) applyWrite(w *store.Write) error {
 	if err := w.Record.Validate(); err != nil {
 		return fmt.Errorf("memory: write of %q: %w", w.Key, err)
 	}
-	if e.terms.Load() == nil {
-		if err := e.writeFound(w, &noTerms); err != errTerms { //nolint:errorlint // it is ours
+	if e.indexer.Load() == nil {
+		if err := e.writeWithTerms(w, &noTerms); err != errIndexerChanged { //nolint:errorlint // an unwrapped sentinel
 			return err
 		}
 	}
-	f := founds.Get().(*found)
-	defer founds.Put(f)
+	update := termUpdatePool.Get().(*termUpdate)
+	defer termUpdatePool.Put(update)
 	for {
-		e.termsOf(f, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
-		err := e.writeFound(w, f)
-		if err == errFull && len(f.list) > 0 { //nolint:errorlint // it is ours
-			f.by.OnOutdated(w.Hash, w.Key) // they may have been entered
+		e.extractTerms(update, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
+		err := e.writeWithTerms(w, update)
+		if err == errFull && len(update.terms) > 0 { //nolint:errorlint // an unwrapped sentinel
+			update.indexer.OnOutdated(w.Hash, w.Key) // some of the terms may have been inserted
 		}
-		if err != errTerms { //nolint:errorlint // it is ours
+		if err != errIndexerChanged { //nolint:errorlint // an unwrapped sentinel
 			return err
 		}
 	}
 }
 
-// writeFound writes a record that is to be found by terms.
-func (e *Engine) writeFound(w *store.Write, terms *found) error {
-	p, s, tag := e.locate(w.Bucket, w.Hash)
+// writeWithTerms writes a record and its index entries under the shard's lock.
+func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
+	p, s, tag := e.locateKey(w.Bucket, w.Hash)
 	l := layoutOf(w.Key, &w.Record)
 	accessed := w.LastAccess
 	if accessed == 0 {
@@ -48,70 +48,71 @@ func (e *Engine) writeFound(w *store.Write, terms *found) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at, f := s.find(p, tag, w.Bucket, w.Key)
-	if err := s.expected(w, &at, f); err != nil {
+	ref, status := s.findRecord(p, tag, w.Bucket, w.Key)
+	if err := s.checkPrecondition(w, &ref, status); err != nil {
 		return err
 	}
-	r := toGrow
+	prio := priorityGrow
 	switch {
 	case w.Record.Tombstone || w.UseReserve && w.Record.Ballot == w.ExpectedBallot: // a delete, or its promise
-		r = toDelete
+		prio = priorityDelete
 	case w.UseReserve:
-		r = toRepair
+		prio = priorityRepair
 	}
-	if l.fields&fieldPieces != 0 {
-		return e.writeLong(p, s, tag, l, w, terms, accessed, r)
+	if l.fields&fieldFragments != 0 {
+		return e.writeFragmented(p, s, tag, l, w, terms, accessed, prio)
 	}
-	if f != absent {
-		terms.without(w, &at.head)
+	if status != keyAbsent {
+		terms.diffAgainst(w, &ref.header)
 	}
-	if err := e.enter(s, terms, w.Hash, r); err != nil {
+	if err := e.insertTerms(s, terms, w.Hash, prio); err != nil {
 		return err
 	}
-	if f != present {
-		loc, ok := s.alloc(l.size, r, true)
+	if status != keyPresent {
+		loc, ok := s.allocSlot(l.size, prio, true)
 		if !ok {
 			return errFull
 		}
-		if !s.insert(p, tag, loc, r) {
-			s.free(loc)
+		if !s.insertEntry(p, tag, loc, prio) {
+			s.freeSlot(loc)
 			return errFull
 		}
-		encode(s.at(loc), l, w, accessed)
-		s.count(p, nil, w)
-		if f == unknown {
-			s.bury(p, tag, w.Bucket, w.Hash, w.Key, loc)
+		encodeHeader(s.memoryAt(loc), l, w, accessed)
+		s.countWrite(p, nil, w)
+		if status == keyUnknown {
+			s.removeCorruptEntries(p, tag, w.Bucket, w.Hash, w.Key, loc)
 		}
 		return nil
 	}
-	old := at.head
-	size := s.sizeOf(at.loc)
-	fits := !p.pinned() && !old.inPieces() && l.size <= size
+	// Overwrite in place unless the partition is pinned, or the record needs another size class.
+	old := ref.header
+	size := s.sizeOf(ref.loc)
+	fits := !p.isPinned() && !old.isFragmented() && l.size <= size
 	if !fits || classOf(l.size) != classOf(size) {
-		ok, err := s.move(p, tag, at, l, w, accessed, r, fits)
+		ok, err := s.relocateRecord(p, tag, ref, l, w, accessed, prio, fits)
 		if ok || err != nil {
 			return err
 		}
 	}
-	s.count(p, &old, w)
-	encode(s.at(at.loc), l, w, accessed)
+	s.countWrite(p, &old, w)
+	encodeHeader(s.memoryAt(ref.loc), l, w, accessed)
 	return nil
 }
 
-// expected reports whether the write may go ahead.
-func (s *shard) expected(w *store.Write, at *place, f finding) error {
+// checkPrecondition returns an error unless the stored record is the one that w expects.
+func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupStatus) error {
 	if w.ReplaceCorrupt {
-		if f == unknown || f == present && !s.whole(&at.head) {
+		if status == keyUnknown || status == keyPresent && !s.isPayloadIntact(&ref.header) {
 			return nil
 		}
 		return errConflict
 	}
 	var ballot, promise unkai.Ballot
-	switch f {
-	case unknown:
-		return damaged(w.Key, "cannot verify its ballot before the write")
-	case present:
-		ballot, promise = at.head.ballot(), at.head.promise()
+	switch status {
+	case keyUnknown:
+		return corruptError(w.Key, "cannot verify its ballot before the write")
+	case keyPresent:
+		ballot, promise = ref.header.ballot(), ref.header.promise()
 	}
 	if ballot != w.ExpectedBallot || promise != w.ExpectedPromise {
 		return errConflict
@@ -119,75 +120,75 @@ func (s *shard) expected(w *store.Write, at *place, f finding) error {
 	return nil
 }
 
-// move writes a record to a new slot and gives back the old. Without memory it
-// does nothing if the record fits where it is.
-func (s *shard) move(p *part, tag uint32, at place, l layout, w *store.Write, accessed uint32, r right, fits bool) (bool, error) {
-	loc, ok := s.alloc(l.size, r, !fits)
+// relocateRecord writes a record to a new slot, releases the old one and returns true. If memory is
+// short and the record fits in its old slot, it does nothing and returns false with no error.
+func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority, fits bool) (bool, error) {
+	loc, ok := s.allocSlot(l.size, prio, !fits)
 	if !ok && fits {
 		return false, nil
 	}
 	if !ok && w.Record.Tombstone {
-		// The old record stays in its slot for a reader, or the new one is
-		// the longer: the delete must not fail for that.
-		r = always
-		loc, ok = s.alloc(l.size, r, true)
+		// A delete must not fail because a reader pins the old slot or the tombstone is larger.
+		prio = priorityUnlimited
+		loc, ok = s.allocSlot(l.size, prio, true)
 	}
 	if !ok {
 		return false, errFull
 	}
 	if w.Record.Tombstone {
-		r = always
+		prio = priorityUnlimited
 	}
-	if !s.replace(p, at, tag, loc, r) {
-		s.free(loc)
+	if !s.replaceEntry(p, ref, tag, loc, prio) {
+		s.freeSlot(loc)
 		return false, errFull
 	}
-	encode(s.at(loc), l, w, accessed)
-	s.count(p, &at.head, w)
-	s.releaseRecord(p, at.loc, &at.head)
+	encodeHeader(s.memoryAt(loc), l, w, accessed)
+	s.countWrite(p, &ref.header, w)
+	s.releaseRecord(p, ref.loc, &ref.header)
 	return true, nil
 }
 
-// writeLong writes a record whose value is kept in pieces. It fills them
-// without the lock, which it holds when it returns as when it was called.
-func (e *Engine) writeLong(p *part, s *shard, tag uint32, l layout, w *store.Write, terms *found, accessed uint32, r right) error {
-	loc, ok := s.allocLong(l, w.Record.Len(), r)
+// writeFragmented writes a record whose payload needs several slots. It is called and returns with
+// the shard's lock held, but releases the lock while it copies the payload.
+func (e *Engine) writeFragmented(p *partition, s *shard, tag uint32, l layout, w *store.Write, terms *termUpdate, accessed uint32, prio allocPriority) error {
+	loc, ok := s.allocFragmented(l, w.Record.Len(), prio)
 	if !ok {
 		return errFull
 	}
-	v := s.view
+	v := s.memoryView
 	s.mu.Unlock()
-	v.fillLong(loc, l, w, accessed)
+	v.fillFragments(loc, l, w, accessed)
 	s.mu.Lock()
-	at, f := s.find(p, tag, w.Bucket, w.Key)
-	err := s.expected(w, &at, f)
+	// The record may have changed while the lock was released.
+	ref, status := s.findRecord(p, tag, w.Bucket, w.Key)
+	err := s.checkPrecondition(w, &ref, status)
 	if err == nil {
-		if f != absent {
-			terms.without(w, &at.head)
+		if status != keyAbsent {
+			terms.diffAgainst(w, &ref.header)
 		}
-		err = e.enter(s, terms, w.Hash, r)
+		err = e.insertTerms(s, terms, w.Hash, prio)
 	}
 	switch {
 	case err != nil:
-	case f != present:
-		if !s.insert(p, tag, loc, r) {
+	case status != keyPresent:
+		if !s.insertEntry(p, tag, loc, prio) {
 			err = errFull
 			break
 		}
-		s.count(p, nil, w)
-		if f == unknown {
-			s.bury(p, tag, w.Bucket, w.Hash, w.Key, loc)
+		s.countWrite(p, nil, w)
+		if status == keyUnknown {
+			s.removeCorruptEntries(p, tag, w.Bucket, w.Hash, w.Key, loc)
 		}
 	default:
-		if !s.replace(p, at, tag, loc, r) {
+		if !s.replaceEntry(p, ref, tag, loc, prio) {
 			err = errFull
 			break
 		}
-		s.count(p, &at.head, w)
-		s.releaseRecord(p, at.loc, &at.head)
+		s.countWrite(p, &ref.header, w)
+		s.releaseRecord(p, ref.loc, &ref.header)
 	}
 	if err != nil {
-		h, ok := parse(s.at(loc))
+		h, ok := parseHeader(s.memoryAt(loc))
 		if !ok {
 			panic("memory: a record just written cannot be read")
 		}
@@ -196,65 +197,65 @@ func (e *Engine) writeLong(p *part, s *shard, tag uint32, l layout, w *store.Wri
 	return err
 }
 
-// allocLong takes a slot for the head of a record, and one for each piece of
-// its n bytes, and notes those in the head.
-func (s *shard) allocLong(l layout, n int, r right) (loc uint32, ok bool) {
-	if loc, ok = s.alloc(l.size, r, true); !ok {
+// allocFragmented allocates a header slot and the fragments for n bytes, and stores the fragments'
+// locs in the header.
+func (s *shard) allocFragmented(l layout, n int, prio allocPriority) (loc uint32, ok bool) {
+	if loc, ok = s.allocSlot(l.size, prio, true); !ok {
 		return 0, false
 	}
 	le := binary.LittleEndian
-	first := l.piecesAt() + 4
-	for at := first; n > 0; at += 4 {
-		piece, ok := s.alloc(pieceLen(n), r, true)
+	first := l.fragmentsOffset() + 4
+	for off := first; n > 0; off += 4 {
+		fragment, ok := s.allocSlot(fragmentLen(n), prio, true)
 		if !ok {
-			for ; at > first; at -= 4 {
-				s.free(le.Uint32(s.at(loc)[at-4:]))
+			for ; off > first; off -= 4 {
+				s.freeSlot(le.Uint32(s.memoryAt(loc)[off-4:]))
 			}
-			s.free(loc)
+			s.freeSlot(loc)
 			return 0, false
 		}
-		le.PutUint32(s.at(loc)[at:], piece)
-		n -= pieceLen(n)
+		le.PutUint32(s.memoryAt(loc)[off:], fragment)
+		n -= fragmentLen(n)
 	}
 	return loc, true
 }
 
-// fillLong writes head and pieces.
-func (v *view) fillLong(loc uint32, l layout, w *store.Write, accessed uint32) {
+// fillFragments writes the payload and then the header.
+func (v *memoryView) fillFragments(loc uint32, l layout, w *store.Write, accessed uint32) {
 	le := binary.LittleEndian
-	slot := v.at(loc)
-	at := l.piecesAt()
-	value, tail := w.Record.Item.Value, w.Record.CausalMeta
-	le.PutUint32(slot[at:], crc32.Update(crc32.Checksum(value, castagnoli), castagnoli, tail))
-	for len(value)+len(tail) > 0 {
-		at += 4
-		piece := v.at(le.Uint32(slot[at:]))[:pieceLen(len(value)+len(tail))]
-		n := copy(piece, value)
-		value, tail = value[n:], tail[copy(piece[n:], tail):]
+	slot := v.memoryAt(loc)
+	off := l.fragmentsOffset()
+	value, meta := w.Record.Item.Value, w.Record.CausalMeta
+	le.PutUint32(slot[off:], crc32.Update(crc32.Checksum(value, castagnoli), castagnoli, meta))
+	for len(value)+len(meta) > 0 {
+		off += 4
+		fragment := v.memoryAt(le.Uint32(slot[off:]))[:fragmentLen(len(value)+len(meta))]
+		n := copy(fragment, value)
+		value, meta = value[n:], meta[copy(fragment[n:], meta):]
 	}
-	encode(slot, l, w, accessed)
+	encodeHeader(slot, l, w, accessed)
 }
 
-// releaseRecord gives back the slots of a record as soon as nobody reads them.
-func (s *shard) releaseRecord(p *part, loc uint32, h *head) {
-	if h.inPieces() {
-		locs, _ := h.locs()
+// releaseRecord frees a record's slots now, or once the current pins are gone.
+func (s *shard) releaseRecord(p *partition, loc uint32, h *header) {
+	if h.isFragmented() {
+		locs, _ := h.fragmentLocs()
 		for ; len(locs) > 0; locs = locs[4:] {
-			s.release(p, binary.LittleEndian.Uint32(locs))
+			s.releaseSlot(p, binary.LittleEndian.Uint32(locs))
 		}
 	}
-	s.release(p, loc)
+	s.releaseSlot(p, loc)
 }
 
-// freeRecord gives back the slots of a record that nobody has seen.
-func (s *shard) freeRecord(loc uint32, h *head) {
-	s.releaseRecord(&part{}, loc, h)
+// freeRecord immediately frees a record that was never visible to readers.
+func (s *shard) freeRecord(loc uint32, h *header) {
+	s.releaseRecord(&partition{}, loc, h)
 }
 
-// count counts a write of w in place of old, which may be nil.
-func (s *shard) count(p *part, old *head, w *store.Write) {
+// countWrite updates the counts for a write that replaces old, which may be nil.
+func (s *shard) countWrite(p *partition, old *header, w *store.Write) {
 	if old != nil {
-		s.discount(p, old)
+		s.uncountRecord(p, old)
 	}
 	s.writes++
 	d := countOf(w.Record.Kind(), len(w.Key)+w.Record.Len())
@@ -262,9 +263,8 @@ func (s *shard) count(p *part, old *head, w *store.Write) {
 	s.counts.add(d)
 }
 
-// discount forgets a record in the counts.
-func (s *shard) discount(p *part, h *head) {
-	d := countOf(h.kind(), h.keyLen+h.length)
+func (s *shard) uncountRecord(p *partition, h *header) {
+	d := countOf(h.kind(), h.keyLen+h.payloadLen)
 	p.counts.sub(d)
 	s.counts.sub(d)
 }

@@ -6,5 +6,5 @@ import "golang.org/x/sys/unix"
 
 const mapFlags = unix.MAP_ANON | unix.MAP_PRIVATE
 
-// preferLarge does nothing: there is no asking for large pages here.
-func preferLarge([]byte) {}
+// adviseHugePages does nothing, because these systems have no such advice.
+func adviseHugePages([]byte) {}

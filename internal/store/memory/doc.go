@@ -1,0 +1,24 @@
+// Package memory implements an in-memory store.Engine for tens of GB of small records. Records and
+// indexes live in mapped memory outside the Go heap, so the garbage collector does not scan them.
+//
+// # Structure
+//
+// A bucket consists of one or more partitions, and each partition belongs to one shard. A shard is
+// a slab allocator: it takes 64 KiB pages from the engine's pool and divides each into slots of one
+// size. A slot holds a record (record.go), a fragment of a long value, one of a partition's hash
+// tables (hash_table.go) or a leaf of secondary index entries (terms.go).
+//
+// # Invariants
+//
+//   - Records have checksums, and hash table entries have a parity bit. A lookup that is affected
+//     by corruption returns store.ErrCorrupt and never reports the key as absent.
+//   - Part of the memory limit is reserved for deletes and repairs, so a full store can shrink.
+//   - Scans, snapshots and reads of long values copy data without the shard's lock. They pin the
+//     partition first (pins.go), which keeps its slots from being overwritten or reused.
+//
+// # Locking
+//
+// The package starts no goroutines. A shard's mutex guards its slabs, partitions and index entries.
+// DropBucket and Snapshot lock all shards of a bucket in ascending order. The pool's mutex is
+// acquired after a shard's. The indexer's callbacks may run with a shard's mutex held.
+package memory
