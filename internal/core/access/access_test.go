@@ -53,7 +53,7 @@ func TestGrants(t *testing.T) {
 		{"monitor as an operator", newGrant(Operate).Has(Monitor), true},
 		{"operate as a monitor", newGrant(Monitor).Has(Operate), false},
 		{"read as an operator", newGrant(Operate).AllowsKey(Read, []byte("k")), false},
-		{"read with no right", none.AllowsKey(Read, []byte("k")), false},
+		{"read without permission", none.AllowsKey(Read, []byte("k")), false},
 		{"everything", FullAccess.Has(Read|Write|Monitor|Operate) && FullAccess.AllowsAllKeys(Write), true},
 	} {
 		if test.got != test.want {
