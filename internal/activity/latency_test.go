@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Each duration is in the slot that holds it.
-func TestSlots(t *testing.T) {
+// A slot's midpoint is within 7% of the latencies in it.
+func TestHistogramAccuracy(t *testing.T) {
 	for d := time.Microsecond; d < 8*time.Second; d += d/50 + 1 {
 		if got := slotMidpoint(LatencySlot(d)); float64(got) < 0.93*float64(d) && d > 10*time.Microsecond || float64(got) > 1.07*float64(d) && d > 10*time.Microsecond {
 			t.Fatalf("%v is counted as %v", d, got)
@@ -17,15 +17,14 @@ func TestSlots(t *testing.T) {
 		c[LatencySlot(time.Duration(i+1)*time.Millisecond)]++
 	}
 	if p := c.P99(); p < 920*time.Millisecond || p > 1060*time.Millisecond {
-		t.Errorf("the slowest hundredth of 1 ms to 1 s takes %v", p)
+		t.Errorf("got p99 %v, want about 990ms", p)
 	}
 	if LatencySlot(-1) != 0 || LatencySlot(1<<62) != LatencySlots-1 {
-		t.Error("what cannot be is not counted")
+		t.Error("out-of-range latencies are not clamped to the first and last slots")
 	}
 }
 
-// Counting costs no memory.
-func TestCountingAllocatesNothing(t *testing.T) {
+func TestLatenciesRecordWithoutAllocating(t *testing.T) {
 	var l Latencies
 	if n := testing.AllocsPerRun(100, func() { l.End(l.Start(true)) }); n != 0 {
 		t.Errorf("%v allocations", n)
@@ -34,7 +33,7 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	before := l.Snapshot(Writes)
 	b := l.Start(true)
 	if l.InFlight() != 1 {
-		t.Error("who waits is not counted")
+		t.Error("the running batch is not counted as in flight")
 	}
 	l.End(b)
 	now := l.Snapshot(Writes)
@@ -43,8 +42,8 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkCounting is what it costs to see what a batch takes.
-func BenchmarkCounting(b *testing.B) {
+// BenchmarkLatencies measures the cost of timing a batch.
+func BenchmarkLatencies(b *testing.B) {
 	var l Latencies
 	b.RunParallel(func(p *testing.PB) {
 		for p.Next() {

@@ -10,16 +10,15 @@ import (
 	"unkai"
 )
 
-// names are the keys of what was told, in order.
-func names(all []HotKey) (out []string) {
+func keyNames(all []HotKey) (out []string) {
 	for _, k := range all {
 		out = append(out, string(k.Key))
 	}
 	return out
 }
 
-// ask asks for keys by batches, each key so many times.
-func ask(k *KeyTracker, times map[string]int) {
+// recordKeys records each key the given number of times.
+func recordKeys(k *KeyTracker, times map[string]int) {
 	for key, n := range times {
 		for range n {
 			k.RecordOps([]unkai.Op{{Key: []byte(key)}})
@@ -27,33 +26,31 @@ func ask(k *KeyTracker, times map[string]int) {
 	}
 }
 
-// While there are few operations all are counted.
 func TestFewOperationsAreCountedExactly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k KeyTracker
 		if got := k.Hottest(); got == nil || len(got) != 0 {
-			t.Errorf("%v at first", got)
+			t.Errorf("got %v, want an empty non-nil list", got)
 		}
-		ask(&k, map[string]int{"a": 20, "b": 40, "c": few - 1})
+		recordKeys(&k, map[string]int{"a": 20, "b": 40, "c": minKeySamples - 1})
 		k.RecordRead([]byte("b"))
 		time.Sleep(2 * time.Second)
-		if got := k.Hottest(); fmt.Sprint(names(got)) != "[b a]" || got[0].Rate != 20.5 || got[1].Rate != 10 {
+		if got := k.Hottest(); fmt.Sprint(keyNames(got)) != "[b a]" || got[0].Rate != 20.5 || got[1].Rate != 10 {
 			t.Errorf("%s", fmt.Sprint(got))
 		}
 		time.Sleep(window)
-		ask(&k, map[string]int{"a": 100})
-		if got := k.Hottest(); fmt.Sprint(names(got)) != "[a b]" || got[0].Rate != 10 {
+		recordKeys(&k, map[string]int{"a": 100})
+		if got := k.Hottest(); fmt.Sprint(keyNames(got)) != "[a b]" || got[0].Rate != 10 {
 			t.Errorf("a window later: %v", got)
 		}
 		time.Sleep(2 * window)
 		if got := k.Hottest(); len(got) != 0 {
-			t.Errorf("%v, long after", got)
+			t.Errorf("got %v after two windows, want none", got)
 		}
 	})
 }
 
-// Among many keys of which each is asked for now and then, the hot ones are found, and how hot
-// they are; no other one is taken for hot. Meanwhile few operations are looked at.
+// Among many cold keys, the tracker finds exactly the hot ones and their rates from a small sample.
 func TestHotKeysAreFoundAmongMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k KeyTracker
@@ -71,27 +68,26 @@ func TestHotKeysAreFoundAmongMany(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		got := k.Hottest()
-		if fmt.Sprint(names(got)) != "[hottest hot]" {
-			t.Fatalf("%s", fmt.Sprint(names(got)))
+		if fmt.Sprint(keyNames(got)) != "[hottest hot]" {
+			t.Fatalf("%s", fmt.Sprint(keyNames(got)))
 		}
 		for i, want := range []float64{operations / 16, operations / 32} {
 			if got[i].Rate < want/2 || got[i].Rate > want*2 {
 				t.Errorf("%s: %.0f operations a second, want about %.0f", got[i].Key, got[i].Rate, want)
 			}
 		}
-		if k.now.samples > 16*enough || len(k.now.counters) != maxCounters {
-			t.Errorf("%d samples, %d counters", k.now.samples, len(k.now.counters))
+		if k.current.samples > 16*targetSamples || len(k.current.counters) != maxCounters {
+			t.Errorf("%d samples, %d counters", k.current.samples, len(k.current.counters))
 		}
 		time.Sleep(window)
 		k.Hottest()
-		if skip := k.skip.Load() + 1; operations/skip > enough || operations/skip < enough/2 {
-			t.Errorf("then one of %d operations is looked at", skip)
+		if interval := k.sampleMask.Load() + 1; operations/interval > targetSamples || operations/interval < targetSamples/2 {
+			t.Errorf("the next window samples one in %d operations", interval)
 		}
 	})
 }
 
-// BenchmarkRan is what counting costs a batch.
-func BenchmarkRan(b *testing.B) {
+func BenchmarkRecordOps(b *testing.B) {
 	for _, batch := range []int{1, 16} {
 		b.Run(fmt.Sprint(batch), func(b *testing.B) {
 			var k KeyTracker

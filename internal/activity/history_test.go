@@ -2,11 +2,10 @@ package activity
 
 import "testing"
 
-// An hour of samples is kept, in order.
-func TestHour(t *testing.T) {
+func TestHistoryKeepsLastHourInOrder(t *testing.T) {
 	var h History
 	if got := h.All(); got.Samples == nil || len(got.Samples) != 0 {
-		t.Errorf("%+v at first", got)
+		t.Errorf("got %+v, want an empty non-nil list", got)
 	}
 	for i := range int64(maxSamples + 5) {
 		h.Add(Sample{i}, 1000*i)

@@ -1,0 +1,49 @@
+package activity
+
+import "sync"
+
+// History keeps the samples of the last hour. The zero value is ready to use, and it is safe for
+// concurrent use.
+type History struct {
+	mu      sync.Mutex
+	samples []Sample // A ring buffer once it is full
+	next    int
+	endedAt int64
+}
+
+const (
+	// SampleSeconds is the length of a sample's interval.
+	SampleSeconds = 10
+	maxSamples    = 3600 / SampleSeconds
+)
+
+// Sample holds the figures of one interval: the reads, writes and failures of this node's clients,
+// then the p99 latencies of the reads and writes that it coordinated. Latencies are in
+// microseconds, or 0 if there were no operations.
+type Sample [5]int64
+
+// Samples holds up to an hour of samples. The last one ended at EndedAt, in Unix milliseconds.
+type Samples struct {
+	EndedAt int64    `json:"ended"`
+	Samples []Sample `json:"samples"`
+}
+
+// Add appends a sample that ended at endedAt, in Unix milliseconds.
+func (h *History) Add(s Sample, endedAt int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.endedAt = endedAt
+	if len(h.samples) < maxSamples {
+		h.samples = append(h.samples, s)
+		return
+	}
+	h.samples[h.next] = s
+	h.next = (h.next + 1) % maxSamples
+}
+
+// All returns the samples of the last hour, oldest first.
+func (h *History) All() Samples {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return Samples{h.endedAt, append(append([]Sample{}, h.samples[h.next:]...), h.samples[:h.next]...)}
+}

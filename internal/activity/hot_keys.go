@@ -1,0 +1,169 @@
+package activity
+
+import (
+	"bytes"
+	"cmp"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// KeyTracker estimates the request rates of the hottest keys. It samples operations at a rate that
+// falls as the load rises. It counts keys with the Space-Saving algorithm, in which a new key takes
+// over the smallest counter. The zero value is ready to use, and it is safe for concurrent use.
+type KeyTracker struct {
+	sampleMask atomic.Uint32 // One in sampleMask+1 operations is sampled; that is a power of two
+
+	mu                sync.Mutex
+	current, previous sketch
+	nextHalving       int // Value of current.samples at which the sampling rate halves
+}
+
+// sketch holds the counters of one window.
+type sketch struct {
+	start      time.Time
+	samples    int
+	operations uint64
+	counters   []counter
+}
+
+type counter struct {
+	hash       uint64
+	key        []byte
+	samples    int
+	operations uint64
+	upperBound uint64 // Includes the counts of the keys that had this counter before
+}
+
+const (
+	// maxCounters limits memory and defines a hot key: one with more than 1/maxCounters of the
+	// operations. Space-Saving always finds such a key.
+	maxCounters = 128
+	// window is how often the sketches rotate. A sample is retained for one to two windows.
+	window = 10 * time.Second
+	// targetSamples per window give sufficient accuracy.
+	targetSamples = 2048
+	// minKeySamples is the number of samples below which a key is not reported.
+	minKeySamples = 8
+	// maxHotKeys limits the keys that Hottest returns.
+	maxHotKeys = 32
+)
+
+var seed = maphash.MakeSeed()
+
+// RecordOps samples completed operations.
+func (k *KeyTracker) RecordOps(ops []unkai.Op) {
+	mask := k.sampleMask.Load()
+	for i := int(rand.Uint32() & mask); i < len(ops); i += int(mask) + 1 {
+		k.recordSample(ops[i].Key, uint64(mask)+1)
+	}
+}
+
+// RecordRead samples a read that reached this node's replica without a coordinator.
+func (k *KeyTracker) RecordRead(key []byte) {
+	if mask := k.sampleMask.Load(); rand.Uint32()&mask == 0 {
+		k.recordSample(key, uint64(mask)+1)
+	}
+}
+
+// recordSample records a sample that represents the given number of operations.
+func (k *KeyTracker) recordSample(key []byte, operations uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.rotateWindow(time.Now())
+	k.current.addSample(maphash.Bytes(seed, key), key, operations)
+	if k.current.samples >= k.nextHalving {
+		k.nextHalving += targetSamples
+		k.sampleMask.Store(2*k.sampleMask.Load() + 1)
+	}
+}
+
+// rotateWindow starts a new window if the current one has ended, and sets the sampling rate from
+// its load.
+func (k *KeyTracker) rotateWindow(now time.Time) {
+	age := now.Sub(k.current.start)
+	if age < window {
+		return
+	}
+	k.sampleMask.Store(0)
+	for k.current.operations/uint64(k.sampleMask.Load()+1) > targetSamples && age < 2*window {
+		k.sampleMask.Store(2*k.sampleMask.Load() + 1)
+	}
+	k.current, k.previous = k.previous, k.current
+	if age >= 2*window {
+		k.previous.reset(now)
+	}
+	k.current.reset(now)
+	k.nextHalving = targetSamples
+}
+
+func (s *sketch) reset(now time.Time) {
+	s.start, s.samples, s.operations, s.counters = now, 0, 0, s.counters[:0]
+}
+
+func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
+	s.samples++
+	s.operations += operations
+	victim := 0
+	for i := range s.counters {
+		c := &s.counters[i]
+		if c.hash == hash && bytes.Equal(c.key, key) {
+			c.samples++
+			c.operations += operations
+			c.upperBound += operations
+			return
+		}
+		if c.upperBound < s.counters[victim].upperBound {
+			victim = i
+		}
+	}
+	if len(s.counters) < maxCounters {
+		victim = len(s.counters)
+		s.counters = slices.Grow(s.counters, 1)[:victim+1]
+		s.counters[victim].upperBound = 0
+	}
+	c := &s.counters[victim]
+	c.hash, c.key, c.samples, c.operations, c.upperBound = hash, append(c.key[:0], key...), 1, operations, c.upperBound+operations
+}
+
+// HotKey is a key and its operations per second.
+type HotKey struct {
+	Key  []byte  `json:"key"`
+	Rate float64 `json:"rate"`
+}
+
+// Hottest returns the recent hot keys, hottest first.
+func (k *KeyTracker) Hottest() []HotKey {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := time.Now()
+	k.rotateWindow(now)
+	seconds := max(1, now.Sub(k.previous.start).Seconds())
+	all, operations := map[string]counter{}, k.current.operations+k.previous.operations
+	for _, s := range []*sketch{&k.current, &k.previous} {
+		for _, c := range s.counters {
+			sum := all[string(c.key)]
+			sum.samples += c.samples
+			sum.operations += c.operations
+			all[string(c.key)] = sum
+		}
+	}
+	out := []HotKey{}
+	for key, c := range all {
+		if c.samples >= minKeySamples && c.operations*maxCounters >= operations {
+			out = append(out, HotKey{[]byte(key), float64(c.operations) / seconds})
+		}
+	}
+	return TopKeys(out, maxHotKeys)
+}
+
+// TopKeys sorts all by descending rate and returns at most limit keys.
+func TopKeys(all []HotKey, limit int) []HotKey {
+	slices.SortFunc(all, func(a, b HotKey) int { return cmp.Or(cmp.Compare(b.Rate, a.Rate), bytes.Compare(a.Key, b.Key)) })
+	return all[:min(len(all), limit)]
+}

@@ -1,0 +1,87 @@
+package activity
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// SlowLog keeps the most recent slow and failed operations. The zero value is ready to use, and it
+// is safe for concurrent use.
+type SlowLog struct {
+	threshold atomic.Int64 // Nanoseconds; 0 means defaultSlowThreshold
+
+	mu      sync.Mutex
+	entries []SlowOp // A ring buffer once it is full
+	next    int
+}
+
+const (
+	defaultSlowThreshold = 100 * time.Millisecond
+	maxSlowOps           = 64
+)
+
+// SlowOp describes a slow or failed operation.
+type SlowOp struct {
+	EndedAt  int64  `json:"at"` // Unix milliseconds
+	Key      []byte `json:"key"`
+	Kind     string `json:"kind"`
+	Duration int64  `json:"took,omitempty"` // Milliseconds; 0 if unknown
+	Timings
+	InDoubt bool   `json:"doubt,omitempty"`
+	Error   string `json:"error,omitempty"` // Empty on success
+}
+
+// Timings breaks down an operation's latency, as far as it is known. Durations are in milliseconds.
+type Timings struct {
+	Queue      int64        `json:"queue,omitempty"`    // Waiting for earlier operations on the key
+	Store      int64        `json:"store,omitempty"`    // Local store: the read, or the write on a single node
+	Replicas   int64        `json:"replicas,omitempty"` // Waiting for a quorum
+	LastNode   unkai.NodeID `json:"last,omitempty"`     // The last replica to respond, or the remote coordinator
+	RoundTrips int          `json:"asked,omitempty"`    // Round trips to the replicas
+	Forwarded  bool         `json:"away,omitempty"`     // Another node coordinated it and did not log it as slow
+}
+
+// Threshold returns the latency at which an operation counts as slow.
+func (s *SlowLog) Threshold() time.Duration {
+	return time.Duration(cmp.Or(s.threshold.Load(), int64(defaultSlowThreshold)))
+}
+
+// SetThreshold changes the threshold until the node restarts.
+func (s *SlowLog) SetThreshold(d time.Duration) { s.threshold.Store(int64(d)) }
+
+// Record logs a slow or failed operation and sets res.Noted.
+func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration, timings Timings) {
+	res.Noted = true
+	entry := SlowOp{EndedAt: time.Now().UnixMilli(), Key: bytes.Clone(op.Key), Kind: op.Kind.String(), Duration: duration.Milliseconds(), Timings: timings, InDoubt: res.Status == unkai.InDoubt}
+	if res.Err != nil {
+		entry.Error = res.Err.Error()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.entries) < maxSlowOps {
+		s.entries = append(s.entries, entry)
+		return
+	}
+	s.entries[s.next] = entry
+	s.next = (s.next + 1) % maxSlowOps
+}
+
+// AnyLogged reports whether any of the results has been recorded in a slow log.
+func AnyLogged(results []unkai.Result) bool {
+	return slices.ContainsFunc(results, func(r unkai.Result) bool { return r.Noted })
+}
+
+// Recent returns the logged operations, newest first.
+func (s *SlowLog) Recent() []SlowOp {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := slices.Concat(s.entries[s.next:], s.entries[:s.next])
+	slices.Reverse(out)
+	return out
+}
