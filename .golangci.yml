@@ -1,5 +1,5 @@
-# What a reader should not have to look for. The style of the house is in
-# internal/architecture_test.go; this is what a tool for Go knows.
+# General Go lint rules. The rules specific to this project are in
+# internal/architecture_test.go.
 version: "2"
 
 linters:
@@ -19,7 +19,7 @@ linters:
 
   settings:
     depguard:
-      # Each outside library has one door.
+      # Each third-party library may be imported only by the packages that wrap it.
       rules:
         pebble:
           list-mode: lax
@@ -70,12 +70,12 @@ linters:
 
     errcheck:
       exclude-functions:
-        # Closing what was only read, or is being given up, says nothing new.
+        # A Close error does not matter after reading, or when a resource is abandoned.
         - (net.Conn).Close
         - (*net.TCPConn).Close
         - (net.Listener).Close
         - (io.ReadCloser).Close
-        # Never fail.
+        # These never return an error.
         - (hash.Hash).Write
         - (hash.Hash64).Write
 
@@ -101,7 +101,7 @@ linters:
 
   exclusions:
     rules:
-      # "Name: what it is" is as good a comment as "Name is …".
+      # Allow doc comments of the form "Name: description" as well as "Name is …".
       - linters: [revive]
         text: should be of the form
       - path: _test\.go

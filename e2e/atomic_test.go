@@ -8,16 +8,16 @@ import (
 	"testing"
 )
 
-// together runs work on n connections at once and waits for all.
-func together(t *testing.T, p *process, n int, work func(i int, w *wire) error) {
+// runConcurrently runs work on n connections concurrently and waits for all of them.
+func runConcurrently(t *testing.T, p *process, n int, work func(i int, conn *rawConn) error) {
 	t.Helper()
-	wires := make([]*wire, n)
-	for i := range wires {
-		wires[i] = connect(t, p)
+	conns := make([]*rawConn, n)
+	for i := range conns {
+		conns[i] = connect(t, p)
 	}
 	errs := make(chan error, n)
-	for i, w := range wires {
-		go func() { errs <- work(i, w) }()
+	for i, conn := range conns {
+		go func() { errs <- work(i, conn) }()
 	}
 	var err error
 	for range n {
@@ -28,41 +28,40 @@ func together(t *testing.T, p *process, n int, work func(i int, w *wire) error) 
 	}
 }
 
-// reply sends a request and returns the only line of its answer.
-func (w *wire) reply(format string, args ...any) (string, error) {
-	units, err := w.exchange(fmt.Appendf(nil, format, args...))
+// requestOne sends a request that must have exactly one reply, and returns that reply.
+func (conn *rawConn) requestOne(format string, args ...any) (string, error) {
+	replies, err := conn.roundTrip(fmt.Appendf(nil, format, args...))
 	if err != nil {
 		return "", err
 	}
-	if len(units) != 1 {
-		return "", fmt.Errorf("%q was answered with %q", format, units)
+	if len(replies) != 1 {
+		return "", fmt.Errorf("%q: got %q, want one reply", format, replies)
 	}
-	return units[0].String(), nil
+	return replies[0].String(), nil
 }
 
-// unexpected is the error of an answer that must not be.
-func unexpected(reply string) error { return fmt.Errorf("unexpected answer %q", reply) }
+func unexpectedReply(reply string) error { return fmt.Errorf("unexpected reply %q", reply) }
 
 const (
-	crowd = 64 // connections
-	times = 50 // that each does something
+	numConns   = 64
+	opsPerConn = 50
 )
 
-// incr from many connections loses nothing and repeats nothing.
+// Concurrent increments are neither lost nor applied twice.
 func TestIncrementsAreExact(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
-		w := connect(t, p)
-		w.want(t, "set n 0 0 1\r\n0\r\n", "STORED")
-		results := make(chan string, crowd*times)
-		together(t, p, crowd, func(i int, w *wire) error {
-			for j := range times {
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
+		conn := connect(t, p)
+		conn.expectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
+		results := make(chan string, numConns*opsPerConn)
+		runConcurrently(t, p, numConns, func(i int, conn *rawConn) error {
+			for j := range opsPerConn {
 				request := "incr n 1\r\n"
 				if (i+j)%2 == 0 {
 					request = "ma n v\r\n"
 				}
-				r, err := w.reply("%s", request)
+				r, err := conn.requestOne("%s", request)
 				if err != nil {
 					return err
 				}
@@ -77,25 +76,25 @@ func TestIncrementsAreExact(t *testing.T) {
 		seen := map[string]bool{}
 		for r := range results {
 			if seen[r] {
-				t.Errorf("two clients were told %q", r)
+				t.Errorf("two clients received %q", r)
 			}
 			seen[r] = true
 		}
-		w.want(t, "get n\r\n", fmt.Sprintf("VALUE n 0 %d\n%d\nEND", len(strconv.Itoa(crowd*times)), crowd*times))
+		conn.expectReply(t, "get n\r\n", fmt.Sprintf("VALUE n 0 %d\n%d\nEND", len(strconv.Itoa(numConns*opsPerConn)), numConns*opsPerConn))
 	})
 }
 
-// A loop of gets and cas on one key from many connections counts exactly.
+// Concurrent read and cas loops on one key lose no update.
 func TestCASLoopIsExact(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
-		w := connect(t, p)
-		w.want(t, "set n 0 0 1\r\n0\r\n", "STORED")
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
+		conn := connect(t, p)
+		conn.expectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
 		const rounds = 10
-		together(t, p, crowd, func(_ int, w *wire) error {
+		runConcurrently(t, p, numConns, func(_ int, conn *rawConn) error {
 			for done := 0; done < rounds; {
-				r, err := w.reply("mg n v c\r\n")
+				r, err := conn.requestOne("mg n v c\r\n")
 				if err != nil {
 					return err
 				}
@@ -106,51 +105,50 @@ func TestCASLoopIsExact(t *testing.T) {
 					return err
 				}
 				next := strconv.Itoa(n + 1)
-				r, err = w.reply("cas n 0 0 %d %s\r\n%s\r\n", len(next), unique, next)
+				r, err = conn.requestOne("cas n 0 0 %d %s\r\n%s\r\n", len(next), unique, next)
 				switch {
 				case err != nil:
 					return err
 				case r == "STORED":
 					done++
 				case r != "EXISTS":
-					return unexpected(r)
+					return unexpectedReply(r)
 				}
 			}
 			return nil
 		})
-		w.want(t, "mg n v\r\n", fmt.Sprintf("VA 3\n%d", crowd*rounds))
+		conn.expectReply(t, "mg n v\r\n", fmt.Sprintf("VA 3\n%d", numConns*rounds))
 	})
 }
 
-// Without anybody else on the key, cas never answers EXISTS, however busy the
-// server is.
-func TestCASIsNeverFalse(t *testing.T) {
+// An uncontended cas never returns EXISTS, however busy the server is.
+func TestUncontendedCASSucceeds(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
-		together(t, p, crowd, func(i int, w *wire) error {
-			r, err := w.reply("ms k%d 1 c\r\n0\r\n", i)
-			for range times {
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
+		runConcurrently(t, p, numConns, func(i int, conn *rawConn) error {
+			r, err := conn.requestOne("ms k%d 1 c\r\n0\r\n", i)
+			for range opsPerConn {
 				if err != nil {
 					return err
 				}
 				unique, ok := strings.CutPrefix(r, "HD c")
 				if !ok {
-					return unexpected(r)
+					return unexpectedReply(r)
 				}
-				r, err = w.reply("ms k%d 1 C%s c\r\n1\r\n", i, unique)
+				r, err = conn.requestOne("ms k%d 1 C%s c\r\n1\r\n", i, unique)
 			}
 			return err
 		})
 	})
 }
 
-// Of many adds one wins, of many deletes one, of many vivifying mg one, again
-// and again.
-func TestOneWins(t *testing.T) {
+// Exactly one client wins each race of adds, deletes, or mg commands that create or refresh an
+// item.
+func TestRacingCommandsHaveOneWinner(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
 		for _, race := range []struct{ name, prepare, request, win, lose string }{
 			{"add", "", "add KEY 0 0 1\r\nx\r\n", "STORED", "NOT_STORED"},
 			{"ms E", "", "ms KEY 1 ME\r\nx\r\n", "HD", "NS"},
@@ -161,22 +159,22 @@ func TestOneWins(t *testing.T) {
 		} {
 			t.Run(race.name, func(t *testing.T) {
 				const rounds = 10
-				w := connect(t, p)
+				conn := connect(t, p)
 				key := func(round int) string { return fmt.Sprintf("%s-%d", strings.ReplaceAll(race.name, " ", "-"), round) }
 				for round := range rounds {
-					w.ask(t, strings.ReplaceAll(race.prepare, "KEY", key(round)))
+					conn.mustRequest(t, strings.ReplaceAll(race.prepare, "KEY", key(round)))
 				}
-				wins := make(chan int, crowd*rounds)
-				together(t, p, crowd, func(_ int, w *wire) error {
+				wins := make(chan int, numConns*rounds)
+				runConcurrently(t, p, numConns, func(_ int, conn *rawConn) error {
 					for round := range rounds {
-						r, err := w.reply("%s", strings.ReplaceAll(race.request, "KEY", key(round)))
+						r, err := conn.requestOne("%s", strings.ReplaceAll(race.request, "KEY", key(round)))
 						switch {
 						case err != nil:
 							return err
 						case r == race.win:
 							wins <- round
 						case r != race.lose:
-							return unexpected(r)
+							return unexpectedReply(r)
 						}
 					}
 					return nil
@@ -196,44 +194,43 @@ func TestOneWins(t *testing.T) {
 	})
 }
 
-// Commands of all kinds on one key are one sequence: every token that was
-// appended or prepended is there once, whatever happened between.
+// Different commands on one key are serialized: every appended or prepended token appears once.
 func TestMixedCommandsAreAtomic(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
-		w := connect(t, p)
-		w.want(t, "set k 5 0 1\r\n|\r\n", "STORED")
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
+		conn := connect(t, p)
+		conn.expectReply(t, "set k 5 0 1\r\n|\r\n", "STORED")
 		const writers, each = 16, 20
-		together(t, p, writers, func(i int, w *wire) error {
+		runConcurrently(t, p, writers, func(i int, conn *rawConn) error {
 			for j := range each {
 				token := fmt.Sprintf("%d.%d;", i, j)
 				var r string
 				var err error
 				switch (i + j) % 4 {
 				case 0:
-					r, err = w.reply("append k 0 0 %d\r\n%s\r\n", len(token), token)
+					r, err = conn.requestOne("append k 0 0 %d\r\n%s\r\n", len(token), token)
 				case 1:
-					r, err = w.reply("prepend k 0 0 %d\r\n%s\r\n", len(token), token)
+					r, err = conn.requestOne("prepend k 0 0 %d\r\n%s\r\n", len(token), token)
 				case 2:
-					r, err = w.reply("ms k %d MA\r\n%s\r\n", len(token), token)
+					r, err = conn.requestOne("ms k %d MA\r\n%s\r\n", len(token), token)
 				default:
-					r, err = w.reply("touch k 1000\r\nms k %d MP q\r\n%s\r\n", len(token), token)
+					r, err = conn.requestOne("touch k 1000\r\nms k %d MP q\r\n%s\r\n", len(token), token)
 				}
 				if err != nil {
 					return err
 				}
 				if r != "STORED" && r != "HD" && r != "TOUCHED" {
-					return unexpected(r)
+					return unexpectedReply(r)
 				}
 			}
 			return nil
 		})
-		units, err := w.exchange([]byte("get k\r\n"))
-		if err != nil || len(units) != 2 || !strings.HasPrefix(units[0].line, "VALUE k 5 ") {
-			t.Fatalf("get k was answered with %v, %v", units, err)
+		replies, err := conn.roundTrip([]byte("get k\r\n"))
+		if err != nil || len(replies) != 2 || !strings.HasPrefix(replies[0].line, "VALUE k 5 ") {
+			t.Fatalf("get k: got %v, %v", replies, err)
 		}
-		tokens := strings.Split(strings.Replace(strings.TrimSuffix(string(units[0].value), "\r\n"), "|", "", 1), ";")
+		tokens := strings.Split(strings.Replace(strings.TrimSuffix(string(replies[0].value), "\r\n"), "|", "", 1), ";")
 		seen := map[string]int{}
 		for _, token := range tokens {
 			if token != "" {
@@ -243,7 +240,7 @@ func TestMixedCommandsAreAtomic(t *testing.T) {
 		for i := range writers {
 			for j := range each {
 				if token := fmt.Sprintf("%d.%d", i, j); seen[token] != 1 {
-					t.Errorf("%s is there %d times", token, seen[token])
+					t.Errorf("%s appears %d times, want 1", token, seen[token])
 				}
 			}
 		}

@@ -9,35 +9,34 @@ import (
 	"time"
 )
 
-// Two servers give the same item different cas uniques. Before answers are
-// compared, each unique becomes a name, {cas1}, {cas2}, in the order in which
-// that server first showed them; and a name in a request becomes that server's
-// unique again.
+// Two servers assign different CAS uniques to the same item. Before replies are compared, each
+// unique is replaced by a placeholder ({cas1}, {cas2}, ...) in the order in which that server first
+// returned it. A placeholder in a request is replaced by that server's unique.
 
-// names are the uniques that one server has shown.
-type names struct {
-	ids     map[unique]int
+// casTable maps the CAS uniques of one server to placeholder IDs.
+type casTable struct {
+	ids     map[casUnique]int
 	numbers []uint64
-	latest  map[string][]int // ids by key, the newest last
+	latest  map[string][]int // IDs by key, newest last
 }
 
-// unique is a cas unique of a key: two keys may have the same number.
-type unique struct {
+// casUnique includes the key, because two keys may have the same number.
+type casUnique struct {
 	key    string
 	number uint64
 }
 
-func newNames() *names {
-	return &names{ids: map[unique]int{}, latest: map[string][]int{}}
+func newCASTable() *casTable {
+	return &casTable{ids: map[casUnique]int{}, latest: map[string][]int{}}
 }
 
-// name is the name of a unique. 0 is none and stays.
-func (n *names) name(key, number string) string {
+// placeholderFor returns the placeholder of a CAS unique. 0 means no unique and is left unchanged.
+func (n *casTable) placeholderFor(key, number string) string {
 	v, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || v == 0 || strconv.FormatUint(v, 10) != number {
 		return number
 	}
-	u := unique{key, v}
+	u := casUnique{key, v}
 	id, ok := n.ids[u]
 	if !ok {
 		n.numbers = append(n.numbers, v)
@@ -48,17 +47,15 @@ func (n *names) name(key, number string) string {
 	return "{cas" + strconv.Itoa(id) + "}"
 }
 
-// number is the unique with that id.
-func (n *names) number(id int) (uint64, bool) {
+func (n *casTable) uniqueByID(id int) (uint64, bool) {
 	if id < 1 || id > len(n.numbers) {
 		return 0, false
 	}
 	return n.numbers[id-1], true
 }
 
-// recent is the id of the unique of a key that is back steps before its
-// newest, 0 if there is none.
-func (n *names) recent(key string, back int) int {
+// recentID returns the ID of the key's unique that is back steps before the newest, or 0.
+func (n *casTable) recentID(key string, back int) int {
 	ids := n.latest[key]
 	if back >= len(ids) {
 		return 0
@@ -66,19 +63,19 @@ func (n *names) recent(key string, back int) int {
 	return ids[len(ids)-1-back]
 }
 
-// canonical is an answer as text that two servers must agree on, a line for a
-// line and a line for a value. key is what the request was about.
-func (n *names) canonical(key string, u unit) []string {
+// canonicalize returns a reply in a form that is comparable between servers: the reply line, and a
+// second line for the value, if any. key is the key of the request.
+func (n *casTable) canonicalize(key string, u textReply) []string {
 	f := strings.Split(u.line, " ")
 	switch f[0] {
 	case "VALUE":
 		if len(f) == 5 {
-			f[4] = n.name(f[1], f[4])
+			f[4] = n.placeholderFor(f[1], f[4])
 		}
 	case "HD", "VA", "NF", "NS", "EX", "EN":
 		for i, flag := range f {
 			if i > 0 && len(flag) > 1 && flag[0] == 'c' {
-				f[i] = "c" + n.name(key, flag[1:])
+				f[i] = "c" + n.placeholderFor(key, flag[1:])
 			}
 		}
 	case "ME":
@@ -87,15 +84,15 @@ func (n *names) canonical(key string, u unit) []string {
 			switch {
 			case !ok || i < 2:
 			case name == "cas":
-				f[i] = "cas=" + n.name(f[1], value)
+				f[i] = "cas=" + n.placeholderFor(f[1], value)
 			case name == "cls" || name == "size":
-				// What an item costs is the server's own affair.
+				// An item's slab class and size depend on the implementation.
 				f[i] = name + "=0"
 			}
 		}
 	}
 	for i := range f {
-		f[i] = encodeName(f[i])
+		f[i] = escapeField(f[i])
 	}
 	lines := []string{strings.Join(f, " ")}
 	if u.value != nil {
@@ -103,40 +100,40 @@ func (n *names) canonical(key string, u unit) []string {
 		if !ok {
 			v += "{no end of line}"
 		}
-		lines = append(lines, encode(v))
+		lines = append(lines, escapeText(v))
 	}
 	return lines
 }
 
-// encodeName is encode, save that names of uniques stay as they are.
-func encodeName(s string) string {
+// escapeField is like escapeText, but leaves a CAS placeholder unchanged.
+func escapeField(s string) string {
 	if i := strings.Index(s, "{cas"); i >= 0 && strings.HasSuffix(s, "}") {
-		return encode(s[:i]) + s[i:]
+		return escapeText(s[:i]) + s[i:]
 	}
-	return encode(s)
+	return escapeText(s)
 }
 
-// encode is s as one readable line: \xNN where a byte is not printable, and
-// {x*1000} for a long run of one byte.
-func encode(s string) string {
+// escapeText returns s as one readable line, with \xNN for an unprintable byte and {x*1000} for a
+// long run of one byte.
+func escapeText(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); {
 		run := 1
 		for i+run < len(s) && s[i+run] == s[i] {
 			run++
 		}
-		c := encodeByte(s[i], i+run == len(s))
+		c := escapeByte(s[i], i+run == len(s))
 		if run >= 20 {
 			fmt.Fprintf(&b, "{%s*%d}", c, run)
 		} else {
-			b.WriteString(strings.Repeat(encodeByte(s[i], false), run-1) + c)
+			b.WriteString(strings.Repeat(escapeByte(s[i], false), run-1) + c)
 		}
 		i += run
 	}
 	return b.String()
 }
 
-func encodeByte(c byte, last bool) string {
+func escapeByte(c byte, last bool) string {
 	switch {
 	case c == '\r':
 		return `\r`
@@ -150,12 +147,11 @@ func encodeByte(c byte, last bool) string {
 	return string(rune(c))
 }
 
-var macro = regexp.MustCompile(`\\(?:r|n|\\|x[0-9a-f]{2})|\{(?:(\\x[0-9a-f]{2}|\\[rn\\]|.)\*(\d+)|cas(\d+))\}`)
+var escapePattern = regexp.MustCompile(`\\(?:r|n|\\|x[0-9a-f]{2})|\{(?:(\\x[0-9a-f]{2}|\\[rn\\]|.)\*(\d+)|cas(\d+))\}`)
 
-// decode is what a server is to be sent for a line: the opposite of encode,
-// and {cas1} becomes that server's unique.
-func (n *names) decode(t testing.TB, s string) string {
-	return macro.ReplaceAllStringFunc(s, func(m string) string {
+// unescapeText reverses escapeText, and replaces CAS placeholders by this server's uniques.
+func (n *casTable) unescapeText(t testing.TB, s string) string {
+	return escapePattern.ReplaceAllStringFunc(s, func(m string) string {
 		switch m {
 		case `\r`:
 			return "\r"
@@ -164,7 +160,7 @@ func (n *names) decode(t testing.TB, s string) string {
 		case `\\`:
 			return `\`
 		}
-		sub := macro.FindStringSubmatch(m)
+		sub := escapePattern.FindStringSubmatch(m)
 		switch {
 		case m[0] == '\\':
 			v, err := strconv.ParseUint(m[2:], 16, 8)
@@ -174,25 +170,25 @@ func (n *names) decode(t testing.TB, s string) string {
 			return string([]byte{byte(v)})
 		case sub[3] != "":
 			id, _ := strconv.Atoi(sub[3])
-			number, ok := n.number(id)
+			number, ok := n.uniqueByID(id)
 			if !ok {
 				t.Errorf("%s: only %d uniques were seen so far", m, len(n.numbers))
 			}
 			return strconv.FormatUint(number, 10)
 		default:
 			count, _ := strconv.Atoi(sub[2])
-			return strings.Repeat(n.decode(t, sub[1]), count)
+			return strings.Repeat(n.unescapeText(t, sub[1]), count)
 		}
 	})
 }
 
-// clockSlack is how far two servers' whole seconds may lie apart.
+// clockSlack is the allowed difference between two servers' clocks, in seconds.
 const clockSlack = 2
 
-// same compares canonical lines. Seconds that remain (t, exp) or have passed
-// (l, la) may differ a little, and by what has passed while both were asked: a machine
-// that is busy may stand still between two requests. Everything else is exact.
-func same(a, b string, passed time.Duration) bool {
+// isSameReply compares canonical lines. TTLs (t, exp) and ages (l, la) may differ by clockSlack
+// plus the elapsed time, because a busy machine may stall between two requests. All other fields
+// must match exactly.
+func isSameReply(a, b string, elapsed time.Duration) bool {
 	if a == b {
 		return true
 	}
@@ -206,27 +202,27 @@ func same(a, b string, passed time.Duration) bool {
 		return false
 	}
 	for i := range f {
-		if f[i] != g[i] && !sameSeconds(f[i], g[i], clockSlack+int(passed/time.Second)) {
+		if f[i] != g[i] && !isWithinSlack(f[i], g[i], clockSlack+int(elapsed/time.Second)) {
 			return false
 		}
 	}
 	return true
 }
 
-var seconds = regexp.MustCompile(`^(t|l|exp=-?|la=)(\d+)$`)
+var secondsPattern = regexp.MustCompile(`^(t|l|exp=-?|la=)(\d+)$`)
 
-func sameSeconds(a, b string, slack int) bool {
-	x, y := seconds.FindStringSubmatch(a), seconds.FindStringSubmatch(b)
+func isWithinSlack(a, b string, slack int) bool {
+	x, y := secondsPattern.FindStringSubmatch(a), secondsPattern.FindStringSubmatch(b)
 	if x == nil || y == nil || x[1] != y[1] {
 		return false
 	}
-	m, n := remaining(x[2]), remaining(y[2])
+	m, n := parseSeconds(x[2]), parseSeconds(y[2])
 	return max(m-n, n-m) <= slack
 }
 
-// remaining is a number of seconds. What T has just put into the past, memcached
-// says in 32 bits, as a number that wrapped; it means 0.
-func remaining(s string) int {
+// parseSeconds parses a TTL or age. If the T flag has just expired an item, memcached reports a TTL
+// that has wrapped around at 32 bits. parseSeconds returns 0 for it.
+func parseSeconds(s string) int {
 	n, err := strconv.Atoi(s)
 	if err != nil || n > 1<<32-1e6 {
 		return 0
@@ -234,87 +230,84 @@ func remaining(s string) int {
 	return n
 }
 
-// difference is an answer in which unkai may differ from memcached, because
-// docs/reference/PROTOCOL.md says so.
-type difference struct {
-	why             string
-	request         *regexp.Regexp
-	theirs, instead *regexp.Regexp
+// allowedDifference is a deviation from memcached that docs/reference/PROTOCOL.md documents.
+type allowedDifference struct {
+	reason           string
+	request          *regexp.Regexp
+	memcached, unkai *regexp.Regexp
 }
 
-// differences are all there are.
-var differences = []difference{
+var allowedDifferences = []allowedDifference{
 	{
-		why:     "each server has its own version",
-		request: regexp.MustCompile(`^version\b`),
-		theirs:  regexp.MustCompile(`^VERSION \S+$`),
-		instead: regexp.MustCompile(`^VERSION \S+$`),
+		reason:    "each server has its own version",
+		request:   regexp.MustCompile(`^version\b`),
+		memcached: regexp.MustCompile(`^VERSION \S+$`),
+		unkai:     regexp.MustCompile(`^VERSION \S+$`),
 	},
 	{
-		why:     "the value of a refused command is no command; newer versions of memcached skip it, too",
-		request: regexp.MustCompile(`^(set|add|replace|append|prepend|cas|ms) `),
-		theirs:  regexp.MustCompile(`^CLIENT_ERROR bad command line format\nERROR$`),
-		instead: regexp.MustCompile(`^CLIENT_ERROR bad command line format$`),
+		reason:    "the value of a rejected command is skipped, as in newer versions of memcached",
+		request:   regexp.MustCompile(`^(set|add|replace|append|prepend|cas|ms) `),
+		memcached: regexp.MustCompile(`^CLIENT_ERROR bad command line format\nERROR$`),
+		unkai:     regexp.MustCompile(`^CLIENT_ERROR bad command line format$`),
 	},
 	{
-		why:     "a quiet command says nothing of a number that it has made; newer versions neither",
-		request: regexp.MustCompile(`^ma .* q\b`),
-		theirs:  regexp.MustCompile(`^(HD|VA) ?[^\n]*(\n\d+)?$`),
-		instead: regexp.MustCompile(`^$`),
+		reason:    "a quiet ma does not report a counter that it created, as in newer versions of memcached",
+		request:   regexp.MustCompile(`^ma .* q\b`),
+		memcached: regexp.MustCompile(`^(HD|VA) ?[^\n]*(\n\d+)?$`),
+		unkai:     regexp.MustCompile(`^$`),
 	},
 }
 
-// agree compares the answers to one request, in a conversation that has lasted for some
-// time.
-func agree(request string, theirs, ours []string, passed time.Duration) bool {
-	if len(theirs) == len(ours) {
+// repliesMatch compares two servers' replies to one request. elapsed is the age of the session.
+func repliesMatch(request string, theirs, subject []string, elapsed time.Duration) bool {
+	if len(theirs) == len(subject) {
 		equal := true
 		for i := range theirs {
-			equal = equal && same(theirs[i], ours[i], passed)
+			equal = equal && isSameReply(theirs[i], subject[i], elapsed)
 		}
 		if equal {
 			return true
 		}
 	}
-	a, b := strings.Join(theirs, "\n"), strings.Join(ours, "\n")
-	for _, d := range differences {
-		if d.request.MatchString(request) && d.theirs.MatchString(a) && d.instead.MatchString(b) {
+	a, b := strings.Join(theirs, "\n"), strings.Join(subject, "\n")
+	for _, d := range allowedDifferences {
+		if d.request.MatchString(request) && d.memcached.MatchString(a) && d.unkai.MatchString(b) {
 			return true
 		}
 	}
 	return false
 }
 
-func TestEncodingGoesBothWays(t *testing.T) {
-	n := newNames()
+func TestEscapingRoundTrips(t *testing.T) {
+	n := newCASTable()
 	for _, s := range []string{"", "plain", "a b ", "{", "\\x41", "\x00\r\n\xff", strings.Repeat("{", 40), strings.Repeat(" ", 30), strings.Repeat("\\", 21)} {
-		if got := n.decode(t, encode(s)); got != s {
-			t.Errorf("%q became %q by %q", s, got, encode(s))
+		if got := n.unescapeText(t, escapeText(s)); got != s {
+			t.Errorf("%q decoded as %q from %q", s, got, escapeText(s))
 		}
 	}
 }
 
-func TestUniquesAreComparedByName(t *testing.T) {
-	a, b := newNames(), newNames()
-	first := a.canonical("k", unit{line: "VALUE k 0 1 17", value: []byte("x\r\n")})
-	second := b.canonical("k", unit{line: "VALUE k 0 1 4711", value: []byte("x\r\n")})
-	if !agree("gets k", first, second, 0) {
+func TestCASUniquesAreComparedByPlaceholder(t *testing.T) {
+	a, b := newCASTable(), newCASTable()
+	first := a.canonicalize("k", textReply{line: "VALUE k 0 1 17", value: []byte("x\r\n")})
+	second := b.canonicalize("k", textReply{line: "VALUE k 0 1 4711", value: []byte("x\r\n")})
+	if !repliesMatch("gets k", first, second, 0) {
 		t.Errorf("%q and %q differ", first, second)
 	}
-	again := a.canonical("k", unit{line: "HD c17"})
-	other := b.canonical("k", unit{line: "HD c4712"})
-	if agree("mg k c", again, other, 0) {
+	again := a.canonicalize("k", textReply{line: "HD c17"})
+	other := b.canonicalize("k", textReply{line: "HD c4712"})
+	if repliesMatch("mg k c", again, other, 0) {
 		t.Errorf("%q and %q agree, although only the second unique changed", again, other)
 	}
 	for _, c := range []struct {
 		theirs, ours string
-		passed       time.Duration
-		agree        bool
+		elapsed      time.Duration
+		match        bool
 	}{
 		{"HD t10", "HD t-1", time.Hour, false}, {"HD t10", "HD t9", 0, true}, {"HD t10", "HD t7", 0, false},
 		{"HD t10", "HD t7", time.Second, true}, {"HD t10", "HD f7", time.Hour, false},
 	} {
-		if agree("mg k t", []string{c.theirs}, []string{c.ours}, c.passed) != c.agree {
+		if repliesMatch("mg k t", []string{c.theirs}, []string{c.ours}, c.elapsed) != c.match {
 			t.Errorf("seconds are compared wrongly: %+v", c)
 		}
 	}

@@ -17,7 +17,7 @@ func TestChangelogListsReleases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(built(t), "version").Output()
+	out, err := exec.Command(binaryPath(t), "version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,20 +17,19 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// onEveryServer runs a test on each engine, and on memcached to know that the
-// test itself is right.
-func onEveryServer(t *testing.T, test func(t *testing.T, p *process)) {
+// forEachServer runs a test on each storage engine, and on memcached to validate the test itself.
+func forEachServer(t *testing.T, test func(t *testing.T, p *process)) {
 	t.Run("memcached", func(t *testing.T) {
 		t.Parallel()
 		test(t, startMemcached(t))
 	})
-	onEveryStore(t, func(t *testing.T, store string) { test(t, newServe(t, store).start(t)) })
+	forEachStore(t, func(t *testing.T, store string) { test(t, newServerConfig(t, store).start(t)) })
 }
 
-// runClient runs a program that says ok when all went well.
+// runClient runs a client program, which must print "ok" last.
 func runClient(t *testing.T, p *process, program string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
 	if err != nil || !strings.HasSuffix(strings.TrimSpace(string(out)), "ok") {
@@ -38,8 +37,8 @@ func runClient(t *testing.T, p *process, program string, args ...string) {
 	}
 }
 
-// byEachProtocol runs a client by text and by the binary protocol.
-func byEachProtocol(t *testing.T, p *process, program string, args ...string) {
+// runWithEachProtocol runs a client with the text protocol and with the binary protocol.
+func runWithEachProtocol(t *testing.T, p *process, program string, args ...string) {
 	host, port := p.hostPort(t)
 	for _, protocol := range []string{"text", "binary"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -48,7 +47,6 @@ func byEachProtocol(t *testing.T, p *process, program string, args ...string) {
 	}
 }
 
-// host and port of a server, as clients want them.
 func (p *process) hostPort(t *testing.T) (host, port string) {
 	t.Helper()
 	host, port, err := net.SplitHostPort(p.addr)
@@ -60,99 +58,99 @@ func (p *process) hostPort(t *testing.T) (host, port string) {
 
 func TestClientPython(t *testing.T) {
 	t.Parallel()
-	// Debian's own interpreter is the one that has Debian's packages.
-	python := need(t, "/usr/bin/python3", "python3")
+	// Only Debian's interpreter sees Debian's Python packages.
+	python := requireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
-		skip(t, "pymemcache is missing (Debian: python3-pymemcache)")
+		skipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
-	onEveryServer(t, func(t *testing.T, p *process) {
+	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		runClient(t, p, python, "testdata/clients/client.py", host, port)
 	})
 }
 
-// needPylibmc returns a Python that has pylibmc, or skips the test.
-func needPylibmc(t testing.TB) string {
+// requirePylibmc returns a Python that has pylibmc, or skips the test.
+func requirePylibmc(t testing.TB) string {
 	t.Helper()
-	python := need(t, "/usr/bin/python3", "python3")
+	python := requireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pylibmc").Run(); err != nil {
-		skip(t, "pylibmc is missing (Debian: python3-pylibmc)")
+		skipOrFailInCI(t, "pylibmc is missing (Debian: python3-pylibmc)")
 	}
 	return python
 }
 
-func needBmemcached(t testing.TB, python string) {
+func requireBmemcached(t testing.TB, python string) {
 	t.Helper()
 	if err := exec.Command(python, "-c", "import bmemcached").Run(); err != nil {
-		skip(t, "bmemcached is missing (Debian: python3-binary-memcached)")
+		skipOrFailInCI(t, "bmemcached is missing (Debian: python3-binary-memcached)")
 	}
 }
 
 func TestClientPylibmc(t *testing.T) {
 	t.Parallel()
-	python := needPylibmc(t)
-	onEveryServer(t, func(t *testing.T, p *process) {
-		byEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
+	python := requirePylibmc(t)
+	forEachServer(t, func(t *testing.T, p *process) {
+		runWithEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
 	})
 }
 
-// needPHP returns a PHP that has memcached's extension, or skips the test.
-func needPHP(t testing.TB) string {
+// requirePHP returns a PHP that has the memcached extension, or skips the test.
+func requirePHP(t testing.TB) string {
 	t.Helper()
-	program := need(t, "php", "php-cli")
+	program := requireProgram(t, "php", "php-cli")
 	if err := exec.Command(program, "-r", "exit(extension_loaded('memcached') ? 0 : 1);").Run(); err != nil {
-		skip(t, "memcached for PHP is missing (Debian: php-memcached)")
+		skipOrFailInCI(t, "memcached for PHP is missing (Debian: php-memcached)")
 	}
 	return program
 }
 
 func TestClientPHP(t *testing.T) {
 	t.Parallel()
-	program := needPHP(t)
-	onEveryServer(t, func(t *testing.T, p *process) {
-		byEachProtocol(t, p, program, "testdata/clients/client.php")
+	program := requirePHP(t)
+	forEachServer(t, func(t *testing.T, p *process) {
+		runWithEachProtocol(t, p, program, "testdata/clients/client.php")
 	})
 }
 
-// needDalli returns a Ruby that has Dalli, or skips the test.
-func needDalli(t testing.TB) string {
+// requireDalli returns a Ruby that has Dalli, or skips the test.
+func requireDalli(t testing.TB) string {
 	t.Helper()
-	program := need(t, "ruby", "ruby")
+	program := requireProgram(t, "ruby", "ruby")
 	if err := exec.Command(program, "-e", "require 'dalli'").Run(); err != nil {
-		skip(t, "Dalli is missing (Debian: ruby-dalli)")
+		skipOrFailInCI(t, "Dalli is missing (Debian: ruby-dalli)")
 	}
 	return program
 }
 
 func TestClientDalli(t *testing.T) {
 	t.Parallel()
-	program := needDalli(t)
-	onEveryServer(t, func(t *testing.T, p *process) {
+	program := requireDalli(t)
+	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		runClient(t, p, program, "testdata/clients/client.rb", host, port)
 	})
 }
 
-// needMemjs returns a Node that has memjs, or skips the test.
-func needMemjs(t testing.TB) string {
+// requireMemjs returns a Node.js that has memjs, or skips the test.
+func requireMemjs(t testing.TB) string {
 	t.Helper()
-	program := need(t, "node", "nodejs")
-	if global, err := exec.Command(need(t, "npm", "npm"), "root", "-g").Output(); err == nil {
-		// It stays set: tests that run side by side share the environment.
+	program := requireProgram(t, "node", "nodejs")
+	if global, err := exec.Command(requireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
+		// Never unset the variable, because parallel tests share the environment.
 		if err := os.Setenv("NODE_PATH", strings.TrimSpace(string(global))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := exec.Command(program, "-e", "require('memjs')").Run(); err != nil {
-		skip(t, "memjs is missing (npm install -g memjs)")
+		skipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
 	}
 	return program
 }
 
 func TestClientMemjs(t *testing.T) {
 	t.Parallel()
-	program := needMemjs(t)
-	onEveryServer(t, func(t *testing.T, p *process) {
+	program := requireMemjs(t)
+	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		runClient(t, p, program, "testdata/clients/client.js", host, port)
 	})
@@ -160,9 +158,9 @@ func TestClientMemjs(t *testing.T) {
 
 func TestClientBmemcached(t *testing.T) {
 	t.Parallel()
-	python := need(t, "/usr/bin/python3", "python3")
-	needBmemcached(t, python)
-	onEveryServer(t, func(t *testing.T, p *process) {
+	python := requireProgram(t, "/usr/bin/python3", "python3")
+	requireBmemcached(t, python)
+	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		runClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
 	})
@@ -170,13 +168,13 @@ func TestClientBmemcached(t *testing.T) {
 
 func TestClientPerl(t *testing.T) {
 	t.Parallel()
-	perl := need(t, "perl", "perl")
+	perl := requireProgram(t, "perl", "perl")
 	for _, class := range []string{"Cache::Memcached", "Cache::Memcached::Fast"} {
 		t.Run(class, func(t *testing.T) {
 			if err := exec.Command(perl, "-M"+class, "-e", "1").Run(); err != nil {
-				skip(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
+				skipOrFailInCI(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
 			}
-			onEveryServer(t, func(t *testing.T, p *process) {
+			forEachServer(t, func(t *testing.T, p *process) {
 				host, port := p.hostPort(t)
 				runClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
 			})
@@ -186,24 +184,24 @@ func TestClientPerl(t *testing.T) {
 
 func TestClientC(t *testing.T) {
 	t.Parallel()
-	gcc := need(t, "gcc", "gcc libc6-dev")
+	gcc := requireProgram(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
 	out, err := exec.Command(gcc, "-Wall", "-o", program, "testdata/clients/client.c", "-lmemcached").CombinedOutput()
 	if bytes.Contains(out, []byte("libmemcached/memcached.h: No such file")) {
-		skip(t, "libmemcached is missing (Debian: libmemcached-dev)")
+		skipOrFailInCI(t, "libmemcached is missing (Debian: libmemcached-dev)")
 	} else if err != nil {
 		t.Fatalf("compiling the client: %v\n%s", err, out)
 	}
-	onEveryServer(t, func(t *testing.T, p *process) {
-		byEachProtocol(t, p, program)
+	forEachServer(t, func(t *testing.T, p *process) {
+		runWithEachProtocol(t, p, program)
 	})
 }
 
-// memccapable is libmemcached's test of servers.
+// memccapable is libmemcached's conformance test for servers.
 func TestClientMemccapable(t *testing.T) {
 	t.Parallel()
-	program := need(t, "memccapable", "libmemcached-tools")
-	onEveryServer(t, func(t *testing.T, p *process) {
+	program := requireProgram(t, "memccapable", "libmemcached-tools")
+	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		out, err := exec.Command(program, "-h", host, "-p", port, "-t", "30").CombinedOutput()
 		if err != nil || !bytes.Contains(out, []byte("All tests passed")) || bytes.Contains(out, []byte("[FAIL]")) {
@@ -212,18 +210,18 @@ func TestClientMemccapable(t *testing.T) {
 	})
 }
 
-// The tools of libmemcached, by the binary protocol.
+// The command-line tools of libmemcached work over the binary protocol.
 func TestClientTools(t *testing.T) {
 	t.Parallel()
-	need(t, "memccat", "libmemcached-tools")
-	onEveryServer(t, func(t *testing.T, p *process) {
+	requireProgram(t, "memccat", "libmemcached-tools")
+	forEachServer(t, func(t *testing.T, p *process) {
 		file := filepath.Join(t.TempDir(), "tool")
 		if err := os.WriteFile(file, []byte("its value"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range []struct {
-			tool, arg, says string
-			fails           bool
+			tool, arg, wantOutput string
+			wantErr               bool
 		}{
 			{"memccp", file, "", false}, {"memccat", "tool", "its value", false}, {"memctouch", "tool", "", false},
 			{"memcexist", "tool", "", false}, {"memcstat", "", "get_hits: 1", false}, {"memcrm", "tool", "", false}, {"memcexist", "tool", "", true},
@@ -234,7 +232,7 @@ func TestClientTools(t *testing.T) {
 				args = append(args, c.arg)
 			}
 			out, err := exec.Command(c.tool, args...).CombinedOutput()
-			if (err != nil) != c.fails || !bytes.Contains(out, []byte(c.says)) {
+			if (err != nil) != c.wantErr || !bytes.Contains(out, []byte(c.wantOutput)) {
 				t.Errorf("%s %s: %v\n%s", c.tool, c.arg, err, out)
 			}
 		}
@@ -243,9 +241,9 @@ func TestClientTools(t *testing.T) {
 
 func TestClientGo(t *testing.T) {
 	t.Parallel()
-	onEveryServer(t, func(t *testing.T, p *process) {
+	forEachServer(t, func(t *testing.T, p *process) {
 		c := memcache.New(p.addr)
-		c.Timeout = patience
+		c.Timeout = waitTimeout
 		t.Cleanup(func() {
 			if err := c.Close(); err != nil {
 				t.Error(err)
@@ -277,7 +275,7 @@ func TestClientGo(t *testing.T) {
 		check("set large", c.Set(&memcache.Item{Key: "large", Value: large}), nil)
 		value("large", large, 0)
 		_, err := c.Get("none")
-		check("get of nothing", err, memcache.ErrCacheMiss)
+		check("get of a missing key", err, memcache.ErrCacheMiss)
 
 		var keys []string
 		for i := range 300 {
@@ -306,16 +304,16 @@ func TestClientGo(t *testing.T) {
 
 		check("set", c.Set(&memcache.Item{Key: "n", Value: []byte("10")}), nil)
 		if n, err := c.Increment("n", 5); err != nil || n != 15 {
-			t.Errorf("increment made %d, %v", n, err)
+			t.Errorf("increment returned %d, %v", n, err)
 		}
 		if n, err := c.Decrement("n", 20); err != nil || n != 0 {
-			t.Errorf("decrement made %d, %v", n, err)
+			t.Errorf("decrement returned %d, %v", n, err)
 		}
 		_, err = c.Increment("none", 1)
-		check("increment of nothing", err, memcache.ErrCacheMiss)
+		check("increment of a missing key", err, memcache.ErrCacheMiss)
 
 		check("touch", c.Touch("k", 1000), nil)
-		check("touch of nothing", c.Touch("none", 1000), memcache.ErrCacheMiss)
+		check("touch of a missing key", c.Touch("none", 1000), memcache.ErrCacheMiss)
 		it, err := c.GetAndTouch("k", 2000)
 		check("get and touch", err, nil)
 		if !bytes.Equal(it.Value, binary) {
@@ -325,7 +323,7 @@ func TestClientGo(t *testing.T) {
 		check("delete again", c.Delete("k"), memcache.ErrCacheMiss)
 
 		check("set", c.Set(&memcache.Item{Key: "short", Value: []byte("x"), Expiration: 1}), nil)
-		eventually(t, "a value for one second is gone", func() error {
+		eventually(t, "a value with a TTL of one second expires", func() error {
 			if _, err := c.Get("short"); !errors.Is(err, memcache.ErrCacheMiss) {
 				return errors.Join(errNotYet, err)
 			}
@@ -334,37 +332,36 @@ func TestClientGo(t *testing.T) {
 	})
 }
 
-// Expiry in real time: what was set for two seconds is there after one, gone
-// after four, and does not come back.
-func TestExpiryPasses(t *testing.T) {
+// Items expire in real time: not before their TTL, and they do not reappear.
+func TestItemsExpireInRealTime(t *testing.T) {
 	t.Parallel()
-	onEveryServer(t, func(t *testing.T, p *process) {
-		w := connect(t, p)
-		began := time.Now()
-		w.want(t, "set k 0 2 1\r\nx\r\n", "STORED")
-		w.want(t, fmt.Sprintf("set date 0 %d 1\r\nx\r\n", time.Now().Unix()+3), "STORED")
-		w.want(t, "set touched 0 5 1\r\nx\r\ntouch touched 1000\r\n", "STORED\nTOUCHED")
-		w.want(t, "set now 0 1000 1\r\nx\r\ngat 1 now\r\n", "STORED\nVALUE now 0 1\nx\nEND")
-		w.want(t, "mg viv N2 v\r\n", "VA 0 W\n")
-		w.want(t, "set counter 0 5 1\r\n5\r\nincr counter 1\r\nappend counter 0 0 1\r\n0\r\n", "STORED\n6\nSTORED")
-		there := map[string]bool{"k": true, "date": true, "now": true, "viv": true, "counter": true}
-		for ; len(there) > 0; pause(20 * time.Millisecond) {
-			for key := range there {
-				found := w.ask(t, "mg "+key+"\r\n") != "EN"
-				passed := time.Since(began)
+	forEachServer(t, func(t *testing.T, p *process) {
+		conn := connect(t, p)
+		startTime := time.Now()
+		conn.expectReply(t, "set k 0 2 1\r\nx\r\n", "STORED")
+		conn.expectReply(t, fmt.Sprintf("set date 0 %d 1\r\nx\r\n", time.Now().Unix()+3), "STORED")
+		conn.expectReply(t, "set touched 0 5 1\r\nx\r\ntouch touched 1000\r\n", "STORED\nTOUCHED")
+		conn.expectReply(t, "set now 0 1000 1\r\nx\r\ngat 1 now\r\n", "STORED\nVALUE now 0 1\nx\nEND")
+		conn.expectReply(t, "mg viv N2 v\r\n", "VA 0 W\n")
+		conn.expectReply(t, "set counter 0 5 1\r\n5\r\nincr counter 1\r\nappend counter 0 0 1\r\n0\r\n", "STORED\n6\nSTORED")
+		unexpired := map[string]bool{"k": true, "date": true, "now": true, "viv": true, "counter": true}
+		for ; len(unexpired) > 0; pause(20 * time.Millisecond) {
+			for key := range unexpired {
+				found := conn.mustRequest(t, "mg "+key+"\r\n") != "EN"
+				elapsed := time.Since(startTime)
 				if !found {
-					delete(there, key)
+					delete(unexpired, key)
 				}
 				switch {
-				case !found && key != "now" && passed < 900*time.Millisecond:
-					t.Fatalf("%s was gone after %v", key, passed)
-				case found && passed > patience:
-					t.Fatalf("%s is there after %v", key, passed)
+				case !found && key != "now" && elapsed < 900*time.Millisecond:
+					t.Fatalf("%s expired after only %v", key, elapsed)
+				case found && elapsed > waitTimeout:
+					t.Fatalf("%s still exists after %v", key, elapsed)
 				}
 			}
 		}
-		w.want(t, "get k date now viv counter\r\n", "END")
-		w.want(t, "get touched\r\n", "VALUE touched 0 1\nx\nEND")
-		w.want(t, "add k 0 0 1\r\ny\r\nget k\r\n", "STORED\nVALUE k 0 1\ny\nEND")
+		conn.expectReply(t, "get k date now viv counter\r\n", "END")
+		conn.expectReply(t, "get touched\r\n", "VALUE touched 0 1\nx\nEND")
+		conn.expectReply(t, "add k 0 0 1\r\ny\r\nget k\r\n", "STORED\nVALUE k 0 1\ny\nEND")
 	})
 }

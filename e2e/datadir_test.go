@@ -12,103 +12,103 @@ import (
 	"testing"
 )
 
-// refused starts unkai where it must not start, and returns what it says.
-func refused(t *testing.T, s serve) string {
+// expectStartFailure checks that a node fails to start with a message that names its data
+// directory, and returns the output.
+func expectStartFailure(t *testing.T, s serverConfig) string {
 	t.Helper()
-	p := s.launch(t)
+	p := s.startAsync(t)
 	if code := p.awaitExit(t); code <= 0 {
 		t.Fatalf("exit code %d:\n%s", code, p.output)
 	}
-	said := p.output.String()
-	if !strings.Contains(said, s.dir) {
-		t.Errorf("the message does not name %s:\n%s", s.dir, said)
+	out := p.output.String()
+	if !strings.Contains(out, s.dir) {
+		t.Errorf("the message does not name %s:\n%s", s.dir, out)
 	}
-	if strings.Contains(said, "panic") || strings.Contains(said, "goroutine ") {
-		t.Errorf("this is no message for a person:\n%s", said)
+	if strings.Contains(out, "panic") || strings.Contains(out, "goroutine ") {
+		t.Errorf("got a stack trace, want an error message:\n%s", out)
 	}
-	return said
+	return out
 }
 
-// A data directory belongs to one process at a time.
-func TestDataDirTwice(t *testing.T) {
+// Only one process at a time can use a data directory.
+func TestDataDirIsLocked(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		first := newServe(t, store)
+	forEachStore(t, func(t *testing.T, store string) {
+		first := newServerConfig(t, store)
 		p := first.start(t)
-		w := connect(t, p)
-		w.want(t, "set k 0 0 1\r\nx\r\n", "STORED")
-		second := newServe(t, store)
+		conn := connect(t, p)
+		conn.expectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
+		second := newServerConfig(t, store)
 		second.dir = first.dir
-		refused(t, second)
-		w.want(t, "get k\r\n", "VALUE k 0 1\nx\nEND")
+		expectStartFailure(t, second)
+		conn.expectReply(t, "get k\r\n", "VALUE k 0 1\nx\nEND")
 		// A killed process leaves no lock behind.
 		p.kill(t)
-		connect(t, first.start(t)).want(t, "set k 0 0 1\r\nx\r\n", "STORED")
+		connect(t, first.start(t)).expectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
 	})
 }
 
-// A directory that holds something else is left alone.
-func TestDataDirOfSomebodyElse(t *testing.T) {
+// A node does not start in, or modify, a directory that holds unrelated files.
+func TestDataDirWithUnrelatedFiles(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		s := newServe(t, store)
-		mine := filepath.Join(s.dir, "thesis.txt")
+	forEachStore(t, func(t *testing.T, store string) {
+		s := newServerConfig(t, store)
+		userFile := filepath.Join(s.dir, "thesis.txt")
 		if err := os.MkdirAll(s.dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(mine, []byte("years of work"), 0o644); err != nil {
+		if err := os.WriteFile(userFile, []byte("years of work"), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, s)
+		expectStartFailure(t, s)
 		files, err := os.ReadDir(s.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b, err := os.ReadFile(mine); err != nil || string(b) != "years of work" || len(files) != 1 {
+		if b, err := os.ReadFile(userFile); err != nil || string(b) != "years of work" || len(files) != 1 {
 			t.Errorf("the directory was changed: %q %v, %v", b, err, files)
 		}
 	})
 }
 
-// A file is not a directory.
 func TestDataDirIsAFile(t *testing.T) {
 	t.Parallel()
-	s := newServe(t, "disk")
+	s := newServerConfig(t, "disk")
 	if err := os.WriteFile(s.dir, []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, s)
+	expectStartFailure(t, s)
 }
 
-// A taken port is said at the start, by an exit code and a message.
-func TestPortTaken(t *testing.T) {
+// If its port is in use, a node exits at startup with an error that names the address.
+func TestPortInUse(t *testing.T) {
 	t.Parallel()
-	first := newServe(t, "memory")
+	first := newServerConfig(t, "memory")
 	first.start(t)
-	second := newServe(t, "memory")
+	second := newServerConfig(t, "memory")
 	second.addr = first.addr
-	p := second.launch(t)
+	p := second.startAsync(t)
 	if code := p.awaitExit(t); code <= 0 || !strings.Contains(p.output.String(), first.addr) {
 		t.Errorf("exit code %d:\n%s", code, p.output)
 	}
 }
 
-// A full disk refuses growth with an error, still reads and deletes, and
-// recovers by itself once there is room.
+// With a full disk, a node rejects writes that need more space, but still serves reads and deletes.
+// It recovers automatically once space is free.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
-	disk := diskOf(t, 256<<20)
-	s := newServe(t, "disk")
+	disk := mountDisk(t, 256<<20)
+	s := newServerConfig(t, "disk")
 	s.dir = filepath.Join(disk, "data")
 	p := s.start(t)
-	t.Cleanup(func() { p.kill(t) }) // before the disk goes
-	w := connect(t, p)
+	t.Cleanup(func() { p.kill(t) }) // Runs before the disk is unmounted
+	conn := connect(t, p)
 	value := make([]byte, 960_000)
 	for i := range value {
-		value[i] = 0x80 | byte(rand.Uint32()) // compresses badly, and ends no line
+		value[i] = 0x80 | byte(rand.Uint32()) // Compresses poorly and contains no CR or LF
 	}
 	set := func(i int) string {
-		return w.ask(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value))
+		return conn.mustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value))
 	}
 	stored := 0
 	for ; stored < 20_000; stored++ {
@@ -117,127 +117,126 @@ func TestDiskFull(t *testing.T) {
 			continue
 		}
 		if !strings.HasPrefix(reply, "SERVER_ERROR ") {
-			t.Fatalf("a full disk was answered with %q", reply)
+			t.Fatalf("unexpected reply with a full disk: %q", reply)
 		}
 		break
 	}
 	t.Logf("%d values of %d bytes on a disk of 256 MiB", stored, len(value))
-	// While it is full: reads and deletes work, and small things do not break it.
-	whole := func(i int) {
+	// Reads and deletes work while the disk is full.
+	expectValue := func(i int) {
 		t.Helper()
-		w.want(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+		conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
 	for i := 0; i < stored; i += max(1, stored/20) {
-		whole(i)
+		expectValue(i)
 	}
 	kept := stored / 10
 	for i := kept; i < stored; i++ {
-		w.want(t, fmt.Sprintf("delete k%d\r\n", i), "DELETED")
+		conn.expectReply(t, fmt.Sprintf("delete k%d\r\n", i), "DELETED")
 	}
-	eventually(t, "the disk has room again", func() error {
+	eventually(t, "the disk has free space again", func() error {
 		if reply := set(kept); reply != "STORED" {
 			return errors.New(reply)
 		}
 		return nil
 	})
 	for i := range kept {
-		whole(i)
+		expectValue(i)
 	}
-	// And nothing of it is lost or back after a crash.
+	// After a crash, no write is lost and no deleted key reappears.
 	p.kill(t)
 	p = s.start(t)
-	w = connect(t, p)
+	conn = connect(t, p)
 	for i := range kept + 1 {
-		whole(i)
+		expectValue(i)
 	}
-	w.want(t, fmt.Sprintf("get k%d k%d\r\n", kept+1, stored-1), "END")
+	conn.expectReply(t, fmt.Sprintf("get k%d k%d\r\n", kept+1, stored-1), "END")
 }
 
-// Somebody else takes the space of the disk but for a little, and gives it back:
-// growth is refused meanwhile, and nothing else happens.
-func TestDiskFullOfOthers(t *testing.T) {
-	long(t)
+// Another program fills most of the disk and later frees it. During that time the node rejects only
+// writes that need more space.
+func TestDiskFilledByOtherProgram(t *testing.T) {
+	requireFullTier(t)
 	t.Parallel()
-	disk := smallDisk(t)
-	s := newServe(t, "disk")
+	disk := mountSmallDisk(t)
+	s := newServerConfig(t, "disk")
 	s.dir = filepath.Join(disk, "data")
 	p := s.start(t)
 	t.Cleanup(func() { p.kill(t) })
-	w := connect(t, p)
-	w.want(t, "set before 0 0 1\r\nx\r\nset gone 0 0 1\r\nx\r\n", "STORED\nSTORED")
-	others := filepath.Join(disk, "others")
-	fillDisk(t, disk, others, 40<<20)
+	conn := connect(t, p)
+	conn.expectReply(t, "set before 0 0 1\r\nx\r\nset gone 0 0 1\r\nx\r\n", "STORED\nSTORED")
+	fillerPath := filepath.Join(disk, "others")
+	fillDisk(t, disk, fillerPath, 40<<20)
 	value := strings.Repeat("v", 10_000)
-	during := 0 // another key each time: to write one that is there as long is no growth
+	during := 0 // Use a new key each time, because overwriting a value needs no more space
 	eventually(t, "rejects writes that need more space", func() error {
 		during++
-		reply := w.ask(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
+		reply := conn.mustRequest(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
 		if strings.HasPrefix(reply, "SERVER_ERROR ") {
 			return nil
 		}
 		return errors.New(reply)
 	})
-	w.want(t, "get before\r\ndelete gone\r\nget gone\r\n", "VALUE before 0 1\nx\nEND\nDELETED\nEND")
-	if code, body := p.fetch(t, "/healthz"); code != http.StatusOK {
+	conn.expectReply(t, "get before\r\ndelete gone\r\nget gone\r\n", "VALUE before 0 1\nx\nEND\nDELETED\nEND")
+	if code, body := p.httpGet(t, "/healthz"); code != http.StatusOK {
 		t.Errorf("/healthz: %d %s", code, body)
 	}
-	if err := os.Remove(others); err != nil {
+	if err := os.Remove(fillerPath); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "growth works again", func() error {
-		if reply := w.ask(t, "set after 0 0 10000\r\n"+value+"\r\n"); reply != "STORED" {
+	eventually(t, "new keys are accepted again", func() error {
+		if reply := conn.mustRequest(t, "set after 0 0 10000\r\n"+value+"\r\n"); reply != "STORED" {
 			return errors.New(reply)
 		}
 		return nil
 	})
-	w.want(t, "get before gone\r\n", "VALUE before 0 1\nx\nEND")
+	conn.expectReply(t, "get before gone\r\n", "VALUE before 0 1\nx\nEND")
 }
 
-// Not a byte is left, from one moment to the next: whether the server can still
-// refuse or has to stop, it says so, and what it had acknowledged is there once
-// there is room.
+// The disk suddenly has no free space at all. The server either rejects writes or exits with an
+// error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
 	t.Parallel()
-	disk := smallDisk(t)
-	s := newServe(t, "disk")
+	disk := mountSmallDisk(t)
+	s := newServerConfig(t, "disk")
 	s.dir = filepath.Join(disk, "data")
 	p := s.start(t)
 	t.Cleanup(func() { p.kill(t) })
-	others := filepath.Join(disk, "others")
-	w := connect(t, p)
+	fillerPath := filepath.Join(disk, "others")
+	conn := connect(t, p)
 	value := strings.Repeat("v", 10_000)
-	fillDisk(t, disk, others, 0)
+	fillDisk(t, disk, fillerPath, 0)
 	stored := 0
-	for refused := 0; refused < 10; {
-		units, err := w.exchange(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", stored, len(value), value))
+	for rejected := 0; rejected < 10; {
+		replies, err := conn.roundTrip(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", stored, len(value), value))
 		if err != nil {
 			if code := p.awaitExit(t); code <= 0 || !strings.Contains(p.output.String(), "no space left on device") {
-				t.Fatalf("the connection ended with %v and the server with %d", err, code)
+				t.Fatalf("the connection failed with %v and the server exited with code %d", err, code)
 			}
 			break
 		}
 		switch {
-		case units[0].line == "STORED":
+		case replies[0].line == "STORED":
 			stored++
-		case strings.HasPrefix(units[0].line, "SERVER_ERROR "):
-			refused++
+		case strings.HasPrefix(replies[0].line, "SERVER_ERROR "):
+			rejected++
 		default:
-			t.Fatalf("a full disk was answered with %q", units)
+			t.Fatalf("unexpected reply with a full disk: %q", replies)
 		}
 	}
 	p.kill(t)
-	if err := os.Remove(others); err != nil {
+	if err := os.Remove(fillerPath); err != nil {
 		t.Fatal(err)
 	}
 	p = s.start(t)
-	w = connect(t, p)
+	conn = connect(t, p)
 	for i := range stored {
-		w.want(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+		conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
-	w.want(t, "set fine 0 0 1\r\nx\r\n", "STORED")
+	conn.expectReply(t, "set fine 0 0 1\r\nx\r\n", "STORED")
 }
 
-// fillDisk writes a file, or more of it, until so many bytes are left.
+// fillDisk appends to the file at path until at most left bytes are free.
 func fillDisk(t *testing.T, disk, path string, left int64) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -258,21 +257,20 @@ func fillDisk(t *testing.T, disk, path string, left int64) {
 	}
 }
 
-// The memory store refuses growth at its limit, evicts nothing, and takes
-// values again after deletes.
+// At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.
 func TestMemoryFull(t *testing.T) {
 	t.Parallel()
-	p := newServe(t, "memory", "--memory", "64MB").start(t)
-	w := connect(t, p)
+	p := newServerConfig(t, "memory", "--memory", "64MB").start(t)
+	conn := connect(t, p)
 	value := strings.Repeat("0123456789", 10_000)
 	key := func(i int) string { return fmt.Sprintf("k%d", i) }
-	set := func(i int) string { return w.ask(t, "set "+key(i)+" 0 0 100000\r\n"+value+"\r\n") }
+	set := func(i int) string { return conn.mustRequest(t, "set "+key(i)+" 0 0 100000\r\n"+value+"\r\n") }
 	stored := 0
 	for ; stored < 2000; stored++ {
 		if reply := set(stored); reply == "SERVER_ERROR out of memory storing object" {
 			break
 		} else if reply != "STORED" {
-			t.Fatalf("full memory was answered with %q", reply)
+			t.Fatalf("unexpected reply with full memory: %q", reply)
 		}
 	}
 	if stored == 2000 {
@@ -281,20 +279,20 @@ func TestMemoryFull(t *testing.T) {
 	if stored < 400 {
 		t.Errorf("only %d values of 100 kB fit into 64 MB", stored)
 	}
-	w.want(t, "ms "+key(stored)+" 100000\r\n"+value+"\r\n", "SERVER_ERROR out of memory storing object")
+	conn.expectReply(t, "ms "+key(stored)+" 100000\r\n"+value+"\r\n", "SERVER_ERROR out of memory storing object")
 	for i := range stored {
-		w.want(t, "get "+key(i)+"\r\n", "VALUE "+key(i)+" 0 100000\n"+value+"\nEND")
+		conn.expectReply(t, "get "+key(i)+"\r\n", "VALUE "+key(i)+" 0 100000\n"+value+"\nEND")
 	}
 	for i := range stored / 2 {
-		w.want(t, "delete "+key(i)+"\r\n", "DELETED")
+		conn.expectReply(t, "delete "+key(i)+"\r\n", "DELETED")
 	}
-	eventually(t, "there is room again", func() error {
+	eventually(t, "memory is free again", func() error {
 		if reply := set(0); reply != "STORED" {
 			return errors.New(reply)
 		}
 		return nil
 	})
-	w.want(t, "get "+key(stored-1)+"\r\n", "VALUE "+key(stored-1)+" 0 100000\n"+value+"\nEND")
+	conn.expectReply(t, "get "+key(stored-1)+"\r\n", "VALUE "+key(stored-1)+" 0 100000\n"+value+"\nEND")
 	if rss := p.residentBytes(t); rss > 512<<20 {
 		t.Errorf("%d MB resident with a limit of 64 MB for data", rss>>20)
 	}

@@ -18,101 +18,100 @@ import (
 	"unkai/internal/api"
 )
 
-// visitors are clients as well-behaved pools make them: before they ask they look whether
-// their connection has ended, and if so they ask another node.
-type visitors struct {
-	t             *testing.T
-	quit          chan struct{}
-	all           sync.WaitGroup
-	asked, failed atomic.Int64
-	// earlier says that nodes of the first release stop: they drop what others have just sent
-	// them, whose clients are told that it is in doubt. So many were.
-	earlier bool
-	doubts  atomic.Int64
+// pooledClients behave like a connection pool. Before each request they check whether the server
+// has closed the connection, and if so they connect to another node.
+type pooledClients struct {
+	t            *testing.T
+	quit         chan struct{}
+	wg           sync.WaitGroup
+	sent, failed atomic.Int64
+	// allowInDoubt accepts "in doubt" replies and counts them in inDoubt. Nodes of the first
+	// release cause them, because they drop forwarded requests when they stop.
+	allowInDoubt bool
+	inDoubt      atomic.Int64
 }
 
-// heldUp is for how long a client may be between looking whether its connection has ended and
-// asking: a node that closes it waits a little longer for a request that is on its way.
-const heldUp = 75 * time.Millisecond
+// maxSendDelay is the allowed time between checking a connection and sending a request. A node that
+// closes a connection waits slightly longer than this for a request in flight.
+const maxSendDelay = 75 * time.Millisecond
 
-// eachVisited is how many clients there are at each node.
-const eachVisited = 4
+const clientsPerNode = 4
 
-// visit begins to ask some nodes, a few clients at each. They may be of the first release.
-func (c *cluster) visit(earlier bool) *visitors {
-	v := &visitors{t: c.t, quit: make(chan struct{}), earlier: earlier}
-	at := c.endpoints()
-	for i := range eachVisited * len(at) {
-		v.all.Go(func() {
-			for to := i; !v.over(); to++ {
-				if nc, err := net.DialTimeout("tcp", at[to%len(at)], patience); err == nil {
-					v.ask(nc, i)
+// startPooledClients starts clientsPerNode clients for each node.
+func (c *cluster) startPooledClients(allowInDoubt bool) *pooledClients {
+	pool := &pooledClients{t: c.t, quit: make(chan struct{}), allowInDoubt: allowInDoubt}
+	addrs := c.endpoints()
+	for i := range clientsPerNode * len(addrs) {
+		pool.wg.Go(func() {
+			for to := i; !pool.isStopped(); to++ {
+				if nc, err := net.DialTimeout("tcp", addrs[to%len(addrs)], waitTimeout); err == nil {
+					pool.sendRequests(nc, i)
 					_ = nc.Close()
 				}
 			}
 		})
 	}
-	c.t.Cleanup(v.leave)
-	return v
+	c.t.Cleanup(pool.stop)
+	return pool
 }
 
-func (v *visitors) over() bool {
+func (pool *pooledClients) isStopped() bool {
 	select {
-	case <-v.quit:
+	case <-pool.quit:
 		return true
 	default:
 		return false
 	}
 }
 
-func (v *visitors) leave() {
-	if !v.over() {
-		close(v.quit)
+func (pool *pooledClients) stop() {
+	if !pool.isStopped() {
+		close(pool.quit)
 	}
-	v.all.Wait()
+	pool.wg.Wait()
 }
 
-// ask asks until its connection ends.
-func (v *visitors) ask(nc net.Conn, i int) {
+// sendRequests sends requests until the connection is closed or the clients are stopped.
+func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 	r := bufio.NewReader(nc)
-	for k := 0; !v.over(); k++ {
-		// Twice: the time may be up because this process stood still.
-		var looked time.Time
+	for k := 0; !pool.isStopped(); k++ {
+		// Check twice, because the first deadline may expire while this process is stalled.
+		var checkedAt time.Time
 		for _, d := range []time.Duration{time.Duration(20+i%20) * time.Millisecond, time.Millisecond} {
-			looked = time.Now()
-			_ = nc.SetReadDeadline(looked.Add(d))
+			checkedAt = time.Now()
+			_ = nc.SetReadDeadline(checkedAt.Add(d))
 			if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
 		}
-		begun := time.Now()
-		_ = nc.SetDeadline(begun.Add(patience))
-		q, want := fmt.Sprintf("set visitor%d-%d 0 0 1\r\nx\r\n", i, k), "STORED\r\n"
+		startTime := time.Now()
+		_ = nc.SetDeadline(startTime.Add(waitTimeout))
+		request, want := fmt.Sprintf("set visitor%d-%d 0 0 1\r\nx\r\n", i, k), "STORED\r\n"
 		if k%2 == 1 {
-			q, want = "get nothing\r\n", "END\r\n"
+			request, want = "get nothing\r\n", "END\r\n"
 		}
-		_, err := nc.Write([]byte(q))
-		late := time.Since(looked) > heldUp
+		_, err := nc.Write([]byte(request))
+		late := time.Since(checkedAt) > maxSendDelay
 		line := ""
 		if err == nil {
 			line, err = r.ReadString('\n')
 		}
-		v.asked.Add(1)
-		if err == nil && (line == want || strings.Contains(line, "in time")) { // a machine that stands still is no fault
+		pool.sent.Add(1)
+		if err == nil && (line == want || strings.Contains(line, "in time")) { // A stalled machine can cause timeouts
 			continue
 		}
 		if err != nil && late {
 			return
 		}
-		if (err != nil || strings.HasPrefix(line, "SERVER_ERROR")) && excused(begun, time.Now()) > unnoticed {
-			return // nodes may have taken each other for dead
+		if (err != nil || strings.HasPrefix(line, "SERVER_ERROR")) && stallTime(startTime, time.Now()) > maxHarmlessStall {
+			return // The stall may have made nodes declare each other dead
 		}
-		if v.earlier && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
-			v.doubts.Add(1)
+		if pool.allowInDoubt && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
+			pool.inDoubt.Add(1)
 			continue
 		}
-		if v.failed.Add(1) == 1 {
-			missedDeadline(v.t, "asked %q it said %q, and then %v", q, line, err)
+		if pool.failed.Add(1) == 1 {
+			reportTimingFailure(pool.t, "%q: got %q, %v", request, line, err)
 		}
 		if err != nil {
 			return
@@ -120,18 +119,19 @@ func (v *visitors) ask(nc net.Conn, i int) {
 	}
 }
 
-// take begins a job that takes a node out, and waits until it waits for that one's clients.
-func (c *cluster) take(at *member, args ...string) (id int) {
+// startDrainJob starts a job that removes a node, and returns the job's ID once the job is waiting
+// for that node's clients to disconnect.
+func (c *cluster) startDrainJob(at *member, args ...string) (id int) {
 	c.t.Helper()
-	eventually(c.t, "the job begins", func() error { // the last one may have something left to forget
-		plan, err := c.unkai(at, append([]string{"plan"}, args...)...)
+	eventually(c.t, "the job starts", func() error { // The previous job may still be dropping buckets
+		plan, err := c.runCLI(at, append([]string{"plan"}, args...)...)
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, plan)
 		}
 		if !strings.Contains(plan, "clients are connected to node") {
-			return fmt.Errorf("the plan says nothing of clients: %s", plan)
+			return fmt.Errorf("the plan does not mention clients: %s", plan)
 		}
-		out, err := c.unkai(at, append(args, "--yes", "--json")...)
+		out, err := c.runCLI(at, append(args, "--yes", "--json")...)
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -140,15 +140,14 @@ func (c *cluster) take(at *member, args ...string) (id int) {
 		id = j.ID
 		return err
 	})
-	c.tells(at, "clients to disconnect from drained node", "jobs")
+	c.awaitCLIOutput(at, "clients to disconnect from drained node", "jobs")
 	return id
 }
 
-// done waits until a job is.
-func (c *cluster) done(at *member, id int) {
+func (c *cluster) awaitJobDone(at *member, id int) {
 	c.t.Helper()
 	eventually(c.t, "the job ends", func() error {
-		j, err := c.jobs(at)
+		j, err := c.listJobs(at)
 		if err != nil {
 			return err
 		}
@@ -161,56 +160,56 @@ func (c *cluster) done(at *member, id int) {
 	})
 }
 
-// A node is replaced and then another drained while clients ask them and the others. They
-// stay until their connections are closed, and no operation fails. The first is stopped as
-// soon as it holds nothing; the second, which the full tier waits for, ends by itself.
-func TestClientsOfThoseWhoLeave(t *testing.T) {
+// One node is replaced and another is detached under load. Both keep serving until their
+// connections are closed, and no operation fails. The test stops the first as soon as it is
+// drained. The second exits automatically; in the full tier its clients stay connected.
+func TestDrainFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t}
-	c.grow(4)
-	c.fill(200)
-	by := &member{dir: filepath.Join(t.TempDir(), "data"), manual: true}
-	c.members = append(c.members, by)
-	c.run(4, c.members[0].peer)
+	c.growTo(4)
+	c.writeKeys(200)
+	replacement := &member{dir: filepath.Join(t.TempDir(), "data"), manualAttach: true}
+	c.members = append(c.members, replacement)
+	c.startNode(4, c.members[0].peer)
 	m := c.members
-	v := c.visit(false)
+	pool := c.startPooledClients(false)
 
-	id := c.take(m[0], "replace", m[3].peer, by.peer)
-	c.tells(m[1], "drained, but still has ", "nodes")
-	m[3].signal(t, syscall.SIGTERM)
+	id := c.startDrainJob(m[0], "replace", m[3].peer, replacement.peer)
+	c.awaitCLIOutput(m[1], "drained, but still has ", "nodes")
+	m[3].sendSignal(t, syscall.SIGTERM)
 	if code := m[3].awaitExit(t); code != 0 {
-		t.Errorf("it ended with %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
-	c.done(m[0], id)
-	c.members = []*member{m[0], m[1], m[2], by}
-	c.settled(4)
+	c.awaitJobDone(m[0], id)
+	c.members = []*member{m[0], m[1], m[2], replacement}
+	c.awaitStable(4)
 
-	id = c.take(m[0], "detach", m[2].peer)
-	if !thorough() {
-		v.leave() // at once
+	id = c.startDrainJob(m[0], "detach", m[2].peer)
+	if !isThorough() {
+		pool.stop() // Let the node exit immediately
 	}
 	select {
-	case <-m[2].exited: // in the full tier after a minute
-	case <-time.After(time.Minute + patience):
-		t.Fatal("a drained node goes on")
+	case <-m[2].exited: // Takes a minute in the full tier
+	case <-time.After(time.Minute + waitTimeout):
+		t.Fatal("the drained node did not exit")
 	}
 	if code := m[2].awaitExit(t); code != 0 || !strings.Contains(m[2].output.String(), "was drained and removed from the cluster") {
-		t.Errorf("it ended with %d: %s", code, m[2].output.tail())
+		t.Errorf("exit code %d: %s", code, m[2].output.tail())
 	}
-	c.done(m[0], id)
-	v.leave()
-	if n := v.failed.Load(); n > 0 {
-		missedDeadline(t, "%d operations of %d failed", n, v.asked.Load())
+	c.awaitJobDone(m[0], id)
+	pool.stop()
+	if n := pool.failed.Load(); n > 0 {
+		reportTimingFailure(t, "%d operations of %d failed", n, pool.sent.Load())
 	}
-	t.Logf("%d operations", v.asked.Load())
-	c.members = []*member{m[0], m[1], by}
-	c.settled(3)
-	c.wants(200)
+	t.Logf("%d operations", pool.sent.Load())
+	c.members = []*member{m[0], m[1], replacement}
+	c.awaitStable(3)
+	c.checkKeys(200)
 
 	c.members = []*member{m[2]}
-	program := built(t)
-	again := launch(t, "the drained node", program, "serve", "--data", m[2].dir, "--listen", freeAddr(t), "--peer", m[2].peer, "--http", "off", "--cache", "16MiB")
-	if code := again.awaitExit(t); code != 6 {
-		t.Errorf("started again it ended with %d: %s", code, again.output.tail())
+	program := binaryPath(t)
+	restarted := startProcess(t, "the drained node", program, "serve", "--data", m[2].dir, "--listen", freeAddr(t), "--peer", m[2].peer, "--http", "off", "--cache", "16MiB")
+	if code := restarted.awaitExit(t); code != 6 {
+		t.Errorf("exit code %d after a restart, want 6: %s", code, restarted.output.tail())
 	}
 }

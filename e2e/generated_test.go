@@ -11,30 +11,29 @@ import (
 	"time"
 )
 
-// Generated conversations: a seed makes a sequence of commands on a few keys,
-// two servers get the same sequence in the same batches, and every answer is
-// compared. What differs is shrunk to the few commands that matter.
+// Differential testing: a seed generates a sequence of commands on a few keys. Two servers receive
+// the sequence in the same batches, and every reply is compared. A failing sequence is shrunk to
+// the few commands that cause the mismatch.
 
-// command is one generated request. Its text holds places that are filled in
-// when it is sent: so a sequence can be played again on other keys, and on
-// servers whose uniques differ.
+// command is a generated request. Its text has placeholders that are expanded when it is sent, so a
+// sequence can be replayed on other keys and on servers with different CAS uniques.
 type command struct {
-	key   int    // what it is about, and whose uniques it names
-	text  string // with places
-	first bool   // begins a batch
+	key         int    // Index in keyNames; also selects the CAS uniques
+	text        string // Contains placeholders
+	startsBatch bool
 }
 
-// The places in a command's text: a byte, then a digit.
+// A placeholder is one of these bytes followed by a digit N.
 const (
-	placeKey    = '\x11' // key number
-	placeBase64 = '\x12' // the same in base64
-	placeUnique = '\x13' // the command's key's unique, so many before the newest
+	placeholderKey    = '\x11' // Key number N
+	placeholderBase64 = '\x12' // Key number N in base64
+	placeholderUnique = '\x13' // The key's CAS unique that is N before the newest
 )
 
-// keyNames of a sequence; a prefix makes them new ones.
+// keyNames lists the keys of a sequence. Each replay adds a new prefix.
 var keyNames = []string{"a", "b", "c", "long", "bin"}
 
-const binKey = 4 // can be said in base64 only
+const binKey = 4 // Can only be sent in base64
 
 func keyName(prefix string, i int) string {
 	switch name := keyNames[i]; name {
@@ -47,20 +46,20 @@ func keyName(prefix string, i int) string {
 	}
 }
 
-// fill is the command as it is sent to the server whose uniques are n.
-func (c command) fill(prefix string, n *names) string {
+// expandText returns the request to send to the server whose CAS uniques are in n.
+func (c command) expandText(prefix string, n *casTable) string {
 	var b strings.Builder
 	for i := 0; i < len(c.text); i++ {
 		switch ch := c.text[i]; ch {
-		case placeKey:
+		case placeholderKey:
 			i++
 			b.WriteString(keyName(prefix, int(c.text[i]-'0')))
-		case placeBase64:
+		case placeholderBase64:
 			i++
 			b.WriteString(base64.StdEncoding.EncodeToString([]byte(keyName(prefix, int(c.text[i]-'0')))))
-		case placeUnique:
+		case placeholderUnique:
 			i++
-			number, ok := n.number(n.recent(keyName(prefix, c.key), int(c.text[i]-'0')))
+			number, ok := n.uniqueByID(n.recentID(keyName(prefix, c.key), int(c.text[i]-'0')))
 			if !ok {
 				number = 1<<64 - 1
 			}
@@ -72,200 +71,198 @@ func (c command) fill(prefix string, n *names) string {
 	return b.String()
 }
 
-// generator makes commands.
+// generator generates random commands.
 type generator struct{ *rand.Rand }
 
-func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
+func pickOne[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
 
-// one in n.
-func (g generator) one(n int) bool { return g.IntN(n) == 0 }
+// oneIn returns true with probability 1/n.
+func (g generator) oneIn(n int) bool { return g.IntN(n) == 0 }
 
-func (g generator) sequence(n int) []command {
+func (g generator) genSequence(n int) []command {
 	commands := make([]command, n)
 	batch := 1 + g.IntN(40)
 	for i := range commands {
-		c := g.command()
-		// memcached pads a shorter number only while no answer that shows the
-		// item still waits to be sent, so arithmetic begins a batch.
+		c := g.genCommand()
+		// memcached pads a shorter number in place only if no unsent reply references the item, so
+		// arithmetic starts a new batch.
 		verb, _, _ := strings.Cut(c.text, " ")
-		c.first = verb == "incr" || verb == "decr" || verb == "ma"
+		c.startsBatch = verb == "incr" || verb == "decr" || verb == "ma"
 		if batch--; batch == 0 {
-			c.first, batch = true, 1+g.IntN(40)
+			c.startsBatch, batch = true, 1+g.IntN(40)
 		}
 		commands[i] = c
 	}
 	return commands
 }
 
-func (g generator) command() command {
+func (g generator) genCommand() command {
 	key := g.IntN(4)
-	name := string(placeKey) + strconv.Itoa(key)
+	name := string(placeholderKey) + strconv.Itoa(key)
 	switch n := g.IntN(100); {
 	case n < 12:
-		return command{key: key, text: g.get(name)}
+		return command{key: key, text: g.genGet(name)}
 	case n < 36:
-		return command{key: key, text: g.store(name)}
+		return command{key: key, text: g.genStore(name)}
 	case n < 44:
-		return command{key: key, text: pick(g, "incr ", "decr ") + name + " " + g.delta() + g.noreply() + "\r\n"}
+		return command{key: key, text: pickOne(g, "incr ", "decr ") + name + " " + g.genDelta() + g.genNoreply() + "\r\n"}
 	case n < 48:
-		return command{key: key, text: "touch " + name + " " + g.expiry() + g.noreply() + "\r\n"}
+		return command{key: key, text: "touch " + name + " " + g.genExpiry() + g.genNoreply() + "\r\n"}
 	case n < 53:
-		return command{key: key, text: "delete " + name + pick(g, "", "", "", " 0") + g.noreply() + "\r\n"}
+		return command{key: key, text: "delete " + name + pickOne(g, "", "", "", " 0") + g.genNoreply() + "\r\n"}
 	case n < 54:
-		return command{text: g.other()}
+		return command{text: g.genKeylessCommand()}
 	case n < 56:
-		return command{key: key, text: g.wrong(name)}
+		return command{key: key, text: g.genInvalidCommand(name)}
 	default:
-		return g.meta()
+		return g.genMeta()
 	}
 }
 
-func (g generator) noreply() string { return pick(g, "", "", "", "", "", "", " noreply") }
+func (g generator) genNoreply() string { return pickOne(g, "", "", "", "", "", "", " noreply") }
 
-func (g generator) get(name string) string {
-	verb := pick(g, "get ", "gets ", "gets ", "gat ", "gats ")
+func (g generator) genGet(name string) string {
+	verb := pickOne(g, "get ", "gets ", "gets ", "gat ", "gats ")
 	if verb[1] == 'a' {
-		verb += g.expiry() + " "
+		verb += g.genExpiry() + " "
 	}
 	for range g.IntN(4) {
-		name += " " + string(placeKey) + strconv.Itoa(g.IntN(4))
+		name += " " + string(placeholderKey) + strconv.Itoa(g.IntN(4))
 	}
 	return verb + name + "\r\n"
 }
 
-func (g generator) store(name string) string {
-	verb := pick(g, "set", "set", "set", "add", "replace", "append", "prepend", "cas")
-	value := g.value()
+func (g generator) genStore(name string) string {
+	verb := pickOne(g, "set", "set", "set", "add", "replace", "append", "prepend", "cas")
+	value := g.genValue()
 	tail := ""
 	if verb == "cas" {
-		tail = " " + g.unique()
+		tail = " " + g.genUnique()
 	}
-	return fmt.Sprintf("%s %s %s %s %d%s%s\r\n%s\r\n", verb, name, g.flags(), g.expiry(), len(value), tail, g.noreply(), value)
+	return fmt.Sprintf("%s %s %s %s %d%s%s\r\n%s\r\n", verb, name, g.genFlags(), g.genExpiry(), len(value), tail, g.genNoreply(), value)
 }
 
-// other commands are about no key.
-func (g generator) other() string {
-	return pick(g, "mn\r\n", "verbosity 1\r\n", "verbosity 1 noreply\r\n", "flush_all\r\n", "flush_all noreply\r\n", "flush_all 0\r\n", "version\r\n")
+func (g generator) genKeylessCommand() string {
+	return pickOne(g, "mn\r\n", "verbosity 1\r\n", "verbosity 1 noreply\r\n", "flush_all\r\n", "flush_all noreply\r\n", "flush_all 0\r\n", "version\r\n")
 }
 
-func (g generator) flags() string { return pick(g, "0", "0", "1", "65535", "4294967295") }
+func (g generator) genFlags() string { return pickOne(g, "0", "0", "1", "65535", "4294967295") }
 
-// expiry keeps away from the present second: 0, past, or far ahead.
-func (g generator) expiry() string {
-	return pick(g, "0", "0", "0", "0", "0", "1000", "1000", "5000", "2000000000", "-1", "2592001")
+// genExpiry avoids the current second: it returns 0, a past time or a distant one.
+func (g generator) genExpiry() string {
+	return pickOne(g, "0", "0", "0", "0", "0", "1000", "1000", "5000", "2000000000", "-1", "2592001")
 }
 
-func (g generator) delta() string {
-	// No numbers of 2^63 and above: of such an item memcached looks for a minus sign
-	// far behind its end, in whatever lies there. The transcripts have some.
-	return pick(g, "0", "1", "1", "1", "9", "10", "1000", "1000000000000", "x", "-1")
+func (g generator) genDelta() string {
+	// Stay below 2^63. For larger values, memcached searches for a minus sign beyond the end of the
+	// item, so its reply is unpredictable. The transcripts cover such values.
+	return pickOne(g, "0", "1", "1", "1", "9", "10", "1000", "1000000000000", "x", "-1")
 }
 
-func (g generator) unique() string {
-	return pick(g, string(placeUnique)+"0", string(placeUnique)+"0", string(placeUnique)+"0", string(placeUnique)+"1",
-		string(placeUnique)+"3", "18446744073709551615")
+func (g generator) genUnique() string {
+	return pickOne(g, string(placeholderUnique)+"0", string(placeholderUnique)+"0", string(placeholderUnique)+"0", string(placeholderUnique)+"1",
+		string(placeholderUnique)+"3", "18446744073709551615")
 }
 
-func (g generator) value() string {
+func (g generator) genValue() string {
 	switch g.IntN(12) {
 	case 0:
 		return ""
 	case 1, 2, 3, 4, 5:
-		return pick(g, "0", "1", "9", "10", "99", "100", "18446744073709551616", "007", "5 ", "42")
+		return pickOne(g, "0", "1", "9", "10", "99", "100", "18446744073709551616", "007", "5 ", "42")
 	case 6:
-		return pick(g, " 5", "5x", "1 2", "+3", "END\r\n", "\x00\xff", "VALUE a 0 1\r\nx")
+		return pickOne(g, " 5", "5x", "1 2", "+3", "END\r\n", "\x00\xff", "VALUE a 0 1\r\nx")
 	case 7:
 		b := make([]byte, g.IntN(40))
 		for i := range b {
 			switch b[i] = byte(g.IntN(256)); b[i] {
-			case placeKey, placeBase64, placeUnique:
-				b[i] = 0 // these have a meaning here
+			case placeholderKey, placeholderBase64, placeholderUnique:
+				b[i] = 0 // These bytes would start a placeholder
 			case '-':
-				// memcached calls a number above 2^63 none if it finds a minus
-				// anywhere behind it in its memory. No value has one.
+				// memcached rejects a number above 2^63 if a minus sign follows it anywhere in
+				// memory, so no value may contain one.
 				b[i] = '_'
 			}
 		}
 		if len(b) > 0 {
-			// Asked to count up blanks, memcached looks for digits in what lies
-			// behind them in its memory.
+			// When it increments a blank value, memcached searches for digits beyond its end.
 			b[0] = 'b'
 		}
 		return string(b)
 	case 8:
-		return strings.Repeat(pick(g, "x", "y", "1"), g.IntN(2000))
+		return strings.Repeat(pickOne(g, "x", "y", "1"), g.IntN(2000))
 	case 9:
-		if g.one(20) {
+		if g.oneIn(20) {
 			return strings.Repeat("big", g.IntN(30000))
 		}
 		return "w"
 	default:
-		return strings.Repeat(pick(g, "v", "w"), g.IntN(30))
+		return strings.Repeat(pickOne(g, "v", "w"), g.IntN(30))
 	}
 }
 
-// meta is one of mg ms md ma me with any of its flags in any order.
-func (g generator) meta() command {
+// genMeta returns an mg, ms, md, ma or me command with random flags in random order.
+func (g generator) genMeta() command {
 	key := g.IntN(len(keyNames))
 	c := command{key: key}
-	name := string(placeKey) + strconv.Itoa(key)
+	name := string(placeholderKey) + strconv.Itoa(key)
 	var flags []string
 	if key == binKey {
-		name = string(placeBase64) + strconv.Itoa(key)
+		name = string(placeholderBase64) + strconv.Itoa(key)
 		flags = append(flags, "b")
 	}
-	may := func(n int, flag ...string) {
-		if g.one(n) {
-			flags = append(flags, pick(g, flag...))
+	maybeAdd := func(n int, flag ...string) {
+		if g.oneIn(n) {
+			flags = append(flags, pickOne(g, flag...))
 		}
 	}
 	if key != binKey { // see testdata/differs/keys.txt
-		may(3, "k")
+		maybeAdd(3, "k")
 	}
-	may(4, "Oabc", "O1", "O0123456789012345678901234567890")
-	may(8, "q")
-	verb, data := pick(g, "mg", "mg", "ms", "ms", "md", "ma", "me"), ""
+	maybeAdd(4, "Oabc", "O1", "O0123456789012345678901234567890")
+	maybeAdd(8, "q")
+	verb, data := pickOne(g, "mg", "mg", "ms", "ms", "md", "ma", "me"), ""
 	switch verb {
 	case "mg":
-		may(2, "v")
-		may(3, "t")
-		may(3, "s")
-		may(3, "f")
-		may(3, "c")
-		may(4, "h")
-		may(6, "l")
-		may(6, "u")
+		maybeAdd(2, "v")
+		maybeAdd(3, "t")
+		maybeAdd(3, "s")
+		maybeAdd(3, "f")
+		maybeAdd(3, "c")
+		maybeAdd(4, "h")
+		maybeAdd(6, "l")
+		maybeAdd(6, "u")
 		if key != binKey { // see testdata/differs/keys.txt
-			may(6, "N0", "N1000", "N-1")
+			maybeAdd(6, "N0", "N1000", "N-1")
 		}
-		may(5, "R30", "R2000", "R-1")
-		may(6, "T"+g.expiry())
+		maybeAdd(5, "R30", "R2000", "R-1")
+		maybeAdd(6, "T"+g.genExpiry())
 	case "ms":
-		value := g.value()
+		value := g.genValue()
 		data = value + "\r\n"
 		name += " " + strconv.Itoa(len(value))
-		may(3, "c")
-		may(4, "F"+g.flags())
-		may(4, "T"+g.expiry())
-		may(3, "C"+g.unique())
-		may(4, "I")
-		may(3, "ME", "MA", "MP", "MR", "MS", "MS")
+		maybeAdd(3, "c")
+		maybeAdd(4, "F"+g.genFlags())
+		maybeAdd(4, "T"+g.genExpiry())
+		maybeAdd(3, "C"+g.genUnique())
+		maybeAdd(4, "I")
+		maybeAdd(3, "ME", "MA", "MP", "MR", "MS", "MS")
 	case "md":
-		may(3, "C"+g.unique())
-		may(2, "I")
-		may(4, "T"+g.expiry())
+		maybeAdd(3, "C"+g.genUnique())
+		maybeAdd(2, "I")
+		maybeAdd(4, "T"+g.genExpiry())
 	case "ma":
-		may(2, "v")
-		may(4, "t")
-		may(3, "c")
+		maybeAdd(2, "v")
+		maybeAdd(4, "t")
+		maybeAdd(3, "c")
 		if key != binKey && !slices.Contains(flags, "q") { // see testdata/newer/sizes_and_uniques.txt
-			may(4, "N0", "N1000", "N-1")
+			maybeAdd(4, "N0", "N1000", "N-1")
 		}
-		may(4, "J0", "J13", "J1000000000000")
-		may(3, "D"+pick(g, "0", "1", "10", "1000000000000"))
+		maybeAdd(4, "J0", "J13", "J1000000000000")
+		maybeAdd(3, "D"+pickOne(g, "0", "1", "10", "1000000000000"))
 		// No T: see testdata/differs/arithmetic_expiry.txt.
-		may(3, "MI", "M+", "MD", "M-")
-		may(4, "C"+g.unique())
+		maybeAdd(3, "MI", "M+", "MD", "M-")
+		maybeAdd(4, "C"+g.genUnique())
 	case "me":
 		flags = flags[:0]
 		if key == binKey { // see testdata/differs/keys.txt
@@ -277,14 +274,13 @@ func (g generator) meta() command {
 	return c
 }
 
-// wrong is what a client should not send.
-func (g generator) wrong(name string) string {
+func (g generator) genInvalidCommand(name string) string {
 	tooLong := strings.Repeat("z", 251)
-	return pick(g,
+	return pickOne(g,
 		"nonsense\r\n", "\r\n", "get\r\n", "GET "+name+"\r\n", "set "+name+" 0 0\r\n",
 		"set "+name+" 0 0 3\r\nfour\r\n", "set "+name+" x 0 1\r\nv\r\n", "set "+name+" 0 0 -1\r\n",
-		// Not get with a key that is too long: memcached then drops the answers to
-		// what was pipelined before it.
+		// Omit get with an overlong key, because memcached then drops the replies to earlier
+		// pipelined requests.
 		"add "+tooLong+" 0 0 1\r\nv\r\n", "cas "+name+" 0 0 1\r\n",
 		"incr "+name+"\r\n", "touch "+name+"\r\n", "touch "+name+" x\r\n", "gat x "+name+"\r\n", "delete "+name+" 5\r\n",
 		"mg\r\n", "mg "+tooLong+"\r\n", "mg "+name+" v v\r\n", "mg "+name+" !\r\n", "mg "+name+" Tx\r\n",
@@ -295,94 +291,94 @@ func (g generator) wrong(name string) string {
 	)
 }
 
-// speaker is one of the two servers, on one connection.
-type speaker struct {
+// textSession is a connection to one of the two servers being compared.
+type textSession struct {
 	process *process
-	wire    *wire
-	names   *names
+	conn    *rawConn
+	uniques *casTable
 }
 
-// say sends a batch and returns the canonical answer to each command.
-func (s *speaker) say(prefix string, batch []command) ([][]string, error) {
-	answers := make([][]string, len(batch))
-	if s.wire == nil {
-		w, err := dial(s.process)
+// sendBatch sends a batch and returns the canonical reply to each command.
+func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, error) {
+	replies := make([][]string, len(batch))
+	if s.conn == nil {
+		conn, err := dial(s.process)
 		if err != nil {
-			return answers, err
+			return replies, err
 		}
-		s.wire = w
+		s.conn = conn
 	}
-	w := s.wire
-	if err := w.SetDeadline(time.Now().Add(patience)); err != nil {
-		return answers, err
+	conn := s.conn
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		return replies, err
 	}
 	var request []byte
-	first := w.marks + 1
+	first := conn.markersSent + 1
 	for _, c := range batch {
-		request = w.appendMark(append(request, c.fill(prefix, s.names)...))
+		request = conn.appendMarker(append(request, c.expandText(prefix, s.uniques)...))
 	}
-	request = w.appendMark(request)
-	// Answers are read meanwhile: a server may stop reading until they are.
+	request = conn.appendMarker(request)
+	// Write concurrently, because a server may stop reading until its replies are read.
 	sent := make(chan error, 1)
 	go func() {
-		_, err := w.Write(request)
+		_, err := conn.Write(request)
 		sent <- err
 	}()
 	var err error
 	for i, c := range batch {
-		var units []unit
-		if units, err = w.readToMark(first + i); err != nil {
+		var received []textReply
+		if received, err = conn.readToMarker(first + i); err != nil {
 			break
 		}
-		for _, u := range units {
-			answers[i] = append(answers[i], s.names.canonical(keyName(prefix, c.key), u)...)
+		for _, reply := range received {
+			replies[i] = append(replies[i], s.uniques.canonicalize(keyName(prefix, c.key), reply)...)
 		}
 	}
 	if err == nil {
-		_, err = w.readToMark(w.marks)
+		_, err = conn.readToMarker(conn.markersSent)
 	}
 	if err != nil {
-		w.Close()
-		s.wire = nil
+		conn.Close()
+		s.conn = nil
 	}
 	if sendErr := <-sent; err == nil {
 		err = sendErr
 	}
-	return answers, err
+	return replies, err
 }
 
-// duel plays sequences to two servers.
-type duel struct {
-	theirs, ours speaker
-	played       int
+// differ sends the same sequences to two servers and compares the replies.
+type differ struct {
+	reference, subject textSession
+	replays            int
 }
 
-// mismatch is where two servers first disagreed.
+// mismatch is the first reply on which two servers disagree.
 type mismatch struct {
-	at           int // the command
-	theirs, ours []string
-	theirErr     error
-	ourErr       error
+	index        int // Index of the command
+	want, got    []string
+	referenceErr error
+	subjectErr   error
 }
 
-// play plays a sequence on keys of its own, and returns the first mismatch.
-func (d *duel) play(commands []command) *mismatch {
-	d.played++
-	prefix := fmt.Sprintf("%d:", d.played)
-	d.theirs.names, d.ours.names = newNames(), newNames()
-	began := time.Now()
+// runSequence runs commands on fresh keys and returns the first mismatch, or nil.
+func (d *differ) runSequence(commands []command) *mismatch {
+	d.replays++
+	prefix := fmt.Sprintf("%d:", d.replays)
+	d.reference.uniques, d.subject.uniques = newCASTable(), newCASTable()
+	startTime := time.Now()
 	for from := 0; from < len(commands); {
 		to := from + 1
-		for to < len(commands) && !commands[to].first {
+		for to < len(commands) && !commands[to].startsBatch {
 			to++
 		}
 		batch := commands[from:to]
-		theirs, theirErr := d.theirs.say(prefix, batch)
-		ours, ourErr := d.ours.say(prefix, batch)
+		reference, referenceErr := d.reference.sendBatch(prefix, batch)
+		subject, subjectErr := d.subject.sendBatch(prefix, batch)
 		for i, c := range batch {
-			failed := i == len(batch)-1 && (theirErr != nil || ourErr != nil)
-			if failed || !agree(c.fill(prefix, d.theirs.names), theirs[i], ours[i], time.Since(began)) {
-				return &mismatch{from + i, theirs[i], ours[i], theirErr, ourErr}
+			failed := i == len(batch)-1 && (referenceErr != nil || subjectErr != nil)
+			if failed || !repliesMatch(c.expandText(prefix, d.reference.uniques), reference[i], subject[i], time.Since(startTime)) {
+				return &mismatch{from + i, reference[i], subject[i], referenceErr, subjectErr}
 			}
 		}
 		from = to
@@ -390,30 +386,30 @@ func (d *duel) play(commands []command) *mismatch {
 	return nil
 }
 
-// shrink leaves out what a mismatch does not need.
-func (d *duel) shrink(commands []command, m *mismatch) ([]command, *mismatch) {
-	commands = commands[:m.at+1]
-	deadline := time.Now().Add(patience)
-	try := func(fewer []command) bool {
-		if time.Now().After(deadline) || len(fewer) == 0 {
+// shrinkSequence removes the commands that are not needed to reproduce a mismatch.
+func (d *differ) shrinkSequence(commands []command, m *mismatch) ([]command, *mismatch) {
+	commands = commands[:m.index+1]
+	deadline := time.Now().Add(waitTimeout)
+	try := func(candidate []command) bool {
+		if time.Now().After(deadline) || len(candidate) == 0 {
 			return false
 		}
-		found := d.play(fewer)
+		found := d.runSequence(candidate)
 		if found != nil {
-			commands, m = fewer[:found.at+1], found
+			commands, m = candidate[:found.index+1], found
 		}
 		return found != nil
 	}
 	single := make([]command, len(commands))
 	for i, c := range commands {
-		c.first = true
+		c.startsBatch = true
 		single[i] = c
 	}
 	try(single)
 	for size := len(commands) / 2; size > 0; size /= 2 {
 		for from := 0; from+size <= len(commands); {
-			fewer := append(append([]command(nil), commands[:from]...), commands[from+size:]...)
-			if !try(fewer) {
+			candidate := append(append([]command(nil), commands[:from]...), commands[from+size:]...)
+			if !try(candidate) {
 				from += size
 			}
 		}
@@ -421,26 +417,26 @@ func (d *duel) shrink(commands []command, m *mismatch) ([]command, *mismatch) {
 	return commands, m
 }
 
-// describe is a mismatch for a person; a dash is where a batch begins.
-func (d *duel) describe(commands []command, m *mismatch) string {
+// formatMismatch describes a mismatch. A dash marks the start of a batch.
+func (d *differ) formatMismatch(commands []command, m *mismatch) string {
 	var b strings.Builder
-	const most = 40
-	if n := len(commands) - most; n > 0 {
-		fmt.Fprintf(&b, "  (%d commands that could not be left out)\n", n)
+	const maxShown = 40
+	if n := len(commands) - maxShown; n > 0 {
+		fmt.Fprintf(&b, "  (%d earlier commands that could not be removed)\n", n)
 		commands = commands[n:]
 	}
 	for _, c := range commands {
-		mark := "  "
-		if c.first {
-			mark = "- "
+		marker := "  "
+		if c.startsBatch {
+			marker = "- "
 		}
-		fmt.Fprintf(&b, "  %s> %s\n", mark, encode(c.fill("", newNames())))
+		fmt.Fprintf(&b, "  %s> %s\n", marker, escapeText(c.expandText("", newCASTable())))
 	}
 	for _, side := range []struct {
 		name string
 		got  []string
 		err  error
-	}{{d.theirs.process.name, m.theirs, m.theirErr}, {d.ours.process.name, m.ours, m.ourErr}} {
+	}{{d.reference.process.name, m.want, m.referenceErr}, {d.subject.process.name, m.got, m.subjectErr}} {
 		fmt.Fprintf(&b, "%s: < %s", side.name, strings.Join(side.got, "\n     < "))
 		if side.err != nil {
 			fmt.Fprintf(&b, " {%v}", side.err)
@@ -450,35 +446,35 @@ func (d *duel) describe(commands []command, m *mismatch) string {
 	return b.String()
 }
 
-// sequenceLength is how many commands share their keys.
+// sequenceLength is the number of commands that share one set of keys.
 const sequenceLength = 1000
 
-// contest plays n generated commands. Every mismatch is reported once shrunk,
-// and a few are enough.
-func contest(t *testing.T, theirs, ours *process, seed uint64, n int) int {
-	d := &duel{theirs: speaker{process: theirs}, ours: speaker{process: ours}}
+// countMismatches runs n generated commands on both servers. It shrinks and logs each mismatch, and
+// stops after five.
+func countMismatches(t *testing.T, reference, subject *process, seed uint64, n int) int {
+	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
 	defer func() {
-		for _, s := range []speaker{d.theirs, d.ours} {
-			if s.wire != nil {
-				s.wire.Close()
+		for _, s := range []textSession{d.reference, d.subject} {
+			if s.conn != nil {
+				s.conn.Close()
 			}
 		}
 	}()
 	found := 0
 	for sequence := 0; sequence*sequenceLength < n && found < 5; sequence++ {
-		commands := generator{random(seed, sequence)}.sequence(sequenceLength)
-		if m := d.play(commands); m != nil {
+		commands := generator{newRand(seed, sequence)}.genSequence(sequenceLength)
+		if m := d.runSequence(commands); m != nil {
 			found++
-			few, m := d.shrink(commands, m)
-			t.Logf("seed %d, sequence %d, answers differ:\n%s", seed, sequence, d.describe(few, m))
+			shrunk, m := d.shrinkSequence(commands, m)
+			t.Logf("seed %d, sequence %d, replies differ:\n%s", seed, sequence, d.formatMismatch(shrunk, m))
 		}
 	}
 	return found
 }
 
-// generatedCommands is how many commands a run compares for each engine.
+// generatedCommands returns how many commands a run compares for each storage engine.
 func generatedCommands() int {
-	if thorough() {
+	if isThorough() {
 		return 200_000
 	}
 	return 20_000
@@ -489,7 +485,7 @@ func TestGenerated(t *testing.T) {
 	for _, run := range []struct {
 		name, store string
 		options     []string
-		share       int
+		divisor     int
 	}{
 		{"memory", "memory", nil, 1},
 		{"disk", "disk", []string{"--sync", "interval"}, 1},
@@ -497,38 +493,39 @@ func TestGenerated(t *testing.T) {
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			t.Parallel()
-			theirs := startMemcached(t)
-			ours := newServe(t, run.store, run.options...).start(t)
-			if n := contest(t, theirs, ours, seed(t), generatedCommands()/run.share); n > 0 {
+			reference := startMemcached(t)
+			subject := newServerConfig(t, run.store, run.options...).start(t)
+			if n := countMismatches(t, reference, subject, testSeed(t), generatedCommands()/run.divisor); n > 0 {
 				t.Errorf("%d mismatches", n)
 			}
 		})
 	}
 }
 
-// memcached agrees with itself: the comparison raises no false alarm.
-func TestGeneratedAgreesWithItself(t *testing.T) {
+// Two memcached servers agree, so the comparison has no false positives.
+func TestGeneratedHasNoFalsePositives(t *testing.T) {
 	t.Parallel()
-	theirs, ours := startMemcached(t), startMemcached(t)
-	// Uniques differ from the start.
-	connect(t, ours).want(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
-	if n := contest(t, theirs, ours, seed(t), generatedCommands()/4); n > 0 {
+	reference, subject := startMemcached(t), startMemcached(t)
+	// Make the servers' CAS uniques differ.
+	connect(t, subject).expectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
+	if n := countMismatches(t, reference, subject, testSeed(t), generatedCommands()/4); n > 0 {
 		t.Errorf("%d mismatches", n)
 	}
 }
 
-// A memcached without uniques is found out, by a few commands.
+// The comparison detects a memcached that has CAS disabled, and shrinks the mismatch to a few
+// commands.
 func TestGeneratedFindsADifference(t *testing.T) {
 	t.Parallel()
-	theirs, ours := startMemcached(t), startMemcached(t, "-C")
-	d := &duel{theirs: speaker{process: theirs}, ours: speaker{process: ours}}
-	commands := generator{random(seed(t), 0)}.sequence(sequenceLength)
-	m := d.play(commands)
+	reference, subject := startMemcached(t), startMemcached(t, "-C")
+	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
+	commands := generator{newRand(testSeed(t), 0)}.genSequence(sequenceLength)
+	m := d.runSequence(commands)
 	if m == nil {
-		t.Fatal("nothing found")
+		t.Fatal("found no mismatch")
 	}
-	few, m := d.shrink(commands, m)
-	if len(few) > 6 {
-		t.Errorf("shrunk to %d commands only:\n%s", len(few), d.describe(few, m))
+	shrunk, m := d.shrinkSequence(commands, m)
+	if len(shrunk) > 6 {
+		t.Errorf("shrunk to %d commands only:\n%s", len(shrunk), d.formatMismatch(shrunk, m))
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// The commands of the manual do what it says, at a node and at a gateway.
+// The manual's curl examples work against a node and a gateway.
 func TestKeysWithCurl(t *testing.T) {
 	t.Parallel()
-	need(t, "curl", "curl")
+	requireProgram(t, "curl", "curl")
 	manual, err := os.ReadFile("../docs/reference/HTTP.md")
 	if err != nil {
 		t.Fatal(err)
@@ -18,22 +18,22 @@ func TestKeysWithCurl(t *testing.T) {
 	_, script, _ := strings.Cut(string(manual), "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
 	peer := freeAddr(t)
-	node := newServe(t, "memory", "--peer", peer).start(t)
-	gateway := (&cluster{t: t}).gateway(peer, "--prefix", "shop:")
+	node := newServerConfig(t, "memory", "--peer", peer).start(t)
+	gateway := (&cluster{t: t}).startGateway(peer, "--prefix", "shop:")
 	for _, p := range []*process{node, gateway.process} {
-		w := connect(t, p)
-		w.want(t, "set cart:7 0 0 3\r\nold\r\n", "STORED")
-		command := exec.Command("sh", "-euc", strings.ReplaceAll(script, "127.0.0.1:11080", p.http))
+		conn := connect(t, p)
+		conn.expectReply(t, "set cart:7 0 0 3\r\nold\r\n", "STORED")
+		command := exec.Command("sh", "-euc", strings.ReplaceAll(script, "127.0.0.1:11080", p.httpAddr))
 		command.Stderr = os.Stderr
 		out, err := command.Output()
 		if want := "2 applesthe key has another ETag now\n"; err != nil || string(out) != want {
 			t.Errorf("%s: %v, %q, want %q", p.name, err, out, want)
 		}
-		w.want(t, "get cart:7\r\n", "END")
+		conn.expectReply(t, "get cart:7\r\n", "END")
 	}
-	// A gateway's keys are its own.
-	if out, err := exec.Command("curl", "-sS", "-X", "PUT", "-d", "x", "http://"+gateway.http+"/v1/keys/a%2fb").CombinedOutput(); err != nil || len(out) > 0 {
+	// The gateway adds its prefix to HTTP keys too.
+	if out, err := exec.Command("curl", "-sS", "-X", "PUT", "-d", "x", "http://"+gateway.httpAddr+"/v1/keys/a%2fb").CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
-	connect(t, node).want(t, "get shop:a/b\r\n", "VALUE shop:a/b 0 1\nx\nEND")
+	connect(t, node).expectReply(t, "get shop:a/b\r\n", "VALUE shop:a/b 0 1\nx\nEND")
 }

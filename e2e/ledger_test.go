@@ -17,73 +17,71 @@ import (
 	"time"
 )
 
-// A ledger knows what a server has acknowledged, whatever happens to the
-// server: writers keep it while they put load on, and afterwards it is compared
-// with what is there.
+// ledger runs a workload and records what a single server acknowledges, so that a test can check
+// the server's data after a crash or restart.
 //
-// Each key has one writer, so the states it can be in are known: the last one
-// acknowledged, or one that was on its way. Watchers read other writers' keys:
-// what they have seen must not go back. Counters are everybody's: they lie
-// between what was acknowledged and what was asked for.
+// Each key has one writer, so it must hold the last acknowledged write or one that was in flight.
+// Watchers read the writers' keys, and a version that they saw must never be rolled back. All
+// writers share the counters, which must lie between the acknowledged and the sent increments.
 type ledger struct {
-	cells    [][]*cell // by writer
+	keys     [][]*ledgerKey // Indexed by writer
 	counters []*counter
-	acked    atomic.Int64 // replies in all
-	orderly  bool         // the server will stop in good order
+	acked    atomic.Int64 // Total number of replies
+	graceful bool         // The server will shut down gracefully
 }
 
-// cell is what is known of one key.
-type cell struct {
+// ledgerKey holds the possible states of one key.
+type ledgerKey struct {
 	key     string
-	version int     // of the newest write asked for
-	settled state   // the newest one acknowledged
-	pending []state // those on their way behind it
+	version int        // Newest write sent
+	acked   keyState   // Newest write acknowledged
+	pending []keyState // Later writes that are in flight
 	seen    atomic.Int64
 
 	mu      sync.Mutex
-	uniques map[string]int // the version that a unique was shown with
+	uniques map[string]int // Version that was read with each CAS unique
 }
 
-// state of a key after its write number version.
-type state struct {
+// keyState is the state of a key after the write with that version.
+type keyState struct {
 	version int
 	present bool
 }
 
 type counter struct {
-	key          string
-	acked, asked atomic.Int64
+	key         string
+	acked, sent atomic.Int64
 }
 
 const (
 	ledgerWriters  = 12
 	ledgerWatchers = 2
-	ledgerKeys     = 40 // of each writer
+	ledgerKeys     = 40 // Per writer
 	ledgerCounters = 3
 )
 
-// newLedger makes a ledger and the counters on the server.
+// newLedger creates a ledger and initializes its counters on the server.
 func newLedger(t testing.TB, p *process) *ledger {
 	t.Helper()
 	l := new(ledger)
 	for i := range ledgerWriters {
-		var cells []*cell
+		var keys []*ledgerKey
 		for j := range ledgerKeys {
-			cells = append(cells, &cell{key: fmt.Sprintf("w%d-%d", i, j), uniques: map[string]int{}})
+			keys = append(keys, &ledgerKey{key: fmt.Sprintf("w%d-%d", i, j), uniques: map[string]int{}})
 		}
-		l.cells = append(l.cells, cells)
+		l.keys = append(l.keys, keys)
 	}
-	w := connect(t, p)
+	conn := connect(t, p)
 	for i := range ledgerCounters {
 		c := &counter{key: fmt.Sprintf("counter-%d", i)}
 		l.counters = append(l.counters, c)
-		w.want(t, "set "+c.key+" 0 0 1\r\n0\r\n", "STORED")
+		conn.expectReply(t, "set "+c.key+" 0 0 1\r\n0\r\n", "STORED")
 	}
 	return l
 }
 
-// content is the value that a write of that version stores.
-func (c *cell) content(version int) []byte {
+// valueForVersion returns the deterministic value that the write of a version stores.
+func (c *ledgerKey) valueForVersion(version int) []byte {
 	h := fnv.New64a()
 	h.Write(fmt.Append(nil, c.key, version))
 	r := rand.New(rand.NewPCG(h.Sum64(), 0))
@@ -101,26 +99,26 @@ func (c *cell) content(version int) []byte {
 	return b
 }
 
-// versionOf is the version of a value that was found, if it is whole.
-func (c *cell) versionOf(value []byte) (int, error) {
+// parseVersion returns the version of a value, or an error if the value is corrupt.
+func (c *ledgerKey) parseVersion(value []byte) (int, error) {
 	f := strings.SplitN(string(value), "/", 3)
 	if len(f) == 3 && f[0] == c.key {
-		if v, err := strconv.Atoi(f[1]); err == nil && bytes.Equal(value, c.content(v)) {
+		if v, err := strconv.Atoi(f[1]); err == nil && bytes.Equal(value, c.valueForVersion(v)) {
 			return v, nil
 		}
 	}
-	return 0, fmt.Errorf("%s has a value that nobody wrote: %.80q", c.key, value)
+	return 0, fmt.Errorf("%s has a value that was never written: %.80q", c.key, value)
 }
 
-// sight is one VALUE of a gets.
-func (c *cell) sight(u unit) (int, error) {
-	version, err := c.versionOf(bytes.TrimSuffix(u.value, []byte("\r\n")))
+// checkValue validates one VALUE reply to gets and returns its version.
+func (c *ledgerKey) checkValue(u textReply) (int, error) {
+	version, err := c.parseVersion(bytes.TrimSuffix(u.value, []byte("\r\n")))
 	if err != nil {
 		return 0, err
 	}
 	f := strings.Fields(u.line)
 	if len(f) != 5 || f[1] != c.key {
-		return 0, fmt.Errorf("gets %s was answered with %q", c.key, u.line)
+		return 0, fmt.Errorf("gets %s: unexpected reply %q", c.key, u.line)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -131,100 +129,99 @@ func (c *cell) sight(u unit) (int, error) {
 	return version, nil
 }
 
-// load runs writers and watchers until the server hangs up, or until one of
-// them is answered wrongly: then all stop. It returns what was wrong.
-func (l *ledger) load(p *process, seed uint64) error {
-	var wires []*wire
+// runLoad runs writers and watchers until the server closes the connections or one of them gets a
+// wrong reply. It returns the wrong replies as an error.
+func (l *ledger) runLoad(p *process, seed uint64) error {
+	var conns []*rawConn
 	for range ledgerWriters + ledgerWatchers {
-		w, err := dial(p)
+		conn, err := dial(p)
 		if err != nil {
 			return err
 		}
-		defer w.Close()
-		wires = append(wires, w)
+		defer conn.Close()
+		conns = append(conns, conn)
 	}
-	errs := make(chan error, len(wires))
-	for i, w := range wires {
+	errs := make(chan error, len(conns))
+	for i, conn := range conns {
 		go func() {
-			r := random(seed, i)
+			r := newRand(seed, i)
 			if i < ledgerWriters {
-				errs <- l.write(w, r, l.cells[i])
+				errs <- l.runWriter(conn, r, l.keys[i])
 			} else {
-				errs <- l.watch(w, r)
+				errs <- l.runWatcher(conn, r)
 			}
 		}()
 	}
-	var wrong error
-	for range wires {
-		if err := <-errs; !hungUp(err) || l.orderly && errors.Is(err, errCut) {
-			wrong = errors.Join(wrong, err)
-			for _, w := range wires {
-				w.Close()
+	var failures error
+	for range conns {
+		if err := <-errs; !isConnClosed(err) || l.graceful && errors.Is(err, errTruncatedReply) {
+			failures = errors.Join(failures, err)
+			for _, conn := range conns {
+				conn.Close()
 			}
 		}
 	}
-	return wrong
+	return failures
 }
 
-// hungUp reports whether a connection failed because it has ended.
-func hungUp(err error) bool {
+func isConnClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
-		errors.Is(err, errCut)
+		errors.Is(err, errTruncatedReply)
 }
 
-// errCut is the end of a connection in the middle of a reply: to be expected of
-// a server that was killed, and of no other.
-var errCut = errors.New("a reply was cut")
+// errTruncatedReply reports that a connection closed in the middle of a reply. Only a killed server
+// may cause it.
+var errTruncatedReply = errors.New("truncated reply")
 
-// cut tells such an end from one between replies.
-func cut(u unit, err error) error {
-	if u.line != "" && hungUp(err) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w after %.80q", errCut, u.line)
+// classifyReadError returns errTruncatedReply if the connection closed within a reply, else err.
+func classifyReadError(u textReply, err error) error {
+	if u.line != "" && isConnClosed(err) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return fmt.Errorf("%w after %.80q", errTruncatedReply, u.line)
 	}
 	return err
 }
 
-// write asks for batches of writes and notes what is acknowledged.
-func (l *ledger) write(w *wire, r *rand.Rand, cells []*cell) error {
+// runWriter pipelines batches of writes and records which are acknowledged.
+func (l *ledger) runWriter(conn *rawConn, r *rand.Rand, keys []*ledgerKey) error {
 	for {
 		var request []byte
-		var replies []func(unit) error // to each request in turn
+		var handlers []func(textReply) error // One per request, in order
 		for range 1 + r.IntN(8) {
-			c := cells[r.IntN(len(cells))]
+			c := keys[r.IntN(len(keys))]
 			switch r.IntN(10) {
 			case 0, 1:
 				request = fmt.Appendf(request, "delete %s\r\n", c.key)
-				replies = append(replies, c.writing(false, "DELETED", "NOT_FOUND"))
+				handlers = append(handlers, c.startWrite(false, "DELETED", "NOT_FOUND"))
 			case 2:
 				k := l.counters[r.IntN(len(l.counters))]
-				k.asked.Add(1)
+				k.sent.Add(1)
 				request = fmt.Appendf(request, "incr %s 1\r\n", k.key)
-				replies = append(replies, func(u unit) error {
+				handlers = append(handlers, func(u textReply) error {
 					k.acked.Add(1)
 					_, err := strconv.ParseUint(u.line, 10, 64)
 					return err
 				})
 			case 3, 4, 5:
-				v := c.content(c.version + 1)
+				v := c.valueForVersion(c.version + 1)
 				request = fmt.Appendf(request, "ms %s %d\r\n%s\r\n", c.key, len(v), v)
-				replies = append(replies, c.writing(true, "HD"))
+				handlers = append(handlers, c.startWrite(true, "HD"))
 			default:
-				v := c.content(c.version + 1)
+				v := c.valueForVersion(c.version + 1)
 				request = fmt.Appendf(request, "set %s 0 0 %d\r\n%s\r\n", c.key, len(v), v)
-				replies = append(replies, c.writing(true, "STORED"))
+				handlers = append(handlers, c.startWrite(true, "STORED"))
 			}
 		}
-		if err := w.SetDeadline(time.Now().Add(patience)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 			return err
 		}
-		// A failed write still lets the replies be read that came before.
-		_, writeErr := w.Write(request)
-		for _, reply := range replies {
-			u, err := w.read()
+		// Even if the write fails, read the replies that have already arrived.
+		_, writeErr := conn.Write(request)
+		for _, handle := range handlers {
+			u, err := conn.readReply()
 			if err != nil {
-				return cut(u, err)
+				return classifyReadError(u, err)
 			}
-			if err := reply(u); err != nil {
+			if err := handle(u); err != nil {
 				return err
 			}
 			l.acked.Add(1)
@@ -235,66 +232,66 @@ func (l *ledger) write(w *wire, r *rand.Rand, cells []*cell) error {
 	}
 }
 
-// writing notes a write that is about to be asked for; what it returns takes
-// the reply.
-func (c *cell) writing(present bool, replies ...string) func(unit) error {
+// startWrite records a write as pending and returns the handler for its reply, which must be one of
+// replies.
+func (c *ledgerKey) startWrite(present bool, replies ...string) func(textReply) error {
 	c.version++
-	c.pending = append(c.pending, state{c.version, present})
-	return func(u unit) error {
+	c.pending = append(c.pending, keyState{c.version, present})
+	return func(u textReply) error {
 		for _, reply := range replies {
 			if u.line == reply {
-				c.settled, c.pending = c.pending[0], c.pending[1:]
+				c.acked, c.pending = c.pending[0], c.pending[1:]
 				return nil
 			}
 		}
-		return fmt.Errorf("a write of %s was answered with %q", c.key, u.line)
+		return fmt.Errorf("write of %s: unexpected reply %q", c.key, u.line)
 	}
 }
 
-// watch reads keys and notes what was seen.
-func (l *ledger) watch(w *wire, r *rand.Rand) error {
+// runWatcher reads random keys and checks that their versions never decrease.
+func (l *ledger) runWatcher(conn *rawConn, r *rand.Rand) error {
 	for {
-		cells := l.cells[r.IntN(len(l.cells))]
-		c := cells[r.IntN(len(cells))]
-		if err := w.SetDeadline(time.Now().Add(patience)); err != nil {
+		keys := l.keys[r.IntN(len(l.keys))]
+		c := keys[r.IntN(len(keys))]
+		if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 			return err
 		}
-		before := c.seen.Load() // and not later: another watcher may be faster
-		if _, err := fmt.Fprintf(w, "gets %s\r\n", c.key); err != nil {
+		before := c.seen.Load() // Load before the request, because another watcher may advance it
+		if _, err := fmt.Fprintf(conn, "gets %s\r\n", c.key); err != nil {
 			return err
 		}
 		for {
-			u, err := w.read()
+			u, err := conn.readReply()
 			if err != nil {
-				return cut(u, err)
+				return classifyReadError(u, err)
 			}
 			if u.line == "END" {
 				break
 			}
-			version, err := c.sight(u)
+			version, err := c.checkValue(u)
 			if err != nil {
 				return err
 			}
 			if int64(version) < before {
 				return fmt.Errorf("%s went back from write %d to %d", c.key, before, version)
 			}
-			for now := c.seen.Load(); int64(version) > now && !c.seen.CompareAndSwap(now, int64(version)); now = c.seen.Load() {
+			for seen := c.seen.Load(); int64(version) > seen && !c.seen.CompareAndSwap(seen, int64(version)); seen = c.seen.Load() {
 			}
 		}
 	}
 }
 
-// check compares the server with the ledger, and goes on from what is there.
-func (l *ledger) check(t testing.TB, p *process) {
+// checkServer compares the server's data with the ledger, and adopts that data as the new baseline.
+func (l *ledger) checkServer(t testing.TB, p *process) {
 	t.Helper()
-	w := connect(t, p)
-	items, wrong := 0, 0
-	for _, cells := range l.cells {
-		for _, c := range cells {
-			found, err := c.find(w)
+	conn := connect(t, p)
+	items, numWrong := 0, 0
+	for _, keys := range l.keys {
+		for _, c := range keys {
+			found, err := c.readState(conn)
 			if err != nil {
-				// A few are enough to see what is wrong.
-				if wrong++; wrong <= 10 {
+				// Report only the first few errors.
+				if numWrong++; numWrong <= 10 {
 					t.Error(err)
 				}
 				continue
@@ -302,14 +299,14 @@ func (l *ledger) check(t testing.TB, p *process) {
 			if found.present {
 				items++
 			}
-			c.settled, c.pending = found, nil
+			c.acked, c.pending = found, nil
 		}
 	}
-	if wrong > 0 {
-		t.Errorf("%d keys are wrong", wrong)
+	if numWrong > 0 {
+		t.Errorf("%d keys are wrong", numWrong)
 	}
 	for _, c := range l.counters {
-		_, value, _ := strings.Cut(w.ask(t, "get "+c.key+"\r\n"), "\n")
+		_, value, _ := strings.Cut(conn.mustRequest(t, "get "+c.key+"\r\n"), "\n")
 		value, _, _ = strings.Cut(value, "\n")
 		n, err := strconv.ParseInt(strings.TrimSpace(value), 10, 64)
 		if err != nil {
@@ -317,32 +314,32 @@ func (l *ledger) check(t testing.TB, p *process) {
 			continue
 		}
 		items++
-		if n < c.acked.Load() || n > c.asked.Load() {
-			t.Errorf("%s is %d, but %d were acknowledged of %d", c.key, n, c.acked.Load(), c.asked.Load())
+		if n < c.acked.Load() || n > c.sent.Load() {
+			t.Errorf("%s is %d, but %d were acknowledged of %d", c.key, n, c.acked.Load(), c.sent.Load())
 		}
 		c.acked.Store(n)
-		c.asked.Store(n)
+		c.sent.Store(n)
 	}
-	if got := w.stat(t, "curr_items"); got != strconv.Itoa(items) {
-		t.Errorf("curr_items is %s, and %d items are there", got, items)
+	if got := conn.readStat(t, "curr_items"); got != strconv.Itoa(items) {
+		t.Errorf("curr_items is %s, want %d", got, items)
 	}
 }
 
-// find reads a key and tells which of its possible states it is in.
-func (c *cell) find(w *wire) (state, error) {
-	units, err := w.exchange([]byte("gets " + c.key + "\r\n"))
+// readState reads the key and returns which of its possible states it is in.
+func (c *ledgerKey) readState(conn *rawConn) (keyState, error) {
+	replies, err := conn.roundTrip([]byte("gets " + c.key + "\r\n"))
 	if err != nil {
-		return state{}, err
+		return keyState{}, err
 	}
 	version := 0
-	if len(units) == 2 {
-		if version, err = c.sight(units[0]); err != nil {
-			return state{}, err
+	if len(replies) == 2 {
+		if version, err = c.checkValue(replies[0]); err != nil {
+			return keyState{}, err
 		}
-	} else if len(units) != 1 || units[0].line != "END" {
-		return state{}, fmt.Errorf("gets %s was answered with %.80q", c.key, units)
+	} else if len(replies) != 1 || replies[0].line != "END" {
+		return keyState{}, fmt.Errorf("gets %s: unexpected reply %.80q", c.key, replies)
 	}
-	possible := append([]state{c.settled}, c.pending...)
+	possible := append([]keyState{c.acked}, c.pending...)
 	for _, s := range possible {
 		if s.present != (version > 0) || s.present && s.version != version {
 			continue
@@ -351,6 +348,6 @@ func (c *cell) find(w *wire) (state, error) {
 			return s, nil
 		}
 	}
-	return state{}, fmt.Errorf("%s is at write %d (0: absent); acknowledged %v, on their way %v, seen by others %d",
-		c.key, version, c.settled, c.pending, c.seen.Load())
+	return keyState{}, fmt.Errorf("%s is at write %d (0: absent); acknowledged %v, in flight %v, seen by watchers %d",
+		c.key, version, c.acked, c.pending, c.seen.Load())
 }

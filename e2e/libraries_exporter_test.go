@@ -8,20 +8,20 @@ import (
 	"testing"
 )
 
-// Prometheus' exporter for memcached finds in a node's stats what it needs.
+// The Prometheus memcached exporter can scrape a node.
 func TestExporter(t *testing.T) {
 	t.Parallel()
-	program := need(t, "memcached_exporter", "none; .ci/run tools installs it")
-	onEveryServer(t, func(t *testing.T, p *process) {
-		connect(t, p).want(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
+	program := requireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
+	forEachServer(t, func(t *testing.T, p *process) {
+		connect(t, p).expectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
 		addr := freeAddr(t)
-		e := launch(t, "the exporter", program, "--memcached.address="+p.addr, "--web.listen-address="+addr)
+		e := startProcess(t, "the exporter", program, "--memcached.address="+p.addr, "--web.listen-address="+addr)
 		var page string
-		eventually(t, "the exporter answers", func() error {
-			if e.gone() {
-				t.Fatalf("it ended:\n%s", e.output)
+		eventually(t, "the exporter responds", func() error {
+			if e.hasExited() {
+				t.Fatalf("the exporter exited:\n%s", e.output)
 			}
-			client := http.Client{Timeout: patience}
+			client := http.Client{Timeout: waitTimeout}
 			resp, err := client.Get("http://" + addr + "/metrics")
 			if err != nil {
 				return err

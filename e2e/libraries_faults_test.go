@@ -10,91 +10,91 @@ import (
 )
 
 const (
-	existing = 300 // keys of each application that are there all the time
-	added    = 100 // keys that it sets in the end
+	numExistingKeys = 300 // Keys per application that exist throughout a scenario
+	numAddedKeys    = 100 // Keys that each application sets at the end
 )
 
-// scene is what happens to the second of two servers that applications list. Each of them
-// answers for all existing keys while it serves.
-type scene struct {
-	servers [2]*process
-	strike  func()             // while applications ask
-	right   func(library) bool // who is told the right values in the end
+// faultScenario injects a fault into the second of two servers that the applications use. Each
+// server has all existing keys while it is up.
+type faultScenario struct {
+	servers     [2]*process
+	injectFault func()             // Runs while the applications read
+	mustRecover func(library) bool // Whether a library must read all values correctly at the end
 }
 
-func everybody(library) bool        { return true }
-func whoHasFailover(l library) bool { return l.failover }
-func nobody(library) bool           { return false }
+func allLibraries(library) bool  { return true }
+func hasFailover(l library) bool { return l.failover }
+func noLibraries(library) bool   { return false }
 
-// caller is one application in a scene.
-type caller struct {
+// scenarioApp is one application in a faultScenario.
+type scenarioApp struct {
 	library
 	application
-	prefix string
-	last   string // the marks of its last reading
-	err    error  // what it must never be told
+	prefix      string
+	lastResults string // Result codes of the last readAll
+	err         error  // First unacceptable result
 }
 
-// reads asks for all existing keys, one after the other and many at once.
-func (c *caller) reads() {
+// readAll reads all existing keys, first with single gets and then with multi-gets.
+func (c *scenarioApp) readAll() {
 	if c.err != nil {
 		return
 	}
-	c.last = ""
-	for _, order := range []string{"get", "multi"} {
-		marks, err := c.does(order, 0, existing)
-		c.last += marks
+	c.lastResults = ""
+	for _, op := range []string{"get", "multi"} {
+		results, err := c.runOp(op, 0, numExistingKeys)
+		c.lastResults += results
 		switch {
 		case err != nil:
-			c.err = fmt.Errorf("%s: %w", order, err)
-		case len(marks) != existing:
-			c.err = fmt.Errorf("%s: %d keys were answered with %q", order, existing, marks)
-		case strings.Contains(marks, "X"), strings.Contains(marks, "-") && (order == "get" || !c.partial):
-			c.err = fmt.Errorf("%s of keys that exist: %s", order, summary(marks))
+			c.err = fmt.Errorf("%s: %w", op, err)
+		case len(results) != numExistingKeys:
+			c.err = fmt.Errorf("%s: %d keys returned the results %q", op, numExistingKeys, results)
+		case strings.Contains(results, "X"), strings.Contains(results, "-") && (op == "get" || !c.omitsFailedKeys):
+			c.err = fmt.Errorf("%s of keys that exist: %s", op, summarizeResults(results))
 		}
 	}
 }
 
-func summary(marks string) string {
-	return fmt.Sprintf("%d right, %d not found, %d wrong, %d errors", strings.Count(marks, "."),
-		strings.Count(marks, "-"), strings.Count(marks, "X"), strings.Count(marks, "E"))
+func summarizeResults(results string) string {
+	return fmt.Sprintf("%d correct, %d not found, %d wrong, %d errors", strings.Count(results, "."),
+		strings.Count(results, "-"), strings.Count(results, "X"), strings.Count(results, "E"))
 }
 
-// played has all applications ask while it happens, and judges what they are told. The
-// existing keys are stored at some servers.
-func (s *scene) played(t *testing.T, stored ...*process) {
-	var callers []*caller
+// run stores the existing keys on the preloaded servers, injects the fault while all applications
+// read, and checks their results.
+func (s *faultScenario) run(t *testing.T, preloaded ...*process) {
+	var apps []*scenarioApp
 	for i, l := range libraries {
-		t.Run(l.name, func(missing *testing.T) {
-			c := &caller{library: l, prefix: fmt.Sprintf("app%d-", i)}
-			c.application = l.start(t, missing, c.prefix, []string{s.servers[0].addr, s.servers[1].addr})
-			callers = append(callers, c)
+		t.Run(l.name, func(skipT *testing.T) {
+			c := &scenarioApp{library: l, prefix: fmt.Sprintf("app%d-", i)}
+			c.application = l.start(t, skipT, c.prefix, []string{s.servers[0].addr, s.servers[1].addr})
+			apps = append(apps, c)
 		})
 	}
-	for _, p := range stored {
-		w := connect(t, p)
-		for _, c := range callers {
+	for _, p := range preloaded {
+		conn := connect(t, p)
+		for _, c := range apps {
 			var sets strings.Builder
-			for i := range existing {
+			for i := range numExistingKeys {
 				key := fmt.Sprint(c.prefix, i)
 				fmt.Fprintf(&sets, "set %s 0 0 %d\r\n%s\r\n", key, len(valueOf(key)), valueOf(key))
 			}
-			w.served(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", existing), "\n"))
+			conn.expectWithRetry(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", numExistingKeys), "\n"))
 		}
 	}
 	read := func() {
-		for _, c := range callers {
-			c.reads()
+		for _, c := range apps {
+			c.readAll()
 		}
 	}
 	read()
-	struck, told := make(chan struct{}), make(chan struct{})
+	injected, readerDone := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(told)
+		defer close(readerDone)
 		for {
 			select {
-			case <-struck:
-				read() // libraries may notice only now
+			case <-injected:
+				read() // A library may detect the fault only now
 				read()
 				return
 			default:
@@ -103,90 +103,90 @@ func (s *scene) played(t *testing.T, stored ...*process) {
 		}
 	}()
 	func() {
-		defer close(struck) // also when it fails the test
-		s.strike()
+		defer close(injected) // Also if injectFault calls t.Fatal
+		s.injectFault()
 	}()
-	<-told
-	for _, c := range callers {
-		t.Logf("%s: %s", c.name, summary(c.last))
+	<-readerDone
+	for _, c := range apps {
+		t.Logf("%s: %s", c.name, summarizeResults(c.lastResults))
 		switch {
 		case c.err != nil:
 			t.Errorf("%s: %v", c.name, c.err)
-		case s.right(c.library) && strings.Trim(c.last, ".") != "":
-			t.Errorf("%s: in the end not all is right: %s", c.name, summary(c.last))
+		case s.mustRecover(c.library) && strings.Trim(c.lastResults, ".") != "":
+			t.Errorf("%s: did not recover: %s", c.name, summarizeResults(c.lastResults))
 		default:
-			s.nothingLost(t, c)
+			s.checkNoSilentLoss(t, c)
 		}
 	}
 }
 
-// nothingLost has an application store values. It must be told of each that is not.
-func (s *scene) nothingLost(t *testing.T, c *caller) {
+// checkNoSilentLoss sets new keys and checks that the library reports an error for each lost one.
+func (s *faultScenario) checkNoSilentLoss(t *testing.T, c *scenarioApp) {
 	t.Helper()
-	marks, err := c.does("set", existing, existing+added)
-	if err != nil || len(marks) != added {
-		t.Errorf("%s: set of %d keys: %q, %v", c.name, added, marks, err)
+	results, err := c.runOp("set", numExistingKeys, numExistingKeys+numAddedKeys)
+	if err != nil || len(results) != numAddedKeys {
+		t.Errorf("%s: set of %d keys: %q, %v", c.name, numAddedKeys, results, err)
 		return
 	}
-	there := map[string]bool{}
+	stored := map[string]bool{}
 	for _, p := range s.servers {
-		w, err := dial(p)
-		for i := 0; i < added && err == nil; i++ { // until it answers no more, if it does at all
-			var answer []unit
-			answer, err = w.exchange(fmt.Appendf(nil, "get %s%d\r\n", c.prefix, existing+i))
-			for _, u := range answer {
-				there[string(bytes.TrimSuffix(u.value, []byte("\r\n")))] = true
+		conn, err := dial(p)
+		for i := 0; i < numAddedKeys && err == nil; i++ { // The server may be down
+			var replies []textReply
+			replies, err = conn.roundTrip(fmt.Appendf(nil, "get %s%d\r\n", c.prefix, numExistingKeys+i))
+			for _, reply := range replies {
+				stored[string(bytes.TrimSuffix(reply.value, []byte("\r\n")))] = true
 			}
 		}
-		if w != nil {
-			w.Close()
+		if conn != nil {
+			conn.Close()
 		}
 	}
 	lost := 0
-	for i := range added {
-		if marks[i] == '.' && !there[valueOf(fmt.Sprint(c.prefix, existing+i))] {
+	for i := range numAddedKeys {
+		if results[i] == '.' && !stored[valueOf(fmt.Sprint(c.prefix, numExistingKeys+i))] {
 			lost++
 		}
 	}
-	if lost > 0 && c.late {
-		// An error in what it asks next is one.
-		if marks, err = c.does("get", 0, existing); err == nil && strings.Contains(marks, "E") {
+	if lost > 0 && c.reportsErrorsLate {
+		// The library may report the error on its next operation.
+		if results, err = c.runOp("get", 0, numExistingKeys); err == nil && strings.Contains(results, "E") {
 			return
 		}
 	}
-	if lost > 0 && !c.silent {
+	if lost > 0 && !c.dropsErrors {
 		t.Errorf("%s: %d values were lost without an error", c.name, lost)
 	}
 }
 
-// Of two nodes that know nothing of each other one is in trouble.
+// One of two independent nodes is killed, stopped or out of memory.
 func TestLibrariesWithTwoNodes(t *testing.T) {
-	long(t)
+	requireFullTier(t)
 	for _, f := range []struct {
-		name   string
-		strike func(t *testing.T, p *process)
-		right  func(library) bool
+		name        string
+		injectFault func(t *testing.T, p *process)
+		mustRecover func(library) bool
 	}{
-		{"killed", func(t *testing.T, p *process) { p.kill(t) }, whoHasFailover},
+		{"killed", func(t *testing.T, p *process) { p.kill(t) }, hasFailover},
 		{"stopped", func(t *testing.T, p *process) {
-			p.signal(t, syscall.SIGTERM)
+			p.sendSignal(t, syscall.SIGTERM)
 			p.awaitExit(t)
-		}, whoHasFailover},
-		{"full", fillMemory, everybody},
+		}, hasFailover},
+		{"full", fillMemory, allLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			a, b := newServe(t, "memory").start(t), newServe(t, "memory", "--memory", "64MiB").start(t)
-			s := scene{[2]*process{a, b}, func() { f.strike(t, b) }, f.right}
-			s.played(t, a, b)
+			a, b := newServerConfig(t, "memory").start(t), newServerConfig(t, "memory", "--memory", "64MiB").start(t)
+			s := faultScenario{[2]*process{a, b}, func() { f.injectFault(t, b) }, f.mustRecover}
+			s.run(t, a, b)
 		})
 	}
 }
 
-// fillMemory stores values until there is no room for small ones either.
+// fillMemory stores values until even small ones are rejected.
 func fillMemory(t *testing.T, p *process) {
-	w := connect(t, p)
+	conn := connect(t, p)
 	for i, size := 0, 1<<20; size > 64; i++ {
-		switch got := w.ask(t, fmt.Sprintf("set filler%d 0 0 %d\r\n%s\r\n", i, size, strings.Repeat("x", size))); got {
+		switch got := conn.mustRequest(t, fmt.Sprintf("set filler%d 0 0 %d\r\n%s\r\n", i, size, strings.Repeat("x", size))); got {
 		case "STORED":
 		case "SERVER_ERROR out of memory storing object":
 			size /= 2
@@ -196,52 +196,51 @@ func fillMemory(t *testing.T, p *process) {
 	}
 }
 
-// One of two nodes waits for the cluster that it is to join. It would have answered by now,
-// if it answered clients at all before it serves.
-func TestLibrariesWithANodeThatStarts(t *testing.T) {
-	long(t)
-	a := newServe(t, "memory").start(t)
-	b := newServe(t, "memory", "--request-timeout", "100ms", "--join", freeAddr(t)).launch(t)
-	eventually(t, "it says how it is", func() error {
-		return (&member{process: b}).page("/v1/status", new(struct{}))
+// One of two nodes is waiting to join a cluster that does not exist. Its request timeout is short,
+// so the test would notice if the node replied to clients before it is ready.
+func TestLibrariesWithStartingNode(t *testing.T) {
+	requireFullTier(t)
+	a := newServerConfig(t, "memory").start(t)
+	b := newServerConfig(t, "memory", "--request-timeout", "100ms", "--join", freeAddr(t)).startAsync(t)
+	eventually(t, "the node reports its status", func() error {
+		return (&member{process: b}).getJSON("/v1/status", new(struct{}))
 	})
-	s := scene{[2]*process{a, b}, func() {}, whoHasFailover}
-	s.played(t, a)
+	s := faultScenario{[2]*process{a, b}, func() {}, hasFailover}
+	s.run(t, a)
 }
 
-// A node joins a cluster, is restarted, and dies, and then too few are left. Each of them
-// answers for all keys.
+// A node joins a cluster, restarts and is killed, and then the cluster loses its quorum.
 func TestLibrariesWithACluster(t *testing.T) {
-	long(t)
+	requireFullTier(t)
 	c := &cluster{t: t}
-	c.grow(3)
+	c.growTo(3)
 	c.members = append(c.members, &member{
-		process: &process{addr: freeAddr(t), http: freeAddr(t)}, dir: filepath.Join(t.TempDir(), "data"),
+		process: &process{addr: freeAddr(t), httpAddr: freeAddr(t)}, dir: filepath.Join(t.TempDir(), "data"),
 	})
 	for _, f := range []struct {
-		name   string
-		strike func(last *member)
-		right  func(library) bool
+		name        string
+		injectFault func(last *member)
+		mustRecover func(library) bool
 	}{
 		{"joining", func(*member) {
-			c.run(3, c.members[0].peer)
-			c.settled(4)
-		}, whoHasFailover},
+			c.startNode(3, c.members[0].peer)
+			c.awaitStable(4)
+		}, hasFailover},
 		{"restarted", func(last *member) {
-			last.signal(t, syscall.SIGTERM)
+			last.sendSignal(t, syscall.SIGTERM)
 			last.awaitExit(t)
-			c.run(3, "")
-		}, whoHasFailover},
-		{"killed", func(last *member) { last.kill(t) }, whoHasFailover},
+			c.startNode(3, "")
+		}, hasFailover},
+		{"killed", func(last *member) { last.kill(t) }, hasFailover},
 		{"without a quorum", func(*member) {
 			c.members[1].kill(t)
 			c.members[2].kill(t)
-		}, nobody},
+		}, noLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			last := c.members[3]
-			s := scene{[2]*process{c.members[0].process, last.process}, func() { f.strike(last) }, f.right}
-			s.played(t, c.members[0].process)
+			s := faultScenario{[2]*process{c.members[0].process, last.process}, func() { f.injectFault(last) }, f.mustRecover}
+			s.run(t, c.members[0].process)
 		})
 	}
 }

@@ -19,150 +19,153 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// An application uses a client library and says what the library tells it. Its keys are a
-// prefix and a number, and have the value that valueOf says.
+// application drives a client library and reports its results. Its keys consist of a prefix and a
+// number, and valueOf gives their values.
 type application interface {
-	// does carries out an order for the keys from first to end: set, get (one after the
-	// other), or multi (many at once). The answer has a mark for each key:
+	// runOp runs "set", "get" (one key at a time) or "multi" (multi-get) on the keys in [first,
+	// end). It returns one result code per key:
 	//
-	//	.  it was stored, or has its value
-	//	-  there is no such key
-	//	E  an error
-	//	X  another value
-	does(order string, first, end int) (marks string, err error)
+	//	.  stored, or read with the correct value
+	//	-  not found
+	//	E  error
+	//	X  wrong value
+	runOp(op string, first, end int) (results string, err error)
 }
 
 func valueOf(key string) string { return strings.Repeat(key+" ", 50) }
 
-// library is a client library with some settings.
+// library is a client library with one configuration.
 type library struct {
-	name  string
-	start func(t *testing.T, missing testing.TB, prefix string, servers []string) application
-	// It goes on to another server when one has failed.
+	name string
+	// start ties the application to the lifetime of t. It skips skipT if the library is missing.
+	start func(t *testing.T, skipT testing.TB, prefix string, servers []string) application
+	// failover means that the library switches to another server after a failure.
 	failover bool
-	// Of many keys it leaves out those whose server has failed, whatever the server does.
-	partial bool
-	// It waits for no reply to a set: what has failed shows later. libmemcached by the binary
-	// protocol takes for it what it has not read of a get of many keys that has failed.
-	late bool
-	// It drops the replies to what it has buffered.
-	silent bool
+	// omitsFailedKeys means that a multi-get reports the keys of a failed server as misses.
+	omitsFailedKeys bool
+	// reportsErrorsLate means that a failed set is reported by a later operation. Either the
+	// library does not wait for the reply, or it is libmemcached with the binary protocol, which
+	// mistakes the unread replies of a failed multi-get for it.
+	reportsErrorsLate bool
+	// dropsErrors means that the library discards the replies to buffered writes.
+	dropsErrors bool
 }
 
 var libraries = []library{
-	{name: "PHP", start: php("plain"), partial: true},
-	{name: "PHP with failover", start: php("failover"), partial: true, failover: true},
-	{name: "PHP with buffers", start: php("buffered"), partial: true, silent: true},
-	{name: "PHP without replies", start: php("noreply"), partial: true, late: true},
-	{name: "pylibmc", start: pylibmc("plain"), partial: true},
-	{name: "pylibmc with failover", start: pylibmc("failover"), partial: true, failover: true},
-	{name: "PHP by binary", start: php("binary"), late: true},
-	{name: "PHP by binary with failover", start: php("binary failover"), failover: true},
-	{name: "PHP by binary without replies", start: php("binary noreply"), late: true},
-	{name: "pylibmc by binary", start: pylibmc("binary"), late: true},
-	{name: "Dalli 3", start: dalli3("plain"), partial: true},
-	{name: "Dalli 3 with failover", start: dalli3("failover"), partial: true, failover: true},
-	{name: "memjs", start: memjs},
+	{name: "PHP", start: phpApp("plain"), omitsFailedKeys: true},
+	{name: "PHP with failover", start: phpApp("failover"), omitsFailedKeys: true, failover: true},
+	{name: "PHP with buffers", start: phpApp("buffered"), omitsFailedKeys: true, dropsErrors: true},
+	{name: "PHP without replies", start: phpApp("noreply"), omitsFailedKeys: true, reportsErrorsLate: true},
+	{name: "pylibmc", start: pylibmcApp("plain"), omitsFailedKeys: true},
+	{name: "pylibmc with failover", start: pylibmcApp("failover"), omitsFailedKeys: true, failover: true},
+	{name: "PHP by binary", start: phpApp("binary"), reportsErrorsLate: true},
+	{name: "PHP by binary with failover", start: phpApp("binary failover"), failover: true},
+	{name: "PHP by binary without replies", start: phpApp("binary noreply"), reportsErrorsLate: true},
+	{name: "pylibmc by binary", start: pylibmcApp("binary"), reportsErrorsLate: true},
+	{name: "Dalli 3", start: dalli3App("plain"), omitsFailedKeys: true},
+	{name: "Dalli 3 with failover", start: dalli3App("failover"), omitsFailedKeys: true, failover: true},
+	{name: "memjs", start: startMemjs},
 	{name: "nginx", start: startNginx, failover: true},
 	{name: "gomemcache", start: startGomemcache},
 	{name: "Dalli 4", start: startDalli},
 }
 
-func php(setting string) func(*testing.T, testing.TB, string, []string) application {
-	return func(t *testing.T, missing testing.TB, prefix string, servers []string) application {
-		return startScript(t, needPHP(missing), append([]string{"testdata/clients/faults.php", setting, prefix}, servers...)...)
+func phpApp(setting string) func(*testing.T, testing.TB, string, []string) application {
+	return func(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
+		return startScript(t, requirePHP(skipT), append([]string{"testdata/clients/faults.php", setting, prefix}, servers...)...)
 	}
 }
 
-func pylibmc(setting string) func(*testing.T, testing.TB, string, []string) application {
-	return func(t *testing.T, missing testing.TB, prefix string, servers []string) application {
-		python := needPylibmc(missing)
+func pylibmcApp(setting string) func(*testing.T, testing.TB, string, []string) application {
+	return func(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
+		python := requirePylibmc(skipT)
 		if setting == "bmemcached" {
-			needBmemcached(missing, python)
+			requireBmemcached(skipT, python)
 		}
 		return startScript(t, python, append([]string{"testdata/clients/faults.py", setting, prefix}, servers...)...)
 	}
 }
 
-func dalli3(setting string) func(*testing.T, testing.TB, string, []string) application {
-	return func(t *testing.T, missing testing.TB, prefix string, servers []string) application {
-		return startScript(t, needDalli(missing), append([]string{"testdata/clients/faults.rb", setting, prefix}, servers...)...)
+func dalli3App(setting string) func(*testing.T, testing.TB, string, []string) application {
+	return func(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
+		return startScript(t, requireDalli(skipT), append([]string{"testdata/clients/faults.rb", setting, prefix}, servers...)...)
 	}
 }
 
-func memjs(t *testing.T, missing testing.TB, prefix string, servers []string) application {
-	return startScript(t, needMemjs(missing), append([]string{"testdata/clients/faults.js", prefix}, servers...)...)
+func startMemjs(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
+	return startScript(t, requireMemjs(skipT), append([]string{"testdata/clients/faults.js", prefix}, servers...)...)
 }
 
-// script is an application that reads orders, each a line, and answers with a line of marks.
-type script struct {
+// scriptApp is an application in a subprocess. It reads one operation per line and prints one line
+// of result codes.
+type scriptApp struct {
 	p   *process
 	in  io.Writer
 	out *bufio.Reader
 }
 
-func startScript(t *testing.T, program string, args ...string) *script {
+func startScript(t *testing.T, program string, args ...string) *scriptApp {
 	t.Helper()
-	p := &process{name: strings.Join(args[:2], " "), command: exec.Command(program, args...), output: new(output), exited: make(chan struct{})}
-	out, answers := io.Pipe()
-	p.command.Stdout, p.command.Stderr = answers, p.output
+	p := &process{name: strings.Join(args[:2], " "), command: exec.Command(program, args...), output: new(outputBuffer), exited: make(chan struct{})}
+	out, stdout := io.Pipe()
+	p.command.Stdout, p.command.Stderr = stdout, p.output
 	in, err := p.command.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	endWithTests(p.command)
+	killOnParentExit(p.command)
 	if err := p.command.Start(); err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		_ = p.command.Wait() // how it ended is in ProcessState
-		_ = answers.Close()  // it never fails
+		_ = p.command.Wait() // ProcessState records the exit status
+		_ = stdout.Close()   // Never fails
 		close(p.exited)
 	}()
 	t.Cleanup(func() {
-		_ = out.Close() // it never fails
+		_ = out.Close() // Never fails
 		p.kill(t)
 	})
-	return &script{p, in, bufio.NewReader(out)}
+	return &scriptApp{p, in, bufio.NewReader(out)}
 }
 
-func (s *script) does(order string, first, end int) (string, error) {
-	hangs := time.AfterFunc(patience, func() { _ = s.p.command.Process.Kill() }) // it may have ended
-	defer hangs.Stop()
-	if _, err := fmt.Fprintln(s.in, order, first, end); err != nil {
+func (s *scriptApp) runOp(op string, first, end int) (string, error) {
+	watchdog := time.AfterFunc(waitTimeout, func() { _ = s.p.command.Process.Kill() }) // The process may have exited
+	defer watchdog.Stop()
+	if _, err := fmt.Fprintln(s.in, op, first, end); err != nil {
 		return "", fmt.Errorf("%w:\n%s", err, s.p.output)
 	}
-	marks, err := s.out.ReadString('\n')
+	results, err := s.out.ReadString('\n')
 	if err != nil {
 		return "", fmt.Errorf("%w:\n%s", err, s.p.output)
 	}
-	return strings.TrimSpace(marks), nil
+	return strings.TrimSpace(results), nil
 }
 
-// each asks for one key after the other.
-func each(prefix string, first, end int, ask func(key string) (mark byte)) (string, error) {
-	marks := make([]byte, 0, end-first)
+// forEachKey calls run for each key and returns the result codes.
+func forEachKey(prefix string, first, end int, run func(key string) (code byte)) (string, error) {
+	results := make([]byte, 0, end-first)
 	for i := first; i < end; i++ {
-		marks = append(marks, ask(fmt.Sprint(prefix, i)))
+		results = append(results, run(fmt.Sprint(prefix, i)))
 	}
-	return string(marks), nil
+	return string(results), nil
 }
 
-func compared(key string, value []byte) byte {
+func resultCode(key string, value []byte) byte {
 	if string(value) == valueOf(key) {
 		return '.'
 	}
 	return 'X'
 }
 
-// nginx serves the values as pages. It cannot write.
+// nginx serves values over HTTP with its memcached module. It cannot write.
 type nginx struct {
 	http.Client
 	addr, prefix string
 }
 
-func startNginx(t *testing.T, missing testing.TB, prefix string, servers []string) application {
-	program := need(missing, "/usr/sbin/nginx", "nginx")
+func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
+	program := requireProgram(skipT, "/usr/sbin/nginx", "nginx")
 	conf, err := os.ReadFile("testdata/clients/nginx.conf")
 	if err != nil {
 		t.Fatal(err)
@@ -177,10 +180,10 @@ func startNginx(t *testing.T, missing testing.TB, prefix string, servers []strin
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := launch(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	p := startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	eventually(t, "nginx listens", func() error {
-		if p.gone() {
-			t.Fatalf("it ended:\n%s", p.output)
+		if p.hasExited() {
+			t.Fatalf("nginx exited:\n%s", p.output)
 		}
 		c, err := net.Dial("tcp", n.addr)
 		if err != nil {
@@ -188,14 +191,14 @@ func startNginx(t *testing.T, missing testing.TB, prefix string, servers []strin
 		}
 		return c.Close()
 	})
-	n.Timeout = patience
+	n.Timeout = waitTimeout
 	t.Cleanup(n.CloseIdleConnections)
 	return n
 }
 
-func (n *nginx) does(order string, first, end int) (string, error) {
-	return each(n.prefix, first, end, func(key string) byte {
-		if order == "set" {
+func (n *nginx) runOp(op string, first, end int) (string, error) {
+	return forEachKey(n.prefix, first, end, func(key string) byte {
+		if op == "set" {
 			return 'E'
 		}
 		resp, err := n.Get("http://" + n.addr + "/?key=" + key)
@@ -210,7 +213,7 @@ func (n *nginx) does(order string, first, end int) (string, error) {
 		case err != nil || resp.StatusCode != http.StatusOK:
 			return 'E'
 		}
-		return compared(key, value)
+		return resultCode(key, value)
 	})
 }
 
@@ -221,7 +224,7 @@ type gomemcache struct {
 
 func startGomemcache(t *testing.T, _ testing.TB, prefix string, servers []string) application {
 	c := memcache.New(servers...)
-	c.Timeout = patience
+	c.Timeout = waitTimeout
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -230,19 +233,19 @@ func startGomemcache(t *testing.T, _ testing.TB, prefix string, servers []string
 	return &gomemcache{c, prefix}
 }
 
-func (c *gomemcache) does(order string, first, end int) (string, error) {
-	var many map[string]*memcache.Item
+func (c *gomemcache) runOp(op string, first, end int) (string, error) {
+	var items map[string]*memcache.Item
 	var err error
-	if order == "multi" {
+	if op == "multi" {
 		var keys []string
 		for i := first; i < end; i++ {
 			keys = append(keys, fmt.Sprint(c.prefix, i))
 		}
-		many, err = c.GetMulti(keys)
+		items, err = c.GetMulti(keys)
 	}
-	return each(c.prefix, first, end, func(key string) byte {
-		it := many[key]
-		switch order {
+	return forEachKey(c.prefix, first, end, func(key string) byte {
+		it := items[key]
+		switch op {
 		case "set":
 			it = &memcache.Item{Key: key, Value: []byte(valueOf(key))}
 			err = c.Set(it)
@@ -250,8 +253,8 @@ func (c *gomemcache) does(order string, first, end int) (string, error) {
 			it, err = c.Get(key)
 		}
 		switch {
-		case it != nil && (err == nil || order == "multi"):
-			return compared(key, it.Value)
+		case it != nil && (err == nil || op == "multi"):
+			return resultCode(key, it.Value)
 		case err == nil || errors.Is(err, memcache.ErrCacheMiss):
 			return '-'
 		}
@@ -259,83 +262,84 @@ func (c *gomemcache) does(order string, first, end int) (string, error) {
 	})
 }
 
-// dalli reads answers as Dalli 4 does, Ruby's library, which Debian does not have: in a
-// pipeline of quiet gets the first line without a value is the end, and in one of quiet
-// sets all that comes before the end is skipped.
+// dalli emulates how the Ruby library Dalli 4, which Debian does not package, reads replies. In a
+// pipeline of quiet gets, it stops at the first line without a value. In a pipeline of quiet sets,
+// it ignores everything before MN.
 type dalli struct {
 	prefix string
 	nodes  []*process
-	wires  []*wire // nil: not connected
+	conns  []*rawConn // An entry is nil while disconnected
 }
 
 func startDalli(t *testing.T, _ testing.TB, prefix string, servers []string) application {
-	d := &dalli{prefix: prefix, wires: make([]*wire, len(servers))}
+	d := &dalli{prefix: prefix, conns: make([]*rawConn, len(servers))}
 	for _, s := range servers {
 		d.nodes = append(d.nodes, &process{addr: s})
 	}
 	t.Cleanup(func() {
-		for _, w := range d.wires {
-			if w != nil {
-				w.Close()
+		for _, conn := range d.conns {
+			if conn != nil {
+				conn.Close()
 			}
 		}
 	})
 	return d
 }
 
-func (d *dalli) does(order string, first, end int) (string, error) {
+func (d *dalli) runOp(op string, first, end int) (string, error) {
 	step := 100
-	if order == "get" {
+	if op == "get" {
 		step = 1
 	}
-	marks := make([]byte, end-first)
+	results := make([]byte, end-first)
 	for ; first < end; first += step {
-		at := make([][]string, len(d.nodes))
+		keysByNode := make([][]string, len(d.nodes))
 		for i := first; i < min(first+step, end); i++ {
 			key := fmt.Sprint(d.prefix, i)
 			n := crc32.ChecksumIEEE([]byte(key)) % uint32(len(d.nodes))
-			at[n] = append(at[n], key)
+			keysByNode[n] = append(keysByNode[n], key)
 		}
-		told := map[string]byte{}
-		for n, keys := range at {
+		codes := map[string]byte{}
+		for n, keys := range keysByNode {
 			if len(keys) == 0 {
 				continue
 			}
-			if err := d.ask(n, order, keys, told); err != nil {
-				if d.wires[n] != nil {
-					d.wires[n].Close()
-					d.wires[n] = nil
+			if err := d.runOnServer(n, op, keys, codes); err != nil {
+				if d.conns[n] != nil {
+					d.conns[n].Close()
+					d.conns[n] = nil
 				}
 				for _, key := range keys {
-					told[key] = 'E'
+					codes[key] = 'E'
 				}
 			}
 		}
 		for i := first; i < min(first+step, end); i++ {
-			mark, ok := told[fmt.Sprint(d.prefix, i)]
+			code, ok := codes[fmt.Sprint(d.prefix, i)]
 			if !ok {
-				mark = '-'
+				code = '-'
 			}
-			marks[len(marks)-(end-i)] = mark
+			results[len(results)-(end-i)] = code
 		}
 	}
-	return string(marks), nil
+	return string(results), nil
 }
 
-// ask has one server answer. After an error its connection is closed.
-func (d *dalli) ask(n int, order string, keys []string, told map[string]byte) (err error) {
-	if d.wires[n] == nil {
-		if d.wires[n], err = dial(d.nodes[n]); err != nil {
+// runOnServer runs an operation on server n and records the result codes. After an error, the
+// caller closes the connection.
+func (d *dalli) runOnServer(n int, op string, keys []string, codes map[string]byte) (err error) {
+	if d.conns[n] == nil {
+		if d.conns[n], err = dial(d.nodes[n]); err != nil {
 			return err
 		}
 	}
-	w := d.wires[n]
-	if err := w.SetDeadline(time.Now().Add(patience)); err != nil {
+	conn := d.conns[n]
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return err
 	}
 	var b strings.Builder
 	for _, key := range keys {
-		switch order {
+		switch op {
 		case "set":
 			fmt.Fprintf(&b, "ms %s %d q\r\n%s\r\n", key, len(valueOf(key)), valueOf(key))
 		case "multi":
@@ -344,34 +348,34 @@ func (d *dalli) ask(n int, order string, keys []string, told map[string]byte) (e
 			fmt.Fprintf(&b, "mg %s v\r\n", key)
 		}
 	}
-	if order != "get" {
+	if op != "get" {
 		b.WriteString("mn\r\n")
 	}
-	if _, err := io.WriteString(w, b.String()); err != nil {
+	if _, err := io.WriteString(conn, b.String()); err != nil {
 		return err
 	}
 	for {
-		u, err := w.read()
+		reply, err := conn.readReply()
 		if err != nil {
 			return err
 		}
 		key := keys[0]
-		if _, k, ok := strings.Cut(u.line, " k"); ok {
+		if _, k, ok := strings.Cut(reply.line, " k"); ok {
 			key = k
 		}
 		switch {
-		case order == "set" && u.line == "MN":
+		case op == "set" && reply.line == "MN":
 			for _, key := range keys {
-				told[key] = '.'
+				codes[key] = '.'
 			}
 			return nil
-		case order == "set":
-		case u.value != nil:
-			told[key] = compared(key, bytes.TrimSuffix(u.value, []byte("\r\n")))
-		case order == "get" && u.line != "EN":
-			told[key] = 'E' // the connection stays open
+		case op == "set":
+		case reply.value != nil:
+			codes[key] = resultCode(key, bytes.TrimSuffix(reply.value, []byte("\r\n")))
+		case op == "get" && reply.line != "EN":
+			codes[key] = 'E' // the connection stays open
 		}
-		if order == "get" || order == "multi" && u.value == nil {
+		if op == "get" || op == "multi" && reply.value == nil {
 			return nil
 		}
 	}

@@ -1,5 +1,6 @@
-// Package e2e tests the real binary from outside: real processes on real sockets, beside a real
-// memcached and real clients, with kills and full disks. See docs/internals/TESTING.md.
+// Package e2e tests the unkai binary as a black box. The tests run real processes, compare them
+// with memcached, use real client libraries, and inject crashes, network partitions and disk
+// faults. See docs/internals/TESTING.md.
 package e2e
 
 import (
@@ -20,13 +21,13 @@ import (
 )
 
 var (
-	update = flag.Bool("update", false, "rewrite testdata/*.txt with what memcached answers")
+	update = flag.Bool("update", false, "rewrite testdata/*.txt with the replies of memcached")
 
-	// seedFlag starts every random choice of a run, the same each time; 0 takes a new one.
-	seedFlag = envNumber("UNKAI_E2E_SEED", 1)
+	// seedFlag seeds all random choices of a run. The value 0 picks a random seed.
+	seedFlag = envInt("UNKAI_E2E_SEED", 1)
 	inCI     = os.Getenv("UNKAI_CI") == "1"
 
-	scratch string // for what all tests share
+	scratchDir string // Shared by all tests
 )
 
 func TestMain(m *testing.M) {
@@ -36,30 +37,30 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	var err error
-	if scratch, err = os.MkdirTemp("", "unkai-e2e-"); err != nil {
-		fmt.Fprintln(os.Stderr, "making a directory for the tests:", err)
+	if scratchDir, err = os.MkdirTemp("", "unkai-e2e-"); err != nil {
+		fmt.Fprintln(os.Stderr, "creating the scratch directory:", err)
 		os.Exit(1)
 	}
 	if stalls, err = testenv.WatchStalls(); err != nil {
-		fmt.Fprintln(os.Stderr, "watching the machine:", err)
+		fmt.Fprintln(os.Stderr, "starting the stall detector:", err)
 		os.Exit(1)
 	}
 	code := m.Run()
-	if err := os.RemoveAll(scratch); err != nil {
-		fmt.Fprintln(os.Stderr, "removing the directory of the tests:", err)
+	if err := os.RemoveAll(scratchDir); err != nil {
+		fmt.Fprintln(os.Stderr, "removing the scratch directory:", err)
 	}
 	os.Exit(code)
 }
 
-// binary is the path of unkai, built once for the whole run unless one is given.
-var binary = sync.OnceValues(func() (string, error) {
+// buildBinary builds unkai once per run and returns its path. UNKAI_E2E_BINARY overrides it.
+var buildBinary = sync.OnceValues(func() (string, error) {
 	if given := os.Getenv("UNKAI_E2E_BINARY"); given != "" {
 		return given, nil
 	}
-	if err := touchSources(); err != nil {
+	if err := statSources(); err != nil {
 		return "", err
 	}
-	path := filepath.Join(scratch, "unkai")
+	path := filepath.Join(scratchDir, "unkai")
 	// Profile-guided optimization would compile every dependency again.
 	args := []string{"build", "-pgo=off", "-o", path}
 	if os.Getenv("UNKAI_E2E_RACE") == "1" {
@@ -71,40 +72,39 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// built is binary, for a test.
-func built(t testing.TB) string {
+// binaryPath returns the path of the unkai binary under test.
+func binaryPath(t testing.TB) string {
 	t.Helper()
-	path, err := binary()
+	path, err := buildBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return path
 }
 
-// touchSources looks at every source of the binary. go test keeps a result until
-// a file changes that the test has looked at, and it does not see what go build
-// looks at.
-func touchSources() error {
+// statSources stats every source file of the binary, so that a change invalidates cached test
+// results. go test tracks the files that the test accesses, but not those that go build reads.
+func statSources() error {
 	for _, dir := range []string{"../cmd", "../internal", "../go.mod"} {
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err == nil {
 				_, err = os.Stat(path)
 			}
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // an editor's file, gone again
+				return nil // An editor's temporary file was removed
 			}
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("looking at the sources: %w", err)
+			return fmt.Errorf("walking the sources: %w", err)
 		}
 	}
 	return nil
 }
 
-// skip leaves a test out because this machine lacks something. In CI nothing
-// may be left out, so there it fails: this is the one place that decides it.
-func skip(t testing.TB, format string, args ...any) {
+// skipOrFailInCI skips a test because the machine lacks a prerequisite. CI must run every test, so
+// there it fails the test instead.
+func skipOrFailInCI(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if inCI {
 		t.Fatalf("CI must not skip: "+format, args...)
@@ -112,51 +112,50 @@ func skip(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// thorough reports whether tests run all their rounds and steps.
-func thorough() bool { return testenv.IsFull() && !testing.Short() }
+// isThorough reports whether tests run all their rounds and steps.
+func isThorough() bool { return testenv.IsFull() && !testing.Short() }
 
-// long skips a test outside the full tier, because it is slow or only checks timing.
-func long(t testing.TB) {
+// requireFullTier skips a test outside the full tier, because it is slow or only checks timing.
+func requireFullTier(t testing.TB) {
 	t.Helper()
 	if !testenv.IsFull() {
 		t.Skipf("full tier only: UNKAI_FULL=1 go test ./e2e -run '^%s$'", t.Name())
 	}
 }
 
-// timed marks a test that calls missedDeadline. It runs alone in the full tier, where timing is
-// checked, and in parallel otherwise.
-func timed(t *testing.T) {
-	if !thorough() {
+// markTimingSensitive marks a test that calls reportTimingFailure. The test runs alone in the full
+// tier, where timing is checked, and in parallel otherwise.
+func markTimingSensitive(t *testing.T) {
+	if !isThorough() {
 		t.Parallel()
 	}
 }
 
-// missedDeadline reports a slow operation, or an error that a timeout can cause. A busy machine
-// causes both, so they fail the test in the full tier only.
-func missedDeadline(t testing.TB, format string, args ...any) {
+// reportTimingFailure reports a slow operation, or an error that a timeout can cause. A busy
+// machine causes both, so they fail the test in the full tier only.
+func reportTimingFailure(t testing.TB, format string, args ...any) {
 	t.Helper()
-	if thorough() {
+	if isThorough() {
 		t.Errorf(format, args...)
 	} else {
 		t.Logf("not checked in this tier: "+format, args...)
 	}
 }
 
-// need returns the path of a program, or skips the test.
-func need(t testing.TB, program, debian string) string {
+// requireProgram returns the path of a program, or skips the test.
+func requireProgram(t testing.TB, program, debianPackage string) string {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
-		skip(t, "%s is missing (Debian: %s)", program, debian)
+		skipOrFailInCI(t, "%s is missing (Debian: %s)", program, debianPackage)
 	}
 	return path
 }
 
-// envNumber reads a number that shapes a run.
-func envNumber(name string, otherwise int64) int64 {
+func envInt(name string, fallback int64) int64 {
 	s := os.Getenv(name)
 	if s == "" {
-		return otherwise
+		return fallback
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
@@ -165,25 +164,25 @@ func envNumber(name string, otherwise int64) int64 {
 	return n
 }
 
-// seed is where a test's random choices start; a failed test names it.
-func seed(t testing.TB) uint64 {
+// testSeed returns the test's random seed. If the test fails, it logs the command to replay it.
+func testSeed(t testing.TB) uint64 {
 	s := uint64(seedFlag)
 	if s == 0 {
 		s = uint64(rand.Uint32()) + 1
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			all := ""
+			tierEnv := ""
 			if testenv.IsFull() {
-				all = "UNKAI_FULL=1 "
+				tierEnv = "UNKAI_FULL=1 "
 			}
-			t.Logf("replay: %sUNKAI_E2E_SEED=%d go test ./e2e -run '^%s$'", all, s, t.Name())
+			t.Logf("replay: %sUNKAI_E2E_SEED=%d go test ./e2e -run '^%s$'", tierEnv, s, t.Name())
 		}
 	})
 	return s
 }
 
-// random is a source for one actor of a test with that seed.
-func random(seed uint64, actor int) *rand.Rand {
+// newRand returns an independent random stream for one actor of a test.
+func newRand(seed uint64, actor int) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, uint64(actor)))
 }

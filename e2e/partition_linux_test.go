@@ -12,455 +12,448 @@ import (
 )
 
 const (
-	hosts  = 5
-	enough = 2 // replicas, of the three that a key has: for a write, and for a read
+	numHosts   = 5
+	quorumSize = 2 // Read and write quorum, of three replicas
 
-	// A cut lasts cutFor, or longer on a busy machine: until who can serve has served, for
-	// at most waitFor more and as long as the machine stands still. Until noticed is over a
-	// node may still ask in vain: it has to learn who is away.
-	cutFor  = 4000 * time.Millisecond
-	waitFor = 10 * time.Second
-	noticed = 2 * time.Second
-	missed  = noticed / 4
-	// No answer takes longer than --request-timeout, and what a busy machine adds beside
-	// the time for which it stood still.
-	latest = 2*time.Second + time.Second
+	// A partition lasts at least partitionDuration. It is extended by up to maxPartitionExtension,
+	// plus machine stalls, until every node serves the keys that it can. Requests may fail for the
+	// first detectionTime, while nodes detect unreachable peers.
+	partitionDuration       = 4000 * time.Millisecond
+	maxPartitionExtension   = 10 * time.Second
+	detectionTime           = 2 * time.Second
+	maxStallDuringPartition = detectionTime / 4
+	// maxResponseTime is --request-timeout plus slack for a busy machine. It excludes stalls.
+	maxResponseTime = 2*time.Second + time.Second
 )
 
-// shape is a way to cut a network.
-type shape struct {
-	name string
-	cut  []link
-	flap bool // the cut comes and goes
+// partition describes which links of a network are blocked.
+type partition struct {
+	name     string
+	blocked  []link
+	flapping bool // The links are repeatedly blocked and restored
 }
 
-// shapes are the ways in which five nodes are cut.
-func (p *partitioned) shapes() []shape {
-	return []shape{
-		{name: "isolated", cut: between([]int{0}, []int{1, 2, 3, 4})},
-		{name: "halves", cut: between([]int{0, 1}, []int{2, 3, 4})},
-		p.bridge(),
-		{name: "link", cut: between([]int{1}, []int{2})},
-		{name: "deaf", cut: []link{{0, 3}, {1, 3}, {2, 3}, {4, 3}}},
-		{name: "mute", cut: []link{{4, 0}, {4, 1}, {4, 2}, {4, 3}}},
-		{name: "flapping", cut: between([]int{2}, []int{0, 1, 3, 4}), flap: true},
+func (p *netnsCluster) partitionsToTest() []partition {
+	return []partition{
+		{name: "isolated", blocked: linksBetween([]int{0}, []int{1, 2, 3, 4})},
+		{name: "halves", blocked: linksBetween([]int{0, 1}, []int{2, 3, 4})},
+		p.worstBridge(),
+		{name: "link", blocked: linksBetween([]int{1}, []int{2})},
+		{name: "deaf", blocked: []link{{0, 3}, {1, 3}, {2, 3}, {4, 3}}},
+		{name: "mute", blocked: []link{{4, 0}, {4, 1}, {4, 2}, {4, 3}}},
+		{name: "flapping", blocked: linksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
 	}
 }
 
-// bridge is a cut in which two pairs see each other through one node only. Of all
-// such it is the one that leaves most keys with a coordinator that cannot serve
-// them: another replica can, and the node between the pairs should find it.
-func (p *partitioned) bridge() (worst shape) {
-	most := -1
-	for middle := range hosts {
-		for i := 1; i < hosts-1; i++ {
+// worstBridge returns a partition in which two pairs of nodes are connected only through the fifth
+// node. It picks the one with the most keys whose coordinator has no quorum. Another replica can
+// serve those keys, and the middle node must find it.
+func (p *netnsCluster) worstBridge() (worst partition) {
+	maxKeys := -1
+	for middle := range numHosts {
+		for i := 1; i < numHosts-1; i++ {
 			rest := slices.DeleteFunc([]int{0, 1, 2, 3, 4}, func(n int) bool { return n == middle })
 			pair := []int{rest[0], rest[i]}
 			others := slices.DeleteFunc(rest, func(n int) bool { return slices.Contains(pair, n) })
-			s := shape{name: "bridge", cut: between(pair, others)}
+			s := partition{name: "bridge", blocked: linksBetween(pair, others)}
 			n := 0
-			for _, a := range p.askers {
-				if a.node == middle && s.can(a) && s.reach(a.replicas[0], a.replicas) < enough {
+			for _, prober := range p.probers {
+				if prober.node == middle && s.mustServe(prober) && s.countReachable(prober.replicas[0], prober.replicas) < quorumSize {
 					n++
 				}
 			}
-			if n > most {
-				most, worst = n, s
+			if n > maxKeys {
+				maxKeys, worst = n, s
 			}
 		}
 	}
-	p.t.Logf("of the keys at the bridge, %d have a coordinator that can reach no other replica", most)
+	p.t.Logf("of the keys at the bridge, %d have a coordinator that can reach no other replica", maxKeys)
 	return worst
 }
 
-// between are the links from these hosts to those, and back.
-func between(these, those []int) (out []link) {
-	for _, a := range these {
-		for _, b := range those {
-			out = append(out, link{a, b}, link{b, a})
+// linksBetween returns the links between two groups of hosts, in both directions.
+func linksBetween(left, right []int) (out []link) {
+	for _, prober := range left {
+		for _, b := range right {
+			out = append(out, link{prober, b}, link{b, prober})
 		}
 	}
 	return out
 }
 
-// meet reports whether two nodes can ask each other: packets have to come and go.
-func (s shape) meet(a, b int) bool {
-	return a == b || !slices.Contains(s.cut, link{a, b}) && !slices.Contains(s.cut, link{b, a})
+// isConnected reports whether packets pass between two nodes in both directions.
+func (s partition) isConnected(prober, b int) bool {
+	return prober == b || !slices.Contains(s.blocked, link{prober, b}) && !slices.Contains(s.blocked, link{b, prober})
 }
 
-// reach counts the replicas that a node can ask.
-func (s shape) reach(node int, replicas []int) (n int) {
+func (s partition) countReachable(node int, replicas []int) (n int) {
 	for _, r := range replicas {
-		if s.meet(node, r) {
+		if s.isConnected(node, r) {
 			n++
 		}
 	}
 	return n
 }
 
-// can reports whether an asker's node has to serve its key: it can ask a replica
-// that can ask enough of them.
-func (s shape) can(a *asker) bool {
-	return slices.ContainsFunc(a.replicas, func(r int) bool { return s.meet(a.node, r) && s.reach(r, a.replicas) >= enough })
+// mustServe reports whether the prober's node can reach a replica that can reach a quorum.
+func (s partition) mustServe(prober *keyProber) bool {
+	return slices.ContainsFunc(prober.replicas, func(r int) bool {
+		return s.isConnected(prober.node, r) && s.countReachable(r, prober.replicas) >= quorumSize
+	})
 }
 
-// cannot reports whether an asker's node must not serve its key: however it is
-// passed on, a request comes to too few replicas.
-func (s shape) cannot(a *asker) bool {
-	island := []int{a.node}
+// mustNotServe reports whether a request cannot reach a quorum, however it is forwarded.
+func (s partition) mustNotServe(prober *keyProber) bool {
+	island := []int{prober.node}
 	for i := 0; i < len(island); i++ {
-		for b := range hosts {
-			if s.meet(island[i], b) && !slices.Contains(island, b) {
+		for b := range numHosts {
+			if s.isConnected(island[i], b) && !slices.Contains(island, b) {
 				island = append(island, b)
 			}
 		}
 	}
 	n := 0
-	for _, r := range a.replicas {
+	for _, r := range prober.replicas {
 		if slices.Contains(island, r) {
 			n++
 		}
 	}
-	return n < enough && !s.flap
+	return n < quorumSize && !s.flapping
 }
 
-// partitioned is a cluster on a network that can be cut, and who asks it.
-type partitioned struct {
+// netnsCluster is a cluster on a network that can be partitioned, and its probers.
+type netnsCluster struct {
 	*cluster
 	network *network
-	askers  []*asker
+	probers []*keyProber
 }
 
-// Five nodes on five hosts are cut in every way that differs to them. Each key
-// is one register all the while; who can reach enough replicas of a key serves
-// it, and who cannot does not; nobody waits longer than the request timeout; when
-// the network is whole again everybody serves everything, and what was
-// acknowledged is there.
+// Five nodes on five hosts undergo each kind of network partition. Operations stay linearizable. A
+// node serves a key exactly when it can reach a quorum, and no request exceeds the request timeout.
+// After the partition heals, every node serves every acknowledged write.
 func TestPartitions(t *testing.T) {
-	timed(t)
-	p := &partitioned{cluster: &cluster{t: t, hurried: true}, network: newNetwork(t, hosts)}
-	for i := range hosts {
-		at := p.network.address(i)
-		m := &member{dir: t.TempDir() + "/data", peer: at + ":21011", inside: p.network.inside(i)}
-		m.process = &process{addr: at + ":21211", http: at + ":21080"}
+	markTimingSensitive(t)
+	p := &netnsCluster{cluster: &cluster{t: t, useDefaultTimeout: true}, network: newNetwork(t, numHosts)}
+	for i := range numHosts {
+		ip := p.network.hostIP(i)
+		m := &member{dir: t.TempDir() + "/data", peer: ip + ":21011", commandPrefix: p.network.execPrefix(i)}
+		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
 		p.members = append(p.members, m)
-		p.run(i, p.members[0].peer)
+		p.startNode(i, p.members[0].peer)
 	}
-	p.settled(hosts)
-	p.employ()
-	for _, s := range p.shapes() {
+	p.awaitStable(numHosts)
+	p.createProbers()
+	for _, s := range p.partitionsToTest() {
 		t.Run(s.name, func(t *testing.T) {
-			if s.name != "bridge" { // in which most goes wrong
-				long(t)
+			if s.name != "bridge" { // The bridge finds the most bugs, so every tier runs it
+				requireFullTier(t)
 			}
-			p.in(t).partition(s)
+			p.forSubtest(t).testPartition(s)
 		})
 	}
 	t.Run("restart", func(t *testing.T) {
-		long(t)
-		p.in(t).restart()
+		requireFullTier(t)
+		p.forSubtest(t).testFullRestart()
 	})
 }
 
-// in is the same cluster in a subtest.
-func (p *partitioned) in(t *testing.T) *partitioned {
-	return &partitioned{&cluster{t: t, members: p.members, hurried: true}, p.network, p.askers}
+// forSubtest returns the same cluster, bound to a subtest.
+func (p *netnsCluster) forSubtest(t *testing.T) *netnsCluster {
+	return &netnsCluster{&cluster{t: t, members: p.members, useDefaultTimeout: true}, p.network, p.probers}
 }
 
-// employ finds keys for askers: at every node one for every order of replicas
-// that there is.
-func (p *partitioned) employ() {
+// createProbers creates one prober for each combination of node and replica order that it finds
+// among 1000 keys.
+func (p *netnsCluster) createProbers() {
 	p.t.Helper()
-	number := map[string]int{}
+	indexByID := map[string]int{}
 	for i, m := range p.members {
 		var status struct {
 			Node string `json:"node"`
 		}
-		if err := m.page("/v1/status", &status); err != nil {
+		if err := m.getJSON("/v1/status", &status); err != nil {
 			p.t.Fatal(err)
 		}
-		number[status.Node] = i
+		indexByID[status.Node] = i
 	}
 	got := map[string]bool{}
 	for i := range 1000 {
-		var at struct {
+		var ip struct {
 			Replicas []string `json:"replicas"`
 		}
 		key := fmt.Sprint("asked-", i)
-		if err := p.members[0].page("/v1/locate?key="+key, &at); err != nil {
+		if err := p.members[0].getJSON("/v1/locate?key="+key, &ip); err != nil {
 			p.t.Fatal(err)
 		}
 		var replicas []int
-		for _, id := range at.Replicas {
-			replicas = append(replicas, number[id])
+		for _, id := range ip.Replicas {
+			replicas = append(replicas, indexByID[id])
 		}
 		if len(replicas) != 3 {
-			p.t.Fatalf("%s has the replicas %v", key, at.Replicas)
+			p.t.Fatalf("%s has the replicas %v", key, ip.Replicas)
 		}
-		node := i % hosts
+		node := i % numHosts
 		if kind := fmt.Sprint(node, replicas); !got[kind] {
 			got[kind] = true
-			p.askers = append(p.askers, &asker{node: node, key: key, replicas: replicas, process: p.members[node].process})
+			p.probers = append(p.probers, &keyProber{node: node, key: key, replicas: replicas, process: p.members[node].process})
 		}
 	}
-	p.t.Logf("%d keys are asked for", len(p.askers))
+	p.t.Logf("probing %d keys", len(p.probers))
 }
 
-// asked lets all askers ask during what disturb does.
-func (p *partitioned) asked(disturb func()) {
+// probeDuring runs all probers until injectFaults returns.
+func (p *netnsCluster) probeDuring(injectFaults func()) {
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	for _, a := range p.askers {
-		wg.Go(func() { a.run(stop) })
+	for _, prober := range p.probers {
+		wg.Go(func() { prober.run(stop) })
 	}
 	defer wg.Wait()
 	defer close(stop)
-	disturb()
+	injectFaults()
 }
 
-// partition cuts the network, heals it, and judges.
-func (p *partitioned) partition(s shape) {
-	var cut, heal, end time.Time
-	p.asked(func() {
-		p.judged(cutFor+2*time.Second, p.endpoints(), func() {
+// testPartition applies a partition under load, heals it, and checks the results.
+func (p *netnsCluster) testPartition(s partition) {
+	var blockedAt, healedAt, end time.Time
+	p.probeDuring(func() {
+		p.checkLinearizable(partitionDuration+2*time.Second, p.endpoints(), func() {
 			pause(500 * time.Millisecond)
-			if s.flap {
-				cut, heal = p.flap(s)
+			if s.flapping {
+				blockedAt, healedAt = p.flapPartition(s)
 			} else {
-				p.network.cut(p.t, s.cut...)
-				cut = time.Now()
-				pause(cutFor)
-				heal = p.serve(s, cut)
-				p.network.cut(p.t)
+				p.network.setPartition(p.t, s.blocked...)
+				blockedAt = time.Now()
+				pause(partitionDuration)
+				healedAt = p.holdPartition(s, blockedAt)
+				p.network.setPartition(p.t)
 			}
 		})
-		p.healed(heal)
+		p.awaitRecovery(healedAt)
 		end = time.Now()
 	})
-	p.overstepped(s, cut, heal)
-	for node := range hosts {
-		p.report(s, node, cut.Add(noticed), heal)
+	p.checkNoSplitBrain(s, blockedAt, healedAt)
+	for node := range numHosts {
+		p.checkAvailability(s, node, blockedAt.Add(detectionTime), healedAt)
 	}
-	p.hung(cut, end)
-	p.all()
+	p.checkResponseTimes(blockedAt, end)
+	p.checkAllKeys()
 }
 
-// flap cuts and heals again and again, at random moments.
-func (p *partitioned) flap(s shape) (cut, until time.Time) {
-	r := random(seed(p.t), 0)
-	cut = time.Now()
+// flapPartition applies and heals a partition repeatedly, at random intervals.
+func (p *netnsCluster) flapPartition(s partition) (blockedAt, until time.Time) {
+	r := newRand(testSeed(p.t), 0)
+	blockedAt = time.Now()
 	for {
-		p.network.cut(p.t, s.cut...)
+		p.network.setPartition(p.t, s.blocked...)
 		pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
-		p.network.cut(p.t)
+		p.network.setPartition(p.t)
 		pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
-		if until = time.Now(); until.Sub(cut) >= cutFor && p.lasted(s, cut, until) {
-			return cut, until
+		if until = time.Now(); until.Sub(blockedAt) >= partitionDuration && p.hasLastedEnough(s, blockedAt, until) {
+			return blockedAt, until
 		}
 	}
 }
 
-// serve waits during a cut until those who can serve their keys do.
-func (p *partitioned) serve(s shape, cut time.Time) (until time.Time) {
+// holdPartition waits until a partition has lasted long enough, and returns the current time.
+func (p *netnsCluster) holdPartition(s partition, blockedAt time.Time) (until time.Time) {
 	for {
-		if until = time.Now(); p.lasted(s, cut, until) {
+		if until = time.Now(); p.hasLastedEnough(s, blockedAt, until) {
 			return until
 		}
-		pause(askEvery)
+		pause(probeInterval)
 	}
 }
 
-// lasted reports whether a cut has lasted long enough to be judged: every node serves the
-// keys that it can, or has had the time for it.
-func (p *partitioned) lasted(s shape, cut, until time.Time) bool {
-	if until.Sub(cut) > cutFor+waitFor+excused(cut, until) {
+// hasLastedEnough reports whether every node serves the keys that it can, or has had enough time to
+// do so.
+func (p *netnsCluster) hasLastedEnough(s partition, blockedAt, until time.Time) bool {
+	if until.Sub(blockedAt) > partitionDuration+maxPartitionExtension+stallTime(blockedAt, until) {
 		return true
 	}
-	for node := range hosts {
-		if can, _, idle := p.told(s, node, cut.Add(noticed), until); len(idle) > 0 || !can.well() {
+	for node := range numHosts {
+		if withQuorum, _, unserved := p.collectStats(s, node, blockedAt.Add(detectionTime), until); len(unserved) > 0 || !withQuorum.isAvailable() {
 			return false
 		}
 	}
 	return true
 }
 
-// overstepped complains about all that was served during a cut by who reached too few
-// replicas: that must not be from the first moment on, however busy the machine is.
-func (p *partitioned) overstepped(s shape, cut, heal time.Time) {
+// checkNoSplitBrain fails the test if a node served a key without a quorum. This applies from the
+// start of the partition, however busy the machine is.
+func (p *netnsCluster) checkNoSplitBrain(s partition, blockedAt, healedAt time.Time) {
 	p.t.Helper()
-	for _, a := range p.askers {
-		if !s.cannot(a) {
+	for _, prober := range p.probers {
+		if !s.mustNotServe(prober) {
 			continue
 		}
-		within := slices.DeleteFunc(a.during(cut, heal), func(r answer) bool { return r.begun.Add(r.took).After(heal) })
-		if wrote, read := served(within); wrote || read {
-			p.t.Errorf("node %d served %s, of nodes %v: it can reach too few of them", a.node+1, a.key, numbers(a.replicas))
+		within := slices.DeleteFunc(prober.resultsBetween(blockedAt, healedAt), func(r probeResult) bool { return r.start.Add(r.latency).After(healedAt) })
+		if wrote, read := findSuccesses(within); wrote || read {
+			p.t.Errorf("node %d served %s (replicas %v) without a quorum", prober.node+1, prober.key, nodeNumbers(prober.replicas))
 		}
 	}
 }
 
-// healed waits until every asker has been told something about a write and a
-// read that it asked for after a moment.
-func (p *partitioned) healed(after time.Time) {
+// awaitRecovery waits until every prober has completed a write and a read that started after the
+// given time.
+func (p *netnsCluster) awaitRecovery(after time.Time) {
 	p.t.Helper()
 	eventually(p.t, "every node serves every key", func() error {
-		for _, a := range p.askers {
-			answers := a.during(after, time.Now())
-			if wrote, read := served(answers); !wrote || !read {
-				return fmt.Errorf("node %d does not serve %s, of nodes %v: %w", a.node+1, a.key, numbers(a.replicas), lastFailure(answers))
+		for _, prober := range p.probers {
+			results := prober.resultsBetween(after, time.Now())
+			if wrote, read := findSuccesses(results); !wrote || !read {
+				return fmt.Errorf("node %d does not serve %s (replicas %v): %w", prober.node+1, prober.key, nodeNumbers(prober.replicas), lastFailure(results))
 			}
 		}
 		return nil
 	})
-	p.t.Logf("every node served every key %v after the end of the cut", time.Since(after).Round(time.Millisecond))
+	p.t.Logf("every node served every key %v after the fault ended", time.Since(after).Round(time.Millisecond))
 }
 
-// served reports whether a write and a read were answered.
-func served(answers []answer) (wrote, read bool) {
-	for _, r := range answers {
-		wrote = wrote || r.err == nil && r.write
-		read = read || r.err == nil && !r.write
+// findSuccesses reports whether any write and any read succeeded.
+func findSuccesses(results []probeResult) (wrote, read bool) {
+	for _, r := range results {
+		wrote = wrote || r.err == nil && r.isWrite
+		read = read || r.err == nil && !r.isWrite
 	}
 	return wrote, read
 }
 
-// lastFailure is the last thing that went wrong.
-func lastFailure(answers []answer) error {
-	for _, r := range slices.Backward(answers) {
+func lastFailure(results []probeResult) error {
+	for _, r := range slices.Backward(results) {
 		if r.err != nil {
 			return r.err
 		}
 	}
-	return errors.New("it has not answered yet")
+	return errors.New("no response yet")
 }
 
-func numbers(nodes []int) (out []int) {
+func nodeNumbers(nodes []int) (out []int) {
 	for _, n := range nodes {
 		out = append(out, n+1)
 	}
 	return out
 }
 
-// tally is how what was asked ended.
-type tally struct {
-	keys, asked, answered, excused int
+// probeStats summarizes the results of several probers.
+type probeStats struct {
+	keys, sent, succeeded, ignored int
 	slowest                        time.Duration
 	failure                        error
 }
 
-// add counts answers, but not what failed when the machine had stood still for so long that
-// nodes may have missed each other.
-func (y *tally) add(answers []answer) {
-	y.keys++
-	for _, r := range answers {
-		if r.err != nil && excused(r.begun, r.begun.Add(r.took)) > missed {
-			y.excused++
+// addResults counts the results of one key. It ignores failures during a machine stall long enough
+// for nodes to lose contact.
+func (stats *probeStats) addResults(results []probeResult) {
+	stats.keys++
+	for _, r := range results {
+		if r.err != nil && stallTime(r.start, r.start.Add(r.latency)) > maxStallDuringPartition {
+			stats.ignored++
 			continue
 		}
-		y.asked++
-		y.slowest = max(y.slowest, r.took)
+		stats.sent++
+		stats.slowest = max(stats.slowest, r.latency)
 		if r.err == nil {
-			y.answered++
+			stats.succeeded++
 		} else {
-			y.failure = r.err
+			stats.failure = r.err
 		}
 	}
 }
 
-func (y *tally) String() string {
-	return fmt.Sprintf("%d keys, %.1f%% of %d answered, %d excused, slowest %v", y.keys, 100*float64(y.answered)/float64(max(y.asked, 1)), y.asked, y.excused, y.slowest.Round(time.Millisecond))
+func (stats *probeStats) String() string {
+	return fmt.Sprintf("%d keys, %.1f%% of %d succeeded, %d ignored, slowest %v", stats.keys, 100*float64(stats.succeeded)/float64(max(stats.sent, 1)), stats.sent, stats.ignored, stats.slowest.Round(time.Millisecond))
 }
 
-// well reports whether nearly all was answered.
-func (y *tally) well() bool { return y.answered*10 >= y.asked*9 }
+// isAvailable reports whether at least 90% of the operations succeeded.
+func (stats *probeStats) isAvailable() bool { return stats.succeeded*10 >= stats.sent*9 }
 
-// told are the operations of a node on keys that it can serve and on others; idle are those
-// of the first of which it served nothing.
-func (p *partitioned) told(s shape, node int, from, until time.Time) (can, cannot tally, idle []string) {
-	for _, a := range p.askers {
-		if a.node != node {
+// collectStats summarizes a node's operations on keys with and without a reachable quorum. unserved
+// lists the replica sets that have a quorum but had no successful read or write.
+func (p *netnsCluster) collectStats(s partition, node int, from, until time.Time) (withQuorum, withoutQuorum probeStats, unserved []string) {
+	for _, prober := range p.probers {
+		if prober.node != node {
 			continue
 		}
-		answers := a.during(from, until)
-		if !s.can(a) {
-			cannot.add(answers)
+		results := prober.resultsBetween(from, until)
+		if !s.mustServe(prober) {
+			withoutQuorum.addResults(results)
 			continue
 		}
-		can.add(answers)
-		if wrote, read := served(answers); !wrote || !read {
-			idle = append(idle, fmt.Sprint(numbers(a.replicas)))
+		withQuorum.addResults(results)
+		if wrote, read := findSuccesses(results); !wrote || !read {
+			unserved = append(unserved, fmt.Sprint(nodeNumbers(prober.replicas)))
 		}
 	}
-	return can, cannot, idle
+	return withQuorum, withoutQuorum, unserved
 }
 
-// report judges what a node has served during a cut.
-func (p *partitioned) report(s shape, node int, from, until time.Time) {
+// checkAvailability checks that a node served the keys for which it could reach a quorum.
+func (p *netnsCluster) checkAvailability(s partition, node int, from, until time.Time) {
 	p.t.Helper()
-	can, cannot, idle := p.told(s, node, from, until)
-	p.t.Logf("node %d: with a quorum %v; without %v", node+1, &can, &cannot)
-	if len(idle) > 0 {
-		missedDeadline(p.t, "node %d did not serve keys of nodes %s: it can reach enough of them (%v)", node+1, strings.Join(idle, " "), can.failure)
+	withQuorum, withoutQuorum, unserved := p.collectStats(s, node, from, until)
+	p.t.Logf("node %d: with a quorum %v; without %v", node+1, &withQuorum, &withoutQuorum)
+	if len(unserved) > 0 {
+		reportTimingFailure(p.t, "node %d did not serve keys with replicas %s, although it can reach a quorum (%v)", node+1, strings.Join(unserved, " "), withQuorum.failure)
 	}
-	if !can.well() {
-		missedDeadline(p.t, "node %d answered only %d of %d operations on keys that have a quorum (%v)", node+1, can.answered, can.asked, can.failure)
+	if !withQuorum.isAvailable() {
+		reportTimingFailure(p.t, "node %d completed only %d of %d operations on keys that have a quorum (%v)", node+1, withQuorum.succeeded, withQuorum.sent, withQuorum.failure)
 	}
 }
 
-// hung complains about operations that took too long.
-func (p *partitioned) hung(from, until time.Time) {
+// checkResponseTimes reports operations that exceeded maxResponseTime.
+func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 	p.t.Helper()
-	for _, a := range p.askers {
-		for _, r := range a.during(from, until) {
-			if excuse := excused(r.begun, r.begun.Add(r.took)); r.took > latest+excuse {
-				missedDeadline(p.t, "node %d took %v to answer for %s, of nodes %v (%v); the machine stood still for %v", a.node+1, r.took, a.key, numbers(a.replicas), r.err, excuse)
+	for _, prober := range p.probers {
+		for _, r := range prober.resultsBetween(from, until) {
+			if stalled := stallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
+				reportTimingFailure(p.t, "node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key, nodeNumbers(prober.replicas), r.err, stalled)
 			}
 		}
 	}
 }
 
-// all checks every asker's key at every node. Nobody is asking meanwhile.
-func (p *partitioned) all() {
+// checkAllKeys reads every prober's key through every node. The probers must be stopped.
+func (p *netnsCluster) checkAllKeys() {
 	p.t.Helper()
 	for i, m := range p.members {
-		w := connect(p.t, m.process)
-		for _, a := range p.askers {
-			// No asker may have asked this node about these replicas, so that it was not
-			// waited for its connections.
-			eventually(p.t, fmt.Sprintf("node %d serves %s, of nodes %v", i+1, a.key, numbers(a.replicas)), func() error {
-				got, err := w.attempt(a.question())
+		conn := connect(p.t, m.process)
+		for _, prober := range p.probers {
+			// Retry, because awaitRecovery did not wait for this node's connections to these
+			// replicas unless a prober uses them.
+			eventually(p.t, fmt.Sprintf("node %d serves %s (replicas %v)", i+1, prober.key, nodeNumbers(prober.replicas)), func() error {
+				got, err := conn.tryRequest(prober.readRequest())
 				if err == nil {
-					_ = a.saw(got) // what is wrong is told below
+					_ = prober.checkRead(got) // Violations are reported below
 				}
 				return err
 			})
 		}
 	}
-	for _, a := range p.askers {
-		if err := a.wrongly(); err != nil {
+	for _, prober := range p.probers {
+		if err := prober.lastViolation(); err != nil {
 			p.t.Error(err)
 		}
 	}
 }
 
-// restart kills all nodes at once, in the middle of everything, and starts them
-// again.
-func (p *partitioned) restart() {
-	var back time.Time
-	p.asked(func() {
-		p.judged(5*time.Second, p.endpoints(), func() {
+// testFullRestart kills all nodes at the same time under load, and restarts them.
+func (p *netnsCluster) testFullRestart() {
+	var restartedAt time.Time
+	p.probeDuring(func() {
+		p.checkLinearizable(5*time.Second, p.endpoints(), func() {
 			pause(time.Second)
 			for _, m := range p.members {
-				m.signal(p.t, syscall.SIGKILL)
+				m.sendSignal(p.t, syscall.SIGKILL)
 			}
 			for i, m := range p.members {
 				m.awaitExit(p.t)
-				p.run(i, "")
+				p.startNode(i, "")
 			}
-			back = time.Now()
+			restartedAt = time.Now()
 		})
-		p.healed(back)
+		p.awaitRecovery(restartedAt)
 	})
-	p.settled(hosts)
-	p.all()
+	p.awaitStable(numHosts)
+	p.checkAllKeys()
 }

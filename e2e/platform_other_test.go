@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-func endWithTests(*exec.Cmd) {}
+func killOnParentExit(*exec.Cmd) {}
 
-func smallDisk(t *testing.T) string {
+func mountSmallDisk(t *testing.T) string {
 	t.Helper()
-	skip(t, "small disks are mounted on Linux only")
+	skipOrFailInCI(t, "small disks are mounted on Linux only")
 	return ""
 }
 
-func diskOf(t *testing.T, _ int) string { return smallDisk(t) }
+func mountDisk(t *testing.T, _ int) string { return mountSmallDisk(t) }
 
 func freeBytes(*testing.T, string) int64 { return 0 }

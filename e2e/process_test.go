@@ -17,52 +17,52 @@ import (
 	"time"
 )
 
-// patience is how long a test waits for what must happen: long, because the
-// machines of CI are slow, and it is reached in failures only.
-const patience = 5 * time.Minute
+// waitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
+// only a failing test reaches it.
+const waitTimeout = 5 * time.Minute
 
 // process is a server under test.
 type process struct {
-	name string
-	addr string // where memcached's protocol is spoken
-	http string // empty for memcached
+	name     string
+	addr     string // Address of the memcached protocol
+	httpAddr string // Empty for memcached
 
 	command *exec.Cmd
-	output  *output
-	exited  chan struct{} // closed when the process is gone
+	output  *outputBuffer
+	exited  chan struct{} // Closed when the process has exited
 }
 
-// output keeps the beginning and the end of what a process printed.
-type output struct {
+// outputBuffer keeps the beginning and the end of a process's output.
+type outputBuffer struct {
 	mu          sync.Mutex
 	first, last []byte
 }
 
-const keptOutput = 1 << 20 // of each, at least
+const retainedOutputBytes = 1 << 20 // Minimum retained at each end
 
-func (o *output) Write(p []byte) (int, error) {
+func (o *outputBuffer) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.first) < keptOutput {
+	if len(o.first) < retainedOutputBytes {
 		o.first = append(o.first, p...)
 		return len(p), nil
 	}
-	if len(o.last) > 2*keptOutput {
-		o.last = append(o.last[:0], o.last[len(o.last)-keptOutput:]...)
+	if len(o.last) > 2*retainedOutputBytes {
+		o.last = append(o.last[:0], o.last[len(o.last)-retainedOutputBytes:]...)
 	}
 	o.last = append(o.last, p...)
 	return len(p), nil
 }
 
-func (o *output) String() string {
+func (o *outputBuffer) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return string(o.first) + string(o.last)
 }
 
-// tail is the end of what was printed, without details: what the test itself says
-// must not drown in it.
-func (o *output) tail() string {
+// tail returns the last lines of the output. It omits debug logs, which would bury the test's own
+// messages.
+func (o *outputBuffer) tail() string {
 	var lines []string
 	for line := range strings.Lines(o.String()) {
 		if !strings.Contains(line, `"level":"DEBUG"`) {
@@ -72,17 +72,17 @@ func (o *output) tail() string {
 	return strings.Join(lines[max(0, len(lines)-6):], "")
 }
 
-// launch starts a server and does not wait for it to serve.
-func launch(t testing.TB, name, program string, args ...string) *process {
+// startProcess starts a server and does not wait for it to serve.
+func startProcess(t testing.TB, name, program string, args ...string) *process {
 	t.Helper()
-	p := &process{name: name, command: exec.Command(program, args...), output: new(output), exited: make(chan struct{})}
+	p := &process{name: name, command: exec.Command(program, args...), output: new(outputBuffer), exited: make(chan struct{})}
 	p.command.Stdout, p.command.Stderr = p.output, p.output
-	endWithTests(p.command)
+	killOnParentExit(p.command)
 	if err := p.command.Start(); err != nil {
 		t.Fatalf("starting %s: %v", name, err)
 	}
 	go func() {
-		// How it ended is in ProcessState.
+		// ProcessState records the exit status.
 		_ = p.command.Wait()
 		close(p.exited)
 	}()
@@ -95,7 +95,7 @@ func launch(t testing.TB, name, program string, args ...string) *process {
 	return p
 }
 
-// kill is kill -9, and waits until the process is gone.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill(t testing.TB) {
 	t.Helper()
 	if err := p.command.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -104,27 +104,25 @@ func (p *process) kill(t testing.TB) {
 	p.awaitExit(t)
 }
 
-func (p *process) signal(t testing.TB, s os.Signal) {
+func (p *process) sendSignal(t testing.TB, s os.Signal) {
 	t.Helper()
 	if err := p.command.Process.Signal(s); err != nil {
 		t.Fatalf("sending %v to %s: %v", s, p.name, err)
 	}
 }
 
-// awaitExit waits until the process is gone and returns its exit code, -1 if a
-// signal ended it.
+// awaitExit waits for the process to exit and returns its exit code, or -1 if a signal ended it.
 func (p *process) awaitExit(t testing.TB) int {
 	t.Helper()
 	select {
 	case <-p.exited:
-	case <-time.After(patience):
-		t.Fatalf("%s is still running after %v", p.name, patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("%s is still running after %v", p.name, waitTimeout)
 	}
 	return p.command.ProcessState.ExitCode()
 }
 
-// gone reports whether the process has ended.
-func (p *process) gone() bool {
+func (p *process) hasExited() bool {
 	select {
 	case <-p.exited:
 		return true
@@ -133,19 +131,19 @@ func (p *process) gone() bool {
 	}
 }
 
-// awaitServing waits until the server answers a request.
+// awaitServing waits until the server responds to a request.
 func (p *process) awaitServing(t testing.TB) {
 	t.Helper()
 	eventually(t, p.name+" serves", func() error {
-		if p.gone() {
-			t.Fatalf("%s ended with %v:\n%s", p.name, p.command.ProcessState, p.output.tail())
+		if p.hasExited() {
+			t.Fatalf("%s exited with %v:\n%s", p.name, p.command.ProcessState, p.output.tail())
 		}
-		return p.answers()
+		return p.checkServing()
 	})
 }
 
-// answers asks on a new connection for what only a server that serves tells.
-func (p *process) answers() error {
+// checkServing opens a connection and sends a request that succeeds only once the server is ready.
+func (p *process) checkServing() error {
 	c, err := net.DialTimeout("tcp", p.addr, time.Second)
 	if err != nil {
 		return err
@@ -163,17 +161,17 @@ func (p *process) answers() error {
 		return err
 	}
 	if !bytes.HasPrefix(b[:n], []byte("STAT ")) {
-		return fmt.Errorf("stats settings was answered with %q", b[:n])
+		return fmt.Errorf("stats settings: unexpected reply %q", b[:n])
 	}
 	return nil
 }
 
-// residentBytes is how much memory the process holds.
+// residentBytes returns the resident set size (RSS) of the process.
 func (p *process) residentBytes(t testing.TB) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.command.Process.Pid))
 	if err != nil {
-		skip(t, "no memory figures of processes here: %v", err)
+		skipOrFailInCI(t, "cannot read the memory usage of a process: %v", err)
 	}
 	for line := range strings.Lines(string(b)) {
 		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
@@ -188,18 +186,17 @@ func (p *process) residentBytes(t testing.TB) int64 {
 	return 0
 }
 
-// eventually waits until try has no error: the state of another process can
-// only be asked for.
+// eventually polls try until it returns nil, and fails the test after waitTimeout.
 func eventually(t testing.TB, what string, try func() error) {
 	t.Helper()
-	began := time.Now()
+	startTime := time.Now()
 	for {
 		err := try()
 		if err == nil {
 			return
 		}
-		waited := time.Since(began)
-		if waited > patience {
+		waited := time.Since(startTime)
+		if waited > waitTimeout {
 			t.Fatalf("waiting until %s: %v", what, err)
 		}
 		// Back off, so that polling does not take the CPU from the servers.
@@ -212,9 +209,8 @@ var (
 	portsTaken = map[int]bool{}
 )
 
-// freeAddr is a loopback address nobody listens on. It lies below the range
-// from which the kernel picks ports of outgoing connections, so that it stays
-// free until the server under test takes it, and after a restart.
+// freeAddr returns an unused loopback address. The port is below the kernel's ephemeral range, so
+// it stays free until the server binds it, and across a restart.
 func freeAddr(t testing.TB) string {
 	t.Helper()
 	portsMu.Lock()
@@ -239,74 +235,74 @@ func freeAddr(t testing.TB) string {
 	return ""
 }
 
-// unhurriedly has operations wait for a disk that is slow just now.
-const unhurriedly = "--request-timeout=10s"
+// longTimeoutFlag lets requests outlast a temporarily slow disk.
+const longTimeoutFlag = "--request-timeout=10s"
 
-// startMemcached runs a real memcached with some more options. Its background
-// threads are off: an item that they hold at the wrong moment is answered
-// differently, with another padding after decr for instance.
+// startMemcached starts a real memcached with additional options. Its background threads are
+// disabled, because replies change while they hold a reference to an item, for example the padding
+// after decr.
 func startMemcached(t testing.TB, options ...string) *process {
 	t.Helper()
-	program := need(t, "memcached", "memcached")
+	program := requireProgram(t, "memcached", "memcached")
 	addr := freeAddr(t)
 	host, port, _ := net.SplitHostPort(addr)
 	args := append([]string{"-l", host, "-p", port, "-U", "0", "-t", "2", "-m", "512", "-o", "no_lru_maintainer,no_lru_crawler"}, options...)
 	if os.Getuid() == 0 {
 		args = append(args, "-u", "root")
 	}
-	p := launch(t, "memcached", program, args...)
+	p := startProcess(t, "memcached", program, args...)
 	p.addr = addr
 	p.awaitServing(t)
 	return p
 }
 
-// serve is how to run unkai; it can be started again on the same data.
-type serve struct {
-	program string // "": the one under test
-	store   string // disk or memory
-	dir     string
-	addr    string
-	http    string
-	options []string
+// serverConfig describes a standalone node. Starting it again reuses the data directory.
+type serverConfig struct {
+	program  string // Empty for the binary under test
+	store    string // disk or memory
+	dir      string
+	addr     string
+	httpAddr string
+	options  []string
 }
 
-// newServe chooses a directory and ports.
-func newServe(t testing.TB, store string, options ...string) serve {
-	return serve{
+// newServerConfig picks a data directory and free ports.
+func newServerConfig(t testing.TB, store string, options ...string) serverConfig {
+	return serverConfig{
 		store: store, dir: filepath.Join(t.TempDir(), "data"),
-		addr: freeAddr(t), http: freeAddr(t), options: options,
+		addr: freeAddr(t), httpAddr: freeAddr(t), options: options,
 	}
 }
 
-// launch starts unkai and does not wait.
-func (s serve) launch(t testing.TB) *process {
+// startAsync starts the node and does not wait for it to serve.
+func (s serverConfig) startAsync(t testing.TB) *process {
 	t.Helper()
 	program := s.program
 	if program == "" {
-		program = built(t)
+		program = binaryPath(t)
 	}
 	args := append([]string{
 		"serve", "--data", s.dir, "--store", s.store,
-		"--listen", s.addr, "--http", s.http, "--peer", freeAddr(t), unhurriedly,
+		"--listen", s.addr, "--http", s.httpAddr, "--peer", freeAddr(t), longTimeoutFlag,
 	}, s.options...)
-	p := launch(t, "unkai "+s.store, program, args...)
-	p.addr, p.http = s.addr, s.http
+	p := startProcess(t, "unkai "+s.store, program, args...)
+	p.addr, p.httpAddr = s.addr, s.httpAddr
 	return p
 }
 
-// start starts unkai and waits until it serves.
-func (s serve) start(t testing.TB) *process {
+// start starts the node and waits until it serves.
+func (s serverConfig) start(t testing.TB) *process {
 	t.Helper()
-	p := s.launch(t)
+	p := s.startAsync(t)
 	p.awaitServing(t)
 	return p
 }
 
-// stores are the engines that most tests run on.
+// stores lists the storage engines that most tests run on.
 var stores = []string{"disk", "memory"}
 
-// onEveryStore runs a test once for each engine, on several at a time.
-func onEveryStore(t *testing.T, test func(t *testing.T, store string)) {
+// forEachStore runs a parallel subtest for each storage engine.
+func forEachStore(t *testing.T, test func(t *testing.T, store string)) {
 	for _, store := range stores {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()

@@ -19,7 +19,7 @@ import (
 // with the page. Only the ports differ.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	need(t, "curl", "curl")
+	requireProgram(t, "curl", "curl")
 	text, err := os.ReadFile("../docs/QUICKSTART.md")
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ type shell struct {
 // startShell starts Bash in dir, with the binary under test as "unkai".
 func startShell(t *testing.T, dir string, env ...string) *shell {
 	t.Helper()
-	program, err := filepath.Abs(built(t))
+	program, err := filepath.Abs(binaryPath(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 		t.Fatal(err)
 	}
 	defer func() { _ = w.Close() }()
-	cmd := exec.Command(need(t, "bash", "bash"))
+	cmd := exec.Command(requireProgram(t, "bash", "bash"))
 	cmd.Dir, cmd.Stdout = dir, w
 	cmd.Env = slices.Concat(env, []string{"PATH=" + bin + string(os.PathListSeparator) + os.Getenv("PATH")})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -155,7 +155,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 // reports killed jobs there at unpredictable times.
 func (s *shell) runCommand(t *testing.T, command string) string {
 	t.Helper()
-	if err := s.output.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := s.output.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := fmt.Fprintf(s.input, "%s\nprintf '\\0'\n", command); err != nil {

@@ -28,24 +28,24 @@ var releases = []string{
 }
 
 var (
-	// withoutTerms are those that cannot store index terms that a client supplies.
-	withoutTerms = releases[:2]
-	// neighbours are those whose nodes are tried in one cluster with this version's.
-	neighbours = []string{releases[0], releases[len(releases)-1]}
+	// releasesWithoutTerms cannot store index terms that a client supplies.
+	releasesWithoutTerms = releases[:2]
+	// mixedClusterReleases are tested in one cluster with nodes of this version.
+	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )
 
-// onEveryRelease runs a test with the binary of each release, or outside the full tier with
-// that of the last one given.
-func onEveryRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
+// forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
+// the last one.
+func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
 	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			if i < len(releases)-1 {
-				long(t)
+				requireFullTier(t)
 			}
 			build, _ := releaseBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildRelease(commit) }))
 			old, err := build.(func() (string, error))()
 			if errors.Is(err, errNoHistory) {
-				skip(t, "%v", err)
+				skipOrFailInCI(t, "%v", err)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -57,7 +57,7 @@ func onEveryRelease(t *testing.T, releases []string, test func(t *testing.T, old
 
 var (
 	releaseBuilds sync.Map // by commit
-	errNoHistory  = errors.New("the sources of an earlier release are missing: this has to be a clone with its whole history")
+	errNoHistory  = errors.New("the sources of an earlier release are missing: the test needs a clone with full history")
 )
 
 // buildRelease returns the binary of a commit. It keeps binaries in the user's cache directory,
@@ -65,13 +65,13 @@ var (
 func buildRelease(commit string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if cache = filepath.Join(cache, "unkai-e2e"); err != nil || os.MkdirAll(cache, 0o755) != nil {
-		cache = scratch
+		cache = scratchDir
 	}
 	program := filepath.Join(cache, fmt.Sprintf("unkai-%s-%s-%s", commit, runtime.GOOS, runtime.GOARCH))
 	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
-	dir := filepath.Join(scratch, commit)
+	dir := filepath.Join(scratchDir, commit)
 	sources := dir + ".tar"
 	if out, err := exec.Command("git", "-C", "..", "archive", "-o", sources, commit).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w (git archive %s: %w: %s)", errNoHistory, commit, err, out)
@@ -92,26 +92,25 @@ func buildRelease(commit string) (string, error) {
 	return program, os.Rename(partial, program)
 }
 
-// A node's data directory goes to and fro between the earlier release and this version,
-// after kills and after orderly stops. Each time all is there that was acknowledged, and
-// nothing that was deleted.
+// An earlier release and this version take turns on one data directory, after kills and after
+// graceful shutdowns. No acknowledged write is lost and no deleted key reappears.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
 	t.Parallel()
-	onEveryRelease(t, releases, func(t *testing.T, old string) {
-		s, seed := newServe(t, "disk"), seed(t)
+	forEachRelease(t, releases, func(t *testing.T, old string) {
+		s, seed := newServerConfig(t, "disk"), testSeed(t)
 		s.program = old
 		p := s.start(t)
 		l := newLedger(t, p)
 		for round := range 4 {
-			l.orderly = round%4 > 1
+			l.graceful = round%4 > 1
 			l.loadUntil(t, p, seed+uint64(round), 2000, func() {
-				if l.orderly {
-					p.signal(t, syscall.SIGTERM)
+				if l.graceful {
+					p.sendSignal(t, syscall.SIGTERM)
 				} else {
 					p.kill(t)
 				}
 			})
-			if code := p.awaitExit(t); l.orderly && code != 0 {
+			if code := p.awaitExit(t); l.graceful && code != 0 {
 				t.Fatalf("exit code %d", code)
 			}
 			if s.program == "" {
@@ -120,53 +119,53 @@ func TestDirectoryOfEarlierRelease(t *testing.T) {
 				s.program = ""
 			}
 			p = s.start(t)
-			if l.check(t, p); t.Failed() {
+			if l.checkServer(t, p); t.Failed() {
 				t.Fatalf("in round %d, of %q", round, s.program)
 			}
 		}
 	})
 }
 
-// What a node is and what it was told stays, whichever version it runs.
+// A node keeps its identity, settings and data across upgrades and rollbacks.
 func TestNodeOfEarlierRelease(t *testing.T) {
-	long(t)
+	requireFullTier(t)
 	t.Parallel()
-	onEveryRelease(t, releases, func(t *testing.T, old string) {
-		onEveryStore(t, func(t *testing.T, store string) {
-			s := newServe(t, store, "--buckets", "64", "--zone", "rack 7", "--weight", "3", "--auto-replace", "30m", "--n", "5", "--r", "3", "--w", "3")
+	forEachRelease(t, releases, func(t *testing.T, old string) {
+		forEachStore(t, func(t *testing.T, store string) {
+			s := newServerConfig(t, store, "--buckets", "64", "--zone", "rack 7", "--weight", "3", "--auto-replace", "30m", "--n", "5", "--r", "3", "--w", "3")
 			s.program = old
 			p := s.start(t)
 			s.options = nil
-			w := connect(t, p)
-			w.want(t, "set flushed 0 0 1\r\nx\r\nflush_all\r\nset flags 4294967295 0 1\r\nx\r\nset empty 0 0 0\r\n\r\nset expires 1 3000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\n"+
+			conn := connect(t, p)
+			conn.expectReply(t, "set flushed 0 0 1\r\nx\r\nflush_all\r\nset flags 4294967295 0 1\r\nx\r\nset empty 0 0 0\r\n\r\nset expires 1 3000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\n"+
 				"ms stale 1 T500\r\ns\r\nmd stale I\r\nmg stale\r\nset n 0 0 2\r\n10\r\ndecr n 1\r\n",
 				"STORED\nOK\nSTORED\nSTORED\nSTORED\nSTORED\nDELETED\nHD\nHD\nHD X W\nSTORED\n9")
-			ask, begun := []string{"gets flushed flags empty expires gone stale n\r\n", "mg expires t f\r\n", "mg stale t f\r\n"}, time.Now()
+			requests, startTime := []string{"gets flushed flags empty expires gone stale n\r\n", "mg expires t f\r\n", "mg stale t f\r\n"}, time.Now()
 			var stored []string
-			for _, request := range ask {
-				stored = append(stored, w.ask(t, request))
+			for _, request := range requests {
+				stored = append(stored, conn.mustRequest(t, request))
 			}
-			before, unique := identity(t, p), uniqueOf(t, w)
+			before, unique := readIdentity(t, p), writeAndGetUnique(t, conn)
 			for _, program := range []string{"", old, ""} {
-				p.signal(t, syscall.SIGTERM)
+				p.sendSignal(t, syscall.SIGTERM)
 				if code := p.awaitExit(t); code != 0 {
 					t.Fatalf("exit code %d", code)
 				}
 				s.program = program
 				p = s.start(t)
-				if now := identity(t, p); now != before {
-					t.Errorf("%q is\n%s\nand was\n%s", program, now, before)
+				if got := readIdentity(t, p); got != before {
+					t.Errorf("%q is\n%s\nand was\n%s", program, got, before)
 				}
-				w = connect(t, p)
-				for i, request := range ask {
+				conn = connect(t, p)
+				for i, request := range requests {
 					if store == "memory" {
-						break // which forgets
+						break // The memory store loses its data on restart
 					}
-					if now := w.ask(t, request); !same(stored[i], now, time.Since(begun)) {
-						t.Errorf("%q: %q was answered with %q and is now with %q", program, request, stored[i], now)
+					if got := conn.mustRequest(t, request); !isSameReply(stored[i], got, time.Since(startTime)) {
+						t.Errorf("%q: %q returned %q before the restart and %q after it", program, request, stored[i], got)
 					}
 				}
-				next := uniqueOf(t, w)
+				next := writeAndGetUnique(t, conn)
 				if next <= unique {
 					t.Errorf("%q: the unique %d came after %d", program, next, unique)
 				}
@@ -176,142 +175,140 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 	})
 }
 
-// identity is what does not change of a node that is alone.
-func identity(t *testing.T, p *process) string {
+// readIdentity returns the ID and settings of a standalone node, which must never change.
+func readIdentity(t *testing.T, p *process) string {
 	t.Helper()
-	var all api.NodeList
+	var list api.NodeList
 	m := member{process: p}
-	if err := m.page("/v1/nodes", &all); err != nil {
+	if err := m.getJSON("/v1/nodes", &list); err != nil {
 		t.Fatal(err)
 	}
-	n := all.Nodes[0]
-	return fmt.Sprint(all.Cluster, all.Quorum, all.Buckets, all.AutoReplaceSeconds, all.Managers, n.ID, n.Zone, n.Weight, n.State, n.Replicas)
+	n := list.Nodes[0]
+	return fmt.Sprint(list.Cluster, list.Quorum, list.Buckets, list.AutoReplaceSeconds, list.Managers, n.ID, n.Zone, n.Weight, n.State, n.Replicas)
 }
 
-// uniqueOf is the cas unique of a new write.
-func uniqueOf(t *testing.T, w *wire) (unique uint64) {
+// writeAndGetUnique writes a key and returns its CAS unique.
+func writeAndGetUnique(t *testing.T, conn *rawConn) (unique uint64) {
 	t.Helper()
-	answer := w.ask(t, "ms unique 1 c\r\nx\r\n")
-	if _, err := fmt.Sscanf(answer, "HD c%d", &unique); err != nil {
-		t.Fatalf("%q: %v", answer, err)
+	reply := conn.mustRequest(t, "ms unique 1 c\r\nx\r\n")
+	if _, err := fmt.Sscanf(reply, "HD c%d", &unique); err != nil {
+		t.Fatalf("%q: %v", reply, err)
 	}
 	return unique
 }
 
-// The nodes of a cluster become new ones, one after the other, under load, and old ones again.
-// In between, with nodes of both kinds, buckets are brought from one to the other. Each key is
-// one register all the time, and nothing is lost. On the way forward nodes are stopped in
-// good order: then nothing fails of what well-behaved clients ask, but for what the first
-// release leaves in doubt. On the way back they are killed.
+// A cluster is upgraded one node at a time under load, and then rolled back. Buckets migrate while
+// versions are mixed. Operations stay linearizable and no data is lost. The upgrade uses graceful
+// shutdowns, so no request of a pooled client fails, although the first release leaves some in
+// doubt. The rollback kills the nodes.
 func TestRollingUpgrade(t *testing.T) {
-	timed(t)
-	onEveryRelease(t, neighbours, func(t *testing.T, old string) {
+	markTimingSensitive(t)
+	forEachRelease(t, mixedClusterReleases, func(t *testing.T, old string) {
 		c := &cluster{t: t}
 		add := func() *member {
 			m := &member{dir: filepath.Join(t.TempDir(), "data"), program: old}
 			c.members = append(c.members, m)
-			c.run(len(c.members)-1, c.members[0].peer)
+			c.startNode(len(c.members)-1, c.members[0].peer)
 			return m
 		}
 		for range 3 {
 			add()
 		}
-		c.settled(3)
-		c.fill(300)
-		v := c.visit(true)
-		c.judged(0, c.endpoints(), func() {
-			c.restart(0, "", syscall.SIGTERM)
-			out, err := c.unkai(c.members[0], "upgrade", "finish", "--yes")
+		c.awaitStable(3)
+		c.writeKeys(300)
+		pool := c.startPooledClients(true)
+		c.checkLinearizable(0, c.endpoints(), func() {
+			c.restartNode(0, "", syscall.SIGTERM)
+			out, err := c.runCLI(c.members[0], "upgrade", "finish", "--yes")
 			if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
 				t.Errorf("finished too early: %v: %s", err, out)
 			}
-			if thorough() {
+			if isThorough() {
 				fourth := add()
-				c.settled(4)
-				c.does(c.members[0], "detach", fourth.peer, "--yes", "--wait")
+				c.awaitStable(4)
+				c.changeCluster(c.members[0], "detach", fourth.peer, "--yes", "--wait")
 				c.members = c.members[:3]
-				c.equal()
+				c.awaitReplicasEqual()
 			}
-			c.restart(1, "", syscall.SIGTERM)
-			c.restart(2, "", syscall.SIGTERM)
+			c.restartNode(1, "", syscall.SIGTERM)
+			c.restartNode(2, "", syscall.SIGTERM)
 		})
-		v.leave()
-		t.Logf("of %d operations of well-behaved clients %d were left in doubt", v.asked.Load(), v.doubts.Load())
-		if most := int64(eachVisited * 3 * len(c.members)); v.failed.Load() > 0 || v.doubts.Load() > most {
-			missedDeadline(t, "%d failed; in doubt may be %d: one of each client when a node stops", v.failed.Load(), most)
+		pool.stop()
+		t.Logf("of %d operations of pooled clients, %d were in doubt", pool.sent.Load(), pool.inDoubt.Load())
+		if maxInDoubt := int64(clientsPerNode * 3 * len(c.members)); pool.failed.Load() > 0 || pool.inDoubt.Load() > maxInDoubt {
+			reportTimingFailure(t, "%d operations failed; at most %d may be in doubt, one per client and shutdown", pool.failed.Load(), maxInDoubt)
 		}
-		c.wants(300)
-		c.judged(0, c.endpoints(), func() {
+		c.checkKeys(300)
+		c.checkLinearizable(0, c.endpoints(), func() {
 			for i := range c.members {
-				c.restart(i, old, syscall.SIGKILL)
+				c.restartNode(i, old, syscall.SIGKILL)
 			}
 		})
-		c.wants(300)
+		c.checkKeys(300)
 	})
 }
 
-// Once an upgrade is finished the earlier release leaves the node's directory alone, and a new
-// node of that release is turned away by a message that says why.
-func TestEarlierReleaseIsLeftBehind(t *testing.T) {
+// After an upgrade is finished, the earlier release refuses to open the data directory. The cluster
+// rejects a new node of that release and logs why.
+func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	t.Parallel()
-	long(t)
-	need(t, "curl", "curl")
-	onEveryRelease(t, releases, func(t *testing.T, old string) {
+	requireFullTier(t)
+	requireProgram(t, "curl", "curl")
+	forEachRelease(t, releases, func(t *testing.T, old string) {
 		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
-		c.run(0, "")
-		c.fill(10)
+		c.startNode(0, "")
+		c.writeKeys(10)
 		m := c.members[0]
-		m.signal(t, syscall.SIGTERM)
+		m.sendSignal(t, syscall.SIGTERM)
 		m.awaitExit(t)
 		m.program = ""
-		c.run(0, "")
-		terms := func(code string) { // they are kept in a way that the earlier release does not know
+		c.startNode(0, "")
+		expectTermsStatus := func(code string) { // Early releases cannot read stored terms
 			t.Helper()
-			out, err := exec.Command("curl", "-sS", "-o", "/dev/null", "-w", "%{http_code}", "-X", "PUT", "-d", "x", "-H", "Unkai-Terms: a=1", "http://"+m.http+"/v1/keys/k").CombinedOutput()
+			out, err := exec.Command("curl", "-sS", "-o", "/dev/null", "-w", "%{http_code}", "-X", "PUT", "-d", "x", "-H", "Unkai-Terms: a=1", "http://"+m.httpAddr+"/v1/keys/k").CombinedOutput()
 			if err != nil || string(out) != code {
-				t.Errorf("terms are answered by %s, want %s: %v", out, code, err)
+				t.Errorf("PUT with index terms: got status %s, want %s: %v", out, code, err)
 			}
 		}
-		if slices.ContainsFunc(withoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
-			terms("501")
+		if slices.ContainsFunc(releasesWithoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
+			expectTermsStatus("501")
 		}
-		c.does(m, "upgrade", "finish", "--yes")
-		terms("204")
-		late := serve{program: old, store: "disk", dir: filepath.Join(t.TempDir(), "data"), addr: freeAddr(t), http: freeAddr(t), options: []string{"--join", m.peer}}
-		p := late.launch(t)
-		m.says(t, "it runs an earlier release, and this cluster can no longer roll back")
+		c.changeCluster(m, "upgrade", "finish", "--yes")
+		expectTermsStatus("204")
+		oldNode := serverConfig{program: old, store: "disk", dir: filepath.Join(t.TempDir(), "data"), addr: freeAddr(t), httpAddr: freeAddr(t), options: []string{"--join", m.peer}}
+		p := oldNode.startAsync(t)
+		m.awaitLog(t, "it runs an earlier release, and this cluster can no longer roll back")
 		p.kill(t)
-		m.signal(t, syscall.SIGTERM)
+		m.sendSignal(t, syscall.SIGTERM)
 		m.awaitExit(t)
-		late.dir = m.dir
-		if said := refused(t, late); !strings.Contains(said, "written by a newer version") {
-			t.Error(said)
+		oldNode.dir = m.dir
+		if out := expectStartFailure(t, oldNode); !strings.Contains(out, "written by a newer version") {
+			t.Error(out)
 		}
-		c.run(0, "")
-		c.wants(10)
+		c.startNode(0, "")
+		c.checkKeys(10)
 	})
 }
 
-// What can be found by its terms in a release, this version finds, and that one finds what this one
-// has changed.
-func TestTermsOfEarlierRelease(t *testing.T) {
-	long(t)
+// This version can query keys that an earlier release indexed, and vice versa.
+func TestIndexesOfEarlierRelease(t *testing.T) {
+	requireFullTier(t)
 	t.Parallel()
-	onEveryRelease(t, releases[2:], func(t *testing.T, old string) {
+	forEachRelease(t, releases[2:], func(t *testing.T, old string) {
 		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
-		c.run(0, "")
+		c.startNode(0, "")
 		m := c.members[0]
-		c.does(m, "index", "add", "s:", "user", "--wait")
+		c.changeCluster(m, "index", "add", "s:", "user", "--wait")
 		put := func(key, value, terms string) {
 			t.Helper()
-			q, err := http.NewRequest(http.MethodPut, "http://"+m.http+"/v1/keys/"+key, strings.NewReader(value))
+			req, err := http.NewRequest(http.MethodPut, "http://"+m.httpAddr+"/v1/keys/"+key, strings.NewReader(value))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if terms != "" {
-				q.Header.Set("Unkai-Terms", terms)
+				req.Header.Set("Unkai-Terms", terms)
 			}
-			r, err := http.DefaultClient.Do(q)
+			r, err := http.DefaultClient.Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -320,9 +317,9 @@ func TestTermsOfEarlierRelease(t *testing.T) {
 				t.Fatalf("%s is not stored: %s", key, r.Status)
 			}
 		}
-		found := func(want string, terms ...string) {
+		expectFound := func(want string, terms ...string) {
 			t.Helper()
-			got := strings.Fields(c.ask(m, append([]string{"find", "s:"}, terms...)...))
+			got := strings.Fields(c.mustRunCLI(m, append([]string{"find", "s:"}, terms...)...))
 			if slices.Sort(got); strings.Join(got, " ") != want {
 				t.Errorf("%q finds %q by %q, want %q", m.program, got, terms, want)
 			}
@@ -331,34 +328,35 @@ func TestTermsOfEarlierRelease(t *testing.T) {
 		put("s:2", `{"user":"joe"}`, "")
 		put("s:3", "packed", "user=joe")
 		for i, program := range []string{"", old, ""} {
-			m.signal(t, syscall.SIGTERM)
+			m.sendSignal(t, syscall.SIGTERM)
 			m.awaitExit(t)
 			m.program = program
-			c.run(0, "")
-			mine := fmt.Sprint("s:4", i)
-			put(mine, `{"user":"bob"}`, "")
-			found("s:1", "user=ann")
-			found("s:2 s:3", "user=joe")
-			found(mine, "user=bob")
-			put(mine, `{"user":"none"}`, "")
-			found("", "user=bob")
+			c.startNode(0, "")
+			key := fmt.Sprint("s:4", i)
+			put(key, `{"user":"bob"}`, "")
+			expectFound("s:1", "user=ann")
+			expectFound("s:2 s:3", "user=joe")
+			expectFound(key, "user=bob")
+			put(key, `{"user":"none"}`, "")
+			expectFound("", "user=bob")
 		}
 	})
 }
 
-// restart ends a node, starts it with another program, and waits until the next may follow.
-func (c *cluster) restart(i int, program string, by syscall.Signal) {
+// restartNode stops node i with a signal and starts it with another binary. It waits until it is
+// safe to restart the next node.
+func (c *cluster) restartNode(i int, program string, signal syscall.Signal) {
 	c.t.Helper()
 	m := c.members[i]
-	m.signal(c.t, by)
-	if code := m.awaitExit(c.t); by == syscall.SIGTERM && code != 0 {
-		c.t.Errorf("node %d ended with %d", i+1, code)
+	m.sendSignal(c.t, signal)
+	if code := m.awaitExit(c.t); signal == syscall.SIGTERM && code != 0 {
+		c.t.Errorf("node %d exited with code %d", i+1, code)
 	}
 	m.program = program
-	c.run(i, "")
+	c.startNode(i, "")
 	eventually(c.t, "another node may be restarted", func() error {
 		for _, m := range c.members {
-			if s := c.serving(m); s.FaultTolerance == nil || !s.FaultTolerance.RestartSafe {
+			if s := c.awaitStatus(m); s.FaultTolerance == nil || !s.FaultTolerance.RestartSafe {
 				return fmt.Errorf("%+v", s.FaultTolerance)
 			}
 		}

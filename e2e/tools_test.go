@@ -19,10 +19,10 @@ import (
 // PHP's getAllKeys() and memcdump list keys with "stats cachedump".
 func TestLibmemcachedListsAllKeys(t *testing.T) {
 	t.Parallel()
-	php, memcdump := needPHP(t), need(t, "memcdump", "libmemcached-tools")
-	node := newServe(t, "memory").start(t)
+	php, memcdump := requirePHP(t), requireProgram(t, "memcdump", "libmemcached-tools")
+	node := newServerConfig(t, "memory").start(t)
 	client := memcache.New(node.addr)
-	client.Timeout = patience
+	client.Timeout = waitTimeout
 	defer func() { _ = client.Close() }()
 	var want []string
 	for i := range 300 {
@@ -53,14 +53,14 @@ http {
 // nginx sends its upstream's name as the Host, and weakens the ETag of a value that it compresses.
 func TestConditionalWriteBehindNginx(t *testing.T) {
 	t.Parallel()
-	program := need(t, "/usr/sbin/nginx", "nginx")
-	node := newServe(t, "memory", "--http-hosts", "store").start(t)
+	program := requireProgram(t, "/usr/sbin/nginx", "nginx")
+	node := newServerConfig(t, "memory", "--http-hosts", "store").start(t)
 	dir, addr := t.TempDir(), freeAddr(t)
-	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.http, addr), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.httpAddr, addr), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitTimeout}
 	send := func(method, ifMatch string, want int) (http.Header, error) {
 		var body io.Reader
 		if method == http.MethodPut {
@@ -100,7 +100,7 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 
 func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 	t.Parallel()
-	node := newServe(t, "memory").start(t)
+	node := newServerConfig(t, "memory").start(t)
 	c, err := net.Dial("tcp", node.addr)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 		}
 	}
 	expect("set key:07 0 0 4\r\nmine\r\n", "STORED")
-	if out, err := exec.Command(built(t), "bench", "--endpoint", node.addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
+	if out, err := exec.Command(binaryPath(t), "bench", "--endpoint", node.addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	expect("mg key:07 v\r\nlru_crawler mgdump all\r\n", "VA 4", "mine", "mg key:07", "EN")

@@ -13,33 +13,31 @@ import (
 	"time"
 )
 
-// A transcript is a conversation that was had with a real memcached:
+// A transcript is a session recorded from a real memcached:
 //
-//	# why this is asked
+//	# purpose of the request
 //	> set k 0 0 5
 //	| hello
 //	< STORED
 //
-// A line with > begins a request, lines with | go on with it, and each is sent
-// with CR LF unless it ends in a lone backslash. Lines with < are all that is
-// answered. {closed} means that the server closes the connection; the next
-// request goes over a new one. See encode for the other marks.
+// A line with > starts a request, and lines with | continue it. Each is sent with CR LF unless it
+// ends in a single backslash. Lines with < are the complete reply. {closed} means that the server
+// closes the connection, and the next request uses a new one. See escapeText for other escapes.
 //
-// Two folders are written by hand, for unkai only: testdata/newer holds what
-// later versions of memcached do and the one we compare with does not know;
-// testdata/differs is where unkai differs on purpose, with the reason.
+// Two directories are handwritten and run only against unkai. testdata/newer covers features of
+// newer memcached versions. testdata/differs covers intentional differences and gives the reasons.
 
-const closed = "{closed}"
+const closedMarker = "{closed}"
 
-// step is one request of a transcript and its answer.
-type step struct {
-	before []string // comments and empty lines, as they stand
-	line   int      // where it begins in the file
+// transcriptStep is one request of a transcript and its reply.
+type transcriptStep struct {
+	before []string // Preceding comments and empty lines, verbatim
+	line   int      // Line number of the request
 	sent   []string
 	want   []string
 }
 
-func readTranscript(t testing.TB, path string) (steps []step, end []string) {
+func readTranscript(t testing.TB, path string) (steps []transcriptStep, end []string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -51,7 +49,7 @@ func readTranscript(t testing.TB, path string) (steps []step, end []string) {
 		case line == "" || line[0] == '#':
 			before = append(before, line)
 		case line[0] == '>':
-			steps = append(steps, step{before: before, line: i + 1, sent: []string{strings.TrimPrefix(line[1:], " ")}})
+			steps = append(steps, transcriptStep{before: before, line: i + 1, sent: []string{strings.TrimPrefix(line[1:], " ")}})
 			before = nil
 		case line[0] == '|' && len(steps) > 0 && len(before) == 0:
 			s := &steps[len(steps)-1]
@@ -66,15 +64,15 @@ func readTranscript(t testing.TB, path string) (steps []step, end []string) {
 	return steps, before
 }
 
-func writeTranscript(t testing.TB, path string, steps []step, end []string) {
+func writeTranscript(t testing.TB, path string, steps []transcriptStep, end []string) {
 	t.Helper()
 	var b bytes.Buffer
-	put := func(mark string, lines []string) {
+	put := func(prefix string, lines []string) {
 		for _, line := range lines {
-			if mark != "" && line != "" {
+			if prefix != "" && line != "" {
 				line = " " + line
 			}
-			b.WriteString(mark + line + "\n")
+			b.WriteString(prefix + line + "\n")
 		}
 	}
 	for _, s := range steps {
@@ -89,43 +87,43 @@ func writeTranscript(t testing.TB, path string, steps []step, end []string) {
 	}
 }
 
-// play sends every step and passes what is answered to hear.
-func play(t testing.TB, p *process, steps []step, hear func(s *step, got []string)) {
+// playTranscript sends each request and passes the canonical reply to onReply.
+func playTranscript(t testing.TB, p *process, steps []transcriptStep, onReply func(s *transcriptStep, got []string)) {
 	t.Helper()
-	w := connect(t, p)
-	w.want(t, "flush_all\r\n", "OK")
-	n := newNames()
+	conn := connect(t, p)
+	conn.expectReply(t, "flush_all\r\n", "OK")
+	n := newCASTable()
 	for i := range steps {
 		s := &steps[i]
 		var request strings.Builder
 		for _, line := range s.sent {
-			cut, whole := strings.CutSuffix(line, `\`)
-			if whole && !strings.HasSuffix(cut, `\`) {
-				request.WriteString(n.decode(t, cut))
+			trimmed, hasBackslash := strings.CutSuffix(line, `\`)
+			if hasBackslash && !strings.HasSuffix(trimmed, `\`) {
+				request.WriteString(n.unescapeText(t, trimmed))
 			} else {
-				request.WriteString(n.decode(t, line) + "\r\n")
+				request.WriteString(n.unescapeText(t, line) + "\r\n")
 			}
 		}
-		units, err := w.exchange([]byte(request.String()))
+		replies, err := conn.roundTrip([]byte(request.String()))
 		var got []string
-		for _, u := range units {
-			got = append(got, n.canonical(keyOf(request.String()), u)...)
+		for _, reply := range replies {
+			got = append(got, n.canonicalize(requestKey(request.String()), reply)...)
 		}
 		switch {
 		case err == nil:
 		case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
-			got = append(got, closed)
-			w = connect(t, p)
+			got = append(got, closedMarker)
+			conn = connect(t, p)
 		default:
 			got = append(got, fmt.Sprintf("{%v}", err))
-			w = connect(t, p)
+			conn = connect(t, p)
 		}
-		hear(s, got)
+		onReply(s, got)
 	}
 }
 
-// keyOf is the key that a request is about: the second word.
-func keyOf(request string) string {
+// requestKey returns the key of a request, which is its second word.
+func requestKey(request string) string {
 	line, _, _ := strings.Cut(request, "\r\n")
 	if f := strings.Fields(line); len(f) > 1 {
 		return f[1]
@@ -133,7 +131,7 @@ func keyOf(request string) string {
 	return ""
 }
 
-func transcripts(t testing.TB, pattern string) []string {
+func findTranscripts(t testing.TB, pattern string) []string {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)
 	if err != nil || len(paths) == 0 {
@@ -142,14 +140,14 @@ func transcripts(t testing.TB, pattern string) []string {
 	return paths
 }
 
-// compare plays transcripts and reports where an answer is not the written one.
-func compare(t *testing.T, p *process, pattern string) {
-	for _, path := range transcripts(t, pattern) {
+// checkTranscripts plays the transcripts that match pattern and reports each reply that differs.
+func checkTranscripts(t *testing.T, p *process, pattern string) {
+	for _, path := range findTranscripts(t, pattern) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			steps, _ := readTranscript(t, path)
-			began := time.Now()
-			play(t, p, steps, func(s *step, got []string) {
-				if !agree(s.sent[0], s.want, got, time.Since(began)) {
+			startTime := time.Now()
+			playTranscript(t, p, steps, func(s *transcriptStep, got []string) {
+				if !repliesMatch(s.sent[0], s.want, got, time.Since(startTime)) {
 					t.Errorf("%s:%d: > %s\nwant < %s\n got < %s", path, s.line, strings.Join(s.sent, "\n     | "),
 						strings.Join(s.want, "\n     < "), strings.Join(got, "\n     < "))
 				}
@@ -158,25 +156,25 @@ func compare(t *testing.T, p *process, pattern string) {
 	}
 }
 
-// The transcripts are memcached's word: with -update it writes them.
-func TestTranscriptsAreMemcached(t *testing.T) {
+// The transcripts match a real memcached. With -update, the test records them again.
+func TestTranscriptsMatchMemcached(t *testing.T) {
 	p := startMemcached(t)
 	if *update {
-		for _, path := range transcripts(t, "testdata/*.txt") {
+		for _, path := range findTranscripts(t, "testdata/*.txt") {
 			steps, end := readTranscript(t, path)
-			play(t, p, steps, func(s *step, got []string) { s.want = got })
+			playTranscript(t, p, steps, func(s *transcriptStep, got []string) { s.want = got })
 			writeTranscript(t, path, steps, end)
 		}
 	}
-	compare(t, p, "testdata/*.txt")
+	checkTranscripts(t, p, "testdata/*.txt")
 }
 
 func TestTranscripts(t *testing.T) {
 	t.Parallel()
-	onEveryStore(t, func(t *testing.T, store string) {
-		p := newServe(t, store).start(t)
-		compare(t, p, "testdata/*.txt")
-		compare(t, p, "testdata/newer/*.txt")
-		compare(t, p, "testdata/differs/*.txt")
+	forEachStore(t, func(t *testing.T, store string) {
+		p := newServerConfig(t, store).start(t)
+		checkTranscripts(t, p, "testdata/*.txt")
+		checkTranscripts(t, p, "testdata/newer/*.txt")
+		checkTranscripts(t, p, "testdata/differs/*.txt")
 	})
 }

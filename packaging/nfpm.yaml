@@ -1,4 +1,4 @@
-# Read by packaging/build, which sets the variables and makes dist/files.
+# Read by packaging/build, which sets the variables and creates dist/files.
 name: unkai
 arch: ${ARCH}
 platform: linux

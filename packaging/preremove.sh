@@ -1,6 +1,6 @@
 #!/bin/sh
 set -e
-# Debian says remove, RPM 0; an upgrade leaves the node running until it is restarted.
+# On removal, Debian passes "remove" and RPM passes 0. An upgrade leaves the node running.
 if [ "$1" = remove ] || [ "$1" = 0 ]; then
   if [ -d /run/systemd/system ]; then
     systemctl disable --now unkai unkai-gateway

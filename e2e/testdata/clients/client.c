@@ -1,4 +1,4 @@
-/* libmemcached against the server at argv[1]:argv[2], by text or binary: argv[3]. */
+/* Tests libmemcached against argv[1]:argv[2]. argv[3] is the protocol: text or binary. */
 #include <libmemcached/memcached.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-// memjs, a library for Node, against the server at argv[2]:argv[3]: it speaks the binary protocol.
+// Tests memjs, a Node.js client for the binary protocol, against argv[2]:argv[3].
 const assert = require('assert');
 const memjs = require('memjs');
 

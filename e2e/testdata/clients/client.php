@@ -1,5 +1,5 @@
 <?php
-// PHP's memcached against the server at argv[1]:argv[2], by text or binary: argv[3].
+// Tests PHP's memcached extension against argv[1]:argv[2]. argv[3] is the protocol: text or binary.
 $m = new Memcached();
 $m->setOptions([Memcached::OPT_CONNECT_TIMEOUT => 30000, Memcached::OPT_POLL_TIMEOUT => 30000]);
 $binaryProtocol = $argv[3] === 'binary';
@@ -60,7 +60,7 @@ want('increment nothing', $m->increment('none'), false);
 want('touch', $m->touch('n', 1000), true);
 want('touch nothing', $m->touch('none', 1000), false);
 want('set by a negative time', $m->set('gone', 'x', -1), true);
-// The binary protocol has no negative times: it is the last date of all.
+// Times are unsigned in the binary protocol, so -1 is the latest possible date.
 want('get what is gone', $m->get('gone'), $binaryProtocol ? 'x' : false);
 want('delete', $m->delete('n'), true);
 want('delete nothing', $m->delete('n'), false);

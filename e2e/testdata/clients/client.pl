@@ -1,4 +1,4 @@
-# Cache::Memcached or Cache::Memcached::Fast (argv[2]) against argv[0]:argv[1].
+# Tests Cache::Memcached or Cache::Memcached::Fast (argv[2]) against argv[0]:argv[1].
 use strict;
 use warnings;
 

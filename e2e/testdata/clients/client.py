@@ -1,4 +1,4 @@
-"""pymemcache against the server at argv[1]:argv[2]; by TLS if argv[3] has an authority."""
+"""Tests pymemcache against argv[1]:argv[2]. Uses TLS if argv[3] names a CA certificate."""
 import ssl
 import sys
 import time

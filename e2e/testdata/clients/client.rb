@@ -1,4 +1,4 @@
-# Ruby's Dalli 3 against the server at ARGV: it speaks the binary protocol.
+# Tests Dalli 3, a Ruby client for the binary protocol, against the host and port in ARGV.
 require 'logger'
 require 'dalli'
 

@@ -1,10 +1,10 @@
-"""python-binary-memcached against the server at argv[1]:argv[2]."""
+"""Tests python-binary-memcached against argv[1]:argv[2]."""
 import os
 import sys
 
 import bmemcached
 
-# With a password it asks for SASL, and learns that there is none.
+# With a password, the client tries SASL and finds that the server does not offer it.
 c = bmemcached.Client([":".join(sys.argv[1:])], "user", "password", socket_timeout=30)
 
 
@@ -18,7 +18,7 @@ want(c.get("none"), None)
 values = {"text": "value", "bytes": bytes(range(256)), "large": os.urandom(1_000_000),
           "empty": "", "number": 7, "list": [1, None, {"a": "b"}]}
 for key, value in values.items():
-    want(c.set(key, value, time=-1), True)  # the last date of all
+    want(c.set(key, value, time=-1), True)  # -1 is the latest possible date
     want(c.get(key), value)
 want(c.get_multi([*values, "none"]), values)
 many = {f"many{i}": str(i) for i in range(300)}

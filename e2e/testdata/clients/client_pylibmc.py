@@ -1,4 +1,4 @@
-"""pylibmc against the server at argv[1]:argv[2], by text or binary: argv[3]."""
+"""Tests pylibmc against argv[1]:argv[2]. argv[3] is the protocol: text or binary."""
 import os
 import sys
 
@@ -61,7 +61,7 @@ fails(pylibmc.NotFound, c.incr, "none")
 want(c.touch("n", 1000), True)
 want(c.touch("none", 1000), False)
 want(c.set("gone", "x", time=-1), True)
-# The binary protocol has no negative times: it is the last date of all.
+# Times are unsigned in the binary protocol, so -1 is the latest possible date.
 want(c.get("gone"), "x" if binary else None)
 want(c.delete("n"), True)
 want(c.delete("n"), False)

@@ -1,4 +1,4 @@
-// memjs, a library for Node, as an application of e2e/libraries_test.go.
+// Runs the operations of e2e/libraries_test.go with memjs, a Node.js client.
 const readline = require('readline');
 const memjs = require('memjs');
 
@@ -7,17 +7,17 @@ const c = memjs.Client.create(servers.join(','), {
   timeout: 10, retries: 1, logger: { log() {} }, username: process.env.APP_PASSWORD && 'app', password: process.env.APP_PASSWORD,
 });
 
-// memjs forgets what it has asked when a connection ends: its application must not wait for ever.
-const late = () => new Promise((_, reject) => setTimeout(reject, 15000).unref());
+// memjs never settles pending requests when a connection closes, so they need a timeout.
+const rejectOnTimeout = () => new Promise((_, reject) => setTimeout(reject, 15000).unref());
 
-// asked gives the mark for one key.
-async function asked(order, key) {
+// runOp returns the result code for one key.
+async function runOp(op, key) {
   const value = `${key} `.repeat(50);
   try {
-    if (order === 'set') {
-      return (await Promise.race([c.set(key, value, {}), late()])) ? '.' : 'E';
+    if (op === 'set') {
+      return (await Promise.race([c.set(key, value, {}), rejectOnTimeout()])) ? '.' : 'E';
     }
-    const got = (await Promise.race([c.get(key), late()])).value;
+    const got = (await Promise.race([c.get(key), rejectOnTimeout()])).value;
     return !got ? '-' : got.toString() === value ? '.' : 'X';
   } catch {
     return 'E';
@@ -26,14 +26,14 @@ async function asked(order, key) {
 
 (async () => {
   for await (const line of readline.createInterface({ input: process.stdin })) {
-    const [order, first, end] = line.split(' ');
-    const marks = [];
-    const step = order === 'multi' ? 100 : 1;
+    const [op, first, end] = line.split(' ');
+    const results = [];
+    const step = op === 'multi' ? 100 : 1;
     for (let i = Number(first); i < Number(end); i += step) {
       const numbers = Array.from({ length: Math.min(step, end - i) }, (_, n) => i + n);
-      marks.push(...(await Promise.all(numbers.map((n) => asked(order, `${prefix}${n}`)))));
+      results.push(...(await Promise.all(numbers.map((n) => runOp(op, `${prefix}${n}`)))));
     }
-    console.log(marks.join(''));
+    console.log(results.join(''));
   }
   c.close();
 })();

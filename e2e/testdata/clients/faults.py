@@ -1,4 +1,4 @@
-"""pylibmc, which is libmemcached, or bmemcached as an application of e2e/libraries_test.go."""
+"""Runs the operations of e2e/libraries_test.go with pylibmc (libmemcached) or bmemcached."""
 import os
 import sys
 
@@ -7,7 +7,7 @@ import pylibmc
 setting, prefix, *servers = sys.argv[1:]
 behaviors = {"tcp_nodelay": True, "connect_timeout": 60000, "_poll_timeout": 60000}
 if "failover" in setting:
-    # A server that has failed once is left out, for longer than a test takes.
+    # Eject a server after one failure, for longer than the test runs.
     behaviors |= {"ketama": True, "remove_failed": True, "failure_limit": 1,
                   "retry_timeout": 1, "dead_timeout": 3600}
 login = {"username": "app", "password": os.environ["APP_PASSWORD"]} if "APP_PASSWORD" in os.environ else {}
@@ -21,31 +21,31 @@ else:
     c = pylibmc.Client(servers, binary="binary" in setting, behaviors=behaviors, **login)
 
 
-def mark(got, value):
-    # Values that another library has stored are bytes.
+def result_code(got, value):
+    # The library returns bytes for values that another client stored.
     return "-" if got is None else "." if got in (value, value.encode()) else "X"
 
 
-def does(order, values):
-    """Has one order carried out, for some keys at once where the library can."""
+def run_op(op, values):
+    """Runs one operation, batched if the library supports it, and returns the result codes."""
     try:
-        if order == "set":
+        if op == "set":
             failed = c.set_multi(values)
             return "".join("E" if key in failed else "." for key in values)
-        if order == "multi":
+        if op == "multi":
             got = c.get_multi(list(values))
         else:
             got = {key: c.get(key) for key in values}
-        return "".join(mark(got.get(key), value) for key, value in values.items())
+        return "".join(result_code(got.get(key), value) for key, value in values.items())
     except tuple(errors):
         return "E" * len(values)
 
 
 for line in sys.stdin:
-    order, first, end = line.split()
-    step = 1 if order == "get" else 100
-    marks = []
+    op, first, end = line.split()
+    step = 1 if op == "get" else 100
+    results = []
     for i in range(int(first), int(end), step):
         keys = [f"{prefix}{j}" for j in range(i, min(i + step, int(end)))]
-        marks.append(does(order, {key: f"{key} " * 50 for key in keys}))
-    print("".join(marks), flush=True)
+        results.append(run_op(op, {key: f"{key} " * 50 for key in keys}))
+    print("".join(results), flush=True)

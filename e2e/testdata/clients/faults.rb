@@ -1,4 +1,4 @@
-# Ruby's Dalli as an application of e2e/libraries_test.go.
+# Runs the operations of e2e/libraries_test.go with Dalli, a Ruby client.
 require 'logger'
 require 'dalli'
 
@@ -7,23 +7,23 @@ setting, prefix, *servers = ARGV
 login = ENV['APP_PASSWORD'] ? { username: 'app', password: ENV['APP_PASSWORD'] } : {}
 c = Dalli::Client.new(servers, socket_timeout: 60, failover: setting == 'failover', serializer: Marshal, **login)
 
-def mark(got, value)
-  # Values that another library has stored are bytes.
+def result_code(got, value)
+  # The library returns bytes for values that another client stored.
   return '-' if got.nil?
 
   got.b == value.b ? '.' : 'X'
 end
 
 while (line = $stdin.gets)
-  order, first, last = line.split
-  marks = (first.to_i...last.to_i).each_slice(order == 'get' ? 1 : 100).map do |numbers|
+  op, first, last = line.split
+  results = (first.to_i...last.to_i).each_slice(op == 'get' ? 1 : 100).map do |numbers|
     values = numbers.to_h { |i| ["#{prefix}#{i}", "#{prefix}#{i} " * 50] }
-    got = order == 'multi' ? c.get_multi(*values.keys) : nil
+    got = op == 'multi' ? c.get_multi(*values.keys) : nil
     values.map do |key, value|
-      case order
+      case op
       when 'set' then c.set(key, value, nil, raw: true) ? '.' : 'E'
-      when 'get' then mark(c.get(key), value)
-      else mark(got[key], value)
+      when 'get' then result_code(c.get(key), value)
+      else result_code(got[key], value)
       end
     rescue Dalli::DalliError
       'E'
@@ -31,6 +31,6 @@ while (line = $stdin.gets)
   rescue Dalli::DalliError
     'E' * numbers.size
   end
-  puts marks.join
+  puts results.join
   $stdout.flush
 end

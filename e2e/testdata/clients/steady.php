@@ -1,5 +1,5 @@
 <?php
-// PHP's memcached, as an application that asks for a little all the time; see e2e/steady_test.go.
+// Sends a steady load with PHP's memcached extension; see e2e/steady_load_test.go.
 [, $prefix, $server] = $argv;
 [$host, $port] = explode(':', $server);
 $m = new Memcached();
@@ -9,9 +9,9 @@ $m->setOptions([
     Memcached::OPT_CONNECT_TIMEOUT => 60000,
     Memcached::OPT_POLL_TIMEOUT => 60000,
 ]);
-$last = $doubts = []; // by key: what was stored, and what may be, however late
+$last = $in_doubt = []; // by key: the last acknowledged value, and the values in doubt
 
-$step = function (int $i) use ($m, $prefix, &$last, &$doubts): string {
+$step = function (int $i) use ($m, $prefix, &$last, &$in_doubt): string {
     $key = $prefix . intdiv($i, 2) % 10;
     if ($i % 2) {
         $value = $m->get($key);
@@ -19,27 +19,27 @@ $step = function (int $i) use ($m, $prefix, &$last, &$doubts): string {
             fwrite(STDERR, "$key " . $m->getLastErrorMessage() . "\n");
             return 'E';
         }
-        return $value === ($last[$key] ?? false) || in_array($value, $doubts[$key] ?? [], true) ? '.' : 'X';
+        return $value === ($last[$key] ?? false) || in_array($value, $in_doubt[$key] ?? [], true) ? '.' : 'X';
     }
     if ($m->set($key, "$i")) {
         $last[$key] = "$i";
         return '.';
     }
-    $doubts[$key][] = "$i";
+    $in_doubt[$key][] = "$i";
     fwrite(STDERR, "$key " . $m->getLastErrorMessage() . "\n");
     return str_contains($m->getLastErrorMessage(), 'not applied') ? 'F' : '?';
 };
 
 while (($line = fgets(STDIN)) !== false) {
     [, $first, $end] = explode(' ', trim($line));
-    $marks = '';
-    $longest = 0;
+    $results = '';
+    $max_latency = 0;
     for ($i = (int) $first; $i < (int) $end; $i++) {
-        $began = hrtime(true);
-        $marks .= $step($i);
-        $took = hrtime(true) - $began;
-        $longest = max($longest, $took);
-        usleep(max(0, intdiv(20_000_000 - $took, 1000)));
+        $start = hrtime(true);
+        $results .= $step($i);
+        $latency = hrtime(true) - $start;
+        $max_latency = max($max_latency, $latency);
+        usleep(max(0, intdiv(20_000_000 - $latency, 1000)));
     }
-    echo $marks, ' ', intdiv($longest, 1_000_000), "\n";
+    echo $results, ' ', intdiv($max_latency, 1_000_000), "\n";
 }

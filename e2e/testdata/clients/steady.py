@@ -1,4 +1,4 @@
-# pymemcache, as an application that asks for a little all the time; see e2e/steady_test.go.
+# Sends a steady load with pymemcache; see e2e/steady_load_test.go.
 import sys
 import time
 
@@ -8,7 +8,7 @@ from pymemcache.exceptions import MemcacheServerError
 prefix, server = sys.argv[1:]
 host, port = server.split(":")
 client = Client((host, int(port)), connect_timeout=60, timeout=60, no_delay=True)
-last, doubts = {}, {}  # by key: what was stored, and what may be, however late
+last, in_doubt = {}, {}  # by key: the last acknowledged value, and the values in doubt
 
 
 def step(i):
@@ -16,11 +16,11 @@ def step(i):
     try:
         if i % 2:
             value = client.get(key)
-            return "." if value == last.get(key) or value in doubts.get(key, []) else "X"
+            return "." if value == last.get(key) or value in in_doubt.get(key, []) else "X"
         value = str(i).encode()
-        doubts.setdefault(key, []).append(value)
+        in_doubt.setdefault(key, []).append(value)
         client.set(key, value, noreply=False)
-        doubts[key].pop()
+        in_doubt[key].pop()
         last[key] = value
         return "."
     except MemcacheServerError as e:
@@ -32,11 +32,11 @@ def step(i):
 
 for line in sys.stdin:
     _, first, end = line.split()
-    marks, longest = "", 0
+    results, max_latency = "", 0
     for i in range(int(first), int(end)):
-        began = time.monotonic()
-        marks += step(i)
-        took = time.monotonic() - began
-        longest = max(longest, took)
-        time.sleep(max(0, 0.02 - took))
-    print(marks, int(longest * 1000), flush=True)
+        start = time.monotonic()
+        results += step(i)
+        latency = time.monotonic() - start
+        max_latency = max(max_latency, latency)
+        time.sleep(max(0, 0.02 - latency))
+    print(results, int(max_latency * 1000), flush=True)

@@ -1,0 +1,166 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// newCartClient returns a function that runs the manual's shopping cart example. Given a number of
+// carts and some articles, it adds the articles; without articles it prints the carts. A call can
+// fail because of a concurrent write or a busy machine, and is safe to retry.
+func newCartClient(t *testing.T) (do func(m *member, args ...string) (string, error)) {
+	t.Helper()
+	requireProgram(t, "python3", "python3")
+	manual, err := os.ReadFile("../docs/reference/HTTP.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, code, _ := strings.Cut(string(manual), "```python\n")
+	code, _, ok := strings.Cut(code, "```")
+	if !ok {
+		t.Fatal("the manual has no cart example")
+	}
+	script := filepath.Join(t.TempDir(), "cart.py")
+	code += `
+import sys
+for number in range(int(sys.argv[2])):
+    url = sys.argv[1] + str(number)
+    for article in sys.argv[3:]:
+        put(url, article)
+    if len(sys.argv) == 3:
+        print(*sorted(cart(url)[0]))
+`
+	if err := os.WriteFile(script, []byte(code), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return func(m *member, args ...string) (string, error) {
+		url := "http://" + m.httpAddr + "/v1/keys/cart:"
+		out, err := exec.Command("python3", append([]string{script, url}, args...)...).CombinedOutput()
+		if err != nil {
+			err = fmt.Errorf("%w: %s", err, out)
+		}
+		return string(out), err
+	}
+}
+
+// One node of five is partitioned from the others. Carts, counters and deletes of always-writable
+// keys work on both sides. After the partition heals, no write is lost, no deleted key reappears,
+// and all nodes agree.
+func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
+	t.Parallel()
+	const keys, increments = 10, 500
+	cart := newCartClient(t)
+	addToCarts := func(m *member, article string) {
+		t.Helper()
+		eventually(t, article+" is in all carts", func() error {
+			_, err := cart(m, fmt.Sprint(keys), article)
+			return err
+		})
+	}
+	p := &netnsCluster{cluster: &cluster{t: t}, network: newNetwork(t, numHosts)}
+	for i := range numHosts {
+		ip := p.network.hostIP(i)
+		m := &member{dir: t.TempDir() + "/data", peer: ip + ":21011", commandPrefix: p.network.execPrefix(i)}
+		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
+		p.members = append(p.members, m)
+		p.startNode(i, p.members[0].peer)
+	}
+	p.awaitStable(numHosts)
+	for _, prefix := range []string{"cart:", "hits:", markerKey} {
+		p.changeCluster(p.members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
+	}
+	conn := connect(t, p.members[1].process)
+	for i := range keys {
+		conn.expectWithRetry(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
+		conn.expectWithRetry(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
+	}
+	addToCarts(p.members[2], "bread")
+
+	p.network.setPartition(t, linksBetween([]int{0}, []int{1, 2, 3, 4})...)
+	var hits [keys]incrCounts
+	for side, m := range []*member{p.members[0], p.members[3]} {
+		conn := connect(t, m.process)
+		addToCarts(m, []string{"apples", "pears"}[side])
+		for i := range keys {
+			send := func(request string) (got string) {
+				t.Helper()
+				eventually(t, "side "+fmt.Sprint(side)+" responds to "+request, func() (err error) {
+					got, err = conn.tryRequest(fmt.Sprintf("%s%d\r\n", request, i))
+					return err
+				})
+				return got
+			}
+			if got := send("delete hits:gone"); got != "DELETED" && got != "NOT_FOUND" {
+				t.Errorf("side %d: delete: %q", side, got)
+			}
+			if send("get hits:") == "END" {
+				continue // The key has no replica on this side
+			}
+			for range increments / 100 {
+				for _, reply := range strings.Split(conn.mustRequest(t, strings.Repeat(fmt.Sprintf("incr hits:%d 1\r\n", i), 100)), "\n") {
+					hits[i].recordReply(reply)
+				}
+			}
+		}
+	}
+
+	p.network.setPartition(t)
+	eventually(t, "all nodes have the writes of both sides", func() error {
+		var replies [keys]string
+		for n, m := range p.members {
+			conn, err := dial(m.process)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			for i := range keys {
+				got, err := conn.tryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
+				if err != nil {
+					return err
+				}
+				if n > 0 && got != replies[i] {
+					return fmt.Errorf("node %d returned %q, and another node %q", n+1, got, replies[i])
+				}
+				if replies[i] = got; !hits[i].isConsistentWith(got, i) {
+					return fmt.Errorf("node %d returned %q, and the increments were %+v", n+1, got, hits[i])
+				}
+			}
+		}
+		return nil
+	})
+	for n, m := range p.members {
+		eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
+			got, err := cart(m, fmt.Sprint(keys))
+			if err == nil && got != strings.Repeat("apples bread pears\n", keys) {
+				err = fmt.Errorf("carts are %q", got)
+			}
+			return err
+		})
+	}
+}
+
+// incrCounts counts the acknowledged and the in-doubt increments of a key.
+type incrCounts struct{ acked, inDoubt int }
+
+func (c *incrCounts) recordReply(reply string) {
+	if _, err := strconv.Atoi(reply); err == nil {
+		c.acked++
+	} else if !strings.HasPrefix(reply, "SERVER_ERROR not applied") {
+		c.inDoubt++
+	}
+}
+
+// isConsistentWith reports whether got shows a possible counter value and no deleted key.
+func (c *incrCounts) isConsistentWith(got string, i int) bool {
+	for n := c.acked; n <= c.acked+c.inDoubt; n++ {
+		if number := fmt.Sprint(n); got == fmt.Sprintf("VALUE hits:%d 0 %d\n%s\nEND\nEND", i, len(number), number) {
+			return true
+		}
+	}
+	return false
+}

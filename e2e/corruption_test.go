@@ -1,0 +1,137 @@
+package e2e
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+const (
+	corruptionKeys     = 600
+	corruptionValueLen = 600
+)
+
+func (m *member) stopGracefully(t *testing.T) {
+	t.Helper()
+	m.sendSignal(t, syscall.SIGTERM)
+	if code := m.awaitExit(t); code != 0 {
+		t.Fatalf("%s exited with code %d", m.name, code)
+	}
+}
+
+// corruptTable flips two bits in the largest SSTable of a stopped node.
+func (m *member) corruptTable(t *testing.T) {
+	t.Helper()
+	var table string
+	var size int64
+	err := filepath.WalkDir(filepath.Join(m.dir, "store"), func(path string, d fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".sst" {
+			return err
+		}
+		info, err := d.Info()
+		if err == nil && info.Size() > size {
+			table, size = path, info.Size()
+		}
+		return err
+	})
+	if err != nil || size < corruptionKeys*corruptionValueLen/2 {
+		t.Fatalf("the largest table %q has %d bytes: %v", table, size, err)
+	}
+	f, err := os.OpenFile(table, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := f.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	var b [1]byte
+	for _, offset := range []int64{size / 4, size / 2} {
+		if _, err := f.ReadAt(b[:], offset); err != nil {
+			t.Fatal(err)
+		}
+		b[0] ^= 0x10
+		if _, err := f.WriteAt(b[:], offset); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// An SSTable is corrupted while its node is stopped. Reads never return a wrong value or a miss,
+// and they restore the affected keys from other replicas. The corrupt table remains, so the node
+// tells the operator to empty its store. The node then rejoins and copies all its data.
+func TestDiskCorrupted(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	c.growTo(3)
+	value := func(i int) string {
+		r := newRand(1, i)
+		b := make([]byte, corruptionValueLen)
+		for j := range b {
+			b[j] = 0x80 | byte(r.Uint32()) // Compresses poorly and contains no CR or LF
+		}
+		return string(b)
+	}
+	conn := connect(t, c.members[0].process)
+	for i := range corruptionKeys {
+		conn.expectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, corruptionValueLen, value(i)), "STORED")
+	}
+	// readAll reads every key through one node. It retries errors, but not wrong values.
+	readAll := func(m *member) {
+		t.Helper()
+		conn := connect(t, m.process)
+		for i := range corruptionKeys {
+			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, corruptionValueLen, value(i))
+			eventually(t, fmt.Sprintf("whole%d can be read", i), func() error {
+				got, err := conn.tryRequest(fmt.Sprintf("get whole%d\r\n", i))
+				if err == nil && got != want {
+					t.Fatalf("whole%d: unexpected reply %.100q", i, got)
+				}
+				return err
+			})
+		}
+	}
+	checker := newDurabilityChecker(c)
+	victim := c.members[1]
+	c.runWithFaults(checker, func() {
+		victim.stopGracefully(t)
+		c.startNode(1, "") // Restarting flushes the WAL to an SSTable
+		victim.stopGracefully(t)
+		victim.corruptTable(t)
+		c.startNode(1, "")
+		for _, m := range c.members {
+			readAll(m)
+		}
+		eventually(t, "the node reports that it restored the corrupt keys", func() error {
+			s, err := c.readStatus(victim)
+			if err != nil {
+				return err
+			}
+			if s.Store.Corrupt == 0 || s.Repair.Restored == 0 || s.Repair.CorruptKeys > 0 {
+				return fmt.Errorf("corrupt %d, restored %d, remaining %d", s.Store.Corrupt, s.Repair.Restored, s.Repair.CorruptKeys)
+			}
+			return nil
+		})
+		if out := c.mustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, "0 keys remaining") {
+			t.Errorf("the status does not report the corruption:\n%s", out)
+		}
+		victim.awaitLog(t, "found a corrupt block")
+		victim.awaitLog(t, "empty its store")
+		victim.stopGracefully(t)
+		if err := os.RemoveAll(filepath.Join(victim.dir, "store")); err != nil {
+			t.Fatal(err)
+		}
+		c.startNode(1, "")
+		victim.awaitLog(t, "this node rejoins empty and copies its data from the other nodes")
+		c.awaitStable(3)
+	})
+	for _, m := range c.members {
+		readAll(m)
+	}
+}

@@ -1,0 +1,287 @@
+package e2e
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+const (
+	// A node reserves a quarter of a disk of this size. With less than half of the reserve free, it
+	// rejects every value.
+	fullDiskSize    = 512 << 20
+	fullDiskReserve = fullDiskSize / 4
+)
+
+// awaitDiskFull waits until a node's status reports that its store is full, or is not.
+func (c *cluster) awaitDiskFull(m *member, full bool) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("the store of %s is full: %v", m.name, full), func() error {
+		out, err := c.runCLI(m, "status")
+		if err == nil && strings.Contains(out, "FULL") != full {
+			err = errors.New(out)
+		}
+		return err
+	})
+}
+
+// deleteKey deletes an existing key, with retries, and checks that it is absent.
+func (c *cluster) deleteKey(conn *rawConn, key string) {
+	c.t.Helper()
+	inDoubt := false
+	retryBriefly(c.t, key+" is deleted", func() error {
+		switch got := conn.mustRequest(c.t, "delete "+key+"\r\n"); {
+		case got == "DELETED", got == "NOT_FOUND" && inDoubt:
+			return nil
+		case strings.HasPrefix(got, "SERVER_ERROR "):
+			inDoubt = inDoubt || !strings.HasPrefix(got, "SERVER_ERROR not applied")
+			return errors.New(got)
+		default:
+			c.t.Fatalf("delete %s: unexpected reply %q", key, got)
+			return nil
+		}
+	})
+	conn.expectWithRetry(c.t, "get "+key+"\r\n", "END")
+}
+
+// Another program fills a small disk completely, and takes any space that becomes free. The node
+// still serves reads and deletes, and restarts after SIGTERM and SIGKILL. It accepts new values as
+// soon as the program frees the space.
+func TestDiskFullToLastByte(t *testing.T) {
+	requireFullTier(t)
+	for _, megabytes := range []int{30, 200} {
+		t.Run(fmt.Sprint(megabytes, " MB"), func(t *testing.T) {
+			t.Parallel()
+			disk := mountDisk(t, 256<<20)
+			s := newServerConfig(t, "disk")
+			s.dir = filepath.Join(disk, "data")
+			p := s.start(t)
+			t.Cleanup(func() { p.kill(t) })
+			conn := connect(t, p)
+			value := incompressibleValue(10_000)
+			set := func(key string) string {
+				return conn.mustRequest(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value))
+			}
+			stored := 0
+			for ; stored < megabytes*100; stored++ {
+				if reply := set(fmt.Sprint("k", stored)); strings.HasPrefix(reply, "SERVER_ERROR ") {
+					break
+				} else if reply != "STORED" {
+					t.Fatalf("unexpected reply with a full disk: %q", reply)
+				}
+			}
+			if stored < min(megabytes*100, 12_000) {
+				t.Fatalf("only %d values of 10 kB fit", stored)
+			}
+			fillerPath := filepath.Join(disk, "others")
+			deleted := 0
+			checkReadsAndDeletes := func() {
+				t.Helper()
+				for range 4 {
+					fillDisk(t, disk, fillerPath, 0)
+					for range stored / 20 {
+						conn.expectReply(t, fmt.Sprintf("delete k%d\r\n", deleted), "DELETED")
+						deleted++
+					}
+					conn.expectReply(t, fmt.Sprintf("get k%d k%d\r\n", deleted-1, deleted), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", deleted, len(value), value))
+				}
+			}
+			checkReadsAndDeletes()
+			for _, signal := range []os.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+				fillDisk(t, disk, fillerPath, 0)
+				p.sendSignal(t, signal)
+				if code := p.awaitExit(t); signal == syscall.SIGTERM && code != 0 {
+					t.Fatalf("exit code %d after SIGTERM:\n%s", code, p.output.tail())
+				}
+				fillDisk(t, disk, fillerPath, 0)
+				p = s.start(t)
+				conn = connect(t, p)
+				checkReadsAndDeletes()
+			}
+			if reply := set("during"); !strings.Contains(reply, "store is full") {
+				t.Errorf("set of a new key: got %q, want a full store", reply)
+			}
+			if err := os.Remove(fillerPath); err != nil {
+				t.Fatal(err)
+			}
+			retryBriefly(t, "the node accepts new values", func() error {
+				if reply := set("after"); reply != "STORED" {
+					return errors.New(reply)
+				}
+				return nil
+			})
+			for i := deleted; i < stored; i++ {
+				conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+			}
+		})
+	}
+}
+
+// flush_all frees the space of a full disk.
+func TestFlushFreesDiskSpace(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	disk := mountDisk(t, 256<<20)
+	s := newServerConfig(t, "disk")
+	s.dir = filepath.Join(disk, "data")
+	p := s.start(t)
+	t.Cleanup(func() { p.kill(t) })
+	conn := connect(t, p)
+	value := incompressibleValue(1_000_000)
+	set := func(i int) error {
+		if reply := conn.mustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value)); reply != "STORED" {
+			return errors.New(reply)
+		}
+		return nil
+	}
+	stored := 0
+	for set(stored) == nil {
+		stored++
+	}
+	if stored < 120 {
+		t.Errorf("only %d values of 1 MB fit", stored)
+	}
+	conn.expectReply(t, "flush_all\r\n", "OK")
+	for i := range 120 {
+		eventually(t, "the disk has free space", func() error { return set(i) })
+	}
+}
+
+// incompressibleValue returns n random bytes that contain no CR or LF.
+func incompressibleValue(n int) []byte {
+	value := make([]byte, n)
+	for i := range value {
+		value[i] = 0x80 | byte(rand.Uint32())
+	}
+	return value
+}
+
+// Another program fills the disk of one node. Every node still serves all keys. The full replica
+// rejects new values, but applies reads and deletes. Once space is free, it catches up
+// automatically.
+func TestDiskFullAtOneNode(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	disk := mountDisk(t, fullDiskSize)
+	fillerPath := filepath.Join(disk, "others")
+	c := &cluster{t: t}
+	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data")}, &member{dir: filepath.Join(disk, "data")})
+	c.startNode(0, "")
+	c.startNode(1, c.members[0].peer)
+	c.growTo(3)
+	c.writeKeys(100)
+	checker := newDurabilityChecker(c)
+	value := strings.Repeat("v", 10_000)
+	wantSuffix := fmt.Sprintf(" 0 %d\n%s\nEND", len(value), value)
+	c.runWithFaults(checker, func() {
+		fillDisk(t, disk, fillerPath, 0)
+		c.awaitDiskFull(c.members[1], true)
+		checker.awaitAcks(2000)
+		for i := range 60 {
+			conn := connect(t, c.members[i%3].process)
+			conn.expectWithRetry(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
+		}
+		// The full node rejected the values, but it still serves reads and deletes.
+		conn := connect(t, c.members[1].process)
+		for i := range 60 {
+			key := fmt.Sprint("late", i)
+			conn.expectWithRetry(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
+			retryBriefly(t, "the two other replicas have stored "+key, func() error {
+				out := c.mustRunCLI(c.members[1], "explain", key)
+				switch n := strings.Count(out, "an item"); {
+				case n > 2:
+					t.Fatalf("the full node stored a value of %d bytes:\n%s", len(value), out)
+				case n < 2: // A replica did not respond this time
+					return errors.New(out)
+				}
+				return nil
+			})
+		}
+		for i := range 50 {
+			c.deleteKey(conn, fmt.Sprint("stays", i))
+		}
+		eventually(t, "unkai nodes reports the full node", func() error {
+			out, err := c.runCLI(c.members[0], "nodes")
+			if err != nil || strings.Count(out, "FULL") != 1 {
+				return fmt.Errorf("%w: %s", cmp.Or(err, errNotYet), out)
+			}
+			return nil
+		})
+		if err := os.Remove(fillerPath); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitDiskFull(c.members[1], false)
+	})
+	for i := range 60 {
+		eventually(t, "all replicas have the key", func() error {
+			out, err := c.runCLI(c.members[0], "explain", fmt.Sprint("late", i))
+			if err != nil || strings.Count(out, "an item") != 3 || strings.Contains(out, "DIFFERS") {
+				return fmt.Errorf("%w: %s", cmp.Or(err, errNotYet), out)
+			}
+			return nil
+		})
+	}
+}
+
+// When all disks are full, writes that need space fail with a clear error. No stored data is lost,
+// and deletes free space.
+func TestDiskFullAtAllNodes(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	for i := range 3 {
+		disk := mountDisk(t, fullDiskSize)
+		fillDisk(t, disk, filepath.Join(disk, "others"), fullDiskReserve*5/4+80<<20)
+		c.members = append(c.members, &member{dir: filepath.Join(disk, "data")})
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(3)
+	checker := newDurabilityChecker(c)
+	value := incompressibleValue(240_000)
+	c.runWithFaults(checker, func() {
+		conn := connect(t, c.members[0].process)
+		const outOfMemory, storeFull = "SERVER_ERROR out of memory storing object", "store is full: less than"
+		set := func(i int) (reply string) {
+			eventually(t, "the value is stored or the disks are full", func() error {
+				reply = conn.mustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
+				if reply == "STORED" || reply == outOfMemory || strings.Contains(reply, storeFull) {
+					return nil
+				}
+				return errors.New(reply)
+			})
+			return reply
+		}
+		stored := 0
+		for ; stored < 2000; stored++ {
+			reply := set(stored)
+			if reply == "STORED" {
+				continue
+			}
+			t.Logf("after %d values: %s", stored, reply)
+			break
+		}
+		for i := range stored {
+			conn.expectWithRetry(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
+		}
+		for i := 0; i < stored; i++ {
+			c.deleteKey(conn, fmt.Sprint("big", i))
+		}
+		eventually(t, "the disks have free space again", func() error {
+			for i := range 3 {
+				if reply := set(i); reply != "STORED" {
+					return errors.New(reply)
+				}
+			}
+			return nil
+		})
+		for _, m := range c.members {
+			c.awaitDiskFull(m, false)
+		}
+	})
+}

@@ -1,0 +1,269 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai/internal/api"
+	"unkai/internal/verify"
+)
+
+// runWithFaults runs injectFaults under two workloads: the linearizability checker and k. It then
+// checks that all replicas are equal, and that the remaining nodes have every acknowledged write
+// and no deleted key.
+func (c *cluster) runWithFaults(checker *durabilityChecker, injectFaults func()) {
+	c.t.Helper()
+	s := testSeed(c.t)
+	nodes := slices.Clone(c.members)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
+	defer cancel()
+	type result struct {
+		verify.Report
+		error
+	}
+	done := make(chan result, 1)
+	go func() {
+		r, err := verify.Run(ctx, verify.Config{
+			Endpoints: c.endpoints(), Duration: waitTimeout, Clients: 6, Prefix: newKeyPrefix(), Seed: s, Timeout: waitTimeout,
+		})
+		done <- result{r, err}
+	}()
+	checker.runDuring(s, nodes, func() {
+		checker.awaitAcks(500)
+		injectFaults()
+		checker.awaitAcks(500)
+	})
+	cancel()
+	r := <-done
+	if r.error != nil {
+		c.t.Fatal(r.error)
+	}
+	c.t.Logf("%+v, and %d operations of the durability checker", r.Counts, checker.acked.Load())
+	if !r.Result.Linearizable {
+		c.t.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
+	}
+	c.awaitReplicasEqual()
+	checker.checkAllKeys(c.members)
+}
+
+func (c *cluster) readStatus(m *member) (s api.Status, err error) {
+	out, err := c.runCLI(m, "status", "--json")
+	if err != nil {
+		return s, fmt.Errorf("%w: %s", err, out)
+	}
+	return s, json.Unmarshal([]byte(out), &s)
+}
+
+// awaitStatus retries "unkai status" until it succeeds. On a busy machine a node may briefly lose
+// contact with its peers, and the command then exits with code 4.
+func (c *cluster) awaitStatus(m *member) (s api.Status) {
+	c.t.Helper()
+	eventually(c.t, m.name+" reports its status", func() (err error) {
+		s, err = c.readStatus(m)
+		return err
+	})
+	return s
+}
+
+// changeCluster runs a command that changes the cluster. It retries while the command is rejected
+// because another change is in progress.
+func (c *cluster) changeCluster(node *member, args ...string) {
+	c.t.Helper()
+	eventually(c.t, "unkai "+strings.Join(args, " "), func() error {
+		out, err := c.runCLI(node, args...)
+		if exit := (*exec.ExitError)(nil); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 3) {
+			c.t.Fatalf("unkai %s: %v\n%s", strings.Join(args, " "), err, out)
+		}
+		return err
+	})
+}
+
+func (c *cluster) nodeID(m *member) string {
+	c.t.Helper()
+	return c.awaitStatus(m).Node
+}
+
+// copyDir copies a directory of a stopped node and returns the path of the copy.
+func copyDir(t *testing.T, dir string) string {
+	t.Helper()
+	to := filepath.Join(t.TempDir(), "copy")
+	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	return to
+}
+
+// A node loses its disk and restarts with the same flags. It joins with a new ID, waits, and logs
+// that the old node must be replaced or detached. Either command restores full replication.
+func TestDiskWiped(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	for _, method := range []string{"replace", "detach"} {
+		t.Run(method, func(t *testing.T) {
+			t.Parallel()
+			c := &cluster{t: t}
+			c.growTo(3)
+			checker := newDurabilityChecker(c)
+			c.runWithFaults(checker, func() {
+				victim := c.members[1]
+				oldID := c.nodeID(victim)
+				victim.kill(t)
+				if err := os.RemoveAll(victim.dir); err != nil {
+					t.Fatal(err)
+				}
+				c.startNode(1, c.members[0].peer)
+				newID := c.nodeID(victim)
+				if newID == oldID {
+					t.Fatalf("node %s kept its ID after losing its disk", oldID)
+				}
+				checker.awaitAcks(200)
+				victim.awaitLog(t, "new empty node has the address of an existing member")
+				replace := fmt.Sprintf("unkai replace %s %s", oldID, newID)
+				victim.awaitLog(t, replace)
+				c.awaitCLIOutput(c.members[0], replace, "nodes")
+				eventually(t, "the leader logs what it is waiting for", func() error {
+					for _, m := range c.members {
+						if strings.Contains(m.output.String(), "restart, detach or replace that node") {
+							return nil
+						}
+					}
+					return errNotYet
+				})
+				command := []string{"replace", oldID, newID, "--yes", "--wait"}
+				if method == "detach" {
+					command = []string{"detach", oldID, "--yes", "--wait"}
+				}
+				c.changeCluster(c.members[2], command...)
+				c.awaitStable(3)
+			})
+		})
+	}
+}
+
+// One node's data directory, and then another node's store, is restored from an older copy. Both
+// nodes detect it and start new incarnations. No client reads stale data.
+func TestDiskRestored(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	c.growTo(3)
+	checker := newDurabilityChecker(c)
+	c.runWithFaults(checker, func() {
+		second, third := c.members[1], c.members[2]
+		second.stopGracefully(t)
+		dirCopy := copyDir(t, second.dir)
+		c.startNode(1, "")
+		third.stopGracefully(t)
+		store := copyDir(t, filepath.Join(third.dir, "store"))
+		c.startNode(2, "")
+		checker.awaitAcks(4000)
+		c.awaitMarkUpdate(second, third)
+		checker.awaitAcks(500)
+
+		before := c.readIncarnation(second)
+		second.kill(t)
+		checker.awaitAcks(200)
+		restoreDir(t, dirCopy, second.dir)
+		c.startNode(1, "")
+		second.awaitLog(t, "the data directory is an older copy: this node rejoins empty")
+		c.awaitStable(3)
+		c.expectNewIncarnation(second, before)
+
+		before = c.readIncarnation(third)
+		third.kill(t)
+		restoreDir(t, store, filepath.Join(third.dir, "store"))
+		c.startNode(2, "")
+		third.awaitLog(t, "the store is empty or an older copy: this node rejoins empty")
+		c.awaitStable(3)
+		c.expectNewIncarnation(third, before)
+	})
+}
+
+// A data directory is restored from an older copy while all nodes are stopped. That node starts
+// first, so no peer can tell it that it is stale. Once its peers are up, it exits with an
+// explanation. On the next start it rejoins empty.
+func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	c.growTo(3)
+	checker := newDurabilityChecker(c)
+	second := c.members[1]
+	c.runWithFaults(checker, func() {
+		second.stopGracefully(t)
+		old := copyDir(t, second.dir)
+		c.startNode(1, "")
+		checker.awaitAcks(2000)
+		c.awaitMarkUpdate(c.members[0]) // This also persists what the node knows about its peers
+		before := c.readIncarnation(second)
+		for _, m := range c.members {
+			m.kill(t)
+		}
+		restoreDir(t, old, second.dir)
+		c.startNode(1, "")
+		second.awaitLog(t, "waiting for another node to confirm that the data directory is current")
+		c.awaitMarkUpdate(second) // This write must not hide that the directory is stale
+		c.startNode(0, "")
+		c.startNode(2, "")
+		if code := second.awaitExit(t); code != 1 {
+			t.Errorf("exit code %d, want 1", code)
+		}
+		second.awaitLog(t, "start it again, and it will copy its data")
+		c.startNode(1, "")
+		second.awaitLog(t, "the data directory is an older copy: this node rejoins empty")
+		c.awaitStable(3)
+		c.expectNewIncarnation(second, before)
+	})
+}
+
+// restoreDir replaces dir by the copy at from.
+func restoreDir(t *testing.T, from, dir string) {
+	t.Helper()
+	if err := os.RemoveAll(dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(from, dir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *cluster) readIncarnation(m *member) uint32 {
+	c.t.Helper()
+	return c.awaitStatus(m).Incarnation
+}
+
+func (c *cluster) expectNewIncarnation(m *member, before uint32) {
+	c.t.Helper()
+	if current := c.readIncarnation(m); current <= before {
+		c.t.Errorf("%s has incarnation %d, want more than %d", m.name, current, before)
+	}
+}
+
+// awaitMarkUpdate waits until each node rewrites its "mark" file, which happens every ten seconds.
+func (c *cluster) awaitMarkUpdate(nodes ...*member) {
+	c.t.Helper()
+	for _, m := range nodes {
+		read := func() string {
+			b, err := os.ReadFile(filepath.Join(m.dir, "mark"))
+			if err != nil {
+				c.t.Fatal(err)
+			}
+			return string(b)
+		}
+		first := read()
+		eventually(c.t, m.name+" updates its mark file", func() error {
+			if read() == first {
+				return errNotYet
+			}
+			return nil
+		})
+	}
+}

@@ -1,0 +1,276 @@
+package e2e
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+)
+
+var largeClusterSize = flag.Int("crowd", 0, "measure a cluster of this many processes")
+
+const (
+	largeClusterZones   = 3
+	maxConcurrentStarts = 16
+	largeClusterKeys    = 1000
+	// The test waits warmupDuration for startup activity to end, and then measures the idle cluster
+	// for measureDuration.
+	warmupDuration          = 15 * time.Second
+	measureDuration         = 10 * time.Second
+	largeClusterStepTimeout = 5 * time.Minute
+)
+
+// TestLargeCluster measures the resource usage of a large idle cluster. It then kills and restarts
+// one node in sixteen, across all zones, and logs how long each step takes.
+func TestLargeCluster(t *testing.T) {
+	if *largeClusterSize == 0 {
+		t.Skip("measurement only: go test ./e2e -run LargeCluster -crowd 64 -v")
+	}
+	if *largeClusterSize > maxConcurrentStarts {
+		t.Setenv("GOMAXPROCS", "1") // as unkai dev does
+	}
+	c := &largeCluster{cluster: &cluster{t: t}}
+	startTime := time.Now()
+	for i := range *largeClusterSize {
+		c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
+		c.startAsync(i)
+		if i >= maxConcurrentStarts {
+			c.members[i-maxConcurrentStarts].awaitLog(t, `"msg":"serving"`)
+		}
+	}
+	c.pollUntil("all are attached", func() error { return c.checkAttached(*largeClusterSize) })
+	t.Logf("%d nodes: all attached after %.1f s", *largeClusterSize, time.Since(startTime).Seconds())
+	pause(warmupDuration)
+	before := c.measureUsage()
+	pause(measureDuration)
+	used := c.measureUsage().rateSince(before)
+	t.Logf("per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written; memory: %.1f MB (max %.1f MB); total: %.2f cores",
+		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3, used.memory/1e6, used.maxMemory/1e6, used.cpu*float64(*largeClusterSize))
+	if *largeClusterSize < 16 {
+		return
+	}
+
+	conn := connect(t, c.members[1].process)
+	for i := range largeClusterKeys {
+		conn.expectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
+	}
+	var dead []int
+	for i := 2; len(dead) < *largeClusterSize/16; i += 16 {
+		dead = append(dead, i)
+	}
+	ids := map[string]bool{}
+	for _, i := range dead {
+		var s api.Status
+		if err := c.members[i].getJSON("/v1/status", &s); err != nil {
+			t.Fatal(err)
+		}
+		ids[s.Node] = true
+	}
+	startTime = time.Now()
+	for _, i := range dead {
+		if err := c.members[i].command.Process.Kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.pollUntil("all other nodes detect the failures", func() error { return c.checkLiveness(ids, false) })
+	t.Logf("%d killed: detected by all other nodes after %.1f s", len(dead), time.Since(startTime).Seconds())
+	served := 0
+	for i := range largeClusterKeys {
+		if reply, err := conn.tryRequest(fmt.Sprintf("get crowd%d\r\n", i)); err == nil && strings.HasPrefix(reply, "VALUE") {
+			served++
+		}
+	}
+	t.Logf("%d of %d keys are served", served, largeClusterKeys)
+
+	startTime = time.Now()
+	for _, i := range dead {
+		c.members[i].awaitExit(t)
+		c.startAsync(i)
+	}
+	c.pollUntil("all other nodes detect the restarts", func() error { return c.checkLiveness(ids, true) })
+	c.pollUntil("all are attached again", func() error { return c.checkAttached(*largeClusterSize) })
+	t.Logf("started again: all attached after %.1f s", time.Since(startTime).Seconds())
+	c.pollUntil("all replicas are equal", c.checkReplicasEqual)
+	t.Logf("all replicas are equal after %.1f s", time.Since(startTime).Seconds())
+
+	startTime = time.Now()
+	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
+	c.startAsync(*largeClusterSize)
+	c.pollUntil("one more is attached", func() error { return c.checkAttached(*largeClusterSize + 1) })
+	t.Logf("one more: attached after %.1f s", time.Since(startTime).Seconds())
+	startTime = time.Now()
+	c.changeCluster(c.members[0], "detach", c.members[*largeClusterSize].peer, "--yes", "--wait")
+	t.Logf("detached again after %.1f s", time.Since(startTime).Seconds())
+}
+
+type largeCluster struct{ *cluster }
+
+// startAsync starts node i with the first four nodes as seeds, and does not wait for it to serve.
+func (c *largeCluster) startAsync(i int) {
+	m := c.members[i]
+	args := []string{"serve", "--data", m.dir, "--store", "memory", "--peer", m.peer, "--zone", fmt.Sprint("z", i%largeClusterZones)}
+	addr, httpAddr := "", ""
+	if m.process != nil {
+		addr, httpAddr = m.addr, m.httpAddr
+	} else {
+		addr, httpAddr = freeAddr(c.t), freeAddr(c.t)
+	}
+	for _, o := range c.members[:min(len(c.members), 4)] {
+		if o != m {
+			args = append(args, "--join", o.peer)
+		}
+	}
+	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), binaryPath(c.t), append(args, "--listen", addr, "--http", httpAddr)...)
+	m.addr, m.httpAddr = addr, httpAddr
+}
+
+// pollUntil polls check until it returns nil. A slow check is polled less often.
+func (c *largeCluster) pollUntil(what string, check func() error) {
+	c.t.Helper()
+	for until := time.Now().Add(largeClusterStepTimeout); ; {
+		startTime := time.Now()
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(until) {
+			c.t.Fatalf("waiting until %s: %v", what, err)
+		}
+		pause(max(100*time.Millisecond, 2*time.Since(startTime)))
+	}
+}
+
+// checkAttached returns an error unless n nodes are attached and no bucket is migrating.
+func (c *largeCluster) checkAttached(n int) error {
+	l, err := c.members[0].listNodes()
+	if err != nil {
+		return err
+	}
+	attached := 0
+	for _, node := range l.Nodes {
+		if node.State == "attached" && node.Replicas > 0 {
+			attached++
+		}
+	}
+	if attached != n || l.Migrating > 0 {
+		return fmt.Errorf("%d of %d nodes are attached, %d buckets are migrating", attached, len(l.Nodes), l.Migrating)
+	}
+	return nil
+}
+
+// checkLiveness returns an error unless every running node reports the given liveness for ids.
+func (c *largeCluster) checkLiveness(ids map[string]bool, alive bool) error {
+	for i, m := range c.members {
+		if m.hasExited() {
+			continue
+		}
+		var s api.Status
+		if err := m.getJSON("/v1/status", &s); err != nil {
+			return err
+		}
+		for _, l := range s.Links {
+			if ids[l.Node] && l.Up != alive {
+				return fmt.Errorf("node %d reports %s as alive: %v", i+1, l.Node, l.Up)
+			}
+		}
+	}
+	return nil
+}
+
+// checkReplicasEqual runs a repair and returns an error if any bucket differed.
+func (c *largeCluster) checkReplicasEqual() error {
+	m := c.members[0]
+	resp, err := http.Post("http://"+m.httpAddr+"/v1/repair", "application/json", strings.NewReader("{}"))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var r api.RepairRun
+	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
+		return err
+	}
+	for until := time.Now().Add(time.Minute); r.Running && time.Now().Before(until); pause(200 * time.Millisecond) {
+		if err := m.getJSON("/v1/repair?id="+r.ID, &r); err != nil {
+			return err
+		}
+	}
+	if r.Running || r.Equal != r.Buckets || r.Differed > 0 {
+		return fmt.Errorf("%d of %d buckets are equal, %d differed", r.Equal, r.Buckets, r.Differed)
+	}
+	return nil
+}
+
+// resourceUsage is the average resource usage per process.
+type resourceUsage struct {
+	at                             time.Time
+	cpu, switches, syscalls, bytes float64
+	memory, maxMemory              float64 // Anonymous RSS, which excludes the executable's pages
+}
+
+func (c *largeCluster) measureUsage() (u resourceUsage) {
+	c.t.Helper()
+	u.at = time.Now()
+	n := float64(len(c.members))
+	for _, m := range c.members {
+		dir := fmt.Sprintf("/proc/%d/", m.command.Process.Pid)
+		tasks, err := filepath.Glob(dir + "task/*")
+		if err != nil || len(tasks) == 0 {
+			c.t.Fatalf("%s has exited: %v", m.name, err)
+		}
+		for _, task := range tasks {
+			text, err := os.ReadFile(task + "/schedstat")
+			if errors.Is(err, os.ErrNotExist) {
+				continue
+			}
+			ran, _, _ := strings.Cut(string(text), " ")
+			ns, err := strconv.ParseFloat(ran, 64)
+			if err != nil {
+				c.t.Fatal(err)
+			}
+			u.cpu += ns / 1e9 / n
+			u.switches += (readProcField(c.t, task+"/status", "voluntary_ctxt_switches") + readProcField(c.t, task+"/status", "nonvoluntary_ctxt_switches")) / n
+		}
+		u.syscalls += (readProcField(c.t, dir+"io", "syscr") + readProcField(c.t, dir+"io", "syscw")) / n
+		u.bytes += readProcField(c.t, dir+"io", "wchar") / n
+		anonRSS := readProcField(c.t, dir+"status", "RssAnon") * 1024
+		u.memory += anonRSS / n
+		u.maxMemory = max(u.maxMemory, anonRSS)
+	}
+	return u
+}
+
+// rateSince returns the usage per second since sample v.
+func (u resourceUsage) rateSince(v resourceUsage) resourceUsage {
+	s := u.at.Sub(v.at).Seconds()
+	u.cpu, u.switches, u.syscalls, u.bytes = (u.cpu-v.cpu)/s, (u.switches-v.switches)/s, (u.syscalls-v.syscalls)/s, (u.bytes-v.bytes)/s
+	return u
+}
+
+// readProcField returns a numeric field of a file in /proc.
+func readProcField(t testing.TB, path, name string) float64 {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if value, ok := strings.CutPrefix(line, name+":"); ok {
+			n, err := strconv.ParseFloat(strings.Fields(value)[0], 64)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return n
+		}
+	}
+	t.Fatalf("%s has no %s", path, name)
+	return 0
+}

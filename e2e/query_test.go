@@ -1,0 +1,186 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"unkai/internal/api"
+)
+
+const sessionKeys, sessionUsers = 400, 5
+
+// sessionLog records the writes of one client that assigns session keys to users.
+type sessionLog struct {
+	acknowledged atomic.Int64
+
+	mu     sync.Mutex
+	writes []sessionWrite // All started writes, in order
+}
+
+type sessionWrite struct {
+	key          string
+	user         int // Negative for a delete
+	acknowledged bool
+}
+
+func (s *sessionLog) assignUser(conn *rawConn, k, user int) {
+	key, value := fmt.Sprint("s:", k), fmt.Sprintf(`{"user":"u%d"}`, user)
+	request := fmt.Sprintf("delete %s\r\n", key)
+	if user >= 0 {
+		request = fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value)
+	}
+	s.mu.Lock()
+	s.writes = append(s.writes, sessionWrite{key: key, user: user})
+	s.mu.Unlock()
+	if _, err := conn.tryRequest(request); err == nil {
+		s.mu.Lock()
+		s.writes[len(s.writes)-1].acknowledged = true
+		s.mu.Unlock()
+		s.acknowledged.Add(1)
+	}
+}
+
+func (s *sessionLog) startedWrites() []sessionWrite {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.writes)
+}
+
+// checkQuery queries the keys of a user. It fails the test if the result is wrong, and returns an
+// error if the query fails.
+func (s *sessionLog) checkQuery(t *testing.T, at *member, user int) error {
+	before := s.startedWrites()
+	out, err := exec.Command(binaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.httpAddr).Output()
+	if err != nil {
+		return err
+	}
+	// A key holds the last write acknowledged before the query, or any write unacknowledged by
+	// then.
+	last, pending := map[string]int{}, map[string][]int{}
+	for i, w := range s.startedWrites() {
+		if _, known := last[w.key]; !known {
+			last[w.key] = -1
+		}
+		if i < len(before) && before[i].acknowledged {
+			last[w.key] = w.user
+		} else {
+			pending[w.key] = append(pending[w.key], w.user)
+		}
+	}
+	found := map[string]bool{}
+	for line := range strings.Lines(string(out)) {
+		var k api.Key
+		err := json.Unmarshal([]byte(line), &k)
+		if _, known := last[k.Key]; err != nil || !known || found[k.Key] {
+			t.Errorf("%q is an unknown or duplicate key: %v", line, err)
+		}
+		found[k.Key] = true
+	}
+	for key, lastUser := range last {
+		possible := append([]int{lastUser}, pending[key]...)
+		if !slices.ContainsFunc(possible, func(u int) bool { return (u == user) == found[key] }) {
+			t.Errorf("after %d writes, %s belongs to one of the users %v, but the query for user %d found it: %v", len(before), key, possible, user, found[key])
+		}
+	}
+	return nil
+}
+
+// An index is built while a client writes, and a node is killed while another client queries.
+// Queries find every acknowledged write, and no deleted or overwritten value.
+func TestQueriesUnderFaults(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	c.growTo(3)
+	var s sessionLog
+	conn := connect(t, c.members[0].process)
+	for k := range sessionKeys {
+		s.assignUser(conn, k, k%sessionUsers)
+	}
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	clients.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			s.assignUser(conn, i*7%sessionKeys, i%(sessionUsers+1)-1)
+		}
+	})
+	if out, err := c.runCLI(c.members[1], "index", "add", "s:", "user", "--wait"); err != nil {
+		t.Fatalf("index add: %v\n%s", err, out)
+	}
+	var queries atomic.Int64
+	clients.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			if err := s.checkQuery(t, c.members[i%2], i%sessionUsers); err != nil {
+				t.Logf("query failed: %v", err)
+			} else {
+				queries.Add(1)
+			}
+		}
+	})
+	awaitMore := func(what string, count *atomic.Int64, n int64) {
+		for range n { // Each step gets its own timeout
+			previous := count.Load()
+			eventually(t, what, func() error {
+				if count.Load() == previous {
+					return fmt.Errorf("the count is still %d", previous)
+				}
+				return nil
+			})
+		}
+	}
+	awaitMore("another write is acknowledged", &s.acknowledged, 50)
+	awaitMore("another query succeeds", &queries, 2*sessionUsers)
+	c.members[2].kill(t)
+	awaitMore("another write is acknowledged after the kill", &s.acknowledged, 50)
+	awaitMore("another query succeeds after the kill", &queries, 2*sessionUsers)
+	stop()
+	clients.Wait()
+	for user := range sessionUsers {
+		eventually(t, "a query succeeds", func() error { return s.checkQuery(t, c.members[user%2], user) })
+	}
+	t.Logf("%d queries during %d writes", queries.Load(), s.acknowledged.Load())
+}
+
+// The node that served the first pages of a key listing is killed. Other nodes continue from its
+// cursor, and each key is listed once.
+func TestListContinuesOnAnotherNode(t *testing.T) {
+	t.Parallel()
+	c := &cluster{t: t}
+	c.growTo(3)
+	const keys = 200
+	c.writeKeys(keys)
+	listed, victim := map[string]bool{}, c.members[2]
+	for n, after := 0, ""; ; n++ {
+		if len(listed) >= keys/2 && !victim.hasExited() {
+			victim.kill(t)
+		}
+		node := victim
+		if victim.hasExited() {
+			node = c.members[n%2]
+		}
+		var page api.KeyPage
+		eventually(t, "a node returns the next page", func() error { return node.getJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
+		for _, k := range page.Keys {
+			if listed[k.Key] {
+				t.Fatalf("%s is listed twice", k.Key)
+			}
+			listed[k.Key] = true
+		}
+		if page.Cursor == "" {
+			break
+		}
+		after = "&after=" + page.Cursor
+	}
+	if len(listed) != keys || !victim.hasExited() {
+		t.Errorf("listed %d of %d keys; node killed: %v", len(listed), keys, victim.hasExited())
+	}
+}

@@ -1,0 +1,22 @@
+package e2e
+
+import (
+	"os/exec"
+	"testing"
+)
+
+// The Rails session migration in docs/MIGRATION.md logs no user out, and a user who logs out stays
+// logged out.
+func TestRailsSessionMigration(t *testing.T) {
+	t.Parallel()
+	ruby := requireDalli(t)
+	if err := exec.Command(ruby, "-e", "require 'action_dispatch'").Run(); err != nil {
+		skipOrFailInCI(t, "Rails' sessions are missing (Debian: ruby-actionpack)")
+	}
+	source, target := startMemcached(t), newServerConfig(t, "memory").start(t)
+	connect(t, source).expectReply(t, "lru_crawler enable\r\n", "OK")
+	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", "../docs/MIGRATION.md", binaryPath(t), source.addr, target.addr).CombinedOutput()
+	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
+		t.Errorf("%v\n%s", err, out)
+	}
+}

@@ -1,0 +1,58 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+// Until the upgrade is finished, this version writes always-writable keys in the record format of
+// the last release. That release can therefore read them in a mixed cluster and after a rollback.
+// After the upgrade, this version reads both formats.
+func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
+	t.Parallel()
+	requireFullTier(t)
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c := &cluster{t: t}
+		for i := range 3 {
+			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})
+			c.startNode(i, c.members[0].peer)
+		}
+		c.awaitStable(3)
+		c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
+		const keys = 60
+		write := func(round string) {
+			for k := range keys {
+				conn := connect(t, c.members[k%3].process)
+				conn.expectWithRetry(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
+			}
+		}
+		read := func(rounds ...string) {
+			c.awaitReplicasEqual()
+			for _, m := range c.members {
+				conn := connect(t, m.process)
+				for _, round := range rounds {
+					for k := range keys {
+						conn.expectWithRetry(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
+					}
+				}
+			}
+		}
+		restartAll := func(program string) {
+			for i := range c.members {
+				c.restartNode(i, program, syscall.SIGTERM)
+			}
+		}
+		write("old")
+		c.restartNode(0, "", syscall.SIGTERM) // its counters are ahead of the clock now
+		c.restartNode(1, "", syscall.SIGTERM)
+		write("mixed")
+		restartAll(old)
+		read("old", "mixed")
+		restartAll("")
+		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
+		write("new")
+		read("old", "mixed", "new")
+	})
+}

@@ -1,0 +1,107 @@
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// startWriters starts clients that continuously pipeline sets to addrs. awaitReplies waits for n
+// more replies. stop waits for the outstanding replies and returns the first ten failures; any
+// reply other than STORED is a failure.
+func (c *cluster) startWriters(addrs []string) (awaitReplies func(n int64), stop func() []string) {
+	c.t.Helper()
+	var wg sync.WaitGroup
+	var quit atomic.Bool
+	var replies atomic.Int64
+	var mu sync.Mutex
+	var failures []string
+	recordFailure := func(format string, args ...any) {
+		mu.Lock()
+		defer mu.Unlock()
+		if len(failures) < 10 {
+			failures = append(failures, fmt.Sprintf(format, args...))
+		}
+	}
+	for i := range 8 * len(addrs) {
+		nc, err := net.DialTimeout("tcp", addrs[i%len(addrs)], waitTimeout)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		wg.Go(func() {
+			defer func() { _ = nc.Close() }()
+			r := bufio.NewReader(nc)
+			for round := 0; !quit.Load(); round++ {
+				const batchSize = 32
+				var request strings.Builder
+				for k := range batchSize {
+					fmt.Fprintf(&request, "set writer%d-%d 0 0 1\r\nx\r\n", i, round%8*batchSize+k)
+				}
+				_ = nc.SetDeadline(time.Now().Add(waitTimeout))
+				_, err := nc.Write([]byte(request.String()))
+				for range batchSize {
+					line := ""
+					if err == nil {
+						line, err = r.ReadString('\n')
+					}
+					if err != nil {
+						recordFailure("no reply: %v", err)
+						return
+					}
+					if replies.Add(1); line != "STORED\r\n" {
+						recordFailure("unexpected reply %q", line)
+					}
+				}
+			}
+		})
+	}
+	awaitReplies = func(n int64) {
+		n += replies.Load()
+		eventually(c.t, "the writers receive more replies", func() error {
+			if got := replies.Load(); got < n {
+				return fmt.Errorf("%d of %d", got, n)
+			}
+			return nil
+		})
+	}
+	return awaitReplies, func() []string {
+		quit.Store(true)
+		wg.Wait()
+		return failures
+	}
+}
+
+// Nodes are stopped one at a time, as in a rolling upgrade, while clients write through the other
+// nodes. No request fails or is in doubt.
+func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
+	requireFullTier(t)
+	c := &cluster{t: t}
+	c.growTo(4)
+	// Retry a round if the machine stalled, because nodes may then declare each other dead.
+	for checked, tries := 0, 0; checked < 2 && tries < 8; tries++ {
+		i := []int{3, 0}[checked]
+		startTime := time.Now()
+		awaitReplies, stop := c.startWriters(slices.Delete(c.endpoints(), i, i+1))
+		awaitReplies(1000)
+		c.members[i].sendSignal(t, syscall.SIGTERM)
+		if code := c.members[i].awaitExit(t); code != 0 {
+			t.Errorf("exit code %d, want 0", code)
+		}
+		awaitReplies(1000)
+		failures := stop()
+		if stalled := stallTime(startTime, time.Now()); len(failures) > 0 && stalled > maxHarmlessStall {
+			t.Logf("retrying because the machine stalled for %v: %q", stalled, failures)
+		} else if checked++; len(failures) > 0 {
+			t.Errorf("node %d was stopped: %q", i+1, failures)
+		}
+		c.startNode(i, "")
+		c.awaitStable(4)
+	}
+}

@@ -1,0 +1,133 @@
+package e2e
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// steadyLoad runs Python and PHP applications that send 500 operations per second to a gateway,
+// half of them reads, and counts the results.
+type steadyLoad struct {
+	apps                         []*scriptApp
+	stop                         atomic.Bool
+	wg                           sync.WaitGroup
+	done, inDoubt, failed, wrong atomic.Int64
+	maxLatencyMs                 atomic.Int64 // Since the last reset
+}
+
+func (c *cluster) startSteadyLoad(g *member) *steadyLoad {
+	s := new(steadyLoad)
+	python, php := requireProgram(c.t, "/usr/bin/python3", "python3"), requirePHP(c.t)
+	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
+		skipOrFailInCI(c.t, "pymemcache is missing (Debian: python3-pymemcache)")
+	}
+	for i := range 5 {
+		s.apps = append(s.apps, startScript(c.t, python, "testdata/clients/steady.py", fmt.Sprint("python", i, "-"), g.addr),
+			startScript(c.t, php, "testdata/clients/steady.php", fmt.Sprint("php", i, "-"), g.addr))
+	}
+	for _, app := range s.apps {
+		s.wg.Go(func() {
+			const batchSize = 50 // One second of operations
+			for i := 0; !s.stop.Load(); i += batchSize {
+				reply, err := app.runOp("step", i, i+batchSize)
+				var results string
+				var latencyMs int64
+				if err == nil {
+					_, err = fmt.Sscan(reply, &results, &latencyMs)
+				}
+				if err != nil {
+					c.t.Errorf("%s: %v", app.p.name, err)
+					return
+				}
+				s.done.Add(int64(len(results)))
+				s.inDoubt.Add(int64(strings.Count(results, "?")))
+				s.failed.Add(int64(strings.Count(results, "F") + strings.Count(results, "E")))
+				s.wrong.Add(int64(strings.Count(results, "X")))
+				for old := s.maxLatencyMs.Load(); latencyMs > old && !s.maxLatencyMs.CompareAndSwap(old, latencyMs); {
+					old = s.maxLatencyMs.Load()
+				}
+			}
+		})
+	}
+	return s
+}
+
+var everyNode = flag.Bool("every-node", false, "apply each fault to every node, not just to one")
+
+// Applications behind a gateway keep working while nodes fail, join and leave. No read fails. Only
+// writes in flight at a killed or paused node are in doubt: one per application, or two if the
+// machine stalls.
+func TestApplicationsSurviveNodeFaults(t *testing.T) {
+	if !*everyNode {
+		requireFullTier(t)
+	}
+	c := &cluster{t: t, useDefaultTimeout: *everyNode}
+	c.growTo(5)
+	s := c.startSteadyLoad(c.startGateway(c.members[0].peer))
+	runPhase := func(phase string, injectFaults func()) {
+		done, inDoubt, failed := s.done.Load(), s.inDoubt.Load(), s.failed.Load()
+		s.maxLatencyMs.Store(0)
+		injectFaults()
+		pause(1500 * time.Millisecond) // The applications report once per second
+		t.Logf("%s: %d operations, %d in doubt, %d failed, the longest took %d ms", phase,
+			s.done.Load()-done, s.inDoubt.Load()-inDoubt, s.failed.Load()-failed, s.maxLatencyMs.Load())
+		if n := s.inDoubt.Load() - inDoubt; n > 2*int64(len(s.apps)) {
+			t.Errorf("%s: %d changes are in doubt", phase, n)
+		}
+	}
+	eventually(t, "the applications have started", func() error {
+		if s.done.Load() == 0 {
+			return errors.New("no operations yet")
+		}
+		return nil
+	})
+	rounds := 1
+	if *everyNode {
+		rounds = len(c.members)
+	}
+	for n := range rounds {
+		killed, paused, restarted := n, (n+1)%5, (n+2)%5
+		runPhase("a node is killed", func() {
+			c.members[killed].kill(t)
+			c.startNode(killed, c.members[paused].peer)
+			c.awaitStable(5)
+		})
+		runPhase("a node is paused", func() {
+			c.members[paused].sendSignal(t, syscall.SIGSTOP)
+			pause(3 * time.Second)
+			c.members[paused].sendSignal(t, syscall.SIGCONT)
+			c.awaitStable(5)
+		})
+		runPhase("a node is restarted", func() {
+			c.members[restarted].sendSignal(t, syscall.SIGTERM)
+			c.members[restarted].awaitExit(t)
+			c.startNode(restarted, c.members[paused].peer)
+			c.awaitStable(5)
+		})
+	}
+	for range rounds {
+		runPhase("a node joins", func() { c.growTo(6) })
+		runPhase("a node leaves", func() {
+			c.changeCluster(c.members[1], "detach", c.members[0].peer, "--yes", "--wait")
+			c.members = c.members[1:]
+			c.awaitStable(5)
+		})
+	}
+	s.stop.Store(true)
+	s.wg.Wait()
+	t.Logf("%d operations, %d in doubt", s.done.Load(), s.inDoubt.Load())
+	if s.failed.Load() > 0 || s.wrong.Load() > 0 {
+		t.Errorf("%d operations failed, and %d reads returned a wrong value", s.failed.Load(), s.wrong.Load())
+		for _, app := range s.apps {
+			t.Logf("%s: %s", app.p.name, app.p.output)
+		}
+	}
+}
