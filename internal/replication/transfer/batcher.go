@@ -13,92 +13,92 @@ import (
 	"unkai/internal/store"
 )
 
-// batcher are the records that a bucket's joining replicas are sent next.
+// batcher collects records into one MsgTransfer request per joining replica.
 type batcher struct {
 	*sender
-	to    [][]byte // a message to each member
-	count []int    // of the records in it
+	requests [][]byte // indexed like route.Members
+	counts   []int    // number of records in each request
 }
 
 func (c *sender) newBatcher() *batcher {
-	return &batcher{sender: c, to: make([][]byte, len(c.route.Members)), count: make([]int, len(c.route.Members))}
+	return &batcher{sender: c, requests: make([][]byte, len(c.route.Members)), counts: make([]int, len(c.route.Members))}
 }
 
-// keptMessage is how long a message may be whose memory is kept.
-const keptMessage = 4 * maxBatch
+// maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.
+const maxPooledBuffer = 4 * maxBatchBytes
 
-// messages keeps the memory of messages for the next bucket.
-var messages = sync.Pool{New: func() any { return new([]byte) }}
+// bufferPool reuses message buffers across buckets.
+var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// add adds a record for some members, and reports whether it is time to send.
-func (p *batcher) add(whom quorum.Mask, e *store.Entry) (full bool) {
-	for i := range p.to {
-		if !whom.Has(i) {
+// addRecord appends a record to the requests of the receivers. It reports whether a request is full
+// and should be sent.
+func (bt *batcher) addRecord(receivers quorum.Mask, e *store.Entry) (full bool) {
+	for i := range bt.requests {
+		if !receivers.Has(i) {
 			continue
 		}
-		if p.count[i] == 0 {
-			if p.to[i] == nil {
-				p.to[i] = (*messages.Get().(*[]byte))[:0]
+		if bt.counts[i] == 0 {
+			if bt.requests[i] == nil {
+				bt.requests[i] = (*bufferPool.Get().(*[]byte))[:0]
 			}
-			p.to[i] = wire.AppendU32(append(append(p.to[i], bucketrpc.NewRequest(bucketrpc.MsgTransfer, p.b, p.route.Epoch)...), noSums), 0)
+			bt.requests[i] = wire.AppendU32(append(append(bt.requests[i], bucketrpc.NewRequest(bucketrpc.MsgTransfer, bt.bucket, bt.route.Epoch)...), noDigests), 0)
 		}
-		p.to[i] = appendRecord(p.to[i], e)
-		p.count[i]++
-		full = full || len(p.to[i]) >= maxBatch
+		bt.requests[i] = appendRecord(bt.requests[i], e)
+		bt.counts[i]++
+		full = full || len(bt.requests[i]) >= maxBatchBytes
 	}
 	return full
 }
 
-// errNotInstalled: a joining replica could not take over a record.
 var errNotInstalled = errors.New("a joining replica could not store all the records it was sent")
 
-// send sends each member its records when their turn has come, and waits until they are durable
-// there. With the last of them it asks for sums, if there is a level to ask for.
-func (p *batcher) send(ctx context.Context, last bool) error {
+// sendBatch waits for the throttle, sends each member its records, and waits until they are durable
+// there. The last batch also requests the receivers' digests, if receiverDigests is set.
+func (bt *batcher) sendBatch(ctx context.Context, isLast bool) error {
 	var receivers quorum.Mask
 	size := 0
-	for i := range p.to {
-		if p.count[i] > 0 {
-			receivers, size = receivers.With(i), size+len(p.to[i])
+	for i := range bt.requests {
+		if bt.counts[i] > 0 {
+			receivers, size = receivers.With(i), size+len(bt.requests[i])
 		}
 	}
 	if size == 0 {
 		return nil
 	}
-	if err := p.pay(ctx, size); err != nil {
+	if err := bt.waitToSend(ctx, size); err != nil {
 		return err
 	}
-	errs := bucketrpc.CallReplicas(p.route.Members, receivers, func(i int, id unkai.NodeID) error {
-		return p.sendMessage(ctx, i, id, last && p.heard != nil)
+	errs := bucketrpc.CallReplicas(bt.route.Members, receivers, func(i int, id unkai.NodeID) error {
+		return bt.sendMessage(ctx, i, id, isLast && bt.receiverDigests != nil)
 	})
-	for i := range p.to {
-		p.to[i], p.count[i] = p.to[i][:0], 0
+	for i := range bt.requests {
+		bt.requests[i], bt.counts[i] = bt.requests[i][:0], 0
 	}
 	return errors.Join(errs...)
 }
 
 // sendMessage sends member i its pending records. With wantDigests it also stores the member's
-// digests in p.heard.
-func (p *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, wantDigests bool) error {
-	request := p.to[i]
+// digests in receiverDigests.
+func (bt *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, wantDigests bool) error {
+	request := bt.requests[i]
 	if wantDigests {
-		request[bucketrpc.HeaderLen] = byte(p.heard.level)
+		request[bucketrpc.HeaderLen] = byte(bt.receiverDigests.level)
 	}
-	copy(request[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(p.count[i])))
+	copy(request[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(bt.counts[i])))
 	start := time.Now()
-	buf := messages.Get().(*[]byte)
-	packed, compressed := p.packing.pack(*buf, request)
+	buf := bufferPool.Get().(*[]byte)
+	encoded, compressed := bt.compressor.compressRequest(*buf, request)
 	if compressed {
-		request = packed
+		request = encoded
 	}
-	response, err := p.Call(ctx, id, request)
-	if err == nil && cap(packed) <= keptMessage { // after an error the buffer may still be in flight
-		*buf = packed
-		messages.Put(buf)
+	response, err := bt.Call(ctx, id, request)
+	if err == nil && cap(encoded) <= maxPooledBuffer { // after an error the buffer may still be in flight
+		*buf = encoded
+		bufferPool.Put(buf)
 	}
 	in, err := bucketrpc.CheckResponse(response, err)
 	rejected := err == nil && in.U8() != 0
-	p.answered(time.Since(start), rejected)
+	bt.recordResponse(time.Since(start), rejected)
 	switch {
 	case err != nil:
 		return err
@@ -107,21 +107,22 @@ func (p *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, wantD
 	case rejected:
 		return errNotInstalled
 	}
-	p.Counters.Sent.Add(int64(p.count[i]))
+	bt.Counters.Sent.Add(int64(bt.counts[i]))
 	if wantDigests {
-		return p.heard.read(i, in)
+		return bt.receiverDigests.readMember(i, in)
 	}
 	return nil
 }
 
-// done gives the messages' memory back, unless one may be on its way still.
-func (p *batcher) done(failed error) {
-	if failed != nil {
+// releaseBuffers returns the request buffers to the pool. After an error it does not, because a
+// request may still be in flight.
+func (bt *batcher) releaseBuffers(err error) {
+	if err != nil {
 		return
 	}
-	for _, q := range p.to {
-		if cap(q) > 0 && cap(q) <= keptMessage {
-			messages.Put(&q)
+	for _, request := range bt.requests {
+		if cap(request) > 0 && cap(request) <= maxPooledBuffer {
+			bufferPool.Put(&request)
 		}
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
-// minRecord is the length of the shortest.
-const minRecord = 1 + 1 + 1 + 18
+// minRecordLen is the length of the shortest encoded record.
+const minRecordLen = 1 + 1 + 1 + 18
 
-// appendRecord appends a record that a job sends, without its promise.
+// appendRecord encodes a record for MsgTransfer. It omits the Paxos promise of a strong key.
 func appendRecord(b []byte, e *store.Entry) []byte {
 	rec := e.Record
 	if len(rec.CausalMeta) == 0 {
@@ -27,9 +27,10 @@ func appendRecord(b []byte, e *store.Entry) []byte {
 	return store.AppendRecord(b, e.Key, &rec)
 }
 
-// readRecords reads such records to the message's end, as entry does.
+// readRecords decodes and validates a list of records that ends the message. The entries alias the
+// message.
 func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.Bucket) ([]store.Entry, error) {
-	n := in.ListLen(minRecord, maxBatch/minRecord+1)
+	n := in.ListLen(minRecordLen, maxBatchBytes/minRecordLen+1)
 	dst = slices.Grow(dst, n)
 	for range n {
 		key := in.Key()
@@ -50,70 +51,71 @@ func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.B
 	return dst, in.Finish()
 }
 
-// servePacked does what serveTransfer does with records that are compressed.
-func (m *Migrator) servePacked(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
-	room := messages.Get().(*[]byte)
-	defer messages.Put(room)
-	body, err := unpack(*room, in.Rest())
+// handleTransferCompressed decompresses a request and passes it to handleTransfer.
+func (m *Migrator) handleTransferCompressed(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
+	buf := bufferPool.Get().(*[]byte)
+	defer bufferPool.Put(buf)
+	body, err := decompressBody(*buf, in.Rest())
 	if err != nil {
 		return nil, err
 	}
-	if cap(body) <= keptMessage {
-		*room = body
+	if cap(body) <= maxPooledBuffer {
+		*buf = body
 	}
-	return m.serveTransfer(wire.NewReader(body), b, at)
+	return m.handleTransfer(wire.NewReader(body), b, epoch)
 }
 
-// serveTransfer takes over records that a present replica knows to be chosen.
-func (m *Migrator) serveTransfer(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
+// handleTransfer installs records that a current replica knows to be chosen. It responds once they
+// are durable.
+func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
 	level := in.U8()
-	if level > maxLevel && level != noSums {
+	if level > maxLevel && level != noDigests {
 		return nil, wire.ErrMalformed
 	}
-	room := entriesOf.Get().(*[]store.Entry)
-	entries, err := readRecords(in, (*room)[:0], m.Topology().Space(), b)
+	buf := entryPool.Get().(*[]store.Entry)
+	entries, err := readRecords(in, (*buf)[:0], m.Topology().Space(), b)
 	defer func() {
 		clear(entries) // they alias the message
-		*room = entries
-		entriesOf.Put(room)
+		*buf = entries
+		entryPool.Put(buf)
 	}()
 	if err != nil {
 		return nil, err
 	}
-	installing := m.Replica.InstallAll(b, at, entries)
-	// Before it is durable: so both wait for the same sync.
-	reported := m.report(b, level)
+	installing := m.Replica.InstallAll(b, epoch, entries)
+	// Take the digests before waiting for the install, so that both share one fsync.
+	waitForDigests := m.startDigests(b, level)
 	installed, others, err := installing.Wait()
 	if err != nil {
 		return nil, err
 	}
 	m.Counters.Installed.Add(int64(installed))
-	failed := byte(0) // what was refused is told by the tree
+	failed := byte(0) // the sender detects rejected records by comparing digests
 	for _, c := range others {
-		// So is what is damaged here: it is restored when the bucket has arrived, and W of
-		// the others hold it by then.
+		// The digests reveal locally corrupt records too. Those are restored after the migration,
+		// when W other replicas have them.
 		if m.RecordInstall(c) == bucketrpc.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt) {
 			failed = 1
 		}
 	}
-	sums, err := reported()
-	return append([]byte{byte(bucketrpc.StatusOK), failed}, sums...), err
+	digests, err := waitForDigests()
+	return append([]byte{byte(bucketrpc.StatusOK), failed}, digests...), err
 }
 
-// entriesOf keeps the memory of records that are taken over.
-var entriesOf = sync.Pool{New: func() any { return new([]store.Entry) }}
+// entryPool reuses the slices of decoded records.
+var entryPool = sync.Pool{New: func() any { return new([]store.Entry) }}
 
-// report begins to tell what this replica holds of a bucket, and gives what waits until
-// that is durable.
-func (m *Migrator) report(b unkai.Bucket, level byte) func() ([]byte, error) {
-	if level == noSums {
+// startDigests takes the bucket's digests at level, or at the deepest level that the tree has, and
+// starts an fsync. The returned function waits for the fsync and returns the encoded digests.
+func (m *Migrator) startDigests(b unkai.Bucket, level byte) func() ([]byte, error) {
+	if level == noDigests {
 		return func() ([]byte, error) { return nil, nil }
 	}
 	for n := int(level); n >= 0; n-- {
-		if sums, ok := m.Replica.AppendDigests(nil, b, n, nodesOf(n)); ok {
-			durable := m.Replica.StartSync()
-			return func() ([]byte, error) { return appendSums(nil, n, sums), durable() }
+		if digests, ok := m.Replica.AppendDigests(nil, b, n, nodesAtLevel(n)); ok {
+			waitForSync := m.Replica.StartSync()
+			return func() ([]byte, error) { return appendDigests(nil, n, digests), waitForSync() }
 		}
 	}
-	return func() ([]byte, error) { return []byte{noSums}, nil } // it has to be counted first
+	return func() ([]byte, error) { return []byte{noDigests}, nil } // the tree is not built yet
 }

@@ -15,16 +15,16 @@ import (
 	"unkai/internal/store"
 )
 
-// What is sent arrives as it was, but for its promise; around a key and its value there
-// are 20 bytes. A message that was cut or spoilt is refused.
-func TestSent(t *testing.T) {
+// A record round-trips except for its promise, with 20 bytes of overhead. A truncated or corrupt
+// message is rejected.
+func TestRecordEncoding(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	space := top.Space()
-	at := unkai.MakeBallot(9, 3)
+	ballot := unkai.MakeBallot(9, 3)
 	records := []store.Record{
-		{Ballot: at, Promise: at.Heir(), Epoch: 4, Item: unkai.Item{Value: []byte("value"), CAS: uint64(at)}},
-		{Ballot: at, Promise: at, Epoch: 4, Tombstone: true},
-		{Ballot: at, Promise: at, Epoch: 5, Item: unkai.Item{Value: bytes.Repeat([]byte("v"), 300), CAS: 7, Flags: 8, Expiry: 9}},
+		{Ballot: ballot, Promise: ballot.Heir(), Epoch: 4, Item: unkai.Item{Value: []byte("value"), CAS: uint64(ballot)}},
+		{Ballot: ballot, Promise: ballot, Epoch: 4, Tombstone: true},
+		{Ballot: ballot, Promise: ballot, Epoch: 5, Item: unkai.Item{Value: bytes.Repeat([]byte("v"), 300), CAS: 7, Flags: 8, Expiry: 9}},
 	}
 	var message []byte
 	for i, rec := range records {
@@ -43,17 +43,17 @@ func TestSent(t *testing.T) {
 		want.Promise = want.Ballot
 		key := fmt.Append(nil, "key", i)
 		if string(x.Key) != string(key) || x.Hash != space.Hash(key) || fmt.Sprint(x.Record) != fmt.Sprint(want) {
-			t.Errorf("%q %x %+v, and was %+v", x.Key, x.Hash, x.Record, want)
+			t.Errorf("%q %x: got %+v, want %+v", x.Key, x.Hash, x.Record, want)
 		}
 	}
 	for n := range message {
 		if _, err := readRecords(wire.NewReader(message[:n]), nil, space, 0); !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, store.ErrCorrupt) {
-			t.Fatalf("%d bytes of it: %v", n, err)
+			t.Fatalf("truncated to %d bytes: %v", n, err)
 		}
-		spoilt := slices.Clone(message)
-		spoilt[n] ^= 4
-		if _, err := readRecords(wire.NewReader(spoilt), nil, space, 0); err == nil {
-			t.Fatalf("with byte %d spoilt it is believed", n)
+		corrupt := slices.Clone(message)
+		corrupt[n] ^= 4
+		if _, err := readRecords(wire.NewReader(corrupt), nil, space, 0); err == nil {
+			t.Fatalf("accepted a message with byte %d corrupted", n)
 		}
 	}
 	if _, err := readRecords(wire.NewReader(message), nil, space, 1); !errors.Is(err, wire.ErrMalformed) {
@@ -61,26 +61,24 @@ func TestSent(t *testing.T) {
 	}
 }
 
-// Nobody is told the sums of a deeper level than may be asked for at once.
-func TestSumsWithTheLastMessageAreBounded(t *testing.T) {
+func TestTransferRejectsLevelAboveMax(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	r := Migrator{Client: &bucketrpc.Client{Topology: func() *topology.Topology { return &top }}}
-	for _, level := range []byte{maxLevel + 1, noSums - 1} {
-		if _, err := r.serveTransfer(wire.NewReader(wire.AppendU32([]byte{level}, 0)), 0, 1); !errors.Is(err, wire.ErrMalformed) {
+	for _, level := range []byte{maxLevel + 1, noDigests - 1} {
+		if _, err := r.handleTransfer(wire.NewReader(wire.AppendU32([]byte{level}, 0)), 0, 1); !errors.Is(err, wire.ErrMalformed) {
 			t.Errorf("level %d: %v", level, err)
 		}
 	}
 }
 
-// A record with a ballot that no node can come to is not taken from another one.
-func TestRecordsOutOfReach(t *testing.T) {
+func TestRecordWithBallotOutOfRangeIsRejected(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	for ballot, believed := range map[unkai.Ballot]bool{
+	for ballot, valid := range map[unkai.Ballot]bool{
 		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
 		unkai.MakeBallot(1<<48-1, 1):                  false,
 	} {
 		message := appendRecord(wire.AppendU32(nil, 1), &store.Entry{Key: []byte("key"), Record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}})
-		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != believed {
+		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != valid {
 			t.Errorf("ballot %v: %v", ballot, err)
 		}
 	}

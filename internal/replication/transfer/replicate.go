@@ -13,67 +13,67 @@ import (
 	"unkai/internal/store"
 )
 
-// newcomers are the members that join a bucket's replicas and were none.
-func newcomers(r *topology.Route) quorum.Mask {
+// newReplicas returns the members of the joining set that are not current replicas.
+func newReplicas(r *topology.Route) quorum.Mask {
 	return r.Write.Joining.Members &^ r.Write.Current.Members
 }
 
-// misses reports whether a newcomer to a bucket is away.
-func (m *Migrator) misses(route *topology.Route) bool {
-	fresh := newcomers(route)
+func (m *Migrator) hasUnreachableNewReplica(route *topology.Route) bool {
+	added := newReplicas(route)
 	for i, id := range route.Members {
-		if fresh.Has(i) && id != m.Self && (id == 0 || !m.Reachable(id)) {
+		if added.Has(i) && id != m.Self && (id == 0 || !m.Reachable(id)) {
 			return true
 		}
 	}
 	return false
 }
 
-// openKey is a key of which only a round can tell what is chosen.
-type openKey struct {
-	hash   uint64
-	key    []byte
-	ballot unkai.Ballot // of what this node held before the round
-	whom   quorum.Mask  // the newcomers that may lack it
+// unresolvedKey is a key whose chosen value only a CASPaxos round can determine.
+type unresolvedKey struct {
+	hash      uint64
+	key       []byte
+	ballot    unkai.Ballot // of the local record before the round
+	receivers quorum.Mask  // the new replicas that may lack the record
 }
 
-// replicateNodes has a round for each key below some nodes.
-func (c *sender) replicateNodes(ctx context.Context, s *survey, nodes []uint32) error {
+// replicateSubtrees runs a round for each local key below the given Merkle tree nodes, which must
+// be sorted.
+func (c *sender) replicateSubtrees(ctx context.Context, s *replicaDigests, nodes []uint32) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	fresh := newcomers(c.route)
-	var batched []openKey
-	var failed error
-	waiting := 0
+	added := newReplicas(c.route)
+	var batched []unresolvedKey
+	var flushErr error
+	batchedBytes := 0
 	flush := func() bool {
-		if failed = c.pay(ctx, waiting); failed == nil {
-			failed = c.replicateKeys(ctx, batched)
+		if flushErr = c.waitToSend(ctx, batchedBytes); flushErr == nil {
+			flushErr = c.replicateKeys(ctx, batched)
 		}
-		c.moved += int64(len(batched))
-		batched, waiting = nil, 0
-		return failed == nil
+		c.recordsSent += int64(len(batched))
+		batched, batchedBytes = nil, 0
+		return flushErr == nil
 	}
-	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
-		n := merkle.NodeIndex(e.Hash, c.skip, s.level)
+	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
+		n := merkle.NodeIndex(e.Hash, c.hashSkip, s.level)
 		if _, ok := slices.BinarySearch(nodes, n); !ok {
 			return true
 		}
-		batched = append(batched, openKey{e.Hash, slices.Clone(e.Key), e.Record.Ballot, c.lacking(s, s.equal(n)) & fresh})
-		waiting += len(e.Key) + len(e.Record.Item.Value)
-		return len(batched) < batch && waiting < batchBytes || flush()
+		batched = append(batched, unresolvedKey{e.Hash, slices.Clone(e.Key), e.Record.Ballot, c.staleReceivers(s, s.matchingMembers(n)) & added})
+		batchedBytes += len(e.Key) + len(e.Record.Item.Value)
+		return len(batched) < maxRoundKeys && batchedBytes < maxRoundBytes || flush()
 	})
-	if err == nil && failed == nil {
+	if err == nil && flushErr == nil {
 		flush()
 	}
-	return errors.Join(err, failed)
+	return errors.Join(err, flushErr)
 }
 
-// replicateKeys has a round for each key. A round that finds something chosen changes nothing,
-// and newcomers that were away when that was accepted lack it: they are sent it. It is
-// what this node held before and still holds after, or else what is chosen has another
-// ballot, and the newcomers were asked to accept that, too.
-func (c *sender) replicateKeys(ctx context.Context, batched []openKey) error {
+// replicateKeys runs a round for each key. A round that finds a chosen value writes nothing, so a
+// new replica that was down when the value was accepted still lacks it. A record whose ballot the
+// round left unchanged is therefore sent directly. If the ballot changed, the new replicas were
+// sent that proposal too.
+func (c *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
 	keys := make([][]byte, len(batched))
 	for i := range batched {
 		keys[i] = batched[i].key
@@ -81,28 +81,28 @@ func (c *sender) replicateKeys(ctx context.Context, batched []openKey) error {
 	if err := c.ReplicateKeys(keys); err != nil {
 		return err
 	}
-	c.heard = nil // there are no more looks
-	p := c.newBatcher()
-	var failed error
+	c.receiverDigests = nil // no digest comparison follows
+	bt := c.newBatcher()
+	var flushErr error
 	for i := range batched {
-		u := &batched[i]
-		if u.whom == 0 || u.ballot == 0 || failed != nil {
+		k := &batched[i]
+		if k.receivers == 0 || k.ballot == 0 || flushErr != nil {
 			continue
 		}
-		f, _, err := c.Replica.Get(c.b, u.hash, u.key, nil)
+		f, _, err := c.Replica.Get(c.bucket, k.hash, k.key, nil)
 		if errors.Is(err, store.ErrCorrupt) {
-			continue // the restorer's
+			continue // repair.Restorer handles it
 		}
 		if err != nil {
 			return fmt.Errorf("read a record after its consensus round: %w", err)
 		}
-		if f.Record.Ballot == u.ballot && p.add(u.whom, &store.Entry{Hash: u.hash, Key: u.key, Record: f.Record}) {
-			failed = p.send(ctx, false)
+		if f.Record.Ballot == k.ballot && bt.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record}) {
+			flushErr = bt.sendBatch(ctx, false)
 		}
 	}
-	if failed == nil {
-		failed = p.send(ctx, true)
+	if flushErr == nil {
+		flushErr = bt.sendBatch(ctx, true)
 	}
-	p.done(failed)
-	return failed
+	bt.releaseBuffers(flushErr)
+	return flushErr
 }

@@ -16,161 +16,159 @@ import (
 	"unkai/internal/wait"
 )
 
-// sender sends what this node holds of a bucket on its way to the replicas that
-// join it; see docs/decisions/bucket-migration.md.
+// sender holds the state of one attempt to transfer a bucket to its joining replicas.
 type sender struct {
 	*Migrator
-	b     unkai.Bucket
-	route *topology.Route
-	skip  uint
-	// allowed has an error when the bucket is not to be sent now; see Mover.
-	allowed func() (int64, error)
-	// spend waits within the throttle, and ends when the bucket is to stay.
-	spend func(ctx context.Context, bytes int) error
-	bytes int64 // of the keys and values that this node holds
-	moved int64 // records
-	// heard is what joining replicas hold after they were sent the last of it.
-	heard *survey
+	bucket   unkai.Bucket
+	route    *topology.Route
+	hashSkip uint
+	// rateLimit calls Migrator.jobRateLimit for this migration.
+	rateLimit func() (int64, error)
+	// waitForQuota waits for both the adaptive throttle and the job's rate limit.
+	waitForQuota func(ctx context.Context, bytes int) error
+	bytes        int64 // total size of the local keys and values
+	recordsSent  int64 // including those replicated by a round
+	// receiverDigests holds the digests that the joining replicas return for the last batch.
+	receiverDigests *replicaDigests
 }
 
 const (
-	// batch is how many keys have a round at once, and batchBytes with how many
-	// bytes: they share round trips and syncs.
-	batch      = 256
-	batchBytes = 1 << 20
-	// maxBatch is how many bytes of records are in a message. Each bucket has one
-	// message at a time on its way to a replica.
-	maxBatch = 256 << 10
-	// looks is how often it is looked whether all have the same before what differs
-	// has a round: what is on its way to the others has arrived by then.
-	looks = 3
-	// lookAgain is how long is waited in between.
-	lookAgain = 50 * time.Millisecond
+	// maxRoundKeys and maxRoundBytes limit a batch of concurrent rounds, which share round trips
+	// and fsyncs.
+	maxRoundKeys  = 256
+	maxRoundBytes = 1 << 20
+	// maxBatchBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one
+	// request in flight per replica.
+	maxBatchBytes = 256 << 10
+	// maxComparisons is how many times digests are compared before the keys that differ go through
+	// rounds. Writes that were in flight have arrived by then.
+	maxComparisons  = 3
+	compareInterval = 50 * time.Millisecond
 )
 
-// transfer sees that everything that this node holds of the bucket, or what comes after
-// it, is durable at enough of the joining replicas, at all of them that were none before
-// but for what a quorum took while they were away, and at all that are alive if that can
-// be had.
-func (c *sender) transfer(ctx context.Context) error {
-	t, err := c.known(ctx, c.b, 0)
+// transferRecords makes each local record of the bucket, or a later version, durable on a quorum of
+// the joining set. That includes every new replica, except for writes that a quorum accepted while
+// it was down. Other reachable members get the records if possible.
+func (c *sender) transferRecords(ctx context.Context) error {
+	tree, err := c.ensureTree(ctx, c.bucket, 0)
 	if err != nil {
 		return err
 	}
-	all := c.route.Write
-	s, err := c.survey(ctx, c.b, c.route, all.Current.Members|all.Joining.Members, min(t.Depth, maxLevel))
+	write := c.route.Write
+	s, err := c.collectDigests(ctx, c.bucket, c.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel))
 	if err != nil {
 		return err
 	}
-	if err := c.complete(s); err != nil {
+	if err := c.checkNewReplicasResponded(s); err != nil {
 		return err
 	}
-	differ := c.differing(s, nodesOf(s.level))
-	if len(differ) == 0 && !t.SkippedCorrupt && !c.Replica.TreeInfo(c.b).SkippedCorrupt {
-		c.bytes = c.weigh() // it was sent before, by this node or another one
-		return nil          // the sums know all that this node has accepted
+	differing := c.differingNodes(s, nodesAtLevel(s.level))
+	if len(differing) == 0 && !tree.SkippedCorrupt && !c.Replica.TreeInfo(c.bucket).SkippedCorrupt {
+		c.bytes = c.measureBucket() // this node or another has already sent the bucket
+		return nil                  // the digests cover everything that this node has accepted
 	}
-	if err := c.sendChosen(ctx, s); err != nil {
+	if err := c.sendChosenRecords(ctx, s); err != nil {
 		return err
 	}
-	for look := range looks {
-		if len(differ) == 0 {
+	for attempt := range maxComparisons {
+		if len(differing) == 0 {
 			return nil
 		}
-		// Not all buckets at one moment: their rounds would get in each other's way.
-		if look > 0 && wait.Sleep(ctx, lookAgain+time.Duration(c.b)*time.Microsecond) != nil {
+		// Stagger the buckets, so that their rounds do not contend.
+		if attempt > 0 && wait.Sleep(ctx, compareInterval+time.Duration(c.bucket)*time.Microsecond) != nil {
 			return ctx.Err()
 		}
 		level := s.level
-		if s, err = c.surveyBut(ctx, c.b, c.route, all.Joining.Members, level, c.heard); err != nil {
+		if s, err = c.collectMissingDigests(ctx, c.bucket, c.route, write.Joining.Members, level, c.receiverDigests); err != nil {
 			return err
 		}
-		c.heard = nil
-		if err := c.complete(s); err != nil {
+		c.receiverDigests = nil
+		if err := c.checkNewReplicasResponded(s); err != nil {
 			return err
 		}
+		// If the new digests are coarser, map the differing nodes to their ancestors.
 		for ; level > s.level; level-- {
-			for i := range differ {
-				differ[i] /= 2
+			for i := range differing {
+				differing[i] /= 2
 			}
-			differ = slices.Compact(differ)
+			differing = slices.Compact(differing)
 		}
-		differ = c.differing(s, slices.Values(differ))
+		differing = c.differingNodes(s, slices.Values(differing))
 	}
-	return c.replicateNodes(ctx, s, differ)
+	return c.replicateSubtrees(ctx, s, differing)
 }
 
-// complete says which replica that is to be one, and was none, has not answered. A quorum
-// without it would do, but it would count as a replica, and an old one would be forgotten.
-func (c *sender) complete(s *survey) error {
+// checkNewReplicasResponded returns an error if a new replica's digests are missing. A quorum
+// without it is not enough: it would count as a replica, and an old replica would drop its copy.
+func (c *sender) checkNewReplicasResponded(s *replicaDigests) error {
 	for i, id := range c.route.Members {
-		if s.sums[i] == nil && newcomers(c.route).Has(i) {
-			return fmt.Errorf("node %v: %w", id, errNobody)
+		if s.digests[i] == nil && newReplicas(c.route).Has(i) {
+			return fmt.Errorf("node %v: %w", id, errUnreachable)
 		}
 	}
 	return nil
 }
 
-// differing are those of some nodes below which a joining replica that is alive may
-// not hold what this one does, or too few of them do.
-func (c *sender) differing(s *survey, nodes iter.Seq[uint32]) (out []uint32) {
-	enough := quorum.Rule{Current: c.route.Write.Joining}
+// differingNodes returns the Merkle tree nodes at which a joining replica that responded differs
+// from this node, or at which the matching replicas are not a quorum.
+func (c *sender) differingNodes(s *replicaDigests, nodes iter.Seq[uint32]) (out []uint32) {
+	rule := quorum.Rule{Current: c.route.Write.Joining}
 	for n := range nodes {
-		if m := s.equal(n); c.lacking(s, m) != 0 || !enough.IsMet(m) {
+		if matching := s.matchingMembers(n); c.staleReceivers(s, matching) != 0 || !rule.IsMet(matching) {
 			out = append(out, n)
 		}
 	}
 	return out
 }
 
-// lacking are the joining replicas that have answered, but for those in a mask.
-func (c *sender) lacking(s *survey, m quorum.Mask) (lack quorum.Mask) {
-	for i := range s.sums {
-		if s.sums[i] != nil && c.route.Write.Joining.Members.Has(i) && !m.Has(i) {
-			lack = lack.With(i)
+// staleReceivers returns the joining replicas that responded and are not in matching.
+func (c *sender) staleReceivers(s *replicaDigests, matching quorum.Mask) (missing quorum.Mask) {
+	for i := range s.digests {
+		if s.digests[i] != nil && c.route.Write.Joining.Members.Has(i) && !matching.Has(i) {
+			missing = missing.With(i)
 		}
 	}
-	return lack
+	return missing
 }
 
-// sendChosen goes through all records, and sends those that are known to be chosen to
-// whom they lack: which are older than the set, and below a node below which enough
-// of the present replicas hold the same. It was so when the survey was made, and
-// what has come to this replica since has the epoch of the bucket or, if it was
-// installed, was chosen too.
-func (c *sender) sendChosen(ctx context.Context, s *survey) error {
-	old := quorum.Rule{Current: c.route.Write.Current}
-	c.heard = newSurvey(c.Self, c.route, s.level)
-	p := c.newBatcher()
-	var failed error
-	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
+// sendChosenRecords scans the bucket and sends the records that are known to be chosen to the
+// replicas that lack them. A record qualifies if it predates the migration and a quorum of the
+// current replicas had the same digest for its tree node in s. A record that arrived after s was
+// taken either has the bucket's current epoch or was installed, and so was chosen too.
+// Always-writable records need no such proof.
+func (c *sender) sendChosenRecords(ctx context.Context, s *replicaDigests) error {
+	currentQuorum := quorum.Rule{Current: c.route.Write.Current}
+	c.receiverDigests = newReplicaDigests(c.Self, c.route, s.level)
+	bt := c.newBatcher()
+	var sendErr error
+	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
 		c.bytes += int64(len(e.Key) + len(e.Record.Item.Value))
-		m := s.equal(merkle.NodeIndex(e.Hash, c.skip, s.level))
-		lack := c.lacking(s, m)
-		if lack == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= c.route.ChangedEpoch || !old.IsMet(m)) {
+		matching := s.matchingMembers(merkle.NodeIndex(e.Hash, c.hashSkip, s.level))
+		missing := c.staleReceivers(s, matching)
+		if missing == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= c.route.ChangedEpoch || !currentQuorum.IsMet(matching)) {
 			return true
 		}
-		c.moved++
-		if p.add(lack, e) {
-			failed = p.send(ctx, false)
+		c.recordsSent++
+		if bt.addRecord(missing, e) {
+			sendErr = bt.sendBatch(ctx, false)
 		}
-		return failed == nil
+		return sendErr == nil
 	})
-	if err == nil && failed == nil {
-		failed = p.send(ctx, true)
+	if err == nil && sendErr == nil {
+		sendErr = bt.sendBatch(ctx, true)
 	}
-	p.done(failed)
-	return errors.Join(err, failed)
+	bt.releaseBuffers(sendErr)
+	return errors.Join(err, sendErr)
 }
 
-// weigh is what this node holds of a bucket that is there already, in bytes.
-func (c *sender) weigh() (bytes int64) {
-	err := c.Replica.ScanBucket(c.b, func(e *store.Entry) bool {
+// measureBucket returns the total size of the bucket's local keys and values, or unknownSize.
+func (c *sender) measureBucket() (bytes int64) {
+	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
 		bytes += int64(len(e.Key) + len(e.Record.Item.Value))
 		return true
 	})
-	if err != nil { // as one that is damaged: nothing is to be sent all the same
-		return notCounted
+	if err != nil { // for example corruption; there is still nothing to send
+		return unknownSize
 	}
 	return bytes
 }

@@ -18,27 +18,27 @@ import (
 	"unkai/internal/store"
 )
 
-// growing is a cluster of three that a fourth node joins.
-type growing struct{ *nodetest.Cluster }
+// growingCluster is a three-node cluster that a fourth node joins.
+type growingCluster struct{ *nodetest.Cluster }
 
-// nobodyWaits has all replicas look for themselves, whatever the others are about to send.
-func (g *growing) nobodyWaits() {
+// disablePreferredSender makes every replica transfer buckets without waiting for another.
+func (g *growingCluster) disablePreferredSender() {
 	for _, n := range g.Nodes {
-		ask := n.Send
-		n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-			a, err := ask(ctx, to, q)
-			if q[0] == byte(bucketrpc.MsgPending) {
-				clear(a)
+		next := n.Send
+		n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			response, err := next(ctx, to, request)
+			if request[0] == byte(bucketrpc.MsgPending) {
+				clear(response)
 			}
-			return a, err
+			return response, err
 		}
 	}
 }
 
-func grow(t *testing.T, keys int, test func(*testing.T, *growing)) {
+func withGrowingCluster(t *testing.T, keys int, test func(*testing.T, *growingCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &growing{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine {
-			return &scanned{e, func(unkai.Bucket) {}, func(*store.Write) {}}
+		g := &growingCluster{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine {
+			return &hookedEngine{e, func(unkai.Bucket) {}, func(*store.Write) {}}
 		})}
 		for i := range keys {
 			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
@@ -47,16 +47,16 @@ func grow(t *testing.T, keys int, test func(*testing.T, *growing)) {
 	})
 }
 
-// surveys counts how often a node is asked for the sums of one bucket from now on.
-func (g *growing) surveys(of unkai.NodeID) *atomic.Int64 {
+// countDigestRequests counts the MsgLevelDigests requests sent to a node from now on.
+func (g *growingCluster) countDigestRequests(target unkai.NodeID) *atomic.Int64 {
 	count := new(atomic.Int64)
 	for _, n := range g.Nodes {
-		ask := n.Send
-		n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-			if to == of && q[0] == byte(bucketrpc.MsgLevelDigests) {
+		next := n.Send
+		n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			if to == target && request[0] == byte(bucketrpc.MsgLevelDigests) {
 				count.Add(1)
 			}
-			return ask(ctx, to, q)
+			return next(ctx, to, request)
 		}
 	}
 	return count
@@ -64,82 +64,81 @@ func (g *growing) surveys(of unkai.NodeID) *atomic.Int64 {
 
 func key(i int) []byte { return fmt.Appendf(nil, "key%d", i) }
 
-// What is chosen is sent as it is, without a round, and by one replica only.
-func TestWhatIsChosenIsSentInBulk(t *testing.T) {
-	grow(t, 500, func(t *testing.T, g *growing) {
+// One replica sends the chosen records unchanged, without rounds.
+func TestChosenRecordsAreSentInBulk(t *testing.T) {
+	withGrowingCluster(t, 500, func(t *testing.T, g *growingCluster) {
 		nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Delete, Key: key(7)})
 		g.StartAttach(t)
-		surveys := g.surveys(4)
+		digestRequests := g.countDigestRequests(4)
 		g.RunMigrators(t, 3*time.Second)
-		if n := surveys.Load(); int(n) != len(g.MigratingBuckets()) { // the rest comes with the last answer
-			t.Errorf("the joining node was asked for its sums %d times, for %d buckets", n, len(g.MigratingBuckets()))
+		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets()) { // later digests come with the last batch's response
+			t.Errorf("got %d digest requests for %d buckets", n, len(g.MigratingBuckets()))
 		}
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 		var sent, rounds, installed int64
 		for _, n := range g.Nodes {
 			s := &n.Counters
 			sent, rounds, installed = sent+s.Sent.Load(), rounds+s.Rounds.Load(), installed+s.Installed.Load()
 		}
-		held := int64(0)
+		stored := int64(0)
 		for _, b := range g.MigratingBuckets() {
 			for e, err := range g.Nodes[3].Engine.Scan(b) {
-				was, _, _ := g.Nodes[0].Local.Get(b, e.Hash, e.Key, nil)
-				if err != nil || e.Record.Ballot != was.Record.Ballot || e.Record.Epoch != was.Record.Epoch || e.Record.Tombstone != was.Record.Tombstone {
-					t.Errorf("%q is %+v, and was %+v", e.Key, e.Record, was.Record)
+				original, _, _ := g.Nodes[0].Local.Get(b, e.Hash, e.Key, nil)
+				if err != nil || e.Record.Ballot != original.Record.Ballot || e.Record.Epoch != original.Record.Epoch || e.Record.Tombstone != original.Record.Tombstone {
+					t.Errorf("%q: got %+v, want %+v", e.Key, e.Record, original.Record)
 				}
-				held++
+				stored++
 			}
 		}
-		if rounds != 0 || sent != held || installed != held || held < 200 {
-			t.Errorf("%d records are held, %d were sent, %d installed, with %d rounds", held, sent, installed, rounds)
+		if rounds != 0 || sent != stored || installed != stored || stored < 200 {
+			t.Errorf("%d records are held, %d were sent, %d installed, with %d rounds", stored, sent, installed, rounds)
 		}
 	})
 }
 
-// A joining replica whose tree was folded when it held little is asked again for the sums:
-// in coarse ones the keys that differ would take all that are near them with them.
-func TestCoarseSumsAreAskedForAgain(t *testing.T) {
-	const send, packed = 9, 13
-	grow(t, 500, func(t *testing.T, g *growing) {
+// The sender fetches digests again from a receiver whose tree was folded. With coarse digests, one
+// differing key would cause rounds for all its neighbors.
+func TestCoarseDigestsAreFetchedAgain(t *testing.T) {
+	const msgTransfer, msgTransferCompressed = 9, 13
+	withGrowingCluster(t, 500, func(t *testing.T, g *growingCluster) {
 		g.StartAttach(t)
-		surveys := g.surveys(4)
+		digestRequests := g.countDigestRequests(4)
 		for _, n := range g.Nodes[:3] {
 			b := g.MigratingBuckets()[0]
 			if err := n.Local.RebuildTreeToDepth(t.Context(), b, 6); err != nil {
 				t.Fatal(err)
 			}
-			ask := n.Send
-			n.Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-				if to == 4 && (q[0] == send || q[0] == packed) {
-					g.Nodes[3].Local.NeedsRebuild(b) // which folds it
+			next := n.Send
+			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+				if to == 4 && (request[0] == msgTransfer || request[0] == msgTransferCompressed) {
+					g.Nodes[3].Local.NeedsRebuild(b) // folds the tree
 				}
-				return ask(ctx, to, q)
+				return next(ctx, to, request)
 			}
 		}
 		g.RunMigrators(t, 3*time.Second)
-		if n := surveys.Load(); int(n) != len(g.MigratingBuckets())+1 {
-			t.Errorf("the joining node was asked for its sums %d times, for %d buckets, one of them folded", n, len(g.MigratingBuckets()))
+		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets())+1 {
+			t.Errorf("got %d digest requests for %d buckets, want one more for the folded tree", n, len(g.MigratingBuckets()))
 		}
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 	})
 }
 
-// A record that only one replica has accepted is not sent: only a round can tell
-// what becomes of it.
-func TestWhatIsNotChosenIsNotSent(t *testing.T) {
-	grow(t, 50, func(t *testing.T, g *growing) {
+// A record that only one replica has accepted must go through a round.
+func TestUnchosenRecordIsNotSent(t *testing.T) {
+	withGrowingCluster(t, 50, func(t *testing.T, g *growingCluster) {
 		old := g.Topology.Load().Epoch
 		for i := range 100 {
 			g.Accept(t, g.Nodes[i%3], fmt.Sprint("lone", i), "once", 1<<40)
 		}
 		g.StartAttach(t)
 		g.RunMigrators(t, 5*time.Second)
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 		seen := 0
 		for i := range 100 {
@@ -157,18 +156,18 @@ func TestWhatIsNotChosenIsNotSent(t *testing.T) {
 	})
 }
 
-// Nor is one that a replica alone has accepted since the bucket set out, neither before the
-// round by which the newcomer is sent it, which gives it another ballot, nor after it.
-func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
-	grow(t, 50, func(t *testing.T, g *growing) {
+// A record that one replica accepts during the migration is never sent directly, whether it is
+// accepted before or after the round that replicates its key.
+func TestUnchosenRecordFromMigrationIsNotSent(t *testing.T) {
+	withGrowingCluster(t, 50, func(t *testing.T, g *growingCluster) {
 		g.StartAttach(t)
-		var on []string // their way
+		var migratingKeys []string
 		for i := range 300 {
 			if key := fmt.Sprint("lone", i); slices.Contains(g.MigratingBuckets(), g.NewCall(key).Bucket) {
-				on = append(on, key)
+				migratingKeys = append(migratingKeys, key)
 			}
 		}
-		for i, key := range on {
+		for i, key := range migratingKeys {
 			g.Accept(t, g.Nodes[i%3], key, "once", 1<<40)
 		}
 		const late = 1 << 60
@@ -181,7 +180,7 @@ func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				for _, key := range keys {
-					if len(accepted) < len(on)/4 && !accepted[string(key)] {
+					if len(accepted) < len(migratingKeys)/4 && !accepted[string(key)] {
 						accepted[string(key)] = g.Accept(t, n, string(key), "late", late) == replica.OK
 					}
 				}
@@ -189,7 +188,7 @@ func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 			}
 		}
 		var sent, sentLate atomic.Int64
-		g.Nodes[3].Engine.(*scanned).write = func(w *store.Write) {
+		g.Nodes[3].Engine.(*hookedEngine).onWrite = func(w *store.Write) {
 			switch w.Record.Ballot {
 			case 1 << 40:
 				sent.Add(1)
@@ -207,40 +206,39 @@ func TestWhatIsOneReplicasAloneIsNotSent(t *testing.T) {
 			t.Errorf("%d records were sent before the round, and %d after it", n, late)
 		}
 		seen := 0
-		for _, key := range on {
+		for _, key := range migratingKeys {
 			if g.StoredRecord(t, g.Nodes[3], key).Ballot != 0 {
 				seen++
 			}
 		}
-		if seen < len(on)/2 || len(accepted) == 0 {
-			t.Errorf("%d of %d were sent, %d accepted late", seen, len(on), len(accepted))
+		if seen < len(migratingKeys)/2 || len(accepted) == 0 {
+			t.Errorf("%d of %d were sent, %d accepted late", seen, len(migratingKeys), len(accepted))
 		}
 	})
 }
 
-// scanned is an engine that has something done before a bucket is gone through, and
-// before a record is written.
-type scanned struct {
+// hookedEngine calls a hook before each scan and each write.
+type hookedEngine struct {
 	store.Engine
-	before func(unkai.Bucket)
-	write  func(*store.Write)
+	onScan  func(unkai.Bucket)
+	onWrite func(*store.Write)
 }
 
-func (e *scanned) Write(w *store.Write) {
-	e.write(w)
+func (e *hookedEngine) Write(w *store.Write) {
+	e.onWrite(w)
 	e.Engine.Write(w)
 }
 
-func (e *scanned) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
-	e.before(b)
+func (e *hookedEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	e.onScan(b)
 	return e.Engine.Scan(b)
 }
 
-// What a replica accepts alone while it sends a bucket is not sent, and a round
-// has told what becomes of it before the replica says that it has transferred the bucket.
-func TestWrittenDuringTheCopy(t *testing.T) {
+// A record that only the sender accepts during a transfer is not sent. A round resolves it before
+// the bucket counts as transferred.
+func TestRecordAcceptedDuringTransfer(t *testing.T) {
 	const late = unkai.Ballot(1<<60 + 1)
-	var g *growing
+	var g *growingCluster
 	var mu sync.Mutex
 	wrote := map[unkai.Bucket]int{}
 	write := func(t *testing.T, n *nodetest.Node, b unkai.Bucket) {
@@ -256,31 +254,30 @@ func TestWrittenDuringTheCopy(t *testing.T) {
 			}
 		}
 	}
-	grow(t, 300, func(t *testing.T, all *growing) {
+	withGrowingCluster(t, 300, func(t *testing.T, all *growingCluster) {
 		g = all
 		g.StartAttach(t)
 		for _, n := range g.Nodes[:3] {
-			n.Engine.(*scanned).before = func(b unkai.Bucket) { write(t, n, b) }
+			n.Engine.(*hookedEngine).onScan = func(b unkai.Bucket) { write(t, n, b) }
 		}
-		g.Nodes[3].Engine.(*scanned).write = func(w *store.Write) {
+		g.Nodes[3].Engine.(*hookedEngine).onWrite = func(w *store.Write) {
 			if w.Record.Ballot == late {
 				t.Errorf("%q was sent", w.Key)
 			}
 		}
 		g.RunMigrators(t, 10*time.Second)
-		if said := g.CheckTransferred(t); said != 3 || len(wrote) != len(g.MigratingBuckets()) {
-			t.Errorf("%d of 3 replicas have transferred everything, and something was written in %d of %d buckets", said, len(wrote), len(g.MigratingBuckets()))
+		if finished := g.CheckTransferred(t); finished != 3 || len(wrote) != len(g.MigratingBuckets()) {
+			t.Errorf("%d of 3 replicas have transferred everything, and something was written in %d of %d buckets", finished, len(wrote), len(g.MigratingBuckets()))
 		}
 	})
 }
 
-// A job that is paused while buckets are sent stops that, and goes on later.
-func TestPauseStopsTheCopy(t *testing.T) {
-	grow(t, 300, func(t *testing.T, g *growing) {
+func TestPauseAndResumeTransfer(t *testing.T) {
+	withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
 		g.StartAttach(t)
 		var once sync.Once
 		for _, n := range g.Nodes[:3] {
-			n.Engine.(*scanned).before = func(unkai.Bucket) {
+			n.Engine.(*hookedEngine).onScan = func(unkai.Bucket) {
 				once.Do(func() {
 					top, err := g.Topology.Load().PauseJob(1)
 					if err != nil {
@@ -302,121 +299,129 @@ func TestPauseStopsTheCopy(t *testing.T) {
 		}
 		g.SetTopology(t, top)
 		g.RunMigrators(t, 3*time.Second)
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 	})
 }
 
-// slow is an engine that makes nothing durable until it is told to.
-type slow struct {
+// stalledEngine completes no write until releaseWrites is called.
+type stalledEngine struct {
 	store.Engine
-	mu   sync.Mutex
-	told bool
-	held []func()
+	mu       sync.Mutex
+	released bool
+	pending  []func()
 }
 
-type slowDone struct {
-	e    *slow
+type stalledCallback struct {
+	e    *stalledEngine
 	done store.WriteCallback
 }
 
-func (d slowDone) WriteDone(w *store.Write) {
+func (d stalledCallback) WriteDone(w *store.Write) {
 	d.e.mu.Lock()
 	defer d.e.mu.Unlock()
 	w.Callback = d.done
-	if d.e.told {
+	if d.e.released {
 		d.done.WriteDone(w)
 		return
 	}
-	d.e.held = append(d.e.held, func() { d.done.WriteDone(w) })
+	d.e.pending = append(d.e.pending, func() { d.done.WriteDone(w) })
 }
 
-func (e *slow) Write(w *store.Write)   { w.Callback = slowDone{e, w.Callback}; e.Engine.Write(w) }
-func (e *slow) Barrier(w *store.Write) { w.Callback = slowDone{e, w.Callback}; e.Engine.Barrier(w) }
+func (e *stalledEngine) Write(w *store.Write) {
+	w.Callback = stalledCallback{e, w.Callback}
+	e.Engine.Write(w)
+}
+func (e *stalledEngine) Barrier(w *store.Write) {
+	w.Callback = stalledCallback{e, w.Callback}
+	e.Engine.Barrier(w)
+}
 
-func (e *slow) sync() {
+func (e *stalledEngine) releaseWrites() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.told = true
-	for _, f := range e.held {
+	e.released = true
+	for _, f := range e.pending {
 		f()
 	}
 }
 
-// Nobody says that a bucket is transferred while what was sent is not durable.
-func TestNothingIsTransferredBeforeItIsDurable(t *testing.T) {
-	grow(t, 300, func(t *testing.T, g *growing) {
-		disk := &slow{}
+func TestTransferWaitsForDurability(t *testing.T) {
+	withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
+		disk := &stalledEngine{}
 		g.WrapEngine = func(e store.Engine) store.Engine { disk.Engine = e; return disk }
 		g.StartAttach(t)
-		g.nobodyWaits()
+		g.disablePreferredSender()
 		go func() {
 			time.Sleep(5 * time.Second)
 			for i, m := range g.Migrators[:3] {
 				if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
-					t.Errorf("node %d has transferred %v, and the joining replica's disk has done nothing", i+1, buckets)
+					t.Errorf("node %d has transferred %v before the receiver synced", i+1, buckets)
 				}
 			}
-			disk.sync()
+			disk.releaseWrites()
 		}()
 		g.RunMigrators(t, 10*time.Second)
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 	})
 }
 
-// The sums that come with the last answer are told when they are durable: they may have
-// something that others have written.
-func TestSumsWaitForTheDisk(t *testing.T) {
-	grow(t, 300, func(t *testing.T, g *growing) {
-		disk := &slow{}
-		g.WrapEngine = func(e store.Engine) store.Engine { disk.Engine = e; return onlyBarriers{disk} }
+// The digests in the last batch's response wait for an fsync, because they may cover other writes.
+func TestDigestsWaitForDurability(t *testing.T) {
+	withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
+		disk := &stalledEngine{}
+		g.WrapEngine = func(e store.Engine) store.Engine { disk.Engine = e; return stalledBarrierEngine{disk} }
 		g.StartAttach(t)
-		g.nobodyWaits()
+		g.disablePreferredSender()
 		go func() {
 			time.Sleep(5 * time.Second)
 			for i, m := range g.Migrators[:3] {
 				if buckets, _ := m.TransferredBuckets(); len(buckets) > 0 {
-					t.Errorf("node %d has transferred %v, and the joining replica may lose what its sums tell of", i+1, buckets)
+					t.Errorf("node %d has transferred %v before the receiver's digests were durable", i+1, buckets)
 				}
 			}
-			disk.sync()
+			disk.releaseWrites()
 		}()
 		g.RunMigrators(t, 10*time.Second)
-		if said := g.CheckTransferred(t); said != 3 {
-			t.Errorf("%d of 3 replicas have transferred everything", said)
+		if finished := g.CheckTransferred(t); finished != 3 {
+			t.Errorf("%d of 3 replicas have transferred everything", finished)
 		}
 	})
 }
 
-// onlyBarriers is a slow engine on which what is written by itself is durable at once.
-type onlyBarriers struct{ *slow }
+// stalledBarrierEngine stalls barriers but completes writes immediately.
+type stalledBarrierEngine struct{ *stalledEngine }
 
-func (e onlyBarriers) Write(w *store.Write) { e.Engine.Write(w) }
+func (e stalledBarrierEngine) Write(w *store.Write) { e.Engine.Write(w) }
 
-// torn is an engine in which one record is damaged when the bucket is gone through.
-type torn struct {
+// corruptEngine reports one key as corrupt in scans and snapshots.
+type corruptEngine struct {
 	store.Engine
 	key string
 }
 
-func (e *torn) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] { return e.tear(e.Engine.Scan(b)) }
+func (e *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return e.injectCorruption(e.Engine.Scan(b))
+}
 
-func (e *torn) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
+func (e *corruptEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 	s, err := e.Engine.Snapshot(b)
-	return tornSnapshot{s, e}, err
+	return corruptSnapshot{s, e}, err
 }
 
-type tornSnapshot struct {
+type corruptSnapshot struct {
 	store.Snapshot
-	e *torn
+	e *corruptEngine
 }
 
-func (s tornSnapshot) All() iter.Seq2[store.Entry, error] { return s.e.tear(s.Snapshot.All()) }
+func (s corruptSnapshot) All() iter.Seq2[store.Entry, error] {
+	return s.e.injectCorruption(s.Snapshot.All())
+}
 
-func (e *torn) tear(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
+func (e *corruptEngine) injectCorruption(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for t, err := range all {
 			if e.key != "" && string(t.Key) == e.key {
@@ -429,11 +434,11 @@ func (e *torn) tear(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, er
 	}
 }
 
-// A replica in which a record was damaged already when it was counted does not say that
-// it has transferred the bucket, although its sums are those of the others.
-func TestWhatWasDamagedBeforeIsNotTransferred(t *testing.T) {
+// A replica whose tree skipped a corrupt record does not report the bucket as transferred, although
+// its digests match the others.
+func TestBucketWithCorruptRecordIsNotTransferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &growing{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &torn{Engine: e} })}
+		g := &growingCluster{nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &corruptEngine{Engine: e} })}
 		for i := range 200 {
 			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("value")})
 		}
@@ -445,7 +450,7 @@ func TestWhatWasDamagedBeforeIsNotTransferred(t *testing.T) {
 		name := fmt.Sprint("lone", lone)
 		b := g.NewCall(name).Bucket
 		for _, n := range g.Nodes[:3] {
-			n.Engine.(*torn).key = name
+			n.Engine.(*corruptEngine).key = name
 		}
 		g.Accept(t, g.Nodes[2], name, "once", 1<<40)
 		for _, n := range g.Nodes[:3] {
@@ -456,7 +461,7 @@ func TestWhatWasDamagedBeforeIsNotTransferred(t *testing.T) {
 		g.RunMigrators(t, 5*time.Second)
 		for i, m := range g.Migrators[:3] {
 			if buckets, _ := m.TransferredBuckets(); slices.Contains(buckets, b) != (i < 2) || len(buckets) < len(g.MigratingBuckets())-1 {
-				t.Errorf("node %d has transferred %v; in bucket %d it has a damaged record: %v", i+1, buckets, b, i == 2)
+				t.Errorf("node %d has transferred %v; bucket %d has a corrupt record: %v", i+1, buckets, b, i == 2)
 			}
 		}
 	})

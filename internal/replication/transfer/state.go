@@ -14,26 +14,26 @@ type bucketState struct {
 	migration
 }
 
-// migration is this node's progress in one migration of a bucket. Only departures replaces it, and
-// never while the bucket is being sent, so a sender always updates its own migration.
+// migration is this node's progress in one migration of a bucket. Only collectTasks replaces it,
+// and never while the bucket is being sent, so a sender always updates its own migration.
 type migration struct {
-	since       unkai.Epoch // the epoch in which the migration started
+	startEpoch  unkai.Epoch // the epoch in which the migration started
 	transferred bool
-	bytes       int64 // the size of the local copy once transferred, or notCounted
+	bytes       int64 // the size of the local copy once transferred, or unknownSize
 
 	backoff      wait.Backoff
 	retryAt      time.Time
 	failingSince time.Time
-	stuck        bool      // an attempt failed at least lenience after the first failure
+	stuck        bool      // an attempt failed at least senderGracePeriod after the first failure
 	behindSince  time.Time // when the preferred sender first reported an older topology
 }
 
 // migrationOf returns the progress of the bucket's migration that started in the given epoch. The
 // result is zero if this node has not worked on that migration.
-func (m *Migrator) migrationOf(b unkai.Bucket, since unkai.Epoch) migration {
+func (m *Migrator) migrationOf(b unkai.Bucket, startEpoch unkai.Epoch) migration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.states == nil || m.states[b].since != since {
+	if m.states == nil || m.states[b].startEpoch != startEpoch {
 		return migration{}
 	}
 	return m.states[b].migration
@@ -46,10 +46,11 @@ func (m *Migrator) markTransferred(b unkai.Bucket, bytes int64) {
 	m.states[b].transferred, m.states[b].bytes = true, bytes
 }
 
-// hasLasted reports whether a condition has lasted for lenience. The first call sets start.
-func hasLasted(start *time.Time) bool {
+// hasGracePeriodExpired reports whether senderGracePeriod has passed since start. The first call
+// sets start.
+func hasGracePeriodExpired(start *time.Time) bool {
 	if start.IsZero() {
 		*start = time.Now()
 	}
-	return time.Since(*start) >= lenience
+	return time.Since(*start) >= senderGracePeriod
 }

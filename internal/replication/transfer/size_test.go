@@ -14,32 +14,32 @@ import (
 	"unkai/internal/replication/transfer"
 )
 
-// counted is what the movers say that their nodes hold of a bucket: the most, and how many
-// have said that they have not counted.
-func (g *growing) counted(t *testing.T) (most map[unkai.Bucket]int64, not int) {
+// reportedSizes returns the largest size that a migrator reports for each bucket, and the number of
+// reports of an unknown size.
+func (g *growingCluster) reportedSizes(t *testing.T) (sizes map[unkai.Bucket]int64, unknown int) {
 	t.Helper()
-	most = map[unkai.Bucket]int64{}
+	sizes = map[unkai.Bucket]int64{}
 	for _, m := range g.Migrators[:3] {
-		buckets, held := m.TransferredBuckets()
+		buckets, bytes := m.TransferredBuckets()
 		for i, b := range buckets {
-			if held[i] < 0 {
-				not++
+			if bytes[i] < 0 {
+				unknown++
 			}
-			most[b] = max(most[b], held[i])
+			sizes[b] = max(sizes[b], bytes[i])
 		}
 	}
-	return most, not
+	return sizes, unknown
 }
 
-// What was sent is counted once more when a mover that has forgotten so finds it there
-// already; who only looked after another one says that it has not counted.
-func TestWhatIsThereAlreadyIsCounted(t *testing.T) {
-	grow(t, 500, func(t *testing.T, g *growing) {
+// After a restart, the preferred sender measures a bucket that it has already sent. The other
+// replicas report an unknown size.
+func TestSizeIsReportedAfterRestart(t *testing.T) {
+	withGrowingCluster(t, 500, func(t *testing.T, g *growingCluster) {
 		g.StartAttach(t)
 		g.RunMigrators(t, 3*time.Second)
-		before, not := g.counted(t)
-		if not != 2*len(g.MigratingBuckets()) || len(before) != len(g.MigratingBuckets()) {
-			t.Fatalf("of %d buckets two replicas have not counted, and it is %d", len(g.MigratingBuckets()), not)
+		before, unknown := g.reportedSizes(t)
+		if unknown != 2*len(g.MigratingBuckets()) || len(before) != len(g.MigratingBuckets()) {
+			t.Fatalf("want two unknown sizes for each of %d buckets, got %d", len(g.MigratingBuckets()), unknown)
 		}
 		for b, n := range before {
 			want := int64(0)
@@ -50,14 +50,14 @@ func TestWhatIsThereAlreadyIsCounted(t *testing.T) {
 				want += int64(len(e.Key) + len(e.Record.Item.Value))
 			}
 			if n != want || n == 0 {
-				t.Errorf("bucket %d: %d bytes were counted, and it holds %d", b, n, want)
+				t.Errorf("bucket %d: got %d bytes, want %d", b, n, want)
 			}
 		}
-		for i, n := range g.Nodes { // as after a crash of all
+		for i, n := range g.Nodes { // simulate a crash of all nodes
 			g.Migrators[i] = &transfer.Migrator{Client: n.Client, Buckets: n.Local}
 		}
 		g.RunMigrators(t, 3*time.Second)
-		after, _ := g.counted(t)
+		after, _ := g.reportedSizes(t)
 		for b, n := range before {
 			if after[b] != n {
 				t.Errorf("bucket %d: %d bytes after a crash, %d before", b, after[b], n)
@@ -66,10 +66,10 @@ func TestWhatIsThereAlreadyIsCounted(t *testing.T) {
 	})
 }
 
-// Who sends how much is what the plan says, also when those who join cannot take it over
-// at first, and so is how long it takes at a throttle.
-func TestThePlanIsHowItIsSent(t *testing.T) {
-	grow(t, 0, func(t *testing.T, g *growing) {
+// The plan predicts the bytes that each node sends and the throttled duration, even if the receiver
+// fails at first.
+func TestTransferMatchesPlan(t *testing.T) {
+	withGrowingCluster(t, 0, func(t *testing.T, g *growingCluster) {
 		const keys, each, throttle = 2000, 1000, 10_000
 		for i := range keys {
 			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
@@ -96,31 +96,31 @@ func TestThePlanIsHowItIsSent(t *testing.T) {
 		}
 		g.SetTopology(t, top)
 		ctx, cancel := context.WithCancel(t.Context())
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		for _, m := range g.Migrators {
-			all.Go(func() { m.Run(ctx) })
+			wg.Go(func() { m.Run(ctx) })
 		}
-		g.Nodes[3].DropsBucketRPCs.Store(true) // it has not heard of anything yet
+		g.Nodes[3].DropsBucketRPCs.Store(true) // as if it had not seen the new topology yet
 		time.Sleep(700 * time.Millisecond)
 		g.Nodes[3].DropsBucketRPCs.Store(false)
-		began := time.Now()
-		for g.CheckTransferred(t) < 3 && time.Since(began) < time.Hour {
+		start := time.Now()
+		for g.CheckTransferred(t) < 3 && time.Since(start) < time.Hour {
 			time.Sleep(time.Second)
 		}
-		took := time.Since(began)
+		took := time.Since(start)
 		cancel()
-		all.Wait()
+		wg.Wait()
 		if want := time.Duration(plan.ExpectedMillis) * time.Millisecond; math.Abs(float64(took-want)) > 0.2*float64(want) {
-			t.Errorf("it took %v, and the plan says %v", took, want)
+			t.Errorf("transfer took %v, want about %v", took, want)
 		}
-		said := map[unkai.NodeID]int64{}
+		planned := map[unkai.NodeID]int64{}
 		for _, f := range plan.Transfers {
-			said[f.From] += f.Size.Bytes
+			planned[f.From] += f.Size.Bytes
 		}
 		for _, n := range g.Nodes {
 			got := n.Counters.Sent.Load() * (each + 7)
-			if math.Abs(float64(got-said[n.ID])) > 0.2*float64(said[n.ID]) {
-				t.Errorf("node %v has sent %d bytes, and the plan says %d", n.ID, got, said[n.ID])
+			if math.Abs(float64(got-planned[n.ID])) > 0.2*float64(planned[n.ID]) {
+				t.Errorf("node %v sent %d bytes, want about %d", n.ID, got, planned[n.ID])
 			}
 		}
 		t.Logf("it took %v; %+v", took, plan.Transfers)

@@ -1,0 +1,206 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/wait"
+)
+
+// maxLevel is the deepest Merkle tree level that can be requested. Its digests take 512 KiB.
+const maxLevel = 16
+
+// replicaDigests holds one level of the Merkle tree of each member of a migrating bucket. The
+// digests cover only durable data.
+type replicaDigests struct {
+	route   *topology.Route
+	self    int
+	level   int
+	digests [][]uint64 // by member; nil if it is unreachable or returned none
+	// levels holds each member's level until all digests are folded to the same one.
+	levels []int
+}
+
+// matchingMembers returns the members whose digest of tree node n equals the local one.
+func (s *replicaDigests) matchingMembers(n uint32) (m quorum.Mask) {
+	for i, digests := range s.digests {
+		if digests != nil && digests[n] == s.digests[s.self][n] {
+			m = m.With(i)
+		}
+	}
+	return m
+}
+
+// foldDigests turns the digests of a level into those of its parent level, in place.
+func foldDigests(digests []uint64) []uint64 {
+	for i := range len(digests) / 2 {
+		digests[i] = digests[2*i] + digests[2*i+1]
+	}
+	return digests[:len(digests)/2]
+}
+
+func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *replicaDigests {
+	n := len(route.Members)
+	return &replicaDigests{route: route, self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n)}
+}
+
+// collectDigests returns the digests of this node and of the selected members that are reachable. A
+// failed call is an error only for a member of the joining set, because a subset of the current
+// replicas may be enough.
+func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int) (*replicaDigests, error) {
+	return m.collectMissingDigests(ctx, b, route, selected, level, nil)
+}
+
+// collectMissingDigests is like collectDigests, but reuses the cached digests that are at the
+// requested level. Coarser ones are fetched again: a tree that was folded while nearly empty can
+// now provide a deeper level.
+func (m *Migrator) collectMissingDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests) (*replicaDigests, error) {
+	s := newReplicaDigests(m.Self, route, level)
+	levels := s.levels
+	errs := bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) (err error) {
+		switch {
+		case i == s.self:
+			levels[i], s.digests[i], err = m.localDigests(ctx, b, level)
+		case cached != nil && cached.digests[i] != nil && cached.levels[i] == level:
+			levels[i], s.digests[i] = cached.levels[i], cached.digests[i]
+		case id != 0 && selected.Has(i) && m.Reachable(id):
+			levels[i], s.digests[i], err = m.fetchDigests(ctx, id, b, route.Epoch, level)
+		}
+		return err
+	})
+	for i, err := range errs {
+		if err != nil && (i == s.self || route.Write.Joining.Members.Has(i)) {
+			return nil, err
+		}
+		if s.digests[i] != nil {
+			s.level = min(s.level, levels[i])
+		}
+	}
+	for i := range s.digests {
+		for s.digests[i] != nil && levels[i] > s.level {
+			s.digests[i] = foldDigests(s.digests[i])
+			levels[i]--
+		}
+	}
+	return s, nil
+}
+
+func (m *Migrator) fetchDigests(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int) (int, []uint64, error) {
+	in, err := bucketrpc.CheckResponse(m.Call(ctx, to, append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level))))
+	if err != nil {
+		return 0, nil, err
+	}
+	return readDigests(in, level)
+}
+
+// noDigests replaces the level in a message that requests or carries no digests.
+const noDigests = 0xff
+
+func appendDigests(b []byte, level int, digests []uint64) []byte {
+	b = wire.AppendU32(append(slices.Grow(b, 5+8*len(digests)), byte(level)), uint32(len(digests)))
+	for _, s := range digests {
+		b = wire.AppendU64(b, s)
+	}
+	return b
+}
+
+// readDigests decodes the digests that end a message, and returns their level. That level must not
+// be deeper than the requested one.
+func readDigests(in *wire.Reader, level int) (int, []uint64, error) {
+	actualLevel := int(in.U8())
+	digests := make([]uint64, in.ListLen(8, 1<<maxLevel))
+	for i := range digests {
+		digests[i] = in.U64()
+	}
+	if err := in.Finish(); err != nil || actualLevel > level || len(digests) != 1<<actualLevel {
+		return 0, nil, errors.Join(wire.ErrMalformed, err)
+	}
+	return actualLevel, digests, nil
+}
+
+// readMember decodes a member's digests from a MsgTransfer response, if it has any.
+func (s *replicaDigests) readMember(member int, in *wire.Reader) (err error) {
+	if in.Len() == 1 && in.U8() == noDigests {
+		return nil
+	}
+	s.levels[member], s.digests[member], err = readDigests(in, s.level)
+	return err
+}
+
+func (m *Migrator) handleLevelDigests(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	level := int(in.U8())
+	if err := in.Finish(); err != nil || level > maxLevel {
+		return nil, errors.Join(wire.ErrMalformed, err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), rebuildTimeout)
+	defer cancel()
+	actualLevel, digests, err := m.localDigests(ctx, b, level)
+	if err != nil {
+		return nil, err
+	}
+	return appendDigests([]byte{byte(bucketrpc.StatusOK)}, actualLevel, digests), nil
+}
+
+const (
+	// rebuildTimeout limits the rebuild of a Merkle tree for a MsgLevelDigests request.
+	rebuildTimeout = 2 * time.Second
+	// rebuildPollInterval is how often ensureTree checks whether a concurrent rebuild has finished.
+	rebuildPollInterval = time.Millisecond
+)
+
+// ensureTree returns the state of a bucket's Merkle tree, building the tree if needed. It also
+// deepens the tree to level if the bucket is small enough for that to be cheap: a new replica
+// starts nearly empty but is about to receive many records.
+func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
+	for {
+		tree := m.Replica.TreeInfo(b)
+		if tree.Built && (tree.Depth >= level || tree.Records > 8<<level) {
+			return tree, nil
+		}
+		if err := m.Replica.RebuildTreeToDepth(ctx, b, level); err != nil {
+			return tree, err
+		}
+		if tree = m.Replica.TreeInfo(b); tree.Built {
+			return tree, nil
+		}
+		if wait.Sleep(ctx, rebuildPollInterval) != nil { // another goroutine is rebuilding the tree
+			return tree, ctx.Err()
+		}
+	}
+}
+
+// localDigests returns the digests of the local tree at level, or at its deepest level, once the
+// data that they cover is durable.
+func (m *Migrator) localDigests(ctx context.Context, b unkai.Bucket, level int) (int, []uint64, error) {
+	if _, err := m.ensureTree(ctx, b, level); err != nil {
+		return 0, nil, err
+	}
+	for ; level >= 0; level-- {
+		if digests, ok := m.Replica.AppendDigests(nil, b, level, nodesAtLevel(level)); ok {
+			if !slices.ContainsFunc(digests, func(s uint64) bool { return s != 0 }) {
+				return level, digests, nil // an empty bucket needs no fsync
+			}
+			return level, digests, m.Replica.Sync()
+		}
+	}
+	return 0, nil, bucketrpc.ErrReplicaNotReady
+}
+
+func nodesAtLevel(level int) iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		for n := range uint32(1) << level {
+			if !yield(n) {
+				return
+			}
+		}
+	}
+}

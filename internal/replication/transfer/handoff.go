@@ -1,0 +1,85 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+// handOffBucket stores hints for the always-writable records of a bucket that is about to be
+// dropped. With W=1 this node may have the only copy of the latest writes. Records whose Merkle
+// tree node matches that of a reachable replica are skipped.
+func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
+	tree, err := m.ensureTree(ctx, b, 0)
+	if err != nil || tree.Records == 0 {
+		return err
+	}
+	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.Reachable(id) })
+	if reachable < 0 {
+		return errUnreachable
+	}
+	level, remote, err := m.fetchDigests(ctx, route.Members[reachable], b, route.Epoch, min(tree.Depth, maxLevel))
+	if err != nil {
+		return err
+	}
+	_, local, err := m.localDigests(ctx, b, level)
+	if err != nil {
+		return err
+	}
+	for len(remote) > len(local) {
+		remote = foldDigests(remote)
+		level--
+	}
+	var hintErr error
+	bucketBits := m.bucketBits()
+	err = m.Replica.ScanEventual(b, func(e *store.Entry) bool {
+		if n := merkle.NodeIndex(e.Hash, bucketBits, level); local[n] != remote[n] {
+			hintErr = m.StoreHint(b, route.Epoch, e)
+		}
+		return hintErr == nil
+	})
+	if err == nil {
+		err = hintErr
+	}
+	if err != nil {
+		return fmt.Errorf("hand off always-writable keys: %w", err)
+	}
+	return nil
+}
+
+// sendWatermark sends the watermark of the bucket's always-writable keys to the new replicas. They
+// must already have all the records that it covers.
+func (c *sender) sendWatermark(ctx context.Context) error {
+	w := c.Replica.Watermark(c.bucket)
+	if w == (unkai.Watermark{}) {
+		return nil
+	}
+	request := wire.AppendU16(wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgWatermark, c.bucket, c.route.Epoch), w.Counter), uint16(w.Seat))
+	for i, id := range c.route.Members {
+		if !newReplicas(c.route).Has(i) || id == c.Self {
+			continue
+		}
+		if in, err := bucketrpc.CheckResponse(c.Call(ctx, id, request)); err != nil || in.Len() > 0 {
+			return fmt.Errorf("send the watermark: %w", errUnreachable)
+		}
+	}
+	return nil
+}
+
+func (m *Migrator) handleWatermark(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	w := unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())}
+	if err := in.Finish(); err != nil {
+		return nil, err
+	}
+	if err := m.Replica.SetWatermark(b, w); err != nil {
+		return nil, err
+	}
+	return []byte{byte(bucketrpc.StatusOK)}, nil
+}

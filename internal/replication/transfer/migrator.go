@@ -1,0 +1,240 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"math/bits"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+// Migrator transfers the migrating buckets of which this node is a current replica, and drops the
+// buckets that the node no longer stores. Set the exported fields, then call Run.
+type Migrator struct {
+	*bucketrpc.Client
+	// Buckets is the local replica.
+	Buckets LocalBuckets
+	// StoreHint stores the record of an always-writable key as a hint for the bucket's replicas.
+	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
+
+	once    sync.Once
+	changed wait.Signal    // the topology changed
+	ended   wait.Signal    // a sender goroutine ended
+	running sync.WaitGroup // the sender goroutines
+	limiter throttle.RateLimiter
+
+	mu      sync.Mutex
+	states  []bucketState // by bucket; nil until the first pass
+	sending int           // the number of buckets being sent
+	// The number of failed transfers and the last error since logFailures last ran.
+	failures     int
+	lastErr      error
+	records      atomic.Int64
+	compressor   compressor
+	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) // replaces transferBucket if set
+}
+
+// LocalBuckets is the part of the local replica that manages whole buckets.
+type LocalBuckets interface {
+	// WaitForInFlight waits for the requests that were admitted under an earlier topology.
+	WaitForInFlight()
+	// Drop deletes the local copy of a bucket of which the node is not a replica.
+	Drop(b unkai.Bucket) error
+}
+
+const (
+	// maxClusterTransfers is the number of buckets that all nodes together send concurrently, so
+	// that some are read while others wait for the receiver's disk. A receiver cannot serve many
+	// more requests at a time.
+	maxClusterTransfers = 48
+	// While transfers are running here or on another replica, the interval between passes doubles
+	// from minPollInterval to maxPollInterval.
+	minPollInterval = 20 * time.Millisecond
+	maxPollInterval = 160 * time.Millisecond
+	// maxRetryInterval caps the backoff after a failure, which starts at minPollInterval.
+	maxRetryInterval = time.Second
+	// idlePollInterval is the interval between passes when there is no known work.
+	idlePollInterval = 10 * maxRetryInterval
+	// senderGracePeriod is how long other replicas wait for a preferred sender that cannot send
+	// yet. Usually the sender or a receiver has just not seen the new topology. Without the wait,
+	// the choice of sender would be random.
+	senderGracePeriod = time.Second
+)
+
+func (m *Migrator) init() {
+	m.once.Do(func() { m.changed, m.ended = wait.NewSignal(), wait.NewSignal() })
+}
+
+// NotifyChange signals that the topology has changed. It does not block.
+func (m *Migrator) NotifyChange() {
+	m.init()
+	m.changed.Notify()
+}
+
+// TransferredRecords returns the number of records sent, or replicated by a CASPaxos round, since
+// startup.
+func (m *Migrator) TransferredRecords() int64 { return m.records.Load() }
+
+// unknownSize is the size reported for a bucket that this node did not measure, usually because
+// another replica had already sent it.
+const unknownSize = -1
+
+// TransferredBuckets returns the buckets that this node has transferred in their current migration,
+// and the local size of each. A negative size means unknown.
+func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) {
+	top := m.Topology()
+	for b := range top.Buckets {
+		bucket := unkai.Bucket(b)
+		r := top.Route(bucket)
+		if !r.Joining {
+			continue
+		}
+		if s := m.migrationOf(bucket, r.ChangedEpoch); s.transferred {
+			buckets, bytes = append(buckets, bucket), append(bytes, s.bytes)
+		}
+	}
+	return buckets, bytes
+}
+
+// transferBucket sends a bucket's records, minimum ballot and watermark for the migration that
+// started in startEpoch. It returns the size of the local copy.
+func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
+	top := m.Topology()
+	route := top.Route(b)
+	if _, err := m.jobRateLimit(b, startEpoch); err != nil {
+		return 0, err
+	}
+	if route.ChangedEpoch != startEpoch || !slices.Contains(route.CurrentReplicas(), m.Self) {
+		return 0, errStopped
+	}
+	rateLimit := func() (int64, error) { return m.jobRateLimit(b, startEpoch) }
+	c := &sender{
+		Migrator: m, bucket: b, route: route, hashSkip: m.bucketBits(), rateLimit: rateLimit,
+		waitForQuota: func(ctx context.Context, n int) error {
+			// Refund bytes that are not sent, or they would delay the job when it resumes.
+			if err := m.WaitForThrottle(ctx, n); err != nil {
+				m.Throttle.Refund(n)
+				return err
+			}
+			err := m.limiter.Wait(ctx, n, rateLimit)
+			if err != nil {
+				m.limiter.Refund(n)
+			}
+			return err
+		},
+	}
+	if err = c.transferRecords(ctx); err == nil {
+		err = c.sendMinBallot(ctx)
+	}
+	if err == nil {
+		err = c.sendWatermark(ctx)
+	}
+	m.records.Add(c.recordsSent)
+	return c.bytes, err
+}
+
+// bucketBits returns the number of hash bits that select the bucket.
+func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }
+
+// IsPending reports whether this node still has to send a bucket and has not been failing for
+// senderGracePeriod.
+func (m *Migrator) IsPending(b unkai.Bucket) bool {
+	r := m.Topology().Route(b)
+	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
+		return false
+	}
+	s := m.migrationOf(b, r.ChangedEpoch)
+	return !s.transferred && !s.stuck
+}
+
+var errStopped = errors.New("the job is paused or the bucket is no longer migrating")
+
+// jobRateLimit returns the job's throttle in bytes per second, or 0 for no limit. It returns
+// errStopped if the bucket must not be sent now.
+func (m *Migrator) jobRateLimit(b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) {
+	top := m.Topology()
+	if r := top.Route(b); !r.Joining || r.ChangedEpoch != startEpoch || top.Job != nil && top.Job.Paused {
+		return 0, errStopped
+	}
+	return top.Throttle, nil
+}
+
+// dropUnownedBuckets drops the buckets of which this node is not a replica. It may have stored them
+// under an earlier topology or before a restart.
+func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topology) {
+	m.mu.Lock()
+	if m.states == nil {
+		m.states = make([]bucketState, top.Buckets)
+	}
+	m.mu.Unlock()
+	if top.HasNamespaces() {
+		m.Buckets.WaitForInFlight() // so that the handoff includes writes admitted earlier
+	}
+	for b := range top.Buckets {
+		r := top.Route(unkai.Bucket(b))
+		// Compare epochs: the node may have been a replica in a topology that the Migrator never
+		// saw.
+		if slices.Contains(r.Members, m.Self) || m.states[b].droppedEpoch == r.ChangedEpoch {
+			continue
+		}
+		var err error
+		if top.HasNamespaces() && m.StoreHint != nil {
+			err = m.handOffBucket(ctx, unkai.Bucket(b), r)
+		}
+		if err == nil {
+			err = m.Buckets.Drop(unkai.Bucket(b))
+		}
+		if err != nil {
+			m.Log.Warn("failed to drop a bucket that moved to other nodes; retrying", "bucket", b, "err", err)
+			continue
+		}
+		m.mu.Lock()
+		m.states[b].droppedEpoch = r.ChangedEpoch
+		m.mu.Unlock()
+	}
+}
+
+// isIdle reports whether no bucket is migrating or waiting to be dropped. Only a topology change
+// can then create work.
+func (m *Migrator) isIdle() bool {
+	top := m.Topology()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for b := range top.Buckets {
+		r := top.Route(unkai.Bucket(b))
+		if r.Joining || !slices.Contains(r.Members, m.Self) && m.states[b].droppedEpoch != r.ChangedEpoch {
+			return false
+		}
+	}
+	return m.states != nil
+}
+
+// DroppedBuckets returns the buckets that the topology expects this node to delete and that it has
+// deleted.
+func (m *Migrator) DroppedBuckets() (out []unkai.Bucket) {
+	top := m.Topology()
+	self, ok := top.Node(m.Self)
+	if !ok {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.states == nil {
+		return nil
+	}
+	for _, b := range top.PendingDeletes(self.Seat) {
+		if m.states[b].droppedEpoch == top.Route(b).ChangedEpoch {
+			out = append(out, b)
+		}
+	}
+	return out
+}

@@ -1,0 +1,91 @@
+package transfer_test
+
+import (
+	"bytes"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/nodetest"
+	"unkai/internal/store"
+)
+
+// A quorum of the joining set is not enough. A bucket is not transferred until the new replica has
+// it, whether that replica is down from the start, fails halfway or returns empty.
+func TestTransferRequiresNewReplica(t *testing.T) {
+	for name, after := range map[string]int64{"down from the start": 0, "dies halfway": 40} {
+		t.Run(name, func(t *testing.T) {
+			withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
+				g.StartAttach(t)
+				newReplica := g.Nodes[3]
+				newReplica.Unreachable.Store(after == 0)
+				var installed atomic.Int64
+				newReplica.Engine.(*hookedEngine).onWrite = func(*store.Write) {
+					if installed.Add(1) == after {
+						newReplica.Unreachable.Store(true)
+					}
+				}
+				g.RunMigrators(t, 5*time.Second)
+				if !newReplica.Unreachable.Load() {
+					t.Fatalf("the new replica installed %d records and never failed", installed.Load())
+				}
+				g.checkNewReplicaComplete(t)
+				newReplica.Unreachable.Store(false)
+				g.RunMigrators(t, 5*time.Second)
+				if finished := g.CheckTransferred(t); finished != 3 {
+					t.Errorf("%d of 3 replicas have transferred everything after the new replica returned", finished)
+				}
+				g.checkNewReplicaComplete(t)
+			})
+		})
+	}
+}
+
+// Writes during the new replica's downtime are chosen without it, so a round does not rewrite them.
+// They must still be sent before the bucket counts as transferred.
+func TestNewReplicaReceivesMissedWrites(t *testing.T) {
+	withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
+		g.StartAttach(t)
+		newReplica := g.Nodes[3]
+		for _, when := range []string{"before anything was sent", "when all was"} {
+			newReplica.Unreachable.Store(true)
+			for i := range 100 {
+				nodetest.RunOps(g.Nodes[i%3].Coordinator,
+					unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte(when)},
+					unkai.Op{Kind: unkai.Delete, Key: key(100 + i)},
+					unkai.Op{Kind: unkai.Set, Key: fmt.Append(key(i), when), Value: []byte("new")})
+			}
+			g.RunMigrators(t, 2*time.Second)
+			newReplica.Unreachable.Store(false)
+			g.RunMigrators(t, 5*time.Second)
+			if finished := g.CheckTransferred(t); finished != 3 {
+				t.Errorf("%s: %d of 3 replicas have transferred everything", when, finished)
+			}
+			g.checkNewReplicaComplete(t)
+		}
+	})
+}
+
+// checkNewReplicaComplete checks that the new replica has every record of the transferred buckets.
+// Its ballot may be lower, because rounds by several replicas propose the same value again.
+func (g *growingCluster) checkNewReplicaComplete(t *testing.T) {
+	t.Helper()
+	for i, m := range g.Migrators[:3] {
+		buckets, _ := m.TransferredBuckets()
+		for _, b := range buckets {
+			for e, err := range g.Nodes[i].Engine.Scan(b) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				f, _, err := g.Nodes[3].Local.Get(b, e.Hash, e.Key, nil)
+				has := err == nil && (f.Record.Ballot >= e.Record.Ballot || f.Record.Epoch == e.Record.Epoch &&
+					f.Record.Tombstone == e.Record.Tombstone && bytes.Equal(f.Record.Item.Value, e.Record.Item.Value))
+				if !has {
+					t.Errorf("node %d has transferred bucket %d, but the new replica lacks %q", i+1, b, e.Key)
+				}
+			}
+		}
+	}
+}

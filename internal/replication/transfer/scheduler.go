@@ -1,0 +1,203 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/wait"
+)
+
+// Run transfers and drops buckets until the context ends.
+func (m *Migrator) Run(ctx context.Context) {
+	m.init()
+	defer m.running.Wait()
+	for interval := minPollInterval; ctx.Err() == nil; {
+		pending := m.runPass(ctx)
+		switch failed, busy := m.logFailures(); {
+		case pending || busy:
+			interval = min(2*interval, maxPollInterval)
+		case failed:
+			interval = min(2*interval, maxRetryInterval)
+		case m.isIdle():
+			interval = idlePollInterval
+		default:
+			interval = maxRetryInterval
+		}
+		tick := time.NewTimer(interval)
+		select {
+		case <-ctx.Done():
+			tick.Stop()
+			return
+		case <-m.changed:
+			tick.Stop()
+			interval = minPollInterval
+		case <-tick.C:
+		}
+	}
+}
+
+// transferTask is a migrating bucket of which this node is a current replica.
+type transferTask struct {
+	bucket     unkai.Bucket
+	startEpoch unkai.Epoch
+	rank       int // this node's position among the replicas; 0 sends first
+}
+
+// runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
+// them, because a receiver may be slow while other buckets start migrating. It reports whether some
+// buckets are waiting for another replica to send them.
+func (m *Migrator) runPass(ctx context.Context) (pending bool) {
+	m.init()
+	top := m.Topology()
+	m.dropUnownedBuckets(ctx, top)
+	if top.Job != nil && top.Job.Paused {
+		return false
+	}
+	todo := m.collectTasks(top)
+	if len(todo) == 0 {
+		return false
+	}
+	// Start with the buckets that this node coordinates. The other replicas wait for those, and
+	// then usually find nothing left to send.
+	slices.SortStableFunc(todo, func(a, b transferTask) int { return a.rank - b.rank })
+	m.Buckets.WaitForInFlight()
+	own := 0
+	for own < len(todo) && todo[own].rank == 0 {
+		own++
+	}
+	if !m.startTransfers(ctx, todo[:own]) {
+		return false
+	}
+	others := todo[own:]
+	if m.testTransfer == nil && len(others) > 0 { // most of these wait for their preferred sender
+		top = m.Topology()
+		ready := m.skipPendingElsewhere(ctx, top, others)
+		pending = len(ready) < len(others)
+		others = m.skipUpToDate(ctx, top, ready)
+	}
+	m.startTransfers(ctx, others)
+	return pending
+}
+
+// collectTasks returns the migrating buckets that are not transferred, being sent or in backoff. A
+// transferred bucket is included again if a new replica is unreachable, because that replica misses
+// client writes.
+func (m *Migrator) collectTasks(top *topology.Topology) (todo []transferTask) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for b := range top.Buckets {
+		bucket := unkai.Bucket(b)
+		r := top.Route(bucket)
+		if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
+			continue
+		}
+		s := &m.states[b]
+		if s.sending {
+			continue
+		}
+		if s.startEpoch != r.ChangedEpoch {
+			s.migration = migration{startEpoch: r.ChangedEpoch, backoff: wait.Backoff{Min: minPollInterval, Max: maxRetryInterval}}
+		}
+		if time.Now().Before(s.retryAt) {
+			continue
+		}
+		if m.testTransfer == nil && m.hasUnreachableNewReplica(r) {
+			s.transferred = false
+		}
+		if !s.transferred {
+			todo = append(todo, transferTask{bucket, r.ChangedEpoch, slices.Index(r.Members, m.Self)})
+		}
+	}
+	return todo
+}
+
+// startTransfers starts a goroutine for each task as slots become free. It returns false if the job
+// is paused or the context has ended.
+func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool {
+	top := m.Topology()
+	for _, d := range todo {
+		if !m.acquireSlot(ctx, d.bucket) {
+			return false
+		}
+		if latest := m.Topology(); latest != top {
+			top = latest // other buckets have switched; this one may still be migrating
+			m.dropUnownedBuckets(ctx, top)
+		}
+		if ctx.Err() != nil || top.Job != nil && top.Job.Paused {
+			m.releaseSlot(d.bucket)
+			return false
+		}
+		m.running.Go(func() {
+			defer m.releaseSlot(d.bucket)
+			m.attemptTransfer(ctx, d.bucket, d.startEpoch)
+		})
+	}
+	return true
+}
+
+// acquireSlot waits for a free transfer slot and marks the bucket as being sent. It returns false
+// if the context ends first.
+func (m *Migrator) acquireSlot(ctx context.Context, b unkai.Bucket) bool {
+	for {
+		m.mu.Lock()
+		free := m.sending < max(2, maxClusterTransfers/max(1, len(m.Topology().Nodes)-1))
+		if free {
+			m.states[b].sending = true
+			m.sending++
+		}
+		m.mu.Unlock()
+		if free {
+			return true
+		}
+		select {
+		case <-m.ended:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (m *Migrator) releaseSlot(b unkai.Bucket) {
+	m.mu.Lock()
+	m.states[b].sending = false
+	m.sending--
+	m.mu.Unlock()
+	m.ended.Notify()
+}
+
+// attemptTransfer tries once to send a bucket and records the outcome.
+func (m *Migrator) attemptTransfer(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) {
+	send := m.testTransfer
+	if send == nil {
+		send = m.transferBucket
+	}
+	bytes, err := send(ctx, b, startEpoch)
+	if err == nil {
+		m.markTransferred(b, bytes)
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := &m.states[b]
+	s.retryAt, s.stuck = time.Now().Add(s.backoff.Next()), hasGracePeriodExpired(&s.failingSince)
+	m.failures++
+	m.lastErr = fmt.Errorf("bucket %d: %w", b, err)
+}
+
+// logFailures logs the failures since the last call in one line, since there may be thousands. It
+// reports whether there were any, and whether a transfer is running.
+func (m *Migrator) logFailures() (failed, busy bool) {
+	m.mu.Lock()
+	n, lastErr := m.failures, m.lastErr
+	m.failures, m.lastErr = 0, nil
+	busy = m.sending > 0
+	m.mu.Unlock()
+	if n > 0 {
+		m.Log.Debug("failed to send buckets to their new replicas; retrying", "buckets", n, "one", lastErr)
+	}
+	return n > 0, busy
+}

@@ -1,0 +1,47 @@
+package transfer
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// stopCheckInterval is how often a throttled sender checks whether its job has stopped.
+const stopCheckInterval = 100 * time.Millisecond
+
+// waitToSend blocks until the throttle allows bytes more. It fails early if the job is paused or
+// cancelled, so that a stopped job does not delay other traffic. Callers wait before they send,
+// because many buckets start migrating together and their first messages would form a burst.
+func (c *sender) waitToSend(ctx context.Context, bytes int) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	done := make(chan struct{})
+	defer close(done)
+	watcher.Go(func() {
+		for {
+			if _, err := c.rateLimit(); err != nil {
+				cancel(err)
+				return
+			}
+			select {
+			case <-done:
+				return
+			case <-time.After(stopCheckInterval):
+			}
+		}
+	})
+	err := c.waitForQuota(ctx, bytes)
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return err
+}
+
+// recordResponse reports a receiver's response to the throttle, if there is one.
+func (m *Migrator) recordResponse(latency time.Duration, rejected bool) {
+	if m.Throttle != nil {
+		m.Throttle.RecordResponse(latency, rejected)
+	}
+}
