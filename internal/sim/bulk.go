@@ -7,37 +7,37 @@ import (
 
 var _ store.BulkWriter = (*Engine)(nil)
 
-// WriteNew implements store.Bulk, as little as that asks for: each record becomes durable
-// at a time of its own, and a crash leaves any of them.
-func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, left []int, w *store.Write) []int {
+// WriteNew implements store.BulkWriter with the weakest behavior allowed: each record becomes
+// durable separately, and a crash may keep any subset.
+func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	e.mu.Lock()
-	told := &teller{w: w, open: 1}
+	waiter := &writeWaiter{w: w, remaining: 1}
 	for i := range entries {
-		t := &entries[i]
-		if !e.fits(b, t) {
-			left = append(left, i)
+		entry := &entries[i]
+		if !e.canWriteNew(b, entry) {
+			skipped = append(skipped, i)
 			continue
 		}
-		if told.open == 1 {
-			told.order = newTeller(w, t.Key, t.Record.Promise, 0).order
+		if waiter.remaining == 1 {
+			waiter.order = newWriteWaiter(w, entry.Key, entry.Record.Promise, 0).order
 		}
-		told.open++
-		e.put(b, t.Hash, string(t.Key), t.Record, mark{}, told, true)
+		waiter.remaining++
+		e.putRecord(b, entry.Hash, string(entry.Key), entry.Record, accessInfo{}, waiter, true)
 	}
-	told.open--
-	none := told.open == 0
+	waiter.remaining--
+	nothingWritten := waiter.remaining == 0
 	e.mu.Unlock()
-	if none {
-		tell(w, nil)
+	if nothingWritten {
+		completeWrite(w, nil)
 	} else {
-		e.ran()
+		e.onBulkWrite()
 	}
-	return left
+	return skipped
 }
 
-// fits reports whether WriteNew writes a record. The lock is held.
-func (e *Engine) fits(b unkai.Bucket, t *store.Entry) bool {
-	was, known := e.now.bucket(b).records[string(t.Key)]
-	full := e.full && grows(&was.record, &t.Record)
-	return !known && !full && e.broken() == nil && t.Record.Validate() == nil && (!e.disk.Leaves || !e.oneOf(8, "leave", string(t.Key), t.Record.Ballot))
+// canWriteNew reports whether WriteNew writes entry instead of skipping it. e.mu must be held.
+func (e *Engine) canWriteNew(b unkai.Bucket, entry *store.Entry) bool {
+	old, known := e.applied.bucket(b).records[string(entry.Key)]
+	full := e.full && needsMoreSpace(&old.record, &entry.Record)
+	return !known && !full && e.checkAlive() == nil && entry.Record.Validate() == nil && (!e.disk.SkipSome || !e.isOneIn(8, "leave", string(entry.Key), entry.Record.Ballot))
 }

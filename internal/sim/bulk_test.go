@@ -11,7 +11,7 @@ import (
 	"unkai/internal/store"
 )
 
-// newKeys are records of so many keys.
+// newKeys returns n records at ballot b.
 func newKeys(n int, b unkai.Ballot) (all []store.Entry) {
 	for i := range n {
 		r := store.Record{Ballot: b, Promise: b, Epoch: 1, Item: unkai.Item{Value: []byte("v"), CAS: uint64(b)}}
@@ -20,32 +20,32 @@ func newKeys(n int, b unkai.Ballot) (all []store.Entry) {
 	return all
 }
 
-// What was written together is there after a loss of power if that was told before. Else any
-// of it may be, by itself; and what was written over one of it, only if that came before.
-func TestPowerCutInARun(t *testing.T) {
+// An acknowledged bulk write survives a crash. Of an unacknowledged one, any subset may survive.
+// Acknowledged overwrites of its records survive too.
+func TestCrashDuringBulkWrite(t *testing.T) {
 	const keys, first, second, other = 40, 1 << 20, 2 << 20, "other"
-	whole, part, overtaken := 0, 0, 0
+	complete, partial, overtaken := 0, 0, 0
 	for seed := range uint64(200) {
 		synctest.Test(t, func(t *testing.T) {
 			disk := &sim.Disk{}
 			e := sim.Open(disk, seed, nil)
-			told, later, beside := make(ended, 1), make(ended, keys), make(ended, 1)
+			bulkDone, overwritesDone, otherDone := make(writeResults, 1), make(writeResults, keys), make(writeResults, 1)
 			all := newKeys(keys, first)
-			if left := e.WriteNew(0, all, nil, &store.Write{Callback: told}); len(left) > 0 {
-				t.Fatal(left)
+			if skipped := e.WriteNew(0, all, nil, &store.Write{Callback: bulkDone}); len(skipped) > 0 {
+				t.Fatal(skipped)
 			}
 			for i := range all[:keys/2] {
 				x := &all[i]
 				r := x.Record
 				r.Ballot, r.Promise = second, second
-				e.Write(&store.Write{Hash: x.Hash, Key: x.Key, ExpectedBallot: first, ExpectedPromise: first, Record: r, Callback: later})
+				e.Write(&store.Write{Hash: x.Hash, Key: x.Key, ExpectedBallot: first, ExpectedPromise: first, Record: r, Callback: overwritesDone})
 			}
-			e.Write(&store.Write{Hash: keys, Key: []byte(other), Record: all[0].Record, Callback: beside})
+			e.Write(&store.Write{Hash: keys, Key: []byte(other), Record: all[0].Record, Callback: otherDone})
 			if f, err := e.Head(0, 0, all[0].Key); err != nil || !f.Unsynced {
-				t.Errorf("it is durable at once: %+v, %v", f, err)
+				t.Errorf("Head right after the write = %+v, %v, want Unsynced", f, err)
 			}
 			time.Sleep(time.Duration(seed) * 30 * time.Microsecond)
-			acknowledged, after, besides := len(told) > 0, len(later), len(beside) > 0
+			acknowledged, ackedOverwrites, otherAcked := len(bulkDone) > 0, len(overwritesDone), len(otherDone) > 0
 			e.Crash()
 			if err := e.Close(); err != nil {
 				t.Fatal(err)
@@ -57,7 +57,7 @@ func TestPowerCutInARun(t *testing.T) {
 					t.Error(err)
 				}
 			}()
-			there, replaced := 0, 0
+			present, replaced := 0, 0
 			for x, err := range e.Scan(0) {
 				if err != nil {
 					t.Fatal(err)
@@ -65,46 +65,45 @@ func TestPowerCutInARun(t *testing.T) {
 				if string(x.Key) == other {
 					continue
 				}
-				there++
+				present++
 				if x.Record.Ballot == second {
 					replaced++
 				}
 			}
-			if acknowledged && there < keys {
-				t.Errorf("seed %d: only %d of %d are there", seed, there, keys)
+			if acknowledged && present < keys {
+				t.Errorf("seed %d: only %d of %d acknowledged records survived", seed, present, keys)
 			}
-			if replaced < after {
-				t.Errorf("seed %d: %d of %d later ones are there", seed, replaced, after)
+			if replaced < ackedOverwrites {
+				t.Errorf("seed %d: only %d of %d acknowledged overwrites survived", seed, replaced, ackedOverwrites)
 			}
-			if there == keys {
-				whole++
+			if present == keys {
+				complete++
 			} else {
-				part++
+				partial++
 			}
-			if besides && !acknowledged {
+			if otherAcked && !acknowledged {
 				overtaken++
 			}
 		})
 	}
-	if whole == 0 || part == 0 || overtaken == 0 {
-		t.Errorf("all were there %d times, some %d, and a later write was durable before them %d times", whole, part, overtaken)
+	if complete == 0 || partial == 0 || overtaken == 0 {
+		t.Errorf("got %d complete, %d partial and %d overtaken bulk writes, want some of each", complete, partial, overtaken)
 	}
 }
 
-// An engine may leave out what it could write, and tells so.
-func TestRecordsAreLeftOut(t *testing.T) {
+func TestWriteNewReportsSkippedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := sim.Open(&sim.Disk{Leaves: true}, 1, nil)
-		told := make(ended, 1)
+		e := sim.Open(&sim.Disk{SkipSome: true}, 1, nil)
+		bulkDone := make(writeResults, 1)
 		all := newKeys(100, 1<<20)
-		left := e.WriteNew(0, all, nil, &store.Write{Callback: told})
-		if len(left) == 0 || len(left) > 50 {
-			t.Errorf("%d are left", len(left))
+		skipped := e.WriteNew(0, all, nil, &store.Write{Callback: bulkDone})
+		if len(skipped) == 0 || len(skipped) > 50 {
+			t.Errorf("%d records were skipped, want 1 to 50", len(skipped))
 		}
-		if err := <-told; err != nil {
+		if err := <-bulkDone; err != nil {
 			t.Error(err)
 		}
-		for _, i := range left {
+		for _, i := range skipped {
 			if f, err := e.Head(0, 0, all[i].Key); f.Record.Ballot != 0 || err != nil {
 				t.Errorf("%s was written: %+v, %v", all[i].Key, f, err)
 			}
@@ -116,21 +115,20 @@ func TestRecordsAreLeftOut(t *testing.T) {
 	})
 }
 
-// A barrier, and what is done to a bucket, come after what was written together before.
-func TestAfterARun(t *testing.T) {
+func TestBarrierAndDropFollowBulkWrite(t *testing.T) {
 	for seed := range uint64(50) {
 		synctest.Test(t, func(t *testing.T) {
 			e := sim.Open(&sim.Disk{}, seed, nil)
-			told, passed := make(ended, 2), make(ended, 1)
-			e.WriteNew(0, newKeys(40, 1<<20), nil, &store.Write{Callback: told})
+			bulkDone, passed := make(writeResults, 2), make(writeResults, 1)
+			e.WriteNew(0, newKeys(40, 1<<20), nil, &store.Write{Callback: bulkDone})
 			e.Barrier(&store.Write{Callback: passed})
 			if err := <-passed; err != nil {
 				t.Error(err)
 			}
-			if len(told) == 0 {
+			if len(bulkDone) == 0 {
 				t.Errorf("seed %d: a barrier did not wait", seed)
 			}
-			e.WriteNew(1, newKeys(40, 1<<20), nil, &store.Write{Callback: told})
+			e.WriteNew(1, newKeys(40, 1<<20), nil, &store.Write{Callback: bulkDone})
 			if err := e.DropBucket(1); err != nil {
 				t.Fatal(err)
 			}
@@ -141,7 +139,7 @@ func TestAfterARun(t *testing.T) {
 			}
 			e = sim.Open(d, seed, nil)
 			for x, err := range e.Scan(1) {
-				t.Fatalf("seed %d: %s is there after the bucket was dropped, %v", seed, x.Key, err)
+				t.Fatalf("seed %d: %s exists after the bucket was dropped, %v", seed, x.Key, err)
 			}
 			e.Crash()
 			if err := e.Close(); err != nil {

@@ -16,52 +16,52 @@ import (
 	"unkai/internal/peer"
 )
 
-// bus delivers everything that happens between nodes, one thing at a time: it
-// waits until all is still, puts what was sent meanwhile in an order that does
-// not depend on who came first, lets the seed decide when each arrives, and lets
-// the next thing happen. So one seed is one run, but for timers of nodes that are due at once.
+// bus is the event scheduler. It waits until all goroutines are blocked, sorts the newly submitted
+// events by content, lets the seed choose when each occurs, and runs the next event. A seed
+// therefore determines the run, except for node timers that fire at the same instant.
 type bus struct {
-	mu    sync.Mutex
-	fresh []*event      // sent since all was still
-	wake  chan struct{} // there are some
+	mu      sync.Mutex
+	pending []*event      // Submitted but not yet scheduled
+	wake    chan struct{} // Signals that pending is not empty
 
-	// The rest belongs to the goroutine in run.
-	rng   *rand.Rand
-	queue queue
-	count uint64 // events so far
-	done  uint64 // those of them that have happened
-	sent  uint64 // messages between nodes
-	trace uint64 // a hash over all of them
-	log   func(e *event)
-	watch func(e *event) // is shown each, when all is still after it
+	// Only the goroutine in run may use the remaining fields.
+	rng       *rand.Rand
+	queue     eventHeap
+	scheduled uint64 // Number of events scheduled
+	executed  uint64 // Number of events executed
+	messages  uint64 // Number of messages between nodes
+	trace     uint64 // Hash of all executed events
+	log       func(e *event)
+	onEvent   func(e *event) // Called after each event, once all goroutines are blocked
 }
 
-// event is something that happens at a moment.
+// event is an action at a point in virtual time.
 type event struct {
-	at   time.Time
-	seq  uint64 // in the order in which they were given their moment
-	name string
-	from unkai.NodeID
-	to   unkai.NodeID
-	kind peer.Kind
-	body []byte
-	of   uint64 // the question that an answer is to
-	do   func()
-	plan func(e *event) // of a fresh one: gives it its moment, or drops it
+	at         time.Time
+	seq        uint64 // Scheduling order; breaks ties in at
+	name       string
+	from       unkai.NodeID
+	to         unkai.NodeID
+	kind       peer.Kind
+	body       []byte
+	requestSeq uint64 // For a response, the seq of its request
+	do         func()
+	schedule   func(e *event) // Schedules or drops a submitted event
 }
 
-// collectEvery is how many events happen between two runs of the garbage
-// collector. Each leaves some kilobytes behind.
-const collectEvery = 1 << 13
+// gcInterval is the number of events between garbage collections. Each event leaves a few kilobytes
+// of garbage.
+const gcInterval = 1 << 13
 
 func newBus(seed uint64) *bus {
 	return &bus{wake: make(chan struct{}, 1), rng: rand.New(rand.NewPCG(seed, 0xb05))}
 }
 
-// send hands over an event from any goroutine. plan is run when all is still.
-func (b *bus) send(e *event) {
+// submitEvent queues e from any goroutine. The bus calls e.schedule once all goroutines are
+// blocked.
+func (b *bus) submitEvent(e *event) {
 	b.mu.Lock()
-	b.fresh = append(b.fresh, e)
+	b.pending = append(b.pending, e)
 	b.mu.Unlock()
 	select {
 	case b.wake <- struct{}{}:
@@ -69,37 +69,38 @@ func (b *bus) send(e *event) {
 	}
 }
 
-// after has something happen later; only for the goroutine in run.
-func (b *bus) after(d time.Duration, e *event) {
-	b.count++
-	e.at, e.seq = time.Now().Add(d), b.count
+// scheduleAfter schedules e to run after d. Only the bus goroutine may call it.
+func (b *bus) scheduleAfter(d time.Duration, e *event) {
+	b.scheduled++
+	e.at, e.seq = time.Now().Add(d), b.scheduled
 	heap.Push(&b.queue, e)
 }
 
-// collect plans what was sent.
-func (b *bus) collect() {
+// schedulePending schedules the submitted events in a deterministic order. The name is the first
+// sort key, so renaming a submitted event can change the run of a seed.
+func (b *bus) schedulePending() {
 	b.mu.Lock()
-	fresh := b.fresh
-	b.fresh = nil
+	pending := b.pending
+	b.pending = nil
 	b.mu.Unlock()
-	slices.SortStableFunc(fresh, func(x, y *event) int {
-		return cmp.Or(cmp.Compare(x.name, y.name), cmp.Compare(x.from, y.from), cmp.Compare(x.to, y.to), cmp.Compare(x.kind, y.kind), bytes.Compare(x.body, y.body), cmp.Compare(x.of, y.of))
+	slices.SortStableFunc(pending, func(x, y *event) int {
+		return cmp.Or(cmp.Compare(x.name, y.name), cmp.Compare(x.from, y.from), cmp.Compare(x.to, y.to), cmp.Compare(x.kind, y.kind), bytes.Compare(x.body, y.body), cmp.Compare(x.requestSeq, y.requestSeq))
 	})
-	for _, e := range fresh {
-		e.plan(e)
+	for _, e := range pending {
+		e.schedule(e)
 	}
 }
 
-// run lets things happen until stop is closed.
+// run executes events until stop is closed.
 func (b *bus) run(stop <-chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last *event
 	for {
 		synctest.Wait()
-		b.collect()
-		if last != nil && b.watch != nil {
-			b.watch(last)
+		b.schedulePending()
+		if last != nil && b.onEvent != nil {
+			b.onEvent(last)
 		}
 		last = nil
 		wait := time.Hour
@@ -116,18 +117,18 @@ func (b *bus) run(stop <-chan struct{}) {
 			}
 			continue
 		}
-		if b.done++; b.done%collectEvery == 0 {
+		if b.executed++; b.executed%gcInterval == 0 {
 			runtime.GC()
 		}
 		e := heap.Pop(&b.queue).(*event)
-		b.note(e)
+		b.traceEvent(e)
 		e.do()
 		last = e
 	}
 }
 
-// note adds an event to the trace.
-func (b *bus) note(e *event) {
+// traceEvent adds e to the trace hash and logs it.
+func (b *bus) traceEvent(e *event) {
 	h := fnv.New64a()
 	var head [40]byte
 	put := func(i int, v uint64) {
@@ -149,23 +150,23 @@ func (b *bus) note(e *event) {
 	}
 }
 
-// queue is a heap of events by moment.
-type queue []*event
+// eventHeap is a min-heap of events ordered by time.
+type eventHeap []*event
 
-func (q queue) Len() int { return len(q) }
+func (q eventHeap) Len() int { return len(q) }
 
-func (q queue) Less(i, j int) bool {
+func (q eventHeap) Less(i, j int) bool {
 	if !q[i].at.Equal(q[j].at) {
 		return q[i].at.Before(q[j].at)
 	}
 	return q[i].seq < q[j].seq
 }
 
-func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q eventHeap) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 
-func (q *queue) Push(x any) { *q = append(*q, x.(*event)) }
+func (q *eventHeap) Push(x any) { *q = append(*q, x.(*event)) }
 
-func (q *queue) Pop() any {
+func (q *eventHeap) Pop() any {
 	old := *q
 	e := old[len(old)-1]
 	old[len(old)-1] = nil

@@ -13,120 +13,118 @@ import (
 	"unkai"
 )
 
-// keyring gives out keys. Each is used for a number of operations only, which
-// the judge can oversee.
-type keyring struct {
-	cfg  Config
-	mu   sync.Mutex
-	used []int
-	born []int // ages before this one are not looked at any more
+// keyPool hands out keys. Each slot moves to a new key (its next generation) after opsPerKey
+// operations, which keeps histories small enough for the linearizability checker.
+type keyPool struct {
+	cfg             Config
+	mu              sync.Mutex
+	used            []int
+	firstGeneration []int // Per slot; earlier generations are no longer checked
 }
 
 const (
-	perKey    = 4 // clients that work on one key
-	keysEach  = 8 // keys that a client works on
-	opsPerKey = 100
+	clientsPerKey = 4
+	keysPerClient = 8
+	opsPerKey     = 100
 )
 
-// named is the key of an age at a place. Where nothing goes wrong half of them are always
-// writable, if there are such keys: they keep to the same law then.
-func (k *keyring) named(place, age int) []byte {
+// formatKey returns the key of a slot and generation. In a run without faults, half of the keys are
+// always-writable if that mode is enabled, and they too must be linearizable.
+func (k *keyPool) formatKey(slot, generation int) []byte {
 	prefix := ""
-	if k.cfg.Calm && k.cfg.Always > 0 && place%2 == 0 {
+	if k.cfg.NoFaults && k.cfg.EventualW > 0 && slot%2 == 0 {
 		prefix = cartPrefix
 	}
-	return fmt.Appendf(nil, "%sk%d.%d", prefix, place, age)
+	return fmt.Appendf(nil, "%sk%d.%d", prefix, slot, generation)
 }
 
-func (k *keyring) key(place int) []byte {
+func (k *keyPool) nextKey(slot int) []byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for len(k.used) <= place {
+	for len(k.used) <= slot {
 		k.used = append(k.used, 0)
 	}
-	k.used[place]++
-	return k.named(place, k.used[place]/opsPerKey)
+	k.used[slot]++
+	return k.formatKey(slot, k.used[slot]/opsPerKey)
 }
 
-// ahead are the keys that were used, and those that will be until each has had so many
-// more ages.
-func (k *keyring) ahead(more int) (keys [][]byte) {
+// keysWithFuture returns the keys used so far and the next extra generations of each slot.
+func (k *keyPool) keysWithFuture(extra int) (keys [][]byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for place := range (k.cfg.Clients + perKey - 1) / perKey * keysEach {
-		ages := more
-		if place < len(k.used) {
-			ages += k.used[place] / opsPerKey
+	for slot := range (k.cfg.Clients + clientsPerKey - 1) / clientsPerKey * keysPerClient {
+		generations := extra
+		if slot < len(k.used) {
+			generations += k.used[slot] / opsPerKey
 		}
-		for age := range ages + 1 {
-			keys = append(keys, k.named(place, age))
+		for generation := range generations + 1 {
+			keys = append(keys, k.formatKey(slot, generation))
 		}
 	}
 	return keys
 }
 
-// doubt ages a key: each operation in doubt doubles what the judge has to think of.
-func (k *keyring) doubt(key []byte) {
-	var place, age int
-	if _, err := fmt.Sscanf(strings.TrimPrefix(string(key), cartPrefix), "k%d.%d", &place, &age); err != nil {
-		panic(err) // keys are made here
+// chargeInDoubt retires key sooner, because each operation in doubt doubles the checker's search
+// space.
+func (k *keyPool) chargeInDoubt(key []byte) {
+	var slot, generation int
+	if _, err := fmt.Sscanf(strings.TrimPrefix(string(key), cartPrefix), "k%d.%d", &slot, &generation); err != nil {
+		panic(err) // formatKey produced the key
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.used[place]/opsPerKey == age {
-		k.used[place] += opsPerKey / 5
+	if k.used[slot]/opsPerKey == generation {
+		k.used[slot] += opsPerKey / 5
 	}
 }
 
-// all are the keys that were used.
-func (k *keyring) all() (keys [][]byte) {
+func (k *keyPool) usedKeys() (keys [][]byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for place, n := range k.used {
-		for age := range n/opsPerKey + 1 {
-			if place >= len(k.born) || age >= k.born[place] {
-				keys = append(keys, k.named(place, age))
+	for slot, n := range k.used {
+		for generation := range n/opsPerKey + 1 {
+			if slot >= len(k.firstGeneration) || generation >= k.firstGeneration[slot] {
+				keys = append(keys, k.formatKey(slot, generation))
 			}
 		}
 	}
 	return keys
 }
 
-// now are the keys that clients work on.
-func (k *keyring) now() (keys [][]byte) {
+func (k *keyPool) currentKeys() (keys [][]byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for place, n := range k.used {
-		keys = append(keys, k.named(place, n/opsPerKey))
+	for slot, n := range k.used {
+		keys = append(keys, k.formatKey(slot, n/opsPerKey))
 	}
 	return keys
 }
 
-// renew has other keys used than those so far, which are not looked at any more.
-func (k *keyring) renew() {
+// retireKeys moves every slot to a new key and excludes the old keys from the final checks.
+func (k *keyPool) retireKeys() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.born = make([]int, len(k.used))
-	for place := range k.used {
-		k.born[place] = k.used[place]/opsPerKey + 1
-		k.used[place] = k.born[place] * opsPerKey
+	k.firstGeneration = make([]int, len(k.used))
+	for slot := range k.used {
+		k.firstGeneration[slot] = k.used[slot]/opsPerKey + 1
+		k.used[slot] = k.firstGeneration[slot] * opsPerKey
 	}
 }
 
-// serve has clients ask for so long.
-func (w *World) serve(d time.Duration) {
+// runClients runs all clients for d and waits for them.
+func (sim *Simulation) runClients(d time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var clients sync.WaitGroup
-	for i := range w.cfg.Clients {
-		clients.Go(func() { w.client(ctx, i) })
+	for i := range sim.cfg.Clients {
+		clients.Go(func() { sim.runClient(ctx, i) })
 	}
-	if w.cfg.List {
-		clients.Go(func() { w.lister(ctx) })
+	if sim.cfg.List {
+		clients.Go(func() { sim.runListClient(ctx) })
 	}
-	if w.cfg.Always > 0 && !w.cfg.Calm {
-		for i := range buyers {
-			clients.Go(func() { w.buyer(ctx, i) })
+	if sim.cfg.EventualW > 0 && !sim.cfg.NoFaults {
+		for i := range numCartClients {
+			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
 	}
 	clients.Wait()
@@ -134,44 +132,44 @@ func (w *World) serve(d time.Duration) {
 
 var errCrashed = errors.New("the node crashed")
 
-// client asks for one operation, or some together, after the other.
-func (w *World) client(ctx context.Context, number int) {
-	r := rand.New(rand.NewPCG(w.cfg.Seed, uint64(number)+1000))
+// runClient sends batches of 1 to 3 random operations to random nodes, one batch at a time.
+func (sim *Simulation) runClient(ctx context.Context, number int) {
+	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+1000))
 	seen := map[string]uint64{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(time.Duration(r.ExpFloat64() * float64(w.cfg.Rest))):
+		case <-time.After(time.Duration(r.ExpFloat64() * float64(sim.cfg.ClientPause))):
 		}
-		h := w.hosts[r.IntN(len(w.hosts))]
-		n, gone := h.running()
+		h := sim.hosts[r.IntN(len(sim.hosts))]
+		n, stopped := h.runningNode()
 		if n == nil {
 			continue
 		}
 		ops := make([]unkai.Op, 1+max(0, r.IntN(6)-3))
-		ends := make([]func(unkai.Result), len(ops))
+		finishers := make([]func(unkai.Result), len(ops))
 		for i := range ops {
-			ops[i] = w.anyOp(r, w.keys.key(number/perKey*keysEach+r.IntN(keysEach)), seen)
-			ends[i] = w.result.History.StartOp(number, ops[i])
+			ops[i] = sim.randomOp(r, sim.keys.nextKey(number/clientsPerKey*keysPerClient+r.IntN(keysPerClient)), seen)
+			finishers[i] = sim.result.History.StartOp(number, ops[i])
 		}
-		since := w.flushed()
-		for i, res := range ask(n, gone, ops) {
-			ends[i](res)
-			w.count(number, h, &ops[i], res, since)
+		flushedAt := sim.lastFlush()
+		for i, res := range executeOps(n, stopped, ops) {
+			finishers[i](res)
+			sim.recordResult(number, h, &ops[i], res, flushedAt)
 			if res.Status == unkai.OK && res.Item.CAS != 0 {
-				clear(seen) // the latest only: older ones are of no use
+				clear(seen) // Only the latest CAS unique is useful
 				seen[string(ops[i].Key)] = res.Item.CAS
 			}
 		}
 	}
 }
 
-// asker is what ask needs of a node.
-type asked interface{ Do(b *unkai.Batch) }
+// batchDoer is the part of a node that executeOps needs.
+type batchDoer interface{ Do(b *unkai.Batch) }
 
-// ask has a node do operations. If it crashes meanwhile they are in doubt.
-func ask(n asked, gone chan struct{}, ops []unkai.Op) []unkai.Result {
+// executeOps runs ops on n. If the node crashes first, all of them are in doubt.
+func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Result {
 	done := make(chan []unkai.Result, 1)
 	go func() {
 		b := &unkai.Batch{Ops: ops}
@@ -183,7 +181,7 @@ func ask(n asked, gone chan struct{}, ops []unkai.Op) []unkai.Result {
 	select {
 	case res := <-done:
 		return res
-	case <-gone:
+	case <-stopped:
 		res := make([]unkai.Result, len(ops))
 		for i := range res {
 			res[i] = unkai.Result{Status: unkai.InDoubt, Err: errCrashed}
@@ -192,34 +190,34 @@ func ask(n asked, gone chan struct{}, ops []unkai.Op) []unkai.Result {
 	}
 }
 
-// count notes an answer to what was asked since a flush.
-func (w *World) count(client int, h *host, op *unkai.Op, res unkai.Result, since uint64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.flushes.returns(op.Key, res, since) {
-		w.errs = append(w.errs, fmt.Errorf("host %d answers what of %s was flushed: %q, cas %v", h.number, op.Key, res.Item.Value, unkai.Ballot(res.Item.CAS)))
+// recordResult counts and logs a result, and fails the run if it contains flushed data. flushedAt
+// is the value of lastFlush when the operation started.
+func (sim *Simulation) recordResult(client int, h *host, op *unkai.Op, res unkai.Result, flushedAt uint64) {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	if sim.flushes.observeResult(op.Key, res, flushedAt) {
+		sim.errs = append(sim.errs, fmt.Errorf("host %d returned a flushed value of %s: %q, cas %v", h.number, op.Key, res.Item.Value, unkai.Ballot(res.Item.CAS)))
 	}
-	w.add(res)
+	sim.countOutcome(res)
 	if res.Status == unkai.InDoubt {
-		w.keys.doubt(op.Key)
+		sim.keys.chargeInDoubt(op.Key)
 	}
-	w.logf("client %d at host %d: %v %s cas %v=%v, expiry %d: %d %q %d %v %v", client, h.number, op.Kind, op.Key, op.Compare, unkai.Ballot(op.CAS), op.Expiry, res.Status, res.Item.Value, res.Number, unkai.Ballot(res.Item.CAS), res.Err)
+	sim.logf("client %d at host %d: %v %s cas %v=%v, expiry %d: %d %q %d %v %v", client, h.number, op.Kind, op.Key, op.Compare, unkai.Ballot(op.CAS), op.Expiry, res.Status, res.Item.Value, res.Number, unkai.Ballot(res.Item.CAS), res.Err)
 }
 
-// add counts an answer. The lock is held.
-func (w *World) add(res unkai.Result) {
+// countOutcome counts a result by status. sim.mu must be held.
+func (sim *Simulation) countOutcome(res unkai.Result) {
 	switch res.Status {
 	case unkai.Failed:
-		w.result.NotApplied++
+		sim.result.NotApplied++
 	case unkai.InDoubt:
-		w.result.InDoubt++
+		sim.result.InDoubt++
 	default:
-		w.result.Answered++
+		sim.result.Completed++
 	}
 }
 
-// anyOp draws an operation.
-func (w *World) anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
+func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
 	op := unkai.Op{Key: key, Meta: true}
 	op.Kind = []unkai.Kind{
 		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
@@ -231,8 +229,8 @@ func (w *World) anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op
 	case unkai.Increment, unkai.Decrement:
 		op.Delta = uint64(1 + r.IntN(5))
 	}
-	if r.IntN(10) == 0 { // it expires soon, by whichever clock
-		op.Expiry = w.now().UnixMilli() + 1 + r.Int64N(20_000)
+	if r.IntN(10) == 0 { // Expires within 20 seconds
+		op.Expiry = sim.now().UnixMilli() + 1 + r.Int64N(20_000)
 	}
 	if cas := seen[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
 		op.Compare, op.CAS = true, cas
@@ -240,28 +238,28 @@ func (w *World) anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op
 	return op
 }
 
-// readAll reads every key at every node when nothing goes wrong any more: each
-// must answer, and the history says what.
-func (w *World) readAll() {
-	for _, h := range w.hosts {
-		n, gone := h.running()
+// readAllKeys reads every key at every node after the faults have ended. Each read must succeed,
+// and it joins the history.
+func (sim *Simulation) readAllKeys() {
+	for _, h := range sim.hosts {
+		n, stopped := h.runningNode()
 		if n == nil {
 			continue
 		}
-		for _, key := range w.keys.all() {
+		for _, key := range sim.keys.usedKeys() {
 			op := unkai.Op{Key: key, Meta: true}
-			until := time.Now().Add(patience)
+			deadline := time.Now().Add(settleTimeout)
 			for {
-				end := w.result.History.StartOp(1000+h.number, op)
-				since := w.flushed()
-				res := ask(n, gone, []unkai.Op{op})[0]
-				end(res)
-				w.count(1000+h.number, h, &op, res, since)
+				finish := sim.result.History.StartOp(1000+h.number, op)
+				flushedAt := sim.lastFlush()
+				res := executeOps(n, stopped, []unkai.Op{op})[0]
+				finish(res)
+				sim.recordResult(1000+h.number, h, &op, res, flushedAt)
 				if res.Status == unkai.OK || res.Status == unkai.Miss {
 					break
 				}
-				if time.Now().After(until) {
-					w.fail(fmt.Errorf("host %d cannot read %s after all was healed: %w", h.number, key, res.Err))
+				if time.Now().After(deadline) {
+					sim.fail(fmt.Errorf("host %d cannot read %s after the faults ended: %w", h.number, key, res.Err))
 					break
 				}
 				time.Sleep(100 * time.Millisecond)

@@ -5,224 +5,222 @@ import (
 	"time"
 )
 
-// faults has something go wrong every few seconds.
-func (w *World) faults() {
-	wait := time.Duration(500+w.bus.rng.IntN(8000)) * time.Millisecond
-	w.before(wait, "fault", func() {
-		w.fault()
-		w.faults()
+// scheduleFaults injects a random fault every few seconds until the fault period ends.
+func (sim *Simulation) scheduleFaults() {
+	wait := time.Duration(500+sim.bus.rng.IntN(8000)) * time.Millisecond
+	sim.scheduleDuringFaults(wait, "fault", func() {
+		sim.injectRandomFault()
+		sim.scheduleFaults()
 	})
 }
 
-// before does something after a while, if things still go wrong then.
-func (w *World) before(wait time.Duration, name string, do func()) {
-	if !time.Now().Add(wait).After(w.until) {
-		w.bus.after(wait, &event{name: name, do: do})
+// scheduleDuringFaults schedules do after wait, unless the fault period is over by then.
+func (sim *Simulation) scheduleDuringFaults(wait time.Duration, name string, do func()) {
+	if !time.Now().Add(wait).After(sim.faultsEnd) {
+		sim.bus.scheduleAfter(wait, &event{name: name, do: do})
 	}
 }
 
-// fault is one thing that goes wrong, or becomes right again.
-func (w *World) fault() {
-	r := w.bus.rng
-	h := w.hosts[r.IntN(len(w.hosts))]
+// injectRandomFault injects one fault, or heals partitions. The order of kinds is part of what a
+// seed means.
+func (sim *Simulation) injectRandomFault() {
+	r := sim.bus.rng
+	h := sim.hosts[r.IntN(len(sim.hosts))]
 	kinds := []struct {
-		name  string
-		share int
-		do    func()
+		name   string
+		weight int
+		do     func()
 	}{
 		{"crash", 20, func() {
-			// What was in memory is lost: that may happen to one of three at a time.
-			if !w.cfg.Memory || w.mayLose() {
-				w.lost = w.lost || w.cfg.Memory
-				w.crash(h)
-				w.restart(h, 20*time.Second)
+			// An in-memory node loses its data, which only one of three replicas may do at a time.
+			if !sim.cfg.Memory || sim.canLoseHost() {
+				sim.replicaLost = sim.replicaLost || sim.cfg.Memory
+				sim.crashHost(h)
+				sim.scheduleRestart(h, 20*time.Second)
 			}
 		}},
 		{"power cut", 3, func() {
-			if !w.cfg.Memory {
-				w.powerCut()
+			if !sim.cfg.Memory {
+				sim.crashAll()
 			}
 		}},
-		{"stall", 15, func() { w.stall(h, 10*time.Second) }},
-		{"isolate", 12, func() { w.isolate(h) }},
-		{"halves", 8, w.halves},
-		{"one way", 8, func() { w.oneWay(h) }},
-		{"heal", 20, w.mend},
-		{"clock", 8, func() { w.turnClock(h) }},
-		{"join", 8, func() { w.join(w.chance(500)) }},
-		{"backup", 8, func() { w.backUp(h) }},
-		{"restore", 14, func() { w.soon("restore", 40, w.restore) }},
-		{"half", 3, func() {
-			if !w.cfg.Memory {
-				w.half()
+		{"stall", 15, func() { sim.stallHost(h, 10*time.Second) }},
+		{"isolate", 12, func() { sim.isolateHost(h) }},
+		{"partition", 8, sim.partitionRandomly},
+		{"one-way partition", 8, func() { sim.partitionOneWay(h) }},
+		{"heal", 20, sim.healPartitions},
+		{"clock skew", 8, func() { sim.skewClock(h) }},
+		{"join", 8, func() { sim.joinSpare(sim.chancePerMille(500)) }},
+		{"backup", 8, func() { sim.backUpHost(h) }},
+		{"restore", 14, func() { sim.retryFault("restore", 40, sim.restoreOldBackup) }},
+		{"crash half", 3, func() {
+			if !sim.cfg.Memory {
+				sim.crashHalf()
 			}
 		}},
-		{"amnesia", 10, func() { w.soon("amnesia", 60, func() bool { return w.forget(h) }) }},
-		{"damage", 14, func() { w.spoil(h) }},
-		{"flush", map[bool]int{true: 15}[w.cfg.Flush], func() { w.flush(h) }},
-		{"full", 6, func() { w.fill(h) }},
-		{"bereave", map[bool]int{true: 10}[w.cfg.AutoReplace > 0], func() { w.soon("bereave", 20, w.bereave) }},
+		{"wipe", 10, func() { sim.retryFault("wipe", 60, func() bool { return sim.tryWipeHost(h) }) }},
+		{"corrupt", 14, func() { sim.corruptRecords(h) }},
+		{"flush", map[bool]int{true: 15}[sim.cfg.Flush], func() { sim.startFlush(h) }},
+		{"full disk", 6, func() { sim.fillDisk(h) }},
+		{"long crash", map[bool]int{true: 10}[sim.cfg.AutoReplace > 0], func() { sim.retryFault("long crash", 20, sim.crashAndAddSpare) }},
 	}
-	all := 0
+	total := 0
 	for i := range kinds {
-		if slices.Contains(w.cfg.Often, kinds[i].name) {
-			kinds[i].share *= 8
+		if slices.Contains(sim.cfg.FrequentFaults, kinds[i].name) {
+			kinds[i].weight *= 8
 		}
-		all += kinds[i].share
+		total += kinds[i].weight
 	}
-	at := r.IntN(all)
+	at := r.IntN(total)
 	for _, k := range kinds {
-		if at -= k.share; at < 0 {
-			w.note(k.name)
-			w.logf("FAULT %s (host %d)", k.name, h.number)
+		if at -= k.weight; at < 0 {
+			sim.countFault(k.name)
+			sim.logf("FAULT %s (host %d)", k.name, h.number)
 			k.do()
 			return
 		}
 	}
 }
 
-// restart starts a host again within some time.
-func (w *World) restart(h *host, within time.Duration) {
-	if h.life == 0 {
+// scheduleRestart restarts h after a random delay below maxDelay.
+func (sim *Simulation) scheduleRestart(h *host, maxDelay time.Duration) {
+	if h.boot == 0 {
 		return
 	}
-	life := h.life
-	w.bus.after(time.Duration(w.bus.rng.Int64N(int64(within))), &event{name: "restart", do: func() {
-		if h.life == life && h.endpoint == nil && !h.empty {
-			if w.chance(200) {
-				h.addr += "1" // another port
+	life := h.boot
+	sim.bus.scheduleAfter(time.Duration(sim.bus.rng.Int64N(int64(maxDelay))), &event{name: "restart", do: func() {
+		if h.boot == life && h.endpoint == nil && !h.removed {
+			if sim.chancePerMille(200) {
+				h.addr += "1" // Change the port
 			}
-			w.start(h)
+			sim.startHost(h)
 		}
 	}})
 }
 
-// powerCut ends all nodes at one moment.
-func (w *World) powerCut() {
-	for _, h := range w.hosts {
+func (sim *Simulation) crashAll() {
+	for _, h := range sim.hosts {
 		if h.endpoint != nil {
-			w.crash(h)
-			w.restart(h, 5*time.Second)
+			sim.crashHost(h)
+			sim.scheduleRestart(h, 5*time.Second)
 		}
 	}
 }
 
-// half ends half of the nodes at one moment.
-func (w *World) half() {
+func (sim *Simulation) crashHalf() {
 	n := 0
-	for _, h := range w.hosts {
+	for _, h := range sim.hosts {
 		if h.endpoint != nil {
 			n++
 		}
 	}
 	n = (n + 1) / 2
-	for _, i := range w.bus.rng.Perm(len(w.hosts)) {
-		if h := w.hosts[i]; h.endpoint != nil && n > 0 {
+	for _, i := range sim.bus.rng.Perm(len(sim.hosts)) {
+		if h := sim.hosts[i]; h.endpoint != nil && n > 0 {
 			n--
-			w.crash(h)
-			w.restart(h, 10*time.Second)
+			sim.crashHost(h)
+			sim.scheduleRestart(h, 10*time.Second)
 		}
 	}
 }
 
-// soon tries something again, a number of times, until it could be done.
-func (w *World) soon(name string, tries int, do func() bool) {
+// retryFault calls do every 500 ms until it returns true, at most tries times.
+func (sim *Simulation) retryFault(name string, tries int, do func() bool) {
 	if !do() && tries > 1 {
-		w.before(500*time.Millisecond, name, func() { w.soon(name, tries-1, do) })
+		sim.scheduleDuringFaults(500*time.Millisecond, name, func() { sim.retryFault(name, tries-1, do) })
 	}
 }
 
-// stall holds up everything that a host sends and receives, for so long at most.
-func (w *World) stall(h *host, most time.Duration) {
-	d := w.upTo(most)
-	h.until = time.Now().Add(d)
-	w.judge()
-	w.bus.after(d+1, &event{name: "resume", do: w.judge})
+// stallHost delays all messages to and from h for a random duration below limit.
+func (sim *Simulation) stallHost(h *host, limit time.Duration) {
+	d := sim.randomDuration(limit)
+	h.stalledUntil = time.Now().Add(d)
+	sim.recheckLinks()
+	sim.bus.scheduleAfter(d+1, &event{name: "resume", do: sim.recheckLinks})
 }
 
-func (w *World) isolate(h *host) {
-	for _, o := range w.hosts {
-		w.cut[h.number][o.number], w.cut[o.number][h.number] = o != h, o != h
+func (sim *Simulation) isolateHost(h *host) {
+	for _, o := range sim.hosts {
+		sim.cut[h.number][o.number], sim.cut[o.number][h.number] = o != h, o != h
 	}
-	w.judge()
+	sim.recheckLinks()
 }
 
-func (w *World) halves() {
-	side := make([]bool, len(w.hosts))
+func (sim *Simulation) partitionRandomly() {
+	side := make([]bool, len(sim.hosts))
 	for i := range side {
-		side[i] = w.chance(500)
+		side[i] = sim.chancePerMille(500)
 	}
 	for i := range side {
 		for j := range side {
-			w.cut[i][j] = side[i] != side[j]
+			sim.cut[i][j] = side[i] != side[j]
 		}
 	}
-	w.judge()
+	sim.recheckLinks()
 }
 
-// oneWay lets a host hear and not be heard by some, or the other way round.
-func (w *World) oneWay(h *host) {
-	out := w.chance(500)
-	for _, o := range w.hosts {
-		if o == h || w.chance(300) {
+// partitionOneWay drops either h's outbound or its inbound messages for some of the other hosts.
+func (sim *Simulation) partitionOneWay(h *host) {
+	out := sim.chancePerMille(500)
+	for _, o := range sim.hosts {
+		if o == h || sim.chancePerMille(300) {
 			continue
 		}
 		if out {
-			w.cut[h.number][o.number] = true
+			sim.cut[h.number][o.number] = true
 		} else {
-			w.cut[o.number][h.number] = true
+			sim.cut[o.number][h.number] = true
 		}
 	}
-	w.judge()
+	sim.recheckLinks()
 }
 
-// mend joins what was cut.
-func (w *World) mend() {
-	for i := range w.cut {
-		clear(w.cut[i])
+func (sim *Simulation) healPartitions() {
+	for i := range sim.cut {
+		clear(sim.cut[i])
 	}
-	w.judge()
+	sim.recheckLinks()
 }
 
-// turnClock sets a clock wrong, mostly by little.
-func (w *World) turnClock(h *host) {
-	most := []time.Duration{100 * time.Millisecond, 5 * time.Second, time.Hour}[w.bus.rng.IntN(3)]
-	skew := time.Duration(w.bus.rng.Int64N(int64(2*most))) - most
+// skewClock offsets h's clock by up to 100 ms, 5 seconds or an hour.
+func (sim *Simulation) skewClock(h *host) {
+	limit := []time.Duration{100 * time.Millisecond, 5 * time.Second, time.Hour}[sim.bus.rng.IntN(3)]
+	skew := time.Duration(sim.bus.rng.Int64N(int64(2*limit))) - limit
 	h.mu.Lock()
 	h.skew = skew
 	h.mu.Unlock()
 }
 
-// join starts a host that has never been there. If manual it gets its share from an
-// operator, and else by itself.
-func (w *World) join(manual bool) {
-	if i := slices.IndexFunc(w.hosts, (*host).unused); i >= 0 {
-		w.hosts[i].manual = manual
-		w.start(w.hosts[i])
+// joinSpare starts an unused host, if there is one. With manual, the node waits for an operator to
+// attach it.
+func (sim *Simulation) joinSpare(manual bool) {
+	if i := slices.IndexFunc(sim.hosts, (*host).isUnused); i >= 0 {
+		sim.hosts[i].manual = manual
+		sim.startHost(sim.hosts[i])
 	}
 }
 
-// heal undoes everything that went wrong.
-func (w *World) heal() {
-	w.mend()
-	for _, h := range w.hosts {
-		h.until = time.Time{}
+// healAll ends every fault and restarts the crashed hosts.
+func (sim *Simulation) healAll() {
+	sim.healPartitions()
+	for _, h := range sim.hosts {
+		h.stalledUntil = time.Time{}
 		if h.endpoint != nil {
-			h.engine.Fill(false)
+			h.engine.SetFull(false)
 		}
 		h.mu.Lock()
 		h.skew = 0
-		out := h.endpoint != nil && h.node == nil
+		starting := h.endpoint != nil && h.node == nil
 		h.mu.Unlock()
-		if out { // the others may have moved since it was told where they are
-			w.crash(h)
-			w.bus.after(time.Second, &event{name: "restart", do: func() { w.start(h) }})
+		if starting { // Its seed addresses may be out of date
+			sim.crashHost(h)
+			sim.bus.scheduleAfter(time.Second, &event{name: "restart", do: func() { sim.startHost(h) }})
 			continue
 		}
-		if h.life > 0 && h.endpoint == nil && !h.empty {
-			w.start(h)
+		if h.boot > 0 && h.endpoint == nil && !h.removed {
+			sim.startHost(h)
 		}
 	}
-	w.weather = Weather{}
-	w.judge()
+	sim.network = NetworkFaults{}
+	sim.recheckLinks()
 }

@@ -7,82 +7,81 @@ import (
 )
 
 const (
-	// maxFlushes is how often a world is flushed: each time doubles what the judge has
-	// to think of for every key.
+	// maxFlushes limits the flushes in a run. Each one doubles the checker's search space for every
+	// key.
 	maxFlushes = 2
-	// agesAhead is how many ages of a key may come while a flush is under way.
-	agesAhead = 80
+	// flushGenerations is how many new keys a slot may use while a flush is in progress.
+	flushGenerations = 80
 )
 
-// flushes is what is known of those of a world. World.mu guards it.
-type flushes struct {
-	begun int // so far, known to be done or not
-	// done is when the last one began of those that have been acknowledged, as told is
-	// counted.
-	done uint64
-	told uint64            // answers so far
-	born map[string]uint64 // when a cas unique of a key was told first
+// flushTracker detects reads of flushed data. Simulation.mu guards it.
+type flushTracker struct {
+	started int // Number of flushes started
+	// lastAcked is the value of clock when the latest acknowledged flush started.
+	lastAcked uint64
+	clock     uint64            // Number of results observed
+	firstSeen map[string]uint64 // Clock at which each key and CAS unique was first returned
 }
 
-// flush has a client ask for flush_all. To the judge it is a delete of every key that may
-// have happened; that it must have, once it was acknowledged, is seen from the cas uniques.
-func (w *World) flush(h *host) {
-	n, gone := h.running()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if n == nil || w.flushes.begun == maxFlushes {
+// startFlush sends flush_all to h. The history records it as an in-doubt delete of every key.
+// observeResult checks separately that an acknowledged flush took effect.
+func (sim *Simulation) startFlush(h *host) {
+	n, stopped := h.runningNode()
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	if n == nil || sim.flushes.started == maxFlushes {
 		return
 	}
-	w.flushes.begun++
-	began := w.flushes.told
-	var ends []func(unkai.Result)
-	for _, key := range w.keys.ahead(agesAhead) {
-		ends = append(ends, w.result.History.StartOp(2000+w.flushes.begun, unkai.Op{Kind: unkai.Delete, Key: key}))
+	sim.flushes.started++
+	startedAt := sim.flushes.clock
+	var finishers []func(unkai.Result)
+	for _, key := range sim.keys.keysWithFuture(flushGenerations) {
+		finishers = append(finishers, sim.result.History.StartOp(2000+sim.flushes.started, unkai.Op{Kind: unkai.Delete, Key: key}))
 	}
-	w.orders.Go(func() {
+	sim.operatorCalls.Go(func() {
 		done := make(chan error, 1)
 		go func() { done <- n.Flush(0) }()
 		var err error
 		select {
 		case err = <-done:
-		case <-gone:
+		case <-stopped:
 			err = errCrashed
 		}
-		w.logf("FLUSH at host %d: %v", h.number, err)
-		for _, end := range ends {
-			end(unkai.Result{Status: unkai.InDoubt})
+		sim.logf("FLUSH at host %d: %v", h.number, err)
+		for _, finish := range finishers {
+			finish(unkai.Result{Status: unkai.InDoubt})
 		}
 		if err == nil {
-			w.note("flushed")
-			w.mu.Lock()
-			w.flushes.done = max(w.flushes.done, began)
-			w.mu.Unlock()
+			sim.countFault("flush acknowledged")
+			sim.mu.Lock()
+			sim.flushes.lastAcked = max(sim.flushes.lastAcked, startedAt)
+			sim.mu.Unlock()
 		}
-		w.cartsFlushed(err)
+		sim.markCartsFlushed(err)
 	})
 }
 
-// flushed is the flush that what is asked from now on must have seen.
-func (w *World) flushed() uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.flushes.done
+// lastFlush returns the start of the latest flush that new operations must observe.
+func (sim *Simulation) lastFlush() uint64 {
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	return sim.flushes.lastAcked
 }
 
-// returns notes the cas unique that an answer tells, and whether it is of something that
-// a flush had taken away before that was asked. The lock is held.
-func (f *flushes) returns(key []byte, res unkai.Result, since uint64) bool {
+// observeResult records the CAS unique in res. It reports whether that version was already seen by
+// flushedAt, so that a flush should have removed it. Simulation.mu must be held.
+func (f *flushTracker) observeResult(key []byte, res unkai.Result, flushedAt uint64) bool {
 	if res.Status != unkai.OK || res.Item.CAS == 0 {
 		return false
 	}
-	if f.born == nil {
-		f.born = map[string]uint64{}
+	if f.firstSeen == nil {
+		f.firstSeen = map[string]uint64{}
 	}
-	f.told++
+	f.clock++
 	name := fmt.Sprintf("%s %d", key, res.Item.CAS)
-	first, ok := f.born[name]
+	first, ok := f.firstSeen[name]
 	if !ok {
-		f.born[name] = f.told
+		f.firstSeen[name] = f.clock
 	}
-	return ok && first <= since
+	return ok && first <= flushedAt
 }

@@ -19,172 +19,171 @@ import (
 	"unkai/internal/store"
 )
 
-// host is a machine with one node, which may have several lives.
+// host is a simulated machine that runs one node. boot counts the node's starts.
 type host struct {
-	w        *World
-	number   int
-	life     int
-	addr     string
-	dir      string
-	disk     *Disk
-	hints    *Disk         // what it keeps for others
-	endpoint *endpoint     // nil while it is down; the bus's
-	until    time.Time     // it is stalled so long
-	skew     time.Duration // of its clock
-	copy     copied        // an old one of what it keeps
-	copies   int           // so far
-	manual   bool          // it gets its share from an operator
+	sim          *Simulation
+	number       int
+	boot         int
+	addr         string
+	dir          string
+	disk         *Disk
+	hints        *Disk     // Hints for other nodes
+	endpoint     *endpoint // Nil while down; owned by the bus goroutine
+	stalledUntil time.Time
+	skew         time.Duration // Clock offset
+	backup       hostBackup    // Latest backup
+	backups      int           // Number of backups taken
+	manual       bool          // Waits for an operator to attach it
 
-	mu     sync.Mutex
-	node   *node.Node
-	gone   chan struct{} // closed when this life has ended
-	cancel context.CancelFunc
-	engine *Engine
-	kept   *Engine // of its hints; nil until they are open
-	empty  bool    // what it had is of no use: it was removed
+	mu         sync.Mutex
+	node       *node.Node
+	stopped    chan struct{} // Closed when the current boot ends
+	cancel     context.CancelFunc
+	engine     *Engine
+	hintEngine *Engine // Nil until the hint store is opened
+	removed    bool    // The node was removed and its data discarded
 }
 
-// start begins a life of a host's node.
-func (w *World) start(h *host) {
-	h.life++
-	h.empty = false
-	dir := filepath.Join(w.cfg.Dir, fmt.Sprintf("%d.%d", h.number, h.life))
-	if err := inherit(h.dir, dir); err != nil {
-		w.fail(err)
+// startHost boots h's node in a new goroutine. It runs on the bus goroutine.
+func (sim *Simulation) startHost(h *host) {
+	h.boot++
+	h.removed = false
+	dir := filepath.Join(sim.cfg.Dir, fmt.Sprintf("%d.%d", h.number, h.boot))
+	if err := copyDataDir(h.dir, dir); err != nil {
+		sim.fail(err)
 		return
 	}
 	h.dir = dir
-	seed := w.bus.rng.Uint64()
+	seed := sim.bus.rng.Uint64()
 	rng := rand.New(rand.NewPCG(seed, uint64(h.number)))
 	var mu sync.Mutex
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
 	cfg.Log = slog.New(slog.DiscardHandler)
-	if w.cfg.Log != nil {
-		cfg.Log = slog.New(slog.NewTextHandler(w.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("host", h.number)
+	if sim.cfg.Log != nil {
+		cfg.Log = slog.New(slog.NewTextHandler(sim.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("host", h.number)
 	}
 	if h.manual {
 		cfg.Attach = node.AttachManual
 	}
-	if w.cfg.Zones > 0 {
-		cfg.Zone = zone(h.number % w.cfg.Zones)
+	if sim.cfg.Zones > 0 {
+		cfg.Zone = zoneName(h.number % sim.cfg.Zones)
 	}
-	cfg.AutoReplace, cfg.MinAutoReplace = w.cfg.AutoReplace, time.Second
-	cfg.Now = func() int64 { return w.now().Add(h.clock()).UnixMilli() }
+	cfg.AutoReplace, cfg.MinAutoReplace = sim.cfg.AutoReplace, time.Second
+	cfg.Now = func() int64 { return sim.now().Add(h.clockSkew()).UnixMilli() }
 	cfg.Rand = func() uint64 {
 		mu.Lock()
 		defer mu.Unlock()
 		return rng.Uint64()
 	}
 	disk := h.disk
-	if w.cfg.Memory {
-		cfg.Store, disk = node.StoreMemory, w.blank()
+	if sim.cfg.Memory {
+		cfg.Store, disk = node.StoreMemory, sim.newDisk()
 	}
 	engine := Open(disk, seed, func(order []byte, done func()) {
-		w.bus.send(&event{name: "durable", from: unkai.NodeID(h.number), body: order, plan: func(e *event) {
+		sim.bus.submitEvent(&event{name: "durable", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
 			e.do = done
-			w.bus.after(0, e)
+			sim.bus.scheduleAfter(0, e)
 		}})
 	})
-	engine.ran = func() {
-		w.bus.send(&event{name: "run", from: unkai.NodeID(h.number), plan: func(*event) { w.ran(h) }})
+	engine.onBulkWrite = func() {
+		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: unkai.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
 	}
-	engine.cut = func() { w.did("run of records cut short") }
+	engine.onBulkInterrupted = func() { sim.countAction("bulk write interrupted") }
 	cfg.Engine = engine
-	gone := make(chan struct{})
-	if w.cfg.Always > 0 {
-		cfg.OpenHints = w.hintsOf(h, seed, gone)
+	stopped := make(chan struct{})
+	if sim.cfg.EventualW > 0 {
+		cfg.OpenHints = sim.newHintOpener(h, seed, stopped)
 	}
-	if w.cfg.Memory { // as internal/store/memory is
+	if sim.cfg.Memory { // Hide WriteNew, which internal/store/memory lacks
 		cfg.Engine = struct{ store.Engine }{engine}
 	}
-	cfg.Expect = w.cfg.Expect
-	for i, o := range w.hosts {
-		if cfg.Expect > 0 && i < w.cfg.Nodes || cfg.Expect == 0 && o != h && (h.number > 0 || h.life > 1) { // the first begins the cluster
+	cfg.Expect = sim.cfg.Expect
+	for i, o := range sim.hosts {
+		if cfg.Expect > 0 && i < sim.cfg.Nodes || cfg.Expect == 0 && o != h && (h.number > 0 || h.boot > 1) { // Host 0 bootstraps the cluster on its first boot
 			cfg.Join = append(cfg.Join, o.addr)
 		}
 	}
-	e := &endpoint{w: w, host: h, addr: h.addr, run: uint64(h.life), known: map[unkai.NodeID]string{}, up: map[unkai.NodeID]uint64{}}
+	e := &endpoint{sim: sim, host: h, addr: h.addr, bootID: uint64(h.boot), addrs: map[unkai.NodeID]string{}, up: map[unkai.NodeID]uint64{}}
 	cfg.Network = func(self unkai.NodeID) peer.Network {
 		e.id = self
-		w.bus.send(&event{name: "boot", from: self, plan: func(*event) {
+		sim.bus.submitEvent(&event{name: "boot", from: self, schedule: func(*event) {
 			h.endpoint = e
-			w.judge()
+			sim.recheckLinks()
 		}})
 		return e
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	h.mu.Lock()
-	h.engine, h.kept, h.cancel, h.gone = engine, nil, cancel, gone
+	h.engine, h.hintEngine, h.cancel, h.stopped = engine, nil, cancel, stopped
 	h.mu.Unlock()
-	w.zombies.Go(func() {
+	sim.nodeGoroutines.Go(func() {
 		n, err := node.Start(ctx, cfg)
 		select {
-		case <-gone: // it crashed meanwhile
+		case <-stopped: // Crashed while starting
 			if n != nil {
-				w.bury(n)
+				sim.stopCrashedNode(n)
 			} else if err := engine.Close(); err != nil {
-				w.fail(err)
+				sim.fail(err)
 			}
 			return
 		default:
 		}
 		if errors.Is(err, topology.ErrRemoved) {
 			if err := engine.Close(); err != nil {
-				w.fail(err)
+				sim.fail(err)
 			}
-			w.later(0, "removed", func() { w.removed(h, gone) })
+			sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })
 			return
 		}
 		if err != nil {
-			w.fail(fmt.Errorf("host %d did not start: %w", h.number, err))
+			sim.fail(fmt.Errorf("host %d did not start: %w", h.number, err))
 			return
 		}
 		h.mu.Lock()
 		h.node = n
 		h.mu.Unlock()
 		select {
-		case <-gone:
-			w.bury(n)
+		case <-stopped:
+			sim.stopCrashedNode(n)
 		case <-n.Done():
 			if errors.Is(n.Err(), topology.ErrRemoved) {
-				w.later(0, "removed", func() { w.removed(h, gone) })
+				sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })
 				return
 			}
-			w.later(0, "failed", func() { w.failed(h, gone, n.Err()) })
+			sim.runOnBus(0, "failed", func() { sim.onNodeFailed(h, stopped, n.Err()) })
 		}
 	})
 }
 
-// failed has a node start again that could not go on, as a service does: one may learn only
-// while it serves that others remember more of it than its directory does.
-func (w *World) failed(h *host, gone chan struct{}, err error) {
+// onNodeFailed restarts a node that exited with an error, as a service manager would. The only
+// expected cause is that the node learned, while serving, that its data directory is stale.
+func (sim *Simulation) onNodeFailed(h *host, stopped chan struct{}, err error) {
 	select {
-	case <-gone: // it crashed meanwhile
+	case <-stopped: // Already crashed
 		return
 	default:
 	}
-	w.logf("FAILED host %d: %v", h.number, err)
-	w.note("failed and started again")
+	sim.logf("FAILED host %d: %v", h.number, err)
+	sim.countFault("restart after failure")
 	if err == nil || !strings.Contains(err.Error(), "start it again") {
-		w.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
+		sim.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
 	}
-	w.crash(h)
-	w.restart(h, 2*time.Second)
+	sim.crashHost(h)
+	sim.scheduleRestart(h, 2*time.Second)
 }
 
-// blank is a disk with nothing on it.
-func (w *World) blank() *Disk { return &Disk{Lies: w.cfg.Lies, Leaves: true} }
+func (sim *Simulation) newDisk() *Disk { return &Disk{FakeSync: sim.cfg.FakeSync, SkipSome: true} }
 
-// bury ends what is left of a crashed node in this process.
-func (w *World) bury(n *node.Node) {
+// stopCrashedNode ends the goroutines of a crashed node.
+func (sim *Simulation) stopCrashedNode(n *node.Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	_ = n.Stop(ctx) // its disk is broken, which it says
+	_ = n.Stop(ctx) // Fails because the disk has crashed
 }
 
-// crash ends a life of a host's node as a loss of power does.
-func (w *World) crash(h *host) {
+// crashHost stops h's node as a power loss would.
+func (sim *Simulation) crashHost(h *host) {
 	e := h.endpoint
 	if e == nil {
 		return
@@ -193,29 +192,30 @@ func (w *World) crash(h *host) {
 	e.mu.Lock()
 	e.dead = true
 	e.mu.Unlock()
-	e.lost(0)
-	for _, o := range w.hosts {
+	e.failCalls(0)
+	for _, o := range sim.hosts {
 		if o.endpoint != nil {
-			o.endpoint.lost(e.id)
+			o.endpoint.failCalls(e.id)
 		}
 	}
 	h.mu.Lock()
 	h.node = nil
 	h.cancel()
 	h.engine.Crash()
-	if h.kept != nil {
-		h.kept.Crash()
+	if h.hintEngine != nil {
+		h.hintEngine.Crash()
 	}
-	close(h.gone)
+	close(h.stopped)
 	h.mu.Unlock()
-	if w.cfg.Memory {
-		w.destroyed(h, "", h.holds())
+	if sim.cfg.Memory {
+		sim.recordLostCopies(h, "", h.durableDisks())
 	}
-	w.judge()
+	sim.recheckLinks()
 }
 
-// inherit gives the next life its own copy of the files of the last.
-func inherit(from, to string) error {
+// copyDataDir copies a data directory, so that a crashed node cannot modify the files of the next
+// boot. An empty from copies nothing.
+func copyDataDir(from, to string) error {
 	if from == "" {
 		return nil
 	}
@@ -225,15 +225,15 @@ func inherit(from, to string) error {
 	return nil
 }
 
-func (h *host) running() (*node.Node, chan struct{}) {
+func (h *host) runningNode() (*node.Node, chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.node, h.gone
+	return h.node, h.stopped
 }
 
-func (h *host) stalled() bool { return h.until.After(time.Now()) }
+func (h *host) isStalled() bool { return h.stalledUntil.After(time.Now()) }
 
-func (h *host) clock() time.Duration {
+func (h *host) clockSkew() time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.skew

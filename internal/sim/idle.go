@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// restsAfter is after what time nothing is left of how a cluster began.
-const restsAfter = 2 * time.Minute
+// idleWarmUp is how long the activity that follows a bootstrap may last.
+const idleWarmUp = 2 * time.Minute
 
-// idle has nobody ask anything, and counts what the nodes do all the same.
-func (w *World) idle() {
-	time.Sleep(restsAfter)
+// measureIdle counts messages and goroutine wakeups while no client is active.
+func (sim *Simulation) measureIdle() {
+	time.Sleep(idleWarmUp)
 	var before uint64
-	w.later(0, "idle", func() { before = w.bus.sent })
-	began := woken()
-	time.Sleep(w.cfg.Idle)
-	w.result.Woken = woken() - began
-	w.later(0, "idle", func() { w.result.Messages = w.bus.sent - before })
+	sim.runOnBus(0, "idle", func() { before = sim.bus.messages })
+	wakeupsBefore := countWakeups()
+	time.Sleep(sim.cfg.Idle)
+	sim.result.Wakeups = countWakeups() - wakeupsBefore
+	sim.runOnBus(0, "idle", func() { sim.result.Messages = sim.bus.messages - before })
 }
 
-// sampled is of how many times that a goroutine is woken Go counts one.
-const sampled = 8
+// The Go runtime records one of every wakeupSampleRate goroutine wakeups.
+const wakeupSampleRate = 8
 
-// woken is how often goroutines were woken so far.
-func woken() (n uint64) {
+// countWakeups estimates the number of goroutine wakeups so far.
+func countWakeups() (n uint64) {
 	s := []metrics.Sample{{Name: "/sched/latencies:seconds"}}
 	metrics.Read(s)
 	for _, c := range s[0].Value.Float64Histogram().Counts {
 		n += c
 	}
-	return n * sampled
+	return n * wakeupSampleRate
 }

@@ -10,92 +10,92 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// release lets the job that runs go on as fast as it can.
-func (w *World) release() {
-	for _, h := range w.hosts {
-		n, _ := h.running()
+// unblockJob removes the throttle of the running job and resumes it.
+func (sim *Simulation) unblockJob() {
+	for _, h := range sim.hosts {
+		n, _ := h.runningNode()
 		if n == nil {
 			continue
 		}
-		for _, order := range []api.JobAction{{Action: "throttle"}, {Action: "resume"}} {
+		for _, action := range []api.JobAction{{Action: "throttle"}, {Action: "resume"}} {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			_, err := n.Operator().ControlJob(ctx, order)
+			_, err := n.Operator().ControlJob(ctx, action)
 			cancel()
-			w.logf("ORDER %+v: %v", order, err)
+			sim.logf("OPERATOR %+v: %v", action, err)
 		}
 	}
 }
 
-// complete has an operator see to it that no set lacks members, as the status says: attach
-// those who were left without a share when a job was cancelled, or rebalance. What is
-// refused for now is asked for again.
-func (w *World) complete() {
-	for until := time.Now().Add(patience); ; {
-		var wish api.JobRequest
-		w.later(5*time.Second, "complete", func() {
-			if top := w.newest(); top != nil && top.CountUnderReplicated() > 0 {
-				wish = w.filling(top)
+// restoreReplication runs jobs until no bucket is under-replicated, as unkai status advises an
+// operator to. It retries requests that fail with a conflict.
+func (sim *Simulation) restoreReplication() {
+	for deadline := time.Now().Add(settleTimeout); ; {
+		var request api.JobRequest
+		sim.runOnBus(5*time.Second, "check replication", func() {
+			if top := sim.newestTopology(); top != nil && top.CountUnderReplicated() > 0 {
+				request = sim.replicationJob(top)
 			}
 		})
-		if wish.Kind == "" {
+		if request.Kind == "" {
 			return
 		}
-		var refused error
-		w.later(0, "fill", func() {
-			w.asked(wish, func(ctx context.Context, o api.Operator) error {
-				_, err := o.StartJob(ctx, wish)
+		var rejection error
+		sim.runOnBus(0, "fill replica sets", func() {
+			sim.callOperatorAPI(request, func(ctx context.Context, o api.Operator) error {
+				_, err := o.StartJob(ctx, request)
 				return err
-			}, func(err error) { refused = err })
+			}, func(err error) { rejection = err })
 		})
-		w.orders.Wait()
-		if refused == nil {
-			w.did("filled by " + wish.Kind)
-		} else if !errors.Is(refused, api.ErrConflict) || time.Now().After(until) {
-			w.fail(fmt.Errorf("sets that lack members cannot be filled: %w", refused))
+		sim.operatorCalls.Wait()
+		if rejection == nil {
+			sim.countAction("replication restored by " + request.Kind)
+		} else if !errors.Is(rejection, api.ErrConflict) || time.Now().After(deadline) {
+			sim.fail(fmt.Errorf("restore replication: %w", rejection))
 			return
 		}
-		w.settle("when no set shall lack a member any more")
+		sim.awaitSettled("after restoring replication")
 	}
 }
 
-// filling is the job that gives sets the members they lack.
-func (w *World) filling(top *topology.Topology) api.JobRequest {
-	wish := api.JobRequest{Kind: string(topology.KindAttach)}
+// replicationJob returns a job that attaches the nodes left unattached by a cancelled job, or a
+// rebalance if there are none.
+func (sim *Simulation) replicationJob(top *topology.Topology) api.JobRequest {
+	request := api.JobRequest{Kind: string(topology.KindAttach)}
 	for _, n := range top.Nodes {
 		if n.State == topology.Recognised {
-			wish.Nodes = append(wish.Nodes, n.ID.String())
+			request.Nodes = append(request.Nodes, n.ID.String())
 		}
 	}
-	if len(wish.Nodes) == 0 {
-		wish.Kind = string(topology.KindRebalance)
+	if len(request.Nodes) == 0 {
+		request.Kind = string(topology.KindRebalance)
 	}
-	return wish
+	return request
 }
 
-// removed is what becomes of a host whose node is no member any more: it may join
-// again as a new one. Others have all that it had, or it would be a member still.
-func (w *World) removed(h *host, gone chan struct{}) {
-	lost := h.holds()
+// onNodeRemoved resets the host of a removed node, so that it can join as a new node. It fails the
+// run if the node held the only copy of a change.
+func (sim *Simulation) onNodeRemoved(h *host, stopped chan struct{}) {
+	lost := h.durableDisks()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	select {
-	case <-gone:
-		return // it crashed, or was stopped
+	case <-stopped:
+		return // Already crashed or stopped
 	default:
 	}
-	w.logf("REMOVED host %d", h.number)
+	sim.logf("REMOVED host %d", h.number)
 	if h.endpoint != nil {
 		h.endpoint.mu.Lock()
 		h.endpoint.dead = true
 		h.endpoint.mu.Unlock()
 		h.endpoint = nil
 	}
-	close(gone)
+	close(stopped)
 	h.cancel()
-	h.node, h.gone, h.empty, h.dir = nil, nil, true, ""
-	if alone := w.destroyed(h, "", lost); len(alone) > 0 {
-		w.fail(fmt.Errorf("host %d was removed, and it alone had the last changes of %q", h.number, alone))
+	h.node, h.stopped, h.removed, h.dir = nil, nil, true, ""
+	if soleCopies := sim.recordLostCopies(h, "", lost); len(soleCopies) > 0 {
+		sim.fail(fmt.Errorf("host %d was removed although only it had the last changes of %q", h.number, soleCopies))
 	}
-	h.disk, h.hints = w.blank(), w.blank()
-	w.judge()
+	h.disk, h.hints = sim.newDisk(), sim.newDisk()
+	sim.recheckLinks()
 }

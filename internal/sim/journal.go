@@ -11,47 +11,44 @@ import (
 	"unkai/internal/store"
 )
 
-// change is one step of the journal: what it does to a bucket.
+// change is one entry of the journal.
 type change struct {
-	bucket unkai.Bucket
-	about  about
-	key    string // of ofKey
-	do     func(*Disk)
-	told   *teller
-	slow   bool // it may become durable after what was applied later
+	bucket      unkai.Bucket
+	scope       changeScope
+	key         string // Set for scopeKey
+	do          func(*Disk)
+	waiter      *writeWaiter
+	reorderable bool // May become durable after later changes
 }
 
-// about is what of a bucket a change is about, and so before and after what else it
-// comes.
-type about byte
+// changeScope determines which other changes a change is ordered with.
+type changeScope byte
 
 const (
-	ofKey   about = iota // comes before and after what is of the same key
-	ofFloor              // only raises it: nothing but ofAll
-	ofAll                // of all in the bucket
-	ofNone               // changes nothing, and comes after everything before it
+	scopeKey       changeScope = iota // Ordered with the same key and with scopeBucket
+	scopeMinBallot                    // Ordered only with scopeBucket
+	scopeBucket                       // Ordered with every change to the bucket
+	scopeBarrier                      // Ordered after all earlier changes
 )
 
-// teller tells one writer, when all changes of a write are durable.
-type teller struct {
-	w     *store.Write
-	open  int
-	order []byte // what it was about: the write is its owner's
+// writeWaiter completes a write when all of its changes are durable.
+type writeWaiter struct {
+	w         *store.Write
+	remaining int
+	order     []byte // Sort key; a copy, because the caller owns w
 }
 
-// newTeller is one for so many changes.
-func newTeller(w *store.Write, key []byte, promise unkai.Ballot, changes int) *teller {
-	return &teller{w, changes, binary.BigEndian.AppendUint64(bytes.Clone(key), uint64(promise))}
+func newWriteWaiter(w *store.Write, key []byte, promise unkai.Ballot, changes int) *writeWaiter {
+	return &writeWaiter{w, changes, binary.BigEndian.AppendUint64(bytes.Clone(key), uint64(promise))}
 }
 
-func tell(w *store.Write, err error) {
+func completeWrite(w *store.Write, err error) {
 	w.Err = err
 	w.Callback.WriteDone(w)
 }
 
-// Crash ends the engine as a loss of power does: of what was not durable the disk has a
-// beginning, which may be nothing; or of each key a beginning of its own, as a disk has
-// that keeps what it is given in several places.
+// Crash stops the engine as a power loss would. The disk keeps a prefix, possibly empty, of the
+// unsynced changes: either one prefix overall, or a separate one for each key.
 func (e *Engine) Crash() {
 	e.mu.Lock()
 	if e.dead {
@@ -61,55 +58,55 @@ func (e *Engine) Crash() {
 	e.dead = true
 	lost := e.journal
 	e.journal = nil
-	n, apart := e.rng.IntN(len(lost)+1), e.rng.IntN(2) == 0
-	if !e.disk.Lies {
-		var gone waiting
+	n, perKey := e.rng.IntN(len(lost)+1), e.rng.IntN(2) == 0
+	if !e.disk.FakeSync {
+		var discarded unsyncedSet
 		for i, c := range lost {
-			if gone.before(&c) || !apart && i >= n || apart && e.rng.IntN(2) == 0 {
-				gone.add(&c)
+			if discarded.blocks(&c) || !perKey && i >= n || perKey && e.rng.IntN(2) == 0 {
+				discarded.addChange(&c)
 				continue
 			}
 			c.do(e.disk)
 		}
 	}
 	e.mu.Unlock()
-	e.nudge()
+	e.wakeSyncer()
 	for _, c := range lost {
-		if c.told.w != nil {
-			if c.slow {
-				e.cut()
+		if c.waiter.w != nil {
+			if c.reorderable {
+				e.onBulkInterrupted()
 			}
-			tell(c.told.w, fmt.Errorf("power was lost: %w", store.ErrFailed))
-			c.told.w = nil
+			completeWrite(c.waiter.w, fmt.Errorf("power was lost: %w", store.ErrFailed))
+			c.waiter.w = nil
 		}
 	}
 }
 
-// oneOf is true in one of n cases. It draws by what it is about, so that it does not matter
-// what else is drawn at the same moment, and in which order.
-func (e *Engine) oneOf(n uint64, about ...any) bool {
+// isOneIn returns true with probability 1/n. It hashes the seed and subject, so the result does not
+// depend on the order of concurrent calls.
+func (e *Engine) isOneIn(n uint64, subject ...any) bool {
 	h := fnv.New64a()
-	_, _ = fmt.Fprintln(h, append(about, e.seed)...) // it cannot fail
+	_, _ = fmt.Fprintln(h, append(subject, e.seed)...) // Cannot fail
 	return (h.Sum64()>>32)%n == 0
 }
 
-func (e *Engine) nudge() {
+func (e *Engine) wakeSyncer() {
 	select {
 	case e.wake <- struct{}{}:
 	default:
 	}
 }
 
-// sync makes what was applied durable, a group at a time.
-func (e *Engine) sync() {
+// runSyncer makes applied changes durable in groups, with a random fsync latency.
+func (e *Engine) runSyncer() {
 	defer close(e.ended)
 	for {
-		time.Sleep(time.Nanosecond) // what is written at the same moment is in the same group
+		time.Sleep(time.Nanosecond) // Group the writes of the same instant
 		e.mu.Lock()
 		n, dead, closing := len(e.journal), e.dead, e.closing
-		took := time.Duration(50_000 + e.rng.IntN(1_000_000))
+		latency := time.Duration(50_000 + e.rng.IntN(1_000_000))
 		if e.rng.IntN(200) == 0 {
-			took = time.Duration(e.rng.IntN(100_000_000))
+			latency = time.Duration(e.rng.IntN(100_000_000))
 		}
 		e.mu.Unlock()
 		switch {
@@ -119,132 +116,131 @@ func (e *Engine) sync() {
 			<-e.wake
 			continue
 		}
-		time.Sleep(took)
+		time.Sleep(latency)
 		e.mu.Lock()
 		if e.dead {
 			e.mu.Unlock()
 			return
 		}
-		told := e.land(n)
+		waiters := e.persistChanges(n)
 		e.stats.Syncs++
 		e.mu.Unlock()
-		for _, t := range told {
-			e.tell(t.order, func() { tell(t.w, nil) })
+		for _, t := range waiters {
+			e.notify(t.order, func() { completeWrite(t.w, nil) })
 		}
 	}
 }
 
-// land makes the first n changes durable, but for some that are slow, and for what must
-// come after them. It gives those who are to be told. The lock is held.
-func (e *Engine) land(n int) (told []*teller) {
-	var late waiting
-	rest := make([]change, 0, len(e.journal)-n)
+// persistChanges makes the first n changes durable, except for some reorderable ones and those
+// ordered after them. It returns the waiters whose writes are complete. e.mu must be held.
+func (e *Engine) persistChanges(n int) (waiters []*writeWaiter) {
+	var delayed unsyncedSet
+	remaining := make([]change, 0, len(e.journal)-n)
 	for _, c := range e.journal[:n] {
-		if c.slow && e.oneOf(4, "late", c.key, e.stats.Syncs) || late.before(&c) {
-			late.add(&c)
-			rest = append(rest, c)
+		if c.reorderable && e.isOneIn(4, "late", c.key, e.stats.Syncs) || delayed.blocks(&c) {
+			delayed.addChange(&c)
+			remaining = append(remaining, c)
 			continue
 		}
-		if !e.disk.Lies || e.rng.IntN(4) > 0 {
+		if !e.disk.FakeSync || e.rng.IntN(4) > 0 {
 			c.do(e.disk)
 		}
-		if c.about == ofKey {
-			e.landed(name(c.bucket, c.key))
+		if c.scope == scopeKey {
+			e.markSynced(bucketKey(c.bucket, c.key))
 		}
-		if c.told.open--; c.told.open == 0 {
-			told = append(told, c.told)
+		if c.waiter.remaining--; c.waiter.remaining == 0 {
+			waiters = append(waiters, c.waiter)
 		}
 	}
-	e.journal = append(rest, e.journal[n:]...)
-	return told
+	e.journal = append(remaining, e.journal[n:]...)
+	return waiters
 }
 
-// landed forgets that one change of a key waits.
-func (e *Engine) landed(name string) {
+func (e *Engine) markSynced(name string) {
 	if e.unsynced[name]--; e.unsynced[name] == 0 {
 		delete(e.unsynced, name)
 	}
 }
 
-// waiting are changes that have not become durable, or never will.
-type waiting struct {
-	any   bool
-	of    map[unkai.Bucket]bool
-	whole map[unkai.Bucket]bool
-	keys  map[string]bool
+// unsyncedSet is a set of changes that were delayed or lost.
+type unsyncedSet struct {
+	nonEmpty   bool
+	touched    map[unkai.Bucket]bool
+	bucketWide map[unkai.Bucket]bool
+	keys       map[string]bool
 }
 
-func (w *waiting) add(c *change) {
-	if !w.any {
-		*w = waiting{true, map[unkai.Bucket]bool{}, map[unkai.Bucket]bool{}, map[string]bool{}}
+func (w *unsyncedSet) addChange(c *change) {
+	if !w.nonEmpty {
+		*w = unsyncedSet{true, map[unkai.Bucket]bool{}, map[unkai.Bucket]bool{}, map[string]bool{}}
 	}
-	switch c.about {
-	case ofKey:
-		w.of[c.bucket], w.keys[name(c.bucket, c.key)] = true, true
-	case ofFloor:
-		w.of[c.bucket] = true
-	case ofAll:
-		w.of[c.bucket], w.whole[c.bucket] = true, true
+	switch c.scope {
+	case scopeKey:
+		w.touched[c.bucket], w.keys[bucketKey(c.bucket, c.key)] = true, true
+	case scopeMinBallot:
+		w.touched[c.bucket] = true
+	case scopeBucket:
+		w.touched[c.bucket], w.bucketWide[c.bucket] = true, true
 	}
 }
 
-// before reports whether one of them comes before c.
-func (w *waiting) before(c *change) bool {
-	switch c.about {
-	case ofKey:
-		return w.whole[c.bucket] || w.keys[name(c.bucket, c.key)]
-	case ofFloor:
-		return w.whole[c.bucket]
-	case ofAll:
-		return w.of[c.bucket]
+// blocks reports whether a change in the set must become durable before c.
+func (w *unsyncedSet) blocks(c *change) bool {
+	switch c.scope {
+	case scopeKey:
+		return w.bucketWide[c.bucket] || w.keys[bucketKey(c.bucket, c.key)]
+	case scopeMinBallot:
+		return w.bucketWide[c.bucket]
+	case scopeBucket:
+		return w.touched[c.bucket]
 	default:
-		return w.any
+		return w.nonEmpty
 	}
 }
 
-// apply does a change, now to what is seen and later to the disk. The lock is held.
-func (e *Engine) apply(c change) {
-	c.do(&e.now)
-	if c.about == ofKey {
-		e.unsynced[name(c.bucket, c.key)]++
+// applyChange makes c visible and appends it to the journal. e.mu must be held.
+func (e *Engine) applyChange(c change) {
+	c.do(&e.applied)
+	if c.scope == scopeKey {
+		e.unsynced[bucketKey(c.bucket, c.key)]++
 	}
 	e.journal = append(e.journal, c)
-	e.nudge()
+	e.wakeSyncer()
 }
 
 // Barrier implements store.Engine.
 func (e *Engine) Barrier(w *store.Write) {
 	e.mu.Lock()
-	err := e.broken()
+	err := e.checkAlive()
 	if err == nil && len(e.journal) > 0 {
-		e.apply(change{about: ofNone, do: func(*Disk) {}, told: newTeller(w, nil, 0, 1)})
+		e.applyChange(change{scope: scopeBarrier, do: func(*Disk) {}, waiter: newWriteWaiter(w, nil, 0, 1)})
 		e.mu.Unlock()
 		return
 	}
 	e.mu.Unlock()
-	tell(w, err)
+	completeWrite(w, err)
 }
 
-// durable does a change of a whole bucket and waits until it is durable.
-func (e *Engine) durable(check func(*bucket) error, b unkai.Bucket, do func(*Disk)) error {
-	return e.await(check, change{bucket: b, about: ofAll, do: do})
+// commitBucketChange is commitChange for a change to a whole bucket.
+func (e *Engine) commitBucketChange(check func(*bucket) error, b unkai.Bucket, do func(*Disk)) error {
+	return e.commitChange(check, change{bucket: b, scope: scopeBucket, do: do})
 }
 
-// await does a change, if nothing is to be said against it, and waits until it is durable.
-func (e *Engine) await(check func(*bucket) error, c change) error {
-	done := make(written, 1)
+// commitChange applies c if check succeeds, and waits until c is durable.
+func (e *Engine) commitChange(check func(*bucket) error, c change) error {
+	done := make(writeSignal, 1)
 	w := &store.Write{Callback: done}
 	e.mu.Lock()
-	err := e.broken()
+	err := e.checkAlive()
 	if err == nil {
-		err = check(e.now.bucket(c.bucket))
+		err = check(e.applied.bucket(c.bucket))
 	}
 	if err != nil {
 		e.mu.Unlock()
 		return err
 	}
-	c.told = newTeller(w, nil, 0, 1)
-	e.apply(c)
+	c.waiter = newWriteWaiter(w, nil, 0, 1)
+	e.applyChange(c)
 	e.mu.Unlock()
 	<-done
 	return w.Err

@@ -7,9 +7,9 @@ import (
 	"unkai"
 )
 
-// endpointOf finds the present life of a node.
-func (w *World) endpointOf(id unkai.NodeID) *endpoint {
-	for _, h := range w.hosts {
+// endpointOf returns the endpoint of a running node, or nil.
+func (sim *Simulation) endpointOf(id unkai.NodeID) *endpoint {
+	for _, h := range sim.hosts {
 		if h.endpoint != nil && h.endpoint.id == id {
 			return h.endpoint
 		}
@@ -17,69 +17,70 @@ func (w *World) endpointOf(id unkai.NodeID) *endpoint {
 	return nil
 }
 
-// connected reports whether a connection between two endpoints works.
-func (w *World) connected(a, b *endpoint) bool {
+// isConnected reports whether messages pass between a and b in both directions.
+func (sim *Simulation) isConnected(a, b *endpoint) bool {
 	i, j := a.host.number, b.host.number
-	return !a.dead && !b.dead && !a.host.stalled() && !b.host.stalled() && !w.cut[i][j] && !w.cut[j][i]
+	return !a.dead && !b.dead && !a.host.isStalled() && !b.host.isStalled() && !sim.cut[i][j] && !sim.cut[j][i]
 }
 
-// judge has every endpoint notice, after a while, which of its connections work.
-func (w *World) judge() {
-	for _, h := range w.hosts {
+// recheckLinks simulates failure detection. It schedules an update for each link whose real state
+// differs from what its endpoint believes.
+func (sim *Simulation) recheckLinks() {
+	for _, h := range sim.hosts {
 		e := h.endpoint
 		if e == nil || e.dead {
 			continue
 		}
 		e.mu.Lock()
-		others := make([]unkai.NodeID, 0, len(e.known))
-		for id := range e.known {
+		others := make([]unkai.NodeID, 0, len(e.addrs))
+		for id := range e.addrs {
 			others = append(others, id)
 		}
 		e.mu.Unlock()
 		slices.Sort(others)
 		for _, id := range others {
-			if id == e.id || w.works(e, id) == e.IsAlive(id) {
+			if id == e.id || sim.canReach(e, id) == e.IsAlive(id) {
 				continue
 			}
-			wait := time.Duration(50+w.bus.rng.IntN(250)) * time.Millisecond // until it is connected again
+			wait := time.Duration(50+sim.bus.rng.IntN(250)) * time.Millisecond // Time to reconnect
 			if e.IsAlive(id) {
-				o := w.endpointOf(id)
-				if o != nil && !o.dead && w.cfg.Crowd && !slices.ContainsFunc(e.pending, func(q *call) bool { return q.to == id }) {
-					continue // until it is asked for something
+				o := sim.endpointOf(id)
+				if o != nil && !o.dead && sim.cfg.LargeCluster && !slices.ContainsFunc(e.pending, func(q *call) bool { return q.to == id }) {
+					continue // Detected only when a request is sent
 				}
-				wait = w.silence()
+				wait = sim.detectionDelay()
 				if o == nil || o.dead {
-					wait = w.delay() // its system says so
+					wait = sim.messageDelay() // The peer's OS resets the connection
 				}
 			}
-			w.bus.after(wait, &event{name: "notice", from: e.id, to: id, do: func() { w.notice(e, id) }})
+			sim.bus.scheduleAfter(wait, &event{name: "update link", from: e.id, to: id, do: func() { sim.updateLink(e, id) }})
 		}
 	}
 }
 
-// silence is how long a node waits for a sign of life.
-func (w *World) silence() time.Duration {
-	return time.Duration(400+w.bus.rng.IntN(100)) * time.Millisecond
+// detectionDelay returns how long a node takes to detect an unresponsive peer.
+func (sim *Simulation) detectionDelay() time.Duration {
+	return time.Duration(400+sim.bus.rng.IntN(100)) * time.Millisecond
 }
 
-func (w *World) works(e *endpoint, id unkai.NodeID) bool {
-	o := w.endpointOf(id)
+func (sim *Simulation) canReach(e *endpoint, id unkai.NodeID) bool {
+	o := sim.endpointOf(id)
 	e.mu.Lock()
-	addr := e.known[id]
+	addr := e.addrs[id]
 	e.mu.Unlock()
-	return o != nil && o.addr == addr && w.connected(e, o)
+	return o != nil && o.addr == addr && sim.isConnected(e, o)
 }
 
-func (w *World) notice(e *endpoint, id unkai.NodeID) {
-	var run uint64
-	if w.works(e, id) {
-		run = w.endpointOf(id).run
+func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
+	var bootID uint64
+	if sim.canReach(e, id) {
+		bootID = sim.endpointOf(id).bootID
 	}
 	e.mu.Lock()
-	was := e.up[id]
-	e.up[id] = run
+	oldBootID := e.up[id]
+	e.up[id] = bootID
 	e.mu.Unlock()
-	if was != 0 && run == 0 {
-		e.lost(id)
+	if oldBootID != 0 && bootID == 0 {
+		e.failCalls(id)
 	}
 }

@@ -12,40 +12,39 @@ import (
 	"unkai/internal/peer"
 )
 
-// Weather is how the network behaves while it is not cut.
-type Weather struct {
-	// Loss and Twice are how many of a thousand messages get lost, or arrive
-	// again later, though their connection stands.
-	Loss, Twice int
-	// Slow is how many of a thousand messages take up to a second.
+// NetworkFaults describes message faults on links that are not partitioned.
+type NetworkFaults struct {
+	// Loss and Duplicate are how many of 1,000 messages are dropped or delivered twice.
+	Loss, Duplicate int
+	// Slow is how many of 1,000 messages are delayed by up to a second.
 	Slow int
 	// Delay is added to every message.
 	Delay time.Duration
 }
 
-// endpoint is one life of a node on the network. Its methods are those of
-// peer.Network; everything else belongs to the bus.
+// endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its
+// unexported methods.
 type endpoint struct {
-	w        *World
+	sim      *Simulation
 	host     *host
 	id       unkai.NodeID
 	addr     string
-	run      uint64 // which life of its host
+	bootID   uint64
 	handlers [peer.MsgGossip + 1]peer.Handler
 
 	mu      sync.Mutex
-	known   map[unkai.NodeID]string
-	up      map[unkai.NodeID]uint64 // the runs it is connected to, as it judges that; 0: to none
+	addrs   map[unkai.NodeID]string
+	up      map[unkai.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
 	dead    bool
-	pending []*call // in the order in which they were sent
+	pending []*call // In sending order
 }
 
-// call is one question on its way.
+// call is an RPC in flight.
 type call struct {
 	from *endpoint
 	to   unkai.NodeID
 	c    *peer.Call
-	seq  uint64 // in the order in which questions departed
+	seq  uint64 // Sending order
 	done bool
 }
 
@@ -64,7 +63,7 @@ func (e *endpoint) IsAlive(id unkai.NodeID) bool {
 // BootID implements peer.Network.
 func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 	if id == e.id {
-		return e.run
+		return e.bootID
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -75,43 +74,43 @@ func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 func (e *endpoint) SetAddr(id unkai.NodeID, addr string) {
 	e.mu.Lock()
 	if addr == "" {
-		delete(e.known, id)
+		delete(e.addrs, id)
 	} else {
-		e.known[id] = addr
+		e.addrs[id] = addr
 	}
 	e.mu.Unlock()
-	e.w.bus.send(&event{name: "know", from: e.id, to: id, plan: func(*event) { e.w.judge() }})
+	e.sim.bus.submitEvent(&event{name: "learn address", from: e.id, to: id, schedule: func(*event) { e.sim.recheckLinks() }})
 }
 
 // Discover implements peer.Network.
 func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, error) {
-	type answer struct {
+	type discovery struct {
 		id  unkai.NodeID
 		err error
 	}
-	told := make(chan answer, 1)
-	e.w.bus.send(&event{name: "introduce", from: e.id, body: []byte(addr), plan: func(ev *event) {
+	result := make(chan discovery, 1)
+	e.sim.bus.submitEvent(&event{name: "introduce", from: e.id, body: []byte(addr), schedule: func(ev *event) {
 		ev.do = func() {
-			for _, h := range e.w.hosts {
+			for _, h := range e.sim.hosts {
 				o := h.endpoint
-				if o == nil || o.addr != addr || !e.w.connected(e, o) {
+				if o == nil || o.addr != addr || !e.sim.isConnected(e, o) {
 					continue
 				}
 				e.mu.Lock()
-				e.known[o.id] = addr
+				e.addrs[o.id] = addr
 				if o != e {
-					e.up[o.id] = o.run
+					e.up[o.id] = o.bootID
 				}
 				e.mu.Unlock()
-				told <- answer{id: o.id}
+				result <- discovery{id: o.id}
 				return
 			}
-			told <- answer{err: fmt.Errorf("%s: %w", addr, peer.ErrUnreachable)}
+			result <- discovery{err: fmt.Errorf("%s: %w", addr, peer.ErrUnreachable)}
 		}
-		e.w.bus.after(e.w.delay(), ev)
+		e.sim.bus.scheduleAfter(e.sim.messageDelay(), ev)
 	}})
 	select {
-	case a := <-told:
+	case a := <-result:
 		return a.id, a.err
 	case <-ctx.Done():
 		return 0, ctx.Err()
@@ -129,54 +128,54 @@ func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
 		return
 	}
 	q := &call{from: e, to: to, c: c}
-	e.w.bus.send(&event{name: "question", from: e.id, to: to, kind: c.Kind, body: bytes.Clone(c.Body), plan: func(ev *event) { e.depart(q, ev) }})
+	e.sim.bus.submitEvent(&event{name: "request", from: e.id, to: to, kind: c.Kind, body: bytes.Clone(c.Body), schedule: func(ev *event) { e.sendRequest(q, ev) }})
 }
 
-// depart decides what becomes of a question.
-func (e *endpoint) depart(q *call, ev *event) {
+// sendRequest schedules the timeout of a request, and its delivery unless it is lost.
+func (e *endpoint) sendRequest(q *call, ev *event) {
 	if e.dead {
-		e.end(q, nil, peer.ErrUnreachable)
+		e.finishCall(q, nil, peer.ErrUnreachable)
 		return
 	}
-	q.seq = e.w.bus.count
-	e.w.bus.sent++
+	q.seq = e.sim.bus.scheduled
+	e.sim.bus.messages++
 	e.pending = append(e.pending, q)
-	e.w.bus.after(q.c.Timeout, &event{name: "timeout", from: e.id, to: q.to, kind: ev.kind, do: func() { e.end(q, nil, peer.ErrTimeout) }})
-	arrive := func(answered bool) func() { return func() { e.arrive(q, ev, answered) } }
-	if !e.w.chance(e.w.weather.Loss) {
+	e.sim.bus.scheduleAfter(q.c.Timeout, &event{name: "timeout", from: e.id, to: q.to, kind: ev.kind, do: func() { e.finishCall(q, nil, peer.ErrTimeout) }})
+	arrive := func(respond bool) func() { return func() { e.deliverRequest(q, ev, respond) } }
+	if !e.sim.chancePerMille(e.sim.network.Loss) {
 		ev.do = arrive(true)
-		e.w.bus.after(e.w.delayFrom(e), ev)
+		e.sim.bus.scheduleAfter(e.sim.delayFrom(e), ev)
 	}
-	if e.w.cfg.Crowd && !e.w.works(e, q.to) {
-		e.w.bus.after(e.w.silence(), &event{name: "notice", from: e.id, to: q.to, do: func() { e.w.notice(e, q.to) }})
+	if e.sim.cfg.LargeCluster && !e.sim.canReach(e, q.to) {
+		e.sim.bus.scheduleAfter(e.sim.detectionDelay(), &event{name: "update link", from: e.id, to: q.to, do: func() { e.sim.updateLink(e, q.to) }})
 	}
-	// Only once: what a client asked for is not idempotent, and connections
-	// do not repeat.
-	if ev.kind != peer.MsgOperations && e.w.chance(e.w.weather.Twice) {
-		again := *ev
-		again.name, again.do = "repeated", arrive(false)
-		e.w.bus.after(e.w.delayFrom(e)+time.Duration(e.w.bus.rng.IntN(int(2*time.Second))), &again)
+	// Never duplicate client operations: they are not idempotent, and a real connection does not
+	// repeat them.
+	if ev.kind != peer.MsgOperations && e.sim.chancePerMille(e.sim.network.Duplicate) {
+		copied := *ev
+		copied.name, copied.do = "duplicate", arrive(false)
+		e.sim.bus.scheduleAfter(e.sim.delayFrom(e)+time.Duration(e.sim.bus.rng.IntN(int(2*time.Second))), &copied)
 	}
 }
 
-// arrive hands a question to its node.
-func (e *endpoint) arrive(q *call, ev *event, answered bool) {
-	o := e.w.endpointOf(q.to)
+// deliverRequest passes a request to its handler. respond is false for a duplicate.
+func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
+	o := e.sim.endpointOf(q.to)
 	switch {
 	case o == nil || o.dead:
-		e.end(q, nil, peer.ErrConnLost)
+		e.finishCall(q, nil, peer.ErrConnLost)
 		return
-	case e.w.cut[e.host.number][o.host.number]:
+	case e.sim.cut[e.host.number][o.host.number]:
 		return
-	case o.host.stalled():
-		again := *ev
-		again.do = func() { e.arrive(q, ev, answered) } // ev may be lost, and this its repetition
-		e.w.bus.after(time.Until(o.host.until)+e.w.delay(), &again)
+	case o.host.isStalled():
+		copied := *ev
+		copied.do = func() { e.deliverRequest(q, ev, respond) } // Not ev.do: this may be the duplicate of a lost ev
+		e.sim.bus.scheduleAfter(time.Until(o.host.stalledUntil)+e.sim.messageDelay(), &copied)
 		return
 	}
-	var to peer.Responder = nobody{}
-	if answered {
-		to = asker{o, q}
+	var to peer.Responder = discardResponder{}
+	if respond {
+		to = responder{o, q}
 	}
 	r := peer.NewRequest(e.id, ev.kind, bytes.Clone(ev.body), to)
 	h := o.handlers[ev.kind]
@@ -187,43 +186,43 @@ func (e *endpoint) arrive(q *call, ev *event, answered bool) {
 	go h.Serve(r)
 }
 
-// asker carries an answer back.
-type asker struct {
-	of *endpoint
-	q  *call
+// responder sends a response back over the simulated network.
+type responder struct {
+	server *endpoint
+	q      *call
 }
 
-// SendResponse implements peer.Asker.
-func (a asker) SendResponse(_ *peer.Request, reply []byte, refused bool) {
-	e, body := a.of, bytes.Clone(reply)
-	e.w.bus.send(&event{name: "answer", from: e.id, to: a.q.from.id, body: body, of: a.q.seq, plan: func(ev *event) {
-		e.w.bus.sent++
-		if e.dead || e.w.chance(e.w.weather.Loss) {
+// SendResponse implements peer.Responder.
+func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
+	e, body := a.server, bytes.Clone(reply)
+	e.sim.bus.submitEvent(&event{name: "RPC response", from: e.id, to: a.q.from.id, body: body, requestSeq: a.q.seq, schedule: func(ev *event) {
+		e.sim.bus.messages++
+		if e.dead || e.sim.chancePerMille(e.sim.network.Loss) {
 			return
 		}
 		ev.do = func() {
-			back := a.q.from
-			if e.w.cut[e.host.number][back.host.number] {
+			caller := a.q.from
+			if e.sim.cut[e.host.number][caller.host.number] {
 				return
 			}
-			if refused {
-				back.end(a.q, nil, &peer.RemoteError{Text: string(body)})
+			if rejected {
+				caller.finishCall(a.q, nil, &peer.RemoteError{Text: string(body)})
 				return
 			}
-			back.end(a.q, body, nil)
+			caller.finishCall(a.q, body, nil)
 		}
-		e.w.bus.after(e.w.delayFrom(e), ev)
+		e.sim.bus.scheduleAfter(e.sim.delayFrom(e), ev)
 	}})
 }
 
-// nobody wants the answer.
-type nobody struct{}
+// discardResponder drops the response to a duplicated request.
+type discardResponder struct{}
 
-// SendResponse implements peer.Asker.
-func (nobody) SendResponse(*peer.Request, []byte, bool) {}
+// SendResponse implements peer.Responder.
+func (discardResponder) SendResponse(*peer.Request, []byte, bool) {}
 
-// end tells the caller how its call ended, once.
-func (e *endpoint) end(q *call, reply []byte, err error) {
+// finishCall completes q, unless it is already complete.
+func (e *endpoint) finishCall(q *call, reply []byte, err error) {
 	if q.done {
 		return
 	}
@@ -236,32 +235,31 @@ func (e *endpoint) end(q *call, reply []byte, err error) {
 	go q.c.Done.CallDone(q.c)
 }
 
-// lost ends all calls to a node whose connection broke, one after the other.
-func (e *endpoint) lost(to unkai.NodeID) {
+// failCalls fails the pending calls to a disconnected node, or all calls if e has crashed.
+func (e *endpoint) failCalls(to unkai.NodeID) {
 	for _, q := range e.pending {
 		if q.to == to || e.dead {
-			e.w.bus.after(0, &event{name: "lost", from: e.id, to: to, do: func() { e.end(q, nil, peer.ErrConnLost) }})
+			e.sim.bus.scheduleAfter(0, &event{name: "connection lost", from: e.id, to: to, do: func() { e.finishCall(q, nil, peer.ErrConnLost) }})
 		}
 	}
 }
 
-// chance is true in so many of a thousand cases.
-func (w *World) chance(perMille int) bool { return w.bus.rng.IntN(1000) < perMille }
+func (sim *Simulation) chancePerMille(perMille int) bool { return sim.bus.rng.IntN(1000) < perMille }
 
-// delay is how long a message is on its way.
-func (w *World) delay() time.Duration {
-	d := w.weather.Delay + 50*time.Microsecond + time.Duration(w.bus.rng.IntN(500_000))
-	if w.chance(w.weather.Slow) {
-		d += time.Duration(w.bus.rng.IntN(1_000_000_000))
+// messageDelay returns a random one-way latency.
+func (sim *Simulation) messageDelay() time.Duration {
+	d := sim.network.Delay + 50*time.Microsecond + time.Duration(sim.bus.rng.IntN(500_000))
+	if sim.chancePerMille(sim.network.Slow) {
+		d += time.Duration(sim.bus.rng.IntN(1_000_000_000))
 	}
 	return d
 }
 
-// delayFrom is delay, and what is left of a stall of the sender.
-func (w *World) delayFrom(e *endpoint) time.Duration {
-	d := w.delay()
-	if e.host.stalled() {
-		d += time.Until(e.host.until)
+// delayFrom returns messageDelay plus the remainder of the sender's stall.
+func (sim *Simulation) delayFrom(e *endpoint) time.Duration {
+	d := sim.messageDelay()
+	if e.host.isStalled() {
+		d += time.Until(e.host.stalledUntil)
 	}
 	return d
 }

@@ -10,17 +10,17 @@ import (
 // Fault is the failure that an Outage injects.
 type Fault string
 
-// The faults. All but Halves affect one node.
+// All faults but Partition affect one node.
 const (
-	FullDisk Fault = "full disk"   // the node rejects writes that need more space
-	Mute     Fault = "one-way cut" // the node receives packets, and its own are dropped
-	Deaf     Fault = "inbound cut" // the node's packets arrive, and it receives none
-	Isolated Fault = "isolation"   // the node reaches no other node
-	Halves   Fault = "partition"   // the cluster is split in two
+	FullDisk     Fault = "full disk"          // the node rejects writes that need more space
+	DropOutbound Fault = "outbound partition" // the node receives packets, and its own are dropped
+	DropInbound  Fault = "inbound partition"  // the node's packets arrive, and it receives none
+	Isolated     Fault = "isolation"          // the node reaches no other node
+	Partition    Fault = "partition"          // the cluster is split in two
 )
 
 // Faults lists every Fault.
-var Faults = []Fault{FullDisk, Mute, Deaf, Isolated, Halves}
+var Faults = []Fault{FullDisk, DropOutbound, DropInbound, Isolated, Partition}
 
 // Outage is one long failure with a healthy network before and after it. The random faults of
 // other runs overlap and are short, so they excuse almost any response. During an outage the
@@ -43,36 +43,36 @@ const (
 )
 
 // runOutages injects the configured outages one at a time and checks what the clients saw.
-func (w *World) runOutages() {
-	r := rand.New(rand.NewPCG(w.cfg.Seed, 0x0a7a6e))
-	for i, o := range w.cfg.Outages {
-		h := w.hosts[r.IntN(w.cfg.Nodes)]
-		w.logf("OUTAGE %+v (host %d)", o, h.number)
-		w.note(string(o.Fault))
-		load := newWorkload(w, i, o)
+func (sim *Simulation) runOutages() {
+	r := rand.New(rand.NewPCG(sim.cfg.Seed, 0x0a7a6e))
+	for i, o := range sim.cfg.Outages {
+		h := sim.hosts[r.IntN(sim.cfg.Nodes)]
+		sim.logf("OUTAGE %+v (host %d)", o, h.number)
+		sim.countFault(string(o.Fault))
+		load := newWorkload(sim, i, o)
 		for range o.Restarts {
 			load.writeEveryKey(h) // a node reserves new counters only when it writes
-			w.later(0, "restart", func() {
-				w.crash(h)
-				w.start(h)
+			sim.runOnBus(0, "restart", func() {
+				sim.crashHost(h)
+				sim.startHost(h)
 			})
-			w.settle("after a restart")
+			sim.awaitSettled("after a restart")
 		}
-		w.later(0, "distance", func() { w.weather.Delay = o.RoundTrip / 2 })
+		sim.runOnBus(0, "delay links", func() { sim.network.Delay = o.RoundTrip / 2 })
 		time.Sleep(healedAfter)
-		w.runOutage(load, h, r)
-		w.later(0, "distance", func() { w.weather.Delay = 0 })
-		w.settle("after an outage")
-		w.converge()
+		sim.runOutage(load, h, r)
+		sim.runOnBus(0, "delay links", func() { sim.network.Delay = 0 })
+		sim.awaitSettled("after an outage")
+		sim.awaitConvergence()
 		load.checkFinalValues()
 	}
 }
 
 // runOutage runs the clients before, during and after the fault.
-func (w *World) runOutage(load *workload, h *host, r *rand.Rand) {
+func (sim *Simulation) runOutage(load *workload, h *host, r *rand.Rand) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
-	for _, at := range w.hosts[:w.cfg.Nodes] {
+	for _, at := range sim.hosts[:sim.cfg.Nodes] {
 		sessions, counters := r.Uint64(), r.Uint64()
 		clients.Go(func() { load.runSessions(ctx, at, sessions) })
 		mean := counterPause
@@ -82,33 +82,33 @@ func (w *World) runOutage(load *workload, h *host, r *rand.Rand) {
 		clients.Go(func() { load.runCounters(ctx, at, counters, mean) })
 	}
 	time.Sleep(outageWarmUp)
-	w.later(0, "fault", func() { w.inject(load, h) })
+	sim.runOnBus(0, "fault", func() { sim.injectOutage(load, h) })
 	load.writeInTurns(outageLength, r)
-	w.later(0, "heal", func() {
-		h.engine.Fill(false)
-		w.mend()
-		load.healed()
+	sim.runOnBus(0, "heal", func() {
+		h.engine.SetFull(false)
+		sim.healPartitions()
+		load.markHealed()
 	})
 	time.Sleep(outageRecovery)
 	cancel()
 	clients.Wait()
 }
 
-// inject starts the fault of an outage at host h.
-func (w *World) inject(load *workload, h *host) {
+// injectOutage starts the fault of an outage at host h.
+func (sim *Simulation) injectOutage(load *workload, h *host) {
 	fault := load.outage.Fault
 	if fault == FullDisk {
-		h.engine.Fill(true)
+		h.engine.SetFull(true)
 		return
 	}
-	load.partitioned()
-	if fault == Halves {
-		w.halves()
+	load.markPartitioned()
+	if fault == Partition {
+		sim.partitionRandomly()
 		return
 	}
-	for _, o := range w.hosts {
-		w.cut[h.number][o.number] = o != h && fault != Deaf
-		w.cut[o.number][h.number] = o != h && fault != Mute
+	for _, o := range sim.hosts {
+		sim.cut[h.number][o.number] = o != h && fault != DropInbound
+		sim.cut[o.number][h.number] = o != h && fault != DropOutbound
 	}
-	w.judge()
+	sim.recheckLinks()
 }

@@ -10,10 +10,10 @@ import (
 	"unkai/internal/sim"
 )
 
-var outageSeeds = flag.Int("outages", 0, "how many runs with random outages TestRandomOutages makes; 0: one")
+var outageSeeds = flag.Int("outage-runs", 0, "number of runs of TestRandomOutages; 0 makes one")
 
 func withOutages(s uint64, nodes int, outages ...sim.Outage) sim.Config {
-	return sim.Config{Seed: s, Nodes: nodes, Most: nodes, Always: 1, Weather: &sim.Weather{}, Outages: outages}
+	return sim.Config{Seed: s, Nodes: nodes, MaxNodes: nodes, EventualW: 1, Network: &sim.NetworkFaults{}, Outages: outages}
 }
 
 // Each of these outages once made always-writable keys return wrong data or fail.
@@ -24,16 +24,16 @@ func TestOutages(t *testing.T) {
 		outage sim.Outage
 	}{
 		{"full disk", 3, sim.Outage{Fault: sim.FullDisk}},
-		{"one-way cut", 3, sim.Outage{Fault: sim.Mute}},
-		{"long stand-in", 6, sim.Outage{Fault: sim.Isolated}},
+		{"outbound partition", 3, sim.Outage{Fault: sim.DropOutbound}},
+		{"long fallback", 6, sim.Outage{Fault: sim.Isolated}},
 		{"repeated restarts", 3, sim.Outage{Fault: sim.Isolated, Restarts: 3}},
 		{"slow links", 3, sim.Outage{Fault: sim.Isolated, RoundTrip: 250 * time.Millisecond}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := max(*seed, 1)
 			r := run(t, withOutages(s, c.nodes, c.outage))
-			t.Logf("%d answered, %d not applied, %d in doubt", r.Answered, r.NotApplied, r.InDoubt)
-			judge(t, r, s)
+			t.Logf("%d answered, %d not applied, %d in doubt", r.Completed, r.NotApplied, r.InDoubt)
+			checkResult(t, r, s)
 		})
 	}
 }
@@ -42,12 +42,12 @@ func TestRandomOutages(t *testing.T) {
 	for range max(*outageSeeds, 1) {
 		s := *seed
 		if s == 0 {
-			s = next()
+			s = nextSeed()
 		}
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, 0x0a7))
 			cfg := withOutages(s, 3+r.IntN(4))
-			cfg.Always = 1 + r.IntN(2)
+			cfg.EventualW = 1 + r.IntN(2)
 			for range 2 {
 				cfg.Outages = append(cfg.Outages, sim.Outage{
 					Fault:     sim.Faults[r.IntN(len(sim.Faults))],
@@ -55,9 +55,9 @@ func TestRandomOutages(t *testing.T) {
 					RoundTrip: []time.Duration{0, 20, 70, 250}[r.IntN(4)] * time.Millisecond,
 				})
 			}
-			judge(t, run(t, cfg), s)
+			checkResult(t, run(t, cfg), s)
 			if t.Failed() {
-				again(t, "-run TestRandomOutages -seed %d", s)
+				logReproCommand(t, "-run TestRandomOutages -seed %d", s)
 			}
 		})
 	}

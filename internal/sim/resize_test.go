@@ -5,25 +5,25 @@ import (
 	"testing"
 )
 
-var resizes = flag.Int("resizes", 3, "how many worlds run in which operators change the number of replicas")
+var resizeRuns = flag.Int("resize-runs", 3, "number of runs of TestReplicationFactorChange")
 
-// Whatever goes wrong while keys get more or fewer replicas, no write is lost and no read is stale.
-func TestReplicasChange(t *testing.T) {
-	which := []uint64{*seed}
+// Under random faults, changing the replication factor loses no write and causes no stale read.
+func TestReplicationFactorChange(t *testing.T) {
+	seedList := []uint64{*seed}
 	if *seed == 0 {
-		which = nil
-		for range *resizes {
-			which = append(which, next())
+		seedList = nil
+		for range *resizeRuns {
+			seedList = append(seedList, nextSeed())
 		}
 	}
-	for _, s := range which {
-		cfg := drawn(s)
+	for _, s := range seedList {
+		cfg := randomConfig(s)
 		cfg.Resize, cfg.Memory = true, false
 		r := run(t, cfg)
-		t.Logf("%d: %d answered, %d events, orders %v", s, r.Answered, r.Events, r.Did)
-		judge(t, r, s)
+		t.Logf("%d: %d answered, %d events, actions %v", s, r.Completed, r.Events, r.Actions)
+		checkResult(t, r, s)
 		if t.Failed() {
-			again(t, "-run TestReplicasChange -seed %d", s)
+			logReproCommand(t, "-run TestReplicationFactorChange -seed %d", s)
 			t.FailNow()
 		}
 	}

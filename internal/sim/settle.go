@@ -9,34 +9,35 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// patience is how long a cluster without faults may take to be whole again.
-const patience = 5 * time.Minute
+// settleTimeout is how long a cluster may take to recover after the faults end.
+const settleTimeout = 5 * time.Minute
 
-// settle waits until all nodes that run are attached and nothing moves.
-func (w *World) settle(when string) {
-	until := time.Now().Add(patience)
+// awaitSettled waits until all members serve, are attached and agree on a topology with no job or
+// migration.
+func (sim *Simulation) awaitSettled(phase string) {
+	deadline := time.Now().Add(settleTimeout)
 	for try := 0; ; try++ {
-		var why string
-		w.later(101*time.Millisecond, "look", func() { why = w.unsettled() }) // when all is still
-		if why == "" {
+		var reason string
+		sim.runOnBus(101*time.Millisecond, "poll", func() { reason = sim.describeUnsettled() })
+		if reason == "" {
 			return
 		}
 		if try%50 == 49 {
-			w.release()
+			sim.unblockJob()
 		}
-		if time.Now().After(until) {
-			w.fail(fmt.Errorf("%s: not settled after %v: %s", when, patience, why))
+		if time.Now().After(deadline) {
+			sim.fail(fmt.Errorf("%s: not settled after %v: %s", phase, settleTimeout, reason))
 			return
 		}
 	}
 }
 
-func (w *World) unsettled() string {
+func (sim *Simulation) describeUnsettled() string {
 	epoch := unkai.Epoch(0)
-	for _, h := range w.hosts {
-		n, gone := h.running()
-		if gone == nil {
-			continue // it is not a member
+	for _, h := range sim.hosts {
+		n, stopped := h.runningNode()
+		if stopped == nil {
+			continue // Not a member
 		}
 		if n == nil {
 			return fmt.Sprintf("host %d does not serve", h.number)
@@ -59,24 +60,24 @@ func (w *World) unsettled() string {
 	return ""
 }
 
-// stop ends all nodes in order, as an operator would.
-func (w *World) stop() {
-	for _, h := range w.hosts {
-		n, gone := h.running()
-		if n == nil { // it is starting still, or was never there
-			w.later(0, "crash", func() { w.crash(h) })
+// stopAll shuts down all nodes gracefully.
+func (sim *Simulation) stopAll() {
+	for _, h := range sim.hosts {
+		n, stopped := h.runningNode()
+		if n == nil { // Still starting, or never started
+			sim.runOnBus(0, "crash", func() { sim.crashHost(h) })
 			continue
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		if err := n.Stop(ctx); err != nil {
-			w.fail(fmt.Errorf("host %d did not stop well: %w", h.number, err))
+			sim.fail(fmt.Errorf("host %d did not shut down cleanly: %w", h.number, err))
 		}
 		cancel()
 		h.mu.Lock()
 		h.node = nil
 		h.cancel()
-		close(gone)
+		close(stopped)
 		h.mu.Unlock()
 	}
-	w.zombies.Wait()
+	sim.nodeGoroutines.Wait()
 }

@@ -1,7 +1,3 @@
-// Package sim is the world in one process: whole, unchanged nodes on a simulated
-// network, disks that forget what was not durable, clocks that are wrong, and
-// faults. It runs in virtual time, and one seed is one run: with internal/sim/seeded always, and
-// else nearly so. For tests only.
 package sim
 
 import (
@@ -17,251 +13,251 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Config says what world it is. The zero value of a field is a sensible one but
-// for Seed, Dir and Length.
+// Config describes a simulation. Seed, Dir and Length are required. The other fields have usable
+// zero values.
 type Config struct {
 	Seed   uint64
-	Dir    string        // for the nodes' own files
-	Length time.Duration // how long clients ask while things go wrong
-	// Nodes at the beginning, and at most; 0: 3, and 5.
-	Nodes, Most int
-	// Expect, if not 0, has all nodes start with the same settings, and begin a cluster when
-	// so many are there.
+	Dir    string        // Parent of the nodes' data directories
+	Length time.Duration // Duration of the fault period, in virtual time
+	// Nodes and MaxNodes are the initial and maximum cluster size. They default to 3 and 5.
+	Nodes, MaxNodes int
+	// Expect, if not 0, starts all nodes with the same settings. They bootstrap a cluster once this
+	// many are up.
 	Expect int
-	// Zones that the nodes are spread over; 0: nothing is known of any.
+	// Zones is the number of zones. With 0, nodes have no zone.
 	Zones int
-	// AutoReplace is after how long a dead node is detached by itself; 0: never.
+	// AutoReplace is how long a node is dead before it is replaced or detached automatically. 0
+	// disables this.
 	AutoReplace time.Duration
-	// Memory has nodes keep nothing on disk: each crash is an amnesia.
+	// Memory runs in-memory nodes, which lose all data in a crash.
 	Memory bool
-	// Clients, and how long each rests between two operations, on average.
-	Clients int
-	Rest    time.Duration
-	// Resize has operators change how many replicas a key has.
+	// Clients is the number of clients, and ClientPause their mean pause between batches.
+	Clients     int
+	ClientPause time.Duration
+	// Resize lets the operator change the replication factor.
 	Resize bool
-	// Flush has clients ask for flush_all, too.
+	// Flush adds flush_all to the faults.
 	Flush bool
-	// List has all keys listed, now and then.
+	// List adds a client that lists all keys.
 	List bool
-	// Find has it asked, too, which keys have some value. It needs List.
+	// Find makes that client run index queries too. It requires List.
 	Find bool
-	// Always, if not 0, is the W of a namespace of always writable keys, with an R of 1.
-	Always int
-	// Outages, if there are any, replace the random faults, the operator and their clients. They
-	// need Always.
+	// EventualW, if not 0, creates an always-writable namespace with this W and R=1.
+	EventualW int
+	// Outages, if not empty, replace the random faults, the operator and the clients. They require
+	// EventualW.
 	Outages []Outage
-	// Calm leaves out the faults, and the operator.
-	Calm bool
-	// Idle, if not 0, is for how long nobody asks anything, and nothing else happens at all.
+	// NoFaults disables the random faults and the operator.
+	NoFaults bool
+	// Idle, if not 0, only measures an idle cluster for this duration.
 	Idle time.Duration
-	// Often names faults that happen oftener than others.
-	Often []string
-	// Weather of the network; nil: a little of everything.
-	Weather *Weather
-	// Crowd is a large cluster, in which connections notice silence only while something is asked.
-	Crowd bool
-	// Ruin has more replicas lost in the end, all at once, than may be.
-	Ruin bool
-	// Lies has the disks lie, to see that it is found.
-	Lies bool
-	// HandOver, if it names a step, has something happen at that step of its job; if it
-	// names no job, at that of the first, and at others of those that follow.
-	HandOver HandOver
-	// Log, if not nil, is told what happens.
+	// FrequentFaults names the faults that get 8 times their usual weight.
+	FrequentFaults []string
+	// Network sets the message faults. nil selects a low rate of each.
+	Network *NetworkFaults
+	// LargeCluster runs the failure detection scenario. Connections then detect an unresponsive
+	// peer only during a request.
+	LargeCluster bool
+	// LoseQuorum ends the run by wiping more replicas than the cluster tolerates.
+	LoseQuorum bool
+	// FakeSync sets Disk.FakeSync, to test that the checks detect lost writes.
+	FakeSync bool
+	// MigrationFault, if it names a step, injects a fault at that step of its job. If it names no
+	// job, it applies to the first job, and later jobs get random steps and faults.
+	MigrationFault MigrationFault
+	// Log, if not nil, receives all events and node logs.
 	Log io.Writer
 }
 
-// Result is what came of a run.
+// Result is the outcome of a run.
 type Result struct {
 	History *check.History
-	// Trace is a hash over everything that happened, in order: equal seeds give
-	// equal ones.
+	// Trace is a hash of all events in order. Equal seeds give equal traces.
 	Trace  uint64
 	Events uint64
-	// How operations ended.
-	Answered, NotApplied, InDoubt int64
-	// Messages between nodes while nobody asked anything, and how often a goroutine was woken.
-	Messages, Woken uint64
-	Faults          map[string]int
-	// Did is how many jobs of each kind have ended, and how many orders of each kind were
-	// accepted.
-	Did map[string]int
-	// Err says what did not end as it must: a node that did not start or stop, a
-	// cluster that did not recover.
+	// Numbers of operations by outcome.
+	Completed, NotApplied, InDoubt int64
+	// Numbers of messages between nodes and of goroutine wakeups during Config.Idle.
+	Messages, Wakeups uint64
+	Faults            map[string]int
+	// Actions counts ended jobs, accepted operator actions and other notable events by name.
+	Actions map[string]int
+	// Err joins all failed checks other than linearizability, such as a node that did not start or
+	// a cluster that did not recover.
 	Err error
 }
 
 const buckets = 16
 
-// seedGo has Go itself draw nothing by chance; 0: as always. nil without internal/sim/seeded.
+// seedGo seeds the Go runtime; seed 0 restores its usual randomness. It is nil without the overlay
+// of internal/sim/seeded.
 var seedGo func(seed uint64)
 
-// Seeded reports whether one seed is one run for certain.
+// Seeded reports whether the overlay is in use, so that a seed fully determines a run.
 func Seeded() bool { return seedGo != nil }
 
-// World is a cluster and all that surrounds it.
-type World struct {
-	cfg     Config
-	bus     *bus
-	weather Weather
-	hosts   []*host
-	cut     [][]bool // from, to
-	zombies sync.WaitGroup
-	orders  sync.WaitGroup
-	keys    keyring
-	result  Result
-	hand    *handOver
-	flushes flushes
-	carts   carts
-	lost    bool // a replica was, and was not replaced yet as far as was looked
-	ended   map[int]topology.Job
-	until   time.Time // when nothing goes wrong any more, and no orders are given
+// Simulation is one run: a cluster with its network, disks, clients and operator.
+type Simulation struct {
+	cfg            Config
+	bus            *bus
+	network        NetworkFaults
+	hosts          []*host
+	cut            [][]bool // cut[from][to] drops messages in that direction
+	nodeGoroutines sync.WaitGroup
+	operatorCalls  sync.WaitGroup
+	keys           keyPool
+	result         Result
+	watcher        *stepWatcher
+	flushes        flushTracker
+	carts          cartHistory
+	replicaLost    bool // A replica was lost and is not yet known to be restored
+	endedJobs      map[int]topology.Job
+	faultsEnd      time.Time // End of faults and operator actions
 
-	mu    sync.Mutex
-	errs  []error
-	names map[int]string // of jobs, as their operators think of them
+	mu       sync.Mutex
+	errs     []error
+	jobNames map[int]string // jobChoice names by job ID
 }
 
-// Run runs one world. It must be called in a bubble of testing/synctest.
+// Run runs one simulation. It must be called in a testing/synctest bubble.
 func Run(cfg Config) *Result {
-	// What one event sets going at several places of a node is not in the bus's
-	// hands; one after the other it goes on in the same order each time.
+	// The bus does not control the goroutines that one event wakes inside a node. On one core they
+	// run in the same order each time.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	// Nor does the collector come in between: the bus has it work when all is still.
+	// The bus runs the garbage collector between events, where it cannot affect that order.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	if seedGo != nil {
 		seedGo(cfg.Seed | 1<<63)
 		defer seedGo(0)
 	}
-	cfg.Nodes, cfg.Most = or(cfg.Nodes, 3), or(cfg.Most, 5)
-	cfg.Clients, cfg.Rest = or(cfg.Clients, 6), or(cfg.Rest, 100*time.Millisecond)
-	w := &World{cfg: cfg, bus: newBus(cfg.Seed), weather: Weather{Loss: 3, Twice: 5, Slow: 3}}
-	w.result.History, w.result.Faults, w.result.Did = new(check.History), map[string]int{}, map[string]int{}
-	w.ended, w.names = map[int]topology.Job{}, map[int]string{}
-	w.keys.cfg = cfg
-	if cfg.Weather != nil {
-		w.weather = *cfg.Weather
+	cfg.Nodes, cfg.MaxNodes = orDefault(cfg.Nodes, 3), orDefault(cfg.MaxNodes, 5)
+	cfg.Clients, cfg.ClientPause = orDefault(cfg.Clients, 6), orDefault(cfg.ClientPause, 100*time.Millisecond)
+	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
+	sim.result.History, sim.result.Faults, sim.result.Actions = new(check.History), map[string]int{}, map[string]int{}
+	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
+	sim.keys.cfg = cfg
+	if cfg.Network != nil {
+		sim.network = *cfg.Network
 	}
-	for i := range cfg.Most {
-		w.hosts = append(w.hosts, &host{w: w, number: i, addr: fmt.Sprintf("host%d:1", i), disk: w.blank(), hints: w.blank()})
-		w.cut = append(w.cut, make([]bool, cfg.Most))
+	for i := range cfg.MaxNodes {
+		sim.hosts = append(sim.hosts, &host{sim: sim, number: i, addr: fmt.Sprintf("host%d:1", i), disk: sim.newDisk(), hints: sim.newDisk()})
+		sim.cut = append(sim.cut, make([]bool, cfg.MaxNodes))
 	}
-	if cfg.HandOver.Step != "" {
-		w.bus.watch = w.watch
+	if cfg.MigrationFault.Step != "" {
+		sim.bus.onEvent = sim.watchSteps
 	}
 	if cfg.Log != nil {
-		w.bus.log = func(e *event) {
-			w.logf("%s %v>%v %d %.200q %x", e.name, e.from, e.to, e.kind, e.body, w.bus.trace)
+		sim.bus.log = func(e *event) {
+			sim.logf("%s %v>%v %d %.200q %x", e.name, e.from, e.to, e.kind, e.body, sim.bus.trace)
 		}
 	}
 	stop := make(chan struct{})
 	go func() {
 		defer close(stop)
-		w.live()
+		sim.runPhases()
 	}()
-	w.bus.run(stop)
-	w.result.Trace, w.result.Events = w.bus.trace, w.bus.count
-	w.result.Err = errors.Join(w.errs...)
-	return &w.result
+	sim.bus.run(stop)
+	sim.result.Trace, sim.result.Events = sim.bus.trace, sim.bus.scheduled
+	sim.result.Err = errors.Join(sim.errs...)
+	return &sim.result
 }
 
-func or[T int | time.Duration](v, otherwise T) T {
+func orDefault[T int | time.Duration](v, fallback T) T {
 	if v == 0 {
-		return otherwise
+		return fallback
 	}
 	return v
 }
 
-func (w *World) logf(format string, args ...any) {
-	if w.cfg.Log != nil {
-		_, err := fmt.Fprintf(w.cfg.Log, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05.000000000")}, args...)...)
+func (sim *Simulation) logf(format string, args ...any) {
+	if sim.cfg.Log != nil {
+		_, err := fmt.Fprintf(sim.cfg.Log, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05.000000000")}, args...)...)
 		if err != nil {
-			panic(err) // half a log is misleading
+			panic(err) // An incomplete log would mislead
 		}
 	}
 }
 
-func (w *World) fail(err error) {
-	w.mu.Lock()
-	w.errs = append(w.errs, err)
-	w.mu.Unlock()
-	w.logf("%v", err)
+func (sim *Simulation) fail(err error) {
+	sim.mu.Lock()
+	sim.errs = append(sim.errs, err)
+	sim.mu.Unlock()
+	sim.logf("%v", err)
 }
 
-// note counts something that went wrong.
-func (w *World) note(what string) {
-	w.mu.Lock()
-	w.result.Faults[what]++
-	w.mu.Unlock()
+func (sim *Simulation) countFault(name string) {
+	sim.mu.Lock()
+	sim.result.Faults[name]++
+	sim.mu.Unlock()
 }
 
-// later runs f on the bus, after a while, and waits for it.
-func (w *World) later(d time.Duration, name string, f func()) {
+// runOnBus runs f on the bus goroutine after d, and waits for it.
+func (sim *Simulation) runOnBus(d time.Duration, name string, f func()) {
 	done := make(chan struct{})
-	w.bus.send(&event{name: name, plan: func(e *event) {
+	sim.bus.submitEvent(&event{name: name, schedule: func(e *event) {
 		e.do = func() { f(); close(done) }
-		w.bus.after(d, e)
+		sim.bus.scheduleAfter(d, e)
 	}})
 	<-done
 }
 
-// live is the course of a world.
-func (w *World) live() {
-	if w.cfg.Expect > 0 {
-		w.beginTogether()
+// runPhases drives the run: bootstrap, clients and faults, recovery, checks and shutdown.
+func (sim *Simulation) runPhases() {
+	if sim.cfg.Expect > 0 {
+		sim.bootstrapConcurrently()
 	} else {
-		for i := range w.cfg.Nodes {
-			w.later(time.Duration(i)*7*time.Millisecond+time.Duration(i), "start", func() { w.start(w.hosts[i]) })
+		for i := range sim.cfg.Nodes {
+			sim.runOnBus(time.Duration(i)*7*time.Millisecond+time.Duration(i), "start", func() { sim.startHost(sim.hosts[i]) })
 		}
-		w.settle("at the beginning")
+		sim.awaitSettled("after bootstrap")
 	}
-	if w.cfg.Idle > 0 {
-		w.idle()
-		w.stop()
+	if sim.cfg.Idle > 0 {
+		sim.measureIdle()
+		sim.stopAll()
 		return
 	}
-	if w.cfg.Crowd {
-		w.crowd()
+	if sim.cfg.LargeCluster {
+		sim.runLargeCluster()
 	}
-	if w.cfg.Always > 0 {
-		w.beginCarts()
+	if sim.cfg.EventualW > 0 {
+		sim.createCartNamespace()
 	}
-	if len(w.cfg.Outages) > 0 {
-		w.runOutages()
-		w.stop()
+	if len(sim.cfg.Outages) > 0 {
+		sim.runOutages()
+		sim.stopAll()
 		return
 	}
-	if w.cfg.Find {
-		w.beginIndex()
+	if sim.cfg.Find {
+		sim.createIndex()
 	}
-	w.bus.send(&event{name: "faults", plan: func(*event) {
-		w.handOver()
-		if !w.cfg.Calm {
-			w.until = time.Now().Add(w.cfg.Length)
-			w.faults()
-			w.operate(idle)
-			if w.cfg.AutoReplace > 0 { // while there are hosts that have not been used
-				for _, from := range []time.Duration{0, w.cfg.Length / 2} {
-					w.before(from+w.upTo(10*time.Second), "bereave", func() { w.soon("bereave", 40, w.bereave) })
+	sim.bus.submitEvent(&event{name: "faults", schedule: func(*event) {
+		sim.startMigration()
+		if !sim.cfg.NoFaults {
+			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
+			sim.scheduleFaults()
+			sim.scheduleOperator(operatorIdlePause)
+			if sim.cfg.AutoReplace > 0 { // Early, while unused hosts remain
+				for _, from := range []time.Duration{0, sim.cfg.Length / 2} {
+					sim.scheduleDuringFaults(from+sim.randomDuration(10*time.Second), "long crash", func() { sim.retryFault("long crash", 40, sim.crashAndAddSpare) })
 				}
 			}
 		}
 	}})
-	w.serve(w.cfg.Length)
-	w.later(0, "heal", w.heal)
-	w.orders.Wait()
-	if w.cfg.Ruin {
-		w.ruin()
+	sim.runClients(sim.cfg.Length)
+	sim.runOnBus(0, "heal", sim.healAll)
+	sim.operatorCalls.Wait()
+	if sim.cfg.LoseQuorum {
+		sim.loseQuorum()
 	}
-	w.settle("at the end")
-	w.complete()
-	w.turnUp()
-	w.converge()
-	w.verify()
-	w.readAll()
-	w.judgeCarts()
-	w.later(0, "tally", w.tally)
-	w.name()
-	w.beginNoOther()
-	w.stop()
+	sim.awaitSettled("after the faults")
+	sim.restoreReplication()
+	sim.exposeCorruption()
+	sim.awaitConvergence()
+	sim.verifyWithRepair()
+	sim.readAllKeys()
+	sim.checkCarts()
+	sim.runOnBus(0, "tally", sim.collectEndedJobs)
+	sim.countEndedJobs()
+	sim.checkNoSecondCluster()
+	sim.stopAll()
 }

@@ -11,25 +11,26 @@ import (
 	"unkai/internal/store"
 )
 
-// entries are what records can be found by, on a disk.
-type entries map[store.TermEntry]bool
+// termSet holds the secondary index entries of a disk.
+type termSet map[store.TermEntry]bool
 
-func (d *Disk) enter(all []store.TermEntry) {
+func (d *Disk) addTerms(all []store.TermEntry) {
 	if d.terms == nil && len(all) > 0 {
-		d.terms = entries{}
+		d.terms = termSet{}
 	}
 	for _, x := range all {
 		d.terms[x] = true
 	}
 }
 
-// entriesOf are the ones of a record but for those that an earlier one has. The lock is held.
-func (e *Engine) entriesOf(t store.Entry, was store.Record) (all []store.TermEntry) {
-	if e.terms == nil {
+// newTermEntries returns the index entries that t has and old lacks, and increments their versions.
+// e.mu must be held.
+func (e *Engine) newTermEntries(t store.Entry, old store.Record) (all []store.TermEntry) {
+	if e.indexer == nil {
 		return nil
 	}
-	before := e.terms.Extract(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: was})
-	added, _ := store.DiffTerms(e.terms.Extract(nil, t), before, e.terms.IsIndexed(&was))
+	before := e.indexer.Extract(nil, store.Entry{Hash: t.Hash, Key: t.Key, Record: old})
+	added, _ := store.DiffTerms(e.indexer.Extract(nil, t), before, e.indexer.IsIndexed(&old))
 	for _, term := range added {
 		x := term.Entry(t.Hash)
 		e.versions.Increment(&x)
@@ -42,7 +43,7 @@ func (e *Engine) entriesOf(t store.Entry, was store.Record) (all []store.TermEnt
 func (e *Engine) SetIndexer(f *store.Indexer) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.terms = f; f != nil && e.versions == nil {
+	if e.indexer = f; f != nil && e.versions == nil {
 		e.versions = new(store.TermVersions)
 	}
 }
@@ -50,29 +51,29 @@ func (e *Engine) SetIndexer(f *store.Indexer) {
 // BackfillTerms implements store.Engine.
 func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 	var all []store.TermEntry
-	var damaged error
-	err := e.await(func(k *bucket) error {
+	var corruptErr error
+	err := e.commitChange(func(k *bucket) error {
 		for _, key := range slices.Sorted(maps.Keys(k.records)) {
 			h := k.records[key]
 			if h.hash < r.First || h.hash > r.Last {
 				continue
 			}
-			if h.spoilt != nil {
-				damaged = h.damage(key)
+			if h.corrupt != nil {
+				corruptErr = h.corruptionError(key)
 				continue
 			}
-			all = append(all, e.entriesOf(store.Entry{Hash: h.hash, Key: []byte(key), Record: h.record}, store.Record{})...)
+			all = append(all, e.newTermEntries(store.Entry{Hash: h.hash, Key: []byte(key), Record: h.record}, store.Record{})...)
 		}
 		return nil
-	}, change{bucket: b, about: ofAll, do: func(d *Disk) { d.enter(all) }})
-	return cmp.Or(err, damaged)
+	}, change{bucket: b, scope: scopeBucket, do: func(d *Disk) { d.addTerms(all) }})
+	return cmp.Or(err, corruptErr)
 }
 
-// ScanCandidates implements store.Engine: those that a crash would leave.
+// ScanCandidates implements store.Engine. It returns only durable entries.
 func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		e.mu.Lock()
-		err := e.broken()
+		err := e.checkAlive()
 		first, end := from.Term.Entry(from.Hash), last.Entry(1<<64-1)
 		var all []store.Candidate
 		for x := range e.disk.terms {
@@ -99,25 +100,25 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 	}
 }
 
-// RemoveTerms implements store.Engine. What has replaced the records comes first, and what is
-// written again stays, though it is durable before.
-func (e *Engine) RemoveTerms(gone []store.Candidate) (left []store.Candidate, err error) {
-	err = e.await(func(*bucket) error { return nil }, change{about: ofNone, do: func(d *Disk) {
-		left = nil // it is done again when it becomes durable
-		for i := range gone {
-			if x := gone[i].Term.Entry(gone[i].Hash); gone[i].Version == e.versions.Get(&x) {
+// RemoveTerms implements store.Engine. The removal becomes durable after all earlier writes. An
+// entry that was written again is kept, even if that write becomes durable first.
+func (e *Engine) RemoveTerms(obsolete []store.Candidate) (kept []store.Candidate, err error) {
+	err = e.commitChange(func(*bucket) error { return nil }, change{scope: scopeBarrier, do: func(d *Disk) {
+		kept = nil // This function runs again when the change becomes durable
+		for i := range obsolete {
+			if x := obsolete[i].Term.Entry(obsolete[i].Hash); obsolete[i].Version == e.versions.Get(&x) {
 				delete(d.terms, x)
 			} else {
-				left = append(left, gone[i])
+				kept = append(kept, obsolete[i])
 			}
 		}
 	}})
-	return left, err
+	return kept, err
 }
 
 // DropIndex implements store.Engine.
 func (e *Engine) DropIndex(index uint32) error {
-	return e.await(func(*bucket) error { return nil }, change{about: ofNone, do: func(d *Disk) {
+	return e.commitChange(func(*bucket) error { return nil }, change{scope: scopeBarrier, do: func(d *Disk) {
 		maps.DeleteFunc(d.terms, func(x store.TermEntry, _ bool) bool { return x.Candidate().Term.Index == index })
 	}})
 }

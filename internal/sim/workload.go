@@ -23,16 +23,15 @@ const (
 	busyPause    = 10 * time.Millisecond // of the counter client at the affected node
 )
 
-// workload is the clients of one outage and the checker of their responses. It judges only by
-// what a client saw:
+// workload runs the clients of one outage and checks their responses for these properties:
 //
-//   - Every operation gets a result. Only an increment or a compared delete may be in doubt.
-//   - On a healthy network a read returns the last write. A full disk does not excuse it.
+//   - Every operation gets a result. Only an increment or a compare-and-delete may be in doubt.
+//   - On a healthy network a read returns the last write, even with a full disk.
 //   - A value that a client read and deleted never returns.
 //   - A counter is the sum of its acknowledged increments.
-//   - Of two writes on different sides of a partition, the later one is the value.
+//   - Of two writes on different sides of a partition, the later one wins.
 type workload struct {
-	w      *World
+	sim    *Simulation
 	prefix string
 	outage Outage
 
@@ -41,38 +40,37 @@ type workload struct {
 	cutUntil  time.Time         // when the network was healthy again; zero before
 	deleted   map[string]string // by key: the value that a compared delete removed
 	lastWrite map[string]string // by key that nodes write in turns
-	counts    map[string]count
+	counts    map[string]incrementCounts
 	reported  map[string]bool // kinds of violation
 }
 
-// count is what clients added to a counter.
-type count struct{ acknowledged, inDoubt int }
+type incrementCounts struct{ acknowledged, inDoubt int }
 
-func newWorkload(w *World, number int, o Outage) *workload {
+func newWorkload(sim *Simulation, number int, o Outage) *workload {
 	return &workload{
-		w: w, prefix: fmt.Sprintf("%so%d.", cartPrefix, number), outage: o,
-		deleted: map[string]string{}, lastWrite: map[string]string{}, counts: map[string]count{}, reported: map[string]bool{},
+		sim: sim, prefix: fmt.Sprintf("%so%d.", cartPrefix, number), outage: o,
+		deleted: map[string]string{}, lastWrite: map[string]string{}, counts: map[string]incrementCounts{}, reported: map[string]bool{},
 	}
 }
 
-// violate fails the run. It reports only the first violation of each kind.
-func (l *workload) violate(kind, format string, args ...any) {
+// reportViolation fails the run. It reports only the first violation of each kind.
+func (l *workload) reportViolation(kind, format string, args ...any) {
 	l.mu.Lock()
 	first := !l.reported[kind]
 	l.reported[kind] = true
 	l.mu.Unlock()
 	if first {
-		l.w.fail(fmt.Errorf("%+v: %s: %s", l.outage, kind, fmt.Sprintf(format, args...)))
+		l.sim.fail(fmt.Errorf("%+v: %s: %s", l.outage, kind, fmt.Sprintf(format, args...)))
 	}
 }
 
-func (l *workload) partitioned() {
+func (l *workload) markPartitioned() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cutFrom = time.Now()
 }
 
-func (l *workload) healed() {
+func (l *workload) markHealed() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cutUntil = time.Now().Add(healedAfter)
@@ -85,26 +83,26 @@ func (l *workload) isHealthySince(start time.Time) bool {
 	return l.cutFrom.IsZero() || !l.cutUntil.IsZero() && start.After(l.cutUntil)
 }
 
-// do sends a pipeline to a node and checks that each operation got a result.
-func (l *workload) do(h *host, ops ...unkai.Op) []unkai.Result {
-	n, gone := h.running()
-	results := ask(n, gone, ops)
+// runOps sends a pipeline to a node and checks that each operation got a result.
+func (l *workload) runOps(h *host, ops ...unkai.Op) []unkai.Result {
+	n, stopped := h.runningNode()
+	results := executeOps(n, stopped, ops)
 	for i, res := range results {
 		op := &ops[i]
-		l.w.mu.Lock()
-		l.w.add(res)
-		l.w.mu.Unlock()
-		l.w.logf("client at host %d: %v %s %q: %d %q %v", h.number, op.Kind, op.Key, op.Value, res.Status, res.Item.Value, res.Err)
+		l.sim.mu.Lock()
+		l.sim.countOutcome(res)
+		l.sim.mu.Unlock()
+		l.sim.logf("client at host %d: %v %s %q: %d %q %v", h.number, op.Kind, op.Key, op.Value, res.Status, res.Item.Value, res.Err)
 		retryable := op.Kind == unkai.Get || (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare
 		if res.Status == unkai.Failed || res.Status == unkai.InDoubt && retryable {
-			l.violate("failed operation", "%v %s at host %d: %v", op.Kind, op.Key, h.number, res.Err)
+			l.reportViolation("failed operation", "%v %s at host %d: %v", op.Kind, op.Key, h.number, res.Err)
 		}
 	}
 	return results
 }
 
-// pause waits for the client's next turn, and reports whether the client continues.
-func pause(ctx context.Context, r *rand.Rand, mean time.Duration) bool {
+// waitForTurn sleeps for a random time with the given mean. It returns false if ctx ends first.
+func waitForTurn(ctx context.Context, r *rand.Rand, mean time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
@@ -116,7 +114,7 @@ func pause(ctx context.Context, r *rand.Rand, mean time.Duration) bool {
 // runSessions creates, reads and deletes keys that no other client uses.
 func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
-	for round := 0; pause(ctx, r, sessionPause); round++ {
+	for round := 0; waitForTurn(ctx, r, sessionPause); round++ {
 		start := time.Now()
 		sets, gets := make([]unkai.Op, sessionBatch), make([]unkai.Op, sessionBatch)
 		for i := range sets {
@@ -124,19 +122,19 @@ func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 			sets[i] = unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(strconv.FormatUint(r.Uint64(), 36))}
 			gets[i] = unkai.Op{Key: key}
 		}
-		stored := l.do(h, sets...)
+		stored := l.runOps(h, sets...)
 		var deletes []unkai.Op
 		var values []string
-		for i, res := range l.do(h, gets...) {
+		for i, res := range l.runOps(h, gets...) {
 			if stored[i].Status == unkai.OK && string(res.Item.Value) != string(sets[i].Value) && l.isHealthySince(start) {
-				l.violate("stale read", "%s at host %d is %q after a set of %q", sets[i].Key, h.number, res.Item.Value, sets[i].Value)
+				l.reportViolation("stale read", "%s at host %d is %q after a set of %q", sets[i].Key, h.number, res.Item.Value, sets[i].Value)
 			}
 			if res.Status == unkai.OK {
 				deletes = append(deletes, unkai.Op{Kind: unkai.Delete, Key: sets[i].Key, Compare: true, CAS: res.Item.CAS})
 				values = append(values, string(res.Item.Value))
 			}
 		}
-		for i, res := range l.do(h, deletes...) {
+		for i, res := range l.runOps(h, deletes...) {
 			if res.Status == unkai.OK {
 				l.mu.Lock()
 				l.deleted[string(deletes[i].Key)] = values[i]
@@ -151,13 +149,13 @@ func (l *workload) runSessions(ctx context.Context, h *host, seed uint64) {
 func (l *workload) runCounters(ctx context.Context, h *host, seed uint64, mean time.Duration) {
 	r := rand.New(rand.NewPCG(seed, 2))
 	favorite := r.IntN(sharedKeys)
-	for pause(ctx, r, mean) {
+	for waitForTurn(ctx, r, mean) {
 		number := favorite
 		if r.IntN(4) == 0 {
 			number = r.IntN(sharedKeys)
 		}
 		key := fmt.Appendf(nil, "%sc%d", l.prefix, number)
-		res := l.do(h, unkai.Op{Kind: unkai.Increment, Key: key, Delta: 1})[0]
+		res := l.runOps(h, unkai.Op{Kind: unkai.Increment, Key: key, Delta: 1})[0]
 		l.mu.Lock()
 		c := l.counts[string(key)]
 		switch res.Status {
@@ -170,9 +168,9 @@ func (l *workload) runCounters(ctx context.Context, h *host, seed uint64, mean t
 		l.counts[string(key)] = c
 		l.mu.Unlock()
 		if res.Status == unkai.Miss {
-			l.do(h, unkai.Op{Kind: unkai.Add, Key: key, Value: []byte("0")})
+			l.runOps(h, unkai.Op{Kind: unkai.Add, Key: key, Value: []byte("0")})
 		}
-		l.do(h, unkai.Op{Key: key})
+		l.runOps(h, unkai.Op{Key: key})
 	}
 }
 
@@ -186,14 +184,14 @@ func (l *workload) writeEveryKey(h *host) {
 // writeInTurns has random nodes overwrite shared keys, one write at a time, for a duration.
 func (l *workload) writeInTurns(d time.Duration, r *rand.Rand) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(turnInterval) {
-		l.writeTurn(l.w.hosts[r.IntN(l.w.cfg.Nodes)], r.IntN(sharedKeys))
+		l.writeTurn(l.sim.hosts[r.IntN(l.sim.cfg.Nodes)], r.IntN(sharedKeys))
 	}
 }
 
 func (l *workload) writeTurn(h *host, number int) {
 	key := fmt.Sprintf("%st%d", l.prefix, number)
 	value := fmt.Sprintf("host %d at %s", h.number, time.Now().Format("04:05.000"))
-	l.do(h, unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)})
+	l.runOps(h, unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastWrite[key] = value
@@ -208,14 +206,14 @@ func (l *workload) checkFinalValues() {
 		}
 		var results []unkai.Result
 		for part := range slices.Chunk(ops, 256) {
-			results = append(results, l.do(l.w.hosts[0], part...)...)
+			results = append(results, l.runOps(l.sim.hosts[0], part...)...)
 		}
 		return results
 	}
 	keys := slices.Sorted(maps.Keys(l.deleted))
 	for i, res := range read(keys) {
 		if res.Status == unkai.OK {
-			l.violate("deleted value returned", "%s is %q after a delete of %q", keys[i], res.Item.Value, l.deleted[keys[i]])
+			l.reportViolation("deleted value returned", "%s is %q after a delete of %q", keys[i], res.Item.Value, l.deleted[keys[i]])
 		}
 	}
 	keys = slices.Sorted(maps.Keys(l.counts))
@@ -223,13 +221,13 @@ func (l *workload) checkFinalValues() {
 		c := l.counts[keys[i]]
 		n, err := strconv.Atoi(strings.TrimSpace(string(res.Item.Value)))
 		if err != nil && c.acknowledged > 0 || n < c.acknowledged || n > c.acknowledged+c.inDoubt {
-			l.violate("wrong count", "%s is %q after %d increments and %d in doubt", keys[i], res.Item.Value, c.acknowledged, c.inDoubt)
+			l.reportViolation("wrong count", "%s is %q after %d increments and %d in doubt", keys[i], res.Item.Value, c.acknowledged, c.inDoubt)
 		}
 	}
 	keys = slices.Sorted(maps.Keys(l.lastWrite))
 	for i, res := range read(keys) {
 		if got, want := string(res.Item.Value), l.lastWrite[keys[i]]; got != want {
-			l.violate("older write wins", "%s is %q, and the last write was %q", keys[i], got, want)
+			l.reportViolation("older write wins", "%s is %q, and the last write was %q", keys[i], got, want)
 		}
 	}
 }

@@ -1,7 +1,6 @@
-// Command seeded writes an overlay for the go command with which one seed of internal/sim is one
-// run, to the last message. Go draws by chance which of two timers that are due at once comes first,
-// which ready case of a select is taken, and where the loop over a map begins; and it takes the
-// processor from whoever is slow. With the overlay all that follows from the seed. For tests only:
+// Command seeded writes a build overlay that makes internal/sim fully deterministic. The Go runtime
+// randomizes simultaneous timers, select and map iteration, and it preempts slow goroutines. The
+// overlay derives the random choices from the seed and disables preemption. It is for tests only:
 //
 //	go run ./internal/sim/seeded DIR && go test -overlay DIR/overlay.json ./internal/sim
 package main
@@ -16,22 +15,22 @@ import (
 	"strings"
 )
 
-// edit puts one piece of a file of Go's runtime in the place of another.
-type edit struct{ file, was, is string }
+// edit is a text replacement in a file of the Go runtime.
+type edit struct{ file, old, replacement string }
 
 var edits = []edit{
 	{"time.go", "t.rand = cheaprand()", "t.rand = seededOr(cheaprand())"},
 	{"select.go", "j := cheaprandn(uint32(norder + 1))", "j := seededOr(cheaprandn(uint32(norder+1))) % uint32(norder+1)"},
 	{"rand.go", "func rand() uint64 {\n", "func rand() uint64 {\n\tif seeded {\n\t\treturn seededRand()\n\t}\n"},
-	// The hashes of maps, from the start of the process on.
+	// Fix the hash seeds of maps from process start.
 	{"rand.go", "	globalRand.state.Init(*seed)", "	*seed = [32]byte{1}\n	globalRand.state.Init(*seed)"},
-	// Nobody loses the processor, or a lock, for having been slow; unless it goes on for ever.
+	// Disable preemption (for up to 10 minutes) and mutex starvation mode.
 	{"proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n\tif seeded && now < seededUntil {\n\t\treturn 0\n\t}\n"},
 	{"proc.go", "if pp.schedtick%61 == 0 &&", "if pp.schedtick%61 == 0 && !seeded &&"},
 	{"sema.go", "func internal_sync_nanotime() int64 {\n", "func internal_sync_nanotime() int64 {\n\tif seeded {\n\t\treturn 1\n\t}\n"},
 }
 
-const inRuntime = `package runtime
+const runtimeSource = `package runtime
 
 import _ "unsafe"
 
@@ -65,7 +64,7 @@ func seededOr(drawn uint32) uint32 {
 }
 `
 
-const inSim = `package sim
+const simSource = `package sim
 
 import _ "unsafe"
 
@@ -80,13 +79,13 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: go run ./internal/sim/seeded DIR")
 		os.Exit(2)
 	}
-	if err := write(os.Args[1]); err != nil {
+	if err := writeOverlay(os.Args[1]); err != nil {
 		fmt.Fprintln(os.Stderr, "seeded:", err)
 		os.Exit(1)
 	}
 }
 
-func write(dir string) error {
+func writeOverlay(dir string) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return err
@@ -101,8 +100,8 @@ func write(dir string) error {
 	}
 	runtime := filepath.Join(goroot, "src", "runtime")
 	texts := map[string][]byte{
-		filepath.Join(runtime, "seeded.go"):                                 []byte(inRuntime),
-		filepath.Join(filepath.Dir(module), "internal", "sim", "seeded.go"): []byte(inSim),
+		filepath.Join(runtime, "seeded.go"):                                 []byte(runtimeSource),
+		filepath.Join(filepath.Dir(module), "internal", "sim", "seeded.go"): []byte(simSource),
 	}
 	for _, e := range edits {
 		name := filepath.Join(runtime, e.file)
@@ -111,10 +110,10 @@ func write(dir string) error {
 				return err
 			}
 		}
-		if bytes.Count(texts[name], []byte(e.was)) != 1 {
-			return fmt.Errorf("this version of Go has no %q in %s: look how it does that now", e.was, name)
+		if bytes.Count(texts[name], []byte(e.old)) != 1 {
+			return fmt.Errorf("this version of Go has no %q in %s: update the edits in internal/sim/seeded", e.old, name)
 		}
-		texts[name] = bytes.Replace(texts[name], []byte(e.was), []byte(e.is), 1)
+		texts[name] = bytes.Replace(texts[name], []byte(e.old), []byte(e.replacement), 1)
 	}
 	replace := map[string]string{}
 	for name, text := range texts {
@@ -131,10 +130,10 @@ func write(dir string) error {
 	if err := os.WriteFile(name, overlay, 0o600); err != nil {
 		return err
 	}
-	// A Go may have all the texts and something else that does not go with them.
+	// The edits may all apply and still not compile with this Go version.
 	build := exec.Command("go", "test", "-c", "-vet=off", "-overlay", name, "-o", os.DevNull, "unkai/internal/sim")
 	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("this version of Go does not build with it: %w\n%s", err, out)
+		return fmt.Errorf("this version of Go does not build with the overlay: %w\n%s", err, out)
 	}
 	return nil
 }

@@ -1,0 +1,100 @@
+package sim
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"unkai"
+)
+
+// hostBackup is a copy of a host's data directory and disks.
+type hostBackup struct {
+	dir   string
+	disk  *Disk
+	hints *Disk
+	id    unkai.NodeID
+	at    time.Time
+}
+
+// backUpHost copies the state of a running host.
+func (sim *Simulation) backUpHost(h *host) {
+	if h.endpoint == nil || sim.cfg.Memory || h.backup.id == h.endpoint.id && time.Since(h.backup.at) < 40*time.Second {
+		return // Let the existing backup grow old
+	}
+	h.backups++
+	c := hostBackup{filepath.Join(sim.cfg.Dir, fmt.Sprintf("%d.copy%d", h.number, h.backups)), h.engine.Durable(), h.durableDisks()[1], h.endpoint.id, time.Now()}
+	if err := copyDataDir(h.dir, c.dir); err != nil {
+		sim.fail(err)
+		return
+	}
+	h.backup = c
+}
+
+// restoreOldBackup restarts a host from an old backup, and reports whether it could. The node must
+// detect the rollback, provided that its peers have seen it since and are reachable.
+func (sim *Simulation) restoreOldBackup() bool {
+	const minAge = 15 * time.Second
+	i := slices.IndexFunc(sim.hosts, func(h *host) bool {
+		return h.endpoint != nil && h.backup.id == h.endpoint.id && time.Since(h.backup.at) >= minAge
+	})
+	if i < 0 || slices.ContainsFunc(sim.hosts, (*host).isStalled) || !sim.canLoseHost() {
+		return false
+	}
+	h := sim.hosts[i]
+	sim.logf("RESTORED host %d from a backup taken at %v", h.number, h.backup.at)
+	sim.countFault("restored")
+	sim.replicaLost = true
+	sim.healPartitions()
+	sim.crashHost(h)
+	sim.recordLostCopies(h, "", h.durableDisks())
+	h.dir, h.disk, h.hints = h.backup.dir, h.backup.disk, h.backup.hints
+	h.backup = hostBackup{}
+	sim.startHost(h)
+	return true
+}
+
+// tryWipeHost wipes h if the cluster can tolerate the loss, and reports whether it did.
+func (sim *Simulation) tryWipeHost(h *host) bool {
+	stalled := slices.ContainsFunc(sim.hosts, (*host).isStalled)
+	// Peers reject the node while its clock is behind the last time they saw from it.
+	if h.endpoint == nil || sim.cfg.Memory || stalled || !sim.canLoseHost() {
+		return false
+	}
+	sim.replicaLost = true
+	sim.healPartitions()
+	sim.wipeHost(h)
+	return true
+}
+
+// wipeHost restarts h with empty disks and only its identity file.
+func (sim *Simulation) wipeHost(h *host) {
+	sim.logf("WIPED host %d", h.number)
+	sim.countFault("wiped")
+	sim.crashHost(h)
+	sim.recordLostCopies(h, "", h.durableDisks())
+	dir := filepath.Join(sim.cfg.Dir, fmt.Sprintf("%d.%d.empty", h.number, h.boot))
+	if err := copyOneFile(h.dir, dir, "node"); err != nil {
+		sim.fail(err)
+		return
+	}
+	h.dir, h.disk, h.hints, h.backup = dir, sim.newDisk(), sim.newDisk(), hostBackup{}
+	sim.startHost(h)
+}
+
+// copyOneFile creates the directory to, with a copy of one file of from.
+func copyOneFile(from, to, name string) error {
+	data, err := os.ReadFile(filepath.Join(from, name))
+	if err != nil {
+		return fmt.Errorf("read identity file: %w", err)
+	}
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return fmt.Errorf("create data directory: %w", err)
+	}
+	if err := os.WriteFile(filepath.Join(to, name), data, 0o600); err != nil {
+		return fmt.Errorf("write identity file: %w", err)
+	}
+	return nil
+}

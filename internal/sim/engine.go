@@ -1,0 +1,236 @@
+package sim
+
+import (
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// Disk is the durable state of a node's store, which survives a crash. The zero value is empty. An
+// Engine opened on a Disk owns it.
+type Disk struct {
+	buckets map[unkai.Bucket]*bucket
+	terms   termSet
+	// FakeSync makes the engine acknowledge writes that are not durable. It tests the simulation
+	// itself.
+	FakeSync bool
+	// SkipSome makes WriteNew skip some records that it could write, as a real engine may during
+	// concurrent writes.
+	SkipSome bool
+}
+
+type bucket struct {
+	records   map[string]storedRecord
+	minBallot unkai.Ballot
+	watermark unkai.Watermark
+}
+
+type storedRecord struct {
+	hash   uint64
+	record store.Record
+	// corrupt, if not nil, is the corrupted encoding of the record. Reads of it fail.
+	corrupt   []byte
+	valueOnly bool // Only the value is corrupt, so Head succeeds
+}
+
+func (d *Disk) bucket(b unkai.Bucket) *bucket {
+	if d.buckets == nil {
+		d.buckets = map[unkai.Bucket]*bucket{}
+	}
+	k := d.buckets[b]
+	if k == nil {
+		k = &bucket{records: map[string]storedRecord{}}
+		d.buckets[b] = k
+	}
+	return k
+}
+
+// Engine is a store.Engine on a Disk. Writes are visible immediately and become durable later, in
+// order except for the records of a WriteNew. Crash loses writes that are not yet durable.
+type Engine struct {
+	mu                sync.Mutex
+	disk              *Disk
+	applied           Disk // State that reads see
+	full              bool // Rejects writes that need more space
+	dropped           int  // Number of non-empty buckets dropped
+	access            map[string]accessInfo
+	journal           []change       // Applied but not yet durable
+	unsynced          map[string]int // Number of journal entries per key
+	seed              uint64
+	rng               *rand.Rand
+	dead              bool
+	closing           bool
+	wake              chan struct{}
+	ended             chan struct{}
+	stats             store.Stats
+	notify            func(order []byte, done func())
+	onBulkWrite       func() // Called for each WriteNew that writes a record
+	onBulkInterrupted func() // Called when a crash interrupts a WriteNew
+	indexer           *store.Indexer
+	versions          *store.TermVersions
+}
+
+type accessInfo struct {
+	fetched  bool
+	accessed uint32
+}
+
+var _ store.Engine = (*Engine)(nil)
+
+// Open returns an engine on d. The seed determines fsync latency and what survives a crash.
+//
+// If notify is not nil, it must arrange to call done, which completes a durable write. order is a
+// deterministic sort key for writes that become durable together.
+func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine {
+	e := &Engine{
+		disk: d, access: map[string]accessInfo{}, unsynced: map[string]int{}, seed: seed, rng: rand.New(rand.NewPCG(seed, 0xd15c)),
+		wake: make(chan struct{}, 1), ended: make(chan struct{}), notify: notify,
+	}
+	e.onBulkWrite, e.onBulkInterrupted = func() {}, func() {}
+	if notify == nil {
+		e.notify = func(_ []byte, done func()) { done() }
+	}
+	e.applied = *d.clone()
+	go e.runSyncer()
+	return e
+}
+
+func (d *Disk) clone() *Disk {
+	c := &Disk{FakeSync: d.FakeSync, SkipSome: d.SkipSome, terms: maps.Clone(d.terms)}
+	for b, k := range d.buckets {
+		c.bucket(b).minBallot, c.bucket(b).watermark = k.minBallot, k.watermark
+		maps.Copy(c.bucket(b).records, k.records)
+	}
+	return c
+}
+
+// Durable returns a copy of the state that is certain to survive a crash.
+func (e *Engine) Durable() *Disk {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.disk.clone()
+}
+
+type writeSignal chan struct{}
+
+// WriteDone receives the completion of a write.
+func (w writeSignal) WriteDone(*store.Write) { w <- struct{}{} }
+
+// DropBucket implements store.Engine.
+func (e *Engine) DropBucket(b unkai.Bucket) error {
+	return e.commitBucketChange(func(k *bucket) error {
+		if len(k.records) > 0 || k.minBallot > 0 || k.watermark != (unkai.Watermark{}) {
+			e.dropped++
+		}
+		return nil
+	}, b, func(d *Disk) { *d.bucket(b) = bucket{records: map[string]storedRecord{}} })
+}
+
+func (e *Engine) droppedBuckets() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.dropped
+}
+
+// MinBallot implements store.Engine.
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.applied.bucket(b).minBallot
+}
+
+// RaiseMinBallot implements store.Engine.
+func (e *Engine) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
+	return e.commitChange(func(*bucket) error { return nil }, change{bucket: b, scope: scopeMinBallot, do: func(d *Disk) {
+		k := d.bucket(b)
+		k.minBallot = max(k.minBallot, ballot)
+	}})
+}
+
+// Watermark implements store.Engine.
+func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.applied.bucket(b).watermark
+}
+
+// SetWatermark implements store.Engine.
+func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+	return e.commitBucketChange(func(*bucket) error { return nil }, b, func(d *Disk) { d.bucket(b).watermark = w })
+}
+
+// Purge implements store.Engine. It sleeps by key hash, so that concurrent purges run in a
+// deterministic order.
+func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
+	keyCopy, floor := string(key), unkai.Ballot(0)
+	time.Sleep(1 + time.Duration(hash%(1<<14)))
+	return e.commitChange(func(k *bucket) error {
+		h, ok := k.records[keyCopy]
+		switch {
+		case h.corrupt != nil && ballot == 0:
+			return nil
+		case h.corrupt != nil:
+			return h.corruptionError(keyCopy)
+		case !ok || h.record.Ballot != ballot || len(h.record.CausalMeta) > 0:
+			return store.ErrConflict
+		}
+		floor = max(k.minBallot, h.record.Promise)
+		return nil
+	}, change{bucket: b, key: keyCopy, do: func(d *Disk) {
+		k := d.bucket(b)
+		delete(k.records, keyCopy)
+		k.minBallot = max(k.minBallot, floor)
+	}})
+}
+
+// PurgeEventual implements store.Engine. It orders concurrent calls as Purge does.
+func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, promised unkai.Ballot) error {
+	keyCopy := string(key)
+	time.Sleep(1 + time.Duration(hash%(1<<14)))
+	return e.commitChange(func(k *bucket) error {
+		h, ok := k.records[keyCopy]
+		switch {
+		case h.corrupt != nil:
+			return h.corruptionError(keyCopy)
+		case !ok || h.record.Ballot != ballot || h.record.Promise != promised || len(h.record.CausalMeta) == 0:
+			return store.ErrConflict
+		}
+		return nil
+	}, change{bucket: b, key: keyCopy, do: func(d *Disk) { delete(d.bucket(b).records, keyCopy) }})
+}
+
+// Stats implements store.Engine.
+func (e *Engine) Stats() store.Stats {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := e.stats
+	for _, k := range e.applied.buckets {
+		for key, h := range k.records {
+			switch {
+			case h.record.Ballot == 0:
+				s.Promises++
+			case h.record.Tombstone:
+				s.Tombstones++
+			default:
+				s.Items++
+				s.Bytes += int64(len(key) + h.record.Len())
+			}
+		}
+	}
+	s.UsedBytes, s.Full = s.Bytes, e.full
+	return s
+}
+
+// Close implements store.Engine.
+func (e *Engine) Close() error {
+	e.mu.Lock()
+	e.closing = true
+	e.mu.Unlock()
+	e.wakeSyncer()
+	<-e.ended
+	return nil
+}

@@ -1,0 +1,215 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/causal"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// cartPrefix is the prefix of always-writable keys.
+const cartPrefix = "cart:"
+
+// now returns the simulated time without skew. synctest starts in 2000. With always-writable keys
+// it is 30 years later, because ballots follow the clock only from 2024, and purging deletes
+// depends on that.
+func (sim *Simulation) now() time.Time {
+	now := time.Now()
+	if sim.cfg.EventualW > 0 {
+		now = now.AddDate(30, 0, 0)
+	}
+	return now
+}
+
+func (sim *Simulation) createCartNamespace() {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	n, _ := sim.hosts[0].runningNode()
+	if _, err := n.Operator().SetNamespace(ctx, api.NamespaceRequest{Action: "set", Prefix: cartPrefix, R: 1, W: sim.cfg.EventualW}); err != nil {
+		sim.fail(fmt.Errorf("set a namespace: %w", err))
+	}
+	sim.awaitSettled("after creating a namespace")
+	sim.carts.startedAt = time.Now()
+}
+
+// newHintOpener returns a function that opens h's hint store for one boot. The function fails once
+// stopped is closed.
+func (sim *Simulation) newHintOpener(h *host, seed uint64, stopped chan struct{}) func() (store.Engine, error) {
+	return func() (store.Engine, error) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		select {
+		case <-stopped:
+			return nil, errCrashed
+		default:
+		}
+		disk := h.hints
+		if sim.cfg.Memory {
+			disk = sim.newDisk()
+		}
+		h.hintEngine = Open(disk, seed+1, func(order []byte, done func()) {
+			sim.bus.submitEvent(&event{name: "hint", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
+				e.do = done
+				sim.bus.scheduleAfter(0, e)
+			}})
+		})
+		return h.hintEngine, nil
+	}
+}
+
+// durableDisks returns copies of the host's durable records and hints, in that order.
+func (h *host) durableDisks() [2]*Disk {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.hintEngine == nil {
+		return [2]*Disk{h.engine.Durable(), h.hints.clone()}
+	}
+	return [2]*Disk{h.engine.Durable(), h.hintEngine.Durable()}
+}
+
+// describePendingHints describes an undelivered hint, or returns "" if there is none.
+func (sim *Simulation) describePendingHints() string {
+	for _, h := range sim.hosts {
+		h.mu.Lock()
+		hints := h.hintEngine
+		if h.node == nil {
+			hints = nil
+		}
+		h.mu.Unlock()
+		if hints == nil {
+			continue
+		}
+		for b := range unkai.Bucket(buckets) {
+			for e, err := range hints.Scan(b) {
+				return fmt.Sprintf("host %d still has a hint for %s in bucket %d: %v", h.number, e.Key, b, err)
+			}
+		}
+	}
+	return ""
+}
+
+// mergeCausalRecords merges the intact always-writable records on disks into all.
+func mergeCausalRecords(all map[string]causal.Record, disks [2]*Disk) {
+	for _, d := range disks {
+		for _, k := range d.buckets {
+			for key, h := range k.records {
+				if h.corrupt != nil || len(h.record.CausalMeta) == 0 {
+					continue
+				}
+				r, err := replica.DecodeCausal(&h.record)
+				if err != nil {
+					panic(fmt.Errorf("%s is %+v: %w", key, h.record, err)) // Corrupt records were skipped above
+				}
+				all[key] = causal.Merge(all[key], r)
+			}
+		}
+	}
+}
+
+// recordLostCopies finds the always-writable keys whose latest changes were only on h's lost disks,
+// excuses them in the checker, and returns them. A non-empty onlyKey limits the search to that key.
+// Such a loss is allowed: W=1 acknowledges a single copy, and a write waits for W replicas only if
+// that many are reachable.
+func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk) (soleCopies []string) {
+	if sim.cfg.EventualW == 0 {
+		return nil
+	}
+	lost, others := map[string]causal.Record{}, map[string]causal.Record{}
+	mergeCausalRecords(lost, disks)
+	for _, o := range sim.hosts {
+		if o != h && o.boot > 0 && !o.removed && (o.endpoint != nil || !sim.cfg.Memory) {
+			mergeCausalRecords(others, o.durableDisks())
+		}
+	}
+	for key, r := range lost {
+		if onlyKey != "" && key != onlyKey {
+			continue
+		}
+		remaining := others[key]
+		stopped := !slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return !v.Tombstone })
+		if all := causal.Merge(remaining, r); all.Digest() == remaining.Digest() || stopped && len(remaining.Versions) == 0 {
+			continue
+		}
+		sim.logf("LOST only host %d had the last changes of %s", h.number, key)
+		sim.countFault("only copy lost")
+		sim.carts.markLost(key)
+		soleCopies = append(soleCopies, key)
+	}
+	return soleCopies
+}
+
+// readSiblings returns all values of an always-writable key at the CAS unique of it, as a client
+// receives them after a conflict. It returns false if the key has changed since.
+func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, ok bool) {
+	if it.CAS>>63 == 0 {
+		return []string{string(it.Value)}, true
+	}
+	sim.runOnBus(0, "siblings", func() {
+		flushEpoch := sim.newestTopology().FlushEpoch
+		for _, h := range sim.hosts {
+			h.mu.Lock()
+			engines := []*Engine{h.engine, h.hintEngine}
+			h.mu.Unlock()
+			for _, e := range engines {
+				if r := e.causalRecord(string(key)); r.CAS() == it.CAS {
+					for _, s := range r.Siblings(nil, flushEpoch) {
+						values = append(values, string(s.Value))
+					}
+					ok = true
+					return
+				}
+			}
+		}
+	})
+	return values, ok
+}
+
+// causalRecord returns the current record of an always-writable key, durable or not.
+func (e *Engine) causalRecord(key string) (r causal.Record) {
+	if e == nil {
+		return r
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, k := range e.applied.buckets {
+		if h, ok := k.records[key]; ok && h.corrupt == nil && len(h.record.CausalMeta) > 0 {
+			r, err := replica.DecodeCausal(&h.record)
+			if err != nil {
+				panic(err) // Corrupt records were skipped above
+			}
+			return r
+		}
+	}
+	return r
+}
+
+// markCartsFlushed tells the checker that all changes so far may have been flushed. A partitioned
+// node may keep writing in the old flush epoch, so this repeats until every node has the new one. A
+// flush in doubt (err != nil) may apply at any later time.
+func (sim *Simulation) markCartsFlushed(err error) {
+	if sim.cfg.EventualW == 0 {
+		return
+	}
+	for propagated := false; !propagated; {
+		sim.carts.markFlushed(err != nil)
+		if err != nil {
+			return
+		}
+		sim.runOnBus(time.Second, "heard of flush", func() {
+			propagated = true
+			newest := sim.newestTopology()
+			for _, h := range sim.hosts {
+				n, _ := h.runningNode()
+				down := h.boot > 0 && !h.removed && n == nil
+				propagated = propagated && newest != nil && !down && (n == nil || n.Topology().FlushEpoch == newest.FlushEpoch)
+			}
+		})
+	}
+	sim.carts.markFlushed(false)
+}

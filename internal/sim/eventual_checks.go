@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/causal"
+)
+
+// checkCarts checks the guarantees of always-writable keys after the replicas have converged.
+func (sim *Simulation) checkCarts() {
+	if sim.cfg.EventualW == 0 {
+		return
+	}
+	all, top := map[string]causal.Record{}, sim.newestTopology()
+	for _, h := range sim.hosts {
+		n, _ := h.runningNode()
+		if n == nil {
+			continue
+		}
+		disk := h.durableDisks()[0]
+		for b := range disk.buckets { // Ignore buckets that have migrated away
+			if !slices.Contains(top.Route(b).Members, n.ID()) {
+				delete(disk.buckets, b)
+			}
+		}
+		mergeCausalRecords(all, [2]*Disk{disk, {}})
+	}
+	flushEpoch := top.FlushEpoch
+	for _, key := range slices.Sorted(maps.Keys(sim.carts.keys)) {
+		r := all[key]
+		items := r.Siblings(nil, flushEpoch)
+		values := make([]string, len(items))
+		for i, it := range items {
+			values[i] = string(it.Value)
+		}
+		k := sim.carts.keys[key]
+		since := max(k.lostAt, sim.carts.flushedAt)
+		var violation string
+		switch key[len(cartPrefix)] {
+		case 't':
+			violation = k.checkTokens(values, since)
+		case 'p':
+			violation = k.checkPlainValues(values, since)
+		case 'c':
+			violation = k.checkCounter(values, since)
+		}
+		if violation != "" {
+			sim.fail(fmt.Errorf("%s: %s: %.300q", key, violation, values))
+		}
+		sim.checkSameWinner(key, items)
+	}
+}
+
+// checkTokens describes an acknowledged token that is missing from a set, or returns "".
+func (k *keyHistory) checkTokens(values []string, since int) string {
+	tokens := strings.Fields(unionTokens(values))
+	for _, d := range k.changes {
+		if d.acknowledged && d.started > since && !slices.Contains(tokens, d.value) {
+			return fmt.Sprintf("acknowledged token %s is missing", d.value)
+		}
+	}
+	return ""
+}
+
+// checkPlainValues describes a deleted value that is present, or a missing value that no other
+// change can have superseded. It returns "" if there is none.
+func (k *keyHistory) checkPlainValues(values []string, since int) string {
+	for _, d := range k.changes {
+		if !d.acknowledged || d.started <= since {
+			continue
+		}
+		for _, v := range d.deleted {
+			if slices.Contains(values, v) {
+				return fmt.Sprintf("deleted value %s is present", v)
+			}
+		}
+		maySupersede := func(o *cartChange) bool { return o != d && o.ended > d.started }
+		if d.value != "" && !slices.Contains(values, d.value) && !slices.ContainsFunc(k.changes, maySupersede) {
+			return fmt.Sprintf("last written value %s is missing", d.value)
+		}
+	}
+	return ""
+}
+
+// checkCounter describes how a counter is out of bounds, or returns "".
+func (k *keyHistory) checkCounter(values []string, since int) string {
+	low, high, anyAcked := int64(0), int64(0), false
+	for _, d := range k.changes {
+		if d.ended == 0 {
+			continue
+		}
+		if d.started <= since {
+			return "" // Part of the count may be lost or flushed
+		}
+		low, high, anyAcked = low+d.low, high+d.high, anyAcked || d.acknowledged
+	}
+	if len(values) == 0 && !anyAcked {
+		return ""
+	}
+	if len(values) != 1 {
+		return "counter must have exactly one value"
+	}
+	n, err := strconv.ParseInt(strings.TrimSpace(values[0]), 10, 64) // decr leaves spaces
+	if err != nil || n < max(low, 0) || n > max(high, 0) {
+		return fmt.Sprintf("want a count from %d to %d", low, high)
+	}
+	return ""
+}
+
+// checkSameWinner checks that every node returns the first sibling for key.
+func (sim *Simulation) checkSameWinner(key string, items []unkai.Item) {
+	var winner unkai.Item
+	if len(items) > 0 {
+		winner = items[0]
+	}
+	for _, h := range sim.hosts {
+		n, stopped := h.runningNode()
+		if n == nil {
+			continue
+		}
+		var res unkai.Result
+		for deadline := time.Now().Add(settleTimeout); ; time.Sleep(100 * time.Millisecond) {
+			res = executeOps(n, stopped, []unkai.Op{{Key: []byte(key)}})[0]
+			if res.Status == unkai.OK || res.Status == unkai.Miss || time.Now().After(deadline) {
+				break
+			}
+		}
+		if hit := len(items) > 0; hit != (res.Status == unkai.OK) || res.Status != unkai.OK && res.Status != unkai.Miss ||
+			string(res.Item.Value) != string(winner.Value) || res.Item.CAS != winner.CAS {
+			sim.fail(fmt.Errorf("host %d: get %s: got status %d, %q %v, want %q %v: %w", h.number, key, res.Status, res.Item.Value, unkai.Ballot(res.Item.CAS), winner.Value, unkai.Ballot(winner.CAS), res.Err))
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"unkai"
+)
+
+const (
+	numCartClients = 4 // Clients of always-writable keys
+	cartSlots      = 4 // Keys of each kind in use at a time
+	cartLifetime   = 25 * time.Second
+)
+
+// cartHistory records the changes to always-writable keys ("carts") and their outcomes.
+type cartHistory struct {
+	startedAt time.Time
+
+	mu        sync.Mutex
+	clock     int // Logical clock; ticks at each start and end of a change
+	keys      map[string]*keyHistory
+	flushedAt int // Changes started before this may have been flushed
+}
+
+// keyHistory records the changes to one key.
+type keyHistory struct {
+	changes []*cartChange
+	lostAt  int // Changes started before this may be lost
+}
+
+// never is the end time of a change in doubt, which may apply at any later time.
+const never = math.MaxInt
+
+// cartChange is one attempted change. ended is 0 if it certainly had no effect.
+type cartChange struct {
+	started, ended int
+	acknowledged   bool
+	value          string   // Value or token that it wrote
+	deleted        []string // Values that it deleted
+	low, high      int64    // Minimum and maximum that it added to a counter
+}
+
+// startChange records the start of a change. Call the returned function with the result.
+func (c *cartHistory) startChange(key []byte, d *cartChange) func(unkai.Result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.keys == nil {
+		c.keys = map[string]*keyHistory{}
+	}
+	k := c.keys[string(key)]
+	if k == nil {
+		k = &keyHistory{}
+		c.keys[string(key)] = k
+	}
+	c.clock++
+	d.started, d.ended = c.clock, never
+	k.changes = append(k.changes, d)
+	return func(res unkai.Result) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.clock++
+		switch res.Status {
+		case unkai.InDoubt:
+		case unkai.OK:
+			d.ended, d.acknowledged = c.clock, true
+		default:
+			d.ended, d.low, d.high = 0, 0, 0 // Not applied
+		}
+	}
+}
+
+// markLost records that all changes to key so far may be lost.
+func (c *cartHistory) markLost(key string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if k := c.keys[key]; k != nil {
+		c.clock++
+		k.lostAt = c.clock
+	}
+}
+
+// markFlushed records that all changes so far may have been flushed. With forever, so may all
+// future changes.
+func (c *cartHistory) markFlushed(forever bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock++
+	if c.flushedAt = max(c.flushedAt, c.clock); forever {
+		c.flushedAt = never
+	}
+}
+
+// cartClient performs one action at one node.
+type cartClient struct {
+	sim     *Simulation
+	h       *host
+	n       batchDoer
+	stopped chan struct{}
+	name    string // Unique value or token that it writes
+}
+
+// runCartClient updates always-writable keys until ctx ends. The letter after the prefix gives a
+// key's kind: t for a token set, p for a plain value, c for a counter.
+func (sim *Simulation) runCartClient(ctx context.Context, number int) {
+	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+5000))
+	for i := 0; ; i++ {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Duration(r.ExpFloat64() * float64(sim.cfg.ClientPause))):
+		}
+		h, kind, slot := sim.hosts[r.IntN(len(sim.hosts))], r.IntN(3), r.IntN(cartSlots)
+		n, stopped := h.runningNode()
+		if n == nil {
+			continue
+		}
+		c := cartClient{sim, h, n, stopped, fmt.Sprintf("%d.%d", number, i)}
+		key := fmt.Appendf(nil, "%s%c%d.%d", cartPrefix, "tpc"[kind], slot, time.Since(sim.carts.startedAt)/cartLifetime)
+		switch kind {
+		case 0:
+			c.addToken(key)
+		case 1:
+			c.setOrDelete(key, r.IntN(3) == 0)
+		case 2:
+			c.updateCounter(key, r.IntN(4) == 0, uint64(1+r.IntN(5)))
+		}
+	}
+}
+
+// runOp executes and logs one operation.
+func (c *cartClient) runOp(op unkai.Op) unkai.Result {
+	res := executeOps(c.n, c.stopped, []unkai.Op{op})[0]
+	c.sim.mu.Lock()
+	c.sim.countOutcome(res)
+	c.sim.mu.Unlock()
+	c.sim.logf("cart client %s at host %d: %v %s cas %v=%v %q: %d %q %d %v %v", c.name, c.h.number, op.Kind, op.Key, op.Compare, unkai.Ballot(op.CAS), op.Value, res.Status, res.Item.Value, res.Number, unkai.Ballot(res.Item.CAS), res.Err)
+	return res
+}
+
+// runChange executes one operation and records it for the checker.
+func (c *cartClient) runChange(op unkai.Op, d *cartChange) unkai.Result {
+	finish := c.sim.carts.startChange(op.Key, d)
+	res := c.runOp(op)
+	finish(res)
+	return res
+}
+
+// addToken reads a set, merges its siblings, and writes it back with a new token.
+func (c *cartClient) addToken(key []byte) {
+	switch res := c.runOp(unkai.Op{Key: key}); res.Status {
+	case unkai.Miss:
+		c.runChange(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
+	case unkai.OK:
+		if all, ok := c.sim.readSiblings(key, res.Item); ok {
+			value := []byte(unionTokens(all) + " " + c.name)
+			c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: value, Compare: true, CAS: res.Item.CAS}, &cartChange{value: c.name})
+		}
+	}
+}
+
+// unionTokens merges space-separated sets of tokens.
+func unionTokens(sets []string) string {
+	var all []string
+	seen := map[string]bool{}
+	for _, s := range sets {
+		for token := range strings.FieldsSeq(s) {
+			if !seen[token] {
+				seen[token] = true
+				all = append(all, token)
+			}
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+// setOrDelete overwrites key or, with remove, reads it and deletes the values read.
+func (c *cartClient) setOrDelete(key []byte, remove bool) {
+	if !remove {
+		c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
+		return
+	}
+	res := c.runOp(unkai.Op{Key: key})
+	if res.Status != unkai.OK {
+		return
+	}
+	if all, ok := c.sim.readSiblings(key, res.Item); ok {
+		c.runChange(unkai.Op{Kind: unkai.Delete, Key: key, Compare: true, CAS: res.Item.CAS}, &cartChange{deleted: all})
+	}
+}
+
+// updateCounter increments or decrements a counter, and creates it if it is missing.
+func (c *cartClient) updateCounter(key []byte, decrement bool, n uint64) {
+	op, d := unkai.Op{Kind: unkai.Increment, Key: key, Delta: n}, &cartChange{high: int64(n)}
+	if decrement {
+		op.Kind, d = unkai.Decrement, &cartChange{low: -int64(n)}
+	}
+	res := c.runChange(op, d)
+	switch {
+	case res.Status == unkai.Miss:
+		c.runOp(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte("0")})
+	case res.Status == unkai.OK && !decrement:
+		d.low = d.high
+	case res.Status == unkai.OK && res.Number > 0: // At 0, the decrement may have been clamped
+		d.high = d.low
+	}
+}

@@ -1,0 +1,131 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/terms"
+	"unkai/internal/node"
+)
+
+// listInterval is the mean time between listings.
+const listInterval = 500 * time.Millisecond
+
+// runListClient lists or queries keys until ctx ends. The history records each listing as a read of
+// every key in use.
+func (sim *Simulation) runListClient(ctx context.Context) {
+	r, last := rand.New(rand.NewPCG(sim.cfg.Seed, 999)), "7"
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Duration(r.ExpFloat64() * float64(listInterval))):
+		}
+		h := sim.hosts[r.IntN(len(sim.hosts))]
+		n, stopped := h.runningNode()
+		if n == nil {
+			continue
+		}
+		keys, flushedAt := sim.keys.currentKeys(), sim.lastFlush()
+		finishers := make([]func(unkai.Result), len(keys))
+		q, kind := unkai.List{Values: true, Limit: 1 + r.IntN(30)}, "list"
+		matches := func([]byte) bool { return true }
+		startOp := func(key []byte) func(unkai.Result) { return sim.result.History.StartOp(999, unkai.Op{Key: key}) }
+		if sim.cfg.Find && r.IntN(4) > 0 {
+			q.Where, kind = randomQuery(r, last), "query"
+			conditions, err := terms.ParseConditions(q.Where)
+			if err != nil {
+				panic(err) // randomQuery produced the conditions
+			}
+			matches = conditions[0].Matches
+			startOp = func(key []byte) func(unkai.Result) { return sim.result.History.StartQuery(999, key, matches) }
+		}
+		for i, key := range keys {
+			finishers[i] = startOp(key)
+		}
+		found, err := listAllPages(ctx, n, stopped, q)
+		if err == nil {
+			sim.countAction(kind)
+		} else if errors.Is(err, errDuplicateKey) {
+			sim.fail(fmt.Errorf("a %s: %w", kind, err))
+		}
+		for _, key := range keys { // Not in map order, to stay deterministic
+			it, ok := found[string(key)]
+			if ok {
+				last = string(it.Value)
+			}
+			if ok && !matches(it.Value) {
+				sim.fail(fmt.Errorf("query %q returned %s with value %q", q.Where, key, it.Value))
+			}
+		}
+		for i, key := range keys {
+			res := unkai.Result{Status: unkai.Miss}
+			if it, ok := found[string(key)]; ok {
+				res = unkai.Result{Status: unkai.OK, Item: it}
+			}
+			if err != nil {
+				res = unkai.Result{Status: unkai.Failed, Err: err}
+			}
+			finishers[i](res)
+			sim.recordResult(999, h, &unkai.Op{Key: key}, res, flushedAt)
+		}
+	}
+}
+
+// randomQuery returns a query for the last value found, or for a range of numbers.
+func randomQuery(r *rand.Rand, last string) []string {
+	if _, err := strconv.Atoi(last); err == nil && r.IntN(2) == 0 {
+		return []string{".=" + last}
+	}
+	return []string{fmt.Sprint(".>=", r.IntN(1500))}
+}
+
+// createIndex indexes all keys by their values.
+func (sim *Simulation) createIndex() {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	n, _ := sim.hosts[0].runningNode()
+	if _, err := n.Operator().ChangeIndexes(ctx, api.IndexRequest{Action: "add", Field: "."}); err != nil {
+		sim.fail(fmt.Errorf("add an index: %w", err))
+	}
+	sim.awaitSettled("after creating an index")
+}
+
+var errDuplicateKey = errors.New("a key is listed twice")
+
+// listAllPages returns the items of all pages of q.
+func listAllPages(ctx context.Context, n *node.Node, stopped chan struct{}, q unkai.List) (map[string]unkai.Item, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	found := map[string]unkai.Item{}
+	go func() {
+		for {
+			p, err := n.ListPage(ctx, &q)
+			for i := range p.Keys {
+				key := string(p.Keys[i].Key)
+				if _, duplicate := found[key]; duplicate {
+					err = fmt.Errorf("%w: %s", errDuplicateKey, key)
+				}
+				found[key] = p.Keys[i].Item
+			}
+			if err != nil || p.Done {
+				done <- err
+				return
+			}
+			q.First = p.Next
+		}
+	}()
+	select {
+	case err := <-done:
+		return found, err
+	case <-stopped:
+		return nil, errCrashed
+	}
+}

@@ -1,0 +1,48 @@
+package sim_test
+
+import (
+	"flag"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"unkai/internal/sim"
+)
+
+var allSteps = flag.Bool("all-steps", false, "inject every fault at every migration step, instead of one fault per step")
+
+// A migration finishes and loses no data after any fault at any step. A second job is rejected
+// while it runs.
+func TestFaultAtMigrationStep(t *testing.T) {
+	s := *seed
+	if s == 0 {
+		s = nextSeed()
+	}
+	r := rand.New(rand.NewPCG(s, 0x57e9))
+	for at, step := range sim.MigrationSteps {
+		chosen := r.IntN(len(sim.StepFaults))
+		for i, fault := range sim.StepFaults {
+			if !*allSteps && i != chosen {
+				continue
+			}
+			job := sim.MigrationJobs[(at+i)%len(sim.MigrationJobs)] // Every job meets every step and every fault
+			t.Run(strings.ReplaceAll(step+", "+fault, " ", "_"), func(t *testing.T) {
+				cfg := sim.Config{
+					Seed: s, Length: 25 * time.Second, Nodes: 3, Clients: 4, ClientPause: 50 * time.Millisecond, NoFaults: true,
+					MigrationFault: sim.MigrationFault{Job: job, Step: step, Fault: fault},
+				}
+				cfg.Nodes += map[string]int{"detach": 1, "weigh": 2}[job] // With fewer nodes, no bucket would migrate
+				r := run(t, cfg)
+				t.Logf("%s: %d answered, %d not applied, %d in doubt, %d events, faults %v", job, r.Completed, r.NotApplied, r.InDoubt, r.Events, r.Faults)
+				if r.Faults["injected "+fault] != 1 {
+					t.Error("the step was never reached")
+				}
+				checkResult(t, r, s)
+			})
+		}
+	}
+	if t.Failed() {
+		logReproCommand(t, "-run TestFaultAtMigrationStep -all-steps=%v -seed %d", *allSteps, s)
+	}
+}
