@@ -1,4 +1,5 @@
-// Package internal_test holds the rules of docs/internals/ARCHITECTURE.md.
+// Package internal_test enforces the rules of docs/internals/ARCHITECTURE.md and checks the links
+// in the docs.
 package internal_test
 
 import (
@@ -17,35 +18,36 @@ import (
 
 const module = "unkai"
 
-// row is a row of the table in docs/internals/ARCHITECTURE.md.
-type row struct {
-	may   []string
-	alone []string
+// packageRules is a row of the table in docs/internals/ARCHITECTURE.md.
+type packageRules struct {
+	mayImport      []string
+	ownedLibraries []string
 }
 
-// belongsToAll lists extensions of the standard library, which any package outside core may import.
-var belongsToAll = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.org/x/term", "golang.org/x/time"}
+// sharedLibraries lists extensions of the standard library, which any package outside core may
+// import.
+var sharedLibraries = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.org/x/term", "golang.org/x/time"}
 
-// impure are what a law may not know: the world, time, chance and waiting.
-var impure = []string{
+// impureImports are forbidden in internal/core: I/O, time, randomness and concurrency.
+var impureImports = []string{
 	"bufio", "context", "crypto", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
 	"golang.org/x", module + "/internal/wait",
 }
 
-func readTable(t *testing.T) map[string]row {
+func readTable(t *testing.T) map[string]packageRules {
 	t.Helper()
 	f, err := os.Open("../docs/internals/ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	table := map[string]row{}
+	table := map[string]packageRules{}
 	for s := bufio.NewScanner(f); s.Scan(); {
 		cells := strings.Split(s.Text(), "|")
 		if len(cells) != 6 || !strings.HasPrefix(strings.TrimSpace(cells[1]), "`") {
 			continue
 		}
-		table[names(cells[1])[0]] = row{may: names(cells[3]), alone: names(cells[4])}
+		table[backquotedWords(cells[1])[0]] = packageRules{mayImport: backquotedWords(cells[3]), ownedLibraries: backquotedWords(cells[4])}
 	}
 	if len(table) == 0 {
 		t.Fatal("docs/internals/ARCHITECTURE.md has no table of packages")
@@ -53,8 +55,7 @@ func readTable(t *testing.T) map[string]row {
 	return table
 }
 
-// names are the words in back quotes.
-func names(cell string) (out []string) {
+func backquotedWords(cell string) (out []string) {
 	for i, s := range strings.Split(cell, "`") {
 		if i%2 == 1 {
 			out = append(out, s)
@@ -104,7 +105,7 @@ func readSources(t *testing.T) []source {
 	return out
 }
 
-func imports(s source) (out []string) {
+func importPaths(s source) (out []string) {
 	for _, i := range s.file.Imports {
 		path, err := strconv.Unquote(i.Path.Value)
 		if err != nil {
@@ -115,9 +116,9 @@ func imports(s source) (out []string) {
 	return out
 }
 
-func under(path, root string) bool { return path == root || strings.HasPrefix(path, root+"/") }
+func isUnder(path, root string) bool { return path == root || strings.HasPrefix(path, root+"/") }
 
-func TestEveryPackageHasItsPlace(t *testing.T) {
+func TestEveryPackageIsInTheTable(t *testing.T) {
 	table, seen := readTable(t), map[string]bool{}
 	for _, s := range readSources(t) {
 		if s.pkg == "internal" {
@@ -141,12 +142,12 @@ func TestImportsGoDownwards(t *testing.T) {
 		if s.test {
 			continue
 		}
-		for _, path := range imports(s) {
-			to, ours := strings.CutPrefix(path, module+"/")
+		for _, path := range importPaths(s) {
+			to, inModule := strings.CutPrefix(path, module+"/")
 			switch {
 			case path == module, to == "internal/wait":
-			case ours:
-				if !slices.Contains(table[s.pkg].may, to) {
+			case inModule:
+				if !slices.Contains(table[s.pkg].mayImport, to) {
 					t.Errorf("%s: %s may not import %s", s.path, s.pkg, to)
 				}
 			case strings.Contains(strings.Split(path, "/")[0], "."):
@@ -156,50 +157,50 @@ func TestImportsGoDownwards(t *testing.T) {
 	}
 }
 
-// checkLibrary complains when a library is imported by another package than its own.
-func checkLibrary(t *testing.T, table map[string]row, s source, path string) {
+// checkLibrary fails the test if s imports a library that its package does not own.
+func checkLibrary(t *testing.T, table map[string]packageRules, s source, path string) {
 	t.Helper()
-	for _, lib := range belongsToAll {
-		if under(path, lib) {
+	for _, lib := range sharedLibraries {
+		if isUnder(path, lib) {
 			return
 		}
 	}
-	for _, lib := range table[s.pkg].alone {
-		if under(path, lib) {
+	for _, lib := range table[s.pkg].ownedLibraries {
+		if isUnder(path, lib) {
 			return
 		}
 	}
-	t.Errorf("%s: %s is not the package that alone imports %s", s.path, s.pkg, path)
+	t.Errorf("%s: %s may not import the library %s", s.path, s.pkg, path)
 }
 
 func TestEachLibraryHasOnePackage(t *testing.T) {
 	owner := map[string]string{}
 	for pkg, r := range readTable(t) {
-		for _, lib := range r.alone {
+		for _, lib := range r.ownedLibraries {
 			if other, ok := owner[lib]; ok {
-				t.Errorf("%s has two alone: %s and %s", lib, other, pkg)
+				t.Errorf("library %s has two owners: %s and %s", lib, other, pkg)
 			}
 			owner[lib] = pkg
 		}
 	}
 }
 
-func TestLawsArePure(t *testing.T) {
+func TestCoreIsPure(t *testing.T) {
 	for _, s := range readSources(t) {
 		if s.test || !strings.HasPrefix(s.pkg, "internal/core/") && s.pkg != "~" {
 			continue
 		}
-		for _, path := range imports(s) {
-			for _, bad := range impure {
-				if under(path, bad) {
-					t.Errorf("%s: a law may not import %s", s.path, path)
+		for _, path := range importPaths(s) {
+			for _, bad := range impureImports {
+				if isUnder(path, bad) {
+					t.Errorf("%s: a pure package may not import %s", s.path, path)
 				}
 			}
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			switch n.(type) {
 			case *ast.GoStmt, *ast.SelectStmt, *ast.SendStmt, *ast.ChanType:
-				t.Errorf("%s: a law may not start goroutines or use channels", s.path)
+				t.Errorf("%s: a pure package may not start goroutines or use channels", s.path)
 				return false
 			}
 			return true
@@ -207,8 +208,7 @@ func TestLawsArePure(t *testing.T) {
 	}
 }
 
-// A package without a first sentence cannot be found by reading.
-func TestEveryPackageHasOneDescription(t *testing.T) {
+func TestEveryPackageHasOneDocComment(t *testing.T) {
 	docs := map[string]int{}
 	for _, s := range readSources(t) {
 		if s.test {
@@ -221,24 +221,25 @@ func TestEveryPackageHasOneDescription(t *testing.T) {
 	}
 	for pkg, n := range docs {
 		if n != 1 {
-			t.Errorf("package %s has %d descriptions; it wants one", pkg, n)
+			t.Errorf("package %s has %d package comments, want 1", pkg, n)
 		}
 	}
 }
 
-func TestNoRoomIsCalledAfterNothing(t *testing.T) {
+func TestNoGenericPackageOrFileNames(t *testing.T) {
 	for _, s := range readSources(t) {
 		for _, part := range append(strings.Split(s.pkg, "/"), strings.TrimSuffix(filepath.Base(s.path), ".go")) {
 			if slices.Contains([]string{"util", "utils", "common", "helper", "helpers", "misc"}, part) {
-				t.Errorf("%s: %q says nothing about what is in it", s.path, part)
+				t.Errorf("%s: the name %q is too generic", s.path, part)
 			}
 		}
 	}
 }
 
-// A node opens, connects and stops its components. A type of it that grows does their work.
+// Package node only opens, connects and stops components. A large type suggests that it has taken
+// over their work.
 func TestNodeHasNoLargeTypes(t *testing.T) {
-	const most = 12
+	const maxFields = 12
 	for _, s := range readSources(t) {
 		if s.pkg != "internal/node" || s.test {
 			continue
@@ -253,8 +254,8 @@ func TestNodeHasNoLargeTypes(t *testing.T) {
 				for _, f := range str.Fields.List {
 					fields += max(1, len(f.Names))
 				}
-				if fields > most {
-					t.Errorf("%s: %s has %d fields, more than %d", s.path, spec.Name, fields, most)
+				if fields > maxFields {
+					t.Errorf("%s: %s has %d fields, more than %d", s.path, spec.Name, fields, maxFields)
 				}
 			}
 			return true

@@ -5,41 +5,41 @@ import (
 	"slices"
 )
 
-// CartWrite is a change of an always writable key by somebody who had read it.
+// CartWrite is a read-modify-write of an always-writable key.
 type CartWrite struct {
-	Value string // like no other one; "": the key is deleted
-	// Replaces are all values that had been read: it takes their place, and that of no other.
+	Value string // Unique among all writes; "" for a delete
+	// Replaces lists the values that the client read. The write replaces exactly these.
 	Replaces []string
-	InDoubt  bool // it may have happened, or not
+	InDoubt  bool // The write may or may not have been applied
 }
 
-// VerifyCart says what is wrong with the values that an always writable key has in the end, when
-// all its replicas are equal: who wrote apart finds both values, what was acknowledged goes
-// only by somebody who had read it, and then for ever.
-func VerifyCart(writes []CartWrite, values []string) (wrong []string) {
-	over, read := map[string][]string{}, map[string]bool{}
+// VerifyCart checks the final values of an always-writable key after its replicas have converged,
+// and returns the violations. Concurrent writes must all survive as siblings. An acknowledged value
+// may disappear only if a client read and replaced it, and then it must not reappear.
+func VerifyCart(writes []CartWrite, values []string) (violations []string) {
+	replaces, read := map[string][]string{}, map[string]bool{}
 	for _, w := range writes {
 		if w.Value != "" {
-			over[w.Value] = w.Replaces
+			replaces[w.Value] = w.Replaces
 		}
 		for _, v := range w.Replaces {
 			read[v] = true
 		}
 	}
 	replaced, explained := map[string]bool{}, map[string]bool{}
-	explain := func(values []string) { // they and all that they took the place of
+	markExplained := func(values []string) { // Includes, transitively, the values they replaced
 		for next := slices.Clone(values); len(next) > 0; {
 			v := next[len(next)-1]
 			if next = next[:len(next)-1]; !explained[v] {
 				explained[v] = true
-				next = append(next, over[v]...)
+				next = append(next, replaces[v]...)
 			}
 		}
 	}
-	explain(values)
+	markExplained(values)
 	for _, w := range writes {
 		if w.Value == "" {
-			explain(w.Replaces)
+			markExplained(w.Replaces)
 		}
 		if !w.InDoubt || read[w.Value] || slices.Contains(values, w.Value) {
 			for _, v := range w.Replaces {
@@ -48,25 +48,26 @@ func VerifyCart(writes []CartWrite, values []string) (wrong []string) {
 		}
 	}
 	for _, v := range values {
-		if _, known := over[v]; !known {
-			wrong = append(wrong, fmt.Sprintf("%q is present, but no client wrote it successfully", v))
+		if _, known := replaces[v]; !known {
+			violations = append(violations, fmt.Sprintf("%q is present, but no client wrote it successfully", v))
 		} else if replaced[v] {
-			wrong = append(wrong, fmt.Sprintf("%q reappeared after a client read it and replaced or deleted it", v))
+			violations = append(violations, fmt.Sprintf("%q reappeared after a client read it and replaced or deleted it", v))
 		}
 	}
-	for _, w := range slices.Backward(writes) { // the last of a line stands for all before it
+	for _, w := range slices.Backward(writes) { // Report only the last value of a lost chain
 		if !w.InDoubt && w.Value != "" && !explained[w.Value] {
-			wrong = append(wrong, fmt.Sprintf("%q is lost: it was acknowledged, and no client that read it replaced it", w.Value))
-			explain([]string{w.Value})
+			violations = append(violations, fmt.Sprintf("%q is lost: it was acknowledged, and no client that read it replaced it", w.Value))
+			markExplained([]string{w.Value})
 		}
 	}
-	return wrong
+	return violations
 }
 
-// VerifyCounter says what is wrong with a counter that began at 0 and was incremented by 1 so often.
-func VerifyCounter(acknowledged, inDoubt, value int64) (wrong []string) {
+// VerifyCounter checks a counter that started at 0 against the numbers of increments by 1, and
+// returns the violations.
+func VerifyCounter(acknowledged, inDoubt, value int64) (violations []string) {
 	if value < acknowledged || value > acknowledged+inDoubt {
-		wrong = append(wrong, fmt.Sprintf("the counter is %d after %d acknowledged increments and %d in doubt", value, acknowledged, inDoubt))
+		violations = append(violations, fmt.Sprintf("the counter is %d after %d acknowledged increments and %d in doubt", value, acknowledged, inDoubt))
 	}
-	return wrong
+	return violations
 }

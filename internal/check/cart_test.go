@@ -7,41 +7,41 @@ import (
 	"unkai/internal/check"
 )
 
-func TestCart(t *testing.T) {
-	wrote := func(value string, over ...string) check.CartWrite {
-		return check.CartWrite{Value: value, Replaces: over}
+func TestVerifyCart(t *testing.T) {
+	wrote := func(value string, replaces ...string) check.CartWrite {
+		return check.CartWrite{Value: value, Replaces: replaces}
 	}
-	doubt := func(value string, over ...string) check.CartWrite {
-		return check.CartWrite{Value: value, Replaces: over, InDoubt: true}
+	doubt := func(value string, replaces ...string) check.CartWrite {
+		return check.CartWrite{Value: value, Replaces: replaces, InDoubt: true}
 	}
 	type writes = []check.CartWrite
 	for name, c := range map[string]struct {
 		writes writes
 		values string
-		wrong  string // what is said of which value; none: it is good
+		wrong  string // Comma-separated prefixes of the expected violations
 	}{
-		"nothing":                            {},
-		"one after another":                  {writes{wrote("a"), wrote("b a", "a")}, "b a", ""},
-		"noted in another order":             {writes{wrote("b a", "a"), wrote("a")}, "b a", ""},
-		"written apart":                      {writes{wrote("a"), wrote("b a", "a"), wrote("c a", "a")}, "b a,c a", ""},
-		"and merged":                         {writes{wrote("a"), wrote("b"), wrote("c a b", "a", "b")}, "c a b", ""},
-		"a token lost":                       {writes{wrote("a"), wrote("b a", "a"), wrote("c a", "a")}, "b a", `"c a" is lost`},
-		"all lost, and said once":            {writes{wrote("a"), wrote("b a", "a")}, "", `"b a" is lost`},
-		"only one was merged":                {writes{wrote("a"), wrote("b"), wrote("c a", "a")}, "c a", `"b" is lost`},
-		"a removed token returned":           {writes{wrote("a"), wrote("b", "a")}, "a,b", `"a" reappeared`},
-		"in place of what removed it":        {writes{wrote("a"), wrote("b", "a")}, "a", `"a" reappeared,"b" is lost`},
-		"deleted":                            {writes{wrote("a"), wrote("b a", "a"), wrote("", "b a")}, "", ""},
-		"deleted, and back":                  {writes{wrote("a"), wrote("", "a")}, "a", `"a" reappeared`},
-		"deleted by one who had not seen it": {writes{wrote("a"), wrote("b"), wrote("", "a")}, "", `"b" is lost`},
-		"deleted on one side":                {writes{wrote("a"), wrote("", "a"), wrote("b a", "a")}, "b a", ""},
-		"in doubt, and there":                {writes{wrote("a"), doubt("b a", "a")}, "b a", ""},
-		"in doubt, and not":                  {writes{wrote("a"), doubt("b a", "a")}, "a", ""},
-		"in doubt, and neither":              {writes{wrote("a"), doubt("b a", "a")}, "", `"a" is lost`},
-		"in doubt, read, and lost":           {writes{wrote("a"), doubt("b a", "a"), wrote("c", "b a")}, "a", `"a" reappeared,"c" is lost`},
-		"in doubt, there, and what it took":  {writes{wrote("a"), doubt("b a", "a")}, "a,b a", `"a" reappeared`},
-		"a delete in doubt":                  {writes{wrote("a"), doubt("", "a")}, "", ""},
-		"that did not happen":                {writes{wrote("a"), doubt("", "a")}, "a", ""},
-		"refused, and there":                 {writes{wrote("a")}, "a,b", `"b" is present`},
+		"nothing":                       {},
+		"sequential":                    {writes{wrote("a"), wrote("b a", "a")}, "b a", ""},
+		"recorded out of order":         {writes{wrote("b a", "a"), wrote("a")}, "b a", ""},
+		"concurrent writes":             {writes{wrote("a"), wrote("b a", "a"), wrote("c a", "a")}, "b a,c a", ""},
+		"siblings merged":               {writes{wrote("a"), wrote("b"), wrote("c a b", "a", "b")}, "c a b", ""},
+		"a token lost":                  {writes{wrote("a"), wrote("b a", "a"), wrote("c a", "a")}, "b a", `"c a" is lost`},
+		"lost chain reported once":      {writes{wrote("a"), wrote("b a", "a")}, "", `"b a" is lost`},
+		"only one was merged":           {writes{wrote("a"), wrote("b"), wrote("c a", "a")}, "c a", `"b" is lost`},
+		"a removed token returned":      {writes{wrote("a"), wrote("b", "a")}, "a,b", `"a" reappeared`},
+		"old value replaces new":        {writes{wrote("a"), wrote("b", "a")}, "a", `"a" reappeared,"b" is lost`},
+		"deleted":                       {writes{wrote("a"), wrote("b a", "a"), wrote("", "b a")}, "", ""},
+		"deleted value reappears":       {writes{wrote("a"), wrote("", "a")}, "a", `"a" reappeared`},
+		"delete removes unread value":   {writes{wrote("a"), wrote("b"), wrote("", "a")}, "", `"b" is lost`},
+		"deleted on one side":           {writes{wrote("a"), wrote("", "a"), wrote("b a", "a")}, "b a", ""},
+		"in doubt, applied":             {writes{wrote("a"), doubt("b a", "a")}, "b a", ""},
+		"in doubt, not applied":         {writes{wrote("a"), doubt("b a", "a")}, "a", ""},
+		"in doubt, both values lost":    {writes{wrote("a"), doubt("b a", "a")}, "", `"a" is lost`},
+		"in doubt, read, and lost":      {writes{wrote("a"), doubt("b a", "a"), wrote("c", "b a")}, "a", `"a" reappeared,"c" is lost`},
+		"in doubt, both values present": {writes{wrote("a"), doubt("b a", "a")}, "a,b a", `"a" reappeared`},
+		"delete in doubt, applied":      {writes{wrote("a"), doubt("", "a")}, "", ""},
+		"delete in doubt, not applied":  {writes{wrote("a"), doubt("", "a")}, "a", ""},
+		"rejected write present":        {writes{wrote("a")}, "a,b", `"b" is present`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			split := func(list string) []string {
@@ -50,17 +50,17 @@ func TestCart(t *testing.T) {
 			got, want := check.VerifyCart(c.writes, split(c.values)), split(c.wrong)
 			for i := range max(len(got), len(want)) {
 				if i >= len(got) || i >= len(want) || !strings.HasPrefix(got[i], want[i]) {
-					t.Fatalf("%q and not %q", got, want)
+					t.Fatalf("got %q, want %q", got, want)
 				}
 			}
 		})
 	}
 }
 
-func TestCount(t *testing.T) {
+func TestVerifyCounter(t *testing.T) {
 	for value, good := range map[int64]bool{9: false, 10: true, 12: true, 13: false} {
-		if wrong := check.VerifyCounter(10, 2, value); (len(wrong) == 0) != good {
-			t.Errorf("%d: %q", value, wrong)
+		if violations := check.VerifyCounter(10, 2, value); (len(violations) == 0) != good {
+			t.Errorf("%d: %q", value, violations)
 		}
 	}
 }

@@ -1,6 +1,7 @@
-// Package check records what clients asked and were told, and judges whether a
-// store that treats each key as one linearizable register could have answered
-// so. The register's law is core/command, which other tests pin to memcached.
+// Package check verifies client histories. It records operations and their results, and uses
+// Porcupine to check that each key behaved as a linearizable register. The model is core/command,
+// which other tests compare with memcached. VerifyCart and VerifyCounter check always-writable
+// keys.
 package check
 
 import (
@@ -21,16 +22,15 @@ import (
 
 // History collects operations. It is safe for concurrent use.
 type History struct {
-	clock atomic.Int64 // orders calls and returns; it is no time
+	clock atomic.Int64 // Logical clock that orders calls and returns
 	mu    sync.Mutex
 	ops   []porcupine.Operation
 }
 
-// StartOp notes that an operation is about to be asked. Call the function that it
-// returns with the answer.
+// StartOp records the start of an operation. Call the returned function with its result.
 //
-// An operation that was certainly not applied leaves nothing in the history. One
-// that is in doubt may take effect at any later moment, or never.
+// An operation that was not applied is left out of the history. One that is in doubt may take
+// effect at any later time, or never.
 func (h *History) StartOp(client int, op unkai.Op) func(unkai.Result) {
 	op.Key, op.Value = bytes.Clone(op.Key), bytes.Clone(op.Value)
 	call := h.clock.Add(1)
@@ -49,10 +49,9 @@ func (h *History) StartOp(client int, op unkai.Op) func(unkai.Result) {
 	}
 }
 
-// StartQuery notes that it is about to be asked which keys have a value that fulfils something, and
-// that this key may be one. Call the function that it returns with what the answer has of it: a Miss
-// says that it is none.
-func (h *History) StartQuery(client int, key []byte, fulfils func(value []byte) bool) func(unkai.Result) {
+// StartQuery records the start of an index query as a read of key. Call the returned function with
+// the query's result for that key. A Miss means that the key was absent or did not match.
+func (h *History) StartQuery(client int, key []byte, matches func(value []byte) bool) func(unkai.Result) {
 	call := h.clock.Add(1)
 	end := h.StartOp(client, unkai.Op{Key: key})
 	return func(r unkai.Result) {
@@ -63,15 +62,15 @@ func (h *History) StartQuery(client int, key []byte, fulfils func(value []byte) 
 		now := h.clock.Add(1)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: unkai.Op{Key: bytes.Clone(key)}, Call: call, Output: other(fulfils), Return: now})
+		h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: unkai.Op{Key: bytes.Clone(key)}, Call: call, Output: noMatch(matches), Return: now})
 	}
 }
 
-// other is the answer that there is no value that fulfils this.
-type other func(value []byte) bool
+// noMatch is the output of a query that did not return the key. It holds the query's predicate.
+type noMatch func(value []byte) bool
 
-// step gives the states in which the register may be after that answer.
-func (o other) step(s state) (after []any) {
+// nextStates returns the states that the register may have after this output.
+func (o noMatch) nextStates(s state) (after []any) {
 	if !s.item.Exists() || !o(s.item.Value) {
 		after = append(after, s)
 	}
@@ -81,44 +80,43 @@ func (o other) step(s state) (after []any) {
 	return after
 }
 
-// Len is how many operations the history has.
+// Len returns the number of operations in the history.
 func (h *History) Len() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.ops)
 }
 
-// Result is what Judge found.
+// Result is the outcome of History.Check.
 type Result struct {
-	// Linearizable says that the history is linearizable.
+	// Linearizable is true if the history was shown to be linearizable.
 	Linearizable bool
-	// TimedOut says that time ran out before that was known.
+	// TimedOut is true if the check reached its time limit without a result.
 	TimedOut bool
 
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
 }
 
-// Check looks for an order of the operations that explains all answers, for at
-// most the given time. Each key is judged by itself. At most some eight clients
-// should work on one key, or time will not suffice.
+// Check searches, for at most limit, for an order of the operations that explains all results. It
+// checks each key separately. With more than about eight clients per key, it is likely to time out.
 func (h *History) Check(limit time.Duration) Result {
 	h.mu.Lock()
 	ops := slices.Clone(h.ops)
 	h.mu.Unlock()
-	m := model()
+	m := newModel()
 	res, info := porcupine.CheckOperationsVerbose(m, ops, limit)
 	return Result{Linearizable: res == porcupine.Ok, TimedOut: res == porcupine.Unknown, model: m, info: info}
 }
 
-// NonLinearizableKeys are the keys whose operations are not linearizable by themselves, each
-// judged for at most the given time.
+// NonLinearizableKeys returns the keys whose operations are not linearizable. It checks each key
+// for at most limit.
 func (h *History) NonLinearizableKeys(limit time.Duration) (keys []string) {
 	h.mu.Lock()
 	ops := slices.Clone(h.ops)
 	h.mu.Unlock()
-	for _, part := range partition(ops) {
-		if porcupine.CheckOperationsTimeout(model(), part, limit) == porcupine.Illegal {
+	for _, part := range partitionByKey(ops) {
+		if porcupine.CheckOperationsTimeout(newModel(), part, limit) == porcupine.Illegal {
 			keys = append(keys, string(part[0].Input.(unkai.Op).Key))
 		}
 	}
@@ -126,42 +124,42 @@ func (h *History) NonLinearizableKeys(limit time.Duration) (keys []string) {
 	return keys
 }
 
-// WriteHTML writes a page that shows the history and where it stops making sense.
+// WriteHTML writes a visualization of the history and of where linearization fails.
 func (v Result) WriteHTML(w io.Writer) error { return porcupine.Visualize(v.model, v.info, w) }
 
-// state is what the register holds. An operation in doubt does not tell its cas
-// unique: then the unique is not known until an answer tells it.
+// state is the content of a register. After a write in doubt, the CAS unique is unknown until a
+// later result reveals it.
 type state struct {
-	item    unkai.Item
-	unknown bool
+	item       unkai.Item
+	casUnknown bool
 }
 
-func model() porcupine.Model {
+func newModel() porcupine.Model {
 	m := porcupine.NondeterministicModel{
-		Partition: partition,
+		Partition: partitionByKey,
 		Init:      func() []any { return []any{state{}} },
 		Step: func(s, in, out any) []any {
-			if o, is := out.(other); is {
-				return o.step(s.(state))
+			if o, ok := out.(noMatch); ok {
+				return o.nextStates(s.(state))
 			}
-			return step(s.(state), in.(unkai.Op), out.(unkai.Result))
+			return stepRegister(s.(state), in.(unkai.Op), out.(unkai.Result))
 		},
 		Equal: func(a, b any) bool {
 			x, y := a.(state), b.(state)
-			return x.unknown == y.unknown && sameItem(x.item, y.item)
+			return x.casUnknown == y.casUnknown && isSameItem(x.item, y.item)
 		},
 		DescribeOperation: func(in, out any) string {
-			if _, is := out.(other); is {
+			if _, ok := out.(noMatch); ok {
 				return fmt.Sprintf("find(%q) → no match", in.(unkai.Op).Key)
 			}
-			return describe(in.(unkai.Op), out.(unkai.Result))
+			return describeOp(in.(unkai.Op), out.(unkai.Result))
 		},
 		DescribeState: func(s any) string { return fmt.Sprintf("%q", s.(state).item.Value) },
 	}
 	return m.ToModel()
 }
 
-func partition(ops []porcupine.Operation) [][]porcupine.Operation {
+func partitionByKey(ops []porcupine.Operation) [][]porcupine.Operation {
 	byKey := map[string][]porcupine.Operation{}
 	for _, o := range ops {
 		k := string(o.Input.(unkai.Op).Key)
@@ -174,72 +172,71 @@ func partition(ops []porcupine.Operation) [][]porcupine.Operation {
 	return out
 }
 
-func sameItem(a, b unkai.Item) bool {
+func isSameItem(a, b unkai.Item) bool {
 	return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.CAS == b.CAS && a.Stale == b.Stale && a.Won == b.Won && a.Expiry == b.Expiry
 }
 
-// guess stands for a cas unique that nobody has been told. It is above every
-// other, and low is below.
+// These are placeholders for an unknown CAS unique: unknownCAS compares above all others, and
+// lowestCAS below.
 const (
-	guess = math.MaxUint64
-	low   = 1
+	unknownCAS = math.MaxUint64
+	lowestCAS  = 1
 )
 
-// step gives the states in which the register may be after it answered op with
-// res in state s; none if it may not answer so.
+// stepRegister returns the states that may follow s if op returned res, or none if that result is
+// impossible.
 //
-// An item that expires may be gone from any moment on: which clock decides is not
-// known here. Once it is gone it must stay so.
-func step(s state, op unkai.Op, res unkai.Result) []any {
-	after := s.step(op, res)
+// An item with an expiration time may vanish at any point, because the checker does not know the
+// nodes' clocks. It must not reappear.
+func stepRegister(s state, op unkai.Op, res unkai.Result) []any {
+	after := s.applyOp(op, res)
 	if s.item.Expiry != 0 {
-		after = append(after, state{}.step(op, res)...)
+		after = append(after, state{}.applyOp(op, res)...)
 	}
 	return after
 }
 
-func (s state) step(op unkai.Op, res unkai.Result) (after []any) {
-	for _, cas := range s.uniques(op, res) {
+func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
+	for _, cas := range s.possibleCAS(op, res) {
 		before := s.item
 		before.CAS = cas
-		law := command.Env{CAS: res.Item.CAS, MaxValueLen: unkai.MaxValueLen}
+		env := command.Env{CAS: res.Item.CAS, MaxValueLen: unkai.MaxValueLen}
 		if res.Status == unkai.InDoubt {
-			law.CAS = guess
+			env.CAS = unknownCAS
 		}
-		out, _ := law.Apply(before, &op, nil)
-		if res.Status != unkai.InDoubt && !explains(out.Result, op, res) {
+		out, _ := env.Apply(before, &op, nil)
+		if res.Status != unkai.InDoubt && !isSameResult(out.Result, op, res) {
 			continue
 		}
 		if !out.Changed {
 			out.Item = before
 		}
-		unknown := out.Item.CAS == guess || s.unknown && out.Item.CAS == low
+		unknown := out.Item.CAS == unknownCAS || s.casUnknown && out.Item.CAS == lowestCAS
 		if unknown {
-			out.Item.CAS = guess
+			out.Item.CAS = unknownCAS
 		}
 		after = append(after, state{out.Item, unknown})
 	}
 	return after
 }
 
-// uniques are what the item's cas unique may be, as far as that makes a
-// difference to op.
-func (s state) uniques(op unkai.Op, res unkai.Result) []uint64 {
+// possibleCAS returns the values of the item's CAS unique that op can tell apart.
+func (s state) possibleCAS(op unkai.Op, res unkai.Result) []uint64 {
 	switch {
-	case !s.unknown:
+	case !s.casUnknown:
 		return []uint64{s.item.CAS}
 	case (op.Kind == unkai.Get || op.Kind == unkai.Touch) && res.Status == unkai.OK:
 		return []uint64{res.Item.CAS}
 	case !op.Compare || op.CAS == 0:
-		return []uint64{guess}
-	case op.Invalidate && op.CAS > low:
-		return []uint64{guess, op.CAS, low}
+		return []uint64{unknownCAS}
+	case op.Invalidate && op.CAS > lowestCAS:
+		return []uint64{unknownCAS, op.CAS, lowestCAS}
 	default:
-		return []uint64{guess, op.CAS}
+		return []uint64{unknownCAS, op.CAS}
 	}
 }
 
-func explains(want unkai.Result, op unkai.Op, got unkai.Result) bool {
+func isSameResult(want unkai.Result, op unkai.Op, got unkai.Result) bool {
 	if want.Status != got.Status {
 		return false
 	}
@@ -256,7 +253,7 @@ func explains(want unkai.Result, op unkai.Op, got unkai.Result) bool {
 	return true
 }
 
-func describe(op unkai.Op, res unkai.Result) string {
+func describeOp(op unkai.Op, res unkai.Result) string {
 	s := fmt.Sprintf("%v(%q", op.Kind, op.Key)
 	if len(op.Value) > 0 {
 		s += fmt.Sprintf(", %q", op.Value)

@@ -69,13 +69,13 @@ type probe struct {
 
 func (p *probe) run(work func()) {
 	for {
-		p.tick(time.Now())
+		p.recordTick(time.Now())
 		time.Sleep(p.interval)
 		work()
 	}
 }
 
-func (p *probe) tick(now time.Time) {
+func (p *probe) recordTick(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stalls = append(p.stalls, p.currentStall(now)...)

@@ -11,10 +11,10 @@ func TestStallsAreAddedUp(t *testing.T) {
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
 	a, b := &probe{interval: 20 * time.Millisecond}, &probe{interval: 200 * time.Millisecond}
 	for _, ms := range []int{0, 20, 60, 80, 1100, 1120} { // stalled from 100 to 1100
-		a.tick(at(ms))
+		a.recordTick(at(ms))
 	}
 	for _, ms := range []int{0, 200, 1400} { // stalled from 400 to 1400
-		b.tick(at(ms))
+		b.recordTick(at(ms))
 	}
 	stalls := &Stalls{[]*probe{a, b}}
 	for _, c := range []struct{ from, until, want int }{

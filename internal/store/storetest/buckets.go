@@ -12,23 +12,23 @@ import (
 	"unkai/internal/store"
 )
 
-// contents is a bucket by key.
+// contents holds the records of a bucket by key.
 type contents map[string]store.Record
 
-// collect reads a sequence; a key that comes twice or with a wrong hash, and
-// an error, fail the test.
-func collect(t tester, seq iter.Seq2[store.Entry, error]) contents {
+// collectScan returns the records of a scan. It fails the test on an error, a duplicate key or a
+// wrong hash.
+func collectScan(t tester, seq iter.Seq2[store.Entry, error]) contents {
 	t.Helper()
 	m := contents{}
 	for en, err := range seq {
 		if err != nil {
 			t.Fatalf("scan: %v", err)
 		}
-		if _, twice := m[string(en.Key)]; twice {
-			t.Fatalf("key %s was scanned twice", show(en.Key))
+		if _, duplicate := m[string(en.Key)]; duplicate {
+			t.Fatalf("key %s was scanned twice", quoteBytes(en.Key))
 		}
 		if en.Hash != hashOf(en.Key) {
-			t.Fatalf("key %s was scanned with hash %x, want %x", show(en.Key), en.Hash, hashOf(en.Key))
+			t.Fatalf("key %s was scanned with hash %x, want %x", quoteBytes(en.Key), en.Hash, hashOf(en.Key))
 		}
 		r := en.Record
 		r.Item.Value, r.CausalMeta = bytes.Clone(r.Item.Value), bytes.Clone(r.CausalMeta)
@@ -37,51 +37,50 @@ func collect(t tester, seq iter.Seq2[store.Entry, error]) contents {
 	return m
 }
 
-// same fails the test unless the two are equal.
-func same(t tester, what string, got, want contents) {
+func checkContents(t tester, what string, got, want contents) {
 	t.Helper()
 	for k, r := range want {
 		g, ok := got[k]
 		if !ok {
-			t.Fatalf("%s: key %s is missing", what, show([]byte(k)))
+			t.Fatalf("%s: key %s is missing", what, quoteBytes([]byte(k)))
 		}
-		if d := diff(g, r); d != "" {
-			t.Fatalf("%s: key %s: %s", what, show([]byte(k)), d)
+		if d := diffRecords(g, r); d != "" {
+			t.Fatalf("%s: key %s: %s", what, quoteBytes([]byte(k)), d)
 		}
 	}
 	for k := range got {
 		if _, ok := want[k]; !ok {
-			t.Fatalf("%s: key %s should not be there", what, show([]byte(k)))
+			t.Fatalf("%s: key %s is present, want absent", what, quoteBytes([]byte(k)))
 		}
 	}
 }
 
-// fill writes n items and a few tombstones to a bucket and returns them.
-func fill(t tester, e store.Engine, b unkai.Bucket, n int) contents {
+// fillBucket writes n records, every tenth a tombstone, and returns them.
+func fillBucket(t tester, e store.Engine, b unkai.Bucket, n int) contents {
 	t.Helper()
 	m := contents{}
 	for i := range n {
-		r := item(at(uint64(i+1)), fmt.Sprint("value ", i))
+		r := newItem(ballotN(uint64(i+1)), fmt.Sprint("value ", i))
 		if i%10 == 9 {
-			r = tombstone(at(uint64(i + 1)))
+			r = newTombstone(ballotN(uint64(i + 1)))
 		}
-		put(t, e, b, keyN(i), 0, r)
+		mustPut(t, e, b, keyN(i), 0, r)
 		m[string(keyN(i))] = r
 	}
 	return m
 }
 
-// entries are the records of m, in the order in which they are written best.
-func entries(m contents) (out []store.Entry) {
+// sortedEntries returns the records of m in the order that WriteNew prefers.
+func sortedEntries(m contents) (out []store.Entry) {
 	for k, r := range m {
 		out = append(out, store.Entry{Hash: hashOf([]byte(k)), Key: []byte(k), Record: r})
 	}
-	inOrder(out)
+	sortEntries(out)
 	return out
 }
 
-// counts is what Stats must say of the buckets.
-func counts(t tester, e store.Engine, buckets ...contents) {
+// checkCounts checks that Stats matches the contents of buckets.
+func checkCounts(t tester, e store.Engine, buckets ...contents) {
 	t.Helper()
 	var w store.Stats
 	for _, m := range buckets {
@@ -105,15 +104,15 @@ func counts(t tester, e store.Engine, buckets ...contents) {
 }
 
 func testScan(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	same(t, "empty bucket", collect(t, e.Scan(3)), nil)
-	m := fill(t, e, 3, 3000)
-	other := fill(t, e, 4, 10)
-	same(t, "bucket 3", collect(t, e.Scan(3)), m)
-	same(t, "bucket 3 again", collect(t, e.Scan(3)), m)
-	same(t, "bucket 4", collect(t, e.Scan(4)), other)
-	same(t, "bucket 5", collect(t, e.Scan(5)), nil)
-	counts(t, e, m, other)
+	e := openEngine(t, open, Options{})
+	checkContents(t, "empty bucket", collectScan(t, e.Scan(3)), nil)
+	m := fillBucket(t, e, 3, 3000)
+	other := fillBucket(t, e, 4, 10)
+	checkContents(t, "bucket 3", collectScan(t, e.Scan(3)), m)
+	checkContents(t, "bucket 3 again", collectScan(t, e.Scan(3)), m)
+	checkContents(t, "bucket 4", collectScan(t, e.Scan(4)), other)
+	checkContents(t, "bucket 5", collectScan(t, e.Scan(5)), nil)
+	checkCounts(t, e, m, other)
 	n := 0
 	for _, err := range e.Scan(3) {
 		if err != nil {
@@ -126,13 +125,13 @@ func testScan(t *testing.T, open OpenFunc) {
 	if n != 7 {
 		t.Errorf("stopped after %d, want 7", n)
 	}
-	put(t, e, 3, []byte("after"), 0, item(at(1), "still works"))
+	mustPut(t, e, 3, []byte("after"), 0, newItem(ballotN(1), "still works"))
 }
 
 // testScanHoldsNoLock uses the engine, the bucket and the key during a scan.
 func testScanHoldsNoLock(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	m := fill(t, e, 3, 300)
+	e := openEngine(t, open, Options{})
+	m := fillBucket(t, e, 3, 300)
 	n := 0
 	for en, err := range e.Scan(3) {
 		if err != nil {
@@ -140,8 +139,8 @@ func testScanHoldsNoLock(t *testing.T, open OpenFunc) {
 		}
 		key := bytes.Clone(en.Key)
 		r := m[string(key)]
-		want(t, e, 3, key, r)
-		put(t, e, 3, key, r.Ballot, item(r.Ballot+1<<32, "changed while scanned"))
+		checkRecord(t, e, 3, key, r)
+		mustPut(t, e, 3, key, r.Ballot, newItem(r.Ballot+1<<32, "changed while scanned"))
 		e.Stats()
 		if n++; n%50 == 0 {
 			if s, err := e.Snapshot(3); err != nil {
@@ -156,19 +155,18 @@ func testScanHoldsNoLock(t *testing.T, open OpenFunc) {
 	}
 }
 
-// testScanWhileWritten: while keys come, go and change their length, those
-// that stay are scanned exactly once, and no key twice.
+// A scan during concurrent writes returns each stable key exactly once, and no key twice.
 func testScanWhileWritten(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	stay := fill(t, e, 3, 400)
+	e := openEngine(t, open, Options{})
+	stable := fillBucket(t, e, 3, 400)
 	stop := make(chan struct{})
 	failed := make(chan error, 1)
-	go func() { failed <- churn(e, 3, stay, stop) }()
+	go func() { failed <- churnKeys(e, 3, stable, stop) }()
 	for range 20 {
-		got := collect(t, e.Scan(3))
-		for k := range stay {
+		got := collectScan(t, e.Scan(3))
+		for k := range stable {
 			if _, ok := got[k]; !ok {
-				t.Errorf("key %s was there throughout and not scanned", show([]byte(k)))
+				t.Errorf("key %s existed throughout but was not scanned", quoteBytes([]byte(k)))
 			}
 		}
 	}
@@ -178,45 +176,45 @@ func testScanWhileWritten(t *testing.T, open OpenFunc) {
 	}
 }
 
-// churn changes the keys of stay, and writes and purges others, until stop.
-func churn(e store.Engine, b unkai.Bucket, stay contents, stop <-chan struct{}) error {
-	now := map[string]unkai.Ballot{}
-	for k, r := range stay {
-		now[k] = r.Ballot
+// churnKeys overwrites the stable keys, and writes and purges others, until stop is closed.
+func churnKeys(e store.Engine, b unkai.Bucket, stable contents, stop <-chan struct{}) error {
+	current := map[string]unkai.Ballot{}
+	for k, r := range stable {
+		current[k] = r.Ballot
 	}
 	for n := uint64(1); ; n++ {
-		var coming [][]byte
+		var transient [][]byte
 		for i := range 200 {
 			key := fmt.Appendf(nil, "comes and goes %d %d", n, i)
-			coming = append(coming, key)
-			if err := try(e, newWrite(b, key, 0, item(at(n), string(make([]byte, i))), nil)); err != nil {
+			transient = append(transient, key)
+			if err := tryWrite(e, newWrite(b, key, 0, newItem(ballotN(n), string(make([]byte, i))), nil)); err != nil {
 				return err
 			}
 		}
-		for k, ballot := range now {
+		for k, ballot := range current {
 			next := ballot + 1<<16
-			if err := try(e, newWrite(b, []byte(k), ballot, item(next, string(make([]byte, n*37%500))), nil)); err != nil {
+			if err := tryWrite(e, newWrite(b, []byte(k), ballot, newItem(next, string(make([]byte, n*37%500))), nil)); err != nil {
 				return err
 			}
-			now[k] = next
+			current[k] = next
 			select {
 			case <-stop:
 				return nil
 			default:
 			}
 		}
-		for _, key := range coming {
-			if err := e.Purge(b, hashOf(key), key, at(n)); err != nil {
+		for _, key := range transient {
+			if err := e.Purge(b, hashOf(key), key, ballotN(n)); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// testSnapshot: a snapshot is not touched by anything that comes after it.
+// Later writes, purges and drops do not affect a snapshot.
 func testSnapshot(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	m := fill(t, e, 3, 1000)
+	e := openEngine(t, open, Options{})
+	m := fillBucket(t, e, 3, 1000)
 	snap := func() store.Snapshot {
 		t.Helper()
 		s, err := e.Snapshot(3)
@@ -226,49 +224,49 @@ func testSnapshot(t *testing.T, open OpenFunc) {
 		return s
 	}
 	s1 := snap()
-	now := contents{}
+	current := contents{}
 	for i := range 1000 {
 		key := keyN(i)
 		old := m[string(key)]
 		next := old.Ballot + 1<<40
 		switch i % 4 {
 		case 0:
-			put(t, e, 3, key, old.Ballot, item(next, "overwritten with something longer than before"))
-			now[string(key)] = item(next, "overwritten with something longer than before")
+			mustPut(t, e, 3, key, old.Ballot, newItem(next, "overwritten with something longer than before"))
+			current[string(key)] = newItem(next, "overwritten with something longer than before")
 		case 1:
-			put(t, e, 3, key, old.Ballot, tombstone(next))
-			now[string(key)] = tombstone(next)
+			mustPut(t, e, 3, key, old.Ballot, newTombstone(next))
+			current[string(key)] = newTombstone(next)
 		case 2:
 			if err := e.Purge(3, hashOf(key), key, old.Ballot); err != nil {
 				t.Fatal(err)
 			}
 		case 3:
-			now[string(key)] = old
+			current[string(key)] = old
 		}
 		added := fmt.Appendf(nil, "added %d", i)
-		put(t, e, 3, added, 0, item(at(1), "new"))
-		now[string(added)] = item(at(1), "new")
+		mustPut(t, e, 3, added, 0, newItem(ballotN(1), "new"))
+		current[string(added)] = newItem(ballotN(1), "new")
 	}
 	s2 := snap()
 	s3 := snap()
-	same(t, "the first snapshot", collect(t, s1.All()), m)
-	same(t, "the bucket", collect(t, e.Scan(3)), now)
+	checkContents(t, "the first snapshot", collectScan(t, s1.All()), m)
+	checkContents(t, "the bucket", collectScan(t, e.Scan(3)), current)
 	if err := s1.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s3.Close(); err != nil { // without having been used
+	if err := s3.Close(); err != nil { // Never read
 		t.Fatal(err)
 	}
 	if err := e.DropBucket(3); err != nil {
 		t.Fatal(err)
 	}
-	again := fill(t, e, 3, 50)
-	same(t, "the second snapshot", collect(t, s2.All()), now)
+	refilled := fillBucket(t, e, 3, 50)
+	checkContents(t, "the second snapshot", collectScan(t, s2.All()), current)
 	if err := s2.Close(); err != nil {
 		t.Fatal(err)
 	}
-	same(t, "the bucket after all", collect(t, e.Scan(3)), again)
-	counts(t, e, again)
+	checkContents(t, "the bucket after the drop", collectScan(t, e.Scan(3)), refilled)
+	checkCounts(t, e, refilled)
 	s4 := snap()
 	n := 0
 	for _, err := range s4.All() {
@@ -286,25 +284,25 @@ func testSnapshot(t *testing.T, open OpenFunc) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "an empty bucket", collect(t, empty.All()), nil)
+	checkContents(t, "an empty bucket", collectScan(t, empty.All()), nil)
 	if err := empty.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// testSnapshotOfOneMoment: one writer writes the keys in rounds, one after the
-// other, so at no moment is a key ahead of an earlier one, or two rounds behind.
-func testSnapshotOfOneMoment(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
+// A snapshot shows one point in time. A single writer updates the keys in order, round after round,
+// so no key may be ahead of an earlier key or two rounds behind.
+func testSnapshotIsConsistent(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{})
 	const keys = 60
 	for i := range keys {
-		put(t, e, 3, keyN(i), 0, item(at(1), ""))
+		mustPut(t, e, 3, keyN(i), 0, newItem(ballotN(1), ""))
 	}
 	stop, failed := make(chan struct{}), make(chan error, 1)
 	go func() {
 		for n := uint64(2); ; n++ {
 			for i := range keys {
-				if err := try(e, newWrite(3, keyN(i), at(n-1), item(at(n), string(make([]byte, n%300))), nil)); err != nil {
+				if err := tryWrite(e, newWrite(3, keyN(i), ballotN(n-1), newItem(ballotN(n), string(make([]byte, n%300))), nil)); err != nil {
 					failed <- err
 					return
 				}
@@ -322,7 +320,7 @@ func testSnapshotOfOneMoment(t *testing.T, open OpenFunc) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := collect(t, s.All())
+		got := collectScan(t, s.All())
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -343,59 +341,59 @@ func testSnapshotOfOneMoment(t *testing.T, open OpenFunc) {
 }
 
 func testDrop(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	fill(t, e, 3, 500)
-	other := fill(t, e, 2, 20)
-	another := fill(t, e, 4, 20)
+	e := openEngine(t, open, Options{})
+	fillBucket(t, e, 3, 500)
+	other := fillBucket(t, e, 2, 20)
+	another := fillBucket(t, e, 4, 20)
 	k := []byte("purged")
-	put(t, e, 3, k, 0, tombstone(at(8)))
-	if err := e.Purge(3, hashOf(k), k, at(8)); err != nil {
+	mustPut(t, e, 3, k, 0, newTombstone(ballotN(8)))
+	if err := e.Purge(3, hashOf(k), k, ballotN(8)); err != nil {
 		t.Fatal(err)
 	}
 	if err := e.DropBucket(3); err != nil {
 		t.Fatalf("drop: %v", err)
 	}
 	if f := e.MinBallot(3); f != 0 {
-		t.Errorf("the floor is %v after a drop", f)
+		t.Errorf("the minimum ballot is %v after a drop", f)
 	}
-	same(t, "the dropped bucket", collect(t, e.Scan(3)), nil)
-	want(t, e, 3, keyN(0), store.Record{})
-	same(t, "the bucket below", collect(t, e.Scan(2)), other)
-	same(t, "the bucket above", collect(t, e.Scan(4)), another)
-	counts(t, e, other, another)
+	checkContents(t, "the dropped bucket", collectScan(t, e.Scan(3)), nil)
+	checkRecord(t, e, 3, keyN(0), store.Record{})
+	checkContents(t, "the bucket below", collectScan(t, e.Scan(2)), other)
+	checkContents(t, "the bucket above", collectScan(t, e.Scan(4)), another)
+	checkCounts(t, e, other, another)
 	if err := e.DropBucket(9); err != nil {
 		t.Errorf("drop of an empty bucket: %v", err)
 	}
-	m := fill(t, e, 3, 30)
-	same(t, "the bucket, filled again", collect(t, e.Scan(3)), m)
+	m := fillBucket(t, e, 3, 30)
+	checkContents(t, "the bucket, filled again", collectScan(t, e.Scan(3)), m)
 	if err := e.DropBucket(3); err != nil {
 		t.Fatal(err)
 	}
-	if left := writeNew(t, e, 3, entries(m)); len(left) > 0 {
-		t.Fatalf("left after a drop are %v", left)
+	if skipped := writeNew(t, e, 3, sortedEntries(m)); len(skipped) > 0 {
+		t.Fatalf("WriteNew after a drop skipped %v", skipped)
 	}
-	same(t, "the bucket, filled at once", collect(t, e.Scan(3)), m)
+	checkContents(t, "the bucket after WriteNew", collectScan(t, e.Scan(3)), m)
 }
 
 func testPurge(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	m := fill(t, e, 3, 40)
+	e := openEngine(t, open, Options{})
+	m := fillBucket(t, e, 3, 40)
 	purge := func(key []byte, b unkai.Ballot) error { return e.Purge(3, hashOf(key), key, b) }
-	// The record has changed, or is not there: nothing happens.
+	// A purge of a changed or absent record has no effect.
 	for _, c := range []struct {
 		key []byte
 		at  unkai.Ballot
-	}{{keyN(5), at(5)}, {keyN(5), at(7)}, {[]byte("absent"), at(1)}} {
+	}{{keyN(5), ballotN(5)}, {keyN(5), ballotN(7)}, {[]byte("absent"), ballotN(1)}} {
 		if err := purge(c.key, c.at); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("purge of %s at %v: %v, want ErrConflict", c.key, c.at, err)
 		}
 	}
 	if f := e.MinBallot(3); f != 0 {
-		t.Errorf("a refused purge raised the floor to %v", f)
+		t.Errorf("a rejected purge raised the minimum ballot to %v", f)
 	}
-	same(t, "the bucket", collect(t, e.Scan(3)), m)
+	checkContents(t, "the bucket", collectScan(t, e.Scan(3)), m)
 
-	floor := unkai.Ballot(0)
+	minBallot := unkai.Ballot(0)
 	for _, i := range []int{9, 3, 19, 39, 29, 0} {
 		key := keyN(i)
 		b := m[string(key)].Ballot
@@ -403,30 +401,29 @@ func testPurge(t *testing.T, open OpenFunc) {
 			t.Fatalf("purge of %s: %v", key, err)
 		}
 		delete(m, string(key))
-		if floor = max(floor, b); e.MinBallot(3) != floor {
-			t.Errorf("the floor is %v, want %v", e.MinBallot(3), floor)
+		if minBallot = max(minBallot, b); e.MinBallot(3) != minBallot {
+			t.Errorf("the minimum ballot is %v, want %v", e.MinBallot(3), minBallot)
 		}
-		want(t, e, 3, key, store.Record{})
+		checkRecord(t, e, 3, key, store.Record{})
 		if err := purge(key, b); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("second purge of %s: %v, want ErrConflict", key, err)
 		}
 	}
-	same(t, "the bucket", collect(t, e.Scan(3)), m)
-	counts(t, e, m)
-	// A purged key can be written like one never heard of.
-	put(t, e, 3, keyN(9), 0, item(at(77), "back"))
-	want(t, e, 3, keyN(9), item(at(77), "back"))
-	if f := e.MinBallot(3); f != floor {
-		t.Errorf("a write moved the floor to %v", f)
+	checkContents(t, "the bucket", collectScan(t, e.Scan(3)), m)
+	checkCounts(t, e, m)
+	// A purged key can be written like a new one.
+	mustPut(t, e, 3, keyN(9), 0, newItem(ballotN(77), "back"))
+	checkRecord(t, e, 3, keyN(9), newItem(ballotN(77), "back"))
+	if f := e.MinBallot(3); f != minBallot {
+		t.Errorf("a write moved the minimum ballot to %v", f)
 	}
-	for at, want := range map[unkai.Ballot]unkai.Ballot{floor - 1: floor, floor + 9: floor + 9} {
+	for at, want := range map[unkai.Ballot]unkai.Ballot{minBallot - 1: minBallot, minBallot + 9: minBallot + 9} {
 		if err := e.RaiseMinBallot(3, at); err != nil || e.MinBallot(3) < want {
-			t.Errorf("the floor raised to %v is %v, want %v (%v)", at, e.MinBallot(3), want, err)
+			t.Errorf("the minimum ballot raised to %v is %v, want %v (%v)", at, e.MinBallot(3), want, err)
 		}
 	}
 }
 
-// sortedKeys are the keys of m in order.
 func sortedKeys(m contents) []string {
 	var keys []string
 	for k := range m {

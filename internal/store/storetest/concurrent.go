@@ -13,22 +13,22 @@ import (
 	"unkai/internal/store"
 )
 
-// testUnsynced: what a Get saw unsynced is durable after a barrier.
+// A write is visible immediately, and durable after a barrier.
 func testUnsynced(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	d := make(done, 1000)
+	e := openEngine(t, open, Options{})
+	d := make(completions, 1000)
 	k := []byte("k")
 	for n := uint64(1); n <= 200; n++ {
-		e.Write(newWrite(0, k, at(n-1), item(at(n), fmt.Sprint(n)), d))
+		e.Write(newWrite(0, k, ballotN(n-1), newItem(ballotN(n), fmt.Sprint(n)), d))
 		f, _, err := e.Get(0, hashOf(k), k, nil, store.NoAccess)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if dd := diff(f.Record, item(at(n), fmt.Sprint(n))); dd != "" {
+		if dd := diffRecords(f.Record, newItem(ballotN(n), fmt.Sprint(n))); dd != "" {
 			t.Fatalf("a write is not seen when Write has returned: %s", dd)
 		}
 		if n%20 == 0 {
-			barrier(t, e)
+			awaitBarrier(t, e)
 			f, _, err = e.Get(0, hashOf(k), k, nil, store.NoAccess)
 			if err != nil {
 				t.Fatal(err)
@@ -45,34 +45,34 @@ func testUnsynced(t *testing.T, open OpenFunc) {
 	}
 }
 
-// testOrder: writes on one key need not wait for each other, and end in order.
+// Writes to one key can be pipelined, and they complete in order.
 func testOrder(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
+	e := openEngine(t, open, Options{})
 	const writes = 500
-	d := make(done, 2*writes)
+	d := make(completions, 2*writes)
 	k := []byte("k")
 	for n := uint64(1); n <= writes; n++ {
-		e.Write(newWrite(0, k, at(n-1), item(at(n), fmt.Sprint(n)), d))
+		e.Write(newWrite(0, k, ballotN(n-1), newItem(ballotN(n), fmt.Sprint(n)), d))
 	}
 	for n := uint64(1); n <= writes; n++ {
 		w := <-d
 		if w.Err != nil {
 			t.Fatalf("write at %v: %v", w.Record.Ballot, w.Err)
 		}
-		if w.Record.Ballot != at(n) {
-			t.Fatalf("write at %v ended before that at %v", w.Record.Ballot, at(n))
+		if w.Record.Ballot != ballotN(n) {
+			t.Fatalf("write at %v ended before that at %v", w.Record.Ballot, ballotN(n))
 		}
 	}
-	barrier(t, e)
+	awaitBarrier(t, e)
 	if len(d) != 0 {
-		t.Errorf("Done was called %d extra times", len(d))
+		t.Errorf("WriteDone was called %d extra times", len(d))
 	}
-	want(t, e, 0, k, item(at(writes), fmt.Sprint(writes)))
+	checkRecord(t, e, 0, k, newItem(ballotN(writes), fmt.Sprint(writes)))
 }
 
-// testCounters: reading and writing conditionally in a loop loses nothing.
+// Concurrent read-modify-write loops lose no update.
 func testCounters(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
+	e := openEngine(t, open, Options{})
 	const (
 		workers = 8
 		keys    = 3
@@ -80,7 +80,7 @@ func testCounters(t *testing.T, open OpenFunc) {
 	)
 	errs := make(chan error, workers)
 	for worker := range workers {
-		go func() { errs <- count(e, unkai.Seat(worker+1), keys, rounds) }()
+		go func() { errs <- incrementKeys(e, unkai.Seat(worker+1), keys, rounds) }()
 	}
 	for range workers {
 		if err := <-errs; err != nil {
@@ -88,15 +88,15 @@ func testCounters(t *testing.T, open OpenFunc) {
 		}
 	}
 	for k := range keys {
-		r := get(t, e, 7, keyN(k))
+		r := mustGet(t, e, 7, keyN(k))
 		if n := binary.LittleEndian.Uint64(r.Item.Value); n != workers*rounds {
 			t.Errorf("key %d counted to %d, want %d", k, n, workers*rounds)
 		}
 	}
 }
 
-// count adds 1 to each of the keys, rounds times.
-func count(e store.Engine, seat unkai.Seat, keys, rounds int) error {
+// incrementKeys adds 1 to each of the keys, rounds times.
+func incrementKeys(e store.Engine, seat unkai.Seat, keys, rounds int) error {
 	var dst []byte
 	for i := range keys * rounds {
 		key := keyN(i % keys)
@@ -111,11 +111,11 @@ func count(e store.Engine, seat unkai.Seat, keys, rounds int) error {
 				n = binary.LittleEndian.Uint64(f.Record.Item.Value)
 			}
 			next := unkai.MakeBallot(f.Record.Ballot.Counter()+1, seat)
-			r := item(next, "")
-			// Values of several lengths, so that they move.
+			r := newItem(next, "")
+			// Vary the length, so that the engine relocates values.
 			r.Item.Value = binary.LittleEndian.AppendUint64(nil, n+1)
 			r.Item.Value = append(r.Item.Value, make([]byte, n%5*50)...)
-			err = try(e, newWrite(7, key, f.Record.Ballot, r, nil))
+			err = tryWrite(e, newWrite(7, key, f.Record.Ballot, r, nil))
 			if err == nil {
 				break
 			}
@@ -127,10 +127,10 @@ func count(e store.Engine, seat unkai.Seat, keys, rounds int) error {
 	return nil
 }
 
-// testRaces calls everything at once; what it says, it says by the race
-// detector and by records that hold together.
+// testRaces runs all operations concurrently. It relies on the race detector and on checks for torn
+// records.
 func testRaces(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
+	e := openEngine(t, open, Options{})
 	const workers, rounds, keys = 6, 150, 40
 	var wg sync.WaitGroup
 	for worker := range workers {
@@ -168,15 +168,14 @@ func testRaces(t *testing.T, open OpenFunc) {
 	}
 }
 
-// raceStep does one random thing. The value of every record is its key, again
-// and again, so that a torn one is seen.
+// raceStep runs one random operation. Each value repeats its key, which exposes torn records.
 func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys int) error {
 	b := unkai.Bucket(rng.IntN(2))
 	key := keyN(rng.IntN(keys))
 	check := func(key []byte, r store.Record) error {
 		for i, c := range r.Item.Value {
 			if c != key[i%len(key)] {
-				return fmt.Errorf("key %s has the value %s", show(key), show(r.Item.Value))
+				return fmt.Errorf("key %s has the value %s", quoteBytes(key), quoteBytes(r.Item.Value))
 			}
 		}
 		return nil
@@ -191,11 +190,11 @@ func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys in
 	next := unkai.MakeBallot(f.Record.Promise.Counter()+n, seat)
 	switch rng.IntN(13) {
 	case 0:
-		err = try(e, over(b, key, f.Record, tombstone(next)))
+		err = tryWrite(e, newOverwrite(b, key, f.Record, newTombstone(next)))
 	case 12:
 		promised := f.Record
 		promised.Promise = next
-		err = try(e, over(b, key, f.Record, promised))
+		err = tryWrite(e, newOverwrite(b, key, f.Record, promised))
 	case 1:
 		err = e.Purge(b, hashOf(key), key, f.Record.Ballot)
 	case 2:
@@ -228,11 +227,11 @@ func raceStep(e store.Engine, rng *rand.Rand, seat unkai.Seat, n uint64, keys in
 			return e.DropBucket(b)
 		}
 	default:
-		r := item(next, "")
+		r := newItem(next, "")
 		for range rng.IntN(1 << rng.IntN(12)) {
 			r.Item.Value = append(r.Item.Value, key...)
 		}
-		err = try(e, over(b, key, f.Record, r))
+		err = tryWrite(e, newOverwrite(b, key, f.Record, r))
 	}
 	if errors.Is(err, store.ErrConflict) {
 		runtime.Gosched()

@@ -8,43 +8,43 @@ import (
 	"unkai/internal/store"
 )
 
-// RunDurable tests what outlives an engine. place makes an empty place for an
-// engine and returns how to open the engine there, again and again.
-func RunDurable(t *testing.T, place func(t *testing.T) (open func(t *testing.T) store.Engine)) {
-	t.Run("Reopen", func(t *testing.T) { testReopen(t, place(t)) })
-	t.Run("CloseMakesDurable", func(t *testing.T) { testCloseMakesDurable(t, place(t)) })
-	t.Run("ReopenTerms", func(t *testing.T) { testReopenTerms(t, place(t)) })
+// RunDurable tests that data survives closing and reopening an engine. newLocation creates an empty
+// location and returns a function that opens the engine there, any number of times.
+func RunDurable(t *testing.T, newLocation func(t *testing.T) (open func(t *testing.T) store.Engine)) {
+	t.Run("Reopen", func(t *testing.T) { testReopen(t, newLocation(t)) })
+	t.Run("CloseMakesDurable", func(t *testing.T) { testCloseMakesDurable(t, newLocation(t)) })
+	t.Run("ReopenTerms", func(t *testing.T) { testReopenTerms(t, newLocation(t)) })
 }
 
-// testReopen lives through several lives.
+// testReopen compares the engine with the model across several reopens.
 func testReopen(t *testing.T, open func(t *testing.T) store.Engine) {
 	m := newModel()
-	for life := range 4 {
+	for round := range 4 {
 		e := open(t)
-		m.compare(t, e)
-		m.live(t, e, life)
-		m.compare(t, e)
-		shut(t, e)
+		m.checkEngine(t, e)
+		m.runWorkload(t, e, round)
+		m.checkEngine(t, e)
+		closeEngine(t, e)
 	}
 	e := open(t)
-	m.compare(t, e)
-	shut(t, e)
+	m.checkEngine(t, e)
+	closeEngine(t, e)
 }
 
-// live writes, overwrites, deletes, purges, drops and fills.
-func (m *model) live(t tester, e store.Engine, life int) {
+// runWorkload applies writes, deletes, purges, drops and bulk writes to the engine and the model.
+func (m *model) runWorkload(t tester, e store.Engine, round int) {
 	t.Helper()
 	for i := range 300 {
 		b, key := i%2, keyN(i*7%120)
 		old := m.buckets[b][string(key)]
 		m.clock++
-		r := item(at(m.clock), fmt.Sprint("life ", life, " value ", i))
+		r := newItem(ballotN(m.clock), fmt.Sprint("life ", round, " value ", i))
 		switch i % 11 {
 		case 3:
-			r = tombstone(r.Ballot)
+			r = newTombstone(r.Ballot)
 		case 4:
 			if old.Ballot != 0 {
-				break // nobody takes back what was accepted
+				break // An accepted record never reverts to a bare promise
 			}
 			r = store.Record{Promise: r.Ballot, Epoch: 3}
 		case 5:
@@ -55,43 +55,43 @@ func (m *model) live(t tester, e store.Engine, life int) {
 			r.Item.Value = make([]byte, i*300)
 		case 9:
 			if old.Kind() != store.KindNone {
-				m.purge(t, e, b, key)
+				m.purgeRecord(t, e, b, key)
 			}
 			continue
 		}
 		if i%3 == 0 && r.Ballot != 0 {
-			r.Promise = unkai.Ballot(uint64(i) << (i % 60)) // some number
-			r.CausalMeta = m.bytes(1 + i*i%20_000)
+			r.Promise = unkai.Ballot(uint64(i) << (i % 60)) // Arbitrary
+			r.CausalMeta = m.makeBytes(1 + i*i%20_000)
 		}
 		putOver(t, e, unkai.Bucket(b), key, old, r)
 		m.buckets[b][string(key)] = r
 	}
-	m.mark(t, e, life%2, unkai.Watermark{Counter: m.clock, Seat: unkai.Seat(life)})
-	if life%2 == 1 {
+	m.setWatermark(t, e, round%2, unkai.Watermark{Counter: m.clock, Seat: unkai.Seat(round)})
+	if round%2 == 1 {
 		if err := e.DropBucket(2); err != nil {
 			t.Fatalf("drop: %v", err)
 		}
-		if left := writeNew(t, e, 2, entries(m.buckets[0])); len(left) > 0 {
-			t.Fatalf("left are %v", left)
+		if skipped := writeNew(t, e, 2, sortedEntries(m.buckets[0])); len(skipped) > 0 {
+			t.Fatalf("WriteNew skipped %v", skipped)
 		}
-		m.floors[2], m.marks[2], m.buckets[2] = 0, unkai.Watermark{}, contents{}
+		m.minBallots[2], m.watermarks[2], m.buckets[2] = 0, unkai.Watermark{}, contents{}
 		for k, r := range m.buckets[0] {
 			m.buckets[2][k] = r
 		}
 	} else {
-		m.mark(t, e, 2, unkai.Watermark{Counter: 1, Seat: 1})
+		m.setWatermark(t, e, 2, unkai.Watermark{Counter: 1, Seat: 1})
 	}
 }
 
-// testCloseMakesDurable: Close is enough; nobody has to wait for Done first.
+// Close makes pending writes durable, even if the caller has not waited for their callbacks.
 func testCloseMakesDurable(t *testing.T, open func(t *testing.T) store.Engine) {
 	e := open(t)
 	const writes = 200
-	d := make(done, 2*writes)
+	d := make(completions, 2*writes)
 	for i := range writes {
-		e.Write(newWrite(1, keyN(i), 0, item(at(uint64(i+1)), fmt.Sprint(i)), d))
+		e.Write(newWrite(1, keyN(i), 0, newItem(ballotN(uint64(i+1)), fmt.Sprint(i)), d))
 	}
-	shut(t, e)
+	closeEngine(t, e)
 	e = open(t)
 	m := contents{}
 	for range writes {
@@ -102,9 +102,9 @@ func testCloseMakesDurable(t *testing.T, open func(t *testing.T) store.Engine) {
 		m[string(w.Key)] = w.Record
 	}
 	if len(d) != 0 {
-		t.Errorf("Done was called %d extra times", len(d))
+		t.Errorf("WriteDone was called %d extra times", len(d))
 	}
-	same(t, "the bucket", collect(t, e.Scan(1)), m)
-	counts(t, e, m)
-	shut(t, e)
+	checkContents(t, "the bucket", collectScan(t, e.Scan(1)), m)
+	checkCounts(t, e, m)
+	closeEngine(t, e)
 }

@@ -9,19 +9,18 @@ import (
 	"unkai/internal/store"
 )
 
-// testScanRanges: what is scanned of some ranges is what a scan of everything shows of
-// them, in whatever way the engine does it.
+// ScanRanges returns the records of a full scan that lie in the ranges.
 func testScanRanges(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{})
-	all := fill(t, e, 3, 300)
-	fill(t, e, 2, 20)
-	fill(t, e, 4, 20)
+	e := openEngine(t, open, Options{})
+	all := fillBucket(t, e, 3, 300)
+	fillBucket(t, e, 2, 20)
+	fillBucket(t, e, 4, 20)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 50 {
 		bounds := make([]uint64, 2*rng.IntN(6))
 		for i := range bounds {
 			bounds[i] = rng.Uint64()
-			if rng.IntN(4) == 0 { // a range that begins or ends with a record
+			if rng.IntN(4) == 0 { // Put the bound exactly on a record
 				bounds[i] = hashOf(keyN(rng.IntN(300)))
 			}
 		}
@@ -39,12 +38,12 @@ func testScanRanges(t *testing.T, open OpenFunc) {
 				}
 			}
 		}
-		same(t, "some ranges", collect(t, store.ScanRanges(e, 3, ranges)), want)
+		checkContents(t, "some ranges", collectScan(t, store.ScanRanges(e, 3, ranges)), want)
 	}
 	for _, err := range store.ScanRanges(e, 3, []store.HashRange{{First: 0, Last: math.MaxUint64}}) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		break // a scan may be left
+		break // Stopping early must be safe
 	}
 }

@@ -1,5 +1,4 @@
-// Package storetest is the suite that every store.Engine must pass: the
-// contract of package store as tests.
+// Package storetest is the conformance suite that every store.Engine must pass.
 package storetest
 
 import (
@@ -8,23 +7,23 @@ import (
 	"unkai/internal/store"
 )
 
-// Buckets is how many buckets the engine under test must have at least.
+// Buckets is the minimum number of buckets of the engine under test.
 const Buckets = 16
 
-// Options of an engine to be tested.
+// Options configures the engine under test.
 type Options struct {
-	// LimitBytes on what the engine may take, in bytes; 0: none. An engine whose
-	// limit is not a number of bytes skips the test from open, with a reason.
+	// LimitBytes is the engine's capacity; 0 means unlimited. If an engine has no limit in bytes,
+	// its OpenFunc skips the test and gives the reason.
 	LimitBytes int64
-	// ExactBuckets: the engine has no more than Buckets buckets, so that the first bits of a hash tell
-	// which one it belongs to, as they do in a cluster.
+	// ExactBuckets requires exactly Buckets buckets, so that the top bits of a hash determine its
+	// bucket, as in a cluster.
 	ExactBuckets bool
 }
 
-// OpenFunc makes an empty engine with at least Buckets buckets. The suite closes it.
+// OpenFunc creates an empty engine with at least Buckets buckets. The suite closes it.
 type OpenFunc func(t *testing.T, opts Options) store.Engine
 
-// Run tests everything of the contract that one life of an engine can show.
+// Run runs all conformance tests that do not reopen the engine.
 func Run(t *testing.T, open OpenFunc) {
 	for _, c := range []struct {
 		name string
@@ -51,38 +50,38 @@ func Run(t *testing.T, open OpenFunc) {
 		{"ScanHoldsNoLock", testScanHoldsNoLock},
 		{"ScanWhileWritten", testScanWhileWritten},
 		{"Snapshot", testSnapshot},
-		{"SnapshotOfOneMoment", testSnapshotOfOneMoment},
+		{"SnapshotIsConsistent", testSnapshotIsConsistent},
 		{"Drop", testDrop},
 		{"Purge", testPurge},
 		{"Model", testModel},
 		{"Head", testHead},
 		{"Promises", testPromises},
-		{"Promised", testPromised},
+		{"ExpectedPromise", testExpectedPromise},
 		{"Invalid", testInvalid},
-		{"HealWell", testHealWell},
-		{"Tails", testTails},
-		{"Forget", testForget},
+		{"ReplaceCorruptRejectsIntact", testReplaceCorruptRejectsIntact},
+		{"CausalMeta", testCausalMeta},
+		{"PurgeEventual", testPurgeEventual},
 		{"Watermark", testWatermark},
 		{"Full", testFull},
 		{"Terms", testTerms},
 		{"Candidates", testCandidates},
-		{"TermsLeft", testTermsLeft},
-		{"TermsThatStay", testTermsThatStay},
+		{"RemoveTermsKeepsRewritten", testRemoveTermsKeepsRewritten},
+		{"UnchangedTerms", testUnchangedTerms},
 		{"TermsRaces", testTermsRaces},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, open) })
 	}
 }
 
-// begin opens an engine that is closed when the test ends.
-func begin(t *testing.T, open OpenFunc, opts Options) store.Engine {
+// openEngine opens an engine that is closed when the test ends.
+func openEngine(t *testing.T, open OpenFunc, opts Options) store.Engine {
 	t.Helper()
 	e := open(t, opts)
-	t.Cleanup(func() { shut(t, e) })
+	t.Cleanup(func() { closeEngine(t, e) })
 	return e
 }
 
-func shut(t testing.TB, e store.Engine) {
+func closeEngine(t testing.TB, e store.Engine) {
 	t.Helper()
 	if err := e.Close(); err != nil {
 		t.Errorf("close: %v", err)

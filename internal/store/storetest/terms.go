@@ -16,19 +16,18 @@ import (
 	"unkai/internal/store"
 )
 
-// words has a record be found by the words of its value: those with a capital by a second index.
-func words(dst []store.Term, e store.Entry) []store.Term {
+// extractWords indexes a record by the words of its value. Capitalized words go to a second index.
+func extractWords(dst []store.Term, e store.Entry) []store.Term {
 	for _, w := range bytes.Fields(e.Record.Item.Value) {
-		dst = append(dst, word(string(w)))
+		dst = append(dst, wordTerm(string(w)))
 	}
 	return dst
 }
 
-// byWords are those, and nobody hears what is outdated.
-var byWords = &store.Indexer{Extract: words, OnOutdated: func(uint64, []byte) {}}
+// wordIndexer indexes by words and ignores outdated terms.
+var wordIndexer = &store.Indexer{Extract: extractWords, OnOutdated: func(uint64, []byte) {}}
 
-// word is the term of one.
-func word(w string) store.Term {
+func wordTerm(w string) store.Term {
 	t := store.Term{Index: 1}
 	if w[0] < 'a' {
 		t.Index = 2
@@ -37,21 +36,21 @@ func word(w string) store.Term {
 	return t
 }
 
-// home is the bucket of a hash, if the engine has Buckets.
-func home(hash uint64) unkai.Bucket { return unkai.Bucket(hash / (math.MaxUint64/Buckets + 1)) }
+// bucketOf returns the bucket of a hash in an engine with exactly Buckets buckets.
+func bucketOf(hash uint64) unkai.Bucket { return unkai.Bucket(hash / (math.MaxUint64/Buckets + 1)) }
 
-// entry is a candidate without its version.
-type entry struct {
+// indexEntry is a candidate without its version.
+type indexEntry struct {
 	term store.Term
 	hash uint64
 }
 
-// candidates are all that an engine has of two indexes.
-func candidates(t tester, e store.Engine) map[entry]store.Candidate {
+// allCandidates returns the entries of both indexes and checks their order.
+func allCandidates(t tester, e store.Engine) map[indexEntry]store.Candidate {
 	t.Helper()
 	first, _ := store.TermBounds(1)
 	_, last := store.TermBounds(2)
-	all := map[entry]store.Candidate{}
+	all := map[indexEntry]store.Candidate{}
 	var before store.TermEntry
 	for c, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
@@ -62,35 +61,36 @@ func candidates(t tester, e store.Engine) map[entry]store.Candidate {
 			t.Fatalf("%v comes after %v", x, before)
 		}
 		before = x
-		all[entry{c.Term, c.Hash}] = c
+		all[indexEntry{c.Term, c.Hash}] = c
 	}
 	return all
 }
 
-// truth is what a plain scan of everything finds.
-func truth(t tester, e store.Engine) map[entry]bool {
+// scanIndexEntries derives the correct index entries from a full scan.
+func scanIndexEntries(t tester, e store.Engine) map[indexEntry]bool {
 	t.Helper()
-	all := map[entry]bool{}
+	all := map[indexEntry]bool{}
 	for b := range unkai.Bucket(Buckets) {
 		for x, err := range e.Scan(b) {
 			if err != nil {
 				t.Fatalf("scan: %v", err)
 			}
-			for _, term := range words(nil, x) {
-				all[entry{term, x.Hash}] = true
+			for _, term := range extractWords(nil, x) {
+				all[indexEntry{term, x.Hash}] = true
 			}
 		}
 	}
 	return all
 }
 
-// allFound: whatever a scan finds is a candidate. What else is one goes when it is removed.
-func allFound(t tester, e store.Engine) {
+// checkIndex checks that the index covers every record, and that it is exact once obsolete terms
+// are removed.
+func checkIndex(t tester, e store.Engine) {
 	t.Helper()
-	is := truth(t, e)
+	actual := scanIndexEntries(t, e)
 	compare := func() int {
-		has := candidates(t, e)
-		for x := range is {
+		has := allCandidates(t, e)
+		for x := range actual {
 			if _, ok := has[x]; !ok {
 				t.Fatalf("no candidate for %s, of hash %x", bytes.TrimRight(x.term.Value[:], "\x00"), x.hash)
 			}
@@ -98,52 +98,52 @@ func allFound(t tester, e store.Engine) {
 		return len(has)
 	}
 	compare()
-	if err := clean(e); err != nil {
+	if err := removeObsoleteTerms(e); err != nil {
 		t.Fatalf("removing terms: %v", err)
 	}
-	if n := compare(); n != len(is) {
-		t.Fatalf("%d candidates are left, want %d", n, len(is))
+	if n := compare(); n != len(actual) {
+		t.Fatalf("%d candidates are left, want %d", n, len(actual))
 	}
 }
 
-// clean removes what is no longer true, as the contract has it.
-func clean(e store.Engine) error {
+// removeObsoleteTerms removes the index entries that match no record, as package store prescribes.
+func removeObsoleteTerms(e store.Engine) error {
 	first, _ := store.TermBounds(1)
 	_, last := store.TermBounds(2)
-	var gone []store.Candidate
+	var obsolete []store.Candidate
 	for c, err := range e.ScanCandidates(store.Candidate{Term: first}, last) {
 		if err != nil {
 			return err
 		}
 		has := false
-		for x, err := range store.ScanRanges(e, home(c.Hash), []store.HashRange{{First: c.Hash, Last: c.Hash}}) {
+		for x, err := range store.ScanRanges(e, bucketOf(c.Hash), []store.HashRange{{First: c.Hash, Last: c.Hash}}) {
 			if err != nil {
 				return err
 			}
-			has = has || slices.Contains(words(nil, x), c.Term)
+			has = has || slices.Contains(extractWords(nil, x), c.Term)
 		}
 		if !has {
-			gone = append(gone, c)
+			obsolete = append(obsolete, c)
 		}
 	}
-	_, err := e.RemoveTerms(gone)
+	_, err := e.RemoveTerms(obsolete)
 	return err
 }
 
-// colliding is the hash of a key: of each two that follow each other one and the same.
-func colliding(n int) uint64 { return hashOf(keyN(n / 2)) }
+// collidingHash gives keys 2i and 2i+1 the same hash.
+func collidingHash(n int) uint64 { return hashOf(keyN(n / 2)) }
 
-// testTerms: whatever happens to records, each is found by each of its terms, and who asks hears when one
-// of them is outdated.
+// After any sequence of operations, each record is indexed by all its terms, and OnOutdated reports
+// each record that loses a term.
 func testTerms(t *testing.T, open OpenFunc) {
 	checkProperty(t, func(rt *rapid.T) {
 		e := open(t, Options{ExactBuckets: true})
-		defer shut(t, e)
-		heard := map[string]uint64{}
-		terms := &store.Indexer{Extract: words, OnOutdated: func(hash uint64, key []byte) { heard[string(key)] = hash }}
+		defer closeEngine(t, e)
+		outdated := map[string]uint64{}
+		terms := &store.Indexer{Extract: extractWords, OnOutdated: func(hash uint64, key []byte) { outdated[string(key)] = hash }}
 		e.SetIndexer(terms)
 		m := newModel()
-		held := map[int]store.Record{}
+		stored := map[int]store.Record{}
 		key := rapid.IntRange(0, 11)
 		value := rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c", "D", "E", "longer-than-any-other-w"}), 0, 3)
 		rt.Repeat(map[string]func(*rapid.T){
@@ -162,55 +162,55 @@ func testTerms(t *testing.T, open OpenFunc) {
 						}
 					}
 				}
-				w := over(home(colliding(n)), keyN(n), held[n], r)
-				w.Hash = colliding(n)
-				clear(heard)
-				if err := try(e, w); err != nil {
+				w := newOverwrite(bucketOf(collidingHash(n)), keyN(n), stored[n], r)
+				w.Hash = collidingHash(n)
+				clear(outdated)
+				if err := tryWrite(e, w); err != nil {
 					t.Fatalf("write: %v", err)
 				}
-				has := words(nil, store.Entry{Record: r})
-				for _, term := range words(nil, store.Entry{Record: held[n]}) {
-					if !slices.Contains(has, term) && heard[string(keyN(n))] != w.Hash {
-						t.Fatalf("the store did not report that %q replaced %q", r.Item.Value, held[n].Item.Value)
+				has := extractWords(nil, store.Entry{Record: r})
+				for _, term := range extractWords(nil, store.Entry{Record: stored[n]}) {
+					if !slices.Contains(has, term) && outdated[string(keyN(n))] != w.Hash {
+						t.Fatalf("the store did not report that %q replaced %q", r.Item.Value, stored[n].Item.Value)
 					}
 				}
-				held[n] = r
+				stored[n] = r
 			},
 			"purge": func(t *rapid.T) {
 				n := key.Draw(t, "key")
-				r := held[n]
+				r := stored[n]
 				var err error
 				switch {
 				case r.Kind() == store.KindNone:
 				case len(r.CausalMeta) > 0:
-					err = e.PurgeEventual(home(colliding(n)), colliding(n), keyN(n), r.Ballot, r.Promise)
+					err = e.PurgeEventual(bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot, r.Promise)
 				default:
-					err = e.Purge(home(colliding(n)), colliding(n), keyN(n), r.Ballot)
+					err = e.Purge(bucketOf(collidingHash(n)), collidingHash(n), keyN(n), r.Ballot)
 				}
 				if err != nil {
 					t.Fatalf("purge: %v", err)
 				}
-				delete(held, n)
+				delete(stored, n)
 			},
-			"drop and bring": func(t *rapid.T) {
-				b := home(colliding(key.Draw(t, "key")))
+			"drop and refill": func(t *rapid.T) {
+				b := bucketOf(collidingHash(key.Draw(t, "key")))
 				var all []store.Entry
-				for n, r := range held {
-					if home(colliding(n)) == b {
-						all = append(all, store.Entry{Hash: colliding(n), Key: keyN(n), Record: r})
+				for n, r := range stored {
+					if bucketOf(collidingHash(n)) == b {
+						all = append(all, store.Entry{Hash: collidingHash(n), Key: keyN(n), Record: r})
 					}
 				}
-				inOrder(all)
+				sortEntries(all)
 				if err := e.DropBucket(b); err != nil {
 					t.Fatalf("drop: %v", err)
 				}
 				if rapid.Bool().Draw(t, "cleaned") {
-					if err := clean(e); err != nil {
+					if err := removeObsoleteTerms(e); err != nil {
 						t.Fatalf("removing terms: %v", err)
 					}
 				}
-				if left := writeNew(t, e, b, all); len(left) > 0 {
-					t.Fatalf("left are %v", left)
+				if skipped := writeNew(t, e, b, all); len(skipped) > 0 {
+					t.Fatalf("WriteNew skipped %v", skipped)
 				}
 			},
 			"index": func(t *rapid.T) {
@@ -220,65 +220,65 @@ func testTerms(t *testing.T, open OpenFunc) {
 						t.Fatalf("dropping terms: %v", err)
 					}
 				}
-				if has := candidates(t, e); len(has) > 0 {
+				if has := allCandidates(t, e); len(has) > 0 {
 					t.Fatalf("%d candidates are left of dropped indexes", len(has))
 				}
 				e.SetIndexer(terms)
 				for n := 0; n < 12; n += 2 {
-					h := colliding(n)
-					if err := e.BackfillTerms(home(h), store.HashRange{First: h, Last: h}); err != nil {
+					h := collidingHash(n)
+					if err := e.BackfillTerms(bucketOf(h), store.HashRange{First: h, Last: h}); err != nil {
 						t.Fatalf("adding terms: %v", err)
 					}
 				}
 			},
 			"clean": func(t *rapid.T) {
-				if err := clean(e); err != nil {
+				if err := removeObsoleteTerms(e); err != nil {
 					t.Fatalf("removing terms: %v", err)
 				}
 			},
 		})
-		allFound(rt, e)
+		checkIndex(rt, e)
 	})
 }
 
-// testCandidates: they are what is asked for, in order, from wherever one goes on.
+// ScanCandidates returns the requested range in order, and can resume at any candidate.
 func testCandidates(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{ExactBuckets: true})
-	e.SetIndexer(byWords)
+	e := openEngine(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(wordIndexer)
 	const keys = 700
 	for i := range keys {
 		h := hashOf(keyN(i))
-		w := newWrite(home(h), keyN(i), 0, item(at(1), fmt.Sprintf("all %c", 'b'+rune(i%7))), nil)
-		if err := try(e, w); err != nil {
+		w := newWrite(bucketOf(h), keyN(i), 0, newItem(ballotN(1), fmt.Sprintf("all %c", 'b'+rune(i%7))), nil)
+		if err := tryWrite(e, w); err != nil {
 			t.Fatal(err)
 		}
 	}
-	var all []entry
-	for x := range maps.Keys(candidates(t, e)) {
+	var all []indexEntry
+	for x := range maps.Keys(allCandidates(t, e)) {
 		all = append(all, x)
 	}
-	slices.SortFunc(all, func(a, b entry) int {
+	slices.SortFunc(all, func(a, b indexEntry) int {
 		x, y := a.term.Entry(a.hash), b.term.Entry(b.hash)
 		return bytes.Compare(x[:], y[:])
 	})
 	if len(all) != 2*keys {
 		t.Fatalf("there are %d candidates, want %d", len(all), 2*keys)
 	}
-	ask := func(from store.Candidate, last store.Term, most int) (got []entry, next store.Candidate) {
+	scanPage := func(from store.Candidate, last store.Term, limit int) (got []indexEntry, next store.Candidate) {
 		for c, err := range e.ScanCandidates(from, last) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, next = append(got, entry{c.Term, c.Hash}), c.Next()
-			if len(got) == most {
+			got, next = append(got, indexEntry{c.Term, c.Hash}), c.Next()
+			if len(got) == limit {
 				break
 			}
 		}
 		return got, next
 	}
-	some := func(from, to string) (want []entry) {
+	between := func(from, to string) (want []indexEntry) {
 		for _, x := range all {
-			first, last := word(from), word(to)
+			first, last := wordTerm(from), wordTerm(to)
 			if bytes.Compare(x.term.Value[:], first.Value[:]) >= 0 && bytes.Compare(x.term.Value[:], last.Value[:]) <= 0 {
 				want = append(want, x)
 			}
@@ -286,98 +286,97 @@ func testCandidates(t *testing.T, open OpenFunc) {
 		return want
 	}
 	for _, c := range [][2]string{{"all", "all"}, {"b", "b"}, {"c", "e"}, {"a", "h"}, {"h", "h"}, {"x", "z"}, {"e", "c"}} {
-		if got, _ := ask(store.Candidate{Term: word(c[0])}, word(c[1]), math.MaxInt); !slices.Equal(got, some(c[0], c[1])) {
-			t.Errorf("from %q to %q there are %d candidates, want %d", c[0], c[1], len(got), len(some(c[0], c[1])))
+		if got, _ := scanPage(store.Candidate{Term: wordTerm(c[0])}, wordTerm(c[1]), math.MaxInt); !slices.Equal(got, between(c[0], c[1])) {
+			t.Errorf("from %q to %q there are %d candidates, want %d", c[0], c[1], len(got), len(between(c[0], c[1])))
 		}
 	}
-	var got []entry
-	for next := (store.Candidate{Term: word("all")}); ; {
-		page, behind := ask(next, word("z"), 13)
+	var got []indexEntry
+	for next := (store.Candidate{Term: wordTerm("all")}); ; {
+		page, after := scanPage(next, wordTerm("z"), 13)
 		if len(page) == 0 {
 			break
 		}
-		got, next = append(got, page...), behind
+		got, next = append(got, page...), after
 	}
 	if !slices.Equal(got, all) {
 		t.Errorf("in pages there are %d candidates, want %d", len(got), len(all))
 	}
 }
 
-// testTermsLeft: what was written again since it was seen stays, and that is said.
-func testTermsLeft(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{ExactBuckets: true})
-	e.SetIndexer(byWords)
-	held := store.Record{}
+// RemoveTerms keeps and returns an entry that was written again after it was scanned.
+func testRemoveTermsKeepsRewritten(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(wordIndexer)
+	stored := store.Record{}
 	put := func(n uint64, text string) {
 		t.Helper()
-		r := item(at(n), text)
-		putOver(t, e, home(hashOf(keyN(0))), keyN(0), held, r)
-		held = r
+		r := newItem(ballotN(n), text)
+		putOver(t, e, bucketOf(hashOf(keyN(0))), keyN(0), stored, r)
+		stored = r
 	}
 	put(1, "a b")
 	put(2, "c")
-	var gone []store.Candidate
-	for x, c := range candidates(t, e) {
-		if x.term != word("c") {
-			gone = append(gone, c)
+	var obsolete []store.Candidate
+	for x, c := range allCandidates(t, e) {
+		if x.term != wordTerm("c") {
+			obsolete = append(obsolete, c)
 		}
 	}
 	put(3, "a c")
-	left, err := e.RemoveTerms(gone)
-	if err != nil || len(gone) != 2 || len(left) != 1 || left[0].Term != word("a") || len(candidates(t, e)) != 2 {
-		t.Errorf("of %d there are left %+v, of all %d: %v", len(gone), left, len(candidates(t, e)), err)
+	skipped, err := e.RemoveTerms(obsolete)
+	if err != nil || len(obsolete) != 2 || len(skipped) != 1 || skipped[0].Term != wordTerm("a") || len(allCandidates(t, e)) != 2 {
+		t.Errorf("RemoveTerms of %d entries kept %+v, and the index has %d: %v", len(obsolete), skipped, len(allCandidates(t, e)), err)
 	}
 }
 
-// testTermsThatStay: what a record is found by already is not written with the next one, and is found all
-// the same; but it is where something else was there between them.
-func testTermsThatStay(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{ExactBuckets: true})
-	e.SetIndexer(byWords)
-	b, hash, held := home(hashOf(keyN(0))), hashOf(keyN(0)), store.Record{}
-	put := func(n uint64, r store.Record) map[entry]store.Candidate {
+// An overwrite does not rewrite the terms that the previous record had. It does if a record without
+// them came in between, or if the previous record may be unindexed.
+func testUnchangedTerms(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(wordIndexer)
+	b, hash, stored := bucketOf(hashOf(keyN(0))), hashOf(keyN(0)), store.Record{}
+	put := func(n uint64, r store.Record) map[indexEntry]store.Candidate {
 		t.Helper()
-		putOver(t, e, b, keyN(0), held, r)
-		held = r
-		return candidates(t, e)
+		putOver(t, e, b, keyN(0), stored, r)
+		stored = r
+		return allCandidates(t, e)
 	}
-	a, other := entry{word("a"), hash}, entry{word("c"), hash}
-	first := put(1, item(at(1), "a b"))
-	second := put(2, item(at(2), "a c"))
+	a, other := indexEntry{wordTerm("a"), hash}, indexEntry{wordTerm("c"), hash}
+	first := put(1, newItem(ballotN(1), "a b"))
+	second := put(2, newItem(ballotN(2), "a c"))
 	if second[a] != first[a] || second[other].Version == 0 {
 		t.Errorf("%+v was written again, or %+v was not", second[a], second[other])
 	}
-	put(3, tombstone(at(3)))
-	if err := clean(e); err != nil || len(candidates(t, e)) > 0 {
-		t.Fatalf("a deleted record has %d terms: %v", len(candidates(t, e)), err)
+	put(3, newTombstone(ballotN(3)))
+	if err := removeObsoleteTerms(e); err != nil || len(allCandidates(t, e)) > 0 {
+		t.Fatalf("a deleted record has %d terms: %v", len(allCandidates(t, e)), err)
 	}
-	if put(4, item(at(4), "a c"))[a].Version == first[a].Version {
-		t.Error("what is found by a term again has not written it")
+	if put(4, newItem(ballotN(4), "a c"))[a].Version == first[a].Version {
+		t.Error("a term was not rewritten after a delete")
 	}
-	allFound(t, e)
+	checkIndex(t, e)
 	e.SetIndexer(nil)
-	put(5, item(at(5), "unentered"))
-	e.SetIndexer(&store.Indexer{Extract: words, OnOutdated: byWords.OnOutdated, MayBeUnindexed: func(store.Record) bool { return true }})
-	put(6, item(at(6), "unentered"))
-	allFound(t, e)
+	put(5, newItem(ballotN(5), "unentered"))
+	e.SetIndexer(&store.Indexer{Extract: extractWords, OnOutdated: wordIndexer.OnOutdated, MayBeUnindexed: func(store.Record) bool { return true }})
+	put(6, newItem(ballotN(6), "unentered"))
+	checkIndex(t, e)
 }
 
-// testTermsRaces: a write that has ended is found, while others write, and while what is no
-// longer true is removed, and everything is indexed anew.
+// A completed write is in the index, despite concurrent writes, removals and backfills.
 func testTermsRaces(t *testing.T, open OpenFunc) {
-	e := begin(t, open, Options{ExactBuckets: true})
-	e.SetIndexer(byWords)
+	e := openEngine(t, open, Options{ExactBuckets: true})
+	e.SetIndexer(wordIndexer)
 	const workers, keys, rounds = 4, 6, 60
 	stop := make(chan struct{})
 	var cleaner, writers sync.WaitGroup
 	cleaner.Go(func() {
 		for {
-			if err := clean(e); err != nil {
+			if err := removeObsoleteTerms(e); err != nil {
 				t.Error(err)
 				return
 			}
-			e.SetIndexer(byWords)
-			if err := e.BackfillTerms(home(hashOf(keyN(0))), store.HashRange{Last: math.MaxUint64}); err != nil {
+			e.SetIndexer(wordIndexer)
+			if err := e.BackfillTerms(bucketOf(hashOf(keyN(0))), store.HashRange{Last: math.MaxUint64}); err != nil {
 				t.Error(err)
 				return
 			}
@@ -396,16 +395,16 @@ func testTermsRaces(t *testing.T, open OpenFunc) {
 				n := worker*keys + rng.IntN(keys)
 				key, hash := keyN(n), hashOf(keyN(n))
 				text := string(rune('a' + rng.IntN(3)))
-				r := item(at(uint64(round+1)), text)
+				r := newItem(ballotN(uint64(round+1)), text)
 				if rng.IntN(10) == 0 {
 					r.Item.Value = append(r.Item.Value, bytes.Repeat([]byte{' '}, 50_000)...)
 				}
-				if err := try(e, over(home(hash), key, last[n], r)); err != nil {
+				if err := tryWrite(e, newOverwrite(bucketOf(hash), key, last[n], r)); err != nil {
 					t.Error(err)
 					return
 				}
 				last[n] = r
-				if !named(e, word(text), hash) {
+				if !isCandidate(e, wordTerm(text), hash) {
 					t.Errorf("%s is not found by %q", key, text)
 					return
 				}
@@ -415,34 +414,33 @@ func testTermsRaces(t *testing.T, open OpenFunc) {
 	writers.Wait()
 	close(stop)
 	cleaner.Wait()
-	allFound(t, e)
+	checkIndex(t, e)
 }
 
-// fillWords writes words to some keys, over what is held of them.
-func fillWords(t tester, e store.Engine, held map[int]store.Record, round int) {
+// fillWords overwrites some keys with words and updates stored.
+func fillWords(t tester, e store.Engine, stored map[int]store.Record, round int) {
 	t.Helper()
 	for i := range 60 {
 		n := i * (round + 1) % 100
-		r := item(at(uint64(100*round+i+1)), fmt.Sprintf("all W%d %c", n, 'a'+rune(i%9)))
-		putOver(t, e, home(hashOf(keyN(n))), keyN(n), held[n], r)
-		held[n] = r
+		r := newItem(ballotN(uint64(100*round+i+1)), fmt.Sprintf("all W%d %c", n, 'a'+rune(i%9)))
+		putOver(t, e, bucketOf(hashOf(keyN(n))), keyN(n), stored[n], r)
+		stored[n] = r
 	}
 }
 
-// testReopenTerms: what outlives an engine is found as before.
+// The index survives a reopen.
 func testReopenTerms(t *testing.T, open func(t *testing.T) store.Engine) {
-	held := map[int]store.Record{}
+	stored := map[int]store.Record{}
 	for life := range 4 {
 		e := open(t)
-		allFound(t, e)
-		e.SetIndexer(byWords)
-		fillWords(t, e, held, life)
-		shut(t, e)
+		checkIndex(t, e)
+		e.SetIndexer(wordIndexer)
+		fillWords(t, e, stored, life)
+		closeEngine(t, e)
 	}
 }
 
-// named reports whether a hash is a candidate for a term.
-func named(e store.Engine, term store.Term, hash uint64) bool {
+func isCandidate(e store.Engine, term store.Term, hash uint64) bool {
 	for c, err := range e.ScanCandidates(store.Candidate{Term: term, Hash: hash}, term) {
 		return err == nil && c.Hash == hash
 	}

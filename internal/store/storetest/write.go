@@ -19,57 +19,54 @@ type tester interface {
 	Fatalf(format string, args ...any)
 }
 
-// done is a store.Done that keeps what it was told, in order.
-type done chan *store.Write
+// completions is a write callback that queues the completed writes in order.
+type completions chan *store.Write
 
-func (d done) WriteDone(w *store.Write) { d <- w }
+func (d completions) WriteDone(w *store.Write) { d <- w }
 
-// hashOf stands for the hash that core/ring would give the key.
+// hashOf stands in for the key hash of core/ring.
 func hashOf(key []byte) uint64 {
 	h := fnv.New64a()
 	h.Write(key)
-	sum := h.Sum64() * 0x9e3779b97f4a7c15 // of short keys the upper bits hardly differ
+	sum := h.Sum64() * 0x9e3779b97f4a7c15 // FNV's upper bits barely differ for short keys
 	return bits.ReverseBytes64(sum ^ sum>>32)
 }
 
-// at is the n-th ballot of these tests; the 0-th is none.
-func at(n uint64) unkai.Ballot {
+// ballotN returns the n-th test ballot, or the zero ballot for 0.
+func ballotN(n uint64) unkai.Ballot {
 	if n == 0 {
 		return 0
 	}
 	return unkai.MakeBallot(n, 3)
 }
 
-// item is an ordinary record: accepted at ballot b, without anything unusual.
-func item(b unkai.Ballot, value string) store.Record {
+// newItem returns a plain record accepted at ballot b.
+func newItem(b unkai.Ballot, value string) store.Record {
 	return store.Record{
 		Ballot: b, Promise: b, Epoch: 1,
 		Item: unkai.Item{Value: []byte(value), CAS: uint64(b)},
 	}
 }
 
-// tombstone is the record of a delete at ballot b.
-func tombstone(b unkai.Ballot) store.Record {
+func newTombstone(b unkai.Ballot) store.Record {
 	return store.Record{Ballot: b, Promise: b, Epoch: 1, Tombstone: true}
 }
 
-// newWrite is a write over a record without a promise of its own, whose Done is
-// told to d.
-func newWrite(b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record, d done) *store.Write {
+// newWrite returns a write that expects a record whose ballot and promise are both expect.
+func newWrite(b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record, d completions) *store.Write {
 	return &store.Write{Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d}
 }
 
-// over is a write over that record.
-func over(b unkai.Bucket, key []byte, was, r store.Record) *store.Write {
-	w := newWrite(b, key, was.Ballot, r, nil)
-	w.ExpectedPromise = was.Promise
+// newOverwrite returns a write that replaces old with r.
+func newOverwrite(b unkai.Bucket, key []byte, old, r store.Record) *store.Write {
+	w := newWrite(b, key, old.Ballot, r, nil)
+	w.ExpectedPromise = old.Promise
 	return w
 }
 
-// try writes, waits until the write has ended, and returns its error. An
-// overloaded engine is asked again.
-func try(e store.Engine, w *store.Write) error {
-	d := make(done, 2) // room for a second call, which is a fault
+// tryWrite runs a write to completion and returns its error. It retries on ErrBusy.
+func tryWrite(e store.Engine, w *store.Write) error {
+	d := make(completions, 2) // A buggy second callback must not block
 	w.Callback = d
 	for {
 		w.Err = nil
@@ -82,26 +79,25 @@ func try(e store.Engine, w *store.Write) error {
 	}
 }
 
-// put writes and fails the test if that fails.
-func put(t tester, e store.Engine, b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record) {
+func mustPut(t tester, e store.Engine, b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record) {
 	t.Helper()
-	if err := try(e, newWrite(b, key, expect, r, nil)); err != nil {
-		t.Fatalf("write of %s at %v: %v", show(key), r.Ballot, err)
+	if err := tryWrite(e, newWrite(b, key, expect, r, nil)); err != nil {
+		t.Fatalf("write of %s at %v: %v", quoteBytes(key), r.Ballot, err)
 	}
 }
 
 // putOver replaces a record, and fails the test if that fails.
-func putOver(t tester, e store.Engine, b unkai.Bucket, key []byte, was, r store.Record) {
+func putOver(t tester, e store.Engine, b unkai.Bucket, key []byte, old, r store.Record) {
 	t.Helper()
-	if err := try(e, over(b, key, was, r)); err != nil {
-		t.Fatalf("write of %s at %v over %v: %v", show(key), r.Ballot, was.Ballot, err)
+	if err := tryWrite(e, newOverwrite(b, key, old, r)); err != nil {
+		t.Fatalf("write of %s at %v over %v: %v", quoteBytes(key), r.Ballot, old.Ballot, err)
 	}
 }
 
-// barrier waits until everything applied so far is durable.
-func barrier(t tester, e store.Engine) {
+// awaitBarrier waits until all applied writes are durable.
+func awaitBarrier(t tester, e store.Engine) {
 	t.Helper()
-	d := make(done, 2)
+	d := make(completions, 2)
 	w := &store.Write{Callback: d}
 	e.Barrier(w)
 	<-d
@@ -110,48 +106,48 @@ func barrier(t tester, e store.Engine) {
 	}
 }
 
-// get reads without leaving a trace.
-func get(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Record {
+// mustGet reads a record without recording an access.
+func mustGet(t tester, e store.Engine, b unkai.Bucket, key []byte) store.Record {
 	t.Helper()
 	f, _, err := e.Get(b, hashOf(key), key, nil, store.NoAccess)
 	if err != nil {
-		t.Fatalf("get of %s: %v", show(key), err)
+		t.Fatalf("get of %s: %v", quoteBytes(key), err)
 	}
 	if f.ValueLen != len(f.Record.Item.Value) || f.CausalMetaLen != len(f.Record.CausalMeta) {
 		t.Fatalf("get of %s: the sizes are %d and %d, of %d and %d bytes",
-			show(key), f.ValueLen, f.CausalMetaLen, len(f.Record.Item.Value), len(f.Record.CausalMeta))
+			quoteBytes(key), f.ValueLen, f.CausalMetaLen, len(f.Record.Item.Value), len(f.Record.CausalMeta))
 	}
 	return f.Record
 }
 
-// want fails the test unless the engine has that record for the key.
-func want(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.Record) {
+// checkRecord checks that both Get and Head return r.
+func checkRecord(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.Record) {
 	t.Helper()
-	if d := diff(get(t, e, b, key), r); d != "" {
-		t.Fatalf("bucket %d, key %s: %s", b, show(key), d)
+	if d := diffRecords(mustGet(t, e, b, key), r); d != "" {
+		t.Fatalf("bucket %d, key %s: %s", b, quoteBytes(key), d)
 	}
-	h := head(t, e, b, key)
+	h := mustHead(t, e, b, key)
 	if h.Record.Item.Value != nil || h.Record.CausalMeta != nil || h.ValueLen != len(r.Item.Value) || h.CausalMetaLen != len(r.CausalMeta) {
 		t.Fatalf("bucket %d, key %s: head gives %d bytes and the sizes %d and %d, want nil, %d and %d",
-			b, show(key), h.Record.Len(), h.ValueLen, h.CausalMetaLen, len(r.Item.Value), len(r.CausalMeta))
+			b, quoteBytes(key), h.Record.Len(), h.ValueLen, h.CausalMetaLen, len(r.Item.Value), len(r.CausalMeta))
 	}
 	r.Item.Value, r.CausalMeta = nil, nil
-	if d := diff(h.Record, r); d != "" {
-		t.Fatalf("bucket %d, key %s, head: %s", b, show(key), d)
+	if d := diffRecords(h.Record, r); d != "" {
+		t.Fatalf("bucket %d, key %s, head: %s", b, quoteBytes(key), d)
 	}
 }
 
-func head(t tester, e store.Engine, b unkai.Bucket, key []byte) store.ReadResult {
+func mustHead(t tester, e store.Engine, b unkai.Bucket, key []byte) store.ReadResult {
 	t.Helper()
 	f, err := e.Head(b, hashOf(key), key)
 	if err != nil {
-		t.Fatalf("head of %s: %v", show(key), err)
+		t.Fatalf("head of %s: %v", quoteBytes(key), err)
 	}
 	return f
 }
 
-// diff says in what got is not as wanted; "" if in nothing.
-func diff(got, want store.Record) string {
+// diffRecords describes the first difference, or returns "".
+func diffRecords(got, want store.Record) string {
 	switch {
 	case got.Ballot != want.Ballot:
 		return fmt.Sprintf("ballot is %v, want %v", got.Ballot, want.Ballot)
@@ -162,7 +158,7 @@ func diff(got, want store.Record) string {
 	case got.Tombstone != want.Tombstone:
 		return fmt.Sprintf("tombstone is %v, want %v", got.Tombstone, want.Tombstone)
 	case !bytes.Equal(got.Item.Value, want.Item.Value):
-		return fmt.Sprintf("value is %s, want %s", show(got.Item.Value), show(want.Item.Value))
+		return fmt.Sprintf("value is %s, want %s", quoteBytes(got.Item.Value), quoteBytes(want.Item.Value))
 	case got.Item.Flags != want.Item.Flags:
 		return fmt.Sprintf("flags are %d, want %d", got.Item.Flags, want.Item.Flags)
 	case got.Item.Expiry != want.Item.Expiry:
@@ -173,18 +169,17 @@ func diff(got, want store.Record) string {
 		return fmt.Sprintf("stale, won are %v, %v, want %v, %v",
 			got.Item.Stale, got.Item.Won, want.Item.Stale, want.Item.Won)
 	case !bytes.Equal(got.CausalMeta, want.CausalMeta):
-		return fmt.Sprintf("tail is %s, want %s", show(got.CausalMeta), show(want.CausalMeta))
+		return fmt.Sprintf("causal metadata is %s, want %s", quoteBytes(got.CausalMeta), quoteBytes(want.CausalMeta))
 	}
 	return ""
 }
 
-// show is bytes for people, cut short.
-func show(b []byte) string {
+// quoteBytes quotes b, truncated to 40 bytes.
+func quoteBytes(b []byte) string {
 	if len(b) > 40 {
 		return fmt.Sprintf("%q… (%d bytes)", b[:40], len(b))
 	}
 	return fmt.Sprintf("%q", b)
 }
 
-// keyN is the n-th of many keys.
 func keyN(n int) []byte { return fmt.Appendf(nil, "key:%d", n) }
