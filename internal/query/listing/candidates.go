@@ -15,115 +15,117 @@ import (
 	"unkai/internal/store"
 )
 
-// Indexes are those of this node.
+// Indexes gives access to this node's secondary indexes.
 type Indexes interface {
-	// IsBuilt reports whether all that this node holds is found by an index.
+	// IsBuilt reports whether an index covers all records on this node.
 	IsBuilt(number uint32) bool
-	// Candidates is store.Engine's.
+	// Candidates iterates over index entries, like store.Engine.ScanCandidates.
 	Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error]
 }
 
 const (
-	// maxHashes is how many hashes of a condition are held at once.
+	// maxHashes limits the hashes collected for one condition.
 	maxHashes = 1 << 16
-	// entriesPerKey is how many entries of an index are read in the time of a key in a list.
+	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8
-	// entrySize is how many bytes one is, about.
+	// entrySize is the approximate size of an index entry, in bytes.
 	entrySize = 64
-	// nameAtOnce is how many keys are looked for together.
-	nameAtOnce = 1024
-	// nameFor is how long that takes, about: who asks has little more time.
-	nameFor = time.Second
+	// lookupBatchSize is the maximum number of hashes looked up in one scan.
+	lookupBatchSize = 1024
+	// lookupTimeout limits the key lookups for one response, because the caller times out soon
+	// after.
+	lookupTimeout = time.Second
 )
 
-// serveFind names the keys that may be asked for of all buckets that this node holds.
-func (l *Lister) serveFind(in *wire.Reader) ([]byte, error) {
-	q, err := readRequest(in)
+// handleQuery returns the candidate keys for a query from all buckets on this node.
+func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
+	q, err := readQueryRequest(in)
 	if err != nil {
 		return nil, err
 	}
-	defer l.scanning.Add(-1)
-	if l.scanning.Add(1) > maxScans {
-		return nil, errScans
+	defer l.activeScans.Add(-1)
+	if l.activeScans.Add(1) > maxScans {
+		return nil, errTooManyScans
 	}
-	if !l.built(&q) {
+	if !l.hasBuiltIndexes(&q) {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
 	top := l.Topology()
-	h, read, err := l.gather(&q)
+	h, read, err := l.collectHashes(&q)
 	if err != nil {
 		return nil, fmt.Errorf("read an index: %w", err)
 	}
-	if !l.built(&q) { // it was dropped meanwhile
+	if !l.hasBuiltIndexes(&q) { // An index was dropped during the scan
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
-	a := response{epoch: top.Epoch, covered: h.covered, many: h.many}
-	if !h.many {
-		n := naming{request: &q, response: &a}
-		if err := l.name(&n, h.hashes); err != nil {
+	resp := queryResponse{epoch: top.Epoch, covered: h.covered, tooMany: h.tooMany}
+	if !h.tooMany {
+		lookup := keyLookup{queryRequest: &q, queryResponse: &resp}
+		if err := l.lookUpKeys(&lookup, h.hashes); err != nil {
 			return nil, err
 		}
-		read += n.read
+		read += lookup.read
 	}
-	now := l.Topology() // of what has moved meanwhile some may have been dropped
-	for b := range now.Buckets {
-		if now.Route(unkai.Bucket(b)).Epoch > q.epoch {
-			a.lacks = append(a.lacks, unkai.Bucket(b))
+	latest := l.Topology() // Buckets that migrated during the scan may have lost records
+	for b := range latest.Buckets {
+		if latest.Route(unkai.Bucket(b)).Epoch > q.epoch {
+			resp.excluded = append(resp.excluded, unkai.Bucket(b))
 		}
 	}
-	slices.Sort(a.lacks)
-	a.lacks = slices.Compact(a.lacks)
+	slices.Sort(resp.excluded)
+	resp.excluded = slices.Compact(resp.excluded)
 	if read > maxReadBytes {
 		ctx, cancel := context.WithTimeout(context.Background(), maxYield)
 		defer cancel()
-		_ = l.WaitForThrottle(ctx, read) // who comes next waits the longer
+		_ = l.WaitForThrottle(ctx, read) // After a timeout, later callers wait longer instead
 	}
-	return a.append([]byte{byte(bucketrpc.StatusOK)}), nil
+	return resp.appendTo([]byte{byte(bucketrpc.StatusOK)}), nil
 }
 
-// built reports whether all that is asked for can be found here.
-func (l *Lister) built(q *request) bool {
-	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c wanted) bool { return !l.Indexes.IsBuilt(c.index) })
+// hasBuiltIndexes reports whether all indexes that q needs are built on this node.
+func (l *Lister) hasBuiltIndexes(q *queryRequest) bool {
+	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c indexCondition) bool { return !l.Indexes.IsBuilt(c.index) })
 }
 
-// gather gives the hashes of the keys that may fulfil all conditions, and how many bytes were read
-// for that. The condition that few fulfil decides up to where: others are looked at if they tell as
-// much, and else when the keys are read.
-func (l *Lister) gather(q *request) (best gathered, read int, err error) {
-	most := min(max(q.limit, nameAtOnce), maxHashes)
+// collectHashes returns the hashes of the keys that may match all conditions, and the number of
+// bytes read. The most selective condition determines the covered range. Conditions that cover as
+// much are intersected with it. The others are tested later, when the keys are read.
+func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err error) {
+	limit := min(max(q.limit, lookupBatchSize), maxHashes)
 	if len(q.conditions) > 1 {
-		most = maxHashes
+		limit = maxHashes
 	}
-	all := make([]gathered, len(q.conditions))
-	best.many = true
+	all := make([]hashSet, len(q.conditions))
+	best.tooMany = true
 	for i := range all {
 		h := &all[i]
-		*h = gathered{covered: q.last, most: most, worth: l.worth(q.limit)}
-		if err := h.gather(l.Indexes, &q.conditions[i], q.first); err != nil {
+		*h = hashSet{covered: q.last, limit: limit, entryBudget: l.entryBudget(q.limit)}
+		if err := h.scanIndex(l.Indexes, &q.conditions[i], q.first); err != nil {
 			return best, read, err
 		}
 		read += h.entries * entrySize
-		if !h.many && (best.many || h.covered > best.covered) {
+		if !h.tooMany && (best.tooMany || h.covered > best.covered) {
 			best = *h
 		}
 	}
 	for i := range all {
-		if h := &all[i]; !h.many && h.covered >= best.covered {
-			best.hashes = both(best.hashes, h.hashes)
+		if h := &all[i]; !h.tooMany && h.covered >= best.covered {
+			best.hashes = intersectSorted(best.hashes, h.hashes)
 		}
 	}
 	return best, read, nil
 }
 
-// worth is how many entries of a range are read for a page of keys. All of them are read again for the next
-// page. So with more of them it costs less to read all keys in their order, of which many are asked for.
-func (l *Lister) worth(limit int) int {
-	all := float64(l.Replica.StoreStats().Items)
-	return max(nameAtOnce, int(math.Sqrt(entriesPerKey*all*float64(limit))))
+// entryBudget returns how many index entries a range condition may read for a page of limit keys.
+// Each page rereads the whole range. Above the budget so many keys match that a full scan is
+// cheaper.
+func (l *Lister) entryBudget(limit int) int {
+	items := float64(l.Replica.StoreStats().Items)
+	return max(lookupBatchSize, int(math.Sqrt(entriesPerKey*items*float64(limit))))
 }
 
-// both are the numbers that are in each of two ascending lists.
-func both(a, b []uint64) []uint64 {
+// intersectSorted returns the numbers that occur in both ascending lists.
+func intersectSorted(a, b []uint64) []uint64 {
 	var out []uint64
 	for i, j := 0, 0; i < len(a) && j < len(b); {
 		switch {
@@ -139,21 +141,22 @@ func both(a, b []uint64) []uint64 {
 	return out
 }
 
-// gathered are the hashes of keys that may fulfil a condition, in order, up to one.
-type gathered struct {
-	hashes  []uint64
-	covered uint64
-	most    int
-	worth   int // entries that are read for a range
-	entries int // that were read
-	many    bool
+// hashSet collects the hashes of the keys that may match one condition. It is complete up to the
+// hash covered.
+type hashSet struct {
+	hashes      []uint64
+	covered     uint64
+	limit       int
+	entryBudget int // Maximum entries to read for a range condition
+	entries     int // Entries read so far
+	tooMany     bool
 }
 
-func (h *gathered) gather(x Indexes, c *wanted, first uint64) error {
+func (h *hashSet) scanIndex(x Indexes, c *indexCondition, first uint64) error {
 	for _, r := range c.terms {
 		from, last := store.Term{Index: c.index, Value: r.First}, store.Term{Index: c.index, Value: r.Last}
 		at := store.Candidate{Term: from}
-		if from == last { // those of one term are in the order of hashes
+		if from == last { // The entries of a single term are in hash order
 			at.Hash = first
 		}
 		for e, err := range x.Candidates(at, last) {
@@ -163,64 +166,66 @@ func (h *gathered) gather(x Indexes, c *wanted, first uint64) error {
 			if h.entries++; from == last && e.Hash > h.covered {
 				break
 			}
-			if h.add(first, e.Hash); from != last && h.entries > h.worth {
-				h.many = true
+			if h.addHash(first, e.Hash); from != last && h.entries > h.entryBudget {
+				h.tooMany = true
 				return nil
 			}
 		}
 	}
-	h.settle()
+	h.sortAndTruncate()
 	return nil
 }
 
-// add adds a hash if it is wanted. With twice as many as there may be the last ones go.
-func (h *gathered) add(first, hash uint64) {
+// addHash adds a hash that lies between first and h.covered. It truncates the set at twice its
+// limit.
+func (h *hashSet) addHash(first, hash uint64) {
 	if hash < first || hash > h.covered {
 		return
 	}
-	if h.hashes = append(h.hashes, hash); len(h.hashes) >= 2*h.most {
-		h.settle()
+	if h.hashes = append(h.hashes, hash); len(h.hashes) >= 2*h.limit {
+		h.sortAndTruncate()
 	}
 }
 
-func (h *gathered) settle() {
+func (h *hashSet) sortAndTruncate() {
 	slices.Sort(h.hashes)
-	if h.hashes = slices.Compact(h.hashes); len(h.hashes) > h.most {
-		h.covered = h.hashes[h.most] - 1
-		h.hashes = h.hashes[:h.most]
+	if h.hashes = slices.Compact(h.hashes); len(h.hashes) > h.limit {
+		h.covered = h.hashes[h.limit] - 1
+		h.hashes = h.hashes[:h.limit]
 	}
 }
 
-// naming names keys.
-type naming struct {
-	*request
-	*response
-	size  int // of the names
-	read  int // bytes
-	at    uint64
-	ended bool
+// keyLookup holds the state of resolving hashes to candidate keys.
+type keyLookup struct {
+	*queryRequest
+	*queryResponse
+	size     int // Bytes of keys in the response
+	read     int // Bytes read from the store
+	lastHash uint64
+	ended    bool
 }
 
-// name names the keys that have these hashes, those of a bucket at least.
-func (l *Lister) name(n *naming, hashes []uint64) error {
-	space, top, began := l.Topology().Space(), l.Topology(), time.Now()
-	for all := len(hashes); len(hashes) > 0 && !n.ended; {
-		if len(hashes) < all && time.Since(began) > nameFor {
+// lookUpKeys adds the keys with these hashes to the response. It does at least one batch, even
+// after lookupTimeout.
+func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
+	space, top, start := l.Topology().Space(), l.Topology(), time.Now()
+	for total := len(hashes); len(hashes) > 0 && !n.ended; {
+		if len(hashes) < total && time.Since(start) > lookupTimeout {
 			n.covered = hashes[0] - 1
 			return nil
 		}
 		b := space.Bucket(hashes[0])
 		var ranges []store.HashRange
-		for len(hashes) > 0 && len(ranges) < nameAtOnce && space.Bucket(hashes[0]) == b {
+		for len(hashes) > 0 && len(ranges) < lookupBatchSize && space.Bucket(hashes[0]) == b {
 			ranges = append(ranges, store.HashRange{First: hashes[0], Last: hashes[0]})
 			hashes = hashes[1:]
 		}
 		if !slices.Contains(top.Route(b).Members, l.Self) {
-			continue // it is left over
+			continue // Stale entries of a bucket that has moved to other nodes
 		}
-		err := l.Replica.ScanRanges(b, ranges, n.add)
-		if errors.Is(err, store.ErrCorrupt) { // whatever that was, others have to tell
-			n.lacks = append(n.lacks, b)
+		err := l.Replica.ScanRanges(b, ranges, n.addKey)
+		if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
+			n.excluded = append(n.excluded, b)
 			continue
 		}
 		if err != nil {
@@ -230,21 +235,22 @@ func (l *Lister) name(n *naming, hashes []uint64) error {
 	return nil
 }
 
-// add names a key. It ends where the answer is full: before the next hash.
-func (n *naming) add(e *store.Entry, damaged bool) bool {
+// addKey adds a key to the response. If the response is full, it stops the scan at the next new
+// hash.
+func (n *keyLookup) addKey(e *store.Entry, corrupt bool) bool {
 	full := len(n.keys) >= n.limit || n.size >= n.bytes || n.read >= maxScanned
-	if !damaged && full && e.Hash != n.at { // damaged ones may come in any order
+	if !corrupt && full && e.Hash != n.lastHash { // Corrupt records may arrive in any order
 		n.covered, n.ended = e.Hash-1, true
 		return false
 	}
 	size := len(e.Key) + e.Record.Len()
 	n.read += size
-	if !damaged {
-		n.at = e.Hash
+	if !corrupt {
+		n.lastHash = e.Hash
 	}
-	if matches(e.Key, n.prefixes) {
+	if hasAnyPrefix(e.Key, n.prefixes) {
 		n.keys = append(n.keys, candidate{hash: e.Hash, size: size, key: slices.Clone(e.Key)})
-		n.size += len(e.Key) + perKey
+		n.size += len(e.Key) + keyOverhead
 	}
 	return true
 }

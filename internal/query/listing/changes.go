@@ -12,37 +12,40 @@ import (
 	"unkai/internal/store"
 )
 
-// BackupID is one that somebody keeps of what the cluster holds.
+// BackupID identifies a backup and its current and previous run.
 type BackupID = replica.BackupID
 
-// journalLevel is that of the first release whose nodes note what copies lack.
+// journalLevel is the first feature level at which nodes keep change journals for backups.
 const journalLevel = 3
 
-// The question MsgChanges has a copy, behind the bucket and its epoch, and goes on like MsgListKeys. So
-// does the answer, behind a list of 8 hash, 8 by how much that changes the sum: of all changes from
-// the first hash on.
-const copyLen = 8 + 4 + 4
+// backupIDLen is the encoded size of a BackupID.
+//
+// A MsgChanges request is a MsgListKeys request with a BackupID after the bucket and its epoch. The
+// response is a MsgListKeys response preceded by a list of all changes from the first hash on: 8
+// bytes of hash and 8 bytes of digest delta each.
+const backupIDLen = 8 + 4 + 4
 
-// leastRoom is for so many bytes of changes that there is always room, or each would be asked for alone.
-const leastRoom = 16 << 10
+// minChangeBytes is the minimum byte limit of a MsgChanges request. Without it, each change could
+// need its own RPC.
+const minChangeBytes = 16 << 10
 
-func appendCopy(b []byte, c BackupID) []byte {
+func appendBackupID(b []byte, c BackupID) []byte {
 	if c.ID == 0 {
 		return b
 	}
 	return wire.AppendU32(wire.AppendU32(wire.AppendU64(b, c.ID), c.PrevRun), c.Run)
 }
 
-func readCopy(in *wire.Reader) BackupID {
-	if in.Len() < copyLen {
+func readBackupID(in *wire.Reader) BackupID {
+	if in.Len() < backupIDLen {
 		return BackupID{}
 	}
 	return BackupID{ID: in.U64(), PrevRun: in.U32(), Run: in.U32()}
 }
 
-func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
-	c := readCopy(in)
-	q, wanted, err := readQuestion(in)
+func (l *Lister) handleChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
+	c := readBackupID(in)
+	q, flags, err := readListRequest(in)
 	if err != nil {
 		return nil, err
 	}
@@ -55,8 +58,8 @@ func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	for i := range changes {
 		out = wire.AppendU64(wire.AppendU64(out, changes[i].Hash), changes[i].Delta)
 	}
-	s := scan{question: q, wanted: wanted}
-	err = l.scan(&s, func() error {
+	s := listScan{listRequest: q, flags: flags}
+	err = l.runScan(&s, func() error {
 		var buf []byte
 		for i := range changes {
 			c := &changes[i]
@@ -69,99 +72,102 @@ func (l *Lister) serveChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 			}
 			e.Record, buf = f.Record, value
 			e.Record.Tombstone = e.Record.Tombstone || e.Record.Ballot == 0
-			// What has changed again is not what the sums say: nobody else needs to hold it.
-			if !s.add(&e, err != nil || replica.RecordVersion(&f.Record) != c.LastVersion) {
+			// A record that changed again does not match the digests, and other replicas may lack
+			// it. Flag it as corrupt, so that the caller reads the key.
+			if !s.addRecord(&e, err != nil || replica.RecordVersion(&f.Record) != c.LastVersion) {
 				break
 			}
 		}
 		return nil
 	})
-	return s.answer(out), err
+	return s.appendResponse(out), err
 }
 
-// ChangedKeys are keys of a bucket that have changed, each by itself.
+// ChangedKeys iterates over the keys in a replica's change journal for one bucket.
 type ChangedKeys struct {
-	asked
-	copy   BackupID
-	from   int // the member that has noted them
-	room   int
-	same   []*answer // as if all whose sums are known had said what one says
-	deltas []byte
-	page   []byte
-	// told are ranges of hashes that are read as a whole, as far as they are not behind.
-	told []store.HashRange
+	bucketListing
+	backup    BackupID
+	source    int // Index of the member that has the journal
+	byteLimit int
+	replicas  []*recordCursor // One per replica that returned digests; all are given the source's record
+	deltas    []byte
+	page      []byte
+	// skipRanges are the remaining hash ranges that the caller lists in full. Next skips their
+	// keys.
+	skipRanges []store.HashRange
 }
 
-// apart asks for what a copy lacks. An error: nobody knows that any more.
-func (p *poll) apart(ctx context.Context, c replica.BackupID, room int) (*ChangedKeys, error) {
-	a := &ChangedKeys{asked: asked{poll: p, query: &unkai.List{Values: true, Siblings: true}}, copy: c, room: max(room, leastRoom), from: p.nearest(p.journals)}
-	if a.from < 0 {
-		return nil, errSilent
+// openChangedKeys fetches the first page of a backup's change journal. It fails if no replica can
+// supply the journal.
+func (p *quorumCall) openChangedKeys(ctx context.Context, c replica.BackupID, byteLimit int) (*ChangedKeys, error) {
+	ck := &ChangedKeys{bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}}, backup: c, byteLimit: max(byteLimit, minChangeBytes), source: p.pickReplica(p.journals)}
+	if ck.source < 0 {
+		return nil, errUnreachable
 	}
 	for i := range p.route.CurrentReplicas() {
-		if p.heard.Has(i) {
-			a.same = append(a.same, &answer{member: i})
+		if p.responded.Has(i) {
+			ck.replicas = append(ck.replicas, &recordCursor{member: i})
 		}
 	}
 	space := p.top.Space()
-	if err := a.fetch(ctx, store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}); err != nil {
+	if err := ck.fetchPage(ctx, store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}); err != nil {
 		return nil, err
 	}
-	return a, nil
+	return ck, nil
 }
 
-func (a *ChangedKeys) fetch(ctx context.Context, hashes store.HashRange) error {
-	q := question{hashes: hashes, limit: maxLimit, bytes: min(a.room, maxBytes)}
-	p := a.Lister.poll(bucketrpc.MsgChanges, a.bucket, nil, func(bool) []byte { return q.append(appendCopy(nil, a.copy), wantValues|countValues) })
-	p.top, p.route = a.top, a.route
-	reply, err := p.one(ctx, a.route.Members[a.from], false)
+func (ck *ChangedKeys) fetchPage(ctx context.Context, hashes store.HashRange) error {
+	q := listRequest{hashes: hashes, limit: maxLimit, bytes: min(ck.byteLimit, maxBytes)}
+	p := ck.Lister.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) })
+	p.top, p.route = ck.top, ck.route
+	reply, err := p.callReplica(ctx, ck.route.Members[ck.source], false)
 	if err != nil {
 		return err
 	}
 	in := wire.NewReader(reply)
-	a.deltas = in.Next(16 * in.ListLen(16, in.Len()))
-	a.page = in.Rest()
+	ck.deltas = in.Next(16 * in.ListLen(16, in.Len()))
+	ck.page = in.Rest()
 	if in.Failed() {
 		return wire.ErrMalformed
 	}
 	return nil
 }
 
-// add adds to earlier sums what has changed since.
-func (a *ChangedKeys) add(to *Digests) {
-	for in := wire.NewReader(a.deltas); in.Len() > 0; {
-		i := to.slice(in.U64())
+// applyDeltas adds the journal's digest deltas to earlier digests.
+func (ck *ChangedKeys) applyDeltas(to *Digests) {
+	for in := wire.NewReader(ck.deltas); in.Len() > 0; {
+		i := to.sliceIndex(in.U64())
 		to.Values[i] += in.U64()
 	}
 }
 
-// Next gives some more keys, in the order of their hashes. Those without an item hold nothing any
-// more.
-func (a *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool, err error) {
-	r, err := readAnswer(a.from, a.page)
-	var m merged
+// Next returns the next page of changed keys, in hash order. A key without an item no longer
+// exists.
+func (ck *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool, err error) {
+	r, err := newRecordCursor(ck.source, ck.page)
+	var m mergeResult
 	for ; err == nil && !r.ended; err = r.next() {
-		for len(a.told) > 0 && a.told[0].Last < r.now.hash {
-			a.told = a.told[1:]
+		for len(ck.skipRanges) > 0 && ck.skipRanges[0].Last < r.current.hash {
+			ck.skipRanges = ck.skipRanges[1:]
 		}
-		if len(a.told) > 0 && a.told[0].First <= r.now.hash {
+		if len(ck.skipRanges) > 0 && ck.skipRanges[0].First <= r.current.hash {
 			continue
 		}
-		for _, s := range a.same {
-			s.now = r.now
+		for _, s := range ck.replicas {
+			s.current = r.current
 		}
-		one := unkai.Listed{Key: r.now.key, Hash: r.now.hash}
-		if _, sure := a.judge(a.same, &one); !sure {
-			m.unsure = append(m.unsure, len(m.keys))
+		listed := unkai.Listed{Key: r.current.key, Hash: r.current.hash}
+		if _, certain := ck.resolveKey(ck.replicas, &listed); !certain {
+			m.uncertain = append(m.uncertain, len(m.keys))
 		}
-		m.keys = append(m.keys, one)
+		m.keys = append(m.keys, listed)
 	}
 	if err == nil {
-		err = a.ensure(&m)
+		err = ck.readUncertainKeys(&m)
 	}
-	last := a.top.Space().LastHash(a.bucket)
+	last := ck.top.Space().LastHash(ck.bucket)
 	if err != nil || r.covered >= last {
 		return m.keys, true, err
 	}
-	return m.keys, false, a.fetch(ctx, store.HashRange{First: r.covered + 1, Last: last})
+	return m.keys, false, ck.fetchPage(ctx, store.HashRange{First: r.covered + 1, Last: last})
 }

@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// enough keys say within 2 % how many there are.
-	enough = 10_000
-	// countTime is after how long a count ends with what it has.
-	countTime = 4 * time.Second
+	// sampleSize keys give an estimate that is accurate to 2%.
+	sampleSize = 10_000
+	// countTimeout is the time after which an estimate uses the sample that it has.
+	countTimeout = 4 * time.Second
 )
 
-// EstimateCount says about how many keys begin with one of some prefixes. Hashes spread keys evenly, so
-// a part of the hashes says how many there are in all: it counts from anywhere on until it has
-// enough.
+// EstimateCount estimates how many keys start with one of the prefixes. Hashes are uniform, so it
+// lists a sample from a random hash on and extrapolates. The count is exact if the sample covers
+// all hashes.
 func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	until, start := time.Now().Add(countTime), rand.Uint64()|2
+	deadline, start := time.Now().Add(countTimeout), rand.Uint64()|2
 	q := unkai.List{First: start, Prefixes: prefixes}
-	n, end := int64(0), false // end: the last hash was passed
+	n, wrapped := int64(0), false // wrapped is set once the scan has passed the last hash
 	for {
 		p, err := l.ListPage(ctx, &q)
 		if err != nil {
@@ -30,21 +30,21 @@ func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Co
 		}
 		n += int64(len(p.Keys))
 		switch {
-		case p.Done && end:
+		case p.Done && wrapped:
 			return unkai.Count{Keys: n}, nil
 		case p.Done:
-			q.First, q.Last, end = 0, start-1, true
+			q.First, q.Last, wrapped = 0, start-1, true
 		default:
 			q.First = p.Next
 		}
-		if n >= enough || time.Now().After(until) {
-			return estimate(n, float64(q.First-start)/math.Pow(2, 64)), nil
+		if n >= sampleSize || time.Now().After(deadline) {
+			return extrapolateCount(n, float64(q.First-start)/math.Pow(2, 64)), nil
 		}
 	}
 }
 
-// estimate is what n keys in a part of the hashes say of all.
-func estimate(n int64, part float64) unkai.Count {
-	off := 2 * math.Sqrt(float64(n+1)*(1-part)) / part
-	return unkai.Count{Keys: int64(math.Round(float64(n) / part)), Within: int64(math.Ceil(off))}
+// extrapolateCount estimates the total from n keys found in a fraction of the hash space.
+func extrapolateCount(n int64, fraction float64) unkai.Count {
+	margin := 2 * math.Sqrt(float64(n+1)*(1-fraction)) / fraction
+	return unkai.Count{Keys: int64(math.Round(float64(n) / fraction)), Within: int64(math.Ceil(margin))}
 }

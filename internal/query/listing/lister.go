@@ -1,5 +1,3 @@
-// Package listing lists the keys of the whole cluster, each once, while they are written and
-// moved: from enough replicas of each bucket to miss nothing; see docs/decisions/listing-and-indexes.md.
 package listing
 
 import (
@@ -20,39 +18,39 @@ import (
 	"unkai/internal/wait"
 )
 
-// Lister lists keys. Set the fields, then use it.
+// Lister lists and queries the keys of the cluster. Set its exported fields before use.
 type Lister struct {
 	*bucketrpc.Client
-	// RunBatch runs the operations of a batch that have no result yet, at least one of them, as
-	// clients have them run.
+	// RunBatch runs at least one of the batch's operations that have no result yet, through the
+	// same path as client operations.
 	RunBatch func(*unkai.Batch)
-	Now      func() int64 // milliseconds since 1970
-	// Indexes are those of this node; nil: it has none.
+	Now      func() int64 // Unix milliseconds
+	// Indexes are this node's secondary indexes, or nil.
 	Indexes Indexes
-	// ActiveBackupParts is how many parts of all keys are given out now.
+	// ActiveBackupParts counts the backup parts that this node is streaming.
 	ActiveBackupParts atomic.Int64
 
-	running  atomic.Int64 // pages that are being made
-	scanning atomic.Int64 // questions that are being answered
-	serving  atomic.Int64 // likewise, of all kinds
-	closed   atomic.Bool
-	broad    broad
+	activePages    atomic.Int64 // Pages being built
+	activeScans    atomic.Int64 // Store scans in progress
+	activeRequests atomic.Int64 // Handle calls in progress
+	closed         atomic.Bool
+	broadQueries   broadQueryCache
 }
 
 const (
-	// maxPages is how many pages are made at once. Each takes a few MB.
+	// maxPages limits the pages built concurrently. Each uses a few MB.
 	maxPages = 4
-	// maxWait is how long is waited for others' pages.
+	// maxWait is how long ListPage waits for one of the maxPages slots.
 	maxWait = 2 * time.Second
-	// maxBuckets is how many buckets are asked for at once. Between them the answers have what
-	// fits into a page.
+	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
+	// page.
 	maxBuckets = 8
-	// keysAtOnce is about how many keys are asked for at once. Each replica reads them without a rest,
-	// and who asks merges them: clients wait for that.
-	keysAtOnce = 1000
-	// pageTime is after how long a page ends, however little it has: few keys may have the
-	// prefix. Who asks goes on with the next.
-	pageTime = 3 * time.Second
+	// keysPerStep is the approximate number of keys requested at a time. Replicas read them and the
+	// lister merges them without yielding, which delays clients.
+	keysPerStep = 1000
+	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
+	// client continues with the next page.
+	pageTimeout = 3 * time.Second
 
 	defaultLimit = 10_000
 	maxLimit     = 100_000
@@ -60,35 +58,36 @@ const (
 	maxBytes     = 16 << 20
 )
 
-// ErrBusy says that too many pages are being made.
+// ErrBusy means that too many pages are being built.
 var ErrBusy = errors.New("too many concurrent key listings; try again")
 
-// ListPage is the next part of a list: of the keys that match, each of which was there at some moment
-// during the call, all that were written before it.
+// ListPage returns the next page of a listing or query. Each returned key existed at some time
+// during the call. Within its hash range, the page reflects every write acknowledged before the
+// call.
 func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	where, err := terms.ParseConditions(q.Where)
 	if err != nil {
 		return unkai.Page{}, fmt.Errorf("%w: %w", unkai.ErrQuestion, err)
 	}
-	for begun := time.Now(); l.running.Add(1) > maxPages; {
-		l.running.Add(-1)
-		if time.Since(begun) > maxWait || wait.Sleep(ctx, again) != nil {
+	for start := time.Now(); l.activePages.Add(1) > maxPages; {
+		l.activePages.Add(-1)
+		if time.Since(start) > maxWait || wait.Sleep(ctx, retryInterval) != nil {
 			return unkai.Page{}, ErrBusy
 		}
 	}
-	defer l.running.Add(-1)
+	defer l.activePages.Add(-1)
 	p := pager{
 		Lister: l, query: *q, space: l.Topology().Space(),
-		limit: within(q.Limit, defaultLimit, maxLimit), bytes: within(q.Bytes, defaultBytes, maxBytes),
+		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
 	}
 	if p.query.Last == 0 {
 		p.query.Last = math.MaxUint64
 	}
 	var page unkai.Page
 	if len(where) > 0 {
-		page, err = (&finder{pager: p, where: where}).page(ctx)
+		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)
 	} else {
-		page, err = p.page(ctx)
+		page, err = p.buildPage(ctx)
 	}
 	if q.Values && !q.Kept {
 		for i := range page.Keys {
@@ -98,80 +97,80 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	return page, err
 }
 
-// StripTerms leaves the values of a key alone, without what they are kept behind.
-func StripTerms(one *unkai.Listed) {
-	_, one.Item.Value = terms.SplitRawValue(one.Item.Value)
-	one.Size = len(one.Item.Value)
-	for i := range one.Siblings {
-		it := &one.Siblings[i]
+// StripTerms removes the client-supplied index terms from the front of a key's values.
+func StripTerms(listed *unkai.Listed) {
+	_, listed.Item.Value = terms.SplitRawValue(listed.Item.Value)
+	listed.Size = len(listed.Item.Value)
+	for i := range listed.Siblings {
+		it := &listed.Siblings[i]
 		_, it.Value = terms.SplitRawValue(it.Value)
 	}
 }
 
-func within(n, usual, most int) int {
+func clampLimit(n, fallback, limit int) int {
 	if n <= 0 {
-		return usual
+		return fallback
 	}
-	return min(n, most)
+	return min(n, limit)
 }
 
-// pager makes a page.
+// pager builds one page of a listing.
 type pager struct {
 	*Lister
 	query        unkai.List
 	space        ring.Space
-	limit, bytes int // left
+	limit, bytes int // Remaining budget of the page
 	out          []unkai.Listed
 }
 
-// part is what there is of one bucket, or the first of it.
-type part struct {
+// bucketResult holds the keys listed from one bucket.
+type bucketResult struct {
 	keys    []unkai.Listed
-	covered uint64 // the last hash up to which that is all
+	covered uint64 // keys is complete up to this hash
 	err     error
 }
 
-func (p *pager) page(ctx context.Context) (unkai.Page, error) {
-	until, at, buckets := time.Now().Add(pageTime), p.query.First, 1
+func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
+	deadline, cursor, buckets := time.Now().Add(pageTimeout), p.query.First, 1
 	for {
-		ranges := p.ranges(at, buckets)
-		before, had := len(p.out), p.bytes
-		next, err := p.some(ctx, ranges)
+		ranges := p.bucketRanges(cursor, buckets)
+		keysBefore, bytesBefore := len(p.out), p.bytes
+		next, err := p.listRanges(ctx, ranges)
 		if err != nil {
 			return unkai.Page{}, err
 		}
 		switch {
 		case next == 0:
 			return unkai.Page{Keys: p.out, Done: true}, nil
-		case p.full() || time.Now().After(until):
+		case p.isFull() || time.Now().After(deadline):
 			return unkai.Page{Keys: p.out, Next: next}, nil
 		}
-		at = next
-		if at != p.space.FirstHash(p.space.Bucket(at)) { // there is more of a bucket
+		cursor = next
+		if cursor != p.space.FirstHash(p.space.Bucket(cursor)) { // The bucket has more keys
 			buckets = 1
 			continue
 		}
-		// As many buckets as will probably fill what is left.
-		keys, bytes := max(1, (len(p.out)-before)/len(ranges)), max(1, (had-p.bytes)/len(ranges))
-		buckets = max(1, min(2*buckets, maxBuckets, min(p.limit, keysAtOnce)/keys, p.bytes/bytes))
+		// Request as many buckets as will probably fill the rest of the page.
+		keys, bytes := max(1, (len(p.out)-keysBefore)/len(ranges)), max(1, (bytesBefore-p.bytes)/len(ranges))
+		buckets = max(1, min(2*buckets, maxBuckets, min(p.limit, keysPerStep)/keys, p.bytes/bytes))
 	}
 }
 
-// ranges are what is left of the first buckets from a hash on.
-func (p *pager) ranges(at uint64, buckets int) (out []store.HashRange) {
+// bucketRanges returns one hash range for each of the next buckets, starting at cursor.
+func (p *pager) bucketRanges(cursor uint64, buckets int) (out []store.HashRange) {
 	for len(out) < buckets {
-		last := min(p.query.Last, p.space.LastHash(p.space.Bucket(at)))
-		out = append(out, store.HashRange{First: at, Last: last})
+		last := min(p.query.Last, p.space.LastHash(p.space.Bucket(cursor)))
+		out = append(out, store.HashRange{First: cursor, Last: last})
 		if last == p.query.Last {
 			break
 		}
-		at = last + 1
+		cursor = last + 1
 	}
 	return out
 }
 
-// only are the ranges within one that the keys have to lie in; nil: anywhere.
-func (p *pager) only(r store.HashRange) (out []store.HashRange) {
+// requestedRanges returns the parts of the query's Only ranges that lie within r.
+func (p *pager) requestedRanges(r store.HashRange) (out []store.HashRange) {
 	for _, o := range p.query.Only {
 		if o := (store.HashRange{First: max(o[0], r.First), Last: min(o[1], r.Last)}); o.First <= o.Last {
 			out = append(out, o)
@@ -180,31 +179,31 @@ func (p *pager) only(r store.HashRange) (out []store.HashRange) {
 	return out
 }
 
-// some appends the keys of some ranges, as far as there is room, and gives the hash after the
-// last; 0: that was all.
-func (p *pager) some(ctx context.Context, ranges []store.HashRange) (next uint64, err error) {
+// listRanges lists the ranges concurrently and adds their keys until the page is full. It returns
+// the hash at which to continue, or 0 at the end.
+func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next uint64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	parts, most := make([]part, len(ranges)), min(p.limit, keysAtOnce)
+	results, maxKeys := make([]bucketResult, len(ranges)), min(p.limit, keysPerStep)
 	var wg sync.WaitGroup
 	for i, r := range ranges {
 		wg.Go(func() {
-			limit := question{hashes: r, only: p.only(r), prefixes: p.query.Prefixes, limit: most, bytes: p.bytes}
-			if len(limit.only) == 0 && len(p.query.Only) > 0 {
-				parts[i].covered = r.Last // nothing is asked for
+			req := listRequest{hashes: r, only: p.requestedRanges(r), prefixes: p.query.Prefixes, limit: maxKeys, bytes: p.bytes}
+			if len(req.only) == 0 && len(p.query.Only) > 0 {
+				results[i].covered = r.Last // No requested range lies in this bucket
 				return
 			}
-			if len(ranges) > 1 { // more than its share, as buckets differ a little
-				limit.limit, limit.bytes = 2*most/len(ranges)+1, 2*p.bytes/len(ranges)+1
+			if len(ranges) > 1 { // Allow twice the even share, because buckets differ in size
+				req.limit, req.bytes = 2*maxKeys/len(ranges)+1, 2*p.bytes/len(ranges)+1
 			}
-			if parts[i] = p.bucket(ctx, &p.query, &limit); parts[i].err != nil {
+			if results[i] = p.listBucket(ctx, &p.query, &req); results[i].err != nil {
 				cancel()
 			}
 		})
 	}
 	wg.Wait()
-	for i := range parts { // the first that failed by itself
-		if e := parts[i].err; e != nil && (err == nil || errors.Is(err, context.Canceled)) {
+	for i := range results { // Prefer the original error to the cancellations that it caused
+		if e := results[i].err; e != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			err = e
 		}
 	}
@@ -212,20 +211,20 @@ func (p *pager) some(ctx context.Context, ranges []store.HashRange) (next uint64
 		return 0, err
 	}
 	found := 0
-	for i := range parts {
-		found += len(parts[i].keys)
+	for i := range results {
+		found += len(results[i].keys)
 	}
 	p.out = slices.Grow(p.out, min(found, max(p.limit, 0)+1))
-	for i := range parts {
-		for k := range parts[i].keys {
-			one := &parts[i].keys[k]
-			if p.full() && p.out[len(p.out)-1].Hash != one.Hash {
-				return one.Hash, nil
+	for i := range results {
+		for k := range results[i].keys {
+			listed := &results[i].keys[k]
+			if p.isFull() && p.out[len(p.out)-1].Hash != listed.Hash {
+				return listed.Hash, nil
 			}
-			p.take(one)
+			p.addKey(listed)
 		}
-		if parts[i].covered < ranges[i].Last {
-			return parts[i].covered + 1, nil
+		if results[i].covered < ranges[i].Last {
+			return results[i].covered + 1, nil
 		}
 	}
 	if last := ranges[len(ranges)-1].Last; last != p.query.Last {
@@ -234,13 +233,13 @@ func (p *pager) some(ctx context.Context, ranges []store.HashRange) (next uint64
 	return 0, nil
 }
 
-func (p *pager) full() bool { return len(p.out) > 0 && (p.limit <= 0 || p.bytes <= 0) }
+func (p *pager) isFull() bool { return len(p.out) > 0 && (p.limit <= 0 || p.bytes <= 0) }
 
-func (p *pager) take(one *unkai.Listed) {
-	p.out = append(p.out, *one)
+func (p *pager) addKey(listed *unkai.Listed) {
+	p.out = append(p.out, *listed)
 	p.limit--
-	p.bytes -= len(one.Key) + len(one.Item.Value) + perKey
-	for i := range one.Siblings {
-		p.bytes -= len(one.Siblings[i].Value) + perKey
+	p.bytes -= len(listed.Key) + len(listed.Item.Value) + keyOverhead
+	for i := range listed.Siblings {
+		p.bytes -= len(listed.Siblings[i].Value) + keyOverhead
 	}
 }

@@ -22,41 +22,41 @@ import (
 	"unkai/internal/store"
 )
 
-// world is a cluster with a naive model of what it holds.
-type world struct {
+// modelCluster is a cluster together with a simple model of its contents.
+type modelCluster struct {
 	*nodetest.Cluster
-	t    *testing.T
-	rng  *rand.Rand
-	now  map[string]held
-	seen map[string][]held // what each key held since a list has begun; "" is nothing
-	// value draws one; nil: a number.
+	t       *testing.T
+	rng     *rand.Rand
+	model   map[string]modelValue
+	history map[string][]modelValue // Each key's values since the listing started; "" means absent
+	// value generates a value to write. If it is nil, values are random numbers.
 	value func() []byte
 }
 
-type held struct {
+type modelValue struct {
 	value  string
 	expiry int64
 }
 
-func (w *world) holds(key string) held {
-	h := w.now[key]
+func (w *modelCluster) liveValue(key string) modelValue {
+	h := w.model[key]
 	if h.expiry != 0 && h.expiry <= w.Now.Load() {
-		return held{}
+		return modelValue{}
 	}
 	return h
 }
 
-// change does something to a key, at the first node that is there.
-func (w *world) change() {
+// writeRandomKey sets or deletes a random key, in the cluster and in the model.
+func (w *modelCluster) writeRandomKey() {
 	key := fmt.Sprintf("%c:%d", 'a'+rune(w.rng.IntN(3)), w.rng.IntN(200))
 	op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
 	if w.value != nil {
 		op.Value = w.value()
 	}
-	next := held{value: string(op.Value)}
+	next := modelValue{value: string(op.Value)}
 	switch w.rng.IntN(6) {
 	case 0, 1:
-		op, next = unkai.Op{Kind: unkai.Delete, Key: op.Key}, held{}
+		op, next = unkai.Op{Kind: unkai.Delete, Key: op.Key}, modelValue{}
 	case 2:
 		op.Expiry = w.Now.Load() + int64(w.rng.IntN(100))
 		next.expiry = op.Expiry
@@ -66,23 +66,23 @@ func (w *world) change() {
 	if s := b.Results[0].Status; s != unkai.OK && s != unkai.Miss {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
-	w.now[key] = next
-	if w.seen != nil {
-		if w.seen[key] == nil {
-			w.seen[key] = []held{{}}
+	w.model[key] = next
+	if w.history != nil {
+		if w.history[key] == nil {
+			w.history[key] = []modelValue{{}}
 		}
-		w.seen[key] = append(w.seen[key], next)
+		w.history[key] = append(w.history[key], next)
 	}
 }
 
-// longest knows how many records were read for one answer at most.
-type longest struct {
+// maxScanEngine records the largest number of records read in one scan.
+type maxScanEngine struct {
 	store.Engine
 	mu      sync.Mutex
 	records int
 }
 
-func (l *longest) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := 0
 		for x, err := range store.ScanRanges(l.Engine, b, ranges) {
@@ -96,64 +96,64 @@ func (l *longest) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2
 	}
 }
 
-// A large page of a large bucket is made of small parts: clients wait while one is read.
-func TestAPageIsReadInParts(t *testing.T) {
-	const keys, most = 24_000, 1100
-	var engine *longest
-	w := &world{t: t, Cluster: nodetest.New(t, 1, 16, func(e store.Engine) store.Engine {
-		engine = &longest{Engine: e}
+// A large page is read in small scans, because each scan delays clients.
+func TestLargePageUsesSmallScans(t *testing.T) {
+	const keys, maxRecords = 24_000, 1100
+	var engine *maxScanEngine
+	w := &modelCluster{t: t, Cluster: nodetest.New(t, 1, 16, func(e store.Engine) store.Engine {
+		engine = &maxScanEngine{Engine: e}
 		return engine
 	})}
 	for i := range keys {
 		w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 	}
 	p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: keys, Bytes: 16 << 20})
-	if err != nil || len(p.Keys) != keys || engine.records > most {
-		t.Errorf("a page of %d keys: of %d records at once, want %d at most; %v", len(p.Keys), engine.records, most, err)
+	if err != nil || len(p.Keys) != keys || engine.records > maxRecords {
+		t.Errorf("got %d keys with %d records in one scan, want at most %d per scan; error: %v", len(p.Keys), engine.records, maxRecords, err)
 	}
 }
 
-// crowded is a pacer before whom always much waits to be copied.
-type crowded struct{}
+// saturatedThrottle is a throttle whose queue never drains.
+type saturatedThrottle struct{}
 
-func (crowded) Wait(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() }
-func (crowded) RecordResponse(time.Duration, bool)    {}
-func (crowded) Refund(int)                            {}
+func (saturatedThrottle) Wait(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() }
+func (saturatedThrottle) RecordResponse(time.Duration, bool)    {}
+func (saturatedThrottle) Refund(int)                            {}
 
-// A list that is read in parts does not stand behind all that is copied with each of them.
-func TestAListBesideACopy(t *testing.T) {
+// A listing must not wait behind all background copies for each of its scans.
+func TestListProgressesUnderSaturatedThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const keys, asked = 64_000, 10_000
-		w := &world{t: t, Cluster: nodetest.New(t, 1, 16)}
-		w.Nodes[0].Throttle = crowded{}
+		const keys, limit = 64_000, 10_000
+		w := &modelCluster{t: t, Cluster: nodetest.New(t, 1, 16)}
+		w.Nodes[0].Throttle = saturatedThrottle{}
 		for i := range keys {
 			w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), "v", 1<<20)
 		}
-		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: asked, Bytes: 16 << 20})
-		if err != nil || len(p.Keys) < asked/2 {
-			t.Errorf("a page has %d keys of %d, %v", len(p.Keys), asked, err)
+		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Limit: limit, Bytes: 16 << 20})
+		if err != nil || len(p.Keys) < limit/2 {
+			t.Errorf("a page has %d keys of %d, %v", len(p.Keys), limit, err)
 		}
 	})
 }
 
-// deafen has one replica at most miss what is written from now on.
-func (w *world) deafen() {
+// dropWritesOnRandomReplica makes at most one replica miss the following writes.
+func (w *modelCluster) dropWritesOnRandomReplica() {
 	for _, n := range w.Nodes {
 		n.DropsReplicaCalls.Store(false)
 	}
 	w.Nodes[w.rng.IntN(3)].DropsReplicaCalls.Store(w.rng.IntN(2) == 0)
 }
 
-// begin remembers what is there when a list begins.
-func (w *world) begin() {
-	w.seen = map[string][]held{}
-	for key := range w.now {
-		w.seen[key] = []held{w.holds(key)}
+// startHistory records the values that exist when a listing starts.
+func (w *modelCluster) startHistory() {
+	w.history = map[string][]modelValue{}
+	for key := range w.model {
+		w.history[key] = []modelValue{w.liveValue(key)}
 	}
 }
 
-// list lists everything in pages, with something in between.
-func (w *world) list(q unkai.List, between func()) (all []unkai.Listed) {
+// listAll fetches all pages through random nodes, and calls between after each page but the last.
+func (w *modelCluster) listAll(q unkai.List, between func()) (all []unkai.Listed) {
 	for {
 		from := w.Nodes[w.rng.IntN(len(w.Nodes))]
 		for from.Unreachable.Load() {
@@ -168,74 +168,74 @@ func (w *world) list(q unkai.List, between func()) (all []unkai.Listed) {
 			return all
 		}
 		if p.Next <= q.First && p.Next != q.First || len(p.Keys) > 0 && p.Next == q.First {
-			w.t.Fatalf("after %x comes %x", q.First, p.Next)
+			w.t.Fatalf("cursor %x was followed by %x", q.First, p.Next)
 		}
 		q.First = p.Next
 		between()
 	}
 }
 
-// judge compares a list with what was there.
-func (w *world) judge(all []unkai.Listed, prefix string) {
+// checkListing compares a listing with the history.
+func (w *modelCluster) checkListing(all []unkai.Listed, prefix string) {
 	found := map[string]bool{}
 	last := uint64(0)
 	for i := range all {
-		one := &all[i]
-		key := string(one.Key)
+		entry := &all[i]
+		key := string(entry.Key)
 		if found[key] {
-			w.t.Errorf("%q is there twice", key)
+			w.t.Errorf("%q is listed twice", key)
 		}
 		found[key] = true
-		if one.Hash < last || !strings.HasPrefix(key, prefix) {
+		if entry.Hash < last || !strings.HasPrefix(key, prefix) {
 			w.t.Errorf("%q is out of order, or has another prefix", key)
 		}
-		last = one.Hash
-		if !slices.ContainsFunc(w.seen[key], func(h held) bool {
-			return h.value != "" && h.value == string(one.Item.Value) && h.expiry == one.Item.Expiry && len(h.value) == one.Size
+		last = entry.Hash
+		if !slices.ContainsFunc(w.history[key], func(h modelValue) bool {
+			return h.value != "" && h.value == string(entry.Item.Value) && h.expiry == entry.Item.Expiry && len(h.value) == entry.Size
 		}) {
-			w.t.Errorf("%q is listed with %q, and was %v", key, one.Item.Value, w.seen[key])
+			w.t.Errorf("%q is listed with %q, want one of %v", key, entry.Item.Value, w.history[key])
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(w.seen)) {
-		was := w.seen[key]
-		throughout := !slices.ContainsFunc(was, func(h held) bool { return h.value == "" || h.expiry != 0 })
+	for _, key := range slices.Sorted(maps.Keys(w.history)) {
+		versions := w.history[key]
+		throughout := !slices.ContainsFunc(versions, func(h modelValue) bool { return h.value == "" || h.expiry != 0 })
 		if throughout && strings.HasPrefix(key, prefix) && !found[key] {
-			w.t.Errorf("%q is missing, and was %v", key, was)
+			w.t.Errorf("%q is missing; its history is %v", key, versions)
 		}
 	}
 }
 
-// Whatever is written, deleted and expires, also while a list is made, whichever replica misses
-// some of it, and while buckets move: each key that is there throughout is listed once, and none
-// that is not.
-func TestListIsWhatTheModelHolds(t *testing.T) {
+// A listing contains each key that exists throughout exactly once, and no absent key, despite
+// concurrent writes, deletes, expiration, stale replicas and bucket migration.
+func TestListMatchesModel(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 1)), now: map[string]held{}}
-				some := func(n int) {
+				w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 1)), model: map[string]modelValue{}}
+				writeRandomly := func(n int) {
 					for range n {
-						// Always writable keys would then be written apart: see below.
+						// With always-writable keys this would create siblings; see
+						// TestListReturnsSiblings.
 						if seed%2 == 0 && w.rng.IntN(20) == 0 {
-							w.deafen()
+							w.dropWritesOnRandomReplica()
 						}
 						w.Now.Add(int64(w.rng.IntN(3)))
-						w.change()
+						w.writeRandomKey()
 					}
 				}
 				if seed%2 == 1 {
-					w.alwaysWritable("c:")
+					w.addEventualNamespace("c:")
 				}
-				some(600)
+				writeRandomly(600)
 				for round := range 6 {
 					q := unkai.List{Values: true, Limit: 1 + w.rng.IntN(60)}
 					prefix := [...]string{"", "a:", "b:1"}[w.rng.IntN(3)]
 					if prefix != "" {
 						q.Prefixes = [][]byte{[]byte(prefix)}
 					}
-					w.begin()
-					w.judge(w.list(q, func() {
-						some(w.rng.IntN(20))
+					w.startHistory()
+					w.checkListing(w.listAll(q, func() {
+						writeRandomly(w.rng.IntN(20))
 						if round == 3 && len(w.Nodes) == 3 {
 							for _, n := range w.Nodes {
 								n.DropsReplicaCalls.Store(false)
@@ -243,7 +243,7 @@ func TestListIsWhatTheModelHolds(t *testing.T) {
 							w.StartAttach(t)
 						} else if round >= 3 && w.rng.IntN(4) == 0 {
 							w.RunMigrators(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
-							w.advance()
+							w.advanceMigrations()
 						}
 					}), prefix)
 				}
@@ -252,23 +252,23 @@ func TestListIsWhatTheModelHolds(t *testing.T) {
 	}
 }
 
-// advance has the buckets that were brought switch to their new replicas, and those that switched
-// before leave the old ones.
-func (w *world) advance() {
+// advanceMigrations switches the copied buckets to their new replicas, and drops the previously
+// switched buckets from their old ones.
+func (w *modelCluster) advanceMigrations() {
 	top := w.Topology.Load()
-	brought := map[unkai.Bucket][]unkai.Seat{}
+	transferred := map[unkai.Bucket][]unkai.Seat{}
 	for i, m := range w.Migrators {
 		buckets, _ := m.TransferredBuckets()
 		for _, b := range buckets {
 			n, _ := top.Node(w.Nodes[i].ID)
-			brought[b] = append(brought[b], n.Seat)
+			transferred[b] = append(transferred[b], n.Seat)
 		}
 	}
 	var copied, released []unkai.Bucket
 	for b := range unkai.Bucket(top.Buckets) {
 		if s := &top.ReplicaSets[b]; len(s.Leaving) > 0 && top.CanRelease(b, s.Leaving) {
 			released = append(released, b)
-		} else if top.IsCopied(b, brought[b]) {
+		} else if top.IsCopied(b, transferred[b]) {
 			copied = append(copied, b)
 		}
 	}
@@ -282,11 +282,11 @@ func (w *world) advance() {
 	}
 }
 
-// What only one replica has accepted may have happened or not. A list decides that, as a read does:
-// nobody is told something else afterwards.
-func TestAListTellsNoDoubts(t *testing.T) {
+// A write that only one replica accepted is in doubt. A listing resolves it as a read does, so a
+// later read returns the same value.
+func TestListResolvesWritesInDoubt(t *testing.T) {
 	for _, value := range []string{"new", ""} {
-		w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
+		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
 		for _, n := range w.Nodes {
 			w.Accept(t, n, "k", "old", 1<<20)
 		}
@@ -295,21 +295,20 @@ func TestAListTellsNoDoubts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := ""
-		for _, one := range p.Keys {
-			said = string(one.Item.Value)
+		listed := ""
+		for _, entry := range p.Keys {
+			listed = string(entry.Item.Value)
 		}
 		w.Nodes[2].Unreachable.Store(true)
 		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}}
 		w.Nodes[0].Lister.RunBatch(&b)
-		if r := b.Results[0]; r.Err != nil || string(r.Item.Value) != said {
-			t.Errorf("%q was listed, and %q is read: %v", said, r.Item.Value, r.Err)
+		if r := b.Results[0]; r.Err != nil || string(r.Item.Value) != listed {
+			t.Errorf("listed %q, but then read %q; error: %v", listed, r.Item.Value, r.Err)
 		}
 	}
 }
 
-// alwaysWritable has all keys with a prefix be that.
-func (w *world) alwaysWritable(prefix string) {
+func (w *modelCluster) addEventualNamespace(prefix string) {
 	top, err := w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
 	if err == nil {
 		top, err = top.SetNamespace([]byte(prefix), 1, 1, w.Now.Load())
@@ -327,18 +326,19 @@ func (w *world) alwaysWritable(prefix string) {
 	w.SetTopology(w.t, top)
 }
 
-// Of keys that were written apart a list has what a read tells: all values, the same one first.
-func TestListOfWhatWasWrittenApart(t *testing.T) {
+// For keys written on both sides of a partition, a listing returns the same siblings as a read, in
+// the same order.
+func TestListReturnsSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 3))}
-		w.alwaysWritable("cart:")
+		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 3))}
+		w.addEventualNamespace("cart:")
 		keys := map[string]bool{}
-		for who, n := range w.Nodes {
+		for writer, n := range w.Nodes {
 			for i := range w.Nodes {
-				w.Nodes[i].Unreachable.Store(i != who)
+				w.Nodes[i].Unreachable.Store(i != writer)
 			}
 			for i := range 100 {
-				op := unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "cart:", i), Value: fmt.Append(nil, "of ", who)}
+				op := unkai.Op{Kind: unkai.Set, Key: fmt.Append(nil, "cart:", i), Value: fmt.Append(nil, "of ", writer)}
 				switch w.rng.IntN(4) {
 				case 0:
 					op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
@@ -352,31 +352,30 @@ func TestListOfWhatWasWrittenApart(t *testing.T) {
 				keys[string(op.Key)] = true
 			}
 		}
-		for _, n := range w.Nodes[:2] { // one is enough to be away: the others are listed
+		for _, n := range w.Nodes[:2] { // The listing must work with one node unreachable
 			n.Unreachable.Store(false)
 		}
 		w.Nodes[2].Unreachable.Store(true)
 		listed := map[string]string{}
-		several := 0
-		for _, one := range w.list(unkai.List{Values: true, Siblings: true, Limit: 7}, func() {}) {
-			listed[string(one.Key)] = values(&one.Item, one.Siblings)
-			several += len(one.Siblings)
+		siblings := 0
+		for _, entry := range w.listAll(unkai.List{Values: true, Siblings: true, Limit: 7}, func() {}) {
+			listed[string(entry.Key)] = joinValues(&entry.Item, entry.Siblings)
+			siblings += len(entry.Siblings)
 		}
-		if several == 0 {
-			t.Error("no key has several values")
+		if siblings == 0 {
+			t.Error("no key has siblings")
 		}
 		for key := range keys {
 			b := unkai.Batch{Ops: []unkai.Op{{Key: []byte(key), Siblings: true}}}
 			w.Nodes[0].Lister.RunBatch(&b)
-			if is := values(&b.Results[0].Item, b.Results[0].Siblings); listed[key] != is {
-				t.Errorf("%q is listed with %q, and holds %q", key, listed[key], is)
+			if got := joinValues(&b.Results[0].Item, b.Results[0].Siblings); listed[key] != got {
+				t.Errorf("%q: listed %q, but read %q", key, listed[key], got)
 			}
 		}
 	})
 }
 
-// values are those of a key, the first one first.
-func values(it *unkai.Item, others []unkai.Item) string {
+func joinValues(it *unkai.Item, others []unkai.Item) string {
 	if !it.Exists() {
 		return ""
 	}
@@ -387,27 +386,27 @@ func values(it *unkai.Item, others []unkai.Item) string {
 	return out
 }
 
-// Nodes of the release before do not know the question. As long as enough others do, nobody notices;
-// then it is said at once what to do.
-func TestNodesOfAnEarlierRelease(t *testing.T) {
-	w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 4)), now: map[string]held{}}
+// Nodes of an older release do not know the RPC. A listing succeeds if enough other replicas do,
+// and otherwise fails immediately with advice to upgrade.
+func TestListWithOldReleaseNodes(t *testing.T) {
+	w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 4)), model: map[string]modelValue{}}
 	for range 100 {
-		w.change()
+		w.writeRandomKey()
 	}
-	earlier, ask := 0, w.Nodes[0].Send
+	oldNodes, send := 0, w.Nodes[0].Send
 	w.Nodes[0].Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
-		if bucketrpc.Kind(q[0]) >= bucketrpc.MsgListKeys && int(to) > 3-earlier {
+		if bucketrpc.Kind(q[0]) >= bucketrpc.MsgListKeys && int(to) > 3-oldNodes {
 			return nil, errors.New("refused: " + wire.ErrMalformed.Error())
 		}
-		return ask(ctx, to, q)
+		return send(ctx, to, q)
 	}
-	for earlier = range 3 {
+	for oldNodes = range 3 {
 		p, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{})
-		if earlier < 2 && (err != nil || len(p.Keys) == 0) {
-			t.Errorf("with %d of them: %d keys, %v", earlier, len(p.Keys), err)
+		if oldNodes < 2 && (err != nil || len(p.Keys) == 0) {
+			t.Errorf("with %d old nodes: %d keys, %v", oldNodes, len(p.Keys), err)
 		}
-		if earlier == 2 && (err == nil || !strings.Contains(err.Error(), "upgrade it first")) {
-			t.Errorf("with %d of them: %v", earlier, err)
+		if oldNodes == 2 && (err == nil || !strings.Contains(err.Error(), "upgrade it first")) {
+			t.Errorf("with %d old nodes: %v", oldNodes, err)
 		}
 	}
 }

@@ -13,101 +13,101 @@ import (
 )
 
 const (
-	// maxDiffer is in how many keys replicas may differ before the others are asked, too: one of
-	// those that answered may have been away.
+	// maxDiffer is the number of differing keys above which the remaining replicas are called too,
+	// because one of those that responded has probably been down.
 	maxDiffer = 64
-	// readAtOnce is how many keys are read together; with values, an eighth of that.
-	readAtOnce = 64
+	// readBatchSize is the number of keys read in one batch, or an eighth of it with values.
+	readBatchSize = 64
 )
 
-// asked is a question about the keys of a bucket.
-type asked struct {
-	*poll
+// bucketListing merges the replicas' responses for one bucket.
+type bucketListing struct {
+	*quorumCall
 	query *unkai.List
-	last  uint64 // hash
+	last  uint64 // Last hash to list
 }
 
-// bucket lists what matches of one bucket, or the first of it.
-func (l *Lister) bucket(ctx context.Context, query *unkai.List, q *question) (out part) {
-	out.err = patiently(ctx, func(ctx context.Context) (err error) {
-		a := asked{query: query, last: q.hashes.Last}
-		a.poll = l.poll(bucketrpc.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
-			wanted := byte(0)
+// listBucket lists the matching keys of one bucket, up to the limits in q.
+func (l *Lister) listBucket(ctx context.Context, query *unkai.List, q *listRequest) (out bucketResult) {
+	out.err = withRetries(ctx, func(ctx context.Context) (err error) {
+		a := bucketListing{query: query, last: q.hashes.Last}
+		a.quorumCall = l.newQuorumCall(bucketrpc.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
+			flags := byte(0)
 			if query.Values {
-				wanted = countValues
+				flags = countValues
 				if values {
-					wanted |= wantValues
+					flags |= wantValues
 				}
 			}
-			return q.append(nil, wanted)
+			return q.appendTo(nil, flags)
 		})
-		out.keys, out.covered, err = a.list(ctx)
+		out.keys, out.covered, err = a.listKeys(ctx)
 		return err
 	})
 	return out
 }
 
-// merged is what some replicas hold together.
-type merged struct {
-	keys    []unkai.Listed // in order; where there may be nothing, without an item
-	unsure  []int          // which of them have to be read
-	differ  int            // how many of these because the replicas differ
-	covered uint64
+// mergeResult is the union of the replicas' responses.
+type mergeResult struct {
+	keys      []unkai.Listed // In hash order; uncertain keys have no item yet
+	uncertain []int          // Indexes of the keys that need a quorum read
+	differ    int            // Number of keys that are uncertain because replicas differ
+	covered   uint64
 }
 
-// list gives the keys that match, and the hash up to which these are all.
-func (a *asked) list(ctx context.Context) ([]unkai.Listed, uint64, error) {
-	if err := a.ask(ctx, false); err != nil {
+// listKeys returns the matching keys, and the hash up to which they are complete.
+func (bl *bucketListing) listKeys(ctx context.Context) ([]unkai.Listed, uint64, error) {
+	if err := bl.collectResponses(ctx, false); err != nil {
 		return nil, 0, err
 	}
-	m, err := a.merge()
-	if err == nil && m.differ > maxDiffer && a.next(true) != 0 {
-		if err = a.ask(ctx, true); err == nil {
-			m, err = a.merge()
+	m, err := bl.mergeResponses()
+	if err == nil && m.differ > maxDiffer && bl.nextTargets(true) != 0 {
+		if err = bl.collectResponses(ctx, true); err == nil {
+			m, err = bl.mergeResponses()
 		}
 	}
 	if err == nil {
-		err = a.read(&m)
+		err = bl.finalizeKeys(&m)
 	}
 	return m.keys, m.covered, err
 }
 
-func (a *asked) merge() (m merged, err error) {
-	m.covered = a.last
-	var answers []*answer
-	for i, reply := range a.replies {
-		if !a.heard.Has(i) {
+func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
+	m.covered = bl.last
+	var cursors []*recordCursor
+	for i, reply := range bl.replies {
+		if !bl.responded.Has(i) {
 			continue
 		}
-		r, err := readAnswer(i, reply)
+		r, err := newRecordCursor(i, reply)
 		if err != nil {
 			return m, err
 		}
-		answers, m.covered = append(answers, r), min(m.covered, r.covered)
+		cursors, m.covered = append(cursors, r), min(m.covered, r.covered)
 	}
 	for {
-		var least *record
-		for _, r := range answers {
-			if !r.ended && (least == nil || r.now.compare(least) < 0) {
-				least = &r.now
+		var smallest *record
+		for _, r := range cursors {
+			if !r.ended && (smallest == nil || r.current.compare(smallest) < 0) {
+				smallest = &r.current
 			}
 		}
-		if least == nil || least.hash > m.covered {
+		if smallest == nil || smallest.hash > m.covered {
 			return m, nil
 		}
-		one := unkai.Listed{Key: least.key, Hash: least.hash}
-		there, sure := a.judge(answers, &one)
-		if !sure {
-			m.unsure = append(m.unsure, len(m.keys))
-			if !there {
+		listed := unkai.Listed{Key: smallest.key, Hash: smallest.hash}
+		exists, certain := bl.resolveKey(cursors, &listed)
+		if !certain {
+			m.uncertain = append(m.uncertain, len(m.keys))
+			if !exists {
 				m.differ++
 			}
 		}
-		if there || !sure {
-			m.keys = append(m.keys, one)
+		if exists || !certain {
+			m.keys = append(m.keys, listed)
 		}
-		for _, r := range answers {
-			if r.holds(&one) {
+		for _, r := range cursors {
+			if r.isAt(&listed) {
 				if err := r.next(); err != nil {
 					return m, err
 				}
@@ -126,132 +126,132 @@ func (r *record) compare(o *record) int {
 	return bytes.Compare(r.key, o.key)
 }
 
-// holds reports whether the next record is that of a key.
-func (a *answer) holds(one *unkai.Listed) bool {
-	return !a.ended && a.now.hash == one.Hash && bytes.Equal(a.now.key, one.Key)
+// isAt reports whether the cursor's current record is for the given key.
+func (c *recordCursor) isAt(listed *unkai.Listed) bool {
+	return !c.ended && c.current.hash == listed.Hash && bytes.Equal(c.current.key, listed.Key)
 }
 
-// judge says whether a key holds something, and fills that in, if the answers are enough to be
-// sure. Where it only seems to have expired it is there, and that is not sure.
-func (a *asked) judge(answers []*answer, one *unkai.Listed) (there, sure bool) {
-	for _, r := range answers {
-		if r.holds(one) && r.now.marks&markDamaged != 0 {
+// resolveKey decides from the replicas' records whether a key exists, and fills in its item. If
+// certain is false, the caller must read the key. A key that appears expired exists but is not
+// certain.
+func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
+	for _, r := range cursors {
+		if r.isAt(listed) && r.current.flags&flagCorrupt != 0 {
 			return false, false
 		}
 	}
-	if a.top.IsEventual(one.Key) {
-		return a.judgeAlways(answers, one)
+	if bl.top.IsEventual(listed.Key) {
+		return bl.resolveEventualKey(cursors, listed)
 	}
-	// Records that were flushed, or are left over from when the key was always writable, say
-	// nothing.
-	says := func(r *answer) bool {
-		return r.holds(one) && r.now.marks&markAlways == 0 && !a.top.IsFlushed(r.now.epoch)
+	// Ignore records that were flushed, or that remain from when the key was always-writable.
+	hasRecord := func(r *recordCursor) bool {
+		return r.isAt(listed) && r.current.flags&flagEventual == 0 && !bl.top.IsFlushed(r.current.epoch)
 	}
-	var last *record
-	item := false // where nobody holds one, none was there when this was asked
-	for _, r := range answers {
-		item = item || says(r) && r.now.marks&markTombstone == 0
-		if says(r) && (last == nil || (register.State{Accepted: r.now.sum, Epoch: r.now.epoch}).IsNewerThan(last.epoch, last.sum)) {
-			last = &r.now
+	var newest *record
+	hasItem := false // If no replica has an item, the key did not exist at the time of the request
+	for _, r := range cursors {
+		hasItem = hasItem || hasRecord(r) && r.current.flags&flagTombstone == 0
+		if hasRecord(r) && (newest == nil || (register.State{Accepted: r.current.version, Epoch: r.current.epoch}).IsNewerThan(newest.epoch, newest.version)) {
+			newest = &r.current
 		}
 	}
-	if !item {
+	if !hasItem {
 		return false, true
 	}
+	// The newest record is certain only if enough replicas hold it for it to be chosen.
 	var same quorum.Mask
 	var from *record
-	for _, r := range answers {
-		if !says(r) || r.now.sum != last.sum {
+	for _, r := range cursors {
+		if !hasRecord(r) || r.current.version != newest.version {
 			continue
 		}
 		same = same.With(r.member)
-		if from == nil || len(r.now.items) > 0 && r.now.items[0].given {
-			from = &r.now
+		if from == nil || len(r.current.items) > 0 && r.current.items[0].hasValue {
+			from = &r.current
 		}
 	}
-	if !a.route.IsChosen(last.epoch, same) {
+	if !bl.route.IsChosen(newest.epoch, same) {
 		return false, false
 	}
-	return a.fill(one, from.items)
+	return bl.fillItem(listed, from.items)
 }
 
-// judgeAlways does so for an always writable key.
-func (a *asked) judgeAlways(answers []*answer, one *unkai.Listed) (there, sure bool) {
+// resolveEventualKey is resolveKey for an always-writable key.
+func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
 	var from *record
-	equal, empty := true, true
-	for _, r := range answers {
-		if !r.holds(one) || r.now.marks&markAlways == 0 {
-			equal = equal && r.member >= len(a.route.CurrentReplicas()) // others get it in a moment
+	allEqual, allEmpty := true, true
+	for _, r := range cursors {
+		if !r.isAt(listed) || r.current.flags&flagEventual == 0 {
+			allEqual = allEqual && r.member >= len(bl.route.CurrentReplicas()) // The new replicas of a migrating bucket may still lack it
 			continue
 		}
-		empty = empty && len(r.now.items) == 0
-		equal = equal && (from == nil || from.sum == r.now.sum)
-		if from == nil || len(r.now.items) > 0 && r.now.items[0].given {
-			from = &r.now
+		allEmpty = allEmpty && len(r.current.items) == 0
+		allEqual = allEqual && (from == nil || from.version == r.current.version)
+		if from == nil || len(r.current.items) > 0 && r.current.items[0].hasValue {
+			from = &r.current
 		}
 	}
-	if empty {
+	if allEmpty {
 		return false, true
 	}
-	if !equal {
+	if !allEqual {
 		return false, false
 	}
-	return a.fill(one, from.items)
+	return bl.fillItem(listed, from.items)
 }
 
-// fill fills in what a key holds. Whether that has expired is for a read to say: then it is gone for
-// everybody, whatever their clocks say.
-func (a *asked) fill(one *unkai.Listed, items []item) (there, sure bool) {
+// fillItem copies items into listed. It leaves expiration to a read, which makes it final for all
+// nodes regardless of their clocks.
+func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, certain bool) {
 	if len(items) == 0 {
 		return false, true
 	}
-	now := a.Now()
+	now := bl.Now()
 	for i := range items {
 		if it := &items[i]; it.Expiry != 0 && it.Expiry <= now {
 			return true, false
 		}
 	}
-	if a.query.Values && !items[0].given {
+	if bl.query.Values && !items[0].hasValue {
 		return false, false
 	}
-	one.Item, one.Size = items[0].Item, items[0].size
-	for i := 1; i < len(items) && a.query.Siblings; i++ {
-		one.Siblings = append(one.Siblings, items[i].Item)
+	listed.Item, listed.Size = items[0].Item, items[0].size
+	for i := 1; i < len(items) && bl.query.Siblings; i++ {
+		listed.Siblings = append(listed.Siblings, items[i].Item)
 	}
 	return true, true
 }
 
-// read reads the keys of which the replicas say different things, and leaves out those that hold
-// nothing.
-func (a *asked) read(m *merged) error {
-	if err := a.ensure(m); err != nil {
+// finalizeKeys reads the uncertain keys, and removes the keys that do not exist.
+func (bl *bucketListing) finalizeKeys(m *mergeResult) error {
+	if err := bl.readUncertainKeys(m); err != nil {
 		return err
 	}
 	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() })
 	return nil
 }
 
-// ensure reads these keys as a client would.
-func (a *asked) ensure(m *merged) error {
-	atOnce := readAtOnce
-	if a.query.Values {
-		atOnce /= 8
+// readUncertainKeys reads the uncertain keys as a client would, and fills in their items.
+func (bl *bucketListing) readUncertainKeys(m *mergeResult) error {
+	batchSize := readBatchSize
+	if bl.query.Values {
+		batchSize /= 8
 	}
-	for part := range slices.Chunk(m.unsure, atOnce) {
+	for chunk := range slices.Chunk(m.uncertain, batchSize) {
 		var b unkai.Batch
-		for _, i := range part {
+		for _, i := range chunk {
 			op := b.Add()
-			op.Key, op.NoBump, op.NoValue, op.Siblings = m.keys[i].Key, true, !a.query.Values, a.query.Siblings
-			op.Kept = a.query.Values
+			op.Key, op.NoBump, op.NoValue, op.Siblings = m.keys[i].Key, true, !bl.query.Values, bl.query.Siblings
+			op.Kept = bl.query.Values
 		}
 		for len(b.Results) < len(b.Ops) {
-			a.RunBatch(&b)
+			bl.RunBatch(&b)
 		}
 		for i := range b.Results {
-			one, r := &m.keys[part[i]], &b.Results[i]
+			listed, r := &m.keys[chunk[i]], &b.Results[i]
 			switch r.Status {
 			case unkai.OK:
-				one.Item, one.Size, one.Siblings = r.Item, r.Size, r.Siblings
+				listed.Item, listed.Size, listed.Siblings = r.Item, r.Size, r.Siblings
 			case unkai.Miss:
 			default:
 				return fmt.Errorf("cannot read a key whose replicas differ: %w", r.Err)

@@ -9,19 +9,19 @@ import (
 	"unkai/internal/nodetest"
 )
 
-// A list of some ranges has what a list of everything has there.
-func TestOnlySomeRanges(t *testing.T) {
+// A listing of some hash ranges equals those ranges of a full listing.
+func TestListOnlyRequestedRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 3)), now: map[string]held{}}
+		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 3)), model: map[string]modelValue{}}
 		for range 400 {
-			w.change()
+			w.writeRandomKey()
 		}
-		all := w.list(unkai.List{}, func() {})
+		all := w.listAll(unkai.List{}, func() {})
 		var only [][2]uint64
-		for i := 0; i+3 < len(all); i += 10 { // three keys each, some over the end of a bucket
+		for i := 0; i+3 < len(all); i += 10 { // Three keys per range; some ranges cross a bucket boundary
 			only = append(only, [2]uint64{all[i].Hash, all[i+2].Hash})
 		}
-		got := w.list(unkai.List{First: only[1][0], Last: only[len(only)-2][1], Only: only, Limit: 7}, func() {})
+		got := w.listAll(unkai.List{First: only[1][0], Last: only[len(only)-2][1], Only: only, Limit: 7}, func() {})
 		var want []unkai.Listed
 		for i := 10; i+13 < len(all); i += 10 {
 			want = append(want, all[i:i+3]...)

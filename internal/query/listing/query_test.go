@@ -19,15 +19,15 @@ import (
 	"unkai/internal/store"
 )
 
-// session is what the values of these tests hold.
+// session is the JSON value that these tests store.
 type session struct {
 	User string `json:"user"`
 	Age  int    `json:"age"`
 	Tags []int  `json:"tags"`
 }
 
-// anySession is the JSON of one, or none.
-func (w *world) anySession() []byte {
+// randomSession returns a JSON session, or sometimes a value that is not JSON.
+func (w *modelCluster) randomSession() []byte {
 	if w.rng.IntN(10) == 0 {
 		return fmt.Appendf(nil, "no JSON %d", w.rng.Uint32())
 	}
@@ -42,15 +42,15 @@ func (w *world) anySession() []byte {
 	return out
 }
 
-// asked is a question, and what it means.
-type asked struct {
-	where []string
-	holds func(s *session) bool
+// testQuery pairs query conditions with the equivalent predicate.
+type testQuery struct {
+	where   []string
+	matches func(s *session) bool
 }
 
-func (w *world) anyQuestion() asked {
+func (w *modelCluster) randomQuery() testQuery {
 	user, age, tag := fmt.Sprint("u", w.rng.IntN(5)), w.rng.IntN(100), w.rng.IntN(4)
-	return []asked{
+	return []testQuery{
 		{[]string{"user=" + user}, func(s *session) bool { return s.User == user }},
 		{[]string{fmt.Sprint("age>=", age)}, func(s *session) bool { return s.Age >= age }},
 		{[]string{fmt.Sprint("age>", age), fmt.Sprint("age<", age+20)}, func(s *session) bool { return s.Age > age && s.Age < age+20 }},
@@ -58,8 +58,8 @@ func (w *world) anyQuestion() asked {
 	}[w.rng.IntN(4)]
 }
 
-// index adds indexes of all fields, which Step has to build.
-func (w *world) index(fields ...string) {
+// addIndexes adds and builds an index for each field.
+func (w *modelCluster) addIndexes(fields ...string) {
 	w.t.Helper()
 	top := *w.Topology.Load()
 	var err error
@@ -75,11 +75,11 @@ func (w *world) index(fields ...string) {
 		}
 		w.SetTopology(w.t, top)
 	}
-	w.build()
+	w.buildIndexes()
 }
 
-// build has all nodes do all that they have to do for the indexes.
-func (w *world) build() {
+// buildIndexes runs index maintenance on every node until it is done.
+func (w *modelCluster) buildIndexes() {
 	w.t.Helper()
 	for _, n := range w.Nodes {
 		for done := false; !done; {
@@ -91,34 +91,33 @@ func (w *world) build() {
 	}
 }
 
-// matching leaves of what was there only what a question is about.
-func (w *world) matching(q *asked) {
-	for _, was := range w.seen {
-		for i := range was {
+// filterHistory marks the values in the history that do not match q as absent.
+func (w *modelCluster) filterHistory(q *testQuery) {
+	for _, versions := range w.history {
+		for i := range versions {
 			var s session
-			if json.Unmarshal([]byte(was[i].value), &s) != nil || !q.holds(&s) {
-				was[i] = held{}
+			if json.Unmarshal([]byte(versions[i].value), &s) != nil || !q.matches(&s) {
+				versions[i] = modelValue{}
 			}
 		}
 	}
 }
 
-// Whatever is written, deleted and expires, also while it is asked, whichever replica misses some
-// of it, while buckets move, and whenever indexes are tidied: a question finds what a plain scan
-// would have found.
-func TestQuestionsFindWhatTheModelHolds(t *testing.T) {
+// A query returns the same keys as a full scan, despite concurrent writes, deletes, expiration,
+// stale replicas, bucket migration and index garbage collection.
+func TestQueryMatchesModel(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 5)), now: map[string]held{}}
-				w.value = w.anySession
-				some := func(n int) {
+				w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 5)), model: map[string]modelValue{}}
+				w.value = w.randomSession
+				writeRandomly := func(n int) {
 					for range n {
 						if seed%2 == 0 && w.rng.IntN(20) == 0 {
-							w.deafen()
+							w.dropWritesOnRandomReplica()
 						}
 						w.Now.Add(int64(w.rng.IntN(3)))
-						w.change()
+						w.writeRandomKey()
 						if w.rng.IntN(100) == 0 {
 							if err := w.Nodes[w.rng.IntN(3)].Indexes.CollectGarbage(t.Context()); err != nil {
 								t.Fatal(err)
@@ -126,48 +125,48 @@ func TestQuestionsFindWhatTheModelHolds(t *testing.T) {
 						}
 					}
 				}
-				some(300) // these are there before the indexes
+				writeRandomly(300) // These keys exist before the indexes
 				if seed%2 == 1 {
-					w.alwaysWritable("d:")
+					w.addEventualNamespace("d:")
 				}
-				w.index("user", "age", "tags")
-				some(300)
+				w.addIndexes("user", "age", "tags")
+				writeRandomly(300)
 				for round := range 10 {
-					asked := w.anyQuestion()
-					q := unkai.List{Values: true, Limit: 1 + w.rng.IntN(30), Where: asked.where}
+					query := w.randomQuery()
+					q := unkai.List{Values: true, Limit: 1 + w.rng.IntN(30), Where: query.where}
 					prefix := [...]string{"", "a:", "b:1"}[w.rng.IntN(3)]
 					if prefix != "" {
 						q.Prefixes = [][]byte{[]byte(prefix)}
 					}
-					w.begin()
-					found := w.list(q, func() {
-						some(w.rng.IntN(20))
+					w.startHistory()
+					found := w.listAll(q, func() {
+						writeRandomly(w.rng.IntN(20))
 						if round == 5 && len(w.Nodes) == 3 {
 							for _, n := range w.Nodes {
 								n.DropsReplicaCalls.Store(false)
 							}
 							w.StartAttach(t)
-							w.build()
+							w.buildIndexes()
 						} else if round >= 5 && w.rng.IntN(4) == 0 {
 							w.RunMigrators(t, time.Duration(w.rng.IntN(300))*time.Millisecond)
-							w.advance()
+							w.advanceMigrations()
 						}
 					})
-					w.matching(&asked)
-					w.judge(found, prefix)
+					w.filterHistory(&query)
+					w.checkListing(found, prefix)
 				}
 			})
 		})
 	}
 }
 
-// counting counts the entries of indexes that are read.
-type counting struct {
+// countingEngine counts the index entries that are read.
+type countingEngine struct {
 	store.Engine
 	entries atomic.Int64
 }
 
-func (c *counting) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+func (c *countingEngine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		for x, err := range c.Engine.ScanCandidates(from, last) {
 			if c.entries.Add(1); !yield(x, err) {
@@ -177,15 +176,15 @@ func (c *counting) ScanCandidates(from store.Candidate, last store.Term) iter.Se
 	}
 }
 
-// All keys are found, each once, and in small pages too the index is not read for each.
-func TestBroadQuestionsReadLittleAgain(t *testing.T) {
+// A broad query returns each key once, and does not reread the index for each small page.
+func TestBroadQueryDoesNotRereadIndex(t *testing.T) {
 	const keys = 5000
-	var engine *counting
-	w := &world{t: t, Cluster: nodetest.New(t, 1, 16, func(e store.Engine) store.Engine {
-		engine = &counting{Engine: e}
+	var engine *countingEngine
+	w := &modelCluster{t: t, Cluster: nodetest.New(t, 1, 16, func(e store.Engine) store.Engine {
+		engine = &countingEngine{Engine: e}
 		return engine
 	})}
-	w.index("age")
+	w.addIndexes("age")
 	for i := range keys {
 		w.Accept(t, w.Nodes[0], fmt.Sprint("k", i), fmt.Sprintf(`{"age":%d}`, i%100), 1<<20)
 	}
@@ -199,7 +198,7 @@ func TestBroadQuestionsReadLittleAgain(t *testing.T) {
 			}
 			for i := range p.Keys {
 				if found[string(p.Keys[i].Key)] {
-					t.Fatalf("%s: %s comes twice", where, p.Keys[i].Key)
+					t.Fatalf("%s: %s was returned twice", where, p.Keys[i].Key)
 				}
 				found[string(p.Keys[i].Key)] = true
 			}
@@ -208,15 +207,15 @@ func TestBroadQuestionsReadLittleAgain(t *testing.T) {
 			}
 		}
 		if n := engine.entries.Load(); len(found) != want || n > keys {
-			t.Errorf("%s: %d keys are found, want %d, and %d entries were read", where, len(found), want, n)
+			t.Errorf("%s: got %d keys, want %d; read %d index entries", where, len(found), want, n)
 		}
 	}
 }
 
-// Where a page ends does not tell whether others, whose keys may not be read, have such values.
-func TestPagesDoNotTellOfOthers(t *testing.T) {
-	w := &world{Cluster: nodetest.New(t, 1, 16), t: t}
-	w.index("user")
+// A page's cursor must not reveal whether keys that the client may not read also match.
+func TestCursorDoesNotRevealOtherKeys(t *testing.T) {
+	w := &modelCluster{Cluster: nodetest.New(t, 1, 16), t: t}
+	w.addIndexes("user")
 	for _, key := range []string{"mine:1", "mine:2"} {
 		w.Accept(t, w.Nodes[0], key, `{"user":"joe"}`, 1<<20)
 	}
@@ -232,21 +231,21 @@ func TestPagesDoNotTellOfOthers(t *testing.T) {
 			q.First = p.Next
 		}
 	}
-	alone := pages()
+	want := pages()
 	for i := range 5000 {
 		w.Accept(t, w.Nodes[0], fmt.Sprint("other:", i), `{"user":"joe"}`, 1<<20)
 	}
-	if got := pages(); !slices.Equal(got, alone) {
-		t.Errorf("the pages end at %x, and alone at %x", got, alone)
+	if got := pages(); !slices.Equal(got, want) {
+		t.Errorf("got cursors %x, want %x as without the other keys", got, want)
 	}
 }
 
-// What was acknowledged stands while a later change is in doubt. A replica that has accepted that one
-// still names the key by what it held before: another one that holds it may be asked only when it
-// is read.
-func TestAQuestionInDoubt(t *testing.T) {
-	w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
-	w.index("user")
+// An acknowledged value remains valid while a later write is in doubt. A replica that accepted the
+// later write must still return the key for the old value, because the query may not reach another
+// replica that has it.
+func TestQueryFindsOldValueWhileWriteIsInDoubt(t *testing.T) {
+	w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
+	w.addIndexes("user")
 	for _, n := range w.Nodes[:2] {
 		w.Accept(t, n, "k", `{"user":"joe"}`, 1<<20)
 	}
@@ -261,21 +260,21 @@ func TestAQuestionInDoubt(t *testing.T) {
 	w.Nodes[2].Lister.RunBatch = func(b *unkai.Batch) { w.Nodes[2].Coordinator.Do(b) }
 	p, err := w.Nodes[2].Lister.ListPage(t.Context(), &unkai.List{Where: []string{"user=joe"}})
 	if err != nil || len(p.Keys) != 1 {
-		t.Errorf("%d keys are found, %v", len(p.Keys), err)
+		t.Errorf("got %d keys, want 1; error: %v", len(p.Keys), err)
 	}
 }
 
-// Who asks for what has no index is told so at once, and who asks too early that it is being built.
-func TestQuestionsWithoutAnIndex(t *testing.T) {
+// A query fails with a helpful error if its index is missing or still being built.
+func TestQueryWithoutUsableIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
-		w.index()
-		ask := func(prefix string, where ...string) error {
+		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(1, 1))}
+		w.addIndexes()
+		runQuery := func(prefix string, where ...string) error {
 			_, err := w.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}, Where: where})
 			return err
 		}
 		for _, c := range [][2]string{{"user=joe", "unkai index add s: user"}, {"a b=c", "invalid field name"}, {"user", "invalid condition"}} {
-			if err := ask("s:", c[0]); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), c[1]) {
+			if err := runQuery("s:", c[0]); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), c[1]) {
 				t.Errorf("%s: %v", c[0], err)
 			}
 		}
@@ -284,14 +283,14 @@ func TestQuestionsWithoutAnIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.SetTopology(t, top)
-		if err := ask("s:", "user=joe"); err == nil || !strings.Contains(err.Error(), "still being built") || strings.Contains(err.Error(), "\n") {
+		if err := runQuery("s:", "user=joe"); err == nil || !strings.Contains(err.Error(), "still being built") || strings.Contains(err.Error(), "\n") {
 			t.Errorf("while it is being built: %v", err)
 		}
-		w.build()
-		if err := ask("s:1", "user=joe"); err != nil {
+		w.buildIndexes()
+		if err := runQuery("s:1", "user=joe"); err != nil {
 			t.Error(err)
 		}
-		if err := ask("", "user=joe"); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), `start with "s:"`) {
+		if err := runQuery("", "user=joe"); !errors.Is(err, unkai.ErrQuestion) || !strings.Contains(err.Error(), `start with "s:"`) {
 			t.Errorf("with another prefix: %v", err)
 		}
 	})

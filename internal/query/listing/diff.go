@@ -1,0 +1,168 @@
+package listing
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+// extraDepth is how many levels deeper a backup's digests go than the replicas' Merkle trees. A
+// slice then holds one or two keys, so a change causes few neighboring keys to be listed again.
+const extraDepth = 2
+
+// BucketDiff describes how a bucket has changed since earlier digests were taken.
+type BucketDiff struct {
+	Digests
+	ChangedRanges []store.HashRange // As returned by Digests.ChangedSince
+	// Keys holds all keys in ChangedRanges if HasKeys is set. Otherwise the caller must list the
+	// ranges.
+	Keys    []unkai.Listed
+	HasKeys bool
+	// ChangedKeys yields the changed keys outside ChangedRanges. It is nil if no journal was used.
+	ChangedKeys *ChangedKeys
+}
+
+// DiffBucket compares a bucket with the digests prev, and returns new digests that are finer than
+// the replicas' Merkle trees. It recomputes the changed slices from one replica's records and
+// copies the rest from prev. If all replicas agree and the records fit in byteLimit, it also
+// returns them as Keys. If a replica's change journal for backup c explains the whole difference,
+// no other records are read.
+//
+// DiffBucket may take long, and calls keepAlive repeatedly while it runs.
+func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, c BackupID, byteLimit int, keepAlive func() error) (BucketDiff, error) {
+	if l.Topology().FeatureLevel() < journalLevel {
+		c = BackupID{}
+	}
+	coarse, p, err := l.fetchDigests(ctx, b, merkle.MaxDepth-extraDepth, c)
+	if err != nil || len(coarse.Values) == 0 {
+		return BucketDiff{Digests: coarse, ChangedRanges: coarse.ChangedSince(prev)}, err
+	}
+	r := digestScan{bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}}, digests: Digests{Hashes: coarse.Hashes, FenceEpoch: coarse.FenceEpoch, Values: make([]uint64, len(coarse.Values)<<extraDepth)}, bytesLeft: byteLimit}
+	ranges := []store.HashRange{coarse.Hashes}
+	var journal *ChangedKeys
+	expected := *prev
+	if len(prev.Values) == len(r.digests.Values) {
+		// Apply the change journal, if there is one, so that only the differences it does not
+		// explain are rescanned.
+		if p.journals != 0 && prev.FenceEpoch == coarse.FenceEpoch {
+			if journal, err = p.openChangedKeys(ctx, c, byteLimit); err == nil {
+				expected.Values = slices.Clone(prev.Values)
+				journal.applyDeltas(&expected)
+			}
+		}
+		ranges = coarse.ChangedSince(&expected)
+		copy(r.digests.Values, expected.Values)
+		for _, c := range ranges {
+			i, end := r.digests.sliceIndex(c.First), r.digests.sliceIndex(c.Last)+1
+			copy(expected.Values[i:end], prev.Values[i:end])
+			clear(r.digests.Values[i:end])
+		}
+	}
+	verified := true
+	for chunk := range slices.Chunk(ranges, unkai.MaxOnly) {
+		if err := keepAlive(); err != nil {
+			return BucketDiff{}, err
+		}
+		if r.scanRanges(ctx, chunk, keepAlive) != nil {
+			break // The slices that were not read fail the check below
+		}
+	}
+	// The scanned replica may be stale, or may have changed since it returned its digests. Keep the
+	// fine digests only where they add up to those that all replicas returned. Randomize the
+	// others, so that the next run lists those slices again.
+	for i, digest := range foldDigests(r.digests.Values, len(coarse.Values)) {
+		for k := i << extraDepth; digest != coarse.Values[i] && k < (i+1)<<extraDepth; k++ {
+			r.digests.Values[k], verified = rand.Uint64(), false
+		}
+	}
+	out := BucketDiff{Digests: r.digests, ChangedRanges: r.digests.ChangedSince(&expected)}
+	if journal != nil {
+		journal.skipRanges, out.ChangedKeys = out.ChangedRanges, journal
+	}
+	if verified && !r.incomplete && len(r.found.uncertain) <= maxDiffer && r.finalizeKeys(&r.found) == nil {
+		out.Keys, out.HasKeys = r.found.keys, true
+	}
+	return out, nil
+}
+
+// digestScan recomputes the digests of a bucket's slices, and collects their keys.
+type digestScan struct {
+	bucketListing // The call that fetched the coarse digests
+	digests       Digests
+	bytesLeft     int // Remaining budget for the collected keys and values
+	incomplete    bool
+	found         mergeResult
+}
+
+// scanRanges reads the records in ranges from one replica and adds them to the digests.
+func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, keepAlive func() error) error {
+	var replicas []*recordCursor // One per replica that returned digests; all are given the source's record
+	for i := range r.route.CurrentReplicas() {
+		if r.responded.Has(i) {
+			replicas = append(replicas, &recordCursor{member: i})
+		}
+	}
+	last := ranges[len(ranges)-1].Last
+	for first := ranges[0].First; ; {
+		q, flags := listRequest{hashes: store.HashRange{First: first, Last: last}, only: clipRanges(ranges, first, last), limit: maxLimit, bytes: maxBytes}, byte(0)
+		if r.bytesLeft > 0 {
+			q.bytes, flags = min(r.bytesLeft, maxBytes), wantValues|countValues
+		}
+		r.incomplete = r.incomplete || flags == 0
+		p := r.Lister.newQuorumCall(bucketrpc.MsgListKeys, r.bucket, nil, func(bool) []byte { return q.appendTo(nil, flags) })
+		source := p.pickReplica(p.nextTargets(false))
+		if source < 0 {
+			return errUnreachable
+		}
+		reply, err := p.callReplica(ctx, p.route.Members[source], false)
+		if err != nil {
+			return err
+		}
+		r.bytesLeft -= len(reply)
+		cursor, err := newRecordCursor(source, reply)
+		for ; err == nil && !cursor.ended; err = cursor.next() {
+			r.digests.Values[r.digests.sliceIndex(cursor.current.hash)] += merkle.RecordDigest(cursor.current.hash, cursor.current.version)
+			if !r.incomplete {
+				r.collectRecord(&cursor.current, replicas)
+			}
+		}
+		if err != nil || cursor.covered >= last {
+			return err
+		}
+		if err := keepAlive(); err != nil {
+			return err
+		}
+		first = cursor.covered + 1
+	}
+}
+
+// collectRecord adds a record that all replicas hold to r.found, unless the key is certainly
+// absent.
+func (r *digestScan) collectRecord(rec *record, all []*recordCursor) {
+	for _, cursor := range all {
+		cursor.current = *rec
+	}
+	listed := unkai.Listed{Key: rec.key, Hash: rec.hash}
+	exists, certain := r.resolveKey(all, &listed)
+	if !certain {
+		r.found.uncertain = append(r.found.uncertain, len(r.found.keys))
+	}
+	if exists || !certain {
+		r.found.keys = append(r.found.keys, listed)
+	}
+}
+
+// clipRanges returns the parts of ranges that lie between first and last.
+func clipRanges(ranges []store.HashRange, first, last uint64) (out []store.HashRange) {
+	for _, r := range ranges {
+		if r = (store.HashRange{First: max(r.First, first), Last: min(r.Last, last)}); r.First <= r.Last {
+			out = append(out, r)
+		}
+	}
+	return out
+}

@@ -1,0 +1,145 @@
+package listing
+
+import (
+	"context"
+	"fmt"
+	"math/bits"
+	"math/rand/v2"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/wire"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+// Digests summarize a bucket at one time, with one digest per slice of its hash range. If a slice's
+// digest is unchanged, no key in it has changed. Expiration does not count as a change.
+type Digests struct {
+	Hashes store.HashRange // The bucket's hash range
+	// FenceEpoch is the epoch of the last flush or consistency mode change. Digests with different
+	// fence epochs are not comparable.
+	FenceEpoch unkai.Epoch
+	// Values are the digests of equal slices, in hash order. Their number is a power of two. A
+	// digest is random where the replicas differ. Values is empty if a replica has not built its
+	// Merkle tree yet.
+	Values []uint64
+}
+
+// FetchDigests returns a bucket's digests for at most 2^level slices, or fewer if it has few keys.
+// Call it before listing the keys, so that ChangedSince finds the changes made during the listing.
+func (l *Lister) FetchDigests(ctx context.Context, b unkai.Bucket, level int) (Digests, error) {
+	out, _, err := l.fetchDigests(ctx, b, level, BackupID{})
+	return out, err
+}
+
+// fetchDigests also returns the call, which records the replicas that responded. Those replicas
+// start a change journal for backup c.
+func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c BackupID) (out Digests, p *quorumCall, err error) {
+	level = min(max(level, 0), merkle.MaxDepth)
+	err = withRetries(ctx, func(ctx context.Context) error {
+		p = l.newQuorumCall(bucketrpc.MsgKeyDigests, b, nil, func(bool) []byte { return appendBackupID([]byte{byte(level)}, c) })
+		if err := p.collectResponses(ctx, false); err != nil {
+			return err
+		}
+		out, err = p.mergeDigests()
+		return err
+	})
+	return out, p, err
+}
+
+func (p *quorumCall) mergeDigests() (Digests, error) {
+	space := p.top.Space()
+	out := Digests{FenceEpoch: max(p.top.FlushEpoch, p.top.ModeEpoch), Hashes: store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}}
+	for i, reply := range p.replies[:len(p.route.CurrentReplicas())] {
+		if !p.responded.Has(i) {
+			continue
+		}
+		in := wire.NewReader(reply)
+		digests := make([]uint64, in.ListLen(8, 1<<merkle.MaxDepth))
+		for i := range digests {
+			digests[i] = in.U64()
+		}
+		if in.Len() > 0 && in.U8() != 0 {
+			p.journals = p.journals.With(i)
+		}
+		if err := in.Finish(); err != nil || bits.OnesCount(uint(len(digests))) > 1 {
+			return out, fmt.Errorf("digests of bucket %d: %w", p.bucket, wire.ErrMalformed)
+		}
+		if len(digests) == 0 {
+			out.Values = nil
+			return out, nil
+		}
+		if out.Values == nil {
+			out.Values = digests
+			continue
+		}
+		n := min(len(digests), len(out.Values))
+		out.Values, digests = foldDigests(out.Values, n), foldDigests(digests, n)
+		for i := range digests {
+			if digests[i] != out.Values[i] {
+				out.Values[i] = rand.Uint64()
+			}
+		}
+	}
+	return out, nil
+}
+
+// foldDigests adds up adjacent digests to get n slices. The sum of a random digest and others is
+// random too.
+func foldDigests(digests []uint64, n int) []uint64 {
+	if len(digests) == n {
+		return digests
+	}
+	out := make([]uint64, n)
+	for i, s := range digests {
+		out[i*n/len(digests)] += s
+	}
+	return out
+}
+
+// ChangedSince returns the hash ranges in which keys may have changed since the earlier digests
+// were taken.
+func (d *Digests) ChangedSince(since *Digests) (out []store.HashRange) {
+	n := min(len(d.Values), len(since.Values))
+	if n == 0 || d.FenceEpoch != since.FenceEpoch || d.Hashes != since.Hashes {
+		return []store.HashRange{d.Hashes}
+	}
+	current, previous := foldDigests(d.Values, n), foldDigests(since.Values, n)
+	width := d.sliceWidth(n)
+	for i := range current {
+		if current[i] == previous[i] {
+			continue
+		}
+		r := store.HashRange{First: d.Hashes.First + uint64(i)*width, Last: d.Hashes.First + uint64(i+1)*width - 1}
+		if len(out) > 0 && out[len(out)-1].Last+1 == r.First {
+			out[len(out)-1].Last = r.Last
+		} else {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// sliceWidth returns the number of hashes in each of n slices.
+func (d *Digests) sliceWidth(n int) uint64 { return (d.Hashes.Last-d.Hashes.First)/uint64(n) + 1 }
+
+func (d *Digests) sliceIndex(hash uint64) int {
+	return int((hash - d.Hashes.First) / d.sliceWidth(len(d.Values)))
+}
+
+func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
+	level, c := int(in.U8()), readBackupID(in)
+	if err := in.Finish(); err != nil || level > merkle.MaxDepth {
+		return nil, wire.ErrMalformed
+	}
+	digests, hasJournal := l.Replica.StartBackup(b, level, c) // No digests while the Merkle tree is being rebuilt
+	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(digests)))
+	for _, s := range digests {
+		out = wire.AppendU64(out, s)
+	}
+	if hasJournal {
+		out = append(out, 1)
+	}
+	return out, l.Replica.Sync()
+}

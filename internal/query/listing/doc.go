@@ -1,0 +1,32 @@
+// Package listing lists and queries the keys of the whole cluster, also while keys are written and
+// buckets migrate. It also computes the digests for incremental backups. The design is described in
+// docs/decisions/listing-and-indexes.md.
+//
+// # Listing
+//
+// A listing walks the hash space in order. Its cursor is a hash, so nodes keep no state between
+// pages. Keys with the same hash always go on the same page. For each bucket, the Lister:
+//
+//  1. requests the records from max(R, W) replicas, or from all reachable members if the bucket is
+//     migrating or may hold always-writable keys (quorumCall);
+//  2. merges the responses key by key (bucketListing);
+//  3. reads a key as a client would if it is not known to be chosen, is corrupt, or appears expired.
+//
+// # Queries
+//
+// A query sends one request to each reachable node, which returns candidates from its local indexes.
+// Each bucket needs as many responses as for a listing (queryQuorum). The Lister then reads each
+// candidate and tests the conditions on its value. A query that is too broad scans all keys instead.
+//
+// # Invariants
+//
+//   - A replica returns a bucket's records only if it is a member in the requested epoch, both before
+//     and after the scan.
+//   - A replica returns records and digests only after they are durable.
+//
+// # Concurrency
+//
+// The package has no background goroutines. A call starts one per bucket, replica or node, and waits
+// for them. Atomic counters limit the concurrent pages and scans. The only lock guards
+// broadQueryCache, and no other lock is taken while it is held.
+package listing

@@ -1,0 +1,188 @@
+package listing
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/terms"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/store"
+)
+
+const (
+	// maxScans limits concurrent scans. Further requests are rejected, and their senders retry.
+	maxScans = 48
+	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be
+	// far apart.
+	maxScanned = 8 << 20
+	// maxYield limits how long a response waits for the throttle; later callers make up the rest. A
+	// small scan waits at most its duration at minScanRate (bytes per second), plus minYield for
+	// the callers queued before it.
+	maxYield    = time.Second
+	minYield    = 250 * time.Millisecond
+	minScanRate = 1 << 20
+)
+
+var (
+	errTooManyScans = errors.New("this node is serving too many key scans; try again")
+	errClosed       = errors.New("this node is stopping")
+)
+
+// Close rejects new requests and waits until no handler reads the store. A client may still be
+// listing keys through this node.
+func (l *Lister) Close() {
+	l.closed.Store(true)
+	for l.activeRequests.Load() > 0 {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// Handle serves a request from another node. It blocks on disk reads and on the throttle that
+// protects client latency.
+func (l *Lister) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
+	defer l.activeRequests.Add(-1)
+	l.activeRequests.Add(1)
+	if l.closed.Load() {
+		return nil, errClosed
+	}
+	if k == bucketrpc.MsgQuery {
+		return l.handleQuery(in)
+	}
+	b, e := bucketrpc.ReadBucketRef(in)
+	if in.Failed() || int(b) >= l.Topology().Buckets {
+		return nil, wire.ErrMalformed
+	}
+	handler := l.handleListKeys
+	switch k {
+	case bucketrpc.MsgListKeys:
+	case bucketrpc.MsgKeyDigests:
+		handler = l.handleKeyDigests
+	case bucketrpc.MsgChanges:
+		handler = l.handleChanges
+	default:
+		return nil, wire.ErrMalformed
+	}
+	if !l.isMember(b, e) {
+		return []byte{byte(bucketrpc.StatusFenced)}, nil
+	}
+	out, err := handler(b, in)
+	if err == nil && !l.isMember(b, e) { // The bucket may have been dropped during the scan
+		return []byte{byte(bucketrpc.StatusFenced)}, nil
+	}
+	return out, err
+}
+
+func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
+	q, flags, err := readListRequest(in)
+	if err != nil {
+		return nil, err
+	}
+	ranges := q.only
+	if len(ranges) == 0 {
+		ranges = []store.HashRange{q.hashes}
+	}
+	s := listScan{listRequest: q, flags: flags}
+	err = l.runScan(&s, func() error { return l.Replica.ScanRanges(b, ranges, s.addRecord) })
+	if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
+		return []byte{byte(bucketrpc.StatusUnknown)}, nil
+	}
+	return s.appendResponse([]byte{byte(bucketrpc.StatusOK)}), err
+}
+
+// runScan calls read to fill s, then waits for the throttle and for the records to be durable.
+func (l *Lister) runScan(s *listScan, read func() error) error {
+	defer l.activeScans.Add(-1)
+	if l.activeScans.Add(1) > maxScans {
+		return errTooManyScans
+	}
+	s.top, s.covered = l.Topology(), s.hashes.Last
+	err := read()
+	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/minScanRate))
+	defer cancel()
+	_ = l.WaitForThrottle(ctx, s.read) // After a timeout, later callers wait longer instead
+	if err == nil {
+		err = l.Replica.Sync() // Never report a record that a power loss could undo
+	}
+	return err
+}
+
+// isMember reports whether this node is a member of the bucket's route in epoch e.
+func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
+	route := l.Topology().Route(b)
+	return route.Epoch == e && slices.Contains(route.Members, l.Self)
+}
+
+// listScan builds the response to a listRequest.
+type listScan struct {
+	listRequest
+	top     *topology.Topology
+	flags   byte
+	out     []byte // Encoded records
+	n       int
+	size    int // Bytes counted against the request's limit
+	read    int // Bytes read from the store
+	covered uint64
+	last    uint64 // Hash of the previous record
+}
+
+// addRecord adds a record to the response. If the response is full, it stops the scan at the next
+// new hash.
+func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
+	if e.Hash != s.last && (s.n >= s.limit || s.size >= s.bytes || s.read >= maxScanned) && s.read > 0 {
+		s.covered = e.Hash - 1
+		return false
+	}
+	s.last = e.Hash
+	s.read += len(e.Key) + e.Record.Len() + store.MaxRecordOverhead
+	if !hasAnyPrefix(e.Key, s.prefixes) {
+		return true
+	}
+	r := record{hash: e.Hash, version: replica.RecordVersion(&e.Record), epoch: e.Record.Epoch, key: e.Key}
+	switch {
+	case corrupt:
+		r.flags = flagCorrupt
+	case len(e.Record.CausalMeta) > 0:
+		r.flags = flagEventual
+		state, err := replica.DecodeCausal(&e.Record)
+		if err != nil {
+			r.flags |= flagCorrupt
+			break
+		}
+		for _, it := range state.Siblings(nil, s.top.FlushEpoch) {
+			r.items = append(r.items, item{Item: it, size: len(it.Value)})
+		}
+	case e.Record.Tombstone:
+		r.flags = flagTombstone
+	default:
+		r.items = []item{{Item: e.Record.Item, size: len(e.Record.Item.Value)}}
+	}
+	for i := range r.items {
+		if it := &r.items[i]; s.flags&wantValues == 0 { // With values, size is the length of the raw value that follows
+			_, value := terms.SplitRawValue(it.Value)
+			it.size = len(value)
+		}
+	}
+	s.out = appendRecord(s.out, &r, s.flags&wantValues != 0)
+	s.n++
+	s.size += len(e.Key) + keyOverhead
+	if s.flags&countValues != 0 {
+		s.size += e.Record.Len()
+	}
+	return true
+}
+
+func (s *listScan) appendResponse(out []byte) []byte {
+	out = wire.AppendU64(out, s.covered)
+	return append(wire.AppendU32(out, uint32(s.n)), s.out...)
+}
+
+func hasAnyPrefix(key []byte, prefixes [][]byte) bool {
+	return len(prefixes) == 0 || slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) })
+}

@@ -1,0 +1,198 @@
+package listing
+
+import (
+	"encoding/binary"
+
+	"unkai"
+	"unkai/internal/core/terms"
+	"unkai/internal/core/wire"
+	"unkai/internal/store"
+)
+
+// A MsgListKeys request, after the kind, the bucket and its epoch (sizes in bytes):
+//
+//	8 first hash   8 last hash   1 flags   4 max records   4 max bytes
+//	list of prefixes, each encoded as a key
+//	list of ranges (8 first hash, 8 last hash); empty means all
+//
+// The response, after the status:
+//
+//	8 last hash covered   list of records, ordered by hash and key
+//
+//	record: 8 hash   8 version   4 epoch   1 flags   key   with flagItems: varint count, items
+//	item:   4 client flags   8 expiry   8 CAS unique   1 flags   varint length   value, if requested
+const (
+	wantValues  = 1 << iota // Include the values in the response
+	countValues             // Count the values against the byte limit, even if they are omitted
+)
+
+const (
+	flagTombstone = 1 << iota
+	flagEventual  // The key is always-writable
+	flagCorrupt   // The record's content is unknown
+	flagItems
+)
+
+const (
+	itemStale = 1 << iota
+	itemWon
+	itemHasValue
+)
+
+const (
+	maxPrefixes = 1024
+	// keyOverhead is the approximate size of a listed key, excluding the key and value bytes.
+	keyOverhead = 64
+	// maxTermsLen is an upper bound on the encoded terms in front of a raw value.
+	maxTermsLen = 2 * terms.MaxExplicitLen
+)
+
+// listRequest is a request to one replica for the records of a bucket.
+type listRequest struct {
+	hashes       store.HashRange
+	only         []store.HashRange // Restricts the scan to these ranges, unless empty
+	prefixes     [][]byte
+	limit, bytes int
+}
+
+func (q *listRequest) appendTo(b []byte, flags byte) []byte {
+	b = append(wire.AppendU64(wire.AppendU64(b, q.hashes.First), q.hashes.Last), flags)
+	b = wire.AppendU32(wire.AppendU32(b, uint32(q.limit)), uint32(q.bytes))
+	b = wire.AppendU32(b, uint32(len(q.prefixes)))
+	for _, p := range q.prefixes {
+		b = wire.AppendKey(b, p)
+	}
+	b = wire.AppendU32(b, uint32(len(q.only)))
+	for _, r := range q.only {
+		b = wire.AppendU64(wire.AppendU64(b, r.First), r.Last)
+	}
+	return b
+}
+
+func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
+	q.hashes = store.HashRange{First: in.U64(), Last: in.U64()}
+	flags = in.U8()
+	q.limit, q.bytes = int(in.U32()), int(in.U32())
+	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
+	for i := range q.prefixes {
+		q.prefixes[i] = in.Key()
+	}
+	q.only = make([]store.HashRange, in.ListLen(16, unkai.MaxOnly))
+	for i := range q.only {
+		q.only[i] = store.HashRange{First: in.U64(), Last: in.U64()}
+	}
+	return q, flags, in.Finish()
+}
+
+// record is one replica's state of a key.
+type record struct {
+	hash    uint64
+	version unkai.Ballot
+	epoch   unkai.Epoch
+	flags   byte
+	key     []byte
+	items   []item
+}
+
+type item struct {
+	unkai.Item
+	size     int
+	hasValue bool
+}
+
+func appendRecord(b []byte, r *record, values bool) []byte {
+	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, r.hash), uint64(r.version)), uint32(r.epoch))
+	flags := r.flags &^ flagItems
+	if len(r.items) > 0 {
+		flags |= flagItems
+	}
+	b = wire.AppendKey(append(b, flags), r.key)
+	if len(r.items) == 0 {
+		return b
+	}
+	b = binary.AppendUvarint(b, uint64(len(r.items)))
+	for i := range r.items {
+		it := &r.items[i]
+		flags := byte(0)
+		if it.Stale {
+			flags |= itemStale
+		}
+		if it.Won {
+			flags |= itemWon
+		}
+		if values {
+			flags |= itemHasValue
+		}
+		b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, it.Flags), uint64(it.Expiry)), it.CAS)
+		b = binary.AppendUvarint(append(b, flags), uint64(it.size))
+		if values {
+			b = append(b, it.Value...)
+		}
+	}
+	return b
+}
+
+// Limits for decoding: the maximum number of siblings, and the minimum encoded sizes.
+const (
+	maxItems     = 4096
+	minItemLen   = 4 + 8 + 8 + 1 + 1
+	minRecordLen = 8 + 8 + 4 + 1 + 1
+)
+
+// decode reads the next record. The key and values alias the message, and r.items is reused.
+func (r *record) decode(in *wire.Reader) {
+	r.hash, r.version, r.epoch, r.flags = in.U64(), unkai.Ballot(in.U64()), unkai.Epoch(in.U32()), in.U8()
+	r.key, r.items = in.Key(), r.items[:0]
+	if r.flags&flagItems == 0 {
+		return
+	}
+	n := in.Uvarint()
+	if n == 0 || n > maxItems || n > uint64(in.Len()/minItemLen) {
+		in.Fail()
+		return
+	}
+	for range n {
+		var it item
+		it.Flags, it.Expiry, it.CAS = in.U32(), int64(in.U64()), in.U64()
+		flags, size := in.U8(), in.Uvarint()
+		it.Stale, it.Won, it.hasValue = flags&itemStale != 0, flags&itemWon != 0, flags&itemHasValue != 0
+		if size > unkai.MaxValueLen+maxTermsLen {
+			in.Fail()
+			return
+		}
+		if it.size = int(size); it.hasValue {
+			it.Value = in.Next(it.size)
+		}
+		r.items = append(r.items, it)
+	}
+}
+
+// recordCursor iterates over the records in one replica's response.
+type recordCursor struct {
+	member  int
+	covered uint64
+	in      *wire.Reader
+	left    int
+	current record // Valid unless ended is set
+	ended   bool
+}
+
+func newRecordCursor(member int, reply []byte) (*recordCursor, error) {
+	in := wire.NewReader(reply)
+	c := &recordCursor{member: member, covered: in.U64(), in: in}
+	c.left = in.ListLen(minRecordLen, in.Len())
+	return c, c.next()
+}
+
+func (c *recordCursor) next() error {
+	if c.left == 0 {
+		c.ended = true
+		return c.in.Finish()
+	}
+	c.left--
+	prevHash := c.current.hash
+	if c.current.decode(c.in); c.in.Failed() || len(c.current.key) == 0 || c.current.hash < prevHash {
+		return wire.ErrMalformed
+	}
+	return nil
+}

@@ -1,0 +1,275 @@
+package listing
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"unkai"
+	"unkai/internal/core/terms"
+	"unkai/internal/core/topology"
+)
+
+const (
+	// maxRead and maxReadBytes limit the number and approximate size of the keys read in one batch.
+	maxRead      = 256
+	maxReadBytes = 1 << 20
+)
+
+// queryPager builds one page of keys whose values match the conditions. Replicas return candidates
+// from their indexes. The pager reads each candidate as a client would, and tests the conditions on
+// the value.
+type queryPager struct {
+	pager
+	where []terms.Condition
+}
+
+func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
+	next, err := f.fillPage(ctx)
+	switch {
+	case err != nil:
+		return unkai.Page{}, err
+	case f.isFull():
+		// Put the cursor right after the last key. The real scan position would reveal how many
+		// other keys match, including keys that the client is not permitted to read.
+		if next = f.out[len(f.out)-1].Hash + 1; next > f.query.Last {
+			next = 0
+		}
+	}
+	return unkai.Page{Keys: f.out, Next: next, Done: next == 0}, nil
+}
+
+// fillPage adds matching keys until the page is full or pageTimeout elapses. It returns the hash at
+// which to continue, or 0 at the end.
+func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
+	cacheKey := fmt.Sprintf("%d %q %q", f.limit, f.query.Where, f.query.Prefixes)
+	for deadline, cursor := time.Now().Add(pageTimeout), f.query.First; ; {
+		if f.broadQueries.isBroad(cacheKey) {
+			return f.fillByFullScan(ctx, cursor, deadline)
+		}
+		var found candidateSet
+		err := withRetries(ctx, func(ctx context.Context) (err error) {
+			found, err = f.fetchCandidates(ctx, cursor)
+			return err
+		})
+		if err != nil {
+			return 0, err
+		}
+		if found.tooMany {
+			f.broadQueries.markBroad(cacheKey)
+			continue
+		}
+		next, err := f.readCandidates(ctx, &found)
+		switch {
+		case err != nil:
+			return 0, err
+		case next == 0 && found.covered >= f.query.Last:
+			return 0, nil
+		case next == 0:
+			next = found.covered + 1
+		}
+		if cursor = next; f.isFull() || time.Now().After(deadline) {
+			return cursor, nil
+		}
+	}
+}
+
+// resolveConditions returns the index and the term ranges for each condition.
+func (f *queryPager) resolveConditions(top *topology.Topology) ([]indexCondition, error) {
+	out := make([]indexCondition, len(f.where))
+	for i := range f.where {
+		c := &f.where[i]
+		x := indexOf(top, c.Field, f.query.Prefixes)
+		if x == nil {
+			return nil, missingIndexError(top, c.Field, f.query.Prefixes)
+		}
+		out[i] = indexCondition{index: x.Number, terms: c.TermRanges()}
+	}
+	return out, nil
+}
+
+// indexOf returns the narrowest index on field that covers all prefixes, or nil.
+func indexOf(top *topology.Topology, field string, prefixes [][]byte) (best *topology.Index) {
+	for i := range top.Indexes {
+		x := &top.Indexes[i]
+		fits := len(x.Prefix) == 0 || len(prefixes) > 0
+		for _, p := range prefixes {
+			fits = fits && bytes.HasPrefix(p, x.Prefix)
+		}
+		if x.Field == field && fits && (best == nil || len(x.Prefix) > len(best.Prefix)) {
+			best = x
+		}
+	}
+	return best
+}
+
+// missingIndexError returns an error that tells the user how to query a field that has no suitable
+// index.
+func missingIndexError(top *topology.Topology, field string, prefixes [][]byte) error {
+	var others []string
+	for i := range top.Indexes {
+		x := &top.Indexes[i] // Mention only indexes within the prefixes, which the client may read
+		within := len(prefixes) == 0 || slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(x.Prefix, p) })
+		if x.Field == field && within {
+			others = append(others, fmt.Sprintf("%q", x.Prefix))
+		}
+	}
+	if len(others) > 0 {
+		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix", unkai.ErrQuestion, field, strings.Join(others, " or "))
+	}
+	if strings.HasSuffix(field, "!") {
+		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >", unkai.ErrQuestion, field)
+	}
+	prefix := ""
+	if len(prefixes) > 0 {
+		prefix = string(prefixes[0])
+	}
+	return fmt.Errorf("%w: field %q has no index; create one with: unkai index add %s %s", unkai.ErrQuestion, field, shellQuote(prefix), shellQuote(field))
+}
+
+// shellQuote quotes a word for a shell, and replaces unprintable characters with '?'.
+func shellQuote(word string) string {
+	plain := func(r rune) bool {
+		return r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("_-.:/", r)
+	}
+	if word != "" && strings.IndexFunc(word, func(r rune) bool { return !plain(r) }) < 0 {
+		return word
+	}
+	shown := strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, word)
+	return "'" + strings.ReplaceAll(shown, "'", `'\''`) + "'"
+}
+
+// readCandidates reads the candidates and adds those that match, until the page is full. It returns
+// the hash at which to continue, or 0 if it has read all of them.
+func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (next uint64, err error) {
+	keys := found.keys
+	for len(keys) > 0 && keys[0].hash <= found.covered {
+		if f.isFull() && f.out[len(f.out)-1].Hash != keys[0].hash {
+			return keys[0].hash, nil
+		}
+		n, size := 0, 0
+		for n < min(len(keys), maxRead, max(f.limit, 1)) && keys[n].hash <= found.covered && (n == 0 || size < maxReadBytes) {
+			size += keys[n].size
+			n++
+		}
+		var results []unkai.Result
+		err := withRetries(ctx, func(context.Context) (err error) {
+			results, err = f.readBatch(keys[:n])
+			return err
+		})
+		if err != nil {
+			return 0, err
+		}
+		for i := range results {
+			if r := &results[i]; r.Status == unkai.OK {
+				f.addIfMatches(&unkai.Listed{Key: keys[i].key, Hash: keys[i].hash, Item: r.Item, Siblings: r.Siblings})
+			}
+		}
+		keys = keys[n:]
+	}
+	return 0, nil
+}
+
+func (f *queryPager) readBatch(keys []candidate) ([]unkai.Result, error) {
+	var b unkai.Batch
+	for i := range keys {
+		op := b.Add()
+		op.Key, op.NoBump, op.Siblings, op.Kept = keys[i].key, true, true, true
+	}
+	for len(b.Results) < len(b.Ops) {
+		f.RunBatch(&b)
+	}
+	for i := range b.Results {
+		if r := &b.Results[i]; r.Status != unkai.OK && r.Status != unkai.Miss {
+			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)
+		}
+	}
+	return b.Results, nil
+}
+
+// addIfMatches adds a key to the page if it matches all conditions. It omits values and siblings
+// that the client did not request.
+func (f *queryPager) addIfMatches(listed *unkai.Listed) {
+	for i := range f.where {
+		c := &f.where[i]
+		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, func(it unkai.Item) bool { return c.Matches(it.Value) }) {
+			return
+		}
+	}
+	_, value := terms.SplitRawValue(listed.Item.Value)
+	listed.Size = len(value)
+	if !f.query.Values {
+		listed.Item.Value = nil
+	}
+	if !f.query.Siblings {
+		listed.Siblings = nil
+	}
+	f.addKey(listed)
+}
+
+// fillByFullScan is like fillPage, but lists and filters all keys. It serves queries that are too
+// broad for an index.
+func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64, deadline time.Time) (next uint64, err error) {
+	for n := 2 * max(f.limit, 1); ; n = min(2*n, maxLimit) {
+		all := f.query
+		all.First, all.Values, all.Siblings = cursor, true, true
+		p := pager{Lister: f.Lister, query: all, space: f.space, limit: min(n, maxLimit), bytes: maxBytes}
+		page, err := p.buildPage(ctx)
+		if err != nil {
+			return 0, err
+		}
+		for i := range page.Keys {
+			listed := &page.Keys[i]
+			if f.isFull() && f.out[len(f.out)-1].Hash != listed.Hash {
+				return listed.Hash, nil
+			}
+			f.addIfMatches(listed)
+		}
+		if cursor = page.Next; page.Done || f.isFull() || time.Now().After(deadline) {
+			return cursor, nil // 0 at the end
+		}
+	}
+}
+
+// broadQueryCache remembers the queries that need a full scan, so that their later pages skip the
+// index.
+type broadQueryCache struct {
+	mu        sync.Mutex
+	expiresAt map[string]time.Time
+}
+
+const (
+	maxBroadQueries = 64
+	// broadQueryTTL runs from a query's last page. Entries expire because fewer keys may match
+	// later.
+	broadQueryTTL = time.Minute
+)
+
+func (b *broadQueryCache) isBroad(cacheKey string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	found := time.Now().Before(b.expiresAt[cacheKey])
+	if found {
+		b.expiresAt[cacheKey] = time.Now().Add(broadQueryTTL)
+	}
+	return found
+}
+
+func (b *broadQueryCache) markBroad(cacheKey string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.expiresAt == nil || len(b.expiresAt) == maxBroadQueries {
+		b.expiresAt = map[string]time.Time{}
+	}
+	b.expiresAt[cacheKey] = time.Now().Add(broadQueryTTL)
+}

@@ -1,0 +1,151 @@
+package listing
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/replication/bucketrpc"
+)
+
+// candidateSet is the union of the candidates that the nodes returned.
+type candidateSet struct {
+	keys    []candidate // Sorted, without duplicates
+	covered uint64      // keys is complete up to this hash
+	tooMany bool        // The query is too broad for the index
+}
+
+var errTopologyMismatch = errors.New("the nodes do not agree on the topology yet")
+
+// fetchCandidates sends one request to each reachable node. It waits until each bucket has as many
+// responses as a listing needs.
+func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candidateSet, error) {
+	top := f.Topology()
+	indexes, err := f.resolveConditions(top)
+	if err != nil {
+		return candidateSet{}, err
+	}
+	q := queryRequest{
+		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: f.query.Prefixes,
+		limit: f.limit + 1, bytes: maxBytes / 4,
+	}
+	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})
+	v := queryQuorum{top: top, responded: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(cursor), last: top.Space().Bucket(f.query.Last)}
+	v.strong, v.eventual = consistencyModes(top, f.query.Prefixes)
+
+	var wg sync.WaitGroup
+	defer wg.Wait() // One of the goroutines reads this node's store
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type reply struct {
+		from unkai.NodeID
+		queryResponse
+		err error
+	}
+	replies, waiting := make(chan reply, len(top.Nodes)), 0
+	for _, n := range top.Nodes {
+		if n.ID != f.Self && !f.Reachable(n.ID) {
+			v.recordFailure(n.ID, errUnreachable)
+			continue
+		}
+		waiting++
+		wg.Go(func() {
+			resp, err := f.queryNode(ctx, n.ID, msg)
+			replies <- reply{n.ID, resp, err}
+		})
+	}
+	out := candidateSet{covered: f.query.Last}
+	for ; waiting > 0 && (v.eventual || v.checkQuorum() != nil); waiting-- {
+		resp := <-replies
+		if resp.err != nil {
+			v.recordFailure(resp.from, resp.err)
+			continue
+		}
+		v.recordResponse(resp.from, &resp.queryResponse)
+		out.tooMany = out.tooMany || resp.tooMany
+		out.covered = min(out.covered, resp.covered)
+		out.keys = append(out.keys, resp.keys...)
+	}
+	if err := v.checkQuorum(); err != nil {
+		return out, err
+	}
+	slices.SortFunc(out.keys, candidate.compare)
+	out.keys = slices.CompactFunc(out.keys, func(resp, b candidate) bool { return resp.compare(b) == 0 })
+	return out, nil
+}
+
+func (f *queryPager) queryNode(ctx context.Context, id unkai.NodeID, msg []byte) (queryResponse, error) {
+	reply, err := f.callNode(ctx, id, msg)
+	if err != nil {
+		return queryResponse{}, err
+	}
+	return readQueryResponse(reply)
+}
+
+// queryQuorum tracks which replicas of each bucket have responded.
+type queryQuorum struct {
+	top              *topology.Topology
+	responded        []quorum.Mask // by bucket
+	first, last      unkai.Bucket
+	strong, eventual bool
+	errs             []error
+	builders         []unkai.NodeID // Nodes that are still building an index
+}
+
+func (v *queryQuorum) recordFailure(id unkai.NodeID, err error) {
+	v.errs = append(v.errs, fmt.Errorf("node %v: %w", id, err))
+	if errors.Is(err, errBuilding) {
+		v.builders = append(v.builders, id)
+	}
+}
+
+// countBuilders returns how many current replicas will respond once they have built the index.
+func (v *queryQuorum) countBuilders(route *topology.Route) (n int) {
+	for _, id := range route.CurrentReplicas() {
+		if slices.Contains(v.builders, id) {
+			n++
+		}
+	}
+	return n
+}
+
+// recordResponse counts a response for the buckets on whose replica set both nodes agree.
+func (v *queryQuorum) recordResponse(id unkai.NodeID, resp *queryResponse) {
+	for b := int(v.first); b <= int(v.last); b++ {
+		route := v.top.Route(unkai.Bucket(b))
+		if i := slices.Index(route.Members, id); i >= 0 && route.Epoch <= resp.epoch && !resp.isExcluded(unkai.Bucket(b)) {
+			v.responded[b] = v.responded[b].With(i)
+		}
+	}
+}
+
+// checkQuorum returns an error unless every bucket has enough responses.
+func (v *queryQuorum) checkQuorum() error {
+	for b := int(v.first); b <= int(v.last); b++ {
+		route := v.top.Route(unkai.Bucket(b))
+		need := 1
+		if v.strong {
+			need = max(route.Read.Current.Required, route.Write.Current.Required)
+		}
+		if have := (v.responded[b] & quorum.FirstN(len(route.CurrentReplicas()))).Count(); have < need {
+			cause := cmp.Or(errors.Join(v.errs...), errTopologyMismatch)
+			if have+v.countBuilders(route) >= need {
+				return errBuilding // The client only needs to wait
+			}
+			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w", b, need, len(route.CurrentReplicas()), have, cause)
+		}
+	}
+	return nil
+}
+
+// compare orders candidates by hash and then by key, like records.
+func (c candidate) compare(o candidate) int {
+	return cmp.Or(cmp.Compare(c.hash, o.hash), bytes.Compare(c.key, o.key))
+}

@@ -1,0 +1,143 @@
+package listing
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/terms"
+	"unkai/internal/core/wire"
+	"unkai/internal/replication/bucketrpc"
+)
+
+// A MsgQuery request, after the kind (sizes in bytes):
+//
+//	4 topology epoch   8 first hash   8 last hash   4 max keys   4 max bytes
+//	list of prefixes, each encoded as a key
+//	list of conditions: 4 index number, list of ranges (24 first term, 24 last term)
+//
+// The response, after the status, which is StatusUnknown while an index is being built:
+//
+//	4 topology epoch   8 last hash covered   1 too many candidates
+//	list of excluded buckets, 2 each
+//	list of keys: 8 hash, varint record size, key
+
+// indexCondition matches the keys that have a term in one of the ranges of an index.
+type indexCondition struct {
+	index uint32
+	terms []terms.Range
+}
+
+type queryRequest struct {
+	epoch        unkai.Epoch
+	first, last  uint64
+	limit, bytes int
+	prefixes     [][]byte
+	conditions   []indexCondition
+}
+
+// maxRanges limits the term ranges of one condition.
+const maxRanges = 16
+
+func (q *queryRequest) appendTo(b []byte) []byte {
+	b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, uint32(q.epoch)), q.first), q.last)
+	b = wire.AppendU32(wire.AppendU32(b, uint32(q.limit)), uint32(q.bytes))
+	b = wire.AppendU32(b, uint32(len(q.prefixes)))
+	for _, p := range q.prefixes {
+		b = wire.AppendKey(b, p)
+	}
+	b = wire.AppendU32(b, uint32(len(q.conditions)))
+	for _, c := range q.conditions {
+		b = wire.AppendU32(wire.AppendU32(b, c.index), uint32(len(c.terms)))
+		for _, r := range c.terms {
+			b = append(append(b, r.First[:]...), r.Last[:]...)
+		}
+	}
+	return b
+}
+
+func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
+	q.epoch, q.first, q.last = unkai.Epoch(in.U32()), in.U64(), in.U64()
+	q.limit, q.bytes = int(in.U32()), int(in.U32())
+	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
+	for i := range q.prefixes {
+		q.prefixes[i] = in.Key()
+	}
+	q.conditions = make([]indexCondition, in.ListLen(8, terms.MaxConditions))
+	for i := range q.conditions {
+		c := &q.conditions[i]
+		c.index = in.U32()
+		c.terms = make([]terms.Range, in.ListLen(2*len(terms.Term{}), maxRanges))
+		for k := range c.terms {
+			copy(c.terms[k].First[:], in.Next(len(terms.Term{})))
+			copy(c.terms[k].Last[:], in.Next(len(terms.Term{})))
+		}
+	}
+	if len(q.conditions) == 0 || q.limit < 1 || q.last < q.first {
+		in.Fail()
+	}
+	return q, in.Finish()
+}
+
+// candidate is a key that may match a query.
+type candidate struct {
+	hash uint64
+	size int // Approximate size of the record
+	key  []byte
+}
+
+// queryResponse holds one node's candidates from all its buckets.
+type queryResponse struct {
+	epoch    unkai.Epoch
+	covered  uint64
+	tooMany  bool
+	excluded []unkai.Bucket // Buckets that the response does not cover, sorted
+	keys     []candidate
+}
+
+func (resp *queryResponse) appendTo(b []byte) []byte {
+	b = wire.AppendU64(wire.AppendU32(b, uint32(resp.epoch)), resp.covered)
+	tooMany := byte(0)
+	if resp.tooMany {
+		tooMany = 1
+	}
+	b = wire.AppendU32(append(b, tooMany), uint32(len(resp.excluded)))
+	for _, l := range resp.excluded {
+		b = wire.AppendU16(b, uint16(l))
+	}
+	b = wire.AppendU32(b, uint32(len(resp.keys)))
+	for _, c := range resp.keys {
+		b = wire.AppendKey(binary.AppendUvarint(wire.AppendU64(b, c.hash), uint64(c.size)), c.key)
+	}
+	return b
+}
+
+var errBuilding = errors.New("the index is still being built; run 'unkai index list' to see its progress")
+
+func readQueryResponse(reply []byte) (resp queryResponse, err error) {
+	in := wire.NewReader(reply)
+	switch state := bucketrpc.Status(in.U8()); state {
+	case bucketrpc.StatusOK:
+	case bucketrpc.StatusUnknown:
+		return resp, errBuilding
+	default:
+		return resp, fmt.Errorf("state %d: %w", state, wire.ErrMalformed)
+	}
+	resp.epoch, resp.covered, resp.tooMany = unkai.Epoch(in.U32()), in.U64(), in.U8() != 0
+	resp.excluded = make([]unkai.Bucket, in.ListLen(2, 1<<16))
+	for i := range resp.excluded {
+		resp.excluded[i] = unkai.Bucket(in.U16())
+	}
+	resp.keys = make([]candidate, in.ListLen(10, in.Len()))
+	for i := range resp.keys {
+		resp.keys[i] = candidate{hash: in.U64(), size: int(min(in.Uvarint(), unkai.MaxValueLen)), key: in.Key()}
+	}
+	return resp, in.Finish()
+}
+
+func (resp *queryResponse) isExcluded(b unkai.Bucket) bool {
+	_, found := slices.BinarySearch(resp.excluded, b)
+	return found
+}

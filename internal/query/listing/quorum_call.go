@@ -1,0 +1,220 @@
+package listing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/wait"
+)
+
+const (
+	// retryTimeout limits the retries for one bucket. It is long enough to detect a dead node and
+	// to propagate a new topology.
+	retryTimeout  = 4 * time.Second
+	retryInterval = 20 * time.Millisecond
+)
+
+var (
+	errNotReplica  = errors.New("the node does not store the bucket in this topology")
+	errCorrupt     = errors.New("the node has corrupt records")
+	errOldRelease  = errors.New("the node runs a release that cannot list keys; upgrade it first")
+	errUnreachable = errors.New("the node appears to be down")
+)
+
+// quorumCall sends one request to the replicas of a bucket, under one topology.
+type quorumCall struct {
+	*Lister
+	// body encodes the request after the bucket and its epoch. values is true for the replica that
+	// is to return the values.
+	body      func(values bool) []byte
+	kind      bucketrpc.Kind
+	bucket    unkai.Bucket
+	top       *topology.Topology
+	route     *topology.Route
+	strong    bool // The request may cover strong keys
+	eventual  bool // The request may cover always-writable keys
+	tried     quorum.Mask
+	responded quorum.Mask
+	hasValues bool // A replica has returned the values
+	// journals marks the replicas that have a change journal for the backup.
+	journals quorum.Mask
+	replies  [][]byte // By member, without the status byte
+	errs     []error  // By member
+}
+
+func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte) *quorumCall {
+	top := l.Topology()
+	p := &quorumCall{Lister: l, kind: k, body: body, bucket: b, top: top, route: top.Route(b)}
+	p.errs, p.replies = make([]error, len(p.route.Members)), make([][]byte, len(p.route.Members))
+	p.strong, p.eventual = consistencyModes(top, prefixes)
+	return p
+}
+
+// withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses.
+func withRetries(ctx context.Context, do func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
+	defer cancel()
+	for prevErr := error(nil); ; {
+		err := do(ctx)
+		if err != nil && prevErr != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return prevErr // The timeout interrupted this attempt, so its error is less informative
+		}
+		if prevErr = err; err == nil || errors.Is(err, errOldRelease) || errors.Is(err, unkai.ErrQuestion) || wait.Sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
+}
+
+// consistencyModes reports which modes the keys with these prefixes can have. No prefixes means all
+// keys.
+func consistencyModes(top *topology.Topology, prefixes [][]byte) (strong, eventual bool) {
+	if !top.HasNamespaces() {
+		return true, false
+	}
+	addMode := func(ns *topology.Namespace) {
+		if top.Mode(ns) == topology.Strong {
+			strong = true
+		} else {
+			eventual = true
+		}
+	}
+	if len(prefixes) == 0 {
+		prefixes = [][]byte{nil}
+	}
+	for _, p := range prefixes {
+		addMode(top.Namespace(p))
+		for i := range top.Namespaces {
+			if len(top.Namespaces[i].Prefix) > len(p) && hasAnyPrefix(top.Namespaces[i].Prefix, [][]byte{p}) {
+				addMode(&top.Namespaces[i])
+			}
+		}
+	}
+	return strong, eventual
+}
+
+// collectResponses calls replicas until enough have responded: max(R, W) for strong keys, and all
+// reachable ones for always-writable keys. With callAll, it calls every reachable replica not yet
+// tried.
+func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
+	for {
+		members := p.nextTargets(callAll)
+		if members == 0 {
+			return p.checkQuorum()
+		}
+		p.tried |= members
+		valueSource := -1
+		if callAll || !p.hasValues {
+			valueSource = p.pickReplica(members)
+		}
+		bucketrpc.CallReplicas(p.route.Members, members, func(i int, id unkai.NodeID) error {
+			p.replies[i], p.errs[i] = p.callReplica(ctx, id, i == valueSource)
+			return nil // p.errs also keeps the errors of earlier calls
+		})
+		for i := range p.replies {
+			if members.Has(i) && p.errs[i] == nil {
+				p.responded = p.responded.With(i)
+				p.hasValues = p.hasValues || i == valueSource
+			}
+		}
+		callAll = false
+	}
+}
+
+// nextTargets returns the members to call next. It prefers the local replica.
+func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
+	current := quorum.FirstN(len(p.route.CurrentReplicas()))
+	need := p.requiredResponses() - (p.responded & current).Count()
+	all := callAll || p.eventual || p.route.Migrating
+	for _, local := range [...]bool{true, false} {
+		for i, id := range p.route.Members {
+			if p.tried.Has(i) || (id == p.Self) != local || id != p.Self && (id == 0 || !p.Reachable(id)) {
+				continue
+			}
+			if all || need > 0 && current.Has(i) {
+				m = m.With(i)
+				need--
+			}
+		}
+	}
+	return m
+}
+
+// requiredResponses returns how many current replicas must respond.
+func (p *quorumCall) requiredResponses() int {
+	if !p.strong {
+		return 1
+	}
+	return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
+}
+
+// pickReplica returns the index of a current replica in m, preferably the local one, or -1 if there
+// is none.
+func (p *quorumCall) pickReplica(m quorum.Mask) int {
+	best := -1
+	for i, id := range p.route.Members {
+		if m.Has(i) && i < len(p.route.CurrentReplicas()) && (best < 0 || id == p.Self) {
+			best = i
+		}
+	}
+	return best
+}
+
+// callReplica sends the request to one replica and returns the response without its status byte.
+func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bool) ([]byte, error) {
+	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
+	reply, err := p.callNode(ctx, id, q)
+	if err != nil {
+		if wire.IsMalformed(err) {
+			err = errOldRelease
+		}
+		return nil, err
+	}
+	in := wire.NewReader(reply)
+	switch bucketrpc.Status(in.U8()) {
+	case bucketrpc.StatusOK:
+		return in.Rest(), nil
+	case bucketrpc.StatusUnknown:
+		return nil, errCorrupt
+	default:
+		return nil, errNotReplica
+	}
+}
+
+// callNode sends a request to a node, or handles it directly if that is this node.
+func (l *Lister) callNode(ctx context.Context, id unkai.NodeID, q []byte) ([]byte, error) {
+	if id != l.Self {
+		return l.Call(ctx, id, q)
+	}
+	in := wire.NewReader(q)
+	return l.Handle(bucketrpc.Kind(in.U8()), in)
+}
+
+// checkQuorum returns nil if enough replicas have responded, or else an error that lists the
+// missing ones.
+func (p *quorumCall) checkQuorum() error {
+	have := (p.responded & quorum.FirstN(len(p.route.CurrentReplicas()))).Count()
+	if have >= p.requiredResponses() {
+		return nil
+	}
+	var causes []error
+	for i, id := range p.route.CurrentReplicas() {
+		switch {
+		case p.responded.Has(i):
+		case id == 0:
+			causes = append(causes, errors.New("a replica is lost"))
+		case p.errs[i] != nil:
+			causes = append(causes, fmt.Errorf("node %v: %w", id, p.errs[i]))
+		default:
+			causes = append(causes, fmt.Errorf("node %v: %w", id, errUnreachable))
+		}
+	}
+	return fmt.Errorf("cannot list the keys of bucket %d: %d of its %d replicas must respond, but %d did: %w",
+		p.bucket, p.requiredResponses(), len(p.route.CurrentReplicas()), have, errors.Join(causes...))
+}
