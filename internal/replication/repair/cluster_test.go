@@ -7,7 +7,7 @@ import (
 	"unkai/internal/store"
 )
 
-// cluster is one whose replicas are compared.
+// cluster adds repair helpers to nodetest.Cluster.
 type cluster struct{ *nodetest.Cluster }
 
 func newCluster(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engine) *cluster {
@@ -15,7 +15,7 @@ func newCluster(t testing.TB, size, buckets int, wrap ...func(store.Engine) stor
 	return &cluster{nodetest.New(t, size, buckets, wrap...)}
 }
 
-func (c *cluster) pass(t testing.TB) {
+func (c *cluster) runPass(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		if !n.Unreachable.Load() {

@@ -5,17 +5,17 @@ import (
 	"unkai"
 )
 
-// Pass compares all buckets once, and repairs where they differ.
+// Pass runs one full repair pass.
 func (r *Repairer) Pass(ctx context.Context) {
 	r.init()
-	r.pass(ctx, false)
+	r.runPass(ctx, false)
 }
 
-// Verified is when a bucket was last found equal at all its replicas; 0: it was not.
+// Verified returns when a bucket was last found equal on all replicas, or 0 if never.
 func (r *Repairer) Verified(b unkai.Bucket) int64 {
 	r.init()
 	v := &r.verified[b]
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.at
+	return v.verifiedAt
 }

@@ -11,53 +11,53 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-func (r *Repairer) serveInstall(in *wire.Reader, b unkai.Bucket, at unkai.Epoch) ([]byte, error) {
-	calls, err := readInstallations(in, r.Topology().Space(), b, at, maxKeys)
+func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
+	calls, err := readInstallCalls(in, r.Topology().Space(), b, epoch, maxKeys)
 	if err != nil {
 		return nil, err
 	}
-	results := r.install(calls)
+	results := r.installLocally(calls)
 	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(results)))
-	for _, f := range results {
-		out = append(out, byte(f))
+	for _, result := range results {
+		out = append(out, byte(result))
 	}
 	return out, nil
 }
 
-// readInstallations reads a list of records that are to be installed, to the message's end.
-func readInstallations(in *wire.Reader, space ring.Space, b unkai.Bucket, at unkai.Epoch, most int) ([]replica.Call, error) {
-	calls := make([]replica.Call, in.ListLen(18, most))
+// readInstallCalls decodes the list of entries that ends a message into install calls.
+func readInstallCalls(in *wire.Reader, space ring.Space, b unkai.Bucket, epoch unkai.Epoch, maxCalls int) ([]replica.Call, error) {
+	calls := make([]replica.Call, in.ListLen(18, maxCalls))
 	for i := range calls {
 		e, err := readEntry(in, space, b)
 		if err != nil {
 			return nil, err
 		}
-		calls[i] = e.installation(b, at)
+		calls[i] = e.installCall(b, epoch)
 	}
 	return calls, in.Finish()
 }
 
-// installations waits for the answers that were not there at once.
-type installations struct{ sync.WaitGroup }
+// installWaiter waits for the installs that complete asynchronously.
+type installWaiter struct{ sync.WaitGroup }
 
-// OnCallDone implements replica.Answered.
-func (a *installations) OnCallDone(*replica.Call) { a.Done() }
+// OnCallDone marks one install as complete.
+func (a *installWaiter) OnCallDone(*replica.Call) { a.Done() }
 
-// install has this node's replica install records, which share its syncs.
-func (r *Repairer) install(calls []replica.Call) []bucketrpc.InstallResult {
-	var open installations
+// installLocally installs records in the local replica concurrently, so that they share fsyncs.
+func (r *Repairer) installLocally(calls []replica.Call) []bucketrpc.InstallResult {
+	var pending installWaiter
 	for i := range calls {
-		calls[i].Done = &open
-		open.Add(1)
+		calls[i].Done = &pending
+		pending.Add(1)
 		if r.Replica.Install(&calls[i]) {
-			open.Done()
+			pending.Done()
 		}
 	}
-	open.Wait()
-	return r.results(calls)
+	pending.Wait()
+	return r.recordInstalls(calls)
 }
 
-func (r *Repairer) results(calls []replica.Call) []bucketrpc.InstallResult {
+func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResult {
 	results := make([]bucketrpc.InstallResult, len(calls))
 	for i := range calls {
 		results[i] = r.RecordInstall(&calls[i])
@@ -65,7 +65,7 @@ func (r *Repairer) results(calls []replica.Call) []bucketrpc.InstallResult {
 	return results
 }
 
-func (r *Repairer) serveReplicate(in *wire.Reader) ([]byte, error) {
+func (r *Repairer) handleReplicate(in *wire.Reader) ([]byte, error) {
 	keys := make([][]byte, in.ListLen(1, maxKeys))
 	for i := range keys {
 		keys[i] = in.Key()

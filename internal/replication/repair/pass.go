@@ -9,120 +9,119 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// comparison is that of a bucket's root with the others'.
+// comparison is the state and result of comparing one bucket with its other replicas.
 type comparison struct {
-	bucket unkai.Bucket
-	route  *topology.Route
-	peers  []unkai.NodeID // those who have answered
-	differ bool
-	depth  int
-	most   int64 // records of the one who has most
-	all    bool  // nobody was away
-	keys   int64 // that were found to differ
-	mine   replica.TreeInfo
+	bucket        unkai.Bucket
+	route         *topology.Route
+	peers         []unkai.NodeID // the replicas that responded
+	rootsDiffer   bool
+	depth         int
+	maxRecords    int64 // the highest record count of any replica
+	complete      bool  // every replica took part
+	differingKeys int64
+	local         replica.TreeInfo
 
-	moment   uint64 // when it began
-	wanted   bool   // somebody waits for it
-	thorough bool   // what changes all the time is repaired too
-	why      reason // if not all were compared
-	absent   string
-	// What became of it: whether nothing differed after all; whether all that
-	// differed was changing under the eyes, and has been repaired.
-	same, restless              bool
+	timestamp   uint64 // Repairer.Timestamp at the start
+	requested   bool   // a requested repair includes the bucket
+	thorough    bool   // repair leaves even if they keep changing
+	skipReason  reason // set if complete is false
+	skipMessage string
+	// The session's result. provedEqual means that it found no difference after all. onlyBusy means
+	// that all differing leaves were being written to, and were repaired.
+	provedEqual, onlyBusy       bool
 	err                         error
 	sent, rounds, failed, bytes int64
 }
 
-// pass compares all buckets of this node, or only those that somebody waits for, and repairs
-// where they differ.
-func (r *Repairer) pass(ctx context.Context, wanted bool) {
+// runPass compares and repairs the buckets that this node leads, or only those in a requested
+// repair.
+func (r *Repairer) runPass(ctx context.Context, requestedOnly bool) {
 	top := r.Topology()
-	looks := r.looks(top, wanted)
-	if !wanted {
-		looks = r.unlike(ctx, top, looks)
+	comparisons := r.startComparisons(top, requestedOnly)
+	if !requestedOnly {
+		comparisons = r.skipMatchedBuckets(ctx, top, comparisons)
 	}
-	r.compareRoots(ctx, looks)
+	r.compareRoots(ctx, comparisons)
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessions)
-	for i := range looks {
-		l := &looks[i]
+	slots := make(chan struct{}, maxSessions)
+	for i := range comparisons {
+		c := &comparisons[i]
 		if ctx.Err() != nil {
 			break
 		}
-		if !l.differ {
-			r.found(l, l.all)
+		if !c.rootsDiffer {
+			r.recordResult(c, c.complete)
 			continue
 		}
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
 			r.stats.differed.Add(1)
-			if l.same, l.err = r.repairBucket(ctx, top, l); l.err != nil && ctx.Err() == nil {
-				l.keys = max(l.keys, 1)
-				r.Log.Debug("failed to finish comparing a bucket; retrying", "bucket", l.bucket, "err", l.err)
+			if c.provedEqual, c.err = r.repairBucket(ctx, top, c); c.err != nil && ctx.Err() == nil {
+				c.differingKeys = max(c.differingKeys, 1)
+				r.Log.Debug("failed to finish comparing a bucket; retrying", "bucket", c.bucket, "err", c.err)
 			}
-			r.found(l, l.same && l.all && l.err == nil)
+			r.recordResult(c, c.provedEqual && c.complete && c.err == nil)
 		})
 	}
 	wg.Wait()
-	r.again(ctx, looks)
+	r.verifyRepaired(ctx, comparisons)
 }
 
-// found notes what a comparison has found.
-func (r *Repairer) found(l *comparison, equal bool) {
-	if r.OnBucketEqual != nil && l.mine.Built && (!l.differ || l.same) && l.err == nil && !l.mine.SkippedCorrupt {
-		r.OnBucketEqual(l.bucket, l.route.Epoch, l.moment, l.all)
+// recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
+func (r *Repairer) recordResult(c *comparison, equal bool) {
+	if r.OnBucketEqual != nil && c.local.Built && (!c.rootsDiffer || c.provedEqual) && c.err == nil && !c.local.SkippedCorrupt {
+		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)
 	}
-	r.requests.note(l, equal)
+	r.requests.recordComparison(c, equal)
 	now := r.Now()
-	v := &r.verified[l.bucket]
+	v := &r.verified[c.bucket]
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.first == 0 {
-		v.first = now
+	if v.firstComparedAt == 0 {
+		v.firstComparedAt = now
 	}
-	v.differ = l.keys
+	v.differingKeys = c.differingKeys
 	if equal {
 		r.stats.compared.Add(1)
-		v.at = now
+		v.verifiedAt = now
 	}
 }
 
-// looks are the buckets that this node leads and has counted; or only those of them
-// that somebody waits for.
-func (r *Repairer) looks(top *topology.Topology, only bool) []comparison {
-	out := make([]comparison, 0, r.led)
+// startComparisons returns a comparison for each bucket that this node leads and whose tree is
+// built.
+func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) []comparison {
+	out := make([]comparison, 0, r.maxLed)
 	for b := range top.Buckets {
 		route := top.Route(unkai.Bucket(b))
-		wanted, thorough := r.requests.wants(unkai.Bucket(b))
-		if !r.leads(route) {
-			r.verified[b].leave()
+		requested, thorough := r.requests.isRequested(unkai.Bucket(b))
+		if !r.isLeader(route) {
+			r.verified[b].resetLeadership()
 			continue
 		}
-		if only && !wanted {
+		if requestedOnly && !requested {
 			continue
 		}
-		l := r.look(unkai.Bucket(b), route)
-		l.wanted, l.thorough = wanted, thorough
-		if !l.mine.Built {
-			l.lacks(counting, r.Self)
-			r.found(&l, false)
+		c := r.newComparison(unkai.Bucket(b), route)
+		c.requested, c.thorough = requested, thorough
+		if !c.local.Built {
+			c.markIncomplete(reasonRebuilding, r.Self)
+			r.recordResult(&c, false)
 			continue
 		}
-		out = append(out, l)
+		out = append(out, c)
 	}
-	r.led = max(r.led, len(out))
+	r.maxLed = max(r.maxLed, len(out))
 	return out
 }
 
-// look begins the comparison of a bucket with what this node holds of it.
-func (r *Repairer) look(b unkai.Bucket, route *topology.Route) comparison {
-	moment := r.moment()
+func (r *Repairer) newComparison(b unkai.Bucket, route *topology.Route) comparison {
+	timestamp := r.currentTimestamp()
 	t := r.Replica.TreeInfo(b)
-	return comparison{bucket: b, route: route, all: true, mine: t, depth: t.Depth, most: t.Records, moment: moment}
+	return comparison{bucket: b, route: route, complete: true, local: t, depth: t.Depth, maxRecords: t.Records, timestamp: timestamp}
 }
 
-func (r *Repairer) moment() uint64 {
+func (r *Repairer) currentTimestamp() uint64 {
 	if r.Timestamp == nil {
 		return 0
 	}

@@ -1,5 +1,3 @@
-// Package repair compares replicas by their trees and makes them equal, and restores
-// corrupt records.
 package repair
 
 import (
@@ -16,85 +14,84 @@ import (
 	"unkai/internal/wait"
 )
 
-// Repairer makes replicas equal. Each node goes round the buckets of which it is the
-// first present replica that is alive, compares the roots of many at a time with all
-// the others, and where they differ descends, finds out who lacks what, and has it
-// installed there; see docs/decisions/repair.md. Set the fields, then Run.
+// Repairer runs anti-entropy repair for the buckets that this node leads, and serves the repair
+// requests of other nodes. Set the exported fields, then call Run.
 type Repairer struct {
 	*bucketrpc.Client
-	Now func() int64 // milliseconds since 1970
-	// OnBucketEqual hears that all replicas of a bucket that can be reached hold the same, and whether
-	// that is all of them. The comparison began at a moment that Moment gave. Both may be nil.
-	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, moment uint64, all bool)
+	Now func() int64 // Unix time in milliseconds
+	// OnBucketEqual is called when all reachable replicas of a bucket are equal. The timestamp is
+	// the value of Timestamp when the comparison started, and all is true if every replica took
+	// part. Both functions may be nil.
+	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64
-	// ComparePairDigest asks another node whether the sum of all that it holds with this one is the same; see
-	// HandlePairDigest. Of one that cannot say it reports false. Nil: nobody can be asked.
+	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
+	// does not support the call. If it is nil, every pass compares roots.
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, sum uint64) (bool, error)
 
 	once     sync.Once
-	verified []verified
+	verified []verification
 	stats    counters
-	requests requests
-	pairs    pairs
-	wake     wait.Signal // somebody waits for a repair
-	led      int         // how many buckets this node compared at most
+	requests requestList
+	pairs    pairTable
+	wake     wait.Signal // a repair was requested
+	maxLed   int         // the most comparisons in any pass, used as a capacity hint
 }
 
 const (
-	// passEvery is how often all roots are compared, if it takes less than that.
-	passEvery = time.Second
-	// sessions is how many buckets are gone into at once.
-	sessions = 8
-	// maxRate is how many bytes a second may be exchanged, on average.
+	// passInterval is the time between the starts of full passes, unless a pass takes longer.
+	passInterval = time.Second
+	// maxSessions is the number of buckets that are repaired concurrently.
+	maxSessions = 8
+	// maxRate limits the average bytes per second of all sessions together.
 	maxRate = 32 << 20
 )
 
 func (r *Repairer) init() {
 	r.once.Do(func() {
-		r.verified = make([]verified, r.Topology().Buckets)
+		r.verified = make([]verification, r.Topology().Buckets)
 		r.wake = wait.NewSignal()
 	})
 }
 
-// Run counts and compares until the context ends.
+// Run rebuilds Merkle trees and repairs buckets until the context ends.
 func (r *Repairer) Run(ctx context.Context) {
 	r.init()
-	var counting sync.WaitGroup
-	counting.Go(func() { r.keepCounted(ctx) })
-	defer counting.Wait()
-	// Not at the moment at which everything else that looks every second does.
-	if wait.Sleep(ctx, passEvery*2/7) != nil {
+	var rebuilder sync.WaitGroup
+	rebuilder.Go(func() { r.runTreeRebuilder(ctx) })
+	defer rebuilder.Wait()
+	// Offset the ticker from the node's other once-per-second loops.
+	if wait.Sleep(ctx, passInterval*2/7) != nil {
 		return
 	}
-	tick := time.NewTicker(passEvery)
+	tick := time.NewTicker(passInterval)
 	defer tick.Stop()
-	var full time.Time // when everything was compared last
+	var lastFullPass time.Time
 	for {
-		began := time.Now()
-		if r.requests.pending() && time.Since(full) < passEvery {
-			r.pass(ctx, true)
+		start := time.Now()
+		if r.requests.hasRunning() && time.Since(lastFullPass) < passInterval {
+			r.runPass(ctx, true)
 		} else {
-			full = began
-			r.pass(ctx, false)
+			lastFullPass = start
+			r.runPass(ctx, false)
 		}
-		r.review()
-		switch pending := r.requests.pending(); {
-		case pending && wait.Sleep(ctx, requestPause) != nil, !pending && !r.idle(ctx, time.Since(began), tick.C):
+		r.finishRequests()
+		switch pending := r.requests.hasRunning(); {
+		case pending && wait.Sleep(ctx, requestPause) != nil, !pending && !r.waitForNextPass(ctx, time.Since(start), tick.C):
 			return
-		case !pending && r.requests.pending():
-			full = time.Now() // first what is waited for
+		case !pending && r.requests.hasRunning():
+			lastFullPass = time.Now() // serve the new request before the next full pass
 		}
 	}
 }
 
-// idle rests for a share of the time that it has worked, and then until the tick; or
-// until somebody waits.
-func (r *Repairer) idle(ctx context.Context, worked time.Duration, tick <-chan time.Time) bool {
+// waitForNextPass pauses in proportion to the time worked, and then waits for the tick. A repair
+// request ends the wait early. It returns false if the context has ended.
+func (r *Repairer) waitForNextPass(ctx context.Context, worked time.Duration, tick <-chan time.Time) bool {
 	waits := []<-chan time.Time{tick}
-	if worked > passEvery/10 { // else it is over long before the tick
-		rested := time.NewTimer(worked / restShare)
-		defer rested.Stop()
-		waits = []<-chan time.Time{rested.C, tick}
+	if worked > passInterval/10 { // a shorter pause would end long before the tick
+		pause := time.NewTimer(worked / pauseDivisor)
+		defer pause.Stop()
+		waits = []<-chan time.Time{pause.C, tick}
 	}
 	for _, c := range waits {
 		select {
@@ -108,9 +105,9 @@ func (r *Repairer) idle(ctx context.Context, worked time.Duration, tick <-chan t
 	return true
 }
 
-// leads reports whether it is this node that compares a bucket: the first present
-// replica that is alive.
-func (r *Repairer) leads(route *topology.Route) bool {
+// isLeader reports whether this node is the bucket's first reachable current replica, which
+// compares it.
+func (r *Repairer) isLeader(route *topology.Route) bool {
 	for _, id := range route.CurrentReplicas() {
 		if id == r.Self {
 			return true
@@ -122,16 +119,17 @@ func (r *Repairer) leads(route *topology.Route) bool {
 	return false
 }
 
-// askOne asks one node about one bucket; the rest of its answer is returned.
-func (s *session) askOne(ctx context.Context, to unkai.NodeID, q []byte) (*wire.Reader, error) {
-	reply, err := s.Call(ctx, to, q)
-	s.bytes.Add(int64(len(q) + len(reply)))
-	s.tally.bytes.Add(int64(len(q) + len(reply)))
+// callReplica sends a request about the session's bucket, counts its bytes, and returns the
+// response body.
+func (s *session) callReplica(ctx context.Context, to unkai.NodeID, request []byte) (*wire.Reader, error) {
+	reply, err := s.Call(ctx, to, request)
+	s.unthrottledBytes.Add(int64(len(request) + len(reply)))
+	s.totals.bytes.Add(int64(len(request) + len(reply)))
 	return bucketrpc.CheckResponse(reply, err)
 }
 
-// holders is the mask of those of a route's members.
-func holders(route *topology.Route, ids []unkai.NodeID) (m quorum.Mask) {
+// memberMask returns the mask of the route's members that are in ids.
+func memberMask(route *topology.Route, ids []unkai.NodeID) (m quorum.Mask) {
 	for i, id := range route.Members {
 		if id != 0 && slices.Contains(ids, id) {
 			m = m.With(i)

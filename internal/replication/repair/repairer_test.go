@@ -14,30 +14,29 @@ import (
 	"unkai/internal/nodetest"
 )
 
-// Replicas that differ in every way become equal, and what each key has at last is
-// what came last.
+// Replicas with random differences converge, and no chosen value is replaced by an older one.
 func TestReplicasBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for seed := range uint64(10) {
 			c := newCluster(t, 3, 16)
-			all := c.differInEveryWay(t, rand.New(rand.NewPCG(seed, 1)), 2000)
+			all := c.divergeReplicas(t, rand.New(rand.NewPCG(seed, 1)), 2000)
 			c.RebuildTrees(t)
 			if c.DifferingBuckets() == 0 {
-				t.Fatal("they do not differ")
+				t.Fatal("replicas do not differ before the repair")
 			}
 			for range 3 {
-				c.pass(t)
+				c.runPass(t)
 			}
 			c.checkEqual(t, all)
 			if n := &c.Nodes[0].Counters; n.Installed.Load()+n.Sent.Load() == 0 || n.Rounds.Load() == 0 {
-				t.Errorf("seed %d: %d records taken over, %d sent, %d rounds", seed, n.Installed.Load(), n.Sent.Load(), n.Rounds.Load())
+				t.Errorf("seed %d: %d records installed, %d sent, %d rounds", seed, n.Installed.Load(), n.Sent.Load(), n.Rounds.Load())
 			}
 		}
 	})
 }
 
-// made is what was accepted of one key: by how many replicas each version.
-type made map[version]int
+// acceptCounts holds the number of replicas that accepted each version of a key.
+type acceptCounts map[version]int
 
 type version struct {
 	epoch  unkai.Epoch
@@ -45,15 +44,15 @@ type version struct {
 	value  string
 }
 
-// differInEveryWay has replicas accept and promise different things.
-func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[string]made {
+// divergeReplicas makes the replicas accept and promise random ballots in two epochs.
+func (c *cluster) divergeReplicas(t *testing.T, r *rand.Rand, keys int) map[string]acceptCounts {
 	t.Helper()
-	all := map[string]made{}
+	all := map[string]acceptCounts{}
 	accept := func(name string) {
 		for i := range keys {
 			key := fmt.Sprint("key", i)
 			if all[key] == nil {
-				all[key] = made{}
+				all[key] = acceptCounts{}
 			}
 			for range r.IntN(3) {
 				b := unkai.MakeBallot(1+r.Uint64N(1<<30), unkai.Seat(1+r.IntN(3)))
@@ -86,14 +85,14 @@ func (c *cluster) differInEveryWay(t *testing.T, r *rand.Rand, keys int) map[str
 	return all
 }
 
-// checkEqual complains about keys that are not equal everywhere, or have something
-// that comes before what was chosen, or was never there.
-func (c *cluster) checkEqual(t *testing.T, all map[string]made) {
+// checkEqual fails the test if a key differs between replicas, is older than a chosen version, or
+// has a value that was never written.
+func (c *cluster) checkEqual(t *testing.T, all map[string]acceptCounts) {
 	t.Helper()
 	if n := c.DifferingBuckets(); n != 0 {
 		t.Errorf("%d buckets still differ", n)
 	}
-	for key, made := range all {
+	for key, counts := range all {
 		first := c.StoredRecord(t, c.Nodes[0], key)
 		for _, n := range c.Nodes[1:] {
 			if got := c.StoredRecord(t, n, key); got.Ballot != first.Ballot || string(got.Item.Value) != string(first.Item.Value) {
@@ -101,68 +100,67 @@ func (c *cluster) checkEqual(t *testing.T, all map[string]made) {
 			}
 		}
 		known, chosen := false, false
-		for v, n := range made {
+		for v, n := range counts {
 			known, chosen = known || v.value == string(first.Item.Value), chosen || n >= 2
-			if n >= 2 && after(v, first.Epoch, first.Ballot) {
+			if n >= 2 && isNewer(v, first.Epoch, first.Ballot) {
 				t.Errorf("%s is %q at %v of epoch %d, and %q was chosen at %v of epoch %d", key, first.Item.Value, first.Ballot, first.Epoch, v.value, v.ballot, v.epoch)
 			}
 		}
 		if !known && (chosen || first.Item.Exists()) {
-			t.Errorf("%s is %q, which nobody wrote", key, first.Item.Value)
+			t.Errorf("%s is %q, which was never written", key, first.Item.Value)
 		}
 	}
 }
 
-func after(v version, e unkai.Epoch, b unkai.Ballot) bool {
+func isNewer(v version, e unkai.Epoch, b unkai.Ballot) bool {
 	return register.State{Accepted: v.ballot, Epoch: v.epoch}.IsNewerThan(e, b)
 }
 
-func set(key, value string) unkai.Op {
+func setOp(key, value string) unkai.Op {
 	return unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(value)}
 }
 
-// A node that was away gets what it missed within seconds of its return, by being
-// compared, and nothing else is sent.
-func TestComingBack(t *testing.T) {
+// Repair gives a node the writes that it missed within seconds of its return.
+func TestReturningNodeCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 256)
 		const keys = 10_000
 		for i := range 2 * keys {
-			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "before"))
 		}
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		away := c.Nodes[2]
-		away.Unreachable.Store(true)
+		down := c.Nodes[2]
+		down.Unreachable.Store(true)
 		for i := range keys {
-			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "after"))
 		}
 		time.Sleep(5 * time.Second)
 		if c.DifferingBuckets() == 0 {
-			t.Fatal("it has missed nothing")
+			t.Fatal("the node missed no writes")
 		}
-		bytes, back := c.Bytes.Load(), time.Now().UnixMilli()
-		away.Unreachable.Store(false)
+		bytes, returnedAt := c.Bytes.Load(), time.Now().UnixMilli()
+		down.Unreachable.Store(false)
 		time.Sleep(5 * time.Second)
 		if n := c.DifferingBuckets(); n != 0 {
 			t.Errorf("%d buckets still differ", n)
 		}
 		for i := range keys {
-			if v := c.StoredRecord(t, away, fmt.Sprint("key", i)).Item.Value; string(v) != "after" {
+			if v := c.StoredRecord(t, down, fmt.Sprint("key", i)).Item.Value; string(v) != "after" {
 				t.Fatalf("key%d is %q", i, v)
 			}
 		}
 		t.Logf("%d bytes were exchanged", c.Bytes.Load()-bytes)
 		at := c.Nodes[c.Topology.Load().Route(0).Members[0]-1].Verified(0)
-		if at < back {
-			t.Errorf("bucket 0 was verified %d ms before the return, and not since", back-at)
+		if at < returnedAt {
+			t.Errorf("bucket 0 was verified %d ms before the return, and not since", returnedAt-at)
 		}
 	})
 }
 
-// run lets all nodes compare by themselves.
-func (c *cluster) run(t *testing.T) (stop func()) {
+// startRepairers runs every node's Repairer until stop is called.
+func (c *cluster) startRepairers(t *testing.T) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{}, len(c.Nodes))
 	for _, n := range c.Nodes {

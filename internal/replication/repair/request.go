@@ -10,33 +10,32 @@ import (
 	"unkai"
 )
 
-// Report is how far a repair that was asked for has come at one node, and what was
-// found in the buckets that this node compares.
+// Report is one node's progress in a requested repair. It covers the buckets that the node leads.
 type Report struct {
 	ID        uint64 `json:"id"`
-	StartedAt int64  `json:"begun"` // milliseconds since 1970
+	StartedAt int64  `json:"begun"` // Unix time in milliseconds
 	Running   bool   `json:"running"`
-	// Buckets are those that it is about; nil: all.
+	// Buckets lists the requested buckets; nil means all.
 	Buckets []unkai.Bucket `json:"buckets,omitempty"`
-	// Equal are those found equal at all their replicas. Of them Busy were written to
-	// whenever they were looked at: what differed was repaired.
+	// Equal holds the buckets found equal on all replicas. Busy is the subset that was being
+	// written to at every comparison; its differences were repaired.
 	Equal      BucketSet           `json:"equal,omitempty"`
 	Busy       BucketSet           `json:"busy,omitempty"`
 	Unrepaired []UnrepairedBuckets `json:"unequal,omitempty"`
-	Differed   BucketSet           `json:"differed,omitempty"` // at first
-	Sent       int64               `json:"brought"`            // records taken over by who lacked them
+	Differed   BucketSet           `json:"differed,omitempty"` // buckets whose roots differed
+	Sent       int64               `json:"brought"`            // records installed on replicas that lacked them
 	Rounds     int64               `json:"settled"`            // keys that needed a round
-	Failed     int64               `json:"failed"`             // records that a store could not take over
-	Bytes      int64               `json:"bytes"`              // exchanged
+	Failed     int64               `json:"failed"`             // records that a store failed to install
+	Bytes      int64               `json:"bytes"`              // bytes exchanged
 }
 
-// UnrepairedBuckets are buckets that could not be found equal, and why not.
+// UnrepairedBuckets groups the buckets that could not be verified for the same reason.
 type UnrepairedBuckets struct {
 	Reason  string    `json:"why"`
 	Buckets BucketSet `json:"buckets"`
 }
 
-// BucketSet is a set of buckets, a bit for each.
+// BucketSet is a bitmap of buckets.
 type BucketSet []byte
 
 // Add adds a bucket.
@@ -47,10 +46,10 @@ func (s *BucketSet) Add(b unkai.Bucket) {
 	(*s)[b/8] |= 1 << (b % 8)
 }
 
-// Has reports whether a bucket is in it.
+// Has reports whether the set contains a bucket.
 func (s BucketSet) Has(b unkai.Bucket) bool { return int(b)/8 < len(s) && s[b/8]&(1<<(b%8)) != 0 }
 
-// Len is how many there are.
+// Len returns the number of buckets in the set.
 func (s BucketSet) Len() (n int) {
 	for _, x := range s {
 		n += bits.OnesCount8(x)
@@ -59,221 +58,220 @@ func (s BucketSet) Len() (n int) {
 }
 
 const (
-	// requestPause is how long a pass that was asked for comes after the one before.
+	// requestPause is the pause between passes while a requested repair is running.
 	requestPause = 100 * time.Millisecond
-	// lingers is for how long a node waits at least whether it has to compare buckets
-	// in the place of another one, which was just found to be away.
-	lingers = time.Second
-	// maxRequests is how many repairs a node remembers, whether they run or have ended.
+	// minRequestDuration keeps a repair open in case this node becomes the leader of buckets whose
+	// leader has just gone down.
+	minRequestDuration = time.Second
+	// maxRequests is the number of running and finished repairs that a node remembers.
 	maxRequests = 4
-	// maxWhys is how many reasons a report tells apart.
-	maxWhys = 16
-	// maxTries is how often a bucket has to be looked at until leaves are repaired that
-	// change all the time.
-	maxTries = 3
+	// maxReasons limits the length of Report.Unrepaired.
+	maxReasons = 16
+	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
+	// repaired too.
+	thoroughAfterTries = 3
 )
 
-// reason is why a bucket was not found equal.
+// reason says why a bucket could not be verified.
 type reason int
 
 const (
-	differs reason = iota // and was repaired: the next look will tell
-	absent                // a replica is away
-	foreign               // a replica is not in the bucket's epoch
-	counting
-	failing
+	reasonDiffers     reason = iota // it was repaired; the next comparison verifies it
+	reasonUnreachable               // a replica is down or lost
+	reasonWrongEpoch                // a replica did not respond for the bucket's epoch
+	reasonRebuilding
+	reasonFailed
 )
 
-// reasonTimeout is for how long each of them is borne.
+// reasonTimeout is how long each reason may persist before a bucket is reported as unrepaired.
 var reasonTimeout = [...]time.Duration{
-	differs: time.Minute, absent: time.Second, foreign: 10 * time.Second, counting: 10 * time.Minute, failing: 10 * time.Second,
+	reasonDiffers: time.Minute, reasonUnreachable: time.Second, reasonWrongEpoch: 10 * time.Second, reasonRebuilding: 10 * time.Minute, reasonFailed: 10 * time.Second,
 }
 
-// request is a repair that somebody has asked for.
-type request struct {
-	report Report
-	began  time.Time
-	open   []attempt // by bucket
+// repairRequest is a repair that was started with StartRepair.
+type repairRequest struct {
+	report    Report
+	startedAt time.Time
+	buckets   []bucketProgress // by bucket
 }
 
-// attempt is what is known of a bucket that was not found equal yet.
-type attempt struct {
-	open  bool
-	tries int
-	why   reason
-	since time.Time // that it is why
+// bucketProgress is the state of one bucket in a requested repair.
+type bucketProgress struct {
+	pending bool
+	tries   int
+	reason  reason
+	since   time.Time // when the current reason first applied
 }
 
-// requests are those that are under way and the last ones that have ended.
-type requests struct {
+// requestList holds the running repairs and the most recently finished ones.
+type requestList struct {
 	mu  sync.Mutex
-	all []*request
+	all []*repairRequest
 }
 
-// StartRepair has buckets compared now, those of them that this node compares; nil: all.
-// Its report is kept until some others have come after it. To ask for one that is
-// there already does nothing.
+// StartRepair requests an immediate repair of those of the buckets that this node leads; nil means
+// all buckets. The report is kept until newer repairs replace it. Repeating an ID has no effect.
 func (r *Repairer) StartRepair(id uint64, buckets []unkai.Bucket) error {
 	r.init()
-	d := &request{
-		report: Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets}, began: time.Now(), open: make([]attempt, len(r.verified)),
+	req := &repairRequest{
+		report: Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets}, startedAt: time.Now(), buckets: make([]bucketProgress, len(r.verified)),
 	}
-	for i := range d.open {
-		d.open[i].open = buckets == nil
+	for i := range req.buckets {
+		req.buckets[i].pending = buckets == nil
 	}
 	for _, b := range buckets {
-		if int(b) >= len(d.open) {
-			return fmt.Errorf("there are only %d buckets", len(d.open))
+		if int(b) >= len(req.buckets) {
+			return fmt.Errorf("there are only %d buckets", len(req.buckets))
 		}
-		d.open[b].open = true
+		req.buckets[b].pending = true
 	}
 	s := &r.requests
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.ContainsFunc(s.all, func(d *request) bool { return d.report.ID == id }) {
+	if slices.ContainsFunc(s.all, func(req *repairRequest) bool { return req.report.ID == id }) {
 		return nil
 	}
 	if len(s.all) == maxRequests {
-		oldest := slices.IndexFunc(s.all, func(d *request) bool { return !d.report.Running })
+		oldest := slices.IndexFunc(s.all, func(req *repairRequest) bool { return !req.report.Running })
 		if oldest < 0 {
 			return fmt.Errorf("%d repairs are already running", maxRequests)
 		}
 		s.all = slices.Delete(s.all, oldest, oldest+1)
 	}
-	s.all = append(s.all, d)
+	s.all = append(s.all, req)
 	r.wake.Notify()
 	return nil
 }
 
-// Report is that of a repair; 0: of the last one. False: this node knows of none.
+// Report returns a copy of a repair's report, or of the latest one if id is 0. It returns false if
+// this node has no such repair.
 func (r *Repairer) Report(id uint64) (Report, bool) {
 	s := &r.requests
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, d := range slices.Backward(s.all) {
-		if id == 0 || d.report.ID == id {
-			a := d.report
-			a.Equal, a.Busy, a.Differed, a.Unrepaired = slices.Clone(a.Equal), slices.Clone(a.Busy), slices.Clone(a.Differed), slices.Clone(a.Unrepaired)
-			for i := range a.Unrepaired {
-				a.Unrepaired[i].Buckets = slices.Clone(a.Unrepaired[i].Buckets)
+	for _, req := range slices.Backward(s.all) {
+		if id == 0 || req.report.ID == id {
+			report := req.report
+			report.Equal, report.Busy, report.Differed, report.Unrepaired = slices.Clone(report.Equal), slices.Clone(report.Busy), slices.Clone(report.Differed), slices.Clone(report.Unrepaired)
+			for i := range report.Unrepaired {
+				report.Unrepaired[i].Buckets = slices.Clone(report.Unrepaired[i].Buckets)
 			}
-			return a, true
+			return report, true
 		}
 	}
 	return Report{}, false
 }
 
-// pending reports whether somebody waits for a repair.
-func (s *requests) pending() bool {
+func (s *requestList) hasRunning() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.all, func(d *request) bool { return d.report.Running })
+	return slices.ContainsFunc(s.all, func(req *repairRequest) bool { return req.report.Running })
 }
 
-// wants reports whether somebody waits for a bucket, and whether it was looked at so
-// often that what changes all the time has to be repaired too.
-func (s *requests) wants(b unkai.Bucket) (wanted, thorough bool) {
+// isRequested reports whether a running repair waits for a bucket, and whether the bucket has been
+// compared thoroughAfterTries times.
+func (s *requestList) isRequested(b unkai.Bucket) (requested, thorough bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, d := range s.all {
-		if a := &d.open[b]; d.report.Running && a.open {
-			wanted, thorough = true, thorough || a.tries >= maxTries
+	for _, req := range s.all {
+		if progress := &req.buckets[b]; req.report.Running && progress.pending {
+			requested, thorough = true, thorough || progress.tries >= thoroughAfterTries
 		}
 	}
-	return wanted, thorough
+	return requested, thorough
 }
 
-// note notes what a comparison has found.
-func (s *requests) note(l *comparison, equal bool) {
-	why, text := l.reason()
+// recordComparison updates the running repairs that wait for the compared bucket.
+func (s *requestList) recordComparison(c *comparison, equal bool) {
+	cause, text := c.unverifiedReason()
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, d := range s.all {
-		at := &d.open[l.bucket]
-		if !d.report.Running || !at.open {
+	for _, req := range s.all {
+		progress := &req.buckets[c.bucket]
+		if !req.report.Running || !progress.pending {
 			continue
 		}
-		a := &d.report
-		a.Sent, a.Rounds, a.Failed, a.Bytes = a.Sent+l.sent, a.Rounds+l.rounds, a.Failed+l.failed, a.Bytes+l.bytes
-		if l.differ {
-			a.Differed.Add(l.bucket)
+		report := &req.report
+		report.Sent, report.Rounds, report.Failed, report.Bytes = report.Sent+c.sent, report.Rounds+c.rounds, report.Failed+c.failed, report.Bytes+c.bytes
+		if c.rootsDiffer {
+			report.Differed.Add(c.bucket)
 		}
-		if at.tries++; at.tries == 1 || why != at.why {
-			at.why, at.since = why, now
+		if progress.tries++; progress.tries == 1 || cause != progress.reason {
+			progress.reason, progress.since = cause, now
 		}
-		switch busy := l.all && l.restless; {
+		switch busy := c.complete && c.onlyBusy; {
 		case equal || busy:
-			at.open = false
-			a.Equal.Add(l.bucket)
+			progress.pending = false
+			report.Equal.Add(c.bucket)
 			if !equal {
-				a.Busy.Add(l.bucket)
+				report.Busy.Add(c.bucket)
 			}
-		case now.Sub(at.since) >= reasonTimeout[why]:
-			at.open = false
-			a.unequal(l.bucket, text)
+		case now.Sub(progress.since) >= reasonTimeout[cause]:
+			progress.pending = false
+			report.addUnrepaired(c.bucket, text)
 		}
 	}
 }
 
-func (a *Report) unequal(b unkai.Bucket, why string) {
-	at := slices.IndexFunc(a.Unrepaired, func(u UnrepairedBuckets) bool { return u.Reason == why })
-	if at < 0 && len(a.Unrepaired) == maxWhys {
-		at = maxWhys - 1
-		a.Unrepaired[at].Reason = "several reasons"
+func (r *Report) addUnrepaired(b unkai.Bucket, cause string) {
+	at := slices.IndexFunc(r.Unrepaired, func(u UnrepairedBuckets) bool { return u.Reason == cause })
+	if at < 0 && len(r.Unrepaired) == maxReasons {
+		at = maxReasons - 1
+		r.Unrepaired[at].Reason = "several reasons"
 	}
 	if at < 0 {
-		at = len(a.Unrepaired)
-		a.Unrepaired = append(a.Unrepaired, UnrepairedBuckets{Reason: why})
+		at = len(r.Unrepaired)
+		r.Unrepaired = append(r.Unrepaired, UnrepairedBuckets{Reason: cause})
 	}
-	a.Unrepaired[at].Buckets.Add(b)
+	r.Unrepaired[at].Buckets.Add(b)
 }
 
-// reason is why the replicas were not found equal, if they were not.
-func (l *comparison) reason() (reason, string) {
+// unverifiedReason returns why the bucket was not verified, with a message for the report.
+func (c *comparison) unverifiedReason() (reason, string) {
 	switch {
-	case l.err != nil:
-		return failing, fmt.Sprintf("the comparison failed: %v", l.err)
-	case l.failed > 0:
-		return failing, "a replica could not store records: its store is full or its copies are corrupt"
-	case l.differ && !l.same:
-		return differs, "the replicas still differ"
+	case c.err != nil:
+		return reasonFailed, fmt.Sprintf("the comparison failed: %v", c.err)
+	case c.failed > 0:
+		return reasonFailed, "a replica could not store records: its store is full or its copies are corrupt"
+	case c.rootsDiffer && !c.provedEqual:
+		return reasonDiffers, "the replicas still differ"
 	}
-	return l.why, l.absent
+	return c.skipReason, c.skipMessage
 }
 
-// lacks notes why a replica was not compared; the first reason counts.
-func (l *comparison) lacks(why reason, id unkai.NodeID) {
-	if !l.all {
+// markIncomplete records why a replica was not compared. Only the first reason is kept.
+func (c *comparison) markIncomplete(cause reason, id unkai.NodeID) {
+	if !c.complete {
 		return
 	}
-	l.all, l.why = false, why
+	c.complete, c.skipReason = false, cause
 	switch {
 	case id == 0:
-		l.absent = "a replica was lost and has not been replaced yet"
-	case why == absent:
-		l.absent = fmt.Sprintf("node %v is unreachable", id)
-	case why == counting:
-		l.absent = fmt.Sprintf("node %v is still rebuilding its Merkle tree", id)
+		c.skipMessage = "a replica was lost and has not been replaced yet"
+	case cause == reasonUnreachable:
+		c.skipMessage = fmt.Sprintf("node %v is unreachable", id)
+	case cause == reasonRebuilding:
+		c.skipMessage = fmt.Sprintf("node %v is still rebuilding its Merkle tree", id)
 	default:
-		l.absent = fmt.Sprintf("node %v did not respond for the bucket's current epoch", id)
+		c.skipMessage = fmt.Sprintf("node %v did not respond for the bucket's current epoch", id)
 	}
 }
 
-// review ends the requests about which this node can do nothing more.
-func (r *Repairer) review() {
+// finishRequests ends the repairs that have no pending bucket that this node leads.
+func (r *Repairer) finishRequests() {
 	top := r.Topology()
 	s := &r.requests
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, d := range s.all {
-		if !d.report.Running || time.Since(d.began) < lingers {
+	for _, req := range s.all {
+		if !req.report.Running || time.Since(req.startedAt) < minRequestDuration {
 			continue
 		}
-		d.report.Running = false
-		for b := range d.open {
-			if d.open[b].open && r.leads(top.Route(unkai.Bucket(b))) {
-				d.report.Running = true
+		req.report.Running = false
+		for b := range req.buckets {
+			if req.buckets[b].pending && r.isLeader(top.Route(unkai.Bucket(b))) {
+				req.report.Running = true
 				break
 			}
 		}

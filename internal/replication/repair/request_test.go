@@ -12,8 +12,8 @@ import (
 	"unkai"
 )
 
-// request asks all nodes that are there for a repair.
-func (c *cluster) request(t *testing.T, id uint64, buckets []unkai.Bucket) {
+// startRepair requests a repair on all reachable nodes.
+func (c *cluster) startRepair(t *testing.T, id uint64, buckets []unkai.Bucket) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		if !n.Unreachable.Load() {
@@ -24,15 +24,16 @@ func (c *cluster) request(t *testing.T, id uint64, buckets []unkai.Bucket) {
 	}
 }
 
-// ended waits until a repair has ended everywhere, and puts the reports together.
-func (c *cluster) ended(t *testing.T, id uint64) (equal repair.BucketSet, all []repair.Report) {
+// waitForRepair waits until a repair has ended on all nodes. It returns the equal buckets and the
+// reports.
+func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal repair.BucketSet, reports []repair.Report) {
 	t.Helper()
 	for range 100 * 60 * 20 {
-		all = all[:0]
+		reports = reports[:0]
 		running := false
 		for _, n := range c.Nodes {
-			if a, ok := n.Report(id); ok {
-				all, running = append(all, a), running || a.Running
+			if report, ok := n.Report(id); ok {
+				reports, running = append(reports, report), running || report.Running
 			}
 		}
 		if !running {
@@ -40,63 +41,61 @@ func (c *cluster) ended(t *testing.T, id uint64) (equal repair.BucketSet, all []
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	for _, a := range all {
-		if a.Running {
-			t.Fatalf("it does not end: %+v", a)
+	for _, report := range reports {
+		if report.Running {
+			t.Fatalf("repair did not end: %+v", report)
 		}
 		for b := range unkai.Bucket(c.Topology.Load().Buckets) {
-			if a.Equal.Has(b) {
+			if report.Equal.Has(b) {
 				equal.Add(b)
 			}
 		}
 	}
-	return equal, all
+	return equal, reports
 }
 
-// A repair that was asked for ends when all replicas are equal, and its report says
-// what was repaired.
-func TestRequest(t *testing.T) {
+func TestRequestedRepairReportsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		made := c.differInEveryWay(t, rand.New(rand.NewPCG(7, 1)), 2000)
-		stop := c.run(t)
+		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 2000)
+		stop := c.startRepairers(t)
 		defer stop()
-		c.request(t, 9, nil)
-		equal, all := c.ended(t, 9)
+		c.startRepair(t, 9, nil)
+		equal, reports := c.waitForRepair(t, 9)
 		if equal.Len() != 16 {
-			t.Errorf("%d buckets are equal: %+v", equal.Len(), all)
+			t.Errorf("%d buckets are equal: %+v", equal.Len(), reports)
 		}
-		c.checkEqual(t, made)
-		sum := repair.Report{}
+		c.checkEqual(t, accepted)
+		total := repair.Report{}
 		differed := 0
-		for _, a := range all {
-			sum.Sent, sum.Rounds, sum.Failed, sum.Bytes = sum.Sent+a.Sent, sum.Rounds+a.Rounds, sum.Failed+a.Failed, sum.Bytes+a.Bytes
-			differed += a.Differed.Len()
-			if len(a.Unrepaired) > 0 {
-				t.Errorf("%+v", a.Unrepaired)
+		for _, report := range reports {
+			total.Sent, total.Rounds, total.Failed, total.Bytes = total.Sent+report.Sent, total.Rounds+report.Rounds, total.Failed+report.Failed, total.Bytes+report.Bytes
+			differed += report.Differed.Len()
+			if len(report.Unrepaired) > 0 {
+				t.Errorf("%+v", report.Unrepaired)
 			}
 		}
-		if sum.Sent == 0 || sum.Rounds == 0 || sum.Failed != 0 || sum.Bytes == 0 || differed != 16 {
-			t.Errorf("%+v, %d differed", sum, differed)
+		if total.Sent == 0 || total.Rounds == 0 || total.Failed != 0 || total.Bytes == 0 || differed != 16 {
+			t.Errorf("%+v, %d differed", total, differed)
 		}
 	})
 }
 
-// It does not wait for the pause that is due, and compares only what was asked for.
-func TestRequestHasNoPause(t *testing.T) {
+// A request does not wait for the next pass, and compares only its own buckets.
+func TestRequestedRepairStartsImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
 		time.Sleep(5*time.Second + 300*time.Millisecond) // a pass has just ended
 		before := c.Nodes[0].Stats().Compared
-		c.request(t, 1, []unkai.Bucket{3, 5})
+		c.startRepair(t, 1, []unkai.Bucket{3, 5})
 		synctest.Wait()
 		equal, _ := repair.BucketSet(nil), 0
 		for _, n := range c.Nodes {
-			a, _ := n.Report(1)
+			report, _ := n.Report(1)
 			for b := range unkai.Bucket(16) {
-				if a.Equal.Has(b) {
+				if report.Equal.Has(b) {
 					equal.Add(b)
 				}
 			}
@@ -107,30 +106,30 @@ func TestRequestHasNoPause(t *testing.T) {
 		if n := c.Nodes[0].Stats().Compared - before; n > 2 {
 			t.Errorf("%d comparisons", n)
 		}
-		if _, all := c.ended(t, 1); len(all) != 3 {
-			t.Errorf("%d reports", len(all))
+		if _, reports := c.waitForRepair(t, 1); len(reports) != 3 {
+			t.Errorf("%d reports", len(reports))
 		}
 	})
 }
 
-// What could not be compared is said, and why; the others are repaired nevertheless.
-func TestRequestWhileAReplicaIsAway(t *testing.T) {
+// The report names the unreachable replica, and the other replicas are still repaired.
+func TestRequestedRepairWithReplicaDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 500 {
 			c.Accept(t, c.Nodes[i%2], fmt.Sprint("key", i), "here", unkai.MakeBallot(5, 1))
 		}
 		c.Nodes[2].Unreachable.Store(true)
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
-		c.request(t, 1, nil)
-		equal, all := c.ended(t, 1)
+		c.startRepair(t, 1, nil)
+		equal, reports := c.waitForRepair(t, 1)
 		if equal.Len() != 0 {
-			t.Errorf("%d buckets are equal at a replica that is away", equal.Len())
+			t.Errorf("%d buckets are reported equal although a replica is down", equal.Len())
 		}
 		n := 0
-		for _, a := range all {
-			for _, u := range a.Unrepaired {
+		for _, report := range reports {
+			for _, u := range report.Unrepaired {
 				n += u.Buckets.Len()
 				if !strings.Contains(u.Reason, "0000000000000003 is unreachable") {
 					t.Errorf("%q", u.Reason)
@@ -138,35 +137,35 @@ func TestRequestWhileAReplicaIsAway(t *testing.T) {
 			}
 		}
 		if n != 16 {
-			t.Errorf("%d buckets are reported: %+v", n, all)
+			t.Errorf("%d buckets are reported: %+v", n, reports)
 		}
 		for b := range unkai.Bucket(16) {
 			if c.Nodes[0].Local.TreeInfo(b).Root != c.Nodes[1].Local.TreeInfo(b).Root {
-				t.Errorf("bucket %d differs at those that are there", b)
+				t.Errorf("bucket %d differs between the reachable replicas", b)
 			}
 		}
 		c.Nodes[2].Unreachable.Store(false)
-		c.request(t, 2, nil)
-		if equal, all := c.ended(t, 2); equal.Len() != 16 {
-			t.Errorf("%+v", all)
+		c.startRepair(t, 2, nil)
+		if equal, reports := c.waitForRepair(t, 2); equal.Len() != 16 {
+			t.Errorf("%+v", reports)
 		}
 	})
 }
 
-// A replica that seems to be there and does not answer is waited for, and then named.
-func TestRequestOfAMuteReplica(t *testing.T) {
+// The repair waits for a replica that is reachable but does not respond, and then reports it.
+func TestRequestedRepairWithUnresponsiveReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		c.Nodes[1].DropsBucketRPCs.Store(true)
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
-		c.request(t, 1, nil)
+		c.startRepair(t, 1, nil)
 		time.Sleep(5 * time.Second)
-		if a, _ := c.Nodes[0].Report(1); !a.Running {
-			t.Errorf("it was not waited for: %+v", a)
+		if report, _ := c.Nodes[0].Report(1); !report.Running {
+			t.Errorf("repair ended without waiting: %+v", report)
 		}
-		_, all := c.ended(t, 1)
-		for _, u := range all[0].Unrepaired {
+		_, reports := c.waitForRepair(t, 1)
+		for _, u := range reports[0].Unrepaired {
 			if !strings.Contains(u.Reason, "0000000000000002 did not respond") {
 				t.Errorf("%q", u.Reason)
 			}
@@ -174,44 +173,43 @@ func TestRequestOfAMuteReplica(t *testing.T) {
 	})
 }
 
-// Buckets that are written to all the time do not keep a repair from its end.
-func TestRequestUnderWrites(t *testing.T) {
+func TestRequestedRepairEndsUnderWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		c.RebuildTrees(t)
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
-		began := time.Now()
-		over := make(chan struct{})
+		start := time.Now()
+		stopWriter := make(chan struct{})
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			for i := uint64(1); ; i++ {
 				select {
-				case <-over:
+				case <-stopWriter:
 					return
 				case <-time.After(time.Millisecond):
 				}
-				// No two replicas ever have the same.
+				// No two replicas ever have the same version.
 				c.Accept(t, c.Nodes[i%3], "hot", fmt.Sprint(i), unkai.MakeBallot(1<<20+i<<8, 1))
 			}
 		}()
-		c.request(t, 1, nil)
-		equal, all := c.ended(t, 1)
-		took := time.Since(began)
-		close(over)
+		c.startRepair(t, 1, nil)
+		equal, reports := c.waitForRepair(t, 1)
+		took := time.Since(start)
+		close(stopWriter)
 		<-done
 		busy := 0
-		for _, a := range all {
-			busy += a.Busy.Len()
+		for _, report := range reports {
+			busy += report.Busy.Len()
 		}
 		if equal.Len() != 16 || busy != 1 || took > 10*time.Second {
-			t.Errorf("%v: %d busy: %+v", took, busy, all)
+			t.Errorf("%v: %d busy: %+v", took, busy, reports)
 		}
 	})
 }
 
-// A node remembers so many repairs and no more; those under way are not forgotten.
+// A node remembers a limited number of repairs and never evicts a running one.
 func TestRequestsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
@@ -222,25 +220,25 @@ func TestRequestsAreBounded(t *testing.T) {
 			}
 		}
 		if err := n.StartRepair(4, nil); err != nil {
-			t.Errorf("the same once more: %v", err)
+			t.Errorf("repeated ID: %v", err)
 		}
 		if err := n.StartRepair(5, nil); err == nil {
-			t.Error("a fifth was taken")
+			t.Error("a fifth repair was accepted")
 		}
 		if err := n.StartRepair(6, []unkai.Bucket{16}); err == nil {
-			t.Error("a bucket that does not exist was taken")
+			t.Error("a bucket that does not exist was accepted")
 		}
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
-		c.ended(t, 4)
+		c.waitForRepair(t, 4)
 		if err := n.StartRepair(5, nil); err != nil {
 			t.Error(err)
 		}
 		if _, ok := n.Report(1); ok {
 			t.Error("the oldest is still remembered")
 		}
-		if a, ok := n.Report(0); !ok || a.ID != 5 {
-			t.Errorf("the last one is %+v", a)
+		if report, ok := n.Report(0); !ok || report.ID != 5 {
+			t.Errorf("the last one is %+v", report)
 		}
 	})
 }

@@ -9,25 +9,26 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// root is what another replica says of a bucket.
-type root struct {
-	state   bucketrpc.Status
+// rootInfo is a replica's response to MsgRoots for one bucket.
+type rootInfo struct {
+	status  bucketrpc.Status
 	depth   int
-	sum     uint64
+	digest  uint64
 	records int64
 }
 
-// compareRoots asks all others for the roots of all buckets that they share.
-func (r *Repairer) compareRoots(ctx context.Context, looks []comparison) {
+// compareRoots fetches the roots of the buckets from their other replicas and updates the
+// comparisons.
+func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 	shared := map[unkai.NodeID][]int{}
 	var order []unkai.NodeID
-	for i := range looks {
-		for _, id := range looks[i].route.CurrentReplicas() {
+	for i := range comparisons {
+		for _, id := range comparisons[i].route.CurrentReplicas() {
 			if id == r.Self {
 				continue
 			}
 			if id == 0 || !r.Reachable(id) {
-				looks[i].lacks(absent, id)
+				comparisons[i].markIncomplete(reasonUnreachable, id)
 				continue
 			}
 			if shared[id] == nil {
@@ -36,59 +37,59 @@ func (r *Repairer) compareRoots(ctx context.Context, looks []comparison) {
 			shared[id] = append(shared[id], i)
 		}
 	}
-	answers := make([][]root, len(order))
+	responses := make([][]rootInfo, len(order))
 	var wg sync.WaitGroup
 	for n, id := range order {
-		wg.Go(func() { answers[n] = r.askRoots(ctx, id, looks, shared[id]) })
+		wg.Go(func() { responses[n] = r.fetchRoots(ctx, id, comparisons, shared[id]) })
 	}
 	wg.Wait()
 	for n, id := range order {
 		for k, i := range shared[id] {
-			l := &looks[i]
+			c := &comparisons[i]
 			switch {
-			case k >= len(answers[n]):
-				l.lacks(foreign, id)
+			case k >= len(responses[n]):
+				c.markIncomplete(reasonWrongEpoch, id)
 				continue
-			case answers[n][k].state == bucketrpc.StatusUnknown:
-				l.lacks(counting, id)
+			case responses[n][k].status == bucketrpc.StatusUnknown:
+				c.markIncomplete(reasonRebuilding, id)
 				continue
-			case answers[n][k].state != bucketrpc.StatusOK || answers[n][k].depth < merkle.MinDepth || answers[n][k].depth > merkle.MaxDepth:
-				l.lacks(foreign, id)
+			case responses[n][k].status != bucketrpc.StatusOK || responses[n][k].depth < merkle.MinDepth || responses[n][k].depth > merkle.MaxDepth:
+				c.markIncomplete(reasonWrongEpoch, id)
 				continue
 			}
-			a := answers[n][k]
-			l.peers = append(l.peers, id)
-			l.depth, l.most = min(l.depth, a.depth), max(l.most, a.records)
-			l.differ = l.differ || a.sum != l.mine.Root
+			root := responses[n][k]
+			c.peers = append(c.peers, id)
+			c.depth, c.maxRecords = min(c.depth, root.depth), max(c.maxRecords, root.records)
+			c.rootsDiffer = c.rootsDiffer || root.digest != c.local.Root
 		}
 	}
 }
 
-// again asks once more for the roots of the buckets in which all was repaired, so that
-// it is known at once that they are equal, and not only after the next pass.
-func (r *Repairer) again(ctx context.Context, looks []comparison) {
+// verifyRepaired compares the roots of the fully repaired buckets again, so that they are verified
+// without waiting for the next pass.
+func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison) {
 	var repaired []comparison
-	for i := range looks {
-		if l := &looks[i]; l.differ && !l.same && l.all && l.err == nil && l.failed == 0 {
-			repaired = append(repaired, r.look(l.bucket, l.route))
+	for i := range comparisons {
+		if c := &comparisons[i]; c.rootsDiffer && !c.provedEqual && c.complete && c.err == nil && c.failed == 0 {
+			repaired = append(repaired, r.newComparison(c.bucket, c.route))
 		}
 	}
 	r.compareRoots(ctx, repaired)
 	for i := range repaired {
-		if l := &repaired[i]; l.all && l.mine.Built && !l.differ {
-			r.found(l, true)
+		if c := &repaired[i]; c.complete && c.local.Built && !c.rootsDiffer {
+			r.recordResult(c, true)
 		}
 	}
 }
 
-func (r *Repairer) askRoots(ctx context.Context, id unkai.NodeID, looks []comparison, which []int) []root {
+func (r *Repairer) fetchRoots(ctx context.Context, id unkai.NodeID, comparisons []comparison, indexes []int) []rootInfo {
 	const entryLen = 1 + 1 + 8 + 4
-	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, entryLen, which, func(i int) (unkai.Bucket, unkai.Epoch) {
-		return looks[i].bucket, looks[i].route.Epoch
+	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, entryLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
+		return comparisons[i].bucket, comparisons[i].route.Epoch
 	})
-	out := make([]root, in.Len()/entryLen)
+	out := make([]rootInfo, in.Len()/entryLen)
 	for i := range out {
-		out[i] = root{bucketrpc.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())}
+		out[i] = rootInfo{bucketrpc.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())}
 	}
 	return out
 }

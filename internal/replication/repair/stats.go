@@ -8,56 +8,55 @@ import (
 	"unkai"
 )
 
-// verified is when a bucket was last found equal at all present replicas.
-type verified struct {
-	mu    sync.Mutex
-	at    int64
-	first int64 // when it was first looked at
-	// differ is how many keys were not equal everywhere at the last look.
-	differ int64
+// verification records when a bucket was last found equal on all its current replicas.
+type verification struct {
+	mu              sync.Mutex
+	verifiedAt      int64
+	firstComparedAt int64 // since this node became the bucket's leader
+	// differingKeys is the count from the last comparison.
+	differingKeys int64
 }
 
-// leave notes that another node compares the bucket now: what this one has found counts
-// no more for how long it has waited.
-func (v *verified) leave() {
+// resetLeadership is called while another node leads the bucket, so that this time does not count
+// toward the bucket's age here.
+func (v *verification) resetLeadership() {
 	v.mu.Lock()
-	v.first = 0
+	v.firstComparedAt = 0
 	v.mu.Unlock()
 }
 
 type counters struct {
-	compared, differed, counted atomic.Int64
+	compared, differed, rebuilt atomic.Int64
 }
 
-// Stats counts what was compared and repaired since the start.
+// Stats holds the repair statistics since startup.
 type Stats struct {
-	Compared     int64 // buckets compared by this node with all other replicas
-	Differed     int64 // of those, not equal at the first look
-	TreesRebuilt int64 // buckets counted anew
-	// Unreconciled is how many keys were not equal everywhere when their buckets were
-	// looked at last, as far as this node compares them.
+	Compared     int64 // comparisons that found a bucket equal on all replicas
+	Differed     int64 // comparisons in which the roots differed
+	TreesRebuilt int64 // Merkle trees rebuilt
+	// Unreconciled is the number of keys that differed at the last comparison of the buckets that
+	// this node leads.
 	Unreconciled int64
-	// OldestVerifiedAt is when the bucket was last found equal at all its replicas for which
-	// that is longest ago, among those that this node compares; 0: all of them just
-	// were, or there is none. In milliseconds since 1970.
+	// OldestVerifiedAt is the verification time, in Unix milliseconds, of the least recently
+	// verified bucket that this node leads. It is 0 if none has been compared.
 	OldestVerifiedAt int64
-	OldestBucket     unkai.Bucket // which that is
+	OldestBucket     unkai.Bucket // the least recently verified bucket
 }
 
-// Stats are the counters at this moment.
+// Stats returns the current statistics.
 func (r *Repairer) Stats() Stats {
 	r.init()
-	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load(), TreesRebuilt: r.stats.counted.Load()}
+	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load(), TreesRebuilt: r.stats.rebuilt.Load()}
 	top := r.Topology()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
-		if !r.leads(top.Route(unkai.Bucket(b))) {
+		if !r.isLeader(top.Route(unkai.Bucket(b))) {
 			continue
 		}
 		v := &r.verified[b]
 		v.mu.Lock()
-		s.Unreconciled += v.differ
-		if at := max(v.at, v.first); v.first != 0 && at < oldest {
+		s.Unreconciled += v.differingKeys
+		if at := max(v.verifiedAt, v.firstComparedAt); v.firstComparedAt != 0 && at < oldest {
 			oldest, s.OldestBucket = at, unkai.Bucket(b)
 		}
 		v.mu.Unlock()

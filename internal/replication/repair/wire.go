@@ -8,45 +8,46 @@ import (
 	"unkai/internal/store"
 )
 
-// The questions, behind their kind, and for all but roots behind the bucket and its epoch. A
-// list begins with its length, 4 bytes.
+// Request formats, with sizes in bytes. A request starts with its kind. All but MsgRoots continue
+// with a bucket and its epoch. A list starts with a 4-byte length.
 //
-//	roots:      of each bucket  2  bucket   4  epoch
-//	sums:       1  level        list of     4  node
-//	list:       1  level        list of     4  node
-//	records:    list of         8  hash     8  ballot   key
-//	install:    list of         entries
-//	replicate:  list of         key
-//	purge:      list of         8  hash     8  ballot   4  epoch    key
+//	MsgRoots:        per bucket: 2 bucket, 4 epoch
+//	MsgDigests:      1 level, list of 4-byte tree nodes
+//	MsgListVersions: 1 level, list of 4-byte tree nodes
+//	MsgFetchRecords: list of (8 hash, 8 ballot, key)
+//	MsgInstall:      list of entries
+//	MsgReplicate:    list of keys
+//	MsgCanPurge:     list of (8 hash, 8 ballot, 4 epoch, key)
 //
-// Answers, behind the state but for roots:
+// Response formats. All but MsgRoots start with a status.
 //
-//	roots:      of each bucket  1  state    1  depth    8  root   4  records
-//	sums:       list of         8  sum
-//	list:       8  forgotten up to   list of  versions
-//	records:    list of         entries; those that did not fit, or have changed, are left out
-//	install:    list of         1  result
-//	replicate:  nothing more
-//	purge:      of each         1  whether it may be purged
+//	MsgRoots:        per bucket: 1 status, 1 depth, 8 root digest, 4 record count
+//	MsgDigests:      list of 8-byte digests
+//	MsgListVersions: 8 minimum ballot, list of versions
+//	MsgFetchRecords: list of entries, without those that have changed or did not fit
+//	MsgInstall:      list of 1-byte results
+//	MsgReplicate:    only the status
+//	MsgCanPurge:     per tombstone: 1 whether it may be purged
 //
-//	key:        1  length, and so many bytes
-//	version:    8  hash   8  ballot   4  epoch   1  marks   key
-//	entry:      8  hash   1  marks   4  accessed   key
-//	            4  length, and a record in the store's format, with its checksum
+// Elements:
+//
+//	key:     1 length, the key
+//	version: 8 hash, 8 ballot, 4 epoch, 1 flags, key
+//	entry:   8 hash, 1 flags, 4 access time, key, 4 length, store record with checksum
 const (
-	markTombstone = 1 << iota
-	markFetched
+	flagTombstone = 1 << iota
+	flagFetched
 )
 
-// Limits of messages. An answer may be longer by one record.
+// Message size limits. A response may exceed them by one record.
 const (
-	maxList    = 4 << 20 // bytes of an answer to list
-	maxRecords = 1 << 20 // bytes of records in a message
-	maxKeys    = 512     // keys in a message about keys
-	maxNodes   = 64 << 10
+	maxListBytes   = 4 << 20 // of a MsgListVersions response
+	maxRecordBytes = 1 << 20 // of the records in a message
+	maxKeys        = 512     // keys in a request
+	maxNodes       = 64 << 10
 )
 
-// version is what a replica holds of a key.
+// version describes a replica's record of a key without its value.
 type version struct {
 	hash      uint64
 	ballot    unkai.Ballot
@@ -54,7 +55,7 @@ type version struct {
 	tombstone bool
 }
 
-// entry is a record on its way, with its key and the marks of having been read.
+// entry is a record in transit, with its key and access metadata.
 type entry struct {
 	hash     uint64
 	key      []byte
@@ -73,20 +74,20 @@ func appendNodes(q []byte, level int, nodes []uint32) []byte {
 
 func appendVersion(b []byte, key []byte, v *version) []byte {
 	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, v.hash), uint64(v.ballot)), uint32(v.epoch))
-	marks := byte(0)
+	flags := byte(0)
 	if v.tombstone {
-		marks = markTombstone
+		flags = flagTombstone
 	}
-	return wire.AppendKey(append(b, marks), key)
+	return wire.AppendKey(append(b, flags), key)
 }
 
-// appendEntry appends a record without its promise, which is its holder's own.
+// appendEntry encodes an entry. It omits the Paxos promise, which is local to each replica.
 func appendEntry(b []byte, e *entry) []byte {
-	marks := byte(0)
+	flags := byte(0)
 	if e.fetched {
-		marks = markFetched
+		flags = flagFetched
 	}
-	b = wire.AppendKey(wire.AppendU32(append(wire.AppendU64(b, e.hash), marks), e.accessed), e.key)
+	b = wire.AppendKey(wire.AppendU32(append(wire.AppendU64(b, e.hash), flags), e.accessed), e.key)
 	rec := e.record
 	rec.Promise = rec.Ballot
 	b = wire.AppendU32(b, uint32(store.EncodedLen(&rec)))
@@ -95,15 +96,15 @@ func appendEntry(b []byte, e *entry) []byte {
 
 func readVersion(in *wire.Reader) (v version, key []byte) {
 	v.hash, v.ballot, v.epoch = in.U64(), unkai.Ballot(in.U64()), unkai.Epoch(in.U32())
-	v.tombstone = in.U8()&markTombstone != 0
+	v.tombstone = in.U8()&flagTombstone != 0
 	return v, in.Key()
 }
 
-// readEntry reads a record of a bucket. Its checksum has to be right, its hash that of its key,
-// and its ballot one that a node can come to. Key and value alias the message.
+// readEntry decodes an entry of bucket b and validates its checksum, hash and ballots. The key and
+// value alias the message.
 func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err error) {
 	e.hash = in.U64()
-	e.fetched = in.U8()&markFetched != 0
+	e.fetched = in.U8()&flagFetched != 0
 	e.accessed = in.U32()
 	e.key = in.Key()
 	raw := in.Next(int(in.U32()))
@@ -116,10 +117,9 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 	return e, err
 }
 
-// installation is the call that sends an entry to a replica.
-func (e *entry) installation(b unkai.Bucket, at unkai.Epoch) replica.Call {
+func (e *entry) installCall(b unkai.Bucket, epoch unkai.Epoch) replica.Call {
 	return replica.Call{
-		Epoch: at, Bucket: b, Hash: e.hash, Key: e.key, Ballot: e.record.Ballot, Item: e.record.Item,
+		Epoch: epoch, Bucket: b, Hash: e.hash, Key: e.key, Ballot: e.record.Ballot, Item: e.record.Item,
 		RecordEpoch: e.record.Epoch, Fetched: e.fetched, Accessed: e.accessed,
 	}
 }

@@ -10,17 +10,16 @@ import (
 	"unkai/internal/store"
 )
 
-// A record with a ballot that no node can come to is not taken from another one.
-func TestRecordsOutOfReach(t *testing.T) {
+func TestEntryWithBallotOutOfRangeIsRejected(t *testing.T) {
 	space, key := ring.NewSpace(7, 16), []byte("key")
 	hash := space.Hash(key)
-	for ballot, believed := range map[unkai.Ballot]bool{
+	for ballot, valid := range map[unkai.Ballot]bool{
 		unkai.MakeBallot(1, 1):                        true,
 		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
 		unkai.MakeBallot(1<<48-1, 1):                  false,
 	} {
 		in := wire.NewReader(appendEntry(nil, &entry{hash: hash, key: key, record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}}))
-		if _, err := readEntry(in, space, space.Bucket(hash)); (err == nil) != believed {
+		if _, err := readEntry(in, space, space.Bucket(hash)); (err == nil) != valid {
 			t.Errorf("ballot %v: %v", ballot, err)
 		}
 	}

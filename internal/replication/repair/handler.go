@@ -12,47 +12,46 @@ import (
 	"unkai/internal/store"
 )
 
-// Handle answers another node's question. It may wait for this node's disk, and for
-// other nodes.
+// Handle serves a repair request from another node. It may block on the local disk and on other
+// nodes.
 func (r *Repairer) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
 	if k == bucketrpc.MsgRoots {
-		return r.serveRoots(in)
+		return r.handleRoots(in)
 	}
 	b, e := bucketrpc.ReadBucketRef(in)
 	if in.Failed() || int(b) >= r.Topology().Buckets {
 		return nil, wire.ErrMalformed
 	}
-	if !r.holds(b, e) {
+	if !r.isReplicaInEpoch(b, e) {
 		return []byte{byte(bucketrpc.StatusFenced)}, nil
 	}
 	switch k {
 	case bucketrpc.MsgDigests:
-		return r.serveSums(in, b)
+		return r.handleDigests(in, b)
 	case bucketrpc.MsgListVersions:
-		return r.serveList(in, b)
+		return r.handleListVersions(in, b)
 	case bucketrpc.MsgFetchRecords:
-		return r.serveRecords(in, b)
+		return r.handleFetchRecords(in, b)
 	case bucketrpc.MsgInstall:
-		return r.serveInstall(in, b, e)
+		return r.handleInstall(in, b, e)
 	case bucketrpc.MsgReplicate:
-		return r.serveReplicate(in)
+		return r.handleReplicate(in)
 	case bucketrpc.MsgCanPurge:
-		return r.servePurge(in, b)
+		return r.handleCanPurge(in, b)
 	default:
 		return nil, wire.ErrMalformed
 	}
 }
 
-// holds reports whether this node is a present replica of a bucket in that epoch.
-func (r *Repairer) holds(b unkai.Bucket, e unkai.Epoch) bool {
+func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
 	route := r.Topology().Route(b)
 	return route.Epoch == e && slices.Contains(route.CurrentReplicas(), r.Self)
 }
 
-// rootLen is the length of what is said of a root.
+// rootLen is the length of one bucket's entry in a MsgRoots response.
 const rootLen = 14
 
-func (r *Repairer) serveRoots(in *wire.Reader) ([]byte, error) {
+func (r *Repairer) handleRoots(in *wire.Reader) ([]byte, error) {
 	buckets := r.Topology().Buckets
 	out := make([]byte, 0, min(in.Len()/bucketrpc.BucketRefLen, bucketrpc.MaxBuckets)*rootLen)
 	for n := 0; in.Len() > 0; n++ {
@@ -62,7 +61,7 @@ func (r *Repairer) serveRoots(in *wire.Reader) ([]byte, error) {
 		}
 		t, s := r.Replica.TreeInfo(b), bucketrpc.StatusOK
 		switch {
-		case !r.holds(b, e):
+		case !r.isReplicaInEpoch(b, e):
 			s = bucketrpc.StatusFenced
 		case !t.Built:
 			s = bucketrpc.StatusUnknown
@@ -72,7 +71,7 @@ func (r *Repairer) serveRoots(in *wire.Reader) ([]byte, error) {
 	return out, nil
 }
 
-// readNodes reads a level and nodes of it.
+// readNodes decodes a Merkle tree level and a list of its nodes.
 func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 	if level = int(in.U8()); level > merkle.MaxDepth {
 		in.Fail()
@@ -85,45 +84,45 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 	return level, nodes
 }
 
-func (r *Repairer) serveSums(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	sums, ok := r.Replica.AppendDigests(nil, b, level, slices.Values(nodes))
+	digests, ok := r.Replica.AppendDigests(nil, b, level, slices.Values(nodes))
 	if !ok {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
-	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(sums)))
-	for _, s := range sums {
+	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(digests)))
+	for _, s := range digests {
 		out = wire.AppendU64(out, s)
 	}
 	return out, nil
 }
 
-func (r *Repairer) serveList(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	const head = 1 + 8
+	const countOffset = 1 + 8
 	out := wire.AppendU32(wire.AppendU64([]byte{byte(bucketrpc.StatusOK)}, uint64(r.Replica.DurableMinBallot(b))), 0)
 	n := uint32(0)
 	err := r.Replica.ScanSubtrees(b, level, setOf(nodes), func(e *store.Entry) bool {
 		out = appendVersion(out, e.Key, &version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone})
 		n++
-		return len(out) < maxList
+		return len(out) < maxListBytes
 	})
 	if err != nil {
 		return nil, err
 	}
-	if len(out) >= maxList {
+	if len(out) >= maxListBytes {
 		return []byte{byte(bucketrpc.StatusTooLarge)}, nil
 	}
-	if err := r.Replica.Sync(); err != nil { // what others are told of must not be lost
+	if err := r.Replica.Sync(); err != nil { // the reported versions must be durable
 		return nil, err
 	}
-	copy(out[head:], wire.AppendU32(nil, n))
+	copy(out[countOffset:], wire.AppendU32(nil, n))
 	return out, nil
 }
 
@@ -135,15 +134,15 @@ func setOf(nodes []uint32) map[uint32]struct{} {
 	return set
 }
 
-func (r *Repairer) serveRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
-	wanted := make([]want, in.ListLen(17, maxKeys))
+func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	wanted := make([]recordRef, in.ListLen(17, maxKeys))
 	for i := range wanted {
 		wanted[i].hash, wanted[i].ballot, wanted[i].key = in.U64(), unkai.Ballot(in.U64()), in.Key()
 	}
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	entries, err := r.records(b, wanted)
+	entries, err := r.readLocalRecords(b, wanted)
 	if err != nil {
 		return nil, err
 	}
@@ -154,20 +153,20 @@ func (r *Repairer) serveRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error)
 	return out, nil
 }
 
-// want names a record.
-type want struct {
+// recordRef identifies one version of a record.
+type recordRef struct {
 	hash   uint64
 	ballot unkai.Ballot
 	key    []byte
 }
 
-// records are those of the wanted that this node still holds, as far as they fit in a
-// message; the first always does.
-func (r *Repairer) records(b unkai.Bucket, wanted []want) ([]entry, error) {
+// readLocalRecords returns the wanted records that this node still has, up to the size of a
+// message. The first one always fits.
+func (r *Repairer) readLocalRecords(b unkai.Bucket, wanted []recordRef) ([]entry, error) {
 	var out []entry
 	size := 0
 	for _, w := range wanted {
-		if size >= maxRecords {
+		if size >= maxRecordBytes {
 			break
 		}
 		f, _, err := r.Replica.Get(b, w.hash, w.key, nil)

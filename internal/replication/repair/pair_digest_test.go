@@ -10,25 +10,25 @@ import (
 	"unkai/internal/nodetest"
 )
 
-// While nothing changes, nodes hardly ask each other; and what one of them has missed is found at
-// once all the same, whether it is the one that compares the bucket or another.
-func TestWhoIsEqualIsLeftAlone(t *testing.T) {
+// Idle nodes send few requests, but a missed write is still found quickly, whether the leader or
+// another replica missed it.
+func TestIdleNodesRarelyCompare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 64)
 		for i := range 1000 {
-			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "v"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "v"))
 		}
-		stop := c.run(t)
+		stop := c.startRepairers(t)
 		defer stop()
 		time.Sleep(10 * time.Second)
 		if c.DifferingBuckets() != 0 {
-			t.Fatal("they are not equal")
+			t.Fatal("replicas differ")
 		}
 		before := c.Requests.Load()
 		time.Sleep(5 * time.Minute)
-		// Each of three asks two others twice a minute.
-		if asked := c.Requests.Load() - before; asked > 3*2*2*5+6 || asked < 3*2*2*5-6 {
-			t.Errorf("they have asked each other %d times in five minutes", asked)
+		// Each of the three nodes calls two peers twice a minute.
+		if requests := c.Requests.Load() - before; requests > 3*2*2*5+6 || requests < 3*2*2*5-6 {
+			t.Errorf("got %d requests in five minutes, want about 60", requests)
 		}
 		for i := range c.Topology.Load().Buckets {
 			if ago := time.Now().UnixMilli() - c.leader(unkai.Bucket(i)).Verified(unkai.Bucket(i)); ago > 31_000 {
@@ -47,25 +47,25 @@ func TestWhoIsEqualIsLeftAlone(t *testing.T) {
 			}
 			time.Sleep(4 * time.Second)
 			if c.DifferingBuckets() != 0 {
-				t.Errorf("what node %d has missed was not found", missed+1)
+				t.Errorf("the write that node %d missed was not repaired", missed+1)
 			}
 			time.Sleep(10 * time.Second)
 		}
 	})
 }
 
-// leader is the node that compares a bucket while all are there.
+// leader returns the node that compares a bucket while all replicas are up.
 func (c *cluster) leader(b unkai.Bucket) *nodetest.Node {
 	return c.Nodes[c.Topology.Load().Route(b).Members[0]-1]
 }
 
-// A bucket with one replica is equal by itself: to forget deletes rests on hearing so.
-func TestWhoIsAloneIsEqual(t *testing.T) {
+// A bucket with one replica is verified in every pass, because purging deletes depends on that.
+func TestSoleReplicaIsVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 16)
 		c.RebuildTrees(t)
 		for range 3 {
-			c.pass(t)
+			c.runPass(t)
 			for b := range c.Topology.Load().Buckets {
 				if ago := time.Now().UnixMilli() - c.Nodes[0].Verified(unkai.Bucket(b)); ago != 0 {
 					t.Errorf("bucket %d was found equal %d ms ago", b, ago)

@@ -9,27 +9,26 @@ import (
 	"unkai"
 )
 
-// What a pass has repaired it knows to be equal, without waiting for the next one.
-func TestRepairedIsVerifiedAtOnce(t *testing.T) {
+func TestRepairedBucketIsVerifiedInSamePass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
 		for i := range 200 {
-			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "before"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "before"))
 		}
 		c.Nodes[2].Unreachable.Store(true)
 		for i := range 200 {
-			nodetest.RunOps(c.Nodes[0].Coordinator, set(fmt.Sprint("key", i), "after"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "after"))
 		}
 		c.Nodes[2].Unreachable.Store(false)
 		c.RebuildTrees(t)
 		if c.DifferingBuckets() != 16 {
 			t.Fatalf("only %d buckets differ", c.DifferingBuckets())
 		}
-		c.pass(t)
+		c.runPass(t)
 		for b := range unkai.Bucket(16) {
 			leader := c.Nodes[c.Topology.Load().Route(b).Members[0]-1]
 			if leader.Verified(b) == 0 {
-				t.Errorf("bucket %d is not known to be equal", b)
+				t.Errorf("bucket %d is not verified", b)
 			}
 		}
 		for _, n := range c.Nodes {

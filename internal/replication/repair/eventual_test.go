@@ -12,7 +12,7 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// Replicas that were written to apart become equal, and keep all that nobody had replaced.
+// Replicas that were written to during a partition converge and keep every concurrent value.
 func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
@@ -33,19 +33,19 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 		}
 		c.SetTopology(t, top)
 		r := rand.New(rand.NewPCG(1, 2))
-		apart := map[string]int{} // by key: who wrote it alone, a bit for each
-		for who := range 3 {
+		writersByKey := map[string]int{} // bit mask of the nodes that wrote the key
+		for writer := range 3 {
 			for i := range c.Nodes {
-				c.Nodes[i].Unreachable.Store(i != who)
+				c.Nodes[i].Unreachable.Store(i != writer)
 			}
 			for i := range 500 {
 				if r.IntN(2) == 0 {
 					continue
 				}
 				key := fmt.Sprint("cart:", i)
-				apart[key] |= 1 << who
-				b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, "of ", who)}}}
-				if c.Nodes[who].Eventual.Do(&b); b.Results[0].Status != unkai.OK {
+				writersByKey[key] |= 1 << writer
+				b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, "of ", writer)}}}
+				if c.Nodes[writer].Eventual.Do(&b); b.Results[0].Status != unkai.OK {
 					t.Fatalf("set %s: %+v", key, b.Results[0])
 				}
 			}
@@ -55,26 +55,26 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 		}
 		c.RebuildTrees(t)
 		if c.DifferingBuckets() == 0 {
-			t.Fatal("they do not differ")
+			t.Fatal("replicas do not differ before the repair")
 		}
 		for range 3 {
-			c.pass(t)
+			c.runPass(t)
 		}
 		if n := c.DifferingBuckets(); n > 0 {
 			t.Errorf("%d buckets differ", n)
 		}
-		for key, who := range apart {
+		for key, writers := range writersByKey {
 			rec := c.StoredRecord(t, c.Nodes[0], key)
-			known, err := replica.DecodeCausal(&rec)
+			state, err := replica.DecodeCausal(&rec)
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := 0
-			for _, it := range known.Siblings(nil, 0) {
-				all |= 1 << (it.Value[3] - '0')
+			siblings := 0
+			for _, it := range state.Siblings(nil, 0) {
+				siblings |= 1 << (it.Value[3] - '0')
 			}
-			if all != who {
-				t.Errorf("%s was written by %03b, and has values of %03b", key, who, all)
+			if siblings != writers {
+				t.Errorf("%s was written by %03b, and has values of %03b", key, writers, siblings)
 			}
 		}
 	})

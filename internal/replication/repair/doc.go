@@ -1,0 +1,32 @@
+// Package repair implements anti-entropy repair with Merkle trees (Repairer), restores corrupt
+// records (Restorer), and checks with the other replicas whether tombstones may be purged. See
+// docs/decisions/repair.md and docs/decisions/recovery.md.
+//
+// A bucket's leader is its first reachable current replica. About once per second, each node runs
+// a pass over the buckets that it leads:
+//
+//  1. Skip the buckets that a matching pair digest covers. A pair digest summarizes all the
+//     buckets that two nodes share.
+//  2. Compare the root digests of the other buckets, with one request per replica for many buckets.
+//  3. Where roots differ, start a session that descends to the differing leaves. Compare those
+//     again after a short delay, to exclude writes in flight.
+//  4. List the record versions below the leaves. Install each chosen record on the replicas that
+//     lack it, and resolve every other difference with a round.
+//  5. Compare the roots of the repaired buckets again.
+//
+// # Invariants
+//
+//   - Only a record that is known to be chosen is installed directly.
+//   - A replica syncs its store before it returns a version list or consents to a purge.
+//   - A tombstone that a replica's minimum ballot covers is not copied back to that replica.
+//   - A bucket is verified only if all its current replicas took part in the comparison.
+//
+// # Goroutines and locks
+//
+// Repairer.Run runs the passes and starts one goroutine that rebuilds trees. A pass runs up to
+// maxSessions sessions concurrently, and each calls its replicas concurrently. The handlers run on
+// their callers' goroutines. A Restorer is used by a single goroutine and has no lock.
+//
+// The pair table, the request list and each bucket's verification have their own mutex. No
+// goroutine holds two of them at once, or holds one during an RPC.
+package repair

@@ -1,0 +1,183 @@
+package repair
+
+import (
+	"context"
+	"encoding/binary"
+	"hash/fnv"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// Two nodes compare one digest over the roots of all the buckets that they share. While it matches
+// and nothing changes, they repeat that only every pairDigestTTL, so idle nodes rarely wake each
+// other. If it differs, they compare the roots individually.
+
+// pairDigestTTL is how long a matching digest stays valid if nothing changes.
+const pairDigestTTL = 30 * time.Second
+
+// nodePair tracks the buckets that this node shares with one peer.
+type nodePair struct {
+	peer            unkai.NodeID
+	buckets         []unkai.Bucket
+	lastDigest      uint64 // the local digest in the previous pass
+	matchedThisPass bool
+
+	// The last match. matchedAt is zero if there was none or it may no longer hold.
+	matchedAt                time.Time
+	matchedDigest, timestamp uint64
+}
+
+// pairTable holds this node's pairs for one topology epoch.
+type pairTable struct {
+	mu    sync.Mutex
+	epoch unkai.Epoch
+	all   []*nodePair
+}
+
+// findPair returns the pair with a node, or nil if they share no bucket.
+func (p *pairTable) findPair(id unkai.NodeID) *nodePair {
+	if i := slices.IndexFunc(p.all, func(p *nodePair) bool { return p.peer == id }); i >= 0 {
+		return p.all[i]
+	}
+	return nil
+}
+
+// syncWithTopology rebuilds the pairs if the epoch has changed. The caller must hold mu.
+func (p *pairTable) syncWithTopology(top *topology.Topology, self unkai.NodeID) {
+	if p.epoch == top.Epoch {
+		return
+	}
+	p.epoch, p.all = top.Epoch, nil
+	for b := range top.Buckets {
+		replicas := top.Route(unkai.Bucket(b)).CurrentReplicas()
+		if !slices.Contains(replicas, self) {
+			continue
+		}
+		for _, id := range replicas {
+			if id == self || id == 0 {
+				continue
+			}
+			pair := p.findPair(id)
+			if pair == nil {
+				pair = &nodePair{peer: id}
+				p.all = append(p.all, pair)
+			}
+			pair.buckets = append(pair.buckets, unkai.Bucket(b))
+		}
+	}
+}
+
+// pairDigest hashes the local roots of a pair's buckets. It returns false if a tree is not built or
+// has skipped a corrupt record.
+func (r *Repairer) pairDigest(top *topology.Topology, p *nodePair) (digest uint64, known bool) {
+	h := fnv.New64a()
+	var b [14]byte
+	for _, bucket := range p.buckets {
+		t := r.Replica.TreeInfo(bucket)
+		if !t.Built || t.SkippedCorrupt {
+			return 0, false
+		}
+		binary.LittleEndian.PutUint16(b[:], uint16(bucket))
+		binary.LittleEndian.PutUint32(b[2:], uint32(top.Route(bucket).Epoch))
+		binary.LittleEndian.PutUint64(b[6:], t.Root)
+		_, _ = h.Write(b[:]) // it never fails
+	}
+	return h.Sum64(), true
+}
+
+// HandlePairDigest reports whether a peer's digest of the shared buckets equals the local one. A
+// mismatch makes this node compare too, because it may be the one that missed a write.
+func (r *Repairer) HandlePairDigest(from unkai.NodeID, digest uint64) bool {
+	top := r.Topology()
+	r.pairs.mu.Lock()
+	defer r.pairs.mu.Unlock()
+	r.pairs.syncWithTopology(top, r.Self)
+	p := r.pairs.findPair(from)
+	if p == nil {
+		return false
+	}
+	local, known := r.pairDigest(top, p)
+	if !known || local != digest {
+		p.matchedAt = time.Time{}
+		return false
+	}
+	return true
+}
+
+// comparePairs compares digests with the peers whose last match is missing or out of date. It skips
+// pairs whose buckets are being written to, which only a comparison of roots can verify.
+func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
+	timestamp, now := r.currentTimestamp(), time.Now()
+	var due []*nodePair
+	var digests []uint64
+	r.pairs.mu.Lock()
+	r.pairs.syncWithTopology(top, r.Self)
+	for _, p := range r.pairs.all {
+		digest, known := r.pairDigest(top, p)
+		unchanged := digest == p.lastDigest
+		p.lastDigest, p.matchedThisPass = digest, false
+		switch {
+		case !known || !unchanged || !r.Reachable(p.peer):
+			p.matchedAt = time.Time{}
+		case p.matchedAt.IsZero() || p.matchedDigest != digest || p.timestamp != timestamp || now.Sub(p.matchedAt) >= pairDigestTTL:
+			due, digests = append(due, p), append(digests, digest)
+		}
+	}
+	r.pairs.mu.Unlock()
+	same := make([]bool, len(due))
+	var wg sync.WaitGroup
+	for i, p := range due {
+		wg.Go(func() {
+			var err error
+			if same[i], err = r.ComparePairDigest(ctx, p.peer, digests[i]); err != nil {
+				r.Log.Debug("failed to compare digests with a node", "node", p.peer.String(), "err", err)
+			}
+		})
+	}
+	wg.Wait()
+	r.pairs.mu.Lock()
+	defer r.pairs.mu.Unlock()
+	for i, p := range due {
+		p.matchedAt = time.Time{}
+		if same[i] {
+			p.matchedAt, p.matchedDigest, p.timestamp, p.matchedThisPass = now, digests[i], timestamp, true
+		}
+	}
+}
+
+// skipMatchedBuckets returns the comparisons that the pair digests do not settle. It marks the
+// others as verified if a digest matched in this pass.
+func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.Topology, comparisons []comparison) []comparison {
+	if r.ComparePairDigest == nil {
+		return comparisons
+	}
+	r.comparePairs(ctx, top)
+	var out, same []comparison
+	r.pairs.mu.Lock()
+	for _, c := range comparisons {
+		equal, matchedNow := !c.requested && len(c.route.CurrentReplicas()) > 1, false // a sole replica needs no RPC
+		for _, id := range c.route.CurrentReplicas() {
+			if id == r.Self {
+				continue
+			}
+			p := r.pairs.findPair(id)
+			equal = equal && p != nil && !p.matchedAt.IsZero()
+			matchedNow = matchedNow || p != nil && p.matchedThisPass
+		}
+		switch {
+		case !equal:
+			out = append(out, c)
+		case matchedNow:
+			same = append(same, c)
+		}
+	}
+	r.pairs.mu.Unlock()
+	for i := range same {
+		r.recordResult(&same[i], true)
+	}
+	return out
+}
