@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// A moment without clients is no reason to send everything on its way, whether there was
-// something to copy before it or not; and who had none for long waits for nothing.
-func TestQuietForAMoment(t *testing.T) {
+// A short pause in client traffic must not start all migrations together. A long pause does count
+// as idle.
+func TestHasClientsOutlastsShortPause(t *testing.T) {
 	p := &Pacer{Migrating: func() bool { return false }}
-	at(t, p, func(t *testing.T) {
+	withRunningPacer(t, p, func(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if p.HasClients() {
-			t.Error("there never were clients")
+			t.Error("HasClients is true before any client request")
 		}
 		for range 300 {
 			b := p.Latencies.Start(true)
@@ -21,11 +21,11 @@ func TestQuietForAMoment(t *testing.T) {
 		}
 		time.Sleep(idleAfter / 2)
 		if p.ReportedRatio() > 0 || !p.HasClients() {
-			t.Error("there were clients just now")
+			t.Error("after a short pause, want no ratio and HasClients true")
 		}
 		time.Sleep(idleAfter)
 		if p.HasClients() {
-			t.Error("there have been none for long")
+			t.Error("HasClients is true after a long pause")
 		}
 	})
 }

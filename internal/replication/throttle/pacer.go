@@ -7,156 +7,153 @@ import (
 	"time"
 
 	"unkai/internal/activity"
+	"unkai/internal/wait"
 )
 
-// Pacer has those who copy wait so long that a limit is kept. Set the fields, then
-// Run; without Run there is no limit.
+// Pacer limits the rate of background copies according to client latency. Set the exported fields,
+// then call Run. Without Run there is no limit.
 type Pacer struct {
-	// Migrating reports whether buckets are on their way anywhere in the cluster.
+	// Migrating reports whether any bucket in the cluster is migrating.
 	Migrating func() bool
-	// PollReceivers asks those to whom this node brings buckets their ReportedRatio, and
-	// gives the highest; nil: there are none.
+	// PollReceivers returns the highest ReportedRatio among the nodes that receive buckets from
+	// this node. It may be nil.
 	PollReceivers func(ctx context.Context) float64
 	Latencies     activity.Latencies
-	recent        recent
-	queue         RateLimiter // enforces limit.rate; its lock is acquired after mu
+	recent        latencyWindow
+	queue         RateLimiter // enforces controller.rate; its lock is acquired after mu
 
-	slow  atomic.Bool // a receiver was, since the last sample
-	reads atomic.Bool // somebody has read who does not wait for a coordinator, since then
+	sawSlowReceiver atomic.Bool // since the last sample
+	sawClientRead   atomic.Bool // a read bypassed the coordinator since the last sample
 
-	mu    sync.Mutex
-	limit limit
-	speed float64   // bytes a second, a mean over a second
-	asked time.Time // by clients, last
+	mu           sync.Mutex
+	controller   rateController
+	throughput   float64 // bytes per second, averaged over one second
+	lastClientAt time.Time
 }
 
 const (
-	// A sample lasts maxInterval; during a copy only until it has enough batches for a p99.
-	enough      = 200
-	minInterval = 100 * time.Millisecond
-	maxInterval = time.Second
-	// askEvery is how often receivers are asked at most.
-	askEvery = 500 * time.Millisecond
-	// trickle is how many bytes a second are part of the usual load, as short lists are.
-	trickle = 2 * slowRate
-	// patience is how long a receiver may take for a message.
-	patience = time.Second
-	// idleAfter is for how long a node must have had no clients before it says so. When no
-	// node has, all buckets of a job set out at once, and those that have cannot be called
-	// back; and who asks in bursts is quiet for a second or two now and then.
+	// A sample lasts maxInterval. During a copy it ends once it has enough batches for a p99.
+	minP99Batches = 200
+	minInterval   = 100 * time.Millisecond
+	maxInterval   = time.Second
+	// receiverPollInterval is the minimum time between calls of PollReceivers.
+	receiverPollInterval = 500 * time.Millisecond
+	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
+	backgroundRate = 2 * slowRate
+	// slowResponseTime is the response time above which a receiver counts as slow.
+	slowResponseTime = time.Second
+	// idleAfter is how long a node must have no clients before it reports that. If no node has
+	// clients, all buckets of a job start migrating together, which cannot be undone. Bursty
+	// clients often pause for a second or two.
 	idleAfter = 10 * time.Second
 )
 
-// State is how fast may be copied, and why.
+// State describes the current rate limit and its cause.
 type State struct {
-	RateLimit    int64 // bytes a second, of all that this node copies; 0: any number, or none
-	Throughput   int64 // bytes a second that it does
+	RateLimit    int64 // bytes per second for all of this node's copies; 0 if unlimited or idle
+	Throughput   int64 // bytes per second actually copied
 	LatencyRatio float64
-	SlowReceiver bool // a receiver waits for its disk
+	SlowReceiver bool // a receiver recently responded slowly or rejected a message
 }
 
-// State is that at this moment.
+// State returns the current state.
 func (p *Pacer) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := State{Throughput: int64(p.speed)}
-	if p.speed > slowRate/2 { // else it is not the limit that holds anything
-		s.RateLimit, s.LatencyRatio, s.SlowReceiver = int64(p.limit.rate), p.limit.ratio(), p.limit.slow()
+	s := State{Throughput: int64(p.throughput)}
+	if p.throughput > slowRate/2 { // at a lower throughput the limit has no effect
+		s.RateLimit, s.LatencyRatio, s.SlowReceiver = int64(p.controller.rate), p.controller.latencyRatio(), p.controller.hasSlowReceiver()
 	}
 	return s
 }
 
-// ReportedRatio is the latency ratio of this node's clients for who brings it something; 0: there
-// are none.
+// ReportedRatio returns the latency ratio of this node's clients, by which its senders pace
+// themselves. It returns 0 if there are no clients.
 func (p *Pacer) ReportedRatio() float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.limit.clients && p.limit.own == 0 {
-		return riseBelow // unknown: senders keep their rate
+	if p.controller.hasClients && p.controller.localRatio == 0 {
+		return increaseBelow // unknown: senders keep their rate
 	}
-	return p.limit.own
+	return p.controller.localRatio
 }
 
-// HasClients reports whether this node has clients, or had a moment ago: also before there was
-// anything to copy.
+// HasClients reports whether this node had clients within idleAfter, whether or not a copy was
+// running.
 func (p *Pacer) HasClients() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.asked.IsZero() && time.Since(p.asked) < idleAfter
+	return !p.lastClientAt.IsZero() && time.Since(p.lastClientAt) < idleAfter
 }
 
-// RecordClientRead tells that there are clients, whose waiting is not measured here.
+// RecordClientRead records a client read whose latency this node does not measure.
 func (p *Pacer) RecordClientRead() {
-	if !p.reads.Load() { // all cores would write to it
-		p.reads.Store(true)
+	if !p.sawClientRead.Load() { // avoid contention on the cache line
+		p.sawClientRead.Store(true)
 	}
 }
 
-// RecordResponse tells how long a receiver took for what it was brought, and whether it
-// has refused it.
-func (p *Pacer) RecordResponse(took time.Duration, refused bool) {
-	if took > patience || refused {
-		p.slow.Store(true)
+// RecordResponse records how long a receiver took to respond and whether it rejected the message.
+func (p *Pacer) RecordResponse(latency time.Duration, rejected bool) {
+	if latency > slowResponseTime || rejected {
+		p.sawSlowReceiver.Store(true)
 	}
 }
 
-// Wait waits until bytes that were copied are within the limit, or until the context
-// ends. Who leaves early has copied them all the same, unless it says that they were Spared:
-// whoever comes later waits until they are paid for.
+// Wait blocks until the rate limit allows bytes more, or until the context ends. The bytes of a
+// caller that returns early still delay later callers, unless it calls Refund.
 func (p *Pacer) Wait(ctx context.Context, bytes int) error {
 	return p.queue.waitInQueue(ctx, bytes, time.Millisecond, func() (int64, error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return int64(p.limit.rate), nil
+		return int64(p.controller.rate), nil
 	})
 }
 
-// Refund tells that bytes were not copied after all: nobody need wait for them.
+// Refund returns bytes that were passed to Wait but not copied.
 func (p *Pacer) Refund(bytes int) { p.queue.Refund(bytes) }
 
-// Run samples what clients wait and adjusts the limit, until the context ends.
+// Run samples client latency and adjusts the rate limit until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
-	var counted [activity.BatchKinds]activity.Histogram
-	var paid, remote float64
-	began, polled := time.Now(), time.Now()
+	var previous [activity.BatchKinds]activity.Histogram
+	var released, receiverRatio float64
+	sampleStart, lastPoll := time.Now(), time.Now()
 	for interval := maxInterval; ; {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, interval) != nil {
 			return
-		case <-time.After(interval):
 		}
-		now, all := time.Now(), [activity.BatchKinds]activity.Histogram{p.Latencies.Snapshot(activity.Reads), p.Latencies.Snapshot(activity.Writes)}
-		s := sample{lasted: now.Sub(began), waiting: p.Latencies.InFlight() > 0, remote: remote}
+		now, totals := time.Now(), [activity.BatchKinds]activity.Histogram{p.Latencies.Snapshot(activity.Reads), p.Latencies.Snapshot(activity.Writes)}
+		s := sample{duration: now.Sub(sampleStart), hasInFlight: p.Latencies.InFlight() > 0, receiverRatio: receiverRatio}
 		for k := range activity.BatchKinds {
-			s.batches[k] = all[k].Since(&counted[k])
+			s.batches[k] = totals[k].Since(&previous[k])
 		}
-		if s.count() < enough && s.lasted < maxInterval {
+		if s.batchCount() < minP99Batches && s.duration < maxInterval {
 			continue
 		}
-		began, counted = now, all
-		s.job, s.slow = p.Migrating(), p.slow.Swap(false)
-		paid, remote, interval = p.update(&s, paid), 0, minInterval
-		if s.job && p.PollReceivers != nil && now.Sub(polled) >= askEvery {
-			polled, remote = now, p.PollReceivers(ctx) // for the next sample, whose time it takes
+		sampleStart, previous = now, totals
+		s.migrating, s.slowReceiver = p.Migrating(), p.sawSlowReceiver.Swap(false)
+		released, receiverRatio, interval = p.applySample(&s, released), 0, minInterval
+		if s.migrating && p.PollReceivers != nil && now.Sub(lastPoll) >= receiverPollInterval {
+			lastPoll, receiverRatio = now, p.PollReceivers(ctx) // the call's time and result belong to the next sample
 		}
-		if !s.copying || s.count() == 0 && s.speed == 0 {
-			interval = maxInterval // an idle node hardly wakes
+		if !s.copying || s.batchCount() == 0 && s.throughput == 0 {
+			interval = maxInterval // an idle node should rarely wake up
 		}
 	}
 }
 
-// update adds to a sample what was copied since so much was paid, and gives it to the limit. It
-// returns how much is paid now.
-func (p *Pacer) update(s *sample, paid float64) float64 {
+// applySample adds the copy throughput to a sample and passes it to the controller. It takes the
+// queue's total of released bytes at the previous sample and returns the current total.
+func (p *Pacer) applySample(s *sample, prevReleased float64) float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, released := p.queue.advance(int64(p.limit.rate), 0)
-	s.speed = (released - paid) / s.lasted.Seconds()
-	p.speed += (s.speed - p.speed) * min(1, s.lasted.Seconds())
-	s.copying = s.job || p.speed > trickle
-	p.limit.update(s)
-	if p.reads.Swap(false) || p.limit.clients {
-		p.asked = time.Now()
+	_, released := p.queue.advance(int64(p.controller.rate), 0)
+	s.throughput = (released - prevReleased) / s.duration.Seconds()
+	p.throughput += (s.throughput - p.throughput) * min(1, s.duration.Seconds())
+	s.copying = s.migrating || p.throughput > backgroundRate
+	p.controller.adjustRate(s)
+	if p.sawClientRead.Swap(false) || p.controller.hasClients {
+		p.lastClientAt = time.Now()
 	}
 	return released
 }

@@ -10,87 +10,86 @@ import (
 	"time"
 )
 
-// What several send together stays below the throttle, and a new one counts at
-// once, also for who waits already.
+// The limit applies to all callers together. A new rate also applies to callers that are already
+// waiting.
 func TestRateLimiterAppliesNewRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p RateLimiter
+		var limiter RateLimiter
 		var limit atomic.Int64
 		limit.Store(1000)
 		rate := func() (int64, error) { return limit.Load(), nil }
-		began := time.Now()
-		var all sync.WaitGroup
+		start := time.Now()
+		var wg sync.WaitGroup
 		for range 4 {
-			all.Go(func() {
+			wg.Go(func() {
 				for range 10 {
-					if err := p.Wait(t.Context(), 100, rate); err != nil {
+					if err := limiter.Wait(t.Context(), 100, rate); err != nil {
 						t.Error(err)
 					}
 				}
 			})
 		}
-		all.Wait()
-		if took := time.Since(began); took < 3900*time.Millisecond || took > 4500*time.Millisecond {
+		wg.Wait()
+		if took := time.Since(start); took < 3900*time.Millisecond || took > 4500*time.Millisecond {
 			t.Errorf("4000 bytes at 1000 a second took %v", took)
 		}
 		limit.Store(1)
 		time.AfterFunc(time.Second, func() { limit.Store(0) })
-		began = time.Now()
-		if err := p.Wait(t.Context(), 1<<20, rate); err != nil || time.Since(began) > 1200*time.Millisecond {
-			t.Errorf("a throttle that is lifted was heard after %v: %v", time.Since(began), err)
+		start = time.Now()
+		if err := limiter.Wait(t.Context(), 1<<20, rate); err != nil || time.Since(start) > 1200*time.Millisecond {
+			t.Errorf("Wait returned %v after the start although the limit was lifted: %v", time.Since(start), err)
 		}
-		if err := p.Wait(t.Context(), 1<<40, rate); err != nil || p.released != p.queued {
-			t.Errorf("without a throttle something is owed: %v, %v", p.queued-p.released, err)
+		if err := limiter.Wait(t.Context(), 1<<40, rate); err != nil || limiter.released != limiter.queued {
+			t.Errorf("%v bytes are queued without a limit: %v", limiter.queued-limiter.released, err)
 		}
 	})
 }
 
-// Who waits ends when it is to stop.
+// Wait returns when the rate function fails or the context ends.
 func TestRateLimiterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p RateLimiter
+		var limiter RateLimiter
 		stop := errors.New("stop")
-		began := time.Now()
-		err := p.Wait(t.Context(), 1<<20, func() (int64, error) {
-			if time.Since(began) > time.Second {
+		start := time.Now()
+		err := limiter.Wait(t.Context(), 1<<20, func() (int64, error) {
+			if time.Since(start) > time.Second {
 				return 0, stop
 			}
 			return 1, nil
 		})
-		if !errors.Is(err, stop) || time.Since(began) > 1200*time.Millisecond {
-			t.Errorf("%v after %v", err, time.Since(began))
+		if !errors.Is(err, stop) || time.Since(start) > 1200*time.Millisecond {
+			t.Errorf("%v after %v", err, time.Since(start))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := p.Wait(ctx, 1<<20, func() (int64, error) { return 1, nil }); !errors.Is(err, context.DeadlineExceeded) {
+		if err := limiter.Wait(ctx, 1<<20, func() (int64, error) { return 1, nil }); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		p.Refund(2 << 20) // of both
-		began = time.Now()
-		if err := p.Wait(t.Context(), 3, func() (int64, error) { return 1, nil }); err != nil || time.Since(began) > 4*time.Second {
-			t.Errorf("who comes next waits %v, %v", time.Since(began), err)
+		limiter.Refund(2 << 20) // both calls
+		start = time.Now()
+		if err := limiter.Wait(t.Context(), 3, func() (int64, error) { return 1, nil }); err != nil || time.Since(start) > 4*time.Second {
+			t.Errorf("the next caller waited %v: %v", time.Since(start), err)
 		}
 	})
 }
 
-// Many who set out together go one after the other, and not all at the end.
-func TestThrottledGoInTurn(t *testing.T) {
+func TestRateLimiterReleasesCallersOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p RateLimiter
-		const senders, each, limit = 16, 256 << 10, 1 << 20
-		began, sent := time.Now(), make(chan time.Duration, senders)
+		var limiter RateLimiter
+		const senders, size, limit = 16, 256 << 10, 1 << 20
+		start, sent := time.Now(), make(chan time.Duration, senders)
 		for range senders {
 			go func() {
-				if err := p.Wait(t.Context(), each, func() (int64, error) { return limit, nil }); err != nil {
+				if err := limiter.Wait(t.Context(), size, func() (int64, error) { return limit, nil }); err != nil {
 					t.Error(err)
 				}
-				sent <- time.Since(began)
+				sent <- time.Since(start)
 			}()
 		}
 		for i := range senders {
-			due := time.Duration(i+1) * time.Second * each / limit
+			due := time.Duration(i+1) * time.Second * size / limit
 			if at := <-sent; at < due || at > due+ratePollInterval {
-				t.Errorf("the %dth was sent after %v, not %v", i+1, at, due)
+				t.Errorf("caller %d proceeded after %v, want %v", i+1, at, due)
 			}
 		}
 	})

@@ -16,7 +16,7 @@ const ReportMethod rpc.Method[Report, *Report] = "pace"
 // reportTimeout limits FetchReports.
 const reportTimeout = 500 * time.Millisecond
 
-// Report says how fast a node may copy, and why.
+// Report is the wire form of a node's copy rate limit and its cause.
 type Report struct {
 	Rate          int64   `json:"rate"`
 	LatencyRatio  float64 `json:"strain"`

@@ -1,0 +1,22 @@
+// Package throttle limits the rate of background copies, such as bucket transfers, repair, key
+// listings and backups. Without clients or slow receivers, a copy runs at full speed. With clients,
+// the goal is to keep their p99 latency below twice its baseline. See docs/decisions/pacing.md.
+//
+// A Pacer repeats these steps every 100 ms to 1 s:
+//
+//  1. Sample the latency of client batches and the bytes that were copied.
+//  2. Divide the p99 of reads and of writes by its baseline from before the copy. The result is
+//     the latency ratio. The nodes that receive buckets from this node report their ratios too.
+//  3. Adjust the rate by slow start, additive increase and multiplicative decrease. A high ratio
+//     or a slow receiver lowers the rate, and a low ratio raises it.
+//
+// The rate has a lower bound, so a copy always makes progress. A RateLimiter enforces the rate in
+// arrival order. Other packages also use RateLimiter directly for limits that an operator sets.
+//
+// # Goroutines and locks
+//
+// Only the goroutine in Pacer.Run adjusts the rate. Any goroutine may call the other methods.
+//
+// Pacer.mu is acquired before RateLimiter.mu. The snapshots of RecentLatency have their own mutex,
+// which is never held with another. No lock is held while a caller sleeps or during an RPC.
+package throttle

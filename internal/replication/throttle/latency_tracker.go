@@ -1,0 +1,65 @@
+package throttle
+
+import (
+	"slices"
+	"time"
+
+	"unkai/internal/activity"
+)
+
+const (
+	// decayWindow is the period that the p99 covers, so that a short stall has little effect.
+	decayWindow = 4 * time.Second
+	// The baseline needs minSamples samples and uses at most maxSamples. It is at least
+	// minBaseline, because clients do not notice lower latencies.
+	minSamples, maxSamples = 4, 30
+	minBaseline            = 500 * time.Microsecond
+	// baselineRefreshInterval is how often a sample taken at minRate joins the baseline. Key
+	// listings may run forever while the load grows. A job ends, so it keeps its baseline.
+	baselineRefreshInterval = 10 * time.Second
+)
+
+// latencyTracker compares the p99 latency of one kind of batch with its baseline from before the
+// copy.
+type latencyTracker struct {
+	pending    activity.Histogram // batches that are still too few to evaluate
+	pendingFor time.Duration      // the time that pending covers
+
+	baseline    []time.Duration                // the p99 of each baseline sample
+	baselineAge time.Duration                  // time since the last baseline sample
+	recent      [activity.LatencySlots]float64 // an exponentially decaying histogram
+	ratio       float64                        // the p99 of recent divided by the baseline; 0 if unknown
+}
+
+// addSample records a sample that was taken at the given rate. It returns the latency ratio, or
+// that of the latest batches if lower, because a stall that has ended needs no reaction. It returns
+// 0 if there is no new measurement.
+func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64) float64 {
+	decay := max(0, 1-s.duration.Seconds()/decayWindow.Seconds())
+	if !s.copying {
+		decay = 0
+	}
+	for i, n := range s.batches[k] {
+		t.pending[i] += n
+		t.recent[i] = t.recent[i]*decay + float64(n)
+	}
+	t.baselineAge += s.duration
+	tooFew := t.pending.Count() < minLoadBatches
+	if t.pendingFor += s.duration; tooFew && t.pendingFor < maxInterval {
+		return 0
+	}
+	latest := t.pending.P99()
+	t.pending, t.pendingFor, t.ratio = activity.Histogram{}, 0, 0
+	// A node that had no clients before the copy takes its baseline from the start of the copy.
+	noBaseline := len(t.baseline) < minSamples
+	if !tooFew && (!s.copying || noBaseline && rate > 0 || !s.migrating && rate == minRate && t.baselineAge >= baselineRefreshInterval) {
+		t.baseline, t.baselineAge = append(t.baseline[max(0, len(t.baseline)+1-maxSamples):], latest), 0
+	}
+	if tooFew || noBaseline || !s.copying {
+		return 0
+	}
+	// Use the median, so that a burst before the copy does not raise the baseline.
+	baseline := float64(max(minBaseline, slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]))
+	t.ratio = float64(activity.P99(t.recent[:])) / baseline
+	return min(t.ratio, float64(latest)/baseline)
+}

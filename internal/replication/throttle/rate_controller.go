@@ -1,0 +1,119 @@
+package throttle
+
+import (
+	"time"
+
+	"unkai/internal/activity"
+)
+
+const (
+	// Latency ratios at which the rate changes. The clients' p99 latency may double, but the rate
+	// decreases earlier because measurements lag.
+	decreaseAbove = 1.6
+	increaseBelow = 1.3
+	// minRate is the lowest rate in bytes per second, however high client latency is. slowRate
+	// replaces it for slowRateDuration after a receiver was slow. minRate must not exceed the bytes
+	// that a node has in flight, or a link could be saturated and never count as slow.
+	minRate          = 2 << 20
+	slowRate         = 256 << 10
+	slowRateDuration = 5 * time.Minute
+	// startRate is the initial rate of slow start.
+	startRate = 4 << 20
+	// receiverReportTTL is how long a receiver's latency ratio or slow response stays in effect.
+	receiverReportTTL = 3 * time.Second
+	// minLoadBatches is the number of client batches that a sample needs to count as load.
+	minLoadBatches = 20
+)
+
+// sample holds the measurements of one interval.
+type sample struct {
+	duration      time.Duration
+	batches       [activity.BatchKinds]activity.Histogram // latencies of completed client batches
+	hasInFlight   bool                                    // some client batches have not completed
+	copying       bool                                    // a copy is running on this node or another
+	migrating     bool                                    // the copy is a bucket migration
+	throughput    float64                                 // bytes per second that this node copied
+	receiverRatio float64                                 // the highest latency ratio of a receiver; 0 if none reported
+	slowReceiver  bool                                    // a receiver responded slowly or rejected a message
+}
+
+func (s *sample) batchCount() int {
+	return s.batches[activity.Reads].Count() + s.batches[activity.Writes].Count()
+}
+
+// rateController sets the copy rate by slow start, additive increase and multiplicative decrease
+// (AIMD). It has no clock and no lock. The zero value is ready to use.
+type rateController struct {
+	rate float64 // bytes per second; 0 means unlimited
+	step float64 // the additive increase; 0 during slow start
+
+	hasClients bool
+	// Reads and writes are tracked separately. Their latencies differ several times over, and their
+	// mix changes during a job, when gateways read through coordinators.
+	trackers      [activity.BatchKinds]latencyTracker
+	localRatio    float64 // the higher of the trackers' ratios; 0 if unknown
+	receiverRatio float64
+
+	receiverRatioAge time.Duration
+	slowRemaining    time.Duration // the rest of slowRateDuration
+}
+
+// adjustRate updates the rate from a sample.
+func (c *rateController) adjustRate(s *sample) {
+	c.slowRemaining = max(0, c.slowRemaining-s.duration)
+	if c.receiverRatioAge += s.duration; s.receiverRatio > 0 || c.receiverRatioAge > receiverReportTTL {
+		c.receiverRatio, c.receiverRatioAge = s.receiverRatio, 0
+	}
+	currentRatio := max(c.trackLatency(s), s.receiverRatio)
+	switch {
+	case s.slowReceiver && c.slowRemaining <= slowRateDuration-slowResponseTime: // ignore messages sent before the last decrease
+		c.slowRemaining = slowRateDuration
+		c.decreaseRate(s.throughput, 0.5)
+	case !c.hasClients && c.receiverRatio == 0:
+		if !c.hasSlowReceiver() {
+			c.rate = 0
+		}
+	case !s.copying || c.rate == 0:
+		c.rate, c.step = startRate, 0
+	case currentRatio > decreaseAbove && s.throughput > 0:
+		c.decreaseRate(s.throughput, min(max(decreaseAbove/currentRatio, 0.5), 0.85))
+	case currentRatio == 0 || c.latencyRatio() >= increaseBelow || c.hasSlowReceiver(): // keep the rate
+	case s.throughput < c.rate/2: // something else limits the copy; keep the rate
+	case c.step == 0:
+		c.rate *= 1.5
+	default:
+		c.rate += c.step
+	}
+}
+
+// trackLatency feeds a sample to the trackers and returns the higher of their results.
+func (c *rateController) trackLatency(s *sample) (currentRatio float64) {
+	c.hasClients = s.batchCount() >= minLoadBatches || c.hasClients && s.hasInFlight // stalled clients count too
+	c.localRatio = 0
+	for k := range activity.BatchKinds {
+		currentRatio = max(currentRatio, c.trackers[k].addSample(s, k, c.rate))
+		c.localRatio = max(c.localRatio, c.trackers[k].ratio)
+	}
+	return currentRatio
+}
+
+// decreaseRate sets the rate to a fraction of the throughput in use, and ends slow start.
+func (c *rateController) decreaseRate(used, factor float64) {
+	if c.rate > 0 {
+		used = min(c.rate, max(used, c.rate/2))
+	}
+	lowest := float64(minRate)
+	if c.slowRemaining > 0 {
+		lowest = slowRate
+	}
+	c.rate = max(lowest, used*factor)
+	c.step = c.rate / 24
+}
+
+// latencyRatio returns the higher of the local and the receivers' ratio, or 0 if unknown.
+func (c *rateController) latencyRatio() float64 { return max(c.localRatio, c.receiverRatio) }
+
+// hasSlowReceiver reports whether a receiver was slow within receiverReportTTL.
+func (c *rateController) hasSlowReceiver() bool {
+	return c.slowRemaining > slowRateDuration-receiverReportTTL
+}
