@@ -1,5 +1,5 @@
-// Package bucketrpc asks other nodes about the records of buckets. What the questions and
-// answers have is said in the packages repair and transfer.
+// Package bucketrpc provides the message kinds, framing and client for RPCs about the records of
+// buckets. Packages repair, transfer and listing define the message bodies.
 package bucketrpc
 
 import (
@@ -14,62 +14,62 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// Client asks other nodes about the records of buckets, for those who make replicas equal.
-// They share one, and its counters. Set the fields, then use it.
+// Client sends bucket RPCs to other nodes. The components of a node share one Client and its
+// counters. Set the exported fields before use.
 type Client struct {
 	Self      unkai.NodeID
 	Topology  func() *topology.Topology
 	Replica   *replica.Local
 	Reachable func(unkai.NodeID) bool
-	// Send asks another node, within some seconds.
-	Send func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error)
-	// EnsureReplicated has a round at each of these keys, after which this node's replica
-	// holds what is chosen.
+	// Send performs one RPC, with a timeout of a few seconds.
+	Send func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
+	// EnsureReplicated runs a round for each key, after which the local replica has the chosen
+	// value.
 	EnsureReplicated func(keys [][]byte) error
-	// Throttle has to be waited for whenever something is copied, and is told how it was
-	// received; nil: nobody's.
+	// Throttle paces all copying. Nil means no limit.
 	Throttle Throttle
 	Log      *slog.Logger
 
 	Counters Counters
 }
 
-// Throttle keeps what is copied from slowing clients down.
+// Throttle limits background copying so that it does not slow clients down.
 type Throttle interface {
-	// Wait waits until bytes that were copied are within what may be.
+	// Wait blocks until the rate limit allows bytes more.
 	Wait(ctx context.Context, bytes int) error
-	// Refund tells that bytes were not copied for which somebody began to wait.
+	// Refund returns bytes that were passed to Wait but not copied.
 	Refund(bytes int)
-	// RecordResponse tells how long a receiver took for what it was sent, and whether it
-	// has refused it.
-	RecordResponse(took time.Duration, refused bool)
+	// RecordResponse records how long a receiver took to respond and whether it rejected the
+	// message.
+	RecordResponse(latency time.Duration, rejected bool)
 }
 
-// Counters count since the start.
+// Counters holds totals since startup.
 type Counters struct {
-	Installed     atomic.Int64 // records taken over here
-	Sent          atomic.Int64 // records that other replicas took over because of this node
+	Installed     atomic.Int64 // records installed locally
+	Sent          atomic.Int64 // records that this node sent and other replicas installed
 	Rounds        atomic.Int64 // keys that needed a round
-	Failed        atomic.Int64 // records that a store could not take over
-	BytesSent     atomic.Int64 // of questions
-	BytesReceived atomic.Int64 // of answers
+	Failed        atomic.Int64 // records that the local replica failed to install
+	BytesSent     atomic.Int64 // in requests
+	BytesReceived atomic.Int64 // in responses
 }
 
-// ErrReplicaNotReady is what another replica answers that cannot.
+// ErrReplicaNotReady reports that a replica is in another epoch or has not built the bucket's
+// Merkle tree.
 var ErrReplicaNotReady = errors.New("the other replica cannot serve this request now")
 
-// Call asks one node.
-func (c *Client) Call(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
-	if err := ctx.Err(); err != nil { // who has been told to stop asks nothing more
+// Call sends a request to one node and counts the bytes exchanged.
+func (c *Client) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+	if err := ctx.Err(); err != nil { // send nothing after cancellation
 		return nil, err
 	}
-	reply, err := c.Send(ctx, to, question)
-	c.Counters.BytesSent.Add(int64(len(question)))
-	c.Counters.BytesReceived.Add(int64(len(reply)))
-	return reply, err
+	response, err := c.Send(ctx, to, request)
+	c.Counters.BytesSent.Add(int64(len(request)))
+	c.Counters.BytesReceived.Add(int64(len(response)))
+	return response, err
 }
 
-// ReplicateKeys has a round at each of these keys, and counts them.
+// ReplicateKeys calls EnsureReplicated and counts the keys.
 func (c *Client) ReplicateKeys(keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
@@ -78,7 +78,7 @@ func (c *Client) ReplicateKeys(keys [][]byte) error {
 	return c.EnsureReplicated(keys)
 }
 
-// WaitForThrottle waits until bytes that were copied slow nobody down.
+// WaitForThrottle blocks until the throttle, if there is one, allows bytes more.
 func (c *Client) WaitForThrottle(ctx context.Context, bytes int) error {
 	if c.Throttle == nil {
 		return nil
@@ -86,18 +86,18 @@ func (c *Client) WaitForThrottle(ctx context.Context, bytes int) error {
 	return c.Throttle.Wait(ctx, bytes)
 }
 
-// InstallResult is what has become of a record that a replica was to take over.
+// InstallResult is the outcome of installing a record on a replica.
 type InstallResult uint8
 
 // The results of an install.
 const (
-	AlreadyStored   InstallResult = iota // it is here, or something after it
-	Installed                            // it is here now
-	InstallRejected                      // something higher was promised: it needs a round
-	InstallFailed                        // the store could not, or the epoch has passed; another time
+	AlreadyStored   InstallResult = iota // the replica already had this version or a later one
+	Installed                            // the replica stored the record
+	InstallRejected                      // a higher ballot was promised; the key needs a round
+	InstallFailed                        // the store failed or the epoch has changed; retry later
 )
 
-// RecordInstall is what has become of a call that installs a record here. It is counted.
+// RecordInstall returns the outcome of a completed local install and counts it.
 func (c *Client) RecordInstall(call *replica.Call) InstallResult {
 	switch {
 	case call.Status == replica.OK && call.Installed:

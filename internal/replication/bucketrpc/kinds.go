@@ -5,14 +5,14 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Kind is what a question asks for; it is the first byte. Those about one bucket go on with
-// its number, 2 bytes, and its epoch, 4 bytes; see About. The others have a list of such
-// pairs. Answers about one bucket begin with a State. The rest of a message belongs to those
-// who ask: package repair up to MsgCanPurge, package transfer from MsgLevelDigests on, package listing
-// from MsgListKeys on.
+// Kind is the message type, and the first byte of a request. A request about one bucket continues
+// with the 2-byte bucket and its 4-byte epoch (see NewRequest), and its response starts with a
+// Status. Other requests carry a list of buckets and epochs. Package repair defines the bodies up
+// to MsgCanPurge, package transfer those from MsgLevelDigests, and package listing those from
+// MsgListKeys.
 type Kind uint8
 
-// The questions. Their numbers are released.
+// The message kinds. Their numbers are part of the wire format and must not change.
 const (
 	MsgRoots Kind = 1 + iota
 	MsgDigests
@@ -27,41 +27,41 @@ const (
 	MsgPending
 	MsgSummary
 	MsgTransferCompressed
-	MsgWatermark // only where there are always writable keys
-	MsgListKeys  // earlier releases call this one and the next malformed
+	MsgWatermark // sent only if there are always-writable keys
+	MsgListKeys  // earlier releases reject this kind and the next as malformed
 	MsgKeyDigests
-	MsgQuery   // of all buckets of a node at once; from level 2 on
-	MsgChanges // from level 3 on
+	MsgQuery   // covers all buckets of a node; needs feature level 2
+	MsgChanges // needs feature level 3
 )
 
-// Status is how a replica stands to a question about a bucket.
+// Status says whether a replica could serve a request about a bucket.
 type Status uint8
 
-// The states. Their numbers are released.
+// The statuses. Their numbers are part of the wire format and must not change.
 const (
 	StatusOK       Status = iota
-	StatusFenced          // it knows another epoch of the bucket, or does not hold it
-	StatusUnknown         // it has not counted the bucket yet
-	StatusTooLarge        // the answer would be; ask for less
+	StatusFenced          // the node has another epoch of the bucket, or is not a replica
+	StatusUnknown         // the bucket's Merkle tree is not built yet
+	StatusTooLarge        // the response would be too large; request less
 )
 
-// MaxBuckets is about how many buckets a question may be.
+// MaxBuckets is the maximum number of buckets in one request.
 const MaxBuckets = 4096
 
-// HeaderLen is how long what About gives is.
+// HeaderLen is the length of the header that NewRequest returns.
 const HeaderLen = 7
 
-// NewRequest begins a question about one bucket.
-func NewRequest(k Kind, b unkai.Bucket, e unkai.Epoch) []byte {
-	return AppendBucketRef([]byte{byte(k)}, b, e)
+// NewRequest returns the header of a request about one bucket.
+func NewRequest(k Kind, b unkai.Bucket, epoch unkai.Epoch) []byte {
+	return AppendBucketRef([]byte{byte(k)}, b, epoch)
 }
 
 // BucketRefLen is the length of a bucket and its epoch in a message.
 const BucketRefLen = 6
 
 // AppendBucketRef appends a bucket and its epoch.
-func AppendBucketRef(q []byte, b unkai.Bucket, e unkai.Epoch) []byte {
-	return wire.AppendU32(wire.AppendU16(q, uint16(b)), uint32(e))
+func AppendBucketRef(dst []byte, b unkai.Bucket, epoch unkai.Epoch) []byte {
+	return wire.AppendU32(wire.AppendU16(dst, uint16(b)), uint32(epoch))
 }
 
 // ReadBucketRef reads a bucket and its epoch.
@@ -69,9 +69,9 @@ func ReadBucketRef(in *wire.Reader) (unkai.Bucket, unkai.Epoch) {
 	return unkai.Bucket(in.U16()), unkai.Epoch(in.U32())
 }
 
-// Dispatch gives a question to who answers it.
-func Dispatch(question []byte, list, transfer, repair func(k Kind, in *wire.Reader) ([]byte, error)) ([]byte, error) {
-	in := wire.NewReader(question)
+// Dispatch passes a request to the handler for its kind.
+func Dispatch(request []byte, list, transfer, repair func(k Kind, in *wire.Reader) ([]byte, error)) ([]byte, error) {
+	in := wire.NewReader(request)
 	switch k := Kind(in.U8()); {
 	case k >= MsgListKeys:
 		return list(k, in)
