@@ -1,5 +1,5 @@
-// Package nodetest has small clusters without a network, in which replicas are compared and
-// buckets moved (for tests only).
+// Package nodetest provides small in-process clusters, without a network, for tests of repair,
+// bucket transfer and listing.
 package nodetest
 
 import (
@@ -29,35 +29,37 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// Cluster is some nodes that hold all keys, and what is between them.
+// Cluster is a set of nodes that share one topology and call each other directly.
 type Cluster struct {
 	Topology   atomic.Pointer[topology.Topology]
 	Nodes      []*Node
-	Migrators  []*transfer.Migrator // theirs
+	Migrators  []*transfer.Migrator // indexed like Nodes
 	Bytes      atomic.Int64
-	Requests   atomic.Int64 // questions of those who compare
+	Requests   atomic.Int64 // bucket RPCs and pair digest calls
 	Now        atomic.Int64
-	WrapEngine func(store.Engine) store.Engine // of the next node; nil: none
+	WrapEngine func(store.Engine) store.Engine // wraps the engine of each node added; may be nil
 }
 
-// Node is one of them. What it does by itself has to be run.
+// Node is a member of a Cluster. Its background loops run only if the test starts them.
 type Node struct {
 	*repair.Repairer
 	ID                unkai.NodeID
 	Engine            store.Engine
 	Local             *replica.Local
 	Coordinator       *coordinator.Coordinator
-	Eventual          *eventual.Coordinator // of always writable keys
+	Eventual          *eventual.Coordinator // for always-writable keys
 	Lister            *listing.Lister
 	Indexes           *indexes.Maintainer
 	Unreachable       atomic.Bool
-	DropsReplicaCalls atomic.Bool // to coordinators only
-	DropsBucketRPCs   atomic.Bool // seems to be alive, and does not answer who compares
-	// OnLostAccept, if any, is called when the answer to an accept of this node gets lost.
+	DropsReplicaCalls atomic.Bool // fails calls from coordinators only
+	DropsBucketRPCs   atomic.Bool // appears reachable, but fails bucket RPCs
+	// OnLostAccept, if set, makes this node lose the responses to its remote accepts. It is called
+	// for each one.
 	OnLostAccept atomic.Pointer[func()]
 }
 
-// New is a cluster of so many nodes; wrap puts something around the engine of each.
+// New returns a cluster of size nodes, each a replica of every bucket. The optional wrap function
+// sets WrapEngine.
 func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engine) *Cluster {
 	t.Helper()
 	c := &Cluster{}
@@ -86,12 +88,12 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	c.SetTopology(t, top)
 	for i := range size {
-		c.add(t, unkai.NodeID(i+1), buckets)
+		c.addNode(t, unkai.NodeID(i+1), buckets)
 	}
 	return c
 }
 
-// SetTopology gives all nodes another topology.
+// SetTopology seals a topology and installs it on all nodes.
 func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 	t.Helper()
 	if err := top.Seal(); err != nil {
@@ -100,7 +102,7 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 	c.Topology.Store(&top)
 }
 
-func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
+func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	t.Helper()
 	e, err := memory.Open(memory.Config{Buckets: buckets})
 	if err != nil {
@@ -118,13 +120,13 @@ func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
 	n.Local.Lineage = n.Coordinator.Lineage
-	kept, err := memory.Open(memory.Config{Buckets: buckets})
+	hintStore, err := memory.Open(memory.Config{Buckets: buckets})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = kept.Close() })
+	t.Cleanup(func() { _ = hintStore.Close() })
 	n.Eventual = eventual.New(eventual.Config{
-		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return kept, nil }, MaxHintBytes: 1 << 20, Topology: c.Topology.Load, Now: c.Now.Load,
+		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return hintStore, nil }, MaxHintBytes: 1 << 20, Topology: c.Topology.Load, Now: c.Now.Load,
 		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
@@ -132,125 +134,125 @@ func (c *Cluster) add(t testing.TB, id unkai.NodeID, buckets int) {
 	if !n.Eventual.OpenHints() {
 		t.Fatal("no hints")
 	}
-	same := func(_ context.Context, to unkai.NodeID, sum uint64) (bool, error) {
+	comparePairDigest := func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
 		if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
-			return false, errAway
+			return false, errUnreachable
 		}
 		c.Requests.Add(1)
-		return c.Nodes[to-1].HandlePairDigest(id, sum), nil
+		return c.Nodes[to-1].HandlePairDigest(id, digest), nil
 	}
-	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: same, Client: &bucketrpc.Client{
+	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: comparePairDigest, Client: &bucketrpc.Client{
 		Self: id, Topology: c.Topology.Load, Replica: n.Local,
 		EnsureReplicated: func(keys [][]byte) error {
 			return router.EnsureReplicated(c.Topology.Load(), n.Coordinator, n.Eventual, keys)
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
-		Send: func(_ context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
+		Send: func(_ context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 			if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
-				return nil, errAway
+				return nil, errUnreachable
 			}
 			c.Requests.Add(1)
-			c.Bytes.Add(int64(len(q)))
-			a, err := c.Dispatch(to, slices.Clone(q))
-			c.Bytes.Add(int64(len(a)))
-			return a, err
+			c.Bytes.Add(int64(len(request)))
+			response, err := c.Dispatch(to, slices.Clone(request))
+			c.Bytes.Add(int64(len(response)))
+			return response, err
 		},
 	}}
 	n.Indexes = indexes.Open(indexes.Config{
-		Engine: n.Engine, Topology: c.Topology.Load, StateFile: &file{}, WaitForThrottle: n.WaitForThrottle, CanPurge: n.CanPurge, Log: n.Log,
+		Engine: n.Engine, Topology: c.Topology.Load, StateFile: &memFile{}, WaitForThrottle: n.WaitForThrottle, CanPurge: n.CanPurge, Log: n.Log,
 	})
-	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.read, Indexes: n.Indexes}
+	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.runBatch, Indexes: n.Indexes}
 	c.Nodes = append(c.Nodes, n)
 	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, StoreHint: n.Eventual.StoreHint})
 }
 
-// Restart has a node begin anew with what it has stored.
+// Restart replaces node i with a new node that uses the same engine.
 func (c *Cluster) Restart(t testing.TB, i int) {
 	t.Helper()
 	wrap, e, last := c.WrapEngine, c.Nodes[i].Engine, len(c.Nodes)
 	c.WrapEngine = func(store.Engine) store.Engine { return e }
-	c.add(t, c.Nodes[i].ID, c.Topology.Load().Buckets)
+	c.addNode(t, c.Nodes[i].ID, c.Topology.Load().Buckets)
 	c.WrapEngine = wrap
 	c.Nodes[i], c.Migrators[i] = c.Nodes[last], c.Migrators[last]
 	c.Nodes, c.Migrators = c.Nodes[:last], c.Migrators[:last]
 }
 
-// file is one in memory.
-type file struct{ text []byte }
+// memFile is an in-memory state file.
+type memFile struct{ data []byte }
 
 // Load implements indexes.File.
-func (f *file) Load() ([]byte, error) {
-	if f.text == nil {
+func (f *memFile) Load() ([]byte, error) {
+	if f.data == nil {
 		return nil, fs.ErrNotExist
 	}
-	return f.text, nil
+	return f.data, nil
 }
 
 // Save implements indexes.File.
-func (f *file) Save(b []byte) error {
-	f.text = b
+func (f *memFile) Save(b []byte) error {
+	f.data = b
 	return nil
 }
 
-// Dispatch has a node answer a question about replicas.
-func (c *Cluster) Dispatch(to unkai.NodeID, question []byte) ([]byte, error) {
-	return bucketrpc.Dispatch(question, c.Nodes[to-1].Lister.Handle, c.Migrators[to-1].Handle, c.Nodes[to-1].Handle)
+// Dispatch passes a bucket RPC to a node's handler.
+func (c *Cluster) Dispatch(to unkai.NodeID, request []byte) ([]byte, error) {
+	return bucketrpc.Dispatch(request, c.Nodes[to-1].Lister.Handle, c.Migrators[to-1].Handle, c.Nodes[to-1].Handle)
 }
 
-// read runs operations as a gateway does: at the first replica of each key that is there.
-func (c *Cluster) read(b *unkai.Batch) {
+// runBatch runs each operation on the first reachable replica of its key, as a router does.
+func (c *Cluster) runBatch(b *unkai.Batch) {
 	top := c.Topology.Load()
 	for len(b.Results) < len(b.Ops) {
 		op := b.Ops[len(b.Results)]
-		one := unkai.Batch{Ops: []unkai.Op{op}}
+		single := unkai.Batch{Ops: []unkai.Op{op}}
 		for _, id := range top.Route(top.Space().Bucket(top.Space().Hash(op.Key))).Members {
 			if n := c.Nodes[id-1]; !n.Unreachable.Load() {
-				(&router.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&one)
+				(&router.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&single)
 				break
 			}
 		}
-		if len(one.Results) == 0 {
-			one.Results = []unkai.Result{{Status: unkai.Failed, Err: errAway}}
+		if len(single.Results) == 0 {
+			single.Results = []unkai.Result{{Status: unkai.Failed, Err: errUnreachable}}
 		}
-		b.Results = append(b.Results, one.Results[0])
+		b.Results = append(b.Results, single.Results[0])
 	}
 }
 
-var errAway = errors.New("away")
+var errUnreachable = errors.New("node is unreachable")
 
-// link is a replica as another node reaches it.
+// link connects a coordinator to another node's replica and injects failures.
 type link struct{ from, to *Node }
 
-func (l link) ask(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
+func (l link) callReplica(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
 	if l.from.Unreachable.Load() || l.to.Unreachable.Load() || l.to.DropsReplicaCalls.Load() {
-		c.Status, c.Err = replica.Failed, errAway
+		c.Status, c.Err = replica.Failed, errUnreachable
 		return true
 	}
 	return do(l.to.Local, c)
 }
 
 // Merge and Fetch implement eventual.Peer.
-func (l link) Merge(c *replica.Call) bool { return l.askKnown(c, (*replica.Local).Merge) }
-func (l link) Fetch(c *replica.Call) bool { return l.askKnown(c, (*replica.Local).Fetch) }
+func (l link) Merge(c *replica.Call) bool { return l.callReplicaOrHints(c, (*replica.Local).Merge) }
+func (l link) Fetch(c *replica.Call) bool { return l.callReplicaOrHints(c, (*replica.Local).Fetch) }
 
-func (l link) askKnown(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
+func (l link) callReplicaOrHints(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
 	s := replica.Server{Replica: l.to.Local, Hints: l.to.Eventual.Hints}
-	return l.ask(c, func(_ *replica.Local, c *replica.Call) bool { return do(s.ReplicaOrHints(c.Bucket), c) })
+	return l.callReplica(c, func(_ *replica.Local, c *replica.Call) bool { return do(s.ReplicaOrHints(c.Bucket), c) })
 }
 
-func (l link) Read(c *replica.Call) bool    { return l.ask(c, (*replica.Local).Read) }
-func (l link) Prepare(c *replica.Call) bool { return l.ask(c, (*replica.Local).Prepare) }
+func (l link) Read(c *replica.Call) bool    { return l.callReplica(c, (*replica.Local).Read) }
+func (l link) Prepare(c *replica.Call) bool { return l.callReplica(c, (*replica.Local).Prepare) }
 func (l link) Accept(c *replica.Call) bool {
-	done := l.ask(c, (*replica.Local).Accept)
+	done := l.callReplica(c, (*replica.Local).Accept)
 	if lost := l.from.OnLostAccept.Load(); lost != nil {
-		c.Status, c.Err = replica.Unknown, errAway
+		c.Status, c.Err = replica.Unknown, errUnreachable
 		(*lost)()
 	}
 	return done
 }
 
-// RebuildTrees has all nodes know what their buckets sum up to.
+// RebuildTrees rebuilds every Merkle tree that needs it, on all nodes.
 func (c *Cluster) RebuildTrees(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
@@ -264,7 +266,7 @@ func (c *Cluster) RebuildTrees(t testing.TB) {
 	}
 }
 
-// NewCall is a question about a key, to be asked directly.
+// NewCall returns a replica call for a key in its bucket's current epoch.
 func (c *Cluster) NewCall(key string) *replica.Call {
 	top := c.Topology.Load()
 	hash := top.Space().Hash([]byte(key))
@@ -272,32 +274,32 @@ func (c *Cluster) NewCall(key string) *replica.Call {
 	return &replica.Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte(key)}
 }
 
-// Accept has one replica accept a value, or a tombstone if it is "".
+// Accept makes one replica accept a value, or a tombstone if value is empty.
 func (c *Cluster) Accept(t testing.TB, n *Node, key, value string, b unkai.Ballot) replica.Status {
 	t.Helper()
-	q := c.NewCall(key)
-	q.Ballot = b
+	call := c.NewCall(key)
+	call.Ballot = b
 	if value != "" {
-		q.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
+		call.Item = unkai.Item{Value: []byte(value), CAS: uint64(b)}
 	}
-	if !n.Local.Accept(q) {
-		t.Fatal("a memory store answers at once")
+	if !n.Local.Accept(call) {
+		t.Fatal("Accept did not complete synchronously on a memory store")
 	}
-	return q.Status
+	return call.Status
 }
 
-// StoredRecord is what a node holds of a key.
+// StoredRecord returns a node's local record of a key.
 func (c *Cluster) StoredRecord(t testing.TB, n *Node, key string) store.Record {
 	t.Helper()
-	q := c.NewCall(key)
-	f, _, err := n.Local.Get(q.Bucket, q.Hash, q.Key, nil)
+	call := c.NewCall(key)
+	f, _, err := n.Local.Get(call.Bucket, call.Hash, call.Key, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return f.Record
 }
 
-// DifferingBuckets is how many buckets are not equal at all replicas.
+// DifferingBuckets returns the number of buckets whose root digests differ between nodes.
 func (c *Cluster) DifferingBuckets() (n int) {
 	for b := range unkai.Bucket(c.Topology.Load().Buckets) {
 		for _, o := range c.Nodes[1:] {
@@ -310,7 +312,7 @@ func (c *Cluster) DifferingBuckets() (n int) {
 	return n
 }
 
-// RunOps does operations at a coordinator.
+// RunOps runs operations on a coordinator and returns their results.
 func RunOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	b := unkai.Batch{Ops: ops}
 	for len(b.Results) < len(b.Ops) {
@@ -319,7 +321,7 @@ func RunOps(c *coordinator.Coordinator, ops ...unkai.Op) []unkai.Result {
 	return b.Results
 }
 
-// StartAttach has a fourth node join and every bucket that it shall hold set out.
+// StartAttach adds node 4 and starts migrating all the buckets assigned to it.
 func (c *Cluster) StartAttach(t *testing.T) {
 	t.Helper()
 	top, err := c.Topology.Load().Join(topology.Node{ID: 4, Weight: 1})
@@ -327,27 +329,27 @@ func (c *Cluster) StartAttach(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.SetTopology(t, top)
-	c.add(t, 4, top.Buckets)
+	c.addNode(t, 4, top.Buckets)
 	if top, err = top.StartJob(topology.Change{Kind: topology.KindAttach, Nodes: []unkai.NodeID{4}}, nil, 1); err != nil {
 		t.Fatal(err)
 	}
 	c.SetTopology(t, top.AdvanceMigrations(nil, nil, top.Buckets, nil))
 }
 
-// RunMigrators runs the movers for so long.
+// RunMigrators runs all migrators for the duration d.
 func (c *Cluster) RunMigrators(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, m := range c.Migrators {
-		all.Go(func() { m.Run(ctx) })
+		wg.Go(func() { m.Run(ctx) })
 	}
 	time.Sleep(d)
 	cancel()
-	all.Wait()
+	wg.Wait()
 }
 
-// MigratingBuckets are the buckets on their way.
+// MigratingBuckets returns the buckets that have a joining replica set.
 func (c *Cluster) MigratingBuckets() (out []unkai.Bucket) {
 	top := c.Topology.Load()
 	for b := range unkai.Bucket(top.Buckets) {
@@ -358,35 +360,36 @@ func (c *Cluster) MigratingBuckets() (out []unkai.Bucket) {
 	return out
 }
 
-// CheckTransferred checks that of what each node has said to be transferred enough of the joining
-// set hold at least as much, and gives how many have said it of all buckets.
-func (c *Cluster) CheckTransferred(t *testing.T) (said int) {
+// CheckTransferred checks the buckets that the first three nodes report as transferred: at least
+// two members of the joining set must have each record or a later version. It returns the number of
+// those nodes that have transferred all migrating buckets.
+func (c *Cluster) CheckTransferred(t *testing.T) (finished int) {
 	t.Helper()
 	top := c.Topology.Load()
 	for i, m := range c.Migrators[:3] {
 		buckets, _ := m.TransferredBuckets()
 		if slices.Equal(buckets, c.MigratingBuckets()) {
-			said++
+			finished++
 		}
 		for _, b := range buckets {
 			for e, err := range c.Nodes[i].Engine.Scan(b) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				have := 0
+				holders := 0
 				for _, seat := range top.ReplicaSets[b].Joining {
 					n, _ := top.NodeBySeat(seat)
 					f, _, err := c.Nodes[n.ID-1].Local.Get(b, e.Hash, e.Key, nil)
-					was := register.State{Accepted: e.Record.Ballot, Epoch: e.Record.Epoch}
-					if err == nil && !was.IsNewerThan(f.Record.Epoch, f.Record.Ballot) {
-						have++
+					original := register.State{Accepted: e.Record.Ballot, Epoch: e.Record.Epoch}
+					if err == nil && !original.IsNewerThan(f.Record.Epoch, f.Record.Ballot) {
+						holders++
 					}
 				}
-				if have < 2 {
-					t.Errorf("node %d has transferred bucket %d, and %d of the joining replicas hold what it does of %q", i+1, b, have, e.Key)
+				if holders < 2 {
+					t.Errorf("node %d has transferred bucket %d, but only %d joining replicas have its version of %q", i+1, b, holders, e.Key)
 				}
 			}
 		}
 	}
-	return said
+	return finished
 }
