@@ -10,7 +10,7 @@ import (
 	"unkai/internal/store"
 )
 
-// index is one, ready to be used.
+// index is an index definition with its parsed field path.
 type index struct {
 	number uint32
 	prefix []byte
@@ -19,21 +19,21 @@ type index struct {
 	unreadable *atomic.Int64
 }
 
-// set is all that are kept.
-type set []index
+type indexSet []index
 
-// prepare returns the set for some indexes. It keeps the counters of those that s has too.
-func (s set) prepare(all []kept) (out set) {
-	for _, x := range all {
-		if path, err := terms.ParsePath(x.Field); err == nil { // else it is of a later release
-			out = append(out, index{x.Number, x.Prefix, path, s.unreadable(x.Number)})
+// withIndexes returns a set for the given indexes. It reuses the counters of those that are also in
+// s.
+func (s indexSet) withIndexes(states []indexState) (out indexSet) {
+	for _, x := range states {
+		if path, err := terms.ParsePath(x.Field); err == nil { // An unparsable path is from a newer release
+			out = append(out, index{x.Number, x.Prefix, path, s.unreadableCounter(x.Number)})
 		}
 	}
 	return out
 }
 
-// unreadable returns the counter of an index, or a new one.
-func (s set) unreadable(number uint32) *atomic.Int64 {
+// unreadableCounter returns the counter of an index, or a new one.
+func (s indexSet) unreadableCounter(number uint32) *atomic.Int64 {
 	for i := range s {
 		if s[i].number == number {
 			return s[i].unreadable
@@ -43,7 +43,7 @@ func (s set) unreadable(number uint32) *atomic.Int64 {
 }
 
 // countUnreadable counts a new value that the indexes of its key cannot read. found are its terms.
-func (s set) countUnreadable(e *store.Entry, found []store.Term) bool {
+func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
 	if e.Record.Kind() != store.KindItem {
 		return false
 	}
@@ -60,24 +60,24 @@ func (s set) countUnreadable(e *store.Entry, found []store.Term) bool {
 	return true
 }
 
-// terms appends those of a record. That of an always writable key has the terms of all values that
-// stand beside each other.
-func (s set) terms(dst []store.Term, e store.Entry) []store.Term {
+// appendTerms appends a record's terms for all indexes that cover its key. An always-writable key
+// has the terms of all its siblings.
+func (s indexSet) appendTerms(dst []store.Term, e store.Entry) []store.Term {
 	for i := range s {
 		if x := &s[i]; bytes.HasPrefix(e.Key, x.prefix) {
-			dst = x.append(dst, &e.Record)
+			dst = x.appendRecord(dst, &e.Record)
 		}
 	}
 	return dst
 }
 
-// marked reports whether a value of a record may have a byte-order mark, with which the third release
-// took it for no JSON.
-func marked(r store.Record) bool {
+// hasByteOrderMark reports whether a value in r may contain a byte-order mark. The third release
+// did not parse such values as JSON, so they may be unindexed.
+func hasByteOrderMark(r store.Record) bool {
 	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.CausalMeta, terms.ByteOrderMark)
 }
 
-func (s set) has(key []byte) bool {
+func (s indexSet) coversKey(key []byte) bool {
 	for i := range s {
 		if bytes.HasPrefix(key, s[i].prefix) {
 			return true
@@ -86,14 +86,14 @@ func (s set) has(key []byte) bool {
 	return false
 }
 
-func (x *index) append(dst []store.Term, r *store.Record) []store.Term {
+func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 	switch {
 	case len(r.CausalMeta) > 0:
-		known, err := replica.DecodeCausal(r)
-		if err != nil { // it is damaged, and read whatever is asked
+		state, err := replica.DecodeCausal(r)
+		if err != nil { // The overflow term makes a corrupt record a candidate for every query
 			return append(dst, store.Term{Index: x.number, Value: terms.OverflowTerm})
 		}
-		for _, it := range known.Siblings(nil, 0) {
+		for _, it := range state.Siblings(nil, 0) {
 			dst = x.appendValue(dst, it.Value)
 		}
 		return dst
@@ -104,8 +104,8 @@ func (x *index) append(dst []store.Term, r *store.Record) []store.Term {
 }
 
 func (x *index) appendValue(dst []store.Term, value []byte) []store.Term {
-	var room [4]terms.Term
-	for _, v := range x.path.AppendTerms(room[:0], value) {
+	var buf [4]terms.Term
+	for _, v := range x.path.AppendTerms(buf[:0], value) {
 		dst = append(dst, store.Term{Index: x.number, Value: v})
 	}
 	return dst

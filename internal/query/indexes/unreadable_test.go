@@ -12,10 +12,10 @@ func TestUnreadableValuesAreCounted(t *testing.T) {
 	nested := func(depth, padding int) string {
 		return `{"user":"joe","x":` + strings.Repeat("[", depth-1) + "1" + strings.Repeat("]", depth-1) + strings.Repeat(" ", padding) + "}"
 	}
-	o := begin(t)
-	o.Accept(t, o.Nodes[0], "before", nested(terms.MaxDepth+1, 0), 1<<20)
-	o.index(add)
-	o.build()
+	f := newFixture(t)
+	f.Accept(t, f.Nodes[0], "before", nested(terms.MaxDepth+1, 0), 1<<20)
+	f.changeTopology(addUserIndex)
+	f.buildIndexes()
 	want := int64(1)
 	for i, c := range []struct {
 		value      string
@@ -31,10 +31,10 @@ func TestUnreadableValuesAreCounted(t *testing.T) {
 		{`a:1:{s:4:"user";s:3:"joe";}`, 1},
 	} {
 		key := fmt.Sprint("k", i)
-		o.Accept(t, o.Nodes[0], key, c.value, 1<<20)
-		o.Accept(t, o.Nodes[0], key, `{"user":"ann"}`, 1<<30) // does not count the old value again
+		f.Accept(t, f.Nodes[0], key, c.value, 1<<20)
+		f.Accept(t, f.Nodes[0], key, `{"user":"ann"}`, 1<<30) // does not count the old value again
 		want += c.unreadable
-		if total, index := o.keeper.UnreadableValues(), o.keeper.Report().Indexes[0].Unreadable; total != want || index != want {
+		if total, index := f.maintainer.UnreadableValues(), f.maintainer.Report().Indexes[0].Unreadable; total != want || index != want {
 			t.Fatalf("after value %d: %d in total and %d for the index, want %d", i, total, index, want)
 		}
 	}

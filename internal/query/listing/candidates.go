@@ -117,7 +117,7 @@ func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err err
 }
 
 // entryBudget returns how many index entries a range condition may read for a page of limit keys.
-// Each page rereads the whole range. Above the budget so many keys match that a full scan is
+// Each page rereads the whole range. Above the budget enough keys match that a full scan is
 // cheaper.
 func (l *Lister) entryBudget(limit int) int {
 	items := float64(l.Replica.StoreStats().Items)

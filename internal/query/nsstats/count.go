@@ -1,4 +1,3 @@
-// Package nsstats counts what there is of each namespace at a node.
 package nsstats
 
 import (
@@ -13,53 +12,55 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
-// CountRequest asks a node how many keys of a namespace it holds, be they only kept for others. It
-// is asked again, with the same Run, until the answer is Done.
+// CountRequest asks a node how many keys of a namespace it stores, including hints. The response
+// has the same type. The caller repeats the request with the same ID until the response is Done.
 type CountRequest struct {
 	ID     int64  `json:"run"`
 	Prefix []byte `json:"prefix"`
-	// Epoch from which on it is to count; in the answer that under which it has.
+	// Epoch is the minimum epoch at which to count. In a response, it is the epoch that was used.
 	Epoch unkai.Epoch `json:"epoch"`
-	Keys  int64       `json:"keys"` // at least, if they are Most
-	// Done, in a question: nothing is to be counted, but the node has to have come to Epoch.
+	Keys  int64       `json:"keys"` // A lower bound if it equals MaxCount
+	// Done marks a final response. In a request, it skips the count and only checks that the node
+	// has reached Epoch.
 	Done  bool   `json:"done"`
-	Error string `json:"why,omitempty"` // it cannot count them now
+	Error string `json:"why,omitempty"` // Why the node cannot count now
 }
 
-// MaxCount is up to how many keys are counted to tell whether there are any.
+// MaxCount is the number of keys at which a count stops.
 const MaxCount = 10_000
 
-// Config is what a Counter needs. All of it is wanted.
+// Config holds the dependencies of a Counter. All fields are required.
 type Config struct {
 	Replica  *replica.Local
-	Hints    func() *replica.Local // nil while there are none
+	Hints    func() *replica.Local // Returns nil until the hint store is open
 	Topology func() *topology.Topology
-	// IsCoordinator reports whether this node is the first that answers for a bucket.
+	// IsCoordinator reports whether this node is the first live replica of a bucket.
 	IsCoordinator func(unkai.Bucket) bool
-	Writes        func() int64 // to the store, so far
-	Now           func() int64 // milliseconds since 1970
+	Writes        func() int64 // Total writes to the store
+	Now           func() int64 // Unix milliseconds
 }
 
 // Counter counts keys and operations.
 type Counter struct {
 	Config
-	last    atomic.Pointer[tally] // nil: keys have yet to be counted
-	traffic traffic
+	lastStats atomic.Pointer[keyStats] // Nil until the keys have been counted
+	traffic   traffic
 
-	mu    sync.Mutex
-	asked CountRequest // last, with what is known of the answer
-	begin chan struct{}
+	mu      sync.Mutex
+	request CountRequest // The latest request, replaced by its response when that is ready
+	wake    wait.Signal
 }
 
-// New is a Counter that has counted nothing.
-func New(cfg Config) *Counter { return &Counter{Config: cfg, begin: make(chan struct{}, 1)} }
+// New returns a Counter. Call Run to start it.
+func New(cfg Config) *Counter { return &Counter{Config: cfg, wake: wait.NewSignal()} }
 
 var errBehind = errors.New("this node has not reached that epoch yet")
 
-// HandleCount answers a question, or has the answer be found. Who asks another one takes the place
-// of who asked before.
+// HandleCount starts a count in the background, or returns the state of the same count if it has
+// already started. A new request replaces the previous one.
 func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 	if c.Topology().Epoch < q.Epoch {
 		return q, errBehind
@@ -69,104 +70,100 @@ func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked.ID == q.ID && bytes.Equal(c.asked.Prefix, q.Prefix) && c.asked.Epoch >= q.Epoch {
-		return c.asked, nil
+	if c.request.ID == q.ID && bytes.Equal(c.request.Prefix, q.Prefix) && c.request.Epoch >= q.Epoch {
+		return c.request, nil
 	}
-	c.asked = CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: q.Epoch}
-	select {
-	case c.begin <- struct{}{}:
-	default:
-	}
-	return c.asked, nil
+	c.request = CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: q.Epoch}
+	c.wake.Notify()
+	return c.request, nil
 }
 
-// Run counts until the context ends.
+// Run serves count requests and refreshes the statistics until the context ends.
 func (c *Counter) Run(ctx context.Context) {
-	var all sync.WaitGroup
-	all.Go(func() { c.runTally(ctx) })
-	defer all.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { c.runStatsLoop(ctx) })
+	defer wg.Wait()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.begin:
+		case <-c.wake:
 		}
 		c.mu.Lock()
-		q := c.asked
+		q := c.request
 		c.mu.Unlock()
-		a := c.count(ctx, q)
+		resp := c.countKeys(ctx, q)
 		c.mu.Lock()
-		if c.asked.same(&q) {
-			c.asked = a
+		if c.request.isSame(&q) {
+			c.request = resp
 		}
 		c.mu.Unlock()
 	}
 }
 
-func (q *CountRequest) same(o *CountRequest) bool {
+func (q *CountRequest) isSame(o *CountRequest) bool {
 	return q.ID == o.ID && q.Epoch == o.Epoch && bytes.Equal(q.Prefix, o.Prefix)
 }
 
-// stopping: what was counted until then says nothing of the rest.
-const stopping = "the node is stopping"
+// stoppingMessage marks a count that a shutdown interrupted, so that the caller does not trust the
+// partial result.
+const stoppingMessage = "the node is stopping"
 
-// hintsOpen is how often it is looked whether there are hints.
-const hintsOpen = 100 * time.Millisecond
+// hintsPollInterval is how often a count checks whether the hint store is open.
+const hintsPollInterval = 100 * time.Millisecond
 
-// stillAsked reports whether nobody has asked anything else.
-func (c *Counter) stillAsked(q *CountRequest) bool {
+// isCurrent reports whether q is still the latest request.
+func (c *Counter) isCurrent(q *CountRequest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.asked.same(q)
+	return c.request.isSame(q)
 }
 
-// count counts the keys that a namespace has here, or would have.
-func (c *Counter) count(ctx context.Context, q CountRequest) CountRequest {
+// countKeys counts the local keys that belong to the namespace q.Prefix, or would if it existed.
+func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 	top := c.Topology()
-	a := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
-	places := []*replica.Local{c.Replica}         // first: what it lets go of is kept as a hint before
-	for top.HasNamespaces() && c.Hints() == nil { // they are about to be opened
-		select {
-		case <-ctx.Done():
-			a.Error = stopping
-			return a
-		case <-time.After(hintsOpen):
+	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
+	stores := []*replica.Local{c.Replica}         // Scan the replica first: it stores a record as a hint before dropping it
+	for top.HasNamespaces() && c.Hints() == nil { // The hint store is about to open
+		if wait.Sleep(ctx, hintsPollInterval) != nil {
+			resp.Error = stoppingMessage
+			return resp
 		}
-		if !c.stillAsked(&q) {
-			return a
+		if !c.isCurrent(&q) {
+			return resp
 		}
 	}
 	if hints := c.Hints(); hints != nil {
-		places = append(places, hints)
+		stores = append(stores, hints)
 	}
-	for _, place := range places {
-		place.WaitForInFlight() // what was admitted under an earlier topology
+	for _, local := range stores {
+		local.WaitForInFlight() // Wait for writes admitted under an earlier topology
 		for b := range top.Buckets {
-			err := place.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte, _ int, _ bool) bool {
-				if belongs(top, key, q.Prefix) {
-					a.Keys++
+			err := local.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte, _ int, _ bool) bool {
+				if isInNamespace(top, key, q.Prefix) {
+					resp.Keys++
 				}
-				return a.Keys < MaxCount
+				return resp.Keys < MaxCount
 			})
 			switch {
 			case errors.Is(err, store.ErrCorrupt):
-				a.Error = "the node has corrupt records that must be restored first"
+				resp.Error = "the node has corrupt records that must be restored first"
 			case err != nil:
-				a.Error = err.Error()
+				resp.Error = err.Error()
 			case ctx.Err() != nil:
-				a.Error = stopping
+				resp.Error = stoppingMessage
 			}
-			if a.Keys == MaxCount || a.Error != "" || !c.stillAsked(&q) {
-				return a
+			if resp.Keys == MaxCount || resp.Error != "" || !c.isCurrent(&q) {
+				return resp
 			}
 		}
 	}
-	return a
+	return resp
 }
 
-// belongs reports whether a key is of the namespace with a prefix, or would be if there were
-// one.
-func belongs(top *topology.Topology, key, prefix []byte) bool {
+// isInNamespace reports whether a key belongs to the namespace with this prefix, or would if it
+// existed.
+func isInNamespace(top *topology.Topology, key, prefix []byte) bool {
 	if !bytes.HasPrefix(key, prefix) {
 		return false
 	}

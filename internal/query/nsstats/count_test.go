@@ -9,8 +9,8 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// A node that stops in the middle of counting does not say that there are no keys.
-func TestWhoStopsHasNotCounted(t *testing.T) {
+// A count that a shutdown interrupts must report an error instead of zero keys.
+func TestInterruptedCountReportsError(t *testing.T) {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -20,18 +20,18 @@ func TestWhoStopsHasNotCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	now := func() *topology.Topology { return &top }
-	c := New(Config{Replica: replica.New(e, 1, now), Hints: func() *replica.Local { return nil }, Topology: now, Now: func() int64 { return 1 }})
+	currentTopology := func() *topology.Topology { return &top }
+	c := New(Config{Replica: replica.New(e, 1, currentTopology), Hints: func() *replica.Local { return nil }, Topology: currentTopology, Now: func() int64 { return 1 }})
 	q := CountRequest{ID: 1, Prefix: []byte("cart:")}
 	if _, err := c.HandleCount(q); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if a := c.count(ctx, q); a.Error != "" {
-		t.Errorf("%+v", a)
+	if resp := c.countKeys(ctx, q); resp.Error != "" {
+		t.Errorf("got %+v, want no error", resp)
 	}
 	cancel()
-	if a := c.count(ctx, q); a.Error == "" {
-		t.Errorf("%+v", a)
+	if resp := c.countKeys(ctx, q); resp.Error == "" {
+		t.Errorf("got %+v, want an error", resp)
 	}
 }

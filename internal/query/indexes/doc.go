@@ -1,0 +1,26 @@
+// Package indexes maintains a node's local part of the secondary indexes. The design is described in
+// docs/decisions/listing-and-indexes.md.
+//
+// The Maintainer installs an indexer in the store, which then writes index entries together with each
+// record. Run is a reconciliation loop. Each Step:
+//
+//  1. adds and drops local indexes to match the topology;
+//  2. deletes all entries if a scan has found a corrupt one, so that the indexes are rebuilt;
+//  3. backfills one bucket of the indexes that are not built yet;
+//  4. garbage-collects stale entries, once all indexes are built and a collection is due.
+//
+// # Invariants
+//
+//   - A stale entry only costs a read, but a missing entry makes a query wrong. An index therefore
+//     counts as built only after every bucket has been backfilled.
+//   - The state file marks an index as unbuilt before its entries are deleted.
+//   - With RelaxedSync, all indexes are rebuilt after a crash.
+//   - A stale entry of a strong key is removed only when no other replica holds an older record.
+//
+// # Concurrency
+//
+// One goroutine calls Run, or Step and CollectGarbage. Only it changes the list of indexes, so it may
+// read the list without a lock. Maintainer.mu guards the list and the progress for other goroutines.
+// It is held while the state file is saved and while the engine's indexer is replaced or an index is
+// dropped. The indexer's callbacks run inside the store, and use only atomics and an immutable set.
+package indexes

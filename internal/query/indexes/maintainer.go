@@ -1,0 +1,462 @@
+package indexes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/throttle"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+// Config holds the dependencies of a Maintainer. All fields are required.
+type Config struct {
+	Engine   store.Engine
+	Topology func() *topology.Topology
+	// StateFile persists the build progress. It must be as durable as the store.
+	StateFile File
+	// WaitForThrottle blocks after a read of this many bytes, to protect client latency.
+	WaitForThrottle func(ctx context.Context, bytes int) error
+	// SeekCost is the cost of one record lookup, in bytes of sequential reading.
+	SeekCost int
+	// RelaxedSync means that a power loss may undo writes that the store has acknowledged.
+	RelaxedSync bool
+	// CanPurge checks for each record that no other replica holds an older version.
+	CanPurge func(ctx context.Context, b unkai.Bucket, removed []replica.Tombstone) []replica.PurgeBlocker
+	Log      *slog.Logger
+}
+
+// File is a small file that is always replaced in full.
+type File interface {
+	Load() ([]byte, error)
+	Save(b []byte) error
+}
+
+// Maintainer builds, drops and garbage-collects the indexes of a node.
+type Maintainer struct {
+	Config
+	changed  wait.Signal
+	throttle throttle.RateLimiter
+	corrupt  atomic.Bool // A scan found corrupt entries
+
+	unreadable atomic.Int64
+
+	mu            sync.Mutex
+	states        []indexState  // Sorted by index number
+	active        indexSet      // The same indexes, with parsed paths
+	timePerBucket time.Duration // Moving average of the build time; 0 if unknown
+	lastError     string        // Error of the last step, or empty
+
+	// Garbage collection state, used only by the Run goroutine.
+	dirty         *dirtySet // Nil until the first index exists
+	dirtyComplete bool      // Only the hashes in dirty can have stale entries
+	entries       int64     // Entries in all indexes, as counted by the last collection
+	maxDirty      int64     // A collection runs unthrottled once more records than this are dirty
+	epoch         unkai.Epoch
+	fullScanAt    time.Time // When the last epoch change requires a full collection; zero once it is done
+}
+
+// indexState is the local state of an index. The index covers the buckets below BuiltBuckets, and
+// all records written in any bucket since it was added.
+type indexState struct {
+	topology.Index
+	BuiltBuckets int `json:"built"`
+}
+
+const (
+	// saveInterval is how often the build progress is persisted.
+	saveInterval = 10 * time.Second
+	// retryInterval is the delay after a failed step.
+	retryInterval = 5 * time.Second
+	// sliceBytes is the approximate size of one scan.
+	sliceBytes = 4 << 20
+	// averageWindow is the number of buckets in the moving average of the build time.
+	averageWindow = 16
+)
+
+// savedState is the content of the state file.
+type savedState struct {
+	Indexes []indexState `json:"indexes"`
+	// Running is set with RelaxedSync until a graceful shutdown clears it.
+	Running bool `json:"running,omitempty"`
+}
+
+// Open returns a Maintainer that resumes the indexes in the state file. Call it before the first
+// write to the engine.
+func Open(cfg Config) *Maintainer {
+	m := &Maintainer{Config: cfg, changed: wait.NewSignal()}
+	var state savedState
+	b, err := cfg.StateFile.Load()
+	if err == nil {
+		err = json.Unmarshal(b, &state)
+	}
+	switch {
+	case err == nil:
+		m.states = state.Indexes
+	case !errors.Is(err, fs.ErrNotExist):
+		cfg.Log.Warn("failed to read the index build state; rebuilding all indexes", "err", err)
+	}
+	if state.Running { // A crash may have lost entries, whatever the sync policy is now
+		for i := range m.states {
+			m.states[i].BuiltBuckets = 0
+		}
+	}
+	m.installIndexer(m.states)
+	return m
+}
+
+// Close records a graceful shutdown. Call it after the engine has been closed, when all writes are
+// durable.
+func (m *Maintainer) Close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.RelaxedSync || len(m.states) == 0 {
+		return nil
+	}
+	return m.saveStateLocked(false)
+}
+
+// installIndexer makes the engine extract the terms of the selected indexes on each write.
+func (m *Maintainer) installIndexer(selected []indexState) {
+	if m.active = m.active.withIndexes(selected); len(m.active) == 0 {
+		m.Engine.SetIndexer(nil)
+		return
+	}
+	if m.dirty == nil {
+		m.dirty = new(dirtySet)
+	}
+	active, dirty := m.active, m.dirty
+	extract := func(dst []store.Term, e store.Entry) []store.Term {
+		if !active.coversKey(e.Key) {
+			return dst
+		}
+		dirty.prefetchHash(e.Hash)
+		return active.appendTerms(dst, e)
+	}
+	m.Engine.SetIndexer(&store.Indexer{
+		Extract: extract,
+		ExtractNew: func(dst []store.Term, e store.Entry) []store.Term {
+			out := extract(dst, e)
+			if active.coversKey(e.Key) && active.countUnreadable(&e, out[len(dst):]) {
+				m.unreadable.Add(1)
+			}
+			return out
+		},
+		OnOutdated: func(hash uint64, key []byte) {
+			if active.coversKey(key) {
+				dirty.markDirty(hash)
+			}
+		},
+		MayBeUnindexed: hasByteOrderMark,
+	})
+}
+
+// NotifyChange wakes the Maintainer after a topology change.
+func (m *Maintainer) NotifyChange() { m.changed.Notify() }
+
+// Run maintains the indexes of the topology until the context ends.
+func (m *Maintainer) Run(ctx context.Context) {
+	var savedAt time.Time
+	for ctx.Err() == nil {
+		done, err := m.Step(ctx)
+		if err == nil && !done && time.Since(savedAt) > saveInterval {
+			savedAt, err = time.Now(), m.saveState()
+		}
+		m.setLastError(err)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			m.Log.Warn("index maintenance failed; retrying", "err", err,
+				"hint", "if this repeats, run 'unkai index list' and check the disk")
+			m.waitForChange(ctx, retryInterval)
+		case done:
+			m.waitForChange(ctx, gcInterval)
+		}
+	}
+}
+
+// waitForChange waits for NotifyChange. If there are indexes, it waits at most d.
+func (m *Maintainer) waitForChange(ctx context.Context, d time.Duration) {
+	var due <-chan time.Time
+	if len(m.states) > 0 { // Only this goroutine modifies states
+		t := time.NewTimer(d)
+		defer t.Stop()
+		due = t.C
+	}
+	select {
+	case <-ctx.Done():
+	case <-m.changed:
+	case <-due:
+	}
+}
+
+func (m *Maintainer) setLastError(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.lastError = ""; err != nil {
+		m.lastError = err.Error()
+	}
+}
+
+// Step does one unit of maintenance. It reports done when all indexes are built.
+func (m *Maintainer) Step(ctx context.Context) (done bool, err error) {
+	if err := m.reconcileIndexes(); err != nil {
+		return false, err
+	}
+	if m.corrupt.Swap(false) {
+		if err := m.resetIndexes(); err != nil {
+			m.corrupt.Store(true)
+			return false, err
+		}
+	}
+	if done, err = m.buildNextBucket(ctx); err != nil || !done {
+		return false, err
+	}
+	return true, m.maybeCollectGarbage(ctx)
+}
+
+// diffIndexes compares the local indexes with the topology. It returns the indexes to maintain and
+// those to drop. Only the Run goroutine may call it.
+func (m *Maintainer) diffIndexes() (next, removed []indexState, changed bool) {
+	top := m.Topology()
+	for _, x := range m.states {
+		exists := slices.ContainsFunc(top.Indexes, func(o topology.Index) bool { return o.Number == x.Number })
+		if exists || x.Number > top.LastIndexNumber { // The topology may be older than the state file
+			next = append(next, x)
+		} else {
+			removed = append(removed, x)
+		}
+	}
+	for _, x := range top.Indexes {
+		if !slices.ContainsFunc(next, func(o indexState) bool { return o.Number == x.Number }) {
+			next = append(next, indexState{Index: x})
+		}
+	}
+	return next, removed, len(next) != len(m.states) || len(removed) > 0
+}
+
+// reconcileIndexes adds and drops local indexes to match the topology.
+func (m *Maintainer) reconcileIndexes() error {
+	next, removed, changed := m.diffIndexes()
+	if !changed {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	slices.SortFunc(next, func(a, b indexState) int { return int(a.Number) - int(b.Number) })
+	m.timePerBucket = 0
+	if len(removed) == 0 {
+		m.states = next
+		m.installIndexer(next)
+		return nil
+	}
+	if err := m.dropIndexes(removed, next); err != nil { // They remain in states, so the next step retries
+		return fmt.Errorf("drop an index: %w", err)
+	}
+	m.states = next
+	return m.saveStateLocked(true)
+}
+
+// dropIndexes deletes the entries of the selected indexes, and keeps indexing the remaining ones.
+// It first persists that they are unbuilt, in case of a crash. The caller must hold m.mu.
+func (m *Maintainer) dropIndexes(selected, remaining []indexState) error {
+	for i := range m.states {
+		if slices.ContainsFunc(selected, func(x indexState) bool { return x.Number == m.states[i].Number }) {
+			m.states[i].BuiltBuckets = 0
+		}
+	}
+	if err := m.saveStateLocked(true); err != nil {
+		return err
+	}
+	m.installIndexer(remaining)
+	for _, x := range selected {
+		if err := m.Engine.DropIndex(x.Number); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resetIndexes deletes the entries of all indexes, so that they are rebuilt.
+func (m *Maintainer) resetIndexes() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Log.Warn("found corrupt index entries; rebuilding all indexes",
+		"hint", "check the disk; 'unkai index list' shows the progress")
+	m.timePerBucket = 0
+	err := m.dropIndexes(m.states, nil)
+	m.installIndexer(m.states)
+	if err != nil {
+		return fmt.Errorf("drop corrupt indexes: %w", err)
+	}
+	return nil
+}
+
+func (m *Maintainer) saveState() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.saveStateLocked(true)
+}
+
+func (m *Maintainer) saveStateLocked(running bool) error {
+	b, err := json.Marshal(savedState{m.states, running && m.RelaxedSync})
+	if err == nil {
+		err = m.StateFile.Save(append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("save the index build state: %w", err)
+	}
+	return nil
+}
+
+// IsBuilt reports whether an index covers all records on this node.
+func (m *Maintainer) IsBuilt(number uint32) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i := slices.IndexFunc(m.states, func(x indexState) bool { return x.Number == number })
+	return i >= 0 && m.states[i].BuiltBuckets == m.Topology().Buckets
+}
+
+// Candidates iterates over index entries. A corrupt entry triggers a rebuild of all indexes.
+func (m *Maintainer) Candidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+	return func(yield func(store.Candidate, error) bool) {
+		for c, err := range m.Engine.ScanCandidates(from, last) {
+			if errors.Is(err, store.ErrCorrupt) {
+				m.corrupt.Store(true)
+				m.NotifyChange()
+			}
+			if !yield(c, err) {
+				return
+			}
+		}
+	}
+}
+
+// Report describes the state of a node's indexes.
+type Report struct {
+	Epoch   unkai.Epoch `json:"epoch"`
+	Indexes []Progress  `json:"indexes"`
+	// LastError is why maintenance is stalled, or empty.
+	LastError string `json:"why,omitempty"`
+}
+
+// Progress is the build progress of one index on one node.
+type Progress struct {
+	Number       uint32  `json:"number"`
+	FractionDone float64 `json:"done"` // from 0 to 1
+	// SecondsLeft estimates the remaining build time. It is 0 if unknown.
+	SecondsLeft float64 `json:"left"`
+	// Unreadable counts the values that the index could not read since this node started.
+	Unreadable int64 `json:"unreadable,omitempty"`
+}
+
+// UnreadableValues returns how many values under an index this node could not read since it started.
+func (m *Maintainer) UnreadableValues() int64 { return m.unreadable.Load() }
+
+// Report returns the build progress of this node's indexes.
+func (m *Maintainer) Report() Report {
+	top := m.Topology()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	out := Report{Epoch: top.Epoch, LastError: m.lastError}
+	for _, x := range m.states {
+		out.Indexes = append(out.Indexes, Progress{
+			Number: x.Number, FractionDone: float64(x.BuiltBuckets) / float64(top.Buckets), SecondsLeft: m.timePerBucket.Seconds() * float64(top.Buckets-x.BuiltBuckets),
+			Unreadable: m.active.unreadableCounter(x.Number).Load(),
+		})
+	}
+	return out
+}
+
+// buildNextBucket adds the next bucket to the indexes that lack it. It reports done if none does.
+func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error) {
+	top := m.Topology()
+	m.mu.Lock()
+	b := top.Buckets
+	for _, x := range m.states {
+		b = min(b, x.BuiltBuckets)
+	}
+	m.mu.Unlock()
+	if b == top.Buckets {
+		return true, nil
+	}
+	start := time.Now()
+	if err := m.backfillBucket(ctx, top, unkai.Bucket(b)); err != nil {
+		return false, fmt.Errorf("bucket %d: %w", b, err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	elapsed := time.Since(start)
+	m.timePerBucket = (cmp.Or(m.timePerBucket, elapsed)*(averageWindow-1) + elapsed) / averageWindow
+	built := false
+	for i := range m.states { // Only this goroutine modifies states
+		if x := &m.states[i]; x.BuiltBuckets == b {
+			x.BuiltBuckets++
+			built = built || x.BuiltBuckets == top.Buckets
+		}
+	}
+	if built {
+		return false, m.saveStateLocked(true)
+	}
+	return false, nil
+}
+
+// backfillBucket indexes a bucket's existing records, slice by slice, throttled like a transfer.
+func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.Topology, b unkai.Bucket) error {
+	for r, bytes := range m.bucketSlices(top, b) {
+		if err := m.Engine.BackfillTerms(b, r); err != nil {
+			return err
+		}
+		if err := m.throttleBuild(ctx, bytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fullScanBytes estimates the bytes that a scan of all records reads.
+func fullScanBytes(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
+
+// bucketSlices yields the hash ranges in which a bucket is scanned, each with its estimated size.
+func (m *Maintainer) bucketSlices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.HashRange, int] {
+	return func(yield func(store.HashRange, int) bool) {
+		s := m.Engine.Stats()
+		bytes := fullScanBytes(&s) / int64(top.Buckets)
+		count := uint64(min(max(1, bytes/sliceBytes), 1<<16))
+		space := top.Space()
+		first, last := space.FirstHash(b), space.LastHash(b)
+		width := (last-first)/count + 1
+		for at := first; ; at += width {
+			r := store.HashRange{First: at, Last: min(last, at+width-1)}
+			if r.Last < at {
+				r.Last = last
+			}
+			if !yield(r, int(bytes/int64(count))) || r.Last == last {
+				return
+			}
+		}
+	}
+}
+
+// throttleBuild waits for both the job throttle and the throttle that protects client latency.
+func (m *Maintainer) throttleBuild(ctx context.Context, bytes int) error {
+	err := m.throttle.Wait(ctx, bytes, func() (int64, error) { return m.Topology().Throttle, nil })
+	if err != nil {
+		return err
+	}
+	return m.WaitForThrottle(ctx, bytes)
+}

@@ -1,0 +1,100 @@
+package indexes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// checksumTable finds the keys that may have stale entries, using one sequential scan of the
+// records and one of the entries. On disk that is many times faster than looking up the record of
+// each entry.
+//
+// Each slot covers some hashes. It holds the sum of the checksums of the records' terms, minus
+// those of the index entries, so a nonzero slot means a difference. Concurrent writes add false
+// suspects, and two differences that cancel leave stale entries that cost a read. Neither affects
+// correctness.
+type checksumTable []uint16
+
+const maxChecksumSlots = 1 << 22
+
+func (s checksumTable) slotOf(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }
+
+func entryChecksum(t *store.Term, hash uint64) uint16 {
+	e := t.Entry(hash)
+	return uint16(e.Checksum()) | 1 // Never zero, so that a single difference cannot cancel
+}
+
+// findSuspects returns a predicate for the hashes that may have stale entries. It does not depend
+// on the dirty set.
+func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(hash uint64) bool, error) {
+	top, stats := m.Topology(), m.Engine.Stats()
+	space := top.Space()
+	// Keep the entries of dropped buckets out of the table. They are suspects anyway, and would
+	// make all slots nonzero.
+	hasRecords := make([]bool, top.Buckets)
+	for b := range hasRecords {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		for _, err := range m.Engine.Scan(unkai.Bucket(b)) {
+			if err != nil && !errors.Is(err, store.ErrCorrupt) {
+				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
+			}
+			hasRecords[b] = true
+			break
+		}
+	}
+	table := make(checksumTable, min(maxChecksumSlots, 4<<bits.Len64(uint64(max(stats.Items, 0)))))
+	entries := int64(0)
+	err := m.forEachEntry(ctx, active, func(c store.Candidate) {
+		if hasRecords[space.Bucket(c.Hash)] {
+			entries++
+			*table.slotOf(c.Hash) -= entryChecksum(&c.Term, c.Hash)
+		}
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	if entries*(int64(m.SeekCost)+stats.Bytes/max(stats.Items, 1)) <= fullScanBytes(&stats) {
+		return func(uint64) bool { return true }, nil // So few entries are cheaper to look up
+	}
+	for i := range hasRecords {
+		if !hasRecords[i] {
+			continue
+		}
+		b := unkai.Bucket(i)
+		for r, bytes := range m.bucketSlices(top, b) {
+			if err := table.addRecords(m.Engine, active, b, r); err != nil {
+				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
+			}
+			if err := m.throttleGC(ctx, bytes); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return func(hash uint64) bool { return !hasRecords[space.Bucket(hash)] || *table.slotOf(hash) != 0 }, nil
+}
+
+func (s checksumTable) addRecords(engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange) error {
+	var terms []store.Term
+	for e, err := range store.ScanRanges(engine, b, []store.HashRange{r}) {
+		if errors.Is(err, store.ErrCorrupt) {
+			continue // Its entries become suspects
+		} else if err != nil {
+			return err
+		}
+		terms = active.appendTerms(terms[:0], e)
+		for i := range terms {
+			if !slices.Contains(terms[:i], terms[i]) { // A repeated term has only one entry
+				*s.slotOf(e.Hash) += entryChecksum(&terms[i], e.Hash)
+			}
+		}
+	}
+	return nil
+}
