@@ -25,28 +25,28 @@ import (
 
 func init() { fsync = func(*os.File) error { return nil } }
 
-// cluster is one of 16 parts, each a bucket of 8 slices, whose keys are numbers and lie where their
-// hashes say: the hash of key n is n times a large number.
-type cluster struct {
+// fakeCluster has 16 parts, each one bucket of 8 slices. Its keys are numbered, and hashOf spreads
+// the numbers over the hash space.
+type fakeCluster struct {
 	id       string
 	settings *Settings
 	keys     map[uint64]unkai.Listed // by hash
-	// fails cuts an answer off behind so many keys, if it is above 0.
-	fails func() int
-	// brief: each answer ends after one slice.
-	brief bool
-	// uncounted: who fails has only just started, and calls all keys changed.
-	uncounted bool
-	sumless   bool // it does not know its sums yet
-	asked     int
-	// noted is what there was when a copy was brought up to date; nil: nobody notes that.
-	noted map[ID]map[uint64]unkai.Listed
+	// failAfter returns the number of the key at which a response fails, or 0 for no failure.
+	failAfter func() int
+	// oneSlice makes each response fail after one slice.
+	oneSlice bool
+	// justStarted makes a failing node report all keys as changed, as after a restart.
+	justStarted bool
+	noDigests   bool // the Merkle trees are not built yet
+	requests    int
+	// journal holds the keys as of each backup run. Nil disables journaling.
+	journal map[ID]map[uint64]unkai.Listed
 }
 
 const parts = 16
 
-func newCluster(n int) *cluster {
-	c := &cluster{id: "a", keys: map[uint64]unkai.Listed{}}
+func newCluster(n int) *fakeCluster {
+	c := &fakeCluster{id: "a", keys: map[uint64]unkai.Listed{}}
 	for i := range n {
 		c.set(i, fmt.Sprint("value ", i))
 	}
@@ -55,7 +55,7 @@ func newCluster(n int) *cluster {
 
 func hashOf(i int) uint64 { return uint64(i+1) * 0x9e3779b97f4a7c15 }
 
-func (c *cluster) set(i int, value string) {
+func (c *fakeCluster) set(i int, value string) {
 	k := unkai.Listed{Key: fmt.Append(nil, "key", i), Hash: hashOf(i), Item: unkai.Item{Value: []byte(value), Flags: uint32(i), Expiry: int64(i) * 1000}, Size: len(value)}
 	if i%7 == 0 {
 		k.Siblings = []unkai.Item{{Value: []byte("another"), Flags: 1}, {Value: []byte{}}}
@@ -63,37 +63,37 @@ func (c *cluster) set(i int, value string) {
 	c.keys[k.Hash] = k
 }
 
-// answer writes what a question asks for.
-func (c *cluster) answer(q *Request, w io.Writer) error {
-	c.asked++
+// writeResponse serves a request as a node would.
+func (c *fakeCluster) writeResponse(q *Request, w io.Writer) error {
+	c.requests++
 	const width, slice = 1 << 60, 1 << 57
 	first := uint64(q.Part) * width
-	sums := Digests{Range: Range{first, first + width - 1}, Values: make([]uint64, 8)}
+	digests := Digests{Range: Range{first, first + width - 1}, Values: make([]uint64, 8)}
 	hashes := slices.Sorted(maps.Keys(c.keys))
 	for _, h := range hashes {
-		if h >= first && h <= sums.Last {
+		if h >= first && h <= digests.Last {
 			k := c.keys[h]
-			sums.Values[(h-first)/slice] += h * uint64(crc32.ChecksumIEEE(k.Item.Value)|1)
+			digests.Values[(h-first)/slice] += h * uint64(crc32.ChecksumIEEE(k.Item.Value)|1)
 		}
 	}
 	out, err := NewWriter(w, &Header{Format: Format, Cluster: c.id, Part: q.Part, Parts: parts})
 	if err != nil {
 		return err
 	}
-	said := sums
-	if c.sumless {
-		said.Values = nil
+	sent := digests
+	if c.noDigests {
+		sent.Values = nil
 	}
-	if err := out.WriteDigests(&said); err != nil {
+	if err := out.WriteDigests(&sent); err != nil {
 		return err
 	}
 	left := -1
-	if c.fails != nil {
-		left = c.fails()
+	if c.failAfter != nil {
+		left = c.failAfter()
 	}
-	before, ok := c.noted[ID{ID: q.BackupID.ID, Run: q.BackupID.PrevRun}]
-	if c.noted != nil && q.FirstHash == 0 {
-		c.noted[ID{ID: q.BackupID.ID, Run: q.BackupID.Run}] = maps.Clone(c.keys)
+	before, ok := c.journal[ID{ID: q.BackupID.ID, Run: q.BackupID.PrevRun}]
+	if c.journal != nil && q.FirstHash == 0 {
+		c.journal[ID{ID: q.BackupID.ID, Run: q.BackupID.Run}] = maps.Clone(c.keys)
 		if q.BackupID.ID == 0 || len(q.PrevDigests) == 0 {
 			ok = false
 		}
@@ -102,20 +102,20 @@ func (c *cluster) answer(q *Request, w io.Writer) error {
 		both := maps.Clone(before)
 		maps.Copy(both, c.keys)
 		for _, h := range slices.Sorted(maps.Keys(both)) {
-			if now, there := c.keys[h]; h>>60 == uint64(q.Part) && !reflect.DeepEqual(now, before[h]) {
+			if current, exists := c.keys[h]; h>>60 == uint64(q.Part) && !reflect.DeepEqual(current, before[h]) {
 				if left--; left == 0 {
 					return out.CloseWithError(errors.New("a node has died"))
 				}
 				k := both[h]
-				if err := out.WriteChange(&k, !there); err != nil {
+				if err := out.WriteChange(&k, !exists); err != nil {
 					return err
 				}
 			}
 		}
 		return out.Close(1)
 	}
-	for i, s := range sums.Values {
-		if len(q.PrevDigests) == 1 && len(q.PrevDigests[0].Values) > 0 && q.PrevDigests[0].Values[i] == s && (!c.uncounted || left <= 0) {
+	for i, s := range digests.Values {
+		if len(q.PrevDigests) == 1 && len(q.PrevDigests[0].Values) > 0 && q.PrevDigests[0].Values[i] == s && (!c.justStarted || left <= 0) {
 			continue
 		}
 		r := Range{first + uint64(i)*slice, first + uint64(i+1)*slice - 1}
@@ -137,20 +137,20 @@ func (c *cluster) answer(q *Request, w io.Writer) error {
 				return err
 			}
 		}
-		if i == len(sums.Values)-1 {
+		if i == len(digests.Values)-1 {
 			break
 		}
 		if err := out.WriteProgress(r.Last + 1); err != nil {
 			return err
 		}
-		if c.brief {
+		if c.oneSlice {
 			return out.CloseWithError(errors.New("a node has died"))
 		}
 	}
 	return out.Close(1)
 }
 
-func (c *cluster) source() *Source {
+func (c *fakeCluster) source() *Source {
 	return &Source{Cluster: c.id, Parts: parts, Nodes: []string{"a", "b"}, RetryTimeout: time.Hour, Send: func(_ context.Context, _ string, q *Request) (io.ReadCloser, error) {
 		path, body, err := q.Encode()
 		if err != nil {
@@ -160,26 +160,26 @@ func (c *cluster) source() *Source {
 		if err != nil {
 			return nil, err
 		}
-		asked, err := DecodeRequest(u.Query(), bytes.NewReader(body))
+		decoded, err := DecodeRequest(u.Query(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
 		}
 		var b bytes.Buffer
-		err = c.answer(&asked, &b)
+		err = c.writeResponse(&decoded, &b)
 		return io.NopCloser(&b), err
 	}}
 }
 
-func (c *cluster) save(t *testing.T, path string) (keys int64) {
+func (c *fakeCluster) mustBackUp(t *testing.T, path string) (keys int64) {
 	t.Helper()
-	keys, err := c.run(t.Context(), path, "")
+	keys, err := c.backUp(t.Context(), path, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return keys
 }
 
-func (c *cluster) run(ctx context.Context, path, prefix string) (keys int64, err error) {
+func (c *fakeCluster) backUp(ctx context.Context, path, prefix string) (keys int64, err error) {
 	d, err := Open(path, true)
 	if err != nil {
 		return 0, err
@@ -190,7 +190,7 @@ func (c *cluster) run(ctx context.Context, path, prefix string) (keys int64, err
 	return keys, errors.Join(err, d.Close())
 }
 
-func contents(t *testing.T, c *Iterator) map[uint64]unkai.Listed {
+func mustReadAll(t *testing.T, c *Iterator) map[uint64]unkai.Listed {
 	t.Helper()
 	out := map[uint64]unkai.Listed{}
 	for {
@@ -202,20 +202,20 @@ func contents(t *testing.T, c *Iterator) map[uint64]unkai.Listed {
 			t.Fatal(err)
 		}
 		if _, twice := out[k.Hash]; twice {
-			t.Errorf("%s is there twice", k.Key)
+			t.Errorf("%s was returned twice", k.Key)
 		}
 		out[k.Hash] = *k
 	}
 }
 
-func (c *cluster) check(t *testing.T, path string) {
+func (c *fakeCluster) checkBackup(t *testing.T, path string) {
 	t.Helper()
 	d, err := Open(path, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := d.NewIterator()
-	if got := contents(t, all); !reflect.DeepEqual(got, c.keys) {
+	if got := mustReadAll(t, all); !reflect.DeepEqual(got, c.keys) {
 		for h, k := range c.keys {
 			if !reflect.DeepEqual(got[h], k) {
 				t.Fatalf("%d keys, want %d: %+v, want %+v", len(got), len(c.keys), got[h], k)
@@ -225,15 +225,14 @@ func (c *cluster) check(t *testing.T, path string) {
 	}
 }
 
-// A directory is what the cluster was, however often that has changed since, and only what has
-// changed is read.
-func TestChanges(t *testing.T) {
+// After each update the directory matches the cluster, and the update reads only the changes.
+func TestIncrementalUpdate(t *testing.T) {
 	c, path := newCluster(2000), filepath.Join(t.TempDir(), "backup")
-	if n := c.save(t, path); n != 2000 {
+	if n := c.mustBackUp(t, path); n != 2000 {
 		t.Errorf("%d keys read", n)
 	}
-	c.check(t, path)
-	if n := c.save(t, path); n != 0 {
+	c.checkBackup(t, path)
+	if n := c.mustBackUp(t, path); n != 0 {
 		t.Errorf("%d keys read though nothing has changed", n)
 	}
 	files := map[int]bool{}
@@ -241,29 +240,29 @@ func TestChanges(t *testing.T) {
 		c.set(i*17, strings.Repeat("x", i))
 		delete(c.keys, hashOf(i*31+1))
 		c.set(5000+i, "new")
-		if n := c.save(t, path); n == 0 || n > 200 {
+		if n := c.mustBackUp(t, path); n == 0 || n > 200 {
 			t.Errorf("%d keys read for three changes", n)
 		}
-		c.check(t, path)
+		c.checkBackup(t, path)
 		names, err := filepath.Glob(filepath.Join(path, "*-*"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		files[len(names)] = true
 	}
-	if most := slices.Max(slices.Collect(maps.Keys(files))); most > parts*10 {
-		t.Errorf("up to %d files", most)
+	if maxFiles := slices.Max(slices.Collect(maps.Keys(files))); maxFiles > parts*10 {
+		t.Errorf("up to %d files", maxFiles)
 	}
 }
 
-// Keys that have changed by themselves take the place of older ones, and of no others, however often
-// nodes fail, forget what they have noted, or runs are interrupted.
-func TestApart(t *testing.T) {
+// Individually changed keys replace exactly their older versions, even if nodes fail or lose their
+// journals, or runs are interrupted.
+func TestUpdateFromChangeJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for seed := range uint64(4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))
-			c.noted = map[ID]map[uint64]unkai.Listed{}
-			c.save(t, path)
+			c.journal = map[ID]map[uint64]unkai.Listed{}
+			c.mustBackUp(t, path)
 			for range 12 {
 				for range rng.IntN(50) {
 					if i := rng.IntN(700); rng.IntN(3) == 0 {
@@ -273,33 +272,33 @@ func TestApart(t *testing.T) {
 					}
 				}
 				ctx, stop := context.WithCancel(t.Context())
-				last := c.asked + rng.IntN(3*parts)
-				c.fails = func() int {
-					if c.asked == last {
+				last := c.requests + rng.IntN(3*parts)
+				c.failAfter = func() int {
+					if c.requests == last {
 						stop()
 					}
 					return rng.IntN(2) * rng.IntN(4)
 				}
-				if _, err := c.run(ctx, path, ""); err != nil && ctx.Err() == nil {
+				if _, err := c.backUp(ctx, path, ""); err != nil && ctx.Err() == nil {
 					t.Fatal(err)
 				}
-				if c.fails = nil; rng.IntN(4) == 0 {
-					clear(c.noted)
+				if c.failAfter = nil; rng.IntN(4) == 0 {
+					clear(c.journal)
 				}
-				c.save(t, path)
-				c.check(t, path)
+				c.mustBackUp(t, path)
+				c.checkBackup(t, path)
 				stop()
 			}
 		}
 	})
 }
 
-// What has come while ranges were read is looked for at once, where that costs little: not where all would be
-// read again.
-func TestASecondPassNeedsSums(t *testing.T) {
-	for _, sumless := range []bool{false, true} {
+// Update makes a second pass for keys written during the first, unless there are no digests and it
+// would reread everything.
+func TestSecondPassRequiresDigests(t *testing.T) {
+	for _, noDigests := range []bool{false, true} {
 		c := newCluster(100)
-		c.sumless = sumless
+		c.noDigests = noDigests
 		d, err := Open(t.TempDir(), true)
 		if err != nil {
 			t.Fatal(err)
@@ -309,32 +308,31 @@ func TestASecondPassNeedsSums(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := 2 * parts
-		if sumless {
+		if noDigests {
 			want = parts
 		}
-		if _, _, keys, _ := run.Progress(); c.asked != want || keys != 100 {
-			t.Errorf("sumless %v: %d questions, want %d, and %d keys", sumless, c.asked, want, keys)
+		if _, _, keys, _ := run.Progress(); c.requests != want || keys != 100 {
+			t.Errorf("noDigests %v: got %d requests, want %d; got %d keys", noDigests, c.requests, want, keys)
 		}
 	}
 }
 
-// A run that was interrupted goes on where it was, with what has changed meanwhile, and what was there
-// stays whole.
-func TestInterrupted(t *testing.T) {
+// An interrupted run leaves a usable backup. The next run resumes it and includes later changes.
+func TestInterruptedUpdateResumes(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	for i := range 1000 {
 		c.set(i, "changed")
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	c.fails = func() int {
-		if c.asked == parts+8 {
+	c.failAfter = func() int {
+		if c.requests == parts+8 {
 			stop()
 			return 20
 		}
 		return 0
 	}
-	if _, err := c.run(ctx, path, ""); !errors.Is(err, context.Canceled) {
+	if _, err := c.backUp(ctx, path, ""); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	d, err := Open(path, false)
@@ -342,40 +340,40 @@ func TestInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := d.NewIterator()
-	if got := contents(t, all); len(got) != 1000 {
+	if got := mustReadAll(t, all); len(got) != 1000 {
 		t.Errorf("%d keys", len(got))
 	}
-	early := 0 // a key of a part that was read before that
+	early := 0 // a key in a part that was read before the interruption
 	for hashOf(early)>>60 != 0 {
 		early++
 	}
 	c.set(early, "changed later")
-	if n := c.save(t, path); n > 1000*(parts-7)/parts+100 {
+	if n := c.mustBackUp(t, path); n > 1000*(parts-7)/parts+100 {
 		t.Errorf("%d keys read again", n)
 	}
-	c.check(t, path)
+	c.checkBackup(t, path)
 }
 
-// When nodes fail again and again, others go on behind the last key.
-func TestFailingNodes(t *testing.T) {
+// When a node fails, the next one resumes after the last key received.
+func TestFailoverResumesAfterLastKey(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.fails = func() int { return 40 }
-	if n := c.save(t, path); n != 1000 {
+	c.failAfter = func() int { return 40 }
+	if n := c.mustBackUp(t, path); n != 1000 {
 		t.Errorf("%d keys read", n)
 	}
-	c.check(t, path)
+	c.checkBackup(t, path)
 	var b bytes.Buffer
 	if err := c.source().WriteStream(t.Context(), &b, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	if got := contents(t, NewStreamIterator("stream", bytes.NewReader(b.Bytes()))); !reflect.DeepEqual(got, c.keys) {
+	if got := mustReadAll(t, NewStreamIterator("stream", bytes.NewReader(b.Bytes()))); !reflect.DeepEqual(got, c.keys) {
 		t.Errorf("%d keys in the stream", len(got))
 	}
 	for _, n := range []int{0, 1, 100, b.Len() / 2, b.Len() - 1} {
 		all := NewStreamIterator("stream", bytes.NewReader(b.Bytes()[:n]))
 		for {
 			if _, err := all.Next(); errors.Is(err, io.EOF) {
-				t.Errorf("nobody notices that the stream ends after %d bytes", n)
+				t.Errorf("got no error for a stream truncated to %d bytes", n)
 			} else if err == nil {
 				continue
 			}
@@ -384,21 +382,21 @@ func TestFailingNodes(t *testing.T) {
 	}
 }
 
-// What a node has begun with is read to its end, also when who goes on finds it unchanged.
-func TestUnchangedAfterAll(t *testing.T) {
+// A range that a failed node started is read to its end, even if the next node finds it unchanged.
+func TestFailoverFinishesStartedRange(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.save(t, path)
-	c.uncounted, c.fails = true, func() int { return 30 * (c.asked % 2) }
-	c.save(t, path)
-	c.check(t, path)
+	c.mustBackUp(t, path)
+	c.justStarted, c.failAfter = true, func() int { return 30 * (c.requests % 2) }
+	c.mustBackUp(t, path)
+	c.checkBackup(t, path)
 }
 
-// Where few keys have the prefix, or none any more, who goes on does so where the one before was.
-func TestFewKeys(t *testing.T) {
+// A failover resumes from the last progress frame, even if few or no keys have the prefix.
+func TestFailoverResumesFromProgress(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.brief = true
+	c.oneSlice = true
 	for _, want := range []int{11, 0} {
-		if _, err := c.run(t.Context(), path, "key99"); err != nil {
+		if _, err := c.backUp(t.Context(), path, "key99"); err != nil {
 			t.Fatal(err)
 		}
 		d, err := Open(path, false)
@@ -406,7 +404,7 @@ func TestFewKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		all := d.NewIterator()
-		if got := contents(t, all); len(got) != want {
+		if got := mustReadAll(t, all); len(got) != want {
 			t.Errorf("%d keys, want %d", len(got), want)
 		}
 		for i := range 1000 {
@@ -415,37 +413,37 @@ func TestFewKeys(t *testing.T) {
 	}
 }
 
-// Where a node of another cluster answers at the address of one, nothing of it is taken.
-func TestAnotherCluster(t *testing.T) {
+// A node of another cluster may respond at a known address. Its data must not be used.
+func TestNodeOfAnotherClusterIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, other := newCluster(300), newCluster(400)
 		other.id = "b"
 		s := c.source()
-		mine, others := s.Send, other.source().Send
+		sendOwn, sendOther := s.Send, other.source().Send
 		s.Send = func(ctx context.Context, node string, q *Request) (io.ReadCloser, error) {
 			if node == "b" {
-				return others(ctx, node, q)
+				return sendOther(ctx, node, q)
 			}
-			return mine(ctx, node, q)
+			return sendOwn(ctx, node, q)
 		}
 		var b bytes.Buffer
 		if err := s.WriteStream(t.Context(), &b, nil, nil); err != nil {
 			t.Fatal(err)
 		}
-		if got := contents(t, NewStreamIterator("stream", &b)); !reflect.DeepEqual(got, c.keys) {
+		if got := mustReadAll(t, NewStreamIterator("stream", &b)); !reflect.DeepEqual(got, c.keys) {
 			t.Errorf("%d keys, want %d", len(got), len(c.keys))
 		}
 	})
 }
 
-func TestOtherDirectories(t *testing.T) {
+func TestUnsuitableDirectoriesAreRejected(t *testing.T) {
 	c, path := newCluster(10), t.TempDir()
-	c.save(t, path)
-	if _, err := c.run(t.Context(), path, "key1"); err == nil || !strings.Contains(err.Error(), "another directory") {
+	c.mustBackUp(t, path)
+	if _, err := c.backUp(t.Context(), path, "key1"); err == nil || !strings.Contains(err.Error(), "another directory") {
 		t.Error(err)
 	}
 	c.id = "b"
-	if _, err := c.run(t.Context(), path, ""); err == nil || !strings.Contains(err.Error(), "another cluster") {
+	if _, err := c.backUp(t.Context(), path, ""); err == nil || !strings.Contains(err.Error(), "another cluster") {
 		t.Error(err)
 	}
 	full := t.TempDir()
@@ -456,10 +454,10 @@ func TestOtherDirectories(t *testing.T) {
 		t.Error(err)
 	}
 	empty := t.TempDir()
-	if err := os.WriteFile(filepath.Join(empty, manifestName+unfinished), nil, 0o600); err != nil { // as a crash leaves it
+	if err := os.WriteFile(filepath.Join(empty, manifestName+tempSuffix), nil, 0o600); err != nil { // as a crash leaves it
 		t.Fatal(err)
 	}
-	c.save(t, empty)
+	c.mustBackUp(t, empty)
 	d, err := Open(path, true)
 	if err != nil {
 		t.Fatal(err)
@@ -472,26 +470,26 @@ func TestOtherDirectories(t *testing.T) {
 	}
 }
 
-// While the disk takes one part, others are read.
+// Other parts are downloaded while one waits for fsync.
 func TestPartsAreReadWhileOthersAreSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		before := fsync
 		defer func() { fsync = before }()
-		several, asked := make(chan struct{}), 0
+		unblock, requests := make(chan struct{}), 0
 		fsync = func(f *os.File) error {
 			if strings.Contains(f.Name(), "part-") {
-				<-several
+				<-unblock
 			}
 			return nil
 		}
 		c := newCluster(500)
 		from := c.source()
-		ask := from.Send
+		send := from.Send
 		from.Send = func(ctx context.Context, node string, q *Request) (io.ReadCloser, error) {
-			if asked++; asked == 5 {
-				close(several)
+			if requests++; requests == 5 {
+				close(unblock)
 			}
-			return ask(ctx, node, q)
+			return send(ctx, node, q)
 		}
 		path := filepath.Join(t.TempDir(), "backup")
 		to, err := Open(path, true)
@@ -501,7 +499,7 @@ func TestPartsAreReadWhileOthersAreSynced(t *testing.T) {
 		if err := errors.Join((&Updater{Source: from, Dir: to, Workers: 1}).UpdateOnce(t.Context()), to.Close()); err != nil {
 			t.Fatal(err)
 		}
-		c.check(t, path)
+		c.checkBackup(t, path)
 	})
 }
 
@@ -509,7 +507,7 @@ func FuzzReader(f *testing.F) {
 	c := newCluster(30)
 	for part := range 3 {
 		var b bytes.Buffer
-		if err := c.answer(&Request{Part: part}, &b); err != nil {
+		if err := c.writeResponse(&Request{Part: part}, &b); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(b.Bytes())
@@ -532,9 +530,9 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Earlier releases, which would take terms for a part of the value, do not read what has some; all
-// else they do.
-func TestTermsAreAnotherFrame(t *testing.T) {
+// Keys with terms use their own frame kind. Earlier releases reject it instead of treating the
+// terms as part of the value, and can still read all other frames.
+func TestTermsUseSeparateFrameKind(t *testing.T) {
 	for value, kind := range map[string]byte{"value": kindKeys, string(terms.AppendExplicit(nil, []byte("user=joe"))) + "value": kindTerms} {
 		var b bytes.Buffer
 		w, err := NewWriter(&b, &Header{Format: Format})
@@ -556,29 +554,29 @@ func TestTermsAreAnotherFrame(t *testing.T) {
 			}
 		}
 		var kinds []byte
-		for f := (&frames{r: bytes.NewReader(all)}); ; {
-			kind, body, err := f.peek(maxFrame)
+		for f := (&frameReader{r: bytes.NewReader(all)}); ; {
+			kind, body, err := f.peekFrame(maxFrame)
 			if err != nil {
 				break
 			}
-			f.skip(body)
+			f.consumeFrame(body)
 			kinds = append(kinds, kind)
 		}
-		if want := []byte{kindHead, kindRange, kind, kindFoot}; !bytes.Equal(kinds, want) {
+		if want := []byte{kindHeader, kindRange, kind, kindFooter}; !bytes.Equal(kinds, want) {
 			t.Errorf("%q has the frames %q, want %q", value, kinds, want)
 		}
 	}
 }
 
-func TestPace(t *testing.T) {
+func TestRateLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, size := range []int{100, 10_000, 1_000_000} {
-			p, began := &RateLimiter{Rate: 1_000_000}, time.Now()
+			p, start := &RateLimiter{Rate: 1_000_000}, time.Now()
 			for range 3_000_000 / size {
 				p.Wait(size)
-				time.Sleep(time.Duration(size) * 100) // a tenth of what it is allowed
+				time.Sleep(time.Duration(size) * 100) // a tenth of the time that the rate allows
 			}
-			if took := time.Since(began).Seconds(); took < 2.8 || took > 3.2 {
+			if took := time.Since(start).Seconds(); took < 2.8 || took > 3.2 {
 				t.Errorf("3 MB in pieces of %d take %.2f s", size, took)
 			}
 		}

@@ -16,22 +16,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Directory is a backup in a directory. A file part-PART.RUN holds a whole part. A file
+// Directory is a backup in a directory. A file part-PART.RUN holds a full part. A file
 // change-PART.RUN.AFTER holds the changes that run RUN found since run AFTER. Files are never
 // modified, and are deleted only after both copies of the manifest have stopped listing them.
 type Directory struct {
 	Manifest Manifest
 
-	path     string
-	lock     *os.File
-	mirrored string    // checksum of the mirror on disk
-	problems []Problem // found by Open
-	ignored  []string  // unlisted files that are harmless
+	path           string
+	lock           *os.File
+	mirrorChecksum string    // checksum of the mirror on disk
+	problems       []Problem // found by Open
+	ignored        []string  // unlisted files that are harmless
 }
 
 const (
 	lockName   = "lock"
-	unfinished = ".new" // suffix of a file that is being written
+	tempSuffix = ".new" // suffix of a file that is being written
 
 	bufferSize = 128 << 10 // larger buffers slow down updates with hundreds of small files
 )
@@ -41,7 +41,7 @@ var partName = regexp.MustCompile(`^(?:part-(\d{5})\.(\d{5,9})|change-(\d{5})\.(
 // fileName is the parsed name of a part file or a change file.
 type fileName struct {
 	part, run int
-	after     int // 0 for a whole part
+	after     int // 0 for a full part
 }
 
 // parseName returns the zero value for other names.
@@ -68,7 +68,7 @@ func lastRun(names []string) (run int) {
 	return run
 }
 
-// Open opens a backup, even a damaged one. With write it creates the directory if necessary, and
+// Open opens a backup, even a corrupt one. With write it creates the directory if necessary, and
 // locks it.
 func Open(path string, write bool) (d *Directory, err error) {
 	d = &Directory{path: path}
@@ -82,15 +82,15 @@ func Open(path string, write bool) (d *Directory, err error) {
 			return d, err
 		}
 	}
-	names, err := d.list()
+	names, err := d.listFiles()
 	if err != nil {
 		return d, causeOf(err)
 	}
-	return d, d.load(names, write)
+	return d, d.loadManifest(names, write)
 }
 
-// list returns the names of all part files and change files.
-func (d *Directory) list() (names []string, err error) {
+// listFiles returns the names of all part files and change files.
+func (d *Directory) listFiles() (names []string, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
 		if partName.MatchString(e.Name()) {
@@ -116,22 +116,22 @@ func (d *Directory) lockForWriting() error {
 	if err != nil {
 		return err
 	}
-	own, others := false, false
+	hasBackup, hasOthers := false, false
 	var temporary []string
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case isBackupFile(name):
-			own = true
-		case isBackupFile(strings.TrimSuffix(name, unfinished)):
+			hasBackup = true
+		case isBackupFile(strings.TrimSuffix(name, tempSuffix)):
 			temporary = append(temporary, name)
 		case name != lockName && name != "lost+found":
-			others = true
+			hasOthers = true
 		}
 	}
-	if others && !own {
+	if hasOthers && !hasBackup {
 		return errors.New("the directory contains other files and no backup; choose a new or empty directory")
 	}
-	if d.lock, err = os.OpenFile(d.join(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+	if d.lock, err = os.OpenFile(d.pathOf(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return err
 	}
 	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
@@ -139,7 +139,7 @@ func (d *Directory) lockForWriting() error {
 	} else if err != nil {
 		return fmt.Errorf("lock the directory: %w", err)
 	}
-	return d.remove(temporary)
+	return d.removeFiles(temporary)
 }
 
 // Close releases the lock.
@@ -150,14 +150,14 @@ func (d *Directory) Close() error {
 	return d.lock.Close()
 }
 
-func (d *Directory) join(name string) string { return filepath.Join(d.path, filepath.Base(name)) }
+func (d *Directory) pathOf(name string) string { return filepath.Join(d.path, filepath.Base(name)) }
 
-func (d *Directory) report(name string, err error) {
+func (d *Directory) addProblem(name string, err error) {
 	d.problems = append(d.problems, Problem{File: name, Reason: err.Error()})
 }
 
-func (d *Directory) readHead(name string) (*Header, error) {
-	f, err := os.Open(d.join(name))
+func (d *Directory) readHeader(name string) (*Header, error) {
+	f, err := os.Open(d.pathOf(name))
 	if err != nil {
 		return nil, causeOf(err)
 	}
@@ -169,9 +169,9 @@ func (d *Directory) readHead(name string) (*Header, error) {
 	return &r.Header, nil
 }
 
-// readSums returns the digests at the start of a file.
-func (d *Directory) readSums(name string) (out []Digests, err error) {
-	f, err := os.Open(d.join(name))
+// readDigests returns the digests at the start of a file.
+func (d *Directory) readDigests(name string) (out []Digests, err error) {
+	f, err := os.Open(d.pathOf(name))
 	if err != nil {
 		return nil, err
 	}
@@ -192,21 +192,21 @@ func (d *Directory) readSums(name string) (out []Digests, err error) {
 	return out, nil
 }
 
-// remove deletes files of the backup. A file that is already gone is not an error.
-func (d *Directory) remove(names []string) (err error) {
+// removeFiles deletes files of the backup. A missing file is not an error.
+func (d *Directory) removeFiles(names []string) (err error) {
 	for _, name := range names {
-		if e := os.Remove(d.join(name)); !errors.Is(e, fs.ErrNotExist) {
+		if e := os.Remove(d.pathOf(name)); !errors.Is(e, fs.ErrNotExist) {
 			err = errors.Join(err, e)
 		}
 	}
 	return err
 }
 
-// create writes a file that gets its name only after it is synced. If slots is not nil, create
-// holds a slot while it writes, but not while it syncs.
-func (d *Directory) create(name string, slots chan struct{}, write func(io.Writer) error) error {
-	path := d.join(name)
-	f, err := os.OpenFile(path+unfinished, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+// createFile writes a file that gets its name only after it is fsynced. If slots is not nil,
+// createFile holds a slot while it writes, but not during the fsync.
+func (d *Directory) createFile(name string, slots chan struct{}, write func(io.Writer) error) error {
+	path := d.pathOf(name)
+	f, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -225,10 +225,10 @@ func (d *Directory) create(name string, slots chan struct{}, write func(io.Write
 		err = fsync(f)
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(path+unfinished, path)
+		err = os.Rename(path+tempSuffix, path)
 	}
 	if err != nil {
-		err = errors.Join(err, os.Remove(path+unfinished))
+		err = errors.Join(err, os.Remove(path+tempSuffix))
 	}
 	return err
 }
@@ -248,18 +248,18 @@ func syncDir(path string) error {
 const maxChanges = 30
 
 // needsMerge reports whether a part's change files are too many, or half as large as the part.
-func (d *Directory) needsMerge(files []file) (bool, error) {
-	var changes, whole int64
+func (d *Directory) needsMerge(files []manifestEntry) (bool, error) {
+	var changeBytes, partBytes int64
 	for _, f := range slices.Backward(files) {
-		info, err := os.Stat(d.join(f.Name))
+		info, err := os.Stat(d.pathOf(f.Name))
 		if err != nil {
 			return false, err
 		}
-		if whole == 0 {
-			whole = info.Size()
+		if partBytes == 0 {
+			partBytes = info.Size()
 		} else {
-			changes += info.Size()
+			changeBytes += info.Size()
 		}
 	}
-	return len(files)-1 > maxChanges || changes >= whole/2, nil
+	return len(files)-1 > maxChanges || changeBytes >= partBytes/2, nil
 }

@@ -1,5 +1,3 @@
-// Package backup stores a cluster's keys and settings in a directory or a stream. It updates a
-// directory incrementally, and checks every file against the backup's manifest.
 package backup
 
 import (
@@ -20,23 +18,24 @@ import (
 
 // A part is a sequence of frames (see frames.go) of these kinds.
 const (
-	kindHead   = 'H' // Head as JSON; first
-	kindSums   = 'S' // Sums of a bucket
-	kindRange  = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
-	kindKeys   = 'K' // keys in hash order
-	kindTerms  = 'T' // like K, with index terms before values; releases without terms reject it
-	kindApart  = 'C' // individually changed keys; a key without values was deleted
-	kindSoFar  = 'N' // progress: all hashes below this one were sent. Only nodes send it
-	kindFoot   = 'F' // Foot as JSON; last
-	kindFailed = 'E' // an error message from the node, instead of the remaining frames
+	kindHeader   = 'H' // Header as JSON; the first frame
+	kindDigests  = 'S' // Digests of a bucket
+	kindRange    = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
+	kindKeys     = 'K' // keys in hash order
+	kindTerms    = 'T' // like K, with index terms before values; releases without terms reject it
+	kindChanges  = 'C' // individually changed keys; a key without values was deleted
+	kindProgress = 'N' // all hashes below this one were sent; only nodes send it
+	kindFooter   = 'F' // Footer as JSON; the last frame
+	kindError    = 'E' // an error message from the node, instead of the remaining frames
 
-	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them unchanged.
+	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them
+	// unchanged.
 	Format = 1
 	// storedFormat is the format of the directories and streams that this release writes.
 	storedFormat = 3
 
-	maxParts  = 256
-	fullFrame = 256 << 10
+	maxParts        = 256
+	targetFrameSize = 256 << 10
 )
 
 // Header identifies a part.
@@ -44,15 +43,15 @@ type Header struct {
 	Format    int    `json:"format"`
 	Cluster   string `json:"cluster"`
 	Part      int    `json:"part"`
-	Parts     int    `json:"parts"`            // in the whole backup
-	Prefix    []byte `json:"prefix,omitempty"` // of all keys
+	Parts     int    `json:"parts"`            // number of parts in the backup
+	Prefix    []byte `json:"prefix,omitempty"` // common to all keys
 	StartedAt int64  `json:"began"`            // Unix milliseconds
 
 	// The remaining fields exist from format 3.
 
 	// BackupID is the ID in the manifest.
 	BackupID uint64 `json:"backup,omitempty"`
-	// ID is unique to one file or stream, and seeds the checksums of all frames after the head.
+	// ID is unique to one file or stream, and seeds the checksums of all frames after the header.
 	ID uint64 `json:"id,omitempty"`
 	// Name is the file's name in the directory. It is empty in a stream.
 	Name string `json:"name,omitempty"`
@@ -62,7 +61,7 @@ type Header struct {
 	Settings *Settings `json:"settings,omitempty"`
 }
 
-// identity is what all parts of one backup have in common.
+// identity holds the fields that all parts of one backup share.
 type identity struct {
 	cluster, prefix string
 	parts           int
@@ -79,10 +78,10 @@ func newID() uint64 { return rand.Uint64() | 1 }
 // Footer ends a part.
 type Footer struct {
 	Keys    int64 `json:"keys"`
-	Bytes   int64 `json:"bytes"` // of keys and values
+	Bytes   int64 `json:"bytes"` // total size of keys and values
 	EndedAt int64 `json:"ended"`
-	// FramesChecksum is a checksum over the checksums of the frames between head and foot, from format 3.
-	// It detects missing, repeated and reordered frames.
+	// FramesChecksum is a checksum over the checksums of the frames between header and footer, from
+	// format 3. It detects missing, repeated and reordered frames.
 	FramesChecksum uint32 `json:"frames,omitempty"`
 }
 
@@ -92,11 +91,11 @@ func partRange(part, parts int) Range {
 	return Range{uint64(part) * width, uint64(part)*width + width - 1}
 }
 
-// Range is a range of hashes, both included.
+// Range is an inclusive range of hashes.
 type Range struct{ First, Last uint64 }
 
-// Digests are digests of a bucket's hash ranges when it was read. A range whose digest is the same
-// later has not changed.
+// Digests holds one digest for each slice of a bucket's hash range, taken when the bucket was read.
+// A slice whose digest is the same later has not changed.
 type Digests struct {
 	Range
 	FenceEpoch uint32
@@ -105,185 +104,185 @@ type Digests struct {
 
 // Writer writes a part.
 type Writer struct {
-	w     io.Writer
-	frame []byte // the unfinished frame
-	seed  uint32
-	foot  Footer
+	w      io.Writer
+	frame  []byte // the unfinished frame
+	seed   uint32
+	footer Footer
 }
 
-// NewWriter begins a part.
+// NewWriter starts a part by writing its header.
 func NewWriter(w io.Writer, h *Header) (*Writer, error) {
 	out := &Writer{w: w}
-	err := out.json(kindHead, h)
+	err := out.writeJSONFrame(kindHeader, h)
 	out.seed = uint32(h.ID)
 	return out, err
 }
 
-func (w *Writer) json(kind byte, v any) error {
+func (w *Writer) writeJSONFrame(kind byte, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	w.begin(kind)
+	w.startFrame(kind)
 	w.frame = append(w.frame, text...)
-	return w.end()
+	return w.flushFrame()
 }
 
-func (w *Writer) begin(kind byte) { w.frame = append(w.frame[:0], kind, 0, 0, 0, 0) }
+func (w *Writer) startFrame(kind byte) { w.frame = append(w.frame[:0], kind, 0, 0, 0, 0) }
 
-func (w *Writer) end() error {
+func (w *Writer) flushFrame() error {
 	if len(w.frame) == 0 {
 		return nil
 	}
 	binary.LittleEndian.PutUint32(w.frame[1:], uint32(len(w.frame)-5))
 	w.frame = wire.AppendU32(w.frame, crc32.Update(w.seed, castagnoli, w.frame))
 	if w.seed != 0 {
-		w.foot.FramesChecksum = crc32.Update(w.foot.FramesChecksum, castagnoli, w.frame[len(w.frame)-frameTrailer:])
+		w.footer.FramesChecksum = crc32.Update(w.footer.FramesChecksum, castagnoli, w.frame[len(w.frame)-frameTrailer:])
 	}
 	_, err := w.w.Write(w.frame)
 	w.frame = w.frame[:0]
 	return err
 }
 
-// WriteDigests adds those of a bucket. They come before all keys.
+// WriteDigests writes the digests of a bucket. Digests precede all keys.
 func (w *Writer) WriteDigests(s *Digests) error {
-	if err := w.end(); err != nil { // a retry at another node sends sums after keys
+	if err := w.flushFrame(); err != nil { // a retry at another node sends digests after keys
 		return err
 	}
-	w.begin(kindSums)
+	w.startFrame(kindDigests)
 	frame := wire.AppendU32(wire.AppendU64(wire.AppendU64(slices.Grow(w.frame, 8*len(s.Values)+24), s.First), s.Last), s.FenceEpoch)
 	for _, n := range s.Values {
 		frame = wire.AppendU64(frame, n)
 	}
 	w.frame = frame
-	return w.end()
+	return w.flushFrame()
 }
 
-// WriteRange begins a range. Ranges and keys are in the order of the hashes.
+// WriteRange starts a range. Ranges and keys must be written in hash order.
 func (w *Writer) WriteRange(r Range) error {
-	if err := w.end(); err != nil {
+	if err := w.flushFrame(); err != nil {
 		return err
 	}
-	w.begin(kindRange)
+	w.startFrame(kindRange)
 	w.frame = wire.AppendU64(wire.AppendU64(w.frame, r.First), r.Last)
-	return w.end()
+	return w.flushFrame()
 }
 
 // WriteProgress reports that all ranges and keys below a hash were sent. It keeps the connection alive when
 // few keys match the prefix, and tells the client where to resume at another node.
 func (w *Writer) WriteProgress(next uint64) error {
-	if err := w.end(); err != nil {
+	if err := w.flushFrame(); err != nil {
 		return err
 	}
-	w.begin(kindSoFar)
+	w.startFrame(kindProgress)
 	w.frame = wire.AppendU64(w.frame, next)
-	return w.end()
+	return w.flushFrame()
 }
 
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *unkai.Listed) error {
 	if len(w.frame) == 0 {
-		w.begin(kindKeys)
+		w.startFrame(kindKeys)
 	}
-	return w.key(k, 1+len(k.Siblings))
+	return w.appendKey(k, 1+len(k.Siblings))
 }
 
 // WriteChange adds an individually changed or deleted key. Such keys come before all ranges.
-func (w *Writer) WriteChange(k *unkai.Listed, gone bool) error {
+func (w *Writer) WriteChange(k *unkai.Listed, deleted bool) error {
 	if len(w.frame) == 0 {
-		w.begin(kindApart)
+		w.startFrame(kindChanges)
 	}
-	if gone {
-		return w.key(k, 0)
+	if deleted {
+		return w.appendKey(k, 0)
 	}
-	return w.key(k, 1+len(k.Siblings))
+	return w.appendKey(k, 1+len(k.Siblings))
 }
 
-func (w *Writer) key(k *unkai.Listed, values int) error {
+func (w *Writer) appendKey(k *unkai.Listed, values int) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
 	w.frame = binary.AppendUvarint(w.frame, uint64(values))
 	if values > 0 {
-		w.item(&k.Item)
+		w.appendItem(&k.Item)
 		for i := range k.Siblings {
-			w.item(&k.Siblings[i])
+			w.appendItem(&k.Siblings[i])
 		}
 	}
-	w.foot.Keys++
-	w.foot.Bytes += int64(len(k.Key))
-	if len(w.frame) < fullFrame {
+	w.footer.Keys++
+	w.footer.Bytes += int64(len(k.Key))
+	if len(w.frame) < targetFrameSize {
 		return nil
 	}
-	return w.end()
+	return w.flushFrame()
 }
 
-func (w *Writer) item(it *unkai.Item) {
+func (w *Writer) appendItem(it *unkai.Item) {
 	if w.frame[0] == kindKeys && terms.HasMagicPrefix(it.Value) {
 		w.frame[0] = kindTerms
 	}
 	w.frame = wire.AppendU64(wire.AppendU32(w.frame, it.Flags), uint64(it.Expiry))
 	w.frame = append(binary.AppendUvarint(w.frame, uint64(len(it.Value))), it.Value...)
-	w.foot.Bytes += int64(len(it.Value))
+	w.footer.Bytes += int64(len(it.Value))
 }
 
 // Close ends a part. The time is in Unix milliseconds.
 func (w *Writer) Close(now int64) error {
-	if err := w.end(); err != nil {
+	if err := w.flushFrame(); err != nil {
 		return err
 	}
-	w.foot.EndedAt = now
-	return w.json(kindFoot, &w.foot)
+	w.footer.EndedAt = now
+	return w.writeJSONFrame(kindFooter, &w.footer)
 }
 
 // CloseWithError ends an incomplete part with an error message.
-func (w *Writer) CloseWithError(why error) error {
-	if err := w.end(); err != nil {
+func (w *Writer) CloseWithError(cause error) error {
+	if err := w.flushFrame(); err != nil {
 		return err
 	}
-	w.begin(kindFailed)
-	w.frame = append(w.frame, why.Error()...)
-	return w.end()
+	w.startFrame(kindError)
+	w.frame = append(w.frame, cause.Error()...)
+	return w.flushFrame()
 }
 
 // Reader reads a part.
 type Reader struct {
 	Header Header
 	Footer Footer // set once Next has returned io.EOF
-	// OnDigests, Ranged and SoFar, if set, receive the frames between the keys.
+	// OnDigests, OnRange and OnProgress, if set, receive the frames between the keys.
 	OnDigests  func(*Digests) error
 	OnRange    func(Range) error
 	OnProgress func(next uint64)
-	// IsChange reports that the last key changed individually, and Gone that it was deleted.
+	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
 	IsChange, Deleted bool
 
-	frames *frames
-	at     Range // of the current keys
-	keys   *wire.Reader
-	foot   Footer // as counted
-	ended  bool   // the foot was read
+	frames   *frameReader
+	keyRange Range // range of the current keys
+	keys     *wire.Reader
+	computed Footer // computed from the frames read, to compare with Footer
+	ended    bool   // the footer was read
 }
 
 var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
 
-// NewReader reads the head of a part. It returns io.EOF if the input is empty.
+// NewReader reads the header of a part. It returns io.EOF if the input is empty.
 func NewReader(r io.Reader) (*Reader, error) {
-	f := &frames{r: r}
-	h, err := f.readHead()
+	f := &frameReader{r: r}
+	h, err := f.readHeader()
 	if err != nil {
 		return nil, err
 	}
-	return f.reader(h), nil
+	return f.newPartReader(h), nil
 }
 
-// readHead consumes a head frame. It leaves any other frame unread.
-func (f *frames) readHead() (h Header, err error) {
-	kind, body, err := f.peek(maxFrame)
-	if errors.Is(err, errCorrupt) || err == nil && kind != kindHead {
+// readHeader consumes a header frame. It leaves any other frame unread.
+func (f *frameReader) readHeader() (h Header, err error) {
+	kind, body, err := f.peekFrame(maxFrame)
+	if errors.Is(err, errCorrupt) || err == nil && kind != kindHeader {
 		err = errNotBackup
 	}
 	if err != nil {
 		return h, err
 	}
-	f.skip(body)
+	f.consumeFrame(body)
 	if json.Unmarshal(body, &h) != nil || h.Format < 1 {
 		return h, errNotBackup
 	}
@@ -303,58 +302,58 @@ func (e newerFormatError) Error() string {
 	return fmt.Sprintf("backup format %d needs a newer release of Unkai", int(e))
 }
 
-// reader returns a Reader for the frames that follow a head.
-func (f *frames) reader(h Header) *Reader {
+// newPartReader returns a Reader for the frames that follow a header.
+func (f *frameReader) newPartReader(h Header) *Reader {
 	f.seed = uint32(h.ID)
 	return &Reader{Header: h, frames: f, keys: wire.NewReader(nil)}
 }
 
 // Next returns the next key, which the caller may keep. It returns io.EOF after a complete part.
-func (p *Reader) Next() (*unkai.Listed, error) {
-	for p.keys.Len() == 0 {
-		kind, body, err := p.frames.peek(maxFrame)
-		if errors.Is(err, io.EOF) || err == nil && kind == kindHead {
+func (r *Reader) Next() (*unkai.Listed, error) {
+	for r.keys.Len() == 0 {
+		kind, body, err := r.frames.peekFrame(maxFrame)
+		if errors.Is(err, io.EOF) || err == nil && kind == kindHeader {
 			err = errTruncated
 		}
 		if err != nil {
 			return nil, err
 		}
-		if sum := p.frames.skip(body); p.frames.seed != 0 && kind != kindFoot {
-			p.foot.FramesChecksum = crc32.Update(p.foot.FramesChecksum, castagnoli, sum)
+		if crc := r.frames.consumeFrame(body); r.frames.seed != 0 && kind != kindFooter {
+			r.computed.FramesChecksum = crc32.Update(r.computed.FramesChecksum, castagnoli, crc)
 		}
 		in := wire.NewReader(body)
 		switch kind {
-		case kindSums:
+		case kindDigests:
 			s := Digests{Range: Range{in.U64(), in.U64()}, FenceEpoch: in.U32()}
-			of := in.Next(in.Len() &^ 7)
-			s.Values = make([]uint64, len(of)/8)
+			encoded := in.Next(in.Len() &^ 7)
+			s.Values = make([]uint64, len(encoded)/8)
 			for i := range s.Values {
-				s.Values[i] = binary.LittleEndian.Uint64(of[8*i:])
+				s.Values[i] = binary.LittleEndian.Uint64(encoded[8*i:])
 			}
-			if p.OnDigests != nil {
-				err = p.OnDigests(&s)
+			if r.OnDigests != nil {
+				err = r.OnDigests(&s)
 			}
 		case kindRange:
-			p.at = Range{in.U64(), in.U64()}
-			if p.OnRange != nil {
-				err = p.OnRange(p.at)
+			r.keyRange = Range{in.U64(), in.U64()}
+			if r.OnRange != nil {
+				err = r.OnRange(r.keyRange)
 			}
-		case kindSoFar:
+		case kindProgress:
 			next := in.U64()
-			if p.OnProgress != nil {
-				p.OnProgress(next)
+			if r.OnProgress != nil {
+				r.OnProgress(next)
 			}
-		case kindKeys, kindTerms, kindApart:
-			p.keys, p.IsChange = in, kind == kindApart
+		case kindKeys, kindTerms, kindChanges:
+			r.keys, r.IsChange = in, kind == kindChanges
 			continue
-		case kindFoot:
-			p.ended = true
-			err := json.Unmarshal(body, &p.Footer)
-			if p.foot.EndedAt = p.Footer.EndedAt; err != nil || p.Footer != p.foot {
+		case kindFooter:
+			r.ended = true
+			err := json.Unmarshal(body, &r.Footer)
+			if r.computed.EndedAt = r.Footer.EndedAt; err != nil || r.Footer != r.computed {
 				return nil, errors.New("corrupt: the contents do not match the footer")
 			}
 			return nil, io.EOF
-		case kindFailed:
+		case kindError:
 			return nil, errors.New(string(body))
 		default:
 			return nil, fmt.Errorf("unknown frame kind %q", kind)
@@ -366,39 +365,40 @@ func (p *Reader) Next() (*unkai.Listed, error) {
 			return nil, err
 		}
 	}
-	return p.key()
+	return r.decodeKey()
 }
 
-// resync moves to the part's next valid frame after an error. It returns false if there is none.
-func (p *Reader) resync() bool {
-	if p.ended {
+// skipToValidFrame moves to the part's next valid frame after an error. It returns false if there
+// is none.
+func (r *Reader) skipToValidFrame() bool {
+	if r.ended {
 		return false
 	}
-	p.keys, p.at = wire.NewReader(nil), partRange(p.Header.Part, p.Header.Parts) // a range frame may be lost
-	kind, found := p.frames.scan()
-	return found && kind != kindHead
+	r.keys, r.keyRange = wire.NewReader(nil), partRange(r.Header.Part, r.Header.Parts) // a range frame may be lost
+	kind, found := r.frames.scanToFrame()
+	return found && kind != kindHeader
 }
 
-func (p *Reader) key() (*unkai.Listed, error) {
-	in := p.keys
+func (r *Reader) decodeKey() (*unkai.Listed, error) {
+	in := r.keys
 	k := &unkai.Listed{Hash: in.U64()}
 	k.Key = append([]byte(nil), in.Key()...)
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
 		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
 		it.Value = append([]byte{}, in.Next(int(min(in.Uvarint(), maxFrame)))...)
-		p.foot.Bytes += int64(len(it.Value))
+		r.computed.Bytes += int64(len(it.Value))
 		if i == 0 {
 			k.Item, k.Size = it, len(it.Value)
 		} else {
 			k.Siblings = append(k.Siblings, it)
 		}
 	}
-	p.Deleted = n == 0
-	if in.Failed() || len(k.Key) == 0 || !p.IsChange && (p.Deleted || k.Hash < p.at.First || k.Hash > p.at.Last) {
+	r.Deleted = n == 0
+	if in.Failed() || len(k.Key) == 0 || !r.IsChange && (r.Deleted || k.Hash < r.keyRange.First || k.Hash > r.keyRange.Last) {
 		return nil, wire.ErrMalformed
 	}
-	p.foot.Keys++
-	p.foot.Bytes += int64(len(k.Key))
+	r.computed.Keys++
+	r.computed.Bytes += int64(len(k.Key))
 	return k, nil
 }

@@ -38,19 +38,18 @@ type Manifest struct {
 	// Reconstructed reports that Files was reconstructed from file headers after the manifest was lost.
 	Reconstructed bool      `json:"recovered,omitempty"`
 	Settings      *Settings `json:"settings,omitempty"`
-	// Files lists each part's files, newest first. The last one holds the whole part.
-	Files [][]file `json:"files,omitempty"`
+	// Files lists each part's files, newest first. The last one holds the full part.
+	Files [][]manifestEntry `json:"files,omitempty"`
 	// PreviousChecksum is the checksum that the mirror had when this manifest was written.
 	PreviousChecksum string `json:"previous,omitempty"`
 	// Checksum is the SHA-256 of the manifest file with zeros in this field.
 	Checksum string `json:"checksum,omitempty"`
 }
 
-// file is an entry in the manifest.
-type file struct {
+type manifestEntry struct {
 	Name string `json:"name"`
-	ID   uint64 `json:"id,omitempty"` // as in its head; 0 in formats 1 and 2
-	// Problem says why the file cannot be used, if that was known when the list was reconstructed.
+	ID   uint64 `json:"id,omitempty"` // as in the file's header; 0 in formats 1 and 2
+	// Problem is why the file cannot be used, if that was known when the list was reconstructed.
 	Problem string `json:"fault,omitempty"`
 }
 
@@ -61,7 +60,7 @@ var (
 	errForeign = errors.New("belongs to another backup, or to another version of this one")
 )
 
-func checksum(text []byte) string {
+func sha256Hex(text []byte) string {
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
 }
@@ -86,7 +85,7 @@ func readManifest(path string) (*Manifest, error) {
 	case m.Format > storedFormat:
 		return nil, newerFormatError(m.Format)
 	case m.Format == storedFormat || m.Checksum != "":
-		if checksum(replaceChecksum(text, m.Checksum, zeroChecksum)) != m.Checksum {
+		if sha256Hex(replaceChecksum(text, m.Checksum, zeroChecksum)) != m.Checksum {
 			return nil, errCorrupt
 		}
 		listed = len(m.Files)
@@ -111,23 +110,23 @@ func causeOf(err error) error {
 	return err
 }
 
-// save writes both copies of the manifest. Each is replaced atomically.
-func (d *Directory) save() error {
+// saveManifest writes both copies of the manifest. Each is replaced atomically.
+func (d *Directory) saveManifest() error {
 	m := &d.Manifest
-	m.PreviousChecksum, m.Checksum = d.mirrored, zeroChecksum
+	m.PreviousChecksum, m.Checksum = d.mirrorChecksum, zeroChecksum
 	text, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
 	}
 	text = append(text, '\n')
-	m.Checksum = checksum(text)
+	m.Checksum = sha256Hex(text)
 	text = replaceChecksum(text, zeroChecksum, m.Checksum)
 	for _, name := range []string{manifestName, mirrorName} {
 		// The listed files, and then the first copy, must be durable before the next rename.
 		if err := syncDir(d.path); err != nil {
 			return err
 		}
-		err := d.create(name, nil, func(w io.Writer) error {
+		err := d.createFile(name, nil, func(w io.Writer) error {
 			_, err := w.Write(text)
 			return err
 		})
@@ -135,23 +134,24 @@ func (d *Directory) save() error {
 			return err
 		}
 	}
-	d.mirrored = m.Checksum
+	d.mirrorChecksum = m.Checksum
 	return syncDir(d.path)
 }
 
-// load chooses the manifest that describes the directory, or reconstructs one.
-func (d *Directory) load(names []string, write bool) error {
-	main, mainErr := readManifest(d.join(manifestName))
-	mirror, mirrorErr := readManifest(d.join(mirrorName))
+// loadManifest chooses the manifest that describes the directory, or reconstructs one.
+func (d *Directory) loadManifest(names []string, write bool) error {
+	main, mainErr := readManifest(d.pathOf(manifestName))
+	mirror, mirrorErr := readManifest(d.pathOf(mirrorName))
 	if mirrorErr == nil && mirror.Format < storedFormat {
 		mirror, mirrorErr = nil, errForeign
 	}
 	if mirror != nil {
-		d.mirrored = mirror.Checksum
+		d.mirrorChecksum = mirror.Checksum
 	}
 	var newer newerFormatError
 	switch {
 	case main != nil && mirror != nil && mirror.Checksum != main.Checksum && mirror.Checksum != main.PreviousChecksum:
+		// The copies disagree. Trust the one that matches more files.
 		inMain, inMirror := d.countMatches(main, math.MaxInt), d.countMatches(mirror, math.MaxInt)
 		if inMirror > inMain || inMirror == inMain && inMirror > 0 && mirror.Run >= main.Run {
 			main, mainErr = nil, errForeign
@@ -169,11 +169,11 @@ func (d *Directory) load(names []string, write bool) error {
 		return errors.New("no backup found in this directory")
 	}
 	if mainErr != nil {
-		d.report(manifestName, mainErr)
+		d.addProblem(manifestName, mainErr)
 	}
 	// The mirror does not exist in older formats, or if the first save was interrupted.
 	if mirrorErr != nil && (!errors.Is(mirrorErr, errMissing) || main != nil && main.Format == storedFormat && main.Complete) {
-		d.report(mirrorName, mirrorErr)
+		d.addProblem(mirrorName, mirrorErr)
 	}
 	switch {
 	case main != nil && main.Format == storedFormat:
@@ -181,10 +181,10 @@ func (d *Directory) load(names []string, write bool) error {
 	case mirror != nil && mainErr != nil:
 		d.Manifest = *mirror
 	default:
-		d.reconstruct(main, names)
+		d.reconstructManifest(main, names)
 	}
 	if d.Manifest.Reconstructed && len(d.problems) == 0 {
-		d.report(manifestName, errors.New("was lost, and the update that rebuilds it was interrupted"))
+		d.addProblem(manifestName, errors.New("was lost, and the update that rebuilds it was interrupted"))
 	}
 	d.classifyUnlisted(names)
 	return nil
@@ -192,19 +192,19 @@ func (d *Directory) load(names []string, write bool) error {
 
 // classifyUnlisted records the files that the manifest does not list. They are never read.
 func (d *Directory) classifyUnlisted(names []string) {
-	for _, name := range d.Manifest.unlisted(names) {
+	for _, name := range d.Manifest.unlistedFiles(names) {
 		switch run := parseName(name).run; {
 		case run > d.Manifest.Run:
-			d.report(name, errors.New("not used: it is newer than the manifest, so one of them does not belong here"))
+			d.addProblem(name, errors.New("not used: it is newer than the manifest, so one of them does not belong here"))
 		case d.Manifest.Reconstructed:
-			d.report(name, errors.New("not used: it does not fit the other files"))
+			d.addProblem(name, errors.New("not used: it does not fit the other files"))
 		case run < d.Manifest.Run || d.Manifest.Complete: // an interrupted run leaves unlisted files
 			d.ignored = append(d.ignored, name)
 		}
 	}
 }
 
-func (m *Manifest) unlisted(names []string) []string {
+func (m *Manifest) unlistedFiles(names []string) []string {
 	listed := map[string]bool{}
 	for _, f := range slices.Concat(m.Files...) {
 		listed[f.Name] = true
@@ -212,8 +212,8 @@ func (m *Manifest) unlisted(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return listed[name] })
 }
 
-// checkHead returns an error unless h is the head of a listed file.
-func (m *Manifest) checkHead(part int, f file, h *Header) error {
+// checkHeader returns an error unless h is the header of the listed file f.
+func (m *Manifest) checkHeader(part int, f manifestEntry, h *Header) error {
 	switch {
 	case h.Cluster != m.Cluster || h.Parts != m.Parts || !bytes.Equal(h.Prefix, m.Prefix):
 		return errForeign
@@ -225,11 +225,11 @@ func (m *Manifest) checkHead(part int, f file, h *Header) error {
 	return nil
 }
 
-// countMatches counts, up to limit, the files that m lists and that have the right head.
+// countMatches counts, up to limit, the files that m lists and that have the expected header.
 func (d *Directory) countMatches(m *Manifest, limit int) (n int) {
 	for part, files := range m.Files {
 		for _, f := range files {
-			if h, err := d.readHead(f.Name); err == nil && m.checkHead(part, f, h) == nil {
+			if h, err := d.readHeader(f.Name); err == nil && m.checkHeader(part, f, h) == nil {
 				if n++; n == limit {
 					return n
 				}

@@ -8,29 +8,30 @@ import (
 )
 
 // errWrongTime marks a file that is probably from another backup of the same cluster. A clock that
-// was set back has the same effect, so Contents.AllowStale overrides it.
+// was set back has the same effect, so Iterator.AllowStale overrides it.
 var errWrongTime = errors.New("its time does not fit this backup; if a clock was wrong, --allow-stale uses it")
 
-// found is a file in a directory that has no file list.
-type found struct {
+// foundFile is a file in a directory whose manifest has no file list.
+type foundFile struct {
 	fileName
-	name string
-	head *Header
-	err  error // why it cannot be used
+	name   string
+	header *Header
+	err    error // why it cannot be used
 }
 
-// reconstruct builds the file list from file names and heads. The argument is a manifest in
-// format 1 or 2, which has no list, or nil if the manifest is lost.
-func (d *Directory) reconstruct(old *Manifest, names []string) {
-	all, votes := make([]found, len(names)), map[identity]int{}
+// reconstructManifest builds the file list from file names and headers. old is a manifest in format
+// 1 or 2, which has no list, or nil if the manifest is lost. Without a matching manifest, the
+// identity that most files have wins.
+func (d *Directory) reconstructManifest(old *Manifest, names []string) {
+	all, votes := make([]foundFile, len(names)), map[identity]int{}
 	var backup identity
 	for i, name := range names {
 		f := &all[i]
 		f.fileName, f.name = parseName(name), name
-		if f.head, f.err = d.readHead(name); f.err != nil {
+		if f.header, f.err = d.readHeader(name); f.err != nil {
 			continue
 		}
-		id := f.head.identity()
+		id := f.header.identity()
 		if votes[id]++; votes[id] > votes[backup] {
 			backup = id
 		}
@@ -39,7 +40,7 @@ func (d *Directory) reconstruct(old *Manifest, names []string) {
 		if id := (identity{old.Cluster, string(old.Prefix), old.Parts, 0}); votes[id] > 0 || len(votes) == 0 {
 			backup = id
 		} else {
-			d.report(manifestName, errors.New("corrupt, or from another backup: no file matches it"))
+			d.addProblem(manifestName, errors.New("corrupt, or from another backup: no file matches it"))
 			old = nil
 		}
 	}
@@ -55,12 +56,12 @@ func (d *Directory) reconstruct(old *Manifest, names []string) {
 			m.Settings = &Settings{ManifestLost: true}
 		}
 	}
-	byPart := map[int][]found{}
+	byPart := map[int][]foundFile{}
 	for _, f := range all {
 		if f.err == nil {
 			f.err = m.checkFound(&f, backup)
 		}
-		if f.err == nil && f.head.AuthRequired && m.Settings != nil {
+		if f.err == nil && f.header.AuthRequired && m.Settings != nil {
 			m.Settings.AuthRequired = true
 		}
 		if f.run <= m.Run {
@@ -69,15 +70,15 @@ func (d *Directory) reconstruct(old *Manifest, names []string) {
 	}
 	m.Files = nil
 	for part, newest := range m.NewestRuns {
-		m.Files = append(m.Files, m.chain(part, newest, byPart[part]))
+		m.Files = append(m.Files, m.buildChain(part, newest, byPart[part]))
 	}
 	m.NewestRuns = nil
 }
 
-// checkFound returns an error if a file's head shows that it is misplaced. Files in formats 1 and
+// checkFound returns an error if a file's header shows that it is misplaced. Files in formats 1 and
 // 2 have no ID, so only their time distinguishes two backups of one cluster.
-func (m *Manifest) checkFound(f *found, backup identity) error {
-	switch h := f.head; {
+func (m *Manifest) checkFound(f *foundFile, backup identity) error {
+	switch h := f.header; {
 	case h.identity() != backup:
 		return errForeign
 	case h.Part != f.part:
@@ -90,20 +91,20 @@ func (m *Manifest) checkFound(f *found, backup identity) error {
 	return nil
 }
 
-// chain orders a part's files, from the newest back to the one that holds the whole part.
-// It marks gaps with entries that have a Fault.
-func (m *Manifest) chain(part, want int, files []found) (chain []file) {
-	rank := func(f found) int { // among files of one run: usable before unusable, whole before changes
+// buildChain orders a part's files, from that of run want back to the one that holds the full part.
+// It marks gaps with entries that have a Problem.
+func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manifestEntry) {
+	rank := func(f foundFile) int { // within a run: usable before unusable, full part before changes
 		if f.err != nil {
 			return 2
 		}
 		return min(f.after, 1)
 	}
-	slices.SortFunc(files, func(a, b found) int { return cmp.Or(b.run-a.run, rank(a)-rank(b)) })
+	slices.SortFunc(files, func(a, b foundFile) int { return cmp.Or(b.run-a.run, rank(a)-rank(b)) })
 	if !m.Complete && len(files) > 0 { // an interrupted run did not record its files
 		want = max(want, files[0].run)
 	}
-	var newer *found
+	var newer *foundFile
 	for i := range files {
 		f := &files[i]
 		if f.run > want {
@@ -112,14 +113,14 @@ func (m *Manifest) chain(part, want int, files []found) (chain []file) {
 		if f.run < want {
 			chain, newer = append(chain, missingFile(part, want)), nil
 		}
-		if newer != nil && newer.err == nil && f.err == nil && f.head.ID == 0 && newer.head.StartedAt < f.head.StartedAt {
+		if newer != nil && newer.err == nil && f.err == nil && f.header.ID == 0 && newer.header.StartedAt < f.header.StartedAt {
 			chain[len(chain)-1].Problem = errWrongTime.Error()
 		}
-		entry := file{Name: f.name}
+		entry := manifestEntry{Name: f.name}
 		if f.err != nil {
 			entry.Problem = f.err.Error()
 		} else {
-			entry.ID = f.head.ID
+			entry.ID = f.header.ID
 		}
 		if chain = append(chain, entry); f.after == 0 {
 			return chain
@@ -132,11 +133,11 @@ func (m *Manifest) chain(part, want int, files []found) (chain []file) {
 	return chain
 }
 
-// missingFile stands for a file of which only the part and the run are known.
-func missingFile(part, run int) file {
+// missingFile returns a placeholder for a file of which only the part and the run are known.
+func missingFile(part, run int) manifestEntry {
 	name := fileName{part: part, run: run}.String()
 	if run > 1 {
 		name += fmt.Sprintf(" or change-%05d.%05d.*", part, run)
 	}
-	return file{Name: name, Problem: errMissing.Error()}
+	return manifestEntry{Name: name, Problem: errMissing.Error()}
 }

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// manifestPart is the part number of a stream's manifest: a lone head that precedes the parts.
+// manifestPart is the part number of a stream's manifest: a lone header that precedes the parts.
 const manifestPart = -1
 
-// WriteStream writes a whole backup: the manifest, then each part.
+// WriteStream writes a full backup: the manifest, then each part.
 func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
 	id := newID()
 	h := Header{
@@ -40,90 +40,90 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 
 // NewStreamIterator starts reading a stream. The name is for problem reports.
 func NewStreamIterator(name string, r io.Reader) *Iterator {
-	in := &streamInput{name: name, frames: frames{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
-	c := &Iterator{input: in, apart: map[string]struct{}{}}
-	if c.open() { // a manifest is trusted only if data matches it
-		c.Cluster, c.Prefix, c.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
+	in := &streamInput{name: name, frames: frameReader{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
+	it := &Iterator{input: in, replacedKeys: map[string]struct{}{}}
+	if it.ensureOpen() { // a manifest is trusted only if data matches it
+		it.Cluster, it.Prefix, it.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
 	}
-	return c
+	return it
 }
 
-// streamInput splits a stream into parts. The first valid head identifies the backup.
+// streamInput splits a stream into parts. The first valid header identifies the backup.
 type streamInput struct {
 	name   string
-	frames frames
+	frames frameReader
 	first  *Header
 	seen   map[int]bool
 	part   int // the last one that was opened
 	ended  bool
 }
 
-func (in *streamInput) open(c *Iterator) *Reader {
+func (in *streamInput) openNext(it *Iterator) *Reader {
 	for !in.ended {
-		h, err := in.frames.readHead()
+		h, err := in.frames.readHeader()
 		switch {
 		case errors.Is(err, io.EOF):
 		case err != nil:
-			if r := in.skipBadHead(c, err); r != nil {
+			if r := in.skipBadHeader(it, err); r != nil {
 				return r
 			}
 		case h.Name != "":
-			c.addProblem(in.name, "contains "+h.Name+", one file of a backup directory; restore the directory instead")
+			it.addProblem(in.name, "contains "+h.Name+", one file of a backup directory; restore the directory instead")
 		default:
-			if in.accept(c, &h) {
-				return in.frames.reader(h)
+			if in.acceptHeader(it, &h) {
+				return in.frames.newPartReader(h)
 			}
 			if h.Part == manifestPart && in.first == &h {
 				in.frames.seed = uint32(h.ID)
 				continue
 			}
 		}
-		if in.ended = !in.frames.scanHead(); in.ended {
-			in.reportMissing(c)
+		if in.ended = !in.frames.scanToHeader(); in.ended {
+			in.reportMissing(it)
 		}
 	}
 	return nil
 }
 
-// skipBadHead reports an unreadable head, and returns a Reader if frames of this backup follow.
-func (in *streamInput) skipBadHead(c *Iterator, err error) *Reader {
+// skipBadHeader reports an unreadable header, and returns a Reader if frames of this backup follow.
+func (in *streamInput) skipBadHeader(it *Iterator, err error) *Reader {
 	switch {
 	case in.first == nil && (errors.Is(err, errNotBackup) || errors.Is(err, errTruncated)):
-		c.addProblem(in.name, errNotBackup.Error()+". If it is compressed, decompress it first")
+		it.addProblem(in.name, errNotBackup.Error()+". If it is compressed, decompress it first")
 	case len(in.seen) == 0:
-		c.addProblem(in.name, err.Error())
+		it.addProblem(in.name, err.Error())
 	default:
-		c.addProblem(in.name, fmt.Sprintf("after part %d: %v", in.part, err))
+		it.addProblem(in.name, fmt.Sprintf("after part %d: %v", in.part, err))
 	}
 	if in.first == nil || in.first.ID == 0 {
 		return nil
 	}
-	if r := in.frames.reader(Header{ID: in.first.ID}); r.resync() {
-		c.damaged = true
+	if r := in.frames.newPartReader(Header{ID: in.first.ID}); r.skipToValidFrame() {
+		it.fileCorrupt = true
 		return r
 	}
 	return nil
 }
 
-// accept reports whether a head starts a part that should be read.
-func (in *streamInput) accept(c *Iterator, h *Header) bool {
+// acceptHeader reports whether a header starts a part that should be read.
+func (in *streamInput) acceptHeader(it *Iterator, h *Header) bool {
 	if in.first == nil {
-		in.first, c.parts = h, h.Parts
+		in.first, it.parts = h, h.Parts
 		if h.Part == manifestPart {
 			return false
 		}
 		if h.ID != 0 {
 			h.Settings = &Settings{ManifestLost: true, AuthRequired: h.AuthRequired}
-			c.addProblem(in.name, "the manifest is missing")
+			it.addProblem(in.name, "the manifest is missing")
 		}
 	}
 	switch {
 	case h.identity() != in.first.identity():
-		c.addProblem(in.name, describePart(h.Part)+" belongs to another backup")
+		it.addProblem(in.name, describePart(h.Part)+" belongs to another backup")
 	case h.Part < 0 || h.Part >= h.Parts || in.seen[h.Part]:
-		c.addProblem(in.name, describePart(h.Part)+" is repeated or misplaced")
+		it.addProblem(in.name, describePart(h.Part)+" is repeated or misplaced")
 	default:
-		in.seen[h.Part], in.part, c.done = true, h.Part, len(in.seen)
+		in.seen[h.Part], in.part, it.done = true, h.Part, len(in.seen)
 		return true
 	}
 	return false
@@ -136,30 +136,30 @@ func describePart(part int) string {
 	return fmt.Sprint("part ", part)
 }
 
-func (in *streamInput) reportMissing(c *Iterator) {
-	if len(in.seen) == 0 && c.parts < 1 && len(c.damage.Problems) == 0 {
-		c.addProblem(in.name, "empty")
+func (in *streamInput) reportMissing(it *Iterator) {
+	if len(in.seen) == 0 && it.parts < 1 && len(it.corruption.Problems) == 0 {
+		it.addProblem(in.name, "empty")
 	}
-	for part := 0; part < c.parts; part++ {
+	for part := 0; part < it.parts; part++ {
 		if in.seen[part] {
 			continue
 		}
 		first := part
-		for part+1 < c.parts && !in.seen[part+1] {
+		for part+1 < it.parts && !in.seen[part+1] {
 			part++
 		}
 		if first == part {
-			c.addProblem(in.name, fmt.Sprintf("part %d of %d is missing or corrupt", part, c.parts))
+			it.addProblem(in.name, fmt.Sprintf("part %d of %d is missing or corrupt", part, it.parts))
 		} else {
-			c.addProblem(in.name, fmt.Sprintf("parts %d to %d of %d are missing or corrupt", first, part, c.parts))
+			it.addProblem(in.name, fmt.Sprintf("parts %d to %d of %d are missing or corrupt", first, part, it.parts))
 		}
 	}
 }
 
-func (in *streamInput) report(c *Iterator, err error) {
-	c.addProblem(in.name, fmt.Sprintf("part %d: %v", in.part, err))
+func (in *streamInput) reportError(it *Iterator, err error) {
+	it.addProblem(in.name, fmt.Sprintf("part %d: %v", in.part, err))
 }
 
-func (in *streamInput) finish(*Iterator) {}
+func (in *streamInput) finishFile(*Iterator) {}
 
 func (in *streamInput) Close() error { return nil }

@@ -27,60 +27,59 @@ import (
 	"unkai/internal/testenv"
 )
 
-// world is a cluster of this release with a model of what it holds.
-type world struct {
+// modelCluster is a cluster at the highest feature level, together with a model of its contents.
+type modelCluster struct {
 	*nodetest.Cluster
-	t    *testing.T
-	rng  *rand.Rand
-	now  map[string]unkai.Item
-	read atomic.Int64 // records, of all nodes
-	// during is called with each question, and scanned with each bucket that is scanned; nil: nothing
-	// happens meanwhile.
-	during  func()
-	scanned func(unkai.Bucket)
-	again   bool // the next runs are as the command does them
+	t           *testing.T
+	rng         *rand.Rand
+	model       map[string]unkai.Item
+	recordsRead atomic.Int64 // by all nodes
+	// onRequest and onScan, if set, are called for each backup request and each bucket scan.
+	onRequest  func()
+	onScan     func(unkai.Bucket)
+	secondPass bool // use Update, as the backup command does
 }
 
-func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), now: map[string]unkai.Item{}}
-	w.Cluster = nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &reads{e, w} })
-	w.set(w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
+func newModelCluster(t *testing.T, seed uint64) *modelCluster {
+	w := &modelCluster{t: t, rng: rand.New(rand.NewPCG(seed, 1)), model: map[string]unkai.Item{}}
+	w.Cluster = nodetest.New(t, 3, 16, func(e store.Engine) store.Engine { return &countingEngine{e, w} })
+	w.mustSetTopology(w.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel))
 	return w
 }
 
-func (w *world) set(top topology.Topology, err error) {
+func (w *modelCluster) mustSetTopology(top topology.Topology, err error) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.SetTopology(w.t, top)
 }
 
-// reads counts the records that are read.
-type reads struct {
+// countingEngine counts the records that are read.
+type countingEngine struct {
 	store.Engine
-	*world
+	*modelCluster
 }
 
-func (r *reads) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
-	r.read.Add(1)
+func (r *countingEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+	r.recordsRead.Add(1)
 	return r.Engine.Get(b, hash, key, dst, a)
 }
 
-func (r *reads) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
-	if r.scanned != nil {
-		r.scanned(b)
+func (r *countingEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	if r.onScan != nil {
+		r.onScan(b)
 	}
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range store.ScanRanges(r.Engine, b, ranges) {
-			if r.read.Add(1); !yield(e, err) {
+			if r.recordsRead.Add(1); !yield(e, err) {
 				return
 			}
 		}
 	}
 }
 
-// save brings a directory up to date, and gives how many keys that took.
-func (w *world) save(path string) int64 {
+// backUp updates a directory, and returns the number of keys read.
+func (w *modelCluster) backUp(path string) int64 {
 	w.t.Helper()
 	to, err := backup.Open(path, true)
 	if err != nil {
@@ -96,20 +95,20 @@ func (w *world) save(path string) int64 {
 		if err != nil {
 			return nil, err
 		}
-		asked, err := backup.DecodeRequest(u.Query(), bytes.NewReader(body))
+		decoded, err := backup.DecodeRequest(u.Query(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
 		}
-		if w.during != nil {
-			w.during()
+		if w.onRequest != nil {
+			w.onRequest()
 		}
 		var b bytes.Buffer
-		err = (&source.Server{Lister: w.Nodes[node[0]-'0'].Lister}).WritePart(ctx, &asked, &b)
+		err = (&source.Server{Lister: w.Nodes[node[0]-'0'].Lister}).WritePart(ctx, &decoded, &b)
 		return io.NopCloser(&b), err
 	}}
 	run := &backup.Updater{Source: source, Dir: to, Workers: 1}
 	save := run.UpdateOnce
-	if w.again {
+	if w.secondPass {
 		save = run.Update
 	}
 	if err := errors.Join(save(w.t.Context()), to.Close()); err != nil {
@@ -119,8 +118,8 @@ func (w *world) save(path string) int64 {
 	return keys
 }
 
-// check compares a directory with the model.
-func (w *world) check(path string) {
+// checkBackup compares a directory with the model.
+func (w *modelCluster) checkBackup(path string) {
 	w.t.Helper()
 	d, err := backup.Open(path, false)
 	if err != nil {
@@ -140,25 +139,25 @@ func (w *world) check(path string) {
 			w.t.Errorf("%s has %s twice", path, k.Key)
 		}
 		has[string(k.Key)] = true
-		is, expired := w.now[string(k.Key)], k.Item.Expiry != 0 && k.Item.Expiry <= w.Now.Load()
-		if !expired && (string(is.Value) != string(k.Item.Value) || is.Expiry != k.Item.Expiry) {
-			w.t.Errorf("%s has %s as %q, want %q", path, k.Key, k.Item.Value, is.Value)
+		want, expired := w.model[string(k.Key)], k.Item.Expiry != 0 && k.Item.Expiry <= w.Now.Load()
+		if !expired && (string(want.Value) != string(k.Item.Value) || want.Expiry != k.Item.Expiry) {
+			w.t.Errorf("%s has %s as %q, want %q", path, k.Key, k.Item.Value, want.Value)
 		}
 	}
-	for key, it := range w.now {
+	for key, it := range w.model {
 		if !has[key] && (it.Expiry == 0 || it.Expiry > w.Now.Load()) {
 			w.t.Errorf("%s lacks %s", path, key)
 		}
 	}
 }
 
-func (w *world) change() {
+func (w *modelCluster) writeRandomKey() {
 	key := fmt.Sprintf("%c:%d", 'a'+rune(w.rng.IntN(3)), w.rng.IntN(200))
 	op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, w.rng.Uint32())}
 	switch w.rng.IntN(6) {
 	case 0, 1:
 		op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
-		delete(w.now, key)
+		delete(w.model, key)
 	case 2:
 		op.Expiry = w.Now.Load() + int64(w.rng.IntN(100))
 	}
@@ -168,12 +167,12 @@ func (w *world) change() {
 		w.t.Fatalf("%v of %q: %+v", op.Kind, key, b.Results[0])
 	}
 	if op.Kind == unkai.Set {
-		w.now[key] = unkai.Item{Value: op.Value, Expiry: op.Expiry}
+		w.model[key] = unkai.Item{Value: op.Value, Expiry: op.Expiry}
 	}
 }
 
-// repair has replicas compare for a while what they hold, and forget what was deleted.
-func (w *world) repair() {
+// repairAndPurge runs anti-entropy repair for a while, and then purges tombstones.
+func (w *modelCluster) repairAndPurge() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var all sync.WaitGroup
 	for _, n := range w.Nodes {
@@ -197,21 +196,21 @@ func (w *world) repair() {
 	all.Wait()
 }
 
-// Two directories that are brought up to date again and again have what the cluster has, whatever is
-// written meanwhile, deleted, forgotten, expires, is missed by a replica, or moves to another one.
-func TestDirectoriesFollow(t *testing.T) {
+// Two repeatedly updated directories match the cluster, despite concurrent writes, deletes, purges,
+// expiration, stale replicas and restarts.
+func TestTwoDirectoriesMatchModel(t *testing.T) {
 	for seed := range testenv.ByTier[uint64](2, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed)
+				w := newModelCluster(t, seed)
 				dirs := []string{filepath.Join(t.TempDir(), "a"), filepath.Join(t.TempDir(), "b")}
 				for range 600 {
-					w.change()
+					w.writeRandomKey()
 				}
 				w.RebuildTrees(t)
 				for round := range 12 {
 					for range w.rng.IntN(30) {
-						w.change()
+						w.writeRandomKey()
 					}
 					for _, n := range w.Nodes {
 						n.DropsReplicaCalls.Store(false)
@@ -225,21 +224,21 @@ func TestDirectoriesFollow(t *testing.T) {
 					case 1:
 						w.Nodes[w.rng.IntN(3)].DropsReplicaCalls.Store(true)
 					case 2:
-						w.repair()
+						w.repairAndPurge()
 					case 3:
 						w.RebuildTrees(t)
 					}
 					w.Now.Add(int64(w.rng.IntN(30)))
 					dir := dirs[w.rng.IntN(2)]
-					w.during = func() {
+					w.onRequest = func() {
 						for range w.rng.IntN(3) {
-							w.change()
+							w.writeRandomKey()
 						}
 					}
-					w.save(dir)
-					w.during = nil
-					w.save(dir)
-					if w.check(dir); t.Failed() {
+					w.backUp(dir)
+					w.onRequest = nil
+					w.backUp(dir)
+					if w.checkBackup(dir); t.Failed() {
 						t.Fatalf("round %d", round)
 					}
 				}
@@ -248,10 +247,10 @@ func TestDirectoriesFollow(t *testing.T) {
 	}
 }
 
-// Of thousands of keys only those are read that have changed, whichever node is asked.
+// An update reads only the changed keys, whichever node responds.
 func TestOnlyChangesAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, dir := newWorld(t, 1), filepath.Join(t.TempDir(), "backup")
+		w, dir := newModelCluster(t, 1), filepath.Join(t.TempDir(), "backup")
 		const all, changes = 10_000, 100
 		ballot := unkai.Ballot(0)
 		set := func(i int, value string) {
@@ -259,41 +258,41 @@ func TestOnlyChangesAreRead(t *testing.T) {
 			for _, n := range w.Nodes {
 				w.Accept(t, n, fmt.Sprint("key", i), value, ballot)
 			}
-			if w.now[fmt.Sprint("key", i)] = (unkai.Item{Value: []byte(value)}); value == "" {
-				delete(w.now, fmt.Sprint("key", i))
+			if w.model[fmt.Sprint("key", i)] = (unkai.Item{Value: []byte(value)}); value == "" {
+				delete(w.model, fmt.Sprint("key", i))
 			}
 		}
 		for i := range all {
 			set(i, "value")
 		}
 		w.RebuildTrees(t)
-		w.again = true
-		w.save(dir)
+		w.secondPass = true
+		w.backUp(dir)
 		for range 5 {
 			for i := range changes {
 				set(w.rng.IntN(all+all/10), []string{"new", ""}[i%2])
 			}
-			w.read.Store(0)
-			keys := w.save(dir)
-			if n := w.read.Load(); n > changes || keys > changes/2 {
+			w.recordsRead.Store(0)
+			keys := w.backUp(dir)
+			if n := w.recordsRead.Load(); n > changes || keys > changes/2 {
 				t.Errorf("%d records are read, and %d keys, for %d changes", n, keys, changes)
 			}
-			w.check(dir)
+			w.checkBackup(dir)
 		}
 	})
 }
 
-// A key that is written while a bucket is listed, and deleted and forgotten before the next run, leaves the
-// sums as they were. It goes from the directory all the same, also if a copy of that, which nodes take for
-// the same one, was brought up to date in between.
-func TestWhatCameAndWentIsNotKept(t *testing.T) {
-	t.Run("noted", func(t *testing.T) { cameAndWent(t, false, false) })
-	t.Run("copied", func(t *testing.T) { cameAndWent(t, true, false) })
-	t.Run("forgotten", func(t *testing.T) { cameAndWent(t, false, true) }) // by all nodes
+// A key that is written during a listing, and then deleted and purged before the next run, leaves
+// the digests unchanged. It must still be removed from the directory, even if a copy of the
+// directory with the same backup ID was updated in between.
+func TestPurgedKeyIsRemovedFromBackup(t *testing.T) {
+	t.Run("journaled", func(t *testing.T) { testPurgedKey(t, false, false) })
+	t.Run("copied", func(t *testing.T) { testPurgedKey(t, true, false) })
+	t.Run("restarted", func(t *testing.T) { testPurgedKey(t, false, true) }) // all nodes lose their journals
 }
 
-func cameAndWent(t *testing.T, copied, forgotten bool) {
-	w, dir, other := newWorld(t, 1), filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "copy")
+func testPurgedKey(t *testing.T, copied, restarted bool) {
+	w, dir, other := newModelCluster(t, 1), filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "copy")
 	set := func(key, value string, ballot unkai.Ballot) {
 		for _, n := range w.Nodes {
 			w.Accept(t, n, key, value, ballot<<20)
@@ -302,50 +301,50 @@ func cameAndWent(t *testing.T, copied, forgotten bool) {
 	for i := range 1000 {
 		key := fmt.Sprint("key", i)
 		set(key, "value", 1)
-		w.now[key] = unkai.Item{Value: []byte("value")}
+		w.model[key] = unkai.Item{Value: []byte("value")}
 	}
 	w.RebuildTrees(t)
-	for _, n := range w.Nodes { // so many parts are read that each is listed
+	for _, n := range w.Nodes { // too many active parts to buffer keys, so each part is listed
 		n.Lister.ActiveBackupParts.Add(100)
 	}
 	var scans atomic.Int32
 	bucket := w.NewCall("late").Bucket
 	if copied {
-		w.save(dir)
+		w.backUp(dir)
 		// Without its file the part is listed again.
 		if err := errors.Join(os.CopyFS(other, os.DirFS(dir)), os.Remove(filepath.Join(dir, fmt.Sprintf("part-%05d.00001", bucket)))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.scanned = func(b unkai.Bucket) {
-		if b == bucket && scans.Add(1) == 2 { // the first has counted it
+	w.onScan = func(b unkai.Bucket) {
+		if b == bucket && scans.Add(1) == 2 { // the first scan computed the digests
 			set("late", "value", 2)
 		}
 	}
-	w.again = forgotten
-	w.save(dir)
-	w.scanned = nil
+	w.secondPass = restarted
+	w.backUp(dir)
+	w.onScan = nil
 	if copied {
-		w.save(other)
+		w.backUp(other)
 	}
 	set("late", "", 3)
 	for _, n := range w.Nodes {
-		s := replica.Sweeper{Replica: n.Local, Now: w.Now.Load, CheckPurge: func(_ context.Context, _ unkai.Bucket, gone []replica.Tombstone) []replica.PurgeBlocker {
-			return make([]replica.PurgeBlocker, len(gone))
+		s := replica.Sweeper{Replica: n.Local, Now: w.Now.Load, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
+			return make([]replica.PurgeBlocker, len(tombstones))
 		}}
 		if err := s.Sweep(t.Context(), bucket); err != nil {
 			t.Fatal(err)
 		}
 		if r := w.StoredRecord(t, n, "late"); r.Ballot != 0 {
-			t.Fatalf("it is not forgotten: %+v", r)
+			t.Fatalf("the record was not purged: %+v", r)
 		}
 	}
 	for i := range w.Nodes {
-		if forgotten {
+		if restarted {
 			w.Restart(t, i)
 		}
 	}
 	w.RebuildTrees(t)
-	w.save(dir)
-	w.check(dir)
+	w.backUp(dir)
+	w.checkBackup(dir)
 }

@@ -21,19 +21,19 @@ import (
 	"unkai/internal/nodetest"
 )
 
-// A directory that is brought up to date again and again has what the cluster has, whichever node
-// is asked, and reads nothing when nothing has changed.
-func TestBackups(t *testing.T) {
+// A repeatedly updated directory matches the cluster, whichever node responds. An update reads no
+// keys if nothing has changed.
+func TestIncrementalBackupMatchesCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const buckets = 16
 		c, rng, path := nodetest.New(t, 3, buckets), rand.New(rand.NewPCG(1, 1)), filepath.Join(t.TempDir(), "backup")
-		now := map[string]string{}
+		model := map[string]string{}
 		change := func() {
 			key := fmt.Sprint("k", rng.IntN(500))
 			op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, rng.Uint32()), Flags: 7}
-			if now[key] = string(op.Value); rng.IntN(4) == 0 {
+			if model[key] = string(op.Value); rng.IntN(4) == 0 {
 				op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
-				delete(now, key)
+				delete(model, key)
 			}
 			b := unkai.Batch{Ops: []unkai.Op{op}}
 			c.Nodes[0].Lister.RunBatch(&b)
@@ -64,11 +64,11 @@ func TestBackups(t *testing.T) {
 		}
 		c.RebuildTrees(t)
 		for round := range 5 {
-			if n := save(); round > 0 && n > int64(len(now)/2) {
-				t.Errorf("round %d: %d of %d keys read for 5 changes", round, n, len(now))
+			if n := save(); round > 0 && n > int64(len(model)/2) {
+				t.Errorf("round %d: %d of %d keys read for 5 changes", round, n, len(model))
 			}
 			if n := save(); n != 0 {
-				t.Errorf("round %d: %d keys read, and nothing has changed", round, n)
+				t.Errorf("round %d: read %d keys without any write, want 0", round, n)
 			}
 			d, err := backup.Open(path, false)
 			if err != nil {
@@ -84,12 +84,12 @@ func TestBackups(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if found++; now[string(k.Key)] != string(k.Item.Value) || k.Item.Flags != 7 {
-					t.Errorf("round %d: %s holds %q, want %q", round, k.Key, k.Item.Value, now[string(k.Key)])
+				if found++; model[string(k.Key)] != string(k.Item.Value) || k.Item.Flags != 7 {
+					t.Errorf("round %d: %s holds %q, want %q", round, k.Key, k.Item.Value, model[string(k.Key)])
 				}
 			}
-			if found != len(now) {
-				t.Errorf("round %d: %d keys, want %d", round, found, len(now))
+			if found != len(model) {
+				t.Errorf("round %d: %d keys, want %d", round, found, len(model))
 			}
 			for range 5 {
 				change()
@@ -98,16 +98,17 @@ func TestBackups(t *testing.T) {
 	})
 }
 
-// Who does not say that he knows of terms gets the values alone, whichever way they are read.
-func TestValuesAloneForEarlierReleases(t *testing.T) {
+// A client that does not request raw values gets them without terms, from both the buffered and the
+// listed path.
+func TestOldClientsGetValuesWithoutTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 16)
 		key, space := []byte("k"), c.Nodes[0].Lister.Topology().Space()
 		for space.Bucket(space.Hash(key)) != 0 {
 			key = append(key, 'k')
 		}
-		kept := append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
-		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: kept, Kept: true}}}
+		raw := append(terms.AppendExplicit(nil, []byte("user=joe")), "value"...)
+		b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key, Value: raw, Kept: true}}}
 		if c.Nodes[0].Lister.RunBatch(&b); b.Results[0].Status != unkai.OK {
 			t.Fatal(b.Results[0])
 		}
@@ -115,7 +116,7 @@ func TestValuesAloneForEarlierReleases(t *testing.T) {
 		for _, q := range []backup.Request{{}, {FirstHash: 1}, {RawValue: true}, {FirstHash: 1, RawValue: true}} {
 			want := "value"
 			if q.RawValue {
-				want = string(kept)
+				want = string(raw)
 			}
 			var part bytes.Buffer
 			if err := (&source.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &q, &part); err != nil {
@@ -132,13 +133,13 @@ func TestValuesAloneForEarlierReleases(t *testing.T) {
 	})
 }
 
-// Who asks for what too few replicas hold hears why, before he gives up.
-func TestMissingReplicasAreToldAtOnce(t *testing.T) {
+// If too few replicas are reachable, the client gets the reason before it times out.
+func TestMissingReplicasAreReportedPromptly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 4096) // 16 for each part
 		c.Nodes[1].Unreachable.Store(true)
 		c.Nodes[2].Unreachable.Store(true)
-		began := time.Now()
+		start := time.Now()
 		var part bytes.Buffer
 		if err := (&source.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &backup.Request{}, &part); err != nil {
 			t.Fatal(err)
@@ -147,14 +148,14 @@ func TestMissingReplicasAreToldAtOnce(t *testing.T) {
 		if err == nil {
 			_, err = r.Next()
 		}
-		if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "replicas") || took > 5*time.Second {
+		if took := time.Since(start); err == nil || !strings.Contains(err.Error(), "replicas") || took > 5*time.Second {
 			t.Errorf("after %v: %v", took, err)
 		}
 	})
 }
 
-// A part says how far it is. From there on another node gives what is left of it.
-func TestPartsGoOnElsewhere(t *testing.T) {
+// A response reports its progress, and another node can resume from there.
+func TestPartResumesOnAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 16)
 		keys, space := 0, c.Nodes[0].Lister.Topology().Space()
@@ -169,7 +170,7 @@ func TestPartsGoOnElsewhere(t *testing.T) {
 				t.Fatal(b.Results[0])
 			}
 		}
-		read := func(node int, from uint64) (found []uint64, places []uint64) {
+		read := func(node int, from uint64) (found []uint64, resumePoints []uint64) {
 			var part bytes.Buffer
 			if err := (&source.Server{Lister: c.Nodes[node].Lister}).WritePart(t.Context(), &backup.Request{FirstHash: from}, &part); err != nil {
 				t.Fatal(err)
@@ -180,14 +181,14 @@ func TestPartsGoOnElsewhere(t *testing.T) {
 			}
 			r.OnProgress = func(next uint64) {
 				if len(found) == 0 || found[len(found)-1] >= next {
-					t.Errorf("up to %x, after %x", next, found)
+					t.Errorf("got progress %x after the keys %x", next, found)
 				}
-				places = append(places, next)
+				resumePoints = append(resumePoints, next)
 			}
 			for {
 				k, err := r.Next()
 				if errors.Is(err, io.EOF) {
-					return found, places
+					return found, resumePoints
 				}
 				if err != nil {
 					t.Fatal(err)
@@ -195,11 +196,11 @@ func TestPartsGoOnElsewhere(t *testing.T) {
 				found = append(found, k.Hash)
 			}
 		}
-		all, places := read(0, 0)
-		if len(all) != keys || len(places) < 2 {
-			t.Fatalf("%d keys, and %d places", len(all), len(places))
+		all, resumePoints := read(0, 0)
+		if len(all) != keys || len(resumePoints) < 2 {
+			t.Fatalf("got %d keys and %d resume points", len(all), len(resumePoints))
 		}
-		for i, next := range places {
+		for i, next := range resumePoints {
 			rest, _ := read(1+i%2, next)
 			if at, _ := slices.BinarySearch(all, next); !slices.Equal(rest, all[at:]) {
 				t.Errorf("from %x on: %x, want %x", next, rest, all[at:])

@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 // Request is a request for a part, or for the rest of one.
 type Request struct {
 	Part      int
-	FirstHash uint64 // the first hash
+	FirstHash uint64 // the hash at which to resume
 	Prefix    []byte
 	// PrevDigests has the digests of the stored part. The node sends only what differs from them.
 	PrevDigests []Digests
@@ -30,8 +31,8 @@ type Request struct {
 // ID identifies the directory that is being updated. Older clients do not send it.
 type ID struct {
 	ID      uint64 // 0: none
-	PrevRun uint32 // the run that has read the part before
-	Run     uint32 // this one
+	PrevRun uint32 // the run that last read the part
+	Run     uint32 // the current run
 }
 
 // Encode encodes the request as an HTTP path, with the digests in the body.
@@ -51,7 +52,7 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 	return "/v1/backup?" + v.Encode(), b.Bytes(), err
 }
 
-// DecodeRequest reads what Path has written.
+// DecodeRequest decodes a request that Encode produced.
 func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
 		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
@@ -85,20 +86,20 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 }
 
 // PartCount returns the number of parts in a backup of a cluster. Many small parts leave little to
-// reread after an interruption or damage.
+// reread after an interruption or corruption.
 func PartCount(buckets int) int { return min(maxParts, buckets) }
 
 // Source is the cluster that is backed up.
 type Source struct {
-	Cluster string // its ID; another cluster's node may have taken over an address
+	Cluster string // cluster ID; a node of another cluster may now have one of the addresses
 	Parts   int
-	Nodes   []string // tried in turn, until an error is Final
+	Nodes   []string // tried round-robin, until a PermanentError
 	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
 	// RetryTimeout is how long to retry without progress.
 	RetryTimeout time.Duration
 	Limiter      *RateLimiter
 
-	turn atomic.Int64
+	nextNode atomic.Int64
 }
 
 // Sink receives a part: first digests, then ranges with their keys.
@@ -108,11 +109,12 @@ type Sink interface {
 	WriteKey(*unkai.Listed) error
 }
 
-// IncrementalSink is a Taker that updates a Copy. It receives individually changed keys between the digests
-// and the ranges. After a failover, some of those keys and digests are repeated.
+// IncrementalSink is a Sink that updates an existing backup. It receives individually changed keys
+// between the digests and the ranges. After a failover, some of those keys and digests are
+// repeated.
 type IncrementalSink interface {
 	Sink
-	WriteChange(k *unkai.Listed, gone bool) error
+	WriteChange(k *unkai.Listed, deleted bool) error
 }
 
 // PermanentError is an error that a retry cannot fix.
@@ -123,50 +125,47 @@ func (e PermanentError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e PermanentError) Unwrap() error { return e.Err }
 
-// FetchPart sends each key of a part to a Taker once. If a node fails, it resumes at another node.
-func (s *Source) FetchPart(ctx context.Context, q Request, to Sink) error {
-	var last *unkai.Listed // that was taken
-	heard := time.Now()
+// FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node.
+func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
+	var last *unkai.Listed // the last key written to the sink
+	lastProgress := time.Now()
 	for {
 		from := q.FirstHash
-		err := s.once(ctx, &q, to, &last)
-		var no PermanentError
+		err := s.fetchFromNextNode(ctx, &q, sink, &last)
+		var permanent PermanentError
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &no):
-			return no.Err
+		case errors.As(err, &permanent):
+			return permanent.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case q.FirstHash != from:
-			heard = time.Now()
+			lastProgress = time.Now()
 			continue
-		case time.Since(heard) > s.RetryTimeout:
+		case time.Since(lastProgress) > s.RetryTimeout:
 			return fmt.Errorf("no node has sent data for %v: %w", s.RetryTimeout, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(200 * time.Millisecond):
-		}
+		_ = wait.Sleep(ctx, 200*time.Millisecond) // the next attempt reports a cancellation
 	}
 }
 
-// silence is how long to wait for data from one node.
-const silence = 20 * time.Second
+// idleTimeout is how long to wait for data from one node.
+const idleTimeout = 20 * time.Second
 
-func (s *Source) once(ctx context.Context, q *Request, to Sink, last **unkai.Listed) error {
+func (s *Source) fetchFromNextNode(ctx context.Context, q *Request, sink Sink, last **unkai.Listed) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	node := s.Nodes[int(s.turn.Add(1))%len(s.Nodes)]
-	idle := time.AfterFunc(silence, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, silence)) })
+	node := s.Nodes[int(s.nextNode.Add(1))%len(s.Nodes)]
+	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
 	defer idle.Stop()
 	body, err := s.Send(ctx, node, q)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = body.Close() }() // read to its end, or of no use
-	r, err := NewReader(&paced{r: body, pace: s.Limiter, idle: idle})
-	if errors.Is(err, io.EOF) { // callers take io.EOF for success
+	defer func() { _ = body.Close() }() // fully read or abandoned
+	r, err := NewReader(&throttledReader{r: body, limiter: s.Limiter, idle: idle})
+	if errors.Is(err, io.EOF) { // callers treat io.EOF as success
 		return fmt.Errorf("%s sent an empty response", node)
 	}
 	if err != nil {
@@ -175,18 +174,18 @@ func (s *Source) once(ctx context.Context, q *Request, to Sink, last **unkai.Lis
 	if r.Header.Cluster != s.Cluster {
 		return fmt.Errorf("%s belongs to another cluster", node)
 	}
-	mine := func(err error) error {
+	asPermanent := func(err error) error {
 		if err != nil {
 			return PermanentError{err}
 		}
 		return nil
 	}
-	if q.FirstHash == 0 { // sums that were taken later may say that old keys are new ones
-		r.OnDigests = func(s *Digests) error { return mine(to.WriteDigests(s)) }
+	if q.FirstHash == 0 { // digests taken on a resumed request could mark outdated keys as current
+		r.OnDigests = func(s *Digests) error { return asPermanent(sink.WriteDigests(s)) }
 	}
 	r.OnRange = func(x Range) error {
 		q.PrevDigests = nil // after a failover, the rest of this range is needed even if its digest matches
-		return mine(to.WriteRange(x))
+		return asPermanent(sink.WriteRange(x))
 	}
 	r.OnProgress = func(next uint64) { q.FirstHash = next }
 	for {
@@ -198,19 +197,19 @@ func (s *Source) once(ctx context.Context, q *Request, to Sink, last **unkai.Lis
 			return err
 		}
 		if r.IsChange {
-			keeper, ok := to.(IncrementalSink)
+			incremental, ok := sink.(IncrementalSink)
 			if !ok {
 				return fmt.Errorf("%s sent changes instead of all keys", node)
 			}
-			if err := keeper.WriteChange(k, r.Deleted); err != nil {
+			if err := incremental.WriteChange(k, r.Deleted); err != nil {
 				return PermanentError{err}
 			}
 			continue
 		}
 		if l := *last; l != nil && (k.Hash < l.Hash || k.Hash == l.Hash && bytes.Compare(k.Key, l.Key) <= 0) {
-			continue // it was taken before
+			continue // already written before a failover
 		}
-		if err := to.WriteKey(k); err != nil {
+		if err := sink.WriteKey(k); err != nil {
 			return PermanentError{err}
 		}
 		*last, q.FirstHash = k, k.Hash

@@ -52,7 +52,7 @@ func (f files) write(t *testing.T) string {
 	return path
 }
 
-func open(t *testing.T, path string) *Iterator {
+func openIterator(t *testing.T, path string) *Iterator {
 	t.Helper()
 	d, err := Open(path, false)
 	if err != nil {
@@ -77,7 +77,7 @@ func readAll(c *Iterator) (keys map[uint64]unkai.Listed, problems string) {
 }
 
 // checkSalvage fails if a key is wrong, or if one is missing from a part that is not exempt.
-func (c *cluster) checkSalvage(t *testing.T, what string, got map[uint64]unkai.Listed, exempt func(part int) bool) {
+func (c *fakeCluster) checkSalvage(t *testing.T, what string, got map[uint64]unkai.Listed, exempt func(part int) bool) {
 	t.Helper()
 	for h, k := range got {
 		if !reflect.DeepEqual(k, c.keys[h]) {
@@ -91,7 +91,7 @@ func (c *cluster) checkSalvage(t *testing.T, what string, got map[uint64]unkai.L
 	}
 }
 
-func (c *cluster) mutate(rng *rand.Rand, n int) {
+func (c *fakeCluster) mutate(rng *rand.Rand, n int) {
 	for range n {
 		if i := rng.IntN(350); rng.IntN(3) == 0 {
 			delete(c.keys, hashOf(i))
@@ -101,15 +101,15 @@ func (c *cluster) mutate(rng *rand.Rand, n int) {
 	}
 }
 
-// history returns a cluster and its backup after several updates. It also returns unrelated
+// newHistory returns a cluster and its backup after several updates. It also returns unrelated
 // backups: earlier versions, a fork, another backup of the cluster, and one of another cluster.
-func history(t *testing.T, rng *rand.Rand) (c *cluster, current files, others []files) {
+func newHistory(t *testing.T, rng *rand.Rand) (c *fakeCluster, current files, others []files) {
 	c, path := newCluster(300), t.TempDir()
-	c.noted = map[ID]map[uint64]unkai.Listed{}
+	c.journal = map[ID]map[uint64]unkai.Listed{}
 	for i := range 4 {
 		c.mutate(rng, 25)
 		c.settings = &Settings{N: 3, Throttle: int64(i)}
-		c.save(t, path)
+		c.mustBackUp(t, path)
 		others = append(others, snapshot(t, path))
 	}
 	current, others = others[3], others[:3]
@@ -119,14 +119,14 @@ func history(t *testing.T, rng *rand.Rand) (c *cluster, current files, others []
 			path = others[2].write(t)
 		}
 		other.mutate(rng, 300)
-		other.save(t, path)
+		other.mustBackUp(t, path)
 		others = append(others, snapshot(t, path))
 	}
 	return c, current, others
 }
 
-// damage changes a directory in one random way, and returns the names that it touched.
-func (f files) damage(rng *rand.Rand, others []files) (how string, touched []string) {
+// corruptRandomly changes a directory in one random way, and returns the names that it touched.
+func (f files) corruptRandomly(rng *rand.Rand, others []files) (how string, touched []string) {
 	names, other := f.names(), others[rng.IntN(len(others))]
 	name, second := names[rng.IntN(len(names))], names[rng.IntN(len(names))]
 	if rng.IntN(5) == 0 {
@@ -169,7 +169,7 @@ func (f files) damage(rng *rand.Rand, others []files) (how string, touched []str
 // frameOffsets returns where the frames of a file or stream start.
 func frameOffsets(data []byte) []int {
 	offsets := []int{0}
-	for at := 0; data[0] == kindHead; offsets = append(offsets, at) {
+	for at := 0; data[0] == kindHeader; offsets = append(offsets, at) {
 		if at += frameHeader + int(data[at+1]) + int(data[at+2])<<8 + int(data[at+3])<<16 + frameTrailer; at >= len(data) {
 			break
 		}
@@ -177,16 +177,17 @@ func frameOffsets(data []byte) []int {
 	return offsets
 }
 
-// After any damage to a directory, a restore returns exactly the data or names the file. It never
-// returns a wrong key or setting, and salvages all other parts. The next backup repairs the damage.
-func TestDamagedDirectory(t *testing.T) {
+// After any corruption of a directory, a restore returns exactly the data or names the file. It
+// never returns a wrong key or setting, and salvages all other parts. The next backup repairs the
+// directory.
+func TestCorruptDirectory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, intact, others := history(t, rng)
+	c, intact, others := newHistory(t, rng)
 	for i := range 200 {
 		f := maps.Clone(intact)
-		how, touched := f.damage(rng, others)
+		how, touched := f.corruptRandomly(rng, others)
 		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.write(t)
-		all := open(t, path)
+		all := openIterator(t, path)
 		got, problems := readAll(all)
 		c.checkSalvage(t, what, got, func(part int) bool {
 			return slices.ContainsFunc(touched, func(name string) bool {
@@ -200,16 +201,16 @@ func TestDamagedDirectory(t *testing.T) {
 			t.Fatalf("%s: settings %+v", what, all.Settings)
 		}
 		if i%8 == 0 {
-			c.save(t, path)
-			c.check(t, path)
-			if ignored := open(t, path).Ignored; len(ignored) > 0 {
+			c.mustBackUp(t, path)
+			c.checkBackup(t, path)
+			if ignored := openIterator(t, path).Ignored; len(ignored) > 0 {
 				t.Fatalf("%s: the update left %q", what, ignored)
 			}
 		}
 	}
 }
 
-func (c *cluster) stream(t *testing.T) []byte {
+func (c *fakeCluster) stream(t *testing.T) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	if err := c.source().WriteStream(t.Context(), &b, nil, c.settings); err != nil {
@@ -218,11 +219,11 @@ func (c *cluster) stream(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// sections splits a stream at its heads.
-func sections(stream []byte) (out [][]byte) {
+// splitSections splits a stream at its headers.
+func splitSections(stream []byte) (out [][]byte) {
 	end := len(stream)
 	for _, at := range slices.Backward(frameOffsets(stream)) {
-		if stream[at] == kindHead {
+		if stream[at] == kindHeader {
 			out, end = append(out, stream[at:end:end]), at
 		}
 	}
@@ -230,13 +231,13 @@ func sections(stream []byte) (out [][]byte) {
 	return out
 }
 
-// After any damage to a stream, a restore returns exactly the data or reports a problem. It never
-// returns a wrong key or setting, and salvages all other parts.
-func TestDamagedStream(t *testing.T) {
+// After any corruption of a stream, a restore returns exactly the data or reports a problem. It
+// never returns a wrong key or setting, and salvages all other parts.
+func TestCorruptStream(t *testing.T) {
 	rng, c, other := rand.New(rand.NewPCG(2, 2)), newCluster(300), newCluster(320)
 	c.settings, other.settings = &Settings{N: 3, AuthRequired: true}, &Settings{N: 5}
 	other.mutate(rng, 300)
-	intact, foreign := sections(c.stream(t)), sections(other.stream(t))
+	intact, foreign := splitSections(c.stream(t)), splitSections(other.stream(t))
 	for i := range 500 {
 		s, at := slices.Clone(intact), rng.IntN(len(intact))
 		data, offsets := bytes.Clone(s[at]), frameOffsets(s[at])
@@ -283,7 +284,7 @@ func TestDamagedStream(t *testing.T) {
 // One bad byte costs the keys of one frame, not those of the whole file.
 func TestSalvageWithinFile(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	const name = "part-00003.00001"
 	intact := snapshot(t, path)
 	inPart := 0
@@ -298,72 +299,72 @@ func TestSalvageWithinFile(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(path, name), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, problems := readAll(open(t, path))
+		got, problems := readAll(openIterator(t, path))
 		if lost := len(c.keys) - len(got); lost > inPart/4 || !strings.Contains(problems, name) {
 			t.Fatalf("byte %d: lost %d of the part's %d keys: %s", at, lost, inPart, problems)
 		}
 	}
 }
 
-// Without its change file, a part's older file would bring back a deleted key.
+// Without its change file, a part's older file would restore a deleted key.
 func TestStaleFilesNeedPermission(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	delete(c.keys, hashOf(7))
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	if err := os.Remove(filepath.Join(path, fileName{int(hashOf(7) >> 60), 2, 1}.String())); err != nil {
 		t.Fatal(err)
 	}
 	for _, allow := range []bool{false, true} {
-		all := open(t, path)
+		all := openIterator(t, path)
 		all.AllowStale = allow
 		got, problems := readAll(all)
-		if _, back := got[hashOf(7)]; back != allow || problems == "" || (all.damage.SkippedFiles == 1) == allow {
-			t.Errorf("AllowStale %v: deleted key restored: %v, withheld %d, problems %q", allow, back, all.damage.SkippedFiles, problems)
+		if _, back := got[hashOf(7)]; back != allow || problems == "" || (all.corruption.SkippedFiles == 1) == allow {
+			t.Errorf("AllowStale %v: deleted key restored: %v, withheld %d, problems %q", allow, back, all.corruption.SkippedFiles, problems)
 		}
 	}
 }
 
-// Without both manifests, file heads identify the backup and keep its need for authentication.
+// Without both manifests, file headers identify the backup and preserve AuthRequired.
 func TestLostManifests(t *testing.T) {
 	c, path := newCluster(300), t.TempDir()
 	c.settings = &Settings{AuthRequired: true}
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	c.mutate(rand.New(rand.NewPCG(3, 3)), 10)
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	f, other := snapshot(t, path), t.TempDir()
-	newCluster(500).save(t, other)
+	newCluster(500).mustBackUp(t, other)
 	const foreign = "part-00000.00001"
 	f[foreign], f[manifestName] = snapshot(t, other)[foreign], []byte("{")
 	delete(f, mirrorName)
 	path = f.write(t)
-	all := open(t, path)
+	all := openIterator(t, path)
 	got, problems := readAll(all)
 	c.checkSalvage(t, "salvage", got, func(part int) bool { return part == 0 })
 	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.ManifestLost || !all.Settings.AuthRequired {
 		t.Errorf("settings %+v, problems %q", all.Settings, problems)
 	}
-	if n := c.save(t, path); int(n) != len(c.keys) {
+	if n := c.mustBackUp(t, path); int(n) != len(c.keys) {
 		t.Errorf("reread %d of %d keys", n, len(c.keys))
 	}
-	c.check(t, path)
+	c.checkBackup(t, path)
 }
 
 // An update can stop at any fsync. Each part is then restored in its old or its new state.
 func TestCrashDuringUpdate(t *testing.T) {
 	for _, format := range []int{2, storedFormat} {
 		rng := rand.New(rand.NewPCG(4, 4))
-		c, f, _ := history(t, rng)
+		c, f, _ := newHistory(t, rng)
 		if format == 2 {
 			f = f.downgrade(t)
 		}
 		old, path := maps.Clone(c.keys), f.write(t)
 		c.mutate(rng, 150)
 		var crashes []files
-		before, turn := fsync, make(chan struct{}, 1)
+		before, lock := fsync, make(chan struct{}, 1)
 		fsync = func(*os.File) error {
-			turn <- struct{}{}
-			defer func() { <-turn }()
+			lock <- struct{}{}
+			defer func() { <-lock }()
 			crash := files{}
 			entries, err := os.ReadDir(path)
 			for _, e := range entries {
@@ -374,11 +375,11 @@ func TestCrashDuringUpdate(t *testing.T) {
 			crashes = append(crashes, crash)
 			return err
 		}
-		c.save(t, path)
+		c.mustBackUp(t, path)
 		fsync = before
 		for i, crash := range crashes {
 			path := crash.write(t)
-			got, problems := readAll(open(t, path))
+			got, problems := readAll(openIterator(t, path))
 			if problems != "" {
 				t.Fatalf("format %d, crash %d: %s", format, i, problems)
 			}
@@ -393,8 +394,8 @@ func TestCrashDuringUpdate(t *testing.T) {
 				}
 			}
 			if i%6 == 0 {
-				c.save(t, path)
-				c.check(t, path)
+				c.mustBackUp(t, path)
+				c.checkBackup(t, path)
 			}
 		}
 	}
@@ -418,13 +419,13 @@ func (f files) downgrade(t *testing.T) files {
 			offsets := append(frameOffsets(data), len(data))
 			for i := 1; i+1 < len(offsets) && err == nil; i++ {
 				frame := data[offsets[i] : offsets[i+1]-frameTrailer]
-				if frame[0] == kindFoot {
-					err = json.Unmarshal(frame[frameHeader:], &w.foot)
-					w.foot.FramesChecksum = 0
+				if frame[0] == kindFooter {
+					err = json.Unmarshal(frame[frameHeader:], &w.footer)
+					w.footer.FramesChecksum = 0
 					err = errors.Join(err, w.Close(0))
 				} else {
 					w.frame = append(w.frame, frame...)
-					err = w.end()
+					err = w.flushFrame()
 				}
 			}
 			if err != nil {
@@ -442,15 +443,15 @@ func (f files) downgrade(t *testing.T) files {
 
 // Formats 1 and 2 get the same guarantees, except against files from the same cluster and part.
 // An update converts them by rereading every key.
-func TestDamagedOldFormat(t *testing.T) {
+func TestCorruptOldFormat(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
-	c, current, others := history(t, rng)
+	c, current, others := newHistory(t, rng)
 	intact, foreign := current.downgrade(t), others[len(others)-1].downgrade(t)
-	c.check(t, intact.write(t))
+	c.checkBackup(t, intact.write(t))
 	for i := range 120 {
 		f := maps.Clone(intact)
-		f[mirrorName] = intact[manifestName] // damage may choose it
-		how, touched := f.damage(rng, []files{foreign})
+		f[mirrorName] = intact[manifestName] // corruptRandomly may choose it
+		how, touched := f.corruptRandomly(rng, []files{foreign})
 		delete(f, mirrorName)
 		copiedInPart := slices.ContainsFunc(intact.names(), func(name string) bool {
 			return name != touched[0] && parseName(name).part == parseName(touched[0]).part && bytes.Equal(f[touched[0]], intact[name])
@@ -459,7 +460,7 @@ func TestDamagedOldFormat(t *testing.T) {
 			continue
 		}
 		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.write(t)
-		got, problems := readAll(open(t, path))
+		got, problems := readAll(openIterator(t, path))
 		c.checkSalvage(t, what, got, func(part int) bool {
 			return slices.ContainsFunc(touched, func(name string) bool {
 				n := parseName(name)
@@ -467,10 +468,10 @@ func TestDamagedOldFormat(t *testing.T) {
 			})
 		})
 		if i%20 == 0 {
-			if n := c.save(t, path); int(n) != len(c.keys) {
+			if n := c.mustBackUp(t, path); int(n) != len(c.keys) {
 				t.Fatalf("%s: reread %d of %d keys", what, n, len(c.keys))
 			}
-			c.check(t, path)
+			c.checkBackup(t, path)
 		}
 	}
 }
@@ -478,11 +479,11 @@ func TestDamagedOldFormat(t *testing.T) {
 // In formats 1 and 2, only its time reveals a file from a later backup of the same cluster.
 func TestOldFormatFileWithWrongTime(t *testing.T) {
 	c, path := newCluster(100), t.TempDir()
-	c.save(t, path)
+	c.mustBackUp(t, path)
 	f := snapshot(t, path).downgrade(t)
 	f[manifestName] = bytes.Replace(f[manifestName], []byte(`"ended":1999`), []byte(`"ended":999`), 1)
 	for allow, want := range map[bool]int{false: 0, true: 100} {
-		all := open(t, f.write(t))
+		all := openIterator(t, f.write(t))
 		all.AllowStale = allow
 		if got, problems := readAll(all); len(got) != want || !strings.Contains(problems, "part-00003.00001") {
 			t.Errorf("AllowStale %v: %d keys, problems %q", allow, len(got), problems)

@@ -31,19 +31,19 @@ func (l *RateLimiter) Wait(n int) {
 	}
 }
 
-// paced throttles a reader, and resets the idle timer on each read.
-type paced struct {
-	r    io.Reader
-	pace *RateLimiter
-	idle *time.Timer
+// throttledReader throttles a reader, and resets the idle timer on each read.
+type throttledReader struct {
+	r       io.Reader
+	limiter *RateLimiter
+	idle    *time.Timer
 }
 
-func (p *paced) Read(b []byte) (int, error) {
-	if p.pace != nil && len(b) > 64<<10 {
+func (p *throttledReader) Read(b []byte) (int, error) {
+	if p.limiter != nil && len(b) > 64<<10 {
 		b = b[:64<<10]
 	}
 	n, err := p.r.Read(b)
-	p.pace.Wait(n)
-	p.idle.Reset(silence)
+	p.limiter.Wait(n)
+	p.idle.Reset(idleTimeout)
 	return n, err
 }

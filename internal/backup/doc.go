@@ -1,0 +1,30 @@
+// Package backup stores a cluster's keys and settings in a directory or a stream. It updates a
+// directory incrementally, and checks every file against the backup's manifest.
+//
+// A backup is divided by hash into parts. A part is a sequence of checksummed frames (Writer, Reader).
+// Source fetches parts from the nodes, Updater writes them to a Directory, and Iterator reads the keys
+// of a directory or a stream.
+//
+// # Updating a directory
+//
+//  1. Record a new run number in the manifest.
+//  2. Verify each part's files. If they are intact, send their digests to a node and store its response
+//     as a change file. Otherwise download the full part.
+//  3. Merge a part's files once its change files are too many or too large.
+//  4. Mark the manifest complete, and delete the files that it does not list.
+//
+// # Invariants
+//
+//   - A file gets its name only after an fsync, and is never modified.
+//   - A file is durable before the manifest lists it. It is deleted only after both copies of the
+//     manifest have stopped listing it. A crash therefore leaves each part in its old or its new state.
+//   - Iterator returns io.EOF only for an intact backup. After a corrupt change file it skips the
+//     part's older files unless AllowStale is set, because they may hold deleted keys.
+//
+// # Concurrency
+//
+// An flock on the directory's lock file excludes other writers. An update runs Workers + maxSyncing
+// goroutines, each of which handles one part at a time. A semaphore lets only Workers of them write a
+// file at once, while the others may wait for fsync. The calling goroutine saves the manifest every
+// checkpointInterval. Updater.mu guards the manifest during that time, and is the only mutex.
+package backup

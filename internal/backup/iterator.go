@@ -1,0 +1,306 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"unkai"
+)
+
+// Problem describes a corrupt, missing or misplaced file.
+type Problem struct {
+	File   string `json:"file"`
+	Reason string `json:"why"`
+}
+
+func (p Problem) String() string { return p.File + ": " + p.Reason }
+
+// CorruptionError replaces io.EOF after the last readable key of a corrupt backup.
+type CorruptionError struct {
+	Problems []Problem
+	// SkippedFiles is the number of older files that were skipped; see Iterator.AllowStale.
+	SkippedFiles int
+}
+
+func (e *CorruptionError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
+
+// maxProblems bounds the memory for an endless stream of garbage.
+const maxProblems = 10_000
+
+// Iterator reads the keys of a backup, each once. It continues after corruption.
+type Iterator struct {
+	Cluster string
+	Prefix  []byte
+	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
+	Settings *Settings
+	// Interrupted reports that the last update did not finish.
+	Interrupted bool
+	// Ignored lists leftover files that are not part of the backup.
+	Ignored []string
+	// AllowStale reads a part's older files even if a newer change file is corrupt. They may hold
+	// outdated values and deleted keys.
+	AllowStale bool
+
+	input       input
+	done, parts int
+	corruption  CorruptionError
+
+	reader      *Reader // of the current file, or nil
+	fileCorrupt bool
+	ranges      []Range // of the current file
+
+	replacedRanges []Range             // ranges that newer files of this part replace, sorted
+	replacedKeys   map[string]struct{} // keys that this file or a newer one replaces individually
+}
+
+// input is a directory or a stream.
+type input interface {
+	// openNext returns the next file, or nil at the end.
+	openNext(it *Iterator) *Reader
+	// reportError records the first error of the current file.
+	reportError(it *Iterator, err error)
+	// finishFile is called at the end of the current file.
+	finishFile(it *Iterator)
+	io.Closer
+}
+
+// Progress returns how many of the parts have been read.
+func (it *Iterator) Progress() (done, all int) { return it.done, it.parts }
+
+// Close closes the current file.
+func (it *Iterator) Close() error { return it.input.Close() }
+
+// Next returns the next key, which the caller may keep. After the last key it returns io.EOF if
+// the backup is intact, and a *CorruptionError otherwise.
+func (it *Iterator) Next() (*unkai.Listed, error) {
+	for it.ensureOpen() {
+		k, err := it.reader.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			it.finishFile()
+		case err != nil:
+			if it.markCorrupt(err); !it.reader.skipToValidFrame() {
+				it.finishFile()
+			}
+		case containsHash(it.replacedRanges, k.Hash) || it.isReplaced(k.Key):
+		default:
+			// A corrupt change file's ranges will not hide older values, so its keys must.
+			if it.reader.IsChange || it.AllowStale && parseName(it.reader.Header.Name).after > 0 {
+				it.replacedKeys[string(k.Key)] = struct{}{}
+			}
+			if !it.reader.Deleted {
+				return k, nil
+			}
+		}
+	}
+	if len(it.corruption.Problems) > 0 {
+		return nil, &it.corruption
+	}
+	return nil, io.EOF
+}
+
+// ensureOpen opens the next file unless one is open. It returns false at the end.
+func (it *Iterator) ensureOpen() bool {
+	if it.reader != nil {
+		return true
+	}
+	if it.reader = it.input.openNext(it); it.reader == nil {
+		return false
+	}
+	it.reader.OnRange = func(r Range) error {
+		it.ranges = append(it.ranges, r)
+		return nil
+	}
+	return true
+}
+
+func (it *Iterator) markCorrupt(err error) {
+	if !it.fileCorrupt {
+		it.input.reportError(it, causeOf(err))
+	}
+	it.fileCorrupt = true
+}
+
+func (it *Iterator) finishFile() {
+	it.input.finishFile(it)
+	it.reader, it.ranges, it.fileCorrupt = nil, nil, false
+}
+
+func (it *Iterator) addProblem(file, reason string) {
+	if len(it.corruption.Problems) < maxProblems {
+		it.corruption.Problems = append(it.corruption.Problems, Problem{file, reason})
+	}
+}
+
+func (it *Iterator) isReplaced(key []byte) bool {
+	_, ok := it.replacedKeys[string(key)]
+	return ok
+}
+
+// NewIterator starts reading the directory.
+func (d *Directory) NewIterator() *Iterator {
+	m := &d.Manifest
+	it := &Iterator{
+		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: !m.Complete && !m.Reconstructed, Ignored: d.ignored,
+		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
+	}
+	it.corruption.Problems = slices.Clone(d.problems)
+	if m.Format == storedFormat && d.countMatches(m, 1) == 0 {
+		it.Settings = nil
+		it.addProblem(manifestName, "no file matches it. If it is from another backup, remove it and "+mirrorName)
+	}
+	return it
+}
+
+// newPartIterator starts reading one part from the given files.
+func (d *Directory) newPartIterator(part int, files []manifestEntry) *Iterator {
+	return &Iterator{input: &directoryInput{dir: d, part: part - 1, remaining: [][]manifestEntry{files}}}
+}
+
+// directoryInput opens the files that a manifest lists.
+type directoryInput struct {
+	dir       *Directory
+	remaining [][]manifestEntry // files of the parts after the current one
+	part      int
+	files     []manifestEntry // of the current part, after the current file
+	name      string          // of the current file
+	file      *os.File
+}
+
+func (in *directoryInput) openNext(it *Iterator) *Reader {
+	for len(in.files) > 0 || len(in.remaining) > 0 {
+		if len(in.files) == 0 {
+			in.part, in.files, in.remaining = in.part+1, in.remaining[0], in.remaining[1:]
+			it.done, it.replacedRanges, it.replacedKeys = in.part, nil, map[string]struct{}{}
+			if len(in.files) == 0 {
+				it.addProblem(fmt.Sprintf("part-%05d.*", in.part), errMissing.Error())
+			}
+			continue
+		}
+		f := in.files[0]
+		in.files, in.name = in.files[1:], f.Name
+		if r := in.openFile(it, f); r != nil {
+			r.Header.Name = f.Name // older formats lack it
+			return r
+		}
+		it.finishFile()
+	}
+	return nil
+}
+
+// openFile returns nil if nothing in the file can be used.
+func (in *directoryInput) openFile(it *Iterator, f manifestEntry) *Reader {
+	if f.Problem == errWrongTime.Error() && it.AllowStale {
+		it.addProblem(f.Name, "used although its time does not fit this backup")
+	} else if f.Problem != "" {
+		it.markCorrupt(errors.New(f.Problem))
+		return nil
+	}
+	var err error
+	if in.file, err = os.Open(in.dir.pathOf(f.Name)); err != nil {
+		it.markCorrupt(err)
+		return nil
+	}
+	m, frames := &in.dir.Manifest, &frameReader{r: bufio.NewReader(in.file)}
+	h, err := frames.readHeader()
+	if err != nil {
+		it.markCorrupt(err)
+		// The ID in the manifest proves that later frames belong to this file.
+		if r := frames.newPartReader(Header{ID: f.ID, Part: in.part, Parts: m.Parts}); f.ID != 0 && r.skipToValidFrame() {
+			return r
+		}
+		return nil
+	}
+	if err := m.checkHeader(in.part, f, &h); err != nil {
+		it.markCorrupt(err)
+		return nil
+	}
+	return frames.newPartReader(h)
+}
+
+func (in *directoryInput) reportError(it *Iterator, err error) { it.addProblem(in.name, err.Error()) }
+
+func (in *directoryInput) finishFile(it *Iterator) {
+	if !it.fileCorrupt {
+		in.checkEnd(it)
+	}
+	_ = in.Close() // only read
+	switch {
+	case !it.fileCorrupt:
+		it.replacedRanges = mergeRanges(it.replacedRanges, it.ranges)
+	case !it.AllowStale: // the lost changes may have replaced or deleted any older key
+		for _, f := range in.files {
+			if f.Problem != "" {
+				it.addProblem(f.Name, f.Problem)
+			} else if err := in.dir.verifyFile(in.part, f); err != nil {
+				it.corruption.Problems = append(it.corruption.Problems, err.Problems...)
+			} else {
+				it.corruption.SkippedFiles++
+			}
+		}
+		in.files = nil
+	}
+}
+
+// checkEnd checks a file whose frames were all valid.
+func (in *directoryInput) checkEnd(it *Iterator) {
+	if _, _, err := it.reader.frames.peekFrame(0); !errors.Is(err, io.EOF) {
+		it.addProblem(in.name, "has extra data after its end") // no key is lost
+	}
+	want, have := partRange(in.part, in.dir.Manifest.Parts), mergeRanges(nil, it.ranges)
+	if it.reader.Header.ID == 0 && parseName(in.name).after == 0 && !slices.Contains(have, want) {
+		it.markCorrupt(errors.New("does not contain the whole part"))
+	}
+}
+
+func (in *directoryInput) Close() error {
+	if in.file == nil {
+		return nil
+	}
+	err := in.file.Close()
+	in.file = nil
+	return err
+}
+
+// verifyFile reads one file, and returns nil if it is intact.
+func (d *Directory) verifyFile(part int, f manifestEntry) (corruption *CorruptionError) {
+	it := d.newPartIterator(part, []manifestEntry{f})
+	for {
+		if _, err := it.Next(); errors.As(err, &corruption) || err != nil {
+			return corruption
+		}
+	}
+}
+
+// containsHash reports whether one of the sorted ranges contains a hash.
+func containsHash(ranges []Range, hash uint64) bool {
+	_, found := slices.BinarySearchFunc(ranges, hash, func(r Range, h uint64) int {
+		switch {
+		case r.Last < h:
+			return -1
+		case r.First > h:
+			return 1
+		}
+		return 0
+	})
+	return found
+}
+
+// mergeRanges merges two lists of ranges into one that is sorted and has no overlaps.
+func mergeRanges(a, b []Range) (out []Range) {
+	all := slices.Concat(a, b)
+	slices.SortFunc(all, func(x, y Range) int { return cmp.Compare(x.First, y.First) })
+	for _, r := range all {
+		if n := len(out); n > 0 && (r.First <= out[n-1].Last || r.First == out[n-1].Last+1) {
+			out[n-1].Last = max(out[n-1].Last, r.Last)
+			continue
+		}
+		out = append(out, r)
+	}
+	return out
+}

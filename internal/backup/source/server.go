@@ -1,0 +1,271 @@
+// Package source serves the cluster's keys part by part, in the backup format. A response has the
+// digests of the part's buckets, then the individually changed keys, then the changed ranges with
+// their keys. The buckets of a part are compared concurrently, and one goroutine then writes the
+// keys.
+package source
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/backup"
+	"unkai/internal/core/ring"
+	"unkai/internal/query/listing"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+const (
+	// pageBytes limits the keys that are held in memory at once.
+	pageBytes = 2 << 20
+	// diffConcurrency is how many buckets are compared concurrently. Each mostly waits for
+	// replicas.
+	diffConcurrency = 4
+	// bufferedBytes limits the keys of one part that are kept in memory from the digest scan. That
+	// is done only while at most maxBufferedParts are being served. Other keys are listed page by
+	// page.
+	bufferedBytes    = 4 * pageBytes
+	maxBufferedParts = 8
+)
+
+// Server serves backup parts. Set Lister before use.
+type Server struct {
+	*listing.Lister
+}
+
+// WritePart writes the response to a request. It returns an error for an invalid request, and writes
+// later errors into the response.
+func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) error {
+	top := s.Topology()
+	parts := backup.PartCount(top.Buckets)
+	if q.Part < 0 || q.Part >= parts {
+		return fmt.Errorf("invalid part %d: the backup has %d parts", q.Part, parts)
+	}
+	defer s.ActiveBackupParts.Add(-1)
+	s.ActiveBackupParts.Add(1)
+	buffered := bufio.NewWriterSize(w, 64<<10) // changes are many small frames
+	out, err := backup.NewWriter(buffered, &backup.Header{
+		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.ClusterID), Part: q.Part, Parts: parts, Prefix: q.Prefix, StartedAt: s.Now(),
+	})
+	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
+	if err == nil {
+		err = p.writeBuckets(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
+	}
+	if err != nil {
+		err = out.CloseWithError(err)
+	} else {
+		err = out.Close(s.Now())
+	}
+	return errors.Join(err, buffered.Flush())
+}
+
+// partWriter holds the state of one response.
+type partWriter struct {
+	*Server
+	*backup.Request
+	out   *backup.Writer
+	flush func() error
+}
+
+// writeBuckets writes the digests and changes of consecutive buckets.
+func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
+	if p.FirstHash > 0 { // a client that resumes has the digests, and needs all remaining keys
+		return p.writeRanges(ctx, []store.HashRange{{First: p.FirstHash, Last: space.LastHash(unkai.Bucket(first + buckets - 1))}})
+	}
+	diffs, err := p.diffBuckets(ctx, space, first, buckets)
+	for i := 0; i < len(diffs) && err == nil; i++ {
+		s := &diffs[i].Digests
+		err = p.out.WriteDigests(&backup.Digests{Range: backup.Range(s.Hashes), FenceEpoch: uint32(s.FenceEpoch), Values: s.Values})
+	}
+	for i := 0; i < len(diffs) && err == nil; i++ {
+		err = p.writeChangedKeys(ctx, diffs[i].ChangedKeys)
+	}
+	// Ranges must be written in hash order, so list the pending ones before each buffered bucket.
+	var toList []store.HashRange
+	for i := 0; i < len(diffs) && err == nil; i++ {
+		if !diffs[i].HasKeys {
+			toList = append(toList, diffs[i].ChangedRanges...)
+			continue
+		}
+		if err = p.writeRanges(ctx, toList); err == nil {
+			err = p.writeBufferedKeys(ctx, &diffs[i])
+		}
+		toList = nil
+	}
+	if err != nil {
+		return err
+	}
+	return p.writeRanges(ctx, toList)
+}
+
+// diffBuckets finds the changes in each bucket, and stops at the first error.
+func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, buckets int) ([]listing.BucketDiff, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var mu sync.Mutex
+	keepAlive := func() error {
+		mu.Lock()
+		defer mu.Unlock()
+		return errors.Join(p.out.WriteProgress(0), p.flush())
+	}
+	byteLimit := bufferedBytes
+	if p.ActiveBackupParts.Load() > maxBufferedParts {
+		byteLimit = 0
+	}
+	diffs := make([]listing.BucketDiff, buckets)
+	slots := make(chan struct{}, diffConcurrency)
+	var wg sync.WaitGroup
+	for i := range diffs {
+		if slots <- struct{}{}; ctx.Err() != nil {
+			break
+		}
+		wg.Go(func() {
+			b := unkai.Bucket(first + i)
+			prev := findDigests(p.PrevDigests, store.HashRange{First: space.FirstHash(b), Last: space.LastHash(b)})
+			var err error
+			if diffs[i], err = p.Server.DiffBucket(ctx, b, prev, listing.BackupID(p.BackupID), byteLimit/buckets, keepAlive); err != nil {
+				stop(err)
+			}
+			<-slots
+		})
+	}
+	wg.Wait()
+	return diffs, context.Cause(ctx)
+}
+
+// findDigests returns the client's digests of a bucket, or empty ones.
+func findDigests(digests []backup.Digests, hashes store.HashRange) *listing.Digests {
+	for i := range digests {
+		if s := &digests[i]; store.HashRange(s.Range) == hashes {
+			return &listing.Digests{Hashes: hashes, FenceEpoch: unkai.Epoch(s.FenceEpoch), Values: s.Values}
+		}
+	}
+	return &listing.Digests{Hashes: hashes}
+}
+
+// writeChangedKeys writes individually changed keys.
+func (p *partWriter) writeChangedKeys(ctx context.Context, changes *listing.ChangedKeys) error {
+	for done := changes == nil; !done; {
+		var keys []unkai.Listed
+		var err error
+		if keys, done, err = changes.Next(ctx); err != nil {
+			return err
+		}
+		size := 0
+		for i := range keys {
+			k := &keys[i]
+			if !bytes.HasPrefix(k.Key, p.Prefix) {
+				continue
+			}
+			if !p.RawValue {
+				listing.StripTerms(k)
+			}
+			if err := p.out.WriteChange(k, !k.Item.Exists()); err != nil {
+				return err
+			}
+			size += len(k.Key) + len(k.Item.Value)
+		}
+		if err := p.WaitForThrottle(ctx, size); err != nil {
+			return err
+		}
+		if !done {
+			if err := errors.Join(p.out.WriteProgress(0), p.flush()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// writeBufferedKeys writes a bucket's changed ranges from the keys that are already in memory.
+func (p *partWriter) writeBufferedKeys(ctx context.Context, diff *listing.BucketDiff) error {
+	keys, size := diff.Keys, 0
+	for _, r := range diff.ChangedRanges {
+		if err := p.out.WriteRange(backup.Range(r)); err != nil {
+			return err
+		}
+		for ; len(keys) > 0 && keys[0].Hash <= r.Last; keys = keys[1:] {
+			k := &keys[0]
+			if k.Hash < r.First || !bytes.HasPrefix(k.Key, p.Prefix) {
+				continue
+			}
+			if !p.RawValue {
+				listing.StripTerms(k)
+			}
+			if err := p.out.WriteKey(k); err != nil {
+				return err
+			}
+			size += len(k.Key) + len(k.Item.Value)
+		}
+	}
+	return p.WaitForThrottle(ctx, size)
+}
+
+// writeRanges lists and writes the keys in ranges.
+func (p *partWriter) writeRanges(ctx context.Context, ranges []store.HashRange) error {
+	for chunk := range slices.Chunk(ranges, unkai.MaxOnly) {
+		if err := p.writePages(ctx, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writePages writes the keys of at most unkai.MaxOnly ranges, throttled to protect client latency.
+// It flushes each page.
+func (p *partWriter) writePages(ctx context.Context, ranges []store.HashRange) error {
+	list := unkai.List{First: ranges[0].First, Last: ranges[len(ranges)-1].Last, Values: true, Siblings: true, Kept: p.RawValue, Limit: 1 << 16, Bytes: pageBytes}
+	for _, r := range ranges {
+		list.Only = append(list.Only, [2]uint64{r.First, r.Last})
+	}
+	if len(p.Prefix) > 0 {
+		list.Prefixes = [][]byte{p.Prefix}
+	}
+	startRanges := func(upTo uint64) error { // writes the range frames that start at or before upTo
+		for ; len(ranges) > 0 && ranges[0].First <= upTo; ranges = ranges[1:] {
+			if err := p.out.WriteRange(backup.Range(ranges[0])); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for {
+		page, err := p.ListPage(ctx, &list)
+		if errors.Is(err, listing.ErrBusy) && wait.Sleep(ctx, 50*time.Millisecond) == nil {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		size := 0
+		for i := range page.Keys {
+			k := &page.Keys[i]
+			if err := startRanges(k.Hash); err != nil {
+				return err
+			}
+			if err := p.out.WriteKey(k); err != nil {
+				return err
+			}
+			size += len(k.Key) + len(k.Item.Value)
+		}
+		if err := p.WaitForThrottle(ctx, size); err != nil {
+			return err
+		}
+		if page.Done {
+			return startRanges(math.MaxUint64) // the remaining ranges are empty
+		}
+		list.First = page.Next
+		if err := errors.Join(startRanges(page.Next-1), p.out.WriteProgress(page.Next), p.flush()); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,360 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// Updater creates or updates a backup directory.
+type Updater struct {
+	*Source
+	Dir      *Directory
+	Prefix   []byte
+	Settings *Settings
+	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
+	Workers int
+
+	done, parts, keys, bytes atomic.Int64
+
+	needsSecondPass atomic.Bool // a range with digests was read
+	verified        bool        // an earlier pass has checked all files
+	slots           chan struct{}
+
+	mu       sync.Mutex // guards the following, and the manifest while parts are read
+	dirty    bool       // the manifest has unsaved changes
+	obsolete []string   // files to delete once the manifest is saved
+	repaired []Problem
+}
+
+// Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
+func (u *Updater) Progress() (done, parts, keys, bytes int64) {
+	return u.done.Load(), u.parts.Load(), u.keys.Load(), u.bytes.Load()
+}
+
+// Repaired returns the problems that the run found in the directory and fixed.
+func (u *Updater) Repaired() []Problem {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Clone(u.repaired)
+}
+
+const (
+	// maxSyncing is how many parts may wait for fsync concurrently. That takes about as long as one
+	// fsync.
+	maxSyncing = 16
+	// checkpointInterval is how often the manifest is saved, and so how much work a crash loses.
+	checkpointInterval = time.Second
+)
+
+// errUnchanged abandons a change file that would be empty.
+var errUnchanged = errors.New("nothing has changed")
+
+// Update calls UpdateOnce, and calls it again if full ranges were read. A key that was written
+// after its range's digest was taken, and is purged before the next run, leaves that digest
+// unchanged. The backup would keep such a key forever without the second pass. Ranges without
+// digests are reread by every run.
+func (u *Updater) Update(ctx context.Context) error {
+	err := u.UpdateOnce(ctx)
+	if err != nil || !u.needsSecondPass.Load() {
+		return err
+	}
+	keys, bytes := u.keys.Load(), u.bytes.Load()
+	u.done.Store(0)
+	err = u.UpdateOnce(ctx)
+	u.keys.Store(keys) // do not count keys twice
+	u.bytes.Store(bytes)
+	return err
+}
+
+// UpdateOnce updates every part, including those that an interrupted run has read.
+func (u *Updater) UpdateOnce(ctx context.Context) error {
+	if err := u.startRun(); err != nil {
+		return err
+	}
+	if err := errors.Join(u.updateParts(ctx), u.saveCheckpoint()); err != nil {
+		return err
+	}
+	d := u.Dir
+	u.verified = true
+	d.Manifest.Complete, d.Manifest.Reconstructed, d.Manifest.EndedAt = true, false, time.Now().UnixMilli()
+	if err := d.saveManifest(); err != nil {
+		return err
+	}
+	names, err := d.listFiles()
+	return errors.Join(err, d.removeFiles(d.Manifest.unlistedFiles(names)))
+}
+
+// startRun records a new run in the manifest, so that its number is never used again.
+func (u *Updater) startRun() error {
+	d, m := u.Dir, &u.Dir.Manifest
+	switch {
+	case m.Parts < 1:
+		*m = Manifest{Cluster: u.Cluster, Parts: u.Parts, Prefix: u.Prefix, Files: make([][]manifestEntry, u.Parts)}
+	case m.Cluster != u.Cluster || m.Parts != u.Parts:
+		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%q)", d.path, m.Cluster)}
+	case len(m.Prefix) == 0 && len(u.Prefix) > 0:
+		return &MismatchError{fmt.Sprintf("%s contains a backup of all keys, not of prefix %q", d.path, u.Prefix)}
+	case string(m.Prefix) != string(u.Prefix):
+		return &MismatchError{fmt.Sprintf("%s contains a backup of prefix %q only", d.path, m.Prefix)}
+	}
+	names, err := d.listFiles()
+	if err != nil {
+		return err
+	}
+	if m.ID == 0 {
+		m.ID = newID()
+	}
+	m.Format, m.Settings, m.Run = storedFormat, u.Settings, max(m.Run, lastRun(names))+1
+	m.Complete, m.StartedAt, m.EndedAt = false, time.Now().UnixMilli(), 0
+	u.repaired, d.problems = append(u.repaired, d.problems...), nil
+	u.parts.Store(int64(m.Parts))
+	return d.saveManifest()
+}
+
+// MismatchError reports that the directory holds a backup of another cluster or prefix.
+type MismatchError struct{ reason string }
+
+func (e *MismatchError) Error() string { return e.reason + "; choose another directory" }
+
+func (u *Updater) updateParts(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	u.slots = make(chan struct{}, u.Workers)
+	todo := make(chan int, u.Parts)
+	for part := range u.Parts {
+		todo <- part
+	}
+	close(todo)
+	var workers sync.WaitGroup
+	for range u.Workers + maxSyncing {
+		workers.Go(func() {
+			for part := range todo {
+				if ctx.Err() != nil {
+					return
+				}
+				if err := u.updatePart(ctx, part); err != nil {
+					stop(err)
+					return
+				}
+				u.done.Add(1)
+			}
+		})
+	}
+	finished := make(chan struct{})
+	go func() {
+		workers.Wait()
+		close(finished)
+	}()
+	for {
+		select {
+		case <-finished:
+			return context.Cause(ctx)
+		case <-time.After(checkpointInterval):
+			if err := u.saveCheckpoint(); err != nil {
+				stop(err)
+			}
+		}
+	}
+}
+
+// saveCheckpoint saves the manifest, and then deletes the files that it no longer lists.
+func (u *Updater) saveCheckpoint() error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.dirty {
+		return nil
+	}
+	if err := u.Dir.saveManifest(); err != nil {
+		return err
+	}
+	obsolete := u.obsolete
+	u.dirty, u.obsolete = false, nil
+	return u.Dir.removeFiles(obsolete)
+}
+
+// commitPart replaces a part's files in the manifest.
+func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.Dir.Manifest.Files[part], u.dirty = files, true
+	for _, f := range obsolete {
+		if partName.MatchString(f.Name) && f.Name != files[0].Name {
+			u.obsolete = append(u.obsolete, f.Name)
+		}
+	}
+}
+
+// updatePart reads a part's changes, or the full part if its files cannot be trusted.
+func (u *Updater) updatePart(ctx context.Context, part int) error {
+	existing, run := u.Dir.Manifest.Files[part], u.Dir.Manifest.Run // only this goroutine changes them
+	if !u.verifyPart(ctx, part, existing) {
+		f, err := u.downloadPart(ctx, fileName{part: part, run: run}, Request{Part: part})
+		if err == nil {
+			u.commitPart(part, []manifestEntry{f}, existing)
+		}
+		return err
+	}
+	prevDigests, err := u.Dir.readDigests(existing[0].Name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", u.Dir.pathOf(existing[0].Name), err)
+	}
+	after := parseName(existing[0].Name).run
+	f, err := u.downloadPart(ctx, fileName{part, run, after}, Request{Part: part, PrevDigests: prevDigests, BackupID: ID{PrevRun: uint32(after)}})
+	if errors.Is(err, errUnchanged) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	all := append([]manifestEntry{f}, existing...)
+	u.commitPart(part, all, nil)
+	if merge, err := u.Dir.needsMerge(all); !merge {
+		return err
+	}
+	if f, err = u.mergeFiles(fileName{part: part, run: run}, all); err == nil {
+		u.commitPart(part, []manifestEntry{f}, all)
+	}
+	return err
+}
+
+// verifyPart reads a part's files, and reports whether an incremental update may build on them.
+// Files in older formats never qualify: earlier releases could lose keys without changing the
+// digests.
+func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) bool {
+	if u.verified {
+		return true
+	}
+	ok := len(files) > 0 && !u.Dir.Manifest.Reconstructed
+	for _, f := range files {
+		if f.ID == 0 && f.Problem == "" || ctx.Err() != nil {
+			ok = false
+		} else if corruption := u.Dir.verifyFile(part, f); corruption != nil {
+			ok = false
+			u.mu.Lock()
+			u.repaired = append(u.repaired, corruption.Problems...)
+			u.mu.Unlock()
+		}
+	}
+	return ok
+}
+
+// writeFile creates a file with a new ID.
+func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEntry, error) {
+	f := manifestEntry{Name: name.String(), ID: newID()}
+	return f, u.Dir.createFile(f.Name, u.slots, func(w io.Writer) error {
+		out, err := NewWriter(w, &Header{
+			Format: storedFormat, Cluster: u.Cluster, Part: name.part, Parts: u.Parts, Prefix: u.Prefix, StartedAt: time.Now().UnixMilli(),
+			BackupID: u.Dir.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: u.Settings.authRequired(),
+		})
+		if err == nil {
+			err = fill(out)
+		}
+		if err != nil {
+			return err
+		}
+		return out.Close(time.Now().UnixMilli())
+	})
+}
+
+// downloadPart writes the cluster's response to a file.
+func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (manifestEntry, error) {
+	q.Prefix, q.BackupID.ID, q.BackupID.Run = u.Prefix, u.Dir.Manifest.ID, uint32(name.run)
+	return u.writeFile(name, func(out *Writer) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		sink := &countingSink{Writer: out, updater: u, prevDigests: q.PrevDigests}
+		if err := u.FetchPart(ctx, q, sink); err != nil {
+			return err
+		}
+		if !sink.changed {
+			return errUnchanged
+		}
+		return nil
+	})
+}
+
+// mergeFiles writes the contents of a part's files to one file.
+func (u *Updater) mergeFiles(name fileName, files []manifestEntry) (manifestEntry, error) {
+	digests, err := u.Dir.readDigests(files[0].Name)
+	if err != nil {
+		return manifestEntry{}, fmt.Errorf("%s: %w", u.Dir.pathOf(files[0].Name), err)
+	}
+	it := u.Dir.newPartIterator(name.part, files)
+	defer func() { _ = it.Close() }() // only read
+	return u.writeFile(name, func(out *Writer) error {
+		for i := range digests {
+			if err := out.WriteDigests(&digests[i]); err != nil {
+				return err
+			}
+		}
+		if err := out.WriteRange(partRange(name.part, u.Parts)); err != nil {
+			return err
+		}
+		for {
+			k, err := it.Next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err == nil {
+				err = out.WriteKey(k)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	})
+}
+
+// countingSink updates the progress counters, and tracks whether the part has changed.
+type countingSink struct {
+	*Writer
+	updater     *Updater
+	prevDigests []Digests
+	hasDigests  bool
+	changed     bool
+}
+
+// WriteDigests records digests that changed even if no key with the prefix did. Otherwise the next run
+// would scan the same ranges again.
+func (c *countingSink) WriteDigests(s *Digests) error {
+	c.hasDigests = c.hasDigests || len(s.Values) > 0
+	c.changed = c.changed || !slices.ContainsFunc(c.prevDigests, func(o Digests) bool {
+		return o.Range == s.Range && o.FenceEpoch == s.FenceEpoch && slices.Equal(o.Values, s.Values)
+	})
+	return c.Writer.WriteDigests(s)
+}
+
+func (c *countingSink) WriteRange(x Range) error {
+	c.changed = true
+	if c.hasDigests {
+		c.updater.needsSecondPass.Store(true)
+	}
+	return c.Writer.WriteRange(x)
+}
+
+func (c *countingSink) WriteKey(k *unkai.Listed) error {
+	c.countKey(k)
+	return c.Writer.WriteKey(k)
+}
+
+func (c *countingSink) WriteChange(k *unkai.Listed, deleted bool) error {
+	c.changed = true
+	if !deleted {
+		c.countKey(k)
+	}
+	return c.Writer.WriteChange(k, deleted)
+}
+
+func (c *countingSink) countKey(k *unkai.Listed) {
+	c.updater.keys.Add(1)
+	c.updater.bytes.Add(int64(len(k.Key) + len(k.Item.Value)))
+}
