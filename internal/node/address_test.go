@@ -9,10 +9,10 @@ import (
 
 var hosts atomic.Uint32
 
-// lasting is an address, its port to be chosen, that a node finds free when it comes back
-// to it: what this machine connects to itself comes from 127.0.0.1, with a port that may
-// have been the node's. Where there is one loopback address only it may be taken.
-func lasting() string {
+// stableAddr returns a loopback address with port 0 whose port stays free while a node restarts.
+// Outgoing connections use 127.0.0.1 and could take the port there, so each call uses another IP
+// address. Only Linux has more than one loopback address.
+func stableAddr() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1:0"
 	}

@@ -11,49 +11,50 @@ import (
 )
 
 const (
-	// admitEvery is how often a node looks whether it can serve clients, and admitSeldom that
-	// while it can read everything. A look costs more among many: for each admitMany nodes it
-	// waits as long again, up to that.
-	admitEvery  = 50 * time.Millisecond
-	admitSeldom = 10 * admitEvery
-	admitMany   = 16
-	// admitCalm is for how long it has to see the same before it acts on less than the
-	// whole: connections between nodes come and go.
-	admitCalm = time.Second
+	// The admission check runs every admitMaxInterval while all buckets are readable, and more
+	// often otherwise. A check costs more in a large cluster, so the interval grows by
+	// admitMinInterval for every admitNodesPerStep live nodes.
+	admitMinInterval  = 50 * time.Millisecond
+	admitMaxInterval  = 10 * admitMinInterval
+	admitNodesPerStep = 16
+	// admitDebounce is how long partial or no availability must last before the node acts on it,
+	// because peer connections can flap.
+	admitDebounce = time.Second
 )
 
 // isolatedReason is why a running cluster member refuses clients.
 const isolatedReason = "too few nodes are reachable to serve any key; refusing new clients so that they fail over"
 
-// reach is how much of the data a node can read, with the others that it reaches.
-type reach int
+// availability is how much of the data a node can read through its reachable peers.
+type availability int
 
 const (
-	nothing reach = iota
-	some
-	everything
+	availableNone availability = iota
+	availableSome
+	availableAll
 )
 
-// admission lets clients in while this node can do something for them. Refused, they go on
-// to the next server; told that it cannot, many libraries would report "not found".
+// admission pauses the memcached listener while the node cannot serve any key. A client whose
+// connection is refused fails over to another server, whereas many libraries report an error reply
+// as a cache miss.
 type admission struct {
 	n *Node
 
-	mu    sync.Mutex
-	now   reach
-	since time.Time
-	said  bool // that clients are refused
-	// What now was worked out from.
+	mu      sync.Mutex
+	current availability
+	since   time.Time
+	warned  bool // The node has logged that it refuses clients
+	// The inputs from which current was computed.
 	epoch unkai.Epoch
 	alive []unkai.NodeID
 }
 
-// run looks until ctx ends, if clients are listened for.
+// run updates the listener periodically until ctx ends.
 func (a *admission) run(ctx context.Context) {
 	if a.n.servers.listen == nil {
 		return
 	}
-	tick := time.NewTimer(admitEvery)
+	tick := time.NewTimer(admitMinInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -61,54 +62,55 @@ func (a *admission) run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if err := a.review(); err != nil {
-			a.n.life.Fail(err)
+		if err := a.updateListener(); err != nil {
+			a.n.process.Fail(err)
 			return
 		}
-		tick.Reset(a.pause())
+		tick.Reset(a.checkInterval())
 	}
 }
 
-// pause is for how long it need not look again.
-func (a *admission) pause() time.Duration {
+func (a *admission) checkInterval() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.now == everything {
-		return admitSeldom
+	if a.current == availableAll {
+		return admitMaxInterval
 	}
-	return min(admitEvery*time.Duration(1+len(a.alive)/admitMany), admitSeldom)
+	return min(admitMinInterval*time.Duration(1+len(a.alive)/admitNodesPerStep), admitMaxInterval)
 }
 
-// review looks once.
-func (a *admission) review() error {
+// updateListener resumes or pauses the memcached listener according to the availability.
+func (a *admission) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if now := a.reach(); now != a.now || a.since.IsZero() {
-		a.now, a.since = now, time.Now()
+	if latest := a.computeAvailability(); latest != a.current || a.since.IsZero() {
+		a.current, a.since = latest, time.Now()
 	}
-	l, calm := a.n.servers.listen, time.Since(a.since) >= admitCalm
+	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
 	switch {
-	case a.now == everything, a.now == some && calm:
+	case a.current == availableAll, a.current == availableSome && stable:
 		if err := l.Resume(); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w", err)
 		}
-		if a.said {
-			a.said = false
+		if a.warned {
+			a.warned = false
 			a.n.cfg.Log.Info("accepting clients again", "listen", addrOf(l))
 		}
-	case a.now == nothing && calm && !a.said && a.n.ready():
+	case a.current == availableNone && stable && !a.warned && a.n.isReady():
 		l.Pause()
-		a.said = true
+		a.warned = true
 		a.n.cfg.Log.Warn(isolatedReason, "listen", addrOf(l),
 			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 	}
 	return nil
 }
 
-func (a *admission) reach() reach {
-	if !a.n.ready() {
+// computeAvailability reuses the last result if the epoch and the live nodes are unchanged. The
+// caller holds a.mu.
+func (a *admission) computeAvailability() availability {
+	if !a.n.isReady() {
 		a.epoch = 0
-		return nothing
+		return availableNone
 	}
 	top := a.n.members.Topology()
 	serves := a.n.members.ServingFunc(top)
@@ -119,21 +121,21 @@ func (a *admission) reach() reach {
 		}
 	}
 	if top.Epoch == a.epoch && slices.Equal(alive, a.alive) {
-		return a.now
+		return a.current
 	}
 	a.epoch, a.alive = top.Epoch, alive
 	h := top.Health(serves)
 	switch {
 	case len(h.Reads.WithoutQuorum) == 0:
-		return everything
-	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasNamespaces(): // else one node is enough for some keys
-		return nothing
+		return availableAll
+	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasNamespaces(): // One node can serve always-writable keys
+		return availableNone
 	}
-	return some
+	return availableSome
 }
 
-// refuses is why new clients are refused though this node takes part in its cluster, or "".
-func (n *Node) refuses() string {
+// rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.
+func (n *Node) rejectReason() string {
 	if n.servers.listen != nil && n.servers.listen.IsPaused() {
 		return isolatedReason
 	}

@@ -20,50 +20,48 @@ import (
 	"unkai/internal/node"
 )
 
-// BenchmarkAttach attaches a fourth node to three that hold records of some size, all
-// on disk, and reports how fast what it takes over moves, from the job's begin to its
-// end, as a part of how fast as many bytes go over a bare TCP connection into a file
-// that is synced after each megabyte. There are so many that the changes of the topology,
-// some tenths of a second whatever there is, are not all that is measured. Run it with
+// BenchmarkAttach attaches a fourth node to three disk nodes. It reports the job's throughput
+// relative to a plain TCP copy into a file that is fsynced after each megabyte. The data set is
+// large enough to outweigh the topology changes, which take a few tenths of a second. Run it with
 // -benchtime 1x.
 func BenchmarkAttach(b *testing.B) {
-	for _, of := range []struct{ records, size int }{{1_000_000, 100}, {50_000, 4000}} {
-		b.Run(fmt.Sprintf("%dB", of.size), func(b *testing.B) {
+	for _, dataset := range []struct{ records, size int }{{1_000_000, 100}, {50_000, 4000}} {
+		b.Run(fmt.Sprintf("%dB", dataset.size), func(b *testing.B) {
 			for b.Loop() {
-				took := attachIdle(b, of.records, of.size)
-				b.ReportMetric(float64(bareCopy(b, of.records*of.size*3/4))/float64(took), "of-bare")
+				took := measureIdleAttach(b, dataset.records, dataset.size)
+				b.ReportMetric(float64(measureBareCopy(b, dataset.records*dataset.size*3/4))/float64(took), "of-bare")
 			}
 		})
 	}
 }
 
-// attachIdle reports and returns how long an attach takes without clients.
-func attachIdle(b *testing.B, records, size int) time.Duration {
+// measureIdleAttach reports and returns the duration of an attach without client load.
+func measureIdleAttach(b *testing.B, records, size int) time.Duration {
 	var all []*node.Node
 	for range 3 {
-		all = append(all, benchNode(b, all))
+		all = append(all, startBenchNode(b, all))
 		awaitIdle(b, all[0], len(all))
 	}
 	fillFast(b, all[0], records, size)
-	time.Sleep(11 * time.Second) // for so long after clients were there, buckets go by turns
-	benchNode(b, all)
-	var began time.Time
+	time.Sleep(11 * time.Second) // Buckets migrate in waves for this long after client traffic
+	startBenchNode(b, all)
+	var start time.Time
 	for {
-		seen := nodes(b, all[0])
-		if began.IsZero() && seen.Job != nil {
-			began = time.Now()
+		list := fetchNodes(b, all[0])
+		if start.IsZero() && list.Job != nil {
+			start = time.Now()
 		}
-		if !began.IsZero() && seen.Job == nil && seen.Migrating == 0 {
+		if !start.IsZero() && list.Job == nil && list.Migrating == 0 {
 			break
 		}
-		time.Sleep(25 * time.Millisecond) // to look costs all nodes some work
+		time.Sleep(25 * time.Millisecond) // Polling costs all nodes some work
 	}
-	took := time.Since(began)
+	took := time.Since(start)
 	b.ReportMetric(took.Seconds(), "s")
 	return took
 }
 
-func benchNode(b *testing.B, others []*node.Node, set ...func(*node.Config)) *node.Node {
+func startBenchNode(b *testing.B, others []*node.Node, set ...func(*node.Config)) *node.Node {
 	b.Helper()
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store = filepath.Join(b.TempDir(), "data"), "disk"
@@ -89,33 +87,32 @@ func benchNode(b *testing.B, others []*node.Node, set ...func(*node.Config)) *no
 	return n
 }
 
-// awaitIdle waits until so many nodes hold something and nothing moves.
+// awaitIdle waits until want nodes hold replicas and no bucket is migrating.
 func awaitIdle(b *testing.B, n *node.Node, want int) {
 	b.Helper()
 	for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		seen, attached := nodes(b, n), 0
-		for _, m := range seen.Nodes {
+		list, attached := fetchNodes(b, n), 0
+		for _, m := range list.Nodes {
 			if m.State == "attached" && m.Replicas > 0 {
 				attached++
 			}
 		}
-		if attached == want && seen.Job == nil && seen.Migrating == 0 {
+		if attached == want && list.Job == nil && list.Migrating == 0 {
 			return
 		}
 		if time.Now().After(until) {
-			b.Fatalf("%+v", seen)
+			b.Fatalf("%+v", list)
 		}
 	}
 }
 
-// fillFast stores so many records of so many bytes with their keys. Their values do not
-// compress.
+// fillFast stores incompressible records. The size in bytes includes the key.
 func fillFast(b *testing.B, n *node.Node, records, size int) {
 	b.Helper()
 	const clients, pipelined = 8, 250
 	var all sync.WaitGroup
 	for i := range clients {
-		all.Go(func() { fillPart(b, n, i*pipelined, records, clients*pipelined, pipelined, size) })
+		all.Go(func() { fillStripe(b, n, i*pipelined, records, clients*pipelined, pipelined, size) })
 	}
 	all.Wait()
 	if b.Failed() {
@@ -123,8 +120,8 @@ func fillFast(b *testing.B, n *node.Node, records, size int) {
 	}
 }
 
-// fillPart stores so many records from one on, then passes over some, and so on.
-func fillPart(b *testing.B, n *node.Node, from, to, every, pipelined, size int) {
+// fillStripe stores pipelined records at each stride from index from up to index to.
+func fillStripe(b *testing.B, n *node.Node, from, to, stride, pipelined, size int) {
 	c, err := net.Dial("tcp", n.ClientAddr().String())
 	if err != nil {
 		b.Error(err)
@@ -133,7 +130,7 @@ func fillPart(b *testing.B, n *node.Node, from, to, every, pipelined, size int) 
 	defer func() { _ = c.Close() }()
 	r, value := bufio.NewReader(c), make([]byte, size-len("key000000000"))
 	random := rand.NewChaCha8([32]byte{byte(from)})
-	for at := from; at < to; at += every {
+	for at := from; at < to; at += stride {
 		var q strings.Builder
 		for i := at; i < at+pipelined; i++ {
 			_, _ = random.Read(value) // never fails
@@ -152,10 +149,9 @@ func fillPart(b *testing.B, n *node.Node, from, to, every, pipelined, size int) 
 	}
 }
 
-// bareCopy is how long so many bytes take over a TCP connection into a file that is
-// synced after each megabyte: the median of five copies, since disks differ from one second
-// to the next.
-func bareCopy(b *testing.B, bytes int) time.Duration {
+// measureBareCopy times a TCP copy into a file that is fsynced after each megabyte. It returns the
+// median of five runs, because disk speed varies.
+func measureBareCopy(b *testing.B, bytes int) time.Duration {
 	b.Helper()
 	var took []time.Duration
 	for range 5 {
@@ -178,7 +174,7 @@ func copyOnce(b *testing.B, bytes int) time.Duration {
 		b.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	began := time.Now()
+	start := time.Now()
 	sent := make(chan error, 1)
 	go func() {
 		c, err := net.Dial("tcp", l.Addr().String())
@@ -201,7 +197,7 @@ func copyOnce(b *testing.B, bytes int) time.Duration {
 			b.Fatal(err)
 		}
 	}
-	took := time.Since(began)
+	took := time.Since(start)
 	if err := <-sent; err != nil {
 		b.Fatal(err)
 	}

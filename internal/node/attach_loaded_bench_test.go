@@ -19,20 +19,18 @@ import (
 	"unkai/internal/node"
 )
 
-// BenchmarkAttachLoaded attaches a fourth node to three that hold 80 MB on disk, while
-// clients ask at fixed times, a third of it writes, about 0.3 of what the three can do;
-// and reports what the slowest hundredth of the clients waited during the attach, by what
-// it waited before, with the limit on that and without; and the same of two times before
-// the attach, which says what the machine does by itself. Times count from when an
-// operation was due. "times-idle" is the duration by that of an attach of the same data
-// without clients. Run it with -benchtime 1x.
+// BenchmarkAttachLoaded attaches a fourth node to three disk nodes that hold 80 MB. Open-loop
+// clients run at 30% of capacity, with one third writes. It reports the p99 latency during the
+// attach relative to before, with and without the throttle. "p99-of-itself" compares two periods
+// before the attach and shows the noise. "times-idle" is the duration relative to an attach without
+// clients. Latency is measured from an operation's scheduled time. Run it with -benchtime 1x.
 func BenchmarkAttachLoaded(b *testing.B) {
 	const records, size = 20_000, 4000
 	var idle []time.Duration // several with -count
 	b.Run("idle", func(b *testing.B) {
-		manyProcesses(b)
+		raiseMaxProcs(b)
 		for b.Loop() {
-			idle = append(idle, attachIdle(b, records, size))
+			idle = append(idle, measureIdleAttach(b, records, size))
 		}
 	})
 	slices.Sort(idle)
@@ -48,11 +46,11 @@ func BenchmarkAttachLoaded(b *testing.B) {
 }
 
 func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float64) {
-	manyProcesses(b)
+	raiseMaxProcs(b)
 	start := func(others []*node.Node) *node.Node {
-		n := benchNode(b, others)
+		n := startBenchNode(b, others)
 		if !limited {
-			n.Unpace()
+			n.DisableThrottle()
 		}
 		return n
 	}
@@ -69,27 +67,27 @@ func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float6
 	l = startLoad(b, all, records, size, 0.3*capacity)
 	defer l.stop()
 	time.Sleep(2 * time.Second)
-	l.take()
+	l.takeLatencies()
 	time.Sleep(8 * time.Second) // longer than from one compaction to the next
-	first := l.take()
+	first := l.takeLatencies()
 	time.Sleep(8 * time.Second)
-	before := l.take()
+	before := l.takeLatencies()
 	b.ReportMetric(float64(p99(before.all()))/float64(p99(first.all())), "p99-of-itself")
 	start(all)
-	var began, ended time.Time
+	var startedAt, ended time.Time
 	for ended.IsZero() {
-		seen := nodes(b, all[0])
+		seen := fetchNodes(b, all[0])
 		switch {
-		case began.IsZero() && seen.Job != nil:
-			began = time.Now()
-			l.take()
-		case !began.IsZero() && seen.Job == nil && seen.Migrating == 0:
+		case startedAt.IsZero() && seen.Job != nil:
+			startedAt = time.Now()
+			l.takeLatencies()
+		case !startedAt.IsZero() && seen.Job == nil && seen.Migrating == 0:
 			ended = time.Now()
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	during := l.take()
-	took := ended.Sub(began).Seconds()
+	during := l.takeLatencies()
+	took := ended.Sub(startedAt).Seconds()
 	b.ReportMetric(float64(p99(during.all()))/float64(p99(before.all())), "p99-ratio")
 	b.ReportMetric(float64(p99(during.reads))/float64(p99(before.reads)), "reads-p99-ratio")
 	b.ReportMetric(float64(p99(during.writes))/float64(p99(before.writes)), "writes-p99-ratio")
@@ -101,15 +99,14 @@ func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float6
 	return took
 }
 
-// manyProcesses gives each node the threads that it would have as a process of its own. One that
-// waits for the disk keeps its place among them for a while: with as many as there are processors,
-// four nodes that sync their logs all the time leave none for a third of the time to those that
-// could go on.
-func manyProcesses(b *testing.B) {
+// raiseMaxProcs gives each node as many threads as it would have in its own process. A thread
+// blocked on the disk keeps its P for a while. With one P per core, four nodes that fsync
+// constantly starve runnable goroutines a third of the time.
+func raiseMaxProcs(b *testing.B) {
 	b.Helper()
-	was := runtime.GOMAXPROCS(0)
-	runtime.GOMAXPROCS(4 * was)
-	b.Cleanup(func() { runtime.GOMAXPROCS(was) })
+	previous := runtime.GOMAXPROCS(0)
+	runtime.GOMAXPROCS(4 * previous)
+	b.Cleanup(func() { runtime.GOMAXPROCS(previous) })
 }
 
 func p99(all []time.Duration) time.Duration {
@@ -117,26 +114,26 @@ func p99(all []time.Duration) time.Duration {
 	return all[len(all)*99/100]
 }
 
-// load is clients that ask at fixed times.
+// load is a set of clients that send requests on a fixed schedule.
 type load struct {
-	at           []*node.Node
+	nodes        []*node.Node
 	done, failed atomic.Int64
 	quit         chan struct{}
-	all          sync.WaitGroup
+	wg           sync.WaitGroup
 	mu           sync.Mutex
-	seen         waits
+	samples      latencies
 }
 
-type waits struct{ reads, writes []time.Duration }
+type latencies struct{ reads, writes []time.Duration }
 
-func (w *waits) all() []time.Duration { return slices.Concat(w.reads, w.writes) }
+func (w *latencies) all() []time.Duration { return slices.Concat(w.reads, w.writes) }
 
-// take is what was seen since the last time.
-func (l *load) take() waits {
+// takeLatencies returns the latencies recorded since the previous call.
+func (l *load) takeLatencies() latencies {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := l.seen
-	l.seen = waits{}
+	out := l.samples
+	l.samples = latencies{}
 	return out
 }
 
@@ -146,26 +143,25 @@ func (l *load) stop() {
 	default:
 		close(l.quit)
 	}
-	l.all.Wait()
+	l.wg.Wait()
 }
 
-// startLoad begins to ask all nodes for so many operations a second, or as many as are
-// answered.
+// startLoad sends up to rate operations per second, spread over all nodes.
 func startLoad(b *testing.B, all []*node.Node, records, size int, rate float64) *load {
 	b.Helper()
 	const clients = 48
-	l := &load{at: all, quit: make(chan struct{})}
+	l := &load{nodes: all, quit: make(chan struct{})}
 	for i := range clients {
-		every := time.Duration(clients / rate * float64(time.Second))
-		l.all.Go(func() {
+		interval := time.Duration(clients / rate * float64(time.Second))
+		l.wg.Go(func() {
 			r := rand.New(rand.NewPCG(uint64(i), 1))
-			due := time.Now().Add(time.Duration(r.Int64N(int64(every) + 1)))
-			for at := i; !l.quitting(); at++ {
+			due := time.Now().Add(time.Duration(r.Int64N(int64(interval) + 1)))
+			for at := i; !l.isStopping(); at++ {
 				c, err := net.Dial("tcp", all[at%len(all)].ClientAddr().String())
 				if err != nil {
-					continue // it has stopped
+					continue // The node has stopped
 				}
-				due = l.ask(c, r, records, size, due, every)
+				due = l.sendRequests(c, r, records, size, due, interval)
 				_ = c.Close()
 			}
 		})
@@ -173,30 +169,31 @@ func startLoad(b *testing.B, all []*node.Node, records, size int, rate float64) 
 	return l
 }
 
-// ask asks over one connection, once in a while, until that has ended; as well-behaved
-// clients do it looks at that before it asks. It gives when the next question is due.
-func (l *load) ask(c net.Conn, r *rand.Rand, records, size int, due time.Time, every time.Duration) time.Time {
+// sendRequests sends a request every interval until the connection closes. Like a well-behaved
+// client, it checks for a closed connection before each request. It returns when the next request
+// is due.
+func (l *load) sendRequests(c net.Conn, r *rand.Rand, records, size int, due time.Time, interval time.Duration) time.Time {
 	in, value := bufio.NewReader(c), strings.Repeat("w", size-len("key000000000"))
-	for ; ; due = due.Add(every) {
+	for ; ; due = due.Add(interval) {
 		until := due
-		if soon := time.Now().Add(100 * time.Microsecond); until.Before(soon) { // a deadline that has passed says nothing
+		if soon := time.Now().Add(100 * time.Microsecond); until.Before(soon) { // An expired deadline would hide a closed connection
 			until = soon
 		}
-		if every <= time.Microsecond {
+		if interval <= time.Microsecond {
 			due = time.Now()
 		} else {
-			_ = c.SetReadDeadline(until) // it says so itself when the connection has ended
+			_ = c.SetReadDeadline(until) // Peek reports a closed connection
 			if _, err := in.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 				return due
 			}
 			_ = c.SetReadDeadline(time.Time{})
 		}
-		if l.quitting() {
+		if l.isStopping() {
 			return due
 		}
-		wrote := r.IntN(3) == 0
+		isWrite := r.IntN(3) == 0
 		q, end := fmt.Sprintf("get key%09d\r\n", r.IntN(records)), "END\r\n"
-		if wrote {
+		if isWrite {
 			q, end = fmt.Sprintf("set key%09d 0 0 %d\r\n%s\r\n", r.IntN(records), len(value), value), "STORED\r\n"
 		}
 		if _, err := io.WriteString(c, q); err != nil {
@@ -218,16 +215,16 @@ func (l *load) ask(c net.Conn, r *rand.Rand, records, size int, due time.Time, e
 		took := time.Since(due)
 		l.done.Add(1)
 		l.mu.Lock()
-		if wrote {
-			l.seen.writes = append(l.seen.writes, took)
+		if isWrite {
+			l.samples.writes = append(l.samples.writes, took)
 		} else {
-			l.seen.reads = append(l.seen.reads, took)
+			l.samples.reads = append(l.samples.reads, took)
 		}
 		l.mu.Unlock()
 	}
 }
 
-func (l *load) quitting() bool {
+func (l *load) isStopping() bool {
 	select {
 	case <-l.quit:
 		return true

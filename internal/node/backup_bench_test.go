@@ -15,42 +15,42 @@ import (
 	"unkai/internal/backup"
 )
 
-// BenchmarkBackup makes a backup of three nodes on disk, and brings it up to date after one of a
-// hundred keys has changed, anywhere. It reports how long the second takes by the first, and what it
-// takes of the processor, of the nodes and the command together. Run it with -benchtime 1x.
+// BenchmarkBackup backs up three disk nodes, changes 1% of the keys and updates the backup. It
+// reports the duration and CPU time of the update relative to the full backup. CPU time includes
+// the nodes and the command. Run it with -benchtime 1x.
 func BenchmarkBackup(b *testing.B) {
 	const records = 2_000_000
 	for b.Loop() {
-		p := prepare(b, records, 30)
+		p := preloadCluster(b, records, 30)
 		p.startAll(b)
-		p.awaitKnown(b)
+		p.awaitTreesBuilt(b)
 		dir := filepath.Join(b.TempDir(), "backup")
-		whole, busy := p.backup(b, dir)
-		var times, processor []float64
+		full, fullCPU := p.updateBackup(b, dir)
+		var times, cpu []float64
 		for range 3 {
-			change(b, p.nodes[0], records/100, records)
-			p.awaitEqual(b)
-			time.Sleep(2 * time.Second) // until nobody is taken for a client any more
-			t, c := p.backup(b, dir)
-			times, processor = append(times, t.Seconds()), append(processor, c.Seconds())
+			updateKeys(b, p.nodes[0], records/100, records)
+			p.awaitRootsEqual(b)
+			time.Sleep(2 * time.Second) // Until the throttle no longer sees client traffic
+			t, c := p.updateBackup(b, dir)
+			times, cpu = append(times, t.Seconds()), append(cpu, c.Seconds())
 		}
-		unchanged, _ := p.backup(b, dir)
+		unchanged, _ := p.updateBackup(b, dir)
 		slices.Sort(times)
-		slices.Sort(processor)
-		b.ReportMetric(whole.Seconds(), "whole-s")
+		slices.Sort(cpu)
+		b.ReportMetric(full.Seconds(), "whole-s")
 		b.ReportMetric(times[1], "changes-s")
-		b.ReportMetric(times[1]/whole.Seconds(), "changes/whole")
-		b.ReportMetric(unchanged.Seconds()/whole.Seconds(), "unchanged/whole")
-		b.ReportMetric(processor[1]/busy.Seconds(), "changes/whole-processor")
+		b.ReportMetric(times[1]/full.Seconds(), "changes/whole")
+		b.ReportMetric(unchanged.Seconds()/full.Seconds(), "unchanged/whole")
+		b.ReportMetric(cpu[1]/fullCPU.Seconds(), "changes/whole-processor")
 	}
 }
 
-// backup brings a directory up to date, as the command does.
-func (p *prepared) backup(b *testing.B, dir string) (took, processor time.Duration) {
+// updateBackup updates the backup in dir, as the backup command does.
+func (p *preloadedCluster) updateBackup(b *testing.B, dir string) (took, cpu time.Duration) {
 	b.Helper()
 	top := p.nodes[0].Topology()
 	from := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(top.Buckets), RetryTimeout: time.Minute}
-	for n := range p.each() {
+	for n := range p.runningNodes() {
 		from.Nodes = append(from.Nodes, n.HTTPAddr().String())
 	}
 	from.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
@@ -62,13 +62,13 @@ func (p *prepared) backup(b *testing.B, dir string) (took, processor time.Durati
 		if err != nil {
 			return nil, err
 		}
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			return nil, err
 		}
-		return answer.Body, nil
+		return resp.Body, nil
 	}
-	began, before := time.Now(), processorTime()
+	start, before := time.Now(), cpuTime()
 	to, err := backup.Open(dir, true)
 	if err != nil {
 		b.Fatal(err)
@@ -77,5 +77,5 @@ func (p *prepared) backup(b *testing.B, dir string) (took, processor time.Durati
 	if err := errors.Join(run.UpdateOnce(b.Context()), to.Close()); err != nil {
 		b.Fatal(err)
 	}
-	return time.Since(began), processorTime() - before
+	return time.Since(start), cpuTime() - before
 }

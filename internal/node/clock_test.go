@@ -28,7 +28,7 @@ const ttlKeys = 30
 func storeWithTTL(c *client, prefix string) {
 	c.t.Helper()
 	for i := range ttlKeys {
-		if got := c.line(fmt.Sprintf("set %s%d 0 1800 1\r\nv\r\n", prefix, i)); got != "STORED" {
+		if got := c.roundTrip(fmt.Sprintf("set %s%d 0 1800 1\r\nv\r\n", prefix, i)); got != "STORED" {
 			c.t.Fatal(got)
 		}
 	}
@@ -38,7 +38,7 @@ func storeWithTTL(c *client, prefix string) {
 func checkTTLs(c *client, prefix string) {
 	c.t.Helper()
 	for i := range ttlKeys {
-		checkTTL(c.t, c.line(fmt.Sprintf("mg %s%d t\r\n", prefix, i)))
+		checkTTL(c.t, c.roundTrip(fmt.Sprintf("mg %s%d t\r\n", prefix, i)))
 	}
 }
 
@@ -68,19 +68,19 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 	for _, size := range []int{2, 3} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			all := cluster(t, size-1, plain)
+			all := startCluster(t, size-1, withDefaults)
 			dir := t.TempDir()
 			var system skewedClock
-			var log logbook
+			var log logBuffer
 			startLast := func() *node.Node {
-				return built(t, func(c *node.Config) {
+				return startWith(t, func(c *node.Config) {
 					c.DataDir, c.Store, c.Now, c.Log = dir, node.StoreDisk, system.now, slog.New(slog.NewTextHandler(&log, nil))
 				}, all[0].PeerAddr())
 			}
 			last := startLast()
-			settled(t, size, append(all, last)...)
+			awaitSettled(t, size, append(all, last)...)
 			storeWithTTL(dial(t, all[0]), "old")
-			if got := dial(t, all[0]).line("flush_all 1800\r\n"); got != "OK" {
+			if got := dial(t, all[0]).roundTrip("flush_all 1800\r\n"); got != "OK" {
 				t.Fatal(got)
 			}
 			check := func(direction string) {
@@ -88,8 +88,8 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 				checkTTLs(dial(t, last), "old")
 				storeWithTTL(dial(t, last), "new")
 				checkTTLs(dial(t, all[0]), "new")
-				told(t, last, func(s *api.Status) bool { return strings.Contains(s.Problem, direction) })
-				told(t, all[0], func(s *api.Status) bool {
+				awaitStatus(t, last, func(s *api.Status) bool { return strings.Contains(s.Problem, direction) })
+				awaitStatus(t, all[0], func(s *api.Status) bool {
 					return strings.Contains(s.Problem, last.ID().String()) && strings.Contains(s.Problem, direction)
 				})
 				checkTTLs(dial(t, last), "old")
@@ -98,7 +98,7 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 			stop(t, last)
 			system.set(time.Hour)
 			last = startLast()
-			settled(t, size, append(all, last)...)
+			awaitSettled(t, size, append(all, last)...)
 			check("ahead of")
 			if log.count("system clock differs from the cluster time") == 0 {
 				t.Error("the skew is not logged")
@@ -110,7 +110,7 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 			}
 			system.set(0)
 			for _, n := range append(all, last) {
-				told(t, n, func(s *api.Status) bool { return s.Problem == "" })
+				awaitStatus(t, n, func(s *api.Status) bool { return s.Problem == "" })
 			}
 		})
 	}
@@ -119,12 +119,12 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 func TestSingleNodeIgnoresAClockJump(t *testing.T) {
 	t.Parallel()
 	var system skewedClock
-	n := built(t, func(c *node.Config) { c.Now = system.now })
+	n := startWith(t, func(c *node.Config) { c.Now = system.now })
 	c := dial(t, n)
 	storeWithTTL(c, "k")
 	system.set(time.Hour)
 	checkTTLs(c, "k")
-	told(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "restart the node") })
+	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "restart the node") })
 }
 
 // The gateway's system clock is correct here. It is the one that disagrees with the cluster.
@@ -133,11 +133,11 @@ func TestGatewayUsesTheClusterTime(t *testing.T) {
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		var system skewedClock
 		system.set(offset)
-		n := built(t, func(c *node.Config) { c.Now = system.now })
-		g := gatewayOf(t, n, "")
-		gateway, direct := visitor(t, g), dial(t, n)
+		n := startWith(t, func(c *node.Config) { c.Now = system.now })
+		g := startGateway(t, n, "")
+		gateway, direct := dialGateway(t, g), dial(t, n)
 		gateway("set k 0 1800 1\r\nv\r\n", "STORED\r\n")
-		checkTTL(t, direct.line("mg k t\r\n"))
+		checkTTL(t, direct.roundTrip("mg k t\r\n"))
 		checkTTL(t, gateway("mg k t\r\n", "\r\n"))
 		if text := fetchMetrics(t, g.HTTPAddr().String()); strings.Contains(text, "unkai_clock_offset_seconds 0") || !strings.Contains(text, "unkai_clock_verified 1") {
 			t.Errorf("the metrics lack the offset:\n%s", text)
@@ -153,19 +153,19 @@ func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
 	t.Parallel()
 	var system skewedClock
 	writable := func(c *node.Config) { c.R, c.W = 1, 1 }
-	n := built(t, func(c *node.Config) { writable(c); c.Now = system.now })
-	others := []*node.Node{built(t, writable, n.PeerAddr()), built(t, writable, n.PeerAddr())}
-	settled(t, 3, append(others, n)...)
+	n := startWith(t, func(c *node.Config) { writable(c); c.Now = system.now })
+	others := []*node.Node{startWith(t, writable, n.PeerAddr()), startWith(t, writable, n.PeerAddr())}
+	awaitSettled(t, 3, append(others, n)...)
 	for _, other := range others {
 		stop(t, other)
 	}
 	c := dial(t, n)
 	storeWithTTL(c, "k")
 	system.set(time.Hour)
-	told(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "ahead of") })
+	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "ahead of") })
 	checkTTLs(c, "k")
-	if got := c.line("set short 0 1 1\r\nv\r\n"); got != "STORED" {
+	if got := c.roundTrip("set short 0 1 1\r\nv\r\n"); got != "STORED" {
 		t.Fatal(got)
 	}
-	told(t, n, func(*api.Status) bool { return c.get("short") == "" })
+	awaitStatus(t, n, func(*api.Status) bool { return c.get("short") == "" })
 }

@@ -17,28 +17,28 @@ import (
 	"unkai/internal/node"
 )
 
-// member starts a node of a cluster on ports that are free.
-func member(t *testing.T, kind, dir string, join ...string) *node.Node {
+// startMember starts a cluster node on free ports.
+func startMember(t *testing.T, kind, dir string, join ...string) *node.Node {
 	t.Helper()
-	return founder(t, topology.MaxFeatureLevel, kind, dir, join...)
+	return startMemberAtLevel(t, topology.MaxFeatureLevel, kind, dir, join...)
 }
 
-// founder is a member that begins clusters of a level.
-func founder(t *testing.T, level int, kind, dir string, join ...string) *node.Node {
+// startMemberAtLevel is like startMember, but bootstraps a cluster at the given feature level.
+func startMemberAtLevel(t *testing.T, level int, kind, dir string, join ...string) *node.Node {
 	t.Helper()
-	return memberAt(t, "127.0.0.1:0", level, kind, dir, join...)
+	return startMemberAt(t, "127.0.0.1:0", level, kind, dir, join...)
 }
 
-// memberAt is one that others find at an address.
-func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...string) *node.Node {
+// startMemberAt is like startMemberAtLevel, but uses addr as the peer address.
+func startMemberAt(t *testing.T, addr string, level int, kind, dir string, join ...string) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
 	cfg.FeatureLevel = level
 	cfg.DataDir, cfg.Store, cfg.Join = dir, kind, join
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", addr, "127.0.0.1:0"
-	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, unhurried
+	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, testRequestTimeout
 	cfg.Log = slog.New(slog.DiscardHandler)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	n, err := startNode(ctx, t, cfg)
 	if err != nil {
@@ -48,7 +48,7 @@ func memberAt(t *testing.T, addr string, level int, kind, dir string, join ...st
 	return n
 }
 
-func nodes(t testing.TB, n *node.Node) api.NodeList {
+func fetchNodes(t testing.TB, n *node.Node) api.NodeList {
 	t.Helper()
 	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/nodes")
 	if err != nil {
@@ -66,28 +66,28 @@ func nodes(t testing.TB, n *node.Node) api.NodeList {
 	return out
 }
 
-// settled waits until so many nodes are attached and nothing moves any more.
-func settled(t *testing.T, want int, all ...*node.Node) api.NodeList {
+// awaitSettled waits until want nodes are attached and no bucket is migrating.
+func awaitSettled(t *testing.T, want int, all ...*node.Node) api.NodeList {
 	t.Helper()
-	until := time.Now().Add(patience)
+	until := time.Now().Add(testTimeout)
 	for {
 		ready := true
-		var seen api.NodeList
+		var list api.NodeList
 		for _, n := range all {
-			seen = nodes(t, n)
+			list = fetchNodes(t, n)
 			attached := 0
-			for _, m := range seen.Nodes {
+			for _, m := range list.Nodes {
 				if m.State == "attached" && m.Replicas > 0 {
 					attached++
 				}
 			}
-			ready = ready && attached == want && seen.Migrating == 0 && seen.Job == nil && seen.ToleratedFailures >= (min(want, 3)-1)/2 && seen.Epoch == nodes(t, all[0]).Epoch
+			ready = ready && attached == want && list.Migrating == 0 && list.Job == nil && list.ToleratedFailures >= (min(want, 3)-1)/2 && list.Epoch == fetchNodes(t, all[0]).Epoch
 		}
 		if ready {
-			return seen
+			return list
 		}
 		if time.Now().After(until) {
-			t.Fatalf("%d nodes are not attached: %+v", want, seen)
+			t.Fatalf("want %d attached nodes, got %+v", want, list)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -102,18 +102,19 @@ type client struct {
 
 func dial(t *testing.T, n *node.Node) *client {
 	t.Helper()
-	c := visited(t, n)
+	c := connectClient(t, n)
 	t.Cleanup(func() { _ = c.Close() })
 	return &client{t, c, bufio.NewReader(c)}
 }
 
-func (c *client) line(send string) string {
+// roundTrip sends request, which may be empty, and returns the next line of the reply.
+func (c *client) roundTrip(request string) string {
 	c.t.Helper()
-	defer checkLatency(c.t, send)()
-	if err := c.c.SetDeadline(time.Now().Add(patience)); err != nil {
+	defer checkLatency(c.t, request)()
+	if err := c.c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		c.t.Fatal(err)
 	}
-	if _, err := io.WriteString(c.c, send); err != nil {
+	if _, err := io.WriteString(c.c, request); err != nil {
 		c.t.Fatal(err)
 	}
 	line, err := c.r.ReadString('\n')
@@ -125,35 +126,35 @@ func (c *client) line(send string) string {
 
 func (c *client) set(key, value string) {
 	c.t.Helper()
-	if got := c.line(fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value)); got != "STORED" {
+	if got := c.roundTrip(fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value)); got != "STORED" {
 		c.t.Fatalf("set %s: %s", key, got)
 	}
 }
 
 func (c *client) get(key string) string {
 	c.t.Helper()
-	head := c.line("get " + key + "\r\n")
+	head := c.roundTrip("get " + key + "\r\n")
 	if head == "END" {
 		return ""
 	}
 	if !strings.HasPrefix(head, "VALUE ") {
 		c.t.Fatalf("get %s: %s", key, head)
 	}
-	value := c.line("")
-	if end := c.line(""); end != "END" {
+	value := c.roundTrip("")
+	if end := c.roundTrip(""); end != "END" {
 		c.t.Fatalf("get %s: %s", key, end)
 	}
 	return value
 }
 
-func (c *client) fill(from, to int) {
+func (c *client) fillKeys(from, to int) {
 	c.t.Helper()
 	for i := from; i < to; i++ {
 		c.set(fmt.Sprint("key", i), fmt.Sprint("value", i))
 	}
 }
 
-func (c *client) check(to int) {
+func (c *client) checkKeys(to int) {
 	c.t.Helper()
 	for i := range to {
 		if got, want := c.get(fmt.Sprint("key", i)), fmt.Sprint("value", i); got != want {
@@ -162,42 +163,41 @@ func (c *client) check(to int) {
 	}
 }
 
-// Nodes join one that holds data already; nothing is lost by it, and any node
-// answers for any key.
+// Nodes join a node that already holds data. No data is lost, and every node serves every key.
 func TestNodesJoin(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{node.StoreMemory, node.StoreDisk} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			all := []*node.Node{member(t, kind, t.TempDir())}
-			dial(t, all[0]).fill(0, 100)
+			all := []*node.Node{startMember(t, kind, t.TempDir())}
+			dial(t, all[0]).fillKeys(0, 100)
 			for i := 1; i < 4; i++ {
-				all = append(all, member(t, kind, t.TempDir(), all[0].PeerAddr()))
-				dial(t, all[i]).fill(100*i, 100*i+100) // while it joins
-				seen := settled(t, i+1, all...)
-				if want := []int{0, 0, 1, 1}[i]; seen.ToleratedFailures != want {
-					t.Errorf("%d nodes survive %d failures, want %d", i+1, seen.ToleratedFailures, want)
+				all = append(all, startMember(t, kind, t.TempDir(), all[0].PeerAddr()))
+				dial(t, all[i]).fillKeys(100*i, 100*i+100) // While the node joins
+				list := awaitSettled(t, i+1, all...)
+				if want := []int{0, 0, 1, 1}[i]; list.ToleratedFailures != want {
+					t.Errorf("%d nodes tolerate %d failures, want %d", i+1, list.ToleratedFailures, want)
 				}
 				for _, n := range all {
-					dial(t, n).check(100*i + 100)
+					dial(t, n).checkKeys(100*i + 100)
 				}
 			}
 			a, b := dial(t, all[0]), dial(t, all[3])
 			a.set("n", "0")
 			for range 50 {
-				a.line("incr n 1\r\n")
-				b.line("incr n 1\r\n")
+				a.roundTrip("incr n 1\r\n")
+				b.roundTrip("incr n 1\r\n")
 			}
 			if got := b.get("n"); got != "100" {
-				t.Errorf("100 times incr by two nodes: %s", got)
+				t.Errorf("got %s after 100 increments on two nodes", got)
 			}
-			if got := b.line("delete key7\r\n"); got != "DELETED" {
+			if got := b.roundTrip("delete key7\r\n"); got != "DELETED" {
 				t.Error(got)
 			}
 			if got := a.get("key7"); got != "" {
 				t.Errorf("deleted by another node: %q", got)
 			}
-			if got := a.line("flush_all\r\n"); got != "OK" {
+			if got := a.roundTrip("flush_all\r\n"); got != "OK" {
 				t.Error(got)
 			}
 			if got := b.get("key9"); got != "" {
@@ -207,46 +207,45 @@ func TestNodesJoin(t *testing.T) {
 	}
 }
 
-// members are three nodes of one cluster, and their directories.
-func members(t *testing.T, kind string) (dirs []string, all []*node.Node) {
+// startThreeMembers starts a three-node cluster and returns its data directories and nodes.
+func startThreeMembers(t *testing.T, kind string) (dirs []string, all []*node.Node) {
 	t.Helper()
 	dirs = []string{t.TempDir(), t.TempDir(), t.TempDir()}
-	all = []*node.Node{member(t, kind, dirs[0])}
+	all = []*node.Node{startMember(t, kind, dirs[0])}
 	for _, dir := range dirs[1:] {
-		all = append(all, member(t, kind, dir, all[0].PeerAddr()))
+		all = append(all, startMember(t, kind, dir, all[0].PeerAddr()))
 	}
-	settled(t, 3, all...)
+	awaitSettled(t, 3, all...)
 	return dirs, all
 }
 
-// All nodes stop, and start again at other addresses: one of the new ones is
-// enough for them to find each other.
+// All nodes restart at new addresses. One new address is enough for them to find each other.
 func TestAllAddressesChange(t *testing.T) {
 	t.Parallel()
-	dirs, all := members(t, node.StoreDisk)
-	dial(t, all[0]).fill(0, 100)
+	dirs, all := startThreeMembers(t, node.StoreDisk)
+	dial(t, all[0]).fillKeys(0, 100)
 	for _, n := range all {
 		stop(t, n)
 	}
-	first := member(t, node.StoreDisk, dirs[2])
-	again := []*node.Node{first, member(t, node.StoreDisk, dirs[0], first.PeerAddr()), member(t, node.StoreDisk, dirs[1], first.PeerAddr())}
-	settled(t, 3, again...)
+	first := startMember(t, node.StoreDisk, dirs[2])
+	again := []*node.Node{first, startMember(t, node.StoreDisk, dirs[0], first.PeerAddr()), startMember(t, node.StoreDisk, dirs[1], first.PeerAddr())}
+	awaitSettled(t, 3, again...)
 	for _, n := range again {
 		c := dial(t, n)
-		c.check(100)
+		c.checkKeys(100)
 		c.set("after", "it")
 	}
 }
 
-// One that knows nobody's address any more is found by those that are told its own, also when
-// they have long found each other.
-func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		dirs, all := members(t, node.StoreDisk)
+// A node that knows no current address is found by the nodes that have its address in --join, even
+// if they found each other much earlier.
+func TestAllAddressesChangeAndOneNodeStartsLate(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		dirs, all := startThreeMembers(t, node.StoreDisk)
 		for _, n := range all {
 			stop(t, n)
 		}
-		late, err := listenTCP(t, lasting())
+		late, err := listenTCP(t, stableAddr())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -254,59 +253,58 @@ func TestAllAddressesChangeAndOneComesLate(t *testing.T) {
 		if err := late.Close(); err != nil {
 			t.Fatal(err)
 		}
-		first := member(t, node.StoreDisk, dirs[0], addr)
-		second := member(t, node.StoreDisk, dirs[1], first.PeerAddr(), addr)
+		first := startMember(t, node.StoreDisk, dirs[0], addr)
+		second := startMember(t, node.StoreDisk, dirs[1], first.PeerAddr(), addr)
 		dial(t, second).set("before", "it")
-		settled(t, 3, first, second, memberAt(t, addr, topology.MaxFeatureLevel, node.StoreDisk, dirs[2]))
+		awaitSettled(t, 3, first, second, startMemberAt(t, addr, topology.MaxFeatureLevel, node.StoreDisk, dirs[2]))
 	})
 }
 
-// A node whose memory was lost comes back as a new incarnation, gets its share
-// again, and then counts for its keys: another one may fail.
-func TestAMemoryNodeComesBackEmpty(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		dirs, all := members(t, node.StoreMemory)
-		dial(t, all[0]).fill(0, 200)
+// A restarted memory node rejoins as a new incarnation and receives its buckets again. The cluster
+// then tolerates the failure of another node.
+func TestMemoryNodeRejoinsEmpty(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		dirs, all := startThreeMembers(t, node.StoreMemory)
+		dial(t, all[0]).fillKeys(0, 200)
 		stop(t, all[1])
-		dial(t, all[2]).fill(200, 300)
-		back := member(t, node.StoreMemory, dirs[1], all[0].PeerAddr())
-		seen := settled(t, 3, all[0], back, all[2])
-		reborn := 0
-		for _, m := range seen.Nodes {
+		dial(t, all[2]).fillKeys(200, 300)
+		back := startMember(t, node.StoreMemory, dirs[1], all[0].PeerAddr())
+		list := awaitSettled(t, 3, all[0], back, all[2])
+		rejoined := 0
+		for _, m := range list.Nodes {
 			if m.Incarnation == 2 {
-				reborn++
+				rejoined++
 			}
 		}
-		if reborn != 1 {
-			t.Errorf("%+v", seen.Nodes)
+		if rejoined != 1 {
+			t.Errorf("%+v", list.Nodes)
 		}
 		stop(t, all[2])
-		dial(t, back).check(300)
-		dial(t, all[0]).check(300)
+		dial(t, back).checkKeys(300)
+		dial(t, all[0]).checkKeys(300)
 	})
 }
 
-// A node alone that lost its memory keeps its seat, and makes no cas unique again
-// that it made before.
-func TestUniquesGoOnAfterARestart(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+// A single memory node keeps its seat across restarts and never reuses a CAS value.
+func TestCASValuesStayUniqueAcrossRestarts(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		unique := func() string {
-			n := member(t, node.StoreMemory, dir)
-			line := dial(t, n).line("ms k 1 c\r\nv\r\n")
-			if top := nodes(t, n); top.Nodes[0].Incarnation != 1 {
+			n := startMember(t, node.StoreMemory, dir)
+			line := dial(t, n).roundTrip("ms k 1 c\r\nv\r\n")
+			if top := fetchNodes(t, n); top.Nodes[0].Incarnation != 1 {
 				t.Errorf("incarnation %d", top.Nodes[0].Incarnation)
 			}
 			stop(t, n)
 			return line
 		}
-		seen := map[string]bool{}
+		issued := map[string]bool{}
 		for range 3 {
 			u := unique()
-			if seen[u] {
-				t.Errorf("%s was given twice", u)
+			if issued[u] {
+				t.Errorf("%s was issued twice", u)
 			}
-			seen[u] = true
+			issued[u] = true
 		}
 	})
 }

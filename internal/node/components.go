@@ -22,12 +22,12 @@ import (
 	"unkai/internal/store"
 )
 
-// components are the parts of a node that need an open store. openParts creates them.
+// components are the parts of a node that need an open store. openComponents creates them.
 type components struct {
 	Engine      store.Engine
 	Replica     *replica.Local
 	Coordinator *coordinator.Coordinator
-	Eventual    *eventual.Coordinator // of always writable keys
+	Eventual    *eventual.Coordinator // For always-writable keys
 	KeyCounter  *nsstats.Counter
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
@@ -38,7 +38,7 @@ type components struct {
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
 	Router      *router.Router
-	Clients     *memcache.Server // nil: there is none
+	Clients     *memcache.Server // Nil if the node has no memcached listener
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History
@@ -46,7 +46,7 @@ type components struct {
 
 // statusSources returns what the status reporter reads, or nil until the components are open.
 func (n *Node) statusSources() *status.Sources {
-	p := n.parts.Load()
+	p := n.components.Load()
 	if p == nil {
 		return nil
 	}
@@ -55,9 +55,9 @@ func (n *Node) statusSources() *status.Sources {
 
 // fillStatus copies the counters of the components into a status.
 func (n *Node) fillStatus(out *api.Status) {
-	p, m := n.parts.Load(), n.members.ManagerStats()
+	p, m := n.components.Load(), n.members.ManagerStats()
 	leaderSince := p.Controller.LeaderSince()
-	e, c, ev, copying := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()
+	e, c, ev, throttleState := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()
 	reads, writes := p.Throttle.RecentLatency()
 	out.Store = &api.StoreStatus{
 		Kind: n.cfg.Store, Sync: n.cfg.syncPolicy(),
@@ -75,7 +75,7 @@ func (n *Node) fillStatus(out *api.Status) {
 		Rounds: m.Rounds, TopologyChanges: m.TopologyChanges, TopologyChangedAt: m.ChangedAt,
 	}
 	out.Repair = p.repairStatus(n.cfg.Now())
-	out.Throttle = api.ThrottleStatus{Throughput: copying.Throughput, Limit: copying.RateLimit, LatencyRatio: copying.LatencyRatio, SlowReceiver: copying.SlowReceiver}
+	out.Throttle = api.ThrottleStatus{Throughput: throttleState.Throughput, Limit: throttleState.RateLimit, LatencyRatio: throttleState.LatencyRatio, SlowReceiver: throttleState.SlowReceiver}
 	o := out.Operations
 	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
 	if hints := p.Eventual.Hints(); hints != nil {

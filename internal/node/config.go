@@ -21,7 +21,7 @@ import (
 	"unkai/internal/store"
 )
 
-// Config is all that a node can be told. DefaultConfig has the defaults.
+// Config configures a node. DefaultConfig returns the defaults.
 type Config struct {
 	Identity
 	Addresses
@@ -31,92 +31,89 @@ type Config struct {
 	Environment
 }
 
-// Identity is what a node is.
+// Identity holds the settings that describe the node itself.
 type Identity struct {
-	// DataDir is the directory that holds who the node is and what it keeps.
+	// DataDir is the directory that holds the node's ID and data.
 	DataDir string
-	// Weight is this node's share of the buckets against that of others, Zone what
-	// it may lose together with others; "": nothing is known of that.
+	// Weight is the node's share of the buckets relative to other nodes. Zone is its failure
+	// domain, or "" if unknown.
 	Weight int
 	Zone   string
-	// Attach is "auto", or "manual": then the node gets its share when an operator
-	// says so.
+	// Attach is AttachAuto or AttachManual. A manual node gets no buckets until an operator
+	// attaches it.
 	Attach string
-	// Restored has the node go on with a data directory that is an older copy, for
-	// when all nodes were put back from copies.
+	// Restored lets the node use an older copy of its data directory. It is for a cluster whose
+	// nodes were all restored from copies.
 	Restored bool
-	// Version is what the node calls itself.
+	// Version is the release that the node reports.
 	Version string
 }
 
-// Addresses are where a node listens, and whom it looks for.
+// Addresses holds the addresses that a node listens on and joins through.
 type Addresses struct {
-	// Listen is the address for memcached clients, Peer for other nodes, HTTP for
-	// administration; an empty HTTP closes that one, and with a Network an empty
-	// Listen that for clients, which then have Node.Do.
+	// Listen is the address for memcached clients, Peer for other nodes, and HTTP for the admin
+	// API. An empty HTTP disables that port. Listen may be empty only if Network is set; clients
+	// then call Node.Do.
 	Listen, Peer, HTTP string
 	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
 	HTTPHosts []string
-	// Join names nodes of the cluster to join, by their addresses for other nodes.
-	// A new node with none begins a cluster of its own.
+	// Join lists the peer addresses of nodes in the cluster to join. A new node with an empty list
+	// bootstraps its own cluster.
 	Join []string
-	// Expect is how many of those in Join, this one among them, begin a cluster where there is
-	// none; 0: they only join.
+	// Expect is how many of the Join nodes, including this one, bootstrap a cluster together if
+	// none exists. If it is 0, the node only joins.
 	Expect int
-	// PeerKeyFile names a file with a secret that all nodes of the cluster share: then
-	// they talk by TLS, and to nobody else. "": in the clear, to anybody.
+	// PeerKeyFile is the path of a secret that all nodes share. If it is set, nodes use TLS and
+	// reject peers without the secret.
 	PeerKeyFile string
-	// TLS is how these ports are protected by certificates.
+	// TLS configures the certificates for these ports.
 	TLS certs.Settings
 }
 
-// ClusterConfig is how a cluster is that begins with a node, and how long nodes wait for each other.
+// ClusterConfig holds the settings of a cluster that this node bootstraps, and the cluster
+// timeouts.
 type ClusterConfig struct {
-	// N:R:W as configured, and the number of buckets.
+	// N is the replication factor, R the read quorum and W the write quorum.
 	N, R, W int
 	Buckets int
-	// AutoReplace is after how long a dead node's share is brought to others by itself; 0:
-	// never.
+	// AutoReplace is how long a node must be dead before its buckets are re-replicated
+	// automatically. 0 disables automatic replacement.
 	AutoReplace time.Duration
-	// MinAutoReplace is the shortest time of silence after which that is done, whatever is asked for.
+	// MinAutoReplace is the lower bound on a nonzero AutoReplace, however it is set.
 	MinAutoReplace time.Duration
-	// FeatureLevel of a cluster that begins: which formats it may use. Tests begin one as the earlier
-	// release does.
+	// FeatureLevel selects the formats that a new cluster may use. Tests lower it to bootstrap a
+	// cluster as an earlier release does.
 	FeatureLevel int
-	// DrainTimeout is how long a drained node goes on answering its clients before it is
-	// removed, if they do not leave.
+	// DrainTimeout is how long a drained node serves its remaining clients before it is removed.
 	DrainTimeout time.Duration
 }
 
-// Storage is where a node keeps its data.
+// Storage configures the node's store.
 type Storage struct {
-	// Store is "disk" or "memory"; Sync "always", "interval" or "off".
+	// Store is "disk" or "memory". Sync is "always", "interval" or "off".
 	Store, Sync string
-	// CacheBytes of the disk store and Memory of the memory store, in bytes.
+	// CacheBytes sizes the disk store's cache. MemoryBytes limits the memory store.
 	CacheBytes, MemoryBytes int64
-	// Engine, if not nil, takes the place of the store that Store names. The
-	// node closes it.
+	// Engine, if not nil, replaces the store that Store selects. The node closes it.
 	Engine store.Engine
-	// OpenHints, if not nil, opens what takes the place of the store of what this node keeps for
-	// others. The node closes it.
+	// OpenHints, if not nil, opens a replacement for the hint store. The node closes it.
 	OpenHints func() (store.Engine, error)
 }
 
-// Limits bound what clients may ask for.
+// Limits bounds the resources that clients may use.
 type Limits struct {
 	lifecycle.ClientLimits
-	// MaxGateways bounds the connections of gateways, of which each has one or two.
+	// MaxGateways limits gateway connections. Each gateway uses one or two.
 	MaxGateways int
 }
 
-// Environment is what a node has of the world.
+// Environment holds the node's external dependencies.
 type Environment struct {
 	Log *slog.Logger
-	// Now is the clock, in milliseconds since 1970. The simulation skews it.
+	// Now returns the system time in Unix milliseconds. The simulation skews it.
 	Now func() int64
-	// Network, if not nil, makes what takes the place of the port for other nodes,
-	// on which then nobody listens. Rand, if not nil, takes that of the random numbers that
-	// ids are made of and that decide who waits how long.
+	// Network, if not nil, creates a replacement for the peer port. Rand, if not nil, replaces the
+	// random source for IDs and jitter.
 	Network func(self unkai.NodeID) peer.Network
 	Rand    func() uint64
 	// Bind and Dial, if not nil, replace TCP for all ports and for connections to other nodes.
@@ -131,27 +128,26 @@ const (
 	StoreMemory = "memory"
 )
 
-// How nodes are attached.
+// The values of Identity.Attach.
 const (
 	AttachAuto   = "auto"
 	AttachManual = "manual"
 )
 
-// farewell is long enough for an operator, or for what tells clients where the nodes
-// are, to point them elsewhere; and short enough for the next job, which those who stay
-// hold up.
-const farewell = time.Minute
+// defaultDrainTimeout gives an operator or service discovery time to redirect clients. It is kept
+// short because clients that stay connected delay the next job.
+const defaultDrainTimeout = time.Minute
 
-// restart is longer than a machine or a process that comes back by itself is usually away
-// for: a node that was restarted, or moved to another host while it ran, is not dead.
-const restart = 30 * time.Second
+// defaultMinAutoReplace exceeds the usual downtime of a restart or a live VM migration, so that
+// neither causes a node to be replaced.
+const defaultMinAutoReplace = 30 * time.Second
 
-// DefaultConfig is what a node does when it is told nothing.
+// DefaultConfig returns the default configuration.
 func DefaultConfig() Config {
 	return Config{
 		Identity:      Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
 		Addresses:     Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
-		ClusterConfig: ClusterConfig{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, FeatureLevel: topology.MaxFeatureLevel, MinAutoReplace: restart, DrainTimeout: farewell},
+		ClusterConfig: ClusterConfig{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, FeatureLevel: topology.MaxFeatureLevel, MinAutoReplace: defaultMinAutoReplace, DrainTimeout: defaultDrainTimeout},
 		Storage:       Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
 		Limits:        Limits{ClientLimits: lifecycle.DefaultClientLimits(), MaxGateways: 4096},
 		Environment: Environment{
@@ -161,56 +157,56 @@ func DefaultConfig() Config {
 	}
 }
 
-// The least that works.
+// Lower bounds on settings.
 const (
 	minCache  = 8 << 20
 	minMemory = 8 << 20
 )
 
-// The most that is sensible.
+// Upper bounds on settings.
 const (
 	maxWeight = topology.MaxWeight
 
 	maxAutoReplace = jobs.MaxAutoReplace
 )
 
-// Validate says everything that is wrong with c.
+// Validate returns an error that lists every invalid setting.
 func (c *Config) Validate() error {
 	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 	for _, addr := range c.Join {
 		_, _, err := net.SplitHostPort(addr)
-		bad(err != nil, "join: invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
+		rejectIf(err != nil, "join: invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
 	}
-	bad(c.Expect < 0, "expect: %d is negative", c.Expect)
-	bad(c.Expect > 0 && len(c.Join) == 0, "expect: requires --join with the same list of initial nodes on each node")
-	bad(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect: %d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
-	bad(c.Weight < 1 || c.Weight > maxWeight, "weight: %d is not from 1 to %d", c.Weight, maxWeight)
+	rejectIf(c.Expect < 0, "expect: %d is negative", c.Expect)
+	rejectIf(c.Expect > 0 && len(c.Join) == 0, "expect: requires --join with the same list of initial nodes on each node")
+	rejectIf(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect: %d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
+	rejectIf(c.Weight < 1 || c.Weight > maxWeight, "weight: %d is not from 1 to %d", c.Weight, maxWeight)
 	if err := topology.CheckZone(c.Zone); err != nil {
 		errs = append(errs, fmt.Errorf("zone: %w", err))
 	}
-	bad(c.Attach != AttachAuto && c.Attach != AttachManual, "attach: %q is neither %q nor %q", c.Attach, AttachAuto, AttachManual)
-	bad(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
-	bad(c.DataDir == "", "data: must not be empty")
-	bad(c.Store != StoreDisk && c.Store != StoreMemory, "store: %q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
-	bad(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q must be always, interval or off", c.Sync)
-	bad(!ring.IsValidBucketCount(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
-	bad(c.CacheBytes < minCache, "cache: %d bytes is below the minimum of %d", c.CacheBytes, minCache)
-	bad(c.MemoryBytes < minMemory, "memory: %d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
+	rejectIf(c.Attach != AttachAuto && c.Attach != AttachManual, "attach: %q is neither %q nor %q", c.Attach, AttachAuto, AttachManual)
+	rejectIf(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
+	rejectIf(c.DataDir == "", "data: must not be empty")
+	rejectIf(c.Store != StoreDisk && c.Store != StoreMemory, "store: %q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
+	rejectIf(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q must be always, interval or off", c.Sync)
+	rejectIf(!ring.IsValidBucketCount(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
+	rejectIf(c.CacheBytes < minCache, "cache: %d bytes is below the minimum of %d", c.CacheBytes, minCache)
+	rejectIf(c.MemoryBytes < minMemory, "memory: %d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
 	errs = append(errs, c.ClientLimits.Validate())
-	like := DefaultConfig()
-	for _, a := range []struct{ name, addr, like string }{{"listen", c.Listen, like.Listen}, {"peer", c.Peer, like.Peer}, {"http", c.HTTP, like.HTTP}} {
+	defaults := DefaultConfig()
+	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
 		if a.addr == "" && (a.name == "http" || a.name == "listen" && c.Network != nil) {
 			continue
 		}
 		_, _, err := net.SplitHostPort(a.addr)
-		bad(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.like)
+		rejectIf(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.example)
 	}
-	bad(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional: requires --tls-cert or --peer-key")
+	rejectIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional: requires --tls-cert or --peer-key")
 	errs = append(errs, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers), topology.CheckQuorum(c.N, c.R, c.W))
 	return errors.Join(errs...)
 }
@@ -223,8 +219,8 @@ func (c *Config) syncPolicy() string {
 	return ""
 }
 
-// settings are what stats settings shows.
-func (c *Config) settings() (out stats.Lines) {
+// settingsLines returns the output of "stats settings".
+func (c *Config) settingsLines() (out stats.Lines) {
 	out.AddLimits(&c.ClientLimits, c.Listen)
 	out.Add("data", c.DataDir)
 	out.Add("store", c.Store)

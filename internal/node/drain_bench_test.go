@@ -12,51 +12,50 @@ import (
 	"unkai/internal/node"
 )
 
-// BenchmarkDrain takes one of four nodes out that hold records of some size, all on disk,
-// and reports how fast what it holds moves to the other three, from the job's begin until
-// it is removed, as BenchmarkAttach does. Run it with -benchtime 1x.
+// BenchmarkDrain detaches one of four disk nodes. It reports the throughput from the start of the
+// job until the node is removed, as BenchmarkAttach does. Run it with -benchtime 1x.
 func BenchmarkDrain(b *testing.B) {
-	for _, of := range []struct{ records, size int }{{1_000_000, 100}, {50_000, 4000}} {
-		b.Run(fmt.Sprintf("%dB", of.size), func(b *testing.B) {
+	for _, dataset := range []struct{ records, size int }{{1_000_000, 100}, {50_000, 4000}} {
+		b.Run(fmt.Sprintf("%dB", dataset.size), func(b *testing.B) {
 			for b.Loop() {
-				drainOne(b, of.records, of.size)
+				drainOne(b, dataset.records, dataset.size)
 			}
 		})
 	}
 }
 
-func four(b *testing.B, set func(*node.Config)) (all []*node.Node) {
+func startFourNodes(b *testing.B, set func(*node.Config)) (all []*node.Node) {
 	for range 4 {
-		all = append(all, benchNode(b, all, set))
+		all = append(all, startBenchNode(b, all, set))
 		awaitIdle(b, all[0], len(all))
 	}
 	return all
 }
 
 func drainOne(b *testing.B, records, size int) {
-	all := four(b, func(*node.Config) {})
+	all := startFourNodes(b, func(*node.Config) {})
 	fillFast(b, all[0], records, size)
-	time.Sleep(11 * time.Second) // for so long after clients were there, buckets go by turns
-	began := time.Now()
-	drain(b, all[0], all[3])
-	for nodes(b, all[0]).Job != nil {
+	time.Sleep(11 * time.Second) // Buckets migrate in waves for this long after client traffic
+	start := time.Now()
+	startDetach(b, all[0], all[3])
+	for fetchNodes(b, all[0]).Job != nil {
 		time.Sleep(5 * time.Millisecond)
 	}
-	took := time.Since(began)
+	took := time.Since(start)
 	<-all[3].Done()
-	b.ReportMetric(float64(bareCopy(b, records*size*3/4))/float64(took), "of-bare")
+	b.ReportMetric(float64(measureBareCopy(b, records*size*3/4))/float64(took), "of-bare")
 	b.ReportMetric(took.Seconds(), "s")
 }
 
-// drain has a node take another out.
-func drain(b *testing.B, asked, leaver *node.Node) {
+// startDetach asks node via to detach leaver.
+func startDetach(b *testing.B, via, leaver *node.Node) {
 	b.Helper()
 	text, err := json.Marshal(api.JobRequest{Kind: "detach", Nodes: []string{leaver.PeerAddr()}})
 	if err != nil {
 		b.Fatal(err)
 	}
 	for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		resp, err := http.Post("http://"+asked.HTTPAddr().String()+"/v1/jobs", "application/json", bytes.NewReader(text))
+		resp, err := http.Post("http://"+via.HTTPAddr().String()+"/v1/jobs", "application/json", bytes.NewReader(text))
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -64,16 +63,16 @@ func drain(b *testing.B, asked, leaver *node.Node) {
 		if resp.StatusCode == http.StatusOK {
 			return
 		}
-		if resp.StatusCode != http.StatusConflict || time.Now().After(until) { // else: forgetting
+		if resp.StatusCode != http.StatusConflict || time.Now().After(until) { // A conflict means that nodes are still dropping buckets
 			b.Fatal(resp.Status)
 		}
 	}
 }
 
-// BenchmarkDrainLoaded takes one of four nodes out that hold 80 MB on disk, while clients
-// ask all four as in BenchmarkAttachLoaded; those of the node that leaves stay there until
-// it closes their connections. It reports the same, until all has moved, and the
-// operations that failed until the node has gone. Run it with -benchtime 1x.
+// BenchmarkDrainLoaded detaches one of four disk nodes that hold 80 MB, under the load of
+// BenchmarkAttachLoaded. Clients stay on the leaving node until it closes their connections. It
+// reports the same latencies during the migration, and the operations that failed until the node
+// stopped. Run it with -benchtime 1x.
 func BenchmarkDrainLoaded(b *testing.B) {
 	for b.Loop() {
 		drainLoaded(b, 20_000, 4000)
@@ -81,8 +80,8 @@ func BenchmarkDrainLoaded(b *testing.B) {
 }
 
 func drainLoaded(b *testing.B, records, size int) {
-	manyProcesses(b)
-	all := four(b, func(c *node.Config) { c.DrainTimeout = 5 * time.Second })
+	raiseMaxProcs(b)
+	all := startFourNodes(b, func(c *node.Config) { c.DrainTimeout = 5 * time.Second })
 	fillFast(b, all[0], records, size)
 	l := startLoad(b, all, records, size, 1<<30)
 	time.Sleep(2 * time.Second)
@@ -91,30 +90,30 @@ func drainLoaded(b *testing.B, records, size int) {
 	l = startLoad(b, all, records, size, 0.3*capacity)
 	defer l.stop()
 	time.Sleep(2 * time.Second)
-	l.take()
+	l.takeLatencies()
 	time.Sleep(8 * time.Second)
-	first := l.take()
+	first := l.takeLatencies()
 	time.Sleep(8 * time.Second)
-	before := l.take()
+	before := l.takeLatencies()
 	b.ReportMetric(float64(p99(before.all()))/float64(p99(first.all())), "p99-of-itself")
-	began := time.Now()
-	drain(b, all[0], all[3])
+	start := time.Now()
+	startDetach(b, all[0], all[3])
 	for {
-		seen := nodes(b, all[0])
-		if seen.Job == nil || seen.Job.Migrated.Replicas == seen.Job.Planned.Replicas && seen.Migrating == 0 {
+		list := fetchNodes(b, all[0])
+		if list.Job == nil || list.Job.Migrated.Replicas == list.Job.Planned.Replicas && list.Migrating == 0 {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	during := l.take()
-	took := time.Since(began).Seconds()
+	during := l.takeLatencies()
+	took := time.Since(start).Seconds()
 	<-all[3].Done()
-	farewell := l.take()
-	time.Sleep(time.Second) // for those that have moved
+	afterMigration := l.takeLatencies()
+	time.Sleep(time.Second) // Include the clients that reconnected
 	b.ReportMetric(float64(p99(during.all()))/float64(p99(before.all())), "p99-ratio")
 	b.ReportMetric(float64(p99(during.reads))/float64(p99(before.reads)), "reads-p99-ratio")
 	b.ReportMetric(float64(p99(during.writes))/float64(p99(before.writes)), "writes-p99-ratio")
-	b.ReportMetric(float64(p99(farewell.all()))/float64(p99(before.all())), "farewell-p99-ratio")
+	b.ReportMetric(float64(p99(afterMigration.all()))/float64(p99(before.all())), "farewell-p99-ratio")
 	b.ReportMetric(float64(p99(before.all()))/1e6, "ms-p99-before")
 	b.ReportMetric(took, "s")
 	b.ReportMetric(float64(records*size)*3/4/took/(1<<20), "MiB/s")

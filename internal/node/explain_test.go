@@ -9,14 +9,14 @@ import (
 )
 
 func TestExplainShowsVersionsOfAlwaysWritableKeys(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		a := member(t, node.StoreMemory, t.TempDir())
-		b := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
-		c := member(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
-		settled(t, 3, a, b, c)
-		always(t, a, 1, 1)
+	runVirtual(t, func(t *testing.T) {
+		a := startMember(t, node.StoreMemory, t.TempDir())
+		b := startMember(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		c := startMember(t, node.StoreMemory, t.TempDir(), a.PeerAddr())
+		awaitSettled(t, 3, a, b, c)
+		setCartQuorum(t, a, 1, 1)
 		dial(t, a).set("cart:7", "hello")
-		repaired(t, api.RepairRequest{}, a, b, c)
+		runRepair(t, api.RepairRequest{}, a, b, c)
 		resp, err := httpClient(t).Get("http://" + b.HTTPAddr().String() + "/v1/explain?key=cart:7")
 		if err != nil {
 			t.Fatal(err)

@@ -15,13 +15,12 @@ import (
 	"unkai/internal/node"
 )
 
-// BenchmarkGateway asks for one key after the other at three places in turn: the key's
-// coordinator, a gateway, and the one of four nodes that does not hold it. It reports the
-// medians, and how many times that of the first the gateway takes.
+// BenchmarkGateway sends each request to the key's coordinator, to a gateway, and to the one node
+// of four that does not store the key. It reports the median latencies and their ratios.
 func BenchmarkGateway(b *testing.B) {
 	var all []*node.Node
 	for range 4 {
-		all = append(all, benchNode(b, all))
+		all = append(all, startBenchNode(b, all))
 		awaitIdle(b, all[0], len(all))
 	}
 	cfg := gateway.DefaultConfig()
@@ -39,7 +38,7 @@ func BenchmarkGateway(b *testing.B) {
 	})
 	clients := dialAll(b, all[0].ClientAddr(), all[1].ClientAddr(), all[2].ClientAddr(), all[3].ClientAddr(), g.ClientAddr())
 	const keys = 64
-	var right, other [keys]net.Addr
+	var coordinator, other [keys]net.Addr
 	top := all[0].Topology()
 	space := top.Space()
 	for k := range keys {
@@ -47,7 +46,7 @@ func BenchmarkGateway(b *testing.B) {
 		for _, n := range all {
 			switch slices.Index(members, n.ID()) {
 			case 0:
-				right[k] = n.ClientAddr()
+				coordinator[k] = n.ClientAddr()
 			case -1:
 				other[k] = n.ClientAddr()
 			}
@@ -58,8 +57,8 @@ func BenchmarkGateway(b *testing.B) {
 			var took [3][]time.Duration
 			for i := 0; b.Loop(); i++ {
 				k := i % keys
-				for j, at := range []net.Addr{right[k], g.ClientAddr(), other[k]} {
-					took[j] = append(took[j], timed(b, clients[at], kind, fmt.Sprint("key", k)))
+				for j, at := range []net.Addr{coordinator[k], g.ClientAddr(), other[k]} {
+					took[j] = append(took[j], timeRequest(b, clients[at], kind, fmt.Sprint("key", k)))
 				}
 			}
 			median := func(d []time.Duration) float64 {
@@ -90,25 +89,25 @@ func dialAll(b *testing.B, all ...net.Addr) map[net.Addr]*bufio.ReadWriter {
 	return clients
 }
 
-// timed gets a key, or sets it to 100 bytes, and tells how long that took.
-func timed(b *testing.B, c *bufio.ReadWriter, kind, key string) time.Duration {
+// timeRequest returns the latency of a get, or of a set of 100 bytes.
+func timeRequest(b *testing.B, c *bufio.ReadWriter, kind, key string) time.Duration {
 	b.Helper()
 	line, last := "get "+key+"\r\n", "END\r\n"
 	if kind == "set" {
 		line, last = fmt.Sprintf("set %s 0 0 100\r\n%0100d\r\n", key, 0), "STORED\r\n"
 	}
-	began := time.Now()
+	start := time.Now()
 	_, err := c.WriteString(line)
 	if err == nil {
 		err = c.Flush()
 	}
-	for answer := ""; err == nil && answer != last; {
-		if answer, err = c.ReadString('\n'); strings.HasPrefix(answer, "SERVER_ERROR") {
-			b.Fatal(answer)
+	for reply := ""; err == nil && reply != last; {
+		if reply, err = c.ReadString('\n'); strings.HasPrefix(reply, "SERVER_ERROR") {
+			b.Fatal(reply)
 		}
 	}
 	if err != nil {
 		b.Fatal(err)
 	}
-	return time.Since(began)
+	return time.Since(start)
 }

@@ -19,13 +19,13 @@ func statNames(reply string) (names []string) {
 
 // A gateway answers every section that a node answers, and counts each key once.
 func TestGatewayReportsClusterStats(t *testing.T) {
-	_, all := members(t, "memory")
-	send := visitor(t, gatewayOf(t, all[0], ""))
+	_, all := startThreeMembers(t, "memory")
+	send := dialGateway(t, startGateway(t, all[0], ""))
 	const keys = 30
 	for i := range keys {
 		send(fmt.Sprintf("set stats:%d 0 0 1\r\nv\r\n", i), "STORED\r\n")
 	}
-	for end := time.Now().Add(unhurried); ; time.Sleep(10 * time.Millisecond) { // the third replica may lag
+	for end := time.Now().Add(testRequestTimeout); ; time.Sleep(10 * time.Millisecond) { // the third replica may lag
 		got := send("stats\r\n", "END\r\n") + send("stats items\r\n", "END\r\n")
 		if strings.Contains(got, fmt.Sprintf("STAT curr_items %d\r\n", keys)) && strings.Contains(got, fmt.Sprintf("STAT items:1:number %d\r\n", keys)) {
 			break
@@ -36,7 +36,7 @@ func TestGatewayReportsClusterStats(t *testing.T) {
 	}
 	for _, request := range []string{"stats\r\n", "stats items\r\n", "stats slabs\r\n"} {
 		atGateway := statNames(send(request, "END\r\n"))
-		for _, name := range statNames(ask(t, all[0], request, "END\r\n")) {
+		for _, name := range statNames(sendCommands(t, all[0], request, "END\r\n")) {
 			if !slices.Contains(atGateway, name) {
 				t.Errorf("%q lacks %s at the gateway", request, name)
 			}

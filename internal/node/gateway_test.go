@@ -17,11 +17,10 @@ import (
 	"unkai/internal/node"
 )
 
-// gatewayOf starts a gateway.
-func gatewayOf(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
+func startGateway(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
 	t.Helper()
 	cfg := gateway.DefaultConfig()
-	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", unhurried
+	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", testRequestTimeout
 	cfg.Prefix, cfg.Log = prefix, slog.New(slog.DiscardHandler)
 	g, err := gateway.Start(t.Context(), cfg)
 	if err != nil {
@@ -35,8 +34,9 @@ func gatewayOf(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
 	return g
 }
 
-// visitor asks a gateway by memcached's protocol, and gives the answer up to a last line.
-func visitor(t *testing.T, g *gateway.Gateway) func(say, last string) string {
+// dialGateway returns a function that sends a memcached request and reads until the reply ends with
+// last.
+func dialGateway(t *testing.T, g *gateway.Gateway) func(request, last string) string {
 	t.Helper()
 	c, err := net.Dial("tcp", g.ClientAddr().String())
 	if err != nil {
@@ -44,9 +44,9 @@ func visitor(t *testing.T, g *gateway.Gateway) func(say, last string) string {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	r := bufio.NewReader(c)
-	return func(say, last string) (all string) {
+	return func(request, last string) (all string) {
 		t.Helper()
-		if _, err := fmt.Fprint(c, say); err != nil {
+		if _, err := fmt.Fprint(c, request); err != nil {
 			t.Fatal(err)
 		}
 		for !strings.HasSuffix(all, last) {
@@ -59,30 +59,30 @@ func visitor(t *testing.T, g *gateway.Gateway) func(say, last string) string {
 	}
 }
 
-// A gateway reads at the replicas, and sends what changes something to a coordinator.
-func TestAGatewayReadsAtReplicas(t *testing.T) {
-	g := gatewayOf(t, member(t, "memory", t.TempDir()), "")
-	ask := visitor(t, g)
-	ask("set k 7 0 1\r\nv\r\n", "STORED\r\n")
+// A gateway reads directly from the replicas and forwards only writes to a coordinator.
+func TestGatewayReadsFromReplicas(t *testing.T) {
+	g := startGateway(t, startMember(t, "memory", t.TempDir()), "")
+	send := dialGateway(t, g)
+	send("set k 7 0 1\r\nv\r\n", "STORED\r\n")
 	for range 3 {
-		if got := ask("get k\r\n", "END\r\n"); got != "VALUE k 7 1\r\nv\r\nEND\r\n" {
+		if got := send("get k\r\n", "END\r\n"); got != "VALUE k 7 1\r\nv\r\nEND\r\n" {
 			t.Errorf("%q", got)
 		}
 	}
-	if got := ask("stats\r\n", "END\r\n"); !strings.Contains(got, "STAT unkai_operations_sent 1\r\n") {
+	if got := send("stats\r\n", "END\r\n"); !strings.Contains(got, "STAT unkai_operations_sent 1\r\n") {
 		t.Error(got)
 	}
 }
 
-// Keys are listed and found at a gateway, too: those with its prefix, which nobody sees there.
-func TestAGatewayListsKeys(t *testing.T) {
-	n := member(t, "memory", t.TempDir())
-	all, shop := gatewayOf(t, n, ""), gatewayOf(t, n, "shop:")
-	ask(t, n, "set shop:s:1 0 0 14\r\n{\"user\":\"joe\"}\r\nset shop:cart 0 0 1\r\nc\r\nset s:2 0 0 14\r\n{\"user\":\"joe\"}\r\nmn\r\n", "MN\r\n")
+// A gateway lists and queries only the keys with its prefix, and strips that prefix.
+func TestGatewayListsKeys(t *testing.T) {
+	n := startMember(t, "memory", t.TempDir())
+	all, shop := startGateway(t, n, ""), startGateway(t, n, "shop:")
+	sendCommands(t, n, "set shop:s:1 0 0 14\r\n{\"user\":\"joe\"}\r\nset shop:cart 0 0 1\r\nc\r\nset s:2 0 0 14\r\n{\"user\":\"joe\"}\r\nmn\r\n", "MN\r\n")
 	if _, err := n.Operator().ChangeIndexes(t.Context(), api.IndexRequest{Action: "add", Prefix: "", Field: "user"}); err != nil {
 		t.Fatal(err)
 	}
-	for until := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for until := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		indexes, err := n.Operator().Indexes(t.Context())
 		if err != nil || time.Now().After(until) {
 			t.Fatalf("%+v %v", indexes, err)
@@ -103,7 +103,7 @@ func TestAGatewayListsKeys(t *testing.T) {
 		{shop, "user=joe&values=true", "s:1"},
 	} {
 		var p api.KeyPage
-		if err := json.Unmarshal([]byte(pageOfKeys(t, c.at, c.query, 200)), &p); err != nil {
+		if err := json.Unmarshal([]byte(fetchKeyPage(t, c.at, c.query, 200)), &p); err != nil {
 			t.Fatal(err)
 		}
 		var keys []string
@@ -112,21 +112,21 @@ func TestAGatewayListsKeys(t *testing.T) {
 		}
 		slices.Sort(keys)
 		if got := strings.Join(keys, " "); got != c.want {
-			t.Errorf("%q lists %q, not %q", c.query, got, c.want)
+			t.Errorf("%q: got %q, want %q", c.query, got, c.want)
 		}
 	}
-	if got := pageOfKeys(t, shop, "count=true", 200); !strings.HasPrefix(got, `{"count":2,`) {
+	if got := fetchKeyPage(t, shop, "count=true", 200); !strings.HasPrefix(got, `{"count":2,`) {
 		t.Errorf("the count is %s", got)
 	}
 	for query, want := range map[string]string{
 		"age=7":                              "unkai index add",
 		"prefix=" + strings.Repeat("x", 246): "a key can have at most 250 bytes",
 	} {
-		if got := pageOfKeys(t, shop, query, 400); !strings.Contains(got, want) {
+		if got := fetchKeyPage(t, shop, query, 400); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", query, got)
 		}
 	}
-	if got := visitor(t, shop)("lru_crawler mgdump all\r\n", "EN\r\n"); !strings.Contains(got, "mg cart\r\n") || strings.Contains(got, "shop") {
+	if got := dialGateway(t, shop)("lru_crawler mgdump all\r\n", "EN\r\n"); !strings.Contains(got, "mg cart\r\n") || strings.Contains(got, "shop") {
 		t.Errorf("the crawler lists %q", got)
 	}
 }

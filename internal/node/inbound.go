@@ -14,92 +14,96 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// inbound is what other nodes and gateways may ask this one for.
+// inbound holds the handlers for requests from other nodes and gateways.
 type inbound struct {
-	rpc        *rpc.Endpoint // also sends this node's calls
-	replicas   handler
-	reads      handler // of gateways, at this node's replica
-	operations handler
-	repairs    handler
-	local      *router.Dispatcher   // this node's coordinator, for all gateways
-	batches    *router.Server       // behind operations
-	answers    *peer.LimitedHandler // behind repairs
-	followers  *watch.Server
-	open       atomic.Bool
+	rpc             *rpc.Endpoint // Also sends this node's RPCs
+	replicas        gatedHandler
+	reads           gatedHandler // Reads that gateways send directly to this replica
+	operations      gatedHandler
+	repairs         gatedHandler
+	local           *router.Dispatcher   // This node's coordinators, shared by all routers
+	operationServer *router.Server       // Serves operations
+	repairServer    *peer.LimitedHandler // Serves repairs
+	watchServer     *watch.Server
+	isOpen          atomic.Bool
 }
 
-// handler is a peer.Handler that refuses until it has one to pass requests to.
-type handler struct{ to atomic.Pointer[peer.Handler] }
+// gatedHandler is a peer.Handler that rejects requests unless it has a target to forward them to.
+type gatedHandler struct{ target atomic.Pointer[peer.Handler] }
 
 // Serve implements peer.Handler.
-func (h *handler) Serve(q *peer.Request) {
-	if to := h.to.Load(); to != nil {
-		(*to).Serve(q)
+func (h *gatedHandler) Serve(req *peer.Request) {
+	if to := h.target.Load(); to != nil {
+		(*to).Serve(req)
 		return
 	}
-	q.Reject("this node is starting or stopping; try again")
+	req.Reject("this node is starting or stopping; try again")
 }
 
-func (h *handler) open(to peer.Handler) { h.to.Store(&to) }
+func (h *gatedHandler) open(target peer.Handler) { h.target.Store(&target) }
 
-func (h *handler) close() { h.to.Store(nil) }
+func (h *gatedHandler) close() { h.target.Store(nil) }
 
-// admitPeers lets the other nodes in.
+// admitPeers starts serving the peer requests that need the store.
 func (n *Node) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
 	in.reads.open(&replica.Server{Replica: p.Replica, OnGatewayRead: func(c *replica.Call) {
 		p.Throttle.RecordClientRead()
-		if !c.NoValue { // for each read one replica is asked for the item, the others for its version
+		if !c.NoValue { // Count each read once: only one replica is asked for the value
 			p.HotKeys.RecordRead(c.Key)
 		}
 	}})
-	in.answers = peer.NewLimitedHandler(func(_ unkai.NodeID, question []byte) ([]byte, error) {
-		return bucketrpc.Dispatch(question, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
+	in.repairServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
+		return bucketrpc.Dispatch(request, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
 	})
-	in.repairs.open(in.answers)
-	in.batches = router.NewServer(in.local)
-	in.operations.open(in.batches)
-	in.open.Store(true)
+	in.repairs.open(in.repairServer)
+	in.operationServer = router.NewServer(in.local)
+	in.operations.open(in.operationServer)
+	in.isOpen.Store(true)
 }
 
-// depart has the other nodes ask nothing more of this one. First it finishes the operations
-// that it coordinates, and holds back what comes, so that no two nodes coordinate a key; then
-// it tells the others, who ask the next replica from then on; then it refuses what it has held
-// back, which they bring there too. They close their connections when all is answered. Each
-// step has a part of the time in which operations are to be answered; nodes of the first
-// release do not close theirs, so the last one is short.
-func (n *Node) depart(ctx context.Context) {
+// drainPeers moves peer traffic away from this node during a graceful shutdown:
+//
+//  1. Finish the operations that it coordinates and queue new ones, so that no two nodes
+//     coordinate the same key.
+//  2. Announce the shutdown, so that peers route to the next replica.
+//  3. Reject the queued operations, which peers then retry on that replica.
+//  4. Wait for peers to close their connections once all requests are answered.
+//
+// Each wait gets a fraction of the request timeout. The last is short because nodes of the first
+// release never close their connections.
+func (n *Node) drainPeers(ctx context.Context) {
 	in := &n.inbound
-	if !in.open.Load() || n.port == nil {
+	if !in.isOpen.Load() || n.port == nil {
 		return
 	}
 	limit := n.cfg.RequestTimeout
-	within(ctx, limit/8, in.batches.Drain)
-	in.open.Store(false)
-	in.followers.AnnounceShutdown()
-	within(ctx, limit/4, n.members.AnnounceShutdown)
-	in.batches.Close()
-	within(ctx, limit/20, n.port.WaitForDisconnects)
+	runWithTimeout(ctx, limit/8, in.operationServer.Drain)
+	in.isOpen.Store(false)
+	in.watchServer.AnnounceShutdown()
+	runWithTimeout(ctx, limit/4, n.members.AnnounceShutdown)
+	in.operationServer.Close()
+	runWithTimeout(ctx, limit/20, n.port.WaitForDisconnects)
 }
 
-func within(ctx context.Context, d time.Duration, f func(context.Context)) {
+func runWithTimeout(ctx context.Context, d time.Duration, f func(context.Context)) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	f(ctx)
 }
 
-// close refuses whoever comes, and waits for the answers that are being made.
+// close rejects new requests and waits for those in flight.
 func (in *inbound) close() {
 	in.replicas.close()
 	in.reads.close()
 	in.operations.close()
 	in.repairs.close()
-	if in.followers != nil {
-		in.followers.Close()
+	if in.watchServer != nil {
+		in.watchServer.Close()
 	}
-	if in.answers != nil {
-		in.answers.Close()
-		in.batches.Close()
+	if in.repairServer != nil {
+		in.repairServer.Close()
+		in.operationServer.Close()
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"unkai/internal/node"
 )
 
-// A list of keys comes in parts, by HTTP and by memcached's crawler, with every byte of the keys.
+// Keys are listed in pages over HTTP and by lru_crawler, and binary keys are preserved.
 func TestKeysAreListed(t *testing.T) {
-	n := start(t, config(t, node.StoreDisk))
-	for _, q := range []request{
+	n := start(t, testConfig(t, node.StoreDisk))
+	for _, q := range []keyRequest{
 		{method: "PUT", path: "cart:1", header: "Unkai-Flags: 7\nUnkai-Max-Age: 1000", body: "one", code: 204},
 		{method: "PUT", path: "cart:%FF%0A", body: "two", code: 204},
 		{method: "PUT", path: "cart:3", code: 204},
@@ -26,7 +26,7 @@ func TestKeysAreListed(t *testing.T) {
 	} {
 		q.do(t, n)
 	}
-	get := func(query string, code int) string { return pageOfKeys(t, n, query, code) }
+	get := func(query string, code int) string { return fetchKeyPage(t, n, query, code) }
 	found := map[string]api.Key{}
 	for after := ""; ; {
 		var p api.KeyPage
@@ -46,10 +46,10 @@ func TestKeysAreListed(t *testing.T) {
 		string(*two.Value) != "two" || two.Key != "" || three.Value == nil || len(*three.Value) > 0 {
 		t.Errorf("%+v", found)
 	}
-	if got := (request{method: "GET", path: "cart:1", code: 200}).do(t, n).Get("ETag"); got != one.ETag {
+	if got := (keyRequest{method: "GET", path: "cart:1", code: 200}).do(t, n).Get("ETag"); got != one.ETag {
 		t.Errorf("the ETag is %s, and in the list %s", got, one.ETag)
 	}
-	for until := time.Now().Add(patience); ; { // a count that a machine held up says only about how many there are
+	for until := time.Now().Add(testTimeout); ; { // On a stalled machine, the count is only an estimate
 		got := get("count=true", 200)
 		if got == `{"count":4,"within":0}`+"\n" {
 			break
@@ -61,14 +61,14 @@ func TestKeysAreListed(t *testing.T) {
 	for _, query := range []string{"after=7", "limit=0", "limit=x", "values=maybe", "user=joe", "prefix=%zz", "prefix=" + strings.Repeat("x", 251)} {
 		get(query, 400)
 	}
-	lines := strings.Split(strings.TrimSuffix(ask(t, n, "lru_crawler mgdump all\r\n", "EN"), "\r\n"), "\r\n")
+	lines := strings.Split(strings.TrimSuffix(sendCommands(t, n, "lru_crawler mgdump all\r\n", "EN"), "\r\n"), "\r\n")
 	if got := fmt.Sprint(len(lines)); got != "5" {
 		t.Errorf("the crawler lists %q", lines)
 	}
 }
 
-// pageOfKeys is what a node or a gateway answers to GET /v1/keys.
-func pageOfKeys(t *testing.T, n interface{ HTTPAddr() net.Addr }, query string, code int) string {
+// fetchKeyPage returns the response of a node or gateway to GET /v1/keys.
+func fetchKeyPage(t *testing.T, n interface{ HTTPAddr() net.Addr }, query string, code int) string {
 	t.Helper()
 	w, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/keys?" + query)
 	if err != nil {

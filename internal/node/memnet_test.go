@@ -66,7 +66,7 @@ func (n *memNetwork) Dial(_ context.Context, address string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := n.listeners[at]
-	if l == nil || l.refuses || len(l.backlog) == memBacklog {
+	if l == nil || l.paused || len(l.backlog) == memBacklog {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(at), Err: syscall.ECONNREFUSED}
 	}
 	up, down, client := newMemStream(), newMemStream(), &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
@@ -79,7 +79,7 @@ type memListener struct {
 	at      netip.AddrPort
 	backlog chan net.Conn
 	closed  chan struct{}
-	refuses bool // guarded by network.mu
+	paused  bool // guarded by network.mu
 }
 
 func (l *memListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
@@ -111,23 +111,23 @@ func (l *memListener) Close() error {
 	}
 }
 
-func (l *memListener) Pause() { l.setRefuses(true) }
+func (l *memListener) Pause() { l.setPaused(true) }
 
 func (l *memListener) Resume() error {
-	l.setRefuses(false)
+	l.setPaused(false)
 	return nil
 }
 
-func (l *memListener) setRefuses(refuses bool) {
+func (l *memListener) setPaused(paused bool) {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()
-	l.refuses = refuses
+	l.paused = paused
 }
 
 func (l *memListener) IsPaused() bool {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()
-	return l.refuses
+	return l.paused
 }
 
 // memStream is one direction of a connection.

@@ -1,4 +1,3 @@
-// Package node opens the components of a node in order, connects them, and stops them.
 package node
 
 import (
@@ -26,28 +25,28 @@ import (
 
 // Node is one running node.
 type Node struct {
-	cfg     Config // its Now is the cluster time, not the system clock
-	id      unkai.NodeID
-	dir     *datadir.Directory
-	port    *peer.Transport // nil when the network is another's
-	members *membership.Membership
-	remotes *replica.Remotes
-	jobs    *jobs.Operator
-	status  *status.Reporter
-	parts   atomic.Pointer[components] // nil until all are open
-	inbound inbound
-	servers servers
-	life    life
+	cfg        Config // cfg.Now returns the cluster time, not the system time
+	id         unkai.NodeID
+	dir        *datadir.Directory
+	port       *peer.Transport // Nil if Config.Network is set
+	members    *membership.Membership
+	remotes    *replica.Remotes
+	jobs       *jobs.Operator
+	status     *status.Reporter
+	components atomic.Pointer[components] // Nil until all components are open
+	inbound    inbound
+	servers    servers
+	process    processState
 }
 
-// Start opens a node. When ctx ends before it serves, it gives up; afterwards
-// only Stop ends it.
+// Start opens a node and returns once it serves. Canceling ctx aborts the startup, but has no
+// effect after Start returns.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	n := newNode(cfg)
-	if err := n.life.Start(ctx, n.open); err != nil {
+	if err := n.process.Start(ctx, n.open); err != nil {
 		return nil, err
 	}
 	return n, nil
@@ -55,31 +54,31 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 
 func newNode(cfg Config) *Node {
 	n := &Node{cfg: cfg}
-	n.life.clock = clock.New(cfg.Now, cfg.Log)
-	n.cfg.Now = n.life.clock.Now
-	n.life.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
-	n.life.setPhase("starting")
+	n.process.clock = clock.New(cfg.Now, cfg.Log)
+	n.cfg.Now = n.process.clock.Now
+	n.process.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
+	n.process.setPhase("starting")
 	n.servers.admission.n = n
 	return n
 }
 
-// open opens the components in their order, and then serves.
+// open opens the components in dependency order and starts serving.
 func (n *Node) open(ctx context.Context) (err error) {
 	if n.servers.certs, err = certs.Open(n.cfg.TLS, n.cfg.Log); err != nil {
 		return err
 	}
-	if err := n.take(); err != nil {
+	if err := n.bindListeners(); err != nil {
 		return err
 	}
-	if n.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.random); err != nil {
+	if n.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.randomID); err != nil {
 		return err
 	}
 	n.id = n.dir.NodeID()
-	n.patient()
-	if err := n.connect(); err != nil {
+	n.clampAutoReplace()
+	if err := n.openNetwork(); err != nil {
 		return err
 	}
-	n.openGuard()
+	n.openAuthenticator()
 	n.openAdmin()
 	if n.port != nil {
 		n.port.Start()
@@ -87,42 +86,41 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.members.EnterCluster(ctx); err != nil {
 		return err
 	}
-	if err := n.configure(ctx); err != nil {
+	if err := n.applyClusterSettings(ctx); err != nil {
 		return err
 	}
-	began := time.Now()
-	if err := n.openParts(ctx); err != nil {
+	start := time.Now()
+	if err := n.openComponents(ctx); err != nil {
 		return err
 	}
-	n.life.setPhase("")
+	n.process.setPhase("")
 	if n.servers.listen != nil {
-		if err := n.servers.admission.review(); err != nil {
+		if err := n.servers.admission.updateListener(); err != nil {
 			return err
 		}
 	}
-	s := n.parts.Load().Engine.Stats()
+	s := n.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
 		"listen", addrOf(n.servers.listen), "peer", n.peerAddress(), "http", addrOf(n.servers.http), "data", n.cfg.DataDir,
 		"store", n.cfg.Store, "sync", n.cfg.Sync, "node", n.id.String(), "epoch", top.Epoch, "buckets", top.Buckets,
-		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(began).Round(time.Millisecond))
+		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(start).Round(time.Millisecond))
 	n.members.WarnAddressReused()
 	return nil
 }
 
-// serving are the components of a node that neither starts nor stops; else nil.
-func (n *Node) serving() *components {
-	if n.life.Phase() != "" {
+// servingComponents returns nil while the node is starting or stopping.
+func (n *Node) servingComponents() *components {
+	if n.process.Phase() != "" {
 		return nil
 	}
-	return n.parts.Load()
+	return n.components.Load()
 }
 
-// ready reports whether this node serves.
-func (n *Node) ready() bool { return n.life.Phase() == "" && !n.members.IsQuarantined() }
+// isReady reports whether the node is running and not quarantined.
+func (n *Node) isReady() bool { return n.process.Phase() == "" && !n.members.IsQuarantined() }
 
-// random is what ids are made of.
-func (n *Node) random() (uint64, error) {
+func (n *Node) randomID() (uint64, error) {
 	if n.cfg.Rand != nil {
 		return n.cfg.Rand(), nil
 	}
@@ -131,11 +129,10 @@ func (n *Node) random() (uint64, error) {
 	return binary.LittleEndian.Uint64(b[:]), err
 }
 
-// ID is who the node is.
+// ID returns the node's ID.
 func (n *Node) ID() unkai.NodeID { return n.id }
 
-// Do asks the node as a client of its own would, without a connection in between. It
-// answers at least one more operation of the batch each time.
+// Do executes operations for an in-process client. Each call appends at least one result to b.
 func (n *Node) Do(b *unkai.Batch) {
 	if n.members.IsQuarantined() {
 		for len(b.Results) < len(b.Ops) {
@@ -143,7 +140,7 @@ func (n *Node) Do(b *unkai.Batch) {
 		}
 		return
 	}
-	n.parts.Load().Router.Do(b)
+	n.components.Load().Router.Do(b)
 }
 
 // ListPage lists keys as listing.Lister does.
@@ -151,19 +148,19 @@ func (n *Node) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) 
 	if n.members.IsQuarantined() {
 		return unkai.Page{}, membership.ErrQuarantined
 	}
-	return n.parts.Load().Lister.ListPage(ctx, q)
+	return n.components.Load().Lister.ListPage(ctx, q)
 }
 
-// EstimateCount counts them likewise.
+// EstimateCount estimates the number of keys as listing.Lister does.
 func (n *Node) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	if n.members.IsQuarantined() {
 		return unkai.Count{}, membership.ErrQuarantined
 	}
-	return n.parts.Load().Lister.EstimateCount(ctx, prefixes)
+	return n.components.Load().Lister.EstimateCount(ctx, prefixes)
 }
 
-// Flush is flush_all, at an instant in milliseconds since 1970, 0 for now: then it returns
-// when nothing stored before can be read anywhere any more.
+// Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
+// and Flush returns once no node can read an earlier write.
 func (n *Node) Flush(at int64) error {
 	if n.members.IsQuarantined() {
 		return memcache.NotAppliedError{Err: membership.ErrQuarantined}
@@ -171,19 +168,19 @@ func (n *Node) Flush(at int64) error {
 	return n.members.Flush(at)
 }
 
-// Operator is what operators may ask for.
+// Operator returns the interface for cluster administration.
 func (n *Node) Operator() api.Operator { return n.jobs }
 
-// Topology is the newest that the node knows.
+// Topology returns the newest topology that the node knows.
 func (n *Node) Topology() *topology.Topology { return n.members.Topology() }
 
-// Reachable reports whether another node is there, as far as this one knows.
+// Reachable reports whether this node considers node id reachable.
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.members.IsReachable(id) }
 
 // ClientAddr is the address for memcached clients.
 func (n *Node) ClientAddr() net.Addr { return n.servers.listen.Addr() }
 
-// HTTPAddr is the address for administration; nil when there is none.
+// HTTPAddr is the address of the admin API, or nil if it is disabled.
 func (n *Node) HTTPAddr() net.Addr {
 	if n.servers.http == nil {
 		return nil

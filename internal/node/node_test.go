@@ -19,20 +19,20 @@ import (
 	"unkai/internal/node"
 )
 
-// patience is how long a test waits for what must happen: long, because the machines of CI
-// are slow, and it is reached in failures only.
-const patience = 2 * time.Minute
+// testTimeout bounds every wait in these tests. It is long because CI machines are slow, and only
+// failing tests reach it.
+const testTimeout = 2 * time.Minute
 
-// unhurried is how long an operation may take where nothing is said of that: a disk that is
-// slow just now is no fault.
-const unhurried = 20 * time.Second
+// testRequestTimeout is the default request timeout in tests. It is long enough to tolerate a slow
+// disk.
+const testRequestTimeout = 20 * time.Second
 
-func config(t *testing.T, kind string) node.Config {
+func testConfig(t *testing.T, kind string) node.Config {
 	t.Helper()
 	c := node.DefaultConfig()
 	c.DataDir, c.Store = filepath.Join(t.TempDir(), "data"), kind
 	c.Listen, c.Peer, c.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	c.MemoryBytes, c.CacheBytes, c.RequestTimeout = 64<<20, 16<<20, unhurried
+	c.MemoryBytes, c.CacheBytes, c.RequestTimeout = 64<<20, 16<<20, testRequestTimeout
 	c.Log = slog.New(slog.DiscardHandler)
 	return c
 }
@@ -49,21 +49,21 @@ func start(t *testing.T, c node.Config) *node.Node {
 
 func stop(t *testing.T, n *node.Node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := n.Stop(ctx); err != nil {
 		t.Error(err)
 	}
 }
 
-// ask sends requests and gives the lines that come back until the last begins
-// with end.
-func ask(t *testing.T, n *node.Node, requests, end string) string {
+// sendCommands sends memcached requests and returns the reply up to the first line that starts with
+// end.
+func sendCommands(t *testing.T, n *node.Node, requests, end string) string {
 	t.Helper()
 	defer checkLatency(t, requests)()
-	c := visited(t, n)
+	c := connectClient(t, n)
 	defer func() { _ = c.Close() }()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(c, requests); err != nil {
@@ -82,52 +82,52 @@ func ask(t *testing.T, n *node.Node, requests, end string) string {
 	}
 }
 
-func TestWhatWasStoredIsThereAgain(t *testing.T) {
-	c := config(t, node.StoreDisk)
+func TestDataSurvivesRestart(t *testing.T) {
+	c := testConfig(t, node.StoreDisk)
 	n := start(t, c)
-	got := ask(t, n, "set a 5 0 1\r\nx\r\nset gone 0 0 1\r\ny\r\ndelete gone\r\nincr n 1\r\nset n 0 0 1\r\n7\r\nincr n 1\r\ngets a\r\n", "END")
+	got := sendCommands(t, n, "set a 5 0 1\r\nx\r\nset gone 0 0 1\r\ny\r\ndelete gone\r\nincr n 1\r\nset n 0 0 1\r\n7\r\nincr n 1\r\ngets a\r\n", "END")
 	stop(t, n)
-	_, before, _ := strings.Cut(got, "8\r\n") // the answers up to the counter's
+	_, before, _ := strings.Cut(got, "8\r\n") // Skip the replies up to that of incr
 
 	n = start(t, c)
-	if got := ask(t, n, "gets a\r\n", "END"); got != before {
-		t.Errorf("%q was %q before the restart", got, before)
+	if got := sendCommands(t, n, "gets a\r\n", "END"); got != before {
+		t.Errorf("got %q, want %q as before the restart", got, before)
 	}
-	if got := ask(t, n, "get gone n\r\n", "END"); got != "VALUE n 0 1\r\n8\r\nEND\r\n" {
+	if got := sendCommands(t, n, "get gone n\r\n", "END"); got != "VALUE n 0 1\r\n8\r\nEND\r\n" {
 		t.Errorf("%q", got)
 	}
 }
 
 func TestFlushSurvivesARestart(t *testing.T) {
-	c := config(t, node.StoreDisk)
+	c := testConfig(t, node.StoreDisk)
 	n := start(t, c)
-	ask(t, n, "set a 0 0 1\r\nx\r\nflush_all\r\nset b 0 0 1\r\ny\r\n", "STORED\r\n")
-	ask(t, n, "get b\r\n", "END")
+	sendCommands(t, n, "set a 0 0 1\r\nx\r\nflush_all\r\nset b 0 0 1\r\ny\r\n", "STORED\r\n")
+	sendCommands(t, n, "get b\r\n", "END")
 	stop(t, n)
 	n = start(t, c)
-	if got := ask(t, n, "get a b\r\n", "END"); got != "VALUE b 0 1\r\ny\r\nEND\r\n" {
+	if got := sendCommands(t, n, "get a b\r\n", "END"); got != "VALUE b 0 1\r\ny\r\nEND\r\n" {
 		t.Errorf("%q", got)
 	}
 }
 
-// A memory store forgets, and then it must not use again what it gave out.
-func TestAMemoryNodeComesBackAsAnother(t *testing.T) {
-	c := config(t, node.StoreMemory)
+// A memory store loses its data on restart, but must not reuse CAS values.
+func TestMemoryNodeRestartsEmptyWithNewCAS(t *testing.T) {
+	c := testConfig(t, node.StoreMemory)
 	n := start(t, c)
-	first := ask(t, n, "set a 0 0 1\r\nx\r\ngets a\r\n", "END")
+	first := sendCommands(t, n, "set a 0 0 1\r\nx\r\ngets a\r\n", "END")
 	stop(t, n)
 	n = start(t, c)
-	if got := ask(t, n, "get a\r\n", "END"); got != "END\r\n" {
+	if got := sendCommands(t, n, "get a\r\n", "END"); got != "END\r\n" {
 		t.Errorf("%q", got)
 	}
-	if second := ask(t, n, "set a 0 0 1\r\nx\r\ngets a\r\n", "END"); second == first {
-		t.Errorf("the cas unique in %q was given out twice", second)
+	if second := sendCommands(t, n, "set a 0 0 1\r\nx\r\ngets a\r\n", "END"); second == first {
+		t.Errorf("the CAS value in %q was issued twice", second)
 	}
 }
 
-func TestStatsHaveKaisNames(t *testing.T) {
-	n := start(t, config(t, node.StoreMemory))
-	got := ask(t, n, "set a 0 0 1\r\nx\r\nstats\r\n", "END")
+func TestStatsIncludeKaiNames(t *testing.T) {
+	n := start(t, testConfig(t, node.StoreMemory))
+	got := sendCommands(t, n, "set a 0 0 1\r\nx\r\nstats\r\n", "END")
 	for _, want := range []string{
 		"curr_items 1", "kai_node ", "kai_quorum 1:1:1", "kai_buckets 1024", "kai_vnodes 128", "kai_store memory",
 		"kai_curr_nodes 1", "kai_unreconciled 0", "go_goroutines ", "go_version go", "cmd_set 1", "limit_maxbytes 67108864",
@@ -137,14 +137,14 @@ func TestStatsHaveKaisNames(t *testing.T) {
 		}
 	}
 	for _, section := range []string{"settings", "items", "slabs"} {
-		if got := ask(t, n, "stats "+section+"\r\n", "END"); !strings.HasPrefix(got, "STAT ") {
+		if got := sendCommands(t, n, "stats "+section+"\r\n", "END"); !strings.HasPrefix(got, "STAT ") {
 			t.Errorf("stats %s: %q", section, got)
 		}
 	}
 }
 
-func TestDirectoriesThatAreRefused(t *testing.T) {
-	used := config(t, node.StoreDisk)
+func TestInvalidDataDirectoriesAreRejected(t *testing.T) {
+	used := testConfig(t, node.StoreDisk)
 	n := start(t, used)
 	if _, err := node.Start(t.Context(), used); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("opened twice: %v", err)
@@ -158,19 +158,19 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		spoil func(dir string)
-		says  string
+		corrupt func(dir string)
+		wantErr string
 	}{
 		"foreign": {func(dir string) { write(dir, "letters.txt", "mine") }, "not an Unkai data directory"},
 		"newer": {func(dir string) {
-			rewrite(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.MaxFeatureLevel), `"format": 99`)
+			rewriteFile(t, dir, "node", fmt.Sprintf(`"format": %d`, topology.MaxFeatureLevel), `"format": 99`)
 		}, "newer version"},
-		"another kind": {func(dir string) { rewrite(t, dir, "node", `"store": "disk"`, `"store": "memory"`) }, "--store memory"},
-		"flipped bit":  {func(dir string) { flip(t, filepath.Join(dir, "topology")) }, "corrupt"},
-		"no topology":  {func(dir string) { remove(t, filepath.Join(dir, "topology")) }, "no file"},
+		"another kind": {func(dir string) { rewriteFile(t, dir, "node", `"store": "disk"`, `"store": "memory"`) }, "--store memory"},
+		"flipped bit":  {func(dir string) { flipBit(t, filepath.Join(dir, "topology")) }, "corrupt"},
+		"no topology":  {func(dir string) { removeFile(t, filepath.Join(dir, "topology")) }, "no file"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := config(t, node.StoreDisk)
+			cfg := testConfig(t, node.StoreDisk)
 			if name != "foreign" {
 				n, err := node.Start(t.Context(), cfg)
 				if err != nil {
@@ -178,36 +178,36 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 				}
 				stop(t, n)
 			}
-			c.spoil(cfg.DataDir)
-			if _, err := node.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("%v, want one that says %q", err, c.says)
+			c.corrupt(cfg.DataDir)
+			if _, err := node.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), c.wantErr) {
+				t.Errorf("got error %v, want one that contains %q", err, c.wantErr)
 			}
 		})
 	}
 }
 
-func TestATakenPortIsSaidAtOnce(t *testing.T) {
+func TestPortInUseFailsBeforeCreatingDataDirectory(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	c := config(t, node.StoreDisk)
+	c := testConfig(t, node.StoreDisk)
 	c.Listen = l.Addr().String()
 	if _, err := node.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), "--listen") {
 		t.Errorf("%v", err)
 	}
 	if _, err := os.Stat(c.DataDir); err == nil {
-		t.Error("a data directory was made all the same")
+		t.Error("the data directory was created despite the error")
 	}
 }
 
-func TestWrongSettingsAreAllNamed(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	var c node.Config
 	c.Store, c.Sync, c.N, c.R, c.W, c.Join = "tape", "sometimes", 3, 4, 1, []string{"x"}
 	err := c.Validate()
 	if err == nil {
-		t.Fatal("passes")
+		t.Fatal("Validate accepted invalid settings")
 	}
 	for _, want := range []string{"join", "data", "tape", "sometimes", "buckets", "cache", "memory", "max-value", "max-connections", "request-timeout", "listen", "quorum 3:4:1"} {
 		if !strings.Contains(err.Error(), want) {
@@ -220,8 +220,8 @@ func TestWrongSettingsAreAllNamed(t *testing.T) {
 	}
 }
 
-// rewrite changes a file and makes its checksum fit.
-func rewrite(t *testing.T, dir, name, from, to string) {
+// rewriteFile replaces text in a metadata file and updates its checksum.
+func rewriteFile(t *testing.T, dir, name, from, to string) {
 	t.Helper()
 	path := filepath.Join(dir, name)
 	b, err := os.ReadFile(path)
@@ -239,7 +239,7 @@ func rewrite(t *testing.T, dir, name, from, to string) {
 	}
 }
 
-func flip(t *testing.T, path string) {
+func flipBit(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -251,7 +251,7 @@ func flip(t *testing.T, path string) {
 	}
 }
 
-func remove(t *testing.T, path string) {
+func removeFile(t *testing.T, path string) {
 	t.Helper()
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)

@@ -22,15 +22,15 @@ import (
 	"unkai/internal/store"
 )
 
-// openParts opens the store and all that works with it, starts what runs by itself, and lets
-// the other nodes in.
-func (n *Node) openParts(ctx context.Context) error {
+// openComponents opens the store and the components that use it, starts the background tasks, and
+// admits peers.
+func (n *Node) openComponents(ctx context.Context) error {
 	engine, err := n.openStore(ctx)
 	if err != nil {
 		return err
 	}
-	used := n.dir.BallotFile()
-	floor, err := used.MinCounter()
+	ballots := n.dir.BallotFile()
+	minCounter, err := ballots.MinCounter()
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return errors.Join(err, engine.Close())
 	}
@@ -51,17 +51,17 @@ func (n *Node) openParts(ctx context.Context) error {
 	p.Coordinator = coordinator.New(coordinator.Config{
 		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.IsAlive, OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
-		Now:    n.life.clock.Earliest, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // another node's gateway waits for it
-		MinCounter: floor, Reserve: used.Reserve, Rand: n.cfg.Rand, SlowLog: &p.SlowLog,
+		Now:    n.process.clock.Earliest, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout
+		MinCounter: minCounter, Reserve: ballots.Reserve, Rand: n.cfg.Rand, SlowLog: &p.SlowLog,
 		// A full memory store still accepts values that fit into its free slots.
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
 	p.Replica.Lineage = p.Coordinator.Lineage
 	p.KeyCounter = nsstats.New(nsstats.Config{
-		Replica: p.Replica, Hints: func() *replica.Local { return p.Eventual.Hints() }, Topology: topology, IsCoordinator: n.coordinates,
-		Writes: func() int64 { return engine.Stats().Writes }, Now: n.life.clock.Earliest,
+		Replica: p.Replica, Hints: func() *replica.Local { return p.Eventual.Hints() }, Topology: topology, IsCoordinator: n.isCoordinator,
+		Writes: func() int64 { return engine.Stats().Writes }, Now: n.process.clock.Earliest,
 	})
-	p.Eventual = n.newAlways(p, floor)
+	p.Eventual = n.newEventual(p, minCounter)
 	n.inbound.local = &router.Dispatcher{
 		Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnNamespaceOps: p.KeyCounter.RecordOps,
 		Latencies: &p.Throttle.Latencies, OnClientOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
@@ -75,27 +75,27 @@ func (n *Node) openParts(ctx context.Context) error {
 		EnsureReplicated: func(keys [][]byte) error {
 			return router.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
 		},
-		Send: func(ctx context.Context, to unkai.NodeID, question []byte) ([]byte, error) {
-			return peer.CallSync(ctx, network, to, peer.MsgRepair, question)
+		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			return peer.CallSync(ctx, network, to, peer.MsgRepair, request)
 		},
 	}
 	p.Repairer = &repair.Repairer{
 		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
-		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, sum uint64) (same bool, err error) {
+		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
 			if n.port == nil || n.port.SupportsSharedDigest(to) {
-				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, sum)
+				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, digest)
 			}
 			return same, err
 		},
 	}
-	p.Migrator = &transfer.Migrator{Client: client, Buckets: held{p.Replica, p.Eventual}, StoreHint: p.Eventual.StoreHint}
+	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual}, StoreHint: p.Eventual.StoreHint}
 	p.Indexes = indexes.Open(indexes.Config{
 		Engine: engine, Topology: topology, StateFile: n.dir.IndexesFile(), WaitForThrottle: client.WaitForThrottle, RelaxedSync: n.cfg.Store == StoreDisk && n.cfg.Sync != "always",
 		SeekCost: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
 	})
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
-		Replica: p.Replica, Expire: n.expire, ShouldExpire: n.coordinates, Now: n.life.clock.Earliest,
+		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.isCoordinator, Now: n.process.clock.Earliest,
 		CheckPurge: p.Repairer.CanPurge, Alive: network.IsAlive,
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
@@ -110,39 +110,38 @@ func (n *Node) openParts(ctx context.Context) error {
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
 	p.Clients = n.newMemcache()
-	n.parts.Store(p)
-	n.run(p)
+	n.components.Store(p)
+	n.startTasks(p)
 	n.admitPeers(p)
 	return nil
 }
 
-// run starts what a node does by itself.
-func (n *Node) run(p *components) {
+// startTasks starts the memcached server and the background tasks.
+func (n *Node) startTasks(p *components) {
 	n.serveMemcache()
 	restorer := &repair.Restorer{
-		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: ensureKey(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
+		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: replicateKeyFunc(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
 	}
-	// Each begins a moment after the one before: what they do with the same period is never due
-	// at once, and in the simulation, where nothing else takes time, always in the same order.
+	// Stagger the tasks so that timers with the same period never fire together. This also makes
+	// their order deterministic in the simulation.
 	for i, run := range []func(context.Context){
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
-		p.KeyCounter.Run, n.members.Run, n.inbound.followers.Run, p.Controller.Run,
+		p.KeyCounter.Run, n.members.Run, n.inbound.watchServer.Run, p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
 		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
 	} {
-		n.life.Go(func(ctx context.Context) {
+		n.process.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)
 			run(ctx)
 		})
 	}
 }
 
-// seekCost is how many bytes a store reads in order while it would look up one record.
+// seekCost is the number of bytes that each store can scan in the time of one point lookup.
 var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
-// coordinates reports whether this node is the first replica of a bucket that is
-// alive.
-func (n *Node) coordinates(b unkai.Bucket) bool {
+// isCoordinator reports whether this node is the first reachable replica of a bucket.
+func (n *Node) isCoordinator(b unkai.Bucket) bool {
 	for _, id := range n.members.Topology().Route(b).Members {
 		if id == n.id {
 			return true
@@ -154,8 +153,8 @@ func (n *Node) coordinates(b unkai.Bucket) bool {
 	return false
 }
 
-// expire reads keys that have expired, which makes them tombstones.
-func (n *Node) expire(keys [][]byte) {
+// expireKeys reads expired keys, which makes their coordinator replace them with tombstones.
+func (n *Node) expireKeys(keys [][]byte) {
 	var b unkai.Batch
 	for _, k := range keys {
 		op := b.Add()

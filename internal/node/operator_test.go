@@ -10,91 +10,91 @@ import (
 	"unkai/internal/node"
 )
 
-// Of three nodes one is dead. To detach another one would stop every write, and is
-// refused; to detach the dead one is not.
-func TestWhatStopsWritesIsRefused(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		all := cluster(t, 3, plain)
-		dead := idOf(t, all[0])
+// With one of three nodes dead, detaching a live node would block all writes and requires --force.
+// Detaching the dead node does not.
+func TestJobThatBlocksWritesRequiresForce(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		dead := fetchNodeID(t, all[0])
 		stop(t, all[0])
-		w := api.JobRequest{Kind: "detach", Nodes: []string{idOf(t, all[2])}}
+		req := api.JobRequest{Kind: "detach", Nodes: []string{fetchNodeID(t, all[2])}}
 		var p api.Plan
-		if code, text := post(t, all[1], "/v1/plan", w, &p); code != http.StatusOK || !strings.Contains(strings.Join(p.Warnings, "\n"), "--force") {
+		if code, text := post(t, all[1], "/v1/plan", req, &p); code != http.StatusOK || !strings.Contains(strings.Join(p.Warnings, "\n"), "--force") {
 			t.Errorf("%d %s", code, text)
 		}
-		w.Epoch = p.Epoch
-		if code, text := post(t, all[1], "/v1/jobs", w, nil); code != http.StatusConflict || !strings.Contains(text, "use --force to proceed") {
+		req.Epoch = p.Epoch
+		if code, text := post(t, all[1], "/v1/jobs", req, nil); code != http.StatusConflict || !strings.Contains(text, "use --force to proceed") {
 			t.Errorf("%d %s", code, text)
 		}
 		var j api.Job
-		w.Force = true
-		if code, text := post(t, all[1], "/v1/jobs", w, &j); code != http.StatusOK {
+		req.Force = true
+		if code, text := post(t, all[1], "/v1/jobs", req, &j); code != http.StatusOK {
 			t.Fatalf("%d %s", code, text)
 		}
-		order(t, all[1], api.JobAction{Action: "cancel"}) // living nodes decide
-		ended(t, all[1], j.ID)
-		_, j = begin(t, all[1], "detach", dead)
-		if done := ended(t, all[1], j.ID); done.State != api.JobDone {
+		controlJob(t, all[1], api.JobAction{Action: "cancel"}) // The live nodes are a majority
+		awaitJobEnd(t, all[1], j.ID)
+		_, j = startJob(t, all[1], "detach", dead)
+		if done := awaitJobEnd(t, all[1], j.ID); done.State != api.JobDone {
 			t.Errorf("%+v", done)
 		}
-		dial(t, all[1]).check(300)
+		dial(t, all[1]).checkKeys(300)
 	})
 }
 
-// Two of three nodes lose their memory: no bucket has its quorum any more, until an
-// operator gives up what those held. What the third one holds is read again.
-func TestGiveUpWhatWasLost(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+// Two of three memory nodes restart empty. No bucket has a quorum until an operator gives up the
+// lost replicas. The third node's data is then readable again.
+func TestGiveUpLostReplicasRestoresQuorum(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
 		var dirs []string
-		all := cluster(t, 3, func(c *node.Config) { dirs = append(dirs, c.DataDir) })
-		until := time.Now().Add(patience)
-		for all3 := false; !all3; time.Sleep(20 * time.Millisecond) { // else the two alone may hold some
-			all3 = true
-			for _, m := range nodes(t, all[0]).Nodes {
-				all3 = all3 && m.Items == 300
+		all := startCluster(t, 3, func(c *node.Config) { dirs = append(dirs, c.DataDir) })
+		until := time.Now().Add(testTimeout)
+		for replicated := false; !replicated; time.Sleep(20 * time.Millisecond) { // Otherwise some keys may exist only on the two that restart
+			replicated = true
+			for _, m := range fetchNodes(t, all[0]).Nodes {
+				replicated = replicated && m.Items == 300
 			}
 			if time.Now().After(until) {
-				t.Fatalf("%+v", nodes(t, all[0]))
+				t.Fatalf("%+v", fetchNodes(t, all[0]))
 			}
 		}
 		for i := 1; i < 3; i++ {
 			stop(t, all[i])
 		}
 		for i := 1; i < 3; i++ {
-			all[i] = built(t, func(c *node.Config) { c.DataDir = dirs[i] }, all[0].PeerAddr())
+			all[i] = startWith(t, func(c *node.Config) { c.DataDir = dirs[i] }, all[0].PeerAddr())
 		}
-		reborn := func(seen api.NodeList) (n int) {
-			for _, m := range seen.Nodes {
+		countRejoined := func(list api.NodeList) (n int) {
+			for _, m := range list.Nodes {
 				if m.Incarnation == 2 && m.State == "attached" && m.Alive {
 					n++
 				}
 			}
 			return n
 		}
-		for seen := nodes(t, all[0]); seen.Unavailable != 64 || seen.Job != nil || reborn(seen) != 2; seen = nodes(t, all[0]) {
+		for list := fetchNodes(t, all[0]); list.Unavailable != 64 || list.Job != nil || countRejoined(list) != 2; list = fetchNodes(t, all[0]) {
 			if time.Now().After(until) {
-				t.Fatalf("%+v", seen)
+				t.Fatalf("%+v", list)
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
-		w := api.JobRequest{Kind: "rebalance", GiveUpLost: true}
+		req := api.JobRequest{Kind: "rebalance", GiveUpLost: true}
 		var p api.Plan
 		var j api.Job
-		for ended := false; !ended; time.Sleep(20 * time.Millisecond) {
-			code, text := post(t, all[0], "/v1/plan", w, &p)
+		for started := false; !started; time.Sleep(20 * time.Millisecond) {
+			code, text := post(t, all[0], "/v1/plan", req, &p)
 			if code == http.StatusOK {
-				code, text = post(t, all[0], "/v1/jobs", w, &j)
+				code, text = post(t, all[0], "/v1/jobs", req, &j)
 			}
-			if ended = code == http.StatusOK; !ended && (code != http.StatusConflict || time.Now().After(until)) {
+			if started = code == http.StatusOK; !started && (code != http.StatusConflict || time.Now().After(until)) {
 				t.Fatalf("%d %s", code, text)
 			}
 		}
 		if p.GivenUpBuckets != 64 || !strings.Contains(p.Warnings[0], "LOST PERMANENTLY") {
 			t.Errorf("%d buckets are given up: %q", p.GivenUpBuckets, p.Warnings)
 		}
-		settled(t, 3, all...)
+		awaitSettled(t, 3, all...)
 		for _, n := range all {
-			dial(t, n).check(300)
+			dial(t, n).checkKeys(300)
 		}
 	})
 }

@@ -20,7 +20,7 @@ func (n *Node) registerHandlers() {
 	controller.ReportMethod.Handle(n.inbound.rpc, n.handleReport)
 	controller.ProgressMethod.Handle(n.inbound.rpc, n.handleProgress)
 	throttle.ReportMethod.Handle(n.inbound.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
-		if p := n.parts.Load(); p != nil {
+		if p := n.components.Load(); p != nil {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
@@ -32,13 +32,13 @@ func (n *Node) registerHandlers() {
 		return false, errNotOpen
 	})
 	eventual.PromiseMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
-		if p := n.parts.Load(); p != nil {
-			return p.Eventual.HandlePromise(context.Background(), req) // it has its own timeout
+		if p := n.components.Load(); p != nil {
+			return p.Eventual.HandlePromise(context.Background(), req) // Has its own timeout
 		}
 		return eventual.PromiseResponse{}, errNotOpen
 	})
 	eventual.WatermarkMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
-		if p := n.parts.Load(); p != nil {
+		if p := n.components.Load(); p != nil {
 			return true, p.Eventual.HandleWatermark(req)
 		}
 		return false, errNotOpen
@@ -46,7 +46,7 @@ func (n *Node) registerHandlers() {
 }
 
 func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
-	r := &controller.NodeReport{State: n.life.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
+	r := &controller.NodeReport{State: n.process.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
 		r.Epoch = uint32(n.members.Epoch())
@@ -57,9 +57,9 @@ func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.No
 		}
 	}
 	// Read the topology again: it must be at least as new as the reported epoch.
-	p, top := n.serving(), n.members.Topology()
+	p, top := n.servingComponents(), n.members.Topology()
 	if p == nil {
-		r.HandoffPending = top != nil && top.HasNamespaces() // unknown until the store is open
+		r.HandoffPending = top != nil && top.HasNamespaces() // Unknown until the store is open
 		return r, nil
 	}
 	if self, ok := top.Node(n.id); ok && top.HasNamespaces() {
@@ -82,7 +82,7 @@ func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.No
 }
 
 func (n *Node) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
-	top, p := n.members.Topology(), n.parts.Load()
+	top, p := n.members.Topology(), n.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
 	}

@@ -11,8 +11,8 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
-// What nodes of the first release say of themselves is understood, and said the same way.
-func TestMessagesOfTheFirstRelease(t *testing.T) {
+// Reports decode from and encode to the JSON of the first release.
+func TestReportsMatchFirstRelease(t *testing.T) {
 	for _, test := range []struct {
 		recorded  string
 		got, want any
@@ -29,18 +29,18 @@ func TestMessagesOfTheFirstRelease(t *testing.T) {
 		{`{"rate":1048576,"strain":1.5,"slow":true,"told":2.5}`, &throttle.Report{}, &throttle.Report{Rate: 1 << 20, LatencyRatio: 1.5, SlowReceiver: true, ReportedRatio: 2.5}},
 	} {
 		if err := json.Unmarshal([]byte(test.recorded), test.got); err != nil || !reflect.DeepEqual(test.got, test.want) {
-			t.Errorf("%s is taken for %+v: %v", test.recorded, test.got, err)
+			t.Errorf("%s decoded to %+v: %v", test.recorded, test.got, err)
 		}
-		said, err := json.Marshal(test.want)
+		encoded, err := json.Marshal(test.want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		var before, now map[string]any
+		var before, after map[string]any
 		if err := json.Unmarshal([]byte(test.recorded), &before); err != nil {
 			t.Fatal(err)
 		}
-		if err := json.Unmarshal(said, &now); err != nil || !reflect.DeepEqual(before, now) {
-			t.Errorf("%s was %s: %v", said, test.recorded, err)
+		if err := json.Unmarshal(encoded, &after); err != nil || !reflect.DeepEqual(before, after) {
+			t.Errorf("got %s, want %s: %v", encoded, test.recorded, err)
 		}
 	}
 }

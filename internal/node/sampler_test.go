@@ -26,8 +26,8 @@ func (failDeletes) Do(b *unkai.Batch) {
 	}
 }
 
-// Each sample has what was counted and measured since the one before.
-func TestSamples(t *testing.T) {
+// Each sample holds the counts and latencies since the previous sample.
+func TestSamplerRecordsDeltas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())

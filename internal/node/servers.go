@@ -16,52 +16,51 @@ import (
 	"unkai/internal/memcache"
 )
 
-// servers are those for clients and operators, and the addresses at which they listen.
+// servers holds the node's listeners and its memcached and HTTP servers.
 type servers struct {
-	listen, http, peer listen.PausableListener // nil: nowhere
-	guard              *auth.Authenticator
-	certs              *certs.Store // nil: there are none
+	listen, http, peer listen.PausableListener // Nil if disabled
+	authenticator      *auth.Authenticator
+	certs              *certs.Store // Nil if no certificates are configured
 	memcache           *memcache.Server
 	admin              *admin.RunningServer
 	admission          admission
 }
 
-// take takes the addresses: one that is in use should be known before anything else is
-// touched, and readiness can be asked for while the store opens.
-func (n *Node) take() (err error) {
+// bindListeners binds all ports. It runs early, so that an address in use is reported before the
+// data directory is touched, and readiness probes work while the store opens.
+func (n *Node) bindListeners() (err error) {
 	s := &n.servers
 	if n.cfg.Listen != "" {
-		if s.listen, err = n.bind(n.cfg.Listen); err != nil {
+		if s.listen, err = n.bindAddress(n.cfg.Listen); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
 		s.listen.Pause()
 	}
 	if n.cfg.HTTP != "" {
-		if s.http, err = n.bind(n.cfg.HTTP); err != nil {
+		if s.http, err = n.bindAddress(n.cfg.HTTP); err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
 		}
 	}
 	if n.cfg.Network == nil {
-		if s.peer, err = n.bind(n.cfg.Peer); err != nil {
+		if s.peer, err = n.bindAddress(n.cfg.Peer); err != nil {
 			return fmt.Errorf("listen for other nodes: %w; choose another address with --peer", err)
 		}
 	}
 	return nil
 }
 
-// bind listens at an address.
-func (n *Node) bind(address string) (listen.PausableListener, error) {
+func (n *Node) bindAddress(address string) (listen.PausableListener, error) {
 	if n.cfg.Bind != nil {
 		return n.cfg.Bind(address)
 	}
 	l, err := listen.Open(address)
 	if err != nil {
-		return nil, err // a nil *Listener would not be a nil Gate
+		return nil, err // Avoid a non-nil interface that holds a nil pointer
 	}
 	return l, nil
 }
 
-// newMemcache makes the server for memcached clients; nil: there are to be none.
+// newMemcache creates the memcached server. It returns nil if there is no listener.
 func (n *Node) newMemcache() *memcache.Server {
 	if n.servers.listen == nil {
 		return nil
@@ -69,33 +68,32 @@ func (n *Node) newMemcache() *memcache.Server {
 	n.servers.memcache = memcache.New(memcache.Config{
 		Handler: n, FlushAll: n.Flush, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
 		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
-		Guard: n.servers.guard, OnFailure: n.failed, Lister: n,
+		Guard: n.servers.authenticator, OnFailure: n.recordFailure, Lister: n,
 		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache
 }
 
-// failed remembers an operation that has failed, if no coordinator has done so.
-func (n *Node) failed(op *unkai.Op, res *unkai.Result) {
-	if p := n.parts.Load(); p != nil && !res.Noted {
+// recordFailure adds a failed operation to the slow log, unless a coordinator already has.
+func (n *Node) recordFailure(op *unkai.Op, res *unkai.Result) {
+	if p := n.components.Load(); p != nil && !res.Noted {
 		p.SlowLog.Record(op, res, 0, activity.Timings{})
 	}
 }
 
-// serveMemcache begins to serve memcached clients, if there are to be any. Until they are
-// admitted their connections are refused: then they go on to the next server, while many take
-// an error for "not found".
+// serveMemcache starts the memcached server, if there is one. Its listener refuses connections
+// until admission resumes it.
 func (n *Node) serveMemcache() {
 	if s := &n.servers; s.memcache != nil {
-		n.life.Go(func(context.Context) {
+		n.process.Go(func(context.Context) {
 			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
-				n.life.Fail(fmt.Errorf("serve memcached clients: %w", err))
+				n.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
 			}
 		})
 	}
 }
 
-// closeClients answers what clients have asked, and lets them go.
+// closeClients finishes the client requests in flight and closes the connections.
 func (s *servers) closeClients(ctx context.Context) error {
 	switch {
 	case s.memcache != nil:
@@ -106,47 +104,48 @@ func (s *servers) closeClients(ctx context.Context) error {
 	return nil
 }
 
-// openGuard makes what knows the users. Who can read the data directory gets in by what is
-// written there.
-func (n *Node) openGuard() {
+// openAuthenticator creates the authenticator. It writes a login file, so that any process that can
+// read the data directory can authenticate.
+func (n *Node) openAuthenticator() {
 	key := rand.Text()
 	if err := n.dir.WriteLogin(auth.LocalUsername, key); err != nil {
 		n.cfg.Log.Warn("failed to write the login file", "err", err,
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
-	n.servers.guard = auth.New(auth.Config{Topology: n.members.Topology, LocalPassword: key})
+	n.servers.authenticator = auth.New(auth.Config{Topology: n.members.Topology, LocalPassword: key})
 }
 
-// openPeerPort reports whether any process that reaches the peer port can join as a node or gateway.
-func (n *Node) openPeerPort() bool {
+// isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
+// or gateway.
+func (n *Node) isPeerPortUnprotected() bool {
 	return n.servers.peer != nil && (n.cfg.PeerKeyFile == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
-// AuthRequired reports whether only users are served.
-func (n *Node) AuthRequired() bool { return n.servers.guard.AuthRequired() }
+// AuthRequired reports whether clients must authenticate.
+func (n *Node) AuthRequired() bool { return n.servers.authenticator.AuthRequired() }
 
-// openAdmin opens the server for operators, if there is to be one.
+// openAdmin starts the HTTP server, if it is enabled.
 func (n *Node) openAdmin() {
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Clients: n.clients, Backup: n.backup, Authenticator: n.servers.guard, OpenPeerPort: n.openPeerPort(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.life.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.process.Fail)
 	}
 }
 
-// backup gives out all keys; nil while the node does not serve.
-func (n *Node) backup() admin.BackupSource {
-	if p := n.parts.Load(); p != nil && n.ready() {
+// backupSource returns nil unless the node is ready.
+func (n *Node) backupSource() admin.BackupSource {
+	if p := n.components.Load(); p != nil && n.isReady() {
 		return &source.Server{Lister: p.Lister}
 	}
 	return nil
 }
 
-// clients is where operations go in; nil while the node does not serve.
-func (n *Node) clients() *memcache.Server {
-	if !n.ready() {
+// clientServer returns the memcached server, or nil unless the node is ready.
+func (n *Node) clientServer() *memcache.Server {
+	if !n.isReady() {
 		return nil
 	}
-	return n.parts.Load().Clients
+	return n.components.Load().Clients
 }
 
 func (s *servers) closeAdmin() error {

@@ -20,20 +20,20 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 	var all []*node.Node
 	for i := range 3 {
 		dirs = append(dirs, t.TempDir())
-		all = append(all, member(t, node.StoreDisk, dirs[i]))
+		all = append(all, startMember(t, node.StoreDisk, dirs[i]))
 		join = append(join, all[i].PeerAddr())
 	}
 	restart := func(i int, dir string) {
 		stop(t, all[i])
-		all[i] = built(t, func(c *node.Config) { c.DataDir, c.Store, c.Peer, c.Expect = dir, node.StoreDisk, join[i], 3 }, join...)
+		all[i] = startWith(t, func(c *node.Config) { c.DataDir, c.Store, c.Peer, c.Expect = dir, node.StoreDisk, join[i], 3 }, join...)
 	}
 	dial(t, all[0]).set("k", "v")
 	for i := range all {
 		restart(i, dirs[i])
 	}
 	for _, n := range all {
-		told(t, n, func(s *api.Status) bool { return len(s.ForeignAddresses) == 2 })
-		if code, text := readiness(t, n); code != http.StatusServiceUnavailable || !strings.Contains(text, "unkai restore") {
+		awaitStatus(t, n, func(s *api.Status) bool { return len(s.ForeignAddresses) == 2 })
+		if code, text := mustReadyz(t, n); code != http.StatusServiceUnavailable || !strings.Contains(text, "unkai restore") {
 			t.Fatalf("/readyz: %d %s", code, text)
 		}
 		if text := fetchMetrics(t, n.HTTPAddr().String()); !strings.Contains(text, "unkai_join_foreign_addresses 2") {
@@ -41,13 +41,13 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 		}
 	}
 
-	// The steps of the message merge the clusters.
+	// Following the steps in the message merges the clusters.
 	stop(t, all[2])
 	restart(1, t.TempDir())
 	restart(2, t.TempDir())
-	settled(t, 3, all...)
+	awaitSettled(t, 3, all...)
 	for _, n := range all {
-		told(t, n, func(s *api.Status) bool { return s.Problem == "" })
+		awaitStatus(t, n, func(s *api.Status) bool { return s.Problem == "" })
 	}
 	if got := dial(t, all[2]).get("k"); got != "v" {
 		t.Errorf("got %q after the merge", got)
@@ -56,10 +56,10 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 
 func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 	t.Parallel()
-	first, foreign := built(t, plain), built(t, plain)
-	second := built(t, plain, first.PeerAddr(), foreign.PeerAddr())
-	told(t, second, func(s *api.Status) bool { return strings.Contains(s.Problem, foreign.PeerAddr()) })
-	if code, text := readiness(t, second); code != http.StatusOK || !strings.Contains(text, "another cluster") {
+	first, foreign := startWith(t, withDefaults), startWith(t, withDefaults)
+	second := startWith(t, withDefaults, first.PeerAddr(), foreign.PeerAddr())
+	awaitStatus(t, second, func(s *api.Status) bool { return strings.Contains(s.Problem, foreign.PeerAddr()) })
+	if code, text := mustReadyz(t, second); code != http.StatusOK || !strings.Contains(text, "another cluster") {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
 }
@@ -67,7 +67,7 @@ func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 	t.Parallel()
 	cfg := gateway.DefaultConfig()
-	cfg.Join = []string{built(t, plain).PeerAddr(), built(t, plain).PeerAddr()}
+	cfg.Join = []string{startWith(t, withDefaults).PeerAddr(), startWith(t, withDefaults).PeerAddr()}
 	cfg.Listen, cfg.HTTP, cfg.Log = "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	g, err := gateway.Start(t.Context(), cfg)
 	if err != nil {
@@ -78,7 +78,7 @@ func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for until := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
 		text := fetchMetrics(t, g.HTTPAddr().String())
 		if strings.Contains(text, "unkai_join_foreign_addresses 1") {
 			return
@@ -92,13 +92,13 @@ func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 func TestAnotherClusterCannotVouchForADataDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	first := member(t, node.StoreDisk, dir)
-	second := built(t, plain, first.PeerAddr())
-	settled(t, 2, first, second)
+	first := startMember(t, node.StoreDisk, dir)
+	second := startWith(t, withDefaults, first.PeerAddr())
+	awaitSettled(t, 2, first, second)
 	stop(t, second)
 	stop(t, first)
-	first = member(t, node.StoreDisk, dir, built(t, plain).PeerAddr())
-	if code, text := readiness(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, membership.ErrQuarantined.Error()) {
+	first = startMember(t, node.StoreDisk, dir, startWith(t, withDefaults).PeerAddr())
+	if code, text := mustReadyz(t, first); code != http.StatusServiceUnavailable || !strings.Contains(text, membership.ErrQuarantined.Error()) {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
 }

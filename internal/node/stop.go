@@ -7,29 +7,28 @@ import (
 	"unkai/internal/cluster/membership"
 )
 
-// ErrDrained says that a node has nothing left to do: others hold what it held, and it
-// was removed as it was asked to be.
+// ErrDrained means that the node stopped because it was detached: its data has moved to other
+// nodes, and it is no longer a member.
 var ErrDrained = membership.ErrDrained
 
-// Stop answers what was accepted, makes it durable and releases everything: first this
-// node's clients leave, and until then it is a node like any other; then the other nodes do,
-// see depart; then what runs is finished, and all is closed. It waits for connections until
-// ctx ends, and then closes them. Only the first call does anything; the others wait for it.
-func (n *Node) Stop(ctx context.Context) error { return n.life.Stop(ctx) }
+// Stop shuts the node down gracefully. It finishes accepted requests, makes their writes durable
+// and releases all resources. Connections still open when ctx ends are closed. Later calls wait for
+// the first one.
+func (n *Node) Stop(ctx context.Context) error { return n.process.Stop(ctx) }
 
-// close releases what open has opened, the last first.
+// close releases everything that open acquired. It also handles a partly opened node.
 func (n *Node) close(ctx context.Context) error {
-	n.life.setPhase("stopping")
+	n.process.setPhase("stopping")
 	if n.Err() != nil {
-		n.inbound.operations.close() // let healthy nodes coordinate instead
+		n.inbound.operations.close() // Let healthy nodes coordinate instead
 	}
 	errs := []error{n.servers.closeClients(ctx)}
-	parts := n.parts.Load()
-	if parts != nil {
-		parts.Router.Stop()
+	p := n.components.Load()
+	if p != nil {
+		p.Router.Stop()
 	}
-	n.life.StopTasks()
-	n.depart(ctx)
+	n.process.StopTasks()
+	n.drainPeers(ctx)
 	n.inbound.close()
 	if n.members != nil {
 		n.inbound.rpc.Close()
@@ -43,12 +42,12 @@ func (n *Node) close(ctx context.Context) error {
 	if n.members != nil {
 		errs = append(errs, n.members.Close())
 	}
-	if parts != nil {
-		parts.Lister.Close()
-		errs = append(errs, parts.Eventual.Close())
-		err := parts.Engine.Close()
+	if p != nil {
+		p.Lister.Close()
+		errs = append(errs, p.Eventual.Close())
+		err := p.Engine.Close()
 		if err == nil {
-			err = parts.Indexes.Close()
+			err = p.Indexes.Close()
 		}
 		errs = append(errs, err)
 	}

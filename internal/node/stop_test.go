@@ -11,23 +11,22 @@ import (
 	"unkai/internal/node"
 )
 
-// busy are clients that ask some nodes without a pause.
-type busy struct {
+// busyClients send requests without pausing.
+type busyClients struct {
 	quit     chan struct{}
-	all      sync.WaitGroup
-	asked    atomic.Int64
+	wg       sync.WaitGroup
+	replies  atomic.Int64
 	mu       sync.Mutex
-	failures []string // the first of them
+	failures []string // The first 10
 }
 
-// hurry has clients ask nodes: each has a key of its own, and all count with a few that
-// they share.
-func hurry(t *testing.T, all ...*node.Node) *busy {
+// startBusyClients starts clients that write their own keys and increment shared counters.
+func startBusyClients(t *testing.T, all ...*node.Node) *busyClients {
 	t.Helper()
-	b := &busy{quit: make(chan struct{})}
+	b := &busyClients{quit: make(chan struct{})}
 	for i := range 10 * len(all) {
 		c := dial(t, all[i%len(all)])
-		b.all.Go(func() {
+		b.wg.Go(func() {
 			for k := 0; ; k++ {
 				own, shared := fmt.Sprintf("busy%d-%d", i, k%8), fmt.Sprint("busy", k%64)
 				for _, q := range [][2]string{
@@ -41,12 +40,12 @@ func hurry(t *testing.T, all ...*node.Node) *busy {
 						return
 					default:
 					}
-					got := c.line(q[0])
-					if b.asked.Add(1); got == "VA 1" {
-						c.line("")
+					got := c.roundTrip(q[0])
+					if b.replies.Add(1); got == "VA 1" {
+						c.roundTrip("")
 					}
 					if got != q[1] {
-						b.fails(fmt.Sprintf("%q: %s", strings.TrimSpace(q[0]), got))
+						b.recordFailure(fmt.Sprintf("%q: %s", strings.TrimSpace(q[0]), got))
 					}
 				}
 			}
@@ -56,7 +55,7 @@ func hurry(t *testing.T, all ...*node.Node) *busy {
 	return b
 }
 
-func (b *busy) fails(what string) {
+func (b *busyClients) recordFailure(what string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.failures) < 10 {
@@ -64,41 +63,41 @@ func (b *busy) fails(what string) {
 	}
 }
 
-// more waits until so many more operations have been answered.
-func (b *busy) more(n int64) {
-	late := time.Now().Add(patience)
-	for until := b.asked.Load() + n; b.asked.Load() < until && time.Now().Before(late); {
+// awaitReplies waits for n more replies.
+func (b *busyClients) awaitReplies(n int64) {
+	deadline := time.Now().Add(testTimeout)
+	for until := b.replies.Load() + n; b.replies.Load() < until && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-func (b *busy) stop() {
+func (b *busyClients) stop() {
 	select {
 	case <-b.quit:
 	default:
 		close(b.quit)
 	}
-	b.all.Wait()
+	b.wg.Wait()
 }
 
-// A node that is stopped costs the clients of other nodes nothing: no operation fails, and none
-// is in doubt.
-func TestAStopBreaksNothingOff(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		dir, at := t.TempDir(), lasting()
+// A graceful shutdown does not affect the clients of other nodes: no operation fails or is in
+// doubt.
+func TestGracefulShutdownFailsNoRequests(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		dir, addr := t.TempDir(), stableAddr()
 		disk := func(c *node.Config) { c.Store, c.Sync = node.StoreDisk, "off" }
-		all := cluster(t, 3, disk)
+		all := startCluster(t, 3, disk)
 		for range 3 {
-			last := built(t, func(c *node.Config) { disk(c); c.DataDir, c.Peer = dir, at }, all[0].PeerAddr())
-			at = last.PeerAddr() // where the others look for it
-			settled(t, 4, append(all, last)...)
-			clients := hurry(t, all...)
-			clients.more(1000)
+			last := startWith(t, func(c *node.Config) { disk(c); c.DataDir, c.Peer = dir, addr }, all[0].PeerAddr())
+			addr = last.PeerAddr() // Restart at the address that the peers know
+			awaitSettled(t, 4, append(all, last)...)
+			clients := startBusyClients(t, all...)
+			clients.awaitReplies(1000)
 			stop(t, last)
-			clients.more(1000)
+			clients.awaitReplies(1000)
 			clients.stop()
 			if len(clients.failures) > 0 {
-				t.Fatalf("of %d operations failed %q", clients.asked.Load(), clients.failures)
+				t.Fatalf("failures among %d operations: %q", clients.replies.Load(), clients.failures)
 			}
 		}
 	})

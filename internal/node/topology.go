@@ -9,22 +9,23 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// patient raises an --auto-replace that is shorter than a pause or a restart may be.
-func (n *Node) patient() {
-	if asked := n.cfg.AutoReplace; asked != 0 && asked < n.cfg.MinAutoReplace {
+// clampAutoReplace raises --auto-replace to the minimum, so that a pause or restart does not
+// trigger it.
+func (n *Node) clampAutoReplace() {
+	if requested := n.cfg.AutoReplace; requested != 0 && requested < n.cfg.MinAutoReplace {
 		n.cfg.AutoReplace = n.cfg.MinAutoReplace
-		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", asked, "after", n.cfg.AutoReplace)
+		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", requested, "after", n.cfg.AutoReplace)
 	}
 }
 
-// firstTopology is that of a new cluster of this node.
-func (n *Node) firstTopology() (topology.Topology, error) {
-	seed, err := n.random()
+// initialTopology returns the topology of a new cluster that contains only this node.
+func (n *Node) initialTopology() (topology.Topology, error) {
+	seed, err := n.randomID()
 	if err != nil {
 		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
 	}
 	c := n.cfg
-	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, n.self())
+	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, n.topologyNode())
 	if top.DefaultNamespace() != nil {
 		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
@@ -36,8 +37,9 @@ func (n *Node) firstTopology() (topology.Topology, error) {
 	return top, nil
 }
 
-// configure brings N:R:W to what was asked for, where that is possible.
-func (n *Node) configure(ctx context.Context) error {
+// applyClusterSettings applies the configured N, R and W to a single-node cluster. It warns about
+// settings that it must ignore.
+func (n *Node) applyClusterSettings(ctx context.Context) error {
 	top := n.members.Topology()
 	if top.Buckets != n.cfg.Buckets {
 		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
@@ -56,35 +58,35 @@ func (n *Node) configure(ctx context.Context) error {
 			"hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}
-	if is := top.Mode(top.DefaultNamespace()); is != topology.ModeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
+	if mode := top.Mode(top.DefaultNamespace()); mode != topology.ModeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
 		n.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
-			"keys_are", is, "n", top.N, "r", r, "w", w,
+			"keys_are", mode, "n", top.N, "r", r, "w", w,
 			"hint", "to change the mode while there are no keys, run 'unkai namespace set' with an empty prefix")
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 	defer cancel()
-	var wrong error
+	var quorumErr error
 	_, err := n.members.ChangeTopology(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
 		next, err = t.SetQuorum(n.cfg.N, n.cfg.R, n.cfg.W)
-		wrong = err
+		quorumErr = err
 		return next, err
 	})
-	if wrong != nil {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", wrong,
+	if quorumErr != nil {
+		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", quorumErr,
 			"hint", "remove the settings, or set them to the values in this entry")
 		return nil
 	}
 	return err
 }
 
-// topologyChanged hears of every change after the first topology.
-func (n *Node) topologyChanged(top *topology.Topology) {
-	if p := n.parts.Load(); p != nil { // a flush that was due may come before they are open
+// onTopologyChange notifies the components of each topology after the first.
+func (n *Node) onTopologyChange(top *topology.Topology) {
+	if p := n.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
 		p.Replica.OnTopologyChange(top)
 		p.Migrator.NotifyChange()
 		p.Indexes.NotifyChange()
 		p.Controller.NotifyChange()
 	}
-	n.inbound.followers.NotifyChange()
+	n.inbound.watchServer.NotifyChange()
 }

@@ -14,10 +14,10 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// virtual runs a test in virtual time, in parallel with other tests. The helpers of this
-// package then use an in-memory network, and a node with the disk store gets a memory store
-// that outlives the node. Tests of sockets, TLS or the files of the store use real time.
-func virtual(t *testing.T, test func(t *testing.T)) {
+// runVirtual runs a test in virtual time, in parallel with other tests. The helpers of this package
+// then use an in-memory network, and a node with the disk store gets a memory store that outlives
+// the node. Tests of sockets, TLS or the files of the store use real time.
+func runVirtual(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
 	t.Parallel()
 	now := time.Now()
@@ -61,10 +61,10 @@ func envOf(t testing.TB) *virtualEnv {
 	return nil
 }
 
-// retained is a memory store that keeps its records when a node closes it.
-type retained struct{ *memory.Engine }
+// retainedStore is a memory store that keeps its records when a node closes it.
+type retainedStore struct{ *memory.Engine }
 
-func (retained) Close() error { return nil }
+func (retainedStore) Close() error { return nil }
 
 func (e *virtualEnv) openStore(path string, buckets int) (store.Engine, error) {
 	e.mu.Lock()
@@ -76,7 +76,7 @@ func (e *virtualEnv) openStore(path string, buckets int) (store.Engine, error) {
 		}
 		e.stores[path] = s
 	}
-	return retained{e.stores[path]}, nil
+	return retainedStore{e.stores[path]}, nil
 }
 
 // startNode is node.Start in the environment of the test.

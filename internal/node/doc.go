@@ -1,0 +1,31 @@
+// Package node opens the components of a storage node, connects them and stops them.
+// The components do the work; this package only wires them together.
+//
+// # Startup
+//
+// Start runs these steps in order:
+//
+//  1. Load the certificates and bind the ports. The memcached listener stays paused.
+//  2. Open the data directory.
+//  3. Create the peer transport and the membership, and start the HTTP server.
+//  4. Join or bootstrap a cluster.
+//  5. Open the store. A node whose store is lost or outdated rejoins as a new incarnation.
+//  6. Create the components that use the store, start the background tasks and admit peers.
+//  7. Resume the memcached listener once the node can serve keys.
+//
+// Peer and HTTP requests can arrive from step 3 on. Their handlers must therefore expect
+// Node.components to be nil until step 6.
+//
+// # Shutdown
+//
+// Stop first finishes the requests of the node's own clients, while the node still serves its
+// peers. It then stops the background tasks, moves peer traffic to other replicas (drainPeers),
+// and closes the network, the store and the data directory. The HTTP server closes last.
+// A fatal error triggers the same sequence, but never before startup has finished.
+//
+// # Concurrency
+//
+// startTasks runs each background loop in its own goroutine under lifecycle.Process.
+// Node.components, the phase and the targets of the inbound handlers are atomic pointers.
+// The only mutex is admission.mu. It is held during calls to the membership and the listener.
+package node

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+	"unkai/internal/store/memory"
+)
+
+// newEventual creates the coordinator of always-writable keys.
+func (n *Node) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
+	return eventual.New(eventual.Config{
+		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
+		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
+		Alive:  n.members.Network().IsAlive, RoundTrip: n.members.RoundTripTime, OnNewerTopology: n.members.NotifyNewerTopology,
+		Now: n.process.clock.Earliest, WriteTime: n.process.clock.Now, MaxValue: n.cfg.MaxValue,
+		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: minCounter, ReserveBallot: p.Coordinator.ReserveBallot, OnConflict: p.KeyCounter.RecordConflict, Log: n.cfg.Log,
+	})
+}
+
+const (
+	// Hints are limited to maxHintBytes. A memory store also limits them to 1/hintMemoryDivisor of
+	// --memory, because they do not count toward that limit.
+	maxHintBytes      = 1 << 30
+	hintMemoryDivisor = 8
+)
+
+// hintLimit returns the maximum size in bytes of the hints that this node stores.
+func (n *Node) hintLimit() int64 {
+	if n.cfg.Store == StoreMemory && n.cfg.MemoryBytes > 0 {
+		return min(maxHintBytes, n.cfg.MemoryBytes/hintMemoryDivisor)
+	}
+	return maxHintBytes
+}
+
+// openHints opens the store for hinted handoff, which is of the same kind as the main store.
+func (n *Node) openHints() (store.Engine, error) {
+	if n.cfg.OpenHints != nil {
+		return n.cfg.OpenHints()
+	}
+	buckets := n.members.Topology().Buckets
+	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: 2 * n.hintLimit(), Now: n.cfg.Now})
+	}
+	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
+	if err != nil {
+		return nil, err
+	}
+	return disk.Open(disk.Config{
+		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+	})
+}
+
+const hintCacheBytes = 1 << 20
+
+// replicateKeyFunc returns a function that makes all replicas of a key identical. The function
+// returns the ballot promised for a strong key, and 0 for an always-writable key.
+func replicateKeyFunc(p *components, top func() *topology.Topology) func([]byte) (unkai.Ballot, error) {
+	return func(key []byte) (unkai.Ballot, error) {
+		if top().IsEventual(key) {
+			return 0, p.Eventual.EnsureReplicated([][]byte{key})
+		}
+		return p.Coordinator.EnsureKeyReplicated(key)
+	}
+}
+
+// localBuckets is the local replica, extended to notify the eventual coordinator of dropped
+// buckets.
+type localBuckets struct {
+	*replica.Local
+	eventual *eventual.Coordinator
+}
+
+// Drop deletes all records of a bucket.
+func (h localBuckets) Drop(b unkai.Bucket) error {
+	h.eventual.OnRecordsDropped(b)
+	return h.Local.Drop(b)
+}

@@ -1,0 +1,40 @@
+package node_test
+
+import (
+	"testing"
+	"time"
+
+	"unkai/internal/testenv"
+)
+
+// maxLatency bounds one operation, not counting stalls of the machine. The request timeout of
+// these tests is too long to reveal an operation that hangs.
+const maxLatency = 8 * time.Second
+
+// stalls is nil outside the full tier.
+var stalls *testenv.Stalls
+
+func init() {
+	if testenv.IsFull() {
+		var err error
+		if stalls, err = testenv.WatchStalls(); err != nil {
+			panic(err)
+		}
+	}
+}
+
+// checkLatency starts to time an operation; the caller calls done when the operation ends.
+// Virtual time is exact and always checked. Real time is checked in the full tier only.
+func checkLatency(t testing.TB, what string) (done func()) {
+	start := time.Now()
+	return func() {
+		t.Helper()
+		took := time.Since(start)
+		if took <= maxLatency {
+			return
+		}
+		if envOf(t) != nil || stalls != nil && took-stalls.Between(start, time.Now()) > maxLatency {
+			t.Errorf("%.80q took %v", what, took)
+		}
+	}
+}

@@ -1,0 +1,122 @@
+package node
+
+import (
+	"context"
+	"sync/atomic"
+
+	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/listen"
+	"unkai/internal/node/status"
+	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/query/indexes"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/replication/repair"
+)
+
+// openNetwork creates the components that do not need the store: the peer transport, the
+// membership, the job operator and the status reporter. Requests that need the store are rejected
+// until it is open.
+func (n *Node) openNetwork() error {
+	var opened atomic.Pointer[membership.Membership]
+	var network peer.Network
+	if n.cfg.Network != nil {
+		network = n.cfg.Network(n.id)
+	} else {
+		if err := n.openPort(&opened); err != nil {
+			return err
+		}
+		network = n.port
+	}
+	var lookup func(context.Context, string) []string // An injected Network has no DNS names
+	if n.port != nil {
+		lookup = listen.Lookup
+	}
+	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
+	m, err := membership.New(membership.Config{
+		Resolve: lookup, Self: n.topologyNode(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerHostname(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.initialTopology,
+		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.inbound.rpc, IsReady: n.isReady, IsServing: n.inbound.isOpen.Load, Report: n.membershipReport, RecordAlive: n.advanceGeneration, OnTopologyChange: n.onTopologyChange,
+		OnPhase: n.process.setPhase, OnFailure: n.process.Fail, Clock: n.process.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
+	})
+	if err != nil {
+		return err
+	}
+	opened.Store(m)
+	n.members = m
+	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
+	n.jobs = jobs.New(jobs.Config{
+		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.inbound.rpc, FetchLoads: controller.Client{Members: m, RPC: n.inbound.rpc}.FetchLoads,
+		Repairer: n.repairer, KeyCounter: n.keyCounter, Indexes: n.indexMaintainer, NewRepairID: n.randomID,
+		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
+	})
+	n.jobs.RegisterHandlers()
+	n.registerHandlers()
+	n.status = &status.Reporter{
+		Self: n.id, Version: n.cfg.Version, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Sync: n.cfg.syncPolicy(), Settings: n.cfg.settingsLines(),
+		Members: m, RPC: n.inbound.rpc, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Clock: n.process.clock, Certs: n.servers.certs,
+		Address: n.peerAddress, Phase: n.process.Phase, RejectReason: n.rejectReason, Sources: n.statusSources,
+	}
+	n.status.RegisterHandlers()
+	in := &n.inbound
+	in.watchServer = watch.NewServer(watch.ServerConfig{
+		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Flush: m.Flush, Clock: n.process.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
+		Lister: func() watch.Lister {
+			if !in.isOpen.Load() {
+				return nil
+			}
+			return n
+		},
+	})
+	m.Network().Handle(peer.MsgReplica, &in.replicas)
+	m.Network().Handle(peer.MsgReads, &in.reads)
+	m.Network().Handle(peer.MsgOperations, &in.operations)
+	m.Network().Handle(peer.MsgRepair, &in.repairs)
+	m.Network().Handle(peer.MsgWatch, in.watchServer)
+	return nil
+}
+
+// topologyNode returns the entry that this node requests for itself in the topology.
+func (n *Node) topologyNode() topology.Node {
+	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, ManualAttach: n.cfg.Attach == AttachManual}
+}
+
+// membershipReport returns the state that this node reports to its peers.
+func (n *Node) membershipReport() membership.Report {
+	r := membership.Report{StoreFull: n.components.Load().Engine.Stats().Full}
+	if n.port != nil {
+		r.OldGateways = n.port.OldGatewayCount()
+	}
+	if p := n.servingComponents(); p != nil && p.Clients != nil {
+		r.Clients = p.Clients.OpenConnections()
+	}
+	return r
+}
+
+// keyCounter returns nil until the components are open.
+func (n *Node) keyCounter() *nsstats.Counter {
+	if p := n.components.Load(); p != nil {
+		return p.KeyCounter
+	}
+	return nil
+}
+
+// indexMaintainer returns nil until the components are open.
+func (n *Node) indexMaintainer() *indexes.Maintainer {
+	if p := n.components.Load(); p != nil {
+		return p.Indexes
+	}
+	return nil
+}
+
+// repairer returns nil while the node is starting or stopping.
+func (n *Node) repairer() *repair.Repairer {
+	if p := n.servingComponents(); p != nil {
+		return p.Repairer
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+package node
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"sync/atomic"
+
+	"unkai/internal/certs"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/peer"
+)
+
+// openPort opens the peer port. Until members is set, the port reports that this node belongs to no
+// cluster.
+func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
+	cfg := peer.Config{
+		Listener: n.servers.peer, Dial: n.cfg.Dial, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
+		ClusterID: func() uint64 {
+			if m := members.Load(); m != nil {
+				return m.ClusterID()
+			}
+			return 0
+		},
+		MinProtocolVersion: func() uint8 {
+			if m := members.Load(); m != nil {
+				return m.MinProtocolVersion()
+			}
+			return 0
+		},
+	}
+	cfg.OnConnChange = func() {
+		if p := n.components.Load(); p != nil && p.Controller != nil {
+			p.Controller.NotifyChange()
+		}
+	}
+	err := n.configurePeerTLS(&cfg)
+	if err != nil {
+		return err
+	}
+	if n.port, err = peer.Open(cfg); err != nil {
+		return fmt.Errorf("open the peer port: %w", err)
+	}
+	return nil
+}
+
+// configurePeerTLS enables TLS between nodes, with the shared peer key if there is one and
+// otherwise with certificates.
+func (n *Node) configurePeerTLS(c *peer.Config) error {
+	c.AllowPlaintext = n.cfg.TLS.AllowsPlaintext(certs.PortPeers)
+	if n.cfg.PeerKeyFile == "" {
+		if !n.servers.certs.HasCA() {
+			return nil
+		}
+		var err error
+		c.TLS, err = n.servers.certs.PeerConfig()
+		c.IsGateway = n.servers.certs.IsGateway
+		return err
+	}
+	text, err := os.ReadFile(n.cfg.PeerKeyFile)
+	if err != nil {
+		return fmt.Errorf("read the peer key: %w", err)
+	}
+	if c.TLS, err = peer.SharedKeyTLS(text); err != nil {
+		return fmt.Errorf("peer-key: %s: %w", n.cfg.PeerKeyFile, err)
+	}
+	c.IsGateway, err = peer.NewGatewayKeyVerifier(text)
+	return err
+}
+
+// peerHostname returns the HOST:PORT that peers can resolve after this node's IP address changes.
+// It returns "" unless --peer has a DNS name.
+func (n *Node) peerHostname() string {
+	host, _, err := net.SplitHostPort(n.cfg.Peer)
+	if _, parseErr := netip.ParseAddr(host); n.servers.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
+		return ""
+	}
+	_, port, err := net.SplitHostPort(n.servers.peer.Addr().String())
+	if err != nil {
+		return ""
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// peerAddress returns the address that this node advertises to its peers.
+func (n *Node) peerAddress() string {
+	if n.servers.peer == nil {
+		return n.cfg.Peer
+	}
+	addr := n.servers.peer.Addr().String()
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	// Peers cannot dial a wildcard address. Prefer the configured host name, if any.
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
+		if configured, _, err := net.SplitHostPort(n.cfg.Peer); err == nil && configured != "" && net.ParseIP(configured) == nil {
+			return net.JoinHostPort(configured, port)
+		}
+		if external := externalIP(); external != "" {
+			return net.JoinHostPort(external, port)
+		}
+	}
+	return addr
+}
+
+// externalIP returns a global unicast address of this machine, or "".
+func externalIP() string {
+	addrs, err := net.InterfaceAddrs()
+	if err != nil {
+		return ""
+	}
+	for _, a := range addrs {
+		if ip, ok := a.(*net.IPNet); ok && ip.IP.IsGlobalUnicast() {
+			return ip.IP.String()
+		}
+	}
+	return ""
+}

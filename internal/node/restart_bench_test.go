@@ -1,0 +1,103 @@
+package node_test
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/node"
+)
+
+// BenchmarkReturn stops one of three nodes, updates 10,000 records and restarts the node. It
+// reports the time from the restart until the node serves, its Merkle trees are built, all roots
+// are equal, and no key is known to differ. Run it with -benchtime 1x.
+func BenchmarkReturn(b *testing.B) {
+	for _, records := range []int{100_000, 1_000_000, 10_000_000} {
+		b.Run(fmt.Sprint(records), func(b *testing.B) {
+			for b.Loop() {
+				measureCatchUp(b, records, 10_000)
+			}
+		})
+	}
+}
+
+func measureCatchUp(b *testing.B, records, missed int) {
+	p := preloadCluster(b, records, 100)
+	p.startAll(b)
+	p.awaitRootsEqual(b)
+	p.stop(b, 2)
+	fillFast(b, p.nodes[0], missed, 100)
+	before := p.repairBytes()
+	start, used := time.Now(), cpuTime()
+	p.start(b, 2)
+	b.ReportMetric(time.Since(start).Seconds(), "serves-s")
+	p.awaitTreesBuilt(b)
+	b.ReportMetric(time.Since(start).Seconds(), "known-s")
+	p.awaitRootsEqual(b)
+	b.ReportMetric(time.Since(start).Seconds(), "equal-s")
+	b.ReportMetric((cpuTime() - used).Seconds(), "cpu-s")
+	await(b, "no key is known to differ", time.Minute, func() bool { return p.unreconciled() == 0 })
+	b.ReportMetric(time.Since(start).Seconds(), "status-s")
+	b.ReportMetric(float64(p.repairBytes()-before)/1e6, "MB")
+}
+
+// repairBytes returns the total size of the repair requests and responses of all nodes.
+func (p *preloadedCluster) repairBytes() (sum int64) {
+	for n := range p.runningNodes() {
+		sum += n.ExchangedBytes()
+	}
+	return sum
+}
+
+// BenchmarkRestart restarts three preloaded nodes. It reports the time until all serve keys, the
+// time until their Merkle trees are built, and the CPU time. Run it with -benchtime 1x.
+func BenchmarkRestart(b *testing.B) {
+	for _, records := range []int{1_000_000, 10_000_000} {
+		b.Run(fmt.Sprint(records), func(b *testing.B) {
+			for b.Loop() {
+				restartAll(b, records)
+			}
+		})
+	}
+}
+
+func restartAll(b *testing.B, records int) {
+	p := preloadCluster(b, records, 100)
+	start, used := time.Now(), cpuTime()
+	p.startAll(b)
+	for n := range p.runningNodes() {
+		await(b, "the node serves keys", time.Minute, func() bool { return canReadKeys(n, records) })
+	}
+	b.ReportMetric(time.Since(start).Seconds(), "serves-s")
+	p.awaitTreesBuilt(b)
+	b.ReportMetric(time.Since(start).Seconds(), "known-s")
+	b.ReportMetric((cpuTime() - used).Seconds(), "cpu-s")
+}
+
+// canReadKeys reports whether a node finds a sample of keys spread over the buckets.
+func canReadKeys(n *node.Node, records int) bool {
+	var q unkai.Batch
+	for i := range uint32(100) {
+		q.Add().Key = benchKey(nil, i*uint32(records/100))
+	}
+	for len(q.Results) < len(q.Ops) {
+		n.Do(&q)
+	}
+	for i := range q.Results {
+		if !q.Results[i].Item.Exists() {
+			return false
+		}
+	}
+	return true
+}
+
+// cpuTime returns the CPU time that this process has used.
+func cpuTime() time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		return 0
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}

@@ -1,0 +1,109 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/datadir"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+	"unkai/internal/store/memory"
+)
+
+// openStore opens the store. If the store has lost data, the node rejoins as a new incarnation.
+func (n *Node) openStore(ctx context.Context) (store.Engine, error) {
+	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // A restart loses a memory store's Paxos promises
+		if err := n.members.Rejoin(ctx); err != nil {
+			return nil, err
+		}
+	}
+	engine, err := n.openEngine(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("open the store: %w", err)
+	}
+	if n.members.IsStale() {
+		if err = n.discardData(engine); err == nil {
+			err = n.members.AnnounceAddress()
+		}
+	}
+	if err != nil {
+		return nil, errors.Join(err, engine.Close())
+	}
+	return engine, nil
+}
+
+func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
+	buckets := n.members.Topology().Buckets
+	switch {
+	case n.cfg.Engine != nil:
+		return n.cfg.Engine, nil
+	case n.cfg.Store == StoreMemory:
+		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: n.cfg.MemoryBytes, Now: n.cfg.Now})
+	}
+	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
+	if err != nil {
+		return nil, err
+	}
+	engine, err := disk.Open(disk.Config{
+		Dir: n.dir.StorePath(), Buckets: buckets, Sync: policy,
+		CacheBytes: n.cfg.CacheBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := n.checkGeneration(ctx, engine, policy); err != nil {
+		return nil, errors.Join(err, engine.Close())
+	}
+	return engine, nil
+}
+
+// checkGeneration detects a lost or outdated store by comparing its generation with the one in the
+// data directory. It then advances the generation in both places.
+func (n *Node) checkGeneration(ctx context.Context, engine *disk.Engine, policy disk.SyncPolicy) error {
+	file := n.dir.GenerationFile()
+	last, err := file.Load()
+	if err != nil {
+		return err
+	}
+	if engine.Generation() < last && !n.members.IsStale() {
+		switch alone := len(n.members.Topology().Nodes) == 1; {
+		case !engine.IsNew() && policy != disk.SyncAlways:
+			// A power failure lost unsynced writes, possibly on every node. The sync policy allows
+			// that. If all nodes rejoined empty, they would lose the remaining data too.
+			n.cfg.Log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", n.cfg.Sync,
+				"hint", "use --sync always to prevent this")
+		case alone:
+			return fmt.Errorf("%s is empty or older than the rest of %s: mount or restore the right store, or start empty with a different --data directory", n.dir.StorePath(), n.cfg.DataDir)
+		default:
+			n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir)
+			if err := n.members.Rejoin(ctx); err != nil {
+				return err
+			}
+			if err := n.discardData(engine); err != nil {
+				return err
+			}
+		}
+	}
+	return file.Set(engine, max(engine.Generation(), last)+1)
+}
+
+// discardData drops all buckets, which belong to an earlier incarnation.
+func (n *Node) discardData(engine store.Engine) error {
+	for b := range n.members.Topology().Buckets {
+		if err := engine.DropBucket(unkai.Bucket(b)); err != nil {
+			return fmt.Errorf("drop this node's stale data: %w", err)
+		}
+	}
+	return nil
+}
+
+// advanceGeneration increments the store's generation, so that earlier copies of the store can be
+// detected.
+func (n *Node) advanceGeneration() error {
+	if e, ok := n.components.Load().Engine.(datadir.GenerationStore); ok {
+		return n.dir.GenerationFile().Set(e, e.Generation()+1)
+	}
+	return nil
+}

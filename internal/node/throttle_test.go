@@ -1,0 +1,81 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/node"
+)
+
+// A node throttles its transfers to a slow receiver, and any node reports that for the running job.
+func TestJobReportsThrottledNodes(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		c := dial(t, all[0])
+		for i := range 400 {
+			c.set(fmt.Sprint("long", i), strings.Repeat("v", 64<<10))
+		}
+		// Make the job last long enough to observe, at a rate above the throttle's minimum.
+		if _, err := all[0].Operator().ControlJob(t.Context(), api.JobAction{Action: "throttle", Throttle: 500 << 10}); err != nil {
+			t.Fatal(err)
+		}
+		fourth := startWith(t, withDefaults, all[0].PeerAddr())
+		for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
+			for _, n := range all {
+				n.SimulateSlowReceiver()
+			}
+			jobs, err := fourth.Operator().Jobs(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if jobs.Running != nil && len(jobs.Running.Throttled) > 0 {
+				for _, s := range jobs.Running.Throttled {
+					if !s.SlowDisk || s.Rate == 0 || !slices.ContainsFunc(all, func(n *node.Node) bool { return n.ID().String() == s.Node }) {
+						t.Errorf("%+v", s)
+					}
+				}
+				return
+			}
+			if time.Now().After(until) {
+				t.Fatalf("%+v", jobs)
+			}
+		}
+	})
+}
+
+// Coordinators measure the latency of client batches, but not of the node's own work.
+func TestThrottleObservesOnlyClientBatches(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{1, 3} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			runVirtual(t, func(t *testing.T) {
+				all := startCluster(t, size, withDefaults)
+				var counters []func() (reads, writes int64)
+				for _, n := range all {
+					counters = append(counters, n.CountBatches())
+				}
+				batches := func() (reads, writes int64) {
+					for _, count := range counters {
+						r, w := count()
+						reads, writes = reads+r, writes+w
+					}
+					return reads, writes
+				}
+				c := dial(t, all[0])
+				c.checkKeys(300)
+				r, w := batches()
+				if r == 0 || w != 0 {
+					t.Errorf("reading makes %d reads and %d writes", r, w)
+				}
+				c.set("key000000", "v")
+				if r2, w2 := batches(); w2 != w+1 || r2 != r {
+					t.Errorf("a set makes %d reads and %d writes", r2-r, w2-w)
+				}
+			})
+		})
+	}
+}
