@@ -26,7 +26,7 @@ import (
 // clients. Latency is measured from an operation's scheduled time. Run it with -benchtime 1x.
 func BenchmarkAttachLoaded(b *testing.B) {
 	const records, size = 20_000, 4000
-	var idle []time.Duration // several with -count
+	var idle []time.Duration // One entry per run with -count
 	b.Run("idle", func(b *testing.B) {
 		raiseMaxProcs(b)
 		for b.Loop() {
@@ -68,7 +68,7 @@ func attachLoaded(b *testing.B, records, size int, limited bool) (seconds float6
 	defer l.stop()
 	time.Sleep(2 * time.Second)
 	l.takeLatencies()
-	time.Sleep(8 * time.Second) // longer than from one compaction to the next
+	time.Sleep(8 * time.Second) // Longer than the interval between compactions
 	first := l.takeLatencies()
 	time.Sleep(8 * time.Second)
 	before := l.takeLatencies()

@@ -110,7 +110,7 @@ func writeNewRecords(b *testing.B, e *disk.Engine, k unkai.Bucket, all []store.E
 // writeResult receives the result of a write once it is durable.
 type writeResult chan error
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (d writeResult) WriteDone(w *store.Write) { d <- w.Err }
 
 func benchKey(dst []byte, i uint32) []byte { return fmt.Appendf(dst, "key%09d", i) }
