@@ -20,8 +20,8 @@ type batcher struct {
 	counts   []int    // number of records in each request
 }
 
-func (c *sender) newBatcher() *batcher {
-	return &batcher{sender: c, requests: make([][]byte, len(c.route.Members)), counts: make([]int, len(c.route.Members))}
+func (s *sender) newBatcher() *batcher {
+	return &batcher{sender: s, requests: make([][]byte, len(s.route.Members)), counts: make([]int, len(s.route.Members))}
 }
 
 // maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.

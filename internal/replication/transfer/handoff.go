@@ -56,17 +56,17 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 
 // sendWatermark sends the watermark of the bucket's always-writable keys to the new replicas. They
 // must already have all the records that it covers.
-func (c *sender) sendWatermark(ctx context.Context) error {
-	w := c.Replica.Watermark(c.bucket)
+func (s *sender) sendWatermark(ctx context.Context) error {
+	w := s.Replica.Watermark(s.bucket)
 	if w == (unkai.Watermark{}) {
 		return nil
 	}
-	request := wire.AppendU16(wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgWatermark, c.bucket, c.route.Epoch), w.Counter), uint16(w.Seat))
-	for i, id := range c.route.Members {
-		if !newReplicas(c.route).Has(i) || id == c.Self {
+	request := wire.AppendU16(wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgWatermark, s.bucket, s.route.Epoch), w.Counter), uint16(w.Seat))
+	for i, id := range s.route.Members {
+		if !newReplicas(s.route).Has(i) || id == s.Self {
 			continue
 		}
-		if in, err := bucketrpc.CheckResponse(c.Call(ctx, id, request)); err != nil || in.Len() > 0 {
+		if in, err := bucketrpc.CheckResponse(s.Call(ctx, id, request)); err != nil || in.Len() > 0 {
 			return fmt.Errorf("send the watermark: %w", errUnreachable)
 		}
 	}

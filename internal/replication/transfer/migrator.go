@@ -117,7 +117,7 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 		return 0, errStopped
 	}
 	rateLimit := func() (int64, error) { return m.jobRateLimit(b, startEpoch) }
-	c := &sender{
+	s := &sender{
 		Migrator: m, bucket: b, route: route, hashSkip: m.bucketBits(), rateLimit: rateLimit,
 		waitForQuota: func(ctx context.Context, n int) error {
 			// Refund bytes that are not sent, or they would delay the job when it resumes.
@@ -132,14 +132,14 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 			return err
 		},
 	}
-	if err = c.transferRecords(ctx); err == nil {
-		err = c.sendMinBallot(ctx)
+	if err = s.transferRecords(ctx); err == nil {
+		err = s.sendMinBallot(ctx)
 	}
 	if err == nil {
-		err = c.sendWatermark(ctx)
+		err = s.sendWatermark(ctx)
 	}
-	m.records.Add(c.recordsSent)
-	return c.bytes, err
+	m.records.Add(s.recordsSent)
+	return s.bytes, err
 }
 
 // bucketBits returns the number of hash bits that select the bucket.

@@ -347,9 +347,9 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 	}}}
 	statuses := map[unkai.Bucket]sendStatus{}
 	m.fetchSendStatuses(t.Context(), 2, &top, list, statuses)
-	for _, d := range list {
-		if statuses[d.bucket] != sendPending {
-			t.Fatalf("bucket %d: got status %v, want pending", d.bucket, statuses[d.bucket])
+	for _, task := range list {
+		if statuses[task.bucket] != sendPending {
+			t.Fatalf("bucket %d: got status %v, want pending", task.bucket, statuses[task.bucket])
 		}
 	}
 	if all := m.fetchSummaries(t.Context(), 2, &top, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, 8}) {

@@ -15,20 +15,20 @@ import (
 // sendMinBallot raises the bucket's minimum ballot on the joining replicas to the local one. It
 // tries all of them and succeeds if a quorum confirms. It must run after the records are sent: a
 // missing record below the minimum ballot cannot be installed and needs a CASPaxos round.
-func (c *sender) sendMinBallot(ctx context.Context) error {
-	minBallot := c.Replica.MinBallot(c.bucket)
+func (s *sender) sendMinBallot(ctx context.Context) error {
+	minBallot := s.Replica.MinBallot(s.bucket)
 	if minBallot == 0 {
 		return nil
 	}
-	members := c.route.Write.Joining.Members
-	errs := bucketrpc.CallReplicas(c.route.Members, members, func(_ int, id unkai.NodeID) error { return c.sendMinBallotTo(ctx, id, minBallot) })
+	members := s.route.Write.Joining.Members
+	errs := bucketrpc.CallReplicas(s.route.Members, members, func(_ int, id unkai.NodeID) error { return s.sendMinBallotTo(ctx, id, minBallot) })
 	var confirmed quorum.Mask
 	for i, err := range errs {
 		if members.Has(i) && err == nil {
 			confirmed = confirmed.With(i)
 		}
 	}
-	if rule := (quorum.Rule{Current: c.route.Write.Joining}); !rule.IsMet(confirmed) {
+	if rule := (quorum.Rule{Current: s.route.Write.Joining}); !rule.IsMet(confirmed) {
 		return fmt.Errorf("send the bucket's minimum ballot: %w", errors.Join(errs...))
 	}
 	return nil
@@ -37,14 +37,14 @@ func (c *sender) sendMinBallot(ctx context.Context) error {
 // errUnreachable reports that a joining replica is unknown or down.
 var errUnreachable = errors.New("a joining replica is unreachable")
 
-func (c *sender) sendMinBallotTo(ctx context.Context, to unkai.NodeID, minBallot unkai.Ballot) error {
-	if to == c.Self {
+func (s *sender) sendMinBallotTo(ctx context.Context, to unkai.NodeID, minBallot unkai.Ballot) error {
+	if to == s.Self {
 		return nil
 	}
-	if to == 0 || !c.Reachable(to) {
+	if to == 0 || !s.Reachable(to) {
 		return errUnreachable
 	}
-	in, err := bucketrpc.CheckResponse(c.Call(ctx, to, wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgMinBallot, c.bucket, c.route.Epoch), uint64(minBallot))))
+	in, err := bucketrpc.CheckResponse(s.Call(ctx, to, wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgMinBallot, s.bucket, s.route.Epoch), uint64(minBallot))))
 	if err != nil {
 		return err
 	}

@@ -24,9 +24,9 @@ func (m *Migrator) preferredSender(r *topology.Route) (unkai.NodeID, bool) {
 // send.
 func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.Topology, todo []transferTask) (ready []transferTask) {
 	bySender := map[unkai.NodeID][]transferTask{}
-	for _, d := range todo {
-		if id, ok := m.preferredSender(top.Route(d.bucket)); ok {
-			bySender[id] = append(bySender[id], d)
+	for _, task := range todo {
+		if id, ok := m.preferredSender(top.Route(task.bucket)); ok {
+			bySender[id] = append(bySender[id], task)
 		}
 	}
 	statuses := map[unkai.Bucket]sendStatus{}
@@ -35,10 +35,10 @@ func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.Topol
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, d := range todo {
-		status := statuses[d.bucket]
-		if status == sendNone || status == sendBehind && hasGracePeriodExpired(&m.states[d.bucket].behindSince) {
-			ready = append(ready, d)
+	for _, task := range todo {
+		status := statuses[task.bucket]
+		if status == sendNone || status == sendBehind && hasGracePeriodExpired(&m.states[task.bucket].behindSince) {
+			ready = append(ready, task)
 		}
 	}
 	return ready
@@ -56,8 +56,8 @@ const (
 // fetchSendStatuses adds another replica's status for each bucket to statuses. Buckets without a
 // response stay at sendNone.
 func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []transferTask, statuses map[unkai.Bucket]sendStatus) {
-	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(d transferTask) (unkai.Bucket, unkai.Epoch) {
-		return d.bucket, top.Route(d.bucket).Epoch
+	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(task transferTask) (unkai.Bucket, unkai.Epoch) {
+		return task.bucket, top.Route(task.bucket).Epoch
 	})
 	for i, status := range in.Rest() {
 		statuses[list[i].bucket] = sendStatus(status)
@@ -68,15 +68,15 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 	var out []byte
 	top := m.Topology()
 	for in.Len() > 0 {
-		b, e := bucketrpc.ReadBucketRef(in)
+		b, epoch := bucketrpc.ReadBucketRef(in)
 		if in.Failed() || int(b) >= top.Buckets || len(out) >= bucketrpc.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
 		status := sendNone
-		switch at := top.Route(b).Epoch; {
-		case at < e:
+		switch localEpoch := top.Route(b).Epoch; {
+		case localEpoch < epoch:
 			status = sendBehind
-		case at == e && m.IsPending(b):
+		case localEpoch == epoch && m.IsPending(b):
 			status = sendPending
 		}
 		out = append(out, byte(status))
@@ -93,9 +93,9 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 	matching := make([]quorum.Mask, len(todo))
 	required := make([]quorum.Mask, len(todo))
 	joining := map[unkai.NodeID][]int{}
-	for i, d := range todo {
-		route := top.Route(d.bucket)
-		local[i] = m.Replica.TreeInfo(d.bucket)
+	for i, task := range todo {
+		route := top.Route(task.bucket)
+		local[i] = m.Replica.TreeInfo(task.bucket)
 		for j, id := range route.Members {
 			switch {
 			case !route.Write.Joining.Members.Has(j):
@@ -120,14 +120,14 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 			}
 		}
 	}
-	for i, d := range todo {
-		route := top.Route(d.bucket)
+	for i, task := range todo {
+		route := top.Route(task.bucket)
 		rule := quorum.Rule{Current: route.Write.Joining}
-		isValid := route.ChangedEpoch == d.startEpoch && local[i].Built && !local[i].SkippedCorrupt && !m.Replica.TreeInfo(d.bucket).SkippedCorrupt
-		if _, err := m.jobRateLimit(d.bucket, d.startEpoch); err == nil && isValid && matching[i] == required[i] && rule.IsMet(matching[i]) {
-			m.markTransferred(d.bucket, unknownSize)
+		isValid := route.ChangedEpoch == task.startEpoch && local[i].Built && !local[i].SkippedCorrupt && !m.Replica.TreeInfo(task.bucket).SkippedCorrupt
+		if _, err := m.jobRateLimit(task.bucket, task.startEpoch); err == nil && isValid && matching[i] == required[i] && rule.IsMet(matching[i]) {
+			m.markTransferred(task.bucket, unknownSize)
 		} else {
-			remaining = append(remaining, d)
+			remaining = append(remaining, task)
 		}
 	}
 	return remaining
@@ -157,13 +157,13 @@ func (m *Migrator) handleSummary(in *wire.Reader) ([]byte, error) {
 	var out []byte
 	top := m.Topology()
 	for n := 0; in.Len() > 0; n++ {
-		b, e := bucketrpc.ReadBucketRef(in)
+		b, epoch := bucketrpc.ReadBucketRef(in)
 		if in.Failed() || int(b) >= top.Buckets || n >= bucketrpc.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
 		t, s := m.Replica.TreeInfo(b), bucketrpc.StatusOK
 		switch route := top.Route(b); {
-		case route.Epoch != e || !slices.Contains(route.Members, m.Self):
+		case route.Epoch != epoch || !slices.Contains(route.Members, m.Self):
 			s = bucketrpc.StatusFenced
 		case !t.Built:
 			s = bucketrpc.StatusUnknown

@@ -38,28 +38,28 @@ type unresolvedKey struct {
 
 // replicateSubtrees runs a round for each local key below the given Merkle tree nodes, which must
 // be sorted.
-func (c *sender) replicateSubtrees(ctx context.Context, s *replicaDigests, nodes []uint32) error {
+func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests, nodes []uint32) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	added := newReplicas(c.route)
+	added := newReplicas(s.route)
 	var batched []unresolvedKey
 	var flushErr error
 	batchedBytes := 0
 	flush := func() bool {
-		if flushErr = c.waitToSend(ctx, batchedBytes); flushErr == nil {
-			flushErr = c.replicateKeys(ctx, batched)
+		if flushErr = s.waitToSend(ctx, batchedBytes); flushErr == nil {
+			flushErr = s.replicateKeys(ctx, batched)
 		}
-		c.recordsSent += int64(len(batched))
+		s.recordsSent += int64(len(batched))
 		batched, batchedBytes = nil, 0
 		return flushErr == nil
 	}
-	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
-		n := merkle.NodeIndex(e.Hash, c.hashSkip, s.level)
+	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
+		n := merkle.NodeIndex(e.Hash, s.hashSkip, digests.level)
 		if _, ok := slices.BinarySearch(nodes, n); !ok {
 			return true
 		}
-		batched = append(batched, unresolvedKey{e.Hash, slices.Clone(e.Key), e.Record.Ballot, c.staleReceivers(s, s.matchingMembers(n)) & added})
+		batched = append(batched, unresolvedKey{e.Hash, slices.Clone(e.Key), e.Record.Ballot, s.staleReceivers(digests, digests.matchingMembers(n)) & added})
 		batchedBytes += len(e.Key) + len(e.Record.Item.Value)
 		return len(batched) < maxRoundKeys && batchedBytes < maxRoundBytes || flush()
 	})
@@ -73,23 +73,23 @@ func (c *sender) replicateSubtrees(ctx context.Context, s *replicaDigests, nodes
 // new replica that was down when the value was accepted still lacks it. A record whose ballot the
 // round left unchanged is therefore sent directly. If the ballot changed, the new replicas were
 // sent that proposal too.
-func (c *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
+func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
 	keys := make([][]byte, len(batched))
 	for i := range batched {
 		keys[i] = batched[i].key
 	}
-	if err := c.ReplicateKeys(keys); err != nil {
+	if err := s.ReplicateKeys(keys); err != nil {
 		return err
 	}
-	c.receiverDigests = nil // no digest comparison follows
-	bt := c.newBatcher()
+	s.receiverDigests = nil // no digest comparison follows
+	bt := s.newBatcher()
 	var flushErr error
 	for i := range batched {
 		k := &batched[i]
 		if k.receivers == 0 || k.ballot == 0 || flushErr != nil {
 			continue
 		}
-		f, _, err := c.Replica.Get(c.bucket, k.hash, k.key, nil)
+		f, _, err := s.Replica.Get(s.bucket, k.hash, k.key, nil)
 		if errors.Is(err, store.ErrCorrupt) {
 			continue // repair.Restorer handles it
 		}

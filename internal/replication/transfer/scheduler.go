@@ -119,8 +119,8 @@ func (m *Migrator) collectTasks(top *topology.Topology) (todo []transferTask) {
 // is paused or the context has ended.
 func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool {
 	top := m.Topology()
-	for _, d := range todo {
-		if !m.acquireSlot(ctx, d.bucket) {
+	for _, task := range todo {
+		if !m.acquireSlot(ctx, task.bucket) {
 			return false
 		}
 		if latest := m.Topology(); latest != top {
@@ -128,12 +128,12 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 			m.dropUnownedBuckets(ctx, top)
 		}
 		if ctx.Err() != nil || top.Job != nil && top.Job.Paused {
-			m.releaseSlot(d.bucket)
+			m.releaseSlot(task.bucket)
 			return false
 		}
 		m.running.Go(func() {
-			defer m.releaseSlot(d.bucket)
-			m.attemptTransfer(ctx, d.bucket, d.startEpoch)
+			defer m.releaseSlot(task.bucket)
+			m.attemptTransfer(ctx, task.bucket, task.startEpoch)
 		})
 	}
 	return true

@@ -49,25 +49,25 @@ const (
 // transferRecords makes each local record of the bucket, or a later version, durable on a quorum of
 // the joining set. That includes every new replica, except for writes that a quorum accepted while
 // it was down. Other reachable members get the records if possible.
-func (c *sender) transferRecords(ctx context.Context) error {
-	tree, err := c.ensureTree(ctx, c.bucket, 0)
+func (s *sender) transferRecords(ctx context.Context) error {
+	tree, err := s.ensureTree(ctx, s.bucket, 0)
 	if err != nil {
 		return err
 	}
-	write := c.route.Write
-	s, err := c.collectDigests(ctx, c.bucket, c.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel))
+	write := s.route.Write
+	digests, err := s.collectDigests(ctx, s.bucket, s.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel))
 	if err != nil {
 		return err
 	}
-	if err := c.checkNewReplicasResponded(s); err != nil {
+	if err := s.checkNewReplicasResponded(digests); err != nil {
 		return err
 	}
-	differing := c.differingNodes(s, nodesAtLevel(s.level))
-	if len(differing) == 0 && !tree.SkippedCorrupt && !c.Replica.TreeInfo(c.bucket).SkippedCorrupt {
-		c.bytes = c.measureBucket() // this node or another has already sent the bucket
+	differing := s.differingNodes(digests, nodesAtLevel(digests.level))
+	if len(differing) == 0 && !tree.SkippedCorrupt && !s.Replica.TreeInfo(s.bucket).SkippedCorrupt {
+		s.bytes = s.measureBucket() // this node or another has already sent the bucket
 		return nil                  // the digests cover everything that this node has accepted
 	}
-	if err := c.sendChosenRecords(ctx, s); err != nil {
+	if err := s.sendChosenRecords(ctx, digests); err != nil {
 		return err
 	}
 	for attempt := range maxComparisons {
@@ -75,34 +75,34 @@ func (c *sender) transferRecords(ctx context.Context) error {
 			return nil
 		}
 		// Stagger the buckets, so that their rounds do not contend.
-		if attempt > 0 && wait.Sleep(ctx, compareInterval+time.Duration(c.bucket)*time.Microsecond) != nil {
+		if attempt > 0 && wait.Sleep(ctx, compareInterval+time.Duration(s.bucket)*time.Microsecond) != nil {
 			return ctx.Err()
 		}
-		level := s.level
-		if s, err = c.collectMissingDigests(ctx, c.bucket, c.route, write.Joining.Members, level, c.receiverDigests); err != nil {
+		level := digests.level
+		if digests, err = s.collectMissingDigests(ctx, s.bucket, s.route, write.Joining.Members, level, s.receiverDigests); err != nil {
 			return err
 		}
-		c.receiverDigests = nil
-		if err := c.checkNewReplicasResponded(s); err != nil {
+		s.receiverDigests = nil
+		if err := s.checkNewReplicasResponded(digests); err != nil {
 			return err
 		}
 		// If the new digests are coarser, map the differing nodes to their ancestors.
-		for ; level > s.level; level-- {
+		for ; level > digests.level; level-- {
 			for i := range differing {
 				differing[i] /= 2
 			}
 			differing = slices.Compact(differing)
 		}
-		differing = c.differingNodes(s, slices.Values(differing))
+		differing = s.differingNodes(digests, slices.Values(differing))
 	}
-	return c.replicateSubtrees(ctx, s, differing)
+	return s.replicateSubtrees(ctx, digests, differing)
 }
 
 // checkNewReplicasResponded returns an error if a new replica's digests are missing. A quorum
 // without it is not enough: it would count as a replica, and an old replica would drop its copy.
-func (c *sender) checkNewReplicasResponded(s *replicaDigests) error {
-	for i, id := range c.route.Members {
-		if s.digests[i] == nil && newReplicas(c.route).Has(i) {
+func (s *sender) checkNewReplicasResponded(digests *replicaDigests) error {
+	for i, id := range s.route.Members {
+		if digests.digests[i] == nil && newReplicas(s.route).Has(i) {
 			return fmt.Errorf("node %v: %w", id, errUnreachable)
 		}
 	}
@@ -111,10 +111,10 @@ func (c *sender) checkNewReplicasResponded(s *replicaDigests) error {
 
 // differingNodes returns the Merkle tree nodes at which a joining replica that responded differs
 // from this node, or at which the matching replicas are not a quorum.
-func (c *sender) differingNodes(s *replicaDigests, nodes iter.Seq[uint32]) (out []uint32) {
-	rule := quorum.Rule{Current: c.route.Write.Joining}
+func (s *sender) differingNodes(digests *replicaDigests, nodes iter.Seq[uint32]) (out []uint32) {
+	rule := quorum.Rule{Current: s.route.Write.Joining}
 	for n := range nodes {
-		if matching := s.matchingMembers(n); c.staleReceivers(s, matching) != 0 || !rule.IsMet(matching) {
+		if matching := digests.matchingMembers(n); s.staleReceivers(digests, matching) != 0 || !rule.IsMet(matching) {
 			out = append(out, n)
 		}
 	}
@@ -122,9 +122,9 @@ func (c *sender) differingNodes(s *replicaDigests, nodes iter.Seq[uint32]) (out 
 }
 
 // staleReceivers returns the joining replicas that responded and are not in matching.
-func (c *sender) staleReceivers(s *replicaDigests, matching quorum.Mask) (missing quorum.Mask) {
-	for i := range s.digests {
-		if s.digests[i] != nil && c.route.Write.Joining.Members.Has(i) && !matching.Has(i) {
+func (s *sender) staleReceivers(digests *replicaDigests, matching quorum.Mask) (missing quorum.Mask) {
+	for i := range digests.digests {
+		if digests.digests[i] != nil && s.route.Write.Joining.Members.Has(i) && !matching.Has(i) {
 			missing = missing.With(i)
 		}
 	}
@@ -133,22 +133,22 @@ func (c *sender) staleReceivers(s *replicaDigests, matching quorum.Mask) (missin
 
 // sendChosenRecords scans the bucket and sends the records that are known to be chosen to the
 // replicas that lack them. A record qualifies if it predates the migration and a quorum of the
-// current replicas had the same digest for its tree node in s. A record that arrived after s was
-// taken either has the bucket's current epoch or was installed, and so was chosen too.
+// current replicas had the same digest for its tree node. A record that arrived after the digests
+// were taken either has the bucket's current epoch or was installed, and so was chosen too.
 // Always-writable records need no such proof.
-func (c *sender) sendChosenRecords(ctx context.Context, s *replicaDigests) error {
-	currentQuorum := quorum.Rule{Current: c.route.Write.Current}
-	c.receiverDigests = newReplicaDigests(c.Self, c.route, s.level)
-	bt := c.newBatcher()
+func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests) error {
+	currentQuorum := quorum.Rule{Current: s.route.Write.Current}
+	s.receiverDigests = newReplicaDigests(s.Self, s.route, digests.level)
+	bt := s.newBatcher()
 	var sendErr error
-	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
-		c.bytes += int64(len(e.Key) + len(e.Record.Item.Value))
-		matching := s.matchingMembers(merkle.NodeIndex(e.Hash, c.hashSkip, s.level))
-		missing := c.staleReceivers(s, matching)
-		if missing == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= c.route.ChangedEpoch || !currentQuorum.IsMet(matching)) {
+	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
+		s.bytes += int64(len(e.Key) + len(e.Record.Item.Value))
+		matching := digests.matchingMembers(merkle.NodeIndex(e.Hash, s.hashSkip, digests.level))
+		missing := s.staleReceivers(digests, matching)
+		if missing == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= s.route.ChangedEpoch || !currentQuorum.IsMet(matching)) {
 			return true
 		}
-		c.recordsSent++
+		s.recordsSent++
 		if bt.addRecord(missing, e) {
 			sendErr = bt.sendBatch(ctx, false)
 		}
@@ -162,8 +162,8 @@ func (c *sender) sendChosenRecords(ctx context.Context, s *replicaDigests) error
 }
 
 // measureBucket returns the total size of the bucket's local keys and values, or unknownSize.
-func (c *sender) measureBucket() (bytes int64) {
-	err := c.Replica.ScanBucket(c.bucket, func(e *store.Entry) bool {
+func (s *sender) measureBucket() (bytes int64) {
+	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
 		bytes += int64(len(e.Key) + len(e.Record.Item.Value))
 		return true
 	})

@@ -93,7 +93,7 @@ func TestChosenRecordsAreSentInBulk(t *testing.T) {
 			}
 		}
 		if rounds != 0 || sent != stored || installed != stored || stored < 200 {
-			t.Errorf("%d records are held, %d were sent, %d installed, with %d rounds", stored, sent, installed, rounds)
+			t.Errorf("%d records are stored, %d were sent, %d installed, with %d rounds", stored, sent, installed, rounds)
 		}
 	})
 }

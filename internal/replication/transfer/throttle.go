@@ -12,7 +12,7 @@ const stopCheckInterval = 100 * time.Millisecond
 // waitToSend blocks until the throttle allows bytes more. It fails early if the job is paused or
 // cancelled, so that a stopped job does not delay other traffic. Callers wait before they send,
 // because many buckets start migrating together and their first messages would form a burst.
-func (c *sender) waitToSend(ctx context.Context, bytes int) error {
+func (s *sender) waitToSend(ctx context.Context, bytes int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var watcher sync.WaitGroup
@@ -21,7 +21,7 @@ func (c *sender) waitToSend(ctx context.Context, bytes int) error {
 	defer close(done)
 	watcher.Go(func() {
 		for {
-			if _, err := c.rateLimit(); err != nil {
+			if _, err := s.rateLimit(); err != nil {
 				cancel(err)
 				return
 			}
@@ -32,7 +32,7 @@ func (c *sender) waitToSend(ctx context.Context, bytes int) error {
 			}
 		}
 	})
-	err := c.waitForQuota(ctx, bytes)
+	err := s.waitForQuota(ctx, bytes)
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
