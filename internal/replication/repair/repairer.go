@@ -26,7 +26,7 @@ type Repairer struct {
 	Timestamp     func() uint64
 	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
 	// does not support the call. If it is nil, every pass compares roots.
-	ComparePairDigest func(ctx context.Context, to unkai.NodeID, sum uint64) (bool, error)
+	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
 
 	once     sync.Once
 	verified []verification
